@@ -78,7 +78,7 @@ func (n *Node) rememberCordon(on bool) (err error) {
 
 // cordon is what keeps the node from being empty.
 func (n *Node) cordon(ctx context.Context) (control.Cordon, error) {
-	is := control.Cordon{Node: n.config.Name, Cordoned: n.work.cordoned.Load(), Busy: []control.Busy{}}
+	is := control.Cordon{Node: n.config.Name, NodeID: n.self.identity.ID().String(), Cordoned: n.work.cordoned.Load(), Busy: []control.Busy{}}
 	var busy []core.Busy
 	var held uint64
 	err := n.work.driver.Ask(ctx, func(c *core.Core) { busy, held = c.Busy(maxBusy), c.Held() })

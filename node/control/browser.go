@@ -25,7 +25,7 @@ func NewBrowser(token string, steers bool, hosts ...string) *Browser {
 func (b *Browser) Steers() bool { return b.steers }
 
 // seenByPage lists what the page reads beside jobs.
-var seenByPage = []string{"/node", "/nodes", "/work", "/activity", "/explain", "/runs", "/steals"}
+var seenByPage = []string{"/node", "/nodes", "/work", "/activity", "/explain", "/runs", "/steals", "/failures", "/history", "/usage"}
 
 // steeredByPage lists what the page may do to a job.
 var steeredByPage = []string{"cancel", "continue", "retry"}

@@ -16,7 +16,8 @@ type Cordoning struct {
 
 // Cordon is the answer to POST /v1/cordon.
 type Cordon struct {
-	Node     string `json:"node"` // its name
+	Node     string `json:"node"`              // its name
+	NodeID   string `json:"node_id,omitempty"` // "": it is of an earlier release
 	Cordoned bool   `json:"cordoned"`
 	Busy     []Busy `json:"busy"` // what runs there, the oldest first, at most 100
 	// Tasks counts those of other nodes that are there: they run, or their outcomes are not delivered.

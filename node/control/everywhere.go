@@ -26,10 +26,11 @@ const (
 
 // Work is what is under way at one node: the answer to GET /v1/work.
 type Work struct {
-	Node string `json:"node"` // its name
-	Jobs []Job  `json:"jobs"` // without those that have ended, the newest first
-	Runs []Run  `json:"runs"` // "filch run" beside it, likewise
-	More int    `json:"more"` // of both, beyond 50 each, or beyond the 16 KiB that another member gets
+	Node   string `json:"node"`              // its name
+	NodeID string `json:"node_id,omitempty"` // "": its own answer of an earlier release
+	Jobs   []Job  `json:"jobs"`              // without those that have ended, the newest first
+	Runs   []Run  `json:"runs"`              // "filch run" beside it, likewise
+	More   int    `json:"more"`              // of both, beyond 50 each, or beyond the 16 KiB that another member gets
 }
 
 // AllWork is what is under way in the cluster: the answer to GET /v1/work?all=true.
@@ -87,7 +88,7 @@ func (s *Server) ownWork(ctx context.Context) (own Work, err error) {
 		return own, err
 	}
 	runs, err := s.jobs.Runs(ctx)
-	own = Work{Node: n.Name}
+	own = Work{Node: n.Name, NodeID: n.ID}
 	jobs = slices.DeleteFunc(slices.Clone(jobs), func(j Job) bool { return j.Ended != nil || j.State == JobMoved })
 	runs = slices.DeleteFunc(slices.Clone(runs), func(r Run) bool { return r.Ended != nil })
 	own.Jobs, own.More = newest(jobs, own.More)
@@ -141,6 +142,7 @@ func (s *Server) askAll(ctx context.Context, members []Member) AllWork {
 		if err != nil {
 			all.Silent = append(all.Silent, Silent{cmp.Or(m.Name, m.ID), err.Error()})
 		} else if len(work.Jobs)+len(work.Runs) > 0 {
+			work.NodeID = m.ID // earlier releases leave it out
 			all.Nodes = append(all.Nodes, work)
 		}
 	})

@@ -162,7 +162,7 @@ func (g *Guard) identify(r *http.Request) *http.Request {
 }
 
 // seenPaths are those that a group may read, beside those of jobs.
-var seenPaths = []string{"/", "/metrics", "/" + Version + "/node", "/" + Version + "/nodes", "/" + Version + "/work", "/" + Version + "/watch", "/" + Version + "/explain", "/" + Version + "/steals", "/" + Version + "/runs", activityPath}
+var seenPaths = []string{"/", "/metrics", "/" + Version + "/node", "/" + Version + "/nodes", "/" + Version + "/work", "/" + Version + "/watch", "/" + Version + "/explain", "/" + Version + "/steals", "/" + Version + "/runs", activityPath, failuresPath, historyPath, usagePath}
 
 // checkUser returns why a user's request is refused. For the owner of a job see mayTouch.
 func (g *Guard) checkUser(r *http.Request) error {

@@ -103,8 +103,10 @@ type Job struct {
 	Failed    int    `json:"failed"`
 	Cancelled int    `json:"cancelled"`
 	Running   int    `json:"running,omitempty"` // tasks, as far as the home knows: what another node has counts, up to its number of cores
-	// LeftSeconds is how long the job takes if it goes on as since it was submitted; null: no task has ended, or nothing starts.
-	LeftSeconds *float64 `json:"left_seconds,omitempty"`
+	// LeftSeconds is how long the job takes if it goes on as since its first task started, and LeftRange the least and the most that
+	// its pace so far suggests. Both are null if too few tasks have ended, or the pace is too uneven.
+	LeftSeconds *float64    `json:"left_seconds,omitempty"`
+	LeftRange   *[2]float64 `json:"left_range_seconds,omitempty"`
 
 	Nice      int        `json:"nice"`
 	Submitted time.Time  `json:"submitted"`
@@ -168,6 +170,8 @@ type Task struct {
 	PeakBytes  int64      `json:"peak_bytes,omitempty"` // the most memory that the command has used; 0: not known
 	// FrozenFor is the tenant, or its job, that has the core of a command in state running that is frozen meanwhile; "": it is not.
 	FrozenFor string `json:"frozen_for,omitempty"`
+	// Tries is how often this task was started, with failures and losses; 0: it has not ended, was cancelled, or an earlier release recorded it.
+	Tries int `json:"tries,omitempty"`
 }
 
 // LeftJobs is the whole answer to POST /v1/leave.
@@ -341,11 +345,12 @@ type Run struct {
 	Failed    int `json:"failed,omitempty"`
 	Cancelled int `json:"cancelled,omitempty"`
 	Running   int `json:"running,omitempty"`
-	// LeftSeconds is as Job.LeftSeconds, for these inputs. NextWaits is why the last of them does not start; "": it has.
-	LeftSeconds *float64 `json:"left_seconds,omitempty"`
-	NextWaits   string   `json:"next_waits,omitempty"`
-	User        string   `json:"user,omitempty"` // as Job.User, like Tenant
-	Tenant      string   `json:"tenant,omitempty"`
+	// LeftSeconds and LeftRange are as those of a Job, for these inputs. NextWaits is why the last of them does not start; "": it has.
+	LeftSeconds *float64    `json:"left_seconds,omitempty"`
+	LeftRange   *[2]float64 `json:"left_range_seconds,omitempty"`
+	NextWaits   string      `json:"next_waits,omitempty"`
+	User        string      `json:"user,omitempty"` // as Job.User, like Tenant
+	Tenant      string      `json:"tenant,omitempty"`
 }
 
 // TimeLeft estimates how many seconds the tasks take that have no outcome, from the time that the others took since the start; nil: there is nothing to go by.

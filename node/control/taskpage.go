@@ -2,7 +2,10 @@ package control
 
 import (
 	"context"
+	"net/http"
+	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -40,4 +43,10 @@ func (s *Server) taskPage(ctx context.Context, id string, from, most int, states
 			return d, nil
 		}
 	}
+}
+
+// TasksIn is Job with only the tasks that are in one of the states. A page may be empty although Next is not 0.
+func (c *Client) TasksIn(ctx context.Context, id string, from, most int, states []string) (JobDetail, error) {
+	q := url.Values{"from": {strconv.Itoa(from)}, "limit": {strconv.Itoa(most)}, "state": {strings.Join(states, ",")}}
+	return ofJob[JobDetail](ctx, c, http.MethodGet, id, "", q)
 }

@@ -53,6 +53,49 @@ type Member struct {
 	FreeCores  *int     `json:"free_cores"`
 	Load       *Load    `json:"load"`
 	AgeSeconds *float64 `json:"age_seconds"`
+
+	// Gauges is in the answer to GET /v1/nodes only; null: none has arrived, or the member is of an earlier release. Of a member that is
+	// gone it is the last one.
+	Gauges *Gauges `json:"gauges,omitempty"`
+	// Gone is since when the member has failed or left; null while it is present.
+	Gone *time.Time `json:"gone,omitempty"`
+}
+
+// Gauges is what a member announces of its machine. It announces them anew when they change notably, so old ones are still about right.
+type Gauges struct {
+	AgeSeconds float64 `json:"age_seconds"` // since they were measured
+	// Busy is how much of its cores tasks held, in percent, for up to 30 steps of StepSeconds. The last one is the present.
+	Busy        []int   `json:"busy_percent"`
+	StepSeconds float64 `json:"step_seconds"`
+
+	CPUPercent      *int  `json:"cpu_percent,omitempty"`       // of all CPUs, by whatever runs there; null: not known
+	MemoryBytes     int64 `json:"memory_bytes,omitempty"`      // in use by whatever runs there; 0: not known
+	MemoryFreeBytes int64 `json:"memory_free_bytes,omitempty"` // that commands can still get
+
+	// Of the fuller one of the disks for its data directory and for temporary files. DiskSizeBytes is 0 if neither is known.
+	DiskFreeBytes   int64    `json:"disk_free_bytes"`
+	DiskSizeBytes   int64    `json:"disk_size_bytes"`
+	DiskFullSeconds *float64 `json:"disk_full_seconds,omitempty"` // until it is full, at the pace of the last minutes; null: not within a day
+	DiskFilling     bool     `json:"disk_filling,omitempty"`      // less than 5 % and 20 GiB are free, or it is full within six hours
+
+	Devices []HeldDevice `json:"devices,omitempty"` // the first 64 of those in Member.Has
+
+	// Speed compares it with the median of the other members that ran tasks of the same jobs: at 0.5 they take twice as long there.
+	// Null: not known. Slow: they take at least 1.5 times as long, and chance does not explain it.
+	Speed *float64 `json:"speed,omitempty"`
+	Slow  bool     `json:"slow,omitempty"`
+
+	OpenJobs   int `json:"open_jobs,omitempty"`   // jobs and runs that have it as their home, and have not ended
+	FailedJobs int `json:"failed_jobs,omitempty"` // those with a task that failed in the last day
+}
+
+// A HeldDevice is a GPU, or another thing with an index, and its holder. GET /v1/activity has the task.
+type HeldDevice struct {
+	Name string `json:"name"` // such as gpu=0
+	Held bool   `json:"held"` // by a task there, or by another filch on that machine
+	// Job is the name of the job, or what it runs; For is its tenant, or else its user. Both have at most 24 bytes. "": not announced.
+	Job string `json:"job,omitempty"`
+	For string `json:"for,omitempty"`
 }
 
 // Load is how busy a member is, by its own announcement.
