@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/fit"
 )
 
 // newDrainCmd is `filch drain`.
@@ -169,7 +171,7 @@ func wouldDrain(ctx context.Context, out io.Writer, client *control.Client, node
 	}
 	for _, there := range work.Nodes {
 		for _, r := range there.Runs {
-			if there.Node == is.Node {
+			if there.Node == is.Node && (there.NodeID == is.NodeID || there.NodeID == "" || is.NodeID == "") { // earlier releases give only the name, which two nodes may have
 				lines = append(lines, fmt.Sprintf("ends with it   %s (%s), if the machine is switched off; else it goes on alone", plain(cmp.Or(r.Name, r.ID)), plain(r.Runs)))
 			}
 		}
@@ -187,18 +189,16 @@ func wouldDrain(ctx context.Context, out io.Writer, client *control.Client, node
 // jobAmong is how the asked node takes the name of a job: START.NUMBER of its own, and NODE/START.NUMBER of another one.
 func jobAmong(members []control.Member, id string) string {
 	home, job, _ := strings.Cut(id, "/")
-	named := make(map[string]int)
-	for _, m := range members {
-		named[m.Name]++
+	k := slices.IndexFunc(members, func(m control.Member) bool { return m.ID == home })
+	if k < 0 {
+		return id
 	}
-	for _, m := range members {
-		switch {
-		case m.ID != home:
-		case m.Self:
-			return job
-		case m.Name != "" && named[m.Name] == 1:
-			return plain(m.Name) + "/" + job
-		}
+	if members[k].Self {
+		return job
+	}
+	name := members[k].Name
+	if ids, err := fit.Named([]string{name}, members); name != "" && err == nil && len(ids) == 1 && string(ids[0]) == home {
+		return plain(name) + "/" + job
 	}
 	return id
 }

@@ -100,7 +100,7 @@ the tasks were submitted. JOB and RUNS are the name and the command of a "filch 
 			if err != nil {
 				return err
 			}
-			return output.write(c.OutOrStdout(), s, func() string { return stealTable(s) })
+			return output.write(c.OutOrStdout(), s, func() string { return standardPaper(false).stealTable(s) })
 		},
 	}
 	local.register(c)

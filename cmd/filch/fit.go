@@ -1,65 +1,185 @@
 package main
 
 import (
+	"cmp"
+	"math"
+	"os"
 	"slices"
 	"strings"
 
 	"github.com/charmbracelet/x/ansi"
 )
 
-// leastName is how short a name becomes at most, so that a table fits: begin and end still tell most names apart.
-const leastName = 12
+// This file fits tables to a terminal. Numbers stay whole: spare columns go first, then names lose their middles and texts their ends.
 
-// shortened returns s with the middle left out if it is wider than width: names often differ at their ends.
+// A column describes one column of a table.
+type column struct {
+	head  string
+	yield yieldKind
+	spare int  // above 0: a narrow terminal leaves the column out, the highest first
+	ifAny bool // a terminal leaves the column out if all its cells are "-" or empty
+}
+
+// A yieldKind is what a cell loses in a narrow column.
+type yieldKind int
+
+const (
+	nothing   yieldKind = iota // numbers and states
+	itsMiddle                  // names, which often differ at their ends
+	itsEnd                     // commands and reasons
+)
+
+// A cell is a text, perhaps with colours, and its rank: sorting puts the highest rank first, and equal ranks in the order of the alphabet.
+type cell struct {
+	text string
+	rank float64
+}
+
+// noValue is the cell of a number that is not known. It sorts last.
+var noValue = cell{"-", math.Inf(-1)}
+
+// textCell returns the cell of a text that a user or a member has chosen.
+func textCell(s string) cell { return cell{text: dash(plain(s))} }
+
+func (a cell) compare(b cell) int {
+	if a.rank != b.rank {
+		return cmp.Compare(b.rank, a.rank)
+	}
+	return cmp.Compare(ansi.Strip(a.text), ansi.Strip(b.text))
+}
+
+// Widths in the terminal's columns.
+const (
+	columnGap = 2
+	goodName  = 14 // spare columns go before a name becomes shorter
+	leastName = 4  // a table that needs shorter names loses the ends of its lines
+)
+
+// shortened returns s with the middle left out if it is wider than width.
 func shortened(s string, width int) string {
 	is := ansi.StringWidth(s)
 	if is <= width || width < 1 {
 		return s
 	}
-	tail := (width - 1) / 3
-	return ansi.Truncate(s, width-1-tail, "") + "…" + ansi.TruncateLeft(s, is-tail, "")
+	end := ansi.TruncateLeft(s, is-(width-1)/3, "") // a wide character at the border stays whole
+	return ansi.Truncate(s, width-1-ansi.StringWidth(end), "") + "…" + end
 }
 
-// fitted draws a table for a terminal of that width; 0: there is none, and all is shown whole. Names are shortened, the longest first, so that the numbers beside
-// them stay; then lines lose their ends. names are the indices of the columns with names.
-func fitted(head string, lines [][]string, width int, names ...int) string {
-	if width <= 0 {
-		return table(head, lines)
+// widthsFor returns the width of each column on a terminal; 0: the column is left out. With width 0 there is no terminal, and all cells are whole.
+func widthsFor(columns []column, rows [][]cell, width int) []int {
+	widths := make([]int, len(columns))
+	for i, c := range columns {
+		if c.ifAny && width > 0 && !slices.ContainsFunc(rows, func(r []cell) bool { return dash(r[i].text) != "-" }) {
+			continue
+		}
+		widths[i] = ansi.StringWidth(c.head)
+		for _, r := range rows {
+			widths[i] = max(widths[i], ansi.StringWidth(r[i].text))
+		}
 	}
-	const gap = 2
-	heads := strings.Split(head, " ")
-	widest, rest := make([]int, len(heads)), 0
-	for i := range heads {
-		widest[i] = ansi.StringWidth(heads[i])
-		for _, l := range lines {
-			widest[i] = max(widest[i], ansi.StringWidth(l[i]))
+	if width <= 0 {
+		return widths
+	}
+	limited := func(i, most int) int {
+		if columns[i].yield == nothing {
+			return widths[i]
 		}
-		if i == len(heads)-1 {
-			widest[i] = min(widest[i], leastName) // it may lose its end
+		return min(widths[i], max(most, ansi.StringWidth(columns[i].head)))
+	}
+	fits := func(most int) bool {
+		sum := -columnGap
+		for i := range widths {
+			if widths[i] > 0 {
+				sum += limited(i, most) + columnGap
+			}
 		}
-		if !slices.Contains(names, i) {
-			rest += widest[i] + gap
+		return sum <= width
+	}
+	for !fits(goodName) {
+		next := -1
+		for i, c := range columns {
+			if widths[i] > 0 && c.spare > 0 && (next < 0 || c.spare >= columns[next].spare) {
+				next = i
+			}
 		}
+		if next < 0 {
+			break
+		}
+		widths[next] = 0
 	}
 	most := leastName
-	for used := func(most int) (sum int) {
-		for _, i := range names {
-			sum += min(widest[i], most) + gap
-		}
-		return sum
-	}; most < width && used(most+1)+rest-gap <= width; {
+	for most < width && fits(most+1) {
 		most++
 	}
-	short := make([][]string, len(lines))
-	for k, l := range lines {
-		short[k] = slices.Clone(l)
-		for _, i := range names {
-			short[k][i] = shortened(l[i], most)
-		}
+	for i := range widths {
+		widths[i] = limited(i, most)
 	}
+	return widths
+}
+
+// headCells returns the heads of columns as a row.
+func headCells(columns []column) []cell {
+	heads := make([]cell, len(columns))
+	for i, c := range columns {
+		heads[i].text = c.head
+	}
+	return heads
+}
+
+// lineOf draws a row in columns of these widths.
+func lineOf(columns []column, widths []int, row []cell) string {
 	var b strings.Builder
-	for line := range strings.Lines(table(head, short)) {
-		b.WriteString(cut(strings.TrimSuffix(line, "\n"), width) + "\n")
+	for i, w := range widths {
+		if w == 0 {
+			continue
+		}
+		text := row[i].text
+		if columns[i].yield == itsMiddle {
+			text = shortened(text, w)
+		} else if columns[i].yield == itsEnd {
+			text = ansi.Truncate(text, w, "…")
+		}
+		b.WriteString(text + strings.Repeat(" ", w-ansi.StringWidth(text)+columnGap))
+	}
+	return strings.TrimRight(b.String(), " ")
+}
+
+// A paper is where a verb prints its tables. The zero paper is a pipe or a file.
+type paper struct {
+	width  int // of the terminal; 0: all columns are printed whole
+	colour bool
+}
+
+const wideHelp = "print all columns and whole names, also on a narrow terminal"
+
+// standardPaper describes standard output. With whole, a terminal gets all columns, too.
+func standardPaper(whole bool) (p paper) {
+	if !isTerminal(os.Stdout) {
+		return p
+	}
+	if p.colour = wantsColour(); !whole {
+		p.width, _ = terminalSize(os.Stdout)
+	}
+	return p
+}
+
+// table draws rows under the heads of their columns.
+func (p paper) table(columns []column, rows [][]cell) string {
+	widths := widthsFor(columns, rows, p.width)
+	var b strings.Builder
+	for _, row := range append([][]cell{headCells(columns)}, rows...) {
+		b.WriteString(cut(lineOf(columns, widths, row), p.width) + "\n")
+	}
+	if !p.colour {
+		return ansi.Strip(b.String())
 	}
 	return b.String()
+}
+
+// cut shortens a line to the screen's width; 0: any.
+func cut(line string, width int) string {
+	if width <= 0 {
+		return line
+	}
+	return ansi.Truncate(line, width, "")
 }

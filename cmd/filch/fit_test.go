@@ -3,25 +3,50 @@ package main
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/charmbracelet/x/ansi"
+
+	"github.com/filchsched/filch/node/control"
 )
 
-// TestNumbersStayBesideLongNames: a table that is too wide for the terminal loses the middle of names, and the end of what stands last.
+// longNames have 95 characters, narrow and wide.
+var longNames = []string{"train-vit-large-" + strings.Repeat("x", 71) + "-seed-17", "a" + strings.Repeat("天の川", 30) + "s-17"}
+
+// TestNumbersStayBesideLongNames: at each width no row wraps, the counts are whole, and a name keeps its end.
 func TestNumbersStayBesideLongNames(t *testing.T) {
-	long := "train-vit-large-" + strings.Repeat("x", 70) + "-seed-17"
-	lines := [][]string{{"1.2", long, "4800", "137", "waits for something that takes many words to say"}, {"1.3", "天の川天の川天の川天の川天の川", "7", "0", "md5sum"}}
-	for _, width := range []int{50, 80, 120} {
-		for i, line := range strings.Split(strings.TrimSpace(fitted("JOB NAME TASKS FAILED RUNS", lines, width, 1)), "\n") {
-			if ansi.StringWidth(line) > width {
-				t.Errorf("%d columns: %q", width, line)
-			}
-			if i == 1 && (!strings.Contains(line, "4800") || !strings.Contains(line, "137") || !strings.Contains(line, "…") || !strings.Contains(line, "17  ")) {
-				t.Errorf("%d columns: %q lacks a number, or the end of the name", width, line)
+	for _, name := range longNames {
+		j := control.Job{
+			ID: "x/1.2", Name: name, Runs: name, User: name, Tenant: name, State: control.JobRunning, Tasks: 480000, Done: 312456, Failed: 137, Submitted: time.Now(),
+			LeftRange: &[2]float64{600, 7200},
+		}
+		work := control.AllWork{Nodes: []control.Work{{Node: name, Jobs: []control.Job{j}}}}
+		for width := 60; width <= 200; width++ {
+			p := paper{width: width, colour: true}
+			for _, table := range []string{p.jobTable([]control.Job{j}), p.workTable(work)} {
+				row := ansi.Strip(strings.Split(table, "\n")[1]) + "  "
+				if ansi.StringWidth(row) > width+2 || !strings.Contains(row, "  480000  ") || !strings.Contains(row, "  137  ") ||
+					width >= 80 && (!strings.Contains(row, "17  ") || !strings.Contains(row, "  10m-2.0h  ")) {
+					t.Fatalf("%d columns:\n%s", width, table)
+				}
 			}
 		}
+		if all := (paper{}).jobTable([]control.Job{j}); strings.Count(all, name) != 4 || strings.Contains(all, "\x1b") {
+			t.Errorf("a pipe gets colours, or not all: %q", all)
+		}
 	}
-	if all := fitted("JOB NAME TASKS FAILED RUNS", lines, 0, 1); !strings.Contains(all, long) || !strings.Contains(all, "many words to say\n") {
-		t.Errorf("without a terminal something is missing: %s", all)
+}
+
+func TestAmountsAndTimesAreShort(t *testing.T) {
+	for _, c := range [][2]string{
+		{inUnits(0), "0.0K"}, {inUnits(310 << 20), "310M"}, {inUnits(1023 << 20), "1.0G"}, {inUnits(1<<63 - 1), "8.0E"},
+		{roughly(59.6), "1m"}, {roughly(321), "5m21s"}, {roughly(176 * 3600), "7d8h"}, {roughly(-3), "0s"}, {roughly(1e300), "999d"},
+		{roundly(45), "45s"}, {roundly(6540), "1.8h"}, {roundly(176 * 3600), "7d"},
+		{nodeCell("12D3KooWT1ofkmjC6fmA3EappCne6rQBECYE1XcRCUfa64ZzUjAz").text, "64ZzUjAz"},
+		{leftCell(&control.Job{State: control.JobRunning, LeftSeconds: new(99.0)}).text, "-"}, // a single figure is no estimate
+	} {
+		if c[0] != c[1] {
+			t.Errorf("%q, want %q", c[0], c[1])
+		}
 	}
 }

@@ -22,7 +22,7 @@ var verbListings = []listing{
 	{"Run commands", []string{"run", "exec", "submit", "jobs", "logs"}},
 	{"Several machines", []string{"add", "nodes", "up", "admit", "join-string", "upgrade", "remove", "doctor"}},
 	{"Jobs that are left with a node", []string{"attach", "wait", "cancel", "retry", "take", "fetch"}},
-	{"What runs where, and why", []string{"top", "web", "explain", "steals"}},
+	{"What runs where, and why", []string{"top", "web", "explain", "history", "usage", "steals"}},
 	{"A node's life", []string{"cordon", "drain", "uncordon", "leave"}},
 	{"More", []string{"help", "version", "completion", "secret", "expel", "decide", "trace", "topology", "testbed"}},
 }

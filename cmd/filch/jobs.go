@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -16,119 +15,154 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// newJobsCmd is `filch jobs`.
-func newJobsCmd() *cobra.Command {
-	var (
-		local  localNode
-		output outputFormat
-		task   int
-		runs   bool
-		goOn   bool
-		home   string
-		all    bool
-		states stateList
-	)
-	c := &cobra.Command{
-		Use:   "jobs [job[/tasks]…]",
-		Short: "List jobs, or the tasks of some",
-		Long: `List the jobs of this machine's node, the oldest first; with JOB, list its tasks with state, exit code
-and node. ` + selectorHelp + ` Old ended jobs are forgotten when there are many, or after the time that
-"filch up --remember" says.
+const jobsLong = `List the jobs of this machine's node, the oldest first; with JOB, list its tasks with state, exit code
+and node. ` + selectorHelp + ` A job without a name is called after its program.
+Old ended jobs are forgotten when there are many, or after the time that "filch up --remember" says.
 
 A job is running, paused, done, failed (a task failed) or cancelled; a task is waiting, running, done, failed or
-cancelled. TIME is for how long its command ran, or has run. EXIT is 128 + n if signal n ended it.
-"filch explain" says why a task waits.
+cancelled. TIME is for how long its command ran, or has run. EXIT is 128 + n if signal n ended it. LEFT is the least and
+the most that the job's pace suggests. "filch explain" says why a task waits.
 
 A job comes back paused if its node ended three times without warning and without an outcome of the job,
 or if some of its records are damaged. With --continue it goes on. A job with --at starts then without waiting for its time.
 
 With --task, print the output of that task, as "filch logs JOB/INDEX" does.
 With --all, list what is under way in the whole cluster: jobs and runs of every node that accepts commands.
-With --runs, list the runs of "filch run" beside this node instead.`,
+With --all --state failed, list the jobs and runs of the cluster of which a task failed in the last day, and the
+lost nodes. TASK is the first that failed, as "filch logs" and "filch explain" take it.
+With --runs, list the runs of "filch run" beside this node instead.`
+
+// newJobsCmd is `filch jobs`.
+func newJobsCmd() *cobra.Command {
+	var (
+		local localNode
+		l     jobListing
+		whole bool
+	)
+	c := &cobra.Command{
+		Use:   "jobs [job[/tasks]…]",
+		Short: "List jobs, or the tasks of some",
+		Long:  jobsLong,
 		Example: `  filch jobs
   filch jobs 3.7
   filch jobs last --state failed,running
-  filch jobs 3.7 --task 12
+  filch jobs --all --state failed --since 24h
+  filch jobs --all --tenant lab
   filch jobs -o json | jq -r '.[] | select(.state == "failed") | .id'`,
 		Args:              arguments(0, math.MaxInt, "which job"),
 		ValidArgsFunction: local.completeJobs(0),
 		RunE: func(c *cobra.Command, args []string) error {
-			ctx := contextOf(c)
-			client, err := local.find(ctx)
+			client, err := local.find(contextOf(c))
 			if err != nil {
 				return err
 			}
-			switch {
-			case runs && (len(args) > 0 || c.Flags().Changed("task")):
-				return errors.New("--runs lists runs: leave out the job and --task; \"filch explain RUN/NUMBER\" tells of their tasks")
-			case (runs || all || goOn) && len(states) > 0:
-				return errors.New("--state is for the jobs of one node, and for tasks: leave out --all, --runs and --continue")
-			case all && (len(args) > 0 || runs || home != "" || c.Flags().Changed("task")):
-				return errors.New("--all lists what every node has: leave out the job, --home, --runs and --task")
-			case all:
-				return listWork(ctx, client, output, c.OutOrStdout())
-			case runs:
-				return listRuns(ctx, client, output, c.OutOrStdout())
-			case len(args) == 0 && c.Flags().Changed("task"):
-				return fmt.Errorf("--task: name the job, too: filch jobs JOB --task %d", task)
-			case goOn && len(args) == 0:
-				return errors.New("--continue: name the job, too: filch jobs JOB --continue")
-			case len(args) == 0:
-				return listJobs(ctx, client, home, states, output, c.OutOrStdout())
-			}
-			jobs, err := pickJobs(ctx, client, args, nil)
-			if err != nil {
+			if err := l.check(args, c.Flags().Changed("task")); err != nil {
 				return err
 			}
-			switch {
-			case goOn:
-				for _, j := range jobs {
-					if _, err := client.Continue(ctx, j.id); err != nil {
-						return err
-					}
-				}
-				return nil
-			case c.Flags().Changed("task") && len(jobs) > 1:
-				return fmt.Errorf("--task %d: name one job", task)
-			case c.Flags().Changed("task"):
-				return printTask(c, client, jobs[0], task, output)
-			}
-			return listTasks(ctx, client, jobs, states, output, c.OutOrStdout())
+			l.paper = standardPaper(whole)
+			return l.run(c, client, args)
 		},
 	}
 	local.register(c)
-	output.register(c)
-	c.Flags().IntVar(&task, "task", 0, "print what the task of `INDEX` printed")
-	c.Flags().StringVar(&home, "home", "", "list the jobs that were left with `NODE`, by name or ID")
-	states.register(c, "only jobs, or with JOB tasks, in one of these `STATES`, such as failed,running")
-	c.Flags().BoolVar(&goOn, "continue", false, "have a paused job go on, or one with --at start now")
-	c.Flags().BoolVar(&all, "all", false, "list the unfinished jobs and runs of all nodes")
-	c.Flags().BoolVar(&runs, "runs", false, "list the runs of \"filch run\" in place of jobs")
+	l.format.register(c)
+	l.owner.register(c)
+	c.Flags().IntVar(&l.task, "task", 0, "print what the task of `INDEX` printed")
+	c.Flags().StringVar(&l.home, "home", "", "list the jobs that were left with `NODE`, by name or ID")
+	l.states.register(c, "only jobs, or with JOB tasks, in one of these `STATES`, such as failed,running")
+	c.Flags().Var(&l.since, "since", "leave out what ended before `TIME`: 24h (ago), 03:15, 2026-12-24; with --all, list failures, too")
+	c.Flags().BoolVar(&l.goOn, "continue", false, "have a paused job go on, or one with --at start now")
+	c.Flags().BoolVar(&l.all, "all", false, "list the unfinished jobs and runs of all nodes, or with --state failed their failures")
+	c.Flags().BoolVar(&l.runs, "runs", false, "list the runs of \"filch run\" in place of jobs")
+	c.Flags().BoolVar(&whole, "wide", false, wideHelp)
+	completeWords(c, map[string][]string{"since": nil})
 	return c
 }
 
-func listRuns(ctx context.Context, c *control.Client, format outputFormat, w io.Writer) error {
-	runs, err := c.Runs(ctx)
-	if err != nil {
-		return err
-	}
-	if format == outputJSON {
-		return writeJSON(w, runs)
-	}
-	_, err = io.WriteString(w, runTable(runs))
-	return err
+// A jobListing is the flags of "filch jobs". The zero value lists all jobs of the asked node, as for a pipe.
+type jobListing struct {
+	format outputFormat
+	paper  paper
+	states stateList
+	since  pastTime
+	owner  ownerFilter
+
+	home            string
+	task            int
+	all, runs, goOn bool
 }
 
-func listJobs(ctx context.Context, c *control.Client, home string, states stateList, format outputFormat, w io.Writer) error {
-	jobs, err := c.JobsAt(ctx, home)
+// check refuses flags that do not go together.
+func (l *jobListing) check(args []string, oneTask bool) error {
+	switch {
+	case l.runs && (len(args) > 0 || oneTask):
+		return errors.New("--runs lists runs: leave out the job and --task; \"filch explain RUN/NUMBER\" tells of their tasks")
+	case (l.runs || l.goOn) && len(l.states) > 0:
+		return errors.New("--state is for jobs and tasks: leave out --runs and --continue")
+	case l.all && (len(args) > 0 || l.runs || l.home != "" || oneTask):
+		return errors.New("--all lists what every node has: leave out the job, --home, --runs and --task")
+	case len(args) > 0 && (!l.since.IsZero() || l.owner != ownerFilter{}):
+		return errors.New("--since, --user and --tenant choose among jobs: leave out the job")
+	case len(args) == 0 && oneTask:
+		return fmt.Errorf("--task: name the job, too: filch jobs JOB --task %d", l.task)
+	case len(args) == 0 && l.goOn:
+		return errors.New("--continue: name the job, too: filch jobs JOB --continue")
+	}
+	return nil
+}
+
+func (l *jobListing) run(c *cobra.Command, client *control.Client, args []string) error {
+	ctx, w := contextOf(c), c.OutOrStdout()
+	switch {
+	case l.all:
+		return l.cluster(ctx, client, w, c.ErrOrStderr())
+	case l.runs:
+		runs, err := client.Runs(ctx)
+		if err != nil {
+			return err
+		}
+		runs = slices.DeleteFunc(runs, l.omitsRun)
+		return l.format.write(w, runs, func() string { return l.paper.runTable(runs) })
+	case len(args) == 0:
+		return l.jobs(ctx, client, w)
+	}
+	jobs, err := pickJobs(ctx, client, args, nil)
 	if err != nil {
 		return err
 	}
-	jobs = slices.DeleteFunc(jobs, func(j control.Job) bool { return !states.has(j.State) })
-	if format == outputJSON {
+	switch {
+	case l.goOn:
+		for _, j := range jobs {
+			if _, err := client.Continue(ctx, j.id); err != nil {
+				return err
+			}
+		}
+		return nil
+	case c.Flags().Changed("task") && len(jobs) > 1:
+		return fmt.Errorf("--task %d: name one job", l.task)
+	case c.Flags().Changed("task"):
+		return printTask(c, client, jobs[0], l.task, l.format)
+	}
+	return l.tasks(ctx, client, jobs, w)
+}
+
+// omits reports whether the flags leave a job out.
+func (l *jobListing) omits(j control.Job) bool {
+	return !l.states.has(j.State) || !l.owner.has(j.User, j.Tenant) || j.Ended != nil && j.Ended.Before(l.since.Time)
+}
+
+func (l *jobListing) omitsRun(r control.Run) bool { return l.omits(runAsJob(&r)) }
+
+// jobs lists those of one node.
+func (l *jobListing) jobs(ctx context.Context, c *control.Client, w io.Writer) error {
+	jobs, err := c.JobsAt(ctx, l.home)
+	if err != nil {
+		return err
+	}
+	jobs = slices.DeleteFunc(jobs, l.omits)
+	if l.format == outputJSON {
 		return writeJSON(w, jobs)
 	}
-	if _, err = io.WriteString(w, jobTable(jobs)+pausedJobs(jobs, home)); err != nil || home != "" {
+	if _, err = io.WriteString(w, l.paper.jobTable(jobs)+pausedJobs(jobs, l.home)); err != nil || l.home != "" {
 		return err
 	}
 	left, err := leftJobs(ctx, c)
@@ -163,37 +197,6 @@ func othersWork(ctx context.Context, c *control.Client) string {
 	return fmt.Sprintf("%d more under way in the cluster: filch jobs --all\n", n)
 }
 
-func listWork(ctx context.Context, c *control.Client, format outputFormat, w io.Writer) error {
-	all, err := c.AllWork(ctx)
-	if err != nil {
-		return err
-	}
-	if format == outputJSON {
-		return writeJSON(w, all)
-	}
-	members, err := c.Members(ctx)
-	if err != nil {
-		return err
-	}
-	_, err = io.WriteString(w, workTable(all)+unlisted(members, all))
-	return err
-}
-
-// unlisted names the nodes that are gone without a word: what they had under way may go on.
-func unlisted(members []control.Member, in control.AllWork) string {
-	var gone []string
-	for _, m := range members {
-		silent := m.State == control.StateSuspect || m.State == control.StateFailed
-		if silent && !slices.ContainsFunc(in.Nodes, func(w control.Work) bool { return w.Node == m.Name }) {
-			gone = append(gone, plain(cmp.Or(m.Name, m.ID)))
-		}
-	}
-	if len(gone) == 0 {
-		return ""
-	}
-	return "not listed, since these nodes do not answer: the jobs of " + someOf(gone) + "\n"
-}
-
 // pausedJobs says why jobs of a node are paused, or wait; "" is the local one.
 func pausedJobs(jobs []control.Job, node string) (text string) {
 	at := selector{node: node}
@@ -219,23 +222,28 @@ func pausedJobs(jobs []control.Job, node string) (text string) {
 // tasksPerPage is how many tasks are asked for at a time.
 const tasksPerPage = 1000
 
-// listTasks lists tasks of jobs: an object for one job in JSON, else a list.
-func listTasks(ctx context.Context, c *control.Client, jobs []picked, states stateList, format outputFormat, w io.Writer) error {
+// tasks lists tasks of jobs: an object for one job in JSON, else a list.
+func (l *jobListing) tasks(ctx context.Context, c *control.Client, jobs []picked, w io.Writer) error {
 	var all []control.JobDetail
 	for _, j := range jobs {
-		d, err := readTasks(ctx, c, j, states)
+		d, err := readTasks(ctx, c, j, l.states)
 		if err != nil {
 			return err
 		}
-		if all = append(all, d); format != outputJSON {
-			text := taskTable(d) + pausedJobs([]control.Job{d.Job}, parseSelector(j.name).node)
+		if all = append(all, d); l.format != outputJSON {
+			at := parseSelector(j.name)
+			word := shortJob(d.ID)
+			if at.node == shortNode(at.node) { // a whole ID would fill each row
+				word = at.beside(word)
+			}
+			text := l.paper.taskTable(&d, word) + pausedJobs([]control.Job{d.Job}, at.node)
 			if _, err := io.WriteString(w, text); err != nil {
 				return err
 			}
 		}
 	}
 	switch {
-	case format != outputJSON:
+	case l.format != outputJSON:
 		return nil
 	case len(all) == 1:
 		return writeJSON(w, all[0])

@@ -9,11 +9,12 @@ import (
 	"os"
 	"os/signal"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
 	tea "charm.land/bubbletea/v2"
-	"github.com/charmbracelet/x/ansi"
+	"github.com/charmbracelet/colorprofile"
 	"github.com/spf13/cobra"
 
 	"github.com/filchsched/filch/node/control"
@@ -25,20 +26,27 @@ func newNodesCmd() *cobra.Command {
 		local  localNode
 		output outputFormat
 		watch  bool
+		whole  bool
+		order  nodeOrder
 	)
 	cmd := &cobra.Command{
 		Use:   "nodes",
 		Short: "List the nodes of the cluster",
-		Long: `List the nodes of the cluster: state, distance, cores, and how many are free.
+		Long: `List the nodes of the cluster: state, distance, cores, how many are free, and what is in use of their machines.
 
 STATE is alive, suspect (did not answer lately), left (said goodbye) or failed. LEVEL is the distance:
 host, rack, zone or remote, and in brackets how that is known. AGE is how old the news of FREE and LOAD
 is. "-" is unknown.
 
+SPEED compares a node with the others that ran tasks of the same jobs: at 0.50 these take twice as long there. CPU and
+MEMORY are what is in use of the whole machine, DISK is what is free, GPUS how many are held; a second table names the
+holders. "!" marks a node that is slow, and a disk that fills up. A narrow terminal gets fewer columns; --wide has all.
+
 With --watch the list stays on the screen; where that is no terminal, each change is a line. With
 --output json, --watch prints the events of the API, one per line.`,
 		Example: `  filch nodes
-  filch nodes --watch
+  filch nodes --sort speed
+  filch nodes --watch --sort memory
   filch nodes -o json | jq -r '.[] | select(.state == "alive") | .name'`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -48,31 +56,44 @@ With --watch the list stays on the screen; where that is no terminal, each chang
 				return err
 			}
 			if watch {
-				return watchNodes(ctx, c, output, cmd.OutOrStdout())
+				return watchNodes(ctx, c, output, order, cmd.OutOrStdout())
 			}
 			members, err := c.Members(ctx)
 			if err != nil {
 				return err
 			}
-			return writeNodes(cmd.OutOrStdout(), members, output)
+			order.sort(members)
+			return output.write(cmd.OutOrStdout(), members, func() string { return standardPaper(whole).nodeTable(members) })
 		},
 	}
 	local.register(cmd)
 	output.register(cmd)
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "go on, and show what changes")
+	cmd.Flags().Var(&order, "sort", "sort by a `COLUMN` such as speed, cpu, memory, disk or gpus: the slowest, fullest or largest first")
+	cmd.Flags().BoolVar(&whole, "wide", false, wideHelp)
+	completeWords(cmd, map[string][]string{"sort": nodeOrders()})
 	return cmd
 }
 
 // writeNodes prints the members for people or for programs.
 func writeNodes(w io.Writer, members []control.Member, format outputFormat) error {
-	return format.write(w, members, func() string { return nodeTable(members) })
+	return format.write(w, members, func() string { return standardPaper(false).nodeTable(members) })
 }
 
 // watchNodes shows what changes until it is interrupted or the node ends.
-func watchNodes(ctx context.Context, c *control.Client, format outputFormat, w io.Writer) error {
+func watchNodes(ctx context.Context, c *control.Client, format outputFormat, order nodeOrder, w io.Writer) error {
 	if format != outputJSON && isTerminal(os.Stdout) && isTerminal(os.Stdin) {
 		width, _ := terminalSize(os.Stdout)
-		return onScreen(ctx, nodesModel{width: width}, os.Stdout, c.Members)
+		return onScreen(ctx, nodesModel{width: width}, os.Stdout, func(ctx context.Context) tea.Msg {
+			ctx, cancel := context.WithTimeout(ctx, oldMembers)
+			defer cancel()
+			members, err := c.Members(ctx)
+			if err != nil {
+				return err
+			}
+			order.sort(members)
+			return members
+		})
 	}
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
@@ -105,32 +126,36 @@ func writeEvent(w io.Writer, e control.Event, format outputFormat) error {
 // refreshPeriod is how often a screen is drawn anew.
 const refreshPeriod = 2 * time.Second
 
-// onScreen shows a model until it quits. The model gets what read returns, again and again: read may fail while the node is restarted.
-func onScreen[T tea.Msg](ctx context.Context, m tea.Model, terminal *os.File, read func(context.Context) (T, error)) error {
+// A screenFeed asks the node, and returns the answer or the error as a message for a model.
+type screenFeed func(context.Context) tea.Msg
+
+// onScreen shows a model until it quits. The model gets what each feed returns, again and again; a slow feed does not delay the others.
+func onScreen(ctx context.Context, m tea.Model, terminal *os.File, feeds ...screenFeed) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	p := tea.NewProgram(m, tea.WithContext(ctx), tea.WithOutput(terminal))
-	fed := make(chan struct{})
-	go func() {
-		defer close(fed)
-		for again := time.NewTicker(refreshPeriod); ctx.Err() == nil; {
-			if now, err := read(ctx); err == nil {
-				p.Send(now)
-			} else if ctx.Err() == nil {
-				p.Send(err)
+	options := []tea.ProgramOption{tea.WithContext(ctx), tea.WithOutput(terminal)}
+	if !wantsColour() {
+		options = append(options, tea.WithColorProfile(colorprofile.Ascii))
+	}
+	p := tea.NewProgram(m, options...)
+	var feeding sync.WaitGroup
+	for _, feed := range feeds {
+		feeding.Go(func() {
+			for again := time.NewTicker(refreshPeriod); ctx.Err() == nil; {
+				p.Send(feed(ctx))
+				select {
+				case <-ctx.Done():
+				case <-again.C:
+				}
 			}
-			select {
-			case <-ctx.Done():
-			case <-again.C:
-			}
-		}
-	}()
+		})
+	}
 	hungUp, stop := signal.NotifyContext(ctx, syscall.SIGHUP) // which would leave the terminal as it is now
 	defer stop()
 	context.AfterFunc(hungUp, p.Quit)
 	_, err := p.Run()
 	cancel()
-	<-fed
+	feeding.Wait()
 	if errors.Is(err, tea.ErrInterrupted) {
 		return nil
 	}
@@ -171,13 +196,17 @@ func (m nodesModel) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 	case []control.Member:
 		m.members, m.err = msg, nil
 	}
-	m.top = max(0, min(m.top, len(m.members)+2-m.height))
+	m.top = max(0, min(m.top, len(m.lines())-m.height))
 	return m, nil
+}
+
+func (m nodesModel) lines() []string {
+	return strings.Split(strings.TrimSuffix(paper{m.width, true}.nodeTable(m.members), "\n"), "\n")
 }
 
 // View draws the table, cut to the screen.
 func (m nodesModel) View() tea.View {
-	lines := strings.Split(strings.TrimSuffix(nodeTable(m.members), "\n"), "\n")
+	lines := m.lines()
 	last := lines[len(lines)-1] + "   q ends"
 	if m.err != nil {
 		last = fmt.Sprintf("%v", m.err)
@@ -193,12 +222,4 @@ func (m nodesModel) View() tea.View {
 	v := tea.NewView(strings.Join(lines, "\n"))
 	v.AltScreen = true
 	return v
-}
-
-// cut shortens a line to the screen's width.
-func cut(line string, width int) string {
-	if width <= 0 {
-		return line
-	}
-	return ansi.Truncate(line, width, "")
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 
@@ -24,7 +25,7 @@ func TestNodeTableOfHostileNames(t *testing.T) {
 	}
 	for what, name := range hostile {
 		m := control.Member{Name: name, Arch: name, Kinds: []string{name}, Labels: map[string]string{"rack": name}, State: control.StateAlive, ID: "12D3"}
-		table := nodeTable([]control.Member{m})
+		table := paper{}.nodeTable([]control.Member{m})
 		if lines := strings.Count(table, "\n"); lines != 3 {
 			t.Errorf("%s: %d lines: %q", what, lines, table)
 		}
@@ -37,5 +38,23 @@ func TestNodeTableOfHostileNames(t *testing.T) {
 	}
 	if got := plain("Büro-Rechner 東京"); got != "Büro-Rechner 東京" {
 		t.Errorf("an honest name is printed as %q", got)
+	}
+}
+
+// TestNodesInTroubleSortFirst, and nodes without the figure last. A terminal of 80 columns has the figures, and the holder of each GPU.
+func TestNodesInTroubleSortFirst(t *testing.T) {
+	for order, first := range map[nodeOrder]string{"speed": "web6", "cpu": "web11", "memory": "web5", "disk": "web7", "gpus": "web0"} {
+		members := busyCluster().members.is
+		if order.sort(members); members[0].Name != first || order != "gpus" && members[10].Name+members[11].Name != "web3web4" {
+			t.Errorf("--sort %s:\n%s", order, paper{}.nodeTable(members))
+		}
+	}
+	table := paper{width: 80}.nodeTable(busyCluster().members.is)
+	for _, want := range []string{
+		`web6 +alive +4 +1 +6s +0\.40! +54% +7\.0G/11G +96G +-`, `gpu=0,2 +web0 +sky +lab`, `gpu=1 +web0 +free +-`, `the disk of web7 fills up: 200G of 1\.0T free, full in about 2\.0h`,
+	} {
+		if !regexp.MustCompile(`(?m)^` + want + `$`).MatchString(table) {
+			t.Errorf("no %s in\n%s", want, table)
+		}
 	}
 }

@@ -116,7 +116,7 @@ func newRootCmd(args ...string) *cobra.Command {
 		}
 	}
 	root.AddCommand(newRunCmd(), newExecCmd(), newTopologyCmd(), newVersionCmd())
-	root.AddCommand(newSubmitCmd(), newJobsCmd(), newLogsCmd(), newAttachCmd(), newWaitCmd(), newCancelCmd(), newRetryCmd(), newTakeCmd(), newFetchCmd(), newTopCmd(), newWebCmd(), newExplainCmd(), newStealsCmd(), newDecideCmd(), newTraceCmd())
+	root.AddCommand(newSubmitCmd(), newJobsCmd(), newLogsCmd(), newAttachCmd(), newWaitCmd(), newCancelCmd(), newRetryCmd(), newTakeCmd(), newFetchCmd(), newTopCmd(), newWebCmd(), newExplainCmd(), newStealsCmd(), newDecideCmd(), newTraceCmd(), newHistoryCmd(), newUsageCmd())
 	root.AddCommand(newUpCmd(), newAddCmd(), newAdmitCmd(), newUpgradeCmd(), newRemoveCmd(), newNodesCmd(), newLeaveCmd(), newCordonCmd(), newDrainCmd(), newUncordonCmd(), newJoinStringCmd(), newDoctorCmd(), newSecretCmd(), newExpelCmd())
 	root.AddCommand(newTestbedCmd())
 	return root

@@ -190,10 +190,11 @@ func (s *selector) named(ctx context.Context, client *control.Client) (j control
 	return j, "", err
 }
 
-// lastNamed returns the job with a name that was submitted last.
+// lastNamed returns the job with a name that was submitted last. Without any it is the last job that tables call so, after its program.
 func lastNamed(jobs []control.Job, name string) (newest control.Job, ok bool) {
+	given := slices.ContainsFunc(jobs, func(j control.Job) bool { return j.Name == name })
 	for _, j := range jobs {
-		if name != "" && j.Name == name && (!ok || j.Submitted.After(newest.Submitted)) {
+		if name != "" && (j.Name == name || !given && nameOrProgram(j.Name, j.Runs) == name) && (!ok || j.Submitted.After(newest.Submitted)) {
 			newest, ok = j, true
 		}
 	}

@@ -8,22 +8,8 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/charmbracelet/x/ansi"
-
 	"github.com/filchsched/filch/node/control"
 )
-
-// nodeTable draws members as a table with a line of totals.
-func nodeTable(members []control.Member) string {
-	var lines [][]string
-	for _, m := range members {
-		lines = append(lines, []string{
-			dash(plain(m.Name)), m.State, levelOf(m), rttOf(m), number(m.Cores), freeOf(m), loadOf(m), memoryOf(m), dash(plain(strings.Join(m.Has, " "))),
-			dash(plain(m.Arch)), dash(plain(strings.Join(m.Kinds, ","))), ageOf(m), dash(labelsOf(m)), dash(addressOf(m)), m.ID,
-		})
-	}
-	return table("NAME STATE LEVEL RTT CORES FREE LOAD MEMORY HAS ARCH KINDS AGE LABELS ADDRESS ID", lines) + totals(members)
-}
 
 // totals counts what is there.
 func totals(members []control.Member) string {
@@ -121,13 +107,6 @@ func loadOf(m control.Member) string {
 	return queued.String()
 }
 
-func memoryOf(m control.Member) string {
-	if m.MemoryBytes <= 0 {
-		return "-"
-	}
-	return fmt.Sprintf("%.1fG", float64(m.MemoryBytes)/(1<<30))
-}
-
 func ageOf(m control.Member) string {
 	if m.AgeSeconds == nil {
 		return "-"
@@ -172,69 +151,6 @@ func eventLine(e control.Event) string {
 		return strings.Join([]string{at, "-", "forgotten", e.Node.ID}, "  ") + "\n"
 	}
 	return ""
-}
-
-// table draws lines of columns. Characters of East Asian scripts take two places on a terminal.
-func table(head string, lines [][]string) string {
-	lines = append([][]string{strings.Split(head, " ")}, lines...)
-	widths := make([]int, len(lines[0]))
-	for _, l := range lines {
-		for i, cell := range l {
-			widths[i] = max(widths[i], ansi.StringWidth(cell))
-		}
-	}
-	var b strings.Builder
-	for _, l := range lines {
-		line := ""
-		for i, cell := range l {
-			line += cell + strings.Repeat(" ", widths[i]-ansi.StringWidth(cell)+2)
-		}
-		b.WriteString(strings.TrimRight(line, " ") + "\n")
-	}
-	return b.String()
-}
-
-// jobTable draws jobs. The ID is short: it is good at this node.
-func jobTable(jobs []control.Job) string {
-	var lines [][]string
-	for _, j := range jobs {
-		if j.Next != "" {
-			j.Runs += ", as " + j.Next
-		}
-		lines = append(lines, []string{
-			shortJob(j.ID), dash(plain(j.Name)), j.State, fmt.Sprint(j.Tasks), fmt.Sprint(j.Done), fmt.Sprint(j.Failed), fmt.Sprint(j.Cancelled),
-			since(j.Submitted), took(j.Submitted, j.Ended), plain(j.Runs),
-		})
-	}
-	return table("JOB NAME STATE TASKS DONE FAILED CANCELLED AGE TIME RUNS", lines)
-}
-
-// taskTable draws the tasks of a job, under a line about the job.
-func taskTable(d control.JobDetail) string {
-	var lines [][]string
-	for _, t := range d.Page {
-		exit := "-"
-		if t.Exit != nil && t.State != control.TaskCancelled {
-			exit = fmt.Sprint(*t.Exit)
-		}
-		ran := "-"
-		if t.Ended != nil && t.Host != "" || t.State == control.TaskRunning && t.RanSeconds > 0 {
-			ran = duration(t.RanSeconds)
-		}
-		if t.FrozenFor != "" {
-			t.State, t.Reason = "frozen", t.FrozenFor+" has its core"
-		}
-		line := []string{fmt.Sprintf("%s/%d", shortJob(d.ID), t.Index), t.State, exit, dash(plain(t.Host)), ran}
-		if d.MemoryBytes > 0 {
-			line = append(line, usedOf(t.PeakBytes, d.MemoryBytes))
-		}
-		lines = append(lines, append(line, clipped(plain(t.Runs)), clipped(plain(firstLine(t.Reason)))))
-	}
-	about := fmt.Sprintf("%s  %s  %s: %s, %d done, %d failed, %d cancelled\n", d.ID, dash(plain(d.Name)), d.State, tasks(d.Tasks), d.Done, d.Failed, d.Cancelled)
-	if d.MemoryBytes > 0 {
-		return about + table("TASK STATE EXIT HOST TIME MEMORY COMMAND REASON", lines)
-	}
-	return about + table("TASK STATE EXIT HOST TIME COMMAND REASON", lines)
 }
 
 // usedOf is how much memory a command has used, and how much was kept for it: 310M/512M.
@@ -289,56 +205,23 @@ func duration(seconds float64) string {
 	return d.Round(10 * time.Millisecond).String()
 }
 
-// runTable draws runs.
-func runTable(runs []control.Run) string {
-	var lines [][]string
-	for _, r := range runs {
-		state := "running"
-		if r.Ended != nil {
-			state = "ended"
-		}
-		lines = append(lines, []string{r.ID[:min(len(r.ID), shortRun)], dash(plain(r.Name)), state, since(r.Started), took(r.Started, r.Ended), dash(clipped(plain(r.Runs)))})
-	}
-	return table("RUN NAME STATE AGE TIME RUNS", lines)
-}
-
-// workTable draws a line for each job and run of the cluster, and says what is not in it.
-func workTable(all control.AllWork) string {
-	var lines [][]string
-	notes := ""
-	for _, n := range all.Nodes {
-		node := plain(n.Node)
-		for _, j := range n.Jobs {
-			waits := j.Tasks - j.Done - j.Failed - j.Cancelled
-			lines = append(lines, []string{node, shortJob(j.ID), dash(plain(j.Name)), j.State, fmt.Sprint(j.Tasks), fmt.Sprint(waits), fmt.Sprint(j.Failed), since(j.Submitted), dash(clipped(plain(j.Runs)))})
-		}
-		for _, r := range n.Runs {
-			lines = append(lines, []string{node, r.ID[:min(len(r.ID), shortRun)], dash(plain(r.Name)), control.JobRunning, number(r.Tasks), number(r.Tasks - r.Done - r.Failed - r.Cancelled), number(r.Failed), since(r.Started), dash(clipped(plain(r.Runs)))})
-		}
-		if n.More > 0 {
-			notes += fmt.Sprintf("%s has %d more\n", node, n.More)
-		}
-	}
-	for _, s := range all.Silent {
-		notes += fmt.Sprintf("%s has work and does not say which: %s\n", plain(s.Node), plain(s.Why))
-	}
-	if all.Unasked > 0 {
-		notes += fmt.Sprintf("%d more nodes have work and were not asked\n", all.Unasked)
-	}
-	return table("NODE JOB NAME STATE TASKS OPEN FAILED AGE RUNS", lines) + notes
-}
-
 // shortRun is how much of a run's ID is shown: one in four billion is the same by chance.
 const shortRun = len("run-") + 8
 
+var stealColumns = []column{
+	{head: "LEVEL"}, {head: "THIEF", yield: itsMiddle}, {head: "VICTIM", yield: itsMiddle}, {head: "HOME", yield: itsMiddle}, {head: "JOB", yield: itsMiddle}, runsColumn,
+	{head: "TASKS"}, {head: "FAILED"}, {head: "TIME"},
+}
+
 // stealTable draws a line for each thief and victim, and sums by level. JOB and RUNS are those of a "filch run".
-func stealTable(s control.Steals) string {
-	var lines [][]string
+func (p paper) stealTable(s control.Steals) string {
+	var rows [][]cell
 	byLevel := map[string]uint64{}
 	var order []string
 	for _, x := range s.Steals {
-		lines = append(lines, []string{
-			x.Level, plain(x.Thief), plain(x.Victim), homeName(x), dash(plain(x.Job)), dash(clipped(plain(x.Runs))), fmt.Sprint(x.Tasks), fmt.Sprint(x.Failed), duration(x.Seconds),
+		rows = append(rows, []cell{
+			textCell(x.Level), nodeCell(x.Thief), nodeCell(x.Victim), nodeCell(homeName(x)), textCell(x.Job), textCell(clipped(x.Runs)),
+			countCell(int(x.Tasks)), failedCell(int(x.Failed)), {text: duration(x.Seconds)},
 		})
 		if _, there := byLevel[x.Level]; !there {
 			order = append(order, x.Level)
@@ -352,7 +235,7 @@ func stealTable(s control.Steals) string {
 	if len(sums) == 0 {
 		sums = []string{"nothing was stolen"}
 	}
-	return table("LEVEL THIEF VICTIM HOME JOB RUNS TASKS FAILED TIME", lines) + strings.Join(sums, ", ") + "\n"
+	return p.table(stealColumns, rows) + strings.Join(sums, ", ") + "\n"
 }
 
 // homeName names the home of the tasks; for a run at a node that is unknown here, it is the beginning of the run's ID.
@@ -368,7 +251,7 @@ func explanationText(e control.Explanation) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\n", e.Task)
 	if e.Job != nil {
-		fmt.Fprintf(&b, "job    %s: %s, %s\n", dash(plain(e.Job.Name)), e.Job.State, tasks(e.Job.Tasks))
+		fmt.Fprintf(&b, "job    %s: %s, %s\n", plain(jobName(e.Job)), e.Job.State, tasks(e.Job.Tasks))
 	}
 	if r := e.Run; r != nil {
 		state := "running"
@@ -380,11 +263,14 @@ func explanationText(e control.Explanation) string {
 	fmt.Fprintf(&b, "runs   %s (%s)\nhome   %s\n", plain(e.Runs), e.Kind, plain(e.Home))
 	fmt.Fprintf(&b, "state  %s", e.State)
 	if t := e.Running; t != nil && t.RanSeconds > 0 {
-		fmt.Fprintf(&b, " on %s for %s", plain(t.Host), duration(t.RanSeconds))
+		fmt.Fprintf(&b, " on %s for %s", nodeCell(t.Host).text, duration(t.RanSeconds))
 	}
 	b.WriteByte('\n')
 	if t := e.Ended; t != nil && t.Host != "" {
-		fmt.Fprintf(&b, "ended  on %s, exit %d, after %s\n", plain(t.Host), *t.Exit, duration(t.RanSeconds))
+		fmt.Fprintf(&b, "ended  on %s, exit %d, after %s\n", nodeCell(t.Host).text, *t.Exit, duration(t.RanSeconds))
+	}
+	if t := e.Ended; t != nil && t.Tries > 1 {
+		fmt.Fprintf(&b, "tries  %d; the attempts below are numbered across all tasks of the job\n", t.Tries)
 	}
 	if e.Ended != nil && e.Ended.Reason != "" {
 		fmt.Fprintf(&b, "why    %s\n", plain(firstLine(e.Ended.Reason)))

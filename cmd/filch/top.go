@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -9,8 +8,11 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
+	tea "charm.land/bubbletea/v2"
+	"github.com/charmbracelet/x/ansi"
 	"github.com/spf13/cobra"
 
 	"github.com/filchsched/filch/node/control"
@@ -22,15 +24,20 @@ func newTopCmd() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "top",
 		Short: "Watch the jobs and nodes of the cluster",
-		Long: `Show what is under way in the cluster, anew every two seconds; q ends it. Where standard output is no terminal, print it
-once.
+		Long: `Show the cluster, anew every two seconds: the trouble of the last day, jobs, nodes, and the commands that use most
+memory. Where standard output is no terminal, print it once. NO_COLOR turns colours off.
 
-LEFT is how long a job takes if it goes on as until now. Of the nodes each letter is a core, and says how far its task is
-from where it was submitted:
-  o there   r same machine or rack   z same zone   f farther   * busy   . free   - cordoned   ? silent
+  arrows, Tab   choose a row, or the next table        s, r   sort that table by its next column; reverse it
+  Enter, Esc    a job's tasks, a task's output; back   /      find rows by a text
+  x, R          cancel the job; run its failed tasks   f, n   of tasks: the next state; the next thousand
+  c, d          cordon the node, or end that; drain it q      end
 
-The arrow keys choose a job or a node. x cancels the job, R runs again what failed of it, c cordons the node or ends that, d
-drains it: each shows the same as a command, and happens when you type y.`,
+x, R, c and d ask first, and show the command that does the same.
+
+LEFT is the least and the most that the job's pace so far suggests; "-" if that is too uneven. CPU and MEMORY are of the
+whole machine, DISK is what is free, SPEED is as in "filch nodes". In CORES each letter is a core, and says how far its
+task is from where it was submitted:
+  o there   r same machine or rack   z same zone   f farther   * busy   . free   - cordoned   ? silent`,
 		Args: noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
 			ctx := contextOf(c)
@@ -38,290 +45,211 @@ drains it: each shows the same as a command, and happens when you type y.`,
 			if err != nil {
 				return err
 			}
-			if isTerminal(os.Stdout) && isTerminal(os.Stdin) {
-				return watchTop(ctx, client, os.Stdout)
+			if !isTerminal(os.Stdout) || !isTerminal(os.Stdin) {
+				return printTop(ctx, client, standardPaper(false), c.OutOrStdout())
 			}
-			v, err := readTop(ctx, client)
-			if err != nil {
-				return err
-			}
-			screen := v.draw(wide, max(leastForBoth, len(v.rows())+len(v.members)+5), 0)
-			_, err = io.WriteString(c.OutOrStdout(), screen.String())
-			return err
+			client.Slow = nil // the screen shows the age of its figures
+			now := time.Now()
+			return onScreen(ctx, topModel{ctx: ctx, client: client, view: topView{began: now, now: now}}, os.Stdout, topFeeds(client)...)
 		},
 	}
 	local.register(c)
 	return c
 }
 
-// wide is how many columns there are without a terminal.
-const wide = 120
-
-// topView is what the cluster does at a moment.
+// topView is what is known of the cluster. Each part is read by itself, so that a frozen member holds up only what that member has to answer.
 type topView struct {
-	work     control.AllWork
-	members  []control.Member            // by name, without those that left
-	activity map[string]control.Activity // by node ID, of the first nodes
-	at       time.Time
+	members  reading[[]control.Member] // by name, without those that left
+	work     reading[control.AllWork]
+	activity reading[map[string]control.Activity] // by node ID, of at most mostActive nodes
+	failures reading[explainedFailures]
+
+	began, now time.Time
 }
 
-func readTop(ctx context.Context, c *control.Client) (v topView, err error) {
-	if v.work, err = c.AllWork(ctx); err == nil {
-		v.members, err = c.Members(ctx)
+// A reading is the last answer to a request that is repeated.
+type reading[T any] struct {
+	is  T
+	at  time.Time // zero: there was none
+	err error     // of a later request
+}
+
+// topNews stores an answer in a view.
+type topNews func(*topView)
+
+// feedOf returns a feed that sends the result of read to one part of a view.
+func feedOf[T any](part func(*topView) *reading[T], read func(context.Context) (T, error)) screenFeed {
+	return func(ctx context.Context) tea.Msg {
+		is, err := read(ctx)
+		at := time.Now()
+		return topNews(func(v *topView) {
+			r := part(v)
+			if r.err = err; err == nil {
+				r.is, r.at = is, at
+			}
+			v.now = at
+		})
 	}
-	v.at = time.Now()
-	if err != nil {
-		return v, err
+}
+
+// topFeeds returns a feed for each part of a view. None of them may be called concurrently with itself.
+func topFeeds(c *control.Client) []screenFeed {
+	var last explainedFailures
+	return []screenFeed{
+		feedOf(func(v *topView) *reading[[]control.Member] { return &v.members }, func(ctx context.Context) ([]control.Member, error) {
+			all, err := c.Members(ctx)
+			return slices.DeleteFunc(all, func(m control.Member) bool { return m.State == control.StateLeft }), err
+		}),
+		feedOf(func(v *topView) *reading[control.AllWork] { return &v.work }, c.AllWork),
+		feedOf(func(v *topView) *reading[map[string]control.Activity] { return &v.activity }, func(ctx context.Context) (map[string]control.Activity, error) {
+			return readActivities(ctx, c)
+		}),
+		feedOf(func(v *topView) *reading[explainedFailures] { return &v.failures }, func(ctx context.Context) (explainedFailures, error) {
+			all, err := readFailures(ctx, c, time.Time{})
+			if err == nil {
+				last = explainFailures(ctx, c, all, last.lastWords)
+			}
+			return last, err
+		}),
 	}
-	v.members = slices.DeleteFunc(v.members, func(m control.Member) bool { return m.State == control.StateLeft })
-	var ids []string
-	for _, m := range v.members {
-		if m.State == control.StateAlive && len(ids) < mostActive {
-			ids = append(ids, m.ID)
-		}
-	}
-	v.activity = make(map[string]control.Activity)
-	if all, err := c.Activities(ctx, ids...); err == nil { // a node of an earlier release does not know
-		for _, a := range all.Nodes {
-			v.activity[a.NodeID] = a
-		}
-	}
-	return v, nil
 }
 
 // mostActive is how many nodes are asked what they run.
 const mostActive = 32
 
-// A topRow is a job or a run.
-type topRow struct {
-	id                                           string // of the job or run
-	name, home, bar, done, running, failed, left string
-	job                                          *control.Job // nil: a run
-}
-
-func (v *topView) rows() (rows []topRow) {
-	for _, n := range v.work.Nodes {
-		for _, j := range n.Jobs {
-			r := rowOf(j, v.at)
-			r.id, r.name, r.home, r.job = j.ID, plain(cmp.Or(strings.TrimSpace(j.Name), shortJob(j.ID))), plain(n.Node), &j
-			rows = append(rows, r)
+// readActivities asks the nodes that use most memory what they run. Nodes without a busy core come last.
+func readActivities(ctx context.Context, c *control.Client) (map[string]control.Activity, error) {
+	members, err := c.Members(ctx)
+	if err != nil {
+		return nil, err
+	}
+	members = slices.DeleteFunc(members, func(m control.Member) bool { return m.State != control.StateAlive })
+	used := func(m *control.Member) int64 {
+		switch {
+		case busyCores(m) == 0:
+			return -1
+		case m.Gauges == nil:
+			return 0
 		}
-		for _, r := range n.Runs {
-			as := control.Job{Tasks: r.Tasks, Done: r.Done, Failed: r.Failed, Cancelled: r.Cancelled, Running: r.Running, LeftSeconds: r.LeftSeconds, Submitted: r.Started}
-			row := rowOf(as, v.at)
-			row.id, row.name, row.home = r.ID, plain(cmp.Or(r.Name, r.ID[:min(len(r.ID), shortRun)])), plain(n.Node)
-			rows = append(rows, row)
-		}
+		return m.Gauges.MemoryBytes
 	}
-	return rows
+	slices.SortStableFunc(members, func(a, b control.Member) int { return cmp.Compare(used(&b), used(&a)) })
+	var ids []string
+	for _, m := range members[:min(len(members), mostActive)] {
+		ids = append(ids, m.ID)
+	}
+	all, err := c.Activities(ctx, ids...)
+	byID := make(map[string]control.Activity)
+	for _, a := range all.Nodes {
+		byID[a.NodeID] = a
+	}
+	return byID, err
 }
 
-// barWidth is how long the bar of a job is that is done.
-const barWidth = 20
-
-func rowOf(j control.Job, now time.Time) topRow {
-	ended := j.Done + j.Failed + j.Cancelled
-	r := topRow{done: fmt.Sprintf("%d/%d", ended, j.Tasks), running: number(j.Running), failed: number(j.Failed), left: "-"}
-	filled := barWidth * ended / max(1, j.Tasks)
-	r.bar = strings.Repeat("#", filled) + strings.Repeat(".", barWidth-filled)
-	left := j.LeftSeconds
-	if left == nil { // of an earlier release
-		left = control.TimeLeft(now.Sub(j.Submitted), ended, j.Tasks)
+func busyCores(m *control.Member) int {
+	if m.FreeCores == nil || m.Cordoned || m.State != control.StateAlive {
+		return 0
 	}
-	switch {
-	case j.Paused != "":
-		r.left = "paused: " + plain(j.Paused)
-	case j.Waits != "":
-		r.left = "waits: " + plain(j.Waits)
-	case left != nil:
-		r.left = (time.Duration(*left) * time.Second).String()
-	}
-	return r
+	return m.Cores - min(*m.FreeCores, m.Cores)
 }
 
-// coreLetters are for tasks, by how far away their home is.
-var coreLetters = map[string]byte{"self": 'o', levelHost: 'r', levelRack: 'r', levelZone: 'z'}
+// mostPrinted is how many commands are listed where there is no screen.
+const mostPrinted = 10
 
-// mostLetters is how many cores have a letter each; those of larger nodes are counted.
-const mostLetters = 32
-
-// coresOfNode draws a letter for each core.
-func (v *topView) coresOfNode(m control.Member) string {
-	letters := make([]byte, 0, m.Cores)
-	add := func(letter byte, n int) {
-		letters = append(letters, bytes.Repeat([]byte{letter}, max(0, min(n, m.Cores-len(letters))))...)
+// printTop prints the cluster once.
+func printTop(ctx context.Context, c *control.Client, p paper, w io.Writer) error {
+	feeds := topFeeds(c)
+	news := make([]tea.Msg, len(feeds))
+	var all sync.WaitGroup
+	for i, feed := range feeds {
+		all.Go(func() { news[i] = feed(ctx) })
 	}
-	silent := m.State != control.StateAlive || m.FreeCores == nil || m.Load == nil
-	if a, told := v.activity[m.ID]; told && !silent {
-		for _, r := range a.Running {
-			letter := byte('f')
-			if r.Job >= 0 && r.Job < len(a.Jobs) && coreLetters[a.Jobs[r.Job].Level] != 0 {
-				letter = coreLetters[a.Jobs[r.Job].Level]
-			}
-			for _, cores := range r.Cores {
-				if r.FrozenFor == "" { // else another task has them
-					add(letter, cores[1])
-				}
+	all.Wait()
+	var v topView
+	for _, one := range news {
+		one.(topNews)(&v)
+	}
+	if err := cmp.Or(v.members.err, v.work.err); err != nil {
+		return err
+	}
+	text := v.counts() + "\n"
+	if !p.colour {
+		text = ansi.Strip(text)
+	}
+	for _, one := range v.panelsOf(&topPlace{}, p.width) {
+		var rows [][]cell
+		for _, r := range one.rows {
+			if one.name() != commandColumns[0].head || len(rows) < mostPrinted {
+				rows = append(rows, r.cells)
 			}
 		}
-		slices.Sort(letters)
-	} else if !silent && !m.Cordoned {
-		add('*', m.Cores-*m.FreeCores)
+		if len(rows) > 0 {
+			text += p.table(one.columns, rows) + "\n"
+		}
 	}
-	switch {
-	case silent:
-		add('?', m.Cores)
-	case m.Cordoned:
-		add('-', m.Cores)
-	}
-	add('.', m.Cores)
-	if m.Cores <= mostLetters {
-		return string(letters)
-	}
-	var parts []string
-	for len(letters) > 0 {
-		n := bytes.LastIndexByte(letters, letters[0]) + 1
-		parts, letters = append(parts, fmt.Sprintf("%d%c", n, letters[0])), letters[n:]
-	}
-	return strings.Join(parts, " ")
+	_, err := io.WriteString(w, strings.TrimSuffix(text, "\n"))
+	return err
 }
 
-// runsNow names the jobs that a node works at, with how many tasks of each run.
-func (v *topView) runsNow(m control.Member) string {
-	a := v.activity[m.ID]
-	tasks, frozen := make([]int, len(a.Jobs)), make([]int, len(a.Jobs))
-	for _, r := range a.Running {
-		if r.Job >= 0 && r.Job < len(tasks) && r.FrozenFor == "" {
-			tasks[r.Job]++
-		} else if r.Job >= 0 && r.Job < len(tasks) {
-			frozen[r.Job]++
+// Ages from which the screen says how old its figures are. The asked node answers for the members at once; for jobs it may wait five seconds for another member.
+const (
+	oldMembers = 4 * time.Second
+	oldWork    = 10 * time.Second
+)
+
+// headline returns the first line, and one more if the figures are old.
+func (v *topView) headline() []string {
+	alarm := func(text string, err error) string {
+		if err != nil {
+			text += ": " + plain(err.Error())
 		}
+		return (red + ";" + inverted).on(text)
 	}
-	var parts []string
-	for i, j := range a.Jobs {
-		if tasks[i] > 0 {
-			parts = append(parts, fmt.Sprintf("%s %d", plain(cmp.Or(j.Name, j.Runs)), tasks[i]))
-		}
-		if frozen[i] > 0 {
-			parts = append(parts, fmt.Sprintf("%s %d frozen", plain(cmp.Or(j.Name, j.Runs)), frozen[i]))
-		}
+	age := func(at time.Time) string { return roughly(v.now.Sub(cmp.Or(at, v.began)).Seconds()) }
+	switch members, work := &v.members, &v.work; {
+	case members.at.IsZero() && (members.err != nil || v.now.Sub(v.began) >= oldMembers):
+		return []string{alarm("NO ANSWER for "+age(members.at), members.err)}
+	case members.at.IsZero():
+		return []string{"asking …"}
+	case members.err != nil || v.now.Sub(members.at) >= oldMembers:
+		return []string{faint.on(ansi.Strip(v.counts())), alarm("NO ANSWER from the node; all this is "+age(members.at)+" old", members.err)}
+	case work.err != nil || v.now.Sub(cmp.Or(work.at, v.began)) >= oldWork:
+		return []string{v.counts(), alarm("NO ANSWER about jobs for "+age(work.at), work.err)}
 	}
-	return dash(strings.Join(parts, ", "))
+	return []string{v.counts()}
 }
 
-// A topScreen is a drawing of a view.
-type topScreen struct {
-	lines  []string
-	marked int              // the line of the chosen row; 0: none is chosen
-	rows   []topRow         // all that there are, also those without a line
-	nodes  []control.Member // and these
-}
-
-// leastForBoth is how many lines a screen has at least that shows jobs and nodes. On a smaller one it is what a row is chosen of, or the jobs.
-const leastForBoth = 8
-
-// draw fills a screen: half of it with jobs, if there are so many, and the rest with nodes. A narrow one loses columns from the right. chosen counts jobs and then
-// nodes, from 1 on, and has its line; 0: no row is chosen.
-func (v *topView) draw(width, height, chosen int) (screen topScreen) {
-	screen.rows, screen.nodes = v.rows(), v.members
-	var jobs, nodes [][]string
-	heading := "JOB HOME ENDED RUN FAILED PROGRESS LEFT"
-	if width < 60 {
-		heading = "JOB ENDED FAILED LEFT"
-	}
-	for _, r := range screen.rows {
-		line := []string{r.name, r.home, r.done, r.running, r.failed, r.bar, r.left}
-		if width < 60 {
-			line = []string{r.name, r.done, r.failed, r.left}
-		}
-		jobs = append(jobs, line)
-	}
-	for _, m := range v.members {
-		nodes = append(nodes, []string{dash(plain(m.Name)), v.coresOfNode(m), strings.TrimSuffix(loadOf(m), " surplus"), v.runsNow(m)})
-	}
-	screen.lines = []string{v.summary()}
-	add := func(heading string, rows [][]string, most, chosen int) {
-		table, marked := shown(heading, rows, most, chosen)
-		if marked > 0 {
-			screen.marked = len(screen.lines) + marked
-		}
-		screen.lines = append(screen.lines, table...)
-	}
-	const forNodes = "NODE CORES QUEUED NOW"
-	switch room := height - 2; { // below the summary and a heading
-	case height >= leastForBoth:
-		room -= 2 // a blank line and a heading
-		most := min(len(jobs), max(room/2, room-len(nodes)))
-		add(heading, jobs, most, chosen)
-		screen.lines = append(screen.lines, "")
-		add(forNodes, nodes, room-most, chosen-len(jobs))
-	case len(jobs) == 0 || chosen > len(jobs):
-		add(forNodes, nodes, room, chosen-len(jobs))
-	default:
-		add(heading, jobs, room, chosen)
-	}
-	for i, line := range screen.lines {
-		screen.lines[i] = cut(line, width)
-	}
-	return screen
-}
-
-// summary is the first line.
-func (v *topView) summary() string {
-	cores, busy, failed, open := 0, 0, 0, 0
-	for _, m := range v.members {
-		if m.State != control.StateFailed {
-			cores += m.Cores
-		}
-		if m.FreeCores != nil && !m.Cordoned && m.State == control.StateAlive {
-			busy += m.Cores - min(*m.FreeCores, m.Cores)
+// counts sums up nodes, cores and tasks. The cores of lost nodes are among all cores.
+func (v *topView) counts() string {
+	var alive, cores, busy, open, failed int
+	for i := range v.members.is {
+		m := &v.members.is[i]
+		if cores, busy = cores+m.Cores, busy+busyCores(m); m.State == control.StateAlive {
+			alive++
 		}
 	}
-	for _, n := range v.work.Nodes {
-		for _, j := range n.Jobs {
-			failed, open = failed+j.Failed, open+j.Tasks-j.Done-j.Failed-j.Cancelled
+	failedOf := make(map[string]int) // by job
+	for _, f := range v.failures.is.Jobs {
+		failedOf[f.ID] = f.Failed
+	}
+	for _, l := range v.failures.is.Lost {
+		for _, j := range l.Jobs {
+			failedOf[j.ID] = max(failedOf[j.ID], j.Failed)
 		}
-		for _, r := range n.Runs {
-			failed, open = failed+r.Failed, open+r.Tasks-r.Done-r.Failed-r.Cancelled
-		}
 	}
-	text := fmt.Sprintf("%d of %d cores busy, %d tasks open, %d failed", busy, cores, open, failed)
-	if missing := len(v.work.Silent) + v.work.Unasked; missing > 0 {
-		text += fmt.Sprintf("; %d with work did not tell", missing)
+	for _, j := range v.jobs() {
+		open, failedOf[j.ID] = open+openTasks(&j.Job), max(failedOf[j.ID], j.Failed)
 	}
-	return text
-}
-
-// ids are those of the rows that a key can be for, from the top.
-func (s *topScreen) ids() (all []string) {
-	for i := range s.rows {
-		all = append(all, s.rows[i].id)
+	for _, n := range failedOf {
+		failed += n
 	}
-	for i := range s.nodes {
-		all = append(all, s.nodes[i].ID)
+	nodes := green
+	if alive < len(v.members.is) {
+		nodes = red
 	}
-	return all
-}
-
-// String returns the lines.
-func (s *topScreen) String() string { return strings.Join(s.lines, "\n") + "\n" }
-
-// shown draws the heading and as many rows of a table as there is room for, the chosen one among them; the last line says how many are missing. marked is the
-// line of the chosen row, counted from 0; 0: it is not in this table.
-func shown(heading string, rows [][]string, most, chosen int) (lines []string, marked int) {
-	first, left := 0, 0
-	if len(rows) > most {
-		most = max(0, most-1)
-		left = len(rows) - most
-		first = max(0, min(chosen, len(rows))-most)
-		rows = rows[first : first+most]
+	text := fmt.Sprintf("%s, %d of %d cores busy, ", nodes.on(fmt.Sprintf("%d of %d nodes up", alive, len(v.members.is))), busy, cores)
+	if v.work.at.IsZero() {
+		return text + "asking for jobs …"
 	}
-	if at := chosen - first; at > 0 && at <= len(rows) {
-		marked = at
-	}
-	lines = strings.Split(strings.TrimSuffix(table(heading, rows), "\n"), "\n")
-	if left > 0 {
-		lines = append(lines, fmt.Sprintf("%d more", left))
-	}
-	return lines, marked
+	return text + fmt.Sprintf("%s open, %s failed in 24h", tasks(open), failedCell(failed).text)
 }

@@ -1,8 +1,10 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -16,57 +18,97 @@ import (
 // busyCluster is more than small screens hold.
 func busyCluster() topView {
 	began := time.Unix(1_000_000, 0)
-	v := topView{at: began.Add(10 * time.Minute)}
+	v := topView{now: began.Add(10 * time.Minute)}
+	v.members.at, v.work.at = v.now, v.now
 	for i := range 12 {
-		free := i % 5
-		m := control.Member{Name: fmt.Sprintf("web%d", i), State: control.StateAlive, Cores: 4, FreeCores: &free, Load: &control.Load{QueuedCoreSeconds: float64(i), Surplus: i == 2}}
+		m := control.Member{Name: fmt.Sprintf("web%d", i), State: control.StateAlive, Cores: 4, FreeCores: new(i % 5), Load: &control.Load{QueuedCoreSeconds: float64(i), Surplus: i == 2}}
+		m.Gauges = &control.Gauges{CPUPercent: new(i * 9), MemoryBytes: int64(1+i*7%12) << 30, MemoryFreeBytes: 4 << 30, DiskFreeBytes: int64(90+i) << 30, DiskSizeBytes: 1 << 40, Speed: new(1.0)}
 		switch i {
+		case 0:
+			m.Gauges.Devices = []control.HeldDevice{{Name: "gpu=0", Held: true, Job: "sky", For: "lab"}, {Name: "gpu=1"}, {Name: "gpu=2", Held: true, Job: "sky", For: "lab"}}
 		case 1:
 			m.Cordoned = true
 		case 3:
-			m.State = control.StateSuspect
+			m.State = control.StateFailed
 		case 4:
-			m.FreeCores, m.Load = nil, nil
+			m.FreeCores, m.Load, m.Gauges = nil, nil, nil
 		case 5:
 			m.Cores, *m.FreeCores = 200, 150
+		case 6:
+			m.Gauges.Speed, m.Gauges.Slow = new(0.4), true
+		case 7:
+			m.Gauges.DiskFreeBytes, m.Gauges.DiskFilling, m.Gauges.DiskFullSeconds = 200<<30, true, new(7200.0)
 		}
 		m.ID = m.Name
-		v.members = append(v.members, m)
+		v.members.is = append(v.members.is, m)
 	}
-	v.activity = map[string]control.Activity{"web0": {
-		Jobs:    []control.ActiveJob{{Name: "sky-stack", Level: "self"}, {Runs: "thumb", Level: "zone"}, {Name: "far", Level: "remote"}},
-		Running: []control.ActiveTask{{Job: 1, Cores: [][2]int{{0, 1}}}, {Job: 0, Cores: [][2]int{{1, 1}}}, {Job: 0, Cores: [][2]int{{2, 1}}}, {Job: 2, Cores: [][2]int{{2, 1}}, FrozenFor: "lab"}},
+	v.activity.is = map[string]control.Activity{"web0": {
+		Node: "web0",
+		Jobs: []control.ActiveJob{{ID: "x/1.4", Name: "sky-stack", Level: "self"}, {ID: "x/1.8", Runs: "thumb", Level: "zone"}, {ID: "x/1.9", Name: "far", Level: "remote"}},
+		Running: []control.ActiveTask{
+			{Job: 1, Runs: "thumb a.png", Cores: [][2]int{{0, 1}}, MemoryBytes: 9 << 20}, {Job: 0, Task: 7, Runs: "stack 7", Cores: [][2]int{{1, 1}}, MemoryBytes: 3 << 30, Devices: []string{"gpu=0"}},
+			{Job: 0, Task: 8, Runs: "stack 8", Cores: [][2]int{{2, 1}}}, {Job: 2, Runs: "far", Cores: [][2]int{{2, 1}}, FrozenFor: "lab"},
+		},
 	}}
-	v.work.Nodes = []control.Work{
+	v.work.is.Nodes = []control.Work{
 		{Node: "web0", Jobs: []control.Job{
-			{ID: "x/1.4", Name: "sky-\x1b[2Jstack", Tasks: 4800, Done: 3124, Failed: 3, Submitted: began},
-			{ID: "x/1.3", Tasks: 16, Submitted: began, Paused: "its node ended three times"},
-			{ID: "x/1.2", Name: "天の川 nothing", Tasks: 1, Submitted: began},
+			{ID: "x/1.4", Name: "sky-\x1b[2Jstack", State: control.JobRunning, Tasks: 4800, Done: 3124, Failed: 3, LeftRange: &[2]float64{240, 420}, User: "ann", Tenant: "lab"},
+			{ID: "x/1.3", Runs: "gzip", State: control.JobPaused, Tasks: 16, Paused: "its node ended three times"},
+			{ID: "x/1.2", Name: longNames[1], State: control.JobRunning, Tasks: 1},
 		}},
-		{Node: "laptop", Runs: []control.Run{{ID: "run-0123456789abcdef", Runs: "convert {} {.}.jpg", Started: began, Tasks: 40, Done: 10, Running: 2}}},
+		{Node: "laptop", Runs: []control.Run{{ID: "run-0123456789abcdef", Name: "run", Runs: "convert {} {.}.jpg", Tasks: 40, Done: 10, Running: 2}}},
 	}
-	v.work.Silent = []control.Silent{{Node: "pi", Why: "no answer"}}
+	v.failures.is = explainedFailures{control.Failures{
+		Jobs: []control.FailedJob{{
+			Job: control.Job{ID: "web0/1.1", Name: "nightly", State: control.JobFailed, Tasks: 20, Failed: 2, Ended: &began}, Home: "web0", Last: began, Outputs: true,
+			First: []control.Task{{ID: "web0/1.1/5", Index: 5, Exit: new(3), Host: "web2"}},
+		}},
+		Lost: []control.LostNode{{Node: "web3", NodeID: "web3", At: began, Jobs: []control.Job{{ID: "web3/2.1", Name: "orphan", State: control.JobRunning, Tasks: 90, Done: 30}}}},
+	}, map[string]string{"web0/1.1/5": "no such table"}}
 	return v
+}
+
+// A topUser presses keys, and waits for what they ask of the node.
+type topUser struct {
+	*testing.T
+	m topModel
+}
+
+func watching(t *testing.T, width, height int) *topUser {
+	return &topUser{t, topModel{ctx: t.Context(), view: busyCluster(), width: width, height: height}}
+}
+
+func (u *topUser) gets(msg tea.Msg) {
+	next, _ := u.m.Update(msg)
+	u.m = next.(topModel)
+}
+
+func (u *topUser) presses(keys string) {
+	for _, key := range strings.Fields(keys) {
+		if asks := u.m.press(key); asks != nil {
+			u.gets(asks())
+		}
+	}
+}
+
+func (u *topUser) screen() string { return ansi.Strip(u.m.View().Content) + "\n" }
+
+// sees wants texts on the screen, in this order.
+func (u *topUser) sees(texts ...string) {
+	u.Helper()
+	rest, found := u.screen(), false
+	for _, text := range texts {
+		if _, rest, found = strings.Cut(rest, text); !found {
+			u.Fatalf("no %q, of %q, in\n%s", text, texts, u.screen())
+		}
+	}
 }
 
 // TestTopFitsAnyScreen: each size has its drawing in testdata; with -update they are written anew.
 func TestTopFitsAnyScreen(t *testing.T) {
 	for _, size := range [][2]int{{20, 4}, {40, 10}, {80, 24}, {200, 50}} {
-		v := busyCluster()
-		screen := v.draw(size[0], size[1], 0)
-		got := screen.String()
-		lines := strings.Split(strings.TrimSuffix(got, "\n"), "\n")
-		for _, line := range lines {
-			if n := ansi.StringWidth(line); n > size[0] || strings.Contains(line, "\x1b") {
-				t.Errorf("%v: %q has %d letters", size, line, n)
-			}
-		}
-		if len(lines) > size[1] {
-			t.Errorf("%v: %d lines", size, len(lines))
-		}
-		path := fmt.Sprintf("testdata/top/%dx%d.txt", size[0], size[1])
+		got, path := watching(t, size[0], size[1]).screen(), fmt.Sprintf("testdata/top/%dx%d.txt", size[0], size[1])
 		if *update {
-			os.MkdirAll("testdata/top", 0o755)
 			os.WriteFile(path, []byte(got), 0o644)
 		}
 		if want, err := os.ReadFile(path); string(want) != got {
@@ -75,74 +117,93 @@ func TestTopFitsAnyScreen(t *testing.T) {
 	}
 }
 
-// TestTopActsAfterAY: a key shows the command, any other key than y drops it, and y asks the node.
+// TestTopShowsTheChosenRow on a screen that has no room for all, and draws nothing beyond the screen.
+func TestTopShowsTheChosenRow(t *testing.T) {
+	for _, size := range [][2]int{{1, 1}, {30, 5}, {60, 10}, {80, 24}} {
+		u := watching(t, size[0], size[1])
+		for range 30 {
+			u.presses("down")
+			lines := u.m.lines()
+			chosen := slices.ContainsFunc(lines, func(l string) bool { return strings.HasPrefix(l, "> ") })
+			if len(lines) != size[1] || size[1] > 1 && !chosen || slices.ContainsFunc(lines, func(l string) bool { return ansi.StringWidth(l) > size[0] }) {
+				t.Fatalf("%v, row %q:\n%s", size, u.m.place.chosen, u.screen())
+			}
+		}
+	}
+}
+
+// TestTopActsAfterAY: a key asks with the job's name and count, also beside a long name, and any other key than y drops the question.
 func TestTopActsAfterAY(t *testing.T) {
-	m := topModel{ctx: t.Context(), client: control.NewClient(t.TempDir() + "/none"), view: busyCluster(), width: 120, height: 40}
-	press := func(keys ...string) (does bool) {
-		for _, key := range keys {
-			next, do := m.press(key)
-			m, does = next.(topModel), do != nil
-		}
-		return does
-	}
-	for _, c := range []struct {
-		keys []string
-		line string
-	}{
-		{[]string{"down", "x"}, "= filch cancel web0/1.4    y does it"},
-		{[]string{"n"}, "not done"},
-		{[]string{"R"}, "= filch retry --state failed web0/1.4    y does it"},
-		{[]string{"esc", "down", "R"}, "x cancel"},  // nothing failed of that one
-		{[]string{"down", "down", "x"}, "x cancel"}, // a run
-		{[]string{"down", "d"}, "= filch drain web0    y does it"},
-		{[]string{"q", "down", "c"}, "= filch uncordon web1    y does it"},
-	} {
-		if press(c.keys...) || !strings.HasPrefix(m.lastLine(), c.line) {
-			t.Errorf("%v: %q, not %q", c.keys, m.lastLine(), c.line)
-		}
-	}
-	if text := m.View().Content; !strings.Contains(text, "\x1b[7mweb1 ") || !strings.Contains(text, "\x1b[0m <\n") {
-		t.Errorf("the chosen row is not marked: %s", text)
-	}
-	if !press("y") {
+	u := watching(t, 80, 24)
+	u.presses("tab tab x")
+	u.sees("Cancel job sky-?[2Jstack with 1673 of 4800 tasks open?\n= filch cancel web0/1.4   y does it")
+	u.presses("n")
+	u.sees("not done")
+	u.presses("R")
+	u.sees("3 tasks that failed?\n= filch retry --state failed web0/1.4 ")
+	u.presses("enter down down x")
+	u.sees("Cancel job a天の川", "s-17 with 1 of 1 task open?\n")
+	u.presses("x down x")
+	u.sees("ends with Ctrl-C in its own terminal")
+	u.presses("tab d")
+	u.sees("= filch drain web0 ")
+	u.presses("q down c")
+	u.sees("= filch uncordon web1 ")
+	if u.m.press("y") == nil {
 		t.Error("y does nothing")
 	}
 }
 
 // TestTopKeepsWhatIsChosen when jobs come and go: a key is for what the user looks at.
 func TestTopKeepsWhatIsChosen(t *testing.T) {
-	var m tea.Model = topModel{view: busyCluster(), width: 120, height: 40}
-	see := func(change func(v *topView), want string) {
-		t.Helper()
-		v := busyCluster()
-		change(&v)
-		m, _ = m.Update(v)
-		next, _ := m.(topModel).press("x")
-		asked := next.(topModel)
-		if line := asked.lastLine(); !strings.HasPrefix(line, want) {
-			t.Errorf("x is for %q, not %q", line, want)
-		}
+	u := watching(t, 120, 40)
+	u.presses("tab tab")
+	u.gets(topNews(func(v *topView) {
+		v.work.is.Nodes[0].Jobs = slices.Insert(v.work.is.Nodes[0].Jobs, 0, control.Job{ID: "x/1.5", Tasks: 1})
+	}))
+	u.presses("x")
+	u.sees("= filch cancel web0/1.4 ")
+	u.gets(topNews(func(v *topView) { v.work.is.Nodes[0].Jobs = v.work.is.Nodes[0].Jobs[:1] }))
+	u.sees("= filch cancel web0/1.4 ")
+	if u.presses("n x"); u.m.asks != nil {
+		t.Errorf("x is for another job:\n%s", u.screen())
 	}
-	m, _ = m.(topModel).press("down")
-	jobs := func(v *topView) *[]control.Job { return &v.work.Nodes[0].Jobs }
-	see(func(v *topView) { *jobs(v) = append([]control.Job{{ID: "x/1.5", Tasks: 1}}, *jobs(v)...) }, "= filch cancel web0/1.4 ")
-	see(func(*topView) {}, "= filch cancel web0/1.4 ")
-	m, _ = m.Update(tea.WindowSizeMsg{Width: 30, Height: 12})
-	see(func(*topView) {}, "= filch cancel web0/1.4 ")
-	see(func(v *topView) { *jobs(v) = (*jobs(v))[1:] }, "arrows choose")
 }
 
-// TestTopShowsTheChosenRow on a screen that has no room for all.
-func TestTopShowsTheChosenRow(t *testing.T) {
-	for _, height := range []int{4, 10, 24} {
-		v := busyCluster()
-		all := v.draw(80, 100, 0)
-		for chosen, id := range append([]string{""}, all.ids()...) {
-			screen := v.draw(80, height, chosen)
-			line := screen.lines[screen.marked]
-			if name := shortJob(id); chosen > len(all.rows) && !strings.HasPrefix(line, name) || chosen > 0 && screen.marked == 0 || len(screen.lines) > height {
-				t.Errorf("%d lines, row %d (%s): marked is %q in\n%s", height, chosen, id, line, screen.String())
-			}
-		}
+func TestTopSortsAndFinds(t *testing.T) {
+	u := watching(t, 120, 50)
+	u.presses("tab tab tab s s s")
+	u.sees("CPU↓", "\n  web11 ", "\n  web10 ", "\n> web0 ", "\n  web4 ")
+	u.presses("s r")
+	u.sees("MEMORY↑", "\n  web4 ", "\n> web0 ", "\n  web7 ", "\n  web5 ")
+	u.presses("/ W e b 1 1 enter")
+	if u.sees("\n  web11 "); strings.Contains(u.screen(), "web10") {
+		t.Errorf("a row without the text is shown:\n%s", u.screen())
+	}
+	u.presses("esc enter")
+	u.sees("web0: the commands that run now", "stack 7", "3.0G", "gpu=0", "thumb a.png")
+}
+
+// TestTopSaysHowOldItsFiguresAre within five seconds, also if the node is frozen and no request fails.
+func TestTopSaysHowOldItsFiguresAre(t *testing.T) {
+	u := watching(t, 80, 24)
+	read := u.m.view.now
+	if u.gets(topTick(read.Add(3 * time.Second))); strings.Contains(u.screen(), "NO ANSWER") {
+		t.Errorf("fresh figures count as old:\n%s", u.screen())
+	}
+	u.gets(topTick(read.Add(4 * time.Second)))
+	u.sees("cores busy", "\nNO ANSWER from the node; all this is 4s old\n")
+	u.gets(topTick(read.Add(75 * time.Second)))
+	u.gets(topNews(func(v *topView) { v.members.err = errors.New("gone") }))
+	u.sees("all this is 1m15s old: gone\n")
+	u.gets(topNews(func(v *topView) { v.members.at, v.members.err = v.now, nil }))
+	u.sees("NO ANSWER about jobs for 1m15s")
+}
+
+// TestOutputStaysText: what a command has printed cannot steer the terminal.
+func TestOutputStaysText(t *testing.T) {
+	got := wrapped("\x1b[31mred\x1b[0m\x1b]0;title\a\tx\r\n10%\r99%\n\u202ea\xff\x00\n天の川天の川", 9)
+	if want := []string{"red    x", "99%", "?a??", "天の川天", "の川"}; !slices.Equal(got, want) {
+		t.Errorf("%q, want %q", got, want)
 	}
 }

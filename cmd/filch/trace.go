@@ -5,9 +5,12 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -20,52 +23,112 @@ func newTraceCmd() *cobra.Command {
 	var (
 		local  localNode
 		newest int
+		nodes  []string
+		when   period
 	)
 	c := &cobra.Command{
-		Use:   "trace [flags] job",
+		Use:   "trace [flags] [job]",
 		Short: "Write which task ran when and where, for a trace viewer",
 		Long: `Write a job's tasks in the Trace Event Format, which chrome://tracing and https://ui.perfetto.dev show: a process for
 each node, and in it as many lanes as tasks ran at the same time. Zero is when the job was submitted.
 
 Of a task that was started several times it is the attempt that counted. Tasks that wait are left out; one that runs ends
 where the trace was written. An end is when the job's node heard of it: for commands on other nodes up to some
-milliseconds late.`,
+milliseconds late.
+
+With --node or a time, write what nodes remember of the last day, as "filch history" does: each attempt of all jobs, or
+of JOB. Many short tasks are one bar. Zero is the first start.`,
 		Example: `  filch trace 3.7 > trace.json
-  filch trace --newest 0 3.7 | gzip > trace.json.gz`,
-		Args:              arguments(1, 1, "which job"),
+  filch trace --newest 0 3.7 | gzip > trace.json.gz
+  filch trace --node web3 --at 1h > trace.json`,
+		Args:              arguments(0, 1, "which job"),
 		ValidArgsFunction: local.completeJobs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			if newest < 0 {
+			ofNodes := len(nodes) > 0 || when != period{}
+			switch {
+			case newest < 0:
 				return fmt.Errorf("--newest %d: give how many tasks, or 0 for all", newest)
+			case ofNodes && c.Flags().Changed("newest"):
+				return errors.New("--newest is for the trace of a job: leave it out, and give a shorter time")
+			case !ofNodes && len(args) == 0:
+				return errors.New("trace: say which job, or give --node or a time: see filch help trace")
 			}
-			ctx := contextOf(c)
-			client, err := local.find(ctx)
+			client, err := local.find(contextOf(c))
 			if err != nil {
 				return err
 			}
-			one, err := pickOne(ctx, client, args[0])
-			if err != nil {
-				return err
+			if ofNodes {
+				return traceNodes(c, client, nodes, strings.Join(args, ""), &when)
 			}
-			job, spans, err := readSpans(ctx, client, one.id, newest)
-			if err != nil {
-				return err
-			}
-			if ran := job.Done + job.Failed; newest > 0 && ran > newest {
-				fmt.Fprintf(c.ErrOrStderr(), "filch: trace: these are the newest %d tasks; --newest 0 writes all\n", len(spans))
-			}
-			return writeTrace(c.OutOrStdout(), job, spans)
+			return traceJob(c, client, args[0], newest)
 		},
 	}
 	local.register(c)
+	when.register(c)
 	c.Flags().IntVar(&newest, "newest", 100_000, "write at most the `N` tasks that ended last; 0: all")
+	c.Flags().StringArrayVar(&nodes, "node", nil, "write what `NODE` ran, by name or ID; may be repeated")
+	completeFlag(c, "node", local.completeNodes(0))
 	return c
+}
+
+func traceJob(c *cobra.Command, client *control.Client, word string, newest int) error {
+	one, err := pickOne(contextOf(c), client, word)
+	if err != nil {
+		return err
+	}
+	job, spans, err := readSpans(contextOf(c), client, one.id, newest)
+	if err != nil {
+		return err
+	}
+	if ran := job.Done + job.Failed; newest > 0 && ran > newest {
+		fmt.Fprintf(c.ErrOrStderr(), "filch: trace: these are the newest %d tasks; --newest 0 writes all\n", len(spans))
+	}
+	return writeTrace(c.OutOrStdout(), map[string]any{"job": job.ID, "name": job.Name, "submitted": job.Submitted}, spans)
+}
+
+func traceNodes(c *cobra.Command, client *control.Client, nodes []string, job string, when *period) error {
+	all, err := readHistory(contextOf(c), client, nodes, job, when)
+	if err != nil {
+		return err
+	}
+	zero, spans := spansOfNodes(all)
+	gaps := historyGaps(all, when)
+	if len(spans) == 0 {
+		gaps += "no task ran in that time\n"
+	}
+	for line := range strings.Lines(gaps) {
+		fmt.Fprint(c.ErrOrStderr(), "filch: trace: ", line)
+	}
+	return writeTrace(c.OutOrStdout(), map[string]any{"zero": zero}, spans)
+}
+
+// spansOfNodes returns what nodes ran, with the first start.
+func spansOfNodes(all control.Histories) (zero time.Time, spans []span) {
+	for _, h := range all.Nodes {
+		if len(h.Spans) > 0 && (zero.IsZero() || h.Spans[0].Start.Before(zero)) {
+			zero = h.Spans[0].Start
+		}
+	}
+	for _, h := range all.Nodes {
+		for _, ran := range h.Spans {
+			j := jobOfSpan(&h, &ran)
+			s := span{start: ran.Start.Sub(zero), task: control.Task{Index: int(ran.Task), Runs: nameOrProgram(j.Name, j.Runs), State: ran.State, Host: h.Node}}
+			s.end = s.start + time.Duration(ran.Seconds*float64(time.Second))
+			s.args = map[string]any{"job": j.ID, "tasks": ran.Tasks, "core_seconds": ran.CoreSeconds, "user": j.User, "tenant": j.Tenant}
+			if ran.State == control.TaskFailed {
+				s.task.Exit = &ran.Exit
+			}
+			spans = append(spans, s)
+		}
+	}
+	return zero, spans
 }
 
 // A span is the time that a task ran.
 type span struct {
-	start, end time.Duration // since the job was submitted
+	start, end time.Duration // since the zero of the trace
 	task       control.Task
+	args       map[string]any // for the viewer, beside what the task has
 	lane       int
 }
 
@@ -104,7 +167,10 @@ func spanOf(t control.Task, submitted, now time.Time) (s span, ran bool) {
 	case t.State != control.TaskRunning:
 		return s, false
 	}
-	s = span{end: now.Sub(submitted), task: t}
+	s = span{end: now.Sub(submitted), task: t, args: map[string]any{"attempt": t.Attempt}}
+	if t.Tries > 0 { // Attempt is counted across the job
+		s.args["attempt"] = t.Tries
+	}
 	s.start = s.end - time.Duration(t.RanSeconds*float64(time.Second))
 	return s, true
 }
@@ -146,11 +212,11 @@ type traceEvent struct {
 	Args  map[string]any `json:"args,omitempty"`
 }
 
-// writeTrace writes one event per line.
-func writeTrace(w io.Writer, job control.Job, spans []span) error {
+// writeTrace writes one event per line, and what the trace is of.
+func writeTrace(w io.Writer, of map[string]any, spans []span) error {
 	hosts := layOut(spans)
 	out := bufio.NewWriterSize(w, 64<<10)
-	about, err := json.Marshal(map[string]any{"job": job.ID, "name": job.Name, "submitted": job.Submitted})
+	about, err := json.Marshal(of)
 	if err != nil {
 		return err
 	}
@@ -187,7 +253,8 @@ func writeTrace(w io.Writer, job control.Job, spans []span) error {
 func (s span) event(node int) traceEvent {
 	took := microseconds(s.end - s.start)
 	e := traceEvent{Name: clipped(s.task.Runs), Kind: "X", Start: microseconds(s.start), Took: &took, Node: node, Lane: s.lane + 1}
-	e.Args = map[string]any{"task": s.task.Index, "state": s.task.State, "attempt": s.task.Attempt}
+	e.Args = map[string]any{"task": s.task.Index, "state": s.task.State}
+	maps.Copy(e.Args, s.args)
 	if s.task.Exit != nil {
 		e.Args["exit"] = *s.task.Exit
 	}

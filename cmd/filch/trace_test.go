@@ -40,7 +40,7 @@ func TestTraceShowsEachCoreOnce(t *testing.T) {
 		}
 	}
 	var out bytes.Buffer
-	if err := writeTrace(&out, control.Job{ID: "x/1.1"}, spans); err != nil {
+	if err := writeTrace(&out, map[string]any{"job": "x/1.1"}, spans); err != nil {
 		t.Fatal(err)
 	}
 	checkTraceFormat(t, out.Bytes())

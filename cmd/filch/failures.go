@@ -1,0 +1,163 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/filchsched/filch/node/control"
+)
+
+// This file reads and draws the failures of the last day, for "filch jobs --all --state failed" and "filch top".
+
+// readFailures returns the failures since a time; the zero time stands for the last day.
+func readFailures(ctx context.Context, c *control.Client, since time.Time) (control.Failures, error) {
+	all, err := c.Failures(ctx, since)
+	return all, needsUpgrade(err, "remember failures")
+}
+
+// needsUpgrade explains the refusal of a node that lacks a route, and returns other errors as they are.
+func needsUpgrade(err error, lacks string) error {
+	if refusal := new(control.Error); errors.As(err, &refusal) && refusal.Reason == control.ReasonNotFound && strings.Contains(refusal.Message, "/"+control.Version+"/") {
+		return fmt.Errorf("the node is of an earlier release, which does not %s: upgrade it, or ask on another machine", lacks)
+	}
+	return err
+}
+
+// explainedFailures are failures with the last line that the first failed task of each job has printed.
+type explainedFailures struct {
+	control.Failures
+	lastWords map[string]string // by the task's ID; "": it printed nothing, or its output is refused
+}
+
+// Limits of explainFailures: each output has up to 128 KiB, and a frozen home holds no list up.
+const (
+	mostExplained   = 20
+	explainPatience = time.Second
+)
+
+// explainFailures asks the homes of the latest failures for outputs, but for those that known has.
+func explainFailures(ctx context.Context, c *control.Client, all control.Failures, known map[string]string) explainedFailures {
+	ctx, cancel := context.WithTimeout(ctx, explainPatience)
+	defer cancel()
+	jobs := slices.DeleteFunc(slices.Clone(all.Jobs), func(f control.FailedJob) bool { return !f.Outputs || len(f.First) == 0 })
+	jobs = jobs[:min(len(jobs), mostExplained)]
+	words, answered := make([]string, len(jobs)), make([]bool, len(jobs))
+	control.AtOnce(len(jobs), mostExplained, func(i int) {
+		first := &jobs[i].First[0]
+		if words[i], answered[i] = known[first.ID]; !answered[i] {
+			o, err := c.Output(ctx, jobs[i].ID, first.Index)
+			words[i], answered[i] = cmp.Or(lastPrinted(o.Stderr), lastPrinted(o.Stdout)), err == nil || !isAway(err)
+		}
+	})
+	e := explainedFailures{all, make(map[string]string)}
+	for i, f := range jobs {
+		if answered[i] {
+			e.lastWords[f.First[0].ID] = words[i]
+		}
+	}
+	return e
+}
+
+// lastPrinted returns the last line of an output that is not blank.
+func lastPrinted(output []byte) string {
+	text := strings.TrimSpace(string(output))
+	const whole = 0
+	return strings.TrimSpace(strings.Join(wrapped(text[strings.LastIndexByte(text, '\n')+1:], whole), ""))
+}
+
+// why returns the reason that filch has recorded for a job's first failure, or else what the task printed last, or else its command.
+func (e *explainedFailures) why(f *control.FailedJob) string {
+	if len(f.First) == 0 {
+		return f.Runs
+	}
+	t := &f.First[0]
+	const most = 200 // letters
+	why := []rune(cmp.Or(firstLine(t.Reason), e.lastWords[t.ID], t.Runs))
+	return string(why[:min(len(why), most)])
+}
+
+var failureColumns = []column{
+	{head: "TASK"}, {head: "NAME", yield: itsMiddle}, {head: "STATE", spare: 3}, {head: "FAILED"}, {head: "AGO"}, {head: "EXIT", spare: 1}, {head: "HOST", yield: itsMiddle, spare: 2},
+	{head: "USER", yield: itsMiddle, spare: 5, ifAny: true}, {head: "TENANT", yield: itsMiddle, spare: 4, ifAny: true}, {head: "WHY", yield: itsEnd},
+}
+
+// failuresText draws a row for each job with its first failed task, and then the lost nodes and what is not listed.
+func (p paper) failuresText(e *explainedFailures, members []control.Member, now time.Time) string {
+	var rows [][]cell
+	var hints []string
+	for i := range e.Jobs {
+		f := &e.Jobs[i]
+		job := jobAmong(members, f.ID)
+		if f.Run != "" {
+			job = strings.TrimSuffix(job, shortJob(f.ID)) + f.Run[:min(len(f.Run), shortRun)]
+		}
+		word, exit, host := job, noValue, noValue
+		if len(f.First) > 0 {
+			t := &f.First[0]
+			word, exit, host = fmt.Sprint(job, "/", t.Index), exitCell(t), nodeCell(t.Host)
+		}
+		if f.Outputs && len(f.First) > 0 && hints == nil {
+			hints = []string{fmt.Sprintf("the output of a task: filch logs %s; of all that failed: filch logs --state failed %s", word, job)}
+		}
+		failed := cell{text: fmt.Sprintf("%s/%d", failedCell(f.Failed).text, f.Tasks)}
+		rows = append(rows, []cell{
+			textCell(word), textCell(jobName(&f.Job)), stateCell(f.State), failed, ageCell(f.Last, now), exit, host, textCell(f.User), textCell(f.Tenant), textCell(e.why(f)),
+		})
+	}
+	text := p.table(failureColumns, rows)
+	for _, l := range e.Lost {
+		text += fmt.Sprintf("%s was lost %s ago", nodeCell(l.Node).text, ageCell(l.At, now).text)
+		if l.Back != nil {
+			text += ", and back after " + roughly(l.Back.Sub(l.At).Seconds())
+		} else if with := lostWith(&l); with != "" {
+			text += ": " + plain(with)
+		}
+		text += "\n"
+	}
+	if e.More > 0 {
+		text += fmt.Sprintf("%d more jobs failed: filch jobs --home NODE --state failed lists all of a node\n", e.More)
+	}
+	text += silentText(e.Silent, "its failures are missing")
+	if e.Unasked > 0 {
+		text += fmt.Sprintf("%d more nodes may have failures and were not asked\n", e.Unasked)
+	}
+	for _, hint := range hints {
+		text += hint + "\n"
+	}
+	return text
+}
+
+// lostWith names the jobs that a lost node was the home of; "": none.
+func lostWith(l *control.LostNode) string {
+	var jobs []string
+	for _, j := range l.Jobs {
+		about := fmt.Sprintf("%s %s (%d/%d done", shortJob(j.ID), shortened(jobName(&j), 2*goodName), j.Done, j.Tasks)
+		if j.Failed > 0 {
+			about += fmt.Sprintf(", %d failed", j.Failed)
+		}
+		jobs = append(jobs, about+")")
+	}
+	if l.MoreJobs > 0 {
+		jobs = append(jobs, fmt.Sprint(l.MoreJobs, " more"))
+	}
+	if len(jobs) == 0 {
+		return ""
+	}
+	return "home of " + strings.Join(jobs, ", ")
+}
+
+// silentText has a line for each of the first nodes that did not answer, with what follows from that.
+func silentText(all []control.Silent, follows string) (text string) {
+	for i, s := range all {
+		if i == maxNodesNamed {
+			return text + fmt.Sprintf("%d more nodes did not answer\n", len(all)-i)
+		}
+		text += fmt.Sprintf("%s: %s: %s\n", nodeCell(s.Node).text, follows, plain(s.Why))
+	}
+	return text
+}

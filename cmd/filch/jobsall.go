@@ -1,0 +1,85 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/node/control"
+)
+
+// This file is "filch jobs --all": what is under way in the cluster, and what has failed there.
+
+// clusterJobs is its JSON. A part that was not asked for is left out.
+type clusterJobs struct {
+	*control.AllWork
+	Failures *control.Failures `json:"failures,omitempty"`
+}
+
+// failuresKept is for how long nodes remember failures.
+const failuresKept = 24 * time.Hour
+
+// unfinishedStates are those of jobs that are under way.
+var unfinishedStates = []string{control.JobRunning, control.JobPaused, control.JobCutOff, control.JobStuck}
+
+// cluster lists the jobs of all nodes: those under way unless --state has only failed, and failures if it has that or --since stands alone.
+func (l *jobListing) cluster(ctx context.Context, c *control.Client, w, notices io.Writer) error {
+	for _, state := range l.states {
+		if state != control.JobFailed && !slices.Contains(unfinishedStates, state) {
+			return fmt.Errorf("--state %s: --all lists failed and unfinished jobs; \"filch jobs --home NODE\" has all of one node, and \"filch history\" what ran", state)
+		}
+	}
+	members, err := c.Members(ctx)
+	if err != nil {
+		return err
+	}
+	var all clusterJobs
+	text := ""
+	if slices.ContainsFunc(unfinishedStates, l.states.has) {
+		work, err := c.AllWork(ctx)
+		if err != nil {
+			return err
+		}
+		for i := range work.Nodes {
+			n := &work.Nodes[i]
+			n.Jobs, n.Runs = slices.DeleteFunc(n.Jobs, l.omits), slices.DeleteFunc(n.Runs, l.omitsRun)
+		}
+		all.AllWork, text = &work, l.paper.workTable(work)+unlisted(members, work)
+	}
+	if slices.Contains(l.states, control.JobFailed) || len(l.states) == 0 && !l.since.IsZero() {
+		failures, err := readFailures(ctx, c, l.since.Time)
+		if err != nil {
+			return err
+		}
+		if !l.since.IsZero() && time.Since(l.since.Time) > failuresKept+time.Minute {
+			fmt.Fprintln(notices, "filch: --since: these are the failures of the last day; \"filch jobs --home NODE --state failed\" may have older ones")
+		}
+		failures.Jobs = slices.DeleteFunc(failures.Jobs, func(f control.FailedJob) bool { return !l.owner.has(f.User, f.Tenant) })
+		if all.Failures = &failures; text != "" {
+			text += "\n"
+		}
+		if l.format != outputJSON {
+			explained := explainFailures(ctx, c, failures, nil)
+			text += l.paper.failuresText(&explained, members, time.Now())
+		}
+	}
+	return l.format.write(w, all, func() string { return text })
+}
+
+// unlisted names the nodes that are gone without a word: what they had under way may go on.
+func unlisted(members []control.Member, in control.AllWork) string {
+	var gone []string
+	for _, m := range members {
+		silent := m.State == control.StateSuspect || m.State == control.StateFailed
+		if silent && !slices.ContainsFunc(in.Nodes, func(w control.Work) bool { return w.Node == m.Name }) {
+			gone = append(gone, plain(cmp.Or(m.Name, m.ID)))
+		}
+	}
+	if len(gone) == 0 {
+		return ""
+	}
+	return "not listed, since these nodes do not answer: the jobs of " + someOf(gone) + "\n"
+}

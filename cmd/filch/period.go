@@ -1,0 +1,92 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/filchsched/filch/cmd/filch/parallel"
+)
+
+// A pastTime is the value of a flag that names a moment before now. The zero value: the flag is not given.
+type pastTime struct{ time.Time }
+
+// String implements pflag.Value.
+func (t *pastTime) String() string {
+	if t.IsZero() {
+		return ""
+	}
+	return t.Format(time.DateTime)
+}
+
+// Set implements pflag.Value.
+func (t *pastTime) Set(text string) (err error) {
+	t.Time, err = parsePast(text, time.Now())
+	return err
+}
+
+// Type implements pflag.Value.
+func (*pastTime) Type() string { return "time" }
+
+// parsePast reads how long ago (90m), the last time that the clock showed a time (03:15), or a date with or without a time, in the zone of now.
+func parsePast(text string, now time.Time) (time.Time, error) {
+	if ago, err := parallel.ParseDuration(text); err == nil {
+		return now.Add(-ago).Round(0), nil
+	}
+	for _, layout := range []string{"15:04", time.TimeOnly} {
+		if clock, err := time.Parse(layout, text); err == nil {
+			year, month, day := now.Date()
+			at := time.Date(year, month, day, clock.Hour(), clock.Minute(), clock.Second(), 0, now.Location())
+			if at.After(now) {
+				at = at.AddDate(0, 0, -1)
+			}
+			return at, nil
+		}
+	}
+	for _, layout := range []string{time.DateOnly, "2006-01-02 15:04", time.DateTime, "2006-01-02T15:04", time.RFC3339} {
+		switch at, err := time.ParseInLocation(layout, text, now.Location()); {
+		case err != nil || at.IsZero():
+		case at.After(now):
+			return time.Time{}, errors.New("that time is still to come")
+		default:
+			return at, nil
+		}
+	}
+	return time.Time{}, errors.New(`give how long ago, such as 90m or 24h, or a time such as 03:15 or "2026-12-24 03:15"`)
+}
+
+// A period is the flags that choose a part of the last day.
+type period struct{ at, since, until pastTime }
+
+// aroundAt is how far --at reaches to either side: "an hour ago" is not meant to the second.
+const aroundAt = 5 * time.Minute
+
+func (p *period) register(c *cobra.Command) {
+	c.Flags().Var(&p.at, "at", "only the ten minutes around `TIME`: 1h (ago), 03:15, \"2026-12-24 03:15\"")
+	c.Flags().Var(&p.since, "since", "only from `TIME` on, written as for --at")
+	c.Flags().Var(&p.until, "until", "only up to `TIME`, written as for --at")
+	c.MarkFlagsMutuallyExclusive("at", "since")
+	c.MarkFlagsMutuallyExclusive("at", "until")
+	completeWords(c, map[string][]string{"at": nil, "since": nil, "until": nil})
+}
+
+// bounds returns the first and the last moment; zero: no bound.
+func (p *period) bounds() (from, to time.Time, err error) {
+	if !p.at.IsZero() {
+		return p.at.Add(-aroundAt), p.at.Add(aroundAt), nil
+	}
+	if !p.until.IsZero() && p.until.Before(p.since.Time) {
+		return from, to, fmt.Errorf("--until %v is before --since %v: swap them", &p.until, &p.since)
+	}
+	return p.since.Time, p.until.Time, nil
+}
+
+// clockOf renders a moment of the last days in the local zone, with its date unless that is today.
+func clockOf(t, now time.Time) string {
+	if t = t.Local(); t.Format(time.DateOnly) == now.Local().Format(time.DateOnly) {
+		return t.Format(time.TimeOnly)
+	}
+	return t.Format("01-02T15:04:05")
+}

@@ -1,0 +1,36 @@
+package main
+
+import (
+	"testing"
+	"time"
+)
+
+var afterMidnight = time.Date(2026, 3, 1, 0, 30, 0, 0, time.FixedZone("east", 3600))
+
+func TestTimesOfThePast(t *testing.T) {
+	for text, want := range map[string]string{
+		"1h": "2026-02-28 23:30:00", "1d": "2026-02-28 00:30:00", "00:15": "2026-03-01 00:15:00", "03:15:20": "2026-02-28 03:15:20",
+		"2026-02-01": "2026-02-01 00:00:00", "2026-02-28 03:15": "2026-02-28 03:15:00", "2026-03-02": "", "-1h": "", "yesterday": "", "25:00": "", "": "",
+	} {
+		if at, err := parsePast(text, afterMidnight); (err != nil) != (want == "") || err == nil && at.Format(time.DateTime) != want {
+			t.Errorf("%q: %v, %v, want %q", text, at, err, want)
+		}
+	}
+	for month, want := range map[string]string{"2026-01": "2026-01-31", "2024-02": "2024-02-29", "2026-02": "2026-02-28", "2026-03": "", "3": ""} { // March has not begun in UTC
+		if _, last, err := daysOfMonth(month, afterMidnight); (err != nil) != (want == "") || err == nil && last.UTC().Format(time.DateOnly) != want {
+			t.Errorf("%q ends %v, %v, want %q", month, last, err, want)
+		}
+	}
+}
+
+// FuzzParsePast: a time that is accepted has come, and is not the zero time, which stands for no flag.
+func FuzzParsePast(f *testing.F) {
+	for _, seed := range []string{"1h30m", "23:59", "2026-02-28T03:15", "0001-01-01T00:00:00Z"} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		if at, err := parsePast(text, afterMidnight); err == nil && (at.IsZero() || at.After(afterMidnight)) {
+			t.Errorf("%q is %v", text, at)
+		}
+	})
+}

@@ -1,0 +1,151 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/filchsched/filch/node/control"
+)
+
+// newUsageCmd is `filch usage`.
+func newUsageCmd() *cobra.Command {
+	var (
+		local  localNode
+		output outputFormat
+		owner  ownerFilter
+		month  givenText
+		by     []string
+	)
+	c := &cobra.Command{
+		Use:   "usage [flags]",
+		Short: "Sum up the core-hours and GPU-hours of each tenant",
+		Long: `Sum up for how long the tasks of each tenant (--as) held cores and GPUs, in the last 30 days or in a month. Days
+begin at midnight UTC. Each attempt counts, whether it failed or not. "-" is work without a tenant, and all private
+work is one row.
+
+Each node counts what it executed. The nodes that do not answer are named: their share is missing in the sums.`,
+		Example: `  filch usage
+  filch usage --month 2026-11 --by tenant,user
+  filch usage --by user -o json`,
+		Args: noArguments,
+		RunE: func(c *cobra.Command, _ []string) error {
+			if len(by) == 0 || slices.ContainsFunc(by, func(word string) bool { return word != "tenant" && word != "user" }) {
+				return errors.New("--by: give tenant, user, or tenant,user")
+			}
+			from, to, err := daysOfMonth(string(month), time.Now())
+			if err != nil {
+				return err
+			}
+			client, err := local.find(contextOf(c))
+			if err != nil {
+				return err
+			}
+			all, err := client.Usage(contextOf(c), from, to)
+			if err != nil {
+				return needsUpgrade(err, "count what tenants use")
+			}
+			all.Rows = summed(slices.DeleteFunc(all.Rows, func(u control.Used) bool { return !owner.has(u.User, u.Tenant) }), by)
+			return output.write(c.OutOrStdout(), all, func() string { return standardPaper(false).usageTable(all, by) })
+		},
+	}
+	local.register(c)
+	output.register(c)
+	owner.register(c)
+	c.Flags().Var(&month, "month", "the days of `MONTH`, such as 2026-11, in place of the last 30")
+	c.Flags().StringSliceVar(&by, "by", []string{"tenant"}, "a row for each `WHAT`: tenant, user, or tenant,user")
+	completeWords(c, map[string][]string{"month": nil, "by": {"tenant", "user", "tenant,user"}})
+	return c
+}
+
+// daysOfMonth returns the first day of a month in UTC, and its last one or today. Of "" both are zero.
+func daysOfMonth(month string, now time.Time) (first, last time.Time, err error) {
+	if month == "" {
+		return first, last, nil
+	}
+	if first, err = time.Parse("2006-01", month); err != nil || first.IsZero() || first.After(now) {
+		return first, last, fmt.Errorf("--month %.20q: give a month that has begun, such as %s", month, now.UTC().Format("2006-01"))
+	}
+	if last = first.AddDate(0, 1, -1); last.After(now) {
+		last = now
+	}
+	return first, last, nil
+}
+
+// summed adds up the rows that have the same tenant, user, or both, and sorts them by core-hours. Private work keeps its own row.
+func summed(rows []control.Used, by []string) []control.Used {
+	sums, index := []control.Used{}, make(map[[2]string]int)
+	for _, u := range rows {
+		if u.Tenant == control.Private || u.Tenant == control.Others {
+			u.User = u.Tenant
+		}
+		if !slices.Contains(by, "tenant") {
+			u.Tenant = ""
+		}
+		if !slices.Contains(by, "user") {
+			u.User = ""
+		}
+		k, there := index[[2]string{u.Tenant, u.User}]
+		if !there {
+			index[[2]string{u.Tenant, u.User}], sums = len(sums), append(sums, u)
+			continue
+		}
+		s := &sums[k]
+		s.CoreHours, s.GPUHours, s.Tasks, s.Failed = s.CoreHours+u.CoreHours, s.GPUHours+u.GPUHours, s.Tasks+u.Tasks, s.Failed+u.Failed
+	}
+	slices.SortStableFunc(sums, func(a, b control.Used) int { return cmp.Compare(b.CoreHours, a.CoreHours) })
+	return sums
+}
+
+func (p paper) usageTable(all control.Usage, by []string) string {
+	var cores, gpus float64
+	for _, u := range all.Rows {
+		cores, gpus = cores+u.CoreHours, gpus+u.GPUHours
+	}
+	var rows [][]cell
+	for _, u := range all.Rows {
+		rows = append(rows, []cell{
+			textCell(u.Tenant), textCell(u.User), {text: hours(u.CoreHours)}, percentCell(u.CoreHours/cmp.Or(cores, 1), 0, ""), {text: hours(u.GPUHours)},
+			countCell(int(u.Tasks)), failedCell(int(u.Failed)),
+		})
+	}
+	columns := []column{{head: "TENANT", yield: itsMiddle}, {head: "USER", yield: itsMiddle}, {head: "CORE-HOURS"}, {head: "SHARE"}, {head: "GPU-HOURS"}, {head: "TASKS"}, {head: "FAILED"}}
+	if without := slices.IndexFunc([]string{"tenant", "user"}, func(word string) bool { return !slices.Contains(by, word) }); without >= 0 {
+		columns = slices.Delete(columns, without, without+1)
+		for i := range rows {
+			rows[i] = slices.Delete(rows[i], without, without+1)
+		}
+	}
+	total := fmt.Sprintf("%s to %s, %d of %d nodes: %s core-hours, %s GPU-hours\n", plain(all.From), plain(all.To), all.Nodes, all.Nodes+len(all.Silent), hours(cores), hours(gpus))
+	return p.table(columns, rows) + total + silentText(all.Silent, "its share is missing")
+}
+
+// hours renders a sum so that only nothing is 0.
+func hours(h float64) string {
+	switch {
+	case h == 0:
+		return "0"
+	case h < 0.01:
+		return "<0.01"
+	}
+	return fmt.Sprintf("%.2f", h)
+}
+
+// An ownerFilter is the flags --user and --tenant. The zero value lets all pass.
+type ownerFilter struct{ user, tenant givenText }
+
+func (f *ownerFilter) register(c *cobra.Command) {
+	c.Flags().Var(&f.user, "user", "only what the user `NAME` has submitted")
+	c.Flags().Var(&f.tenant, "tenant", "only what runs for the tenant `NAME` (--as), or for one below it")
+	completeWords(c, map[string][]string{"user": nil, "tenant": nil})
+}
+
+// has reports whether work of a user and a tenant passes. lab/vision is below lab.
+func (f *ownerFilter) has(user, tenant string) bool {
+	return (f.user == "" || user == string(f.user)) && (f.tenant == "" || strings.HasPrefix(tenant+"/", strings.TrimSuffix(string(f.tenant), "/")+"/"))
+}
