@@ -362,6 +362,10 @@ func (c *Cluster) ready(ctx context.Context) error {
 // SetLoad announces how busy this node is. It may be called at any rate.
 func (c *Cluster) SetLoad(l core.Load) { c.step(core.LoadChanged{Load: l}) }
 
+// SetGauge announces at most core.MaxGaugeLen bytes to every member, and keeps data. That costs each of them some hundred bytes, so the caller
+// limits how often it does. It may be called concurrently.
+func (c *Cluster) SetGauge(data []byte) { c.step(core.GaugeChanged{Data: data}) }
+
 // SetRecord changes this node's announcement; f gets a copy of the current
 // record. The change is announced to every member, so it should be rare; frequent changes are
 // announced together.

@@ -28,6 +28,9 @@ type Member struct {
 	News   core.News        // its load, if Heard
 	Heard  bool             // whether there is recent news of it
 	Marks  core.Standing    // whether it is cordoned, and has jobs
+
+	Gauge    []byte // what it passed to SetGauge last; nil: none has arrived. Shared, not to be changed
+	GaugeAge time.Duration
 }
 
 // Members returns every member, this node included, nearest level first.
@@ -75,7 +78,7 @@ func (c *Cluster) member(now time.Duration, m core.Member) Member {
 	out := Member{
 		ID: peer.ID(m.ID), State: m.State, Self: peer.ID(m.ID) == c.id,
 		Level: m.Level, Reason: m.Reason, RTT: m.RTT, Since: now - m.Since,
-		Record: m.Record, News: m.News, Heard: m.Heard, Marks: m.Marks,
+		Record: m.Record, News: m.News, Heard: m.Heard, Marks: m.Marks, Gauge: m.Gauge.Data, GaugeAge: now - m.Gauge.At,
 	}
 	if m.Record != nil {
 		out.Name, out.Addrs, out.Labels = m.Record.Name, m.Record.Addrs, m.Record.Labels

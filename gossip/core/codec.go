@@ -41,6 +41,7 @@ type datagram struct {
 	entries []Entry // the sender's own first
 	lines   []line
 	marks   []mark
+	gauges  gauges
 }
 
 func (d datagram) encode() []byte {
@@ -56,10 +57,13 @@ func (d datagram) encode() []byte {
 		b = binary.BigEndian.AppendUint16(b, packQueued(e.queued))
 		b = binary.BigEndian.AppendUint16(b, packAge(e.age))
 	}
-	if len(d.lines)+len(d.marks) > 0 {
-		b = appendMarks(appendLines(b, d.lines), d.marks)
+	if len(d.lines)+len(d.marks) > 0 || d.gauges.have > 0 {
+		b = appendLines(b, d.lines)
 	}
-	return b
+	if len(d.marks) > 0 || d.gauges.have > 0 {
+		b = appendMarks(b, d.marks)
+	}
+	return appendGauges(b, d.gauges)
 }
 
 // decodeNews reads a datagram, and refuses one that is shorter than its count says.
@@ -83,7 +87,10 @@ func decodeNews(b []byte) (datagram, error) {
 	}
 	var err error
 	if d.lines, b, err = decodeLines(b[newsHeaderLen+n*entryLen:]); err == nil {
-		d.marks, err = decodeMarks(b)
+		d.marks, b, err = decodeMarks(b)
+	}
+	if err == nil {
+		d.gauges, err = decodeGauges(b)
 	}
 	return d, err
 }

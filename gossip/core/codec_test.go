@@ -117,7 +117,7 @@ func TestRecordsOfLaterVersionsAreRead(t *testing.T) {
 func TestWhatALaterVersionAppendsIsSkipped(t *testing.T) {
 	news := goldenNews().encode()
 	want, _ := decodeNews(news)
-	if got, err := decodeNews(append(news, "\x00\x00later"...)); err != nil || !reflect.DeepEqual(got, want) {
+	if got, err := decodeNews(append(news, "\x00\x00\x00\x00\x00later"...)); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("news: %+v, %v, want %+v", got, err, want)
 	}
 	tag, err := DecodeTag(append(goldenTag().Encode(), "later"...))

@@ -34,6 +34,9 @@
 // Whether a member is cordoned, and whether it is the home of jobs, all have to know, also of members whose entries are not passed on. Up to 24 marks
 // of 11 bytes say so, while there are any (marks.go).
 //
+// Each member has a gauge, up to 255 bytes that all others get (gauges.go). It is passed on only when it has changed, ln N + 2 times by each node,
+// in a second datagram if need be. So a node sends at most twice 512 bytes at each turn, and an answer to a member that lacks gauges every 2 s.
+//
 // With one datagram a second, news would take eight seconds to reach 50 nodes. So
 // the first surplus after a quiet time goes to four peers at once, and each node
 // that receives it for the first time does the same. That is a broadcast. So it is

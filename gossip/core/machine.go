@@ -75,6 +75,8 @@ func (m *Machine) Step(now time.Duration, e Event) []Effect {
 		m.newsArrived(e)
 	case LoadChanged:
 		m.loadChanged(e.Load)
+	case GaugeChanged:
+		m.gaugeChanged(e.Data)
 	case RecordChanged:
 		m.recordChanged(e.Record)
 	case IncarnationRaised:

@@ -88,9 +88,6 @@ func (m *Machine) marksFor(to *peer, room int) (marks []mark) {
 }
 
 func appendMarks(b []byte, marks []mark) []byte {
-	if len(marks) == 0 {
-		return b
-	}
 	b = append(b, byte(len(marks)))
 	for _, k := range marks {
 		b = binary.BigEndian.AppendUint64(b, uint64(k.member))
@@ -100,18 +97,18 @@ func appendMarks(b []byte, marks []mark) []byte {
 	return b
 }
 
-// decodeMarks reads what follows the uses of a datagram. Later releases may append more.
-func decodeMarks(b []byte) (marks []mark, err error) {
+// decodeMarks reads what follows the uses of a datagram. Gauges may follow.
+func decodeMarks(b []byte) (marks []mark, rest []byte, err error) {
 	if len(b) == 0 {
-		return nil, nil
+		return nil, nil, nil
 	}
 	n := int(b[0])
 	if b = b[1:]; len(b) < n*markLen {
-		return nil, fmt.Errorf("%w: %d marks in %d bytes", ErrNews, n, len(b))
+		return nil, nil, fmt.Errorf("%w: %d marks in %d bytes", ErrNews, n, len(b))
 	}
 	for ; n > 0; n-- {
 		marks = append(marks, mark{handle(binary.BigEndian.Uint64(b)), Standing(b[8]), time.Duration(binary.BigEndian.Uint16(b[9:])) * ageUnit})
 		b = b[markLen:]
 	}
-	return marks, nil
+	return marks, b, nil
 }

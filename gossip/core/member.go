@@ -125,6 +125,7 @@ type Member struct {
 	News   News
 	Heard  bool     // whether News is from within MaxAge
 	Marks  Standing // whether it is cordoned, and has jobs, if that is known; see marks.go
+	Gauge  Gauge    // of its present incarnation; it stays when the member is gone
 }
 
 // News is the newest announced load of a member.
@@ -140,6 +141,9 @@ func (m *Machine) snapshot(p *peer) Member {
 		ID: p.id, State: p.state, Tag: p.tag, Record: p.record,
 		Level: p.level, Reason: p.reason, RTT: p.rtt, Since: p.since, Marks: p.marks(m.now),
 	}
+	if p.hasGauge() {
+		s.Gauge = p.gauge.Gauge
+	}
 	if b := &p.belief; b.live(m.now) {
 		s.Heard = true
 		s.News = News{b.standing, int(b.cores), b.queued, m.now - b.issued}
@@ -150,7 +154,7 @@ func (m *Machine) snapshot(p *peer) Member {
 func (m *Machine) selfAsMember() Member {
 	record := m.self.record
 	return Member{
-		ID: m.self.id, State: Alive, Tag: m.self.tag, Record: &record, Level: LevelSelf, Reason: BySelf,
+		ID: m.self.id, State: Alive, Tag: m.self.tag, Record: &record, Level: LevelSelf, Reason: BySelf, Gauge: m.news.gauge.Gauge,
 		Marks: m.news.standing & marked, Heard: true, News: News{m.news.standing, m.news.load.FreeCores, m.news.load.Queued, 0},
 	}
 }

@@ -48,12 +48,15 @@ type news struct {
 	due      time.Duration // of the next turn, or Never without peers
 	stirred  time.Duration // when something last changed
 	urgent   bucket
-	uses     []told // this node's own
+	uses     []told    // this node's own
+	gauge    heldGauge // likewise
+	answers  bucket    // to members that lack gauges
 }
 
 func (n *news) begin(now time.Duration) {
 	n.due, n.stirred = Never, now
 	n.urgent = bucket{tokens: UrgentBurst, at: now}
+	n.answers = bucket{tokens: answerBurst, at: now}
 }
 
 // stir records a change; turns come at their fast pace for a while.
@@ -125,6 +128,7 @@ func (m *Machine) newsArrived(e NewsArrived) {
 	for _, k := range d.marks {
 		m.heardMark(k, markSlack)
 	}
+	m.heardGauges(from, d.gauges)
 	m.compareDigest(from, d.digest)
 }
 
@@ -186,7 +190,7 @@ func (m *Machine) randomPeerBut(some []*peer) *peer {
 	return nil
 }
 
-// tell sends one datagram to a peer.
+// tell sends a datagram to a peer, and another one if gauges are due that do not fit.
 func (m *Machine) tell(to *peer) {
 	m.news.sequence++
 	d := datagram{digest: m.Digest(), entries: append([]Entry{m.ownEntry()}, m.worthTelling(to)...), lines: m.linesFor(to)}
@@ -194,6 +198,17 @@ func (m *Machine) tell(to *peer) {
 	if d.marks = m.marksFor(to, MaxDatagramLen-len(b)); len(d.marks) > 0 {
 		b = d.encode()
 	}
+	left := m.addGauges(&d, len(b), to)
+	if d.gauges.have > 0 {
+		b = d.encode()
+	}
+	m.send(to, b)
+	if len(left) > 0 {
+		m.tellGauges(to, left)
+	}
+}
+
+func (m *Machine) send(to *peer, b []byte) {
 	m.stats.NewsSent++
 	m.stats.NewsSentBytes += uint64(len(b))
 	m.do(SendNews{To: to.id, Datagram: b})

@@ -32,11 +32,13 @@ type peer struct {
 	level  Level
 	reason LevelReason
 
-	belief    belief
-	lastNews  uint32 // sequence of the last datagram that came from the peer itself
-	hasNews   bool
-	inPresent int // index in roster.present, or -1
-	inNear    int // index in roster.near, or -1
+	belief      belief
+	gauge       heldGauge
+	readsGauges bool   // it is of a release that has them
+	lastNews    uint32 // sequence of the last datagram that came from the peer itself
+	hasNews     bool
+	inPresent   int // index in roster.present, or -1
+	inNear      int // index in roster.near, or -1
 }
 
 // roster is the members other than this node.
