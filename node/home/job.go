@@ -56,6 +56,9 @@ type Job struct {
 	hosts    []core.PeerID
 	outputs  map[uint32]*output
 	counts   JobCounts
+	pace     pace
+	failed   []int         // the first tasks that failed, at most FirstFailed
+	failedAt time.Duration // the latest one, since the job was submitted
 	ended    time.Time
 	lost     bool                  // the node ended before the job did
 	logged   int64                 // bytes of outcomes in the journal, about; of a durable job, like what follows
@@ -79,6 +82,7 @@ type Outcome struct {
 	Reason  string     // why it failed, or was cancelled
 	Host    string     // peer ID of the node that ran it; "" if none did
 	Attempt uint32     // the number of the attempt that counted, counted per job
+	Tries   int        // how often the task was started, by its failures and losses; 0: not known, or it was cancelled
 	Ran     time.Duration
 	Ended   time.Time
 	// Result is what a function returned, Stdout and Stderr are what a command printed. The lengths are of all
@@ -140,7 +144,7 @@ func (j *Job) record(c core.Commit, outputs []steal.Output) {
 	e := &ending{
 		Span: core.Span{Lo: c.Piece.Lo, Hi: min(c.Piece.Hi, uint64(j.N))}, host: c.Host, outputs: j.keep(c, outputs),
 		outcome: outcome{
-			state: c.State, exit: c.Exit, attempt: c.Piece.Attempt.N, start: Mark(j.ID, c.Piece.Attempt.Incarnation), ran: c.Ran / time.Duration(c.Piece.Len()), at: time.Since(j.Submitted), reason: short(c.Reason),
+			state: c.State, tries: triesOf(&c), exit: c.Exit, attempt: c.Piece.Attempt.N, start: Mark(j.ID, c.Piece.Attempt.Incarnation), ran: c.Ran / time.Duration(c.Piece.Len()), at: time.Since(j.Submitted), reason: short(c.Reason),
 		},
 	}
 	if j.terms.Durable {
@@ -322,7 +326,7 @@ func (j *Job) Outcomes(from, most int) []Outcome {
 // outcome is one for the outside. j.mu is held.
 func (j *Job) outcome(i int, whole bool) Outcome {
 	in := j.outcomes.at(i)
-	o := Outcome{Index: i, State: in.state, Exit: int(in.exit), Reason: in.reason, Attempt: in.attempt, Ran: in.ran}
+	o := Outcome{Index: i, State: in.state, Exit: int(in.exit), Reason: in.reason, Attempt: in.attempt, Tries: int(in.tries), Ran: in.ran}
 	if in.state == 0 {
 		return o
 	}

@@ -12,6 +12,7 @@ import (
 // outcome is Outcome, as small as can be: there may be millions.
 type outcome struct {
 	state   task.State
+	tries   uint8 // as Outcome.Tries
 	host    uint16
 	exit    int32
 	attempt uint32
@@ -72,6 +73,9 @@ func (e *ending) of(i uint64) (o outcome, k *output) {
 func (j *Job) settle(e *ending) {
 	j.mu.Lock()
 	j.enter(e)
+	if e.state != task.Cancelled {
+		j.pace.add(time.Now(), e.Len(), e.ran)
+	}
 	last := j.counts.Ended() == j.N && j.ended.IsZero() && !j.lost
 	if last {
 		j.ended = monotone()
@@ -91,6 +95,9 @@ func (j *Job) settle(e *ending) {
 func (j *Job) enter(e *ending) {
 	host := j.hostOf(e.host)
 	j.ends, j.before = 0, 0
+	if e.state == task.Failed {
+		j.noteFailure(e)
+	}
 	for i := e.Lo; i < e.Hi; i++ {
 		if n := j.enterPage(e, i, host); n > 0 {
 			i += n - 1

@@ -150,6 +150,7 @@ type endRecord struct {
 	At       int64 // milliseconds since the job was submitted
 	Reason   string
 	Output   *outputRecord // of one task
+	Tries    uint8
 }
 
 // endRecords are decoded by hand: there may be a million.
@@ -192,6 +193,8 @@ func (r *endRecord) decode(d *msgpack.Decoder) error {
 			r.Reason, err = d.DecodeString()
 		case 10:
 			err = d.Decode(&r.Output)
+		case 11:
+			r.Tries, err = d.DecodeUint8()
 		default: // of a later release
 			err = d.Skip()
 		}
@@ -381,7 +384,7 @@ func place[T comparable](all *[]T, one T) int {
 func (w *changesWriter) end(j *Job, first, n uint64, o *outcome, host core.PeerID, k *output) error {
 	e := endRecord{
 		Job: w.job(j), First: first, N: n, State: uint8(o.state), Exit: o.exit, Host: w.host(host), Attempt: o.attempt,
-		Ran: o.ran.Microseconds(), At: o.at.Milliseconds(), Reason: o.reason,
+		Ran: o.ran.Microseconds(), At: o.at.Milliseconds(), Reason: o.reason, Tries: o.tries,
 	}
 	if k != nil {
 		e.Output = recordOutput(k)

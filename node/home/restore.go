@@ -287,7 +287,7 @@ func (r *endRecord) ending(host core.PeerID) ending {
 	e := ending{
 		Span: core.Span{Lo: r.First, Hi: r.First + r.N}, host: host,
 		outcome: outcome{
-			state: task.State(r.State), exit: r.Exit, attempt: r.Attempt, reason: r.Reason,
+			state: task.State(r.State), tries: r.Tries, exit: r.Exit, attempt: r.Attempt, reason: r.Reason,
 			ran: time.Duration(r.Ran) * time.Microsecond, at: time.Duration(r.At) * time.Millisecond,
 		},
 	}

@@ -3,6 +3,7 @@ package home
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/steal"
@@ -53,9 +54,12 @@ type Stream struct {
 	table *Table
 	ended counts
 
-	mu      sync.Mutex
-	stopped bool // nothing of the job runs any more, nor will
-	dropped bool // its story is not wanted
+	mu       sync.Mutex
+	pace     pace
+	failed   []Outcome // the first ones, at most FirstFailed
+	failedAt time.Time // the latest one
+	stopped  bool      // nothing of the job runs any more, nor will
+	dropped  bool      // its story is not wanted
 }
 
 // Stream makes a job without tasks. header is what its tasks have in common, encoded for peers. The error is ErrEnded when the table has ended, or the
@@ -179,6 +183,7 @@ func (s *Stream) end()                                    {}
 
 func (s *Stream) committed(c core.Commit, outputs []steal.Output) func() {
 	s.table.counts.add(task.KindProc, c.State, c.Piece.Len())
+	s.note(&c)
 	s.ended.add(task.KindProc, c.State, c.Piece.Len())
 	if c.Owner {
 		steal.CloseAll(outputs)

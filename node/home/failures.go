@@ -1,0 +1,73 @@
+package home
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// This file keeps the first failures of each job at hand, so that a view of what failed does not search a million outcomes.
+
+// FirstFailed is how many failed tasks Failures returns at most.
+const FirstFailed = 3
+
+// triesOf returns Outcome.Tries of a commit.
+func triesOf(c *core.Commit) uint8 {
+	switch {
+	case c.State == task.Done, c.State == task.Failed && c.Owner: // Fails lacks the last failure at a run
+		return min(c.Fails, math.MaxUint8-1) + 1
+	case c.State == task.Failed:
+		return c.Fails
+	}
+	return 0
+}
+
+// noteFailure records tasks that have failed, before their outcomes are entered. j.mu is held.
+func (j *Job) noteFailure(e *ending) {
+	j.failedAt = max(j.failedAt, e.at)
+	for i := int(e.Lo); i < int(e.Hi) && len(j.failed) < FirstFailed; i++ {
+		if j.outcomes.at(i).state == 0 {
+			j.failed = append(j.failed, i)
+		}
+	}
+}
+
+// Failures returns the tasks that failed first, without their outputs, and when the latest one did; none: no task has failed.
+func (j *Job) Failures() (first []Outcome, latest time.Time) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, i := range j.failed {
+		first = append(first, j.outcome(i, false))
+	}
+	return first, j.Submitted.Add(j.failedAt)
+}
+
+// note records an outcome for Left and Failures.
+func (s *Stream) note(c *core.Commit) {
+	if c.State == task.Cancelled || c.Piece.Len() == 0 {
+		return
+	}
+	now, each := time.Now(), c.Ran/time.Duration(c.Piece.Len())
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.pace.add(now, c.Piece.Len(), each)
+	if c.State != task.Failed {
+		return
+	}
+	s.failedAt = now
+	for i := c.Piece.Lo; i < c.Piece.Hi && len(s.failed) < FirstFailed; i++ {
+		s.failed = append(s.failed, Outcome{
+			Index: int(i), State: c.State, Exit: int(c.Exit), Reason: short(c.Reason), Host: string(c.Host), Attempt: c.Piece.Attempt.N, Tries: int(triesOf(c)), Ran: each, Ended: now,
+		})
+	}
+}
+
+// Failures is Job.Failures for a stream, since this process has it.
+func (s *Stream) Failures() (first []Outcome, latest time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.failed), s.failedAt
+}

@@ -1,0 +1,102 @@
+package home
+
+import (
+	"math"
+	"time"
+)
+
+// This file estimates how long a job still takes. One number misleads where long and short tasks mix, so the result is a range, or nothing.
+
+const (
+	paceBins    = 64
+	paceWindows = 4 // parts of the time so far, of which the slowest and the fastest give the range
+	// So many tasks have to have ended, or a tenth of all: the first few say little of thousands.
+	paceSample = 30
+	// mostUneven is by which factor the paces at the ends of a range may differ. A wider range helps no reader.
+	mostUneven = 8
+)
+
+// A pace records when the tasks of a job ended, and how long they ran. The zero value is ready. Its owner locks it.
+type pace struct {
+	start time.Time     // of the first task that ended
+	width time.Duration // of a bin; it doubles when the bins are full
+	bins  [paceBins]float64
+
+	n, sum, squares, longest float64 // of run times, in seconds
+}
+
+// add records that n tasks have ended that ran for each.
+func (p *pace) add(now time.Time, n uint64, each time.Duration) {
+	if p.width == 0 {
+		p.start, p.width = now.Add(-each), 10*time.Millisecond
+	}
+	elapsed := max(0, now.Sub(p.start))
+	for ; elapsed/p.width >= paceBins; p.width *= 2 {
+		for k := range paceBins / 2 {
+			p.bins[k] = p.bins[2*k] + p.bins[2*k+1]
+		}
+		clear(p.bins[paceBins/2:])
+	}
+	p.bins[elapsed/p.width] += float64(n)
+	s := each.Seconds()
+	p.n, p.sum, p.squares, p.longest = p.n+float64(n), p.sum+float64(n)*s, p.squares+float64(n)*s*s, max(p.longest, s)
+}
+
+// endedBy returns how many tasks had ended so many seconds after the start, when now have passed.
+func (p *pace) endedBy(at, now float64) (n float64) {
+	width := p.width.Seconds()
+	for k, count := range p.bins {
+		from := float64(k) * width
+		if to := min(from+width, now); to <= at {
+			n += count
+		} else if from < at {
+			n += count * (at - from) / (to - from)
+		}
+	}
+	return n
+}
+
+// A Left is how long a job still takes, in seconds.
+type Left struct {
+	Likely      float64 // at the mean pace so far
+	Least, Most float64
+}
+
+// left estimates the time for the tasks without an outcome, of which some run. ok is false if there is too little to go by.
+func (p *pace) left(now time.Time, open, running int) (l Left, ok bool) {
+	elapsed, rest := now.Sub(p.start).Seconds(), float64(open)
+	if p.n == 0 || open <= 0 || elapsed < 1 || p.n < min(paceSample, (p.n+rest)/10) {
+		return l, false
+	}
+	mean, begun := p.sum/p.n, float64(min(max(running, 0), open))
+	slow, fast := p.n/elapsed, (p.n+begun)/elapsed // those that run may be about to end
+	// Tasks of one length end in waves: a window has to have two of them.
+	windows := math.Floor(min(max(elapsed/(2*mean), 1), paceWindows))
+	for k, width := 0.0, elapsed/windows; k < windows; k++ {
+		ended := p.endedBy((k+1)*width, elapsed) - p.endedBy(k*width, elapsed)
+		slow, fast = min(slow, ended/width), max(fast, ended/width)
+	}
+	doubt := 1.0 // two standard errors of the mean of what has ended, and of what has not
+	if mean > 0 {
+		doubt += 2 * math.Sqrt(max(0, p.squares/p.n-mean*mean)*(1/p.n+1/rest)) / mean
+	}
+	if slow, fast = slow/doubt, fast*doubt; fast > mostUneven*slow {
+		return l, false
+	}
+	return Left{Likely: rest * elapsed / p.n, Least: (rest - begun) / fast, Most: max(rest/slow, p.longest)}, true
+}
+
+// Left estimates how long the job still takes, while so many of its tasks run. ok is false if too few have ended since the node started, or their
+// pace is too uneven.
+func (j *Job) Left(running int) (l Left, ok bool) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.pace.left(time.Now(), j.N-j.counts.Ended(), running)
+}
+
+// Left is Job.Left for a stream with so many tasks without an outcome.
+func (s *Stream) Left(open, running int) (l Left, ok bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.pace.left(time.Now(), open, running)
+}
