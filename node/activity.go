@@ -30,6 +30,8 @@ func (x *tally) begins(r *steal.Run) *history.Running {
 	runs := strings.TrimPrefix(r.Terms.Name, "exec ") // the name that a run gives its terms
 	about := func() history.Job { return x.about(r, runs) }
 	running := x.recent.Begin(time.Since(x.epoch), r.Piece.Job, about, r.Piece.Span, r.Terms.Needs.CoresOrOne().Ceil(), x.size())
+	needs := &r.Terms.Needs
+	running.Cores, running.GPUs, running.Named = float64(needs.CoresOrOne())/float64(task.One), float64(needs.Of(task.GPU).Ceil()), len(needs.Named) > 0
 	if r.Terms.Kind == task.KindProc && runs != control.Private {
 		running.Bodies = r.Bodies
 	}
@@ -60,7 +62,9 @@ func (x *tally) ends(running *history.Running, e *steal.End) {
 			state, exit = one.State, int(one.Exit)
 		}
 	}
-	x.recent.End(running, time.Since(x.epoch), e.Piece.Span, state, exit)
+	at := time.Now()
+	x.past.ended(running, e, at.Sub(x.epoch), since1970(at))
+	x.recent.End(running, at.Sub(x.epoch), e.Piece.Span, state, exit)
 }
 
 // lately returns what runs, the oldest first, and what ran, with the time at which that held.
@@ -97,7 +101,8 @@ func (a api) Activity(ctx context.Context) (control.Activity, error) {
 			break
 		}
 		r := &running[k]
-		t, first := n.underWay(r, now, jobs, silent)
+		t, first := n.underWay(r, now, silent)
+		t.Job = jobs.of(r.Job)
 		hides := jobs.hides(t.Job)
 		holds(is.Use, &t, r.Job.Tenant, !hides)
 		if hides {
@@ -129,10 +134,10 @@ func (a api) Activity(ctx context.Context) (control.Activity, error) {
 
 var stateNames = map[task.State]string{task.Done: control.TaskDone, task.Failed: control.TaskFailed, task.Cancelled: control.TaskCancelled}
 
-// underWay describes a piece that runs, and returns the first process of its command, if it is known. Its commands run one after the other: those that have ended are
+// underWay describes a piece that runs, but for its job, and returns the first process of its command, if it is known. Its commands run one after the other: those that have ended are
 // left out.
-func (n *Node) underWay(r *history.Running, now time.Duration, jobs *activeJobs, silent map[core.JobID]bool) (t control.ActiveTask, first proc.Process) {
-	t = control.ActiveTask{Job: jobs.of(r.Job), Task: r.Tasks.Lo, Tasks: r.Tasks.Len(), RanSeconds: (now - r.Start).Seconds()}
+func (n *Node) underWay(r *history.Running, now time.Duration, silent map[core.JobID]bool) (t control.ActiveTask, first proc.Process) {
+	t = control.ActiveTask{Task: r.Tasks.Lo, Tasks: r.Tasks.Len(), RanSeconds: (now - r.Start).Seconds()}
 	for _, g := range r.Rows {
 		t.Cores = append(t.Cores, [2]int{g.First, g.N})
 	}
@@ -202,7 +207,7 @@ func (a *activeJobs) of(j history.Job) int {
 	if ok {
 		return k
 	}
-	is := control.ActiveJob{ID: j.ID.String(), Name: j.Name, Runs: j.Runs, Home: nameAmong(a.members, string(j.ID.Home)), User: j.User, Tenant: j.Tenant}
+	is := control.ActiveJob{ID: j.ID.String(), Name: j.Name, Runs: j.Runs, Home: a.node.nameIn(a.members, string(j.ID.Home)), User: j.User, Tenant: j.Tenant}
 	if i := slices.IndexFunc(a.members, func(m Member) bool { return m.ID == string(j.ID.Home) }); i >= 0 {
 		is.Level = a.members[i].Level
 	}

@@ -99,7 +99,11 @@ func (n *Node) About(ctx context.Context) (control.Node, error) { return api{n}.
 
 // Members implements control.Backend.
 func (a api) Members(ctx context.Context) ([]control.Member, error) {
-	return a.node.introduced(ctx), a.up()
+	members := a.node.introduced(ctx)
+	if len(members) > 0 { // the node is ready
+		a.node.addGauges(members)
+	}
+	return members, a.up()
 }
 
 // Leave implements control.Backend: it announces the departure first, so that the caller's answer means that the node

@@ -92,7 +92,7 @@ func (n *Node) serveMembers(ctx context.Context) error {
 	})
 	defer n.network.wire.HandleStreams(apiProtocol, nil)
 	return control.NewServer(api{n}, n.log).Serve(ctx, l, control.NewMemberGuard(func() error {
-		if slices.Contains(n.config.Accept, KindExec) {
+		if n.answersMembers() {
 			return nil
 		}
 		return &control.Error{
@@ -101,6 +101,9 @@ func (n *Node) serveMembers(ctx context.Context) error {
 		}
 	}))
 }
+
+// answersMembers reports whether other members may ask the node about its jobs.
+func (n *Node) answersMembers() bool { return slices.Contains(n.config.Accept, KindExec) }
 
 // A memberConn is a stream as a connection.
 type memberConn struct{ gossip.Stream }

@@ -67,6 +67,7 @@ type tally struct {
 	mu     sync.Mutex
 	woken  chan struct{}       // see atWork; nil: nothing waits; guarded by mu
 	recent history.Log         // guarded by mu
+	past   past                // guarded by mu
 	tasks  map[task.Kind]int64 // that run; guarded by mu
 	ended  map[endKey]uint64   // guarded by mu
 	taken  map[takenKey]*taken // guarded by mu; at most maxTaken, and othersTaken

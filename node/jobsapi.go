@@ -320,8 +320,16 @@ func (n *Node) sayProgress(ctx context.Context, j *Job, v *control.Job, members 
 	}
 	if v.State == control.JobRunning {
 		v.Waits = cmp.Or(v.Waits, n.inNames(why...))
-		v.LeftSeconds = control.TimeLeft(time.Since(v.Submitted), v.Done+v.Failed+v.Cancelled, v.Tasks)
+		v.LeftSeconds, v.LeftRange = viewLeft(j.Left(v.Running))
 	}
+}
+
+// viewLeft returns an estimate as the API has it.
+func viewLeft(l home.Left, ok bool) (*float64, *[2]float64) {
+	if !ok {
+		return nil, nil
+	}
+	return &l.Likely, &[2]float64{l.Least, l.Most}
 }
 
 // lastWaits returns why the last task of a job does not start, as others do; nil: it has started.
@@ -407,7 +415,7 @@ func (n *Node) viewJob(j *Job) control.Job {
 func (n *Node) viewTask(j *Job, o TaskOutcome) control.Task {
 	v := control.Task{
 		ID: fmt.Sprintf("%v/%d", j.ID, o.Index), Index: o.Index, Runs: j.Show(o.Index), State: control.TaskWaiting,
-		Reason: o.Reason, HostID: o.Host, Attempt: o.Attempt, RanSeconds: o.Ran.Seconds(), PeakBytes: o.Peak,
+		Reason: o.Reason, HostID: o.Host, Attempt: o.Attempt, Tries: o.Tries, RanSeconds: o.Ran.Seconds(), PeakBytes: o.Peak,
 	}
 	if v.Runs == "" {
 		v.Runs = j.Name
@@ -439,7 +447,15 @@ func stateOf(s task.State) string {
 }
 
 // nameOf is a node's name, or its ID if it has none that is known here, or not alone.
-func (n *Node) nameOf(id string) string { return nameAmong(n.Members(), id) }
+func (n *Node) nameOf(id string) string { return n.nameIn(n.Members(), id) }
+
+// nameIn is nameOf with the members at hand. A former member keeps its name, unless a present one has taken that.
+func (n *Node) nameIn(all []Member, id string) string {
+	if len(all) > 0 && !slices.ContainsFunc(all, func(m Member) bool { return m.ID == id }) {
+		all = append(slices.Clip(all), Member{ID: id, Name: n.work.recorder.roster.name(id)})
+	}
+	return nameAmong(all, id)
+}
 
 func nameAmong(all []Member, id string) string {
 	i := slices.IndexFunc(all, func(m Member) bool { return m.ID == id })

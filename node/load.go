@@ -17,15 +17,22 @@ const loadPeriod = time.Second
 // load reports to gossip how busy the node is. While anything begins or ends, or waits, it looks
 // once a period; when all is still it sleeps until stirred, without a timer.
 type load struct {
-	stirred atomic.Bool
-	wake    chan struct{}
-	looks   atomic.Uint64 // how often it looked
+	stirrer
+	looks atomic.Uint64 // how often it looked
 }
 
-func newLoad() *load { return &load{wake: make(chan struct{}, 1)} }
+func newLoad() *load { return &load{stirrer: newStirrer()} }
 
-// stir notifies run of a change. It costs one atomic load when run is awake.
-func (l *load) stir() {
+// A stirrer wakes a goroutine that looks at the node. That goroutine clears stirred before it looks.
+type stirrer struct {
+	stirred atomic.Bool
+	wake    chan struct{}
+}
+
+func newStirrer() stirrer { return stirrer{wake: make(chan struct{}, 1)} }
+
+// stir notifies the goroutine of a change. It costs one atomic load when that is awake.
+func (l *stirrer) stir() {
 	if l.stirred.Load() || l.stirred.Swap(true) {
 		return
 	}

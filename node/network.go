@@ -32,6 +32,7 @@ type membership interface {
 	Watch(context.Context) <-chan gossip.Change
 	SetRecord(func(*core.Record)) error
 	SetLoad(core.Load)
+	SetGauge([]byte)
 	Rekey(identity.Keys) error
 	Stats() gossip.Stats
 }

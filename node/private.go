@@ -30,9 +30,14 @@ func reduced(ctx context.Context, j *Job, v control.Job) control.Job {
 	if !hidesJob(ctx, j) {
 		return v
 	}
+	return nameAndCounts(v)
+}
+
+// nameAndCounts returns what all may see of a private job.
+func nameAndCounts(v control.Job) control.Job {
 	return control.Job{
 		ID: v.ID, Name: v.Name, Runs: v.Runs, Kind: v.Kind, State: v.State, Tasks: v.Tasks, Done: v.Done, Failed: v.Failed, Cancelled: v.Cancelled,
-		Running: v.Running, LeftSeconds: v.LeftSeconds, Submitted: v.Submitted, Ended: v.Ended,
+		Running: v.Running, LeftSeconds: v.LeftSeconds, LeftRange: v.LeftRange, Submitted: v.Submitted, Ended: v.Ended,
 	}
 }
 

@@ -30,8 +30,27 @@ type runs struct {
 // A knownRun is what is known of one.
 type knownRun struct {
 	control.Run
-	id  core.JobID
-	job *home.Stream // nil: its story is forgotten
+	id   core.JobID
+	job  *home.Stream // nil: its story is forgotten
+	left runOutcomes  // of job, when that was forgotten
+}
+
+// runOutcomes are what became of the tasks of a run, since this process is its home.
+type runOutcomes struct {
+	counts   JobCounts
+	failed   []TaskOutcome // the first ones
+	failedAt time.Time     // the latest one
+}
+
+func (k *knownRun) outcomes() runOutcomes {
+	if k.job == nil {
+		return k.left
+	}
+	is := runOutcomes{counts: k.job.Counts()}
+	if is.counts.Failed > 0 {
+		is.failed, is.failedAt = k.job.Failures()
+	}
+	return is
 }
 
 const (
@@ -70,7 +89,11 @@ func (n *Node) runCame(job *home.Stream, about session.About) (left func()) {
 		about.ID = session.NewID()
 	}
 	n.work.runs.came(about, job, time.Now())
-	return func() { n.work.runs.went(about.ID, time.Now()) }
+	n.work.stir()
+	return func() {
+		n.work.runs.went(about.ID, time.Now())
+		n.work.stir()
+	}
 }
 
 // went records the end of a run, and forgets the oldest story if there are too many.
@@ -93,6 +116,7 @@ func (r *runs) went(id core.PeerID, at time.Time) {
 // forgetStory forgets that of a run that has ended. r.mu is held.
 func (r *runs) forgetStory(k *knownRun) {
 	if k.job != nil {
+		k.left = k.outcomes()
 		k.job.Forget()
 		k.job = nil
 		r.told--
@@ -122,9 +146,10 @@ func (r *runs) list() []knownRun {
 
 // of returns the run that a job is of.
 func (r *runs) of(id core.JobID) (knownRun, bool) {
-	all := r.list()
-	if i := slices.IndexFunc(all, func(k knownRun) bool { return k.id == id }); i >= 0 {
-		return all[i], true
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if i := slices.IndexFunc(r.order, func(k *knownRun) bool { return k.id == id }); i >= 0 {
+		return *r.order[i], true
 	}
 	return knownRun{}, false
 }
@@ -207,8 +232,39 @@ func addProgress(v *control.Run, k *knownRun, c *core.Core, cores func(core.Peer
 	v.Done = max(0, int(ended)-bad.Failed-bad.Cancelled) // also those of an earlier process of this node
 	if k.Ended == nil {
 		v.Running = int(c.Running(k.id, cores))
-		v.LeftSeconds = control.TimeLeft(time.Since(v.Started), int(ended), v.Tasks)
+		v.LeftSeconds, v.LeftRange = viewLeft(k.job.Left(v.Tasks-int(ended), v.Running))
 	}
+}
+
+// runAsJob returns a run with its counts, in the form of a job. If the driver does not answer, Tasks counts only those that have ended.
+func (n *Node) runAsJob(ctx context.Context, k *knownRun) control.Job {
+	c := k.outcomes().counts
+	v := control.Job{
+		ID: k.id.String(), Name: task.Clip(k.Name, maxShownLine), Runs: task.Clip(k.Runs, maxShownLine), Kind: string(task.KindProc), State: control.JobRunning,
+		Tasks: c.Ended(), Done: c.Done, Failed: c.Failed, Cancelled: c.Cancelled, Submitted: k.Started, Ended: k.Ended, User: k.User, Tenant: k.Tenant,
+	}
+	var tasks, ended uint64
+	if k.job != nil && n.work.driver.Ask(ctx, func(c *core.Core) { _, _, ended = c.Counts(k.id); tasks = c.Tasks(k.id) }) == nil {
+		v.Tasks, v.Done = max(v.Tasks, int(tasks)), max(v.Done, int(ended)-c.Failed-c.Cancelled)
+	}
+	if k.Ended != nil {
+		if v.State = control.JobDone; c.Failed > 0 {
+			v.State = control.JobFailed
+		}
+	}
+	return v
+}
+
+// viewRunTask is viewTask for a task of a run that has ended. Only the run has its command.
+func (n *Node) viewRunTask(k *knownRun, o TaskOutcome) control.Task {
+	v := control.Task{
+		ID: fmt.Sprintf("%s/%d", k.ID, o.Index+1), Index: o.Index + 1, Runs: k.Runs, State: stateOf(o.State), Exit: &o.Exit, Reason: o.Reason,
+		HostID: o.Host, Attempt: o.Attempt, Tries: o.Tries, RanSeconds: o.Ran.Seconds(), Ended: &o.Ended,
+	}
+	if o.Host != "" {
+		v.Host = n.nameOf(o.Host)
+	}
+	return v
 }
 
 // explainRun is the story of a task of a run that this node knows: of its input of that number.

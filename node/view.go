@@ -78,6 +78,9 @@ func (n *Node) view(m gossip.Member) Member {
 	if m.Level != 0 || m.Self {
 		v.Level, v.LevelReason = m.Level.String(), m.Reason.String()
 	}
+	if !m.State.Present() {
+		v.Gone = new(time.Now().Add(-m.Since).Round(time.Second))
+	}
 	if m.RTT > 0 {
 		seconds := m.RTT.Seconds()
 		v.RTTSeconds = &seconds

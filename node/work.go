@@ -35,14 +35,15 @@ import (
 // work is a node's part in running tasks: the jobs submitted to it, the driver that
 // steals, and who executes what.
 type work struct {
-	driver  *steal.Driver
-	table   *home.Table
-	exec    *tally
-	runs    runs
-	load    *load
-	slack   slack
-	decider *decider
-	files   *jobFiles
+	driver   *steal.Driver
+	table    *home.Table
+	exec     *tally
+	runs     runs
+	load     *load
+	recorder *recorder
+	slack    slack
+	decider  *decider
+	files    *jobFiles
 	// snapshots are the files of jobs that other machines have left here, left the jobs that this one has left elsewhere.
 	snapshots *snapshots
 	left      *leftJobs
@@ -71,11 +72,17 @@ func (w *work) watch(f func()) { w.watchers.Go(f) }
 
 func (w *work) cores() int { return w.count() }
 
+// stir notifies the goroutines that look at the node: something was submitted, began or ended.
+func (w *work) stir() {
+	w.load.stir()
+	w.recorder.stir()
+}
+
 // newWork composes it. The network is there already; nothing runs yet.
 func (n *Node) newWork() (*work, error) {
-	w := &work{load: newLoad(), count: n.cores, patience: n.config.DrainTimeout, changed: make(chan struct{}, 1)}
+	w := &work{load: newLoad(), recorder: newRecorder(n), count: n.cores, patience: n.config.DrainTimeout, changed: make(chan struct{}, 1)}
 	self := core.PeerID(n.self.identity.ID().String())
-	w.table = home.New(w.load.stir)
+	w.table = home.New(w.stir)
 	w.table.Remember = n.config.Remember
 	w.files = newJobFiles(n)
 	w.table.Stage, w.files.steer = w.files, w.table.Steer
@@ -118,7 +125,7 @@ func (n *Node) newWork() (*work, error) {
 	if n.network != nil {
 		streams = peerStreams{n.network.wire}
 	}
-	w.exec = newTally(self, home.Owners{Table: w.table, Executor: byKind(kinds)}, w.load.stir)
+	w.exec = newTally(self, home.Owners{Table: w.table, Executor: byKind(kinds)}, w.stir)
 	w.exec.size, w.exec.runs = n.cores, &w.runs
 	w.slack.exec.Store(w.exec)
 	config := n.coreConfig(self)
@@ -132,6 +139,7 @@ func (n *Node) newWork() (*work, error) {
 		return nil, fmt.Errorf("tasks: %w", err)
 	}
 	w.table.Begin(w.driver)
+	w.recorder.restore(&w.exec.past)
 	if n.wasCordoned() {
 		w.cordon(true)
 	}
@@ -161,6 +169,7 @@ func seed() uint64 {
 func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 	begin("tasks", w.driver.Run)
 	begin("jobs", w.table.Run)
+	begin("history", func(ctx context.Context) error { return n.whenReady(ctx, func() error { return w.recorder.run(ctx) }) })
 	w.watchProofs()
 	if len(n.config.Accept) > 0 {
 		w.watch(command.SweepScratch) // a killed node may have left much, and no command may come
@@ -184,6 +193,9 @@ func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 	}
 	if n.network != nil {
 		begin("members of stealing", n.followMembers)
+		begin("former members", func(ctx context.Context) error {
+			return w.recorder.roster.follow(ctx, n.network.cluster, w.recorder.stir)
+		})
 		begin("explain", n.answerExplain)
 		begin("questions of members", n.serveMembers)
 		begin("files for members", n.serveFiles)
@@ -234,6 +246,7 @@ func (w *work) close() {
 	w.closeFunctions()
 	w.commands.Close()
 	w.serving.Wait()
+	w.recorder.close()
 	if w.journal != nil {
 		_ = w.journal.Close() // what counts is synced
 	}

@@ -135,6 +135,9 @@ type CPUMeter struct{}
 // Percent returns nil.
 func (*CPUMeter) Percent(context.Context) *float64 { return nil }
 
+// SinceLast returns false.
+func (*CPUMeter) SinceLast() (percent float64, ok bool) { return 0, false }
+
 // A processLimit bounds how many processes there may be. On this system none is looked for.
 type processLimit struct {
 	free int64

@@ -109,6 +109,24 @@ func (m *CPUMeter) Percent(ctx context.Context) *float64 {
 	case ago < leastMeasured:
 		return m.last
 	}
+	return m.measure()
+}
+
+// SinceLast returns how much of all CPUs was in use since the meter was used last, in percent, however long ago that is. It does not wait; ok is
+// false the first time.
+func (m *CPUMeter) SinceLast() (percent float64, ok bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.all == 0 {
+		m.busy, m.all = busyTime(m.root)
+	} else if last := m.measure(); last != nil {
+		return *last, true
+	}
+	return 0, false
+}
+
+// measure returns the use since the last look. m.mu is held.
+func (m *CPUMeter) measure() *float64 {
 	busy, all := busyTime(m.root)
 	if all <= m.all || busy < m.busy {
 		return m.last

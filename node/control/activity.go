@@ -2,7 +2,6 @@ package control
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"net/url"
 	"sync"
@@ -213,10 +212,7 @@ func (s *Server) activityOf(ctx context.Context, member string) (Activity, error
 		if m.err = askMember(ctx, way, activityPath, maxActivity, &all); m.err == nil && len(all.Nodes) == 1 {
 			m.is = all.Nodes[0]
 		}
-		if refusal := new(Error); errors.As(m.err, &refusal) && (refusal.Reason == ReasonForbidden || refusal.Reason == ReasonNotFound) {
-			m.err = errors.New("it is of an earlier release, which does not tell that")
-		}
-		m.at = time.Now()
+		m.err, m.at = ifEarlier(m.err), time.Now()
 	}
 	return m.is, m.err
 }

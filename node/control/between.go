@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httputil"
+	"slices"
 	"strings"
 	"time"
 )
@@ -104,10 +105,13 @@ func NewMemberGuard(closed func() error) *Guard { return &Guard{closed: closed} 
 // OtherPath begins the refusal of a path that members do not ask for: a later release may.
 const OtherPath = "members ask each other"
 
+// memberPaths are those that members ask each other for, beside those of single jobs.
+var memberPaths = []string{"/jobs", "/cordon", "/work", "/activity", "/sent", "/failures", "/history", "/usage"}
+
 // checkMember returns why a member's request is refused.
 func (g *Guard) checkMember(r *http.Request) error {
 	path, version := strings.CutPrefix(r.URL.Path, "/"+Version)
-	allowed := version && (path == "/jobs" || path == "/cordon" || path == "/work" || path == "/activity" || path == "/sent" || strings.HasPrefix(path, "/jobs/"))
+	allowed := version && (slices.Contains(memberPaths, path) || strings.HasPrefix(path, "/jobs/"))
 	if r.Header.Get(asMember) == "" || !allowed {
 		return &Error{http.StatusForbidden, OtherPath + " for jobs only, and to be empty", ReasonForbidden, "ask on the node's machine"}
 	}

@@ -1,16 +1,25 @@
 package control
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"time"
 )
 
 // This file reports what nodes ran in the last day. Each node remembers what it executed, whatever the home of the tasks.
 
-const historyPath = "/" + Version + "/history"
+const (
+	historyPath  = "/" + Version + "/history"
+	defaultSpans = 2_000 // of each node
+	maxSpans     = 40_000
+	maxAllSpans  = 200_000  // of all nodes together
+	maxHistory   = 16 << 20 // bytes of a member's answer
+)
 
 // A HistoryQuery is a request to GET /v1/history.
 type HistoryQuery struct {
@@ -51,6 +60,71 @@ type Span struct {
 	CoreSeconds float64   `json:"core_seconds"` // that they held together; divided by Seconds it is how many cores, on average
 	State       string    `json:"state"`        // running, done, failed, cancelled or lost
 	Exit        int       `json:"exit,omitempty"`
+}
+
+func historyQuery(v url.Values) (q HistoryQuery, err error) {
+	q = HistoryQuery{Nodes: v["node"], All: v.Get("all") == "true", Job: v.Get("job")}
+	var errFrom, errTo error
+	q.From, errFrom = timeIn(v, "from", time.RFC3339, exampleTime)
+	q.To, errTo = timeIn(v, "to", time.RFC3339, exampleTime)
+	q.Limit, err = strconv.Atoi(cmp.Or(v.Get("limit"), strconv.Itoa(defaultSpans)))
+	switch {
+	case errFrom != nil || errTo != nil:
+		return q, cmp.Or(errFrom, errTo)
+	case err != nil || q.Limit < 1 || q.Limit > maxSpans:
+		return q, badRequest("limit: %q is not between 1 and %d", clip(v.Get("limit")), maxSpans)
+	case !q.To.IsZero() && q.To.Before(q.From):
+		return q, badRequest("to: it lies before from")
+	case len(q.Nodes) > maxShown:
+		return q, badRequest("node: %d nodes are more than %d", len(q.Nodes), maxShown)
+	}
+	return q, nil
+}
+
+func (s *Server) history(w http.ResponseWriter, r *http.Request) error {
+	q, err := historyQuery(r.URL.Query())
+	if err != nil {
+		return err
+	}
+	own := func() (Histories, error) {
+		h, err := s.backend.History(r.Context(), q)
+		return Histories{Nodes: []History{h}, Silent: []Silent{}}, err
+	}
+	if len(q.Nodes) == 0 && !q.All || r.Header.Get(asMember) != "" {
+		all, err := own()
+		return answer(w, all, err)
+	}
+	var members []Member
+	for _, name := range q.Nodes {
+		members = append(members, Member{ID: name, Name: clip(name)})
+	}
+	if q.All {
+		if members, err = s.backend.Members(r.Context()); err != nil {
+			return err
+		}
+	}
+	q.Nodes, q.All, q.Limit = nil, false, max(1, min(q.Limit, maxAllSpans/max(1, len(members))))
+	defer patient(w)()
+	ctx, cancel := context.WithTimeout(r.Context(), askAllFor)
+	defer cancel()
+	found, errs := askEach(ctx, s, idsOf(members), q.path(), maxHistory, own)
+	all := Histories{Nodes: []History{}, Silent: []Silent{}}
+	for i, err := range errs {
+		if err == nil && !found[i].sound() {
+			err = errors.New("its answer is no history")
+		}
+		if err != nil {
+			all.Silent = append(all.Silent, silent(&members[i], err))
+		} else {
+			all.Nodes = append(all.Nodes, found[i].Nodes[0])
+		}
+	}
+	return answer(w, all, nil)
+}
+
+// sound reports whether a member has answered for itself, with spans of the jobs that it lists.
+func (h *Histories) sound() bool {
+	return len(h.Nodes) == 1 && !slices.ContainsFunc(h.Nodes[0].Spans, func(s Span) bool { return s.Job < -1 || s.Job >= len(h.Nodes[0].Jobs) })
 }
 
 // History returns what nodes ran.

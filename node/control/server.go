@@ -41,6 +41,7 @@ type Backend interface {
 	// Metrics serves Prometheus' format.
 	Metrics() http.Handler
 	JobBackend
+	PastBackend
 }
 
 // Limits of the server. A node has few clients, all of them near; the limits are against
@@ -63,6 +64,8 @@ type Server struct {
 	log      *slog.Logger
 	others   everywhere
 	mirrors  mirrors
+	failed   kept[memberFailures]
+	used     kept[Usage]
 	watchers chan struct{}  // holds a token for each watcher there is
 	visitors chan struct{}  // and for each run
 	hosting  sync.WaitGroup // waits for runs' requests, which the HTTP server no longer tracks
@@ -133,6 +136,9 @@ func (s *Server) Handler(g *Guard) http.Handler {
 		"/" + Version + "/secret":      {http.MethodGet, s.secret},
 		"/" + Version + "/work":        {http.MethodGet, s.work},
 		activityPath:                   {http.MethodGet, s.activity},
+		failuresPath:                   {http.MethodGet, s.failures},
+		historyPath:                    {http.MethodGet, s.history},
+		usagePath:                      {http.MethodGet, s.usage},
 		"/" + Version + "/explain":     {http.MethodGet, s.explain},
 		"/" + Version + "/decide":      {http.MethodPost, s.decide},
 		"/" + Version + "/steals":      {http.MethodGet, answers(s.jobs.Steals)},
@@ -274,6 +280,7 @@ func (s *Server) index(w http.ResponseWriter, _ *http.Request) error {
 			"GET /v1/node", "GET /v1/nodes", "GET /v1/join-string", "POST /v1/leave", "GET /v1/watch", "GET /metrics",
 			"POST /v1/jobs", "GET /v1/jobs", "GET /v1/jobs/ID", "POST /v1/jobs/ID/wait", "POST /v1/jobs/ID/cancel", "POST /v1/jobs/ID/continue", "GET /v1/jobs/ID/output", "GET /v1/jobs/ID/outputs", "POST /v1/jobs/ID/take", "POST /v1/jobs/ID/retry", "POST /v1/jobs/ID/fetch",
 			"POST /v1/sent", "GET /v1/explain", "POST /v1/decide", "GET /v1/steals", "GET /v1/runs", "POST /v1/guest", "GET /v1/work", "GET /v1/activity", "POST /v1/cordon", "POST /v1/meet", "POST /v1/limits",
+			"GET /v1/failures", "GET /v1/history", "GET /v1/usage",
 		},
 	}, nil)
 }

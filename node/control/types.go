@@ -92,7 +92,7 @@ type Gauges struct {
 // A HeldDevice is a GPU, or another thing with an index, and its holder. GET /v1/activity has the task.
 type HeldDevice struct {
 	Name string `json:"name"` // such as gpu=0
-	Held bool   `json:"held"` // by a task there, or by another filch on that machine
+	Held bool   `json:"held"` // by a task of that node
 	// Job is the name of the job, or what it runs; For is its tenant, or else its user. Both have at most 24 bytes. "": not announced.
 	Job string `json:"job,omitempty"`
 	For string `json:"for,omitempty"`

@@ -1,22 +1,31 @@
 package control
 
 import (
+	"cmp"
 	"context"
+	"maps"
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 )
 
 // This file sums up what tenants and users held. Each node counts what it executed, day by day; the asked node adds the members' sums.
 
-const usagePath = "/" + Version + "/usage"
+const (
+	usagePath   = "/" + Version + "/usage"
+	defaultDays = 30
+	maxUsage    = 8 << 20 // bytes of a member's answer
+	// The answers of the other members are kept for so long for each of them, within bounds: in a large cluster they cost much.
+	usageKeptEach, leastUsageKept, mostUsageKept = time.Second, 5 * time.Second, time.Minute
+)
 
 // Usage is the answer to GET /v1/usage.
 type Usage struct {
-	From   string   `json:"from"` // the first day, in UTC, as 2026-01-02
-	To     string   `json:"to"`   // the last one
-	Rows   []Used   `json:"rows"` // the most core-hours first
-	Nodes  int      `json:"nodes"`
+	From   string   `json:"from"`   // the first day, in UTC, as 2026-01-02
+	To     string   `json:"to"`     // the last one
+	Rows   []Used   `json:"rows"`   // the most core-hours first
+	Nodes  int      `json:"nodes"`  // that have answered
 	Silent []Silent `json:"silent"` // members of that time that are missing in the sums, also former ones
 }
 
@@ -32,6 +41,87 @@ type Used struct {
 
 // Others is the tenant of what a node ran for more than 256 pairs of tenant and user in one day.
 const Others = "(others)"
+
+// daysIn returns the first and the last day of a query.
+func daysIn(q url.Values) (first, last time.Time, err error) {
+	first, errFirst := timeIn(q, "from", time.DateOnly, "2026-01-02")
+	last, errLast := timeIn(q, "to", time.DateOnly, "2026-01-02")
+	if last.IsZero() {
+		last = time.Now().UTC().Truncate(24 * time.Hour)
+	}
+	if first.IsZero() {
+		first = last.AddDate(0, 0, 1-defaultDays)
+	}
+	if err = cmp.Or(errFirst, errLast); err == nil && last.Before(first) {
+		err = badRequest("from: %s lies after %s", first.Format(time.DateOnly), last.Format(time.DateOnly))
+	}
+	return first, last, err
+}
+
+func (s *Server) usage(w http.ResponseWriter, r *http.Request) error {
+	first, last, err := daysIn(r.URL.Query())
+	if err != nil {
+		return err
+	}
+	own, err := s.backend.Usage(r.Context(), first, last)
+	if err != nil {
+		return err
+	}
+	var others Usage
+	if r.Header.Get(asMember) == "" {
+		defer patient(w)()
+		fresh := func(u *Usage) time.Duration {
+			return min(max(time.Duration(u.Nodes)*usageKeptEach, leastUsageKept), mostUsageKept)
+		}
+		others = s.used.get(usageQuery(first, last), fresh, func() Usage { return s.askUsage(context.WithoutCancel(r.Context()), first, last) })
+	}
+	all := Usage{
+		From: first.Format(time.DateOnly), To: last.Format(time.DateOnly), Rows: summed(own.Rows, others.Rows), Nodes: 1 + others.Nodes,
+		Silent: append(append([]Silent{}, own.Silent...), others.Silent...),
+	}
+	sortSilent(all.Silent)
+	return answer(w, all, nil)
+}
+
+// askUsage returns the sums of the other members.
+func (s *Server) askUsage(ctx context.Context, first, last time.Time) (all Usage) {
+	members, _ := s.backend.Members(ctx) // the node has just answered, so it is ready
+	members = slices.DeleteFunc(slices.Clone(members), func(m Member) bool { return m.Self || m.Gone != nil && m.Gone.Before(first) })
+	ids := idsOf(members)
+	ctx, cancel := context.WithTimeout(ctx, askAllFor)
+	defer cancel()
+	found, errs := askEach(ctx, s, ids, usageQuery(first, last), maxUsage, func() (none Usage, _ error) { return none, nil })
+	for i, err := range errs {
+		if err != nil {
+			all.Silent = append(all.Silent, silent(&members[i], err))
+			continue
+		}
+		all.Rows, all.Silent, all.Nodes = append(all.Rows, found[i].Rows...), append(all.Silent, found[i].Silent...), all.Nodes+1
+	}
+	known, _ := s.backend.Roster()
+	for _, m := range known {
+		if !slices.Contains(ids, m.ID) && (m.Gone.IsZero() || !m.Gone.Before(first)) {
+			all.Silent = append(all.Silent, Silent{cmp.Or(m.Name, m.ID), "it is no member any more"})
+		}
+	}
+	all.Rows = summed(all.Rows)
+	return all
+}
+
+// summed returns a row for each tenant and user, the most core-hours first.
+func summed(lists ...[]Used) []Used {
+	sums := make(map[[2]string]Used)
+	for _, u := range slices.Concat(lists...) {
+		key := [2]string{u.Tenant, u.User}
+		was := sums[key]
+		sums[key] = Used{u.Tenant, u.User, was.CoreHours + u.CoreHours, was.GPUHours + u.GPUHours, was.Tasks + u.Tasks, was.Failed + u.Failed}
+	}
+	all := slices.AppendSeq([]Used{}, maps.Values(sums))
+	slices.SortFunc(all, func(a, b Used) int {
+		return cmp.Or(cmp.Compare(b.CoreHours, a.CoreHours), cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.User, b.User))
+	})
+	return all
+}
 
 // Usage returns the sums of the cluster for the days of from and to in UTC, and those between. Zero times stand for the last 30 days.
 func (c *Client) Usage(ctx context.Context, from, to time.Time) (all Usage, err error) {

@@ -50,7 +50,9 @@ func Examine(ctx context.Context, p Patient) []Finding {
 	all = append(all, checkSocket(p.Socket))
 	if node != nil {
 		all = append(all, checkHeld(node.Listen))
-		all = append(all, judgePeers(askMembers(ctx, p))...)
+		members := askMembers(ctx, p)
+		all = append(all, judgePeers(members)...)
+		all = append(all, judgeGauges(members)...)
 		all = append(all, judgeJobs(askJobs(ctx, p))...)
 	} else {
 		all = append(all, checkPorts(p.Listen))

@@ -100,13 +100,7 @@ func judgePeers(members []control.Member) []Finding {
 	}
 	switch {
 	case len(gone) > 0:
-		const most = 5
-		more := ""
-		if len(gone) > most {
-			more = fmt.Sprintf(" and %d more", len(gone)-most)
-			gone = gone[:most]
-		}
-		return []Finding{{"members", Warning, fmt.Sprintf("%d answer; these do not: %s%s", there, strings.Join(gone, ", "), more), "if they run, something between here and there drops packets"}}
+		return []Finding{{"members", Warning, fmt.Sprintf("%d answer; these do not: %s", there, named(gone)), "if they run, something between here and there drops packets"}}
 	case there == 0:
 		return []Finding{{"members", OK, "no other member is there", ""}}
 	}

@@ -1,9 +1,16 @@
-// Package history remembers which tasks a node runs, which it ran lately, and on which of its cores, for views of the cluster. It is pure: the node holds
-// the lock and brings the time.
+// Package history remembers what a node runs and ran, for views of the cluster. It is pure: the node holds the lock, brings the time, and stores
+// what has changed.
 //
-// # Bound
+//	Log       the last minutes, core by core; in memory only
+//	Day       a day, by job
+//	Accounts  two months of core-seconds and GPU-seconds, by tenant and user
 //
-// A Log has room for Capacity attempts and their jobs, together at most 216 KiB. So that fast tasks do not push the last two minutes out, attempts on one
+// # Bounds
+//
+// A Day has at most 1,536 spans and 256 jobs for each of 25 hours, about 4 MiB. When an hour is full, its shortest attempts are summed up by job
+// and outcome, so counts and core-seconds stay exact. Accounts have 257 rows for each of 62 days.
+//
+// A Log has room for Capacity attempts and their jobs, together at most 232 KiB. So that fast tasks do not push the last two minutes out, attempts on one
 // core that are too short to be seen are summed up: how short that is follows from the number of cores. Failures are never summed up with successes.
 //
 // # Cores

@@ -15,22 +15,24 @@ const (
 	// Window is how far back a Log remembers at least, however short the tasks are.
 	Window = 2 * time.Minute
 
-	maxJobs = 192 // of remembered attempts; those of the oldest job are forgotten first
-	maxName = 48  // bytes of a job's name, of what it runs, and for whom
+	maxJobs   = 192 // of remembered attempts; those of the oldest job are forgotten first
+	maxName   = 48  // bytes of a job's name, of what it runs, and of its user
+	maxTenant = 128 // bytes; no tenant has more, so that none are summed up as one
 )
 
 // A Job is what attempts belong to.
 type Job struct {
-	ID   core.JobID
-	Name string // for display; "" without one
-	Runs string // the function or program
+	ID   core.JobID `json:"id"`
+	Name string     `json:"name,omitempty"` // for display; "" without one
+	Runs string     `json:"runs,omitempty"` // the function or program
 
-	User, Tenant string // that it runs for; "": not known
+	User   string `json:"user,omitempty"` // that it runs for, like Tenant; "": not known
+	Tenant string `json:"tenant,omitempty"`
 }
 
 // clipped returns what a Log remembers of a job.
 func (j Job) clipped(id core.JobID) Job {
-	return Job{id, task.Clip(j.Name, maxName), task.Clip(j.Runs, maxName), task.Clip(j.User, maxName), task.Clip(j.Tenant, maxName)}
+	return Job{id, task.Clip(j.Name, maxName), task.Clip(j.Runs, maxName), task.Clip(j.User, maxName), task.Clip(j.Tenant, maxTenant)}
 }
 
 // An Attempt is one run of a task, or several short ones in a row on the same cores.
@@ -89,6 +91,11 @@ type Running struct {
 	Rows   []Rows
 	Bodies [][]byte // what its tasks execute, encoded; nil: their owner has it
 
+	// The caller of Begin sets what the piece holds.
+	Cores, GPUs float64
+	Named       bool          // it needs more than cores and memory
+	Charged     time.Duration // up to which it is in the Accounts
+
 	job uint16 // in Log.jobs
 	at  int    // in Log.running
 }
@@ -102,9 +109,9 @@ func (l *Log) Begin(now time.Duration, id core.JobID, about func() Job, tasks co
 		r = new(Running)
 	}
 	r.job = l.jobOf(id, about)
-	r.Job, r.Tasks, r.Start, r.Bodies = l.jobs[r.job].Job, tasks, now, nil
+	r.Job, r.Tasks, r.Start, r.Charged, r.Bodies = l.jobs[r.job].Job, tasks, now, now, nil
 	if r.job == 0 {
-		r.Job.ID = id // too many run at once for their names
+		r.Job = about().clipped(id) // too many run at once for entries
 	}
 	r.Rows = l.rows.take(r.Rows[:0], max(1, cores), of)
 	r.at, l.running = len(l.running), append(l.running, r)
@@ -140,6 +147,13 @@ func (l *Log) Running() []Running {
 		all = append(all, one)
 	}
 	return all
+}
+
+// Each calls f for what has not ended, in no order.
+func (l *Log) Each(f func(*Running)) {
+	for _, r := range l.running {
+		f(r)
+	}
 }
 
 func (l *Log) at(number uint64) *record { return &l.records[number%Capacity] }

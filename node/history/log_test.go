@@ -136,7 +136,7 @@ func TestALogIsSmall(t *testing.T) {
 	for _, j := range l.jobs {
 		size += len(j.Name) + len(j.Runs) + len(j.User) + len(j.Tenant) + len(j.ID.Home)
 	}
-	if size > 216<<10 || len(l.jobs) > maxJobs+1 || len(l.byID) > maxJobs {
+	if size > 232<<10 || len(l.jobs) > maxJobs+1 || len(l.byID) > maxJobs {
 		t.Errorf("%d bytes, %d jobs", size, len(l.jobs))
 	}
 }

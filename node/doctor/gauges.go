@@ -1,0 +1,63 @@
+package doctor
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/filchsched/filch/node/control"
+)
+
+// This file judges what the members announce of their machines, so that one run on any of them finds the slow node and the full disk.
+
+// mostNamed is how many members a finding names.
+const mostNamed = 5
+
+// judgeGauges names the present members that are slow, and those with a disk that fills up. It reports nothing of what no member has measured.
+func judgeGauges(members []control.Member) (all []Finding) {
+	members = slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool { return m.Gauges == nil || m.Gone != nil })
+	timed := slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool { return m.Gauges.Speed == nil })
+	slices.SortStableFunc(timed, func(a, b control.Member) int { return cmp.Compare(*a.Gauges.Speed, *b.Gauges.Speed) })
+	var slow, filling []string
+	for _, m := range timed {
+		if m.Gauges.Slow {
+			slow = append(slow, fmt.Sprintf("%s (%.1f times)", cmp.Or(m.Name, m.ID), 1 / *m.Gauges.Speed))
+		}
+	}
+	switch {
+	case len(slow) > 0:
+		all = append(all, Finding{"speed", Warning, "tasks take longer than those of the same jobs elsewhere on " + named(slow), `look there for other programs, heat or a slow disk; "filch cordon NODE" keeps tasks away`})
+	case len(timed) > 0:
+		all = append(all, Finding{"speed", OK, fmt.Sprintf("none is slow of the %d nodes that ran tasks of the same jobs", len(timed)), ""})
+	}
+	slices.SortStableFunc(members, func(a, b control.Member) int { return cmp.Compare(a.Gauges.DiskFreeBytes, b.Gauges.DiskFreeBytes) })
+	for _, m := range members {
+		if m.Gauges.DiskFilling {
+			filling = append(filling, describeDisk(&m))
+		}
+	}
+	if len(filling) > 0 {
+		all = append(all, Finding{"disks", Warning, named(filling), "make room there, for the data directory and for temporary files"})
+	}
+	return all
+}
+
+func describeDisk(m *control.Member) string {
+	g := m.Gauges
+	text := fmt.Sprintf("%s has %.1f of %.1f GiB free", cmp.Or(m.Name, m.ID), float64(g.DiskFreeBytes)/(1<<30), float64(g.DiskSizeBytes)/(1<<30))
+	if g.DiskFullSeconds != nil {
+		left := (time.Duration(*g.DiskFullSeconds) * time.Second).Round(time.Minute)
+		text += " (full in about " + strings.TrimSuffix(max(left, time.Minute).String(), "0s") + ")"
+	}
+	return text
+}
+
+// named joins the first of some texts, and counts the rest.
+func named(all []string) string {
+	if len(all) > mostNamed {
+		return fmt.Sprintf("%s and %d more", strings.Join(all[:mostNamed], ", "), len(all)-mostNamed)
+	}
+	return strings.Join(all, ", ")
+}

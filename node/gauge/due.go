@@ -1,0 +1,42 @@
+package gauge
+
+import (
+	"slices"
+	"time"
+)
+
+// Each member has to receive each reading several times, and a datagram holds about ten. So the times between readings grow with the cluster.
+const (
+	leastGap     = 2 * time.Second
+	gapPerMember = 150 * time.Millisecond
+
+	// A reading is announced again although nothing has changed, for members that missed it.
+	leastRefresh     = time.Minute
+	refreshPerMember = 30 * time.Second
+	mostRefresh      = 6 * time.Hour
+)
+
+// Due reports whether a node announces a reading, when it announced another one so long ago, in a cluster of so many members.
+func Due(was, is *Reading, ago time.Duration, members int) bool {
+	n := time.Duration(members)
+	return ago >= min(max(leastRefresh, n*refreshPerMember), mostRefresh) || ago >= max(leastGap, n*gapPerMember) && notable(was, is)
+}
+
+// notable reports whether a reader would see something else in is than in was.
+func notable(was, is *Reading) bool {
+	const busy, cpu = 10, 15 // percent
+	memory := is.MemoryUsed + is.MemoryFree
+	return apart(was.Busy, is.Busy, busy) || (was.Busy == 0) != (is.Busy == 0) ||
+		apart(was.CPU, is.CPU, cpu) || (was.CPU < 0) != (is.CPU < 0) ||
+		apart(was.MemoryUsed, is.MemoryUsed, memory/20) || apart(was.DiskFree, is.DiskFree, max(was.DiskFree/20, 16<<20)) || was.Filling() != is.Filling() ||
+		was.Open != is.Open || was.Failed != is.Failed || !slices.Equal(was.Held, is.Held) ||
+		!slices.EqualFunc(was.Jobs, is.Jobs, alikeJobs) || !alikeTimes(was.Times, is.Times)
+}
+
+func apart[T int | int64](a, b, by T) bool { return a-b > by || b-a > by }
+
+// alikeJobs reports whether a job has come less than a twentieth further.
+func alikeJobs(a, b Job) bool {
+	return a.Seq == b.Seq && a.Ended == b.Ended && (a.Failed == 0) == (b.Failed == 0) &&
+		!apart(a.Done+a.Failed, b.Done+b.Failed, b.Tasks/20) && !apart(a.Tasks, b.Tasks, b.Tasks/20)
+}

@@ -1,0 +1,266 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/gauge"
+	"github.com/filchsched/filch/node/history"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// This file measures what a node announces as its gauge, and reads those of the members: see package gauge.
+
+// A meter measures the gauge of a node. Only the recorder's goroutine uses it, but for latest.
+type meter struct {
+	latest atomic.Pointer[measured] // nil until the first
+
+	cpus    proc.CPUMeter
+	loads   gauge.Loads
+	disks   map[string]*gauge.Disk // by path
+	at      time.Duration          // of the last call of share, on the clock of the tally
+	held    float64                // past.held by then
+	devices map[pieceKey][]string  // of what ran at the last look
+
+	announced measured
+}
+
+// A measured is a reading with its time.
+type measured struct {
+	gauge.Reading
+	at time.Time
+}
+
+// A pieceKey names a piece that runs.
+type pieceKey struct {
+	job   core.JobID
+	task  uint64
+	start time.Duration
+}
+
+// share returns how much of the cores tasks have held since it was called last, from 0 to 1, and records that.
+func (m *meter) share(n *Node) (share float64) {
+	x := n.work.exec
+	x.mu.Lock()
+	x.chargeRunning()
+	now, held := time.Since(x.epoch), x.past.held
+	x.mu.Unlock()
+	if now > m.at {
+		share = min(1, (held-m.held)/(now-m.at).Seconds()/float64(n.cores()))
+	}
+	m.loads.Add(now, share)
+	m.at, m.held = now, held
+	return share
+}
+
+// look measures, and announces the reading if that is due.
+func (m *meter) look(ctx context.Context, n *Node, failed []failedJob) {
+	x := n.work.exec
+	r := gauge.Reading{Busy: int(math.Round(100 * m.share(n))), Past: m.loads.Past(), CPU: -1, Held: m.holders(n)}
+	if busy := x.busy(); busy >= n.cores() && r.Busy >= 90 {
+		r.Busy = 100
+	} else if busy > 0 {
+		r.Busy = max(r.Busy, 1)
+	}
+	x.mu.Lock()
+	r.Times = x.past.timer.Times(m.at, x.self)
+	x.mu.Unlock()
+	if n.config.inMemory == nil { // nodes in memory have no machine, nor its time
+		m.machine(n, &r)
+	}
+	n.addJobs(ctx, &r, failed)
+	is := measured{r, time.Now()}
+	m.latest.Store(&is)
+	if n.network != nil && (m.announced.at.IsZero() || gauge.Due(&m.announced.Reading, &r, is.at.Sub(m.announced.at), n.network.cluster.Stats().Present)) {
+		n.network.cluster.SetGauge(r.Encode())
+		m.announced = is
+	}
+}
+
+// machine adds CPU, memory and the disk that needs attention first.
+func (m *meter) machine(n *Node, r *gauge.Reading) {
+	if percent, ok := m.cpus.SinceLast(); ok {
+		r.CPU = int(percent)
+	}
+	if all, free := proc.MachineMemory(); all > 0 {
+		r.MemoryUsed, r.MemoryFree = all-free, free
+	}
+	if m.disks == nil {
+		m.disks = make(map[string]*gauge.Disk)
+	}
+	for _, d := range n.disks() {
+		if m.disks[d.Path] == nil {
+			m.disks[d.Path] = new(gauge.Disk)
+		}
+		this := gauge.Reading{DiskFree: d.FreeBytes, DiskSize: d.SizeBytes, FullIn: m.disks[d.Path].Add(m.at, d.FreeBytes)}
+		fuller := float64(this.DiskFree)*float64(r.DiskSize) < float64(r.DiskFree)*float64(this.DiskSize)
+		if r.DiskSize == 0 || this.Filling() && !r.Filling() || this.Filling() == r.Filling() && fuller {
+			r.DiskFree, r.DiskSize, r.FullIn = this.DiskFree, this.DiskSize, this.FullIn
+		}
+	}
+}
+
+// deviceNames returns the first devices among supplies, in the order of the bits of a gauge.Held.
+func deviceNames(has []task.Supply) (all []string) {
+	for _, s := range has {
+		for _, index := range s.Indices {
+			all = append(all, proc.DeviceName(s.Name, index))
+		}
+	}
+	return all[:min(len(all), gauge.MaxDevices)]
+}
+
+// holders returns the devices that tasks have, by job. A run is asked once for those of each task.
+func (m *meter) holders(n *Node) (all []gauge.Held) {
+	names := deviceNames(n.config.supplies)
+	if len(names) == 0 {
+		return nil
+	}
+	x, known, silent := n.work.exec, m.devices, make(map[core.JobID]bool)
+	x.mu.Lock()
+	running := slices.DeleteFunc(x.recent.Running(), func(r history.Running) bool { return !r.Named })
+	x.mu.Unlock()
+	m.devices = make(map[pieceKey][]string)
+	for _, r := range running {
+		key := pieceKey{r.Job.ID, r.Tasks.Lo, r.Start}
+		if m.devices[key] = known[key]; len(known[key]) == 0 || r.Tasks.Len() > 1 {
+			t, _ := n.underWay(&r, r.Start, silent)
+			m.devices[key] = t.Devices
+		}
+		h := gauge.Held{Job: cmp.Or(r.Job.Name, r.Job.Runs), For: cmp.Or(r.Job.Tenant, r.Job.User)}
+		if !n.answersMembers() && r.Job.ID.Home == x.self {
+			h = gauge.Held{}
+		}
+		for _, name := range m.devices[key] {
+			if bit := slices.Index(names, name); bit >= 0 {
+				h.Devices |= 1 << bit
+			}
+		}
+		if k := slices.IndexFunc(all, func(o gauge.Held) bool { return o.Job == h.Job && o.For == h.For }); k >= 0 {
+			all[k].Devices |= h.Devices
+		} else if h.Devices != 0 {
+			all = append(all, h)
+		}
+	}
+	slices.SortFunc(all, func(a, b gauge.Held) int { return cmp.Compare(a.Devices, b.Devices) })
+	return all
+}
+
+// addJobs adds the jobs and runs of this home: the newest unfinished ones, then those that failed last. A node that answers no member announces
+// no names either.
+func (n *Node) addJobs(ctx context.Context, r *gauge.Reading, failed []failedJob) {
+	open := make(map[uint64]func() control.Job)
+	var order []uint64
+	for _, j := range n.work.table.Jobs() {
+		if j.Ended().IsZero() {
+			order, open[j.ID.Seq] = append(order, j.ID.Seq), func() control.Job {
+				c := j.Counts()
+				return control.Job{Name: j.Title, Runs: j.Name, Tasks: j.N, Done: c.Done, Failed: c.Failed}
+			}
+		}
+	}
+	for _, k := range n.work.runs.list() {
+		if k.Ended == nil {
+			order, open[k.id.Seq] = append(order, k.id.Seq), func() control.Job { return n.runAsJob(ctx, &k) }
+		}
+	}
+	slices.Sort(order)
+	r.Open, r.Failed = len(order), len(failed)
+	add := func(seq uint64, ended bool, view func() control.Job) {
+		if len(r.Jobs) == gauge.MaxJobs || view == nil {
+			r.More++
+			return
+		}
+		v := view()
+		if !n.answersMembers() {
+			v.Name, v.Runs = "", ""
+		}
+		program, _, _ := strings.Cut(v.Runs, " ") // the arguments of a run are not for all members to keep
+		r.Jobs = append(r.Jobs, gauge.Job{Seq: seq, Name: cmp.Or(v.Name, program), Ended: ended, Tasks: v.Tasks, Done: v.Done, Failed: v.Failed})
+	}
+	for _, seq := range slices.Backward(order) {
+		add(seq, false, open[seq])
+	}
+	for _, j := range failed {
+		switch {
+		case open[j.Seq] != nil:
+		case j.View == nil:
+			add(j.Seq, true, nil)
+		default:
+			add(j.Seq, true, func() control.Job { return j.View.Job })
+		}
+	}
+}
+
+// addGauges adds to members what they have announced, and to this node what it has measured last.
+func (n *Node) addGauges(members []Member) {
+	readings := make(map[string]measured)
+	if n.network != nil {
+		for _, m := range n.network.cluster.Members() {
+			if r, ok := gauge.Decode(m.Gauge); ok {
+				readings[m.ID.String()] = measured{r, time.Now().Add(-m.GaugeAge)}
+			}
+		}
+	}
+	if own := n.work.recorder.meter.latest.Load(); own != nil {
+		readings[n.ID()] = *own
+	}
+	times := make([][]gauge.Times, len(members))
+	for k := range members {
+		times[k] = readings[members[k].ID].Times
+	}
+	for k, speed := range gauge.Speeds(times) {
+		if r, ok := readings[members[k].ID]; ok {
+			members[k].Gauges = viewGauges(&r, &members[k], speed)
+		}
+	}
+}
+
+// gauges returns those of this node; nil: it has not measured yet.
+func (n *Node) gauges() *control.Gauges {
+	members := n.Members()
+	k := slices.IndexFunc(members, func(m Member) bool { return m.Self })
+	if k < 0 {
+		return nil
+	}
+	n.addGauges(members)
+	return members[k].Gauges
+}
+
+func viewGauges(r *measured, of *Member, speed gauge.Speed) *control.Gauges {
+	age := time.Since(r.at)
+	g := &control.Gauges{
+		AgeSeconds: math.Round(age.Seconds()), Busy: r.History(age), StepSeconds: gauge.Step.Seconds(), MemoryBytes: r.MemoryUsed, MemoryFreeBytes: r.MemoryFree,
+		DiskFreeBytes: r.DiskFree, DiskSizeBytes: r.DiskSize, DiskFilling: r.Filling(), Slow: speed.Slow, OpenJobs: r.Open, FailedJobs: r.Failed,
+	}
+	if of.Gone != nil { // it has held nothing since
+		g.Busy = r.History(of.Gone.Sub(r.at))
+		g.Busy = append(g.Busy, make([]int, min(max(time.Since(*of.Gone), 0)/gauge.Step+1, gauge.Steps))...)
+		g.Busy = g.Busy[max(0, len(g.Busy)-gauge.Steps):]
+	}
+	if r.CPU >= 0 {
+		g.CPUPercent = &r.CPU
+	}
+	if r.FullIn > 0 {
+		g.DiskFullSeconds = new(math.Round(max(r.FullIn-age, time.Minute).Seconds()))
+	}
+	if speed.Factor > 0 {
+		g.Speed = new(max(math.Round(100*speed.Factor)/100, 0.01))
+	}
+	for bit, name := range deviceNames(task.ParseSupplies(of.Has)) {
+		d := control.HeldDevice{Name: name}
+		if k := slices.IndexFunc(r.Held, func(h gauge.Held) bool { return h.Devices>>bit&1 != 0 }); k >= 0 {
+			d.Held, d.Job, d.For = true, r.Held[k].Job, r.Held[k].For
+		}
+		g.Devices = append(g.Devices, d)
+	}
+	return g
+}

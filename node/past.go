@@ -1,0 +1,179 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/gauge"
+	"github.com/filchsched/filch/node/history"
+	"github.com/filchsched/filch/steal"
+)
+
+// This file records each piece that ends at the node, whatever its home: for the history of a day, the use by tenant, and the node's speed.
+
+// A past is what a node has executed. tally.mu guards it.
+type past struct {
+	day      history.Day
+	accounts history.Accounts
+	timer    gauge.Timer
+	held     float64 // core-seconds that this process has charged
+}
+
+// since1970 is a time as package history has it.
+func since1970(t time.Time) time.Duration { return time.Duration(t.UnixNano()) }
+
+func timeOf(since1970 time.Duration) time.Time { return time.Unix(0, int64(since1970)) }
+
+// charge adds what a piece has held since it was charged last to the account of its tenant, with the tasks that have ended. now is on the clock of
+// the history.Log, wall since 1970.
+func (p *past) charge(r *history.Running, now, wall time.Duration, tasks, failed uint64) {
+	seconds := (now - r.Charged).Seconds()
+	u := history.Use{Payer: history.Payer{Tenant: r.Job.Tenant, User: r.Job.User}, Cores: seconds * r.Cores, GPUs: seconds * r.GPUs, Tasks: tasks, Failed: failed}
+	if r.Job.Runs == control.Private {
+		u.Payer = history.Payer{Tenant: control.Private}
+	}
+	p.accounts.Add(wall, u)
+	r.Charged, p.held = now, p.held+u.Cores
+}
+
+// spanOf returns the span of a piece that has run until now. Of a private job it has no index.
+func spanOf(r *history.Running, now, wall time.Duration) history.Span {
+	took := now - r.Start
+	s := history.Span{Task: r.Tasks.Lo, Tasks: r.Tasks.Len(), Start: wall - took, End: wall, Held: took.Seconds() * r.Cores, State: history.Unfinished}
+	if r.Job.Runs == control.Private {
+		s.Task = 0
+	}
+	return s
+}
+
+// ended records the end of a piece. Tasks that failed among others get a span of their own, with their share of the time.
+func (p *past) ended(r *history.Running, e *steal.End, now, wall time.Duration) {
+	s := spanOf(r, now, wall)
+	s.Tasks, s.State = e.Piece.Len(), history.Done
+	bad := history.Span{Start: s.Start, End: s.End, State: history.Failed}
+	switch {
+	case e.State == task.Cancelled:
+		s.State = history.Cancelled
+	case e.State == task.Failed:
+		bad.Task, bad.Tasks, bad.Exit = s.Task, s.Tasks, exitByte(e.Exit)
+	case len(e.Exceptions) > 0:
+		bad.Task, bad.Tasks, bad.Exit = e.Exceptions[0].Index, min(uint64(len(e.Exceptions)), s.Tasks), exitByte(e.Exceptions[0].Exit)
+	case r.Job.Runs != control.Private:
+		p.timer.Add(now, r.Job.ID, s.Tasks, e.Ran)
+	}
+	p.charge(r, now, wall, s.Tasks, bad.Tasks)
+	if bad.Tasks > 0 {
+		if r.Job.Runs == control.Private {
+			bad.Task, bad.Exit = 0, 0
+		}
+		bad.Held = s.Held * float64(bad.Tasks) / float64(s.Tasks)
+		s.Tasks, s.Held = s.Tasks-bad.Tasks, s.Held-bad.Held
+		p.day.Add(&r.Job, bad)
+	}
+	if s.Tasks > 0 {
+		p.day.Add(&r.Job, s)
+	}
+}
+
+func exitByte(exit int32) uint8 { return uint8(min(max(exit, 0), math.MaxUint8)) }
+
+// chargeRunning charges all pieces that run, so that a long task counts on each of its days, and a crash loses little. x.mu is held.
+func (x *tally) chargeRunning() {
+	at := time.Now()
+	x.recent.Each(func(r *history.Running) { x.past.charge(r, at.Sub(x.epoch), since1970(at), 0, 0) })
+}
+
+// unfinished returns what runs. x.mu is held.
+func (x *tally) unfinished() *history.Sheet {
+	at, all := time.Now(), new(history.Sheet)
+	x.recent.Each(func(r *history.Running) { all.Add(&r.Job, spanOf(r, at.Sub(x.epoch), since1970(at))) })
+	return all
+}
+
+var spanStates = map[history.State]string{
+	history.Done: control.TaskDone, history.Failed: control.TaskFailed, history.Cancelled: control.TaskCancelled,
+	history.Unfinished: control.TaskRunning, history.Lost: control.SpanLost,
+}
+
+// History implements control.Backend.
+func (a api) History(ctx context.Context, q control.HistoryQuery) (control.History, error) {
+	n := a.node
+	if err := a.up(); err != nil {
+		return control.History{}, err
+	}
+	x, from := n.work.exec, time.Duration(0)
+	if q.From.After(timeOf(0)) {
+		from = q.From.Sub(timeOf(0))
+	}
+	x.mu.Lock()
+	sheets, since := append(x.past.day.Sheets(from), x.unfinished()), x.past.day.Since()
+	x.mu.Unlock()
+	id, _, _ := n.parseJob(q.Job, false) // else it is a name
+	found, more := history.Select(sheets, func(j *history.Job, s *history.Span) bool {
+		return s.End >= from && (q.To.IsZero() || !timeOf(s.Start).After(q.To)) && (q.Job == "" || j.Name == q.Job || s.Job >= 0 && j.ID == id)
+	}, q.Limit)
+
+	listed := control.Activity{Jobs: []control.ActiveJob{}}
+	jobs := n.newActiveJobs(ctx, &listed)
+	for _, j := range found.Jobs {
+		jobs.of(j)
+	}
+	h := control.History{
+		Node: n.config.Name, NodeID: n.ID(), Cores: n.cores(), Since: timeOf(max(since, since1970(n.work.recorder.begun))),
+		Jobs: listed.Jobs, Spans: make([]control.Span, 0, len(found.Spans)), More: more,
+	}
+	const perSecond = 1e6 // more digits only make the answer longer
+	for _, s := range found.Spans {
+		h.Spans = append(h.Spans, control.Span{
+			Job: s.Job, Task: s.Task, Tasks: s.Tasks, Start: timeOf(s.Start.Round(time.Microsecond)), State: spanStates[s.State], Exit: int(s.Exit),
+			Seconds: math.Round((s.End-s.Start).Seconds()*perSecond) / perSecond, CoreSeconds: math.Round(s.Held*perSecond) / perSecond,
+		})
+	}
+	return h, nil
+}
+
+const secondsPerDay = 24 * 60 * 60
+
+// Usage implements control.Backend.
+func (a api) Usage(_ context.Context, first, last time.Time) (control.Usage, error) {
+	n := a.node
+	if err := a.up(); err != nil {
+		return control.Usage{}, err
+	}
+	x := n.work.exec
+	x.mu.Lock()
+	x.chargeRunning()
+	rows, missing := x.past.accounts.Between(first.Unix()/secondsPerDay, last.Unix()/secondsPerDay)
+	x.mu.Unlock()
+	u := control.Usage{Rows: viewUses(rows)}
+	lacks := n.work.recorder.foreign
+	if missing >= 0 {
+		lacks = cmp.Or(lacks, "its record of "+time.Unix(missing*secondsPerDay, 0).UTC().Format(time.DateOnly)+" is damaged, or older than the 62 days that it keeps")
+	}
+	if lacks != "" {
+		u.Silent = []control.Silent{{Node: n.config.Name, Why: lacks}}
+	}
+	return u, nil
+}
+
+// usedSinceStart returns what tasks have held at this node since its process started, by tenant and user: at most 257 rows. No sum ever falls.
+func (n *Node) usedSinceStart() []control.Used {
+	x := n.work.exec
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.chargeRunning()
+	return viewUses(x.past.accounts.Added())
+}
+
+func viewUses(rows []history.Use) []control.Used {
+	all := slices.Grow([]control.Used{}, len(rows))
+	for _, u := range rows {
+		all = append(all, control.Used{Tenant: u.Tenant, User: u.User, CoreHours: u.Cores / 3600, GPUHours: u.GPUs / 3600, Tasks: u.Tasks, Failed: u.Failed})
+	}
+	return all
+}

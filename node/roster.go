@@ -1,0 +1,164 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/filchsched/filch/gossip"
+	gossipcore "github.com/filchsched/filch/gossip/core"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/gauge"
+	"github.com/filchsched/filch/node/history"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// This file remembers members for longer than gossip does, and over restarts: which ones were lost, and which ones a sum over the cluster lacks.
+
+const (
+	maxFormer = 4096 // members that are gone; those gone longest are forgotten first
+	maxLost   = 1024 // losses of the last day, the latest
+	formerFor = history.Days * 24 * time.Hour
+)
+
+// A roster has the other members that a node has seen. It is safe for concurrent use.
+type roster struct {
+	mu      sync.Mutex
+	by      map[string]control.Acquaintance // by ID; guarded by mu, like what follows
+	lost    []control.LostNode              // the oldest first
+	changed bool                            // since it was stored
+}
+
+// A storedRoster is a roster as JSON.
+type storedRoster struct {
+	Members []control.Acquaintance `json:"members"`
+	Lost    []control.LostNode     `json:"lost"`
+}
+
+// restore adds what an earlier process has stored. The members that it saw present count as gone from now on, until they are seen again.
+func (r *roster) restore(s storedRoster, now time.Time) {
+	r.by, r.lost = make(map[string]control.Acquaintance), s.Lost
+	for _, m := range s.Members {
+		if m.Gone.IsZero() {
+			m.Gone = now
+		}
+		r.by[m.ID] = m
+	}
+}
+
+// follow records the members of a cluster until ctx is done, and calls changed after each.
+func (r *roster) follow(ctx context.Context, c membership, changed func()) error {
+	changes := c.Watch(ctx)
+	for _, m := range c.Members() {
+		r.saw(&m, time.Now())
+	}
+	for change := range changes {
+		if change.What&(gossipcore.ChangedState|gossipcore.ChangedRecord) == 0 {
+			continue
+		}
+		m, ok := c.Member(change.ID)
+		if !ok { // expelled, or forgotten
+			m = gossip.Member{ID: change.ID}
+		}
+		r.saw(&m, time.Now())
+		changed()
+	}
+	return nil
+}
+
+// saw records the state of a member; no state: gossip has forgotten it.
+func (r *roster) saw(m *gossip.Member, now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	id := m.ID.String()
+	was, known := r.by[id]
+	if m.Self || !known && m.State == 0 {
+		return
+	}
+	is := control.Acquaintance{ID: id, Name: cmp.Or(m.Name, was.Name)}
+	if !m.State.Present() {
+		is.Gone = cmp.Or(was.Gone, now.Add(-m.Since).Round(0))
+	}
+	if r.by == nil {
+		r.by = make(map[string]control.Acquaintance)
+	}
+	r.by[id], r.changed = is, r.changed || is != was
+	switch open := slices.IndexFunc(r.lost, func(l control.LostNode) bool { return l.NodeID == id && l.Back == nil }); {
+	case open < 0 && m.State == gossipcore.Failed:
+		r.lost, r.changed = append(r.lost, lostNode(m, is, now)), true
+	case open >= 0 && m.State.Present():
+		r.lost[open].Back, r.lost[open].Jobs, r.lost[open].MoreJobs, r.changed = &now, []control.Job{}, 0, true
+	case open >= 0 && m.State == gossipcore.Left: // its announcement came late
+		r.lost, r.changed = slices.Delete(r.lost, open, open+1), true
+	}
+	if !is.Gone.IsZero() {
+		r.forgetOld(now)
+	}
+}
+
+// lostNode describes a member that has failed, with the jobs that it announced last.
+func lostNode(m *gossip.Member, is control.Acquaintance, now time.Time) control.LostNode {
+	l := control.LostNode{Node: cmp.Or(is.Name, is.ID), NodeID: is.ID, At: now.Add(-m.Since), Jobs: []control.Job{}}
+	reading, _ := gauge.Decode(m.Gauge) // without one it has no jobs
+	for _, j := range reading.Jobs {
+		v := control.Job{ID: core.JobID{Home: core.PeerID(is.ID), Seq: j.Seq}.String(), Name: j.Name, State: control.JobRunning, Tasks: j.Tasks, Done: j.Done, Failed: j.Failed}
+		if j.Ended {
+			v.State = control.JobFailed
+		}
+		l.Jobs = append(l.Jobs, v)
+	}
+	if l.MoreJobs = reading.More; reading.Open == 0 && m.Marks&gossipcore.Working != 0 {
+		l.MoreJobs++ // the mark travels faster
+	}
+	return l
+}
+
+// forgetOld keeps the roster within its limits. r.mu is held.
+func (r *roster) forgetOld(now time.Time) {
+	r.lost = slices.DeleteFunc(r.lost, func(l control.LostNode) bool { return now.Sub(*cmp.Or(l.Back, &l.At)) >= failedFor })
+	r.lost = r.lost[max(0, len(r.lost)-maxLost):]
+	gone := slices.DeleteFunc(slices.Collect(maps.Values(r.by)), func(m control.Acquaintance) bool { return m.Gone.IsZero() })
+	slices.SortFunc(gone, func(a, b control.Acquaintance) int { return b.Gone.Compare(a.Gone) })
+	for k, m := range gone {
+		if k >= maxFormer || now.Sub(m.Gone) >= formerFor {
+			delete(r.by, m.ID)
+		}
+	}
+}
+
+// name returns what a member was called; "": that is not known.
+func (r *roster) name(id string) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.by[id].Name
+}
+
+// list returns a copy of all.
+func (r *roster) list() storedRoster {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return storedRoster{slices.Collect(maps.Values(r.by)), slices.Clone(r.lost)}
+}
+
+// stored returns what is to be stored; ok is false if that has not changed since the last call.
+func (r *roster) stored() (s storedRoster, ok bool) {
+	r.mu.Lock()
+	ok, r.changed = r.changed, false
+	r.mu.Unlock()
+	if ok {
+		s = r.list()
+	}
+	return s, ok
+}
+
+// Roster implements control.Backend.
+func (a api) Roster() ([]control.Acquaintance, []control.LostNode) {
+	if a.up() != nil {
+		return nil, nil
+	}
+	s := a.node.work.recorder.roster.list()
+	return s.Members, s.Lost
+}
