@@ -157,10 +157,10 @@ func (b *browser) shows(t *testing.T, element, text string) {
 	t.Fatalf("%s does not show %q but %q", element, text, is)
 }
 
-// size makes the window so wide.
+// size makes the window so wide, and 720 px high.
 func (b *browser) size(t *testing.T, width int) {
 	t.Helper()
-	b.call(t, "Emulation.setDeviceMetricsOverride", map[string]any{"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": false}, nil)
+	b.call(t, "Emulation.setDeviceMetricsOverride", map[string]any{"width": width, "height": 720, "deviceScaleFactor": 1, "mobile": false}, nil)
 }
 
 // press presses keys, by their names in the DOM.

@@ -3,18 +3,15 @@ package main
 import (
 	"bufio"
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"os"
+	"os/exec"
 	"strings"
+	"syscall"
 	"testing"
-
-	"github.com/filchsched/filch/cmd/filch/page"
-	"github.com/filchsched/filch/node/control"
 )
 
-// webPage starts "filch web" beside a node and returns the URL that it prints. end presses Ctrl-C.
-func (p *upProcess) webPage(t *testing.T) (url string, end func()) {
+// webPage starts "filch web" beside a node and returns the URL that it prints.
+func (p *upProcess) webPage(t *testing.T) (string, *exec.Cmd) {
 	t.Helper()
 	c := withoutNodeEnv(filch(t, "web", "--socket", p.socket))
 	out, err := c.StdoutPipe()
@@ -24,19 +21,18 @@ func (p *upProcess) webPage(t *testing.T) (url string, end func()) {
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(func() {
+		c.Process.Kill()
+		c.Wait()
+	})
 	line, err := bufio.NewReader(out).ReadString('\n')
 	if err != nil || !strings.HasPrefix(line, "http://127.0.0.1:") || !strings.Contains(line, "/#token=") {
 		t.Fatalf("%q, %v", line, err)
 	}
-	return strings.TrimSpace(line), func() {
-		c.Process.Signal(os.Interrupt)
-		if err := c.Wait(); err != nil {
-			t.Errorf("filch web ends with %v", err)
-		}
-	}
+	return strings.TrimSpace(line), c
 }
 
-// flaws looks for text with too little contrast (WCAG AA), for what is wider than the window, and for buttons and links without a name.
+// flaws looks for text with too little contrast (WCAG AA), for what is wider than the window or than its place, and for buttons and links without a name.
 const flaws = `(() => {
   const rgb = c => { const [r, g, b, a = 1] = c.match(/[\d.]+/g).map(Number); return [r, g, b, a] }
   const light = c => { const [r, g, b] = c.map(v => (v /= 255) <= .04045 ? v / 12.92 : ((v + .055) / 1.055) ** 2.4); return .2126 * r + .7152 * g + .0722 * b }
@@ -52,20 +48,23 @@ const flaws = `(() => {
     const wide = [...document.querySelectorAll('main *')].filter(e => e.getBoundingClientRect().right > innerWidth && ![...e.children].some(c => c.getBoundingClientRect().right > innerWidth))
     found.add('it is ' + document.documentElement.scrollWidth + ' wide: ' + wide.map(e => e.outerHTML.slice(0, 90)).slice(0, 5).join(' '))
   }
+  // Only a name may lose its middle, and in a wide window a command or a reason its end.
+  for (const e of document.querySelectorAll('.page *, dialog[open], dialog[open] *')) {
+    if (e.clientWidth > 0 && e.scrollWidth > e.clientWidth + 1 && !e.closest('.unseen, .mid > *, input, select' + (innerWidth > 800 ? ', .cut' : ''))) found.add('cut off: ' + e.outerHTML.slice(0, 120))
+  }
   for (const e of document.querySelectorAll('button, a, input, select')) if (!e.labels?.length && !(e.textContent.trim() || e.ariaLabel)) found.add('no name: ' + e.outerHTML.slice(0, 80))
-  return [...found].join('\n')
+  return [...found].slice(0, 10).join('\n')
 })()`
 
 // checkLooks looks for flaws by day and by night, in wide and narrow windows.
 func (b *browser) checkLooks(t *testing.T, view string) {
 	t.Helper()
-	for _, theme := range []string{"light", "dark"} {
+	for i, width := range []int{1440, 900, 390} {
+		theme := []string{"light", "dark"}[i%2]
 		b.eval(t, fmt.Sprintf("document.documentElement.dataset.theme = %q", theme))
-		for _, width := range []int{1440, 700, 380} {
-			b.size(t, width)
-			if found := b.eval(t, flaws); found != "" {
-				t.Errorf("%s, %s, %d wide: %s", view, theme, width, found)
-			}
+		b.size(t, width)
+		if found := b.eval(t, flaws); found != "" {
+			t.Errorf("%s, %s, %d wide: %s", view, theme, width, found)
 		}
 	}
 	b.size(t, 1280)
@@ -79,14 +78,14 @@ func TestThePageInABrowser(t *testing.T) {
 	b := startBrowser(t)
 	nodes := startCluster(t, 3)
 	dir := t.TempDir()
-	args := []string{"--anywhere", "--name", oddName, `echo "<b>first {}</b>"; while test ! -e ` + dir + `/{}; do sleep 0.1; done; echo last {}; exit {}`, ":::", "0", "1", "2", "3", "4"}
+	args := []string{"--anywhere", "--name", oddName, "--as", "lab/vision", `echo "<b>first {}</b>"; while test ! -e ` + dir + `/{}; do sleep 0.1; done; echo last {}; exit {}`, ":::", "0", "1", "2", "3", "4"}
 	submit := withoutNodeEnv(filch(t, append([]string{"submit", "--socket", nodes[0].socket}, args...)...))
 	job, errs, code := finish(t, submit)
 	if job = strings.TrimSpace(job); code != 0 {
 		t.Fatal(errs)
 	}
 	b.size(t, 1280)
-	url, end := nodes[1].webPage(t)
+	url, web := nodes[1].webPage(t)
 	b.call(t, "Page.navigate", map[string]any{"url": url}, nil)
 	b.shows(t, "h1", "3 of 3 cores are at work.")
 	if at := b.eval(t, "location.hash"); at != "#/" {
@@ -94,6 +93,7 @@ func TestThePageInABrowser(t *testing.T) {
 	}
 	b.shows(t, "table[aria-label=Jobs]", "<img src=x onerror=window.broken=1> ?evil")
 	b.shows(t, "table[aria-label=Jobs]", "0 of 5")
+	b.shows(t, "table[aria-label=Jobs]", " · lab/vision")
 	b.eval(t, "document.querySelector('.chart').focus()")
 	for b.eval(t, "document.querySelector('.story a') !== null") != true {
 		b.press(t, "ArrowDown")
@@ -107,9 +107,9 @@ func TestThePageInABrowser(t *testing.T) {
 	b.shows(t, "table[aria-label=Nodes]", "n0")
 	b.checkLooks(t, "nodes")
 	b.press(t, "/", "n", "2")
-	b.shows(t, "h1", "1 of 3 nodes.")
+	b.shows(t, ".lead", "The filter shows 1 node.")
 	b.press(t, "Escape")
-	b.shows(t, "h1", "3 nodes.")
+	b.shows(t, "table[aria-label=Nodes]", "n0")
 	b.eval(t, "document.activeElement.blur()")
 	b.press(t, "?")
 	b.shows(t, "dialog[open]", "filter")
@@ -129,8 +129,11 @@ func TestThePageInABrowser(t *testing.T) {
 	if len(b.troubles) > 0 {
 		t.Errorf("the browser complains: %s", strings.Join(b.troubles, "\n"))
 	}
-	end()
-	b.shows(t, "#trouble", "has it ended?")
+	web.Process.Signal(os.Interrupt)
+	if err := web.Wait(); err != nil {
+		t.Errorf("filch web ends with %v", err)
+	}
+	b.shows(t, "#alert", `"filch web" does not answer: has it ended?`)
 }
 
 // watchesOutput looks at a task while it runs and when it has ended.
@@ -142,7 +145,10 @@ func (b *browser) watchesOutput(t *testing.T, job, dir string) {
 	b.shows(t, "#out", "<b>first 0</b>\nlast 0\n")
 	create(t, dir, "1")
 	b.shows(t, "main", "1 failed")
-	b.click(t, "main", "Failed 1")
+	b.press(t, "1")
+	b.shows(t, "h1", "1 job had failures.")
+	b.click(t, ".trouble", "Output")
+	b.shows(t, "#out", "<b>first 1</b>\nlast 1\n")
 	b.shows(t, "table[aria-label=Tasks] tbody", "failed")
 	if rows := b.eval(t, "document.querySelectorAll('table[aria-label=Tasks] tbody tr').length"); rows != 1.0 {
 		t.Errorf("%v tasks are listed as failed", rows)
@@ -157,10 +163,17 @@ func (b *browser) steers(t *testing.T, job string) {
 	b.click(t, "main", "Cancel")
 	b.shows(t, "dialog[open]", "filch cancel n0/"+short)
 	b.checkLooks(t, "cancel")
-	b.press(t, "Escape")
+	b.shows(t, "dialog[open] h2", "Cancel <img src=x")
+	if buttons := b.eval(t, "[...document.querySelectorAll('dialog button')].map(b => b.textContent).join()"); buttons != "Keep it,End 3 tasks" {
+		t.Errorf("the dialog has the buttons %v", buttons)
+	}
+	b.press(t, "Enter")
+	if b.eval(t, "document.querySelector('dialog').open") != false {
+		t.Fatal("the harmless button does not have the focus")
+	}
 	b.shows(t, "main .lead", "3 running") // nothing has happened
 	b.click(t, "main", "Cancel")
-	b.press(t, "Enter") // the button has the focus
+	b.press(t, "Tab", "Enter")
 	b.shows(t, "dialog[open]", "Cancelled")
 	b.press(t, "Escape")
 	b.shows(t, "main .lead", "3 cancelled")
@@ -184,57 +197,34 @@ func (b *browser) steers(t *testing.T, job string) {
 	b.checkLooks(t, "a node")
 }
 
-// crowd is a node of a large cluster: it knows 1,000 others, with long names. Parts of their IDs look like names.
-type crowd struct{}
+// pinClock keeps the page's clock from going more than 4.75 s beyond the last answer, and its requests from timing out. What the page shows then, it shows within 5 s
+// on a machine that is not overloaded: it checks four times a second.
+const pinClock = `import('/cluster.js').then(({ cluster }) => {
+  const now = Date.now, timeout = AbortSignal.timeout
+  Date.now = () => Math.min(now(), cluster.pulse.at + 4750)
+  AbortSignal.timeout = () => new AbortController().signal
+  window.unpin = () => { Date.now = now; AbortSignal.timeout = timeout }
+})`
 
-func (crowd) RoundTrip(r *http.Request) (*http.Response, error) {
-	w := httptest.NewRecorder()
-	w.Header().Set("Content-Type", "application/json")
-	switch r.URL.Path {
-	case "/v1/nodes":
-		var all []string
-		for i := range 1000 {
-			all = append(all, fmt.Sprintf(`{"id": "worker-0007-%06d", "name": "worker-%04d.%s.example", "state": "alive", "level": "zone", "cores": 64, "free_cores": %d, "addrs": [], "kinds": [], "labels": {"rack": "r%d"}, "memory_bytes": 1e11}`,
-				i, i, strings.Repeat("very-long-name", 5), i%65, i%40))
-		}
-		fmt.Fprintf(w, `{"nodes": [%s]}`, strings.Join(all, ","))
-	case "/v1/work":
-		fmt.Fprint(w, `{"nodes": [{"node": "worker", "jobs": [], "runs": [], "more": 0}], "silent": [], "unasked": 36}`)
-	case "/v1/activity":
-		fmt.Fprintf(w, `{"nodes": [], "silent": [{"node": "worker-0007-000000", "why": "%d were asked for"}]}`, len(r.URL.Query()["node"]))
-	default:
-		fmt.Fprint(w, `{"id": "worker-0007-000000", "name": "worker-0000"}`)
-	}
-	return w.Result(), nil
-}
-
-// TestThePageWithAThousandNodes keeps its layout, shows 32 of them core by core, and says how many were not asked.
-func TestThePageWithAThousandNodes(t *testing.T) {
-	t.Parallel()
+// TestThePageSaysWhenItIsOld: when its node or its server is frozen or gone, it says which, and recovers by itself.
+func TestThePageSaysWhenItIsOld(t *testing.T) {
+	node := startCluster(t, 1)[0]
 	b := startBrowser(t)
-	const token = "a-token-of-a-test"
-	s := httptest.NewServer(page.New(control.NewBrowser(token, true), crowd{}))
-	t.Cleanup(s.Close)
-	b.size(t, 1280)
-	b.call(t, "Page.navigate", map[string]any{"url": pageURL(s.Listener.Addr(), token)}, nil)
-	b.shows(t, "h1", "of 64,000 cores are at work.")
-	b.shows(t, "main", "nodes 1 to 32 of 1000")
-	b.shows(t, "#foot", "36 more were not asked")
-	b.shows(t, ".chart", "does not tell")
-	if why := b.eval(t, "document.querySelector('.say').title"); why != "32 were asked for" {
-		t.Errorf("%v", why)
+	url, web := node.webPage(t)
+	b.call(t, "Page.navigate", map[string]any{"url": url}, nil)
+	for says, frozen := range map[string]*os.Process{"n0 does not answer: it is frozen": node.Process, `"filch web" does not answer: it is frozen`: web.Process} {
+		b.shows(t, ".page:not(.stale)", "0 of 1 core are at work.")
+		b.eval(t, pinClock)
+		t.Cleanup(func() { frozen.Signal(syscall.SIGCONT) })
+		frozen.Signal(syscall.SIGSTOP)
+		b.shows(t, "#band:not([hidden])", "4 s old")
+		b.shows(t, "main", "were at work.")
+		b.eval(t, "unpin()")
+		b.shows(t, "#alert", says)
+		b.checkLooks(t, "frozen")
+		frozen.Signal(syscall.SIGCONT)
 	}
-	b.checkLooks(t, "now")
-	b.click(t, "section", "Next")
-	b.shows(t, "main", "nodes 33 to 64 of 1000")
-	b.press(t, "3")
-	b.shows(t, "table[aria-label=Racks]", "r39")
-	for _, filter := range []string{"worker-0007", "000042"} { // a name, the end of an ID
-		b.press(t, append([]string{"/"}, strings.Split(filter, "")...)...)
-		b.shows(t, "h1", "1 of 1,000 nodes.")
-		b.press(t, "Escape")
-		b.shows(t, "h1", "1,000 nodes.")
-		b.eval(t, "document.activeElement.blur()")
-	}
-	b.checkLooks(t, "nodes")
+	b.shows(t, ".page:not(.stale)", "are at work.")
+	node.Process.Kill()
+	b.shows(t, "#alert", `n0 does not answer: has it ended?`)
 }

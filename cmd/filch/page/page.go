@@ -3,6 +3,9 @@
 // The page is plain JavaScript, without a build step and without requests to other sites. What users wrote becomes text there, never markup, and the
 // Content-Security-Policy allows no script but the page's own files. Requests for data pass a control.Browser; the node behind it decides again what the user of
 // "filch web" may do, as for every other verb.
+//
+// Views are functions from what is known to elements. A view calls feed (ask.js) for each answer that it shows, and the page repeats just those requests. Only
+// the list of members decides whether the page is up to date (age.js): all other answers may wait for other nodes.
 package page
 
 import (
@@ -44,7 +47,7 @@ func New(guard *control.Browser, node http.RoundTripper) http.Handler {
 		panic(err) // the folder is part of the binary
 	}
 	api := &httputil.ReverseProxy{
-		Transport: node,
+		Transport: &sharing{node: node, answers: make(map[string]*sharedAnswer)},
 		Rewrite: func(p *httputil.ProxyRequest) { // none of the browser's headers are for the node
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "http", "filch", "filch"
 			p.Out.Header = http.Header{}
@@ -56,8 +59,7 @@ func New(guard *control.Browser, node http.RoundTripper) http.Handler {
 			}
 			return nil
 		},
-		FlushInterval: -1,
-		ErrorLog:      slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug),
+		ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug),
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
 			control.Refuse(w, &control.Error{Status: http.StatusBadGateway, Message: "the node does not answer: " + err.Error(), Reason: control.ReasonUnreachable, Hint: `is it running? "filch up" starts it`})
 		},

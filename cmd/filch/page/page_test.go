@@ -1,11 +1,14 @@
 package page
 
 import (
+	"context"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/testbed/steady"
@@ -110,7 +113,7 @@ func TestThePageAsksForNoMoreThanItNeeds(t *testing.T) {
 // TestThePageIsServed with a policy that allows its own files alone.
 func TestThePageIsServed(t *testing.T) {
 	h := New(control.NewBrowser(token, false), new(node))
-	for path, want := range map[string][2]string{"/": {"text/html; charset=utf-8", `name="steers" content="no"`}, "/page.js": {"text/javascript; charset=utf-8", "refresh(repaint)"}, "/page.css": {"text/css; charset=utf-8", ":root"}} {
+	for path, want := range map[string][2]string{"/": {"text/html; charset=utf-8", `name="steers" content="no"`}, "/page.js": {"text/javascript; charset=utf-8", "setInterval("}, "/page.css": {"text/css; charset=utf-8", ":root"}} {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, request("GET", path, "Authorization: ", "Sec-Fetch-Site: none"))
 		policy := w.Header().Get("Content-Security-Policy")
@@ -118,4 +121,68 @@ func TestThePageIsServed(t *testing.T) {
 			t.Errorf("%s: %d %v", path, w.Code, w.Header())
 		}
 	}
+}
+
+// TestViewersShareAnswers that are recent, with their age, until an action may have outdated them.
+func TestViewersShareAnswers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := new(node)
+		h := New(control.NewBrowser(token, true), n)
+		for i, c := range []struct {
+			after        time.Duration
+			method, path string
+			asked        int // the node, so far
+			age          string
+		}{
+			{0, "GET", "/v1/nodes", 1, "0"},
+			{time.Second, "GET", "/v1/nodes", 1, "1000"},
+			{time.Second, "GET", "/v1/nodes", 2, "0"},
+			{0, "GET", "/v1/activity?node=a", 3, "0"},
+			{0, "GET", "/v1/activity?node=b", 4, "0"},
+			{0, "GET", "/v1/jobs/n/1.2", 5, ""},
+			{0, "GET", "/v1/jobs/n/1.2", 6, ""},
+			{0, "POST", "/v1/cordon?on=true", 7, ""},
+			{0, "GET", "/v1/nodes", 8, "0"},
+		} {
+			time.Sleep(c.after)
+			w := httptest.NewRecorder()
+			h.ServeHTTP(w, request(c.method, c.path))
+			if age := w.Header().Get(ageInMillis); len(n.got) != c.asked || age != c.age || w.Body.String() != "{}" {
+				t.Errorf("step %d, %s: the node was asked %d times; %q is %q ms old", i, c.path, len(n.got), w.Body, age)
+			}
+		}
+	})
+}
+
+// frozen is a node that answers nothing until it is closed.
+type frozen chan struct{}
+
+func (f frozen) RoundTrip(r *http.Request) (*http.Response, error) {
+	select {
+	case <-f:
+		return new(node).RoundTrip(r)
+	case <-r.Context().Done():
+		return nil, r.Context().Err()
+	}
+}
+
+// TestAViewerThatGivesUpFailsNoOther that waits for the same answer.
+func TestAViewerThatGivesUpFailsNoOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := make(frozen)
+		h := New(control.NewBrowser(token, true), n)
+		ctx, giveUp := context.WithCancel(t.Context())
+		patient := httptest.NewRecorder()
+		go h.ServeHTTP(httptest.NewRecorder(), request("GET", "/v1/nodes").WithContext(ctx))
+		synctest.Wait()
+		go h.ServeHTTP(patient, request("GET", "/v1/nodes"))
+		synctest.Wait()
+		giveUp()
+		synctest.Wait()
+		close(n)
+		synctest.Wait()
+		if patient.Code != http.StatusOK || patient.Body.String() != "{}" {
+			t.Errorf("%d %s", patient.Code, patient.Body)
+		}
+	})
 }

@@ -1,6 +1,10 @@
 // Actions: each says what it does and shows the same as a command, and happens only after a second click.
-import { ask, jobPath, shortJob, steers } from './cluster.js'
-import { h, many, name, plain } from './dom.js'
+import { ask, askAgain, steers } from './ask.js'
+import { cluster, jobPath, shortJob } from './cluster.js'
+import { button, h, whole } from './dom.js'
+import { clock, count, many, plain } from './words.js'
+
+const patience = 20000 // ms for an action: its node may have to pass it on
 
 const quoted = word => /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
 export const command = (...words) => words.map(quoted).join(' ')
@@ -8,71 +12,77 @@ export const command = (...words) => words.map(quoted).join(' ')
 const box = document.getElementById('ask')
 
 // open shows what is asked, or told, above the page. Escape closes it.
-export function open(title, ...children) {
+function open(title, ...children) {
   box.replaceChildren(h('h2', { id: 'ask-title' }, title), ...children.flat().filter(Boolean))
   if (!box.open) box.showModal()
 }
 
-// action is a button. path is requested with POST; says returns what came of it.
-function action({ label, title, effect, line, path, says, refreshed }) {
-  return h('button', {
-    class: 'plain', type: 'button', onclick: () => {
-      const close = h('button', { class: 'plain', type: 'button', onclick: () => box.close() }, 'Close'), told = h('p', { role: 'status' })
-      const go = steers && h('button', { class: 'do', type: 'button', onclick: async () => {
-        go.disabled = true
-        told.textContent = 'Asking …'
-        try {
-          told.textContent = says(await ask(path, { method: 'POST' }))
-          go.remove()
-        } catch (e) {
-          told.textContent = 'Not done: ' + e.message
-          go.disabled = false
-        }
-        refreshed()
-      } }, label)
-      open(title, h('p', null, effect), h('p', null, steers ? 'The same as a command:' : 'This page only shows: it is served beyond its machine. The command for it:'),
-        h('code', { class: 'command', tabindex: '0' }, plain(line)), told, h('div', { class: 'acts' }, go, close))
-      ;(go || close).focus()
-    },
-  }, label)
+const close = label => h('button', { class: 'do', type: 'button', onclick: () => box.close() }, label)
+export const line = text => h('code', { class: 'command', tabindex: '0' }, plain(text))
+
+// tell shows something that needs no decision.
+export const tell = (title, ...children) => open(title, ...children, h('div', { class: 'acts' }, close('Close')))
+
+// confirm asks, and then requests path with POST; says returns what came of it. With keep the action does harm, and the button of that name has the focus.
+function confirm({ title, effect, go, keep, same, path, says }) {
+  const told = h('p', { role: 'status' }), leave = close(steers && keep || 'Close')
+  const act = steers && h('button', { class: keep ? 'do harm' : 'do', type: 'button', onclick: async () => {
+    act.disabled = true
+    leave.textContent = 'Close'
+    leave.focus()
+    told.textContent = 'Asking …'
+    try {
+      told.textContent = says(await ask(path, { method: 'POST', within: patience }))
+      act.remove()
+    } catch (e) {
+      told.textContent = (e.late || e.ended ? 'It may or may not have been done: ' : 'Not done: ') + plain(e.message)
+      act.disabled = false
+    }
+    askAgain()
+  } }, go)
+  if (act && !keep) leave.className = 'do quiet'
+  open(title, h('p', null, effect), h('p', { class: 'soft' }, steers ? 'The same as a command:' : 'This page only shows: it is served beyond its machine. The command for it:'), line(same),
+    cluster.stale && h('p', { class: 'bad' }, `The page is not up to date: its numbers are from ${clock(cluster.pulse.at)}. Try the command at another node.`), told, h('div', { class: 'acts' }, keep ? [leave, act] : [act, leave]))
+  ;(!keep && act || leave).focus()
 }
 
-const called = job => `${job.home}/${shortJob(job.id)}`
+const action = (label, what) => button(label, () => confirm({ go: label, ...what }), { 'aria-label': what.named })
 
-export const cancelJob = (job, refreshed) => action({
-  label: 'Cancel', title: ['Cancel ', name(job.title)], line: command('filch', 'cancel', called(job)), path: jobPath(job.id) + '/cancel?timeout=5', refreshed,
-  effect: `${many(job.running, 'task')} that run${job.running === 1 ? 's' : ''} will be ended, and ${many(job.waiting, 'task')} will not start. What has ended keeps its outcome.`,
-  says: is => is.stopped ? 'Cancelled: nothing of it runs any more.' : 'Cancelled: what still runs is being ended.',
-})
+export const called = job => `${job.home}/${shortJob(job.id)}`
 
-export const retryJob = (job, refreshed) => action({
-  label: 'Retry failed', title: ['Run what failed of ', name(job.title), ' again'], line: command('filch', 'retry', '--state', 'failed', called(job)), path: jobPath(job.id) + '/retry?state=failed', refreshed,
+// cancelJob has no button "Cancel" in its dialog: that could mean the job or the dialog.
+export function cancelJob(job) {
+  const ended = job.tasks - job.running - job.waiting, by = [job.user && ` by ${job.user}`, job.tenant && ` for ${job.tenant}`].filter(Boolean).join('')
+  const parts = [job.running > 0 && `${many(job.running, 'task that runs', 'tasks that run')} will be ended`, job.waiting > 0 && `${many(job.waiting, 'task')} will not start`].filter(Boolean)
+  return action('Cancel', {
+    named: 'Cancel ' + plain(job.title), title: ['Cancel ', whole(job.title), '?'], keep: 'Keep it', go: `End ${many(job.running + job.waiting, 'task')}`,
+    effect: [parts.join(', and ') || 'No task is left', '. ', ended > 0 && (ended === 1 ? 'The one that has ended keeps its outcome. ' : `The ${count(ended)} that have ended keep their outcome. `), plain(`Submitted${by} at ${job.home}.`)],
+    same: command('filch', 'cancel', called(job)), path: jobPath(job.id) + '/cancel?timeout=5',
+    says: is => is.stopped ? 'Cancelled: nothing of it runs any more.' : 'Cancelled: what still runs is being ended.',
+  })
+}
+
+export const retryJob = job => action('Retry failed', {
+  title: ['Run what failed of ', whole(job.title), ' again?'], same: command('filch', 'retry', '--state', 'failed', called(job)), path: jobPath(job.id) + '/retry?state=failed',
   effect: `${many(job.failed, 'task')} will run again, as a new job. This one keeps its outcomes and outputs.`,
   says: is => `They are job ${shortJob(is.id)} now.`,
 })
 
-export const continueJob = (job, refreshed) => action({
-  label: 'Continue', title: ['Continue ', name(job.title)], line: command('filch', 'jobs', called(job), '--continue'), path: jobPath(job.id) + '/continue', refreshed,
+export const continueJob = job => action('Continue', {
+  title: ['Continue ', whole(job.title), '?'], same: command('filch', 'jobs', called(job), '--continue'), path: jobPath(job.id) + '/continue',
   effect: 'The job is paused. Its tasks will start again.', says: () => 'It goes on.',
 })
 
-const cordon = (m, on, refreshed, words) => action({
-  ...words, path: `/v1/cordon?on=${on}&node=` + encodeURIComponent(m.id), refreshed,
-  says: is => !on ? 'It starts work again.' : is.empty ? 'It is empty: it can be restarted or taken out.' : `It starts nothing more. ${many(is.busy.reduce((n, b) => n + b.tasks, 0), 'task')} still run${is.busy.length === 1 ? 's' : ''} there.`,
+const cordon = (m, label, on, effect) => action(label, {
+  title: [label, ' ', whole(m.name), '?'], effect, same: command('filch', label.toLowerCase(), m.name), path: `/v1/cordon?on=${on}&node=` + encodeURIComponent(m.id),
+  says: is => !on ? 'It starts work again.' : is.empty ? 'It is empty: it can be restarted or taken out.' : `It starts nothing more. ${many(is.busy.reduce((n, b) => n + b.tasks, 0), 'task still runs', 'tasks still run')} there.`,
 })
 
 // steerNode are the actions for a node.
-export function steerNode(m, refreshed) {
-  if (m.cordoned) {
-    return [cordon(m, false, refreshed, { label: 'Uncordon', title: ['Uncordon ', name(m.name)], line: command('filch', 'uncordon', m.name || m.id), effect: 'The node will start work again.' })]
-  }
-  return [
-    cordon(m, true, refreshed, { label: 'Cordon', title: ['Cordon ', name(m.name)], line: command('filch', 'cordon', m.name || m.id), effect: 'The node will start nothing more. What runs there goes on, and what waits there goes to other nodes.' }),
-    cordon(m, true, refreshed, { label: 'Drain', title: ['Drain ', name(m.name)], line: command('filch', 'drain', m.name || m.id), effect: 'The node will start nothing more, and is empty when what runs there has ended: nothing is killed. The page of the node shows what is left.' }),
-  ]
-}
+export const steerNode = m => m.cordoned ? [cordon(m, 'Uncordon', false, 'The node will start work again.')] : [
+  cordon(m, 'Cordon', true, 'The node will start nothing more. What runs there goes on, and what waits there goes to other nodes.'),
+  cordon(m, 'Drain', true, 'The node will start nothing more, and is empty when what runs there has ended: nothing is killed. The page of the node shows what is left.'),
+]
 
 // hint is a button that only shows a command.
-export const hint = (label, title, says, line) => h('button', {
-  class: 'plain', type: 'button', onclick: () => open(title, h('p', null, says), h('code', { class: 'command', tabindex: '0' }, plain(line)), h('div', { class: 'acts' }, h('button', { class: 'plain', type: 'button', onclick: () => box.close() }, 'Close'))),
-}, label)
+export const hint = (label, title, says, same) => button(label, () => tell(title, h('p', null, says), line(same)))

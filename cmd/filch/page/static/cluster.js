@@ -1,125 +1,162 @@
-// What the page knows of the cluster, and how it asks for it.
+// What the page knows of the cluster: the node's answers in the form that the views use.
+import { feed } from './ask.js'
+import { inOrder, sum } from './words.js'
 
-const pause = 2000 // ms between two looks; a hidden page does not look
-
-// The token comes in the URL's fragment, which no request contains, and stays with this tab.
-const tokenIs = /^#token=([\w-]+)$/.exec(location.hash)
-if (tokenIs) {
-  sessionStorage.setItem('filch-token', tokenIs[1])
-  history.replaceState(null, '', '#/')
-}
-
-export const steers = document.querySelector('meta[name=steers]').content === 'yes'
+export const mostWatched = 32 // nodes that one request may ask what they run
+export const mostInDetail = 16 // nodes that are shown core by core; more get a strip each
+const failuresEvery = 6000 // ms; the node keeps the answer for 5 s
 
 export const cluster = {
-  self: null, // the node that is asked
-  members: [], // by name, without those that left
+  pulse: null, // the feed of the members
+  stale: false, // that feed is overdue or has failed
+  self: null, // the member that is asked; null: it has not answered yet
+  members: [], // by name, without those that left, and with what described adds
+  byID: new Map(),
   work: { nodes: [], silent: [], unasked: 0 },
-  activity: new Map(), // by node ID: what it runs
-  silent: new Map(), // by node ID: why it does not tell what it runs
-  shown: [], // IDs of the nodes that the page shows core by core
-  at: 0, // when this was so; 0: nothing is known yet
-  trouble: '', // why there is nothing newer
-}
-
-export async function ask(path, { method = 'GET', signal } = {}) {
-  const answer = await fetch(path, { method, signal, headers: { Authorization: 'Bearer ' + sessionStorage.getItem('filch-token') } })
-  if (answer.ok) return answer.json()
-  if (answer.status === 401) throw new Error('This tab has no token: open the whole URL that "filch web" has printed.')
-  const said = await answer.json().catch(() => ({ error: answer.statusText }))
-  throw new Error(said.hint ? `${said.error}: ${said.hint}` : said.error)
-}
-
-export const jobPath = id => '/v1/jobs/' + id.split('/').map(encodeURIComponent).join('/')
-
-// jobs are the unfinished jobs and runs of the cluster, the oldest first, in one form.
-export function jobs() {
-  const all = []
-  for (const n of cluster.work.nodes) {
-    for (const j of n.jobs) all.push({ ...j, home: n.node, title: j.name || shortJob(j.id), key: j.id, from: j.submitted })
-    for (const r of n.runs) {
-      all.push({ tasks: 0, done: 0, failed: 0, cancelled: 0, running: 0, ...r, home: n.node, title: r.name || r.runs, key: r.job || r.id, run: r.id, state: 'running', from: r.started })
-    }
-  }
-  all.forEach(counted)
-  return all.sort((a, b) => a.from < b.from ? -1 : 1)
-}
-
-// counted adds how many tasks of a job run and wait. Its home estimates that; the nodes that run them know, if all busy ones have told.
-export function counted(j) {
-  const open = j.tasks - j.done - j.failed - j.cancelled, id = j.job || j.id
-  const told = cluster.members.every(m => m.state !== 'alive' || !(busyCores(m) > 0) || cluster.activity.get(m.id)?.more === 0)
-  const seen = [...cluster.activity.values()].reduce((n, a) => n + a.running.filter(r => a.jobs[r.job]?.id === id).length, 0)
-  j.running = Math.max(0, Math.min(open, told ? seen : Math.max(seen, j.running || 0)))
-  j.waiting = open - j.running
-  return j
-}
-
-export const shortJob = id => id.slice(id.indexOf('/') + 1)
-
-// busyCores are those that tasks have. A cordoned node says that none is free; what it runs tells.
-export function busyCores(m) {
-  if (m.cordoned) return Math.min(m.cores, (cluster.activity.get(m.id)?.running || []).reduce((n, r) => n + (r.cores || []).reduce((n, [, rows]) => n + rows, 0), 0))
-  return m.free_cores === null ? 0 : m.cores - Math.min(m.cores, m.free_cores)
-}
-
-// condition is what is to be said of a node beside its load; "" if nothing is.
-export function condition(m) {
-  if (m.state === 'suspect') return 'does not answer'
-  if (m.state === 'failed') return 'gone'
-  if (m.conflict) return 'other release'
-  if (m.cordoned) return 'cordoned'
-  return ''
-}
-
-async function look() {
-  const [members, work, self] = await Promise.all([ask('/v1/nodes'), ask('/v1/work?all=true'), cluster.self || ask('/v1/node')])
-  cluster.members = members.nodes.filter(m => m.state !== 'left')
-  Object.assign(cluster, { work, self, at: Date.now() })
+  jobs: [], // unfinished jobs and runs, the oldest first, and then those of homes that are lost, as they last were
+  failures: { jobs: [], lost: [], silent: [], more: 0, unasked: 0 },
+  feeds: {}, // of work and failures, for their age
+  activity: new Map(), // by node ID: what it ran at a time; missed: it has not answered since
+  silent: new Map(), // by node ID: why it does not report what it runs
 }
 
 export const runs = new Map() // IDs of runs by the names that nodes use among each other, which are all that a node knows of the runs of others
 
-function learnRuns() {
-  for (const n of cluster.work.nodes) for (const r of n.runs) if (r.job) runs.set(r.job, r.id)
-  for (const a of cluster.activity.values()) {
+export const jobPath = id => '/v1/jobs/' + id.split('/').map(encodeURIComponent).join('/')
+export const shortJob = id => id.slice(id.indexOf('/') + 1)
+export const nameOf = id => cluster.byID.get(id)?.name || id
+export const alive = m => m.state === 'alive'
+export const be = (n = 2) => cluster.stale ? n === 1 ? 'was' : 'were' : n === 1 ? 'is' : 'are' // old news is told as old
+export const byWhom = j => j.runs === '(private)' && !j.user ? 'private' : [j.user, j.tenant].filter(Boolean).join(' · ')
+export const activeTitle = j => j.name || (j.run || runs.has(j.id) ? j.runs : `${j.runs} ${shortJob(j.id)}`.trim())
+
+// look has the cluster asked for, and takes in what has been answered.
+export function look() {
+  cluster.pulse = feed('members', '/v1/nodes', { urgent: true })
+  const work = feed('work', '/v1/work?all=true'), failures = feed('failures', '/v1/failures', { every: failuresEvery })
+  Object.assign(cluster, { work: work.value || cluster.work, failures: failures.value || cluster.failures, feeds: { work, failures } })
+  takeActivity()
+  const listed = cluster.pulse.value?.nodes || [], known = new Set(listed.map(m => m.id))
+  const forgotten = cluster.failures.lost.filter(l => !l.back && !known.has(l.node_id)).map(l => ({ id: l.node_id, name: l.node, state: 'failed', gone: l.at, cores: 0 }))
+  cluster.members = [...listed.filter(m => m.state !== 'left'), ...forgotten].map(described).sort((a, b) => inOrder(a.name, b.name))
+  cluster.byID = new Map(cluster.members.map(m => [m.id, m]))
+  cluster.self = cluster.members.find(m => m.self)
+  cluster.jobs = [...openJobs().sort((a, b) => new Date(a.from) - new Date(b.from)), ...lostJobs()]
+}
+
+// ---- nodes ----
+
+// described adds a member's figures. One that the member does not announce, as those of earlier releases do not, is undefined.
+function described(m) {
+  const g = alive(m) && m.gauges || {}, a = current(m.id), devices = (g.devices || []).map(d => ({ ...d, job: uncut(d.job) }))
+  const holders = [...(a?.running || []).map(r => a.jobs[r.job]).filter(Boolean).map(j => ({ ...j, title: activeTitle(j) })), ...a ? [] : devices.filter(d => d.job).map(d => ({ title: d.job, tenant: d.for }))]
+  return {
+    ...m, name: m.name || m.id, gone: m.state === 'failed', goneSince: m.gone, busy: busyCores(m, a), holders, devices, cpu: g.cpu_percent, speed: g.speed, slow: g.slow, filling: g.disk_filling,
+    memory: g.memory_bytes ? { used: g.memory_bytes, all: g.memory_bytes + (g.memory_free_bytes || 0) } : undefined,
+    disk: g.disk_size_bytes ? { free: g.disk_free_bytes, all: g.disk_size_bytes, fullIn: g.disk_full_seconds } : undefined,
+  }
+}
+
+// uncut returns the name of the job that begins with an announced name, if there is one such: members announce 24 bytes of it.
+function uncut(announced) {
+  if (!(announced?.length > 20)) return announced
+  const all = new Set(cluster.jobs.map(j => j.title).filter(title => title.startsWith(announced.replace(/…$/, ''))))
+  return all.size === 1 ? [...all][0] : announced
+}
+
+// busyCores are those that tasks have; null: not known. A cordoned node announces that none is free, so what it runs counts.
+function busyCores(m, activity) {
+  if (!alive(m)) return null
+  if (!m.cordoned) return m.free_cores === null ? null : m.cores - Math.min(m.cores, m.free_cores)
+  if (activity) return Math.min(m.cores, sum(activity.running, r => sum(r.cores || [], ([, rows]) => rows)))
+  return m.gauges?.busy_percent?.length ? Math.round(m.gauges.busy_percent.at(-1) * m.cores / 100) : null
+}
+
+// condition is what is to be said of a node beside its load; "" if nothing is.
+export function condition(m) {
+  if (!alive(m)) return m.gone ? 'gone' : 'does not answer'
+  return [m.filling && 'disk is filling', m.slow && 'slow', m.conflict && 'other release', m.cordoned && 'cordoned'].filter(Boolean).join(', ')
+}
+
+// ---- what nodes run ----
+
+let watched = null, taken = 0 // the feed of what nodes run, if the last drawing had one; the time of the answer that is in cluster.activity
+
+const current = id => cluster.activity.get(id)?.missed ? undefined : cluster.activity.get(id)
+
+// watch has members asked what they run, and returns their tasks: each with its job as "of", and its node's activity as "at". With brief the nodes do not
+// measure the memory of commands, which is most of what an answer costs them.
+export function watch(members, brief = false) {
+  const ids = members.filter(alive).slice(0, mostWatched).map(m => m.id).sort()
+  if (ids.length) watched = feed('activity', '/v1/activity?' + ids.map(id => 'node=' + encodeURIComponent(id)).join('&') + (brief ? '&brief=true' : ''))
+  return members.map(m => current(m.id)).flatMap(a => a ? a.running.map(r => ({ ...r, of: a.jobs[r.job], at: a })) : []).filter(r => r.of)
+}
+
+// takeActivity keeps the last answer of a node that has stopped answering: it shows what ran there until then.
+function takeActivity() {
+  const f = watched
+  watched = null
+  if (!f || f.error) for (const a of cluster.activity.values()) a.missed = true
+  if (!f?.value || f.at === taken) return
+  taken = f.at
+  for (const [id, a] of cluster.activity) f.at - a.at > 120000 ? cluster.activity.delete(id) : a.missed = true
+  for (const a of f.value.nodes) {
+    cluster.activity.set(a.node_id, Object.assign(a, { at: f.at }))
     for (const j of a.jobs) {
       if (j.run) runs.set(j.id, j.run)
       j.run ||= runs.get(j.id)
     }
   }
+  cluster.silent = new Map(f.value.silent.map(s => [s.node, s.why]))
 }
 
-async function lookCloser() {
-  const ids = cluster.shown.filter(id => cluster.members.some(m => m.id === id && m.state === 'alive')).slice(0, 32)
-  if (!ids.length) return
-  const answer = await ask('/v1/activity?' + ids.map(id => 'node=' + encodeURIComponent(id)).join('&'))
-  cluster.activity = new Map(answer.nodes.map(n => [n.node_id, n]))
-  cluster.silent = new Map(answer.silent.map(s => [s.node, s.why]))
-  learnRuns()
+// ---- jobs ----
+
+const none = { tasks: 0, done: 0, failed: 0, cancelled: 0, running: 0 }
+
+// ofHome returns a job in the form of the views. A job without a name goes by its program and number.
+export const ofHome = (j, home) => ({ ...none, ...j, home, key: j.id, from: j.submitted, title: j.name || (j.run ? j.runs : `${j.runs || ''} ${shortJob(j.id)}`.trim()) })
+
+function ofWork(w) {
+  for (const r of w.runs) if (r.job) runs.set(r.job, r.id)
+  return [...w.jobs, ...w.runs.map(r => ({ ...r, id: r.job || r.id, run: r.id, state: 'running', submitted: r.started }))].map(j => ofHome(j, w.node))
 }
 
-let due = 0, looking = false, again = false
+const openJobs = () => cluster.work.nodes.filter(w => !cluster.byID.get(w.node_id)?.gone).flatMap(ofWork).map(counted)
 
-// refresh looks now, and then again and again. changed is called after each look; it may change what is shown.
-export async function refresh(changed) {
-  clearTimeout(due)
-  if (looking) {
-    again = true
-    return
+const lastWork = new Map() // by node ID: its last answer, for as long as it is a member and may be the home of these jobs
+
+// lostJobs are the unfinished jobs of homes that do not answer: as this page last saw them, else as the home last announced them.
+function lostJobs() {
+  const answered = new Set(cluster.work.nodes.map(w => w.node_id)), silent = new Set(cluster.work.silent.map(s => s.node)), all = new Map()
+  for (const w of cluster.work.nodes) lastWork.set(w.node_id, w)
+  for (const l of cluster.failures.lost) {
+    if (!l.back && cluster.byID.get(l.node_id)?.gone) for (const j of l.jobs || []) if (j.state === 'running') all.set(j.id, { ...ofHome(j, l.node), from: null, lost: 'is gone' })
   }
-  looking = true
-  try {
-    await look()
-    cluster.trouble = ''
-    changed()
-    await lookCloser()
-  } catch (e) {
-    cluster.trouble = e instanceof TypeError ? '"filch web" does not answer: has it ended?' : e.message
+  for (const [id, w] of lastWork) {
+    const m = cluster.byID.get(id)
+    if (answered.has(id) && !m?.gone) continue
+    if (!m || alive(m) && !silent.has(m.name)) lastWork.delete(id)
+    else for (const j of ofWork(w)) all.set(j.id, { ...j, lost: m.gone ? 'is gone' : 'does not answer' })
   }
-  looking = false
-  changed()
-  if (document.hidden) return
-  due = setTimeout(refresh, again ? 0 : pause, changed)
-  again = false
+  return [...all.values()].map(j => ({ ...j, running: 0, waiting: Math.max(0, j.tasks - j.done - j.failed - j.cancelled) }))
+}
+
+// counted adds how many tasks of a job run and wait. Its home estimates that; the nodes that run them know, if all busy ones have reported.
+export function counted(j) {
+  const open = j.tasks - j.done - j.failed - j.cancelled, all = [...cluster.activity.values()].filter(a => !a.missed)
+  const exact = cluster.members.every(m => !alive(m) || m.busy === 0 || current(m.id)?.more === 0)
+  const seen = sum(all, a => a.running.filter(r => a.jobs[r.job]?.id === j.id).length)
+  j.running = Math.max(0, Math.min(open, exact ? seen : Math.max(seen, j.running || 0)))
+  j.waiting = open - j.running
+  return j
+}
+
+// failedJobs are the jobs and runs with a failed task in the last day, the latest failure first. A home of an earlier release reports only those that still run.
+export function failedJobs() {
+  const open = new Map(cluster.jobs.map(j => [j.key, j]))
+  const reported = cluster.failures.jobs.map(j => ({ ...ofHome(j, j.home), failed: Math.max(j.failed, open.get(j.id)?.failed || 0) }))
+  const announced = cluster.failures.lost.filter(l => !l.back).flatMap(l => (l.jobs || []).map(j => ({ ...ofHome(j, l.node), from: null, lost: 'is gone' })))
+  const seen = new Set(reported.map(j => j.key)), others = [...cluster.jobs, ...announced].filter(j => j.failed > 0 && !seen.has(j.key) && seen.add(j.key))
+  return [...others.filter(j => !j.lost), ...reported, ...others.filter(j => j.lost)]
 }

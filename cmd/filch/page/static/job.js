@@ -1,157 +1,75 @@
-// One job: how far it is, its tasks, and what a task prints, which is followed while the page shows it.
-import { cancelJob, command, continueJob, hint, retryJob } from './act.js'
-import { ask, cluster, counted, jobPath, jobs, runs, shortJob } from './cluster.js'
-import { count, h, many, name, plain, span } from './dom.js'
-import { bar, runsNow } from './views.js'
+// One job: how far it is, its tasks, and the output of one of them.
+import { called, cancelJob, command, continueJob, hint, line, retryJob } from './act.js'
+import { feed, repaint } from './ask.js'
+import { alive, cluster, counted, failedJobs, jobPath, mostWatched, nameOf, ofHome, runs, shortJob, watch } from './cluster.js'
+import { button, h, link, name, note, section, table, whole } from './dom.js'
+import { bar, timeLeft } from './jobs.js'
+import { outputOf } from './output.js'
+import { runningTable } from './running.js'
+import { clock, count, many, plain, span, when } from './words.js'
 
-const perPage = 100, mostShown = 1 << 20 // characters of an output
+const perPage = 100
 
-let page = {} // of: the job's ID; from, failed: which tasks; job, tasks, next: what its home said; why: it did not
+let paging = { of: '', from: [0] } // from: the first task of each page so far
 
-// jobView shows a job or a run. task is the index of the task with its output, or undefined.
-export function jobView(id, task, failed, repaint) {
-  const known = jobs().find(j => j.key === id)
-  cluster.shown = cluster.members.filter(m => m.state === 'alive' && m.free_cores < m.cores).slice(0, 32).map(m => m.id)
-  if (known?.run) return runView(known)
+// jobView shows a job or a run. task is the index of the task with its output, or undefined; failed: only such tasks are listed.
+export function jobView(id, task, failed) {
+  const record = failedJobs().find(j => j.key === id), open = cluster.jobs.find(j => j.key === id), known = open || record
+  if (known?.run) return known.lost ? lostView(known) : [runView(known), record && firstFailed(record)]
+  if (record?.outputs === false && !open) return [h('h1', null, whole(record.title)), lead(record), bar(record), note('Its home has forgotten the job and its outputs.'), firstFailed(record)]
   if (runs.has(id)) {
-    return [h('h1', null, 'This run has ended.'), h('p', { class: 'lead' }, 'A "filch run" leaves its outcomes in its terminal and its job log. What its node remembers of a task:'),
-      h('code', { class: 'command', tabindex: '0' }, command('filch', 'explain', `${runs.get(id)}/1`))]
+    return [h('h1', null, 'This run has ended.'), h('p', { class: 'lead' }, 'A "filch run" leaves its outcomes in its terminal and its job log. What its node remembers of a task:'), line(command('filch', 'explain', `${runs.get(id)}/1`))]
   }
-  if (page.of !== id || page.failed !== failed) {
-    page = { of: id, failed, from: 0, tasks: [] }
-    load(repaint)
-  } else if (cluster.at !== page.at) load(repaint)
-  const j = page.job && counted(page.job)
-  if (!j) return [h('h1', null, known ? name(known.title) : shortJob(id)), h('p', { class: 'lead' }, plain(page.why || 'Asking its home …'))]
-  follow(id, task, repaint)
-  const turn = from => () => { page.before = [...(page.before || []), page.from]; page.from = from; load(repaint) }
-  const back = () => { page.from = page.before.pop(); load(repaint) }
+  if (paging.of !== `${id} ${failed}`) paging = { of: `${id} ${failed}`, from: [0] }
+  const from = paging.from.at(-1), home = nameOf(id.slice(0, id.lastIndexOf('/')))
+  const asked = feed(`job ${id}`, jobPath(id) + '?limit=0'), why = asked.error && `${home}: ${asked.error.message}`
+  if (known?.lost && (asked.error || !asked.value)) return lostView(known) // else another node goes on with it
+  if (!asked.value) return [h('h1', null, whole(known?.title || shortJob(id))), h('p', { class: why ? 'lead bad' : 'lead' }, plain(why || 'Asking its home …'))]
+  const j = counted(ofHome(asked.value, home)), running = !j.ended && !failed && runningOf(id)
+  // The home searches for failures, so they are asked for only when there are more.
+  const page = feed(`tasks ${paging.of} ${from}`, `${jobPath(id)}?from=${from}&limit=${perPage}${failed ? '&state=failed' : ''}`, failed || j.ended ? { every: Infinity, mark: j.failed } : {})
+  const tasks = page.value?.page || [], choice = (says, on, query) => h('a', { href: link(['job', id], query), class: !on && 'soft', 'aria-current': on && 'true' }, says)
+  if (failed) task ??= tasks[0]?.index
   return [
-    h('h1', null, name(j.title)), lead(j), bar(j),
-    h('p', { class: 'acts' }, !j.ended && cancelJob(j, repaint), j.paused && !j.resumes && continueJob(j, repaint), j.failed > 0 && retryJob(j, repaint),
-      hint('Trace', ['When each task of ', name(j.title), ' ran'], 'Writes a file for chrome://tracing or ui.perfetto.dev.', command('filch', 'trace', `${j.home}/${shortJob(j.id)}`) + ' > trace.json')),
-    task !== undefined && outputOf(id, task),
-    !j.ended && runsNow('', id),
-    h('section', { 'aria-labelledby': 'tasks' }, h('div', { class: 'head' }, h('h2', { id: 'tasks' }, 'Tasks'),
-      h('span', { class: 'acts' }, choice(id, 'All ' + count(j.tasks), !failed), choice(id, 'Failed ' + count(j.failed), failed)),
-      h('span', { class: 'acts push' }, page.before?.length > 0 && h('button', { class: 'plain', type: 'button', onclick: back }, 'Before'), page.next > 0 && h('button', { class: 'plain', type: 'button', onclick: turn(page.next) }, 'Next'))),
-    taskTable(id, task, failed)),
+    h('h1', null, whole(j.title)), why && !cluster.stale && h('p', { class: 'bad' }, plain(why), `. This job is shown as of ${clock(asked.at)}.`), lead(j), bar(j),
+    h('p', { class: 'acts' }, !j.ended && cancelJob(j), j.paused && !j.resumes && continueJob(j), j.failed > 0 && retryJob(j),
+      hint('Trace', ['When each task of ', whole(j.title), ' ran'], 'Writes a file for chrome://tracing or ui.perfetto.dev.', command('filch', 'trace', called(j)) + ' > trace.json')),
+    task !== undefined && outputOf(j, task, tasks.find(t => t.index === task)),
+    running && section('runs-now', 'Runs now', null, runningTable('Runs now', running)),
+    section('tasks', 'Tasks', [h('span', { class: 'acts' }, choice('All ' + count(j.tasks), !failed), choice('Failed ' + count(j.failed), failed, { failed: 1 })),
+      h('span', { class: 'acts push' }, from > 0 && button('Before', () => { paging.from.pop(); repaint() }), page.value?.next > 0 && button('Next', () => { paging.from.push(page.value.next); repaint() }))],
+    tasks.length ? taskTable(id, tasks, task, failed) : note(page.error ? plain(page.error.message) : !page.value ? 'Asking …' : failed ? 'None of these failed.' : 'None.')),
   ]
 }
 
-const choice = (id, says, on) => h('a', { href: `#/job/${encodeURIComponent(id)}${says.startsWith('Failed') ? '?failed' : ''}`, class: on ? '' : 'soft', 'aria-current': on && 'true' }, says)
+const runningOf = id => watch(cluster.members.filter(m => alive(m) && (m.busy > 0 || m.cordoned)).slice(0, mostWatched)).filter(r => r.of.id === id)
 
 function lead(j) {
-  const why = j.paused || j.waits
+  const why = j.paused || j.waits, left = timeLeft(j)
   return h('p', { class: 'lead' }, h('strong', null, `${count(j.done)} of ${many(j.tasks, 'task')}`), ' done', j.running > 0 && `, ${count(j.running)} running`, j.waiting > 0 && `, ${count(j.waiting)} waiting`,
-    j.cancelled > 0 && `, ${count(j.cancelled)} cancelled`, j.failed > 0 && [', ', h('strong', { class: 'bad' }, `${count(j.failed)} failed`)], '. ', j.left_seconds && `About ${span(j.left_seconds)} left. `,
-    'Submitted at ', name(j.home), ` on ${new Date(j.submitted).toLocaleString()}. `, why && [h('strong', { class: 'bad' }, j.paused ? 'Paused: ' : 'Waits: '), plain(why)])
+    j.cancelled > 0 && `, ${count(j.cancelled)} cancelled`, j.failed > 0 && [', ', h('strong', { class: 'bad' }, `${count(j.failed)} failed`)], left && `; ${left}`, '. ',
+    'Submitted', j.user && [' by ', whole(j.user)], j.tenant && [' for ', whole(j.tenant)], ' at ', whole(j.home), j.from && `, ${when(j.from)}`, '. ', why && [h('strong', { class: 'bad' }, j.paused ? 'Paused: ' : 'Waits: '), plain(why)])
 }
 
 function runView(r) {
-  return [h('h1', null, name(r.title)), lead({ ...r, submitted: r.started }), bar(r),
-    h('p', { class: 'soft' }, 'A "filch run" at ', name(r.home), ': ', h('code', null, plain(r.runs)), '. Its tasks are the inputs that it has read so far, and its output is in its terminal.'),
-    h('p', { class: 'acts' }, hint('Why', 'What happened to a task, and why', 'Tasks of a run count from 1.', command('filch', 'explain', `${r.run}/1`))), runsNow('', r.key)]
+  return [h('h1', null, whole(r.title)), lead(r), bar(r),
+    note('A "filch run" at ', whole(r.home), ': ', h('code', null, plain(r.runs)), '. Its tasks are the inputs that it has read so far, and its output is in its terminal.'),
+    h('p', { class: 'acts' }, hint('Why', 'What happened to a task, and why', 'Tasks of a run count from 1.', command('filch', 'explain', r.first_failed?.[0]?.id || `${r.run}/1`))),
+    !r.ended && section('runs-now', 'Runs now', null, runningTable('Runs now', runningOf(r.key)))]
 }
 
-async function load(repaint) {
-  const p = page, from = p.from
-  p.at = cluster.at
-  if (p.busy) return
-  p.busy = true
-  try {
-    // A list of failures is searched for at the job's home, so it is asked for only when there are more.
-    const found = !p.failed || p.seen !== `${p.job?.failed}/${from}`
-    const is = await ask(`${jobPath(p.of)}?from=${found ? from : 0}&limit=${found ? perPage : 0}${p.failed ? '&state=failed' : ''}`)
-    const home = p.of.slice(0, p.of.lastIndexOf('/'))
-    p.job = { ...is, title: is.name || shortJob(is.id), home: cluster.members.find(m => m.id === home)?.name || home }
-    if (found) {
-      p.tasks = is.page
-      p.next = is.next
-      p.seen = `${is.failed}/${from}`
-    }
-    p.why = ''
-  } catch (e) {
-    p.why = e.message
-  }
-  p.busy = false
-  if (p === page) repaint()
-  if (p === page && p.from !== from) load(repaint)
+// firstFailed lists the failures that a home remembers without their outputs.
+const firstFailed = j => j.first_failed?.length > 0 && section('tasks', 'The first tasks that failed', null, taskTable('', j.first_failed))
+
+function lostView(j) {
+  return [h('h1', null, whole(j.title)), h('p', { class: 'lead' }, h('strong', { class: 'bad' }, 'Its home ', whole(j.home), ` ${j.lost}.`), j.tasks > 0 && ` ${count(j.done)} of ${many(j.tasks, 'task')} were done when it last answered${j.failed ? `, and ${count(j.failed)} had failed` : ''}.`), j.tasks > 0 && bar(j),
+    j.run ? note('A "filch run" goes on only when its node is back.') : [note('Its tasks and outputs are there again when its home is back. If it was submitted with --copies, another node can go on with it:'), line(command('filch', 'take', called(j)))]]
 }
 
-function taskTable(id, chosen, failed) {
-  if (!page.tasks.length) return h('p', { class: 'soft' }, failed ? 'None of these failed.' : 'None.')
-  const heads = [['Task', 'num'], ['Command', 'cut'], ['State', ''], ['Node', 'hide'], ['Ran', 'num'], ['Exit', 'num']]
-  return h('table', { 'aria-label': 'Tasks' }, h('thead', null, h('tr', null, heads.map(([t, c]) => h('th', { scope: 'col', class: c }, t)))),
-    h('tbody', null, page.tasks.map(t => h('tr', { 'data-key': String(t.index), 'aria-selected': t.index === chosen && 'true' },
-      h('th', { scope: 'row', class: 'num' }, h('a', { href: `#/job/${encodeURIComponent(id)}/${t.index}${failed ? '?failed' : ''}`, 'aria-label': `Output of task ${t.index}` }, t.index)),
-      h('td', { class: 'cut' }, h('code', { title: plain(t.runs) }, plain(t.runs))), h('td', { class: t.state === 'failed' ? 'bad' : null, title: plain(t.reason) }, t.state), h('td', { class: 'name hide' }, name(t.host)),
-      h('td', { class: 'num' }, t.ran_seconds > 0 && span(t.ran_seconds)), h('td', { class: 'num' + (t.exit ? ' bad' : '') }, t.exit)))))
-}
-
-let shown = { job: '', task: -1, parts: [], length: 0 }, wraps = true, asks = null
-
-function outputOf(id, task) {
-  const t = page.tasks.find(t => t.index === task)
-  return h('section', { 'aria-labelledby': 'output' }, h('div', { class: 'head' }, h('h2', { id: 'output' }, `Output of task ${task}`), h('span', { class: 'soft' }, shown.says),
-    h('span', { class: 'acts push' }, h('button', { class: 'plain', type: 'button', 'aria-pressed': String(wraps), onclick: e => { wraps = !wraps; document.getElementById('out').classList.toggle('wrap', wraps); e.target.setAttribute('aria-pressed', wraps) } }, 'Wrap lines'),
-      hint('Whole', 'All that the task printed', 'Of long output the beginning and the end are kept.', command('filch', 'logs', `${page.job.home}/${shortJob(id)}/${task}`)))),
-  t?.runs && h('p', null, h('code', null, plain(t.runs))), h('pre', { id: 'out', 'data-keep': '', 'data-key': `${id}/${task}`, tabindex: '0', 'aria-label': 'Output', class: wraps && 'wrap' }))
-}
-
-// leave ends what follows an output.
-export function leave() {
-  asks?.abort()
-  asks = null
-  shown = { job: '', task: -1, parts: [], length: 0 }
-}
-
-// follow asks for what a task prints until it has ended or another one is shown. Each question is short, since browsers allow few at a time.
-async function follow(id, task, repaint) {
-  if (task === undefined) return asks && leave()
-  if (shown.job === id && shown.task === task) return
-  leave()
-  const me = shown = { job: id, task, length: 0, says: 'asking …' }, signal = (asks = new AbortController()).signal
-  const decoders = () => ({ stdout: new TextDecoder(), stderr: new TextDecoder() })
-  let seen = '0', after = 0, decode = decoders()
-  while (!signal.aborted) {
-    try {
-      const is = await ask(`${jobPath(id)}/outputs?tasks=${task}&after=${after}&seen=${encodeURIComponent(seen)}&timeout=1`, { signal })
-      for (const o of [...is.running || [], ...is.outputs || []]) {
-        if (o.again) {
-          document.getElementById('out')?.replaceChildren()
-          decode = decoders()
-        }
-        for (const stream of ['stdout', 'stderr']) write(me, decode[stream].decode(Uint8Array.from(atob(o[stream] || ''), c => c.charCodeAt(0)), { stream: true }), stream === 'stderr')
-      }
-      const ended = is.outputs?.length > 0 || is.over, says = ended ? me.length ? '' : 'it printed nothing' : is.running?.length || me.length ? 'follows while it runs' : 'nothing yet'
-      seen = is.seen || seen
-      after = is.after
-      if (me.says !== says) {
-        me.says = says
-        repaint()
-      }
-      if (ended) return
-    } catch (e) {
-      if (signal.aborted) return
-      me.says = e.message
-      repaint()
-      await new Promise(done => setTimeout(done, 2000))
-    }
-  }
-}
-
-// write appends text, without the sequences that colour a terminal, and keeps the end in view if it was.
-function write(me, text, isError) {
-  const out = document.getElementById('out')
-  text = text.replace(/\x1b\[[0-9;?]*[ -/]*[@-~]|\x1b[@-Z\\-_]/g, '').replace(/\r\n/g, '\n')
-  if (!out || !text) return
-  const atEnd = out.scrollHeight - out.scrollTop - out.clientHeight < 30
-  out.append(isError ? h('span', { class: 'err' }, text) : text)
-  me.length += text.length
-  while (me.length > mostShown && out.childNodes.length > 1) {
-    me.length -= out.firstChild.textContent.length
-    out.firstChild.remove()
-  }
-  if (atEnd) out.scrollTop = out.scrollHeight
+// taskTable lists tasks; with the ID of their job each is a link to its output.
+function taskTable(id, tasks, chosen, failed) {
+  return table('Tasks', [['Task', 'num'], 'Command', 'State', 'Node', ['Ran', 'num'], ['Exit', 'num']], tasks.map(t => h('tr', { 'data-key': String(t.index), 'aria-selected': t.index === chosen && 'true' },
+    h('th', { scope: 'row', class: 'num' }, id ? h('a', { href: link(['job', id, t.index], failed ? { failed: 1 } : {}), 'aria-label': `Output of task ${t.index}` }, t.index) : t.index),
+    h('td', { class: 'cut' }, h('code', { title: plain(t.runs) }, plain(t.runs))), h('td', { class: t.state === 'failed' && 'bad', title: t.reason && plain(t.reason) }, t.state, t.tries > 1 && `, ${t.tries} tries`), h('td', null, name(t.host)),
+    h('td', { class: 'num' }, t.ran_seconds > 0 && span(t.ran_seconds)), h('td', { class: t.exit ? 'num bad' : 'num' }, t.exit))))
 }

@@ -1,12 +1,21 @@
 // The page of "filch web": which view is shown, and the keys.
-import { open } from './act.js'
+import { tell } from './act.js'
+import { showAge } from './age.js'
+import { askDue, drawing, onChange, repaint, takeToken } from './ask.js'
 import { paintAll } from './chart.js'
-import { cluster, refresh } from './cluster.js'
-import { h, many, morph, name, plain, since } from './dom.js'
-import { jobView, leave } from './job.js'
-import { jobsView, nodesView, nodeView, nowView } from './views.js'
+import { cluster, look } from './cluster.js'
+import { h, morph, name } from './dom.js'
+import { find } from './filter.js'
+import { jobView } from './job.js'
+import { jobsView } from './jobs.js'
+import { nodeView } from './node.js'
+import { nodesView } from './nodes.js'
+import { nowView } from './now.js'
+import { leave } from './output.js'
+import { many } from './words.js'
 
-const view = document.getElementById('view'), find = document.getElementById('find'), root = document.documentElement
+const tick = 250 // ms between two checks for what is due, and for the age
+const view = document.getElementById('view'), root = document.documentElement
 
 // ---- light and dark ----
 const theme = document.getElementById('theme'), night = matchMedia('(prefers-color-scheme: dark)')
@@ -23,36 +32,37 @@ night.onchange = dress
 function where() {
   const [path, query] = location.hash.slice(1).split('?')
   const [, page = '', ...rest] = path.split('/').map(part => { try { return decodeURIComponent(part) } catch { return part } })
-  return { page, rest, query }
+  return { page, rest, query: new URLSearchParams(query) }
 }
 
 function content() {
-  const { page, rest, query } = where(), filter = find.value.toLowerCase().split(/\s+/).filter(Boolean)
-  if (page !== 'job') leave()
+  const { page, rest, query } = where()
   switch (page) {
-    case 'jobs': return jobsView(filter, repaint)
-    case 'nodes': return nodesView(filter)
-    case 'node': return nodeView(rest[0], repaint)
-    case 'job': return jobView(rest[0], /^\d+$/.test(rest[1]) ? Number(rest[1]) : undefined, query === 'failed', repaint)
+    case 'jobs': return jobsView()
+    case 'nodes': return nodesView()
+    case 'node': return nodeView(rest[0] || '')
+    case 'job': return jobView(rest[0] || '', /^\d+$/.test(rest[1]) ? Number(rest[1]) : undefined, query.has('failed'))
   }
-  return nowView(filter, repaint)
+  return nowView()
 }
 
-// repaint shows what is known now; asking: after it has asked the nodes again.
-function repaint(asking) {
-  const trouble = document.getElementById('trouble')
-  trouble.hidden = !cluster.trouble
-  trouble.textContent = cluster.trouble && plain(cluster.trouble) + (cluster.at ? ` What you see is ${Math.round(since(cluster.at))} s old.` : '')
-  const { page } = where(), current = { '': '#/', job: '#/jobs', jobs: '#/jobs', node: '#/nodes', nodes: '#/nodes' }[page]
+// draw shows what is known now.
+function draw() {
+  const { page } = where(), current = { job: '#/jobs', jobs: '#/jobs', node: '#/nodes', nodes: '#/nodes' }[page] || '#/'
   for (const a of document.querySelectorAll('nav a')) a.getAttribute('href') === current ? a.setAttribute('aria-current', 'page') : a.removeAttribute('aria-current')
-  if (!cluster.at) return
+  look()
+  showAge()
+  if (!cluster.self) return
   morph(view, h('main', { id: 'view', tabindex: '-1' }, content()))
+  if (!document.getElementById('out')) leave()
   morph(document.getElementById('foot'), h('footer', { id: 'foot' }, source()))
   document.getElementById('seen-from').replaceChildren(name(cluster.self.name))
-  document.title = `${view.querySelector('h1')?.textContent || ''} filch`
+  document.title = `${cluster.stale ? '(old) ' : ''}${view.querySelector('h1')?.textContent || ''} filch`
   paintAll()
-  if (asking) refresh(repaint)
 }
+
+let drawn = 0 // a timer: answers that come together are drawn once
+onChange(() => { drawn ||= setTimeout(() => { drawn = 0; drawing(draw) }, 25) })
 
 function source() {
   const { nodes, silent, unasked } = cluster.work, others = nodes.length - 1 + silent.length
@@ -60,25 +70,30 @@ function source() {
     unasked ? `; ${unasked} more were not asked` : '', `. ${many(cluster.members.length, 'node')}, no master.`]
 }
 
-let last = ''
-onhashchange = () => {
-  if (where().page !== last) scrollTo(0, 0)
-  last = where().page
-  repaint(true)
+let last = '', linked = null // the view before; the filter that a link has set, which ends with that view
+
+function arrive() {
+  takeToken()
+  const { page, rest, query } = where(), at = [page, ...rest].join('/')
+  if (at !== last) scrollTo(0, 0)
+  if (query.has('find')) find.value = linked = query.get('find')
+  else if (at !== last && find.value === linked) find.value = ''
+  last = at
+  repaint()
 }
+onhashchange = arrive
 onresize = paintAll
-find.oninput = () => repaint(true)
-document.onvisibilitychange = () => document.hidden || refresh(repaint)
+find.oninput = repaint
 
 // ---- keys ----
-const keys = [['/', 'filter'], ['1 2 3', 'Now, Jobs, Nodes'], ['← → ↑ ↓', 'in the picture: from task to task'], ['Tab, Enter', 'through links and buttons'], ['Esc', 'close, or clear the filter'], ['?', 'these keys']]
-const showKeys = () => open('Keys', keys.map(([k, says]) => h('p', null, h('kbd', null, k), ' ', says)), h('div', { class: 'acts' }, h('button', { class: 'plain', type: 'button', onclick: e => e.target.closest('dialog').close() }, 'Close')))
+const keys = [['/', 'filter'], ['1 2 3', 'Now, Jobs, Nodes'], ['← → ↑ ↓', 'in the picture: from task to task, or node to node'], ['Tab, Enter', 'through links and buttons'], ['Esc', 'close, or clear the filter'], ['?', 'these keys']]
+const showKeys = () => tell('Keys', keys.map(([k, says]) => h('p', null, h('kbd', null, k), ' ', says)))
 document.getElementById('keys').onclick = showKeys
 document.onkeydown = e => {
   if (e.ctrlKey || e.metaKey || e.altKey || document.querySelector('dialog[open]')) return
   if (e.key === 'Escape' && find.value) {
     find.value = ''
-    return repaint(true)
+    return repaint()
   }
   if (/^(input|select|textarea)$/i.test(e.target.nodeName)) return
   const to = { 1: '#/', 2: '#/jobs', 3: '#/nodes' }[e.key]
@@ -90,4 +105,5 @@ document.onkeydown = e => {
 }
 
 dress()
-refresh(repaint)
+arrive()
+setInterval(() => { askDue(); showAge() }, tick)

@@ -1,7 +1,8 @@
-// The picture of one node: a row for each core, a bar for each task, the last two minutes from left to right.
+// The picture of one node's cores: a row for each core, a bar for each task, the last two minutes from left to right.
 import { cluster } from './cluster.js'
 
 const room = 14, most = 170 // px of a row, and of all rows of a node
+export const past = 120 // seconds from the left to the right
 
 // distance is how far a task is from its home, in the four steps that the picture tells apart. A bar of several jobs counts as near.
 const distance = { self: 'own', host: 'rack', rack: 'rack', zone: 'zone', undefined: 'own' }
@@ -25,12 +26,13 @@ export function bars(id) {
   for (const r of a.running) {
     for (const [row, rows] of r.cores || []) add(r.job, { row, rows, start: r.ran_seconds, end: 0, took: r.ran_seconds, busy: 100, task: r.task, tasks: r.tasks, state: 'running', runs: r.runs, frozen: r.frozen_for })
   }
-  return a.bars = all
+  return a.bars = all.filter(b => b.end <= past)
 }
 
 export const sameBar = (a, b) => a && b && a.node === b.node && a.row === b.row && a.task === b.task && a.job?.id === b.job?.id && Math.abs(a.took - b.took) < (a.state === 'running' ? 1e9 : .02)
 
-const rowsOf = (id, cores) => Math.max(cores, ...bars(id).filter(b => b.state === 'running').map(b => b.row + b.rows), 1)
+// rowsOf is more than the node's cores while the picture has a time with more tasks than cores, also if those tasks have ended.
+const rowsOf = (id, cores) => Math.max(cores, ...bars(id).map(b => b.row + b.rows), 1)
 
 export function height(id, cores) {
   const rows = rowsOf(id, cores)
@@ -66,7 +68,7 @@ export function cap(c, x, y, h, gap, colours) {
 
 export function colours() {
   const style = getComputedStyle(document.documentElement)
-  return Object.fromEntries(['own', 'rack', 'zone', 'remote', 'bad', 'track', 'ink', 'mark', 'paper'].map(k => [k, style.getPropertyValue('--' + k).trim()]))
+  return Object.fromEntries(['own', 'rack', 'zone', 'remote', 'bad', 'track', 'soft', 'ink', 'mark', 'paper'].map(k => [k, style.getPropertyValue('--' + k).trim()]))
 }
 
 // prepared sizes a canvas for the screen and returns its context, with a pixel of CSS as the unit.
@@ -82,15 +84,34 @@ export function prepared(canvas, w, h) {
   return c
 }
 
+// unseenFor is for how many seconds a node has not reported what it runs, while the page was up to date; 0: it has.
+function unseenFor(id) {
+  const a = cluster.activity.get(id)
+  return !a ? past : a.missed ? Math.max(.5, (cluster.pulse.at - a.at) / 1000) : 0
+}
+
+// hatch marks a time of which nothing is known: that is no idle core.
+function hatch(c, from, to, h, colour) {
+  c.save()
+  c.beginPath()
+  c.rect(from, 0, to - from, h)
+  c.clip()
+  Object.assign(c, { strokeStyle: colour.soft, globalAlpha: .35, lineWidth: 1 })
+  c.beginPath()
+  for (let at = from - h; at < to; at += 7) { c.moveTo(at, h); c.lineTo(at + h, 0) }
+  c.stroke()
+  c.restore()
+}
+
 export function draw(canvas, cores, chosen, colour) {
-  const id = canvas.dataset.node, rows = rowsOf(id, cores), w = canvas.clientWidth, h = height(id, cores), row = h / rows, gap = row > 5 ? 3 : row > 2 ? 1 : 0
+  const id = canvas.dataset.node, rows = rowsOf(id, cores), w = canvas.clientWidth, h = height(id, cores), row = h / rows, gap = row > 9 ? 3 : row > 2 ? 1 : 0
   if (canvas.style.height !== h + 'px') canvas.style.height = h + 'px'
-  const c = prepared(canvas, w, h), past = 120, x = ago => w * Math.max(0, 1 - ago / past)
+  const c = prepared(canvas, w, h), blind = unseenFor(id), x = ago => w * Math.max(0, 1 - (ago + blind) / past)
   c.fillStyle = colour.track
-  for (let k = 0; k < rows; k++) c.fillRect(0, k * row, w, row - gap)
+  for (let k = 0; k < cores; k++) c.fillRect(0, k * row, x(0), row - gap) // a further row is no idle core
   canvas.bars = []
   for (const b of bars(id)) {
-    if (b.end > past) continue
+    if (b.end + blind > past) continue
     const from = x(b.start), box = [from, b.row * row, Math.max(x(b.end) - from - (b.state === 'running' ? 0 : .8), 1), b.rows * row - gap]
     c.globalAlpha = Math.max(.35, b.busy / 100)
     paint(c, b.level, ...box, colour)
@@ -98,6 +119,7 @@ export function draw(canvas, cores, chosen, colour) {
     if (b.state === 'failed') cap(c, Math.max(0, box[0] + box[2] - 3), box[1], box[3], gap, colour)
     canvas.bars.push([b, box])
   }
+  if (blind) hatch(c, x(0), w, h - gap, colour)
   const [, ring] = canvas.bars.find(([b]) => sameBar(b, chosen)) || []
   if (ring) {
     c.strokeStyle = colour.ink

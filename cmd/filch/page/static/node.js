@@ -1,0 +1,46 @@
+// One node: its trouble, what it runs and ran, what it is, and how to empty it.
+import { command, hint, steerNode } from './act.js'
+import { chart } from './chart.js'
+import { alive, be, cluster, condition, watch } from './cluster.js'
+import { h, link, note, section, whole } from './dom.js'
+import { ranOn } from './history.js'
+import { devices, untold } from './nodes.js'
+import { runningTable } from './running.js'
+import { nodeRows, troubleTable } from './trouble.js'
+import { count, listed, many, partOf, plain, size, span } from './words.js'
+
+export function nodeView(id) {
+  const m = cluster.byID.get(id)
+  if (!m) return [h('h1', null, 'This node is not in the cluster.'), h('p', null, h('a', { href: link(['nodes']) }, 'All nodes'))]
+  const running = watch([m]).sort((a, b) => (b.memory_bytes || 0) - (a.memory_bytes || 0)), activity = cluster.activity.get(id), known = activity && !activity.missed
+  return [
+    h('h1', null, whole(m.name)), lead(m), troubleTable('Trouble', nodeRows(m)), alive(m) && h('div', { class: 'acts', 'data-key': 'acts' }, steerNode(m), known && reboot(m, running.length + activity.more)),
+    m.cores > 0 && chart([m], false),
+    alive(m) && section('runs-now', 'Runs now', null, known ? [runningTable('Runs now', running), activity.more > 0 && note(`${count(activity.more)} more`)] : note(cluster.silent.has(id) ? plain('Unknown: ' + cluster.silent.get(id)) : 'Asking …')),
+    ranOn(m), facts(m),
+  ]
+}
+
+function lead(m) {
+  const queued = m.load?.queued_core_seconds > 0 && `, and work for ${span(m.load.queued_core_seconds)} of a core waits there`
+  if (!alive(m)) return h('p', { class: 'lead bad' }, m.gone ? 'It is gone.' : 'It does not answer.')
+  return h('p', { class: 'lead' }, m.busy === null ? 'Its load is unknown.' : [h('strong', null, `${m.busy} of ${many(m.cores, 'core')}`), ` ${be(m.busy)} at work`, queued, '.'], m.cordoned && ' It is cordoned.')
+}
+
+function reboot(m, tasks) {
+  const homed = cluster.jobs.filter(j => j.key.startsWith(m.id + '/'))
+  const says = [tasks ? `A reboot now would interrupt ${many(tasks, 'task')}.` : 'No task runs there.',
+    homed.length ? `It is the home of ${listed(homed.map(j => j.title), 5)}.` : m.working ? 'It is the home of unfinished jobs.' : 'It is the home of no unfinished job.', 'This command lists what would wait, move or be lost, and changes nothing:']
+  return hint('Safe to reboot?', ['Is it safe to reboot ', whole(m.name), '?'], plain(says.join(' ')), command('filch', 'drain', '--dry-run', m.name))
+}
+
+function facts(m) {
+  const all = [
+    ['State', condition(m) || m.state], ['CPU', m.cpu === undefined ? untold(m) : `${m.cpu} % in use`], ['Memory', m.memory ? `${partOf(m.memory.used, m.memory.all)} in use` : untold(m)],
+    ['Disk', m.disk ? `${partOf(m.disk.free, m.disk.all)} free` : untold(m)], ['Speed', m.speed === undefined ? untold(m) : `${m.speed.toFixed(2)} times that of other nodes, for tasks of the same jobs`], ['GPUs', devices(m)],
+    ['Distance', m.self ? 'the node that this page asks' : [m.level, m.rtt_seconds && `${(m.rtt_seconds * 1000).toFixed(1)} ms away`].filter(Boolean).join(', ')],
+    ['Machine', m.cores > 0 && `${many(m.cores, 'core')}, ${size(m.memory_bytes)}, ${m.os} ${m.arch}`], ['Has', m.has?.join(', ')], ['Labels', Object.entries(m.labels || {}).map(([k, v]) => `${k}=${v}`).join(', ')],
+    ['Runs', m.kinds?.join(', ')], ['Release', m.version], ['Addresses', m.addrs?.join(', ')], ['ID', m.id],
+  ]
+  return section('facts', 'What it is', null, h('dl', null, all.filter(([, v]) => v).map(([k, v]) => h('div', null, h('dt', null, k), h('dd', null, typeof v === 'string' ? plain(v) : v)))))
+}

@@ -1,0 +1,71 @@
+// Numbers, times and lists as text.
+
+// plain replaces letters that cannot be seen or that turn the text around.
+export const plain = text => String(text ?? '').replace(/[\p{C}\p{Zl}\p{Zp}]/gu, '?')
+
+const numbers = new Intl.NumberFormat('en')
+export const count = n => numbers.format(Math.round(n))
+export const many = (n, one, more = one + 's') => `${count(n)} ${n === 1 ? one : more}`
+
+export const sum = (all, of) => all.reduce((n, x) => n + of(x), 0)
+
+// grouped returns the entries of a list by key, in the order in which the keys first occur.
+export function grouped(all, key) {
+  const by = new Map()
+  for (const x of all) by.get(key(x))?.push(x) || by.set(key(x), [x])
+  return [...by]
+}
+
+// listed joins texts as "a, b and c". Beyond the first most it counts them.
+export function listed(all, most = Infinity) {
+  if (all.length > most) all = [...all.slice(0, most), `${count(all.length - most)} more`]
+  return all.length < 2 ? all.join('') : all.slice(0, -1).join(', ') + ' and ' + all.at(-1)
+}
+
+// inOrder compares names so that n2 comes before n10.
+export const inOrder = new Intl.Collator('en', { numeric: true }).compare
+
+// ranFor says for how long a task has run, and if it is frozen, which tenant or job has its core meanwhile.
+export const ranFor = (seconds, frozen) => 'for ' + span(seconds) + (frozen ? `, frozen: ${plain(frozen)} has its core` : '')
+
+// span is a duration in words.
+export function span(seconds) {
+  if (seconds < 10) return `${(Math.floor(seconds * 10) / 10).toFixed(1)} s`
+  if (seconds < 120) return `${Math.floor(seconds)} s`
+  if (seconds < 7200) return `${Math.floor(seconds / 60)} min`
+  if (seconds < 172800) return `${Math.floor(seconds / 3600)} h`
+  return `${Math.floor(seconds / 86400)} days`
+}
+
+// range is a duration between two bounds in seconds, rounded outwards.
+export function range(low, high) {
+  const [unit, seconds] = high < 120 ? ['s', 1] : high < 3 * 3600 ? ['min', 60] : high < 3 * 86400 ? ['h', 3600] : ['days', 86400]
+  const from = Math.floor(low / seconds), to = Math.max(from + 1, Math.ceil(high / seconds))
+  return from ? `${from}–${to} ${unit}` : `under ${to} ${unit}`
+}
+
+export const since = time => Math.max(0, (Date.now() - new Date(time)) / 1000)
+
+// clock is a time of day in the browser's zone, with its seconds.
+export const clock = time => new Date(time).toTimeString().slice(0, 8)
+
+// when is a time to the minute, with its day unless that is today.
+export function when(time) {
+  const at = new Date(time), today = at.toDateString() === new Date().toDateString()
+  return (today ? '' : at.toLocaleDateString('en', since(time) < 6 * 86400 ? { weekday: 'short' } : { month: 'short', day: 'numeric' }) + ' ') + clock(at).slice(0, 5)
+}
+
+// ago is how long ago a time was; after an hour, the time itself.
+export const ago = time => since(time) < 60 ? 'just now' : since(time) < 3600 ? `${Math.floor(since(time) / 60)} min ago` : when(time)
+
+export function size(bytes) {
+  let unit = 0
+  for (; bytes >= 999.5 && unit < 5; unit++) bytes /= 1000
+  return `${bytes >= 10 || !unit ? Math.round(bytes) : bytes.toFixed(1)} ${['B', 'kB', 'MB', 'GB', 'TB', 'PB'][unit]}`
+}
+
+// partOf is "12 of 32 GB", or "900 MB of 32 GB".
+export function partOf(bytes, all) {
+  const [number, unit] = size(bytes).split(' ')
+  return `${size(all).endsWith(' ' + unit) ? number : size(bytes)} of ${size(all)}`
+}
