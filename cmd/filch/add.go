@@ -105,8 +105,8 @@ func addAll(ctx context.Context, local *localNode, targets []string, out, errs i
 		working.Go(func() {
 			defer h.close()
 			text, err := a.add(ctx, h, r)
-			if n, ok := h.facts.Node(); err == nil && ok && h.facts["added"] != "" {
-				err = changeAddedHosts(h.target, n.ID)
+			if n, ok := h.facts.Node(); ok && h.facts["added"] != "" && !errors.As(err, new(machines.Refusal)) { // also behind a closed port
+				err = cmp.Or(err, rememberHost(h.target, n.ID))
 			}
 			r.ended(h.name, text, err)
 		})
@@ -115,12 +115,18 @@ func addAll(ctx context.Context, local *localNode, targets []string, out, errs i
 	return r.close()
 }
 
-// logInAll returns the machines that answer.
+// logInAll returns the machines that answer, each once, whatever names it was given.
 func logInAll(ctx context.Context, targets []string, r *hostReport) (all []*sshHost) {
 	for _, target := range targets {
 		h, err := logIn(ctx, target)
 		if err != nil {
 			r.ended(h.name, "", err)
+			continue
+		}
+		same := func(other *sshHost) bool { return h.facts["place"] != "" && other.facts["place"] == h.facts["place"] }
+		if i := slices.IndexFunc(all, same); i >= 0 {
+			h.close()
+			r.ended(h.name, "is the same machine as "+plain(all[i].target), nil)
 			continue
 		}
 		all = append(all, h)
@@ -134,22 +140,9 @@ func (a *adder) add(ctx context.Context, h *sshHost, r *hostReport) (string, err
 	if err != nil {
 		return "", err
 	}
-	do, err := h.facts.Addition(ownRelease(), func(id string) bool {
-		for _, m := range members {
-			if m.ID == id && m.State == control.StateAlive {
-				return true
-			}
-		}
-		return false
-	})
+	do, err := a.decide(ctx, h, members)
 	if err != nil {
 		return "", err
-	}
-	if do.Ask {
-		if err := a.ask(h); err != nil {
-			return "", err
-		}
-		do.Member = h.facts["added"] == "" // a node that was started otherwise is left alone
 	}
 	if do.Copy {
 		if err := sendBinary(h, r); err != nil {
@@ -168,9 +161,6 @@ func (a *adder) add(ctx context.Context, h *sshHost, r *hostReport) (string, err
 			return "", err
 		}
 		how, joined = answer["how"], "joined"
-		if name != "" {
-			joined += " as " + name
-		}
 		h.facts["node"], h.facts["added"] = answer["node"], how
 	}
 	n, ok := h.facts.Node()
@@ -178,10 +168,31 @@ func (a *adder) add(ctx context.Context, h *sshHost, r *hostReport) (string, err
 		return "", errors.New("its node does not answer: try again")
 	}
 	r.doing(h.name, "joining")
-	if err := a.await(ctx, n); err != nil {
-		return "", err
+	if !a.meets(ctx, n, joinPatience) {
+		return "", cmp.Or(ctx.Err(), a.unreached(ctx, n))
+	}
+	if n.Name != h.name {
+		joined += " as " + plain(n.Name) // what "filch nodes" shows, and --on takes
 	}
 	return joined + describe(n, how), nil
+}
+
+// decide returns what a machine needs. A node of this cluster that the one here has not seen yet, as after a reboot here, is not restarted
+// if the two can meet; one that "filch add" has not started never is.
+func (a *adder) decide(ctx context.Context, h *sshHost, members []control.Member) (machines.Addition, error) {
+	do, err := h.facts.Addition(ownRelease(), func(id string) bool {
+		return slices.ContainsFunc(members, func(m control.Member) bool { return m.ID == id && m.State == control.StateAlive })
+	})
+	if err != nil || !do.Ask {
+		return do, err
+	}
+	if err := a.ask(h); err != nil {
+		return do, err
+	}
+	if n, _ := h.facts.Node(); h.facts["added"] != "" && !a.meets(ctx, n, meetPatience) {
+		return do, nil // it starts again, with the addresses in the join string
+	}
+	return h.facts.Addition(ownRelease(), func(string) bool { return true })
 }
 
 // ask returns an error if the node of a machine belongs to another cluster.
@@ -192,17 +203,14 @@ func (a *adder) ask(h *sshHost) error {
 	}
 	inv, err := identity.ParseInvitation(answer["join"])
 	if err != nil || inv.Secret.Cluster().ID() != a.id {
-		return machines.ErrOtherCluster
+		return h.facts.OtherCluster()
 	}
 	return nil
 }
 
 // describe says what a machine brings.
 func describe(n machines.Node, how string) string {
-	text := fmt.Sprintf(", %d cores", n.Cores)
-	if n.Cores == 1 {
-		text = ", 1 core"
-	}
+	text := ", " + someCores(n.Cores)
 	if n.Arch != "" && n.Arch != runtime.GOARCH {
 		text += ", " + plain(n.Arch)
 	}
@@ -210,6 +218,13 @@ func describe(n machines.Node, how string) string {
 		text += "; without systemd it does not come back after a reboot: add it again then"
 	}
 	return text
+}
+
+func someCores(n int) string {
+	if n == 1 {
+		return "1 core"
+	}
+	return fmt.Sprintf("%d cores", n)
 }
 
 // sendBinary copies filch for the machine's processor there.
@@ -234,14 +249,17 @@ func sendBinary(h *sshHost, r *hostReport) error {
 	return err
 }
 
-// joinPatience is how long a new node may take to be seen by the one here.
-const joinPatience = 20 * time.Second
+// How long the node here may take to see another one.
+const (
+	joinPatience = 20 * time.Second // a node that has just started
+	meetPatience = 10 * time.Second // a node that was running, before it is restarted
+)
 
-// await returns when the node here sees the new one, or with why it does not.
-func (a *adder) await(ctx context.Context, n machines.Node) error {
+// meets reports whether the node here sees another one within some time.
+func (a *adder) meets(ctx context.Context, n machines.Node, patience time.Duration) bool {
 	var meeting sync.WaitGroup
 	defer meeting.Wait()
-	within, cancel := context.WithTimeout(ctx, joinPatience)
+	within, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	meeting.Go(func() { _ = a.node.Meet(within, n.ID, n.Addrs) }) // one of the two reaches the other; a node of an earlier release does not try
 	for e, err := range a.node.Watch(within) {
@@ -249,13 +267,10 @@ func (a *adder) await(ctx context.Context, n machines.Node) error {
 			break
 		}
 		if e.Node != nil && e.Node.ID == n.ID && e.Node.State == control.StateAlive {
-			return nil
+			return true
 		}
 	}
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	return a.unreached(ctx, n)
+	return false
 }
 
 // unreached says which port is closed between this machine and a node that runs and does not join.

@@ -49,24 +49,38 @@ func listAddedHosts() (all []addedHost, err error) {
 	return all, nil
 }
 
-// changeAddedHosts replaces the entry of a machine; id "": it has none any more.
-func changeAddedHosts(target, id string) error {
+// addedAs returns the entry of a machine. A name without a user, as "filch add" prints it, stands for the one entry with that host.
+// A machine without an entry has no id.
+func addedAs(all []addedHost, target string) addedHost {
+	if i := slices.IndexFunc(all, func(h addedHost) bool { return h.target == target }); i >= 0 {
+		return all[i]
+	}
+	named := slices.DeleteFunc(slices.Clone(all), func(h addedHost) bool { return hostName(h.target) != target })
+	if len(named) == 1 {
+		return named[0]
+	}
+	return addedHost{target: target}
+}
+
+// rememberHost gives a machine its entry. That replaces an entry with another name for the same node.
+func rememberHost(target, id string) error { return replaceAddedHost(addedHost{target, id}, true) }
+
+// forgetHost deletes the entry with that target or that node.
+func forgetHost(target, id string) error { return replaceAddedHost(addedHost{target, id}, false) }
+
+func replaceAddedHost(host addedHost, keep bool) error {
 	addedHosts.Lock()
 	defer addedHosts.Unlock()
-	all, err := listAddedHosts()
-	if err != nil {
+	before, err := listAddedHosts()
+	if err != nil || keep && slices.Contains(before, host) {
 		return err
 	}
-	i := slices.IndexFunc(all, func(h addedHost) bool { return h.target == target })
-	switch {
-	case i >= 0 && id == "":
-		all = slices.Delete(all, i, i+1)
-	case i >= 0 && all[i].id == id, i < 0 && id == "":
+	all := slices.DeleteFunc(slices.Clone(before), func(h addedHost) bool { return h.target == host.target || h.id == host.id })
+	if keep {
+		all = append(all, host)
+	}
+	if slices.Equal(all, before) {
 		return nil
-	case i >= 0:
-		all[i].id = id
-	default:
-		all = append(all, addedHost{target, id})
 	}
 	var text strings.Builder
 	for _, h := range all {

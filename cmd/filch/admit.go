@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -159,7 +160,7 @@ func (d *desk) serve(ctx context.Context, typed <-chan string) error {
 			if !ok {
 				return errors.New("admit: no words were typed")
 			}
-			if d.accept(line) {
+			if strings.TrimSpace(line) == "" || d.accept(line) { // an empty line is no guess
 				continue
 			}
 			if wrong++; wrong == maxWrong {
@@ -253,7 +254,7 @@ func (d *desk) enter(r *request) {
 	defer d.mu.Unlock()
 	d.waiting = append(d.waiting, r)
 	host, _, _ := net.SplitHostPort(r.from)
-	fmt.Fprintf(d.out, "%s (%s, %d cores) asks to join. Members with --accept exec will run its commands.\nIts three words: ", clipped(plain(r.Other().Name)), host, r.Other().Cores)
+	fmt.Fprintf(d.out, "%s (%s, %s) asks to join. Members with --accept exec will run its commands.\nIts three words: ", clipped(plain(r.Other().Name)), host, someCores(r.Other().Cores))
 }
 
 func (d *desk) forget(r *request) {

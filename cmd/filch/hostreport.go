@@ -19,6 +19,7 @@ type hostReport struct {
 	mu     sync.Mutex
 	names  []string          // of the machines that are under way, in their order
 	steps  map[string]string // what is being done, by name
+	waited []string          // machines that waiting has printed a line for
 	failed int
 }
 
@@ -45,6 +46,17 @@ func (r *hostReport) doing(name, step string) {
 	}
 }
 
+// waiting is doing for a step that may take hours. Without a terminal its first call for a machine prints a line.
+func (r *hostReport) waiting(name, step string) {
+	r.doing(name, step)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.live && !slices.Contains(r.waited, name) {
+		r.waited = append(r.waited, name)
+		fmt.Fprintf(r.errs, "filch: %s %s\n", name, step)
+	}
+}
+
 // draw replaces the line that changes. The caller has mu.
 func (r *hostReport) draw() {
 	if !r.live {
@@ -65,7 +77,7 @@ func (r *hostReport) ended(name, text string, err error) {
 	r.names = slices.DeleteFunc(r.names, func(n string) bool { return n == name })
 	if err != nil {
 		r.failed++
-		text = err.Error()
+		text = plain(err.Error()) // it may quote the machine
 	}
 	if r.live {
 		io.WriteString(r.errs, clearLine)

@@ -2,14 +2,16 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/filchsched/filch/cmd/filch/machines"
 )
 
 // A removal is what "filch remove" was asked for.
@@ -34,10 +36,15 @@ gone. Earlier join strings are void then.
 		Example: "  filch remove pc2\n  filch remove --expel lab3",
 		Args:    arguments(1, 1, "which machine, as for ssh"),
 		RunE: func(c *cobra.Command, args []string) error {
-			if !r.expel {
-				return r.remove(contextOf(c), args[0], c.OutOrStdout(), c.ErrOrStderr())
+			added, err := listAddedHosts()
+			if err != nil {
+				return err
 			}
-			return r.expelAndRemove(c, args[0])
+			host := addedAs(added, args[0])
+			if !r.expel {
+				return r.remove(contextOf(c), host.target, c.OutOrStdout(), c.ErrOrStderr())
+			}
+			return r.expelAndRemove(c, host)
 		},
 	}
 	r.rotation.local.register(c)
@@ -56,22 +63,23 @@ func (r *removal) remove(ctx context.Context, target string, out, errs io.Writer
 		err = r.one(ctx, h, report)
 	}
 	if err == nil {
-		err = changeAddedHosts(target, "")
+		n, _ := h.facts.Node()
+		err = forgetHost(target, n.ID)
 	}
 	report.ended(h.name, "removed", err)
 	return report.close()
 }
 
 func (r *removal) one(ctx context.Context, h *sshHost, report *hostReport) error {
-	answer, err := h.order("jobs")
+	do, err := r.decide(h)
 	if err != nil {
 		return err
 	}
-	if err := h.facts.Removal(answer["jobs"], r.force); err != nil {
-		return err
-	}
-	if _, answers := h.facts.Node(); answers && !r.force {
+	if do.Drain && !r.expel {
 		if err := drainHost(ctx, h, report); err != nil {
+			return err
+		}
+		if _, err := r.decide(h); err != nil { // a job may have been left there meanwhile
 			return err
 		}
 	}
@@ -80,16 +88,17 @@ func (r *removal) one(ctx context.Context, h *sshHost, report *hostReport) error
 	return err
 }
 
-// expelAndRemove expels the machine's node first, since what is installed there may not obey.
-func (r *removal) expelAndRemove(c *cobra.Command, target string) error {
-	added, err := listAddedHosts()
+func (r *removal) decide(h *sshHost) (machines.Removal, error) {
+	answer, err := h.order("jobs")
 	if err != nil {
-		return err
+		return machines.Removal{}, err
 	}
-	node := hostName(target)
-	if i := slices.IndexFunc(added, func(h addedHost) bool { return h.target == target }); i >= 0 {
-		node = added[i].id
-	}
+	return h.facts.Removal(answer["jobs"], r.force)
+}
+
+// expelAndRemove expels the machine's node first, since what is installed there may not obey.
+func (r *removal) expelAndRemove(c *cobra.Command, host addedHost) error {
+	target := host.target
 	if !r.yes {
 		fmt.Fprintf(c.ErrOrStderr(), "The cluster gets a new secret, and %s does not. All earlier join strings become void. Go on? [y/N] ", hostName(target))
 		answer, err := bufio.NewReader(c.InOrStdin()).ReadString('\n')
@@ -97,11 +106,11 @@ func (r *removal) expelAndRemove(c *cobra.Command, target string) error {
 			return errors.Join(errors.New("nothing was changed"), ignoreEnd(err))
 		}
 	}
-	r.rotation.without = []string{node}
+	r.rotation.without = []string{cmp.Or(host.id, hostName(target))}
 	if err := r.rotation.run(c); err != nil {
 		return err
 	}
-	if err := changeAddedHosts(target, ""); err != nil { // "filch upgrade" would look for a lost machine for ever
+	if err := forgetHost(target, host.id); err != nil { // "filch upgrade" would look for a lost machine for ever
 		return err
 	}
 	r.force = true

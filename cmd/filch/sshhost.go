@@ -29,7 +29,7 @@ type sshHost struct {
 // logIn starts ssh, which may ask the user for passwords, and returns with what the machine says about itself.
 func logIn(ctx context.Context, target string) (*sshHost, error) {
 	command, script := machines.Command()
-	h := &sshHost{name: hostName(target), target: target, ssh: exec.CommandContext(ctx, "ssh", "--", target, command)}
+	h := &sshHost{name: hostName(target), target: target, ssh: exec.CommandContext(ctx, "ssh", "-T", "--", target, command)} // a terminal would change the binary
 	h.ssh.Stderr = &h.errs
 	h.ssh.WaitDelay = time.Second // a shared connection (ControlPersist) stays behind, and keeps standard error open
 	var err error
@@ -44,14 +44,33 @@ func logIn(ctx context.Context, target string) (*sshHost, error) {
 	if err := h.ssh.Start(); err != nil {
 		return h, fmt.Errorf("ssh is needed: %w", err)
 	}
-	_, err = io.WriteString(h.in, script)
-	if err == nil {
+	_, _ = io.WriteString(h.in, script) // if that fails, the reading finds why
+	if err = h.skipBanner(); err == nil {
 		h.facts, err = h.order("probe")
 	}
 	if err != nil {
-		return h, errors.Join(h.ended(err), h.close())
+		h.close()
 	}
-	return h, nil
+	return h, err
+}
+
+// skipBanner reads what the login prints before the script starts.
+func (h *sshHost) skipBanner() error {
+	var banner lastLine
+	for {
+		line, err := h.out.ReadString('\n')
+		if strings.TrimSpace(line) == machines.Ready {
+			return nil
+		}
+		_, _ = io.WriteString(&banner, line)
+		if err != nil {
+			why := "no POSIX shell answers there"
+			if said := banner.String(); said != "" {
+				why += ": " + plain(said)
+			}
+			return h.ended(why)
+		}
+	}
 }
 
 // exitSSH is the exit code of ssh itself, and not of the other machine's shell.
@@ -75,7 +94,7 @@ func (h *sshHost) order(line string, more ...io.Reader) (machines.Facts, error) 
 	for {
 		line, err := h.out.ReadString('\n')
 		if err != nil {
-			return facts, h.ended(cmp.Or(sent, err))
+			return facts, h.ended("the connection has ended early: try again")
 		}
 		line = strings.TrimSpace(line)
 		if why, failed := strings.CutPrefix(line, "failed "); failed {
@@ -88,31 +107,24 @@ func (h *sshHost) order(line string, more ...io.Reader) (machines.Facts, error) 
 	}
 }
 
-// ended returns why the connection has ended: what ssh said, if it said something.
-func (h *sshHost) ended(err error) error {
-	h.in.Close()
-	_, _ = io.Copy(io.Discard, h.out)
-	_ = h.ssh.Wait()
-	if said := h.errs.String(); said != "" {
+// ended returns why the connection has ended: the last message of ssh or of the shell, and else the text otherwise.
+func (h *sshHost) ended(otherwise string) error {
+	h.close()
+	switch said := h.errs.String(); {
+	case said == machines.Ready: // earlier lines are the login's
+	case said != "":
 		return errors.New(plain(said))
-	}
-	switch code := h.ssh.ProcessState.ExitCode(); {
-	case code == exitSSH:
+	case h.ssh.ProcessState.ExitCode() == exitSSH:
 		return fmt.Errorf("cannot log in: \"ssh %s\" says more", plain(h.target))
-	case errors.Is(err, io.EOF) && h.facts == nil:
-		return errors.New("no POSIX shell answers there")
-	case errors.Is(err, io.EOF):
-		return errors.New("the connection has ended early: try again")
 	}
-	return err
+	return errors.New(otherwise)
 }
 
 // close ends the login. What was begun on the machine has come to its end then.
-func (h *sshHost) close() error {
+func (h *sshHost) close() {
 	h.in.Close()
 	_, _ = io.Copy(io.Discard, h.out)
 	_ = h.ssh.Wait() // its exit code is that of the last order, which has answered
-	return nil
 }
 
 // A lastLine keeps the last line with text that was written to it. It is safe for concurrent use.

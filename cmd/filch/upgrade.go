@@ -1,10 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -37,11 +39,14 @@ The first machine that fails ends the upgrade.`,
 }
 
 func (u *upgrade) all(ctx context.Context, targets []string, out, errs io.Writer) error {
+	added, err := listAddedHosts()
+	if err != nil {
+		return err
+	}
+	for i, target := range targets {
+		targets[i] = addedAs(added, target).target
+	}
 	if len(targets) == 0 {
-		added, err := listAddedHosts()
-		if err != nil {
-			return err
-		}
 		for _, h := range added {
 			targets = append(targets, h.target)
 		}
@@ -68,7 +73,22 @@ func (u *upgrade) all(ctx context.Context, targets []string, out, errs io.Writer
 			failed = h.name
 		}
 	}
-	return r.close()
+	err = r.close()
+	if !u.back {
+		mentionOwnNode(ctx, errs)
+	}
+	return err
+}
+
+// mentionOwnNode prints a line if the node of this machine, which no upgrade restarts, has another release than this program.
+func mentionOwnNode(ctx context.Context, errs io.Writer) {
+	client, err := new(localNode).find(ctx)
+	if err != nil {
+		return
+	}
+	if n, err := client.Node(ctx); err == nil && !strings.HasPrefix(ownRelease().Version, n.Version) { // a node cuts a long version
+		fmt.Fprintf(errs, "filch: the node of this machine still has release %s: restart it, as with \"filch leave\" and \"filch up\"\n", plain(n.Version))
+	}
 }
 
 // one upgrades a machine, and says what it has now.
@@ -121,10 +141,11 @@ func drainHost(ctx context.Context, h *sshHost, r *hostReport) error {
 		if err != nil {
 			return err
 		}
-		if answer["waits"] == "" {
+		what, waits := answer["waits"]
+		if !waits {
 			return nil
 		}
-		r.doing(h.name, plain(answer["waits"]))
+		r.waiting(h.name, "waits for "+cmp.Or(plain(what), "what runs there"))
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}

@@ -3,6 +3,7 @@ package admission
 import (
 	"bytes"
 	"crypto/rand"
+	"encoding/binary"
 	"strings"
 	"testing"
 
@@ -201,7 +202,7 @@ func TestOddParties(t *testing.T) {
 	if a.Words() != m.Words() || m.Other().Name != "küche \"2\" \x1b[2J" {
 		t.Errorf("%q", m.Other().Name)
 	}
-	other := bytes.Replace(firstOf(pi), []byte(`"version":1`), []byte(`"version":2`), 1)
+	other := bytes.Replace(firstOf(pi), []byte(`"version":2`), []byte(`"version":1`), 1)
 	if _, err := NewMember(seed(), laptop).Step(other); err == nil || !strings.Contains(err.Error(), "release") {
 		t.Error("another version:", err)
 	}
@@ -226,6 +227,18 @@ func TestWords(t *testing.T) {
 	}
 }
 
+// TestTheThreeWordsDiffer, and each number below 256 × 255 × 254 has its own.
+func TestTheThreeWordsDiffer(t *testing.T) {
+	seen := make(map[string]bool)
+	for n := uint64(0); n < 256*255*254; n += 1009 {
+		said := chooseWords(binary.BigEndian.AppendUint64(nil, n))
+		if w := strings.Fields(said); w[0] == w[1] || w[0] == w[2] || w[1] == w[2] || seen[said] {
+			t.Fatalf("%d: %s", n, said)
+		}
+		seen[said] = true
+	}
+}
+
 func differences(a, b string) (n int) {
 	for i := range a {
 		if a[i] != b[i] {
@@ -239,7 +252,7 @@ func differences(a, b string) (n int) {
 func FuzzSteps(f *testing.F) {
 	_, first := NewAsker([SeedSize]byte{}, pi)
 	f.Add(first, encode(newSecretKey([SeedSize]byte{}).open()))
-	f.Add([]byte(`{"version":1}`), []byte(`{}`))
+	f.Add([]byte(`{"version":2}`), []byte(`{}`))
 	f.Fuzz(func(t *testing.T, one, two []byte) {
 		m := NewMember([SeedSize]byte{1}, laptop)
 		a, _ := NewAsker([SeedSize]byte{2}, pi)

@@ -11,7 +11,7 @@ import (
 )
 
 // Version is that of the exchange. Sides with different ones refuse each other.
-const Version = 1
+const Version = 2
 
 // MaxMessage bounds a message, in bytes. A join string has up to 2 KiB with many addresses.
 const MaxMessage = 16 << 10

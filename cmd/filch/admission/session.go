@@ -84,13 +84,12 @@ func (x *exchange) derive(purpose string, n int) []byte {
 	return b
 }
 
-// Words returns the three words that both users compare; "" before there are any.
+// Words returns the three different words that both users compare; "" before there are any.
 func (x *exchange) Words() string {
 	if x.secret == nil {
 		return ""
 	}
-	b := x.derive("words", 3)
-	return words[b[0]] + " " + words[b[1]] + " " + words[b[2]]
+	return chooseWords(x.derive("words", 8))
 }
 
 // Other returns what the other side says about itself.

@@ -1,8 +1,12 @@
 package admission
 
-import "strings"
+import (
+	"encoding/binary"
+	"slices"
+	"strings"
+)
 
-// words stand for the 256 values of a byte. They are short, common, told apart by their first four letters, and easy to say and to hear.
+// words are the 256 to choose from. They are short, common, told apart by their first four letters, and easy to say and to hear.
 var words = strings.Fields(`
 	acorn actor alarm album amber anchor ankle apple april apron arrow atlas autumn award bacon badge
 	baker balcony bamboo banana banjo barrel basket beach beaver bicycle biscuit blanket blossom border bottle branch
@@ -21,6 +25,19 @@ var words = strings.Fields(`
 	sherbet silver sister sketch slipper snail soccer spider spoon squirrel stable summer sunset swallow tadpole teapot
 	tennis thunder ticket tiger tomato tractor trumpet tulip tunnel turtle umbrella valley velvet village violin volcano
 `)
+
+// chooseWords turns eight random bytes into three different words: a word that is said twice is heard once. There are 256 × 255 × 254 results.
+func chooseWords(random []byte) string {
+	n, left := binary.BigEndian.Uint64(random), slices.Clone(words)
+	var chosen [3]string
+	for k := range chosen {
+		i := int(n % uint64(len(left)))
+		n /= uint64(len(left))
+		chosen[k] = left[i]
+		left = slices.Delete(left, i, i+1)
+	}
+	return strings.Join(chosen[:], " ")
+}
 
 // same reports whether a user has typed the words, in any case and with any blanks or hyphens between them.
 func same(typed, want string) bool {

@@ -2,7 +2,6 @@ package machines
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -15,8 +14,13 @@ func (r Refusal) Error() string { return string(r) }
 
 func refuse(format string, args ...any) error { return Refusal(fmt.Sprintf(format, args...)) }
 
-// ErrOtherCluster is the error of a machine with a node of another cluster, or of one that it cannot name.
-var ErrOtherCluster = errors.New(`a node of another cluster runs there: end it first with "filch leave", and delete its data directory`)
+// OtherCluster returns the error of a machine with a node of another cluster, or of one that it cannot name.
+func (f Facts) OtherCluster() error {
+	if f["added"] != "" {
+		return refuse("was added to another cluster: \"filch remove\" takes it out of that one")
+	}
+	return refuse("a node of another cluster runs there: end it first with \"filch leave\", and delete its data directory")
+}
 
 // spare is how much of a disk stays free, beside the binary, for what the node writes at first.
 const spare = 64 << 20
@@ -110,39 +114,53 @@ func (f Facts) Upgrade(own Release, sum string, force bool) (u Upgrade, err erro
 	return u, nil
 }
 
-// Removal returns why the machine keeps its node; nil: it can go. jobs are those of the node, as it lists them.
-func (f Facts) Removal(jobs string, force bool) error {
+// A Removal is what "filch remove" does with a machine before it ends the node.
+type Removal struct {
+	Drain bool // commands that run there may finish
+}
+
+// Removal decides whether the machine can go. jobs are those of its node, as that lists them. force drops them; the node is still drained,
+// unless that would wait for a job that is dropped.
+func (f Facts) Removal(jobs string, force bool) (r Removal, err error) {
 	if f["added"] == "" {
-		return refuse("was not added with \"filch add\": remove it the way it was installed")
+		return r, refuse("was not added with \"filch add\": remove it the way it was installed")
 	}
-	if force {
-		return nil
+	n, answers := f.Node()
+	open, ended, err := jobsOnlyThere(jobs)
+	switch {
+	case force:
+		return Removal{Drain: answers && err == nil && len(open) == 0}, nil
+	case !answers:
+		return r, refuse("its node does not answer, and jobs may exist only there: \"filch add\" mends it, --force removes it as it is")
+	case err != nil:
+		return r, refuse("its node does not list its jobs: --force removes it nevertheless")
+	case len(open) > 0:
+		return r, refuse("jobs that are not done exist only there (%d): \"filch wait %s/%s\" waits for one, --force drops them", len(open), n.Name, open[0])
+	case len(ended) > 0:
+		return r, refuse("results of jobs exist only there (%d): save them, as with \"filch logs %s/%s\" or \"filch fetch\", and then use --force",
+			len(ended), n.Name, ended[0])
 	}
-	if _, ok := f.Node(); !ok {
-		return refuse("its node does not answer, and jobs may exist only there: \"filch add\" mends it, --force removes it as it is")
-	}
+	return Removal{Drain: true}, nil
+}
+
+// jobsOnlyThere returns the short names of the jobs in the output of "filch jobs -o json" that no other node has taken over.
+func jobsOnlyThere(jobs string) (open, ended []string, err error) {
 	var all []struct {
+		ID    string `json:"id"`
 		State string `json:"state"`
 	}
 	if err := json.Unmarshal([]byte(jobs), &all); err != nil {
-		return refuse("its node does not list its jobs: --force removes it nevertheless")
+		return nil, nil, err
 	}
-	open := 0
 	for _, j := range all {
-		if !slices.Contains([]string{"done", "failed", "cancelled", "moved", "lost"}, j.State) {
-			open++
+		name := j.ID[strings.LastIndexByte(j.ID, '/')+1:]
+		switch j.State {
+		case "moved", "lost":
+		case "done", "failed", "cancelled":
+			ended = append(ended, name)
+		default:
+			open = append(open, name)
 		}
 	}
-	all = slices.DeleteFunc(all, func(j struct {
-		State string `json:"state"`
-	}) bool {
-		return j.State == "moved" || j.State == "lost"
-	})
-	switch {
-	case open > 0:
-		return refuse("jobs that are not done exist only there (%d): wait for them, or drop them with --force", open)
-	case len(all) > 0:
-		return refuse("results of jobs exist only there (%d): fetch them with \"filch logs\", or drop them with --force", len(all))
-	}
-	return nil
+	return open, ended, nil
 }

@@ -22,6 +22,9 @@ import (
 //go:embed host.sh
 var host string
 
+// Ready is the line that the script prints on both streams before its first answer. What comes before it is from the login, as a banner.
+const Ready = "filch: ready for orders"
+
 // session is the end of the script for a machine that is reached by ssh: root's rights are used where they need no password.
 const session = `
 if [ "$(id -u)" != 0 ] && [ -z "${1:-}" ]; then
@@ -29,6 +32,8 @@ if [ "$(id -u)" != 0 ] && [ -z "${1:-}" ]; then
 		$as true 2>/dev/null </dev/null && exec $as sh -c "$script" filch "$HOME"
 	done
 fi
+printf '\n%s\n' '` + Ready + `' >&2
+printf '\n%s\n' '` + Ready + `'
 obey "${1:-}"
 `
 

@@ -28,7 +28,9 @@ else
 	owner='' ctl='systemctl --user' log='journalctl -q --user'
 	export XDG_RUNTIME_DIR="${XDG_RUNTIME_DIR:-/run/user/$(id -u)}"
 fi
-filch=$bin/filch added=$etc/added socket=$data/control.sock how='' join='' drained=''
+filch=$bin/filch added=$etc/added socket=$data/control.sock how='' join='' drained='' asks=''
+had=$etc/had-program # exists if the machine had the program before it was added, and keeps it when it is removed
+fresh=''             # set once this shell has made $filch.new; a file that an earlier one has left may be half
 
 # nearest PATH: the path, or the first folder above it that is there.
 nearest() {
@@ -60,6 +62,7 @@ probe() {
 	say machine "$(uname -m)"
 	say host "$(uname -n)"
 	say user "$(id -un)"
+	boot=$(cat /proc/sys/kernel/random/boot_id 2>/dev/null) && say place "$boot $(readlink /proc/self/ns/pid) $(uname -n) $data"
 	for at in "$bin" "$etc" "$data"; do
 		at=$(nearest "$at")
 		[ -w "$at" ] || say closed "$at"
@@ -91,6 +94,7 @@ copy() {
 check() {
 	try chmod 755 "$filch.new"
 	try "$filch.new" version
+	fresh=yes
 }
 
 # unit: the service. docs/filch.service says what its lines are for.
@@ -163,6 +167,8 @@ start() {
 	IFS= read -r join || fail "the join string is missing"
 	account
 	if service; then how=systemd; else how=detached; fi
+	first=''
+	[ -e "$added" ] || adopt
 	keep "$how" "$added"
 	[ -z "${1:-}" ] || [ -e "$etc/filch.toml" ] || keep "name = \"$1\"" "$etc/filch.toml"
 	if [ $how = systemd ]; then
@@ -171,14 +177,35 @@ start() {
 		keep "$text" "$units/filch.service"
 	fi
 	replace
-	begin || fail "the node does not start: $(complaint)"
+	begin || {
+		why=$(complaint)
+		[ -z "$first" ] || undo
+		fail "the node does not start: $why"
+	}
 	say how "$how"
 	node ''
 }
 
+# adopt: takes over what an earlier "filch up" has left on a machine that is added for the first time.
+adopt() {
+	first=yes was=''
+	[ ! -e "$filch" ] || keep '' "$had"
+	[ -d "$data" ] || return 0
+	was=$(stat -c %u:%g "$data") || fail "$data cannot be read"
+	[ -e "$data/peers" ] || [ -S "$data/control.sock" ] || rm -f "$data/secret" # of a cluster that never had another member
+	[ -z "$owner" ] || try chown -hR "$owner" "$data"
+}
+
+# undo: takes back a first start that has failed. Else the next boot would start a node that accepts commands, perhaps of another cluster.
+undo() {
+	[ -z "$fresh" ] || [ ! -e "$had" ] || mv -f "$filch.before" "$filch"
+	uninstall
+	if [ -n "$was" ]; then chown -hR "$was" "$data"; else rm -rf "$data"; fi
+}
+
 # replace: the new binary gets its name, and the one before stays beside it.
 replace() {
-	[ -e "$filch.new" ] || return 0
+	[ -n "$fresh" ] || return 0
 	[ ! -e "$filch" ] || try cp -pf "$filch" "$filch.before"
 	try mv -f "$filch.new" "$filch"
 }
@@ -240,18 +267,23 @@ drain() {
 	if [ -z "$drained" ]; then
 		drained=before # by the owner of the machine, and stays so
 		[ -e "$data/cordoned" ] || drained=here
-		trap uncordon EXIT
 	fi
 	waits=$("$filch" drain --socket "$socket" --timeout "$1s" 2>&1 >/dev/null) && return
 	case $waits in
-	*'not empty yet'*) say waits "$waits" ;;
+	*'not empty yet'*) say waits "$(printf '%s\n' "$waits" | sed -n 's/^filch: drain: [^:]*: waiting for //p' | tail -n 1)" ;;
 	*) fail "$waits" ;;
 	esac
 }
 
 uncordon() {
-	trap - EXIT
 	[ "$drained" != here ] || "$filch" uncordon --socket "$socket" >/dev/null 2>&1
+	drained=''
+}
+
+# finish: however the login ends, the node takes work again, and no unused copy stays.
+finish() {
+	uncordon
+	[ -z "$fresh" ] || rm -f "$filch.new"
 }
 
 # swap: the node goes on with the binary that was copied, or with the one before if it does not start.
@@ -271,14 +303,21 @@ swap() {
 back() {
 	[ -e "$filch.before" ] || fail "there is no release before this one"
 	try cp -pf "$filch.before" "$filch.new"
+	fresh=yes
 }
 
 jobs_() { say jobs "$("$filch" jobs --socket "$socket" -o json 2>/dev/null)"; }
 
 # remove: ends the node, and deletes its secret and what was installed.
 remove() {
-	how=$(cat "$added")
-	trap - EXIT
+	how=$(cat "$added") drained=''
+	uninstall
+	all=$?
+	rm -rf "$data" && [ $all = 0 ] || fail "not all files of filch can be deleted"
+}
+
+# uninstall: ends the node, and deletes all of "filch add" but the data directory.
+uninstall() {
 	if [ "$how" = systemd ]; then
 		$ctl -q disable --now filch 2>/dev/null
 		rm -f "$units/filch.service"
@@ -286,7 +325,8 @@ remove() {
 	else
 		quit
 	fi
-	rm -rf "$data" "$filch" "$filch.before" "$filch.new" "$added" "$run/filch-join" || fail "not all files of filch can be deleted"
+	[ -e "$had" ] || rm -f "$filch" || return 1
+	rm -f "$filch.before" "$filch.new" "$had" "$added" "$run/filch-join" || return 1
 	[ -n "$(sed '/^name = /d' "$etc/filch.toml" 2>/dev/null)" ] || rm -f "$etc/filch.toml" # else it has the user's settings
 	rmdir "$etc" 2>/dev/null
 	return 0 # the account stays, as with other services: its number could be given to a user, with files that are left
@@ -295,6 +335,7 @@ remove() {
 # obey: does what standard input says, for a user who logged in with the home folder $1.
 obey() {
 	login=${1:-}
+	trap finish EXIT
 	while read -r order value; do
 		case $order in
 		probe | cluster | copy | start | drain | swap | back | remove) "$order" "$value" ;;
@@ -311,7 +352,8 @@ obey() {
 # once FILCH: does the same as "filch add" on this machine, with that binary; standard input has the join string.
 once() {
 	say() { [ "$1" != failed ] || echo "filch: $2" >&2; } # the facts are for "filch add"
-	if "$filch" nodes --socket "$socket" >/dev/null 2>&1; then
+	node ''
+	if [ -n "$asks" ]; then
 		echo 'a node runs here already'
 		return
 	fi

@@ -170,21 +170,24 @@ func TestRemovalDecision(t *testing.T) {
 		name, jobs string
 		facts      Facts
 		force      bool
+		drain      bool
 		says       string
 	}{
-		{"no jobs", "[]", probed(node...), false, ""},
-		{"a job runs", `[{"state":"running"},{"state":"done"}]`, probed(node...), false, "not done exist only there (1)"},
-		{"a paused job", `[{"state":"paused"}]`, probed(node...), false, "not done"},
-		{"results", `[{"state":"done"},{"state":"failed"}]`, probed(node...), false, "results of jobs exist only there (2)"},
-		{"results, forced", `[{"state":"done"}]`, probed(node...), true, ""},
-		{"a job that goes on elsewhere", `[{"state":"moved"}]`, probed(node...), false, ""},
-		{"no answer", "", probed(node...), false, "does not list"},
-		{"no node", "[]", probed("added detached"), false, "does not answer"},
-		{"not added", "[]", probed(running), true, "was not added"},
+		{"no jobs", "[]", probed(node...), false, true, ""},
+		{"a job runs", `[{"id":"ID/1.2","state":"running"},{"state":"done"}]`, probed(node...), false, false, `only there (1): "filch wait pc/1.2"`},
+		{"a job runs, forced", `[{"state":"running"}]`, probed(node...), true, false, ""},
+		{"a paused job", `[{"state":"paused"}]`, probed(node...), false, false, "not done"},
+		{"results", `[{"id":"ID/1.1","state":"done"},{"state":"failed"}]`, probed(node...), false, false, `only there (2): save them, as with "filch logs pc/1.1"`},
+		{"results, forced", `[{"state":"done"}]`, probed(node...), true, true, ""},
+		{"a job that goes on elsewhere", `[{"state":"moved"}]`, probed(node...), false, true, ""},
+		{"no answer", "", probed(node...), false, false, "does not list"},
+		{"no node", "[]", probed("added detached"), false, false, "does not answer"},
+		{"no node, forced", "[]", probed("added detached"), true, false, ""},
+		{"not added", "[]", probed(running), true, false, "was not added"},
 	} {
-		err := c.facts.Removal(c.jobs, c.force)
-		if (err == nil) != (c.says == "") || err != nil && !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%s: %v", c.name, err)
+		got, err := c.facts.Removal(c.jobs, c.force)
+		if got.Drain != c.drain || (err == nil) != (c.says == "") || err != nil && !strings.Contains(err.Error(), c.says) {
+			t.Errorf("%s: %+v, %v", c.name, got, err)
 		}
 		if refusal := Refusal(""); err != nil && !errors.As(err, &refusal) {
 			t.Errorf("%s: %T", c.name, err)
@@ -227,7 +230,7 @@ func TestScriptInShells(t *testing.T) {
 		c := exec.CommandContext(t.Context(), shell[0], append(slices.Clone(shell[1:]), "-c", line+" no-sudo")...)
 		c.Stdin = strings.NewReader(script + "nonsense\n")
 		out, _ := c.CombinedOutput()
-		if string(out) != "failed there is no order nonsense\n" {
+		if string(out) != strings.Repeat("\n"+Ready+"\n", 2)+"failed there is no order nonsense\n" {
 			t.Errorf("%q: %s", shell, out)
 		}
 		if shell[0] == "fish" || shell[0] == "tcsh" {
