@@ -69,8 +69,8 @@ const (
 	regionTime = int64(500 * time.Microsecond)
 	// restTime is how long a stack waits for another call.
 	restTime = int64(2 * time.Millisecond)
-	// shortCall is how long a call on a worker may take for its function to begin alone the next time. Waiting for the
-	// worker is a part of it, for long where the machine is busy.
+	// shortCall is how long a call may take, or else have workers, for its function to begin alone the next time. Beside
+	// a long call the wait for a worker is longer than this: if it counted, each short call would wait again.
 	shortCall = 4 * time.Duration(regionTime)
 )
 
@@ -202,12 +202,12 @@ func (f *Fn[A, R]) Here(ctx context.Context, a A, enter Enter) (res R, err error
 func (f *Fn[A, R]) there(ctx context.Context, a A, enter Enter) (res R, err error) {
 	j, leave := enter(ctx)
 	defer leave()
-	start := time.Now()
+	start, used := time.Now(), j.Stats().Service
 	res, err = f.Call(context.Background(), j, a)
 	if errors.Is(err, ErrTooDeep) {
 		j.Cancel(err) // the children that are left have no end either
 	}
-	if time.Since(start) < shortCall {
+	if time.Since(start) < shortCall || j.Stats().Service-used < shortCall {
 		f.last.CompareAndSwap(unknown, short)
 	}
 	return res, err

@@ -2,6 +2,7 @@ package exec
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"time"
 )
@@ -83,4 +84,33 @@ func TestARegionSeesThatItsContextHasEnded(t *testing.T) {
 		}
 	}
 	t.Error("no region has seen it")
+}
+
+// TestWaitingDoesNotMakeAFunctionLong: else each short call beside a long one would wait for a turn, for good.
+func TestWaitingDoesNotMakeAFunctionLong(t *testing.T) {
+	e := newEngine(t, Config{Workers: 1})
+	for range 100 { // a call that is interrupted for long has used its worker for long
+		holds, enter := make(chan struct{}), regionsOf(t, e)
+		f := Define(func(*Ctx, int) int { return 1 })
+		long := Define(func(*Ctx, int) int {
+			close(holds)
+			for start := time.Now(); time.Since(start) < 3*shortCall; {
+			}
+			return 1
+		})
+		var other sync.WaitGroup
+		other.Go(func() { long.Here(t.Context(), 0, enter) })
+		<-holds
+		start := time.Now()
+		_, err := f.Here(t.Context(), 0, enter)
+		waited := time.Since(start)
+		other.Wait()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if waited > 2*shortCall && f.last.Load() == short && long.last.Load() != short {
+			return
+		}
+	}
+	t.Error("no function that has waited begins alone the next time")
 }

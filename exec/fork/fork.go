@@ -76,7 +76,8 @@ var ErrTooDeep = exec.ErrTooDeep
 func Define[A, R any](fn func(*Task, A) R) *Func[A, R] { return exec.Define(fn) }
 
 // Run calls f on all cores that the process may use, and returns its result when f and all that it has spawned have
-// returned. Calls of Run at the same time share the cores equally.
+// returned. Long calls at the same time share the workers equally. Short calls do not wait for their turn: Go schedules
+// them beside the workers, as other goroutines.
 //
 // A panic of f is returned as a *PanicError. When ctx is done, Run returns its cause, but still waits for f: a long function looks at
 // Task.Context().Err(). Inside of a function use Spawn.
