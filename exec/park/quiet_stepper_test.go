@@ -76,7 +76,8 @@ func (g scene) String() string {
 
 // play executes a task's operations, by letter: + spawns a task, L spawns a long one, - takes the newest back
 // and runs it, = runs for good itself. R ends the stack and continues with a new one at the same place, J ends
-// the turn and continues with one on the other job. It returns the last stack.
+// the turn and continues with one on the other job, S ends the task, clears the stack's own mark and continues with
+// another task. It returns the last stack.
 func (c *stack) play(calls string) *stack {
 	for _, letter := range calls {
 		switch letter {
@@ -90,6 +91,10 @@ func (c *stack) play(calls string) *stack {
 			for c.runOwn() {
 			}
 			c = c.replace()
+		case 'S':
+			for c.runOwn() {
+			}
+			c.seesWork(c.w.job)
 		case 'J':
 			for c.runOwn() {
 			}
@@ -243,6 +248,11 @@ func TestNoWakeUpIsLost(t *testing.T) {
 		{spawners: []string{"L="}, workers: "t", stale: true},
 		{spawners: []string{"LL="}, workers: "n", stale: true},
 		{spawners: []string{"LL="}, workers: "at", stale: true},
+		// It clears its own mark, and spawns again.
+		{spawners: []string{"+SL="}, workers: "a"},
+		{spawners: []string{"+SL="}, workers: "t"},
+		{spawners: []string{"+SL="}, workers: "av", sample: 20_000},
+		{spawners: []string{"SL="}, workers: "at", stale: true, sample: 20_000},
 		// Two spawners.
 		{spawners: []string{"L=", "L="}, workers: "aa"},
 		{spawners: []string{"L=", "L="}, workers: "aa", backwards: true},

@@ -72,6 +72,14 @@ var parkFaults = []fault{
 		says: "stranded:",
 	},
 	{
+		name: "a stack that clears its own mark forgets the alarm",
+		file: stackFile,
+		old:  "\t\tj.present.Clear(c.place)\n\t\tc.dq.ring()\n",
+		new:  "\t\tj.present.Clear(c.place)\n",
+		test: parkWakes,
+		says: "stranded:",
+	},
+	{
 		name: "a job is announced before its place is marked",
 		file: stackFile,
 		old:  "\tif j.present.Mark(c.place) {\n\t\tc.e.announce(j)\n\t}\n",
