@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -15,16 +16,19 @@ import (
 // greetingPatience is how long a node on a terminal waits for other members before it says that it is alone.
 const greetingPatience = 2 * time.Second
 
-// neighbours returns the members, as soon as there are others.
+// neighbours returns the members, as soon as there are others and their names have arrived.
 func neighbours(ctx context.Context, n *node.Node) (all []control.Member) {
 	ctx, cancel := context.WithTimeout(ctx, greetingPatience)
 	defer cancel()
 	_ = again.Until(ctx, greetingPatience/20, greetingPatience/20, func() (bool, error) { // a node may be alone
 		all = n.Members()
-		return len(all) > 1, nil
+		return len(all) > 1 && !slices.ContainsFunc(all, unnamed), nil
 	})
 	return all
 }
+
+// unnamed reports whether a member is alive and its name has not arrived yet.
+func unnamed(m control.Member) bool { return m.State == control.StateAlive && m.Name == "" }
 
 // nearby returns the names of members of other clusters that admit machines now, while a node that is alone waits for its own.
 func nearby(ctx context.Context) (names []string) {
@@ -48,7 +52,7 @@ func greeting(members []control.Member, nearby []string) string {
 		switch {
 		case m.Self:
 		case m.State == control.StateAlive:
-			others = append(others, plain(m.Name))
+			others = append(others, plain(cmp.Or(m.Name, m.ID)))
 			twice = twice || m.Name == self.Name
 		}
 	}

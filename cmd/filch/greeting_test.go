@@ -16,6 +16,9 @@ func TestGreeting(t *testing.T) {
 	if twice := greeting([]control.Member{{Name: "laptop", State: control.StateAlive}, self}, nil); !strings.Contains(twice, "--name") {
 		t.Error(twice)
 	}
+	if early := greeting([]control.Member{{ID: "12D3", State: control.StateAlive}, self}, nil); !strings.Contains(early, "beside 12D3\n") {
+		t.Error(early)
+	}
 	if near := greeting([]control.Member{self}, []string{"ann-laptop"}); !strings.Contains(near, "ann-laptop admits machines now") {
 		t.Error(near)
 	}

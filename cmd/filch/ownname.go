@@ -13,7 +13,6 @@ import (
 	"github.com/filchsched/filch/cmd/filch/machines"
 	"github.com/filchsched/filch/exec/again"
 	"github.com/filchsched/filch/node"
-	"github.com/filchsched/filch/node/control"
 )
 
 // nameFile is in the data directory if the node's name is neither the machine's nor chosen by the user.
@@ -66,8 +65,7 @@ func namesAround(ctx context.Context, n *node.Node) (own string, taken []string)
 				taken = append(taken, m.Name)
 			}
 		}
-		missing := slices.ContainsFunc(all, func(m control.Member) bool { return m.State == control.StateAlive && m.Name == "" })
-		return !missing && len(taken) > 0, nil
+		return !slices.ContainsFunc(all, unnamed) && len(taken) > 0, nil
 	})
 	return own, taken
 }

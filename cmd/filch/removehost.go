@@ -27,7 +27,7 @@ func newRemoveCmd() *cobra.Command {
 		Use:   "remove [flags] host",
 		Short: "Undo \"filch add\" on a machine",
 		Long: `Undo "filch add" on a machine: its node finishes what runs there, and ends; the cluster's secret and all that was installed are
-deleted. It refuses while jobs or results exist only there.
+deleted. It refuses while jobs or results exist only there. With --force it does not wait if unfinished jobs are dropped.
 
 With --expel the cluster also gets a new secret, which the machine does not: for a machine that is no longer trusted, or is
 gone. Earlier join strings are void then.

@@ -22,7 +22,8 @@ ln -s pts/ptmx dev/ptmx
 ln -s /proc/self/fd dev/fd
 mount -t tmpfs run run
 mount -t tmpfs tmp tmp
-chmod 1777 tmp dev/shm
+mount -t tmpfs tmp var/tmp
+chmod 1777 tmp var/tmp dev/shm
 hostname "$1"
 echo "$1" >etc/hostname
 head -c 16 /dev/urandom | od -An -tx1 | tr -d ' \n' >etc/machine-id

@@ -3,7 +3,10 @@
 package hosts
 
 import (
+	"bytes"
+	"debug/buildinfo"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 
@@ -50,7 +53,11 @@ func TestUpgradeAndRemove(t *testing.T) {
 			t.Error("a machine with results was removed")
 		}
 		laptop.expect("filch remove --force pc1", "pc1  removed")
-		laptop.expect("filch remove ann@pc2", "pc2  removed")
+		late := laptop.command("filch run --on pc2 --anywhere 'touch /tmp/runs; until test -e /tmp/ends; do sleep 0.1; done; : {}' ::: x")
+		must(t, late.Start())
+		l.at("pc2").until("a command runs", func() bool { return l.at("pc2").run("test -e /tmp/runs") == nil })
+		laptop.expect("filch remove ann@pc2 >/tmp/said 2>&1 & until grep 'pc2 waits for 1 task' /tmp/said; do sleep 0.1; done; ssh pc2 touch /tmp/ends; wait; cat /tmp/said", "pc2  removed")
+		must(t, late.Wait())
 		l.at("pc3").expect("rm /var/lib/filch/control.sock") // the node cannot be asked to end
 		join := laptop.expect("filch join-string")
 		laptop.expect("filch remove --expel --yes pc3", "the cluster has a new secret", "pc3  removed")
@@ -66,6 +73,35 @@ func TestUpgradeAndRemove(t *testing.T) {
 			}
 		}
 	})
+}
+
+// TestOlderAndNewerReleases: "filch add" leaves a running node of either alone, and "filch upgrade" replaces the newer one with --force only.
+func TestOlderAndNewerReleases(t *testing.T) {
+	inLab(t, func(l *lab) {
+		laptop := l.hosts[0]
+		l.bootAll("pc1 plain", "pc2 plain")
+		for _, major := range "123" {
+			laptop.copyRelease(major)
+		}
+		laptop.expect("filch1 add pc1 && filch3 add pc2", "pc1  joined", "pc2  joined")
+		laptop.expect("filch2 add pc1 pc2", "pc1  is a member already", "pc2  is a member already")
+		laptop.refused("filch2 upgrade", "pc1  upgraded", "pc2  has a newer release, v3", "the node of this machine still has release v1")
+		laptop.expect("filch2 upgrade --force", "pc1  has this release", "pc2  upgraded")
+	})
+}
+
+// copyRelease installs the program as filchN, with a version of the same length that begins with that digit.
+func (h *machine) copyRelease(major rune) {
+	t := h.lab.t
+	t.Helper()
+	info, err := buildinfo.ReadFile(h.lab.program)
+	must(t, err)
+	program, err := os.ReadFile(h.lab.program)
+	must(t, err)
+	module, version := info.Main.Path+"\t", fmt.Sprintf("v%c%s.0.0", major, strings.Repeat("0", len(info.Main.Version)-len("v1.0.0")))
+	c := h.command(fmt.Sprintf("cat >/usr/bin/filch%c && chmod 755 /usr/bin/filch%[1]c", major))
+	c.Stdin = bytes.NewReader(bytes.ReplaceAll(program, []byte(module+info.Main.Version), []byte(module+version)))
+	must(t, c.Run())
 }
 
 // takesBack gives the machine a release that does not start: the one before goes on.
