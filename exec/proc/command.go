@@ -20,7 +20,7 @@ type Command struct {
 	Env   []string // nil: the caller's as New found it; else the whole environment, "NAME=value"
 	Also  []string // variables that come to those of the environment, or replace them
 	Stdin *os.File // nil: /dev/null. The caller keeps ownership
-	Umask *int     // nil: the caller's. Needs Linux
+	Umask *int     // nil: the caller's. Windows has none
 	Nice  int      // nice value; 0: the caller's, as where a lower one than that is not allowed. Needs a supervisor
 	User  *User    // the user that runs it; nil: the caller's user. Needs MayChangeUser
 

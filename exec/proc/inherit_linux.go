@@ -2,7 +2,6 @@ package proc
 
 import (
 	"os/signal"
-	"sync"
 	"syscall"
 	"unsafe"
 
@@ -39,23 +38,3 @@ const (
 // A kernelSigaction is at least as large as the kernel's struct sigaction is anywhere. All zeros
 // mean SIG_DFL.
 type kernelSigaction [8]uint64
-
-// processUmask guards the umask of the whole process. A fork that changes it holds the lock for writing, any other fork
-// for reading.
-var processUmask sync.RWMutex
-
-// umaskTurn is for threads that cannot have an umask of their own: the filters that container engines put on system calls
-// forbid unshare. It gives the process an umask, if it is none below 0, until the function that it returns is called. Forks with an umask then
-// wait for each other, and no other fork happens meanwhile.
-func umaskTurn(mask int) (end func()) {
-	if mask < 0 {
-		processUmask.RLock()
-		return processUmask.RUnlock
-	}
-	processUmask.Lock()
-	before := unix.Umask(mask)
-	return func() {
-		unix.Umask(before)
-		processUmask.Unlock()
-	}
-}

@@ -1,7 +1,6 @@
 package proc
 
 import (
-	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,16 +14,9 @@ import (
 
 func TestUmask(t *testing.T) {
 	eachStarter(t, func(t *testing.T, r *Runner) {
-		_, portable := r.starter.(portableStarter)
 		for _, umask := range []int{0, 0o27, 0o77} {
 			path := filepath.Join(t.TempDir(), "made")
 			res, _, _ := run(t, r, Command{Argv: []string{"sh", "-c", ": >$0", path}, Umask: &umask})
-			if portable {
-				if !errors.Is(res.Err, errors.ErrUnsupported) || res.Exit != ExitFilchFailed {
-					t.Errorf("%+v", res.Outcome)
-				}
-				continue
-			}
 			if st, err := os.Stat(path); err != nil || st.Mode().Perm() != os.FileMode(0o666&^umask) {
 				t.Errorf("umask %#o made %v, %v (%v)", umask, st, err, res.Err)
 			}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"runtime"
+	"sync"
 	"syscall"
 	"time"
 )
@@ -71,4 +72,24 @@ func openFiles() int64 {
 		return 0
 	}
 	return int64(l.Cur)
+}
+
+// processUmask guards the umask of the whole process. A fork that changes it holds the lock for writing, any other fork
+// for reading.
+var processUmask sync.RWMutex
+
+// umaskTurn is for threads that cannot have an umask of their own: the filters that container engines put on system calls
+// forbid unshare. It gives the process an umask, if it is none below 0, until the function that it returns is called. Forks with an umask then
+// wait for each other, and no other fork happens meanwhile.
+func umaskTurn(mask int) (end func()) {
+	if mask < 0 {
+		processUmask.RLock()
+		return processUmask.RUnlock
+	}
+	processUmask.Lock()
+	before := syscall.Umask(mask)
+	return func() {
+		syscall.Umask(before)
+		processUmask.Unlock()
+	}
 }

@@ -93,3 +93,6 @@ func lockFile(name string) (*os.File, error) {
 	}
 	return os.NewFile(uintptr(h), name), nil
 }
+
+// umaskTurn does nothing: this system has no umask.
+func umaskTurn(int) (end func()) { return func() {} }

@@ -17,9 +17,6 @@ type portableProcess struct {
 }
 
 func (portableStarter) start(l *launch) (process, error) {
-	if l.umask >= 0 {
-		return nil, errNeedsSupervisor("a umask of its own")
-	}
 	if l.user != nil {
 		return nil, errNeedsSupervisor("a user of its own")
 	}
@@ -34,7 +31,9 @@ func (portableStarter) start(l *launch) (process, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := cmd.Start(); err != nil {
+	end := umaskTurn(l.umask)
+	err = cmd.Start()
+	if end(); err != nil {
 		output.close()
 		return nil, err
 	}

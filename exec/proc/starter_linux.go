@@ -24,6 +24,9 @@ func newStarter(reserved int) starter {
 
 // newChildStarter returns the best starter that makes commands children of this process, without a supervisor.
 func newChildStarter() starter {
+	if unix.Prctl(unix.PR_GET_CHILD_SUBREAPER, 0, 0, 0, 0) == unix.EINVAL { // Linux has EFAULT
+		return portableStarter{} // qemu-user, which opens a pidfd but gives none with a child
+	}
 	fd, err := unix.PidfdOpen(unix.Getpid(), 0)
 	if err != nil {
 		return portableStarter{} // Linux before 5.3, gVisor
