@@ -63,7 +63,9 @@ func greeting(members []control.Member, nearby []string) string {
 	if len(others) > 0 {
 		text = fmt.Sprintf("%s is a node now, beside %s", plain(self.Name), someOf(others))
 	}
-	if !slices.Contains(self.Kinds, "exec") {
+	if onlyWebAssembly(self.Kinds) {
+		text += "; of others it runs only WebAssembly programs"
+	} else if !slices.Contains(self.Kinds, "exec") {
 		text += "; it runs no commands of others without --accept exec"
 	}
 	if twice {

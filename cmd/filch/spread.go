@@ -163,7 +163,7 @@ func (s *spread) enter(ctx context.Context, home string) (*localCluster, error) 
 // othersExecute reports whether any other node runs commands for its peers.
 func othersExecute(members []control.Member) bool {
 	return slices.ContainsFunc(members, func(m control.Member) bool {
-		return !m.Self && m.State != control.StateLeft && slices.Contains(m.Kinds, node.KindExec)
+		return !m.Self && m.State != control.StateLeft && (slices.Contains(m.Kinds, node.KindExec) || onlyWebAssembly(m.Kinds))
 	})
 }
 
@@ -219,7 +219,7 @@ func (s *spread) makeTerms() (core.Terms, error) {
 func (s *spread) requireProgram(t *core.Terms) {
 	runs, why := fit.Program(s.directory(), strings.Join(s.given, " ")), ""
 	switch isWasm := slices.Contains(runs, task.WebAssembly); {
-	case isWasm && s.template.Program() == "":
+	case isWasm && (s.template.Program() == "" || strings.Contains(s.template.Program(), "=")): // a shell assigns variables
 		why = "no shell can start a WebAssembly program: write \"filch exec\" before it in the line"
 	case isWasm && !s.cluster.node.WebAssembly:
 		t.Where.Local = true

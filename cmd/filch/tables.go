@@ -8,17 +8,21 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/control"
 )
 
 // totals counts what is there.
 func totals(members []control.Member) string {
 	states := make(map[string]int)
-	cores, free := 0, 0
+	cores, free, confined := 0, 0, 0
 	for _, m := range members {
 		states[m.State]++
 		if m.State == control.StateAlive {
 			cores += m.Cores
+			if onlyWebAssembly(m.Kinds) {
+				confined++
+			}
 			if m.FreeCores != nil {
 				free += *m.FreeCores
 			}
@@ -30,7 +34,18 @@ func totals(members []control.Member) string {
 			parts = append(parts, fmt.Sprintf("%d %s", states[s], s))
 		}
 	}
-	return fmt.Sprintf("%s; %d cores, %d known to be free\n", strings.Join(parts, ", "), cores, free)
+	text := fmt.Sprintf("%s; %d cores, %d known to be free", strings.Join(parts, ", "), cores, free)
+	if confined == 1 {
+		text += "; 1 node takes only WebAssembly"
+	} else if confined > 1 {
+		text += fmt.Sprintf("; %d nodes take only WebAssembly", confined)
+	}
+	return text + "\n"
+}
+
+// onlyWebAssembly reports whether a node with these kinds of tasks takes WebAssembly programs and no other commands.
+func onlyWebAssembly(kinds []string) bool {
+	return slices.Contains(kinds, node.KindWasm) && !slices.Contains(kinds, node.KindExec)
 }
 
 func dash(s string) string {

@@ -83,7 +83,7 @@ func repeats(name string) bool {
 
 func completeUpFlags(c *cobra.Command) {
 	completeWords(c, map[string][]string{
-		"accept": {"exec\tcommands"}, "log": {"debug", "info", "warn", "error"},
+		"accept": {"exec\tcommands", "wasm\tonly WebAssembly programs"}, "log": {"debug", "info", "warn", "error"},
 		"label":  {"rack=", "zone=", "host=\ta container that stands for a machine"},
 		"listen": {"127.0.0.1:0\tthis machine only", fmt.Sprintf("0.0.0.0:%d\tall addresses, public ones too", node.DefaultPort)},
 		"join":   nil, "name": nil, "workers": nil, "has": nil, "peers-nice": nil, "share": nil, "group": nil, "run-as": nil,
