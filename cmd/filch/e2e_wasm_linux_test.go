@@ -61,11 +61,18 @@ func TestWebAssemblyRunsEverywhere(t *testing.T) {
 	nodes[0].until(t, "it is there", func(m map[string]control.Member) bool { return count(m, control.StateAlive) == 3 })
 	_, errs, code = run("A=1", "run", "--carry", "--on", "only", "./up.wasm upper {} {}.up", ":::", "a")
 	made("on a node for nothing else", errs, code)
-	out, errs, code := run("A=1", "run", "--carry", "--on", "only", "./up.wasm cat {}", ":::", only.socket)
+	out, errs, _ := run("A=1", "run", "--carry", "-j1", "--on", "only", "./up.wasm traces", ":::", "a", "b")
+	if first, next, _ := strings.Cut(out, "\n"); !strings.HasSuffix(first, " 0") || next != first+"\n" || errs != "" {
+		t.Errorf("a command finds what the one before has left: %q %s", out, errs)
+	}
+	if out, _, _ = run("A=1", "nodes"); !strings.HasSuffix(out, "; 1 node takes only WebAssembly\n") {
+		t.Errorf("nodes:\n%s", out)
+	}
+	out, errs, code = run("A=1", "run", "--carry", "--on", "only", "./up.wasm cat {}", ":::", only.socket)
 	if code != 1 || out != "" {
 		t.Errorf("a file of that machine: exit code %d, %q, %s", code, out, errs)
 	}
-	for _, line := range []string{"cat {}", "./up.wasm cat {} | cat"} {
+	for _, line := range []string{"cat {}", "./up.wasm cat {} | cat", "A=1 ./up.wasm cat {}"} {
 		_, errs, code = run("A=1", "run", "--carry", "--on", "only", line, ":::", "a")
 		if code != 255 || !strings.Contains(errs, "only takes only WebAssembly: have one") {
 			t.Errorf("%s: exit code %d, %s", line, code, errs)

@@ -31,7 +31,7 @@ func (r *Runner) attempt(ctx context.Context, l *launch, w *limited, res *Result
 	var since time.Time // when l had to wait first
 	killed := 0         // how many supervisors were killed before they started l
 	for pause := scarceFirst; ; res.Start = time.Now() {
-		err := r.execute(ctx, l, w, res)
+		err := r.execute(ctx, r.starter, l, w, res)
 		patience := scarcePatience
 		switch {
 		case err == nil:

@@ -125,8 +125,14 @@
 // A limit on processes bounds how many commands run at once (room.go, processes_linux.go). The Go runtime ends a program that
 // needs a thread and cannot make it, so where few are allowed filch and the supervisor make theirs before the first command. Where
 // that would leave too few to the commands, or a supervisor could not make its threads, commands are children of filch: without the
-// supervisor's promises above, and without groups for their limits.
+// supervisor's promises above, and without groups for their limits. So they are under qemu-user, which has no subreapers.
 // A command for which there is no process, open file or memory waits for others to end (attempt.go).
+//
+// # WebAssembly
+//
+// A WebAssembly program is run by this program under another name (interpret.go, package wasm). To load it takes far longer than a short command, so under a supervisor
+// that process stays for the next command with the same program, directory, user and limits (resident_linux.go, turn_linux.go). A command with a Watch, with devices or in the
+// foreground has a process of its own.
 //
 // # Which thread waits, and for what
 //

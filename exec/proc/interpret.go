@@ -27,6 +27,19 @@ type Folder struct {
 	As   string // where the command finds it; absolute
 }
 
+// ConfinedHome is where a confined program finds its empty directory. No folder of a project has such a name, as one may have that of /tmp.
+const ConfinedHome = "/filch-home"
+
+// An After says how a resident goes on after it was given a command. See Reside.
+type After int
+
+// What a resident does after a command.
+const (
+	Stays    After = iota // it waits for the next command
+	Ends                  // it exits with the exit code of the command
+	Declines              // it has not begun the command, and another resident has to
+)
+
 // interpreter is what this program can do with WebAssembly programs; nil: nothing.
 var interpreter atomic.Pointer[Interpreter]
 

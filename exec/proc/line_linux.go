@@ -73,7 +73,9 @@ func newLine(group *runGroup, reserved int, first *forkedSupervisor) (*line, err
 // startSupervisor returns the number of the process. The first process that package os starts
 // takes it half a millisecond more to find out what the kernel can do.
 func startSupervisor(socket, board *os.File, group *runGroup, reserved int, first *forkedSupervisor) (int, error) {
-	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
+	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err == unix.EINVAL {
+		return 0, errAlone // as under qemu-user
+	} else if err != nil {
 		return 0, err
 	}
 	null, err := unix.Open(os.DevNull, unix.O_RDWR|unix.O_CLOEXEC, 0)

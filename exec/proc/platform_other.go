@@ -7,6 +7,7 @@ import (
 	"errors"
 	"math"
 	"os"
+	"sync/atomic"
 	"time"
 )
 
@@ -153,6 +154,19 @@ func limitProcs(int) {}
 func newStarter(int) starter { return portableStarter{} }
 
 func newChildStarter() starter { return portableStarter{} }
+
+// residents do not exist on this system: each WebAssembly program has a process of its own.
+type residents struct{ wanted atomic.Bool }
+
+func (*residents) endAll() {}
+
+func (*Runner) runResident(context.Context, *Command, *launch, *Result) bool { return false }
+
+// IsResident is false on this system.
+func IsResident([]string) bool { return false }
+
+// Reside fails on this system.
+func Reside(func(args, env []string) (exit int, after After)) int { return ExitFilchFailed }
 
 // Supervise lets this program supervise the commands that it runs. There is no supervisor
 // on this system, and it does nothing.

@@ -49,6 +49,7 @@ type Runner struct {
 	reserved  int           // for how many commands threads are made beforehand
 	procs     int           // the most that GOMAXPROCS may be for these threads to be enough; 0: any
 	running   running
+	residents residents
 	notice    func(string)
 	forOthers bool
 }
@@ -128,8 +129,8 @@ func (r *Runner) WarmUp() {
 // EndStrays ends what commands left behind, as a cancelled command is ended, and returns when it has ended. No Run may be
 // under way. Without a supervisor it does nothing.
 func (r *Runner) EndStrays() {
-	if s, ok := r.starter.(interface{ endStrays() }); ok {
-		s.endStrays()
+	if s, ok := r.starter.(interface{ endStrays(first func()) }); ok {
+		s.endStrays(r.residents.endAll)
 		r.limits.tidy()
 	}
 }
@@ -137,6 +138,7 @@ func (r *Runner) EndStrays() {
 // Close ends what commands left behind, as a cancelled command is ended, unless LeaveBehind was called, and frees what
 // the Runner holds. No Run may be under way, and none may follow. Captures outlive it.
 func (r *Runner) Close() error {
+	r.residents.endAll()
 	var err error
 	if s, ok := r.starter.(io.Closer); ok {
 		err = s.Close()
@@ -227,27 +229,32 @@ func (r *Runner) runOnce(ctx context.Context, c Command) Result {
 		ctx, cancel = c.Leash.limit(ctx, c.Timeout)
 		defer cancel()
 	}
-	w, err := r.prepareLimits(&c, l)
-	if err != nil {
-		res.notStarted(err)
-		return res
-	}
-	defer w.drop(r, l)
-	if w.tooLittle() {
-		res.outOfMemory(&MemoryError{Limit: c.Memory})
-		return res
-	}
-	if err := r.attempt(ctx, l, w, &res); err != nil {
-		res.notStarted(explain(l, err))
+	if !r.runResident(ctx, &c, l, &res) {
+		r.runProcess(ctx, &c, l, &res)
 	}
 	return res
 }
 
+// runProcess runs l in a process of its own, and records the end in res.
+func (r *Runner) runProcess(ctx context.Context, c *Command, l *launch, res *Result) {
+	w, err := r.prepareLimits(c, l)
+	if err != nil {
+		res.notStarted(err)
+		return
+	}
+	defer w.drop(r, l)
+	if w.tooLittle() {
+		res.outOfMemory(&MemoryError{Limit: c.Memory})
+	} else if err := r.attempt(ctx, l, w, res); err != nil {
+		res.notStarted(explain(l, err))
+	}
+}
+
 // execute starts l, waits for its end and records that in res. An error says that l could
 // not be started.
-func (r *Runner) execute(ctx context.Context, l *launch, w *limited, res *Result) error {
+func (r *Runner) execute(ctx context.Context, by starter, l *launch, w *limited, res *Result) error {
 	started := Clock()
-	p, err := r.starter.start(l)
+	p, err := by.start(l)
 	if err != nil {
 		return err
 	}

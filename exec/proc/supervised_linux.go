@@ -59,7 +59,7 @@ func (s *supervisedStarter) start(l *launch) (process, error) {
 	return p, nil
 }
 
-// errAlone says that there are too few processes for a supervisor.
+// errAlone says that there are too few processes for a supervisor, or that the system has no subreapers.
 var errAlone = errors.New("too few processes are allowed for a supervisor")
 
 // startAlone starts l as a child of this process, outside of cgroups, which only a supervisor can enter.
@@ -206,7 +206,7 @@ func (s *supervisedStarter) current(first *forkedSupervisor) (*line, error) {
 	if s.line, err = newLine(s.group, s.reserved, first); err != nil {
 		s.group.remove()
 		s.line, s.group = nil, nil
-		if err == unix.EAGAIN {
+		if err == unix.EAGAIN || err == errAlone {
 			s.alone, err = true, errAlone
 		}
 	}
@@ -292,11 +292,12 @@ func (p *supervisedProcess) told(since time.Duration) bool {
 	return time.Duration(p.line.board.told.Load()) >= since
 }
 
-// endStrays has the supervisor end what commands left behind, and returns when it has. No command may run.
-func (s *supervisedStarter) endStrays() {
+// endStrays has the supervisor end what commands left behind, and returns when it has. No command may run. If there may be such strays it calls first.
+func (s *supervisedStarter) endStrays(first func()) {
 	if !s.strays.Swap(false) {
 		return
 	}
+	first()
 	s.mu.Lock()
 	line := s.line
 	s.mu.Unlock()

@@ -2,6 +2,7 @@ package wasm
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -14,22 +15,56 @@ import (
 
 // What a confined program may make: the machine is another one's.
 const (
-	maxFiles  = 100_000 // files, folders and links
-	maxOutput = 1 << 30 // bytes on each of its streams
+	maxFiles   = 100_000 // files, folders and links
+	maxWritten = 4 << 30 // bytes in all files together
+	maxOutput  = 1 << 30 // bytes on each of its streams
 )
+
+// A limitError ends a program, as the value of a panic in a call to its host. An error number would not: a program that ignores it would succeed with a part of its results.
+type limitError string
+
+func (e limitError) Error() string {
+	return "ended at this node's limit of " + string(e) + ": divide the work among more commands"
+}
+
+// An allowance is what one run of a confined program may still make. All its folders share it.
+type allowance struct {
+	files int
+	bytes int64
+	roots []*os.Root // of its folders
+}
+
+// write counts bytes, and ends the program beyond the limit.
+func (a *allowance) write(n int64) {
+	if n > a.bytes {
+		panic(limitError(fmt.Sprintf("%d GiB written to files", maxWritten>>30)))
+	}
+	a.bytes -= max(n, 0)
+}
+
+// close closes the folders.
+func (a *allowance) close() {
+	for _, root := range a.roots {
+		root.Close()
+	}
+}
 
 // A boundedFolder is a folder that a program cannot leave, whatever links are in it. The kernel keeps it from the contents of other files, but not from
 // asking for their sizes and changing their times.
 type boundedFolder struct {
 	sys.FS
 	root *os.Root
-	left *int // how many files the program may still make; all folders share it
+	left *allowance
 }
 
-// newBoundedFolder opens a folder, which stays open as long as the process.
-func newBoundedFolder(path string, left *int) (*boundedFolder, error) {
+// newBoundedFolder opens a folder, which stays open until left is closed.
+func newBoundedFolder(path string, left *allowance) (*boundedFolder, error) {
 	root, err := os.OpenRoot(path)
-	return &boundedFolder{folder{sysfs.DirFS(path)}, root, left}, err
+	if err != nil {
+		return nil, err
+	}
+	left.roots = append(left.roots, root)
+	return &boundedFolder{folder{sysfs.DirFS(path)}, root, left}, nil
 }
 
 // refuses returns why a program may not use a path. follow: what a link at its end names counts, not the link.
@@ -44,10 +79,12 @@ func (b *boundedFolder) refuses(path string, follow bool) sys.Errno {
 	return 0
 }
 
-// makes counts a new file, and returns why there may be none.
+// makes counts a file unless it exists, and returns why there may be none. It ends the program beyond the limit.
 func (b *boundedFolder) makes(path string) sys.Errno {
-	if *b.left--; *b.left < 0 {
-		return sys.EPERM
+	if _, err := b.root.Lstat(path); err != nil {
+		if b.left.files--; b.left.files < 0 {
+			panic(limitError(fmt.Sprintf("%d new files", maxFiles)))
+		}
 	}
 	return b.refuses(path, false)
 }
@@ -58,13 +95,15 @@ func (b *boundedFolder) OpenFile(path string, flag sys.Oflag, perm fs.FileMode) 
 		return nil, errno
 	}
 	if flag&sys.O_CREAT != 0 {
-		if _, err := b.root.Lstat(path); err != nil {
-			if errno := b.makes(path); errno != 0 {
-				return nil, errno
-			}
+		if errno := b.makes(path); errno != 0 {
+			return nil, errno
 		}
 	}
-	return b.FS.OpenFile(path, flag, perm)
+	f, errno := b.FS.OpenFile(path, flag, perm)
+	if errno != 0 || flag&(sys.O_RDWR|sys.O_WRONLY) == 0 {
+		return f, errno
+	}
+	return &boundedFile{f, b.left}, 0
 }
 
 // Lstat implements sys.FS.
@@ -147,7 +186,42 @@ func (b *boundedFolder) Unlink(path string) sys.Errno {
 	return b.FS.Unlink(path)
 }
 
-// A boundedWriter takes so many bytes, and then fails.
+// A boundedFile counts what a program writes. Holes count, too: not all file systems have them.
+type boundedFile struct {
+	sys.File
+	left *allowance
+}
+
+// reaches counts the bytes by which the file would have to grow to have that size.
+func (f *boundedFile) reaches(size int64) {
+	if is, errno := f.Stat(); errno == 0 && size > is.Size {
+		f.left.write(size - is.Size)
+	}
+}
+
+// Write implements sys.File.
+func (f *boundedFile) Write(b []byte) (int, sys.Errno) {
+	if at, errno := f.Seek(0, io.SeekCurrent); errno == 0 {
+		f.reaches(at)
+	}
+	f.left.write(int64(len(b)))
+	return f.File.Write(b)
+}
+
+// Pwrite implements sys.File.
+func (f *boundedFile) Pwrite(b []byte, at int64) (int, sys.Errno) {
+	f.reaches(at)
+	f.left.write(int64(len(b)))
+	return f.File.Pwrite(b, at)
+}
+
+// Truncate implements sys.File.
+func (f *boundedFile) Truncate(size int64) sys.Errno {
+	f.reaches(size)
+	return f.File.Truncate(size)
+}
+
+// A boundedWriter takes so many bytes, and then ends the program.
 type boundedWriter struct {
 	to   io.Writer
 	left int
@@ -156,7 +230,7 @@ type boundedWriter struct {
 // Write implements io.Writer.
 func (w *boundedWriter) Write(b []byte) (int, error) {
 	if w.left -= len(b); w.left < 0 {
-		return 0, syscall.EFBIG
+		panic(limitError(fmt.Sprintf("%d GiB of output", maxOutput>>30)))
 	}
 	return w.to.Write(b)
 }

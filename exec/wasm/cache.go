@@ -8,6 +8,7 @@ import (
 	"os/user"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/tetratelabs/wazero"
@@ -17,21 +18,34 @@ import (
 // maxCache is how much compiled programs take on the disk, in bytes. Beyond that those go that were compiled first.
 const maxCache = 512 << 20
 
+// cacheName names the folder of compiled programs.
+const cacheName = "filch-wasm"
+
 // cacheDir returns the folder for compiled programs; "": there is none, and each start compiles. It is below the home directory that the system has for this
-// process's user, as HOME is another one for commands of other nodes. What another user could write to must not be executed.
+// process's user, as HOME is another one for commands of other nodes. The users of services often have no such directory, and get a folder among the temporary files.
 func cacheDir() string {
-	is, err := user.Current()
-	if err != nil {
-		return ""
+	var places []string
+	if is, err := user.Current(); err == nil && filepath.IsAbs(is.HomeDir) {
+		places = append(places, filepath.Join(is.HomeDir, ".cache", cacheName))
 	}
-	dir := filepath.Join(is.HomeDir, ".cache", "filch-wasm")
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return ""
+	if uid := os.Geteuid(); uid >= 0 {
+		name := cacheName + "-" + strconv.Itoa(uid)
+		places = append(places, "/var/tmp/"+name, "/tmp/"+name)
 	}
-	if is, err := os.Lstat(dir); err != nil || !is.IsDir() || !isOwn(is) {
-		return ""
+	return firstOwn(places)
+}
+
+// firstOwn returns the first of some folders that is this user's alone, and makes it if it is missing; "": there is none. What another user could write to must not be executed.
+func firstOwn(places []string) string {
+	for _, dir := range places {
+		if os.MkdirAll(dir, 0o700) != nil {
+			continue
+		}
+		if is, err := os.Lstat(dir); err == nil && is.IsDir() && isOwn(dir, is) {
+			return dir
+		}
 	}
-	return dir
+	return ""
 }
 
 // compile returns the machine code of a program, and the runtime for it. A cache that is damaged or full is no reason to fail.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"runtime"
 	"testing"
 	"time"
 )
@@ -46,5 +47,21 @@ func TestCacheKeepsWhatCameLast(t *testing.T) {
 	left, _ := filepath.Glob(filepath.Join(dir, "*"))
 	if len(left) != 2 || filepath.Base(left[0]) != "new" || filepath.Base(left[1]) != "old" {
 		t.Errorf("%v are left", left)
+	}
+}
+
+// TestCacheIsNoFolderThatOthersCanChange, and a user without a home directory has one all the same.
+func TestCacheIsNoFolderThatOthersCanChange(t *testing.T) {
+	t.Parallel()
+	if runtime.GOOS == "windows" {
+		t.Skip("rights are not looked at")
+	}
+	dir := t.TempDir()
+	open, link, own := filepath.Join(dir, "open"), filepath.Join(dir, "link"), filepath.Join(dir, "own")
+	os.Mkdir(open, 0o700)
+	os.Chmod(open, 0o777)
+	os.Symlink(t.TempDir(), link)
+	if got := firstOwn([]string{os.DevNull + "/home", open, link, own}); got != own {
+		t.Errorf("the cache is %q", got)
 	}
 }

@@ -2,6 +2,7 @@ package wasm
 
 import (
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tetratelabs/wazero/experimental/sys"
+	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/exec/proc"
 )
@@ -34,17 +36,19 @@ func init() {
 	}
 	out := dir + ".out"
 	for what, try := range map[string]func() error{
-		"inside":     func() error { return os.WriteFile(filepath.Join(dir, "a"), []byte("a"), 0o666) },
-		"read":       func() error { _, err := os.ReadFile(out); return err },
-		"write":      func() error { return os.WriteFile(out, nil, 0o666) },
-		"cut off":    func() error { return os.Truncate(out, 0) },
-		"remove":     func() error { return os.Remove(out) },
-		"list":       func() error { _, err := os.ReadDir(filepath.Dir(dir)); return err },
-		"change":     func() error { return os.Chmod(out, 0o777) },
-		"execute":    func() error { return exec.Command("/bin/true").Run() },
-		"listen":     func() error { l, err := net.Listen("tcp", "127.0.0.1:0"); _ = l; return err },
-		"kill":       func() error { return syscall.Kill(os.Getppid(), 0) },
-		"own memory": func() error { _, err := os.Open("/proc/self/mem"); return err },
+		"inside":      func() error { return os.WriteFile(filepath.Join(dir, "a"), []byte("a"), 0o666) },
+		"read":        func() error { _, err := os.ReadFile(out); return err },
+		"write":       func() error { return os.WriteFile(out, nil, 0o666) },
+		"cut off":     func() error { return os.Truncate(out, 0) },
+		"remove":      func() error { return os.Remove(out) },
+		"list":        func() error { _, err := os.ReadDir(filepath.Dir(dir)); return err },
+		"change":      func() error { return os.Chmod(out, 0o777) },
+		"execute":     func() error { return exec.Command("/bin/true").Run() },
+		"listen":      func() error { l, err := net.Listen("tcp", "127.0.0.1:0"); _ = l; return err },
+		"kill":        func() error { return syscall.Kill(os.Getppid(), 0) },
+		"continue":    func() error { return syscall.Tgkill(os.Getpid(), os.Getpid(), syscall.SIGCONT) },
+		"file signal": func() error { _, err := unix.FcntlInt(1, unix.F_SETOWN, os.Getpid()); return err },
+		"own memory":  func() error { _, err := os.Open("/proc/self/mem"); return err },
 	} {
 		if try() == nil {
 			fmt.Println(what)
@@ -82,23 +86,46 @@ func TestTheKernelConfinesTheProcess(t *testing.T) {
 	}
 }
 
-func TestConfinedProgramMakesSoManyFiles(t *testing.T) {
+// TestConfinedProgramEndsAtItsLimits: each step but the last is within the allowance.
+func TestConfinedProgramEndsAtItsLimits(t *testing.T) {
 	t.Parallel()
-	left := 4
-	f, err := newBoundedFolder(t.TempDir(), &left)
-	if err != nil {
-		t.Fatal(err)
-	}
-	open := func(name string) sys.Errno {
+	open := func(f *boundedFolder, name string) sys.File {
 		file, errno := f.OpenFile(name, sys.O_CREAT|sys.O_RDWR, 0o666)
-		if errno == 0 {
-			file.Close()
+		if errno != 0 {
+			t.Fatal(errno)
 		}
-		return errno
+		t.Cleanup(func() { file.Close() })
+		return file
 	}
-	for i, errno := range []sys.Errno{f.Mkdir("a", 0o777), open("a/b"), f.Symlink("b", "a/c"), f.Link("a/b", "d"), open("a/b"), open("e"), f.Mkdir("g", 0o777), f.Symlink("b", "h"), f.Link("d", "i")} {
-		if want := i >= 5; (errno != 0) != want {
-			t.Errorf("step %d: %v", i, errno)
+	for name, last := range map[string]func(*boundedFolder){
+		"file":     func(f *boundedFolder) { open(f, "e") },
+		"folder":   func(f *boundedFolder) { f.Mkdir("e", 0o777) },
+		"link":     func(f *boundedFolder) { f.Symlink("d", "e") },
+		"name":     func(f *boundedFolder) { f.Link("d", "e") },
+		"write":    func(f *boundedFolder) { open(f, "d").Write(make([]byte, 3)) },
+		"write at": func(f *boundedFolder) { open(f, "d").Pwrite([]byte{1}, 10) },
+		"seek":     func(f *boundedFolder) { d := open(f, "d"); d.Seek(10, 0); d.Write([]byte{1}) },
+		"extend":   func(f *boundedFolder) { open(f, "d").Truncate(11) },
+		"output":   func(*boundedFolder) { (&boundedWriter{io.Discard, 2}).Write(make([]byte, 3)) },
+	} {
+		left := &allowance{files: 4, bytes: 10}
+		f, err := newBoundedFolder(t.TempDir(), left)
+		if err != nil {
+			t.Fatal(err)
 		}
+		f.Mkdir("a", 0o777)
+		open(f, "a/b").Write(make([]byte, 8))
+		if errno := max(f.Symlink("b", "a/c"), f.Link("a/b", "d"), f.Rename("a/c", "a/e")); errno != 0 || f.Mkdir("a", 0o777) != sys.EEXIST {
+			t.Errorf("%s: within the limits: %v", name, errno)
+		}
+		func() {
+			defer func() {
+				if _, ok := recover().(limitError); !ok {
+					t.Errorf("%s: the program goes on", name)
+				}
+			}()
+			last(f)
+		}()
+		left.close()
 	}
 }

@@ -15,7 +15,7 @@ import (
 //
 // A program of Go resolves relative paths by itself, with PWD, so it gets the machine as it is. The C library of all others does not know a working
 // directory: "x" and "/x" are one path to it, and it looks for both in the folder that is called "/". So that is the working directory, and each
-// folder of the machine's root is there under its own name.
+// folder of the machine's root is there under its own name, unless the working directory has something of that name: "lib/x" must not mean /lib/x.
 func files(isGo bool) (all wazero.FSConfig, dir string) {
 	here, err := os.Getwd()
 	if err != nil {
@@ -26,9 +26,15 @@ func files(isGo bool) (all wazero.FSConfig, dir string) {
 		return mount(all, "/", "/"), dir
 	}
 	all = mount(all, here, "/")
+	if dir != "/" {
+		all = mount(all, here, dir)
+	}
 	entries, _ := os.ReadDir("/") // where that is forbidden there are relative paths only
 	for _, e := range entries {
 		at := "/" + e.Name()
+		if _, err := os.Lstat(e.Name()); err == nil || at == dir {
+			continue
+		}
 		if is, err := os.Stat(at); err == nil && is.IsDir() {
 			all = mount(all, at, at)
 		}
@@ -52,15 +58,14 @@ func (f folder) OpenFile(path string, flag sys.Oflag, _ fs.FileMode) (sys.File, 
 func (f folder) Mkdir(path string, _ fs.FileMode) sys.Errno { return f.FS.Mkdir(path, 0o777) }
 
 // boundedFiles is the same for a confined program, which has the folders that it was given.
-func (j *job) boundedFiles() (all wazero.FSConfig, dir string, err error) {
+func (j *job) boundedFiles(left *allowance) (all wazero.FSConfig, dir string, err error) {
 	here, err := os.Getwd()
 	if err != nil {
 		return nil, "", err
 	}
-	left := maxFiles
 	all, dir = wazero.NewFSConfig(), "/"
 	add := func(at, as string) {
-		f, bad := newBoundedFolder(at, &left)
+		f, bad := newBoundedFolder(at, left)
 		if bad != nil {
 			err = bad
 			return

@@ -12,13 +12,14 @@ import (
 // above all those that make connections, processes and keys, look at other processes, or change owners, rights and limits.
 var calls = append([]uint32{
 	unix.SYS_READ, unix.SYS_WRITE, unix.SYS_READV, unix.SYS_WRITEV, unix.SYS_PREAD64, unix.SYS_PWRITE64, unix.SYS_OPENAT, unix.SYS_CLOSE,
-	unix.SYS_GETDENTS64, unix.SYS_FSYNC, unix.SYS_FDATASYNC, unix.SYS_FALLOCATE, unix.SYS_FCNTL, unix.SYS_DUP, unix.SYS_STATX, unix.SYS_FACCESSAT,
+	unix.SYS_GETDENTS64, unix.SYS_FSYNC, unix.SYS_FDATASYNC, unix.SYS_FALLOCATE, unix.SYS_DUP, unix.SYS_STATX, unix.SYS_FACCESSAT,
 	unix.SYS_MKDIRAT, unix.SYS_UNLINKAT, unix.SYS_LINKAT, unix.SYS_SYMLINKAT, unix.SYS_READLINKAT, unix.SYS_UTIMENSAT, unix.SYS_GETCWD,
 	unix.SYS_MUNMAP, unix.SYS_MPROTECT, unix.SYS_MADVISE, unix.SYS_MINCORE, unix.SYS_BRK,
 	unix.SYS_FUTEX, unix.SYS_EXIT, unix.SYS_EXIT_GROUP, unix.SYS_GETPID, unix.SYS_GETTID, unix.SYS_SCHED_YIELD, unix.SYS_SCHED_GETAFFINITY,
 	unix.SYS_RT_SIGACTION, unix.SYS_RT_SIGPROCMASK, unix.SYS_RT_SIGRETURN, unix.SYS_SIGALTSTACK, unix.SYS_RESTART_SYSCALL,
 	unix.SYS_NANOSLEEP, unix.SYS_CLOCK_GETTIME, unix.SYS_CLOCK_GETRES, unix.SYS_CLOCK_NANOSLEEP, unix.SYS_GETTIMEOFDAY,
 	unix.SYS_PPOLL, unix.SYS_PSELECT6, unix.SYS_EPOLL_CREATE1, unix.SYS_EPOLL_CTL, unix.SYS_EPOLL_PWAIT, unix.SYS_EVENTFD2, unix.SYS_PIPE2, unix.SYS_GETRANDOM,
+	unix.SYS_RECVMSG, unix.SYS_DUP3, unix.SYS_GETRUSAGE, // a resident gets its commands, and reports them
 }, callsOfSystem...)
 
 // filterCalls leaves all threads of this process those system calls. For good.
@@ -38,29 +39,31 @@ const (
 	dataCall  = 0
 	dataArch  = 4
 	dataFirst = 16
+	dataEach  = 8 // from one argument to the next
 )
 
-// newFilter returns a program for the kernel. It takes threads, but no processes, and signals to the threads of this process alone.
+// newFilter returns a program for the kernel. It takes threads, but no processes, and signals to the threads of this process alone. A resident must not
+// end its own stop, so SIGCONT is not among them, nor is there a signal when a file is ready (F_SETOWN, F_SETSIG).
 func newFilter(self uint32) []unix.SockFilter {
 	load := func(at uint32) unix.SockFilter {
 		return unix.SockFilter{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: at}
 	}
-	// jump skips one instruction if the test holds.
-	jump := func(test uint16, k uint32) unix.SockFilter {
-		return unix.SockFilter{Code: unix.BPF_JMP | test | unix.BPF_K, K: k, Jt: 1}
+	// test skips so many instructions if it holds, or so many if it does not.
+	test := func(how uint16, k uint32, holds, fails uint8) unix.SockFilter {
+		return unix.SockFilter{Code: unix.BPF_JMP | how | unix.BPF_K, K: k, Jt: holds, Jf: fails}
 	}
 	end := func(with uint32) unix.SockFilter { return unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: with} }
 	refuse, allow := end(unix.SECCOMP_RET_ERRNO|uint32(unix.EPERM)), end(unix.SECCOMP_RET_ALLOW)
-	f := []unix.SockFilter{load(dataArch), jump(unix.BPF_JEQ, auditArch), end(unix.SECCOMP_RET_KILL_PROCESS), load(dataCall)}
+	f := []unix.SockFilter{load(dataArch), test(unix.BPF_JEQ, auditArch, 1, 0), end(unix.SECCOMP_RET_KILL_PROCESS), load(dataCall)}
+	// only allows a call if its checks run to their end, and refuses it if they skip one instruction more.
+	only := func(call uint32, checks ...unix.SockFilter) {
+		f = append(append(append(f, test(unix.BPF_JEQ, call, 0, uint8(len(checks)+2))), checks...), allow, refuse)
+	}
 	for _, call := range calls {
-		f = append(f, unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: call, Jf: 1}, allow)
+		f = append(f, test(unix.BPF_JEQ, call, 0, 1), allow)
 	}
-	for _, one := range []struct {
-		call uint32
-		test uint16
-		k    uint32
-	}{{unix.SYS_CLONE, unix.BPF_JSET, unix.CLONE_THREAD}, {unix.SYS_TGKILL, unix.BPF_JEQ, self}} {
-		f = append(f, unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: one.call, Jf: 4}, load(dataFirst), jump(one.test, one.k), refuse, allow)
-	}
+	only(unix.SYS_CLONE, load(dataFirst), test(unix.BPF_JSET, unix.CLONE_THREAD, 0, 1))
+	only(unix.SYS_TGKILL, load(dataFirst), test(unix.BPF_JEQ, self, 0, 3), load(dataFirst+2*dataEach), test(unix.BPF_JEQ, uint32(unix.SIGCONT), 1, 0))
+	only(callFcntl, load(dataFirst+dataEach), test(unix.BPF_JEQ, unix.F_DUPFD_CLOEXEC, 1, 0), test(unix.BPF_JGT, unix.F_SETFL, 1, 0))
 	return append(f, refuse)
 }

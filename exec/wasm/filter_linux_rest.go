@@ -2,7 +2,7 @@
 
 package wasm
 
-const auditArch = 0
+const auditArch, callFcntl = 0, 0
 
 // callsOfSystem is empty where nobody has tried which system calls are needed.
 var callsOfSystem []uint32

@@ -1,20 +1,19 @@
 package wasm
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
 
 	"github.com/tetratelabs/wazero"
 	"github.com/tetratelabs/wazero/experimental"
-	"github.com/tetratelabs/wazero/imports/wasi_snapshot_preview1"
 	"github.com/tetratelabs/wazero/sys"
 
 	"github.com/filchsched/filch/exec/proc"
@@ -23,20 +22,15 @@ import (
 // exitTrap is the exit code of a program that was ended for what it did, such as a division by zero. Shells have it for SIGABRT.
 const exitTrap = 128 + 6
 
-// maxProgram bounds the size of a program's file, in bytes.
-const maxProgram = 1 << 30
-
-// start is the function with which a program begins.
-const start = "_start"
-
-// A job is what a process of this package does.
+// A job is one run of a program.
 type job struct {
 	within []proc.Folder // the only folders of a confined program; none: it is not confined
 	args   []string      // the file of the program, then its arguments
+	env    []string
 }
 
-// parseJob reads the arguments of a process called proc.WebAssemblyName.
-func parseJob(args []string) (j job, ok bool) {
+// parseJob reads the arguments and the environment of a process called proc.WebAssemblyName.
+func parseJob(args, env []string) (j job, ok bool) {
 	for len(args) > 2 && args[0] != "" {
 		j.within = append(j.within, proc.Folder{Path: args[0], As: args[1]})
 		args = args[2:]
@@ -44,26 +38,53 @@ func parseJob(args []string) (j job, ok bool) {
 	if len(args) < 2 || args[0] != "" {
 		return j, false
 	}
-	j.args = args[1:]
+	j.args, j.env = args[1:], env
 	return j, true
 }
 
-// interpret runs a program and returns its exit code.
+// A host is the process around a program. That of a resident runs many jobs, one after the other, which have the same folders.
+type host struct {
+	program  []byte // nil before the first job
+	runtime  wazero.Runtime
+	compiled wazero.CompiledModule
+	memory   mapping
+}
+
+// interpret is the life of a process called proc.WebAssemblyName, and returns its exit code.
 func interpret(args []string) int {
-	j, ok := parseJob(args)
-	if !ok {
-		fmt.Fprintln(os.Stderr, proc.WebAssemblyName+": filch starts this by itself; it is of no use otherwise")
-		return proc.ExitFilchFailed
+	var h host
+	if proc.IsResident(args) {
+		return proc.Reside(h.run)
 	}
-	code, err := j.run(context.Background())
-	if err != nil {
-		fmt.Fprintf(os.Stderr, "filch: %s: %v\n", j.args[0], err)
-	}
+	code, _ := h.run(args, os.Environ())
 	return code
 }
 
-// run returns the exit code of the program, and why it has one that is not its own.
-func (j *job) run(ctx context.Context) (int, error) {
+// run runs a job and returns its exit code. After any end that is not the program's own the process has to exit.
+func (h *host) run(args, env []string) (int, proc.After) {
+	j, ok := parseJob(args, env)
+	if !ok {
+		fmt.Fprintln(os.Stderr, proc.WebAssemblyName+": filch starts this by itself; it is of no use otherwise")
+		return proc.ExitFilchFailed, proc.Ends
+	}
+	code, err := 0, error(nil)
+	if h.program == nil {
+		code, err = h.load(&j)
+	} else if !isProgram(j.file(), h.program) {
+		return 0, proc.Declines
+	}
+	if err == nil {
+		code, err = h.instantiate(&j)
+	}
+	if err != nil {
+		fmt.Fprintf(os.Stderr, "filch: %s: %v\n", j.args[0], err)
+		return code, proc.Ends
+	}
+	return code, proc.Stays
+}
+
+// load compiles the program of j, and confines this process if j is confined. An error comes with an exit code.
+func (h *host) load(j *job) (code int, err error) {
 	cache := cacheDir()
 	if j.within != nil {
 		compiling := j.within
@@ -74,106 +95,91 @@ func (j *job) run(ctx context.Context) (int, error) {
 			return proc.ExitFilchFailed, err
 		}
 	}
-	program, err := readProgram(j.args[0])
+	if h.program, err = readProgram(j.file()); err != nil {
+		return proc.ExitNotExecutable, err
+	}
+	ctx := experimental.WithCompilationWorkers(context.Background(), runtime.GOMAXPROCS(0))
+	if h.runtime, h.compiled, err = compile(ctx, h.program, cache); err == nil {
+		err = check(h.compiled)
+	}
 	if err != nil {
 		return proc.ExitNotExecutable, err
 	}
-	ctx = experimental.WithCompilationWorkers(ctx, runtime.GOMAXPROCS(0))
-	ctx = experimental.WithMemoryAllocator(ctx, experimental.MemoryAllocatorFunc(allocate))
-	r, compiled, err := compile(ctx, program, cache)
-	if err == nil {
-		err = check(compiled)
+	if j.within != nil {
+		if err = confine(j.within); err == nil { // without the compiled programs, which others execute
+			err = filterCalls()
+		}
 	}
-	if err != nil {
-		return proc.ExitNotExecutable, err
-	}
-	config, err := j.surroundings(isGo(program))
+	return proc.ExitFilchFailed, err
+}
+
+// instantiate runs j in a new instance: no memory, table or open file of an earlier one is left. It returns the exit code, and why that is not the program's own.
+func (h *host) instantiate(j *job) (int, error) {
+	config, done, err := j.surroundings(isGo(h.program))
 	if err != nil {
 		return proc.ExitFilchFailed, err
 	}
-	_, err = r.InstantiateModule(ctx, compiled, config)
+	defer done()
+	ctx := experimental.WithMemoryAllocator(context.Background(), &h.memory)
+	instance, err := h.runtime.InstantiateModule(ctx, h.compiled, config)
 	var exit *sys.ExitError
+	var limit limitError
 	switch {
 	case errors.As(err, &exit):
 		return int(exit.ExitCode() & 0xff), nil
+	case errors.As(err, &limit):
+		return exitTrap, limit
 	case err != nil:
 		return exitTrap, err
 	}
+	_ = instance.Close(ctx) // as at the end of a process, a file that does not close is no failure
 	return 0, nil
 }
 
-// surroundings returns what a program sees. A confined one sees no more from here on, nor does this process.
-func (j *job) surroundings(isGo bool) (wazero.ModuleConfig, error) {
-	c := wazero.NewModuleConfig().WithName("").WithArgs(j.args...).WithStdin(os.Stdin).WithStdout(os.Stdout).WithStderr(os.Stderr).
+// surroundings returns what a program sees. The caller calls done when the program has ended.
+func (j *job) surroundings(isGo bool) (c wazero.ModuleConfig, done func(), err error) {
+	c = wazero.NewModuleConfig().WithName("").WithArgs(j.args...).
 		WithSysWalltime().WithSysNanotime().WithSysNanosleep().WithOsyield(runtime.Gosched).WithRandSource(rand.Reader)
-	for _, kv := range os.Environ() {
+	for _, kv := range j.env {
 		if j.within != nil {
 			kv = strings.TrimPrefix(kv, proc.ConfinedVariable)
 		}
 		if name, value, _ := strings.Cut(kv, "="); name != "" && name != "PWD" {
 			c = c.WithEnv(name, value)
+		} else if name == "PWD" && j.within == nil {
+			_ = os.Setenv(name, value) // os.Getwd takes it if it is right; a resident has none
 		}
 	}
+	in, out, errs := streams(isGo)
 	if j.within == nil {
 		all, dir := files(isGo)
-		return c.WithFSConfig(all).WithEnv("PWD", dir), nil
+		return c.WithFSConfig(all).WithEnv("PWD", dir).WithStdin(in).WithStdout(out).WithStderr(errs), func() {}, nil
 	}
-	all, dir, err := j.boundedFiles()
-	if err == nil {
-		err = confine(j.within) // without the compiled programs, which others execute
-	}
-	if err == nil {
-		err = filterCalls()
-	}
-	out, errs := &boundedWriter{os.Stdout, maxOutput}, &boundedWriter{os.Stderr, maxOutput}
-	return c.WithFSConfig(all).WithEnv("PWD", dir).WithStdout(out).WithStderr(errs), err
+	left := &allowance{files: maxFiles, bytes: maxWritten}
+	all, dir, err := j.boundedFiles(left)
+	out, errs = &boundedWriter{out, maxOutput}, &boundedWriter{errs, maxOutput}
+	return c.WithFSConfig(all).WithEnv("PWD", dir).WithStdin(in).WithStdout(out).WithStderr(errs), left.close, err
 }
 
-// readProgram returns the contents of a program's file.
-func readProgram(path string) ([]byte, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
+// streams returns the standard streams for a program. Those of a Go program are no files to the library, but for a regular file as input. Else the program would
+// make them non-blocking, for all processes that share them, and could not wait for room in a pipe.
+func streams(isGo bool) (in io.Reader, out, errs io.Writer) {
+	if !isGo {
+		return os.Stdin, os.Stdout, os.Stderr
 	}
-	defer f.Close()
-	is, err := f.Stat()
-	if err != nil {
-		return nil, err
+	in = struct{ io.Reader }{os.Stdin}
+	if is, err := os.Stdin.Stat(); err == nil && is.Mode().IsRegular() {
+		in = os.Stdin
 	}
-	if !is.Mode().IsRegular() || is.Size() > maxProgram {
-		return nil, fmt.Errorf("no file of up to %d MiB", maxProgram>>20)
-	}
-	if is.Mode()&0o111 == 0 { // the kernel has not looked, if the program is confined
-		return nil, errors.New("permission denied: make it executable (chmod +x)")
-	}
-	program := make([]byte, is.Size())
-	if _, err := io.ReadFull(f, program); err != nil {
-		return nil, err
-	}
-	const module, component = "\x00asm\x01\x00\x00\x00", "\x00asm\x0d\x00\x01\x00"
-	switch {
-	case bytes.HasPrefix(program, []byte(module)):
-		return program, nil
-	case bytes.HasPrefix(program, []byte(component)):
-		return nil, errors.New("it is a component, for WASI preview 2: build it for preview 1 (wasm32-wasip1)")
-	}
-	return nil, errors.New("it is no WebAssembly program")
+	return in, struct{ io.Writer }{os.Stdout}, struct{ io.Writer }{os.Stderr}
 }
 
-// isGo reports whether a program was built by Go, which begins it with its build ID.
-func isGo(program []byte) bool {
-	return bytes.Contains(program[:min(len(program), 64)], []byte("go:buildid"))
-}
-
-// check returns why a module is no program for WASI preview 1; nil if it is one.
-func check(m wazero.CompiledModule) error {
-	for _, f := range m.ImportedFunctions() {
-		if module, name, _ := f.Import(); module != wasi_snapshot_preview1.ModuleName {
-			return fmt.Errorf("it needs %s.%s, which WASI preview 1 does not have: build it for that (GOOS=wasip1, wasm32-wasip1)", module, name)
+// file returns where this process finds the program. A confined one may be named by its path at its home.
+func (j *job) file() string {
+	for _, f := range j.within {
+		if below, err := filepath.Rel(f.As, j.args[0]); err == nil && filepath.IsLocal(below) {
+			return filepath.Join(f.Path, below)
 		}
 	}
-	if m.ExportedFunctions()[start] == nil {
-		return fmt.Errorf("it is a library, without a function %s: build it as a program", start)
-	}
-	return nil
+	return j.args[0]
 }

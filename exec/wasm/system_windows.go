@@ -6,6 +6,10 @@ import (
 	"github.com/tetratelabs/wazero/experimental"
 )
 
-func isOwn(fs.FileInfo) bool { return true }
+func isOwn(string, fs.FileInfo) bool { return true }
 
-func allocate(uint64, uint64) experimental.LinearMemory { return &heap{} }
+// A mapping keeps nothing on this system.
+type mapping struct{}
+
+// Allocate implements experimental.MemoryAllocator.
+func (*mapping) Allocate(uint64, uint64) experimental.LinearMemory { return &heap{} }

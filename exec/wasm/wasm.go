@@ -7,6 +7,9 @@
 // another name, as a shell would start the interpreter of a script. So the WebAssembly program has a process of its own, and all that holds
 // for commands holds for it: limits, signals, leashes, captured output, the files of another machine. The init function below is the life of that process.
 //
+// On Linux the process stays, as a resident, and runs later commands of the same program one after the other (proc.Reside). Each gets a new instance with
+// cleared memory, and its own streams, environment and limits. The process exits after a trap or a limit, and declines a command if the program's file has changed.
+//
 // # What a program sees
 //
 // Its arguments, environment, standard streams, clocks and random numbers are those of the process. So are its files (files.go), unless it is confined.
@@ -16,12 +19,12 @@
 //
 // # Compiling
 //
-// On amd64 and arm64 a program is compiled to machine code when it first starts, which takes a second for ten megabytes. The result is
+// On amd64 and arm64 a program is compiled to machine code when it first starts, which takes seconds for a few megabytes. The result is
 // kept by content (cache.go). Elsewhere it is interpreted, at a small part of the speed.
 //
 // # Rejected
 //
-// Many programs in one process: they would start faster, but a limit on memory, a signal or a fault would be that of all of them. And binfmt_misc, which
+// Many commands at once in one process: a limit on memory, a signal or a fault would be that of all of them. And binfmt_misc, which
 // needs root, and does not exist on most systems. And to keep programs without the code that is compiled already: they load a third faster, but that relies on what
 // the library's cache looks like, and where the code is lost such a program fails.
 package wasm

@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	_ "github.com/filchsched/filch/exec/wasm"
@@ -95,11 +97,19 @@ func run(t *testing.T, c proc.Command) (r proc.Result, out, errs string) {
 		t.Fatal(err)
 	}
 	defer runner.Close()
+	return runWith(t, runner, c)
+}
+
+func runWith(t *testing.T, runner *proc.Runner, c proc.Command) (r proc.Result, out, errs string) {
+	t.Helper()
 	r = runner.Run(context.Background(), c)
-	if r.Stdout == nil {
+	if r.Stderr == nil {
 		t.Fatalf("%v: did not start: %v", c.Argv, r.Err)
 	}
 	text := func(c *proc.Capture) string {
+		if c == nil {
+			return ""
+		}
 		defer c.Close()
 		b, err := io.ReadAll(io.LimitReader(c.Reader(), 1<<20))
 		if err != nil {
@@ -142,6 +152,27 @@ func TestProgramRunsLikeAnyCommand(t *testing.T) {
 	}
 }
 
+// TestProgramLeavesItsStreamsBlocking: other processes share them, and the program itself could not wait for a pipe that is full.
+func TestProgramLeavesItsStreamsBlocking(t *testing.T) {
+	t.Parallel()
+	from, to, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer from.Close()
+	defer to.Close()
+	shared := []uintptr{from.Fd(), to.Fd()}
+	run(t, proc.Command{Argv: []string{program(t), "echo"}, Stdin: from, Stdout: to})
+	for _, fd := range shared {
+		if flags, err := unix.FcntlInt(fd, unix.F_GETFL, 0); err != nil || flags&unix.O_NONBLOCK != 0 {
+			t.Errorf("a stream has the flags %#o, %v", flags, err)
+		}
+	}
+	if r, out, errs := run(t, proc.Command{Argv: []string{program(t), "print", "1000000"}}); r.Err != nil || len(out) != 1e6 {
+		t.Errorf("%v: %d bytes; %.300s", r.Err, len(out), errs)
+	}
+}
+
 // TestFilesOfAProgramHaveTheUsualRights: others may read them, if the umask lets them.
 func TestFilesOfAProgramHaveTheUsualRights(t *testing.T) {
 	t.Parallel()
@@ -164,7 +195,9 @@ func TestProgramOfTheCLibraryFindsItsFiles(t *testing.T) {
 	file := filepath.Join(dir, "c.wasm")
 	os.WriteFile(file, []byte(strings.Replace(string(b), "go:buildid", "cc:buildid", 1)), 0o777)
 	os.WriteFile(filepath.Join(dir, "a"), []byte("text"), 0o666)
-	for _, args := range [][]string{{"first", "a"}, {"cat", filepath.Join(dir, "a")}} {
+	os.Mkdir(filepath.Join(dir, "etc"), 0o777) // the machine has one, too
+	os.WriteFile(filepath.Join(dir, "etc", "passwd"), []byte("text"), 0o666)
+	for _, args := range [][]string{{"first", "a"}, {"cat", filepath.Join(dir, "a")}, {"cat", "/etc/passwd"}} { // the C library has "/etc/passwd" for "etc/passwd"
 		if _, out, errs := run(t, proc.Command{Argv: append([]string{file}, args...), Dir: dir}); out != "text" {
 			t.Errorf("%q: %q %s", args, out, errs)
 		}

@@ -156,7 +156,11 @@ func (s *whole) Run(ctx context.Context, r *proc.Runner, c proc.Command) view.Re
 		c.Dir = filepath.Join(s.dir, c.Dir)
 		c.Env = withoutPWD(c.Env, "PWD="+c.Dir)
 		if c.Within != nil {
-			c.Within = append(slices.Clone(c.Within), proc.Folder{Path: s.dir, As: cmp.Or(s.at, s.dir)})
+			leave, err := s.confine(&c)
+			if err != nil {
+				return view.Result{Result: unable(err)}
+			}
+			defer leave()
 		}
 		res.Result = r.Run(ctx, c)
 	}

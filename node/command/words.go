@@ -231,16 +231,15 @@ func (h *Header) Run(ctx context.Context, runner *proc.Runner, c proc.Command) p
 // carried sets c up for a folder that it carries. HOME and TMPDIR are a directory of its own, so that what a program keeps there is no
 // result; leave removes it.
 func (h *Header) carried(c *proc.Command) (leave func(), err error) {
-	dir, leave, err := makeScratch(c.User)
-	if err != nil {
-		return nil, fmt.Errorf("a scratch directory for a command: %w", err)
+	dir, leave := proc.ConfinedHome, func() {} // its sandbox has that
+	if c.Within == nil {
+		if dir, leave, err = makeScratch(c.User); err != nil {
+			return nil, fmt.Errorf("a scratch directory for a command: %w", err)
+		}
 	}
 	away := *h
 	away.Env = Travelling(h.Env)
 	c.Env, c.Nice = away.declared(dir), h.Nice
-	if c.Within != nil {
-		c.Within = append(c.Within, proc.Folder{Path: dir, As: dir})
-	}
 	if h.Umask >= 0 {
 		umask := h.Umask
 		c.Umask = &umask

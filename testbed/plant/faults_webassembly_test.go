@@ -5,7 +5,7 @@ var (
 	wasmKernel = check{folder: "exec/wasm", run: "TestTheKernelConfinesTheProcess"}
 )
 
-// wasmFaults open the machine to a confined WebAssembly program.
+// wasmFaults open the machine to a confined WebAssembly program, or one command to the next.
 var wasmFaults = []fault{
 	{
 		name: "links lead out of its folder",
@@ -30,5 +30,29 @@ var wasmFaults = []fault{
 		new:  `unix.SYS_FUTEX, unix.SYS_KILL,`,
 		test: wasmKernel,
 		says: "kill",
+	},
+	{
+		name: "a resident leaves its memory to the next command",
+		file: "exec/wasm/system_unix.go",
+		old:  `clear(m.all[:m.size])`,
+		new:  ``,
+		test: check{folder: "exec/wasm", run: "TestResidentKeepsNothingOfACommand"},
+		says: "resident_linux_test.go",
+	},
+	{
+		name: "a resident runs the program that it has loaded once",
+		file: "exec/wasm/program.go",
+		old:  `|| !bytes.Equal(buf[:len(want)], want)`,
+		new:  ``,
+		test: check{folder: "exec/wasm", run: "TestResidentRunsTheProgramAsItIsNow"},
+		says: "want exit code 4",
+	},
+	{
+		name: "a confined resident runs on between commands",
+		file: "exec/proc/resident_linux.go",
+		old:  `|| h.confined && !h.stop()`,
+		new:  ``,
+		test: check{folder: "exec/wasm", run: "TestConfinedResidentStandsStillBetweenCommands"},
+		says: "its state",
 	},
 }

@@ -12,6 +12,9 @@ import (
 	"time"
 )
 
+// runs is in the memory of the program.
+var runs int
+
 func main() {
 	args := os.Args[2:]
 	switch os.Args[1] {
@@ -46,6 +49,7 @@ func main() {
 		n, _ := strconv.Atoi(args[0])
 		fmt.Println(primes(n))
 	case "spin":
+		fmt.Println("spinning")
 		for i := 0; ; i++ {
 			if i < 0 {
 				i = 0
@@ -65,16 +69,39 @@ func main() {
 	case "flood":
 		line := []byte(strings.Repeat("x", 1<<20-1) + "\n")
 		for {
-			if _, err := os.Stdout.Write(line); err != nil {
-				fail(err)
-			}
+			os.Stdout.Write(line) // errors do not stop it
+		}
+	case "print": // BYTES
+		n, _ := strconv.Atoi(args[0])
+		_, err := os.Stdout.Write(make([]byte, n))
+		check(err)
+	case "touch": // MIB of memory
+		n, _ := strconv.Atoi(args[0])
+		all, sum := make([]byte, n<<20), 0
+		for i := 0; i < len(all); i += 4096 {
+			all[i]++
+			sum += int(all[i])
+		}
+		fmt.Println(sum >> 8) // MIB, if all was zero
+	case "fill": // FILE BYTES; the last one is written
+		n, _ := strconv.ParseInt(args[1], 10, 64)
+		f, err := os.Create(args[0])
+		check(err)
+		_, err = f.WriteAt([]byte{1}, n-1)
+		check(err)
+	case "traces": // prints what an earlier run may have left, and leaves the same
+		f, err := os.Open(".")
+		check(err)
+		home, _ := os.ReadDir(os.Getenv("HOME"))
+		runs++
+		fmt.Println(runs, f.Fd(), os.Getenv("LEFT"), len(home))
+		os.Setenv("LEFT", "left")
+		if len(args) > 0 {
+			check(os.WriteFile(os.Getenv("HOME")+"/"+args[0], nil, 0o666))
 		}
 	case "litter":
-		for i := 0; ; i++ {
-			if err := os.WriteFile(filepath.Join(args[0], strconv.Itoa(i)), nil, 0o666); err != nil {
-				fmt.Println(i)
-				fail(err)
-			}
+		for i := range 1_000_000 {
+			check(os.WriteFile(filepath.Join(args[0], strconv.Itoa(i)), nil, 0o666))
 		}
 	case "reach":
 		reach(args[0])

@@ -1,0 +1,181 @@
+package proc
+
+import (
+	"os"
+	"runtime"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// residentWord is the first argument of a resident. Its second one, the program, is for lists of processes.
+const residentWord = "resident"
+
+// resetPeak, written to clear_refs in /proc, has the kernel count the peak memory of a process anew.
+const resetPeak = "5"
+
+// A turn is one command in a resident. The resident gets it as the supervisor gets a request, and reports a finished with all that it has used so far. If the resident
+// ends instead, that is the end of the command.
+type turn struct {
+	streams // its end is the pipe for the report
+	in      *resident
+	leash   *Leash
+	untie   func()
+}
+
+// start implements starter: it sends l to h.
+func (h *resident) start(l *launch) (process, error) {
+	t := &turn{streams: newStreams(l), in: h, leash: l.leash}
+	t.untie = l.leash.onBoard(h.process.line.board, h.process.slot)
+	h.peak = 0
+	if h.spent != (ended{}) {
+		_ = os.WriteFile(h.file("clear_refs"), []byte(resetPeak), 0) // else the peak is that of all its commands
+	}
+	err := t.open(l.user)
+	if err == nil {
+		err = t.send(l)
+	}
+	if err != nil {
+		h.spoiled.Store(true)
+		t.release()
+		return nil, err
+	}
+	if h.confined && h.spent != (ended{}) {
+		h.signal(unix.SIGCONT)
+	}
+	return t, nil
+}
+
+func (t *turn) send(l *launch) error {
+	var report [2]int
+	if err := unix.Pipe2(report[:], unix.O_CLOEXEC); err != nil {
+		return err
+	}
+	t.end = report[0]
+	defer unix.Close(report[1])
+	defer runtime.KeepAlive(l)
+	return (&line{fd: t.in.socket}).ask(l, 0, []int{passedStdin: int(l.stdin.Fd()), passedStdout: t.out.passed(), passedStderr: t.passedErr(), passedReport: report[1]})
+}
+
+// wait returns an Errno if the resident has not begun the command.
+func (t *turn) wait() (ended, error) {
+	h := t.in
+	if err := t.move(); err != nil {
+		t.signal(unix.SIGKILL)
+		return ended{}, cannotWait(err)
+	}
+	var report [finishedSize]byte
+	n, err := unix.Read(t.end, report[:])
+	for err == unix.EINTR {
+		n, err = unix.Read(t.end, report[:])
+	}
+	if n != finishedSize {
+		return t.endOfResident()
+	}
+	var f finished
+	if f.decode(report[:]); f.Errno != 0 {
+		h.spoiled.Store(true)
+		return ended{}, errNotBegun
+	}
+	all := f.ended()
+	e := all.since(h.spent)
+	e.leashed, h.spent, h.peak = false, all, e.maxMemory
+	return e, nil
+}
+
+// endOfResident waits for a resident that has dropped its command without a report.
+func (t *turn) endOfResident() (ended, error) {
+	h := t.in
+	unread := h.isReset()
+	_ = unix.Shutdown(h.socket, unix.SHUT_RDWR) // in case that it waits for another command
+	e, err := h.await()
+	t.out.moveRest()
+	t.err.moveRest()
+	switch {
+	case unread && !h.spoiled.Load() && !e.leashed:
+		return ended{}, errNotBegun
+	case err != nil:
+		return ended{}, err
+	}
+	h.peak = e.maxMemory
+	return e.since(h.spent), nil
+}
+
+// since returns e without the times and bytes of before.
+func (e ended) since(before ended) ended {
+	e.user, e.system = max(0, e.user-before.user), max(0, e.system-before.system)
+	e.bytesRead, e.bytesWritten = max(0, e.bytesRead-before.bytesRead), max(0, e.bytesWritten-before.bytesWritten)
+	return e
+}
+
+func (t *turn) signal(sig syscall.Signal) bool {
+	t.in.spoiled.Store(true)
+	return t.in.process.signal(sig)
+}
+
+func (t *turn) pid() int                      { return t.in.process.pid() }
+func (t *turn) lives() bool                   { return t.in.process.lives() }
+func (t *turn) wake()                         { t.in.process.wake() }
+func (t *turn) told(since time.Duration) bool { return t.in.process.told(since) }
+
+func (t *turn) release() {
+	t.streams.release()
+	t.untie()
+	if h := t.in; t.leash != nil {
+		h.launch.leash.Move(Forever) // writes its mark again
+		if t.leash.Until() <= Clock() || t.leash.Slept() > 0 {
+			h.spoiled.Store(true) // the supervisor may be about to act on that
+		}
+	}
+}
+
+// IsResident reports whether a process called WebAssemblyName with these arguments has to call Reside.
+func IsResident(args []string) bool { return len(args) == 2 && args[0] == residentWord }
+
+// Reside is the life of a resident, and returns its exit code. For each command it makes that command's streams the standard streams of this process, and calls run with the
+// arguments that a process called WebAssemblyName would have, and the environment.
+func Reside(run func(args, env []string) (exit int, after After)) int {
+	socket, err := unix.Dup(0)
+	if err != nil {
+		return ExitFilchFailed
+	}
+	null, err := unix.Dup(1)
+	if err != nil {
+		return ExitFilchFailed
+	}
+	in := inbox{socket: socket, buf: make([]byte, packetMax+1)}
+	for {
+		q, fds, err := in.next()
+		if err != nil || len(q.argv) == 0 || !makeStandard(fds[:passedReport]) {
+			return ExitFilchFailed
+		}
+		for i, fd := range fds {
+			if i != passedReport {
+				unix.Close(fd)
+			}
+		}
+		exit, after := run(q.argv[1:], q.env)
+		var used unix.Rusage
+		if after == Ends || !makeStandard([]int{null, null, null}) || unix.Getrusage(unix.RUSAGE_SELF, &used) != nil {
+			return exit
+		}
+		f := finished{Status: uint32(exit&0xff) << 8, User: used.Utime.Nano(), System: used.Stime.Nano(), MaxRSS: int64(used.Maxrss) * maxrssUnit(),
+			BytesRead: int64(used.Inblock) * rusageBlock, BytesWritten: int64(used.Oublock) * rusageBlock}
+		if after == Declines {
+			f.Errno = uint32(errNotBegun)
+		}
+		tell(fds[passedReport], f)
+		unix.Close(fds[passedReport])
+	}
+}
+
+// makeStandard copies three descriptors to 0, 1 and 2.
+func makeStandard(fds []int) bool {
+	for i, fd := range fds {
+		if unix.Dup3(fd, i, 0) != nil {
+			return false
+		}
+	}
+	return true
+}
