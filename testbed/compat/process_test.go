@@ -65,7 +65,7 @@ func clean(more ...string) (env []string) {
 // up starts "filch up" on a data directory, which may be another version's.
 func (b built) up(t *testing.T, name, dir, join string) *process {
 	t.Helper()
-	p := launch(t, name, dir, clean("FILCH_JOIN="+join), b.filch, "up", "--name", name, "--data-dir", dir, "--listen", "127.0.0.1:0", "--no-mdns", "--accept", "exec", "--workers", "2")
+	p := launch(t, name, dir, clean("FILCH_JOIN="+join), append(b.around, b.filch, "up", "--name", name, "--data-dir", dir, "--listen", "127.0.0.1:0", "--no-mdns", "--accept", "exec", "--workers", "2")...)
 	for p.lines.Scan() {
 		switch word, rest, _ := strings.Cut(p.lines.Text(), " "); word {
 		case "node":

@@ -82,6 +82,7 @@ func forEach(t *testing.T, f func(t *testing.T, r release)) {
 // A built is the programs that come of a tree.
 type built struct {
 	filch  string   // the program
+	around []string // what starts its nodes; nil: nothing
 	member []string // how to start package member
 	env    []string // and what its environment needs
 }
