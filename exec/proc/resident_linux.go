@@ -2,7 +2,6 @@ package proc
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -270,10 +269,4 @@ func (h *resident) leftInMemory() int64 {
 	text, _ := field(filepath.Join(g.dir, "memory.stat"), "shmem ")
 	n, _ := strconv.ParseInt(strings.TrimSpace(text), 10, 64)
 	return n
-}
-
-// isReset reports whether the resident has ended without reading its command: the kernel then resets the connection.
-func (h *resident) isReset() bool {
-	_, _, err := unix.Recvfrom(h.socket, make([]byte, 1), unix.MSG_DONTWAIT)
-	return errors.Is(err, unix.ECONNRESET)
 }

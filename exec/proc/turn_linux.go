@@ -15,8 +15,8 @@ const residentWord = "resident"
 // resetPeak, written to clear_refs in /proc, has the kernel count the peak memory of a process anew.
 const resetPeak = "5"
 
-// A turn is one command in a resident. The resident gets it as the supervisor gets a request, and reports a finished with all that it has used so far. If the resident
-// ends instead, that is the end of the command.
+// A turn is one command in a resident. The resident gets it as the supervisor gets a request, writes a byte to its socket when it begins, and reports a finished with all
+// that it has used so far. If the resident ends instead, that is the end of the command, unless the byte is missing: then another process runs the command.
 type turn struct {
 	streams // its end is the pipe for the report
 	in      *resident
@@ -70,8 +70,9 @@ func (t *turn) wait() (ended, error) {
 	for err == unix.EINTR {
 		n, err = unix.Read(t.end, report[:])
 	}
+	begun, _, _ := unix.Recvfrom(h.socket, make([]byte, 1), unix.MSG_DONTWAIT)
 	if n != finishedSize {
-		return t.endOfResident()
+		return t.endOfResident(begun > 0)
 	}
 	var f finished
 	if f.decode(report[:]); f.Errno != 0 {
@@ -85,15 +86,14 @@ func (t *turn) wait() (ended, error) {
 }
 
 // endOfResident waits for a resident that has dropped its command without a report.
-func (t *turn) endOfResident() (ended, error) {
+func (t *turn) endOfResident(begun bool) (ended, error) {
 	h := t.in
-	unread := h.isReset()
 	_ = unix.Shutdown(h.socket, unix.SHUT_RDWR) // in case that it waits for another command
 	e, err := h.await()
 	t.out.moveRest()
 	t.err.moveRest()
 	switch {
-	case unread && !h.spoiled.Load() && !e.leashed:
+	case !begun && !h.spoiled.Load() && !e.leashed:
 		return ended{}, errNotBegun
 	case err != nil:
 		return ended{}, err
@@ -154,6 +154,9 @@ func Reside(run func(args, env []string) (exit int, after After)) int {
 			if i != passedReport {
 				unix.Close(fd)
 			}
+		}
+		if _, err := unix.Write(socket, []byte{1}); err != nil {
+			return ExitFilchFailed
 		}
 		exit, after := run(q.argv[1:], q.env)
 		var used unix.Rusage

@@ -222,8 +222,8 @@ var procFaults = []fault{
 	},
 	{
 		name: "the umask of a command stays where threads have none of their own",
-		file: "exec/proc/inherit_linux.go",
-		old:  "\t\tunix.Umask(before)\n",
+		file: "exec/proc/platform_unix.go",
+		old:  "\t\tsyscall.Umask(before)\n",
 		new:  "\t\t_ = before\n",
 		test: check{folder: "exec/proc", run: "^TestUmasksWithoutThreadsOfTheirOwn$"},
 		says: "umask 022 made",
