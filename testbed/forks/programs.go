@@ -115,20 +115,24 @@ func forkPlace(c *exec.Ctx, b board) (n int) {
 		return 1
 	}
 	open := b.free &^ (b.columns | b.left | b.right)
-	if open == 0 {
+	switch {
+	case open == 0:
 		return 0
+	case open&(open-1) == 0:
+		return forkPlace(c, b.with(open))
 	}
 	return forkColumns(c, b, open)
 }
 
-// forkColumns is recursion over the columns too, and not a loop: that would have to keep its children in an array.
-func forkColumns(c *exec.Ctx, b board, open uint32) int {
-	if open&(open-1) == 0 {
-		return forkPlace(c, b.with(open))
-	}
+// forkColumns tries two columns or more. It is recursion, and not a loop: that would have to keep its children in an array.
+func forkColumns(c *exec.Ctx, b board, open uint32) (n int) {
 	first := place.Spawn(c, b.with(open&-open))
-	others := forkColumns(c, b, open&(open-1))
-	return others + first.Join(c)
+	if open &= open - 1; open&(open-1) == 0 {
+		n = forkPlace(c, b.with(open))
+	} else {
+		n = forkColumns(c, b, open)
+	}
+	return n + first.Join(c)
 }
 
 // A brood is some of the children of a node, with all below them.
