@@ -1,0 +1,245 @@
+package parts
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/filchsched/filch/steal"
+	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/testbed/steady"
+)
+
+func TestMain(m *testing.M) { steady.Tests(m).Run() }
+
+const name = "SET1"
+
+// A cluster is some nodes with a network in memory and disks in a folder.
+type cluster struct {
+	t   *testing.T
+	dir string
+
+	mu     sync.Mutex // guards the rest
+	serves map[string]func(core.PeerID, steal.Stream)
+	is     map[string]bool // "a down", "a full", "a needs", "a replaced"
+}
+
+func inCluster(t *testing.T, test func(*cluster)) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		test(&cluster{t: t, dir: dir, serves: make(map[string]func(core.PeerID, steal.Stream)), is: map[string]bool{"home needs": true}})
+	})
+}
+
+func (c *cluster) set(what string, is bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.is[what] = is
+}
+
+func (c *cluster) get(what string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.is[what]
+}
+
+type wire struct {
+	*cluster
+	self string
+}
+
+type stream struct{ net.Conn }
+
+func (s stream) CloseWrite() error { return nil }
+func (s stream) Reset() error      { return s.Close() }
+
+func (w wire) Handle(_ string, f func(core.PeerID, steal.Stream)) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.serves[w.self] = f
+}
+
+func (w wire) Open(_ context.Context, to core.PeerID, _ string) (steal.Stream, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	f := w.serves[string(to)]
+	if f == nil || w.is[string(to)+" down"] || w.is[w.self+" down"] {
+		return nil, errors.New("no route")
+	}
+	here, there := net.Pipe()
+	go f(core.PeerID(w.self), stream{there})
+	return stream{here}, nil
+}
+
+// start starts a node, which ends with the test or with stop.
+func (c *cluster) start(node string) (s *Store, stop func()) {
+	s = Open(Config{
+		Dir: filepath.Join(c.dir, node), Network: wire{c, node}, Log: slog.New(slog.DiscardHandler), Accepts: true, Name: func(id string) string { return id }, Changed: func() {},
+		Needs:    func(string) bool { return c.get(node + " needs") },
+		Replaced: func(_ context.Context, _, home string, _ time.Time) bool { return c.get(home + " replaced") },
+		Full: func(int64) string {
+			if c.get(node + " full") {
+				return "no room"
+			}
+			return ""
+		},
+	})
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { _ = s.Run(ctx) })
+	stop = func() { cancel(); running.Wait() }
+	c.t.Cleanup(stop)
+	synctest.Wait()
+	return s, stop
+}
+
+func (c *cluster) add(s *Store, texts ...string) (all []Part) {
+	for _, text := range texts {
+		p, err := s.Add(name, func(w io.Writer) error { _, err := io.WriteString(w, text); return err })
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		all = append(all, p)
+	}
+	return all
+}
+
+// TestAwaitWaitsForMoreThanHalf: it returns with one of two members, not before, and the feed names those that hold it up.
+func TestAwaitWaitsForMoreThanHalf(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		home, stop := c.start("home")
+		a, _ := c.start("a")
+		c.set("a full", true)
+		f := home.Feed(name, []string{"a", "b"}, c.add(home, "one", "two"))
+		got := make(chan error, 1)
+		go func() { got <- f.Await() }()
+		time.Sleep(time.Hour)
+		if why := f.Lacks(); len(got) > 0 || why != "a: no room; b: no route" || f.Reach(c.t.Context(), 1) == nil {
+			t.Fatalf("no member has the parts: %d, %q", len(got), why)
+		}
+		c.set("a full", false)
+		if err := <-got; err != nil || a.Size() != 6 || f.Lacks() != "" || f.Reach(c.t.Context(), 2) == nil {
+			t.Errorf("one member has them: %v, %d bytes, %q", err, a.Size(), f.Lacks())
+		}
+		c.set("a down", true)
+		f.Add(c.add(home, "three")...)
+		go func() { got <- f.Await() }()
+		if stop(); <-got == nil {
+			t.Error("the node has ended, and a record may be written that names a part which no member has")
+		}
+	})
+}
+
+// TestGatherTakesWholePartsOfAnyMember: what is damaged, here or there, comes from another member; what no member has is an error.
+func TestGatherTakesWholePartsOfAnyMember(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		home, _ := c.start("home")
+		a, _ := c.start("a")
+		b, _ := c.start("b")
+		var texts []string
+		for i := range batch + 2 {
+			texts = append(texts, fmt.Sprintf("%03d", i))
+		}
+		all := c.add(home, texts...)
+		if err := home.Feed(name, []string{"a", "b"}, all).Reach(c.t.Context(), 2); err != nil {
+			t.Fatal(err)
+		}
+		c.set("home down", true)
+		damage := func(s *Store, i int) {
+			if err := os.WriteFile(s.Path(name, all[i]), []byte("bad"), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		damage(a, 0)
+		damage(b, 1)
+		c.set("taker needs", true)
+		taker, _ := c.start("taker")
+		if err := taker.Gather(c.t.Context(), name, all, []string{"home", "a"}); err == nil || !strings.Contains(err.Error(), "1 of their 258 parts") {
+			t.Errorf("without the member that has it whole: %v", err)
+		}
+		damage(taker, 2)
+		if err := taker.Gather(c.t.Context(), name, all, []string{"b", "a"}); err != nil {
+			t.Fatal(err)
+		}
+		for i, p := range all {
+			if text, err := os.ReadFile(taker.Path(name, p)); string(text) != texts[i] {
+				t.Errorf("part %d: %q, %v", i, text, err)
+			}
+		}
+	})
+}
+
+// TestASetStaysWhileAHomeMayNeedIt: over restarts, and however long its home is silent. A member that was absent deletes it when it is back, and one that has lost it gets it again.
+func TestASetStaysWhileAHomeMayNeedIt(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		home, _ := c.start("home")
+		a, stop := c.start("a")
+		all := c.add(home, "one")
+		f := home.Feed(name, []string{"a"}, all)
+		after := func(what string, want int64) {
+			t.Helper()
+			time.Sleep(time.Hour)
+			if _, err := os.Stat(a.Path(name, all[0])); a.Size() != want || (err == nil) != (want > 0) {
+				t.Fatalf("%s: %d bytes, %v", what, a.Size(), err)
+			}
+		}
+		after("offered", 3)
+		stop()
+		os.RemoveAll(a.Dir)
+		a, stop = c.start("a")
+		after("lost", 3)
+		c.set("home down", true)
+		stop()
+		a, _ = c.start("a")
+		after("its home is silent", 3)
+		c.set("taker needs", true)
+		taker, _ := c.start("taker")
+		g := taker.Feed(name, []string{"a"}, c.add(taker, "one"))
+		time.Sleep(time.Minute)
+		g.Close()
+		c.set("taker needs", false)
+		after("another node has tried in vain to take the job", 3)
+		c.set("home needs", false)
+		f.Close()
+		after("the member was absent when the job ended", 3)
+		c.set("home down", false)
+		if after("it is back", 0); home.Size()+taker.Size() > 0 {
+			t.Error("the homes keep their own")
+		}
+		c.set("home needs", true)
+		f = home.Feed(name, []string{"a"}, c.add(home, "one"))
+		after("offered again", 3)
+		c.set("home down", true)
+		c.set("home replaced", true)
+		after("the job has another home", 0)
+	})
+}
+
+// FuzzQuestion: no question that counts as sound leads out of the store's folder.
+func FuzzQuestion(f *testing.F) {
+	for _, set := range []string{name, "../x", "", "A/B", "A.gone"} {
+		b, _ := msgpack.Marshal(question{Kind: asksOffer, Set: set, Parts: []Part{{Size: 1}}})
+		f.Add(b)
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		var q question
+		if decode(b, &q) != nil || !q.isSound() {
+			return
+		}
+		if s := (&Store{Config: Config{Dir: "dir"}}); filepath.Dir(s.folder(q.Set)) != s.folder("") || strings.Contains(q.Set, ".") {
+			t.Errorf("%q is sound", q.Set)
+		}
+	})
+}

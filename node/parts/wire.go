@@ -1,0 +1,262 @@
+package parts
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/filchsched/filch/exec/pack"
+	"github.com/filchsched/filch/steal"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// Protocol carries one question about a set, in frames of MessagePack:
+//
+//	offer   question with parts; answer with those that the member lacks; their contents; answer
+//	fetch   question with parts; answer with those that the member lacks; the contents of the others
+//	need    question; answer whether the asked node is a home that needs the set
+//	sweep   question; answer. The member asks its homes soon
+const Protocol = "/filch/parts/1"
+
+const (
+	asksOffer = iota + 1
+	asksFetch
+	asksNeed
+	asksSweep
+)
+
+const (
+	batch     = 256      // parts of a question
+	maxFrame  = 64 << 10 // bytes
+	maxServed = 64       // questions at once
+	maxName   = 64       // bytes of a set's name
+
+	patience  = 5 * time.Second // for an answer without contents
+	maxStall  = 2 * time.Minute // in which no byte moves: a slow disk syncs a large part
+	serveTime = 48 * time.Hour  // for one question, however slow the line is
+)
+
+type question struct {
+	Kind  uint8  `msgpack:"k"`
+	Set   string `msgpack:"s"`
+	Parts []Part `msgpack:"p,omitempty"`
+}
+
+type answer struct {
+	Lacks   []Part `msgpack:"l,omitempty"`
+	Count   int    `msgpack:"c,omitempty"` // parts that the member has of the set
+	Needs   bool   `msgpack:"n,omitempty"`
+	Refused string `msgpack:"e,omitempty"`
+}
+
+// A talk is a stream that is reset when no byte has moved for maxStall.
+type talk struct {
+	steal.Stream
+	stalled *time.Timer
+}
+
+// newTalk watches a stream. The caller stops stalled.
+func newTalk(s steal.Stream) *talk { return &talk{s, time.AfterFunc(maxStall, func() { s.Reset() })} }
+
+func (t *talk) Read(b []byte) (int, error) {
+	t.stalled.Reset(maxStall)
+	return t.Stream.Read(b)
+}
+
+func (t *talk) Write(b []byte) (int, error) {
+	t.stalled.Reset(maxStall)
+	return t.Stream.Write(b)
+}
+
+func (t *talk) send(v any) error {
+	b, err := msgpack.Marshal(v)
+	if err != nil {
+		return err
+	}
+	return steal.WriteFrame(t, b)
+}
+
+func (t *talk) receive(v any) error {
+	b, err := steal.ReadFrame(t, maxFrame)
+	if err != nil {
+		return err
+	}
+	return decode(b, v)
+}
+
+// decode reads a frame. It takes no memory for lists that are longer than the frame.
+func decode(b []byte, v any) error {
+	if rest, ok := pack.Skip(b, pack.MaxDepth); !ok || len(rest) > 0 {
+		return errors.New("a frame is malformed")
+	}
+	return msgpack.Unmarshal(b, v)
+}
+
+// answer reads one. A refusal is an error.
+func (t *talk) answer() (a answer, err error) {
+	if err = t.receive(&a); err == nil && a.Refused != "" {
+		err = errors.New(a.Refused)
+	}
+	return a, err
+}
+
+// ask puts a question to a member, and has then go on with the first answer.
+func (s *Store) ask(ctx context.Context, member string, q question, then func(*talk, answer) error) error {
+	err := steal.Ask(ctx, s.Network, core.PeerID(member), Protocol, func(stream steal.Stream) error {
+		t := newTalk(stream)
+		defer t.stalled.Stop()
+		if err := t.send(&q); err != nil {
+			return err
+		}
+		a, err := t.answer()
+		if err != nil {
+			return err
+		}
+		return then(t, a)
+	})
+	if err != nil && strings.Contains(err.Error(), "protocols not supported") {
+		return errors.New("it runs an earlier release, which keeps no files of jobs: upgrade it, or leave it out with --avoid")
+	}
+	return err
+}
+
+// askBriefly is ask for a question without contents.
+func (s *Store) askBriefly(ctx context.Context, member string, q question) (a answer, err error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	err = s.ask(ctx, member, q, func(_ *talk, said answer) error { a = said; return nil })
+	return a, err
+}
+
+// serve answers questions of members until ctx is done.
+func (s *Store) serve(ctx context.Context) {
+	steal.Serve(ctx, s.Network, Protocol, maxServed, serveTime, func(_ context.Context, from core.PeerID, stream steal.Stream) error {
+		t := newTalk(stream)
+		defer t.stalled.Stop()
+		var q question
+		if err := t.receive(&q); err != nil {
+			return err
+		}
+		switch {
+		case !q.isSound():
+			return t.send(answer{Refused: "the question is malformed"})
+		case q.Kind == asksOffer:
+			a, err := s.takeOffer(t, string(from), &q)
+			if err != nil {
+				a.Refused = err.Error()
+			}
+			return t.send(a)
+		case q.Kind == asksFetch:
+			lacked, _ := s.lacks(q.Set, q.Parts)
+			if err := t.send(answer{Lacks: lacked}); err != nil {
+				return err
+			}
+			return s.sendAll(t, q.Set, without(q.Parts, lacked))
+		case q.Kind == asksSweep:
+			s.Sweep()
+		}
+		return t.send(answer{Needs: s.Needs(q.Set)})
+	})
+}
+
+// isSound reports whether a question is within the limits, and its set has a name of capitals and digits, which is safe as that of a folder.
+func (q *question) isSound() bool {
+	odd := func(r rune) bool { return (r < 'A' || r > 'Z') && (r < '0' || r > '9') }
+	return q.Set != "" && len(q.Set) <= maxName && !strings.ContainsFunc(q.Set, odd) && len(q.Parts) <= batch &&
+		!slices.ContainsFunc(q.Parts, func(p Part) bool { return p.Size < 0 || p.Size > 1<<50 })
+}
+
+func without(all, some []Part) []Part {
+	return slices.DeleteFunc(slices.Clone(all), func(p Part) bool { return slices.Contains(some, p) })
+}
+
+// takeOffer keeps what a home offers, and returns the last answer.
+func (s *Store) takeOffer(t *talk, home string, q *question) (a answer, err error) {
+	if !s.Accepts {
+		return a, errors.New("it accepts no commands, and so keeps no files for others")
+	}
+	done, err := s.keepFor(q.Set, home)
+	if err != nil {
+		return a, err
+	}
+	defer done()
+	lacked, bytes := s.lacks(q.Set, q.Parts)
+	if why := s.Full(bytes); bytes > 0 && why != "" {
+		return a, errors.New(why)
+	}
+	if err := t.send(answer{Lacks: lacked}); err != nil {
+		return a, err
+	}
+	err = s.receiveAll(t, q.Set, lacked)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return answer{Count: len(s.set(q.Set).parts)}, err
+}
+
+// sendAll writes the contents of parts, one after the other.
+func (s *Store) sendAll(to io.Writer, set string, all []Part) error {
+	w := bufio.NewWriterSize(to, copyAtOnce)
+	for _, p := range all {
+		if err := s.copyTo(w, set, p); err != nil {
+			return err
+		}
+	}
+	return w.Flush()
+}
+
+// receiveAll keeps what sendAll has written. It goes on behind a part that it cannot keep, and returns the first error.
+func (s *Store) receiveAll(r io.Reader, set string, all []Part) (first error) {
+	if len(all) == 0 {
+		return nil
+	}
+	defer s.Changed()
+	for _, p := range all {
+		rest := &io.LimitedReader{R: r, N: p.Size}
+		_, err := s.write(set, &p, func(w io.Writer) error {
+			_, err := io.CopyBuffer(w, rest, make([]byte, max(1, min(p.Size, copyAtOnce))))
+			return err
+		})
+		if first == nil {
+			first = err
+		}
+		if _, err := io.Copy(io.Discard, rest); err != nil || rest.N > 0 {
+			return errors.Join(err, io.ErrUnexpectedEOF)
+		}
+	}
+	return errors.Join(first, s.sync(set))
+}
+
+// Gather has all these parts be here, undamaged: it fetches what is missing from members. Config.Needs reports the set meanwhile.
+func (s *Store) Gather(ctx context.Context, set string, all []Part, members []string) error {
+	s.dropDamaged(set, all)
+	lacked, bytes := s.lacks(set, all)
+	if why := s.Full(bytes); bytes > 0 && why != "" {
+		return errors.New(why)
+	}
+	var why []string
+	for _, m := range members {
+		for some := range slices.Chunk(lacked, batch) {
+			err := s.ask(ctx, m, question{Kind: asksFetch, Set: set, Parts: some}, func(t *talk, a answer) error {
+				return s.receiveAll(t, set, without(some, a.Lacks))
+			})
+			if err != nil {
+				why = append(why, fmt.Sprintf("; %s: %v", s.Name(m), err))
+			}
+			if err != nil && !errors.Is(err, errDamaged) {
+				break
+			}
+		}
+		lacked, _ = s.lacks(set, lacked)
+	}
+	if len(lacked) > 0 {
+		return fmt.Errorf("%d of their %d parts are at no node that answers%s", len(lacked), len(all), strings.Join(slices.Compact(why), ""))
+	}
+	return nil
+}
