@@ -2,19 +2,130 @@ package node
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 
+	"github.com/filchsched/filch/exec/durable"
+	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 )
 
-// This file gives out what commands have made in snapshots, to the machines that have submitted them.
+// This file keeps what commands have made in snapshots, and gives it out to the machines that have submitted them.
+
+// resultName is the file of a result: its number, its task, 1 if the command has succeeded, and its ID.
+func resultName(number uint64, u *unplaced) string {
+	done := 0
+	if u.done {
+		done = 1
+	}
+	sum := sha256.Sum256(append(u.of.Key[:], u.name...)) // the key stays when the job gets another home, and with it another name
+	return fmt.Sprintf("%016d-%s-%d-%d", number, u.name, done, binary.LittleEndian.Uint64(sum[:]))
+}
+
+func readResultName(name string) (r control.Result, ok bool) {
+	var done int
+	n, _ := fmt.Sscanf(name, "%d-%d-%d-%d", &r.Number, &r.Task, &done, &r.ID)
+	r.Done = done == 1
+	return r, n >= 3 // it may have no ID
+}
+
+// keep has a result wait that was laid over its snapshot. The caller holds placing of the snapshot.
+func (s *snapshots) keep(u *unplaced) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	k := s.by[u.of.Away.Snapshot]
+	if k == nil { // the job was cancelled
+		return os.Remove(u.file)
+	}
+	info, err := os.Stat(u.file)
+	if err != nil {
+		return err
+	}
+	dir, name := filepath.Join(s.dir, u.of.Away.Snapshot, dirKept), resultName(k.next, u)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	if err := os.Rename(u.file, filepath.Join(dir, name)); err != nil {
+		return err
+	}
+	k.next++
+	k.results = append(k.results, name)
+	k.size += 2 * info.Size() // once more in the snapshot
+	return nil
+}
+
+// complete has a result need no files of its folder, which may be others when it is fetched.
+func complete(folder *carry.Folder, file string) error {
+	r, err := os.Open(file)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	needs, err := folder.NeedsFiles(r)
+	if err != nil || !needs {
+		return err
+	}
+	if _, err := r.Seek(0, io.SeekStart); err != nil {
+		return err
+	}
+	from, to := io.Pipe()
+	var writing sync.WaitGroup
+	writing.Go(func() { to.CloseWithError(folder.Complete(r, to)) })
+	err = durable.Replace(file, from)
+	from.Close()
+	writing.Wait()
+	return err
+}
+
+// results returns how many results wait in the snapshot of a job, and whether that is still here.
+func (s *snapshots) results(of *command.Away) (waiting int, here bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if k := s.by[of.Snapshot]; k != nil {
+		return len(k.results), true
+	}
+	return 0, false
+}
+
+// giveUp notes that a job is being cancelled. Its records no longer wait for members to take its files.
+func (s *snapshots) giveUp(j *Job) {
+	c := carriedBy(j)
+	if c == nil || c.Away == nil {
+		return
+	}
+	s.change(c.Away.Snapshot, func(k *kept) {
+		if k.givenUp == nil {
+			k.givenUp = make(map[*Job]bool)
+		}
+		k.givenUp[j] = true
+	})
+	if feed := s.feedOf(c.Away.Snapshot); feed != nil {
+		feed.Close()
+	}
+}
+
+// cancelled deletes what waits in the snapshot of a job, when all jobs that have it were cancelled and nothing of them runs any more.
+func (s *snapshots) cancelled(j *Job) {
+	c := carriedBy(j)
+	if c == nil || c.Away == nil {
+		return
+	}
+	s.change(c.Away.Snapshot, func(k *kept) {
+		if !k.runs() && !slices.ContainsFunc(k.jobs, func(j *Job) bool { return !k.givenUp[j] && j.Counts().Cancelled == 0 }) {
+			k.results = nil
+		}
+	})
+}
 
 // mine returns the snapshot of a job if the sender has submitted that.
 func (a api) mine(name string, to control.Sender) (id string, err error) {
@@ -78,9 +189,7 @@ func (a api) Taken(_ context.Context, name string, by control.Sender, upTo uint6
 		return err
 	}
 	s := a.node.work.snapshots
-	s.mu.Lock()
-	k, over := s.by[id], false
-	if k != nil {
+	s.change(id, func(k *kept) {
 		for len(k.results) > 0 {
 			file := filepath.Join(s.dir, id, dirKept, k.results[0])
 			if r, _ := readResultName(k.results[0]); r.Number > upTo {
@@ -94,12 +203,7 @@ func (a api) Taken(_ context.Context, name string, by control.Sender, upTo uint6
 			}
 			k.results, err = k.results[1:], nil
 		}
-		over = k.isOver()
-	}
-	s.mu.Unlock()
-	if over {
-		s.drop(id)
-	}
+	})
 	s.steer()
 	return err
 }

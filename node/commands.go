@@ -24,14 +24,15 @@ import (
 // last of them: an orphan tells no more than which supervisor it is below. A crew without work takes the next job; of those only
 // maxIdleCrews stay, because each has a supervisor, a process of its own.
 type commands struct {
-	log   *slog.Logger
-	name  string // of this node
-	boxes *carry.Sandboxes
-	has   []task.Supply // of this node
-	users *command.Users
-	guard *command.Confinement // of commands of others; nil: none
-	names func([]core.PeerID) []string
-	peaks *peaks.Peaks // nil without a data directory
+	log    *slog.Logger
+	name   string // of this node
+	boxes  *carry.Sandboxes
+	has    []task.Supply // of this node
+	users  *command.Users
+	guard  *command.Confinement // of commands of others; nil: none
+	names  func([]core.PeerID) []string
+	passOn command.PassOn
+	peaks  *peaks.Peaks // nil without a data directory
 
 	retiring sync.WaitGroup // crews that are not in crews any more and end their supervisors
 
@@ -92,7 +93,7 @@ func (c *commands) enter(r steal.Run) (*crew, error) {
 		}
 		w := &crew{runner: runner, to: command.NewExecutor(runner, c.log)}
 		w.to.Host, w.to.Boxes, w.to.Has, w.to.Users, w.to.Peaks, w.to.Names = c.name, c.boxes, c.has, c.users, c.peaks, c.names
-		w.to.Confined = c.guard
+		w.to.Confined, w.to.PassOn = c.guard, c.passOn
 		i = len(c.crews)
 		c.crews = append(c.crews, w)
 	}

@@ -58,8 +58,10 @@ func (w *work) restore(n *Node, self core.PeerID) (restored []core.Restored, err
 		return nil, err
 	}
 	n.keepAgain(jobs)
-	w.snapshots.resume(jobs)
-	w.files.resume(jobs)
+	logs, later := w.copiedSnapshots()
+	resumed := w.snapshots.resume(jobs, logs)
+	w.files.resume(jobs, later)
+	resumed()
 	w.left.resume()
 	open := 0
 	for _, j := range jobs {

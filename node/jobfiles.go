@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/filchsched/filch/exec/durable"
@@ -37,6 +38,7 @@ type jobFiles struct {
 	mu       sync.Mutex // guards the rest
 	by       map[carry.Key]*carry.Folder
 	unplaced []unplaced               // results of recorded outcomes, in order; only placeAll removes some
+	cramped  map[*Job]string          // why outcomes of a job with a snapshot wait
 	coming   map[string]chan struct{} // files of which the outcome is being recorded, by path; closed when they are in their folder
 }
 
@@ -47,7 +49,7 @@ const placePatience = 2 * time.Second
 const dirResults = "results"
 
 func newJobFiles(n *Node) *jobFiles {
-	f := &jobFiles{log: n.log, by: make(map[carry.Key]*carry.Folder), coming: make(map[string]chan struct{}), more: make(chan struct{}, 1), steer: func() {}}
+	f := &jobFiles{log: n.log, by: make(map[carry.Key]*carry.Folder), cramped: make(map[*Job]string), coming: make(map[string]chan struct{}), more: make(chan struct{}, 1), steer: func() {}}
 	if n.self.dir != "" {
 		f.data, f.dir = n.self.dir, filepath.Join(n.self.dir, dirResults)
 	}
@@ -173,15 +175,46 @@ func carriedBy(j *Job) *command.Carry {
 }
 
 // Stage implements home.Stage.
-func (f *jobFiles) Stage(j *Job, p core.Piece, state task.State, changes steal.Blob) (place func(), err error) {
-	none := func() {}
+func (f *jobFiles) Stage(j *Job, o TaskOutcome, changes steal.Blob) (place func(), err error) {
 	c := carriedBy(j)
 	if c == nil {
-		return none, nil
+		return func() {}, nil
 	}
+	place, err = f.stage(j, c, o, changes)
+	if c.Away == nil {
+		return place, err
+	}
+	full := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+	f.mu.Lock()
+	_, was := f.cramped[j]
+	if delete(f.cramped, j); full && !j.Cancellation().Accepted {
+		f.cramped[j] = fmt.Sprintf("the disk of %s has no room for what task %d has made: make room there", f.snapshots.name, o.Index)
+	}
+	f.mu.Unlock()
+	if was != full {
+		f.steer()
+	}
+	if full {
+		err = home.ErrNoRoom // the machine that could start the job again may be off
+	}
+	return place, err
+}
+
+// stage is Stage for a job that carries c.
+func (f *jobFiles) stage(j *Job, c *command.Carry, o TaskOutcome, changes steal.Blob) (place func(), err error) {
+	none := func() {}
 	folder := f.of(c.Key)
 	if folder == nil {
 		return none, fmt.Errorf("cannot keep what the command has made: %s is not there any more", c.Root)
+	}
+	copied := len(j.Files()) > 0
+	if copied {
+		if err := f.snapshots.copyGrown(j, c.Away.Snapshot, folder); err != nil {
+			return none, fmt.Errorf("cannot keep copies of what the command has read: %w", err)
+		}
+	}
+	if changes == nil {
+		return none, nil
 	}
 	conflicts, comes, err := folder.Conflicts(changes.Reader())
 	if err == nil && f.await(comes) {
@@ -191,7 +224,7 @@ func (f *jobFiles) Stage(j *Job, p core.Piece, state task.State, changes steal.B
 		return none, fmt.Errorf("cannot keep what the command has made: %w", err)
 	}
 	err = (&carry.Taken{Conflict: conflicts}).Err()
-	name := fmt.Sprint(p.Lo)
+	name, state := fmt.Sprint(o.Index), o.State
 	if f.dir == "" || !j.Durable() { // no later start of the node knows the job
 		t, bad := folder.Take(changes.Reader(), state == task.Done, name)
 		f.tell(&t)
@@ -200,9 +233,11 @@ func (f *jobFiles) Stage(j *Job, p core.Piece, state task.State, changes steal.B
 		}
 		return none, err
 	}
-	file := filepath.Join(f.dir, fmt.Sprintf("%d-%d-%d-%d", j.ID.Seq, p.Lo, p.Attempt.N, state))
+	file := filepath.Join(f.dir, fmt.Sprintf("%d-%d-%d-%d", j.ID.Seq, o.Index, o.Attempt, state))
 	bad := os.MkdirAll(f.dir, 0o700)
-	if bad == nil {
+	if bad == nil && copied {
+		bad = f.snapshots.copyResult(j, c.Away.Snapshot, o, changes, file)
+	} else if bad == nil {
 		bad = durable.Replace(file, changes.Reader())
 	}
 	if bad != nil {
@@ -262,58 +297,75 @@ func (f *jobFiles) tell(t *carry.Taken) {
 	}
 }
 
-// resume opens the folders of jobs of earlier starts, and brings home what these have recorded and not placed.
-func (f *jobFiles) resume(jobs []*Job) {
+// A stagedName is the name of a result in the data directory.
+type stagedName struct {
+	file       string
+	job, index uint64 // job is core.JobID.Seq
+	attempt    uint32
+	state      task.State
+}
+
+// staged returns the results in the data directory, by their jobs. Those that were not written whole have the job 0.
+func (f *jobFiles) staged() map[uint64][]stagedName {
+	all := make(map[uint64][]stagedName)
+	files, _ := os.ReadDir(f.dir)
+	for _, d := range files {
+		s := stagedName{file: filepath.Join(f.dir, d.Name())}
+		if _, err := fmt.Sscanf(d.Name(), "%d-%d-%d-%d", &s.job, &s.index, &s.attempt, &s.state); err != nil || strings.Contains(d.Name(), durable.Unfinished) {
+			s.job = 0
+		}
+		all[s.job] = append(all[s.job], s)
+	}
+	return all
+}
+
+// resume opens the folders of jobs of earlier starts, and brings home what these have recorded and not placed. Results of the jobs in later stay: these are read later.
+func (f *jobFiles) resume(jobs []*Job, later []uint64) {
 	if f.dir == "" {
 		return
 	}
-	files, _ := os.ReadDir(f.dir)
-	waiting := make(map[uint64]bool)
-	for _, d := range files {
-		var seq, index uint64
-		if _, err := fmt.Sscanf(d.Name(), "%d-%d-", &seq, &index); err == nil {
-			waiting[seq] = true
-		}
-	}
-	counts := make(map[string]bool) // files with results of recorded outcomes
+	staged := f.staged()
 	for _, j := range jobs {
-		open := j.Ended().IsZero()
-		if !open && !waiting[j.ID.Seq] {
-			continue
-		}
-		c := carriedBy(j)
-		if c == nil {
-			continue
-		}
-		gone := f.open(c, j.Submitted)
-		if gone != nil {
-			f.log.Warn("the folder of a job cannot be opened: this node tries again when there are results for it", "job", j.ID, "err", gone)
-		}
-		for _, d := range files {
-			var seq, index uint64
-			var attempt uint32
-			var state task.State
-			if _, err := fmt.Sscanf(d.Name(), "%d-%d-%d-%d", &seq, &index, &attempt, &state); err != nil || seq != j.ID.Seq {
-				continue
-			}
-			if o, err := j.Outcome(int(index)); err != nil || o.State == 0 || o.Attempt != attempt {
-				continue
-			}
-			counts[d.Name()] = true
-			if u := (unplaced{file: filepath.Join(f.dir, d.Name()), of: c, job: j, done: state == task.Done, name: fmt.Sprint(index)}); gone == nil {
-				f.place(f.of(c.Key), u)
-			} else {
-				f.wait(u, gone)
-			}
-		}
-		if !open {
-			f.close(c)
+		f.resumeJob(j, staged[j.ID.Seq])
+		delete(staged, j.ID.Seq)
+	}
+	for _, seq := range later {
+		delete(staged, seq)
+	}
+	for _, forgotten := range staged {
+		for _, s := range forgotten {
+			os.Remove(s.file)
 		}
 	}
-	for _, d := range files {
-		if !counts[d.Name()] { // its task runs again, or its job is forgotten
-			os.Remove(filepath.Join(f.dir, d.Name()))
+}
+
+// resumeJob is resume for one job.
+func (f *jobFiles) resumeJob(j *Job, staged []stagedName) {
+	open := j.Ended().IsZero()
+	if !open && len(staged) == 0 {
+		return
+	}
+	c := carriedBy(j)
+	if c == nil {
+		return
+	}
+	gone := f.open(c, j.Submitted)
+	if gone != nil {
+		f.log.Warn("the folder of a job cannot be opened: this node tries again when there are results for it", "job", j.ID, "err", gone)
+	}
+	for _, s := range staged {
+		u := unplaced{file: s.file, of: c, job: j, done: s.state == task.Done, name: fmt.Sprint(s.index)}
+		switch o, err := j.Outcome(int(s.index)); {
+		case err != nil || o.State == 0 || o.Attempt != s.attempt: // its task runs again
+			os.Remove(s.file)
+		case gone == nil:
+			f.place(f.of(c.Key), u)
+		default:
+			f.wait(u, gone)
 		}
+	}
+	if !open {
+		f.close(c)
 	}
 }
 

@@ -18,7 +18,6 @@ import (
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/steal"
-	"github.com/filchsched/filch/steal/core"
 )
 
 // TestResultsWaitForTheirFolder: what a command has made is kept until its folder is there again, over any number of starts, and comes there while the node runs.
@@ -185,7 +184,7 @@ func TestResultsAtTheSameMomentConflict(t *testing.T) {
 		t.Fatal(err)
 	}
 	stage := func(index uint64, text string) (func(), error) {
-		return n.work.files.Stage(j, core.Piece{Span: core.Span{Lo: index, Hi: index + 1}}, task.Done, steal.Memory(newFile("out", text)))
+		return n.work.files.Stage(j, TaskOutcome{Index: int(index), State: task.Done}, steal.Memory(newFile("out", text)))
 	}
 	synctest.Test(t, func(t *testing.T) {
 		place, err := stage(0, "mine")
@@ -224,7 +223,7 @@ func TestAResultThatDoesNotFitFailsItsCommand(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	place, err := n.work.files.Stage(j, core.Piece{Span: core.Span{Lo: 0, Hi: 1}}, task.Done, steal.Memory(newFile("file/out", "text")))
+	place, err := n.work.files.Stage(j, TaskOutcome{State: task.Done}, steal.Memory(newFile("file/out", "text")))
 	if place(); err == nil {
 		t.Error("the command is done, and what it has made is lost")
 	}

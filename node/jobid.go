@@ -28,17 +28,23 @@ func (n *Node) parseJob(s string, withTask bool) (id core.JobID, index uint64, e
 	if len(parts) > 2 {
 		return id, 0, fmt.Errorf("%q is no job: %w", clip(s), errNoJobID)
 	}
-	start, number, ok := strings.Cut(parts[len(parts)-1], ".")
-	inc, bad1 := strconv.ParseUint(start, 10, 32)
-	num, bad2 := strconv.ParseUint(number, 10, 32)
-	if !ok || bad1 != nil || bad2 != nil {
+	seq, ok := parseSeq(parts[len(parts)-1])
+	if !ok {
 		return id, 0, fmt.Errorf("%q is no job: %w", clip(s), errNoJobID)
 	}
-	id = core.JobID{Home: core.PeerID(n.self.identity.ID().String()), Seq: inc<<32 | num}
+	id = core.JobID{Home: core.PeerID(n.self.identity.ID().String()), Seq: seq}
 	if len(parts) == 2 {
 		id.Home, err = n.peerCalled(parts[0])
 	}
 	return id, index, err
+}
+
+// parseSeq reads START.NUMBER.
+func parseSeq(s string) (seq uint64, ok bool) {
+	start, number, ok := strings.Cut(s, ".")
+	inc, bad1 := strconv.ParseUint(start, 10, 32)
+	num, bad2 := strconv.ParseUint(number, 10, 32)
+	return inc<<32 | num, ok && bad1 == nil && bad2 == nil
 }
 
 // peerCalled finds a node by its peer ID, the end of one, or its name.

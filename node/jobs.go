@@ -93,10 +93,10 @@ type CommandJob struct {
 
 	array *control.Array // in place of several Commands: one, for each number
 	after []home.Link
-	later bool          // nothing starts before home.Table.Start
-	show  []string      // with Carry: further paths that commands may read and change
-	away  *command.Away // with Carry: where the files are; nil: here
-	by    *string       // the submitter, as command.Submitter returns it; nil: this process's user
+	later bool       // nothing starts before home.Table.Start
+	show  []string   // with Carry: further paths that commands may read and change
+	away  *sentFiles // with Carry: where the files are; nil: here
+	by    *string    // the submitter, as command.Submitter returns it; nil: this process's user
 }
 
 // A CallJob is a job of calls of one registered function, one for each of Args.
@@ -147,7 +147,7 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 		return nil, err
 	}
 	if (len(c.after) > 0 || c.later) && c.Copies > 0 {
-		return nil, errors.New("copies: a job that waits for others, or for which others wait, has none: the node that took it would not have the others")
+		return nil, errLinkedCopies
 	}
 	if err := c.gang(&t); err != nil {
 		return nil, err
@@ -177,12 +177,12 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 		}
 	}
 	if c.Carry {
-		if c.Anywhere || c.Copies > 0 {
-			return nil, errors.New("a job that carries its files needs its directory, and has no copies: other nodes do not have the files")
+		if c.Anywhere || c.Copies > 0 && c.away == nil {
+			return nil, errors.New("a job that carries its files needs its directory, and has copies only if it is left with another node together with them")
 		}
-		header.Dir, header.Carry = command.NoDir, &command.Carry{Root: c.Dir, Choice: carry.Choice{Send: c.Send, Fetch: c.Fetch}, Away: c.away}
+		header.Dir, header.Carry = command.NoDir, &command.Carry{Root: c.Dir, Choice: carry.Choice{Send: c.Send, Fetch: c.Fetch}}
 		if c.away != nil {
-			t.Origin, header.Carry.Env, runs = true, c.Env, nil
+			header.Carry.Away, header.Carry.Env, runs = &c.away.Away, c.Env, nil
 		} else if !slices.Contains(runs, task.WebAssembly) {
 			if err := n.work.files.see(&header, c.Env, c.Commands, c.show); err != nil {
 				return nil, fmt.Errorf("carry: %w", err)
@@ -242,7 +242,7 @@ func (n *Node) launch(ctx context.Context, c *CommandJob, header *command.Header
 	if header.Carry != nil {
 		rand.Read(header.Carry.Key[:]) // never fails
 		header.Carry.Folder = header.Carry.Key
-		t.Carries = true
+		t.Carries, t.Origin = true, header.Carry.Away != nil
 		if err := n.work.files.open(header.Carry, time.Now()); err != nil {
 			return nil, fmt.Errorf("carry: %w", err)
 		}

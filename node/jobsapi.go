@@ -30,7 +30,12 @@ func (a api) Submit(ctx context.Context, s control.Submission) (control.Job, err
 }
 
 // SubmitTogether implements control.Backend.
-func (a api) SubmitTogether(ctx context.Context, all []control.Submission) (views []control.Job, err error) {
+func (a api) SubmitTogether(ctx context.Context, all []control.Submission) ([]control.Job, error) {
+	return a.together(ctx, all, nil)
+}
+
+// together submits all jobs or none. away is where their files are; nil: here.
+func (a api) together(ctx context.Context, all []control.Submission, away *sentFiles) (views []control.Job, err error) {
 	var jobs []*Job
 	for i, s := range all {
 		links := func(to []int, along bool) (links []home.Link) {
@@ -46,7 +51,7 @@ func (a api) SubmitTogether(ctx context.Context, all []control.Submission) (view
 		after := append(links(s.After, false), links(s.Along, true)...)
 		var j *Job
 		if err == nil {
-			j, err = a.submit(ctx, s, after, true, nil)
+			j, err = a.submit(ctx, s, after, true, away)
 		}
 		if err != nil {
 			for _, j := range jobs {
@@ -66,7 +71,7 @@ func (a api) SubmitTogether(ctx context.Context, all []control.Submission) (view
 }
 
 // submit submits a job, after others of this node. With later, nothing of it starts before home.Table.Start. away is where its files are; nil: here.
-func (a api) submit(ctx context.Context, s control.Submission, after []home.Link, later bool, away *command.Away) (*Job, error) {
+func (a api) submit(ctx context.Context, s control.Submission, after []home.Link, later bool, away *sentFiles) (*Job, error) {
 	if err := a.up(); err != nil {
 		return nil, err
 	}
@@ -246,6 +251,7 @@ func (a api) Cancel(ctx context.Context, name string) (control.Cancelled, error)
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), acceptPatience)
 		defer cancel()
 	}
+	a.node.work.snapshots.giveUp(j)
 	c, err := j.Cancel(ctx)
 	if err != nil {
 		return control.Cancelled{}, wrong(err)
@@ -370,7 +376,8 @@ func (n *Node) viewJob(j *Job) control.Job {
 	if h := headerOf(j); h != nil {
 		v.User, v.Tenant = command.NameOf(h.By), j.Terms().As
 		if h.Carry != nil && h.Carry.Away != nil {
-			v.Sender, v.Results = h.Carry.Away.Name, n.work.snapshots.results(h.Carry.Away)
+			v.Sender = h.Carry.Away.Name
+			v.Results, v.FilesKept = n.work.snapshots.results(h.Carry.Away)
 		}
 	}
 	if at := j.Ended(); !at.IsZero() {

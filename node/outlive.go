@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/copies"
 	"github.com/filchsched/filch/node/copies/quorum"
@@ -39,6 +41,9 @@ func (w *work) openCopies(n *Node, self core.PeerID) (err error) {
 		Self: string(self), Dir: filepath.Join(n.self.dir, dirCopies), Network: peerStreams{n.network.wire}, Clock: proc.Clock, Log: n.log,
 		Accepts: slices.Contains(n.config.Accept, KindExec), Name: n.nameOf, Until: w.commands.Leash,
 	})
+	if err == nil {
+		w.snapshots.openParts(n, w.copies)
+	}
 	return err
 }
 
@@ -50,42 +55,48 @@ func (w *work) followCopies(n *Node) {
 }
 
 // submitCopied submits a job, with copies if it is to have some.
-func (n *Node) submitCopied(ctx context.Context, c *CommandJob, s home.Submission) (*Job, error) {
+func (n *Node) submitCopied(ctx context.Context, c *CommandJob, s home.Submission) (j *Job, err error) {
 	if c.Copies == 0 {
 		return n.work.table.Submit(ctx, s)
 	}
-	switch {
-	case c.Copies < 0 || c.Copies > maxCopies:
-		return nil, fmt.Errorf("copies: %d is not between 0 and %d", c.Copies, maxCopies)
-	case c.Keep:
+	if c.Keep {
 		return nil, errors.New("copies: commands that a node keeps when it is cut off would run beside those of the node that takes the job")
 	}
-	group, err := n.keepers(&s.Terms, c.Copies)
-	if err != nil {
-		return nil, err
-	}
-	head := copies.Head{Members: group, Title: c.Title, Runs: s.Terms.Name, Tasks: s.Len(), Submitted: time.Now()}
+	head := copies.Head{Title: c.Title, Runs: s.Terms.Name, Tasks: s.Len(), Submitted: time.Now()}
 	if !c.Anywhere {
 		head.Dir = c.Dir
+	}
+	if c.away != nil {
+		head.Members, head.Files, s.Files = c.away.keepers, c.away.Snapshot, c.away.parts
+		head.Dir = command.NoDir // so a node of an earlier release does not take the job
+	} else if head.Members, err = n.keepers(&s.Terms, c.Copies, ""); err != nil {
+		return nil, err
 	}
 	journal, log := n.apart(head)
 	s.Apart = journal
 	s.Terms.Idempotent = false // else other nodes would run its commands to their end although another home has taken the job
-	j, err := n.work.table.Submit(ctx, s)
-	if err != nil {
+	if j, err = n.work.table.Submit(ctx, s); err != nil {
 		return nil, err
 	}
 	(*log).Keep()
+	n.work.snapshots.logged(head.Files, j.ID.String())
 	n.work.followCopied(n, *log, j)
 	return j, nil
 }
 
-// keepers chooses the members that keep the copies of a job.
-func (n *Node) keepers(t *core.Terms, k int) ([]string, error) {
-	if n.work.copies == nil {
+// keepers chooses the members that keep the copies of a job. sender is the node that has sent the job's files, and is to be switched off; "": none.
+func (n *Node) keepers(t *core.Terms, k int, sender string) ([]string, error) {
+	switch {
+	case k < 0 || k > maxCopies:
+		return nil, fmt.Errorf("copies: %d is not between 0 and %d", k, maxCopies)
+	case n.work.copies == nil:
 		return nil, errors.New("copies: the node needs a data directory, and other nodes")
 	}
-	return fit.Keepers(t, n.Members(), k)
+	group, err := fit.Keepers(t, slices.DeleteFunc(slices.Clone(n.Members()), func(m Member) bool { return m.ID == sender }), k)
+	if err != nil && sender != "" {
+		err = fmt.Errorf("%w, beside %s and the machine that has the files", err, n.config.Name)
+	}
+	return group, err
 }
 
 // apart returns the journal of a new job with copies, and where its log will be.
@@ -106,6 +117,9 @@ func (n *Node) journalOf(log **copies.Log, open func(record func([]byte), lost f
 		Home: core.PeerID(n.self.identity.ID().String()), Describe: describeCommands,
 		Open: func(record func([]byte), lost func(error)) (home.Log, error) {
 			err := open(record, lost)
+			if *log != nil && (*log).Head().Files != "" {
+				return partsFirst{*log, n.work.snapshots}, err
+			}
 			return *log, err
 		},
 		Leash: func() uint64 { return (*log).Key() },
@@ -165,13 +179,17 @@ func (w *work) followCopied(n *Node, l *copies.Log, j *Job) (there chan struct{}
 func (w *work) readCopied(n *Node, l *copies.Log) *Job {
 	j, err := w.table.RestoreApart(n.journalOf(&l, l.Read))
 	if err == nil {
-		where := j.Terms().Where
+		terms := j.Terms()
 		if j.Ended().IsZero() {
-			if proof := proveAgain(n, j, &where); proof != nil {
+			if proof := proveAgain(n, j, &terms.Where); proof != nil {
 				w.watch(func() { <-j.Done(); proof.Remove() })
 			}
 		}
-		err = w.table.Enlist(j, where)
+		if c := carriedBy(j); c != nil && c.Away != nil {
+			terms.Carries, terms.Origin = true, true
+			w.resumeCopied(j, c, l.Head().Members)
+		}
+		err = w.table.Enlist(j, terms)
 	}
 	switch {
 	case err == nil:
@@ -215,8 +233,11 @@ func (a api) take(ctx context.Context, name string, force bool) (t control.Taken
 	}
 	t.Was = head.Job
 	for range maxMoves {
-		if _, err := os.Stat(head.Dir); head.Dir != "" && err != nil {
+		if _, err := os.Stat(head.Dir); head.Dir != "" && head.Files == "" && err != nil {
 			return t, refusedTake(fmt.Sprintf("the directory of job %s is not on this machine: %v", head.Job, err), "take it on a machine that has it")
+		}
+		if head.Files != "" && copies.HomeOf(head.Job) == n.ID() && n.work.snapshots.isUsed(head.Files) && n.work.copies.Waits(head.Job) {
+			return t, refusedTake("job "+head.Job+" has its home and its files here", "take it at another node")
 		}
 		from, err := n.work.copies.Take(ctx, head, force && t.Job == "")
 		if errors.As(err, new(*copies.MissingError)) && force {
@@ -309,8 +330,23 @@ func (n *Node) succeed(ctx context.Context, t *control.Taken, from *copies.Takin
 	if err != nil {
 		return refusedTake(fmt.Sprintf("job %s cannot be read: %v", of.Job, err), "try again")
 	}
-	terms, head := was.Terms(), of
-	head.Members, head.Of, head.OfMembers = n.successors(&terms, of), of.Job, of.Members
+	terms, head, sender := was.Terms(), of, ""
+	c := carriedBy(was)
+	if c != nil && c.Away != nil {
+		sender = c.Away.Node
+	}
+	head.Members, head.Of, head.OfMembers = n.successors(&terms, of, sender), of.Job, of.Members
+	if sender != "" {
+		others := slices.DeleteFunc(append(slices.Clone(of.Members), copies.HomeOf(of.Job)), func(m string) bool { return m == n.ID() || slices.Contains(from.Silent, m) })
+		done, err := n.inherit(context.WithoutCancel(ctx), was, c, others, head.Members)
+		if err != nil {
+			return refusedTake(fmt.Sprintf("the files of job %s: %v", of.Job, err), "take it again when that is mended, or at another node")
+		}
+		defer done()
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), takeWithin) // the files have taken as long as they had to
+		defer cancel()
+	}
 	journal, log := n.apart(head)
 	j, err := n.work.table.Succeed(ctx, source, journal)
 	if err != nil {
@@ -318,6 +354,7 @@ func (n *Node) succeed(ctx context.Context, t *control.Taken, from *copies.Takin
 	}
 	l := *log
 	l.Keep()
+	n.work.snapshots.logged(head.Files, j.ID.String())
 	there := n.work.followCopied(n, l, nil)
 	if t.Job, err = from.Propose(ctx, l); err != nil {
 		l.Conclude()
@@ -337,9 +374,9 @@ func (n *Node) succeed(ctx context.Context, t *control.Taken, from *copies.Takin
 
 // successors chooses the members that keep copies of a job that this node takes: as many as before. If fewer are there, former ones that do not answer
 // make up for them, as long as more than half of the group are there.
-func (n *Node) successors(t *core.Terms, of copies.Head) (group []string) {
+func (n *Node) successors(t *core.Terms, of copies.Head, sender string) (group []string) {
 	for k := len(of.Members); k > 0 && group == nil; k-- {
-		group, _ = n.keepers(t, k)
+		group, _ = n.keepers(t, k, sender)
 	}
 	most := min(len(of.Members), 2*len(group))
 	for _, m := range append(slices.Clone(of.Members), copies.HomeOf(of.Job)) {
@@ -359,7 +396,7 @@ func (a api) Follow(name string) string {
 	if err != nil {
 		return ""
 	}
-	return a.node.work.copies.Next(id.String())
+	return cmp.Or(a.node.work.left.next(id.String()), a.node.work.copies.Next(id.String()))
 }
 
 // elsewhere returns the jobs with copies that had their home here and go on elsewhere, and those that wait for other nodes since this one has started.

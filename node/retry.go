@@ -96,6 +96,9 @@ func (n *Node) retry(ctx context.Context, of *Job, some []int) (*Job, error) {
 		return nil, err
 	}
 	c := CommandJob{Common: Common{Title: of.Title}, Commands: commands, Dir: header.Dir, Anywhere: header.Anywhere, Keep: s.Terms.Keep, Copies: n.copiesOf(of)}
+	if header.Carry != nil && c.Copies > 0 {
+		return nil, fmt.Errorf("job %v has copies of its files, which belong to it alone: submit these inputs again at %s", of.ID, header.Carry.Away.Name)
+	}
 	s.Terms.Where.Dir = nil // its proof is made anew
 	return n.launch(ctx, &c, &header, s)
 }
@@ -114,8 +117,8 @@ func (n *Node) copiesOf(j *Job) int {
 	if n.work.copies == nil {
 		return 0
 	}
-	for _, l := range n.work.copies.Own() {
-		if h := l.Head(); h.Job == j.ID.String() {
+	for _, h := range n.work.copies.HeadsOf(n.ID()) {
+		if h.Job == j.ID.String() {
 			return len(h.Members)
 		}
 	}

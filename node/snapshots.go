@@ -1,12 +1,14 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -16,10 +18,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/filchsched/filch/exec/durable"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/parts"
 	"github.com/filchsched/filch/node/store"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -32,7 +34,8 @@ type snapshots struct {
 	name  string // of this node
 	boxes *carry.Sandboxes
 	log   *slog.Logger
-	steer func() // is called when full may say something else
+	steer func()       // is called when full may say something else
+	parts *parts.Store // of jobs with copies, of this node and others; nil: it has no such jobs
 
 	mu sync.Mutex // guards the rest
 	by map[string]*kept
@@ -44,11 +47,14 @@ type kept struct {
 
 	jobs    []*Job // that have it; each is remembered for as long
 	folder  *carry.Folder
-	users   int      // of folder
-	pending int      // results that could not be laid over it yet
-	size    int64    // bytes, with the results
-	results []string // names in the order of their numbers: see resultName
-	next    uint64   // number of the next one
+	users   int           // of folder
+	pending int           // results that could not be laid over it yet
+	size    int64         // bytes, with the results
+	results []string      // names in the order of their numbers: see resultName
+	next    uint64        // number of the next one
+	givenUp map[*Job]bool // jobs that were cancelled
+
+	withCopies
 }
 
 const (
@@ -67,37 +73,20 @@ func newSnapshots(n *Node, boxes *carry.Sandboxes, steer func()) *snapshots {
 	return s
 }
 
-// resultName is the file of a result: its number, its task, and 1 if the command has succeeded.
-func resultName(number uint64, task string, done bool) string {
-	is := 0
-	if done {
-		is = 1
-	}
-	return fmt.Sprintf("%016d-%s-%d", number, task, is)
-}
-
-func readResultName(name string) (r control.Result, ok bool) {
-	var done int
-	_, err := fmt.Sscanf(name, "%d-%d-%d", &r.Number, &r.Task, &done)
-	r.Done = done == 1
-	return r, err == nil
-}
-
-// room returns how much all may take, and how much they do, bytes.
-func (s *snapshots) room() (most, taken int64, err error) {
+// room returns how much all may take by the settings, how much of that the disk has room for, and how much they do take, bytes.
+func (s *snapshots) room() (limit, most, taken int64, err error) {
 	total, free, err := store.DiskOf(filepath.Dir(s.dir))
 	if err != nil {
-		return 0, 0, err
+		return 0, 0, 0, err
 	}
+	taken = s.parts.Size()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, k := range s.by {
 		taken += k.size
 	}
-	if most = s.most; most == 0 {
-		most = total / snapshotShare
-	}
-	return min(most, taken+max(0, free-total/spareShare)), taken, nil
+	limit = cmp.Or(s.most, total/snapshotShare)
+	return limit, min(limit, taken+max(0, free-total/spareShare)), taken, nil
 }
 
 // isUnused reports whether there are none.
@@ -109,12 +98,15 @@ func (s *snapshots) isUnused() bool {
 
 // full returns why no more comes here; "": there is room for so many bytes.
 func (s *snapshots) full(need int64) string {
-	most, taken, err := s.room()
+	limit, most, taken, err := s.room()
 	switch {
 	case err != nil:
 		return err.Error()
-	case taken+need > most || taken == most:
-		return fmt.Sprintf("%s keeps at most %d MB of files and results for other machines (filch up --snapshots), and this makes %d: filch fetch makes room, on the machines that have submitted jobs", s.name, most/1e6, (taken+need)/1e6)
+	case taken+need < most:
+	case most < limit:
+		return fmt.Sprintf("the disk of %s is nearly full: make room there, or have filch fetch make room, on the machines that have submitted jobs", s.name)
+	default:
+		return fmt.Sprintf("%s keeps at most %d MB of files and results for other machines (filch up --snapshots), and this makes %d: raise that, or cancel a job; filch fetch makes room by the results that wait", s.name, most/1e6, (taken+need)/1e6)
 	}
 	return ""
 }
@@ -124,22 +116,24 @@ func (a api) Room() int64 {
 	if a.up() != nil || a.node.self.dir == "" || !slices.Contains(a.node.config.Accept, KindExec) {
 		return 0
 	}
-	most, taken, err := a.node.work.snapshots.room()
+	_, most, taken, err := a.node.work.snapshots.room()
 	if err != nil {
 		return 0
 	}
 	return max(0, most-taken)
 }
 
-// take makes a snapshot of the machine that sends a job, and returns its name.
-func (s *snapshots) take(ctx context.Context, sub *control.Submission, key carry.Key, tell func(control.Sent)) (id string, err error) {
+// take makes a snapshot of the machine that sends jobs, and returns its name. With copied there has to be room for it twice. The caller calls stock (see
+// carry.Sandboxes.Snapshot), and then shut.
+func (s *snapshots) take(ctx context.Context, jobs []control.Submission, from carry.Place, copied bool, tell func(carry.Copying)) (id string, stock func(), err error) {
 	id = rand.Text()
-	dir := filepath.Join(s.dir, id)
 	var programs []string
-	for _, c := range sub.Commands[:min(len(sub.Commands), maxPrograms)] {
-		for _, p := range carry.Programs(c.Argv, c.Line) {
-			if !slices.Contains(programs, p) {
-				programs = append(programs, p)
+	for _, j := range jobs {
+		for _, c := range j.Commands[:min(len(j.Commands), maxPrograms)] {
+			for _, p := range carry.Programs(c.Argv, c.Line) {
+				if !slices.Contains(programs, p) {
+					programs = append(programs, p)
+				}
 			}
 		}
 	}
@@ -147,21 +141,28 @@ func (s *snapshots) take(ctx context.Context, sub *control.Submission, key carry
 	s.mu.Lock()
 	s.by[id] = k
 	s.mu.Unlock()
-	err = s.boxes.Snapshot(ctx, carry.Place{Home: sub.From, Key: key}, programs, dir, func(c carry.Copying) error {
+	stock, err = s.boxes.Snapshot(ctx, from, programs, filepath.Join(s.dir, id), func(c carry.Copying) error {
 		s.mu.Lock()
-		known := k.size
-		k.size = c.Size
-		s.mu.Unlock()
-		if why := s.full(0); known == 0 && why != "" {
-			return &control.Error{Status: http.StatusInsufficientStorage, Message: why, Reason: control.ReasonBusy}
+		known, more := k.size > 0, int64(0)
+		if k.size = c.Size; copied {
+			more = c.Size
 		}
-		tell(control.Sent{Size: c.Size, Done: c.Done})
+		s.mu.Unlock()
+		if why := s.full(more); !known && why != "" {
+			return noRoom(why)
+		}
+		tell(c)
 		return nil
 	})
 	if err != nil {
 		s.drop(id)
+		return id, nil, err
 	}
-	return id, err
+	return id, stock, nil
+}
+
+func noRoom(why string) error {
+	return &control.Error{Status: http.StatusInsufficientStorage, Message: why, Reason: control.ReasonBusy}
 }
 
 // maxPrograms is in how many commands of a job programs are looked for: most start the same.
@@ -172,9 +173,15 @@ func (s *snapshots) drop(id string) {
 	s.mu.Lock()
 	k := s.by[id]
 	delete(s.by, id)
+	if k != nil && k.folder != nil { // its job goes on elsewhere, or was not accepted
+		k.folder.Close()
+	}
 	s.mu.Unlock()
 	if k == nil {
 		return
+	}
+	if s.parts.Sweep(); k.feed != nil {
+		k.feed.Close()
 	}
 	dir := filepath.Join(s.dir, id)
 	gone := dir + ".gone" // at once, also if this process is killed meanwhile
@@ -190,13 +197,15 @@ func (s *snapshots) drop(id string) {
 	s.steer()
 }
 
+var errDropped = errors.New("are not here any more: submit the job again")
+
 // open returns the folder of a job in its snapshot. The caller closes it with shut.
 func (s *snapshots) open(c *command.Carry, at time.Time) (*carry.Folder, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	k := s.by[c.Away.Snapshot]
 	if k == nil {
-		return nil, fmt.Errorf("the files of %s are not here any more: submit the job again", c.Root)
+		return nil, fmt.Errorf("the files of %s %w", c.Root, errDropped)
 	}
 	if k.folder == nil {
 		from := carry.Place{Home: c.Away.Node, Key: c.Away.Key}
@@ -210,18 +219,14 @@ func (s *snapshots) open(c *command.Carry, at time.Time) (*carry.Folder, error) 
 	return k.folder, nil
 }
 
-// shut ends the use of a folder. With the last one a snapshot goes for which nobody waits.
-func (s *snapshots) shut(id string) {
+// change calls f with a snapshot and the lock, if the snapshot is there. Then it drops the snapshot if no job or machine needs it.
+func (s *snapshots) change(id string, f func(*kept)) {
 	s.mu.Lock()
 	k := s.by[id]
-	over := false
 	if k != nil {
-		if k.users--; k.users == 0 && k.folder != nil {
-			k.folder.Close()
-			k.folder = nil
-		}
-		over = k.isOver()
+		f(k)
 	}
+	over := k != nil && k.isOver()
 	s.mu.Unlock()
 	if over {
 		s.drop(id)
@@ -230,24 +235,29 @@ func (s *snapshots) shut(id string) {
 
 // isOver reports whether a snapshot can go. The lock of snapshots is held.
 func (k *kept) isOver() bool {
-	return k.users == 0 && k.pending == 0 && len(k.results) == 0 && !slices.ContainsFunc(k.jobs, func(j *Job) bool { return j.Ended().IsZero() })
+	unread := k.log != "" && len(k.jobs) == 0
+	return !unread && k.users == 0 && k.pending == 0 && len(k.results) == 0 && !k.runs()
+}
+
+// runs reports whether a job that has a snapshot has not ended. The lock of snapshots is held.
+func (k *kept) runs() bool {
+	return slices.ContainsFunc(k.jobs, func(j *Job) bool { return j.Ended().IsZero() })
+}
+
+// shut ends the use of a folder.
+func (s *snapshots) shut(id string) {
+	s.change(id, func(k *kept) {
+		if k.users--; k.users == 0 && k.folder != nil {
+			k.folder.Close()
+			k.folder = nil
+		}
+	})
 }
 
 // pend counts results that are not in their snapshot yet.
 func (s *snapshots) pend(c *command.Carry, n int) {
-	if c.Away == nil {
-		return
-	}
-	s.mu.Lock()
-	k := s.by[c.Away.Snapshot]
-	over := false
-	if k != nil {
-		k.pending += n
-		over = k.isOver()
-	}
-	s.mu.Unlock()
-	if over {
-		s.drop(c.Away.Snapshot)
+	if c.Away != nil {
+		s.change(c.Away.Snapshot, func(k *kept) { k.pending += n })
 	}
 }
 
@@ -261,54 +271,6 @@ func (s *snapshots) belongs(id string, j *Job) {
 	}
 }
 
-// keep has a result wait that was laid over its snapshot. The caller holds placing of the snapshot.
-func (s *snapshots) keep(u *unplaced) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	k := s.by[u.of.Away.Snapshot]
-	if k == nil { // the job was cancelled
-		return os.Remove(u.file)
-	}
-	info, err := os.Stat(u.file)
-	if err != nil {
-		return err
-	}
-	dir, name := filepath.Join(s.dir, u.of.Away.Snapshot, dirKept), resultName(k.next, u.name, u.done)
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
-	}
-	if err := os.Rename(u.file, filepath.Join(dir, name)); err != nil {
-		return err
-	}
-	k.next++
-	k.results = append(k.results, name)
-	k.size += 2 * info.Size() // once more in the snapshot
-	return nil
-}
-
-// complete has a result need no files of its folder, which may be others when it is fetched.
-func complete(folder *carry.Folder, file string) error {
-	r, err := os.Open(file)
-	if err != nil {
-		return err
-	}
-	defer r.Close()
-	needs, err := folder.NeedsFiles(r)
-	if err != nil || !needs {
-		return err
-	}
-	if _, err := r.Seek(0, io.SeekStart); err != nil {
-		return err
-	}
-	from, to := io.Pipe()
-	var writing sync.WaitGroup
-	writing.Go(func() { to.CloseWithError(folder.Complete(r, to)) })
-	err = durable.Replace(file, from)
-	from.Close()
-	writing.Wait()
-	return err
-}
-
 // placing returns what is locked while a result is laid over a snapshot.
 func (s *snapshots) placing(id string) sync.Locker {
 	s.mu.Lock()
@@ -319,11 +281,9 @@ func (s *snapshots) placing(id string) sync.Locker {
 	return new(sync.Mutex)
 }
 
-// resume takes up what earlier processes have left. Of a snapshot without a job only results stay.
-func (s *snapshots) resume(jobs []*Job) {
-	if s.dir == "" {
-		return
-	}
+// resume takes up what earlier processes have left. logs are those of jobs with copies, by their snapshots. Of a snapshot without a job only results stay. None goes before
+// done is called: results of its job may be on their way into it.
+func (s *snapshots) resume(jobs []*Job, logs map[string]string) (done func()) {
 	of := make(map[string][]*Job)
 	for _, j := range jobs {
 		if c := carriedBy(j); c != nil && c.Away != nil {
@@ -333,18 +293,19 @@ func (s *snapshots) resume(jobs []*Job) {
 	found, _ := os.ReadDir(s.dir)
 	for _, d := range found {
 		dir := filepath.Join(s.dir, d.Name())
-		k := &kept{jobs: of[d.Name()]}
+		k := &kept{jobs: of[d.Name()], withCopies: withCopies{log: logs[d.Name()]}, users: 1}
 		waiting, _ := os.ReadDir(filepath.Join(dir, dirKept))
 		for _, r := range waiting {
 			if is, ok := readResultName(r.Name()); ok {
 				k.results, k.next = append(k.results, r.Name()), is.Number+1
 			}
 		}
-		if strings.HasSuffix(d.Name(), ".gone") || len(k.results) == 0 && len(k.jobs) == 0 {
+		lost := len(k.jobs) == 0 && k.log == ""
+		if strings.HasSuffix(d.Name(), ".gone") || lost && (len(k.results) == 0 || isInherited(dir)) {
 			_ = os.RemoveAll(dir)
 			continue
 		}
-		if len(k.jobs) == 0 {
+		if lost {
 			s.log.Warn("results wait here for a machine, and the records of their job are lost", "dir", dir)
 		}
 		k.size = sizeOf(dir)
@@ -353,9 +314,10 @@ func (s *snapshots) resume(jobs []*Job) {
 			j.Hold(1)
 		}
 	}
-	for id, k := range s.by {
-		if k.isOver() {
-			s.drop(id)
+	all := slices.Collect(maps.Keys(s.by))
+	return func() {
+		for _, id := range all {
+			s.shut(id)
 		}
 	}
 }
@@ -373,35 +335,8 @@ func sizeOf(dir string) (size int64) {
 	return size
 }
 
-// results returns how many results wait in the snapshot of a job.
-func (s *snapshots) results(of *command.Away) int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if k := s.by[of.Snapshot]; k != nil {
-		return len(k.results)
-	}
-	return 0
-}
-
-// cancelled deletes what waits of a job that was cancelled, when nothing of it runs any more.
-func (s *snapshots) cancelled(j *Job) {
-	c := carriedBy(j)
-	if c == nil || c.Away == nil || j.Ended().IsZero() {
-		return
-	}
-	s.mu.Lock()
-	k := s.by[c.Away.Snapshot]
-	over := false
-	if k != nil && !slices.ContainsFunc(k.jobs, func(j *Job) bool { return j.Ended().IsZero() }) {
-		k.results, over = nil, k.users == 0
-	}
-	s.mu.Unlock()
-	if over {
-		s.drop(c.Away.Snapshot)
-	}
-}
-
-// supply has tasks start again that need what is not in their snapshot, while the machine is there that has it, until ctx is done.
+// supply has tasks start again that need what is not in their snapshot, while the machine is there that has it, until ctx is done. It also drops the snapshots of
+// jobs that have another home.
 func (s *snapshots) supply(ctx context.Context, n *Node) error {
 	for {
 		select {
@@ -412,6 +347,7 @@ func (s *snapshots) supply(ctx context.Context, n *Node) error {
 		if s.isUnused() {
 			continue
 		}
+		s.dropMoved(n.work.copies)
 		there := make(map[string]bool)
 		for _, m := range n.Members() {
 			there[m.ID] = m.State == control.StateAlive

@@ -1,9 +1,11 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"slices"
@@ -69,7 +71,7 @@ func (f *jobFiles) tryPlace(folder *carry.Folder, u unplaced) error {
 	t, err := folder.Take(r, u.done, u.name)
 	switch f.tell(&t); {
 	case err != nil:
-	case u.of.Away != nil: // it waits for the machine that has the folder
+	case u.of.Away != nil && !carry.IsObserved(io.NewSectionReader(r, 0, 1)): // it waits for the machine that has the folder
 		err = f.snapshots.keep(&u)
 		f.steer() // there may be no room for more
 	default:
@@ -115,6 +117,8 @@ func (f *jobFiles) placeAll() int {
 		if err == nil {
 			err = f.tryPlace(folder, u)
 			f.shut(u.of, folder)
+		} else if errors.Is(err, errDropped) { // its job has another home
+			_ = os.Remove(u.file)
 		}
 		if _, gone := os.Lstat(u.file); err != nil && !errors.Is(gone, fs.ErrNotExist) {
 			u.why = err
@@ -146,7 +150,7 @@ func (f *jobFiles) Waits(j *Job) string {
 		return ""
 	}
 	if c.Away != nil {
-		if why := f.snapshots.full(0); why != "" {
+		if why := cmp.Or(f.snapshots.full(0), f.cramped[j], f.snapshots.uncopied(c.Away.Snapshot)); why != "" {
 			return why
 		}
 	}

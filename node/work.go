@@ -97,6 +97,7 @@ func (n *Node) newWork() (*work, error) {
 	w.snapshots = newSnapshots(n, w.commands.boxes, func() { w.files.steer() })
 	w.files.snapshots = w.snapshots
 	w.left = newLeftJobs(n, w.files)
+	w.commands.passOn = n.passToOrigin
 	if n.self.dir != "" {
 		w.commands.peaks = peaks.At(filepath.Join(n.self.dir, peaks.FileName))
 	}
@@ -179,6 +180,8 @@ func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 	begin("files of jobs from other machines", func(ctx context.Context) error { return w.snapshots.supply(ctx, n) })
 	if w.copies != nil {
 		begin("copies of jobs", w.copies.Run)
+		begin("copies of files", w.snapshots.parts.Run)
+		begin("commands that need this machine", w.left.serve)
 		w.followCopies(n)
 	}
 	begin("cores", func(ctx context.Context) error { return n.followCores(ctx, topology.WorkersNow) })

@@ -2,10 +2,12 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -25,7 +27,7 @@ func newFetchCmd() *cobra.Command {
 		Use:   "fetch [job…]",
 		Short: "Bring back what jobs have made that were left with other nodes",
 		Long: `Bring back what the commands of jobs have made that were submitted here with --carry and --home. This machine's node does so by
-itself while the job's node is there; fetch does it now, and says what has come. Without a job it is done for all of them.
+itself while the job's node is there; fetch does it now, and says what has come so far. Without a job it is done for all of them.
 
 A file that was changed here meanwhile stays, and the job's version gets another name.`,
 		Example: `  filch fetch
@@ -47,19 +49,24 @@ A file that was changed here meanwhile stays, and the job's version gets another
 				}
 			}
 			all := []control.Fetched{}
+			var failed error
 			for _, job := range args {
 				f, err := client.Fetch(ctx, job)
 				if err != nil {
-					return fmt.Errorf("fetch: %w", err)
+					failed = errors.Join(failed, fmt.Errorf("fetch: %w", err))
+					continue
+				}
+				if f.Lost {
+					failed = errors.Join(failed, fmt.Errorf("fetch: %s does not know job %s any more, and results may be missing: submit it again", plain(f.Home), job))
 				}
 				if all = append(all, f); output != outputJSON {
 					showFetched(c.OutOrStdout(), c.ErrOrStderr(), &f)
 				}
 			}
 			if output == outputJSON {
-				return writeJSON(c.OutOrStdout(), all)
+				failed = errors.Join(writeJSON(c.OutOrStdout(), all), failed)
 			}
-			return nil
+			return failed
 		},
 	}
 	local.register(c)
@@ -76,6 +83,9 @@ func showFetched(out, notices io.Writer, f *control.Fetched) {
 	for _, path := range f.Refused {
 		fmt.Fprintf(notices, "filch: fetch: %s stays as it is: no command on another machine may change it\n", plain(path))
 	}
+	if f.RanHere > 0 {
+		fmt.Fprintf(notices, "filch: fetch: %d commands needed this machine, and ran here with the files as they were then\n", f.RanHere)
+	}
 	if !f.Over {
 		fmt.Fprintf(notices, "filch: fetch: the job goes on at %s\n", plain(f.Home))
 	}
@@ -86,14 +96,20 @@ func (o *submitOptions) isLeftHere(members []control.Member) bool {
 	return o.home != "" && slices.ContainsFunc(members, func(m control.Member) bool { return m.Self && (m.Name == o.home || m.ID == o.home) })
 }
 
-// send leaves a job with another node together with its files, and says how far these are.
-func send(ctx context.Context, client *control.Client, home string, s control.Submission, notices io.Writer) (control.Job, error) {
+// send leaves jobs with another node together with their files, and says how far these are.
+func send(ctx context.Context, client *control.Client, home string, all []control.Submission, notices io.Writer) ([]control.Job, error) {
+	s := all[0]
+	if len(all) > 1 {
+		s = control.Submission{Together: all}
+	}
 	shows, began, last := isTerminal(os.Stderr), time.Now(), ""
 	j, err := client.Send(ctx, home, s, func(p control.Sent) {
+		if last == "" && len(p.Keepers) > 0 {
+			fmt.Fprintf(notices, "filch: copies take %s of disk at %s, and as much at each of %s; results, too\n", megabytes(p.Size), home, plain(strings.Join(p.Keepers, ", ")))
+		}
 		text := fmt.Sprintf("filch: sending %s to %s", megabytes(p.Size), home)
-		if shows && p.Done > 0 && p.Done < p.Size {
-			left := time.Duration(float64(time.Since(began)) * float64(p.Size-p.Done) / float64(p.Done))
-			text += fmt.Sprintf(": %s, %v left", megabytes(p.Done), left.Round(time.Second))
+		if shows {
+			text += sendingLeft(&p, time.Since(began))
 		}
 		if shows && text != last {
 			fmt.Fprintf(notices, "\r\x1b[K%s", text)
@@ -102,10 +118,30 @@ func send(ctx context.Context, client *control.Client, home string, s control.Su
 		}
 		last = text
 	})
+	if shows && last != "" && err == nil {
+		before, _, _ := strings.Cut(strings.TrimPrefix(last, "filch: "), ": ")
+		fmt.Fprintf(notices, "\r\x1b[Kfilch: %s … done", before)
+	}
 	if shows && last != "" {
 		fmt.Fprintln(notices)
 	}
-	return j, err
+	if len(all) > 1 {
+		return j.Together, err
+	}
+	return []control.Job{j.Job}, err
+}
+
+// sendingLeft says how far files are that have been on their way for a time, and how long the rest takes.
+func sendingLeft(p *control.Sent, took time.Duration) string {
+	done, all := p.Done+p.Copied, p.Size*int64(1+len(p.Keepers))
+	if done <= 0 || done >= all {
+		return ""
+	}
+	left := time.Duration(float64(took) * float64(all-done) / float64(done)).Round(time.Second)
+	if p.Copied > 0 {
+		return fmt.Sprintf(": %s of its copies, %v left", megabytes(p.Copied), left)
+	}
+	return fmt.Sprintf(": %s, %v left", megabytes(p.Done), left)
 }
 
 // firstPatience is how long submit waits for the end of a first command that was left with its files.

@@ -196,9 +196,7 @@ func (o *submitOptions) leave(ctx context.Context, all []control.Submission, out
 	}
 	var jobs []control.Job
 	if o.home != "" && all[0].Carry {
-		var j control.Job
-		j, err = send(ctx, client, o.home, all[0], notices)
-		jobs = append(jobs, j)
+		jobs, err = send(ctx, client, o.home, all, notices)
 	} else if len(all) > 1 {
 		jobs, err = client.SubmitTogether(ctx, o.home, all)
 	} else {
@@ -231,10 +229,10 @@ func (o *submitOptions) submission() (s control.Submission, err error) {
 		return s, fmt.Errorf("--retries: %d is not between 1 and 256", o.retries)
 	case o.copies < 0:
 		return s, fmt.Errorf("--copies: %d must not be negative", o.copies)
-	case o.carries() && (o.anywhere || o.copies > 0):
-		return s, errors.New("--carry takes the files of this folder along: leave out --anywhere and --copies")
-	case o.carries() && o.home != "" && o.file != "":
-		return s, errors.New("--carry: a job file has its files here: leave out --home, or submit each group by itself")
+	case o.carries() && o.anywhere:
+		return s, errors.New("--carry takes the files of this folder along: leave out --anywhere")
+	case o.carries() && o.copies > 0 && o.home == "":
+		return s, errors.New("--carry with --copies: the files have to be at a node other than this one first: name it with --home")
 	case len(o.env) > 0 && !o.anywhere:
 		return s, errors.New("--env is for --anywhere; otherwise commands have all of this environment")
 	}

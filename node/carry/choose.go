@@ -473,7 +473,7 @@ func (f *Folder) isMissed(at string) bool {
 // mayReplace reports whether a result may take the place of what is there: nothing else than what the command has seen. What did not travel to the command was
 // there before it, or another command has written it meanwhile.
 func (f *Folder) mayReplace(c *result) bool {
-	if f.isStill(&c.Was) {
+	if c.wins || f.isStill(&c.Was) {
 		return true
 	}
 	if c.Was.Path != "" || f.send.travels(c.Path) {

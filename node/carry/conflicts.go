@@ -16,8 +16,10 @@ import (
 // in the results.
 func (f *Folder) Conflicts(data io.Reader) (paths, comes []string, err error) {
 	r := bufio.NewReaderSize(data, 64<<10)
-	if f.seenWhole(r) {
-		paths, comes, err = f.top.conflicts(r)
+	if wins := isObserved(r); f.seenWhole(r) {
+		if paths, comes, err = f.top.conflicts(r); wins {
+			paths = nil
+		}
 		f.fromHere(paths)
 		return paths, comes, err
 	}

@@ -1,9 +1,11 @@
 package carry
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path"
 	"slices"
@@ -51,7 +53,50 @@ type Copying struct{ Size, Done int64 }
 
 // Snapshot makes one of the machine of a home, for a job that starts some programs. dir is a new folder, which the caller removes after an error. tell learns how far it is; if it
 // returns an error that ends the snapshot.
-func (s *Sandboxes) Snapshot(ctx context.Context, from Place, programs []string, dir string, tell func(Copying) error) error {
+//
+// stock puts its small files into the store as well, so that the next snapshot fetches only what has changed. That is a fifth of the work, for which no user has to wait:
+// the caller calls it later, while dir is there. It returns early if the Sandboxes are closed.
+func (s *Sandboxes) Snapshot(ctx context.Context, from Place, programs []string, dir string, tell func(Copying) error) (stock func(), err error) {
+	var mu sync.Mutex
+	var small []string
+	err = s.snapshot(ctx, from, programs, dir, tell, func(path string) {
+		mu.Lock()
+		defer mu.Unlock()
+		small = append(small, path)
+	})
+	return func() { s.stockFrom(dir, small) }, err
+}
+
+// stockFrom puts small files of a snapshot into the store. One that a result has changed meanwhile is fetched again by the next snapshot.
+func (s *Sandboxes) stockFrom(dir string, small []string) {
+	source, done, err := s.sourceOf(Place{})
+	if err != nil {
+		return
+	}
+	defer done()
+	kept, err := snapshot.Open(dir)
+	if err != nil {
+		return
+	}
+	defer kept.Close()
+	var contents bytes.Buffer
+	for _, at := range small {
+		s.mu.Lock()
+		closed := s.closed
+		if s.mu.Unlock(); closed || source.stock.store == nil {
+			return
+		}
+		if f, err := kept.Open(at, nil); err == nil {
+			contents.Reset()
+			if _, err := contents.ReadFrom(io.LimitReader(f, batchBytes)); err == nil {
+				source.stock.keep(contents.Bytes())
+			}
+			f.Close()
+		}
+	}
+}
+
+func (s *Sandboxes) snapshot(ctx context.Context, from Place, programs []string, dir string, tell func(Copying) error, unstocked func(path string)) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	source, done, err := s.sourceOf(from)
@@ -59,6 +104,7 @@ func (s *Sandboxes) Snapshot(ctx context.Context, from Place, programs []string,
 		return err
 	}
 	defer done()
+	source.unstocked = unstocked
 	to, err := snapshot.Make(dir)
 	if err != nil {
 		return err

@@ -107,7 +107,7 @@ func (g *growing) fetch(at, file string) error {
 	to := g.Maker()
 	defer to.Close()
 	for i := range a.Folders {
-		if err := g.add(to, &a.Folders[i]); err != nil {
+		if err := g.Grow(func() error { return g.add(to, &a.Folders[i]) }); err != nil {
 			return err
 		}
 	}

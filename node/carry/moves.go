@@ -29,10 +29,12 @@ func (f *Folder) delete(d *delivery, t *Taken, inTheWay bool) {
 		if d.isInTheWay(c.Path) != inTheWay {
 			return false
 		}
-		if d.succeeded && f.isStill(&c.Was) {
+		if d.succeeded && (c.wins || f.isStill(&c.Was)) {
 			f.unlock(d, c.Path)
 			_ = f.root.Remove(c.Path) // a folder in which something is left stays
-			t.Changed++
+			if t.Changed++; !c.Mode.IsDir() {
+				t.Old = append(t.Old, c.Path)
+			}
 		}
 		return true
 	})

@@ -22,6 +22,7 @@ type result struct {
 	view.Change
 	box   string // its path in the sandbox
 	parts bool   // its contents come without their holes
+	wins  bool   // it replaces whatever is there: see observedResults
 }
 
 // hasContents reports whether a change brings contents of its own.
@@ -123,7 +124,7 @@ func (s *source) pack(w io.Writer, c *result, file string) error {
 // A Taken says what came of results.
 type Taken struct {
 	Changed  int      // files, folders and links
-	New      int      // of these, files and links that were not there before
+	New, Old []string // of these, the paths of files and links that were not there before, and of those that were; without conflicts
 	Secret   []string // left out, because they are Secret or elsewhere and the user has not named them
 	Refused  []string // left out, because no other machine may change them: nothing else has come either
 	Conflict []string // files that others have written meanwhile; the new versions have other names
@@ -153,18 +154,18 @@ func (f *Folder) Take(data io.Reader, succeeded bool, name string) (t Taken, err
 	taking.Lock()
 	defer taking.Unlock()
 	r := bufio.NewReaderSize(data, 64<<10)
-	if f.seenWhole(r) {
-		t, err = f.top.take(r, succeeded, name)
+	if wins := isObserved(r); f.seenWhole(r) {
+		t, err = f.top.take(r, succeeded || wins, wins, name)
 		f.fromHere(t.Conflict)
 		return t, err
 	}
-	return f.take(r, succeeded, name)
+	return f.take(r, succeeded, false, name)
 }
 
 // take is Take with the lock held.
-func (f *Folder) take(r *bufio.Reader, succeeded bool, name string) (t Taken, err error) {
+func (f *Folder) take(r *bufio.Reader, succeeded, wins bool, name string) (t Taken, err error) {
 	d := delivery{
-		succeeded: succeeded, names: make(map[string]string), copies: make(map[string]string), locked: make(map[string]fs.FileMode),
+		succeeded: succeeded, wins: wins, names: make(map[string]string), copies: make(map[string]string), locked: make(map[string]fs.FileMode),
 		gone: make(map[string]bool), turned: make(map[string]bool), comes: make(map[string]bool), room: make(chan struct{}, syncAtOnce),
 	}
 	defer f.lock(&d)
@@ -229,7 +230,7 @@ func (f *Folder) receive(r *bufio.Reader, d *delivery, t *Taken) error {
 			return fmt.Errorf("results did not arrive whole: %w", err)
 		}
 		contents := c.contents(r)
-		switch {
+		switch c.wins = d.wins; {
 		case !atHome(&c):
 			if f.refuses(&c) {
 				t.Refused = append(t.Refused, "/"+c.Path)
@@ -254,7 +255,7 @@ func (f *Folder) receive(r *bufio.Reader, d *delivery, t *Taken) error {
 			t.Changed++
 		case c.Op == view.Attributes:
 			d.attributes = append(d.attributes, c) // links to the file need it as it was
-			t.Changed++
+			t.Changed, t.Old = t.Changed+1, append(t.Old, c.Path)
 		default:
 			f.unlock(d, c.Path)
 			err = f.stage(d, staged{result: c, appends: f.appends(&c), first: d.names[c.Link]}, contents)
@@ -315,19 +316,20 @@ const appendAtOnce = 1 << 20
 // place gives a staged file its name, or another one if the file has been written by others.
 func (f *Folder) place(s *staged, name string, t *Taken) error {
 	if top, ok := f.root.(*machine.Root); ok && !s.appends && top.RenameNew(s.hidden, s.Path) == nil {
-		t.Changed, t.New = t.Changed+1, t.New+1
+		t.Changed, t.New = t.Changed+1, append(t.New, s.Path)
 		s.hidden = ""
 		return nil
 	}
 	info, err := f.root.Lstat(s.Path)
 	switch {
 	case s.appends && err == nil:
-		t.Changed++
+		t.Changed, t.Old = t.Changed+1, append(t.Old, s.Path)
 		return f.append(s)
 	case s.appends:
 		s.after = s.Size
 	}
-	if err == nil && (!f.mayReplace(&s.result) || info.IsDir() && f.root.Remove(s.Path) != nil) {
+	conflicts := err == nil && (!f.mayReplace(&s.result) || info.IsDir() && f.root.Remove(s.Path) != nil)
+	if conflicts {
 		if f.alike(s) {
 			return nil
 		}
@@ -343,7 +345,9 @@ func (f *Folder) place(s *staged, name string, t *Taken) error {
 		}
 	}
 	if t.Changed++; err != nil {
-		t.New++
+		t.New = append(t.New, s.Path)
+	} else if !conflicts {
+		t.Old = append(t.Old, s.Path)
 	}
 	if !f.send.travels(s.Path) {
 		f.placed.Store(s.Path, true)

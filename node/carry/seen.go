@@ -430,7 +430,7 @@ const seenResults = 'M'
 // seenWhole reports whether results are of such a command, and reads what says so.
 func (f *Folder) seenWhole(r *bufio.Reader) bool {
 	b, err := r.Peek(1)
-	if err != nil || b[0] != seenResults || f.top == nil {
+	if err != nil || b[0] != seenResults && b[0] != observedResults || f.top == nil {
 		return false
 	}
 	_, _ = r.Discard(1)

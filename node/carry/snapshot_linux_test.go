@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -27,6 +29,7 @@ type laptop struct {
 	home, dir string
 	folder    *Folder
 	off       atomic.Bool
+	sent      atomic.Int64 // bytes
 }
 
 func newLaptop(t *testing.T, files map[string]string) *laptop {
@@ -58,7 +61,7 @@ func (l *laptop) boxes(t *testing.T) *Sandboxes {
 		here, there := net.Pipe()
 		go func() {
 			defer there.Close()
-			_ = l.folder.Serve(there)
+			_ = l.folder.Serve(countedConn{there, &l.sent})
 		}()
 		return here, nil
 	}}
@@ -71,7 +74,7 @@ func (l *laptop) snapshot(t *testing.T) *Folder {
 	t.Helper()
 	s, at := l.boxes(t), filepath.Join(t.TempDir(), "snapshot")
 	last := Copying{}
-	if err := s.Snapshot(t.Context(), Place{}, []string{"sh"}, at, func(c Copying) error { last = c; return nil }); err != nil {
+	if _, err := s.Snapshot(t.Context(), Place{}, []string{"sh"}, at, func(c Copying) error { last = c; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	if last.Size == 0 {
@@ -181,7 +184,7 @@ func TestResultsAreTakenTwice(t *testing.T) {
 		return append(c.append(nil), text...)
 	}
 	results := slices.Concat([]byte{seenResults}, result(view.Created, "new", "result"), result(view.Changed, "both", "theirs"), result(view.Deleted, "gone", ""), []byte{endOfResults})
-	if got, err := f.Take(bytes.NewReader(results), true, "7"); err != nil || got.Err() != nil || got.New != 1 || got.Changed != 3 {
+	if got, err := f.Take(bytes.NewReader(results), true, "7"); err != nil || got.Err() != nil || len(got.New) != 1 || got.Changed != 3 {
 		t.Fatalf("%+v, %v", got, err)
 	}
 	news, err := o.Changed(t.Context())
@@ -192,7 +195,7 @@ func TestResultsAreTakenTwice(t *testing.T) {
 	}
 	write(t, l.dir, map[string]string{"both": "edited here"})
 	got, err := l.folder.Take(bytes.NewReader(results), true, "7")
-	if err != nil || len(got.Conflict) != 1 || got.New != 1 {
+	if err != nil || len(got.Conflict) != 1 || len(got.New) != 1 {
 		t.Errorf("%+v, %v", got, err)
 	}
 	for name, want := range map[string]string{"new": "result", "both": "edited here", "both.filch-7": "theirs", "in": "input"} {
@@ -231,10 +234,130 @@ func TestWhatWasCopiedNeedsNoSource(t *testing.T) {
 	if _, err := l.folder.Take(bytes.NewReader(borrowed), true, "1"); err == nil {
 		t.Error("without its contents it comes all the same: this test shows nothing")
 	}
-	if got, err := l.folder.Take(bytes.NewReader(whole.Bytes()), true, "1"); err != nil || got.New != 1 {
+	if got, err := l.folder.Take(bytes.NewReader(whole.Bytes()), true, "1"); err != nil || len(got.New) != 1 {
 		t.Errorf("%+v, %v", got, err)
 	}
 	if text, err := os.ReadFile(filepath.Join(l.dir, "copy")); string(text) != "input" {
 		t.Errorf("%q, %v", text, err)
+	}
+}
+
+// TestAPackedSnapshotIsTheSame: with links, holes, files without their contents, folders that may not be listed, and what has come later.
+func TestAPackedSnapshotIsTheSame(t *testing.T) {
+	l := newLaptop(t, map[string]string{"project/in": "input", "project/d/ä \n": "odd", "project/.env": "SECRET=1", ".local/lib/tool/a": "text", ".local/lib/tool/b": "more"})
+	in := filepath.Join(l.dir, "in")
+	if err := errors.Join(os.Link(in, in+"2"), os.Symlink("in", in+"3"), os.WriteFile(in+"4", nil, 0o755), os.Truncate(in+"4", 64<<20)); err != nil {
+		t.Fatal(err)
+	}
+	s, at, again := l.boxes(t), filepath.Join(t.TempDir(), "snapshot"), t.TempDir()
+	var packed bytes.Buffer
+	_, err := s.Snapshot(t.Context(), Place{}, nil, at, func(Copying) error { return nil })
+	if err := errors.Join(err, PackSnapshot(at, &packed), snapshot.Track(at, 7)); err != nil {
+		t.Fatal(err)
+	}
+	if cut := packed.Bytes()[:packed.Len()-1]; packed.Len() > 16<<20 || UnpackSnapshot(t.TempDir(), bytes.NewReader(cut)) == nil {
+		t.Errorf("%d bytes, or one less are whole, too", packed.Len())
+	}
+	f, err := s.OpenSnapshot(at, l.dir, time.Now(), Place{})
+	if err = errors.Join(err, UnpackSnapshot(again, &packed)); err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	file, err := f.machine.Open(filepath.Join(l.home, ".local/lib/tool/a"), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	file.Close()
+	to, err := f.PackGrown(at, 7, func(pack func(io.Writer) error) error {
+		return errors.Join(pack(&packed), UnpackSnapshot(again, &packed))
+	})
+	if _, bad := f.PackGrown(at, to, func(func(io.Writer) error) error { return errors.New("nothing is new") }); err != nil || bad != nil {
+		t.Fatal(err, bad)
+	}
+	describe := func(dir string) (all []string) {
+		paths, _ := snapshot.All(dir)
+		for _, path := range paths {
+			info, _ := os.Lstat(filepath.Join(dir, path))
+			is, _ := os.Readlink(filepath.Join(dir, path))
+			if st := info.Sys().(*syscall.Stat_t); info.Mode().IsRegular() {
+				is = fmt.Sprint(info.Size(), info.ModTime(), st.Nlink, st.Blocks > 0)
+			}
+			if strings.HasSuffix(path, "/tool/a") || strings.HasSuffix(path, "/in") {
+				text, _ := os.ReadFile(filepath.Join(dir, path))
+				is += string(text)
+			}
+			all = append(all, fmt.Sprint(path, info.Mode(), is))
+		}
+		return all
+	}
+	want, got := describe(at), describe(again)
+	for i := range want {
+		if len(got) != len(want) || got[i] != want[i] {
+			t.Fatalf("%d of %d paths; %q, want %q", len(got), len(want), got[min(i, len(got)-1)], want[i])
+		}
+	}
+}
+
+// FuzzUnpackSnapshot: whatever a part has, nothing is made beside the folder.
+func FuzzUnpackSnapshot(f *testing.F) {
+	link := appendEntry([]byte{packedFormat, packedLink}, &view.Entry{Path: "up", Link: ".."})
+	f.Add(append(appendEntry(append(link, packedFile), &view.Entry{Path: "up/x", Size: 1}), 0, 1, 'x', endOfResults))
+	f.Add(append(appendEntry([]byte{packedFormat, packedFolder}, &view.Entry{Path: "../x"}), endOfResults))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		top := t.TempDir()
+		dir := filepath.Join(top, "snapshot")
+		if err := os.Mkdir(dir, 0o700); err != nil {
+			t.Fatal(err)
+		}
+		_ = UnpackSnapshot(dir, bytes.NewReader(b))
+		if all, _ := os.ReadDir(top); len(all) != 1 {
+			t.Errorf("beside the folder: %v", all)
+		}
+	})
+}
+
+// A countedConn adds up what is written to it.
+type countedConn struct {
+	net.Conn
+	bytes *atomic.Int64
+}
+
+func (c countedConn) Write(b []byte) (int, error) {
+	c.bytes.Add(int64(len(b)))
+	return c.Conn.Write(b)
+}
+
+// TestASecondSnapshotFetchesWhatHasChanged: also when the first one is gone.
+func TestASecondSnapshotFetchesWhatHasChanged(t *testing.T) {
+	const size, count = 100 << 10, 40
+	files := make(map[string]string)
+	for i := range count {
+		files[fmt.Sprint("project/f", i)] = strings.Repeat(fmt.Sprintf("%04d", i), size/4)
+	}
+	l := newLaptop(t, files)
+	for name := range files {
+		if err := os.Chtimes(filepath.Join(l.home, name), time.Time{}, time.Unix(1e9, 0)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s := l.boxes(t)
+	var sent []int64
+	for range 2 {
+		at := filepath.Join(t.TempDir(), "snapshot")
+		stock, err := s.Snapshot(t.Context(), Place{}, nil, at, func(Copying) error { return nil })
+		if err != nil {
+			t.Fatal(err)
+		}
+		stock()
+		sent = append(sent, l.sent.Swap(0))
+		if text, _ := os.ReadFile(filepath.Join(at, "files", l.dir, "f0")); string(text) != files["project/f0"] {
+			t.Errorf("f0 has %.20q", text)
+		}
+		os.RemoveAll(at)
+		files["project/f0"] = "edited"
+		write(t, l.dir, map[string]string{"f0": "edited"})
+	}
+	if sent[0]-sent[1] < (count-1)*size {
+		t.Errorf("bytes that were sent: %v", sent)
 	}
 }

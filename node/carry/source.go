@@ -22,6 +22,8 @@ type source struct {
 	hello  []byte // the first that is said on a stream
 	stock  *stock
 	folder folderID
+	// unstocked, unless nil, is called with small files that have come, and sees to it that they get into the stock.
+	unstocked func(path string)
 
 	mu     sync.Mutex
 	key    Key // of the present job
@@ -288,7 +290,12 @@ func (s *source) fetch(ctx context.Context, e view.Entry, w io.Writer) error {
 		if _, err := w.Write(came); err != nil {
 			return err
 		}
-		got.Pieces = append(got.Pieces, s.stock.keep(came))
+		if s.unstocked == nil {
+			got.Pieces = append(got.Pieces, s.stock.keep(came))
+		} else {
+			got.Pieces = append(got.Pieces, store.HashOf(came))
+			s.unstocked(e.Path)
+		}
 		s.learn(&e, got)
 		return nil
 	case store.Hash:

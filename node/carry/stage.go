@@ -42,6 +42,7 @@ type staged struct {
 type delivery struct {
 	files     []staged
 	succeeded bool // the command
+	wins      bool // as of each result
 
 	deleted, folders, attributes []result
 	gone                         map[string]bool        // what the command has deleted, or replaced by a folder

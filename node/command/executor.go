@@ -69,6 +69,8 @@ type Executor struct {
 	Boxes *carry.Sandboxes
 	// Names returns the names of nodes, which a command in a gang learns. It is set like Host.
 	Names func([]core.PeerID) []string
+	// PassOn is for commands of this node's jobs that need more than their snapshot; nil: they fail. It is set like Host.
+	PassOn PassOn
 
 	runner *proc.Runner
 	log    *slog.Logger
@@ -235,7 +237,11 @@ func (x *Executor) execute(
 		return unfit(err), nil
 	}
 	defer leave()
-	return x.Boxes.Run(ctx, x.runner, c, carry.Place{Home: string(r.Piece.Job.Home), Folder: h.Carry.Folder, Key: h.Carry.Key, Dir: h.Carry.Dir, Path: h.Carry.Root, Env: h.Carry.Env, Input: h.Carry.Input, Short: h.Carry.Short, Shows: h.Carry.Shows})
+	res, files = x.Boxes.Run(ctx, x.runner, c, carry.Place{Home: string(r.Piece.Job.Home), Folder: h.Carry.Folder, Key: h.Carry.Key, Dir: h.Carry.Dir, Path: h.Carry.Root, Env: h.Carry.Env, Input: h.Carry.Input, Short: h.Carry.Short, Shows: h.Carry.Shows})
+	if h.Carry.Away != nil && r.From == "" && x.PassOn != nil && needsOrigin(&res) {
+		return x.passOn(ctx, &r.Terms, h.Carry.Away, Passed{Key: h.Carry.Away.Key, Body: r.Bodies[k], Try: try, Timeout: h.Timeout, Memory: h.Memory}, res)
+	}
+	return res, files
 }
 
 // unfit returns the result of a command that was never started: a failure of filch,

@@ -345,7 +345,7 @@ func (c *Client) Cancel(ctx context.Context, id string, patience time.Duration) 
 
 // Take has the node go on with a job whose home is gone.
 func (c *Client) Take(ctx context.Context, id string, force bool) (Taken, error) {
-	const patience = 2 * time.Minute // other nodes are asked, and write the job down
+	const patience = 24 * time.Hour // the node limits what it asks of others, but for the files of a job, which may be large
 	return ofJob[Taken](ctx, newClient(c.socket, patience, c.dial), http.MethodPost, id, "take", url.Values{"force": {strconv.FormatBool(force)}})
 }
 

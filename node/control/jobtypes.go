@@ -124,6 +124,8 @@ type Job struct {
 	// Sender is the node whose machine has sent the job's files along; "": none. Results is of how many tasks what they have made waits for it here.
 	Sender  string `json:"sender,omitempty"`
 	Results int    `json:"results,omitempty"`
+	// FilesKept says that these files are still here. Results may come until they are not, also from other jobs that have them.
+	FilesKept bool `json:"files_kept,omitempty"`
 	// MemoryBytes is what is kept for each command; 0: nothing was requested.
 	MemoryBytes int64 `json:"memory_bytes,omitempty"`
 	// User is the name of the user that submitted it, and Tenant whom it runs for (--as). "" where that is not known, or not for the one that asks.

@@ -24,29 +24,35 @@ type SentFiles struct {
 
 // A Sent is a line of the answer to POST /v1/sent: how far the files are, and at last the job, or an error.
 type Sent struct {
-	Size    int64  `json:"size,omitempty"` // bytes of all files
-	Done    int64  `json:"done,omitempty"` // of these, how many have come
-	Job     *Job   `json:"job,omitempty"`
-	Refusal *Error `json:"refusal,omitempty"`
-	Status  int    `json:"status,omitempty"` // with Refusal
+	Size     int64    `json:"size,omitempty"`    // bytes of all files
+	Done     int64    `json:"done,omitempty"`    // of these, how many have come
+	Keepers  []string `json:"keepers,omitempty"` // names of the nodes that get a copy of them when all have come
+	Copied   int64    `json:"copied,omitempty"`  // bytes that have gone to these together
+	Job      *Job     `json:"job,omitempty"`
+	Together []Job    `json:"together,omitempty"` // with Job, as in Submitted
+	Refusal  *Error   `json:"refusal,omitempty"`
+	Status   int      `json:"status,omitempty"` // with Refusal
 }
 
-// A Fetched is the answer to POST /v1/jobs/ID/fetch: what came of results that have waited at the job's home.
+// A Fetched is the answer to POST /v1/jobs/ID/fetch: what has come so far of results that have waited at the job's home.
 type Fetched struct {
 	Job       string   `json:"job"`
-	Home      string   `json:"home"`      // name of the node
-	Dir       string   `json:"dir"`       // the folder that has the results
-	Results   int      `json:"results"`   // of so many tasks
-	Changed   int      `json:"changed"`   // files, folders and links
-	New       int      `json:"new"`       // of these, files and links that were not there before
-	Conflicts []string `json:"conflicts"` // files that were changed here, too: the job's versions have other names
-	Refused   []string `json:"refused"`   // paths that no command of another machine may change
-	Over      bool     `json:"over"`      // the job has ended, and nothing of it is left there
+	Home      string   `json:"home"`               // name of the node
+	Dir       string   `json:"dir"`                // the folder that has the results
+	Results   int      `json:"results"`            // of so many tasks
+	Changed   int      `json:"changed"`            // files and links, each once
+	New       int      `json:"new"`                // of these, those that were not there before
+	Conflicts []string `json:"conflicts"`          // files that were changed here, too: the job's versions have other names
+	Refused   []string `json:"refused"`            // paths that no command of another machine may change
+	RanHere   int      `json:"ran_here,omitempty"` // commands that needed this machine, and ran in the folder itself
+	Lost      bool     `json:"lost,omitempty"`     // the job's home has forgotten it before all results were here
+	Over      bool     `json:"over"`               // the job has ended, and nothing of it is left there
 }
 
 // A Result is what a task has changed in its files, on its way to the submitter. It is a line of the answer to GET /v1/jobs/ID/results, and its bytes follow.
 type Result struct {
-	Number uint64 `json:"number"` // in the order in which they have to be taken
+	Number uint64 `json:"number"`       // in the order in which they have to be taken
+	ID     uint64 `json:"id,omitempty"` // the same at each home that the job has; 0: not known
 	Task   uint64 `json:"task"`
 	Done   bool   `json:"done"` // the command has succeeded
 	Bytes  int64  `json:"bytes"`
@@ -58,7 +64,7 @@ type Sender struct{ Node, User string }
 // A FilesBackend is the part of a node that has jobs with files of machines that may be off.
 type FilesBackend interface {
 	// Send leaves a job with its files at another member, or takes it from one, if Submission.From says so. It calls tell with how far the files are, and ends with ctx.
-	Send(ctx context.Context, home string, s Submission, tell func(Sent)) (Job, error)
+	Send(ctx context.Context, home string, s Submission, tell func(Sent)) (Submitted, error)
 	// Results yields what waits for a sender, and Taken notes that it has all up to a number.
 	Results(ctx context.Context, id string, to Sender, send func(Result, io.Reader) error) error
 	Taken(ctx context.Context, id string, by Sender, upTo uint64) error
@@ -110,7 +116,7 @@ func (s *Server) send(w http.ResponseWriter, r *http.Request) error {
 	var refusal *Error
 	switch {
 	case err == nil:
-		tell(Sent{Job: &j})
+		tell(Sent{Job: &j.Job, Together: j.Together})
 	case !begun:
 		return err
 	case errors.As(err, &refusal):
@@ -122,31 +128,31 @@ func (s *Server) send(w http.ResponseWriter, r *http.Request) error {
 }
 
 // readSent reads the lines of such an answer.
-func readSent(body io.Reader, tell func(Sent)) (Job, error) {
+func readSent(body io.Reader, tell func(Sent)) (Submitted, error) {
 	lines := bufio.NewScanner(body)
 	lines.Buffer(nil, maxEvent)
 	for lines.Scan() {
 		var line Sent
 		if err := json.Unmarshal(lines.Bytes(), &line); err != nil {
-			return Job{}, fmt.Errorf("the node's answer is no JSON: %w", err)
+			return Submitted{}, fmt.Errorf("the node's answer is no JSON: %w", err)
 		}
 		switch {
 		case line.Refusal != nil:
 			line.Refusal.Status = line.Status
-			return Job{}, line.Refusal
+			return Submitted{}, line.Refusal
 		case line.Job != nil:
-			return *line.Job, nil
+			return Submitted{*line.Job, line.Together}, nil
 		}
 		tell(line)
 	}
 	if lines.Err() != nil {
-		return Job{}, lines.Err()
+		return Submitted{}, lines.Err()
 	}
-	return Job{}, errors.New("the connection has ended before all files were there: nothing was submitted")
+	return Submitted{}, errors.New("the connection has ended before all files were there: nothing was submitted")
 }
 
 // Send leaves a job with its files at another member, by name or ID. tell is called with how far the files are.
-func (c *Client) Send(ctx context.Context, home string, s Submission, tell func(Sent)) (j Job, err error) {
+func (c *Client) Send(ctx context.Context, home string, s Submission, tell func(Sent)) (j Submitted, err error) {
 	b, err := json.Marshal(s.raw())
 	if err != nil {
 		return j, err
@@ -161,7 +167,7 @@ func (c *Client) Send(ctx context.Context, home string, s Submission, tell func(
 }
 
 // SendOver has a member take a job with its files, over the way to it.
-func SendOver(ctx context.Context, way http.RoundTripper, s Submission, tell func(Sent)) (j Job, err error) {
+func SendOver(ctx context.Context, way http.RoundTripper, s Submission, tell func(Sent)) (j Submitted, err error) {
 	b, err := json.Marshal(s.raw())
 	if err != nil {
 		return j, err

@@ -12,17 +12,17 @@ import (
 )
 
 // Send implements Backend: the folder /gone is not there, and /half goes while it is sent.
-func (fake) Send(_ context.Context, home string, s Submission, tell func(Sent)) (Job, error) {
+func (fake) Send(_ context.Context, home string, s Submission, tell func(Sent)) (Submitted, error) {
 	gone := &Error{http.StatusConflict, "it is not there", ReasonRefused, "go elsewhere"}
 	if s.Dir == "/gone" {
-		return Job{}, gone
+		return Submitted{}, gone
 	}
 	tell(Sent{Size: 10})
 	tell(Sent{Size: 10, Done: 5})
 	if s.Dir == "/half" {
-		return Job{}, gone
+		return Submitted{}, gone
 	}
-	return Job{ID: home + "/1.1"}, nil
+	return Submitted{Job: Job{ID: home + "/1.1"}}, nil
 }
 
 func (fake) Results(context.Context, string, Sender, func(Result, io.Reader) error) error {

@@ -310,18 +310,27 @@ func (c *Copies) Next(job string) (next string) {
 
 // Heads returns what is known of the jobs that have their home here, the oldest first, and of each the job that goes on with it elsewhere, or "".
 func (c *Copies) Heads() (all []Head, next []string) {
-	c.mu.Lock()
-	for job, f := range c.files {
-		if HomeOf(job) == c.Self {
-			all = append(all, f.head)
-		}
-	}
-	c.mu.Unlock()
-	slices.SortFunc(all, func(a, b Head) int { return a.Submitted.Compare(b.Submitted) })
+	all = c.HeadsOf(c.Self)
 	for _, h := range all {
 		next = append(next, c.Next(h.Job))
 	}
 	return all, next
+}
+
+// HeadsOf returns what is known of the logs on this node that have a home, the oldest first.
+func (c *Copies) HeadsOf(home string) (all []Head) {
+	c.mu.Lock()
+	files := maps.Clone(c.files)
+	c.mu.Unlock()
+	for job, f := range files {
+		if HomeOf(job) == home {
+			f.mu.Lock()
+			all = append(all, f.head)
+			f.mu.Unlock()
+		}
+	}
+	slices.SortFunc(all, func(a, b Head) int { return a.Submitted.Compare(b.Submitted) })
+	return all
 }
 
 // Waits reports whether a job has its home here and does not go on elsewhere.

@@ -320,3 +320,16 @@ func (l *Log) begin(at time.Duration) error {
 	l.wake()
 	return err
 }
+
+// Successor returns the job that goes on with a job, as far as this node and members know; "": none. group are the nodes that have the job; nil: none has answered.
+func (c *Copies) Successor(ctx context.Context, job string, members []string) (next string, group []string) {
+	asked := append([]string{c.Self}, members[:min(len(members), maxAsked)]...)
+	for _, a := range c.askAll(ctx, asked, question{Kind: asksState, Job: job}) {
+		if a != nil && a.Head != nil && a.Head.Job == job {
+			if group = append(slices.Clone(a.Head.Members), HomeOf(job)); a.Copy.Decided {
+				return a.Copy.Next, group
+			}
+		}
+	}
+	return "", group
+}

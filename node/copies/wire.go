@@ -73,6 +73,7 @@ type Head struct {
 	Submitted time.Time `msgpack:"s"`
 	Of        string    `msgpack:"o,omitempty"` // the job that this one goes on with; "": none
 	OfMembers []string  `msgpack:"p,omitempty"` // of that log
+	Files     string    `msgpack:"f,omitempty"` // the name of the snapshot in which its commands run, and of its set in package parts; "": it has none
 }
 
 var jobName = sync.OnceValue(func() *regexp.Regexp {

@@ -109,9 +109,9 @@ func (t *Table) Succeed(ctx context.Context, from Journal, apart func(core.JobID
 // Abandon forgets a job that Succeed has made and that does not count.
 func (j *Job) Abandon() { j.store.Forget() }
 
-// Enlist takes a job up that RestoreApart or Succeed has returned. Nothing of it starts before Halt(false). terms are those of the job, with what has to
-// be made anew.
-func (t *Table) Enlist(j *Job, where core.Where) error {
+// Enlist takes a job up that RestoreApart or Succeed has returned. Nothing of it starts before Halt(false). terms are those of the job, with what the
+// journal does not have.
+func (t *Table) Enlist(j *Job, terms core.Terms) error {
 	go j.store.run()
 	t.mu.Lock()
 	closed := t.closed
@@ -125,7 +125,7 @@ func (t *Table) Enlist(j *Job, where core.Where) error {
 	}
 	j.halted.Store(true)
 	r := j.Restored()
-	r.Terms.Where = where
+	r.Terms = terms
 	return ended(t.driver.Tell(core.Restore{Restored: r, Paused: true}))
 }
 

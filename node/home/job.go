@@ -140,15 +140,23 @@ func (j *Job) committed(c core.Commit, outputs []steal.Output) func() {
 }
 
 func (j *Job) record(c core.Commit, outputs []steal.Output) {
-	place := j.stage(&c, outputs)
+	ran := c.Ran / time.Duration(c.Piece.Len())
+	if j.terms.Durable {
+		ran = ran.Truncate(time.Microsecond) // as the journal has it
+	}
+	place := j.stage(&c, ran, outputs)
+	if place == nil {
+		j.recordLater(c, outputs)
+		return
+	}
 	e := &ending{
 		Span: core.Span{Lo: c.Piece.Lo, Hi: min(c.Piece.Hi, uint64(j.N))}, host: c.Host, outputs: j.keep(c, outputs),
 		outcome: outcome{
-			state: c.State, tries: triesOf(&c), exit: c.Exit, attempt: c.Piece.Attempt.N, start: Mark(j.ID, c.Piece.Attempt.Incarnation), ran: c.Ran / time.Duration(c.Piece.Len()), at: time.Since(j.Submitted), reason: short(c.Reason),
+			state: c.State, tries: triesOf(&c), exit: c.Exit, attempt: c.Piece.Attempt.N, start: Mark(j.ID, c.Piece.Attempt.Incarnation), ran: ran, at: time.Since(j.Submitted), reason: short(c.Reason),
 		},
 	}
 	if j.terms.Durable {
-		e.ran, e.at = e.ran.Truncate(time.Microsecond), e.at.Truncate(time.Millisecond) // as the journal has them
+		e.at = e.at.Truncate(time.Millisecond) // likewise
 		j.store.put(change{job: j, end: e, then: func() { place(); j.settle(e) }})
 		return
 	}

@@ -5,7 +5,7 @@ import (
 	"iter"
 )
 
-// This file is about files that the node keeps for a durable job, since arguments or results of its calls refer to them. The journal names them until the job is
+// This file is about files that the node keeps for a durable job, since arguments or results of its calls refer to them, or since its commands do and it has copies. The journal names them until the job is
 // forgotten, so that the next process keeps them, too.
 
 // A KeptFile is one of them.
@@ -14,9 +14,9 @@ type KeptFile struct {
 	Ref    any    // this process keeps the file for as long as Ref is reachable
 }
 
-// KeepFiles has a durable job keep files, and returns when the journal names them. Outcomes that refer to them come later.
-func (j *Job) KeepFiles(ctx context.Context, files []KeptFile) error {
-	done := make(chan struct{})
+// NameFiles has the journal of a durable job name files, before any outcome that is recorded after this call. It does not wait: done is closed when the journal has them.
+func (j *Job) NameFiles(files ...KeptFile) (done <-chan struct{}) {
+	named := make(chan struct{})
 	j.store.put(change{job: j, files: files, then: func() {
 		j.mu.Lock()
 		defer j.mu.Unlock()
@@ -25,10 +25,15 @@ func (j *Job) KeepFiles(ctx context.Context, files []KeptFile) error {
 			j.store.live.Add(int64(len(f.Record)))
 		}
 		j.files = append(j.files, files...)
-		close(done)
+		close(named)
 	}})
+	return named
+}
+
+// KeepFiles has a durable job keep files, and returns when the journal names them. Outcomes that refer to them come later.
+func (j *Job) KeepFiles(ctx context.Context, files []KeptFile) error {
 	select {
-	case <-done:
+	case <-j.NameFiles(files...):
 		return nil
 	case <-j.store.ended:
 		return ErrEnded

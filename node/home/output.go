@@ -2,10 +2,12 @@ package home
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
 	"slices"
+	"time"
 	"unicode/utf8"
 
 	"github.com/filchsched/filch/exec/task"
@@ -23,8 +25,9 @@ const (
 
 // A Stage brings home what commands have changed in folders that they carry.
 type Stage interface {
-	// Stage puts the changes of a task on the disk. place brings them to their folder, when the outcome is on the disk. An error is the task's outcome.
-	Stage(j *Job, task core.Piece, state task.State, changes steal.Blob) (place func(), err error)
+	// Stage puts the changes of a task on the disk, before its outcome is recorded; o has Index, State, Attempt and Ran of that. place brings them to their folder, when the outcome
+	// is on the disk. An error is the task's outcome, but for ErrNoRoom. For a job with Files it is also called if nothing has changed: then changes is nil.
+	Stage(j *Job, o Outcome, changes steal.Blob) (place func(), err error)
 	// Waits returns why no task of a job may start: changes that others have made cannot come to its folder for now. Empty: tasks may. What it says changes with Table.Steer.
 	Waits(j *Job) string
 }
@@ -37,17 +40,37 @@ func (j *Job) behind() string {
 	return j.table.Stage.Waits(j)
 }
 
-// stage puts what a command has changed aside. place is called when its outcome is on the disk.
-func (j *Job) stage(c *core.Commit, outputs []steal.Output) (place func()) {
-	i := slices.IndexFunc(outputs, func(o steal.Output) bool { return o.Name == Files && o.Data != nil && o.Data.Len() > 0 })
-	if i < 0 || j.table.Stage == nil || j.Kind != task.KindProc || c.State == task.Cancelled {
+// ErrNoRoom is returned by Stage for changes that have to wait: the outcome is neither recorded nor acknowledged until a later call takes them.
+var ErrNoRoom = errors.New("there is no room for what the command has made")
+
+// stage puts what a command has changed aside. place is called when its outcome is on the disk; nil: the outcome has to wait.
+func (j *Job) stage(c *core.Commit, ran time.Duration, outputs []steal.Output) (place func()) {
+	var changes steal.Blob
+	if i := slices.IndexFunc(outputs, func(o steal.Output) bool { return o.Name == Files && o.Data != nil && o.Data.Len() > 0 }); i >= 0 {
+		changes = outputs[i].Data
+	}
+	if j.table.Stage == nil || j.Kind != task.KindProc || c.State == task.Cancelled || changes == nil && len(j.Files()) == 0 {
 		return func() {}
 	}
-	place, err := j.table.Stage.Stage(j, c.Piece, c.State, outputs[i].Data)
-	if err != nil {
+	place, err := j.table.Stage.Stage(j, Outcome{Index: int(c.Piece.Lo), State: c.State, Attempt: c.Piece.Attempt.N, Ran: ran}, changes)
+	switch waits := errors.Is(err, ErrNoRoom); {
+	case waits && !j.Cancellation().Accepted:
+		return nil
+	case waits:
+		c.State, c.Reason = task.Cancelled, "cancelled"
+	case err != nil:
 		c.State, c.Exit, c.Reason = task.Failed, exitFilchFailed, err.Error()
 	}
 	return place
+}
+
+// recordLater tries again to record an outcome that waits for room. If the table ends before, the task runs again after the next start.
+func (j *Job) recordLater(c core.Commit, outputs []steal.Output) {
+	time.AfterFunc(retryEvery, func() {
+		if !j.table.later.put(func() { j.record(c, outputs) }) {
+			steal.CloseAll(outputs)
+		}
+	})
 }
 
 // exitFilchFailed is proc.ExitFilchFailed.

@@ -318,7 +318,7 @@ func (s *store) apply(some []change) {
 		if c.then != nil {
 			c.then()
 		}
-		if c.end != nil && c.end.host != c.job.ID.Home && (c.end.state != task.Cancelled || c.end.host != "") {
+		if c.end != nil && (c.end.host != c.job.ID.Home || c.job.Kind == task.KindProc) && (c.end.state != task.Cancelled || c.end.host != "") {
 			driver = c.job.table.driver
 			kept = append(kept, core.Kept{Job: c.job.ID, Span: c.end.Span})
 		}

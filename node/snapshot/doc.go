@@ -7,6 +7,7 @@
 //	results          are laid over the snapshot for later commands, and wait as they came, in order, until the submitter fetches them
 //
 // So there is one way for files to commands, one for results, and one rule for conflicts: the submitter's machine applies the same packed changes that the snapshot got, later.
+// A node that takes a job with copies does so, too (node/copiedfiles.go).
 //
 // # What is in it
 //
@@ -24,6 +25,7 @@
 //
 //	about      the format's number, the user and clock of the machine, and what results may change there. It is written last: a folder without it is no snapshot
 //	files/     the tree, by the paths that the files have on their machine
+//	grown      of a job with copies: the paths that have come after its start
 //
 // Times are those of the machine that the files come from, as its clock has them: results compare files by their times when they get there.
 //

@@ -21,10 +21,11 @@ type Maker struct {
 	files *os.Root
 	up    *os.Root // the folder at path its, which was used last; nil: none
 	its   string
+	grown *os.File // see note; nil: no path is recorded
 }
 
 // Maker returns one that adds to the snapshot what was not known. Files stay as nodes have been told of them.
-func (s *Snapshot) Maker() *Maker { return &Maker{files: s.files} }
+func (s *Snapshot) Maker() *Maker { return &Maker{files: s.files, grown: s.grown} }
 
 // Make begins a snapshot in a new folder.
 func Make(dir string) (*Maker, error) {
@@ -71,7 +72,7 @@ func (m *Maker) Folder(at string) error {
 		if err := m.Folder(up); err != nil {
 			return err
 		}
-		if err := m.files.Mkdir(local(at), 0o755); err != nil {
+		if err := errors.Join(m.note(at, path.Join(at, namesName)), m.files.Mkdir(local(at), 0o755)); err != nil {
 			return err
 		}
 	}
@@ -81,6 +82,9 @@ func (m *Maker) Folder(at string) error {
 // Listed notes that the names in a folder are known: all of those that are made, or, if it is private, those with these hashes. Without hashes other names may be there.
 func (m *Maker) Listed(at string, own *tree.Entry, private bool, hashes []uint64) error {
 	name := local(path.Join(at, namesName))
+	if err := m.note(at, name); err != nil {
+		return err
+	}
 	if !private {
 		return errors.Join(m.files.Remove(name), m.files.Chmod(local(at), fs.FileMode(own.Mode&0o777)|0o700))
 	}
@@ -100,7 +104,7 @@ func (m *Maker) Entry(at string, e *tree.Entry) error {
 		return m.Folder(at)
 	}
 	dir, name, err := m.in(at)
-	if err != nil {
+	if err = errors.Join(err, m.note(at)); err != nil {
 		return err
 	}
 	if e.Type() == tree.TypeLink {
@@ -114,7 +118,7 @@ func (m *Maker) Entry(at string, e *tree.Entry) error {
 	if e.Type() != tree.TypeFile {
 		size = 0
 	}
-	err = errors.Join(f.Truncate(size), f.Chmod(fs.FileMode(e.Mode&0o777)|0o400|fs.ModeSticky), f.Close())
+	err = errors.Join(f.Truncate(size), f.Chmod(fs.FileMode(e.Mode&0o777)|0o400|Hollow), f.Close())
 	return errors.Join(err, dir.Chtimes(name, time.Time{}, time.Unix(0, e.MTime)))
 }
 
@@ -125,7 +129,7 @@ func (m *Maker) File(at string, e *tree.Entry, write func(*os.File) error) error
 		return err
 	}
 	f, err := dir.OpenFile(name, os.O_WRONLY|os.O_CREATE, 0o600)
-	if errors.Is(err, fs.ErrPermission) && dir.Chmod(name, 0o600|fs.ModeSticky) == nil { // it was made without its contents
+	if errors.Is(err, fs.ErrPermission) && dir.Chmod(name, 0o600|Hollow) == nil { // it was made without its contents
 		f, err = dir.OpenFile(name, os.O_WRONLY, 0)
 	}
 	if err != nil {
@@ -141,7 +145,7 @@ func (m *Maker) File(at string, e *tree.Entry, write func(*os.File) error) error
 	if err != nil {
 		return err
 	}
-	return f.Chmod(fs.FileMode(e.Mode&0o777) | 0o400) // last: until then it counts as one without its contents
+	return errors.Join(f.Chmod(fs.FileMode(e.Mode&0o777)|0o400), m.note(at)) // last: until then it counts as one without its contents
 }
 
 // Name gives a file that is there another name.

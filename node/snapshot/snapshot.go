@@ -24,6 +24,9 @@ type Snapshot struct {
 	files *os.Root
 	first uint64 // the numbers of changes begin here
 
+	grown   *os.File   // see grownName; nil: there is none
+	growing sync.Mutex // held by Grow and Grown
+
 	mu      sync.Mutex // guards the rest
 	last    uint64     // the number of the last change
 	changed map[string]uint64
@@ -45,14 +48,23 @@ func Open(dir string) (*Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Snapshot{About: about, files: files, changed: make(map[string]uint64)}
+	grown, err := openGrown(dir)
+	if err != nil {
+		return nil, errors.Join(err, files.Close())
+	}
+	s := &Snapshot{About: about, files: files, grown: grown, changed: make(map[string]uint64)}
 	s.first = rand.Uint64()>>2 | 1<<40 // so what nodes know of an earlier process is not taken for this one's
 	s.last = s.first
 	return s, nil
 }
 
 // Close frees what the snapshot holds. Its files stay.
-func (s *Snapshot) Close() error { return s.files.Close() }
+func (s *Snapshot) Close() error {
+	if s.grown != nil {
+		s.grown.Close()
+	}
+	return s.files.Close()
+}
 
 // ID tells this Snapshot from all others.
 func (s *Snapshot) ID() uint64 { return s.first }
@@ -173,7 +185,7 @@ func (s *Snapshot) Open(at string, e *tree.Entry) (*os.File, error) {
 	info, err := f.Stat()
 	switch {
 	case err != nil:
-	case info.Mode().IsRegular() && info.Mode()&fs.ModeSticky != 0:
+	case info.Mode().IsRegular() && info.Mode()&Hollow != 0:
 		err = ErrAway
 	case !info.Mode().IsRegular(), e != nil && !s.IsStill(f, e):
 		err = &fs.PathError{Op: "read", Path: at, Err: machine.ErrChanged}

@@ -222,7 +222,7 @@ func (c *Core) record(j *job, o Commit) {
 	j.endTried(o.Piece)
 	j.committed += o.Piece.Len()
 	c.endedAt(j, o.Host, o.Piece.Len())
-	if j.terms.Receipts && o.State != task.Cancelled && !o.Owner && o.Host != c.cfg.ID {
+	if j.terms.Receipts && o.State != task.Cancelled && !o.Owner && (o.Host != c.cfg.ID || j.terms.Origin) { // here, too, files come into a snapshot later
 		j.unkept.Set(o.Piece.Span, true)
 	}
 	c.emit(o)

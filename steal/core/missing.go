@@ -120,8 +120,10 @@ func (c *moment) placeOf(o *Outcome) PeerID {
 // elsewhere records that a task could not start where it was tried, and reports whether it may on another node.
 func (c *Core) elsewhere(j *job, o *Outcome, x *Exception) bool {
 	m, at := &j.missing, c.placeOf(o)
-	if j.terms.Origin && strings.HasPrefix(x.Reason, AtHome) { // this home does not have it either
-		return j.awaitsOrigin(x)
+	if j.terms.Origin && strings.HasPrefix(x.Reason, AtHome) { // the home passes it on to the machine that has the files, or it waits for that
+		if waits := j.awaitsOrigin(x); waits || at == c.cfg.ID {
+			return waits
+		}
 	}
 	if undescribed(x.Reason) && (j.paused || c.now < j.untold) {
 		return true

@@ -6,6 +6,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -52,12 +53,8 @@ func TestTheLaptopIsClosed(t *testing.T) {
 		}
 		r.home.Start(t, r.join)
 		nodes.Assemble(t, []*nodes.Process{r.home, r.hidden}, nil)
-		for late := time.Now().Add(time.Minute); ; time.Sleep(100 * ms) {
-			if left, err := r.home.Client().Left(t.Context()); err == nil && len(left) == 0 {
-				break
-			} else if time.Now().After(late) {
-				t.Fatalf("results do not come: %+v, %v", left, err)
-			}
+		if said := r.fetched(t, dir, job); !strings.Contains(said, names[1]+".2 was changed here, too") {
+			t.Errorf("fetch says %q", said)
 		}
 		lines := int64(0)
 		for i, name := range names {
@@ -90,6 +87,69 @@ func TestTheLaptopIsClosed(t *testing.T) {
 			t.Errorf("results are still there: %+v, %v", d.Job, err)
 		}
 		emptied(t, r.hidden)
+	})
+}
+
+// fetched returns what filch fetch says when all results of a job are at the machine that has submitted it.
+func (r *rig) fetched(t *testing.T, dir, job string) string {
+	t.Helper()
+	for late := time.Now().Add(2 * time.Minute); ; time.Sleep(200 * ms) {
+		if out, errs, code := r.run(t, dir, "fetch", strings.TrimSpace(job)); code == 0 && !strings.Contains(errs, "goes on") {
+			t.Logf("laptop$ filch fetch %s%s%s", job, errs, out)
+			return errs + out
+		} else if time.Now().After(late) {
+			t.Fatalf("results do not come: exit %d: %s", code, errs)
+		}
+	}
+}
+
+// until returns a job of a node when it is so.
+func until(t *testing.T, at *nodes.Process, job, what string, is func(control.Job) bool) control.Job {
+	t.Helper()
+	for late := time.Now().Add(2 * time.Minute); ; time.Sleep(20 * ms) {
+		if d, err := at.Client().Job(t.Context(), strings.TrimSpace(job), 0, 100); err == nil && is(d.Job) {
+			return d.Job
+		} else if time.Now().After(late) {
+			t.Fatalf("not true: %s: %+v, %v\n%s", what, d, err, &at.Said)
+		}
+	}
+}
+
+// TestTheLaptopAndTheHomeAreGone: with copies another node goes on with the job, its files and programs that no earlier job has needed. No machine but the laptop has any of these.
+func TestTheLaptopAndTheHomeAreGone(t *testing.T) {
+	alone(t, func(t *testing.T, r *rig) {
+		r.home = r.node(t, "home", homeAddr, "1", "")
+		all := []*nodes.Process{r.home}
+		for i, name := range []string{"server", "pi1", "pi2"} {
+			addr := fmt.Sprint("10.99.0.2", i)
+			spaces.Add(t, name, addr)
+			all = append(all, r.node(t, name, addr, "1", bare))
+		}
+		nodes.Assemble(t, all, nil)
+		server, pi1 := all[1], all[2]
+		dir, names := r.inputsOf(t, "copied")
+		job, errs, code := r.run(t, dir, append([]string{"submit", "--carry", "--home", "server", "--copies", "2", "--avoid", "home", doubling + " && sleep 1", ":::"}, names...)...)
+		if t.Logf("laptop$ filch submit --carry --home server --copies 2 …\n%s%s", errs, job); code != 0 {
+			t.Fatalf("exit %d", code)
+		}
+		first := until(t, server, job, "a first command is done", func(j control.Job) bool { return j.Done > 0 })
+		r.home.Kill()
+		later := until(t, server, job, "some more are done", func(j control.Job) bool { return j.Done > first.Done+3 })
+		server.Kill()
+		t.Logf("the laptop is off after %d of %d tasks, the server after %d", first.Done, later.Tasks, later.Done)
+		taken, err := pi1.Client().Take(t.Context(), strings.TrimSpace(job), false)
+		if err != nil || later.Ended != nil {
+			t.Fatalf("take: %v; %+v", err, later)
+		}
+		end := until(t, pi1, taken.Job, "the job has ended", func(j control.Job) bool { return j.Ended != nil })
+		t.Logf("pi1$ filch take: %s is %s, and %d results wait for %s", taken.Job, end.State, end.Results, end.Sender)
+		r.home.Start(t, r.join)
+		r.fetched(t, dir, job)
+		check(t, "after a take", dir, names, false)
+		server.Start(t, r.join)
+		for _, p := range all {
+			emptied(t, p)
+		}
 	})
 }
 
@@ -133,10 +193,11 @@ func TestFilesOnTheirWayToANewHome(t *testing.T) {
 func emptied(t *testing.T, p *nodes.Process) {
 	t.Helper()
 	for late := time.Now().Add(30 * time.Second); ; time.Sleep(100 * ms) {
-		if left, _ := os.ReadDir(filepath.Join(p.Dir(), "snapshots")); len(left) == 0 {
+		parts, _ := filepath.Glob(filepath.Join(p.Dir(), "parts/*/*"))
+		if left, _ := os.ReadDir(filepath.Join(p.Dir(), "snapshots")); len(left)+len(parts) == 0 {
 			return
 		} else if time.Now().After(late) {
-			t.Fatalf("files are left: %v", left)
+			t.Fatalf("files are left at %s: %v %v", p.Name, left, parts)
 		}
 	}
 }
@@ -203,6 +264,47 @@ func (r *rig) noRoom(t *testing.T) {
 	if _, errs, code := r.run(t, dir, "cancel", strings.TrimSpace(job)); code != 0 {
 		t.Errorf("cancel: exit %d: %s", code, errs)
 	}
+	emptied(t, small)
+	r.filledByOthers(t, small)
+}
+
+// filledByOthers: another program fills the disk of the home to the last byte while commands run. No task fails, and all goes on when there is room.
+func (r *rig) filledByOthers(t *testing.T, small *nodes.Process) {
+	dir, names := r.inputsOf(t, "filled")
+	for _, name := range names[6:] {
+		os.Remove(filepath.Join(dir, name))
+	}
+	names = names[:6]
+	job, errs, code := r.run(t, dir, append([]string{"submit", "--carry", "--home", "small", "--max-running", "3", doubling + " && sleep 1", ":::"}, names...)...)
+	if code != 0 {
+		t.Fatalf("exit %d: %s", code, errs)
+	}
+	until(t, small, job, "a command is done, and others run", func(j control.Job) bool { return j.Done > 0 && j.Running > 0 })
+	filler, err := os.Create(filepath.Join(small.Dir(), "filler"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	fill := func() {
+		for block := make([]byte, 64<<10); ; {
+			if _, err := filler.Write(block); err != nil {
+				return
+			}
+		}
+	}
+	for late := time.Now().Add(10 * time.Second); time.Now().Before(late); time.Sleep(10 * ms) { // what the node frees is taken, too
+		fill()
+	}
+	full := until(t, small, job, "the job waits", func(j control.Job) bool { return j.Paused != "" || j.Ended != nil })
+	t.Logf("a full disk: %d of %d are done, %d failed: %s", full.Done, full.Tasks, full.Failed, full.Paused)
+	if err := errors.Join(filler.Close(), os.Remove(filler.Name())); err != nil {
+		t.Fatal(err)
+	}
+	if end := until(t, small, job, "the job has ended", func(j control.Job) bool { return j.Ended != nil }); end.State != control.JobDone || full.Ended != nil {
+		d, _ := small.Client().Job(t.Context(), strings.TrimSpace(job), 0, 100)
+		t.Errorf("%+v", d)
+	}
+	r.fetched(t, dir, job)
+	check(t, "a full disk", dir, names, false)
 	emptied(t, small)
 }
 

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 )
 
 // TestChaosLeft: a job that is left with another node together with its files brings whole results home, whichever of the two nodes is killed, frozen or cut off meanwhile.
+// Every other one has a copy at the third node, which gets blows as well, and takes the job in the end.
 func TestChaosLeft(t *testing.T) { chaos(t, (*rig).leave, "../../cmd/filch", "./work") }
 
 // leave is a round with such a job.
@@ -29,7 +31,8 @@ func (r *rig) leave(t *testing.T, seed uint64) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	args := []string{r.filch, "submit", "--carry", "--home", r.members[to].Name, "sleep 0.3; cat {} {} >{}.2; echo {} >>log", ":::"}
+	copies, third := int(seed%2), members*(members-1)/2-from-to
+	args := []string{r.filch, "submit", "--carry", "--home", r.members[to].Name, "--copies", fmt.Sprint(copies), "sleep 0.3; cat {} {} >{}.2; echo {} >>log", ":::"}
 	for i := range inputs {
 		name := fmt.Sprint("in", i)
 		if err := os.WriteFile(filepath.Join(dir, name), bytes.Repeat([]byte{byte(i)}, 100_000+i), 0o600); err != nil {
@@ -39,16 +42,22 @@ func (r *rig) leave(t *testing.T, seed uint64) {
 	}
 	c := r.members[from].In(args...)
 	c.Dir, c.Env = dir, append(os.Environ(), "FILCH_SOCKET="+r.members[from].Socket())
-	if out, err := c.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+	var said bytes.Buffer
+	c.Stderr = &said
+	job, err := c.Output()
+	if err != nil {
+		t.Fatalf("%v: %s", err, &said)
 	}
 	for range blows {
-		f := fault{kind: []kind{killed, killed, frozen, unplugged}[rng.IntN(4)], a: []int{from, to}[rng.IntN(2)]}
+		f := fault{kind: []kind{killed, killed, frozen, unplugged}[rng.IntN(4)], a: []int{from, to, third}[rng.IntN(2+copies)]}
 		time.Sleep(time.Duration(rng.IntN(2000)) * time.Millisecond) // the moment is what is tested
 		end := r.begin(t, f)
 		time.Sleep(time.Duration(500+rng.IntN(3000)) * time.Millisecond)
 		end()
 		t.Log(f.kind, r.members[f.a].Name)
+	}
+	if copies > 0 {
+		r.takeLeft(t, to, third, string(bytes.TrimSpace(job)))
 	}
 	for late := time.Now().Add(perRound / 2); ; time.Sleep(100 * time.Millisecond) {
 		left, err := r.members[from].Client().Left(t.Context())
@@ -76,9 +85,37 @@ func (r *rig) leave(t *testing.T, seed uint64) {
 	if all, err := filepath.Glob(filepath.Join(dir, "*.filch-*")); err != nil || len(all) > 0 {
 		t.Errorf("conflicts: %v, %v", all, err)
 	}
-	if kept, _ := os.ReadDir(filepath.Join(r.members[to].Dir(), "snapshots")); len(kept) > 0 {
-		t.Errorf("files are left: %v", kept)
+	for late := time.Now().Add(perRound / 4); ; time.Sleep(100 * time.Millisecond) {
+		var kept []string
+		for _, m := range r.members {
+			snapshots, _ := filepath.Glob(filepath.Join(m.Dir(), "snapshots/*"))
+			parts, _ := filepath.Glob(filepath.Join(m.Dir(), "parts/*/*"))
+			kept = slices.Concat(kept, snapshots, parts)
+		}
+		if len(kept) == 0 {
+			break
+		} else if time.Now().After(late) {
+			t.Fatalf("files are left: %v", kept)
+		}
 	}
 	r.waitIdle(t)
 	r.count("rounds with a job that was left with its files", 1)
+}
+
+// takeLeft kills the home of a job, and has the node with its copy take it, unless all results are where they belong. The home is back afterwards.
+func (r *rig) takeLeft(t *testing.T, home, taker int, job string) {
+	defer r.begin(t, fault{kind: killed, a: home})()
+	for late := time.Now().Add(perRound / 4); ; time.Sleep(time.Second) {
+		_, err := r.members[taker].Client().Take(t.Context(), job, true)
+		if err == nil {
+			r.count("jobs that were taken with their files", 1)
+			return
+		}
+		if parts, _ := filepath.Glob(filepath.Join(r.members[taker].Dir(), "parts/*/*/for-*")); len(parts) == 0 { // its home has said that it is over
+			return
+		}
+		if time.Now().After(late) {
+			t.Fatalf("take: %v", err)
+		}
+	}
 }

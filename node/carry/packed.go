@@ -1,0 +1,178 @@
+package carry
+
+import (
+	"bufio"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"time"
+
+	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/snapshot"
+	"github.com/filchsched/filch/node/store"
+)
+
+// This file packs files of a snapshot into one, from which another node makes the snapshot again. It begins with the number of its format. Then each path has one of the
+// bytes below and an entry, and endOfResults ends it.
+const (
+	packedFormat = 1
+
+	packedFolder = 'd'
+	packedLink   = 'l'
+	packedFile   = 'f' // its contents follow, as a partsWriter writes them
+	packedHollow = 'h' // a file without its contents
+	packedName   = 'n' // another name of the file in Link
+	packedGone   = 'x'
+)
+
+// PackSnapshot writes all of the snapshot in a folder, before any result is laid over it.
+func PackSnapshot(dir string, to io.Writer) error {
+	paths, err := snapshot.All(dir)
+	if err != nil {
+		return err
+	}
+	return packPaths(dir, paths, to)
+}
+
+// PackGrown calls keep if the folder's snapshot, which is in dir, has got more from its machine since an earlier call returned from. pack writes what that is, for UnpackSnapshot.
+func (f *Folder) PackGrown(dir string, from int64, keep func(pack func(io.Writer) error) error) (to int64, err error) {
+	return f.snapshotOf().Grown(from, func(paths []string) error {
+		return keep(func(w io.Writer) error { return packPaths(dir, paths, w) })
+	})
+}
+
+func packPaths(dir string, paths []string, to io.Writer) error {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	w, first := bufio.NewWriterSize(to, 256<<10), make(map[store.Inode]string)
+	_ = w.WriteByte(packedFormat) // Flush has the error
+	for _, at := range paths {
+		if err := packPath(root, at, first, w); err != nil {
+			return err
+		}
+	}
+	_ = w.WriteByte(endOfResults)
+	return w.Flush()
+}
+
+// packPath writes one path. first has the first names of files with several.
+func packPath(root *os.Root, at string, first map[store.Inode]string, w io.Writer) error {
+	e, kind := view.Entry{Path: at}, byte(packedGone)
+	info, err := root.Lstat(at)
+	if err == nil {
+		e.Mode, e.MTime = info.Mode(), info.ModTime().UnixNano()
+	}
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		err = nil
+	case err != nil:
+	case info.IsDir():
+		kind = packedFolder
+	case e.Mode.Type() == fs.ModeSymlink:
+		kind = packedLink
+		e.Link, err = root.Readlink(at)
+	case e.Mode&snapshot.Hollow != 0:
+		kind, e.Size = packedHollow, info.Size()
+	default:
+		kind, e.Size = packedFile, info.Size()
+		if inode, several := store.HasNames(info); several {
+			if e.Link = first[inode]; e.Link != "" {
+				kind = packedName
+			}
+			first[inode] = cmp.Or(e.Link, at)
+		}
+	}
+	if err == nil {
+		_, err = w.Write(appendEntry([]byte{kind}, &e))
+	}
+	if err != nil || kind != packedFile {
+		return err
+	}
+	file, err := root.Open(at)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	return writeInParts(w, file, e.Size)
+}
+
+// writeInParts writes so many bytes of a file as a partsReader reads them.
+func writeInParts(w io.Writer, file *os.File, size int64) error {
+	parts := &partsWriter{Writer: w}
+	return errors.Join(copyParts(parts, file, 0, size, func([]byte) {}), parts.end())
+}
+
+// UnpackSnapshot adds to a folder what PackSnapshot or PackGrown has written. Nothing is made outside of the folder, and nothing is synced.
+func UnpackSnapshot(dir string, from io.Reader) error {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	r := bufio.NewReaderSize(from, 256<<10)
+	if format, err := r.ReadByte(); err != nil || format != packedFormat {
+		return errors.Join(err, fmt.Errorf("packed files have format %d, and this filch reads format %d: run the newer one", format, packedFormat))
+	}
+	for {
+		kind, err := r.ReadByte()
+		if err == nil && kind == endOfResults {
+			return nil
+		}
+		var e view.Entry
+		if err == nil {
+			e, err = readEntry(r)
+		}
+		if err == nil {
+			err = unpackPath(root, kind, &e, r)
+		}
+		if errors.Is(err, io.EOF) {
+			err = io.ErrUnexpectedEOF
+		}
+		if err != nil {
+			return fmt.Errorf("packed files: %w", err)
+		}
+	}
+}
+
+func unpackPath(root *os.Root, kind byte, e *view.Entry, r *bufio.Reader) error {
+	if kind == packedFolder {
+		if err := root.Mkdir(e.Path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+			return err
+		}
+		return root.Chmod(e.Path, e.Mode.Perm()|0o700)
+	}
+	if err := root.Remove(e.Path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	mode := e.Mode.Perm()
+	switch kind {
+	case packedGone:
+		return nil
+	case packedLink:
+		return root.Symlink(e.Link, e.Path)
+	case packedName:
+		return root.Link(e.Link, e.Path)
+	case packedHollow:
+		mode |= snapshot.Hollow
+	case packedFile:
+	default:
+		return errCode
+	}
+	file, err := root.OpenFile(e.Path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	if kind == packedFile {
+		_, err = io.Copy(sparse{file}, &partsReader{r: r, left: e.Size})
+	}
+	if err == nil {
+		err = errors.Join(file.Truncate(e.Size), file.Chmod(mode), root.Chtimes(e.Path, time.Time{}, time.Unix(0, e.MTime)))
+	}
+	return errors.Join(err, file.Close())
+}

@@ -1,0 +1,239 @@
+package node
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/filchsched/filch/exec/durable"
+	"github.com/filchsched/filch/node/command"
+	"github.com/filchsched/filch/node/control"
+)
+
+// This file has what a node writes down of the jobs that it has left with others, in dirLeft. The name of each file begins with the job's:
+//
+//	JOB            the header with its files. It goes when all results are here
+//	JOB+record     a leftRecord, in JSON. It stays, for filch fetch
+//	JOB+commands   a list of leftCommands, in MessagePack
+//	JOB+taken      leftJob.taken, eight bytes for each: a new home offers all results again
+const (
+	dirLeft = "left"
+
+	endRecord, endCommands, endTaken = "+record", "+commands", "+taken"
+	leftFormat                       = 1
+
+	// maxFetched is of how many jobs the record stays when all results are here, and maxNamed how many files a record names in one list.
+	maxFetched, maxNamed = 64, 1000
+)
+
+// A leftRecord is how a job stands that was left with another node.
+type leftRecord struct {
+	Format    int             `json:"format"`
+	Names     []string        `json:"names"` // of the jobs that were submitted together, and of those that go on with them: the last one is asked
+	Copies    int             `json:"copies,omitempty"`
+	Submitted time.Time       `json:"submitted"`
+	Fetched   control.Fetched `json:"fetched"`
+	Untold    bool            `json:"untold,omitempty"` // Fetched names files that no user has been shown yet
+}
+
+// leftCommands are those of one job, as they were submitted.
+type leftCommands struct {
+	Title       string
+	Umask, Nice int
+	Commands    []Command
+	Array       *control.Array
+}
+
+// file is where a job is recorded.
+func (l *leftJobs) file(id string) string { return filepath.Join(l.dir, url.PathEscape(id)) }
+
+// add records jobs that were left together.
+func (l *leftJobs) add(h *command.Header, all []control.Submission, is control.Submitted) error {
+	j := &leftJob{id: is.ID, header: h, is: is.Job}
+	j.Format, j.Names, j.Copies, j.Submitted = leftFormat, []string{is.ID}, all[0].Copies, time.Now()
+	for _, one := range slices.Backward(is.Together[:max(0, len(is.Together)-1)]) {
+		j.Names = slices.Insert(j.Names, 0, one.ID)
+	}
+	commands := make([]leftCommands, len(all))
+	for i, s := range all {
+		if commands[i] = (leftCommands{Title: s.Title, Umask: -1, Nice: s.Nice, Array: s.Array}); s.Umask != nil {
+			commands[i].Umask = *s.Umask
+		}
+		for _, c := range s.Commands {
+			commands[i].Commands = append(commands[i].Commands, Command{Argv: c.Argv, Line: c.Line})
+		}
+	}
+	header, err := h.Append(nil)
+	packed, bad := msgpack.Marshal(commands)
+	if err = errors.Join(err, bad, os.MkdirAll(l.dir, 0o700)); err == nil {
+		err = errors.Join(durable.Replace(l.file(j.id), bytes.NewReader(header)), l.write(j.id, &j.leftRecord), durable.Replace(l.file(j.id)+endCommands, bytes.NewReader(packed)))
+	}
+	if err != nil {
+		return fmt.Errorf("job %s runs, and this node cannot write down that its results belong here: %w", j.id, err)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.all = append(l.all, j)
+	return nil
+}
+
+func (l *leftJobs) write(id string, r *leftRecord) error {
+	b, err := json.Marshal(r)
+	if err != nil {
+		return err
+	}
+	return durable.Replace(l.file(id)+endRecord, bytes.NewReader(b))
+}
+
+// record changes the record of a job. The caller holds j.fetching.
+func (l *leftJobs) record(j *leftJob, change func(*leftRecord)) {
+	l.mu.Lock()
+	change(&j.leftRecord)
+	r := j.leftRecord
+	l.mu.Unlock()
+	if err := l.write(j.id, &r); err != nil {
+		l.node.log.Warn("how a job stands that was left with another node cannot be written down", "job", j.id, "err", err)
+	}
+}
+
+// resume takes up the jobs of earlier processes.
+func (l *leftJobs) resume() {
+	found, _ := os.ReadDir(l.dir)
+	seen := make(map[string]bool)
+	for _, d := range found {
+		name, _, _ := strings.Cut(d.Name(), "+")
+		id, err := url.PathUnescape(name)
+		if err != nil || seen[id] || strings.Contains(d.Name(), durable.Unfinished) {
+			continue
+		}
+		seen[id] = true
+		j, err := l.read(id)
+		if err != nil {
+			l.node.log.Warn("the record of a job that was left with another node cannot be read", "job", id, "err", err)
+			continue
+		}
+		if j.header != nil {
+			if err := l.files.open(j.header.Carry, j.Submitted); err != nil {
+				l.node.log.Warn("the folder of a job that was left with another node cannot be opened: its results wait there", "job", id, "err", err)
+			}
+		}
+		l.all = append(l.all, j)
+	}
+	slices.SortFunc(l.all, func(a, b *leftJob) int { return a.Submitted.Compare(b.Submitted) })
+}
+
+// read returns a job as it was written down. Without a record its home is asked by its first name, and the members for a successor.
+func (l *leftJobs) read(id string) (*leftJob, error) {
+	j := &leftJob{id: id, is: control.Job{ID: id, State: control.JobDone, Durable: true}}
+	b, err := os.ReadFile(l.file(id) + endRecord)
+	if err == nil {
+		err = json.Unmarshal(b, &j.leftRecord)
+	}
+	if j.Format > leftFormat {
+		return nil, fmt.Errorf("it has format %d, and this filch reads format %d: run the newer one", j.Format, leftFormat)
+	}
+	info, gone := os.Stat(l.file(id))
+	if err != nil || len(j.Names) == 0 {
+		if gone != nil {
+			return nil, errors.Join(err, gone)
+		}
+		j.leftRecord = leftRecord{Format: leftFormat, Names: []string{id}, Copies: 1, Submitted: info.ModTime()}
+	}
+	if j.is.Submitted = j.Submitted; errors.Is(gone, fs.ErrNotExist) {
+		return j, nil
+	}
+	if b, err = os.ReadFile(l.file(id)); err != nil {
+		return nil, err
+	}
+	h, err := command.DecodeHeader(b)
+	if err == nil && h.Carry == nil {
+		err = errors.New("it has no files")
+	}
+	j.header, j.is.Name, j.is.State, j.silent = &h, h.Job, control.JobRunning, "it has not answered yet"
+	return j, err
+}
+
+// finish ends what this node does for a job: all of its results are here. The caller holds j.fetching.
+func (l *leftJobs) finish(j *leftJob) {
+	l.record(j, func(r *leftRecord) { r.Fetched.Over = true })
+	for _, end := range []string{"", endCommands, endTaken} {
+		_ = os.Remove(l.file(j.id) + end) // else the next process finds out again
+	}
+	l.files.close(j.header.Carry)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	j.header, j.taken, j.commands, j.silent = nil, nil, nil, ""
+	fetched := 0
+	for i, old := range slices.Backward(l.all) {
+		if old.header != nil {
+			continue
+		}
+		if fetched++; fetched > maxFetched {
+			_ = os.Remove(l.file(old.id) + endRecord) // likewise
+			l.all = slices.Delete(l.all, i, i+1)
+		}
+	}
+}
+
+// openTaken reads which results of a job are here, and returns the file to which others are added. The caller holds j.fetching.
+func (l *leftJobs) openTaken(j *leftJob) (*os.File, error) {
+	name := l.file(j.id) + endTaken
+	if j.taken == nil {
+		b, err := os.ReadFile(name)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+		if len(b)%8 != 0 { // the disk was full
+			_ = os.Truncate(name, int64(len(b)&^7)) // else later results may be taken twice
+		}
+		for j.taken = make(map[uint64]bool); len(b) >= 8; b = b[8:] {
+			j.taken[binary.LittleEndian.Uint64(b)] = true
+		}
+	}
+	return os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+}
+
+// submitted returns the job in which this node has submitted a command. The caller holds j.fetching.
+func (l *leftJobs) submitted(j *leftJob, b *command.Body) (*leftCommands, error) {
+	if j.commands == nil {
+		packed, err := os.ReadFile(l.file(j.id) + endCommands)
+		if err == nil {
+			err = msgpack.Unmarshal(packed, &j.commands)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	for k := range j.commands {
+		if j.commands[k].has(b) {
+			return &j.commands[k], nil
+		}
+	}
+	return nil, errors.New("it has not submitted it")
+}
+
+// has reports whether a command is the one of its number.
+func (of *leftCommands) has(b *command.Body) bool {
+	var is Command
+	switch i := b.Seq - 1; {
+	case of.Array != nil && len(of.Commands) == 1 && i <= of.Array.Last-of.Array.First:
+		made := (&commandSeries{of.Commands[0].Argv, of.Commands[0].Line, of.Array.First}).command(int(i))
+		is = Command{made.Argv, made.Line}
+	case of.Array == nil && i < uint64(len(of.Commands)):
+		is = of.Commands[i]
+	default:
+		return false
+	}
+	return is.Line == b.Line && slices.Equal(is.Argv, b.Argv)
+}

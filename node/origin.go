@@ -1,0 +1,126 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/command"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/copies"
+	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/steal"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// This file runs commands of a job that was left with another node on the machine that has left it, if they need what may not leave that machine. The machine need not accept
+// commands: it runs only those that it has submitted itself, for the job's home.
+
+// originProtocol carries one such command: see command.Passed.
+const originProtocol = "/filch/origin/1"
+
+const (
+	// maxPassed is how many commands may wait for their turn. Further ones are passed on again later.
+	maxPassed = 256
+	// passedFor is how long a command may wait and run.
+	passedFor = 30 * 24 * time.Hour
+)
+
+// passToOrigin implements command.PassOn.
+func (n *Node) passToOrigin(ctx context.Context, t *core.Terms, to *command.Away, talk func(steal.Stream) error) error {
+	members := n.Members()
+	i := slices.IndexFunc(members, func(m Member) bool { return m.ID == to.Node && m.State == control.StateAlive })
+	if i < 0 {
+		return errors.New("it is not there")
+	}
+	if why := fit.KeepsFromOrigin(t, &members[i]); why != "" {
+		return &command.KeptAway{Why: fmt.Sprintf("it cannot run at %s: %s", to.Name, why)}
+	}
+	if members[i].Self { // it has taken the job
+		here, there := pipeStreams()
+		defer context.AfterFunc(ctx, func() { here.Reset() })()
+		answered := make(chan error, 1)
+		go func() { answered <- n.work.left.answer(ctx, core.PeerID(to.Node), there) }()
+		err := talk(here)
+		here.Reset()
+		<-answered
+		return err
+	}
+	return steal.Ask(ctx, peerStreams{n.network.wire}, core.PeerID(to.Node), originProtocol, talk)
+}
+
+// A pipeStream is a steal.Stream within this process.
+type pipeStream struct{ net.Conn }
+
+func pipeStreams() (a, b pipeStream) {
+	a.Conn, b.Conn = net.Pipe()
+	return a, b
+}
+
+func (p pipeStream) CloseWrite() error { return errors.ErrUnsupported }
+func (p pipeStream) Reset() error      { return p.Close() }
+
+// serve runs the commands that homes pass on, until ctx is done.
+func (l *leftJobs) serve(ctx context.Context) error {
+	steal.Serve(ctx, peerStreams{l.node.network.wire}, originProtocol, maxPassed, passedFor, l.answer)
+	return nil
+}
+
+// answer runs one of them.
+func (l *leftJobs) answer(ctx context.Context, from core.PeerID, s steal.Stream) error {
+	defer s.Reset()
+	return command.AnswerPassed(ctx, s, func(ctx context.Context, p *command.Passed, changes io.Writer) (proc.Result, error) {
+		j := l.find(func(j *leftJob) bool { return j.header != nil && j.header.Carry.Key == p.Key })
+		if j == nil {
+			return proc.Result{}, fmt.Errorf("the command needs %s, which does not know its job any more: submit it again", l.node.config.Name)
+		}
+		select {
+		case l.turn <- struct{}{}:
+			defer func() { <-l.turn }()
+		case <-ctx.Done():
+			return proc.Result{}, ctx.Err()
+		}
+		j.fetching.Lock() // results that came meanwhile would count as changes of the command
+		defer j.fetching.Unlock()
+		if err := l.update(ctx, j, true); err != nil || j.header == nil || copies.HomeOf(j.now()) != string(from) { // the command may need what others have made
+			l.node.log.Info("a command waits for the results before it", "job", j.id, "err", err)
+			return proc.Result{Outcome: task.Outcome{State: task.Cancelled}}, nil
+		}
+		return l.runPassed(ctx, j, p, changes)
+	})
+}
+
+// runPassed runs a command if this node has submitted it. The caller holds j.fetching.
+func (l *leftJobs) runPassed(ctx context.Context, j *leftJob, p *command.Passed, changes io.Writer) (res proc.Result, err error) {
+	b, err := command.DecodeBody(p.Body)
+	if err != nil {
+		return res, err
+	}
+	of, err := l.submitted(j, &b)
+	if err != nil {
+		return res, fmt.Errorf("%s does not run the command: %w", l.node.config.Name, err)
+	}
+	folder, err := l.folderOf(j)
+	if err != nil {
+		return res, err
+	}
+	runner, err := proc.New(proc.Config{ForOthers: true})
+	if err != nil {
+		return res, err
+	}
+	defer runner.Close()
+	h := *j.header
+	h.Job, h.Umask, h.Nice = of.Title, of.Umask, of.Nice
+	l.node.log.Info("a command of a job that was left with another node needs this machine, and runs here", "job", j.id, "task", b.Seq-1)
+	if err := folder.Observe(changes, func() { res = h.RunPassed(ctx, runner, p, &b) }); err != nil {
+		return res, fmt.Errorf("cannot send what the command has made at %s: %w", l.node.config.Name, err)
+	}
+	l.record(j, func(r *leftRecord) { r.Fetched.RanHere++ })
+	return res, nil
+}
