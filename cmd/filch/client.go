@@ -71,7 +71,7 @@ type underway struct {
 	piece   core.Piece         // as the home calls it
 	stop    context.CancelFunc // ends its command; nil: it cannot have an outcome from elsewhere
 	leash   *proc.Leash        // stops its command for others; nil: the job does not allow that
-	used    proc.Used          // what its command uses
+	used    *proc.Used         // what its command uses
 	taker   *post              // has taken back what its command used
 	failed  *finished          // it could not start here; its home looks for another node
 	sent    int64              // bytes that left for a peer
@@ -270,7 +270,7 @@ func (c *client) add(row parallel.Row) error {
 	defer c.feeding.Unlock()
 	c.mu.Lock()
 	fed := c.fed
-	u := &underway{Row: row, post: c.at, drop: drop}
+	u := &underway{Row: row, post: c.at, drop: drop, used: new(proc.Used)}
 	if c.pace.every > 0 {
 		u.post = nil
 	}
@@ -402,7 +402,7 @@ func (c *client) execute(u *underway) (end core.Finished) {
 	if c.pace.every > 0 && u.tries == 0 {
 		c.delayNext()
 	}
-	f := finished{row: u.Row, attempts: u.tries + 1, leash: u.leash, used: &u.used}
+	f := finished{row: u.Row, attempts: u.tries + 1, leash: u.leash, used: u.used}
 	if u.Stdin != nil && !u.Part { // the command reads a part from its file
 		f.sent = u.Stdin.Len()
 	}

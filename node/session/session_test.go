@@ -431,7 +431,7 @@ func must[T any](v T, err error) T {
 // FuzzReadFrame: what is read is what is written, whatever comes.
 func FuzzReadFrame(f *testing.F) {
 	terms := termsOf(7)
-	open := must(openFrame(&terms, []byte("header"), About{"run-1", "a job", "é"}))
+	open := must(openFrame(&terms, []byte("header"), About{ID: "run-1", Job: "a job", Runs: "é"}))
 	f.Add(open.append(nil))
 	f.Add((&frame{kind: frameEnded, n: [5]uint64{1, 2, 3, 4, 1 << 63}, text: [6]string{"why"}}).append(nil))
 	f.Add((&frame{kind: frameTold, text: [6]string{joinBodies([][]byte{[]byte("a"), nil})}}).append(nil))
