@@ -1,14 +1,20 @@
 package node
 
 import (
+	"cmp"
+	"math"
 	"net/http"
+	"os"
 	"runtime"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/store"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -74,8 +80,86 @@ func (s scrape) Collect(out chan<- prometheus.Metric) {
 		m.gauge("peers_at_level", "Other members that are there, by how far away they are.", float64(count), []string{"level"}, level)
 	}
 	n.work.collect(n, m)
+	n.collectJobs(m)
+	n.collectMachine(m)
+	collectTenants(m, n.usedSinceStart())
 	if n.network != nil {
 		n.network.collect(m)
+	}
+}
+
+// collectJobs counts the jobs of this node that have not ended.
+func (n *Node) collectJobs(m measures) {
+	const scheduled = "scheduled" // paused until its time, which needs no user
+	states := map[string]int{control.JobRunning: 0, scheduled: 0, control.JobPaused: 0, control.JobStuck: 0, control.JobCutOff: 0}
+	for _, j := range n.Jobs() {
+		if !j.Ended().IsZero() {
+			continue
+		}
+		v := n.viewJob(j)
+		if v.Begins != nil {
+			v.State = scheduled
+		}
+		if _, counted := states[v.State]; counted {
+			states[v.State]++
+		}
+	}
+	for state, count := range states {
+		m.gauge("jobs", "Jobs that were left with this node and have not ended, by state.", float64(count), []string{"state"}, state)
+	}
+}
+
+// collectMachine exports what is in use of the node's machine, and its speed.
+func (n *Node) collectMachine(m measures) {
+	cpu, speed := math.NaN(), 0.0
+	if g := n.gauges(); g != nil {
+		if g.CPUPercent != nil {
+			cpu = float64(*g.CPUPercent) / 100
+		}
+		if g.Speed != nil {
+			speed = *g.Speed
+		}
+	}
+	m.gauge("machine_cpu_ratio", "Share of the machine's CPUs that is in use, by whatever runs there; NaN: not known.", cpu, nil)
+	m.gauge("speed_ratio", "Speed beside the members that ran tasks of the same jobs: at 0.5 these take twice as long here; 0: not known.", speed, nil)
+	all, free := proc.MachineMemory()
+	m.gauge("machine_memory_used_bytes", "Memory of the machine that is in use, by whatever runs there; 0: not known.", float64(all-free), nil)
+	m.gauge("machine_memory_free_bytes", "Memory of the machine that commands can still get.", float64(free), nil)
+	for disk, path := range map[string]string{"data": n.self.dir, "tmp": os.TempDir()} {
+		if size, free, err := store.DiskOf(path); path != "" && err == nil && size > 0 {
+			m.gauge("disk_size_bytes", "Size of the disk with the data directory (data), or with temporary files (tmp).", float64(size), []string{"disk"}, disk)
+			m.gauge("disk_free_bytes", "Free bytes of that disk.", float64(free), []string{"disk"}, disk)
+		}
+	}
+	devices := map[string][]int{"gpu": nil} // there on every node, so that sums are 0 and not absent
+	for _, s := range n.config.supplies {
+		if len(s.Indices) > 0 {
+			devices[s.Name] = s.Indices
+		}
+	}
+	for name, indices := range devices {
+		m.gauge("devices", "GPUs and other devices that are for tasks.", float64(len(indices)), []string{"device"}, name)
+		m.gauge("devices_held", "Devices that tasks hold, those of other filches on the machine included.", float64(len(proc.Taken(name, indices))), []string{"device"}, name)
+	}
+}
+
+// noTenant is the label of work without a tenant: Prometheus treats an empty label as a missing one.
+const noTenant = "(none)"
+
+// collectTenants exports what tenants have held here. The node bounds the rows, and with them the labels.
+func collectTenants(m measures, rows []control.Used) {
+	sums := map[string]control.Used{noTenant: {}}
+	for _, u := range rows {
+		tenant := cmp.Or(strings.ToValidUTF8(u.Tenant, "?"), noTenant) // another member has chosen it
+		s := sums[tenant]
+		sums[tenant] = control.Used{CoreHours: s.CoreHours + u.CoreHours, GPUHours: s.GPUHours + u.GPUHours, Tasks: s.Tasks + u.Tasks, Failed: s.Failed + u.Failed}
+	}
+	labels := []string{"tenant"}
+	for tenant, s := range sums {
+		m.seconds("tenant_core_seconds_total", "For how long the tasks of a tenant have held cores of this node.", s.CoreHours*3600, labels, tenant)
+		m.seconds("tenant_gpu_seconds_total", "For how long the tasks of a tenant have held GPUs of this node.", s.GPUHours*3600, labels, tenant)
+		m.counter("tenant_tasks_total", "Attempts of a tenant's tasks that ended on this node.", s.Tasks, labels, tenant)
+		m.counter("tenant_failed_tasks_total", "Attempts of a tenant's tasks that failed on this node.", s.Failed, labels, tenant)
 	}
 }
 
@@ -87,7 +171,12 @@ func (m measures) gauge(name, help string, v float64, labels []string, values ..
 }
 
 func (m measures) counter(name, help string, v uint64, labels []string, values ...string) {
-	m.out <- prometheus.MustNewConstMetric(describe(name, help, labels...), prometheus.CounterValue, float64(v), values...)
+	m.seconds(name, help, float64(v), labels, values...)
+}
+
+// seconds is a counter with fractions.
+func (m measures) seconds(name, help string, v float64, labels []string, values ...string) {
+	m.out <- prometheus.MustNewConstMetric(describe(name, help, labels...), prometheus.CounterValue, v, values...)
 }
 
 func (m measures) histogram(name, help string, h *core.Histogram, labels []string, values ...string) {

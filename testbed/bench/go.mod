@@ -7,6 +7,7 @@ replace github.com/filchsched/filch => ../..
 require (
 	github.com/alitto/pond/v2 v2.7.1
 	github.com/filchsched/filch v0.0.0-00010101000000-000000000000
+	github.com/grafana/grafana-foundation-sdk/go v0.0.22
 	github.com/klauspost/cpuid/v2 v2.4.2
 	github.com/libp2p/go-libp2p v0.51.0
 	github.com/panjf2000/ants/v2 v2.12.1

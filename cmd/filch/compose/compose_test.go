@@ -258,15 +258,16 @@ func documentedLabels(t *testing.T) map[string][]string {
 	for _, name := range []string{"process_cpu_seconds_total", "process_resident_memory_bytes"} {
 		all[name] = nil
 	}
-	for name := range all { // labels that Prometheus adds
-		all[name] = append(all[name], "node", "rack", "zone")
+	for name := range all { // labels that every Prometheus adds
+		all[name] = append(all[name], "job", "instance")
 	}
 	return all
 }
 
 var (
 	metricInQuery  = regexp.MustCompile(`\b((?:filch|process|go)_[a-z_]+)(?:\{([^}]*)\})?`)
-	groupedInQuery = regexp.MustCompile(`\b(?:by|without) \(([^)]*)\)`)
+	groupedInQuery = regexp.MustCompile(`\b(?:by|without|on) \(([^)]*)\)`)
+	sumInQuery     = regexp.MustCompile(`\b(?:sum|min|max|avg|count)\(`)
 	labelInLegend  = regexp.MustCompile(`\{\{(\w+)\}\}`)
 )
 
@@ -281,6 +282,7 @@ func unknownInQuery(has map[string][]string, query, legend string) (wrong []stri
 	for _, m := range groupedInQuery.FindAllStringSubmatch(query, -1) {
 		grouped = append(grouped, strings.Split(m[1], ", ")...)
 	}
+	left := grouped // labels of the result
 	for _, m := range metrics {
 		name, bucket := strings.CutSuffix(m[1], "_bucket")
 		labels, known := has[name]
@@ -289,6 +291,9 @@ func unknownInQuery(has map[string][]string, query, legend string) (wrong []stri
 		}
 		if bucket {
 			labels = append(slices.Clone(labels), "le")
+		}
+		if grouped == nil && !sumInQuery.MatchString(query) {
+			left = labels
 		}
 		asked := slices.Clone(grouped)
 		for _, matcher := range strings.FieldsFunc(m[2], func(r rune) bool { return r == ',' }) {
@@ -302,24 +307,19 @@ func unknownInQuery(has map[string][]string, query, legend string) (wrong []stri
 		}
 	}
 	for _, m := range labelInLegend.FindAllStringSubmatch(legend, -1) {
-		if !slices.Contains(grouped, m[1]) {
+		if !slices.Contains(left, m[1]) {
 			wrong = append(wrong, "legend "+m[1])
 		}
 	}
 	return wrong
 }
 
-// TestDashboardAsksForWhatThereIs: its queries use metrics and labels that nodes have, from the configured data source.
+// TestDashboardAsksForWhatThereIs: its queries use metrics and labels that nodes have, with any configuration of Prometheus.
 func TestDashboardAsksForWhatThereIs(t *testing.T) {
-	type source struct{ UID string }
 	var board struct {
 		Panels []struct {
-			Title      string
-			Datasource source
-			Targets    []struct {
-				Expr, LegendFormat string
-				Datasource         source
-			}
+			Title   string
+			Targets []struct{ Expr, LegendFormat string }
 		}
 	}
 	if err := json.Unmarshal(Dashboard, &board); err != nil {
@@ -332,13 +332,31 @@ func TestDashboardAsksForWhatThereIs(t *testing.T) {
 			for _, wrong := range unknownInQuery(has, q.Expr, q.LegendFormat) {
 				t.Errorf("%s: there is no %s: %s", p.Title, wrong, q.Expr)
 			}
-			if !strings.Contains(dataSource, "uid: "+q.Datasource.UID+"\n") || p.Datasource != q.Datasource {
-				t.Errorf("%s: asks %q of %q, which is not set up", p.Title, q.Datasource, p.Datasource)
-			}
 		}
 	}
 	if asked < 10 {
 		t.Errorf("only %d queries", asked)
+	}
+}
+
+// TestAlertsAskForWhatThereIs, also in their texts.
+func TestAlertsAskForWhatThereIs(t *testing.T) {
+	text, err := os.ReadFile("metrics/alerts.yml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	has, rules := documentedLabels(t), strings.Split(string(text), "- alert: ")[1:]
+	for _, rule := range rules {
+		name, _, _ := strings.Cut(rule, "\n")
+		_, query, _ := strings.Cut(rule, "expr: ")
+		query, texts, _ := strings.Cut(query, "labels: ")
+		texts = strings.NewReplacer("{{ $labels.", "{{", " }}", "}}").Replace(texts)
+		for _, wrong := range unknownInQuery(has, query, texts) {
+			t.Errorf("%s: there is no %s", name, wrong)
+		}
+	}
+	if len(rules) < 5 {
+		t.Errorf("only %d rules", len(rules))
 	}
 }
 
@@ -353,6 +371,8 @@ func TestQueriesInVainAreFound(t *testing.T) {
 		{`filch_steals_total{level="rack", result!="ran"}`, "", "label result of filch_steals_total"},
 		{`sum by (le) (filch_steals_total)`, "", "label le of filch_steals_total"},
 		{`sum by (level) (filch_steals_total)`, "{{node}}", "legend node"},
+		{`sum(filch_steals_total)`, "{{level}}", "legend level"},
+		{`filch_steals_total > 0`, "{{level}} {{kind}}", "legend kind"},
 		{`1 + 1`, "", "no metric"},
 	} {
 		if wrong := strings.Join(unknownInQuery(has, c.query, c.legend), "; "); wrong != c.wrong {

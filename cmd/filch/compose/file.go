@@ -138,7 +138,7 @@ func (p *Plan) metrics(b *strings.Builder) {
 `, prometheusImage, MetricsProfile, p.User, grafanaImage)
 }
 
-// Dashboard is Grafana's dashboard of a testbed, in JSON.
+// Dashboard is filch's dashboard for Grafana, in JSON. It asks the default data source, which in a testbed is its Prometheus.
 //
 //go:embed metrics/dashboard.json
 var Dashboard []byte
@@ -169,6 +169,7 @@ datasources:
     type: prometheus
     url: http://prometheus:9090
     isDefault: true
+    jsonData: {timeInterval: 2s}
 `
 
 // dashboards tells Grafana where the dashboard is.
