@@ -89,7 +89,7 @@ var failureColumns = []column{
 // failuresText draws a row for each job with its first failed task, and then the lost nodes and what is not listed.
 func (p paper) failuresText(e *explainedFailures, members []control.Member, now time.Time) string {
 	var rows [][]cell
-	var hints []string
+	hint := ""
 	for i := range e.Jobs {
 		f := &e.Jobs[i]
 		job := jobAmong(members, f.ID)
@@ -101,8 +101,8 @@ func (p paper) failuresText(e *explainedFailures, members []control.Member, now 
 			t := &f.First[0]
 			word, exit, host = fmt.Sprint(job, "/", t.Index), exitCell(t), nodeCell(t.Host)
 		}
-		if f.Outputs && len(f.First) > 0 && hints == nil {
-			hints = []string{fmt.Sprintf("the output of a task: filch logs %s; of all that failed: filch logs --state failed %s", word, job)}
+		if f.Outputs && len(f.First) > 0 && hint == "" {
+			hint = fmt.Sprintf("the output of a task: filch logs %s\nof all that failed in its job: filch logs --state failed %s\n", word, job)
 		}
 		failed := cell{text: fmt.Sprintf("%s/%d", failedCell(f.Failed).text, f.Tasks)}
 		rows = append(rows, []cell{
@@ -126,10 +126,7 @@ func (p paper) failuresText(e *explainedFailures, members []control.Member, now 
 	if e.Unasked > 0 {
 		text += fmt.Sprintf("%d more nodes may have failures and were not asked\n", e.Unasked)
 	}
-	for _, hint := range hints {
-		text += hint + "\n"
-	}
-	return text
+	return text + hint
 }
 
 // lostWith names the jobs that a lost node was the home of; "": none.

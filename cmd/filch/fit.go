@@ -61,6 +61,9 @@ func shortened(s string, width int) string {
 	if is <= width || width < 1 {
 		return s
 	}
+	if strings.HasSuffix(s, "…") { // a node has cut its end off already
+		return ansi.Truncate(s, width, "…")
+	}
 	end := ansi.TruncateLeft(s, is-(width-1)/3, "") // a wide character at the border stays whole
 	return ansi.Truncate(s, width-1-ansi.StringWidth(end), "") + "…" + end
 }

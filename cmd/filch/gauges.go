@@ -124,13 +124,17 @@ func holderOf(d control.HeldDevice) string {
 
 // holdersCell names the holders of a node's devices: "0,1 train (vision); 2 free".
 func holdersCell(g *control.Gauges) cell {
-	var parts []string
+	var parts, free []string
 	for _, d := range holdings(g) {
 		part := strings.TrimPrefix(d.Name, "gpu=") + " " + holderOf(d)
 		if d.For != "" {
 			part += " (" + d.For + ")"
 		}
-		parts = append(parts, part)
+		if d.Held {
+			parts = append(parts, part)
+		} else {
+			free = append(free, part)
+		}
 	}
-	return cell{textCell(strings.Join(parts, "; ")).text, heldCell(g).rank}
+	return cell{textCell(strings.Join(append(parts, free...), "; ")).text, heldCell(g).rank}
 }

@@ -225,18 +225,19 @@ const tasksPerPage = 1000
 // tasks lists tasks of jobs: an object for one job in JSON, else a list.
 func (l *jobListing) tasks(ctx context.Context, c *control.Client, jobs []picked, w io.Writer) error {
 	var all []control.JobDetail
+	members, _ := c.Members(ctx) // without them jobs have the IDs of their homes
 	for _, j := range jobs {
 		d, err := readTasks(ctx, c, j, l.states)
 		if err != nil {
 			return err
 		}
 		if all = append(all, d); l.format != outputJSON {
-			at := parseSelector(j.name)
-			word := shortJob(d.ID)
-			if at.node == shortNode(at.node) { // a whole ID would fill each row
-				word = at.beside(word)
+			word := jobAmong(members, d.ID)
+			home := parseSelector(word).node
+			if word == d.ID { // which would fill each row
+				word = shortJob(d.ID)
 			}
-			text := l.paper.taskTable(&d, word) + pausedJobs([]control.Job{d.Job}, at.node)
+			text := l.paper.taskTable(&d, word) + pausedJobs([]control.Job{d.Job}, home)
 			if _, err := io.WriteString(w, text); err != nil {
 				return err
 			}

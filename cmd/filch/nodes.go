@@ -63,7 +63,13 @@ With --watch the list stays on the screen; where that is no terminal, each chang
 				return err
 			}
 			order.sort(members)
-			return output.write(cmd.OutOrStdout(), members, func() string { return standardPaper(whole).nodeTable(members) })
+			return output.write(cmd.OutOrStdout(), members, func() string {
+				text := standardPaper(whole).nodeTable(members)
+				if len(members) > 0 && !strings.Contains(text, members[0].ID) {
+					text += "filch nodes --wide has more columns, with addresses and IDs\n"
+				}
+				return text
+			})
 		},
 	}
 	local.register(cmd)

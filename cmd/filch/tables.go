@@ -113,13 +113,17 @@ func loadOf(m control.Member) string {
 		return "-"
 	}
 	queued := time.Duration(m.Load.QueuedCoreSeconds * float64(time.Second)).Round(100 * time.Millisecond)
+	text := queued.String()
+	if queued >= time.Minute {
+		text = roughly(queued.Seconds())
+	}
 	switch {
 	case m.Load.Surplus:
-		return queued.String() + " surplus"
+		return text + " surplus"
 	case queued == 0:
 		return "0"
 	}
-	return queued.String()
+	return text
 }
 
 func ageOf(m control.Member) string {

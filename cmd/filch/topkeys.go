@@ -169,7 +169,7 @@ func (m *topModel) move(panels []panel, key string) bool {
 	case step == 0:
 		return false
 	case m.place.kind == placeOutput:
-		room := height - len(m.heading()) - len(m.footer(panels))
+		room := height - len(m.heading()) - 1
 		m.place.scrolled = max(0, min(m.place.scrolled-step, len(m.place.outputLines(width))-room))
 	case len(ids) > 0:
 		m.place.chosen = ids[max(0, min(slices.Index(ids, m.place.chosen)+step, len(ids)-1))]
@@ -265,7 +265,7 @@ func (m *topModel) lines() []string {
 	width, height := m.size()
 	panels := m.panels()
 	lines, footer := m.heading(), m.footer(panels)
-	room := max(0, height-len(lines)-len(footer))
+	room := max(0, height-len(lines)-1) // a question covers a line, so that no row moves
 	if m.place.kind == placeOutput {
 		all := m.place.outputLines(width)
 		end := max(min(room, len(all)), len(all)-m.place.scrolled)

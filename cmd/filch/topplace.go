@@ -114,7 +114,8 @@ func (p *topPlace) take(d topDetail) {
 	case d.err != nil:
 		p.detail.err, p.detail.at = d.err, d.at
 	default:
-		if p.detail = d; p.chosen == "" && len(d.job.Page) > 0 {
+		p.detail = d
+		if len(d.job.Page) > 0 && !slices.ContainsFunc(d.job.Page, func(t control.Task) bool { return taskRowID(t.Index) == p.chosen }) {
 			p.chosen = taskRowID(d.job.Page[0].Index)
 		}
 	}
