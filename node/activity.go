@@ -47,6 +47,8 @@ func (x *tally) about(r *steal.Run, runs string) history.Job {
 		}
 	} else if run, ok := x.runs.of(r.Piece.Job); ok { // it executes its own tasks
 		j.Name, j.User = run.Name, run.User
+	} else if own := x.job(r.Piece.Job); own != nil {
+		j.Name = own.Title
 	}
 	if j.Tenant = r.Terms.As; runs == control.Private {
 		j.User, j.Tenant = "", ""
@@ -79,7 +81,14 @@ func (x *tally) lately() (now time.Duration, running []history.Running, ended []
 }
 
 // Activity implements control.Backend.
-func (a api) Activity(ctx context.Context) (control.Activity, error) {
+func (a api) Activity(ctx context.Context) (control.Activity, error) { return a.activity(ctx, false) }
+
+// BriefActivity implements control.Backend.
+func (a api) BriefActivity(ctx context.Context) (control.Activity, error) {
+	return a.activity(ctx, true)
+}
+
+func (a api) activity(ctx context.Context, brief bool) (control.Activity, error) {
 	n := a.node
 	is := control.Activity{Node: n.config.Name, NodeID: n.self.identity.ID().String(), Jobs: []control.ActiveJob{}, Running: []control.ActiveTask{}}
 	if err := a.up(); err != nil {
@@ -93,7 +102,10 @@ func (a api) Activity(ctx context.Context) (control.Activity, error) {
 	if err := n.work.driver.Ask(ctx, func(c *core.Core) { frozen = c.Frozen() }); err != nil {
 		return is, wrong(err)
 	}
-	is.Use = n.use(ctx)
+	use := new(control.Use)
+	if !brief {
+		use = n.use(ctx)
+	}
 	var begun []proc.Process // of the commands in is.Running
 	for k := range running {
 		if k == maxUnderWay {
@@ -104,7 +116,7 @@ func (a api) Activity(ctx context.Context) (control.Activity, error) {
 		t, first := n.underWay(r, now, silent)
 		t.Job = jobs.of(r.Job)
 		hides := jobs.hides(t.Job)
-		holds(is.Use, &t, r.Job.Tenant, !hides)
+		holds(use, &t, r.Job.Tenant, !hides)
 		if hides {
 			t.Task, t.Runs, t.Devices, first = 0, control.Private, nil, proc.Process{}
 		}
@@ -114,10 +126,14 @@ func (a api) Activity(ctx context.Context) (control.Activity, error) {
 		}
 		is.Running = append(is.Running, t)
 	}
-	for k, used := range proc.MemoryOf(begun) {
-		is.Running[k].MemoryBytes = used
+	if !brief {
+		for k, used := range proc.MemoryOf(begun) {
+			is.Running[k].MemoryBytes = used
+		}
+		if is.Use = use; is.More == 0 { // else one of the tasks that are not listed may have them
+			n.findOthers(use)
+		}
 	}
-	n.findOthers(is.Use)
 	is.Past.WindowSeconds = history.Window.Seconds()
 	for _, e := range ended {
 		job := jobs.of(e.Job)

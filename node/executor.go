@@ -59,10 +59,11 @@ type tally struct {
 	self core.PeerID
 	stir func() // something began or ended; must not block
 
-	cores atomic.Int64 // that runs hold
-	size  func() int   // cores of the node; set before the first Start
-	runs  *runs        // of this machine; set before the first Start
-	epoch time.Time    // from which recent counts
+	cores atomic.Int64          // that runs hold
+	size  func() int            // cores of the node; set before the first Start
+	runs  *runs                 // of this machine; set before the first Start
+	job   func(core.JobID) *Job // of this home, or nil; likewise
+	epoch time.Time             // from which recent counts
 
 	mu     sync.Mutex
 	woken  chan struct{}       // see atWork; nil: nothing waits; guarded by mu
@@ -104,7 +105,7 @@ var _ steal.Executor = (*tally)(nil)
 
 func newTally(self core.PeerID, to steal.Executor, stir func()) *tally {
 	return &tally{
-		Executor: to, self: self, stir: stir, size: func() int { return 1 }, runs: new(runs), epoch: time.Now(),
+		Executor: to, self: self, stir: stir, size: func() int { return 1 }, runs: new(runs), job: func(core.JobID) *Job { return nil }, epoch: time.Now(),
 		tasks: make(map[task.Kind]int64), ended: make(map[endKey]uint64), taken: make(map[takenKey]*taken),
 	}
 }

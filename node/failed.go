@@ -55,7 +55,6 @@ func (f *failedJobs) restore(stored []failedJob) {
 
 // A failing is a job or run of the home with failures.
 type failing struct {
-	*failedJob
 	failed   int
 	ended    bool
 	describe func(*failedJob) *control.FailedJob
@@ -99,8 +98,7 @@ func (f *failedJobs) failing(ctx context.Context, n *Node) map[string]failing {
 		if f.by[key] == nil {
 			f.by[key], f.changed = &failedJob{Key: key}, true
 		}
-		is.failedJob = f.by[key]
-		is.Seq, is.Last, live[key] = id.Seq, byClock(last), is
+		f.by[key].Seq, f.by[key].Last, live[key] = id.Seq, byClock(last), is
 	}
 	for _, j := range n.work.table.Jobs() {
 		if failed := j.Counts().Failed; failed > 0 {
@@ -109,7 +107,11 @@ func (f *failedJobs) failing(ctx context.Context, n *Node) map[string]failing {
 		}
 	}
 	for _, k := range n.work.runs.list() {
-		if is := k.outcomes(); is.counts.Failed > 0 {
+		is := k.outcomes()
+		if was := f.by[k.ID]; was != nil && is.counts.Failed == 0 { // it has come back to its home
+			is.failedAt = was.Last
+		}
+		if !is.failedAt.IsZero() {
 			enter(k.ID, k.id, is.failedAt, failing{failed: is.counts.Failed, ended: k.Ended != nil, describe: func(was *failedJob) *control.FailedJob { return n.failedRun(ctx, &k, was) }})
 		}
 	}
@@ -145,6 +147,9 @@ func (n *Node) failedRun(ctx context.Context, k *knownRun, was *failedJob) *cont
 	first := k.outcomes().failed
 	for _, o := range first[:min(len(first), max(0, home.FirstFailed-len(v.First)))] {
 		v.First = append(v.First, clipped(n.viewRunTask(k, o)))
+	}
+	if was.View != nil && was.View.Failed > v.Failed { // the run has connected anew
+		v.Failed, v.First = was.View.Failed, was.View.First
 	}
 	return v
 }

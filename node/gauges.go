@@ -80,6 +80,9 @@ func (m *meter) look(ctx context.Context, n *Node, failed []failedJob) {
 	is := measured{r, time.Now()}
 	m.latest.Store(&is)
 	if n.network != nil && (m.announced.at.IsZero() || gauge.Due(&m.announced.Reading, &r, is.at.Sub(m.announced.at), n.network.cluster.Stats().Present)) {
+		if !n.answersMembers() { // so it announces no names either
+			r = r.Nameless()
+		}
 		n.network.cluster.SetGauge(r.Encode())
 		m.announced = is
 	}
@@ -136,9 +139,6 @@ func (m *meter) holders(n *Node) (all []gauge.Held) {
 			m.devices[key] = t.Devices
 		}
 		h := gauge.Held{Job: cmp.Or(r.Job.Name, r.Job.Runs), For: cmp.Or(r.Job.Tenant, r.Job.User)}
-		if !n.answersMembers() && r.Job.ID.Home == x.self {
-			h = gauge.Held{}
-		}
 		for _, name := range m.devices[key] {
 			if bit := slices.Index(names, name); bit >= 0 {
 				h.Devices |= 1 << bit
@@ -154,8 +154,7 @@ func (m *meter) holders(n *Node) (all []gauge.Held) {
 	return all
 }
 
-// addJobs adds the jobs and runs of this home: the newest unfinished ones, then those that failed last. A node that answers no member announces
-// no names either.
+// addJobs adds the jobs and runs of this home: the newest unfinished ones, then those that failed last.
 func (n *Node) addJobs(ctx context.Context, r *gauge.Reading, failed []failedJob) {
 	open := make(map[uint64]func() control.Job)
 	var order []uint64
@@ -180,9 +179,6 @@ func (n *Node) addJobs(ctx context.Context, r *gauge.Reading, failed []failedJob
 			return
 		}
 		v := view()
-		if !n.answersMembers() {
-			v.Name, v.Runs = "", ""
-		}
 		program, _, _ := strings.Cut(v.Runs, " ") // the arguments of a run are not for all members to keep
 		r.Jobs = append(r.Jobs, gauge.Job{Seq: seq, Name: cmp.Or(v.Name, program), Ended: ended, Tasks: v.Tasks, Done: v.Done, Failed: v.Failed})
 	}

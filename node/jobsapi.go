@@ -373,8 +373,9 @@ func (n *Node) viewJob(j *Job) control.Job {
 		ID: j.ID.String(), Name: j.Title, Runs: j.Name, Kind: string(j.Kind), State: control.JobRunning, Nice: j.Nice,
 		Tasks: j.N, Done: c.Done, Failed: c.Failed, Cancelled: c.Cancelled, Submitted: byClock(j.Submitted), Durable: j.Durable(), MemoryBytes: j.Needs().Memory,
 	}
+	v.Tenant = j.Terms().As
 	if h := headerOf(j); h != nil {
-		v.User, v.Tenant = command.NameOf(h.By), j.Terms().As
+		v.User = command.NameOf(h.By)
 		if h.Carry != nil && h.Carry.Away != nil {
 			v.Sender = h.Carry.Away.Name
 			v.Results, v.FilesKept = n.work.snapshots.results(h.Carry.Away)

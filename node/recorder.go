@@ -72,7 +72,7 @@ func (r *recorder) restore(p *past) {
 		n.problems.note(dirHistory, "it is not stored: "+err.Error())
 		return
 	}
-	var running history.Sheet
+	running, started := history.Sheet{}, r.begun
 	for _, page := range pages {
 		if err := r.restorePage(p, page, &running); err != nil {
 			n.log.Warn("a part of the history is damaged, and is left out", "file", page.Path, "err", err)
@@ -84,7 +84,7 @@ func (r *recorder) restore(p *past) {
 	if r.shelf, r.wasRunning = s, len(running.Spans) > 0; r.wasRunning {
 		p.day.AddLost(&running)
 	}
-	if len(pages) == 0 {
+	if r.begun.Equal(started) { // none was stored
 		r.pending[pageBegun] = r.begun
 	}
 }

@@ -120,12 +120,21 @@ func lostNode(m *gossip.Member, is control.Acquaintance, now time.Time) control.
 func (r *roster) forgetOld(now time.Time) {
 	r.lost = slices.DeleteFunc(r.lost, func(l control.LostNode) bool { return now.Sub(*cmp.Or(l.Back, &l.At)) >= failedFor })
 	r.lost = r.lost[max(0, len(r.lost)-maxLost):]
-	gone := slices.DeleteFunc(slices.Collect(maps.Values(r.by)), func(m control.Acquaintance) bool { return m.Gone.IsZero() })
-	slices.SortFunc(gone, func(a, b control.Acquaintance) int { return b.Gone.Compare(a.Gone) })
-	for k, m := range gone {
-		if k >= maxFormer || now.Sub(m.Gone) >= formerFor {
+	var longest control.Acquaintance
+	gone := 0
+	for _, m := range r.by {
+		switch {
+		case m.Gone.IsZero():
+		case now.Sub(m.Gone) >= formerFor:
 			delete(r.by, m.ID)
+		default:
+			if gone++; gone == 1 || m.Gone.Before(longest.Gone) {
+				longest = m
+			}
 		}
+	}
+	if gone > maxFormer { // each call follows one more
+		delete(r.by, longest.ID)
 	}
 }
 

@@ -34,7 +34,11 @@ func (n *Node) disks() []control.Disk {
 		if d.Path != "" {
 			d.SizeBytes, d.FreeBytes, err = store.DiskOf(d.Path)
 		}
-		switch k := slices.IndexFunc(all, func(o control.Disk) bool { return o.SizeBytes == d.SizeBytes && o.FreeBytes == d.FreeBytes }); {
+		const meanwhile = 64 << 20 // bytes that may be written between two looks at one disk
+		same := func(o control.Disk) bool {
+			return o.SizeBytes == d.SizeBytes && max(o.FreeBytes-d.FreeBytes, d.FreeBytes-o.FreeBytes) < meanwhile
+		}
+		switch k := slices.IndexFunc(all, same); {
 		case d.Path == "" || err != nil || d.SizeBytes == 0:
 		case k >= 0:
 			all[k].For += ", " + d.For

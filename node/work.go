@@ -127,7 +127,7 @@ func (n *Node) newWork() (*work, error) {
 		streams = peerStreams{n.network.wire}
 	}
 	w.exec = newTally(self, home.Owners{Table: w.table, Executor: byKind(kinds)}, w.stir)
-	w.exec.size, w.exec.runs = n.cores, &w.runs
+	w.exec.size, w.exec.runs, w.exec.job = n.cores, &w.runs, w.table.Job
 	w.slack.exec.Store(w.exec)
 	config := n.coreConfig(self)
 	config.Restored = restored

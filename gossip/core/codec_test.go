@@ -269,6 +269,7 @@ func FuzzDecodeTag(f *testing.F) {
 func FuzzDecodeNews(f *testing.F) {
 	f.Add(goldenNews().encode())
 	f.Add(append(goldenNews().encode(), "later"...))
+	f.Add(datagram{entries: make([]Entry, 1), gauges: gauges{2, []gaugeLine{{member: 1, data: []byte("gauge")}}}}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		d, err := decodeNews(b)
 		if err != nil {

@@ -28,7 +28,7 @@ type Activity struct {
 	Running []ActiveTask `json:"running"` // now, the oldest first, at most 100
 	More    int          `json:"more"`    // that run, beyond those
 	Past    Past         `json:"past"`
-	Use     *Use         `json:"use,omitempty"` // null: a node of an earlier release
+	Use     *Use         `json:"use,omitempty"` // null: a node of an earlier release, or a brief answer
 }
 
 // Use is what is in use of a node's machine now, and who has its devices.
@@ -146,7 +146,7 @@ type mirror struct {
 // mirrors are those of the members that viewers look at.
 type mirrors struct {
 	mu sync.Mutex
-	of map[string]*mirror // by member; guarded by mu
+	of map[string]*mirror // by path and member; guarded by mu
 }
 
 // get returns the mirror of a member, and forgets those that no viewer has asked for lately.
@@ -172,8 +172,12 @@ func (m *mirrors) get(member string) *mirror {
 
 func (s *Server) activity(w http.ResponseWriter, r *http.Request) error {
 	names := r.URL.Query()["node"]
+	path, here := activityPath, s.jobs.Activity
+	if r.URL.Query().Get("brief") == "true" {
+		path, here = activityPath+"?brief=true", s.jobs.BriefActivity
+	}
 	if len(names) == 0 || r.Header.Get(asMember) != "" {
-		own, err := s.jobs.Activity(r.Context())
+		own, err := here(r.Context())
 		return answer(w, Activities{Nodes: []Activity{own}, Silent: []Silent{}}, err)
 	}
 	if len(names) > maxShown {
@@ -183,7 +187,7 @@ func (s *Server) activity(w http.ResponseWriter, r *http.Request) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), lookFor) // other viewers get the answers, too
 	defer cancel()
 	found, errs := make([]Activity, len(names)), make([]error, len(names))
-	AtOnce(len(names), askedAtOnce, func(i int) { found[i], errs[i] = s.activityOf(ctx, names[i]) })
+	AtOnce(len(names), askedAtOnce, func(i int) { found[i], errs[i] = s.activityOf(ctx, names[i], path, here) })
 	all := Activities{Nodes: []Activity{}, Silent: []Silent{}}
 	for i, err := range errs {
 		if err != nil {
@@ -195,21 +199,21 @@ func (s *Server) activity(w http.ResponseWriter, r *http.Request) error {
 	return answer(w, all, nil)
 }
 
-// activityOf returns what a member runs, as of the last seconds.
-func (s *Server) activityOf(ctx context.Context, member string) (Activity, error) {
+// activityOf returns what a member runs, as of the last seconds. Other members are asked for path; here answers for this node.
+func (s *Server) activityOf(ctx context.Context, member, path string, here func(context.Context) (Activity, error)) (Activity, error) {
 	way, err := s.backend.Way(member)
 	if err != nil {
 		return Activity{}, err
 	}
 	if way == nil {
-		return s.jobs.Activity(ctx)
+		return here(ctx)
 	}
-	m := s.mirrors.get(member)
+	m := s.mirrors.get(path + " " + member)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if time.Since(m.at) > workKept {
 		var all Activities
-		if m.err = askMember(ctx, way, activityPath, maxActivity, &all); m.err == nil && len(all.Nodes) == 1 {
+		if m.err = askMember(ctx, way, path, maxActivity, &all); m.err == nil && len(all.Nodes) == 1 {
 			m.is = all.Nodes[0]
 		}
 		m.err, m.at = ifEarlier(m.err), time.Now()

@@ -16,6 +16,18 @@ func (fake) Activity(context.Context) (Activity, error) {
 	return Activity{Node: "n", Jobs: []ActiveJob{}, Running: []ActiveTask{}}, nil
 }
 
+func (fake) BriefActivity(context.Context) (Activity, error) { return Activity{Node: "brief"}, nil }
+
+// TestABriefQuestionIsPassedOn, and its answer is not given to a viewer that wants all.
+func TestABriefQuestionIsPassedOn(t *testing.T) {
+	h := NewServer(between{asked: new(atomic.Int32)}, nil).Handler(nil)
+	for query, want := range map[string]string{"&brief=true": "brief", "": "n"} {
+		if all := asks[Activities](t, h, activityPath+"?node=n&node=m0"+query).Nodes; all[0].Node != want || all[1].Node != want {
+			t.Errorf("%q: %+v", query, all)
+		}
+	}
+}
+
 // between is a node among others: m0, m1 and so on answer, x does not.
 type between struct {
 	fake

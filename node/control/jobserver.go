@@ -52,6 +52,8 @@ type JobBackend interface {
 	TryLimits(context.Context) Limits
 	// Activity returns what the node runs, whatever the home of the tasks.
 	Activity(context.Context) (Activity, error)
+	// BriefActivity leaves out Use and the memory of tasks, for which the node reads the list of all processes.
+	BriefActivity(context.Context) (Activity, error)
 	// Session serves a connection of a process that has its job's home at the node, until it ends.
 	Session(context.Context, net.Conn) error
 	// Files serves a connection of a process that has files for peers, until it ends.

@@ -2,10 +2,143 @@ package control
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
 	"time"
 )
 
-func (fake) Failures(context.Context) (HomeFailures, error)             { return HomeFailures{}, nil }
-func (fake) History(context.Context, HistoryQuery) (History, error)     { return History{}, nil }
-func (fake) Usage(context.Context, time.Time, time.Time) (Usage, error) { return Usage{}, nil }
-func (fake) Roster() ([]Acquaintance, []LostNode)                       { return nil, nil }
+func (fake) Failures(context.Context) (HomeFailures, error) {
+	now := time.Now()
+	return HomeFailures{Jobs: []FailedJob{{Last: now.Add(-time.Minute)}, {Last: now.Add(-2 * time.Hour)}}, Older: []int64{now.Add(-3 * time.Hour).Unix()}}, nil
+}
+
+func (fake) History(_ context.Context, q HistoryQuery) (History, error) {
+	return History{Node: q.Job, More: q.Limit}, nil
+}
+
+func (fake) Usage(context.Context, time.Time, time.Time) (Usage, error) {
+	return Usage{Rows: []Used{{Tenant: "lab", CoreHours: 1, GPUHours: 2, Tasks: 3}, {Tenant: "lab", CoreHours: 1, Failed: 1}}}, nil
+}
+
+func (fake) Roster() ([]Acquaintance, []LostNode) {
+	now := time.Now()
+	return []Acquaintance{{"m0", "m0", time.Time{}}, {"sold", "sold", now.Add(-48 * time.Hour)}, {"ancient", "ancient", now.AddDate(0, 0, -40)}},
+		[]LostNode{{Node: "yesterday", At: now.Add(-25 * time.Hour)}, {Node: "back", At: now.Add(-2 * time.Hour), Back: new(now.Add(-90 * time.Minute))}}
+}
+
+// A crowd is a node among members. Those with the names frozen and old behave so; all others answer.
+type crowd struct {
+	between
+	members []Member
+}
+
+func newCrowd(others int, more ...Member) crowd {
+	c := crowd{between{asked: new(atomic.Int32)}, append(more, Member{ID: "n", Self: true})}
+	for k := range others {
+		c.members = append(c.members, Member{ID: fmt.Sprint("m", k), Gauges: new(Gauges)})
+	}
+	for k := range c.members {
+		c.members[k].State = StateAlive
+	}
+	return c
+}
+
+func (c crowd) Members(context.Context) ([]Member, error) { return c.members, nil }
+
+func (c crowd) Way(member string) (http.RoundTripper, error) {
+	switch member {
+	case "frozen":
+		return roundTrip(func(r *http.Request) (*http.Response, error) { <-r.Context().Done(); return nil, errors.New("over") }), nil
+	case "old":
+		return roundTrip(func(*http.Request) (*http.Response, error) {
+			w := httptest.NewRecorder()
+			Refuse(w, &Error{http.StatusForbidden, OtherPath + " for jobs only", ReasonForbidden, ""})
+			return w.Result(), nil
+		}), nil
+	}
+	return c.between.Way(member)
+}
+
+// asks returns the answer of a handler to a GET.
+func asks[T any](t *testing.T, h http.Handler, path string) (v T) {
+	t.Helper()
+	w := httptest.NewRecorder()
+	h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+	if err := json.Unmarshal(w.Body.Bytes(), &v); err != nil || w.Code != http.StatusOK {
+		t.Fatalf("%s: %d %s", path, w.Code, w.Body)
+	}
+	return v
+}
+
+const (
+	frozenIsSilent = "{frozen it did not answer in time}"
+	oldIsSilent    = "{old it is of an earlier release, which does not tell that}"
+)
+
+// TestSumsNameTheMembersThatTheyLack: those that do not answer, and those that were members at that time.
+func TestSumsNameTheMembersThatTheyLack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCrowd(2, Member{ID: "frozen"}, Member{ID: "old"})
+		h := NewServer(c, nil).Handler(nil)
+		for range 5 {
+			u := asks[Usage](t, h, usagePath)
+			want := "1999-12-03 2000-01-01 3 [{lab  6 6 9 3}] [" + frozenIsSilent + " " + oldIsSilent + " {sold it is no member any more}]"
+			if got := fmt.Sprintln(u.From, u.To, u.Nodes, u.Rows, u.Silent); got != want+"\n" || c.asked.Load() != 2 {
+				t.Fatalf("after %d questions: %s", c.asked.Load(), got)
+			}
+		}
+		if u := asks[Usage](t, h, usagePath+"?from=2000-01-01"); len(u.Silent) != 2 {
+			t.Errorf("of today: %+v", u.Silent)
+		}
+		all := asks[Histories](t, h, historyPath+"?all=true&job=sums&limit=7")
+		if len(all.Nodes) != 3 || all.Nodes[2].Node != "sums" || all.Nodes[2].More != 7 || fmt.Sprint(all.Silent) != "["+frozenIsSilent+" "+oldIsSilent+"]" {
+			t.Errorf("%+v", all)
+		}
+	})
+}
+
+// TestViewersOfFailuresCostLittle: they share the answers, and of 400 members only those are asked that may have failures.
+func TestViewersOfFailuresCostLittle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCrowd(400, Member{ID: "frozen", Working: true}, Member{ID: "old"}, Member{ID: "failing", Gauges: &Gauges{FailedJobs: 1}})
+		h := NewServer(c, nil).Handler(nil)
+		begun := time.Now()
+		for since, want := range map[time.Duration]string{48 * time.Hour: "4 2 1", 150 * time.Minute: "4 0 1", time.Hour: "2 0 0"} {
+			f := asks[Failures](t, h, failuresPath+"?since="+begun.Add(-since).UTC().Format(time.RFC3339))
+			if got := fmt.Sprint(len(f.Jobs), f.More, len(f.Lost)); got != want || fmt.Sprint(f.Silent) != "["+frozenIsSilent+" "+oldIsSilent+"]" {
+				t.Errorf("since %v: %s: %+v", since, got, f)
+			}
+		}
+		if c.asked.Load() != 1 || time.Since(begun) != lookFor {
+			t.Errorf("%d questions in %v", c.asked.Load(), time.Since(begun))
+		}
+		for k := range 100 {
+			c.members[10+k].Working = true
+		}
+		time.Sleep(failuresKept)
+		if f := asks[Failures](t, h, failuresPath); f.Unasked != 103-maxAsked || len(f.Jobs) != 2*maxAsked {
+			t.Errorf("%d jobs, %d members unasked", len(f.Jobs), f.Unasked)
+		}
+	})
+}
+
+func TestBadQuestionsAboutThePastAreRefused(t *testing.T) {
+	for path, want := range map[string]string{
+		failuresPath + "?since=24h": "is not of the form 2026-01-02T10:00:00Z", usagePath + "?from=May": "is not of the form 2026-01-02",
+		usagePath + "?from=2026-02-01&to=2026-01-01": "lies after", historyPath + "?limit=0": "is not between 1 and 40000",
+		historyPath + "?from=2026-01-02T10:00:00Z&to=2026-01-01T10:00:00Z": "lies before from", historyPath + "?" + strings.Repeat("node=a&", 33): "more than 32",
+	} {
+		w := httptest.NewRecorder()
+		NewServer(fake{}, nil).Handler(nil).ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+		if w.Code != http.StatusBadRequest || !strings.Contains(w.Body.String(), want) {
+			t.Errorf("%s: %d %s", path, w.Code, w.Body)
+		}
+	}
+}

@@ -30,7 +30,7 @@ func judgeGauges(members []control.Member) (all []Finding) {
 	case len(slow) > 0:
 		all = append(all, Finding{"speed", Warning, "tasks take longer than those of the same jobs elsewhere on " + named(slow), `look there for other programs, heat or a slow disk; "filch cordon NODE" keeps tasks away`})
 	case len(timed) > 0:
-		all = append(all, Finding{"speed", OK, fmt.Sprintf("none is slow of the %d nodes that ran tasks of the same jobs", len(timed)), ""})
+		all = append(all, Finding{"speed", OK, fmt.Sprintf("no node is slow; compared by tasks of the same jobs: %d", len(timed)), ""})
 	}
 	slices.SortStableFunc(members, func(a, b control.Member) int { return cmp.Compare(a.Gauges.DiskFreeBytes, b.Gauges.DiskFreeBytes) })
 	for _, m := range members {

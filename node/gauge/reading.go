@@ -52,6 +52,18 @@ type Held struct {
 	Job, For string // "": not announced
 }
 
+// Nameless returns a copy without the names of jobs and holders.
+func (r Reading) Nameless() Reading {
+	r.Jobs, r.Held = slices.Clone(r.Jobs), slices.Clone(r.Held)
+	for k := range r.Jobs {
+		r.Jobs[k].Name = ""
+	}
+	for k := range r.Held {
+		r.Held[k].Job, r.Held[k].For = "", ""
+	}
+	return r
+}
+
 // Encode returns at most MaxLen bytes. It shortens names, and if need be leaves out the last jobs and the names of the last holders.
 //
 // The fields follow each other without tags. A later release appends, and Decode skips that.

@@ -125,13 +125,14 @@ func Speeds(members [][]Times) []Speed {
 	byJob := make(map[uint32][]entry)
 	for m, times := range members {
 		for _, t := range times {
-			if t.Doubt < math.MaxUint8 {
-				byJob[t.Job] = append(byJob[t.Job], entry{t, m})
-			}
+			byJob[t.Job] = append(byJob[t.Job], entry{t, m})
 		}
 	}
 	sums, weights := make([]float64, len(members)), make([]float64, len(members))
 	for _, all := range byJob {
+		// A member may have had only the long tasks, which agree with each other. The others show how much tasks differ.
+		slices.SortFunc(all, func(a, b entry) int { return cmp.Compare(a.Doubt, b.Doubt) })
+		usual := all[len(all)/2].Doubt
 		slices.SortFunc(all, func(a, b entry) int { return cmp.Or(cmp.Compare(a.Mean, b.Mean), a.member-b.member) })
 		for k := 0; k < len(all) && len(all) > 1; k++ {
 			other := func(i int) entry { // of all without the kth
@@ -141,7 +142,7 @@ func Speeds(members [][]Times) []Speed {
 				return all[i]
 			}
 			e, low, high := all[k], other((len(all)-2)/2), other((len(all)-1)/2)
-			weight := 1 / max(square(e.Doubt)+square(max(low.Doubt, high.Doubt)), 1e-4)
+			weight := 1 / max(square(max(e.Doubt, usual))+square(max(low.Doubt, high.Doubt)), 1e-4)
 			sums[e.member] += weight * ((float64(low.Mean)+float64(high.Mean))/2 - float64(e.Mean)) / perLog
 			weights[e.member] += weight
 		}

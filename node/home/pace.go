@@ -2,6 +2,7 @@ package home
 
 import (
 	"math"
+	"slices"
 	"time"
 )
 
@@ -14,6 +15,8 @@ const (
 	paceSample = 30
 	// mostUneven is by which factor the paces at the ends of a range may differ. A wider range helps no reader.
 	mostUneven = 8
+	// A pace that falls in each window, to less than this share, gives no estimate: long tasks take one core after the other, and none has ended.
+	slowing = 0.8
 )
 
 // A pace records when the tasks of a job ended, and how long they ran. The zero value is ready. Its owner locks it.
@@ -72,10 +75,14 @@ func (p *pace) left(now time.Time, open, running int) (l Left, ok bool) {
 	slow, fast := p.n/elapsed, (p.n+begun)/elapsed // those that run may be about to end
 	// Tasks of one length end in waves: a window has to have two of them.
 	windows := math.Floor(min(max(elapsed/(2*mean), 1), paceWindows))
-	for k, width := 0.0, elapsed/windows; k < windows; k++ {
-		ended := p.endedBy((k+1)*width, elapsed) - p.endedBy(k*width, elapsed)
-		slow, fast = min(slow, ended/width), max(fast, ended/width)
+	var paces []float64 // the latest first
+	for k, width := windows, elapsed/windows; k > 0; k-- {
+		paces = append(paces, (p.endedBy(k*width, elapsed)-p.endedBy((k-1)*width, elapsed))/width)
 	}
+	if len(paces) == paceWindows && slices.IsSorted(paces) && paces[0] < slowing*paces[paceWindows-1] {
+		return l, false
+	}
+	slow, fast = min(slow, slices.Min(paces)), max(fast, slices.Max(paces))
 	doubt := 1.0 // two standard errors of the mean of what has ended, and of what has not
 	if mean > 0 {
 		doubt += 2 * math.Sqrt(max(0, p.squares/p.n-mean*mean)*(1/p.n+1/rest)) / mean
@@ -83,7 +90,9 @@ func (p *pace) left(now time.Time, open, running int) (l Left, ok bool) {
 	if slow, fast = slow/doubt, fast*doubt; fast > mostUneven*slow {
 		return l, false
 	}
-	return Left{Likely: rest * elapsed / p.n, Least: (rest - begun) / fast, Most: max(rest/slow, p.longest)}, true
+	l = Left{Likely: rest * elapsed / p.n, Least: (rest - begun) / fast}
+	l.Most = max(l.Likely, max(rest/slow, mean)+p.longest-mean) // the last task may be a long one
+	return l, true
 }
 
 // Left estimates how long the job still takes, while so many of its tasks run. ok is false if too few have ended since the node started, or their

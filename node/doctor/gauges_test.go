@@ -1,0 +1,33 @@
+package doctor
+
+import (
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/filchsched/filch/node/control"
+)
+
+// TestDoctorNamesASlowNodeAndAFillingDisk, but no member that is gone, and it calls nothing good that is not known.
+func TestDoctorNamesASlowNodeAndAFillingDisk(t *testing.T) {
+	members := []control.Member{
+		{Name: "old"}, {Name: "new", Gauges: &control.Gauges{}},
+		{Name: "fine", Gauges: &control.Gauges{Speed: new(1.0)}},
+		{Name: "dead", Gone: new(time.Now()), Gauges: &control.Gauges{Speed: new(0.1), Slow: true, DiskFilling: true}},
+		{Name: "hot", Gauges: &control.Gauges{Speed: new(0.4), Slow: true}},
+		{Name: "full", Gauges: &control.Gauges{DiskFilling: true, DiskFreeBytes: 3 << 29, DiskSizeBytes: 100 << 30, DiskFullSeconds: new(5400.0)}},
+	}
+	for n, want := range map[int][]string{
+		2: nil,
+		4: {"ok: no node is slow; compared by tasks of the same jobs: 1"},
+		6: {"warning: tasks take longer than those of the same jobs elsewhere on hot (2.5 times)", "warning: full has 1.5 of 100.0 GiB free (full in about 1h30m)"},
+	} {
+		var got []string
+		for _, f := range judgeGauges(members[:n]) {
+			got = append(got, string(f.Status)+": "+f.Found)
+		}
+		if !reflect.DeepEqual(got, want) {
+			t.Errorf("%d members: %q", n, got)
+		}
+	}
+}

@@ -1,0 +1,70 @@
+package home
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+)
+
+// estimates runs tasks on 16 cores, and calls look 200 times with what is estimated and what is really left, in seconds.
+func estimates(took []time.Duration, look func(l Left, ok bool, real float64)) {
+	type end struct{ at, took time.Duration }
+	var free [16]time.Duration
+	var ends []end
+	for _, d := range took {
+		k := slices.Index(free[:], slices.Min(free[:]))
+		free[k] += d
+		ends = append(ends, end{free[k], d})
+	}
+	slices.SortStableFunc(ends, func(a, b end) int { return int(a.at - b.at) })
+	var p pace
+	start, whole := time.Unix(0, 0), slices.Max(free[:])
+	for now := whole / 200; now < whole; now += whole / 200 {
+		for ; ends[0].at <= now; ends = ends[1:] {
+			p.add(start.Add(ends[0].at), 1, ends[0].took)
+		}
+		l, ok := p.left(start.Add(now), len(ends), min(len(free), len(ends)))
+		look(l, ok, (whole - now).Seconds())
+	}
+}
+
+// TestAnEstimateIsARangeOrNothing: what is really left lies in the range, also when long and short tasks mix. Even tasks nearly always have one.
+func TestAnEstimateIsARangeOrNothing(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 1))
+	const long, short = 10 * time.Minute, 100 * time.Millisecond
+	either := func(isLong bool) time.Duration { return map[bool]time.Duration{true: long, false: short}[isLong] }
+	for name, c := range map[string]struct {
+		tasks int
+		took  func(k int) time.Duration
+		least int // of 200 looks have an estimate
+	}{
+		"even":             {20_000, func(int) time.Duration { return time.Second }, 190},
+		"ten waves":        {160, func(int) time.Duration { return time.Hour }, 170},
+		"one in 20 long":   {20_000, func(int) time.Duration { return either(rng.IntN(20) == 0) }, 150},
+		"one in 200 long":  {20_000, func(int) time.Duration { return either(rng.IntN(200) == 0) }, 0},
+		"a few long first": {20_000, func(k int) time.Duration { return either(k < 20) }, 0},
+		"the long last":    {20_000, func(k int) time.Duration { return either(k >= 19_000) }, 0},
+	} {
+		took := make([]time.Duration, c.tasks)
+		for k := range took {
+			took[k] = c.took(k)
+		}
+		given, wrong := 0, 0
+		estimates(took, func(l Left, ok bool, real float64) {
+			if !ok {
+				return
+			}
+			if given++; real < 0.9*l.Least || real > 1.1*l.Most {
+				wrong++
+				t.Logf("%s: %+v, really %.0f", name, l, real)
+			}
+			if l.Likely < l.Least || l.Likely > l.Most {
+				t.Errorf("%s: %+v", name, l)
+			}
+		})
+		if given < c.least || wrong > 0 {
+			t.Errorf("%s: %d estimates, of which %d are wrong", name, given, wrong)
+		}
+	}
+}

@@ -1,0 +1,45 @@
+package node
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/filchsched/filch/gossip"
+	gossipcore "github.com/filchsched/filch/gossip/core"
+)
+
+// TestARosterRemembersLossesAndFormerMembers: a node that came back was lost all the same, and one that has left was not.
+func TestARosterRemembersLossesAndFormerMembers(t *testing.T) {
+	var r roster
+	now := time.Unix(1e9, 0)
+	see := func(name string, states ...gossipcore.State) {
+		for _, s := range states {
+			now = now.Add(time.Minute)
+			r.saw(&gossip.Member{ID: peer.ID(name), Name: name, State: s}, now)
+		}
+	}
+	see("rebooted", gossipcore.Alive, gossipcore.Failed, gossipcore.Failed, gossipcore.Alive)
+	see("left", gossipcore.Alive, gossipcore.Failed, gossipcore.Left)
+	see("dead", gossipcore.Alive, gossipcore.Suspect, gossipcore.Failed, 0)
+	var back roster
+	back.restore(r.list(), now)
+	if l := back.list().Lost; len(l) != 2 || l[0].Node != "rebooted" || l[0].Back.Sub(l[0].At) != 2*time.Minute || l[1].Node != "dead" || l[1].Back != nil {
+		t.Errorf("%+v", l)
+	}
+	if got := back.name(peer.ID("dead").String()); got != "dead" {
+		t.Errorf("a forgotten member is called %q", got)
+	}
+	for k := range maxLost + 1 {
+		r.saw(&gossip.Member{ID: peer.ID(fmt.Sprint(k)), State: gossipcore.Failed}, now)
+	}
+	if n := len(r.list().Lost); n != maxLost {
+		t.Errorf("%d losses", n)
+	}
+	now = now.Add(formerFor)
+	if see("last", gossipcore.Left); len(r.list().Members) != 2 || len(r.list().Lost) != 0 {
+		t.Errorf("two months later: %+v", r.list())
+	}
+}
