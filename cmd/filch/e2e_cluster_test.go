@@ -98,6 +98,9 @@ func startUpWith(t *testing.T, dir string, stdin string, env []string, args ...s
 	t.Cleanup(func() {
 		c.Process.Kill()
 		p.waited()
+		if strings.Contains(p.said.String(), "WARNING: DATA RACE") { // a node that is killed has no exit code for that
+			t.Error("the race detector has found something")
+		}
 		if t.Failed() {
 			t.Logf("%s said:\n%s", dir, p.said)
 		}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/control"
@@ -27,7 +28,7 @@ func newHousehold(t *testing.T, n int, files map[string]string, args ...string) 
 	if err := view.Probe(t.TempDir()); err != nil {
 		t.Skip("this machine shows no other one: ", err)
 	}
-	h := &household{t: t, nodes: startCluster(t, n, args...), user: t.TempDir()}
+	h := &household{t: t, nodes: startNodes(t, n, args...), user: t.TempDir()}
 	h.project = filepath.Join(h.user, "project")
 	gates, err := os.MkdirTemp("/dev/shm", "gate")
 	if err != nil {
@@ -265,6 +266,31 @@ func TestLabelsHoldForAllCopiesOfFiles(t *testing.T) {
 		t.Error("the copy has no files when the job has its name")
 	}
 	if _, errs, code := h.laptop.jobVerb(t, "cancel", jobs[0]); code != 0 {
+		t.Errorf("cancel: exit %d: %s", code, errs)
+	}
+	h.emptied(h.nodes...)
+}
+
+// TestAnOutcomeWaitsForCopiesOfItsFiles: while the only other node has no room for a result, the task is not done, and the job says why. It can be cancelled all the same.
+func TestAnOutcomeWaitsForCopiesOfItsFiles(t *testing.T) {
+	h := newHousehold(t, 2, map[string]string{"in": "text"})
+	port := h.nodes[1].port(t)
+	h.nodes[1].switchOff()
+	h.nodes[1] = startUp(t, h.nodes[1].dir, "", "--listen", port, "--name", "n1", "--workers", "1", "--accept", "exec", "--snapshots", "20M")
+	var job string
+	eventually(t, "n1 is back, and takes its copy", func() bool {
+		out, _, code := h.try("--copies", "1", "--on", "n0", "--", "sleep 0; head -c 25000000 /dev/urandom >out")
+		job = strings.TrimSpace(out)
+		return code == 0
+	})
+	var is control.Job
+	h.until(h.nodes[0], job, "the job waits", func(j control.Job) bool { is = j; return j.Done+j.Failed > 0 || j.Paused != "" })
+	time.Sleep(time.Second) // in which an outcome that does not wait would be recorded
+	h.until(h.nodes[0], job, "its home answers", func(j control.Job) bool { is = j; return true })
+	if is.Done > 0 || !strings.Contains(is.Paused, "too few nodes keep copies of its files: n1: n1 keeps at most") {
+		t.Errorf("done without a copy: %+v", is)
+	}
+	if _, errs, code := h.laptop.jobVerb(t, "cancel", job); code != 0 {
 		t.Errorf("cancel: exit %d: %s", code, errs)
 	}
 	h.emptied(h.nodes...)

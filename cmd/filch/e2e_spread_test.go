@@ -28,6 +28,12 @@ func startCluster(t *testing.T, n int, args ...string) []*upProcess {
 	if testing.Short() {
 		t.Skip("real nodes and their leases take minutes")
 	}
+	return startNodes(t, n, args...)
+}
+
+// startNodes is startCluster, also with -short.
+func startNodes(t *testing.T, n int, args ...string) []*upProcess {
+	t.Helper()
 	t.Parallel()
 	base := t.TempDir()
 	var nodes []*upProcess

@@ -263,16 +263,17 @@ func TestAPackedSnapshotIsTheSame(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	file, err := f.machine.Open(filepath.Join(l.home, ".local/lib/tool/a"), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	file.Close()
-	to, err := f.PackGrown(at, 7, func(pack func(io.Writer) error) error {
-		return errors.Join(pack(&packed), UnpackSnapshot(again, &packed))
-	})
-	if _, bad := f.PackGrown(at, to, func(func(io.Writer) error) error { return errors.New("nothing is new") }); err != nil || bad != nil {
-		t.Fatal(err, bad)
+	to, tool := int64(7), filepath.Join(l.home, ".local/lib/tool")
+	for _, need := range []func() error{
+		func() error { _, err := f.machine.List(tool); return err },
+		func() error { file, err := f.machine.Open(tool+"/a", nil); return errors.Join(err, file.Close()) },
+	} {
+		if err = need(); err == nil {
+			to, err = f.PackGrown(at, to, func(pack func(io.Writer) error) error { return errors.Join(pack(&packed), UnpackSnapshot(again, &packed)) })
+		}
+		if _, bad := f.PackGrown(at, to, func(func(io.Writer) error) error { return errors.New("nothing is new") }); err != nil || bad != nil {
+			t.Fatal(err, bad)
+		}
 	}
 	describe := func(dir string) (all []string) {
 		paths, _ := snapshot.All(dir)

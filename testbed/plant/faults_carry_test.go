@@ -31,8 +31,8 @@ var carryFaults = []fault{
 	{
 		name: "a command that has failed deletes files",
 		file: "node/carry/moves.go",
-		old:  `if d.succeeded && f.isStill`,
-		new:  `if f.isStill`,
+		old:  `if d.succeeded && (c.wins`,
+		new:  `if (c.wins`,
 		test: carryTest("TestHalfAResultChangesNothing"),
 		says: "a command that has failed deletes a file",
 	},

@@ -1,0 +1,73 @@
+package plant
+
+func init() { faults["left"] = leftFaults }
+
+var leftOutlives = check{folder: "cmd/filch", run: "TestFilesOutliveTheLaptopAndTheirHome"}
+
+// leftFaults are of jobs that are left with another node together with their files.
+var leftFaults = []fault{
+	{
+		name: "an outcome is recorded before members have its files",
+		file: "node/copiedfiles.go",
+		old:  `feed := l.snapshots.feedOf(l.Head().Files); feed != nil {`,
+		new:  `feed := l.snapshots.feedOf(l.Head().Files); feed != nil && false {`,
+		test: check{folder: "cmd/filch", run: "TestAnOutcomeWaitsForCopiesOfItsFiles"},
+		says: "done without a copy",
+	},
+	{
+		name: "results that a first home has given are taken again from the next one",
+		file: "node/left.go",
+		old:  `if r.ID == 0 || !j.taken[r.ID] {`,
+		new:  `if true {`,
+		test: leftOutlives,
+		says: `the log "1\n2\n1\n2\n`,
+	},
+	{
+		name: "what a command has made at the laptop does not come into the snapshot",
+		file: "node/carry/observe.go",
+		old:  `	if len(changes) == 0 {`,
+		new:  `	if len(changes) >= 0 {`,
+		test: check{folder: "cmd/filch", run: "TestACommandThatNeedsTheLaptopRunsThere"},
+		says: "the last command has made",
+	},
+	{
+		name: "a machine runs another command under the number of one that it has submitted",
+		file: "node/leftrecord.go",
+		old:  `is.Line == b.Line && slices.Equal(is.Argv, b.Argv)`,
+		new:  `is.Line == b.Line`,
+		test: check{folder: "node", run: "TestAMachineRunsOnlyWhatItHasSubmitted"},
+		says: "[cat key]",
+	},
+	{
+		name: "a node takes a job with a part that its own disk has damaged",
+		file: "node/parts/wire.go",
+		old:  `s.dropDamaged(set, all)`,
+		new:  `s.dropDamaged(set, nil)`,
+		test: check{folder: "node/parts", run: "TestGather"},
+		says: `part 2: "bad"`,
+	},
+	{
+		name: "a member deletes a set when its home is silent",
+		file: "node/parts/store.go",
+		old:  `return !s.Replaced(ctx, name, home, offered)`,
+		new:  `return s.Replaced(ctx, name, home, offered)`,
+		test: check{folder: "node/parts", run: "TestASetStays"},
+		says: "its home is silent",
+	},
+	{
+		name: "what a snapshot gets later is not recorded for its copies",
+		file: "node/snapshot/maker.go",
+		old:  `|0o400), m.note(at))`,
+		new:  `|0o400), m.note(path.Dir(at)))`,
+		test: check{folder: "node/carry", run: "TestAPackedSnapshotIsTheSame"},
+		says: "tool/a",
+	},
+	{
+		name: "small files of a snapshot do not get into the store",
+		file: "node/carry/copier.go",
+		old:  `small = append(small, path)`,
+		new:  `small = append(small[:0], path)`,
+		test: check{folder: "node/carry", run: "TestASecondSnapshot"},
+		says: "bytes that were sent",
+	},
+}
