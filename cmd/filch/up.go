@@ -95,8 +95,8 @@ func up(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 	if err != nil {
 		return explainStart(err)
 	}
-	if len(config.Accept) > 0 && !wasm.Compiles() {
-		config.Logger.Info("WebAssembly programs are interpreted on this processor, and many times slower than on amd64 and arm64")
+	if slow := wasm.Slow(); slow != "" {
+		config.Logger.Info(slow)
 	}
 	makeRoom(cmp.Or(config.Workers, usableCPUs()), os.Getenv)
 	if isTerminal(os.Stdout) && !service.managed() {

@@ -45,7 +45,8 @@ var interpreter atomic.Pointer[Interpreter]
 
 // An Interpreter runs WebAssembly programs in processes called WebAssemblyName: package wasm is one.
 type Interpreter struct {
-	Confines func() error // returns why it cannot confine programs to Command.Within on this machine; nil: it can
+	Confines func() error  // returns why it cannot confine programs to Command.Within on this machine; nil: it can
+	Slow     func() string // returns a sentence for Config.Notice if programs are slow on this machine; "": there is nothing to say, or nothing more
 }
 
 // Interpret has Runners start WebAssembly programs, as they start scripts: by this program, which has to know what its name WebAssemblyName means.
@@ -61,6 +62,16 @@ func Confines() error {
 		return errors.New("this program does not run WebAssembly programs: have it import exec/wasm")
 	}
 	return i.Confines()
+}
+
+// meetWebAssembly records that a command is a WebAssembly program.
+func (r *Runner) meetWebAssembly() {
+	r.residents.wanted.Store(true)
+	if i := interpreter.Load(); i != nil && i.Slow != nil && r.notice != nil {
+		if text := i.Slow(); text != "" {
+			r.notice(text)
+		}
+	}
 }
 
 // interpret makes l run the WebAssembly program that it names.

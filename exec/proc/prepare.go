@@ -114,7 +114,7 @@ func (r *Runner) interpreted(l *launch) bool {
 	first, ok := firstLine(fromDir(l.dir, l.path))
 	if ok && isWebAssembly(first) && Interprets() {
 		l.interpret(nil)
-		r.residents.wanted.Store(true)
+		r.meetWebAssembly()
 		return true
 	}
 	if r.shell == "" || !ok || !isScript(first) {

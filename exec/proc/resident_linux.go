@@ -66,6 +66,7 @@ func (r *Runner) runResident(ctx context.Context, c *Command, l *launch, res *Re
 	if key == "" {
 		return false
 	}
+	r.meetWebAssembly()
 	for {
 		h := r.residents.take(key)
 		fresh := h == nil

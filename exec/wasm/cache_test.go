@@ -9,6 +9,9 @@ import (
 	"time"
 )
 
+// Unsaid lets the tests outside of this package act as on a processor without a compiler.
+var Unsaid = &unsaid
+
 // tiny is a program that does nothing.
 const tiny = "\x00asm\x01\x00\x00\x00" + "\x01\x04\x01\x60\x00\x00" + "\x03\x02\x01\x00" + "\x07\x0a\x01\x06_start\x00\x00" + "\x0a\x04\x01\x02\x00\x0b"
 

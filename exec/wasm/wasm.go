@@ -32,6 +32,7 @@ package wasm
 import (
 	"os"
 	"runtime"
+	"sync/atomic"
 
 	"github.com/filchsched/filch/exec/proc"
 )
@@ -40,8 +41,17 @@ func init() {
 	if os.Args[0] == proc.WebAssemblyName {
 		os.Exit(interpret(os.Args[1:]))
 	}
-	proc.Interpret(proc.Interpreter{Confines: Confines})
+	unsaid.Store(runtime.GOARCH != "amd64" && runtime.GOARCH != "arm64")
+	proc.Interpret(proc.Interpreter{Confines: Confines, Slow: Slow})
 }
 
-// Compiles reports whether programs are compiled on this machine. Else they are interpreted.
-func Compiles() bool { return runtime.GOARCH == "amd64" || runtime.GOARCH == "arm64" }
+// unsaid is set while programs are interpreted on this machine, and Slow has not said so.
+var unsaid atomic.Bool
+
+// Slow returns a sentence for the user, once in the life of this process, if programs are interpreted on this machine; else "". It is safe for concurrent use.
+func Slow() string {
+	if !unsaid.Swap(false) {
+		return ""
+	}
+	return "WebAssembly programs are interpreted on this processor, and many times slower than on amd64 and arm64"
+}

@@ -18,7 +18,7 @@ import (
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
-	_ "github.com/filchsched/filch/exec/wasm"
+	"github.com/filchsched/filch/exec/wasm"
 	"github.com/filchsched/filch/testbed/steady"
 )
 
@@ -243,5 +243,22 @@ func TestCrashIsAFailure(t *testing.T) {
 	r, _, errs := run(t, proc.Command{Argv: []string{program(t), "crash"}})
 	if r.State != task.Failed || errs == "" {
 		t.Errorf("%+v %q", r.Outcome, errs)
+	}
+}
+
+// TestInterpreterIsSaidOnce, however many commands there are. It is not parallel: the sentence is that of the whole process.
+func TestInterpreterIsSaidOnce(t *testing.T) {
+	var said []string
+	runner, err := proc.New(proc.Config{Notice: func(text string) { said = append(said, text) }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer runner.Close()
+	wasm.Unsaid.Store(true)
+	for range 3 {
+		runWith(t, runner, proc.Command{Argv: []string{program(t), "echo"}})
+	}
+	if len(said) != 1 || !strings.Contains(said[0], "interpreted") {
+		t.Errorf("it says %q", said)
 	}
 }
