@@ -143,8 +143,8 @@ func TestResidentEndsWithACommandThatIsStopped(t *testing.T) {
 		signals := make(chan os.Signal, 1)
 		c = s.like
 		c.Signals = signals
-		e = s.runAnd(c, func() { signals <- syscall.SIGINT }, "spin")
-		check("signal", e, e.Signal == int(syscall.SIGINT))
+		e = s.runAnd(c, func() { signals <- syscall.SIGTERM }, "spin")
+		check("signal", e, e.Signal == int(syscall.SIGTERM))
 
 		c = s.like
 		c.Leash = proc.NewLeash(proc.Forever)
