@@ -301,7 +301,7 @@ func TestBornInUnifiedGroup(t *testing.T) {
 	}
 	defer l.entrances[0].Close()
 	var res Result
-	if err := r.execute(t.Context(), l, nil, &res); err != nil {
+	if err := r.execute(t.Context(), r.starter, l, nil, &res); err != nil {
 		t.Fatal(err)
 	}
 	res.Stderr.Close()
