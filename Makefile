@@ -20,7 +20,8 @@ help: ## list the targets
 build: ## bin/filch, static
 	CGO_ENABLED=0 $(GO) build -v $(BUILDFLAGS) -o bin/filch ./cmd/filch
 
-install: build ## copy bin/filch and its manual pages below $(PREFIX)
+install: ## copy bin/filch and its manual pages below $(PREFIX); builds only if a source is newer, since sudo has another cache
+	test -x bin/filch && test -z "$$(find cmd exec gossip node steal topology go.mod -type f -newer bin/filch)" || $(MAKE) build
 	mkdir -p $(DESTDIR)$(PREFIX)/bin
 	cp bin/filch $(DESTDIR)$(PREFIX)/bin/filch
 	bin/filch help --man $(DESTDIR)$(PREFIX)/share/man/man1

@@ -5,10 +5,13 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/filchsched/filch/exec/again"
+	"github.com/filchsched/filch/gossip/host"
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/control"
 )
@@ -30,16 +33,38 @@ func neighbours(ctx context.Context, n *node.Node) (all []control.Member) {
 // unnamed reports whether a member is alive and its name has not arrived yet.
 func unnamed(m control.Member) bool { return m.State == control.StateAlive && m.Name == "" }
 
-// nearby returns the names of members of other clusters that admit machines now, while a node that is alone waits for its own.
-func nearby(ctx context.Context) (names []string) {
+// nearby says which other cluster is on the local network, while a node that is alone waits for its own; "": none. One that admits machines now comes first.
+func nearby(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, greetingPatience)
 	defer cancel()
+	var machines []netip.Addr
+	var asking sync.WaitGroup
+	asking.Go(func() { machines = host.Neighbours(ctx) })
 	found, _ := admitting(ctx, 0) // without a local network there are none
-	return slices.Sorted(maps.Keys(found))
+	cancel()
+	asking.Wait()
+	return sayNearby(slices.Sorted(maps.Keys(found)), machines)
+}
+
+// sayNearby is nearby for the names of members that admit machines, and a machine of each cluster.
+func sayNearby(admit []string, machines []netip.Addr) string {
+	var all []string
+	for _, m := range machines {
+		all = append(all, m.String())
+	}
+	switch {
+	case len(admit) > 0:
+		return fmt.Sprintf("%s admits machines now: \"filch up --ask\" joins it", plain(admit[0]))
+	case len(all) == 1:
+		return "another cluster is nearby, at " + all[0]
+	case len(all) > 1:
+		return "other clusters are nearby, at " + someOf(all)
+	}
+	return ""
 }
 
 // greeting says in three lines whether a node is alone, and how other machines join it.
-func greeting(members []control.Member, nearby []string) string {
+func greeting(members []control.Member, nearby string) string {
 	var self control.Member
 	var others []string
 	for _, m := range members {
@@ -57,8 +82,8 @@ func greeting(members []control.Member, nearby []string) string {
 		}
 	}
 	text := fmt.Sprintf("%s is a node now, and alone in its cluster", plain(self.Name))
-	if len(others) == 0 && len(nearby) > 0 {
-		text += fmt.Sprintf("; %s admits machines now: \"filch up --ask\" joins it", plain(nearby[0]))
+	if len(others) == 0 && nearby != "" {
+		text += "; " + nearby
 	}
 	if len(others) > 0 {
 		text = fmt.Sprintf("%s is a node now, beside %s", plain(self.Name), someOf(others))

@@ -100,7 +100,7 @@ func up(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 	}
 	makeRoom(cmp.Or(config.Workers, usableCPUs()), os.Getenv)
 	if isTerminal(os.Stdout) && !service.managed() {
-		members, others := neighbours(ctx, n), []string(nil)
+		members, others := neighbours(ctx, n), ""
 		if len(members) == 1 && config.MDNS && n.Joined() {
 			others = nearby(ctx)
 		}

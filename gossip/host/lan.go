@@ -41,7 +41,10 @@ func newDiscovery(h *Host) *discovery {
 
 // serviceName returns the mDNS service of the cluster's members. It distinguishes clusters without revealing
 // anything of the secret; RFC 6763 allows 15 characters.
-func serviceName(clusterID string) string { return "_filch" + clusterID[:9] + "._udp" }
+func serviceName(clusterID string) string { return "_filch" + clusterID[:serviceID] + "._udp" }
+
+// serviceID is how many characters of the ID that name has.
+const serviceID = 9
 
 // restart announces the node's present addresses.
 func (d *discovery) restart() {

@@ -38,8 +38,12 @@ func TestAskNearby(t *testing.T) {
 		laptop, pc1 := l.hosts[0], l.boot("pc1", "plain", "1g")
 		pc1.copyProgram()
 		laptop.expect("mkfifo typed; setsid filch up >/dev/null 2>&1 & until filch nodes >/dev/null 2>&1; do sleep 0.1; done")
+		terminal := pc1.run("command -v script") == nil // for the node
+		if terminal {
+			pc1.expect("timeout -s INT 8 script -qc 'filch up --data-dir /tmp/try' /dev/null || true", "alone in its cluster; another cluster is nearby, at 10.99.0.10")
+		}
 		laptop.expect("setsid sh -c 'exec 3<>typed; filch admit <&3' >admit 2>&1 &")
-		if pc1.run("command -v script") == nil { // a terminal for the node
+		if terminal {
 			pc1.expect("timeout -s INT 6 script -qc 'filch up --data-dir /tmp/try' /dev/null || true", "pc1 is a node now, and alone in its cluster; laptop admits machines now")
 		}
 		pc1.expect("mkfifo typed; setsid sh -c 'exec 3<>typed; filch up --ask <&3' >up 2>&1 &")

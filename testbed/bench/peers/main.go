@@ -155,7 +155,7 @@ func measureEcho(a, b *pair.Process, rounds int) error {
 		{Do: "stream", N: n, Size: there, Back: back, To: echoes.Text},
 	}
 	p50 := make([][]float64, len(sides))
-	var ofStream, ofGoal []float64
+	var ofStream []float64
 	for round := range rounds {
 		var now [2]float64
 		for k := range sides { // the first side changes with the round
@@ -168,7 +168,6 @@ func measureEcho(a, b *pair.Process, rounds int) error {
 			p50[k] = append(p50[k], now[k])
 		}
 		ofStream = append(ofStream, now[0]/now[1])
-		ofGoal = append(ofGoal, now[0]/(1.5*now[1]+10))
 	}
 	for k, name := range []string{
 		fmt.Sprintf("call of %d B to the other node and back", size),
@@ -177,7 +176,6 @@ func measureEcho(a, b *pair.Process, rounds int) error {
 		fmt.Printf("echo: %s, p50: %.1f µs %s\n", name, median(p50[k]), span(p50[k], "%.1f"))
 	}
 	fmt.Printf("echo: the call ÷ the stream: %.2f %s\n", median(ofStream), span(ofStream, "%.2f"))
-	fmt.Printf("echo: the call ÷ (1.5 × the stream + 10 µs): %.2f %s\n", median(ofGoal), span(ofGoal, "%.2f"))
 	return nil
 }
 

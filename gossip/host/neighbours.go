@@ -1,0 +1,73 @@
+package host
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"golang.org/x/net/dns/dnsmessage"
+	"golang.org/x/net/ipv4"
+)
+
+// This file finds other clusters on the local network, for a node that is alone. Their members announce nothing for that: each answers the question for all types of services
+// (RFC 6763, section 9) with the name that it has for mDNS anyway.
+
+const (
+	allServices = "_services._dns-sd._udp.local."
+	// answerDirectly is the bit of a question's class that asks for an answer to the sender alone (RFC 6762, section 5.4).
+	answerDirectly = 1 << 15
+	// maxNeighbours bounds the clusters that Neighbours returns.
+	maxNeighbours = 16
+)
+
+// Neighbours asks the local networks once, over IPv4, and listens until ctx is done. It returns the address of one machine of each cluster that has answered, but for this
+// machine. Answers prove nothing. Without a network that can multicast there are none.
+func Neighbours(ctx context.Context) (machines []netip.Addr) {
+	conn, err := net.ListenUDP("udp4", nil)
+	if err != nil {
+		return nil
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	question := dnsmessage.Message{Questions: []dnsmessage.Question{{Name: dnsmessage.MustNewName(allServices), Type: dnsmessage.TypePTR, Class: dnsmessage.ClassINET | answerDirectly}}}
+	packed, _ := question.Pack() // never fails
+	interfaces, _ := net.Interfaces()
+	for _, i := range interfaces {
+		if i.Flags&(net.FlagUp|net.FlagMulticast) == net.FlagUp|net.FlagMulticast && ipv4.NewPacketConn(conn).SetMulticastInterface(&i) == nil {
+			_, _ = conn.WriteToUDPAddrPort(packed, netip.MustParseAddrPort("224.0.0.251:5353")) // another interface may work
+		}
+	}
+	own, _ := net.InterfaceAddrs()
+	var clusters []string
+	for b := make([]byte, 9000); len(machines) < maxNeighbours; {
+		n, from, err := conn.ReadFromUDPAddrPort(b)
+		if err != nil {
+			break
+		}
+		at, cluster := from.Addr().Unmap(), clusterIn(b[:n])
+		here := slices.ContainsFunc(own, func(a net.Addr) bool { return strings.HasPrefix(a.String(), at.String()+"/") })
+		if cluster != "" && !here && !slices.Contains(clusters, cluster) && !slices.Contains(machines, at) {
+			clusters, machines = append(clusters, cluster), append(machines, at)
+		}
+	}
+	return machines
+}
+
+// clusterIn returns the service of a cluster that an answer names; "": none.
+func clusterIn(answer []byte) string {
+	var m dnsmessage.Message
+	if m.Unpack(answer) != nil {
+		return ""
+	}
+	for _, a := range m.Answers {
+		if ptr, ok := a.Body.(*dnsmessage.PTRResource); ok {
+			name := strings.TrimSuffix(ptr.PTR.String(), ".local.")
+			if id := strings.TrimPrefix(name, "_filch"); len(id) >= serviceID && serviceName(id) == name {
+				return name
+			}
+		}
+	}
+	return ""
+}
