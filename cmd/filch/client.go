@@ -483,6 +483,9 @@ func (c *client) try(ctx context.Context, f *finished) (again, elsewhere bool) {
 		again = !elsewhere && f.result.State == task.Failed && f.attempts != c.plan.retries && c.feed.Err() == nil
 	}
 	over := !again && !elsewhere
+	if over && f.result.State != task.Cancelled {
+		c.status.took(f.result.Wall)
+	}
 	c.status.ended(f.result.State == task.Failed && over, f.result.State != task.Cancelled && over)
 	return again, elsewhere
 }

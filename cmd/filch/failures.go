@@ -92,7 +92,7 @@ func (p paper) failuresText(e *explainedFailures, members []control.Member, now 
 	hint := ""
 	for i := range e.Jobs {
 		f := &e.Jobs[i]
-		job := jobAmong(members, f.ID)
+		job := jobInCluster(members, f.ID)
 		if f.Run != "" {
 			job = strings.TrimSuffix(job, shortJob(f.ID)) + f.Run[:min(len(f.Run), shortRun)]
 		}
@@ -129,15 +129,27 @@ func (p paper) failuresText(e *explainedFailures, members []control.Member, now 
 	return text + hint
 }
 
+// jobInCluster is jobAmong for a table of several homes: the jobs of the asked node have its name, too.
+func jobInCluster(members []control.Member, id string) string {
+	others := slices.Clone(members)
+	for i := range others {
+		others[i].Self = false
+	}
+	if word := jobAmong(others, id); word != id {
+		return word
+	}
+	return jobAmong(members, id)
+}
+
 // lostWith names the jobs that a lost node was the home of; "": none.
 func lostWith(l *control.LostNode) string {
 	var jobs []string
 	for _, j := range l.Jobs {
-		about := fmt.Sprintf("%s %s (%d/%d done", shortJob(j.ID), shortened(jobName(&j), 2*goodName), j.Done, j.Tasks)
+		about := fmt.Sprintf("%s (%d/%d done", shortJob(j.ID), j.Done, j.Tasks)
 		if j.Failed > 0 {
 			about += fmt.Sprintf(", %d failed", j.Failed)
 		}
-		jobs = append(jobs, about+")")
+		jobs = append(jobs, about+") "+jobName(&j))
 	}
 	if l.MoreJobs > 0 {
 		jobs = append(jobs, fmt.Sprint(l.MoreJobs, " more"))

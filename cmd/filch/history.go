@@ -96,7 +96,7 @@ func jobInHistory(ctx context.Context, client *control.Client, word string) (str
 	}
 	members, err := client.Members(ctx)
 	for _, m := range members {
-		if id := m.ID + "/" + s.jobs; jobAmong(members, id) == word || m.Self && m.Name == s.node {
+		if id := m.ID + "/" + s.jobs; m.Self && s.node == "" || m.Name == s.node && jobInCluster(members, id) == word {
 			return id, nil
 		}
 	}
@@ -154,7 +154,7 @@ func (p paper) historyTable(all control.Histories, members []control.Member, now
 			for _, n := range s.tasks {
 				sum += n
 			}
-			job := jobAmong(members, s.ID)
+			job := jobInCluster(members, s.ID)
 			if home, number, _ := strings.Cut(job, "/"); number != "" {
 				job = shortNode(home) + "/" + number
 			}

@@ -16,7 +16,7 @@ func TestTimesOfThePast(t *testing.T) {
 			t.Errorf("%q: %v, %v, want %q", text, at, err, want)
 		}
 	}
-	for month, want := range map[string]string{"2026-01": "2026-01-31", "2024-02": "2024-02-29", "2026-02": "2026-02-28", "2026-03": "", "3": ""} { // March has not begun in UTC
+	for month, want := range map[string]string{"2026-01": "2026-01-31", "2025-12": "", "2026-02": "2026-02-28", "2026-03": "", "3": ""} { // March has not begun in UTC
 		if _, last, err := daysOfMonth(month, afterMidnight); (err != nil) != (want == "") || err == nil && last.UTC().Format(time.DateOnly) != want {
 			t.Errorf("%q ends %v, %v, want %q", month, last, err, want)
 		}

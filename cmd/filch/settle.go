@@ -162,6 +162,7 @@ func (s *spread) settle(c *client, o *outcome) error {
 		s.times.observe(r.Wall)
 	}
 	s.status.started()
+	s.status.took(r.Wall)
 	s.status.ended(r.State == task.Failed, true)
 	return s.commit(f)
 }

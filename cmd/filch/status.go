@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/node/home"
 )
 
 // A status keeps one line on the terminal that says how far the run is, and
@@ -26,6 +27,7 @@ type status struct {
 
 	mu    sync.Mutex
 	now   parallel.Progress
+	pace  home.Pace
 	shown bool // the line is on the screen
 }
 
@@ -93,6 +95,9 @@ func (s *status) update(change func(*parallel.Progress), show bool) {
 		return
 	}
 	s.now.Elapsed = time.Since(s.begun)
+	left, _ := s.pace.Left(time.Now(), int(s.now.Total-s.now.Done), int(s.now.Running))
+	const longest = 1e9 // seconds; a Duration has room for nine times as many
+	s.now.Least, s.now.Most = time.Duration(min(left.Least, longest)*float64(time.Second)), time.Duration(min(left.Most, longest)*float64(time.Second))
 	io.WriteString(s.terminal, s.line(s.now))
 	s.shown = !s.stays
 }
@@ -110,6 +115,11 @@ func (s *status) ended(failed, counts bool) {
 			p.Failed++
 		}
 	}, false)
+}
+
+// took records for how long a task ran that has its outcome.
+func (s *status) took(ran time.Duration) {
+	s.update(func(*parallel.Progress) { s.pace.Add(time.Now(), 1, ran) }, false)
 }
 
 func (s *status) skipped() { s.update(func(p *parallel.Progress) { p.Done++ }, false) }

@@ -255,7 +255,7 @@ var commandColumns = []column{
 
 // commandPanel lists what runs now, at the place's node or of its run if it has one, the most memory first.
 func (v *topView) commandPanel(at *topPlace) panel {
-	p := panel{columns: commandColumns, most: 3}
+	p := panel{columns: commandColumns, most: 2}
 	for _, m := range v.members.is {
 		a := v.activity.is[m.ID]
 		for k, t := range a.Running {

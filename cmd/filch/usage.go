@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/history"
 )
 
 // newUsageCmd is `filch usage`.
@@ -25,9 +26,9 @@ func newUsageCmd() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "usage [flags]",
 		Short: "Sum up the core-hours and GPU-hours of each tenant",
-		Long: `Sum up for how long the tasks of each tenant (--as) held cores and GPUs, in the last 30 days or in a month. Days
-begin at midnight UTC. Each attempt counts, whether it failed or not. "-" is work without a tenant, and all private
-work is one row.
+		Long: `Sum up for how long the tasks of each tenant (--as) held cores and GPUs, in the last 30 days or in this month or
+the last. Days begin at midnight UTC. Each attempt counts, whether it failed or not. "-" is work without a tenant, and all
+private work is one row.
 
 Each node counts what it executed. The nodes that do not answer are named: their share is missing in the sums.`,
 		Example: `  filch usage
@@ -70,6 +71,9 @@ func daysOfMonth(month string, now time.Time) (first, last time.Time, err error)
 	}
 	if first, err = time.Parse("2006-01", month); err != nil || first.IsZero() || first.After(now) {
 		return first, last, fmt.Errorf("--month %.20q: give a month that has begun, such as %s", month, now.UTC().Format("2006-01"))
+	}
+	if now.Sub(first) >= history.Days*24*time.Hour {
+		return first, last, fmt.Errorf("--month %s: nodes keep their sums for %d days; save those of each month with -o json", month, history.Days)
 	}
 	if last = first.AddDate(0, 1, -1); last.After(now) {
 		last = now

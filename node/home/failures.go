@@ -53,7 +53,7 @@ func (s *Stream) note(c *core.Commit) {
 	now, each := time.Now(), c.Ran/time.Duration(c.Piece.Len())
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.pace.add(now, c.Piece.Len(), each)
+	s.pace.Add(now, c.Piece.Len(), each)
 	if c.State != task.Failed {
 		return
 	}

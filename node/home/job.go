@@ -56,7 +56,7 @@ type Job struct {
 	hosts    []core.PeerID
 	outputs  map[uint32]*output
 	counts   JobCounts
-	pace     pace
+	pace     Pace
 	failed   []int         // the first tasks that failed, at most FirstFailed
 	failedAt time.Duration // the latest one, since the job was submitted
 	ended    time.Time

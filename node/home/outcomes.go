@@ -74,7 +74,7 @@ func (j *Job) settle(e *ending) {
 	j.mu.Lock()
 	j.enter(e)
 	if e.state != task.Cancelled {
-		j.pace.add(time.Now(), e.Len(), e.ran)
+		j.pace.Add(time.Now(), e.Len(), e.ran)
 	}
 	last := j.counts.Ended() == j.N && j.ended.IsZero() && !j.lost
 	if last {

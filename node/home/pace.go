@@ -19,8 +19,8 @@ const (
 	slowing = 0.8
 )
 
-// A pace records when the tasks of a job ended, and how long they ran. The zero value is ready. Its owner locks it.
-type pace struct {
+// A Pace records when the tasks of a job ended, and how long they ran. The zero value is ready. Its owner locks it.
+type Pace struct {
 	start time.Time     // of the first task that ended
 	width time.Duration // of a bin; it doubles when the bins are full
 	bins  [paceBins]float64
@@ -28,8 +28,8 @@ type pace struct {
 	n, sum, squares, longest float64 // of run times, in seconds
 }
 
-// add records that n tasks have ended that ran for each.
-func (p *pace) add(now time.Time, n uint64, each time.Duration) {
+// Add records that n tasks have ended that ran for each.
+func (p *Pace) Add(now time.Time, n uint64, each time.Duration) {
 	if p.width == 0 {
 		p.start, p.width = now.Add(-each), 10*time.Millisecond
 	}
@@ -46,7 +46,7 @@ func (p *pace) add(now time.Time, n uint64, each time.Duration) {
 }
 
 // endedBy returns how many tasks had ended so many seconds after the start, when now have passed.
-func (p *pace) endedBy(at, now float64) (n float64) {
+func (p *Pace) endedBy(at, now float64) (n float64) {
 	width := p.width.Seconds()
 	for k, count := range p.bins {
 		from := float64(k) * width
@@ -65,8 +65,8 @@ type Left struct {
 	Least, Most float64
 }
 
-// left estimates the time for the tasks without an outcome, of which some run. ok is false if there is too little to go by.
-func (p *pace) left(now time.Time, open, running int) (l Left, ok bool) {
+// Left estimates the time for the tasks without an outcome, of which some run. ok is false if there is too little to go by.
+func (p *Pace) Left(now time.Time, open, running int) (l Left, ok bool) {
 	elapsed, rest := now.Sub(p.start).Seconds(), float64(open)
 	if p.n == 0 || open <= 0 || elapsed < 1 || p.n < min(paceSample, (p.n+rest)/10) {
 		return l, false
@@ -100,12 +100,12 @@ func (p *pace) left(now time.Time, open, running int) (l Left, ok bool) {
 func (j *Job) Left(running int) (l Left, ok bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.pace.left(time.Now(), j.N-j.counts.Ended(), running)
+	return j.pace.Left(time.Now(), j.N-j.counts.Ended(), running)
 }
 
 // Left is Job.Left for a stream with so many tasks without an outcome.
 func (s *Stream) Left(open, running int) (l Left, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.pace.left(time.Now(), open, running)
+	return s.pace.Left(time.Now(), open, running)
 }

@@ -18,13 +18,13 @@ func estimates(took []time.Duration, look func(l Left, ok bool, real float64)) {
 		ends = append(ends, end{free[k], d})
 	}
 	slices.SortStableFunc(ends, func(a, b end) int { return int(a.at - b.at) })
-	var p pace
+	var p Pace
 	start, whole := time.Unix(0, 0), slices.Max(free[:])
 	for now := whole / 200; now < whole; now += whole / 200 {
 		for ; ends[0].at <= now; ends = ends[1:] {
-			p.add(start.Add(ends[0].at), 1, ends[0].took)
+			p.Add(start.Add(ends[0].at), 1, ends[0].took)
 		}
-		l, ok := p.left(start.Add(now), len(ends), min(len(free), len(ends)))
+		l, ok := p.Left(start.Add(now), len(ends), min(len(free), len(ends)))
 		look(l, ok, (whole - now).Seconds())
 	}
 }

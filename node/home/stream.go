@@ -55,7 +55,7 @@ type Stream struct {
 	ended counts
 
 	mu       sync.Mutex
-	pace     pace
+	pace     Pace
 	failed   []Outcome // the first ones, at most FirstFailed
 	failedAt time.Time // the latest one
 	stopped  bool      // nothing of the job runs any more, nor will

@@ -271,7 +271,7 @@ var runFaults = []fault{
 		old:  `each*float64(p.Total-p.Done)`,
 		new:  `each*float64(p.Total)`,
 		test: languageTest("TestProgressLine"),
-		says: "want \" 50% 5/10, 2 running, 10s, ETA 10s\"",
+		says: "ETA: 20s Left: 5",
 	},
 	{
 		name: "--quiet is not quiet about halting",

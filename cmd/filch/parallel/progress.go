@@ -13,6 +13,8 @@ type Progress struct {
 	Failed  int64
 	Running int64
 	Elapsed time.Duration
+	// Least and Most are how long the run may still take, for Line; Most is 0 without an estimate.
+	Least, Most time.Duration
 }
 
 // minBar is the width below which a bar shows less than the percentage.
@@ -46,6 +48,9 @@ func (p Progress) Local(eta bool) string {
 	return "\r" + text
 }
 
+// roughFrom is the estimate beyond which seconds are left out.
+const roughFrom = 10 * time.Minute
+
 func (p Progress) text() string {
 	var b strings.Builder
 	if p.Total > 0 {
@@ -57,13 +62,17 @@ func (p Progress) text() string {
 		fmt.Fprintf(&b, ", %d failed", p.Failed)
 	}
 	fmt.Fprintf(&b, ", %d running, %s", p.Running, short(p.Elapsed))
-	if left, ok := p.Left(); ok {
-		fmt.Fprintf(&b, ", ETA %s", short(left))
+	if p.Most > 0 {
+		unit := time.Second
+		if p.Most > roughFrom {
+			unit = time.Minute
+		}
+		fmt.Fprintf(&b, ", ETA %s-%s", short(p.Least.Truncate(unit)), short(p.Most.Truncate(unit)+unit))
 	}
 	return b.String()
 }
 
-// Left estimates the time until the end, from the pace so far. ok is false without any data.
+// Left estimates the time until the end from the mean pace so far, for the formats of GNU parallel, which have one figure. ok is false without any data.
 func (p Progress) Left() (left time.Duration, ok bool) {
 	if p.Total == 0 || p.Done == 0 || p.Done >= p.Total {
 		return 0, false

@@ -12,10 +12,12 @@ func TestProgressLine(t *testing.T) {
 		bar   bool
 		want  string
 	}{
-		{Progress{Total: 10, Done: 5, Running: 2, Elapsed: 10 * time.Second}, 80, false, " 50% 5/10, 2 running, 10s, ETA 10s"},
-		{Progress{Total: 10, Done: 5, Running: 2, Elapsed: 10 * time.Second}, 47, true, "[#####.....]  50% 5/10, 2 running, 10s, ETA 10s"},
-		{Progress{Total: 10, Done: 5, Running: 2, Elapsed: 10 * time.Second}, 46, true, " 50% 5/10, 2 running, 10s, ETA 10s"},
-		{Progress{Total: 10, Done: 5, Running: 2, Elapsed: 10 * time.Second}, 8, true, " 50% 5/1"},
+		{Progress{Total: 10, Done: 5, Running: 2, Elapsed: 10 * time.Second, Least: 8500 * time.Millisecond, Most: 14200 * time.Millisecond}, 80, false, " 50% 5/10, 2 running, 10s, ETA 8s-15s"},
+		{Progress{Total: 10, Done: 5, Running: 2, Elapsed: 10 * time.Second, Least: 8500 * time.Millisecond, Most: 14200 * time.Millisecond}, 50, true, "[#####.....]  50% 5/10, 2 running, 10s, ETA 8s-15s"},
+		{Progress{Total: 10, Done: 5, Running: 2, Elapsed: 10 * time.Second, Least: 8500 * time.Millisecond, Most: 14200 * time.Millisecond}, 49, true, " 50% 5/10, 2 running, 10s, ETA 8s-15s"},
+		{Progress{Total: 10, Done: 5, Running: 2, Elapsed: 10 * time.Second, Least: 8500 * time.Millisecond, Most: 14200 * time.Millisecond}, 8, true, " 50% 5/1"},
+		{Progress{Total: 10, Done: 5, Elapsed: time.Hour, Least: 1830 * time.Second, Most: 6490 * time.Second}, 80, false, " 50% 5/10, 0 running, 1h, ETA 30m-1h49m"},
+		{Progress{Total: 10, Done: 5, Elapsed: time.Hour}, 80, false, " 50% 5/10, 0 running, 1h"},
 		{Progress{Total: 10, Done: 5}, 0, true, ""},
 		{Progress{Total: 10, Done: 5}, -1, true, ""},
 		{Progress{Done: 7, Failed: 1, Running: 1, Elapsed: 90 * time.Minute}, 80, true, "7 done, 1 failed, 1 running, 1h30m"},
@@ -25,5 +27,8 @@ func TestProgressLine(t *testing.T) {
 		if got := c.p.Line(c.width, c.bar); got != c.want {
 			t.Errorf("%+v: got %q, want %q", c.p, got, c.want)
 		}
+	}
+	if got, want := (Progress{Total: 10, Done: 5, Elapsed: 10 * time.Second}).Local(true), "\rETA: 10s Left: 5 AVG: 2.00s  local:0/5/100%/2.0s "; got != want {
+		t.Errorf("in a file: got %q, want %q", got, want)
 	}
 }
