@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -159,7 +158,7 @@ func (p paper) historyTable(all control.Histories, members []control.Member, now
 				job = shortNode(home) + "/" + number
 			}
 			rows = append(rows, []cell{
-				nodeCell(h.Node), textCell(cmp.Or(s.Run[:min(len(s.Run), shortRun)], job)), textCell(nameOrProgram(s.Name, s.Runs)), {text: clockOf(s.from, now)}, {text: to},
+				nodeCell(h.Node), textCell(job), textCell(nameOrProgram(s.Name, s.Runs)), {text: clockOf(s.from, now)}, {text: to},
 				countCell(sum), failedCell(s.tasks[control.TaskFailed]), {text: number(s.tasks[control.SpanLost])}, {text: roughly(s.coreSeconds)},
 				textCell(s.User), textCell(s.Tenant), textCell(clipped(s.Runs)),
 			})
