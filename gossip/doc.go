@@ -54,6 +54,9 @@
 // than 5 % from the model, a changing one further than 15 %, or any idle node above 1,000 B/s. No cluster of the last two
 // sizes was run; for "changing" they assume that every node sends all urgent news that it may.
 //
+// Gauges (SetGauge) are not in that table. While none changes they add 4 B/s, and each changed one costs every member up to a kilobyte
+// (TestGaugesReachAllMembers in gossip/core).
+//
 // Seconds until every node sees a change, one run of each size (burst: all start within a second and know one of them;
 // partition: each half takes the other for failed; restart: all stop at once and find each other by remembered peers):
 //

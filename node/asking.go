@@ -100,10 +100,20 @@ func (w memberWay) RoundTrip(r *http.Request) (*http.Response, error) {
 		if r.Context().Err() != nil {
 			return nil, err
 		}
+		if context.Cause(asked) == nil && !errors.As(err, new(*control.Error)) && w.node.isFirstRelease(w.to) { // it refuses the protocol only after the request is sent
+			return nil, w.node.noAnswer(w.to, "it is of an earlier release, which answers no other node")
+		}
 		return nil, w.node.unanswered(asked, w.to, err)
 	}
 	resp.Body = answerBody{resp.Body, end}
 	return resp, nil
+}
+
+// isFirstRelease reports whether a member is of the release that announced no versions.
+func (n *Node) isFirstRelease(id core.PeerID) bool {
+	p, _ := peer.Decode(string(id)) // no member has the empty ID
+	m, known := n.network.cluster.Member(p)
+	return known && m.Record != nil && m.Record.Stealing == (gossipcore.VersionRange{})
 }
 
 // An answerBody ends the question when it is closed.

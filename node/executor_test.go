@@ -40,3 +40,15 @@ func TestHomesTakenAreBounded(t *testing.T) {
 		t.Errorf("of a home that gives work all the time %d tasks are left, not %d", all[takenKey{"always", "peer"}].tasks, runs)
 	}
 }
+
+// BenchmarkRecordingAPiece is what the history of a day, the accounts and the speed add to the end of each piece.
+func BenchmarkRecordingAPiece(b *testing.B) {
+	x := newTally("self", nil, func() {})
+	piece := core.Piece{Job: core.JobID{Home: "home", Seq: 1}, Span: core.Span{Lo: 0, Hi: 1}}
+	running := x.begins(&steal.Run{Run: core.Run{Piece: piece, Terms: core.Terms{Kind: task.KindFunc, As: "lab"}}})
+	end, wall := steal.End{Finished: core.Finished{Piece: piece, State: task.Done, Ran: time.Microsecond}}, since1970(time.Now())
+	for b.Loop() {
+		running.Start += 5 * time.Microsecond
+		x.past.ended(running, &end, running.Start+time.Microsecond, wall+running.Start)
+	}
+}
