@@ -22,8 +22,8 @@ var nodeFaults = []fault{
 	{
 		name: "a node keeps jobs for others although it accepts no commands",
 		file: "node/between.go",
-		old:  `if slices.Contains(n.config.Accept, KindExec) {`,
-		new:  `if slices.Contains(n.config.Accept, KindExec) || true {`,
+		old:  `if n.answersMembers() {`,
+		new:  `if n.answersMembers() || true {`,
 		test: check{folder: "cmd/filch", run: "TestAJobIsLeftWithAnotherNode"},
 		says: "submit --home laptop true: exit 0",
 	},
