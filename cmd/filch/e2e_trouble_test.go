@@ -32,8 +32,9 @@ func (p *upProcess) answer(t *testing.T, line, pattern string) (found []string) 
 // TestAnotherNodeAnswersWhatFailedAndWhatRan: the failures, history, usage and GPUs of one node, at another one, where private work stays private.
 func TestAnotherNodeAnswersWhatFailedAndWhatRan(t *testing.T) {
 	home, other := startPair(t, []string{"home", "--has", "gpu=61,62"}, []string{"other"})
+	dir := t.TempDir()
 	submit := func(args ...string) string {
-		job, errs, code := home.jobVerb(t, "submit", append([]string{"--local"}, args...)...)
+		job, errs, code := home.jobVerb(t, "submit", append([]string{"--local", "--workdir", dir}, args...)...)
 		if code != 0 {
 			t.Fatal(errs)
 		}

@@ -1,3 +1,5 @@
+//lint:file-ignore SA1019 the dashboard has the first schema, which Grafana 11 needs and later releases import
+
 package dashboard
 
 import (
