@@ -12,6 +12,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 
 	"github.com/filchsched/filch/exec/durable"
@@ -87,14 +89,14 @@ func complete(folder *carry.Folder, file string) error {
 	return err
 }
 
-// results returns how many results wait in the snapshot of a job, and whether that is still here.
-func (s *snapshots) results(of *command.Away) (waiting int, here bool) {
+// results returns how many results wait in a snapshot, how many a cancel has deleted, and whether the snapshot is still here.
+func (s *snapshots) results(id string) (waiting, deleted int, here bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if k := s.by[of.Snapshot]; k != nil {
-		return len(k.results), true
+	if k := s.by[id]; k != nil {
+		waiting, here = len(k.results), true
 	}
-	return 0, false
+	return waiting, s.deleted[id], here
 }
 
 // giveUp notes that a job is being cancelled. Its records no longer wait for members to take its files.
@@ -121,10 +123,31 @@ func (s *snapshots) cancelled(j *Job) {
 		return
 	}
 	s.change(c.Away.Snapshot, func(k *kept) {
-		if !k.runs() && !slices.ContainsFunc(k.jobs, func(j *Job) bool { return !k.givenUp[j] && j.Counts().Cancelled == 0 }) {
-			k.results = nil
+		if len(k.results) > 0 && !k.runs() && !slices.ContainsFunc(k.jobs, func(j *Job) bool { return !k.givenUp[j] && j.Counts().Cancelled == 0 }) {
+			id, dir := c.Away.Snapshot, filepath.Join(filepath.Dir(s.dir), dirDeleted)
+			s.deleted[id], k.results = len(k.results), nil
+			if os.MkdirAll(dir, 0o700) == nil {
+				_ = os.WriteFile(filepath.Join(dir, fmt.Sprint(id, "-", s.deleted[id])), nil, 0o600) // else only this process says so
+			}
 		}
 	})
+}
+
+// dirDeleted is in the data directory. It has an empty file SNAPSHOT-COUNT for each entry of snapshots.deleted.
+const dirDeleted = "deleted"
+
+// resumeDeleted reads these, of the snapshots that a job remembers.
+func (s *snapshots) resumeDeleted(remembered func(id string) bool) {
+	dir := filepath.Join(filepath.Dir(s.dir), dirDeleted)
+	found, _ := os.ReadDir(dir)
+	for _, d := range found {
+		id, count, _ := strings.Cut(d.Name(), "-")
+		if n, err := strconv.Atoi(count); err == nil && remembered(id) {
+			s.deleted[id] = n
+		} else {
+			_ = os.Remove(filepath.Join(dir, d.Name())) // it takes no room
+		}
+	}
 }
 
 // mine returns the snapshot of a job if the sender has submitted that.

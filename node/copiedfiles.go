@@ -7,11 +7,13 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/vmihailenco/msgpack/v5"
 
+	"github.com/filchsched/filch/exec/again"
 	"github.com/filchsched/filch/exec/durable"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/carry"
@@ -77,7 +79,7 @@ func (s *snapshots) openParts(n *Node, logs *copies.Copies) {
 	s.parts = parts.Open(parts.Config{
 		Dir: filepath.Join(n.self.dir, dirParts), Network: logs.Network, Log: n.log, Accepts: logs.Accepts, Name: n.nameOf, Full: s.full, Changed: s.steer,
 		Needs: func(id string) bool {
-			_, here := s.results(&command.Away{Snapshot: id})
+			_, _, here := s.results(id)
 			return here
 		},
 		Replaced: func(ctx context.Context, id, home string, offered time.Time) bool {
@@ -270,14 +272,39 @@ func (s *snapshots) dropMoved(logs *copies.Copies) {
 	}
 }
 
-// isUsed reports whether a job of this node has a snapshot, or is about to.
-func (s *snapshots) isUsed(id string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.by[id].isUsed()
+// vacate ends the use of a snapshot by an earlier life of its job on this node, and has k take its place. The job has no outcomes here any more: its log has ended.
+func (w *work) vacate(ctx context.Context, id string, k *kept) error {
+	s := w.snapshots
+	var former []*Job
+	var feed *parts.Feed
+	s.change(id, func(old *kept) {
+		former, feed = old.jobs, old.feed
+		old.jobs, old.log, old.inheriting = nil, k.log, true
+	})
+	for _, j := range former {
+		w.table.Part(j)
+	}
+	if feed != nil {
+		feed.Close()
+	}
+	ctx, cancel := context.WithTimeout(ctx, takeWithin)
+	defer cancel()
+	err := again.Until(ctx, time.Millisecond, time.Second, func() (bool, error) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		old := s.by[id]
+		if old != nil && old.users+old.pending > 0 {
+			return false, nil
+		}
+		s.by[id] = k
+		return true, nil
+	})
+	if err != nil {
+		s.change(id, func(old *kept) { old.inheriting = false })
+		return errors.New("this node still uses them")
+	}
+	return nil
 }
-
-func (k *kept) isUsed() bool { return k != nil && (k.users > 0 || len(k.jobs) > 0) }
 
 // fileInherited is in the folder of a snapshot that was made of parts, until its job has begun. Other nodes have the results in it.
 const fileInherited = "inherited"
@@ -289,7 +316,7 @@ func isInherited(dir string) bool {
 
 // inherit makes the snapshot of a job that this node takes, from the parts that other nodes have, and brings these to more than half of its new keepers. The caller calls done
 // when it has made the job's log, or has failed to.
-func (n *Node) inherit(ctx context.Context, was *Job, c *command.Carry, others, keepers []string) (done func(), err error) {
+func (n *Node) inherit(ctx context.Context, was *Job, c *command.Carry, from *copies.Taking, keepers []string) (done func(), err error) {
 	s, id, terms := n.work.snapshots, c.Away.Snapshot, was.Terms()
 	if err := fit.MayKeepFiles(&terms, n.Members()); err != nil && c.Away.Node != n.ID() {
 		return nil, err
@@ -298,22 +325,21 @@ func (n *Node) inherit(ctx context.Context, was *Job, c *command.Carry, others, 
 	if err != nil {
 		return nil, err
 	}
-	s.dropMoved(n.work.copies)
-	k := &kept{users: 1, withCopies: withCopies{log: was.ID.String(), inheriting: true}}
-	s.mu.Lock()
-	used := s.by[id].isUsed()
-	if !used {
-		s.by[id] = k
-	}
-	s.mu.Unlock()
-	if used {
-		return nil, errors.New("this node uses them for another job")
+	if err := n.work.vacate(ctx, id, &kept{users: 1, withCopies: withCopies{log: from.Head.Job, inheriting: true}}); err != nil {
+		return nil, err
 	}
 	done = func() {
 		s.change(id, func(k *kept) { k.inheriting = false })
 		s.shut(id)
 	}
-	if err = s.parts.Gather(ctx, id, all, others); err == nil {
+	group := append(slices.Clone(from.Head.Members), copies.HomeOf(from.Head.Job))
+	most := 2*len(from.Silent) < len(group)
+	err = s.parts.Gather(ctx, id, all, slices.DeleteFunc(group, func(m string) bool { return m == n.ID() || slices.Contains(from.Silent, m) }))
+	if errors.Is(err, parts.ErrNone) && most && was.Counts().Ended() == was.N { // its results were fetched, or deleted: the job goes on for its outcomes
+		s.drop(id)
+		return func() {}, nil
+	}
+	if err == nil {
 		err = n.work.files.rebuild(was, c, named, grown)
 	}
 	if err == nil {

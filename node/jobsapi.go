@@ -257,7 +257,7 @@ func (a api) Cancel(ctx context.Context, name string) (control.Cancelled, error)
 		return control.Cancelled{}, wrong(err)
 	}
 	a.node.work.snapshots.cancelled(j)
-	v := control.Cancelled{Accepted: c.Accepted, Stopped: c.Stopped, Unknown: c.Unknown, Unconfirmed: []string{}}
+	v := control.Cancelled{Accepted: c.Accepted, Stopped: c.Stopped, Unknown: c.Unknown, Unconfirmed: []string{}, ResultsDeleted: a.node.viewJob(j).ResultsDeleted}
 	for _, p := range c.Unconfirmed {
 		v.Unconfirmed = append(v.Unconfirmed, a.node.nameOf(p))
 	}
@@ -378,7 +378,7 @@ func (n *Node) viewJob(j *Job) control.Job {
 		v.User = command.NameOf(h.By)
 		if h.Carry != nil && h.Carry.Away != nil {
 			v.Sender = h.Carry.Away.Name
-			v.Results, v.FilesKept = n.work.snapshots.results(h.Carry.Away)
+			v.Results, v.ResultsDeleted, v.FilesKept = n.work.snapshots.results(h.Carry.Away.Snapshot)
 		}
 	}
 	if at := j.Ended(); !at.IsZero() {

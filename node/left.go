@@ -1,8 +1,8 @@
 package node
 
 import (
+	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -44,7 +44,8 @@ type leftJob struct {
 	// Writers of the rest hold both fetching and leftJobs.mu, readers one of them.
 	leftRecord
 	header *command.Header // nil: all results are here
-	is     control.Job     // as its home has said last
+	is     []control.Job   // as their home has said last
+	runs   bool            // a command of it runs here
 	silent string          // why the home says nothing; "": it does
 }
 
@@ -73,6 +74,14 @@ func (l *leftJobs) find(is func(*leftJob) bool) *leftJob {
 
 // now returns the name by which the home of a job is asked.
 func (r *leftRecord) now() string { return r.Names[len(r.Names)-1] }
+
+// jobs returns the present names of the jobs that were submitted together.
+func (r *leftRecord) jobs() []string {
+	if r.Copies > 0 {
+		return []string{r.now()}
+	}
+	return r.Names
+}
 
 // next returns the job that goes on with one that was left with another node; "": none.
 func (l *leftJobs) next(id string) (next string) {
@@ -109,7 +118,7 @@ func (l *leftJobs) run(ctx context.Context) error {
 
 // A resultsHome is the node that has a job and its results: another member, or this node if it has taken the job.
 type resultsHome struct {
-	job     func(ctx context.Context) (control.JobDetail, error)
+	job     func(ctx context.Context, id string) (control.JobDetail, error)
 	results func(ctx context.Context, take func(control.Result, io.Reader) error) error
 	taken   func(ctx context.Context, upTo uint64) error
 }
@@ -118,14 +127,14 @@ func (l *leftJobs) homeOf(id string) (h resultsHome, err error) {
 	a, self := api{l.node}, control.Sender{Node: l.node.ID(), User: command.Submitter()}
 	way, err := a.Way(copies.HomeOf(id))
 	if way == nil {
-		h.job = func(ctx context.Context) (control.JobDetail, error) { return a.Job(ctx, id, 0, 0) }
+		h.job = func(ctx context.Context, id string) (control.JobDetail, error) { return a.Job(ctx, id, 0, 0) }
 		h.results = func(ctx context.Context, take func(control.Result, io.Reader) error) error {
 			return a.Results(ctx, id, self, take)
 		}
 		h.taken = func(ctx context.Context, upTo uint64) error { return a.Taken(ctx, id, self, upTo) }
 		return h, err
 	}
-	h.job = func(ctx context.Context) (control.JobDetail, error) {
+	h.job = func(ctx context.Context, id string) (control.JobDetail, error) {
 		ctx, cancel := context.WithTimeout(ctx, memberPatience)
 		defer cancel()
 		return control.JobOver(ctx, way, id)
@@ -147,19 +156,29 @@ func (l *leftJobs) update(ctx context.Context, j *leftJob, urgent bool) (err err
 		if err = l.fetch(ctx, j, home); err != nil {
 			err = fmt.Errorf("its results cannot be taken: %w", err)
 		} else {
-			d, err = home.job(ctx)
+			d, err = home.job(ctx, j.now())
+		}
+	}
+	all := slices.Clone(j.is)
+	for i := range len(all) - 1 {
+		if err == nil && all[i].Ended == nil {
+			var other control.JobDetail
+			other, err = home.job(ctx, all[i].ID)
+			all[i] = other.Job
 		}
 	}
 	l.mu.Lock()
-	if j.silent = ""; err != nil {
+	if j.silent, j.Fetched.Lost = "", errors.Is(err, errForgotten); err != nil {
 		j.silent = err.Error()
 	} else {
-		j.is = d.Job
+		all[len(all)-1], j.is, j.Fetched.Deleted, j.Fetched.Failed = d.Job, all, d.ResultsDeleted, 0
+		for _, one := range all {
+			j.Fetched.Failed += one.Failed
+		}
 	}
 	l.mu.Unlock()
-	if errors.Is(err, errForgotten) {
+	if j.Fetched.Lost {
 		l.node.log.Warn("a job that was left with another node is not known there any more", "job", j.id)
-		l.record(j, func(r *leftRecord) { r.Fetched.Lost, r.Untold = true, true })
 	} else if err != nil || d.Ended == nil || d.Results > 0 || d.FilesKept {
 		return err
 	}
@@ -181,7 +200,7 @@ func (l *leftJobs) ask(ctx context.Context, j *leftJob, urgent bool) (home resul
 		if home, err = l.homeOf(j.now()); err != nil {
 			return home, d, err
 		}
-		d, err = home.job(ctx)
+		d, err = home.job(ctx, j.now())
 		refusal := new(control.Error)
 		forgotten := errors.As(err, &refusal) && refusal.Status == http.StatusNotFound && refusal.Reason == control.ReasonNotFound
 		if (forgotten || err != nil && there && due) && l.seek(ctx, j, members) {
@@ -239,50 +258,42 @@ func (l *leftJobs) fetch(ctx context.Context, j *leftJob, home resultsHome) erro
 	}
 	defer taken.Close()
 	var last *uint64
-	var f control.Fetched
 	err = home.results(ctx, func(r control.Result, body io.Reader) error {
 		if r.ID == 0 || !j.taken[r.ID] {
-			t, err := folder.Take(body, r.Done, fmt.Sprint(r.Task))
+			t, err := folder.TakeOnce(body, r.Done, fmt.Sprint(r.Task), l.appending(j, r.ID))
 			if err != nil {
 				return err
 			}
-			ids := j.count(&f, r.ID, &t)
-			_, _ = taken.Write(ids) // on a full disk the home still learns that it is here
+			_, _ = taken.Write(l.took(j, r.ID, &t)) // on a full disk the home still learns that it is here
 		}
 		last = &r.Number
 		return nil
 	})
-	if len(f.Conflicts) > 0 {
-		l.node.log.Warn("files were changed here while a job worked on them elsewhere: its versions are beside them, as NAME.filch-…", "job", j.id, "files", f.Conflicts)
-	}
-	if f.Results > 0 {
-		_ = taken.Sync() // likewise
-		l.record(j, func(r *leftRecord) {
-			all := &r.Fetched
-			all.Dir, all.Results, all.Changed, all.New = filepath.Join(j.header.Carry.Root, j.header.Carry.Dir), all.Results+f.Results, all.Changed+f.Changed, all.New+f.New
-			all.Conflicts, all.Refused = withNamed(all.Conflicts, f.Conflicts), withNamed(all.Refused, f.Refused)
-			r.Untold = r.Untold || len(f.Conflicts)+len(f.Refused) > 0
-		})
-	}
 	if last != nil {
+		_ = taken.Sync() // likewise
+		l.record(j, func(*leftRecord) {})
 		err = errors.Join(err, home.taken(context.WithoutCancel(ctx), *last))
 	}
 	return err
 }
 
-// count adds a result that is here to f, each file once. It returns what is new in j.taken, encoded.
-func (j *leftJob) count(f *control.Fetched, id uint64, t *carry.Taken) (ids []byte) {
-	j.taken[id], ids = true, binary.LittleEndian.AppendUint64(nil, id)
-	f.Results, f.Conflicts, f.Refused = f.Results+1, append(f.Conflicts, t.Conflict...), append(f.Refused, t.Refused...)
-	for i, path := range slices.Concat(t.New, t.Old) {
-		if id := machine.HashName(path); !j.taken[id] {
-			j.taken[id], ids = true, binary.LittleEndian.AppendUint64(ids, id)
-			if f.Changed++; i < len(t.New) {
-				f.New++
-			}
-		}
+// took records the trouble that a result has had, and counts the result. It returns the entries that say that the result is here.
+func (l *leftJobs) took(j *leftJob, id uint64, t *carry.Taken) (entries []byte) {
+	if len(t.Conflict)+len(t.Refused) > 0 {
+		l.node.log.Warn("files here are not as a job has left them: filch fetch names them", "job", j.id, "changed here", t.Conflict, "refused", t.Refused)
+		l.record(j, func(r *leftRecord) {
+			r.Fetched.Conflicts, r.Fetched.Refused, r.Untold = withNamed(r.Fetched.Conflicts, t.Conflict), withNamed(r.Fetched.Refused, t.Refused), true
+		})
 	}
-	return ids
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, path := range t.New {
+		entries = j.count(entries, takenNew, machine.HashName(path))
+	}
+	for _, path := range t.Old {
+		entries = j.count(entries, takenOld, machine.HashName(path))
+	}
+	return j.count(entries, takenResult, id)
 }
 
 // withNamed returns a list of files with some more, each once, and maxNamed at the most.
@@ -313,26 +324,33 @@ func (a api) Fetch(ctx context.Context, name string) (f control.Fetched, err err
 	if j == nil {
 		return f, &control.Error{Status: http.StatusNotFound, Message: "nothing of job " + id + " waits for this machine", Reason: control.ReasonNotFound, Hint: "results come to the machine that has submitted the job with --carry and --home"}
 	}
-	j.fetching.Lock()
-	defer j.fetching.Unlock()
-	if j.header != nil && j.Fetched.Dir == "" {
-		l.record(j, func(r *leftRecord) { r.Fetched.Dir = filepath.Join(j.header.Carry.Root, j.header.Carry.Dir) })
+	if l.find(func(o *leftJob) bool { return o == j && j.runs }) == nil { // else that may take hours
+		j.fetching.Lock()
+		defer j.fetching.Unlock()
+		if err := l.update(ctx, j, true); err != nil {
+			return f, &control.Error{Status: http.StatusBadGateway, Message: l.silence(j), Reason: control.ReasonUnreachable, Hint: "this node goes on trying"}
+		}
+		if j.Untold {
+			l.record(j, func(r *leftRecord) { r.Untold = false })
+		}
 	}
-	if err := l.update(ctx, j, true); err != nil {
-		return f, &control.Error{Status: http.StatusBadGateway, Message: l.silence(j), Reason: control.ReasonUnreachable, Hint: "this node goes on trying"}
-	}
-	if j.Untold {
-		l.record(j, func(r *leftRecord) { r.Untold = false })
-	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	f = j.Fetched
 	f.Job, f.Home, f.Conflicts, f.Refused = j.now(), a.node.nameOf(copies.HomeOf(j.now())), append([]string{}, f.Conflicts...), append([]string{}, f.Refused...)
+	for _, one := range j.is {
+		f.Waits = cmp.Or(f.Waits, one.Paused, one.Waits)
+	}
+	if j.runs {
+		f.Waits = "a command of it runs on this machine, and further results come after it"
+	}
 	return f, nil
 }
 
 // seekAll returns the job with copies that goes on under a name; nil: none does.
 func (l *leftJobs) seekAll(ctx context.Context, id string) *leftJob {
 	l.mu.Lock()
-	all := slices.DeleteFunc(slices.Clone(l.all), func(j *leftJob) bool { return j.header == nil || j.Copies == 0 })
+	all := slices.DeleteFunc(slices.Clone(l.all), func(j *leftJob) bool { return j.header == nil || j.Copies == 0 || j.runs })
 	l.mu.Unlock()
 	for _, j := range all {
 		j.fetching.Lock()
@@ -362,17 +380,20 @@ func (a api) Left() (all []control.Job) {
 	}
 	l := a.node.work.left
 	l.find(func(j *leftJob) bool {
-		v, f := j.is, &j.Fetched
+		if j.header == nil && !j.Untold {
+			return false
+		}
+		all = append(all, j.is...)
+		v, f := &all[len(all)-1], &j.Fetched
 		switch v.ID = j.now(); {
 		case j.silent != "":
 			v.Waits = l.silence(j)
-		case j.Untold && f.Lost:
+		case f.Lost:
 			v.State, v.Waits = control.JobLost, "its node does not know it any more"
-		case j.Untold && v.Waits == "":
+		case f.Deleted > 0:
+			v.Waits = fmt.Sprintf("a cancel has deleted the results of %d tasks", f.Deleted)
+		case j.Untold && v.Waits == "" && len(f.Conflicts)+len(f.Refused) > 0:
 			v.Waits = fmt.Sprintf("%d files here are not as the job has left them: filch fetch names them", len(f.Conflicts)+len(f.Refused))
-		}
-		if j.header != nil || j.Untold {
-			all = append(all, v)
 		}
 		return false
 	})

@@ -2,6 +2,7 @@ package node
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -17,8 +18,10 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/filchsched/filch/exec/durable"
+	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/machine"
 )
 
 // This file has what a node writes down of the jobs that it has left with others, in dirLeft. The name of each file begins with the job's:
@@ -26,12 +29,13 @@ import (
 //	JOB            the header with its files. It goes when all results are here
 //	JOB+record     a leftRecord, in JSON. It stays, for filch fetch
 //	JOB+commands   a list of leftCommands, in MessagePack
-//	JOB+taken      leftJob.taken, eight bytes for each: a new home offers all results again
+//	JOB+taken      leftJob.taken, each behind a byte that says what it is: a new home offers all results again
+//	JOB+appends    an appended, in JSON, for the result that was being taken last
 const (
 	dirLeft = "left"
 
-	endRecord, endCommands, endTaken = "+record", "+commands", "+taken"
-	leftFormat                       = 1
+	endRecord, endCommands, endTaken, endAppends = "+record", "+commands", "+taken", "+appends"
+	leftFormat                                   = 1
 
 	// maxFetched is of how many jobs the record stays when all results are here, and maxNamed how many files a record names in one list.
 	maxFetched, maxNamed = 64, 1000
@@ -44,7 +48,7 @@ type leftRecord struct {
 	Copies    int             `json:"copies,omitempty"`
 	Submitted time.Time       `json:"submitted"`
 	Fetched   control.Fetched `json:"fetched"`
-	Untold    bool            `json:"untold,omitempty"` // Fetched names files that no user has been shown yet
+	Untold    bool            `json:"untold,omitempty"` // Fetched has trouble that no user has been shown yet
 }
 
 // leftCommands are those of one job, as they were submitted.
@@ -60,10 +64,13 @@ func (l *leftJobs) file(id string) string { return filepath.Join(l.dir, url.Path
 
 // add records jobs that were left together.
 func (l *leftJobs) add(h *command.Header, all []control.Submission, is control.Submitted) error {
-	j := &leftJob{id: is.ID, header: h, is: is.Job}
-	j.Format, j.Names, j.Copies, j.Submitted = leftFormat, []string{is.ID}, all[0].Copies, time.Now()
-	for _, one := range slices.Backward(is.Together[:max(0, len(is.Together)-1)]) {
-		j.Names = slices.Insert(j.Names, 0, one.ID)
+	j := &leftJob{id: is.ID, header: h, is: []control.Job{is.Job}}
+	if len(is.Together) > 0 {
+		j.is = is.Together
+	}
+	j.Format, j.Copies, j.Submitted, j.Fetched.Dir = leftFormat, all[0].Copies, time.Now(), filepath.Join(h.Carry.Root, h.Carry.Dir)
+	for _, one := range j.is {
+		j.Names = append(j.Names, one.ID)
 	}
 	commands := make([]leftCommands, len(all))
 	for i, s := range all {
@@ -135,7 +142,7 @@ func (l *leftJobs) resume() {
 
 // read returns a job as it was written down. Without a record its home is asked by its first name, and the members for a successor.
 func (l *leftJobs) read(id string) (*leftJob, error) {
-	j := &leftJob{id: id, is: control.Job{ID: id, State: control.JobDone, Durable: true}}
+	j := &leftJob{id: id}
 	b, err := os.ReadFile(l.file(id) + endRecord)
 	if err == nil {
 		err = json.Unmarshal(b, &j.leftRecord)
@@ -150,24 +157,36 @@ func (l *leftJobs) read(id string) (*leftJob, error) {
 		}
 		j.leftRecord = leftRecord{Format: leftFormat, Names: []string{id}, Copies: 1, Submitted: info.ModTime()}
 	}
-	if j.is.Submitted = j.Submitted; errors.Is(gone, fs.ErrNotExist) {
+	for _, name := range j.jobs() {
+		j.is = append(j.is, control.Job{ID: name, State: control.JobDone, Submitted: j.Submitted, Durable: true})
+	}
+	if errors.Is(gone, fs.ErrNotExist) {
+		if j.is = j.is[len(j.is)-1:]; j.Fetched.Failed > 0 {
+			j.is[0].State = control.JobFailed
+		}
 		return j, nil
 	}
 	if b, err = os.ReadFile(l.file(id)); err != nil {
 		return nil, err
 	}
 	h, err := command.DecodeHeader(b)
-	if err == nil && h.Carry == nil {
-		err = errors.New("it has no files")
+	if err != nil || h.Carry == nil {
+		return nil, cmp.Or(err, errors.New("it has no files"))
 	}
-	j.header, j.is.Name, j.is.State, j.silent = &h, h.Job, control.JobRunning, "it has not answered yet"
-	return j, err
+	for i := range j.is {
+		j.is[i].State = control.JobRunning
+	}
+	j.header, j.silent, j.Fetched.Dir = &h, "it has not answered yet", filepath.Join(h.Carry.Root, h.Carry.Dir)
+	return j, nil
 }
 
 // finish ends what this node does for a job: all of its results are here. The caller holds j.fetching.
 func (l *leftJobs) finish(j *leftJob) {
-	l.record(j, func(r *leftRecord) { r.Fetched.Over = true })
-	for _, end := range []string{"", endCommands, endTaken} {
+	l.record(j, func(r *leftRecord) {
+		f := &r.Fetched
+		f.Over, r.Untold = true, r.Untold || f.Lost || f.Failed+f.Deleted > 0
+	})
+	for _, end := range []string{"", endCommands, endTaken, endAppends} {
 		_ = os.Remove(l.file(j.id) + end) // else the next process finds out again
 	}
 	l.files.close(j.header.Carry)
@@ -186,6 +205,9 @@ func (l *leftJobs) finish(j *leftJob) {
 	}
 }
 
+// What an entry of the file with endTaken is. Eight bytes follow.
+const takenResult, takenNew, takenOld, takenSize = 'r', 'n', 'o', 9
+
 // openTaken reads which results of a job are here, and returns the file to which others are added. The caller holds j.fetching.
 func (l *leftJobs) openTaken(j *leftJob) (*os.File, error) {
 	name := l.file(j.id) + endTaken
@@ -194,14 +216,62 @@ func (l *leftJobs) openTaken(j *leftJob) (*os.File, error) {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
-		if len(b)%8 != 0 { // the disk was full
-			_ = os.Truncate(name, int64(len(b)&^7)) // else later results may be taken twice
+		if rest := len(b) % takenSize; rest > 0 { // the disk was full
+			_ = os.Truncate(name, int64(len(b)-rest)) // else later results may be taken twice
 		}
-		for j.taken = make(map[uint64]bool); len(b) >= 8; b = b[8:] {
-			j.taken[binary.LittleEndian.Uint64(b)] = true
+		l.mu.Lock()
+		j.taken, j.Fetched.Results, j.Fetched.Changed, j.Fetched.New = make(map[uint64]bool), 0, 0, 0
+		for ; len(b) >= takenSize; b = b[takenSize:] {
+			j.count(nil, b[0], binary.LittleEndian.Uint64(b[1:]))
 		}
+		l.mu.Unlock()
 	}
 	return os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+}
+
+// count counts a result or a file once, and appends the entry for it to b. The caller holds j.fetching and leftJobs.mu.
+func (j *leftJob) count(b []byte, kind byte, id uint64) []byte {
+	if j.taken[id] && id != 0 {
+		return b
+	}
+	j.taken[id] = true
+	switch f := &j.Fetched; kind {
+	case takenResult:
+		f.Results++
+	case takenNew:
+		f.New++
+		fallthrough
+	default:
+		f.Changed++
+	}
+	return binary.LittleEndian.AppendUint64(append(b, kind), id)
+}
+
+// appended has the sizes that files had before a result was appended to them, by the hashes of their paths.
+type appended struct {
+	Result uint64           `json:"result"`
+	Sizes  map[uint64]int64 `json:"sizes"`
+}
+
+// appending returns what records these for a result. The record outlasts the process, and perhaps not a power failure. The caller holds j.fetching.
+func (l *leftJobs) appending(j *leftJob, result uint64) carry.Appending {
+	var is appended
+	return func(path string, size int64) int64 {
+		name := l.file(j.id) + endAppends
+		if is.Sizes == nil {
+			if b, err := os.ReadFile(name); err != nil || json.Unmarshal(b, &is) != nil || is.Result != result || result == 0 || is.Sizes == nil {
+				is = appended{result, make(map[uint64]int64)}
+			}
+		}
+		if first, ok := is.Sizes[machine.HashName(path)]; ok {
+			return first
+		}
+		is.Sizes[machine.HashName(path)] = size
+		if b, err := json.Marshal(is); err == nil && os.WriteFile(name+durable.Unfinished, b, 0o600) == nil {
+			_ = os.Rename(name+durable.Unfinished, name) // else a process that is killed now appends twice
+		}
+		return size
+	}
 }
 
 // submitted returns the job in which this node has submitted a command. The caller holds j.fetching.

@@ -118,9 +118,19 @@ func (l *leftJobs) runPassed(ctx context.Context, j *leftJob, p *command.Passed,
 	h := *j.header
 	h.Job, h.Umask, h.Nice = of.Title, of.Umask, of.Nice
 	l.node.log.Info("a command of a job that was left with another node needs this machine, and runs here", "job", j.id, "task", b.Seq-1)
+	l.setRuns(j, true)
+	defer l.setRuns(j, false)
 	if err := folder.Observe(changes, func() { res = h.RunPassed(ctx, runner, p, &b) }); err != nil {
 		return res, fmt.Errorf("cannot send what the command has made at %s: %w", l.node.config.Name, err)
 	}
-	l.record(j, func(r *leftRecord) { r.Fetched.RanHere++ })
+	if res.State != task.Cancelled {
+		l.record(j, func(r *leftRecord) { r.Fetched.RanHere++ })
+	}
 	return res, nil
+}
+
+func (l *leftJobs) setRuns(j *leftJob, runs bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	j.runs = runs
 }

@@ -236,9 +236,6 @@ func (a api) take(ctx context.Context, name string, force bool) (t control.Taken
 		if _, err := os.Stat(head.Dir); head.Dir != "" && head.Files == "" && err != nil {
 			return t, refusedTake(fmt.Sprintf("the directory of job %s is not on this machine: %v", head.Job, err), "take it on a machine that has it")
 		}
-		if head.Files != "" && copies.HomeOf(head.Job) == n.ID() && n.work.snapshots.isUsed(head.Files) && n.work.copies.Waits(head.Job) {
-			return t, refusedTake("job "+head.Job+" has its home and its files here", "take it at another node")
-		}
 		from, err := n.work.copies.Take(ctx, head, force && t.Job == "")
 		if errors.As(err, new(*copies.MissingError)) && force {
 			from, err = n.work.copies.Take(ctx, head, true)
@@ -337,8 +334,7 @@ func (n *Node) succeed(ctx context.Context, t *control.Taken, from *copies.Takin
 	}
 	head.Members, head.Of, head.OfMembers = n.successors(&terms, of, sender), of.Job, of.Members
 	if sender != "" {
-		others := slices.DeleteFunc(append(slices.Clone(of.Members), copies.HomeOf(of.Job)), func(m string) bool { return m == n.ID() || slices.Contains(from.Silent, m) })
-		done, err := n.inherit(context.WithoutCancel(ctx), was, c, others, head.Members)
+		done, err := n.inherit(context.WithoutCancel(ctx), was, c, from, head.Members)
 		if err != nil {
 			return refusedTake(fmt.Sprintf("the files of job %s: %v", of.Job, err), "take it again when that is mended, or at another node")
 		}

@@ -157,6 +157,11 @@ func (a api) receive(ctx context.Context, s *control.Submission, all []control.S
 			snapshots.drop(id)
 			return
 		}
+		if ctx.Err() != nil { // the sender was interrupted just now, and does not learn the names
+			for _, one := range append([]control.Job{j.Job}, j.Together...) {
+				_, _ = a.Cancel(ctx, one.ID) // else the job runs, and a user cancels it
+			}
+		}
 		n.work.watch(func() { stock(); snapshots.shut(id) })
 	}()
 	if files.keepers != nil {

@@ -37,8 +37,9 @@ type snapshots struct {
 	steer func()       // is called when full may say something else
 	parts *parts.Store // of jobs with copies, of this node and others; nil: it has no such jobs
 
-	mu sync.Mutex // guards the rest
-	by map[string]*kept
+	mu      sync.Mutex // guards the rest
+	by      map[string]*kept
+	deleted map[string]int // how many results a cancel has deleted, by snapshot: their machine is to learn that
 }
 
 // A kept snapshot is on the disk.
@@ -66,7 +67,7 @@ const (
 )
 
 func newSnapshots(n *Node, boxes *carry.Sandboxes, steer func()) *snapshots {
-	s := &snapshots{most: n.config.Snapshots, name: n.config.Name, boxes: boxes, log: n.log, steer: steer, by: make(map[string]*kept)}
+	s := &snapshots{most: n.config.Snapshots, name: n.config.Name, boxes: boxes, log: n.log, steer: steer, by: make(map[string]*kept), deleted: make(map[string]int)}
 	if n.self.dir != "" {
 		s.dir = filepath.Join(n.self.dir, dirSnapshots)
 	}
@@ -104,9 +105,21 @@ func (s *snapshots) full(need int64) string {
 		return err.Error()
 	case taken+need < most:
 	case most < limit:
-		return fmt.Sprintf("the disk of %s is nearly full: make room there, or have filch fetch make room, on the machines that have submitted jobs", s.name)
+		return fmt.Sprintf("the disk of %s is nearly full: make room there%s", s.name, s.fetchAdvice())
 	default:
-		return fmt.Sprintf("%s keeps at most %d MB of files and results for other machines (filch up --snapshots), and this makes %d: raise that, or cancel a job; filch fetch makes room by the results that wait", s.name, most/1e6, (taken+need)/1e6)
+		return fmt.Sprintf("%s keeps at most %d MB of files and results for other machines (filch up --snapshots), and this makes %d: raise that, or cancel a job%s", s.name, most/1e6, (taken+need)/1e6, s.fetchAdvice())
+	}
+	return ""
+}
+
+// fetchAdvice returns the advice to fetch results, if that makes room here.
+func (s *snapshots) fetchAdvice() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, k := range s.by {
+		if len(k.results) > 0 {
+			return "; filch fetch makes room, on the machines that have submitted jobs"
+		}
 	}
 	return ""
 }
@@ -290,6 +303,7 @@ func (s *snapshots) resume(jobs []*Job, logs map[string]string) (done func()) {
 			of[c.Away.Snapshot] = append(of[c.Away.Snapshot], j)
 		}
 	}
+	s.resumeDeleted(func(id string) bool { return len(of[id]) > 0 || logs[id] != "" })
 	found, _ := os.ReadDir(s.dir)
 	for _, d := range found {
 		dir := filepath.Join(s.dir, d.Name())

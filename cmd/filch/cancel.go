@@ -81,6 +81,9 @@ and, after --timeout at most,
 				if err := writeCancelled(c.OutOrStdout(), link.name, a, output, len(links) > 1 || len(args) > 1); err != nil {
 					return err
 				}
+				if a.ResultsDeleted > 0 {
+					fmt.Fprintf(c.ErrOrStderr(), "filch: cancel: the results of %d tasks had not been fetched, and are deleted\n", a.ResultsDeleted)
+				}
 			}
 			return nil
 		},

@@ -209,6 +209,10 @@ func TestTheLaptopTakesItsOwnJob(t *testing.T) {
 		t.Errorf("fetch says %q; out2 has %q", said, h.read("out2"))
 	}
 	h.emptied(h.laptop, h.nodes[1], h.nodes[2])
+	h.laptop.switchOff()
+	if _, errs, code := h.nodes[1].jobVerb(t, "take", "--force", jobs[0]); code != 0 {
+		t.Errorf("take for its outcomes alone: exit %d: %s", code, errs)
+	}
 }
 
 // TestACommandThatNeedsTheLaptopRunsThere: it waits while the laptop is off, and then finds what the jobs before it have made. Those after it find what it has made, but no secret.
@@ -294,4 +298,65 @@ func TestAnOutcomeWaitsForCopiesOfItsFiles(t *testing.T) {
 		t.Errorf("cancel: exit %d: %s", code, errs)
 	}
 	h.emptied(h.nodes...)
+}
+
+// TestARefusedTakeDoesNotStopTheJob: a node without room has ended the job's log before it finds that out. The home goes on with the job when it is back.
+func TestARefusedTakeDoesNotStopTheJob(t *testing.T) {
+	h := newHousehold(t, 3, map[string]string{"in": "text"})
+	port := h.nodes[0].port(t)
+	script := fmt.Sprintf("sleep 0; echo {} >>log; until test {} = 1 -o -e %s; do sleep 0.1; done", h.gate)
+	jobs, _ := h.submit("--copies", "2", "--max-running", "1", "--", script, ":::", "1", "2")
+	h.until(h.nodes[0], jobs[0], "a task is done", func(j control.Job) bool { return j.Done == 1 })
+	small := startUp(t, t.TempDir(), h.nodes[1].join, "--listen", "127.0.0.1:0", "--name", "small", "--snapshots", "1M", "--join-file", "-")
+	small.until(t, "it knows all", func(all map[string]control.Member) bool { return count(all, control.StateAlive) == 5 })
+	h.nodes[0].switchOff()
+	h.write(h.gate, "")
+	if _, errs, code := small.jobVerb(t, "take", jobs[0]); code == 0 || !strings.Contains(errs, "small keeps at most") {
+		t.Fatalf("take: exit %d: %s", code, errs)
+	}
+	h.nodes[0] = startUp(t, h.nodes[0].dir, "", "--listen", port, "--name", "n0", "--workers", "1", "--accept", "exec")
+	if h.fetched(jobs[0]); h.read("log") != "1\n2\n" {
+		t.Errorf("the log is %q", h.read("log"))
+	}
+	h.emptied(append(h.nodes, small)...)
+}
+
+// TestTheLaptopSaysWhatHasNotCome: results wait for a folder that was moved; tasks that have failed are counted, and so are results that a cancel has deleted.
+func TestTheLaptopSaysWhatHasNotCome(t *testing.T) {
+	h := newHousehold(t, 1, map[string]string{"in": "x\n"})
+	script := fmt.Sprintf("sleep 0; until test {} = 1 -o -e %s{}; do sleep 0.1; done; test {} != 1 && echo {} >>in", h.gate)
+	begin := func(inputs ...string) string {
+		jobs, _ := h.submit(append([]string{"--max-running", "1", "--", script, ":::", "1"}, inputs...)...)
+		h.until(h.nodes[0], jobs[0], "the first task has failed", func(j control.Job) bool { return j.Failed == 1 })
+		return jobs[0]
+	}
+	job := begin("2")
+	if err := os.Rename(h.project, h.project+"2"); err != nil {
+		t.Fatal(err)
+	}
+	h.write(h.gate+"2", "")
+	h.until(h.nodes[0], job, "the job has ended", func(j control.Job) bool { return j.Ended != nil })
+	if out, errs, code := h.laptop.jobVerb(t, "fetch", job); code == 0 || !strings.Contains(errs, "no such file") {
+		t.Fatalf("the folder is gone: exit %d: %s%s", code, out, errs)
+	}
+	if err := os.Rename(h.project+"2", h.project); err != nil {
+		t.Fatal(err)
+	}
+	if said := h.fetched(job); h.read("in") != "x\n2\n" || !strings.Contains(said, "1 tasks have failed") {
+		t.Errorf("fetch says %q, and the file has %q", said, h.read("in"))
+	}
+	job = begin("3")
+	h.laptop.switchOff()
+	h.write(h.gate+"3", "")
+	h.until(h.nodes[0], job, "a result waits", func(j control.Job) bool { return j.Ended != nil && j.Results == 1 })
+	if _, errs, _ := h.nodes[0].jobVerb(t, "cancel", job); !strings.Contains(errs, "results of 1 tasks had not been fetched") {
+		t.Errorf("cancel says %q", errs)
+	}
+	port := h.nodes[0].port(t)
+	h.nodes[0].switchOff()
+	h.nodes[0] = startUp(t, h.nodes[0].dir, "", "--listen", port, "--name", "n0", "--workers", "1", "--accept", "exec")
+	h.openLaptop()
+	if _, errs, code := h.laptop.jobVerb(t, "fetch", job); code == 0 || !strings.Contains(errs, "has deleted the results of 1 tasks") {
+		t.Errorf("fetch: exit %d: %s", code, errs)
+	}
 }

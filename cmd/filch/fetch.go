@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,6 +57,12 @@ A file that was changed here meanwhile stays, and the job's version gets another
 					failed = errors.Join(failed, fmt.Errorf("fetch: %w", err))
 					continue
 				}
+				if slices.ContainsFunc(all, func(o control.Fetched) bool { return o.Job == f.Job }) {
+					continue // the groups of a job file come together
+				}
+				if f.Deleted > 0 {
+					failed = errors.Join(failed, fmt.Errorf("fetch: job %s was cancelled, which has deleted the results of %d tasks at %s", job, f.Deleted, plain(f.Home)))
+				}
 				if f.Lost {
 					failed = errors.Join(failed, fmt.Errorf("fetch: %s does not know job %s any more, and results may be missing: submit it again", plain(f.Home), job))
 				}
@@ -86,8 +93,11 @@ func showFetched(out, notices io.Writer, f *control.Fetched) {
 	if f.RanHere > 0 {
 		fmt.Fprintf(notices, "filch: fetch: %d commands needed this machine, and ran here with the files as they were then\n", f.RanHere)
 	}
+	if f.Failed > 0 {
+		fmt.Fprintf(notices, "filch: fetch: %d tasks have failed: \"filch jobs %s\" says why\n", f.Failed, f.Job)
+	}
 	if !f.Over {
-		fmt.Fprintf(notices, "filch: fetch: the job goes on at %s\n", plain(f.Home))
+		fmt.Fprintf(notices, "filch: fetch: the job goes on at %s\n", plain(strings.TrimSuffix(f.Home+": "+f.Waits, ": ")))
 	}
 }
 
@@ -181,8 +191,8 @@ func leftJobs(ctx context.Context, c *control.Client) (text string, err error) {
 		if j.Results > 0 {
 			text += fmt.Sprintf("; results of %d tasks wait there", j.Results)
 		}
-		if j.Waits != "" {
-			text += ": " + plain(j.Waits)
+		if why := cmp.Or(j.Waits, j.Paused); why != "" {
+			text += ": " + plain(why)
 		}
 		text += "\n"
 	}

@@ -150,25 +150,36 @@ var taking sync.Mutex
 
 // Take brings the changes of a command into the folder. succeeded: deletions count. name is added to the names of files that
 // conflict. If it fails before all is staged, nothing has changed but new folders. After any failure the caller may try the same changes again.
-func (f *Folder) Take(data io.Reader, succeeded bool, name string) (t Taken, err error) {
+func (f *Folder) Take(data io.Reader, succeeded bool, name string) (Taken, error) {
+	return f.TakeOnce(data, succeeded, name, nil)
+}
+
+// Appending is called before a result is appended to a file of a size, in bytes. It records that, and returns the size that it has recorded for this result and path first.
+type Appending func(path string, size int64) (first int64)
+
+// TakeOnce is Take for changes that a process may have been taking when it was killed: what it has appended is not appended again. appending may be nil.
+func (f *Folder) TakeOnce(data io.Reader, succeeded bool, name string, appending Appending) (t Taken, err error) {
 	taking.Lock()
 	defer taking.Unlock()
+	d := delivery{succeeded: succeeded, appending: appending}
 	r := bufio.NewReaderSize(data, 64<<10)
-	if wins := isObserved(r); f.seenWhole(r) {
-		t, err = f.top.take(r, succeeded || wins, wins, name)
+	if d.wins = isObserved(r); f.seenWhole(r) {
+		if _, err := os.Stat(f.dir); err != nil && f.snapshotOf() == nil { // it was moved: it would be made anew, with nothing but these changes
+			return t, err
+		}
+		d.succeeded = succeeded || d.wins
+		t, err = f.top.take(r, &d, name)
 		f.fromHere(t.Conflict)
 		return t, err
 	}
-	return f.take(r, succeeded, false, name)
+	return f.take(r, &d, name)
 }
 
 // take is Take with the lock held.
-func (f *Folder) take(r *bufio.Reader, succeeded, wins bool, name string) (t Taken, err error) {
-	d := delivery{
-		succeeded: succeeded, wins: wins, names: make(map[string]string), copies: make(map[string]string), locked: make(map[string]fs.FileMode),
-		gone: make(map[string]bool), turned: make(map[string]bool), comes: make(map[string]bool), room: make(chan struct{}, syncAtOnce),
-	}
-	defer f.lock(&d)
+func (f *Folder) take(r *bufio.Reader, d *delivery, name string) (t Taken, err error) {
+	d.names, d.copies, d.locked = make(map[string]string), make(map[string]string), make(map[string]fs.FileMode)
+	d.gone, d.turned, d.comes, d.room = make(map[string]bool), make(map[string]bool), make(map[string]bool), make(chan struct{}, syncAtOnce)
+	defer f.lock(d)
 	defer func() {
 		for _, s := range d.files {
 			if err != nil && s.after > s.before {
@@ -179,28 +190,28 @@ func (f *Folder) take(r *bufio.Reader, succeeded, wins bool, name string) (t Tak
 			}
 		}
 	}()
-	err = f.receive(r, &d, &t)
+	err = f.receive(r, d, &t)
 	if err = errors.Join(err, d.synced()); err != nil || len(t.Refused) > 0 {
 		return t, err
 	}
-	if err := f.makeWay(&d, &t); err != nil {
+	if err := f.makeWay(d, &t); err != nil {
 		return t, err
 	}
 	slices.SortStableFunc(d.files, func(a, b staged) int { return a.turn() - b.turn() })
 	changed := make(map[string]bool)
 	for i := range d.files {
-		if d.files[i].nowhere {
+		if d.files[i].nowhere || f.isAppended(d, &d.files[i]) {
 			continue
 		}
 		if d.files[i].appends { // later another name of the file would not be as the command has seen it
-			f.delete(&d, &t, false)
+			f.delete(d, &t, false)
 		}
 		if err := f.place(&d.files[i], name, &t); err != nil {
 			return t, err
 		}
 		changed[filepath.Dir(d.files[i].Path)] = true
 	}
-	f.delete(&d, &t, false)
+	f.delete(d, &t, false)
 	for _, c := range d.attributes {
 		if err := f.takeAttributes(&c); err != nil {
 			return t, err
@@ -209,7 +220,7 @@ func (f *Folder) take(r *bufio.Reader, succeeded, wins bool, name string) (t Tak
 	if err := f.sync(changed); err != nil { // while all of these may be opened
 		return t, err
 	}
-	f.lock(&d)
+	f.lock(d)
 	for _, c := range slices.Backward(d.folders) {
 		if err := f.finishFolder(&c); err != nil {
 			return t, err
@@ -273,6 +284,27 @@ func (f *Folder) appends(c *result) bool {
 	}
 	info, err := f.root.Lstat(c.Path)
 	return errors.Is(err, fs.ErrNotExist) || err == nil && info.Mode().IsRegular()
+}
+
+// isAppended reports whether an earlier try has appended a staged file already.
+func (f *Folder) isAppended(d *delivery, s *staged) bool {
+	if !s.appends || d.appending == nil {
+		return false
+	}
+	size := int64(0)
+	if info, err := f.root.Lstat(s.Path); err == nil {
+		size = info.Size()
+	}
+	first := d.appending(s.Path, size)
+	if size == first {
+		return false
+	}
+	file, err := f.root.Open(s.Path)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+	return f.has(s.hidden, io.NewSectionReader(file, first, s.Size))
 }
 
 // append appends a staged file to the one that has its name. Others may have that open to append to it, so it is not replaced.

@@ -269,7 +269,9 @@ func TestAPackedSnapshotIsTheSame(t *testing.T) {
 		func() error { file, err := f.machine.Open(tool+"/a", nil); return errors.Join(err, file.Close()) },
 	} {
 		if err = need(); err == nil {
-			to, err = f.PackGrown(at, to, func(pack func(io.Writer) error) error { return errors.Join(pack(&packed), UnpackSnapshot(again, &packed)) })
+			to, err = f.PackGrown(at, to, func(pack func(io.Writer) error) error {
+				return errors.Join(pack(&packed), UnpackSnapshot(again, &packed))
+			})
 		}
 		if _, bad := f.PackGrown(at, to, func(func(io.Writer) error) error { return errors.New("nothing is new") }); err != nil || bad != nil {
 			t.Fatal(err, bad)
@@ -360,5 +362,35 @@ func TestASecondSnapshotFetchesWhatHasChanged(t *testing.T) {
 	}
 	if sent[0]-sent[1] < (count-1)*size {
 		t.Errorf("bytes that were sent: %v", sent)
+	}
+}
+
+// TestAResultIsAppendedOnce: a process that was killed has appended it, to a file that was there or not, or had not got to that. The result before it has the same text.
+func TestAResultIsAppendedOnce(t *testing.T) {
+	l := newLaptop(t, map[string]string{"project/log": "line\n", "project/later": "line\n"})
+	var packed []byte
+	for _, name := range []string{"log", "new", "later"} {
+		c := result{Change: view.Change{Op: view.Created, Entry: view.Entry{Path: name, Mode: 0o644 | os.ModeAppend, Size: 5}}}
+		packed = append(c.append(packed), "line\n"...)
+	}
+	sizes := make(map[string]int64)
+	for try := range 2 {
+		_, err := l.folder.TakeOnce(bytes.NewReader(append(packed, endOfResults)), true, "1", func(path string, size int64) int64 {
+			if _, known := sizes[path]; !known {
+				sizes[path] = size
+			}
+			return sizes[path]
+		})
+		if try == 0 {
+			err = errors.Join(err, os.Truncate(filepath.Join(l.dir, "later"), 5))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	for name, lines := range map[string]int{"log": 2, "new": 1, "later": 2} {
+		if text, _ := os.ReadFile(filepath.Join(l.dir, name)); string(text) != strings.Repeat("line\n", lines) {
+			t.Errorf("%s has %q", name, text)
+		}
 	}
 }

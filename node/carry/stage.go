@@ -41,8 +41,9 @@ type staged struct {
 // A delivery is the result of a command on its way into the folder.
 type delivery struct {
 	files     []staged
-	succeeded bool // the command
-	wins      bool // as of each result
+	succeeded bool      // the command
+	wins      bool      // as of each result
+	appending Appending // nil: no earlier try has appended anything
 
 	deleted, folders, attributes []result
 	gone                         map[string]bool        // what the command has deleted, or replaced by a folder

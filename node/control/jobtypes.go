@@ -126,6 +126,8 @@ type Job struct {
 	Results int    `json:"results,omitempty"`
 	// FilesKept says that these files are still here. Results may come until they are not, also from other jobs that have them.
 	FilesKept bool `json:"files_kept,omitempty"`
+	// ResultsDeleted is of how many tasks a cancel has deleted results that had not been fetched.
+	ResultsDeleted int `json:"results_deleted,omitempty"`
 	// MemoryBytes is what is kept for each command; 0: nothing was requested.
 	MemoryBytes int64 `json:"memory_bytes,omitempty"`
 	// User is the name of the user that submitted it, and Tenant whom it runs for (--as). "" where that is not known, or not for the one that asks.
@@ -226,6 +228,8 @@ type Cancelled struct {
 	// Unconfirmed are the nodes, by name, that vanished with tasks of it.
 	Unconfirmed []string `json:"unconfirmed"`
 	Unknown     bool     `json:"unknown"` // some node may still run a part of it, but it is not known which
+
+	ResultsDeleted int `json:"results_deleted,omitempty"` // as of Job
 }
 
 // Explanation is the answer to GET /v1/explain: what happened to a task, and why.

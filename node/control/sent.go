@@ -46,6 +46,9 @@ type Fetched struct {
 	Refused   []string `json:"refused"`            // paths that no command of another machine may change
 	RanHere   int      `json:"ran_here,omitempty"` // commands that needed this machine, and ran in the folder itself
 	Lost      bool     `json:"lost,omitempty"`     // the job's home has forgotten it before all results were here
+	Failed    int      `json:"failed,omitempty"`   // tasks
+	Deleted   int      `json:"deleted,omitempty"`  // as Job.ResultsDeleted
+	Waits     string   `json:"waits,omitempty"`    // why the job does not go on
 	Over      bool     `json:"over"`               // the job has ended, and nothing of it is left there
 }
 

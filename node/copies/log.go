@@ -50,6 +50,8 @@ const (
 	restPause = 30 * time.Second
 	// regainPause is how often a damaged home tries to take its job.
 	regainPause = 5 * time.Second
+	// takerPatience is how long a home waits for the successor of a log that a take has ended. Then it takes the job itself: that node has failed, or was refused.
+	takerPatience = 10 * time.Second
 )
 
 // undecided is when a job begins that other nodes may still vote against.
@@ -379,96 +381,6 @@ func (l *Log) ready() bool {
 		l.kept = true
 	}
 	return l.kept && !l.over
-}
-
-// Hooks are called by Log.Watch, one at a time.
-type Hooks struct {
-	Running bool              // the home runs the job already
-	Ready   func()            // once: all records of the log may be told
-	Run     func(bool)        // whether the home may run the job from now on, or has to end its commands; first true
-	Moved   func(next string) // at the end: the job goes on as another one
-	// Lost: the home has lost records, and has to take its own job as another node would. It is called until that is done.
-	Lost func(context.Context) error
-}
-
-// regain has a damaged home try to take its job. It returns when to try again. said is the last error.
-func (l *Log) regain(lost func(context.Context) error, said *string) time.Duration {
-	if err := lost(l.c.ctx); err != nil && err.Error() != *said {
-		*said = err.Error()
-		l.c.Log.Warn("a job waits for nodes that have what this node's disk has lost", "job", l.f.head.Job, "err", err)
-	}
-	return l.c.Clock() + regainPause
-}
-
-// Watch follows what the home may do, until the log is over or the node ends.
-func (l *Log) Watch(h Hooks) {
-	there, running, retry, said := false, h.Running, time.Duration(0), ""
-	for {
-		l.mu.Lock()
-		next, _ := l.state.Ended()
-		ready, may, changed, over := l.ready(), l.may(), l.changed, l.over
-		again := l.begins // when the answer may be another one without news
-		if may {
-			again = l.state.Until() - endEarly
-		}
-		if l.resting && there {
-			may = running
-		}
-		lost := l.state.Damaged() && l.begins != undecided
-		if lost {
-			again = retry
-		}
-		l.mu.Unlock()
-		if next = l.successor(next); next != "" {
-			if running {
-				h.Run(false)
-			}
-			l.Close()
-			h.Moved(next)
-			return
-		}
-		if over {
-			return
-		}
-		if ready && !there {
-			there = true
-			h.Ready()
-		}
-		if may != running {
-			running = may
-			h.Run(may)
-		}
-		if lost && l.c.Clock() >= retry {
-			retry = l.regain(h.Lost, &said)
-			continue
-		}
-		var later <-chan time.Time
-		if may || again > l.c.Clock() {
-			later = time.After(max(again-l.c.Clock(), time.Millisecond))
-		}
-		select {
-		case <-later:
-		case <-changed:
-		case <-l.c.ctx.Done():
-			return
-		}
-	}
-}
-
-// successor returns the job that goes on with this one, and writes it down when a member has said so.
-func (l *Log) successor(said string) string {
-	l.f.mu.Lock()
-	defer l.f.mu.Unlock()
-	if said != "" && !l.f.copy.Decided {
-		if err := l.f.set(l.f.copy.Decide(said)); err != nil {
-			l.c.Log.Warn("a job goes on elsewhere, which cannot be written down", "job", l.f.head.Job, "as", said, "err", err)
-			return said
-		}
-	}
-	if l.f.copy.Decided {
-		return l.f.copy.Next
-	}
-	return ""
 }
 
 // Rest says that the job has ended: its home does not depend on the members any more.

@@ -233,6 +233,9 @@ func (s *Store) receiveAll(r io.Reader, set string, all []Part) (first error) {
 	return errors.Join(first, s.sync(set))
 }
 
+// ErrNone is the error of Gather if all members have answered, and no node has any of the parts.
+var ErrNone = errors.New("they are at no node that answers")
+
 // Gather has all these parts be here, undamaged: it fetches what is missing from members. Config.Needs reports the set meanwhile.
 func (s *Store) Gather(ctx context.Context, set string, all []Part, members []string) error {
 	s.dropDamaged(set, all)
@@ -254,6 +257,9 @@ func (s *Store) Gather(ctx context.Context, set string, all []Part, members []st
 			}
 		}
 		lacked, _ = s.lacks(set, lacked)
+	}
+	if len(lacked) > 0 && len(lacked) == len(all) && len(why) == 0 {
+		return ErrNone
 	}
 	if len(lacked) > 0 {
 		return fmt.Errorf("%d of their %d parts are at no node that answers%s", len(lacked), len(all), strings.Join(slices.Compact(why), ""))

@@ -240,7 +240,7 @@ func (r *rig) noRoom(t *testing.T) {
 	nodes.Assemble(t, []*nodes.Process{r.home, small}, nil)
 	dir := r.folder(t, "toolarge", nil)
 	write(t, dir, "in", 64<<20, 2)
-	if _, errs, code := r.run(t, dir, "submit", "--carry", "--home", "small", "true"); code == 0 || !strings.Contains(errs, "filch fetch makes room") {
+	if _, errs, code := r.run(t, dir, "submit", "--carry", "--home", "small", "true"); code == 0 || !strings.Contains(errs, "filch up --snapshots") {
 		t.Errorf("files without room: exit %d: %s", code, errs)
 	}
 	emptied(t, small)
@@ -251,7 +251,7 @@ func (r *rig) noRoom(t *testing.T) {
 	}
 	for late := time.Now().Add(time.Minute); ; time.Sleep(100 * ms) {
 		d, err := r.home.Client().Job(t.Context(), strings.TrimSpace(job), 0, 100)
-		if err == nil && (strings.Contains(d.Paused, "makes room") || d.Failed > 0) && d.Results == 0 && d.Running == 0 {
+		if err == nil && (strings.Contains(d.Paused, "raise that, or cancel") || d.Failed > 0) && d.Results == 0 && d.Running == 0 {
 			t.Logf("%d of %d have ended, and %d failed: %s", d.Done, d.Tasks, d.Failed, d.Paused)
 			if there := check(t, "a full home", dir, names, true); d.Failed > 0 || there != d.Done {
 				t.Errorf("%d of %d results are here, and %d tasks failed", there, d.Done, d.Failed)
