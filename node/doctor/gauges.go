@@ -46,7 +46,7 @@ func judgeGauges(members []control.Member) (all []Finding) {
 
 func describeDisk(m *control.Member) string {
 	g := m.Gauges
-	text := fmt.Sprintf("%s has %.1f of %.1f GiB free", cmp.Or(m.Name, m.ID), float64(g.DiskFreeBytes)/(1<<30), float64(g.DiskSizeBytes)/(1<<30))
+	text := fmt.Sprintf("%s has %d MiB free, %.1f %% of its disk", cmp.Or(m.Name, m.ID), g.DiskFreeBytes>>20, 100*float64(g.DiskFreeBytes)/float64(max(1, g.DiskSizeBytes)))
 	if g.DiskFullSeconds != nil {
 		left := (time.Duration(*g.DiskFullSeconds) * time.Second).Round(time.Minute)
 		text += " (full in about " + strings.TrimSuffix(max(left, time.Minute).String(), "0s") + ")"

@@ -20,7 +20,7 @@ func TestDoctorNamesASlowNodeAndAFillingDisk(t *testing.T) {
 	for n, want := range map[int][]string{
 		2: nil,
 		4: {"ok: no node is slow; compared by tasks of the same jobs: 1"},
-		6: {"warning: tasks take longer than those of the same jobs elsewhere on hot (2.5 times)", "warning: full has 1.5 of 100.0 GiB free (full in about 1h30m)"},
+		6: {"warning: tasks take longer than those of the same jobs elsewhere on hot (2.5 times)", "warning: full has 1536 MiB free, 1.5 % of its disk (full in about 1h30m)"},
 	} {
 		var got []string
 		for _, f := range judgeGauges(members[:n]) {
