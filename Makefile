@@ -12,7 +12,7 @@ RACKS ?= 3
 PERRACK ?= 3
 
 .POSIX:
-.PHONY: help build install dist test race lint fuzz fuzz-short plant sim scale gossip-sim cover bench forks peers rates startup real entitled uts netns carried carry-speed chaos hosts racks decide page answers compare compare-quick wan testbed testbed-down nightly ci clean
+.PHONY: help build install dist test race lint fuzz fuzz-short plant sim scale gossip-sim cover bench forks peers rates startup real entitled uts netns carried carry-speed chaos hosts racks decide page answers compare compare-quick wan testbed testbed-down arm64 nightly ci clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
@@ -131,7 +131,10 @@ testbed: build ## RACKS (3) racks of PERRACK (3) nodes in containers, and leave 
 testbed-down: ## end what testbed started
 	bin/filch testbed down --dir bin/testbed
 
-nightly: plant sim gossip-sim uts fuzz-short chaos ## what takes too long for every change (hours; root, or that part is skipped)
+arm64: ## a WebAssembly program on a node of this processor and one of arm64 (qemu-user; minutes)
+	FILCH_ARM64=build $(GO) test -count=1 -v -timeout 30m -run TwoProcessors ./testbed/compat
+
+nightly: arm64 plant sim gossip-sim uts fuzz-short chaos ## what takes too long for every change (hours; root, or that part is skipped)
 
 ci: ## what every change has to pass
 	.ci/run
