@@ -38,6 +38,9 @@ func TestReleasesGetNoWebAssembly(t *testing.T) {
 		assemble(t, home, released.up(t, "old", filepath.Join(t.TempDir(), "d"), home.join))
 		log := filepath.Join(t.TempDir(), "log")
 		got := current.command(t, home, append([]string{"run", "--wd", dir, "--joblog", log, "./p.wasm sum 300000", ":::"}, numbers(40)...)...)
+		if strings.HasPrefix(got.errs, "filch: 1 idle node (old) cannot run this") && strings.Count(got.errs, "\n") == 1 { // said after some seconds
+			got.errs = ""
+		}
 		if text, _ := os.ReadFile(log); got != (finished{out: strings.Repeat("25997\n", 40)}) || strings.Contains(string(text), "\told\t") {
 			t.Errorf("%+v\n%s", got, text)
 		}
