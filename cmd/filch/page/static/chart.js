@@ -1,10 +1,10 @@
 // Which core runs what: the pictures of a few nodes, and the story of the task that is chosen.
 import { ask, repaint } from './ask.js'
-import { activeTitle, byWhom, cluster, condition, watch } from './cluster.js'
+import { titleOf, byWhom, cluster, condition, watch } from './cluster.js'
 import { bars, barAt, cap, colours, draw, height, paint, past, prepared, sameBar } from './cores.js'
 import { button, h, link, name, section } from './dom.js'
 import { runningTable } from './running.js'
-import { clock, many, plain, ranFor, span } from './words.js'
+import { clock, many, plain, ranFor, span, when } from './words.js'
 
 const levels = [['own', 'where it was submitted'], ['rack', 'same machine or rack'], ['zone', 'same zone'], ['remote', 'farther'], ['failed', 'failed']]
 
@@ -29,7 +29,7 @@ function picture(shown) {
     shown.map(m => h('div', { class: 'node', 'data-key': m.id },
       h('div', { class: 'what' }, h('a', { href: link(['node', m.id]) }, name(m.name)), h('span', { class: 'soft' }, m.busy === null ? many(m.cores, 'core') : `${m.busy} of ${many(m.cores, 'core')}`)),
       h('canvas', { class: 'strip', 'data-keep': '', 'data-node': m.id, 'data-cores': m.cores, 'aria-hidden': 'true', onclick: e => choose(barAt(e)), onmousemove: e => hover(barAt(e)), onmouseleave: () => hover(null) }),
-      h('div', { class: says(m) === 'cordoned' || !condition(m) && !cluster.activity.has(m.id) ? 'say soft' : 'say bad', title: cluster.silent.has(m.id) && plain(cluster.silent.get(m.id)) }, says(m)))))
+      h('div', { class: says(m) === 'cordoned' || !condition(m) && !cluster.activity.has(m.id) ? 'say soft' : 'say bad', title: cluster.silent.has(m.id) && plain(cluster.silent.get(m.id)) }, says(m), m.gone && m.goneSince && ` since ${when(m.goneSince)}`))))
 }
 
 // paintAll draws what the browser has laid out.
@@ -84,7 +84,7 @@ function story() {
   const says = { running: ranFor(b.took, b.frozen), done: 'took ' + span(b.took), failed: `failed after ${span(b.took)} (exit ${b.exit})`, cancelled: 'cancelled after ' + span(b.took) }
   const one = b.tasks === 1, runs = plain(own?.runs || b.runs || b.job?.runs)
   return h('div', { class: 'story', 'aria-live': 'polite' },
-    h('span', null, b.job ? h('a', { href: link(['job', b.job.id, ...one && !b.job.run ? [b.task] : []]) }, name(activeTitle(b.job))) : 'several jobs', one ? ` ${b.task + (b.job?.run ? 1 : 0)}` : `, ${many(b.tasks, 'task')}`),
+    h('span', null, b.job ? h('a', { href: link(['job', b.job.id, ...one && !b.job.run ? [b.task] : []]) }, name(titleOf(b.job))) : 'several jobs', one ? ` ${b.task + (b.job?.run ? 1 : 0)}` : `, ${many(b.tasks, 'task')}`),
     h('code', { class: 'cut', title: runs }, runs),
     h('span', null, name(cluster.byID.get(b.node)?.name), b.rows > 1 ? `, cores ${b.row + 1} to ${b.row + b.rows}` : `, core ${b.row + 1}`),
     h('span', { class: b.state === 'failed' && 'bad' }, says[b.state]),

@@ -28,7 +28,9 @@ export const nameOf = id => cluster.byID.get(id)?.name || id
 export const alive = m => m.state === 'alive'
 export const be = (n = 2) => cluster.stale ? n === 1 ? 'was' : 'were' : n === 1 ? 'is' : 'are' // old news is told as old
 export const byWhom = j => j.runs === '(private)' && !j.user ? 'private' : [j.user, j.tenant].filter(Boolean).join(' · ')
-export const activeTitle = j => j.name || (j.run || runs.has(j.id) ? j.runs : `${j.runs} ${shortJob(j.id)}`.trim())
+
+// titleOf is a job's name. Without one a job goes by its program and number, and a run, which is called "run" by default, by its command.
+export const titleOf = j => j.run || runs.has(j.id) ? j.name !== 'run' && j.name || j.runs || 'run' : j.name || `${j.runs || ''} ${shortJob(j.id)}`.trim()
 
 // look has the cluster asked for, and takes in what has been answered.
 export function look() {
@@ -49,7 +51,7 @@ export function look() {
 // described adds a member's figures. One that the member does not announce, as those of earlier releases do not, is undefined.
 function described(m) {
   const g = alive(m) && m.gauges || {}, a = current(m.id), devices = (g.devices || []).map(d => ({ ...d, job: uncut(d.job) }))
-  const holders = [...(a?.running || []).map(r => a.jobs[r.job]).filter(Boolean).map(j => ({ ...j, title: activeTitle(j) })), ...a ? [] : devices.filter(d => d.job).map(d => ({ title: d.job, tenant: d.for }))]
+  const holders = [...(a?.running || []).map(r => a.jobs[r.job]).filter(Boolean).map(j => ({ ...j, title: titleOf(j) })), ...a ? [] : devices.filter(d => d.job).map(d => ({ title: d.job, tenant: d.for }))]
   return {
     ...m, name: m.name || m.id, gone: m.state === 'failed', goneSince: m.gone, busy: busyCores(m, a), holders, devices, cpu: g.cpu_percent, speed: g.speed, slow: g.slow, filling: g.disk_filling,
     memory: g.memory_bytes ? { used: g.memory_bytes, all: g.memory_bytes + (g.memory_free_bytes || 0) } : undefined,
@@ -114,8 +116,8 @@ function takeActivity() {
 
 const none = { tasks: 0, done: 0, failed: 0, cancelled: 0, running: 0 }
 
-// ofHome returns a job in the form of the views. A job without a name goes by its program and number.
-export const ofHome = (j, home) => ({ ...none, ...j, home, key: j.id, from: j.submitted, title: j.name || (j.run ? j.runs : `${j.runs || ''} ${shortJob(j.id)}`.trim()) })
+// ofHome returns a job in the form of the views.
+export const ofHome = (j, home) => ({ ...none, ...j, home, key: j.id, from: j.submitted, title: titleOf(j) })
 
 function ofWork(w) {
   for (const r of w.runs) if (r.job) runs.set(r.job, r.id)

@@ -1,6 +1,6 @@
 // What a node ran in the last day: a row for each job, with its tasks on an axis of time.
 import { feed, repaint } from './ask.js'
-import { activeTitle, byWhom, cluster, runs } from './cluster.js'
+import { titleOf, byWhom, cluster, runs } from './cluster.js'
 import { button, h, link, name, note, section, table } from './dom.js'
 import { clock, count, grouped, many, plain, sum, when } from './words.js'
 
@@ -34,10 +34,10 @@ export function ranOn(m) {
 
 function jobRows(is, from, to) {
   const spans = is.spans.map(s => ({ ...s, from: Date.parse(s.start), to: Date.parse(s.start) + s.seconds * 1000 })).filter(s => s.to >= from && s.from <= to)
-  const jobs = grouped(spans, s => s.job).map(([k, all]) => ({ ...is.jobs[k], title: is.jobs[k] ? activeTitle(is.jobs[k]) : 'other jobs', all, failed: sum(all, s => s.state === 'failed' ? s.tasks : 0) })).reverse()
+  const jobs = grouped(spans, s => s.job).map(([k, all]) => ({ ...is.jobs[k], title: is.jobs[k] ? titleOf(is.jobs[k]) : 'other jobs', all, failed: sum(all, s => s.state === 'failed' ? s.tasks : 0) })).reverse()
   if (!jobs.length) return note('Nothing ran then.')
   const axis = h('th', { scope: 'col', class: 'times' }, [0, .5, 1].map(part => h('span', null, when(from + part * (to - from)), ' ')))
-  return [table('What ran here', ['Job', 'User and tenant', axis, ['From', 'num'], ['Tasks', 'num'], ['Failed', 'num']], jobs.slice(0, mostJobs).map(j => row(j, from, to))),
+  return [table('What ran here', ['Job', 'User and tenant', axis, ['When', 'num'], ['Tasks', 'num'], ['Failed', 'num']], jobs.slice(0, mostJobs).map(j => row(j, from, to))),
     jobs.length > mostJobs && note(`${count(jobs.length - mostJobs)} earlier jobs are left out: choose a shorter time.`)]
 }
 
@@ -45,8 +45,9 @@ function row(j, from, to) {
   const x = time => Math.min(1000, Math.max(0, (time - from) / (to - from) * 1000)), bad = s => s.state === 'failed' || s.state === 'lost'
   const marks = spans => spans.map(s => `M${Math.min(996, x(s.from)).toFixed(1)} 0h${Math.max(4, x(s.to) - x(s.from)).toFixed(1)}v10H${Math.min(996, x(s.from)).toFixed(1)}z`).join('')
   const first = j.all.find(s => s.state === 'failed'), lost = sum(j.all, s => s.state === 'lost' ? s.tasks : 0), linked = (says, ...task) => j.id ? h('a', { href: link(['job', j.id, ...task], task.length ? { failed: 1 } : {}) }, says) : says
+  const times = [when(j.all[0].from), j.all.some(s => s.state === 'running') ? 'now' : when(Math.max(...j.all.map(s => s.to)))]
   return h('tr', null, h('th', { scope: 'row' }, linked(name(j.title))), h('td', { class: 'soft by' }, name(byWhom(j))),
     h('td', { class: 'times' }, h('svg', { class: 'load', viewBox: '0 0 1000 10', preserveAspectRatio: 'none', 'aria-hidden': 'true' }, h('path', { class: 'track', d: 'M0 0h1000v10H0z' }), h('path', { class: 'busy', d: marks(j.all) }), h('path', { class: 'fail', d: marks(j.all.filter(bad)) }))),
-    h('td', { class: 'num soft from' }, when(j.all[0].from), ' to ', j.all.some(s => s.state === 'running') ? 'now' : when(Math.max(...j.all.map(s => s.to)))), h('td', { class: 'num' }, many(sum(j.all, s => s.tasks), 'task')),
+    h('td', { class: 'num soft from' }, [...new Set(times)].join(' to ')), h('td', { class: 'num' }, many(sum(j.all, s => s.tasks), 'task')),
     h('td', { class: 'num bad' }, first && linked(`${count(j.failed)} failed`, ...j.run || runs.has(j.id) ? [] : [first.task]), lost > 0 && ` ${count(lost)} lost`))
 }

@@ -62,7 +62,7 @@ function runView(r) {
 const firstFailed = j => j.first_failed?.length > 0 && section('tasks', 'The first tasks that failed', null, taskTable('', j.first_failed))
 
 function lostView(j) {
-  return [h('h1', null, whole(j.title)), h('p', { class: 'lead' }, h('strong', { class: 'bad' }, 'Its home ', whole(j.home), ` ${j.lost}.`), j.tasks > 0 && ` ${count(j.done)} of ${many(j.tasks, 'task')} were done when it last answered${j.failed ? `, and ${count(j.failed)} had failed` : ''}.`), j.tasks > 0 && bar(j),
+  return [h('h1', null, whole(j.title)), h('p', { class: 'lead' }, h('strong', { class: 'bad' }, 'Its home ', whole(j.home), ` ${j.lost}.`), j.tasks > 0 && ` As last known, ${count(j.done)} of ${many(j.tasks, 'task')} were done${j.failed ? `, and ${count(j.failed)} had failed` : ''}.`), j.tasks > 0 && bar(j),
     j.run ? note('A "filch run" goes on only when its node is back.') : [note('Its tasks and outputs are there again when its home is back. If it was submitted with --copies, another node can go on with it:'), line(command('filch', 'take', called(j)))]]
 }
 

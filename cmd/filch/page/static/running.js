@@ -1,5 +1,5 @@
 // Tables of the tasks that run now.
-import { activeTitle, byWhom } from './cluster.js'
+import { titleOf, byWhom } from './cluster.js'
 import { h, link, name, note, table, unknown } from './dom.js'
 import { count, plain, ranFor, size } from './words.js'
 
@@ -13,7 +13,7 @@ export function runningTable(label, all, most = 100) {
 function row(r) {
   const number = r.of.run ? r.task + 1 : h('a', { href: link(['job', r.of.id, r.task]), 'aria-label': `Output of task ${r.task}` }, r.task)
   return h('tr', null,
-    h('th', { scope: 'row', class: 'pair' }, h('a', { href: link(['job', r.of.id]) }, name(activeTitle(r.of))), ' ', h('span', null, number)),
+    h('th', { scope: 'row', class: 'pair' }, h('a', { href: link(['job', r.of.id]) }, name(titleOf(r.of))), ' ', h('span', null, number)),
     h('td', { class: 'cut' }, r.devices?.length > 0 && h('span', { class: 'soft' }, plain(r.devices.join(' ')), ' '), h('code', { title: plain(r.runs) }, plain(r.runs))),
     h('td', { class: 'soft by' }, name(byWhom(r.of))), h('td', { class: 'at' }, h('a', { href: link(['node', r.at.node_id]) }, name(r.at.node))),
     h('td', { class: 'num memory' }, r.memory_bytes ? size(r.memory_bytes) : unknown('Its node does not report the memory of this task.')),

@@ -29,8 +29,9 @@ export function usage() {
   const asked = feed('usage', '/v1/usage', { every: usageEvery, within: usagePatience }), silent = asked.value?.silent || []
   const known = asked.value?.rows || [], some = known.filter(ofJob)
   const used = grouped(some.length ? some : known, owner).sort((a, b) => sum(b[1], r => r.core_hours) - sum(a[1], r => r.core_hours))
-  const row = ([word, rows]) => h('tr', null, h('th', { scope: 'row' }, !word ? 'not named' : /^tenant=\(/.test(word) ? called(word) : choice(word, name(called(word)))),
-    h('td', { class: 'soft users' }, word.startsWith('user=') ? 'no tenant' : name(listed(rows.map(r => r.user).filter(Boolean), 1))),
+  const tenant = word => !word.startsWith('tenant=') ? h('span', { class: 'soft' }, 'none') : word.startsWith('tenant=(') ? name(called(word)) : choice(word, name(called(word)))
+  const row = ([word, rows]) => h('tr', null, h('th', { scope: 'row' }, tenant(word)),
+    h('td', { class: 'soft' }, name(listed(rows.map(r => r.user).filter(Boolean), 1))),
     h('td', { class: 'num' }, hours(sum(rows, r => r.core_hours))), h('td', { class: 'num' }, hours(sum(rows, r => r.gpu_hours))))
   return section('use', 'Use by tenant', h('span', { class: 'soft' }, 'in the last 30 days'),
     used.length ? table('Use by tenant', ['Tenant', 'Users', ['Core-hours', 'num'], ['GPU-hours', 'num']], used.slice(0, all ? Infinity : mostRows).map(row))

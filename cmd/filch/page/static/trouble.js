@@ -60,7 +60,7 @@ function failedRow(j) {
 
 const diskRow = m => ({ ...toNode(m), what: 'disk is filling', why: m.disk && `${size(m.disk.free)} of ${size(m.disk.all)} free` + (m.disk.fullIn > 0 ? `, for about ${span(m.disk.fullIn)} at this pace` : '') })
 const slowRow = m => ({ ...toNode(m), what: 'slow', why: m.speed > 0 && `takes ${(1 / m.speed).toFixed(1)} times as long as others for tasks of the same jobs` })
-const lostRow = j => ({ ...toJob(j), what: `home ${j.lost}`, why: `${j.tasks > 0 ? many(j.waiting, 'task') + ' of ' + count(j.tasks) + ' had not ended' : 'it had not ended'} when ${j.home} last answered` })
+const lostRow = j => ({ ...toJob(j), what: `home ${j.lost}`, why: `as last known of ${j.home}, ${j.tasks > 0 ? `${count(j.waiting)} of ${many(j.tasks, 'task')}` : 'it'} had not ended` })
 const stuckRow = j => ({ ...toJob(j), what: j.state === 'running' ? 'cannot start' : j.state, why: j.paused || j.waits, when: j.state === 'running' && 'since ' + when(j.from) })
 const backRow = m => ({ ...toNode(m), what: 'was gone', calm: true, why: `for ${span((new Date(m.back) - new Date(m.at)) / 1000)}, and is back` + (m.times > 1 ? `; ${m.times} times in the last day` : ''), when: ago(m.at) })
 
