@@ -87,7 +87,7 @@ func TestThePageInABrowser(t *testing.T) {
 	b.size(t, 1280)
 	url, web := nodes[1].webPage(t)
 	b.call(t, "Page.navigate", map[string]any{"url": url}, nil)
-	b.shows(t, "h1", "3 of 3 cores are at work.")
+	b.shows(t, "main", "3 of 3 cores are at work.") // not always the headline: this machine's disk may be filling
 	if at := b.eval(t, "location.hash"); at != "#/" {
 		t.Errorf("the URL still has the token: %v", at)
 	}
@@ -146,7 +146,7 @@ func (b *browser) watchesOutput(t *testing.T, job, dir string) {
 	create(t, dir, "1")
 	b.shows(t, "main", "1 failed")
 	b.press(t, "1")
-	b.shows(t, "h1", "1 job had failures.")
+	b.shows(t, "h1", "1 job had failures")
 	b.click(t, ".trouble", "Output")
 	b.shows(t, "#out", "<b>first 1</b>\nlast 1\n")
 	b.shows(t, "table[aria-label=Tasks] tbody", "failed")

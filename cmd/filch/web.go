@@ -28,7 +28,7 @@ func newWebCmd() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "web",
 		Short: "Show and steer the cluster in a browser",
-		Long: `Serve a page that shows the jobs and nodes of the cluster, what runs on each core and what tasks print, and print its URL. It
+		Long: `Serve a page that shows what failed, the jobs and nodes of the cluster, what runs where and what tasks print, and print its URL. It
 also cancels and retries jobs, and cordons and drains nodes. Ctrl-C ends it.
 
 The URL contains a token: with it a browser has your rights at the node. Only this machine can open the page. With --listen others can,
