@@ -96,7 +96,7 @@ func (r *Runner) runResident(ctx context.Context, c *Command, l *launch, res *Re
 // compares the contents of the program.
 func (r *Runner) residentKey(c *Command, l *launch) (key, program string) {
 	s, ok := r.starter.(*supervisedStarter)
-	if !ok || c.Within == nil && !r.residents.wanted.Load() && (s.one || !strings.HasSuffix(l.path, ".wasm")) {
+	if !ok || !Interprets() || c.Within == nil && !r.residents.wanted.Load() && (s.one || !strings.HasSuffix(l.path, ".wasm")) {
 		return "", "" // to look at each program would slow all other commands down
 	}
 	if r.reserved > 0 || l.watch != nil || l.foreground || len(l.locks) > 0 || c.Memory > 0 && c.Memory < leastMemory {
