@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/exec/wasm"
 	"github.com/filchsched/filch/node/control"
 )
@@ -57,6 +59,9 @@ func TestWebAssemblyRunsEverywhere(t *testing.T) {
 	if err := wasm.Confines(); err != nil {
 		t.Skip(err)
 	}
+	staysLoadedInSmallFolders(t, dir, func(line string, inputs ...string) (string, string, int) {
+		return run("A=1", append([]string{"run", "--carry", "--on", "n1", line, ":::"}, inputs...)...)
+	})
 	only := startUp(t, filepath.Join(t.TempDir(), "only"), nodes[0].join, "--listen", "127.0.0.1:0", "--name", "only", "--accept", "wasm", "--join-file", "-")
 	nodes[0].until(t, "it is there", func(m map[string]control.Member) bool { return count(m, control.StateAlive) == 3 })
 	_, errs, code = run("A=1", "run", "--carry", "--on", "only", "./up.wasm upper {} {}.up", ":::", "a")
@@ -77,5 +82,29 @@ func TestWebAssemblyRunsEverywhere(t *testing.T) {
 		if code != 255 || !strings.Contains(errs, "only takes only WebAssembly: have one") {
 			t.Errorf("%s: exit code %d, %s", line, code, errs)
 		}
+	}
+}
+
+// staysLoadedInSmallFolders checks that a node with mounts confines a program, which keeps it loaded, only where the results are the same.
+func staysLoadedInSmallFolders(t *testing.T, dir string, run func(line string, inputs ...string) (string, string, int)) {
+	if view.Probe(t.TempDir()) != nil {
+		return
+	}
+	if out, errs, _ := run("./up.wasm env {}", "HOME"); out != proc.ConfinedHome+"\n" {
+		t.Errorf("a small folder has mounts: %q %s", out, errs)
+	}
+	if _, errs, code := run("./up.wasm cat {}", os.DevNull); code != 0 || errs != "" {
+		t.Errorf("a file of the node: exit code %d, %s", code, errs)
+	}
+	_, errs, code := run("./up.wasm append log {}", "1", "2", "3", "4")
+	if text, _ := os.ReadFile(filepath.Join(dir, "log")); len(text) != 8 || code != 0 {
+		t.Errorf("a log: exit code %d, %q, %s", code, text, errs)
+	}
+	large := filepath.Join(dir, "large")
+	os.WriteFile(large, nil, 0o666)
+	os.Truncate(large, 33<<20)
+	defer os.Remove(large)
+	if out, errs, code := run("./up.wasm env {}", "HOME"); out == proc.ConfinedHome+"\n" || code != 0 {
+		t.Errorf("a large folder travels whole: exit code %d, %q, %s", code, out, errs)
 	}
 }

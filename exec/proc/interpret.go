@@ -30,6 +30,10 @@ type Folder struct {
 // ConfinedHome is where a confined program finds its empty directory. No folder of a project has such a name, as one may have that of /tmp.
 const ConfinedHome = "/filch-home"
 
+// ConfinedAppended is the name of an empty file in ConfinedHome. It is there after a confined program that has opened a file for appending: the contents of
+// the file do not show that.
+const ConfinedAppended = ".filch-appended"
+
 // An After says how a resident goes on after it was given a command. See Reside.
 type After int
 

@@ -11,6 +11,8 @@ import (
 	"github.com/tetratelabs/wazero/experimental/sys"
 	"github.com/tetratelabs/wazero/experimental/sysfs"
 	wasi "github.com/tetratelabs/wazero/sys"
+
+	"github.com/filchsched/filch/exec/proc"
 )
 
 // What a confined program may make: the machine is another one's.
@@ -32,6 +34,9 @@ type allowance struct {
 	files int
 	bytes int64
 	roots []*os.Root // of its folders
+
+	home     *os.Root // the one of roots that is proc.ConfinedHome; nil: none
+	appended bool     // the program has opened a file for appending
 }
 
 // write counts bytes, and ends the program beyond the limit.
@@ -42,8 +47,11 @@ func (a *allowance) write(n int64) {
 	a.bytes -= max(n, 0)
 }
 
-// close closes the folders.
+// close records whether the program has appended, and closes the folders.
 func (a *allowance) close() {
+	if a.appended && a.home != nil {
+		_ = a.home.WriteFile(proc.ConfinedAppended, nil, 0o666) // else the home reports a conflict if two commands append
+	}
 	for _, root := range a.roots {
 		root.Close()
 	}
@@ -103,6 +111,7 @@ func (b *boundedFolder) OpenFile(path string, flag sys.Oflag, perm fs.FileMode) 
 	if errno != 0 || flag&(sys.O_RDWR|sys.O_WRONLY) == 0 {
 		return f, errno
 	}
+	b.left.appended = b.left.appended || flag&sys.O_APPEND != 0
 	return &boundedFile{f, b.left}, 0
 }
 

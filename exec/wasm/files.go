@@ -5,10 +5,13 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"syscall"
 
 	"github.com/tetratelabs/wazero"
 	"github.com/tetratelabs/wazero/experimental/sys"
 	"github.com/tetratelabs/wazero/experimental/sysfs"
+
+	"github.com/filchsched/filch/exec/proc"
 )
 
 // files returns what a program finds under which path, and its working directory.
@@ -17,7 +20,7 @@ import (
 // directory: "x" and "/x" are one path to it, and it looks for both in the folder that is called "/". So that is the working directory, and each
 // folder of the machine's root is there under its own name, unless the working directory has something of that name: "lib/x" must not mean /lib/x.
 func files(isGo bool) (all wazero.FSConfig, dir string) {
-	here, err := os.Getwd()
+	here, err := syscall.Getwd() // without links: a Go program resolves ".." in the text of the path
 	if err != nil {
 		here = "."
 	}
@@ -69,6 +72,9 @@ func (j *job) boundedFiles(left *allowance) (all wazero.FSConfig, dir string, er
 		if bad != nil {
 			err = bad
 			return
+		}
+		if as == proc.ConfinedHome {
+			left.home = f.root
 		}
 		all = all.(sysfs.FSConfig).WithSysFSMount(f, as)
 	}

@@ -146,8 +146,6 @@ func (j *job) surroundings(isGo bool) (c wazero.ModuleConfig, done func(), err e
 		}
 		if name, value, _ := strings.Cut(kv, "="); name != "" && name != "PWD" {
 			c = c.WithEnv(name, value)
-		} else if name == "PWD" && j.within == nil {
-			_ = os.Setenv(name, value) // os.Getwd takes it if it is right; a resident has none
 		}
 	}
 	in, out, errs := streams(isGo)

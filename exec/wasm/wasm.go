@@ -22,6 +22,9 @@
 // On amd64 and arm64 a program is compiled to machine code when it first starts, which takes seconds for a few megabytes. The result is
 // kept by content (cache.go). Elsewhere it is interpreted, at a small part of the speed.
 //
+// The compiled form lies in a folder of the user that runs the program, not in the node's store. A run without a node has no store, and a command of another user
+// cannot open it. The store also takes contents from other members, and machine code from there would run outside of any instance.
+//
 // # Rejected
 //
 // Many commands at once in one process: a limit on memory, a signal or a fault would be that of all of them. And binfmt_misc, which
@@ -32,6 +35,7 @@ package wasm
 import (
 	"os"
 	"runtime"
+	"sync"
 	"sync/atomic"
 
 	"github.com/filchsched/filch/exec/proc"
@@ -42,7 +46,7 @@ func init() {
 		os.Exit(interpret(os.Args[1:]))
 	}
 	unsaid.Store(runtime.GOARCH != "amd64" && runtime.GOARCH != "arm64")
-	proc.Interpret(proc.Interpreter{Confines: Confines, Slow: Slow})
+	proc.Interpret(proc.Interpreter{Confines: sync.OnceValue(Confines), Slow: Slow})
 }
 
 // unsaid is set while programs are interpreted on this machine, and Slow has not said so.

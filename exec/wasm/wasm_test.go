@@ -122,7 +122,8 @@ func runWith(t *testing.T, runner *proc.Runner, c proc.Command) (r proc.Result, 
 
 func TestProgramRunsLikeAnyCommand(t *testing.T) {
 	t.Parallel()
-	file, dir := program(t), t.TempDir()
+	file := program(t)
+	dir, _ := filepath.EvalSymlinks(t.TempDir())
 	os.WriteFile(filepath.Join(dir, "a"), []byte("text"), 0o666)
 	in, err := os.Open(filepath.Join(dir, "a"))
 	if err != nil {
@@ -149,6 +150,20 @@ func TestProgramRunsLikeAnyCommand(t *testing.T) {
 		if out != one.out || r.Exit != one.exit || r.Signal != 0 {
 			t.Errorf("%q: exit code %d, signal %d, %q, want %d and %q; %s", one.args, r.Exit, r.Signal, out, one.exit, one.out, errs)
 		}
+	}
+}
+
+// TestParentOfALinkedDirectoryIsThatOfItsTarget, as for any command.
+func TestParentOfALinkedDirectoryIsThatOfItsTarget(t *testing.T) {
+	t.Parallel()
+	around := t.TempDir()
+	dir, link := filepath.Join(around, "real", "dir"), filepath.Join(around, "link")
+	os.MkdirAll(dir, 0o777)
+	os.Symlink(dir, link)
+	os.WriteFile(filepath.Join(around, "a"), []byte("wrong"), 0o666)
+	os.WriteFile(filepath.Join(around, "real", "a"), []byte("right"), 0o666)
+	if _, out, errs := run(t, proc.Command{Argv: []string{program(t), "cat", "../a"}, Dir: link, Env: []string{"PWD=" + link}}); out != "right" {
+		t.Errorf("%q, %s", out, errs)
 	}
 }
 

@@ -2,13 +2,17 @@ package carry
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/task"
 )
 
 // confine gives a confined command its folders: the sandbox, and an empty one beside it, which leave empties again. Both stay the same folders from command to
@@ -27,8 +31,82 @@ func (s *whole) confine(c *proc.Command) (leave func(), err error) {
 	c.Within = []proc.Folder{{Path: home, As: proc.ConfinedHome}, {Path: s.dir, As: cmp.Or(s.at, s.dir)}}
 	return func() {
 		left, _ := os.ReadDir(home)
+		s.appended = slices.ContainsFunc(left, func(e fs.DirEntry) bool { return e.Name() == proc.ConfinedAppended })
 		for _, e := range left {
 			_ = os.RemoveAll(filepath.Join(home, e.Name())) // the rest goes with the sandbox
 		}
 	}, nil
+}
+
+// A folder is small if to fetch it, and to look at each file before and after a command, takes less time than to load a WebAssembly program for each command.
+const (
+	smallEntries = 1000
+	smallBytes   = 32 << 20
+)
+
+// runLoaded runs a WebAssembly program of a small folder confined, although this machine can mount files. Each command has its own mounts, so only
+// without them does the program stay loaded. A confined command has no effect but its results, so it can be repeated.
+//
+// ok is false if the caller has to run c with mounts, like later commands of the job: the folder is not small, or c has failed, perhaps for being
+// confined, or c has appended to a file, which only mounts can merge.
+func (s *Sandboxes) runLoaded(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture, ok bool) {
+	if !at.WebAssembly || c.Within != nil || len(at.Env) > 0 || at.Input || at.Shows != [2]int64{} || proc.Confines() != nil || !s.sees() {
+		return res, nil, false
+	}
+	b, err := s.take(at, c.User)
+	if err != nil {
+		return res, nil, false
+	}
+	defer s.giveBack(b)
+	if b.unfit != nil && *b.unfit == at.Key {
+		return res, nil, false
+	}
+	b.unfit = &at.Key
+	b.source.turnTo(at.Key)
+	soon, cancel := context.WithTimeout(ctx, listPatience)
+	defer cancel()
+	list, err := b.source.list(soon)
+	if err != nil || !list.isSmall() {
+		return res, nil, false
+	}
+	c.Dir, c.Within, c.Env = at.Dir, []proc.Folder{}, withConfinedHome(c.Env)
+	ran, release, err := s.runIn(ctx, b, list, r, c, at)
+	if err != nil {
+		return res, nil, false
+	}
+	defer release()
+	defer ran.Close()
+	stopped := ran.State == task.Cancelled || ran.Signal != 0 || errors.As(ran.Err, new(*proc.TimeoutError))
+	if ran.State != task.Cancelled && b.sandbox.(*whole).appended || ran.Err != nil && !stopped {
+		drop(&ran.Result)
+		return res, nil, false
+	}
+	b.unfit = nil
+	res, changes = s.collect(b, &ran)
+	return res, changes, true
+}
+
+// isSmall reports whether a folder is within smallEntries and smallBytes, and has no symbolic links: a whole sandbox lacks the absolute ones.
+func (l *listing) isSmall() bool {
+	if len(l.entries) > smallEntries {
+		return false
+	}
+	left := int64(smallBytes)
+	for _, e := range l.entries {
+		if left -= min(max(e.Size, 0), smallBytes+1); left < 0 || e.Mode.Type() == fs.ModeSymlink {
+			return false
+		}
+	}
+	return true
+}
+
+// withConfinedHome returns an environment in which the scratch directory of a command is that of a confined one.
+func withConfinedHome(env []string) []string {
+	env = slices.Clone(env)
+	for i, kv := range env {
+		if name, _, _ := strings.Cut(kv, "="); name == "HOME" || name == "TMPDIR" {
+			env[i] = name + "=" + proc.ConfinedHome
+		}
+	}
+	return env
 }

@@ -6,7 +6,8 @@
 //
 // On most machines commands see all of the home's machine (views.go, and package exec/view). Others get the folder alone (shown.go), among the files of the peer: if the
 // home is of an earlier release or for another processor, if the user chooses files, and if only the peer has the program. A machine that cannot show files fetches the
-// whole folder first (whole.go). So does a command that has done what works in an ordinary folder only: it runs again.
+// whole folder first (whole.go). So does a command that has done what works in an ordinary folder only: it runs again. WebAssembly programs get a small
+// folder whole, too, so that they stay loaded (confined.go).
 //
 // So results take the way of every long output: they are kept until the home has them, however long it is away.
 //

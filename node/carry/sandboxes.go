@@ -68,6 +68,8 @@ type Place struct {
 	Input  bool     // the home has a standard input for the command
 	Short  bool     // that is a short file
 	Shows  [2]int64 // from how many bytes on the home shows standard output and error while the command runs; 0: it does not
+
+	WebAssembly bool // the command is such a program; in a box: the box is for runLoaded
 }
 
 // A box is a sandbox, and what is known of its folder.
@@ -87,6 +89,7 @@ type box struct {
 
 	left  map[string]string // what the folder has and the sandbox not: why, and what to do
 	lacks error             // why commands do not find the folder at its Path; nil: they do
+	unfit *Key              // the job that runLoaded leaves to sandboxes with mounts; nil: none
 }
 
 const (
@@ -100,6 +103,10 @@ const (
 
 // Run executes c with the files of another node. changes are for Folder.Take there; the caller closes them. nil: there are none.
 func (s *Sandboxes) Run(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
+	if res, changes, ok := s.runLoaded(ctx, r, c, at); ok {
+		return res, changes
+	}
+	at.WebAssembly = false
 	if len(at.Env) > 0 && s.sees() {
 		return s.runSeeing(ctx, r, c, at)
 	}
@@ -219,7 +226,7 @@ func (s *Sandboxes) layOut(ctx context.Context, b *box, l *listing, c *proc.Comm
 			return nil, nil, err
 		}
 	}
-	if err = b.plant(l); err != nil {
+	if err = b.plantLatest(ctx, l); err != nil {
 		b.listed = nil
 		if fetches {
 			release()
@@ -297,7 +304,7 @@ func (s *Sandboxes) take(at Place, u *proc.User) (*box, error) {
 		return nil, errors.New("this node ends")
 	}
 	for i, b := range s.idle {
-		if b.Home == at.Home && b.Folder == at.Folder && sameUser(b.user, u) && b.since.Stop() {
+		if b.Home == at.Home && b.Folder == at.Folder && b.WebAssembly == at.WebAssembly && sameUser(b.user, u) && b.since.Stop() {
 			s.idle = slices.Delete(s.idle, i, i+1)
 			return b, nil
 		}
@@ -321,7 +328,7 @@ func (s *Sandboxes) take(at Place, u *proc.User) (*box, error) {
 	if err := os.MkdirAll(from.kept, 0o755); err != nil {
 		return nil, err
 	}
-	if s.whole {
+	if s.whole || at.WebAssembly {
 		if err := s.turnWhole(b, errors.ErrUnsupported); err != nil {
 			return nil, err
 		}

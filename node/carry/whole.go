@@ -31,7 +31,7 @@ type sandbox interface {
 type fetch func(ctx context.Context, e view.Entry, w io.Writer) error
 
 // A whole sandbox is for machines on which a command cannot be followed: all files are there before it starts. Afterwards a file counts as changed if its
-// size or time is another one.
+// size or time is another one, or else if its stamp and its contents are.
 type whole struct {
 	*Folder
 	fetch fetch
@@ -40,6 +40,9 @@ type whole struct {
 	owner *proc.User            // of the files; nil: this process's user
 	at    string                // its path at the home; "": none
 	under *shownFolder          // has the folder stand at the path of the home; nil: commands find it by relative paths
+
+	stamps   map[string]store.Stamp // of the files of was, before the command
+	appended bool                   // the last command was confined, and has opened a file for appending
 }
 
 func newWhole(dir string, owner *proc.User, fetch fetch) (*whole, error) {
@@ -86,20 +89,55 @@ func (s *whole) Plant(all []view.Entry) error {
 		wanted[e.Path] = e
 	}
 	for _, e := range slices.Backward(there) {
-		if w, ok := wanted[e.Path]; !ok || w.Mode.Type() != e.Mode.Type() || w.Link != e.Link || e.Mode.Type() == fs.ModeSymlink {
+		if w, ok := wanted[e.Path]; !ok || w.Mode.Type() != e.Mode.Type() || w.Link != e.Link || e.Mode.Type() == fs.ModeSymlink || s.isTouched(e.Path) {
 			if err := s.root.RemoveAll(e.Path); err != nil {
 				return err
 			}
 		}
 	}
+	s.stamps = nil
 	for _, e := range all {
 		if err := s.put(&e); err != nil {
 			return fmt.Errorf("%s: %w", e.Path, err)
 		}
 		wanted[e.Path] = e
 	}
-	s.was = wanted
+	s.was, s.stamps = wanted, make(map[string]store.Stamp, len(all))
+	for _, e := range all {
+		if e.Mode.IsRegular() {
+			s.stamps[e.Path] = store.StampOf(filepath.Join(s.dir, e.Path))
+		}
+	}
 	return nil
+}
+
+// isTouched reports whether a command has done anything to a planted file but read it.
+func (s *whole) isTouched(path string) bool {
+	was, ok := s.stamps[path]
+	return ok && was != store.StampOf(filepath.Join(s.dir, path))
+}
+
+// isRewritten reports whether a readable file has other contents than were planted, although it has their size.
+func (s *whole) isRewritten(ctx context.Context, e *view.Entry) bool {
+	return e.Mode&0o400 != 0 && s.isTouched(e.Path) && !s.begins(ctx, &view.Change{Entry: *e, Was: s.was[e.Path], File: filepath.Join(s.dir, e.Path)})
+}
+
+// maxRelists is how often a command asks for a new list because files change while they are fetched.
+const maxRelists = 20
+
+// plantLatest is plant for a home whose files change meanwhile, as the results of other commands do: it goes on with a newer list.
+func (b *box) plantLatest(ctx context.Context, l *listing) error {
+	err := b.plant(l)
+	for n := 0; err != nil && n < maxRelists; n++ {
+		soon, cancel := context.WithTimeout(ctx, listPatience)
+		newer, unlisted := b.source.list(soon)
+		cancel()
+		if unlisted != nil || newer.sum == l.sum {
+			break
+		}
+		l, err = newer, b.plant(newer)
+	}
+	return err
 }
 
 // put makes an entry. A name of a file becomes a file of its own, without Link, where links cannot be made or seen.
@@ -182,7 +220,7 @@ func (s *whole) Run(ctx context.Context, r *proc.Runner, c proc.Command) view.Re
 		was, ok := s.was[e.Path]
 		op := view.Created
 		switch {
-		case ok && e.Mode.Type() == was.Mode.Type() && e.Link == was.Link && (e.Mode.IsDir() || e.Size == was.Size && e.MTime == was.MTime || e.Mode.Type() == fs.ModeSymlink):
+		case ok && e.Mode.Type() == was.Mode.Type() && e.Link == was.Link && (e.Mode.IsDir() || e.Size == was.Size && e.MTime == was.MTime && !s.isRewritten(ctx, &e) || e.Mode.Type() == fs.ModeSymlink):
 			if e.Mode.IsDir() || e.Mode == was.Mode {
 				continue
 			}

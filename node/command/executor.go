@@ -38,6 +38,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -237,7 +238,8 @@ func (x *Executor) execute(
 		return unfit(err), nil
 	}
 	defer leave()
-	res, files = x.Boxes.Run(ctx, x.runner, c, carry.Place{Home: string(r.Piece.Job.Home), Folder: h.Carry.Folder, Key: h.Carry.Key, Dir: h.Carry.Dir, Path: h.Carry.Root, Env: h.Carry.Env, Input: h.Carry.Input, Short: h.Carry.Short, Shows: h.Carry.Shows})
+	res, files = x.Boxes.Run(ctx, x.runner, c, carry.Place{Home: string(r.Piece.Job.Home), Folder: h.Carry.Folder, Key: h.Carry.Key, Dir: h.Carry.Dir, Path: h.Carry.Root, Env: h.Carry.Env, Input: h.Carry.Input, Short: h.Carry.Short, Shows: h.Carry.Shows,
+		WebAssembly: slices.Contains(r.Terms.Where.Require, task.WebAssembly)})
 	if h.Carry.Away != nil && r.From == "" && x.PassOn != nil && needsOrigin(&res) {
 		return x.passOn(ctx, &r.Terms, h.Carry.Away, Passed{Key: h.Carry.Away.Key, Body: r.Bodies[k], Try: try, Timeout: h.Timeout, Memory: h.Memory}, res)
 	}

@@ -87,6 +87,21 @@ func HasNames(info fs.FileInfo) (Inode, bool) {
 	return Inode{uint64(s.Dev), s.Ino}, true
 }
 
+// A Stamp differs after any change of a file, also one that keeps its size and time. Some kernels miss a second change within one tick of their clock.
+type Stamp struct {
+	inode   uint64
+	changed int64
+}
+
+// StampOf returns the stamp of a file; the zero value if there is none.
+func StampOf(path string) Stamp {
+	var s unix.Stat_t
+	if unix.Lstat(path, &s) != nil {
+		return Stamp{}
+	}
+	return Stamp{uint64(s.Ino), s.Ctim.Nano()}
+}
+
 // boot names the current start of the machine; "" where there is no name for it.
 func boot() string {
 	id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")

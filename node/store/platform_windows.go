@@ -58,5 +58,11 @@ type Inode struct{}
 // HasNames returns the inode of a file, and whether it has several names. Here that is not known.
 func HasNames(fs.FileInfo) (Inode, bool) { return Inode{}, false }
 
+// A Stamp differs after any change of a file. Here there is none.
+type Stamp struct{}
+
+// StampOf returns the zero value.
+func StampOf(string) Stamp { return Stamp{} }
+
 // boot names the current start of the machine; "" where there is no name for it.
 func boot() string { return "" }

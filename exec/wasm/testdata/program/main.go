@@ -29,6 +29,11 @@ func main() {
 		text, err := os.ReadFile(args[0])
 		check(err)
 		check(os.WriteFile(args[1], []byte(strings.ToUpper(string(text))), 0o666))
+	case "append": // FILE LINE
+		f, err := os.OpenFile(args[0], os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o666)
+		check(err)
+		_, err = fmt.Fprintln(f, args[1])
+		check(err)
 	case "cat":
 		for _, name := range args {
 			f, err := os.Open(name)
