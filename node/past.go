@@ -115,7 +115,7 @@ func (a api) History(ctx context.Context, q control.HistoryQuery) (control.Histo
 	x.mu.Unlock()
 	id, _, _ := n.parseJob(q.Job, false) // else it is a name
 	found, more := history.Select(sheets, func(j *history.Job, s *history.Span) bool {
-		return s.End >= from && (q.To.IsZero() || !timeOf(s.Start).After(q.To)) && (q.Job == "" || cmp.Or(j.Name, j.Runs) == q.Job || s.Job >= 0 && j.ID == id)
+		return s.End >= from && (q.To.IsZero() || !timeOf(s.Start).After(q.To)) && (q.Job == "" || control.NameOrProgram(j.Name, j.Runs) == q.Job || s.Job >= 0 && j.ID == id)
 	}, q.Limit)
 
 	listed := control.Activity{Jobs: []control.ActiveJob{}}

@@ -80,7 +80,11 @@ func (r *roster) saw(m *gossip.Member, now time.Time) {
 	}
 	is := control.Acquaintance{ID: id, Name: cmp.Or(m.Name, was.Name)}
 	if !m.State.Present() {
-		is.Gone = cmp.Or(was.Gone, now.Add(-m.Since).Round(0))
+		is.Gone, is.Clean = cmp.Or(was.Gone, now.Add(-m.Since).Round(0)), was.Clean
+	}
+	if m.State == gossipcore.Left {
+		reading, ok := gauge.Decode(m.Gauge)
+		is.Clean = len(m.Gauge) == 0 || ok && reading.Failed == 0 // without a gauge it was a member for seconds, or for one run
 	}
 	if r.by == nil {
 		r.by = make(map[string]control.Acquaintance)

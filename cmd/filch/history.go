@@ -55,7 +55,11 @@ trace viewer.`,
 				return err
 			}
 			return output.write(c.OutOrStdout(), all, func() string {
-				return standardPaper(false).historyTable(all, members, time.Now()) + historyGaps(all, &when)
+				text := standardPaper(false).historyTable(all, members, time.Now())
+				if job != "" && !slices.ContainsFunc(all.Nodes, func(h control.History) bool { return len(h.Spans) > 0 }) {
+					text += fmt.Sprintf("no task of %s in this time: without --job the table has the names of all jobs\n", plain(job))
+				}
+				return text + historyGaps(all, &when)
 			})
 		},
 	}
@@ -85,6 +89,13 @@ func readHistory(ctx context.Context, client *control.Client, nodes []string, jo
 
 // jobInHistory returns the whole ID of the job that a word names, or the word if it is a name. NODE/START.NUMBER needs no answer of the job's home.
 func jobInHistory(ctx context.Context, client *control.Client, word string) (string, error) {
+	if _, run, _ := strings.Cut(word, "/"); strings.HasPrefix(run, "run-") { // as the table of failures calls it
+		run, _, _ = strings.Cut(run, "/")
+		failures, err := client.Failures(ctx, time.Time{})
+		if i := slices.IndexFunc(failures.Jobs, func(j control.FailedJob) bool { return strings.HasPrefix(j.Run, run) }); err == nil && i >= 0 {
+			return failures.Jobs[i].ID, nil
+		}
+	}
 	s := parseSelector(word)
 	if s.slash || !namesJobs(s.jobs) {
 		return word, nil
@@ -158,7 +169,7 @@ func (p paper) historyTable(all control.Histories, members []control.Member, now
 				job = shortNode(home) + "/" + number
 			}
 			rows = append(rows, []cell{
-				nodeCell(h.Node), textCell(job), textCell(nameOrProgram(s.Name, s.Runs)), {text: clockOf(s.from, now)}, {text: to},
+				nodeCell(h.Node), textCell(job), textCell(control.NameOrProgram(s.Name, s.Runs)), {text: clockOf(s.from, now)}, {text: to},
 				countCell(sum), failedCell(s.tasks[control.TaskFailed]), {text: number(s.tasks[control.SpanLost])}, {text: roughly(s.coreSeconds)},
 				textCell(s.User), textCell(s.Tenant), textCell(clipped(s.Runs)),
 			})

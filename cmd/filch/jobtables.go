@@ -13,20 +13,7 @@ import (
 // This file draws the tables of jobs, runs and tasks.
 
 // jobName is what tables call a job.
-func jobName(j *control.Job) string { return cmp.Or(nameOrProgram(j.Name, j.Runs), shortJob(j.ID)) }
-
-// nameOrProgram returns the name of a job or run, or the first word of what it runs if its user gave none.
-func nameOrProgram(name, runs string) string {
-	const ofRuns = "run" // the default of --job
-	if name = strings.TrimSpace(name); name != "" && name != ofRuns {
-		return name
-	}
-	if runs == control.Private {
-		return cmp.Or(name, runs)
-	}
-	program, _, _ := strings.Cut(strings.TrimSpace(runs), " ")
-	return cmp.Or(program, name)
-}
+func jobName(j *control.Job) string { return cmp.Or(control.NameOrProgram(j.Name, j.Runs), shortJob(j.ID)) }
 
 func openTasks(j *control.Job) int { return j.Tasks - j.Done - j.Failed - j.Cancelled }
 

@@ -194,7 +194,7 @@ func (s *selector) named(ctx context.Context, client *control.Client) (j control
 func lastNamed(jobs []control.Job, name string) (newest control.Job, ok bool) {
 	given := slices.ContainsFunc(jobs, func(j control.Job) bool { return j.Name == name })
 	for _, j := range jobs {
-		if name != "" && (j.Name == name || !given && nameOrProgram(j.Name, j.Runs) == name) && (!ok || j.Submitted.After(newest.Submitted)) {
+		if name != "" && (j.Name == name || !given && control.NameOrProgram(j.Name, j.Runs) == name) && (!ok || j.Submitted.After(newest.Submitted)) {
 			newest, ok = j, true
 		}
 	}

@@ -232,7 +232,7 @@ func (v *topView) runsNow(m *control.Member) string {
 	counts := make(map[string]int) // by the name, and whether the tasks are frozen
 	for _, r := range a.Running {
 		j := jobOfTask(&a, &r)
-		name := shortened(nameOrProgram(j.Name, j.Runs), 2*goodName)
+		name := shortened(control.NameOrProgram(j.Name, j.Runs), 2*goodName)
 		if r.FrozenFor != "" {
 			name = "frozen " + name
 		}
@@ -263,7 +263,7 @@ func (v *topView) commandPanel(at *topPlace) panel {
 			if at.node != "" && at.node != m.ID || at.run != "" && at.run != j.ID {
 				continue
 			}
-			name := nameOrProgram(j.Name, j.Runs)
+			name := control.NameOrProgram(j.Name, j.Runs)
 			r := topRow{id: fmt.Sprint("command ", m.ID, " ", j.ID, "/", t.Task), cells: []cell{
 				textCell(t.Runs), bytesCell(t.MemoryBytes), nodeCell(a.Node), textCell(name), {fmt.Sprint(t.Task), -float64(t.Task)}, textCell(j.User), textCell(j.Tenant),
 				{roughly(t.RanSeconds), t.RanSeconds}, textCell(strings.Join(t.Devices, " ")),

@@ -112,7 +112,7 @@ func spansOfNodes(all control.Histories) (zero time.Time, spans []span) {
 	for _, h := range all.Nodes {
 		for _, ran := range h.Spans {
 			j := jobOfSpan(&h, &ran)
-			s := span{start: ran.Start.Sub(zero), task: control.Task{Index: int(ran.Task), Runs: nameOrProgram(j.Name, j.Runs), State: ran.State, Host: h.Node}}
+			s := span{start: ran.Start.Sub(zero), task: control.Task{Index: int(ran.Task), Runs: control.NameOrProgram(j.Name, j.Runs), State: ran.State, Host: h.Node}}
 			s.end = s.start + time.Duration(ran.Seconds*float64(time.Second))
 			s.args = map[string]any{"job": j.ID, "tasks": ran.Tasks, "core_seconds": ran.CoreSeconds, "user": j.User, "tenant": j.Tenant}
 			if ran.Exit != 0 { // a private job has none

@@ -1,9 +1,11 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"net/url"
+	"strings"
 	"sync"
 	"time"
 )
@@ -225,4 +227,17 @@ func (s *Server) activityOf(ctx context.Context, member, path string, here func(
 func (c *Client) Activities(ctx context.Context, nodes ...string) (all Activities, err error) {
 	err = c.call(ctx, http.MethodGet, activityPath+"?"+url.Values{"node": nodes}.Encode(), &all)
 	return all, err
+}
+
+// NameOrProgram returns the name of a job or run, or the first word of what it runs if its user gave none.
+func NameOrProgram(name, runs string) string {
+	const ofRuns = "run" // the default of --job
+	if name = strings.TrimSpace(name); name != "" && name != ofRuns {
+		return name
+	}
+	if runs == Private {
+		return cmp.Or(name, runs)
+	}
+	program, _, _ := strings.Cut(strings.TrimSpace(runs), " ")
+	return cmp.Or(program, name)
 }

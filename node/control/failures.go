@@ -106,6 +106,14 @@ func (s *Server) failures(w http.ResponseWriter, r *http.Request) error {
 			all.Lost = append(all.Lost, l)
 		}
 	}
+	members, _ := s.backend.Members(r.Context()) // the node has just answered, so it is ready
+	for _, m := range s.former(members, since) {
+		if !m.Clean && !slices.ContainsFunc(all.Lost, func(l LostNode) bool { return l.NodeID == m.ID && l.Back == nil }) {
+			all.Silent = append(slices.Clip(all.Silent), m.silent())
+		}
+	}
+	all.Silent = slices.Clone(all.Silent) // other viewers have the same
+	sortSilent(all.Silent)
 	return answer(w, all, nil)
 }
 

@@ -94,13 +94,27 @@ func (s *Server) history(w http.ResponseWriter, r *http.Request) error {
 		all, err := own()
 		return answer(w, all, err)
 	}
-	var members []Member
-	for _, name := range q.Nodes {
-		members = append(members, Member{ID: name, Name: clip(name)})
+	members, err := s.backend.Members(r.Context())
+	if err != nil {
+		return err
 	}
-	if q.All {
-		if members, err = s.backend.Members(r.Context()); err != nil {
-			return err
+	all := Histories{Nodes: []History{}, Silent: []Silent{}}
+	since := time.Now().Add(-24 * time.Hour)
+	if q.From.After(since) {
+		since = q.From
+	}
+	for _, m := range s.former(members, since) {
+		named := func(name string) bool {
+			return name == m.ID || name == m.Name && !slices.ContainsFunc(members, func(o Member) bool { return o.Name == name })
+		}
+		if q.All || slices.ContainsFunc(q.Nodes, named) {
+			all.Silent, q.Nodes = append(all.Silent, m.silent()), slices.DeleteFunc(q.Nodes, named)
+		}
+	}
+	if sortSilent(all.Silent); !q.All {
+		members = nil
+		for _, name := range q.Nodes {
+			members = append(members, Member{ID: name, Name: clip(name)})
 		}
 	}
 	q.Nodes, q.All, q.Limit = nil, false, max(1, min(q.Limit, maxAllSpans/max(1, len(members))))
@@ -108,15 +122,14 @@ func (s *Server) history(w http.ResponseWriter, r *http.Request) error {
 	ctx, cancel := context.WithTimeout(r.Context(), askAllFor)
 	defer cancel()
 	found, errs := askEach(ctx, s, idsOf(members), q.path(), maxHistory, own)
-	all := Histories{Nodes: []History{}, Silent: []Silent{}}
 	for i, err := range errs {
 		if err == nil && !found[i].sound() {
 			err = errors.New("its answer is no history")
 		}
 		if err != nil {
 			all.Silent = append(all.Silent, silent(&members[i], err))
-		} else {
-			all.Nodes = append(all.Nodes, found[i].Nodes[0])
+		} else if is := found[i].Nodes[0]; is.NodeID == "" || !slices.ContainsFunc(all.Nodes, func(h History) bool { return h.NodeID == is.NodeID }) { // it may be named twice
+			all.Nodes = append(all.Nodes, is)
 		}
 	}
 	return answer(w, all, nil)

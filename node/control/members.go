@@ -30,7 +30,23 @@ type Acquaintance struct {
 	ID   string    `json:"id"`
 	Name string    `json:"name"`
 	Gone time.Time `json:"gone,omitzero"` // zero: it is present
+	// Clean says that it has left, and had no failures to report then.
+	Clean bool `json:"clean,omitempty"`
 }
+
+// isGone is why a node says nothing that gossip has forgotten.
+const isGone = "it is no member any more"
+
+// former returns the nodes that are not among the members, but were at some time since another.
+func (s *Server) former(members []Member, since time.Time) (all []Acquaintance) {
+	ids := idsOf(members)
+	known, _ := s.backend.Roster()
+	return slices.DeleteFunc(slices.Clone(known), func(m Acquaintance) bool {
+		return slices.Contains(ids, m.ID) || !m.Gone.IsZero() && m.Gone.Before(since)
+	})
+}
+
+func (m *Acquaintance) silent() Silent { return Silent{cmp.Or(m.Name, m.ID), isGone} }
 
 const (
 	manyAtOnce = 32               // members that are asked for history or usage

@@ -29,7 +29,7 @@ func (fake) Usage(context.Context, time.Time, time.Time) (Usage, error) {
 
 func (fake) Roster() ([]Acquaintance, []LostNode) {
 	now := time.Now()
-	return []Acquaintance{{"m0", "m0", time.Time{}}, {"sold", "sold", now.Add(-48 * time.Hour)}, {"ancient", "ancient", now.AddDate(0, 0, -40)}},
+	return []Acquaintance{{"m0", "m0", time.Time{}, false}, {"sold", "sold", now.Add(-48 * time.Hour), false}, {"ancient", "ancient", now.AddDate(0, 0, -40), false}},
 		[]LostNode{{Node: "yesterday", At: now.Add(-25 * time.Hour)}, {Node: "back", At: now.Add(-2 * time.Hour), Back: new(now.Add(-90 * time.Minute))}}
 }
 
@@ -141,4 +141,31 @@ func TestBadQuestionsAboutThePastAreRefused(t *testing.T) {
 			t.Errorf("%s: %d %s", path, w.Code, w.Body)
 		}
 	}
+}
+
+// A forgetful backend has a roster with nodes that gossip has forgotten.
+type forgetful struct {
+	Backend
+	known []Acquaintance
+}
+
+func (f forgetful) Roster() ([]Acquaintance, []LostNode) { return f.known, nil }
+
+// TestThePastNamesNodesThatGossipHasForgotten: a laptop that was shut down in the evening is missing at night, unless it had no failures or left before.
+func TestThePastNamesNodesThatGossipHasForgotten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		evening := time.Now().Add(-6 * time.Hour)
+		h := NewServer(forgetful{newCrowd(1), []Acquaintance{{"a", "laptop", evening, false}, {"b", "clean", evening, true}, {"c", "sold", evening.Add(-24 * time.Hour), false}}}, nil).Handler(nil)
+		const laptop, clean = "{laptop " + isGone + "}", "{clean " + isGone + "}"
+		for got, want := range map[string]string{
+			fmt.Sprint("failures ", asks[Failures](t, h, failuresPath).Silent):                             "failures [" + laptop + "]",
+			fmt.Sprint("history ", asks[Histories](t, h, historyPath+"?all=true").Silent):                  "history [" + clean + " " + laptop + "]",
+			fmt.Sprint("of one ", asks[Histories](t, h, historyPath+"?node=laptop").Silent):                "of one [" + laptop + "]",
+			fmt.Sprint("lately ", asks[Failures](t, h, failuresPath+"?since=2000-01-01T00:00:00Z").Silent): "lately []",
+		} {
+			if got != want {
+				t.Errorf("%s, want %s", got, want)
+			}
+		}
+	})
 }

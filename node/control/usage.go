@@ -98,11 +98,8 @@ func (s *Server) askUsage(ctx context.Context, first, last time.Time) (all Usage
 		}
 		all.Rows, all.Silent, all.Nodes = append(all.Rows, found[i].Rows...), append(all.Silent, found[i].Silent...), all.Nodes+1
 	}
-	known, _ := s.backend.Roster()
-	for _, m := range known {
-		if !slices.Contains(ids, m.ID) && (m.Gone.IsZero() || !m.Gone.Before(first)) {
-			all.Silent = append(all.Silent, Silent{cmp.Or(m.Name, m.ID), "it is no member any more"})
-		}
+	for _, m := range s.former(members, first) {
+		all.Silent = append(all.Silent, m.silent())
 	}
 	all.Rows = summed(all.Rows)
 	return all
