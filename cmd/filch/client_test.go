@@ -226,7 +226,7 @@ func TestARowIsDescribedOnlyToPeersThatMayStartIt(t *testing.T) {
 		{"runs, and its home wants another attempt", peer, true, func(steal.End) {}, true, true},
 	} {
 		p := &post{client: &client{execution: x, open: make(map[uint64]*underway)}}
-		u := &underway{Row: row, post: p, runs: c.runs, end: c.end}
+		u := &underway{Row: row, post: p, runs: c.runs, end: c.end, used: new(proc.Used)}
 		p.open[0] = u
 		bodies, err := p.Bodies(core.Span{Lo: 0, Hi: 1}, c.most)
 		if told := err == nil && len(bodies) == 1; told != c.told || u.away != c.away {
