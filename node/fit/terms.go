@@ -47,6 +47,9 @@ func Terms(d *control.Demands) (t core.Terms, err error) {
 		if err := task.CheckTenant(d.As); err != nil {
 			return t, fmt.Errorf("as: %w", err)
 		}
+		if top, _, _ := strings.Cut(d.As, "/"); top == control.Private || top == control.Others || top == "(none)" {
+			return t, fmt.Errorf("as: %q is reserved for a row of filch usage and of the metrics; choose another name", top)
+		}
 	}
 	if d.Yield != "" {
 		if t.Yield, err = task.ParseYield(d.Yield); err != nil {

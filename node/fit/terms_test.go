@@ -27,6 +27,8 @@ func TestWhatAJobAsksForIsReadOnce(t *testing.T) {
 		{control.Demands{}, "[] [] [] 1 core"},
 		{on("n2", "peer-id4", "eer-id1"), "[peer-id2 peer-id4 peer-id1] [] [] 1 core"},
 		{on("n9"), `on: no node is called "n9": there are n1, n2, twin, off`},
+		{control.Demands{As: control.Private}, `as: "(private)" is reserved`},
+		{control.Demands{As: control.Others}, `as: "(others)" is reserved`},
 		{on("id1"), "no node is called"}, // too short for the end of an ID
 		{on("twin"), `on: several nodes are called "twin": give the ID of one: peer-id3, peer-id4`},
 		{on("off"), "[peer-id7 peer-id8] [] [] 1 core"},
