@@ -45,7 +45,7 @@ func TestATaskOfARunIsExplainedFromAnyNode(t *testing.T) {
 				!strings.HasPrefix(e.Runs, "touch began."+index) || len(e.Accounts) == 0 || !e.Accounts[0].Home || len(e.Accounts[0].Holders) != 1 {
 				t.Errorf("while it runs: %+v", e)
 			}
-			if !regexp.MustCompile(`attempt \d+ (granted to n[12]|started at n0)(?s:.*)held by n[012] as attempt`).MatchString(text) {
+			if !regexp.MustCompile(`\d (granted to n[12]|started at n0)(?s:.*)held by n[012]: `).MatchString(text) {
 				t.Errorf("while it runs: %s", text)
 			}
 		}

@@ -57,7 +57,10 @@ A task of a "filch run" is RUN/NUMBER or NODE/RUN/NUMBER, counted from 1 as in t
 			if err != nil {
 				return err
 			}
-			return output.write(c.OutOrStdout(), e, func() string { return explanationText(e) })
+			return output.write(c.OutOrStdout(), e, func() string {
+				members, _ := client.Members(ctx) // without them jobs keep their whole IDs
+				return explanationText(e, members)
+			})
 		},
 	}
 	local.register(c)

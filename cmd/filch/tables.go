@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -265,10 +266,15 @@ func homeName(x control.Steal) string {
 	return plain(x.Home)
 }
 
-// explanationText renders what happened to a task.
-func explanationText(e control.Explanation) string {
+var wholeJobID = regexp.MustCompile(`\b\w{46,}/\d+\.\d+`)
+
+// explanationText renders what happened to a task. Jobs have their short names where members make these unambiguous.
+func explanationText(e control.Explanation, members []control.Member) string {
+	short := func(text string) string {
+		return wholeJobID.ReplaceAllStringFunc(text, func(id string) string { return jobInCluster(members, id) })
+	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s\n", e.Task)
+	fmt.Fprintf(&b, "%s\n", short(e.Task))
 	if e.Job != nil {
 		fmt.Fprintf(&b, "job    %s: %s, %s\n", plain(jobName(e.Job)), e.Job.State, tasks(e.Job.Tasks))
 	}
@@ -289,16 +295,16 @@ func explanationText(e control.Explanation) string {
 		fmt.Fprintf(&b, "ended  on %s, exit %d, after %s\n", nodeCell(t.Host).text, *t.Exit, duration(t.RanSeconds))
 	}
 	if t := e.Ended; t != nil && t.Tries > 1 {
-		fmt.Fprintf(&b, "tries  %d; the attempts below are numbered across all tasks of the job\n", t.Tries)
+		fmt.Fprintf(&b, "tries  %d\n", t.Tries)
 	}
 	if e.Ended != nil && e.Ended.Reason != "" {
 		fmt.Fprintf(&b, "why    %s\n", plain(firstLine(e.Ended.Reason)))
 	}
 	for _, line := range e.Story {
-		fmt.Fprintf(&b, "  %s\n", plain(line))
+		fmt.Fprintf(&b, "  %s\n", plain(short(line)))
 	}
 	for _, u := range e.Unable {
-		fmt.Fprintf(&b, "idle   %s\n", plain(u.String()))
+		fmt.Fprintf(&b, "idle   %s\n", plain(short(u.String())))
 	}
 	for _, p := range e.Peers {
 		m := control.Member{Level: p.Level, LevelReason: p.LevelReason, RTTSeconds: p.RTTSeconds, FreeCores: p.FreeCores, AgeSeconds: p.AgeSeconds}

@@ -130,7 +130,7 @@ func Peers(a *control.Account) (ids []string) {
 	return ids
 }
 
-// Lines formats accounts, with their names, as text.
+// Lines formats accounts, with their names, as text. It leaves out the numbers of attempts, which count across all tasks of a job.
 func Lines(accounts []control.Account) (lines []string) {
 	for k := range accounts {
 		a := &accounts[k]
@@ -157,7 +157,7 @@ func linesOf(a *control.Account) (lines []string) {
 		say("failures %d, charged losses %d, blamed on nodes %d, suspect %v", a.Failures, a.Losses, a.Blamed, a.Suspect)
 	}
 	for _, h := range a.Holders {
-		text := fmt.Sprintf("held by %s as attempt %d: %s", orUnknown(h.Node), h.Attempt, h.State)
+		text := fmt.Sprintf("held by %s: %s", orUnknown(h.Node), h.State)
 		if h.LentTo != "" {
 			text += ", lent on to " + h.LentTo
 		}
@@ -184,11 +184,7 @@ func orUnknown(name string) string {
 }
 
 func line(e *control.Incident) string {
-	text := e.Time.Format("15:04:05.000 ")
-	if e.Attempt > 0 {
-		text += fmt.Sprintf("attempt %d ", e.Attempt)
-	}
-	text += e.What
+	text := e.Time.Format("15:04:05.000 ") + e.What
 	if e.Node != "" {
 		text += " " + e.Node
 	}

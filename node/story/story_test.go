@@ -33,13 +33,13 @@ func TestAnAccountForPeople(t *testing.T) {
 	a := []control.Account{Of("H", &told, clock), {ByID: "A", Events: []control.Incident{}, Holders: []control.Holder{{NodeID: "A", Attempt: 7, State: "running", LentTo: "B"}}}, {ByID: "C"}}
 	Name(a, strings.ToLower)
 	want := []string{
-		"09:59:00.000 attempt 7 granted to a with tasks 0-3: it offered room; expected: here in 2s, there in 51ms (queue 50ms, transfer 1ms), run 1s, return 2ms; level rack, load data 3s old",
-		"09:59:59.000 attempt 7 committed from b: failed, exit 3",
+		"09:59:00.000 granted to a with tasks 0-3: it offered room; expected: here in 2s, there in 51ms (queue 50ms, transfer 1ms), run 1s, return 2ms; level rack, load data 3s old",
+		"09:59:59.000 committed from b: failed, exit 3",
 		"now committed",
 		"failures 1, charged losses 0, blamed on nodes 0, suspect false",
 		"c: refused 12 times: label missing",
 		"as a tells:",
-		"held by a as attempt 7: running, lent on to b",
+		"held by a: running, lent on to b",
 	}
 	if got := Lines(a); !slices.Equal(got, want) {
 		t.Errorf("it says\n%s\nnot\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
