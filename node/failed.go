@@ -72,13 +72,13 @@ func (f *failedJobs) refresh(ctx context.Context, n *Node) []failedJob {
 	var kept []failedJob
 	for k, j := range all {
 		switch is, ok := live[j.Key]; {
-		case k >= maxFailed || time.Since(j.Last) >= failedFor:
+		case k >= maxFailed || time.Since(j.Last) >= failedFor || n.hasMoved(j.Key):
 			delete(f.by, j.Key)
 			f.changed = true
 			continue
 		case k >= maxDescribed:
 			j.View, j.earlier = nil, nil
-		case ok && (j.View == nil || j.View.Ended == nil || !is.ended || j.View.Failed < is.failed):
+		case ok && (j.View == nil || j.View.Ended == nil || j.View.State == control.JobLost || !is.ended || j.View.Failed < is.failed):
 			v := is.describe(j)
 			f.changed = f.changed || j.View == nil || j.View.Failed != v.Failed || j.View.State != v.State
 			j.View = v
@@ -88,11 +88,16 @@ func (f *failedJobs) refresh(ctx context.Context, n *Node) []failedJob {
 	return kept
 }
 
+// hasMoved reports whether another node has taken a job over. That node lists its failures.
+func (n *Node) hasMoved(job string) bool {
+	return n.work.copies != nil && n.work.copies.Next(job) != ""
+}
+
 // failing returns the jobs and runs with a failure in the last day that the home has now, and enters them in f. f.mu is held.
 func (f *failedJobs) failing(ctx context.Context, n *Node) map[string]failing {
 	live := make(map[string]failing)
 	enter := func(key string, id core.JobID, last time.Time, is failing) {
-		if time.Since(last) >= failedFor {
+		if time.Since(last) >= failedFor || n.hasMoved(key) {
 			return
 		}
 		if f.by[key] == nil {

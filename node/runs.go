@@ -30,9 +30,10 @@ type runs struct {
 // A knownRun is what is known of one.
 type knownRun struct {
 	control.Run
-	id   core.JobID
-	job  *home.Stream // nil: its story is forgotten
-	left runOutcomes  // of job, when that was forgotten
+	id     core.JobID
+	job    *home.Stream    // nil: its story is forgotten
+	left   runOutcomes     // of job, when that was forgotten
+	report *session.Report // of its latest connection
 }
 
 // runOutcomes are what became of the tasks of a run, since this process is its home.
@@ -75,10 +76,10 @@ func (r *runs) came(about session.About, job *home.Stream, at time.Time) {
 		if old.Ended != nil {
 			r.forgetStory(old)
 		}
-		old.Ended, old.id, old.job = nil, job.ID, job
+		old.Ended, old.id, old.job, old.report = nil, job.ID, job, about.Report
 		return
 	}
-	k := &knownRun{Run: control.Run{ID: string(about.ID), Name: about.Job, Runs: about.Runs, Started: at, User: command.NameOf(command.Submitter()), Tenant: about.Tenant}, id: job.ID, job: job}
+	k := &knownRun{Run: control.Run{ID: string(about.ID), Name: about.Job, Runs: about.Runs, Started: at, User: command.NameOf(command.Submitter()), Tenant: about.Tenant}, id: job.ID, job: job, report: about.Report}
 	r.by[about.ID] = k
 	r.order = append(r.order, k)
 }
@@ -251,14 +252,17 @@ func (n *Node) runAsJob(ctx context.Context, k *knownRun) control.Job {
 		if v.State = control.JobDone; c.Failed > 0 {
 			v.State = control.JobFailed
 		}
+		if k.report.Abandoned() && v.Done+v.Failed < v.Tasks {
+			v.State = control.JobLost
+		}
 	}
 	return v
 }
 
-// viewRunTask is viewTask for a task of a run that has ended. Only the run has its command.
+// viewRunTask is viewTask for a task of a run that has ended. If the run has not sent its command, Runs is the template.
 func (n *Node) viewRunTask(k *knownRun, o TaskOutcome) control.Task {
 	v := control.Task{
-		ID: fmt.Sprintf("%s/%d", k.ID, o.Index+1), Index: o.Index + 1, Runs: k.Runs, State: stateOf(o.State), Exit: &o.Exit, Reason: o.Reason,
+		ID: fmt.Sprintf("%s/%d", k.ID, o.Index+1), Index: o.Index + 1, Runs: cmp.Or(k.report.Command(uint64(o.Index)), k.Runs), State: stateOf(o.State), Exit: &o.Exit, Reason: o.Reason,
 		HostID: o.Host, Attempt: o.Attempt, Tries: o.Tries, RanSeconds: o.Ran.Seconds(), Ended: &o.Ended,
 	}
 	if o.Host != "" {
@@ -296,6 +300,8 @@ func (n *Node) explainRun(ctx context.Context, k *knownRun, number uint64) (cont
 		}
 	case number > tasks:
 		return e, noTask(k, tasks, number)
+	case k.report.Command(number-1) != "":
+		e.Runs = k.report.Command(number - 1)
 	case k.Ended == nil:
 		e.Runs = cmp.Or(lineOf(k.job, number-1), e.Runs)
 	}

@@ -445,7 +445,7 @@ func (c *client) execute(u *underway) (end core.Finished) {
 		discard(f.result)
 		return core.Finished{}
 	default:
-		if err := c.commit(f); err != nil {
+		if err := c.commitHere(u, f, end); err != nil {
 			c.stop(err)
 		}
 	}

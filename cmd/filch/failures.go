@@ -81,6 +81,9 @@ func (e *explainedFailures) why(f *control.FailedJob) string {
 	return string(why[:min(len(why), most)])
 }
 
+// wentOnAlone reports whether a run outlived the process of its node, which then counted no more tasks.
+func wentOnAlone(f *control.FailedJob) bool { return f.Run != "" && f.State == control.JobLost }
+
 var failureColumns = []column{
 	{head: "TASK"}, {head: "NAME", yield: itsMiddle}, {head: "STATE", spare: 3}, {head: "FAILED"}, {head: "AGO"}, {head: "EXIT", spare: 1}, {head: "HOST", yield: itsMiddle, spare: 2},
 	{head: "USER", yield: itsMiddle, spare: 5, ifAny: true}, {head: "TENANT", yield: itsMiddle, spare: 4, ifAny: true}, {head: "WHY", yield: itsEnd},
@@ -89,7 +92,7 @@ var failureColumns = []column{
 // failuresText draws a row for each job with its first failed task, and then the lost nodes and what is not listed.
 func (p paper) failuresText(e *explainedFailures, members []control.Member, now time.Time) string {
 	var rows [][]cell
-	hint := ""
+	hint, alone := "", ""
 	for i := range e.Jobs {
 		f := &e.Jobs[i]
 		job := jobInCluster(members, f.ID)
@@ -104,12 +107,17 @@ func (p paper) failuresText(e *explainedFailures, members []control.Member, now 
 		if f.Outputs && len(f.First) > 0 && hint == "" {
 			hint = fmt.Sprintf("the output of a task: filch logs %s\nof all that failed in its job: filch logs --state failed %s\n", word, job)
 		}
+		state := stateCell(f.State)
+		if wentOnAlone(f) {
+			state = textCell("alone")
+			alone += job + ": the run went on without its node, unless it ended with it; later tasks are not counted\n"
+		}
 		failed := cell{text: fmt.Sprintf("%s/%d", failedCell(f.Failed).text, f.Tasks)}
 		rows = append(rows, []cell{
-			textCell(word), textCell(jobName(&f.Job)), stateCell(f.State), failed, ageCell(f.Last, now), exit, host, textCell(f.User), textCell(f.Tenant), textCell(e.why(f)),
+			textCell(word), textCell(jobName(&f.Job)), state, failed, ageCell(f.Last, now), exit, host, textCell(f.User), textCell(f.Tenant), textCell(e.why(f)),
 		})
 	}
-	text := p.table(failureColumns, rows)
+	text := p.table(failureColumns, rows) + alone
 	for _, l := range e.Lost {
 		text += fmt.Sprintf("%s was lost %s ago", nodeCell(l.Node).text, ageCell(l.At, now).text)
 		if l.Back != nil {

@@ -1,12 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"math"
 	"os"
+	"regexp"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -53,7 +55,7 @@ The exit code is 0 if the outputs were printed, however the tasks ended, and 255
 					_, err = shown.print(c, client, "logs", j, follow)
 				}
 			}
-			return err
+			return explainIfRun("logs", args, err)
 		},
 	}
 	shown.states.register(c, "only of tasks in one of these `STATES`, such as failed; with --follow, when they have ended")
@@ -61,6 +63,22 @@ The exit code is 0 if the outputs were printed, however the tasks ended, and 255
 	shown.register(c)
 	local.register(c)
 	return c
+}
+
+// runWord matches [NODE/]RUN[/NUMBER], with the ID of a run as tables show it.
+var runWord = regexp.MustCompile(`^((?:[^/]+/)?run-[0-9a-f]{8,32})(/[0-9]+)?$`)
+
+// explainIfRun replaces the error of a verb that prints outputs, if one of its words names a run and no job.
+func explainIfRun(verb string, words []string, err error) error {
+	if err == nil || errors.As(err, new(exitCode)) {
+		return err
+	}
+	for _, word := range words {
+		if m := runWord.FindStringSubmatch(word); m != nil {
+			return fmt.Errorf("%s: %s is a run: its output went to its terminal, and no node keeps it; \"filch explain %[2]s%s\" shows where and how the task ended", verb, m[1], cmp.Or(m[2], "/1"))
+		}
+	}
+	return err
 }
 
 // newAttachCmd is `filch attach`.
@@ -96,7 +114,7 @@ attachment with it.`,
 			}
 			job, err := pickOne(contextOf(c), client, args[0])
 			if err != nil {
-				return err
+				return explainIfRun("attach", args, err)
 			}
 			if job.slash {
 				return fmt.Errorf("attach: %q are tasks: name the job %s, or use \"filch logs -f\"", args[0], job.name)
@@ -105,7 +123,7 @@ attachment with it.`,
 			if err == nil && failed > 0 {
 				err = exitCode(parallel.ExitCode(failed))
 			}
-			return err
+			return explainIfRun("attach", args, err)
 		},
 	}
 	c.Flags().BoolVar(&shown.lines, "line-buffer", false, "print each line as soon as it is complete")

@@ -16,6 +16,9 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/command"
+	"github.com/filchsched/filch/node/session"
+	"github.com/filchsched/filch/steal"
+	"github.com/filchsched/filch/steal/core"
 )
 
 // exitTimedOut is the exit code of a command that ran too long, as timeout(1) has it.
@@ -36,6 +39,9 @@ type finished struct {
 	skipped  bool        // an expression has left it out, so it did not run
 	counted  bool        // --halt has counted it
 	halts    bool        // and halts the run because of it
+
+	link       *session.Job // the job at the node that has the row; nil: no node has it
+	beforeHalt func()       // reports the end to the home; nil: the home has it already
 
 	// Of a task that may have run elsewhere.
 	host           string          // "" is here
@@ -96,6 +102,9 @@ func (x *execution) commit(f finished) error {
 	if failed {
 		x.failed.Add(1)
 	}
+	if failed && f.link != nil && !x.plan.private {
+		f.link.Failed(f.row.Seq-1, f.line)
+	}
 	x.peaks.Add(x.program(), f.result.Usage.MaxMemory)
 	o := parallel.Output{Seq: f.row.Seq, Note: complaint(f.result.Err), Tag: x.tagOf(f.row), Color: x.plan.colorOf(f.row.Seq, failed)}
 	o.Stdout, o.Stderr = f.streams()
@@ -149,12 +158,34 @@ func (x *execution) commit(f finished) error {
 		return err
 	}
 	if f.halts || !f.counted && x.halts(f.exit(x.plan.speaks().lateExit)) {
+		if f.beforeHalt != nil {
+			f.beforeHalt()
+		}
 		x.halt()
 		if x.plan.halt.Now && !x.plan.asksSemaphore() { // there it stands for the exit code
 			f.result.EndRest()
 		}
 	}
 	return nil
+}
+
+// commitHere commits a row whose command ran in this process. If the row halts the run, the home gets its end first: a halt cancels the job, and the home
+// ignores ends that come later.
+func (c *client) commitHere(u *underway, f finished, end core.Finished) error {
+	c.mu.Lock()
+	f.link = u.post.link
+	c.mu.Unlock()
+	f.beforeHalt = func() {
+		c.mu.Lock()
+		report := u.end
+		end.Piece, end.Owner = u.piece, true
+		u.end, c.ended = nil, true // the core that becomes free starts nothing
+		c.mu.Unlock()
+		if report != nil {
+			report(steal.End{Finished: end})
+		}
+	}
+	return c.commit(f)
 }
 
 // exit is the exit code of a command, 128+n after a signal, and late if its time was up.

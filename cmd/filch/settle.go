@@ -114,7 +114,7 @@ func (s *spread) settle(c *client, o *outcome) error {
 	host := s.names.of(o.Host)
 	if u.failed != nil && host == hereHost { // no node can start it
 		f := *u.failed
-		f.attempts = max(1, int(o.Fails))
+		f.attempts, f.link = max(1, int(o.Fails)), u.post.link
 		s.status.started()
 		s.status.ended(true, true)
 		return s.commit(f)
@@ -122,7 +122,7 @@ func (s *spread) settle(c *client, o *outcome) error {
 	if u.failed != nil {
 		u.failed.discard()
 	}
-	f := finished{row: u.Row, line: s.template.Line(u.Row), attempts: max(1, int(o.Fails)), host: host}
+	f := finished{row: u.Row, line: s.template.Line(u.Row), attempts: max(1, int(o.Fails)), host: host, link: u.post.link}
 	s.announce(f.line)
 	if o.State == task.Done {
 		f.attempts = int(o.Fails) + 1

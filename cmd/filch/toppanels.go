@@ -96,6 +96,9 @@ func (v *topView) failureRow(f *control.FailedJob) topRow {
 	if len(f.First) > 0 && f.First[0].Exit != nil {
 		why = strings.TrimSuffix(fmt.Sprintf("exit %d on %s: %s", *f.First[0].Exit, cmp.Or(shortNode(f.First[0].Host), "no node"), why), ": ")
 	}
+	if wentOnAlone(f) {
+		why = "went on alone, later tasks not counted; " + why
+	}
 	what := cell{red.on(fmt.Sprintf("%d/%d failed", f.Failed, f.Tasks)), float64(f.Failed)}
 	r := topRow{id: "failure " + f.ID, cells: []cell{textCell(jobName(&f.Job)), ageCell(f.Last, v.now), what, textCell(why)}}
 	if f.Outputs {

@@ -46,7 +46,7 @@ type Desk struct {
 // Serve is the life of a run at its node, until the connection or ctx ends. It closes the connection. The error says why the run was sent
 // away; it is nil for one that has left.
 func (d *Desk) Serve(ctx context.Context, conn net.Conn) error {
-	v := &visitor{Desk: d, conn: conn, heard: time.Now(), ends: make(map[uint64]started), asked: make(map[uint64]chan string)}
+	v := &visitor{Desk: d, conn: conn, report: new(Report), heard: time.Now(), ends: make(map[uint64]started), asked: make(map[uint64]chan string)}
 	v.some.L = &v.mu
 	defer v.leave()
 	defer context.AfterFunc(ctx, v.leave)()
@@ -80,6 +80,7 @@ func (d *Desk) Serve(ctx context.Context, conn net.Conn) error {
 	parts.Go(func() {
 		select {
 		case <-d.Leaving:
+			v.report.abandoned.Store(true)
 			v.send(frame{kind: frameLeaving})
 		case <-ctx.Done():
 		}
@@ -87,7 +88,7 @@ func (d *Desk) Serve(ctx context.Context, conn net.Conn) error {
 	if d.Came == nil || f.n[2] != 0 {
 		s.Forget()
 	} else {
-		defer d.Came(s, About{core.PeerID(f.text[0]), f.text[1], f.text[2], terms.As})()
+		defer d.Came(s, About{core.PeerID(f.text[0]), f.text[1], f.text[2], terms.As, v.report})()
 	}
 	return v.read(ctx, r, s, &parts)
 }
@@ -117,8 +118,9 @@ func (d *Desk) open(ctx context.Context, f *frame, terms core.Terms, v *visitor)
 // A visitor is a run, as the node sees it. It is the home.Owner of the run's job.
 type visitor struct {
 	*Desk
-	conn net.Conn
-	job  atomic.Pointer[home.Stream] // nil: it has not been opened
+	conn   net.Conn
+	report *Report
+	job    atomic.Pointer[home.Stream] // nil: it has not been opened
 
 	heard time.Time // when something came. The goroutine that reads has this and the next
 	doubt bool      // nothing has come for long
@@ -174,6 +176,9 @@ func (v *visitor) read(ctx context.Context, r *bufio.Reader, s *home.Stream, par
 		case frameEnded:
 			v.ended(&f)
 		case frameTold:
+			if f.n[0] == unasked {
+				v.report.add(f.text[0])
+			}
 			v.mu.Lock()
 			if answer := v.asked[f.n[0]]; answer != nil {
 				delete(v.asked, f.n[0])

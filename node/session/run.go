@@ -38,6 +38,7 @@ type Job struct {
 	over   chan struct{} // closed by Close
 
 	executing atomic.Int64 // tasks that the node has started
+	failures  atomic.Int64 // calls of Failed
 	next      *time.Timer  // for a ping
 	shelf     proc.Shelf   // for outputs that the owner may keep for long
 	carries   bool         // the owner calls Kept

@@ -7,7 +7,7 @@
 //	                Of a job that the run had at the node's earlier process: its number, its tasks; which of them have no outcome
 //	add      run    tasks that have their outcomes already, new tasks behind them
 //	ended    run    task, state, exit code, time in nanoseconds, 1: it is to start again, 2: it could not start; why
-//	told     run    question; what the tasks are, or nothing
+//	told     run    question; what the tasks are, or nothing. Question 0: a task that has failed, and its command
 //	kept     run    task: its outcome from a peer is safe here
 //	reads    run    span, bytes; peers: each of the tasks, which may be yet to come, reads files of so many bytes, and these peers have them
 //	pause    run    no further task is to start. The node answers with idle when no peer has any
@@ -124,7 +124,8 @@ type About struct {
 	Job  string      // its name for people
 	Runs string      // its command line
 
-	Tenant string // that its terms name
+	Tenant string  // that its terms name
+	Report *Report // set by the node, and filled while the run is connected
 }
 
 // append encodes a frame behind b.

@@ -1,0 +1,63 @@
+package session
+
+import (
+	"encoding/binary"
+	"sync"
+	"sync/atomic"
+
+	"github.com/filchsched/filch/exec/task"
+)
+
+// This file has what a node keeps of a connection for its list of failures. The home itself stores no commands of a run.
+
+const (
+	// maxFailedCommands is more than home.FirstFailed, since the run and its home may see failures in different orders.
+	maxFailedCommands = 16
+	maxFailedCommand  = 256 // bytes
+	// unasked is the question of a frameTold that carries a failed command. Nodes count questions from 1, so those of earlier releases ignore it.
+	unasked = 0
+)
+
+// A Report is what a node has learned from one connection of a run. It is safe for concurrent use. A nil *Report is empty.
+type Report struct {
+	abandoned atomic.Bool
+
+	mu       sync.Mutex
+	commands map[uint64]string // by task
+}
+
+// Command returns the command of a task that is among the first to fail; "" if the run has not sent it.
+func (r *Report) Command(index uint64) string {
+	if r == nil {
+		return ""
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.commands[index]
+}
+
+// Abandoned reports whether the node began to end while the run was connected.
+func (r *Report) Abandoned() bool { return r != nil && r.abandoned.Load() }
+
+// add records what Job.Failed has sent.
+func (r *Report) add(text string) {
+	index, n := binary.Uvarint([]byte(text[:min(len(text), binary.MaxVarintLen64)]))
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if n <= 0 || len(text)-n > 2*maxFailedCommand || len(r.commands) >= maxFailedCommands {
+		return
+	}
+	if r.commands == nil {
+		r.commands = make(map[uint64]string)
+	}
+	r.commands[index] = text[n:]
+}
+
+// Failed sends the node the command of a task that has failed, wherever it ran. Only the first 16 calls send anything.
+func (j *Job) Failed(index uint64, command string) {
+	if j.failures.Add(1) > maxFailedCommands {
+		return
+	}
+	text := string(binary.AppendUvarint(nil, index)) + task.Clip(command, maxFailedCommand)
+	_ = j.send(frame{kind: frameTold, n: [5]uint64{unasked}, text: [6]string{text}}) // a node that is gone lists nothing
+}
