@@ -13,7 +13,9 @@ import (
 // This file draws the tables of jobs, runs and tasks.
 
 // jobName is what tables call a job.
-func jobName(j *control.Job) string { return cmp.Or(control.NameOrProgram(j.Name, j.Runs), shortJob(j.ID)) }
+func jobName(j *control.Job) string {
+	return cmp.Or(control.NameOrProgram(j.Name, j.Runs), shortJob(j.ID))
+}
 
 func openTasks(j *control.Job) int { return j.Tasks - j.Done - j.Failed - j.Cancelled }
 
