@@ -75,8 +75,8 @@ var oddName = "<img src=x onerror=window.broken=1> \u202eevil " + strings.Repeat
 
 // TestThePageInABrowser goes over every view with three real nodes at work, by mouse and by keys, and acts.
 func TestThePageInABrowser(t *testing.T) {
+	nodes := startCluster(t, 3) // first: it waits for the test's turn, and the browser's time would run meanwhile
 	b := startBrowser(t)
-	nodes := startCluster(t, 3)
 	dir := t.TempDir()
 	args := []string{"--anywhere", "--name", oddName, "--as", "lab/vision", `echo "<b>first {}</b>"; while test ! -e ` + dir + `/{}; do sleep 0.1; done; echo last {}; exit {}`, ":::", "0", "1", "2", "3", "4"}
 	submit := withoutNodeEnv(filch(t, append([]string{"submit", "--socket", nodes[0].socket}, args...)...))

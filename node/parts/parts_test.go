@@ -219,7 +219,7 @@ func TestASetStaysWhileAHomeMayNeedIt(t *testing.T) {
 			t.Error("the homes keep their own")
 		}
 		c.set("home needs", true)
-		f = home.Feed(name, []string{"a"}, c.add(home, "one"))
+		home.Feed(name, []string{"a"}, c.add(home, "one"))
 		after("offered again", 3)
 		c.set("home down", true)
 		c.set("home replaced", true)
