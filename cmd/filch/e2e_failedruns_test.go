@@ -65,7 +65,7 @@ func TestTheListSaysThatARunWentOnAlone(t *testing.T) {
 			if run.Wait(); run.ProcessState.ExitCode() != 3 {
 				t.Errorf("exit %d", run.ProcessState.ExitCode())
 			}
-			home = startUp(t, home.dir, "", "--name", "n0")
+			home = startUp(t, home.dir, "", "--listen", "127.0.0.1:0", "--name", "n0")
 			home.answer(t, listFailures, `^n0/run-\w+/1 .* alone +1/3 .*\nn0/run-\w+: the run went on without its node.*later tasks are not counted$`)
 		})
 	}
