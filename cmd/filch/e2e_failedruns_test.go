@@ -75,8 +75,8 @@ func TestTheListSaysThatARunWentOnAlone(t *testing.T) {
 func awaitStoredFailure(t *testing.T, p *upProcess) {
 	t.Helper()
 	eventually(t, "the failure is stored", func() bool {
-		stored, _ := filepath.Glob(filepath.Join(p.dir, "history", "failures*"))
-		return len(stored) > 0
+		_, err := os.Stat(filepath.Join(p.dir, "history", "failures"))
+		return err == nil
 	})
 }
 
