@@ -163,8 +163,11 @@ func (l *leftJobs) update(ctx context.Context, j *leftJob, urgent bool) (err err
 	for i := range len(all) - 1 {
 		if err == nil && all[i].Ended == nil {
 			var other control.JobDetail
-			other, err = home.job(ctx, all[i].ID)
-			all[i] = other.Job
+			if other, err = home.job(ctx, all[i].ID); isForgotten(err) { // it has ended long ago
+				err = nil
+			} else {
+				all[i] = other.Job
+			}
 		}
 	}
 	l.mu.Lock()
@@ -188,6 +191,12 @@ func (l *leftJobs) update(ctx context.Context, j *leftJob, urgent bool) (err err
 
 var errForgotten = errors.New("its home does not know it")
 
+// isForgotten reports whether a home has answered that it has no such job.
+func isForgotten(err error) bool {
+	refusal := new(control.Error)
+	return errors.As(err, &refusal) && refusal.Status == http.StatusNotFound && refusal.Reason == control.ReasonNotFound
+}
+
 // ask returns the home of a job, and how the job stands there. If the job has copies and its home does not have it, ask looks for the node that has taken it.
 func (l *leftJobs) ask(ctx context.Context, j *leftJob, urgent bool) (home resultsHome, d control.JobDetail, err error) {
 	for range maxMoves {
@@ -201,8 +210,7 @@ func (l *leftJobs) ask(ctx context.Context, j *leftJob, urgent bool) (home resul
 			return home, d, err
 		}
 		d, err = home.job(ctx, j.now())
-		refusal := new(control.Error)
-		forgotten := errors.As(err, &refusal) && refusal.Status == http.StatusNotFound && refusal.Reason == control.ReasonNotFound
+		forgotten := isForgotten(err)
 		if (forgotten || err != nil && there && due) && l.seek(ctx, j, members) {
 			continue
 		}

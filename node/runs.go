@@ -188,7 +188,7 @@ func (n *Node) Runs() []control.Run {
 	return all
 }
 
-// viewRunFor is viewRun for a request, which may not see for whom a private run is.
+// viewRunFor is viewRun for a request, which may not see the user and tenant of a private run.
 func (n *Node) viewRunFor(ctx context.Context, k *knownRun) control.Run {
 	v := n.viewRun(k)
 	if hidesRun(ctx, k) {

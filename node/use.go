@@ -10,7 +10,7 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// This file tells what is in use of a node's machine: CPUs, memory, disks and devices, whoever uses them.
+// This file tells what is in use of a node's machine: CPUs, memory, disks and devices, by tasks or other programs.
 
 // use returns what is in use now, with all devices still without the tasks that have them.
 func (n *Node) use(ctx context.Context) *control.Use {

@@ -33,7 +33,7 @@ type Activity struct {
 	Use     *Use         `json:"use,omitempty"` // null: a node of an earlier release, or a brief answer
 }
 
-// Use is what is in use of a node's machine now, and who has its devices.
+// Use is what is in use of a node's machine now, and which tasks have its devices.
 type Use struct {
 	CPUPercent      *float64 `json:"cpu_percent,omitempty"`       // of all its CPUs, by whatever runs there; null: not known
 	MemoryBytes     int64    `json:"memory_bytes,omitempty"`      // in use by whatever runs there; 0: not known
@@ -56,7 +56,7 @@ const (
 	DiskOfTasks = "temporary files"
 )
 
-// A Device is a GPU, or another thing with an index, and who has it.
+// A Device is a GPU, or another thing with an index, and the task that has it.
 type Device struct {
 	Name   string `json:"name"`             // such as gpu=0
 	Job    int    `json:"job"`              // index in Activity.Jobs of the task that has it; -1: none has

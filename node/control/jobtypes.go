@@ -130,7 +130,7 @@ type Job struct {
 	ResultsDeleted int `json:"results_deleted,omitempty"`
 	// MemoryBytes is what is kept for each command; 0: nothing was requested.
 	MemoryBytes int64 `json:"memory_bytes,omitempty"`
-	// User is the name of the user that submitted it, and Tenant whom it runs for (--as). "" where that is not known, or not for the one that asks.
+	// User is the name of the user that submitted it, and Tenant that of --as. "": not known, or hidden from the caller.
 	User   string `json:"user,omitempty"`
 	Tenant string `json:"tenant,omitempty"`
 }
