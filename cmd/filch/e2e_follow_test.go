@@ -160,7 +160,8 @@ func TestOutputsOfAJobAreShown(t *testing.T) {
 		}
 	}
 	one := node.submitIn(t, dir, "--", "true")
-	if out, errs, code := node.jobVerb(t, "explain", one); code != 0 || !strings.HasPrefix(out, one+"/0\n") {
+	_, number, _ := strings.Cut(one, "/")
+	if out, errs, code := node.jobVerb(t, "explain", one); code != 0 || !strings.HasPrefix(out, node.members(t)[0].Name+"/"+number+"/0\n") {
 		t.Errorf("explain of a job with one task: exit %d: %s%s", code, out, errs)
 	}
 }
