@@ -306,8 +306,8 @@ func (l *Log) feed(ctx context.Context, i int) {
 		l.mu.Lock()
 		behind, pause := l.state.Behind(i), quorum.Beat
 		var first, end uint64
-		ask := false
-		if behind || !l.resting {
+		ask, asks := false, behind || !l.resting
+		if asks {
 			first, end, ask = l.state.Ask(i, l.c.Clock())
 		}
 		if l.resting {
@@ -322,7 +322,7 @@ func (l *Log) feed(ctx context.Context, i int) {
 			continue
 		}
 		var later <-chan time.Time
-		if behind || !l.resting {
+		if asks {
 			later = time.After(pause)
 		}
 		select {
