@@ -171,7 +171,10 @@ func (b *browser) steers(t *testing.T, job string) {
 	if b.eval(t, "document.querySelector('dialog').open") != false {
 		t.Fatal("the harmless button does not have the focus")
 	}
-	b.shows(t, "main .lead", "3 running") // nothing has happened
+	b.shows(t, "main .lead", " running") // nothing has happened; whether the home counts the last task as running depends on which node has taken it
+	if lead := fmt.Sprint(b.eval(t, "document.querySelector('main .lead').textContent")); strings.Contains(lead, "cancelled") {
+		t.Errorf("the harmless button has cancelled the job: %s", lead)
+	}
 	b.click(t, "main", "Cancel")
 	b.press(t, "Tab", "Enter")
 	b.shows(t, "dialog[open]", "Cancelled")
