@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/filchsched/filch/exec/durable"
@@ -16,6 +15,7 @@ import (
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/journal"
 	"github.com/filchsched/filch/node/machine"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
@@ -184,7 +184,7 @@ func (f *jobFiles) Stage(j *Job, o TaskOutcome, changes steal.Blob) (place func(
 	if c.Away == nil {
 		return place, err
 	}
-	full := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+	full := journal.IsFull(err)
 	f.mu.Lock()
 	_, was := f.cramped[j]
 	if delete(f.cramped, j); full && !j.Cancellation().Accepted {
