@@ -3,6 +3,7 @@ package proc
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -87,14 +88,14 @@ func mountedAt(mountinfo, kind, option, path string) string {
 // unescape undoes what mountinfo does to blanks in names.
 var unescape = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace
 
-// usable tries whether groups can be made in c, with its limit.
-func (c controller) usable() error {
+// usable tries whether groups can be made in c, with its limit, by making one of that name.
+func (c controller) usable(name string) error {
 	if c.unified {
 		if err := c.enable(); err != nil {
 			return err
 		}
 	}
-	g := cgroup{controller: c, dir: filepath.Join(c.dir, fmt.Sprintf(groupName, os.Getpid(), 0))}
+	g := cgroup{controller: c, dir: filepath.Join(c.dir, name)}
 	if err := os.Mkdir(g.dir, 0o755); err != nil {
 		return err
 	}
@@ -125,15 +126,15 @@ func (c controller) String() string {
 	return "cgroup v1 in " + c.dir
 }
 
-// groupParents are the cgroups in which filch made others for commands. The
+// runnerGroups are the cgroups that the supervisor's Runner made for commands. The
 // supervisor removes those at the end, because a filch that was killed cannot.
-type groupParents struct {
-	mu   sync.Mutex
-	dirs map[string]bool
+type runnerGroups struct {
+	mu       sync.Mutex
+	prefixes map[string]bool // their paths without the command's number
 }
 
 // remember takes note of where the groups of q are.
-func (g *groupParents) remember(q *request, fds []int) {
+func (g *runnerGroups) remember(q *request, fds []int) {
 	for i := range q.entering {
 		path, err := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", fds[passedFixed+i]))
 		if err != nil || !q.unified && i%2 == 1 {
@@ -143,22 +144,31 @@ func (g *groupParents) remember(q *request, fds []int) {
 			path = filepath.Dir(path) // of its list of tasks
 		}
 		g.mu.Lock()
-		if g.dirs == nil {
-			g.dirs = make(map[string]bool)
+		if g.prefixes == nil {
+			g.prefixes = make(map[string]bool)
 		}
-		g.dirs[filepath.Dir(path)] = true
+		g.prefixes[strings.TrimRight(path, "0123456789")] = true
 		g.mu.Unlock()
 	}
 }
 
-// remove removes what is left of the groups of the filch with that number.
-func (g *groupParents) remove(filch int) {
+// remove removes what is left of the groups. Those of other Runners in the same process stay.
+func (g *runnerGroups) remove() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for dir := range g.dirs {
-		groups, _ := filepath.Glob(filepath.Join(dir, fmt.Sprintf("filch-%d-*", filch)))
-		for _, path := range groups {
+	for prefix := range g.prefixes {
+		dir, name := filepath.Split(prefix)
+		for _, path := range pathsIn(dir, name+"*") {
 			cgroup{dir: path}.remove()
 		}
 	}
+}
+
+// pathsIn returns the paths in dir whose names match pattern. Unlike filepath.Glob it takes dir as it is: systemd writes \x2d into names of cgroups.
+func pathsIn(dir, pattern string) []string {
+	paths, _ := fs.Glob(os.DirFS(dir), pattern)
+	for i, name := range paths {
+		paths[i] = filepath.Join(dir, name)
+	}
+	return paths
 }

@@ -91,8 +91,7 @@ func (f *freezer) remove() {
 
 // thaw has what was killed in freezers die, which it does not in version 1 while it is frozen.
 func (g *runGroup) thaw() {
-	all, _ := filepath.Glob(filepath.Join(g.dir, freezerName+"*"))
-	for _, dir := range all {
+	for _, dir := range pathsIn(g.dir, freezerName+"*") {
 		(&freezer{dir: dir, unified: g.unified}).freeze(false)
 	}
 }

@@ -94,8 +94,7 @@ func keptMemory(around []string) (own, others int64) {
 
 // locksLike returns the names of the locks that processes hold and that match a pattern, in order. Files that a killed filch has left are removed.
 func locksLike(pattern string) (names []string) {
-	paths, _ := filepath.Glob(filepath.Join(lockFolder(), pattern))
-	for _, path := range paths {
+	for _, path := range pathsIn(lockFolder(), pattern) {
 		f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 		if err != nil {
 			continue // it has just gone

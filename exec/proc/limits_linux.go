@@ -2,6 +2,7 @@ package proc
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"sync"
@@ -16,7 +17,8 @@ import (
 type limits struct {
 	root string // "" or, in tests, where proc/self and the rest are
 
-	once        sync.Once // guards the finding of the next four
+	once        sync.Once // guards the finding of the next five
+	mark        int32     // random: tells the groups of this Runner from those of others with the same process number
 	memory, cpu controller
 	memoryErr   error // why memory is not in a cgroup
 	cpuErr      error
@@ -24,12 +26,14 @@ type limits struct {
 	number atomic.Uint64 // of the last command's groups
 
 	mu    sync.Mutex // guards the rest
+	locks []*os.File // see hold
 	left  []cgroup   // could not be removed yet
 	below []string   // groups of version 2 with controllers that we need
 }
 
 func (l *limits) find() {
 	l.once.Do(func() {
+		l.mark = rand.Int32()
 		for _, c := range []struct {
 			name string
 			to   *controller
@@ -47,11 +51,12 @@ func (l *limits) find() {
 
 // use tries whether c can limit commands, and keeps it so until close.
 func (l *limits) use(c controller) error {
+	l.hold(c.dir)
 	if !c.unified {
-		return c.usable()
+		return c.usable(l.nextName())
 	}
 	claim(c.dir)
-	if err := c.usable(); err != nil {
+	if err := c.usable(l.nextName()); err != nil {
 		disclaim(c.dir)
 		return err
 	}
@@ -62,7 +67,35 @@ func (l *limits) use(c controller) error {
 }
 
 // groupName is the name of the groups of a filch's command.
-const groupName = "filch-%d-%d" // process, command
+const groupName = "filch-%d-%d-%d" // process, mark of the Runner, command
+
+func (l *limits) nextName() string {
+	return fmt.Sprintf(groupName, os.Getpid(), l.mark, l.number.Add(1))
+}
+
+// hold shows until close that the groups of l in dir are in use, by a lock on the byte of dir at l's mark. The process number alone
+// would not do: a filch in another PID namespace shows as another process, or none.
+func (l *limits) hold(dir string) {
+	f, err := os.Open(dir)
+	if err != nil {
+		return // no group can be made there either
+	}
+	_ = unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_RDLCK, Start: int64(l.mark), Len: 1}) // else the process number counts alone
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.locks = append(l.locks, f)
+}
+
+// markIsLocked reports whether the Runner with that mark holds dir.
+func markIsLocked(dir string, mark int32) bool {
+	f, err := os.Open(dir)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	lock := unix.Flock_t{Type: unix.F_WRLCK, Start: int64(mark), Len: 1}
+	return unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK
+}
 
 // removeStaleLimits removes the groups that filches with limits left, of version 1: their processes were in a
 // stale runGroup, too, and have been killed with it.
@@ -77,10 +110,11 @@ func removeStaleLimits(mounts, membership string) {
 // removeStale removes the groups of a filch that was killed together with its supervisor. The kernel
 // keeps those that have processes.
 func removeStale(dir string) {
-	groups, _ := filepath.Glob(filepath.Join(dir, "filch-*-*"))
-	for _, g := range groups {
+	for _, g := range pathsIn(dir, "filch-*-*") {
 		var pid, number int
-		if n, _ := fmt.Sscanf(filepath.Base(g), groupName, &pid, &number); n == 2 && unix.Kill(pid, 0) == unix.ESRCH {
+		var mark int32
+		n, _ := fmt.Sscanf(filepath.Base(g), groupName, &pid, &mark, &number) // 2: releases have no mark
+		if n >= 2 && unix.Kill(pid, 0) == unix.ESRCH && !markIsLocked(dir, mark) {
 			cgroup{dir: g}.remove()
 		}
 	}
@@ -108,7 +142,7 @@ func (l *limits) describe(supervised bool) string {
 // that is around all commands, or nil.
 func (l *limits) groupsFor(c *Command, around func() *runGroup) (groups []cgroup) {
 	l.find()
-	name := fmt.Sprintf(groupName, os.Getpid(), l.number.Add(1))
+	name := l.nextName()
 	if c.request() > 0 && l.memoryErr == nil {
 		if g, err := l.memory.inside(around).newCgroup(name, c); err == nil {
 			groups = append(groups, g)
@@ -170,9 +204,12 @@ func (l *limits) tidy() {
 func (l *limits) close() {
 	l.tidy()
 	l.mu.Lock()
-	below := l.below
-	l.below = nil
+	below, locks := l.below, l.locks
+	l.below, l.locks = nil, nil
 	l.mu.Unlock()
+	for _, f := range locks {
+		f.Close()
+	}
 	for _, dir := range below {
 		disclaim(dir)
 	}

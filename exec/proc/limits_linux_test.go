@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"errors"
+	"fmt"
 	"math"
 	"os"
 	"os/exec"
@@ -173,6 +174,49 @@ func TestGroupsAreRemoved(t *testing.T) {
 	}
 }
 
+// Each Runner of a process has groups of its own, and another one's end leaves them alone, also while they are empty:
+// before their command has started, and before its end has been read there.
+func TestRunnersKeepTheirGroupsApart(t *testing.T) {
+	t.Parallel()
+	r := newRunner(t, Config{})
+	if r.limits.find(); r.limits.memoryErr != nil {
+		t.Skip(r.Limits())
+	}
+	c := Command{Shell: fmt.Sprintf("grep -c /filch-%d- /proc/self/cgroup", os.Getpid()), Memory: 64 << 20}
+	groups := r.limits.groupsFor(&c, r.starter.(*supervisedStarter).runGroup)
+	defer r.limits.drop(groups)
+	t.Run("another", func(t *testing.T) {
+		if res, out, _ := run(t, newRunner(t, Config{}), c); res.Err != nil {
+			t.Errorf("its command is in %q groups: %v", out, res.Err)
+		}
+	})
+	if _, err := os.Stat(groups[0].dir); err != nil {
+		t.Errorf("after the end of another Runner: %v", err)
+	}
+}
+
+// A filch in another PID namespace has a number that no process has here. Its lock keeps its groups from being stale.
+func TestGroupsOfAnotherPIDNamespaceAreNotStale(t *testing.T) {
+	t.Parallel()
+	const beyondAllPIDs = 1<<22 + 1
+	l, dir := limits{mark: 7}, filepath.Join(t.TempDir(), `app-gnome\x2dterminal.scope`) // as systemd names groups
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	l.hold(dir)
+	defer l.close()
+	for mark, lives := range map[int32]bool{7: true, 8: false} {
+		group := filepath.Join(dir, fmt.Sprintf(groupName, beyondAllPIDs, mark, 1))
+		if err := os.Mkdir(group, 0o755); err != nil {
+			t.Fatal(err)
+		}
+		removeStale(dir)
+		if _, err := os.Stat(group); (err == nil) != lives {
+			t.Errorf("its Runner lives: %v; the group: %v", lives, err)
+		}
+	}
+}
+
 // Without the right to make cgroups memory is looked at, and Limits says so.
 func TestLimitsWithoutRights(t *testing.T) {
 	if os.Getuid() != 0 {
@@ -284,7 +328,7 @@ func TestBornInUnifiedGroup(t *testing.T) {
 	if err != nil {
 		t.Skip(err)
 	}
-	g := cgroup{c, filepath.Join(c.dir, "filch-"+strconv.Itoa(os.Getpid())+"-77")}
+	g := cgroup{c, filepath.Join(c.dir, fmt.Sprintf(groupName, os.Getpid(), 77, 1))}
 	if err := os.Mkdir(g.dir, 0o755); err != nil {
 		t.Skip(err)
 	}

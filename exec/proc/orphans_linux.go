@@ -150,7 +150,7 @@ func AwaitCommands(ctx context.Context, filch int) error {
 // removeGroups removes the cgroups that a dead filch cannot remove any more. They are empty then, but for
 // ourselves.
 func (s *supervisor) removeGroups() {
-	s.groups.remove(s.filch)
+	s.groups.remove()
 	if s.run != nil && os.Getppid() != s.filch && s.run.leave() {
 		s.run.remove()
 		if s.run.unified {

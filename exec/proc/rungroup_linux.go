@@ -253,8 +253,7 @@ const staleRounds = 200
 
 // endStaleRuns kills what is in the stale groups in dir, and removes them. It reports whether there was one.
 func endStaleRuns(dir string) (found bool) {
-	paths, _ := filepath.Glob(filepath.Join(dir, "filch-run-*"))
-	for _, path := range paths {
+	for _, path := range pathsIn(dir, "filch-run-*") {
 		g, ok := isStale(path)
 		if !ok {
 			continue

@@ -217,7 +217,7 @@ func TestLimitedGroupsAreInTheRuns(t *testing.T) {
 		t.Skip(err)
 	}
 	defer g.remove()
-	limited := filepath.Join(g.dir, fmt.Sprintf(groupName, os.Getpid(), 1))
+	limited := filepath.Join(g.dir, fmt.Sprintf(groupName, os.Getpid(), 77, 1))
 	if err := os.Mkdir(limited, 0o755); err != nil {
 		t.Fatal(err)
 	}

@@ -41,7 +41,7 @@ type supervisor struct {
 	filch  int    // its process number, which may be another's when it is dead
 	slack  uint64 // timer slack of commands, nanoseconds
 	board  *board
-	groups groupParents
+	groups runnerGroups
 	floor  floor
 	scores *scores
 	run    *runGroup // that we are in, or nil

@@ -52,8 +52,9 @@ var sweepOnce sync.Once
 // SweepScratch removes the scratch directories of this user's killed nodes, or as root those of all users.
 func SweepScratch() {
 	prefix, _, _ := strings.Cut(lockedScratch, "*")
-	all, _ := filepath.Glob(filepath.Join(os.TempDir(), prefix+"*"))
-	for _, dir := range all {
+	names, _ := fs.Glob(os.DirFS(os.TempDir()), prefix+"*")
+	for _, name := range names {
+		dir := filepath.Join(os.TempDir(), name)
 		if unlock, err := lockScratch(dir, true); err == nil {
 			removeScratch(dir)
 			unlock()

@@ -112,7 +112,8 @@ func checkDataDir(dir string) []Finding {
 		return []Finding{{"data directory", Wrong, dir + " is no directory", "name another with --data-dir"}}
 	}
 	all := []Finding{judgeDirMode(dir, info.Mode())}
-	if broken, _ := filepath.Glob(filepath.Join(dir, "journal", "*.damaged")); len(broken) > 0 {
+	if broken, _ := fs.Glob(os.DirFS(dir), "journal/*.damaged"); len(broken) > 0 {
+		broken[len(broken)-1] = filepath.Join(dir, broken[len(broken)-1]) // the one that is named
 		all = append(all, judgeJournal(broken))
 	}
 	for _, name := range []string{"identity", "secret", "incarnation", "control-token"} {
