@@ -1,7 +1,6 @@
 package node
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strconv"
@@ -49,7 +48,7 @@ func parseSeq(s string) (seq uint64, ok bool) {
 
 // peerCalled finds a node by its peer ID, the end of one, or its name.
 func (n *Node) peerCalled(name string) (core.PeerID, error) {
-	ids, err := fit.Named([]string{name}, n.introduced(context.Background()))
+	ids, err := byName(n, func(all []Member) ([]core.PeerID, error) { return fit.Named([]string{name}, all) })
 	switch {
 	case err != nil:
 		return "", err

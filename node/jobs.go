@@ -116,7 +116,7 @@ func (n *Node) terms(c *Common) (core.Terms, error) {
 		return t, err
 	}
 	for end := time.Now().Add(listedWithin); ; time.Sleep(listedWithin / 50) {
-		t, err := fit.TermsAmong(c, n.introduced(context.Background()))
+		t, err := byName(n, func(all []Member) (core.Terms, error) { return fit.TermsAmong(c, all) })
 		if err == nil || time.Now().After(end) {
 			return t, err
 		}

@@ -36,16 +36,20 @@ func (n *Node) Members() []Member {
 	return all
 }
 
-// introduceWithin is how long a new member may take to say its name before others stop to wait for it.
-const introduceWithin = 2 * time.Second
+// A new member tells its name in a record that comes some 100 ms after the member itself.
+const (
+	introduceWithin = 2 * time.Second  // how long lists of members wait for it
+	nameWithin      = 15 * time.Second // how long a name that no other member has waits for it: some fetches that time out
+)
 
-// introduced is Members for callers that look for names. Members that have just come have said theirs.
-func (n *Node) introduced(ctx context.Context) []Member {
-	ctx, cancel := context.WithTimeout(ctx, introduceWithin)
+// introduced is Members for callers that look for names. Members that have just come have told theirs.
+func (n *Node) introduced(ctx context.Context) []Member { return n.membersNamed(ctx, introduceWithin) }
+
+// membersNamed returns Members as soon as all have names that came less than within ago, and after within at the latest.
+func (n *Node) membersNamed(ctx context.Context, within time.Duration) []Member {
+	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
-	isNew := func(m gossip.Member) bool {
-		return m.Record == nil && m.State == core.Alive && m.Since < introduceWithin
-	}
+	isNew := func(m gossip.Member) bool { return m.Record == nil && m.State == core.Alive && m.Since < within }
 	for n.isReady() && n.network != nil && slices.ContainsFunc(n.network.cluster.Members(), isNew) {
 		select {
 		case <-ctx.Done():
@@ -54,6 +58,14 @@ func (n *Node) introduced(ctx context.Context) []Member {
 		}
 	}
 	return n.Members()
+}
+
+// byName returns what find makes of the members. If it fails, it is tried again when new members have told their names.
+func byName[T any](n *Node, find func([]Member) (T, error)) (T, error) {
+	if found, err := find(n.introduced(context.Background())); err == nil {
+		return found, nil
+	}
+	return find(n.membersNamed(context.Background(), nameWithin))
 }
 
 // alone is how a node without a network sees itself.

@@ -123,13 +123,13 @@ func (m *Machine) wantedNow() (batch []*peer) {
 }
 
 // choosePeer chooses the peer for a batch. The owner certainly has its record; others may have more of the
-// batch. The want with the most failed tries decides.
+// batch, unless it is small: a few records are new to all. The want with the most failed tries decides.
 func (m *Machine) choosePeer(batch []*peer) *peer {
 	most := slices.MaxFunc(batch, func(a, b *peer) int { return cmp.Compare(a.want.tries, b.want.tries) })
 	tries := most.want.tries
 	byChance := m.rand.IntN(len(m.roster.present)) < ownerAsks<<min(tries, 16)
 	switch {
-	case byChance && (tries > 0 || m.fetch.good == nil):
+	case byChance && (tries > 0 || m.fetch.good == nil || len(batch) < ownerAsks):
 		return most
 	case m.fetch.good != nil:
 		return m.fetch.good

@@ -200,6 +200,19 @@ func TestRecordsReachEveryMember(t *testing.T) {
 	t.Logf("%d fetches for one changed record at %d nodes", asks, n)
 }
 
+// TestANewMemberIsAskedItself in a small cluster, and not the peer that had the last record: it cannot have this one yet.
+func TestANewMemberIsAskedItself(t *testing.T) {
+	w := newWorld(t, ownerAsks-1, 5)
+	for _, y := range w.nodes[1:] {
+		tag, _ := y.m.Own()
+		w.nodes[0].step(MemberSeen{ID: y.m.self.id, State: Alive, Tag: tag})
+		w.run(2 * FetchDelay)
+		if p, _ := w.nodes[0].m.Member(y.m.self.id); p.Record == nil {
+			t.Fatalf("fetch: no record of member %d after %v", y.i, 2*FetchDelay)
+		}
+	}
+}
+
 func must(b []byte, err error) []byte {
 	if err != nil {
 		panic(err)

@@ -165,7 +165,7 @@ func Named(names []string, members []control.Member) (ids []core.PeerID, err err
 		case unknown == nil: // it may come
 			ids = append(ids, core.PeerID(name))
 		default:
-			return nil, fmt.Errorf("no node is called %q: there are %s", task.Clip(name, 60), listed(namesOf(members)))
+			return nil, fmt.Errorf("no node is called %q: there are %s%s", task.Clip(name, 60), listed(namesOf(members)), nameless(members))
 		}
 	}
 	return ids, nil
@@ -179,6 +179,14 @@ func namesOf(members []control.Member) (names []string) {
 		}
 	}
 	return names
+}
+
+// nameless continues a list of names with the members that have not told theirs yet.
+func nameless(members []control.Member) string {
+	if slices.ContainsFunc(members, func(m control.Member) bool { return m.Name == "" && m.State == control.StateAlive }) {
+		return ", and new members whose names have not arrived yet; try again"
+	}
+	return ""
 }
 
 // listed names some, and says how many more there are.

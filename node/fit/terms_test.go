@@ -66,3 +66,11 @@ func TestWhatAJobAsksForIsReadOnce(t *testing.T) {
 		}
 	}
 }
+
+// TestANameMayStillBeOnItsWay: the refusal does not claim to list all members then.
+func TestANameMayStillBeOnItsWay(t *testing.T) {
+	members := []control.Member{{Name: "n1", ID: "peer-id1"}, {ID: "peer-id2", State: control.StateAlive}}
+	if _, err := fit.Named([]string{"n2"}, members); err == nil || !strings.HasSuffix(err.Error(), "have not arrived yet; try again") {
+		t.Error(err)
+	}
+}
