@@ -99,6 +99,7 @@ func (c *Core) wakeJob(j *job) {
 	if !j.listed {
 		j.listed = true
 		c.queued = append(c.queued, j)
+		c.inviteSoon(j)
 	}
 	c.claimOf(j).want()
 	c.stir()

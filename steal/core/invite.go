@@ -16,13 +16,16 @@ type inviter struct {
 	at      time.Duration // not before
 	again   bool          // an invitation is due then
 	backoff time.Duration
+	next    int    // the source that is looked at first
 	asked   []shun // members that were invited a moment ago
 }
 
 const (
-	inviteEvery = 250 * time.Millisecond // at first; no member is invited more often
+	inviteEvery = 250 * time.Millisecond // at first
 	inviteMax   = 8 * time.Second        // at last, while no member comes
-	invitesEach = 2                      // at a time
+	invitesEach = 2                      // for a job at a time
+	jobsServed  = 4                      // jobs that members are invited for at a time
+	jobsLooked  = 256                    // jobs that members are looked for at a time
 	maxInvited  = 64                     // members that are remembered
 )
 
@@ -48,30 +51,54 @@ func (c *Core) invite() {
 	if c.cores == 0 {
 		stays = 0
 	}
-	k := slices.IndexFunc(sources, func(s source) bool {
-		return (c.cores == 0 || !s.stays) && !s.terms.Where.Local && !c.awaited(&s)
-	})
-	if sum == stays || k < 0 {
+	if sum == stays || !c.inviteFor(sources, sum-stays) {
 		v.again, v.backoff = false, 0
 		v.at = c.now + inviteEvery
 		return
 	}
-	missing := 0 // cores for the rest of a gang: all of it has to find room at once
-	if j := sources[k].job; j != nil && j.terms.Gang > 0 {
-		missing = int(c.spare(j)) * c.coresOf(&j.terms).Ceil()
-	}
-	for n := 0; n < invitesEach || missing > 0 && n < maxInvited; n++ {
-		p, ok := c.invitee(&sources[k])
-		if !ok {
-			break
-		}
-		m, _ := c.near.find(p)
-		missing -= max(1, int(m.Cores))
-		c.emit(Send{To: p, Frame: Frame{Inc: c.cfg.Incarnation, Seq: 1, Msg: Invite{Surplus: sum - stays}}})
-	}
 	v.backoff = min(max(2*v.backoff, inviteEvery), inviteMax)
 	v.at, v.again = c.now+c.jitter(v.backoff), true
 	c.alarm(v.at)
+}
+
+// inviteFor invites members for the jobs that need them, and reports whether there are such jobs. Jobs take turns, so that one whose members
+// are gone or do not come holds no other up.
+func (c *Core) inviteFor(sources []source, surplus time.Duration) (any bool) {
+	v := &c.inviter
+	first, looked, served := v.next, 0, 0
+	var last JobID // the sources of a job stand together
+	for k := 0; k < len(sources) && looked < jobsLooked && served < jobsServed; k++ {
+		v.next = (first + k) % len(sources)
+		s := &sources[v.next]
+		v.next++
+		if c.cores > 0 && s.stays || s.terms.Where.Local || any && s.tried == nil && s.id() == last || c.awaited(s) {
+			continue
+		}
+		any, last, looked = true, s.id(), looked+1
+		missing := 0 // cores for the rest of a gang: all of it has to find room at once
+		if j := s.job; j != nil && j.terms.Gang > 0 {
+			missing = int(c.spare(j)) * c.coresOf(&j.terms).Ceil()
+		}
+		n := 0
+		for ; n < invitesEach || missing > 0 && n < maxInvited; n++ {
+			p, ok := c.invitee(s)
+			if !ok {
+				break
+			}
+			m, _ := c.near.find(p)
+			missing -= max(1, int(m.Cores))
+			c.emit(Send{To: p, Frame: Frame{Inc: c.cfg.Incarnation, Seq: 1, Msg: Invite{Surplus: surplus}}})
+		}
+		served += min(n, 1)
+	}
+	return any
+}
+
+// inviteSoon ends the long pauses that other jobs have caused, if a job that has just queued tasks needs members.
+func (c *Core) inviteSoon(j *job) {
+	if v := &c.inviter; v.backoff > inviteEvery && !j.terms.Where.Local && (c.cores == 0 || !c.mayStay(j)) {
+		v.at, v.backoff, v.asked = c.now, 0, v.asked[:0]
+	}
 }
 
 // awaited reports whether an offer waits here from a peer that could run tasks like these.

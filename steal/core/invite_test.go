@@ -93,6 +93,30 @@ func TestTheOneSuitableMemberIsInvited(t *testing.T) {
 	}
 }
 
+// TestJobsThatWaitInVainHoldNoInvitationUp: earlier jobs are for a member that is gone, and for members that never come.
+func TestJobsThatWaitInVainHoldNoInvitationUp(t *testing.T) {
+	for _, vain := range [][]PeerID{{"gone"}, {"deaf1", "deaf2", "deaf3"}} {
+		w := newConcert(t, map[PeerID]int{"home": 1, "it": 1, "deaf1": 1, "deaf2": 1, "deaf3": 1})
+		w.members()
+		w.deaf["deaf1"], w.deaf["deaf2"], w.deaf["deaf3"] = true, true, true
+		it := w.nodes["it"]
+		it.thief.withdraw(it)
+		it.thief.lifelines = nil
+		w.submit("it", 1, Terms{Kind: task.KindProc}) // holds its core, so it asks only if it is invited
+		w.submit("home", 1, Terms{Where: Where{On: vain}})
+		w.submit("home", 1, Terms{Where: Where{On: vain}})
+		w.pass(time.Minute)
+		w.submit("home", 1, Terms{Kind: task.KindProc, Where: Where{On: []PeerID{"it"}}})
+		w.pass(3 * time.Second)
+		if len(w.runs["it"]) != 2 {
+			t.Errorf("behind jobs for %s: it has not started after 3 s", vain)
+		}
+		if n := len(messages[Invite](w, "home", "deaf1")); n > 20 {
+			t.Errorf("%d invitations to one member in a minute", n)
+		}
+	}
+}
+
 // TestAMemberWithTheDirectoryIsInvited: the only offer that waits is of a peer without the directory.
 func TestAMemberWithTheDirectoryIsInvited(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"home": 0, "has": 1, "lacks": 1})
