@@ -11,6 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/filchsched/filch/gossip"
+	gossipcore "github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/node/pieces"
 	"github.com/filchsched/filch/node/store"
 )
@@ -109,4 +111,27 @@ func TestAMemberOutOfReachIsAskedOnce(t *testing.T) {
 			t.Error("a command that has ended keeps others from the member")
 		}
 	})
+}
+
+// TestBusyNeighboursStillShareFiles: on a busy network round trips differ by milliseconds, and with them the levels that are measured.
+func TestBusyNeighboursStillShareFiles(t *testing.T) {
+	at := func(l gossipcore.Level, by gossipcore.LevelReason, ms float64) gossip.Member {
+		return gossip.Member{Level: l, Reason: by, RTT: time.Duration(ms * float64(time.Millisecond))}
+	}
+	const host, rack, zone, remote = gossipcore.LevelHost, gossipcore.LevelRack, gossipcore.LevelZone, gossipcore.LevelRemote
+	for _, c := range []struct {
+		other, home gossip.Member
+		farther     bool
+	}{
+		{at(host, gossipcore.ByBoot, 4), at(host, gossipcore.ByBoot, 0.4), false},
+		{at(zone, gossipcore.ByRTT, 2), at(rack, gossipcore.ByRTT, 0.3), false},
+		{at(zone, gossipcore.ByLabels, 0.3), at(rack, gossipcore.ByLabels, 0.3), true},
+		{at(remote, gossipcore.ByRTT, 40), at(rack, gossipcore.ByRTT, 0.3), true},
+		{at(remote, gossipcore.ByRTT, 50), at(remote, gossipcore.ByRTT, 40), false},
+		{at(remote, gossipcore.ByRTT, 150), at(remote, gossipcore.ByRTT, 40), true},
+	} {
+		if got := isFarther(c.other, c.home); got != c.farther {
+			t.Errorf("%v, %v beside the home's %v, %v: farther is %v", c.other.Level, c.other.RTT, c.home.Level, c.home.RTT, got)
+		}
+	}
 }

@@ -121,7 +121,7 @@ func TestNodesGiveEachOtherLargeFiles(t *testing.T) {
 	if want := fmt.Sprintf("%x  -\n", sha256.Sum256(large)); code != 0 || out != want+want {
 		t.Fatalf("exit %d: %s%s", code, out, errs)
 	}
-	if sent := home.filesBytes(t, "out"); sent < float64(len(large)) || sent > 1.7*float64(len(large)) {
+	if sent := home.filesBytes(t, "out"); sent < float64(len(large)) || sent > 1.9*float64(len(large)) { // mostly 1.1; by chance both ask for the same of its 12 pieces
 		t.Errorf("the home has sent %.0f bytes of a file with %d", sent, len(large))
 	}
 }
