@@ -171,7 +171,7 @@ func (b *browser) steers(t *testing.T, job string) {
 	if b.eval(t, "document.querySelector('dialog').open") != false {
 		t.Fatal("the harmless button does not have the focus")
 	}
-	b.shows(t, "main .lead", " running") // nothing has happened; whether the home counts the last task as running depends on which node has taken it
+	b.shows(t, "main .lead", " running") // nothing has happened; a task that a busy node has lent on does not count as running at its home
 	if lead := fmt.Sprint(b.eval(t, "document.querySelector('main .lead').textContent")); strings.Contains(lead, "cancelled") {
 		t.Errorf("the harmless button has cancelled the job: %s", lead)
 	}

@@ -48,15 +48,6 @@ func (c *Core) supply(id JobID) {
 	c.wakeJob(j)
 }
 
-// Awaits returns what tasks of a job of ours need that only the machine has from which their files come, by the index of the task.
-func (c *home) Awaits(id JobID) map[uint64]string {
-	j := c.jobs[id]
-	if j == nil {
-		return nil
-	}
-	return maps.Clone(j.missing.apart)
-}
-
 // waitsForOrigin returns why the last tasks of a job do not run; "": another reason.
 func (j *job) waitsForOrigin() string {
 	if j == nil || j.out > 0 || j.queued() || len(j.missing.apart) == 0 {

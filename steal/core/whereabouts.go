@@ -8,7 +8,7 @@ import (
 // This file tells where tasks are that have left the queue of their home, and how many run. Members of a gang that has not started do not run, although they hold cores.
 
 // Running returns how many tasks of a job of this home run, here and at peers. Holders do not report each start, but take tasks for free cores: what a peer holds
-// counts as running, up to its number of cores. It costs the number of pieces that are out.
+// counts as running, up to its number of cores. What a busy peer has lent on is therefore left out. It costs the number of pieces that are out.
 func (c *Core) Running(id JobID, cores func(PeerID) int) (n uint64) {
 	j := c.jobs[id]
 	if j == nil {
