@@ -56,6 +56,11 @@ func TestWebAssemblyRunsEverywhere(t *testing.T) {
 		t.Errorf("in a line for a shell: %s", errs)
 	}
 
+	os.Mkdir(filepath.Join(dir, "below"), 0o777)
+	if _, errs, _ = run("A=1", "run", "--carry", "--on", "n0", "--wd", "below", "../up.wasm traces", ":::", "a"); !strings.Contains(errs, "outside of this directory") {
+		t.Errorf("a program above the directory: %s", errs)
+	}
+
 	if err := wasm.Confines(); err != nil {
 		t.Skip(err)
 	}

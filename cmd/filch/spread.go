@@ -224,6 +224,8 @@ func (s *spread) requireProgram(t *core.Terms) {
 	case isWasm && !s.cluster.node.WebAssembly:
 		t.Where.Local = true
 		why = "commands run on this machine only: its node is of an earlier release, which knows no WebAssembly: restart it with this filch"
+	case t.Carries && fit.WebAssemblyOutside(s.directory(), strings.Join(s.given, " ")):
+		why = "the WebAssembly program is outside of this directory, so it counts as a program of this machine: for all nodes, start filch in a folder that contains it"
 	case isWasm || t.Carries:
 		t.Where.Require = append(t.Where.Require, runs...)
 	}

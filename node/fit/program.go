@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/filchsched/filch/exec/task"
@@ -19,6 +20,20 @@ const (
 // Program returns the labels of the nodes that can execute the program with which a command line begins, or task.WebAssembly if all can that know how. It has none if
 // that is a script, or is not in the folder dir but on the node that runs it.
 func Program(dir, line string) []string {
+	if labels, inside := program(dir, line); inside {
+		return labels
+	}
+	return nil
+}
+
+// WebAssemblyOutside reports whether a command line begins with the path of a WebAssembly program that is not in the folder dir, and does not travel with it.
+func WebAssemblyOutside(dir, line string) bool {
+	labels, inside := program(dir, line)
+	return !inside && slices.Contains(labels, task.WebAssembly)
+}
+
+// program is Program for a file in any folder, and reports whether that is in dir.
+func program(dir, line string) (labels []string, inside bool) {
 	var file string
 	for _, word := range strings.Fields(line) {
 		if file = strings.Trim(word, `'"`); !strings.Contains(word, "=") {
@@ -26,24 +41,25 @@ func Program(dir, line string) []string {
 		}
 	}
 	if !strings.ContainsRune(file, filepath.Separator) {
-		return nil
+		return nil, false
 	}
 	if !filepath.IsAbs(file) {
 		file = filepath.Join(dir, file)
 	}
-	if within, err := filepath.Rel(dir, file); err != nil || !filepath.IsLocal(within) {
-		return nil
+	if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() { // to open a pipe would wait
+		return nil, false // the shell may know what it means
 	}
 	f, err := os.Open(file)
 	if err != nil {
-		return nil // the shell may know what it means
+		return nil, false
 	}
 	defer f.Close()
 	head := make([]byte, 20)
 	if _, err := io.ReadFull(f, head); err != nil {
-		return nil
+		return nil, false
 	}
-	return executedBy(head)
+	within, err := filepath.Rel(dir, file)
+	return executedBy(head), err == nil && filepath.IsLocal(within)
 }
 
 // elfMachines are the processors by the numbers that stand for them in ELF programs.
