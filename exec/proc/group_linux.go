@@ -51,19 +51,34 @@ func eachProcess(f func(processStat) bool) bool {
 	if err != nil {
 		return false
 	}
+	dir, buf := int(proc.Fd()), make([]byte, maxStat)
 	for _, name := range names {
 		if name[0] < '0' || name[0] > '9' {
 			continue
 		}
-		stat, err := os.ReadFile("/proc/" + name + "/stat")
-		if err != nil {
-			continue // it has ended meanwhile
-		}
-		if p, ok := parseStat(stat); ok && !f(p) {
+		if p, ok := parseStat(readAt(dir, name+"/stat", buf)); ok && !f(p) { // else it has ended meanwhile
 			break
 		}
 	}
 	return true
+}
+
+// maxStat is more than the bytes of a /proc/PID/stat: a name and 52 numbers.
+const maxStat = 2048
+
+// readAt reads a small file of /proc into buf, with three system calls where os.ReadFile has ten. It returns nothing if that fails.
+func readAt(dir int, name string, buf []byte) []byte {
+	for {
+		n := 0
+		fd, err := unix.Openat(dir, name, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+		if err == nil {
+			n, err = unix.Read(fd, buf)
+			unix.Close(fd)
+		}
+		if err != unix.EINTR {
+			return buf[:max(0, n)]
+		}
+	}
 }
 
 // parseStat reads a /proc/PID/stat. The line is "PID (NAME) STATE PPID PGRP …",
