@@ -132,7 +132,11 @@ func TestFourSaturatedJobsShareByWeight(t *testing.T) {
 }
 
 func TestJobThatComesAndGoesNeitherGainsNorStarves(t *testing.T) {
-	for _, on := range []time.Duration{3 * time.Millisecond, 40 * time.Millisecond, 700 * time.Millisecond} {
+	times := []time.Duration{3 * time.Millisecond, 40 * time.Millisecond, 700 * time.Millisecond}
+	if testing.Short() {
+		times = times[:1] // each takes the race detector a quarter of a minute, in the same code
+	}
+	for _, on := range times {
 		virtual(t, Config{}, func(t *testing.T, e *Engine) {
 			steady := []*Job{open(t, e, JobConfig{}), open(t, e, JobConfig{})}
 			for _, j := range steady {

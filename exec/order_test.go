@@ -67,7 +67,11 @@ func TestMoreChildrenThanADequeHolds(t *testing.T) {
 			}
 			return wrong
 		})
-		for range 50 {
+		rounds := 50
+		if testing.Short() {
+			rounds = 10
+		}
+		for range rounds {
 			if wrong, err := many.Call(t.Context(), j, 2003); wrong != 0 || err != nil {
 				t.Fatalf("%d workers: %d children had another's result, %v", workers, wrong, err)
 			}
