@@ -99,7 +99,7 @@ func (c *Core) wakeJob(j *job) {
 	if !j.listed {
 		j.listed = true
 		c.queued = append(c.queued, j)
-		c.inviteSoon(j)
+		j.uninvited, c.inviter.fresh = true, true
 	}
 	c.claimOf(j).want()
 	c.stir()

@@ -41,6 +41,7 @@ type job struct {
 	nextTurn  time.Duration // when the next task may start by Terms.Every
 
 	cancelled, stopped, unconfirmedSent, done, paused bool
+	listed, uninvited                                 bool          // it is in core.queued; and no round of invitations has seen it there
 	held                                              string        // why, if it came back so after a restart
 	halted                                            bool          // and holders have to stop what they show of it
 	untold                                            time.Duration // until then a task may be without a description since the pause
@@ -65,7 +66,6 @@ type job struct {
 	missing  missing
 	story    story
 	tenant   *tenant    // nil: nothing of it was to be started yet
-	listed   bool       // it is in core.queued
 	ceilings []*ceiling // that it is under
 }
 

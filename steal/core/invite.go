@@ -13,91 +13,133 @@ import (
 
 // An inviter records when to invite next, and which members were invited.
 type inviter struct {
-	at      time.Duration // not before
-	again   bool          // an invitation is due then
+	at      time.Duration // of the next round for all jobs; not before
+	again   bool          // a round is due then
 	backoff time.Duration
-	next    int    // the source that is looked at first
-	asked   []shun // members that were invited a moment ago
+	last    time.Duration // when the last round was
+	fresh   bool          // a job may be uninvited; it does not wait for at
+	next    int           // the source with which the next round for all jobs begins
+	asked   []invitation  // members that were invited a moment ago
+}
+
+// An invitation is not repeated before until, unless for an uninvited job.
+type invitation struct {
+	peer      PeerID
+	at, until time.Duration
 }
 
 const (
-	inviteEvery = 250 * time.Millisecond // at first
-	inviteMax   = 8 * time.Second        // at last, while no member comes
-	invitesEach = 2                      // for a job at a time
-	jobsServed  = 4                      // jobs that members are invited for at a time
-	jobsLooked  = 256                    // jobs that members are looked for at a time
-	maxInvited  = 64                     // members that are remembered
+	inviteEvery   = 250 * time.Millisecond // at first; rounds are never closer
+	inviteMax     = 8 * time.Second        // at last, while no member comes
+	invitesEach   = 2                      // for a job in a round
+	jobsServed    = 4                      // jobs that members are invited for in a round
+	membersLooked = 32 << 10               // members that a round looks at, over all jobs: about a millisecond
+	maxInvited    = 64                     // members that are remembered
 )
+
+// due returns the time of the next round.
+func (v *inviter) due() time.Duration {
+	if v.fresh {
+		return min(v.at, v.last+inviteEvery)
+	}
+	return v.at
+}
 
 func (c *Core) inviteDue() {
 	switch v := &c.inviter; {
 	case !v.again:
-	case c.now < v.at:
-		c.alarm(v.at)
+	case c.now < v.due():
+		c.alarm(v.due())
 	default:
 		c.invite() // serve would have waiting peers hand work to and fro
 	}
 }
 
-// invite looks for work that waits here without a matching offer.
+// A round is one look for members to invite.
+type round struct {
+	surplus time.Duration // what waits here and cannot start here
+	looks   int           // for how many more jobs the members may be searched
+	last    JobID         // the last of these; the sources of a job stand together
+	served  []JobID       // jobs that members were invited for
+	needed  bool          // a job needs members
+}
+
+func (r *round) over() bool { return r.looks <= 0 || len(r.served) >= jobsServed }
+
+// invite looks for work that waits here without a matching offer. Uninvited jobs come first, the newest of them first. Then all jobs take
+// turns, so that a job whose members are gone or do not come delays no other for ever.
 func (c *Core) invite() {
 	v := &c.inviter
-	if c.now < v.at {
+	if c.now < v.due() {
 		v.again = true // what has come since the last look is seen then
-		c.alarm(v.at)
+		c.alarm(v.due())
 		return
 	}
 	sources, sum, stays := c.surplus()
 	if c.cores == 0 {
 		stays = 0
 	}
-	if sum == stays || !c.inviteFor(sources, sum-stays) {
+	if sum == stays {
+		sources = nil
+	}
+	looks := max(jobsServed, membersLooked/max(1, len(c.near.members)))
+	r := round{surplus: sum - stays, looks: looks}
+	for k := len(sources) - 1; k >= 0 && v.fresh && !r.over(); k-- {
+		if j := sources[k].job; j != nil && j.uninvited {
+			j.uninvited = false
+			c.inviteFor(&r, &sources[k], true)
+		}
+	}
+	v.last, v.fresh = c.now, r.over()
+	if c.now >= v.at {
+		r.looks, r.served = looks, r.served[:min(len(r.served), jobsServed-1)] // a stream of new jobs leaves the others a place
+		c.inviteInTurn(&r, sources)
+	}
+	if v.again {
+		c.alarm(v.due())
+	}
+}
+
+// inviteInTurn is the round for all jobs. It sets the time of the next one.
+func (c *Core) inviteInTurn(r *round, sources []source) {
+	v := &c.inviter
+	for range sources {
+		if r.over() {
+			break
+		}
+		v.next = v.next%len(sources) + 1
+		c.inviteFor(r, &sources[v.next-1], false)
+	}
+	if !r.needed {
 		v.again, v.backoff = false, 0
 		v.at = c.now + inviteEvery
 		return
 	}
 	v.backoff = min(max(2*v.backoff, inviteEvery), inviteMax)
 	v.at, v.again = c.now+c.jitter(v.backoff), true
-	c.alarm(v.at)
 }
 
-// inviteFor invites members for the jobs that need them, and reports whether there are such jobs. Jobs take turns, so that one whose members
-// are gone or do not come holds no other up.
-func (c *Core) inviteFor(sources []source, surplus time.Duration) (any bool) {
-	v := &c.inviter
-	first, looked, served := v.next, 0, 0
-	var last JobID // the sources of a job stand together
-	for k := 0; k < len(sources) && looked < jobsLooked && served < jobsServed; k++ {
-		v.next = (first + k) % len(sources)
-		s := &sources[v.next]
-		v.next++
-		if c.cores > 0 && s.stays || s.terms.Where.Local || any && s.tried == nil && s.id() == last || c.awaited(s) {
-			continue
-		}
-		any, last, looked = true, s.id(), looked+1
-		missing := 0 // cores for the rest of a gang: all of it has to find room at once
-		if j := s.job; j != nil && j.terms.Gang > 0 {
-			missing = int(c.spare(j)) * c.coresOf(&j.terms).Ceil()
-		}
-		n := 0
-		for ; n < invitesEach || missing > 0 && n < maxInvited; n++ {
-			p, ok := c.invitee(s)
-			if !ok {
-				break
-			}
-			m, _ := c.near.find(p)
-			missing -= max(1, int(m.Cores))
-			c.emit(Send{To: p, Frame: Frame{Inc: c.cfg.Incarnation, Seq: 1, Msg: Invite{Surplus: surplus}}})
-		}
-		served += min(n, 1)
+// inviteFor invites members for a source, if it needs them. first: its job was uninvited.
+func (c *Core) inviteFor(r *round, s *source, first bool) {
+	if c.cores > 0 && s.stays || s.terms.Where.Local || s.tried == nil && s.id() == r.last || slices.Contains(r.served, s.id()) || c.awaited(s) {
+		return
 	}
-	return any
-}
-
-// inviteSoon ends the long pauses that other jobs have caused, if a job that has just queued tasks needs members.
-func (c *Core) inviteSoon(j *job) {
-	if v := &c.inviter; v.backoff > inviteEvery && !j.terms.Where.Local && (c.cores == 0 || !c.mayStay(j)) {
-		v.at, v.backoff, v.asked = c.now, 0, v.asked[:0]
+	r.needed, r.last, r.looks = true, s.id(), r.looks-1
+	missing := 0 // cores for the rest of a gang: all of it has to find room at once
+	if j := s.job; j != nil && j.terms.Gang > 0 {
+		missing = int(c.spare(j)) * c.coresOf(&j.terms).Ceil()
+	}
+	for n := 0; n < invitesEach || missing > 0 && n < maxInvited; n++ {
+		p, ok := c.invitee(s, first)
+		if !ok {
+			break
+		}
+		if n == 0 {
+			r.served = append(r.served, s.id())
+		}
+		m, _ := c.near.find(p)
+		missing -= max(1, int(m.Cores))
+		c.emit(Send{To: p, Frame: Frame{Inc: c.cfg.Incarnation, Seq: 1, Msg: Invite{Surplus: r.surplus}}})
 	}
 }
 
@@ -115,15 +157,18 @@ func (c *Core) awaited(s *source) bool {
 
 // invitee returns the better of two random members that may be able to run a task: the
 // nearer one, then the one with more cores.
-func (c *Core) invitee(s *source) (PeerID, bool) {
+func (c *Core) invitee(s *source, uninvited bool) (PeerID, bool) {
 	v := &c.inviter
-	v.asked = slices.DeleteFunc(v.asked, func(s shun) bool { return c.now >= s.until })
+	v.asked = slices.DeleteFunc(v.asked, func(i invitation) bool { return c.now >= i.until })
+	asked := func(p PeerID) bool {
+		return slices.ContainsFunc(v.asked, func(i invitation) bool { return i.peer == p && (!uninvited || c.now < i.at+4*inviteEvery) })
+	}
 	var best *Member
 	n := len(c.near.members)
 	first := c.rng.IntN(max(1, n)) // names do not depend on location, so neighbours in the list are as good as any
 	for found, k := 0, 0; found < 2 && k < n; k++ {
 		m := &c.near.members[(first+k)%n]
-		if m.Peer == c.cfg.ID || !m.mayRun(s.terms) || s.keepsFrom(m.Peer) || c.fullOfGang(m, s) || slices.ContainsFunc(v.asked, func(s shun) bool { return s.peer == m.Peer }) {
+		if m.Peer == c.cfg.ID || !m.mayRun(s.terms) || s.keepsFrom(m.Peer) || c.fullOfGang(m, s) || asked(m.Peer) {
 			continue
 		}
 		found++
@@ -137,14 +182,14 @@ func (c *Core) invitee(s *source) (PeerID, bool) {
 	if len(v.asked) == maxInvited {
 		v.asked = slices.Delete(v.asked, 0, 1)
 	}
-	v.asked = append(v.asked, shun{peer: best.Peer, until: c.now + c.jitter(4*max(v.backoff, inviteEvery))})
+	v.asked = append(v.asked, invitation{peer: best.Peer, at: c.now, until: c.now + c.jitter(4*max(v.backoff, inviteEvery))})
 	return best.Peer, true
 }
 
 // came forgets that a peer was invited, since it has got work: the next work may be for it as well.
 func (v *inviter) came(p PeerID) {
 	if len(v.asked) > 0 {
-		v.asked = slices.DeleteFunc(v.asked, func(s shun) bool { return s.peer == p })
+		v.asked = slices.DeleteFunc(v.asked, func(i invitation) bool { return i.peer == p })
 		v.backoff = 0
 	}
 }

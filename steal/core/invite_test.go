@@ -2,6 +2,7 @@ package core
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -114,6 +115,44 @@ func TestJobsThatWaitInVainHoldNoInvitationUp(t *testing.T) {
 		if n := len(messages[Invite](w, "home", "deaf1")); n > 20 {
 			t.Errorf("%d invitations to one member in a minute", n)
 		}
+	}
+}
+
+// TestANewJobIsInvitedForAtOnce behind thousands that wait in vain; and a stream of new jobs costs two invitations for each.
+func TestANewJobIsInvitedForAtOnce(t *testing.T) {
+	nodes, deaf := map[PeerID]int{"home": 1, "it": 1}, []PeerID(nil)
+	for k := range 30 {
+		deaf = append(deaf, PeerID(fmt.Sprint("deaf", k)))
+		nodes[deaf[k]] = 1
+	}
+	w := newConcert(t, nodes)
+	w.members()
+	w.lost = func(f flight) bool { return slices.Contains(deaf, f.to) }
+	w.nodes["home"].cfg.Check = false // it looks at all jobs in each step
+	it := w.nodes["it"]
+	it.thief.withdraw(it)
+	it.thief.lifelines = nil
+	w.submit("it", 1, Terms{Kind: task.KindProc})
+	for range 2000 {
+		w.submit("home", 1, Terms{Where: Where{On: []PeerID{"gone"}}})
+	}
+	w.pass(time.Minute)
+	w.sent = nil
+	for range 30 {
+		w.submit("home", 1, Terms{Where: Where{On: deaf}})
+		w.pass(time.Second)
+	}
+	n := 0
+	for _, p := range deaf {
+		n += len(messages[Invite](w, "home", p))
+	}
+	if most := 30*invitesEach + 6*jobsServed*invitesEach; n > most {
+		t.Errorf("%d invitations for 30 jobs in 30 s, want at most %d", n, most)
+	}
+	w.submit("home", 1, Terms{Kind: task.KindProc, Where: Where{On: []PeerID{"it"}}})
+	w.pass(2 * time.Second)
+	if len(w.runs["it"]) != 2 {
+		t.Error("it has not started after 2 s")
 	}
 }
 

@@ -107,7 +107,7 @@ func (c *Core) surplusFor(p PeerID) (list []source, sum, stays time.Duration) {
 		if t == &j.wishes.terms {
 			spare = min(spare, j.wishes.batch)
 		}
-		s := source{since: j.since, terms: t, job: j, stays: c.mayStay(j)}
+		s := source{since: j.since, terms: t, job: j, stays: t.Gang == 0 && c.barredJob(j) == "" && c.equipped(&j.terms)}
 		count(&s, min(j.queue.Len(), spare))
 		most := len(list) + maxParts
 		for r := range j.queuedFor(p) {
@@ -132,11 +132,6 @@ func (c *Core) surplusFor(p PeerID) (list []source, sum, stays time.Duration) {
 		}
 	}
 	return list, sum, stays
-}
-
-// mayStay reports whether tasks of a job of this home may start here without peers.
-func (c *Core) mayStay(j *job) bool {
-	return j.terms.Gang == 0 && c.barredJob(j) == "" && c.equipped(&j.terms)
 }
 
 // returnToLender hands work back when the asking peer has lent it, or is its home: what our free

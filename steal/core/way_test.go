@@ -99,7 +99,7 @@ func aRack(t *testing.T, thieves int) (w *concert, speaker PeerID, others []Peer
 		}
 		w.nodes[id].near.meet(id, list) // no lifelines: no thief has an offer out
 	}
-	w.nodes["home"].inviter.at = w.now + time.Hour // and it invites no peer
+	w.nodes["home"].inviter = inviter{at: w.now + time.Hour, last: w.now + time.Hour} // and it invites no peer
 	for _, id := range w.order[1:] {
 		w.nodes[id].thief.believe(w.now, []Candidate{{Peer: "home", Level: 8, Surplus: time.Hour}})
 		if p, _, _ := w.nodes[id].chooseVictim(w.nodes[id].lends); p == "home" {
