@@ -304,13 +304,13 @@ func (r *reach) failed(member string) bool {
 	return failed && time.Since(since) < reachAgain
 }
 
-// isFarther reports whether bytes take a longer way from a than from b. Two that are about as far away share the work. Round trips count only
-// between sites: within one they differ by how busy the machines are.
+// isFarther reports whether bytes take a longer way from a than from b. Two that are about as far away share the work. Round trips differ by
+// milliseconds on busy machines, and so do the levels that rest on them alone.
 func isFarther(a, b gossip.Member) bool {
-	if a.Level == gossipcore.LevelRemote && b.Level == a.Level {
-		return a.RTT > 2*b.RTT+gossipcore.ZoneRTT
+	if a.Level == b.Level || a.Reason == gossipcore.ByRTT && b.Reason == gossipcore.ByRTT {
+		return a.Level >= max(b.Level, gossipcore.LevelZone) && a.RTT > 2*b.RTT+gossipcore.ZoneRTT
 	}
-	return a.Level > b.Level && (a.Level == gossipcore.LevelRemote || a.Reason != gossipcore.ByRTT)
+	return a.Level > b.Level
 }
 
 // newSandboxes returns where commands run that have the files of other nodes: below the temporary directory, or, if its file system is not fit for

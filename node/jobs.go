@@ -124,7 +124,7 @@ func (n *Node) terms(c *Common) (core.Terms, error) {
 }
 
 // listedWithin is how long a node that has joined may be missing in the lists of members other than the one through which it joined. A name that
-// no node has is refused after that.
+// no node has is refused after that, unless byName still waits for names.
 const listedWithin = 500 * time.Millisecond
 
 // SubmitCommands leaves a job of commands with this node, which is its home: the job lives

@@ -125,6 +125,8 @@ func TestBusyNeighboursStillShareFiles(t *testing.T) {
 	}{
 		{at(host, gossipcore.ByBoot, 4), at(host, gossipcore.ByBoot, 0.4), false},
 		{at(zone, gossipcore.ByRTT, 2), at(rack, gossipcore.ByRTT, 0.3), false},
+		{at(remote, gossipcore.ByRTT, 4), at(zone, gossipcore.ByRTT, 3), false},
+		{at(rack, gossipcore.ByRTT, 0.3), at(host, gossipcore.ByBoot, 0.3), true},
 		{at(zone, gossipcore.ByLabels, 0.3), at(rack, gossipcore.ByLabels, 0.3), true},
 		{at(remote, gossipcore.ByRTT, 40), at(rack, gossipcore.ByRTT, 0.3), true},
 		{at(remote, gossipcore.ByRTT, 50), at(remote, gossipcore.ByRTT, 40), false},

@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"runtime"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/filchsched/filch/gossip"
 	"github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/fit"
 )
 
 // Member is what a node knows of one member of its cluster. It is the form in which the
@@ -36,13 +38,13 @@ func (n *Node) Members() []Member {
 	return all
 }
 
-// A new member tells its name in a record that comes some 100 ms after the member itself.
+// The name of a new member is in its record, which arrives some 100 ms after the member itself.
 const (
-	introduceWithin = 2 * time.Second  // how long lists of members wait for it
-	nameWithin      = 15 * time.Second // how long a name that no other member has waits for it: some fetches that time out
+	introduceWithin = 2 * time.Second // how long lists of members wait for it
+	nameWithin      = 7 * time.Second // how long a name that no other member has waits for it: a fetch that times out, and the next
 )
 
-// introduced is Members for callers that look for names. Members that have just come have told theirs.
+// introduced is Members for callers that look for names. It waits for those of members that have just joined.
 func (n *Node) introduced(ctx context.Context) []Member { return n.membersNamed(ctx, introduceWithin) }
 
 // membersNamed returns Members as soon as all have names that came less than within ago, and after within at the latest.
@@ -60,10 +62,10 @@ func (n *Node) membersNamed(ctx context.Context, within time.Duration) []Member 
 	return n.Members()
 }
 
-// byName returns what find makes of the members. If it fails, it is tried again when new members have told their names.
+// byName returns what find makes of the members. If a name may be that of a new member, it tries again when that has arrived.
 func byName[T any](n *Node, find func([]Member) (T, error)) (T, error) {
-	if found, err := find(n.introduced(context.Background())); err == nil {
-		return found, nil
+	if found, err := find(n.introduced(context.Background())); !errors.Is(err, fit.ErrNamesMissing) {
+		return found, err
 	}
 	return find(n.membersNamed(context.Background(), nameWithin))
 }

@@ -113,7 +113,7 @@ func removeStale(dir string) {
 	for _, g := range pathsIn(dir, "filch-*-*") {
 		var pid, number int
 		var mark int32
-		n, _ := fmt.Sscanf(filepath.Base(g), groupName, &pid, &mark, &number) // 2: releases have no mark
+		n, _ := fmt.Sscanf(filepath.Base(g), groupName, &pid, &mark, &number) // 2: earlier releases have no mark
 		if n >= 2 && unix.Kill(pid, 0) == unix.ESRCH && !markIsLocked(dir, mark) {
 			cgroup{dir: g}.remove()
 		}

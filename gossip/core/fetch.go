@@ -123,7 +123,7 @@ func (m *Machine) wantedNow() (batch []*peer) {
 }
 
 // choosePeer chooses the peer for a batch. The owner certainly has its record; others may have more of the
-// batch, unless it is small: a few records are new to all. The want with the most failed tries decides.
+// batch, unless it is small: those records are new, and only their owners have them. The want with the most failed tries decides.
 func (m *Machine) choosePeer(batch []*peer) *peer {
 	most := slices.MaxFunc(batch, func(a, b *peer) int { return cmp.Compare(a.want.tries, b.want.tries) })
 	tries := most.want.tries

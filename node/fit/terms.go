@@ -2,6 +2,7 @@ package fit
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -165,7 +166,7 @@ func Named(names []string, members []control.Member) (ids []core.PeerID, err err
 		case unknown == nil: // it may come
 			ids = append(ids, core.PeerID(name))
 		default:
-			return nil, fmt.Errorf("no node is called %q: there are %s%s", task.Clip(name, 60), listed(namesOf(members)), nameless(members))
+			return nil, unknownName(name, members)
 		}
 	}
 	return ids, nil
@@ -181,12 +182,15 @@ func namesOf(members []control.Member) (names []string) {
 	return names
 }
 
-// nameless continues a list of names with the members that have not told theirs yet.
-func nameless(members []control.Member) string {
+// ErrNamesMissing is in the error for a name that no member has, if it may be that of a new member.
+var ErrNamesMissing = errors.New("new members whose names have not arrived yet; try again")
+
+func unknownName(name string, members []control.Member) error {
+	err := fmt.Errorf("no node is called %q: there are %s", task.Clip(name, 60), listed(namesOf(members)))
 	if slices.ContainsFunc(members, func(m control.Member) bool { return m.Name == "" && m.State == control.StateAlive }) {
-		return ", and new members whose names have not arrived yet; try again"
+		return fmt.Errorf("%w, and %w", err, ErrNamesMissing)
 	}
-	return ""
+	return err
 }
 
 // listed names some, and says how many more there are.
