@@ -168,6 +168,10 @@ func TestASlowNodeIsFoundAndUnknownStaysUnknown(t *testing.T) {
 			t.Errorf("member %d: %+v, want %v", m, got, want)
 		}
 	}
+	usual, longer := []Times{{1, 5000, 40}}, []Times{{1, 5000 + perLog/2, 40}} // 1.65 times as long, by 2.3 standard errors
+	if got := Speeds([][]Times{usual, usual, longer})[2]; got.Slow || got.Factor == 0 || got.Factor > 1/slowBy {
+		t.Errorf("a member that may be slower by chance: %+v", got)
+	}
 	mixed := func() time.Duration { return []time.Duration{time.Second / 10, time.Minute}[rng.IntN(2)] }
 	for _, tasks := range []int{6, 20, 100, 1000} {
 		var alike [][]Times
