@@ -9,6 +9,7 @@ import (
 
 	"github.com/filchsched/filch/gossip"
 	gossipcore "github.com/filchsched/filch/gossip/core"
+	"github.com/filchsched/filch/node/gauge"
 )
 
 // TestARosterRemembersLossesAndFormerMembers: a node that came back was lost all the same, and one that has left was not.
@@ -41,5 +42,18 @@ func TestARosterRemembersLossesAndFormerMembers(t *testing.T) {
 	now = now.Add(formerFor)
 	if see("last", gossipcore.Left); len(r.list().Members) != 2 || len(r.list().Lost) != 0 {
 		t.Errorf("two months later: %+v", r.list())
+	}
+}
+
+// TestARosterRemembersWhichMembersLeftWithFailures, also when gossip has forgotten them: the list of failures names those that are not clean.
+func TestARosterRemembersWhichMembersLeftWithFailures(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	for failed, clean := range []bool{true, false} {
+		var r roster
+		r.saw(&gossip.Member{ID: "laptop", State: gossipcore.Left, Gauge: gauge.Reading{Failed: failed}.Encode()}, now)
+		r.saw(&gossip.Member{ID: "laptop"}, now)
+		if all := r.list().Members; len(all) != 1 || all[0].Clean != clean {
+			t.Errorf("a member has left with %d failed jobs: %+v", failed, all)
+		}
 	}
 }
