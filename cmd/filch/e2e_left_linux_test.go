@@ -100,6 +100,21 @@ func (h *household) openLaptop() {
 	h.laptop.until(h.t, "the laptop has met a node", func(all map[string]control.Member) bool { return count(all, control.StateAlive) > 1 })
 }
 
+// forgetLastResult leaves the laptop, which is off, as if it was killed after it had put its last result into the folder and before it had recorded that.
+func (h *household) forgetLastResult() {
+	h.t.Helper()
+	const entry = 9 // bytes; that of a result begins with r
+	files, _ := filepath.Glob(filepath.Join(h.laptop.dir, "left/*+taken"))
+	if len(files) != 1 {
+		h.t.Fatalf("the laptop records results in %q", files)
+	}
+	taken, err := os.ReadFile(files[0])
+	if err != nil || len(taken) < entry || taken[len(taken)-entry] != 'r' {
+		h.t.Fatalf("the laptop's record does not end with a result: %q, %v", taken, err)
+	}
+	h.write(files[0], string(taken[:len(taken)-entry]))
+}
+
 // until returns when a job is so at a node.
 func (h *household) until(at *upProcess, job, what string, is func(control.Job) bool) {
 	h.t.Helper()
@@ -141,7 +156,7 @@ func (h *household) emptied(nodes ...*upProcess) {
 }
 
 // TestFilesOutliveTheLaptopAndTheirHome: a job with copies goes on at another node with its files, the programs that came later and what earlier commands have made. Each result comes
-// to the laptop once, also those that the first home had given it. Then all copies go, at the first home when that is back.
+// to the laptop once, also those that the first home had given it, and one that it was killed in taking. Then all copies go, at the first home when that is back.
 func TestFilesOutliveTheLaptopAndTheirHome(t *testing.T) {
 	h := newHousehold(t, 3, map[string]string{"out0": "a\n", "in": "as submitted"})
 	port := h.nodes[0].port(t)
@@ -153,6 +168,7 @@ func TestFilesOutliveTheLaptopAndTheirHome(t *testing.T) {
 	h.write("in", "edited")
 	h.until(h.nodes[0], jobs[0], "two results are on the laptop", func(j control.Job) bool { return j.Done == 2 && j.Results == 0 })
 	h.laptop.switchOff()
+	h.forgetLastResult()
 	h.write(h.gate+"3", "")
 	h.until(h.nodes[0], jobs[0], "three tasks are done", func(j control.Job) bool { return j.Done == 3 })
 	h.nodes[0].switchOff()
