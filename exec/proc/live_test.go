@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -153,7 +154,10 @@ func TestStuckWriterDoesNotKeepTheTimeout(t *testing.T) {
 		defer let()
 		defer time.AfterFunc(tooLate/2, let).Stop() // to fail, not to hang
 		stuck := &blocked{release: release}
-		res := r.Run(t.Context(), Command{Shell: "yes", Stdout: stuck, Timeout: time.Second}) // until then the writer has to be stuck
+		var res Result
+		for limit := time.Second; !stuck.called.Load() && limit < tooLate/4; limit *= 2 { // on a busy machine the time may be up before the first output
+			res = r.Run(t.Context(), Command{Shell: "yes", Stdout: stuck, Timeout: limit})
+		}
 		var late *TimeoutError
 		if !errors.As(res.Err, &late) || !strings.Contains(res.Err.Error(), "took none of the next") {
 			t.Errorf("%+v", res.Outcome)
@@ -165,9 +169,13 @@ func TestStuckWriterDoesNotKeepTheTimeout(t *testing.T) {
 }
 
 // blocked is a Writer that accepts nothing until release is closed.
-type blocked struct{ release chan struct{} }
+type blocked struct {
+	release chan struct{}
+	called  atomic.Bool
+}
 
 func (b *blocked) Write(p []byte) (int, error) {
+	b.called.Store(true)
 	<-b.release
 	return len(p), nil
 }
