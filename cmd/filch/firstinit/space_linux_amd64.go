@@ -15,8 +15,9 @@ const (
 	gapEnd   = 1300000 << 10
 )
 
-// noSpace is read by checkSpace. More than gapEnd is enough in any case.
-var noSpace = "filch: ulimit -v is too low: filch needs 1310000 kilobytes of address space: " +
+// noSpace is read by checkSpace. It advises more than gapEnd: the heap begins at a random place, and some starts in a hundred reserve a
+// second 64 MiB for it at once. Limits that fail only then are not refused.
+var noSpace = "filch: ulimit -v is too low: filch needs 1400000 kilobytes of address space: " +
 	"raise the limit, or limit the memory of commands with --mem\n"
 
 // checkSpace ends this process with a message if its limit on address space is below leastSpace or in the gap. No Go code runs so

@@ -14,7 +14,7 @@ import (
 
 // TestTooLittleAddressSpaceIsNamed, and is no trace of the Go runtime.
 func TestTooLittleAddressSpaceIsNamed(t *testing.T) {
-	for limit, enough := range map[string]bool{"500000": false, "774999": false, "1048576": true, "1200000": false, "1310720": true, "2000000": true} {
+	for limit, enough := range map[string]bool{"500000": false, "774999": false, "1048576": true, "1200000": false, "1400000": true, "2000000": true} {
 		script := "ulimit -v " + limit + `; exec "$0" -test.run '^$'`
 		out, err := exec.Command("sh", "-c", script, os.Args[0]).CombinedOutput()
 		text := string(out)
