@@ -164,7 +164,7 @@ func (g *runnerGroups) remove() {
 	}
 }
 
-// pathsIn returns the paths in dir whose names match pattern. Unlike filepath.Glob it takes dir as it is: systemd writes \x2d into names of cgroups.
+// pathsIn returns the paths of the entries of dir that match pattern. Unlike filepath.Glob it takes dir as it is: systemd writes \x2d into names of cgroups.
 func pathsIn(dir, pattern string) []string {
 	paths, _ := fs.Glob(os.DirFS(dir), pattern)
 	for i, name := range paths {

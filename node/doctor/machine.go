@@ -113,7 +113,9 @@ func checkDataDir(dir string) []Finding {
 	}
 	all := []Finding{judgeDirMode(dir, info.Mode())}
 	if broken, _ := fs.Glob(os.DirFS(dir), "journal/*.damaged"); len(broken) > 0 {
-		broken[len(broken)-1] = filepath.Join(dir, broken[len(broken)-1]) // the one that is named
+		for i, name := range broken {
+			broken[i] = filepath.Join(dir, name)
+		}
 		all = append(all, judgeJournal(broken))
 	}
 	for _, name := range []string{"identity", "secret", "incarnation", "control-token"} {

@@ -183,12 +183,12 @@ func namesOf(members []control.Member) (names []string) {
 }
 
 // ErrNamesMissing is in the error for a name that no member has, if it may be that of a new member.
-var ErrNamesMissing = errors.New("new members whose names have not arrived yet; try again")
+var ErrNamesMissing = errors.New("the names of new members have not arrived yet; try again")
 
 func unknownName(name string, members []control.Member) error {
 	err := fmt.Errorf("no node is called %q: there are %s", task.Clip(name, 60), listed(namesOf(members)))
 	if slices.ContainsFunc(members, func(m control.Member) bool { return m.Name == "" && m.State == control.StateAlive }) {
-		return fmt.Errorf("%w, and %w", err, ErrNamesMissing)
+		return fmt.Errorf("%w; %w", err, ErrNamesMissing)
 	}
 	return err
 }

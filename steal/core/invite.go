@@ -67,7 +67,7 @@ type round struct {
 func (r *round) over() bool { return r.looks <= 0 || len(r.served) >= jobsServed }
 
 // invite looks for work that waits here without a matching offer. Uninvited jobs come first, the newest of them first. Then all jobs take
-// turns, so that a job whose members are gone or do not come delays no other for ever.
+// turns, so that a job that waits for absent members cannot starve the others.
 func (c *Core) invite() {
 	v := &c.inviter
 	if c.now < v.due() {
