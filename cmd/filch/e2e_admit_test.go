@@ -83,7 +83,9 @@ func TestThreeWordsAdmitAMachine(t *testing.T) {
 	alone.Process.Signal(syscall.SIGTERM)
 	alone.waited()
 	kitchen := ask("kitchen-2")
-	admits.types(kitchen.hears(t, `the words are: (.*)\n`))
+	words = kitchen.hears(t, `the words are: (.*)\n`)
+	admits.hears(t, `kitchen-2 \(127\.0\.0\.1, \d+ cores?\) asks to join`) // the member gets the request a moment later
+	admits.types(words)
 	kitchen.hears(t, `join\? \[y/N\]`)
 	kitchen.types("y")
 	admits.hears(t, "kitchen-2 has joined")

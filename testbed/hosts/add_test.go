@@ -48,7 +48,7 @@ func TestAskNearby(t *testing.T) {
 		}
 		pc1.expect("mkfifo typed; setsid sh -c 'exec 3<>typed; filch up --ask <&3' >up 2>&1 &")
 		words := strings.TrimSpace(pc1.expect("until grep -q 'words are' up; do sleep 0.1; done; sed -n 's/^the words are: //p' up"))
-		laptop.expect("echo '" + words + "' >typed")
+		laptop.expect("until grep -q 'asks to join' admit; do sleep 0.1; done; echo '" + words + "' >typed")
 		pc1.expect("until grep -q 'join?' up; do sleep 0.1; done; echo y >typed; cat up")
 		laptop.expect("until grep -q 'has joined' admit; do sleep 0.1; done; cat admit", "pc1 (10.99.0.11, ")
 		laptop.expect("until filch nodes | grep '2 alive'; do sleep 0.1; done")
