@@ -2,34 +2,36 @@ package exec
 
 import "slices"
 
-// admission holds the cores that tasks have beyond one. All fields are guarded by Engine.mu.
+// admission tracks wide tasks, which hold more than one core. All fields are guarded by Engine.mu.
 //
-// One reservation at a time collects the workers that its task needs, as their turns end. So two tasks can never each hold half of their needs and wait for the other half. A reservation
-// does not collect while the running tasks leave too few workers: those may themselves wait for one, after a
-// join or the end of a turn.
+// Only one reservation at a time collects workers, as their turns end, so two tasks can never each hold half of their
+// cores and wait for the other half. A reservation does not collect while the running wide tasks leave too few workers
+// for it, because those tasks may themselves need a worker to resume after a join or the end of a turn.
 type admission struct {
 	resv *reservation
-	wide []*reservation // running ones with donors
-	// stalled are jobs with a next task that waits for the reservation. Their inboxes offer no pieces until that changes.
+	wide []*reservation // reservations with donors, of tasks that have started
+	// stalled lists the jobs in which the next task is waiting behind resv. Their inboxes offer no pieces until a
+	// reservation completes, is dropped or releases its workers.
 	stalled []*Job
 }
 
-// A reservation is one task that waits for its cores.
+// A reservation collects and then holds the workers for one wide task.
 type reservation struct {
 	job    *Job
-	piece  piece // one task, a unit under way
+	piece  piece // the single task, which already counts as a running unit
 	cores  int
-	donors []*worker // workers that wait for it; while it runs they rest, each with a turn that pays for its core
-	since  int64     // while the task is suspended: the time from which its donors will have to pay
+	donors []*worker // collected workers; while the task runs, each sleeps and holds a turn that pays for its core
+	since  int64     // when the task was suspended; on resumption the donors are charged from this time
 }
 
-// runAdmitted runs a piece of one task that needs several cores, now or later. It returns false if the task must wait in the inbox.
+// runAdmitted runs p, a piece with a single wide task, as soon as its cores are available, which may be after
+// runAdmitted returns. It returns false if the task had to go back into the inbox.
 func (c *Ctx) runAdmitted(p piece) bool {
 	switch c.e.admit(c.job.Load(), p) {
 	case reserved:
-		return true // the unit continues without this stack
+		return true // the worker that completes the reservation will run the unit
 	case dropped:
-		c.runUnit(p) // which drops it
+		c.runUnit(p) // drops the task, since the job is cancelled
 		return true
 	default:
 		c.job.Load().stall(p)
@@ -41,12 +43,12 @@ func (c *Ctx) runAdmitted(p piece) bool {
 type verdict int
 
 const (
-	reserved verdict = iota // is the reservation now
-	refused                 // another task's reservation comes first
-	dropped                 // its job was cancelled
+	reserved verdict = iota // the task now holds the reservation
+	refused                 // another task holds the reservation
+	dropped                 // the task's job was cancelled
 )
 
-// admit decides about a task for several cores that a worker has taken.
+// admit tries to make a reservation for a wide task that a worker has taken from the inbox.
 func (e *Engine) admit(j *Job, p piece) verdict {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -62,12 +64,12 @@ func (e *Engine) admit(j *Job, p piece) verdict {
 	return reserved
 }
 
-// stall puts the task of p back, and stops the inbox from offering pieces until something is released. The job
-// stays in the queue for the work that it has begun.
+// stall returns p to the inbox and stops the inbox from offering pieces until unstall is called. The job stays in the
+// fair queue for work that it has already started.
 func (j *Job) stall(p piece) {
 	j.in.mu.Lock()
 	j.e.mu.Lock()
-	j.in.stalled = slices.Contains(j.e.stalled, j) // unless it was released meanwhile
+	j.in.stalled = slices.Contains(j.e.stalled, j) // false if the job has been released in the meantime
 	j.e.mu.Unlock()
 	j.left()
 	j.in.mu.Unlock()
@@ -98,9 +100,9 @@ func (e *Engine) wideCores() (n int) {
 	return n
 }
 
-// donate gives w to the reservation, if there is one. The last worker that it needs
-// takes a turn and runs it; the others rest until it has run. It returns true if the caller should look again;
-// w may have a turn then. The caller holds e.mu.
+// donate gives w to the pending reservation, if there is one. The last worker that the reservation needs takes a turn
+// and runs the task; earlier donors block in donate until they are released. It returns true if the caller should
+// re-examine the state of w, which may now have a turn. The caller holds e.mu.
 func (e *Engine) donate(w *worker) bool {
 	if !e.wantsDonor() {
 		return false
@@ -131,7 +133,7 @@ func (e *Engine) donate(w *worker) bool {
 	return true
 }
 
-// runReserved runs the task of a reservation that is complete.
+// runReserved runs the task of a reservation that has collected all its workers.
 func (c *Ctx) runReserved(r *reservation) {
 	defer c.e.release(r)
 	defer func() { c.wide = nil }()
@@ -139,7 +141,7 @@ func (c *Ctx) runReserved(r *reservation) {
 	c.runUnit(r.piece)
 }
 
-// beginDonors charges the job of r for the donors from since on. The caller holds e.mu.
+// beginDonors starts a turn for each donor of r, charged to r's job from the time since. The caller holds e.mu.
 func (e *Engine) beginDonors(r *reservation, since int64) {
 	for _, d := range r.donors {
 		e.begin(d, e.queue.TakeFor(r.job.fair))
@@ -147,8 +149,9 @@ func (e *Engine) beginDonors(r *reservation, since int64) {
 	}
 }
 
-// suspendWide is called when the stack of a wide task gives its worker away. Its donors pay later: if the job
-// were charged all the while, it might never get its turn, and the task would never end.
+// suspendWide settles the donors' turns when the stack of a wide task gives up its worker. The suspended time is
+// charged later, in resumeWide. If the job were charged continuously, it might never get another turn, and the task
+// would never finish.
 func (e *Engine) suspendWide(r *reservation) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -158,14 +161,14 @@ func (e *Engine) suspendWide(r *reservation) {
 	r.since = e.now()
 }
 
-// resumeWide is called when the stack of a wide task has a worker again.
+// resumeWide restarts the donors' turns when the stack of a wide task has a worker again.
 func (e *Engine) resumeWide(r *reservation) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.beginDonors(r, r.since)
 }
 
-// release returns the workers that a task held.
+// release frees the donors of a wide task that has finished.
 func (e *Engine) release(r *reservation) {
 	e.mu.Lock()
 	e.wide = slices.DeleteFunc(e.wide, func(x *reservation) bool { return x == r })
@@ -184,8 +187,8 @@ func (r *reservation) releaseDonors(keep int) {
 	r.donors = r.donors[:keep]
 }
 
-// released returns the jobs that waited for the change. The caller holds e.mu, and passes them to unstall after
-// releasing it.
+// released clears and returns the list of stalled jobs. The caller holds e.mu, and passes the jobs to unstall after
+// unlocking it.
 func (e *Engine) released() []*Job {
 	stalled := e.stalled
 	e.stalled = nil
@@ -198,7 +201,7 @@ func unstall(jobs []*Job) {
 	}
 }
 
-// summon wakes as many sleepers as the reservation lacks. The caller holds e.mu.
+// summon wakes as many sleeping workers as the pending reservation still needs. The caller holds e.mu.
 func (e *Engine) summon() {
 	if !e.wantsDonor() {
 		return
@@ -211,11 +214,11 @@ func (e *Engine) summon() {
 		e.tellIdle()
 		w.wake <- struct{}{}
 	}
-	e.events.Add(1) // searchers look as well
+	e.events.Add(1) // make spinning workers notice the reservation too
 }
 
-// shrinkReservations is called when the number of workers may have fallen: tasks that hold or need more cores
-// than are left continue with fewer. The caller holds e.mu.
+// shrinkReservations is called when the number of workers may have decreased. Tasks that hold or need more cores than
+// remain continue with fewer. The caller holds e.mu.
 func (e *Engine) shrinkReservations() {
 	for _, r := range e.wide {
 		excess := max(0, e.wideCores()-e.target)
@@ -223,7 +226,7 @@ func (e *Engine) shrinkReservations() {
 	}
 	if e.resv != nil {
 		e.resv.cores = min(e.resv.cores, max(1, e.target))
-		e.resv.releaseDonors(0) // they come back if they are needed
+		e.resv.releaseDonors(0) // they donate themselves again if they are still needed
 		e.summon()
 	}
 }

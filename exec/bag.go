@@ -6,57 +6,60 @@ import (
 	"unsafe"
 )
 
-// chunkLen is the number of arguments in a chunk: enough to make the cost per task of its lock and its
-// reference count negligible, and small enough to be reused while in cache.
+// chunkLen is the number of arguments in a chunk. It is large enough to make the per-task cost of locking and reference
+// counting negligible, and small enough for a chunk to be reused while it is still in the CPU cache.
 const chunkLen = 512
 
 // A Bag is a flat set of tasks of one function, each with an argument of its
-// own. Tasks start in the order of submission and end in any order. All
-// methods are safe for concurrent use.
+// own. Workers take the tasks in the order of submission, in batches if they
+// are short, so a task may start before earlier ones in another worker's batch.
+// All methods are safe for concurrent use.
 //
 // Arguments are stored in typed chunks that are reused: after a warm-up, submitting allocates nothing.
 type Bag[A any] struct {
 	j     *Job
 	fn    func(*Ctx, A)
-	cores int // as in chunk
+	cores int // see chunk.cores
 
 	// Guarded by j.in.mu.
 	open *argChunk[A] // the chunk that Submit fills
-	n    int64        // arguments in it
+	n    int64        // number of arguments in open
 	free *argChunk[A]
 }
 
 // An argChunk holds the arguments of separately submitted tasks.
 type argChunk[A any] struct {
-	chunk // first: a *chunk of this kind is a *argChunk[A]
+	chunk // must be first, so that a *chunk can be converted to *argChunk[A]
 	bag   *Bag[A]
 	next  *argChunk[A]
-	left  atomic.Int64 // arguments that are not submitted yet, or of tasks that have not ended
+	left  atomic.Int64 // slots that are still unused, or belong to an unfinished task
 	args  [chunkLen]A
 }
 
-// NewBag makes a bag of fn in j. fn may spawn; its Ctx is valid until it returns. A panic in fn fails only its
-// own task, and Job.Wait reports it.
+// NewBag returns a Bag that runs fn as tasks of j. fn may spawn children, and its Ctx is valid until it returns. A
+// panic in fn fails only that task, and Job.Wait reports it.
 func NewBag[A any](j *Job, fn func(*Ctx, A)) *Bag[A] {
 	return &Bag[A]{j: j, fn: fn}
 }
 
-// SetCores has each task of the bag hold n cores while it runs, or all of the engine if that has fewer. It must be
-// called before the first Submit.
+// SetCores makes each task of the bag hold n cores while it runs, or all of the engine's cores if there are fewer. It
+// must be called before the first Submit.
 func (b *Bag[A]) SetCores(n int) {
 	if n > 1 {
 		b.cores = n
 	}
 }
 
-// Submit adds a task. It blocks while the job's inbox is full, until ctx ends.
+// Submit adds a task with argument a. If the job's inbox is full, it blocks until there is room or ctx is done.
 //
-// A task of the same job may call it with a context from Ctx.Context. Then it does not block: it runs the new
-// task at once, or queues it beyond the limit if that task needs several cores or if the caller has no worker for it,
-// inside Block or on a goroutine that the task has started.
+// A task of the same job may call Submit with the context from Ctx.Context, and is never blocked. If the inbox is full
+// or closed, Submit then runs the new task inline. It queues the task beyond the limit instead if the task needs
+// several cores or if the caller has no worker, which is the case inside Block and on a goroutine that the task
+// started.
 //
-// It returns ErrJobClosed after Close, except to the job's tasks, and the cause after Cancel. Tasks that run
-// one inside the other nest until their goroutine's stack nears its limit; then it returns ErrTooDeep.
+// After Job.Close, Submit returns ErrJobClosed to all callers except the job's own tasks. After Job.Cancel it returns
+// the cause. It returns ErrTooDeep if inline tasks are nested so deeply that the goroutine's stack is close to its
+// limit.
 func (b *Bag[A]) Submit(ctx context.Context, a A) error {
 	in := &b.j.in
 	in.mu.Lock()
@@ -93,8 +96,8 @@ func (b *Bag[A]) Submit(ctx context.Context, a A) error {
 	return nil
 }
 
-// runInside runs a task at once inside another one; the alternative would be an unbounded queue. The task is
-// counted like others, and recovers its own panics.
+// runInside runs a task inline, within the task that submitted it, to keep the queue bounded. The task is counted like
+// any other, and its panic is recorded as a failure of the job.
 func (b *Bag[A]) runInside(c *Ctx, a A) error {
 	if c.tooDeep() {
 		return ErrTooDeep
@@ -111,7 +114,7 @@ func (b *Bag[A]) runInside(c *Ctx, a A) error {
 	return nil
 }
 
-// submitPiece adds the tasks of p, at least one. It blocks as Submit does.
+// submitPiece adds the tasks of p, which must not be empty, to the inbox. It blocks as Submit does.
 func (j *Job) submitPiece(ctx context.Context, p piece) error {
 	if err := j.room(ctx); err != nil {
 		return err
@@ -126,7 +129,7 @@ func (j *Job) submitPiece(ctx context.Context, p piece) error {
 	return nil
 }
 
-// newChunk opens a chunk. The caller holds j.in.mu.
+// newChunk makes a new or recycled chunk the one that Submit fills. The caller holds j.in.mu.
 func (b *Bag[A]) newChunk() *argChunk[A] {
 	h := b.free
 	if h == nil {
@@ -145,13 +148,13 @@ func runArg[A any](c *Ctx, h *chunk, i int64) {
 	t := (*argChunk[A])(unsafe.Pointer(h))
 	a := t.args[i]
 	var none A
-	t.args[i] = none // the task owns its references now
+	t.args[i] = none // do not keep the argument alive after the task
 	t.bag.fn(c, a)
 }
 
-// endArgs returns a chunk to the free list when all its tasks have ended. A caller that ended none, because
-// thieves were faster, must not look: the thief with the last task has returned the chunk already, and a chunk
-// that is in the list twice would be used twice at the same time.
+// endArgs records that n tasks of a chunk have finished, and puts the chunk on the free list after the last one. If
+// thieves took all of the caller's tasks, n is 0 and the counter must not be checked: the thief with the last task may
+// have freed the chunk already, and a chunk that is listed twice would be used twice at once.
 func endArgs[A any](h *chunk, n int64) {
 	t := (*argChunk[A])(unsafe.Pointer(h))
 	if n == 0 || t.left.Add(-n) > 0 {

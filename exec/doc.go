@@ -1,118 +1,127 @@
-// Package exec is the local engine: it runs the tasks of many jobs on one
-// machine's cores. Fairness picks the job, stealing finds the task.
+// Package exec is filch's local engine. It runs the tasks of many jobs on the cores of one machine. A fair queue
+// decides which job a worker serves next, and work stealing finds a task within that job.
 //
-// Programs that only want recursion on all cores use package fork, which is thin. Others may use the engine by itself: New,
-// Engine, Job, Define with Spawn and Join, and Bag. testbed/compat lists what stays as it is; the rest serves the node, and may
-// change.
+// Programs that only want to run recursive functions on all cores should use package fork, a thin wrapper around this
+// one. Other programs may use the engine directly through New, Engine, Job, Define (with Spawn and Join) and Bag.
+// testbed/compat lists the stable API. Everything else exists for package node and may change.
 //
 // # Terms
 //
-// A worker is the right to one core. A stack (Ctx) is a goroutine that can run tasks, with a deque for their
-// children. A stack needs a worker to run; when it blocks, it hands its worker to another stack, as an M hands
-// over its P in the Go runtime. A job is a set of tasks, and the unit of fairness; its inbox holds submitted
-// tasks. A unit is the work that a worker takes in one step: a piece of a bag, a call, or a stolen child. A job
-// is over when it is closed, its inbox is empty and no unit is running.
+// A worker is the right to use one core. A stack (Ctx) is a goroutine that runs tasks, together with a deque for the
+// child tasks that they spawn. A stack needs a worker in order to run. When it blocks, it hands its worker to another
+// stack, just as an M hands off its P in the Go runtime.
 //
-// # A turn
+// A job is a set of tasks and the unit of fairness. Submitted tasks wait in the job's inbox. A Bag submits many tasks
+// of one function, and a piece is a contiguous range of those tasks. A unit is the work that a worker takes in one
+// step: a piece, a single Fn.Call or a stolen child. A job is finished when it is closed, its inbox is empty and no
+// unit is running.
 //
-// A worker takes a turn on the job that has had the least of its share, as package fair decides. The turn is
-// paid up front, a slice at least, so that workers that ask at the same time spread over the jobs. During the
-// turn the worker picks, in this order,
+// A place is somewhere that work can wait: a stack, or the job's inbox. Each job has a presence bitmap with one bit per
+// place, which shows thieves where to look (see package park).
 //
-//  1. the stack that it has itself just made ready, at most three in a row;
-//  2. the inbox: stacks that can continue, then pieces, oldest first;
-//  3. another stack's deque (one child, the oldest) or piece (half of what is
-//     left, at most 32 tasks), nearest stack first.
+// # Turns
 //
-// A unit ends when the stack's own deque is empty: children that were not joined run before anything else, but
-// every 61st time a piece of the inbox goes first. When the slice is over, the worker settles, and continues
-// only if its job still is the least served one. A long fork-join checks the end of its turn in Spawn and Join:
-// it reads the clock every so many joins, depending on their pace, and the watchdog raises a flag. If the turn
-// is over the stack parks in the inbox with its deque open to thieves. The engine never interrupts a task.
+// A worker takes a turn on the job that has received the least of its share, as decided by package fair. The job is
+// charged for the turn in advance, for at least one time slice, so that workers asking at the same time spread over
+// different jobs. During the turn the worker looks for work in this order:
+//
+//  1. a stack that this worker has just made ready, at most three times in a row;
+//  2. the inbox: stacks that are ready to resume, then pieces, oldest first;
+//  3. other stacks, nearest first: the oldest child in the deque, or half of the remaining piece (at most 32 tasks).
+//
+// A unit ends when the stack's own deque is empty. Children that were never joined run before any other work, except
+// that every 61st pick lets a piece from the inbox go first. When the slice has expired, the worker settles the charge,
+// and stays with the job only if it is still the least served.
+//
+// A long fork-join computation checks for the end of its turn in Spawn and Join. It reads the clock after a number of
+// joins that adapts to their rate, and the watchdog also flags overdue turns. If the turn is over, the stack parks in
+// the inbox, and thieves can still steal from its deque. The engine never preempts a task.
 //
 // # Spawn and join
 //
-// Spawn writes the argument into a typed frame that waits at the end of the stack's deque, and Join calls the function
-// with it. Both are inlined into the calling function, and take no locked instruction, allocation, clock or lock: thieves
-// pay for the order of memory accesses (package deque). Frames are found through their first field: a record is the head
-// of a Child of any type, so the deque is not generic and nothing is boxed. If the child was stolen, Join suspends the
-// stack. A joining stack runs only the child that it joins: any other task could bury it under work that waits for it
-// (rayon#592).
+// Spawn writes the argument into a preallocated, typed frame at the end of the stack's deque, and Join calls the
+// function with it. Both are inlined into the caller, and their fast path uses no atomic instruction, allocation, clock
+// or lock: thieves bear the cost of memory ordering (see package deque). Every Child begins with a record, regardless
+// of its type, so the deque need not be generic and no value is boxed.
+//
+// If the child was stolen, Join suspends the stack. A joining stack runs only the child that it is joining, because any
+// other task might wait for the task beneath it on the stack and deadlock (rayon#592).
 //
 // # Short calls
 //
-// A call from outside by Fn.Here, which package fork uses, begins without a worker if the last one of its function was
-// short, and joins the engine when it lasts. region.go has the reasons for that, and for its goroutine.
+// Fn.Here, which package fork uses, starts a call without a worker if the previous call of that function was short. The
+// call attaches to the engine only if it turns out to be long. region.go explains why, and why such a call has its own
+// goroutine.
 //
-// # Why no work is forgotten
+// # Why no wake-up is lost
 //
-// A producer publishes work first, then reads its presence bit; a thread that finds a place empty clears its
-// bit first, then looks again (package park). A bit that goes from clear to set announces the job: under the
-// fair lock the job is queued and a sleeper wakes, unless a worker searches already. A worker goes to sleep
-// under the same lock, after it has found the queue empty. A job leaves the queue under the same lock, if no
-// bit is set. So whenever the lock is free, a set bit means that its job is queued, or that the thread that set
-// it is about to announce it; and if a job with work is queued while a worker sleeps, another worker searches.
-// A searcher that finds work wakes the next sleeper if there is more.
+// A producer first publishes its work and then reads its presence bit. A thread that finds a place empty first clears
+// the bit and then checks the place again (see package park). The thread that changes a bit from clear to set announces
+// the job: holding the fair lock (Engine.mu), it queues the job and wakes a sleeping worker, unless a worker is already
+// searching. A worker goes to sleep under the same lock, after finding the queue empty. A job also leaves the queue
+// under that lock, and only if none of its bits is set.
 //
-// rayon and the Go runtime solve the same problem without a lock, with an events counter or a spinning count.
-// Here each turn takes the lock once anyway, and an idle worker has time for it; so one lock replaces the
-// subtle half of the protocol, and the stepper enumerates the other half (package stepper).
+// Two invariants therefore hold whenever the lock is free. If a bit is set, its job is queued or the thread that set
+// the bit is about to announce it. If a job with work is queued while a worker sleeps, another worker is searching. A
+// searcher that finds work wakes the next sleeper if more work remains.
 //
-// # Children that run elsewhere
+// rayon and the Go runtime solve this problem without a lock, using an event counter or a count of spinning threads.
+// This engine takes the lock once per turn anyway, and an idle worker can afford it. So the lock replaces the subtle
+// half of the protocol, and tests enumerate every interleaving of the other half (see package stepper).
 //
-// Job.Oldest, TakeAt and Taken.Finish take children out of deques for a caller without a worker: the node,
-// for its peers. A join treats such a child as stolen; for its job it is a running unit until Finish.
-// Config.Idle reports idle workers: a task that waits for a child elsewhere leaves its core to others.
-// Ctx.Current distinguishes a task's own goroutine from those that it has started (package gid).
+// # Children that run remotely
+//
+// Job.Oldest, TakeAt and Taken.Finish let a caller that has no worker remove children from the deques. The node uses
+// them to hand children to its peers. Join treats such a child as stolen, and its job counts it as a running unit until
+// Finish is called. Config.Idle reports idle workers, since a task that waits for a remote child frees its core for
+// other work. Ctx.Current distinguishes a task's own goroutine from goroutines that the task started (see package gid).
 //
 // # Blocking
 //
-// Ctx.Block marks a wait and lends the worker away. The watchdog detects unmarked blocking: when the process
-// uses less CPU time than its workers claim, and fewer goroutines are runnable than that, while work is queued,
-// it adds substitutes, which leave when the cores are busy again.
+// Ctx.Block declares that a task is about to block, and lends its worker to another stack. The watchdog detects tasks
+// that block without declaring it. If work is queued while both the CPU usage of the process and the number of runnable
+// goroutines are below the number of busy workers, the watchdog adds substitute workers. They retire when the cores are
+// busy again.
 //
-// # Needs
+// # Tasks that need several cores
 //
-// A task may hold several cores. One reservation at a time collects workers as their turns end, so
-// two wide tasks cannot hold half of the machine each and wait for the other half. Work that needs only a core
-// continues meanwhile. The workers that a wide task has collected rest while it runs, each with a turn of its
-// own that pays for its core, and the task is not parked at the end of its turn.
+// A wide task holds several cores. It acquires them through a reservation, which collects workers as their turns end.
+// Only one reservation collects at a time, so two wide tasks cannot each hold half of the machine and wait for the
+// other half. Single-core work continues in the meantime. The collected workers, called donors, sleep while the wide
+// task runs, and each holds a turn that charges the job for its core. A wide task is not parked when its turn ends.
 //
-// # What is not promised
+// # Limitations
 //
-// A child that is never joined runs before its job is over, but its failure is not reported: the engine cannot
-// know whether it would still have been joined.
+// A child that is never joined still runs before its job finishes, but its failure is not reported, because the engine
+// cannot know whether it would have been joined later.
 //
-// Shares are exact in the time for which tasks hold a core, not in the CPU time that they
-// use there: of a command nothing else is known in time.
+// Shares are measured in the time for which tasks hold a core (slot time), not in the CPU time that they consume. For a
+// command, only slot time is known soon enough.
 //
-// A job has 1,024 places that thieves can see (park.Places). A stack beyond them runs its
-// children inline. That takes a thousand stacks of one job that are blocked at the same time.
+// A job has 1,024 places that thieves can see (park.Places). Any further stack runs its children itself. Reaching the
+// limit takes about a thousand stacks that are blocked at the same time.
 //
-// # Rejected
+// # Rejected alternatives
 //
-//   - Taking tasks from a bag in batches that cannot be stolen: they would wait behind one
-//     long task beside idle workers. A locked instruction per task of a bag avoids it.
-//   - A deque per worker and job. Blocked stacks keep theirs anyway, so that their children
-//     stay stealable. With one per stack the owner is always the same goroutine, and a
-//     stack that changes jobs hands nothing over.
-//   - A flag alone that ends a turn: the goroutine that sets it would have to wake for
-//     every slice. Join counts down in a field of its own stack and reads the clock about
-//     every 100 µs; the watchdog, which looks every 10 ms anyway, sets the flag for
-//     ShouldYield and for long joins.
-//   - A lock around each deque, or a rule in the documentation, in place of package gid: the
-//     lock costs each spawn, and a rule that nothing checks gets broken.
-//   - Custom resources beside cores and memory. Nothing asks for them yet; a reservation
-//     works with any number of them.
-//   - A clock per task: 25 ns. Bags read it every 50 µs or so, by the job's usual
-//     task time; the watchdog flags workers that overrun.
-//   - Pinning workers to CPUs: LockOSThread makes every hand-over cost microseconds.
-//     Instead each stack records the CPU on which it finds itself (search.go), and that
-//     orders victims.
+//   - Taking tasks from a bag in batches that cannot be stolen. They would wait behind one long task while other
+//     workers are idle. Avoiding that costs one atomic instruction per task of a bag.
+//   - One deque per worker and job. A blocked stack has to keep its deque anyway, so that its children can be stolen.
+//     With one deque per stack, the owner is always the same goroutine, and a stack that changes jobs has nothing to
+//     hand over.
+//   - Ending turns with a flag alone. The goroutine that sets the flag would have to wake up for every slice. Instead,
+//     Join counts down a field of its own stack and reads the clock about every 100 µs. The watchdog, which runs every
+//     10 ms anyway, sets the flag for ShouldYield and for slow joins.
+//   - A lock around each deque, or a documented rule, instead of package gid. The lock would slow down every spawn, and
+//     a rule that nothing checks gets broken.
+//   - Reserving custom resources. No caller needs that yet, and a reservation would work with any number of them.
+//   - Reading the clock for every task, which costs 25 ns. Bags read it about every 50 µs, going by the job's average
+//     task duration, and the watchdog flags workers that overrun.
+//   - Pinning workers to CPUs. LockOSThread makes every hand-off cost microseconds. Instead, each stack records the CPU
+//     that it is running on (search.go), and thieves order their victims by that.
 //
 // # Sources
 //
-// Chase and Lev 2005 (deques); Singer et al. 2019 (suspended deques); Polychronopoulos and
-// Kuck 1987 (guided self-scheduling); the Go runtime's proc.go (hand-over of
-// Ps, 61); rayon-core's sleep/README.md; scx_flatcg (paying up front).
+// Chase and Lev 2005 (deques); Singer et al. 2019 (suspended deques); Polychronopoulos and Kuck 1987 (guided
+// self-scheduling); the Go runtime's proc.go (hand-off of Ps, and the number 61); rayon-core's sleep/README.md;
+// scx_flatcg (charging in advance).
 package exec

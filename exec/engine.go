@@ -14,11 +14,11 @@ import (
 	"github.com/filchsched/filch/topology/machine"
 )
 
-// DefaultSlice is the least time that a turn pays for. At 2 ms the cost of the fair lock, which is taken once
-// per turn, cannot be measured, and two jobs still alternate faster than a person can see.
+// DefaultSlice is the minimum time that a turn is charged for. At 2 ms the cost of the fair lock, which is taken once
+// per turn, is too small to measure, and two jobs still alternate faster than a person can notice.
 const DefaultSlice = 2 * time.Millisecond
 
-// MaxWorkers bounds the workers of one engine.
+// MaxWorkers is the maximum number of workers in one engine.
 const MaxWorkers = 4096
 
 // ErrClosed is returned for work submitted after Close.
@@ -29,16 +29,16 @@ type Config struct {
 	// Workers is the number of cores to use; 0 means as many as the
 	// affinity mask and the cgroup quota allow now.
 	Workers int
-	// Topology has the distances between the cores; nil means that of this machine, read when first needed.
+	// Topology describes the distances between the cores. If nil, this machine's topology is read on first use.
 	Topology *machine.Topology
-	// Slice is the least time that a turn pays for; 0 means DefaultSlice.
+	// Slice is the minimum time that a turn is charged for; 0 means DefaultSlice.
 	Slice time.Duration
-	// Log receives overruns and substitutions; nil discards them.
+	// Log receives messages about substitute workers and internal errors; nil discards them.
 	Log *slog.Logger
 
-	// Idle, if set, is called when the number of sleeping workers (Engine.Idle) has changed. The calls come
-	// under the fair lock, one after the other, and the last one has the last number. The hook must not block,
-	// and of the engine it may call only Idle. An engine that closes ends with 0.
+	// Idle, if set, is called whenever the number of sleeping workers (Engine.Idle) changes. Calls are serialised by
+	// the engine's lock, so the last call always carries the current number. The hook must not block, and must not call
+	// any method of the engine except Idle. When the engine closes, the final number is 0.
 	Idle func(idle int)
 
 	// load replaces processLoad in tests.
@@ -50,30 +50,30 @@ type Config struct {
 // An Engine runs jobs on workers, one per core. All methods are safe for
 // concurrent use.
 //
-// Lock order: inbox.mu of a job before Engine.mu; Engine.ctxMu is a leaf. No code runs user functions, steals
-// or parks while it holds any of them, except for the hook Config.Idle.
+// Lock order: a job's inbox.mu is acquired before Engine.mu, and Engine.ctxMu is a leaf lock. No code steals, parks or
+// runs a user function while holding any of them, except for the Config.Idle hook.
 type Engine struct {
 	base time.Time
 	log  *slog.Logger
 	load func() (cpu time.Duration, runnable int, ok bool)
-	near near // constant
+	near near // immutable
 
-	// mu is the fair lock: taken once per turn and once per change from
-	// "no work visible" to "some".
+	// mu is the fair lock. It is taken once per turn, and once each time a presence bit goes from clear to set.
 	mu    sync.Mutex
 	queue *fair.Queue
 	jobs  map[*Job]struct{}
 	crew
 	admission
 
-	// events counts announcements. It is written under mu; workers read it without mu when they look once more
-	// before they park.
+	// events counts announcements of work. It is written under mu. Workers poll it without mu while they spin before
+	// going to sleep.
 	events atomic.Uint64
-	// hungry counts workers that search or sleep: a task needs one plain load to decide whether to split.
+	// hungry counts the workers that are searching or asleep, so that a task can decide whether to split with a single
+	// load.
 	hungry atomic.Int32
-	// idle has the number of sleeping workers. Written under mu, read without.
+	// idle holds the number of sleeping workers. It is written under mu and read without it.
 	idle struct {
-		hook  func(int) // constant
+		hook  func(int) // immutable
 		count atomic.Int32
 	}
 
@@ -127,7 +127,7 @@ func New(c Config) (*Engine, error) {
 	return e, nil
 }
 
-// localTopology reads the machine once per process.
+// localTopology returns this machine's topology, which it reads once per process.
 var localTopology = sync.OnceValue(func() *machine.Topology {
 	t, err := machine.Read()
 	if err != nil || len(t.CPUs) == 0 {
@@ -142,12 +142,12 @@ var localTopology = sync.OnceValue(func() *machine.Topology {
 // now returns the engine's clock: nanoseconds since New, monotonic.
 func (e *Engine) now() int64 { return int64(time.Since(e.base)) }
 
-// Close cancels every job that is still open, waits until running tasks have returned, and ends the workers.
-// Tasks must not call it.
+// Close cancels every job that is still open, waits for running tasks to return, and stops the workers. It must not be
+// called from a task.
 func (e *Engine) Close() error { return e.CloseWithin(context.Background()) }
 
-// CloseWithin is Close with a limited wait: when ctx ends it returns the cause of ctx. Tasks that run on keep
-// their goroutines until they return; the engine's other goroutines end.
+// CloseWithin is like Close, but stops waiting when ctx is done and returns the cause of ctx. Tasks that are still
+// running keep their goroutines until they return; the engine's other goroutines exit.
 func (e *Engine) CloseWithin(ctx context.Context) error {
 	e.mu.Lock()
 	if e.closed {
@@ -167,7 +167,7 @@ func (e *Engine) CloseWithin(ctx context.Context) error {
 	}
 	var late error
 	for _, j := range open {
-		select { // after all jobs are cancelled: a task may wait for another job
+		select { // wait only after all jobs are cancelled, since a task may wait for another job
 		case <-j.done:
 		case <-ctx.Done():
 			late = context.Cause(ctx)
@@ -186,8 +186,8 @@ func (e *Engine) CloseWithin(ctx context.Context) error {
 	return late
 }
 
-// leaveToTasks removes all workers of a closed engine except those that tasks hold. If all remaining tasks are
-// suspended, one worker stays for them. The caller holds e.mu.
+// leaveToTasks retires all workers of a closed engine that are not running a task. If all remaining tasks are
+// suspended, it keeps one worker for them. The caller holds e.mu.
 func (e *Engine) leaveToTasks() {
 	held := 0
 	if len(e.jobs) > 0 {

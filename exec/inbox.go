@@ -6,11 +6,11 @@ import (
 	"sync"
 )
 
-// inboxPlace is the inbox's place in the presence of its job.
+// inboxPlace is the index of the inbox's bit in a job's presence.
 const inboxPlace = 0
 
-// A chunk holds the arguments of a range of tasks, and their common data. The code that makes the chunk sets
-// the functions once; they know its full type.
+// A chunk is the type-independent header of a block of task arguments. Its creator, which knows the full type, sets the
+// functions once.
 type chunk struct {
 	// run runs task i of the chunk on c.
 	run func(c *Ctx, h *chunk, i int64)
@@ -18,10 +18,10 @@ type chunk struct {
 	ended func(h *chunk, n int64)
 	// dropped releases the arguments of tasks that a cancel has dropped; nil if there is nothing to release.
 	dropped func(h *chunk, p piece)
-	cores   int // that each task holds; 0: one
+	cores   int // cores that each task holds; 0 means one
 }
 
-// A piece is tasks lo to hi (exclusive) of a chunk.
+// A piece is the range of tasks [lo, hi) of a chunk.
 type piece struct {
 	chunk  *chunk
 	lo, hi int64
@@ -37,44 +37,44 @@ func (h *chunk) drop(p piece) {
 	h.ended(h, p.len())
 }
 
-// An inbox holds the work of a job that is on no deque: submitted pieces, and stacks that can continue. It is
-// bounded: Submit waits for room.
+// An inbox holds the work of a job that is not in any deque: submitted pieces, and stacks that are ready to resume. It
+// is bounded, so Submit waits when it is full.
 type inbox struct {
 	mu      sync.Mutex
 	pieces  fifo[piece]
-	ready   fifo[*Ctx] // stacks that can continue; they come before all pieces
-	queued  int64      // tasks in pieces
+	ready   fifo[*Ctx] // stacks that are ready to resume; they take priority over pieces
+	queued  int64      // total number of tasks in pieces
 	limit   int64
 	waiting []chan struct{} // submitters that wait for room
-	closed  bool            // no more submissions from outside
-	refuse  bool            // cancelled
-	stalled bool            // pieces wait for the reservation
-	piece   bool            // the next item to take is a piece, even if stacks are ready
-	over    bool            // done was closed
+	closed  bool            // submissions from outside the job are refused
+	refuse  bool            // the job was cancelled
+	stalled bool            // pieces are held back behind another task's reservation
+	piece   bool            // take a piece next, even if stacks are ready
+	over    bool            // the job has finished; see checkDone
 }
 
 func (in *inbox) init(limit int) { in.limit = int64(limit) }
 
-// arrived is called under mu after an item was added. It reports whether the caller must announce the job after
-// it has released mu.
+// arrived marks the inbox in the job's presence after an item was added. It reports whether the caller must announce
+// the job after unlocking j.in.mu, which it holds.
 func (j *Job) arrived() bool {
 	return j.in.offers() && !j.present.Marked(inboxPlace) && j.present.Mark(inboxPlace)
 }
 
-// left is called under mu after an item was removed.
+// left clears the inbox's presence bit if nothing remains to be taken. The caller holds j.in.mu.
 func (j *Job) left() {
 	if !j.in.offers() {
 		j.present.Clear(inboxPlace)
 	}
 }
 
-// offers reports whether there is an item that a worker can take. Stacks can always continue, even while pieces
-// wait: they may hold the very resources that the pieces wait for.
+// offers reports whether the inbox has an item that a worker can take. Ready stacks are offered even while the inbox is
+// stalled, because they may hold the cores that the pieces are waiting for.
 func (in *inbox) offers() bool { return in.ready.len() > 0 || in.hasPieces() }
 
 func (in *inbox) hasPieces() bool { return in.queued > 0 && !in.stalled }
 
-// pieceFirst puts one piece before the stacks that can continue, and reports whether there is one.
+// pieceFirst lets one piece go ahead of the ready stacks. It reports whether a piece is available.
 func (j *Job) pieceFirst() bool {
 	if !j.present.Marked(inboxPlace) {
 		return false
@@ -85,7 +85,7 @@ func (j *Job) pieceFirst() bool {
 	return j.in.piece
 }
 
-// pushReady queues a stack that can continue.
+// pushReady queues a stack that is ready to resume.
 func (j *Job) pushReady(c *Ctx) {
 	j.in.mu.Lock()
 	j.in.ready.push(c)
@@ -96,7 +96,7 @@ func (j *Job) pushReady(c *Ctx) {
 	}
 }
 
-// putBack returns the rest of a piece to the head of the queue.
+// putBack returns the unstarted tasks p to the head of the inbox, or drops them if the job was cancelled.
 func (j *Job) putBack(p piece) {
 	if p.len() == 0 {
 		return
@@ -116,8 +116,8 @@ func (j *Job) putBack(p piece) {
 	}
 }
 
-// takeFrom takes the next item for a worker from the inbox: a stack that can continue, or a piece of at most
-// most tasks, which becomes a running unit.
+// takeFrom removes the next item from the inbox, if any: either a ready stack, or a piece, which becomes a running
+// unit. A piece is limited to most tasks and to 1/share of the queued tasks.
 func (j *Job) takeFrom(share int64, most int64) (c *Ctx, p piece) {
 	if !j.present.Marked(inboxPlace) {
 		return nil, p
@@ -133,13 +133,13 @@ func (j *Job) takeFrom(share int64, most int64) (c *Ctx, p piece) {
 		return c, p
 	}
 	if !in.offers() {
-		j.left() // cancelled, or stalled
+		j.left() // the job is cancelled or stalled
 		return nil, p
 	}
 	first := in.pieces.first()
 	n := min(most, max(1, in.queued/share), first.len())
 	if first.chunk.cores > 0 {
-		n = 1 // each task is admitted by itself
+		n = 1 // wide tasks are admitted one at a time
 	}
 	p = piece{first.chunk, first.lo, first.lo + n}
 	first.lo += n
@@ -155,7 +155,7 @@ func (j *Job) takeFrom(share int64, most int64) (c *Ctx, p piece) {
 	return nil, p
 }
 
-// drain removes all items and refuses later ones.
+// drain removes and returns all pieces, and makes the inbox refuse new pieces.
 func (in *inbox) drain() []piece {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -176,8 +176,8 @@ func (in *inbox) wakeSubmitters() {
 	in.waiting = nil
 }
 
-// room waits until the inbox has room and returns nil with mu held. Otherwise it returns an error and mu is not
-// held. Tasks of the job always find room: they empty the inbox, so they must not wait for it.
+// room waits until the inbox has room. On success it returns with j.in.mu held; on error the lock is not held. The
+// job's own tasks never wait, because they are the means by which the inbox empties.
 func (j *Job) room(ctx context.Context) error {
 	in := &j.in
 	in.mu.Lock()

@@ -9,20 +9,21 @@ import (
 	"github.com/filchsched/filch/exec/deque"
 )
 
-// share returns the number of parts into which the inbox is divided when a worker takes from it: twice the
-// workers, so that the parts shrink towards the end (guided self-scheduling, Polychronopoulos and Kuck 1987).
+// share returns the divisor for a worker that takes tasks from the inbox. It is twice the number of workers, so pieces
+// shrink as the inbox empties (guided self-scheduling, Polychronopoulos and Kuck 1987).
 func (e *Engine) share() int64 { return 2 * e.size.Load() }
 
-// batch returns how many tasks of the job fit into a turn, by their usual time.
+// batch returns how many tasks of the job fit into one time slice, judging by their average duration.
 func (j *Job) batch() int64 {
 	usual := j.usual.Load()
 	if usual <= 0 {
-		return 1 // unknown so far
+		return 1 // no duration has been measured yet
 	}
 	return min(max(1, int64(j.e.queue.Slice())/usual), maxSpan)
 }
 
-// runPiece runs the unit p, unless its needs must wait for another task's; then it puts p back and returns false.
+// runPiece runs the unit p. If p is a wide task that must wait behind another reservation, runPiece puts it back and
+// returns false.
 func (c *Ctx) runPiece(p piece) bool {
 	if p.chunk.cores > 0 {
 		return c.runAdmitted(p)
@@ -31,7 +32,7 @@ func (c *Ctx) runPiece(p piece) bool {
 	return true
 }
 
-// runUnit runs the tasks of the unit p, or as many as the turn allows, puts the rest back, and ends the unit.
+// runUnit runs as many tasks of the unit p as the turn allows, puts the rest back, and ends the unit.
 func (c *Ctx) runUnit(p piece) {
 	c.inUnit = true
 	if p.len() == 1 {
@@ -42,8 +43,8 @@ func (c *Ctx) runUnit(p piece) {
 	c.endUnit()
 }
 
-// endUnit ends the unit that the stack has run. Children of the unit that were not joined run first. Like any
-// fork-join they are parked when the turn is over, and regularly make way for the inbox.
+// endUnit runs any children of the current unit that were never joined, and then ends the unit. As in any fork-join,
+// the stack parks when the turn is over, and it periodically lets a piece from the inbox go first.
 func (c *Ctx) endUnit() {
 	for picks := 1; c.dq.Len() > 0; picks++ {
 		if c.turnIsOver() || picks%inboxEvery == 0 && c.wide == nil && c.job.Load().pieceFirst() {
@@ -69,7 +70,7 @@ func (c *Ctx) runSingle(p piece) {
 	c.learn(start, 1)
 }
 
-// runSpan opens p to thieves and runs it task by task.
+// runSpan publishes p in the stack's span, where thieves can steal from it, and runs its tasks one by one.
 func (c *Ctx) runSpan(p piece) {
 	j := c.job.Load()
 	c.span.open(p)
@@ -79,7 +80,7 @@ func (c *Ctx) runSpan(p piece) {
 	n := int64(0) // tasks that ran
 	defer func() { p.chunk.ended(p.chunk, n) }()
 	for more := true; more; {
-		if j.cancelled() { // before the first batch as well: thieves may come late
+		if j.cancelled() { // checked before the first batch too, since p may have been stolen after the cancellation
 			p.chunk.drop(c.span.close())
 			return
 		}
@@ -92,12 +93,12 @@ func (c *Ctx) runSpan(p piece) {
 			return
 		}
 	}
-	c.span.close() // it is empty, and drops its reference to the chunk
+	c.span.close() // the span is empty; this drops its reference to the chunk
 }
 
-// runBatch runs up to size tasks of the stack's span and counts them in n. It returns early when a task has
-// panicked, the watchdog has raised its flag, or a task may have been suspended: size is based on the time that
-// tasks hold a worker, which excludes waiting. It returns false when the span is empty.
+// runBatch runs up to size tasks from the stack's span and adds their number to *n. It returns false when the span is
+// empty. It stops early if a task panics, if the watchdog flags the turn as overdue, or if a task may have been
+// suspended, because size is based on the time that tasks hold a worker, which excludes waiting.
 func (c *Ctx) runBatch(h *chunk, size int64, n *int64) (more bool) {
 	finished := false
 	defer func() {
@@ -135,10 +136,10 @@ func (c *Ctx) runOne(h *chunk, i int64) {
 	finished = true
 }
 
-// learn adds the time of n tasks, which began at start, to the job's usual time, an exponential average with a
-// half-life of about five samples, and counts the tasks. The usual time determines the payment ahead and the
-// size of batches. It is the time that a task keeps its worker without a chance to end the turn: for a task
-// that forks or blocks, only the last stretch counts.
+// learn counts n tasks that ran since start, and adds their duration to the job's moving average, which has a half-life
+// of about five samples. The average determines the advance charge for a turn and the size of batches. It measures how
+// long a task holds its worker with no opportunity to end the turn, so for a task that forks or blocks only the last
+// stretch counts.
 func (c *Ctx) learn(start, n int64) {
 	j := c.job.Load()
 	c.clock = c.e.now()
@@ -152,7 +153,7 @@ func (c *Ctx) learn(start, n int64) {
 		per = old + (per-old)/8
 	}
 	j.usual.Store(per)
-	// Turns pay for a slice at least, so only longer tasks matter to them.
+	// A turn is charged for at least a slice, so the fair queue only needs to know about longer tasks.
 	if slice := int64(j.e.queue.Slice()); per > slice || old > slice {
 		j.e.mu.Lock()
 		j.fair.SetUsual(time.Duration(per))
@@ -160,10 +161,11 @@ func (c *Ctx) learn(start, n int64) {
 	}
 }
 
-// maxSpan is the most tasks that a span holds.
+// maxSpan is the maximum number of tasks in a span.
 const maxSpan = deque.MaxSpan
 
-// A span is the piece of a bag that a stack is working on, open to thieves. It is a deque.Span in terms of pieces.
+// A span is the piece that a stack is currently working on, and that thieves can steal from. It wraps deque.Span to
+// work with pieces.
 type span struct{ deque.Span[chunk] }
 
 func (s *span) open(p piece)                 { s.Open(p.chunk, p.lo, p.hi) }
@@ -172,10 +174,10 @@ func (s *span) close() (p piece)             { p.chunk, p.lo, p.hi = s.Close(); 
 func (s *span) steal() (p piece, again bool) { p.chunk, p.lo, p.hi, again = s.Steal(); return p, again }
 func (s *span) empty() bool                  { return s.Empty() }
 
-// A PanicError is a panic of a task, caught where the task ran.
+// A PanicError is a panic that was recovered from a task.
 type PanicError struct {
 	Value any    // value passed to panic
-	Stack []byte // of the goroutine that ran the task
+	Stack []byte // stack trace of the goroutine that ran the task
 }
 
 func (p *PanicError) Error() string {
@@ -188,15 +190,14 @@ func (p *PanicError) Unwrap() error {
 	return err
 }
 
-// ErrGoexit is the value of the panic of a task that called runtime.Goexit,
-// which testing.T.FailNow does.
+// ErrGoexit is the PanicError.Value of a task that called runtime.Goexit, as testing.T.FailNow does.
 var ErrGoexit = errors.New("exec: task called runtime.Goexit")
 
-// caught makes a PanicError of the result of recover in a task that did not return. nil means that there was no
-// panic: the goroutine is exiting.
+// caught converts the result of recover, in a task that did not return normally, to a PanicError. A nil v means that
+// the task called runtime.Goexit.
 func caught(v any) *PanicError {
 	if p, ok := v.(*PanicError); ok {
-		return p // it has come through a Join: keep the first stack
+		return p // rethrown by Join: keep the original stack trace
 	}
 	if v == nil {
 		v = ErrGoexit
@@ -204,8 +205,8 @@ func caught(v any) *PanicError {
 	return &PanicError{Value: v, Stack: debug.Stack()}
 }
 
-// exited runs when the goroutine of a stack ends, in order or because a task called runtime.Goexit. In the
-// latter case the stack continues with another goroutine: it holds a worker, and children that must run.
+// exited runs when a stack's goroutine exits, either normally or because a task called runtime.Goexit. In the latter
+// case the stack still holds a worker and may have children to run, so it continues on a new goroutine.
 func (c *Ctx) exited() {
 	c.goroutine.Store(0)
 	if c.w != nil {
@@ -216,7 +217,7 @@ func (c *Ctx) exited() {
 	c.e.wg.Done()
 }
 
-// endCut ends the unit of a task that ended its goroutine.
+// endCut finishes the unit, if any, that was interrupted when a task called runtime.Goexit.
 func (c *Ctx) endCut() {
 	if c.inUnit {
 		c.job.Load().putBack(c.span.close())

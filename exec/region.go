@@ -14,81 +14,85 @@ import (
 	"github.com/filchsched/filch/exec/gid"
 )
 
-// A region is a call from outside that begins without an engine: to start workers, or only to wake one and wait for it,
-// takes longer than many regions. It has a stack as any task, with a goroutine of its own. The caller's goroutine switches
-// to that one and back without Go's scheduler (iter.Pull). A region that lasts enlists its stack with an engine. Then it
-// has a job and a worker, and others steal from it, as if it had begun there.
+// A region is a call of Fn.Here that starts without an engine, because starting workers, or even waking one and waiting
+// for it, takes longer than many such calls. Like any task, a region runs on a stack with its own goroutine. The caller
+// switches to that goroutine and back with iter.Pull, which bypasses the Go scheduler. If the call turns out to be
+// long, the region enlists its stack with an engine. It then has a job and a worker, and other workers steal from it as
+// if it had started in the engine.
 //
-// Three things end its time alone: a join that finds it old, a timer if it neither spawns nor joins, and a call that
-// needs the job or the worker. The job then pays for the time before. A region that ends alone is charged to no job:
-// no worker was busy with it, and its own job would end with it. Go divides the cores between workers and such regions.
+// A region stops running alone when a join finds that it has run too long, when a timer finds the same (in case it
+// neither spawns nor joins), or when it calls a method that needs the job or the worker. The job is then charged for
+// the time that the region ran alone. A region that finishes alone is not charged, since it occupied no worker and its
+// job would finish with it. The Go scheduler divides the cores between workers and such regions.
 //
-// A function's last call says how the next one begins: alone if that call was short, and else on a worker. So does a
-// first call.
+// A call starts alone if the previous call of the same function was short. Otherwise, and on the first call, it starts
+// on a worker.
 //
-// Stacks wait a moment for the next region; the timer then ends them. A goroutine that is locked to a thread cannot switch
-// in that way, so its calls begin on workers.
+// After a call, the stack waits briefly to be reused before the timer stops it. A goroutine that is locked to a thread
+// cannot switch with iter.Pull, so its calls always start on workers.
 //
-// Rejected: to run regions on their caller's goroutine. That saves 0.1 to 0.5 µs, but runtime.Goexit in the function, or
-// FailNow of a test, then ends the caller, and nothing can prevent it. A new goroutine for each region takes 0.5 µs more,
-// and one that is woken by a channel has Go wake another thread to look for more.
+// Running a region on the caller's goroutine was rejected. It would save 0.1 to 0.5 µs, but runtime.Goexit in the
+// function, or a test's FailNow, would then unavoidably terminate the caller. A new goroutine for each region costs 0.5
+// µs more, and waking a goroutine through a channel makes Go wake another thread to look for more work.
 type region struct {
 	c     *Ctx
 	next  func() (struct{}, bool) // runs the call on the stack's goroutine
-	stop  func()                  // ends that goroutine, which waits for a call
-	alone worker                  // stands for a worker until the stack has one; overdue when there is a job
-	// hungry stands for Engine.hungry: no worker waits for the children of a region before it has a job.
+	stop  func()                  // stops that goroutine while it is waiting for a call
+	alone worker                  // placeholder until the stack has a real worker; flagged overdue once there is a job
+	// hungry replaces Engine.hungry until the region enlists. No worker wants its children before it has a job.
 	hungry atomic.Int32
-	// state is when the call began, by regionNow, or else one of the constants below. Less than 0: the stack waits
-	// for a call since then.
+	// state is regionLeft, regionEnded or a time from regionNow. A positive time is when the current call started. A
+	// negative value -t means that the stack has been idle since about t.
 	state atomic.Int64
 
-	// The call, written before it begins.
+	// The current call. These fields are set before it starts.
 	ctx   context.Context
-	enter Enter // called once, if the region is to have a job
-	start int64 // by regionNow
+	enter Enter // called at most once, when the region needs a job
+	start int64 // from regionNow
 	task  *record
-	// exited is true if runtime.Goexit ends the stack's goroutine, stuck if the function has left it locked to a thread.
+	// exited is set if the function called runtime.Goexit, and stuck if it left the goroutine locked to a thread.
 	exited, stuck bool
-	brief         bool // the function has returned before the region had a job
+	brief         bool // the function returned before the region had a job
 
 	mu    sync.Mutex
 	job   *Job
 	leave func()
-	over  bool // the job has ended, or is about to
+	over  bool // the job has finished, or is about to
 }
 
 // States of a region.
 const (
-	regionLeft  = 0             // it has a job, or its goroutine ends; it serves no other call
-	regionEnded = math.MinInt64 // the call has ended, and its caller comes back
+	regionLeft  = 0             // the region has a job or is being stopped, and will not be reused
+	regionEnded = math.MinInt64 // the call has finished, and control is returning to the caller
 )
 
 const (
-	// regionTime is how long a region is short: some times what it takes to enlist.
+	// regionTime is how long a region may run alone. It is a few times the cost of enlisting.
 	regionTime = int64(500 * time.Microsecond)
-	// restTime is how long a stack waits for another call.
+	// restTime is how long an idle stack waits for another call.
 	restTime = int64(2 * time.Millisecond)
-	// shortCall is how long a call may take, or else have workers, for its function to begin alone the next time. Beside
-	// a long call the wait for a worker is longer than this: if it counted, each short call would wait again.
+	// shortCall is the threshold for a call that ran on workers. If either its wall time or its slot time is lower, the
+	// next call starts alone. Slot time is considered because, next to a long call, the wait for a worker alone exceeds
+	// the threshold, so every short call would have to wait again.
 	shortCall = 4 * time.Duration(regionTime)
 )
 
-// What is known of a function by its last region.
+// Values of Fn.last, which describes the function's previous call.
 const (
-	unknown int32 = iota // there was none, or it was long
+	unknown int32 = iota // there was no call, or it was long
 	short
-	keeps // it has left its goroutine locked to a thread, and always runs on workers
+	keeps // a call left its goroutine locked to a thread, so all calls run on workers
 )
 
 var regionClock = time.Now()
 
-// regionNow returns the time since the program has begun. In testing/synctest, where the year is 2000, it is less than 0.
+// regionNow returns the nanoseconds since the program started. It is negative in testing/synctest, where the year is
+// 2000.
 func regionNow() int64 { return int64(time.Since(regionClock)) }
 
-// regions are those without a job. While there are any, lookAtRegions runs each regionTime.
+// regions lists the regions that have no job. While there are any, lookAtRegions runs every regionTime.
 var regions struct {
-	resting sync.Pool // of those that wait for a call; some have left
+	resting sync.Pool // idle regions; some may have been stopped since (regionLeft)
 	mu      sync.Mutex
 	all     []*region
 	timer   *time.Timer
@@ -113,7 +117,7 @@ func newRegion() *region {
 	return r
 }
 
-// lookAtRegions opens regions that last to thieves, and ends those that have waited for long.
+// lookAtRegions exposes long-running regions to thieves, and stops regions that have been idle for restTime.
 func lookAtRegions() {
 	var long, idle []*region
 	now := regionNow()
@@ -143,7 +147,7 @@ func lookAtRegions() {
 	}
 }
 
-// restingRegion returns a region for a call that begins now.
+// restingRegion claims an idle or new region for a call that starts at now.
 func restingRegion(ctx context.Context, enter Enter, now int64) *region {
 	for {
 		r, ok := regions.resting.Get().(*region)
@@ -157,14 +161,16 @@ func restingRegion(ctx context.Context, enter Enter, now int64) *region {
 	}
 }
 
-// Enter opens a job that is cancelled with ctx. leave is called when the job has ended.
+// Enter is a function that opens a job, which is cancelled when ctx is done. leave is called after the call has
+// finished.
 type Enter = func(ctx context.Context) (j *Job, leave func())
 
-// Here calls f as a task that may spawn, and returns when all that it has spawned has ended. It calls enter for a job only
-// if the call lasts. Here returns a *PanicError if f panicked.
+// Here calls f as a task that may spawn, and returns when f and all its descendants have finished. It calls enter to
+// obtain a job only if the call needs workers, which short calls usually do not. If f panics, Here returns a
+// *PanicError.
 func (f *Fn[A, R]) Here(ctx context.Context, a A, enter Enter) (res R, err error) {
 	now := regionNow()
-	// Goroutines of testing/synctest share neither timers nor channels with others.
+	// Goroutines in a testing/synctest bubble (now <= 0) cannot share timers or channels with those outside it.
 	if f.last.Load() != short || now <= 0 || gid.Locked() {
 		return f.there(ctx, a, enter)
 	}
@@ -182,7 +188,7 @@ func (f *Fn[A, R]) Here(ctx context.Context, a A, enter Enter) (res R, err error
 		r.state.Store(regionLeft)
 	case r.exited:
 		r.state.Store(regionLeft)
-		go r.stop() // which ends the goroutine that calls it, too
+		go r.stop() // stop propagates the Goexit to the goroutine that calls it
 	case r.state.Load() == regionLeft:
 		if !r.brief {
 			f.last.Store(unknown)
@@ -198,14 +204,14 @@ func (f *Fn[A, R]) Here(ctx context.Context, a A, enter Enter) (res R, err error
 	return res, err
 }
 
-// there calls f on a worker.
+// there calls f on a worker, and records whether the call was short.
 func (f *Fn[A, R]) there(ctx context.Context, a A, enter Enter) (res R, err error) {
 	j, leave := enter(ctx)
 	defer leave()
 	start, used := time.Now(), j.Stats().Service
 	res, err = f.Call(context.Background(), j, a)
 	if errors.Is(err, ErrTooDeep) {
-		j.Cancel(err) // the children that are left have no end either
+		j.Cancel(err) // the remaining children would recurse without end too
 	}
 	if time.Since(start) < shortCall || j.Stats().Service-used < shortCall {
 		f.last.CompareAndSwap(unknown, short)
@@ -213,7 +219,8 @@ func (f *Fn[A, R]) there(ctx context.Context, a A, enter Enter) (res R, err erro
 	return res, err
 }
 
-// serve runs calls on the stack's own goroutine. yield returns to the caller, and then true for another call.
+// serve runs calls on the stack's own goroutine. yield switches to the caller, and returns true when there is another
+// call to run.
 func (r *region) serve(yield func(struct{}) bool) {
 	r.c.goroutine.Store(gid.Current())
 	stopped := false
@@ -232,7 +239,8 @@ func (r *region) serve(yield func(struct{}) bool) {
 // comeBack switches to the caller's goroutine.
 func (r *region) comeBack(yield func(struct{}) bool) (another bool) {
 	if gid.Locked() {
-		// Go would end the program. The function may have changed its thread, so that is kept from others for good.
+		// Switching from a locked goroutine would crash the program. The function may also have changed the state of
+		// its thread, so block forever to keep other goroutines off that thread.
 		r.stuck = true
 		go yield(struct{}{})
 		select {}
@@ -240,39 +248,40 @@ func (r *region) comeBack(yield func(struct{}) bool) (another bool) {
 	return yield(struct{}{})
 }
 
-// call runs the call.
+// call runs the region's task.
 func (r *region) call() {
 	defer r.end() // also if the function calls runtime.Goexit
 	r.c.dq.Fuel = maxFuel
 	r.c.runRecord(r.task)
 }
 
-// end ends the call.
+// end cleans up after the region's function has returned, and leaves the engine if the region had a job.
 func (r *region) end() {
 	c := r.c
 	r.brief = r.state.Load() != regionLeft
 	if c.dq.Len() > 0 {
-		c.engaged() // for children that were not joined
+		c.engaged() // children that were not joined need a job to run in
 	}
 	if since := r.state.Load(); since != regionLeft && r.state.CompareAndSwap(since, regionEnded) {
 		return
 	}
-	c.engaged() // the timer has just opened it
+	c.engaged() // the timer may only just have exposed the region
 	r.mu.Lock()
 	r.over = true
 	r.mu.Unlock()
 	if p := r.task.fail; p != nil && errors.Is(p, ErrTooDeep) {
-		r.job.Cancel(p) // the children that are left have no end either
+		r.job.Cancel(p) // the remaining children would recurse without end too
 	}
 	r.leaveEngine()
 }
 
-// leaveEngine runs the children that were not joined, and waits for those that others run.
+// leaveEngine runs the children that were not joined, removes the stack from the engine, and calls r.leave, which waits
+// for the children that were stolen.
 func (r *region) leaveEngine() {
 	c, left := r.c, false
 	defer func() {
 		if !left {
-			r.leaveEngine() // one of them has called runtime.Goexit
+			r.leaveEngine() // a child called runtime.Goexit
 		}
 	}()
 	c.endUnit()
@@ -303,7 +312,7 @@ func (r *region) publish() {
 	r.alone.overdue.Store(true)
 }
 
-// expose opens the region to thieves while its function neither spawns nor joins.
+// expose lets thieves steal from the region even if its function never spawns or joins again.
 func (r *region) expose() {
 	r.publish()
 	r.mu.Lock()
@@ -318,7 +327,7 @@ func (r *region) expose() {
 	}
 }
 
-// enlist gives the stack of a region a job and a worker. The job pays for the time that the region had alone.
+// enlist gives the stack of a region a job and a worker, and charges the job for the time that the region ran alone.
 func (c *Ctx) enlist() {
 	r := c.region
 	r.state.Store(regionLeft)
@@ -337,17 +346,17 @@ func (c *Ctx) enlist() {
 	c.e.mu.Lock()
 	c.w.start -= before
 	c.e.mu.Unlock()
-	c.advertise() // what it has spawned alone
+	c.advertise() // children spawned before enlisting
 }
 
-// engaged enlists the stack of a region before what needs the job or the worker.
+// engaged enlists the stack if it is a region running alone. Call it before anything that needs the job or the worker.
 func (c *Ctx) engaged() {
 	if c.region != nil {
 		c.enlist()
 	}
 }
 
-// lookUp is the refuel of a stack that is alone.
+// lookUp replaces refuel for a region that is running alone. It enlists the region once it has run for regionTime.
 func (c *Ctx) lookUp() {
 	if c.w.overdue.Load() || regionNow()-c.region.start > regionTime {
 		c.enlist()

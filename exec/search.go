@@ -7,13 +7,15 @@ import (
 	"github.com/filchsched/filch/topology/machine"
 )
 
-// stealRetries bounds the attempts of a thief at the same victim after lost races, before it looks at the others again.
+// stealRetries is how often a thief tries one victim, when it keeps losing races, before it chooses a victim again.
 const stealRetries = 4
 
-// steal takes work of the job from another stack, and runs it. It tries victims nearest first, in random order
-// within a level, and only where the job's presence is marked. It returns false if it found nothing; then it
-// has cleared every empty place, and a stack that pushes from now on announces the job. It also returns false if the worker's rest was
-// interrupted; then the marked places keep the job in the queue.
+// steal takes work of the current job from another stack and runs it. It considers only places that are marked in the
+// job's presence, nearest first and in random order within a level.
+//
+// It returns false if it found nothing. In that case it has cleared every empty place, so the next stack to push will
+// announce the job. It also returns false if an announcement interrupted the worker's backoff (see rest); the marked
+// places then keep the job in the fair queue.
 func (c *Ctx) steal() bool {
 	j := c.w.job
 	if !c.w.rest(c.e) {
@@ -30,7 +32,7 @@ func (c *Ctx) steal() bool {
 		}
 		r, p := c.rob(j, victim)
 		if r == nil && p.chunk == nil {
-			continue // the place is cleared now
+			continue // rob has cleared the place or lost its races
 		}
 		c.foundWork()
 		c.w.nextInRow = 0
@@ -42,24 +44,26 @@ func (c *Ctx) steal() bool {
 			c.w.weigh(c.clock-began, began-start, c.clock)
 			c.endUnit()
 		} else {
-			c.runUnit(p) // tasks in spans have been admitted
+			c.runUnit(p) // a span never holds wide tasks, so no admission is needed
 		}
 		return true
 	}
 }
 
-// A steal interrupts its victim, for 1 µs on a machine and 20 µs on some virtual ones. So a worker whose loot is smaller than that rests before it
-// looks again. Otherwise recursion that ends within microseconds would take several times as long on two workers as on one.
+// A steal interrupts its victim for about 1 µs on bare metal and 20 µs on some virtual machines. A worker that steals
+// less work than that therefore backs off before it searches again. Otherwise, a recursion that finishes within
+// microseconds would take several times as long on two workers as on one.
 //
-// Rejected: rests that end only by time spent in view of work. Then the second worker costs the smallest trees nothing, in place of 15 %, but
-// 200 children of 10 µs take a fifth longer.
+// Counting only the time during which work is visible towards the backoff was rejected. It removes the 15% that a
+// second worker costs the smallest trees, but makes 200 children of 10 µs each take a fifth longer.
 const (
-	restFactor = 40                            // a victim loses at most a fortieth of its time to steals that do not pay
-	restMost   = int64(time.Millisecond)       // a thief that was itself interrupted has searched for long
-	mostGain   = int64(400 * time.Microsecond) // what earlier loot pays for
+	restFactor = 40                            // a victim loses at most 1/40 of its time to unprofitable steals
+	restMost   = int64(time.Millisecond)       // caps the backoff: a thief that was preempted measures a long search
+	mostGain   = int64(400 * time.Microsecond) // caps the credit from earlier profitable steals
 )
 
-// weigh records that the worker has run loot for this long, and searched for it that long: half of that is the victim's.
+// weigh records that stolen work ran for loot nanoseconds after a search of search nanoseconds, half of which counts as
+// the victim's cost. If the costs exceed the gains, it starts a backoff.
 func (w *worker) weigh(loot, search, now int64) {
 	if w.gain = min(w.gain+loot-search/2, mostGain); w.gain < 0 {
 		w.restUntil = now + min(-w.gain*restFactor, restMost)
@@ -67,8 +71,8 @@ func (w *worker) weigh(loot, search, now int64) {
 	}
 }
 
-// rest waits until the worker may search again, or nothing is marked. It returns false if work was announced meanwhile,
-// which may be of another job.
+// rest spins until the worker's backoff has expired or no place is marked. It returns false if work was announced in
+// the meantime, since that work may belong to another job.
 func (w *worker) rest(e *Engine) bool {
 	c := w.on.Load()
 	for seen := e.events.Load(); e.now() < w.restUntil && (c == nil || c.seesWork()); pause(spinPause) {
@@ -79,9 +83,9 @@ func (w *worker) rest(e *Engine) bool {
 	return true
 }
 
-// seesWork reports whether another place of the job is marked. It withdraws the stack's own mark, whose deque is empty:
-// else its worker would rest in view of nothing but that, on the core that those who wait for the job's end are to run
-// on.
+// seesWork reports whether any other place of the job is marked. It first clears the mark of this stack, which has an
+// empty deque. Otherwise that mark alone would keep the worker spinning, on a core needed by the goroutines that wait
+// for the job to finish.
 func (c *Ctx) seesWork() bool {
 	j := c.job.Load()
 	if c.bit != nil && c.bit.Load()&c.mask != 0 {
@@ -91,8 +95,8 @@ func (c *Ctx) seesWork() bool {
 	return j.present.Any()
 }
 
-// nearestVictim returns the marked place with the stack that runs nearest to this one, a random one of equals,
-// or -1 if none is marked.
+// nearestVictim returns the marked place that runs nearest to this stack, breaking ties at random. It returns -1 if no
+// place is marked.
 func (c *Ctx) nearestVictim(j *Job) int {
 	victim, equals := -1, uint64(0)
 	nearest := machine.LevelRemote
@@ -107,7 +111,7 @@ func (c *Ctx) nearestVictim(j *Job) int {
 		case level == nearest:
 			equals++
 			if c.w.rng.Uint64()%equals == 0 {
-				victim = place // each of the equals has the same chance
+				victim = place // reservoir sampling: each tied place is equally likely
 			}
 		}
 		return true
@@ -115,8 +119,8 @@ func (c *Ctx) nearestVictim(j *Job) int {
 	return victim
 }
 
-// rob takes a child, or a piece of the span, from the stack at a place. The loot is a running unit. If there is
-// none, rob clears the place.
+// rob steals a child, or part of the span, from the stack at place. The stolen work counts as a running unit. If the
+// place is empty, rob clears its presence bit.
 func (c *Ctx) rob(j *Job, place int) (r *record, p piece) {
 	v := c.e.byPlace[place].Load()
 	if v == nil {
@@ -126,7 +130,7 @@ func (c *Ctx) rob(j *Job, place int) (r *record, p piece) {
 	v.visitors.Add(1)
 	defer v.visitors.Add(-1)
 	if v.job.Load() != j {
-		c.vacate(j, place) // it works for another job, and its deque is empty
+		c.vacate(j, place) // the stack has moved to another job, so it has no work of j
 		return nil, p
 	}
 	j.units.Add(1) // before the victim can end the job
@@ -146,8 +150,8 @@ func (c *Ctx) rob(j *Job, place int) (r *record, p piece) {
 	return nil, piece{}
 }
 
-// vacate clears the presence of a place that was empty, and reports whether it stays clear. By now another
-// stack may have the place, and may have seen the bit set; so the second look is at the place's present stack.
+// vacate clears the presence bit of a place that was found empty, and reports whether the bit stays clear. Another
+// stack may have taken over the place and seen the bit set, so the second check looks up the place's current stack.
 func (c *Ctx) vacate(j *Job, place int) bool {
 	vacated, announce := j.present.Vacate(place, func() bool {
 		v := c.e.byPlace[place].Load()
@@ -159,13 +163,12 @@ func (c *Ctx) vacate(j *Job, place int) bool {
 	return vacated
 }
 
-// near measures how far apart two stacks run. No worker is bound to a CPU, so each stack records the CPU on
-// which it finds itself: when a turn begins, when it continues after a wait, every fuelTime while it spawns,
-// and when it looks for work. The record of a victim is at most a turn old, and the kernel rarely moves a busy
-// thread within one.
+// near measures how far apart two stacks are running. Workers are not pinned to CPUs, so each stack records its current
+// CPU when a turn begins, when it resumes after a wait, every fuelTime while it spawns, and when it looks for work. A
+// victim's record is at most one turn old, and the kernel rarely migrates a busy thread in that time.
 type near struct {
-	cpus []machine.CPU    // by the kernel's number
-	now  func(*Ctx) int32 // CPU of the calling stack by that number, negative if unknown; nil: all are equally far apart
+	cpus []machine.CPU    // indexed by the kernel's CPU number
+	now  func(*Ctx) int32 // returns the caller's CPU, negative if unknown; nil if all CPUs are equidistant
 }
 
 // newNear returns the distances between the machine's CPUs. If all CPUs are equally far apart, stacks do not
@@ -203,8 +206,8 @@ func (c *Ctx) locate() {
 	}
 }
 
-// distance returns how far apart the stacks of c and of a place were when each last recorded its CPU; LevelHost
-// if that is unknown.
+// distance returns the distance between the CPUs last recorded by c and by the stack at place, or LevelHost if it is
+// unknown.
 func (c *Ctx) distance(place int) machine.Level {
 	v := c.e.byPlace[place].Load()
 	if v == nil || c.e.near.now == nil {

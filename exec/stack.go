@@ -11,68 +11,68 @@ import (
 	"github.com/filchsched/filch/exec/park"
 )
 
-// maxSpareStacks bounds the goroutines kept for reuse; stacks beyond the number that workers block at the same
-// time would only cost memory.
+// maxSpareStacks limits the goroutines that are kept for reuse. Keeping more than are usually blocked at one time would
+// only waste memory.
 const maxSpareStacks = 64
 
-// A Ctx is the execution context of a task: a goroutine with the deque of the tasks that it has spawned. Every
-// task gets one. It is valid until the task returns, and no other goroutine may use it, except to call Current.
+// A Ctx is the execution context that every task receives: a goroutine, and a deque of the children that it has
+// spawned. It is valid until the task returns. No other goroutine may use it, except to call Current.
 //
-// Inside the package, a Ctx is a stack. It holds a worker while it runs and none while it is blocked; its deque
-// stays open to thieves all the time, but only the stack takes from the owner's end.
+// Within this package a Ctx is called a stack. It holds a worker while it runs and none while it is blocked. Thieves
+// can steal from its deque at any time, but only the stack itself uses the owner's end.
 type Ctx struct {
-	dq deque.Deque // first: spawns and joins use it
+	dq deque.Deque // first, because every spawn and join uses it
 
 	// Owned by the stack.
 	mask    uint64
-	bit     *park.Word // of this stack's bit in the presence of job
-	slabs   []*slab    // free frames by function
+	bit     *park.Word // the word of the job's presence that holds this stack's bit (mask)
+	slabs   []*slab    // free frames, indexed by fnHead.id
 	hungry  *atomic.Int32
-	counted uintptr // bytes of the goroutine's stack when tooDeep last counted its calls
+	counted uintptr // size of the goroutine's stack when tooDeep last counted its frames
 
 	e     *Engine
-	w     *worker       // held worker; nil while blocked. Set by the thread that resumes the stack
+	w     *worker       // nil while blocked; set by the goroutine that resumes the stack
 	wake  chan struct{} // capacity 1
-	place int           // bit number in presence; 0 if there was none left
+	place int           // index of the stack's presence bit; 0 if no place was free
 
-	burn   int64        // the last value that the deque's fuel was filled with
+	burn   int64        // the value that dq.Fuel was last refilled to
 	clock  int64        // the last reading of the engine's clock
-	uncut  int64        // last time at which the turn could have ended: at a refuel or a resumption
-	inUnit bool         // a unit of job is under way on this stack
-	wide   *reservation // the reservation of the task on this stack, nil for other tasks
+	uncut  int64        // when the turn last had a chance to end: at a refuel or on resuming
+	inUnit bool         // the stack is running a unit of job
+	wide   *reservation // reservation of the current task; nil unless the task is wide
 
-	// job is the job of the last task of the stack; its deque belongs to that job. Owned; thieves check it
-	// inside a visit.
+	// job is the job of the stack's current or most recent task, and of every child in its deque. Only the stack writes
+	// it. Thieves check it after incrementing visitors.
 	job        atomic.Pointer[Job]
 	visitors   atomic.Int32
-	lastWorker atomic.Int32 // the slot it ran on last
-	cpu        atomic.Int32 // the CPU that it last recorded, by the kernel's number (locate); read by thieves
+	lastWorker atomic.Int32 // id of the worker that the stack last ran on
+	cpu        atomic.Int32 // kernel's number of the CPU last recorded by locate; read by thieves
 	// goroutine identifies the stack's goroutine (package gid), 0 while it has none. That goroutine writes it;
 	// any caller of Current reads it.
 	goroutine atomic.Uintptr
-	serial    uint64 // of the stack in its engine: places are used again
+	serial    uint64 // unique within the engine, unlike place, which is reused
 	span      span
 
 	ctx    context.Context // cached by Context
 	ctxJob *Job
 
-	region *region // while the stack is alone, without an engine
+	region *region // set while the stack runs alone, outside an engine
 }
 
-// stacks is the set of stacks that hold no worker and can be given one, and the registry by place. Guarded by
-// ctxMu, a leaf lock.
+// stacks holds the spare stacks, which are waiting to be given a worker, and the index of stacks by place. It is
+// guarded by ctxMu, a leaf lock.
 type stacks struct {
 	ctxMu   sync.Mutex
 	spare   []*Ctx
-	free    []int  // places that are free again
-	places  int    // places ever used
-	serial  uint64 // of the last stack made
-	leaving bool   // the engine closes: spare stacks end
+	free    []int  // places available for reuse
+	places  int    // highest place ever used
+	serial  uint64 // serial of the newest stack
+	leaving bool   // the engine is closing, so spare stacks exit
 	byPlace [park.Places]atomic.Pointer[Ctx]
 	wg      sync.WaitGroup
 }
 
-// give passes w to a stack that holds none.
+// give hands w to a spare stack, or to a new stack if there is no spare.
 func (e *Engine) give(w *worker) {
 	e.ctxMu.Lock()
 	if n := len(e.spare); n > 0 {
@@ -103,7 +103,7 @@ func newCtx(hungry *atomic.Int32) *Ctx {
 	return c
 }
 
-// enrol makes c a stack of e. The caller holds ctxMu.
+// enrol registers c with e and assigns it a place, if one is free. The caller holds ctxMu.
 func (e *Engine) enrol(c *Ctx) {
 	c.e = e
 	e.stacks.serial++
@@ -121,7 +121,7 @@ func (e *Engine) enrol(c *Ctx) {
 	e.wg.Add(1)
 }
 
-// retireStack removes c when its goroutine ends. Its deque is empty.
+// retireStack frees the place of c when its goroutine exits. The deque of c must be empty.
 func (e *Engine) retireStack(c *Ctx) {
 	e.ctxMu.Lock()
 	defer e.ctxMu.Unlock()
@@ -141,7 +141,7 @@ func (c *Ctx) lend() *worker {
 	return w
 }
 
-// resume passes w to c, which waits in suspend or as a spare.
+// resume hands w to c, which is suspended or spare, and wakes it.
 func (c *Ctx) resume(w *worker) {
 	if c.w != nil {
 		panic("exec: a stack that holds a worker was given another one")
@@ -150,7 +150,7 @@ func (c *Ctx) resume(w *worker) {
 	c.wake <- struct{}{}
 }
 
-// serve is the goroutine of a stack.
+// serve is the main loop of a stack's goroutine.
 func (c *Ctx) serve() {
 	c.goroutine.Store(gid.Current())
 	defer c.exited()
@@ -182,7 +182,7 @@ func (c *Ctx) waitSpare() bool {
 	return c.w != nil
 }
 
-// dismissSpare ends the stacks that wait for reuse, now and later.
+// dismissSpare stops all spare stacks, and any that become spare later.
 func (e *Engine) dismissSpare() {
 	e.ctxMu.Lock()
 	defer e.ctxMu.Unlock()
@@ -193,8 +193,8 @@ func (e *Engine) dismissSpare() {
 	e.spare = nil
 }
 
-// attach makes j the job of c. The deque is empty; thieves that still look for work of the old job must leave
-// before it may hold work of another.
+// attach switches c to job j. The deque of c must be empty. attach waits for thieves of the old job to leave, so that
+// they cannot steal work of the new job.
 func (c *Ctx) attach(j *Job) {
 	old := c.job.Load()
 	if old == j {
@@ -202,26 +202,27 @@ func (c *Ctx) attach(j *Job) {
 	}
 	c.job.Store(j)
 	for c.visitors.Load() > 0 {
-		runtime.Gosched() // a visit is a few instructions; its goroutine may have been preempted
+		runtime.Gosched() // visits are short, but the visitor may have been preempted
 	}
 	if old != nil && c.place > 0 {
 		old.present.Clear(c.place)
 	}
 	if c.place > 0 {
 		c.bit, c.mask = j.present.Word(c.place)
-		c.dq.Ring() // the next spawn looks at the bit
+		c.dq.Ring() // make the next spawn check the presence bit
 	}
 }
 
-// Block runs fn, which may block, and lends the worker to other stacks meanwhile. Afterwards the task waits for
-// a worker again, ahead of new tasks. fn may call Block, to no effect, but must not spawn or join.
+// Block runs fn, which may block, and lends the task's worker to other tasks in the meantime. Afterwards the task waits
+// for a worker again, ahead of the job's unstarted tasks. fn must not spawn or join. A nested Block simply calls its
+// function.
 func (c *Ctx) Block(fn func()) {
 	c.engaged()
 	if c.w == nil {
 		fn() // the worker is lent already
 		return
 	}
-	c.dq.Bar() // a spawn or join in fn is a mistake
+	c.dq.Bar() // detect a spawn or join inside fn
 	c.e.give(c.lend())
 	defer func() {
 		c.job.Load().pushReady(c)
@@ -246,7 +247,7 @@ func (c *Ctx) Context() context.Context {
 	return c.ctx
 }
 
-// insideOf returns the Ctx of the task of j that ctx was made for, if any.
+// insideOf returns the Ctx if ctx derives from the Ctx.Context of a task of j, and nil otherwise.
 func insideOf(ctx context.Context, j *Job) *Ctx {
 	if c, ok := ctx.Value(ctxKey{}).(*Ctx); ok && c.job.Load() == j {
 		return c
@@ -254,22 +255,22 @@ func insideOf(ctx context.Context, j *Job) *Ctx {
 	return nil
 }
 
-// Hungry reports whether a worker is idle and this stack has nothing queued that it could take. It is one plain
-// load while no worker is idle: a task that can split calls it at every step, and splits only when another
+// Hungry reports whether a worker is idle and this stack has no queued child for it to steal. It costs a single load
+// while no worker is idle, so a task that can split its work may call it at every step and split only when another
 // worker will take the other half.
 func (c *Ctx) Hungry() bool { return c.hungry.Load() > 0 && c.dq.Len() == 0 }
 
-// Worker returns the slot number that the task runs on, from 0. It may change
-// when the task joins, blocks or spawns.
+// Worker returns the index, counted from 0, of the worker that is running the task. It may change whenever the task
+// spawns, joins or blocks.
 func (c *Ctx) Worker() int {
 	c.engaged()
 	return int(c.lastWorker.Load())
 }
 
-// Current reports whether the caller runs on the task's own goroutine and has its worker: whether it may spawn
-// and join. Any goroutine may call it at any time. It returns false on a goroutine that the task has started,
-// inside Block, and on another goroutine that has kept c after the end of its task. (It does not detect that
-// the stack runs another task by now.)
+// Current reports whether the caller may spawn and join with c, that is, whether it is on the task's own goroutine and
+// holds a worker. Any goroutine may call it at any time. It returns false on a goroutine that the task started, inside
+// Block, and on any other goroutine that kept c after the task returned. It does not detect that the stack has since
+// moved on to another task.
 func (c *Ctx) Current() bool {
 	// Only the stack's own goroutine may read w.
 	return c.goroutine.Load() == gid.Current() && c.w != nil
@@ -281,8 +282,8 @@ func (c *Ctx) Job() *Job {
 	return c.job.Load()
 }
 
-// ShouldYield reports whether the job was cancelled, or the turn is long over: a long task without spawns may save its
-// state and return. A task that cannot go on later looks at Context().Err() instead.
+// ShouldYield reports whether the job was cancelled or the task has overrun its turn. A long task that does not spawn
+// can then save its state and return. A task that cannot be resumed later should check Context().Err() instead.
 func (c *Ctx) ShouldYield() bool {
 	if c.region != nil && !c.w.overdue.Load() {
 		return c.region.ctx.Err() != nil

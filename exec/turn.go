@@ -6,15 +6,15 @@ import (
 )
 
 const (
-	// inboxEvery is how often a stack that runs its own deque lets a piece in the inbox go first, so that an
-	// endless chain of children does not starve it. 61, as in the Go runtime: a prime, so that it does not
-	// coincide with a program's own period.
+	// inboxEvery is the number of children that a stack runs from its own deque before it lets a piece from the inbox
+	// go first, so that an endless chain of children cannot starve the inbox. The Go runtime also uses 61: a prime is
+	// unlikely to coincide with a period of the program.
 	inboxEvery = 61
-	// maxNext is how many stacks in a row a worker resumes because it has just made them ready itself; then
-	// others get a chance (tokio#5712).
+	// maxNext is how many stacks in a row a worker may resume directly after making them ready, before other work gets
+	// a chance (tokio#5712).
 	maxNext = 3
-	// batchTime is how long a worker runs tasks of a bag between two readings of the clock, by the job's usual
-	// task time.
+	// batchTime is the target time between two readings of the clock while a worker runs tasks of a bag. The batch size
+	// follows from the job's average task duration.
 	batchTime = int64(50 * time.Microsecond)
 	// maxBatch bounds the tasks between two readings of the clock.
 	maxBatch = 1024
@@ -57,16 +57,16 @@ func (c *Ctx) settleOn(w *worker) {
 	c.locate()
 }
 
-// turnIsOver reports whether the stack must release its worker: the slice is used up, and another job is
-// entitled to the next turn.
+// turnIsOver reports whether the stack must give up its worker, because the slice has expired and the turn could not be
+// renewed.
 //
-// A wide task is not parked: its donors would rest while another job runs on its worker.
+// A wide task is never parked, because its donors would sit idle while another job ran on its worker.
 func (c *Ctx) turnIsOver() bool {
 	w := c.w
 	return w.turn.Job == nil || c.wide == nil && (c.clock >= w.deadline || w.overdue.Load()) && !c.e.renew(w)
 }
 
-// leave ends the turn and takes the next one.
+// leave ends the turn and takes the next one. found is false if the job had no work left for this worker.
 func (c *Ctx) leave(found bool) {
 	if s := c.w.next; s != nil {
 		c.w.next = nil
@@ -77,8 +77,8 @@ func (c *Ctx) leave(found bool) {
 	}
 }
 
-// pick runs one item of work for the job, and reports whether there was one. The stack is at its root and its
-// deque is empty, since a unit ends with that.
+// pick runs one item of the job's work and reports whether it found any. No task is in progress on the stack, and its
+// deque is empty, because a unit always ends with an empty deque.
 func (c *Ctx) pick() bool {
 	j := c.w.job
 	s, p := j.takeFrom(c.e.share(), j.batch())
@@ -97,7 +97,7 @@ func (c *Ctx) pick() bool {
 	return c.steal()
 }
 
-// foundWork ends the search of this worker.
+// foundWork ends the worker's search, if it was searching.
 func (c *Ctx) foundWork() {
 	if c.w.searching {
 		c.e.found(c.w)
@@ -113,21 +113,21 @@ func (c *Ctx) runOwn() bool {
 	return r != nil
 }
 
-// runRoot runs r, which was taken from a deque, at the root of the stack.
+// runRoot runs r, which was taken from a deque, outside any join, and marks it done.
 func (c *Ctx) runRoot(r *record) {
 	defer c.finish(r) // a task that calls runtime.Goexit is finished as well
 	c.runRecord(r)
 }
 
-// switchTo passes the worker to s, which can continue, and makes c a spare.
+// switchTo hands the worker to the ready stack s, which leaves c a spare.
 func (c *Ctx) switchTo(s *Ctx) {
 	w := c.w
 	c.w = nil
 	s.resume(w)
 }
 
-// ready makes the suspended stack s ready to continue. If c holds a worker of the same job and is about to
-// finish, s is next on that worker; otherwise s is queued.
+// ready schedules the suspended stack s to resume. If c is working for the same job and is about to finish its unit, s
+// runs next on the same worker. Otherwise s is queued in the inbox.
 func (c *Ctx) ready(s *Ctx) {
 	w := c.w
 	j := s.job.Load()
@@ -151,17 +151,18 @@ func (c *Ctx) resumed() {
 	c.dq.Fuel, c.burn = firstFuel, firstFuel
 }
 
-// Fuel is the number of joins between two readings of the clock. It follows the pace of joins, so that the
-// clock is read about every fuelTime and a long fork-join detects the end of its turn. maxFuel bounds how far the goroutine's
-// stack grows in between: Go has larger variables than 128 KB on the heap, and 2,048 such frames have 256 MB (tooDeep).
+// Fuel is the number of joins between two readings of the clock. It adapts to the rate of joins, so that the clock is
+// read about every fuelTime and a long fork-join notices the end of its turn. maxFuel limits how far the goroutine's
+// stack can grow between checks: Go moves variables larger than 128 KB to the heap, and 2,048 frames of that size take
+// 256 MB (see tooDeep).
 const (
 	firstFuel = 16
 	maxFuel   = 1 << 11
 	fuelTime  = int64(100 * time.Microsecond)
 )
 
-// refuel is called when the fuel is used up. If the turn is over it ends the turn: the stack is parked in its
-// job's inbox with its deque open to thieves, and its worker serves the next job.
+// refuel reads the clock and refills the fuel when it has run out. If the turn is over, the stack parks in its job's
+// inbox, where thieves can still steal from its deque, and its worker serves the next job.
 func (c *Ctx) refuel() {
 	if c.w == nil {
 		panic(errLent)
@@ -175,7 +176,7 @@ func (c *Ctx) refuel() {
 	took := now - c.clock
 	switch {
 	case took < fuelTime/2:
-		c.burn = min(c.burn*2+1, maxFuel) // from 0 as well
+		c.burn = min(c.burn*2+1, maxFuel) // the +1 lets it grow from 0
 	case took > fuelTime*2:
 		c.burn = max(c.burn/4, 0)
 	}
@@ -186,7 +187,7 @@ func (c *Ctx) refuel() {
 	}
 }
 
-// suspendReady gives the worker away and waits for another worker of the job.
+// suspendReady queues the stack as ready, gives up its worker, and waits until a worker of the job resumes it.
 func (c *Ctx) suspendReady() {
 	w := c.lend()
 	c.job.Load().pushReady(c)

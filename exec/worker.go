@@ -18,64 +18,62 @@ type worker struct {
 
 	// Owned by the stack that holds the worker.
 	rng       rand.PCG
-	next      *Ctx // a stack that this worker has just made ready
+	next      *Ctx // a stack that this worker has just made ready, and will resume next
 	nextInRow int
-	assigned  *reservation // the task that it runs as soon as its turn has begun
-	gain      int64        // what its steals have brought beyond their cost, ns, within a bound
-	restUntil int64        // it steals nothing before, engine time
+	assigned  *reservation // a completed reservation that this worker must run first in its turn
+	gain      int64        // nanoseconds by which its steals have exceeded their cost, up to mostGain
+	restUntil int64        // engine time before which the worker does not steal
 
-	// The turn: written by the holder under Engine.mu, read by the watchdog
-	// under Engine.mu and by the holder without.
+	// The current turn. The stack that holds the worker writes these fields under Engine.mu and reads them without it.
+	// The watchdog reads them under Engine.mu.
 	job      *Job
-	turn     fair.Turn // zero while w.job is set: settled already
+	turn     fair.Turn // zero while job is set if the turn has already been settled
 	start    int64     // when the turn began, engine time
-	deadline int64     // when it is over
+	deadline int64     // when the turn expires, engine time
 
 	// Guarded by Engine.mu.
 	searching bool // counted in the lot and in hungry
-	resting   bool // sleeps, or is a donor
+	resting   bool // asleep, or a donor to a wide task
 
-	// overdue is set by the watchdog when the turn is long over, and polled
-	// by the holder between tasks.
+	// overdue is set by the watchdog when the deadline has passed. The stack polls it between tasks.
 	overdue atomic.Bool
-	on      atomic.Pointer[Ctx] // the stack that runs on it, or the last one that did; nil at first
+	on      atomic.Pointer[Ctx] // the stack that holds or last held the worker; initially nil
 }
 
 // crew is the set of workers. All fields are guarded by Engine.mu.
 type crew struct {
 	workers []*worker
-	target  int          // requested number
-	extra   int          // substitutes for workers that block unmarked
+	target  int          // requested number of workers
+	extra   int          // substitutes for workers that are blocked outside Ctx.Block
 	slots   []bool       // slot numbers in use
 	size    atomic.Int64 // len(workers), for readers without the lock
 	lot     park.Lot[*worker]
 	closed  bool
-	left    bool // closed, and the caller of Close has given up waiting: the last task ends the last worker
+	left    bool // Close is no longer waiting for tasks; the remaining workers retire as their tasks return
 }
 
-// spinRounds is how often a worker without work reads the count of announcements before it sleeps, and
-// spinPause the number of idle iterations between two readings. Together they take a few microseconds: about
-// the cost of a wake-up.
+// spinRounds is how many times an idle worker polls Engine.events before it sleeps, and spinPause is the number of
+// empty loop iterations between polls. Together they take a few microseconds, about the cost of a wake-up.
 const (
 	spinRounds = 48
 	spinPause  = 64
 )
 
-// nextTurn settles the turn of w, if it has one, and takes another. It returns true when w has a turn and false
-// when w has been retired. The caller is at its root: it holds w and runs no task. found is false if the worker
-// left its job because it found no work there.
+// nextTurn settles the turn of w, if it has one, and waits for another. It returns true when w has a turn and false
+// when w has been retired. The calling stack holds w and has no task in progress. found is false if the worker is
+// leaving its job because it found no work.
 func (e *Engine) nextTurn(w *worker, found bool) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.settle(w, found)
 	if e.left {
-		e.leaveToTasks() // w counted as one that a task holds
+		e.leaveToTasks() // w was counted as running a task until now
 	}
 	spun := false
 	for {
 		switch {
 		case w.assigned != nil:
-			return true // it has completed a reservation and begun its turn
+			return true // w has completed a reservation and begun its turn
 		case e.surplus():
 			e.retire(w)
 			return false
@@ -94,7 +92,8 @@ func (e *Engine) nextTurn(w *worker, found bool) bool {
 	}
 }
 
-// settle ends the turn of w. The caller holds e.mu.
+// settle ends the turn of w. If the worker found no work and no place is marked, it also takes the job out of the fair
+// queue. The caller holds e.mu.
 func (e *Engine) settle(w *worker, found bool) {
 	j := w.job
 	if j == nil {
@@ -121,7 +120,8 @@ func (e *Engine) take(w *worker) bool {
 	}
 	e.begin(w, t)
 	if e.lot.Idle() > 0 {
-		// Other workers sleep. Until w has found its first task it counts as the searcher that will wake the next one.
+		// Other workers are asleep. Until w finds its first task, it counts as the searcher responsible for waking the
+		// next worker.
 		e.beginSearch(w)
 	}
 	return true
@@ -137,8 +137,8 @@ func (e *Engine) begin(w *worker, t fair.Turn) {
 	e.wakeWatchdog()
 }
 
-// renew is called by a worker when its turn is over while its job has more to do. It reports whether the job
-// may continue; if not, the turn has been settled, and the caller puts the rest back and takes its next turn.
+// renew tries to extend the expired turn of w when its job has more work, and reports whether it did. If not, the turn
+// has been settled, and the caller must put back its remaining work and take a new turn.
 func (e *Engine) renew(w *worker) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -173,12 +173,13 @@ func (e *Engine) found(w *worker) {
 	}
 }
 
-// handOver is called by a goroutine that has just made another one ready and goes on itself. Go would keep that one for the
-// time when the caller waits, and let idle processors have it only after some 50 µs; but it keeps the latest only.
+// handOver lets an idle processor pick up a goroutine that the caller has just woken, when the caller itself keeps
+// running. Go holds the most recently woken goroutine back until the caller blocks, and lets idle processors take it
+// only after about 50 µs. Starting an empty goroutine displaces it from that slot.
 func handOver() { go func() {}() }
 
-// announce lists j as a job with work for a worker. It is called after the work was published and its presence
-// bit went from clear to set. It reports whether a worker was woken.
+// announce queues j as having work, and reports whether it woke a worker. It is called after the work has been
+// published and its presence bit has gone from clear to set.
 func (e *Engine) announce(j *Job) (woken bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -187,8 +188,8 @@ func (e *Engine) announce(j *Job) (woken bool) {
 	return e.wakeOne()
 }
 
-// wakeOne wakes a sleeper unless a searcher will find the work. The caller holds e.mu; the channel has room,
-// since each sleeper is woken only once.
+// wakeOne wakes a sleeping worker unless a worker is already searching. The send never blocks, because each sleeper is
+// woken only once. The caller holds e.mu.
 func (e *Engine) wakeOne() (woken bool) {
 	w, ok := e.lot.Wake()
 	if ok {
@@ -200,7 +201,8 @@ func (e *Engine) wakeOne() (woken bool) {
 	return ok
 }
 
-// beginSearch reports whether w is a searcher. It makes w one if there are not enough. The caller holds e.mu.
+// beginSearch makes w a searcher unless there are enough already, and reports whether w is now searching. The caller
+// holds e.mu.
 func (e *Engine) beginSearch(w *worker) bool {
 	if !w.searching && e.lot.BeginSearch() {
 		w.searching = true
@@ -230,8 +232,8 @@ func (e *Engine) spin() {
 	e.mu.Lock()
 }
 
-// sleep releases e.mu until w is woken. The caller has found no listed job under the lock, so a later
-// announcement finds w among the sleepers.
+// sleep releases e.mu until w is woken. The caller found the fair queue empty while holding the lock, so any later
+// announcement sees w among the sleepers.
 func (e *Engine) sleep(w *worker) {
 	e.lot.Sleep(w)
 	e.tellIdle()
@@ -242,7 +244,7 @@ func (e *Engine) sleep(w *worker) {
 	e.mu.Lock()
 	w.resting = false
 	if !w.searching {
-		e.hungry.Add(-1) // woken for another reason than work
+		e.hungry.Add(-1) // woken for some reason other than new work
 	}
 }
 

@@ -8,15 +8,15 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A bodyKey names what one peer says that the tasks of a job are. Descriptions of the same job by different peers are
-// kept apart: only a task's grantor is believed.
+// A bodyKey identifies one peer's description of a job's tasks. Descriptions of a job from different peers are stored
+// separately, because only a task's grantor is trusted to describe it.
 type bodyKey struct {
 	peer core.PeerID
 	job  core.JobID
 }
 
-// bodies keeps the descriptions of tasks that are held for others, until they have ended here. Readers of streams put
-// into it and the loop takes out of it; what does not fit any more is fetched again when it is needed.
+// bodies caches the headers and bodies of tasks granted by peers, until the tasks have finished on this node. Stream
+// readers add entries and the loop consumes them. An entry that does not fit is fetched again when it is needed.
 type bodies struct {
 	mu   sync.Mutex
 	of   map[bodyKey]*jobBodies
@@ -29,7 +29,7 @@ type jobBodies struct {
 	data      map[uint64][]byte // by index
 }
 
-// bodyCost is the memory that a body takes beside its bytes.
+// bodyCost is the memory overhead of a cached body, in bytes.
 const bodyCost = 48
 
 func newBodies() *bodies { return &bodies{of: make(map[bodyKey]*jobBodies)} }
@@ -53,8 +53,8 @@ func (b *bodies) putHeader(k bodyKey, header []byte) {
 	j.header, j.hasHeader = header, true
 }
 
-// roomFor reports whether there is room for another job. Headers of jobs without a task here make room: they are fetched
-// with the next task's body, if that comes without.
+// roomFor reports whether k is already cached or another job fits. If the cache is full, it evicts the jobs that have
+// only a header; such a header is fetched again if a later task arrives without it. The caller must hold b.mu.
 func (b *bodies) roomFor(k bodyKey) bool {
 	if len(b.of) < maxHeaders || b.of[k] != nil {
 		return true
@@ -63,7 +63,7 @@ func (b *bodies) roomFor(k bodyKey) bool {
 	return len(b.of) < maxHeaders
 }
 
-// put stores the bodies of the tasks from lo on.
+// put stores the bodies of consecutive tasks, starting at index lo, until the cache is full.
 func (b *bodies) put(k bodyKey, lo uint64, data [][]byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -82,8 +82,7 @@ func (b *bodies) put(k bodyKey, lo uint64, data [][]byte) {
 	}
 }
 
-// get returns header and bodies of a span, and the part of it that is missing, from its first missing
-// task on.
+// get returns the job's header and the bodies of s up to the first one that is not cached. missing is the rest of s.
 func (b *bodies) get(k bodyKey, s core.Span) (header []byte, data [][]byte, missing core.Span, noHeader bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -102,7 +101,7 @@ func (b *bodies) get(k bodyKey, s core.Span) (header []byte, data [][]byte, miss
 	return j.header, data, core.Span{Lo: s.Hi, Hi: s.Hi}, !j.hasHeader
 }
 
-// find is get without a known grantor: it looks at the bodies of all peers.
+// find is like get for a caller that does not know the grantor: it searches the entries of all peers.
 func (b *bodies) find(job core.JobID, s core.Span) (header []byte, data [][]byte, ok bool) {
 	b.mu.Lock()
 	var keys []bodyKey
@@ -146,7 +145,7 @@ func (b *bodies) drop(k bodyKey, s core.Span) {
 	}
 }
 
-// forget drops all of a job, the headers too.
+// forget removes all bodies and headers of a job.
 func (b *bodies) forget(job core.JobID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -161,7 +160,7 @@ func (b *bodies) forget(job core.JobID) {
 	}
 }
 
-// jobs returns the jobs of which anything is kept.
+// jobs returns the jobs that have an entry in the cache.
 func (b *bodies) jobs() []core.JobID {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -1,42 +1,56 @@
-// Package steal moves tasks between processes: it drives the state machine of package core
-// with streams, clocks and an engine. The state machine decides; this package transports.
+// Package steal moves tasks between processes. It connects the state machine of package core to streams, clocks and an
+// executor. The state machine makes all decisions, and this package carries them out.
 //
-// # One goroutine at a time
+// # Concurrency
 //
-// A Driver's loop (loop.go) owns the core. Readers of streams, the engine and the API put their events into a mailbox
-// (mailbox.go), which the loop takes in batches. It handles everything that has come, before it looks at a
-// timer: a process that was frozen reads its peers' frames before it gives up any of them. What a batch wrote
-// to a peer goes out with one Write (channel.go); frames that no peer waits for go along with it, or a little later (haste.go).
+// A Driver's loop (loop.go) owns the core. Stream readers, the executor and the API put events into a mailbox
+// (mailbox.go), which the loop drains in batches. The loop handles pending events before timers, so a process that was
+// frozen reads its peers' frames before it declares any peer dead. All frames that a batch produces for one peer are
+// sent with a single Write (channel.go). Frames that the peer is not waiting for are sent together with more urgent
+// frames, or after a short delay (haste.go).
 //
-// The loop has a goroutine of its own. A reader whose stream is quiet handles its frames itself if no other goroutine is at it (loop.bring), and
-// the loop writes what fits into a packet itself if the writer has nothing to do (channel.writeNow). Each hand-over costs a call to another
-// node some 5 % of its time, mostly since Go wakes a thread for it. Callers do not do so: their calls would travel one by one. Nor do
-// the engine's workers: the core would compute in their task's time, and a panic of it would count as one of the task.
+// The loop has its own goroutine, but two shortcuts avoid goroutine switches. A reader with no more buffered input
+// handles its frames itself if the loop is idle (loop.bring), and the loop writes up to one packet itself if the writer
+// is idle (channel.writeNow). Each switch adds about 5% to the time of a remote call, mostly because Go wakes a thread
+// for it. API callers do not run the loop, because their calls would then be sent one by one instead of in batches.
+// Neither do the engine's workers: the core's CPU time would be charged to their task, and a panic in the core would be
+// attributed to the task.
 //
-// A process without peers has a Local in the place of a Driver (local.go). It has no loop and no mailbox: the caller that
-// brings an event handles it. A switch to another goroutine and back for each command would cost more than all decisions.
+// A process without peers uses a Local instead of a Driver (local.go). A Local has no loop and no mailbox; the caller
+// that delivers an event handles it. Switching goroutines twice per command would cost more than all the scheduling
+// decisions.
 //
 // # Streams
 //
-//	/filch/control/1  one for each epoch of a holder with a grantor: frames of the core, and what is granted
-//	/filch/data/1     opened by either side when needed, ended when idle: questions for bodies, long outputs
+//	/filch/control/1  one per holder, grantor and epoch; carries the core's frames and short task descriptions
+//	/filch/data/1     opened by either side on demand and closed when idle; carries fetches and long outputs
 //
-// The loop never waits for a peer: what is written to a peer that does not read is queued up to a bound, and then its channel
-// begins anew. A reader waits when the loop is behind with what came from its stream, and so does the peer then.
+// The loop never waits for a peer. If a peer stops reading, frames for it are queued up to a limit, and then its
+// channel is closed and reopened. If the loop falls behind a stream's input, the reader blocks, which applies
+// backpressure to the peer.
 //
-// # What tasks are
+// # Task descriptions
 //
-// The core knows names and numbers. What to run, a header for each job and a body for each task, goes in front
-// of the grant on the control stream if it is short (send.go), else it is fetched from the grantor over a data stream (fetch.go,
-// serve.go), and from the home if the grantor does not have it. Bodies are a cache (bodies.go): what does
-// not fit is fetched again. What a task is, its grantor alone defines (origins.go).
+// The core knows tasks only by job ID and index. A task is described by a header, which all tasks of the job share, and
+// by its own body. Short descriptions precede the grant on the control stream (send.go). Longer descriptions are
+// fetched over a data stream (fetch.go, serve.go) from the grantor, or from the home node if the grantor cannot supply
+// them. The holder stores descriptions in a cache (bodies.go) and fetches them again if they did not fit. Only a task's
+// grantor is trusted to describe it (origins.go). If the home node has to ask another process for the bodies, it delays
+// the grant briefly (loop.awaitBodies).
 //
-// # What tasks leave
+// # Task results
 //
-// Values travel in reports. Longer outputs travel ahead of their report on the data stream, so that home has all of
-// an outcome when the report arrives (feed.go, serve.go). They are kept (outputs.go) until the next grantor up has recorded the outcome.
+// Short values are sent inside reports. Longer outputs are sent ahead of their report on the data stream, so the home
+// node has the complete outcome when the report arrives (feed.go, serve.go). A holder stores outputs (outputs.go) until
+// its grantor has recorded the outcome.
 //
-// # What is not protected
+// # Trust
 //
-// A member can ask any other what a task is, if it can name it. A member can describe work that it grants as it likes.
+// Any member of the cluster can fetch the description of a task from any other member if it knows the task's ID. A
+// member can also give an arbitrary description for the tasks that it grants.
+//
+// # Idle cost
+//
+// Among 20 idle nodes, heartbeats take 2.5 messages and 60 bytes per second per node, as
+// "go test -v -run TestIdleDriversAreSilent ./steal" shows.
 package steal

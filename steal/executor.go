@@ -11,56 +11,57 @@ import (
 // An Executor runs tasks on this process's cores. The driver calls it from one goroutine at a time;
 // none of its methods may block.
 type Executor interface {
-	// Wants reports whether Start needs Header and Bodies for the tasks of a job. It need not
-	// for those of its own process, or of an owner that executes them itself.
+	// Wants reports whether Start needs Header and Bodies for the tasks of a job. An executor may not need them for
+	// jobs of its own process, or for jobs whose owner executes the tasks itself.
 	Wants(core.JobID) bool
-	// Start begins to run the tasks of a piece, in rising order, and calls end once, from any
-	// goroutine, when all have ended, by themselves, by an Order, or by their leash. It may leave out the last ones, if
-	// the run's Reach says so.
+	// Start starts running the tasks of a piece in index order. It calls end exactly once, from any goroutine, after
+	// all tasks have finished or been stopped by an Order or their leash. It may skip the last tasks if the run's Reach
+	// has been shortened.
 	Start(r Run, end func(End))
-	// Order changes how a piece runs that was started. One that is not here any more needs none.
+	// Order applies o to a started piece. It may ignore a piece that has already finished.
 	Order(p core.Piece, o Order)
-	// Leash moves a deadline, in the driver's clock. What runs under it must be dead by then even
-	// if this process is frozen.
+	// Leash sets the deadline with the given key, in the driver's clock. Tasks that run under the leash must be dead by
+	// that deadline, even if this process is frozen.
 	Leash(key uint64, until time.Duration)
 }
 
-// An Order is what becomes of a piece that runs.
+// An Order is an instruction for a running piece.
 type Order uint8
 
 const (
-	// Halt stops a piece as fast as can be, or what is left of it; its end follows in any case.
+	// Halt stops the rest of a piece as soon as possible. The executor still reports the piece's End.
 	Halt Order = iota
-	// Freeze stops a piece for a while. One that cannot stop runs on.
+	// Freeze suspends a piece. A piece that cannot be suspended keeps running.
 	Freeze
-	// Thaw lets it go on.
+	// Thaw resumes a frozen piece.
 	Thaw
-	// TakeBack ends a piece whose memory or devices others need. Its end follows: Cancelled, and then it has to start again, or what it
-	// ended in before. A piece that cannot be ended runs on.
+	// TakeBack preempts a piece because other tasks need its memory or devices. Its End is Cancelled, in which case it
+	// must start again later, unless it had already finished. A piece that cannot be preempted keeps running.
 	TakeBack
 )
 
-// A Run is a piece to run and what it is.
+// A Run is a piece to execute, together with the description of its tasks.
 type Run struct {
 	core.Run
-	Header []byte   // what the tasks of the job have in common
+	Header []byte   // the description shared by all tasks of the job
 	Bodies [][]byte // one for each index; nil if the Executor does not want them
-	Reach  *Reach   // may make it shorter while it runs; nil if not
+	Reach  *Reach   // lets the driver shorten the run after it has started; may be nil
 }
 
-// An End is how a run ended.
+// An End is the result of a Run.
 type End struct {
 	core.Finished
-	// Outputs are what is no value. They belong to the driver, which closes them. It decides which values are too long
-	// for a report.
+	// Outputs are the results other than values, such as standard output. The driver takes ownership and closes them.
+	// It also converts values that are too long for a report into outputs.
 	Outputs []Output
 }
 
-// LongValue is the name of an output that home gets in place of a value: home reads it when it has the time.
+// LongValue is the Name of an output that Home receives in place of a long value, so that it can read the value later,
+// outside the loop.
 const LongValue = 0
 
-// An Output is a long output of a task: bytes that are read when they travel or are committed. Name tells a
-// task's outputs apart (1: standard output, 2: standard error).
+// An Output is a long output of a task. Its data is read only when it is sent or committed. Name distinguishes the
+// outputs of one task: 1 is standard output and 2 is standard error.
 type Output struct {
 	Index uint64
 	Name  uint8

@@ -2,27 +2,27 @@ package steal
 
 import "github.com/filchsched/filch/steal/core"
 
-// Home is the part of a program that submits jobs here. Header, Body and Bodies may be called from any goroutine; the rest is called
-// by one goroutine at a time, in order, and must not block.
+// Home is implemented by the part of a program that submits jobs to a driver. Header, Body and Bodies may be called
+// from any goroutine. The other methods are called in order, by one goroutine at a time, and must not block.
 type Home interface {
-	// Header encodes what all tasks of a job have in common. It is asked once for each job
-	// and peer.
+	// Header returns the encoded description that all tasks of a job share. The loop caches it until the job is done,
+	// but calls Header again when a peer fetches it.
 	Header(core.JobID) ([]byte, error)
-	// Body appends the encoding of what one task is to b and returns it. It is asked when the
-	// task leaves this process or starts here, and perhaps again later, until it is committed.
+	// Body appends the encoded description of one task to b and returns the result. It is called when the task is
+	// granted to a peer or starts locally, and may be called again until the task is committed.
 	Body(b []byte, job core.JobID, index uint64) ([]byte, error)
-	// Bodies answers a peer that asks for what was not at hand when the tasks left: it returns the encodings of the first tasks of a span, as many as make about
-	// most bytes, and one at least. It may take a moment.
+	// Bodies returns the bodies of the first tasks of s: at least one, and about most bytes in total. It is called when
+	// a peer fetches bodies, or when Body could not supply them for a grant. It may block briefly.
 	Bodies(job core.JobID, s core.Span, most int) ([][]byte, error)
-	// Committed gets the one outcome of each task of a piece. The outputs, all there and whole, belong to Home,
-	// which closes them.
+	// Committed receives the single outcome of each task of a piece, with all of its outputs. Home takes ownership of
+	// the outputs and must close them.
 	Committed(c core.Commit, outputs []Output)
-	// Told gets all other news of jobs: CancelAccepted, Stopped, Unconfirmed, JobDone. Wanted
-	// concerns no job: peers wait here for work (Core.Appetite).
+	// Told receives all other notifications about jobs, such as CancelAccepted, Stopped, Unconfirmed and JobDone. It
+	// also receives Wanted, which means that peers are waiting for work from this process (see Core.Appetite).
 	Told(core.Effect)
 }
 
-// Bodies is Home.Bodies for a home that has everything at hand. body is its Body.
+// Bodies implements Home.Bodies for a home that can produce any body immediately by calling body.
 func Bodies(s core.Span, most int, body func(index uint64) ([]byte, error)) (all [][]byte, err error) {
 	for i := s.Lo; i < s.Hi && most > 0; i++ {
 		b, err := body(i)

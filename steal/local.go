@@ -8,30 +8,31 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A Local drives the state machine of a home that has no peers: a `filch run` on a machine without a node.
-// It has no goroutine. Each caller of Tell steps the state machine itself and carries the effects out, also for events that
-// others bring meanwhile. So the goroutine of a command that has ended starts the next one, without a switch to another.
+// A Local drives the state machine of a home that has no peers, such as `filch run` on a machine without a node. It has
+// no goroutine of its own. A caller of Tell steps the state machine and carries out the effects, including the effects
+// of events that other callers queue in the meantime. The goroutine of a finished command thus starts the next command
+// without a goroutine switch.
 //
-// Its methods may be called concurrently, also by the Home and the Executor while they are called.
+// Its methods are safe for concurrent use, and the Home and the Executor may call them from their callbacks.
 type Local struct {
 	executor Executor
 	home     Home
 	end      func(End)
 	begun    time.Time
 
-	mu       sync.Mutex // guards the rest of this paragraph
+	mu       sync.Mutex // guards events and stepping
 	events   []core.Event
-	stepping bool // a caller of Tell owns what follows
+	stepping bool // a caller of Tell is stepping, and owns the fields below
 
 	core  *core.Core
 	spare []core.Event
-	alarm *time.Timer // nil: none was needed yet
+	alarm *time.Timer // nil until it is first needed
 	due   time.Duration
-	made  chan core.JobID // answers Submit
+	made  chan core.JobID // delivers the new job's ID to Submit
 }
 
-// NewLocal returns a driver for a home with the cores and the memory of c. ID, Incarnation and Key of c need not be
-// unique. The clock stands while the machine is suspended, since there are no leases.
+// NewLocal returns a Local with the cores and memory of c. The ID, Incarnation and Key of c need not be unique. Its
+// clock stops while the machine is suspended, which is safe because there are no leases.
 func NewLocal(c core.Config, x Executor, h Home) *Local {
 	d := &Local{executor: x, home: h, begun: time.Now(), core: core.New(c, 0), made: make(chan core.JobID, 1)}
 	d.end = func(x End) { _ = d.Tell(x.Finished) }
@@ -39,14 +40,14 @@ func NewLocal(c core.Config, x Executor, h Home) *Local {
 	return d
 }
 
-// Submit makes a job of n tasks. It must not be called by two goroutines at once.
+// Submit creates a job of n tasks. It must not be called concurrently with itself.
 func (d *Local) Submit(_ context.Context, t core.Terms, n uint64) (core.JobID, error) {
 	_ = d.Tell(core.Submit{Terms: t, N: n})
 	return <-d.made, nil
 }
 
-// Tell hands events to the state machine, in order. It may return before their effects are carried out, if another caller
-// does that. The error is nil.
+// Tell passes events to the state machine, in order. If another caller is already stepping, Tell returns before their
+// effects have been carried out. It always returns nil.
 func (d *Local) Tell(events ...core.Event) error {
 	d.mu.Lock()
 	for _, ev := range events {
@@ -73,8 +74,9 @@ func (d *Local) Tell(events ...core.Event) error {
 	return nil
 }
 
-// put queues an event. Tasks that are added one by one while another caller steps become one event: else a
-// caller that reports the end of a command would be busy with them for seconds before it starts the next one. The caller has mu.
+// put queues an event, merging consecutive Extend events of one job. Without merging, a caller that reports the end of
+// a command could spend seconds on tasks added one at a time before it starts the next command. The caller must hold
+// d.mu.
 func (d *Local) put(ev core.Event) {
 	if x, ok := ev.(core.Extend); ok && x.Past == 0 && len(d.events) > 0 {
 		if last, ok := d.events[len(d.events)-1].(core.Extend); ok && last.Job == x.Job {
@@ -91,7 +93,7 @@ func (d *Local) ExtendBy(job core.JobID, more func() uint64) error {
 	return d.Tell(core.Extend{Job: job, N: more()})
 }
 
-// step hands one event to the core, carries the effects out, and sets the alarm.
+// step passes one event to the core, carries out the effects, and sets the timer for the next Tick.
 func (d *Local) step(ev core.Event) {
 	for _, e := range d.core.Step(time.Since(d.begun), ev) {
 		switch e := e.(type) {
@@ -125,7 +127,7 @@ func (d *Local) step(ev core.Event) {
 	}
 }
 
-// Close ends the alarm. No event may be told any more.
+// Close stops the timer. Tell must not be called afterwards.
 func (d *Local) Close() {
 	if d.alarm != nil {
 		d.alarm.Stop()

@@ -8,8 +8,9 @@ import (
 	"github.com/filchsched/filch/steal/wire"
 )
 
-// A lock is a mutex that may be held while a stream takes its time to write. Others wait for it on a channel, so that a test's
-// clock (testing/synctest) goes on meanwhile, by which the stream gives up.
+// A lock is a mutex that may be held during a slow stream write. It is a channel because the fake clock of
+// testing/synctest advances while goroutines block on a channel, and that clock has to advance for the write to time
+// out.
 type lock chan struct{}
 
 func newLock() lock    { return make(lock, 1) }
@@ -24,43 +25,43 @@ func (l lock) TryLock() bool {
 	}
 }
 
-// A loop has the state machine, and what the driver keeps beside it. One goroutine at a time uses it: the one that holds turns.
+// A loop holds the state machine and the driver's related state. Only the goroutine that holds turns may use it.
 type loop struct {
 	*Driver
 	core *core.Core
 
-	turns lock        // held by the goroutine that handles mail; guards all that the loop has
-	alarm *time.Timer // ends the sleep of run
-	spare []mail      // the room of an earlier batch
-	over  bool        // run has ended
+	turns lock        // held by the goroutine that handles mail; guards all of the loop's state
+	alarm *time.Timer // wakes run
+	spare []mail      // buffer of an earlier batch, for reuse
+	over  bool        // run has returned
 
-	now time.Duration // of this step
+	now time.Duration // time of the current step
 	enc *wire.Encoder
 
-	ups, downs map[core.PeerID]*channel // where we hold; where we grant
-	written    []*channel               // that have something to write
-	quick      bool                     // runs have begun that may be over at once
-	usual      time.Duration            // what a task of the last run took
-	feeds      map[feedKey]*feed        // data streams that we have opened
-	dataSeq    uint64                   // of frames that came on data streams
+	ups, downs map[core.PeerID]*channel // channels to grantors (ups) and to holders (downs)
+	written    []*channel               // channels with unflushed frames
+	quick      bool                     // a run has started that may finish immediately
+	usual      time.Duration            // mean time per task of the last run
+	feeds      map[feedKey]*feed        // outgoing data streams
+	dataSeq    uint64                   // last sequence number given to a frame from a data stream
 
 	refs      uint64
 	submitted map[uint64]chan core.JobID
-	waiting   []*waitingRun // runs without all their bodies so far
+	waiting   []*waitingRun // runs that are still missing bodies
 	relays    []*relay
 	fetching  []*fetching
 	fetches   uint64
-	soon      []core.Event // to step after the effects of the present step
+	soon      []core.Event // events to step after the effects of the current step
 
-	reaches  map[core.Piece]*Reach   // of runs that may be shortened
-	sweeping bool                    // a sweep is due
-	backlog  bool                    // the core takes no work since too many outputs wait
+	reaches  map[core.Piece]*Reach   // for the runs that can be shortened
+	sweeping bool                    // a sweep is scheduled
+	backlog  bool                    // the core accepts no work because too many outputs are waiting
 	idle     map[core.JobID]struct{} // jobs that had bodies and no origin at the last sweep
-	arena    []byte                  // of describe
-	cuts     []int                   // of describe
-	data     [][]byte                // of describe
+	arena    []byte                  // scratch space for describe
+	cuts     []int                   // scratch space for describe
+	data     [][]byte                // scratch space for describe
 	origins  map[core.JobID][]origin
-	headers  map[core.JobID][]byte // of our own jobs
+	headers  map[core.JobID][]byte // cached headers of this process's own jobs
 	timers   map[*time.Timer]struct{}
 }
 
@@ -97,8 +98,8 @@ func (l *loop) run(ctx context.Context) {
 	}
 }
 
-// bring is mailbox.put for a goroutine that has nothing else to do: it handles the mail itself, unless another one is at it. That
-// saves the switch to the goroutine of run. run gets what comes meanwhile, and what is left after a few turns.
+// bring is like mailbox.put, but the caller handles the mail itself if the loop is idle, which saves a switch to the
+// loop's goroutine. Mail that remains after bringTurns turns is left to that goroutine.
 func (l *loop) bring(more ...mail) bool {
 	first, ok := l.mail.add(more...)
 	if !first {
@@ -121,13 +122,15 @@ func (l *loop) bring(more ...mail) bool {
 	return true
 }
 
-// bringTurns is how many turns a goroutine takes for the mail that it brings: one for that, one for what a short run has
-// returned meanwhile, and one that finds nothing.
+// bringTurns limits the turns that bring takes. It typically needs one for its own mail, one for the result of a short
+// run, and one that finds the mailbox empty.
 const bringTurns = 4
 
-// turn handles the mail that has come, or else what is due. It returns for how long there is nothing to do; 0: another turn is to follow.
+// turn handles the pending mail and the timers that are due. It returns how long the loop may sleep; a result of 0 or
+// less means that another turn must follow immediately.
 func (l *loop) turn() (sleep time.Duration) {
-	// The time is read before the mail is taken: frames that came while the process was frozen are handled before its timers.
+	// Read the clock before taking the mail, so that frames that arrived while the process was frozen are handled
+	// before the timers that expired.
 	l.now = max(l.now, l.config.Clock())
 	batch := l.mail.take(l.spare)
 	l.spare = nil
@@ -155,7 +158,7 @@ func (l *loop) turn() (sleep time.Duration) {
 	return sleep
 }
 
-// wait returns how long the loop may sleep without mail. due is when the core has something, if ok.
+// wait returns how long the loop may sleep if no mail arrives. If ok is set, due is the core's next deadline.
 func (l *loop) wait(due time.Duration, ok bool) time.Duration {
 	if !ok {
 		due = l.now + time.Hour
@@ -193,7 +196,7 @@ func (l *loop) handleMail(m *mail, k int) {
 	}
 }
 
-// step hands one event to the core and carries its effects out.
+// step passes one event to the core and carries out its effects.
 func (l *loop) step(ev core.Event) {
 	l.counts.steps.Add(1)
 	for _, e := range l.core.Step(l.now, ev) {
@@ -202,8 +205,8 @@ func (l *loop) step(ev core.Event) {
 	l.drain()
 }
 
-// drain steps the events that carrying out effects has caused: the effects of one step belong to the core until
-// they are carried out.
+// drain steps the events that were queued while effects were being carried out. They cannot be stepped earlier, because
+// the core reuses the memory of one step's effects in the next step.
 func (l *loop) drain() {
 	for len(l.soon) > 0 {
 		ev := l.soon[0]
@@ -261,7 +264,7 @@ func (l *loop) carry(e core.Effect) {
 	}
 }
 
-// probe asks whether a peer's process has ended. Only that is an answer.
+// probe checks in the background whether a peer's process has exited, and notifies the core only if it has.
 func (l *loop) probe(peer core.PeerID) {
 	p, ok := l.config.Network.(Prober)
 	if !ok {
@@ -275,9 +278,9 @@ func (l *loop) probe(peer core.PeerID) {
 	})
 }
 
-// receive handles a frame: the driver's part of it, before and after the core.
+// receive passes a frame to the core, and does the driver's bookkeeping for grants and recorded outcomes.
 func (l *loop) receive(r core.Received) {
-	if r.Frame.Data { // streams lose and repeat nothing; two streams have no common order
+	if r.Frame.Data { // number them on arrival: a stream never loses or repeats, but two streams have no common order
 		l.dataSeq++
 		r.Frame.Seq = l.dataSeq
 	}
@@ -299,7 +302,7 @@ func (l *loop) receive(r core.Received) {
 	l.step(r)
 }
 
-// later calls do on the loop after a while, unless the driver ends before.
+// later calls do on the loop after the given delay, unless the driver shuts down first.
 func (l *loop) later(after time.Duration, do func(*loop)) {
 	var t *time.Timer
 	t = time.AfterFunc(after, func() {
@@ -311,7 +314,7 @@ func (l *loop) later(after time.Duration, do func(*loop)) {
 	l.timers[t] = struct{}{}
 }
 
-// end stops timers. All streams are reset already.
+// end stops the loop's timers. All streams have already been reset.
 func (l *loop) end() {
 	for t := range l.timers {
 		t.Stop()

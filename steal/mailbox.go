@@ -6,17 +6,18 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A mail is something for the loop: an event, or a function to call.
+// A mail is a unit of work for the loop, such as an event to step or a function to call.
 type mail struct {
 	ev core.Event
 	do func(*loop)
-	// end is that of a run; the receiver closes its outputs.
+	// end is the result of a run. The receiver must close its outputs.
 	end *End
-	// extend: more tasks of a job, instead of ev. Consecutive ones are one mail, unless they pass over tasks.
+	// extend adds tasks to a job, and is used instead of ev. Consecutive extensions of a job are merged unless they
+	// skip indices (Past).
 	extend core.Extend
-	// more, if not nil, returns how many tasks extend.Job gets; the loop calls it when it handles the mail.
+	// more, if not nil, returns the number of tasks to add to extend.Job. The loop calls it when it handles the mail.
 	more func() uint64
-	// credit is given back when the mail was handled.
+	// credit, if not nil, has bytes released to it once the mail has been handled.
 	credit *credit
 	bytes  int
 }
@@ -25,9 +26,9 @@ type mail struct {
 // each batch that the loop takes.
 type mailbox struct {
 	mu    sync.Mutex
-	list  []mail // written by all, taken by the loop
+	list  []mail // appended to by any goroutine, taken by the loop
 	ended bool
-	wake  chan struct{} // has something in it when list may not be empty
+	wake  chan struct{} // signals that list may be non-empty
 	done  chan struct{} // closed when the loop has ended
 }
 
@@ -43,7 +44,7 @@ func (b *mailbox) rouse() {
 	}
 }
 
-// put appends mail; false when the loop has ended.
+// put appends mail and wakes the loop. It returns false if the loop has stopped.
 func (b *mailbox) put(more ...mail) bool {
 	first, ok := b.add(more...)
 	if first {
@@ -52,7 +53,8 @@ func (b *mailbox) put(more ...mail) bool {
 	return ok
 }
 
-// add appends mail. first: there was none, and the caller has it handled.
+// add appends mail without waking the loop. If first is true, the mailbox was empty and the caller must see to it that
+// the mail is handled. ok is false if the loop has stopped.
 func (b *mailbox) add(more ...mail) (first, ok bool) {
 	b.mu.Lock()
 	if b.ended {
@@ -81,7 +83,7 @@ func (b *mailbox) take(empty []mail) []mail {
 	return list
 }
 
-// end refuses mail from now on and returns what is left.
+// end closes the mailbox and returns the unhandled mail.
 func (b *mailbox) end() []mail {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -90,7 +92,8 @@ func (b *mailbox) end() []mail {
 	return b.list
 }
 
-// A credit bounds what one stream has in the mailbox: its reader waits for the loop, never for a peer.
+// A credit limits the bytes that one stream has in the mailbox. At the limit, the stream's reader waits for the loop,
+// which never waits for a peer.
 type credit struct {
 	mu   sync.Mutex
 	room sync.Cond

@@ -9,20 +9,20 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A Network opens streams to peers and accepts theirs. The node makes one of its libp2p
-// host, tests have one in memory.
+// A Network opens streams to peers and accepts streams from them. A node implements it with its libp2p host, and tests
+// use an in-memory implementation.
 type Network interface {
-	// Open opens a stream, connecting first if need be, and may return before the peer
-	// knows of it. ctx bounds the opening only.
+	// Open opens a stream, connecting to the peer first if necessary. It may return before the peer has accepted the
+	// stream. ctx applies only to opening the stream.
 	Open(ctx context.Context, to core.PeerID, protocol string) (Stream, error)
-	// Handle has f called, on a goroutine of its own, for each stream that a peer opens
-	// for the protocol; nil ends that.
+	// Handle registers f to be called, on its own goroutine, for each stream that a peer opens for the protocol. A nil
+	// f removes the handler.
 	Handle(protocol string, f func(from core.PeerID, s Stream))
 }
 
-// A Prober is a Network that can tell a peer whose process has ended from one that is cut off.
+// A Prober is a Network that can distinguish a peer whose process has exited from a peer that is unreachable.
 type Prober interface {
-	// Down reports whether no process of the peer runs. It is false if that is not known.
+	// Down reports whether the peer's process is known not to be running.
 	Down(ctx context.Context, peer core.PeerID) bool
 }
 
@@ -36,49 +36,48 @@ type Stream interface {
 
 // Limits of the driver.
 const (
-	// maxUndealt is how many bytes of frames of one stream may wait for the loop.
+	// maxUndealt limits the bytes of frames from one stream that wait in the mailbox.
 	maxUndealt = 4 << 20
-	// maxQueued is how many bytes may wait to be written to one peer. A peer that lets
-	// more pile up does not read: its channel is closed and begins anew.
+	// maxQueued limits the bytes waiting to be written to one peer. Beyond it, the peer is assumed to have stopped
+	// reading, and its channel is closed and reopened.
 	maxQueued = 8 << 20
-	// maxInline is how many bytes of header and bodies go along with one grant.
+	// maxInline limits the bytes of headers and bodies that are sent with one grant.
 	maxInline = 32 << 10
-	// maxBody is the longest body of a task.
+	// maxBody is the maximum size of a task's body.
 	maxBody = 16 << 20
-	// maxAnswer is about how many bytes of bodies answer one fetch.
+	// maxAnswer is the approximate number of bytes of bodies in the answer to one fetch.
 	maxAnswer = 512 << 10
-	// maxBodies is how many bytes of bodies are kept; the oldest are fetched anew if need be.
+	// maxBodies is the size of the body cache in bytes. Bodies that do not fit are fetched again when they are needed.
 	maxBodies = 64 << 20
-	// maxHeaders is how many headers are kept.
+	// maxHeaders is the maximum number of cached headers.
 	maxHeaders = 4096
-	// MaxValues is how many bytes the values of one outcome may have in a report; longer
-	// ones travel as outputs.
+	// MaxValues limits the total bytes of one outcome's values in a report. Longer values are sent as outputs.
 	MaxValues = 16 << 10
-	// maxOutputs is how many bytes of outputs are kept, in memory and in files.
+	// maxOutputs limits the bytes of stored outputs, in memory and in files. Beyond it, outputs from peers are refused.
 	maxOutputs = 4 << 30
-	// spillAfter is how long an output stays in memory.
+	// spillAfter is the size in bytes beyond which a received output moves from memory to a file.
 	spillAfter = 64 << 10
 
-	// dialPatience bounds the opening of a stream. The core closes a channel that is
-	// silent for 3 s, so longer makes no sense.
+	// dialPatience is the timeout for opening a stream. The core closes a channel after 3 s of silence, so a longer
+	// timeout would not help.
 	dialPatience = 5 * time.Second
-	// prefacePatience is how long a peer may take to say what its stream is.
+	// prefacePatience is the timeout for reading a peer's preface.
 	prefacePatience = 10 * time.Second
-	// feedPatience is how long a peer may be silent on a data stream while it owes an answer: at
-	// 256 KiB for each sign of life, enough for 20 KB/s.
+	// feedPatience is how long a peer may be silent on a data stream while it owes an answer. With one acknowledgement
+	// per 256 KiB chunk, this allows for links down to about 20 KB/s.
 	feedPatience = 12 * time.Second
-	// fetchPatience is how long a fetch may go unanswered.
+	// fetchPatience is the timeout of a fetch.
 	fetchPatience = 5 * time.Second
-	// headerLasts is how long the header of a job is kept of which nothing is held, at least;
-	// twice that at most.
+	// headerLasts is the interval between sweeps. The header of a job with no held tasks stays cached for one to two
+	// intervals.
 	headerLasts = time.Minute
-	// fetchTries is how often a body is asked for at one peer.
+	// fetchTries is the number of attempts to fetch a body from one peer.
 	fetchTries = 3
-	// fetchAgain is after how long at first.
+	// fetchAgain is the delay before a failed fetch is retried.
 	fetchAgain = 100 * time.Millisecond
 	// feedIdle is how long an unused data stream stays open.
 	feedIdle = 30 * time.Second
-	// starving is how long a timer that is due waits for the mailbox to be empty.
+	// starving is how long a due timer may be postponed in favour of pending mail.
 	starving = 5 * time.Millisecond
 )
 
@@ -88,8 +87,8 @@ const (
 	dataProtocol    = "/filch/data/1"
 )
 
-// A relay is a peer's question for bodies that this process, which has lent the tasks on, does not have yet: they are under way
-// from its own grantor, or it asks for them.
+// A relay is a peer's pending fetch for tasks that this process has sub-granted but has no bodies for yet. It waits for
+// this process's own fetch from its grantor.
 type relay struct {
 	job  core.JobID
 	span core.Span
@@ -97,7 +96,7 @@ type relay struct {
 	done chan struct{}
 }
 
-// relay asks the grantor of a span for what its first tasks are, and waits for the answer or its end.
+// relay fetches the first bodies of s from their grantor, and waits until the fetch completes or fails.
 func (d *Driver) relay(job core.JobID, s core.Span) {
 	r := &relay{job: job, span: s, done: make(chan struct{})}
 	if !d.mail.put(mail{do: func(l *loop) { l.beginRelay(r) }}) {
@@ -112,7 +111,7 @@ func (d *Driver) relay(job core.JobID, s core.Span) {
 func (l *loop) beginRelay(r *relay) {
 	k := slices.IndexFunc(l.origins[r.job], func(o origin) bool { return o.Lo <= r.span.Lo && r.span.Lo < o.Hi })
 	if k < 0 {
-		close(r.done) // it is not held here any more
+		close(r.done) // this process no longer holds the task
 		return
 	}
 	o := l.origins[r.job][k]

@@ -7,18 +7,18 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// An origin is the grantor of a piece that is held here. It alone defines what to run.
+// An origin records the grantor of a held piece. Only that peer is trusted to describe the piece's tasks.
 type origin struct {
 	core.Span
 	attempt core.Attempt
 	peer    core.PeerID
 }
 
-// maxOrigins bounds what is remembered of one job; a piece whose origin was forgotten is fetched from
-// its home.
+// maxOrigins limits the origins recorded per job. The bodies of a piece whose origin was evicted are fetched from its
+// home node.
 const maxOrigins = 1 << 14
 
-// granted remembers where the parts of a grant came from.
+// granted records the origin of each part of a grant.
 func (l *loop) granted(from core.PeerID, m *core.Grant) {
 	l.sweepLater()
 	for k := range m.Parts {
@@ -45,7 +45,7 @@ func (l *loop) originOf(p core.Piece) core.PeerID {
 	return p.Job.Home
 }
 
-// forgetPiece forgets a piece that has ended here, with its bodies.
+// forgetPiece removes the origin and the cached bodies of a finished piece.
 func (l *loop) forgetPiece(p core.Piece) {
 	list, ok := l.origins[p.Job]
 	if !ok {
@@ -80,7 +80,7 @@ func (l *loop) forgetPiece(p core.Piece) {
 	l.origins[p.Job] = list
 }
 
-// sweepLater schedules a sweep. Each grant asks for one.
+// sweepLater schedules a sweep unless one is already scheduled. It is called for every grant.
 func (l *loop) sweepLater() {
 	if l.sweeping {
 		return
@@ -89,10 +89,12 @@ func (l *loop) sweepLater() {
 	l.later(headerLasts, (*loop).sweep)
 }
 
-// sweep forgets bodies and outputs of pieces that are not held any more. Most pieces leave when they have ended, but the driver is not
-// notified of every end: the core drops what had not started when a lease runs out, a peer has gone, or a
-// grantor does not know it. Headers go at the second sweep without an origin: the peer does not send them
-// again in this epoch, so they are kept for a while in case that more of the job comes.
+// sweep removes the bodies and outputs of pieces that are no longer held. Most pieces are cleaned up when they finish,
+// but the core drops unstarted pieces without notifying the driver when a lease expires, a peer leaves, or a grantor
+// does not recognize them.
+//
+// A job's header is removed only by the second sweep that finds no origin for the job. The peer will not resend the
+// header in this epoch, so it stays cached for a while in case more tasks of the job arrive.
 func (l *loop) sweep() {
 	l.sweeping = false
 	for job, list := range l.origins {
@@ -122,7 +124,7 @@ func (l *loop) sweep() {
 	}
 }
 
-// sweepOrigins keeps those parts of a job's origins that are held.
+// sweepOrigins trims a job's origins to the tasks that are still held, and drops the bodies of all other tasks.
 func (l *loop) sweepOrigins(job core.JobID, list []origin) {
 	var left []origin
 	for _, o := range list {

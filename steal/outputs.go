@@ -9,28 +9,28 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// An outputKey names the outputs of a task under one attempt.
+// An outputKey identifies the outputs of one attempt of a task.
 type outputKey struct {
 	job     core.JobID
 	index   uint64
 	attempt core.Attempt
 }
 
-// outputs keeps long outputs until home, or the grantor of the task, has them. An output that is being
-// sent is kept until that is over.
+// outputs stores long outputs until Home or the task's grantor has received them. An output that is being sent stays
+// open until the send has finished.
 type outputs struct {
 	mu    sync.Mutex
 	of    map[outputKey][]*kept
-	size  int64        // of those, and of what is arriving
-	n     atomic.Int64 // of keys, to be read without the lock
-	over  bool         // there are too many
+	size  int64        // bytes stored, plus bytes reserved by book
+	n     atomic.Int64 // len(of), readable without the lock
+	over  bool         // the last result of backlog
 	ended bool
 }
 
-// A kept output is closed after its last use.
+// A kept is a stored output. It is reference-counted and closed after its last use.
 type kept struct {
 	Output
-	users int // guarded by outputs.mu
+	users int // unsettled reports that delivered it, plus one if retained; guarded by outputs.mu
 	came  int // reports that brought it and have no settle yet, and one more if it is retained; guarded by outputs.mu
 }
 
@@ -38,11 +38,13 @@ func newOutputs() *outputs { return &outputs{of: make(map[outputKey][]*kept)} }
 
 func (o *outputs) any() bool { return o.n.Load() > 0 }
 
-// put keeps an output, which belongs to outputs from now on, until take, drop, or as many calls of settle.
+// put stores an output and takes ownership of it. The output stays until take or drop removes it, or until settle has
+// been called once for each put.
 func (o *outputs) put(k outputKey, x Output) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if again := slices.IndexFunc(o.of[k], func(old *kept) bool { return old.Name == x.Name }); again >= 0 { // the first is as good
+	// If the output is a duplicate, keep the first copy.
+	if again := slices.IndexFunc(o.of[k], func(old *kept) bool { return old.Name == x.Name }); again >= 0 {
 		o.of[k][again].came++
 		x.Data.Close()
 		return
@@ -56,7 +58,7 @@ func (o *outputs) put(k outputKey, x Output) {
 	o.n.Store(int64(len(o.of)))
 }
 
-// book reserves room for n bytes that arrive; false: there is none.
+// book reserves space for n incoming bytes. It returns false if the store is full.
 func (o *outputs) book(n int) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -67,7 +69,7 @@ func (o *outputs) book(n int) bool {
 	return true
 }
 
-// unbook releases room for bytes that are either put now, or lost.
+// unbook releases the reservation of n bytes that have been stored with put, or discarded.
 func (o *outputs) unbook(n int64) {
 	o.mu.Lock()
 	o.size -= n
@@ -75,13 +77,14 @@ func (o *outputs) unbook(n int64) {
 }
 
 const (
-	// maxBacklog is how many bytes of outputs may wait for their homes while this process takes more work. It is half of what is kept in all.
+	// maxBacklog is the volume of waiting outputs above which this process stops accepting work.
 	maxBacklog = maxOutputs / 2
-	// minBacklog is how many may wait on any disk.
+	// minBacklog is the volume that may wait no matter how little disk space is free.
 	minBacklog = 16 << 20
 )
 
-// backlog reports whether too many bytes wait: more than maxBacklog, or than is free beside them. Then it takes half as much to report that there are few again.
+// backlog reports whether the stored outputs exceed maxBacklog, or exceed both minBacklog and the free disk space. Once
+// it has returned true, the volume must fall to half the threshold before it returns false again.
 func (o *outputs) backlog(spare func() int64) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -93,7 +96,8 @@ func (o *outputs) backlog(spare func() int64) bool {
 	return o.over
 }
 
-// Waiting returns how many bytes of outputs wait here, and the homes of their tasks, if they are so many that this process takes no more work.
+// Waiting returns the total size of the stored outputs and the home nodes of their tasks, if the backlog has made this
+// process stop accepting work. Otherwise it returns 0 and nil.
 func (d *Driver) Waiting() (size int64, homes []core.PeerID) {
 	o := d.outputs
 	o.mu.Lock()
@@ -110,7 +114,7 @@ func (d *Driver) Waiting() (size int64, homes []core.PeerID) {
 	return o.size, homes
 }
 
-// weigh has the core take no more work, or some again, by what waits now.
+// weigh checks the output backlog, and notifies the core and Config.Backlog when its state changes.
 func (l *loop) weigh() {
 	if on := l.outputs.backlog(l.config.Spare); on != l.backlog {
 		l.backlog = on
@@ -134,7 +138,7 @@ func (o *outputs) take(k outputKey) (all []Output) {
 	return all
 }
 
-// borrow returns the outputs of a task for sending; the caller gives each back.
+// borrow returns the outputs of a task for sending. The caller must pass each of them to giveBack.
 func (o *outputs) borrow(k outputKey) []*kept {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -163,9 +167,9 @@ func (o *outputs) keys() []outputKey {
 	return slices.Collect(maps.Keys(o.of))
 }
 
-// settle ends one report with outputs of a piece that were neither committed nor passed on. Outputs that came with another
-// report, too, stay for it: an outcome is sent again when a channel begins anew, and the first report may be
-// useless already while the second still waits.
+// settle releases one report's claim on the outputs of a piece that were neither committed nor forwarded. Outputs that
+// another report also delivered stay for that report: an outcome is resent when a channel reconnects, and the first
+// report may be obsolete while the second is still waiting to be handled.
 func (o *outputs) settle(p core.Piece) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -184,7 +188,7 @@ func (o *outputs) settle(p core.Piece) {
 	})
 }
 
-// retain keeps the outputs of an outcome that home may commit later, or not any more.
+// retain keeps the outputs of an outcome that the home node may commit later. If e.Over is set, it drops them instead.
 func (o *outputs) retain(e core.Retain) {
 	if e.Over {
 		o.drop(e.Piece)
@@ -228,7 +232,7 @@ func (o *outputs) each(p core.Piece, f func(outputKey)) {
 	o.n.Store(int64(len(o.of)))
 }
 
-// end closes everything, and what is put afterwards.
+// end closes all stored outputs, and makes put close any that arrive later.
 func (o *outputs) end() {
 	o.mu.Lock()
 	defer o.mu.Unlock()

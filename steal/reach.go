@@ -7,11 +7,11 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A Reach is how far a run of several tasks goes: as far as its piece, unless the driver takes those back that have not
-// begun, because the first take longer than expected. An Executor that begins its tasks by Begin lets it; others
-// run all of the piece. The methods are called from any goroutine; those of a nil Reach let all begin.
+// A Reach tracks how many tasks of a run may start. Initially that is the whole piece, but the driver takes back the
+// unstarted tasks if the first tasks take longer than expected. An Executor allows this by calling Begin before each
+// task; otherwise it runs the whole piece. The methods are safe for concurrent use. A nil Reach lets all tasks start.
 type Reach struct {
-	state atomic.Uint64 // how many have begun, and in the lower half how many may
+	state atomic.Uint64 // high 32 bits: tasks started; low 32 bits: tasks allowed to start
 }
 
 func newReach(p core.Piece) *Reach {
@@ -20,7 +20,7 @@ func newReach(p core.Piece) *Reach {
 	return r
 }
 
-// Begin reports whether the next task, in rising order, may begin.
+// Begin reports whether the next task, in index order, may start.
 func (r *Reach) Begin() bool {
 	if r == nil {
 		return true
@@ -29,8 +29,8 @@ func (r *Reach) Begin() bool {
 	return s>>32 <= s&(1<<32-1)
 }
 
-// End closes the run: no further task begins. It returns the part of the piece that the run covered. The tasks after that
-// belong to the driver again, and its End does not include them.
+// End prevents further tasks from starting and returns the part of p that the run covered. The remaining tasks have
+// gone back to the driver, and the run's End must not include them.
 func (r *Reach) End(p core.Piece) core.Piece {
 	if r != nil {
 		s := r.state.Add(p.Len() << 32) // as if all had begun: nothing can be taken back any more
@@ -39,7 +39,7 @@ func (r *Reach) End(p core.Piece) core.Piece {
 	return p
 }
 
-// shorten takes back the tasks that have not begun, if any has.
+// shorten takes back the unstarted tasks and returns their number. It does nothing until at least one task has started.
 func (r *Reach) shorten() (left uint64) {
 	for {
 		s := r.state.Load()
@@ -53,7 +53,7 @@ func (r *Reach) shorten() (left uint64) {
 	}
 }
 
-// reachOf makes the reach of a run that may be shortened.
+// reachOf creates and registers a Reach for a run of several function calls. It returns nil for other runs.
 func (l *loop) reachOf(r *core.Run) *Reach {
 	if r.Terms.Kind != task.KindFunc || r.Piece.Len() == 1 {
 		return nil
@@ -63,7 +63,8 @@ func (l *loop) reachOf(r *core.Run) *Reach {
 	return reach
 }
 
-// curtail answers core.Curtail, between two steps, so that the run and the core's record of it change together.
+// curtail carries out core.Curtail. It runs between two steps, so that the run and the core's record of it change
+// together.
 func (l *loop) curtail(p core.Piece) {
 	r := l.reaches[p]
 	if r == nil {

@@ -7,21 +7,21 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Stats counts what a driver did, for metrics.
+// Stats holds a driver's counters, for metrics.
 type Stats struct {
 	ControlIn, ControlOut uint64 // bytes on control streams
 	DataIn, DataOut       uint64 // bytes on data streams
 	FramesIn, FramesOut   uint64
-	BeatsOut              uint64 // of FramesOut, heartbeats and their answers
-	OffersOut             uint64 // of FramesOut, those that look for work: offers and answers without work, registrations, news, invitations
+	BeatsOut              uint64 // heartbeats and their acknowledgements, included in FramesOut
+	OffersOut             uint64 // Offer, Withdraw, NoWork, Hello, News and Invite, included in FramesOut
 	Steps                 uint64
-	LateSteps             uint64 // ticks that came later than the core wanted, by 100 ms or more
-	Overflows             uint64 // channels closed because the peer did not read
-	Garbage               uint64 // streams closed because of what came on them
-	Versions              uint64 // streams of another version
-	Broken                uint64 // channels that ended by themselves
-	Fetches, FetchFailed  uint64 // of bodies
-	Unbodied              uint64 // runs that ended because a body could not be had
+	LateSteps             uint64 // ticks that were more than 100 ms late
+	Overflows             uint64 // streams closed because the peer did not read, or the output store was full
+	Garbage               uint64 // streams closed because of invalid data
+	Versions              uint64 // streams with an incompatible protocol version
+	Broken                uint64 // channels that failed or were closed by the peer
+	Fetches, FetchFailed  uint64 // fetches of bodies, and how many failed
+	Unbodied              uint64 // runs that failed because their description was unavailable
 	OutputsIn, OutputsOut uint64
 }
 
@@ -42,17 +42,18 @@ func (d *Driver) Stats() Stats {
 	}
 }
 
-// A gauge measures the speed of data that arrives in one go: from the first part on, which may have been waited for.
+// A gauge measures the throughput of one transfer. Timing starts when the first part arrives, to exclude any wait
+// before the transfer began.
 type gauge struct {
 	begun bool
 	since time.Duration
 	bytes int64
 }
 
-// minMeasured is the least that measures a line: less may have been in buffers.
+// minMeasured is the smallest transfer that is measured. A smaller transfer may have come entirely from buffers.
 const minMeasured = 128 << 10
 
-// arrived counts a part.
+// arrived records the arrival of n bytes.
 func (g *gauge) arrived(d *Driver, n int) {
 	if !g.begun {
 		*g = gauge{begun: true, since: d.config.Clock()}

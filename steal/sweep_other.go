@@ -4,7 +4,7 @@ package steal
 
 import "os"
 
-// Files that killed processes leave are not removed on this system.
+// On systems other than Linux, the proofs of killed processes are not removed.
 func boot() string         { return "" }
 func lockProof(*os.File)   {}
 func sweepProofs(_ string) {}

@@ -1,9 +1,9 @@
-// Package topology describes a machine: which CPUs a process may use, what they share, and how much CPU time it is
-// granted. It also says how far apart any two places of a cluster are.
+// Package topology describes a machine: which CPUs a process may use, which caches and memory they share, and how much
+// CPU time the process is granted. It also measures the distance between any two places in a cluster.
 //
-// Read looks at the live system. ReadRoot and ReadFS look at a copy of another machine's /sys and /proc by the same
-// code. What is read, and by which rules, stands in package machine, which has these types. Programs that only want the
-// live machine import that: archives, which ReadRoot reads, bring cgo into a program.
+// Read examines the live system. ReadRoot and ReadFS apply the same code to a copy of another machine's /sys and /proc.
+// Package machine defines the types and documents which files are read and how. Programs that only need the live system
+// can import machine directly, because the archive support in ReadRoot brings cgo into a program.
 package topology
 
 import (
@@ -27,7 +27,7 @@ type Node = machine.Node
 // A Cache is one cache of the machine.
 type Cache = machine.Cache
 
-// A CacheGroup is the caches of a machine that are alike.
+// A CacheGroup summarises a machine's caches of identical shape.
 type CacheGroup = machine.CacheGroup
 
 // Limits list the CPUs that the process may not use, by reason.
@@ -43,11 +43,11 @@ type CoreKind = machine.CoreKind
 const (
 	KindUniform     = machine.KindUniform     // all cores of the machine are alike
 	KindPerformance = machine.KindPerformance // the fastest cores of a hybrid machine
-	KindEfficiency  = machine.KindEfficiency  // slower, frugal cores
-	KindLowPower    = machine.KindLowPower    // the slowest of three kinds or more
+	KindEfficiency  = machine.KindEfficiency  // slower, power-saving cores
+	KindLowPower    = machine.KindLowPower    // the slowest cores, if there are three or more kinds
 )
 
-// A CacheType is what a cache holds.
+// A CacheType distinguishes data, instruction and unified caches.
 type CacheType = machine.CacheType
 
 // The types of cache.
@@ -57,7 +57,7 @@ const (
 	CacheInstruction = machine.CacheInstruction // instructions
 )
 
-// A Level says how near two places are; the least is the nearest.
+// A Level is the distance between two places. Smaller levels are nearer.
 type Level = machine.Level
 
 // The levels, from the nearest to the farthest.
@@ -72,7 +72,7 @@ const (
 	LevelZone   = machine.LevelZone   // machines in one zone
 	LevelRemote = machine.LevelRemote // nothing known to be shared
 
-	NumLevels = machine.NumLevels // how many there are
+	NumLevels = machine.NumLevels // the number of levels
 )
 
 // DefaultWidth is the width of a drawing for a terminal of unknown width.
@@ -87,25 +87,26 @@ var ErrNoMachine = machine.ErrNoMachine
 // ErrNoCPU is returned for a tree with a cpuset that grants no existing CPU.
 var ErrNoCPU = machine.ErrNoCPU
 
-// Read describes the machine it runs on, as far as this process may use it. It always returns a usable Topology: where
-// the machine cannot be read, the CPUs that the Go runtime counts, on one package, with the error that says why.
+// Read describes the part of the current machine that this process may use. It always returns a usable Topology. If the
+// machine cannot be read, it returns the error along with a single package that has as many CPUs as the Go runtime
+// counts.
 func Read() (*Topology, error) { return machine.Read() }
 
-// ReadFS reads the machine with the root directory fsys, from sys and proc. Any file may be missing. It fails with
-// ErrNoMachine when no CPU is described, and with ErrNoCPU when none is usable.
+// ReadFS reads a machine from the sys and proc directories of fsys. Any file may be missing. It returns ErrNoMachine if
+// no CPU is described, and ErrNoCPU if none is usable.
 //
-// Usable are the CPUs that are online, described and granted by the cpuset of the process that /proc/self stands for.
+// A CPU is usable if it is online, described, and allowed by the cpuset of the process in /proc/self.
 func ReadFS(fsys fs.FS) (*Topology, error) { return machine.ReadFS(fsys) }
 
-// WorkersNow returns the present Topology.Workers of the running machine, or 0 if it cannot read them. It is cheap
-// enough for a call per second.
+// WorkersNow returns the current value of Topology.Workers for this machine, or 0 if it cannot be read. It is cheap
+// enough to call once per second.
 func WorkersNow() int { return machine.WorkersNow() }
 
 // Distance returns how near two places are.
 func Distance(a, b Place) Level { return machine.Distance(a, b) }
 
-// ParseLevel returns the level of a name, as Level.String gives it.
+// ParseLevel returns the level with the given name. It is the inverse of Level.String.
 func ParseLevel(name string) (Level, error) { return machine.ParseLevel(name) }
 
-// FormatList writes numbers as the kernel does: "0-3,8".
+// FormatList formats numbers in the kernel's list format, such as "0-3,8".
 func FormatList(ns []int) string { return machine.FormatList(ns) }

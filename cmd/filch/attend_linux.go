@@ -84,14 +84,14 @@ func serveClient(conn *net.UnixConn, runner *proc.Runner) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	go func() { // until the connection is closed
+	go func() { // until the client ends, or shuts down its side after a signal
 		_, _ = conn.Read(make([]byte, 1))
 		cancel()
 	}()
 	o.caller = client
 	err = o.away(ctx, c.Flags().Args(), std, runner)
 	if ctx.Err() != nil {
-		return // the client was killed
+		return // the client was killed or interrupted
 	}
 	code := report(err, std.err)
 	std.close() // a reader sees the end of the output no later than that of the client

@@ -1,4 +1,5 @@
-// Package again looks at what has no event to wait for, less and less often.
+// Package again polls for conditions that offer no event to wait on, either at a fixed period or with exponential
+// backoff.
 package again
 
 import (
@@ -6,7 +7,7 @@ import (
 	"time"
 )
 
-// Every yields after each period, until ctx is done.
+// Every returns an iterator that yields once per period until ctx is done.
 func Every(ctx context.Context, period time.Duration) func(yield func() bool) {
 	return func(yield func() bool) {
 		tick := time.NewTicker(period)
@@ -24,8 +25,8 @@ func Every(ctx context.Context, period time.Duration) func(yield func() bool) {
 	}
 }
 
-// Until calls look until it is done or fails, and returns its error. After the first call it waits for first, then each time
-// twice as long, up to most. When ctx is done between two calls, Until returns ctx.Err().
+// Until calls look until it reports done or returns an error, and returns that error. The pause between calls starts at
+// first and doubles each time, up to most. If ctx is done during a pause, Until returns ctx.Err().
 func Until(ctx context.Context, first, most time.Duration, look func() (done bool, err error)) error {
 	for pause := first; ; pause = min(2*pause, most) {
 		if done, err := look(); done || err != nil {

@@ -7,43 +7,42 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// Bounds of one value that a user's type is encoded to or decoded from.
+// Limits on a single encoded or decoded value.
 const (
-	// MaxValue is the longest encoding in bytes. A node accepts results up to it; arguments wait in tables, and the
-	// packages that keep those set lower limits.
+	// MaxValue is the maximum size of an encoding in bytes. A node accepts results up to this size. Arguments are
+	// stored while they wait, so the packages that store them set lower limits.
 	MaxValue = 64 << 20
 
-	// MaxDepth limits how many arrays, maps, structs and custom decoders may be nested in a value. Encoder and decoder
-	// recurse once per level, so the stack sets a limit in any case, and nothing else tells a cyclic value, which would
-	// end the process, from a deep one. Linked lists reach the limit; slices do not.
+	// MaxDepth limits the nesting of arrays, maps, structs and custom decoders in a value. The encoder and decoder
+	// recurse once per level, so the stack imposes a limit in any case. Depth is also the only way in which they detect
+	// a cyclic value, which would otherwise crash the process. Linked lists can reach the limit; long slices do not.
 	MaxDepth = 64
 
-	// perByte and headroom bound what a value may take in memory once it is decoded: 32 bytes for each byte of
-	// the encoding, and 1 MiB. The largest honest ratio is 24: an empty slice is one byte, and its header in a
-	// slice of slices 24; strings, interfaces and pointers are below. What goes beyond is a slice of large structs sent
-	// as so many empty ones: 100 KB that decode to 51 MB. It is counted as element count times element size,
-	// before anything is allocated; the slack that maps keep (up to fourfold for maps of one entry) is not counted.
+	// perByte and headroom limit the memory of a decoded value to 32 bytes per encoded byte, plus 1 MiB. The largest
+	// legitimate ratio is 24: within a slice of slices, an empty slice takes one byte on the wire and 24 in memory.
+	// Strings, interfaces and pointers have lower ratios. The limit stops inputs such as a slice of large structs that
+	// are all sent empty, where 100 KB decode to 51 MB. Memory is counted as element count times element size, before
+	// anything is allocated. The spare capacity of maps (up to fourfold for a map with one entry) is not counted.
 	perByte  = 32
 	headroom = 1 << 20
 )
 
-// What a ValueError may wrap.
+// Errors that a ValueError may wrap.
 var (
-	// ErrTooLarge is wrapped by the error of a value that is beyond MaxValue, MaxDepth, or the memory that
-	// its encoding may decode to.
+	// ErrTooLarge means that a value exceeds MaxValue, MaxDepth, or the memory limit for the size of its encoding.
 	ErrTooLarge = errors.New("too large")
-	// ErrMalformed is wrapped by the error of what is no MessagePack, or is cut off, or has bytes after its end.
+	// ErrMalformed means that the input is not MessagePack, is truncated, or has trailing bytes.
 	ErrMalformed = errors.New("malformed")
-	// ErrType is wrapped by the error of a well-formed value that does not fit its Go type.
+	// ErrType means that a well-formed value does not fit its Go type.
 	ErrType = errors.New("wrong type")
 )
 
-// A ValueError says where in a value what is wrong.
+// A ValueError describes a problem with encoding or decoding a value, and where in the value it occurred.
 type ValueError struct {
-	Root string // what the value is: "argument", "result"; "" is "value"
-	Path string // from the root: ".Items[3].Price"; "" is the root itself
-	What string // "a string where a number is needed"
-	Err  error  // the kind, or what the type's own encoder or decoder returned
+	Root string // the value's role, such as "argument" or "result"; "" prints as "value"
+	Path string // path from the root, such as ".Items[3].Price"; "" for the root itself
+	What string // the problem, such as "a string where a number is needed"
+	Err  error  // a sentinel such as ErrType, or the error of a custom encoder or decoder
 }
 
 // Error implements error.
@@ -55,10 +54,10 @@ func (e *ValueError) Error() string {
 	return root + e.Path + ": " + e.What
 }
 
-// Unwrap returns the kind.
+// Unwrap returns e.Err.
 func (e *ValueError) Unwrap() error { return e.Err }
 
-// Of names the value that an error of a Codec is about, and returns the error.
+// Of sets the Root of the ValueError in err, if there is one and it has no Root yet, and returns err.
 func Of(root string, err error) error {
 	var v *ValueError
 	if errors.As(err, &v) && v.Root == "" {
@@ -67,10 +66,10 @@ func Of(root string, err error) error {
 	return err
 }
 
-// maxPath limits a path in bytes: it contains keys of maps, which come from a peer.
+// maxPath limits the length of a path in bytes, because paths contain map keys that come from a peer.
 const maxPath = 256
 
-// under puts a step in front of the path of an error.
+// under prepends step to the path of err, if err is a *ValueError.
 func under(step string, err error) error {
 	if v, ok := err.(*ValueError); ok && len(v.Path)+len(step) <= maxPath {
 		return &ValueError{Root: v.Root, Path: step + v.Path, What: v.What, Err: v.Err}
@@ -92,7 +91,7 @@ func tooDeep(most int) error {
 
 func malformed(what string) error { return &ValueError{What: what, Err: ErrMalformed} }
 
-// quoted is a key as it stands in a path.
+// quoted formats a map key as a step of a path.
 func quoted(key string) string { return fmt.Sprintf("[%q]", task.Clip(key, 32)) }
 
 func stepTo(i int) string { return fmt.Sprintf("[%d]", i) }

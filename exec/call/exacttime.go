@@ -10,8 +10,8 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 )
 
-// A time keeps its instant, and what people see of its zone: the location's name, the zone's name and the offset. The monotonic
-// part means something on its machine only.
+// The exact form preserves a time's instant, the name of its location, and the name and offset of its zone. It drops
+// the monotonic reading, which is meaningful only on the machine that took it.
 func encodeExactTime(e *encoder, v reflect.Value) error {
 	t := *v.Addr().Interface().(*time.Time)
 	place := t.Location()
@@ -36,10 +36,11 @@ func encodeExactTime(e *encoder, v reflect.Value) error {
 	return e.text(name)
 }
 
-// localMark begins the name of time.Local, which is another zone on each machine; the name of that zone follows.
+// localMark is the prefix that encodes time.Local, which differs between machines. The name of the sender's time zone
+// follows it.
 const localMark = "Local="
 
-// localZone returns the name of this machine's time zone, as "Europe/Berlin"; "" where the system does not say it.
+// localZone returns the name of this machine's time zone, such as "Europe/Berlin", or "" if it is unknown.
 var localZone = sync.OnceValue(func() string {
 	file, _ := os.Readlink("/etc/localtime")
 	_, name, _ := strings.Cut(file, "zoneinfo/")
@@ -82,7 +83,8 @@ func decodeExactTime(d *decoder, v reflect.Value) error {
 	return nil
 }
 
-// locate puts a time into the location of a name, if that shows the same there and then, and else into one that has the zone only.
+// locate returns t in the location named place, provided that this gives the expected zone name and offset on this
+// machine. Otherwise it returns t in a fixed zone.
 func locate(t time.Time, place, zone string, offset int) time.Time {
 	if of, local := strings.CutPrefix(place, localMark); local && of == localZone() {
 		place = "Local"
@@ -98,7 +100,7 @@ func locate(t time.Time, place, zone string, offset int) time.Time {
 	return t.In(time.FixedZone(zone, offset))
 }
 
-// locations keeps what time.LoadLocation found, which reads files; nil where it found nothing.
+// locations caches the results of time.LoadLocation, which reads files. Failures are cached as nil.
 var locations places
 
 type places struct {
@@ -106,7 +108,7 @@ type places struct {
 	m  map[string]*time.Location
 }
 
-const maxPlaces = 1024 // there are some 600; the names come from others
+const maxPlaces = 1024 // about 600 locations exist, but the names come from peers
 
 func (p *places) find(name string) *time.Location {
 	p.mu.Lock()

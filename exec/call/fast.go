@@ -69,7 +69,7 @@ func integerOf[T int | int32 | int64 | uint64](d *decoder) (T, error) {
 	return v, err
 }
 
-// nothing reads a struct without fields; a later version of it may have some.
+// nothing decodes an empty struct. It skips any fields, since a later version of the type may have some.
 func (d *decoder) nothing() (struct{}, error) {
 	n, _, err := d.enter(pack.Map)
 	for i := 0; i < n && err == nil; i++ {

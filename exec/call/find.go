@@ -5,13 +5,15 @@ import (
 	"sync"
 )
 
-// A Finder finds the parts of one type in values: in fields, slices, arrays, maps, pointers and interfaces. It may be used concurrently.
+// A Finder finds all values of one type within other values, by searching fields, slices, arrays, maps, pointers and
+// interfaces. It is safe for concurrent use.
 type Finder struct {
 	part reflect.Type
-	may  sync.Map // reflect.Type to bool: whether its values can have such parts
+	may  sync.Map // reflect.Type to bool: whether values of the type can contain a part
 }
 
-// NewFinder returns nil if none of the types has such a part. What lies in an interface counts only if one of the types names it.
+// NewFinder returns a Finder for values of type part, or nil if none of types contains part. Only static types are
+// considered, so a part that occurs only inside interfaces must be mentioned by one of types.
 func NewFinder(part reflect.Type, types ...reflect.Type) *Finder {
 	for _, t := range types {
 		if anyPart(t, make(map[reflect.Type]bool), func(t reflect.Type) bool { return t == part }) {
@@ -21,14 +23,14 @@ func NewFinder(part reflect.Type, types ...reflect.Type) *Finder {
 	return nil
 }
 
-// Each calls found with each such part of v. It follows a value as deep as one can be encoded. A nil Finder finds nothing.
+// Each calls found for every value of the Finder's type within v, down to MaxDepth levels. A nil Finder finds nothing.
 func (f *Finder) Each(v any, found func(reflect.Value)) {
 	if f != nil && v != nil {
 		f.each(reflect.ValueOf(v), MaxDepth, found)
 	}
 }
 
-// each reports whether v is not too deep: what has a cycle has no end.
+// each searches v. It returns false, which ends the search, if v is nested deeper than depth, as a cyclic value is.
 func (f *Finder) each(v reflect.Value, depth int, found func(reflect.Value)) bool {
 	if !v.IsValid() || !f.holds(v.Type()) {
 		return true

@@ -10,7 +10,7 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 )
 
-// number is an integer of the encoding: negative says that bits is in two's complement and below zero.
+// A number is a decoded integer. If negative is set, bits holds a negative number in two's complement.
 type number struct {
 	bits     uint64
 	negative bool
@@ -74,7 +74,8 @@ func decodeFloat(d *decoder, v reflect.Value) error {
 	return err
 }
 
-// float64 takes integers, too, which other writers send for whole numbers, as long as nothing is lost.
+// float64 reads a float. It also accepts an integer, which some encoders send for whole numbers, if the conversion is
+// exact.
 func (d *decoder) float64() (float64, error) {
 	h, body, err := d.take()
 	if err != nil {
@@ -95,7 +96,8 @@ func (d *decoder) float32() (float32, error) {
 	return float32(f), err
 }
 
-// float reads a number that a float type holds exactly; so it does whole ones up to exact.
+// float converts a nil, a float32 or an integer to a float64. It rejects integers with a magnitude above exact, the
+// limit up to which the target type represents every integer.
 func float(k pack.Kind, body []byte, exact int64, name string) (float64, error) {
 	switch k {
 	case pack.Nil:
@@ -126,7 +128,8 @@ func decodeBool(d *decoder, v reflect.Value) error {
 	return nil
 }
 
-// octets reads a string or bytes, which older writers do not tell apart; nil for a nil. They lie in d.b.
+// octets reads a string or byte string, which older writers do not distinguish. It returns nil for a nil. The result
+// aliases d.b.
 func (d *decoder) octets(want string) ([]byte, error) {
 	h, body, err := d.take()
 	switch {
@@ -145,7 +148,7 @@ func (d *decoder) text() (string, error) {
 	return string(s), err
 }
 
-// bytes makes a copy; nil stays nil.
+// bytes reads a byte string and returns a copy of it, or nil for a nil.
 func (d *decoder) bytes() ([]byte, error) {
 	s, err := d.octets("a string of bytes")
 	if s == nil {
@@ -216,10 +219,10 @@ func decodeTime(d *decoder, v reflect.Value) error {
 	return wrongType("%v where a time is needed", h.Kind)
 }
 
-// timeExtension is the one extension that a value may hold: MessagePack's own.
+// timeExtension is the type of MessagePack's timestamp extension, the only extension that a value may contain.
 const timeExtension = -1
 
-// timeOf reads a time from the body of an extension, its type in front.
+// timeOf decodes a time from the payload of an extension, which starts with the type byte.
 func timeOf(body []byte) (t time.Time, err error) {
 	if int8(body[0]) != timeExtension {
 		return t, wrongType("an extension of type %d; only times (-1) are known", int8(body[0]))

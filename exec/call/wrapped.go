@@ -6,32 +6,33 @@ import (
 	"slices"
 )
 
-// What a function returns as an error has a text, and wraps errors that its caller may tell apart. Of these the known ones travel: variables
-// as their number, values of known types whole. So errors.Is and errors.As find the same at the caller, wherever the function ran: where it
-// ran at the caller's node, too, its error is reduced to what would have arrived from another.
+// This file sends the errors that functions return. Besides its text, such an error may wrap errors that the caller
+// wants to test for. Known errors among them are sent too: sentinel variables by number, and values of registered types
+// whole. errors.Is and errors.As therefore give one answer no matter where the function ran. Even if it ran on the
+// caller's node, its error is reduced to the parts that would have arrived from another node.
 
-// maxWrapped bounds what travels with the text of one error, in bytes.
+// maxWrapped limits the bytes of wrapped error values that are sent with the text of one error.
 const maxWrapped = 16 << 10
 
-// A Wrapping is an error that a function has returned, with the encoding of the known errors in it.
+// A Wrapping is an error that a function returned, together with the encoding of the known errors that it wraps.
 type Wrapping struct {
 	Err   error
 	Known []byte
 }
 
-// Error is the text that travels.
+// Error returns the text of the function's error, which is sent to the caller.
 func (w *Wrapping) Error() string { return w.Err.Error() }
 
 // Unwrap returns the function's error.
 func (w *Wrapping) Unwrap() error { return w.Err }
 
-// wrapped is what travels. Decoders skip fields, numbers and types that they do not know.
+// wrapped is the wire format of the known errors. Decoders skip fields, numbers and types that they do not recognise.
 type wrapped struct {
-	Is []int    // numbers of variables
-	As [][]byte // values, each as an any in the exact form
+	Is []int    // numbers of sentinel errors
+	As [][]byte // error values, each encoded as an any in the exact form
 }
 
-// Wrapped returns the known errors that err is or wraps; nil: none.
+// Wrapped returns the known errors that err is or wraps, or nil if there are none.
 func (s *Types) Wrapped(err error) (all []error) {
 	for _, k := range s.known {
 		if errors.Is(err, k.err) {
@@ -41,7 +42,7 @@ func (s *Types) Wrapped(err error) (all []error) {
 	return s.wrappedValues(err, all)
 }
 
-// AsElsewhere returns the known errors that err is or wraps as they arrive in another process.
+// AsElsewhere returns the known errors that err is or wraps, as another process would receive them.
 func (s *Types) AsElsewhere(err error) []error {
 	if known := s.Wrapped(err); len(known) > 0 {
 		return s.DecodeWrapped(s.EncodeWrapped(known))
@@ -49,7 +50,7 @@ func (s *Types) AsElsewhere(err error) []error {
 	return nil
 }
 
-// wrappedValues adds the errors of known types to all.
+// wrappedValues appends to all the errors in err's tree that have a registered type.
 func (s *Types) wrappedValues(err error, all []error) []error {
 	if err == nil || len(all) == maxKnown {
 		return all
@@ -69,10 +70,10 @@ func (s *Types) wrappedValues(err error, all []error) []error {
 	return all
 }
 
-// maxKnown bounds how many errors are told apart in one.
+// maxKnown limits the number of known errors that wrappedValues collects from one error.
 const maxKnown = 64
 
-// EncodeWrapped returns the encoding of what Wrapped has found; nil: nothing of it can travel.
+// EncodeWrapped encodes the result of Wrapped. It returns nil if none of the errors can be sent.
 func (s *Types) EncodeWrapped(known []error) []byte {
 	var w wrapped
 	values, left := Exact[any](s), maxWrapped
@@ -105,7 +106,8 @@ func (s *Types) numberOf(err error) (n int, ok bool) {
 	return s.known[i].number, true
 }
 
-// DecodeWrapped returns the known errors in what another process has encoded. It leaves out what is not known here.
+// DecodeWrapped decodes the output of EncodeWrapped from another process. It omits errors that this process does not
+// know.
 func (s *Types) DecodeWrapped(b []byte) (known []error) {
 	if len(b) == 0 || len(b) > 2*maxWrapped {
 		return nil
@@ -132,7 +134,8 @@ func (s *Types) DecodeWrapped(b []byte) (known []error) {
 	return known
 }
 
-// Joined returns an error with this text that is each of the known ones. If one of them has the text it stands for itself.
+// Joined returns an error that has the given text and wraps all of known. If known is a single error with that text,
+// Joined returns it directly.
 func Joined(text string, known []error) error {
 	if len(known) == 1 && known[0].Error() == text {
 		return known[0]

@@ -7,15 +7,15 @@ import (
 	"sync/atomic"
 )
 
-// fence is that of barrier. failed is set when the kernel has refused.
+// fence coalesces concurrent calls of barrier. failed is set once the kernel has refused membarrier.
 var fence struct {
 	shared
 	failed atomic.Bool
 }
 
-// barrier returns when each thread of the process has executed a full fence since the call. Where the kernel does not
-// help it stops the world, which does the same for a hundred times the price; owners that see unfenceable change over
-// to fences of their own.
+// barrier returns once every thread of the process has executed a full memory fence since the call began. If membarrier
+// is unavailable, it stops the world instead, which has that effect too but costs a hundred times as much. Owners then
+// see that unfenceable is true and switch to fenced mode.
 func barrier() {
 	fence.run(func() {
 		if !fence.failed.Load() && membarrier() == nil {
@@ -27,5 +27,5 @@ func barrier() {
 	})
 }
 
-// unfenceable reports whether the owner of a Deque has to order its accesses itself.
+// unfenceable reports whether membarrier is unavailable, so that the owner of a Deque must order its own accesses.
 func unfenceable() bool { return !asymmetric || fence.failed.Load() }

@@ -1,80 +1,87 @@
-// Package deque holds the two structures that workers steal from: the Deque of spawned children, and the Span, the
-// range of a bag's tasks that a worker is executing. In both, one owner works at one end, and thieves take from the
-// other end.
+// Package deque implements the two structures that workers steal from. A Deque holds spawned child tasks, and a Span
+// holds the range of a bag's tasks that a worker is running. In both, a single owner works at one end while thieves
+// take from the other.
 //
 // # The deque
 //
-// A spawn that is joined by the same stack must cost next to nothing, since most of them are. So the owner uses plain
-// loads and stores only, and thieves, which are few, pay for the order of both sides.
+// Most children are joined by the stack that spawned them, so that case must cost almost nothing. The owner therefore
+// uses only plain loads and stores. Thieves, which are rare, pay for the memory ordering of both sides.
 //
 //	thieves → head           Next ← owner
 //	          [ oldest … newest ] free frames …
 //
-// Each position keeps its Frame, the memory of a child, from one child to the next. Open shows the owner the frames that
-// it may use without a lock:
+// A Frame is the memory of a child. It stays at its position and is reused by successive children. The Open array holds
+// the frames that the owner may use without a lock:
 //
-//   - A spawn reads the frame at Next from Open, writes the argument, raises Next, and then reads Alarm.
-//   - A join lowers Next, and then reads Open there. If it sees its own frame, the child is the owner's.
-//   - A thief takes mu and closes the older half of the children: it overwrites them in Open. Then it has the owner
-//     execute a fence, and reads Next again. Children that are still below Next are safe to take.
+//   - A spawn loads the frame Open[Next], writes the argument, increments Next, and then reads Alarm.
+//   - A join decrements Next and then loads Open[Next]. If that is the child's frame, the owner runs the child.
+//   - A thief locks mu and closes the older half of the children by overwriting their entries in Open with a sentinel.
+//     It then forces the owner to execute a fence, and rereads Next. Closed children that are still below Next are safe
+//     to take.
 //
-// Owner and thief each write, and then read what the other one writes (Dekker). A processor may delay a store beyond a
-// later load, which would let both miss the other. A fence between them prevents that. Linux can have all threads of a
-// process execute one, within a microsecond: membarrier(2). After it, either the thief sees the lowered Next, or the
-// owner sees the closed frame and takes mu. So only one side needs a fence instruction, and it is the rare one.
-// That holds for an owner between two threads as well: to change threads, a goroutine passes through locked instructions
-// of Go's scheduler, and the kernel executes a fence when it switches threads.
+// As in Dekker's algorithm, owner and thief each write a variable and then read the variable that the other writes. A
+// processor may delay a store past a later load, in which case each could miss the other's write. A fence between the
+// store and the load prevents this. With membarrier(2), Linux makes all threads of a process execute a fence within
+// about a microsecond. After it, either the thief sees the decremented Next, or the owner sees the closed frame and
+// locks mu. So only the thief, the rare side, needs a fence instruction. This also holds while the owner migrates
+// between threads, because the Go scheduler executes atomic instructions when it moves a goroutine, and the kernel
+// executes a fence when it switches threads.
 //
-// What is closed stays closed until the owner comes by and takes half of it back. So a thief that empties a flat loop
-// needs a fence once per halving, and so does the owner need mu.
+// Closed positions stay closed until the owner reaches them and reopens half of the remainder. While a thief drains the
+// children of a flat loop, it therefore needs only one fence per halving, and the owner locks mu equally rarely.
 //
-// A thief that finds nothing clears the presence of the place (package park), and calls Idle. That raises Alarm, with a
-// fence as before: either the thief sees the child, or the owner's spawn sees the alarm and announces the child.
+// A thief that finds nothing clears the presence bit of the place (see package park) and calls Idle. Idle raises Alarm
+// and issues a fence as above, so either the thief sees a new child, or the spawn sees the alarm and announces the
+// child.
 //
 // # Without membarrier
 //
-// On other systems and processors, under the race detector, and if the kernel refuses, the owner of a Deque keeps
-// everything closed and the alarm raised (fenced). Then each spawn and join takes mu, and thieves see only what the owner
-// has closed itself. That is the same protocol, with the fences of a mutex. A program may lose membarrier while it runs,
-// to a seccomp filter: barrier then stops the world until owners have changed over.
+// On other systems and processors, under the race detector, and when the kernel refuses the call, a Deque runs in
+// fenced mode: the owner keeps every position closed and the alarm raised. Each spawn and join then locks mu, and
+// thieves see only children that the owner itself has closed. The protocol is unchanged, but the mutex provides the
+// fences. A program can also lose membarrier while it runs, for example to a seccomp filter. barrier then stops the
+// world until all owners have switched to fenced mode.
 //
-// # Joins in another order
+// # Joining out of order
 //
-// A child that is not the newest changes places with the newest one, and is joined as that. A child that was stolen gives
-// up its position when it is joined. When all positions are taken, stolen children leave theirs; if there are none, a
-// new child runs at once.
+// To join a child other than the newest, the owner swaps it with the newest and joins it as usual. A stolen child keeps
+// its position until it is joined. When all positions are in use, stolen children are evicted to make room. If there
+// are none, the new child runs immediately.
 //
 // # The span
 //
-// A worker that takes a piece of a bag takes up to 65,535 tasks, which idle workers want to share. Moving them
-// into a deque one by one would cost a push and a pop each. A Span is two ends and a generation in one word, so
-// one compare-and-swap takes one task (the owner, from the low end) or half of them (a thief, from the high
-// end). The owner opens the Span on one body after the other. A thief with an outdated view of the word fails
-// because the generation has changed, even if the ends are the same again. The generation has 32 bits: a thief
-// would have to sleep through four billion bodies of one worker. Body and base are loaded before the
-// compare-and-swap and are right if it succeeds, because they change only between generations.
+// A worker takes up to 65,535 tasks of a bag at once, and idle workers must be able to share them. Moving them through
+// a deque would cost a push and a pop for each. A Span instead packs both ends of the range and a generation into one
+// word, so a single compare-and-swap takes either one task (the owner, from the low end) or half of them (a thief, from
+// the high end).
+//
+// The owner reuses its Span for successive ranges. A thief with a stale copy of the word fails because the generation
+// has changed, even if the ends happen to match. The generation has 32 bits, so it repeats only if a thief sleeps
+// through four billion ranges of one worker. A thief loads body and base before the compare-and-swap. They are valid if
+// it succeeds, because they change only between generations.
 //
 // # Invariants
 //
 //   - Each child is run exactly once, by its owner or by one thief.
-//   - Positions below head are stolen, those from head up to Next are queued. head is never above shut, and nothing
-//     below shut is in Open.
-//   - A child that is open to the owner is taken by no thief.
-//   - A number that Oldest has returned belongs to one child, and StealAt takes that child or nothing.
+//   - Positions below head hold stolen children, and positions from head up to Next hold queued children. head never
+//     exceeds shut, and no frame below shut appears in Open.
+//   - No thief takes a child that is open to the owner.
+//   - A number returned by Oldest identifies a single child, and StealAt takes either that child or nothing.
 //
-// Tests under the build tag "stepper" check these in every interleaving of the steps for some thousand small programs,
-// with the owner's stores in a buffer (make test); testbed/plant shows that they detect faults.
+// Tests under the build tag "stepper" (run by make test) check these invariants in every interleaving of several
+// thousand small programs, with a simulated store buffer for the owner. testbed/plant shows that the tests detect
+// faults.
 //
-// # Rejected
+// # Rejected alternatives
 //
-//   - The deque of Chase and Lev (2005), with sequentially consistent atomics: a locked instruction for each spawn and
-//     each join, several times what all the rest costs.
-//   - Thieves without a lock. The owner would have to compete with a compare-and-swap on a word that also counts
-//     generations. The lock is held for a microsecond at most, and the owner waits for it only where a thief is busy
-//     with the very children that it wants back.
-//   - A private deque: the owner answers requests (Acar, Charguéraud and Rainey 2013), or shares work at a heartbeat. A
-//     thief waits until the owner next spawns or joins, which may be never in a long task.
-//   - Positions of 8 bits in Next: processors forward whole words from store to load faster than bytes.
+//   - The deque of Chase and Lev (2005) with sequentially consistent atomics. It needs an atomic instruction for each
+//     spawn and each join, which costs several times as much as everything else.
+//   - Lock-free thieves. The owner would have to compete with them by compare-and-swap on a word that also counts
+//     generations. The lock is held for only about a microsecond, and the owner waits for it only when a thief is
+//     working on the very children that the owner wants back.
+//   - A private deque, where the owner answers steal requests (Acar, Charguéraud and Rainey 2013) or shares work on a
+//     heartbeat. A thief would wait for the owner's next spawn or join, which may never come in a long task.
+//   - An 8-bit Next. Processors forward a whole word from a store to a load faster than a byte.
 //
 // # Sources
 //
@@ -86,17 +93,17 @@ package deque
 // adjacent-line prefetcher loads pairs of lines; sync.Pool pads to 128 for the same reason.
 const pad = 128
 
-// A Frame is the memory of a child, or the first field of it. It stays at a position of a Deque, and serves one child
-// after another. A frame belongs to one Deque for good.
+// A Frame is the memory of a child, or the first field of that memory. It sits at a position of a Deque and is reused
+// by successive children. A frame never moves to another Deque.
 type Frame struct {
 	frameModel
 	at     int16  // its position, or one of the constants below
-	number uint64 // by Oldest, as long as its child is closed to the owner; 0: none
+	number uint64 // assigned by Oldest and valid while the child is closed to the owner; 0 if none
 }
 
 const (
-	nowhere int16 = -1 - iota // free, and at no position. Never 0: that is a position
-	loose                     // at no position, but with a child that was not joined yet
+	nowhere int16 = -1 - iota // free and not at any position; never 0, which is a valid position
+	loose                     // not at any position, but its child has not been joined yet
 )
 
 // Init prepares a free frame.
@@ -107,29 +114,29 @@ func (f *Frame) Init() { f.at = nowhere }
 // Ring, Claim, Release, Pop, Len and Reset. Any goroutine may call Steal, Oldest, StealAt, Alert and Idle.
 type Deque struct {
 	Next  uint64            // the position of the next child
-	Alarm uint32            // not 0: the owner calls Attend after its next spawn
-	Fuel  int64             // joins that are left until the owner reads the clock; Alert makes it negative
-	Open  [positions]*Frame // what is at a position that the owner may use without mu, else the closed frame
+	Alarm uint32            // if nonzero, the owner must call Attend after its next spawn
+	Fuel  int64             // joins left until the owner reads the clock; Alert makes it negative
+	Open  [positions]*Frame // the frame at each position if the owner may use it without mu, else closed
 	model                   //lint:ignore U1000 of the tests that enumerate interleavings
 	_     [pad]byte
 
 	mu      mutex
-	home    [positions]*Frame // what is at a position; nil if nothing ever was. The owner writes it under mu
-	head    index             // the oldest child that was not stolen; written under mu
-	shut    int64             // positions below it are closed: not in Open. Guarded by mu
-	fenced  bool              // thieves see only what is closed, and the owner closes all itself. Guarded by mu
-	numbers uint64            // given by Oldest. Guarded by mu
-	closed  *Frame            // constant
+	home    [positions]*Frame // the frame at each position, or nil; written by the owner under mu
+	head    index             // position of the oldest unstolen child; written under mu
+	shut    int64             // positions below shut are closed, so absent from Open; guarded by mu
+	fenced  bool              // fenced mode (see the package comment); guarded by mu
+	numbers uint64            // the last number assigned by Oldest; guarded by mu
+	closed  *Frame            // sentinel for closed positions in Open; immutable
 	_       [pad]byte
 }
 
-// Init prepares an empty Deque. closed stands in Open for what the owner must not use.
+// Init prepares an empty Deque. closed is the sentinel that Open holds at positions that the owner must not use.
 func (d *Deque) Init(closed *Frame) {
 	d.closed = closed
 	for p := range d.Open {
 		d.Open[p] = closed
 	}
-	d.Alarm = 1 // the first spawn has to announce itself
+	d.Alarm = 1 // the first spawn must announce its work
 	d.fenced = unfenceable()
 }
 
@@ -139,8 +146,9 @@ func (d *Deque) Len() int { return int(max(0, int64(d.Next)-d.head.Load())) }
 // Bound returns the frame at the position of the next child, or nil.
 func (d *Deque) Bound() *Frame { return d.home[d.Next] }
 
-// Place opens the position of the next child, with f there. f is free, or Bound. It returns the frame that was there
-// before, if f has replaced one. If there is no room, the child has to run at once: the next Attend returns it.
+// Place installs f at the position of the next child and opens that position. f must be free or the result of Bound.
+// Place returns the frame that f replaced, if any. If the deque is full, the child must run immediately, and the next
+// Attend returns it.
 func (d *Deque) Place(f *Frame) (old *Frame) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -164,8 +172,8 @@ func (d *Deque) Place(f *Frame) (old *Frame) {
 	return old
 }
 
-// Attend is called by the owner when it has spawned a child and finds Alarm raised. It returns the child if there was no
-// room for it; then the owner runs it.
+// Attend is called by the owner when it finds Alarm raised after a spawn. If the deque had no room for the new child,
+// Attend returns it, and the owner must run it.
 func (d *Deque) Attend() (spilt *Frame) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -188,7 +196,8 @@ func (d *Deque) Attend() (spilt *Frame) {
 	return spilt
 }
 
-// Bar is called by the owner to have its next spawn call Place before others can see the child, and its next join Claim.
+// Bar forces the owner onto the slow paths: its next spawn calls Place before thieves can see the child, and its next
+// join calls Claim. Only the owner may call it.
 func (d *Deque) Bar() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -196,18 +205,18 @@ func (d *Deque) Bar() {
 	d.drain()
 }
 
-// Ring is called by the owner to have its next spawn call Attend.
+// Ring raises the alarm, so that the owner's next spawn calls Attend. Only the owner may call it.
 func (d *Deque) Ring() { d.raise() }
 
-// What a Claim has found.
+// Results of Claim.
 const (
 	Unknown   = iota // no such child is queued
-	Mine             // the child is the owner's, which runs it; its frame is free
-	Elsewhere        // it has run already, or was stolen: wait until it is done, and call Release
+	Mine             // the owner must run the child; its frame is free
+	Elsewhere        // the child has run or was stolen; wait until it is done, then call Release
 )
 
-// Claim is called by the owner to join the child of f when Open has not shown f at the end. The caller has lowered Next
-// by one, as for each join; Claim takes that back.
+// Claim is the slow path of a join. The owner calls it when Open[Next] is not f, the frame of the child to be joined.
+// As for every join, the caller has already decremented Next; Claim first undoes that.
 func (d *Deque) Claim(f *Frame) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -228,8 +237,8 @@ func (d *Deque) Claim(f *Frame) int {
 	return Mine
 }
 
-// Release frees the frame of a child that has run elsewhere, and was joined now. It reports whether the frame is at no
-// position any more.
+// Release frees the frame of a joined child for which Claim returned Elsewhere. It reports whether the frame has left
+// the deque, in which case the caller may reuse it.
 func (d *Deque) Release(f *Frame) (out bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -237,7 +246,7 @@ func (d *Deque) Release(f *Frame) (out bool) {
 		f.at = nowhere
 		return true
 	}
-	// The stolen ones come first, then the queued ones.
+	// Keep the stolen children before the queued children.
 	h, end := d.head.Load()-1, int64(d.Next)-1
 	d.exchange(int64(f.at), h)
 	d.exchange(h, end)
@@ -247,7 +256,8 @@ func (d *Deque) Release(f *Frame) (out bool) {
 	return false
 }
 
-// Pop takes the newest child out, with its frame, which is free from then on. It returns nil if there is none.
+// Pop removes the newest child and returns its frame, which no longer belongs to any position. It returns nil if no
+// child is queued.
 func (d *Deque) Pop() *Frame {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -263,7 +273,7 @@ func (d *Deque) Pop() *Frame {
 	return f
 }
 
-// Reset forgets the children that were stolen and that the owner will not join any more. No other ones are left.
+// Reset forgets the stolen children that the owner will never join. No queued children may remain.
 func (d *Deque) Reset() {
 	if d.Next == 0 {
 		return
@@ -279,7 +289,7 @@ func (d *Deque) Reset() {
 	d.reopen()
 }
 
-// exchange swaps what is at two positions.
+// exchange swaps the frames at positions i and k.
 func (d *Deque) exchange(i, k int64) {
 	if i == k {
 		return
@@ -290,7 +300,7 @@ func (d *Deque) exchange(i, k int64) {
 	d.show(k)
 }
 
-// evict takes the frames of stolen children out, so that there is room for more. It reports whether there were any.
+// evict removes the frames of stolen children to make room, and reports whether there were any.
 func (d *Deque) evict() bool {
 	h, end := d.head.Load(), int64(d.Next)
 	if h == 0 {
@@ -314,7 +324,7 @@ func (d *Deque) evict() bool {
 	return true
 }
 
-// show updates Open.
+// show updates Open[p] from home[p] and shut.
 func (d *Deque) show(p int64) {
 	f := d.home[p]
 	if f == nil || p < d.shut {
@@ -323,8 +333,8 @@ func (d *Deque) show(p int64) {
 	d.setOpen(p, f)
 }
 
-// reopen gives the owner back what it has reached: the newer half of what is left, so that it comes here once per
-// halving, and thieves need a barrier once per halving.
+// reopen reopens positions once the owner has reached the closed part of the deque. It reopens the newer half of the
+// remaining children, so that the owner takes the slow path, and thieves need a barrier, only once per halving.
 func (d *Deque) reopen() {
 	end := int64(d.Next)
 	if d.shut <= end {
@@ -372,7 +382,7 @@ func (d *Deque) secure() bool {
 	if h >= n {
 		return false
 	}
-	// Half of them: then a flat loop costs a barrier per halving.
+	// Close half of the children, so that a flat loop costs one barrier per halving.
 	for upto := h + (n-h+1)/2; d.shut < upto; d.shut++ {
 		d.setOpen(d.shut, d.closed)
 	}
@@ -383,8 +393,9 @@ func (d *Deque) secure() bool {
 	return h < d.end()
 }
 
-// Oldest returns a number for the oldest child, and whether there is one. A child has the same number each time, and no
-// other child of this Deque ever has it. (It changes when the owner was close to the child in between.)
+// Oldest returns a number that identifies the oldest child, or false if there is none. No other child of this Deque
+// ever gets that number. Repeated calls return the same number for a child unless the owner has reopened its position
+// in between.
 func (d *Deque) Oldest() (number uint64, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -409,12 +420,12 @@ func (d *Deque) StealAt(number uint64) *Frame {
 	return d.takeOldest()
 }
 
-// Alert makes the owner look around at its next spawn or join. It may get lost if the owner joins at this very moment;
-// an owner that joins that often reads the clock soon.
+// Alert forces the owner onto the slow path at its next spawn or join. The alert can be lost if the owner is joining at
+// that very moment, but an owner that joins so often will read the clock soon anyway.
 func (d *Deque) Alert() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !d.fenced { // else it does so each time
+	if !d.fenced { // in fenced mode the owner always takes the slow path
 		d.raise()
 		d.drain()
 	}
@@ -431,15 +442,16 @@ func (d *Deque) Idle() bool {
 	return d.head.Load() >= d.end()
 }
 
-// A shared function runs once for calls that overlap. Kernels execute one fence for all threads at a time.
+// A shared lets overlapping calls share one run of a function. It is used for barriers, which the kernel executes one
+// at a time.
 type shared struct {
 	mu    mutex
-	begun index // written under mu
+	begun index // number of runs started; written under mu
 }
 
-// run returns when do has begun after the call, and has ended.
+// run returns once a run of do, by this or another caller, has both started and finished since run was called.
 func (f *shared) run(do func()) {
-	before := f.begun.Add(0) // a fence: what begins later is of use only if the caller's stores are visible
+	before := f.begun.Add(0) // Add is a fence: a later run helps only if the caller's stores are visible to it
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.begun.Load() > before {

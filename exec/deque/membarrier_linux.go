@@ -4,8 +4,8 @@ package deque
 
 import "syscall"
 
-// asymmetric reports whether owners may leave fences to thieves. amd64 keeps the order of all accesses but of a store
-// and a later load.
+// asymmetric reports whether owners may leave fences to thieves. That is safe on amd64, which reorders no memory
+// accesses except a store and a later load.
 const asymmetric = true
 
 const (
@@ -15,10 +15,10 @@ const (
 	register     = 1 << 4
 )
 
-// membarrier has each running thread of the process execute a full fence. One call at a time.
+// membarrier makes every running thread of the process execute a full fence. Calls must not overlap.
 func membarrier() error {
 	_, _, e := syscall.RawSyscall(sysMembarrier, fenceThreads, 0, 0)
-	if e == syscall.EPERM { // not registered yet; that may take a millisecond
+	if e == syscall.EPERM { // not registered yet; registering may take a millisecond
 		if _, _, e = syscall.Syscall(sysMembarrier, register, 0, 0); e == 0 {
 			_, _, e = syscall.RawSyscall(sysMembarrier, fenceThreads, 0, 0)
 		}

@@ -7,12 +7,12 @@ const MaxSpan = 1<<16 - 1
 // owner without work.
 const MaxSpanSteal = 32
 
-// A Span is a range of indices into a body. Its owner takes single indices from the low end; thieves take half
-// of the rest from the high end. One goroutine, the owner, calls Open, Next and Close; any goroutine may call
-// Steal and Empty. The zero Span is empty.
+// A Span is a range of indices into a value of type T, called its body. The owner takes single indices from the low
+// end, and thieves take half of the rest from the high end. Only one goroutine, the owner, may call Open, Next and
+// Close. Any goroutine may call Steal and Empty. The zero Span is empty.
 //
-// Both ends and a generation share one word, so each take is one locked instruction, and a slow thief cannot
-// mistake a new range for the one that it has read:
+// Both ends and a generation share one word, so each take is one atomic instruction, and a slow thief cannot mistake a
+// new range for the range that it read earlier:
 //
 //	word = generation (32 bits) | hi (16) | lo (16), relative to base
 //
@@ -20,7 +20,7 @@ const MaxSpanSteal = 32
 type Span[T any] struct {
 	word word
 	body pointer[T] // written by the owner before word, while the Span is empty
-	base index      // the same
+	base index      // written like body
 }
 
 const (
@@ -59,8 +59,8 @@ func (s *Span[T]) Next() (i int64, ok bool) {
 	}
 }
 
-// Close takes all that is left: the indices from lo up to, not including, hi. The Span drops its reference to
-// the body, which may be large.
+// Close empties the Span and returns its remaining indices [lo, hi). It drops the Span's reference to the body, which
+// may be large.
 func (s *Span[T]) Close() (body *T, lo, hi int64) {
 	for {
 		w := s.word.Load()
@@ -73,9 +73,9 @@ func (s *Span[T]) Close() (body *T, lo, hi int64) {
 	}
 }
 
-// Steal takes half of what is left, rounded up, at most MaxSpanSteal indices: those from lo up to, not
-// including, hi, of a body. The body is nil if nothing was left, or, with retry true, if another call took
-// something at the same time.
+// Steal takes half of the remaining indices, rounded up and at most MaxSpanSteal, and returns them as the range [lo,
+// hi) of body. body is nil if the Span was empty, or if Steal lost a race with another call, in which case retry is
+// true.
 func (s *Span[T]) Steal() (body *T, lo, hi int64, retry bool) {
 	w := s.word.Load()
 	generation, end, begin := unpackSpan(w)
@@ -87,7 +87,7 @@ func (s *Span[T]) Steal() (body *T, lo, hi int64, retry bool) {
 	if !s.word.CompareAndSwap(w, packSpan(generation, end-n, begin)) {
 		return nil, 0, 0, true
 	}
-	// The word was still the same, so body and base belong to it: they change only while the Span is empty.
+	// The word was unchanged, so body and base belong to it: they change only while the Span is empty.
 	return body, base + int64(end-n), base + int64(end), false
 }
 

@@ -16,19 +16,21 @@ type (
 	frameModel     struct{}
 )
 
-// A model has nothing here.
+// A model is empty except in builds for the stepper.
 //
 //lint:ignore U1000 builds for the stepper use it
 type model struct{}
 
-// positions is one for each value of Next. The last one stays closed: a join that finds the deque empty looks there.
+// positions is the number of values of uint8(Next). The last of them always stays closed, because a join on an empty
+// deque wraps around to it.
 const (
 	positions    = 1 << 8
 	lastPosition = positions - 2
 )
 
-// These accesses are plain, and race with those of the owner on purpose. Where thieves use them, the processor keeps the
-// order of stores and of loads, and barrier does the rest; elsewhere fenced is set, and only the owner uses them.
+// The following accesses are not atomic, and race with the owner's on purpose. On systems where thieves use them, the
+// processor preserves the order among stores and among loads, and barrier provides the remaining ordering. On other
+// systems fenced is set, and only the owner uses them.
 
 func (d *Deque) end() int64 {
 	if d.fenced {

@@ -18,33 +18,33 @@ func (s *Span[T]) Name(name string) {
 	stepper.Name(&s.base, "%s.base", name)
 }
 
-// Few positions, so that a few spawns fill a deque: three children, and one that has to run at once.
+// The deque is tiny so that a few spawns fill it: it holds three children, and a fourth must run immediately.
 const (
 	positions    = 5
 	lastPosition = positions - 2
 )
 
-// Fenced has the owners of deques that Init prepares order their accesses themselves.
+// Fenced makes deques that are initialised afterwards run in fenced mode.
 var Fenced bool
 
 func unfenceable() bool { return Fenced }
 
-// A model stands for the fields that owner and thieves use without a lock: the owner's accesses are plain, so its stores
-// wait in a buffer until Drain or a fence takes them to memory.
+// A model simulates the fields that the owner and thieves access without a lock. The owner's stores are not atomic, so
+// they wait in a store buffer until Drain or a fence moves them to memory.
 type model struct {
-	next   stepper.Int64 // Next, as others see it
+	next   stepper.Int64 // Next, as other threads see it
 	doors  [positions]stepper.Pointer[Frame]
 	alarm  stepper.Int32
-	buffer *buffer // nil: each store is visible at once
+	buffer *buffer // nil if every store is visible immediately
 }
 
-// A buffer holds the stores of a processor that are not in memory yet, in their order.
+// A buffer simulates a processor's store buffer: stores that have not reached memory yet, in program order.
 type buffer struct {
 	left   stepper.Int64
 	stores []func()
 }
 
-// frameModel has the child that a frame serves.
+// frameModel holds the child that currently occupies a frame.
 type frameModel struct {
 	child stepper.Cell[any]
 	kind  int
@@ -75,7 +75,7 @@ func New(name string, buffered bool) *Deque {
 	return d
 }
 
-// Drain takes stores to memory, one after the other.
+// Drain moves buffered stores to memory, one at a time. It never returns.
 func (d *Deque) Drain() {
 	for b := d.buffer; ; b.left.Add(-1) {
 		b.left.Await(func(n int64) bool { return n > 0 })
@@ -95,7 +95,8 @@ func (d *Deque) store(do func()) {
 	d.buffer.left.Add(1)
 }
 
-// barrier has the owner execute a fence, and flush is one that the owner executes itself: before each method that locks.
+// barrier simulates a fence forced on the owner, by waiting for its store buffer to empty. flush is the fence that the
+// owner executes itself before each method that locks.
 func (d *Deque) barrier() {
 	if d.buffer != nil {
 		d.buffer.left.Await(func(n int64) bool { return n == 0 })

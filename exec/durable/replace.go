@@ -1,4 +1,5 @@
-// Package durable replaces files: after a crash or a power failure a file has its old contents or the new ones, and never a part of them.
+// Package durable replaces files atomically. After a crash or a power failure, a file has either its complete old
+// contents or its complete new contents.
 package durable
 
 import (
@@ -10,16 +11,18 @@ import (
 	"runtime"
 )
 
-// Unfinished is in the name of each file that Replace has not renamed yet, behind the name that the file gets. A process that was killed leaves some.
+// Unfinished follows the target's name in the names of the temporary files that Replace writes. A process that is
+// killed may leave such files behind.
 const Unfinished = ".new-"
 
-// Replace replaces a file by one with mode 0600 and the contents of r, or makes it. When it returns nil the file survives a power failure.
+// Replace atomically creates or replaces the file at path, with mode 0600 and the contents of r. If it returns nil, the
+// new file will survive a power failure.
 func Replace(path string, r io.Reader) error {
 	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+Unfinished+"*") // mode 0600
 	if err != nil {
 		return err
 	}
-	defer os.Remove(f.Name()) // in vain once it is renamed
+	defer os.Remove(f.Name()) // fails harmlessly after the rename
 	_, err = io.Copy(f, r)
 	if err == nil {
 		err = f.Sync()
@@ -33,7 +36,8 @@ func Replace(path string, r io.Reader) error {
 	return SyncFolder(filepath.Dir(path))
 }
 
-// SyncFolder has the names in a folder survive a power failure, where folders can be synced.
+// SyncFolder flushes the entries of a directory to disk, so that they survive a power failure. It does nothing on
+// Windows, where directories cannot be synced.
 func SyncFolder(path string) error {
 	if runtime.GOOS == "windows" {
 		return nil

@@ -5,18 +5,20 @@ import (
 	"time"
 )
 
-// This file says which job gives back what a turn holds, when another one lacks its share. All that is present divides each resource by weight,
-// within minima and ceilings.
+// This file decides which turns to preempt when a job holds less than its share. The entities that are not away divide
+// each resource by weight, subject to minima and ceilings.
 
-// TakeBack returns which of the given turns end, so that at least an amount of a resource becomes free for one more turn of j: their places in
-// the list, or nothing if these are not enough. turns names the job of each, those first that are to end first.
+// TakeBack chooses turns to preempt so that at least amount of resource r becomes free for another turn of j. turns
+// holds the job of each candidate turn, in the order in which they should be preempted. TakeBack returns indices into
+// turns, or nil if it cannot free enough.
 //
-// Each comes from a job that is above its share, the one furthest above first. The group of j, or j itself, holds no more than its share even with one turn
-// more, and the group beside it that gives the turn back is left with no less than its own.
+// Each chosen turn belongs to a job that is above its share, and the job furthest above goes first. Two more conditions
+// apply at the level where j and that job, or their groups, are siblings: j's side must stay within its share after
+// gaining a turn, and the other side must keep at least its share after losing one.
 //
-// What one turn holds all of, such as an only device, cannot be divided like that: it belongs to the greater share, and
-// of equal ones to j if first says so of the turn's job. That does not hold for the first resource, which turns share in
-// time (Pause).
+// A resource that a single turn holds entirely, such as a machine's only device, cannot be divided in this way. It goes
+// to the side with the greater share. In a tie, it goes to j if first returns true for the job that holds it. This
+// exception does not apply to resource 0, which turns can share over time (see Pause).
 func (j *Job) TakeBack(r int, amount int64, turns []*Job, first func(*Job) bool) (taken []int) {
 	defer func() {
 		for _, k := range taken {
@@ -62,14 +64,15 @@ func (j *Job) Below(r int) bool {
 	return true
 }
 
-// Precedes reports whether the share of j allows one turn more of a resource, and that of x does not: those of the sibling groups that they are in, or their own.
+// Precedes reports whether another turn of j fits within its share of resource r while another turn of x does not. It
+// compares the two at the level where they, or their groups, are siblings.
 func (j *Job) Precedes(r int, x *Job) bool {
 	a, b := apart(&j.entity, &x.entity)
 	return a != b && float64(a.holds(r)+j.need(r)) <= a.entitled(r) && float64(b.holds(r)+x.need(r)) > b.entitled(r)
 }
 
-// Excess returns how many times its share of a resource the job holds: the product for it and each group that it is in, or 0 if one of them holds no more than
-// its own.
+// Excess returns the factor by which the job exceeds its share of resource r. It is the product of held ÷ share over
+// the job and its enclosing groups, or 0 if any of them is within its share.
 func (j *Job) Excess(r int) float64 {
 	top := &j.entity
 	for top.parent.parent != nil {
@@ -78,7 +81,7 @@ func (j *Job) Excess(r int) float64 {
 	return j.above(r, top)
 }
 
-// count adds n turns to what the job holds, and the groups above it, without any other effect.
+// count adds n turns to the holdings of the job and the groups above it, without charging or requeueing anything.
 func (j *Job) count(n int) {
 	j.out += n
 	for g := j.parent; g != nil; g = g.parent {
@@ -88,13 +91,13 @@ func (j *Job) count(n int) {
 	}
 }
 
-// Pause settles a turn that is to go on later. Of what it holds it gives back the first resource only.
+// Pause settles a turn that will be resumed later. The turn releases resource 0 but keeps its other resources.
 func (q *Queue) Pause(t Turn, used time.Duration) {
 	q.Settle(t, used)
 	t.Job.pause(1)
 }
 
-// Resume takes a turn again that was paused.
+// Resume restarts a paused turn of j.
 func (q *Queue) Resume(j *Job) Turn {
 	j.pause(-1)
 	return q.TakeFor(j)
@@ -108,7 +111,7 @@ func (q *Queue) Quit(j *Job) {
 	}
 }
 
-// pause counts n more turns that are paused.
+// pause adds n to the job's paused turns, which hold every resource except resource 0.
 func (j *Job) pause(n int32) {
 	j.paused += n
 	for g := j.parent; g != nil && j.needs != nil; g = g.parent {
@@ -118,7 +121,7 @@ func (j *Job) pause(n int32) {
 	}
 }
 
-// apart returns the siblings that two entities are, or are in.
+// apart returns the ancestors of a and b, possibly a and b themselves, that are siblings.
 func apart(a, b *entity) (*entity, *entity) {
 	for ; a.parent != nil; a = &a.parent.entity {
 		for x := b; x.parent != nil; x = &x.parent.entity {
@@ -130,7 +133,8 @@ func apart(a, b *entity) (*entity, *entity) {
 	return a, a
 }
 
-// above returns how many times its share the job holds, and each group up to top: the product of all, or 0 if one of them holds no more than its own.
+// above returns the product of held ÷ share for resource r over the job and its groups up to top, or 0 if any of them
+// is within its share.
 func (j *Job) above(r int, top *entity) float64 {
 	times := 1.0
 	for e := &j.entity; ; e = &e.parent.entity {
@@ -145,7 +149,7 @@ func (j *Job) above(r int, top *entity) float64 {
 	}
 }
 
-// holds returns what the turns of a job, or of all jobs below a group, hold of a resource.
+// holds returns how much of resource r is held by the turns of a job, or of all jobs below a group.
 func (e *entity) holds(r int) int64 {
 	if e.job != nil {
 		n := e.out
@@ -157,7 +161,7 @@ func (e *entity) holds(r int) int64 {
 	return e.group.Held(r)
 }
 
-// entitled returns how much of a resource an entity is entitled to beside those that are present.
+// entitled returns the entity's share of resource r, given the entities that are not away.
 func (e *entity) entitled(r int) float64 {
 	if e.parent == nil {
 		return float64(at(e.q.has, r, 0))
@@ -165,7 +169,7 @@ func (e *entity) entitled(r int) float64 {
 	return e.bounds(r, e.parent.fill(r, e.parent.entitled(r))*float64(e.weight))
 }
 
-// bounds returns n within the minimum and the ceiling of an entity.
+// bounds clamps n to the entity's minimum and ceiling for resource r.
 func (e *entity) bounds(r int, n float64) float64 {
 	if e.group == nil {
 		return n
@@ -176,8 +180,8 @@ func (e *entity) bounds(r int, n float64) float64 {
 	return max(n, float64(at(e.group.min, r, 0)))
 }
 
-// fill returns what a unit of weight gets when the children of a group that are present divide an amount: as much as uses it up, after
-// those have their bounds that have any.
+// fill divides amount among the children of g that are not away, and returns the amount per unit of weight. It chooses
+// the value at which the children's shares, clamped to their minima and ceilings, add up to amount.
 func (g *Group) fill(r int, amount float64) float64 {
 	var special []*Group
 	free := g.present
@@ -187,7 +191,7 @@ func (g *Group) fill(r int, amount float64) float64 {
 			free -= x.weight
 		}
 	}
-	low, high := 0.0, amount // by bisection: what they get together grows with what a unit gets
+	low, high := 0.0, amount // bisect: the total grows with the amount per unit
 	if len(special) == 0 {
 		return amount / float64(max(free, 1))
 	}

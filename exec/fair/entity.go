@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// creditSlices bounds the credit that an entity keeps from a time in which it could not use its share, in
-// slices at its own weight. Any bound above zero keeps such an entity first in line for what it can use; a
-// small one keeps it from monopolising the machine when it can suddenly use more.
+// creditSlices limits the credit that an entity keeps from a period in which it could not use its share. It is measured
+// in slices at the entity's own weight. Any positive limit keeps such an entity first in line for as much as it can
+// use, and a small limit stops it from monopolising the machine when it can suddenly use more.
 const creditSlices = 4
 
 // An entity is a job or a group: the unit of fairness at one level of the tree.
@@ -16,12 +16,12 @@ type entity struct {
 	parent *Group // nil for the root
 	weight int64
 	v      int64 // virtual runtime: nanoseconds × unit ÷ weight, compared by difference
-	pos    int   // in the parent's heap, -1 when not queued
-	out    int   // turns out, of the job or of all jobs below the group
-	away   bool  // neither queued nor with a turn out; v then keeps its last value
-	want   bool  // of a job: it has work that one more turn could take
-	capped bool  // of a job: it stands in a group's list of that name
-	paused int32 // of a job: turns that have ended for a while, see Pause
+	pos    int   // index in the parent's heap; -1 if not queued
+	out    int   // outstanding turns of the job, or of all jobs below the group
+	away   bool  // not queued and without outstanding turns; v keeps its last value
+	want   bool  // jobs only: has work for another turn
+	capped bool  // jobs only: listed in some Group.capped
+	paused int32 // jobs only: number of paused turns; see Pause
 	credit int64 // ≤ 0: how far v was below the floor when the entity went away
 	group  *Group
 	job    *Job
@@ -32,20 +32,20 @@ func (e *entity) setup(q *Queue, parent *Group, weight int64) {
 	e.pos = -1
 	e.away = true
 	if parent != nil {
-		// A new entity owes one slice: otherwise a stream of one-task jobs, each starting at the floor, would
-		// starve all others.
+		// A new entity starts one slice in debt. Otherwise a stream of one-task jobs, each starting at the floor, would
+		// starve all other jobs.
 		e.v = parent.floor + e.virtual(int64(q.slice))
 	}
 }
 
-// virtual converts nanoseconds of service into virtual time: ns × unit ÷ weight,
-// in two parts because the product of a turn of 104 days would overflow.
+// virtual converts nanoseconds of service into virtual time, ns × unit ÷ weight. It works in two parts because the
+// plain product overflows for a turn of 104 days.
 func (e *entity) virtual(ns int64) int64 { return ns/e.weight*unit + ns%e.weight*unit/e.weight }
 
 // charge charges e and all groups above it for ns of service.
 func (e *entity) charge(ns int64) { e.settle(0, ns) }
 
-// settle replaces a payment of paid by one of used, in e and all groups above it. The two are converted
+// settle replaces a charge of paid with a charge of used, in e and all groups above it. The two are converted
 // separately, so that the refund is exact to the nanosecond.
 func (e *entity) settle(paid, used int64) {
 	for ; e.parent != nil; e = &e.parent.entity {
@@ -56,8 +56,8 @@ func (e *entity) settle(paid, used int64) {
 	}
 }
 
-// enqueue puts e into its parent's heap, and each group above it likewise. It restores lag: an entity that was
-// away returns with no more credit than it left with, and its absence has paid its debt.
+// enqueue adds e and the groups above it to their parents' heaps. It also restores lag: an entity that was away returns
+// with no more credit than it left with, and its absence counts towards paying off its debt.
 func (e *entity) enqueue() {
 	p := e.parent
 	if p == nil || e.pos >= 0 {
@@ -75,7 +75,7 @@ func (e *entity) enqueue() {
 	p.enqueue()
 }
 
-// stay ends the absence of e and of the groups above it.
+// stay marks e and the groups above it as no longer away, and restores their lag.
 func (e *entity) stay() {
 	for ; e.parent != nil && e.away; e = &e.parent.entity {
 		e.away = false
@@ -101,7 +101,8 @@ func (e *entity) dequeue() {
 	}
 }
 
-// leave saves the lag of e and of every group above it that has neither queued work nor turns out.
+// leave marks e and the groups above it as away and saves their lag, stopping at the first that is queued or has
+// outstanding turns.
 func (e *entity) leave() {
 	for ; e.parent != nil && e.pos < 0 && e.out == 0 && !e.away; e = &e.parent.entity {
 		e.away = true
@@ -111,27 +112,26 @@ func (e *entity) leave() {
 	}
 }
 
-// addOut adds n to the turns out of e and of all groups above it.
+// addOut adds n to the outstanding turns of e and of all groups above it.
 func (e *entity) addOut(n int) {
 	for ; e.parent != nil; e = &e.parent.entity {
 		e.out += n
 	}
 }
 
-// A Group is a set of jobs and groups that share what the group gets. Tenants
-// are groups.
+// A Group is a set of jobs and groups that divide the group's share among themselves. Tenants are groups.
 type Group struct {
 	entity
 	heap    []*entity // binary min-heap by v
-	floor   int64     // the v of the least child that was taken last; only grows
-	present int64     // the weights of the children that are not away
+	floor   int64     // v of the child most recently chosen as the least; never decreases
+	present int64     // total weight of the children that are not away
 
-	name   string            // the path by which Child has made it
-	named  map[string]*Group // the groups that Child has made
+	name   string            // path from the root, if Child created the group
+	named  map[string]*Group // subgroups created by Child
 	share  Share             // minimum and ceiling; see SetShare
-	min    []int64           // share.Min, scaled down to what there is
-	held   []int64           // what turns below the group hold, by resource
-	capped []*Job            // not queued because one more turn would exceed this group's ceiling
+	min    []int64           // share.Min, scaled down to fit the capacity
+	held   []int64           // amount of each resource held by turns below the group
+	capped []*Job            // jobs dequeued because another turn would exceed this group's ceiling
 }
 
 // NewGroup makes a group in g with a weight (1024 is nice 0).
@@ -184,15 +184,15 @@ func (e *entity) least() bool {
 // A Job is a leaf of the tree: it takes turns. All of its methods need the queue's lock.
 type Job struct {
 	entity
-	limit int      // most turns out at once; 0: no limit
-	needs *[]int64 // what a turn holds, by resource; nil: nothing that counts. By pointer, so that a job fits in two cache lines
+	limit int      // maximum outstanding turns; 0 means no limit
+	needs *[]int64 // resources held by each turn, or nil; a pointer so that a Job fits in two cache lines
 	usual int64    // nanoseconds that one of its tasks usually takes
-	used  int64    // nanoseconds of slot time of the turns that were settled
+	used  int64    // total nanoseconds used by settled turns
 	Owner any      // the caller's reference to the job; the queue does not read it
 }
 
-// NewJob makes a job in g with a weight (1024 is nice 0) and at most limit
-// turns out at once (0: no limit).
+// NewJob creates a job in g with the given weight (1024 is nice 0) and at most limit outstanding turns. A limit of 0
+// means no limit.
 func (g *Group) NewJob(weight int64, limit int) *Job {
 	j := &Job{limit: limit}
 	j.setup(g.q, g, weight)
@@ -209,9 +209,9 @@ func (j *Job) SetWant(want bool) {
 // Service returns the slot time of all turns of the job that were settled.
 func (j *Job) Service() time.Duration { return time.Duration(j.used) }
 
-// Levels yields one pair for the job and for each group that it is in, from the inside out: the part that it is
-// entitled to of its group's service, and the turns that it and its siblings have out. It yields nothing while
-// the job is away.
+// Levels yields one pair for the job and then for each enclosing group below the root. The first value is the fraction
+// of its parent's service that the entity is entitled to. The second holds the entity's outstanding turns and the total
+// of its siblings'. Levels yields nothing while the job is away.
 func (j *Job) Levels() iter.Seq2[float64, [2]int] {
 	return func(yield func(float64, [2]int) bool) {
 		for e := &j.entity; e.parent != nil && !j.away; e = &e.parent.entity {
@@ -232,10 +232,10 @@ func (j *Job) Queued() bool { return j.pos >= 0 }
 // Want returns the last value of SetWant.
 func (j *Job) Want() bool { return j.want }
 
-// SetUsual sets the usual time of a task of the job: a turn pays for at least that much ahead.
+// SetUsual sets the typical duration of the job's tasks. Each turn is charged at least that much in advance.
 func (j *Job) SetUsual(d time.Duration) { j.usual = int64(d) }
 
-// TurnsOut returns the number of turns that the job has out.
+// TurnsOut returns the number of the job's outstanding turns.
 func (j *Job) TurnsOut() int { return j.out }
 
 // refresh queues or dequeues the job according to want, out and limit.
@@ -248,8 +248,8 @@ func (j *Job) refresh() {
 	j.leave()
 }
 
-// The heap is written out because container/heap boxes every element and calls through an interface, and every
-// turn uses this heap under the lock.
+// The heap is implemented by hand because container/heap boxes every element and calls through an interface, and every
+// turn uses the heap while the caller holds its lock.
 
 func (g *Group) push(e *entity) {
 	e.pos = len(g.heap)

@@ -6,24 +6,26 @@ import (
 	"strings"
 )
 
-// This file adds amounts to the weights: what a group is guaranteed of a resource, and what it may hold at most. The caller numbers
-// the resources, and says what a turn of a job holds. Jobs that say nothing cost nothing here.
+// This file adds absolute amounts to the weights: a group's guaranteed minimum and ceiling for each resource. The
+// caller numbers the resources and uses SetNeeds to declare how much of each a job's turn holds. Jobs that declare no
+// needs incur no overhead.
 
-// A Share is what a group is entitled to beside its siblings. Min and Max are by number of the resource; what lies beyond their ends
-// is not bounded.
+// A Share is a group's entitlement relative to its siblings. Min and Max are indexed by resource, and resources beyond
+// their length have no bound.
 type Share struct {
 	Weight int64   // 1024 is nice 0
-	Min    []int64 // guaranteed: while the group holds less and wants more, it comes before all others
-	Max    []int64 // ceiling of what its turns hold together; negative: none
+	Min    []int64 // guarantee: while the group holds less and wants more, it takes priority
+	Max    []int64 // ceiling on the total held by the group's turns; negative means none
 }
 
-// An Excess is a resource of which more is guaranteed than there is.
+// An Excess describes a resource for which the guarantees add up to more than the capacity.
 type Excess struct {
 	Resource        int
 	Guaranteed, Has int64
 }
 
-// maxNamed bounds the groups with a recorded past use in one group. Beyond it, those with nothing here are forgotten.
+// maxNamed limits the named subgroups for which a group remembers past usage. At the limit, Child forgets subgroups
+// that are away and have no declared share.
 const maxNamed = 1024
 
 // Child returns the group of that name in g. It makes one with the weight of nice 0 if there is none.
@@ -47,7 +49,7 @@ func (g *Group) Child(name string) *Group {
 	return child
 }
 
-// At returns the group at a path of names below g, such as "lab/vision". It makes the groups that are missing.
+// At returns the group at a path below g, such as "lab/vision", creating any missing groups.
 func (g *Group) At(path string) *Group {
 	for name := range strings.SplitSeq(path, "/") {
 		g = g.Child(name)
@@ -55,7 +57,8 @@ func (g *Group) At(path string) *Group {
 	return g
 }
 
-// Tenant returns the group of a tenant's path: below the root if the path begins with a declared group, and below under otherwise.
+// Tenant returns the group for a tenant's path. The path is resolved from the root if its first element is a declared
+// group, and from under otherwise.
 func (q *Queue) Tenant(path string, under *Group) *Group {
 	top, _, _ := strings.Cut(path, "/")
 	if g := q.root.named[top]; g != nil && g.declared() {
@@ -64,7 +67,7 @@ func (q *Queue) Tenant(path string, under *Group) *Group {
 	return under.At(path)
 }
 
-// declared reports whether the group, or one below it, has a share by SetShare.
+// declared reports whether SetShare has been called on the group or on any group below it.
 func (g *Group) declared() bool {
 	if g.share.Weight > 0 {
 		return true
@@ -77,8 +80,7 @@ func (g *Group) declared() bool {
 	return false
 }
 
-// SetShare sets the weight, the minimum and the ceiling of a group. It returns of which resources the queue's
-// minima add up to more than there is: these are scaled down alike.
+// SetShare sets the weight, minimum and ceiling of the group. Like SetCapacity, it returns the overcommitted resources.
 func (g *Group) SetShare(s Share) []Excess {
 	g.SetWeight(s.Weight)
 	s.Weight = g.weight
@@ -92,7 +94,8 @@ func (g *Group) SetShare(s Share) []Excess {
 	return q.SetCapacity(q.has)
 }
 
-// SetCapacity sets what there is of each resource, and returns of which the minima add up to more. These are scaled down alike.
+// SetCapacity sets the available amount of each resource. It returns the resources for which the minima add up to more
+// than that, and scales these minima down proportionally.
 func (q *Queue) SetCapacity(has []int64) (over []Excess) {
 	q.has = slices.Clone(has)
 	for _, g := range q.bounded {
@@ -113,7 +116,8 @@ func (q *Queue) SetCapacity(has []int64) (over []Excess) {
 	return over
 }
 
-// guaranteed adds up the minima below a group. What is guaranteed inside another guaranteed group is a part of that one's.
+// guaranteed returns the sum of the minima for resource r below g. A minimum nested inside another group's minimum
+// counts as part of the outer minimum.
 func (q *Queue) guaranteed(g *Group, r int) (sum int64) {
 	for _, x := range q.bounded {
 		up := x.parent
@@ -127,7 +131,7 @@ func (q *Queue) guaranteed(g *Group, r int) (sum int64) {
 	return sum
 }
 
-// Part returns the largest part of any resource that the needs are, from 0 to 1: their dominant share.
+// Part returns the dominant share of needs: the largest fraction that they take of any resource, from 0 to 1.
 func (q *Queue) Part(needs []int64) (part float64) {
 	for r, n := range needs {
 		if has := at(q.has, r, 0); has > 0 {
@@ -137,7 +141,7 @@ func (q *Queue) Part(needs []int64) (part float64) {
 	return min(part, 1)
 }
 
-// at returns element r, or what holds beyond the end.
+// at returns all[r], or beyond if r is out of range.
 func at(all []int64, r int, beyond int64) int64 {
 	if r < len(all) {
 		return all[r]
@@ -145,7 +149,7 @@ func at(all []int64, r int, beyond int64) int64 {
 	return beyond
 }
 
-// SetNeeds sets what each turn of the job holds, by resource. It panics while turns are out.
+// SetNeeds sets how much of each resource a turn of the job holds. It panics if the job has outstanding turns.
 func (j *Job) SetNeeds(needs []int64) {
 	if j.out > 0 {
 		panic("fair: the needs of a job change while it has turns out")
@@ -154,7 +158,7 @@ func (j *Job) SetNeeds(needs []int64) {
 	j.needs = &needs
 }
 
-// need returns what a turn of the job holds of a resource.
+// need returns how much of resource r a turn of the job holds.
 func (j *Job) need(r int) int64 {
 	if j.needs == nil {
 		return 0
@@ -162,7 +166,8 @@ func (j *Job) need(r int) int64 {
 	return at(*j.needs, r, 0)
 }
 
-// Capped returns the group whose ceiling keeps the job from one more turn, or nil. A paused turn goes on first, and takes the first resource only.
+// Capped returns the group with a ceiling that forbids another turn of the job, or nil. If the job has a paused turn,
+// its next turn resumes that turn and so needs only resource 0.
 func (j *Job) Capped() *Group {
 	for g := j.parent; g != nil && j.needs != nil; g = g.parent {
 		for r, most := range g.share.Max {
@@ -174,7 +179,7 @@ func (j *Job) Capped() *Group {
 	return nil
 }
 
-// Lacks returns the group that holds less than it is guaranteed of something that the job needs, or nil.
+// Lacks returns an enclosing group that holds less than its minimum of a resource that the job needs, or nil.
 func (j *Job) Lacks() *Group {
 	for g := j.parent; g != nil; g = g.parent {
 		for r := range g.min {
@@ -186,7 +191,7 @@ func (j *Job) Lacks() *Group {
 	return nil
 }
 
-// Spare returns how much more of a resource the turns below the group may hold by its ceiling.
+// Spare returns how much more of resource r the turns below the group may hold before reaching its ceiling.
 func (g *Group) Spare(r int) int64 {
 	if most := at(g.share.Max, r, -1); most >= 0 {
 		return max(0, most-g.Held(r))
@@ -194,16 +199,16 @@ func (g *Group) Spare(r int) int64 {
 	return math.MaxInt64 // there is no ceiling
 }
 
-// Name returns the path of names below the root, as "lab/vision"; empty for a group that Child has not made.
+// Name returns the group's path from the root, such as "lab/vision". It is empty unless Child created the group.
 func (g *Group) Name() string { return g.name }
 
-// Ceiling returns the most that turns below the group may hold of a resource; negative: there is no ceiling.
+// Ceiling returns the group's ceiling for resource r, or a negative number if it has none.
 func (g *Group) Ceiling(r int) int64 { return at(g.share.Max, r, -1) }
 
-// Held returns what turns below the group hold of a resource.
+// Held returns how much of resource r the turns below the group hold.
 func (g *Group) Held(r int) int64 { return at(g.held, r, 0) }
 
-// part returns how much of its minimum the group holds: 1 and more if that is reached, or if there is none.
+// part returns the fraction of its minimum of resource r that the group holds, or 1 if it has no minimum.
 func (g *Group) part(r int) float64 {
 	if g.min[r] <= 0 {
 		return 1
@@ -211,7 +216,8 @@ func (g *Group) part(r int) float64 {
 	return float64(g.Held(r)) / float64(g.min[r])
 }
 
-// hold counts what n more turns of the job hold in the groups above it, and queues again what their ceilings then allow.
+// hold adds the resources of n turns of the job to the groups above it. If n is negative, it requeues the jobs that
+// their ceilings had blocked.
 func (j *Job) hold(n int64) {
 	for g := j.parent; g != nil; g = g.parent {
 		if len(g.held) < len(*j.needs) {
@@ -226,7 +232,7 @@ func (j *Job) hold(n int64) {
 	}
 }
 
-// uncap queues the jobs again that the group's ceiling has kept out.
+// uncap requeues the jobs that the group's ceiling had blocked.
 func (g *Group) uncap() {
 	jobs := g.capped
 	g.capped = nil
@@ -236,8 +242,8 @@ func (g *Group) uncap() {
 	}
 }
 
-// bound takes jobs out of the order that a ceiling keeps from their turn, until it finds one that may have it. It returns
-// the job that comes first because a group above it lacks its minimum, or nil.
+// bound applies minima and ceilings. If a job has priority because a group above it is below its minimum, bound returns
+// that job. Otherwise it dequeues jobs that a ceiling blocks until the next job in line may run, and returns nil.
 func (q *Queue) bound() *Job {
 	if j := q.first(); j != nil {
 		return j
@@ -258,7 +264,8 @@ func (q *Queue) bound() *Job {
 	return nil
 }
 
-// first returns the next job of the group with the smallest part of its minimum, of those that want it; nil if there is none.
+// first returns the next job of the group that holds the smallest fraction of its minimum. It considers only groups
+// that are below their minimum and have a job that can use more, and returns nil if there are none.
 func (q *Queue) first() (next *Job) {
 	least := 1.0
 	for _, g := range q.bounded {
@@ -273,7 +280,8 @@ func (q *Queue) first() (next *Job) {
 	return next
 }
 
-// needing returns the job below the group that has had the least, of those queued that need a resource and may have it; nil if there is none.
+// needing returns the least served queued job below the group that needs resource r and is not blocked by a ceiling, or
+// nil.
 func (g *Group) needing(r int) (next *Job) {
 	least := int64(math.MaxInt64)
 	for _, e := range g.heap {

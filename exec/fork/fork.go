@@ -1,4 +1,5 @@
-// Package fork runs recursive Go functions on all cores. Write plain recursion, and put Spawn and Join where it branches:
+// Package fork runs recursive Go functions on all cores. Write ordinary recursion, and use Spawn and Join where it
+// branches:
 //
 //	var fib *fork.Func[int, int]
 //
@@ -10,32 +11,34 @@
 //		}
 //		a := fib.Spawn(t, n-1) // another core may take it
 //		b := fibonacci(t, n-2)
-//		return a.Join(t) + b // if none did, it runs here
+//		return a.Join(t) + b // if none did, Join runs it
 //	}
 //
 //	n, err := fork.Run(ctx, fib, 30)
 //
-// A fork that no other core takes costs about a nanosecond. So there is no size below which the recursion has to stop to
-// fork. docs/forking.md is the guide.
+// A spawn that no other core steals costs about a nanosecond, so the recursion needs no cutoff below which it runs
+// serially. See docs/forking.md for a guide.
 //
 // # Why it is fast
 //
-// Of a million forks, other cores take a few dozen. So the engine makes the common case cheap and lets the rare one pay.
+// Out of a million spawns, other cores steal only a few dozen. The engine therefore makes the common case cheap and
+// moves the cost to the rare case.
 //
-//   - A spawn stores the argument in memory that is there already, and moves an index. A join moves the index back and calls
-//     the function. Both are compiled into the caller, and use no lock, atomic instruction, allocation or clock.
-//   - A core without work takes the oldest child, which is the largest part of the recursion. Only then do the two cores have
-//     to agree which of them has the child. The one that takes it pays: it has the kernel order the memory accesses of
-//     all threads, which takes a microsecond.
+//   - A spawn stores the argument in preallocated memory and increments an index. A join decrements the index and calls
+//     the function. Both are inlined into the caller, and use no lock, atomic instruction, allocation or clock.
+//   - An idle core steals the oldest child, which is the largest part of the recursion. Only then must two cores agree
+//     on which of them runs the child. The thief pays for that: it asks the kernel to order the memory accesses of all
+//     threads, which takes about a microsecond.
 //
-// The oldest-first rule is that of Cilk (Frigo, Leiserson and Randall 1998). The order that only one side pays for is
-// asymmetric Dekker synchronisation (Dice, Huang and Yang 2001), by way of membarrier(2). Package exec/deque has the proof.
+// Stealing the oldest child first comes from Cilk (Frigo, Leiserson and Randall 1998). Making only one side pay for
+// memory ordering is asymmetric Dekker synchronisation (Dice, Huang and Yang 2001), implemented with membarrier(2).
+// Package exec/deque explains why it is correct.
 //
-// # Why a package of its own
+// # Relation to package exec
 //
-// The engine is package exec, which also serves nodes and their jobs. This package is what a program needs of it to fork,
-// and adds nothing at run time: its types are those of exec by another name. A program with jobs that share the cores
-// by weight uses exec itself, with the same functions.
+// The engine is package exec, which also serves nodes and their jobs. This package exposes only the part needed for
+// fork-join, at no run-time cost, since its types are aliases of the types in exec. A program that wants several jobs
+// to share the cores by weight can use exec directly, with the same functions.
 package fork
 
 import (
@@ -46,13 +49,14 @@ import (
 	"github.com/filchsched/filch/exec"
 )
 
-// A Task is what a running function spawns and joins with. It belongs to the goroutine that the function was called on, and
-// is valid until the function returns.
+// A Task is the handle that a running function uses to spawn and join. It belongs to the goroutine on which the
+// function was called, and is valid until the function returns.
 //
-//	func (t *Task) Context() context.Context // is cancelled with the Run
-//	func (t *Task) Block(fn func())          // runs fn, which waits for something else than a child, and lends the core to other tasks meanwhile
+//	func (t *Task) Context() context.Context // is cancelled when the context of Run is
+//	func (t *Task) Block(fn func())          // runs fn, which may block, and lends the core to other tasks meanwhile
 //
-// ShouldYield is no replacement for the context: it is also true when a function has held its core for long.
+// Do not use ShouldYield in place of the context: it also returns true when a function has held its core for a long
+// time.
 type Task = exec.Ctx
 
 // A Func is a function that can be spawned. It is safe for concurrent use.
@@ -60,40 +64,42 @@ type Task = exec.Ctx
 //	func (f *Func[A, R]) Spawn(t *Task, a A) *Child[A, R] // another core may run the child from now on
 type Func[A, R any] = exec.Fn[A, R]
 
-// A Child is a spawned call. Only the function call that has spawned a child may join it, once; newest first costs the least.
+// A Child is a spawned call. Only the call that spawned a child may join it, and only once. Joining the newest child
+// first is cheapest.
 //
 //	func (c *Child[A, R]) Join(t *Task) R // returns the result, and runs the child first if no other core has
 type Child[A, R any] = exec.Child[A, R]
 
-// A PanicError is the panic of a function, with its stack. Run and Each return it. Join panics with it if the child ran on
-// another core.
+// A PanicError holds the value and stack trace of a panic in a function. Run and Each return it. Join panics with it if
+// the child ran on another core.
 type PanicError = exec.PanicError
 
-// ErrTooDeep is the value of the panic of a recursion that does not end, before it takes all memory.
+// ErrTooDeep is the panic value that stops an infinite recursion before it exhausts memory.
 var ErrTooDeep = exec.ErrTooDeep
 
-// Define makes a function that can be spawned. It is for package variables: each call takes up a little memory for good.
+// Define makes fn spawnable. It is meant for package-level variables, because each call permanently uses a little
+// memory.
 func Define[A, R any](fn func(*Task, A) R) *Func[A, R] { return exec.Define(fn) }
 
-// Run calls f on all cores that the process may use, and returns its result when f and all that it has spawned have
-// returned. Long calls at the same time share the workers equally. Short calls do not wait for their turn: Go schedules
-// them beside the workers, as other goroutines.
+// Run calls f with a, using all cores available to the process, and returns the result once f and all its descendants
+// have returned. Concurrent long calls share the workers equally. Short calls do not wait for a worker: Go schedules
+// them alongside the workers, like any other goroutine.
 //
-// A panic of f is returned as a *PanicError. When ctx is done, Run returns its cause, but still waits for f: a long function looks at
-// Task.Context().Err(). Inside of a function use Spawn.
+// If f panics, Run returns a *PanicError. If f calls runtime.Goexit, as a test's FailNow does, Run returns an error
+// that wraps exec.ErrGoexit. If ctx is done, Run still waits for f and then returns the cause of ctx, so a long
+// function should check Task.Context().Err(). Within a running function, use Spawn instead of Run.
 //
-// A call starts the workers if no other call has. That takes some ten microseconds. A function whose last call took
-// less than half a millisecond begins without them instead, and gets them when it has taken as long. If f calls
-// runtime.Goexit, as FailNow of a test does, Run returns an error that wraps exec.ErrGoexit.
+// Run starts the workers unless another call already has, which takes some tens of microseconds. If the previous call
+// of f was short, Run starts without workers instead, and acquires them after half a millisecond.
 //
-// All goroutines end with the last call, but for one that waits some milliseconds for the next short call.
+// All goroutines exit when the last call returns, except one that waits a few milliseconds for the next short call.
 func Run[A, R any](ctx context.Context, f *Func[A, R], a A) (R, error) {
 	if err := context.Cause(ctx); err != nil {
 		return *new(R), err
 	}
 	result, err := f.Here(ctx, a, mustEnter)
 	if err == nil && ctx.Err() != nil {
-		err = context.Cause(ctx) // the function may have given up
+		err = context.Cause(ctx) // f may have returned early because of the cancellation
 	}
 	if err != nil {
 		return *new(R), err
@@ -101,11 +107,12 @@ func Run[A, R any](ctx context.Context, f *Func[A, R], a A) (R, error) {
 	return result, nil
 }
 
-// Each calls fn for each value, on all cores, and returns when all calls have ended. Calls start in the order of the
-// values. fn may spawn.
+// Each calls fn for each value, on all cores, and returns when all calls have ended. The workers take the values in
+// order, but in batches if the calls are short, so a call may start before those for earlier values. fn may spawn.
 //
-// The first error that fn returns is that of Each, and values that have not begun are left out, as when ctx is done. A
-// panic fails only its own value: the others go on, and then Each returns an error that wraps the first *PanicError.
+// If fn returns an error, Each skips the values that have not started, as it does when ctx is done, and returns the
+// first such error. A panic fails only the call for its own value: the other calls continue, and Each then returns an
+// error that wraps the first *PanicError.
 func Each[A any](ctx context.Context, values iter.Seq[A], fn func(*Task, A) error) error {
 	return within(ctx, func(j *exec.Job) error {
 		bag := exec.NewBag(j, func(t *Task, a A) {
@@ -115,7 +122,7 @@ func Each[A any](ctx context.Context, values iter.Seq[A], fn func(*Task, A) erro
 		})
 		for a := range values {
 			if bag.Submit(j.Context(), a) != nil {
-				break // cancelled: Wait has the cause
+				break // the job was cancelled; Wait returns the cause
 			}
 		}
 		j.Close()
@@ -132,12 +139,12 @@ func within(ctx context.Context, work func(*exec.Job) error) error {
 	if err != nil {
 		return err
 	}
-	defer leave() // also if a sequence of values panics
+	defer leave() // also if the iterator panics
 	if err := work(j); err != nil {
 		return err
 	}
 	if ctx.Err() != nil {
-		return context.Cause(ctx) // the function may have given up
+		return context.Cause(ctx) // the function may have returned early because of the cancellation
 	}
 	return nil
 }
@@ -164,12 +171,12 @@ func enter(ctx context.Context) (j *exec.Job, leave func(), err error) {
 func mustEnter(ctx context.Context) (*exec.Job, func()) {
 	j, leave, err := enter(ctx)
 	if err != nil {
-		panic(err) // of no configuration
+		panic(err) // the default configuration is always valid
 	}
 	return j, leave
 }
 
-// workers is the engine that all calls share, as long as there are any.
+// workers holds the engine that all calls share. The engine exists only while a call is using it.
 var workers crew
 
 type crew struct {

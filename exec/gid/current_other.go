@@ -4,7 +4,8 @@ package gid
 
 import "runtime"
 
-// Current identifies the calling goroutine among the live ones; the result is not 0. It is safe for concurrent use.
+// Current returns a nonzero value that is unique to the calling goroutine among all live goroutines. It is safe for
+// concurrent use.
 func Current() uintptr { return numbered() }
 
 // Stack returns about how many bytes of its stack the calling goroutine uses, or 0 if it is a few megabytes at most. It

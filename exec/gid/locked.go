@@ -20,11 +20,12 @@ func Locked() bool {
 // word returns a word of the calling goroutine's g.
 func word(i int) uintptr
 
-// lockWord returns which word of a g is 0 unless its goroutine is locked, or -1 if that is not clear.
+// lockWord returns the index of the word in g that is nonzero only while the goroutine is locked, or -1 if it cannot
+// find exactly one such word.
 var lockWord = sync.OnceValue(func() int {
 	const (
-		words = 50 // a g has more
-		times = 8  // some words change by themselves
+		words = 50 // fewer than a g has
+		times = 8  // repeated, because some words change for other reasons
 	)
 	var follows [words]int
 	look := func(locked bool) {

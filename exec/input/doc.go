@@ -1,34 +1,40 @@
-// Package input gives a command the standard input of another process, the home, which may be on another machine. The home's input is read only as far as the
-// command reads it, and what was read is kept for a second start of the command.
+// Package input forwards the standard input of one process, called the home, to a command that may run on another
+// machine. The home's input is consumed only as far as the command reads it, and the consumed bytes are saved in case
+// the command has to be restarted.
 //
-//	home       s := input.New(os.Stdin)        // nil: there is nothing to read
-//	           s.Next(ctx, question)           // answers a Pipe
-//	           s.Open()                        // for a command that starts at the home itself
-//	           s.Short()                       // a short file is sent as a whole
-//	elsewhere  p := input.Open(ask, failed)    // ask has Next answer
-//	           command.Stdin = p.File
-//	           p.Close()                       // after the command: tells the home how far it has read
+//	home    s := input.New(os.Stdin)      // nil if there is nothing to read
+//	        s.Next(ctx, question)         // answers a request from a Pipe
+//	        s.Open()                      // for a command that runs at the home
+//	        s.Short()                     // a small file is sent whole
+//	remote  p := input.Open(ask, failed)  // ask forwards requests to Next
+//	        command.Stdin = p.File
+//	        p.Close(ctx)                  // after the command exits; reports how much it read
 //
 // # How it works
 //
-// No system says how much a program is going to read. So the home looks at what comes next and leaves it where it is: a file has a position, a socket can be
-// read without taking anything (MSG_PEEK), and a pipe can be copied (tee). A Pipe gives that to the command through a real pipe. When it is empty, the
-// command has read everything, and the Pipe asks for what follows: only then the home takes from its input what the command has read. What is left in the pipe in
-// the end was never taken.
+// There is no way to know in advance how much a program will read. The home therefore peeks at its input without
+// consuming it: a file can be read at an offset, a socket with MSG_PEEK, and a pipe with tee(2). A Pipe passes the
+// peeked bytes to the command through an operating system pipe. Each time the Pipe asks for more, it reports how much
+// the command has read, and only then does the home consume that many bytes. Bytes that are still in the pipe when the
+// command exits are never consumed.
 //
-// A command may go back in a file: head reads a block, and puts the position behind its lines. So it gets a copy of a short one, and the home's position
-// follows that of the copy. A long one is a pipe elsewhere.
+// A command may seek backwards in a file. For example, head reads a block and then seeks to the end of the lines that
+// it printed. A command therefore gets its own copy of a small file, and the home moves its offset to match the copy's.
+// A remote command sees a large file as a pipe.
 //
-// A terminal cannot be looked at. There the home says only that there is something, and takes it when a process waits for it.
+// A terminal does not support peeking. In that case the home only reports that input is available, and consumes it once
+// a process is blocked waiting for it.
 //
 // # Limits
 //
-//   - Two commands that read the same pipe at the same time see the same bytes. The home notices when it takes them, and the second command fails.
-//   - A file of the home that is longer than MaxShort is a pipe for a command elsewhere: it cannot seek, and head takes a whole block.
+//   - Two commands that read one pipe concurrently see identical bytes. The home notices this when it consumes them,
+//     and the second command fails.
+//   - A file larger than MaxShort appears to a remote command as a pipe. The command cannot seek, so head consumes a
+//     whole block.
 //
-// # Rejected
+// # Rejected alternatives
 //
-//   - A FUSE file, which would see each read: programs such as gcc and git take its size for that of the input. It cannot look like a pipe, as the kernel opens
-//     pipes without a request.
-//   - A filter for system calls that notifies of reads: it costs two switches of threads for each read from any file.
+//   - A FUSE file, which would see every read. Programs such as gcc and git take the file's size to be the size of the
+//     input. It cannot pose as a pipe, because the kernel opens pipes without sending a FUSE request.
+//   - A system call filter that reports reads. It costs two thread switches for every read from any file.
 package input

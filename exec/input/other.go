@@ -8,7 +8,7 @@ import (
 	"os"
 )
 
-// A Source needs Linux. Elsewhere there is none.
+// A Source is implemented only on Linux.
 type Source struct{}
 
 // New returns nil.
@@ -35,7 +35,7 @@ func (*Source) Open(func(error)) (*os.File, error) { return nil, errors.ErrUnsup
 // Close does nothing.
 func (*Source) Close() error { return nil }
 
-// A Pipe needs Linux.
+// A Pipe is implemented only on Linux.
 type Pipe struct{ File *os.File }
 
 // Copy returns an error.

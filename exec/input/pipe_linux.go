@@ -11,31 +11,31 @@ import (
 	"github.com/filchsched/filch/exec/again"
 )
 
-// A Pipe is the standard input of a command.
+// A Pipe feeds a command's standard input from a Source, which may be in another process.
 type Pipe struct {
-	File *os.File // for the command
+	File *os.File // the read end, to be given to the command
 
 	ask    func(context.Context, Question) (Part, error)
-	to     *os.File // the other end
+	to     *os.File // the write end
 	cancel context.CancelFunc
 	filled chan struct{} // closed when fill has returned
-	known  int64         // how much the home knows that the command has read
-	sent   int64         // how much was written
+	known  int64         // bytes read by the command, as last reported to the home
+	sent   int64         // bytes written to the pipe
 }
 
 const (
-	// firstPart is how much is asked for before the command has read anything. Most commands read nothing.
+	// firstPart is the size of the first request. It is small because most commands read nothing.
 	firstPart = 4 << 10
 
-	// lookFirst and lookMost are the pauses between looks for a process that waits.
+	// lookFirst and lookMost are the initial and maximum pauses between checks for a process that waits for input.
 	lookFirst, lookMost = 5 * time.Millisecond, 500 * time.Millisecond
 
-	// drainFirst and drainMost are those between attempts to shrink a pipe.
+	// drainFirst and drainMost are the initial and maximum pauses between attempts to shrink the pipe.
 	drainFirst, drainMost = 100 * time.Microsecond, 100 * time.Millisecond
 )
 
-// Open returns a Pipe that has ask answer, until Close. If that returns an error, failed is called with it: the caller ends the command, which else would wait
-// for ever.
+// Open returns a Pipe that fetches input by calling ask, until Close is called. If fetching fails, the Pipe calls
+// failed with the error. The caller must then stop the command, which would otherwise wait forever.
 func Open(ask func(context.Context, Question) (Part, error), failed func(error)) (*Pipe, error) {
 	var fds [2]int
 	if err := unix.Pipe2(fds[:], unix.O_CLOEXEC); err != nil {
@@ -58,7 +58,8 @@ func Open(ask func(context.Context, Question) (Part, error), failed func(error))
 	return p, nil
 }
 
-// fill writes the input to its end. After an error the other end stays open: the command must not take what it has for everything.
+// fill copies the input into the pipe until it ends. After an error it leaves the write end open, so that the command
+// does not mistake partial input for the whole.
 func (p *Pipe) fill(ctx context.Context) error {
 	q := Question{Most: firstPart}
 	for {
@@ -80,7 +81,7 @@ func (p *Pipe) fill(ctx context.Context) error {
 			}
 			q = Question{From: p.sent, Most: min(4*q.Most, MaxPart)}
 		}
-		if len(part.Data) == 0 || p.known == 0 { // nothing has come, or it is not known whether the command reads at all
+		if len(part.Data) == 0 || p.known == 0 { // no input yet, or the command may never read at all
 			if err := p.drain(ctx); err != nil {
 				return err
 			}
@@ -89,8 +90,9 @@ func (p *Pipe) fill(ctx context.Context) error {
 	}
 }
 
-// drain returns when the command has read everything. The kernel says when a pipe can be written to, and with one page it can if it is empty. It does not
-// shrink before there is only one page in it.
+// drain waits until the command has emptied the pipe. The kernel only signals that a pipe is writable, which for a
+// one-page pipe means that it is empty. So drain temporarily shrinks the pipe to one page, which the kernel refuses
+// while it holds more than that.
 func (p *Pipe) drain(ctx context.Context) error {
 	pipe := p.File.Fd()
 	size, err := unix.FcntlInt(pipe, unix.F_GETPIPE_SZ, 0)
@@ -111,11 +113,11 @@ func (p *Pipe) drain(ctx context.Context) error {
 	if err == nil {
 		err = to.Write(func(uintptr) bool { return p.unread() == 0 })
 	}
-	_, _ = unix.FcntlInt(pipe, unix.F_SETPIPE_SZ, size) // it works without, too
+	_, _ = unix.FcntlInt(pipe, unix.F_SETPIPE_SZ, size) // a small pipe still works
 	return err
 }
 
-// unread returns how much is in the pipe.
+// unread returns the number of bytes in the pipe.
 func (p *Pipe) unread() int64 {
 	n, err := unix.IoctlGetInt(int(p.File.Fd()), unix.TIOCINQ)
 	if err != nil {
@@ -124,7 +126,7 @@ func (p *Pipe) unread() int64 {
 	return int64(n)
 }
 
-// Close tells the home how far the command has read, which has ended, and frees the pipe.
+// Close reports to the home how much the command has read, and closes the pipe. Call it after the command has exited.
 func (p *Pipe) Close(ctx context.Context) error {
 	p.cancel()
 	_ = p.to.SetWriteDeadline(time.Unix(1, 0)) // so that fill returns
@@ -138,7 +140,7 @@ func (p *Pipe) Close(ctx context.Context) error {
 	return nil
 }
 
-// Copy returns a file in memory with a text, at a position. The caller closes it.
+// Copy returns an in-memory file that contains text and is positioned at offset at. The caller must close it.
 func Copy(text []byte, at int64) (*os.File, error) {
 	fd, err := unix.MemfdCreate("input", unix.MFD_CLOEXEC)
 	if err != nil {

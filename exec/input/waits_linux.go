@@ -10,13 +10,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The system calls in which a thread waits for an input: reads, whose first argument is the descriptor, and those that wait for several descriptors.
+// The system calls in which a thread can wait for input. reads take the descriptor as their first argument, and awaits
+// wait on several descriptors.
 var (
 	reads  = []int{unix.SYS_READ, unix.SYS_READV, unix.SYS_SPLICE, unix.SYS_TEE, unix.SYS_COPY_FILE_RANGE}
 	awaits = append([]int{unix.SYS_PPOLL, unix.SYS_PSELECT6, unix.SYS_EPOLL_PWAIT, unix.SYS_EPOLL_PWAIT2}, map[string][]int{"amd64": {7, 23, 232}}[runtime.GOARCH]...)
 )
 
-// isAwaited reports whether another process waits until it can read from the pipe. Of one that waits for several descriptors, and has the pipe, it is assumed.
+// isAwaited reports whether another process is blocked waiting to read from the pipe. A process that waits on several
+// descriptors and has the pipe open is assumed to be waiting for it.
 func (p *Pipe) isAwaited() (bool, error) {
 	var st unix.Stat_t
 	if err := unix.Fstat(int(p.File.Fd()), &st); err != nil {
@@ -31,7 +33,7 @@ func (p *Pipe) isAwaited() (bool, error) {
 		if pid, err := strconv.Atoi(d.Name()); err != nil || pid == os.Getpid() {
 			continue
 		}
-		threads, _ := os.ReadDir("/proc/" + d.Name() + "/task") // it may have ended
+		threads, _ := os.ReadDir("/proc/" + d.Name() + "/task") // the process may have exited
 		for _, t := range threads {
 			if waitsFor(pipe, "/proc/"+d.Name()+"/task/"+t.Name()) {
 				return true, nil
@@ -41,7 +43,7 @@ func (p *Pipe) isAwaited() (bool, error) {
 	return false, nil
 }
 
-// waitsFor reports whether a thread, by its folder in /proc, waits for a pipe.
+// waitsFor reports whether a thread, given by its directory in /proc, is waiting for pipe.
 func waitsFor(pipe, thread string) bool {
 	text, err := os.ReadFile(thread + "/syscall")
 	var call, fd int

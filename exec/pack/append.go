@@ -5,11 +5,11 @@ import (
 	"math"
 )
 
-// headForms are the codes of heads with a length: of few bytes or elements the first byte has the number in it; others
-// follow.
+// headForms holds the format codes of the kinds that have a length. A length below few is stored in the first byte,
+// combined with short. Otherwise the code one, two or four is followed by a length of that many bytes.
 var headForms = [...]struct {
 	few                   int
-	short, one, two, four byte // 0: there is none
+	short, one, two, four byte // 0 if the kind has no such format
 }{
 	String: {32, 0xa0, 0xd9, 0xda, 0xdb},
 	Bytes:  {0, 0, 0xc4, 0xc5, 0xc6},
@@ -34,7 +34,7 @@ func AppendHead(b []byte, k Kind, n int) []byte {
 // AppendString appends a string.
 func AppendString(b []byte, s string) []byte { return append(AppendHead(b, String, len(s)), s...) }
 
-// AppendBytes appends bytes; nil ones as a nil.
+// AppendBytes appends a byte string, or a MessagePack nil if v is nil.
 func AppendBytes(b, v []byte) []byte {
 	if v == nil {
 		return AppendNil(b)
@@ -53,7 +53,7 @@ func AppendBool(b []byte, v bool) []byte {
 	return append(b, 0xc2)
 }
 
-// AppendInt appends an integer as shortly as it can be.
+// AppendInt appends an integer in its shortest encoding.
 func AppendInt(b []byte, v int64) []byte {
 	switch {
 	case v >= 0:
@@ -70,7 +70,7 @@ func AppendInt(b []byte, v int64) []byte {
 	return AppendWide(b, Int, 8, uint64(v))
 }
 
-// AppendUint appends an unsigned integer as shortly as it can be.
+// AppendUint appends an unsigned integer in its shortest encoding.
 func AppendUint(b []byte, v uint64) []byte {
 	switch {
 	case v <= math.MaxInt8:
@@ -85,7 +85,7 @@ func AppendUint(b []byte, v uint64) []byte {
 	return AppendWide(b, Uint, 8, v)
 }
 
-// AppendWide appends an Int, Uint or float of 1, 2, 4 or 8 bytes.
+// AppendWide appends an Int, Uint, Float32 or Float64 with a fixed width of size bytes (1, 2, 4 or 8).
 func AppendWide(b []byte, k Kind, size int, bits uint64) []byte {
 	switch k {
 	case Float32:

@@ -1,11 +1,11 @@
 // Package pack reads and writes MessagePack, the format of everything that nodes send to each other: users' values
-// (exec/call), frames and commands (steal/wire, node/command), and the gossip that is checked before memberlist reads
-// it (gossip/transport).
+// (exec/call), frames and commands (steal/wire, node/command), and gossip messages, which gossip/transport validates
+// before memberlist reads them.
 //
-// Nothing here believes a length that a peer declares: a value that claims more than there is, is none. A Coder has
-// one function for both directions, so that what one side writes the other can read.
+// The package never trusts a length that a peer declares: a value that claims to be longer than the input is rejected.
+// A Coder uses one function for both directions, which ensures that the reader and the writer agree.
 //
-// vmihailenco/msgpack stays where a user's type writes or reads itself by its interfaces.
+// vmihailenco/msgpack is still used for user types that encode or decode themselves through its interfaces.
 package pack
 
 import (
@@ -13,23 +13,23 @@ import (
 	"math"
 )
 
-// A Head is the beginning of a value: N bytes, behind which Skip bytes belong to it and then come Elements values.
-// N is 0 for what is cut off, and for what no value begins with.
+// A Head is the header of an encoded value. The header takes N bytes. It is followed by Skip bytes of payload and then
+// by Elements nested values. N is 0 if the header is truncated or invalid.
 type Head struct {
 	Kind     Kind
 	N        int
 	Skip     int
-	Elements int // of an array; of a map keys and values
+	Elements int // for a map, keys and values are counted separately
 }
 
-// Kind is what a value is.
+// Kind is the type of a MessagePack value.
 type Kind uint8
 
 // The kinds of values.
 const (
 	Nil Kind = iota
 	Bool
-	Int // negative ones in two's complement
+	Int // negative values are in two's complement
 	Uint
 	Float32
 	Float64
@@ -37,17 +37,17 @@ const (
 	Bytes
 	Array
 	Map
-	Ext // Skip counts the byte of the type
+	Ext // Skip includes the extension's type byte
 )
 
-// String is the kind as it stands in a message.
+// String describes the kind for error messages.
 func (k Kind) String() string {
 	return [...]string{
 		"nothing", "a bool", "a number", "a number", "a float32", "a float64", "a string", "bytes", "an array", "a map", "an extension",
 	}[k]
 }
 
-// HeadOf reads the beginning of b.
+// HeadOf parses the header at the start of b.
 func HeadOf(b []byte) Head {
 	if len(b) == 0 {
 		return Head{}
@@ -68,14 +68,15 @@ func HeadOf(b []byte) Head {
 	}
 }
 
-// A form describes a head of several bytes: size bytes of length follow the first, or width bytes of the value.
+// A form describes a format code. The code is followed by a length field of size bytes, and then by width bytes of
+// fixed payload.
 type form struct {
 	kind  Kind
 	size  int
 	width int
 }
 
-// forms are those of 0xc0 to 0xdf. 0xc1 is unused.
+// forms describes the codes 0xc0 to 0xdf. 0xc1 is unused.
 var forms = [32]form{
 	{kind: Nil}, {size: -1}, {kind: Bool}, {kind: Bool},
 	{kind: Bytes, size: 1}, {kind: Bytes, size: 2}, {kind: Bytes, size: 4},
@@ -104,7 +105,7 @@ func longHead(c byte, b []byte) Head {
 		length = int(binary.BigEndian.Uint16(b[1:]))
 	case 4:
 		if length = int(binary.BigEndian.Uint32(b[1:])); length < 0 || length > math.MaxInt32/2 {
-			return Head{} // longer than anything that is sent, and an int may have 32 bits
+			return Head{} // longer than any real message, and might overflow a 32-bit int
 		}
 	}
 	switch f.kind {
@@ -118,8 +119,9 @@ func longHead(c byte, b []byte) Head {
 	return h
 }
 
-// Next reads the head of the value that b begins with, and the bytes that belong to it: of a small number the head
-// itself, of an array or map none. ok is false if b holds less than the head says.
+// Next parses the header of the first value in b, and returns the value's payload as body. For a number that is stored
+// in its header, body is the header; for an array or map, it is empty. ok is false if b is shorter than the header
+// claims.
 func Next(b []byte) (h Head, body, rest []byte, ok bool) {
 	h = HeadOf(b)
 	if end := h.N + h.Skip; h.N > 0 && end <= len(b) && h.Elements <= len(b)-end {
@@ -131,8 +133,7 @@ func Next(b []byte) (h Head, body, rest []byte, ok bool) {
 	return Head{}, nil, b, false
 }
 
-// Number returns the integer in the body of an Int or Uint: negative says that bits is in two's complement and below
-// zero.
+// Number decodes the body of an Int or Uint. If negative is true, bits holds a negative number in two's complement.
 func Number(k Kind, body []byte) (bits uint64, negative bool) {
 	for _, c := range body {
 		bits = bits<<8 | uint64(c)
@@ -145,13 +146,13 @@ func Number(k Kind, body []byte) (bits uint64, negative bool) {
 	return bits, negative
 }
 
-// MaxDepth is how many containers Skip can follow.
+// MaxDepth is the deepest nesting of containers that Skip supports.
 const MaxDepth = 64
 
-// Skip passes over the value that b begins with, without recursion. ok is false if b holds less than all of it, if
-// more than most containers are nested, and for extensions.
+// Skip returns the bytes that follow the first value in b. It does not recurse. ok is false if the value is truncated,
+// nests more than most containers, or contains an extension.
 func Skip(b []byte, most int) (rest []byte, ok bool) {
-	var open [MaxDepth]int32 // elements that are still to come in the containers around the innermost
+	var open [MaxDepth]int32 // elements remaining in each enclosing container
 	for left, depth := 1, 0; ; left-- {
 		for ; left == 0; left = int(open[depth]) {
 			if depth == 0 {

@@ -4,9 +4,8 @@ package park
 
 import "sync/atomic"
 
-// Places bounds the places that one Presence can represent: one for each stack, and one for the inbox. In an
-// engine with more stacks, the tasks of the others cannot be stolen. 1,024 bits are 16 words for a searcher to
-// read.
+// Places is the number of places in a Presence: one for the inbox and one for each stack. If an engine has more stacks,
+// the tasks of the extra stacks cannot be stolen. A searcher reads the 1,024 bits as 16 words.
 const Places = 1024
 
 // Word is an atomic bit set. Builds for the stepper replace it.

@@ -1,108 +1,106 @@
-// Package park decides which workers sleep and which are woken. The Presence records where a job has work; the
-// Lot holds the sleeping workers. This comment defines the protocol by which the engine uses them. The protocol
-// guarantees that no task waits while a worker sleeps, and that no worker spins without end.
+// Package park decides which workers sleep and which are woken. A Presence records where a job has work, and a Lot
+// holds the sleeping workers. This comment defines the protocol by which the engine uses them. The protocol guarantees
+// that no task waits while a worker sleeps, and that no worker spins forever.
 //
 // # States
 //
-// A worker is busy, searching or asleep. A busy worker runs a task. A searching worker holds a turn on a job
-// and looks for a first task there, or it has found no job and spins for a few microseconds. A sleeping worker
-// is in the Lot. The Lot counts searchers, so that ten announcements in a row wake one worker, not ten.
+// A worker is busy, searching or asleep. A busy worker is running a task. A searching worker either holds a turn on a
+// job and is looking for its first task, or has found no job and is spinning for a few microseconds. A sleeping worker
+// is in the Lot. The Lot also counts the searchers, so that ten announcements in a row wake one worker, not ten.
 //
-// A place (a stack with its deque and span, or the job's inbox) is marked or clear in the Presence of the job.
-// A job is listed, in the fair queue, or not.
+// A place is somewhere that work can wait: a stack with its deque and span, or the job's inbox. Each place is either
+// marked or clear in the job's Presence. A job is listed if it is in the fair queue.
 //
-//	marked   a worker should look there
-//	clear    nothing is there; a producer that puts something there marks it, and announces the job
+//	marked   a worker should check the place
+//	clear    the place is empty; a producer that adds work to it marks it and announces the job
 //	listed   a worker that wants a turn may take this job
 //
 // # The protocol
 //
 // A producer:
 //
-//  1. publishes the task: on its deque, in its span, in the inbox;
-//  2. loads the bit of its place, and is done if it is set. That is one plain
-//     load, and the usual case;
-//  3. else marks the place, and if this call set the bit,
-//  4. announces the job: under the engine's lock it lists the job and, if no
-//     worker searches, wakes a sleeper, which counts as a searcher from then on.
+//  1. publishes the task on its deque, in its span or in the inbox;
+//  2. loads the bit of its place, and is done if the bit is set, which is the usual case and costs one load;
+//  3. otherwise marks the place;
+//  4. announces the job if this call was the one that set the bit. Under the engine's lock it lists the job and, unless
+//     a worker is searching, wakes a sleeper, which then counts as a searcher.
 //
 // A searcher:
 //
 //  1. tries the marked places of its job;
-//  2. vacates each place that it finds empty: clears the bit and looks once more. If
-//     the place has work now, it sets the bit again, announces the job if this call set
-//     the bit, and continues with 1;
-//  3. when no place is marked, ends its turn: under the lock it reads the whole
-//     Presence and, if nothing is marked, takes the job off the list;
-//  4. under the same lock takes a turn on another job, or sleeps if none is listed. Before
-//     it sleeps it releases the lock once for a few microseconds, still counted as
-//     a searcher, and tries again.
+//  2. vacates each place that it finds empty, by clearing the bit and checking the place again. If the place now has
+//     work, it sets the bit again, announces the job if this call set the bit, and goes back to step 1;
+//  3. ends its turn when no place is marked. Under the lock it rereads the whole Presence, and unlists the job if still
+//     nothing is marked;
+//  4. takes a turn on another job without releasing the lock, or sleeps if no job is listed. Before sleeping it
+//     releases the lock once for a few microseconds, still counted as a searcher, and tries again.
 //
 // A worker that has found its first task stops searching. If there is more work, in this job or another, it
 // wakes the next worker. So wake-ups spread from worker to worker at the rate at which work is found.
 //
 // # Why no task is stranded
 //
-// The producer publishes and then loads the bit; the searcher clears the bit and then looks for work. Each side
-// writes, then reads what the other one writes (Dekker). All four operations are sequentially consistent, so at
-// least one side sees the other: the producer finds the bit clear and announces, or the searcher finds the
-// task.
+// The producer publishes work and then loads the bit. The searcher clears the bit and then looks for work. As in
+// Dekker's algorithm, each side writes a variable and then reads the variable that the other side writes. All four
+// operations are sequentially consistent, so at least one side sees the other: either the producer finds the bit clear
+// and announces, or the searcher finds the task.
 //
-// It follows that where work is, the bit is set, or a thread is about to set it or to take the work. Where a
-// bit is set, the job is listed, or a thread is about to announce it: the thread that sets a bit announces the
-// job, and a job leaves the list only under the lock, when no bit is set. That is why Vacate can require its
-// caller to announce: while the bit was clear, another worker may have taken the job off the list and gone to
-// sleep, and the producer, which sees the bit set again, would not announce.
+// It follows that if a place has work, its bit is set, or a thread is about to set the bit or take the work. If a bit
+// is set, the job is listed or a thread is about to announce it, because the thread that sets a bit announces the job,
+// and a job is unlisted only under the lock while no bit is set. This is why Vacate may require its caller to announce.
+// While the bit was clear, another worker may have unlisted the job and gone to sleep, and the producer, seeing the bit
+// set again, would not announce.
 //
-// While a job is listed and a worker sleeps, another worker searches: listing and waking happen under the lock
-// under which a worker finds nothing listed and goes to sleep. A searcher stops being one in these ways, all
-// under the lock:
+// While a job is listed and a worker sleeps, another worker is searching. This holds because listing and waking happen
+// under the lock that a worker also holds when it finds nothing listed and goes to sleep. A worker stops searching only
+// under that lock, in one of these ways:
 //
-//   - it finds a task, and wakes the next worker if work is left;
-//   - it sleeps, having found nothing listed;
-//   - it leaves for good, and wakes another worker in its place;
-//   - it joins a task that needs several cores. As many sleepers were woken as that task
-//     needs, so one of them is left over to search instead.
+//   - It finds a task, and wakes the next worker if work remains.
+//   - It goes to sleep, having found no job listed.
+//   - It retires, and wakes another worker to replace it.
+//   - It is donated to a task that needs several cores. As many sleepers were woken as that task needs, so one of them
+//     is left over to search instead.
 //
 // # Places that change hands
 //
-// A stack may change from one job to another, and a place from one stack to another. A thief that still has the
-// old assignment in mind could clear the place. Two rules prevent it. First, a thief announces its visit at the
-// stack, then checks that the stack works for its job; a stack that changes jobs records that, then waits for
-// the visitors that may not have noticed (Dekker again), and only then pushes. Second, a thread that clears a
-// place, for whatever reason, looks again afterwards, at the place and not at the stack that had it before.
+// A stack may move from one job to another, and a place may pass from one stack to another. A thief acting on the old
+// assignment could then wrongly clear the place. Two rules prevent this. First, a thief registers its visit with the
+// stack and then checks that the stack works for the thief's job. A stack that changes jobs records the change, waits
+// for visitors that may have missed it (Dekker again), and only then pushes work. Second, a thread that clears a place
+// for any reason checks it again afterwards, by looking up the place's current stack.
 //
 // # How this was checked
 //
-// The tests under the build tag "stepper" run the real Presence, Lot, Deque and fair queue in every
-// interleaving of small scenes: one or two tasks that spawn, a submitter, up to three workers in each state
-// that they can be in. crew_stepper_test.go mirrors the engine's part function by function; a test compares the
-// text of those functions with the text that was mirrored. region_stepper_test.go adds a call that begins without a worker,
-// and that a timer opens to thieves at any moment. The mirror leaves out resizing, tasks that need
-// several cores, and suspended stacks. Most tasks in the scenes never end, so that a worker that comes by later
-// cannot hide a missing wake-up: at the end no task may wait while a worker sleeps. testbed/plant breaks each
-// step of the protocol and shows that a scene detects it.
+// Tests under the build tag "stepper" run the real Presence, Lot, Deque and fair queue in every interleaving of small
+// scenarios, with one or two tasks that spawn, a submitter, and up to three workers in each possible state.
+// crew_stepper_test.go mirrors the engine's part function by function, and a test checks that the source of the
+// engine's functions has not changed since it was mirrored. region_stepper_test.go adds a call that starts without a
+// worker and that a timer may expose to thieves at any moment. The mirror omits resizing, tasks that need several
+// cores, and suspended stacks.
 //
-// # Rejected
+// Most tasks in the scenarios never finish, so a worker that becomes free later cannot mask a lost wake-up. In the
+// final state, no task may be waiting while a worker sleeps. testbed/plant breaks each step of the protocol and shows
+// that a scenario detects the fault.
 //
-//   - A lock-free list of sleepers and a counter of events that a sleeper checks
-//     before it sleeps (rayon-core, src/sleep/README.md). It spares wakers the lock;
-//     but here a waker lists a job, which takes the fair queue's
-//     lock anyway. Under that lock "nothing is listed" and "I sleep" are one step, and the
-//     counter of events only shortens the spin.
-//   - Waking a worker for every spawn. A wake-up costs some hundred nanoseconds
-//     at least, a spawn some ten (see also tokio#8065). A spawn onto a marked place wakes no worker.
-//   - Clearing the bit when a deque becomes empty, by its owner: a locked
-//     instruction at nearly every join. Searchers clear it, when there are any; the owner does when it searches
-//     itself, since no other stack fills its deque, and has its next spawn look at the bit.
-//   - A flag per worker instead of a count of searchers: each announcement would
-//     have to read all of them.
+// # Rejected alternatives
+//
+//   - A lock-free list of sleepers, with an event counter that a worker checks before it sleeps (rayon-core,
+//     src/sleep/README.md). That spares the waker a lock, but in this engine a waker lists a job and so takes the fair
+//     queue's lock anyway. Under that lock, finding no job and going to sleep are one atomic step, and the event
+//     counter serves only to shorten the spin.
+//   - Waking a worker for every spawn. A wake-up costs at least several hundred nanoseconds, and a spawn some tens (see
+//     also tokio#8065). A spawn onto a marked place therefore wakes no worker.
+//   - Having the owner clear the bit when its deque becomes empty, which costs an atomic instruction at nearly every
+//     join. Searchers clear it instead, if there are any. The owner clears it only when it is searching itself, which
+//     is safe because no other stack fills its deque, and makes its next spawn check the bit.
+//   - A flag per worker instead of a count of searchers. Every announcement would have to read all the flags.
 package park
 
 import "math/bits"
 
-// Presence records where a job may have work: one bit per place. A set bit means "look there"; a clear one
-// means "nothing there, and the producer that puts something there sets the bit and announces the job".
+// Presence is a bitmap with one bit per place, which records where a job may have work. A set bit means that the place
+// is worth checking. A clear bit means that the place is empty, and that the next producer to add work to it will set
+// the bit and announce the job.
 //
 // The two sides pair as in Dekker's algorithm. A producer publishes work and then reads the bit; a searcher
 // clears the bit and then looks for work once more. Both pairs are sequentially consistent, so at least one
@@ -111,8 +109,8 @@ type Presence struct {
 	words [Places / 64]Word
 }
 
-// Word returns the word that holds the bit of a place, and the bit's mask. An owner stores both, which makes
-// its test after each push one plain load.
+// Word returns the word that holds the bit of a place, and the bit's mask. An owner caches both, so that its check
+// after each push is a single load.
 func (p *Presence) Word(place int) (w *Word, mask uint64) {
 	return &p.words[place/64], uint64(1) << (place % 64)
 }
@@ -129,8 +127,8 @@ func (p *Presence) Mark(place int) (first bool) {
 	return w.Or(m)&m == 0
 }
 
-// Clear clears the bit of a place that cannot have work: one that only the caller fills, or that a lock guards.
-// Other callers use Vacate.
+// Clear clears the bit of a place that cannot gain work concurrently, because only the caller fills it or because a
+// lock guards it. Other callers must use Vacate.
 func (p *Presence) Clear(place int) {
 	w, m := p.Word(place)
 	w.And(^m)
@@ -169,13 +167,13 @@ func (p *Presence) Each(visit func(place int) bool) {
 	}
 }
 
-// A Lot holds the sleeping workers and the count of searching ones. It is a plain data structure, guarded by
-// the lock that also guards the list of jobs with visible work. So "nothing is listed" and "I sleep" are one
-// step, and so are "this job is listed" and "you wake up". That is why no wake-up is lost.
+// A Lot holds the sleeping workers and the number of searching workers. It is a plain data structure, guarded by the
+// lock that also guards the list of jobs with work. Finding no job listed and going to sleep is therefore one atomic
+// step, and so is listing a job and waking a worker. That is why no wake-up is lost.
 //
 // W identifies a worker.
 type Lot[W comparable] struct {
-	idle      []W // last in, first out: the warmest wakes first
+	idle      []W // last in, first out, so the worker with the warmest cache wakes first
 	searching int
 	limit     int
 }
@@ -201,7 +199,7 @@ func (l *Lot[W]) Wake() (w W, ok bool) {
 	return w, ok
 }
 
-// Pop removes the worker that slept last, if any, for another purpose than searching.
+// Pop removes the worker that most recently went to sleep, if any, without counting it as a searcher.
 func (l *Lot[W]) Pop() (w W, ok bool) {
 	if len(l.idle) == 0 {
 		return w, false
@@ -214,7 +212,7 @@ func (l *Lot[W]) Pop() (w W, ok bool) {
 	return w, true
 }
 
-// BeginSearch counts the caller as a searcher unless there are enough.
+// BeginSearch counts the caller as a searcher and returns true, unless the limit has been reached.
 func (l *Lot[W]) BeginSearch() bool {
 	if l.searching >= l.limit {
 		return false
@@ -226,5 +224,5 @@ func (l *Lot[W]) BeginSearch() bool {
 // EndSearch is called by a searcher that found work or gives up.
 func (l *Lot[W]) EndSearch() { l.searching-- }
 
-// Sleep adds w, which is not searching any more and found nothing listed.
+// Sleep adds w to the sleepers. w must have stopped searching and found no job listed.
 func (l *Lot[W]) Sleep(w W) { l.idle = append(l.idle, w) }

@@ -10,18 +10,20 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// This file lets commands use what a command around them keeps: that one has started another filch, and waits for it. Without this, a command that has the only GPU
-// would wait for ever for a child that needs one.
+// This file lets a nested filch use the resources reserved by an enclosing command, that is, a command that started
+// this filch and is waiting for it. Otherwise a command that holds the only GPU would wait forever for a child that
+// needs a GPU.
 //
-// A command sees the locks that it and those around it have. What a child takes of them it locks once more, under a longer name, so that no two children have the same.
+// A command finds its own locks and the locks of its enclosing commands in its environment. To use one of these
+// resources, a child takes a second lock with a longer name, so that no two children get the same device.
 
-// keptVariable has the names of the lock files of a command, and of those around it.
+// keptVariable is the environment variable that lists the lock files held by a command and its enclosing commands.
 const keptVariable = "FILCH_KEPT"
 
-// keptName is the name of the file by which a command keeps memory: process, bytes, number in the process.
+// keptName is the name format of the lock file that reserves memory for a command: PID, bytes, sequence number.
 const keptName = "filch-mem-%d-%d-%d.lock"
 
-// keptBytes is the amount in such a name; 0: it is another one.
+// keptBytes returns the amount of memory in a keptName, or 0 if name has a different format.
 func keptBytes(name string) int64 {
 	var pid int
 	var bytes int64
@@ -32,13 +34,13 @@ func keptBytes(name string) int64 {
 	return bytes
 }
 
-// innerLock is what the name of a lock inside another one ends with.
+// innerLock is the suffix that a lock's name gains for each level of nesting.
 const innerLock = ".in"
 
-// locksAround returns the names of the locks of the commands around this process.
+// locksAround returns the names of the locks held by the commands that enclose this process.
 func locksAround() []string { return strings.Fields(os.Getenv(keptVariable)) }
 
-// innerName returns the name of the lock that this process has to take for a thing.
+// innerName returns the name under which this process must lock the resource with the lock file name.
 func innerName(name string) string {
 	for around := locksAround(); slices.Contains(around, name); {
 		name += innerLock
@@ -54,7 +56,7 @@ func namesOf(locks []*os.File) (names []string) {
 	return names
 }
 
-// BeyondKept returns what a task of this process needs beside what the commands around it keep.
+// BeyondKept returns r without the memory and devices that the reservations of enclosing commands already cover.
 func BeyondKept(r task.Resources) task.Resources {
 	around := locksAround()
 	if len(around) == 0 {

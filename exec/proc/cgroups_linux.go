@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// cpuPeriod is the period of CPU quotas, microseconds: the kernel's default. It takes no quota below leastQuota.
+// cpuPeriod is the period of CPU quotas (the kernel's default), and leastQuota is the smallest quota that the kernel
+// accepts. Both are in microseconds.
 const (
 	cpuPeriod  = 100_000
 	leastQuota = 1_000
@@ -23,7 +24,7 @@ type cgroup struct {
 	dir string
 }
 
-// newCgroup makes a group that holds a command to its limit.
+// newCgroup creates a cgroup that enforces a command's limit.
 func (c controller) newCgroup(name string, of *Command) (g cgroup, err error) {
 	g = cgroup{c, filepath.Join(c.dir, name)}
 	if err := os.Mkdir(g.dir, 0o755); err != nil {
@@ -50,12 +51,13 @@ func (g cgroup) limit(c *Command) error {
 	return g.write("cpu.cfs_quota_us", strconv.Itoa(quota))
 }
 
-// limitMemory sets what the group may have at most, 0: any, and what the kernel takes from it only when it finds nothing elsewhere.
+// limitMemory sets the cgroup's hard limit to most bytes, unless most is 0. It also protects request bytes, which the
+// kernel then reclaims only as a last resort.
 func (g cgroup) limitMemory(request, most int64) error {
 	files := []string{"memory.limit_in_bytes", "memory.memsw.limit_in_bytes", "memory.soft_limit_in_bytes"}
 	if g.unified {
 		files = []string{"memory.max", "memory.swap.max", "memory.low"}
-		g.write("memory.oom.group", "1") // since Linux 4.19; we kill what is left anyway
+		g.write("memory.oom.group", "1") // since Linux 4.19; filch kills any survivors anyway
 	}
 	if most > 0 {
 		limit := strconv.FormatInt(most, 10)
@@ -63,11 +65,11 @@ func (g cgroup) limitMemory(request, most int64) error {
 			return err
 		}
 		if g.unified {
-			limit = "0" // version 2 counts swap alone
+			limit = "0" // v2 limits swap separately from memory
 		}
-		g.write(files[1], limit) // only where there is swap, and it is accounted
+		g.write(files[1], limit) // fails harmlessly without swap accounting
 	}
-	g.write(files[2], strconv.FormatInt(request, 10)) // a wish; the limit holds without it
+	g.write(files[2], strconv.FormatInt(request, 10)) // best effort; the limit holds without it
 	return nil
 }
 
@@ -80,8 +82,8 @@ func (g cgroup) write(file, value string) error {
 	return errors.Join(err, f.Close())
 }
 
-// entrances are what a thread that forks into the group needs: version 2, the group
-// itself; version 1, the list of its tasks and that of ours, to go back to.
+// entrances opens the files that a thread needs to fork into the cgroup. For v2 that is the cgroup's directory. For v1
+// it is the cgroup's tasks file, and this process's own tasks file for the way back.
 func (g cgroup) entrances() ([]*os.File, error) {
 	if g.unified {
 		f, err := os.Open(g.dir)
@@ -99,7 +101,8 @@ func (g cgroup) entrances() ([]*os.File, error) {
 	return []*os.File{in, out}, nil
 }
 
-// outOfMemory reports whether the kernel killed something of the group because memory ran out: that of the group, or of the machine.
+// outOfMemory reports whether the OOM killer has killed a process in the cgroup, because either the cgroup or the
+// machine ran out of memory.
 func (g cgroup) outOfMemory() bool {
 	if g.unified {
 		return g.counted("memory.events", "oom_kill")
@@ -107,7 +110,7 @@ func (g cgroup) outOfMemory() bool {
 	return g.counted("memory.oom_control", "oom_kill")
 }
 
-// reachedLimit reports whether the group has ever had all that it may have.
+// reachedLimit reports whether the cgroup has ever reached its memory limit.
 func (g cgroup) reachedLimit() bool {
 	if g.unified {
 		return g.counted("memory.events", "max")
@@ -115,15 +118,16 @@ func (g cgroup) reachedLimit() bool {
 	if n, _ := g.number("memory.failcnt"); n > 0 {
 		return true
 	}
-	// Where swap has a limit, too, Linux 6.18 counts none of these.
+	// If swap is limited too, Linux 6.18 does not count these failures, so compare the peak with the limit.
 	limit, err := g.number("memory.limit_in_bytes")
 	return err == nil && limit-g.peak() < belowLimit
 }
 
-// belowLimit is the most by which a group stays below its limit, in bytes: the next page may have 2 MiB, and each CPU takes some pages ahead.
+// belowLimit is how many bytes short of its limit a full cgroup may stay: the next page may be a 2 MiB huge page, and
+// each CPU charges some pages in advance.
 const belowLimit = 4 << 20
 
-// number reads a file that has one.
+// number reads a cgroup file that contains a single integer.
 func (g cgroup) number(file string) (int64, error) {
 	text, err := os.ReadFile(filepath.Join(g.dir, file))
 	if err != nil {
@@ -132,7 +136,7 @@ func (g cgroup) number(file string) (int64, error) {
 	return strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64)
 }
 
-// counted reports whether a file of lines "NAME COUNT" has a count for name.
+// counted reports whether a file of "NAME COUNT" lines has a nonzero count for name.
 func (g cgroup) counted(file, name string) bool {
 	text, _ := os.ReadFile(filepath.Join(g.dir, file))
 	for line := range strings.Lines(string(text)) {
@@ -143,8 +147,7 @@ func (g cgroup) counted(file, name string) bool {
 	return false
 }
 
-// peak is the most memory that the group had, files that the kernel kept for it
-// included; 0 if that is unknown.
+// peak returns the cgroup's peak memory use in bytes, including page cache, or 0 if it is unknown.
 func (g cgroup) peak() int64 {
 	file := "memory.max_usage_in_bytes"
 	if g.unified {
@@ -155,14 +158,14 @@ func (g cgroup) peak() int64 {
 }
 
 const (
-	// removePatience is how long remove tries. The kernel releases a process a
-	// little after it has notified the parent of the end.
+	// removePatience is how long remove keeps retrying. The kernel releases a process from its cgroup slightly after it
+	// has notified the parent of the exit.
 	removePatience = 100 * time.Millisecond
 	removeLook     = 200 * time.Microsecond
 )
 
-// remove removes the group, and reports whether it is gone: it is not while a process that the
-// command left behind is in it.
+// remove removes the cgroup and reports whether it is gone. It fails while the cgroup contains a process that the
+// command left behind.
 func (g cgroup) remove() bool {
 	for late := time.Now().Add(removePatience); ; time.Sleep(removeLook) {
 		err := os.Remove(g.dir)
@@ -175,8 +178,8 @@ func (g cgroup) remove() bool {
 	}
 }
 
-// MemoryLimit is how much memory, in bytes, the cgroup of this process and those around it
-// allow; math.MaxInt64 if they set no bound, or none that can be seen from here.
+// MemoryLimit returns the lowest memory limit, in bytes, of this process's cgroup and its ancestors. It returns
+// math.MaxInt64 if no limit is set or visible to this process.
 func MemoryLimit() int64 {
 	c, err := controllerOf("", "memory")
 	if err != nil {
@@ -185,11 +188,11 @@ func MemoryLimit() int64 {
 	return c.memoryLimit()
 }
 
-// memoryLimit is the least limit of c's group and of those above it.
+// memoryLimit returns the lowest limit of c's cgroup and its ancestors.
 func (c controller) memoryLimit() int64 {
 	least := int64(math.MaxInt64)
 	for dir := range c.around {
-		if n := numberIn(dir, c.limitFile()); n >= 0 { // version 2 has none at its root, and "max" where there is no limit
+		if n := numberIn(dir, c.limitFile()); n >= 0 { // v2 has no limit file at its root, and "max" for no limit
 			least = min(least, n)
 		}
 	}

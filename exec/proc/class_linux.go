@@ -9,14 +9,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// When the machine has no memory left the kernel kills the process with the most points: its part of the memory in thousandths, plus its
-// oom_score_adj (proc(5), and oom_badness in mm/oom_kill.c). Classes are a quarter of what is above filch's own value apart: so a command dies before
-// one of the class below it, or filch, unless that has a quarter of the memory more. Any process may raise its value, and go back to what it had.
+// When the machine runs out of memory, the kernel kills the process with the highest OOM score: its share of memory in
+// thousandths plus its oom_score_adj (see proc(5), and oom_badness in mm/oom_kill.c). Each class adds a quarter of the
+// range between filch's own oom_score_adj and the maximum. A command is thus killed before filch or a command of a
+// lower class, unless that process uses an additional quarter of the memory. Any process may raise its oom_score_adj
+// and later restore it.
 
-// A scores gives commands the points of their class.
+// A scores sets the oom_score_adj of commands according to their class.
 type scores struct {
-	mu   sync.Mutex // held while a command is forked: it is born with the points that the supervisor has then
-	file int        // the supervisor's oom_score_adj; below 0: it cannot be changed
+	mu   sync.Mutex // held during a fork, because the child inherits the supervisor's current value
+	file int        // descriptor of the supervisor's oom_score_adj; negative if it cannot be changed
 	own  int
 }
 
@@ -37,12 +39,12 @@ func newScores() *scores {
 	return s
 }
 
-// points of a command of a class.
+// points returns the oom_score_adj for a class.
 func (s *scores) points(class int) string {
 	return strconv.Itoa(s.own + (mostPoints-s.own)*class/classes)
 }
 
-// lend gives the supervisor the points of a class until the function that it returns is called.
+// lend sets the supervisor's oom_score_adj to that of a class until the returned function is called.
 func (s *scores) lend(class int) (end func()) {
 	s.mu.Lock()
 	if s.file < 0 || class == 0 {
@@ -55,12 +57,12 @@ func (s *scores) lend(class int) (end func()) {
 	}
 }
 
-// give gives a command that runs the points of its class, with all that it has started.
+// give sets the oom_score_adj of a running command and its descendants to that of a class.
 func (s *scores) give(pid, class int) {
 	if s.file < 0 {
 		return
 	}
 	for _, p := range append(descendants(pid, nil), pid) {
-		_ = os.WriteFile("/proc/"+strconv.Itoa(p)+"/oom_score_adj", []byte(s.points(class)), 0) // it may have ended
+		_ = os.WriteFile("/proc/"+strconv.Itoa(p)+"/oom_score_adj", []byte(s.points(class)), 0) // it may have exited
 	}
 }

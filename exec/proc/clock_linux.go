@@ -7,14 +7,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Clock is a time that all processes of this machine share, up to some microseconds, and that counts while the machine
-// is suspended. Elsewhere than on Linux it is the time since this process started, without suspends.
+// Clock returns a monotonic time that keeps running while the machine is suspended and that all processes on the
+// machine share, to within a few microseconds. On systems other than Linux it is the time since this process started,
+// excluding suspends.
 //
-// The kernel tells it for a system call only. So Clock asks once, and then adds what has passed by Go's monotonic clock, which stands
-// still while the machine is suspended. The wall clock does not. When the two have moved apart, because of a suspend or because the wall
-// clock was set, Clock asks again.
+// Reading the kernel's boot time takes a system call, so Clock caches one reading and adds the time elapsed on Go's
+// monotonic clock. That clock stops during a suspend, but the wall clock does not. When the two have diverged, after a
+// suspend or because the wall clock was set, Clock takes a new reading.
 //
-// In testing/synctest, Clock is the virtual time.
+// Under testing/synctest, Clock returns the virtual time.
 func Clock() time.Duration {
 	now := time.Now()
 	if now == now.Round(0) {
@@ -27,25 +28,26 @@ func Clock() time.Duration {
 	}
 	r := &clockReading{boot: bootTime(), at: time.Now()}
 	r.wall = r.at.UnixNano()
-	if r.at.Sub(now) < clockSlack && r.together(now) { // else the thread was interrupted in between
+	if r.at.Sub(now) < clockSlack && r.together(now) { // otherwise the thread was preempted between the reads
 		lastReading.Store(r)
 	}
 	return r.boot
 }
 
-// A clockReading is the kernel's time at one moment, beside Go's two clocks.
+// A clockReading is the kernel's boot time at one moment, together with Go's monotonic and wall clocks.
 type clockReading struct {
 	boot time.Duration
 	at   time.Time
-	wall int64 // of at, in nanoseconds
+	wall int64 // wall clock of at, in Unix nanoseconds
 }
 
 var lastReading atomic.Pointer[clockReading]
 
-// clockSlack is how far the wall clock and the monotonic one move apart while neither is set nor stands still: they are read one after the other.
+// clockSlack is the tolerated difference between the wall clock and the monotonic clock, which arises because they are
+// read one after the other.
 const clockSlack = 20 * time.Microsecond
 
-// together reports whether both clocks have moved by the same from the reading to t.
+// together reports whether both clocks have advanced equally between the reading and t.
 func (r *clockReading) together(t time.Time) bool {
 	apart := time.Duration(t.UnixNano()-r.wall) - t.Sub(r.at)
 	return apart.Abs() < clockSlack
@@ -54,7 +56,7 @@ func (r *clockReading) together(t time.Time) bool {
 func bootTime() time.Duration {
 	var t unix.Timespec
 	if unix.ClockGettime(unix.CLOCK_BOOTTIME, &t) != nil {
-		unix.ClockGettime(unix.CLOCK_MONOTONIC, &t) // Linux has had the other one since 2.6.39
+		unix.ClockGettime(unix.CLOCK_MONOTONIC, &t) // CLOCK_BOOTTIME exists since Linux 2.6.39
 	}
 	return time.Duration(t.Nano())
 }

@@ -11,107 +11,110 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// A Command says what to execute and in which surroundings. The zero value of
-// each field is the usual case; a Command is a plain value and may be copied.
+// A Command describes a program to execute and its environment. The zero value of each field is the usual case. A
+// Command is a plain value and may be copied.
 type Command struct {
 	Argv  []string // executed directly when Shell is ""
 	Shell string   // a script for `sh -c` when not ""
-	Dir   string   // working directory; "" is the caller's
-	Env   []string // nil: the caller's as New found it; else the whole environment, "NAME=value"
-	Also  []string // variables that come to those of the environment, or replace them
-	Stdin *os.File // nil: /dev/null. The caller keeps ownership
-	Umask *int     // nil: the caller's. Windows has none
-	Nice  int      // nice value; 0: the caller's, as where a lower one than that is not allowed. Needs a supervisor
-	User  *User    // the user that runs it; nil: the caller's user. Needs MayChangeUser
+	Dir   string   // working directory; "" means the caller's
+	Env   []string // complete environment as "NAME=value"; nil means the caller's at the time of New
+	Also  []string // variables that are added to the environment or override it
+	Stdin *os.File // nil means /dev/null; the caller keeps ownership
+	Umask *int     // nil means the caller's; ignored on Windows
+	Nice  int      // nice value; the caller's if 0 or not permitted; requires a supervisor
+	User  *User    // user to run as; nil means the caller's; requires MayChangeUser
 
-	// Stdout and Stderr are where output goes while the command runs; nil: it is captured, and the
-	// Result has it. An *os.File the command gets for its own and writes to without us. Into any other
-	// Writer we write what the command wrote, in order and as it arrives, some 64 KiB at a time at most.
-	// While a Write has not returned the command can write as much as a pipe holds, and then waits.
-	// The two Writers may be called at the same time.
+	// Stdout and Stderr receive the output while the command runs. If one is nil, that stream is captured and returned
+	// in the Result. An *os.File is passed to the command, which writes to it directly. Any other Writer receives the
+	// output in order as it arrives, at most about 64 KiB at a time. While a Write blocks, the command can fill its
+	// pipe and then blocks too. The two Writers may be called concurrently.
 	//
-	// Run returns when everything has been written. After an error of a Writer the command finds
-	// its stream closed (SIGPIPE), and the end is a *Failure. When the command was stopped, Run waits for
-	// a Write for as long as a command has to end, and then returns without it; only
-	// then a Writer may still be at work after Run.
+	// Run returns after all output has been written. If a Writer returns an error, the stream is closed, the command
+	// gets SIGPIPE, and the result is a *Failure. If the command is stopped, Run waits for a pending Write only during
+	// the command's grace period. That is the only case in which a Write may outlast Run.
 	Stdout, Stderr io.Writer
 
-	// Joined has standard error go where standard output goes, so that all that the command prints is in order. Stderr gets nothing then.
+	// Joined redirects standard error to standard output, which preserves the order of all output. Stderr then receives
+	// nothing.
 	Joined bool
 
-	// Printed shows captured output to other goroutines while the command runs; nil: to none.
+	// Printed, if not nil, lets other goroutines read the captured output while the command runs.
 	Printed *Printed
 
-	// Used shows to other goroutines what the command uses while it runs; nil: to none.
+	// Used, if not nil, lets other goroutines see the command's process and devices while it runs.
 	Used *Used
 
-	// Waits is called with the reason when the command has to wait for devices or memory that other programs on this
-	// machine have, and with "" when it goes on. nil: the Runner's Notice gets the first reason.
+	// Waits is called with the reason when the command has to wait for devices or memory held by other programs on this
+	// machine, and with "" when the wait is over. If it is nil, the first such reason goes to Config.Notice.
 	Waits func(why string)
 
-	// Foreground leaves the command in the caller's process group, for one that is to have the
-	// caller's terminal: what the terminal sends (INT, TSTP, …) reaches both, and both stop and
-	// go on as one job of a shell. Then what ends the command goes to its first process alone. What
-	// it started is then left behind, and ended by Close.
+	// Foreground keeps the command in the caller's process group, so that it can use the caller's terminal. Terminal
+	// signals such as SIGINT and SIGTSTP then reach both, and a shell stops and resumes both as one job. Stopping the
+	// command signals only its first process; its descendants are left behind until Close terminates them.
 	Foreground bool
 
-	// Within are the only folders that the command may use, for one that is not trusted; it can neither connect to anything nor start programs. nil: it may use what
-	// its user may. Such a command has to be a WebAssembly program (see Confines), and its Dir is in one of them.
+	// Within, if not nil, confines an untrusted command to these directories, one of which must contain Dir. A confined
+	// command can neither open connections nor start programs, and must be a WebAssembly program (see Confines). If
+	// Within is nil, the command has all the rights of its user.
 	Within []Folder
 
-	// Watch has the caller see the command's system calls; nil: none.
+	// Watch, if not nil, lets the caller intercept the command's system calls.
 	Watch *Watch
 
-	// Signals are sent to the command as they come, while it runs; one that comes before it has
-	// started, as soon as it has. nil is none.
+	// Signals, if not nil, delivers signals to forward to the command. A signal that arrives before the command has
+	// started is sent as soon as it has.
 	Signals <-chan os.Signal
 
-	// Timeout is how long the command may run, counted from its start. Then it is stopped
-	// as if it were cancelled, and its end is a *TimeoutError. 0 is for ever.
+	// Timeout limits the command's run time, counted from its start. When it expires, the command is stopped as if it
+	// were cancelled, and the result is a *TimeoutError. Zero means no limit.
 	Timeout time.Duration
 
-	// Leash is a deadline that may move. A command that it ended is cancelled, with ErrLeash. nil is none.
+	// Leash, if not nil, is a movable deadline. A command that it terminates is cancelled with ErrLeash.
 	Leash *Leash
 
-	// MilliCores (thousandths of a core) and Memory (bytes) are what the command may use at most; 0: no limit. OMP_NUM_THREADS and
-	// GOMAXPROCS tell it the cores, rounded up, unless the environment has them already. Runner.Limits says how limits are enforced.
+	// MilliCores (thousandths of a core) and Memory (bytes) limit the command's resource use; 0 means no limit. The
+	// cores, rounded up, are also passed in OMP_NUM_THREADS and GOMAXPROCS unless the environment already sets them.
+	// Runner.Limits describes how the limits are enforced.
 	MilliCores int
 	Memory     int64
 
-	// MemoryRequest is how much memory (bytes) the kernel leaves to the command while others want more; 0: as much as Memory.
+	// MemoryRequest is the memory, in bytes, that the kernel protects for the command under memory pressure. Zero means
+	// Memory.
 	MemoryRequest int64
 
-	// Grow is how often the command starts again with twice its memory, request and limit, after it was ended because it had used up its own. What it
-	// printed before is dropped, so it has no effect for a command with a Stdin, Stdout or Stderr.
+	// Grow is how many times the command is restarted with its memory request and limit doubled after it was killed for
+	// exceeding the limit. A restart discards the earlier output, so Grow has no effect if Stdin, Stdout or Stderr is
+	// set.
 	Grow int
 
-	// Grants are the other resources that the command was granted, at most one of each name.
+	// Grants are the named resources granted to the command, at most one per name.
 	Grants []Grant
 
-	// What the command sees of itself as FILCH_TASK_ID, FILCH_JOB_ID and FILCH_ATTEMPT, the
-	// last one being Attempt.N. What is zero is not set.
+	// Task, Job and Attempt.N are passed to the command as FILCH_TASK_ID, FILCH_JOB_ID and FILCH_ATTEMPT. Zero values
+	// are omitted.
 	Task    task.ID
 	Job     string
 	Attempt task.Attempt
 
-	// line is what Parse made Argv from. Run falls back to the shell with it
-	// when only the shell can know what the first word means.
+	// line is the command line from which Parse made Argv. Run passes it to the shell if only the shell can resolve the
+	// first word.
 	line string
 
-	kept []string // names of the locks that it has: see around.go
+	kept []string // names of the locks that the command holds; see around.go
 }
 
-// request is how much memory c was promised; 0: none.
+// request returns the memory promised to c, or 0 if none was.
 func (c *Command) request() int64 { return cmp.Or(c.MemoryRequest, c.Memory) }
 
-// limited reports whether a cgroup has something to do for c.
+// limited reports whether c has a request or limit for a cgroup to enforce.
 func (c *Command) limited() bool { return c.request() > 0 || c.MilliCores > 0 }
 
-// The classes of commands, by what the kernel may kill when the machine has no memory left: the higher first, and filch last.
+// The OOM classes of commands. When the machine runs out of memory, the kernel kills higher classes first and filch
+// last.
 const (
-	guaranteed = iota + 1 // promised as much as it may use
-	burstable             // promised less
-	bestEffort            // promised none
+	guaranteed = iota + 1 // the request covers the limit
+	burstable             // the request is below the limit, or there is no limit
+	bestEffort            // no request
 	classes
 )
 
@@ -125,7 +128,7 @@ func (c *Command) class() int {
 	return guaranteed
 }
 
-// variables are what c adds to the environment env.
+// variables returns the variables that c adds to the environment env.
 func (c *Command) variables(env []string) []string {
 	var add []string
 	if c.MilliCores > 0 {
@@ -139,7 +142,7 @@ func (c *Command) variables(env []string) []string {
 	for i := range c.Grants {
 		add = append(add, c.Grants[i].variables()...)
 	}
-	if len(c.kept) > 0 || hasVariable(env, keptVariable) { // that of another machine means nothing here
+	if len(c.kept) > 0 || hasVariable(env, keptVariable) { // override a value that may come from another machine
 		add = append(add, keptVariable+"="+strings.Join(append(locksAround(), c.kept...), " "))
 	}
 	add = append(add, c.Also...)

@@ -5,24 +5,29 @@ import (
 	"sync"
 )
 
-// This file divides the cores of a machine among the filches on it. Each publishes how many cores it could use now, as memory is kept: by a locked file, and its name has
-// the process and the number (CoreUse, platform by platform). All compute the same division from these names, so none has to ask another one.
+// This file divides a machine's cores among the filch processes on it. Each process publishes how many cores it could
+// use now, in the name of a locked file, just as memory is reserved (CoreUse is implemented per platform). All
+// processes compute the same division from these names, so they need not communicate.
 //
-// What one filch does not use, others may. So two nodes of which one is idle do not leave half of the machine idle.
+// Cores that one process does not use are available to the rest, so an idle node does not leave half of a shared
+// machine idle.
 //
-// Rejected: a lock for each core of each command. It would cost every short command several system calls, also where there is one filch only.
+// A lock per core and command was rejected. It would cost every short command several system calls, even on a machine
+// with only one filch.
 
-// coresName is the name of the file with which a filch says how many cores it could use: process, cores, number in the process.
+// coresName is the name format of the file that publishes a process's demand: PID, cores, sequence number.
 const coresName = "filch-cores-%d-%d-%d.lock"
 
-// A CoreUse is what this process publishes of its use of the machine's cores. The zero value has published nothing. It is safe for concurrent use.
+// A CoreUse publishes this process's demand for the machine's cores. The zero value has published nothing. It is safe
+// for concurrent use.
 type CoreUse struct {
 	mu    sync.Mutex // guards what follows
 	file  *os.File
 	wants int
 }
 
-// partOf divides cores. First each filch gets as many as it wants, one core a turn, then what is left is divided equally. It returns what the one at position self gets: at least one.
+// partOf divides all cores among processes and returns the share of process self, which is at least one. Cores are
+// dealt round-robin until each process has as many as it wants, and the remainder is divided equally.
 func partOf(all int, wants []int, self int) int {
 	parts := make([]int, len(wants))
 	deal := func(may func(k int) bool) {

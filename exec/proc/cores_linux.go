@@ -9,28 +9,28 @@ import (
 	"sync/atomic"
 )
 
-// usedNumber is that of the last file of a CoreUse.
+// usedNumber is the sequence number of the last file created by a CoreUse.
 var usedNumber atomic.Uint64
 
-// Divide publishes how many cores this process could use now, and returns how many of all that the machine has are its part beside the
-// other filches there. A filch that cannot make files in the folder for locks has all.
+// Divide publishes that this process could use wants cores now, and returns its share of the machine's all cores, given
+// the demand of other filch processes. If it cannot create a lock file, it returns all.
 func (u *CoreUse) Divide(all, wants int) int {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if wants = min(max(wants, 0), all); u.file == nil || u.wants != wants {
 		f, err := (*os.File)(nil), errTaken
-		for errors.Is(err, errTaken) { // another filch has looked at the file before it was locked
+		for errors.Is(err, errTaken) { // another filch probed the file before this process locked it
 			f, err = lockFile(fmt.Sprintf(coresName, os.Getpid(), wants, usedNumber.Add(1)))
 		}
 		if err != nil {
 			return all
 		}
-		u.withdraw() // the new one is there already: others never miss this process
+		u.withdraw() // only after the new file exists, so that this process is always visible
 		u.file, u.wants = f, wants
 	}
 	names := locksLike("filch-cores-*-*-*.lock")
 	self := slices.Index(names, filepath.Base(u.file.Name()))
-	if self < 0 { // a cleaner has removed the file
+	if self < 0 { // a temp-file cleaner has removed the file
 		u.withdraw()
 		return all
 	}
@@ -44,17 +44,17 @@ func (u *CoreUse) Divide(all, wants int) int {
 	return partOf(all, each, self)
 }
 
-// Close ends what u has published. It may publish again.
+// Close withdraws the published demand. Divide may be called again afterwards.
 func (u *CoreUse) Close() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.withdraw()
 }
 
-// withdraw is Close for a caller that has mu.
+// withdraw is Close for a caller that holds u.mu.
 func (u *CoreUse) withdraw() {
 	if u.file != nil {
-		os.Remove(u.file.Name()) // while it is locked: no other filch has it
+		os.Remove(u.file.Name()) // remove it while it is locked, so that no other filch can hold it
 		u.file.Close()
 		u.file = nil
 	}

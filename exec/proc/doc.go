@@ -1,172 +1,180 @@
-// Package proc is the runtime for operating-system commands. It starts a
-// command, keeps what it prints, stops it when its context is cancelled, and tells
-// what it ended in.
+// Package proc runs operating-system commands. It starts a command, captures its output, stops it when its context is
+// cancelled, and reports how it ended.
 //
-// # From line to process
+// # From command line to process
 //
-// Parse decides whether a line needs the shell (parse.go). prepare
-// makes a launch of the Command: path, arguments, environment, directory
-// (prepare.go, environ.go, lookup.go). A starter makes a process of the launch
-// (launch.go has the two interfaces, supervised_linux.go, starter_linux.go and portable.go
-// the starters). While the command runs its output goes to two spools (wait_linux.go, spool.go),
-// which become the captures of the Result (capture.go). A stopper watches the
-// context (stop.go). What could not start is tried again if that may help (attempt.go), and explained (explain.go). A command
-// that was ended together with this program has not failed (stop.go).
+// Parse decides whether a line needs a shell (parse.go). prepare turns the Command into a launch, with a resolved path,
+// arguments, environment and directory (prepare.go, environ.go, lookup.go). A starter turns the launch into a process;
+// launch.go defines both interfaces, and supervised_linux.go, starter_linux.go and portable.go implement them. While
+// the command runs, its output goes into two spools (wait_linux.go, spool.go), which become the captures of the Result
+// (capture.go). A stopper watches the context (stop.go). A failed start is retried if that may help (attempt.go), and
+// otherwise turned into a helpful error (explain.go). A command that was terminated together with this program does not
+// count as failed (stop.go).
 //
-// # What always holds
+// # Guarantees
 //
-//   - A line that Parse executes directly does what `sh -c line` does: same
-//     words, same program, same output, same end. Where shells differ, or the
-//     environment decides, the shell gets the line. Apart from that a command sees one
-//     thing less than under a shell: variables the shell adds for itself (_, SHLVL).
-//   - Run returns when the command itself has ended, even if other processes hold its streams open; its output is then
-//     exactly what was in the pipes. What a process left in the background writes later is lost: it gets SIGPIPE, or after
-//     LeaveBehind nothing, and no later command's output can contain it, because no pipe is used twice.
-//   - A command whose output goes to a file of the caller's (Command.Stdout) writes there itself. With any other Writer
-//     it waits when that is slow; its time-out and its cancelling do not (outlet.go).
-//   - Output is complete or there is a *Failure: in the Result, and again from the Capture when it is read to its end.
-//   - Memory per stream is bounded; beyond the bound output goes to a file without a name.
-//   - A cancelled Run, and one whose time is up, returns when nothing of the command's process
-//     group runs any more, or a second after KILL. A process that the kernel will not let die
-//     (state D) keeps Run until it does: its core and memory are not free either.
-//   - Under a supervisor no process that descends from a command outlives the Runner, whether that is
-//     closed or filch dies. After LeaveBehind that holds for commands that run, and their process groups (behind_linux.go).
-//   - A command on a leash (leash.go) is dead two seconds and a look after the leash is over, with
-//     its descendants, even if filch does not get to run; without a supervisor, if it does.
-//   - A command can be frozen, with its descendants, and taken back (leash.go, freezer_linux.go). Its supervisor is never frozen.
-//   - No signal ever goes to a group that is not ours.
+//   - A line that Parse executes directly behaves like `sh -c line`: it has the same arguments, program, output and
+//     exit status. If shells differ or the environment matters, the line goes to the shell. The only visible difference
+//     is that variables which the shell sets for itself (_, SHLVL) are missing.
+//   - Run returns when the command itself has exited, even if other processes hold its streams open. The output is
+//     exactly the data written to the pipes until then. Later output of background processes is lost: they get SIGPIPE
+//     or, after LeaveBehind, their output is discarded. It never appears in a later command's output, because pipes are
+//     not reused.
+//   - If Command.Stdout is a file, the command writes to it directly. Any other Writer blocks the command when it is
+//     slow, but does not delay the command's timeout or cancellation (outlet.go).
+//   - Output is either complete, or a *Failure is reported in the Result and again at the end of the Capture.
+//   - Memory per stream is bounded. Longer output goes to an unlinked file.
+//   - After a cancellation or timeout, Run returns when no process of the command's group is running, or one second
+//     after SIGKILL. If the command is in uninterruptible sleep (state D), Run blocks until it dies, because its core
+//     and memory are not free either.
+//   - Under a supervisor, no descendant of a command outlives the Runner, whether the Runner is closed or filch dies.
+//     After LeaveBehind, this applies only to running commands and their process groups (behind_linux.go).
+//   - A command on a leash (leash.go) and its descendants are dead two seconds plus one polling interval after the
+//     leash expires. Under a supervisor, this holds even if filch itself is not scheduled.
+//   - A command can be frozen together with its descendants, and preempted (leash.go, freezer_linux.go). Its supervisor
+//     is never frozen.
+//   - No signal is ever sent to an unrelated process group.
 //
 // # The supervisor
 //
-// What a command started may leave its process group, its session, and by a double
-// fork its parent. On Linux it cannot leave its nearest ancestor that is a
-// subreaper: to that one every orphan goes. So a Runner has one child, the supervisor
-// (supervise_linux.go, supervisor_linux.go): this program once more, under another name,
-// a subreaper, and the parent of all commands. It starts them at filch's request
-// (wire_linux.go), which comes through a socket together with the pipes, so there is no second
-// fork. The socket is also what ties the two: when filch closes it or dies, of whatever,
-// the supervisor ends everything below itself, TERM first, KILL after the
-// grace, and looks again until it has no child left (orphans_linux.go, group_linux.go).
-// That there is none is something the kernel says (ECHILD), not a list that was read too early.
+// A command's descendants can leave its process group and session, and escape their parent by a double fork. On Linux
+// they cannot escape their nearest subreaper ancestor, which adopts every orphan. A Runner therefore has one child, the
+// supervisor (supervise_linux.go, supervisor_linux.go). It is a second instance of this program under another name, a
+// subreaper, and the parent of all commands. filch sends it each start request (wire_linux.go) and the command's pipes
+// over a socket, so a command needs only one fork. The socket also ties the lifetimes of the two processes. When filch
+// closes it or dies for any reason, the supervisor sends SIGTERM to all its descendants, then SIGKILL after the grace
+// period, and repeats until it has no children (orphans_linux.go, group_linux.go). It relies on the kernel's ECHILD for
+// that, not on a process list that may be stale.
 //
-//	killed                    what ends the rest
-//	filch, KILL included      the supervisor
-//	the supervisor            filch, which is a subreaper too and inherits everything; the
-//	                          commands end as lost (ErrSupervisorLost), the next one has a new supervisor
-//	filch while stopped       the supervisor
-//	the supervisor, stopped   filch, as above; while only stopped, it holds up starts and ends, and filch
-//	                          wakes it to cancel and to close
-//	both at once              the next filch that starts, by the cgroup; without cgroups nothing, and this
-//	                          is the limit
+//	process killed            cleaned up by
+//	filch, even by SIGKILL    the supervisor
+//	filch, while stopped      the supervisor
+//	the supervisor            filch, which is also a subreaper and inherits all processes; running commands
+//	                          fail with ErrSupervisorLost, and the next command gets a new supervisor
+//	the supervisor, stopped   filch, as above; a supervisor that is only stopped delays starts and exit
+//	                          reports, and filch resumes it in order to cancel a command or to close
+//	both at once              the next filch to start, through the cgroup; without cgroups, processes survive
 //
-// The cgroup (rungroup_linux.go) is made around each run where filch may make one: of version 2, with or without
-// controllers, else in the freezer or pids hierarchy of version 1. The supervisor is moved into it, and everything else
-// is born there, which costs a command nothing. The whole costs one start: in version 2 two mkdirs and two rmdirs, in
-// version 1 some 10 ms in which the kernel moves the supervisor. In the end cgroup.kill (since Linux 5.14) ends what
-// TERM did not, all at once; filch looks for children in any case, for root may move processes elsewhere. The
-// directory's name contains the number and start of its filch, and both filch and the supervisor hold a lock on it: a
-// group is stale if that process is gone and no process holds a lock, which also spares a filch that lives in another
-// PID namespace. Filch looks for stale groups in its own cgroup: what was killed in another login session or container
-// is found by the next filch there. After cgroup.kill a group is not used again: Linux (6.18 at least) kills what
-// CLONE_INTO_CGROUP puts there later, too.
+// Where it is allowed to, filch creates a cgroup around each run (rungroup_linux.go). It prefers cgroup v2, with or
+// without controllers, and falls back to the v1 freezer or pids hierarchy. The supervisor is placed in the cgroup and
+// all commands inherit it, so there is no cost per command. The one-time cost is two mkdirs and two rmdirs in v2, and
+// about 10 ms for moving the supervisor in v1. At the end, cgroup.kill (since Linux 5.14) kills all processes that
+// survived SIGTERM at once. filch still checks for children, because root may move processes to other cgroups. A cgroup
+// is not reused after cgroup.kill, because Linux (at least 6.18) also kills processes that CLONE_INTO_CGROUP adds
+// later.
 //
-// Two more: what becomes of another user (setuid) may be beyond our right to signal; and a
-// supervisor that is stopped in the same instant in which filch is killed may stay so.
+// The cgroup's name contains the PID and start time of its filch, and both filch and the supervisor hold a lock on its
+// directory. A cgroup is stale if that process is gone and no lock is held; the lock protects a filch in another PID
+// namespace. filch looks for stale cgroups only inside its own cgroup, so leftovers in another login session or
+// container are found by the next filch that starts in that session or container.
 //
-// A stopped filch loses nothing: commands run on unless it has stopped them (Runner.Signal), and their ends wait in the pipes. Signals of a
-// terminal do not reach the supervisor, which has a process group of its own in the same session,
-// nor do commands, each with its own, see any but those that filch sends. The exception is a command with
-// Foreground: it is in filch's group, and so a terminal, and a shell with job control, treat both as one
-// job, to stop, to go on, and to read in the foreground only. If it stops by itself (TSTP, TTIN, TTOU) the supervisor
-// stops filch as well, and continues it (reap_linux.go). A group of its own and tcsetpgrp were
-// rejected: filch would have to be a shell, and take the terminal back whenever it dies.
+// Two further gaps remain. filch may lack the permission to signal a setuid process, and a supervisor that is stopped
+// at the instant when filch is killed may stay stopped.
 //
-// What a command leaves behind when it ends by itself runs on, as under a shell or GNU parallel,
-// until the Runner is closed; the same goes for what left the group of a command that was stopped. What a command with
-// devices leaves behind ends with it, because these are the next command's (grant.go).
+// Stopping filch loses nothing. Commands keep running unless filch has stopped them too (Runner.Signal), and their exit
+// reports wait in the pipes. Terminal signals reach neither the supervisor, which has its own process group in filch's
+// session, nor the commands, which each have their own group and see only the signals that filch sends. The exception
+// is a Foreground command. It shares filch's group, so the terminal and a shell with job control treat both as one job,
+// which they stop, resume and allow to read only in the foreground. If the command stops by itself (SIGTSTP, SIGTTIN,
+// SIGTTOU), the supervisor stops filch too, and later resumes it (reap_linux.go). A separate group with tcsetpgrp was
+// rejected, because filch would have to act as a shell and take the terminal back however it dies.
 //
-// Rejected: the supervisor as a sibling that looks for our commands after our death, by process group, session, or a
-// mark in the environment (`env -i setsid` with a double fork has none of them any more); the supervisor as our parent,
-// into which the first process turns (shells, timeout(1) and people then signal and stop the supervisor, and no library
-// can do it); PDEATHSIG (dies with a thread, and reaches children only); a PID namespace (commands see other process
-// numbers than the rest of the system); a second process per command.
+// When a command exits by itself, its background processes keep running until the Runner is closed, as under a shell or
+// GNU parallel. So do processes that left the group of a stopped command. The leftovers of a command with devices are
+// terminated with it, because the next command needs the devices (grant.go).
 //
-// What it costs is waking another process twice for each command, and that had to be made cheap. A
-// start is not confirmed: only filch's stopper wants the number of the process, and
-// reads it off a page that both share (board_linux.go); why a command did not start arrives as its
-// end does. And each running command has a thread of the supervisor, which sleeps in wait4: see
-// spawn and startSupervisor for what the Go runtime does otherwise. Half of the cost was the runtime's: its
-// thread that looks for threads which wait in the kernel (startSupervisor, pollInPlace, and filch run's GOMAXPROCS),
-// the end of each child as a signal, and a system call for each signal in each child (leaveSignals). Of what is left, at
-// about 400 µs of CPU time beside the 1,100 µs that GNU's true takes, under a profiler: fork and exec 145 µs, a look at 13
-// directories of PATH 30 µs, three pipes 20 µs, the request 45 µs, its answer 25 µs. `make rates` measures all of it
-// beside xargs (docs/benchmarks.md). The supervisor starts while filch initialises itself (StartEarly).
+// These alternatives were rejected:
 //
-// For a single short command that start would be most of the work. So a program that expects one (ExpectOne) forks its
-// supervisor, which then starts the command without executing this program, and without a Go runtime (forked_linux.go). It
-// executes the program when the command has run for a moment, leaves a process behind, or is followed by another one.
+//   - A sibling supervisor that finds the commands after filch's death by process group, session or an environment
+//     marker. `env -i setsid` with a double fork sheds all three.
+//   - Turning the first process into the supervisor, as filch's parent. Shells, timeout(1) and users would signal and
+//     stop the supervisor instead of filch, and a library cannot do it.
+//   - PDEATHSIG, which fires when a thread dies and reaches only direct children.
+//   - A PID namespace, in which commands would see different PIDs than the rest of the system.
+//   - A second process per command.
 //
-// Code of ours between fork and exec runs in a copy of the process, without a Go runtime, there and for a Command with a Watch (watched_linux.go): that
-// enters namespaces, puts itself under a filter for system calls, sends the filter's listener to the caller, and looks for its program if only that
-// can be done from there (search_linux.go).
+// # Cost of the supervisor
 //
-// Not done: a queue of requests at the supervisor, so that the next command starts without a
-// round trip. It would have to know of --delay, --halt and the first interrupt, and start times would be its to tell.
+// Each command wakes another process twice, and that had to be made cheap. Starts are not acknowledged: only filch's
+// stopper needs the PID, and it reads the PID from shared memory (board_linux.go). A failed start is reported like an
+// exit. Each running command has a supervisor thread that sleeps in wait4; see spawn and startSupervisor for how the Go
+// runtime would behave otherwise. The Go runtime used to account for half of the cost, through its sysmon thread (see
+// startSupervisor, pollInPlace, and the GOMAXPROCS of filch run), a SIGCHLD for every exit, and a system call per
+// signal in each child (leaveSignals).
+//
+// About 400 µs of CPU time remain, on top of the 1,100 µs that GNU true takes. Under a profiler, fork and exec take 145
+// µs, searching 13 directories of PATH 30 µs, three pipes 20 µs, the request 45 µs and its answer 25 µs. `make rates`
+// compares the total with xargs (docs/benchmarks.md). The supervisor starts while filch is still initializing
+// (StartEarly).
+//
+// For a single short command, starting the supervisor would be most of the work. A program that expects one command
+// (ExpectOne) therefore forks its supervisor, which starts the command without executing this program and without a Go
+// runtime (forked_linux.go). The fork executes this program only if the command runs for more than a moment, leaves a
+// process behind, or is followed by another command.
+//
+// A Command with a Watch also needs code between fork and exec, which likewise runs without a Go runtime
+// (watched_linux.go). That code enters namespaces, installs a seccomp filter, sends the filter's listener to the
+// caller, and searches for the program, which may be visible only from inside (search_linux.go).
+//
+// The supervisor has no queue of requests, although one would let the next command start without a round trip. It would
+// have to know about --delay, --halt and the first interrupt, and to report start times.
 //
 // # Limits
 //
-// Command.Memory and Command.MilliCores become cgroups, of version 1 or 2, where we may make them and a
-// supervisor starts the command: it is born inside (limits_linux.go, cgroup_linux.go, cgroups_linux.go). In version 2
-// this process leaves its own group first (subtree_linux.go). Elsewhere, and for a command whose group does not let it
-// in, memory is looked at ten times a second (limited_linux.go), and cores are only told to the command.
-// Runner.Limits says which. A command over its memory is killed with its descendants, and no other. What the kernel kills first when the machine
-// itself has no memory left follows from Command.MemoryRequest (class_linux.go).
+// Command.Memory and Command.MilliCores are enforced by v1 or v2 cgroups if filch may create them and a supervisor
+// starts the command, which then begins life inside them (limits_linux.go, cgroup_linux.go, cgroups_linux.go). In v2
+// this process must first leave its own cgroup (subtree_linux.go). Otherwise, or if a command cannot enter its cgroup,
+// memory is polled ten times a second (limited_linux.go) and the number of cores is only passed to the command.
+// Runner.Limits describes which method applies. A command that exceeds its memory limit is killed with its descendants,
+// and no other command is affected. When the machine itself runs out of memory, Command.MemoryRequest determines which
+// command the kernel kills first (class_linux.go).
 //
-// A limit on processes bounds how many commands run at once (room.go, processes_linux.go). The Go runtime ends a program that
-// needs a thread and cannot make it, so where few are allowed filch and the supervisor make theirs before the first command. Where
-// that would leave too few to the commands, or a supervisor could not make its threads, commands are children of filch: without the
-// supervisor's promises above, and without groups for their limits. So they are under qemu-user, which has no subreapers.
-// A command for which there is no process, open file or memory waits for others to end (attempt.go).
+// A limit on processes bounds how many commands run at once (room.go, processes_linux.go). The Go runtime aborts when
+// it cannot create a thread, so under a low limit filch and the supervisor create their threads before the first
+// command. If that would leave too few processes for commands, or the supervisor could not create its threads, commands
+// become direct children of filch, without the supervisor's guarantees and without cgroup limits. That also happens
+// under qemu-user, which has no subreapers. A command that cannot get a process, a file descriptor or memory waits for
+// other commands to exit (attempt.go).
 //
 // # WebAssembly
 //
-// A WebAssembly program is run by this program under another name (interpret.go, package wasm). To load it takes far longer than a short command, so under a supervisor
-// that process stays for the next command with the same program, directory, user and limits (resident_linux.go, turn_linux.go). A command with a Watch, with devices or in the
-// foreground has a process of its own.
+// This program runs WebAssembly programs by re-executing itself under another name (interpret.go, package wasm).
+// Loading a program takes far longer than a short command, so under a supervisor the process stays alive for the next
+// command with the same program, directory, user and limits (resident_linux.go, turn_linux.go). A command that has a
+// Watch or devices, or runs in the foreground, gets its own process.
 //
-// # Which thread waits, and for what
+// # Waiting and reading output
 //
-// Each running command has one goroutine, Run's caller, which sleeps in ppoll
-// on two pipes and a third one for the end (without a supervisor: a pidfd), and moves the output itself. Measured on two cores, against
-// starting the same commands with nothing captured at all (GNU's true: 620 µs of
-// CPU time in the kernel and the dynamic linker, 105 µs in us):
+// Each running command uses one goroutine, the caller of Run. It sleeps in ppoll on the two output pipes and a third
+// pipe that signals the exit (a pidfd if there is no supervisor), and copies the output itself. The table shows the
+// extra CPU time per command on two cores, compared with capturing nothing (for GNU true, 620 µs in the kernel and the
+// dynamic linker, and 105 µs in this process):
 //
 //	pipes, ppoll in the caller          + 25 µs
 //	memfd per stream, wait4             + 20 µs
 //	unlinked file per stream, wait4     + 70 µs
 //	os/exec, two copying goroutines     + 95 µs
 //
-// A memfd cannot be bounded. A file returns ENOSPC to the writer, and a program that ignores it loses output unnoticed;
-// any program that opens /dev/stdout or /dev/stderr to write (tee does) truncates it; and it cannot be read line by
-// line while it grows. Pipes have none of these faults. But a command that prints line by line would wake its reader
-// for every line: 0.9 s for 200,000 lines of a shell loop. So wait takes pauses in which it looks for the end only, and
-// lets the pipe fill (nextPause): 0.4 s, as fast as into a file, and a short command wakes us once.
+// A memfd cannot be bounded. A file returns ENOSPC to the writer, so a program that ignores errors loses output
+// unnoticed. A file is also truncated by any program that opens /dev/stdout or /dev/stderr for writing, as tee does,
+// and cannot be read line by line while it grows. Pipes have none of these problems, but a command that prints line by
+// line would wake its reader for every line, which takes 0.9 s for 200,000 lines of a shell loop. wait therefore pauses
+// between reads, watching only for the exit, and lets the pipe fill (nextPause). The loop then takes 0.4 s, as with a
+// file, and a short command causes a single wake-up.
 //
-// We keep the write ends of the pipes open while a command runs. It costs two
-// descriptors and saves two wake-ups; end of file has no meaning for us anyway, the end of
-// the process has. Rejected: one thread with an epoll set for all commands (one
-// slow spill file would delay all of them, and a goroutine switch more is no
-// gain); the runtime's poller (it has no way to wait for three descriptors at once).
+// This process keeps the write ends of the pipes open while a command runs. That costs two descriptors and saves two
+// wake-ups; only the exit of the process matters, not end of file. One thread with an epoll set for all commands was
+// rejected, because one slow spill file would delay every command and the extra goroutine switch gains nothing. The
+// runtime's poller was rejected because it cannot wait for three descriptors at once.
 //
-// syscall.ForkExec shares memory with the child until exec (CLONE_VFORK|CLONE_VM),
-// so the size of this process does not matter: 2 GB resident made no difference. Its
-// global ForkLock admits one exec at a time, about 200 µs each; on a machine
-// with many cores that is the next limit, and a starter in several processes the way out.
+// syscall.ForkExec shares memory with the child until exec (CLONE_VFORK|CLONE_VM), so the size of this process does not
+// matter: 2 GB resident made no difference. Its global ForkLock admits one exec at a time, at about 200 µs each. On a
+// machine with many cores that is the next bottleneck, and starting commands from several processes would remove it.
 //
 // # Peak memory
 //
-// Linux counts a process's peak from before exec, and before exec it was its parent. So
-// a figure below the parent's own peak says nothing, and is reported as 0, not known. The parent is
-// the supervisor, which has a few megabytes, or without one filch. The figure is that of the largest
-// process, not of a sum. In a cgroup it is the group's, with the files that the kernel kept for it.
+// Linux includes the time before exec in a process's peak memory, and before exec the process had its parent's memory.
+// A peak that does not exceed the parent's own is therefore meaningless, and is reported as 0 (unknown). The parent is
+// the supervisor, which uses a few megabytes, or filch if there is no supervisor. The reported figure is the peak of
+// the largest process, not a sum. With a cgroup it is the cgroup's peak, including page cache.
 package proc

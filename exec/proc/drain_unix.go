@@ -11,17 +11,17 @@ import (
 	"time"
 )
 
-// drains move the output of a command of the portable starter into its sinks.
+// drains copy the output of a command started by portableStarter into its sinks.
 type drains struct{ all []*drain }
 
-// A drain moves one stream.
+// A drain copies one stream.
 type drain struct {
 	r, w *os.File
 	to   sink
-	done chan error // of the goroutine that moves
+	done chan error // receives the result of move
 }
 
-// attach gives cmd its output. begin must be called when it has started, close if it has not.
+// attach connects the output streams of cmd. The caller must call begin if cmd starts, and close if it does not.
 func attach(cmd *exec.Cmd, l *launch) (*drains, error) {
 	d := &drains{}
 	for _, s := range []struct {
@@ -36,7 +36,7 @@ func attach(cmd *exec.Cmd, l *launch) (*drains, error) {
 			d.close()
 			return nil, &Failure{Op: "cannot open a pipe for a command: " + exhaustedHint(err), Err: err}
 		}
-		*s.is = w // os/exec does not touch what is a file
+		*s.is = w // os/exec passes a file directly to the child
 		d.all = append(d.all, &drain{r: r, w: w, to: s.to, done: make(chan error, 1)})
 	}
 	if l.joined {
@@ -59,8 +59,8 @@ func (d *drains) close() {
 	}
 }
 
-// release closes the reading ends. Until then what a stopped command left of its group can write
-// while it tidies up, for a pipe without a reader is a signal to die.
+// release closes the read ends. They stay open until now so that the remaining processes of a stopped command can write
+// while they clean up, without being killed by SIGPIPE.
 func (d *drains) release() {
 	for _, s := range d.all {
 		s.r.Close()
@@ -77,7 +77,7 @@ func (s *drain) move() {
 		if n > 0 {
 			if _, refused := s.to.Write(buf[:n]); refused != nil {
 				s.r.Close()
-				err = io.EOF // the sink tells of it
+				err = io.EOF // the sink reports the error itself
 			}
 		}
 		if err != nil {
@@ -87,8 +87,7 @@ func (s *drain) move() {
 	}
 }
 
-// rest takes exactly what was in the pipes when the command ended, however long ago that was, even if other processes
-// hold them open. It returns what kept it from that.
+// rest collects the output that was in the pipes when the command exited, even if other processes hold them open.
 func (d *drains) rest(error) error {
 	var errs []error
 	for _, s := range d.all {
@@ -118,8 +117,8 @@ func (s *drain) rest() error {
 	return errors.Join(err, failed)
 }
 
-// pipeMax is more than a pipe holds, unless root said otherwise. What comes after so much was written
-// after the command ended, by something that it left behind.
+// pipeMax is the most that a pipe can hold, unless root has raised the limit. Data beyond it must have been written by
+// a leftover process after the command exited.
 const pipeMax = 1 << 20
 
 // takeRest reads until the pipe is empty.

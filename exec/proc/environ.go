@@ -8,21 +8,20 @@ import (
 	"strings"
 )
 
-// defaultPath is where commands are looked for when the environment has no
-// PATH, as dash does it.
+// defaultPath is the search path for an environment without PATH, as in dash.
 const defaultPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// An environment is what a command inherits, with what Run needs from it taken out.
+// An environment holds a command's environment variables, and the parts of them that Run needs in parsed form.
 type environment struct {
-	list []string // "NAME=value", whole
+	list []string // all variables, as "NAME=value"
 	path []string // the directories of PATH, in order; "" is the working directory
-	// shellOnly holds the first words that mean something to the shell only:
-	// functions that bash exported. everything says that all of them do.
+	// shellOnly holds the command names that only the shell can resolve, namely functions exported by bash. If
+	// everything is set, all command lines must go to the shell.
 	shellOnly  map[string]bool
 	everything bool
 }
 
-// readEnvironment takes list apart.
+// readEnvironment parses list.
 func readEnvironment(list []string) *environment {
 	e := &environment{list: list}
 	path := ""
@@ -48,12 +47,12 @@ func readEnvironment(list []string) *environment {
 	return e
 }
 
-// callersEnvironment is ours, with PWD right: a shell makes it so, and a command
-// that is started without one must see the same.
+// callersEnvironment returns this process's environment with PWD corrected. A shell would correct it, and a command
+// that is started without a shell must see the same value.
 func callersEnvironment() *environment {
 	list := os.Environ()
 	if wd, err := os.Getwd(); err == nil && runtime.GOOS != "windows" {
-		list = withPWD(list, wd) // Getwd believes PWD if it is right
+		list = withPWD(list, wd) // Getwd returns PWD if it is valid
 	}
 	return readEnvironment(list)
 }
@@ -77,8 +76,8 @@ func hasVariable(list []string, name string) bool {
 	})
 }
 
-// withVariables returns a copy of list with add, which takes the place of what list
-// has under the same names. Of two in add under one name the later counts.
+// withVariables returns a copy of list with the variables of add, which replace variables of the same name. If add has
+// duplicates, the last value wins.
 func withVariables(list, add []string) []string {
 	value := make(map[string]string, len(add))
 	for _, kv := range add {
@@ -102,8 +101,8 @@ func withVariables(list, add []string) []string {
 	return out
 }
 
-// environmentOf is what c runs with. own is the caller's, shared and not to be
-// written to.
+// environmentOf returns the environment for c. own is the caller's environment, which is shared and must not be
+// modified.
 func environmentOf(c *Command, own *environment) *environment {
 	e := givenEnvironment(c, own)
 	add := c.variables(e.list)
@@ -115,7 +114,7 @@ func environmentOf(c *Command, own *environment) *environment {
 	return &with
 }
 
-// givenEnvironment is Env, or the caller's.
+// givenEnvironment returns c.Env if it is set, and otherwise the caller's environment with PWD set to c.Dir.
 func givenEnvironment(c *Command, own *environment) *environment {
 	switch {
 	case c.Env != nil:
@@ -125,7 +124,7 @@ func givenEnvironment(c *Command, own *environment) *environment {
 	}
 	dir, err := filepath.Abs(c.Dir)
 	if err != nil {
-		return own // we have no working directory; starting will say so
+		return own // this process has no working directory; the start will report that
 	}
 	e := *own
 	e.list = withPWD(own.list, dir)

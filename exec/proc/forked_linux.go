@@ -11,41 +11,41 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ExpectOne is StartEarly for a program that is going to run a single command, which may take no longer than a
-// supervisor takes to start. The supervisor then begins as a fork of this process, made with the command, and
-// executes this program only if that is needed. The program calls EndEarly before it exits.
+// ExpectOne is like StartEarly for a program that will run a single command, which may finish faster than a supervisor
+// can start. The supervisor then begins as a fork of this process, created together with the command, and executes this
+// program only if necessary. The program must call EndEarly before it exits.
 func ExpectOne() { early.Store(&supervisedStarter{one: true}) }
 
-// A forkedSupervisor is a supervisor that has not executed this program yet. It is a copy of filch with one thread
-// and without the Go runtime: it must not allocate, grow its stack or take a lock. So it does four things only,
-// with raw system calls and with what filch prepared in here:
+// A forkedSupervisor is a supervisor that has not executed this program yet. It is a single-threaded fork of filch
+// without a working Go runtime, so it must not allocate, grow its stack or take a lock. Using raw system calls and the
+// data prepared in this struct, it does only four things:
 //
-//   - becomes a subreaper and starts the first command, as any supervisor does;
-//   - waits up to forkedPatience for the end of that command, and reports it;
-//   - ends when filch closes the line, if no process is left below it;
-//   - in every other case executes this program, which goes on with the same children, and with the first command
-//     if that still runs (adopt).
+//   - It becomes a subreaper and starts the first command, like any supervisor.
+//   - It waits up to forkedPatience for that command to exit, and reports the exit.
+//   - It exits when filch closes the socket, if it has no descendants left.
+//   - In every other case it executes this program, which takes over its children, including the first command if that
+//     is still running (see adopt).
 //
-// All functions that run in the copy are marked go:nosplit: the linker checks that they need no larger stack.
+// All functions that run in the fork are marked go:nosplit, so the linker checks that they need no larger stack.
 type forkedSupervisor struct {
 	image
 	streams [3]uintptr
-	group   uintptr       // 0: one of its own
-	slot    *atomic.Int32 // of the command, on the board
-	pid     int           // of the supervisor, when it has begun
+	group   uintptr       // the command's process group; 0 means a new group
+	slot    *atomic.Int32 // the command's slot on the board
+	pid     int           // the supervisor's PID, once it has started
 
 	filch   uintptr
 	null    uintptr
-	lock    uintptr    // of the runGroup; null if there is none
+	lock    uintptr    // lock of the runGroup, or null if there is none
 	line    [3]uintptr // socket, board and report
 	program *byte
 	args    []*byte
-	alone   []*byte // environment of the program without the first command
-	with    []*byte // and with it
+	alone   []*byte // the supervisor's environment if it adopts no command
+	with    []*byte // its environment if it adopts the first command
 
-	// Room for the kernel to write to.
+	// Buffers for system calls.
 	clone, cloneCommand cloneArgs
-	signals, all        uint64 // the signal mask of filch; every signal
+	signals, all        uint64 // filch's signal mask; the set of all signals
 	patience, none      unix.Timespec
 	status              int32
 	usage, own          syscall.Rusage
@@ -59,32 +59,34 @@ type cloneArgs struct {
 }
 
 const (
-	// forkedPatience is how long the first command may run before the supervisor executes this program. The program then sees to
-	// leashes, orphans and job control.
+	// forkedPatience is how long the first command may run before the supervisor executes this program, which then
+	// handles leashes, orphans and job control.
 	forkedPatience = 100 * time.Millisecond
 
-	// supervisorReport is the descriptor for the report of the command that a supervisor adopts.
+	// supervisorReport is the descriptor of the report pipe of an adopted command.
 	supervisorReport = 5
 
-	// forkedFiles are the descriptors that a forkedSupervisor has: standard streams, line, lock.
+	// forkedFiles is the number of descriptors of a forkedSupervisor: standard streams, line and lock.
 	forkedFiles = supervisorReport + 2
 
-	// forkedFloor is by how much the peak memory of a command may exceed that of the forkedSupervisor before its exec.
+	// forkedFloor is how far the memory of a command before its exec may exceed the forkedSupervisor's peak.
 	forkedFloor = 1 << 20
 
-	// adoptVariable tells a supervisor that it has a command already: its process group, or 0 if that is the command's own.
+	// adoptVariable is set for a supervisor that must adopt a running command. Its value is the command's process
+	// group, or 0 if the command leads its own.
 	adoptVariable = "FILCH_ADOPT"
 
-	// filchVariable is the number of the process that a supervisor belongs to, which may be dead already.
+	// filchVariable holds the PID of the supervisor's filch, which may already be dead.
 	filchVariable = "FILCH_PID"
 )
 
-// mayFork reports whether the forkedSupervisor can start l. The program that it executes puts the command into its class, which is no matter before.
+// mayFork reports whether a forkedSupervisor can start l. The command's OOM class is applied only after the supervisor
+// has executed this program, which is early enough.
 func mayFork(l *launch) bool {
 	return l.umask < 0 && l.nice == 0 && l.user == nil && l.class == bestEffort && len(l.locks) == 0 && l.leash == nil && l.watch == nil && len(l.entrances) == 0
 }
 
-// newForkedSupervisor prepares the start of l. Its streams and the pipe for the report are fds, as in a request.
+// newForkedSupervisor prepares the start of l. fds holds its streams and report pipe, ordered as in a request.
 func newForkedSupervisor(l *launch, fds []int) *forkedSupervisor {
 	f := &forkedSupervisor{
 		streams:  [3]uintptr{uintptr(fds[passedStdin]), uintptr(fds[passedStdout]), uintptr(fds[passedStderr])},
@@ -98,15 +100,15 @@ func newForkedSupervisor(l *launch, fds []int) *forkedSupervisor {
 	}
 	var err error
 	if f.image, err = newImage(l.path, l.dir, l.argv, l.env); err != nil {
-		return nil // the supervisor will say why
+		return nil // the ordinary supervisor will report the error
 	}
 	return f
 }
 
-// begun reports whether there is such a supervisor.
+// begun reports whether the supervisor has been forked. f may be nil.
 func (f *forkedSupervisor) begun() bool { return f != nil && f.pid > 0 }
 
-// start forks the supervisor with its first command. Where it cannot, it returns false, and nothing has happened.
+// start forks the supervisor with its first command. If that is not possible, it returns false and starts nothing.
 func (f *forkedSupervisor) start(socket, board, null int, group *runGroup, slack int) bool {
 	const program = "/proc/self/exe"
 	if unix.Access(program, unix.X_OK) != nil || group != nil && !group.unified {
@@ -132,8 +134,9 @@ func (f *forkedSupervisor) start(socket, board, null int, group *runGroup, slack
 	f.alone, _ = syscall.SlicePtrFromStrings(env)
 	f.with, _ = syscall.SlicePtrFromStrings(append(env, adoptVariable+"="+strconv.Itoa(int(f.group))))
 
-	// Go has raised the limit on open files for itself. An Exec gives the old one back to the new program, and one that fails
-	// leaves it: it is for the command, and enough for a program that runs a single one.
+	// Go has raised this process's limit on open files. syscall.Exec restores the original limit first, and leaves it
+	// restored if the exec fails. The command should inherit that limit, and it is enough for a program that runs a
+	// single command.
 	_ = syscall.Exec("", nil, nil)
 
 	syscall.ForkLock.Lock()
@@ -142,7 +145,7 @@ func (f *forkedSupervisor) start(socket, board, null int, group *runGroup, slack
 	return f.pid > 0
 }
 
-// fork returns in filch only: the number of the supervisor, or 0.
+// fork forks the supervisor. It returns only in filch, with the supervisor's PID, or 0 on failure.
 //
 //go:noinline
 //go:norace
@@ -160,7 +163,7 @@ func (f *forkedSupervisor) fork() int {
 	return int(r)
 }
 
-// unblock gives the thread the signal mask of filch.
+// unblock restores filch's signal mask on the calling thread.
 //
 //go:nosplit
 //go:norace
@@ -169,7 +172,7 @@ func (f *forkedSupervisor) unblock() {
 	syscall.RawSyscall6(unix.SYS_RT_SIGPROCMASK, unix.SIG_SETMASK, uintptr(unsafe.Pointer(&f.signals)), 0, signalSetSize, 0, 0)
 }
 
-// supervise is the life of the copy.
+// supervise is the main function of the forked supervisor. It does not return.
 //
 //go:nosplit
 //go:norace
@@ -196,7 +199,7 @@ func (f *forkedSupervisor) supervise() {
 	if f.end.Alone == 0 {
 		f.execute(false)
 	}
-	// Until filch closes the line, asks for something or dies.
+	// Block until filch closes the socket, sends a request or dies.
 	n, _, errno := syscall.RawSyscall6(unix.SYS_RECVFROM, supervisorSocket, uintptr(unsafe.Pointer(&f.status)), 1, unix.MSG_PEEK, 0, 0)
 	parent, _, _ := syscall.RawSyscall(unix.SYS_GETPPID, 0, 0, 0)
 	if n == 0 && errno == 0 && parent == f.filch {
@@ -205,7 +208,7 @@ func (f *forkedSupervisor) supervise() {
 	f.execute(false)
 }
 
-// command is the life of the command until its exec.
+// command runs in the command's process between fork and exec.
 //
 //go:nosplit
 //go:norace
@@ -215,7 +218,7 @@ func (f *forkedSupervisor) command() {
 	if errno == 0 && f.dir != nil {
 		_, _, errno = syscall.RawSyscall(unix.SYS_CHDIR, uintptr(unsafe.Pointer(f.dir)), 0, 0)
 	}
-	for i := range f.streams { // none may be in the place of another
+	for i := range f.streams { // move them above 2 first, so that dup3 overwrites none of them
 		if errno == 0 {
 			f.streams[i], _, errno = syscall.RawSyscall(unix.SYS_FCNTL, f.streams[i], unix.F_DUPFD_CLOEXEC, uintptr(len(f.streams)))
 		}
@@ -230,11 +233,11 @@ func (f *forkedSupervisor) command() {
 		_, _, errno = syscall.RawSyscall(unix.SYS_EXECVE, uintptr(unsafe.Pointer(f.path)), uintptr(unsafe.Pointer(&f.argv[0])), uintptr(unsafe.Pointer(&f.env[0])))
 	}
 	f.end.Errno = uint32(errno)
-	f.report(f.line[2]) // the first report counts; that of the supervisor follows
+	f.report(f.line[2]) // filch uses the first report and ignores the supervisor's
 	syscall.RawSyscall(unix.SYS_EXIT_GROUP, ExitFilchFailed, 0, 0)
 }
 
-// leaveFiles closes the files of filch, but for those that a supervisor has. They get the numbers that it expects.
+// leaveFiles closes all of filch's descriptors except the supervisor's, which it moves to their expected numbers.
 //
 //go:nosplit
 //go:norace
@@ -255,8 +258,8 @@ func (f *forkedSupervisor) leaveFiles() bool {
 	return errno == 0
 }
 
-// await waits for the end of the command and puts it into f.end. It returns false if the command still runs after
-// forkedPatience, or if anything else happens before its end.
+// await waits for the command to exit and stores the result in f.end. It returns false if the command is still running
+// after forkedPatience, or if any other signal arrives first.
 //
 //go:nosplit
 //go:norace
@@ -282,7 +285,7 @@ func (f *forkedSupervisor) await(command uintptr) bool {
 	return true
 }
 
-// report writes f.end, which has the layout of an encoded one.
+// report writes f.end to a descriptor. The memory layout of a finished equals its encoding.
 //
 //go:nosplit
 //go:norace
@@ -291,8 +294,8 @@ func (f *forkedSupervisor) report(to uintptr) {
 	syscall.RawSyscall(unix.SYS_WRITE, to, uintptr(unsafe.Pointer(&f.end)), finishedSize)
 }
 
-// execute turns the copy into a supervisor like any other, which adopts the command if that still runs. Signals that came
-// meanwhile are dropped, as they would kill it before it is ready.
+// execute replaces the fork with an ordinary supervisor, which adopts the running command if adopt is set. Pending
+// signals are discarded, because they would kill the new supervisor before it is ready.
 //
 //go:nosplit
 //go:norace
@@ -309,12 +312,12 @@ func (f *forkedSupervisor) execute(adopt bool) {
 	}
 	syscall.RawSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(supervisorTimerSlack), 0)
 	syscall.RawSyscall(unix.SYS_EXECVE, uintptr(unsafe.Pointer(f.program)), uintptr(unsafe.Pointer(&f.args[0])), uintptr(unsafe.Pointer(&env[0])))
-	syscall.RawSyscall(unix.SYS_EXIT_GROUP, ExitFilchFailed, 0, 0) // filch ends what is left
+	syscall.RawSyscall(unix.SYS_EXIT_GROUP, ExitFilchFailed, 0, 0) // filch terminates the remaining processes
 }
 
-// An image is what a copy of this process becomes. It is encoded before the fork, since the copy allocates nothing.
+// An image holds the arguments of an exec. It is encoded before the fork, because the child cannot allocate.
 type image struct {
-	path, dir *byte // dir nil: that of this process
+	path, dir *byte // a nil dir means this process's directory
 	argv, env []*byte
 }
 

@@ -8,22 +8,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A freezer is a cgroup for a command that is stopped, with all that it has started. The kernel stops what is in there without signals, so neither the processes
-// nor their parents notice: a shell with job control takes a child that a signal has stopped for one that its user has stopped, and what a command has stopped
-// itself stays so. The supervisor is outside, and keeps the leash.
+// A freezer is a cgroup that suspends a command and its descendants without signals, so that neither the processes nor
+// their parents notice. With signals, a shell with job control would think that the user had stopped its child, and
+// resuming would also wake processes that the command had stopped itself. The supervisor stays outside the cgroup and
+// keeps enforcing the leash.
 //
-// A command is moved there when it stops for the first time, so all others cost nothing. One with limits of version 2 has a group to itself already. Where there is
-// neither, signals do it.
+// A command is moved into a freezer when it is first suspended, so other commands pay nothing. A command with cgroup v2
+// limits already has its own cgroup, which is used instead. If no cgroup is available, signals are used.
 type freezer struct {
 	dir     string
-	unified bool // version 2
-	made    bool // for this alone
+	unified bool // cgroup v2
+	made    bool // the cgroup was created only for freezing
 }
 
-// freezerName is the beginning of the names of freezers.
+// freezerName is the prefix of the names of freezer cgroups.
 const freezerName = "frozen-"
 
-// newFreezer returns one for a command; nil: this system has none.
+// newFreezer returns a frozen freezer for the command with the given PID, or nil if none is available.
 func (g *runGroup) newFreezer(pid int) *freezer {
 	if g == nil {
 		return nil
@@ -41,14 +42,14 @@ func (g *runGroup) newFreezer(pid int) *freezer {
 	if f.made && os.Mkdir(f.dir, 0o755) != nil {
 		return nil
 	}
-	if !f.freeze(true) { // Linux before 5.2, or a hierarchy of version 1 that is for something else
+	if !f.freeze(true) { // Linux before 5.2, or a v1 hierarchy without the freezer controller
 		f.remove()
 		return nil
 	}
 	return f
 }
 
-// leafOf returns the name of the group in g that a process is in; "": it is in none. g is of version 2.
+// leafOf returns the name of the child cgroup of g that contains a process, or "" if none does. g must be a v2 cgroup.
 func (g *runGroup) leafOf(pid int) string {
 	membership, _ := field("/proc/"+strconv.Itoa(pid)+"/cgroup", "0::")
 	if filepath.Base(filepath.Dir(membership)) != filepath.Base(g.dir) {
@@ -57,7 +58,7 @@ func (g *runGroup) leafOf(pid int) string {
 	return filepath.Base(membership)
 }
 
-// freeze stops what is in there and what comes, or lets it go on.
+// freeze freezes or thaws the cgroup, including processes added later, and reports whether it succeeded. f may be nil.
 func (f *freezer) freeze(on bool) bool {
 	if f == nil {
 		return false
@@ -72,14 +73,14 @@ func (f *freezer) freeze(on bool) bool {
 	return cgroup{dir: f.dir}.write(file, value) == nil
 }
 
-// stop stops a process, by a signal if f is nil or does not take it.
+// stop suspends a process by moving it into the freezer. It falls back to SIGSTOP if f is nil or the move fails.
 func (f *freezer) stop(pid int) {
 	if f == nil || f.made && (cgroup{dir: f.dir}).write("cgroup.procs", strconv.Itoa(pid)) != nil {
 		unix.Kill(pid, unix.SIGSTOP)
 	}
 }
 
-// remove lets what is left in there go on.
+// remove thaws the cgroup, and removes it if it was created for freezing.
 func (f *freezer) remove() {
 	if f != nil {
 		f.freeze(false)
@@ -89,7 +90,7 @@ func (f *freezer) remove() {
 	}
 }
 
-// thaw has what was killed in freezers die, which it does not in version 1 while it is frozen.
+// thaw thaws all freezers in g. In cgroup v1, a killed process does not die while it is frozen.
 func (g *runGroup) thaw() {
 	for _, dir := range pathsIn(g.dir, freezerName+"*") {
 		(&freezer{dir: dir, unified: g.unified}).freeze(false)

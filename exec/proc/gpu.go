@@ -13,16 +13,16 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// gpus are the GPUs of a machine that commands may use. Of several vendors only the first one counts, because a program
-// for one cannot use another's.
+// gpus describes the GPUs of a machine that commands may use. If several vendors are present, only the first counts,
+// because a program written for one vendor cannot use another's GPUs.
 //
-// An index is the number that the vendor's tools give a GPU. The locks of all filches on a machine are named by it, so
-// it must mean the same GPU for each.
+// An index is the number that the vendor's tools give a GPU. All filch processes on a machine name their locks after
+// it, so it must identify the same GPU in each of them.
 type gpus struct {
 	vendor  string // "" if there are none
-	indices []int  // rising
-	// names are what the vendor's programs call a GPU where that is not its index: a part of a GPU, or one that a
-	// cgroup has given another number.
+	indices []int  // in ascending order
+	// names maps an index to the name that the vendor's programs use for it, if the two differ. That is the case for a
+	// partition of a GPU, and for a GPU that a cgroup has renumbered.
 	names map[int]string
 }
 
@@ -32,13 +32,14 @@ const (
 	intel  = "Intel"
 )
 
-// A gpu is one that the programs of its vendor count. Its place in the vendor's order is its number.
+// A gpu is a device that its vendor's programs enumerate. Its index is its position in the vendor's order.
 type gpu struct {
-	id     string // by which a mask may name it as well; "": none
-	screen bool   // it is inside of the processor, for the screen: commands get it only if a mask names it
+	id     string // alternative name in a mask, or ""
+	screen bool   // an integrated GPU for the display; commands get it only if a mask names it
 }
 
-// vendors are the makers of the GPUs that are found. A process sees what the first mask allows that is set.
+// vendors lists the supported GPU vendors. masks are the environment variables that restrict the visible GPUs; the
+// first that is set applies.
 var vendors = []struct {
 	name  string
 	find  func(root string) []gpu
@@ -49,8 +50,9 @@ var vendors = []struct {
 	{intel, intelGPUs, []string{"ZE_AFFINITY_MASK"}},
 }
 
-// Devices returns what this machine has for tasks without being told: its GPUs, by the numbers of their vendor's tools.
-// A process that was started with a mask, as Slurm starts those of a job, has no others than the mask allows.
+// Devices returns the resources that are detected without configuration: the machine's GPUs, numbered as by their
+// vendor's tools. If this process was started with a device mask, as in a Slurm job, only the GPUs in the mask are
+// returned.
 func Devices() []task.Supply { return findGPUs("").supply() }
 
 func (g gpus) supply() []task.Supply {
@@ -60,12 +62,13 @@ func (g gpus) supply() []task.Supply {
 	return []task.Supply{{Name: task.GPU, Amount: task.Count(len(g.indices)), Indices: g.indices}}
 }
 
-// findGPUs looks in root/proc, root/sys and root/dev, which are Linux's. It reads what drivers say, and opens no device.
+// findGPUs detects GPUs from Linux's proc, sys and dev under root. It only reads driver information and opens no
+// device.
 func findGPUs(root string) gpus {
 	for _, v := range vendors {
 		all := v.find(root)
 		for _, name := range v.masks {
-			// An empty mask hides NVIDIA's GPUs. The others take it for none.
+			// An empty mask hides all NVIDIA GPUs, whereas the other vendors treat it as unset.
 			if mask, set := os.LookupEnv(name); mask != "" || set && v.name == nvidia {
 				if len(all) == 0 {
 					break
@@ -86,10 +89,10 @@ func findGPUs(root string) gpus {
 	return gpus{}
 }
 
-// allowed returns the GPUs that a mask names. As the vendors' programs do, it ends with what is no GPU.
+// allowed returns the GPUs that a mask names. Like the vendors' programs, it stops at the first invalid entry.
 //
-// Where Slurm holds a job to its GPUs by a cgroup, the mask counts these from 0. Slurm says their numbers on the
-// machine as well.
+// If Slurm restricts a job to its GPUs with a cgroup, the mask numbers them from 0, and Slurm's own variables provide
+// their machine-wide indices.
 func allowed(vendor string, all []gpu, mask string) gpus {
 	g := gpus{vendor: vendor, names: make(map[int]string)}
 	list := strings.Split(mask, ",")
@@ -121,8 +124,8 @@ func allowed(vendor string, all []gpu, mask string) gpus {
 	return g
 }
 
-// numberOfPart returns an index for a part of a GPU, which has a name and no number. It is behind those of whole GPUs,
-// and the same in each process.
+// numberOfPart returns an index for a GPU partition, which has a name but no number. The index is above the indices of
+// whole GPUs, and every process computes the same value.
 func numberOfPart(name string) int {
 	const first, last = 1 << 10, 1<<16 - 1
 	h := fnv.New32a()
@@ -130,8 +133,8 @@ func numberOfPart(name string) int {
 	return first + int(h.Sum32()%(last-first))
 }
 
-// nvidiaGPUs returns the GPUs that have their device here: a container may see all in /proc, and have some. They are in
-// the order of their addresses.
+// nvidiaGPUs returns the GPUs that have a device file, in order of PCI address. A container may see all GPUs in /proc
+// but have device files for only some of them.
 func nvidiaGPUs(root string) (found []gpu) {
 	all, _ := filepath.Glob(root + "/proc/driver/nvidia/gpus/*/information")
 	for _, path := range all {
@@ -144,15 +147,15 @@ func nvidiaGPUs(root string) (found []gpu) {
 	return found
 }
 
-// withoutROCm are the targets (LLVM's gfx902, gfx909, gfx90c, gfx1013, gfx1033, gfx1035, gfx1036, gfx1037, gfx1103)
-// inside of processors for which ROCm has no code.
+// withoutROCm lists the integrated GPUs that ROCm does not support (LLVM targets gfx902, gfx909, gfx90c, gfx1013,
+// gfx1033, gfx1035, gfx1036, gfx1037 and gfx1103).
 var withoutROCm = []int{90002, 90009, 90012, 100103, 100303, 100305, 100306, 100307, 110003}
 
-// amdGPUs returns the nodes of the compute driver that have vector units, in the driver's order. ROCm counts them all,
-// also those for which it has no code. It says nothing of those that this container may not use.
+// amdGPUs returns the compute driver's nodes that have vector units, in the driver's order. ROCm numbers all of them,
+// even unsupported targets. The driver reports nothing about GPUs that this container may not use.
 func amdGPUs(root string) (found []gpu) {
 	all, _ := filepath.Glob(root + "/sys/class/kfd/kfd/topology/nodes/*/properties")
-	slices.SortFunc(all, func(a, b string) int { // 10 is behind 9
+	slices.SortFunc(all, func(a, b string) int { // sort 10 after 9
 		return cmp.Or(len(a)-len(b), strings.Compare(a, b))
 	})
 	number := func(path, name string) uint64 {
@@ -168,7 +171,7 @@ func amdGPUs(root string) (found []gpu) {
 	for _, path := range all {
 		target := int(number(path, "gfx_target_version "))
 		one := gpu{screen: slices.Contains(withoutROCm, target)}
-		if target == 0 { // an old driver does not say it
+		if target == 0 { // old drivers do not report the target
 			one.screen = number(path, "simd_count ") < most/4
 		}
 		if id := number(path, "unique_id "); id != 0 {
@@ -179,8 +182,8 @@ func amdGPUs(root string) (found []gpu) {
 	return found
 }
 
-// intelGPUs returns cards in the order of their addresses, which variables makes that of Intel's programs. One on the
-// first bus is inside of the processor.
+// intelGPUs returns Intel's cards in order of PCI address; variables makes Intel's programs use that order too. A GPU
+// on the first bus is integrated.
 func intelGPUs(root string) (found []gpu) {
 	all, _ := filepath.Glob(root + "/sys/class/drm/card*/device/vendor")
 	var addresses []string
@@ -192,7 +195,7 @@ func intelGPUs(root string) (found []gpu) {
 		}
 	}
 	slices.Sort(addresses)
-	for _, address := range slices.Compact(addresses) { // a connector of a card is no card
+	for _, address := range slices.Compact(addresses) { // a card's connectors do not count as cards
 		found = append(found, gpu{screen: strings.HasPrefix(address, "0000:00:")})
 	}
 	return found
@@ -209,14 +212,14 @@ func field(path, name string) (string, bool) {
 	return "", false
 }
 
-// variables show a program these GPUs and no others.
+// variables returns the environment variables that restrict a program to the GPUs with the given indices.
 //
-// AMD's runtime hides GPUs by ROCR_VISIBLE_DEVICES and numbers the rest anew, and only then HIP looks at
-// HIP_VISIBLE_DEVICES, or CUDA_VISIBLE_DEVICES, and OpenCL at GPU_DEVICE_ORDINAL: the same numbers in all would hide
-// all but the first (rocm.docs.amd.com, GPU isolation). A machine on which no GPUs are found, as under WSL, gets the
-// variable that both vendors' programs read. Without the second variable NVIDIA's programs number the fastest GPU
-// first, and Intel's as they please (docs.nvidia.com, CUDA environment variables; the specification of Level Zero,
-// environment variables).
+// AMD's runtime first filters GPUs by ROCR_VISIBLE_DEVICES and renumbers the rest. Only then does HIP apply
+// HIP_VISIBLE_DEVICES or CUDA_VISIBLE_DEVICES, and OpenCL GPU_DEVICE_ORDINAL, so using the same numbers in all of them
+// would hide all but the first GPU (rocm.docs.amd.com, GPU isolation). If no GPUs were detected, as under WSL, the
+// result has CUDA_VISIBLE_DEVICES, which both NVIDIA's and AMD's programs read. Without the variable for the device
+// order, NVIDIA's programs number the fastest GPU first, and Intel's use an unspecified order (docs.nvidia.com, CUDA
+// environment variables; the Level Zero specification, environment variables).
 func (g gpus) variables(indices []int) []string {
 	names, anew := make([]string, len(indices)), make([]string, len(indices))
 	for i, index := range indices {

@@ -9,12 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// groupLives reports whether a group that can still be signalled has a process
-// that runs. Signals also reach zombies, and a process without its parent
-// stays one until init collects it, which in a container may be never.
+// groupLives reports whether a process group that can still be signalled has a live process. Signalling alone cannot
+// show that, because it also succeeds for zombies, and an orphan stays a zombie until init reaps it, which in a
+// container may never happen.
 //
-// The answer may be wrong by a process that was forked during the look; so the
-// caller sends KILL to whatever is left in any case.
+// The scan can miss a process that is forked while it runs, so the caller sends SIGKILL to the group in any case.
 func groupLives(group int) bool {
 	found := false
 	told := eachProcess(func(p processStat) bool {
@@ -24,14 +23,14 @@ func groupLives(group int) bool {
 	return found || !told
 }
 
-// isStopped reports whether a process is, by a signal.
+// isStopped reports whether a process has been stopped by a signal.
 func isStopped(pid int) bool {
 	stat, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	i := bytes.LastIndexByte(stat, ')')
 	return i >= 0 && bytes.HasPrefix(stat[i+1:], []byte(" T"))
 }
 
-// A processStat is what the list of processes says of one.
+// A processStat holds the relevant fields of /proc/PID/stat.
 type processStat struct {
 	pid, parent, group int
 	zombie             bool
@@ -56,17 +55,18 @@ func eachProcess(f func(processStat) bool) bool {
 		if name[0] < '0' || name[0] > '9' {
 			continue
 		}
-		if p, ok := parseStat(readAt(dir, name+"/stat", buf)); ok && !f(p) { // else it has ended meanwhile
+		if p, ok := parseStat(readAt(dir, name+"/stat", buf)); ok && !f(p) { // !ok: it has exited meanwhile
 			break
 		}
 	}
 	return true
 }
 
-// maxStat is more than the bytes of a /proc/PID/stat: a name and 52 numbers.
+// maxStat is an upper bound on the size of /proc/PID/stat, which holds a name and 52 numbers.
 const maxStat = 2048
 
-// readAt reads a small file of /proc into buf, with three system calls where os.ReadFile has ten. It returns nothing if that fails.
+// readAt reads a small file in /proc into buf, with three system calls instead of the ten of os.ReadFile. It returns an
+// empty slice on failure.
 func readAt(dir int, name string, buf []byte) []byte {
 	for {
 		n := 0
@@ -81,8 +81,7 @@ func readAt(dir int, name string, buf []byte) []byte {
 	}
 }
 
-// parseStat reads a /proc/PID/stat. The line is "PID (NAME) STATE PPID PGRP …",
-// and NAME can hold anything.
+// parseStat parses /proc/PID/stat. The line is "PID (NAME) STATE PPID PGRP …", where NAME may contain any character.
 func parseStat(stat []byte) (p processStat, ok bool) {
 	i, j := bytes.IndexByte(stat, ' '), bytes.LastIndexByte(stat, ')')
 	if i < 0 || j < 0 {
@@ -102,7 +101,7 @@ func parseStat(stat []byte) (p processStat, ok bool) {
 			return processStat{}, false
 		}
 	}
-	const start, resident = 22 - 3, 24 - 3 // of the fields behind the name, the first of which is the third
+	const start, resident = 22 - 3, 24 - 3 // fields 22 and 24 of proc(5); f begins at field 3
 	if len(f) > resident {
 		p.start, _ = strconv.ParseUint(string(f[start]), 10, 64)
 		pages, _ := strconv.ParseInt(string(f[resident]), 10, 64)
@@ -111,10 +110,11 @@ func parseStat(stat []byte) (p processStat, ok bool) {
 	return p, true
 }
 
-// descendants returns the processes below root that run, from the list of all
-// processes. Those in spare, and what is below them, are left out.
+// descendants returns the live descendants of root, parents before children. It omits the processes in spare and their
+// descendants.
 //
-// The list is not read at one instant: the caller must look again until there is nothing.
+// The process list is not an atomic snapshot, so a caller that needs all descendants must repeat the call until it
+// finds no more.
 func descendants(root int, spare map[int]bool) []int {
 	children := make(map[int][]processStat)
 	eachProcess(func(p processStat) bool {
@@ -135,26 +135,25 @@ func descendants(root int, spare map[int]bool) []int {
 				found = append(found, p.pid)
 			}
 		}
-		delete(children, parent) // a list read over time may show a circle
+		delete(children, parent) // a non-atomic snapshot may contain a cycle
 	}
 	return found
 }
 
-// stopRounds bounds how often killAll looks for processes that it has not stopped.
-// Each look finds what was forked during the one before; a shell's worth of them is
-// through in two, and a fork bomb in a few.
+// stopRounds limits how often stopAll scans for processes that it has not stopped yet. Each scan finds the processes
+// forked during the previous scan. A shell script takes two rounds, and a fork bomb a few.
 const stopRounds = 20
 
-// killAll kills what find finds. It stops everything first, and looks again until
-// it finds nothing new: what is stopped does not fork, so that processes which
-// multiply cannot outrun us.
+// killAll kills the processes that find returns. It first stops them, rescanning until it finds no new process. Stopped
+// processes cannot fork, so even a fork bomb cannot outrun it.
 func killAll(find func() []int) {
 	for _, pid := range stopAll(nil, find, (*freezer)(nil).stop) {
 		unix.Kill(pid, unix.SIGKILL)
 	}
 }
 
-// stopAll stops what find finds and is not among stopped, each with stop, and returns both.
+// stopAll calls stop for each process that find returns and that is not yet in stopped, and rescans until it finds no
+// new process. It returns stopped with the new processes appended.
 func stopAll(stopped []int, find func() []int, stop func(pid int)) []int {
 	for range stopRounds {
 		fresh := false

@@ -2,7 +2,8 @@ package proc
 
 import "errors"
 
-// grows doubles the memory of a command that has ended for want of it, and reports whether it is to start again.
+// grows reports whether a command that exceeded its memory limit should be restarted. If so, it doubles the command's
+// memory.
 func (c *Command) grows(res *Result) bool {
 	var short *MemoryError
 	if c.Grow <= 0 || c.Stdin != nil || c.Stdout != nil || c.Stderr != nil || !errors.As(res.Err, &short) || short.Machine {

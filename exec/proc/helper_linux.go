@@ -4,8 +4,8 @@ import (
 	"os/exec"
 )
 
-// StartHelper starts a process that is no command: it lives on when the supervisor of the commands is killed. ended is closed when it has ended. c must have
-// no Reader or Writer for its streams but files.
+// StartHelper starts a process that is not a command, and so is spared when the supervisor is killed and its orphans
+// are terminated. ended is closed when the process has exited. The streams of c must be files or nil.
 func StartHelper(c *exec.Cmd) (ended <-chan struct{}, err error) {
 	lines.Lock()
 	defer lines.Unlock()
@@ -19,7 +19,7 @@ func StartHelper(c *exec.Cmd) (ended <-chan struct{}, err error) {
 	over := make(chan struct{})
 	go func() {
 		defer close(over)
-		_ = c.Wait() // how it has ended is of no use
+		_ = c.Wait() // the exit status is of no interest
 		lines.Lock()
 		defer lines.Unlock()
 		delete(lines.pids, c.Process.Pid)

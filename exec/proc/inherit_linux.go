@@ -8,11 +8,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// leaveSignals takes from the Go runtime the signals for which it has a handler without a use here: the end of a child,
-// which would interrupt a thread each time, the preemption of goroutines, and others that are never sent. A signal
-// without a handler need not be reset in each child before exec, which is a system call per signal. They have their
-// default again, for commands inherit that. If there is a child already the signal of its end stays: while it is ignored
-// the kernel forgets how children end.
+// leaveSignals removes the Go runtime's handlers for signals that the supervisor does not need: SIGCHLD, which would
+// interrupt a thread at every exit, the preemption signal, and some that are never sent. Every handled signal costs a
+// system call in each child, to reset it before exec. The signals get their default disposition instead of being
+// ignored, because commands inherit it. If parent is set, a child already exists and SIGCHLD is left alone: the kernel
+// would discard exit statuses while the signal is briefly ignored.
 func leaveSignals(parent bool) {
 	for sig := syscall.Signal(1); sig <= signalMax; sig++ {
 		switch {
@@ -31,10 +31,10 @@ func leaveSignals(parent bool) {
 
 const (
 	signalMax      = 64
-	signalRealtime = 35 // those below are the C library's, and the Go runtime does not touch them
+	signalRealtime = 35 // lower real-time signals belong to the C library, and the Go runtime leaves them alone
 	signalSetSize  = signalMax / 8
 )
 
-// A kernelSigaction is at least as large as the kernel's struct sigaction is anywhere. All zeros
-// mean SIG_DFL.
+// A kernelSigaction is at least as large as the kernel's struct sigaction on any architecture. The zero value means
+// SIG_DFL.
 type kernelSigaction [8]uint64

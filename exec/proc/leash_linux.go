@@ -10,19 +10,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A mark is what a supervisor sees of a leash: its end in Clock's nanoseconds, but for the lowest bits, which are flags. 0: there is no leash.
+// A mark is a leash as the supervisor sees it: the deadline in Clock nanoseconds, with flags in the lowest bits. Zero
+// means that there is no leash.
 type mark int64
 
 const (
-	markSleeps mark = 1 << iota // at its end commands stop, and do not end
-	markFrozen                  // they are stopped before
+	markSleeps mark = 1 << iota // expiry suspends commands instead of terminating them
+	markFrozen                  // commands are suspended even before the deadline
 	markFlags  = markSleeps | markFrozen
 )
 
-// until is the end of the leash.
+// until returns the leash's deadline.
 func (m mark) until() time.Duration { return time.Duration(m &^ markFlags) }
 
-// mark is for the supervisor. The caller has the lock.
+// mark encodes the leash for the supervisor. The caller must hold l.mu.
 func (l *Leash) mark() mark {
 	m := mark(max(int64(l.until), int64(markFlags)+1)) &^ markFlags
 	if l.sleeps && l.ends == nil {
@@ -34,14 +35,15 @@ func (l *Leash) mark() mark {
 	return m
 }
 
-// keepLeashes starts the timer for the next look at the leashes, unless it runs.
+// keepLeashes schedules the next check of the leashes, unless one is already scheduled.
 func (s *supervisor) keepLeashes() {
 	if s.leashing.CompareAndSwap(false, true) {
 		time.AfterFunc(leashLook, s.lookAtLeashes)
 	}
 }
 
-// lookAtLeashes ends or stops the commands with a leash that is over, and comes back while there are leashes.
+// lookAtLeashes terminates, suspends or resumes commands according to their leashes. It reschedules itself as long as
+// any command has a leash.
 func (s *supervisor) lookAtLeashes() {
 	now := Clock()
 	any := false
@@ -66,12 +68,13 @@ func (s *supervisor) lookAtLeashes() {
 	}
 }
 
-// lookAtEnd tells a command to end whose leash is over, and kills it after the grace. The caller has s.mu.
+// lookAtEnd sends SIGTERM to a command with an expired leash, and SIGKILL after the grace period. The caller must hold
+// s.mu.
 func (s *supervisor) lookAtEnd(pid int, r *runningCommand, now time.Duration, m mark) {
 	first := r.told == 0
 	if first {
 		if hasEnded(pid) {
-			return // by itself, and so it counts
+			return // it exited by itself, so its result counts
 		}
 		if m&markFrozen == 0 {
 			s.lookAtSleep(pid, r, false)
@@ -79,7 +82,8 @@ func (s *supervisor) lookAtEnd(pid int, r *runningCommand, now time.Duration, m 
 		r.told, r.left = now, append(r.asleep, pid)
 	}
 	switch {
-	case now-m.until() >= grace || r.asleep != nil: // at the first look, too, if the machine has slept: the command may run elsewhere by now
+	// After a suspend of the machine, this can be true at the first check: the command may be running elsewhere by now.
+	case now-m.until() >= grace || r.asleep != nil:
 		r.left = append(r.left, descendants(pid, nil)...)
 		end(pid, r, unix.SIGKILL)
 		r.holds.freeze(false)
@@ -90,17 +94,17 @@ func (s *supervisor) lookAtEnd(pid int, r *runningCommand, now time.Duration, m 
 	}
 }
 
-// hasEnded reports whether a child has, whether it was waited for or not.
+// hasEnded reports whether a child has exited, whether or not it has been reaped.
 func hasEnded(pid int) bool {
 	var info unix.Siginfo
 	err := unix.Waitid(unix.P_PID, pid, &info, unix.WEXITED|unix.WNOWAIT|unix.WNOHANG, nil)
 	return err == unix.ECHILD || err == nil && siginfoPID(&info) == pid
 }
 
-// lookAtSleep stops a command with all that it has started, or lets it go on. The caller has s.mu.
+// lookAtSleep suspends or resumes a command and its descendants. The caller must hold s.mu.
 //
-// A shell with job control takes a stopped child for one that the user has stopped, and goes on with its next line. So parents stop before their children
-// and go on after them.
+// A shell with job control that sees a stopped child assumes that the user stopped it, and continues with its next
+// line. Parents are therefore stopped before their children and resumed after them.
 func (s *supervisor) lookAtSleep(pid int, r *runningCommand, sleep bool) {
 	switch {
 	case !sleep:
@@ -117,7 +121,8 @@ func (s *supervisor) lookAtSleep(pid int, r *runningCommand, sleep bool) {
 		}
 		r.asleep = stopAll(nil, func() []int { return append([]int{pid}, descendants(pid, nil)...) }, r.holds.stop)
 	}
-	// A command that is being forked is a child without an entry in running, like an orphan. If it were stopped before it executes, no other could start.
+	// A command that is being forked is not yet in running, so it looks like an orphan. Stopping it before its exec
+	// would block all other starts.
 	if !r.still && s.forking.TryLock() {
 		defer s.forking.Unlock()
 		r.asleep = stopAll(r.asleep, func() []int { return descendants(s.self, s.others(pid)) }, r.holds.stop)
@@ -125,8 +130,8 @@ func (s *supervisor) lookAtSleep(pid int, r *runningCommand, sleep bool) {
 	}
 }
 
-// others returns the other commands, and the orphans in their groups. Of an orphan that has left its group it is not known which command has started it. The
-// caller has s.mu.
+// others returns the commands other than pid, and the orphans in their process groups. An orphan that has left its
+// group cannot be attributed to a command. The caller must hold s.mu.
 func (s *supervisor) others(pid int) map[int]bool {
 	all := make(map[int]bool)
 	eachProcess(func(p processStat) bool {
@@ -138,7 +143,7 @@ func (s *supervisor) others(pid int) map[int]bool {
 	return all
 }
 
-// end signals a command and what it had started when its leash was over.
+// end sends sig to a command's process group and to the processes in r.left.
 func end(pid int, r *runningCommand, sig unix.Signal) {
 	if !r.foreground {
 		unix.Kill(-pid, sig)
@@ -148,8 +153,8 @@ func end(pid int, r *runningCommand, sig unix.Signal) {
 	}
 }
 
-// endRest ends what a command on a leash had started and what outlives the command, which has ended after it was told to.
-// It has the same grace, and killSettle to be gone.
+// endRest waits for the processes that outlive a terminated command. They share the command's grace period, are then
+// killed, and get killSettle to disappear.
 func (s *supervisor) endRest(pid int, r *runningCommand) {
 	for look := groupLookFirst; Clock()-r.told < grace+killSettle; look = min(2*look, groupLookMax) {
 		rest := slices.DeleteFunc(descendants(s.self, nil), func(p int) bool {
@@ -166,7 +171,8 @@ func (s *supervisor) endRest(pid int, r *runningCommand) {
 	}
 }
 
-// unlock ends what a command with locks has left behind and still has them, or is in its group, as endRest does, and closes them. The command has ended.
+// unlock releases the locks of a command that has exited. It first terminates the leftover processes that still hold
+// the locks or are in the command's group.
 func (s *supervisor) unlock(pid int, r *runningCommand, locks []int) {
 	if len(locks) == 0 {
 		return
@@ -180,7 +186,7 @@ func (s *supervisor) unlock(pid int, r *runningCommand, locks []int) {
 	}
 }
 
-// hasAny reports whether a process has one of our files open.
+// hasAny reports whether a process has opened any of the files that these descriptors of the caller refer to.
 func hasAny(pid int, files []int) bool {
 	names := make(map[string]bool)
 	for _, fd := range files {
@@ -194,8 +200,8 @@ func hasAny(pid int, files []int) bool {
 	})
 }
 
-// onBoard keeps the leash of a command written where the supervisor sees it, until untie. It must be there
-// before the command is asked for.
+// onBoard mirrors the leash into a command's slot on the board until untie is called. It must be called before the
+// start request is sent. l may be nil.
 func (l *Leash) onBoard(b *board, slot int) (untie func()) {
 	if l == nil {
 		return func() {}
@@ -208,7 +214,7 @@ func (l *Leash) onBoard(b *board, slot int) (untie func()) {
 	}
 }
 
-// boarded counts the commands on a leash of which a supervisor keeps the time.
+// boarded adds n to the number of commands for which a supervisor enforces the leash.
 func (l *Leash) boarded(n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lockFolders are where locks may be: see Grant.
+// lockFolders are the candidate directories for lock files; see Grant.
 var lockFolders = []string{"/run/lock", "/tmp"}
 
-// lockFolder is the first of lockFolders where every user may make files, and remove only their own.
+// lockFolder returns the first of lockFolders that is world-writable and sticky, or else os.TempDir.
 func lockFolder() string {
 	for _, dir := range lockFolders {
 		const shared = fs.ModeSticky | 0o003
@@ -25,7 +25,8 @@ func lockFolder() string {
 	return os.TempDir()
 }
 
-// lockFile takes the lock with a name, which this process and those that inherit the file hold until all have closed it.
+// lockFile takes the named lock without blocking, or returns errTaken. The lock is held until this process and all
+// processes that inherit the file have closed it.
 func lockFile(name string) (*os.File, error) {
 	path := filepath.Join(lockFolder(), name)
 	for {
@@ -53,7 +54,7 @@ func lockFile(name string) (*os.File, error) {
 	}
 }
 
-// makeLock makes a file that every user can read from the moment at which it has its name, whatever the umask is.
+// makeLock atomically creates a lock file that every user can read, regardless of the umask.
 func makeLock(path string) error {
 	f, err := os.CreateTemp(filepath.Dir(path), "filch-lock-")
 	if err != nil {

@@ -15,14 +15,12 @@ import (
 // shellPath is the shell of `sh -c`.
 const shellPath = "/bin/sh"
 
-// find returns the path to execute for name as execvp(3) and the shells find
-// it: the first file in PATH that we may execute. If there is only one that we
-// may not execute the error is fs.ErrPermission, else fs.ErrNotExist. Folders are passed over. dir is the working
-// directory of the command, which relative elements of PATH refer to.
+// find returns the path to execute for name, searching like execvp(3) and the shells for the first executable file in
+// PATH. It skips directories. The error is fs.ErrPermission if there are only non-executable matches, and
+// fs.ErrNotExist if there are none. Relative elements of PATH refer to dir, the command's working directory.
 //
-// Nothing is remembered: a look at four directories takes 4 µs of the
-// 500 and more that starting a command takes, and no cache of paths can know of
-// a program that was installed into an earlier directory since.
+// Results are not cached. Searching four directories takes 4 µs of the 500 µs or more that a start takes, and a cache
+// would miss a program that is later installed in an earlier directory.
 func (e *environment) find(name, dir string) (string, error) {
 	if strings.Contains(name, "/") {
 		return name, nil
@@ -43,8 +41,8 @@ func (e *environment) find(name, dir string) (string, error) {
 	return "", err
 }
 
-// executable returns nil if path is a file that we may execute, EACCES if it is
-// there but we may not, EISDIR if it is a folder.
+// executable returns nil if path is a file that this process may execute, EACCES if it exists but is not executable,
+// and EISDIR if it is a directory.
 func executable(path string) error {
 	var st syscall.Stat_t
 	if err := syscall.Stat(path, &st); err != nil {

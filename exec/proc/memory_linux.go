@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// machineMemory is how many bytes of memory this machine has; 0: not known. Tests replace it.
+// machineMemory returns the machine's total memory in bytes, or 0 if it is unknown. Tests replace it.
 var machineMemory = func() int64 {
 	var is unix.Sysinfo_t
 	if unix.Sysinfo(&is) != nil || uint64(is.Totalram) > math.MaxInt64>>10 {

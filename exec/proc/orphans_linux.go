@@ -13,11 +13,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// orphanLook is how often orphans that have ended are buried while commands run.
+// orphanLook is the interval at which exited orphans are reaped while commands are running.
 const orphanLook = time.Second
 
-// lookLater sees to it that orphans that have ended are buried, so that they do
-// not pile up: while commands run, and once after.
+// lookLater schedules the reaping of exited orphans, so that zombies do not pile up. Reaping repeats while commands are
+// running, and once more afterwards.
 func (s *supervisor) lookLater() {
 	if s.looking.CompareAndSwap(false, true) {
 		time.AfterFunc(orphanLook, s.look)
@@ -34,8 +34,8 @@ func (s *supervisor) look() {
 	}
 }
 
-// bury collects the orphans that have ended. Of the children that have, the kernel shows one at a time without
-// collecting it. At a command, which its spawner collects, bury stops and leaves the rest for the next time.
+// bury reaps exited orphans. The kernel lets it peek at only one exited child at a time, so it stops at the first
+// command, which its spawner must reap, and leaves the rest for the next call.
 func (s *supervisor) bury() {
 	for {
 		pid, err := firstZombie(unix.WNOHANG)
@@ -57,8 +57,8 @@ func (s *supervisor) isCommand(pid int) bool {
 	return s.running[pid] != nil
 }
 
-// firstZombie returns a child that has ended. It stays a zombie, so that its number
-// is not given away before we know what it was.
+// firstZombie returns the PID of an exited child without reaping it, so that the PID cannot be reused before the caller
+// has identified the child.
 func firstZombie(flags int) (int, error) {
 	var info unix.Siginfo
 	if err := unix.Waitid(unix.P_ALL, 0, &info, unix.WEXITED|unix.WNOWAIT|flags, nil); err != nil {
@@ -67,22 +67,21 @@ func firstZombie(flags int) (int, error) {
 	return siginfoPID(&info), nil
 }
 
-// siginfoPID is si_pid: the first field of a union that follows three ints and is aligned
-// like a pointer.
+// siginfoPID returns si_pid, the first field of a pointer-aligned union that follows three ints.
 func siginfoPID(info *unix.Siginfo) int {
 	const at = (3*4 + unsafe.Sizeof(uintptr(0)) - 1) / unsafe.Sizeof(uintptr(0)) * unsafe.Sizeof(uintptr(0))
 	return int(*(*int32)(unsafe.Add(unsafe.Pointer(info), at)))
 }
 
-// end ends everything that commands left, in the way a cancelled command ends.
-// It returns when nothing is left, however long that takes.
+// end terminates all commands and their leftover processes, with SIGTERM and then SIGKILL. It returns when they are
+// gone, however long that takes. After LeaveBehind, it terminates only the running commands.
 func (s *supervisor) end() {
 	s.forking.Lock()   // no command starts any more: filch is gone
 	s.forking.Unlock() //lint:ignore SA2001 all that matters is that forks under way are over
 	defer s.removeGroups()
 	s.mu.Lock()
 	for _, r := range s.running {
-		for _, pid := range r.asleep { // it may run elsewhere by now
+		for _, pid := range r.asleep { // kill without resuming: the task may be running elsewhere by now
 			unix.Kill(pid, unix.SIGKILL)
 		}
 		r.holds.freeze(false)
@@ -94,13 +93,13 @@ func (s *supervisor) end() {
 	}
 	s.endStrays(func() {
 		if s.run.leave() {
-			s.run.kill() // all at once, if the kernel can; what it may have moved elsewhere is still below us
+			s.run.kill() // all at once if possible; processes moved out of the cgroup are still descendants
 		}
 	})
 }
 
-// endStrays does it while no command runs. If TERM was not enough it calls atOnce, unless that is nil, before it kills
-// one by one.
+// endStrays terminates all descendants of the supervisor, so it must not be called while a command should keep running.
+// If SIGTERM is not enough, it calls atOnce, unless that is nil, and then kills processes one by one.
 func (s *supervisor) endStrays(atOnce func()) {
 	if !s.anyChild() {
 		return
@@ -122,14 +121,16 @@ func (s *supervisor) endStrays(atOnce func()) {
 	}
 }
 
-// AwaitCommands returns when no command runs any more that another process of this program has started, or when ctx is done, with its cause. That
-// process, of the number filch, is dead, so its supervisors end what is left. On systems without a supervisor it returns at once.
+// AwaitCommands waits until the supervisors of a dead instance of this program, which had the PID filch, have
+// terminated its commands. It returns the cause of ctx if that is done first. On systems without a supervisor it
+// returns immediately.
 func AwaitCommands(ctx context.Context, filch int) error {
 	mark := []byte(filchVariable + "=" + strconv.Itoa(filch) + "\x00")
 	left := func() (any bool) {
 		eachProcess(func(p processStat) bool {
 			dir := "/proc/" + strconv.Itoa(p.pid)
-			if line, _ := os.ReadFile(dir + "/cmdline"); p.parent != filch && bytes.HasPrefix(line, []byte(supervisorName)) { // else another process has the number now
+			// If the supervisor's parent is filch, then a new process has reused that PID.
+			if line, _ := os.ReadFile(dir + "/cmdline"); p.parent != filch && bytes.HasPrefix(line, []byte(supervisorName)) {
 				env, _ := os.ReadFile(dir + "/environ")
 				any = bytes.Contains(env, mark)
 			}
@@ -147,8 +148,7 @@ func AwaitCommands(ctx context.Context, filch int) error {
 	return nil
 }
 
-// removeGroups removes the cgroups that a dead filch cannot remove any more. They are empty then, but for
-// ourselves.
+// removeGroups removes the cgroups that a dead filch can no longer remove. By now they contain only the supervisor.
 func (s *supervisor) removeGroups() {
 	s.groups.remove()
 	if s.run != nil && os.Getppid() != s.filch && s.run.leave() {
@@ -159,8 +159,8 @@ func (s *supervisor) removeGroups() {
 	}
 }
 
-// anyChild buries orphans, and reports whether any child is left. As every
-// orphan comes to us, there are no descendants either when there is none.
+// anyChild reaps orphans and reports whether any child is left. The supervisor adopts every orphan, so if it has no
+// children it has no descendants either.
 func (s *supervisor) anyChild() bool {
 	s.bury()
 	_, err := firstZombie(unix.WNOHANG)

@@ -6,9 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// createSpill makes a file in dir that has no name, so that it is gone with us
-// in whatever way we go. On filesystems without O_TMPFILE (NFS, old overlayfs)
-// it is a named file that is unlinked at once.
+// createSpill creates an unnamed file in dir, which disappears however this process exits. On file systems without
+// O_TMPFILE (NFS, old overlayfs), it creates a named file and unlinks it immediately.
 func createSpill(dir string) (*os.File, error) {
 	fd, err := unix.Open(dir, unix.O_TMPFILE|unix.O_RDWR|unix.O_CLOEXEC, 0o600)
 	if err == nil {
@@ -21,5 +20,5 @@ func createSpill(dir string) (*os.File, error) {
 	return f, os.Remove(f.Name())
 }
 
-// closeSpill closes a spill file; having no name, it is gone then.
+// closeSpill closes a spill file, which deletes it because it has no name.
 func closeSpill(f *os.File) error { return f.Close() }

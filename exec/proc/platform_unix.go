@@ -29,7 +29,7 @@ func signalOne(p *os.Process, sig syscall.Signal) bool {
 	return err == nil || errors.Is(err, syscall.EPERM)
 }
 
-// endedOf translates what wait4 told.
+// endedOf converts the results of wait4.
 func endedOf(ws syscall.WaitStatus, ru *syscall.Rusage) ended {
 	e := ended{
 		user:      time.Duration(ru.Utime.Nano()),
@@ -44,9 +44,8 @@ func endedOf(ws syscall.WaitStatus, ru *syscall.Rusage) ended {
 	return e
 }
 
-// peakMemory is the largest resident set of a child and its waited-for
-// descendants, or 0 where the kernel cannot tell it from our own: a process
-// takes its predecessor's peak along through exec, and before exec it was us.
+// peakMemory returns the peak resident set size of a child and its reaped descendants, in bytes. It returns 0 if the
+// figure may be this process's own, because a child inherits its parent's peak across exec.
 func peakMemory(ru *syscall.Rusage) int64 {
 	var own syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &own) != nil || ru.Maxrss <= own.Maxrss {
@@ -55,7 +54,7 @@ func peakMemory(ru *syscall.Rusage) int64 {
 	return int64(ru.Maxrss) * maxrssUnit()
 }
 
-// maxrssUnit is 1 KiB, but a byte on macOS.
+// maxrssUnit returns the unit of Rusage.Maxrss in bytes: 1 on macOS and iOS, and 1 KiB elsewhere.
 func maxrssUnit() int64 {
 	if runtime.GOOS == "darwin" || runtime.GOOS == "ios" {
 		return 1
@@ -63,9 +62,8 @@ func maxrssUnit() int64 {
 	return 1 << 10
 }
 
-// openFiles is how many descriptors this process may have, or 0 if that is unknown.
-// Go has raised the soft limit to the hard one at start, and gives commands the
-// old one back.
+// openFiles returns this process's limit on file descriptors, or 0 if it is unknown. Go raises the soft limit to the
+// hard limit at startup, and restores the original for commands.
 func openFiles() int64 {
 	var l syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &l) != nil || l.Cur > 1<<30 {
@@ -78,9 +76,9 @@ func openFiles() int64 {
 // for reading.
 var processUmask sync.RWMutex
 
-// umaskTurn is for threads that cannot have an umask of their own: the filters that container engines put on system calls
-// forbid unshare. It gives the process an umask, if it is none below 0, until the function that it returns is called. Forks with an umask then
-// wait for each other, and no other fork happens meanwhile.
+// umaskTurn sets the process's umask to mask, unless mask is negative, until the returned function is called. Forks
+// that set a umask exclude all other forks. It is for threads that cannot have their own umask, as under container
+// engines that forbid unshare with a seccomp filter.
 func umaskTurn(mask int) (end func()) {
 	if mask < 0 {
 		processUmask.RLock()

@@ -10,11 +10,11 @@ import (
 	"strings"
 )
 
-// noFile is what Fd of a closed os.File returns. To a starter it would mean a
-// command without standard input, and then the first file it opens becomes that.
+// noFile is the Fd of a closed os.File. Passing it to a starter would leave the command without standard input, and the
+// first file that the command opened would take its place.
 const noFile = ^uintptr(0)
 
-// prepare decides what is executed for c, or why nothing can be.
+// prepare resolves c into a launch, or returns the reason why c cannot be executed.
 func (r *Runner) prepare(c *Command) (*launch, error) {
 	env := environmentOf(c, r.env)
 	l := &launch{stdin: cmp.Or(c.Stdin, r.null), dir: c.Dir, env: env.list, umask: -1, nice: c.Nice, user: c.User, class: c.class(), foreground: c.Foreground, leash: c.Leash, watch: c.Watch, signals: c.Signals, gone: make(chan struct{})}
@@ -49,16 +49,15 @@ func (r *Runner) prepare(c *Command) (*launch, error) {
 	return l, nil
 }
 
-// onlyShellKnows reports whether the first word of a line that Parse found
-// plain means something else to the shell than the program at path, because of
-// what is in the environment and in PATH.
+// onlyShellKnows reports whether the environment or PATH would make a shell run something other than the program at
+// path for the command name.
 func onlyShellKnows(e *environment, name, path string) bool {
 	return e.everything || e.shellOnly[name] || twinWords[name] && !isTwin(path)
 }
 
-// NeedsShell reports whether a shell that is called from here would do anything else with a plain line that begins
-// with name than start the program of that name: the environment gives the word a meaning, or its program is a
-// script without a "#!" line, which a shell reads itself. dir is the working directory of the command, "" the caller's.
+// NeedsShell reports whether a plain command line that begins with name needs a shell in this process's environment. It
+// does if the environment gives the name a special meaning, or if the program is a script without a "#!" line, which a
+// shell reads itself. dir is the command's working directory, or "" for the caller's.
 func NeedsShell(name, dir string) bool {
 	e := callersEnvironment()
 	path, err := e.find(name, dir)
@@ -78,7 +77,8 @@ func (r *Runner) prepareShell(l *launch, script string) error {
 	return nil
 }
 
-// shellArgs has a shell run a script. A blank keeps one that begins with "-" or "+" from being taken for options.
+// shellArgs returns the arguments that make a shell run script. It prepends a space to a script that begins with "-" or
+// "+", so that the shell does not take it for an option.
 func shellArgs(script string) []string {
 	if c := script[0]; c == '-' || c == '+' {
 		script = " " + script
@@ -86,7 +86,7 @@ func shellArgs(script string) []string {
 	return []string{"sh", "-c", script}
 }
 
-// notFound is the error for a name that find did not find.
+// notFound returns the error for a name that find could not resolve.
 func notFound(name string, err error) *StartError {
 	if errors.Is(err, fs.ErrPermission) {
 		return &StartError{Name: name, Exit: ExitNotExecutable, Err: err,
@@ -96,8 +96,7 @@ func notFound(name string, err error) *StartError {
 		What: "command not found: install it, or give its path"}
 }
 
-// fromDir is p as we see it, where a process in dir sees p. It does not clean the
-// path: "link/../p" is not "p".
+// fromDir resolves p relative to dir. It does not clean the path, because "link/../p" is not "p".
 func fromDir(dir, p string) string {
 	if dir == "" || filepath.IsAbs(p) {
 		return p
@@ -105,11 +104,12 @@ func fromDir(dir, p string) string {
 	return dir + "/" + p
 }
 
-// interpreted makes l run a file that the kernel cannot execute (ENOEXEC) by what can: a WebAssembly program by this program, and a
-// script without a "#!" line by the shell, as execvp(3) does; false if the file is neither.
+// interpreted rewrites l to run through an interpreter after the kernel has rejected the file with ENOEXEC. A
+// WebAssembly program is run by this program, and a script without a "#!" line by the shell, as in execvp(3). It
+// returns false if the file is neither.
 func (r *Runner) interpreted(l *launch) bool {
 	if l.watch != nil {
-		return false // the command has looked
+		return false // the child has already tried the interpreters
 	}
 	first, ok := firstLine(fromDir(l.dir, l.path))
 	if ok && isWebAssembly(first) && Interprets() {
@@ -128,12 +128,11 @@ func (r *Runner) interpreted(l *launch) bool {
 	return true
 }
 
-// isScript reports whether a file with this first line looks like a script: an empty one does, one with a
-// NUL byte in it does not (bash's rule; dash would try to read even a foreign executable).
+// isScript reports whether a file with this first line looks like a script, that is, whether the line has no NUL byte.
+// This is bash's rule; dash would try to read even a foreign executable.
 func isScript(first string) bool { return strings.IndexByte(first, 0) < 0 }
 
-// firstLine returns the first line of a file, or as much of it as says what the file is; false if it is no
-// file that can be read.
+// firstLine returns up to 512 bytes of a file's first line, or false if path is not a readable regular file.
 func firstLine(path string) (string, bool) {
 	if st, err := os.Stat(path); err != nil || !st.Mode().IsRegular() {
 		return "", false // opening a pipe might wait for ever

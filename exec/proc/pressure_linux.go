@@ -8,24 +8,27 @@ import (
 	"time"
 )
 
-// A Pressure reports when the machine, or a cgroup around this process, is about to run out of memory, so that commands can give some back before the kernel kills
-// one of them, or of other programs. The zero value is ready for use, by one goroutine at a time. On systems other than Linux it sees nothing.
+// A Pressure detects that the machine, or a cgroup containing this process, is about to run out of memory, so that
+// commands can release some before the kernel kills a command or another program. The zero value is ready to use. It is
+// not safe for concurrent use. On systems other than Linux it detects nothing.
 type Pressure struct {
-	root string        // "" or, in tests, where proc is
-	at   time.Duration // of the last look
-	had  time.Duration // for how long all processes had waited for memory by then
+	root string        // path prefix for tests, otherwise ""
+	at   time.Duration // time of the last sample
+	had  time.Duration // total stall time at the last sample
 }
 
 const (
-	// mostStalled is the part of the time that a machine may spend without any work while it looks for memory: the kernel's "full" pressure
-	// (Documentation/accounting/psi.rst). A machine with swap gets there long before the kernel kills.
+	// mostStalled is the tolerated fraction of time in which all work is stalled on memory, the kernel's "full"
+	// pressure (Documentation/accounting/psi.rst). A machine with swap reaches it long before the OOM killer acts.
 	mostStalled = 0.1
 
-	// leastAvailable is the part of memory and swap, or of a cgroup's limit, that has to be there. A machine without swap has no pressure until it is too late.
+	// leastAvailable is the fraction of memory plus swap, or of a cgroup's limit, that must remain available. A machine
+	// without swap shows no pressure until it is too late.
 	leastAvailable = 1.0 / 32
 )
 
-// Short reports whether memory is short at a moment of Clock. It is to be called about once a second; the first call sees only how much is left.
+// Short reports whether memory is short at the Clock time now. It should be called about once a second. The first call
+// considers only the available memory, not stalls.
 func (p *Pressure) Short(now time.Duration) bool {
 	had := p.stalled()
 	stalls := p.at > 0 && float64(had-p.had) > mostStalled*float64(now-p.at)
@@ -33,7 +36,8 @@ func (p *Pressure) Short(now time.Duration) bool {
 	return stalls || p.scarce() || p.confined()
 }
 
-// stalled is for how long all processes have waited for memory since the machine started; 0 if the kernel does not count that.
+// stalled returns the total time since boot in which all processes were stalled on memory, or 0 if the kernel does not
+// track it.
 func (p *Pressure) stalled() time.Duration {
 	line, _ := field(p.root+"/proc/pressure/memory", "full ")
 	_, total, _ := strings.Cut(line, "total=")
@@ -47,7 +51,7 @@ func (p *Pressure) scarce() bool {
 	return all > 0 && has("MemAvailable:")+has("SwapFree:") < leastAvailable*all
 }
 
-// confined reports whether the cgroup of this process, or one above it, has little left below its limit.
+// confined reports whether this process's cgroup or one of its ancestors is close to its memory limit.
 func (p *Pressure) confined() bool {
 	for left, most := range memoryLeft(p.root) {
 		if float64(left) < leastAvailable*float64(most) {
@@ -57,8 +61,8 @@ func (p *Pressure) confined() bool {
 	return false
 }
 
-// memoryLeft yields what the cgroup of this process, and each above it, has left below its limit, in bytes, and that limit. Files that the kernel could drop count as
-// free.
+// memoryLeft yields the remaining bytes and the memory limit of this process's cgroup and of each ancestor that has a
+// limit. Inactive page cache counts as free.
 func memoryLeft(root string) iter.Seq2[int64, int64] {
 	return func(yield func(left, most int64) bool) {
 		c, err := controllerOf(root, "memory")

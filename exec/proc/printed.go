@@ -7,25 +7,26 @@ import (
 	"time"
 )
 
-// A Printed lets goroutines read what a command has printed so far, while its output is captured. It keeps nothing of its
-// own: readers read where the Capture will be. A command without a reader pays an uncontended lock for each 64 KiB. The zero
-// value is ready, for one Run.
+// A Printed lets goroutines read a command's captured output while the command runs. It stores nothing itself; readers
+// use the spools that will become the captures. Without readers, it costs one uncontended lock per 64 KiB. The zero
+// value is ready to use for one Run.
 type Printed struct {
 	mu      sync.Mutex
-	streams [2]*Spool     // what the Runner writes to, under mu; nil: not captured, or not started
+	streams [2]*Spool     // written under mu; nil if not captured or not started
 	over    bool          // End was called
-	news    chan struct{} // has a value when something was printed; nil: Follow was not called
+	news    chan struct{} // signals new output; nil unless Follow was called
 }
 
-// End ends all reading. Call it before the captures of the Result are closed or handed on; until then a command that has
-// ended can still be read.
+// End makes all further reads fail. Call it before closing or handing over the captures of the Result. Until then, the
+// output of a finished command remains readable.
 func (p *Printed) End() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.over = true
 }
 
-// Streams returns standard output and standard error as they are now. Reading from them fails after End, and ok is false then.
+// Streams returns readers for the standard output and standard error written so far. After End, reads fail and ok is
+// false.
 func (p *Printed) Streams() (stdout, stderr *io.SectionReader, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -39,7 +40,7 @@ func (p *Printed) Streams() (stdout, stderr *io.SectionReader, ok bool) {
 	return all[0], all[1], !p.over
 }
 
-// watch has readers see what goes through the outlets of a command.
+// watch makes the output that passes through a command's outlets visible to readers.
 func (p *Printed) watch(outlets ...*outlet) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -50,7 +51,7 @@ func (p *Printed) watch(outlets ...*outlet) {
 	}
 }
 
-// A watched stream is a kept one with readers.
+// A watched is a kept sink that has concurrent readers.
 type watched struct {
 	kept
 	by *Printed
@@ -69,13 +70,14 @@ func (w watched) Write(b []byte) (int, error) {
 const (
 	// followPart is the most that Follow passes on at once, in bytes.
 	followPart = 256 << 10
-	// followPause is how long Follow lets lines gather.
+	// followPause is how long Follow lets output accumulate.
 	followPause = 50 * time.Millisecond
 )
 
-// Follow passes on what a command prints, from the beginning of each stream, until ctx is done or pass returns an error. Of a stream it passes nothing before
-// there are so many bytes as from says; 0: never. stream is 0 for standard output, 1 for standard error, and text begins at this offset of it; pass does not keep
-// text. Follow may be called before the command starts, once, and has to return before End.
+// Follow passes a command's output to pass as it is written, from the beginning of each stream, until ctx is done or
+// pass returns an error. It passes nothing of stream i until that stream has from[i] bytes; 0 means never. stream is 0
+// for standard output and 1 for standard error, and at is the offset of text, which pass must not retain. Follow may be
+// called once, even before the command starts, and must return before End is called.
 func (p *Printed) Follow(ctx context.Context, from [2]int64, pass func(stream int, at int64, text []byte) error) {
 	news := make(chan struct{}, 1)
 	p.mu.Lock()
@@ -88,7 +90,7 @@ func (p *Printed) Follow(ctx context.Context, from [2]int64, pass func(stream in
 		if !ok {
 			return
 		}
-		all := true // is passed on
+		all := true // all output so far has been passed on
 		for i, s := range [2]*io.SectionReader{stdout, stderr} {
 			if from[i] == 0 || s.Size() < from[i] || s.Size() == at[i] {
 				continue

@@ -15,14 +15,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A processLimit bounds how many processes and threads there may be.
+// A processLimit is a limit on the number of processes and threads.
 type processLimit struct {
-	free int64  // how many more
-	what string // which limit it is, and how high
+	free int64  // how many more may be created
+	what string // the limit's name and value, for messages
 }
 
-// leastProcessLimit returns the limit that leaves the least room: pids.max of a cgroup around this process, or ulimit -u. Without
-// one free is math.MaxInt64.
+// leastProcessLimit returns the tightest limit on this process: pids.max of an enclosing cgroup, or ulimit -u. If there
+// is no limit, free is math.MaxInt64.
 func leastProcessLimit() processLimit {
 	least := processLimit{free: math.MaxInt64}
 	if c, err := controllerOf("", "pids"); err == nil {
@@ -34,12 +34,12 @@ func leastProcessLimit() processLimit {
 	return least
 }
 
-// processLimit is the limit that leaves the least room of c's group and those above it.
+// processLimit returns the tightest limit of c's cgroup and its ancestors.
 func (c controller) processLimit() processLimit {
 	least := processLimit{free: math.MaxInt64}
 	for dir := range c.around {
 		most, now := numberIn(dir, "pids.max"), numberIn(dir, "pids.current")
-		if most >= 0 && now >= 0 && most-now < least.free { // "max" is no number
+		if most >= 0 && now >= 0 && most-now < least.free { // numberIn returns -1 for "max"
 			least = processLimit{most - now, fmt.Sprintf("pids.max is %d in %s", most, dir)}
 		}
 	}
@@ -55,7 +55,7 @@ func numberIn(dir, file string) int64 {
 	return n
 }
 
-// userProcessLimit is what RLIMIT_NPROC leaves this user, which does not bind root.
+// userProcessLimit returns the room that RLIMIT_NPROC leaves this user. The limit does not apply to root.
 func userProcessLimit(proc string) processLimit {
 	none := processLimit{free: math.MaxInt64}
 	var l unix.Rlimit
@@ -66,10 +66,10 @@ func userProcessLimit(proc string) processLimit {
 	return processLimit{max(0, int64(l.Cur)-threads), fmt.Sprintf("ulimit -u is %d", l.Cur)}
 }
 
-// threadsOf counts the threads of a user for a limit on them. That takes milliseconds, before the first command, so
-// where the whole machine has few threads beside the limit, it returns their number.
+// threadsOf counts a user's threads. Counting delays the first command by milliseconds, so if the whole machine has few
+// threads compared with limit, it returns the machine's total instead.
 func threadsOf(uid int, proc string, limit int64) (threads int64) {
-	load, _ := os.ReadFile(proc + "/loadavg") // such as "0.20 0.18 0.12 1/80 11206": the 80
+	load, _ := os.ReadFile(proc + "/loadavg") // the total is the 80 in "0.20 0.18 0.12 1/80 11206"
 	_, load, _ = bytes.Cut(load, []byte("/"))
 	if f := bytes.Fields(load); len(f) > 0 {
 		if n, err := strconv.ParseInt(string(f[0]), 10, 64); err == nil && n < limit/8 {
@@ -84,7 +84,7 @@ func threadsOf(uid int, proc string, limit int64) (threads int64) {
 		}
 		stat, _ := os.ReadFile(dir + "/stat")
 		f := strings.Fields(string(stat[max(0, strings.LastIndexByte(string(stat), ')')):]))
-		const field = 20 - 2 // the first one here is the second, the name
+		const field = 20 - 2 // field 20 of proc(5); f begins at field 2, the name
 		if len(f) > field {
 			n, _ := strconv.ParseInt(f[field], 10, 64)
 			threads += n
@@ -93,15 +93,15 @@ func threadsOf(uid int, proc string, limit int64) (threads int64) {
 	return threads
 }
 
-// reserveThreads has the Go runtime make n threads, which it keeps and uses again. It ends the program when it cannot make
-// one that it needs, so where processes are few they are made before commands take what there is.
+// reserveThreads makes the Go runtime create n threads, which it keeps for reuse. The runtime aborts if it cannot
+// create a thread, so under a low process limit the threads must exist before commands use up the limit.
 func reserveThreads(n int) {
 	var begun, ended sync.WaitGroup
 	release := make(chan struct{})
 	begun.Add(n)
 	for range n {
 		ended.Go(func() {
-			runtime.LockOSThread() // none of the others has this thread
+			runtime.LockOSThread() // forces each goroutine onto its own thread
 			defer runtime.UnlockOSThread()
 			begun.Done()
 			<-release
@@ -112,8 +112,8 @@ func reserveThreads(n int) {
 	ended.Wait()
 }
 
-// makeRoomFor has this process get by with few threads, beside so many commands. Without a supervisor it needs fewer still. It
-// returns the GOMAXPROCS that holds for.
+// makeRoomFor lowers GOMAXPROCS and reserves the threads that this process needs to run room commands, which is fewer
+// without a supervisor. It returns the GOMAXPROCS for which these threads suffice.
 func makeRoomFor(room int, supervised bool) (procs int) {
 	procs, threads := fewProcs(room), threadsBeside(room)
 	if !supervised {
@@ -131,10 +131,10 @@ func limitProcs(procs int) {
 	}
 }
 
-// fewProcs is the GOMAXPROCS of filch, and likewise of the supervisor, beside so many commands. The runtime may come to need a
-// thread for each, beside those that wait in the kernel.
+// fewProcs returns the GOMAXPROCS that filch and the supervisor each use for the given number of commands under a low
+// process limit. The runtime may need a thread per processor, in addition to the threads blocked in the kernel.
 func fewProcs(commands int) int { return min(max(2, commands), 4) }
 
-// threadsBeside is how many threads filch, and likewise the supervisor, make for so many commands: one waits for each, and some
-// for signals, requests, input and output. The runtime adds one or two for each of fewProcs.
+// threadsBeside returns how many threads filch and the supervisor each reserve for the given number of commands: one to
+// wait for each command, and a few for signals, requests and I/O. The runtime adds one or two per processor.
 func threadsBeside(commands int) int { return commands + threadsForOthers/2 }

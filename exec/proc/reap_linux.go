@@ -9,10 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// waitFor waits for the end of a command. One that is in filch's group (foreground) is one job of a
-// shell with filch: the shell sees filch only. So when the command alone stops, as a program
-// does that reads the key for it from the terminal itself, filch is stopped too; and it goes on with the
-// command. What the terminal sends reaches both without us.
+// waitFor waits for a command to exit. A foreground command forms one shell job with filch, but the shell sees only
+// filch. So if the command alone stops, as a program does that reads the suspend key from the terminal itself, waitFor
+// stops filch too, and resumes it when the command resumes. Terminal signals reach both without the supervisor's help.
 func (s *supervisor) waitFor(pid int, foreground bool, ws *syscall.WaitStatus, ru *syscall.Rusage) error {
 	options := 0
 	if foreground {
@@ -30,7 +29,7 @@ func (s *supervisor) waitFor(pid int, foreground bool, ws *syscall.WaitStatus, r
 			}
 			stopped = false
 		case ws.Stopped() && isJobControl(ws.StopSignal()):
-			// If it goes on already, so does filch.
+			// If the command has already resumed, leave filch running.
 			if stopped = isStopped(pid); stopped && !s.filchIsGone() {
 				unix.Kill(s.filch, ws.StopSignal())
 			}
@@ -38,18 +37,17 @@ func (s *supervisor) waitFor(pid int, foreground bool, ws *syscall.WaitStatus, r
 	}
 }
 
-// isJobControl reports whether sig is a signal by which programs and terminals stop jobs. STOP is
-// not among them: a user sends it to hold one process.
+// isJobControl reports whether sig is a job-control stop signal. SIGSTOP does not count, because users send it to stop
+// a single process.
 func isJobControl(sig syscall.Signal) bool {
 	return sig == syscall.SIGTSTP || sig == syscall.SIGTTIN || sig == syscall.SIGTTOU
 }
 
-// A floor is our own peak memory, which is in the peak of every child: a peak that is
-// not above the floor may be ours. getrusage is no help: ours has in turn that of filch in it.
+// A floor caches the supervisor's own peak memory, which every child inherits. A child's peak that does not exceed the
+// floor may be the supervisor's. getrusage cannot supply the floor, because its figure in turn includes filch's peak.
 type floor struct{ bytes atomic.Int64 }
 
-// under returns the floor under a child's peak. It looks again only where that could
-// make a difference.
+// under returns the floor for a child with the given peak. It refreshes the cached value only if that could matter.
 func (f *floor) under(peak int64) int64 {
 	known := f.bytes.Load()
 	if peak > known && peak < floorExpected {
@@ -59,18 +57,18 @@ func (f *floor) under(peak int64) int64 {
 	return known
 }
 
-// floorExpected is more than a supervisor has ever had.
+// floorExpected is more memory than a supervisor has ever been seen to use.
 const floorExpected = 64 << 20
 
-// peakOfAddressSpace returns the most that this program had resident since it was executed, in bytes.
-// A command's report waits for it, so it reads without package os, which may switch threads.
+// peakOfAddressSpace returns this program's peak resident set size since its exec, in bytes. It delays a command's
+// report, so it avoids package os, which may switch threads.
 func peakOfAddressSpace() int64 {
 	fd, err := unix.Open("/proc/self/status", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return floorExpected // we cannot tell, and claim nothing
+		return floorExpected // unknown, so assume the worst
 	}
 	defer unix.Close(fd)
-	status := make([]byte, 4096) // more than twice of what there is
+	status := make([]byte, 4096) // more than twice the file's size
 	n, _ := unix.Read(fd, status)
 	for line := range strings.Lines(string(status[:max(n, 0)])) {
 		if rest, ok := strings.CutPrefix(line, "VmHWM:"); ok {

@@ -18,49 +18,51 @@ import (
 )
 
 const (
-	// residentIdle is how long a resident waits for its next command. It keeps its memory and its directory for so long.
+	// residentIdle is how long a resident waits for its next command, holding on to its memory and directory.
 	residentIdle = 3 * time.Second
 
-	// maxIdleResidents bounds the idle residents of a Runner. There are at most two for each CPU, too.
+	// maxIdleResidents limits the idle residents of a Runner. They are also limited to two per CPU.
 	maxIdleResidents = 256
 
 	// stopPatience is how long the threads of a confined resident may take to stop. After that the resident is killed.
 	stopPatience = time.Second
 
-	// maxLeftInMemory is how many bytes of files in memory (tmpfs) the commands of a resident may leave in its cgroup. They count against the next command.
+	// maxLeftInMemory is how many bytes of tmpfs files a resident's commands may leave in its cgroup. These files count
+	// against the next command's limit.
 	maxLeftInMemory = 1 << 20
 )
 
-// A resident is a process that keeps one WebAssembly program loaded and runs its commands, one at a time, each in a new instance (turn_linux.go). To
-// the supervisor it is one long command, so signals, leashes and cgroups work as for any process. A resident that got a signal, or whose leash took effect, runs no
-// further command.
+// A resident is a process that keeps one WebAssembly program loaded and runs its commands one at a time, each in a new
+// instance (turn_linux.go). The supervisor sees it as one long command, so signals, leashes and cgroups work as for any
+// process. Once a resident has been signalled or its leash has taken effect, it runs no further commands.
 type resident struct {
-	key      string // what its commands have in common; see residentKey
+	key      string // the settings that its commands share; see residentKey
 	process  *supervisedProcess
 	launch   *launch
-	limits   *limited // its cgroups; nil: none
-	socket   int      // takes its commands
+	limits   *limited // its cgroups, or nil
+	socket   int      // for sending it commands
 	confined bool
 
-	// The goroutine of its present command owns these.
-	spent ended // by all its earlier commands
-	peak  int64 // memory of its last command, bytes
+	// Owned by the goroutine of its current command.
+	spent ended // total usage of its earlier commands
+	peak  int64 // peak memory of its last command, in bytes
 	dead  bool  // process.wait has returned
 
 	spoiled atomic.Bool // it must not get another command
-	idle    *time.Timer // ends it; guarded by residents.mu
+	idle    *time.Timer // terminates it when idle; guarded by residents.mu
 }
 
-// residents are the idle residents of a Runner. The zero value is ready, and safe for concurrent use.
+// residents is a Runner's pool of idle residents. The zero value is ready to use, and safe for concurrent use.
 type residents struct {
-	wanted atomic.Bool    // the Runner has started a WebAssembly program, so it looks at the programs of later commands
-	alive  sync.WaitGroup // idle or not
+	wanted atomic.Bool    // a WebAssembly program has run, so the programs of later commands are inspected
+	alive  sync.WaitGroup // counts all residents, idle or not
 
 	mu   sync.Mutex
 	idle []*resident // the oldest first
 }
 
-// runResident has a resident run l, and records the end in res. false: l has not started, and needs a process of its own.
+// runResident runs l in a resident and records the result in res. It returns false if l has not started and needs its
+// own process.
 func (r *Runner) runResident(ctx context.Context, c *Command, l *launch, res *Result) bool {
 	key, program := r.residentKey(c, l)
 	if key == "" {
@@ -83,7 +85,7 @@ func (r *Runner) runResident(ctx context.Context, c *Command, l *launch, res *Re
 		if w != nil && w.killed {
 			h.spoiled.Store(true)
 		} else if err == nil && !fresh && h.peak > 0 {
-			res.Usage.MaxMemory = h.peak // that of its cgroup is of all its commands
+			res.Usage.MaxMemory = h.peak // the cgroup's peak covers all of its commands
 		}
 		r.rest(h)
 		if err == nil || fresh {
@@ -92,12 +94,12 @@ func (r *Runner) runResident(ctx context.Context, c *Command, l *launch, res *Re
 	}
 }
 
-// residentKey returns all that a process cannot change between two commands, and the program of l. "": l needs a process of its own. The resident itself
-// compares the contents of the program.
+// residentKey returns a key made of all settings that a process cannot change between commands, and the program of l.
+// The key is "" if l needs its own process. The resident itself checks whether the program's contents have changed.
 func (r *Runner) residentKey(c *Command, l *launch) (key, program string) {
 	s, ok := r.starter.(*supervisedStarter)
 	if !ok || !Interprets() || c.Within == nil && !r.residents.wanted.Load() && (s.one || !strings.HasSuffix(l.path, ".wasm")) {
-		return "", "" // to look at each program would slow all other commands down
+		return "", "" // inspecting every program would slow down all other commands
 	}
 	if r.reserved > 0 || l.watch != nil || l.foreground || len(l.locks) > 0 || c.Memory > 0 && c.Memory < leastMemory {
 		return "", ""
@@ -113,12 +115,14 @@ func (r *Runner) residentKey(c *Command, l *launch) (key, program string) {
 		if unix.Stat(f.Path, &is) != nil {
 			return "", ""
 		}
-		key += fmt.Sprintf(" %q %d %d", f, is.Dev, is.Ino) // a resident holds its folders, so no other one gets their numbers
+		// A resident keeps its directories open, so their inode numbers are not reused.
+		key += fmt.Sprintf(" %q %d %d", f, is.Dev, is.Ino)
 	}
 	return key, program
 }
 
-// startResident starts a resident for commands like c. After nil the caller starts c in the ordinary way, which retries and explains.
+// startResident starts a resident for commands like c. If it returns nil, the caller starts c in the ordinary way,
+// which retries and explains failures.
 func (r *Runner) startResident(c *Command, like *launch, key, program string) *resident {
 	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -148,7 +152,7 @@ func (r *Runner) startResident(c *Command, like *launch, key, program string) *r
 	return h
 }
 
-// forNext returns the same limits for another command. w may be nil.
+// forNext returns a new limited with w's cgroups and limit, for the next command. w may be nil.
 func (w *limited) forNext() *limited {
 	if w == nil {
 		return nil
@@ -156,7 +160,7 @@ func (w *limited) forNext() *limited {
 	return &limited{groups: w.groups, limit: w.limit}
 }
 
-// take removes the resident from the idle ones that has waited least for such a command; nil: there is none.
+// take removes and returns the most recently used idle resident with the given key, or nil if there is none.
 func (s *residents) take(key string) *resident {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -169,7 +173,7 @@ func (s *residents) take(key string) *resident {
 	return nil
 }
 
-// rest has h wait for its next command, or ends it.
+// rest returns h to the idle pool, or terminates it if it cannot be reused.
 func (r *Runner) rest(h *resident) {
 	if h.dead || h.spoiled.Load() || h.leftInMemory() > maxLeftInMemory || h.confined && !h.stop() {
 		r.endResident(h)
@@ -188,7 +192,7 @@ func (r *Runner) rest(h *resident) {
 	s.expire(len(s.idle) - min(maxIdleResidents, 2*runtime.NumCPU()))
 }
 
-// expire has the oldest n idle residents end now. The caller has mu.
+// expire makes the n oldest idle residents terminate now. The caller must hold s.mu.
 func (s *residents) expire(n int) {
 	for ; n > 0; n-- {
 		if h := s.idle[0]; h.idle.Stop() {
@@ -198,7 +202,7 @@ func (s *residents) expire(n int) {
 	}
 }
 
-// endAll ends the idle residents, and returns when they have ended. No Run may be under way.
+// endAll terminates the idle residents and waits for them to exit. No Run may be in progress.
 func (s *residents) endAll() {
 	s.mu.Lock()
 	s.expire(len(s.idle))
@@ -206,19 +210,19 @@ func (s *residents) endAll() {
 	s.alive.Wait()
 }
 
-// endResident kills h, waits for its end, and frees what it held.
+// endResident kills h, waits for it to exit, and releases its resources.
 func (r *Runner) endResident(h *resident) {
 	defer r.residents.alive.Done()
 	if !h.dead {
 		h.signal(unix.SIGKILL)
-		_, _ = h.await() // no command has an interest in how it ends
+		_, _ = h.await() // no command needs the exit status
 	}
 	unix.Close(h.socket)
 	h.process.release()
 	h.limits.drop(r, h.launch)
 }
 
-// await waits for the end of the process. A resident starts no processes, so its end leaves no strays.
+// await waits for the resident to exit. A resident starts no processes, so it leaves no strays.
 func (h *resident) await() (ended, error) {
 	h.dead = true
 	var f finished
@@ -228,13 +232,13 @@ func (h *resident) await() (ended, error) {
 	return f.ended(), f.notStarted()
 }
 
-// signal sends sig unless the process has ended: then its number may be another's.
+// signal sends sig unless the process has exited, in which case its PID may have been reused.
 func (h *resident) signal(sig syscall.Signal) bool {
 	return !h.process.ended() && h.process.signal(sig)
 }
 
-// stop stops all threads of h, and reports whether they have stopped. So a program that has got out of its instance cannot change its folders while this process, which
-// may be root's, reads and fills them.
+// stop stops all threads of h and reports whether it succeeded. This keeps a program that has escaped from its instance
+// from changing its directories while this process, which may run as root, reads and fills them.
 func (h *resident) stop() bool {
 	if !h.signal(unix.SIGSTOP) {
 		return false
@@ -253,12 +257,12 @@ func (h *resident) stop() bool {
 	return false
 }
 
-// file is the path of a file of h in /proc.
+// file returns the path of a file in h's /proc directory.
 func (h *resident) file(name string) string {
 	return "/proc/" + strconv.Itoa(h.process.pid()) + "/" + name
 }
 
-// leftInMemory returns how many bytes of files in memory count against the limit of h.
+// leftInMemory returns how many bytes of tmpfs files count against h's memory limit.
 func (h *resident) leftInMemory() int64 {
 	if h.limits == nil {
 		return 0

@@ -10,7 +10,7 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// notStarted records that there was nothing to wait for.
+// notStarted records that the command could not be started.
 func (r *Result) notStarted(err error) {
 	r.State, r.Exit, r.Err = task.Failed, ExitFilchFailed, err
 	var s *StartError
@@ -20,7 +20,7 @@ func (r *Result) notStarted(err error) {
 	r.Wall = time.Since(r.Start)
 }
 
-// ended records how the command itself ended. err is filch's failure to see it.
+// ended records the command's exit status. err is set if filch failed to obtain it.
 func (r *Result) ended(e ended, err error) {
 	r.Wall = time.Since(r.Start)
 	r.Exit, r.Signal = e.exit, int(e.sig)
@@ -36,14 +36,14 @@ func (r *Result) ended(e ended, err error) {
 	}
 }
 
-// cancelled records that the context ended first. Exit and Signal stay what
-// the command ended in, if it was started.
+// cancelled records that the context was cancelled first. If the command had started, Exit and Signal keep their
+// values.
 func (r *Result) cancelled(ctx context.Context, what string) {
 	r.State, r.Err = task.Cancelled, fmt.Errorf("%s: %w", what, context.Cause(ctx))
 	r.Wall = time.Since(r.Start)
 }
 
-// stopped records that we ended the command, and why.
+// stopped records that filch stopped the command, because of a timeout or a cancellation.
 func (r *Result) stopped(ctx context.Context) {
 	var late *TimeoutError
 	if !errors.As(context.Cause(ctx), &late) {
@@ -54,8 +54,8 @@ func (r *Result) stopped(ctx context.Context) {
 	r.Wall = time.Since(r.Start)
 }
 
-// outOfMemory records that the command was killed for its memory. If that hit something which the command had
-// started, the command may have ended in whatever it made of that, success even.
+// outOfMemory records that the command ran out of memory. It overrides the exit status, because a command may even exit
+// successfully after one of its descendants was killed.
 func (r *Result) outOfMemory(err *MemoryError) {
 	if r.State == task.Cancelled {
 		return
@@ -63,8 +63,8 @@ func (r *Result) outOfMemory(err *MemoryError) {
 	r.State, r.Exit, r.Signal, r.Err = task.Failed, 0, int(syscall.SIGKILL), err
 }
 
-// outputLost turns the result into a failure if either stream is incomplete: without its output a command counts as
-// failed. A cancelled one stays cancelled; its capture still returns the error.
+// outputLost turns the result into a failure if either stream is incomplete. A cancelled command stays cancelled, but
+// its capture still returns the error.
 func (r *Result) outputLost(errs ...error) {
 	err := errors.Join(errs...)
 	if err == nil || r.State == task.Cancelled {

@@ -13,34 +13,34 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A runGroup is a cgroup around all commands of a Runner, whatever they become: the supervisor is
-// put in there when it starts, and whatever descends from it is born there. That costs
-// a command nothing. It is for finding and killing only and has no limits.
+// A runGroup is a cgroup that contains all commands of a Runner and their descendants. The supervisor is placed in it
+// at startup and every descendant inherits it, so there is no cost per command. It has no limits and serves only to
+// find and kill processes.
 //
-//	filch-run-PID-START-N       of process PID, started START ticks after boot
-//	filch-run-PID-START-N/all   version 2 only: here are the supervisor and commands without limits
-//	filch-run-PID-START-N/…     version 2 with controllers: those of commands with limits (limits_linux.go); those
-//	                            of version 1 are elsewhere, and what is in them is in here as well
+//	filch-run-PID-START-N       belongs to process PID, which started START ticks after boot
+//	filch-run-PID-START-N/all   v2 only: the supervisor and the commands without limits
+//	filch-run-PID-START-N/…     v2 with controllers: the commands with limits (limits_linux.go); in v1 their
+//	                            cgroups are in other hierarchies, and they are members of the runGroup too
 //
-// Filch and the supervisor hold a lock on the directory, each its own. A group without a lock and without its process
-// is stale: both were killed at once, and the next filch that starts in the same cgroup kills what is in there.
+// filch and the supervisor each hold a lock on the directory. If it is unlocked and the process is gone, both were
+// killed at once and the runGroup is stale. The next filch that starts in the same parent cgroup kills its members.
 type runGroup struct {
 	dir     string
 	unified bool
-	lock    *os.File // dir
+	lock    *os.File // dir, open and locked
 }
 
-// runGroupKinds are the hierarchies that a runGroup may be in, the best first: version 2, with
-// or without controllers, and those of version 1 that nothing else of ours is in.
+// runGroupKinds lists the hierarchies for a runGroup in order of preference: v2, with or without controllers, and then
+// the v1 hierarchies that filch does not use for limits.
 var runGroupKinds = []string{"unified", "freezer", "pids"}
 
-// runGroupName is the name of a runGroup: process, its start, number in the process.
+// runGroupName is the name format of a runGroup: PID, start time, sequence number.
 const runGroupName = "filch-run-%d-%d-%d"
 
-// runGroupNumber is that of the last one in this process.
+// runGroupNumber is the sequence number of this process's last runGroup.
 var runGroupNumber atomic.Uint64
 
-// newRunGroup makes one, after it has ended what is in stale ones; nil if there is no way to.
+// newRunGroup cleans up stale runGroups and creates a new runGroup. It returns nil if it cannot create one.
 func newRunGroup() *runGroup {
 	mounts, err1 := os.ReadFile("/proc/self/mountinfo")
 	membership, err2 := os.ReadFile("/proc/self/cgroup")
@@ -79,7 +79,7 @@ func makeRunGroup(parent string, unified bool) (*runGroup, error) {
 	return g, nil
 }
 
-// hold takes the lock that says that the group is in use.
+// hold takes the lock that marks the group as in use.
 func (g *runGroup) hold() (err error) {
 	if g.lock, err = os.Open(g.dir); err != nil {
 		return err
@@ -87,7 +87,7 @@ func (g *runGroup) hold() (err error) {
 	return unix.Flock(int(g.lock.Fd()), unix.LOCK_SH|unix.LOCK_NB)
 }
 
-// home is where the supervisor is.
+// home returns the directory of the cgroup that contains the supervisor.
 func (g *runGroup) home() string {
 	if g.unified {
 		return filepath.Join(g.dir, "all")
@@ -98,7 +98,7 @@ func (g *runGroup) home() string {
 // runGroupVariable passes the supervisor its runGroup, in its environment.
 const runGroupVariable = "FILCH_RUN_GROUP"
 
-// adoptRunGroup is the supervisor's: the group that filch put it in, or nil.
+// adoptRunGroup locks and returns the group that filch placed the supervisor in, or nil. The supervisor calls it.
 func adoptRunGroup() *runGroup {
 	dir := os.Getenv(runGroupVariable)
 	if dir == "" {
@@ -112,8 +112,8 @@ func adoptRunGroup() *runGroup {
 	return g
 }
 
-// start forks the supervisor with fork, but in the group, of which its environment
-// then tells. If that fails it is forked without.
+// start calls fork to start the supervisor inside the group, and passes it the group in runGroupVariable. If that
+// fails, the supervisor is started outside the group. g may be nil.
 func (g *runGroup) start(attr *syscall.ProcAttr, fork func(*syscall.ProcAttr) (int, error)) (int, error) {
 	if g == nil {
 		return fork(attr)
@@ -122,7 +122,7 @@ func (g *runGroup) start(attr *syscall.ProcAttr, fork func(*syscall.ProcAttr) (i
 	inside.Env = append(attr.Env[:len(attr.Env):len(attr.Env)], runGroupVariable+"="+g.dir)
 	if !g.unified {
 		pid, err := fork(&inside)
-		if err == nil { // nothing has been asked of it yet, so all its children come later
+		if err == nil { // it has received no request yet, so all its children will be in the group
 			cgroup{dir: g.dir}.write("cgroup.procs", strconv.Itoa(pid))
 		}
 		return pid, err
@@ -135,10 +135,10 @@ func (g *runGroup) start(attr *syscall.ProcAttr, fork func(*syscall.ProcAttr) (i
 			return pid, nil
 		}
 	}
-	return fork(attr) // Linux before 5.7, or something is in the way
+	return fork(attr) // Linux before 5.7, or the cgroup cannot be entered
 }
 
-// leave is the supervisor's: it goes to where filch is, or was, and reports whether it could.
+// leave moves the calling supervisor into filch's cgroup, and reports whether it succeeded.
 func (g *runGroup) leave() bool {
 	if g == nil {
 		return false
@@ -148,7 +148,7 @@ func (g *runGroup) leave() bool {
 		cgroup{dir: parent}.write("cgroup.procs", "0") == nil
 }
 
-// kill kills what is in the group, but not the caller. It returns before they are gone.
+// kill kills all processes in the group except the caller. It does not wait for them to exit.
 func (g *runGroup) kill() {
 	if g == nil {
 		return
@@ -165,7 +165,8 @@ func (g *runGroup) kill() {
 	g.thaw()
 }
 
-// direct are the processes in the group itself, not below; one that the caller cannot see is 0.
+// direct returns the PIDs in the group itself, without its child cgroups. A process that the caller cannot see appears
+// as 0.
 func (g *runGroup) direct() (pids []int) {
 	text, _ := os.ReadFile(filepath.Join(g.dir, "cgroup.procs"))
 	for _, f := range strings.Fields(string(text)) {
@@ -176,7 +177,8 @@ func (g *runGroup) direct() (pids []int) {
 	return pids
 }
 
-// processes are those in the group and below, without the caller's own and those that it cannot see (0).
+// processes returns the PIDs in the group and its child cgroups, except for the caller and processes that it cannot
+// see.
 func (g *runGroup) processes() (pids []int) {
 	self := os.Getpid()
 	filepath.WalkDir(g.dir, func(path string, d fs.DirEntry, err error) error {
@@ -193,7 +195,7 @@ func (g *runGroup) processes() (pids []int) {
 	return pids
 }
 
-// remove removes the group and those in it, as far as they are empty.
+// remove removes the group and its child cgroups, as far as they are empty.
 func (g *runGroup) remove() {
 	if g == nil {
 		return
@@ -202,7 +204,7 @@ func (g *runGroup) remove() {
 		defer g.lock.Close()
 	}
 	if unix.Rmdir(g.home()) == nil && (!g.unified || unix.Rmdir(g.dir) == nil) {
-		return // as most are, it was empty
+		return // the common case: it was empty
 	}
 	var dirs []string
 	filepath.WalkDir(g.dir, func(path string, d fs.DirEntry, err error) error {
@@ -218,17 +220,17 @@ func (g *runGroup) remove() {
 	}
 }
 
-// startOf is when a process started, in ticks after boot; 0 if there is none. With its
-// number it means one process for ever.
+// startOf returns the start time of a process in ticks after boot, or 0 if the process does not exist. Together with
+// the PID, it identifies a process uniquely.
 func startOf(pid int) uint64 {
 	stat, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	p, _ := parseStat(stat)
 	return p.start
 }
 
-// isStale reports whether path is a runGroup without its filch and supervisor, and if so holds
-// its lock. The number and the start alone would not do: a filch in another PID or time namespace shows as
-// another process, or none.
+// isStale reports whether path is a runGroup that has lost both its filch and its supervisor. If so, it returns the
+// group, locked. PID and start time alone are not enough, because a filch in another PID or time namespace appears as a
+// different process or not at all.
 func isStale(path string) (g *runGroup, ok bool) {
 	var pid int
 	var start, number uint64
@@ -247,11 +249,11 @@ func isStale(path string) (g *runGroup, ok bool) {
 	return g, true
 }
 
-// staleRounds bounds how often a stale group is looked at. What is still in there then, the kernel
-// does not let die, and the filch after us tries again.
+// staleRounds limits the attempts to empty a stale group. Any process that remains is stuck in the kernel, and the next
+// filch tries again.
 const staleRounds = 200
 
-// endStaleRuns kills what is in the stale groups in dir, and removes them. It reports whether there was one.
+// endStaleRuns kills the members of the stale groups in dir and removes the groups. It reports whether it found any.
 func endStaleRuns(dir string) (found bool) {
 	for _, path := range pathsIn(dir, "filch-run-*") {
 		g, ok := isStale(path)

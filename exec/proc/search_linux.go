@@ -7,20 +7,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A search is how a watchedFork finds its program where only that can look: as execvp(3) does, with a shell for a script without a "#!" line, and with this program for a
-// WebAssembly program. It is prepared before the fork, like all that the copy uses.
+// A search lets a watchedFork find its program, which may be visible only inside the child. Like execvp(3), it tries
+// each path and runs a script without a "#!" line with the shell; it runs a WebAssembly program with this program. Like
+// all data that the child uses, it is prepared before the fork.
 type search struct {
 	paths       []*byte
-	shell, name *byte     // the path of the shell, and its first argument
-	script      []uintptr // the shell's arguments; the second one is the path of the script
-	own         *byte     // the path of this program; nil: it runs no WebAssembly programs
-	wasm        []uintptr // its arguments; the third one is the path of the program
-	texts       [2]*byte  // the first two
-	head        [512]byte // of a file that may be a script
+	shell, name *byte     // the shell's path and its argv[0]
+	script      []uintptr // the shell's argv; element 1 is the path of the script
+	own         *byte     // the path of this program; nil if it does not run WebAssembly programs
+	wasm        []uintptr // its argv; element 2 is the path of the WebAssembly program
+	texts       [2]*byte  // keeps the first two elements of wasm alive
+	head        [512]byte // buffer for the beginning of a possible script
 }
 
-// newSearch prepares a search for a program with the arguments argv. The caller keeps these as long as the search, whose copy of them the collector does not
-// see.
+// newSearch prepares a search for a program with the arguments argv. The caller must keep argv alive as long as the
+// search, which refers to it by uintptrs that the garbage collector does not see.
 func newSearch(paths []string, argv []*byte, wasm bool) (*search, error) {
 	s := new(search)
 	var err error
@@ -53,7 +54,7 @@ func newSearch(paths []string, argv []*byte, wasm bool) (*search, error) {
 	return s, nil
 }
 
-// execute returns why the copy has not become the program, and what it could not do.
+// execute tries to exec each path in turn. It returns only on failure, with the errno and either cannotLoad or 0.
 //
 //go:nosplit
 //go:norace
@@ -112,7 +113,8 @@ func (s *search) isFolder(path uintptr) bool {
 	return errno == 0
 }
 
-// isScript reports whether a file looks like a script (see the function of this name), read by the copy.
+// isScript is the version of the function isScript that runs in the child. It reads the beginning of the file into
+// s.head.
 //
 //go:nosplit
 //go:norace

@@ -9,16 +9,13 @@ import (
 // mayReexec is set when this program can be started as a supervisor.
 var mayReexec atomic.Bool
 
-// Supervise lets this program supervise the commands that it runs. It must be
-// called before anything else that matters: first in main, or TestMain, or in an
-// init function. If the process was started to be a supervisor, Supervise does
-// not return. Else it returns at once, and from then on a Runner starts its
-// commands through a supervisor, so that none of them outlives this process however it dies.
-// It is a no-op on systems that have no supervisor.
+// Supervise lets this program supervise the commands that it runs. It must be called before anything else of
+// consequence: first in main or TestMain, or in an init function. If the process was started as a supervisor, Supervise
+// does not return. Otherwise it returns immediately, and Runners then start their commands through a supervisor, so
+// that no command outlives this process, however it dies. It does nothing on systems without a supervisor.
 //
-// A program that calls it leaves its children to package proc in one emergency: when a supervisor is killed, its
-// orphans become children of this process, proc ends all of them, and cannot tell a child that the program started by
-// other means from them.
+// If a supervisor is killed, its orphans become children of this process, and package proc kills them. It cannot
+// distinguish them from children that the program started by other means, so it kills such children too.
 func Supervise() {
 	if len(os.Args) == 2 && os.Args[0] == supervisorName {
 		if n, _ := strconv.Atoi(os.Getenv(spawnersVariable)); n > 0 {

@@ -9,16 +9,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// residentWord is the first argument of a resident. Its second one, the program, is for lists of processes.
+// residentWord is the first argument of a resident. The second argument names the program, for process lists.
 const residentWord = "resident"
 
-// resetPeak, written to clear_refs in /proc, has the kernel count the peak memory of a process anew.
+// resetPeak, written to /proc/PID/clear_refs, resets the peak memory of a process.
 const resetPeak = "5"
 
-// A turn is one command in a resident. The resident gets it as the supervisor gets a request, writes a byte to its socket when it begins, and reports a finished with all
-// that it has used so far. If the resident ends instead, that is the end of the command, unless the byte is missing: then another process runs the command.
+// A turn is one command running in a resident. The resident receives it as a request in the supervisor's format, writes
+// one byte to its socket when it begins, and reports a finished with its cumulative usage. If the resident exits
+// instead, its exit status is the command's, unless it never wrote the byte, in which case another process runs the
+// command.
 type turn struct {
-	streams // its end is the pipe for the report
+	streams // streams.end is the report pipe
 	in      *resident
 	leash   *Leash
 	untie   func()
@@ -30,7 +32,7 @@ func (h *resident) start(l *launch) (process, error) {
 	t.untie = l.leash.onBoard(h.process.line.board, h.process.slot)
 	h.peak = 0
 	if h.spent != (ended{}) {
-		_ = os.WriteFile(h.file("clear_refs"), []byte(resetPeak), 0) // else the peak is that of all its commands
+		_ = os.WriteFile(h.file("clear_refs"), []byte(resetPeak), 0) // otherwise the peak covers all of its commands
 	}
 	err := t.open(l.user)
 	if err == nil {
@@ -88,7 +90,7 @@ func (t *turn) wait() (ended, error) {
 // endOfResident waits for a resident that has dropped its command without a report.
 func (t *turn) endOfResident(begun bool) (ended, error) {
 	h := t.in
-	_ = unix.Shutdown(h.socket, unix.SHUT_RDWR) // in case that it waits for another command
+	_ = unix.Shutdown(h.socket, unix.SHUT_RDWR) // in case it is waiting for another command
 	e, err := h.await()
 	t.out.moveRest()
 	t.err.moveRest()
@@ -102,7 +104,7 @@ func (t *turn) endOfResident(begun bool) (ended, error) {
 	return e.since(h.spent), nil
 }
 
-// since returns e without the times and bytes of before.
+// since returns e with the CPU times and I/O of before subtracted.
 func (e ended) since(before ended) ended {
 	e.user, e.system = max(0, e.user-before.user), max(0, e.system-before.system)
 	e.bytesRead, e.bytesWritten = max(0, e.bytesRead-before.bytesRead), max(0, e.bytesWritten-before.bytesWritten)
@@ -123,9 +125,9 @@ func (t *turn) release() {
 	t.streams.release()
 	t.untie()
 	if h := t.in; t.leash != nil {
-		h.launch.leash.Move(Forever) // writes its mark again
+		h.launch.leash.Move(Forever) // restore the resident's own mark on the board
 		if t.leash.Until() <= Clock() || t.leash.Slept() > 0 {
-			h.spoiled.Store(true) // the supervisor may be about to act on that
+			h.spoiled.Store(true) // the supervisor may be about to act on the leash
 		}
 	}
 }
@@ -133,8 +135,9 @@ func (t *turn) release() {
 // IsResident reports whether a process called WebAssemblyName with these arguments has to call Reside.
 func IsResident(args []string) bool { return len(args) == 2 && args[0] == residentWord }
 
-// Reside is the life of a resident, and returns its exit code. For each command it makes that command's streams the standard streams of this process, and calls run with the
-// arguments that a process called WebAssemblyName would have, and the environment.
+// Reside is the main function of a resident and returns its exit code. For each command, it makes the command's streams
+// the standard streams of this process, and calls run with the arguments and environment that a process named
+// WebAssemblyName would have.
 func Reside(run func(args, env []string) (exit int, after After)) int {
 	socket, err := unix.Dup(0)
 	if err != nil {

@@ -5,20 +5,21 @@ import (
 	"sync"
 )
 
-// A Used lets goroutines see what a command uses while it runs. The zero value is ready, for one Run.
+// A Used lets goroutines see a running command's process and devices. The zero value is ready to use for one Run.
 type Used struct {
 	mu      sync.Mutex // guards what follows
-	process process    // nil: it does not run
+	process process    // nil while the command is not running
 	devices []string
 }
 
-// A Process is one of this machine. Start tells it apart from others that have its number, also in another namespace of processes.
+// A Process identifies a process on this machine. Start distinguishes it from other processes with an equal PID,
+// including in other PID namespaces.
 type Process struct {
-	Number int    // 0: there is none
+	Number int    // PID, or 0 for no process
 	Start  uint64 // in ticks after boot
 }
 
-// Devices returns the indices that the command has of resources with such, as gpu=0.
+// Devices returns the names of the devices assigned to the command, such as gpu=0.
 func (u *Used) Devices() []string {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -36,7 +37,7 @@ func (u *Used) Process() (p Process) {
 	return p
 }
 
-// runs records the process of the command, nil for its end. u may be nil.
+// runs records the command's process, or nil when it has exited. u may be nil.
 func (u *Used) runs(p process) {
 	if u == nil {
 		return
@@ -59,7 +60,7 @@ func (u *Used) has(grants []Grant) {
 	}
 }
 
-// devices names the indices that the command got.
+// devices returns the names of the devices assigned to the grant.
 func (g *Grant) devices() (all []string) {
 	for _, index := range g.has {
 		all = append(all, DeviceName(g.Name, index))
@@ -67,5 +68,5 @@ func (g *Grant) devices() (all []string) {
 	return all
 }
 
-// DeviceName is what a device is called: gpu=0.
+// DeviceName returns the name of a device, such as gpu=0.
 func DeviceName(resource string, index int) string { return fmt.Sprintf("%s=%d", resource, index) }

@@ -12,9 +12,10 @@ import (
 	"time"
 )
 
-// MemoryOf returns how much memory (bytes) each command has in use that begins with one of these processes: the resident sets of what descends from it, and of the
-// group that it leads. What several processes share counts for each. 0: it does not run, or is not of this namespace. One look at the list of all processes, some
-// milliseconds, is for all commands.
+// MemoryOf returns the memory use, in bytes, of the commands that have the given first processes. It sums the resident
+// sets of each process's descendants and process group, counting shared pages once per process. The result is 0 for a
+// process that is not running or is in another PID namespace. One scan of the process list, which takes a few
+// milliseconds, serves all commands.
 func MemoryOf(all []Process) []int64 {
 	used := make([]int64, len(all))
 	if !slices.ContainsFunc(all, func(p Process) bool { return p.Number > 0 }) {
@@ -25,14 +26,14 @@ func MemoryOf(all []Process) []int64 {
 		parents[p.pid] = p
 		return true
 	})
-	of := make(map[int]int) // by the number of a process, the command that it is of
+	of := make(map[int]int) // maps a PID to its command's index in all
 	for k, p := range all {
 		if is, ok := parents[p.Number]; ok && is.start == p.Start {
 			of[p.Number] = k
 		}
 	}
 	for _, p := range parents {
-		for at, depth := p, 0; depth < len(parents); depth++ { // a list read over time may show a circle
+		for at, depth := p, 0; depth < len(parents); depth++ { // a non-atomic snapshot may contain a cycle
 			k, ok := of[at.pid]
 			if !ok {
 				k, ok = of[at.group]
@@ -49,8 +50,9 @@ func MemoryOf(all []Process) []int64 {
 	return used
 }
 
-// MachineMemory returns how many bytes of memory this machine has, and how many of them commands can still get: all is the limit of the cgroup around this process
-// that leaves least, if that is less than the machine has available. 0: not known.
+// MachineMemory returns the machine's total memory and the memory still available to commands, in bytes, or zeros if
+// they are unknown. If an enclosing cgroup has less room left than the machine, it returns the limit and the remaining
+// room of the tightest such cgroup.
 func MachineMemory() (all, free int64) { return memoryNow("") }
 
 func memoryNow(root string) (all, free int64) {
@@ -66,7 +68,7 @@ func memoryNow(root string) (all, free int64) {
 	return all, free
 }
 
-// kibibytes returns a line of meminfo in bytes; -1: there is none.
+// kibibytes returns a field of /proc/meminfo converted to bytes, or -1 if it is missing.
 func kibibytes(root, name string) int64 {
 	value, _ := field(root+"/proc/meminfo", name)
 	n, err := strconv.ParseInt(strings.TrimSuffix(value, " kB"), 10, 64)
@@ -76,23 +78,24 @@ func kibibytes(root, name string) int64 {
 	return n << 10
 }
 
-// A CPUMeter tells how busy the CPUs of this machine are. The zero value is ready. It may be used concurrently.
+// A CPUMeter measures this machine's CPU utilization. The zero value is ready to use. It is safe for concurrent use.
 type CPUMeter struct {
-	root string // "" or, in tests, where proc is
+	root string // path prefix for tests, otherwise ""
 
 	mu        sync.Mutex // guards what follows
-	at        time.Time  // of the last look
-	busy, all uint64     // by then
+	at        time.Time  // time of the last sample
+	busy, all uint64     // ticks at the last sample
 	last      *float64
 }
 
 const (
-	// leastMeasured is the time that a measurement of the CPUs takes at least, mostMeasured what it goes back at most.
+	// leastMeasured and mostMeasured bound the interval over which Percent measures.
 	leastMeasured = 100 * time.Millisecond
 	mostMeasured  = 10 * time.Second
 )
 
-// Percent returns how much of all CPUs was in use since it was called last, or for a tenth of a second if that is long ago; nil: not known.
+// Percent returns the utilization of all CPUs since the last call, or nil if it is unknown. If the last call was long
+// ago, it blocks to measure for a tenth of a second.
 func (m *CPUMeter) Percent(ctx context.Context) *float64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -112,8 +115,8 @@ func (m *CPUMeter) Percent(ctx context.Context) *float64 {
 	return m.measure()
 }
 
-// SinceLast returns how much of all CPUs was in use since the meter was used last, in percent, however long ago that is. It does not wait; ok is
-// false the first time.
+// SinceLast returns the utilization of all CPUs, in percent, since the meter was last used, however long ago that was.
+// It does not block. ok is false on the first call.
 func (m *CPUMeter) SinceLast() (percent float64, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -125,7 +128,7 @@ func (m *CPUMeter) SinceLast() (percent float64, ok bool) {
 	return 0, false
 }
 
-// measure returns the use since the last look. m.mu is held.
+// measure returns the utilization since the last sample. The caller must hold m.mu.
 func (m *CPUMeter) measure() *float64 {
 	busy, all := busyTime(m.root)
 	if all <= m.all || busy < m.busy {
@@ -136,11 +139,11 @@ func (m *CPUMeter) measure() *float64 {
 	return m.last
 }
 
-// busyTime returns for how long the CPUs of this machine have worked since it started, and for how long they could have, in ticks.
+// busyTime returns the busy time and the total time of all CPUs since boot, in ticks.
 func busyTime(root string) (busy, all uint64) {
 	text, _ := os.ReadFile(root + "/proc/stat")
 	line, _, _ := bytes.Cut(text, []byte("\n"))
-	const idle, wait, guest = 4, 5, 9 // behind "cpu"; guests count in user time already
+	const idle, wait, guest = 4, 5, 9 // field numbers after "cpu"; guest time is already included in user time
 	for k, f := range bytes.Fields(line) {
 		n, err := strconv.ParseUint(string(f), 10, 64)
 		if err != nil || k >= guest {

@@ -1,8 +1,8 @@
 package proc
 
-// A User runs a command in place of this process's user. It does not change once it is in a Command.
+// A User is an account under which a command runs. It must not be modified once it is in a Command.
 type User struct {
 	Name     string // for messages
 	UID, GID uint32
-	Groups   []uint32 // the others that the user belongs to
+	Groups   []uint32 // supplementary groups
 }

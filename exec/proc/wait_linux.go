@@ -9,15 +9,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A pipe is one output stream on its way to a sink. We keep the write end open
-// too: then a stream that the command closes is no event, and the end of the
-// command wakes us once, not three times.
+// A pipe carries one output stream to a sink. This process also keeps the write end open, so that closing the stream
+// causes no event and the command's exit causes one wake-up instead of three.
 type pipe struct {
-	r, w int // -1 when closed, and for good if the command writes to a file by itself
+	r, w int // -1 when closed, or if the command writes directly to a file
 	outlet
 }
 
-// streams are the output of a running command, and how its end becomes known.
+// streams holds a running command's output pipes and the descriptor that signals its exit.
 type streams struct {
 	end      int // a descriptor that is readable when the command has ended
 	paused   bool
@@ -29,7 +28,8 @@ func newStreams(l *launch) streams {
 	return streams{end: -1, joined: l.joined, out: pipe{-1, -1, l.out}, err: pipe{-1, -1, l.err}}
 }
 
-// open makes the pipes, for a command of that user: /dev/stdout and the like can be opened by their owner. After an error release closes what there is.
+// open creates the pipes. If u is not nil, it becomes their owner, so that the command can open /dev/stdout and
+// /dev/stderr. After an error, the caller must still call release.
 func (s *streams) open(u *User) error {
 	for _, p := range []*pipe{&s.out, &s.err} {
 		if p.file != nil {
@@ -49,7 +49,7 @@ func (s *streams) open(u *User) error {
 	return nil
 }
 
-// passed is the descriptor that the command gets.
+// passed returns the descriptor to pass to the command.
 func (p *pipe) passed() int {
 	if p.file != nil {
 		return int(p.file.Fd())
@@ -57,7 +57,7 @@ func (p *pipe) passed() int {
 	return p.w
 }
 
-// passedErr is the descriptor that the command gets as its standard error.
+// passedErr returns the descriptor to pass to the command as its standard error.
 func (s *streams) passedErr() int {
 	if s.joined {
 		return s.out.passed()
@@ -65,7 +65,7 @@ func (s *streams) passedErr() int {
 	return s.err.passed()
 }
 
-// shut closes the pipe: a command that writes on gets SIGPIPE.
+// shut closes the pipe, so that the command gets SIGPIPE if it keeps writing.
 func (p *pipe) shut() {
 	unix.Close(p.r)
 	unix.Close(p.w)
@@ -93,12 +93,11 @@ func cannotWait(err error) error {
 	return &Failure{Op: "cannot wait for a command (it was killed)", Err: err}
 }
 
-// move sleeps in ppoll until the process has ended or has printed something, and
-// takes what it printed.
+// move copies the command's output to the sinks until the command has exited, sleeping in ppoll in between.
 //
-// In between it lets a command that prints little print on: it waits for the
-// end only, for a pause that adapts to how full the pipes were. Without that,
-// every line of a chatty command wakes us and takes the core from it.
+// After each read it pauses, watching only for the exit, so that output can accumulate. The pause adapts to how full
+// the pipes were. Without it, every line of a chatty command would wake this process and take the core from the
+// command.
 func (s *streams) move() error {
 	fds := [3]unix.PollFd{
 		{Fd: int32(s.end), Events: unix.POLLIN},
@@ -134,15 +133,15 @@ func (s *streams) move() error {
 const (
 	// pauseFirst covers the whole life of a short command that shares its core with another.
 	pauseFirst = 3 * time.Millisecond
-	// pauseMax bounds how late output that just lies in the pipe arrives here.
+	// pauseMax limits how long output waits in the pipe before it is read.
 	pauseMax = 4 * time.Millisecond
-	// pauseMin: below it, sleeping takes longer than the pause.
+	// pauseMin is the shortest pause for which sleeping is worth its overhead.
 	pauseMin = 50 * time.Microsecond
 
 	forever = time.Duration(-1)
 )
 
-// pause waits for the end alone, the first time in our place in the Go scheduler if that can be.
+// pause waits up to d for the command's exit alone. The first pause uses pollInPlace.
 func (s *streams) pause(fds []unix.PollFd, d time.Duration) error {
 	if s.paused {
 		return poll(fds, d)
@@ -151,8 +150,8 @@ func (s *streams) pause(fds []unix.PollFd, d time.Duration) error {
 	return pollInPlace(fds, d)
 }
 
-// nextPause shrinks the pause after which a pipe was full, because the command may
-// have had to wait for us, and lets it grow when there was little in it.
+// nextPause returns the next pause after got bytes were read. It shrinks if the pipe was nearly full, because the
+// command may have blocked, and grows if the pipe was nearly empty.
 func nextPause(pause time.Duration, got int) time.Duration {
 	switch {
 	case got >= scratchSize*15/16:
@@ -184,8 +183,8 @@ func poll(fds []unix.PollFd, d time.Duration) error {
 	}
 }
 
-// move takes what is in the pipe, at most a scratch full, and returns how much
-// that was. It does not block when poll said that there is something.
+// move copies up to scratchSize bytes from the pipe to the sink and returns their number. It does not block if poll has
+// reported data.
 func (s *pipe) move() int {
 	buf := scratch.Get().(*[scratchSize]byte)
 	defer scratch.Put(buf)
@@ -203,8 +202,8 @@ func (s *pipe) move() int {
 	}
 }
 
-// moveRest takes exactly what is in the pipe now. Processes that the command
-// left behind may go on writing; that is no longer its output.
+// moveRest copies the data that is in the pipe now. Anything that leftover processes write later is not part of the
+// command's output.
 func (s *pipe) moveRest() {
 	left, err := unix.IoctlGetInt(s.r, unix.TIOCINQ) // FIONREAD
 	for err == nil && left > 0 && s.r >= 0 {
@@ -219,13 +218,13 @@ func (s *pipe) moveRest() {
 // inPlace is how many goroutines are in pollInPlace.
 var inPlace atomic.Int32
 
-// pollInPlace is poll, but for a moment that ends soon: the Go runtime is not told that this
-// goroutine waits in the kernel, as long as that leaves it half of its places. Otherwise it would take the place of
-// every command that runs for 10 ms, which keeps a thread of the runtime (sysmon) awake that looks
-// for such places: 28 µs of CPU time per command.
+// pollInPlace is like poll for short waits, but uses a raw system call, so the goroutine keeps its processor. It falls
+// back to poll if that would occupy more than half of the processors. With an ordinary system call, the runtime would
+// retake the processor of every command that runs for 10 ms, which keeps its sysmon thread awake and costs 28 µs of CPU
+// time per command.
 //
-// The collector has to stop us. Its signal ends the wait at once, as any signal does, which poll's
-// callers are prepared for; if it comes just before the wait, it comes again.
+// The garbage collector can still stop the goroutine. Its signal ends the wait like any other signal, which the callers
+// of poll tolerate, and it is sent again if it arrives just before the wait.
 func pollInPlace(fds []unix.PollFd, d time.Duration) error {
 	defer inPlace.Add(-1)
 	if int(inPlace.Add(1)) > runtime.GOMAXPROCS(0)/2 {

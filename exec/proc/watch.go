@@ -2,28 +2,29 @@ package proc
 
 import "os"
 
-// A Watch has a command run in other namespaces, with a listener of its system calls. The command looks up Command.Dir and its program by itself, as the caller may
-// not see them: both are given as the command sees them, and the shell is the one that it finds. It needs Linux 5.19. The caller owns the files in it, and keeps them
+// A Watch runs a command in other namespaces, under a seccomp filter that lets the caller intercept its system calls.
+// The caller may be unable to see Command.Dir and the program, so the child looks them up itself: both paths, and the
+// shell, are resolved inside the namespaces. A Watch requires Linux 5.19. The caller owns its files and must keep them
 // open until Run returns.
 type Watch struct {
-	// Filter is the program of a seccomp filter, as the kernel has it in memory. The command cannot take it off.
+	// Filter is the seccomp program, in the kernel's binary format. The command cannot remove it.
 	Filter []byte
 
-	// Listener is a socket of type SOCK_SEQPACKET. It gets the listener of the filter with a message of one byte, anew for each attempt to
-	// start the command. The first call that the filter sees is the command's exec.
+	// Listener is a SOCK_SEQPACKET socket to which the filter's listener descriptor is sent, with a one-byte message,
+	// on each attempt to start the command. The first system call that the filter intercepts is the command's exec.
 	Listener *os.File
 
-	// MaxFiles is how many files the command may open (the soft limit); 0: as many as this process.
+	// MaxFiles is the command's soft limit on open files. If it is 0, the command inherits the limit.
 	MaxFiles uint64
 
-	// Namespaces are what the command enters, in this order.
+	// Namespaces are the namespaces that the command enters, in order.
 	Namespaces []*os.File
 
-	// Owner is the command's user as this process numbers it, if Command.User has another number in the Namespaces; nil: it has not.
+	// Owner is the command's user outside the Namespaces. It is nil if that has the IDs of Command.User.
 	Owner *User
 }
 
-// owner returns the user that u is outside of the Namespaces. w may be nil.
+// owner returns the identity of u outside the Namespaces. w may be nil.
 func (w *Watch) owner(u *User) *User {
 	if w != nil && w.Owner != nil {
 		return w.Owner

@@ -9,11 +9,11 @@ import (
 	"sync"
 )
 
-// A Program sets up fresh state and declares, by calling Go and Finally on the Scene, what runs on it. It is
-// called once for each run.
+// A Program sets up fresh state and declares its threads and final checks by calling methods of the Scene. It is called
+// once per run.
 type Program func(*Scene)
 
-// A Scene is one run of a program while it is set up.
+// A Scene is the handle through which a Program sets up one run.
 type Scene struct{ x *explorer }
 
 // Go adds a thread. The threads start when the program has returned. The run
@@ -33,25 +33,25 @@ type Options struct {
 	// Full enumerates every interleaving, also those that differ only in
 	// the order of independent steps.
 	Full bool
-	// Sample, if positive, does that many random runs instead of all.
+	// Sample, if positive, performs that many random runs instead of an exhaustive search.
 	Sample int
 	// Seed seeds the choices of Sample.
 	Seed uint64
 	// MaxSteps bounds the steps of one run; 0 means DefaultMaxSteps.
 	MaxSteps int
-	// Schedule, if not empty, does this one run only: the schedule of a
-	// Failure.
+	// Schedule, if not empty, replays a single run. Take it from Failure.Schedule.
 	Schedule string
 }
 
-// DefaultMaxSteps bounds a run. Programs that can be enumerated have some hundred steps; a longer one waits in a loop.
+// DefaultMaxSteps is the default limit on the steps of a run. Programs that are small enough to enumerate take a few
+// hundred steps, so a longer run is busy-waiting.
 const DefaultMaxSteps = 5000
 
 // Stats counts the runs and steps of an exploration.
 type Stats struct {
-	Runs  int64 // that ended
-	Cut   int64 // that were cut short because they repeat an earlier one
-	Steps int64 // in all of them
+	Runs  int64 // runs that completed
+	Cut   int64 // runs cut short because they would repeat an earlier run
+	Steps int64 // total steps of all runs
 	Depth int   // steps of the longest run
 }
 
@@ -67,7 +67,7 @@ func (s Stats) String() string {
 	return fmt.Sprintf("%d interleavings (and %d cut short), %d steps, at most %d in one", s.Runs, s.Cut, s.Steps, s.Depth)
 }
 
-// exploring serialises explorations: they use current.
+// exploring serialises explorations, because they share the variable current.
 var exploring sync.Mutex
 
 // Explore runs the program in every interleaving until one fails. The error
@@ -103,20 +103,20 @@ type explorer struct {
 	coroutines []*coroutine
 
 	// The current run.
-	serie     uint64 // its number, from 1
+	serie     uint64 // the run's number, counted from 1
 	threads   []*thread
 	finally   []func()
 	running   bool    // the threads have started
-	unwinding bool    // the threads that are left are being abandoned
+	unwinding bool    // the remaining threads are being abandoned
 	turn      *thread // the thread that takes the next step; nil when the run is over
-	finished  bool    // it ended, and was not cut short
+	finished  bool    // the run completed rather than being cut short
 	failure   string
 
 	// For traces only.
 	tracing bool
 	trace   []string
 	unnamed int
-	known   []any // pointers by the number that traces show
+	known   []any // pointers seen so far; traces show their position in this list
 }
 
 // add adds a thread to the run.
@@ -140,7 +140,7 @@ func (x *explorer) enroll(v *variable) {
 	}
 }
 
-// do does one run.
+// do performs one run.
 func (x *explorer) do() {
 	x.serie = nextSerie()
 	x.threads, x.finally = x.threads[:0], x.finally[:0]
@@ -190,7 +190,7 @@ func (x *explorer) conclude() {
 	}
 }
 
-// unwind ends the threads that are left.
+// unwind terminates the threads that have not finished.
 func (x *explorer) unwind() {
 	x.unwinding = true
 	for _, t := range x.threads {
@@ -201,7 +201,7 @@ func (x *explorer) unwind() {
 	x.unwinding = false
 }
 
-// dismiss ends the coroutines.
+// dismiss stops the coroutines.
 func (x *explorer) dismiss() {
 	for _, c := range x.coroutines {
 		c.stop()
@@ -235,8 +235,8 @@ type TB interface {
 	Fatalf(format string, args ...any)
 }
 
-// Check explores the program and fails the test with a trace if a run fails. With STEPPER_SCHEDULE set to the
-// schedule of a failure it does that run only, and shows its trace whether it fails or not.
+// Check explores the program, and fails the test with a trace if a run fails. If STEPPER_SCHEDULE is set to the
+// schedule of a failure, Check replays only that run.
 func Check(t TB, o Options, program Program) Stats {
 	t.Helper()
 	if s := os.Getenv(ScheduleVariable); s != "" {

@@ -10,12 +10,12 @@ import (
 type search struct {
 	path  []place
 	now   int // length of the part of path that the current run has taken
-	fresh int // from here on the steps differ from the run before
+	fresh int // index of the first step that differs from the previous run
 	rng   *rand.Rand
 	fixed []int // the schedule, if one is given
 }
 
-// A place is a state of the program and the step that was chosen there.
+// A place is a node of the search tree: a state of the program, and the step chosen in that state.
 type place struct {
 	// The choice.
 	able   threads // threads that could take a step
@@ -28,8 +28,8 @@ type place struct {
 	kind   kind
 	on     *variable
 	before uint64 // the value before the step
-	prior  int    // number of the last step before on the variable, from 1
-	seen   clock  // the steps that it depends on, and itself
+	prior  int    // number of the previous step on this variable, counted from 1
+	seen   clock  // this step and the steps that it depends on
 }
 
 // plan prepares the search.
@@ -106,7 +106,8 @@ func (x *explorer) able() (able threads) {
 	return able
 }
 
-// extend adds a place to the path, unless all threads that could continue sleep.
+// extend appends a place to the path. It returns false if all enabled threads are asleep, or if the given schedule does
+// not fit.
 func (x *explorer) extend(able threads) bool {
 	p := place{able: able}
 	last := -1
@@ -156,8 +157,8 @@ func (x *explorer) follow(p place) bool {
 	return true
 }
 
-// stillAsleep returns the threads that sleep after the step of p: those that slept there or have been tried,
-// and do not conflict with it.
+// stillAsleep returns the sleep set after the step of p: the threads that were asleep or already tried at p, and do not
+// conflict with that step.
 func (x *explorer) stillAsleep(p *place) (asleep threads) {
 	if x.options.Full || x.rng != nil {
 		return 0
@@ -219,8 +220,8 @@ func (x *explorer) depends(t *thread, p *place) {
 	t.seen = p.seen
 }
 
-// races finds earlier steps that could also have come after the one that t is about to take, or waits for, and
-// has the search try that order.
+// races finds earlier steps that could have come after the step that t is about to take or is waiting for, and
+// schedules that order to be tried.
 func (x *explorer) races(t *thread) {
 	if x.options.Full || x.rng != nil || x.fixed != nil {
 		return
@@ -247,11 +248,11 @@ func (x *explorer) races(t *thread) {
 	}
 }
 
-// reverse has the search try, instead of the step at i, a thread that leads to the step of t before it. Any
-// thread will do that can come first among the steps that do not depend on the one at i, followed by that of t.
+// reverse schedules an alternative to step i that lets the next step of t come before it. Consider the later steps that
+// do not depend on step i, followed by the step of t. Any thread that can go first in that sequence will do.
 func (x *explorer) reverse(i int, t *thread) {
 	e := &x.path[i]
-	var first [MaxThreads]uint16 // by thread, its first such step; 0: none
+	var first [MaxThreads]uint16 // each thread's first such step, or 0
 	var initial threads
 	independent := func(seen *clock) bool {
 		for id, n := range first {
@@ -264,7 +265,7 @@ func (x *explorer) reverse(i int, t *thread) {
 	for k := i + 1; k < x.now; k++ {
 		s := &x.path[k]
 		if s.seen[e.chosen] >= e.seen[e.chosen] {
-			continue // depends on it
+			continue // depends on step i
 		}
 		if first[s.chosen] == 0 {
 			if independent(&s.seen) {

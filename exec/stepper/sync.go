@@ -168,8 +168,8 @@ func (x *Pointer[T]) CompareAndSwap(old, new *T) (swapped bool) {
 	return swapped
 }
 
-// Mixed is a pointer with both atomic and plain accesses, like a variable that is read by atomic.LoadPointer
-// and written by an assignment. Plain accesses are no steps; the run fails if they race.
+// Mixed is a pointer with both atomic and plain accesses, like a variable that is read with atomic.LoadPointer and
+// written by assignment. Plain accesses are not steps, and the run fails if they race.
 type Mixed[T any] struct {
 	variable
 	hazard
@@ -220,7 +220,7 @@ func (x *Mixed[T]) Write(p *T) {
 	x.p = p
 }
 
-// Cell is plain memory, protected only by the order of other operations. Accesses are no steps; the run fails
+// Cell is plain memory, protected only by the ordering of other operations. Accesses are not steps, and the run fails
 // if they race.
 type Cell[T any] struct {
 	variable
@@ -250,7 +250,7 @@ func (x *Cell[T]) Write(v T) {
 	x.v = v
 }
 
-// Peek returns the value for a check of the test, and is no access.
+// Peek returns the value without counting as an access. It is meant for a test's assertions.
 func (x *Cell[T]) Peek() T { return x.v }
 
 // Mutex stands for sync.Mutex.
@@ -320,7 +320,7 @@ func (s *Signal) Receive() {
 // a client could observe the order by other means.
 type Order struct{ variable }
 
-// Enter records the begin of a call, and returns a time that grows with each Enter and Leave.
+// Enter records the start of a call, and returns a logical time that increases with each Enter and Leave.
 func (o *Order) Enter() (time int) { return o.tick(enter, "Enter() at %d") }
 
 // Leave records the end of a call, and returns its time.

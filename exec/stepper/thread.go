@@ -100,7 +100,7 @@ func newCoroutine() *coroutine {
 	return c
 }
 
-// resume runs t until it stops before a step that is not its turn, or ends.
+// resume runs t until it finishes or pauses because another thread takes the next step.
 func (t *thread) resume() {
 	current = t
 	t.at.resume()

@@ -11,7 +11,7 @@ type Failure struct {
 	Reason   string
 	Schedule string   // repeats the run, as Options.Schedule
 	Trace    []string // one line per step and plain access
-	Stats    Stats    // of the exploration up to and with this run
+	Stats    Stats    // of the exploration up to and including this run
 }
 
 func (f *Failure) Error() string {
@@ -32,7 +32,7 @@ func (x *explorer) explain() *Failure {
 		x.tracing = true
 		x.do()
 	}
-	f.Reason, f.Trace = x.failure, x.trace // both with the same names
+	f.Reason, f.Trace = x.failure, x.trace // both from the traced run, so that variable names match
 	return f
 }
 

@@ -7,7 +7,7 @@ type kind uint8
 
 const (
 	load    kind = iota // reads
-	await               // reads, once the value is as wanted
+	await               // reads, once the value satisfies a condition
 	enter               // Order.Enter
 	leave               // Order.Leave
 	store               // writes without reading
@@ -65,7 +65,7 @@ type variable struct {
 	name  string
 	serie uint64 // number of the run in which the rest is valid
 	last  int    // number of the last step on it, from 1; 0: none
-	sync  clock  // the steps that come before a thread that reads the value
+	sync  clock  // the steps that happen before any read of the value
 }
 
 // A Variable is any type of this package that threads synchronise with.
@@ -102,7 +102,7 @@ func (t *thread) release(v *variable) {
 	}
 }
 
-// A clock counts, per thread, the steps that come before.
+// A clock is a vector clock: for each thread, the number of its steps that happen before.
 type clock [MaxThreads]uint16
 
 func (c *clock) join(d *clock) {
@@ -111,9 +111,9 @@ func (c *clock) join(d *clock) {
 	}
 }
 
-// hazard stores, per thread, its last access to a piece of memory as the number of the thread's next step at
-// that time; 0 means never. An access is ordered before all steps of a thread that has synchronised with that
-// step or a later one. Accesses during the setup of the program are ordered before everything.
+// hazard detects data races on a piece of memory. For each thread it records the last access of each kind, as the
+// number of the thread's next step at that time, or 0 for never. The access happens before all steps of any thread that
+// has synchronised with that step or a later one. Accesses during the program's setup happen before everything.
 type hazard struct {
 	plainReads, plainWrites   clock
 	atomicReads, atomicWrites clock

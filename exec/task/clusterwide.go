@@ -2,7 +2,8 @@ package task
 
 import "strings"
 
-// clusterWide begins the names of resources that belong to the whole cluster, such as cluster:licence. One node has them, and counts for all.
+// clusterWide is the prefix of resources that are shared by the whole cluster, such as cluster:licence. One node
+// declares such a resource and accounts for its use on all nodes.
 const clusterWide = "cluster:"
 
 // IsClusterWide reports whether a resource belongs to the whole cluster.
@@ -18,7 +19,7 @@ func (r *Resources) ClusterWide() (all []Need) {
 	return all
 }
 
-// HasAll reports whether a machine is the one that counts everything in needs.
+// HasAll reports whether the supplies in has cover every need in needs.
 func HasAll(has []Supply, needs []Need) bool {
 	for _, n := range needs {
 		found := false

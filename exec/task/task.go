@@ -1,5 +1,5 @@
-// Package task defines filch's basic types: what a task is, what it needs, and its outcome. It is pure: no
-// clock, no operating system, no goroutine.
+// Package task defines filch's basic types: a task's identity, needs, placement constraints and outcome. It is pure: it
+// uses no clock, operating system or goroutine.
 package task
 
 import (
@@ -16,11 +16,12 @@ const (
 	KindFunc Kind = "func" // a registered Go function
 	KindProc Kind = "proc" // an operating-system command
 
-	// KindWasm is for nodes to say which commands they accept: those of WebAssembly programs. Such a task is a command like any other, and requires WebAssembly.
+	// KindWasm appears only among the kinds that a node accepts, where it stands for commands that are WebAssembly
+	// programs. Such a task is an ordinary command that has WebAssembly in Bounds.Require.
 	KindWasm Kind = "wasm"
 )
 
-// WebAssembly in Bounds.Require is no label. It says that the command is a WebAssembly program.
+// WebAssembly is a pseudo-label for Bounds.Require. It marks the command as a WebAssembly program.
 const WebAssembly = "runs=wasm"
 
 // An ID names a task within its job: the sequence number of its submission,
@@ -30,7 +31,7 @@ type ID uint64
 // An Attempt is one try at a task, ordered by (Incarnation, N). It is never
 // issued twice, which makes it the fencing token of the task.
 type Attempt struct {
-	Incarnation uint64 // of the home that issued it
+	Incarnation uint64 // incarnation of the home node that issued it
 	N           uint32 // counted from 1 within the incarnation
 }
 
@@ -64,7 +65,7 @@ func (s State) String() string {
 	return fmt.Sprintf("State(%d)", uint8(s))
 }
 
-// ExitPermanent is the exit code of a call of a Go function that has failed for good: another attempt would fail, too.
+// ExitPermanent is the exit code of a Go function call that failed permanently, so that a retry would fail too.
 const ExitPermanent = 9
 
 // Usage is the CPU time and memory that a task took.
@@ -79,12 +80,12 @@ type Outcome struct {
 	State  State
 	Exit   int   // exit code of a command; 0 where there is none
 	Signal int   // number of the signal that ended a command; 0 where none did
-	Err    error // why it failed, for people; nil when done
+	Err    error // human-readable reason for a failure; nil if State is Done
 	Wall   time.Duration
 	Usage  Usage
 }
 
-// Clip shortens a text to at most most bytes, without cutting a letter in two, and marks that by "…".
+// Clip truncates s to at most most bytes, without splitting a character, and appends "…" if it removed anything.
 func Clip(s string, most int) string {
 	if len(s) <= most {
 		return s

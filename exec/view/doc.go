@@ -20,8 +20,8 @@
 // belongs to.
 //
 // When the command has ended, its upper layer is read once (changes_linux.go). What the home has already does not travel: contents are compared with those of
-// the home where the overlay has copied a file (sources_linux.go). A file was appended to if the command has opened it with O_APPEND. A filter for system
-// calls notifies of that flag alone, as each notification costs two switches of threads (appends_linux.go).
+// the home where the overlay has copied a file (sources_linux.go). A file was appended to if the command first opened it with O_APPEND, which package
+// files sees in the overlay's requests. In an ordinary folder a seccomp filter reports that flag (appends_linux.go).
 //
 // View.At has commands see this machine instead, with a folder of the home in it. If there is no such path here, the folder where it would begin is replaced by a copy in
 // memory, on which everything that is in it is mounted, as bubblewrap does (holder/among_linux.go). What commands make in that copy is refused; in /tmp there are empty
@@ -31,7 +31,7 @@
 //
 // Where root runs this process, commands run as the home's user in numbers, with its groups, and all files have their owners. Elsewhere, and where the node
 // chooses the user, a namespace of users shows the user under the number of the home's. It has no other user, so files of others seem to be the user's, with
-// the rights that the user has at home.
+// the rights that the user has at home. Read-only files of the system keep their modes, and belong to the overflow user.
 //
 // # What always holds
 //
@@ -43,9 +43,11 @@
 // # Limits
 //
 //   - On a node of an ordinary user, a command that renames a folder of the home has to run at home: the kernel refuses that in an overlay of such a user.
+//     On a node of root, that applies to moving a folder whose path is longer than 256 bytes.
+//   - A signal whose handler does not restart system calls can make a copy-up fail with EINTR, and any call that the seccomp filter reports.
 //   - A file with several names (hard links) that a command changes would be another one under the other names. So the command has to run at home.
 //   - A file that a command first appends to and then rewrites counts as appended, if it still begins with what the home had.
 //   - Processes have the numbers of the machine. A namespace for them was rejected: its first process cannot be killed from within (kill -9 $$), and package
 //     proc would see none of the others.
-//   - Pipes, sockets and devices do not travel. Owners do not either.
+//   - Pipes, sockets and devices do not travel. Neither do owners, ACLs and extended attributes: a command that sets them has to run at home.
 package view

@@ -15,14 +15,15 @@ import (
 	"github.com/tetratelabs/wazero/imports/wasi_snapshot_preview1"
 )
 
-// maxCache is how much compiled programs take on the disk, in bytes. Beyond that those go that were compiled first.
+// maxCache is the disk space for compiled programs, in bytes. Beyond it, the programs compiled earliest are evicted.
 const maxCache = 512 << 20
 
-// cacheName names the folder of compiled programs.
+// cacheName is the name of the directory of compiled programs.
 const cacheName = "filch-wasm"
 
-// cacheDir returns the folder for compiled programs; "": there is none, and each start compiles. It is below the home directory that the system has for this
-// process's user, as HOME is another one for commands of other nodes. The users of services often have no such directory, and get a folder among the temporary files.
+// cacheDir returns the directory for compiled programs, or "" if there is none, in which case every start compiles. It
+// prefers the home directory from the user database, because HOME is overridden for commands from other nodes. Service
+// accounts often have no home directory, and get a directory under /var/tmp or /tmp.
 func cacheDir() string {
 	var places []string
 	if is, err := user.Current(); err == nil && filepath.IsAbs(is.HomeDir) {
@@ -35,7 +36,8 @@ func cacheDir() string {
 	return firstOwn(places)
 }
 
-// firstOwn returns the first of some folders that is this user's alone, and makes it if it is missing; "": there is none. What another user could write to must not be executed.
+// firstOwn returns the first directory in places that only this user can write to, creating it if necessary, or "" if
+// there is none. Code that another user could have written must never be executed.
 func firstOwn(places []string) string {
 	for _, dir := range places {
 		if os.MkdirAll(dir, 0o700) != nil {
@@ -48,7 +50,7 @@ func firstOwn(places []string) string {
 	return ""
 }
 
-// compile returns the machine code of a program, and the runtime for it. A cache that is damaged or full is no reason to fail.
+// compile compiles a program and returns it with its runtime. A damaged or full cache does not make it fail.
 func compile(ctx context.Context, program []byte, cache string) (wazero.Runtime, wazero.CompiledModule, error) {
 	config := wazero.NewRuntimeConfig().WithDebugInfoEnabled(false)
 	if cache == "" {
@@ -77,9 +79,9 @@ func compileWith(ctx context.Context, program []byte, config wazero.RuntimeConfi
 	return r, compiled, err
 }
 
-// tidy keeps a cache within maxCache, if anything has come to it since then.
+// tidy trims the cache to maxCache if anything has been added to it since the given time.
 func tidy(cache string, since time.Time) {
-	folders, _ := os.ReadDir(cache) // one for each release of the compiler
+	folders, _ := os.ReadDir(cache) // one per release of the compiler
 	for _, f := range folders {
 		if is, err := f.Info(); err == nil && !is.ModTime().Before(since) {
 			empty(cache, maxCache)
@@ -88,7 +90,8 @@ func tidy(cache string, since time.Time) {
 	}
 }
 
-// empty removes the oldest files of a cache until the others have at most that many bytes. It takes errors as they come: there is another time.
+// empty removes the oldest files from the cache until the rest take at most most bytes. It ignores errors, since a
+// later call will try again.
 func empty(cache string, most int64) {
 	type file struct {
 		path string

@@ -14,13 +14,15 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 )
 
-// files returns what a program finds under which path, and its working directory.
+// files returns the mounts and the working directory for a program that is not confined.
 //
-// A program of Go resolves relative paths by itself, with PWD, so it gets the machine as it is. The C library of all others does not know a working
-// directory: "x" and "/x" are one path to it, and it looks for both in the folder that is called "/". So that is the working directory, and each
-// folder of the machine's root is there under its own name, unless the working directory has something of that name: "lib/x" must not mean /lib/x.
+// A Go program resolves relative paths itself, using PWD, so it sees the machine's file system unchanged. All other
+// programs use a C library that has no notion of a working directory: it treats "x" and "/x" alike, and looks for both
+// in the directory mounted as "/". For them the working directory is mounted as "/", and each top-level directory of
+// the machine is mounted under its own name. A top-level directory is skipped if the working directory has an entry of
+// that name, because "lib/x" must not resolve to /lib/x.
 func files(isGo bool) (all wazero.FSConfig, dir string) {
-	here, err := syscall.Getwd() // without links: a Go program resolves ".." in the text of the path
+	here, err := syscall.Getwd() // free of symbolic links, because a Go program resolves ".." lexically
 	if err != nil {
 		here = "."
 	}
@@ -32,7 +34,7 @@ func files(isGo bool) (all wazero.FSConfig, dir string) {
 	if dir != "/" {
 		all = mount(all, here, dir)
 	}
-	entries, _ := os.ReadDir("/") // where that is forbidden there are relative paths only
+	entries, _ := os.ReadDir("/") // if this is denied, only relative paths work
 	for _, e := range entries {
 		at := "/" + e.Name()
 		if _, err := os.Lstat(e.Name()); err == nil || at == dir {
@@ -49,7 +51,8 @@ func mount(all wazero.FSConfig, dir, as string) wazero.FSConfig {
 	return all.(sysfs.FSConfig).WithSysFSMount(folder{sysfs.DirFS(dir)}, as)
 }
 
-// A folder makes files with the rights that the umask leaves, as C and Go do. WASI has none, and the library would keep them from all other users.
+// A folder creates files with the permissions that the umask allows, as C and Go programs do. WASI has no permissions,
+// and wazero's default would deny access to all other users.
 type folder struct{ sys.FS }
 
 // OpenFile implements sys.FS.
@@ -60,7 +63,7 @@ func (f folder) OpenFile(path string, flag sys.Oflag, _ fs.FileMode) (sys.File, 
 // Mkdir implements sys.FS.
 func (f folder) Mkdir(path string, _ fs.FileMode) sys.Errno { return f.FS.Mkdir(path, 0o777) }
 
-// boundedFiles is the same for a confined program, which has the folders that it was given.
+// boundedFiles is like files for a confined program, which sees only the directories that it was given.
 func (j *job) boundedFiles(left *allowance) (all wazero.FSConfig, dir string, err error) {
 	here, err := os.Getwd()
 	if err != nil {

@@ -8,8 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// calls are the system calls that this process needs while a program runs: those of Go's runtime, and of the files that are its. All others fail with EPERM,
-// above all those that make connections, processes and keys, look at other processes, or change owners, rights and limits.
+// calls lists the system calls that this process needs while a program runs, for the Go runtime and for the program's
+// files. Apart from the special cases in newFilter, every other call fails with EPERM. That includes the calls that
+// create connections, processes or keys, inspect other processes, or change owners, permissions or limits.
 var calls = append([]uint32{
 	unix.SYS_READ, unix.SYS_WRITE, unix.SYS_READV, unix.SYS_WRITEV, unix.SYS_PREAD64, unix.SYS_PWRITE64, unix.SYS_OPENAT, unix.SYS_CLOSE,
 	unix.SYS_GETDENTS64, unix.SYS_FSYNC, unix.SYS_FDATASYNC, unix.SYS_FALLOCATE, unix.SYS_DUP, unix.SYS_STATX, unix.SYS_FACCESSAT,
@@ -19,10 +20,10 @@ var calls = append([]uint32{
 	unix.SYS_RT_SIGACTION, unix.SYS_RT_SIGPROCMASK, unix.SYS_RT_SIGRETURN, unix.SYS_SIGALTSTACK, unix.SYS_RESTART_SYSCALL,
 	unix.SYS_NANOSLEEP, unix.SYS_CLOCK_GETTIME, unix.SYS_CLOCK_GETRES, unix.SYS_CLOCK_NANOSLEEP, unix.SYS_GETTIMEOFDAY,
 	unix.SYS_PPOLL, unix.SYS_PSELECT6, unix.SYS_EPOLL_CREATE1, unix.SYS_EPOLL_CTL, unix.SYS_EPOLL_PWAIT, unix.SYS_EVENTFD2, unix.SYS_PIPE2, unix.SYS_GETRANDOM,
-	unix.SYS_RECVMSG, unix.SYS_DUP3, unix.SYS_GETRUSAGE, // a resident gets its commands, and reports them
+	unix.SYS_RECVMSG, unix.SYS_DUP3, unix.SYS_GETRUSAGE, // a resident receives commands and reports their usage
 }, callsOfSystem...)
 
-// filterCalls leaves all threads of this process those system calls. For good.
+// filterCalls installs the seccomp filter on all threads of this process. It cannot be undone.
 func filterCalls() error {
 	filter := newFilter(uint32(os.Getpid()))
 	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
@@ -34,28 +35,30 @@ func filterCalls() error {
 	return nil
 }
 
-// What the kernel gives a filter: struct seccomp_data, of which an argument has its lower half first on the processors that are supported.
+// Offsets in struct seccomp_data, the input of a filter. On the supported processors, the low half of an argument comes
+// first.
 const (
 	dataCall  = 0
 	dataArch  = 4
 	dataFirst = 16
-	dataEach  = 8 // from one argument to the next
+	dataEach  = 8 // distance between arguments
 )
 
-// newFilter returns a program for the kernel. It takes threads, but no processes, and signals to the threads of this process alone. A resident must not
-// end its own stop, so SIGCONT is not among them, nor is there a signal when a file is ready (F_SETOWN, F_SETSIG).
+// newFilter returns the BPF program of the seccomp filter. Besides calls, it allows creating threads but not processes,
+// and sending signals only to this process's own threads. A stopped resident must not be able to resume itself, so the
+// filter denies SIGCONT and signal-driven I/O (F_SETOWN, F_SETSIG).
 func newFilter(self uint32) []unix.SockFilter {
 	load := func(at uint32) unix.SockFilter {
 		return unix.SockFilter{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: at}
 	}
-	// test skips so many instructions if it holds, or so many if it does not.
+	// test is a conditional jump. It skips holds instructions if the condition is true, and fails otherwise.
 	test := func(how uint16, k uint32, holds, fails uint8) unix.SockFilter {
 		return unix.SockFilter{Code: unix.BPF_JMP | how | unix.BPF_K, K: k, Jt: holds, Jf: fails}
 	}
 	end := func(with uint32) unix.SockFilter { return unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: with} }
 	refuse, allow := end(unix.SECCOMP_RET_ERRNO|uint32(unix.EPERM)), end(unix.SECCOMP_RET_ALLOW)
 	f := []unix.SockFilter{load(dataArch), test(unix.BPF_JEQ, auditArch, 1, 0), end(unix.SECCOMP_RET_KILL_PROCESS), load(dataCall)}
-	// only allows a call if its checks run to their end, and refuses it if they skip one instruction more.
+	// only allows a call if its checks fall through, and denies it if they jump one instruction past their end.
 	only := func(call uint32, checks ...unix.SockFilter) {
 		f = append(append(append(f, test(unix.BPF_JEQ, call, 0, uint8(len(checks)+2))), checks...), allow, refuse)
 	}

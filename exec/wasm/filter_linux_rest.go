@@ -4,5 +4,5 @@ package wasm
 
 const auditArch, callFcntl = 0, 0
 
-// callsOfSystem is empty where nobody has tried which system calls are needed.
+// callsOfSystem is empty on architectures where the necessary system calls have not been determined.
 var callsOfSystem []uint32

@@ -1,6 +1,6 @@
 package wasm
 
-// A heap is memory of a program that is copied when it grows.
+// A heap is a program's linear memory on the Go heap. Unlike a mapping, it is copied when it grows.
 type heap struct{ b []byte }
 
 // Reallocate implements experimental.LinearMemory.

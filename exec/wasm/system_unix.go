@@ -12,20 +12,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// isOwn reports whether this user, and no other, can write to a folder.
+// isOwn reports whether this user, and no other, can write to dir.
 func isOwn(dir string, is fs.FileInfo) bool {
 	st, ok := is.Sys().(*syscall.Stat_t)
 	return ok && int(st.Uid) == os.Geteuid() && is.Mode().Perm()&0o022 == 0 && unix.Access(dir, unix.W_OK) == nil
 }
 
-// keptMemory is how many bytes of a program's memory stay with a resident for the next instance. To clear them takes a tenth of the time of their page faults.
+// keptMemory is how many bytes of a program's memory a resident keeps for the next instance. Clearing them takes a
+// tenth of the time needed to fault in new pages.
 const keptMemory = 8 << 20
 
-// A mapping is the memory of a program: addresses for all that it may ever have, of which the kernel backs what was written to. So it grows without
-// being copied. The instances of a program use it one after the other. The zero value is ready.
+// A mapping is a program's linear memory. It reserves address space for the maximum size, and the kernel backs only the
+// pages that are written, so it grows without being copied. Successive instances of a program reuse it. The zero value
+// is ready to use.
 type mapping struct {
 	all  []byte
-	size int // how much the last instance had
+	size int // size reached by the last instance
 }
 
 // Allocate implements experimental.MemoryAllocator.
@@ -35,7 +37,8 @@ func (m *mapping) Allocate(_, most uint64) experimental.LinearMemory {
 	}
 	if m.all == nil {
 		var err error
-		if m.all, err = unix.Mmap(-1, 0, int(most), readWrite, anonymous); err != nil { // few addresses, as under ulimit -v
+		if m.all, err = unix.Mmap(-1, 0, int(most), readWrite, anonymous); err != nil {
+			// Address space is limited, as under ulimit -v.
 			return &heap{}
 		}
 	}
@@ -55,7 +58,7 @@ func (m *mapping) Reallocate(size uint64) []byte {
 	return m.all[:size:size]
 }
 
-// Free implements experimental.LinearMemory. It replaces what is beyond keptMemory by new pages.
+// Free implements experimental.LinearMemory. It replaces the pages beyond keptMemory with fresh pages.
 func (m *mapping) Free() {
 	if m.size <= keptMemory {
 		return

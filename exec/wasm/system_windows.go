@@ -8,7 +8,7 @@ import (
 
 func isOwn(string, fs.FileInfo) bool { return true }
 
-// A mapping keeps nothing on this system.
+// A mapping allocates a new heap for each instance on Windows.
 type mapping struct{}
 
 // Allocate implements experimental.MemoryAllocator.

@@ -1,35 +1,44 @@
-// Package wasm runs WebAssembly programs (WASI preview 1) as commands. A program that imports it runs them wherever package proc runs a
-// command: filch run ./thumb.wasm works as if thumb.wasm were a program for this processor.
+// Package wasm runs WebAssembly programs (WASI preview 1) as commands. Importing it enables them wherever package proc
+// runs a command, so that "filch run ./thumb.wasm" works as if thumb.wasm were a native executable.
 //
 // # How a program starts
 //
-// The kernel refuses to execute the file. Package proc then looks at its first bytes, and has its supervisor start this program once more, under
-// another name, as a shell would start the interpreter of a script. So the WebAssembly program has a process of its own, and all that holds
-// for commands holds for it: limits, signals, leashes, captured output, the files of another machine. The init function below is the life of that process.
+// The kernel refuses to execute the file. Package proc then checks the file's first bytes, and has its supervisor
+// re-execute the current binary under a special name, much as a shell starts the interpreter of a script. The
+// WebAssembly program thus has its own process, and everything that applies to commands applies to it: limits, signals,
+// leashes, captured output and access to another machine's files. The init function below is that process's entry
+// point.
 //
-// On Linux the process stays, as a resident, and runs later commands of the same program one after the other (proc.Reside). Each gets a new instance with
-// cleared memory, and its own streams, environment and limits. The process exits after a trap or a limit, and declines a command if the program's file has changed.
+// On Linux the process stays alive as a resident, and runs later commands of the same program one at a time (see
+// proc.Reside). Each command gets a new instance with cleared memory, and its own streams, environment and limits. The
+// resident exits after a trap or an exceeded limit, and declines a command if the program's file has changed. It waits
+// three seconds for the next command, which must match in directory, user and limits.
 //
-// # What a program sees
+// # Environment of a program
 //
-// Its arguments, environment, standard streams, clocks and random numbers are those of the process. So are its files (files.go), unless it is confined.
+// A program uses the arguments, environment, standard streams, clocks and random numbers of its process. Unless it is
+// confined, it also has the process's view of the file system (files.go).
 //
-// A confined program may use the folders that it was given and nothing else of the machine (confine_linux.go). The kernel sees to that, for a
-// fault in the compiler, or a link that leads out of a folder, must not open the machine. It can neither open a connection nor start a process.
+// A confined program runs in a sandbox, and can access only the directories that it was given (confine_linux.go). It
+// cannot open connections or start processes. The kernel enforces this, so that neither a compiler bug nor a symbolic
+// link that points outside a directory exposes the machine.
 //
-// # Compiling
+// # Compilation
 //
-// On amd64 and arm64 a program is compiled to machine code when it first starts, which takes seconds for a few megabytes. The result is
-// kept by content (cache.go). Elsewhere it is interpreted, at a small part of the speed.
+// On amd64 and arm64, a program is compiled to machine code when it first starts, which takes seconds for a few
+// megabytes. The result is cached by content (cache.go). On other architectures the program is interpreted, which is
+// many times slower.
 //
-// The compiled form lies in a folder of the user that runs the program, not in the node's store. A run without a node has no store, and a command of another user
-// cannot open it. The store also takes contents from other members, and machine code from there would run outside of any instance.
+// The cache is a directory of the user that runs the program, not the node's store. A run without a node has no store,
+// and another user's command cannot open it. The store also accepts content from other nodes, and machine code from
+// that source would run outside any WebAssembly instance.
 //
-// # Rejected
+// # Rejected alternatives
 //
-// Many commands at once in one process: a limit on memory, a signal or a fault would be that of all of them. And binfmt_misc, which
-// needs root, and does not exist on most systems. And to keep programs without the code that is compiled already: they load a third faster, but that relies on what
-// the library's cache looks like, and where the code is lost such a program fails.
+//   - Running many commands concurrently in one process. A memory limit, a signal or a crash would affect all of them.
+//   - binfmt_misc, which needs root and is missing on most systems.
+//   - Caching programs with their already compiled code stripped out. They load a third faster, but this depends on the
+//     format of wazero's cache, and such a program fails if the compiled code is lost.
 package wasm
 
 import (
@@ -49,10 +58,11 @@ func init() {
 	proc.Interpret(proc.Interpreter{Confines: sync.OnceValue(Confines), Slow: Slow})
 }
 
-// unsaid is set while programs are interpreted on this machine, and Slow has not said so.
+// unsaid is true if programs are interpreted on this machine and Slow has not yet returned its warning.
 var unsaid atomic.Bool
 
-// Slow returns a sentence for the user, once in the life of this process, if programs are interpreted on this machine; else "". It is safe for concurrent use.
+// Slow returns a warning for the user if programs are interpreted on this machine. It does so only once per process,
+// and otherwise returns "". It is safe for concurrent use.
 func Slow() string {
 	if !unsaid.Swap(false) {
 		return ""

@@ -10,22 +10,22 @@ import (
 
 // A Cordoning is a request to POST /v1/cordon.
 type Cordoning struct {
-	On    *bool // whether nothing may start at the node any more; nil: that stays as it is
-	Evict bool  // end the commands that run there: their tasks start again elsewhere
+	On    *bool // whether the node must stop starting tasks; nil leaves the setting unchanged
+	Evict bool  // stop the running commands, so that their tasks restart elsewhere
 }
 
-// Cordon is the answer to POST /v1/cordon.
+// Cordon is the response to POST /v1/cordon.
 type Cordon struct {
-	Node     string `json:"node"`              // its name
-	NodeID   string `json:"node_id,omitempty"` // "": it is of an earlier release
+	Node     string `json:"node"`              // the node's name
+	NodeID   string `json:"node_id,omitempty"` // empty for an older release
 	Cordoned bool   `json:"cordoned"`
-	Busy     []Busy `json:"busy"` // what runs there, the oldest first, at most 100
-	// Tasks counts those of other nodes that are there: they run, or their outcomes are not delivered.
+	Busy     []Busy `json:"busy"` // running work, oldest first, at most 100
+	// Tasks counts the tasks held for other nodes that are running or have undelivered outcomes.
 	Tasks int  `json:"tasks"`
-	Empty bool `json:"empty"` // nothing runs there, and nothing is owed to others
+	Empty bool `json:"empty"` // nothing is running, and no outcome remains to be delivered
 }
 
-// Busy is something that runs at a node.
+// Busy describes work that is running on a node.
 type Busy struct {
 	Job        string  `json:"job"`
 	Runs       string  `json:"runs"` // the function or program
@@ -57,7 +57,7 @@ func (s *Server) cordon(w http.ResponseWriter, r *http.Request) error {
 	return answer(w, answered, err)
 }
 
-// Cordon has a node start nothing more, or start work again; "" is the one that is asked. It returns when nothing runs there, or after
+// Cordon cordons or uncordons a node, where "" means the client's own node. It returns once the node is idle, or after
 // within, which is at most 25 s.
 func (c *Client) Cordon(ctx context.Context, node string, what Cordoning, within time.Duration) (is Cordon, err error) {
 	q := url.Values{"node": {node}, "evict": {strconv.FormatBool(what.Evict)}, "timeout": {inSeconds(within)}}

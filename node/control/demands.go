@@ -2,46 +2,47 @@ package control
 
 import "github.com/filchsched/filch/exec/task"
 
-// Demands are what a job asks for, as its user says it: in flags, job files, requests and Go programs. fit.Terms reads
-// them.
+// Demands holds a job's requirements as the user states them in flags, job files, requests and Go programs. fit.Terms
+// interprets them.
 type Demands struct {
-	Title string `json:"name,omitempty"` // for people
-	// -20 to 19: its weight among the jobs of its node, and the nice value of commands
+	Title string `json:"name,omitempty"` // display name
+	// Nice, from -20 to 19, sets the job's weight among its node's jobs and the nice value of its commands.
 	Nice       int   `json:"nice,omitempty"`
-	Retries    int   `json:"retries,omitempty"`      // failures of a task that are tried again, 0 to 255
-	Cores      int   `json:"cores,omitempty"`        // that each task holds; 0: one
-	Memory     int64 `json:"memory_bytes,omitempty"` // bytes that each task may use; 0: not said
-	Idempotent bool  `json:"idempotent,omitempty"`   // two copies of a task may run at the same time
+	Retries    int   `json:"retries,omitempty"`      // how often a failed task is retried, 0 to 255
+	Cores      int   `json:"cores,omitempty"`        // cores per task; 0 means one
+	Memory     int64 `json:"memory_bytes,omitempty"` // bytes that each task may use; 0 if unspecified
+	Idempotent bool  `json:"idempotent,omitempty"`   // two copies of a task may run concurrently
 	Where
-	// As is the tenant that it runs for, a path such as "lab/vision": it has that tenant's share on each node
+	// As is the job's tenant, a path such as "lab/vision". The job gets that tenant's share on each node
 	// (node.Config.Shares).
 	As string `json:"as,omitempty"`
-	// Yield is what may happen to a running command for a tenant that lacks its share: "beside" (default), "freeze" or
-	// "requeue".
+	// Yield selects how a running command makes room for a tenant that is below its share: "beside" (default), "freeze"
+	// or "requeue".
 	Yield string `json:"yield,omitempty"`
-	// Needs are what each task holds, NAME=AMOUNT each: "gpu=1", "cores=0.25", "mem=500M:2G" with a limit above the
-	// request, or whatever nodes have (node.Config.Has). They go over Cores and Memory. A function takes whole cores.
+	// Needs lists the resources that each task holds, as NAME=AMOUNT: "gpu=1", "cores=0.25", "mem=500M:2G" (a request
+	// and a higher limit), or any resource that nodes declare (node.Config.Has). Needs override Cores and Memory. A
+	// function always takes whole cores.
 	Needs []string `json:"needs,omitempty"`
-	// Prefer are labels, "key=value" each, of nodes that get a task first: if none takes it within a second, any may.
-	// Spread is the key of a label over whose values tasks are spread in the same way. Rate bounds how many tasks start
-	// in a time, everywhere together: "5/s", "100/m", "10/h". They hold for all calls of a function under the same
-	// options together.
+	// Prefer lists the "key=value" labels of nodes that get a task first. If none of them takes it within a second, any
+	// node may. Spread is a label key; tasks are spread over its values with a similar preference. Rate limits how many
+	// tasks start per unit of time in the whole cluster: "5/s", "100/m", "10/h". For a function, these three apply
+	// jointly to all calls that have equal options.
 	Prefer []string `json:"prefer,omitempty"`
 	Spread string   `json:"spread,omitempty"`
 	Rate   string   `json:"rate,omitempty"`
 }
 
-// Where bounds where tasks may run. The zero value is: anywhere.
+// Where restricts the nodes on which tasks may run. The zero value allows any node.
 type Where struct {
-	Require    []string `json:"require,omitempty"`     // labels that a node must have, "key=value" each
+	Require    []string `json:"require,omitempty"`     // "key=value" labels that a node must have
 	On         []string `json:"on,omitempty"`          // only these nodes, by name or peer ID
-	Avoid      []string `json:"avoid,omitempty"`       // not these, nor those with one of these labels, "key=value"
+	Avoid      []string `json:"avoid,omitempty"`       // excluded nodes, or "key=value" labels that exclude a node
 	Local      bool     `json:"local,omitempty"`       // only the node that the job is submitted to
-	MaxRunning int      `json:"max_running,omitempty"` // tasks at once, everywhere together; 0: no bound
+	MaxRunning int      `json:"max_running,omitempty"` // concurrent tasks in the whole cluster; 0 means no limit
 }
 
-// Need sets what each task holds. An earlier release refuses a request with Needs, so it has them only if Cores and
-// Memory do not say all.
+// Need sets the resources that each task holds. Older releases refuse a request with Needs, so it uses that field only
+// if Cores and Memory cannot express r.
 func (d *Demands) Need(r *task.Resources) {
 	d.Cores, d.Memory, d.Needs = r.Cores.Ceil(), r.Memory, nil
 	if !r.Whole() {
@@ -49,7 +50,7 @@ func (d *Demands) Need(r *task.Resources) {
 	}
 }
 
-// Plain reports whether nothing is asked for.
+// Plain reports whether d has no requirements at all.
 func (d *Demands) Plain() bool {
 	w := &d.Where
 	return d.Title == "" && d.Nice == 0 && d.Retries == 0 && d.Cores == 0 && d.Memory == 0 && !d.Idempotent &&

@@ -9,60 +9,64 @@ import (
 	"time"
 )
 
-// This file reports what failed in the last day: jobs and runs, which their homes remember, and nodes, which each member remembers.
+// This file reports the failures of the last day. Failed jobs and runs are recorded by their home nodes, and lost nodes
+// are recorded by every member.
 
 const (
 	failuresPath = "/" + Version + "/failures"
 	failuresKept = 5 * time.Second
-	maxFailures  = 2 << 20 // bytes of a member's answer
-	// askedAlways is up to how many other members all are asked. Among more, gauges have to show a reason, and they take a while.
+	maxFailures  = 2 << 20 // bytes in a member's response
+	// askedAlways is the number of other members up to which all of them are queried. In a larger cluster, a member is
+	// queried only if its gauges suggest failures, although gauges arrive with a delay.
 	askedAlways = 32
 )
 
-// Failures is the answer to GET /v1/failures.
+// Failures is the response to GET /v1/failures.
 type Failures struct {
-	Jobs    []FailedJob `json:"jobs"`    // the latest failure first
-	More    int         `json:"more"`    // jobs that failed in that time and are not listed: the latest 100 of each home, and 500 in all
-	Lost    []LostNode  `json:"lost"`    // as the asked node saw it, the latest first
-	Silent  []Silent    `json:"silent"`  // homes that did not answer
-	Unasked int         `json:"unasked"` // how many more members may have failures: at most 64 are asked
+	Jobs    []FailedJob `json:"jobs"`    // latest failure first
+	More    int         `json:"more"`    // failed jobs beyond the latest 100 per home and 500 in total
+	Lost    []LostNode  `json:"lost"`    // as seen by the queried node, latest first
+	Silent  []Silent    `json:"silent"`  // homes that did not respond
+	Unasked int         `json:"unasked"` // members that may have failures, beyond the 64 that are queried
 }
 
-// A FailedJob is a job or a run with at least one failed task. It may still run.
+// A FailedJob is a job or run with at least one failed task. It may still be running.
 type FailedJob struct {
-	// Job has, of a run, the ID that nodes use among each other (Run.Job) and Run.Started as Submitted. Its State is JobLost if the home was
-	// restarted without it.
+	// Job describes the job. For a run, ID is the internal ID (Run.Job) and Submitted is Run.Started. State is JobLost
+	// if the job did not survive a restart of its home.
 	Job
-	Run    string    `json:"run,omitempty"` // the run's ID; "": it is a job
-	Home   string    `json:"home"`          // name of the node
+	Run    string    `json:"run,omitempty"` // the run's ID; empty for a submitted job
+	Home   string    `json:"home"`          // the home node's name
 	HomeID string    `json:"home_id"`
 	Last   time.Time `json:"last_failure"`
-	// First are the three tasks that failed first; none of a private job. Those of a run have RUN/N as their ID, with N counted from 1 as
-	// in its job log, and N as their Index.
+	// First holds up to three tasks that failed first, or none for a private job. A run's tasks have the ID RUN/N and
+	// the Index N, where N counts from 1 as in the job log.
 	First []Task `json:"first_failed"`
-	// Outputs reports whether the home still has the job, so that its outputs can be asked for. Those of a run went to its terminal.
+	// Outputs reports whether the home still stores the job, so that its output can be requested. A run's output went
+	// to its terminal instead.
 	Outputs bool `json:"outputs"`
 }
 
 // A LostNode is a member that vanished without leaving.
 type LostNode struct {
-	Node   string     `json:"node"` // its name
+	Node   string     `json:"node"` // the node's name
 	NodeID string     `json:"node_id"`
 	At     time.Time  `json:"at"`   // when it was declared failed
-	Back   *time.Time `json:"back"` // when it returned; null: it has not
-	// Jobs are what it last announced as their home: those that had not ended (JobRunning), the newest first, then those that had failed
-	// (JobFailed); four at most. They have ID, Name, State, Tasks, Done and Failed. None once the node is back: it answers itself then.
+	Back   *time.Time `json:"back"` // when it returned; nil if it has not
+	// Jobs lists up to four jobs that the node last announced as their home: unfinished jobs (JobRunning), newest
+	// first, and then failed jobs (JobFailed). Only ID, Name, State, Tasks, Done and Failed are set. The list is empty
+	// once the node is back and can report its jobs itself.
 	Jobs     []Job `json:"jobs"`
-	MoreJobs int   `json:"more_jobs"` // of both kinds, beyond those
+	MoreJobs int   `json:"more_jobs"` // unfinished and failed jobs omitted from Jobs
 }
 
-// HomeFailures is what one home answers another member.
+// HomeFailures is one home node's response to another member's GET /v1/failures.
 type HomeFailures struct {
 	Jobs  []FailedJob `json:"jobs"`
-	Older []int64     `json:"older,omitempty"` // the times of the last failures of further jobs, in seconds since 1970
+	Older []int64     `json:"older,omitempty"` // last failure of each omitted job, in Unix seconds
 }
 
-// memberFailures are the answers of the other members.
+// memberFailures holds the responses of the other members.
 type memberFailures struct {
 	homes   []HomeFailures
 	silent  []Silent
@@ -82,7 +86,7 @@ func (s *Server) failures(w http.ResponseWriter, r *http.Request) error {
 		since = day
 	}
 	others := s.failed.get("", func(*memberFailures) time.Duration { return failuresKept }, func() memberFailures {
-		return s.askFailures(context.WithoutCancel(r.Context())) // for other viewers, too
+		return s.askFailures(context.WithoutCancel(r.Context())) // the result is cached for other viewers
 	})
 	all := Failures{Jobs: []FailedJob{}, Lost: []LostNode{}, Silent: others.silent, Unasked: others.unasked}
 	for _, home := range append([]HomeFailures{own}, others.homes...) {
@@ -112,15 +116,15 @@ func (s *Server) failures(w http.ResponseWriter, r *http.Request) error {
 			all.Silent = append(slices.Clip(all.Silent), m.silent())
 		}
 	}
-	all.Silent = slices.Clone(all.Silent) // other viewers have the same
+	all.Silent = slices.Clone(all.Silent) // the cached slice is shared with other viewers
 	sortSilent(all.Silent)
 	return answer(w, all, nil)
 }
 
-// maxFailedJobs bounds the jobs of an answer.
+// maxFailedJobs is the maximum number of jobs in a response.
 const maxFailedJobs = 500
 
-// suspicion ranks how likely a member has failures to report; 0: nothing suggests it.
+// suspicion ranks how likely a member is to have failures to report. It returns 0 if nothing suggests any.
 func suspicion(m *Member) int {
 	switch {
 	case m.Gauges != nil && m.Gauges.FailedJobs > 0:
@@ -136,7 +140,8 @@ func suspicion(m *Member) int {
 func (s *Server) askFailures(ctx context.Context) memberFailures {
 	members, _ := s.backend.Members(ctx) // the node has just answered, so it is ready
 	members = slices.DeleteFunc(slices.Clone(members), func(m Member) bool {
-		return m.Self || !m.present() && (m.State != StateLeft || suspicion(&m) < 3) // one that failed is a LostNode
+		// A failed member is reported as a LostNode instead.
+		return m.Self || !m.present() && (m.State != StateLeft || suspicion(&m) < 3)
 	})
 	if len(members) > askedAlways {
 		members = slices.DeleteFunc(members, func(m Member) bool { return suspicion(&m) == 0 })
@@ -150,7 +155,7 @@ func (s *Server) askFailures(ctx context.Context) memberFailures {
 	for i, err := range errs {
 		if err == nil {
 			all.homes = append(all.homes, found[i])
-		} else if suspicion(&members[i]) > 0 { // else its gauge has answered
+		} else if suspicion(&members[i]) > 0 { // otherwise its gauges already show no failures
 			all.silent = append(all.silent, silent(&members[i], err))
 		}
 	}
@@ -158,7 +163,8 @@ func (s *Server) askFailures(ctx context.Context) memberFailures {
 	return all
 }
 
-// Failures returns what failed in the cluster since a time, and at most in the last day. The zero time stands for that day.
+// Failures returns the cluster's failures since the given time, going back at most one day. The zero time selects the
+// whole day.
 func (c *Client) Failures(ctx context.Context, since time.Time) (all Failures, err error) {
 	q := url.Values{}
 	setTime(q, "since", since)

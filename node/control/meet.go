@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// Met is the answer to POST /v1/meet.
+// Met is the response to POST /v1/meet.
 type Met struct {
 	Met bool `json:"met"`
 }
 
-// meetFor is how long a node may take to reach another one.
+// meetFor is the timeout for connecting to the other member.
 const meetFor = 30 * time.Second
 
 func (s *Server) meet(w http.ResponseWriter, r *http.Request) error {
@@ -24,8 +24,8 @@ func (s *Server) meet(w http.ResponseWriter, r *http.Request) error {
 	return answer(w, Met{err == nil}, err)
 }
 
-// Meet has the node reach a new member of its cluster, which may be unable to reach the node. It returns when they have met, or after half a minute.
-// id and addrs are those of Member.
+// Meet makes the node connect to a new member of its cluster, which may be unable to dial the node itself. It returns
+// once they are connected, or after 30 seconds. id and addrs are as in Member.
 func (c *Client) Meet(ctx context.Context, id string, addrs []string) error {
 	patient := newClient(c.socket, meetFor+answerTimeout, c.dial)
 	return patient.call(ctx, http.MethodPost, "/v1/meet?"+url.Values{"id": {id}, "addr": addrs}.Encode(), new(Met))

@@ -2,17 +2,17 @@ package control
 
 import "context"
 
-// Private is what the tasks of a private job or run are said to run, in place of their program. So each node knows that they are private, and one of an earlier
-// release does not show the program either.
+// Private replaces the program name in the tasks of a private job or run. It marks the tasks as private on every node,
+// and it also keeps older releases from showing the program.
 const Private = "(private)"
 
 type outsideKey struct{}
 
-// Outside returns the context of a request that does not come from the node's own socket.
+// Outside returns a context that marks a request as not coming from the node's own socket.
 func Outside(ctx context.Context) context.Context { return context.WithValue(ctx, outsideKey{}, true) }
 
-// SeesPrivate reports whether the answer to a request may have more than the name and the counts of a private job: at the node's own socket, and for the job's
-// submitter at that of a group. by is the submitter, as Submission.By.
+// SeesPrivate reports whether a response may include more than a private job's name and counts. That is allowed on the
+// node's own socket, and for the job's submitter on a group socket. by is the submitter, as in Submission.By.
 func SeesPrivate(ctx context.Context, by string) bool {
 	if u, _ := ctx.Value(localUserKey{}).(*localUser); u != nil {
 		return u.name == by && by != ""

@@ -8,15 +8,16 @@ import (
 	"time"
 )
 
-// Secret is what a new secret of the cluster is made with, and nothing secret: the answer to GET /v1/secret, and to POST afterwards.
+// Secret holds the public information needed to rotate the cluster's secret; it contains nothing confidential. It is
+// the response to both GET and POST /v1/secret.
 type Secret struct {
-	Cluster   string         `json:"cluster"`   // its public name, which comes from the secret
-	Root      []byte         `json:"root"`      // the public part of its first secret
-	Rotations [][]byte       `json:"rotations"` // that are in force
-	Members   []SecretMember `json:"members"`   // by name; those that have left or failed included
+	Cluster   string         `json:"cluster"`   // public name, derived from the secret
+	Root      []byte         `json:"root"`      // the public part of the cluster's first secret
+	Rotations [][]byte       `json:"rotations"` // the rotations in force
+	Members   []SecretMember `json:"members"`   // sorted by name; includes left and failed members
 }
 
-// SecretMember is a member as a rotation sees it.
+// SecretMember describes whether a member has the current secret.
 type SecretMember struct {
 	ID    string `json:"id"`
 	Name  string `json:"name"`
@@ -24,10 +25,10 @@ type SecretMember struct {
 	Has   string `json:"has"`   // one of the constants below
 }
 
-// Whether a member has the cluster's present secret.
+// Values of SecretMember.Has.
 const (
 	HasSecret    = "yes"
-	LacksSecret  = "no"       // it does not answer, and gets the secret when it is back
+	LacksSecret  = "no"       // it is unreachable, and gets the secret when it returns
 	CannotRotate = "never"    // it runs an earlier release, and gets the secret after an upgrade
 	IsExpelled   = "expelled" // it never gets the secret
 )
@@ -39,8 +40,8 @@ type Rotation struct {
 }
 
 const (
-	maxRotation = 4 << 20 // bytes of the body: each member takes some 50
-	// rotateFor is how long a node may take to ask all members, or to pass the secret on to them.
+	maxRotation = 4 << 20 // bytes in the body; each member takes about 50
+	// rotateFor is the timeout for querying all members, or for sending them the new secret.
 	rotateFor = 30 * time.Second
 )
 
@@ -64,14 +65,14 @@ func (s *Server) rotate(w http.ResponseWriter, r *http.Request) error {
 	return answer(w, answered, err)
 }
 
-// Secret asks the node which members have the cluster's secret, and what the next one is made with.
+// Secret returns which members have the cluster's secret, and the information needed to rotate it.
 func (c *Client) Secret(ctx context.Context) (is Secret, err error) {
 	patient := newClient(c.socket, rotateFor+answerTimeout, c.dial)
 	err = patient.call(ctx, http.MethodGet, "/v1/secret", &is)
 	return is, err
 }
 
-// Rotate gives the cluster a new secret. It returns when all members that are there have it, or after half a minute.
+// Rotate gives the cluster a new secret. It returns once all reachable members have it, or after 30 seconds.
 func (c *Client) Rotate(ctx context.Context, to Rotation) (is Secret, err error) {
 	b, err := json.Marshal(to)
 	if err != nil {

@@ -4,5 +4,5 @@ package doctor
 
 import "time"
 
-// readClock returns the time alone: this system does not report whether its clock is synchronized.
+// readClock returns only the time, because this system does not report whether its clock is synchronized.
 func readClock(now time.Time) clockFacts { return clockFacts{now: now} }

@@ -1,10 +1,10 @@
-// Package doctor finds out why a node does not work as it should: ports, UDP, clock,
-// cgroups, multicast, quotas, permissions. Each check reports what it found and, where that is
-// wrong, what to do. Nothing is changed, and nothing is sent beyond this machine but one
-// multicast packet to its own local network. A running node runs one short command.
+// Package doctor diagnoses why a node does not work as it should. It checks ports, UDP, the clock, cgroups, multicast,
+// quotas and permissions. Each check reports its findings and, if something is wrong, a remedy. The checks change
+// nothing, and send nothing beyond this machine except one multicast packet per interface to the local network. A
+// running node is asked to run one short command.
 //
-// Measuring and judging are separate: functions that read the machine return facts, and
-// other functions turn facts into findings, so that tests can supply the facts.
+// Measuring is separate from judging: some functions read facts from the machine, and other functions turn facts into
+// findings, so that tests can supply the facts.
 package doctor
 
 import (
@@ -17,11 +17,11 @@ import (
 // A Status is the severity of a finding.
 type Status string
 
-// The statuses, from good to bad; Skipped is a check that was not possible.
+// The statuses, from best to worst. Skipped means that the check could not be performed.
 const (
 	OK      Status = "ok"
 	Skipped Status = "skipped"
-	Warning Status = "warning" // works, and could be better
+	Warning Status = "warning" // works, but could be better
 	Wrong   Status = "wrong"   // does not work
 )
 
@@ -30,19 +30,19 @@ type Finding struct {
 	Check  string `json:"check"`
 	Status Status `json:"status"`
 	Found  string `json:"found"`        // the observed facts
-	Do     string `json:"do,omitempty"` // what to do about it
+	Do     string `json:"do,omitempty"` // the remedy
 }
 
 // A Patient is the machine and node to examine.
 type Patient struct {
 	DataDir string
 	Socket  string          // where the node's control socket should be
-	Client  *control.Client // of the node; nil if none runs
+	Client  *control.Client // the node's client; nil if no node is running
 	Absent  error           // why there is no Client; may name nodes of other users
-	Listen  []string        // where a node would listen, if none runs
+	Listen  []string        // the addresses that a node would listen on, if none is running
 }
 
-// Examine makes all checks, in a fixed order. It takes a few seconds at most.
+// Examine runs all checks in a fixed order. It takes a few seconds at most.
 func Examine(ctx context.Context, p Patient) []Finding {
 	node, running := askNode(ctx, p)
 	all := running
@@ -70,7 +70,7 @@ func Examine(ctx context.Context, p Patient) []Finding {
 	)
 }
 
-// Healthy reports whether nothing is wrong; warnings do not count.
+// Healthy reports whether no finding has the status Wrong. Warnings do not count.
 func Healthy(all []Finding) bool {
 	for _, f := range all {
 		if f.Status == Wrong {

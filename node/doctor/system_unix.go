@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// checkDisk checks the free space where the data directory is, or will be.
+// checkDisk checks the free space on the disk that holds, or will hold, the data directory.
 func checkDisk(dir string) Finding {
 	var s unix.Statfs_t
 	at := existing(dir)
@@ -16,7 +16,7 @@ func checkDisk(dir string) Finding {
 	return judgeDisk(at, uint64(s.Bavail)*uint64(s.Bsize))
 }
 
-// checkFiles checks the limit of open files. Go raises the soft limit to the hard one.
+// checkFiles checks the limit on open files. Go has already raised the soft limit to the hard limit.
 func checkFiles() Finding {
 	var l unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &l); err != nil {

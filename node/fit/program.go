@@ -11,14 +11,15 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// Labels that every node has, whatever its owner says of it: its operating system and processor, as Go calls them.
+// Prefixes of the labels that every node has implicitly: its operating system and architecture, under Go's names.
 const (
 	labelOS   = "os="
 	labelArch = "arch="
 )
 
-// Program returns the labels of the nodes that can execute the program with which a command line begins, or task.WebAssembly if all can that know how. It has none if
-// that is a script, or is not in the folder dir but on the node that runs it.
+// Program returns the labels that a node needs in order to execute the program at the start of a command line. For a
+// WebAssembly program, that is task.WebAssembly. It returns none for a script, or for a program outside dir, which the
+// executing node supplies itself.
 func Program(dir, line string) []string {
 	if labels, inside := program(dir, line); inside {
 		return labels
@@ -26,13 +27,14 @@ func Program(dir, line string) []string {
 	return nil
 }
 
-// WebAssemblyOutside reports whether a command line begins with the path of a WebAssembly program that is not in the folder dir, and does not travel with it.
+// WebAssemblyOutside reports whether a command line starts with the path of a WebAssembly program that is outside dir,
+// and so is not sent with the directory.
 func WebAssemblyOutside(dir, line string) bool {
 	labels, inside := program(dir, line)
 	return !inside && slices.Contains(labels, task.WebAssembly)
 }
 
-// program is Program for a file in any folder, and reports whether that is in dir.
+// program is like Program for a file in any directory. It also reports whether the file is inside dir.
 func program(dir, line string) (labels []string, inside bool) {
 	var file string
 	for _, word := range strings.Fields(line) {
@@ -46,8 +48,8 @@ func program(dir, line string) (labels []string, inside bool) {
 	if !filepath.IsAbs(file) {
 		file = filepath.Join(dir, file)
 	}
-	if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() { // to open a pipe would wait
-		return nil, false // the shell may know what it means
+	if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() { // opening a pipe would block
+		return nil, false // leave the word to the shell
 	}
 	f, err := os.Open(file)
 	if err != nil {
@@ -62,10 +64,10 @@ func program(dir, line string) (labels []string, inside bool) {
 	return executedBy(head), err == nil && filepath.IsLocal(within)
 }
 
-// elfMachines are the processors by the numbers that stand for them in ELF programs.
+// elfMachines maps ELF machine numbers to Go's architecture names.
 var elfMachines = map[uint16]string{40: "arm", 62: "amd64", 183: "arm64", 243: "riscv64", 258: "loong64"}
 
-// executedBy reads the first bytes of a program.
+// executedBy returns the labels that a program requires, given the first 20 bytes of its file.
 func executedBy(head []byte) (labels []string) {
 	const (
 		linux, anySystem = 3, 0
@@ -88,7 +90,7 @@ func executedBy(head []byte) (labels []string) {
 		}
 	case string(head[:4]) == machO64:
 		labels = append(labels, labelOS+"darwin")
-		if binary.LittleEndian.Uint32(head[4:]) == appleARM { // those for amd64 run on all
+		if binary.LittleEndian.Uint32(head[4:]) == appleARM { // amd64 programs run on every Mac
 			labels = append(labels, labelArch+"arm64")
 		}
 	}

@@ -1,19 +1,20 @@
-// Package gauge is what a node announces of its machine for views of the cluster: load, CPU, memory, disk, holders of devices, speed, and its
-// jobs. Gossip carries a Reading to all members as a few dozen bytes, so a viewer asks none of them. The package is pure: the node measures, and
-// brings the time.
+// Package gauge defines the measurements that a node announces for views of the cluster: load, CPU, memory, disk,
+// holders of devices, speed and its jobs. Gossip carries a Reading of a few dozen bytes to all members, so a viewer
+// does not have to query them. The package is pure: the node takes the measurements and supplies the time.
 //
 // # Cost
 //
-// Each reading costs every member some hundred bytes. So a node announces one only when it differs notably from the last, and the larger the
-// cluster, the less often (Due). A reader takes the last one for the present.
+// Each reading costs every member a few hundred bytes of traffic. A node therefore announces a reading only when it
+// differs significantly from the previous one, and less often the larger the cluster is (Due). Readers treat the latest
+// reading as current.
 //
 // # Speed
 //
-// Tasks of one job are alike, and nothing else is known to be. A node announces how long those of its latest jobs took there, and a reader
-// compares members that ran the same job (Speeds).
+// Only tasks of one job are known to be comparable. A node announces how long the tasks of its latest jobs took, and a
+// reader compares the members that have a job in common (Speeds).
 //
-// # Rejected
+// # Rejected alternatives
 //
-//   - The speeds of steal/cost: only the home of a job has them, and they begin with a guess from the clock rate.
-//   - A history of the load at each reader: a new member would have none.
+//   - Using the speeds in steal/cost: only a job's home has them, and they start from a guess based on the clock rate.
+//   - Keeping the load history on each reader: a new member would have none.
 package gauge

@@ -5,24 +5,26 @@ import (
 	"time"
 )
 
-// Each member has to receive each reading several times, and a datagram holds about ten. So the times between readings grow with the cluster.
+// Each member must receive each reading several times, and a datagram holds about ten readings. The intervals between
+// readings therefore grow with the cluster.
 const (
 	leastGap     = 2 * time.Second
 	gapPerMember = 150 * time.Millisecond
 
-	// A reading is announced again although nothing has changed, for members that missed it.
+	// An unchanged reading is announced again for members that missed it.
 	leastRefresh     = time.Minute
 	refreshPerMember = 30 * time.Second
 	mostRefresh      = 6 * time.Hour
 )
 
-// Due reports whether a node announces a reading, when it announced another one so long ago, in a cluster of so many members.
+// Due reports whether a node should announce the reading is. was is the previous reading, ago is the time since it was
+// announced, and members is the size of the cluster.
 func Due(was, is *Reading, ago time.Duration, members int) bool {
 	n := time.Duration(members)
 	return ago >= min(max(leastRefresh, n*refreshPerMember), mostRefresh) || ago >= max(leastGap, n*gapPerMember) && notable(was, is)
 }
 
-// notable reports whether a reader would see something else in is than in was.
+// notable reports whether the difference between two readings would be visible to a reader.
 func notable(was, is *Reading) bool {
 	const busy, cpu = 10, 15 // percent
 	memory := is.MemoryUsed + is.MemoryFree
@@ -35,7 +37,7 @@ func notable(was, is *Reading) bool {
 
 func apart[T int | int64](a, b, by T) bool { return a-b > by || b-a > by }
 
-// alikeJobs reports whether a job has come less than a twentieth further.
+// alikeJobs reports whether a and b describe one job in one state, with counts that differ by at most 5 % of its tasks.
 func alikeJobs(a, b Job) bool {
 	return a.Seq == b.Seq && a.Ended == b.Ended && (a.Failed == 0) == (b.Failed == 0) &&
 		!apart(a.Done+a.Failed, b.Done+b.Failed, b.Tasks/20) && !apart(a.Tasks, b.Tasks, b.Tasks/20)

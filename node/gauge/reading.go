@@ -10,46 +10,47 @@ import (
 )
 
 const (
-	// MaxLen bounds an encoded Reading, in bytes.
+	// MaxLen is the maximum size of an encoded Reading in bytes.
 	MaxLen = math.MaxUint8
-	// MaxJobs bounds the jobs that a Reading names.
+	// MaxJobs is the maximum number of jobs that a Reading lists.
 	MaxJobs = 4
-	// MaxDevices bounds the devices of which a Reading has holders.
+	// MaxDevices is the maximum number of devices whose holders a Reading reports.
 	MaxDevices = 64
 
 	maxName = 24 // bytes
-	maxHeld = 8  // holders that are named
+	maxHeld = 8  // holders that are listed separately
 )
 
-// A Reading is what a node announces. Sizes are in bytes, and travel to one part in a thousand.
+// A Reading is one announcement of a node's measurements. Sizes are in bytes, and are encoded with a precision of about
+// 0.1 %.
 type Reading struct {
-	Busy int     // percent of the cores that tasks hold
-	Past []uint8 // the same in tens, for each Step before, the oldest first; fewer than Steps
-	CPU  int     // percent; -1: not known
+	Busy int     // percentage of the cores that tasks hold
+	Past []uint8 // Busy in units of 10 % for each earlier Step, oldest first; fewer than Steps
+	CPU  int     // percent; -1 if unknown
 
-	MemoryUsed, MemoryFree int64         // both 0: not known
-	DiskFree, DiskSize     int64         // both 0: not known
-	FullIn                 time.Duration // until the disk is full, in whole minutes; 0: not within a day
+	MemoryUsed, MemoryFree int64         // both 0 if unknown
+	DiskFree, DiskSize     int64         // both 0 if unknown
+	FullIn                 time.Duration // whole minutes until the disk is full; 0 if more than a day
 
 	Times        []Times // at most maxTimes
-	Open, Failed int     // jobs of this home: that have not ended, and that had a failure in the last day
-	More         int     // jobs that are one or both, beyond Jobs
+	Open, Failed int     // this home's unfinished jobs, and its jobs with a failure in the last day
+	More         int     // open or failed jobs omitted from Jobs
 	Jobs         []Job
 	Held         []Held
 }
 
-// A Job is one that has the node as its home.
+// A Job summarizes a job that has the announcing node as its home.
 type Job struct {
-	Seq                 uint64 // of its ID
+	Seq                 uint64 // the Seq of the job's ID
 	Name                string
 	Ended               bool
 	Tasks, Done, Failed int
 }
 
-// Held are devices with one holder.
+// Held is a set of devices that have one holder.
 type Held struct {
-	Devices  uint64 // a bit for each, in the order in which the node announces them
-	Job, For string // "": not announced
+	Devices  uint64 // one bit per device, in the order in which the node announces them
+	Job, For string // empty if not announced
 }
 
 // Nameless returns a copy without the names of jobs and holders.
@@ -64,9 +65,10 @@ func (r Reading) Nameless() Reading {
 	return r
 }
 
-// Encode returns at most MaxLen bytes. It shortens names, and if need be leaves out the last jobs and the names of the last holders.
+// Encode encodes r in at most MaxLen bytes. It truncates names and, if necessary, omits the last jobs and the names of
+// the last holders.
 //
-// The fields follow each other without tags. A later release appends, and Decode skips that.
+// The fields are written in sequence, without tags. A later release may append fields, which Decode ignores.
 func (r Reading) Encode() []byte {
 	r.Jobs, r.More = r.Jobs[:min(len(r.Jobs), MaxJobs)], r.More+max(0, len(r.Jobs)-MaxJobs)
 	r.Held = slices.Clone(r.Held)
@@ -126,7 +128,8 @@ func appendName(b []byte, name string) []byte {
 	return append(append(b, byte(len(name))), name...)
 }
 
-// appendRuns writes equal neighbours as one byte: the value in the upper half, and how many more there are in the lower.
+// appendRuns appends values in run-length encoding, preceded by the number of runs. Each run is one byte, with the
+// value in the upper four bits and the number of repetitions in the lower four.
 func appendRuns(b []byte, values []uint8) []byte {
 	count := len(b)
 	b = append(b, 0)
@@ -141,7 +144,7 @@ func appendRuns(b []byte, values []uint8) []byte {
 	return b
 }
 
-// packSize writes KiB as a mantissa of 11 bits and an exponent of 5: up to 4 PiB.
+// packSize encodes a size in KiB as an 11-bit mantissa and a 5-bit exponent, which covers up to 4 PiB.
 func packSize(bytes int64) uint16 {
 	v, exponent := max(bytes, 0)>>10, uint16(0)
 	for ; v >= 1<<11; v >>= 1 {
@@ -153,7 +156,7 @@ func packSize(bytes int64) uint16 {
 	return exponent<<11 | uint16(v)
 }
 
-// Decode reads what Encode wrote; ok is false if b is cut off.
+// Decode decodes the output of Encode. ok is false if b is truncated.
 func Decode(b []byte) (r Reading, ok bool) {
 	in := reader{rest: b}
 	r.Busy, r.CPU = min(int(in.byte()), 100), min(max(int(int8(in.byte())), -1), 100)
@@ -183,7 +186,7 @@ func Decode(b []byte) (r Reading, ok bool) {
 	return r, true
 }
 
-// A reader returns zeros beyond the end, and remembers that.
+// A reader decodes fields from a byte slice. Past the end, it returns zeros and sets cut.
 type reader struct {
 	rest []byte
 	cut  bool

@@ -12,27 +12,29 @@ import (
 
 const (
 	maxTimes   = 3  // jobs in a Reading
-	maxTimed   = 64 // jobs that a Timer follows
-	leastTimed = 5  // pieces of a job, before their times are announced
+	maxTimed   = 64 // jobs that a Timer tracks
+	leastTimed = 5  // pieces that a job needs before its times are announced
 	timedFor   = 24 * time.Hour
-	// leastRan is how long pieces have to take: shorter ones show how a process is started, which differs between a run and a node.
+	// leastRan is the minimum mean duration of a job's pieces. Shorter pieces mostly measure process startup, which
+	// differs between a run and a node.
 	leastRan = 20 * time.Millisecond
-	// memory is how many pieces count at most, so that a node that becomes slow shows it.
+	// memory caps the number of pieces in the moving averages, so that they reveal a node that becomes slow.
 	memory = 1000
 
-	perLog    = 256  // units of Times in a factor of e
-	mostDoubt = 0.25 // standard error of a speed, as a logarithm, beyond which it is not known
+	perLog    = 256  // units of Times per factor of e
+	mostDoubt = 0.25 // standard error of a speed's logarithm above which the speed is unknown
 	slowBy    = 1.5
 )
 
-// Times is how long the tasks of a job took at a node.
+// Times summarizes how long the tasks of one job took on a node.
 type Times struct {
-	Job   uint32 // a hash of its ID
-	Mean  uint16 // of the logarithms of their nanoseconds, in 1/256
-	Doubt uint8  // the standard error of Mean, likewise
+	Job   uint32 // a hash of the job's ID
+	Mean  uint16 // mean natural logarithm of the durations in nanoseconds, in units of 1/256
+	Doubt uint8  // standard error of Mean, in units of 1/256
 }
 
-// A Timer follows how long the tasks of the latest jobs take. The zero value is ready. Its methods must not be called concurrently.
+// A Timer tracks how long the tasks of recent jobs take. The zero value is ready to use. Its methods must not be called
+// concurrently.
 type Timer struct {
 	jobs map[core.JobID]*timed
 	last *timed
@@ -40,11 +42,11 @@ type Timer struct {
 
 type timed struct {
 	id                     core.JobID
-	at                     time.Duration // of the latest piece
-	n, mean, variance, ran float64       // ran is the mean of whole pieces, in seconds
+	at                     time.Duration // time of the latest piece
+	n, mean, variance, ran float64       // ran is the mean duration of whole pieces, in seconds
 }
 
-// Add records that some tasks of a job are done, which ran so long together.
+// Add records that the given number of a job's tasks are done, and that together they took the time ran.
 func (t *Timer) Add(now time.Duration, id core.JobID, tasks uint64, ran time.Duration) {
 	if tasks == 0 || ran <= 0 {
 		return
@@ -67,7 +69,7 @@ func (t *Timer) timedOf(id core.JobID) *timed {
 	if t.jobs == nil {
 		t.jobs = make(map[core.JobID]*timed)
 	}
-	if len(t.jobs) >= maxTimed { // runs of one command do not push out the jobs that have something to say
+	if len(t.jobs) >= maxTimed { // evict jobs with few samples first, such as runs of a single command
 		var drop *timed
 		for _, j := range t.jobs {
 			if drop == nil || cmp.Or(cmp.Compare(min(j.n, leastTimed), min(drop.n, leastTimed)), cmp.Compare(j.at, drop.at)) < 0 {
@@ -80,7 +82,8 @@ func (t *Timer) timedOf(id core.JobID) *timed {
 	return t.jobs[id]
 }
 
-// Times returns those of the latest jobs, for a Reading. At most one has this node as its home: other nodes may not run such jobs at all.
+// Times returns the times of the most recent jobs, for a Reading. It includes at most one of the node's own jobs,
+// because other nodes may not run such jobs at all.
 func (t *Timer) Times(now time.Duration, self core.PeerID) (all []Times) {
 	var latest []*timed
 	for _, j := range t.jobs {
@@ -95,7 +98,7 @@ func (t *Timer) Times(now time.Duration, self core.PeerID) (all []Times) {
 			continue
 		}
 		own = own || j.id.Home == self
-		// A few equal times do not prove that all are equal: one more counts that is off by half.
+		// A few equal samples do not prove that the variance is zero, so assume one more sample that is off by 0.5.
 		doubt := math.Sqrt((j.variance + 0.25/j.n) / (j.n - 1))
 		all = append(all, Times{crc32.ChecksumIEEE([]byte(j.id.String())), uint16(j.mean * perLog), uint8(min(math.Ceil(doubt*perLog), math.MaxUint8))})
 	}
@@ -103,20 +106,21 @@ func (t *Timer) Times(now time.Duration, self core.PeerID) (all []Times) {
 	return all
 }
 
-// alikeTimes reports whether both are of the same jobs, differ by less than a tenth, and are about as sure.
+// alikeTimes reports whether a and b cover identical jobs, with means within about 10 % and similar standard errors.
 func alikeTimes(a, b []Times) bool {
 	return slices.EqualFunc(a, b, func(a, b Times) bool {
 		return a.Job == b.Job && !apart(int(a.Mean), int(b.Mean), perLog/10) && !apart(int(a.Doubt), int(b.Doubt), max(int(b.Doubt)/2, perLog/32))
 	})
 }
 
-// A Speed compares a member with the others. The zero value is: not known.
+// A Speed compares a member with the other members. The zero value means unknown.
 type Speed struct {
-	Factor float64 // 0.5: tasks take twice as long there
-	Slow   bool    // they take at least 1.5 times as long, by more than three standard errors
+	Factor float64 // at 0.5, tasks take twice as long on this member
+	Slow   bool    // tasks take at least 1.5 times as long, by at least three standard errors
 }
 
-// Speeds compares each member with the median of the others, over the jobs that it shares with any. members has the Times of each.
+// Speeds compares each member with the median of the other members, over the jobs that it shares with any of them.
+// members holds each member's Times.
 func Speeds(members [][]Times) []Speed {
 	type entry struct {
 		Times
@@ -130,12 +134,13 @@ func Speeds(members [][]Times) []Speed {
 	}
 	sums, weights := make([]float64, len(members)), make([]float64, len(members))
 	for _, all := range byJob {
-		// A member may have had only the long tasks, which agree with each other. The others show how much tasks differ.
+		// A member may have run only the long tasks, which agree with each other. Use the median error of all members
+		// as a lower bound, since it shows how much the tasks really differ.
 		slices.SortFunc(all, func(a, b entry) int { return cmp.Compare(a.Doubt, b.Doubt) })
 		usual := all[len(all)/2].Doubt
 		slices.SortFunc(all, func(a, b entry) int { return cmp.Or(cmp.Compare(a.Mean, b.Mean), a.member-b.member) })
 		for k := 0; k < len(all) && len(all) > 1; k++ {
-			other := func(i int) entry { // of all without the kth
+			other := func(i int) entry { // indexes all without element k
 				if i >= k {
 					i++
 				}
@@ -157,5 +162,5 @@ func Speeds(members [][]Times) []Speed {
 	return speeds
 }
 
-// square returns a variance from a Times.Doubt.
+// square converts a Times.Doubt to a variance.
 func square(doubt uint8) float64 { return float64(doubt) * float64(doubt) / (perLog * perLog) }

@@ -6,18 +6,18 @@ import (
 	"time"
 )
 
-// This file follows the load and the disk over time.
+// This file tracks the load and the free disk space over time.
 
 const (
-	// Step is the time of one value in the history of the load, and Steps how many there are at most.
+	// Step is the interval covered by one value in the load history. Steps is the maximum number of values.
 	Step  = 20 * time.Second
 	Steps = 30
 )
 
-// Loads is the history of a node's load. The zero value begins at time 0.
+// Loads is the history of a node's load. The zero value starts at time 0.
 type Loads struct {
-	at   time.Duration // up to which it is recorded
-	sum  float64       // of the present step: share of the cores, times seconds
+	at   time.Duration // the time up to which the load is recorded
+	sum  float64       // the current step's share of the cores, integrated over seconds
 	past []uint8
 }
 
@@ -33,10 +33,11 @@ func (l *Loads) Add(now time.Duration, share float64) {
 	}
 }
 
-// Past returns a copy for Reading.Past.
+// Past returns a copy of the history for Reading.Past.
 func (l *Loads) Past() []uint8 { return slices.Clone(l.past) }
 
-// History returns the load in percent, by Step, up to the present of a reading that is so old. Since then it was as the reading says.
+// History returns the load in percent for each Step up to the present, given the reading's age. It assumes that the
+// load has not changed since the reading.
 func (r *Reading) History(age time.Duration) []int {
 	all := make([]int, 0, 2*Steps)
 	for _, tens := range r.Past {
@@ -49,11 +50,11 @@ func (r *Reading) History(age time.Duration) []int {
 }
 
 const (
-	diskLooks = 11 // that are kept, a minute apart
-	leastLook = 4  // so that one large file is no trend
+	diskLooks = 11 // samples kept, one minute apart
+	leastLook = 4  // samples required, so that one large file is not taken for a trend
 )
 
-// A Disk follows the free space of one. The zero value is ready.
+// A Disk tracks the free space on one disk. The zero value is ready to use.
 type Disk struct{ looks []diskLook }
 
 type diskLook struct {
@@ -61,7 +62,8 @@ type diskLook struct {
 	free int64
 }
 
-// Add records the free bytes, and returns Reading.FullIn: by the median of what was used up in each of the last minutes.
+// Add records the number of free bytes and returns Reading.FullIn, extrapolated from the median consumption per minute
+// in the last few minutes.
 func (d *Disk) Add(now time.Duration, free int64) (fullIn time.Duration) {
 	if n := len(d.looks); n == 0 || now-d.looks[n-1].at >= time.Minute {
 		d.looks = append(d.looks[max(0, n+1-diskLooks):], diskLook{now, free})
@@ -69,12 +71,12 @@ func (d *Disk) Add(now time.Duration, free int64) (fullIn time.Duration) {
 	if len(d.looks) < leastLook {
 		return 0
 	}
-	var paces []float64 // bytes a minute
+	var paces []float64 // bytes per minute
 	for k, l := range d.looks[1:] {
 		paces = append(paces, float64(d.looks[k].free-l.free)/(l.at-d.looks[k].at).Minutes())
 	}
 	slices.Sort(paces)
-	// Files that come and go use up nothing in the end.
+	// Cap the pace at the net consumption, so that temporary files do not count.
 	first := d.looks[0]
 	pace := min(paces[(len(paces)-1)/2], float64(first.free-free)/(now-first.at).Minutes())
 	if pace <= 0 || float64(free)/pace > 24*60 {
@@ -83,7 +85,8 @@ func (d *Disk) Add(now time.Duration, free int64) (fullIn time.Duration) {
 	return time.Duration(max(1, float64(free)/pace)) * time.Minute
 }
 
-// Filling reports whether the disk needs attention: less than 5 % and 20 GiB are free, or it is full within six hours.
+// Filling reports whether the disk needs attention: its free space is below both 5 % and 20 GiB, or it will be full
+// within six hours.
 func (r *Reading) Filling() bool {
 	return r.DiskFree < min(r.DiskSize/20, 20<<30) || r.FullIn > 0 && r.FullIn <= 6*time.Hour
 }

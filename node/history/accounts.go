@@ -7,40 +7,41 @@ import (
 )
 
 const (
-	// Days is how many days Accounts keep, so that they have the whole last month. Days on which nothing ran do not count.
+	// Days is the number of days that Accounts keeps, enough to cover the whole previous month. Days on which nothing
+	// ran do not count.
 	Days = 62
-	// Others is the tenant of what a Tab has no room for.
+	// Others is the tenant under which a Tab counts the payers that it has no room for.
 	Others = "(others)"
 
-	maxPayers = 256 // of a Tab
+	maxPayers = 256 // per Tab
 	oneDay    = 24 * time.Hour
 )
 
-// A Payer is a tenant and a user that tasks run for.
+// A Payer is the tenant and user that tasks are charged to.
 type Payer struct {
 	Tenant string `json:"tenant"`
 	User   string `json:"user"`
 }
 
-// A Use is what the attempts of a Payer held.
+// A Use sums up the resources that a Payer's attempts held.
 type Use struct {
 	Payer
 	Cores  float64 `json:"core_seconds"`
 	GPUs   float64 `json:"gpu_seconds"`
-	Tasks  uint64  `json:"tasks"` // that have ended
+	Tasks  uint64  `json:"tasks"` // finished tasks
 	Failed uint64  `json:"failed"`
 }
 
-// A Tab has the sums of at most 256 payers, and one for all others. The zero Tab is empty.
+// A Tab holds the totals of up to 256 payers, plus one row for all further payers. The zero Tab is empty.
 type Tab struct {
 	Rows    []Use `json:"rows"`
-	Damaged bool  `json:"damaged,omitempty"` // an earlier part of it could not be read
+	Damaged bool  `json:"damaged,omitempty"` // part of the stored totals could not be read
 
 	byPayer map[Payer]int
-	last    int // in Rows
+	last    int // index in Rows of the most recent payer
 }
 
-// Add adds to the sums of a payer.
+// Add adds u to its payer's totals.
 func (t *Tab) Add(u Use) {
 	if t.last >= len(t.Rows) || t.Rows[t.last].Payer != u.Payer {
 		t.last = t.rowOf(u.Payer)
@@ -67,19 +68,19 @@ func (t *Tab) rowOf(p Payer) int {
 
 func (t *Tab) clone() *Tab { return &Tab{Rows: slices.Clone(t.Rows), Damaged: t.Damaged} }
 
-// Accounts are a Tab for each day in UTC. The zero value is empty. Its methods must not be called concurrently.
+// Accounts holds a Tab for each UTC day. The zero value is empty. Its methods must not be called concurrently.
 type Accounts struct {
 	days  pages[Tab]
-	added Tab // by this process
+	added Tab // the totals that this process has added
 }
 
-// Add adds to the day of a time since 1970.
+// Add charges u to the day that contains now, which is a time since the Unix epoch.
 func (a *Accounts) Add(now time.Duration, u Use) {
 	a.days.change(int64(now/oneDay), Days).Add(u)
 	a.added.Add(u)
 }
 
-// Restore adds the stored tab of a day since 1970.
+// Restore adds the stored tab of a day. Days are numbered from the Unix epoch.
 func (a *Accounts) Restore(day int64, stored *Tab) {
 	t := a.days.restore(day, Days)
 	t.Damaged = stored.Damaged
@@ -88,14 +89,14 @@ func (a *Accounts) Restore(day int64, stored *Tab) {
 	}
 }
 
-// Changes returns copies of the tabs that changed since it was called last, by day since 1970; nil for one that was dropped.
+// Changes returns copies of the tabs that have changed since the last call, keyed by day. A dropped tab is nil.
 func (a *Accounts) Changes() map[int64]*Tab { return a.days.changes((*Tab).clone) }
 
-// Added returns the sums of all that Add got. They never fall.
+// Added returns the totals of all calls to Add. They never decrease.
 func (a *Accounts) Added() []Use { return slices.Clone(a.added.Rows) }
 
-// Between returns the rows of the days from the first to the last, a payer once for each day. missing is one of these days of which a part is
-// damaged or may be forgotten; -1: there is none.
+// Between returns the rows of the days from first to last, inclusive, with one row per payer and day. missing is a day
+// in that range whose data is damaged or may have been dropped, or -1 if there is none.
 func (a *Accounts) Between(first, last int64) (rows []Use, missing int64) {
 	days := slices.Sorted(maps.Keys(a.days.by))
 	if missing = -1; len(days) == Days && first < days[0] {

@@ -8,17 +8,18 @@ import (
 	"time"
 )
 
-// Hours is how many hours a Day keeps: the last 24 and the present one. Hours in which nothing ended do not count.
+// Hours is the number of hours that a Day keeps: the last 24 and the current hour. Hours in which no attempt ended do
+// not count.
 const Hours = 25
 
-// A Day is what a node ran, a Sheet for each hour in which attempts ended. So a burst does not push out what came before it. The zero Day is
-// empty. Its methods must not be called concurrently.
+// A Day records the attempts that a node ran. It has a Sheet for each hour in which attempts ended, so a burst cannot
+// evict earlier hours. The zero Day is empty. Its methods must not be called concurrently.
 type Day struct{ hours pages[Sheet] }
 
-// Add records attempts of a job that have ended.
+// Add records a span of finished attempts of job j.
 func (d *Day) Add(j *Job, s Span) { d.hours.change(int64(s.End/time.Hour), Hours).Add(j, s) }
 
-// Restore adds the stored sheet of an hour, which may hold anything.
+// Restore adds the stored sheet of an hour. It tolerates invalid content.
 func (d *Day) Restore(hour int64, stored *Sheet) {
 	t := d.hours.restore(hour, Hours)
 	for c, grain := range stored.Grain {
@@ -33,7 +34,7 @@ func (d *Day) Restore(hour int64, stored *Sheet) {
 	}
 }
 
-// AddLost records what ran when an earlier process was killed, from a stored sheet.
+// AddLost records the spans of a stored sheet as Lost. They were running when an earlier process was killed.
 func (d *Day) AddLost(stored *Sheet) {
 	for _, s := range stored.Spans {
 		j := stored.job(&s)
@@ -43,10 +44,11 @@ func (d *Day) AddLost(stored *Sheet) {
 	}
 }
 
-// Changes returns copies of the sheets that changed since it was called last, by hour since 1970; nil for one that was dropped.
+// Changes returns copies of the sheets that have changed since the last call, keyed by hours since the Unix epoch. A
+// dropped sheet is nil.
 func (d *Day) Changes() map[int64]*Sheet { return d.hours.changes((*Sheet).clone) }
 
-// Since returns the time before which attempts may be forgotten; 0: none are.
+// Since returns the time before which attempts may have been dropped, or 0 if none have been.
 func (d *Day) Since() time.Duration {
 	if len(d.hours.by) < Hours {
 		return 0
@@ -54,7 +56,7 @@ func (d *Day) Since() time.Duration {
 	return time.Duration(slices.Min(slices.Collect(maps.Keys(d.hours.by)))) * time.Hour
 }
 
-// Sheets returns copies of the sheets with what ended at from or later.
+// Sheets returns copies of the sheets that may contain attempts that ended at or after from.
 func (d *Day) Sheets(from time.Duration) (all []*Sheet) {
 	for _, hour := range slices.Sorted(maps.Keys(d.hours.by)) {
 		if hour >= int64(from/time.Hour) {
@@ -64,8 +66,8 @@ func (d *Day) Sheets(from time.Duration) (all []*Sheet) {
 	return all
 }
 
-// Select returns the spans of some sheets that are wanted, by their start, summed up until they are at most most. If that does not suffice, it
-// leaves out the oldest and counts them in more.
+// Select returns the wanted spans of the given sheets, sorted by start time. It merges spans until their number does
+// not exceed most. If merging is not enough, it omits the oldest spans and counts them in more.
 func Select(from []*Sheet, wanted func(*Job, *Span) bool, most int) (found *Sheet, more int) {
 	all := new(Sheet)
 	for _, t := range from {
@@ -76,7 +78,7 @@ func Select(from []*Sheet, wanted func(*Job, *Span) bool, most int) (found *Shee
 			}
 		}
 	}
-	const longest = 2 * Hours * time.Hour // coarser slots gain next to nothing
+	const longest = 2 * Hours * time.Hour // longer slots would merge almost nothing more
 	for len(all.Spans) > most && min(all.Grain[0], all.Grain[1]) < longest {
 		class := 0
 		if all.Grain[0] >= longest || all.count[1] > all.count[0] && all.Grain[1] < longest {
@@ -93,16 +95,16 @@ func Select(from []*Sheet, wanted func(*Job, *Span) bool, most int) (found *Shee
 	return found, more
 }
 
-// pages are values by the number of their hour or day, of which the caller stores those that changed.
+// pages holds values by hour or day number, and tracks which of them the caller needs to store.
 type pages[T any] struct {
 	by      map[int64]*T
 	changed map[int64]bool
-	open    *T // the page that changed last; nil: none since changes
+	open    *T // the page changed last; nil after a call to changes
 	number  int64
 }
 
-// restore returns a page, and makes it if need be. Beyond most pages it drops the one that is furthest from it, not all of a certain age: a clock
-// that is wrong for a while costs one page.
+// restore returns the page with the given number, creating it if necessary. If there are already most pages, it drops
+// the page furthest from number. It does not drop pages by age, so a temporarily wrong clock costs only one page.
 func (p *pages[T]) restore(number int64, most int) *T {
 	if p.by == nil {
 		p.by, p.changed = make(map[int64]*T), make(map[int64]bool)
@@ -118,7 +120,7 @@ func (p *pages[T]) restore(number int64, most int) *T {
 	return p.by[number]
 }
 
-// change is restore for a page that the caller changes.
+// change is like restore, but also marks the page as changed.
 func (p *pages[T]) change(number int64, most int) *T {
 	if p.open == nil || p.number != number {
 		p.open, p.number = p.restore(number, most), number

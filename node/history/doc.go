@@ -1,20 +1,22 @@
-// Package history remembers what a node runs and ran, for views of the cluster. It is pure: the node holds the lock, brings the time, and stores
-// what has changed.
+// Package history records the tasks that a node is running and has run, for views of the cluster. The package is pure:
+// the node does the locking, supplies the time and stores the changes.
 //
-//	Log       the last minutes, core by core; in memory only
-//	Day       a day, by job
+//	Log       the last few minutes, core by core; in memory only
+//	Day       the last day, by job
 //	Accounts  two months of core-seconds and GPU-seconds, by tenant and user
 //
 // # Bounds
 //
-// A Day has at most 1,536 spans and 256 jobs for each of 25 hours, about 4 MiB. When an hour is full, its shortest attempts are summed up by job
-// and outcome, so counts and core-seconds stay exact. Accounts have 257 rows for each of 62 days.
+// A Day holds at most 1,536 spans and 256 jobs for each of 25 hours, which takes about 4 MiB. When an hour is full, its
+// shortest attempts are merged by job and outcome, so counts and core-seconds stay exact. Accounts holds at most 257
+// rows for each of 62 days.
 //
-// A Log has room for Capacity attempts and their jobs, together at most 232 KiB. So that fast tasks do not push the last two minutes out, attempts on one
-// core that are too short to be seen are summed up: how short that is follows from the number of cores. Failures are never summed up with successes.
+// A Log holds Capacity attempts and their jobs in at most 232 KiB. Attempts on one core that are too short to be
+// visible are merged, so that fast tasks do not evict the last two minutes. The threshold depends on the number of
+// cores. Failures are never merged with successes.
 //
 // # Cores
 //
-// An attempt gets the lowest free rows of the picture, one beside the other if there is such a gap. A row stands for a core, but not for a certain CPU: the
-// kernel moves commands as it likes.
+// Views draw one row per core. An attempt gets the lowest free rows, adjacent if there is a large enough gap. A row
+// does not correspond to a particular CPU, because the kernel moves commands freely.
 package history

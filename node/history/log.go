@@ -10,56 +10,56 @@ import (
 )
 
 const (
-	// Capacity is how many attempts that have ended a Log remembers.
+	// Capacity is the number of finished attempts that a Log holds.
 	Capacity = 4096
-	// Window is how far back a Log remembers at least, however short the tasks are.
+	// Window is how far back a Log reaches at least, however short the tasks are.
 	Window = 2 * time.Minute
 
-	maxJobs   = 192 // of remembered attempts; those of the oldest job are forgotten first
-	maxName   = 48  // bytes of a job's name, of what it runs, and of its user
-	maxTenant = 128 // bytes; no tenant has more, so that none are summed up as one
+	maxJobs   = 192 // jobs in a Log; the oldest attempts are dropped to make room
+	maxName   = 48  // bytes in a job's name, program and user
+	maxTenant = 128 // bytes; no tenant is longer, so clipping never merges two tenants
 )
 
-// A Job is what attempts belong to.
+// A Job describes the job that attempts belong to.
 type Job struct {
 	ID   core.JobID `json:"id"`
-	Name string     `json:"name,omitempty"` // for display; "" without one
+	Name string     `json:"name,omitempty"` // for display; may be empty
 	Runs string     `json:"runs,omitempty"` // the function or program
 
-	User   string `json:"user,omitempty"` // that it runs for, like Tenant; "": not known
+	User   string `json:"user,omitempty"` // User and Tenant are empty if unknown
 	Tenant string `json:"tenant,omitempty"`
 }
 
-// clipped returns what a Log remembers of a job.
+// clipped returns j with the given ID and with its strings truncated to the stored lengths.
 func (j Job) clipped(id core.JobID) Job {
 	return Job{id, task.Clip(j.Name, maxName), task.Clip(j.Runs, maxName), task.Clip(j.User, maxName), task.Clip(j.Tenant, maxTenant)}
 }
 
-// An Attempt is one run of a task, or several short ones in a row on the same cores.
+// An Attempt is one execution of a task, or several short consecutive executions on one group of cores.
 type Attempt struct {
-	Job   Job // the zero Job: of several
+	Job   Job // zero if the attempts belong to several jobs
 	Task  uint64
-	Tasks uint64        // more than one: Task is the first
-	Rows  Rows          // an attempt on cores that are not side by side is told once for each group
+	Tasks uint64        // number of tasks; Task is the first
+	Rows  Rows          // an attempt on non-adjacent cores is reported once per group
 	Start time.Duration // on the node's clock
 	Took  time.Duration
-	Busy  time.Duration // of Took; less if there were pauses between several
+	Busy  time.Duration // the part of Took without the gaps between merged attempts
 	State task.State    // Done, Failed or Cancelled
 	Exit  int           // at most 255
 }
 
-// Rows are cores that are side by side, from the first one on.
+// Rows is a group of N adjacent cores, starting at First.
 type Rows struct{ First, N int }
 
-// A record is an Attempt in 32 bytes.
+// A record is an Attempt packed into 32 bytes.
 type record struct {
 	start time.Duration
 	took  float32 // in seconds
 	busy  float32
 	task  uint32
 	tasks uint32
-	job   uint16 // in Log.jobs; 0: several
-	first uint16 // of rows
+	job   uint16 // index in Log.jobs; 0 for several jobs
+	first uint16 // the first row
 	rows  uint16
 	state uint8
 	exit  uint8
@@ -67,40 +67,42 @@ type record struct {
 
 type jobEntry struct {
 	Job
-	used int // by records, and by what runs
+	used int // reference count, from records and running pieces
 }
 
-// A Log is the memory of one node. The zero Log is empty. Its methods must not be called concurrently.
+// A Log holds one node's running and recent attempts. The zero Log is empty. Its methods must not be called
+// concurrently.
 type Log struct {
-	records []record // a ring, once it is full
-	next    uint64   // number of the next record; its place is that modulo Capacity
-	first   uint64   // number of the oldest record that is valid
-	last    []uint64 // by first row, the number of the latest record there, and 1
+	records []record // a ring buffer
+	next    uint64   // number of the next record; its index is next % Capacity
+	first   uint64   // number of the oldest valid record
+	last    []uint64 // for each row, the number of its latest record plus 1
 	jobs    []jobEntry
 	byID    map[core.JobID]uint16
 	rows    rows
-	running []*Running // in no order
-	spare   []*Running // for later pieces
+	running []*Running // unordered
+	spare   []*Running // free list
 }
 
-// A Running is a piece that has not ended.
+// A Running describes a piece that has not ended.
 type Running struct {
 	Job    Job
 	Tasks  core.Span
 	Start  time.Duration
 	Rows   []Rows
-	Bodies [][]byte // what its tasks execute, encoded; nil: their owner has it
+	Bodies [][]byte // the encoded tasks; nil if their owner keeps them
 
-	// The caller of Begin sets what the piece holds.
+	// The caller of Begin sets the resources that the piece holds.
 	Cores, GPUs float64
-	Named       bool          // it needs more than cores and memory
-	Charged     time.Duration // up to which it is in the Accounts
+	Named       bool          // it needs resources other than cores and memory
+	Charged     time.Duration // the time up to which it has been added to the Accounts
 
-	job uint16 // in Log.jobs
-	at  int    // in Log.running
+	job uint16 // index in Log.jobs
+	at  int    // index in Log.running
 }
 
-// Begin records that a piece starts on so many of the node's cores. about describes its job; it is called if the Log does not have that. The result is valid until End.
+// Begin records that a piece starts on the given number of cores; of is the node's total. It calls about for the job's
+// description if the Log does not have one. The result is valid until End.
 func (l *Log) Begin(now time.Duration, id core.JobID, about func() Job, tasks core.Span, cores, of int) *Running {
 	var r *Running
 	if last := len(l.spare) - 1; last >= 0 {
@@ -111,14 +113,14 @@ func (l *Log) Begin(now time.Duration, id core.JobID, about func() Job, tasks co
 	r.job = l.jobOf(id, about)
 	r.Job, r.Tasks, r.Start, r.Charged, r.Bodies = l.jobs[r.job].Job, tasks, now, now, nil
 	if r.job == 0 {
-		r.Job = about().clipped(id) // too many run at once for entries
+		r.Job = about().clipped(id) // all job entries are in use by running pieces
 	}
 	r.Rows = l.rows.take(r.Rows[:0], max(1, cores), of)
 	r.at, l.running = len(l.running), append(l.running, r)
 	return r
 }
 
-// End records how a piece ended, of which tasks may be fewer than had started.
+// End records how a piece ended. tasks may cover fewer tasks than were passed to Begin.
 func (l *Log) End(r *Running, now time.Duration, tasks core.Span, state task.State, exit int) {
 	last := len(l.running) - 1
 	l.running[r.at], l.running[last].at = l.running[last], r.at
@@ -138,7 +140,7 @@ func (l *Log) End(r *Running, now time.Duration, tasks core.Span, state task.Sta
 	}
 }
 
-// Running returns copies of what has not ended, in no order. What they refer to is read-only.
+// Running returns copies of the running pieces, in no particular order. The data that they refer to is read-only.
 func (l *Log) Running() []Running {
 	all := make([]Running, 0, len(l.running))
 	for _, r := range l.running {
@@ -149,7 +151,7 @@ func (l *Log) Running() []Running {
 	return all
 }
 
-// Each calls f for what has not ended, in no order.
+// Each calls f for each running piece, in no particular order.
 func (l *Log) Each(f func(*Running)) {
 	for _, r := range l.running {
 		f(r)
@@ -158,12 +160,13 @@ func (l *Log) Each(f func(*Running)) {
 
 func (l *Log) at(number uint64) *record { return &l.records[number%Capacity] }
 
-// short is how long what is summed up may take, in seconds: two records for each row and each such time fill the log in Window.
+// short returns the maximum duration of a merged record in seconds. It is chosen so that two records per row in each
+// such interval would fill the log in Window.
 func (l *Log) short() float32 {
 	return float32(Window.Seconds()) * float32(l.rows.most) * 2 / Capacity
 }
 
-// add appends a record, or adds it to the latest one of its rows.
+// add appends a record, or merges it into the latest record on its rows.
 func (l *Log) add(r record) {
 	for len(l.last) < int(r.first)+int(r.rows) {
 		l.last = append(l.last, 0)
@@ -192,7 +195,8 @@ func (l *Log) add(r record) {
 	}
 }
 
-// sum adds a later record of the same rows to r, if both together take no longer than most seconds and ended alike.
+// sum merges a later record into r, and reports whether it did. It merges only records that have equal rows and
+// outcomes and together span at most most seconds.
 func (r *record) sum(later *record, most float32) bool {
 	took := float32((later.start - r.start).Seconds()) + later.took
 	if r.first != later.first || r.rows != later.rows || r.state != later.state || r.exit != later.exit || took > most || later.start < r.start {
@@ -208,7 +212,8 @@ func (l *Log) forget() {
 	l.first++
 }
 
-// jobOf returns the entry of a job for one more use; 0 if all entries are of jobs that run.
+// jobOf returns the index of a job's entry, creating it if necessary, and increments its reference count. It returns 0
+// if running jobs occupy all entries.
 func (l *Log) jobOf(id core.JobID, about func() Job) uint16 {
 	if k, ok := l.byID[id]; ok {
 		l.jobs[k].used++
@@ -232,7 +237,7 @@ func (l *Log) jobOf(id core.JobID, about func() Job) uint16 {
 	return uint16(k)
 }
 
-// release ends a use of a job's entry.
+// release decrements the reference count of a job's entry, and frees the entry at zero.
 func (l *Log) release(k uint16) {
 	if k == 0 {
 		return
@@ -244,8 +249,8 @@ func (l *Log) release(k uint16) {
 	}
 }
 
-// Lately returns what ended within Window, the oldest first. If that is more than most attempts, short ones on the same cores are summed up, and if need be the
-// oldest are left out.
+// Lately returns the attempts that ended within Window, oldest first. If there are more than most, it merges short
+// attempts that share cores, and then omits the oldest if necessary.
 func (l *Log) Lately(now time.Duration, most int) []Attempt {
 	var all []record
 	for n := l.first; n < l.next; n++ {
@@ -271,9 +276,9 @@ func (l *Log) Lately(now time.Duration, most int) []Attempt {
 	return list
 }
 
-// summed sums up neighbours that take no longer than short seconds together.
+// summed merges, in place, consecutive records on a row that together span at most short seconds.
 func summed(all []record, short float32) []record {
-	latest := make(map[uint16]int) // by row
+	latest := make(map[uint16]int) // maps a row to its latest record in kept
 	kept := all[:0]
 	for _, r := range all {
 		if k, ok := latest[r.first]; ok && kept[k].sum(&r, short) {

@@ -7,10 +7,11 @@ const (
 	maxRows  = 1 << 16
 )
 
-// rows are the cores of the picture: which of them an attempt has. There may be more than the node has cores, while tasks hold parts of one.
+// rows tracks which rows of the view are occupied by attempts. There may be more rows than cores while tasks hold
+// fractions of a core.
 type rows struct {
-	taken []uint64 // a bit for each
-	most  int      // of the cores that the node had so far, and of rows in use
+	taken []uint64 // one bit per row
+	most  int      // the highest number of cores or rows in use so far
 }
 
 func (r *rows) grow(to int) {
@@ -22,7 +23,8 @@ func (r *rows) grow(to int) {
 
 func (r *rows) has(k int) bool { return r.taken[k/wordBits]>>(k%wordBits)&1 != 0 }
 
-// take appends n free rows to all: the first gap of that size among the node's cores, else the lowest ones.
+// take occupies n free rows and appends them to all. It uses the first gap of that size among the node's cores, or else
+// the lowest free rows.
 func (r *rows) take(all []Rows, n, cores int) []Rows {
 	n, cores = min(n, maxRows/2), min(cores, maxRows/2)
 	r.grow(cores)
@@ -38,7 +40,7 @@ func (r *rows) take(all []Rows, n, cores int) []Rows {
 	}
 	for ; n > 0; n-- {
 		k := r.lowest()
-		if k == maxRows { // that many tasks share cores: they have no place in the picture
+		if k == maxRows { // too many tasks share cores, so the rest are not drawn
 			return all
 		}
 		r.mark(k, 1)
@@ -51,7 +53,7 @@ func (r *rows) take(all []Rows, n, cores int) []Rows {
 	return all
 }
 
-// lowest returns the first free row; maxRows: there is none.
+// lowest returns the first free row, or maxRows if there is none.
 func (r *rows) lowest() int {
 	for w, word := range r.taken {
 		if word != ^uint64(0) {

@@ -7,7 +7,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A State is how the attempts of a Span ended. The values are stored.
+// A State describes how the attempts of a Span ended. Its values are stored on disk.
 type State uint8
 
 // The states of a Span.
@@ -15,28 +15,29 @@ const (
 	Done State = iota + 1
 	Failed
 	Cancelled
-	Unfinished // they still run
-	Lost       // they ran when the node's process was killed
+	Unfinished // still running
+	Lost       // running when the node's process was killed
 )
 
-// A Span is an attempt, or several of one job that began at about the same time and ended alike. Times count from 1970.
+// A Span is one attempt, or several attempts of one job that started close together and ended alike. Times are relative
+// to the Unix epoch.
 type Span struct {
-	Job   int           `json:"j"` // in Sheet.Jobs; -1: a job that the sheet had no room for
-	Task  uint64        `json:"t"` // the one that began first
+	Job   int           `json:"j"` // index in Sheet.Jobs; -1 if the sheet had no room for the job
+	Task  uint64        `json:"t"` // the task that started first
 	Tasks uint64        `json:"n"`
 	Start time.Duration `json:"s"`
 	End   time.Duration `json:"e"`
 	Held  float64       `json:"h"` // core-seconds
 	State State         `json:"r"`
-	Exit  uint8         `json:"x,omitempty"` // of Task
+	Exit  uint8         `json:"x,omitempty"` // the exit code of Task
 }
 
-// The limits of the sheet of an hour. Each leaves room for a span of each job and state, so summing up always succeeds.
+// Limits of one hour's sheet. Each span limit leaves room for one span per job and state, so merging always succeeds.
 const (
 	sheetJobs   = 256
-	sheetSpans  = 1024 // that are done or cancelled
-	sheetFailed = 512  // all others: they are summed up by themselves, and so later
-	// latest bounds times and grains, so that a grain can double. It is in the year 2109.
+	sheetSpans  = 1024 // done or cancelled spans
+	sheetFailed = 512  // all other spans, which have their own limit so that they are merged later
+	// latest bounds times and grains, so that doubling a grain cannot overflow. As a time, it is in the year 2109.
 	latest = time.Millisecond << 42
 )
 
@@ -44,23 +45,24 @@ const (
 type Sheet struct {
 	Jobs  []Job  `json:"jobs"`
 	Spans []Span `json:"spans"`
-	// Grain has, by class, the length of the slots of time: attempts that are shorter and begin in the same slot are summed up. 0: none are.
+	// Grain is the length of a time slot for each class. Attempts that are shorter than a slot and start in one slot
+	// are merged. If it is 0, nothing is merged.
 	Grain [2]time.Duration `json:"grain"`
 
 	byID   map[core.JobID]int
-	last   int // in Jobs: of the latest span
+	last   int // index in Jobs of the most recent span's job
 	bySlot map[slot]int
-	count  [2]int // of Spans, by class
+	count  [2]int // number of spans in each class
 }
 
-// A slot names the attempts that are summed up.
+// A slot is the key shared by attempts that are merged into one span.
 type slot struct {
 	number int64
 	job    int32
 	state  int32
 }
 
-// class is 0 for what ended as it should, and 1 for what a reader looks for first.
+// class returns 0 for done or cancelled spans, and 1 for the rest, which readers care about most.
 func (s *Span) class() int {
 	if s.State == Done || s.State == Cancelled {
 		return 0
@@ -68,7 +70,8 @@ func (s *Span) class() int {
 	return 1
 }
 
-// jobOf returns the place of a job; -1: it has no ID, or there are most already.
+// jobOf returns the index of j in t.Jobs, adding it if necessary. It returns -1 if j has no ID, or if the sheet already
+// has most jobs.
 func (t *Sheet) jobOf(j *Job, most int) int {
 	if t.last < len(t.Jobs) && t.Jobs[t.last].ID == j.ID {
 		return t.last
@@ -88,7 +91,7 @@ func (t *Sheet) jobOf(j *Job, most int) int {
 	return k
 }
 
-// Add adds a span of a job, within the limits of an hour. It sets s.Job.
+// Add adds a span of job j, merging spans as needed to stay within an hour's limits. It overwrites s.Job.
 func (t *Sheet) Add(j *Job, s Span) {
 	s.Job = t.jobOf(j, sheetJobs)
 	s.Start = min(max(s.Start, 0), latest-1)
@@ -100,7 +103,7 @@ func (t *Sheet) Add(j *Job, s Span) {
 	}
 }
 
-// put appends a span, or adds it to the one of its slot.
+// put appends a span, or merges it into the existing span of its slot.
 func (t *Sheet) put(s Span) {
 	if grain := t.Grain[s.class()]; s.End-s.Start < grain {
 		at := slot{int64(s.Start / grain), int32(s.Job), int32(s.State)}
@@ -124,7 +127,7 @@ func (s *Span) sum(other *Span) {
 	s.End, s.Tasks, s.Held = max(s.End, other.End), s.Tasks+other.Tasks, s.Held+other.Held
 }
 
-// coarsen doubles the grain of a class and sums up anew; false: all of its spans are summed up as far as they can be.
+// coarsen doubles the grain of a class and merges the spans again. It returns false if the grain is at its maximum.
 func (t *Sheet) coarsen(class int) bool {
 	if t.Grain[class] >= latest {
 		return false
@@ -139,7 +142,7 @@ func (t *Sheet) coarsen(class int) bool {
 	return true
 }
 
-// job returns the job of a span; the zero Job if it has none.
+// job returns the job of a span, or the zero Job if it has none.
 func (t *Sheet) job(s *Span) *Job {
 	if s.Job < 0 || s.Job >= len(t.Jobs) {
 		return new(Job)
@@ -147,7 +150,7 @@ func (t *Sheet) job(s *Span) *Job {
 	return &t.Jobs[s.Job]
 }
 
-// clone returns a copy of what is stored.
+// clone returns a copy of the fields that are stored on disk.
 func (t *Sheet) clone() *Sheet {
 	return &Sheet{Jobs: slices.Clone(t.Jobs), Spans: slices.Clone(t.Spans), Grain: t.Grain}
 }

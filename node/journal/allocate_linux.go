@@ -9,14 +9,14 @@ import (
 // keepSize is FALLOC_FL_KEEP_SIZE.
 const keepSize = 1
 
-// allocate gives a file blocks for so many bytes, and leaves its size. The error may wrap errors.ErrUnsupported.
+// allocate preallocates size bytes for f without changing its length. The error may wrap errors.ErrUnsupported.
 func allocate(f *os.File, size int64) error {
 	info, err := f.Stat()
 	if err != nil {
 		return err
 	}
 	if s, ok := info.Sys().(*syscall.Stat_t); ok && s.Blocks*512 >= size {
-		return nil // xfs wants as much again otherwise
+		return nil // otherwise xfs would require that much free space again
 	}
 	for {
 		if err = syscall.Fallocate(int(f.Fd()), keepSize, 0, size); !errors.Is(err, syscall.EINTR) {

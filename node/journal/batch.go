@@ -8,7 +8,8 @@ import (
 	"iter"
 )
 
-// MaxRecord bounds a record, in bytes: opening holds one batch in memory. Longer facts are several records.
+// MaxRecord is the maximum size of a record in bytes. The limit exists because Open holds a whole batch in memory.
+// Callers must split larger data into several records.
 const MaxRecord = 4 << 20
 
 const (
@@ -17,12 +18,12 @@ const (
 	format     = 1
 )
 
-// magic begins each batch, so that the next one is found behind damage.
+// magic starts each batch, so that a reader can find the next batch after damage.
 var magic = []byte("filj")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// A batch is what one fsync makes durable: a header and records. Numbers are little endian.
+// A batch is a header and the records that one fsync makes durable. Numbers are little endian.
 //
 //	 0  magic
 //	 4  format, 4 bytes
@@ -32,7 +33,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 //	24  CRC-32C of bytes 0 to 23
 //	28  payload: for each record its length as uvarint, and its bytes
 //
-// Later formats keep bytes 0 to 27 as they are, so that this code can name them.
+// Later formats must keep the layout of bytes 0 to 27, so that this code can report their format number.
 type batch struct {
 	text    []byte // the header is filled in by seal
 	records uint64
@@ -40,7 +41,7 @@ type batch struct {
 
 func newBatch() batch { return batch{text: make([]byte, headLen, 1<<10)} }
 
-// fits reports whether the batch has room for the record; an empty one has room for any up to MaxRecord.
+// fits reports whether the batch has room for record. Any record of up to MaxRecord bytes fits in an empty batch.
 func (b *batch) fits(record []byte) bool {
 	return len(b.text)+binary.MaxVarintLen32+len(record) <= headLen+maxPayload
 }
@@ -50,7 +51,7 @@ func (b *batch) add(record []byte) {
 	b.records++
 }
 
-// seal returns the batch as it stands in a file, when its first record has the given number.
+// seal fills in the header, given the number of the first record, and returns the bytes to write.
 func (b *batch) seal(number uint64) []byte {
 	h := b.text[:headLen]
 	copy(h, magic)
@@ -62,13 +63,13 @@ func (b *batch) seal(number uint64) []byte {
 	return b.text
 }
 
-// A head is an intact header.
+// A head is a batch header with a valid checksum.
 type head struct {
 	format, length, sum uint32
 	number              uint64
 }
 
-// maxNumber keeps sums of numbers from overflowing. No journal gets there.
+// maxNumber bounds record numbers so that their sums cannot overflow. No real journal reaches it.
 const maxNumber = 1 << 62
 
 func parseHead(b []byte) (h head, ok bool) {
@@ -90,7 +91,7 @@ func records(payload []byte) iter.Seq[[]byte] {
 		for len(payload) > 0 {
 			length, n := binary.Uvarint(payload)
 			if n <= 0 || length > uint64(len(payload)-n) {
-				return // no writer of ours makes such a payload
+				return // this package never writes such a payload
 			}
 			record := payload[n : n+int(length)]
 			payload = payload[n+int(length):]
@@ -101,15 +102,15 @@ func records(payload []byte) iter.Seq[[]byte] {
 	}
 }
 
-// A scanner finds the batches of a file, whatever else is in it.
+// A scanner finds the batches in a file and skips any other data.
 type scanner struct {
 	r    *bufio.Reader // its buffer holds the longest batch of the file
-	took int           // bytes of the batch that next returned last
+	took int           // size of the batch that next last returned
 	tail int64         // bytes since the last intact batch
 }
 
-// next returns the next intact header, and its payload, which is valid until the following call; nil: the payload is damaged or cut
-// off. ok is false at the end of the file.
+// next returns the next intact header and its payload, which is valid until the following call. The payload is nil if
+// it is damaged or truncated. ok is false at the end of the file.
 func (s *scanner) next() (h head, payload []byte, ok bool) {
 	s.skip(s.took)
 	for {
@@ -119,7 +120,7 @@ func (s *scanner) next() (h head, payload []byte, ok bool) {
 			return h, nil, false
 		}
 		if h, ok = parseHead(b); ok && h.format != format {
-			return h, nil, true // how long it is, is for its own release to say
+			return h, nil, true // the length of a batch in another format is unknown
 		} else if ok {
 			break
 		}

@@ -12,19 +12,19 @@ import (
 	"github.com/filchsched/filch/exec/durable"
 )
 
-// files is a directory. Tests have one that loses what was not synced.
+// files abstracts the journal's directory. Tests use an implementation that loses unsynced data.
 type files interface {
-	list() ([]fs.FileInfo, error) // in the order of their names
+	list() ([]fs.FileInfo, error) // sorted by name
 	open(name string) (reader, error)
-	create(name string) (writer, error)    // a new file, in place of one that has the name
-	reuse(name string) (writer, error)     // an empty file that is there
-	reserve(name string, size int64) error // has an empty file of this name with room for so many bytes
+	create(name string) (writer, error)    // creates a file, replacing any file with that name
+	reuse(name string) (writer, error)     // opens an existing empty file
+	reserve(name string, size int64) error // ensures an empty file with size bytes preallocated
 	rename(from, to string) error
 	link(from, to string) error
 	remove(name string) error
-	sync(name string) error // of a file, or of the directory's names: "."
-	mark(text []byte)       // replaces the mark, and does not sync: see mark.go
-	marked() []byte         // the mark; empty: there is none
+	sync(name string) error // syncs a file, or the directory if name is "."
+	mark(text []byte)       // replaces the mark without syncing; see mark.go
+	marked() []byte         // returns the mark, or nothing if there is none
 }
 
 type reader interface {
@@ -38,16 +38,17 @@ type writer interface {
 	Truncate(size int64) error
 }
 
-// The files of a journal are named after the number of the record behind which, or from which on, they count: sixteen digits, so that
-// their names sort as their numbers do. A snapshot's name also has its number of records, by which a shortened one is noticed.
+// A log file is named after its first record's number, and a snapshot after the number of the first record that follows
+// it. The numbers have sixteen digits, so that names sort in numerical order. A snapshot's name also holds its record
+// count, which reveals truncation.
 const (
 	logFile      = "%016x.log"
 	snapshotFile = "%016x-%016x.snapshot"
-	unfinished   = "snapshot.new" // until all of it is on the disk
-	damaged      = ".damaged"     // behind the name of a file that is kept for people
+	unfinished   = "snapshot.new" // a snapshot's name until it is completely on disk
+	damaged      = ".damaged"     // suffix of a damaged file that is kept for inspection
 )
 
-// parseName returns the numbers in a file's name; ok: it is a log, or a snapshot.
+// parseName returns the numbers in a file's name. ok reports whether the file is a log or a snapshot.
 func parseName(name string) (number, records uint64, ok bool) {
 	if n, _ := fmt.Sscanf(name, logFile, &number); n == 1 && name == fmt.Sprintf(logFile, number) {
 		return number, 0, true
@@ -58,7 +59,7 @@ func parseName(name string) (number, records uint64, ok bool) {
 
 func isSnapshot(name string) bool { return strings.HasSuffix(name, ".snapshot") }
 
-// A folder is the directory of this name.
+// A folder is the path of a directory. It implements files.
 type folder string
 
 func (d folder) path(name string) string { return filepath.Join(string(d), name) }
@@ -69,7 +70,7 @@ func (d folder) list() (all []fs.FileInfo, err error) {
 		return nil, err
 	}
 	for _, e := range entries {
-		if info, err := e.Info(); err == nil { // else it was removed meanwhile
+		if info, err := e.Info(); err == nil { // an error means that the file was just removed
 			all = append(all, info)
 		}
 	}

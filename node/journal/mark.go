@@ -6,12 +6,12 @@ import (
 	"os"
 )
 
-// This file tells a last write that was cut off, which was never acknowledged, from records that were durable and are
-// gone. The number behind the last durable record stands in a file of its own, which is written after each batch and
-// not synced: that costs little beside the sync of the batch. So the mark is never ahead of the log. A process that is
-// killed leaves it exact, and a power failure some seconds behind.
+// This file implements the mark, which distinguishes a torn final write that was never acknowledged from durable
+// records that have been lost. The mark is the number that follows the last durable record. It is written to its own
+// file after each batch and is not synced, so it costs little compared with the batch's fsync. The mark is never ahead
+// of the log. It is exact after the process is killed, and a few seconds behind after a power failure.
 
-// markFile has the mark: the number and its CRC-32C, little endian.
+// markFile holds the mark: a record number and its CRC-32C, both little endian.
 const markFile = "synced"
 
 const markLen = 12
@@ -21,8 +21,8 @@ func newMark(next uint64) []byte {
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-// parseMark returns the number behind the last record that was durable; 0: none is known, as in a journal of an older
-// release.
+// parseMark returns the number that follows the last durable record. It returns 0 if the mark is missing or invalid, as
+// in a journal from an older release.
 func parseMark(b []byte) uint64 {
 	if len(b) != markLen || crc32.Checksum(b[:8], castagnoli) != binary.LittleEndian.Uint32(b[8:]) {
 		return 0
@@ -38,7 +38,7 @@ func (d folder) mark(text []byte) {
 	if err != nil {
 		return
 	}
-	_, _ = f.WriteAt(text, 0) // an old mark does no harm
+	_, _ = f.WriteAt(text, 0) // a stale mark is harmless
 	_ = f.Close()
 }
 

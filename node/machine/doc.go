@@ -36,7 +36,7 @@
 //
 // # Limits
 //
-//   - A file that a program of the home changes by way of memory (mmap) is reported when the program closes it.
+//   - No event reports a write through a memory mapping. CheckReads finds it, but only in files that members have cached.
 //   - If a file outside of the project gets another name, in a folder that no member has asked for, what is written by that name is not reported. Open notices it.
 //   - A network file system that hangs holds up all questions for changes, once a member has listed a folder there.
 //

@@ -1,21 +1,22 @@
-// Package pieces copies the contents of files between the stores of members, piece by piece.
+// Package pieces copies the content of files between the stores of cluster members, piece by piece.
 //
-//	x.Share(key, file, nil)                   // members that know key get the pieces, until x.Unshare(key)
-//	pin, err := x.Fetch(ctx, key, file, from) // all pieces are here now, and stay until pin.Release()
+//	x.Share(key, file, nil)                   // members that know key can fetch the file, until x.Unshare(key)
+//	pin, err := x.Fetch(ctx, key, file, from) // all pieces are now in the local store, until pin.Release()
 //
-// The key is secret: it travels with the job that needs the file, so only members that have a task of that job can read the file. A member that fetches a
-// file shares it under the same key, also while it still fetches.
+// The key is secret. It travels with the job that needs the file, so only members that hold a task of that job can read
+// the file. A member that fetches a file shares it under that key too, even before the fetch is complete.
 //
 // # Fetching
 //
-// One stream to one member at a time: the members are asked in the order that the caller gives, and each sends what it has of the missing pieces. When
-// a member ends, is silent, or sends bytes that are not those of a piece, the next one goes on with what is missing. Concurrent calls for the same file share one fetch.
+// A fetch uses one stream to one member at a time. It tries the members in the order that the caller gives, and each
+// sends the missing pieces that it has. If a member disconnects, stalls or sends corrupt data, the fetch continues with
+// the next member. Concurrent calls for one file share a single fetch.
 //
-// # On the wire
+// # Wire format
 //
-//	fetcher   the key, 16 bytes; the hash of each wanted piece, 32 bytes; the end of its direction
-//	member    for each hash, in order: length, 4 bytes, and the piece
-//	          or 0, the length of a reason, 2 bytes, and the reason why it does not send the piece
+//	fetcher   the key (16 bytes), the hash of each wanted piece (32 bytes), then end of stream
+//	member    for each hash, in order: the length (4 bytes) and the piece,
+//	          or length 0, the length of a reason (2 bytes) and the reason for not sending the piece
 //
-// The fetcher writes all hashes at once, so a line with a long delay is never idle between two pieces.
+// The fetcher sends all hashes at once, so a high-latency link is never idle between two pieces.
 package pieces

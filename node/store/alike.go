@@ -2,10 +2,11 @@ package store
 
 import "slices"
 
-// mostAlike bounds how many pieces of one size a store can name.
+// mostAlike is the maximum number of pieces that are indexed for each size.
 const mostAlike = 64
 
-// alike has the pieces that are here by their size in bytes, the latest last, and at most mostAlike of each.
+// alike indexes the stored pieces by their size in bytes. It holds the latest mostAlike pieces of each size, newest
+// last.
 type alike map[int64][]Hash
 
 func (a alike) add(size int64, h Hash) {
@@ -23,8 +24,8 @@ func (a alike) remove(size int64, h Hash) {
 	}
 }
 
-// OfSize returns pieces that are here and have this size in bytes: at most limit, the latest first. With them a caller asks whether a file is here before
-// it fetches the file.
+// OfSize returns the hashes of up to limit stored pieces of the given size in bytes, newest first. A caller can use
+// them to find out whether the store already has a file before fetching it.
 func (s *Store) OfSize(size int64, limit int) []Hash {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,39 +1,48 @@
-// Package store keeps the contents of files on disk, under their hashes: the inputs of commands, their outputs, and what a node has for others.
+// Package store is a content-addressed store for files on disk. It holds the inputs and output files of commands, and
+// the files that a node keeps for other nodes.
 //
-// A File is a list of pieces of 4 MiB, each named by its sha256. So a file that comes over the network goes on where it stopped, each piece is
-// checked by itself, equal contents are there once, and what a node lacks of a file can be counted. Names, permissions and times are the
-// caller's, and so is the question for which job a file may be read.
+// A File is a list of 4 MiB pieces, each named by its SHA-256 hash. As a result, an interrupted transfer can resume,
+// each piece is verified separately, equal content is stored once, and a node can count how much of a file it lacks.
+// Names, permissions and times are up to the caller, as is deciding which job may read a file.
 //
-//	pin, err := s.Pin(files...)     // room for all of them is reserved, or *FullError: the task goes back
-//	for _, p := range s.Missing(f)  // fetch them from any member that has them
-//	err = s.Add(p.Hash, data)       // wrong bytes are refused
-//	err = s.CopyTo(w, f)            // lay it out in a sandbox
+//	pin, err := s.Pin(files...)     // reserve room for all; on *FullError, hand the task back
+//	for _, p := range s.Missing(f)  // fetch these from any member that has them
+//	err = s.Add(p.Hash, data)       // rejects data with the wrong hash
+//	err = s.CopyTo(w, f)            // copy the file into a sandbox
 //	pin.Release()
-//	made, err := s.Put(output)      // on the disk when Put returns, and pinned
-//	err = s.Sync(f)                 // now it is, however it came
+//	made, err := s.Put(output)      // durable and pinned when Put returns
+//	err = s.Sync(f)                 // makes a file durable, however it arrived
 //
-// The inputs of the user stay where they are. Places reads each of them once for its hashes, and its pieces when they are asked for.
+// The user's input files stay where they are. Places reads each of them once to compute its hashes, and reads its
+// pieces again on demand.
 //
-// # What always holds
+// # Invariants
 //
-//   - What is read has the hash that was asked for. Each process reads a piece once for that, and again when its file has
+//   - Data that is read has the requested hash. Each process verifies a piece once, and again whenever its file has
 //     changed (sound.go).
-//   - A piece under its name is whole, also after kill -9 and after a power failure. It is written under a temporary name and renamed. What Put stores
-//     is synced before it gets its name. What Add stores is not, because it can be fetched again, and a sync takes longer than to fetch a small file.
-//     Its permissions say so: after a restart of the machine Open drops what was not synced.
-//   - A pinned piece stays. The others go when room is needed, those that were not used for the longest time first.
-//   - The store takes up to a tenth of its disk, and leaves a twentieth of it free. Reserved room counts as taken, so two tasks never wait for
-//     each other with half of their inputs.
-//   - A piece that is read in place is checked. If the file has changed since it was described, the error is ErrChanged.
-//   - A refusal deletes nothing: the store looks first whether it would help.
+//   - A piece that has its final name is complete, even after kill -9 or a power failure, because it is written under a
+//     temporary name and then renamed. Put syncs a piece before renaming it. Add does not, because the piece can be
+//     fetched again, and a sync takes longer than fetching a small file. A piece's permissions record whether it was
+//     synced, and after a reboot Open deletes the unsynced pieces.
+//   - A pinned piece is never evicted. Other pieces are evicted when room is needed, least recently used first.
+//   - The store uses up to a tenth of its disk, and leaves a twentieth of the disk free. Reserved room counts as used,
+//     so two tasks never deadlock with half of their inputs each.
+//   - A piece that is read in place is verified. If its file has changed since it was described, the error is
+//     ErrChanged.
+//   - A request that does not fit evicts nothing, because the store first checks whether eviction would make enough
+//     room.
 //
-// Pins are in memory. After a restart the caller pins what its records say, before it stores anything.
+// Pins exist only in memory. After a restart, the caller must pin the files that its records name before it stores
+// anything.
 //
-// # Rejected
+// # Rejected alternatives
 //
-//   - One file on disk for each File: a partial one needs a record of its pieces, and two that share most of their contents share nothing.
-//   - Pieces cut by content: 440 to 770 MB/s instead of the 1,386 of sha256 alone, for files that are mostly new or the same.
-//   - What commands print: it is written once, read once and then gone, so a hash, a sync and a name would be work for nothing. exec/proc.Spool keeps it in memory and in files
-//     without a name, here and wherever else an output waits.
-//   - Hard links into sandboxes: a command that writes to its input would change the store.
+//   - One file on disk for each File: a partial file would need a record of its pieces, and two files with mostly equal
+//     content would share nothing.
+//   - Content-defined chunking: it runs at 440 to 770 MB/s, compared with 1,386 MB/s for SHA-256 alone, and most files
+//     are either new or unchanged.
+//   - Storing the printed output of commands: it is written once, read once and then discarded, so hashing, syncing and
+//     naming it would be wasted work. Wherever output is buffered, exec/proc.Spool keeps it in memory and in unnamed
+//     files.
+//   - Hard links into sandboxes: a command that writes to its input would corrupt the store.
 package store

@@ -11,12 +11,13 @@ import (
 	"time"
 )
 
-// Places are files outside of the store that are read in place: the inputs of a user. Places remembers their hashes as long as they do
-// not change, so a second job reads nothing. The zero value is ready, and safe for concurrent use.
+// Places caches the hashes of files that are read in place, outside the store, such as a user's inputs. An entry is
+// valid until its file changes, so a second job does not have to read the files again. The zero value is ready to use
+// and is safe for concurrent use.
 type Places struct {
-	mu    sync.Mutex               // guards the rest
+	mu    sync.Mutex               // guards the fields below
 	known map[string]*list.Element // by path; the values are *place
-	order list.List                // the place that was not used for the longest time first
+	order list.List                // least recently used first
 }
 
 // A place is a file with known hashes.
@@ -26,30 +27,31 @@ type place struct {
 	file  File
 }
 
-// A stamp tells a version of a file from the others.
+// A stamp identifies one version of a file.
 type stamp struct {
 	inode             uint64
 	size              int64 // bytes
-	modified, changed int64 // nanoseconds since 1970
+	modified, changed int64 // nanoseconds since the Unix epoch
 }
 
-// settledAt reports whether a file with this stamp could not change after a moment without another stamp.
+// settledAt reports whether the file is old enough at the given moment that any later change must alter its stamp.
 func (s stamp) settledAt(moment time.Time) bool {
 	return moment.UnixNano()-max(s.modified, s.changed) > int64(Settled)
 }
 
 const (
-	// mostPlaces bounds the memory that Places takes. An entry of one piece has about 300 bytes.
+	// mostPlaces is the maximum number of entries in Places. An entry with one piece takes about 300 bytes.
 	mostPlaces = 200_000
 
-	// Settled is how old a change must be for a file's time to tell versions apart: file systems count time in steps, of two seconds at worst.
+	// Settled is how old a change must be before a file's timestamp reliably distinguishes versions. File systems
+	// record time in steps of up to two seconds.
 	Settled = 2 * time.Second
 )
 
-// ErrChanged says that a file is not what it was when it was described.
+// ErrChanged reports that a file has changed since it was described.
 var ErrChanged = errors.New("the file has changed meanwhile: start the task again")
 
-// Describe returns the File at a path, and reads it only if it is not known.
+// Describe returns the File for the content at path. It reads the file only if its hashes are not cached.
 func (p *Places) Describe(path string) (File, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -59,8 +61,9 @@ func (p *Places) Describe(path string) (File, error) {
 	return p.DescribeOpen(f, func(Hash) error { return nil })
 }
 
-// DescribeOpen is Describe for an open file, from where it stands: its beginning. It goes by the name of f, and may leave f at another place. found gets the hash of each
-// piece while the next one is still to be read; an error of it ends the call.
+// DescribeOpen is like Describe for an open file, which must be positioned at its start. It uses f.Name as the cache
+// key, and may change f's offset. It calls found with each piece's hash before reading the next piece, and stops if
+// found returns an error.
 func (p *Places) DescribeOpen(f *os.File, found func(Hash) error) (File, error) {
 	path := f.Name()
 	before, err := stampOf(f)
@@ -93,17 +96,19 @@ func (p *Places) DescribeOpen(f *os.File, found func(Hash) error) (File, error) 
 	return file, nil
 }
 
-// Recall returns what Remember was told of a file with this name, if it still has the same size, in bytes, and time, in nanoseconds since 1970.
+// Recall returns the File that was passed to Remember under name, if its size in bytes and its modification time in
+// Unix nanoseconds still match.
 func (p *Places) Recall(name string, size, modified int64) (File, bool) {
 	return p.recall(name, stamp{size: size, modified: modified})
 }
 
-// Remember keeps the File of a name on another machine. The caller knows that a change of its contents changes the size or the time.
+// Remember caches the File for a name on another machine. The caller must know that any change to the content also
+// changes the size or the modification time.
 func (p *Places) Remember(name string, modified int64, f File) {
 	p.remember(&place{name, stamp{size: f.Size, modified: modified}, f})
 }
 
-// recall returns what is known of a file, if it still has the same stamp.
+// recall returns the cached File for path, if its stamp still matches.
 func (p *Places) recall(path string, now stamp) (File, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -130,8 +135,8 @@ func (p *Places) remember(one *place) {
 	}
 }
 
-// ReadPiece appends piece number i of the file at a path to buf. file is what Describe returned; if the piece is another one by now the error is
-// ErrChanged.
+// ReadPiece appends piece i of the file at path to buf. file is the result of Describe. If the piece has changed since
+// then, the error wraps ErrChanged.
 func (p *Places) ReadPiece(buf []byte, path string, file File, i int) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {

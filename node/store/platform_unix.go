@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// DiskOf returns the size of the disk with a directory, and how much of it this process may still write, bytes.
+// DiskOf returns the size of the disk that holds dir and the space available to this process, both in bytes.
 func DiskOf(dir string) (total, free int64, err error) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(dir, &s); err != nil {
@@ -20,7 +20,8 @@ func DiskOf(dir string) (total, free int64, err error) {
 	return int64(s.Blocks) * int64(s.Bsize), int64(s.Bavail) * int64(s.Bsize), nil
 }
 
-// create makes a file. It saves the calls with which os.OpenFile finds out that nobody has to wait for a file on a disk.
+// create creates a new file. It avoids the system calls with which os.OpenFile discovers that a regular file cannot be
+// polled.
 func create(path string) (*os.File, error) {
 	for {
 		fd, err := unix.Open(path, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, 0o600)
@@ -33,7 +34,7 @@ func create(path string) (*os.File, error) {
 	}
 }
 
-// rename is os.Rename for files, without a look at what has the new name.
+// rename is like os.Rename for files, but does not stat the target first.
 func rename(from, to string) error {
 	if err := unix.Rename(from, to); err != nil {
 		return &os.LinkError{Op: "rename", Old: from, New: to, Err: err}
@@ -41,13 +42,13 @@ func rename(from, to string) error {
 	return nil
 }
 
-// stampOf returns what changes whenever an open file does, but for writes within the same tick of the clock.
+// stampOf returns the stamp of an open file. Every change alters the stamp, except for writes within one clock tick.
 func stampOf(f *os.File) (stamp, error) {
 	var s unix.Stat_t
 	return readStamp(&s, f.Name(), unix.Fstat(int(f.Fd()), &s))
 }
 
-// stampAt is stampOf for the file at a path.
+// stampAt is like stampOf for the file at path.
 func stampAt(path string) (stamp, error) {
 	var s unix.Stat_t
 	return readStamp(&s, path, unix.Stat(path, &s))
@@ -60,14 +61,14 @@ func readStamp(s *unix.Stat_t, path string, err error) (stamp, error) {
 	return stamp{inode: uint64(s.Ino), size: s.Size, modified: s.Mtim.Nano(), changed: s.Ctim.Nano()}, nil
 }
 
-// usedAt returns when a file was used last.
+// usedAt returns the time when a file was last used.
 func usedAt(path string) time.Time {
 	var s unix.Stat_t
-	_ = unix.Stat(path, &s) // then it may go first
+	_ = unix.Stat(path, &s) // on failure, the piece looks oldest and is evicted first
 	return time.Unix(s.Atim.Unix())
 }
 
-// allocated returns how many bytes a file takes.
+// allocated returns the disk space that a file occupies, in bytes.
 func allocated(info fs.FileInfo) int64 {
 	if s, ok := info.Sys().(*syscall.Stat_t); ok {
 		return int64(s.Blocks) * 512
@@ -75,10 +76,10 @@ func allocated(info fs.FileInfo) int64 {
 	return info.Size()
 }
 
-// An Inode is what the names of one file have in common.
+// An Inode identifies a file independently of its names.
 type Inode struct{ device, number uint64 }
 
-// HasNames returns the inode of a file, and whether it has several names.
+// HasNames reports whether a file has several hard links, and if so returns its inode.
 func HasNames(info fs.FileInfo) (Inode, bool) {
 	s, ok := info.Sys().(*syscall.Stat_t)
 	if !ok || s.Nlink < 2 {
@@ -87,13 +88,14 @@ func HasNames(info fs.FileInfo) (Inode, bool) {
 	return Inode{uint64(s.Dev), s.Ino}, true
 }
 
-// A Stamp differs after any change of a file, also one that keeps its size and time. Some kernels miss a second change within one tick of their clock.
+// A Stamp changes whenever its file does, even if the size and modification time are preserved. Some kernels miss a
+// second change within one clock tick.
 type Stamp struct {
 	inode   uint64
 	changed int64
 }
 
-// StampOf returns the stamp of a file; the zero value if there is none.
+// StampOf returns the stamp of the file at path, or the zero value if there is no such file.
 func StampOf(path string) Stamp {
 	var s unix.Stat_t
 	if unix.Lstat(path, &s) != nil {
@@ -102,7 +104,7 @@ func StampOf(path string) Stamp {
 	return Stamp{uint64(s.Ino), s.Ctim.Nano()}
 }
 
-// boot names the current start of the machine; "" where there is no name for it.
+// boot returns the machine's current boot ID, or "" if the system has none.
 func boot() string {
 	id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	return string(id)

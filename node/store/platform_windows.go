@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// DiskOf returns the size of the disk with a directory, and how much of it this process may still write, bytes.
+// DiskOf returns the size of the disk that holds dir and the space available to this process, both in bytes.
 func DiskOf(dir string) (total, free int64, err error) {
 	var t, f uint64
 	path, err := windows.UTF16PtrFromString(dir)
@@ -18,19 +18,19 @@ func DiskOf(dir string) (total, free int64, err error) {
 	return int64(t), int64(f), err
 }
 
-// create makes a file.
+// create creates a new file.
 func create(path string) (*os.File, error) {
 	return os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 }
 
 func rename(from, to string) error { return os.Rename(from, to) }
 
-// stampOf returns what changes whenever an open file does, but for writes within the same tick of the clock.
+// stampOf returns the stamp of an open file. Every write alters the stamp, except for writes within one clock tick.
 func stampOf(f *os.File) (stamp, error) {
 	return readStamp(f.Stat())
 }
 
-// stampAt is stampOf for the file at a path.
+// stampAt is like stampOf for the file at path.
 func stampAt(path string) (stamp, error) { return readStamp(os.Stat(path)) }
 
 func readStamp(st fs.FileInfo, err error) (stamp, error) {
@@ -40,7 +40,7 @@ func readStamp(st fs.FileInfo, err error) (stamp, error) {
 	return stamp{size: st.Size(), modified: st.ModTime().UnixNano()}, nil
 }
 
-// usedAt returns when a file was used last.
+// usedAt returns a file's modification time, as an approximation of its last use.
 func usedAt(path string) time.Time {
 	st, err := os.Stat(path)
 	if err != nil {
@@ -49,20 +49,20 @@ func usedAt(path string) time.Time {
 	return st.ModTime()
 }
 
-// allocated returns how many bytes a file takes. Here that is not known.
+// allocated returns the file's size, because its allocated space is not known on Windows.
 func allocated(info fs.FileInfo) int64 { return info.Size() }
 
-// An Inode is what the names of one file have in common.
+// An Inode identifies a file independently of its names. It is empty on Windows.
 type Inode struct{}
 
-// HasNames returns the inode of a file, and whether it has several names. Here that is not known.
+// HasNames always reports false, because hard links are not detected on Windows.
 func HasNames(fs.FileInfo) (Inode, bool) { return Inode{}, false }
 
-// A Stamp differs after any change of a file. Here there is none.
+// A Stamp detects changes to a file on Unix. It is empty on Windows.
 type Stamp struct{}
 
 // StampOf returns the zero value.
 func StampOf(string) Stamp { return Stamp{} }
 
-// boot names the current start of the machine; "" where there is no name for it.
+// boot returns "", because no boot ID is available on Windows.
 func boot() string { return "" }

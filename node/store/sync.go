@@ -12,16 +12,16 @@ import (
 	"github.com/filchsched/filch/exec/durable"
 )
 
-// syncsAtOnce is how many files Sync has the disk write together, which takes hardly longer than one.
+// syncsAtOnce is the number of files that Sync syncs concurrently, which takes little longer than syncing one.
 const syncsAtOnce = 32
 
-// Sync has files that are here survive a power failure, as what Put has stored does. The caller pins them.
+// Sync makes stored files durable, as if Put had stored them. The caller must have pinned them.
 func (s *Store) Sync(files ...File) error {
 	loose, folders := make(map[Hash]bool), make(map[byte]bool)
 	s.mu.Lock()
 	for _, f := range files {
 		for _, h := range f.Pieces {
-			folders[h[0]] = true // also of one that another caller stores at this moment
+			folders[h[0]] = true // even if synced: a concurrent Put may not have synced the directory yet
 			if p := s.pieces[h]; p == nil || !p.synced {
 				loose[h] = true
 			}
@@ -34,7 +34,7 @@ func (s *Store) Sync(files ...File) error {
 	return together(folders, func(b byte) error { return durable.SyncFolder(s.path(Hash{b}.String()[:2])) })
 }
 
-// together calls do for each key, some at once, and returns all errors.
+// together calls do for each key, with up to syncsAtOnce concurrent calls, and returns all errors.
 func together[K comparable](keys map[K]bool, do func(K) error) error {
 	all := slices.Collect(maps.Keys(keys))
 	errs := make([]error, len(all))
@@ -51,7 +51,7 @@ func together[K comparable](keys map[K]bool, do func(K) error) error {
 	return errors.Join(errs...)
 }
 
-// syncPiece has one piece survive. Its permissions say so when its bytes are on the disk, and not before.
+// syncPiece makes one piece durable. It marks the piece with syncedMode only after the data is on disk.
 func (s *Store) syncPiece(h Hash) error {
 	s.mu.Lock()
 	p := s.pieces[h]

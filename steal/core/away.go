@@ -1,9 +1,11 @@
 package core
 
-// This file is about grantors that are silent for long, or have left. Their work is stopped, but for what has started of durable jobs: the outcomes wait.
+// This file handles grantors that have been silent for a long time or have left the cluster. Their tasks are stopped,
+// except for tasks of durable jobs that have already started. The outcomes of these tasks are kept for the grantor's
+// return.
 
-// giveUpDue stops work after its grantor has been silent for so long (Config.GiveUp) that no
-// home can want it any more. If that grantor comes back, we are a new incarnation to it.
+// giveUpDue abandons a grantor once it has been silent for so long (Config.GiveUp) that no home node can still want its
+// tasks. If the grantor comes back, it may see this node as a new incarnation; see abandon.
 func (c *Core) giveUpDue(u *uplink) {
 	if u.empty() {
 		return
@@ -29,10 +31,12 @@ func (c *Core) giveUpDue(u *uplink) {
 	c.abandon(u)
 }
 
-// abandon stops the work of a silent grantor. What has started of its durable jobs stays: the grantor has these jobs on disk, and wants the outcomes when it
-// is back. So does what was lent on of them, as long as its commands may outlive the home.
+// abandon stops the tasks of a silent grantor. Started tasks of the grantor's durable jobs are kept, because it has
+// these jobs on disk and wants the outcomes when it comes back. Their sub-granted tasks are kept too, if the commands
+// may outlive the home node.
 //
-// A grantor that is back takes this node for a new incarnation if something is forgotten here that may still run: it waits for the old lease before it grants that.
+// If abandon forgets a task that may still be running, it starts a new session. The grantor then treats this node as a
+// new incarnation, and waits for the old lease to expire before it grants the task again.
 func (c *Core) abandon(u *uplink) {
 	c.note("%s is silent for too long: its work is stopped", u.peer)
 	over, forgets := u.away && c.now >= u.ackedAt+keepOutcomes, false
@@ -62,7 +66,9 @@ func (c *Core) abandon(u *uplink) {
 	u.tidy()
 	u.away = !u.empty()
 	for _, l := range u.laneList {
-		if l != u.lanes[sleepLane] { // which holds to its end, or until the home is back: a home that has left has ended
+		// The sleep lane lasts until it expires or the home node is back, because a home node that has left is no
+		// longer running.
+		if l != u.lanes[sleepLane] {
 			u.endLane(l)
 		}
 	}
@@ -73,7 +79,7 @@ func (c *Core) abandon(u *uplink) {
 	u.heard = c.now
 }
 
-// left stops the work of a peer that has left for good.
+// left handles a peer that has left the cluster permanently, and stops the tasks held from it.
 func (c *Core) left(p PeerID) {
 	if u := c.ups[p]; u != nil {
 		c.abandon(u)

@@ -2,37 +2,36 @@ package core
 
 import "time"
 
-// estimates are kept per function: the mean of run times, exponentially weighted,
-// and their 90th percentile, found by stochastic approximation: a step up of 9
-// for each sample above, a step down of 1 for each below, in units of a fraction
-// of the mean.
+// estimates holds run time statistics for each function or program: an exponentially weighted mean and the 90th
+// percentile. The percentile is found by stochastic approximation: it rises by 9 steps for each sample above it and
+// falls by 1 step for each sample below it, where a step is a fraction of the mean.
 type estimates struct {
 	by  map[string]*estimate // functions with a recent sample
-	old map[string]*estimate // those before: when by is full it takes the place of old, which is forgotten
+	old map[string]*estimate // the previous generation; when by is full, it replaces old
 }
 
 type estimate struct {
 	mean, p90 time.Duration
 	samples   uint64
-	out       int64 // bytes of one task's result
+	out       int64 // size of one task's result in bytes
 }
 
 const (
-	estimateWeight = 8  // a new sample counts an eighth
-	p90Step        = 50 // a step is a fiftieth of the mean
+	estimateWeight = 8  // a new sample has a weight of 1/8
+	p90Step        = 50 // a step is 1/50 of the mean
 	guess          = 100 * time.Millisecond
-	maxEstimate    = 7 * 24 * time.Hour // what takes longer counts as this: sums over all cores of a machine are to be numbers
-	maxFunctions   = 4096               // names that are remembered: of twice as many, those learnt of last
+	maxEstimate    = 7 * 24 * time.Hour // cap on samples, so that sums over all cores cannot overflow
+	maxFunctions   = 4096               // size of one generation, so up to twice as many names are remembered
 )
 
 func (e *estimates) init() { e.by = make(map[string]*estimate) }
 
-// learn records that n tasks of a function ran for a time, together.
+// learn records that n tasks of a function took a total time of ran.
 func (e *estimates) learn(name string, ran time.Duration, n uint64) {
 	if n == 0 {
 		return
 	}
-	each := min(max(ran/time.Duration(min(n, 1<<32)), 0), maxEstimate) // bounded: a peer may report anything
+	each := min(max(ran/time.Duration(min(n, 1<<32)), 0), maxEstimate) // clamped, because a peer may report any value
 	s := e.renew(name)
 	if s.samples++; s.samples == 1 {
 		s.mean, s.p90 = each, each
@@ -47,16 +46,16 @@ func (e *estimates) learn(name string, ran time.Duration, n uint64) {
 	}
 }
 
-// raise records that n tasks of a function that used to be short have run for a time, and have not ended: the estimate
-// does not hold any more, and its mean would follow only slowly. It is not raised beyond the estimate of an unknown
-// function: the machine may have been asleep.
+// raise records that a batch of n supposedly short tasks has run for ran without finishing. The estimate is evidently
+// wrong, and the mean would adapt only slowly, so raise increases it at once. It goes no higher than the guess for an
+// unknown function, because the machine may just have been suspended.
 func (e *estimates) raise(name string, ran time.Duration, n uint64) {
 	if s, each := e.find(name), min(ran/time.Duration(max(1, n)), guess); s != nil {
 		s.mean, s.p90 = max(s.mean, each), max(s.p90, each)
 	}
 }
 
-// find returns the estimate of a function; nil if there is none.
+// find returns the estimate for a function, or nil if there is none.
 func (e *estimates) find(name string) *estimate {
 	if s := e.by[name]; s != nil {
 		return s
@@ -64,7 +63,7 @@ func (e *estimates) find(name string) *estimate {
 	return e.old[name]
 }
 
-// renew puts a function among those with a recent sample.
+// renew returns the estimate for a function, creating it if necessary, and moves it into the current generation.
 func (e *estimates) renew(name string) *estimate {
 	if s := e.by[name]; s != nil {
 		return s
@@ -80,7 +79,7 @@ func (e *estimates) renew(name string) *estimate {
 	return s
 }
 
-// of returns how long one task takes: by our own samples, else as its home says, else a guess.
+// of returns the estimated run time of one task. It uses local samples, else the home node's estimate, else a guess.
 func (e *estimates) of(t *Terms) time.Duration {
 	switch s := e.find(t.Name); {
 	case s != nil:
@@ -91,7 +90,7 @@ func (e *estimates) of(t *Terms) time.Duration {
 	return guess
 }
 
-// known returns how many samples there are of a function.
+// known returns the number of samples for a function.
 func (e *estimates) known(name string) uint64 {
 	if s := e.find(name); s != nil {
 		return s.samples
@@ -99,16 +98,16 @@ func (e *estimates) known(name string) uint64 {
 	return 0
 }
 
-// work returns how long n tasks take together, as far as that can be estimated.
+// work returns the estimated total run time of n tasks, at most maxWork.
 func (e *estimates) work(t *Terms, n uint64) time.Duration {
 	each := e.of(t)
 	return each * time.Duration(min(n, uint64(maxWork/each)))
 }
 
-// maxWork is the most that one sum of estimates can be.
+// maxWork is the cap on any sum of estimates.
 const maxWork = 1 << 60 * time.Nanosecond
 
-// p90 returns the time that nine of ten tasks of a function do not exceed; 0 when nothing is known.
+// p90 returns the 90th percentile of a function's run time, or 0 if it is unknown.
 func (e *estimates) p90(name string) time.Duration {
 	if s := e.find(name); s != nil {
 		return s.p90
@@ -116,14 +115,14 @@ func (e *estimates) p90(name string) time.Duration {
 	return 0
 }
 
-// learnBytes records the length of the results of n tasks together.
+// learnBytes records the total size of the results of n tasks.
 func (e *estimates) learnBytes(name string, bytes int64, n uint64) {
 	if s := e.find(name); s != nil && n > 0 {
 		s.out += (bytes/int64(n) - s.out) / estimateWeight
 	}
 }
 
-// outBytes returns how many bytes travel back for one task.
+// outBytes returns the estimated size of one task's result.
 func (e *estimates) outBytes(t *Terms) int64 {
 	out := int64(t.OutBytes)
 	if s := e.find(t.Name); s != nil {
@@ -132,8 +131,8 @@ func (e *estimates) outBytes(t *Terms) int64 {
 	return out
 }
 
-// learnOf lets home learn from what other nodes ran, as long as they hold it: late and
-// doubled outcomes come from slow tasks.
+// learnOf updates the home node's estimates from an outcome that a peer reports. It ignores outcomes of pieces that the
+// peer no longer holds, because late and duplicate outcomes are biased towards slow tasks.
 func (c *Core) learnOf(d *downlink, o *Outcome) {
 	j := c.jobs[o.Job]
 	if j == nil || o.Len() == 0 || o.Ran <= 0 || o.Host == c.cfg.ID || o.unstarted() || !d.covers(o.Piece) {
@@ -147,7 +146,7 @@ func (c *Core) learnOf(d *downlink, o *Outcome) {
 	c.est.learnBytes(j.terms.Name, bytes, o.Len())
 }
 
-// learnRun records how long tasks ran, unless they could not start.
+// learnRun records the run time of an outcome's tasks, unless they failed to start.
 func (c *counts) learnRun(t *Terms, o *Outcome) {
 	if !o.unstarted() {
 		c.est.learn(t.Name, o.Ran, o.Len())

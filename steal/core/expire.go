@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// This file handles silence: when a grantor gives up a silent holder, when it
-// suspects itself instead, and when a node forgets a peer that is gone.
+// This file handles silent peers. It decides when a grantor expires a holder's lease, when the grantor suspects its own
+// connectivity instead, and when a node forgets a peer that is gone.
 
-// expireHolders takes back what silent peers hold, one lease after their last heartbeat.
+// expireHolders takes tasks back from holders that have sent no heartbeat for LeaseTTL.
 func (c *Core) expireHolders() {
 	c.watchItself()
 	if c.now < c.expireAt {
@@ -37,15 +37,15 @@ func (c *Core) expireHolders() {
 	}
 }
 
-// watchItself asks for a step every second while any peer holds anything, so that a freeze of this process is
-// noticed to the second.
+// watchItself requests a step every second while any peer holds tasks, so that a freeze of this process can be measured
+// to within a second.
 func (c *grantor) watchItself() {
 	if slices.ContainsFunc(c.downList, func(d *downlink) bool { return !d.empty() }) {
 		c.alarm(c.now + BeatEvery)
 	}
 }
 
-// expiry has the leases checked at a time, or before.
+// expiry schedules a check of the leases no later than at.
 func (c *grantor) expiry(at time.Duration) {
 	c.expireAt = min(c.expireAt, at)
 	c.alarm(c.expireAt)
@@ -55,8 +55,8 @@ func (c *grantor) putToSleep() {
 	c.downList = slices.DeleteFunc(c.downList, func(d *downlink) bool { d.listed = !d.asleep(); return !d.listed })
 }
 
-// doubtsItself reports whether so many holders are silent that the fault is likely
-// to be here: more than a third of them, and more than one.
+// doubtsItself reports whether so many holders are silent that this node is probably at fault: more than a third of
+// them, and more than one.
 func (c *grantor) doubtsItself() bool {
 	silent, all := 0, 0
 	for _, d := range c.downList {
@@ -89,13 +89,14 @@ func (c *Core) expire(d *downlink) {
 	}
 }
 
-// inLimbo has the holds in limbo checked at a time, or before.
+// inLimbo schedules a check of the holds in limbo no later than until.
 func (c *grantor) inLimbo(until time.Duration) {
 	c.limboEnds = min(c.limboEnds, until)
 	c.alarm(c.limboEnds)
 }
 
-// endLimbo ends the wait for commands of dead incarnations.
+// endLimbo ends the holds that have reached the end of their limbo, because the commands of the holder's old
+// incarnation must be dead by now.
 func (c *Core) endLimbo() {
 	if c.now < c.limboEnds {
 		c.alarm(c.limboEnds)
@@ -119,7 +120,7 @@ func (c *Core) endLimbo() {
 	}
 }
 
-// shift moves every deadline that this node keeps as grantor, after a freeze.
+// shift postpones all deadlines that this node keeps as a grantor by gap, the duration of a freeze.
 func (c *Core) shift(gap time.Duration) {
 	for _, d := range c.downList {
 		d.expires += gap
@@ -135,14 +136,14 @@ func (c *Core) shift(gap time.Duration) {
 	c.began += gap
 }
 
-// linkMemory is how long an unused link is remembered: a multiple of every lease and of every patience.
+// linkMemory is how long an unused link is remembered. It is several times longer than any lease or protocol timeout.
 const linkMemory = time.Minute
 
-// forgetLinks forgets links to peers that are gone, of which a node meets any number in its life. A link is
-// remembered for the order of its hellos until no frame of it can be under way any more.
+// forgetLinks deletes the links to peers that are gone, since a node may meet any number of peers during its life. A
+// link must be remembered, to order its Hello messages, until none of its frames can still be in flight.
 //
-// It is called when a link is made, and checks all of them once in a while. So their
-// number is bounded by the peers that were met in two minutes and the present ones.
+// forgetLinks is called whenever a link is created, and scans all links at most once per linkMemory. The number of
+// links is therefore limited to the current peers and the peers seen within two minutes.
 func (c *Core) forgetLinks() {
 	if c.now < c.forgetAt {
 		return
@@ -160,8 +161,8 @@ func (c *Core) forgetLinks() {
 	}
 }
 
-// forgetUplink keeps only what the next link to any peer has to begin above: a grantor that remembers longer
-// takes no hello that is older than those that it knows.
+// forgetUplink deletes an uplink, but records its session and epoch as the minimum for all future uplinks. A grantor
+// that remembers the link for longer would ignore a Hello with older numbers.
 func (c *holder) forgetUplink(u *uplink) {
 	c.above.session = max(c.above.session, u.session)
 	c.above.epoch = max(c.above.epoch, u.epoch)

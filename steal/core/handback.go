@@ -7,10 +7,12 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// This file is the holders' part in dealing with nodes that lack what a job's tasks need (missing.go). A holder that could not start
-// a command hands back those that wait behind it. A middle lends no more of the job to a peer that could not start one.
+// This file is the holder's side of handling nodes that lack a job's program or directory (missing.go). A holder that
+// fails to start a command hands back the job's other waiting commands. A middle stops sub-granting a job to a peer
+// that failed to start one of its commands.
 
-// returnUnlent hands back what a node without cores has taken for peers, if none of these has taken it for a while.
+// returnUnlent runs on a node without cores. It hands back tasks that the node took on behalf of peers, if no peer has
+// taken them within refusalLasts.
 func (c *Core) returnUnlent() {
 	if c.cores > 0 {
 		return
@@ -31,7 +33,7 @@ func (c *Core) returnUnlent() {
 	}
 }
 
-// handBack returns pieces that have not started.
+// handBack returns unstarted pieces to the grantor.
 func (u *uplink) handBack(h *heldJob, pieces []Piece, why string) {
 	for _, p := range pieces {
 		h.each(p.Span, p.Attempt, func(q *slot) bool {
@@ -42,17 +44,17 @@ func (u *uplink) handBack(h *heldJob, pieces []Piece, why string) {
 	}
 }
 
-// A startable is a job of another home, and whether commands of it have run here.
+// A startable records whether any command of another home node's job has started on this node.
 type startable struct {
 	id   JobID
 	able bool
 }
 
-// maxStartable bounds the jobs of others of which this is remembered.
+// maxStartable limits the number of startable records.
 const maxStartable = 64
 
-// couldStart records whether a command that is held for another home could start here. If none of its job could so far, the rest of what
-// waits here goes back.
+// couldStart records whether a held command was able to start on this node. If no command of the job has started so
+// far, its remaining waiting tasks are handed back.
 func (c *Core) couldStart(u *uplink, h *heldJob, of *lot, o *Outcome) {
 	if h.terms.Kind != task.KindProc || o.aboutTasks() {
 		return
@@ -78,12 +80,13 @@ func (c *Core) couldStart(u *uplink, h *heldJob, of *lot, o *Outcome) {
 	u.handBack(h, back, reasonLacks)
 }
 
-// cannotStart reports whether commands of another home's job could not start here, and none has run.
+// cannotStart reports whether commands of another home node's job have failed to start on this node, and none has run.
 func (c *holder) cannotStart(id JobID) bool {
 	return slices.ContainsFunc(c.startables, func(s startable) bool { return s.id == id && !s.able })
 }
 
-// learn records what an outcome says of the peer that ran it. It concerns only what is held already: later grants name the nodes to avoid.
+// learn records whether the peer that produced an outcome was able to start the job's commands. This affects only tasks
+// that are already held, because later grants list the nodes to avoid.
 func (h *heldJob) learn(c *Core, o *Outcome) {
 	switch {
 	case h.terms.Kind != task.KindProc, o.aboutTasks():
@@ -101,7 +104,7 @@ func (h *heldJob) learn(c *Core, o *Outcome) {
 	}
 }
 
-// keepsFrom reports whether a lot is not lent to a peer, which could not start it, or other tasks of its job.
+// keepsFrom reports whether a lot must not be sub-granted to p, because p failed to start it or other tasks of the job.
 func (h *heldJob) keepsFrom(p PeerID, l *lot) bool {
 	at, lacks := h.lacks[p]
 	return slices.Contains(l.not, p) || lacks && !h.able[p] && !l.anyway && l.born <= at

@@ -6,8 +6,8 @@ import (
 	"sort"
 )
 
-// This file finds and changes what a peer holds, by index and without looking at
-// the rest: a middle may hold thousands of pieces that end in any order.
+// This file looks up and updates a peer's holds by task index, without scanning them all. A middle may hold thousands
+// of pieces that end in any order.
 
 func (d *downlink) held(id JobID) []hold { return d.jobs[id] }
 
@@ -26,7 +26,7 @@ func (d *downlink) add(id JobID, h hold) {
 	d.jobs[id] = slices.Insert(l, k, h)
 }
 
-// takeOut removes the parts in s of those holds that match wants, and returns them.
+// takeOut removes and returns the parts within s of all holds for which match returns true.
 func (d *downlink) takeOut(id JobID, s Span, match func(*hold) bool) (out []hold) {
 	l, ok := d.jobs[id]
 	if !ok {

@@ -8,17 +8,17 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// This file moves tasks that wait at one peer while others are idle. Stealing rests on estimates, and
-// these may be wrong: a thief that took twenty one-minute tasks as short ones keeps them, and other thieves
-// cannot get them if they were lent on too often or belong to the thief's own home. So a grantor with free cores, or with offers of peers that
-// have some, asks for a part of what it lent back, as long as that has not started.
+// This file rebalances tasks that wait at one peer while other nodes are idle. Stealing relies on estimates, which may
+// be wrong. A thief that took twenty one-minute tasks for short tasks keeps them, and other thieves cannot steal them
+// if they have been sub-granted too often or belong to the thief's own home node. A grantor that has free cores, or
+// offers from peers with free cores, therefore recalls some of the granted tasks that have not started.
 
-// levelEvery is how long cores have to be idle for that, and how long the holders have had the tasks.
+// levelEvery is how long cores must be idle, and holders must have had the tasks, before tasks are recalled.
 const levelEvery = time.Second
 
 func (c *grantor) levelSoon() {
 	if c.levelAt != never || !slices.ContainsFunc(c.downList, func(d *downlink) bool { return !d.empty() }) {
-		return // it is due already, or no peer holds anything
+		return // a check is already scheduled, or no peer holds tasks
 	}
 	c.levelAt = c.now + levelEvery
 	c.alarm(c.levelAt)
@@ -30,15 +30,15 @@ func (c *Core) levelDue() {
 	}
 }
 
-// A lender holds tasks of a job for us that may not have started.
+// A lender is a peer that holds possibly unstarted tasks of one job from this node.
 type lender struct {
 	*downlink
 	id      JobID
 	waiting uint64
 }
 
-// level asks for as many tasks as there are idle cores, first where most may wait, and no holder for more than half. It reports
-// whether any may wait.
+// level recalls as many tasks as there are idle cores. It begins with the holders that may have the most waiting tasks,
+// and takes at most half from each. It reports whether any holder may have waiting tasks.
 func (c *Core) level() (any bool) {
 	var all []lender
 	for _, d := range c.downList {
@@ -60,7 +60,7 @@ func (c *Core) level() (any bool) {
 		idle := c.idleFor(l.downlink, l.id)
 		want := min(idle-min(idle, asked), (l.waiting+1)/2)
 		asked += want
-		for k := len(l.jobs[l.id]) - 1; k >= 0 && want > 0; k-- { // what was granted last starts last
+		for k := len(l.jobs[l.id]) - 1; k >= 0 && want > 0; k-- { // the tasks granted last start last
 			if h := &l.jobs[l.id][k]; c.mayReturn(l.downlink, l.id, h) {
 				n := min(want, h.Len())
 				l.collect(&l.recalls, Piece{l.id, Span{h.Hi - n, h.Hi}, h.attempt})
@@ -71,13 +71,13 @@ func (c *Core) level() (any bool) {
 	return len(all) > 0
 }
 
-// mayWait reports whether a task was granted a while ago and its holder has not reported a start.
+// mayWait reports whether the hold was granted at least levelEvery ago and its holder has not reported a start.
 func (h *hold) mayWait(now time.Duration) bool {
 	return !h.known && !h.suspect && h.limbo == 0 && now-h.since >= levelEvery
 }
 
-// mayReturn reports whether a holder may be asked for a task. A task that could not start here stays there for long, unless another peer waits that
-// may be able to start it.
+// mayReturn reports whether a hold may be recalled. A task that failed to start on this node stays with its holder for
+// elsewhereWithin, unless another waiting peer may be able to start it.
 func (c *Core) mayReturn(d *downlink, id JobID, h *hold) bool {
 	if !h.mayWait(c.now) {
 		return false
@@ -88,7 +88,8 @@ func (c *Core) mayReturn(d *downlink, id JobID, h *hold) bool {
 	})
 }
 
-// idleFor returns how many cores wait for tasks of a job that d holds: free ones here, and those of peers with offers here.
+// idleFor returns how many of the job's tasks held by d could start on idle cores, locally or at peers with pending
+// offers.
 func (c *Core) idleFor(d *downlink, id JobID) (n uint64) {
 	var t *Terms
 	if j := c.jobs[id]; j != nil {

@@ -5,11 +5,10 @@ import (
 	"time"
 )
 
-// This file handles the middle, a grantor that is itself a holder: what it lent on, and how ends
-// and outcomes come up through it.
+// This file implements the middle, a holder that sub-grants tasks to other peers. It tracks the sub-grants and forwards
+// their ends and outcomes upstream.
 
-// subs calls f with every slot that lies in a piece and was sub-granted to a peer.
-// f returns false to have the slot removed.
+// subs calls f for every slot within p that is sub-granted to the given peer. f returns false to remove the slot.
 func (c *holder) subs(p Piece, to PeerID, f func(u *uplink, h *heldJob, q *slot) bool) {
 	for _, u := range c.upOrder {
 		h := u.held(p.Job)
@@ -25,10 +24,10 @@ func (c *holder) subs(p Piece, to PeerID, f func(u *uplink, h *heldJob, q *slot)
 	}
 }
 
-// middleClaim answers a claim on a piece that we sub-granted, or do not know.
+// middleClaim answers a claim on a piece of another home node, which this node has either sub-granted or does not know.
 func (c *Core) middleClaim(d *downlink, q *Claim) {
 	switch q.State {
-	case ClaimEnded: // its outcome follows
+	case ClaimEnded: // its outcome follows in a Report
 		return
 	case ClaimKilled:
 		c.takeEnd(d, &End{Piece: q.Piece, Kind: EndKilled})
@@ -53,8 +52,8 @@ func (c *Core) middleClaim(d *downlink, q *Claim) {
 	}
 }
 
-// middleEnded handles the end of a sub-granted piece without an outcome. A piece that may have
-// been started is never run again under the same attempt.
+// middleEnded handles a sub-granted piece that ended without an outcome. A piece that may have started is never run
+// again under the same attempt.
 func (c *Core) middleEnded(d *downlink, p Piece, how EndKind) {
 	told := false
 	c.subs(p, d.peer, func(u *uplink, h *heldJob, q *slot) bool {
@@ -89,8 +88,8 @@ func (c *Core) middleEnded(d *downlink, p Piece, how EndKind) {
 	})
 }
 
-// middleOutcome passes an outcome on. A middle that does not know the piece, or
-// not all of it, sends its holder to the root home.
+// middleOutcome forwards an outcome upstream. If the middle does not know the whole piece, it redirects the holder to
+// the root home node.
 func (c *Core) middleOutcome(d *downlink, o *Outcome) {
 	for _, u := range c.upOrder {
 		h := u.held(o.Job)
@@ -120,8 +119,9 @@ func (c *Core) middleOutcome(d *downlink, o *Outcome) {
 	d.collect(&d.gones, o.Piece)
 }
 
-// sendUp has a holder take an outcome for which there is no room here to its root home. The piece is held until the holder has it no more: else the home
-// would run the task again before the outcome comes. That may be the outcome of other tasks of its attempt, too.
+// sendUp tells a holder to deliver an outcome directly to the root home node, because this node has no room for it. The
+// hold stays until the holder no longer claims the piece; otherwise the home node would rerun the task before the
+// outcome arrives. The outcome may cover other tasks of the attempt, so all holds of the attempt are marked.
 func (d *downlink) sendUp(p Piece) {
 	for k := range d.jobs[p.Job] {
 		if h := &d.jobs[p.Job][k]; h.attempt == p.Attempt {
@@ -148,14 +148,15 @@ func (c *Core) passOn(d *downlink, u *uplink, h *heldJob, o *Outcome) {
 	h.learn(c, o)
 }
 
-// passOn reports what a peer has ended.
+// passOn adds a peer's outcome to the next report.
 func (u *uplink) passOn(o Outcome) {
 	u.report.Outcomes = append(u.report.Outcomes, o)
 	u.touch()
 }
 
-// gathers reports whether a report waits for more: a middle that feeds many would send its grantor as many frames
-// as there are tasks. Outcomes of our own runs do not wait, nor does the first after a pause.
+// gathers reports whether the report should be delayed to batch more outcomes. Without batching, a middle that feeds
+// many peers would send its grantor one frame per task. Outcomes of local runs are never delayed, nor is the first
+// outcome after a pause.
 func (u *uplink) gathers() bool {
 	at := u.told + gatherFor
 	if u.prompt || !u.core.crowded() || u.now >= at || len(u.report.Outcomes) >= gatherMost || u.state != linkOpen {
@@ -166,9 +167,9 @@ func (u *uplink) gathers() bool {
 }
 
 const (
-	gatherFor  = 2 * time.Millisecond // little beside what tasks that leave a large cluster's home take
+	gatherFor  = 2 * time.Millisecond // negligible next to the run time of tasks that move in a large cluster
 	gatherMost = maxReport / 4
 )
 
-// chain reports whether a peer is above us in the tree of leases of what u lent us.
+// chain reports whether p is known to be upstream of a job held from u: it is the grantor or the job's home node.
 func (u *uplink) chain(id JobID, p PeerID) bool { return slices.Contains([]PeerID{u.peer, id.Home}, p) }

@@ -5,14 +5,15 @@ import (
 	"strings"
 )
 
-// near is what is known about the members' locations.
+// near holds the cluster's members and their distances from this node.
 type near struct {
-	members  []Member // by peer; not ours to change
+	members  []Member // sorted by peer; shared, so it must not be modified
 	farthest uint8
-	groups   []group // nearest first, the last is of all
+	groups   []group // nearest first; the last group contains all members
 }
 
-// meet keeps the list; its owner must not change it afterwards. self is this node, whatever its entry says.
+// meet replaces the member list. The caller must not modify list afterwards. self identifies this node, regardless of
+// the level in its entry.
 func (n *near) meet(self PeerID, list []Member) {
 	byPeer := func(a, b Member) int { return strings.Compare(string(a.Peer), string(b.Peer)) }
 	n.members = list
@@ -26,10 +27,10 @@ func (n *near) meet(self PeerID, list []Member) {
 	n.regroup(self)
 }
 
-// A group is the members up to a level.
+// A group is the set of members at or below a given distance level.
 type group struct {
 	level   uint8
-	members []int32 // indices of near.members; nil: all of them
+	members []int32 // indices into near.members; nil means all members
 }
 
 func (g *group) size(c *scout) int {
@@ -46,7 +47,7 @@ func (g *group) member(c *scout, k int) *Member {
 	return &c.near.members[k]
 }
 
-// regroup makes a group for each level at which there is another member.
+// regroup builds a group for each level that has a member other than self.
 func (n *near) regroup(self PeerID) {
 	n.groups = nil
 	var has [256]bool
@@ -68,7 +69,7 @@ func (n *near) regroup(self PeerID) {
 	n.groups = append(n.groups, group{level: n.farthest})
 }
 
-// find returns what is known of a member.
+// find looks up a member by its ID.
 func (n *near) find(p PeerID) (m Member, known bool) {
 	k, known := slices.BinarySearchFunc(n.members, p, func(m Member, p PeerID) int { return strings.Compare(string(m.Peer), string(p)) })
 	if known {
@@ -77,7 +78,7 @@ func (n *near) find(p PeerID) (m Member, known bool) {
 	return m, known
 }
 
-// level returns how far a peer is; an unknown peer counts as far.
+// level returns the distance of a peer. An unknown peer counts as being as far as the farthest member.
 func (n *near) level(p PeerID) uint8 {
 	if m, known := n.find(p); known {
 		return m.Level

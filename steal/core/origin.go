@@ -6,18 +6,19 @@ import (
 	"strings"
 )
 
-// This file has jobs whose home has a snapshot of their files, since the machine that has the files may be off (Terms.Origin). A task that needs more than that waits for a Supply,
-// and others of its job go on.
+// This file handles jobs that run from a snapshot of their files on the home node, because the submitting machine may
+// be offline (Terms.Origin). A task that needs something outside the snapshot waits for a Supply event, while the rest
+// of the job continues.
 
-// Away is in the reason of a task that needs something which only the machine has from which the files of its job come.
+// Away appears in the failure reason of a task that needs something available only on the submitting machine.
 const Away = "only the machine that has submitted the job has it"
 
-// Supply lets tasks of a job start again that need what only the machine has from which their files come: it is there now.
+// Supply reports that the submitting machine of a job is reachable. It requeues the tasks that were waiting for it.
 type Supply struct{ Job JobID }
 
 func (Supply) event() {}
 
-// awaitsOrigin keeps a task back if it needs what only the machine has from which its files come.
+// awaitsOrigin withholds a task that failed because it needs the submitting machine, and reports whether it did.
 func (j *job) awaitsOrigin(x *Exception) bool {
 	if !strings.Contains(x.Reason, Away) {
 		return false
@@ -48,7 +49,8 @@ func (c *Core) supply(id JobID) {
 	c.wakeJob(j)
 }
 
-// waitsForOrigin returns why the last tasks of a job do not run; "": another reason.
+// waitsForOrigin returns why the remaining tasks of a job are waiting for the submitting machine, or "" if they are
+// not. j may be nil.
 func (j *job) waitsForOrigin() string {
 	if j == nil || j.out > 0 || j.queued() || len(j.missing.apart) == 0 {
 		return ""

@@ -2,17 +2,20 @@ package core
 
 import "time"
 
-// This file bounds how many tasks of a job start in a time, over all nodes (Terms.Every). The home counts: each start on its own cores and each
-// task that it grants uses up one turn, and so does each further attempt. It grants only what can start at once, so a task starts at a peer about when its turn comes.
-// If one has to wait there all the same, it starts later, never earlier: at no time have more tasks started than turns have passed.
+// This file limits the rate at which a job's tasks start across all nodes (Terms.Every). The home node does the
+// counting: every attempt, whether started locally or granted, uses up one turn. It grants only tasks that can start at
+// once, so a task starts at a peer at about the time of its turn. If the task has to wait anyway, it starts later,
+// never earlier, so the number of starts never exceeds the number of turns so far.
 //
-// It is a token bucket, kept as the time of the next turn (GCRA: ITU-T I.371). Its size is paceSlack, not a second or a minute: then
-// a service that allows five calls a second gets no ten at once after a pause.
+// The limiter is a token bucket, stored as the time of the next turn (GCRA: ITU-T I.371). Its burst size is paceSlack
+// rather than a second or a minute, so that a service that allows five calls per second does not get ten at once after
+// a pause.
 
-// paceSlack is for how long turns may be used up late, so that a step that comes late does not lower the rate.
+// paceSlack is how late a turn may still be used, so that a late step does not lower the rate.
 const paceSlack = 20 * time.Millisecond
 
-// turns returns how many tasks of a job may start now by its rate. If that is none, the next turn is an alarm.
+// turns returns how many tasks the job's rate limit allows to start now. If it allows none, turns sets an alarm for the
+// next turn.
 func (j *job) turns() uint64 {
 	switch every := j.terms.Every; {
 	case every <= 0:

@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// recall asks all holders of a span for what they have not started. Only home
-// begins it; middles pass it on.
+// recall asks all holders of a span to hand back the tasks that have not started. Middles forward the request.
 func (c *Core) recall(id JobID, s Span) {
 	if c.jobs[id] == nil {
 		return
@@ -21,15 +20,17 @@ func (c *Core) recall(id JobID, s Span) {
 	}
 }
 
-// recallHeld answers a recall: returned, or started.
+// recallHeld answers a Recall with EndReturned for unstarted tasks and EndStarted for running tasks. It forwards the
+// recall for sub-granted tasks.
 func (c *Core) recallHeld(u *uplink, p Piece) {
 	h := u.held(p.Job)
 	if h == nil {
 		return
 	}
-	for k := h.find(p.Lo); k < len(h.slots) && h.slots[k].Lo < p.Hi; k++ { // runs stay whole, so that each would miss parts
+	// Running slots are never split, so h.each would skip a slot that p covers only in part.
+	for k := h.find(p.Lo); k < len(h.slots) && h.slots[k].Lo < p.Hi; k++ {
 		if q := &h.slots[k]; q.state == ClaimRunning && q.attempt == p.Attempt {
-			q.flags |= slotRecall // what has not begun of several may come back
+			q.flags |= slotRecall // unstarted tasks of a batch may still come back
 			both, _ := q.meet(p.Span)
 			u.end(End{Piece: Piece{p.Job, both, p.Attempt}, Kind: EndStarted, Warrant: q.warrant})
 		}
@@ -46,7 +47,8 @@ func (c *Core) recallHeld(u *uplink, p Piece) {
 	})
 }
 
-// recallBelow passes a recall on to the peer that a piece was sub-granted to. What comes back goes to our grantor.
+// recallBelow forwards a recall to the peer that holds a sub-granted piece. Returned tasks go on to this node's
+// grantor.
 func (c *grantor) recallBelow(p Piece, q *slot) {
 	q.flags |= slotRecall
 	if d := c.downs[q.to]; d != nil {
@@ -54,13 +56,14 @@ func (c *grantor) recallBelow(p Piece, q *slot) {
 	}
 }
 
-// handBack returns unstarted pieces of one grantor's jobs, at most n tasks, to that
-// grantor, which has room itself. Pieces that have come since a moment stay for a while.
+// handBack returns up to n unstarted tasks to their grantor, which has made offer o and so has room itself. Tasks that
+// arrived after since stay until they have waited for two round trips and waitSlack. It returns the number of tasks
+// handed back.
 func (c *Core) handBack(u *uplink, o *Offer, n uint64, since time.Duration) (given uint64) {
 	settled := c.now - 2*c.rtt(u.peer) - waitSlack
 	for _, h := range slices.Clone(u.order) {
 		if h.terms.Where.excludes(u.peer, o.Labels) != "" {
-			continue // it would only give it away again
+			continue // the grantor cannot run them and would only give them away again
 		}
 		for k := len(h.slots) - 1; k >= 0 && given < n; k-- {
 			q := h.slots[k]
@@ -80,7 +83,7 @@ func (c *Core) handBack(u *uplink, o *Offer, n uint64, since time.Duration) (giv
 	return given
 }
 
-// drain hands back everything that has not started.
+// drain stops accepting work and hands back all held tasks that have not started.
 func (c *Core) drain() {
 	c.draining = true
 	c.thief.withdraw(c)

@@ -5,18 +5,19 @@ import (
 	"time"
 )
 
-// This file has failed tasks rest before they are tried again: for Terms.Rest after the first failure, twice as long after each further one, and at most
-// Terms.LongestRest, each time more or less by up to a quarter, so that tasks that failed together do not come back together. A resting task is
-// withheld (withheld.go). A restart of the home ends all rests.
+// This file implements retry backoff. A failed task waits for Terms.Rest after its first failure and twice as long
+// after each further failure, up to Terms.LongestRest. Each delay has up to 25% jitter, so that tasks that failed
+// together are not retried together. A waiting task is in the withheld state (withheld.go). A restart of the home node
+// ends all delays.
 
-// A rest is that of one task.
+// A rest is the retry delay of one task.
 type rest struct {
 	until time.Duration
 	job   JobID
 	index uint64
 }
 
-// rests are a heap: the first ends first.
+// rests is a min-heap ordered by the end of the delay.
 type rests []rest
 
 func (r rests) Len() int           { return len(r) }
@@ -29,7 +30,8 @@ func (r *rests) Pop() any {
 	return last
 }
 
-// rest has a task that has failed, and that no node has any more, rest if its terms say so. It returns for how long.
+// rest starts the retry delay of a failed task that no node holds any more. It returns the delay, or 0 if the job has
+// no backoff.
 func (c *home) rest(j *job, i uint64) time.Duration {
 	t := &j.terms
 	if t.Rest <= 0 {
@@ -46,7 +48,7 @@ func (c *home) rest(j *job, i uint64) time.Duration {
 	return long
 }
 
-// endRests lets the tasks start that have rested.
+// endRests requeues the tasks that have waited out their retry delay.
 func (c *Core) endRests() {
 	for len(c.rests) > 0 && c.rests[0].until <= c.now {
 		r := heap.Pop(&c.rests).(rest)

@@ -6,39 +6,44 @@ import (
 	"time"
 )
 
-// This file has commands of durable jobs outlive their home at the nodes that run them (Terms.Sleep).
+// This file lets the commands of durable jobs survive an outage of their home node (Terms.Sleep).
 //
-// When a lease ends, its holder cannot know whether the home is dead or cut off. A home that is cut off grants the tasks to other nodes after LeaseTTL, so the
-// holder's commands must not run any more. A home that is dead is the only one that could grant them: when it is back, it takes the commands as they
-// are. So there are two rules.
+// When a lease expires, the holder cannot know whether the home node is dead or cut off. A home node that is cut off
+// grants the tasks to other nodes after LeaseTTL, so the holder's commands must not keep running. If the home node is
+// dead, no other node can grant the tasks, and it adopts the commands when it comes back. This leads to two rules.
 //
-// The holder asks the home's machine (Probe). If that says that no process of the home runs, the lease goes on as if the home had acknowledged
-// a heartbeat: the next process waits for a whole lease before it grants what may be out. This holds only for a lease that has not ended. After
-// that, the home may have granted the tasks to others before it died.
+// First, the holder probes the home node's machine (Probe). If no process of the home node is running, the lease is
+// extended as if a heartbeat had been acknowledged, because the next process waits for a full lease period before it
+// grants tasks that may be out. This applies only to a lease that has not expired. After expiry, the home node may have
+// granted the tasks to other nodes before it died.
 //
-// A lease that ends stops the commands instead of ending them. They go on with the next acknowledgement of the home, which comes after all that the home
-// drops (rule acklast); what has been granted elsewhere ends in its sleep. Functions, which cannot be stopped, run on in any case.
+// Second, an expired lease suspends the commands instead of killing them. They resume with the home node's next Ack,
+// which follows all of its drops (rule acklast), so if a task was granted elsewhere, its command is killed while still
+// suspended. Functions cannot be suspended and always keep running.
 //
-// A job with copies (Terms.Sleep is not set) may go on at another home, which does not know the holder: its commands end with the lease. So do
-// those that came by way of a middle.
+// A job with replicas does not set Terms.Sleep, because it may fail over to another home node that does not know the
+// holder. Its commands are killed when the lease expires, as are commands that came through a middle.
 //
-// Rejected: commands run on until the home is back, however long that is. Two copies run when the network is cut.
+// Letting commands run until the home node is back was rejected, because a network partition would then cause two
+// copies to run.
 
 const (
-	// sleepAtMost is how long a command waits for its home, with all its memory. A home that is switched off for the night is back by then.
+	// sleepAtMost is how long a suspended command waits for its home node, keeping all its memory. It is long enough
+	// for a home node that is switched off overnight.
 	sleepAtMost = 24 * time.Hour
-	// probeEvery is the pace of questions about a home that is silent: several fit into a lease.
+	// probeEvery is the interval between probes of a silent home node. Several probes fit into one lease.
 	probeEvery = 2 * time.Second
-	// sleepLane is the lease of such commands, which ends like that of lane 0 or later. No grantor uses this number.
+	// sleepLane is the lane for commands that can be suspended. It expires no earlier than lane 0. No grantor uses this
+	// number.
 	sleepLane = math.MaxUint32
 )
 
-// sleeps reports whether the commands of a job that is held from u outlive u's peer.
+// sleeps reports whether the commands of a job held from u are suspended instead of killed when their lease expires.
 func (u *uplink) sleeps(h *heldJob) bool {
 	return h.terms.Sleep && h.terms.fences() && h.id.Home == u.peer
 }
 
-// laneOf returns the number of the lease that a granted part hangs on.
+// laneOf returns the number of the lane to which a granted part belongs.
 func (u *uplink) laneOf(p *Part) uint32 {
 	if p.Lane == 0 && p.Terms.Sleep && p.Terms.fences() && p.Job.Home == u.peer {
 		return sleepLane
@@ -46,7 +51,7 @@ func (u *uplink) laneOf(p *Part) uint32 {
 	return p.Lane
 }
 
-// probeDue asks about a home that does not answer while something of it could run on.
+// probeDue probes an unresponsive home node while the sleep lane is valid and has live tasks.
 func (u *uplink) probeDue() {
 	l := u.lanes[sleepLane]
 	if l == nil || u.state == linkOpen || !l.mayRun(u.now) || !u.works(l) {
@@ -59,14 +64,14 @@ func (u *uplink) probeDue() {
 	u.alarm(u.probeAt)
 }
 
-// works reports whether something runs or waits here under a lease.
+// works reports whether any live slot depends on the lease l.
 func (u *uplink) works(l *lane) bool {
 	return slices.ContainsFunc(u.order, func(h *heldJob) bool {
 		return slices.ContainsFunc(h.slots, func(q slot) bool { return q.lane == l && q.live() })
 	})
 }
 
-// down prolongs the lease of commands whose home has ended.
+// down extends the sleep lane of a home node that a probe has found not to be running.
 func (c *Core) down(ev Down) {
 	if u := c.ups[ev.Peer]; u != nil {
 		if l := u.lanes[sleepLane]; l != nil && ev.Since < l.until {
@@ -75,7 +80,7 @@ func (c *Core) down(ev Down) {
 	}
 }
 
-// endLane ends a lease now, and has the cores of what sleeps count as free.
+// endLane ends a lease immediately. The cores of commands that are suspended as a result count as free.
 func (u *uplink) endLane(l *lane) {
 	if l.key != 0 && u.now < l.until {
 		u.emit(Leash{l.key, u.now})
@@ -84,7 +89,8 @@ func (u *uplink) endLane(l *lane) {
 	u.lendAsleep(l, true)
 }
 
-// lendAsleep has the cores of what sleeps with a lease count as free, or takes them back.
+// lendAsleep makes the cores of the sleep lane's commands count as free if on is set, and as used otherwise. It ignores
+// other lanes.
 func (u *uplink) lendAsleep(l *lane, on bool) {
 	if l.key == 0 || l != u.lanes[sleepLane] {
 		return
@@ -92,7 +98,7 @@ func (u *uplink) lendAsleep(l *lane, on bool) {
 	for _, h := range u.order {
 		for k := range h.slots {
 			if q := &h.slots[k]; q.lane == l && q.state == ClaimRunning {
-				if on || !u.core.halted(h.piece(q)) { // what is to end does not wake
+				if on || !u.core.halted(h.piece(q)) { // a halted command does not resume
 					u.core.lendPiece(h.piece(q), on)
 				}
 			}
@@ -100,7 +106,7 @@ func (u *uplink) lendAsleep(l *lane, on bool) {
 	}
 }
 
-// endAsleep ends the commands that have waited too long for the home of u, or cannot wait since this node leaves.
+// endAsleep kills the suspended commands held from u, because they have waited too long or this node is leaving.
 func (u *uplink) endAsleep() {
 	for _, h := range u.order {
 		for k := range h.slots {

@@ -6,23 +6,24 @@ import (
 	"sort"
 )
 
-// A Stretch is an interval of a Spans: all indices of it have the same value.
+// A Stretch is an interval of a Spans in which all indices have the same value.
 type Stretch[V comparable] struct {
 	Span
 	Value V
 }
 
-// Spans maps task indices to values, by stretches: sorted, disjoint, never
-// empty, neighbours of equal value joined. A bag of a million tasks that share
-// their fate is one Stretch; one of which every other task is out is half a
-// million, so they are kept in blocks, and a change moves no more than two of
-// these. The zero value is empty. It is not safe for concurrent use.
+// Spans is an interval map from task indices to values. Its stretches are sorted, disjoint and never empty, and
+// adjacent stretches with equal values are merged. A million tasks in the same state thus take one Stretch. If every
+// other task is out, they take half a million, so stretches are stored in blocks, and a change moves at most two
+// blocks.
+//
+// The zero value is an empty map. A Spans is not safe for concurrent use.
 type Spans[V comparable] struct {
-	blocks [][]Stretch[V] // none is empty
-	size   uint64         // indices that have a value
+	blocks [][]Stretch[V] // no block is empty
+	size   uint64         // number of indices that have a value
 }
 
-// maxBlock bounds a block; one that outgrows it is halved.
+// maxBlock is the most stretches in a block. A larger block is split.
 const maxBlock = 128
 
 // block returns the position of the first block that ends after i.
@@ -32,7 +33,7 @@ func (m *Spans[V]) block(i uint64) int {
 
 func last[V comparable](b []Stretch[V]) *Stretch[V] { return &b[len(b)-1] }
 
-// first returns the position of the first run that ends after i.
+// first returns the position of the first stretch in b that ends after i.
 func first[V comparable](b []Stretch[V], i uint64) int {
 	return sort.Search(len(b), func(k int) bool { return b[k].Hi > i })
 }
@@ -50,29 +51,29 @@ func (m *Spans[V]) Get(i uint64) (v V, ok bool) {
 // Len returns the number of indices that have a value.
 func (m *Spans[V]) Len() uint64 { return m.size }
 
-// Set gives all of s the value v.
+// Set sets every index in s to v.
 func (m *Spans[V]) Set(s Span, v V) { m.replace(s, Stretch[V]{s, v}) }
 
-// Clear takes the values of s away.
+// Clear removes the values of all indices in s.
 func (m *Spans[V]) Clear(s Span) { m.replace(s) }
 
-// replace puts at most one run in the place of all that lies in s.
+// replace replaces the contents of s with at most one stretch.
 func (m *Spans[V]) replace(s Span, with ...Stretch[V]) {
 	if s.Lo >= s.Hi {
 		return
 	}
-	// The blocks that s touches: a run that ends where s begins may be joined.
+	// Find the blocks that s touches. A stretch that ends where s begins counts, because it may be merged.
 	from := sort.Search(len(m.blocks), func(k int) bool { return last(m.blocks[k]).Hi >= s.Lo })
 	to := from
 	for to < len(m.blocks) && m.blocks[to][0].Lo <= s.Hi {
 		to++
 	}
 	switch {
-	case to-from > 1: // make one of them
+	case to-from > 1: // merge them into one block
 		m.blocks[from] = slices.Concat(m.blocks[from:to]...)
 		m.blocks = slices.Delete(m.blocks, from+1, to)
 	case to == from && from == len(m.blocks) && from > 0:
-		from-- // behind the last
+		from-- // s lies after the last block, so extend that block
 	case to == from && from == len(m.blocks):
 		m.blocks = append(m.blocks, nil)
 	}
@@ -91,8 +92,8 @@ func (m *Spans[V]) replace(s Span, with ...Stretch[V]) {
 	}
 }
 
-// replaced returns b with at most one run in the place of all that lies in s, and by
-// how many indices it has grown (modulo 2^64, when it has shrunk).
+// replaced replaces the contents of s in block b with at most one stretch. It returns the new block and the change in
+// its number of indices, which wraps around modulo 2^64 if the block has shrunk.
 func replaced[V comparable](b []Stretch[V], s Span, with []Stretch[V]) (_ []Stretch[V], grown uint64) {
 	from := first(b, s.Lo)
 	to := from
@@ -130,8 +131,8 @@ func replaced[V comparable](b []Stretch[V], s Span, with []Stretch[V]) (_ []Stre
 	return slices.Replace(b, from, to, fresh[:n]...), grown
 }
 
-// In returns a copy of what lies in s, clipped to it. Changing m while going
-// through it is safe.
+// In returns a copy of the stretches that overlap s, clipped to s. The caller may modify m while it iterates over the
+// result.
 func (m *Spans[V]) In(s Span) (in []Stretch[V]) {
 	for k := m.block(s.Lo); k < len(m.blocks); k++ {
 		b := m.blocks[k]
@@ -146,10 +147,10 @@ func (m *Spans[V]) In(s Span) (in []Stretch[V]) {
 	return in
 }
 
-// Runs goes through all runs, in order. m must not be changed meanwhile.
+// Runs yields all stretches in order. m must not be modified during the iteration.
 func (m *Spans[V]) Runs() iter.Seq[Stretch[V]] { return m.runsFrom(0) }
 
-// runsFrom goes through the runs that end after i.
+// runsFrom yields the stretches that end after i.
 func (m *Spans[V]) runsFrom(i uint64) iter.Seq[Stretch[V]] {
 	return func(yield func(Stretch[V]) bool) {
 		for k := m.block(i); k < len(m.blocks); k++ {
@@ -172,7 +173,7 @@ func (m *Spans[V]) Count(v V) (n uint64) {
 	return n
 }
 
-// update gives every part of s the value that f returns for its present one.
+// update replaces each value v in s with f(v). Indices without a value count as having the zero value.
 func (m *Spans[V]) update(s Span, f func(V) V) {
 	at := s.Lo
 	var zero V
@@ -188,7 +189,7 @@ func (m *Spans[V]) update(s Span, f func(V) V) {
 	}
 }
 
-// minus returns what of s is left without the parts, which must be sorted.
+// minus returns the subspans of s that parts does not cover. parts must be sorted.
 func (s Span) minus(parts []Span) (left []Span) {
 	for _, p := range parts {
 		both, ok := s.meet(p)

@@ -9,22 +9,22 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// A StealCount counts what this process, To, has stolen from a peer, or tried to.
+// A StealCount counts the steals and steal attempts of this node, To, at the peer From.
 type StealCount struct {
 	From, To PeerID
-	Level    uint8  // how far From is, as it was believed at the last try
-	Tasks    uint64 // that came and were kept
-	Grants   uint64 // in so many
-	// Failed counts tries that brought nothing, by reason.
+	Level    uint8  // distance of From at the last attempt
+	Tasks    uint64 // tasks that were granted and accepted
+	Grants   uint64 // grants that brought these tasks
+	// Failed counts the attempts that brought no tasks, by reason.
 	Failed map[string]uint64
 }
 
-// steals are those counts. Peers beyond a bound share one without a name.
+// steals holds a StealCount for each peer. Peers beyond maxStealPeers share one entry with an empty name.
 type steals struct{ by map[PeerID]*StealCount }
 
 const (
 	maxStealPeers  = 1024
-	maxFailReasons = 32 // reasons are text from peers
+	maxFailReasons = 32 // limited because reasons are arbitrary text from peers
 )
 
 func (s *steals) of(p PeerID, level uint8) *StealCount {
@@ -60,7 +60,7 @@ func (s *steals) failed(p PeerID, level uint8, reason string) {
 	n.Failed[reason]++
 }
 
-// Steals returns what this process has stolen, nearest level first. The result is a copy.
+// Steals returns a copy of this node's steal counts, nearest peers first.
 func (c *counts) Steals() []StealCount {
 	var all []StealCount
 	for _, n := range c.steals.by {
@@ -74,16 +74,17 @@ func (c *counts) Steals() []StealCount {
 	return all
 }
 
-// A GivenCount counts what a peer, To, has taken from here of a home's tasks and brought to an outcome.
+// A GivenCount counts the tasks of one home node that the peer To has taken from this node and reported outcomes for.
 type GivenCount struct {
-	To, Home      PeerID // both empty: the sum of those that are too many to tell apart
-	Job           JobID  // of the last task
-	Level         uint8  // how far To is
+	To, Home      PeerID // both are empty in the entry that sums up evicted counts
+	Job           JobID  // job of the last task
+	Level         uint8  // distance of To
 	Tasks, Failed uint64
 	Ran           time.Duration
 }
 
-// given are those counts. There is one for each peer and home: those that took nothing for longest are added up.
+// given holds a GivenCount for each pair of peer and home node. Beyond maxGiven, the least recently updated entries are
+// merged into one.
 type given struct {
 	by    map[givenKey]*givenCount
 	turns uint64
@@ -93,7 +94,7 @@ type givenKey struct{ to, home PeerID }
 
 type givenCount struct {
 	GivenCount
-	last uint64 // when, in turns
+	last uint64 // value of given.turns at the last update
 }
 
 const maxGiven = 1024
@@ -141,7 +142,7 @@ func (g *given) sumUpOldest() {
 	delete(g.by, givenKey{oldest.To, oldest.Home})
 }
 
-// Given returns what others have taken from here, nearest level first. The result is a copy.
+// Given returns a copy of the counts of tasks that peers have taken from this node, nearest peers first.
 func (c *counts) Given() []GivenCount {
 	var all []GivenCount
 	for _, n := range c.given.by {

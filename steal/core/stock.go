@@ -7,37 +7,39 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// This file counts what runs hold here: cores, memory, and what else this process has for tasks (Config.Has). One list has them all, and
-// one loop over it decides whether a task fits. Amounts are in thousandths, memory is in bytes.
+// This file accounts for the resources that runs hold on this node: cores, memory and named resources (Config.Has). All
+// of them are in one list, and one loop over it decides whether a task fits. Memory is in bytes, and all other amounts
+// are in thousandths.
 //
-// Some resources are devices, told apart by indices. Here they are only counted: a task takes whole ones. Which index a command gets is decided by locks
-// that all processes of a machine share (proc.Grant), when the command starts. Rejected: to choose here. Another node on the machine, or a command that is slow to end, may
-// have the index.
+// Some resources are devices, which have indices. This package only counts them, in whole units. A command gets its
+// indices when it starts, through locks that all processes on the machine share (proc.Grant). Choosing indices in this
+// package was rejected, because another node on the machine, or a command that is slow to exit, may have the index.
 //
-// A child (slack.go) may use what its waiting parent holds: it starts when all runs wait, whatever they hold.
+// A child (slack.go) may use the resources of its waiting parent: when all runs are blocked, it starts regardless of
+// the resources that they hold.
 
-// A resource is one of those that tasks hold here.
+// A resource is the capacity and usage of one resource on this node.
 type resource struct {
 	name  string
 	has   task.Amount
 	used  task.Amount
-	kept  *tenant // that has reserved it for its next task; nil: none (reserve.go)
-	whole bool    // it is devices
+	kept  *tenant // the tenant that has reserved it, or nil (reserve.go)
+	whole bool    // it consists of devices, which cannot be split
 
-	scaled bool // its owner was told that the minima of tenants add up to more
+	scaled bool // the warning that the tenants' minimums exceed it has been given
 }
 
-// The first resources of the list. A reservation is taken from the last to the first.
+// Indices into machine.stock. Named resources begin at ofNamed. Reservations are acquired from last to first.
 const (
 	ofCores = iota
 	ofMemory
 	ofNamed
 )
 
-// unlimited is what there is of memory that is not known, and leaves room for sums.
+// unlimited is the capacity used when memory has no limit. It is small enough not to overflow in sums.
 const unlimited = 1 << 62
 
-// equip makes the list.
+// equip builds the list of resources from the configuration.
 func (c *machine) equip() {
 	memory := task.Amount(c.cfg.Memory)
 	if memory <= 0 {
@@ -47,7 +49,7 @@ func (c *machine) equip() {
 	c.cores, c.stock[ofCores].has = c.cfg.Cores, task.Count(c.cfg.Cores)
 	for _, s := range c.cfg.Has {
 		if task.IsClusterWide(s.Name) {
-			continue // pool.go
+			continue // counted in pool.go
 		}
 		c.stock = append(c.stock, resource{name: s.Name, has: s.Amount, whole: s.Indices != nil})
 	}
@@ -60,7 +62,8 @@ func (c *machine) resize(cores int) {
 	c.setCapacity()
 }
 
-// need returns how much of a resource a task holds here. A task wider than the machine has all cores. Functions run on whole ones, as the workers of the engine are.
+// need returns how much of resource k a task holds on this machine. A task that needs more cores than the machine has
+// gets all of them. Functions use whole cores, because the engine's workers do.
 func (c *machine) need(t *Terms, k int) task.Amount {
 	switch k {
 	case ofCores:
@@ -75,12 +78,12 @@ func (c *machine) need(t *Terms, k int) task.Amount {
 	return n
 }
 
-// coresOf returns how much of the cores a task takes.
+// coresOf returns the cores that a task takes on this machine.
 func (c *machine) coresOf(t *Terms) task.Amount {
 	return min(t.cores(), task.Count(max(1, c.cores)))
 }
 
-// cores returns how much of the cores a task takes where there are enough.
+// cores returns the cores that a task takes on a machine that has enough.
 func (t *Terms) cores() task.Amount {
 	n := t.Needs.CoresOrOne()
 	if t.Kind == task.KindFunc {
@@ -89,7 +92,7 @@ func (t *Terms) cores() task.Amount {
 	return n
 }
 
-// last returns the last resource of the list that a task may need.
+// last returns the index of the last resource that a task may need.
 func (c *machine) last(t *Terms) int {
 	if len(t.Needs.Named) == 0 {
 		return ofMemory
@@ -97,7 +100,7 @@ func (c *machine) last(t *Terms) int {
 	return len(c.stock) - 1
 }
 
-// spareOf returns how much of a resource a task may take now: what no run holds, less what is kept for another tenant.
+// spareOf returns how much of resource k a task may take now: the free amount, minus reservations for other tenants.
 func (c *machine) spareOf(t *Terms, k int) task.Amount {
 	r := &c.stock[k]
 	left := r.has - r.used
@@ -114,10 +117,11 @@ func (c *machine) spareOf(t *Terms, k int) task.Amount {
 	return left
 }
 
-// enough is what short returns if there is enough of everything.
+// enough is the result of short when no resource is lacking.
 const enough = -1
 
-// short returns the first resource, in the order of reservations and down to one of them, of which n tasks alike find too little, or enough.
+// short returns the first resource that is insufficient for n tasks with these terms, or enough. It checks in
+// reservation order, from the last resource down to downTo.
 func (c *machine) short(t *Terms, n, downTo int) int {
 	if t.Child && c.inUse() == 0 {
 		return enough
@@ -135,13 +139,14 @@ func (c *machine) fits(t *Terms) bool {
 	return (!c.overlent() || t.Child) && !c.waitsForMemory(t) && c.short(t, 1, ofCores) == enough
 }
 
-// equipped reports whether named resources are free for a task, memory is not short, and no room that it needs is kept for later. Otherwise the task waits, and takes no core
-// that becomes free.
+// equipped reports whether a task needs only cores to start: its named resources are free, memory is not short, and no
+// scheduled job has reserved its room. Otherwise the task would not take a core that becomes free.
 func (c *machine) equipped(t *Terms) bool {
 	return !c.waitsForMemory(t) && c.waitsForTimed(t) == nil && (len(t.Needs.Named) == 0 || c.short(t, 1, ofNamed) == enough)
 }
 
-// lacks returns why a task's needs are more than there is here at all; empty if they are not. Cores are no obstacle.
+// lacks returns the reason why a task needs more than this machine has in total, or "" if it does not. The number of
+// cores is never an obstacle.
 func (c *machine) lacks(t *Terms) string {
 	if c.need(t, ofMemory) > c.stock[ofMemory].has {
 		return reasonMemory
@@ -149,7 +154,7 @@ func (c *machine) lacks(t *Terms) string {
 	return notEnough(t.Needs.Lacking(c.cfg.Has))
 }
 
-// notEnough is the reason for refusals for want of a named resource; empty for none.
+// notEnough returns the refusal reason for lacking a named resource, or "" if name is empty.
 func notEnough(name string) string {
 	if name == "" {
 		return ""
@@ -157,7 +162,7 @@ func notEnough(name string) string {
 	return "not enough " + name
 }
 
-// hold takes what a run needs beside cores.
+// hold allocates a run's resources other than cores.
 func (c *machine) hold(r *running, t *Terms) {
 	for k := c.last(t); k > ofCores; k-- {
 		if need := c.need(t, k); need > 0 {
@@ -167,13 +172,13 @@ func (c *machine) hold(r *running, t *Terms) {
 	}
 }
 
-// A holding is an amount of a resource beside cores that a run has.
+// A holding is the amount of one resource, other than cores, that a run holds.
 type holding struct {
 	of     int
 	amount task.Amount
 }
 
-// unhold returns what hold has taken.
+// unhold releases the resources that hold has allocated.
 func (c *machine) unhold(r *running) {
 	for _, h := range r.holds {
 		c.stock[h.of].used -= h.amount
@@ -181,7 +186,7 @@ func (c *machine) unhold(r *running) {
 	}
 }
 
-// freeNamed returns what is free of each named resource, for an offer to peers.
+// freeNamed returns the free amount of each named resource, for Offer.Free.
 func (c *machine) freeNamed() (free []task.Need) {
 	for k := ofNamed; k < len(c.stock); k++ {
 		r := &c.stock[k]

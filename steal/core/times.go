@@ -9,17 +9,17 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// This file counts how long things take, for metrics. It is here and not in the driver because
-// only the state machine knows when a task came.
+// This file measures waiting and run times for metrics. It is part of this package rather than the driver because only
+// the state machine knows when a task arrived.
 
-// A Histogram counts times by how long they are. The zero value is empty.
+// A Histogram counts durations in buckets. The zero value is empty.
 type Histogram struct {
-	Counts [len(bounds) + 1]uint64 // of those not longer than the bound, and longer than the one before; the last is of all others
+	Counts [len(bounds) + 1]uint64 // Counts[i] covers (bounds[i-1], bounds[i]]; the last bucket has no upper bound
 	Sum    time.Duration
 }
 
-// bounds go from what a function call takes to what a long command does: three a decade
-// at first, where most is.
+// bounds ranges from the duration of a function call to that of a long command. It has three buckets per decade at the
+// low end, where most samples fall.
 var bounds = [...]time.Duration{
 	100 * time.Microsecond, 200 * time.Microsecond, 500 * time.Microsecond,
 	time.Millisecond, 2 * time.Millisecond, 5 * time.Millisecond,
@@ -29,7 +29,7 @@ var bounds = [...]time.Duration{
 	time.Minute, 5 * time.Minute, 30 * time.Minute, time.Hour, 6 * time.Hour, 24 * time.Hour,
 }
 
-// Bounds are those of Histogram.Counts, without the last.
+// Bounds returns the upper bounds of all but the last bucket of Histogram.Counts.
 func Bounds() []time.Duration { return bounds[:] }
 
 func (h *Histogram) observe(d time.Duration, n uint64) {
@@ -47,7 +47,7 @@ func (h *Histogram) Add(o *Histogram) {
 	h.Sum += o.Sum
 }
 
-// Count returns how many times were counted.
+// Count returns the number of samples.
 func (h *Histogram) Count() (n uint64) {
 	for _, c := range h.Counts {
 		n += c
@@ -55,13 +55,13 @@ func (h *Histogram) Count() (n uint64) {
 	return n
 }
 
-// KindTimes are those of tasks of one kind that this process started, for any home.
+// KindTimes holds the histograms for tasks of one kind that this node has started, for any home node.
 type KindTimes struct {
-	Waits Histogram // from when a task came to this process until it started here
-	Runs  Histogram // how long each ran; what was stopped does not count
+	Waits Histogram // time from a task's arrival on this node to its start
+	Runs  Histogram // run times, excluding tasks that were stopped
 }
 
-// maxKindTimes bounds the kinds that are told apart, since jobs name them.
+// maxKindTimes limits the kinds that are counted separately, because jobs can name arbitrary kinds.
 const maxKindTimes = 16
 
 func (c *machine) timesOf(k task.Kind) *KindTimes {
@@ -88,27 +88,26 @@ func (c *machine) Times() map[task.Kind]KindTimes {
 	return all
 }
 
-// Asks returns how long peers took to answer when they were asked for work, by how far they are: until
-// the grant or the refusal is here, the time to connect included. Peers that did not answer are not among them.
+// Asks returns how long peers took to answer steal requests with a grant or a refusal, by distance level. The times
+// include connecting. Requests that got no answer are not counted.
 func (c *counts) Asks() map[uint8]Histogram { return maps.Clone(c.asks) }
 
-// Handed returns how many tasks were handed to peers, by how far those are. The result is a copy.
+// Handed returns how many tasks were granted to peers, by distance level. The result is a copy.
 func (c *counts) Handed() map[uint8]uint64 { return maps.Clone(c.handed) }
 
-// asked counts how long a peer took to answer.
+// asked records how long a peer took to answer a steal request.
 func (c *counts) asked(level uint8, took time.Duration) {
 	h := c.asks[level]
 	h.observe(took, 1)
 	c.asks[level] = h
 }
 
-// hand counts tasks that a peer gets.
+// hand counts n tasks granted to a peer.
 func (c *counts) hand(level uint8, n uint64) { c.handed[level] += n }
 
-// arrivals are when the tasks of a job came. Tasks come singly or by the million, so they are
-// kept as batches: tasks that come within a millisecond of a batch's begin, or within a hundredth of how long the
-// oldest batch has waited, count as of that batch. So there are some thousand batches at most, however
-// long the queue is.
+// arrivals records when a job's tasks arrived. Tasks may arrive singly or by the million, so they are grouped into
+// batches. A task joins the latest batch if that batch is younger than a millisecond, or than a hundredth of the age of
+// the oldest batch. This keeps the batches to a few thousand, however long the queue is.
 type arrivals struct{ batches []batch }
 
 type batch struct {
@@ -119,10 +118,10 @@ type batch struct {
 const (
 	sameBatch   = time.Millisecond
 	batchShare  = 100
-	manyBatches = 64 // from so many on batches that are not needed any more are removed
+	manyBatches = 64 // with this many batches, obsolete batches are removed
 )
 
-// add records that tasks from lo on have come. oldest is the first that has not started.
+// add records that the tasks from index lo on have arrived. oldest is the first task that has not started.
 func (a *arrivals) add(now time.Duration, lo, oldest uint64) {
 	if n := len(a.batches); n > 0 {
 		if now-a.batches[n-1].at < max(sameBatch, (now-a.batches[0].at)/batchShare) {
@@ -135,12 +134,12 @@ func (a *arrivals) add(now time.Duration, lo, oldest uint64) {
 	a.batches = append(a.batches, batch{lo, now})
 }
 
-// find returns the batch that a task is in; -1 if it came before all that is known.
+// find returns the index of the batch that contains task i, or -1 if the task precedes all batches.
 func (a *arrivals) find(i uint64) int {
 	return sort.Search(len(a.batches), func(k int) bool { return a.batches[k].lo > i }) - 1
 }
 
-// arrived returns when a task of a job of ours came, or a bit earlier.
+// arrived returns when task i arrived, or a slightly earlier time.
 func (j *job) arrived(i uint64) time.Duration {
 	if k := j.arrivals.find(i); k >= 0 {
 		return j.arrivals.batches[k].at

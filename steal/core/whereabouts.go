@@ -5,10 +5,12 @@ import (
 	"slices"
 )
 
-// This file tells where tasks are that have left the queue of their home, and how many run. Members of a gang that has not started do not run, although they hold cores.
+// This file reports where tasks are after they have left their home node's queue, and how many are running. Members of
+// a gang that has not started do not count as running, although they hold cores.
 
-// Running returns how many tasks of a job of this home run, here and at peers. Holders do not report each start, but take tasks for free cores: what a peer holds
-// counts as running, up to its number of cores. What a busy peer has lent on is therefore left out. It costs the number of pieces that are out.
+// Running estimates how many tasks of a local job are running on any node. Holders do not report each start, but they
+// take tasks for free cores, so a peer's tasks count as running up to its number of cores. Tasks that a busy peer has
+// sub-granted are therefore left out. The cost is linear in the number of pieces that are out.
 func (c *Core) Running(id JobID, cores func(PeerID) int) (n uint64) {
 	j := c.jobs[id]
 	if j == nil {
@@ -33,20 +35,20 @@ func (c *Core) Running(id JobID, cores func(PeerID) int) (n uint64) {
 	return n
 }
 
-// A Whereabout is the place of some tasks of a job that have no outcome yet.
+// A Whereabout is the location of some tasks of a job that have no outcome yet.
 type Whereabout struct {
 	Tasks   Span
-	Peer    PeerID // that has them: this process, or the peer that it gave them to
-	Running bool   // false: not started, or not known to have
-	Frozen  string // for which tenant or job they are frozen here; empty: they are not
+	Peer    PeerID // the holder: this node, or the peer to which it granted the tasks
+	Running bool   // false if the tasks are not known to have started
+	Frozen  string // the tenant or job for which this node has frozen the tasks, or ""
 }
 
-// Whereabouts returns where the tasks s of a job are, in the order of their indices. Tasks that wait in the queue of
-// their home, or that are not here at all, are left out. It costs the number of pieces in s.
+// Whereabouts returns the locations of the tasks in s, in index order. It omits tasks that are queued at their home
+// node or unknown to this node. The cost is linear in the number of pieces in s.
 func (c *Core) Whereabouts(id JobID, s Span) (all []Whereabout) {
 	for _, d := range slices.Concat([]*downlink{c.local}, c.downList) {
 		if c.jobs[id] == nil {
-			break // what this process lent on for another home is among the slots below
+			break // sub-granted tasks of other home nodes are found in the slots below
 		}
 		for _, h := range d.held(id) {
 			if both, ok := h.meet(s); ok {
@@ -81,13 +83,13 @@ func (c *Core) Whereabouts(id JobID, s Span) (all []Whereabout) {
 	return all
 }
 
-// A FrozenPiece is one that is frozen here, and the tenant or job that has its cores.
+// A FrozenPiece is a piece that is frozen on this node. For names the tenant or job that is using its cores.
 type FrozenPiece struct {
 	Piece
 	For string
 }
 
-// Frozen returns the pieces that are frozen here, in no order.
+// Frozen returns the pieces that are frozen on this node, in no particular order.
 func (c *machine) Frozen() (all []FrozenPiece) {
 	for p, r := range c.runs {
 		if r.frozen > 0 {

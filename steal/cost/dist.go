@@ -5,23 +5,22 @@ import (
 	"time"
 )
 
-// A Dist estimates a duration: its mean, the variance of single times around
-// it, and the variance of the mean itself. Parts that follow each other add up
-// (Add); quantiles are those of the log-normal with the same mean and variance (Fenton and
-// Wilkinson's approximation of sums). The zero Dist takes no time.
+// A Dist is an estimated distribution of a duration: its mean, the variance of individual durations, and the variance
+// of the estimated mean. Add sums consecutive durations. Quantiles come from the log-normal distribution with the same
+// mean and variance (the Fenton-Wilkinson approximation of sums). The zero Dist is a duration of zero.
 type Dist struct {
 	Mean  float64 // nanoseconds
-	Var   float64 // of single times, Doubt included; nanoseconds squared
+	Var   float64 // variance of individual durations, including Doubt, in nanoseconds squared
 	Doubt float64 // variance of the estimated mean; at most Var
 }
 
-// about returns a time with a standard deviation that is a share of it, all of it doubt.
+// about returns a Dist with mean ns and standard deviation share*ns. All of its variance is Doubt.
 func about(ns, share float64) Dist {
 	v := ns * ns * share * share
 	return Dist{ns, v, v}
 }
 
-// logNormal returns the time with this median and these variances of its logarithm.
+// logNormal returns the Dist with the given median. variance and doubt are variances of the duration's logarithm.
 func logNormal(median, variance, doubt float64) Dist {
 	variance = min(variance, maxLogVar)
 	mean := median * (1 + variance/2*(1+variance/4)) // e^(v/2), to its third term
@@ -30,10 +29,11 @@ func logNormal(median, variance, doubt float64) Dist {
 	return Dist{mean, square * grow, square * grow * min(1, doubt/max(variance, 1e-12))}
 }
 
-// maxLogVar bounds the variance of a logarithm. Beyond a factor of nine in both directions an estimate says nothing.
+// maxLogVar caps the variance of a logarithm. An estimate that may be off by more than a factor of nine in either
+// direction is useless.
 const maxLogVar = 1.5
 
-// Add returns how long d and e take one after the other.
+// Add returns the distribution of the sum of d and e.
 func (d Dist) Add(e Dist) Dist {
 	return Dist{d.Mean + e.Mean, d.Var + e.Var, d.Doubt + e.Doubt}
 }
@@ -41,22 +41,22 @@ func (d Dist) Add(e Dist) Dist {
 // z90 is the normal distribution's 90th percentile.
 const z90 = 1.2815515655446004
 
-// logVar converts a variance into that of the logarithm.
+// logVar converts v, a variance of d, into the variance of the logarithm.
 func (d Dist) logVar(v float64) float64 {
 	if d.Mean <= 0 {
 		return 0
 	}
-	return math.Log1p(min(v/(d.Mean*d.Mean), 64)) // as far as the table ninety goes; up to there P90 is at least Mean
+	return math.Log1p(min(v/(d.Mean*d.Mean), 64)) // capped to the range of the table ninety, where P90 is at least Mean
 }
 
-// P50 is the median.
+// P50 returns the median.
 func (d Dist) P50() time.Duration { return duration(d.Mean * math.Exp(-d.logVar(d.Var)/2)) }
 
-// P90 returns the time that nine of ten do not exceed.
+// P90 returns the 90th percentile.
 func (d Dist) P90() time.Duration { return duration(d.p90()) }
 
-// Sooner returns the probability that d usually takes less time than e. It
-// compares the two means, not two single times.
+// Sooner returns the probability that d is shorter than e on average. It compares the two means, not two individual
+// durations.
 func (d Dist) Sooner(e Dist) float64 {
 	if d.Mean <= 0 || e.Mean <= 0 {
 		return 0.5 + 0.5*float64(sign(e.Mean-d.Mean))
@@ -79,7 +79,7 @@ func sign(x float64) int {
 	return 0
 }
 
-// duration converts nanoseconds, within the range of a Duration.
+// duration converts nanoseconds to a Duration, saturating on overflow.
 func duration(ns float64) time.Duration {
 	if ns >= math.MaxInt64 {
 		return math.MaxInt64
@@ -87,9 +87,9 @@ func duration(ns float64) time.Duration {
 	return time.Duration(ns)
 }
 
-// ninety maps the squared coefficient of variation of a log-normal to its 90th percentile over its mean. It is a table, because a
-// choice among a thousand peers needs a thousand of them. It has a few steps per doubling, interpolated to one part in a
-// thousand.
+// ninety maps the squared coefficient of variation of a log-normal distribution to the ratio of its 90th percentile to
+// its mean. It is precomputed because a choice among a thousand peers needs a thousand of these values. The table has a
+// few entries per doubling, and interpolation is accurate to one part in a thousand.
 var ninety = func() (table [octaves*steps + 1]float64) {
 	for k := range table {
 		s := math.Log1p(math.Exp2(float64(k)/steps) * lowest * stepError(k))
@@ -105,7 +105,8 @@ const (
 	lowest   = 1.0 / (1 << 17)
 )
 
-// stepError is how much the k-th step differs from an even one: steps are even within a doubling, not in its logarithm.
+// stepError returns the ratio of the k-th table position to the position on a logarithmic scale. They differ because
+// entries are spaced linearly within each doubling.
 func stepError(k int) float64 {
 	even := 1 + float64(k%steps)/steps
 	return even / math.Exp2(float64(k%steps)/steps)

@@ -1,50 +1,56 @@
-// Package cost estimates how long a task takes here and at each peer, and chooses where it should run. It is filch's only
-// cost model: Decide uses it, and stealing (steal/core) takes ways, paces and the wait for a core from it. It
-// has no effects; times come in as arguments.
+// Package cost estimates how long a task would take on this node and on each peer, and chooses where it should run. It
+// is filch's only cost model: Decide uses all of it, and stealing (steal/core) uses its estimates of transfer times and
+// of the wait for a core. The package is pure; the current time is passed as an argument.
 //
 // # The estimate
 //
-//	here   queue + cold + run
-//	there  queue + to + cold + run + back     to = half a round trip + input ÷ pace, back = half a round trip + result ÷ pace
+//	local   queue + cold + run
+//	remote  queue + to + cold + run + back
 //
-// Each part is a Dist: a mean, the variance of single times, and the variance of the mean itself. Parts add up; the sum is read as a
-// log-normal. Every part counts once: other schedulers had to repair transfers that counted twice, and a fixed latency
-// (dask/distributed#7003, #6115).
+// Each part is a Dist: a mean, the variance of individual durations, and the variance of the estimated mean. The parts
+// are added, and the sum is treated as log-normal. Every part counts exactly once; other schedulers have had to fix
+// transfers that were counted twice, and a fixed latency (dask/distributed#7003, #6115).
 //
-//	run    per function and peer, by the size of the input: a discounted mean and variance of the logarithm (function.go). With few
-//	       samples it is drawn to what the function usually takes on such a machine (peer.go). The exponent of
-//	       the input is learnt per function.
-//	queue  the load that the peer announced, and what was sent there since. As the announcement ages, the estimate moves towards the
-//	       peer's usual queue and its variance grows (peer.go). Old news never exclude a peer.
-//	to     Way and Pace (way.go), measured by earlier transfers.
-//	cold   how much longer the first run at a peer takes.
+//   - run is the run time, tracked per function and peer as a discounted mean and variance of its logarithm
+//     (function.go). It scales with a power of the input size, and the exponent is learnt per function. With few
+//     samples, the estimate is pulled towards the function's usual time on a machine of that speed (peer.go).
+//   - queue is the wait for a core. It comes from the load that the peer announced and the tasks placed on the peer
+//     since. As the announcement ages, the estimate moves towards the peer's usual queue and its variance grows
+//     (peer.go). A stale announcement never excludes a peer.
+//   - to and back are each half a round trip plus the time to transfer the input or the result, as measured by earlier
+//     transfers (Way and Pace in way.go).
+//   - cold is the extra time that the first run on a peer takes.
 //
 // # The decision
 //
-// Candidates are compared by the 90th percentile of the total, not by the mean: a node that is only probably fast loses
-// (COSMOS, MobiHoc 2014). A task stays where its function ran last, at first here. It moves if that gains enough and if the other
-// node is probably faster: settle.go has the numbers. Newcomers are tried on a budget: explore.go.
+// Candidates are compared by the 90th percentile of the total rather than by the mean, which penalizes uncertain
+// estimates (COSMOS, MobiHoc 2014). A task stays on the node where its function last ran, initially the local node. It
+// moves only if the gain is large enough and the other node is probably faster; see settle.go for the thresholds. Peers
+// with few samples are tried within a budget (explore.go).
 //
-// # Changes
+// # Adapting to change
 //
-// The environment is assumed piecewise stationary. Samples lose weight by number and by time; two surprises in a row in the same
-// direction reset the estimate; the variance of old estimates grows. testbed/decide shows how fast the environment may drift.
+// The environment is assumed to be piecewise stationary. Samples lose weight with time and with each newer sample. Two
+// consecutive outliers in the same direction reset an estimate, and the variance of an estimate grows with its age.
+// testbed/decide shows how fast the environment may drift.
 //
-// # Cost
+// # Performance
 //
-// A choice among a thousand peers takes some ten microseconds and allocates nothing (BenchmarkChoose): a bound that costs a few
-// multiplications dismisses most peers. Estimates computes all of them for display.
+// A choice among a thousand peers takes about ten microseconds and does not allocate (BenchmarkChoose), because a bound
+// that costs a few multiplications rules out most peers. Estimates computes full estimates of all peers for display.
 //
-// Stealing keeps means of its own (steal/core): it needs, many times per step, how long a queue takes here, for no particular
-// peer. Decide needs one task at each peer, with a distribution. The same outcomes feed both.
+// Stealing keeps its own averages (steal/core), because it needs the duration of a local queue many times per step,
+// independent of any peer. Decide needs a distribution for one task on each peer. Both learn from the same outcomes.
 //
-// # Rejected
+// # Rejected alternatives
 //
-//   - One required gain for every move away from here, however many samples there are. With a fifth always, 94.4 % of the decisions
-//     in testbed/decide are right; with a tenth after ten samples, 95.1 %: by then the samples contain the costs that no estimate has.
-//   - A quantile sketch per pair. It needs dozens of samples before its 90th percentile means anything; a log-normal has
-//     one after three, and sums of sketches are no sketches.
-//   - One speed per peer (icecream#458): what is good at one function need not be at another. The announced speed is where a
-//     pair begins, not what it ends with.
-//   - Thompson sampling, UCB: both explore for ever at a rate that no user chose. A budget in time is what a user understands.
+//   - A fixed required gain for leaving the local node, regardless of the number of samples. Always requiring a fifth
+//     makes 94.4% of the decisions in testbed/decide correct, and lowering it to a tenth after ten samples makes 95.1%
+//     correct. By then the samples include the costs that the model omits.
+//   - A quantile sketch per function and peer. A sketch needs dozens of samples before its 90th percentile is
+//     meaningful, whereas a log-normal needs three. Also, sketches cannot be summed like durations.
+//   - One speed per peer (icecream#458). A machine that is fast at one function may be slow at another, so the
+//     announced speed is only the initial estimate.
+//   - Thompson sampling and UCB. Both explore forever, at a rate that no user chose. A time budget is easier to
+//     understand.
 package cost

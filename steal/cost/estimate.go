@@ -11,20 +11,20 @@ type Estimate struct {
 	Peer                             string
 	Total                            Dist
 	Queue, Transfer, Cold, Run, Back Dist
-	Toll                             Dist // part of Transfer: time that no known cost explains
+	Toll                             Dist // the part of Transfer that no known cost explains
 	RTT                              time.Duration
-	Age                              time.Duration // of the load that the peer announced; −1: it has announced none
-	Samples                          int           // of this function there, old ones counting less
-	Rejected                         string        // why it is not a candidate; empty: it is one
+	Age                              time.Duration // age of the peer's announced load; −1 if it has announced none
+	Samples                          int           // samples of the function on this peer, discounted by age
+	Rejected                         string        // why the peer is not a candidate; empty if it is one
 
 	slot  int32
-	score float64 // what candidates are compared by: the 90th percentile of the total, plus the price of energy
+	score float64 // ranks the candidates: the 90th percentile of Total plus the price of energy
 }
 
 // parts are the components of a total.
 type parts struct {
 	queue, to, cold, run, back Dist
-	toll                       Dist // part of to: time that no known cost explains
+	toll                       Dist // the part of to that no known cost explains
 }
 
 // parts estimates the components for one candidate.
@@ -61,7 +61,7 @@ func (v *view) estimate(now time.Duration, a *Ask, p *peer, t *track) Estimate {
 	return e
 }
 
-// price returns what energy adds to the score.
+// price returns the energy cost that is added to a candidate's score, in nanoseconds.
 func (a *Ask) price(p *peer, e *Estimate) float64 {
 	switch {
 	case a.Energy <= 0:
@@ -72,9 +72,10 @@ func (a *Ask) price(p *peer, e *Estimate) float64 {
 	return a.Energy * RadioShare * (e.Transfer.Mean + e.Back.Mean)
 }
 
-// Estimates returns the expected cost of every known member, the best first, then those that are no candidates by name, with the
-// reason. decided, if not nil, replaces its peer's estimate, because the task itself would wait there
-// now. It changes nothing. It costs more than a choice: a slice of all members.
+// Estimates returns the expected cost of every known member. Candidates come first, followed by the rejected members
+// with their reasons; each group is sorted best first. If decided is not nil, it replaces the estimate for its peer,
+// which would otherwise count the placed task itself as queued. Unlike Choose, Estimates records no choice, and it
+// allocates a slice of all members.
 func (m *Model) Estimates(now time.Duration, a *Ask, decided *Estimate) []Estimate {
 	f := m.function(a.Function)
 	v := f.see(now, a)

@@ -2,26 +2,26 @@ package cost
 
 import "math"
 
-// Trials of new peers. Where a function has not run, its estimate comes from the speed that the peer announces; only a run
-// measures it. So each decision earns a little credit, and a trial costs as much of that as it is
-// expected to be worse than the choice it displaces: exploring takes at most a share (earned) of all time, however many
-// newcomers there are, and nothing where a newcomer looks best anyway. (Exploring newcomers, normalising by
-// input size: ALTO, arXiv 1901.05205.)
+// This file decides when to try a peer with few samples. Until a function has run on a peer, its estimate rests on the
+// peer's announced speed, and only a trial run can improve it. Each decision earns a little credit, and a trial costs
+// the fraction by which it is expected to be slower than the choice that it displaces. Exploration therefore takes at
+// most a fixed share (earned) of the total time, however many new peers there are, and costs nothing when a new peer
+// looks best anyway. For exploring new peers and normalizing by input size, see ALTO, arXiv 1901.05205.
 
 const (
-	earned    = 0.05 // of the time of a decision
-	maxCredit = 1.0  // of the time of a decision
-	trialCost = 0.1  // at least, so that trials are not too frequent
-	tooFar    = 3.0  // times the expected time of the choice; a peer that is expected to take longer gets no trial
-	unknown   = 2.0  // samples below which a peer is a newcomer
-	doubtful  = 0.25 // variance of the logarithm of the mean above which a peer counts as a newcomer again
-	hopeful   = 1.5  // standard deviations
+	earned    = 0.05 // credit per decision, as a fraction of the chosen node's total time
+	maxCredit = 1.0  // the most credit that can be saved up
+	trialCost = 0.1  // minimum price of a trial, so that trials are not too frequent
+	tooFar    = 3.0  // a peer expected to be slower than the choice by more than this factor gets no trial
+	unknown   = 2.0  // a peer with fewer samples than this is a newcomer
+	doubtful  = 0.25 // above this relative variance of its mean, a peer is a newcomer again
+	hopeful   = 1.5  // standard deviations below the mean for the optimistic estimate; see hope
 
 	trialWindow = 64 // peers that one choice searches for newcomers
 )
 
-// window returns the slots that this choice searches for newcomers, if there is credit for a trial. Each choice searches the next
-// ones, so that a choice among many peers costs no more.
+// window returns the range of slots that this choice searches for newcomers, which is empty if there is no credit for a
+// trial. The window advances with each choice, so the cost of the search does not grow with the number of peers.
 func (s *search) window() (from, to int32) {
 	if s.f.credit < trialCost || s.late {
 		return 0, 0
@@ -40,10 +40,10 @@ func newcomer(t *track, run Dist) bool {
 	return t == nil || t.n < unknown || run.Doubt > doubtful*run.Mean*run.Mean
 }
 
-// hope returns the time in the favourable case, given the variance of the mean.
+// hope returns an optimistic estimate of the mean, given its uncertainty.
 func (d Dist) hope() float64 { return d.Mean - hopeful*math.Sqrt(d.Doubt) }
 
-// tries reports whether the newcomer with the best hope replaces the choice, and pays for the trial.
+// tries reports whether the most promising newcomer should replace chosen. If so, it charges the price of the trial.
 func (s *search) tries(chosen *Estimate) bool {
 	if s.try.slot < 0 || s.try.slot == chosen.slot {
 		return false
@@ -61,15 +61,15 @@ func (s *search) tries(chosen *Estimate) bool {
 	return true
 }
 
-// A trial in progress: the run time that the displaced choice was expected to have, and the price paid.
+// A trial is an exploratory run in progress.
 type trial struct {
-	peer  int32 // slot; −1: none
+	peer  int32 // slot, or −1 if there is no trial
 	born  uint32
-	base  float64 // nanoseconds
+	base  float64 // expected run time of the displaced choice, in nanoseconds
 	price float64
 }
 
-// tried settles a trial by its real cost. The credit may become a debt.
+// tried completes the trial on p, if any, and charges the cost in excess of its price. The credit may become negative.
 func (f *function) tried(p *peer, ran float64) {
 	t := &f.trial
 	if t.peer != p.slot || t.born != p.born {
@@ -81,5 +81,5 @@ func (f *function) tried(p *peer, ran float64) {
 	t.peer = -1
 }
 
-// maxDebt bounds how long one expensive trial prevents others.
+// maxDebt limits how long one expensive trial can block further trials.
 const maxDebt = 5.0

@@ -9,30 +9,29 @@ import (
 
 // A function is the measured cost of one function, or of one program.
 type function struct {
-	tracks []track // by peer
+	tracks []track // sorted by peer slot
 	usual  track   // over all peers, converted to a core of speed 1
-	sxx    float64 // discounted variance of inputs
-	sxy    float64 // and their covariance with times
-	out    float64 // bytes of a result; discounted
-	outs   float64 // samples of out
-	cold   pull    // how much longer the first run at a peer takes, as a logarithm
+	sxx    float64 // discounted sum of squared deviations of log input size
+	sxy    float64 // discounted sum of products of the deviations of log input size and log time
+	out    float64 // discounted mean size of a result, in bytes
+	outs   float64 // number of samples in out
+	cold   pull    // logarithm of the factor by which the first run on a peer is slower
 	stay   stay
 	credit float64 // for trials; see explore.go
-	asked  float64 // logarithm of the input of the last choice
+	asked  float64 // log input size of the last choice
 	trial  trial
 	looked int32 // slot up to which newcomers were searched for
 }
 
 const (
-	guess      = 100 * time.Millisecond // before the first sample
-	slopePrior = 1.0                    // most of what has an input reads it once
-	slopeCount = 2.0                    // weight of slopePrior, against the squared spread of inputs
+	guess      = 100 * time.Millisecond // run time assumed before the first sample
+	slopePrior = 1.0                    // most functions read their input once, in linear time
+	slopeCount = 2.0                    // weight of slopePrior relative to sxx
 	slopeFade  = 0.99
-	maxTracks  = 1024 // peers per function; the track with the oldest last sample goes first
+	maxTracks  = 1024 // peers per function; the least recently sampled track is evicted
 )
 
-// slope returns how the logarithm of a time grows with that of the input (0: independent, 1: linear), and the
-// variance of that.
+// slope returns the estimated exponent b in time ∝ size^b (0 for constant time, 1 for linear time), and its variance.
 func (f *function) slope() (b, doubt float64) {
 	b = (f.sxy + slopeCount*slopePrior) / (f.sxx + slopeCount)
 	return min(max(b, 0), 2), 0.25 * slopeCount / (f.sxx + slopeCount)
@@ -79,10 +78,10 @@ func (f *function) forget() {
 	f.tracks = slices.Delete(f.tracks, oldest, oldest+1)
 }
 
-// A Sample is the cost of tasks of a function that have run at a peer.
+// A Sample is the measured cost of one task of a function on a peer.
 type Sample struct {
-	In, Out int64         // bytes of one task; −1: not known. Then In is taken to be the input of the last choice
-	Ran     time.Duration // one task, without waiting and transfers
+	In, Out int64         // input and result bytes, or −1 if unknown; In then defaults to that of the last choice
+	Ran     time.Duration // run time, excluding queueing and transfers
 }
 
 // learn adds a sample from a peer.
@@ -117,36 +116,39 @@ func (f *function) learn(now time.Duration, p *peer, s Sample) {
 	}
 }
 
-// coldClear is how much longer a first run has to take, as a logarithm, to be left out of the other samples: 1.5 times.
+// coldClear is the logarithm of the factor (1.5) by which a first run must be slower than the second to be discarded as
+// a cold start.
 const coldClear = 0.4
 
-// A view is a function with an input of one size: the values that do not depend on the peer, computed once per choice.
+// A view holds the peer-independent values for one function and input size. It is computed once per choice.
 type view struct {
 	f           *function
 	x           float64
 	slope       float64
-	size        float64                  // variance from that of the slope
-	usual       float64                  // nanoseconds on a core of speed 1
-	log         float64                  // of usual
-	doubt, vary float64                  // of usual
-	cold        float64                  // share of the run
-	out         float64                  // bytes of the result
-	least       [len(speedDoubt)]float64 // nanoseconds: the 90th percentile on a core of speed 1 that has not run it, by the source of its speed
-	known       bool
-	reach       float64 // how far from the seen inputs the slope is extrapolated, as a logarithm
-	guess       bool    // the input is beyond that
+	size        float64 // variance of slope
+	usual       float64 // nanoseconds on a core of speed 1
+	log         float64 // logarithm of usual
+	doubt, vary float64 // variances of log: of its estimate, and of individual runs
+	cold        float64 // extra time of a first run, as a fraction of the run time
+	out         float64 // bytes of the result
+	// least is the 90th percentile of the run time, in nanoseconds, on a peer of speed 1 that has no samples. It is
+	// indexed by the source of the peer's speed.
+	least [len(speedDoubt)]float64
+	known bool
+	reach float64 // how far the slope is extrapolated from the sampled input sizes, as a logarithm
+	guess bool    // the input size is beyond reach
 }
 
-// reach limits extrapolation: the slope holds up to inputs so many times as large as those that were seen; where those differed,
-// further. Otherwise a function that had a few bytes of parameters would be expected to take weeks with a file.
+// reach limits extrapolation to inputs within this log distance of the sampled sizes, or further if those sizes varied.
+// Otherwise a function that has only seen a few bytes of parameters would be expected to take weeks on a file.
 const reach = 2.8 // a factor of 16
 
-// from returns the distance of the input from x, within reach.
+// from returns the log input size minus x, clamped to the reach.
 func (v *view) from(x float64) float64 { return min(max(v.x-x, -v.reach), v.reach) }
 
 func square(x float64) float64 { return x * x }
 
-// see computes what all peers share for a choice.
+// see computes the view for a choice.
 func (f *function) see(now time.Duration, a *Ask) view {
 	v := view{f: f, x: logSize(a.In), vary: spread * spread, out: float64(a.Out)}
 	if a.Out < 0 {
@@ -173,9 +175,9 @@ func (f *function) see(now time.Duration, a *Ask) view {
 	return v
 }
 
-// floor returns a quickly computed lower bound of the total's 90th percentile at a peer. Where the function has not run it is
-// that of the run alone: further parts can only add to it. Elsewhere it is the least possible mean, since a mean is at most
-// its 90th percentile.
+// floor returns a cheap lower bound of the 90th percentile of the total time on p. If the function has not run on p,
+// the bound is the 90th percentile of the run alone, since the other parts can only add to it. Otherwise it is the
+// lowest possible mean, since a mean never exceeds the 90th percentile.
 func (v *view) floor(a *Ask, p *peer, t *track) float64 {
 	if t == nil {
 		return v.least[p.by] * p.slower
@@ -187,7 +189,7 @@ func (v *view) floor(a *Ask, p *peer, t *track) float64 {
 	return run + float64(p.RTT) + (float64(a.In)+v.out)*p.perByte
 }
 
-// run returns how long the function runs at a peer, given its track there or nil.
+// run returns the function's estimated run time on p. t is its track for p, or nil.
 func (v *view) run(now time.Duration, p *peer, t *track) Dist {
 	if t == nil {
 		doubt := v.doubt + p.doubt
@@ -201,37 +203,36 @@ func (v *view) run(now time.Duration, p *peer, t *track) Dist {
 	return logNormal(math.Exp(log), t.variance()+doubt, doubt)
 }
 
-// A track holds one peer's times for one function, as logarithms, because times
-// differ by factors. The environment is piecewise stationary: it is constant for a while and
-// then changes (arXiv 2008.06302). So old samples lose weight with each new one and with time,
-// two surprises in a row in the same direction reset the track, and its variance grows while there
-// are no samples.
+// A track summarizes the run times of one function on one peer. It works with logarithms, because run times vary by
+// factors. The environment is assumed to be piecewise stationary, that is, constant between abrupt changes (arXiv
+// 2008.06302). Old samples therefore lose weight with time and with each new sample, two consecutive surprises
+// (outliers) in the same direction reset the track, and its variance grows while no samples arrive.
 type track struct {
 	peer int32  // slot
 	born uint32 // generation of the slot
-	side int8   // surprises in a row; the sign is their direction
+	side int8   // number of consecutive surprises; the sign is their direction
 	n    float64
-	y, x float64 // discounted means: of the time's logarithm, and of the input's
+	y, x float64 // discounted means of log run time and log input size
 	mid  float64 // e^y
 	v    float64 // discounted variance around y
 	last time.Duration
-	seen time.Duration // time of the last outcome that contained a run time; 0: none, so that run times are only inferred from reports
-	ran  float64       // nanoseconds that one task ran, by that outcome
+	seen time.Duration // when the last outcome with a run time arrived; 0 if all times were inferred from reports
+	ran  float64       // run time of one task in that outcome, in nanoseconds
 	toll toll
 }
 
 const (
-	memory      = 20.0 // samples that count at most
+	memory      = 20.0 // maximum effective number of samples
 	halfLife    = 10 * time.Minute
-	spread      = 0.25 // of single times, as a logarithm, while there are few samples
+	spread      = 0.25 // prior standard deviation of log run time
 	spreadCount = 4.0  // weight of spread, in samples
-	surprise    = 2.5  // standard deviations that begin a row of surprises; half of that continues it
+	surprise    = 2.5  // standard deviations that make a first surprise; the next needs only half
 	inARow      = 2    // surprises that reset the track
-	drift       = 4e-4 // variance of the logarithm per second without a sample: a factor of 1.5 in seven minutes
+	drift       = 4e-4 // growth of the log variance per second without a sample: a factor of 1.5 in 7 minutes
 	maxDrift    = 1.0
 )
 
-// learn adds a sample. slope is how a time's logarithm grows with its input's.
+// learn adds a sample with log run time y and log input size x. slope is the result of function.slope.
 func (t *track) learn(now time.Duration, y, x, slope float64) {
 	if t.n == 0 {
 		t.n, t.y, t.x, t.v, t.side, t.last, t.mid = 1, y, x, 0, 0, now, math.Exp(y)
@@ -251,11 +252,11 @@ func (t *track) learn(now time.Duration, y, x, slope float64) {
 	t.mid = math.Exp(t.y)
 }
 
-// surprised reports whether the latest samples contradict the track.
+// surprised records the residual r of a new sample and reports whether the latest samples contradict the track.
 func (t *track) surprised(r float64) bool {
 	side, bound := int8(sign(r)), surprise
 	if side*t.side > 0 {
-		bound = surprise / 2 // the surprises before have widened the variance already
+		bound = surprise / 2 // the earlier surprises have already widened the variance
 	}
 	switch {
 	case r*r < bound*bound*t.variance():
@@ -268,7 +269,7 @@ func (t *track) surprised(r float64) bool {
 	return t.side >= inARow || t.side <= -inARow
 }
 
-// variance returns that of single times.
+// variance returns the variance of individual log run times.
 func (t *track) variance() float64 {
 	return (spread*spread*spreadCount + t.v*t.n) / (spreadCount + t.n)
 }

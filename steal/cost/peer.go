@@ -7,27 +7,26 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// A Peer describes a member as the rest of filch knows it: what it announces, its distance, and its
-// load.
+// A Peer describes a member of the cluster: its announced properties, its distance and its load.
 type Peer struct {
 	ID        string
 	Self      bool   // it is this node
-	Away      string // why no task can be placed there, such as "it does not answer"; empty: one can
+	Away      string // why the peer cannot take tasks, such as "it does not answer"; empty if it can
 	Machine   Machine
-	Cores     int           // 0: not known
-	Memory    int64         // bytes; 0: not known
+	Cores     int           // 0 if unknown
+	Memory    int64         // bytes; 0 if unknown
 	Has       []task.Supply // other resources
-	Kinds     []task.Kind   // that it runs for others; ignored for this node
+	Kinds     []task.Kind   // kinds of tasks that it accepts from other nodes; ignored for this node
 	Labels    []string      // "key=value"
-	Zone      string        // where data is that is sent to it; empty: not announced
-	Knows     bool          // all functions of this node
+	Zone      string        // zone of the data sent to it; empty if not announced
+	Knows     bool          // it has all the functions of this node
 	Functions []uint32      // hashes of other functions that it has
-	RTT       time.Duration // 0: not measured
+	RTT       time.Duration // 0 if not measured
 	Pace      Pace
 	Load      Load
 }
 
-// A Load is how busy a member said it is. Its age widens the estimate.
+// A Load is the load that a member has announced. The older it is, the more uncertain the estimate.
 type Load struct {
 	Heard  bool
 	Free   int           // cores without a task
@@ -35,30 +34,30 @@ type Load struct {
 	At     time.Duration // time of the announcement, by this node's clock
 }
 
-// A peer is a member with the node's measurements of it.
+// A peer is a Peer together with this node's measurements of it.
 type peer struct {
 	Peer
 	slot int32
-	born uint32 // how many members had the slot before, so that their tracks are not taken for this one's
+	born uint32 // generation of the slot, so that tracks of its earlier occupants are ignored
 
 	announced float64 // logarithm of the speed it announced
 	by        int     // source of that speed: byScore, byClock or byGuess
 	pull      pull
 	logSpeed  float64 // announced plus pull, as of the beginning of the choice
 	slower    float64 // e^−logSpeed
-	doubt     float64 // of logSpeed
-	perByte   float64 // nanoseconds
+	doubt     float64 // variance of logSpeed
+	perByte   float64 // transfer time per byte, in nanoseconds
 	waits     waits
-	placed    float64       // nanoseconds of core time placed there since its last announcement
-	placedAt  time.Duration // as of then
+	placed    float64       // nanoseconds of core time placed on the peer since its last announcement
+	placedAt  time.Duration // when placed was last updated
 }
 
-// become replaces what is known of the peer.
+// become updates the peer's description. It keeps the previous load unless from has a newer one.
 func (p *peer) become(from Peer) {
 	if from.Load.Heard && from.Load.At > p.Load.At {
 		p.waits.hear(from.Load, from.Cores)
 		if from.Load.At > p.placedAt {
-			p.placed = 0 // the new announcement contains it
+			p.placed = 0 // the new announcement includes the placed tasks
 		}
 	} else if p.Load.Heard {
 		from.Load = p.Load
@@ -70,13 +69,13 @@ func (p *peer) become(from Peer) {
 	p.perByte = from.Pace.perByte()
 }
 
-// settle updates the values that are computed from measurements.
+// settle recomputes logSpeed and slower.
 func (p *peer) settle() {
 	p.logSpeed = p.announced + p.pull.of()
 	p.slower = math.Exp(-p.logSpeed)
 }
 
-// way returns how long a transfer of so many bytes to or from the peer takes, like Way.
+// way returns the time to transfer the given number of bytes to or from the peer, like Way.To but as a distribution.
 func (p *peer) way(bytes float64) Dist {
 	if p.Self {
 		return Dist{}
@@ -93,7 +92,7 @@ func (p *peer) way(bytes float64) Dist {
 	return half.Add(about(bytes*p.perByte, sure))
 }
 
-// Standard deviations of transfer times, as a share of them.
+// Standard deviations of transfer times, as fractions of the mean.
 const (
 	rttSpread   = 0.3
 	rttGuessed  = 1.0
@@ -101,26 +100,27 @@ const (
 	paceGuessed = 0.8
 )
 
-// A Machine is what a member announces of its cores. Zero is unknown.
+// A Machine describes a member's cores, as the member announces them. Zero fields are unknown.
 type Machine struct {
-	Score float64 // of the calibration; 1 is the core that Reference describes
-	MHz   float64 // the highest clock of a core
-	Wide  int     // bits of the widest vectors it computes with
+	Score float64 // calibration result; the Reference core scores 1
+	MHz   float64 // highest clock rate of a core
+	Wide  int     // width of the widest vector instructions, in bits
 }
 
 // Reference is the clock of the core that has speed 1.
 const Reference = 3000 // MHz, with vectors of 256 bits
 
-// Sources of a speed before the first run, and its variance as a logarithm.
+// Sources of a peer's announced speed, from most to least accurate. They index speedDoubt, the variance of the speed's
+// logarithm.
 const (
-	byScore = iota // a calibration is more exact than
-	byClock        // a clock rate, which is more exact than
-	byGuess        // nothing
+	byScore = iota // a calibration
+	byClock        // the clock rate
+	byGuess        // no information
 )
 
 var speedDoubt = [...]float64{byScore: 0.3 * 0.3, byClock: 0.5 * 0.5, byGuess: 0.7 * 0.7}
 
-// speed returns the announced speed of a core, and its source. A single function may run
+// speed returns the announced speed of a core relative to the reference, and its source. Individual functions may run
 // faster or slower.
 func (m Machine) speed() (times float64, by int) {
 	switch {
@@ -136,9 +136,9 @@ func (m Machine) speed() (times float64, by int) {
 	return 1, byGuess
 }
 
-// A pull is how much faster than announced a peer turned out to be, over all functions, as a logarithm. It applies to
-// functions that have not run there. Each that has uses its own track, because a single speed per peer
-// is misleading (icecream#458).
+// A pull is a learnt logarithmic correction that is shrunk towards zero while it has few samples. A peer's pull is how
+// much faster than announced it has been across all functions, and serves for functions that have not run on it. A
+// function that has run on the peer uses its own track, because a single speed per peer is misleading (icecream#458).
 type pull struct {
 	n, mean float64
 }
@@ -153,25 +153,25 @@ func (p *pull) learn(off float64) {
 // of returns the correction.
 func (p *pull) of() float64 { return p.mean * p.n / (p.n + pullPrior) }
 
-// logOf returns the logarithm of a time of at least a microsecond: clocks do not resolve shorter ones.
+// logOf returns the logarithm of t in nanoseconds. It raises t to at least a microsecond, the resolution of clocks.
 func logOf(t time.Duration) float64 { return math.Log(float64(max(t, time.Microsecond))) }
 
 // logSize returns the logarithm of an input's size. Below a cache line the size makes no difference.
 func logSize(bytes int64) float64 { return math.Log(float64(max(bytes, 64))) }
 
-// The wait for a core. A peer's announcement of its load is exact at the moment when it is made. From
-// then on the estimate moves towards the peer's usual queue (a mean-reverting walk), and its variance
-// grows. It is never a reason to exclude a peer.
+// The rest of this file estimates the wait for a core. A peer's announced load is exact only at the moment of the
+// announcement. Afterwards the estimate moves towards the peer's usual queue (a mean-reverting walk) and its variance
+// grows. A stale announcement never excludes a peer.
 
-// waits is a peer's usual queue, per core.
+// waits holds the discounted mean and variance of the wait for a core on a peer.
 type waits struct {
 	n, mean, v float64
 }
 
 const (
 	waitsMemory = 50
-	stale       = 20 * time.Second // after which the estimate is halfway between the announcement and the usual queue
-	saidSpread  = 0.2              // of the announced queue, as a share: the peer's own estimates are no more exact
+	stale       = 20 * time.Second // age at which the announcement and the usual queue have equal weight
+	saidSpread  = 0.2              // relative error of the announced queue, which is itself an estimate
 )
 
 // hear adds an announced load.
@@ -191,7 +191,7 @@ func (w *waits) learn(wait float64) {
 	w.v += (d*d*(1-1/w.n) - w.v) / w.n
 }
 
-// queue returns how long a task that runs so long waits at a peer.
+// queue returns the estimated wait on p for a task that takes run nanoseconds.
 func (p *peer) queue(now time.Duration, run float64) Dist {
 	usual, spread := p.usually(run)
 	if !p.Load.Heard {
@@ -204,7 +204,7 @@ func (p *peer) queue(now time.Duration, run float64) Dist {
 	return Dist{keep*said + (1-keep)*usual, v, v}
 }
 
-// usually returns a peer's usual queue, without recent news, and the variance of that.
+// usually returns the mean and variance of the peer's usual wait, for use when there is no recent announcement.
 func (p *peer) usually(run float64) (mean, variance float64) {
 	const prior = 2.0
 	w := &p.waits
@@ -214,7 +214,7 @@ func (p *peer) usually(run float64) (mean, variance float64) {
 	return mean, variance + 2*w.mean*w.mean*count // a few equal samples do not prove a small variance
 }
 
-// said returns the queue that follows from the announcement and from the tasks placed there since.
+// said returns the wait implied by the peer's announced load and the tasks placed on it since.
 func (p *peer) said(now time.Duration, run float64) float64 {
 	cores := float64(max(1, p.Cores))
 	placed := max(0, p.placed-cores*float64(now-p.placedAt))
@@ -228,8 +228,8 @@ func (p *peer) said(now time.Duration, run float64) float64 {
 	return wait + float64(Ahead(time.Duration(run)))/cores
 }
 
-// place records that a task was sent to a peer, so that the next one does not take the same free core. The peer's own
-// announcement comes later.
+// place records that a task was sent to the peer, so that the next choice does not count on the same free core before
+// the peer's next announcement.
 func (p *peer) place(now time.Duration, run float64) {
 	cores := float64(max(1, p.Cores))
 	p.placed = max(0, p.placed-cores*float64(now-p.placedAt)) + run

@@ -13,13 +13,13 @@ type Report struct {
 	Failed   bool
 }
 
-// Report learns from the result of a choice. It does not contain the run time. A node that sees outcomes learns the run time
-// from them (Learn), and from the report only the time beside that (toll). Otherwise the difference between the expected and the
-// real time is divided between run and queue by their variances.
+// Report learns from the total time of a placed task, which does not reveal the run time. If Learn has meanwhile
+// received a run time from the peer, the report only contributes the unexplained remainder (see toll). Otherwise the
+// difference between the expected and the actual time is split between run and queue in proportion to their variances.
 func (m *Model) Report(now time.Duration, r *Report) {
 	p := m.peer(r.Expected.Peer)
 	if p == nil || r.Took <= 0 || r.Failed {
-		return // the time until a failure says nothing about the run time
+		return // the time until a failure is no measure of the run time
 	}
 	m.errors.learn(r.Expected.Total, r.Took)
 	f := m.function(r.Ask.Function)
@@ -39,25 +39,25 @@ func (m *Model) Report(now time.Duration, r *Report) {
 // leastRun is the smallest share of the time that counts as run time, however wrong the rest of the estimate was.
 const leastRun = 0.1
 
-// A toll is the time that calls of a function at a peer take beyond queue, transfers and run. The usual reason is a line that has
-// become slow: only a node that receives much at once measures its pace, so a node that sends small
-// inputs does not notice, but each report contains the total time. Without the toll such a node would for ever expect its
-// peer to be fast, whatever the reports say.
+// A toll is the time that calls of a function on a peer take beyond the estimated queue, transfers and run. The usual
+// cause is a link that has become slow. Only a node that receives a large transfer measures the link's pace, so a node
+// that sends small inputs notices the slowdown only in the total time of each report. Without the toll, that node would
+// keep expecting the peer to be fast despite the reports.
 type toll struct {
 	n, mean, v float64
-	row        int8 // reports in a row that were far from the estimate
+	row        int8 // consecutive reports that far exceeded the estimate
 	last       time.Duration
 }
 
 const (
-	tollMemory = 4.0              // weight of all reports together
-	tollStep   = 8.0              // one report counts as at most so many times the expected total: a single stall does not make a line slow
-	tollLife   = 10 * time.Second // after which half of it is forgotten: only another attempt can show that the line has recovered
-	tollClear  = 3.0              // standard deviations of the estimate; less is noise
+	tollMemory = 4.0              // maximum effective number of reports
+	tollStep   = 8.0              // cap on one report, in expected totals, so that one stall does not dominate
+	tollLife   = 10 * time.Second // half-life; a toll must fade, since only a new call can show a recovery
+	tollClear  = 3.0              // standard deviations of the estimate below which an excess is noise
 	tollRow    = 2                // reports that have to agree: a single call may have waited in a queue
 )
 
-// learn adds the unexplained part of a report with the expected total whole.
+// learn adds a report. over is its unexplained time in nanoseconds, and whole is its expected total.
 func (t *toll) learn(now time.Duration, over float64, whole Dist) {
 	if over < max(whole.Mean, tollClear*math.Sqrt(whole.Var)) {
 		t.row, over = 0, 0
@@ -80,7 +80,7 @@ func (t *toll) keep(now time.Duration) float64 {
 	return math.Exp2(-float64(now-t.last) / float64(tollLife))
 }
 
-// now returns the toll as of that time.
+// now returns the toll, decayed to the given time.
 func (t *toll) now(now time.Duration) Dist {
 	if t.mean <= 0 {
 		return Dist{}
@@ -89,8 +89,7 @@ func (t *toll) now(now time.Duration) Dist {
 	return Dist{Mean: keep * t.mean, Var: keep * keep * t.v, Doubt: keep * keep * t.v / t.n}
 }
 
-// An errorRatio is how wrong the estimates are: the discounted factor between the time that a task
-// took and the expected median, in either direction.
+// An errorRatio tracks the error of the estimates as the discounted mean of |log(actual time / expected median)|.
 type errorRatio struct {
 	n, mean float64
 	over    float64 // share of tasks that took longer than their 90th percentile
@@ -113,14 +112,14 @@ func (e *errorRatio) learn(expected Dist, took time.Duration) {
 	e.over += (over - e.over) / e.n
 }
 
-// Accuracy is how exact the recent estimates were.
+// Accuracy describes how accurate the recent estimates were.
 type Accuracy struct {
-	Reports int     // the reports that it rests on, at most a hundred
-	Ratio   float64 // 0: exact; 0.25: wrong by a factor of 1.25 either way, typically
-	Over90  float64 // share that took longer than the 90th percentile: a tenth if the estimates are right
+	Reports int     // number of reports that it is based on, at most 100
+	Ratio   float64 // typical error; 0.25 means off by a factor of 1.25 in either direction
+	Over90  float64 // fraction of tasks that exceeded their 90th percentile; ideally 0.1
 }
 
-// Accuracy returns how exact the recent estimates were.
+// Accuracy returns the accuracy of the recent estimates.
 func (m *Model) Accuracy() Accuracy {
 	e := &m.errors
 	return Accuracy{int(e.n), math.Expm1(e.mean), e.over}

@@ -2,25 +2,25 @@ package cost
 
 import "time"
 
-// Whether to move. A task stays where its function ran last, at first here, unless another node is better by enough, and
-// probably so: a move has costs that no estimate contains (caches, connections, attention), and noise must not
-// change the decision.
+// This file decides whether a function moves to another node. It stays where it last ran, initially on this node,
+// unless another node is probably better by a sufficient margin. A move has costs that no estimate includes (caches,
+// connections, attention), and noise must not flip the decision.
 
 const (
-	leaveShare = 0.2  // of the total: the gain that leaving this node needs, as long as
-	leaveCount = 10   // either node has fewer samples of the function than this; then
-	leaveKnown = 0.1  // is enough: by then the samples contain the costs that no estimate has
-	leaveRTTs  = 2    // and so many round trips
-	moveShare  = 0.03 // the gain that a move between peers, or back, needs
-	likely     = 0.8  // probability that leaving this node is better
-	moveLikely = 0.6  // and that another move is: this node is not at stake
-	stayRuns   = 3    // runs after a move during which
-	stayShare  = 0.07 // is the gain that the next one needs
+	leaveShare = 0.2  // gain required to leave this node, as a fraction of the total time
+	leaveCount = 10   // samples that both nodes need before leaveKnown replaces leaveShare
+	leaveKnown = 0.1  // lower than leaveShare, because the samples now include the unmodelled costs
+	leaveRTTs  = 2    // the gain of leaving must also exceed this many round trips
+	moveShare  = 0.03 // gain required to move between peers or back to this node
+	likely     = 0.8  // confidence required to leave this node
+	moveLikely = 0.6  // confidence required for any other move
+	stayRuns   = 3    // number of runs after a move during which stayShare replaces moveShare
+	stayShare  = 0.07 // gain required to move again soon after a move
 )
 
 // A stay is the node where a function ran last, and for how many runs.
 type stay struct {
-	peer int32 // slot; −1: nowhere yet
+	peer int32 // slot, or −1 before the first choice
 	born uint32
 	runs int // consecutive decisions for it
 }
@@ -70,7 +70,7 @@ func (s *search) settle() Choice {
 	return c
 }
 
-// compare sets the confidence and margin between the chosen node and the best of the others.
+// compare sets Other, Confidence and Margin by comparing the chosen node with the best other candidate.
 func (c *Choice) compare(s *search) {
 	other := &s.best
 	if other.slot == c.Chosen.slot {
@@ -85,7 +85,8 @@ func (c *Choice) compare(s *search) {
 	c.Margin = time.Duration(min(max(other.score-c.Chosen.score, -1e18), 1e18))
 }
 
-// move returns where the function goes from its present place, and why.
+// move decides whether the function stays on its current node or moves to the best candidate, and returns that node's
+// estimate and the reason.
 func (s *search) move() (*Estimate, Why) {
 	from := &s.stays
 	if s.f.stay.peer < 0 || from.slot < 0 {

@@ -5,41 +5,41 @@ import (
 	"time"
 )
 
-// A Way is the line between two nodes. It is the only source for how long
-// transfers take: Decide and stealing use it.
+// A Way describes the network link between two nodes. Both Decide and stealing derive transfer times from it.
 type Way struct {
 	RTT  time.Duration
 	Pace Pace
 }
 
-// To returns the time until a task that is sent there can start: half a round trip, and
-// the transfer of its input.
+// To returns the time to send a task with an input of the given size: half a round trip plus the transfer.
 func (w Way) To(bytes int64) time.Duration { return w.RTT/2 + w.Pace.Of(bytes) }
 
-// Back returns how long an outcome travels. The two ways together are one round trip.
+// Back returns the time to send back an outcome of the given size. To and Back together include one round trip.
 func (w Way) Back(bytes int64) time.Duration { return w.RTT/2 + w.Pace.Of(bytes) }
 
-// Ahead returns how long a task of usual length waits for the next of several cores when all of them are
-// busy and no other task waits: half of such a task.
+// Ahead returns the expected wait for a core when all cores are busy with tasks of duration each and no other task is
+// waiting: half a task.
 func Ahead(each time.Duration) time.Duration { return each / 2 }
 
 // RTTGuess is the round trip that is assumed before the first measurement: that of a local network.
 const RTTGuess = time.Millisecond
 
-// A Pace is the speed of transfers to or from a peer: measured time
-// per byte, recent bytes counting most. The zero Pace has measured nothing.
+// A Pace is the measured time per byte of transfers to or from a peer, weighted towards recent transfers. The zero Pace
+// has no measurements.
 type Pace struct {
 	bytes int64
 	took  time.Duration
 }
 
-// usual is the pace before the first measurement: one transfer among others on a gigabit line, 100 MiB a
-// second, with the weight of four megabytes.
+// usual is the pace assumed before the first measurement: 100 MiB/s, as on a shared gigabit link. It has the weight of
+// a 4 MiB transfer.
 var usual = Pace{4 << 20, 40 * time.Millisecond}
 
 const (
 	paceMemory = 32 << 20 // bytes after which earlier measurements count half
-	paceStep   = 8        // one transfer counts as at most so many times slower or faster than the estimate: a single stall does not make a line slow
+	// paceStep is the largest factor by which one transfer may differ from the estimate. Larger deviations are clamped,
+	// so that a single stall does not make a link look slow.
+	paceStep = 8
 )
 
 // Known reports whether there is a measurement.
@@ -62,7 +62,7 @@ func (p *Pace) Learn(bytes int64, took time.Duration) {
 	}
 }
 
-// Of returns how long so many bytes travel.
+// Of returns the time to transfer the given number of bytes.
 func (p Pace) Of(bytes int64) time.Duration {
 	if p.bytes == 0 {
 		p = usual

@@ -4,7 +4,8 @@ import "errors"
 
 var errMalformed = &badRecord{errors.New("malformed record")}
 
-// Garbage is the error for data that no peer of the same version would send. Its stream is closed, and counted.
+// Garbage is the error for data that no correct peer of this protocol version would send. The driver closes the stream
+// and counts the error.
 type Garbage string
 
 func (g Garbage) Error() string { return "wire: " + string(g) }
@@ -17,7 +18,7 @@ func IsGarbage(err error) bool {
 	return errors.As(err, &g) || errors.As(err, &bad) || errors.As(err, &long)
 }
 
-// A badRecord is why a record could not be decoded.
+// A badRecord is the error for a record that cannot be decoded.
 type badRecord struct{ err error }
 
 func (b *badRecord) Error() string { return "wire: " + b.err.Error() }
@@ -30,23 +31,23 @@ const (
 	MaxControl = 64 << 10
 	// MaxData is the longest record of a data stream.
 	MaxData = 1 << 20
-	// MaxChunk is the longest part of an output in one record. It is well below MaxData so that small
-	// things on the same stream do not wait for long.
+	// MaxChunk is the most bytes of an output in one record. It is well below MaxData so that small records on the
+	// stream do not wait long.
 	MaxChunk = 256 << 10
 
 	maxDepth   = 16
-	maxName    = 256  // of a peer, label, kind, function
-	maxText    = 1024 // of a reason; longer ones are cut when they are written
+	maxName    = 256  // bytes in the name of a peer, label, kind or function
+	maxText    = 1024 // bytes in a reason; the writer truncates longer text
 	maxPath    = 4096
-	maxClaims  = 4096 // in one frame; core sends 500
-	maxParts   = 1024 // core sends 256
-	maxReports = 1024 // outcomes or ends; core sends 256
+	maxClaims  = 4096 // per frame; core sends at most 500
+	maxParts   = 1024 // per grant; core sends at most 256
+	maxReports = 1024 // outcomes or ends per report; core sends at most 256
 	maxLanes   = 4096
-	maxValues  = 4096 // of one outcome; core starts 64 tasks together
+	maxValues  = 4096 // per outcome; core starts at most 64 tasks together
 	maxLabels  = 256
-	maxPeers   = 1024 // that a job names
-	maxHashes  = 8192 // functions
+	maxPeers   = 1024 // peers that one job names
+	maxHashes  = 8192 // function hashes in an offer
 	maxBodies  = 8192
-	maxBack    = 16   // how far back a writer looks for a peer that it wrote before
-	maxNames   = 4096 // that a reader keeps interned
+	maxBack    = 16   // recent peers that a writer searches for a back reference
+	maxNames   = 4096 // names that a reader keeps interned
 )

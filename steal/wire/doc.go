@@ -1,43 +1,38 @@
-// Package wire encodes the frames between processes that steal from each other:
-// the messages of package core and the records of the driver (the common part of a job's
-// tasks, each single task, long outputs).
+// Package wire encodes the traffic between processes that steal tasks from each other: the messages of package core,
+// and the driver's records for job headers, task bodies and long outputs.
 //
-// # On a stream
+// # Stream format
 //
-// Each direction of a stream begins with a preface (preface.go): magic, version,
-// incarnation, epoch. Records follow: four bytes of length, big endian, and a msgpack
-// array [tag, fields…]. Control streams carry records of at most 64 KiB, data streams of
-// at most 1 MiB.
+// Each direction of a stream begins with a preface (preface.go) that holds a magic string, the version, the incarnation
+// and the epoch. Records follow, each consisting of a four-byte big-endian length and a msgpack array [tag, fields…]. A
+// record is at most 64 KiB long on a control stream and 1 MiB on a data stream.
 //
-// # Checks
+// # Validation
 //
-// No peer is trusted. A record is checked (pack.Skip) before it is decoded: its size, every declared
-// length against the bytes that are left, depth, no extension types, no trailing bytes.
-// Then each list is checked against its own limit and against the fewest bytes that its
-// elements can take, so that decoding allocates a small multiple of the input at most
-// (msgpack decoders by themselves can be made to allocate gigabytes by five bytes:
-// vmihailenco/msgpack#401).
+// No peer is trusted. Before a record is decoded, its size is checked, and pack.Skip verifies that every declared
+// length fits into the remaining bytes, that nesting is limited, and that there are no extension types or trailing
+// bytes. During decoding, the length of each list is checked against its own limit and against the minimum size of its
+// elements. Decoding therefore allocates at most a small multiple of the input, whereas five bytes can make a plain
+// msgpack decoder allocate gigabytes (vmihailenco/msgpack#401).
 //
 // # Versions
 //
-// A struct is an array of its fields in order. A reader skips unknown fields
-// at the end of any struct, so fields may be added there. Anything else raises the
-// versions in the preface; see preface.go.
+// A struct is encoded as an array of its fields in order. A reader skips unknown fields at the end of any struct, so
+// new fields may be appended. Any other change requires a new protocol version; see preface.go.
 //
 // # One function for both directions
 //
-// coder has a function for each struct that names its fields once. Depending on the
-// coder's direction it writes or reads them: what one side writes the other can read.
+// For each struct, coder has one method that lists the fields. The method writes or reads them depending on the coder's
+// direction, so the encoder and the decoder always agree.
 //
-// A peer's ID is long and occurs many times in a frame: after the first time it is
-// written as the number of its first appearance. Peers, labels, kinds and names of
-// functions are interned when they are read.
+// Peer IDs are long and recur often within a frame, so a repeated ID is written as the index of its earlier appearance.
+// Peer IDs, labels, kinds and function names are interned when they are read.
 //
-// # Rejected
+// # Rejected alternatives
 //
-//   - Reflection and struct tags: arrays of struct tags need the exact number of fields, and
-//     reflection costs five times as much.
-//   - A table of strings before each frame: it needs two passes over the message.
-//   - Fragments of frames: they delay all frames behind them. A frame that is too long is
-//     split into several complete ones (split.go).
+//   - Reflection and struct tags. Tagged structs encoded as arrays need the exact number of fields, and reflection is
+//     five times as slow.
+//   - A string table before each frame. It needs two passes over the message.
+//   - Fragmenting frames. Fragments delay all the frames behind them. Instead, a frame that is too long is split into
+//     several complete frames (split.go).
 package wire

@@ -6,12 +6,11 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// AppendSplit appends a frame as one record or, when it would be longer than a control
-// stream allows, as several equivalent frames. next returns the
-// Seq of each in turn. A frame that is too long and cannot be split is an error; b is then
-// unchanged.
+// AppendSplit appends a frame to b as one record or, if that would exceed MaxControl, as several equivalent frames. It
+// calls next for each new sequence number. If the frame is too long and cannot be split, AppendSplit returns b
+// unchanged and an error.
 //
-// Parts of a grant stay one grant: all frames but the last have More.
+// A split grant remains one grant: all of its frames except the last have More set.
 func (e *Encoder) AppendSplit(b []byte, f core.Frame, next func() uint64) ([]byte, error) {
 	at := len(b)
 	f.Seq = next()
@@ -24,7 +23,7 @@ func (e *Encoder) AppendSplit(b []byte, f core.Frame, next func() uint64) ([]byt
 		return b, err
 	}
 	for k, r := range records {
-		if k > 0 && !records[k-1].More { // the frames of one grant have one number, because core gets them as one
+		if k > 0 && !records[k-1].More { // the frames of a grant share one Seq, because core gets them as one
 			r.Seq = next()
 		} else if k > 0 {
 			r.Seq = records[k-1].Seq
@@ -37,8 +36,8 @@ func (e *Encoder) AppendSplit(b []byte, f core.Frame, next func() uint64) ([]byt
 	return b, nil
 }
 
-// split collects the halves of a frame that are short enough. A frame near the limit is
-// split, too, because the length of its number counts.
+// split halves a frame recursively until the parts fit, and appends them to out. It leaves a margin below the limit,
+// because the final sequence number may take more bytes.
 func (e *Encoder) split(f Frame, out *[]Frame) error {
 	var err error
 	e.probe, err = e.Append(e.probe[:0], f, MaxControl-8)
@@ -64,7 +63,7 @@ func (e *Encoder) split(f Frame, out *[]Frame) error {
 	return e.split(high, out)
 }
 
-// halve splits a message into two; nil if it cannot be split.
+// halve splits a message in two. It returns nil, nil if the message cannot be split.
 func halve(m core.Message) (first, second core.Message) {
 	switch m := m.(type) {
 	case core.Hello:

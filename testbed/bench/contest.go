@@ -1,5 +1,5 @@
 // Bench runs filch and its rivals side by side and prints ratios. It is a module of its own, so that rivals are
-// not dependencies of filch. docs/benchmarks.md explains how to run it and how to read the output.
+// not dependencies of filch. CONTRIBUTING.md explains how to run it, and docs/benchmarks.md has its results.
 //
 // # Fair comparison
 //

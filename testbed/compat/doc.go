@@ -5,5 +5,10 @@
 // kept in the user's cache directory by commit. "go test" looks at the newest release; with FILCH_COMPAT=all, as .ci/run
 // has it, at each.
 //
+// No stored data is checked in. A release's own binary writes it during the test: jobs, the files and results of jobs
+// that were left with another node, history, and machines added through a stand-in for ssh. This tree then takes over
+// the same directories and must continue the work. A test skips the releases that lack its feature, so a new release
+// needs only a line in releases.txt, and a test for each kind of data that it introduces.
+//
 // A shallow clone lacks the releases. There the tests skip themselves, and with CI=true they fail.
 package compat

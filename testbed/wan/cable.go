@@ -4,6 +4,9 @@
 // them. "make wan" runs it; it needs Linux, root, /dev/net/tun, ip and iptables, and a skipped test names what
 // is missing. tc's netem would have the same effect on packets, but not every kernel has it.
 //
+// The tests use round trips of up to 80 ms and take a few minutes. FILCH_WAN=short go test -v ./testbed/wan
+// takes half a minute.
+//
 // # The line
 //
 // Package line decides what happens to packets, without devices or clocks. A [Cable] is two TUN devices with a

@@ -17,7 +17,8 @@ type machine struct {
 	noCache bool // no cache is described at all
 }
 
-// assemble numbers what the usable CPUs share, and lists packages, nodes and caches.
+// assemble builds the Topology. It numbers the components that the usable CPUs share, and lists the packages, nodes and
+// caches.
 func (m *machine) assemble() *Topology {
 	t := &Topology{Memory: m.memory}
 	all := m.census.described
@@ -34,8 +35,7 @@ func (m *machine) assemble() *Topology {
 		return ids[r]
 	}
 	for i, cpu := range cpus {
-		// A CPU of no core is a core of its own; CPUs of no package are
-		// together in one package without a description.
+		// A CPU that belongs to no core is its own core. CPUs that belong to no package form one undescribed package.
 		core[i] = -1 - cpu
 		if r := m.fam.outermost(cpu, isKind(regionCore)); r != nil {
 			core[i] = id(r)
@@ -106,7 +106,7 @@ func (m *machine) lastLevels(cpus, core, pkg, numa []int, id func(*region) int) 
 		return llc
 	}
 	for i, cpu := range cpus {
-		llc[i] = -1 - (core[i]+maxCPUs)*2 // no region has such a number, each core another
+		llc[i] = -1 - (core[i]+maxCPUs)*2 // unique per core, and distinct from every region's id
 		if r := m.fam.lastLevel(cpu); r != nil {
 			llc[i] = id(r)
 		}
@@ -140,7 +140,7 @@ func refine(labels, other []int) []int {
 	return out
 }
 
-// finer labels each position by the smaller of its two classes.
+// finer labels each position with whichever of its classes in a and b is smaller.
 func finer(a, b []int) []int {
 	sizeA, sizeB := map[int]int{}, map[int]int{}
 	for i := range a {
@@ -166,8 +166,8 @@ func finer(a, b []int) []int {
 	return out
 }
 
-// densify renumbers what the CPUs share from 0, in order of the first CPU, and
-// ranks the threads of each core.
+// densify renumbers the Core, LLC, NUMA and Package fields from 0, in order of first appearance, and numbers the
+// threads of each core.
 func densify(cpus []CPU) {
 	for _, field := range []func(*CPU) *int{
 		func(c *CPU) *int { return &c.Core },
@@ -228,8 +228,8 @@ func (m *machine) list(t *Topology, nodes []*numaNode, all cpuSet) {
 	}
 }
 
-// usableOf returns the CPUs that a node's memory is local to: those that the node lists or,
-// where they cut a package or cache in two, the smallest region that holds them.
+// usableOf returns the usable CPUs to which a node's memory is local. These are the CPUs that the node lists or, if
+// that list splits a package or cache, the CPUs of the smallest region that contains it.
 func (m *machine) usableOf(local, attached cpuSet) []int {
 	if local.empty() {
 		return []int{}
@@ -237,9 +237,8 @@ func (m *machine) usableOf(local, attached cpuSet) []int {
 	return attached.and(m.usable).slice()
 }
 
-// keeps reports whether a region is part of what this process sees: it has a
-// usable CPU, or holds the memory of a granted node. Of several regions with
-// exactly the node's CPUs the outermost holds it.
+// keeps reports whether a region is visible to this process, because it has a usable CPU or holds the memory of a
+// granted node. If several regions have exactly the node's CPUs, the outermost of them holds the memory.
 func (m *machine) keeps(r *region, attached []cpuSet) bool {
 	if r.set.intersects(m.usable) {
 		return true
@@ -264,7 +263,7 @@ func (m *machine) outermostOf(r *region) bool {
 	return true
 }
 
-// sortedRegions are the regions by first CPU, outer ones first.
+// sortedRegions returns the regions sorted by first CPU, and then from outer to inner.
 func (m *machine) sortedRegions() []*region {
 	return slices.SortedStableFunc(slices.Values(m.fam.regions), func(a, b *region) int {
 		return cmp.Or(cmp.Compare(a.set.first(), b.set.first()), cmp.Compare(a.kind, b.kind))

@@ -20,7 +20,7 @@ type cpuinfo struct {
 	board             string // the machine's name on ARM and POWER
 }
 
-// A processor is one entry: its numbers, -1 for missing ones.
+// A processor is one entry of /proc/cpuinfo. Missing numbers are -1.
 type processor struct{ os, pkg, core int }
 
 func (t tree) cpuinfo() cpuinfo {
@@ -28,7 +28,7 @@ func (t tree) cpuinfo() cpuinfo {
 	return parseCPUInfo(text)
 }
 
-// parseCPUInfo reads what it can and ignores the rest; it cannot fail.
+// parseCPUInfo parses the lines that it recognises and ignores the rest. It cannot fail.
 func parseCPUInfo(text string) cpuinfo {
 	var info cpuinfo
 	for line := range strings.Lines(text) {

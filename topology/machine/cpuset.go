@@ -68,7 +68,7 @@ func (s cpuSet) without(t cpuSet) cpuSet {
 
 func (s cpuSet) empty() bool { return s.first() < 0 }
 
-// first is the least member, or -1.
+// first returns the smallest member, or -1 if the set is empty.
 func (s cpuSet) first() int {
 	for i, w := range s {
 		if w != 0 {
@@ -106,7 +106,7 @@ func (s cpuSet) intersects(t cpuSet) bool {
 	return false
 }
 
-// members calls yield for each member, rising; it has the form of an iterator.
+// members is an iterator over the members in ascending order.
 func (s cpuSet) members(yield func(int) bool) {
 	for i, w := range s {
 		for ; w != 0; w &= w - 1 {
@@ -117,7 +117,7 @@ func (s cpuSet) members(yield func(int) bool) {
 	}
 }
 
-// slice lists the members, rising; never nil.
+// slice returns the members in ascending order. The result is never nil.
 func (s cpuSet) slice() []int {
 	out := make([]int, 0, s.count())
 	for n := range s.members {
@@ -137,8 +137,7 @@ func setOf(ns []int) cpuSet {
 // String writes the set as the kernel writes lists: "0-3,8".
 func (s cpuSet) String() string { return FormatList(s.slice()) }
 
-// FormatList writes rising numbers the way the kernel writes CPU lists:
-// "0-3,8,10-11".
+// FormatList formats ascending numbers in the kernel's list format, such as "0-3,8,10-11".
 func FormatList(ns []int) string {
 	var b strings.Builder
 	for i := 0; i < len(ns); {

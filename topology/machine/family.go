@@ -1,11 +1,11 @@
 package machine
 
-// A regionKind is the type of a region. The order is that of nesting where two
-// regions hold the same CPUs: the smaller kind is the outer one.
+// A regionKind is the type of a region. If two regions hold identical CPUs, the region with the smaller kind is the
+// outer one.
 type regionKind uint8
 
 const (
-	regionGroup regionKind = iota // clusters, books, drawers: only shape the rest
+	regionGroup regionKind = iota // clusters, books and drawers; not reported, but they constrain other regions
 	regionPackage
 	regionDie
 	regionL5
@@ -24,14 +24,14 @@ const (
 type region struct {
 	kind regionKind
 	set  cpuSet
-	os   int // the thing's number in sysfs, or -1
+	os   int // the component's number in sysfs, or -1
 
 	size int64 // caches only
 	line int
 	typ  CacheType
 }
 
-// level is the level of a data or unified cache, 0 for any other region.
+// level returns the level of a data or unified cache, and 0 for any other region.
 func (r *region) level() int {
 	if r.kind >= regionL5 && r.kind <= regionL1 {
 		return int(regionL1-r.kind) + 1
@@ -39,20 +39,19 @@ func (r *region) level() int {
 	return 0
 }
 
-// A family is a laminar set of regions. A region that contradicts an earlier one is
-// left out: a machine's tables have several authors, and one wrong mask
-// must not lead to distances that contradict each other.
+// A family is a laminar set of regions. It drops a region that contradicts an earlier region: a machine's tables come
+// from several sources, and one wrong mask must not produce inconsistent distances.
 type family struct {
 	regions []*region
 	of      [][]*region // by CPU number: the regions that hold it
 	checked map[*region]bool
 }
 
-// insert adds r unless it crosses a region that is there already, or repeats
-// one of the same kind. It reports whether r was added.
+// insert adds r unless it partially overlaps an existing region or duplicates a region of its kind. It reports whether
+// r was added.
 //
-// Only regions that share a CPU with r can cross it, so those lists are all
-// that it looks at: linear in |r| times the depth of the nesting.
+// Only regions that share a CPU with r can overlap it, so insert examines only these. Its cost is linear in the size of
+// r times the depth of nesting.
 func (f *family) insert(r *region) bool {
 	if r.set.empty() {
 		return false
@@ -90,9 +89,8 @@ func (f *family) mark(r *region) {
 	f.checked[r] = true
 }
 
-// outermost returns the largest region of a kind that holds the CPU, or nil. In wrong tables regions
-// of one kind may nest; then all CPUs in the larger
-// one share it.
+// outermost returns the largest region that holds cpu and satisfies is, or nil. Incorrect tables may nest regions of
+// one kind, in which case all CPUs of the larger region are taken to share it.
 func (f *family) outermost(cpu int, is func(*region) bool) *region {
 	var best *region
 	if cpu >= len(f.of) {
@@ -106,8 +104,7 @@ func (f *family) outermost(cpu int, is func(*region) bool) *region {
 	return best
 }
 
-// lastLevel is the data or unified cache of the highest level that the CPU is
-// behind, or nil.
+// lastLevel returns the highest-level data or unified cache of cpu, or nil.
 func (f *family) lastLevel(cpu int) *region {
 	if cpu >= len(f.of) {
 		return nil
@@ -122,8 +119,7 @@ func (f *family) lastLevel(cpu int) *region {
 	return f.outermost(cpu, func(r *region) bool { return r.level() == best })
 }
 
-// cover is the smallest set of the family that holds all of s; all when none
-// does.
+// cover returns the smallest set in the family that contains s, or all if there is none.
 func (f *family) cover(s, all cpuSet) cpuSet {
 	best := all
 	if first := s.first(); first >= 0 && first < len(f.of) {
@@ -136,8 +132,7 @@ func (f *family) cover(s, all cpuSet) cpuSet {
 	return best
 }
 
-// crosses reports whether s cuts a region: overlaps it, and neither holds the
-// other.
+// crosses reports whether s partially overlaps a region, so that neither contains the other.
 func (f *family) crosses(s cpuSet) bool {
 	for cpu := range s.members {
 		if cpu >= len(f.of) {

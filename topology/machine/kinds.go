@@ -6,13 +6,13 @@ import (
 	"slices"
 )
 
-// alikePercent is how much slower than the fastest core one may be and still
-// be of its kind: favoured cores of one kind turbo a few percent higher.
+// alikePercent is the minimum speed, as a percentage of the fastest core of a kind, at which a core still belongs to
+// that kind. Favoured cores within one kind boost a few percent higher than the rest.
 const alikePercent = 85
 
-// coreKinds distinguishes kinds of cores by the first of these that shows
-// a difference: the PMU that Intel's hybrid kernels give each kind, ARM's
-// model register, ARM's capacities, base frequencies, greatest frequencies.
+// coreKinds classifies the cores, or returns nil if they are all alike. It uses the first of these sources that shows a
+// difference: the per-kind PMUs of Intel's hybrid processors, ARM's model register, ARM's capacities, base frequencies,
+// and maximum frequencies.
 func (t tree) coreKinds(cpus cpuSet) map[int]CoreKind {
 	if kinds := t.kindsByPMU(cpus); kinds != nil {
 		return kinds
@@ -92,9 +92,9 @@ func (t tree) speeds(cpus cpuSet, file string) (map[int]int64, bool) {
 	return speeds, len(speeds) > 0
 }
 
-// kindsBySpeed cuts the speeds where they fall by more than favoured cores
-// differ; nil where they nowhere do. The fastest are performance cores, the
-// last of three or more kinds low-power ones.
+// kindsBySpeed groups the CPUs by speed, starting a new kind wherever the speed drops below alikePercent of the current
+// kind's fastest. It returns nil if there is only one kind. The fastest kind is KindPerformance, and the slowest of
+// three or more is KindLowPower.
 func kindsBySpeed(speeds map[int]int64) map[int]CoreKind {
 	cpus := slices.SortedFunc(maps.Keys(speeds), func(a, b int) int {
 		return cmp.Or(cmp.Compare(speeds[b], speeds[a]), a-b)

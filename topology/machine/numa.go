@@ -14,13 +14,13 @@ const maxDistanceNodes = 1024
 // A numaNode is a node while it is being read.
 type numaNode struct {
 	os     int
-	own    cpuSet // the described CPUs that the kernel puts into it
-	local  cpuSet // the CPUs that its memory is near to
+	own    cpuSet // the described CPUs that the kernel assigns to it
+	local  cpuSet // the CPUs to which its memory is local
 	memory int64
 }
 
-// numaNodes reads the nodes, by rising number. Those without CPUs get the CPUs
-// that are nearest by the firmware's tables.
+// numaNodes reads the NUMA nodes in ascending order. The memory of a node without CPUs is made local to the nearest
+// CPUs according to the firmware's tables.
 func (t tree) numaNodes(c cpuCensus, info cpuinfo) []*numaNode {
 	numbers, ok := t.list(nodeDir, "online")
 	if !ok || numbers.empty() {
@@ -43,9 +43,8 @@ func (t tree) numaNodes(c cpuCensus, info cpuinfo) []*numaNode {
 	return nodes
 }
 
-// contradicts reports whether a node's CPUs repeat or cross those of an
-// earlier node: some firmware lists every CPU in every node. Only an
-// emulation of nodes on the kernel's command line repeats them correctly.
+// contradicts reports whether a node's CPUs duplicate or partially overlap the CPUs of an earlier node. Some firmware
+// lists every CPU in every node. Duplicates are legitimate only if the kernel's command line enables NUMA emulation.
 func (t tree) contradicts(nodes []*numaNode, set cpuSet) bool {
 	for _, n := range nodes {
 		if !n.own.intersects(set) {
@@ -109,9 +108,8 @@ func (t tree) gpuNodes(info cpuinfo) cpuSet {
 	return s
 }
 
-// widenByInitiators follows the kernel's HMAT tables: a node's memory is as
-// near to the CPUs of its initiators as to its own. access1 leaves out
-// initiators that are no CPUs, so it goes first.
+// widenByInitiators applies the kernel's HMAT tables, by which a node's memory is also local to the CPUs of its
+// initiators. It prefers access1, which omits initiators that are not CPUs.
 func (t tree) widenByInitiators(nodes []*numaNode) {
 	for _, n := range slices.Concat(withCPUs(nodes), withoutCPUs(nodes)) {
 		for _, access := range []string{"access1", "access0"} {
@@ -137,9 +135,8 @@ func withoutCPUs(nodes []*numaNode) []*numaNode {
 	return slices.DeleteFunc(slices.Clone(nodes), func(n *numaNode) bool { return !n.own.empty() })
 }
 
-// widenByDistance assigns memory that is still near to no CPU to the nodes that
-// the distance table puts nearest, unless it puts all of them at one distance.
-// The table has a column per node that is online, kept or not.
+// widenByDistance makes memory that is not yet local to any CPU local to the nearest nodes in the distance table,
+// unless all nodes are equally far. The table has a column for every online node, including nodes that were dropped.
 func (t tree) widenByDistance(nodes []*numaNode, online []int) {
 	if len(online) > maxDistanceNodes || len(online) < 2 {
 		return

@@ -5,9 +5,8 @@ import (
 	"strings"
 )
 
-// Reads each CPU's description in sysfs. The rules for contradictory or missing files
-// are those of hwloc's Linux backend, the most widely tested reader of these
-// files, so that both find the same machine.
+// This file reads each CPU's description from sysfs. Its rules for contradictory or missing files follow hwloc's Linux
+// backend, the most widely tested reader of these files, so that both arrive at identical results.
 
 // maxCacheIndexes bounds the cache/indexN directories of one CPU; real ones
 // have four or five.
@@ -64,12 +63,11 @@ func (t tree) topologyID(cpu int, name string) int {
 	return -1
 }
 
-// A sysfsReader collects the regions of the described CPUs. A region is
-// entered by its first CPU only, so that a region that all its CPUs describe is
-// there once, and CPUs that contradict the first one do not count.
+// A sysfsReader collects the regions of the described CPUs. Only the first CPU of a region inserts it, so a region that
+// all its CPUs describe appears once, and CPUs that contradict the first are ignored.
 type sysfsReader struct {
 	tree
-	cpus cpuSet // the described CPUs; masks are cut down to them
+	cpus cpuSet // the described CPUs; masks are intersected with them
 	fam  *family
 	// computeUnits is set for processors that report the two cores of a compute
 	// unit as thread siblings: AMD's Bulldozer and its successors. Some kernels give
@@ -109,7 +107,7 @@ func (r *sysfsReader) cpu(cpu int) {
 	}
 }
 
-// core enters the CPU's core and reports whether the CPU is its first.
+// core inserts the CPU's core and reports whether the CPU is the core's first.
 func (r *sysfsReader) core(cpu int) bool {
 	set, ok := r.topologyMask(cpu, "core_cpus", "thread_siblings")
 	if !ok {
@@ -141,9 +139,9 @@ func (r *sysfsReader) siblingsHaveOwnIDs(cpu int, set cpuSet) bool {
 	return false
 }
 
-// group reads a cluster or die: nil where the CPU has none or is alone in it,
-// as on kernels without support for dies. It also reports whether the
-// CPU may still be the first of the next larger region.
+// group reads the CPU's cluster or die. The set is nil unless the CPU is the first of several in the group; on kernels
+// without support for dies, each CPU is alone. first reports whether the CPU may still be the first of the next larger
+// region.
 func (r *sysfsReader) group(cpu int, name string) (set cpuSet, first bool) {
 	set, ok := r.mask(cpuPath(cpu), "topology", name)
 	if !ok {
@@ -170,7 +168,7 @@ func (r *sysfsReader) pkg(cpu int) {
 	}
 }
 
-// books enters the books and drawers that mainframes (s390) group packages in.
+// books inserts the books and drawers into which mainframes (s390) group their packages.
 func (r *sysfsReader) books(cpu int) {
 	for _, level := range []string{"book", "drawer"} {
 		set, ok := r.mask(cpuPath(cpu), "topology", level+"_siblings")
@@ -183,8 +181,7 @@ func (r *sysfsReader) books(cpu int) {
 	}
 }
 
-// cache enters the cache that cache/indexN of a CPU describes, if the CPU is
-// the first behind it.
+// cache inserts the cache that the CPU's cache/indexN directory describes, if the CPU is the first to share it.
 func (r *sysfsReader) cache(cpu, index int) {
 	dir := fmt.Sprintf("%s/cache/index%d", cpuPath(cpu), index)
 	set, ok := r.mask(dir, "shared_cpu_map")

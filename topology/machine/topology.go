@@ -16,16 +16,15 @@ type CPU struct {
 	// OS is the operating system's number of the CPU, the one that taskset
 	// and sched_setaffinity take.
 	OS int
-	// Core, LLC, NUMA and Package number what the CPU shares with others. The
-	// package comment has the rules for machines without a description.
+	// Core, LLC, NUMA and Package identify the components that the CPU shares with other CPUs. The package comment
+	// gives the rules for machines with an incomplete description.
 	Core, LLC, NUMA, Package int
 	// Node is the operating system's number of the NUMA node with a CPU list that
 	// names this CPU, or -1 where no node does.
 	Node int
-	// Thread is the CPU's rank among the usable CPUs of its core, from 0:
-	// those with Thread 0 are one per core.
+	// Thread is the CPU's index, from 0, among the usable CPUs of its core. Exactly one CPU per core has Thread 0.
 	Thread int
-	// Kind distinguishes fast from frugal cores where a machine has both.
+	// Kind distinguishes fast from power-saving cores on a machine that has both.
 	Kind CoreKind
 }
 
@@ -56,8 +55,8 @@ type CoreKind uint8
 const (
 	KindUniform     CoreKind = iota // all cores of the machine are alike
 	KindPerformance                 // the fastest cores of a hybrid machine
-	KindEfficiency                  // slower, frugal cores
-	KindLowPower                    // the slowest of three kinds or more
+	KindEfficiency                  // slower, power-saving cores
+	KindLowPower                    // the slowest cores, if there are three or more kinds
 )
 
 // String returns the kind's lower-case name.
@@ -84,8 +83,8 @@ type Package struct {
 	// OS is the package's number in sysfs, or -1 where it has none. It may be
 	// repeated.
 	OS int `json:"os"`
-	// CPUs are the OS numbers of its usable CPUs, rising. It is empty for a
-	// package that only lends its memory.
+	// CPUs are the OS numbers of its usable CPUs, in ascending order. It is empty if the process may use only the
+	// package's memory.
 	CPUs []int `json:"cpus"`
 }
 
@@ -93,15 +92,14 @@ type Package struct {
 type Node struct {
 	// OS is the node's number, the one that numactl takes. It may be sparse.
 	OS int `json:"os"`
-	// CPUs are the OS numbers of the usable CPUs that the memory is local to,
-	// rising. A node without CPUs of its own (HBM, NVM, CXL) has the nearest
-	// ones by the firmware's tables, or none.
+	// CPUs are the OS numbers of the usable CPUs to which the memory is local, in ascending order. For a node without
+	// CPUs of its own (HBM, NVM, CXL), they are the nearest CPUs according to the firmware's tables, if any.
 	CPUs []int `json:"cpus"`
 	// Memory is the node's memory in bytes; 0 where it is unknown.
 	Memory int64 `json:"memory_bytes"`
 }
 
-// A CacheType is what a cache holds.
+// A CacheType distinguishes data, instruction and unified caches.
 type CacheType uint8
 
 // The types of cache.
@@ -132,32 +130,27 @@ type Cache struct {
 	Type  CacheType `json:"type"`
 	Size  int64     `json:"size_bytes"` // 0 where it is unknown
 	Line  int       `json:"line_bytes"` // 0 where it is unknown
-	// CPUs are the OS numbers of the usable CPUs behind it, rising. It is nil
-	// for a cache known only from the processor's own description (cpuid),
-	// which does not list the CPUs that share it.
+	// CPUs are the OS numbers of the usable CPUs that share the cache, in ascending order. It is nil for a cache that
+	// is known only from CPUID, which does not list them.
 	CPUs []int `json:"cpus"`
 }
 
-// A Topology describes one machine. It does not change once it was
-// returned, so any number of goroutines may read it; treat its slices as
-// read-only.
+// A Topology describes one machine. It is immutable, so any number of goroutines may read it. Callers must not modify
+// its slices.
 type Topology struct {
-	// CPUs are the CPUs that this process may use, by rising OS number. There
-	// is always at least one.
+	// CPUs are the CPUs that this process may use, sorted by OS number. There is always at least one.
 	CPUs []CPU
-	// Packages, Nodes and Caches list what the machine has and this process
-	// may use part of, including packages and nodes that only lend memory.
-	// Packages and Nodes are never empty; Caches is empty where the machine
-	// describes none.
+	// Packages, Nodes and Caches list the components that this process may use at least in part, including packages and
+	// nodes that contribute only memory. Packages and Nodes are never empty. Caches is empty if the machine describes
+	// none.
 	Packages []Package
 	Nodes    []Node
 	Caches   []Cache
 	// LLCs are the last-level caches that the machine describes: for each CPU
 	// the data or unified cache of the highest level.
 	LLCs []Cache
-	// Quota is the CPU time per time that the cgroups allow, in CPUs; it may
-	// be a fraction, and 0 means that there is none. QuotaFrom is the file
-	// that it was read from.
+	// Quota is the CPU bandwidth that the cgroups allow, in CPUs. It may be fractional, and 0 means unlimited.
+	// QuotaFrom is the file that it was read from.
 	Quota     float64
 	QuotaFrom string
 	// Brand is the processor's name, "" where it is unknown. Features are the
@@ -167,36 +160,33 @@ type Topology struct {
 	Features []string
 	// Memory is the machine's memory in bytes, 0 where it is unknown.
 	Memory int64
-	// Limits lists the CPUs that the machine has beside the usable ones, by the reason
-	// why they are not usable.
+	// Limits lists the machine's unusable CPUs by reason.
 	Limits Limits
 
 	index map[int]int // OS number -> index in CPUs
 }
 
-// Limits lists the CPUs of a machine that this process cannot use. The lists are of
-// OS numbers, rising, and do not overlap.
+// Limits lists the CPUs of a machine that this process cannot use. The lists hold OS numbers in ascending order, and do
+// not overlap.
 type Limits struct {
 	// Total is how many CPUs the machine shows, usable or not.
 	Total int `json:"total"`
 	// Offline CPUs are switched off, or the kernel does not describe them.
 	Offline []int `json:"offline"`
-	// Cpuset are those that the cgroup's cpuset excludes.
+	// Cpuset lists the CPUs that the cgroup's cpuset excludes.
 	Cpuset []int `json:"cpuset"`
-	// Affinity are those that the affinity mask excludes (taskset, or a
-	// cpuset that is not visible from here).
+	// Affinity lists the CPUs that the affinity mask excludes, because of taskset or a cpuset that is not visible to
+	// this process.
 	Affinity []int `json:"affinity"`
 	// CpusetFrom is the file that the cpuset was read from, if any.
 	CpusetFrom string `json:"cpuset_from,omitempty"`
 }
 
-// Distance is the nearest level that two CPUs share: LevelSelf for one and the
-// same, at most LevelHost. Both must come from t.
+// Distance returns the nearest level that two CPUs share, from LevelSelf for identical CPUs to LevelHost. Both must
+// come from t.
 func (t *Topology) Distance(a, b CPU) Level { return a.Distance(b) }
 
-// DistanceOS is Distance by OS numbers. A CPU that is not in t.CPUs is
-// somewhere on this machine: LevelHost from every other and LevelSelf from
-// itself.
+// DistanceOS is like Distance, but takes OS numbers. A CPU that is not in t.CPUs is at LevelHost from every other CPU.
 func (t *Topology) DistanceOS(a, b int) Level {
 	if a == b {
 		return LevelSelf
@@ -290,7 +280,7 @@ type CacheGroup struct {
 	Count int       `json:"count"`
 }
 
-// CacheGroups counts the caches by level, type and size, largest level first.
+// CacheGroups counts the caches by level, type and size, highest level first.
 func (t *Topology) CacheGroups() []CacheGroup {
 	var out []CacheGroup
 	for _, c := range t.Caches {
@@ -308,8 +298,8 @@ func (t *Topology) CacheGroups() []CacheGroup {
 	return out
 }
 
-// document is the JSON form of a Topology: stable, because scripts read it.
-// Fields may be added; none changes its meaning.
+// document is the JSON form of a Topology. Scripts read it, so it is stable: fields may be added, but never change
+// their meaning.
 type document struct {
 	CPUs      []cpuDocument `json:"cpus"`
 	Summary   summary       `json:"summary"`

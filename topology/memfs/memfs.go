@@ -1,4 +1,5 @@
-// Package memfs has read-only file trees in memory: an unpacked archive, or one that is written down.
+// Package memfs implements a read-only in-memory file system, for unpacked archives and for trees that are built in
+// code.
 package memfs
 
 import (
@@ -11,10 +12,10 @@ import (
 	"time"
 )
 
-// An FS is one tree. Reading it is safe for concurrent use once it is filled. Make it with New.
+// An FS is an in-memory file tree. Create one with New. Once it has been filled, it is safe for concurrent reads.
 type FS struct {
 	files map[string]string   // path -> content
-	dirs  map[string][]string // path -> names, sorted by sort
+	dirs  map[string][]string // path -> entry names, in insertion order
 	links map[string]string   // path -> relative target; directories do not list them
 }
 
@@ -23,8 +24,8 @@ func New() *FS {
 	return &FS{files: map[string]string{}, dirs: map[string][]string{".": nil}, links: map[string]string{}}
 }
 
-// Put stores a file and makes the directories above it. It reports whether it
-// could: a path that is no valid one, or that runs through a file, is refused.
+// Put stores a file, creating its parent directories, and reports whether it succeeded. It fails if the path is
+// invalid, names a directory or passes through a file.
 func (m *FS) Put(name, content string) bool {
 	if !fs.ValidPath(name) || name == "." || !m.Mkdir(path.Dir(name)) {
 		return false
@@ -39,7 +40,7 @@ func (m *FS) Put(name, content string) bool {
 	return true
 }
 
-// Mkdir makes a directory and those above it, and reports whether it could.
+// Mkdir creates a directory and its parents, and reports whether it succeeded.
 func (m *FS) Mkdir(name string) bool {
 	if _, ok := m.dirs[name]; ok {
 		return true
@@ -60,12 +61,11 @@ func (m *FS) link(name string) {
 	m.dirs[dir] = append(m.dirs[dir], path.Base(name))
 }
 
-// maxLinks bounds the links that one name may lead through.
+// maxLinks is the maximum number of symbolic links followed in resolving one name.
 const maxLinks = 8
 
-// resolve follows the links on the way to name. A link that leads out of the
-// tree makes a path that is not valid, and one that leads round in circles a
-// path that does not exist.
+// resolve follows the symbolic links in name. A link that points outside the tree yields an invalid path, and a cycle
+// yields a path that does not exist.
 func (m *FS) resolve(name string) string {
 	for range maxLinks {
 		link, rest := "", ""

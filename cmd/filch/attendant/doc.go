@@ -2,7 +2,7 @@
 // this program, with all that a node needs, takes a quarter of the time of a compiler, and to compare with each file of the system what a peer knows of it takes as
 // long again. An attendant has done that, and hears of changes.
 //
-// Its init function comes before nearly all others, as it imports nothing but syscall (see package firstinit). It hands its arguments and standard streams to an
+// Its init function comes before nearly all others, as it imports nothing but syscall and os/signal (see package firstinit). It hands its arguments and standard streams to an
 // attendant: a filch in the background with the same user, program, directory, environment, limits and all else that a command inherits. It starts one if there is
 // none. Then it waits for the exit code. If standard input is a terminal, which only a process in the foreground can read (but not under make or ninja, whose
 // commands do not), and if anything fails before the attendant has accepted the command, this process goes on as if there were no such package.

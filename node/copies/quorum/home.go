@@ -6,24 +6,25 @@ import (
 	"time"
 )
 
-// A Home follows the log of a job at its home. It is not safe for concurrent use.
+// A Home tracks the replication of a job's log on the job's home node. It is not safe for concurrent use.
 type Home struct {
-	sums    []uint64 // of the records on its own disk, each with all before it: see Sum
-	damaged bool     // the disk has lost some
+	sums    []uint64 // the cumulative checksum of each record on the home's disk; see Sum
+	damaged bool     // the home's disk has lost records
 	members []member
 }
 
 type member struct {
 	copy    Copy
-	known   bool          // copy is what it has answered
-	asks    bool          // an answer is awaited
-	sent    time.Duration // the last question
-	reached time.Duration // the latest question that it has answered with an open copy
+	known   bool          // the member has responded, so copy is valid
+	asks    bool          // a request is in flight
+	sent    time.Duration // when the last request was sent
+	reached time.Duration // when the last request was sent that it answered with an open replica
 }
 
-const never = time.Duration(math.MinInt64 / 2) // so that there is room for arithmetic
+const never = time.Duration(math.MinInt64 / 2) // halved so that arithmetic cannot overflow
 
-// NewHome returns the state of a home that has just started. sums has the Sum of each record on its own disk. damaged: the disk has lost some.
+// NewHome returns the state of a home that has just started. sums holds the Sum of each record on its disk, and damaged
+// reports that the disk has lost records.
 func NewHome(members int, sums []uint64, damaged bool) *Home {
 	h := &Home{sums: sums, damaged: damaged, members: make([]member, members)}
 	for i := range h.members {
@@ -35,20 +36,22 @@ func NewHome(members int, sums []uint64, damaged bool) *Home {
 // Records returns how many records the home has.
 func (h *Home) Records() uint64 { return uint64(len(h.sums)) }
 
-// Damaged reports whether the home has lost records. Then it tells nothing and runs nothing any more, and any node may take the job.
+// Damaged reports whether the home has lost records. A damaged home commits no more records and runs no more commands,
+// and any node may take over the job.
 func (h *Home) Damaged() bool { return h.damaged }
 
-// Behind reports whether member i lacks records, as far as is known, and would take them. A damaged home has none for it: their numbers may be wrong.
+// Behind reports whether member i has not responded yet, or lacks records that it would accept. A damaged home sends no
+// records, because their numbers may be wrong.
 func (h *Home) Behind(i int) bool {
 	m := &h.members[i]
 	return !m.known || !h.damaged && m.copy.Open() && m.copy.Records < h.Records()
 }
 
-// Wrote says that the home has one more record on its disk, with this Sum.
+// Wrote notes that the home has written one more record, with the given Sum, to its disk.
 func (h *Home) Wrote(sum uint64) { h.sums = append(h.sums, sum) }
 
-// Ask returns which records member i needs, from number first up to end, if it is time to ask it; there may be none. Each question has one answer: Answered or
-// Silent.
+// Ask reports whether a request to member i is due, and returns the range [first, end) of records to send, which may be
+// empty. Each request must be followed by one call to Answered or Silent.
 func (h *Home) Ask(i int, now time.Duration) (first, end uint64, ok bool) {
 	m := &h.members[i]
 	behind := m.known && h.Behind(i)
@@ -62,13 +65,14 @@ func (h *Home) Ask(i int, now time.Duration) (first, end uint64, ok bool) {
 	return m.copy.Records, h.Records(), true
 }
 
-// Answered takes the state of member i in. A copy that is not a beginning of the home's log shows that the home has lost records.
+// Answered records the response of member i. If its replica is not a prefix of the home's log, the home has lost
+// records and becomes damaged.
 func (h *Home) Answered(i int, c Copy) {
 	m := &h.members[i]
 	switch n := c.Records; {
 	case c.Damaged && c.Needs == 0:
-		c.Records = 0 // it needs all of them again
-	case n > h.Records() || n > 0 && c.Sum != 0 && c.Sum != h.sums[n-1]: // 0: the member does not say
+		c.Records = 0 // it needs all records again
+	case n > h.Records() || n > 0 && c.Sum != 0 && c.Sum != h.sums[n-1]: // a Sum of 0 means that the member sent none
 		h.damaged = true
 	}
 	m.copy, m.known, m.asks = c, true, false
@@ -77,8 +81,8 @@ func (h *Home) Answered(i int, c Copy) {
 	}
 }
 
-// Heard reports whether more than half of the group have said what they have, the home included. Before that a home
-// with few records may have lost the others.
+// Heard reports whether a majority of the group, including the home, has reported its state. Until then, the home
+// cannot know whether it has lost the end of its log.
 func (h *Home) Heard() bool {
 	n := 1
 	for _, m := range h.members {
@@ -89,10 +93,10 @@ func (h *Home) Heard() bool {
 	return n >= more(len(h.members)+1)
 }
 
-// Silent says that a member does not answer.
+// Silent notes that member i did not respond to a request.
 func (h *Home) Silent(i int) { h.members[i].asks = false }
 
-// Told returns how many records more than half of the group have.
+// Told returns the number of committed records, which a majority of the group has stored.
 func (h *Home) Told() uint64 {
 	if h.damaged {
 		return 0
@@ -105,12 +109,13 @@ func (h *Home) Told() uint64 {
 	return all[len(all)-more(len(all))]
 }
 
-// Until returns the time at which the home has to have ended the job's commands, unless it reaches more than half of the group before.
+// Until returns the time by which the home must have stopped the job's commands, unless it reaches a majority of the
+// group again before then.
 func (h *Home) Until() time.Duration {
 	if h.damaged {
 		return never
 	}
-	all := []time.Duration{math.MaxInt64} // itself
+	all := []time.Duration{math.MaxInt64} // the home itself
 	for _, m := range h.members {
 		all = append(all, m.reached)
 	}
@@ -122,7 +127,8 @@ func (h *Home) Until() time.Duration {
 	return at + Term
 }
 
-// Ended reports whether nothing can be told any more: too many members have ended the log, or the home is damaged. next is the successor, if a member knows it.
+// Ended reports whether no more records can be committed, because too many members have sealed the log, a successor has
+// been chosen, or the home is damaged. next is the successor, if a member knows it.
 func (h *Home) Ended() (next string, ended bool) {
 	open := 1
 	for _, m := range h.members {

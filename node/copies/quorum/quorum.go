@@ -1,50 +1,62 @@
-// Package quorum decides about the copies of a job's records: which of them may be told, until when the job's home may run its commands, and which job
-// follows when another node takes it. It has no clock, disk or network; package copies has these.
+// Package quorum holds the replication logic for a job's records. It decides which records are committed, until when
+// the home may run the job's commands, and which job succeeds it after a takeover. It uses no clock, disk or network;
+// package copies provides these.
 //
 // # One log, one writer
 //
-// A job with copies has a log and a group: its home, and K members that keep copies. Only the home writes to the log, first on its own disk, then at the
-// members. So all copies are the beginnings of one sequence, and the home has the longest. A record may be told, that is shown to users or acknowledged
-// to the node that ran a task, when more than half of the group have it.
+// A replicated job has a log and a group, which consists of its home and K members that store replicas. Only the home
+// appends to the log, first on its own disk and then on the members. Every replica is therefore a prefix of the home's
+// log. A record is committed when a majority of the group has stored it (Home.Told). Only then may it be shown to users
+// or acknowledged to the node that ran a task.
 //
-// A node that takes the job does not write to that log. It asks the members for promises, which end the log at each: the copy takes no further
-// record. The home is not asked: one that answers is not dead. With so many promises that the home and the others are not more than half of the group, the longest
-// copy among them has everything that was told, and nothing more will be. From that the taker makes a job of its own, with a log and a group of its own, and proposes it as the successor. Members vote for one successor as in Paxos (Lamport, Paxos
-// Made Simple, 2001): two nodes that take the job at once agree on one of them, and the other one drops its job.
+// A node that takes over the job does not append to that log. It asks the members for promises, and a member that
+// promises seals its replica, which accepts no more records. The home is not asked, because a home that responds is not
+// dead. The taker needs so many promises that the home and the remaining members no longer form a majority. The longest
+// of the sealed replicas then contains every committed record, and no more records can be committed. From this replica
+// the taker creates a new job with its own log and group, and proposes it as the successor. The members vote for one
+// successor as in Paxos (Lamport, Paxos Made Simple, 2001). If two nodes take over the job concurrently, they agree on
+// one successor, and the loser drops its job.
 //
-// So there are no epochs within a log and no records to take back. This is how BookKeeper closes a ledger (Junqueira et al., Durability with BookKeeper,
-// 2013), with the vote in place of ZooKeeper.
+// A log therefore has no epochs, and records are never rolled back. This is how BookKeeper closes a ledger (Junqueira
+// et al., Durability with BookKeeper, 2013), with the vote in place of ZooKeeper.
 //
 // # One home at a time
 //
-// A dead home and one that is cut off look the same. The home may run commands for Term after the latest moment at which it sent something that more than
-// half of the group, itself included, have answered. Then it ends them; what other nodes hold of it ends within one more Term, their lease. A member
-// that has promised does not answer. So the successor begins Wait after the promises, which is twice the lease as grantors count it: clocks may differ by
-// a third. One lease would not do: a node that the home reaches and the group does not may renew its lease at the home's last moment.
+// A dead home cannot be distinguished from a disconnected one. The home may run commands for Term after the latest time
+// at which it sent requests that a majority of the group, including itself, has answered. Then it stops them. The job's
+// tasks on other nodes stop within one more Term, when their leases expire. A member that has promised no longer
+// extends the home's time. The successor therefore starts Wait after the promises. Wait is twice the lease as grantors
+// count it, which allows clock rates to differ by a third. One lease would not be enough, because a node that can reach
+// the home while the group cannot may renew its lease at the home's last moment.
 //
 // # Damage
 //
-// A disk may lose records that it had synced. Each record has a Sum of all up to it, so a home sees whether a copy is a beginning of its log. If one is not, or the
-// home's disk reports damage, the home stops for good, and the job goes on by a take: the members have all that was told. A member with damage gets all
-// records anew, and until then counts in no take that is not forced.
+// A disk may lose records that it had synced. Each record has a Sum over all records up to it, so a home can check
+// whether a replica is a prefix of its log. If a replica is not, or the home's disk reports damage, the home stops
+// permanently. The job then continues through a takeover, since the members have every committed record. A damaged
+// member receives all records again, and until then it counts only in a forced takeover.
 //
-// A disk can lose its last records without a report. So a home that starts asks more than half of the group before it
-// goes on. And a member may lose its promise: if that home is alive and was cut off, it may run the job beside its
-// successor until it hears of that.
+// A disk can also lose its last records without any error. A home that starts therefore queries a majority of the group
+// before it continues. Likewise, a member may lose its promise. If the old home is alive but was disconnected, it may
+// then run the job alongside the successor until it learns of the takeover.
 //
-// # What cannot be had
+// # Limits
 //
-// Without more than half of the group nothing is certain. With one copy that is both nodes: nothing can be taken without force, and nothing runs while
-// the member is away. Two copies survive the loss of any one node. A forced take goes on with what there is.
+// Nothing is certain without a majority. With one replica, a majority means both nodes: a takeover must be forced, and
+// nothing runs while the member is unreachable. Two replicas survive the loss of any one node. A forced takeover
+// continues with the records that are available.
 //
-// A take that is given up after some members have promised leaves their copies as they are: the home goes on with the others, if these and itself are
-// more than half, else the next take ends the matter.
+// If a takeover is abandoned after some members have promised, their replicas stay sealed. The home continues with the
+// remaining members if they form a majority with it. Otherwise the next takeover resolves the situation.
 //
-// # Rejected
+// # Rejected alternatives
 //
-//   - One log with epochs, as in Viewstamped Replication: followers have to take records back, and each message needs an epoch.
-//   - A damaged home that reads what it lacks from its members: it needs as many of them as a take, and new rules.
-//   - To write at the home and the members at the same time: one round trip less, but after a restart the home would have to ask which member has more than itself.
+//   - One log with epochs, as in Viewstamped Replication: followers would have to roll back records, and each message
+//     would need an epoch.
+//   - Letting a damaged home read its missing records from the members: this needs as many members as a takeover, and
+//     additional rules.
+//   - Writing on the home and the members concurrently: this saves a round trip, but after a restart the home would
+//     have to find out which member is ahead of it.
 package quorum
 
 import (
@@ -54,49 +66,51 @@ import (
 )
 
 const (
-	// Term is how long a home may run commands after it has last reached more than half of the group.
+	// Term is how long a home may run commands after it last reached a majority of the group.
 	Term = 7 * time.Second
-	// Beat is how often a home asks each member that has nothing else to answer.
+	// Beat is the interval between heartbeats from a home to a member that needs no records.
 	Beat = time.Second
-	// Wait is how long the successor of a job waits after the promises before it starts tasks.
+	// Wait is how long a successor waits after the promises before it starts tasks.
 	Wait = 20 * time.Second
 )
 
-// A Ballot is one try to take a job. Nodes never use one twice.
+// A Ballot identifies one attempt to take over a job. Nodes never reuse a ballot.
 type Ballot struct {
 	N  uint64
-	By string // the node
+	By string // the node that makes the attempt
 }
 
 // Compare orders ballots.
 func (b Ballot) Compare(o Ballot) int { return cmp.Or(cmp.Compare(b.N, o.N), cmp.Compare(b.By, o.By)) }
 
-// A Copy is the state of a log at one member. What its methods return has to be on disk before the member answers with it.
+// A Copy is the state of one member's replica of a log. A state that its methods return must be on disk before the
+// member sends it in a response.
 type Copy struct {
-	Records  uint64 // that it has, from number 0 on
-	Sum      uint64 // of the last one
-	Damaged  bool   // the disk has lost some, and the home has not replaced all of them
-	Needs    uint64 // of a damaged copy that the home replaces: how many records make it whole; 0: it has to begin
-	Promised Ballot // the highest; the zero Ballot: the log is open
-	Accepted Ballot // of Next
-	Next     string // the successor that this member has voted for; "": none
-	Decided  bool   // Next is the successor
+	Records  uint64 // number of records stored, starting at record 0
+	Sum      uint64 // Sum of the last record
+	Damaged  bool   // the disk has lost records, and the home has not yet replaced them all
+	Needs    uint64 // records that complete the repair of a damaged replica; 0 until the repair starts
+	Promised Ballot // the highest ballot promised; zero while the log is open
+	Accepted Ballot // the ballot in which the member voted for Next
+	Next     string // the successor that the member voted for, or ""
+	Decided  bool   // Next has been chosen as the successor
 }
 
-// Open reports whether the copy takes records.
+// Open reports whether the replica accepts records.
 func (c Copy) Open() bool { return c.Promised == Ballot{} && !c.Decided }
 
 var sums = crc64.MakeTable(crc64.ECMA)
 
-// Sum returns a checksum of a record and all before it. before is that of the one before, or 0.
+// Sum returns the cumulative checksum of a record and all its predecessors. before is the Sum of the previous record,
+// or 0 for the first record.
 func Sum(before uint64, record []byte) uint64 {
-	return crc64.Update(crc64.Update(before, sums, []byte{1}), sums, record) // the byte keeps records apart
+	return crc64.Update(crc64.Update(before, sums, []byte{1}), sums, record) // the extra byte separates records
 }
 
-// Append decides about n records from number first on, of a home that has so many in all; 0: a home of an earlier
-// release does not say. The copy has the first skip of them. ok is false if it takes none. A damaged copy takes them in
-// place of all that it has: then next is another one. The caller writes that, and the records, and adds each with
-// Wrote.
+// Append decides whether to accept n records starting at number first. all is the home's total number of records, or 0
+// from an older release. skip is how many of the n records the replica already has, and ok is false if it accepts none.
+// A damaged replica discards its content and starts over, in which case next differs from c. The caller writes next and
+// the records to disk, and adds each record with Wrote.
 func (c Copy) Append(first, n, all uint64) (next Copy, skip uint64, ok bool) {
 	if c.Damaged && (c.Needs == 0 || all == 0) && c.Open() && first == 0 && n > 0 {
 		return Copy{Damaged: true, Needs: max(n, all)}, 0, true
@@ -107,7 +121,7 @@ func (c Copy) Append(first, n, all uint64) (next Copy, skip uint64, ok bool) {
 	return c, c.Records - first, true
 }
 
-// Wrote returns the copy with one more record.
+// Wrote returns the state after one more record has been stored.
 func (c Copy) Wrote(record []byte) Copy {
 	c.Records, c.Sum = c.Records+1, Sum(c.Sum, record)
 	if c.Needs > 0 && c.Records >= c.Needs {
@@ -116,8 +130,9 @@ func (c Copy) Wrote(record []byte) Copy {
 	return c
 }
 
-// Promise ends the log for the home, and votes for no lower ballot. The answer shows whether the ballot is promised. A damaged copy promises nothing and
-// does not vote: it may have forgotten what it did before, and the home can still mend it.
+// Promise seals the replica against the home and promises not to vote in a ballot lower than b. The result shows
+// whether b was promised. A damaged replica neither promises nor votes, because it may have forgotten earlier votes and
+// the home can still repair it.
 func (c Copy) Promise(b Ballot) Copy {
 	if !c.Decided && !c.Damaged && b.Compare(c.Promised) > 0 {
 		c.Promised = b
@@ -125,7 +140,7 @@ func (c Copy) Promise(b Ballot) Copy {
 	return c
 }
 
-// Accept votes for a successor. The answer shows whether this is its vote.
+// Accept votes for the successor next in ballot b. The result shows whether the vote was cast.
 func (c Copy) Accept(b Ballot, next string) Copy {
 	if !c.Decided && !c.Damaged && b.Compare(c.Promised) >= 0 {
 		c.Promised, c.Accepted, c.Next = b, b, next
@@ -133,7 +148,7 @@ func (c Copy) Accept(b Ballot, next string) Copy {
 	return c
 }
 
-// Decide records the successor that more than half have voted for.
+// Decide records next as the successor that won the vote.
 func (c Copy) Decide(next string) Copy {
 	if !c.Decided {
 		c.Next, c.Decided = next, true
@@ -141,10 +156,10 @@ func (c Copy) Decide(next string) Copy {
 	return c
 }
 
-// more is how many members are more than half of a group.
+// more returns the size of a majority in a group of the given size.
 func more(group int) int { return group/2 + 1 }
 
-// A Take is one try to end a log and to decide which job follows. It is not safe for concurrent use.
+// A Take is one attempt to seal a log and choose the job's successor. It is not safe for concurrent use.
 type Take struct {
 	Ballot   Ballot
 	promises map[int]Copy
@@ -154,16 +169,17 @@ type Take struct {
 	highest  Ballot
 }
 
-// NewTake begins a try at a log with so many members beside its home. Ballot is higher than all that the node has used for this log. A forced one
-// needs one answer.
+// NewTake starts an attempt on a log that has the given number of members in addition to its home. b must be higher
+// than any ballot that the node has used for this log. A forced attempt needs only one response.
 func NewTake(members int, b Ballot, forced bool) *Take {
 	return &Take{Ballot: b, group: members + 1, forced: forced, highest: b, promises: make(map[int]Copy), votes: make(map[int]bool)}
 }
 
-// enough reports whether n members are so many that the home and the others are not more than half of the group.
+// enough reports whether n members suffice to leave the home and the remaining members without a majority. In a forced
+// attempt, one member suffices.
 func (t *Take) enough(n int) bool { return n > t.group-more(t.group) || t.forced && n > 0 }
 
-// Promised takes the answer of member i to Copy.Promise.
+// Promised records the response of member i to Copy.Promise.
 func (t *Take) Promised(i int, c Copy) {
 	if c.Promised.Compare(t.highest) > 0 {
 		t.highest = c.Promised
@@ -173,8 +189,8 @@ func (t *Take) Promised(i int, c Copy) {
 	}
 }
 
-// Won reports whether enough nodes have promised. Then longest is the one with everything that was told, and next the successor that has to be proposed;
-// "": any.
+// Won reports whether enough members have promised. If so, member longest has every committed record, and next is the
+// successor that must be proposed, or "" if the caller may propose any.
 func (t *Take) Won() (longest int, next string, ok bool) {
 	longest = -1
 	before := func(i, k int) bool {
@@ -198,7 +214,7 @@ func (t *Take) Won() (longest int, next string, ok bool) {
 	return longest, next, t.enough(len(t.promises))
 }
 
-// Voted takes the answer of member i to Copy.Accept.
+// Voted records the response of member i to Copy.Accept.
 func (t *Take) Voted(i int, c Copy, next string) {
 	if c.Promised.Compare(t.highest) > 0 {
 		t.highest = c.Promised
@@ -208,8 +224,8 @@ func (t *Take) Voted(i int, c Copy, next string) {
 	}
 }
 
-// Decided reports whether enough nodes have voted for the successor that was proposed.
+// Decided reports whether enough members have voted for the proposed successor.
 func (t *Take) Decided() bool { return t.enough(len(t.votes)) }
 
-// Again returns a ballot that is higher than all that were seen.
+// Again returns a ballot that is higher than any seen so far.
 func (t *Take) Again() Ballot { return Ballot{t.highest.N + 1, t.Ballot.By} }
