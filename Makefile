@@ -6,19 +6,24 @@ BUILDFLAGS ?= -trimpath
 SEEDS ?= 10000
 ROUNDS ?= 50
 SEED ?= 1
+SCENARIOS ?= 2000
 FROM ?= 1
 NODES ?= 1000
 RACKS ?= 3
 PERRACK ?= 3
+CROWD ?= 100
 
 .POSIX:
-.PHONY: help build install dist test race lint fuzz fuzz-short plant sim scale gossip-sim cover bench forks peers rates startup real entitled uts netns carried carry-speed chaos hosts racks decide page answers compare compare-quick wan testbed testbed-down arm64 nightly ci clean
+.PHONY: help build demo install dist test race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks peers rates startup real entitled uts netns carried carry-speed differential chaos hosts racks shares crowd many-jobs decide page answers compare compare-quick wan testbed testbed-down arm64 nightly ci clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
 
 build: ## bin/filch, static
 	CGO_ENABLED=0 $(GO) build -v $(BUILDFLAGS) -o bin/filch ./cmd/filch
+
+demo: build ## start three nodes on this machine, run a job, show which node stole which tasks, and clean up
+	@testbed/demo.sh bin/filch
 
 install: ## copy bin/filch and its manual pages below $(PREFIX); builds only if a source is newer, since sudo has another cache
 	test -x bin/filch && test -z "$$(find cmd exec gossip node steal topology go.mod -type f -newer bin/filch)" || $(MAKE) build
@@ -51,6 +56,9 @@ sim: ## SEEDS (10000) clusters in virtual time, broken by seed; go on at FROM
 scale: ## NODES (1000) nodes in virtual time, a million tasks on one of them at first (minutes); CASE: bag-1s, bag-50ms, tree-1s, tree-50ms
 	GOGC=300 $(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestScale|TestNearStealsFirst|TestShares" -nodes $(NODES) -case "$(CASE)"
 
+fair: ## fair shares in virtual time at full size: shares, short jobs, traffic, starvation (a minute); FROM is the seed
+	$(GO) test ./testbed/sim -count=1 -timeout 0 -v -run "TestJobsShare|TestShortJobs|TestSmallHome|TestNoJobStarves" -full -from $(FROM)
+
 plant: ## each planted fault must be found by its test (ci plants a few)
 	FILCH_PLANT=1 $(GO) test -count=1 -v -timeout 30m ./testbed/plant/
 
@@ -74,7 +82,7 @@ forks: ## recursion that forks at every step beside the same without forks, oneT
 	cd testbed/bench && $(GO) run . -only fib -rounds 9
 	cd testbed/bench && $(GO) build -o bin/peers ./peers && bin/peers -only echo
 
-compare: ## filch beside xargs, GNU parallel, dask, oneTBB, goroutine pools: writes the comparison in docs/benchmarks.md (some ten minutes)
+compare: ## filch beside xargs, GNU parallel, dask, goroutine pools: writes the comparison in docs/benchmarks.md (some ten minutes)
 	cd testbed/bench && $(GO) run . -only compare -rounds 5 -tasks 2000000 -docs ../../docs/benchmarks.md -plot ../../docs/comparison.svg
 
 compare-quick: ## whether all contests of compare run; measures nothing (a minute)
@@ -107,6 +115,9 @@ carried: ## files follow commands to nodes that share nothing: daily work, speed
 carry-speed: ## what --carry costs, as a table: a build, single commands, many results, large and small files, each beside the same without it (root; some minutes)
 	FILCH_CARRIED=1 $(GO) test -count=1 -v -timeout 60m -run 'TestSpeed$$' ./testbed/carried
 
+differential: ## SCENARIOS (2000) sets of file operations, from SEED on, must end with --carry as they could have locally (root; some minutes)
+	FILCH_DIFFERENTIAL=$(SCENARIOS) FILCH_DIFFERENTIAL_SEED=$(SEED) $(GO) test -count=1 -v -timeout 0 ./testbed/differential
+
 chaos: ## ROUNDS (50) rounds of lost, sleeping and cut off machines against real nodes at work, from SEED on: with commands, with functions, and with submitted jobs (root)
 	FILCH_CHAOS=$(ROUNDS) FILCH_CHAOS_SEED=$(SEED) $(GO) test -count=1 -v -timeout 0 ./testbed/chaos
 
@@ -115,6 +126,15 @@ hosts: ## "filch add", "upgrade" and "remove" with sshd and systemd on bare mach
 
 racks: ## real nodes in three racks: what crosses racks, and who waits for whom (root; some minutes)
 	FILCH_RACKS=3 $(GO) test -count=1 -v -timeout 0 ./testbed/racks
+
+shares: ## how two jobs divide 16 workers of real nodes, also beside long commands, after faults and with older releases (root; some minutes)
+	FILCH_SHARES=1 $(GO) test -count=1 -v -timeout 0 ./testbed/shares
+
+crowd: ## CROWD (100) real nodes beside as many Serf agents: forming, idling, a job, failures; ROWS selects measurements, BINARY another filch (root; some minutes)
+	FILCH_CROWD=$(CROWD) FILCH_CROWD_ROWS="$(ROWS)" FILCH_CROWD_BINARY="$(BINARY)" $(GO) test -count=1 -v -timeout 0 -run TestCrowd ./testbed/crowd
+
+many-jobs: ## CPU and memory of real nodes for 400 and 4,000 waiting jobs and for a million tasks; ROWS and BINARY as for crowd (root; two minutes)
+	FILCH_MANY_JOBS=1 FILCH_CROWD_ROWS="$(ROWS)" FILCH_CROWD_BINARY="$(BINARY)" $(GO) test -count=1 -v -timeout 0 -run TestManyJobs ./testbed/crowd
 
 decide: ## Decide in worlds that drift: how often right, regret, beside simple rules; where it breaks
 	$(GO) test ./testbed/decide -count=1 -v

@@ -142,21 +142,59 @@ func checkNamedTests(h *house) (complaints []string) {
 // link is a Markdown link's target.
 var link = regexp.MustCompile(`\]\(([^()\s]+)\)`)
 
-// checkLinks looks at links to files of the repository, not at the web or at
-// headings.
+// checkLinks reports links to files of the repository that do not exist, and links to headings that a Markdown file
+// does not have. It ignores links to the web.
 func checkLinks(h *house) (complaints []string) {
 	for _, name := range slices.Sorted(maps.Keys(h.documents)) {
 		for _, found := range link.FindAllStringSubmatch(h.documents[name], -1) {
-			target, _, _ := strings.Cut(found[1], "#")
-			if target == "" || strings.Contains(target, ":") {
+			target, anchor, _ := strings.Cut(found[1], "#")
+			if strings.Contains(target, ":") {
 				continue
 			}
-			if !h.paths[path.Join(path.Dir(name), target)] {
+			file := name
+			if target != "" {
+				file = path.Join(path.Dir(name), target)
+			}
+			text, isDocument := h.documents[file]
+			switch {
+			case !h.paths[file]:
 				complaints = append(complaints, fmt.Sprintf("%s: the link to %s leads nowhere", name, target))
+			case isDocument && anchor != "" && !anchors(text)[anchor]:
+				complaints = append(complaints, fmt.Sprintf("%s: %s has no heading with the anchor #%s", name, file, anchor))
 			}
 		}
 	}
 	return complaints
+}
+
+var (
+	// heading matches a Markdown heading and captures its text.
+	heading = regexp.MustCompile(`^#{1,6} +(.*\S)`)
+	// notInAnchor matches the parts of a heading that GitHub omits from its anchor: link targets and punctuation.
+	notInAnchor = regexp.MustCompile(link.String() + `|[^\pL\pN_ -]`)
+)
+
+// anchors returns the anchors that GitHub generates for the headings of a Markdown document. A repeated heading gets
+// the suffix -1, -2 and so on.
+func anchors(text string) map[string]bool {
+	all := make(map[string]bool)
+	inCode := false
+	for line := range strings.Lines(text) {
+		if strings.HasPrefix(strings.TrimSpace(line), "```") {
+			inCode = !inCode
+		}
+		found := heading.FindStringSubmatch(line)
+		if inCode || found == nil {
+			continue
+		}
+		base := strings.ReplaceAll(notInAnchor.ReplaceAllString(strings.ToLower(found[1]), ""), " ", "-")
+		anchor := base
+		for n := 1; all[anchor]; n++ {
+			anchor = fmt.Sprintf("%s-%d", base, n)
+		}
+		all[anchor] = true
+	}
+	return all
 }
 
 var (
@@ -222,9 +260,9 @@ func checkPromises(h *house) (complaints []string) {
 	return complaints
 }
 
-// mostWords bounds the pages that are read first, in words as wc counts them. What does not fit belongs to a page of its own or
-// to the comment of the package that it is about.
-var mostWords = map[string]int{"README.md": 650, "ARCHITECTURE.md": 2000, "docs/benchmarks.md": 1500}
+// mostWords limits the length of the pages that people read first, in words as wc counts them. Meet a limit by moving
+// facts to another page or to a package comment, never by dropping words from sentences.
+var mostWords = map[string]int{"README.md": 975, "ARCHITECTURE.md": 3000, "docs/benchmarks.md": 2250}
 
 func checkWords(h *house) (complaints []string) {
 	for _, name := range slices.Sorted(maps.Keys(mostWords)) {

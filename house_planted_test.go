@@ -116,6 +116,10 @@ var plantedHouses = []planted{
 	{"a TestMain in another file", "tests are steady", map[string]string{"exec/a_test.go": `package exec`, "exec/b_test.go": `package exec; import "` + m + `testbed/steady"`}, ""},
 	{"tests of another module", "tests are steady", map[string]string{"exec/a/go.mod": "module a", "exec/a/a_test.go": `package a`}, ""},
 
+	{"a sleep in an endless loop", "waits are bounded", one("exec/a_test.go", `package exec; func f() { for !ok() { time.Sleep(1) } }`), "may wait for ever"},
+	{"a sleep as the post statement", "waits are bounded", one("exec/a_test.go", `package exec; func f() { for ; !ok(); time.Sleep(1) {} }`), "may wait for ever"},
+	{"a loop with a deadline", "waits are bounded", one("exec/a_test.go", `package exec; func f() { for time.Since(t) < d { time.Sleep(1) } }`), ""},
+
 	{"cgo", "no cgo", one("exec/a.go", `package exec; import "C"`), "exec/a.go:1: cgo"},
 	{"no cgo", "no cgo", one("exec/a.go", `package exec; import "fmt"`), ""},
 
@@ -137,9 +141,15 @@ var plantedHouses = []planted{
 	}, ""},
 
 	{"a link to nothing", "links lead somewhere", one("docs/a.md", "see [this](../exec/gone.go)"), "docs/a.md: the link to ../exec/gone.go"},
+	{"a link to a missing heading", "links lead somewhere", map[string]string{
+		"docs/a.md": "# Gone\n[b](b.md#gone)",
+		"docs/b.md": "# Present\n",
+	}, "docs/a.md: docs/b.md has no heading with the anchor #gone"},
+	{"a link to a comment in a code block", "links lead somewhere", one("docs/a.md", "[a](#gone)\n```sh\n# gone\n```\n"), "anchor #gone"},
 	{"links to files, folders, headings, the web", "links lead somewhere", map[string]string{
-		"docs/a.md": "[a](../exec) [b](../exec/a.go#L1) [c](#heading) [d](https://example.org/x) [e](b.md)",
-		"docs/b.md": "",
+		"docs/a.md": "[a](../exec) [b](../exec/a.go#L1) [c](#heading) [d](https://example.org/x#y) [e](b.md)\n" +
+			"[f](b.md#using---carry-in-a-job) [g](b.md#limits-1)\n## Heading\n",
+		"docs/b.md": "# Using `--carry`, in [a job](a.md)\n## Limits\n### Limits\n",
 		"exec/a.go": "package exec",
 	}, ""},
 
@@ -161,8 +171,8 @@ var plantedHouses = []planted{
 	{"a promise without a test", "promises have tests", one(promises, "| promise | held by |\n|---|---|\n| it works | us |\n"), `no test holds "it works"`},
 	{"promises with tests", "promises have tests", one(promises, "| promise | held by |\n|---|---|\n| a | `TestA` |\n| b | `make sim` |\n| c | `exec/c_test.go` |\n"), ""},
 
-	{"a long first page", "documents are short", one("README.md", strings.Repeat("word ", 651)), "README.md: 651 words, 650 at most"},
-	{"a long page of details", "documents are short", map[string]string{"README.md": strings.Repeat("word ", 650), "docs/api.md": strings.Repeat("word ", 9999)}, ""},
+	{"a long first page", "documents are short", one("README.md", strings.Repeat("word ", 976)), "README.md: 976 words, 975 at most"},
+	{"a long page of details", "documents are short", map[string]string{"README.md": strings.Repeat("word ", 975), "docs/api.md": strings.Repeat("word ", 9999)}, ""},
 
 	{"comments without an actor", "comments name the actor", one("exec/a.go", "package exec\n\n// Whoever runs dry steals,\n// from whom it likes.\nvar a int // nobody's\n"), "exec: 3 of 3 comment lines"},
 	{"one in a hundred, a word inside a word, code", "comments name the actor", one("exec/a.go", "package exec\n\n"+strings.Repeat("// Who.\n", 3)+strings.Repeat("// The whole.\n", 297)+"var who int\n"), ""},

@@ -3,6 +3,7 @@ package filch_test
 import (
 	"fmt"
 	"go/ast"
+	"go/types"
 	"path"
 	"slices"
 	"strconv"
@@ -25,6 +26,7 @@ var rules = []rule{
 	{"file length", checkLength},
 	{"names", checkNames},
 	{"tests are steady", checkSteady},
+	{"waits are bounded", checkWaits},
 	{"no cgo", checkCgo},
 	{"go.mod has no replace", checkReplace},
 	{"the root holds no product code", checkRoot},
@@ -204,6 +206,50 @@ func checkSteady(h *house) (complaints []string) {
 		}
 	}
 	return complaints
+}
+
+// checkWaits rejects loops in tests that sleep until a condition holds and never give up. A loop passes if it counts its
+// iterations, reads the clock, selects on channels, or runs inside a function literal that is passed to soon, the time
+// limit of the engine's tests.
+func checkWaits(h *house) (complaints []string) {
+	for _, s := range h.sources {
+		if !s.test {
+			continue
+		}
+		ast.Inspect(s.file, func(n ast.Node) bool {
+			if loop, ok := n.(*ast.ForStmt); ok && sleepsWithoutLimit(loop) {
+				complaints = append(complaints, s.at(loop)+": this loop may wait for ever; use steady.Until")
+			}
+			return calledName(n) != "soon"
+		})
+	}
+	return complaints
+}
+
+// sleepsWithoutLimit reports whether a loop calls time.Sleep in every iteration and shows no sign of a limit.
+func sleepsWithoutLimit(loop *ast.ForStmt) bool {
+	sleeps := slices.ContainsFunc(append([]ast.Stmt{loop.Post}, loop.Body.List...), func(s ast.Stmt) bool {
+		call, ok := s.(*ast.ExprStmt)
+		return ok && calledName(call.X) == "time.Sleep"
+	})
+	limited := false
+	ast.Inspect(loop, func(n ast.Node) bool {
+		switch n.(type) {
+		case *ast.IncDecStmt, *ast.SelectStmt:
+			limited = true
+		}
+		limited = limited || slices.Contains([]string{"time.Now", "time.Since", "ctx.Err", "b.Loop"}, calledName(n))
+		return !limited
+	})
+	return sleeps && !limited
+}
+
+// calledName returns the function that a call names, such as "time.Sleep", or "" if the node is not a call.
+func calledName(n ast.Node) string {
+	if call, ok := n.(*ast.CallExpr); ok {
+		return types.ExprString(call.Fun)
+	}
+	return ""
 }
 
 // checkCgo keeps the binary static and cross-compilable.

@@ -43,7 +43,7 @@ func TestWideTasksHoldWhatTheyAsk(t *testing.T) {
 	}
 	e.Close()
 	// On a machine that gives this process little CPU time, the watchdog takes its tasks for blocked ones.
-	substituted := strings.Contains(said.String(), "tasks block without saying so")
+	substituted := strings.Contains(said.String(), "tasks are blocking outside Block")
 	if worst.Load() > workers && !substituted {
 		t.Errorf("up to %d of %d cores were held", worst.Load(), workers)
 	}

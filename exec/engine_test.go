@@ -271,11 +271,7 @@ func TestCloseWithinLeavesTasksThatDoNotReturn(t *testing.T) {
 			if !errors.Is(err, why) {
 				t.Errorf("it closes with %v", err)
 			}
-			for left := -1; left != test.workers; time.Sleep(time.Millisecond) { // soon fails the test after its time limit
-				e.mu.Lock()
-				left = len(e.workers)
-				e.mu.Unlock()
-			}
+			steady.Until(t, "the number of workers is back to normal", func() bool { return workersOf(e) == test.workers }, e.describe)
 			for range test.waits {
 				release <- struct{}{}
 			}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/fair"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // Fairness is tested on the real engine with a virtual clock: inside a synctest bubble a task that sleeps takes
@@ -154,7 +155,7 @@ func TestJobThatComesAndGoesNeitherGainsNorStarves(t *testing.T) {
 				if err := submitRange(t.Context(), bag, 0, tasks); err != nil {
 					t.Fatal(err)
 				}
-				synctestDrain(guest, tasks)
+				synctestDrain(t, guest)
 				took := time.Since(start)
 				fair += took * bubbleWorkers / 3
 				got += service(guest)[0] - before
@@ -170,12 +171,12 @@ func TestJobThatComesAndGoesNeitherGainsNorStarves(t *testing.T) {
 }
 
 // synctestDrain waits until j has no tasks left.
-func synctestDrain(j *Job, _ int) {
-	for {
-		if s := j.Stats(); s.Queued == 0 && j.units.Load() == 0 {
-			return
+func synctestDrain(t *testing.T, j *Job) {
+	t.Helper()
+	for start := time.Now(); j.Stats().Queued != 0 || j.units.Load() != 0; time.Sleep(100 * time.Microsecond) {
+		if time.Since(start) > steady.Patience { // steady.Until polls too coarsely for a test that measures virtual time
+			steady.GiveUp(t, fmt.Sprintf("the job has no tasks left: %+v", j.Stats()))
 		}
-		time.Sleep(100 * time.Microsecond)
 	}
 }
 

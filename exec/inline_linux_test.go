@@ -19,7 +19,7 @@ func TestSpawnAndJoinAreInlined(t *testing.T) {
 		t.Skip("builds this test once more")
 	}
 	binary := filepath.Join(t.TempDir(), "exec.test")
-	if out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-o", binary, ".").CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-ldflags=-w", "-o", binary, ".").CombinedOutput(); err != nil {
 		t.Fatalf("go test -c: %v\n%s", err, out)
 	}
 	out, err := exec.CommandContext(t.Context(), "go", "tool", "objdump", "-s", `exec\.fibBody$`, binary).Output()

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestIdleEngineUsesNothing: in an hour without work no goroutine of the engine runs, and the watchdog does not tick.
@@ -196,9 +198,7 @@ func TestSubstitutesLeaveAgain(t *testing.T) {
 	if err := finish(t, j); err != nil {
 		t.Fatal(err)
 	}
-	for workersOf(e) != 2 { // the watchdog finds no work left
-		time.Sleep(time.Millisecond)
-	}
+	steady.Until(t, "the watchdog finds no work left and two workers remain", func() bool { return workersOf(e) == 2 }, e.describe)
 }
 
 func workersOf(e *Engine) int {

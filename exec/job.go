@@ -16,22 +16,22 @@ import (
 type JobConfig struct {
 	// Name is used in messages.
 	Name string
-	// Tenant is the owner of the job; "" is the default tenant. Tenants share the machine first, then each
-	// shares its part between its jobs.
+	// Tenant is the owner of the job; "" is the default tenant. The machine is first divided among tenants, and each
+	// tenant's share is then divided among its jobs.
 	Tenant string
-	// Nice is the job's weight within its tenant, from -20 to 19, as
-	// nice(1): each step is worth a factor of 1.25.
+	// Nice sets the job's weight within its tenant, from -20 to 19. As with nice(1), each step changes the weight by a
+	// factor of 1.25.
 	Nice int
-	// MaxWorkers bounds how many workers it has at once; 0 means no bound.
+	// MaxWorkers limits how many workers serve the job at once; 0 means no limit.
 	MaxWorkers int
-	// MaxQueued bounds the tasks in its inbox; Submit blocks above it. 0 means DefaultMaxQueued.
+	// MaxQueued limits the number of tasks in the job's inbox; Submit blocks at the limit. 0 means DefaultMaxQueued.
 	MaxQueued int
 
 	weight int64 // overrides Nice in tests
 }
 
-// DefaultMaxQueued bounds the tasks in a job's inbox: enough to keep workers busy while the submitter is
-// descheduled, and little memory.
+// DefaultMaxQueued is the default limit on the tasks in a job's inbox. It is enough to keep the workers busy while the
+// submitter is descheduled, and costs little memory.
 const DefaultMaxQueued = 1 << 16
 
 // A Job is a set of tasks submitted together, and the unit of fairness. All methods are safe for concurrent use.
@@ -46,14 +46,14 @@ type Job struct {
 	present park.Presence
 	in      inbox
 
-	// units counts running units: pieces of bags and submitted calls that were taken, and children that were
-	// stolen. While a unit runs the job is not over.
+	// units counts the running units: pieces and calls taken from the inbox, and stolen children. The job cannot finish
+	// while a unit is running.
 	units atomic.Int64
-	// usual is the EWMA of a task's time in nanoseconds; written by any
-	// worker at the end of a batch, so some samples may get lost.
+	// usual is an exponentially weighted moving average of the task duration, in nanoseconds. Workers update it without
+	// a lock at the end of each batch, so some samples may be lost.
 	usual atomic.Int64
 
-	ran      atomic.Int64 // tasks that ran, children not counted
+	ran      atomic.Int64 // tasks that have run, excluding children
 	failures failures
 }
 
@@ -77,7 +77,7 @@ func (f *failures) err() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.n > 1 {
-		return fmt.Errorf("%d tasks failed, the first: %w", f.n, f.first)
+		return fmt.Errorf("%d tasks failed; the first error was: %w", f.n, f.first)
 	}
 	return f.first
 }
@@ -122,7 +122,7 @@ func (e *Engine) SetTenant(name string, nice int) error {
 	return nil
 }
 
-// WeighTenant sets the weight of a tenant, where that of the others is 1.
+// WeighTenant sets the weight of a tenant, on a scale where the default weight is 1.
 func (e *Engine) WeighTenant(name string, weight float64) {
 	same, _ := fair.WeightOf(0)
 	e.setTenant(name, int64(weight*float64(same)))
@@ -137,7 +137,7 @@ func (e *Engine) setTenant(name string, weight int64) {
 // Name returns the job's name.
 func (j *Job) Name() string { return j.name }
 
-// Context is cancelled with the job.
+// Context returns a context that is cancelled when the job is cancelled or has finished.
 func (j *Job) Context() context.Context { return j.ctx }
 
 // ErrJobClosed is returned for tasks submitted to a closed job.
@@ -146,7 +146,8 @@ var ErrJobClosed = errors.New("exec: job is closed")
 // ErrCancelled is the cause of a job that was cancelled without one.
 var ErrCancelled = errors.New("exec: job was cancelled")
 
-// Close ends submissions from outside. Wait returns when all submitted tasks have ended. Closing twice is harmless.
+// Close stops the job from accepting submissions, except from its own tasks. Use Wait to wait for the submitted tasks.
+// It is safe to call Close more than once.
 func (j *Job) Close() {
 	j.in.mu.Lock()
 	j.in.closed = true
@@ -155,8 +156,9 @@ func (j *Job) Close() {
 	j.checkDone()
 }
 
-// Cancel drops every task that has not started, cancels the context of running ones, and refuses new ones. It
-// does not wait. A nil cause means ErrCancelled; only the first cause counts.
+// Cancel drops every submitted task that has not started, cancels the context of running tasks, and refuses new
+// submissions. Children that have been spawned still run. Cancel does not wait. A nil cause means ErrCancelled, and
+// only the first cause is kept.
 func (j *Job) Cancel(cause error) {
 	if cause == nil {
 		cause = ErrCancelled
@@ -172,8 +174,8 @@ func (j *Job) Cancel(cause error) {
 // cancelled reports whether the job was cancelled. Workers call it between tasks.
 func (j *Job) cancelled() bool { return j.ctx.Err() != nil }
 
-// Wait returns when the job is closed or cancelled and all its tasks have ended. The error is the first failure
-// of a task, or the cause if the job was cancelled, or that of ctx if it ended first.
+// Wait blocks until the job is closed or cancelled and all its tasks have finished. It returns the cause if the job was
+// cancelled, and otherwise the first failure of a task, if any. If ctx is done first, it returns the cause of ctx.
 func (j *Job) Wait(ctx context.Context) error {
 	select {
 	case <-j.done:
@@ -186,21 +188,20 @@ func (j *Job) Wait(ctx context.Context) error {
 	return j.failures.err()
 }
 
-// errFinished ends the context of a finished job, so that no context derived from it stays alive.
+// errFinished cancels the context of a finished job, so that contexts derived from it are released.
 var errFinished = errors.New("exec: job has finished")
 
-// Done is closed when the job is closed or cancelled and all its tasks have
-// ended.
+// Done returns a channel that is closed when the job is closed or cancelled and all its tasks have finished.
 func (j *Job) Done() <-chan struct{} { return j.done }
 
-// unitDone ends a unit.
+// unitDone records that a running unit has finished.
 func (j *Job) unitDone() {
 	if j.units.Add(-1) == 0 {
 		j.checkDone()
 	}
 }
 
-// checkDone ends the job if no work is left.
+// checkDone finishes the job if it is closed or cancelled and no work is left.
 func (j *Job) checkDone() {
 	j.in.mu.Lock()
 	over := (j.in.closed || j.in.refuse) && j.in.queued == 0 && j.units.Load() == 0 && !j.in.over
@@ -224,9 +225,9 @@ func (j *Job) checkDone() {
 
 // JobStats are the counters of a job.
 type JobStats struct {
-	Ran     int64         // tasks that ran to an end, children not counted
-	Failed  int           // of them, or of their children, with a panic
-	Queued  int64         // tasks that wait in the inbox
+	Ran     int64         // tasks that have finished, excluding children
+	Failed  int           // tasks of bags that panicked, possibly by joining a child that did
+	Queued  int64         // tasks waiting in the inbox
 	Service time.Duration // slot time: cores held × time, including running turns
 }
 
@@ -243,7 +244,7 @@ func (j *Job) Stats() JobStats {
 	return JobStats{Ran: j.ran.Load(), Failed: failed, Queued: queued, Service: j.service()}
 }
 
-// service sums the slot time of the job. The caller holds Engine.mu.
+// service returns the job's total slot time, including turns in progress. The caller holds Engine.mu.
 func (j *Job) service() time.Duration {
 	total := j.fair.Service()
 	for _, w := range j.e.workers {

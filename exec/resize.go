@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// Resize sets the number of workers, from 1 to MaxWorkers. Additional workers start at once; surplus ones leave
-// as their turns end, and at the latest when their tasks do.
+// Resize sets the number of workers, from 1 to MaxWorkers. Additional workers start immediately. Surplus workers retire
+// when their turns end, or at the latest when their tasks return.
 func (e *Engine) Resize(workers int) error {
 	if workers < 1 || workers > MaxWorkers {
-		return fmt.Errorf("exec: cannot resize to %d workers; it must be between 1 and %d", workers, MaxWorkers)
+		return fmt.Errorf("exec: cannot resize to %d workers; the number must be between 1 and %d", workers, MaxWorkers)
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -28,8 +28,8 @@ func (e *Engine) Workers() int {
 	return e.target
 }
 
-// setTarget hires or wakes workers so that their number becomes n. The caller
-// holds e.mu.
+// setTarget sets the requested number of workers to n. It starts missing workers and wakes surplus workers so that they
+// retire. The caller holds e.mu.
 func (e *Engine) setTarget(n int) {
 	e.target = n
 	e.lot.SetLimit(n / 2)
@@ -40,12 +40,12 @@ func (e *Engine) setTarget(n int) {
 	e.dismissSleepers()
 }
 
-// dismissSleepers wakes as many sleepers as there are surplus workers, so that they leave. The caller holds e.mu.
+// dismissSleepers wakes one sleeping worker for each surplus worker, so that it retires. The caller holds e.mu.
 func (e *Engine) dismissSleepers() {
 	for surplus := len(e.workers) - e.due(); surplus > 0; surplus-- {
 		w, ok := e.lot.Pop()
 		if !ok {
-			return // the others leave when their turns end
+			return // the remaining surplus workers retire when their turns end
 		}
 		e.tellIdle()
 		w.wake <- struct{}{}
@@ -71,10 +71,10 @@ func (e *Engine) hire() *worker {
 // surplus reports whether there are more workers than there should be.
 func (e *Engine) surplus() bool { return len(e.workers) > e.due() }
 
-// due is how many workers there should be.
+// due returns how many workers there should be, including substitutes.
 func (e *Engine) due() int { return e.target + e.extra }
 
-// retire removes w for good. The caller holds e.mu, and the stack that holds w releases it.
+// retire removes w permanently. The caller holds e.mu, and the stack that holds w must drop it.
 func (e *Engine) retire(w *worker) {
 	if w.searching {
 		e.endSearch(w)
@@ -89,11 +89,12 @@ func (e *Engine) retire(w *worker) {
 	}
 }
 
-// Idle returns how many workers sleep because the engine has no work for them. It excludes workers that still
-// search, and those that rest for a task with several cores. It is one atomic load.
+// Idle returns the number of workers that are asleep for lack of work. It excludes workers that are still searching and
+// workers that are reserved for a task with several cores. It costs one atomic load.
 func (e *Engine) Idle() int { return int(e.idle.count.Load()) }
 
-// tellIdle calls the hook after a change of the lot, under e.mu: so the last call of the hook has the last number.
+// tellIdle publishes the number of sleeping workers and calls the Config.Idle hook if it has changed. The caller holds
+// e.mu, which ensures that the last call of the hook carries the current number.
 func (e *Engine) tellIdle() {
 	n := e.lot.Idle()
 	if int(e.idle.count.Load()) == n {

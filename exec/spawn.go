@@ -11,58 +11,56 @@ import (
 	"github.com/filchsched/filch/exec/gid"
 )
 
-// ErrTooDeep is the panic of a spawn or join, or the error of a submission, in tasks that are nested so deeply that the
-// goroutine's stack nears its limit: a child that is not stolen runs on its parent's stack, and Go ends the program when
-// that reaches 1 GB.
-var ErrTooDeep = errors.New("exec: tasks are nested too deeply; does a recursion not end?")
+// ErrTooDeep means that tasks are nested so deeply that the goroutine's stack is close to its limit. Spawn and Join
+// panic with it, and Bag.Submit returns it. A child that is not stolen runs on its parent's stack, and Go terminates
+// the program when a stack reaches 1 GB.
+var ErrTooDeep = errors.New("exec: tasks are nested too deeply; check for infinite recursion")
 
-// errBadJoin is the panic of a join that would otherwise corrupt a deque.
-var errBadJoin = errors.New("exec: a child was joined twice, or by another task than the one that spawned it")
+// errBadJoin is the panic value of an invalid join, which would otherwise corrupt a deque.
+var errBadJoin = errors.New("exec: a child task was joined twice, or by a task that did not spawn it")
 
-// errLent is the panic of a spawn or join inside Ctx.Block that needs the worker.
-var errLent = errors.New("exec: a task spawned or joined inside Block, where it has no worker")
+// errLent is the panic value of a spawn or join inside Ctx.Block, where the stack has no worker.
+var errLent = errors.New("exec: a task must not spawn or join child tasks inside a function passed to Block")
 
-// States of a record. A child that the stack that spawned it runs itself needs none: it stays pending.
+// States of a record. A child that is run by its owner's Join stays pending.
 const (
 	pending uint32 = iota
-	awaited        // pending, and the owner is suspended until it is done
+	awaited        // not done, and the owner is suspended until it is
 	done
 )
 
-// A record is the head of a spawned task, and the part that the deque and thieves use. The full frame, a Child,
-// follows in memory.
+// A record is the type-independent header of a Child. It is the only part that the deque and thieves use.
 type record struct {
-	deque.Frame                         // first: a *deque.Frame of the engine is a *record
+	deque.Frame                         // must be first, so that a *deque.Frame can be converted to *record
 	fn          unsafe.Pointer          // the *Fn; nil in closedFrame only
-	run         func(c *Ctx, r *record) // knows the frame's type
-	slab        *slab                   // where the frame goes when it is free and at no position
-	owner       *Ctx                    // the stack that spawned it; only that stack joins it
-	next        *record                 // in the slab
+	run         func(c *Ctx, r *record) // runFrame, instantiated for the child's types
+	slab        *slab                   // free list to return the frame to when it leaves the deque
+	owner       *Ctx                    // the stack that spawned the child; only that stack may join it
+	next        *record                 // next in the slab's free list
 	fail        *PanicError             // written by the runner before state becomes done
 	state       atomic.Uint32
 }
 
-// closedFrame stands at each position of a deque that a spawn or join must not use without a look.
+// closedFrame is the sentinel at every deque position where a spawn or join must take the slow path.
 var closedFrame record
 
-// A Fn is a function that tasks can spawn. Make one with Define; it is
-// immutable and safe for concurrent use.
+// A Fn is a function that tasks can spawn. Create one with Define. It is safe for concurrent use.
 type Fn[A, R any] struct {
 	fnHead
 	body func(*Ctx, A) R
-	last atomic.Int32 // what its last region was; see Here
+	last atomic.Int32 // unknown, short or keeps; see Here
 }
 
-// fnHead is what the engine uses of a Fn of any type. It comes first.
+// fnHead is the type-independent header of a Fn. It must be the first field.
 type fnHead struct {
-	id   int                                     // finds a stack's free frames
-	more func(c *Ctx, f unsafe.Pointer, s *slab) // puts frames into the slab
+	id   int                                     // index into Ctx.slabs
+	more func(c *Ctx, f unsafe.Pointer, s *slab) // allocates more frames for the slab
 }
 
-// fnCount numbers the functions.
+// fnCount is the source of fnHead.id.
 var fnCount atomic.Int32
 
-// Define makes fn spawnable. It is meant for package variables: each call uses up a number for good.
+// Define makes fn spawnable. It is meant for package-level variables, because each call permanently uses up an id.
 func Define[A, R any](fn func(*Ctx, A) R) *Fn[A, R] {
 	return &Fn[A, R]{fnHead: fnHead{int(fnCount.Add(1)) - 1, newFrames[A, R]}, body: fn}
 }
@@ -70,22 +68,22 @@ func Define[A, R any](fn func(*Ctx, A) R) *Fn[A, R] {
 // A Child is a spawned task. Only the task that spawned it may join it, and
 // only once; its memory is reused afterwards.
 type Child[A, R any] struct {
-	record // first: a *record of this kind is a *Child[A, R]
+	record // must be first, so that a *record can be converted to *Child[A, R]
 	arg    A
-	body   func(*Ctx, A) R // of the Fn
+	body   func(*Ctx, A) R // copy of Fn.body
 	late   func(*Ctx, A) R // joinLate
 	res    R
 }
 
-// slab is a stack's free frames of one function.
+// A slab is a stack's list of free frames for one function.
 type slab struct{ free *record }
 
 // framesPerSlab is the number of frames in one allocation.
 const framesPerSlab = 32
 
-// Spawn and Join are inlined into the functions that call them, which is half of their speed. The compiler allows 80
-// nodes for that, and counts 57 for a call, but 17 for one of a parameter: hence call1, call2 and callBody. (&c.dq).Next
-// counts less than c.dq.Next. TestSpawnAndJoinAreInlined watches over it.
+// Spawn and Join owe half of their speed to being inlined. The compiler's inlining budget is 80 nodes. It charges 57
+// for an ordinary call but only 17 for calling a parameter, which is why call1, call2 and callBody exist. Similarly,
+// (&c.dq).Next costs less than c.dq.Next. TestSpawnAndJoinAreInlined checks that both stay within the budget.
 
 func call1(f func(*Ctx), c *Ctx) { f(c) }
 
@@ -93,12 +91,12 @@ func call2(f func(*Ctx, unsafe.Pointer), c *Ctx, p unsafe.Pointer) { f(c, p) }
 
 func callBody[A, R any](f func(*Ctx, A) R, c *Ctx, a A) R { return f(c, a) }
 
-// Spawn makes a child of the running task that any worker may run from now on. After a warm-up it allocates
-// nothing; it reads no clock, and takes no locked instruction, and neither does Join. When the stack's deque is full
-// the child runs at once.
+// Spawn creates a child task that calls f with a, and that any worker may run. After a warm-up, the fast paths of Spawn
+// and Join do not allocate, read the clock or use atomic instructions. If the stack's deque is full, the child runs
+// immediately.
 //
-// Every child should be joined, newest first for the least cost. A child that is not joined still runs before
-// its job is over.
+// Every child should be joined, and joining the newest first is cheapest. A child that is never joined still runs
+// before its job finishes.
 func (f *Fn[A, R]) Spawn(c *Ctx, a A) (t *Child[A, R]) {
 	for {
 		t = (*Child[A, R])(unsafe.Pointer((&c.dq).Open[uint8((&c.dq).Next)]))
@@ -114,9 +112,9 @@ func (f *Fn[A, R]) Spawn(c *Ctx, a A) (t *Child[A, R]) {
 	return
 }
 
-// Join waits for the child and returns its result. A child that was not stolen runs here and now; otherwise the
-// stack is suspended, and its worker does other work of the job. A panic of the child comes out of Join as a
-// *PanicError if the child ran elsewhere, and unchanged if it ran here.
+// Join waits for the child and returns its result. If the child has not been stolen, Join runs it directly. Otherwise
+// the task is suspended, and its worker does other work of the job. If the child panics, so does Join: with the
+// original value if Join ran the child directly, and with a *PanicError otherwise.
 func (t *Child[A, R]) Join(c *Ctx) R {
 	run, a := t.late, t.arg
 	(&c.dq).Next--
@@ -127,12 +125,12 @@ func (t *Child[A, R]) Join(c *Ctx) R {
 	return callBody(run, c, a)
 }
 
-// joinLate is a join that needs a look.
+// joinLate is the slow path of Join.
 func (t *Child[A, R]) joinLate(c *Ctx, a A) R {
 	if mine, deep := c.claim(&t.record); mine {
 		t.arg = *new(A)
 		if deep {
-			panic(ErrTooDeep) // the child counts as joined: it would only go on
+			panic(ErrTooDeep) // the child counts as joined, since running it would only recurse further
 		}
 		return t.body(c, a)
 	}
@@ -148,15 +146,16 @@ func (t *Child[A, R]) joinLate(c *Ctx, a A) R {
 	return res
 }
 
-// claim decides about the join of r, for which Next was lowered. mine is true if the caller runs r, unless that is too deep, and
-// false when r has run elsewhere.
+// claim resolves the join of r, for which the caller has already decremented Next. If mine is true, the caller must run
+// r, unless deep reports that tasks are nested too deeply. If mine is false, r has already run; claim waits for it if
+// necessary.
 func (c *Ctx) claim(r *record) (mine, deep bool) {
 	if r.owner != c || c.w == nil || c.dq.Fuel < 0 || c.w.overdue.Load() {
 		c.dq.Next++
 		if r.owner != c {
 			panic(errBadJoin)
 		}
-		c.advertise() // others may have it while the stack is parked
+		c.advertise() // let thieves take the child if refuel parks the stack
 		c.refuel()
 		deep = c.tooDeep()
 		c.dq.Next--
@@ -176,7 +175,8 @@ func (c *Ctx) claim(r *record) (mine, deep bool) {
 	return false, deep
 }
 
-// fit puts a frame of the function f where the next child goes, when the one that is there does not fit or is closed.
+// fit is the slow path of Spawn. It installs a frame for the function f at the next position, when that position is
+// closed or holds a frame for another function.
 func fit(c *Ctx, f unsafe.Pointer) {
 	if c.w == nil {
 		panic(errLent)
@@ -228,10 +228,11 @@ func runFrame[A, R any](c *Ctx, r *record) {
 	t.res = t.body(c, t.arg)
 }
 
-// attend is called after a spawn that found the deque's alarm raised.
+// attend is called after a spawn that found the deque's alarm raised. It runs the child if the deque had no room for
+// it, advertises the deque to thieves, and checks whether the turn is over.
 //
-// It panics if the tasks are nested too deeply, and if the child was: a function that does not end may spawn in each call, and
-// never come to a join.
+// It panics with ErrTooDeep if this task, or the child that it ran, is nested too deeply. The check is needed because
+// an infinite recursion may spawn at every level and never reach a join.
 func attend(c *Ctx) {
 	r := (*record)(unsafe.Pointer(c.dq.Attend()))
 	deep := c.tooDeep()
@@ -252,8 +253,8 @@ func attend(c *Ctx) {
 	}
 }
 
-// advertise records in the presence that this stack's deque holds something, if that is not there already. If the
-// deque is empty, the next spawn does it.
+// advertise sets the stack's presence bit if it is clear and the deque has children. If the deque is empty, it arranges
+// for the next spawn to set the bit.
 func (c *Ctx) advertise() {
 	switch {
 	case c.bit == nil || c.bit.Load()&c.mask != 0:
@@ -264,7 +265,7 @@ func (c *Ctx) advertise() {
 	}
 }
 
-// mark records in the presence that this stack's deque may hold something.
+// mark sets the stack's presence bit, and announces the job if the bit was clear.
 func (c *Ctx) mark() {
 	j := c.job.Load()
 	if j.present.Mark(c.place) && c.e.announce(j) {
@@ -272,12 +273,13 @@ func (c *Ctx) mark() {
 	}
 }
 
-// Limits of nesting. Go doubles a goroutine's stack when it is full, and ends the program instead of giving it 1 GB, so
-// 512 MB is all there is. Joins look only every so often, and may have used a good part of it in between.
+// Limits on nesting. Go doubles a goroutine's stack when it is full and terminates the program rather than grow it to 1
+// GB, so 512 MB is the real maximum. Joins check the depth only periodically, and may use much of the margin between
+// two checks.
 const (
 	deepStack  = 256 << 20 // bytes
-	deepFrames = 1 << 19   // calls: a recursion that does not end is noticed before it takes that much memory
-	deepStep   = 16 << 20  // bytes between two counts of the calls
+	deepFrames = 1 << 19   // call frames; catches infinite recursion before it uses deepStack bytes
+	deepStep   = 16 << 20  // bytes of stack growth between two counts of the frames
 )
 
 // tooDeep reports whether the tasks on this goroutine are nested too deeply.
@@ -307,11 +309,11 @@ func (c *Ctx) runRecord(r *record) {
 	finished = true
 }
 
-// endless returns the panic for which the job was cancelled, if that is ErrTooDeep. Then no more children begin: each would
-// nest as deeply and leave others behind.
+// endless returns the panic that cancelled the job if it was ErrTooDeep, and nil otherwise. No more children start
+// after such a panic, because each would nest just as deeply and leave more children behind.
 func (j *Job) endless() *PanicError {
 	if j == nil || !j.cancelled() {
-		return nil // before p, which is on the heap
+		return nil // return before declaring p, which escapes to the heap
 	}
 	var p *PanicError
 	if errors.As(context.Cause(j.ctx), &p) && errors.Is(p, ErrTooDeep) {
@@ -330,7 +332,7 @@ func (c *Ctx) finish(r *record) {
 
 // await suspends the stack until r, which another goroutine runs, is done.
 func (c *Ctx) await(r *record) {
-	w := c.lend() // before the thread that finishes r can resume c
+	w := c.lend() // must precede the swap, after which another goroutine may resume c
 	if !r.state.CompareAndSwap(pending, awaited) {
 		c.w = w
 		c.resumed()
@@ -341,9 +343,9 @@ func (c *Ctx) await(r *record) {
 	c.resumed()
 }
 
-// Call runs f as a task of j and waits for its result. It is for callers outside of tasks; a task spawns and
-// joins. It returns a *PanicError if f panicked, and the reason if f did not run. When ctx ends, Call returns
-// at once; a task that has started runs on, and one that has not never runs.
+// Call runs f as a task of j and waits for its result. It is meant for callers that are not tasks; a task should use
+// Spawn and Join. Call returns a *PanicError if f panicked, or the reason if f did not run. If ctx is done, Call
+// returns immediately: a task that has started keeps running, and a task that has not started never will.
 func (f *Fn[A, R]) Call(ctx context.Context, j *Job, a A) (R, error) {
 	t := &callChunk[A, R]{fn: f, arg: a, done: make(chan struct{})}
 	t.run, t.ended = runCall[A, R], endCall[A, R]
@@ -372,7 +374,7 @@ type callChunk[A, R any] struct {
 	fn    *Fn[A, R]
 	arg   A
 	res   R
-	begun atomic.Bool // or given up before it began
+	begun atomic.Bool // the task has started, or Call has abandoned it
 	ran   bool
 	fail  *PanicError
 	done  chan struct{}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"math/rand/v2"
+	"os"
 	"runtime"
 	"slices"
 	"sync"
@@ -172,6 +173,9 @@ func TestTooDeepIsAnError(t *testing.T) {
 		"plain calls that spawn": bottomlessPlain,
 	} {
 		t.Run(name, func(t *testing.T) {
+			if f != bottomless && os.Getenv("CI") != "true" {
+				t.Skip("each case fills a stack of hundreds of megabytes; CI=true runs them all")
+			}
 			e := newEngine(t, Config{Workers: 1})
 			j := open(t, e, JobConfig{})
 			if _, err := f.Call(t.Context(), j, 0); !errors.Is(err, ErrTooDeep) {

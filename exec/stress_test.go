@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // Each test here came from an attempt to break the engine. None may hang: soon fails it with the state of the
@@ -126,7 +128,7 @@ func TestChaos(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewPCG(seed, 0))
-	for range 40 {
+	for range steady.Rounds(15, 40) {
 		e := unaided(t, Config{Workers: 1 + rng.IntN(5), Slice: time.Duration(1 + rng.IntN(200_000))})
 		var jobs []*chaosJob
 		for i := range 1 + rng.IntN(5) {

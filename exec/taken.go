@@ -5,18 +5,18 @@ import (
 	"unsafe"
 )
 
-// This file takes children out of deques for a caller without a worker, which has them run elsewhere: in
-// another process, for example. A stack that joins such a child treats it like one that another worker has
-// stolen.
+// This file lets a caller that has no worker remove children from the deques and run them outside the engine, for
+// example in another process. A stack that joins such a child treats it as stolen.
 
-// numberBits is the length of the deque index in a child's number; the other bits are the stack's serial, since
-// another stack may have the place by now. A longer index, after hours of spawns, can make another stack's
-// child look as if the caller had seen it before; TakeAt is exact all the same.
+// numberBits is the number of low bits in a child's number that come from the deque. The high bits hold the stack's
+// serial, because another stack may since have taken over the place. After hours of spawning, the deque's number can
+// overflow into the serial, so that another stack's child looks like one that the caller has seen before. TakeAt is
+// still exact in that case.
 const numberBits = 40
 
-// Oldest visits each stack with children of j in its deque, and yields its place and a number for the oldest
-// child. The same number at the same place is the same child: a caller that sees it twice knows that it has
-// waited in between. It may be called from any goroutine; yield may call TakeAt.
+// Oldest yields, for each stack that has children of j queued, the stack's place and a number that identifies its
+// oldest child. A caller that sees the same place and number twice knows that the child has been waiting in between.
+// Oldest may be called from any goroutine, and yield may call TakeAt.
 func (j *Job) Oldest(yield func(place int, number uint64) bool) {
 	j.present.Each(func(place int) bool {
 		if place == inboxPlace {
@@ -32,8 +32,8 @@ func (j *Job) Oldest(yield func(place int, number uint64) bool) {
 	})
 }
 
-// visit returns the stack at a place if it works for j, or nil. The stack cannot change to another job until
-// the caller has decremented its visitors.
+// visit returns the stack at place if it is working for j, and nil otherwise. The stack cannot switch to another job
+// until the caller decrements its visitors count.
 func (j *Job) visit(place int) *Ctx {
 	v := j.e.byPlace[place].Load()
 	if v == nil {
@@ -47,20 +47,21 @@ func (j *Job) visit(place int) *Ctx {
 	return v
 }
 
-// Taken is a child that runs elsewhere. The zero value is none.
+// Taken is a child that TakeAt has removed from the engine. The zero value holds no child.
 type Taken[A, R any] struct {
 	child *Child[A, R]
 	job   *Job
 }
 
-// errOtherFunction is the panic of TakeAt for a child of another function.
-var errOtherFunction = errors.New("exec: TakeAt of a function in a job with children of another one")
+// errOtherFunction is the value with which TakeAt panics if the child belongs to a different function.
+var errOtherFunction = errors.New("exec: the function passed to TakeAt must be the function that the job's child tasks run")
 
-// TakeAt takes the child that Oldest has yielded, if it still is the oldest of its stack and its job was not
-// cancelled. All children of j must be of f. From now on the engine does not run the child: the caller has it
-// run elsewhere, and must call Finish, whatever happens. Until then the job is not over, even if it is
-// cancelled, and Engine.Close waits. So the caller has to watch Job.Context, and finish its children when that
-// ends. It may be called from any goroutine.
+// TakeAt removes a child that Oldest yielded, provided that it is still the oldest child of its stack and the job has
+// not been cancelled. All children of j must be calls of f. TakeAt may be called from any goroutine.
+//
+// The engine will not run the child. The caller must have it run, and must call Finish in every case. Until then the
+// job cannot finish, even if it is cancelled, and Engine.Close blocks. The caller should therefore watch Job.Context
+// and finish its children when that context is done.
 func TakeAt[A, R any](f *Fn[A, R], j *Job, place int, number uint64) (t Taken[A, R], ok bool) {
 	if place <= inboxPlace || place >= len(j.e.byPlace) || j.cancelled() {
 		return t, false
@@ -89,8 +90,7 @@ func TakeAt[A, R any](f *Fn[A, R], j *Job, place int, number uint64) (t Taken[A,
 // after Finish.
 func (t Taken[A, R]) Arg() A { return t.child.arg }
 
-// Finish ends the child with its result, which Join returns. It must be called
-// once, and may be from any goroutine.
+// Finish completes the child with the result r, which Join returns. It must be called exactly once, from any goroutine.
 func (t Taken[A, R]) Finish(r R) {
 	t.child.res = r
 	t.end()
@@ -99,7 +99,7 @@ func (t Taken[A, R]) Finish(r R) {
 func (t Taken[A, R]) end() {
 	owner := t.child.owner // the child may be reused as soon as it is done
 	if t.child.state.Swap(done) == awaited {
-		t.job.pushReady(owner) // this job is the owner's while it waits
+		t.job.pushReady(owner) // a waiting owner cannot have changed jobs
 	}
 	t.job.unitDone()
 }

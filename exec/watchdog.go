@@ -9,18 +9,18 @@ import (
 // watchInterval is the time between two checks while any worker is busy. The watchdog sleeps while none is.
 const watchInterval = 10 * time.Millisecond
 
-// maxExtra bounds the substitute workers: each is a goroutine that may block like the task that it replaces.
+// maxExtra limits the number of substitute workers, since each may block just like the task that it replaces.
 const maxExtra = 1000
 
 // watchdog is the state of the engine's one background goroutine. Its fields
 // other than the channels are guarded by Engine.mu.
 type watchdog struct {
-	kick   chan struct{} // capacity 1: some worker is busy again
+	kick   chan struct{} // capacity 1; signals that a worker is busy again
 	stop   chan struct{}
 	asleep bool
-	// strandedAt is 1 + the count of announcements at which the last check found stranded work, 0 if it found none.
+	// strandedAt is 1 plus the value of Engine.events when the last check found stranded work, or 0 if it found none.
 	strandedAt uint64
-	broken     bool // an invariant was reported
+	broken     bool // a violated invariant has been logged
 }
 
 // watch is the watchdog's goroutine.
@@ -49,7 +49,7 @@ func (e *Engine) watch() {
 	}
 }
 
-// wakeWatchdog is called under e.mu when a worker begins a turn.
+// wakeWatchdog wakes the watchdog, if it is asleep, when a worker begins a turn. The caller holds e.mu.
 func (e *Engine) wakeWatchdog() {
 	if e.watchdog.asleep {
 		e.watchdog.asleep = false
@@ -64,7 +64,7 @@ func (e *Engine) wakeWatchdog() {
 // whether any worker is busy. The caller holds e.mu.
 func (e *Engine) lookAround(last *cpuSample) (busy bool) {
 	now := e.now()
-	inside := 0 // workers with tasks that should be using this process's CPU time
+	inside := 0 // workers that are running tasks, and so should be using CPU time
 	for _, w := range e.workers {
 		if w.job == nil || w.turn.Job == nil {
 			continue
@@ -86,8 +86,8 @@ func (e *Engine) lookAround(last *cpuSample) (busy bool) {
 	return true
 }
 
-// assertInvariants reports a broken invariant, once, and repairs the worst effect: it wakes a worker for work
-// that would otherwise wait for ever, whatever the cause. The caller holds e.mu.
+// assertInvariants logs the first violated invariant. It also repairs the worst possible effect: if work has been
+// stranded for two checks in a row, it wakes a worker. The caller holds e.mu.
 func (e *Engine) assertInvariants() {
 	err := e.invariant()
 	stranded := e.stranded()
@@ -97,15 +97,15 @@ func (e *Engine) assertInvariants() {
 	}
 	e.strandedAt = 0
 	if stranded {
-		e.strandedAt = e.events.Load() + 1 // 0 is never
+		e.strandedAt = e.events.Load() + 1 // 0 is reserved for "not stranded"
 	}
 	if err != nil && !e.broken {
 		e.broken = true
-		e.log.Error("an invariant of the engine is broken; please report this", "err", err)
+		e.log.Error("internal error in the task engine; please report this", "err", err)
 	}
 }
 
-var errStranded = errors.New("exec: work is queued and workers sleep, but no worker searches")
+var errStranded = errors.New("exec: tasks are queued and workers are asleep, but no worker is looking for a task")
 
 // chargeOverrun charges the job of w for the time beyond its turn, and flags the worker so that the task may end early.
 func (e *Engine) chargeOverrun(w *worker, now int64) {
@@ -120,16 +120,16 @@ func (e *Engine) chargeOverrun(w *worker, now int64) {
 
 // A cpuSample is a reading of the process's CPU time.
 type cpuSample struct {
-	at  int64 // engine time; 0: none yet
+	at  int64 // engine time; 0 if no sample has been taken
 	cpu time.Duration
 }
 
-// substitute compares the CPU time of the process with the number of busy workers. If cores are idle while work
-// is queued, tasks block without Ctx.Block, and substitutes take over. If the cores are busy or no work is
-// queued, substitutes leave as their turns end.
+// substitute adjusts the number of substitute workers by comparing the CPU usage of the process with the number of busy
+// workers. If cores are idle while work is queued, tasks must be blocking outside Ctx.Block, so it adds substitutes. If
+// the cores are busy or no work is queued, substitutes retire as their turns end.
 //
-// Little CPU time alone proves nothing: other processes may have had the cores. So runnable goroutines count as
-// well: a goroutine that waits for a core does not block.
+// Low CPU usage alone proves nothing, because other processes may be occupying the cores. Runnable goroutines are
+// therefore counted too: a goroutine that is waiting for a core is not blocked.
 func (e *Engine) substitute(last *cpuSample, now int64, inside int) {
 	cpu, runnable, ok := e.load()
 	before := *last
@@ -155,13 +155,13 @@ func (e *Engine) setExtra(n int) {
 	if n == e.extra {
 		return
 	}
-	e.log.Debug("tasks block without saying so", "substitutes", n, "before", e.extra)
+	e.log.Debug("tasks are blocking outside Block; adjusting the number of extra workers", "substitutes", n, "before", e.extra)
 	e.extra = n
 	e.setTarget(e.target)
 }
 
-// backlog reports whether a queued job has work. It removes jobs without work from the queue: another worker
-// took the last of it and did not look again. The caller holds e.mu.
+// backlog reports whether any queued job has work. Along the way it dequeues jobs that have none, which happens when a
+// worker took a job's last work and has not looked again. The caller holds e.mu.
 func (e *Engine) backlog() bool {
 	for j := e.queue.Least(); j != nil; j = e.queue.Least() {
 		if j.Owner.(*Job).present.Any() {
@@ -172,11 +172,11 @@ func (e *Engine) backlog() bool {
 	return false
 }
 
-// Cheap invariants are checked at the place where they matter, and panic: a slot has one owner (Ctx.resume),
-// time paid ahead belongs to turns that are out (fair.Queue). The others are checked here, by the watchdog in
-// production and by tests at every step.
+// Cheap invariants are checked where they matter, and panic: a stack holds at most one worker (Ctx.resume), and all
+// prepaid time belongs to outstanding turns (fair.Queue). The functions below check the rest. The watchdog calls them
+// in production, and tests call them at every step.
 
-// invariant returns a violation in the state of the engine, or nil. The caller holds e.mu.
+// invariant returns an error if the engine's state is inconsistent. The caller holds e.mu.
 func (e *Engine) invariant() error {
 	turns, searching := 0, 0
 	for _, w := range e.workers {
@@ -189,20 +189,20 @@ func (e *Engine) invariant() error {
 	}
 	switch {
 	case turns != e.queue.TurnsOut():
-		return fmt.Errorf("exec: %d workers have turns, but %d turns are out", turns, e.queue.TurnsOut())
+		return fmt.Errorf("exec: inconsistent state: %d workers are assigned to jobs, but the job queue counts %d", turns, e.queue.TurnsOut())
 	case searching != e.lot.Searching():
-		return fmt.Errorf("exec: %d workers search, but %d are counted", searching, e.lot.Searching())
+		return fmt.Errorf("exec: inconsistent state: %d workers are looking for tasks, but the counter says %d", searching, e.lot.Searching())
 	}
 	return nil
 }
 
-// stranded reports whether work is queued and workers sleep, but no worker searches. A thread that has just
-// marked a place may be about to announce it, so this is only wrong if it stays. The caller holds e.mu.
+// stranded reports whether work is queued and workers are asleep, but no worker is searching. This is a bug only if it
+// persists, because a thread that has just marked a place may be about to announce it. The caller holds e.mu.
 func (e *Engine) stranded() bool {
 	return e.lot.Idle() > 0 && e.lot.Searching() == 0 && e.resv == nil && e.backlog()
 }
 
-// processLoad returns the CPU time, user and system, of all threads of this process, and the number of goroutines
-// other than the caller that run or could run. Only the implementation for Unix replaces it; elsewhere ok is false,
-// and the engine adds no substitutes.
+// processLoad returns the total user and system CPU time of this process, and the number of running or runnable
+// goroutines other than the caller. It is implemented only on Unix. On other systems ok is false, and the engine adds
+// no substitutes.
 var processLoad = func() (cpu time.Duration, runnable int, ok bool) { return 0, 0, false }

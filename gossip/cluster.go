@@ -16,6 +16,7 @@ import (
 
 	"github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/gossip/identity"
+	"github.com/filchsched/filch/gossip/internal/lag"
 	"github.com/filchsched/filch/gossip/transport"
 )
 
@@ -62,14 +63,16 @@ type Config struct {
 // Cluster is a node's membership. Make one with New, and Run it; every other method may
 // be called concurrently, before, during and after.
 type Cluster struct {
-	cfg     Config
-	id      peer.ID
-	log     *slog.Logger
-	started time.Time // zero of the machine's times
-	seal    *transport.Seal
-	keys    atomic.Pointer[identity.Keys]
-	tags    *tags
-	serving chan struct{} // has an element for each fetch that is answered: at most serveAtOnce
+	cfg        Config
+	id         peer.ID
+	log        *slog.Logger
+	started    time.Time       // zero of the machine's times
+	seal       *transport.Seal // of news
+	recordSeal *transport.Seal // of records in datagrams
+	lag        *lag.Meter
+	keys       atomic.Pointer[identity.Keys]
+	tags       *tags
+	serving    chan struct{} // has an element for each fetch that is answered: at most serveAtOnce
 
 	running chan struct{} // closed when serf is there, or stopped will be closed
 	stopped chan struct{} // closed when Run has returned
@@ -100,24 +103,27 @@ type Cluster struct {
 	watchers map[*watcher]bool
 	vitals   vitals
 	trips    map[peer.ID]*trips // of present members that were measured
+	joined   bool               // this start has joined through some peer
 	over     bool               // no more goroutines may be started
 	next     time.Duration
 	counts   counts
 	raised   raises
 	unnamed  map[peer.ID]bool // members that have joined, and are logged once their names are known
+
+	lastSuspicion time.Time // when a suspicion of any member, this node included, passed last
 }
 
 // ErrStopped is returned by a Cluster that does not run yet, or no longer.
-var ErrStopped = errors.New("the cluster is not running")
+var ErrStopped = errors.New("this node is not running its cluster membership service")
 
 // New checks cfg and makes a Cluster. It has no effect before Run.
 func New(cfg Config) (*Cluster, error) {
 	if cfg.Network == nil {
-		return nil, errors.New("gossip: a cluster needs a network")
+		return nil, errors.New("gossip: Config.Network is nil; set it to the network that connects this node to its peers")
 	}
 	id := cfg.Identity.ID()
 	if cfg.Network.ID() != id {
-		return nil, fmt.Errorf("gossip: the network is %s's, the identity %s's", cfg.Network.ID(), id)
+		return nil, fmt.Errorf("gossip: Config.Network has the ID %s, but Config.Identity has the ID %s; the two IDs must be the same", cfg.Network.ID(), id)
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
@@ -140,6 +146,10 @@ func New(cfg Config) (*Cluster, error) {
 	if err != nil {
 		return nil, fmt.Errorf("gossip: %w", err)
 	}
+	recordSeal, err := transport.NewSeal(cfg.Secret.NewsKey(), "filch record")
+	if err != nil {
+		return nil, fmt.Errorf("gossip: %w", err)
+	}
 	cfg.Record = cfg.Record.Clone()
 	cfg.Record.ID = core.ID(id)
 	if len(cfg.Record.Certificate) == 0 {
@@ -147,14 +157,14 @@ func New(cfg Config) (*Cluster, error) {
 		cfg.Record.Certificate = cfg.Secret.Issue(id, now, now.Add(certificateLife)).Marshal()
 	}
 	machine, err := core.New(0, core.Config{
-		Record: cfg.Record, Incarnation: cfg.Incarnation,
+		Record: cfg.Record, Incarnation: cfg.Incarnation, Connected: connectedPeers(cfg.Network),
 		Rand: rand.New(rand.NewPCG(cfg.Seed, 0x676f73736970)),
 	})
 	if err != nil {
-		return nil, fmt.Errorf("gossip: this node's record: %w", err)
+		return nil, fmt.Errorf("gossip: this node's description of itself (such as its labels and resources) is invalid: %w", err)
 	}
 	c := &Cluster{
-		cfg: cfg, id: id, log: cfg.Logger, started: time.Now(), seal: seal,
+		cfg: cfg, id: id, log: cfg.Logger, started: time.Now(), seal: seal, recordSeal: recordSeal, lag: new(lag.Meter),
 		serving:  make(chan struct{}, serveAtOnce),
 		broken:   make(chan error, 1),
 		running:  make(chan struct{}),
@@ -174,6 +184,9 @@ func New(cfg Config) (*Cluster, error) {
 
 		roundEvery: gossipInterval,
 		raised:     raises{lucky: int(cfg.Seed % luck)},
+	}
+	if n, ok := cfg.Network.(transport.Lagging); ok {
+		c.lag = n.Lag()
 	}
 	c.tags = newTags(cfg.Logger, id, func(id peer.ID) bool { return c.keys.Load().Ring.Expelled(id) })
 	keys := identity.OnlyKeys(cfg.Keyring)
@@ -220,6 +233,8 @@ func (c *Cluster) run(ctx context.Context) error {
 	c.trans.CountFrom(firstIncarnation(c.cfg.Incarnation))
 	c.cfg.Network.HandlePackets(newsPackets, c.newsArrived)
 	defer c.cfg.Network.HandlePackets(newsPackets, nil)
+	c.cfg.Network.HandlePackets(recordPackets, c.introduced)
+	defer c.cfg.Network.HandlePackets(recordPackets, nil)
 	c.cfg.Network.HandleStreams(recordProtocol, c.serveRecords)
 	defer c.cfg.Network.HandleStreams(recordProtocol, nil)
 	close(c.running)
@@ -269,14 +284,18 @@ func (c *Cluster) loop(ctx context.Context, events <-chan serf.Event) error {
 		case err := <-c.broken:
 			return fmt.Errorf("gossip: %w", err)
 		case e := <-events:
-			c.stir() // the end of a suspicion is passed on as well
+			if e.EventType() != serf.EventMemberJoin { // observe has decided whether a join is passed on
+				c.stir() // the end of a suspicion is passed on as well
+			}
 			c.serfEvent(e)
 		case tag := <-c.tags.own.later:
 			c.step(core.MemberSeen{ID: core.ID(c.id), State: core.Alive, Tag: tag})
 		case <-c.wake:
 			timer.Reset(c.untilNext())
-		case <-timer.C:
-			c.step(core.Tick{})
+		case due := <-timer.C:
+			now := time.Now()
+			c.lag.TimerFired(now, due)
+			c.step(core.Lagging{Patience: c.lag.Patience(now)}) // like any event, it does what is due
 			timer.Reset(c.untilNext())
 		}
 	}
@@ -295,18 +314,28 @@ func (c *Cluster) untilNext() time.Duration {
 
 // step gives the machine an event and starts its effects.
 func (c *Cluster) step(e core.Event) {
+	var owner peer.ID // of the record that the machine has taken; an event brings one at most
+	var name string
 	c.mu.Lock()
-	defer c.mu.Unlock()
 	if _, leaves := e.(core.Leaving); leaves {
 		c.stir()
 	}
 	for _, effect := range c.machine.Step(c.now(), e) {
 		c.do(effect)
-		if _, announces := effect.(core.Announce); announces {
+		switch effect := effect.(type) {
+		case core.Announce:
 			c.stir()
+		case core.Changed:
+			if effect.What&core.ChangedRecord != 0 {
+				owner, name = peer.ID(effect.ID), c.learnAddrs(effect.ID)
+			}
 		}
 	}
 	c.poke()
+	c.mu.Unlock()
+	if owner != "" {
+		c.named(owner, name)
+	}
 }
 
 // poke makes the loop reset its timer if the machine's next tick is earlier than before. c.mu is
@@ -376,7 +405,7 @@ func (c *Cluster) SetRecord(f func(*core.Record)) error {
 	f(&r)
 	r.ID = core.ID(c.id)
 	if err := c.machine.CheckOwn(r); err != nil {
-		return fmt.Errorf("gossip: this node's record: %w", err)
+		return fmt.Errorf("gossip: this node's description of itself (such as its labels and resources) is invalid: %w", err)
 	}
 	c.cfg.Record = r
 	for _, effect := range c.machine.Step(c.now(), core.RecordChanged{Record: r.Clone()}) {

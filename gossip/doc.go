@@ -6,7 +6,7 @@
 // Serf (over memberlist) keeps the list of members and detects failures. Each member has
 // one small tag, which is broadcast when it changes: the position and the hash of its
 // record, signed by the member. The record itself, a few hundred bytes of addresses,
-// labels, cores and kinds, is fetched by its hash from any member that has it. Load changes too
+// labels, cores and kinds, comes from its owner, or by its hash from any member that has it. Load changes too
 // fast for either and travels as news: about once a second a datagram from each member to
 // one other.
 //
@@ -14,6 +14,34 @@
 // what to accept. This package turns what happens into its events and carries
 // its effects out: it signs and verifies, seals datagrams, moves records, makes Serf
 // broadcast and exchange state, dials seeds.
+//
+// # Large clusters and slow nodes
+//
+// When a rack boots, every node is short of CPU time at once. Gossip must then get cheaper, or delay causes suspicion,
+// suspicion causes handshakes, and handshakes cause more delay. Four rules prevent that.
+//
+// Membership needs no connection per member. A newcomer connects with one member, and gets the member list and all
+// records from it. It then sends its own tag and record to each member as datagrams, and members do not repeat a tag that
+// reached them in this way. A node that misses a record asks the peers with which it is connected anyway, before it dials
+// any. See core/introduce.go and transport/introduce.go.
+//
+// Connections are for stealing. An idle node has about a dozen, and the host closes the surplus within seconds. It also
+// limits the dials in flight, and backs off after one has timed out (host/dials.go).
+//
+// A slow node waits longer and does less. Package internal/lag turns late timers and late answers into a patience, which
+// is zero on a healthy node. While it is not zero, the node waits that much longer for the answer to a probe, and neither
+// asks others to probe nor dials the peer. If it lags badly, it ignores what others suspect (transport/patience.go).
+// It also sends rounds of gossip less often, and gives up
+// on UDP later. A killed peer sends no late answers, so a healthy node detects it in the usual time.
+//
+// Member lists are compared when a wave of joins is over, and not during it (core/reconcile.go).
+//
+// memberlist has its own protection for slow nodes, Lifeguard (Dadgar et al. 2018), but that is not enough here. It
+// lengthens only the interval between probes, and only after a probe has failed and the suspicion is out. The half second
+// after which memberlist sends indirect probes and dials the peer stays the same, and a dial that is cheap over plain TCP is
+// a TLS handshake here. Every answered probe lowers the score again. Finally, Lifeguard shortens a suspicion to a sixth
+// when two members confirm it, which is no evidence when all are slow, while the refutation waits in the same queue as
+// the announcements of all newcomers.
 //
 // # Checks
 //
@@ -33,6 +61,9 @@
 // address book), name conflicts (a name is a key), coalescing (it never forgets,
 // serf#555), and periodic push/pull, which grows with the square of the cluster: members
 // compare digests in the news instead, and exchange state when digests keep differing.
+// A node also exchanges state with a stranger that keeps probing it, which is how a node that has restarted without its
+// address book finds the cluster again. Together these rules give the invariant that the simulation checks
+// (agreement_test.go): any two nodes that exchange packets end up with the same member list.
 // A member that stays suspect is asked by push/pull, too: memberlist sends a refutation to some
 // random members and answers each suspicion once, so a live member could stay suspect at
 // members that the refutation does not reach.

@@ -30,6 +30,8 @@ func (c *Cluster) do(e core.Effect) {
 	switch e := e.(type) {
 	case core.SendNews:
 		c.sendNews(e)
+	case core.Introduce:
+		c.introduce(e)
 	case core.FetchRecords:
 		c.beginLocked(func() { c.fetch(e) })
 	case core.Sync:
@@ -106,7 +108,7 @@ func (c *Cluster) announceTag(ctx context.Context, tag core.Tag) {
 	c.tags.announcing(tag)
 	for ctx.Err() == nil {
 		if err := c.serf.SetTags(serfTags(tag)); err != nil {
-			c.log.Debug("announcing this node's record", "error", err)
+			c.log.Debug("cannot announce this node's record", "error", err)
 		}
 		// Only updates write this field, and they come from this goroutine.
 		if has, err := tagOf(c.serf.Memberlist().LocalNode().Meta); err == nil && has == tag || len(c.announce) > 0 {
@@ -119,7 +121,7 @@ func (c *Cluster) announceTag(ctx context.Context, tag core.Tag) {
 	}
 }
 
-// sync exchanges the whole state with a peer that has another digest.
+// sync exchanges the whole state with a node that seems to have a different member list.
 func (c *Cluster) sync(with peer.ID) {
 	c.exchange(with)
 	c.step(core.SyncEnded{With: core.ID(with)})
@@ -129,7 +131,7 @@ func (c *Cluster) sync(with peer.ID) {
 // would announce to every member that this node has joined.
 func (c *Cluster) exchange(with peer.ID) {
 	if _, err := c.serf.Memberlist().Join([]string{transport.JoinAddress(with)}); err != nil {
-		c.log.Debug("exchanging state", "with", with.String(), "error", err)
+		c.log.Debug("cannot exchange state with a peer", "with", with.String(), "error", err)
 	}
 }
 
@@ -157,7 +159,7 @@ func (c *Cluster) redial(seeds []core.Seed) {
 		}
 		dials.Go(func() {
 			if failed[i] = c.Join(ctx, []peer.AddrInfo{p}); failed[i] != nil {
-				c.log.Debug("dialling a known peer", "error", failed[i])
+				c.log.Debug("cannot dial a known peer", "error", failed[i])
 			}
 		})
 	}

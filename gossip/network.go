@@ -12,6 +12,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/filchsched/filch/gossip/host"
+	"github.com/filchsched/filch/gossip/internal/lag"
 	"github.com/filchsched/filch/gossip/transport"
 )
 
@@ -28,6 +29,8 @@ type Source = transport.Source
 const (
 	// newsPackets is the kind of the packets that carry news.
 	newsPackets byte = 2
+	// recordPackets is the kind of the packets in which members send their own records. Earlier releases drop them.
+	recordPackets byte = 3
 	// recordProtocol is how records are fetched; see records.go.
 	recordProtocol protocol.ID = "/filch/record/1"
 )
@@ -56,6 +59,8 @@ var (
 	_ transport.RoundTrips  = (*HostNetwork)(nil)
 	_ transport.Doubts      = (*HostNetwork)(nil)
 	_ transport.Renumbering = (*HostNetwork)(nil)
+	_ transport.Connections = (*HostNetwork)(nil)
+	_ transport.Lagging     = (*HostNetwork)(nil)
 )
 
 // NewHostNetwork makes a Network of h.
@@ -83,6 +88,12 @@ func (n *HostNetwork) Knows(id peer.ID) bool {
 	h := n.host.Libp2p()
 	return h.Network().Connectedness(id) == network.Connected || len(h.Peerstore().Addrs(id)) > 0
 }
+
+// Connected returns the peers with which the host has a connection.
+func (n *HostNetwork) Connected() []peer.ID { return n.host.Libp2p().Network().Peers() }
+
+// Lag returns the host's measure of how far this node is behind.
+func (n *HostNetwork) Lag() *lag.Meter { return n.host.Lag() }
 
 // SendPacket sends a packet as a datagram, or on a stream where UDP is blocked.
 func (n *HostNetwork) SendPacket(to peer.ID, kind byte, b []byte) error {

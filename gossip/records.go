@@ -13,8 +13,11 @@ import (
 
 	"github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/gossip/identity"
+	"github.com/filchsched/filch/gossip/transport"
 )
 
+// A member sends its own record in a datagram, which holds only the sealed record.
+//
 // Records are fetched on a stream of their own. The request is a byte with the number of hashes, and the
 // hashes. The answer is, in any order, the records that the peer has, each with its length
 // as two bytes, and the end of the stream. Every length is checked before memory is allocated.
@@ -28,17 +31,58 @@ const (
 	serveAtOnce = 16
 )
 
+// introduce sends this node's announcement and record to a member. c.mu is held.
+func (c *Cluster) introduce(e core.Introduce) {
+	to := peer.ID(e.To)
+	if e.Announce {
+		c.trans.Introduce(to, versions)
+	}
+	if e.Encoded == nil {
+		return
+	}
+	sealed := c.recordSeal.Seal(make([]byte, 0, len(e.Encoded)+transport.Overhead), to, e.Encoded)
+	_ = c.cfg.Network.SendPacket(to, recordPackets, sealed) // a member that misses the record fetches it
+}
+
+// introduced processes a record that arrived in a datagram, on the goroutine that reads the socket.
+func (c *Cluster) introduced(from Source, b []byte) {
+	encoded, err := c.recordSeal.Open(c.id, b)
+	if err != nil {
+		c.cfg.Strange(from.ID)
+		return
+	}
+	if err := c.checkRecord(encoded); err != nil {
+		c.log.Debug("a member sent a record that is not valid", "from", from.String(), "error", err)
+		return
+	}
+	c.step(core.Introduced{Encoded: encoded})
+}
+
+// connectedPeers returns the function for core.Config.Connected, or nil if the network does not report its connections.
+func connectedPeers(n Network) func() []core.ID {
+	connections, ok := n.(transport.Connections)
+	if !ok {
+		return nil
+	}
+	return func() (ids []core.ID) {
+		for _, id := range connections.Connected() {
+			ids = append(ids, core.ID(id))
+		}
+		return ids
+	}
+}
+
 // fetch requests records from a peer and passes them to the machine.
 func (c *Cluster) fetch(e core.FetchRecords) {
 	from := c.reachable(peer.ID(e.From))
 	err := c.fetchFrom(from, e)
 	if other, ok := c.present(from); ok && errors.Is(err, errNoWay) {
 		// The member may have returned at another address, which is in the very record to fetch.
-		c.log.Debug("fetching records", "from", from.String(), "error", err)
+		c.log.Debug("cannot fetch node records", "from", from.String(), "error", err)
 		from, err = other, c.fetchFrom(other, e)
 	}
 	if err != nil {
-		c.log.Debug("fetching records", "from", from.String(), "error", err)
+		c.log.Debug("cannot fetch node records", "from", from.String(), "error", err)
 	}
 	c.step(core.FetchEnded{From: e.From})
 }
@@ -57,7 +101,7 @@ func (c *Cluster) reachable(chosen peer.ID) peer.ID {
 }
 
 // errNoWay is returned when no peer could be reached.
-var errNoWay = errors.New("not reached")
+var errNoWay = errors.New("no peer could be reached")
 
 // present returns a reachable member other than this node and besides.
 func (c *Cluster) present(besides peer.ID) (peer.ID, bool) {
@@ -82,7 +126,7 @@ func (c *Cluster) present(besides peer.ID) (peer.ID, bool) {
 func (c *Cluster) fetchFrom(from peer.ID, e core.FetchRecords) error {
 	hashes := e.Hashes
 	if len(hashes) == 0 || len(hashes) > core.MaxFetch {
-		return fmt.Errorf("%d hashes", len(hashes))
+		return fmt.Errorf("cannot request %d node records at once", len(hashes))
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, recordTimeout)
 	defer cancel()
@@ -114,7 +158,11 @@ func (c *Cluster) fetchFrom(from peer.ID, e core.FetchRecords) error {
 		}
 		// One bad record must not prevent the others: most likely it is its owner's fault,
 		// not that of the member that serves it.
-		bad = errors.Join(bad, c.takeRecord(e.From, record))
+		if err := c.checkRecord(record); err != nil {
+			bad = errors.Join(bad, err)
+			continue
+		}
+		c.step(core.RecordArrived{From: e.From, Encoded: record})
 	}
 	return bad
 }
@@ -126,18 +174,17 @@ func readRecord(r io.Reader) ([]byte, error) {
 	}
 	n := int(binary.BigEndian.Uint16(head[:]))
 	if n > core.MaxRecordLen {
-		return nil, fmt.Errorf("a record of %d bytes, the most is %d", n, core.MaxRecordLen)
+		return nil, fmt.Errorf("a peer sent a node record of %d bytes, and the limit is %d", n, core.MaxRecordLen)
 	}
 	b := make([]byte, n)
 	if _, err := io.ReadFull(r, b); err != nil {
-		return nil, fmt.Errorf("a record that is cut off: %w", err)
+		return nil, fmt.Errorf("truncated record: %w", err)
 	}
 	return b, nil
 }
 
-// takeRecord gives the machine a record with a valid certificate, and the network its
-// addresses.
-func (c *Cluster) takeRecord(from core.ID, encoded []byte) error {
+// checkRecord returns an error unless a record is well formed and has a valid certificate.
+func (c *Cluster) checkRecord(encoded []byte) error {
 	r, err := core.DecodeRecord(encoded)
 	if err != nil {
 		return err
@@ -147,17 +194,21 @@ func (c *Cluster) takeRecord(from core.ID, encoded []byte) error {
 		c.mu.Lock()
 		c.counts.recordsRefused++
 		c.mu.Unlock()
-		return fmt.Errorf("the record of %s: %w", owner, err)
-	}
-	c.step(core.RecordArrived{From: from, Encoded: encoded})
-	// Only the record that the member's signed tag names has its current
-	// addresses.
-	if m, ok := c.Member(owner); ok && m.Record != nil && m.Record.Sequence == r.Sequence && m.Record.Incarnation == r.Incarnation {
-		c.cfg.Network.Learn(owner, multiaddrs(m.Record.Addrs))
-		c.trans.Reachable(owner)
-		c.named(owner, m.Name)
+		return fmt.Errorf("the record that describes node %s is invalid: %w", owner, err)
 	}
 	return nil
+}
+
+// learnAddrs gives the network the addresses in the record that the machine has just taken for a member, and returns the
+// member's name. c.mu is held, so that no later effect is sent to the member before the network can reach it.
+func (c *Cluster) learnAddrs(owner core.ID) (name string) {
+	m, _ := c.machine.Member(owner)
+	if m.Record == nil || c.keys.Load().Ring.Expelled(peer.ID(owner)) {
+		return ""
+	}
+	c.cfg.Network.Learn(peer.ID(owner), multiaddrs(m.Record.Addrs))
+	c.trans.Reachable(peer.ID(owner))
+	return m.Record.Name
 }
 
 // checkCertificate requires a certificate that admits that member. Its expiry is
@@ -182,7 +233,7 @@ func (c *Cluster) serveRecords(s Stream) {
 	}
 	s.SetDeadline(time.Now().Add(recordTimeout))
 	if err := c.serve(s); err != nil {
-		c.log.Debug("serving records", "to", s.Peer().String(), "error", err)
+		c.log.Debug("cannot send node records", "to", s.Peer().String(), "error", err)
 		s.Reset()
 		return
 	}
@@ -195,7 +246,7 @@ func (c *Cluster) serve(s Stream) error {
 		return err
 	}
 	if count[0] == 0 || int(count[0]) > core.MaxFetch {
-		return fmt.Errorf("%d hashes asked for, the most is %d", count[0], core.MaxFetch)
+		return fmt.Errorf("a peer asked for %d node records at once, but must ask for between 1 and %d", count[0], core.MaxFetch)
 	}
 	hashes := make([]core.Hash, count[0])
 	for i := range hashes {

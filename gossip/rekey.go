@@ -56,7 +56,7 @@ func (c *Cluster) rekey() error {
 	for _, s := range k.Opening {
 		news, gossip = append(news, s.NewsKey()), append(gossip, s.GossipKey())
 	}
-	err := c.seal.Rekey(k.Sealing.NewsKey(), news...)
+	err := errors.Join(c.seal.Rekey(k.Sealing.NewsKey(), news...), c.recordSeal.Rekey(k.Sealing.NewsKey(), news...))
 	if c.isRunning() {
 		err = errors.Join(err, c.trans.Rekey(k.Sealing.GossipKey(), gossip...))
 	}

@@ -81,6 +81,9 @@ func TestRestoredBackup(t *testing.T) {
 				if raised.Load() != 8 {
 					t.Errorf("raised to %d, want 8", raised.Load())
 				}
+				if log := w.logs.String(); !strings.Contains(log, "from a backup") {
+					t.Errorf("no member warns of the restored backup:\n%s", log)
+				}
 			})
 		})
 	}
@@ -228,7 +231,7 @@ func TestTheLogNamesMembersThatComeAndGo(t *testing.T) {
 		w.await(time.Minute, "its failure", func(n *simNode) bool { return n.view(core.Failed) == 1 })
 		w.burst()
 		w.await(time.Minute, "its return", (*simNode).complete)
-		for _, what := range []string{`"member gone"`, `"member joined"`} {
+		for _, what := range []string{`"member left or failed"`, `"member joined"`} {
 			if want := fmt.Sprintf("msg=%s member=node-001", what); !strings.Contains(log.String(), want) {
 				t.Errorf("no %s in\n%s", want, log)
 			}
@@ -251,10 +254,7 @@ func TestReturnThroughAMemberThatNeverSawTheLeave(t *testing.T) {
 		leaver.stop()
 		between.crash()
 		for _, n := range []*simNode{leaver, between} {
-			n.net = w.net.Node(n.identity.ID())
-			cfg := n.config()
-			cfg.Seeds = nil // neither dials any node by itself
-			n.startWith(cfg)
+			n.startWithBook() // neither dials any node by itself
 		}
 		for _, to := range []*simNode{leaver, witness} {
 			if err := between.cluster.Join(context.Background(), []peer.AddrInfo{w.seed(to.i)}); err != nil {

@@ -37,10 +37,11 @@ func (c *Cluster) passOn(ctx context.Context) {
 			return
 		}
 		// Messages that arrive together are sent together.
-		for wait := c.roundEvery / 2; ; wait = c.roundEvery {
+		for wait := c.roundEvery / 2; ; wait = c.roundEvery + c.roundDelay() {
 			timer.Reset(wait)
 			select {
-			case <-timer.C:
+			case due := <-timer.C:
+				c.lag.TimerFired(time.Now(), due)
 			case <-ctx.Done():
 				return
 			}
@@ -49,6 +50,20 @@ func (c *Cluster) passOn(ctx context.Context) {
 			}
 		}
 	}
+}
+
+// maxRoundDelay bounds roundDelay, so that a change still reaches all members within some seconds.
+const maxRoundDelay = time.Second
+
+// roundDelay returns how much later than usual the next round begins. A node that lags sends fewer packets, unless it
+// is leaving or a refutation may be waiting.
+func (c *Cluster) roundDelay() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.machine.Leaving() || time.Since(c.lastSuspicion) < suspicionTime(len(c.vitals)) {
+		return 0
+	}
+	return min(c.lag.Patience(time.Now()), maxRoundDelay)
 }
 
 // round sends queued messages to some members. It reports whether to go on: there were messages, or this node leaves, and

@@ -124,7 +124,7 @@ func TestForgedTagsAreNotBelieved(t *testing.T) {
 		if got := w.nodes[1].memberTag(id); got.Incarnation == good.Incarnation && got.Sequence != good.Sequence+1 {
 			t.Errorf("the control, signed by its owner, is not believed: %+v", got)
 		}
-		w.logs.forget("members remember a later start")
+		w.logs.forget("other nodes remember a later start")
 	})
 }
 

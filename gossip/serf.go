@@ -20,7 +20,7 @@ import (
 func (c *Cluster) startSerf() (<-chan serf.Event, error) {
 	t, err := transport.New(transport.Config{
 		Network: c.cfg.Network, Key: c.cfg.Secret.GossipKey(), Logger: c.log,
-		Observe: c.observe, Measured: c.measured, Probed: c.probed, Missing: c.missing, Strange: c.cfg.Strange,
+		Observe: c.observe, Measured: c.measured, Probed: c.probed, Missing: c.missing, Strange: c.cfg.Strange, Lag: c.lag,
 	})
 	if err != nil {
 		return nil, err
@@ -53,7 +53,7 @@ func (c *Cluster) stopSerf(events <-chan serf.Event) {
 		c.quitting <- struct{}{}
 		defer func() { <-c.quitting }()
 		if err := c.serf.Shutdown(); err != nil {
-			c.log.Warn("stopping the membership protocol", "error", err)
+			c.log.Warn("cannot shut down Serf, which tracks the cluster's members; it may keep running until this process exits", "error", err)
 		}
 	}()
 	for {
@@ -158,7 +158,7 @@ func (c *Cluster) memberGone(name string, id peer.ID, state core.State) {
 		n.Gone(id)
 	}
 	if id != c.id {
-		c.log.Info("member gone", "member", id, "state", state.String())
+		c.log.Info("member left or failed", "member", id, "state", state.String())
 	}
 	c.step(core.MemberGone{ID: core.ID(id), State: state})
 }
@@ -182,13 +182,13 @@ func (c *Cluster) Join(ctx context.Context, peers []peer.AddrInfo) error {
 		if err == nil {
 			return nil
 		}
-		failures = append(failures, fmt.Errorf("gossip: joining through %s: %w", p.ID, err))
+		failures = append(failures, fmt.Errorf("gossip: cannot join through peer %s: %w", p.ID, err))
 		if ctx.Err() != nil {
 			break
 		}
 	}
 	if len(failures) == 0 {
-		return errors.New("gossip: joining: there is no peer to join through")
+		return errors.New("gossip: cannot join the cluster: there is no peer to join through")
 	}
 	return errors.Join(failures...)
 }
@@ -210,8 +210,7 @@ func (c *Cluster) joinOne(ctx context.Context, p peer.AddrInfo) error {
 	done := make(chan error, 1)
 	c.begin(func() {
 		defer func() { <-c.joining }()
-		_, err := c.serf.Join([]string{transport.JoinAddress(p.ID)}, true)
-		done <- err
+		done <- c.joinThrough(p.ID)
 	})
 	select {
 	case err := <-done:
@@ -219,6 +218,25 @@ func (c *Cluster) joinOne(ctx context.Context, p peer.AddrInfo) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+}
+
+// joinThrough exchanges the member list with a peer. Serf's Join also broadcasts an intent to join, which only serves to
+// override an earlier intent to leave. So it is used just once, and not at a node's first start.
+func (c *Cluster) joinThrough(id peer.ID) (err error) {
+	through := []string{transport.JoinAddress(id)}
+	c.mu.Lock()
+	own, _ := c.machine.Own()
+	intent := own.Incarnation > 1 && !c.joined || c.machine.Leaving() // Serf refuses to join after Leave
+	c.mu.Unlock()
+	if intent {
+		_, err = c.serf.Join(through, true)
+	} else {
+		_, err = c.serf.Memberlist().Join(through)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.joined = c.joined || err == nil
+	return err
 }
 
 // Leave notifies the other members, so that they do not declare this node failed. Run goes
@@ -269,10 +287,7 @@ func (c *Cluster) alone() bool {
 const (
 	// probeInterval is how often each node probes one other. The cost of an idle node is
 	// mostly this, and the time to detect a crash is proportional to it.
-	probeInterval = time.Second
-	// probeTimeout is how long an answer may take before others are asked to probe, too.
-	// It is the longest round trip that a cluster may have without suspicions.
-	probeTimeout = 500 * time.Millisecond
+	probeInterval = transport.ProbeInterval
 	// suspicionMult times log10(N) probe intervals is how long a suspicion lasts before it
 	// becomes a failure.
 	suspicionMult = 4
@@ -301,8 +316,6 @@ const (
 	leavePropagate = time.Second
 	// minGossipInterval is the shortest gossipInterval, for a node with little time to leave.
 	minGossipInterval = 20 * time.Millisecond
-	// streamTimeout bounds one exchange of the whole state.
-	streamTimeout = 10 * time.Second
 
 	// eventQueue is how many of Serf's events may wait for the machine.
 	eventQueue = 4096
@@ -311,6 +324,9 @@ const (
 	protocolVersion = memberlist.ProtocolVersion2Compatible
 	serfVersion     = 5
 )
+
+// versions are the six protocol versions in this node's announcements.
+var versions = [6]byte{1, memberlist.ProtocolVersionMax, protocolVersion, serf.ProtocolVersionMin, serf.ProtocolVersionMax, serfVersion}
 
 // serfConfig returns Serf's configuration.
 func (c *Cluster) serfConfig(t *transport.Transport, events chan<- serf.Event) *serf.Config {
@@ -322,7 +338,7 @@ func (c *Cluster) serfConfig(t *transport.Transport, events chan<- serf.Event) *
 	m.RequireNodeNames = true
 	m.Alive = c.tags
 	m.Logger = log
-	m.ProbeInterval, m.ProbeTimeout = probeInterval, probeTimeout
+	m.ProbeInterval, m.ProbeTimeout = probeInterval, transport.ProbeTimeout
 	m.SuspicionMult = suspicionMult
 	m.GossipInterval, m.GossipToTheDeadTime = 0, gossipToTheDead // see rounds.go
 	broadcast, propagate := broadcastTimeout, leavePropagate
@@ -336,7 +352,7 @@ func (c *Cluster) serfConfig(t *transport.Transport, events chan<- serf.Event) *
 		c.roundEvery, propagate = minGossipInterval, propagate/5
 	}
 	m.PushPullInterval = 0 // digests, instead
-	m.TCPTimeout = streamTimeout
+	m.TCPTimeout = transport.ExchangeTimeout
 	m.UDPBufferSize = transport.PacketBudget
 	m.EnableCompression = false // the transport refuses what is compressed
 

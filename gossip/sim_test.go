@@ -21,7 +21,8 @@ import (
 // in the package comment were made.
 func simulateAll() bool { return os.Getenv("GOSSIP_SIM") != "" }
 
-// inBubble runs f with a world of n nodes and checks that nothing unusual was logged.
+// inBubble runs f with a world of n nodes. It then checks that nodes which exchange packets agree on the members, and
+// that nothing unusual was logged.
 func inBubble(t *testing.T, seed uint64, n int, f func(w *world)) {
 	t.Helper()
 	real := time.Now()
@@ -29,6 +30,7 @@ func inBubble(t *testing.T, seed uint64, n int, f func(w *world)) {
 		w := newWorld(t, seed, n)
 		defer w.stop()
 		f(w)
+		w.checkAgreement()
 		if log := w.logs.String(); log != "" && !t.Failed() {
 			t.Errorf("a healthy cluster is quiet, this one logged:\n%.2000s", log)
 		}

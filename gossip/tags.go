@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
-	"github.com/hashicorp/serf/serf"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/filchsched/filch/gossip/core"
@@ -28,7 +27,7 @@ const tagName = "t"
 var metaHead = []byte{0xff, 0x81, 0xa0 | byte(len(tagName)), tagName[0], 0xda}
 
 // errMeta is returned for tags of another form.
-var errMeta = errors.New("its tags do not have the form that members use")
+var errMeta = errors.New("the other node's membership message is malformed")
 
 // tagOf reads the tag out of memberlist's metadata of a member.
 func tagOf(meta []byte) (core.Tag, error) {
@@ -87,14 +86,24 @@ func (t *tags) NotifyAlive(n *memberlist.Node) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	err := t.check(n)
-	if err != nil {
-		t.count++
-		if now := time.Now(); t.logged.IsZero() || now.Sub(t.logged) >= refusedLogged {
-			t.logged = now
-			t.log.Warn("a member's announcement refused", "member", n.Name, "error", err, "refused", t.count)
-		}
+	if err == nil {
+		return nil
+	}
+	t.count++
+	// After a restart, other members pass on the tag of the previous start until they hear of the new one. That is harmless,
+	// so an older tag is logged only when the member presents it itself (see laterThan).
+	if _, older := errors.AsType[*core.RollbackError](err); !older {
+		t.logRefusal(n.Name, err)
 	}
 	return err
+}
+
+// logRefusal logs a refused announcement, unless one was logged recently. t.mu must be held.
+func (t *tags) logRefusal(name string, err error) {
+	if now := time.Now(); t.logged.IsZero() || now.Sub(t.logged) >= refusedLogged {
+		t.logged = now
+		t.log.Warn("refused a membership message about a node, so that node is not added to or updated in the member list", "member", name, "error", err, "refused", t.count)
+	}
 }
 
 func (t *tags) check(n *memberlist.Node) error {
@@ -143,11 +152,11 @@ func (t *tags) check(n *memberlist.Node) error {
 // refuse every exchange that mentions it.
 func checkAddress(id peer.ID, n *memberlist.Node) error {
 	if n.Port != transport.Port || !n.Addr.Equal(transport.IP(id)) {
-		return errors.New("its address does not follow from its ID")
+		return errors.New("the other node's membership message is invalid: its address is not the one that filch derives from the node's ID")
 	}
 	if n.PMin > protocolVersion || n.PMax < protocolVersion || n.PCur != protocolVersion ||
 		n.DMin > serfVersion || n.DMax < serfVersion || n.DCur != serfVersion {
-		return fmt.Errorf("it speaks versions %d and %d of the gossip protocols, this node %d and %d",
+		return fmt.Errorf("the other node uses incompatible protocol versions: it has memberlist %d and Serf %d, but this node has memberlist %d and Serf %d",
 			n.PCur, n.DCur, protocolVersion, serfVersion)
 	}
 	return nil
@@ -166,7 +175,7 @@ func (t *tags) verify(v *verified, meta []byte) (core.Tag, error) {
 	}
 	t.verifies++
 	if !identity.VerifySignature(v.id, tag.Signed(core.ID(v.id)), tag.Signature[:]) {
-		return tag, errors.New("its tag is not signed by itself")
+		return tag, errors.New("the other node's membership message has an invalid signature")
 	}
 	return tag, nil
 }
@@ -183,7 +192,7 @@ func (t *tags) makeRoom() error {
 		}
 	}
 	if oldest == "" {
-		return fmt.Errorf("there are %d members already", len(t.byName))
+		return fmt.Errorf("the cluster already has %d nodes, which is the limit", len(t.byName))
 	}
 	delete(t.byName, oldest)
 	return nil
@@ -248,16 +257,16 @@ func (c *Cluster) compareTags(p transport.Passing) {
 		if !ok {
 			return
 		}
-		versions := [6]byte{1, memberlist.ProtocolVersionMax, protocolVersion, serf.ProtocolVersionMin, serf.ProtocolVersionMax, serfVersion}
 		c.begin(func() {
 			if err := c.trans.Remind(to, known, versions); err != nil {
-				c.log.Debug("reminding a member of what it announced", "member", p.Node, "error", err)
+				c.log.Debug("cannot send a node its earlier announcement", "member", p.Node, "error", err)
 			}
 		})
 	}
 }
 
-// laterThan returns the known tags of a member if the announced ones must not follow them.
+// laterThan checks the tags that a member presents as its own. If they must not follow the known tags, it logs the
+// refusal and returns the known tags.
 func (t *tags) laterThan(name string, meta []byte) (id peer.ID, known []byte, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -266,9 +275,13 @@ func (t *tags) laterThan(name string, meta []byte) (id peer.ID, known []byte, ok
 		return "", nil, false
 	}
 	tag, err := tagOf(meta)
-	if err != nil || core.Follow(v.tag, tag) == nil {
+	if err != nil {
 		return "", nil, false
 	}
+	if err = core.Follow(v.tag, tag); err == nil {
+		return "", nil, false
+	}
+	t.logRefusal(name, err)
 	return v.id, bytes.Clone(v.meta), true
 }
 
@@ -285,7 +298,7 @@ func (t *tags) checkOwn(meta []byte) error {
 	}
 	t.verifies++
 	if !identity.VerifySignature(o.id, tag.Signed(core.ID(o.id)), tag.Signature[:]) {
-		return errors.New("a tag of this node that it has not signed")
+		return errors.New("a peer sent a membership message that claims to come from this node, but has an invalid signature")
 	}
 	o.good = string(meta)
 	if core.Follow(tag, o.now) != nil {
@@ -320,7 +333,7 @@ func seniority(age time.Duration) uint64 {
 }
 
 // ErrTwice is returned when another node runs with the identity of this one, and has been running for longer.
-var ErrTwice = errors.New("another node runs with this node's identity, and has been running for longer")
+var ErrTwice = errors.New("another node with the same identity is already running")
 
 // mustEnd reports whether this node is the one of two with its identity that ends, after it has raised its incarnation some
 // times in a row. lucky is the node's random number below luck.
@@ -370,13 +383,13 @@ func (c *Cluster) raiseIncarnation(above uint64) {
 	if c.cfg.RaiseIncarnation != nil {
 		n, err := c.cfg.RaiseIncarnation(above + own)
 		if err != nil {
-			c.log.Error("members remember a later start of this node, and a new number for it could not be stored",
+			c.log.Error("the restart count in this node's data directory is out of date (other nodes remember a later start of this node), and the corrected count could not be saved",
 				"incarnation", above, "error", err)
 			return
 		}
 		next = n
 	}
-	c.log.Warn("members remember a later start of this node: was its data directory restored from a backup, or does another node run with a copy of it?",
+	c.log.Warn("the restart count in this node's data directory is out of date (other nodes remember a later start of this node): was the directory restored from a backup, or is another node running with a copy of it?",
 		"incarnation", above, "now", next)
 	c.step(core.IncarnationRaised{Incarnation: next})
 }

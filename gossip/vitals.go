@@ -97,9 +97,14 @@ func (v vitals) passed(p transport.Passing) (*vital, core.State) {
 
 // observe is called by the transport for each message about a member's state.
 func (c *Cluster) observe(p transport.Passing) {
-	c.stir()
+	if !p.Spread {
+		c.stir()
+	}
 	c.compareTags(p)
 	c.mu.Lock()
+	if p.Kind == transport.Suspected {
+		c.lastSuspicion = time.Now()
+	}
 	x, state := c.vitals.passed(p)
 	var tag core.Tag
 	if x != nil {
@@ -113,7 +118,7 @@ func (c *Cluster) observe(p transport.Passing) {
 		return
 	}
 	if state == core.Suspect {
-		c.log.Debug("member suspected", "member", p.Node, "by", p.From)
+		c.log.Debug("a node is suspected to have failed", "member", p.Node, "by", p.From)
 	}
 	c.step(core.MemberSeen{ID: core.ID(x.id), State: state, Tag: tag})
 }
@@ -248,11 +253,19 @@ func (v vitals) missing(name string) bool {
 	return !x.calls
 }
 
-// probed is called by the transport.
+// probed is called by the transport for each probe that this node receives. The machine hears only of probes from nodes
+// that are not present members.
 func (c *Cluster) probed(name string) {
 	c.mu.Lock()
-	defer c.mu.Unlock()
 	c.vitals.probed(name)
+	present := c.vitals[name] != nil
+	c.mu.Unlock()
+	if present || !c.isRunning() { // A sync that is ordered before Serf runs would be dropped, and would delay the next one.
+		return
+	}
+	if id, err := transport.PeerOf(name); err == nil {
+		c.step(core.Probed{By: core.ID(id)})
+	}
 }
 
 // missing is called by the transport.

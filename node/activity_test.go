@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestANodeTellsWhatItRuns for any home, and what it ran: a task that has ended does not run.
@@ -34,10 +35,10 @@ func TestANodeTellsWhatItRuns(t *testing.T) {
 			t.Errorf("n%d: %+v of %+v", k, r, job)
 		}
 	}
-	repeat(t, func() bool { // what has started elsewhere is reported after that
+	steady.Until(t, "two tasks run", func() bool { // what has started elsewhere is reported after that
 		jobs, err := api{nodes[0]}.Jobs(t.Context())
 		return err == nil && jobs[0].Running == 2
-	})
+	}, j.Counts)
 	close(goOn)
 	close(goOnThere)
 	if err := j.Wait(t.Context()); err != nil {

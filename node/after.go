@@ -54,10 +54,10 @@ func (f Func[A, R]) After(ctx context.Context, n *Node, a *Future[A], o ...CallO
 	case !n.isReady():
 		return failed[R](errNotReady)
 	case a == nil:
-		return failed[R](errors.New("there is no call to wait for: the Future is nil"))
+		return failed[R](errors.New("cannot wait for a Future that is nil"))
 	}
 	if opt, err := f.d.options(o); err != nil || opt.durable != "" {
-		return failed[R](cmp.Or(err, errors.New("Durable is for Call, Go and MapSlice")))
+		return failed[R](cmp.Or(err, errors.New("the Durable option works only with Call, Go and MapSlice")))
 	}
 	s := &step[A, R]{f: f, node: n, options: o, making: make(chan struct{}, 1)}
 	own, cancel := context.WithCancelCause(ctx)
@@ -188,7 +188,7 @@ func (s *step[A, R]) value(ctx context.Context) (v R, err error) {
 		return v, nil
 	}
 	if no := (*refusal)(nil); errors.As(err, &no) { // calls there can still have it
-		return v, home.Failed(s.f.d.wire, core.PeerID(at.node), 0, call.BadResult, "the result cannot leave its node: "+no.why)
+		return v, home.Failed(s.f.d.wire, core.PeerID(at.node), 0, call.BadResult, "the result cannot be sent from the node that computed it: "+no.why)
 	}
 	return s.makeAgain(ctx)
 }
@@ -244,7 +244,7 @@ func (s *step[A, R]) copyHere() {
 // A staysThere is the outcome of a call whose result has stayed at the node that ran it.
 type staysThere struct{ at heldRef }
 
-func (s *staysThere) Error() string { return "the result is at " + s.at.node }
+func (s *staysThere) Error() string { return "the result is stored on node " + s.at.node }
 
 // place returns the result, or where it lies.
 func (f *Future[R]) place(ctx context.Context) (at heldRef, v R, err error) {

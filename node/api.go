@@ -27,7 +27,7 @@ func (a api) up() error {
 	if a.node.isReady() {
 		return nil
 	}
-	return &control.Error{Status: http.StatusServiceUnavailable, Message: "the node is not ready yet", Reason: control.ReasonBusy, Hint: "ask again in a moment"}
+	return &control.Error{Status: http.StatusServiceUnavailable, Message: "the node is not ready yet", Reason: control.ReasonBusy, Hint: "try again in a moment"}
 }
 
 // byClock is when something happened in this process, as the clock has it now: many machines boot with a wrong one, and ages are
@@ -62,14 +62,14 @@ func (a api) Node(context.Context) (control.Node, error) {
 		v.RunsAs = n.config.users.String()
 	}
 	if why := n.work.fullJournal(); why != "" {
-		v.Problems = append(v.Problems, "submitted jobs: no task of them starts: "+why+"; make room on the disk of "+n.self.dir)
+		v.Problems = append(v.Problems, "submitted jobs: no tasks can start: "+why+"; free up space on the disk that holds "+n.self.dir)
 	}
 	if n.work.cordoned.Load() {
-		v.Problems = append(v.Problems, "cordoned: nothing starts on this node; \"filch uncordon\" ends that")
+		v.Problems = append(v.Problems, "cordoned: this node starts no new tasks; run \"filch uncordon\" to resume")
 	}
 	if n.work.copies != nil {
 		if p := n.work.copies.Waiting(); p != "" {
-			v.Problems = append(v.Problems, "copies of jobs: "+p)
+			v.Problems = append(v.Problems, "job replicas: "+p)
 		}
 	}
 	if p := n.lostJobs(); p != "" {
@@ -130,8 +130,8 @@ func (a api) JoinString(context.Context) (control.JoinString, error) {
 	}
 	if n.network == nil {
 		return control.JoinString{}, &control.Error{
-			Status: http.StatusConflict, Message: "this node is on its own and cannot be joined",
-			Reason: control.ReasonSolo, Hint: "start it without --solo",
+			Status: http.StatusConflict, Message: "this node runs standalone, so other nodes cannot join it",
+			Reason: control.ReasonSolo, Hint: "restart it without --solo",
 		}
 	}
 	ring := n.keyring()
@@ -210,9 +210,9 @@ func (n *Node) serve(dir *dataDir, begin func(string, func(context.Context) erro
 		return fmt.Errorf("control API: %w", err)
 	}
 	if at, err := netip.ParseAddrPort(l.Addr().String()); err != nil || !at.Addr().IsLoopback() {
-		n.log.Warn("the control API is served beyond this machine without encryption: anyone on the way can read the token", "listen", l.Addr().String())
+		n.log.Warn("the control API is reachable from other machines without encryption: anyone on the network path can read the token", "listen", l.Addr().String())
 	}
-	n.log.Info("control API on TCP", "listen", l.Addr().String())
+	n.log.Info("serving the control API over TCP", "listen", l.Addr().String())
 	guard := control.NewGuard(token, n.config.Name)
 	begin("control API on TCP", func(ctx context.Context) error {
 		defer l.Close()
@@ -237,7 +237,7 @@ func (n *Node) whenReady(ctx context.Context, f func() error) error {
 func (n *Node) Handler(token string, hosts ...string) http.Handler {
 	if len(token) < control.MinToken {
 		return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			http.Error(w, "the token is too short to be secret", http.StatusUnauthorized)
+			http.Error(w, "the control token is too short to be secure", http.StatusUnauthorized)
 		})
 	}
 	return control.NewServer(api{n}, n.log).Handler(control.NewGuard(token, hosts...))

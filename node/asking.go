@@ -34,7 +34,7 @@ func (n *Node) asking(ctx context.Context, id core.PeerID) (asked context.Contex
 			select {
 			case <-look.C:
 				if (peerStreams{n.network.wire}).Down(asked, id) {
-					cancel(n.noAnswer(id, "it has ended"))
+					cancel(n.noAnswer(id, "it has shut down"))
 				}
 			case _, more := <-changes:
 				if !more {
@@ -61,14 +61,14 @@ func (n *Node) gone(id core.PeerID) error {
 	case m.State == gossipcore.Left:
 		return n.noAnswer(id, "it has left the cluster")
 	}
-	return n.noAnswer(id, "it has failed")
+	return n.noAnswer(id, "it is marked as failed")
 }
 
 // noAnswer is the error of a question that a member does not answer.
 func (n *Node) noAnswer(id core.PeerID, why string) error {
 	return &control.Error{
 		Status: http.StatusBadGateway, Message: n.nameOf(string(id)) + " does not answer: " + why, Reason: control.ReasonUnreachable,
-		Hint: "jobs that it keeps on disk go on when it starts again; \"filch take JOB\" goes on here with one that has copies",
+		Hint: "its submitted jobs resume when it restarts; if a job has replicas, \"filch take JOB\" resumes it on this node",
 	}
 }
 
@@ -77,11 +77,11 @@ func (n *Node) unanswered(asked context.Context, id core.PeerID, err error) erro
 	if refusal := new(control.Error); errors.As(context.Cause(asked), &refusal) || errors.As(err, &refusal) {
 		return refusal
 	}
-	n.log.Debug("a member does not answer", "member", id, "err", err)
+	n.log.Debug("a node does not answer", "member", id, "err", err)
 	if errors.Is(err, context.DeadlineExceeded) {
-		return n.noAnswer(id, "it may be busy, or cut off")
+		return n.noAnswer(id, "it may be busy or unreachable")
 	}
-	return n.noAnswer(id, "no connection comes about, or it broke")
+	return n.noAnswer(id, "the connection failed or was lost")
 }
 
 // A memberWay carries requests to a member.
@@ -101,7 +101,7 @@ func (w memberWay) RoundTrip(r *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 		if context.Cause(asked) == nil && !errors.As(err, new(*control.Error)) && w.node.isFirstRelease(w.to) { // it refuses the protocol only after the request is sent
-			return nil, w.node.noAnswer(w.to, "it is of an earlier release, which answers no other node")
+			return nil, w.node.noAnswer(w.to, "it runs an older release of filch, which cannot answer requests from other nodes")
 		}
 		return nil, w.node.unanswered(asked, w.to, err)
 	}

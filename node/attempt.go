@@ -10,6 +10,7 @@ import (
 	"github.com/filchsched/filch/exec"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/function"
+	"github.com/filchsched/filch/steal/core"
 )
 
 // An attempt is one run of a typed function, and the context that the function gets. A child that stays on its stack
@@ -175,7 +176,7 @@ func (a *attempt) cancellable() *ownContext {
 	return own
 }
 
-var errReturned = fmt.Errorf("%w: the function has returned", context.Canceled)
+var errReturned = fmt.Errorf("%w: a task's context was used after the task's function had returned", context.Canceled)
 
 // end is called when the function has returned.
 func (a *attempt) end() {
@@ -194,6 +195,9 @@ func (a *attempt) nice() int {
 	}
 	return int(t.Nice)
 }
+
+// rootJob returns the job that is charged for the call and its descendants.
+func (a *attempt) rootJob() core.JobID { return a.tree.top.of.Root }
 
 // here reports whether the function's own goroutine asks, so that the stack may be used.
 func (a *attempt) here() bool { return a.stack != nil && a.stack.Current() }

@@ -158,10 +158,10 @@ func (a api) mine(name string, to control.Sender) (id string, err error) {
 	}
 	h, err := command.DecodeHeader(j.Header())
 	if err != nil || h.Carry == nil || h.Carry.Away == nil {
-		return "", &control.Error{Status: http.StatusConflict, Message: "job " + j.ID.String() + " has no files of another machine", Reason: control.ReasonRefused}
+		return "", &control.Error{Status: http.StatusConflict, Message: "job " + j.ID.String() + " does not use files from another machine", Reason: control.ReasonRefused}
 	}
 	if h.Carry.Away.Node != to.Node || h.By != to.User {
-		return "", &control.Error{Status: http.StatusForbidden, Message: "job " + j.ID.String() + " was submitted by another user, or on another machine", Reason: control.ReasonForbidden, Hint: "its results wait for " + h.Carry.Away.Name}
+		return "", &control.Error{Status: http.StatusForbidden, Message: "job " + j.ID.String() + " was submitted by another user or from another machine", Reason: control.ReasonForbidden, Hint: "its results can be fetched only on " + h.Carry.Away.Name}
 	}
 	return h.Carry.Away.Snapshot, nil
 }

@@ -24,7 +24,7 @@ func spareRoom() int64 {
 func (w *work) tellBacklog(n *Node, on bool) {
 	w.load.stir()
 	if !on {
-		n.log.Info("this node takes work of other nodes again")
+		n.log.Info("this node accepts tasks from other nodes again")
 		return
 	}
 	w.watch(func() { // the driver waits for this call
@@ -46,6 +46,6 @@ func (n *Node) backlogProblem() string {
 		names = append(names, nameAmong(members, string(id)))
 	}
 	slices.Sort(names)
-	return fmt.Sprintf("outputs: this node takes no tasks of others, since %d MB of outputs wait here for %s; it goes on by itself when they are delivered: start those nodes, or make room on their disks",
+	return fmt.Sprintf("outputs: this node has stopped taking tasks from other nodes, because %d MB of output is waiting to be delivered to %s; it resumes after delivery: start those nodes, or free up space on their disks",
 		size/1e6, listed(slices.Compact(names)))
 }

@@ -42,7 +42,7 @@ func (a api) Way(member string) (http.RoundTripper, error) {
 	}
 	name := n.nameOf(string(id))
 	if n.network == nil {
-		return nil, &control.Error{Status: http.StatusConflict, Message: "this node is on its own, and cannot ask " + name, Reason: control.ReasonSolo, Hint: "ask on that machine"}
+		return nil, &control.Error{Status: http.StatusConflict, Message: "this node runs standalone and cannot contact " + name, Reason: control.ReasonSolo, Hint: "run the command on that machine"}
 	}
 	return forSubmitter{memberWay{node: n, to: id, Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -50,7 +50,7 @@ func (a api) Way(member string) (http.RoundTripper, error) {
 			defer cancel()
 			s, err := n.openAPI(ctx, string(id))
 			if err != nil && strings.Contains(err.Error(), "protocols not supported") {
-				return nil, &control.Error{Status: http.StatusConflict, Message: name + " runs an earlier release, which answers no other node", Reason: control.ReasonUnreachable, Hint: "ask on that machine, or upgrade it"}
+				return nil, &control.Error{Status: http.StatusConflict, Message: name + " runs an older release of filch, which cannot answer requests from other nodes", Reason: control.ReasonUnreachable, Hint: "run the command on that machine, or upgrade filch there"}
 			}
 			return s, err
 		},
@@ -96,8 +96,8 @@ func (n *Node) serveMembers(ctx context.Context) error {
 			return nil
 		}
 		return &control.Error{
-			Status: http.StatusForbidden, Message: n.config.Name + " accepts no commands of other nodes, and so keeps no jobs for them", Reason: control.ReasonForbidden,
-			Hint: "ask on that machine, or start it with --accept exec",
+			Status: http.StatusForbidden, Message: n.config.Name + " does not accept commands from other nodes, so it cannot hold their jobs", Reason: control.ReasonForbidden,
+			Hint: "run the command on that machine, or restart its node with --accept exec",
 		}
 	}))
 }
@@ -133,7 +133,7 @@ func (l *memberListener) Accept() (net.Conn, error) {
 	case c := <-l.some:
 		return c, nil
 	case <-l.over:
-		return nil, fmt.Errorf("members are not answered any more: %w", io.EOF)
+		return nil, fmt.Errorf("this node no longer accepts control API requests from other nodes: %w", io.EOF)
 	}
 }
 

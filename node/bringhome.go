@@ -99,7 +99,7 @@ func (n *Node) bringHome(ctx context.Context, t *function.Task, refs []*fileRef)
 		return n.keepResultFor(ctx, t.Piece.Job, t.Index, own, func(r *fileRef) []pieces.Member { return n.sourcesOf(r.from) })
 	}
 	if len(body) > maxResultRefs {
-		return fmt.Errorf("the Files of the result take %d bytes to name, more than %d: return fewer, or an archive of them", len(body), maxResultRefs)
+		return fmt.Errorf("the result contains too many Files (their metadata takes %d bytes, and the limit is %d): return fewer files, or one archive", len(body), maxResultRefs)
 	}
 	id, err := peer.Decode(home)
 	if err != nil {
@@ -112,7 +112,7 @@ func (n *Node) bringHome(ctx context.Context, t *function.Task, refs []*fileRef)
 		if no := new(refusal); err == nil || ctx.Err() != nil || errors.As(err, &no) {
 			return true, err
 		}
-		n.log.Debug("the files of a result wait for their home", "home", home, "err", err)
+		n.log.Debug("result files are waiting to be sent to the home node", "home", home, "err", err)
 		return false, nil
 	})
 	if ctx.Err() != nil {
@@ -234,7 +234,7 @@ func (n *Node) keepResult(ctx context.Context, from string, job core.JobID, inde
 	return nil
 }
 
-var errResultFiles = errors.New("a result's files cannot be read")
+var errResultFiles = errors.New("cannot read the files that a function returned")
 
 func readResultFiles(r *bufio.Reader) (job, index uint64, refs []*fileRef, err error) {
 	var count uint64

@@ -68,9 +68,9 @@ func (f Func[A, R]) TryGo(ctx context.Context, n *Node, a A, o ...CallOption) (*
 	return future, true
 }
 
-var errNoNode = errors.New("no node was given to call by way of, and this is not inside of a function that one runs")
+var errNoNode = errors.New("no node was given for the call: pass a node, or make the call inside a function that filch is running")
 
-var errNoFunction = errors.New("the Func is the zero one: make it with Define")
+var errNoFunction = errors.New("the Func is uninitialized: create it with Define")
 
 // An outside call is in the table of its node: called from outside of a function, or with options, or taken out of
 // a deque for a peer.
@@ -132,7 +132,7 @@ func (d *definition[A, R]) submit(ctx context.Context, n *Node, above *attempt, 
 			u.id = fmt.Sprint(u.id, ".", above.born)
 		}
 		if u.depth > MaxNesting {
-			return failed[R](home.Failed(d.wire, "", 0, call.TooDeep, fmt.Sprintf("%v: more than %d", home.ErrTooDeep, MaxNesting)))
+			return failed[R](home.Failed(d.wire, "", 0, call.TooDeep, fmt.Sprintf("%v: the limit is %d levels", home.ErrTooDeep, MaxNesting)))
 		}
 	}
 	if o.timeout > 0 {
@@ -140,7 +140,7 @@ func (d *definition[A, R]) submit(ctx context.Context, n *Node, above *attempt, 
 	}
 	u.ctx, u.traceparent = ctx, n.traceparent(ctx)
 	u.deadline, _ = ctx.Deadline()
-	calls, by, err := d.callsOf(ctx, n, o)
+	calls, by, err := d.callsOf(ctx, n, above, o)
 	if err == nil {
 		if u.by, u.from, u.source = by, o.from, o.source; by == &d.codecs {
 			u.key = o.keep
@@ -290,9 +290,14 @@ func (u *outside[A, R]) stopWith(watch func() bool) {
 	}
 }
 
-// callsOf are the calls of the function under options, remembered for none, and how their values travel.
-func (d *definition[A, R]) callsOf(ctx context.Context, n *Node, o *callOptions) (home.LiveCalls, *codecs[A, R], error) {
-	plain := o.plain()
+// callsOf returns the calls of the function under options, and how their values travel. Calls without options are
+// cached. above is the running call that makes this one, or nil.
+func (d *definition[A, R]) callsOf(ctx context.Context, n *Node, above *attempt, o *callOptions) (home.LiveCalls, *codecs[A, R], error) {
+	plain, descends := o.plain(), above != nil && above.node == n && !o.weighted
+	if plain && descends {
+		c, err := d.descendantCalls(n, above, false)
+		return c, &d.codecs, err
+	}
 	if plain {
 		if c, ok := n.plainCalls.Load(d.wire); ok {
 			return c.(home.LiveCalls), &d.codecs, nil
@@ -301,6 +306,10 @@ func (d *definition[A, R]) callsOf(ctx context.Context, n *Node, o *callOptions)
 	t, by, err := d.terms(n, o)
 	if err != nil {
 		return home.LiveCalls{}, nil, err
+	}
+	// Calls with a tenant or a limit of their own form one job on this node, whichever job makes them.
+	if descends && t.As == "" && t.Every == 0 && t.Spread == "" && t.Where.MaxRunning == 0 {
+		t.Root = above.rootJob()
 	}
 	t, otherwise := o.advised(n, t)
 	c, err := n.work.table.LiveCalls(ctx, t, otherwise)
@@ -323,7 +332,7 @@ func (d *definition[A, R]) terms(n *Node, o *callOptions) (core.Terms, *codecs[A
 	case other != nil:
 		return t, &d.codecs, err
 	case d.first.changes != nil:
-		return t, &d.codecs, fmt.Errorf("%w: the nodes that may run %s have the first release of filch, which would change its result (%v): upgrade them", ErrNoCapableNode, d.shown(), d.first.changes)
+		return t, &d.codecs, fmt.Errorf("%w: all nodes that may run %s have an old release of filch, which could alter the function's result in transit (%v): upgrade those nodes", ErrNoCapableNode, d.shown(), d.first.changes)
 	}
 	return first, &d.first.calling, nil
 }

@@ -124,7 +124,7 @@ func options(list []CallOption) (o callOptions, err error) {
 	case o.inFlight < 0 || o.inFlight > maxInFlight:
 		return o, fmt.Errorf("max in flight: %d is not between 1 and %d", o.inFlight, maxInFlight)
 	case o.rest < 0 || o.longest < o.rest:
-		return o, fmt.Errorf("backoff: from %v to %v: the first pause must not be negative, nor longer than the longest", o.rest, o.longest)
+		return o, fmt.Errorf("the retry backoff from %v to %v is invalid: the first delay must be between 0 and the longest delay", o.rest, o.longest)
 	}
 	return o, nil
 }

@@ -133,7 +133,7 @@ func (n *Node) mayRunHere(t *core.Terms) bool {
 // keepsHere logs, once for each function, that calls do not leave this node.
 func (n *Node) keepsHere(function string, why error) {
 	if _, told := n.plainCalls.LoadOrStore(keptKey(function), true); !told {
-		n.log.Warn("calls of this function run here and not at other nodes, when a value cannot travel", "function", function, "err", why)
+		n.log.Warn("some calls of a function run only on this node, because their arguments or results cannot be sent to other nodes", "function", function, "err", why)
 	}
 }
 

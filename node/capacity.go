@@ -83,18 +83,18 @@ func (c *Config) readHas() error {
 		}
 		switch {
 		case s.Name == task.Memory && r.MemoryLimit > 0:
-			return fmt.Errorf("%q: a machine has one amount of memory", clip(text))
+			return fmt.Errorf("%q: a node's memory must be one amount, such as 8G, not a range such as 4G:8G", clip(text))
 		case s.Name == task.Memory:
 			c.memory = r.Memory
 		case r.Cores%task.One != 0:
-			return fmt.Errorf("%q: a node has whole cores for tasks", clip(text))
+			return fmt.Errorf("%q: the number of cores must be a whole number", clip(text))
 		case c.Workers == 0:
 			c.Workers = r.Cores.Ceil()
 		}
 	}
 	c.addFound(proc.Devices())
 	if len(c.supplies) > task.MaxNamed {
-		return fmt.Errorf("%d resources are more than %d", len(c.supplies), task.MaxNamed)
+		return fmt.Errorf("the node declares too many resources: %d (the limit is %d)", len(c.supplies), task.MaxNamed)
 	}
 	slices.SortFunc(c.supplies, func(a, b task.Supply) int { return strings.Compare(a.Name, b.Name) })
 	return nil
@@ -127,7 +127,7 @@ func (c *Config) readShares() error {
 		c.shares = append(slices.DeleteFunc(c.shares, func(o task.Share) bool { return o.Tenant == s.Tenant }), s)
 	}
 	if len(c.shares) > maxShares {
-		return fmt.Errorf("%d tenants are more than %d", len(c.shares), maxShares)
+		return fmt.Errorf("the node is configured with too many tenants: %d (the limit is %d)", len(c.shares), maxShares)
 	}
 	return nil
 }
@@ -289,7 +289,7 @@ func (n *Node) followCores(ctx context.Context, allowed func() int) error {
 		}
 		workers := workersOf(n.config, now)
 		if cpus != before {
-			n.log.Info("the CPUs that may be used have changed", "cpus", cpus, "before", before, "workers", workers)
+			n.log.Info("the number of usable CPUs has changed", "cpus", cpus, "before", before, "workers", workers)
 		}
 		if n.Resize(workers) == nil { // else it is not ready yet, or ends
 			last = now

@@ -40,7 +40,7 @@ type child[A, R any] struct {
 // spawn makes a child of the running function, on its own goroutine.
 func (d *definition[A, R]) spawn(ctx context.Context, above *attempt, a A) *Future[R] {
 	if above.depth >= MaxNesting {
-		return failed[R](home.Failed(d.wire, "", 0, call.TooDeep, fmt.Sprintf("%v: more than %d", home.ErrTooDeep, MaxNesting)))
+		return failed[R](home.Failed(d.wire, "", 0, call.TooDeep, fmt.Sprintf("%v: the limit is %d levels", home.ErrTooDeep, MaxNesting)))
 	}
 	k, ok := above.spare.(*child[A, R])
 	if direct, _ := ctx.(*attempt); !ok || k.d != d || direct != above || !k.attempt.renew() {

@@ -121,7 +121,7 @@ func (c *commands) leave(w *crew) (retire func()) {
 	c.mu.Unlock()
 	w.runner.EndStrays()
 	if memory, cores := w.runner.NoCgroup(proc.Command{Memory: 1, MilliCores: 1}); tell && (memory != nil || cores != nil) {
-		c.log.Info("the kernel does not hold commands to their memory or cores", "memory", memory, "cores", cores)
+		c.log.Info("the kernel cannot enforce memory or CPU limits on commands", "memory", memory, "cores", cores)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -140,7 +140,7 @@ func (c *commands) leave(w *crew) (retire func()) {
 	return func() {
 		defer c.retiring.Done()
 		if err := w.runner.Close(); err != nil {
-			c.log.Warn("an idle supervisor of commands does not end", "err", err)
+			c.log.Warn("cannot stop an idle helper process that filch started to supervise commands", "err", err)
 		}
 	}
 }
@@ -211,7 +211,7 @@ func (c *commands) Close() (err error) {
 	all.Wait()
 	c.retiring.Wait()
 	if err := c.peaks.Save(); err != nil {
-		c.log.Warn("the memory that commands have used is not kept", "err", err)
+		c.log.Warn("cannot save the measured memory use of commands", "err", err)
 	}
 	if c.boxes != nil {
 		c.boxes.Close()

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -18,6 +19,7 @@ import (
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 func init() { proc.Supervise() }
@@ -161,19 +163,17 @@ func TestAnAnswerAboutManyCommandsIsBounded(t *testing.T) {
 	}
 	printed := func(want int64) {
 		t.Helper()
-		for begun, i := time.Now(), 0; i < tasks; time.Sleep(time.Millisecond) {
-			for ; i < tasks; i++ {
-				b := n.work.commands.begun(j.ID, uint64(i))
+		for i := range uint64(tasks) {
+			var got int64
+			steady.Until(t, fmt.Sprintf("task %d has printed %d bytes", i, want), func() bool {
+				b := n.work.commands.begun(j.ID, i)
 				if b == nil {
-					break
+					return false
 				}
-				if stdout, _, _ := b.Printed.Streams(); stdout.Size() < want {
-					break
-				}
-			}
-			if time.Since(begun) > time.Minute {
-				t.Fatalf("task %d has not printed %d bytes", i, want)
-			}
+				stdout, _, _ := b.Printed.Streams()
+				got = stdout.Size()
+				return got >= want
+			}, &got)
 		}
 	}
 	printed(size + 1)

@@ -181,31 +181,31 @@ func (c Config) complete() (Config, error) {
 func (c *Config) check() error {
 	switch {
 	case len(c.Name) > maxName || strings.ContainsFunc(c.Name, task.Unprintable):
-		return fmt.Errorf("name %q: at most %d bytes and no control characters", clip(c.Name), maxName)
+		return fmt.Errorf("name %q: a node name must have at most %d bytes and no control characters", clip(c.Name), maxName)
 	case c.Workers < 0 || c.Workers > maxWorkers:
-		return fmt.Errorf("workers: %d is not between 0 (as many as may be used) and %d", c.Workers, maxWorkers)
+		return fmt.Errorf("workers: %d is not between 0 (all usable cores) and %d", c.Workers, maxWorkers)
 	case c.PeersNice < fair.NiceMin || c.PeersNice > fair.NiceMax:
-		return fmt.Errorf("nice value of peers' work: %d is not between %d and %d", c.PeersNice, fair.NiceMin, fair.NiceMax)
+		return fmt.Errorf("nice value for tasks from other nodes: %d is not between %d and %d", c.PeersNice, fair.NiceMin, fair.NiceMax)
 	case c.DrainTimeout < 0:
-		return fmt.Errorf("drain time-out: %v is negative", c.DrainTimeout)
+		return fmt.Errorf("drain timeout: %v is negative", c.DrainTimeout)
 	case c.Remember < 0:
-		return fmt.Errorf("remember: %v is negative", c.Remember)
+		return fmt.Errorf("remember: the time to remember finished jobs must not be negative, but is %v", c.Remember)
 	case len(c.Listen) > maxListen:
-		return fmt.Errorf("listen: %d addresses are more than %d", len(c.Listen), maxListen)
+		return fmt.Errorf("listen: too many addresses: %d (the limit is %d)", len(c.Listen), maxListen)
 	case len(c.Join) > maxJoin:
-		return fmt.Errorf("join: %d join strings are more than %d", len(c.Join), maxJoin)
+		return fmt.Errorf("join: too many join strings: %d (the limit is %d)", len(c.Join), maxJoin)
 	case c.ControlToken != "" && len(c.ControlToken) < minToken:
-		return fmt.Errorf("control token: %d bytes are too few to be secret; use at least %d", len(c.ControlToken), minToken)
+		return fmt.Errorf("control token: %d bytes is too short to be secure; use at least %d", len(c.ControlToken), minToken)
 	case c.ControlToken != "" && c.ControlListen == "":
-		return errors.New("control token: there is nothing it is for; say where to listen, too")
+		return errors.New("control token: a token is used only when the control API listens on TCP; set the control listen address too")
 	case c.ControlListen != "" && c.ControlToken == "" && c.DataDir == "":
-		return errors.New("control listen: needs a control token, or a data directory to keep one in")
+		return errors.New("control listen: the control API needs a token to listen on TCP: set a control token, or a data directory in which the node can store one")
 	}
 	if c.Host != nil && (c.MDNS || len(c.Listen) > 0) {
-		return errors.New("host: a libp2p host of the program's own listens, and looks for others, by itself: leave Listen and MDNS empty")
+		return errors.New("host: Listen and MDNS must be unset when you supply your own libp2p host")
 	}
 	if c.MDNS && len(c.Listen) == 0 {
-		return errors.New("mdns: a node that listens nowhere cannot be found; set listen, too")
+		return errors.New("mdns: other nodes cannot discover a node that does not listen; set a listen address too")
 	}
 	for _, l := range c.Listen {
 		if err := CheckListen(l); err != nil {
@@ -217,17 +217,17 @@ func (c *Config) check() error {
 			return fmt.Errorf("control listen: %w", err)
 		}
 		if strings.HasPrefix(c.ControlListen, gossiphost.Private+":") {
-			return fmt.Errorf("control listen: %q: name one address", clip(c.ControlListen))
+			return fmt.Errorf("control listen: %q means all of this machine's private addresses, but the control API listens on only one: give one IP address", clip(c.ControlListen))
 		}
 	}
 	for _, k := range c.Accept {
 		if k != KindExec && k != KindWasm {
-			return fmt.Errorf("accept: there is no kind of task called %q; there are %q and %q", clip(k), KindExec, KindWasm)
+			return fmt.Errorf("accept: unknown task kind %q; use %q or %q", clip(k), KindExec, KindWasm)
 		}
 	}
 	if c.confines() {
 		if err := proc.Confines(); err != nil {
-			return fmt.Errorf("accept: this machine cannot confine WebAssembly programs to their files: %w", err)
+			return fmt.Errorf("accept: this machine cannot sandbox WebAssembly programs: %w", err)
 		}
 	}
 	return checkLabels(c.Labels)
@@ -241,17 +241,17 @@ func CheckListen(s string) error {
 		return fmt.Errorf("%q is not HOST:PORT (an IPv6 address goes in brackets, as in [::1]:7447)", clip(s))
 	}
 	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
-		return fmt.Errorf("%q: the port is a number up to 65535; 0 picks one", clip(s))
+		return fmt.Errorf("%q: the port must be a number up to 65535 (0 picks a free port)", clip(s))
 	}
 	if _, err := netip.ParseAddr(host); err != nil && host != "" && host != "localhost" && host != gossiphost.Private {
-		return fmt.Errorf("%q: the host is an address of this machine, not a name", clip(s))
+		return fmt.Errorf("%q: the host must be an IP address of this machine, not a name", clip(s))
 	}
 	return nil
 }
 
 func checkLabels(labels map[string]string) error {
 	if len(labels) > maxLabels {
-		return fmt.Errorf("labels: %d are more than %d", len(labels), maxLabels)
+		return fmt.Errorf("too many labels: %d (the limit is %d)", len(labels), maxLabels)
 	}
 	for k, v := range labels {
 		of, kept := strings.CutPrefix(k, "!")
@@ -259,11 +259,11 @@ func checkLabels(labels map[string]string) error {
 			return err
 		}
 		if other, both := labels[of]; kept && both && other != v {
-			return fmt.Errorf("label %s: it is there twice, as %q and %q", of, clip(other), clip(v))
+			return fmt.Errorf("label %s is given twice, as %q and %q", of, clip(other), clip(v))
 		}
 	}
 	if len(withKept(labels)) > maxLabels {
-		return fmt.Errorf("labels: more than %d, those with ! counted twice", maxLabels)
+		return fmt.Errorf("too many labels: the limit is %d, and each label marked with ! (which reserves the node for jobs that require the label) counts as two", maxLabels)
 	}
 	return nil
 }

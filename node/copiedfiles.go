@@ -59,7 +59,7 @@ func partsOf(j *Job) (named []namedPart, all []parts.Part, grown int64, err erro
 	for _, f := range j.Files() {
 		var p namedPart
 		if err := msgpack.Unmarshal(f.Record, &p); err != nil {
-			return nil, nil, 0, fmt.Errorf("a record of a part: %w", err)
+			return nil, nil, 0, fmt.Errorf("cannot read the record of a job's replicated files: %w", err)
 		}
 		if p.Attempt > 0 {
 			if o, err := j.Outcome(p.Task); err != nil || o.State != task.Done && o.State != task.Failed || o.Attempt != p.Attempt || o.Ran != p.Ran {
@@ -148,7 +148,7 @@ func (s *snapshots) logged(id, job string) { s.change(id, func(k *kept) { k.log 
 func (s *snapshots) uncopied(id string) string {
 	if feed := s.feedOf(id); feed != nil {
 		if why := feed.Lacks(); why != "" {
-			return "too few nodes keep copies of its files: " + why
+			return "too few nodes hold replicas of the job's files: " + why
 		}
 	}
 	return ""
@@ -248,7 +248,7 @@ func (w *work) resumeCopied(j *Job, c *command.Carry, members []string) {
 	s.belongs(id, j)
 	_ = os.Remove(filepath.Join(s.dir, id, fileInherited)) // which counts without a log only
 	if _, all, grown, err := partsOf(j); err != nil {
-		s.log.Warn("copies of a job's files are not kept up", "job", j.ID, "err", err)
+		s.log.Warn("cannot keep the replicas of a job's files up to date", "job", j.ID, "err", err)
 	} else if s.feedOf(id) == nil {
 		s.feed(id, members, all, grown)
 	}
@@ -301,7 +301,7 @@ func (w *work) vacate(ctx context.Context, id string, k *kept) error {
 	})
 	if err != nil {
 		s.change(id, func(old *kept) { old.inheriting = false })
-		return errors.New("this node still uses them")
+		return errors.New("this node is still using an older copy of the job's files, which must be replaced first")
 	}
 	return nil
 }
@@ -346,7 +346,7 @@ func (n *Node) inherit(ctx context.Context, was *Job, c *command.Carry, from *co
 		feed := s.feed(id, keepers, all, grown)
 		if err = feed.Reach(ctx, feed.Majority()); err != nil {
 			feed.Close()
-			err = fmt.Errorf("too few nodes keep copies of them: %w", err)
+			err = fmt.Errorf("too few nodes hold replicas of the job's files: %w", err)
 		}
 	}
 	if err != nil {
@@ -399,7 +399,7 @@ func (f *jobFiles) rebuild(was *Job, c *command.Carry, named []namedPart, grown 
 			err = f.tryPlace(folder, u)
 		}
 		if err != nil {
-			return fmt.Errorf("what task %d has made: %w", p.Task, err)
+			return fmt.Errorf("cannot restore the result files of task %d: %w", p.Task, err)
 		}
 	}
 	return snapshot.Track(dir, grown) // once more, for the names of the results to be on the disk

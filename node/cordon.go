@@ -47,7 +47,7 @@ func (a api) Cordon(ctx context.Context, what control.Cordoning, within time.Dur
 			return is, err
 		}
 		n.work.cordon(*what.On)
-		n.log.Info("whether work may start here", "cordoned", *what.On)
+		n.log.Info("the node's cordon setting, which stops it from starting new tasks, was changed", "cordoned", *what.On)
 	}
 	if what.Evict {
 		_ = n.work.driver.Tell(core.Evict{})
@@ -71,7 +71,7 @@ func (n *Node) rememberCordon(on bool) (err error) {
 		err = nil
 	}
 	if err != nil {
-		return fmt.Errorf("cordon: a restart would forget it: %w", err)
+		return fmt.Errorf("cordon: cannot save the setting, so it would be lost on restart: %w", err)
 	}
 	return nil
 }

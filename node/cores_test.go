@@ -82,7 +82,7 @@ func TestSlackThatIsOverAtOnce(t *testing.T) {
 	}
 	const cores = 2
 	busy := newTally("a", nil, func() {})
-	busy.cores.Store(cores)
+	busy.calls.Store(int64(task.Count(cores)))
 	var s slack
 	var meanwhile atomic.Bool
 	s.init(func() int {

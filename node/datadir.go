@@ -42,7 +42,7 @@ const (
 const maxSmallFile = 4 << 10
 
 // ErrDataDirInUse is wrapped by the error for a data directory that another node has.
-var ErrDataDirInUse = errors.New("another node is using it")
+var ErrDataDirInUse = errors.New("another node is using this directory")
 
 // A dataDir is a data directory that this process has to itself.
 type dataDir struct {
@@ -92,7 +92,7 @@ func (d *dataDir) take() (err error) {
 	}
 	switch {
 	case errors.Is(inUse, control.ErrLocked):
-		return fmt.Errorf("%w%s: end that one first (filch leave), or give this one a directory of its own with --data-dir",
+		return fmt.Errorf(`%w%s: stop that node with "filch leave", or choose another directory with --data-dir`,
 			ErrDataDirInUse, control.LockedBy(d.lock))
 	case err != nil:
 		return err
@@ -125,7 +125,7 @@ func firstLine(path string, text []byte) (string, error) {
 	first, _, _ := strings.Cut(strings.TrimSpace(string(text)), "\n")
 	first = strings.TrimSpace(first)
 	if number, later := strings.CutPrefix(first, "format "); later {
-		return "", fmt.Errorf("%s has format %s and this filch reads format 1: start the newer filch that has written it, or use another --data-dir", path, clip(number))
+		return "", fmt.Errorf("%s has format %s, but this version of filch reads only format 1: use the newer filch that wrote it, or another --data-dir", path, clip(number))
 	}
 	return first, nil
 }
@@ -138,7 +138,7 @@ func private(path string, forbidden fs.FileMode) error {
 		return err
 	}
 	if mode := info.Mode().Perm(); mode&forbidden != 0 && runtime.GOOS != "windows" {
-		return fmt.Errorf("%s has mode %04o, so that others get at the cluster's secret: chmod go-rwx %[1]s", path, mode)
+		return fmt.Errorf("%s has mode %04o, so other users can access the cluster's secret: run chmod go-rwx %[1]s", path, mode)
 	}
 	return nil
 }
@@ -152,10 +152,10 @@ func ours(path string) error {
 		return err
 	}
 	if mode := info.Mode().Perm(); mode&0o022 != 0 && runtime.GOOS != "windows" {
-		return fmt.Errorf("%s has mode %04o, so that others can replace the cluster's secret: chmod go-w %[1]s", path, mode)
+		return fmt.Errorf("%s has mode %04o, so other users can replace the cluster's secret: run chmod go-w %[1]s", path, mode)
 	}
 	if owner, mine := owner(info); !mine {
-		return fmt.Errorf("%s belongs to user %d, who can replace the cluster's secret: start filch as that user, or name another directory with --data-dir", path, owner)
+		return fmt.Errorf("%s belongs to user %d, who can replace the cluster's secret: start filch as that user, or choose another directory with --data-dir", path, owner)
 	}
 	return nil
 }
@@ -210,7 +210,7 @@ func (d *dataDir) identity() (identity.Identity, error) {
 	if ok {
 		id, err := identity.ParseIdentity(text)
 		if err != nil {
-			const todo = "restore it from a copy, or remove it: the node then is a new one, and has its jobs, paused"
+			const todo = "restore it from a backup, or delete it: the node then gets a new identity, and its jobs are paused"
 			return id, fmt.Errorf("%s: %w; %s", d.file(fileIdentity), err, todo)
 		}
 		return id, nil
@@ -242,7 +242,7 @@ func (d *dataDir) nextIncarnation() (next uint64, older bool, err error) {
 	for _, name := range []string{fileIncarnation, fileStarts} {
 		text, ok, err := d.read(name)
 		if err != nil {
-			return 0, false, fmt.Errorf("incarnation: %w", err)
+			return 0, false, fmt.Errorf("cannot record in the data directory that the node has started: %w", err)
 		}
 		said, err := firstLine(d.file(name), text)
 		if err != nil {
@@ -281,7 +281,7 @@ func (d *dataDir) token() (string, error) {
 	} else if ok && len(t) >= minToken {
 		return t, nil
 	} else if ok {
-		return "", fmt.Errorf("%s: %d bytes are too few for a token; remove it for a new one", d.file(fileToken), len(t))
+		return "", fmt.Errorf("%s: %d bytes is too short for a token; delete the file to generate a new token", d.file(fileToken), len(t))
 	}
 	t := rand.Text()
 	return t, d.write(fileToken, []byte(t+"\n"))
@@ -304,7 +304,7 @@ func (d *dataDir) taskKey() (key [32]byte, err error) {
 	}
 	raw, err := hex.DecodeString(said)
 	if err != nil || len(raw) != len(key) {
-		return key, fmt.Errorf("%s is not %d bytes in hexadecimal: remove it for a new one", d.file(fileTaskKey), len(key))
+		return key, fmt.Errorf("%s does not contain a %d-byte hexadecimal key: delete the file to generate a new key", d.file(fileTaskKey), len(key))
 	}
 	copy(key[:], raw)
 	return key, nil
@@ -317,7 +317,7 @@ func readAtMost(r io.Reader, path string, most int64) ([]byte, error) {
 	case err != nil:
 		return nil, fmt.Errorf("read %s: %w", path, err)
 	case int64(len(text)) > most:
-		return nil, fmt.Errorf("%s: more than %d bytes, which cannot be right", path, most)
+		return nil, fmt.Errorf("%s: the file is too large (the limit is %d bytes)", path, most)
 	}
 	return usertext.Decode(text), nil
 }

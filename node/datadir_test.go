@@ -36,7 +36,7 @@ func TestADataDirectoryOfTheFirstRelease(t *testing.T) {
 			}
 			return text
 		})
-		if _, err := d.self(nil); err == nil || !strings.Contains(err.Error(), file+" has format 2 and this filch reads format 1: start the newer filch") {
+		if _, err := d.self(nil); err == nil || !strings.Contains(err.Error(), file+" has format 2, but this version of filch reads only format 1: use the newer filch") {
 			t.Errorf("%s of the next format: %v", file, err)
 		}
 	}

@@ -103,7 +103,7 @@ func (d *decider) decide(ctx context.Context, a cost.Ask) (Decision, error) {
 	}
 	why := c.Why.String()
 	if c.Guess && c.Why != cost.Nowhere {
-		why += "; how long it runs is a guess, since no input near this size was seen"
+		why += "; the run time is a guess, because no input of a similar size has been measured"
 	}
 	return Decision{
 		ID: d.last, Target: c.Peer, Local: c.Local, Confidence: c.Confidence, Margin: c.Margin, Reason: why,
@@ -208,7 +208,7 @@ func memberCost(id string, m *gossip.Member, digest uint64, l line, now time.Dur
 	case m.State != gossipcore.Alive:
 		p.Away = "does not answer"
 	case m.Record == nil:
-		p.Away = "has not told yet what it has"
+		p.Away = "has not announced its resources yet"
 	default:
 		r := m.Record
 		p.Machine = cost.Machine{Score: float64(r.Speed) / 1000}
@@ -266,7 +266,7 @@ func (a api) Decide(ctx context.Context, q control.Deciding) (control.Decision, 
 		to      *time.Duration
 	}{{"takes", q.TakesSeconds, &s.Takes}, {"deadline", q.DeadlineSeconds, &s.Deadline}} {
 		if most := float64(1<<31 - 1); !(t.seconds >= 0 && t.seconds <= most) {
-			return control.Decision{}, wrong(fmt.Errorf("%s: %v is not between 0 (none) and %v seconds", t.what, t.seconds, most))
+			return control.Decision{}, wrong(fmt.Errorf("%s: %v is not between 0 (unset) and %v seconds", t.what, t.seconds, most))
 		}
 		*t.to = time.Duration(t.seconds * float64(time.Second))
 	}
@@ -286,7 +286,7 @@ func (d *decider) collect(m measures) {
 	d.mu.Lock()
 	a := d.model.Accuracy()
 	d.mu.Unlock()
-	m.gauge("decision_error_ratio", "By how much the time that a decided task took differed from its median estimate, lately, either way: 0.25 is a factor of 1.25. 0 without reports.", a.Ratio, nil)
+	m.gauge("decision_error_ratio", "Recent error of the median time estimate for tasks placed with Decide, in either direction: 0.25 means a factor of 1.25. 0 if no times were reported.", a.Ratio, nil)
 }
 
 // decided is how many decisions there were, by level, or "here".

@@ -29,7 +29,7 @@ func TestDecideAlone(t *testing.T) {
 	if err != nil || !d.Local || d.Target != n.ID() || !d.Placeable() || !d.Expires.After(time.Now()) {
 		t.Errorf("%+v, %v", d, err)
 	}
-	if text := d.Explain(); !strings.Contains(text, "square: here, on ") || strings.Contains(text, "than the next") || len(d.Candidates) != 1 || d.Candidates[0].Total.P90 < d.Candidates[0].Total.P50 {
+	if text := d.Explain(); !strings.Contains(text, "square should run locally, on ") || strings.Contains(text, "than the next") || len(d.Candidates) != 1 || d.Candidates[0].Total.P90 < d.Candidates[0].Total.P50 {
 		t.Errorf("%s", text)
 	}
 	n.Report(d, 400*time.Millisecond, nil)

@@ -139,11 +139,11 @@ func (n *Node) question(ctx context.Context, s *Spec) (a cost.Ask, err error) {
 	}
 	switch {
 	case (s.Function == "") == (s.Command == nil):
-		return a, errors.New("a decision is about a function or a command: name one of them")
+		return a, errors.New("a placement decision needs either a function or a command, but not both")
 	case s.InBytes < 0 || s.Takes < 0 || s.Deadline < 0 || !(s.Energy >= 0 && s.Energy <= maxEnergy):
-		return a, fmt.Errorf("in bytes, takes and deadline are not negative, and energy is between 0 and %v", float64(maxEnergy))
+		return a, fmt.Errorf("the input size, run time and deadline must not be negative, and the energy weight must be between 0 and %v", float64(maxEnergy))
 	case len(s.Zones) > fit.MaxNamed:
-		return a, fmt.Errorf("zones: %d are more than %d", len(s.Zones), fit.MaxNamed)
+		return a, fmt.Errorf("the request lists too many zones: %d (the limit is %d)", len(s.Zones), fit.MaxNamed)
 	}
 	if s.Command != nil {
 		a.Function, a.Kind = program(*s.Command), task.KindProc

@@ -190,7 +190,7 @@ func (d *definition[A, R]) encoders() map[string]encoder {
 		return func(v any) ([]byte, error) {
 			a, ok := v.(A)
 			if !ok {
-				return nil, fmt.Errorf("a %T where %s takes a %v", v, d.shown(), reflect.TypeFor[A]())
+				return nil, fmt.Errorf("the argument has type %T, but %s takes %v", v, d.shown(), reflect.TypeFor[A]())
 			}
 			return args.Append(nil, a)
 		}
@@ -225,18 +225,18 @@ func newDefinition[A, R any](name string, fn func(context.Context, A) (R, error)
 	d := &definition[A, R]{name: name, wire: name + "@" + o.version, fn: fn}
 	switch {
 	case fn == nil:
-		return nil, errors.New("there is no function")
+		return nil, errors.New("the function is nil")
 	case !isName(name):
-		return nil, errors.New("a name has letters, digits and . _ / -")
+		return nil, errors.New("the function's name must consist of letters, digits and . _ / -")
 	case len(d.wire) > call.MaxName:
-		return nil, fmt.Errorf("name and version have %d bytes, more than %d", len(d.wire), call.MaxName)
+		return nil, fmt.Errorf("the function's name and version are %d bytes long, and the limit is %d", len(d.wire), call.MaxName)
 	}
 	var err error
 	if d.args, err = codecOf[A](o.args); err != nil {
-		return nil, fmt.Errorf("its argument cannot travel: %w", err)
+		return nil, fmt.Errorf("the function's argument type cannot be sent to other nodes: %w", err)
 	}
 	if d.result, err = codecOf[R](o.reply); err != nil {
-		return nil, fmt.Errorf("its result cannot travel: %w", err)
+		return nil, fmt.Errorf("the function's result type cannot be sent to other nodes: %w", err)
 	}
 	d.files = fileFinder(append(slices.Clip(o.types), reflect.TypeFor[R]())...)
 	d.given = fileFinder(append(slices.Clip(o.types), reflect.TypeFor[A]())...)
@@ -263,7 +263,7 @@ func codecOf[T any](own any) (call.Codec[T], error) {
 	if own != nil {
 		c, ok := own.(call.Codec[T])
 		if !ok {
-			return nil, fmt.Errorf("Codecs is for another type: %T", own)
+			return nil, fmt.Errorf("the Codecs option has a codec for the wrong type: %T", own)
 		}
 		return call.Guarded(c), nil
 	}
@@ -282,7 +282,7 @@ func (d *definition[A, R]) exactly(o *defOptions, types []reflect.Type) error {
 	inFirst, marked := d.args != nil && d.result != nil, len(d.wire)+len(call.ExactMark) <= call.MaxName
 	switch {
 	case !inFirst && !marked:
-		return fmt.Errorf("name and version have %d bytes, more than the %d that there are for such values",
+		return fmt.Errorf("the function's name and version are too long: they take %d bytes, and a function with these argument and result types may use at most %d",
 			len(d.wire), call.MaxName-len(call.ExactMark))
 	case !marked, inFirst && call.Unchanged(types...):
 		return nil
@@ -314,7 +314,7 @@ func (d *definition[A, R]) called(by *codecs[A, R]) Function {
 func (d *definition[A, R]) callBy(ctx context.Context, by *codecs[A, R], body []byte) ([]byte, error) {
 	t := function.TaskOf(ctx)
 	if t == nil {
-		return nil, errors.New("a typed function is called by a node only")
+		return nil, errors.New("a function created with Define was called directly, but it must be run by a node")
 	}
 	e, args, err := openEnvelope(body)
 	if err != nil {
@@ -370,7 +370,7 @@ func (d *functionsDefined) add(name string, by map[string]Function, args map[str
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.taken[name] {
-		return errors.New("it is defined already: in one program a name has one function")
+		return errors.New("a function with this name is already defined in this program")
 	}
 	if d.by == nil {
 		d.taken, d.by, d.args = make(map[string]bool), make(map[string]Function), make(map[string]encoder)
@@ -426,7 +426,7 @@ func (d *definition[A, R]) callEncoded(ctx context.Context, n *Node, a A) (v R, 
 		return v, d.asElsewhere(err)
 	}
 	if again, _ := d.args.Decode(before); !reflect.DeepEqual(a, same) && reflect.DeepEqual(same, again) { // a NaN differs from itself
-		return v, errors.New("the function has changed its argument, which is read-only: another attempt would get what is left of it")
+		return v, errors.New("the function modified its argument, which must stay read-only because a retry would see the modified value")
 	}
 	b, err := d.result.Append(nil, v)
 	if errors.Is(err, call.ErrStays) {

@@ -7,11 +7,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestATaskWhoseDeviceIsInUseWaits: while another program of the machine has the device, no answer says that the task
@@ -42,19 +42,20 @@ func TestATaskWhoseDeviceIsInUseWaits(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	why := device + ": 1 of 1 here in use by other programs of this machine"
+	why := device + ": 1 of 1 are in use by other programs on this machine"
 	var v control.JobDetail
-	for late := time.Now().Add(time.Minute); !strings.Contains(v.Waits, why); time.Sleep(5 * time.Millisecond) {
-		if v, err = (api{n}).Job(t.Context(), j.ID.String(), 0, 1); err != nil || time.Now().After(late) {
-			t.Fatalf("it waits for %q, %v", v.Waits, err)
+	steady.Until(t, "the job waits for the device", func() bool {
+		if v, err = (api{n}).Job(t.Context(), j.ID.String(), 0, 1); err != nil {
+			t.Fatal(err)
 		}
-	}
+		return strings.Contains(v.Waits, why)
+	}, &v)
 	if v.Running != 0 || v.Page[0].State != control.TaskWaiting {
 		t.Errorf("%d run, and the task is %s", v.Running, v.Page[0].State)
 	}
 	e, err := n.Explain(t.Context(), j.ID.String()+"/0")
 	story := strings.Join(e.Story, "\n")
-	if err != nil || e.State != control.TaskWaiting || !strings.Contains(story, "waits: "+why) {
+	if err != nil || e.State != control.TaskWaiting || !strings.Contains(story, "waiting: "+why) {
 		t.Errorf("%s, %v:\n%s", e.State, err, story)
 	}
 	free()

@@ -34,6 +34,8 @@
 //	                            the oldest for half a millisecond, and makes a live call of it
 //	functions wait elsewhere    their cores count as free (load.go). Children start before other work, so that
 //	                            what a function waits for can always run
+//	other jobs want cores       the job of the outermost call is charged for all its descendants (spawning.go), and the
+//	                            engine divides its workers between such jobs at each join
 //	the caller's context ends   home records "cancelled", holders drop the task, the function's context ends, and
 //	                            so do those of its children on every node
 //

@@ -21,7 +21,7 @@ func (n *Node) sayGoodbye(within time.Duration) {
 		}
 		if err := n.network.cluster.Leave(ctx); err != nil {
 			// The others will find out by themselves; the node ends all the same.
-			n.log.Warn("the others may not have heard that this node leaves", "err", err)
+			n.log.Warn("other nodes may not have been told that this node is leaving", "err", err)
 		}
 	})
 }
@@ -29,7 +29,7 @@ func (n *Node) sayGoodbye(within time.Duration) {
 // drain ends the work, within ctx.
 func (n *Node) drain(ctx context.Context) {
 	if err := n.work.drain(ctx); err != nil {
-		n.log.Warn("the node ends before its work does", "err", err)
+		n.log.Warn("the node is shutting down with tasks still running", "err", err)
 	}
 	if n.work.unfinished() > 0 {
 		n.logUnfinished(ctx)
@@ -71,10 +71,10 @@ func (n *Node) comesToItsEnd(ctx context.Context, j *Job) bool {
 func (n *Node) logUnfinished(ctx context.Context) {
 	for _, j := range n.unfinished(ctx) {
 		if j.Durable() {
-			n.log.Info("a job waits for the next start of this node", "job", j.ID, "name", j.Title, "tasks", j.N, "without outcome", j.N-j.Counts().Ended())
+			n.log.Info("an unfinished job will resume when this node restarts", "job", j.ID, "name", j.Title, "tasks", j.N, "without outcome", j.N-j.Counts().Ended())
 			continue
 		}
-		n.log.Warn("a job ends with this node, its home, before all of its tasks have ended: submit it again at another node",
+		n.log.Warn("a job is lost because its home node is shutting down before all tasks have finished: submit it again on another node",
 			"job", j.ID, "name", j.Title, "tasks", j.N, "without outcome", j.N-j.Counts().Ended())
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // busyNode is a node with one worker, which a call keeps until it is cancelled.
@@ -20,9 +22,7 @@ func busyNode(t *testing.T) (*Node, *Future[int]) {
 		t.Fatal(err)
 	}
 	f := sleepy.Go(t.Context(), n, 1)
-	for n.work.exec.busy() == 0 {
-		time.Sleep(time.Millisecond)
-	}
+	steady.Until(t, "the task runs", func() bool { return n.work.exec.busy() > 0 })
 	return n, f
 }
 
@@ -32,10 +32,8 @@ func TestTheLeastPatientEndsTheNode(t *testing.T) {
 	n, f := busyNode(t)
 	left := make(chan error, 1)
 	go func() { left <- api{n}.Leave(context.Background(), time.Hour) }()
-	for !n.leaving.Load() {
-		time.Sleep(time.Millisecond)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	steady.Until(t, "the node is leaving", n.leaving.Load)
+	ctx, cancel := context.WithTimeout(t.Context(), steady.Patience)
 	defer cancel()
 	if err := n.Drain(ctx); err != nil {
 		t.Error(err)
@@ -53,9 +51,7 @@ func TestWhoLeavesWaitsThoughNobodyAsks(t *testing.T) {
 	cancel()
 	left := make(chan error, 1)
 	go func() { left <- api{n}.Leave(ctx, time.Hour) }()
-	for !n.leaving.Load() {
-		time.Sleep(time.Millisecond)
-	}
+	steady.Until(t, "the node is leaving", n.leaving.Load)
 	select {
 	case <-left:
 		t.Error("it left its work behind")
@@ -96,7 +92,7 @@ func TestAFunctionThatIgnoresItsContextDoesNotKeepTheNode(t *testing.T) {
 	if err := j.Wait(ctx); !errors.Is(err, ErrEnded) {
 		t.Errorf("its job ends with %v", err)
 	}
-	if !strings.Contains(log.String(), "functions still run") || !strings.Contains(log.String(), "functions=deaf") {
+	if !strings.Contains(log.String(), "functions are still running") || !strings.Contains(log.String(), "functions=deaf") {
 		t.Errorf("it says %s", log.String())
 	}
 }
@@ -146,7 +142,7 @@ func TestANodeNamesTheJobsThatEndWithIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	said := log.String()
-	if !strings.Contains(said, "a job ends with this node") || !strings.Contains(said, "job="+lost.ID.String()+" name=is-lost tasks=3 \"without outcome\"=3") || strings.Contains(said, "has-ended") {
+	if !strings.Contains(said, "a job is lost because its home node is shutting down") || !strings.Contains(said, "job="+lost.ID.String()+" name=is-lost tasks=3 \"without outcome\"=3") || strings.Contains(said, "has-ended") {
 		t.Errorf("it says %s", said)
 	}
 }

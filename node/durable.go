@@ -77,11 +77,11 @@ func (w *work) restore(n *Node, self core.PeerID) (restored []core.Restored, err
 		restored = append(restored, r)
 	}
 	if open > 0 {
-		n.log.Info("jobs of earlier starts go on", "jobs", open)
+		n.log.Info("resuming jobs from before the restart", "jobs", open)
 		ctx, cancel := context.WithTimeout(context.Background(), formerPatience)
 		defer cancel()
 		if proc.AwaitCommands(ctx, former) != nil {
-			n.log.Warn("commands of the former process of this node do not end: they may run twice", "process", former)
+			n.log.Warn("commands from before this node's restart are still running, so they may run twice", "process", former)
 		}
 	}
 	return restored, nil
@@ -118,8 +118,8 @@ func (n *Node) lostJobs() string {
 	for _, j := range all[:min(most, len(all))] {
 		names = append(names, strings.TrimSpace(j.ID[strings.LastIndexByte(j.ID, '/')+1:]+" "+j.Name))
 	}
-	const todo = "\"filch jobs --state lost\" lists them: submit them again"
-	return fmt.Sprintf("submitted jobs: the records of %d are not in %s any more, such as %s; %s",
+	const todo = "list them with \"filch jobs --state lost\" and submit them again"
+	return fmt.Sprintf("submitted jobs: the records of some jobs (%d) have disappeared from %s, including %s; %s",
 		len(all), filepath.Join(n.self.dir, dirJournal), strings.Join(names, ", "), todo)
 }
 
@@ -153,7 +153,7 @@ func proveAgain(n *Node, j *Job, at *core.Where) *steal.Proof {
 		proof, err = n.prove(header.By, at.Dir.Path)
 	}
 	if err != nil {
-		n.log.Info("a job's commands stay on this node: its directory cannot be proved to others", "job", j.ID, "dir", at.Dir.Path, "err", err)
+		n.log.Info("a job's commands run only on this node, because filch cannot check whether other nodes see the job's working directory on a shared file system", "job", j.ID, "dir", at.Dir.Path, "err", err)
 		at.Dir, at.Local = nil, true
 		return nil
 	}

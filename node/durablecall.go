@@ -24,7 +24,7 @@ func Durable(name string) CallOption { return func(o *callOptions) { o.durable =
 func (d *definition[A, R]) durably(ctx context.Context, n *Node, in []A, o *callOptions) (*Job, *codecs[A, R], error) {
 	switch {
 	case o.timeout > 0:
-		return nil, nil, errors.New("Timeout is not for Durable calls: end the context, which leaves them running, or cancel the job")
+		return nil, nil, errors.New("Timeout cannot be combined with Durable: cancel the context to stop waiting, or cancel the job to stop the calls")
 	case n.self.dir == "":
 		return nil, nil, errors.New("Durable calls need a node with a Config.DataDir")
 	}
@@ -38,7 +38,7 @@ func (d *definition[A, R]) durably(ctx context.Context, n *Node, in []A, o *call
 	for i, a := range in {
 		b, err := by.args.Append((&envelope{}).append(nil), a)
 		if err != nil {
-			return nil, nil, fmt.Errorf("%s: argument %d of Durable calls cannot be encoded: %w", d.shown(), i, err)
+			return nil, nil, fmt.Errorf("%s: cannot encode argument %d of the Durable calls: %w", d.shown(), i, err)
 		}
 		s.Bodies = append(s.Bodies, b)
 	}
@@ -64,7 +64,7 @@ func (d *definition[A, R]) submitted(n *Node, by *codecs[A, R], s *home.Submissi
 			continue
 		}
 		if j.Name != s.Terms.Name || !j.Has(s.Bodies, d.sameCall(by)) {
-			return nil, fmt.Errorf("the job %q is of other calls: choose another name for Durable", clip(s.Title))
+			return nil, fmt.Errorf("a job named %q already exists with different calls: pass another name to the Durable option", clip(s.Title))
 		}
 		return j, nil
 	}
@@ -110,7 +110,7 @@ func (d *definition[A, R]) outcomeOf(n *Node, j *Job, by *codecs[A, R], i int) (
 	case o.State != task.Done:
 		return v, d.why(home.Failed(d.wire, core.PeerID(o.Host), o.Attempt, call.Failure(o.Exit), o.Reason), o.Result)
 	case o.ResultDropped:
-		return v, fmt.Errorf("%s: the result is not kept any more, or is longer than that of a Durable call may be, %d bytes", d.shown(), home.MaxDurable)
+		return v, fmt.Errorf("%s: the result is no longer stored, or it exceeds the limit of %d bytes for a Durable call", d.shown(), home.MaxDurable)
 	}
 	return d.decoded(n, by, o.Result)
 }

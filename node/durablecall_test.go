@@ -72,8 +72,8 @@ func TestDurableCallsSurviveTheirNode(t *testing.T) {
 		t.Errorf("%d calls ran again, and %d of %d had their outcome", again, ended, len(in))
 	}
 	for what, call := range map[string]func() error{
-		"is of other calls":  func() error { _, err := durableSquare.Call(t.Context(), n, 3, Durable("squares")); return err },
-		"Timeout is not for": func() error { _, err := durableSquare.Call(t.Context(), n, 3, Durable("late"), Timeout(1)); return err },
+		"already exists with different calls": func() error { _, err := durableSquare.Call(t.Context(), n, 3, Durable("squares")); return err },
+		"Timeout cannot be combined":          func() error { _, err := durableSquare.Call(t.Context(), n, 3, Durable("late"), Timeout(1)); return err },
 	} {
 		if err := call(); err == nil || !strings.Contains(err.Error(), what) {
 			t.Errorf("%v, want %s", err, what)

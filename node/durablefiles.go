@@ -26,7 +26,7 @@ func (n *Node) keepForJob(ctx context.Context, refs []*fileRef, from func(*fileR
 	for i, r := range refs {
 		path, here := n.files.forJob(r.key)
 		if !here {
-			return nil, fmt.Errorf("%s: the file was released before the call had it", r.name)
+			return nil, fmt.Errorf("%s: this node stopped sharing the file before the call could use it", r.name)
 		}
 		if path == "" {
 			stored = append(stored, r.contents)
@@ -68,7 +68,7 @@ func (n *Node) keepAgain(jobs []*Job) {
 		for i := range files {
 			r, err := n.keepFileAgain(files[i].Record)
 			if err != nil {
-				n.log.Warn("a file of a durable job is lost: calls that open it fail, unless another node has it", "job", j.ID, "err", err)
+				n.log.Warn("a file of a durable job is missing: calls that open it will fail unless another node has a copy", "job", j.ID, "err", err)
 			}
 			files[i].Ref = r
 		}
@@ -88,7 +88,7 @@ func (n *Node) keepFileAgain(record []byte) (*fileRef, error) {
 			return nil, err
 		}
 		if len(s.Missing(r.contents)) > 0 { // room for it would be that of others
-			err = fmt.Errorf("%s is not in the store any more", r.name)
+			err = fmt.Errorf("this node no longer stores the file %s", r.name)
 		} else {
 			kept.pin, err = s.Pin(r.contents)
 		}
@@ -116,7 +116,7 @@ func (d *definition[A, R]) keepArguments(ctx context.Context, n *Node, by *codec
 			r.from = n.ID()
 		})
 		if err != nil {
-			return fmt.Errorf("%s: argument %d of Durable calls: %w", d.shown(), i, err)
+			return fmt.Errorf("%s: cannot store the files in argument %d of the Durable calls: %w", d.shown(), i, err)
 		}
 	}
 	s.Files, err = n.keepForJob(ctx, refs, func(r *fileRef) []pieces.Member { return n.sourcesOf(r.from) })
@@ -172,7 +172,7 @@ func (n *Node) keepResultFor(ctx context.Context, job core.JobID, index uint64, 
 		size += len(f.Record)
 	}
 	if size > home.MaxDurable {
-		return fmt.Errorf("the Files of the result take %d bytes to name, more than the %d of a Durable call: return fewer, or an archive of them", size, home.MaxDurable)
+		return fmt.Errorf("the result contains too many Files (their metadata takes %d bytes, and the limit for a Durable call is %d): return fewer files, or one archive", size, home.MaxDurable)
 	}
 	return j.KeepFiles(ctx, files)
 }

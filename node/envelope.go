@@ -72,7 +72,7 @@ func (e *envelope) append(b []byte) []byte {
 	return b
 }
 
-var errEnvelope = errors.New("what came with the argument cannot be read: run the newer filch on both nodes")
+var errEnvelope = errors.New("cannot decode a function call from another node: run the same release of filch on both nodes")
 
 // openEnvelope parts what append has put together from the argument.
 func openEnvelope(b []byte) (e envelope, args []byte, err error) {

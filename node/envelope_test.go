@@ -39,7 +39,7 @@ func TestEnvelopesOfReleases(t *testing.T) {
 			t.Errorf("%q is read as %+v, %q, %v", text, got, args, err)
 		}
 	}
-	if _, _, err := openEnvelope([]byte("\x13" + first[1:])); err == nil || !strings.Contains(err.Error(), "run the newer filch") {
+	if _, _, err := openEnvelope([]byte("\x13" + first[1:])); err == nil || !strings.Contains(err.Error(), "run the same release of filch") {
 		t.Errorf("the next format: %v", err)
 	}
 }

@@ -60,6 +60,7 @@ type tally struct {
 	stir func() // something began or ended; must not block
 
 	cores atomic.Int64          // that runs hold
+	calls atomic.Int64          // the part of cores that functions hold
 	size  func() int            // cores of the node; set before the first Start
 	runs  *runs                 // of this machine; set before the first Start
 	job   func(core.JobID) *Job // of this home, or nil; likewise
@@ -124,6 +125,9 @@ func (x *tally) atWork() <-chan struct{} {
 func (x *tally) Start(r steal.Run, end func(steal.End)) {
 	kind, cores, n := r.Terms.Kind, int64(r.Terms.Needs.CoresOrOne()), int64(r.Piece.Len())
 	first := x.cores.Add(cores) == cores
+	if kind == task.KindFunc {
+		x.calls.Add(cores)
+	}
 	x.mu.Lock()
 	if first && x.woken != nil {
 		close(x.woken)
@@ -135,6 +139,9 @@ func (x *tally) Start(r steal.Run, end func(steal.End)) {
 	x.stir()
 	x.Executor.Start(r, func(e steal.End) {
 		x.cores.Add(-cores)
+		if kind == task.KindFunc {
+			x.calls.Add(-cores)
+		}
 		x.count(&r, &e, running)
 		end(e)
 		x.stir()

@@ -126,7 +126,7 @@ const noRunCalled = "no run is called"
 func noRun(name, where string) error {
 	return &control.Error{
 		Status: http.StatusNotFound, Message: fmt.Sprintf(noRunCalled+" %q %s", clip(name), where), Reason: control.ReasonNotFound,
-		Hint: "\"filch jobs --runs\" lists those of a node; a job is called NODE/START.NUMBER",
+		Hint: "\"filch jobs --runs\" lists a node's runs; a job ID has the form NODE/START.NUMBER",
 	}
 }
 
@@ -140,7 +140,7 @@ func (n *Node) explainOwn(ctx context.Context, id core.JobID, index uint64) (con
 	e := control.Explanation{Task: fmt.Sprintf("%v/%d", id, index), Home: n.config.Name, State: control.TaskWaiting}
 	name, kind, ok := n.work.table.Owns(id)
 	if !ok {
-		return e, &control.Error{Status: http.StatusNotFound, Message: "there is no job " + id.String() + " at its home " + n.config.Name, Reason: control.ReasonNotFound, Hint: "jobs that ended are forgotten when there are many, and with the node"}
+		return e, &control.Error{Status: http.StatusNotFound, Message: "there is no job " + id.String() + " on its home node " + n.config.Name, Reason: control.ReasonNotFound, Hint: "a node forgets its oldest finished jobs, and may forget finished jobs when it restarts"}
 	}
 	e.Runs, e.Kind = name, string(kind)
 	if j := n.work.table.Job(id); j != nil {
@@ -212,6 +212,9 @@ func (n *Node) complete(ctx context.Context, e *control.Explanation, id core.Job
 	own, state, err := n.account(ctx, id, index, e.Run != nil)
 	if err != nil {
 		return err
+	}
+	if e.Share = n.jobShare(ctx, n.Members(), id); own.State == "queued" {
+		own.Waits = behindFirst(e.Share, own.Waits)
 	}
 	if !story.Empty(&own) {
 		e.Accounts = append(e.Accounts, own)
@@ -320,8 +323,8 @@ func (n *Node) askPeer(ctx context.Context, to core.PeerID, q control.Explaining
 func (n *Node) askHome(ctx context.Context, home core.PeerID, task string) (e control.Explanation, err error) {
 	if n.network == nil {
 		return e, &control.Error{
-			Status: http.StatusConflict, Message: "this node is on its own, and only the task's home knows its story",
-			Reason: control.ReasonSolo, Hint: "ask on that machine",
+			Status: http.StatusConflict, Message: "this node runs standalone and cannot contact the task's home node",
+			Reason: control.ReasonSolo, Hint: "run the command on the home node's machine",
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, story.Patience)
@@ -339,12 +342,12 @@ func (n *Node) askHome(ctx context.Context, home core.PeerID, task string) (e co
 		}
 		return e, a.Error
 	}
-	return e, n.noAnswer(home, "what it sent is empty")
+	return e, n.noAnswer(home, "it sent an empty reply")
 }
 
 // searchRun asks the members for a run that is a guest of one of them.
 func (n *Node) searchRun(ctx context.Context, t taskName) (control.Explanation, error) {
-	none := noRun(t.run, "at any node that answers")
+	none := noRun(t.run, "on any reachable node")
 	if n.network == nil {
 		return control.Explanation{}, none
 	}
@@ -381,7 +384,7 @@ func (n *Node) searchRun(ctx context.Context, t taskName) (control.Explanation, 
 		slices.Sort(where)
 		return control.Explanation{}, &control.Error{
 			Status: http.StatusConflict, Message: fmt.Sprintf("several nodes have a run called %q: %s", clip(t.run), listed(where)),
-			Reason: control.ReasonBadRequest, Hint: "say which: NODE/RUN/NUMBER",
+			Reason: control.ReasonBadRequest, Hint: "add the node's name: NODE/RUN/NUMBER",
 		}
 	case said != nil:
 		return control.Explanation{}, said

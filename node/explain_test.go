@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestAChildIsExplainedByItsParent: the name without the numbers of children is that of the task with the account.
@@ -40,7 +41,7 @@ func TestRunningTasksSayWhere(t *testing.T) {
 	<-running
 	<-running // one at each node
 	var d control.JobDetail
-	repeat(t, func() bool { // a node may begin with several, and give back what it has not come to
+	steady.Until(t, "the tasks are spread over the nodes", func() bool { // a node may begin with several, and give back what it has not come to
 		if d, err = (api{nodes[0]}).Job(t.Context(), j.ID.String(), 0, 100); err != nil {
 			t.Fatal(err)
 		}
@@ -53,7 +54,7 @@ func TestRunningTasksSayWhere(t *testing.T) {
 		}
 		slices.Sort(got)
 		return fmt.Sprint(got) == "[running n0 running n1 waiting  waiting  waiting ]"
-	})
+	}, &d)
 	for _, x := range d.Page {
 		if e, err := nodes[1].Explain(t.Context(), x.ID); err != nil || e.State != x.State {
 			t.Errorf("explain %s: %v, %s, want %s", x.ID, err, e.State, x.State)
@@ -80,7 +81,7 @@ func TestExplainTellsWhyIdleNodesDoNotHelp(t *testing.T) {
 	}
 	for task, want := range map[string][]control.Unable{
 		j.ID.String() + "/0": {},
-		j.ID.String() + "/1": {{Nodes: 1, Name: "n1", Reason: "it does not accept commands", Hint: "have one accept them with filch up --accept exec"}},
+		j.ID.String() + "/1": {{Nodes: 1, Name: "n1", Reason: "it does not accept commands", Hint: "start a node with filch up --accept exec"}},
 	} {
 		e, err := nodes[1].Explain(t.Context(), task)
 		if err != nil || e.Unable == nil || !slices.Equal(e.Unable, want) || e.Hopeless != "" {
@@ -101,14 +102,15 @@ func TestWhyNoFurtherTaskStarts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"cores: 1 of 1 here in use by ", ""} {
-		repeat(t, func() bool {
-			v, err := (api{n}).Job(t.Context(), j.ID.String(), 0, 1)
-			if err != nil {
+	for _, want := range []string{"cores: 1 of 1 on this node in use by ", ""} {
+		var v control.JobDetail
+		steady.Until(t, fmt.Sprintf("one task runs and the next one waits for %q", want), func() bool {
+			var err error
+			if v, err = (api{n}).Job(t.Context(), j.ID.String(), 0, 1); err != nil {
 				t.Fatal(err)
 			}
 			return v.Running == 1 && strings.HasPrefix(v.NextWaits, want) && (v.NextWaits == "") == (want == "")
-		})
+		}, &v)
 		end <- struct{}{}
 	}
 	if err := j.Wait(t.Context()); err != nil {

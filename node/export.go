@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -138,13 +139,24 @@ func (x *exporter) export(ctx context.Context, n *Node) bool {
 	}
 	x.wanted.Store(false) // a peer that waits from now on sets it again
 	most := 0
-	if n.work.driver.Ask(ctx, func(c *core.Core) { most = c.Appetite() }) != nil || most <= 0 {
+	var ofRoot map[core.JobID]int
+	if n.work.driver.Ask(ctx, func(c *core.Core) { most, ofRoot = c.Appetite(), c.ChildrenWanted() }) != nil || most <= 0 {
 		return false
 	}
 	x.wanted.Store(true)
-	for _, j := range n.work.calls.Jobs() {
+	for root, wanted := range ofRoot {
+		x.take(n, n.work.calls.JobsOf(root), wanted)
+		most -= wanted
+	}
+	x.take(n, n.work.calls.Jobs(), most)
+	return true
+}
+
+// take exports at most so many children of the jobs, of those that are still the oldest of their deques.
+func (x *exporter) take(n *Node, jobs []*exec.Job, most int) {
+	for _, j := range jobs {
 		j.Oldest(func(place int, number uint64) bool {
-			if was, ok := x.seen[seenPlace{j, place}]; !ok || was != number {
+			if was, ok := x.seen[seenPlace{j, place}]; !ok || was != number || most <= 0 {
 				return most > 0
 			}
 			if t, ok := exec.TakeAt(children, j, place, number); ok {
@@ -154,7 +166,6 @@ func (x *exporter) export(ctx context.Context, n *Node) bool {
 			return most > 0
 		})
 	}
-	return true
 }
 
 // leave makes a child that was taken out of its deque a call of the table, which a peer takes, or this node after all.
@@ -171,7 +182,7 @@ func (k *child[A, R]) leave(n *Node, t exec.Taken[spawned, struct{}]) {
 		over(err)
 		return
 	}
-	calls, err := k.d.childCalls(n, k.attempt.nice())
+	calls, err := k.d.descendantCalls(n, &k.attempt, true)
 	if err != nil {
 		over(n.draining(err))
 		return
@@ -192,30 +203,57 @@ func (k *child[A, R]) leave(n *Node, t exec.Taken[spawned, struct{}]) {
 	}
 }
 
-// childCalls are the calls of a function that are children of others of a weight.
-func (d *definition[A, R]) childCalls(n *Node, nice int) (home.LiveCalls, error) {
-	key := childKey{d.wire, nice}
-	if c, ok := n.plainCalls.Load(key); ok {
-		return c.(home.LiveCalls), nil
+// descendantCalls returns the calls without options of a function that descend from a running call. They have its
+// weight, and its root job is charged for them.
+func (d *definition[A, R]) descendantCalls(n *Node, above *attempt, child bool) (home.LiveCalls, error) {
+	key := descendantKey{d.wire, above.nice(), above.rootJob(), child}
+	if c, ok := n.descendants.load(key); ok {
+		return c, nil
 	}
-	t, err := (&callOptions{Common: Common{Nice: nice}}).terms(n, d.wire)
+	t, err := (&callOptions{Common: Common{Nice: key.nice}}).terms(n, d.wire)
 	if err != nil {
 		return home.LiveCalls{}, err
 	}
-	t.Child = true
+	t.Child, t.Root = child, key.root
 	ctx, cancel := context.WithTimeout(context.Background(), askPatience)
 	defer cancel()
 	c, err := n.work.table.LiveCalls(ctx, t, nil)
 	if err == nil {
-		n.plainCalls.Store(key, c)
+		n.descendants.store(key, c)
 	}
 	return c, err
 }
 
-// A childKey finds the calls of children in Node.plainCalls.
-type childKey struct {
+// A descendantKey finds calls in a descendantCache.
+type descendantKey struct {
 	function string
 	nice     int
+	root     core.JobID
+	child    bool
+}
+
+// A descendantCache remembers results of descendantCalls. Root jobs come and go, so it starts anew when it is full.
+type descendantCache struct {
+	mu    sync.RWMutex
+	calls map[descendantKey]home.LiveCalls
+}
+
+const maxDescendantCache = 256
+
+func (c *descendantCache) load(key descendantKey) (home.LiveCalls, bool) {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	calls, ok := c.calls[key]
+	return calls, ok
+}
+
+func (c *descendantCache) store(key descendantKey, calls home.LiveCalls) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.calls == nil || len(c.calls) == maxDescendantCache {
+		c.calls = make(map[descendantKey]home.LiveCalls)
+	}
+	c.calls[key] = calls
 }
 
 // askPatience is how long the driver may take for a step; it has ended otherwise.

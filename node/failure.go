@@ -87,7 +87,7 @@ var (
 	// ErrNoCapableNode: no known member could run the call, by what was asked for; the reasons are counted.
 	ErrNoCapableNode = errors.New("no node can run the call")
 	// ErrDraining: the node ends, or has ended, and takes no calls; those under way have no result.
-	ErrDraining = errors.New("the node is draining")
+	ErrDraining = errors.New("the node is shutting down")
 )
 
 // notBegun returns why a call has not begun: its context has ended, or err.

@@ -41,7 +41,7 @@ type fileRef struct {
 }
 
 // ErrNoFile is the error of the zero File, which refers to nothing.
-var ErrNoFile = errors.New("the File is the zero one: make it with ShareFile or NewFile")
+var ErrNoFile = errors.New("the File is uninitialized: create it with ShareFile or NewFile")
 
 // ShareFile returns a File for a file on this machine, which is read once to describe it, and not copied. It has to stay as it is: a call that opens it later fails with
 // a *TaskError that says so.
@@ -137,7 +137,7 @@ func (f File) Open(ctx context.Context) (*FileReader, error) {
 		n = f.ref.keeper
 	}
 	if n == nil {
-		return nil, fmt.Errorf("%s: no node of this process has the file: open it inside of a function", f.ref.name)
+		return nil, fmt.Errorf("cannot open %s without a node to fetch it: call Open inside a function that filch is running, and pass that function's context", f.ref.name)
 	}
 	r, err := n.readFile(ctx, f.ref)
 	if err != nil {
@@ -228,7 +228,7 @@ func (f File) MarshalBinary() ([]byte, error) {
 	b := append(append([]byte{fileForm}, r.key[:]...), binary.AppendVarint(nil, r.modified)...)
 	for _, text := range []string{r.name, r.from} {
 		if len(text) > maxFileText {
-			return nil, fmt.Errorf("the name of a file has %d bytes, more than %d", len(text), maxFileText)
+			return nil, fmt.Errorf("the file name is %d bytes long, and the limit is %d", len(text), maxFileText)
 		}
 		b = append(binary.AppendUvarint(b, uint64(len(text))), text...)
 	}
@@ -239,7 +239,7 @@ func (f File) MarshalBinary() ([]byte, error) {
 	return b, nil
 }
 
-var errFileForm = errors.New("this is no File, or one of a later filch: run the newer one on both nodes")
+var errFileForm = errors.New("cannot decode a File, because the data is invalid or comes from a newer release: run the same release of filch on both nodes")
 
 // UnmarshalBinary implements encoding.BinaryUnmarshaler.
 func (f *File) UnmarshalBinary(b []byte) error {

@@ -207,7 +207,7 @@ func (n *Node) dialFiles(ctx context.Context, home string, key carry.Key) (io.Re
 	}
 	id, err := peer.Decode(home)
 	if err != nil {
-		return nil, fmt.Errorf("a home called %q: %w", clip(home), err)
+		return nil, fmt.Errorf("invalid home node ID %q: %w", clip(home), err)
 	}
 	s, err := n.network.wire.OpenStream(ctx, id, filesProtocol)
 	if err != nil {
@@ -224,7 +224,7 @@ func (n *Node) dialFiles(ctx context.Context, home string, key carry.Key) (io.Re
 func (n *Node) ownFiles(key carry.Key) (io.ReadWriteCloser, error) {
 	folder := n.work.files.of(key)
 	if folder == nil {
-		return nil, errors.New("this node does not have the files any more")
+		return nil, errors.New("this node no longer has the job's files")
 	}
 	here, there := net.Pipe()
 	n.work.serving.Go(func() {

@@ -86,7 +86,7 @@ func (n *Node) zoned(t *core.Terms, zones []string) error {
 		}
 	}
 	if len(in) == 0 {
-		return fmt.Errorf("zones: no known node that may run the call is in %s", listed(zones))
+		return fmt.Errorf("zones: no node that can run the call is in the requested zones (%s)", listed(zones))
 	}
 	t.Where.On = in
 	return nil

@@ -31,7 +31,7 @@ type Function = func(ctx context.Context, args []byte) ([]byte, error)
 // that had none when it started does not run calls, and refuses.
 func (n *Node) Register(name string, f Function) error {
 	if n.isReady() && n.work.calls == nil {
-		return fmt.Errorf("function %q: this node was started without any function, so that it runs no calls: name at least one in Config.Functions, or before Run", clip(name))
+		return fmt.Errorf("function %q: this node was started without functions, so it cannot run calls: list at least one in Config.Functions, or register one before Run", clip(name))
 	}
 	if err := n.functions.Register(name, f); err != nil {
 		return err

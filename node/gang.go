@@ -16,13 +16,13 @@ func (c *CommandJob) gang(t *core.Terms) error {
 	case c.Gang < 0 || c.Gang > maxGang:
 		return fmt.Errorf("gang: %d is not between 1 and %d", c.Gang, maxGang)
 	case n%c.Gang != 0:
-		return fmt.Errorf("gang: %d commands cannot start %d at a time: give a multiple", n, c.Gang)
+		return fmt.Errorf("gang: %d commands cannot be split into gangs of %d: the number of commands must be a multiple of the gang size", n, c.Gang)
 	case c.Where.MaxRunning > 0 && c.Where.MaxRunning < c.Gang:
-		return fmt.Errorf("gang: %d commands start together, and at most %d may run: allow more", c.Gang, c.Where.MaxRunning)
+		return fmt.Errorf("gang: %d commands must start together, but the job allows only %d at a time: raise --max-running", c.Gang, c.Where.MaxRunning)
 	case c.Rate != "":
-		return errors.New("gang: commands that start together have no rate")
+		return errors.New("gang: --gang cannot be combined with --rate")
 	case c.Keep || c.Copies > 0:
-		return errors.New("gang: a gang ends as a whole when a node is cut off: leave out keep and copies")
+		return errors.New("gang: --gang cannot be combined with --keep or --copies, because the whole gang stops when one of its nodes is unreachable")
 	}
 	t.Gang, t.Sleep, t.Idempotent = uint32(c.Gang), false, false
 	return nil
@@ -32,6 +32,9 @@ func (c *CommandJob) gang(t *core.Terms) error {
 func (c *CommandJob) tasks() int {
 	if c.array != nil {
 		return int(min(c.array.Last-c.array.First, MaxTasks)) + 1
+	}
+	if c.table != nil {
+		return c.table.Len()
 	}
 	return len(c.Commands)
 }

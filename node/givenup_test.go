@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestAQuestionThatIsGivenUp: a request with a cancelled context returns an answer or an error.
@@ -54,11 +55,7 @@ func TestACancelledRangeIsForgotten(t *testing.T) {
 			t.Error("no error")
 		}
 	}
-	for end := time.Now().Add(time.Minute); known() > 0; time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("%d jobs are known still", known())
-		}
-	}
+	steady.Until(t, "no job is known any more", func() bool { return known() == 0 }, known)
 }
 
 // TestArgumentsAreTheCallersAfterMapSlice, though it was cancelled while a peer was about to get them, or a call had just begun.

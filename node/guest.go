@@ -21,7 +21,7 @@ func (c *Config) readGroups() error {
 			return err
 		}
 		if g.Right > control.RightSee && !proc.MayChangeUser() {
-			return errors.New(clip(text) + ": only a node that root starts on Linux can run commands as the users that leave them: start it with sudo, or give the right to see")
+			return errors.New(clip(text) + `: only a node running as root on Linux can run commands as the users who submit them: start it with sudo, or give the group only the "see" right`)
 		}
 		c.groups = append(c.groups, g)
 	}
@@ -35,11 +35,11 @@ func (a api) mayLeave(s *control.Submission) error {
 	}
 	switch {
 	case s.Carry || len(s.Send)+len(s.Fetch) > 0:
-		return refused("carry: this node does not read the files of other users", "use a directory that other nodes have, or --anywhere")
+		return refused("carry: only the user who runs the node may send files with a job, because the node cannot read other users' files", "use a directory that the nodes share, or --anywhere")
 	case s.Nice < 0:
-		return refused("nice: a value below 0 is for the node's own user", "leave it out")
+		return refused("nice: only the user who runs the node may set a negative value", "use a value of 0 or more")
 	case s.Proof != nil:
-		return refused("proof: it is for jobs of other machines", "leave it out")
+		return refused("proof: the request may contain the \"proof\" field only if the job is submitted from another machine", "remove the field")
 	}
 	return nil
 }

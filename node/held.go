@@ -190,7 +190,7 @@ const heldProtocol protocol.ID = "/filch/held/1"
 // heldSilence bounds how long either side may say nothing.
 const heldSilence = 20 * time.Second
 
-var errNotHeld = errors.New("the node does not have the result any more")
+var errNotHeld = errors.New("the result of the call is no longer available from the node that stored it")
 
 // fetchHeld returns a result that lies at another node, encoded as an argument of a function, or as a result if none is named.
 func (n *Node) fetchHeld(ctx context.Context, from heldRef, function string) ([]byte, error) {
@@ -229,7 +229,7 @@ func (n *Node) fetchHeld(ctx context.Context, from heldRef, function string) ([]
 		return nil, cmp.Or[error](err, &refusal{string(why)})
 	}
 	if size > home.MaxResult {
-		return nil, fmt.Errorf("%w: a result of %d bytes", home.ErrTooMany, size)
+		return nil, fmt.Errorf("%w: the call's result is too large (%d bytes)", home.ErrTooMany, size)
 	}
 	b := make([]byte, 0, min(size, 1<<20))
 	for uint64(len(b)) < size { // memory grows with what comes

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -85,7 +86,7 @@ func (f *jobFiles) folderOf(c *command.Carry, at time.Time) (*carry.Folder, erro
 		if err != nil {
 			return nil, errors.Join(err, folder.Close())
 		}
-		folder.See(m, false, nil)
+		folder.See(m, false)
 	}
 	return folder, nil
 }
@@ -175,12 +176,16 @@ func carriedBy(j *Job) *command.Carry {
 }
 
 // Stage implements home.Stage.
-func (f *jobFiles) Stage(j *Job, o TaskOutcome, changes steal.Blob) (place func(), err error) {
+func (f *jobFiles) Stage(j *Job, o TaskOutcome, changes steal.Blob, mayRerun bool) (place func(), err error) {
 	c := carriedBy(j)
 	if c == nil {
 		return func() {}, nil
 	}
-	place, err = f.stage(j, c, o, changes)
+	place, err = f.stage(j, c, o, changes, mayRerun)
+	if conflict := new(carry.ConflictError); mayRerun && errors.As(err, &conflict) {
+		f.log.Info("restarting a command on this machine, because its results conflict with changes here", "job", j.ID, "task", o.Index, "reason", conflict)
+		return nil, &home.Discarded{Reason: conflict.Error()}
+	}
 	if c.Away == nil {
 		return place, err
 	}
@@ -188,7 +193,7 @@ func (f *jobFiles) Stage(j *Job, o TaskOutcome, changes steal.Blob) (place func(
 	f.mu.Lock()
 	_, was := f.cramped[j]
 	if delete(f.cramped, j); full && !j.Cancellation().Accepted {
-		f.cramped[j] = fmt.Sprintf("the disk of %s has no room for what task %d has made: make room there", f.snapshots.name, o.Index)
+		f.cramped[j] = fmt.Sprintf("the disk of %s has no room for the result files of task %d: free up space there", f.snapshots.name, o.Index)
 	}
 	f.mu.Unlock()
 	if was != full {
@@ -201,53 +206,71 @@ func (f *jobFiles) Stage(j *Job, o TaskOutcome, changes steal.Blob) (place func(
 }
 
 // stage is Stage for a job that carries c.
-func (f *jobFiles) stage(j *Job, c *command.Carry, o TaskOutcome, changes steal.Blob) (place func(), err error) {
+func (f *jobFiles) stage(j *Job, c *command.Carry, o TaskOutcome, changes steal.Blob, mayRerun bool) (place func(), err error) {
 	none := func() {}
 	folder := f.of(c.Key)
 	if folder == nil {
-		return none, fmt.Errorf("cannot keep what the command has made: %s is not there any more", c.Root)
+		return none, fmt.Errorf("cannot save the command's result files: %s no longer exists", c.Root)
 	}
 	copied := len(j.Files()) > 0
 	if copied {
 		if err := f.snapshots.copyGrown(j, c.Away.Snapshot, folder); err != nil {
-			return none, fmt.Errorf("cannot keep copies of what the command has read: %w", err)
+			return none, fmt.Errorf("cannot replicate the files that the command read: %w", err)
 		}
 	}
 	if changes == nil {
 		return none, nil
 	}
-	conflicts, comes, err := folder.Conflicts(changes.Reader())
+	v, err := folder.Validate(changes.Reader, mayRerun)
+	if err != nil {
+		return none, notSaved(err)
+	}
+	// No later start of the node knows a job that is not durable. A command that uses locks expects other writers, so
+	// there must be no gap between the check of its files and their replacement. If the node dies before the outcome
+	// is recorded, such a command runs again, like one that was running on this node.
+	if f.dir == "" || !j.Durable() || v.CannotWait() {
+		defer v.Release()
+		t, err := v.Apply(o.State == task.Done, fmt.Sprint(o.Index))
+		f.tell(&t)
+		return none, cmp.Or(notSaved(err), t.Err())
+	}
+	v.Release()
+	conflicts, comes, err := folder.Conflicts(v.Changes())
 	if err == nil && f.await(comes) {
-		conflicts, _, err = folder.Conflicts(changes.Reader())
+		conflicts, _, err = folder.Conflicts(v.Changes())
 	}
 	if err != nil {
-		return none, fmt.Errorf("cannot keep what the command has made: %w", err)
+		return none, notSaved(err)
 	}
-	err = (&carry.Taken{Conflict: conflicts}).Err()
-	name, state := fmt.Sprint(o.Index), o.State
-	if f.dir == "" || !j.Durable() { // no later start of the node knows the job
-		t, bad := folder.Take(changes.Reader(), state == task.Done, name)
-		f.tell(&t)
-		if bad != nil {
-			err = fmt.Errorf("cannot keep what the command has made: %w", bad)
+	failure := (&carry.Taken{Conflict: conflicts}).Err()
+	if c.Away == nil && (mayRerun || failure == nil) {
+		if failure = notSaved(v.Check(o.State == task.Done)); mayRerun && failure != nil {
+			return none, failure
 		}
-		return none, err
 	}
-	file := filepath.Join(f.dir, fmt.Sprintf("%d-%d-%d-%d", j.ID.Seq, o.Index, o.Attempt, state))
-	bad := os.MkdirAll(f.dir, 0o700)
-	if bad == nil && copied {
-		bad = f.snapshots.copyResult(j, c.Away.Snapshot, o, changes, file)
-	} else if bad == nil {
-		bad = durable.Replace(file, changes.Reader())
+	file := filepath.Join(f.dir, fmt.Sprintf("%d-%d-%d-%d", j.ID.Seq, o.Index, o.Attempt, o.State))
+	err = os.MkdirAll(f.dir, 0o700)
+	if err == nil && copied {
+		err = f.snapshots.copyResult(j, c.Away.Snapshot, o, changes, file)
+	} else if err == nil {
+		err = durable.Replace(file, v.Changes())
 	}
-	if bad != nil {
-		return none, fmt.Errorf("cannot keep what the command has made: %w", bad)
+	if err != nil {
+		return none, notSaved(err)
 	}
 	placed := f.expect(comes)
 	return func() {
-		f.place(folder, unplaced{file: file, of: c, job: j, done: state == task.Done, name: name})
+		f.place(folder, unplaced{file: file, of: c, job: j, done: o.State == task.Done, name: fmt.Sprint(o.Index)})
 		placed()
-	}, err
+	}, failure
+}
+
+// notSaved returns the failure of a task whose result files were not applied because of err, which may be nil.
+func notSaved(err error) error {
+	if err == nil || errors.As(err, new(*carry.ConflictError)) {
+		return err
+	}
+	return fmt.Errorf("cannot save the command's result files: %w", carry.PrintableError(err))
 }
 
 // await returns when none of these files is on its way into its folder; false: none was.
@@ -293,7 +316,7 @@ func (f *jobFiles) expect(files []string) (placed func()) {
 // tell logs which results do not come back.
 func (f *jobFiles) tell(t *carry.Taken) {
 	if len(t.Secret) > 0 {
-		f.log.Warn("some files do not come back from other nodes unless the job names them: submit it with --fetch", "files", t.Secret)
+		f.log.Warn("some files that may contain secrets were not copied back from other nodes: to get them, list them with --fetch when you submit the job", "files", t.Secret)
 	}
 }
 
@@ -351,7 +374,7 @@ func (f *jobFiles) resumeJob(j *Job, staged []stagedName) {
 	}
 	gone := f.open(c, j.Submitted)
 	if gone != nil {
-		f.log.Warn("the folder of a job cannot be opened: this node tries again when there are results for it", "job", j.ID, "err", gone)
+		f.log.Warn("cannot open a job's directory: this node will try again when results arrive", "job", j.ID, "err", gone)
 	}
 	for _, s := range staged {
 		u := unplaced{file: s.file, of: c, job: j, done: s.state == task.Done, name: fmt.Sprint(s.index)}

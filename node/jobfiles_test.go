@@ -18,6 +18,7 @@ import (
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/steal"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestResultsWaitForTheirFolder: what a command has made is kept until its folder is there again, over any number of starts, and comes there while the node runs.
@@ -69,8 +70,7 @@ func TestResultsWaitForTheirFolder(t *testing.T) {
 	if err := os.Rename(dir+".away", dir); err != nil {
 		t.Fatal(err)
 	}
-	for late := time.Now().Add(time.Minute); n.work.files.problem() != "" && time.Now().Before(late); time.Sleep(10 * time.Millisecond) { // it looks once a second at first
-	}
+	steady.Until(t, "the node reports no problem with files", func() bool { return n.work.files.problem() == "" }, n.work.files.problem)
 	n.Drain(context.Background())
 	if text, err := os.ReadFile(filepath.Join(dir, "out")); string(text) != "text\n" {
 		t.Errorf("%q, %v", text, err)
@@ -184,7 +184,7 @@ func TestResultsAtTheSameMomentConflict(t *testing.T) {
 		t.Fatal(err)
 	}
 	stage := func(index uint64, text string) (func(), error) {
-		return n.work.files.Stage(j, TaskOutcome{Index: int(index), State: task.Done}, steal.Memory(newFile("out", text)))
+		return n.work.files.Stage(j, TaskOutcome{Index: int(index), State: task.Done}, steal.Memory(newFile("out", text)), false)
 	}
 	synctest.Test(t, func(t *testing.T) {
 		place, err := stage(0, "mine")
@@ -223,7 +223,7 @@ func TestAResultThatDoesNotFitFailsItsCommand(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	place, err := n.work.files.Stage(j, TaskOutcome{State: task.Done}, steal.Memory(newFile("file/out", "text")))
+	place, err := n.work.files.Stage(j, TaskOutcome{State: task.Done}, steal.Memory(newFile("file/out", "text")), false)
 	if place(); err == nil {
 		t.Error("the command is done, and what it has made is lost")
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-var errNoJobID = errors.New("a job is called NODE/START.NUMBER, or START.NUMBER at its own node, as \"filch jobs\" shows it")
+var errNoJobID = errors.New("use an ID as shown by \"filch jobs\": NODE/START.NUMBER, such as web1/3.7; on the job's home node you can omit NODE/")
 
 // parseJob reads what people call a job: HOME/START.NUMBER, where HOME is a peer ID, the
 // end of one, or a node's name; without it the job is this node's. A task has its index
@@ -20,16 +20,16 @@ func (n *Node) parseJob(s string, withTask bool) (id core.JobID, index uint64, e
 	if withTask {
 		last := parts[len(parts)-1]
 		if index, err = strconv.ParseUint(last, 10, 64); err != nil || len(parts) < 2 {
-			return id, 0, fmt.Errorf("%q is no task: a task is called JOB/INDEX, with indices from 0", clip(s))
+			return id, 0, fmt.Errorf("%q is not a task ID: use JOB/INDEX, where INDEX counts from 0", clip(s))
 		}
 		parts = parts[:len(parts)-1]
 	}
 	if len(parts) > 2 {
-		return id, 0, fmt.Errorf("%q is no job: %w", clip(s), errNoJobID)
+		return id, 0, fmt.Errorf("%q is not a job ID: %w", clip(s), errNoJobID)
 	}
 	seq, ok := parseSeq(parts[len(parts)-1])
 	if !ok {
-		return id, 0, fmt.Errorf("%q is no job: %w", clip(s), errNoJobID)
+		return id, 0, fmt.Errorf("%q is not a job ID: %w", clip(s), errNoJobID)
 	}
 	id = core.JobID{Home: core.PeerID(n.self.identity.ID().String()), Seq: seq}
 	if len(parts) == 2 {
@@ -53,7 +53,7 @@ func (n *Node) peerCalled(name string) (core.PeerID, error) {
 	case err != nil:
 		return "", err
 	case len(ids) > 1:
-		return "", fmt.Errorf("several nodes are called %q, and none of them answers: use the ID of one", clip(name))
+		return "", fmt.Errorf("several nodes are called %q, and none of them answers: use a node ID instead", clip(name))
 	}
 	return ids[0], nil
 }

@@ -49,6 +49,9 @@ var ErrTooMany = home.ErrTooMany
 // MaxTasks is how many tasks a job may have.
 const MaxTasks = home.MaxTasks
 
+// MaxJobs is how many unfinished jobs a node may have.
+const MaxJobs = home.MaxJobs
+
 // Where bounds where tasks may run. The zero value is: anywhere.
 type Where = control.Where
 
@@ -91,7 +94,8 @@ type CommandJob struct {
 	Private bool
 	At      time.Time // none of the commands starts before; zero: they start at once
 
-	array *control.Array // in place of several Commands: one, for each number
+	array *control.Array        // in place of several Commands: one, for each number
+	table *control.CommandTable // all commands, if Commands has only the first
 	after []home.Link
 	later bool       // nothing starts before home.Table.Start
 	show  []string   // with Carry: further paths that commands may read and change
@@ -140,7 +144,7 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 	}
 	t.Kind, t.Keep, t.Durable, t.Name = task.KindProc, c.Keep, c.Durable || c.Copies > 0, program(c.Commands[0])
 	if c.array != nil && len(c.Commands) != 1 {
-		return nil, errors.New("array: it is for one command")
+		return nil, errors.New("array: an array job must have exactly one command")
 	}
 	t.Sleep = t.Durable && c.Copies == 0
 	if err := n.holdPools(&t, c.Copies); err != nil {
@@ -178,7 +182,7 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 	}
 	if c.Carry {
 		if c.Anywhere || c.Copies > 0 && c.away == nil {
-			return nil, errors.New("a job that carries its files needs its directory, and has copies only if it is left with another node together with them")
+			return nil, errors.New("--carry cannot be combined with --anywhere, and can be combined with --copies only if --home names another node")
 		}
 		header.Dir, header.Carry = command.NoDir, &command.Carry{Root: c.Dir, Choice: carry.Choice{Send: c.Send, Fetch: c.Fetch}}
 		if c.away != nil {
@@ -195,6 +199,12 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 	s := home.Submission{Title: c.Title, Terms: t, At: c.At, After: c.after, Later: c.later}
 	if c.array != nil {
 		if s.Series, err = commandsFrom(c.Commands[0], c.array.First, c.array.Last); err != nil {
+			return nil, err
+		}
+		c.Commands = nil
+	}
+	if c.table != nil {
+		if s.Series, err = commandsIn(c.table); err != nil {
 			return nil, err
 		}
 		c.Commands = nil
@@ -218,23 +228,22 @@ func (n *Node) holdPools(t *core.Terms, copies int) error {
 		return nil
 	}
 	if !task.HasAll(n.config.supplies, needs) {
-		return fmt.Errorf("this node does not have %s=%v: leave the job with the node that does (filch submit finds "+
-			"it), or say so with filch up --has", needs[0].Name, needs[0].Amount)
+		return fmt.Errorf("this node does not have %s=%v: submit the job to the node that has this cluster-wide resource (filch submit finds "+
+			"it), or declare the resource with filch up --has", needs[0].Name, needs[0].Amount)
 	}
 	switch {
 	case copies > 0:
-		return fmt.Errorf("%s: only this node counts it, so no other one can go on with the job: leave out copies",
+		return fmt.Errorf("%s: a job that needs a cluster-wide resource cannot have replicas, because no other node could take it over: remove --copies",
 			needs[0].Name)
 	case t.Keep && !t.Where.Local: // no command that stays here is ever cut off
-		return fmt.Errorf("%s: a node that is cut off would go on using it after this one has lent it to another: "+
-			"leave out keep, or have the commands stay here (local)", needs[0].Name)
+		return fmt.Errorf("%s: with --keep, commands on an unreachable node could still use this resource after filch gives it to another node: "+
+			"remove --keep, or add --local", needs[0].Name)
 	}
 	t.Sleep, t.Idempotent = false, false
 	return nil
 }
 
-var errPoolsAreForCommands = errors.New("what belongs to the whole cluster is for submitted commands: a function " +
-	"cannot be ended with its lease")
+var errPoolsAreForCommands = errors.New("Go functions cannot use cluster-wide resources: submit the work as a command")
 
 // launch submits the tasks of a job of commands, with what they need at other nodes: a proof of their directory, or its files.
 func (n *Node) launch(ctx context.Context, c *CommandJob, header *command.Header, s home.Submission) (j *Job, err error) {
@@ -242,6 +251,7 @@ func (n *Node) launch(ctx context.Context, c *CommandJob, header *command.Header
 	if header.Carry != nil {
 		rand.Read(header.Carry.Key[:]) // never fails
 		header.Carry.Folder = header.Carry.Key
+		header.Carry.Checks = header.Carry.Away == nil
 		t.Carries, t.Origin = true, header.Carry.Away != nil
 		if err := n.work.files.open(header.Carry, time.Now()); err != nil {
 			return nil, fmt.Errorf("carry: %w", err)
@@ -254,7 +264,7 @@ func (n *Node) launch(ctx context.Context, c *CommandJob, header *command.Header
 		var unproved error
 		if proof, unproved = n.prove(header.By, c.Dir); unproved != nil {
 			// A directory where this node cannot write cannot be proved to other nodes: the commands stay here.
-			n.log.Info("a job's commands stay on this node: its directory cannot be proved to others", "dir", c.Dir, "err", unproved)
+			n.log.Info("a job's commands run only on this node, because filch cannot check whether other nodes see the job's working directory on a shared file system", "dir", c.Dir, "err", unproved)
 			t.Where.Local = true
 		} else {
 			t.Where.Dir = &proof.Dir
@@ -368,7 +378,7 @@ func (n *Node) startsAt(function string, t *core.Terms) error {
 		return nil
 	}
 	if n.network == nil || t.Where.Local {
-		return fmt.Errorf("there is no function %q here; register it first", clip(function))
+		return fmt.Errorf("function %q is not registered on this node; register it first", clip(function))
 	}
 	t.Where.Avoid = append(t.Where.Avoid, core.PeerID(n.self.identity.ID().String()))
 	return nil

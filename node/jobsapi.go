@@ -36,12 +36,18 @@ func (a api) SubmitTogether(ctx context.Context, all []control.Submission) ([]co
 
 // together submits all jobs or none. away is where their files are; nil: here.
 func (a api) together(ctx context.Context, all []control.Submission, away *sentFiles) (views []control.Job, err error) {
+	if err := a.up(); err != nil {
+		return nil, err
+	}
+	if err := a.node.work.table.CheckRoom(len(all)); err != nil {
+		return nil, wrong(err)
+	}
 	var jobs []*Job
 	for i, s := range all {
 		links := func(to []int, along bool) (links []home.Link) {
 			for _, k := range to {
 				if k < 0 || k >= i {
-					err = wrong(fmt.Errorf("job %d of those together waits for number %d: only those before it can be waited for", i, k))
+					err = wrong(fmt.Errorf("job %d of this submission depends on job %d, but a job can depend only on jobs listed before it", i, k))
 					return nil
 				}
 				links = append(links, home.Link{Job: jobs[k].ID, Along: along})
@@ -98,11 +104,11 @@ func (a api) submit(ctx context.Context, s control.Submission, after []home.Link
 		return nil, err
 	}
 	if most := float64(1<<31 - 1); s.TimeoutSeconds < 0 || s.TimeoutSeconds > most {
-		return nil, wrong(fmt.Errorf("timeout: %v is not between 0 (none) and %v seconds", s.TimeoutSeconds, most))
+		return nil, wrong(fmt.Errorf("timeout: %v is not between 0 (no timeout) and %v seconds", s.TimeoutSeconds, most))
 	}
 	c.Timeout = time.Duration(s.TimeoutSeconds * float64(time.Second))
-	for _, one := range s.Commands {
-		c.Commands = append(c.Commands, Command{Argv: one.Argv, Line: one.Line})
+	if err := c.setCommands(&s); err != nil {
+		return nil, wrong(err)
 	}
 	j, err := a.node.SubmitCommands(ctx, c)
 	if err != nil {
@@ -120,8 +126,8 @@ func (a api) hasDir(s *control.Submission) error {
 	copy(d.Nonce[:], s.Proof.Content)
 	if err := steal.CheckDir(&d); err != nil {
 		return &control.Error{
-			Status: http.StatusConflict, Message: fmt.Sprintf("%s does not have the directory %s of this job: %v", a.node.config.Name, clip(s.Dir), err),
-			Reason: control.ReasonNobodyFits, Hint: "share the directory, or use --anywhere for commands that need none",
+			Status: http.StatusConflict, Message: fmt.Sprintf("%s does not have the job's directory %s: %v", a.node.config.Name, clip(s.Dir), err),
+			Reason: control.ReasonNobodyFits, Hint: "share the directory, or use --anywhere if the commands do not need it",
 		}
 	}
 	return nil
@@ -136,11 +142,11 @@ func wrong(err error) error {
 	case errors.As(err, &nobody):
 		return &control.Error{Status: http.StatusConflict, Message: nobody.Message(), Reason: control.ReasonNobodyFits, Hint: nobody.Hint()}
 	case errors.Is(err, ErrEnded):
-		return &control.Error{Status: http.StatusConflict, Message: err.Error(), Reason: control.ReasonLeaving, Hint: "ask another node"}
+		return &control.Error{Status: http.StatusConflict, Message: err.Error(), Reason: control.ReasonLeaving, Hint: "use another node"}
 	case errors.Is(err, ErrTooMany):
-		return &control.Error{Status: http.StatusTooManyRequests, Message: err.Error(), Reason: control.ReasonBusy, Hint: "wait for jobs to end, or submit fewer tasks"}
+		return &control.Error{Status: http.StatusTooManyRequests, Message: err.Error(), Reason: control.ReasonBusy, Hint: "wait for jobs to finish, or submit fewer tasks"}
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
-		return &control.Error{Status: http.StatusServiceUnavailable, Message: "the node did not get to it: " + err.Error(), Reason: control.ReasonBusy, Hint: "ask again in a moment"}
+		return &control.Error{Status: http.StatusServiceUnavailable, Message: "the node could not handle the request in time: " + err.Error(), Reason: control.ReasonBusy, Hint: "try again in a moment"}
 	}
 	return &control.Error{Status: http.StatusBadRequest, Message: err.Error(), Reason: control.ReasonBadRequest}
 }
@@ -148,14 +154,15 @@ func wrong(err error) error {
 // Jobs implements control.Backend.
 func (a api) Jobs(ctx context.Context) ([]control.Job, error) {
 	all, members := []control.Job{}, a.node.Members()
-	cores := coresOf(members)
-	for _, j := range a.node.Jobs() {
-		v := a.node.viewJob(j)
-		a.node.sayProgress(ctx, j, &v, members, cores)
-		all = append(all, reduced(ctx, j, v))
-	}
 	if err := a.up(); err != nil {
 		return all, err
+	}
+	cores, shares := coresOf(members), a.node.jobShares(ctx, members)
+	for _, j := range a.node.Jobs() {
+		v := a.node.viewJob(j)
+		v.Share = shares[j.ID]
+		a.node.sayProgress(ctx, j, &v, members, cores)
+		all = append(all, reduced(ctx, j, v))
 	}
 	return slices.Concat(all, a.elsewhere(), a.lost()), nil
 }
@@ -174,15 +181,15 @@ func (a api) find(name string) (*Job, error) {
 	}
 	if a.node.work.copies != nil && a.node.work.copies.Waits(id.String()) {
 		return nil, &control.Error{
-			Status: http.StatusServiceUnavailable, Message: "job " + id.String() + " waits until more than half of the nodes that have it answer", Reason: control.ReasonBusy, Hint: "ask again in a moment",
+			Status: http.StatusServiceUnavailable, Message: "job " + id.String() + " is unavailable until a majority of its replicas can be reached", Reason: control.ReasonBusy, Hint: "try again in a moment",
 		}
 	}
-	e := &control.Error{Status: http.StatusNotFound, Message: "there is no job " + id.String() + " here", Reason: control.ReasonNotFound, Hint: "\"filch jobs\" lists those that are remembered"}
+	e := &control.Error{Status: http.StatusNotFound, Message: "there is no job " + id.String() + " on this node", Reason: control.ReasonNotFound, Hint: "\"filch jobs\" lists the known jobs"}
 	if slices.ContainsFunc(a.lost(), func(j control.Job) bool { return j.ID == id.String() }) {
-		e.Message, e.Hint = "the records of job "+id.String()+" are lost: the disk of its node has none", "submit it again"
+		e.Message, e.Hint = "the records of job "+id.String()+" have disappeared from its home node's disk", "submit it again"
 	}
 	if id.Home != core.PeerID(a.node.self.identity.ID().String()) {
-		e.Message, e.Hint = "job "+id.String()+" is another node's", "ask "+a.node.nameOf(string(id.Home))+", where it was submitted; \"filch explain\" works from here"
+		e.Message, e.Hint = "job "+id.String()+" belongs to another node", "run the command on "+a.node.nameOf(string(id.Home))+", its home node; \"filch explain\" works from any node"
 	}
 	return nil, e
 }
@@ -195,6 +202,9 @@ func (a api) Job(ctx context.Context, name string, from, most int) (control.JobD
 	}
 	d := control.JobDetail{Job: a.node.viewJob(j), Page: []control.Task{}}
 	members := a.node.Members()
+	if d.Ended == nil {
+		d.Share = a.node.jobShare(ctx, members, j.ID)
+	}
 	a.node.sayProgress(ctx, j, &d.Job, members, coresOf(members))
 	if hidesJob(ctx, j) {
 		if d.Job = reduced(ctx, j, d.Job); most > 0 {
@@ -238,34 +248,6 @@ func (a api) Continue(ctx context.Context, name string) (control.Job, error) {
 	}
 	return reduced(ctx, j, a.node.viewJob(j)), nil
 }
-
-// Cancel implements control.Backend.
-func (a api) Cancel(ctx context.Context, name string) (control.Cancelled, error) {
-	j, err := a.find(name)
-	if err != nil {
-		return control.Cancelled{}, err
-	}
-	// Accepted is waited for in any case: it takes a step.
-	if ctx.Err() != nil {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), acceptPatience)
-		defer cancel()
-	}
-	a.node.work.snapshots.giveUp(j)
-	c, err := j.Cancel(ctx)
-	if err != nil {
-		return control.Cancelled{}, wrong(err)
-	}
-	a.node.work.snapshots.cancelled(j)
-	v := control.Cancelled{Accepted: c.Accepted, Stopped: c.Stopped, Unknown: c.Unknown, Unconfirmed: []string{}, ResultsDeleted: a.node.viewJob(j).ResultsDeleted}
-	for _, p := range c.Unconfirmed {
-		v.Unconfirmed = append(v.Unconfirmed, a.node.nameOf(p))
-	}
-	return v, nil
-}
-
-// acceptPatience is how long a cancel waits to be accepted by a node that is busy.
-const acceptPatience = 5 * time.Second
 
 // Output implements control.Backend.
 func (a api) Output(ctx context.Context, name string, index int) (control.Output, error) {
@@ -314,6 +296,7 @@ func (n *Node) sayProgress(ctx context.Context, j *Job, v *control.Job, members 
 	}) != nil {
 		return
 	}
+	why, next = behindFirst(v.Share, why), behindFirst(v.Share, next)
 	waiting, busy := n.work.commands.waiting(j.ID)
 	if v.Running = max(0, int(running)-waiting); v.Running == 0 && busy != "" {
 		why = append(why, busy)
@@ -350,7 +333,7 @@ func lastWaits(c *core.Core, id core.JobID) []string {
 
 // inNames joins reasons. Jobs of this node have its name there, so that they are found from each node.
 func (n *Node) inNames(why ...string) string {
-	text, self := strings.Join(why, "; "), n.self.identity.ID().String()
+	text, self := core.Reword(strings.Join(why, "; ")), n.self.identity.ID().String()
 	if !strings.Contains(text, self) {
 		return text
 	}
@@ -403,7 +386,7 @@ func (n *Node) viewJob(j *Job) control.Job {
 		v.Waits = n.inNames(v.Waits)
 		if v.Waits == "" && n.work.copies != nil {
 			if why := n.work.copies.Lacks(v.ID); why != "" {
-				v.Waits = "too few nodes write its copies: " + why
+				v.Waits = "too few of its replicas can be written: " + why
 			}
 		}
 	}
@@ -423,7 +406,7 @@ func (n *Node) viewJob(j *Job) control.Job {
 func (n *Node) viewTask(j *Job, o TaskOutcome) control.Task {
 	v := control.Task{
 		ID: fmt.Sprintf("%v/%d", j.ID, o.Index), Index: o.Index, Runs: j.Show(o.Index), State: control.TaskWaiting,
-		Reason: o.Reason, HostID: o.Host, Attempt: o.Attempt, Tries: o.Tries, RanSeconds: o.Ran.Seconds(), PeakBytes: o.Peak,
+		Reason: core.Reword(o.Reason), HostID: o.Host, Attempt: o.Attempt, Tries: o.Tries, RanSeconds: o.Ran.Seconds(), PeakBytes: o.Peak,
 	}
 	if v.Runs == "" {
 		v.Runs = j.Name

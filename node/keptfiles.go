@@ -143,7 +143,7 @@ func (n *Node) bring(ctx context.Context, refs []*fileRef, from func(*fileRef) [
 		fetching.Go(func() {
 			for i := int(next.Add(1)) - 1; i < len(refs) && ctx.Err() == nil; i = int(next.Add(1)) - 1 {
 				if err := n.bringOne(ctx, refs[i], from, &large); err != nil {
-					cancel(fmt.Errorf("%s: the file cannot be brought to the caller's node: %w", refs[i].name, err))
+					cancel(fmt.Errorf("%s: cannot copy the file to the caller's node: %w", refs[i].name, err))
 				}
 			}
 		})

@@ -154,7 +154,7 @@ func (l *leftJobs) update(ctx context.Context, j *leftJob, urgent bool) (err err
 	home, d, err := l.ask(ctx, j, urgent)
 	if err == nil && d.Results > 0 {
 		if err = l.fetch(ctx, j, home); err != nil {
-			err = fmt.Errorf("its results cannot be taken: %w", err)
+			err = fmt.Errorf("cannot fetch the job's results: %w", err)
 		} else {
 			d, err = home.job(ctx, j.now())
 		}
@@ -181,7 +181,7 @@ func (l *leftJobs) update(ctx context.Context, j *leftJob, urgent bool) (err err
 	}
 	l.mu.Unlock()
 	if j.Fetched.Lost {
-		l.node.log.Warn("a job that was left with another node is not known there any more", "job", j.id)
+		l.node.log.Warn("a job that was submitted with --home is no longer known to its home node", "job", j.id)
 	} else if err != nil || d.Ended == nil || d.Results > 0 || d.FilesKept {
 		return err
 	}
@@ -189,7 +189,7 @@ func (l *leftJobs) update(ctx context.Context, j *leftJob, urgent bool) (err err
 	return nil
 }
 
-var errForgotten = errors.New("its home does not know it")
+var errForgotten = errors.New("the job's home node does not know the job")
 
 // isForgotten reports whether a home has answered that it has no such job.
 func isForgotten(err error) bool {
@@ -288,7 +288,7 @@ func (l *leftJobs) fetch(ctx context.Context, j *leftJob, home resultsHome) erro
 // took records the trouble that a result has had, and counts the result. It returns the entries that say that the result is here.
 func (l *leftJobs) took(j *leftJob, id uint64, t *carry.Taken) (entries []byte) {
 	if len(t.Conflict)+len(t.Refused) > 0 {
-		l.node.log.Warn("files here are not as a job has left them: filch fetch names them", "job", j.id, "changed here", t.Conflict, "refused", t.Refused)
+		l.node.log.Warn(`some of a job's result files were not written to this machine: "filch fetch" lists them`, "job", j.id, "changed here", t.Conflict, "refused", t.Refused)
 		l.record(j, func(r *leftRecord) {
 			r.Fetched.Conflicts, r.Fetched.Refused, r.Untold = withNamed(r.Fetched.Conflicts, t.Conflict), withNamed(r.Fetched.Refused, t.Refused), true
 		})
@@ -330,13 +330,13 @@ func (a api) Fetch(ctx context.Context, name string) (f control.Fetched, err err
 		j = l.seekAll(ctx, id)
 	}
 	if j == nil {
-		return f, &control.Error{Status: http.StatusNotFound, Message: "nothing of job " + id + " waits for this machine", Reason: control.ReasonNotFound, Hint: "results come to the machine that has submitted the job with --carry and --home"}
+		return f, &control.Error{Status: http.StatusNotFound, Message: "no results of job " + id + " are waiting for this machine", Reason: control.ReasonNotFound, Hint: "results can be fetched only on the machine that submitted the job with --carry and --home"}
 	}
 	if l.find(func(o *leftJob) bool { return o == j && j.runs }) == nil { // else that may take hours
 		j.fetching.Lock()
 		defer j.fetching.Unlock()
 		if err := l.update(ctx, j, true); err != nil {
-			return f, &control.Error{Status: http.StatusBadGateway, Message: l.silence(j), Reason: control.ReasonUnreachable, Hint: "this node goes on trying"}
+			return f, &control.Error{Status: http.StatusBadGateway, Message: l.silence(j), Reason: control.ReasonUnreachable, Hint: "this node will keep trying"}
 		}
 		if j.Untold {
 			l.record(j, func(r *leftRecord) { r.Untold = false })
@@ -350,7 +350,7 @@ func (a api) Fetch(ctx context.Context, name string) (f control.Fetched, err err
 		f.Waits = cmp.Or(f.Waits, one.Paused, one.Waits)
 	}
 	if j.runs {
-		f.Waits = "a command of it runs on this machine, and further results come after it"
+		f.Waits = "one of its commands is running on this machine, and the remaining results follow when it finishes"
 	}
 	return f, nil
 }
@@ -374,9 +374,9 @@ func (l *leftJobs) seekAll(ctx context.Context, id string) *leftJob {
 
 // silence says why no results of a job come.
 func (l *leftJobs) silence(j *leftJob) string {
-	why := l.node.nameOf(copies.HomeOf(j.now())) + " has it, and its results: " + j.silent
+	why := l.node.nameOf(copies.HomeOf(j.now())) + " holds the job and its results: " + j.silent
 	if j.Copies > 0 {
-		why += "; if that node is gone for good, filch take goes on with the job"
+		why += `; if that node will not come back, resume the job with "filch take"`
 	}
 	return why
 }
@@ -397,11 +397,11 @@ func (a api) Left() (all []control.Job) {
 		case j.silent != "":
 			v.Waits = l.silence(j)
 		case f.Lost:
-			v.State, v.Waits = control.JobLost, "its node does not know it any more"
+			v.State, v.Waits = control.JobLost, "its home node no longer knows the job"
 		case f.Deleted > 0:
-			v.Waits = fmt.Sprintf("a cancel has deleted the results of %d tasks", f.Deleted)
+			v.Waits = fmt.Sprintf("the results of %d tasks were deleted when the job was cancelled", f.Deleted)
 		case j.Untold && v.Waits == "" && len(f.Conflicts)+len(f.Refused) > 0:
-			v.Waits = fmt.Sprintf("%d files here are not as the job has left them: filch fetch names them", len(f.Conflicts)+len(f.Refused))
+			v.Waits = fmt.Sprintf(`%d result files were not written to this machine: "filch fetch" lists them`, len(f.Conflicts)+len(f.Refused))
 		}
 		return false
 	})

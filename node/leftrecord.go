@@ -87,7 +87,7 @@ func (l *leftJobs) add(h *command.Header, all []control.Submission, is control.S
 		err = errors.Join(durable.Replace(l.file(j.id), bytes.NewReader(header)), l.write(j.id, &j.leftRecord), durable.Replace(l.file(j.id)+endCommands, bytes.NewReader(packed)))
 	}
 	if err != nil {
-		return fmt.Errorf("job %s runs, and this node cannot write down that its results belong here: %w", j.id, err)
+		return fmt.Errorf("job %s is running, but this node cannot save the record that it needs to fetch the results later: %w", j.id, err)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -110,7 +110,7 @@ func (l *leftJobs) record(j *leftJob, change func(*leftRecord)) {
 	r := j.leftRecord
 	l.mu.Unlock()
 	if err := l.write(j.id, &r); err != nil {
-		l.node.log.Warn("how a job stands that was left with another node cannot be written down", "job", j.id, "err", err)
+		l.node.log.Warn("cannot save the status of a job that was submitted with --home", "job", j.id, "err", err)
 	}
 }
 
@@ -127,12 +127,12 @@ func (l *leftJobs) resume() {
 		seen[id] = true
 		j, err := l.read(id)
 		if err != nil {
-			l.node.log.Warn("the record of a job that was left with another node cannot be read", "job", id, "err", err)
+			l.node.log.Warn("cannot read the record of a job that was submitted with --home", "job", id, "err", err)
 			continue
 		}
 		if j.header != nil {
 			if err := l.files.open(j.header.Carry, j.Submitted); err != nil {
-				l.node.log.Warn("the folder of a job that was left with another node cannot be opened: its results wait there", "job", id, "err", err)
+				l.node.log.Warn("cannot open the local directory of a job that was submitted with --home, so the job's result files stay on the node that --home named", "job", id, "err", err)
 			}
 		}
 		l.all = append(l.all, j)
@@ -148,7 +148,7 @@ func (l *leftJobs) read(id string) (*leftJob, error) {
 		err = json.Unmarshal(b, &j.leftRecord)
 	}
 	if j.Format > leftFormat {
-		return nil, fmt.Errorf("it has format %d, and this filch reads format %d: run the newer one", j.Format, leftFormat)
+		return nil, fmt.Errorf("the job's record has format %d, but this version of filch reads only format %d: upgrade filch", j.Format, leftFormat)
 	}
 	info, gone := os.Stat(l.file(id))
 	if err != nil || len(j.Names) == 0 {
@@ -171,7 +171,7 @@ func (l *leftJobs) read(id string) (*leftJob, error) {
 	}
 	h, err := command.DecodeHeader(b)
 	if err != nil || h.Carry == nil {
-		return nil, cmp.Or(err, errors.New("it has no files"))
+		return nil, cmp.Or(err, errors.New("the job's record does not say which files the job uses"))
 	}
 	for i := range j.is {
 		j.is[i].State = control.JobRunning
@@ -290,7 +290,7 @@ func (l *leftJobs) submitted(j *leftJob, b *command.Body) (*leftCommands, error)
 			return &j.commands[k], nil
 		}
 	}
-	return nil, errors.New("it has not submitted it")
+	return nil, errors.New("the command does not belong to a job that this machine submitted")
 }
 
 // has reports whether a command is the one of its number.

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/filchsched/filch/exec/task"
 	gossipcore "github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -114,13 +115,14 @@ type slack struct {
 
 func (s *slack) init(cores func() int) { s.cores, s.wake = cores, make(chan struct{}, 1) }
 
-// now is how many cores count as busy and are not.
+// now returns how many cores functions hold without using them. Commands do not count, because a worker sleeps for
+// each core that a command uses.
 func (s *slack) now() int64 {
 	x := s.exec.Load()
 	if x == nil {
 		return 0
 	}
-	return max(0, s.idle.Load()-int64(max(0, s.cores()-x.busy())))
+	return max(0, s.idle.Load()-int64(max(0, s.cores()-task.Amount(x.calls.Load()).Ceil())))
 }
 
 // change takes from the engine how many workers sleep. It does not block, and wakes no goroutine while all sleeping

@@ -29,7 +29,7 @@ func (f Func[A, R]) Map(ctx context.Context, n *Node, in iter.Seq[A], o ...CallO
 		}
 		opt, err := f.d.options(o)
 		if err == nil && opt.durable != "" {
-			err = errors.New("Durable is for Call, Go and MapSlice: Map may have no end")
+			err = errors.New("the Durable option works only with Call, Go and MapSlice, because the input of Map may be endless")
 		}
 		if err != nil {
 			yield(Outcome[R]{Err: err})

@@ -18,7 +18,7 @@ func (a api) Meet(ctx context.Context, id string, addrs []string) error {
 		return err
 	}
 	bad := func(err error) error {
-		return &control.Error{Status: http.StatusBadRequest, Message: fmt.Sprintf("no member to meet: %v", err), Reason: control.ReasonBadRequest, Hint: "give id and addr as GET /v1/nodes has them"}
+		return &control.Error{Status: http.StatusBadRequest, Message: fmt.Sprintf("invalid node to connect to: %v", err), Reason: control.ReasonBadRequest, Hint: "give id and addr as GET /v1/nodes returns them"}
 	}
 	to, err := peer.Decode(id)
 	if err != nil {
@@ -33,7 +33,7 @@ func (a api) Meet(ctx context.Context, id string, addrs []string) error {
 		at.Addrs = append(at.Addrs, addr)
 	}
 	if n.network == nil {
-		return &control.Error{Status: http.StatusConflict, Message: "this node is on its own", Reason: control.ReasonSolo, Hint: "start it without --solo"}
+		return &control.Error{Status: http.StatusConflict, Message: "this node runs standalone", Reason: control.ReasonSolo, Hint: "restart it without --solo"}
 	}
 	if err := n.joinOnce(ctx, []peer.AddrInfo{at}); err != nil {
 		return &control.Error{Status: http.StatusBadGateway, Message: err.Error(), Reason: control.ReasonUnreachable}

@@ -17,8 +17,10 @@ import (
 
 const (
 	// gather is how long changes of the membership are collected before they are told:
-	// a rack that boots is one change.
-	gather = 50 * time.Millisecond
+	// a rack that boots is one change. Telling them takes longer in a larger cluster, so more are collected there.
+	gather          = 50 * time.Millisecond
+	gatherPerMember = 10 * time.Millisecond
+	maxGather       = 2 * time.Second
 	// freshen is how often news of those that have work are told again while there are
 	// any: they change all the time and their change is no event, and what is too old is
 	// not believed.
@@ -44,6 +46,9 @@ func (n *Node) followMembers(ctx context.Context) error {
 			timer.Reset(after)
 		}
 	}
+	settled := time.NewTimer(time.Hour)
+	settled.Stop()
+	defer settled.Stop()
 	members := true
 	sooner(0)
 	for {
@@ -56,15 +61,21 @@ func (n *Node) followMembers(ctx context.Context) error {
 				members = true
 				f.hasLeft(c)
 				f.node.work.memberChanged()
+				sooner(min(gather+time.Duration(max(len(f.known)-settleAbove, 0))*gatherPerMember, maxGather))
 			}
-			sooner(gather)
-			if !members {
-				sooner(0) // work has appeared: no reason to wait
+			if f.concernsWork(c) {
+				sooner(0)
 			}
+		case <-settled.C:
+			members = true
+			sooner(0)
 		case <-timer.C:
 			stopped = true
 			if f.tell(members) {
 				sooner(freshen)
+			}
+			if members && !f.settling.until.IsZero() {
+				settled.Reset(time.Until(f.settling.until))
 			}
 			members = false
 		}
@@ -73,11 +84,13 @@ func (n *Node) followMembers(ctx context.Context) error {
 
 // A follower turns members into events.
 type follower struct {
-	node   *Node
-	left   map[peer.ID]bool      // that were told to have left
-	known  map[peer.ID]announcer // as told last
-	uses   bool                  // the driver was told of some
-	rested time.Time             // when the next look may be
+	node       *Node
+	left       map[peer.ID]bool      // that were told to have left
+	known      map[peer.ID]announcer // as told last
+	candidates bool                  // the last look found members with work to give away
+	uses       bool                  // the driver was told of some
+	rested     time.Time             // when the next look may be
+	settling   settling
 }
 
 // An announcer is a member with what follows from its announcement.
@@ -93,8 +106,21 @@ func (f *follower) tell(members bool) bool {
 		f.tellMembers(all)
 	}
 	candidates, uses := f.tellCandidates(all), f.tellUses()
+	f.candidates = candidates
 	f.rested = time.Now().Add(time.Duration(len(all)) * rest)
 	return candidates || uses
+}
+
+// concernsWork reports whether a change may mean that work has appeared or gone, which the driver should learn at once.
+func (f *follower) concernsWork(c gossip.Change) bool {
+	if c.What&gossipcore.ChangedUses != 0 {
+		return true
+	}
+	if c.What&gossipcore.ChangedStanding == 0 {
+		return false
+	}
+	m, _ := f.node.network.cluster.Member(c.ID)
+	return f.candidates || m.News.Standing&gossipcore.Surplus != 0
 }
 
 // hasLeft reports a member that has left to the driver, once. One that failed may come back with
@@ -115,6 +141,7 @@ func (f *follower) hasLeft(c gossip.Change) {
 // tellMembers reports the members to the driver, this node included.
 func (f *follower) tellMembers(all []gossip.Member) {
 	list, known := make([]core.Member, 0, len(all)), make(map[peer.ID]announcer, len(all))
+	changed := false // a member has come or moved
 	for _, m := range all {
 		if !m.State.Present() && !m.Self || conflict(m.Record) != "" {
 			continue // no tasks can go there
@@ -128,10 +155,19 @@ func (f *follower) tellMembers(all []gossip.Member) {
 				a.Kinds, a.Cores, a.Has = fit.Kinds(m.Record.Kinds), int32(m.Record.Cores), task.ParseSupplies(m.Record.Has)
 			}
 		}
+		changed = changed || !ok || a.Place != f.known[m.ID].Place
 		a.Level, a.RTT = uint8(m.Level), m.RTT
 		list, known[m.ID] = append(list, a.Member), a
 	}
+	now := time.Now()
+	if changed || len(known) != len(f.known) {
+		f.settling.changed(now, len(list))
+	}
 	f.known = known
+	if f.settling.lasts(now) {
+		_ = f.node.work.driver.Tell(core.SettlingMembers{List: list})
+		return
+	}
 	_ = f.node.work.driver.Tell(core.Members{List: list})
 }
 
@@ -145,6 +181,7 @@ func (f *follower) tellCandidates(all []gossip.Member) bool {
 		}
 		list = append(list, core.Candidate{
 			Peer: core.PeerID(m.ID.String()), Level: uint8(m.Level), Surplus: max(m.News.Queued, time.Millisecond), Age: m.News.Age, RTT: m.RTT,
+			Home: m.News.Standing&gossipcore.Working != 0,
 		})
 	}
 	if len(list) == 0 {

@@ -61,10 +61,10 @@ func (s scrape) Collect(out chan<- prometheus.Metric) {
 	if (api{n}).up() != nil {
 		return
 	}
-	m.gauge("build_info", "Constant 1; what this filch is.", 1, []string{"version", "go", "platform"}, version(), runtime.Version(), runtime.GOOS+"/"+runtime.GOARCH)
-	m.gauge("workers", "Cores that are for tasks.", float64(n.cores()), nil)
-	m.gauge("node_incarnation", "How often this node has started.", float64(n.self.incarnation), nil)
-	m.gauge("joined", "1 once the node has reached a member, or had none to reach.", boolToFloat(n.joined.Load()), nil)
+	m.gauge("build_info", "Always 1. The labels give the filch version, Go version and platform.", 1, []string{"version", "go", "platform"}, version(), runtime.Version(), runtime.GOOS+"/"+runtime.GOARCH)
+	m.gauge("workers", "Cores that this node uses for tasks.", float64(n.cores()), nil)
+	m.gauge("node_incarnation", "Number of times this node has started.", float64(n.self.incarnation), nil)
+	m.gauge("joined", "1 once the node has joined its cluster, or if it had no node to join; otherwise 0.", boolToFloat(n.joined.Load()), nil)
 	states := map[string]int{control.StateAlive: 0, control.StateSuspect: 0, control.StateLeft: 0, control.StateFailed: 0}
 	levels := map[string]int{}
 	for _, member := range n.Members() {
@@ -74,10 +74,10 @@ func (s scrape) Collect(out chan<- prometheus.Metric) {
 		}
 	}
 	for state, count := range states {
-		m.gauge("peers", "Members known, this node included, by state.", float64(count), []string{"state"}, state)
+		m.gauge("peers", "Known nodes, including this one, by state.", float64(count), []string{"state"}, state)
 	}
 	for level, count := range levels {
-		m.gauge("peers_at_level", "Other members that are there, by how far away they are.", float64(count), []string{"level"}, level)
+		m.gauge("peers_at_level", "Other live nodes, by distance level.", float64(count), []string{"level"}, level)
 	}
 	n.work.collect(n, m)
 	n.collectJobs(m)
@@ -105,7 +105,7 @@ func (n *Node) collectJobs(m measures) {
 		}
 	}
 	for state, count := range states {
-		m.gauge("jobs", "Jobs that were left with this node and have not ended, by state.", float64(count), []string{"state"}, state)
+		m.gauge("jobs", "Unfinished jobs submitted to this node, by state.", float64(count), []string{"state"}, state)
 	}
 }
 
@@ -120,15 +120,15 @@ func (n *Node) collectMachine(m measures) {
 			speed = *g.Speed
 		}
 	}
-	m.gauge("machine_cpu_ratio", "Share of the machine's CPUs that is in use, by whatever runs there; NaN: not known.", cpu, nil)
-	m.gauge("speed_ratio", "Speed beside the members that ran tasks of the same jobs: at 0.5 these take twice as long here; 0: not known.", speed, nil)
+	m.gauge("machine_cpu_ratio", "Fraction of the machine's CPU capacity used by all processes; NaN if unknown.", cpu, nil)
+	m.gauge("speed_ratio", "Speed relative to other nodes that ran tasks of the same jobs: 0.5 means that tasks take twice as long on this node; 0 if unknown.", speed, nil)
 	all, free := proc.MachineMemory()
-	m.gauge("machine_memory_used_bytes", "Memory of the machine that is in use, by whatever runs there; 0: not known.", float64(all-free), nil)
-	m.gauge("machine_memory_free_bytes", "Memory of the machine that commands can still get.", float64(free), nil)
+	m.gauge("machine_memory_used_bytes", "Memory used by all processes on the machine; 0 if unknown.", float64(all-free), nil)
+	m.gauge("machine_memory_free_bytes", "Memory on the machine that is still available to commands.", float64(free), nil)
 	for disk, path := range map[string]string{"data": n.self.dir, "tmp": os.TempDir()} {
 		if size, free, err := store.DiskOf(path); path != "" && err == nil && size > 0 {
-			m.gauge("disk_size_bytes", "Size of the disk with the data directory (data), or with temporary files (tmp).", float64(size), []string{"disk"}, disk)
-			m.gauge("disk_free_bytes", "Free bytes of that disk.", float64(free), []string{"disk"}, disk)
+			m.gauge("disk_size_bytes", "Size of the disk that holds the data directory (data) or temporary files (tmp).", float64(size), []string{"disk"}, disk)
+			m.gauge("disk_free_bytes", "Free space on the disk that holds the data directory (data) or temporary files (tmp).", float64(free), []string{"disk"}, disk)
 		}
 	}
 	devices := map[string][]int{"gpu": nil} // there on every node, so that sums are 0 and not absent
@@ -138,8 +138,8 @@ func (n *Node) collectMachine(m measures) {
 		}
 	}
 	for name, indices := range devices {
-		m.gauge("devices", "GPUs and other devices that are for tasks.", float64(len(indices)), []string{"device"}, name)
-		m.gauge("devices_held", "Devices that tasks hold, those of other filches on the machine included.", float64(len(proc.Taken(name, indices))), []string{"device"}, name)
+		m.gauge("devices", "GPUs and other devices that this node offers to tasks.", float64(len(indices)), []string{"device"}, name)
+		m.gauge("devices_held", "Devices in use by tasks, including tasks of other filch processes on the machine.", float64(len(proc.Taken(name, indices))), []string{"device"}, name)
 	}
 }
 
@@ -156,10 +156,10 @@ func collectTenants(m measures, rows []control.Used) {
 	}
 	labels := []string{"tenant"}
 	for tenant, s := range sums {
-		m.seconds("tenant_core_seconds_total", "For how long the tasks of a tenant have held cores of this node.", s.CoreHours*3600, labels, tenant)
-		m.seconds("tenant_gpu_seconds_total", "For how long the tasks of a tenant have held GPUs of this node.", s.GPUHours*3600, labels, tenant)
-		m.counter("tenant_tasks_total", "Attempts of a tenant's tasks that ended on this node.", s.Tasks, labels, tenant)
-		m.counter("tenant_failed_tasks_total", "Attempts of a tenant's tasks that failed on this node.", s.Failed, labels, tenant)
+		m.seconds("tenant_core_seconds_total", "Core-seconds used by each tenant's tasks on this node.", s.CoreHours*3600, labels, tenant)
+		m.seconds("tenant_gpu_seconds_total", "GPU-seconds used by each tenant's tasks on this node.", s.GPUHours*3600, labels, tenant)
+		m.counter("tenant_tasks_total", "Task attempts that finished on this node, by tenant.", s.Tasks, labels, tenant)
+		m.counter("tenant_failed_tasks_total", "Task attempts that failed on this node, by tenant.", s.Failed, labels, tenant)
 	}
 }
 
@@ -192,22 +192,22 @@ func (m measures) histogram(name, help string, h *core.Histogram, labels []strin
 func (n *network) collect(m measures) {
 	s := n.cluster.Stats()
 	c := s.Core
-	m.counter("gossip_news_sent_total", "Datagrams of load news sent.", c.NewsSent, nil)
-	m.counter("gossip_news_sent_bytes_total", "Bytes of load news sent, before sealing.", c.NewsSentBytes, nil)
-	m.counter("gossip_news_received_total", "Datagrams of load news taken.", c.NewsReceived, nil)
-	m.counter("gossip_records_taken_total", "Records of members fetched and believed.", c.RecordsTaken, nil)
+	m.counter("gossip_news_sent_total", "Load report datagrams sent.", c.NewsSent, nil)
+	m.counter("gossip_news_sent_bytes_total", "Bytes of load reports sent, before encryption.", c.NewsSentBytes, nil)
+	m.counter("gossip_news_received_total", "Load report datagrams accepted.", c.NewsReceived, nil)
+	m.counter("gossip_records_taken_total", "Node descriptions fetched from other nodes and accepted.", c.RecordsTaken, nil)
 	for reason, count := range map[string]uint64{
 		"malformed": c.RefusedMalformed, "stranger": c.RefusedStranger, "forged": c.RefusedForged,
 		"replay": c.RefusedReplay, "unsealed": s.NewsRefused,
 	} {
-		m.counter("gossip_news_refused_total", "Datagrams of load news refused, by reason.", count, []string{"reason"}, reason)
+		m.counter("gossip_news_refused_total", "Load report datagrams rejected, by reason.", count, []string{"reason"}, reason)
 	}
 	for reason, count := range map[string]uint64{
 		"rolled_back": c.TagsRolledBack, "forked": c.TagsForked, "unbelieved": s.TagsRefused,
 	} {
-		m.counter("gossip_tags_refused_total", "Announcements refused, by reason.", count, []string{"reason"}, reason)
+		m.counter("gossip_tags_refused_total", "Node announcements rejected, by reason.", count, []string{"reason"}, reason)
 	}
-	m.counter("gossip_records_refused_total", "Records without a certificate of this cluster for their owner.", s.RecordsRefused, nil)
+	m.counter("gossip_records_refused_total", "Node descriptions rejected because they had no valid membership certificate.", s.RecordsRefused, nil)
 	if w, ok := n.wire.(interface{ collect(measures) }); ok {
 		w.collect(m)
 	}

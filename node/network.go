@@ -126,9 +126,13 @@ func (n *Node) join(ctx context.Context) error {
 // answer at that moment: so the cluster learns of it, and dials it again while it is missing.
 func (n *Node) meetNeighbour(ctx context.Context, found peer.AddrInfo) {
 	n.network.cluster.Learn(found)
+	if m, ok := n.network.cluster.Member(found.ID); ok && m.State == core.Alive && n.joined.Load() {
+		n.network.wire.Learn(found.ID, found.Addrs)
+		return // joining through every member would connect each node with all others
+	}
 	if err := n.joinOnce(ctx, []peer.AddrInfo{found}); err != nil {
 		n.network.unmet.Store(&unmet{found.ID, err})
-		n.log.Debug("joining a member found on the local network failed", "peer", found.ID, "err", err)
+		n.log.Debug("cannot join a node found on the local network", "peer", found.ID, "err", err)
 	}
 }
 
@@ -148,7 +152,7 @@ func (n *network) missing() string {
 		n.unmet.CompareAndSwap(u, nil)
 		return ""
 	}
-	return fmt.Sprintf("mdns: a member found on the local network cannot be joined: %v", u.why)
+	return fmt.Sprintf("mdns: cannot join a node found on the local network: %v", u.why)
 }
 
 func (n *Node) joinOnce(ctx context.Context, peers []peer.AddrInfo) error {
@@ -173,21 +177,21 @@ func (n *Node) cannotJoin(ctx context.Context, err error) error {
 		if n.self.dir != "" {
 			forgetSecret(n.self.dir) // a second try, with the right join string, is as the first
 		}
-		return fmt.Errorf("the join string is not of the cluster that its addresses belong to: %w", wrong)
+		return fmt.Errorf("the nodes at the join string's addresses belong to a different cluster: %w", wrong)
 	}
 	if rotated := (*host.RotatedError)(nil); errors.As(err, &rotated) && n.self.fresh {
 		if n.self.dir != "" {
 			forgetSecret(n.self.dir)
 		}
-		return errors.New("the join string is void, because the cluster's secret was rotated: get another one with \"filch join-string\" from a member")
+		return errors.New("the join string is no longer valid, because the cluster's secret was rotated: run \"filch join-string\" on a node of the cluster to get a new one")
 	}
 	if refused := whyRefused(err); refused != "" {
 		err = errors.New(refused)
 	} else if only := loopbackOnly(n.invite.peers); only != "" {
-		err = fmt.Errorf("the join string leads to %s only, and nothing of its cluster answers there on this machine: start the node that it is from with --listen and an address that others reach, and get another join string from it", only)
+		err = fmt.Errorf("the join string contains only the loopback address %s, and no node of its cluster answers there: restart the node that issued it with --listen and an address that other machines can reach, then get a new join string", only)
 	}
 	if n.problems.note("join", err.Error()) {
-		n.log.Warn("cannot join yet, trying on", "err", err)
+		n.log.Warn("cannot join the cluster yet; retrying", "err", err)
 	}
 	return nil
 }
@@ -222,7 +226,7 @@ func (n *Node) followAddrs(ctx context.Context) error {
 		}
 		n.log.Info("this node's addresses have changed", "addrs", now)
 		if err := n.network.cluster.SetRecord(func(r *core.Record) { r.Addrs = now }); err != nil {
-			n.log.Warn("the new addresses cannot be announced", "err", err)
+			n.log.Warn("cannot announce this node's new addresses", "err", err)
 			continue
 		}
 		was = now

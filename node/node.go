@@ -51,10 +51,11 @@ type Node struct {
 	network *network // nil for a node that asks for no other
 	work    *work
 
-	functions  call.Registry
-	plainCalls sync.Map // home.LiveCalls by the function's name, or childKey
-	exporter   exporter
-	resized    atomic.Int64 // cores for tasks since Resize; 0: as many as at the start
+	functions   call.Registry
+	plainCalls  sync.Map // home.LiveCalls by the function's name
+	descendants descendantCache
+	exporter    exporter
+	resized     atomic.Int64 // cores for tasks since Resize; 0: as many as at the start
 
 	joined   atomic.Bool   // a member has answered, or there was none to join
 	met      chan struct{} // closed then
@@ -211,7 +212,7 @@ func (n *Node) WaitJoined(ctx context.Context) error {
 	for _, p := range n.invite.peers {
 		at = append(at, control.HostPorts(orNone(announced(p.Addrs)))...)
 	}
-	return fmt.Errorf("no node has answered at %s: %w", listed(at), context.Cause(ctx))
+	return fmt.Errorf("cannot join the cluster: no node has answered at %s: %w", listed(at), context.Cause(ctx))
 }
 
 func (n *Node) hasJoined() {
@@ -278,7 +279,7 @@ func (n *Node) live(parent context.Context) (err error) {
 		begin("cluster", func(ctx context.Context) error { return n.explainCopied(n.network.cluster.Run(ctx)) })
 		if r := n.network.rotation; r != nil {
 			begin("secret", r.run)
-			begin("secret's spread", r.follow)
+			begin("secret distribution", r.follow)
 		}
 		begin("join", n.join)
 		begin("addresses", n.followAddrs)
@@ -315,7 +316,7 @@ func (n *Node) explainCopied(err error) error {
 	for _, file := range []string{fileIdentity, fileIncarnation, fileTaskKey} {
 		remove = append(remove, shellWord(filepath.Join(n.self.dir, file)))
 	}
-	return fmt.Errorf("%w: %s is most likely a copy of that node's data directory; to start this node as a new one, first run: %s",
+	return fmt.Errorf("%w: %s is probably a copy of that node's data directory; to start this node with a new identity, first run: %s",
 		err, n.self.dir, strings.Join(remove, " "))
 }
 

@@ -55,7 +55,7 @@ func TestZeroConfig(t *testing.T) {
 
 // TestANodeThatCannotConfineDoesNotStart: with "wasm" alone its owner relies on that. This program does not import exec/wasm.
 func TestANodeThatCannotConfineDoesNotStart(t *testing.T) {
-	if _, err := New(Config{Accept: []string{KindWasm}}); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "cannot confine") {
+	if _, err := New(Config{Accept: []string{KindWasm}}); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "cannot sandbox") {
 		t.Error(err)
 	}
 }
@@ -159,9 +159,9 @@ func TestDataDir(t *testing.T) {
 	}
 	d.Close()
 	for _, c := range []struct{ file, content, says string }{
-		{"identity", "filch", "restore it from a copy"},
-		{"identity", strings.Repeat("x", maxSmallFile+1), "cannot be right"},
-		{"secret", "", "restore it from a copy"},
+		{"identity", "filch", "restore it from a backup"},
+		{"identity", strings.Repeat("x", maxSmallFile+1), "the file is too large"},
+		{"secret", "", "restore it from a backup"},
 	} {
 		dir := t.TempDir()
 		os.Chmod(dir, 0o700)
@@ -210,16 +210,16 @@ func TestSettings(t *testing.T) {
 		t.Errorf("%+v", c)
 	}
 	for text, says := range map[string]string{
-		"name = 1\nnmae = 2":       "nmae: there is no such setting; there is name,",
-		"name = [\"a\"]":           "name: one value is expected",
-		"listen = [[1]]":           "listen: item 1 is not a plain value",
-		"labels = \"a\"":           "labels: a table is expected",
+		"name = 1\nnmae = 2":       "nmae: unknown setting; the settings are name,",
+		"name = [\"a\"]":           "name: expected a single value",
+		"listen = [[1]]":           "listen: item 1 must be a string, number or boolean",
+		"labels = \"a\"":           "labels: expected a table",
 		"x = ":                     "filch.toml:1: ",
 		"label = [\"nothing\"]":    "label: \"nothing\" is not KEY=VALUE",
 		"solo = \"perhaps\"":       "solo: \"perhaps\" is not true or false",
 		"carry = 2":                "carry: \"2\" is not true or false",
-		"drain-timeout = \"soon\"": "drain-timeout: \"soon\" is not a time",
-		"remember = \"7 days\"":    "remember: \"7 days\" is not a time like 7d",
+		"drain-timeout = \"soon\"": "drain-timeout: \"soon\" is not a duration",
+		"remember = \"7 days\"":    "remember: \"7 days\" is not a duration such as 7d",
 	} {
 		write(text)
 		s, err := FileSettings(file)

@@ -37,10 +37,10 @@ func (n *Node) passToOrigin(ctx context.Context, t *core.Terms, to *command.Away
 	members := n.Members()
 	i := slices.IndexFunc(members, func(m Member) bool { return m.ID == to.Node && m.State == control.StateAlive })
 	if i < 0 {
-		return errors.New("it is not there")
+		return errors.New("the node that submitted the job is not in the cluster")
 	}
 	if why := fit.KeepsFromOrigin(t, &members[i]); why != "" {
-		return &command.KeptAway{Why: fmt.Sprintf("it cannot run at %s: %s", to.Name, why)}
+		return &command.KeptAway{Why: fmt.Sprintf("the command cannot run on %s: %s", to.Name, why)}
 	}
 	if members[i].Self { // it has taken the job
 		here, there := pipeStreams()
@@ -78,7 +78,7 @@ func (l *leftJobs) answer(ctx context.Context, from core.PeerID, s steal.Stream)
 	return command.AnswerPassed(ctx, s, func(ctx context.Context, p *command.Passed, changes io.Writer) (proc.Result, error) {
 		j := l.find(func(j *leftJob) bool { return j.header != nil && j.header.Carry.Key == p.Key })
 		if j == nil {
-			return proc.Result{}, fmt.Errorf("the command needs %s, which does not know its job any more: submit it again", l.node.config.Name)
+			return proc.Result{}, fmt.Errorf("the command needs files that only %s has, but that node no longer has a record of the job: submit the job again", l.node.config.Name)
 		}
 		select {
 		case l.turn <- struct{}{}:
@@ -89,7 +89,7 @@ func (l *leftJobs) answer(ctx context.Context, from core.PeerID, s steal.Stream)
 		j.fetching.Lock() // results that came meanwhile would count as changes of the command
 		defer j.fetching.Unlock()
 		if err := l.update(ctx, j, true); err != nil || j.header == nil || copies.HomeOf(j.now()) != string(from) { // the command may need what others have made
-			l.node.log.Info("a command waits for the results before it", "job", j.id, "err", err)
+			l.node.log.Info("a command cannot start until this machine has fetched the result files of the job's earlier commands", "job", j.id, "err", err)
 			return proc.Result{Outcome: task.Outcome{State: task.Cancelled}}, nil
 		}
 		return l.runPassed(ctx, j, p, changes)
@@ -104,7 +104,7 @@ func (l *leftJobs) runPassed(ctx context.Context, j *leftJob, p *command.Passed,
 	}
 	of, err := l.submitted(j, &b)
 	if err != nil {
-		return res, fmt.Errorf("%s does not run the command: %w", l.node.config.Name, err)
+		return res, fmt.Errorf("%s refused to run the command: %w", l.node.config.Name, err)
 	}
 	folder, err := l.folderOf(j)
 	if err != nil {
@@ -117,11 +117,11 @@ func (l *leftJobs) runPassed(ctx context.Context, j *leftJob, p *command.Passed,
 	defer runner.Close()
 	h := *j.header
 	h.Job, h.Umask, h.Nice = of.Title, of.Umask, of.Nice
-	l.node.log.Info("a command of a job that was left with another node needs this machine, and runs here", "job", j.id, "task", b.Seq-1)
+	l.node.log.Info("a job submitted with --home is running one of its commands on this machine, because the command needs files that only this machine has", "job", j.id, "task", b.Seq-1)
 	l.setRuns(j, true)
 	defer l.setRuns(j, false)
 	if err := folder.Observe(changes, func() { res = h.RunPassed(ctx, runner, p, &b) }); err != nil {
-		return res, fmt.Errorf("cannot send what the command has made at %s: %w", l.node.config.Name, err)
+		return res, fmt.Errorf("cannot send the command's result files from %s: %w", l.node.config.Name, err)
 	}
 	if res.State != task.Cancelled {
 		l.record(j, func(r *leftRecord) { r.Fetched.RanHere++ })

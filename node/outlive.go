@@ -60,7 +60,7 @@ func (n *Node) submitCopied(ctx context.Context, c *CommandJob, s home.Submissio
 		return n.work.table.Submit(ctx, s)
 	}
 	if c.Keep {
-		return nil, errors.New("copies: commands that a node keeps when it is cut off would run beside those of the node that takes the job")
+		return nil, errors.New("copies: --copies cannot be combined with --keep, because a command could then run twice if another node takes over the job")
 	}
 	head := copies.Head{Title: c.Title, Runs: s.Terms.Name, Tasks: s.Len(), Submitted: time.Now()}
 	if !c.Anywhere {
@@ -90,11 +90,11 @@ func (n *Node) keepers(t *core.Terms, k int, sender string) ([]string, error) {
 	case k < 0 || k > maxCopies:
 		return nil, fmt.Errorf("copies: %d is not between 0 and %d", k, maxCopies)
 	case n.work.copies == nil:
-		return nil, errors.New("copies: the node needs a data directory, and other nodes")
+		return nil, errors.New("copies: replicas require a node that has a data directory and belongs to a cluster")
 	}
 	group, err := fit.Keepers(t, slices.DeleteFunc(slices.Clone(n.Members()), func(m Member) bool { return m.ID == sender }), k)
 	if err != nil && sender != "" {
-		err = fmt.Errorf("%w, beside %s and the machine that has the files", err, n.config.Name)
+		err = fmt.Errorf("%w, not counting %s and the machine that has the files", err, n.config.Name)
 	}
 	return group, err
 }
@@ -125,7 +125,7 @@ func (n *Node) journalOf(log **copies.Log, open func(record func([]byte), lost f
 		Leash: func() uint64 { return (*log).Key() },
 		Warn: func(_ string, err error) {
 			if err != nil {
-				n.log.Warn("a job with copies waits", "job", (*log).Head().Job, "err", err)
+				n.log.Warn("a job with replicas (--copies) is held up by an error", "job", (*log).Head().Job, "err", err)
 			}
 		},
 		Forget: func() {
@@ -156,12 +156,12 @@ func (w *work) followCopied(n *Node, l *copies.Log, j *Job) (there chan struct{}
 					return
 				}
 				if !on {
-					n.log.Warn("a job stops until more than half of the nodes that have it answer", "job", j.ID, "silent", l.Missing())
+					n.log.Warn("a job is suspended until a majority of its replicas can be reached", "job", j.ID, "silent", l.Missing())
 				}
 				j.Halt(!on)
 			},
 			Moved: func(next string) {
-				n.log.Info("a job goes on at another node", "job", l.Head().Job, "as", next)
+				n.log.Info("another node has taken over a job", "job", l.Head().Job, "as", next)
 				if j != nil {
 					w.table.Part(j)
 				}
@@ -195,10 +195,10 @@ func (w *work) readCopied(n *Node, l *copies.Log) *Job {
 	case err == nil:
 		return j
 	case errors.Is(err, home.ErrNoJob):
-		n.log.Warn("a job with copies is not whole, and is dropped", "job", l.Head().Job, "err", err)
+		n.log.Warn("discarding a replicated job whose records are incomplete", "job", l.Head().Job, "err", err)
 		l.Forget()
 	case !errors.Is(err, home.ErrEnded):
-		n.log.Error("a job with copies cannot be read: it waits for the next start of the node", "job", l.Head().Job, "err", err)
+		n.log.Error("cannot read a replicated job: the node will try again when it restarts", "job", l.Head().Job, "err", err)
 	}
 	return nil
 }
@@ -217,7 +217,7 @@ func (a api) take(ctx context.Context, name string, force bool) (t control.Taken
 		return t, err
 	}
 	if n.work.copies == nil {
-		return t, refusedTake("this node has no data directory, or no other nodes, and so no jobs of others", "type it at another node")
+		return t, refusedTake("this node holds no replicas of jobs, because it has no data directory or runs standalone", "run the command on another node")
 	}
 	ctx, cancel := context.WithTimeout(ctx, takeWithin)
 	defer cancel()
@@ -234,7 +234,7 @@ func (a api) take(ctx context.Context, name string, force bool) (t control.Taken
 	t.Was = head.Job
 	for range maxMoves {
 		if _, err := os.Stat(head.Dir); head.Dir != "" && head.Files == "" && err != nil {
-			return t, refusedTake(fmt.Sprintf("the directory of job %s is not on this machine: %v", head.Job, err), "take it on a machine that has it")
+			return t, refusedTake(fmt.Sprintf("the directory of job %s is not on this machine: %v", head.Job, err), `run "filch take" on a machine that has the directory`)
 		}
 		from, err := n.work.copies.Take(ctx, head, force && t.Job == "")
 		if errors.As(err, new(*copies.MissingError)) && force {
@@ -269,7 +269,7 @@ func (n *Node) findCopied(ctx context.Context, name string, members []string) (h
 	if err != nil {
 		node, title, slash := strings.Cut(name, "/")
 		if !slash {
-			return head, wrong(fmt.Errorf("%q does not say which node had the job: give NODE/NAME or NODE/START.NUMBER", clip(name)))
+			return head, wrong(fmt.Errorf("%q does not name the job's home node: use NODE/NAME or NODE/START.NUMBER", clip(name)))
 		}
 		at, err := n.peerCalled(node)
 		if err != nil {
@@ -287,8 +287,8 @@ func (n *Node) findCopied(ctx context.Context, name string, members []string) (h
 
 func noCopy(job string) error {
 	return &control.Error{
-		Status: http.StatusNotFound, Message: "no node that answers has a copy of job " + job, Reason: control.ReasonNotFound,
-		Hint: "only jobs that were submitted with --copies can be taken",
+		Status: http.StatusNotFound, Message: "no reachable node has a replica of job " + job, Reason: control.ReasonNotFound,
+		Hint: "only jobs that were submitted with --copies can be taken over",
 	}
 }
 
@@ -304,13 +304,13 @@ func (n *Node) cannotTake(head copies.Head, err error) error {
 	var missing *copies.MissingError
 	switch {
 	case errors.Is(err, copies.ErrHomeAnswers):
-		return refusedTake("job "+head.Job+" has its home at "+n.nameOf(copies.HomeOf(head.Job))+", which answers", "\"filch wait\", \"jobs\" and \"cancel\" work from here; --force takes it all the same")
+		return refusedTake("job "+head.Job+" still has a working home node, "+n.nameOf(copies.HomeOf(head.Job))+", so there is no need to take it over", "\"filch wait\", \"jobs\" and \"cancel\" work from any node; use --force to take the job over anyway")
 	case errors.As(err, &missing):
 		var names []string
 		for _, m := range missing.Silent {
 			names = append(names, n.nameOf(m))
 		}
-		return refusedTake(fmt.Sprintf("%v: %s", missing, strings.Join(names, ", ")), "start more of them; --force goes on with what there is, and the job may then run twice")
+		return refusedTake(fmt.Sprintf("%v: %s", missing, strings.Join(names, ", ")), "start more of the nodes that hold the job's replicas, or use --force to continue without them, at the risk of running the job twice")
 	}
 	return refusedTake(err.Error(), "try again")
 }
@@ -325,7 +325,7 @@ func (n *Node) succeed(ctx context.Context, t *control.Taken, from *copies.Takin
 	})
 	was, err := n.work.table.RestoreApart(source) // it says which nodes may have copies
 	if err != nil {
-		return refusedTake(fmt.Sprintf("job %s cannot be read: %v", of.Job, err), "try again")
+		return refusedTake(fmt.Sprintf("cannot read the replica of job %s: %v", of.Job, err), "try again")
 	}
 	terms, head, sender := was.Terms(), of, ""
 	c := carriedBy(was)
@@ -336,7 +336,7 @@ func (n *Node) succeed(ctx context.Context, t *control.Taken, from *copies.Takin
 	if sender != "" {
 		done, err := n.inherit(context.WithoutCancel(ctx), was, c, from, head.Members)
 		if err != nil {
-			return refusedTake(fmt.Sprintf("the files of job %s: %v", of.Job, err), "take it again when that is mended, or at another node")
+			return refusedTake(fmt.Sprintf("cannot get the files of job %s: %v", of.Job, err), `try again when this node can fetch the job's files, or run "filch take" on another node`)
 		}
 		defer done()
 		var cancel context.CancelFunc
@@ -346,7 +346,7 @@ func (n *Node) succeed(ctx context.Context, t *control.Taken, from *copies.Takin
 	journal, log := n.apart(head)
 	j, err := n.work.table.Succeed(ctx, source, journal)
 	if err != nil {
-		return refusedTake(fmt.Sprintf("job %s cannot be written: %v", of.Job, err), "try again")
+		return refusedTake(fmt.Sprintf("cannot save job %s on this node and its replicas: %v", of.Job, err), "try again")
 	}
 	l := *log
 	l.Keep()
@@ -354,7 +354,7 @@ func (n *Node) succeed(ctx context.Context, t *control.Taken, from *copies.Takin
 	there := n.work.followCopied(n, l, nil)
 	if t.Job, err = from.Propose(ctx, l); err != nil {
 		l.Conclude()
-		return refusedTake(fmt.Sprintf("it is not known yet whether job %s goes on here: %v", of.Job, err), "\"filch jobs\" shows it if it does")
+		return refusedTake(fmt.Sprintf("it is not known yet whether this node has taken over job %s: %v", of.Job, err), "if the takeover has succeeded, the job will appear in \"filch jobs\"")
 	}
 	if t.Job != j.ID.String() { // another node was first
 		l.Forget()

@@ -153,7 +153,7 @@ func (a api) Usage(_ context.Context, first, last time.Time) (control.Usage, err
 	u := control.Usage{Rows: viewUses(rows)}
 	lacks := n.work.recorder.foreign
 	if missing >= 0 {
-		lacks = cmp.Or(lacks, "its record of "+time.Unix(missing*secondsPerDay, 0).UTC().Format(time.DateOnly)+" is damaged, or older than the 62 days that it keeps")
+		lacks = cmp.Or(lacks, "its usage record for "+time.Unix(missing*secondsPerDay, 0).UTC().Format(time.DateOnly)+" is damaged, or older than the 62 days that a node keeps")
 	}
 	if lacks != "" {
 		u.Silent = []control.Silent{{Node: n.config.Name, Why: lacks}}

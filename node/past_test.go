@@ -209,7 +209,7 @@ func TestAnyNodeShowsTheTroubleOfAll(t *testing.T) {
 		if l, was := f.Lost[0], f.Lost[0].Jobs[0]; l.Node != "n3" || l.Back != nil || was.ID != doomed.ID.String() || was.Name != "doomed" || was.Tasks != 2 || was.Done != 1 {
 			t.Errorf("%+v", l)
 		}
-		if u := get[control.Usage](t, viewer, "usage"); u.Nodes != 3 || fmt.Sprint(u.Silent) != "[{n3 it has failed}]" {
+		if u := get[control.Usage](t, viewer, "usage"); u.Nodes != 3 || fmt.Sprint(u.Silent) != "[{n3 it is marked as failed}]" {
 			t.Errorf("%+v", u)
 		}
 	})

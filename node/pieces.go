@@ -43,13 +43,13 @@ func (s *storage) open(dataDir string) (*store.Store, error) {
 	if dataDir == "" {
 		var err error
 		if dir, remove, err = command.Scratch(); err != nil {
-			return nil, fmt.Errorf("no directory for files of tasks: %w", err)
+			return nil, fmt.Errorf("cannot create a directory for task files: %w", err)
 		}
 	}
 	opened, err := store.Open(dir)
 	if err != nil {
 		remove()
-		return nil, fmt.Errorf("store of files: %w", err)
+		return nil, fmt.Errorf("file store: %w", err)
 	}
 	opened.Relieve = collectFiles
 	s.store, s.remove = opened, remove
@@ -114,7 +114,7 @@ func (n *Node) dialPieces(ctx context.Context, member string) (gossip.Stream, er
 	}
 	id, err := peer.Decode(member)
 	if err != nil {
-		return nil, fmt.Errorf("a member called %q: %w", clip(member), err)
+		return nil, fmt.Errorf("invalid node ID %q: %w", clip(member), err)
 	}
 	return n.network.wire.OpenStream(ctx, id, piecesProtocol)
 }

@@ -73,7 +73,7 @@ func TestNodesExchangePieces(t *testing.T) {
 	if err := s.CopyTo(&all, pin.File); err != nil || !bytes.Equal(all.Bytes(), data) {
 		t.Errorf("%d bytes, %v", all.Len(), err)
 	}
-	if _, err := b.fetchFile(t.Context(), key, store.File{Size: 1, Pieces: []store.Hash{{1}}}, []string{a.ID()}); err == nil || !strings.Contains(err.Error(), a.config.Name+": it does not have the file") {
+	if _, err := b.fetchFile(t.Context(), key, store.File{Size: 1, Pieces: []store.Hash{{1}}}, []string{a.ID()}); err == nil || !strings.Contains(err.Error(), a.config.Name+": the node does not have the requested file") {
 		t.Error(err)
 	}
 	if in, _ := filepath.Glob(filepath.Join(a.self.dir, dirStore, "*", "*")); len(in) < 4 {

@@ -36,7 +36,7 @@ func (w *work) followMemory(ctx context.Context, n *Node, short func(now time.Du
 		}
 		is := short(proc.Clock())
 		if is && !was {
-			n.log.Warn("memory is short on this machine: commands of jobs with --yield requeue end and wait, and no work of other nodes is taken")
+			n.log.Warn("this machine is low on memory: until memory is freed, the node takes no tasks from other nodes; commands submitted with \"--yield requeue\" are stopped and queued again")
 		}
 		if was = is; is && w.driver.Tell(core.Scarce{}) != nil {
 			return nil // it has ended, and so will the node

@@ -236,7 +236,7 @@ func (a *holderAsk) ask(ctx context.Context, n *Node, job core.JobID) {
 	}
 	answer, err := control.AskHolder(ctx, way, job.String(), &a.seen)
 	if err != nil {
-		n.log.Debug("a node does not show what its commands print", "node", a.node, "err", err)
+		n.log.Debug("cannot get live command output from a node", "node", a.node, "err", err)
 		return
 	}
 	now, err := control.ParseSeen(answer.Seen)

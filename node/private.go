@@ -38,6 +38,7 @@ func nameAndCounts(v control.Job) control.Job {
 	return control.Job{
 		ID: v.ID, Name: v.Name, Runs: v.Runs, Kind: v.Kind, State: v.State, Tasks: v.Tasks, Done: v.Done, Failed: v.Failed, Cancelled: v.Cancelled,
 		Running: v.Running, LeftSeconds: v.LeftSeconds, LeftRange: v.LeftRange, Submitted: v.Submitted, Ended: v.Ended,
+		Share: v.Share,
 	}
 }
 
@@ -53,7 +54,7 @@ func (a api) findOpen(ctx context.Context, name string) (*Job, error) {
 // isPrivate is the refusal to tell more of a job or run.
 func (n *Node) isPrivate(what string) error {
 	return &control.Error{
-		Status: http.StatusForbidden, Message: what + " is private: other users and nodes see only its name and how many tasks have ended", Reason: control.ReasonForbidden,
-		Hint: fmt.Sprintf("ask on the machine of %s, as the user that submitted it", n.config.Name),
+		Status: http.StatusForbidden, Message: what + " is private: other users and nodes can see only its name and how many tasks have finished", Reason: control.ReasonForbidden,
+		Hint: fmt.Sprintf("run the command on the machine of %s, as the user who submitted the job", n.config.Name),
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestPrivateHoldsInThePastAndInGauges: other nodes, and other users at the socket of a group, get the name and the counts of a private job, but no
@@ -28,9 +29,9 @@ func TestPrivateHoldsInThePastAndInGauges(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer j.Cancel(t.Context())
-		repeat(t, func() bool { return j.Counts().Failed == 1 })
+		steady.Until(t, "the task has failed", func() bool { return j.Counts().Failed == 1 }, j.Counts)
 	}
-	repeat(t, func() bool {
+	steady.Until(t, "the gauges show both devices as held", func() bool {
 		g := get[control.Members](t, nodes[0], "nodes").Nodes[1].Gauges
 		return g != nil && g.Devices[0].Held && g.Devices[1].Held
 	})

@@ -46,11 +46,11 @@ func (n *Node) reachProblems() (all []string) {
 	}
 	if len(dark) > 0 {
 		slices.Sort(dark)
-		all = append(all, fmt.Sprintf("reach: no connection comes about between this node and %s, over UDP or TCP, in either direction; they are members because others reach them. Tasks get there only over a member that reaches both and runs such tasks itself: open the port of one side to the other", listed(dark)))
+		all = append(all, fmt.Sprintf("reach: this node cannot connect to %s over UDP or TCP, in either direction, although other nodes can. Tasks can move between them only through a node that reaches both and accepts such tasks: open the port in the firewall on one side", listed(dark)))
 	}
 	if len(noUDP) > 0 {
 		slices.Sort(noUDP)
-		all = append(all, fmt.Sprintf("udp: it does not get through to %s; packets take TCP, which costs more: open the port for UDP", listed(noUDP)))
+		all = append(all, fmt.Sprintf("udp: UDP packets do not reach %s, so the node uses TCP, which is less efficient: open the port for UDP", listed(noUDP)))
 	}
 	if missing := n.network.missing(); missing != "" {
 		all = append(all, missing)
@@ -58,7 +58,7 @@ func (n *Node) reachProblems() (all []string) {
 	stats := n.network.cluster.Stats()
 	if lost := lostAll(members, n.network.wire.Known(), stats.Core.Redials); lost != "" {
 		if refused := whyRefused(stats.Redials); refused != "" {
-			lost = "lost: this node is alone: " + refused
+			lost = "lost: this node has lost contact with its cluster: " + refused
 		}
 		all = append(all, lost)
 	}
@@ -71,7 +71,7 @@ func whyRefused(err error) string {
 		return rotated.Error()
 	}
 	if refused := new(host.RefusedError); errors.As(err, &refused) {
-		return fmt.Sprintf("%s refused this node, which was expelled from the cluster, or one of both machines has a wrong clock: the log of the other node says which", refused.Peer)
+		return fmt.Sprintf("%s refused this node, either because this node was expelled or because one machine's clock is wrong: see the other node's log", refused.Peer)
 	}
 	return ""
 }
@@ -105,7 +105,7 @@ func lostAll(members []gossip.Member, known []peer.AddrInfo, tries uint64) strin
 	if lost == 0 || tries < triesToBelieve {
 		return ""
 	}
-	return fmt.Sprintf("lost: this node is alone. It remembers %d other members, at %s, and none answers there: see that they run and that their port is open. If their addresses have changed, run filch join-string on one of them, and start this node with that: filch up --join-file FILE", lost, listed(at))
+	return fmt.Sprintf("lost: this node has lost contact with its cluster. None of the %d nodes it knows answers at %s: check that they are running and that their port is open. If their addresses have changed, run filch join-string on one of them, and restart this node with the result: filch up --join-file FILE", lost, listed(at))
 }
 
 // listed names some, and says how many more there are.

@@ -26,8 +26,8 @@ func TestANodeThatLostEverybodySaysSo(t *testing.T) {
 		tries   uint64
 		want    string
 	}{
-		{"after a restart", []gossip.Member{alone}, known, 2, "remembers 2 other members, at 10.0.0.2:7447, and none answers"},
-		{"all have failed", []gossip.Member{alone, is(other, core.Failed), is(third, core.Failed)}, known, 2, "remembers 2 other members"},
+		{"after a restart", []gossip.Member{alone}, known, 2, "None of the 2 nodes it knows answers at 10.0.0.2:7447:"},
+		{"all have failed", []gossip.Member{alone, is(other, core.Failed), is(third, core.Failed)}, known, 2, "None of the 2 nodes it knows"},
 		{"before it has tried", []gossip.Member{alone}, known, 1, ""},
 		{"one is there", []gossip.Member{alone, is(other, core.Alive)}, known, 9, ""},
 		{"they have left", []gossip.Member{alone, is(other, core.Left), is(third, core.Left)}, known, 9, ""},

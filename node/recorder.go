@@ -68,14 +68,14 @@ func (r *recorder) restore(p *past) {
 	s := shelf.At(filepath.Join(n.self.dir, dirHistory), historyVersion)
 	pages, err := s.Read()
 	if err != nil {
-		r.foreign = "it stores no history: " + err.Error()
-		n.problems.note(dirHistory, "it is not stored: "+err.Error())
+		r.foreign = "the node cannot store its history: " + err.Error()
+		n.problems.note(dirHistory, "cannot be saved: "+err.Error())
 		return
 	}
 	running, started := history.Sheet{}, r.begun
 	for _, page := range pages {
 		if err := r.restorePage(p, page, &running); err != nil {
-			n.log.Warn("a part of the history is damaged, and is left out", "file", page.Path, "err", err)
+			n.log.Warn("skipping a damaged part of the node's task history", "file", page.Path, "err", err)
 			if !strings.HasPrefix(page.Name, pageDay) { // that stays, and marks the sums as incomplete
 				r.pending[page.Name] = nil
 			}
@@ -190,7 +190,7 @@ func (r *recorder) write(all bool) {
 	if r.stored = time.Now(); failure == nil {
 		r.node.problems.solve(dirHistory)
 	} else {
-		r.node.problems.note(dirHistory, fmt.Sprintf("a restart would lose its latest part: %v", failure))
+		r.node.problems.note(dirHistory, fmt.Sprintf("cannot save the latest entries, so they would be lost on restart: %v", failure))
 	}
 }
 

@@ -20,7 +20,7 @@ const reduceBatch = 256
 // It may change and return its first argument.
 func DefineReduce[A, R any](name string, fn func(context.Context, A) (R, error), combine func(R, R) R, o ...DefOption) Reducer[A, R] {
 	if fn == nil || combine == nil {
-		panic(fmt.Sprintf("node: DefineReduce %q: there is no function, or none that combines", name))
+		panic(fmt.Sprintf("node: DefineReduce %q: the function and the combine function must not be nil", name))
 	}
 	r := &reduction[A, R]{fn: fn, combine: combine}
 	r.part = Define(name, r.reduce, o...)

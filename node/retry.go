@@ -21,7 +21,7 @@ func (a api) Retry(ctx context.Context, name string, which control.Retrying) (co
 		return control.Job{}, err
 	}
 	if k := len(which.Tasks) - 1; k >= 0 && which.Tasks[k].Last >= j.N {
-		return control.Job{}, wrong(fmt.Errorf("job %v has tasks 0 to %d, and not all of %v", j.ID, j.N-1, which.Tasks))
+		return control.Job{}, wrong(fmt.Errorf("job %v has only tasks 0 to %d, so %v is out of range", j.ID, j.N-1, which.Tasks))
 	}
 	a.node.work.retrying.Lock() // so that no task is retried twice at once
 	defer a.node.work.retrying.Unlock()
@@ -40,8 +40,8 @@ func (a api) Retry(ctx context.Context, name string, which control.Retrying) (co
 	}
 	if some = wholeGangs(some, int(j.Terms().Gang)); len(some) == 0 {
 		return control.Job{}, &control.Error{
-			Status: http.StatusConflict, Message: fmt.Sprintf("job %v has no such task that is %s", j.ID, strings.Join(states, " or ")), Reason: control.ReasonRefused,
-			Hint: "\"filch jobs JOB\" shows how each has ended; one that runs, or has been retried, does not start once more",
+			Status: http.StatusConflict, Message: fmt.Sprintf("job %v has no selected task that is %s", j.ID, strings.Join(states, " or ")), Reason: control.ReasonRefused,
+			Hint: "\"filch jobs JOB\" shows the state of each task; a task that is running or was already retried cannot be retried",
 		}
 	}
 	again, err := a.node.retry(ctx, j, some)
@@ -97,7 +97,7 @@ func (n *Node) retry(ctx context.Context, of *Job, some []int) (*Job, error) {
 	}
 	c := CommandJob{Common: Common{Title: of.Title}, Commands: commands, Dir: header.Dir, Anywhere: header.Anywhere, Keep: s.Terms.Keep, Copies: n.copiesOf(of)}
 	if header.Carry != nil && c.Copies > 0 {
-		return nil, fmt.Errorf("job %v has copies of its files, which belong to it alone: submit these inputs again at %s", of.ID, header.Carry.Away.Name)
+		return nil, fmt.Errorf("job %v cannot be retried, because it was submitted with both --carry and --copies: submit the tasks as a new job on %s", of.ID, header.Carry.Away.Name)
 	}
 	s.Terms.Where.Dir = nil // its proof is made anew
 	return n.launch(ctx, &c, &header, s)

@@ -27,13 +27,13 @@ func (a api) rotation() (*rotation, error) {
 	switch {
 	case n.network == nil:
 		return nil, &control.Error{
-			Status: http.StatusConflict, Message: "this node is on its own: no other has its secret",
-			Reason: control.ReasonSolo, Hint: "ask a node of a cluster",
+			Status: http.StatusConflict, Message: "this node runs standalone, so it shares its secret with no other node",
+			Reason: control.ReasonSolo, Hint: "run the command on a node that belongs to a cluster",
 		}
 	case n.network.rotation == nil:
 		return nil, &control.Error{
-			Status: http.StatusConflict, Message: "the secret of nodes in a program's own libp2p host cannot be rotated",
-			Reason: control.ReasonRefused, Hint: "restart all of them with another secret",
+			Status: http.StatusConflict, Message: "cannot rotate the secret of nodes that use a program's own libp2p host",
+			Reason: control.ReasonRefused, Hint: "restart all nodes with a new secret",
 		}
 	}
 	return n.network.rotation, nil
@@ -56,19 +56,19 @@ func (a api) Rotate(ctx context.Context, to control.Rotation) (is control.Secret
 	}
 	statement, err := identity.ParseRotation(to.Rotation)
 	if err != nil {
-		return is, refused(err, "make it with \"filch secret rotate\"")
+		return is, refused(err, "use \"filch secret rotate\" to change the cluster's secret")
 	}
 	if slices.Contains(statement.Expelled(), a.node.self.identity.ID()) {
-		return is, refused(errors.New("this node would expel itself"), "ask another node")
+		return is, refused(errors.New("a node cannot expel itself from the cluster"), "run the command on another node")
 	}
 	secret, err := identity.ParseSecret(to.Secret)
 	if err != nil {
-		return is, refused(err, "make it with \"filch secret rotate\"")
+		return is, refused(err, "use \"filch secret rotate\" to change the cluster's secret")
 	}
 	_, err = r.take(false, func(k *identity.Keyring) (*identity.Keyring, error) { return k.Adopt(statement, secret) })
 	switch {
 	case errors.Is(err, identity.ErrOperator):
-		return is, refused(err, "use the key that was made with the first rotation")
+		return is, refused(err, "use the operator key that was created when the cluster's secret was first rotated")
 	case errors.Is(err, identity.ErrStale), errors.Is(err, identity.ErrOtherCluster), errors.Is(err, identity.ErrRotation):
 		return is, refused(err, "try again")
 	case err != nil:

@@ -182,7 +182,7 @@ func (r *rotation) passOn(ctx context.Context) {
 		}
 		switch lacked, err := r.exchange(ctx, id); {
 		case err != nil:
-			r.node.log.Debug("passing on the cluster's secret", "to", id, "err", err)
+			r.node.log.Debug("cannot send the cluster's secret to a node", "to", id, "err", err)
 		case lacked:
 			know = 0
 		default:
@@ -218,7 +218,7 @@ func (r *rotation) askAbout(ctx context.Context, from peer.ID) bool {
 func (r *rotation) meet(ctx context.Context, id peer.ID) bool {
 	differed, err := r.exchange(ctx, id)
 	if err != nil {
-		r.node.log.Debug("comparing the cluster's secrets", "with", id, "err", err)
+		r.node.log.Debug("cannot compare cluster secrets with a node", "with", id, "err", err)
 	}
 	return differed
 }
@@ -249,7 +249,7 @@ func (r *rotation) exchange(ctx context.Context, id peer.ID) (differed bool, err
 	}
 	var done [1]byte
 	if _, err := io.ReadFull(s, done[:]); err != nil {
-		return false, fmt.Errorf("it did not take the secret: %w", err)
+		return false, fmt.Errorf("the other node did not accept the cluster's new secret: %w", err)
 	}
 	s.Close() // the member has all
 	return got.Keyring != nil || reply.Keyring != nil, nil
@@ -259,7 +259,7 @@ func (r *rotation) exchange(ctx context.Context, id peer.ID) (differed bool, err
 func (r *rotation) serve(s gossip.Stream) {
 	s.SetDeadline(time.Now().Add(letterTime))
 	if err := r.answer(s); err != nil {
-		r.node.log.Debug("a member compares the cluster's secrets", "member", s.Peer(), "err", err)
+		r.node.log.Debug("cannot answer a node that compares cluster secrets", "member", s.Peer(), "err", err)
 		s.Reset()
 		return
 	}

@@ -208,14 +208,16 @@ func (a api) Runs(ctx context.Context) ([]control.Run, error) {
 	if err := a.up(); err != nil {
 		return []control.Run{}, err
 	}
-	known, cores := a.node.work.runs.list(), coresOf(a.node.Members())
+	known, members := a.node.work.runs.list(), a.node.Members()
+	cores, shares := coresOf(members), a.node.jobShares(ctx, members)
 	all := make([]control.Run, len(known))
 	err := a.node.work.driver.Ask(ctx, func(c *core.Core) {
 		for i := range known {
 			all[i] = a.node.viewRunFor(ctx, &known[i])
 			if known[i].job != nil {
 				addProgress(&all[i], &known[i], c, cores)
-				all[i].NextWaits = a.node.inNames(lastWaits(c, known[i].id)...)
+				all[i].Share = shares[known[i].id]
+				all[i].NextWaits = a.node.inNames(behindFirst(all[i].Share, lastWaits(c, known[i].id))...)
 			}
 		}
 	})
@@ -283,7 +285,7 @@ func (n *Node) explainRun(ctx context.Context, k *knownRun, number uint64) (cont
 	if number == 0 {
 		return e, &control.Error{
 			Status: http.StatusBadRequest, Message: k.ID + " has no task 0", Reason: control.ReasonBadRequest,
-			Hint: "the tasks of a run are counted from 1, as in its job log",
+			Hint: "the tasks of a run are numbered from 1, as in its job log",
 		}
 	}
 	tasks := uint64(0)
@@ -295,8 +297,8 @@ func (n *Node) explainRun(ctx context.Context, k *knownRun, number uint64) (cont
 	switch {
 	case k.job == nil:
 		return e, &control.Error{
-			Status: http.StatusNotFound, Message: fmt.Sprintf("%s has ended, and nothing is remembered of its task %d here", k.ID, number),
-			Reason: control.ReasonNotFound, Hint: fmt.Sprintf("the stories of the last %d runs are remembered", maxStories),
+			Status: http.StatusNotFound, Message: fmt.Sprintf("%s has finished, and this node no longer has the events of its task %d", k.ID, number),
+			Reason: control.ReasonNotFound, Hint: fmt.Sprintf("a node keeps the events of its last %d runs", maxStories),
 		}
 	case number > tasks:
 		return e, noTask(k, tasks, number)
@@ -325,5 +327,5 @@ func noTask(k *knownRun, tasks, number uint64) error {
 	if k.Ended == nil {
 		yet = " so far"
 	}
-	return &control.Error{Status: http.StatusNotFound, Message: fmt.Sprintf("%s has %s%s, and no %d", k.ID, has, yet, number), Reason: control.ReasonNotFound}
+	return &control.Error{Status: http.StatusNotFound, Message: fmt.Sprintf("%s has %s%s, so there is no task %d", k.ID, has, yet, number), Reason: control.ReasonNotFound}
 }

@@ -40,13 +40,13 @@ func (d *dataDir) keyring(invited *identity.Secret) (*identity.Keyring, error) {
 	}
 	s, err := identity.ParseSecret(string(text))
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w; restore it from a copy, or remove it and join again", d.file(fileSecret), err)
+		return nil, fmt.Errorf("%s: %w; restore it from a backup, or delete it and join the cluster again", d.file(fileSecret), err)
 	}
 	if ring == nil || !ring.Had(s) { // the secret was replaced by another cluster's
 		ring = identity.NewKeyring(s)
 	}
 	if invited != nil && !ring.Had(*invited) {
-		return nil, fmt.Errorf("the join string is for cluster %s, and data directory %s belongs to cluster %s: use another --data-dir, or remove %s for this node to change over",
+		return nil, fmt.Errorf("the join string is for cluster %s, but data directory %s belongs to cluster %s: use another --data-dir, or delete %s to move this node to the new cluster",
 			invited.Cluster().ID(), d.path, ring.Cluster().ID(), d.file(fileSecret))
 	}
 	if !ring.Secret().Equal(s) { // the node ended between the two files
@@ -88,7 +88,7 @@ func (d *dataDir) rotations() (*identity.Keyring, error) {
 	}
 	ring, err := identity.ParseKeyring(text)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w; restore it from a copy, or remove it: members that were off since the last rotation then get the secret from other nodes", path, err)
+		return nil, fmt.Errorf("%s: %w; restore it from a backup, or delete it (without the file, this node cannot pass the cluster's new secret to nodes that missed a rotation, but other nodes can)", path, err)
 	}
 	return ring, nil
 }

@@ -126,12 +126,12 @@ func readInvitations(texts []string) (invitation, error) {
 		}
 		one, err := identity.ParseInvitation(text)
 		if err != nil {
-			return all, fmt.Errorf("the %s is no good: %w", which, err)
+			return all, fmt.Errorf("the %s is invalid: %w", which, err)
 		}
 		if all.secret == nil {
 			all.secret = &one.Secret
 		} else if !all.secret.Equal(one.Secret) {
-			return all, fmt.Errorf("the %s is for cluster %s, and those before for %s: a node is a member of one cluster", which, one.Secret.Cluster().ID(), all.secret.Cluster().ID())
+			return all, fmt.Errorf("the %s is for cluster %s, but the earlier join strings are for %s: a node can join only one cluster", which, one.Secret.Cluster().ID(), all.secret.Cluster().ID())
 		}
 		for _, p := range one.Peers {
 			same := func(q peer.AddrInfo) bool { return q.ID == p.ID }

@@ -42,13 +42,16 @@ func (a api) Send(ctx context.Context, home string, s control.Submission, tell f
 	if err := a.up(); err != nil {
 		return j, err
 	}
+	if err := s.Expand(); err != nil { // any command may name files
+		return j, wrong(err)
+	}
 	all := jobsIn(&s)
 	for _, one := range all {
 		switch {
 		case one.Dir == "" || len(one.Commands) == 0 || one.Anywhere || one.Array != nil && len(one.Commands) != 1:
-			return j, wrong(errors.New("a job that is sent with its files has commands and a directory"))
+			return j, wrong(errors.New("a job submitted with --carry and --home needs at least one command and a working directory"))
 		case one.Dir != all[0].Dir:
-			return j, wrong(fmt.Errorf("jobs that are sent together have one directory, and these have %s and %s: have the commands change to theirs", clip(all[0].Dir), clip(one.Dir)))
+			return j, wrong(fmt.Errorf("jobs that are submitted together with --carry and --home must use the same directory, but these use %s and %s: use cd in the commands instead", clip(all[0].Dir), clip(one.Dir)))
 		case one.Copies != 0 && len(all) > 1:
 			return j, wrong(errLinkedCopies)
 		}
@@ -59,16 +62,16 @@ func (a api) Send(ctx context.Context, home string, s control.Submission, tell f
 	return a.node.work.left.send(ctx, home, all, tell)
 }
 
-var errLinkedCopies = errors.New("copies: a job that waits for others, or for which others wait, has none: the node that took it would not have the others")
+var errLinkedCopies = errors.New("copies: jobs with dependencies cannot have replicas, because a node that takes over a job would not have the jobs that it depends on")
 
 // send leaves jobs with another node. Nothing is submitted if ctx ends before that has all files.
 func (l *leftJobs) send(ctx context.Context, home string, all []control.Submission, tell func(control.Sent)) (j control.Submitted, err error) {
 	way, err := api{l.node}.Way(home)
 	if err == nil && way == nil {
-		err = wrong(errors.New("this node has the files itself: leave out --home"))
+		err = wrong(errors.New("--home names the node that you are submitting from, so there is no need to send the files: remove --home"))
 	}
 	if err == nil && l.dir == "" {
-		err = wrong(errors.New("this node has no data directory, and would forget the job: start it with one"))
+		err = wrong(errors.New("this node has no data directory in which to record the job: restart it with one"))
 	}
 	if err != nil {
 		return j, err
@@ -84,7 +87,7 @@ func (l *leftJobs) send(ctx context.Context, home string, all []control.Submissi
 	s.Files = &control.SentFiles{Key: h.Carry.Key[:]}
 	j, err = control.SendOver(ctx, way, s, tell)
 	if refusal := new(control.Error); errors.As(err, &refusal) && strings.HasPrefix(refusal.Message, control.OtherPath) {
-		err = &control.Error{Status: http.StatusConflict, Message: home + " runs an earlier release, which keeps no files for others", Reason: control.ReasonRefused, Hint: "upgrade it, or choose another node"}
+		err = &control.Error{Status: http.StatusConflict, Message: home + " runs an older release of filch, which cannot store files for other nodes", Reason: control.ReasonRefused, Hint: "upgrade it, or choose another node"}
 	}
 	if err == nil {
 		err = l.add(h, all, j)
@@ -107,7 +110,7 @@ func (l *leftJobs) offer(all []control.Submission) (*command.Header, error) {
 	for i := range all {
 		s := &all[i]
 		if one := s.Commands[0]; len(one.Argv) > 0 && shellLine(one.Argv, one.Line) == "" && slices.Contains(fit.Program(dir, one.Argv[0]), task.WebAssembly) {
-			return nil, errors.New("a program in WebAssembly gets the files of its folder only, which another home does not have: leave out --home")
+			return nil, errors.New("a WebAssembly program cannot be submitted with --carry to another home node: remove --home")
 		}
 		for _, c := range s.Commands {
 			commands = append(commands, Command{Argv: c.Argv, Line: c.Line})
@@ -123,7 +126,7 @@ func (l *leftJobs) offer(all []control.Submission) (*command.Header, error) {
 		return nil, fmt.Errorf("carry: %w", err)
 	}
 	if h.Carry.Env == nil {
-		return nil, errors.New("commands see all of this machine at another home, which takes Linux: leave out --send, --fetch and " + carry.ViewVariable)
+		return nil, errors.New("--carry with --home works only on Linux, and only if filch chooses which files to send: remove --send, --fetch and the environment variable " + carry.ViewVariable)
 	}
 	rand.Read(h.Carry.Key[:]) // never fails
 	h.Carry.Folder = h.Carry.Key
@@ -197,9 +200,9 @@ func (n *Node) expect(s *control.Submission, all []control.Submission) (*sentFil
 	files := &sentFiles{Away: command.Away{Node: s.From, Name: n.nameOf(s.From)}}
 	switch {
 	case s.Files == nil || len(s.Files.Key) != len(files.Key):
-		return nil, errors.New("the job does not say where its files are")
+		return nil, errors.New("another machine sent a malformed job submission: the ID of the job's files is missing or invalid")
 	case n.self.dir == "":
-		return nil, errors.New("this node has no data directory, and keeps no files for others")
+		return nil, errors.New("this node has no data directory, so it cannot store files for other nodes")
 	}
 	copy(files.Key[:], s.Files.Key)
 	if why := n.work.snapshots.full(0); why != "" {

@@ -9,6 +9,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/filchsched/filch/node/command"
+	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/home"
 )
 
@@ -26,11 +27,11 @@ const maxSeries = 1 << 53
 func commandsFrom(c Command, first, last uint64) (*home.Series, error) {
 	switch {
 	case first > last || last > maxSeries:
-		return nil, fmt.Errorf("array: %d to %d is no range of numbers", first, last)
+		return nil, fmt.Errorf("array: %d to %d is not a valid range of task numbers", first, last)
 	case last-first >= MaxTasks:
-		return nil, fmt.Errorf("array: %d numbers are more than %d, which a job may have: submit several jobs", last-first+1, MaxTasks)
+		return nil, fmt.Errorf("array: %d tasks exceed the limit of %d per job: submit several jobs", last-first+1, MaxTasks)
 	case !strings.Contains(strings.Join(c.Argv, "")+c.Line, "\x00"):
-		return nil, errors.New("array: no NUL in the command says where its number stands")
+		return nil, errors.New("array: the command must contain a NUL byte, which filch replaces with each task's number")
 	}
 	record, err := msgpack.Marshal(commandSeries{c.Argv, c.Line, first})
 	if err != nil {
@@ -62,4 +63,38 @@ func (s *commandSeries) command(i int) command.Body {
 		b.Argv = append(b.Argv, strings.ReplaceAll(word, "\x00", number))
 	}
 	return b
+}
+
+// setCommands takes the commands from a submission. Templates are filled in when a task is needed, except in a job that
+// carries its files, because every command may name some.
+func (c *CommandJob) setCommands(s *control.Submission) (err error) {
+	if c.Carry {
+		err = s.Expand()
+	} else if s.Values != nil {
+		if c.table, err = s.Table(); err == nil {
+			s.Commands = []control.Command{c.table.At(0)}
+		}
+	}
+	for _, one := range s.Commands {
+		c.Commands = append(c.Commands, Command{Argv: one.Argv, Line: one.Line})
+	}
+	return err
+}
+
+// commandsIn returns the series of the commands in a table. It has no record, so the journal stores the commands
+// themselves, in the format that every release reads.
+func commandsIn(table *control.CommandTable) (*home.Series, error) {
+	s := &home.Series{N: table.Len(), Make: func(i int) ([]byte, error) {
+		one := table.At(i)
+		body := command.Body{Argv: one.Argv, Line: one.Line, Seq: uint64(i + 1)}
+		return body.Append(nil)
+	}}
+	for i := range s.N {
+		body, err := s.Make(i)
+		if err != nil {
+			return nil, fmt.Errorf("command %d: %w", i+1, err)
+		}
+		s.Size += int64(len(body))
+	}
+	return s, nil
 }

@@ -52,7 +52,9 @@ func settings() []setting {
 		{name: "control-listen", set: text(func(c *Config) *string { return &c.ControlListen })},
 		{name: "control-token", set: text(func(c *Config) *string { return &c.ControlToken })},
 		{name: "join", many: true, divide: commas, set: func(c *Config, v []string) error { c.Join = v; return nil }},
-		{name: "join-file", set: func(c *Config, v []string) error { return errors.New("read by the command line only") }},
+		{name: "join-file", set: func(c *Config, v []string) error {
+			return errors.New("only the filch program supports this setting; a Go program that embeds a node must use \"join\" instead")
+		}},
 		{name: "listen", many: true, divide: commas, set: setListen},
 		{name: "label", many: true, divide: func(r rune) bool { return r == ',' }, set: setLabels},
 		{name: "accept", many: true, divide: commas, set: func(c *Config, v []string) error { c.Accept = v; return nil }},
@@ -60,7 +62,7 @@ func settings() []setting {
 		{name: "run-as", set: text(func(c *Config) *string { return &c.RunAs })},
 		{name: "workers", set: func(c *Config, v []string) (err error) {
 			if c.Workers, err = strconv.Atoi(v[0]); err != nil || c.Workers < 0 {
-				return fmt.Errorf("%q is not a number of workers; 0 is as many as may be used", clip(v[0]))
+				return fmt.Errorf("%q is not a number of workers; 0 means all usable cores", clip(v[0]))
 			}
 			return nil
 		}},
@@ -77,13 +79,13 @@ func settings() []setting {
 		}},
 		{name: "drain-timeout", set: func(c *Config, v []string) (err error) {
 			if c.DrainTimeout, err = time.ParseDuration(v[0]); err != nil || c.DrainTimeout < 0 {
-				return fmt.Errorf("%q is not a time like 10s", clip(v[0]))
+				return fmt.Errorf("%q is not a duration such as 10s", clip(v[0]))
 			}
 			return nil
 		}},
 		{name: "remember", set: func(c *Config, v []string) (err error) {
 			if c.Remember, err = parseDays(v[0]); err != nil || c.Remember <= 0 {
-				return fmt.Errorf("%q is not a time like 7d or 12h", clip(v[0]))
+				return fmt.Errorf("%q is not a duration such as 7d or 12h", clip(v[0]))
 			}
 			return nil
 		}},
@@ -152,7 +154,7 @@ func setLabels(c *Config, v []string) error {
 			return err
 		}
 		if _, twice := c.Labels[key]; twice {
-			return fmt.Errorf("the label %s is there twice", key)
+			return fmt.Errorf("the label %s is given twice", key)
 		}
 		c.Labels[key] = value
 	}
@@ -246,7 +248,7 @@ func FileSettings(path string) (Settings, error) {
 		return Settings{}, fmt.Errorf("%s: %w", path, err)
 	}
 	if format, said := doc["format"]; said && format != int64(settingsFormat) {
-		return Settings{}, fmt.Errorf("%s: format: it has format %v and this filch reads format %d: upgrade filch on this machine", path, format, settingsFormat)
+		return Settings{}, fmt.Errorf("%s: the file has format %v, but this version of filch reads only format %d: upgrade filch on this machine", path, format, settingsFormat)
 	}
 	delete(doc, "format")
 	var s Settings
@@ -262,17 +264,17 @@ func (s *Settings) sayFromFile(path, key string, v any) error {
 	where := path + ": " + key
 	if key == "labels" {
 		if _, _, both := s.Said("label"); both {
-			return fmt.Errorf("%s: there is label, too; one of them is enough", where)
+			return fmt.Errorf(`%s: "label" is also set; use either "label" or "labels", not both`, where)
 		}
 		table, ok := v.(map[string]any)
 		if !ok {
-			return fmt.Errorf("%s: a table is expected, like labels = { rack = \"r1\" }", where)
+			return fmt.Errorf("%s: expected a table, such as labels = { rack = \"r1\" }", where)
 		}
 		var pairs []string
 		for _, k := range slices.Sorted(maps.Keys(table)) {
 			value, ok := scalar(table[k])
 			if !ok {
-				return fmt.Errorf("%s.%s: a text is expected", where, k)
+				return fmt.Errorf("%s.%s: expected a string", where, k)
 			}
 			pairs = append(pairs, k+"="+value)
 		}
@@ -281,7 +283,7 @@ func (s *Settings) sayFromFile(path, key string, v any) error {
 	}
 	to, ok := find(key)
 	if !ok || key == "join-file" && v == nil {
-		return fmt.Errorf("%s: there is no such setting; there is %s", where, strings.Join(names(), ", "))
+		return fmt.Errorf("%s: unknown setting; the settings are %s", where, strings.Join(names(), ", "))
 	}
 	if one, ok := scalar(v); ok {
 		s.Say(key, where, one)
@@ -289,12 +291,12 @@ func (s *Settings) sayFromFile(path, key string, v any) error {
 	}
 	list, ok := v.([]any)
 	if !ok || !to.many {
-		return fmt.Errorf("%s: one value is expected", where)
+		return fmt.Errorf("%s: expected a single value", where)
 	}
 	values := make([]string, len(list))
 	for i, v := range list {
 		if values[i], ok = scalar(v); !ok {
-			return fmt.Errorf("%s: item %d is not a plain value", where, i+1)
+			return fmt.Errorf("%s: item %d must be a string, number or boolean", where, i+1)
 		}
 	}
 	s.Say(key, where, values...)
@@ -327,7 +329,7 @@ func (s Settings) Apply(c *Config) error {
 	if on, where, _ := s.Said("solo"); len(on) == 1 && on[0] == "true" {
 		for _, other := range []string{"join", "join-file", "listen"} {
 			if values, and, ok := s.Said(other); ok && len(values) > 0 {
-				return fmt.Errorf("%s and %s contradict each other: a node on its own joins no cluster and listens nowhere", where, and)
+				return fmt.Errorf("%s and %s cannot be combined: a standalone node does not join a cluster or listen for other nodes", where, and)
 			}
 		}
 	}

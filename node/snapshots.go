@@ -105,9 +105,9 @@ func (s *snapshots) full(need int64) string {
 		return err.Error()
 	case taken+need < most:
 	case most < limit:
-		return fmt.Sprintf("the disk of %s is nearly full: make room there%s", s.name, s.fetchAdvice())
+		return fmt.Sprintf("the disk of %s is nearly full: free up space there%s", s.name, s.fetchAdvice())
 	default:
-		return fmt.Sprintf("%s keeps at most %d MB of files and results for other machines (filch up --snapshots), and this makes %d: raise that, or cancel a job%s", s.name, most/1e6, (taken+need)/1e6, s.fetchAdvice())
+		return fmt.Sprintf("%s stores at most %d MB of files and results for other machines (filch up --snapshots), but needs %d MB: raise the limit, or cancel a job%s", s.name, most/1e6, (taken+need)/1e6, s.fetchAdvice())
 	}
 	return ""
 }
@@ -118,7 +118,7 @@ func (s *snapshots) fetchAdvice() string {
 	defer s.mu.Unlock()
 	for _, k := range s.by {
 		if len(k.results) > 0 {
-			return "; filch fetch makes room, on the machines that have submitted jobs"
+			return `; running "filch fetch" on the machines that submitted jobs also frees space`
 		}
 	}
 	return ""
@@ -202,7 +202,7 @@ func (s *snapshots) drop(id string) {
 		dir = gone
 	}
 	if err := os.RemoveAll(dir); err != nil {
-		s.log.Warn("files of a job are not needed any more, and cannot be deleted", "dir", dir, "err", err)
+		s.log.Warn("cannot delete job files that are no longer needed", "dir", dir, "err", err)
 	}
 	for _, j := range k.jobs {
 		j.Hold(-1)
@@ -210,7 +210,7 @@ func (s *snapshots) drop(id string) {
 	s.steer()
 }
 
-var errDropped = errors.New("are not here any more: submit the job again")
+var errDropped = errors.New("this node no longer has the job's files: submit the job again")
 
 // open returns the folder of a job in its snapshot. The caller closes it with shut.
 func (s *snapshots) open(c *command.Carry, at time.Time) (*carry.Folder, error) {
@@ -218,7 +218,7 @@ func (s *snapshots) open(c *command.Carry, at time.Time) (*carry.Folder, error) 
 	defer s.mu.Unlock()
 	k := s.by[c.Away.Snapshot]
 	if k == nil {
-		return nil, fmt.Errorf("the files of %s %w", c.Root, errDropped)
+		return nil, fmt.Errorf("%s: %w", c.Root, errDropped)
 	}
 	if k.folder == nil {
 		from := carry.Place{Home: c.Away.Node, Key: c.Away.Key}
@@ -320,7 +320,7 @@ func (s *snapshots) resume(jobs []*Job, logs map[string]string) (done func()) {
 			continue
 		}
 		if lost {
-			s.log.Warn("results wait here for a machine, and the records of their job are lost", "dir", dir)
+			s.log.Warn("found result files of a job that this node no longer has a record of: they were never fetched, so they are kept in this directory", "dir", dir)
 		}
 		k.size = sizeOf(dir)
 		s.by[d.Name()] = k
@@ -397,7 +397,7 @@ func (s *snapshots) problem() string {
 		return ""
 	}
 	if why := s.full(0); why != "" {
-		return "files of " + strconv.Itoa(jobs) + " jobs: no task of them starts: " + why
+		return "jobs from other machines (" + strconv.Itoa(jobs) + "): no tasks can start: " + why
 	}
 	return ""
 }

@@ -124,19 +124,19 @@ func levelName(level uint8) string {
 // collect exports what the work counted. There are no peers and no tasks among the labels.
 func (w *work) collect(n *Node, m measures) {
 	for _, c := range w.table.Counts() {
-		m.counter("tasks_total", "Tasks submitted to this node that have their outcome, by kind and state.", c.N, []string{"kind", "state"}, string(c.Kind), c.State.String())
+		m.counter("tasks_total", "Finished tasks that were submitted to this node, by kind and state.", c.N, []string{"kind", "state"}, string(c.Kind), c.State.String())
 	}
 	for kind, waiting := range w.table.Waiting() {
-		m.gauge("queue_tasks", "Tasks submitted to this node without an outcome, wherever they are, by kind.", float64(waiting), []string{"kind"}, string(kind))
+		m.gauge("queue_tasks", "Unfinished tasks that were submitted to this node, whether waiting or running on any node, by kind.", float64(waiting), []string{"kind"}, string(kind))
 	}
 	running, ended := w.exec.counts()
 	for kind, count := range running {
-		m.gauge("running_tasks", "Tasks that run on this node, whosever they are, by kind.", float64(count), []string{"kind"}, string(kind))
+		m.gauge("running_tasks", "Tasks running on this node, including stolen tasks, by kind.", float64(count), []string{"kind"}, string(kind))
 	}
 	for k, count := range ended {
-		m.counter("executed_tasks_total", "Attempts at tasks that ended on this node, whosever they are, by kind and state.", count, []string{"kind", "state"}, string(k.kind), k.state.String())
+		m.counter("executed_tasks_total", "Task attempts that finished on this node, including stolen tasks, by kind and state.", count, []string{"kind", "state"}, string(k.kind), k.state.String())
 	}
-	m.gauge("busy_cores", "Cores that tasks hold.", float64(w.exec.busy()), nil)
+	m.gauge("busy_cores", "Cores in use by tasks.", float64(w.exec.busy()), nil)
 	ctx, cancel := context.WithTimeout(context.Background(), scrapePatience)
 	defer cancel()
 	if p, err := n.protocol(ctx); err == nil {
@@ -145,7 +145,7 @@ func (w *work) collect(n *Node, m measures) {
 	}
 	w.decider.collect(m)
 	w.collectDriver(m, w.driver.Stats())
-	const files = "Bytes between nodes for the inputs of commands that carry their files, by direction."
+	const files = "Bytes of input files transferred between nodes for --carry, by direction."
 	m.counter("files_bytes_total", files, n.handovers.moved.in.Load(), []string{"dir"}, "in")
 	m.counter("files_bytes_total", files, n.handovers.moved.out.Load(), []string{"dir"}, "out")
 }
@@ -166,16 +166,16 @@ func (n *Node) collectSteals(m measures, p *protocolCount) {
 		}
 	}
 	for k, count := range stolen {
-		m.counter("steals_total", "Tasks that this node ran for others (ran, failed), or gave to others (given), by how far away they are.", count, []string{"level", "result"}, k[0], k[1])
+		m.counter("steals_total", "Tasks that this node ran for other nodes (ran, failed) or gave to them (given), by distance level.", count, []string{"level", "result"}, k[0], k[1])
 	}
 	t := all.Totals
-	m.counter("granted_tasks_total", "Tasks handed to others, their own sub-grants included.", t["granted"], nil)
-	m.counter("stolen_tasks_total", "Tasks that others handed to this node.", t["stolen"], nil)
+	m.counter("granted_tasks_total", "Tasks handed to other nodes, including stolen tasks that were passed on.", t["granted"], nil)
+	m.counter("stolen_tasks_total", "Tasks that this node stole from other nodes.", t["stolen"], nil)
 	m.counter("handed_back_tasks_total", "Tasks handed back before they started.", t["handed_back"], nil)
-	m.counter("duplicate_outcomes_total", "Outcomes that came after the task had one.", t["duplicate_outcomes"], nil)
-	m.counter("forged_outcomes_total", "Outcomes and claims without a warrant of this node's.", t["forged_outcomes"], nil)
-	m.counter("leases_expired_total", "Leases of holders that fell silent.", t["leases_expired"], nil)
-	m.counter("frozen_steps_total", "Times that this process was found to have been frozen.", t["frozen_steps"], nil)
+	m.counter("duplicate_outcomes_total", "Results that arrived for a task that already had an outcome.", t["duplicate_outcomes"], nil)
+	m.counter("forged_outcomes_total", "Task reports rejected because they had no valid proof that this node assigned the task.", t["forged_outcomes"], nil)
+	m.counter("leases_expired_total", "Leases that expired because the node running the tasks stopped answering.", t["leases_expired"], nil)
+	m.counter("frozen_steps_total", "Number of times this process detected that it had been suspended.", t["frozen_steps"], nil)
 }
 
 // collectTimes exports how long things took, and where tasks went.
@@ -187,8 +187,8 @@ func collectTimes(m measures, p *protocolCount, decided map[string]uint64) {
 	}
 	started := uint64(0)
 	for k, t := range p.times {
-		m.histogram("queue_wait_seconds", "How long tasks that started on this node had been with it, by kind.", &t.Waits, []string{"kind"}, string(k))
-		m.histogram("task_duration_seconds", "How long tasks ran on this node, whosever they are, by kind; those that were stopped do not count.", &t.Runs, []string{"kind"}, string(k))
+		m.histogram("queue_wait_seconds", "Time that tasks waited on this node before they started on it, by kind.", &t.Waits, []string{"kind"}, string(k))
+		m.histogram("task_duration_seconds", "Run time of tasks on this node, including stolen tasks and excluding stopped tasks, by kind.", &t.Runs, []string{"kind"}, string(k))
 		started += t.Waits.Count()
 	}
 	asks, handed := make(map[string]core.Histogram), make(map[string]uint64)
@@ -201,12 +201,12 @@ func collectTimes(m measures, p *protocolCount, decided map[string]uint64) {
 		asks[levelName(l)] = sum
 	}
 	for l, h := range asks {
-		m.histogram("steal_rtt_seconds", "How long nodes that were asked for work took to answer, by how far away they are.", &h, []string{"level"}, l)
+		m.histogram("steal_rtt_seconds", "Time that other nodes took to answer this node's requests for tasks, by distance level.", &h, []string{"level"}, l)
 	}
 	for l, n := range p.handed {
 		handed[levelName(l)] += n
 	}
-	const help = "Decisions of this node by where a task goes: here, or to a node so far away; by stealing, and by Decide."
+	const help = "Task placements by this node, made by stealing or by Decide, by distance level of the chosen node."
 	started += decided["here"]
 	m.counter("decisions_total", help, started, []string{"where"}, "here")
 	for l, n := range handed {
@@ -216,12 +216,12 @@ func collectTimes(m measures, p *protocolCount, decided map[string]uint64) {
 
 // collectDriver exports what the driver counted.
 func (w *work) collectDriver(m measures, s steal.Stats) {
-	m.counter("transfer_bytes_total", "Bytes between nodes for tasks: grants, heartbeats, arguments, outputs; by direction.", s.ControlIn+s.DataIn, []string{"dir"}, "in")
-	m.counter("transfer_bytes_total", "Bytes between nodes for tasks: grants, heartbeats, arguments, outputs; by direction.", s.ControlOut+s.DataOut, []string{"dir"}, "out")
-	m.counter("steal_frames_total", "Frames between nodes for tasks, by direction.", s.FramesIn, []string{"dir"}, "in")
-	m.counter("steal_frames_total", "Frames between nodes for tasks, by direction.", s.FramesOut, []string{"dir"}, "out")
-	m.counter("steal_heartbeats_sent_total", "Of the frames sent, heartbeats and their answers.", s.BeatsOut, nil)
-	m.counter("steal_offers_sent_total", "Of the frames sent, those by which work is looked for: offers, answers without work, registrations, news, invitations. An idle cluster sends none.", s.OffersOut, nil)
-	m.counter("steal_steps_total", "Steps of the state machine that decides about tasks.", s.Steps, nil)
-	m.counter("steal_late_steps_total", "Steps that came 100 ms or more after they were due.", s.LateSteps, nil)
+	m.counter("transfer_bytes_total", "Bytes of task traffic between nodes (assignments, heartbeats, arguments and outputs), by direction.", s.ControlIn+s.DataIn, []string{"dir"}, "in")
+	m.counter("transfer_bytes_total", "Bytes of task traffic between nodes (assignments, heartbeats, arguments and outputs), by direction.", s.ControlOut+s.DataOut, []string{"dir"}, "out")
+	m.counter("steal_frames_total", "Work-stealing protocol messages, by direction.", s.FramesIn, []string{"dir"}, "in")
+	m.counter("steal_frames_total", "Work-stealing protocol messages, by direction.", s.FramesOut, []string{"dir"}, "out")
+	m.counter("steal_heartbeats_sent_total", "Heartbeats and heartbeat replies sent by the work-stealing protocol.", s.BeatsOut, nil)
+	m.counter("steal_offers_sent_total", "Work-stealing protocol messages sent to find or advertise work. An idle cluster sends none.", s.OffersOut, nil)
+	m.counter("steal_steps_total", "Steps executed by the scheduler's state machine.", s.Steps, nil)
+	m.counter("steal_late_steps_total", "Scheduler steps that ran at least 100 ms late.", s.LateSteps, nil)
 }

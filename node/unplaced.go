@@ -34,7 +34,7 @@ const (
 // place brings a result home. What fails is tried again (placeLater), and at the next start.
 func (f *jobFiles) place(folder *carry.Folder, u unplaced) {
 	if err := f.tryPlace(folder, u); err != nil {
-		f.log.Warn("what a command has made is not in its folder yet: this node tries again until there is room", "folder", u.of.Root, "kept", u.file, "err", err)
+		f.log.Warn("cannot write a command's result files to its directory: this node will keep trying", "folder", u.of.Root, "kept", u.file, "err", err)
 		f.wait(u, err)
 	}
 }
@@ -158,7 +158,7 @@ func (f *jobFiles) Waits(j *Job) string {
 	if k < 0 {
 		return ""
 	}
-	return fmt.Sprintf("what earlier commands have made is not in %s yet: %v", c.Root, f.unplaced[k].why)
+	return fmt.Sprintf("the result files of earlier commands could not be written to %s yet: %v", c.Root, f.unplaced[k].why)
 }
 
 // late returns why results of a job that has ended are not in its folder; "": all are.
@@ -169,7 +169,7 @@ func (f *jobFiles) late(j *Job) string {
 	if k < 0 {
 		return ""
 	}
-	return fmt.Sprintf("what its commands have made is not in %s yet, and this node tries again: %v", f.unplaced[k].of.Root, f.unplaced[k].why)
+	return fmt.Sprintf("the job's result files could not be written to %s yet, and this node will keep trying: %v", f.unplaced[k].of.Root, f.unplaced[k].why)
 }
 
 // problem returns what filch doctor reports of results that wait; "": nothing.
@@ -179,5 +179,5 @@ func (f *jobFiles) problem() string {
 	if len(f.unplaced) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("results: what %d commands have made is not in its folder yet, such as in %s (%v): make room there, or bring the folder back; this node tries again at least each minute", len(f.unplaced), f.unplaced[0].of.Root, f.unplaced[0].why)
+	return fmt.Sprintf("results: the result files of %d commands could not be written yet, for example to %s (%v): free up space or restore the directory; this node retries at least once a minute", len(f.unplaced), f.unplaced[0].of.Root, f.unplaced[0].why)
 }

@@ -60,7 +60,7 @@ func (n *Node) WaitMembers(ctx context.Context, count int) error {
 	case n.hasEnded():
 		return ErrEnded
 	case n.network == nil && count > 1:
-		return fmt.Errorf("wait for %d members: %w: give it a Listen or Join", count, errAlone)
+		return fmt.Errorf("cannot wait for %d nodes: %w: set Config.Listen or Config.Join", count, errAlone)
 	}
 	for e := range n.Watch(ctx) {
 		if e.Kind != control.EventPresent && e.Kind != control.EventLost && enough() {
@@ -68,7 +68,7 @@ func (n *Node) WaitMembers(ctx context.Context, count int) error {
 		}
 	}
 	if err := context.Cause(ctx); err != nil {
-		return fmt.Errorf("%d of %d members are there: %w", there, count, err)
+		return fmt.Errorf("only %d of %d nodes have joined: %w", there, count, err)
 	}
 	return ErrEnded
 }
@@ -82,11 +82,11 @@ func (n *Node) follow(ctx context.Context, changes <-chan Event, yield func(Even
 		case <-ctx.Done():
 			return
 		case <-n.ended:
-			yield(Event{Kind: control.EventLost, Time: time.Now(), Reason: "the node ends"})
+			yield(Event{Kind: control.EventLost, Time: time.Now(), Reason: "the node is shutting down"})
 			return
 		case e, more := <-changes:
 			if !more {
-				yield(Event{Kind: control.EventLost, Time: time.Now(), Reason: "the node ends"})
+				yield(Event{Kind: control.EventLost, Time: time.Now(), Reason: "the node is shutting down"})
 				return
 			}
 			if !yield(e) {

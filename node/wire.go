@@ -105,18 +105,18 @@ func (w hostWire) Close() error { return w.host.Close() }
 func (w hostWire) collect(m measures) { collectHost(m, w.host.Stats()) }
 
 func collectHost(m measures, s host.Stats) {
-	m.counter("admitted_total", "Connections admitted, in both directions.", s.Admitted, nil)
-	m.gauge("connections", "Connections there are.", float64(s.Connections), nil)
-	m.gauge("handshakes", "Connections whose other side has not proven itself yet.", float64(s.Pending), nil)
+	m.counter("admitted_total", "Incoming and outgoing connections that passed authentication.", s.Admitted, nil)
+	m.gauge("connections", "Open connections to other nodes.", float64(s.Connections), nil)
+	m.gauge("handshakes", "Connections that have not been authenticated yet.", float64(s.Pending), nil)
 	for _, reason := range reasons {
-		m.counter("refused_total", "Connections refused, in both directions, by reason.", s.Refused[reason], []string{"reason"}, string(reason))
+		m.counter("refused_total", "Incoming and outgoing connections that were refused, by reason.", s.Refused[reason], []string{"reason"}, string(reason))
 	}
-	m.counter("summons_total", "Peers that this node asked to call, because they could not be dialled, and peers that it called because they asked.", s.Summoned, []string{"side"}, "asked")
-	m.counter("summons_total", "Peers that this node asked to call, because they could not be dialled, and peers that it called because they asked.", s.Called, []string{"side"}, "called")
-	m.counter("packets_sent_total", "Packets sent, by way.", s.SentDatagrams, []string{"way"}, "udp")
-	m.counter("packets_sent_total", "Packets sent, by way.", s.SentOnStreams, []string{"way"}, "stream")
-	m.counter("packets_received_total", "Packets received, by way.", s.GotDatagrams, []string{"way"}, "udp")
-	m.counter("packets_received_total", "Packets received, by way.", s.GotOnStreams, []string{"way"}, "stream")
+	m.counter("summons_total", "Reverse connections for nodes that cannot be dialled: requested by this node (asked), or opened by it on request (called).", s.Summoned, []string{"side"}, "asked")
+	m.counter("summons_total", "Reverse connections for nodes that cannot be dialled: requested by this node (asked), or opened by it on request (called).", s.Called, []string{"side"}, "called")
+	m.counter("packets_sent_total", "Packets sent, by transport.", s.SentDatagrams, []string{"way"}, "udp")
+	m.counter("packets_sent_total", "Packets sent, by transport.", s.SentOnStreams, []string{"way"}, "stream")
+	m.counter("packets_received_total", "Packets received, by transport.", s.GotDatagrams, []string{"way"}, "udp")
+	m.counter("packets_received_total", "Packets received, by transport.", s.GotOnStreams, []string{"way"}, "stream")
 	m.counter("packets_sent_bytes_total", "Bytes of packets sent.", s.SentBytes, nil)
 	m.counter("packets_received_bytes_total", "Bytes of packets received.", s.GotBytes, nil)
 	for reason, count := range map[string]uint64{
@@ -198,7 +198,7 @@ type peerStreams struct{ wire gossip.Network }
 func (p peerStreams) Open(ctx context.Context, to core.PeerID, name string) (steal.Stream, error) {
 	id, err := peer.Decode(string(to))
 	if err != nil {
-		return nil, fmt.Errorf("a peer called %q: %w", clip(string(to)), err)
+		return nil, fmt.Errorf("invalid node ID %q: %w", clip(string(to)), err)
 	}
 	return p.wire.OpenStream(ctx, id, protocol.ID(name))
 }
@@ -227,7 +227,7 @@ func (p peerStreams) Down(ctx context.Context, of core.PeerID) bool {
 // noStreams is the network of a node on its own.
 type noStreams struct{}
 
-var errAlone = errors.New("this node is on its own")
+var errAlone = errors.New("this node runs standalone, without a network connection to other nodes")
 
 // Open implements steal.Network.
 func (noStreams) Open(context.Context, core.PeerID, string) (steal.Stream, error) {

@@ -115,7 +115,7 @@ func (n *Node) newWork() (*work, error) {
 	}
 	if err := w.openCopies(n, self); err != nil {
 		w.close()
-		return nil, fmt.Errorf("copies of jobs: %w", err)
+		return nil, fmt.Errorf("job replicas: %w", err)
 	}
 	restored, err := w.restore(n, self)
 	if err != nil {
@@ -176,20 +176,21 @@ func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 		w.watch(command.SweepScratch) // a killed node may have left much, and no command may come
 	}
 	begin("results of commands", w.files.placeLater)
-	begin("jobs left with other nodes", w.left.run)
-	begin("files of jobs from other machines", func(ctx context.Context) error { return w.snapshots.supply(ctx, n) })
+	begin("cannot follow jobs submitted with --home", w.left.run)
+	begin("cannot maintain the files of jobs from other machines", func(ctx context.Context) error { return w.snapshots.supply(ctx, n) })
 	if w.copies != nil {
 		begin("copies of jobs", w.copies.Run)
 		begin("copies of files", w.snapshots.parts.Run)
-		begin("commands that need this machine", w.left.serve)
+		begin("cannot run commands that need this machine's files", w.left.serve)
 		w.followCopies(n)
 	}
 	begin("cores", func(ctx context.Context) error { return n.followCores(ctx, topology.WorkersNow) })
 	begin("memory", func(ctx context.Context) error { return w.followMemory(ctx, n, new(proc.Pressure).Short) })
 	if w.engine != nil {
 		begin("children for peers", func(ctx context.Context) error { return n.exporter.run(ctx, n) })
+		begin("cores of children", w.reportSpawning)
 		begin("idle cores", func(ctx context.Context) error { return w.slack.run(ctx, w) })
-		begin("calls without a node", n.failStranded)
+		begin("cannot check for calls that no node can run", n.failStranded)
 	}
 	if hashes := n.functionHashes(); len(hashes) > 0 {
 		_ = w.driver.Tell(core.Functions{Hashes: hashes})
@@ -202,7 +203,7 @@ func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 		begin("explain", n.answerExplain)
 		begin("questions of members", n.serveMembers)
 		begin("files for members", n.serveFiles)
-		begin("pieces of files for members", n.servePieces)
+		begin("cannot serve file chunks to other nodes", n.servePieces)
 		begin("files in results", n.serveResults)
 		begin("results that stay", n.serveHeld)
 		begin("load", func(ctx context.Context) error {
@@ -225,10 +226,10 @@ func (w *work) drain(ctx context.Context) error {
 		if w.driver.Ask(ctx, func(c *core.Core) { held = c.Held() + w.runs.away(c) }) != nil {
 			return ctx.Err() == nil, ctx.Err() // held may be written yet; without an end of ctx the driver has ended
 		}
-		others = fmt.Sprintf(", and %d tasks of others still here", held)
+		others = fmt.Sprintf(", and %d tasks of other nodes were unfinished", held)
 		return held == 0 && w.exec.busy() == 0, nil
 	}) != nil {
-		return fmt.Errorf("%d cores were still at work%s", w.exec.busy(), others)
+		return fmt.Errorf("stopped waiting for tasks to finish: tasks were still running on %d cores%s", w.exec.busy(), others)
 	}
 	return nil
 }
@@ -273,7 +274,7 @@ func (w *work) closeFunctions() {
 	ctx, cancel := context.WithTimeout(context.Background(), max(time.Until(w.until), returnTime))
 	defer cancel()
 	if w.engine.CloseWithin(ctx) != nil {
-		w.commands.log.Warn("functions still run although the node has ended: have them return when their context is done",
+		w.commands.log.Warn("functions are still running after the node shut down: make them return when their context is cancelled",
 			"functions", strings.Join(w.calls.Running(), ", "))
 	}
 }
@@ -319,7 +320,7 @@ func (w *work) away(ctx context.Context, id core.JobID) (tasks uint64, err error
 // Deprecated: use Session.
 func (n *Node) Guest(_ context.Context, conn net.Conn) error {
 	conn.Close()
-	return errors.New("runs of the first release have no home here")
+	return errors.New(`this node does not support "filch run" from the first release of filch: upgrade the filch program that you ran`)
 }
 
 // cores is how many cores are for tasks now.

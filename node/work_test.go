@@ -85,7 +85,7 @@ func cluster(t *testing.T, configs ...Config) []*Node {
 // until waits for the node's events until f is true.
 func until(t *testing.T, n *Node, f func() bool) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), steady.Patience)
 	defer cancel()
 	if f() {
 		return
@@ -95,21 +95,11 @@ func until(t *testing.T, n *Node, f func() bool) {
 			return
 		}
 	}
-	t.Fatal("it did not come to that")
+	steady.GiveUp(t, fmt.Sprintf("the node reaches the expected state; its members are %+v", n.Members()))
 }
 
 func withSquare(workers int) Config {
 	return Config{Workers: workers, Functions: map[string]Function{"square": square}}
-}
-
-// repeat asks f until it is true, for what no event tells.
-func repeat(t *testing.T, f func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !f(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("it did not come to that")
-		}
-	}
 }
 
 // checkSquares reports whether each of n tasks has its one outcome, and the right one.
@@ -209,7 +199,7 @@ func TestPeersTakeWork(t *testing.T) {
 		if err != nil || e.State != control.TaskDone || e.Ended == nil || e.Home != "n0" || e.Runs != "square" || len(e.Story) < 2 || len(e.Peers) == 0 {
 			t.Errorf("%s explains: %+v, %v", n.config.Name, e, err)
 		}
-		if story := strings.Join(e.Story, "\n"); !strings.Contains(story, "now committed") || strings.Contains(story, n.ID()) {
+		if story := strings.Join(e.Story, "\n"); !strings.Contains(story, "its outcome is recorded") || strings.Contains(story, n.ID()) {
 			t.Errorf("%s tells: %s", n.config.Name, story)
 		}
 	}
@@ -372,7 +362,7 @@ func TestAJobFromElsewhereNeedsItsDirectory(t *testing.T) {
 		{File: proof.File, Content: make([]byte, len(proof.Nonce))}, {File: proof.File + "x", Content: proof.Nonce[:]}, {File: "/etc/passwd", Content: proof.Nonce[:]},
 	} {
 		s.Proof = &wrong
-		if _, err := (api{n}).Submit(t.Context(), s); err == nil || !strings.Contains(err.Error(), "does not have the directory") {
+		if _, err := (api{n}).Submit(t.Context(), s); err == nil || !strings.Contains(err.Error(), "does not have the job's directory") {
 			t.Errorf("%q: %v", wrong.File, err)
 		}
 	}

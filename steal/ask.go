@@ -10,9 +10,11 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file has how members ask each other questions beside the frames for tasks: each question has a stream of its own.
+// This file implements request/response exchanges between nodes, outside the task protocol. Each request uses its own
+// stream.
 
-// Ask opens a stream for a protocol, and has talk send the question and read the answer. The stream ends when talk returns, or ctx is done.
+// Ask opens a stream to a peer for the given protocol and calls talk, which sends a request and reads the response. The
+// stream is reset when talk returns or ctx is done.
 func Ask(ctx context.Context, n Network, to core.PeerID, protocol string, talk func(Stream) error) error {
 	s, err := n.Open(ctx, to, protocol)
 	if err != nil {
@@ -23,8 +25,10 @@ func Ask(ctx context.Context, n Network, to core.PeerID, protocol string, talk f
 	return talk(s)
 }
 
-// Serve has answer read and answer the questions of a protocol, most at a time and each within a time, until ctx is done. It resets the streams of
-// other questions, and those for which answer returns an error. It returns when the answers under way have ended.
+// Serve handles requests for the given protocol until ctx is done, calling answer to read each request and write its
+// response. At most most requests are handled at a time, each with the timeout within. Serve resets the stream of a
+// request that exceeds the limit or for which answer returns an error. It returns once all running handlers have
+// finished.
 func Serve(ctx context.Context, n Network, protocol string, most int, within time.Duration, answer func(ctx context.Context, from core.PeerID, s Stream) error) {
 	room := make(chan struct{}, most)
 	n.Handle(protocol, func(from core.PeerID, s Stream) {
@@ -51,13 +55,14 @@ func Serve(ctx context.Context, n Network, protocol string, most int, within tim
 	}
 }
 
-// WriteFrame writes b behind its length, in four bytes.
+// WriteFrame writes b, preceded by its length as a four-byte big-endian integer.
 func WriteFrame(w io.Writer, b []byte) error {
 	_, err := w.Write(append(binary.BigEndian.AppendUint32(make([]byte, 0, 4+len(b)), uint32(len(b))), b...))
 	return err
 }
 
-// ReadFrame reads what WriteFrame has written: most bytes at the most. It takes memory for what comes, not for what was announced.
+// ReadFrame reads a frame written by WriteFrame, and fails if it is longer than most bytes. It allocates memory as the
+// data arrives, instead of trusting the announced length.
 func ReadFrame(r io.Reader, most uint32) ([]byte, error) {
 	var size [4]byte
 	if _, err := io.ReadFull(r, size[:]); err != nil {
@@ -65,7 +70,7 @@ func ReadFrame(r io.Reader, most uint32) ([]byte, error) {
 	}
 	n := binary.BigEndian.Uint32(size[:])
 	if n > most {
-		return nil, fmt.Errorf("a frame of %d bytes, the most is %d", n, most)
+		return nil, fmt.Errorf("a message from another node is %d bytes long, and the limit is %d", n, most)
 	}
 	b, err := io.ReadAll(io.LimitReader(r, int64(n)))
 	if err == nil && len(b) < int(n) {

@@ -16,30 +16,33 @@ import (
 type channel struct {
 	d      *Driver
 	peer   core.PeerID
-	up     bool // we are the holder and have opened it
+	up     bool // this process is the holder and opened the stream
 	epoch  uint64
-	inc    uint64 // the peer's; known from the beginning only where the peer has opened it
-	speaks uint8  // the version of the protocol
+	inc    uint64 // the peer's incarnation; if up, unknown until the peer's preface arrives
+	speaks uint8  // protocol version
 
-	// Of the loop.
-	fresh   []byte                  // written, and not with the writer yet
-	held    core.Frame              // to be written before all else, if it has a Msg; see supersedes
+	// Owned by the loop.
+	fresh   []byte                  // encoded frames not yet handed to the writer
+	held    core.Frame              // if Msg is set, a delayed frame to write next; see supersedes
 	dirty   bool                    // listed in loop.written
-	haste   haste                   // of the most urgent of it
-	leaves  time.Duration           // when it goes to the writer
-	seq     uint64                  // of the last frame written
-	headers map[core.JobID]struct{} // sent
+	haste   haste                   // urgency of the most urgent unflushed frame
+	leaves  time.Duration           // when fresh is due to be flushed
+	seq     uint64                  // sequence number of the last frame written
+	headers map[core.JobID]struct{} // jobs whose header has been sent
 	over    bool
-	slow    time.Duration // until then all goes to the writer
+	slow    time.Duration // until this time, writeNow is disabled
+
+	awaited    int           // grants that wait for their bodies; see awaitBodies
+	awaitUntil time.Duration // when the wait for them ends
 
 	mu     sync.Mutex
-	next   []byte        // what the writer takes next
-	spare  []byte        // what it gave back
-	wake   chan struct{} // next is not empty
-	done   chan struct{} // closed at the end
+	next   []byte        // bytes queued for the writer
+	spare  []byte        // buffer that the writer has returned for reuse
+	wake   chan struct{} // signals that next is not empty
+	done   chan struct{} // closed when the channel shuts down
 	closed bool
-	busy   bool   // the writer has something that it has not written yet
-	stream Stream // nil while it is dialled
+	busy   bool   // the writer is in the middle of a write
+	stream Stream // nil while dialling
 }
 
 func (d *Driver) newChannel(peer core.PeerID, up bool, epoch uint64, version uint8) *channel {
@@ -49,7 +52,7 @@ func (d *Driver) newChannel(peer core.PeerID, up bool, epoch uint64, version uin
 	return c
 }
 
-// open dials for a new epoch. Frames pile up until the stream is there.
+// open starts dialling the channel for a new epoch. Frames are queued until the stream is open.
 func (l *loop) open(e core.Open) {
 	if old := l.ups[e.Peer]; old != nil {
 		old.end()
@@ -66,11 +69,11 @@ func (l *loop) close(e core.Close) {
 	}
 }
 
-// dial opens the stream and is its writer from then on.
+// dial opens the stream, starts its reader, and then acts as its writer.
 func (c *channel) dial() {
 	ctx, cancel := context.WithTimeout(c.d.ctx, dialPatience)
 	stop := make(chan struct{})
-	c.d.start(func() { // a channel that was given up is not dialled on
+	c.d.start(func() { // abort the dial if the channel is closed
 		select {
 		case <-c.done:
 			cancel()
@@ -93,7 +96,7 @@ func (c *channel) dial() {
 	c.write(s)
 }
 
-// attach gives the channel its stream; false when either has ended.
+// attach sets the channel's stream. If the channel or the driver has already shut down, it resets s and returns false.
 func (c *channel) attach(s Stream) bool {
 	if !c.d.own(s) {
 		return false
@@ -108,7 +111,7 @@ func (c *channel) attach(s Stream) bool {
 	return !closed
 }
 
-// end closes the channel. Its goroutines end soon, and the loop gets no event for it.
+// end closes the channel on behalf of the loop. Its goroutines exit soon afterwards, and no Broken event is generated.
 func (c *channel) end() {
 	c.over = true
 	c.shut()
@@ -125,12 +128,13 @@ func (c *channel) shut() {
 	}
 	close(c.done)
 	if s != nil {
-		// Not by the loop: a reset is written to the peer, and one that is stopped reads nothing. At the driver's end all are reset.
+		// Reset the stream outside the loop: a reset is written to the peer, and may block if the peer is stopped. If
+		// the driver is shutting down, it resets all streams itself.
 		c.d.start(func() { c.d.disown(s) })
 	}
 }
 
-// broken ends the channel after an error.
+// broken closes the channel after an error and notifies the loop.
 func (c *channel) broken(err error) {
 	c.mu.Lock()
 	was := c.closed
@@ -139,7 +143,7 @@ func (c *channel) broken(err error) {
 	if was {
 		return
 	}
-	c.d.config.Logger.Debug("a channel has ended", "peer", c.peer, "epoch", c.epoch, "up", c.up, "err", err)
+	c.d.config.Logger.Debug("a connection to a peer has closed", "peer", c.peer, "epoch", c.epoch, "up", c.up, "err", err)
 	c.d.counts.broken.Add(1)
 	c.d.mail.put(mail{do: func(l *loop) { l.brokenChannel(c) }})
 }
@@ -157,7 +161,7 @@ func (l *loop) brokenChannel(c *channel) {
 	l.step(core.Broken{Peer: c.peer, Up: c.up, Epoch: c.epoch})
 }
 
-// write sends what the loop hands over until the channel ends.
+// write is the writer goroutine. It sends the bytes that the loop queues until the channel is closed.
 func (c *channel) write(s Stream) {
 	for {
 		select {
@@ -187,7 +191,7 @@ func (c *channel) write(s Stream) {
 	}
 }
 
-// flush hands what was written to the writer.
+// flush sends the buffered frames, either directly or by queueing them for the writer.
 func (c *channel) flush(l *loop) {
 	c.dirty = false
 	if c.held.Msg != nil {
@@ -222,7 +226,7 @@ func (c *channel) flush(l *loop) {
 	c.mu.Unlock()
 	if size > maxQueued {
 		l.counts.overflows.Add(1)
-		c.broken(errors.New("the peer does not read"))
+		c.broken(errors.New("the peer has stopped reading from the connection"))
 		return
 	}
 	select {
@@ -231,20 +235,23 @@ func (c *channel) flush(l *loop) {
 	}
 }
 
-// A boundedStream is a Stream whose writes can be given up. Write then returns how much was written.
+// A boundedStream is a Stream with write deadlines. After a timeout, Write returns the number of bytes written.
 type boundedStream interface {
 	SetWriteDeadline(t time.Time) error
 }
 
 const (
-	// writeNowBytes is how much fits into a packet, and so is taken at once by a stream that is not behind.
+	// writeNowBytes is the most that the loop writes directly. It fits into one packet, so a stream without a backlog
+	// accepts it immediately.
 	writeNowBytes = 1200
-	// writeNowPatience is how long the loop waits for a stream that does not take it. The channel is slow then for slowFor.
+	// writeNowPatience is the timeout of a direct write. After a failed one, the channel uses only its writer for
+	// slowFor.
 	writeNowPatience = time.Millisecond
 	slowFor          = time.Second
 )
 
-// writeNow writes a few frames itself, where the writer would be woken for them. It reports whether nothing is left to write.
+// writeNow writes a small buffer directly from the loop, to avoid waking the writer. It reports whether the whole
+// buffer was written.
 func (c *channel) writeNow(l *loop) bool {
 	if len(c.fresh) > writeNowBytes || l.now < c.slow {
 		return false
@@ -264,7 +271,7 @@ func (c *channel) writeNow(l *loop) bool {
 		return true
 	}
 	c.fresh = c.fresh[n:]
-	c.slow = l.now + slowFor // the writer gets the rest, or the same error
+	c.slow = l.now + slowFor // the writer sends the rest, or runs into the error again
 	return false
 }
 
@@ -291,7 +298,8 @@ func (d *Driver) handleControl(from core.PeerID, s Stream) {
 	})
 }
 
-// version returns the protocol version for streams to a peer. A peer that speaks none of ours refuses the oldest, too.
+// version returns the protocol version for streams to a peer. If there is no common version, it returns the oldest,
+// which the peer will refuse.
 func (d *Driver) version(to core.PeerID) uint8 {
 	v, err := d.config.Versions.With(d.config.Speaks(to))
 	if err != nil {
@@ -300,8 +308,8 @@ func (d *Driver) version(to core.PeerID) uint8 {
 	return v
 }
 
-// readPreface waits for the preface of a stream that a peer has opened, in any version that is spoken here. A peer with another version
-// gets the newest in answer.
+// readPreface reads the preface of a stream that a peer has opened. If the peer's version is not supported, it replies
+// with a preface in the newest supported version and returns the error.
 func (d *Driver) readPreface(from core.PeerID, s Stream) (p wire.Preface, version uint8, r *bufio.Reader, err error) {
 	late := time.AfterFunc(prefacePatience, func() { s.Reset() })
 	defer late.Stop()
@@ -315,7 +323,7 @@ func (d *Driver) readPreface(from core.PeerID, s Stream) (p wire.Preface, versio
 	return p, version, r, err
 }
 
-// readAnswer waits for the preface of a peer to which a stream was opened in a version.
+// readAnswer reads the peer's preface on a stream that this process opened with the given version.
 func (d *Driver) readAnswer(from core.PeerID, s Stream, r *bufio.Reader, version uint8) (wire.Preface, error) {
 	late := time.AfterFunc(prefacePatience, func() { s.Reset() })
 	defer late.Stop()
@@ -324,26 +332,26 @@ func (d *Driver) readAnswer(from core.PeerID, s Stream, r *bufio.Reader, version
 	return p, err
 }
 
-// countFault counts and logs streams that ended by a peer's fault.
+// countFault counts and logs err if it is the peer's fault: an incompatible version or invalid data.
 func (d *Driver) countFault(from core.PeerID, err error) {
 	var version *wire.VersionError
 	switch {
 	case err == nil:
 	case errors.As(err, &version):
 		d.counts.versions.Add(1)
-		d.config.Logger.Warn("a peer speaks another version", "peer", from, "err", err)
+		d.config.Logger.Warn("a peer uses an incompatible protocol version", "peer", from, "err", err)
 	case wire.IsGarbage(err):
 		d.counts.garbage.Add(1)
-		d.config.Logger.Warn("a stream is closed because of what came on it", "peer", from, "err", err)
+		d.config.Logger.Warn("closed a stream because the peer sent invalid data", "peer", from, "err", err)
 	}
 }
 
-// accept makes a channel the one on which we grant to a peer, unless there is a newer one.
+// accept registers c as the channel on which this process grants tasks to the peer, unless a newer channel exists.
 func (l *loop) accept(c *channel) {
 	c.mu.Lock()
 	closed := c.closed
 	c.mu.Unlock()
-	if closed { // what its end has put into the mailbox may have come before this
+	if closed { // its failure notice may have reached the mailbox before this call
 		return
 	}
 	if old := l.downs[c.peer]; old != nil {
@@ -356,7 +364,7 @@ func (l *loop) accept(c *channel) {
 	l.downs[c.peer] = c
 }
 
-// read reads frames until the stream ends. preface: it was read already.
+// read reads frames until the stream ends. preface indicates that the peer's preface has already been read.
 func (c *channel) read(s Stream, r *bufio.Reader, preface bool) {
 	if !preface {
 		p, err := c.d.readAnswer(c.peer, s, r, c.speaks)
@@ -377,7 +385,7 @@ func (c *channel) readFrames(r *bufio.Reader) error {
 	var (
 		dec   = wire.NewDecoder()
 		buf   []byte
-		whole core.Grant // parts so far of one that was split
+		whole core.Grant // the parts of a split grant received so far
 		batch []mail
 		bytes int
 		used  = newCredit()
@@ -412,7 +420,7 @@ func (c *channel) readFrames(r *bufio.Reader) error {
 				c.d.bodies.put(bodyKey{c.peer, rec.Job}, rec.Lo, rec.Data)
 			}
 		default:
-			return wire.Garbage("a record that has no place on a control stream")
+			return wire.Garbage("unexpected record on a control stream")
 		}
 		if r.Buffered() > 0 && len(batch) < 64 || len(batch) == 0 {
 			continue
@@ -425,8 +433,8 @@ func (c *channel) readFrames(r *bufio.Reader) error {
 	}
 }
 
-// hand puts frames into the mailbox; false when the loop has ended. If quiet, nothing more has come on the stream, and this goroutine
-// handles them itself.
+// hand delivers a batch of frames to the loop, and returns false if the loop has stopped. If quiet is set, no more
+// input is buffered, so the calling goroutine tries to handle the frames itself.
 func (c *channel) hand(batch []mail, used *credit, quiet bool) bool {
 	sum := 0
 	for k := range batch {
@@ -440,18 +448,19 @@ func (c *channel) hand(batch []mail, used *credit, quiet bool) bool {
 	return c.d.loop.bring(batch...)
 }
 
-// admit checks a frame before the core gets it, and joins grants that were split.
+// admit validates a frame and reassembles split grants in whole. It reports whether the returned frame is complete and
+// ready for the core.
 func (c *channel) admit(f wire.Frame, whole *core.Grant) (core.Frame, bool, error) {
 	switch {
 	case f.Inc != c.inc:
-		return f.Frame, false, wire.Garbage("a frame of another incarnation")
+		return f.Frame, false, wire.Garbage("a message was sent by a different process than the one that opened the connection")
 	case f.Epoch == 0:
 		if _, ok := f.Msg.(core.Invite); !ok {
-			return f.Frame, false, wire.Garbage("a frame of no epoch")
+			return f.Frame, false, wire.Garbage("a message has no session number")
 		}
 		return f.Frame, true, nil
 	case f.Epoch != c.epoch:
-		return f.Frame, false, wire.Garbage("a frame of another epoch")
+		return f.Frame, false, wire.Garbage("a message has the wrong session number")
 	}
 	g, ok := f.Msg.(core.Grant)
 	if !ok || !f.More && len(whole.Parts) == 0 {
@@ -463,7 +472,7 @@ func (c *channel) admit(f wire.Frame, whole *core.Grant) (core.Frame, bool, erro
 	*whole = g
 	if f.More {
 		if len(g.Parts) > maxGrantParts {
-			return f.Frame, false, wire.Garbage("a grant without an end")
+			return f.Frame, false, wire.Garbage("a task assignment has too many parts")
 		}
 		return f.Frame, false, nil
 	}
@@ -472,5 +481,5 @@ func (c *channel) admit(f wire.Frame, whole *core.Grant) (core.Frame, bool, erro
 	return f.Frame, true, nil
 }
 
-// maxGrantParts bounds a grant that was split; core grants 256 at once.
+// maxGrantParts limits the parts of a reassembled grant. The core grants at most 256 at once.
 const maxGrantParts = 4096

@@ -13,7 +13,7 @@ import (
 	"github.com/filchsched/filch/steal/wire"
 )
 
-// Config says what a Driver connects.
+// Config configures a Driver.
 type Config struct {
 	// Core configures the state machine. ID, Incarnation, Key and Cores are required.
 	Core core.Config
@@ -21,57 +21,61 @@ type Config struct {
 	Network Network
 	// Executor runs tasks on this process's cores; nil for a home that runs none.
 	Executor Executor
-	// Home gets the outcomes of the jobs submitted here.
+	// Home describes the jobs that this process submits and receives their outcomes.
 	Home Home
-	// Clock is a monotonic clock that includes suspends; nil: proc.Clock, which leashes of commands go by.
+	// Clock is a monotonic clock that keeps running while the machine is suspended. If nil, it is proc.Clock, which the
+	// leashes of commands also use.
 	Clock func() time.Duration
-	// Logger gets the driver's messages; nil: no log.
+	// Logger receives the driver's log messages. If nil, they are discarded.
 	Logger *slog.Logger
-	// Spare returns how many bytes are free where outputs wait that do not fit into memory; nil: enough.
+	// Spare returns the free bytes on the disk that stores outputs too long for memory. If nil, the disk is assumed to
+	// have enough space.
 	Spare func() int64
-	// Backlog is called when this process begins or ceases to take no more work since too many outputs wait here for other homes; nil: it is not. It must not block.
+	// Backlog, if not nil, is called when this process stops (true) or resumes (false) accepting work because of the
+	// volume of outputs waiting for other home nodes. It must not block.
 	Backlog func(on bool)
-	// Versions are those of the protocol that this process speaks; zero: wire.Spoken.
+	// Versions are the protocol versions that this process supports. The zero value means wire.Spoken.
 	Versions wire.Versions
-	// Speaks returns those that a peer has announced; zero if it has not, and for all of them if Speaks is nil.
+	// Speaks returns the protocol versions that a peer has announced, or the zero value if it has announced none. If
+	// Speaks is nil, no peer's versions are known.
 	Speaks func(core.PeerID) wire.Versions
 }
 
-// A Driver is one process's part in stealing: it owns a core.Core, turns streams, timers
-// and the engine's ends into its events, and carries its effects out. Make one with New
-// and Run it. All other methods may be called concurrently; they do not block for longer
-// than the driver takes for a step, and return ErrEnded after Run has returned.
+// A Driver runs the stealing protocol for one process. It owns a core.Core, feeds it events from streams, timers and
+// the executor, and carries out its effects. Create a Driver with New and start it with Run. All other methods are safe
+// for concurrent use. They block only until the loop has handled the request, and return ErrEnded after Run has
+// returned.
 type Driver struct {
 	config Config
 	mail   *mailbox
-	loop   *loop // of Run; set before anything reads it
+	loop   *loop // set by Run before anything reads it
 	counts counters
 
 	bodies  *bodies
 	outputs *outputs
 
-	// Streams and goroutines, so that Run can end them.
+	// Open streams and running goroutines, tracked so that Run can shut them down.
 	mu      sync.Mutex
 	streams map[Stream]struct{}
 	ended   bool
 	running sync.WaitGroup
-	ctx     context.Context // of Run; set before anything reads it
+	ctx     context.Context // set by Run before anything reads it
 }
 
 // ErrEnded is returned by a Driver after its Run has returned.
-var ErrEnded = errors.New("steal: the driver has ended")
+var ErrEnded = errors.New("steal: the scheduler has stopped")
 
-// New returns a driver that does nothing yet.
+// New returns a Driver, which is inactive until Run is called.
 func New(c Config) (*Driver, error) {
 	switch {
 	case c.Core.ID == "":
 		return nil, errors.New("steal: Config.Core.ID is missing")
 	case c.Core.Incarnation == 0:
-		return nil, errors.New("steal: Config.Core.Incarnation is missing: count the starts of this process from 1")
+		return nil, errors.New("steal: Config.Core.Incarnation is missing: set it to 1 on the first start of this process, and increase it on each restart")
 	case c.Network == nil:
 		return nil, errors.New("steal: Config.Network is missing")
 	case c.Executor == nil && c.Core.Cores > 0:
-		return nil, errors.New("steal: Config.Executor is missing, but there are cores for it")
+		return nil, errors.New("steal: Config.Executor is required when Config.Core.Cores is positive")
 	}
 	if c.Home == nil {
 		c.Home = noHome{}
@@ -101,7 +105,7 @@ func (d *Driver) Run(ctx context.Context) error {
 	d.ctx = ctx
 	l := newLoop(d)
 	d.loop = l
-	l.turns.Lock() // streams may be there at once, and wait until run has begun
+	l.turns.Lock() // streams may arrive immediately, but must not use the loop before run has started
 	d.config.Network.Handle(controlProtocol, d.handleControl)
 	d.config.Network.Handle(dataProtocol, d.handleData)
 	l.run(ctx)
@@ -110,7 +114,7 @@ func (d *Driver) Run(ctx context.Context) error {
 	d.config.Network.Handle(dataProtocol, nil)
 	left := d.mail.end()
 	d.endStreams()
-	for k := range left { // the loop has ended: nothing handles these any more
+	for k := range left { // the loop has stopped, so release the unhandled mail
 		m := &left[k]
 		if m.credit != nil {
 			m.credit.release(m.bytes)
@@ -125,7 +129,7 @@ func (d *Driver) Run(ctx context.Context) error {
 	return nil
 }
 
-// start runs f on a goroutine that Run waits for; false when the driver has ended.
+// start runs f on a goroutine that Run waits for. It returns false, without running f, if the driver has shut down.
 func (d *Driver) start(f func()) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -140,8 +144,8 @@ func (d *Driver) start(f func()) bool {
 	return true
 }
 
-// own registers a stream that Run resets at its end; false, and the stream is reset, when
-// the driver has ended.
+// own registers a stream to be reset at shutdown. If the driver has already shut down, own resets the stream and
+// returns false.
 func (d *Driver) own(s Stream) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -153,7 +157,7 @@ func (d *Driver) own(s Stream) bool {
 	return true
 }
 
-// disown resets a stream.
+// disown unregisters and resets a stream.
 func (d *Driver) disown(s Stream) {
 	d.mu.Lock()
 	delete(d.streams, s)
@@ -172,14 +176,13 @@ func (d *Driver) endStreams() {
 	}
 }
 
-// Submit makes a job of n tasks, which may be 0, and returns its name. What to run is
-// asked of Home.Header and Home.Body when a task leaves this process, and given to
-// Executor.Start by the same way when it stays.
+// Submit creates a job of n tasks and returns its ID. n may be 0. The driver calls Home.Header and Home.Body to
+// describe a task when it is granted to a peer, or when it starts locally and the Executor wants the description.
 func (d *Driver) Submit(ctx context.Context, t core.Terms, n uint64) (core.JobID, error) {
 	got := make(chan core.JobID, 1)
 	ok := d.mail.put(mail{do: func(l *loop) {
 		if ctx.Err() != nil {
-			return // the caller would not know the job, nor end it
+			return // the caller would never learn the job's ID, and so could never end the job
 		}
 		l.refs++
 		l.submitted[l.refs] = got
@@ -193,18 +196,19 @@ func (d *Driver) Submit(ctx context.Context, t core.Terms, n uint64) (core.JobID
 		return id, nil
 	case <-ctx.Done():
 		select {
-		case id := <-got: // it was made before
+		case id := <-got: // the job was created before the cancellation
 			return id, nil
 		default:
 		}
-		return core.JobID{}, fmt.Errorf("steal: submitting a job: %w", ctx.Err())
+		return core.JobID{}, fmt.Errorf("steal: cannot submit the job: %w", ctx.Err())
 	case <-d.mail.done:
 		return core.JobID{}, ErrEnded
 	}
 }
 
-// Tell hands events to the state machine, in order: Extend, CancelJob, CancelTasks, Slack, RecallJob, PauseJob, Forget,
-// Candidates, Members, Resize, Drain, Cordon, Evict, Left, Functions. It does not wait for their effects.
+// Tell queues events for the state machine, in order, and does not wait for their effects. Callers send Extend,
+// CancelJob, CancelTasks, Slack, RecallJob, PauseJob, Forget, Candidates, Members, Resize, Drain, Cordon, Evict, Left
+// and Functions this way.
 func (d *Driver) Tell(events ...core.Event) error {
 	var room [8]mail
 	list := room[:0]
@@ -221,7 +225,8 @@ func (d *Driver) Tell(events ...core.Event) error {
 	return nil
 }
 
-// Extend is Tell(core.Extend{job, n}) without an allocation, for calls that come one by one.
+// Extend adds n tasks to a job. It is like Tell with a core.Extend but does not allocate, which matters when tasks are
+// added one at a time.
 func (d *Driver) Extend(job core.JobID, n uint64) error {
 	if n > 0 && !d.mail.put(mail{extend: core.Extend{Job: job, N: n}}) {
 		return ErrEnded
@@ -229,8 +234,8 @@ func (d *Driver) Extend(job core.JobID, n uint64) error {
 	return nil
 }
 
-// ExtendBy has a job extended by as many tasks as more returns, which is called once, between two steps, and must
-// not block. So tasks that come one by one while the driver is busy become one event.
+// ExtendBy adds as many tasks to a job as more returns. The loop calls more once, between two steps, and more must not
+// block. This lets a caller combine the tasks that arrive while the driver is busy into one event.
 func (d *Driver) ExtendBy(job core.JobID, more func() uint64) error {
 	if !d.mail.put(mail{extend: core.Extend{Job: job}, more: more}) {
 		return ErrEnded
@@ -238,7 +243,8 @@ func (d *Driver) ExtendBy(job core.JobID, more func() uint64) error {
 	return nil
 }
 
-// Ask runs f between two steps, to read the state: Explain, Stats. f must not keep c.
+// Ask calls f between two steps, so that f can read the core's state with methods such as Explain and Stats. f must not
+// retain c.
 func (d *Driver) Ask(ctx context.Context, f func(c *core.Core)) error {
 	done := make(chan struct{})
 	if !d.mail.put(mail{do: func(l *loop) { f(l.core); close(done) }}) {
@@ -248,7 +254,7 @@ func (d *Driver) Ask(ctx context.Context, f func(c *core.Core)) error {
 	case <-done:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("steal: asking the state machine: %w", ctx.Err())
+		return fmt.Errorf("steal: gave up waiting for the scheduler to answer: %w", ctx.Err())
 	case <-d.mail.done:
 		return ErrEnded
 	}
@@ -257,7 +263,7 @@ func (d *Driver) Ask(ctx context.Context, f func(c *core.Core)) error {
 // noHome is the home of a process that submits no jobs.
 type noHome struct{}
 
-var errNoHome = errors.New("steal: this process submits no jobs")
+var errNoHome = errors.New("steal: this process is not configured to submit jobs")
 
 func (noHome) Header(core.JobID) ([]byte, error) { return nil, errNoHome }
 func (noHome) Body(b []byte, _ core.JobID, _ uint64) ([]byte, error) {

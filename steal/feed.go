@@ -13,12 +13,12 @@ import (
 	"github.com/filchsched/filch/steal/wire"
 )
 
-// A feedKind is the purpose of a data stream. Questions do not wait behind long outputs.
+// A feedKind is the purpose of a data stream. Each kind has its own stream, so fetches do not wait behind long outputs.
 type feedKind uint8
 
 const (
-	feedPush  feedKind = iota // outputs, with the reports that they belong to
-	feedFetch                 // bodies
+	feedPush  feedKind = iota // sends outputs and the reports that they belong to
+	feedFetch                 // fetches bodies
 )
 
 type feedKey struct {
@@ -26,8 +26,8 @@ type feedKey struct {
 	kind feedKind
 }
 
-// A feed is a data stream that we have opened to a peer, with what waits to go out on it. It ends by itself
-// when it is idle, or broken; the next use opens another.
+// A feed is an outgoing data stream to a peer, with its send queue. It closes when it is idle or broken, and the next
+// use opens a new feed.
 type feed struct {
 	d   *Driver
 	key feedKey
@@ -38,25 +38,25 @@ type feed struct {
 	closed bool
 	wake   chan struct{}
 
-	unanswered int         // records that the peer has not answered yet
-	silence    *time.Timer // resets the stream when the peer is silent for long; nil before there is one
+	unanswered int         // parcels that the peer has not answered yet
+	silence    *time.Timer // resets the stream if an answer is overdue; nil until the stream is open
 }
 
-// A parcel is a fetch, or a report with outputs.
+// A parcel is an entry in a feed's queue: either a fetch or a report with its outputs.
 type parcel struct {
 	fetch   *wire.Fetch
-	piece   core.Piece // of the report
+	piece   core.Piece // the piece that the report is about
 	report  core.Frame
 	outputs []sending
 }
 
-// A sending is an output that is borrowed for sending.
+// A sending is an output borrowed from the output store while it is being sent.
 type sending struct {
 	key  outputKey
 	kept *kept
 }
 
-// feed puts a parcel on the feed to a peer.
+// feed queues a parcel on the feed k, opening the feed if necessary.
 func (l *loop) feed(k feedKey, p parcel) {
 	f := l.feeds[k]
 	if f != nil && f.put(p) {
@@ -70,7 +70,7 @@ func (l *loop) feed(k feedKey, p parcel) {
 	}
 }
 
-// put appends a parcel; false when the feed has ended.
+// put queues a parcel. It returns false if the feed is closed.
 func (f *feed) put(p parcel) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -88,8 +88,8 @@ func (f *feed) put(p parcel) bool {
 	return true
 }
 
-// carries reports whether the outputs of a piece are under way already: the core sends an outcome
-// again when it is not recorded within a beat, and long outputs take longer.
+// carries reports whether the outputs of a piece are already queued or being sent. The core resends an outcome that is
+// not recorded within one heartbeat, and long outputs can take longer than that.
 func (f *feed) carries(p core.Piece) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -103,8 +103,8 @@ func (f *feed) carried(p core.Piece) {
 	f.mu.Unlock()
 }
 
-// expect counts a record that the peer has to answer, and starts the timer for its silence: a half-open connection accepts
-// all writes and returns no error.
+// expect counts a parcel that the peer must answer and starts the silence timer. The timer is needed because a
+// half-open connection accepts writes without returning an error.
 func (f *feed) expect() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -113,7 +113,8 @@ func (f *feed) expect() {
 	}
 }
 
-// heard restarts the timer: the peer has sent something; last ends an answer.
+// heard restarts the silence timer after a record from the peer, or stops it if no answers are outstanding. last
+// indicates that the record completes an answer.
 func (f *feed) heard(last bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -125,7 +126,7 @@ func (f *feed) heard(last bool) {
 	}
 }
 
-// take returns the queue. With ends, it closes the feed if the queue is empty.
+// take removes and returns the queued parcels. If ends is set and the queue is empty, it closes the feed.
 func (f *feed) take(ends bool) []parcel {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -148,7 +149,7 @@ func (f *feed) run() {
 	f.drop(left, err)
 }
 
-// drop ends parcels that were not sent, or perhaps not in whole. The core sends their reports again.
+// drop releases parcels that were not sent completely, and fails their fetches. The core resends their reports.
 func (f *feed) drop(parcels []parcel, err error) {
 	for _, p := range parcels {
 		for _, s := range p.outputs {
@@ -161,7 +162,7 @@ func (f *feed) drop(parcels []parcel, err error) {
 	}
 }
 
-// live opens the stream and writes until it breaks, or has been idle for long.
+// live opens the stream and writes parcels to it until it breaks or has been idle for feedIdle.
 func (f *feed) live() error {
 	ctx, cancel := context.WithTimeout(f.d.ctx, dialPatience)
 	s, err := f.d.config.Network.Open(ctx, f.key.peer, dataProtocol)
@@ -193,7 +194,7 @@ func (f *feed) live() error {
 		case <-idle.C:
 			ends = true
 		case <-readerEnded:
-			return errors.New("the data stream was closed")
+			return errors.New("the data stream to the other node was closed")
 		case <-f.d.ctx.Done():
 			return ErrEnded
 		}
@@ -213,7 +214,7 @@ func (f *feed) live() error {
 			f.carried(p.piece)
 		}
 		if err := w.Flush(); err != nil {
-			for _, p := range queue { // their answers do not come
+			for _, p := range queue { // their fetches will never be answered
 				f.drop([]parcel{{fetch: p.fetch}}, err)
 			}
 			return err
@@ -222,9 +223,9 @@ func (f *feed) live() error {
 	}
 }
 
-// write writes one parcel: the outputs first, so that the receiver of the report has them all.
+// write writes one parcel. Outputs precede their report, so the receiver has all of them when the report arrives.
 func (f *feed) write(w *bufio.Writer, enc *wire.Encoder, p parcel) error {
-	f.expect() // an answer to each parcel, and a sign of life for each part of it
+	f.expect() // the peer answers each parcel, and acknowledges each chunk as a sign of life
 	if p.fetch != nil {
 		return writeRecord(w, enc, *p.fetch)
 	}
@@ -238,7 +239,7 @@ func (f *feed) write(w *bufio.Writer, enc *wire.Encoder, p parcel) error {
 	return writeRecord(w, enc, wire.Frame{Frame: p.report, Outputs: uint32(len(p.outputs))})
 }
 
-// writeChunks writes a blob; c names its task.
+// writeChunks writes a blob as a sequence of chunks. c is their template and identifies the task.
 func writeChunks(w *bufio.Writer, enc *wire.Encoder, buf []byte, c wire.Chunk, b Blob) error {
 	r := b.Reader()
 	for size := b.Len(); ; {
@@ -264,7 +265,7 @@ func writeRecord(w *bufio.Writer, enc *wire.Encoder, r wire.Record) error {
 	return err
 }
 
-// read handles the answers to fetches.
+// read handles the peer's answers to fetches and its acknowledgements of outputs.
 func (f *feed) read(s Stream, version uint8) {
 	r := bufio.NewReaderSize(s, wire.MaxControl)
 	if _, err := f.d.readAnswer(f.key.peer, s, r, version); err != nil {
@@ -300,7 +301,7 @@ func (f *feed) read(s Stream, version uint8) {
 	}
 }
 
-// An assembly is a long body that is arriving.
+// An assembly collects the chunks of a long body.
 type assembly struct {
 	of   wire.Chunk
 	data []byte
@@ -313,13 +314,13 @@ func (f *feed) answer(rec wire.Record, long *assembly) error {
 	case wire.Bodies:
 		f.d.bodies.put(bodyKey{f.key.peer, rec.Job}, rec.Lo, rec.Data)
 	case wire.Missing:
-		if f.key.kind == feedPush { // it has arrived: nothing is to be done
+		if f.key.kind == feedPush { // an acknowledgement of outputs needs no action
 			return nil
 		}
 		f.d.mail.put(mail{do: func(l *loop) { l.fetched(rec.N, rec.Why) }})
 	case wire.Chunk:
 		if rec.Name != wire.NameBody || rec.Offset != int64(len(long.data)) || rec.Offset > 0 && (long.of.Job != rec.Job || long.of.Index != rec.Index) || rec.Offset+int64(len(rec.Data)) > maxBody {
-			return wire.Garbage("a part of a body out of order")
+			return wire.Garbage("part of a task definition arrived out of order")
 		}
 		long.of = rec
 		long.data = append(long.data, rec.Data...)
@@ -328,7 +329,7 @@ func (f *feed) answer(rec wire.Record, long *assembly) error {
 			long.data = nil
 		}
 	default:
-		return wire.Garbage("a record that answers nothing")
+		return wire.Garbage("a reply does not match any request")
 	}
 	return nil
 }
@@ -344,8 +345,8 @@ func (c countingWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// splitOutputReports takes the outcomes with outputs out of a report and sends them, each after its outputs, on the data
-// stream. It returns the others.
+// splitOutputReports removes the outcomes that have outputs from a report and sends each of them, after its outputs, on
+// the data stream. It returns the remaining outcomes.
 func (l *loop) splitOutputReports(e core.Send, outcomes []core.Outcome) []core.Outcome {
 	if !e.Up || !l.outputs.any() {
 		return outcomes
@@ -369,7 +370,7 @@ func (l *loop) splitOutputReports(e core.Send, outcomes []core.Outcome) []core.O
 			continue
 		}
 		f := e.Frame
-		f.Data, f.Seq = true, 1 // the receiver counts
+		f.Data, f.Seq = true, 1 // the receiver assigns the real sequence number
 		f.Msg = core.Report{Outcomes: []core.Outcome{*o}}
 		l.feed(feedKey{e.To, feedPush}, parcel{piece: o.Piece, report: f, outputs: all})
 		outcomes = slices.Delete(outcomes, k, k+1)

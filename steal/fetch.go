@@ -7,16 +7,16 @@ import (
 	"github.com/filchsched/filch/steal/wire"
 )
 
-// A fetching is a fetch without an answer so far.
+// A fetching is a fetch that has not been answered yet.
 type fetching struct {
 	n    uint64
 	from core.PeerID
 	job  core.JobID
 	span core.Span
-	more bool // asked ahead of need: what the answer leaves out is asked for, too
+	more bool // a prefetch: also request the bodies that the answer omits
 }
 
-// fetch asks a peer for bodies, unless they are asked for already.
+// fetch requests bodies from a peer, unless a request for them is already pending.
 func (l *loop) fetch(from core.PeerID, job core.JobID, s core.Span, header bool) {
 	l.ask(from, job, s, header, false)
 }
@@ -35,7 +35,7 @@ func (l *loop) ask(from core.PeerID, job core.JobID, s core.Span, header, more b
 	l.later(fetchPatience, func(l *loop) { l.fetched(f.n, "no answer") })
 }
 
-// prefetch asks for the bodies that a grant is going to need.
+// prefetch requests the missing bodies of a grant before its tasks start.
 func (l *loop) prefetch(from core.PeerID, m *core.Grant) {
 	if l.config.Executor == nil {
 		return
@@ -51,7 +51,7 @@ func (l *loop) prefetch(from core.PeerID, m *core.Grant) {
 	}
 }
 
-// fetched ends a fetch; an empty why is success.
+// fetched completes fetch number n. why is the reason for its failure, or empty on success.
 func (l *loop) fetched(n uint64, why string) {
 	k := slices.IndexFunc(l.fetching, func(f *fetching) bool { return f.n == n })
 	if k < 0 {
@@ -65,7 +65,7 @@ func (l *loop) fetched(n uint64, why string) {
 	if why != "" || !progress && missing.Len() > 0 {
 		l.counts.fetchFailed.Add(1)
 		if why == "" {
-			why = "there is no room for the descriptions of its tasks"
+			why = "there is no room to store the task definitions"
 		}
 		l.fetchFailed(f, why)
 		return
@@ -83,7 +83,8 @@ func (l *loop) startWaiting(from core.PeerID, job core.JobID) {
 	})
 }
 
-// fetchFailed has the runs that wait for an answer try again later, then ask the home, then give up.
+// fetchFailed handles the runs that were waiting for a failed fetch. A run tries its grantor fetchTries times, then its
+// home node, and then fails.
 func (l *loop) fetchFailed(f *fetching, why string) {
 	wait := false
 	l.waiting = slices.DeleteFunc(l.waiting, func(w *waitingRun) bool {
@@ -91,7 +92,7 @@ func (l *loop) fetchFailed(f *fetching, why string) {
 			return false
 		}
 		if missing, noHeader := l.bodies.lacks(bodyKey{w.from, w.Piece.Job}, w.Piece.Span); missing.Len() == 0 && !noHeader {
-			return l.tryStart(w) // the answer to an earlier question was late
+			return l.tryStart(w) // an earlier fetch was answered late
 		}
 		if w.tries++; w.tries >= fetchTries {
 			if w.from == w.Piece.Job.Home {
@@ -110,7 +111,7 @@ func (l *loop) fetchFailed(f *fetching, why string) {
 	l.drain()
 }
 
-// lacks returns the part of a span, from its first missing task on, without bodies here.
+// lacks returns the part of s that begins at the first task without a cached body, and whether the header is missing.
 func (b *bodies) lacks(k bodyKey, s core.Span) (missing core.Span, noHeader bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -126,7 +127,7 @@ func (b *bodies) lacks(k bodyKey, s core.Span) (missing core.Span, noHeader bool
 	return s, !j.hasHeader
 }
 
-// room reports whether there is room for bodies that are not needed at once.
+// room reports whether the cache has room for prefetching.
 func (b *bodies) room() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

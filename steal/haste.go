@@ -8,29 +8,30 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file delays frames that can wait. A call's time depends less on how much is written than on how often: a datagram, its system call and the
-// wake-up at the other end cost some ten times a switch between goroutines. So frames that no peer waits for leave
-// with the next urgent one, within bounds.
+// This file delays frames that are not urgent. The latency of a call depends more on the number of writes than on their
+// size: a datagram, its system call and the wake-up at the receiver cost about ten times as much as a goroutine switch.
+// Frames that no peer is waiting for are therefore sent with the next urgent frame, within limits of time and size.
 
-// haste is how soon a frame has to leave.
+// haste is the urgency of a frame.
 type haste uint8
 
 const (
-	// whenever: the receiver only forgets something. The frame leaves with the next
-	// one to the same peer, or after lull.
+	// whenever marks a frame that only lets the receiver release state. It is sent with the next more urgent frame to
+	// that peer, or after lull.
 	whenever haste = iota
-	// afterRuns: it asks for work ahead of need, because a run has begun. If the run ends at once, its report goes along.
+	// afterRuns marks a request for more work that is made in advance because a run has started. If the run finishes
+	// immediately, its report is sent in the same write.
 	afterRuns
-	// atOnce: with this batch.
+	// atOnce marks a frame that is sent at the end of the current batch.
 	atOnce
 )
 
 const (
-	// lull is how long a frame that can wait is held back for others to the same peer.
+	// lull is the longest time for which a frame is delayed.
 	lull = time.Millisecond
-	// lullBytes is how many bytes are held back, at most.
+	// lullBytes is the most bytes that are delayed on one channel.
 	lullBytes = 8 << 10
-	// shortRun is the expected time of a run up to which frames wait for its end.
+	// shortRun is the expected run time below which frames wait for the run to finish.
 	shortRun = 20 * time.Microsecond
 )
 
@@ -46,10 +47,11 @@ func hasteOf(m core.Message) haste {
 	return atOnce
 }
 
-// supersedes reports whether a frame replaces the offer, or the withdrawal, that was written just before: a thief
-// has one offer at a time at a peer, and a withdrawal covers that and all before it.
+// supersedes reports whether m makes the immediately preceding offer or withdrawal obsolete. A thief has only one offer
+// at a time at each peer, and a withdrawal covers that offer and all earlier offers.
 //
-// A thief that asks ahead because a run begins, and does not need to because the run is over, sends an offer and a withdrawal within microseconds.
+// This case is common with short runs: a thief asks for more work when a run starts and withdraws the offer when the
+// run ends, microseconds later.
 func supersedes(m core.Message) bool {
 	if o, ok := m.(core.Offer); ok {
 		return o.Standing
@@ -62,7 +64,7 @@ func isWithdraw(m core.Message) bool {
 	return ok
 }
 
-// mark schedules what was written to a channel for the writer.
+// mark schedules a flush of the channel for a frame of urgency h.
 func (l *loop) mark(c *channel, h haste) {
 	if !c.dirty {
 		c.dirty, c.haste, c.leaves = true, h, l.now+lull
@@ -74,11 +76,19 @@ func (l *loop) mark(c *channel, h haste) {
 	}
 }
 
-// flush hands the due channels to their writers.
+// due returns the time at which the channel must be flushed.
+func (c *channel) due() time.Duration {
+	if c.awaited > 0 {
+		return max(c.leaves, c.awaitUntil)
+	}
+	return c.leaves
+}
+
+// flush flushes the channels that are due.
 func (l *loop) flush() {
 	kept := l.written[:0]
 	for _, c := range l.written {
-		if c.leaves > l.now && !c.over {
+		if c.due() > l.now && !c.over {
 			kept = append(kept, c)
 		} else {
 			c.flush(l)
@@ -91,23 +101,23 @@ func (l *loop) flush() {
 // leaving returns when the next flush is due, or before if that is earlier.
 func (l *loop) leaving(before time.Duration) time.Duration {
 	for _, c := range l.written {
-		before = min(before, c.leaves)
+		before = min(before, c.due())
 	}
 	return before
 }
 
-// begun records that a run begins.
+// begun notes that a run is starting, and sets l.quick if it is expected to finish within shortRun.
 func (l *loop) begun(r *core.Run) {
 	if r.Terms.Kind == task.KindFunc && time.Duration(r.Piece.Len())*l.usual < shortRun {
 		l.quick = true
 	}
 }
 
-// letRun lets runs go first that have just begun and, judged by the last one, end at once, unless a more urgent frame
-// has to leave. It reports whether it did; what is to be flushed still is.
+// letRun yields the processor once if a short run has just started and no urgent frame is pending, so that the run's
+// report can join the pending frames. It reports whether it yielded, in which case the caller postpones the flush.
 //
-// It yields this goroutine's processor once. If the runs take longer than expected, another processor goes on with
-// the loop: a process has one more of these than workers.
+// If the run takes longer than expected, the loop continues on another processor: the process has one more processor
+// than it has workers.
 func (l *loop) letRun() bool {
 	if !l.quick {
 		return false

@@ -9,40 +9,47 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 
 	"github.com/filchsched/filch/steal/core"
 )
 
-// proofPrefix begins the names of files that prove a directory. A peer can have this process read no file of
-// another name.
+// proofPrefix is the prefix of the names of proof files. A peer cannot make this process read a file with any other
+// name.
 const proofPrefix = ".filch-proof-"
 
-// proofSize is how long such a file is.
+// proofSize is the size of a proof file in bytes.
 const proofSize = 32
 
-// A Proof is a file of secret name and content in the directory of a job. A process that can read it has that directory, and
-// the right to read what its owner can. The file exists for as long as the job needs it.
+// A Proof is a file with a secret name and content in a job's directory. A process that can read the file has shown
+// that it shares the directory and has the read permissions of the file's owner. The file exists for as long as the job
+// needs it.
 type Proof struct {
 	core.Dir
-	file *os.File // open, and locked, until Remove; nil if that did not work
+	file *os.File // open and locked until Remove; nil if it could not be opened
 }
 
-// NewProof writes such a file, which only this user may read, and removes those of dead processes.
+// NewProof creates a proof in dir that only the current user can read. From time to time it also removes the proofs of
+// dead processes.
 func NewProof(dir string) (*Proof, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
 		return nil, err
 	}
-	sweepProofs(dir)
+	if liveProofs.sweepIsDue(dir) {
+		sweepProofs(dir)
+	}
 	f, err := os.CreateTemp(dir, proofPrefix+boot()+"-*") // mode 0600
 	if err != nil {
 		return nil, err
 	}
 	lockProof(f)
 	p := &Proof{Dir: core.Dir{Path: dir, File: filepath.Base(f.Name())}}
+	liveProofs.add(p)
 	rand.Read(p.Nonce[:]) // never fails
 	_, err = f.Write(p.Nonce[:])
-	if p.file, _ = os.Open(f.Name()); p.file != nil { // to keep the lock: only a file that was closed is seen over NFS
+	// Over NFS the content becomes visible only once f is closed, so a second descriptor has to keep the lock.
+	if p.file, _ = os.Open(f.Name()); p.file != nil {
 		lockProof(p.file)
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
@@ -55,16 +62,70 @@ func NewProof(dir string) (*Proof, error) {
 // Remove removes the file. It does nothing for a nil *Proof.
 func (p *Proof) Remove() {
 	if p != nil {
-		p.file.Close()                               // before: Windows removes no open file
-		_ = os.Remove(filepath.Join(p.Path, p.File)) // what is left is harmless
+		liveProofs.remove(p)
+		p.file.Close()                               // close first: Windows cannot remove an open file
+		_ = os.Remove(filepath.Join(p.Path, p.File)) // a leftover file is harmless
 	}
 }
 
-// CheckDir returns why this process does not have a directory that another one has proved; nil: it has.
+// liveProofs records the proofs that this process has made and not removed.
+var liveProofs = proofRegistry{dirs: make(map[string]*proofsInDir)}
+
+// A proofRegistry limits how often directories are swept. A sweep opens every proof, and each waiting job has one, so a
+// sweep for each of thousands of jobs would take quadratic time.
+type proofRegistry struct {
+	mu   sync.Mutex
+	dirs map[string]*proofsInDir // only directories with live proofs
+}
+
+type proofsInDir struct {
+	live       map[*Proof]bool
+	sinceSweep int // proofs that were made since the last sweep
+}
+
+// sweepIsDue reports whether this process has created at least as many proofs in dir since the last sweep as it has
+// live proofs in dir. If so, the caller must sweep.
+func (r *proofRegistry) sweepIsDue(dir string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	d := r.dirs[dir]
+	if d == nil {
+		return true
+	}
+	if d.sinceSweep < len(d.live) {
+		return false
+	}
+	d.sinceSweep = 0
+	return true
+}
+
+func (r *proofRegistry) add(p *Proof) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	d := r.dirs[p.Path]
+	if d == nil {
+		d = &proofsInDir{live: make(map[*Proof]bool)}
+		r.dirs[p.Path] = d
+	}
+	d.live[p] = true
+	d.sinceSweep++
+}
+
+func (r *proofRegistry) remove(p *Proof) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if d := r.dirs[p.Path]; d != nil {
+		if delete(d.live, p); len(d.live) == 0 {
+			delete(r.dirs, p.Path)
+		}
+	}
+}
+
+// CheckDir returns an error unless this process can read the proof of d and so shares the directory.
 func CheckDir(d *core.Dir) error {
 	content, err := readProof(d.Path, d.File)
 	if err == nil && !bytes.Equal(content, d.Nonce[:]) {
-		err = errors.New("another directory has that name here")
+		err = errors.New("this machine has a different directory at the same path as the job's directory, so it does not share the job's files")
 	}
 	return err
 }
@@ -87,17 +148,17 @@ func readProof(dir, name string) ([]byte, error) {
 	case !filepath.IsAbs(dir) || len(dir) > 4096:
 		return nil, fmt.Errorf("%.100q is not an absolute path", dir)
 	case !strings.HasPrefix(name, proofPrefix) || strings.ContainsRune(name, filepath.Separator) || len(name) > 255:
-		return nil, fmt.Errorf("%.100q is not the name of a proof file", name)
+		return nil, fmt.Errorf("%.100q is not a valid name for the marker file that identifies a shared directory", name)
 	}
 	path := filepath.Join(dir, name)
 	info, err := os.Lstat(path) // opening a pipe could block
 	switch {
 	case errors.Is(err, os.ErrNotExist):
-		return nil, errors.New("no such directory, or another one of that name")
+		return nil, errors.New("the directory does not exist on this machine, or is not shared with the machine that submitted the job")
 	case err != nil:
 		return nil, err
 	case !info.Mode().IsRegular() || info.Size() != proofSize:
-		return nil, errors.New("the file is not a proof")
+		return nil, errors.New("cannot tell whether the directory is shared between the machines: the marker file that filch writes there to check this is invalid")
 	}
 	f, err := os.Open(path)
 	if err != nil {

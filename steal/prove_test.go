@@ -28,3 +28,33 @@ func TestAProofIsAFileThatOnlyItsOwnerReadsAndThatGoesAway(t *testing.T) {
 		t.Error("a proof in a directory that is not there")
 	}
 }
+
+// TestSweepsStayRareAmongManyProofs counts the proofs that sweeps would open while a thousand jobs wait, and while ten
+// thousand more come and go.
+func TestSweepsStayRareAmongManyProofs(t *testing.T) {
+	r := proofRegistry{dirs: make(map[string]*proofsInDir)}
+	var live []*Proof
+	sweeps, opened := 0, 0
+	const made = 11_000
+	for range made {
+		if r.sweepIsDue("/dir") {
+			sweeps, opened = sweeps+1, opened+len(live)
+		}
+		p := new(Proof)
+		p.Path = "/dir"
+		r.add(p)
+		if live = append(live, p); len(live) > 1000 {
+			r.remove(live[0])
+			live = live[1:]
+		}
+	}
+	if opened > made || sweeps < 10 {
+		t.Errorf("%d sweeps have opened %d files while %d proofs were made", sweeps, opened, made)
+	}
+	for _, p := range live {
+		r.remove(p)
+	}
+	if len(r.dirs) > 0 {
+		t.Error("a directory without proofs is still recorded")
+	}
+}

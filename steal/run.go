@@ -12,17 +12,17 @@ import (
 	"github.com/filchsched/filch/steal/wire"
 )
 
-// A waitingRun is a run without all its bodies so far.
+// A waitingRun is a run that is still missing its header or some of its bodies.
 type waitingRun struct {
 	core.Run
 	from  core.PeerID // the grantor, or the peer that is asked instead
 	tries int
 }
 
-// startRun hands a piece to the executor, as soon as the descriptions of its tasks are here.
+// startRun passes a piece to the executor as soon as the descriptions of its tasks are available.
 func (l *loop) startRun(e core.Run) {
 	if l.config.Executor == nil {
-		l.failUndescribed(e.Piece, "this process runs no tasks")
+		l.failUndescribed(e.Piece, "this process does not run tasks")
 		return
 	}
 	if !l.config.Executor.Wants(e.Piece.Job) {
@@ -39,7 +39,7 @@ func (l *loop) startRun(e core.Run) {
 	}
 }
 
-// startOwn describes a task of our own to an executor that asks for that.
+// startOwn starts a piece of a job submitted by this process, with the descriptions from Home.
 func (l *loop) startOwn(e core.Run) {
 	header, err := l.ownHeader(e.Piece.Job)
 	r := Run{Run: e, Header: header}
@@ -56,7 +56,7 @@ func (l *loop) startOwn(e core.Run) {
 	l.hand(r)
 }
 
-// tryStart starts a run if all its bodies are here, and else asks for the missing ones.
+// tryStart starts a run and returns true if its header and all its bodies are cached. Otherwise it fetches them.
 func (l *loop) tryStart(w *waitingRun) bool {
 	k := bodyKey{w.from, w.Piece.Job}
 	header, data, missing, noHeader := l.bodies.get(k, w.Piece.Span)
@@ -82,7 +82,8 @@ func (l *loop) hand(r Run) {
 	})
 }
 
-// order changes how a run goes on. One that waits for its description holds nothing yet.
+// order applies o to a run. A run that is still waiting for its description uses no resources, so it is cancelled
+// directly by Halt and TakeBack and ignores other orders.
 func (l *loop) order(p core.Piece, o Order) {
 	k := slices.IndexFunc(l.waiting, func(w *waitingRun) bool { return w.Piece == p })
 	switch {
@@ -94,8 +95,9 @@ func (l *loop) order(p core.Piece, o Order) {
 	}
 }
 
-// failUndescribed ends a run that never started for want of its description, so that another peer can try. It takes effect
-// after the effects of the present step. A task that its home cannot describe fails.
+// failUndescribed fails a run that could not start because its description is unavailable. The failure is stepped after
+// the effects of the current step. If this process is the task's home, the task fails; otherwise the failure is marked
+// so that another node can try it.
 func (l *loop) failUndescribed(p core.Piece, why string) {
 	l.counts.unbodied.Add(1)
 	l.soon = append(l.soon, core.Finished{Piece: p, State: task.Failed, Exit: 127, Smell: p.Job.Home != l.config.Core.ID, Reason: why})
@@ -120,7 +122,7 @@ func (l *loop) ended(x End) {
 	}
 	l.step(x.Finished)
 	if p.Job.Home == l.config.Core.ID {
-		l.outputs.settle(p) // what was not committed
+		l.outputs.settle(p) // release the outputs that were not committed
 	}
 	if l.outputs.any() {
 		l.weigh()
@@ -148,7 +150,8 @@ func longValues(f *core.Finished) (long []Output) {
 	return long
 }
 
-// commit gives an outcome to home, with its long outputs.
+// commit passes an outcome and its long outputs to Home. Values that were sent as outputs are put back into the
+// outcome, unless they are longer than spillAfter.
 func (l *loop) commit(e core.Commit) {
 	var outputs []Output
 	if l.outputs.any() {
@@ -157,7 +160,7 @@ func (l *loop) commit(e core.Commit) {
 		}
 	}
 	for k := range outputs {
-		if o := &outputs[k]; o.Name == wire.NameValue && o.Data.Len() > spillAfter { // it may lie on a disk
+		if o := &outputs[k]; o.Name == wire.NameValue && o.Data.Len() > spillAfter { // it may be on disk
 			o.Name = LongValue
 		}
 	}
@@ -168,8 +171,8 @@ func (l *loop) commit(e core.Commit) {
 		v, err := io.ReadAll(o.Data.Reader())
 		o.Data.Close()
 		if err != nil {
-			l.config.Logger.Error("a result cannot be read", "job", e.Piece.Job, "task", o.Index, "err", err)
-			e.State, e.Reason = task.Failed, fmt.Sprint("its result cannot be read: ", err)
+			l.config.Logger.Error("cannot read a task's result", "job", e.Piece.Job, "task", o.Index, "err", err)
+			e.State, e.Reason = task.Failed, fmt.Sprint("cannot read the task's result: ", err)
 			return true
 		}
 		for len(e.Values) < int(e.Piece.Len()) {
@@ -182,8 +185,9 @@ func (l *loop) commit(e core.Commit) {
 	l.config.Home.Committed(e, outputs)
 }
 
-// recorded forgets what a grantor has acknowledged. That may be another end than the outcome, such as that the piece
-// went up to its home; then the outputs wait for the home to record it.
+// recorded releases the bodies and outputs of pieces whose end a grantor has acknowledged. The acknowledged end need
+// not be the outcome; it may be the notice that the piece was referred to its home node. In that case the outputs stay
+// until the home node records the outcome.
 func (l *loop) recorded(pieces []core.Piece) {
 	any := l.outputs.any()
 	for _, p := range pieces {
@@ -197,7 +201,7 @@ func (l *loop) recorded(pieces []core.Piece) {
 	}
 }
 
-// forgetOutputs drops the outputs of a piece as far as it is not held any more.
+// forgetOutputs drops the outputs of the tasks in p that are no longer held.
 func (l *loop) forgetOutputs(p core.Piece) {
 	held := l.core.HeldOf(p)
 	slices.SortFunc(held, func(a, b core.Span) int { return cmp.Compare(a.Lo, b.Lo) })

@@ -10,8 +10,7 @@ import (
 	"github.com/filchsched/filch/steal/wire"
 )
 
-// handleData serves a data stream that a peer has opened: it answers fetches, and takes outputs and
-// the reports that they belong to.
+// handleData serves a data stream that a peer has opened. It answers fetches, and receives outputs and their reports.
 func (d *Driver) handleData(from core.PeerID, s Stream) {
 	d.start(func() {
 		if !d.own(s) {
@@ -48,10 +47,10 @@ type server struct {
 	enc  *wire.Encoder
 	used *credit
 
-	arriving map[arrival]*proc.Spool // outputs that are not whole
-	whole    []wholeOutput           // and those that are, until their report comes
-	booked   int64                   // bytes of both
-	gauge    gauge                   // of them
+	arriving map[arrival]*proc.Spool // incomplete outputs
+	whole    []wholeOutput           // complete outputs that are waiting for their report
+	booked   int64                   // bytes reserved for arriving and whole
+	gauge    gauge                   // measures how fast the outputs arrive
 }
 
 type arrival struct {
@@ -91,7 +90,7 @@ func (v *server) serve(r *bufio.Reader) error {
 				err = v.confirm(wire.Missing{N: 1})
 			}
 		default:
-			err = wire.Garbage("a record that has no place on a data stream")
+			err = wire.Garbage("unexpected record on a data stream")
 		}
 		if err != nil {
 			return err
@@ -110,7 +109,7 @@ func (v *server) confirm(m wire.Missing) error {
 // maxArriving bounds the outputs of one report.
 const maxArriving = 4096
 
-// take takes a part of an output.
+// take appends a chunk to the output that it belongs to.
 func (v *server) take(c *wire.Chunk) error {
 	k := arrival{outputKey{c.Job, c.Index, c.Attempt}, c.Name}
 	s := v.arriving[k]
@@ -119,21 +118,21 @@ func (v *server) take(c *wire.Chunk) error {
 		s = proc.NewSpool(spillAfter)
 		v.arriving[k] = s
 	case s == nil || s.Len() != c.Offset:
-		return wire.Garbage("a part of an output out of order")
+		return wire.Garbage("part of an output arrived out of order")
 	}
 	if !v.d.outputs.book(len(c.Data)) {
 		v.d.counts.overflows.Add(1)
-		return errors.New("steal: there is no room for more outputs")
+		return errors.New("steal: there is no room to store more task output from other nodes")
 	}
 	v.booked += int64(len(c.Data))
 	s.Write(c.Data)
 	isHome := c.Job.Home == v.d.config.Core.ID
 	if err := s.Err(); err != nil && (c.Last || !isHome) {
-		v.d.config.Logger.Error("an output cannot be kept", "peer", v.from, "err", err)
-		if !isHome { // home does not wait for room; the readers of the output get the reason
+		v.d.config.Logger.Error("cannot store a task's output", "peer", v.from, "err", err)
+		if !isHome { // the home node carries on instead, and readers of the output get the error
 			p := core.Piece{Job: c.Job, Span: core.Span{Lo: c.Index, Hi: c.Index + 1}, Attempt: c.Attempt}
 			v.d.mail.put(mail{ev: core.Unkept{Peer: v.from, Piece: p}})
-			return err // it is sent again if it cannot go to the home: there may be room then
+			return err // if the peer cannot reach the home node, it resends the output, which may fit by then
 		}
 	}
 	if c.Last {
@@ -144,16 +143,17 @@ func (v *server) take(c *wire.Chunk) error {
 	return nil
 }
 
-// report hands a report of so many bytes to the loop. All its outputs have arrived.
+// report validates a report of size bytes against the outputs that preceded it, stores them, and passes the report to
+// the loop.
 func (v *server) report(f *wire.Frame, size int) error {
 	m, ok := f.Msg.(core.Report)
 	switch {
 	case !ok || !f.Data || f.Epoch == 0 || len(m.Ends) > 0:
-		return wire.Garbage("a frame that has no place on a data stream")
+		return wire.Garbage("unexpected frame on a data stream")
 	case f.Inc != v.inc:
-		return wire.Garbage("a frame of another incarnation")
+		return wire.Garbage("a message was sent by a different process than the one that opened the connection")
 	case int(f.Outputs) != len(v.whole):
-		return wire.Garbage(fmt.Sprintf("a report of %d outputs after %d", f.Outputs, len(v.whole)))
+		return wire.Garbage(fmt.Sprintf("a report lists %d outputs, but %d arrived", f.Outputs, len(v.whole)))
 	}
 	for _, o := range v.whole {
 		belongs := false
@@ -162,7 +162,7 @@ func (v *server) report(f *wire.Frame, size int) error {
 			belongs = belongs || x.Job == o.job && x.Attempt == o.attempt && x.Lo <= o.index && o.index < x.Hi
 		}
 		if !belongs {
-			return wire.Garbage("an output without its outcome")
+			return wire.Garbage("an output does not belong to any reported task")
 		}
 	}
 	for _, o := range v.whole {
@@ -179,14 +179,14 @@ func (v *server) report(f *wire.Frame, size int) error {
 		for k := range m.Outcomes {
 			p := m.Outcomes[k].Piece
 			if p.Job.Home == l.config.Core.ID || len(l.core.HeldOf(p)) == 0 {
-				l.outputs.settle(p) // what was neither committed nor is to be passed on
+				l.outputs.settle(p) // release outputs that were not committed and will not be forwarded
 			}
 		}
 	}})
 	return nil
 }
 
-// answer sends the bodies that a peer asks for, as many as make about maxAnswer.
+// answer sends the bodies that a peer has requested, followed by a wire.Missing that ends the answer.
 func (v *server) answer(f *wire.Fetch) error {
 	why := v.bodies(f)
 	if err := writeRecord(v.w, v.enc, wire.Missing{N: f.N, Job: f.Job, Why: why}); err != nil {
@@ -195,7 +195,7 @@ func (v *server) answer(f *wire.Fetch) error {
 	return v.w.Flush()
 }
 
-// maxAsked bounds the tasks that one fetch is answered for.
+// maxAsked limits the number of tasks in the answer to one fetch.
 const maxAsked = 4096
 
 func (v *server) bodies(f *wire.Fetch) (why string) {
@@ -223,7 +223,7 @@ func (v *server) bodies(f *wire.Fetch) (why string) {
 			header, data, ok = d.bodies.find(f.Job, s)
 		}
 		if !ok {
-			return "this node does not have the task's description"
+			return "this node does not have the task's definition"
 		}
 	}
 	if f.Header {
@@ -234,7 +234,7 @@ func (v *server) bodies(f *wire.Fetch) (why string) {
 	return v.sendBodies(f, data)
 }
 
-// sendBodies sends short bodies together and long ones in parts.
+// sendBodies sends short bodies in batches and long bodies in chunks. It returns the reason for a failure, or "".
 func (v *server) sendBodies(f *wire.Fetch, data [][]byte) (why string) {
 	lo := f.Span.Lo
 	for len(data) > 0 {
@@ -247,7 +247,7 @@ func (v *server) sendBodies(f *wire.Fetch, data [][]byte) (why string) {
 		if n > 0 {
 			err = writeRecord(v.w, v.enc, wire.Bodies{Job: f.Job, Lo: lo, Data: data[:n]})
 		} else if n = 1; len(data[0]) > maxBody {
-			return fmt.Sprintf("a task of %d bytes is longer than %d", len(data[0]), maxBody)
+			return fmt.Sprintf("the task is %d bytes long, and the limit is %d", len(data[0]), maxBody)
 		} else {
 			err = writeChunks(v.w, v.enc, make([]byte, wire.MaxChunk), wire.Chunk{Job: f.Job, Index: lo, Name: wire.NameBody}, Memory(data[0]))
 		}

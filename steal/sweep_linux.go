@@ -11,17 +11,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A process that is killed leaves its proof behind. The next one that makes a proof in the same directory removes it:
-// the owner of a proof holds a lock on the file, and a file that is not locked has no owner any more.
+// A killed process leaves its proof behind, and a later process that creates a proof in that directory removes it. The
+// owner of a proof holds a lock on the file, so an unlocked file has no owner.
 //
-// Over a network a lock may not be seen, so there only proofs of this machine since its last start are removed. The name of
-// a proof shows that: it is proofPrefix, this boot, "-", and a random number. Earlier versions have no boot in the
-// name and no lock, and theirs are left alone.
+// On a network file system, locks may be invisible to other machines, so only proofs from the current boot of this
+// machine are removed. A proof's name identifies the boot: it consists of proofPrefix, the result of boot, "-" and a
+// random number. Earlier releases neither put the boot into the name nor lock the file, so their proofs are left alone.
 
-// maxSwept bounds how many names of a directory are read.
+// maxSwept limits the directory entries that one sweep reads.
 const maxSwept = 1 << 16
 
-// boot returns a name for the time since this machine has started, "" if that is unknown.
+// boot returns an identifier of the machine's current boot, or "" if it is unknown.
 func boot() string {
 	id, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
@@ -42,17 +42,19 @@ func sweepProofs(dir string) {
 	}
 	defer d.Close()
 	names, _ := d.Readdirnames(maxSwept)
+	thisBoot, local := boot(), isLocal(d)
 	for _, name := range names {
 		rest, ok := strings.CutPrefix(name, proofPrefix)
 		from, _, marked := strings.Cut(rest, "-")
-		if ok && marked && len(from) == len("01234567") && (from == boot() || isLocal(d)) {
+		if ok && marked && len(from) == len("01234567") && (from == thisBoot || local) {
 			sweepProof(filepath.Join(dir, name))
 		}
 	}
 }
 
 func sweepProof(path string) {
-	f, err := os.OpenFile(path, os.O_RDWR|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0) // over NFS a lock needs the right to write
+	// Over NFS, an exclusive lock requires write access.
+	f, err := os.OpenFile(path, os.O_RDWR|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return
 	}
@@ -64,7 +66,7 @@ func sweepProof(path string) {
 	}
 }
 
-// isLocal reports whether only this machine uses the file system of a directory, as far as its kind tells.
+// isLocal reports whether d is on a type of file system that only this machine can use.
 func isLocal(d *os.File) bool {
 	var st unix.Statfs_t
 	return unix.Fstatfs(int(d.Fd()), &st) == nil && slices.Contains([]int64{

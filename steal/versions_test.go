@@ -97,7 +97,7 @@ func TestTheNewestCommonVersionIsSpoken(t *testing.T) {
 		{wire.Versions{Oldest: 3, Newest: 4}, wire.Versions{Oldest: 1, Newest: 2}, 0},
 	} {
 		got, err := c.ours.With(c.theirs)
-		if got != c.want || (err == nil) != (c.want > 0) || err != nil && !strings.Contains(err.Error(), "run the newer filch on both") {
+		if got != c.want || (err == nil) != (c.want > 0) || err != nil && !strings.Contains(err.Error(), "run the same release of filch on both") {
 			t.Errorf("%v with %v: %d, %v; want %d", c.ours, c.theirs, got, err, c.want)
 		}
 	}

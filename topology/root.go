@@ -16,14 +16,13 @@ import (
 	"github.com/filchsched/filch/topology/memfs"
 )
 
-// ReadRoot reads the machine that dir has a copy of: the directory
-// that holds sys and proc, or one that holds nothing but it, or a tar archive
-// (.tar, .tar.gz, .tar.bz2) of such. Links that lead out of dir are not
-// followed. The errors are those of ReadFS, and the file system's own.
+// ReadRoot reads a machine from a copy of its /sys and /proc. dir is the directory that holds sys and proc, a directory
+// that holds only such a directory, or a tar archive (.tar, .tar.gz, .tar.bz2) of either. Symbolic links that point
+// outside dir are not followed. ReadRoot returns the errors of ReadFS and of the file system.
 func ReadRoot(dir string) (*Topology, error) {
 	fsys, closeFS, err := openRoot(dir)
 	if err != nil {
-		return nil, fmt.Errorf("topology: read machine: %w", err)
+		return nil, fmt.Errorf("topology: cannot read the machine description: %w", err)
 	}
 	defer closeFS()
 	sub, err := machine.Find(fsys)
@@ -77,22 +76,22 @@ func (p plainFS) Open(name string) (fs.File, error) {
 // Stat implements fs.StatFS without opening the file.
 func (p plainFS) Stat(name string) (fs.FileInfo, error) { return fs.Stat(p.FS, name) }
 
-var errNotPlain = errors.New("neither a regular file nor a directory")
+var errNotPlain = errors.New("the path is neither a regular file nor a directory")
 
-// maxFile is how much of a file is unpacked; package machine reads no more.
+// maxFile is the maximum number of bytes unpacked per file. Package machine never reads more.
 const maxFile = 16 << 20
 
 // archiveLimits bound an archive that is unpacked into memory.
 type archiveLimits struct {
 	files int
-	bytes int64 // of the unpacked stream
+	bytes int64 // size of the decompressed stream
 }
 
 // dumpLimits are generous: a dump of a machine of 256 CPUs has some 30,000 files
 // and a few MB.
 var dumpLimits = archiveLimits{files: 1 << 20, bytes: 256 << 20}
 
-// isArchive decides by the name, as tar does.
+// isArchive reports whether name has the suffix of a tar archive.
 func isArchive(name string) bool {
 	for _, suffix := range []string{".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2"} {
 		if strings.HasSuffix(name, suffix) {
@@ -125,16 +124,15 @@ func openArchive(name string) (*memfs.FS, error) {
 	return m, nil
 }
 
-// unpack keeps the regular files of a tar stream and its relative symbolic
-// links, which lead from cpu0/cpufreq to cpufreq/policy0 for one. Absolute links
-// are left out: they would lead out of the dump.
+// unpack loads the regular files and relative symbolic links of a tar stream. The links are needed because, for
+// example, cpu0/cpufreq points to cpufreq/policy0. Absolute links are skipped, since they would point outside the dump.
 func unpack(r io.Reader, most archiveLimits) (*memfs.FS, error) {
 	limited := &io.LimitedReader{R: r, N: most.bytes + 1}
 	in, m := tar.NewReader(limited), memfs.New()
 	for n := 0; ; n++ {
 		h, err := in.Next()
 		if limited.N <= 0 || n >= most.files {
-			return nil, fmt.Errorf("more than %d files or %d bytes", most.files, most.bytes)
+			return nil, fmt.Errorf("the archive is too large: it has more than %d files or %d bytes", most.files, most.bytes)
 		}
 		if errors.Is(err, io.EOF) {
 			return m, nil

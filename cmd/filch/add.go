@@ -29,21 +29,28 @@ func newAddCmd() *cobra.Command {
 	)
 	c := &cobra.Command{
 		Use:   "add [flags] host…",
-		Short: "Make other machines part of the cluster, by ssh",
-		Long: `Make other machines part of the cluster, by ssh. HOST is what you would give ssh: names, keys and questions are as always.
-Each machine gets a copy of this program, and a node that runs the commands of other members and starts again after a
-reboot: as the service "filch" with a user of that name, where you are root or have sudo without a password, else as yours.
+		Short: "Add machines to the cluster over ssh",
+		Long: `Install and start a node on each HOST over ssh, and add it to this machine's cluster. filch uses
+your own ssh, so your host aliases and keys work as usual. Every member of the cluster can then run commands on
+these machines.
 
-Typed again it changes nothing, or mends what is broken. If this machine has no node, one is started, which runs no
-commands of others. "filch upgrade" brings a new release to these machines, "filch remove" undoes it.
+If you are root on a machine or have passwordless sudo, the node is installed as the systemd service "filch",
+which runs as a user of that name. Otherwise it runs as your user. The node starts again after a reboot,
+unless the machine has no systemd or your user may not run "loginctl enable-linger".
 
-With --print, print a script that does the same on the machine where it runs, for Ansible or cloud-init. It contains no secret.`,
+If this machine has no node yet, filch starts one that does not accept commands from other nodes.
+
+You can safely repeat "filch add"; it repairs a broken installation. Use "filch upgrade" to install a new release
+on the machines, and "filch remove" to uninstall a node.
+
+With --print, filch prints an installation script for tools such as Ansible or cloud-init. The script contains no
+secrets.`,
 		Example: "  filch add pi@kitchen pc2 lab3\n  filch add --print > add.sh",
 		Args: func(c *cobra.Command, args []string) error {
 			if print {
 				return noArguments(c, args)
 			}
-			return arguments(1, 1<<10, "which machines, as for ssh")(c, args)
+			return arguments(1, 1<<10, "the machines' ssh destinations")(c, args)
 		},
 		RunE: func(c *cobra.Command, args []string) error {
 			if print {
@@ -54,7 +61,8 @@ With --print, print a script that does the same on the machine where it runs, fo
 		},
 	}
 	local.register(c)
-	c.Flags().BoolVar(&print, "print", false, "print a script for the other machine")
+	c.Flags().BoolVar(&print, "print", false,
+		"print an installation script to run on the other machine, instead of connecting to it")
 	return c
 }
 
@@ -149,7 +157,7 @@ func (a *adder) add(ctx context.Context, h *sshHost, r *hostReport) (string, err
 			return "", err
 		}
 	}
-	how, joined := "", "is a member already"
+	how, joined := "", "is already a member"
 	if !do.Member {
 		r.doing(h.name, "starting")
 		name := ""
@@ -165,7 +173,7 @@ func (a *adder) add(ctx context.Context, h *sshHost, r *hostReport) (string, err
 	}
 	n, ok := h.facts.Node()
 	if !ok {
-		return "", errors.New("its node does not answer: try again")
+		return "", errors.New("the node on that machine does not respond: run \"filch add\" again")
 	}
 	r.doing(h.name, "joining")
 	if !a.meets(ctx, n, joinPatience) {
@@ -215,7 +223,7 @@ func describe(n machines.Node, how string) string {
 		text += ", " + plain(n.Arch)
 	}
 	if how == "detached" {
-		text += "; without systemd it does not come back after a reboot: add it again then"
+		text += "; it has no systemd service, so run \"filch add\" again after it reboots"
 	}
 	return text
 }
@@ -277,19 +285,19 @@ func (a *adder) meets(ctx context.Context, n machines.Node, patience time.Durati
 func (a *adder) unreached(ctx context.Context, n machines.Node) error {
 	at := control.HostPorts(n.Addrs)
 	if len(at) == 0 {
-		return errors.New("its node has only public addresses, where it does not listen unless you say so: put listen = [\"ADDRESS:" + defaultPort + "\"] into filch.toml there, and add it again")
+		return errors.New("that machine has only public addresses, and a node does not listen on those by default: add listen = [\"ADDRESS:" + defaultPort + "\"] to its filch.toml, then run \"filch add\" again")
 	}
 	dialer := net.Dialer{Timeout: 2 * time.Second}
 	for _, addr := range at {
 		if c, err := dialer.DialContext(ctx, "tcp", addr); err == nil {
 			c.Close()
-			here := "the port of its node"
+			here := "its node's port"
 			if own, err := a.node.Node(ctx); err == nil && len(own.Listen) > 0 {
 				here = strings.Join(own.Listen, " or ")
 			}
-			return fmt.Errorf("cannot reach this machine at %s: open that here for UDP and TCP", here)
+			return fmt.Errorf("that machine cannot reach this machine at %s: open that port in this machine's firewall, for UDP and TCP", here)
 		}
 	}
 	_, port, _ := net.SplitHostPort(at[0])
-	return fmt.Errorf("port %s is closed to this machine: open it for UDP and TCP there", cmp.Or(port, defaultPort))
+	return fmt.Errorf("that machine cannot be reached on port %s: open that port in its firewall, for UDP and TCP", cmp.Or(port, defaultPort))
 }

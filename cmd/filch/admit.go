@@ -44,11 +44,14 @@ func newAdmitCmd() *cobra.Command {
 	)
 	c := &cobra.Command{
 		Use:   "admit",
-		Short: "Let a machine into the cluster that asks for it, without ssh",
-		Long: `Let a machine into the cluster that asks for it with "filch up --ask". It shows three words: have them read to you, and type
-them here. They are the proof that no other machine is between the two, so type only what that machine shows.
+		Short: "Let a new machine join the cluster without ssh",
+		Long: `Let a new machine join the cluster without ssh or a join string. Run "filch admit" on a machine
+that is already in the cluster, and then run "filch up --ask" on the new machine.
 
-Requests are heard while this runs, and forgotten after two minutes.`,
+The new machine prints three words, which you type into "filch admit". The words prove that no third machine is
+intercepting the connection, so take them only from the new machine's screen or from the person in front of it.
+
+filch accepts requests only while this command is running. A request expires after two minutes.`,
 		Args: noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
 			client, err := local.find(contextOf(c))
@@ -61,8 +64,11 @@ Requests are heard while this runs, and forgotten after two minutes.`,
 		},
 	}
 	local.register(c)
-	c.Flags().StringVar(&listen, "listen", "", "where requests arrive: `HOST:PORT` (default: port "+strconv.Itoa(admitPort)+" of the addresses that the Internet does not route)")
-	c.Flags().BoolVar(&quiet, "no-mdns", false, "do not be found on the local network: the other machine has to name this one")
+	c.Flags().StringVar(&listen, "listen", "",
+		"accept requests on `HOST:PORT` (default: port "+strconv.Itoa(admitPort)+" on this machine's private addresses)")
+	c.Flags().BoolVar(&quiet, "no-mdns", false,
+		"do not announce this machine on the local network; the new machine must then run \"filch up --ask\" with "+
+			"this machine's address")
 	return c
 }
 
@@ -113,7 +119,7 @@ func admit(ctx context.Context, client *control.Client, listen string, mdns bool
 	for _, addr := range at {
 		l, err := new(net.ListenConfig).Listen(ctx, "tcp", addr)
 		if err != nil {
-			return fmt.Errorf("%w: --listen chooses another port", err)
+			return fmt.Errorf("%w: choose another port with --listen", err)
 		}
 		context.AfterFunc(ctx, func() { l.Close() })
 		hearing.Go(func() { d.hear(ctx, l, &hearing) })
@@ -127,7 +133,7 @@ func admit(ctx context.Context, client *control.Client, listen string, mdns bool
 			defer s.Shutdown()
 		}
 	}
-	fmt.Fprintf(out, "waiting for a machine that asks with \"filch up --ask\", or \"filch up --ask %s\" if it finds none\n", first)
+	fmt.Fprintf(out, "waiting for a request to join: on the new machine, run \"filch up --ask\" (or \"filch up --ask %s\" if it does not find this machine)\n", first)
 	typed := make(chan string)
 	go readLines(ctx, in, typed)
 	return d.serve(ctx, typed)
@@ -155,18 +161,18 @@ func (d *desk) serve(ctx context.Context, typed <-chan string) error {
 			fmt.Fprintf(d.out, "%s has joined\n", plain(name))
 			return nil
 		case <-d.crowded:
-			return fmt.Errorf("admit: more than %d requests: another machine may be trying for the words of yours; end it, or use another network", maxGuesses)
+			return fmt.Errorf("admit: received more than %d requests to join: another machine may be trying to impersonate yours; stop the machine that sends the extra requests, or use another network", maxGuesses)
 		case line, ok := <-typed:
 			if !ok {
-				return errors.New("admit: no words were typed")
+				return errors.New("admit: the input ended before you typed the three words that the new machine shows")
 			}
 			if strings.TrimSpace(line) == "" || d.accept(line) { // an empty line is no guess
 				continue
 			}
 			if wrong++; wrong == maxWrong {
-				return errors.New("admit: these are no request's words, again: another machine may be between the two")
+				return errors.New("admit: giving up, because the words that you typed repeatedly match no request to join: someone may be intercepting the connection")
 			}
-			fmt.Fprintln(d.out, "no machine that asks here has these words: type them as it shows them")
+			fmt.Fprintln(d.out, "these words match no request to join: type the three words exactly as the new machine shows them")
 		}
 	}
 }
@@ -177,7 +183,7 @@ func (d *desk) accept(line string) bool {
 	defer d.mu.Unlock()
 	for _, r := range d.waiting {
 		if says := r.Accept(line); says != nil {
-			fmt.Fprintf(d.out, "these are the words of %s; its user has to agree, too\n", plain(r.Other().Name))
+			fmt.Fprintf(d.out, "the words match those of %s; now confirm on that machine that it should join\n", plain(r.Other().Name))
 			_ = r.lines.send(says) // a connection that has ended is noticed where it is read
 			return true
 		}
@@ -226,7 +232,7 @@ func (d *desk) handle(c net.Conn) {
 	defer d.forget(r)
 	confirmed, err := r.lines.receive()
 	if err != nil {
-		fmt.Fprintf(d.out, "%s asks no more\n", plain(r.Other().Name))
+		fmt.Fprintf(d.out, "%s has withdrawn its request to join\n", plain(r.Other().Name))
 		return
 	}
 	d.mu.Lock()
@@ -254,7 +260,7 @@ func (d *desk) enter(r *request) {
 	defer d.mu.Unlock()
 	d.waiting = append(d.waiting, r)
 	host, _, _ := net.SplitHostPort(r.from)
-	fmt.Fprintf(d.out, "%s (%s, %s) asks to join. Members with --accept exec will run its commands.\nIts three words: ", clipped(plain(r.Other().Name)), host, someCores(r.Other().Cores))
+	fmt.Fprintf(d.out, "%s (%s, %s) asks to join. It will be able to run commands on every node that has --accept exec.\nType the three words that it shows: ", clipped(plain(r.Other().Name)), host, someCores(r.Other().Cores))
 }
 
 func (d *desk) forget(r *request) {
@@ -286,11 +292,11 @@ func (l *lines) receive() ([]byte, error) {
 	b, err := l.r.ReadSlice('\n')
 	switch {
 	case errors.Is(err, bufio.ErrBufferFull):
-		return nil, errors.New("a message is too long")
+		return nil, errors.New("the other machine sent a message that is too long")
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return nil, errors.New("the other side took too long")
+		return nil, errors.New("timed out waiting for the other machine")
 	case err != nil:
-		return nil, errors.New("the other side has ended the connection")
+		return nil, errors.New("the other machine closed the connection")
 	}
 	return b[:len(b)-1], nil
 }

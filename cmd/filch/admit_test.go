@@ -45,7 +45,7 @@ func TestEmptyLinesAreNoGuesses(t *testing.T) {
 	close(typed)
 	var out strings.Builder
 	d := &desk{out: &out}
-	if err := d.serve(t.Context(), typed); err == nil || !strings.Contains(err.Error(), "no words were typed") || out.Len() > 0 {
+	if err := d.serve(t.Context(), typed); err == nil || !strings.Contains(err.Error(), "the input ended before you typed") || out.Len() > 0 {
 		t.Errorf("%v: %s", err, &out)
 	}
 }

@@ -44,14 +44,14 @@ func askToJoin(ctx context.Context, member, name string, in io.Reader, out io.Wr
 		}
 	}
 	other := clipped(plain(a.Other().Name))
-	fmt.Fprintf(out, "asks the cluster of %s\nthe words are: %s\n", other, a.Words())
+	fmt.Fprintf(out, "asking to join the cluster of %s; type these three words into \"filch admit\" on that machine\nthe words are: %s\n", other, a.Words())
 	if err := l.answer(a.Step); err != nil {
 		return "", fmt.Errorf("ask: %s has not accepted the words: %w", other, err)
 	}
-	fmt.Fprintf(out, "%s has accepted them. If you see that there, too: join? [y/N] ", other)
+	fmt.Fprintf(out, "%s has accepted the words. Check that \"filch admit\" on that machine says so too. Join its cluster? [y/N] ", other)
 	answer, _ := bufio.NewReader(in).ReadString('\n') // the end of the input is a no
 	if !strings.HasPrefix(strings.ToLower(strings.TrimSpace(answer)), "y") {
-		return "", errors.New("ask: this machine has not joined")
+		return "", errors.New("ask: you did not confirm, so this machine has not joined")
 	}
 	confirmed, err := a.Confirm()
 	if err == nil {
@@ -87,17 +87,17 @@ func dialMember(ctx context.Context, member string, out io.Writer) (net.Conn, er
 		}
 		failed = cmp.Or(failed, err)
 	}
-	return nil, fmt.Errorf("ask: %w: run \"filch admit\" there, and open that port", failed)
+	return nil, fmt.Errorf("ask: %w: run \"filch admit\" on that machine, and open the port in its firewall", failed)
 }
 
 // findMember returns the addresses of the one machine nearby that runs "filch admit".
 func findMember(ctx context.Context, out io.Writer) ([]string, error) {
-	fmt.Fprintln(out, `looking for a member on this network: run "filch admit" there`)
+	fmt.Fprintln(out, `looking for a cluster on the local network: run "filch admit" on one of its machines`)
 	ctx, cancel := context.WithTimeout(ctx, requestFor)
 	defer cancel()
 	found, err := admitting(ctx, time.Second)
 	if err != nil {
-		return nil, fmt.Errorf("ask: %w: say which machine runs \"filch admit\", as in --ask 192.168.1.7", err)
+		return nil, fmt.Errorf("ask: %w: give the address of the machine that runs \"filch admit\", as in --ask 192.168.1.7", err)
 	}
 	var names []string
 	for name, at := range found {
@@ -107,7 +107,7 @@ func findMember(ctx context.Context, out io.Writer) ([]string, error) {
 		names = append(names, plain(name)+" at "+at[0])
 	}
 	slices.Sort(names)
-	return nil, fmt.Errorf("ask: several members admit machines: choose one with --ask: %s", strings.Join(names, ", "))
+	return nil, fmt.Errorf("ask: several machines are running \"filch admit\"; choose one with --ask ADDRESS: %s", strings.Join(names, ", "))
 }
 
 // admitting looks for members that run "filch admit" on the local network. It returns their addresses, by name, a little after the first has answered, or an
@@ -138,7 +138,7 @@ func admitting(ctx context.Context, little time.Duration) (map[string][]string, 
 		select {
 		case err := <-browsed:
 			if ctx.Err() != nil || err == nil {
-				err = errors.New("no member was found")
+				err = errors.New("no machine that runs \"filch admit\" was found")
 			}
 			return nil, err
 		case e, ok := <-entries:

@@ -42,7 +42,7 @@ func suggestHome(members []control.Member, room func(*control.Member) (remark st
 	slices.SortStableFunc(stay, func(a, b *control.Member) int { return cmp.Compare(away(a), away(b)) })
 	for _, m := range stay[:min(len(stay), maxSuggested)] {
 		if remark, ok := room(m); ok {
-			return fmt.Sprintf("filch: this machine has a battery, and the job waits while it sleeps: --home %s leaves it with a node that stays on%s\n", cmp.Or(m.Name, m.ID), remark)
+			return fmt.Sprintf("filch: this machine has a battery, and the job will pause while it sleeps: use --home %s to store the job on a node that stays on%s\n", cmp.Or(m.Name, m.ID), remark)
 		}
 	}
 	return ""
@@ -77,5 +77,5 @@ func hasRoom(ctx context.Context, client *control.Client, m *control.Member, s *
 		}
 		return nil
 	})
-	return fmt.Sprintf(", with its files (%s here, room for %s there)", megabytes(size), megabytes(room)), size <= room && ctx.Err() == nil
+	return fmt.Sprintf(", along with its files (they take %s, and that node has room for %s)", megabytes(size), megabytes(room)), size <= room && ctx.Err() == nil
 }

@@ -10,12 +10,15 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // A browser is a headless Chromium with one tab, steered over pipes by its DevTools protocol.
 type browser struct {
 	in       *os.File
 	out      *bufio.Reader
+	outPipe  *os.File // the pipe that out reads, for deadlines
 	session  string
 	last     int
 	troubles []string // errors of scripts, refused requests and what the policy has stopped
@@ -56,10 +59,11 @@ func startBrowser(t *testing.T) *browser {
 	}
 	commands.Close()
 	answers.Close()
-	b := &browser{in: in, out: bufio.NewReader(out)}
-	timer := time.AfterFunc(deadline, func() { c.Process.Kill() })
+	b := &browser{in: in, out: bufio.NewReader(out), outPipe: out}
 	t.Cleanup(func() {
-		timer.Stop()
+		timer := time.AfterFunc(steady.Patience, func() { c.Process.Kill() })
+		defer timer.Stop()
+		out.SetReadDeadline(time.Now().Add(steady.Patience))
 		fmt.Fprint(in, `{"id":0,"method":"Browser.close"}`+"\x00")
 		in.Close()
 		io.Copy(io.Discard, b.out) // until all of its processes have ended
@@ -99,10 +103,11 @@ func (b *browser) call(t *testing.T, method string, params map[string]any, resul
 	if _, err := b.in.Write(append(text, 0)); err != nil {
 		t.Fatal(err)
 	}
+	b.outPipe.SetReadDeadline(time.Now().Add(steady.Patience))
 	for {
 		text, err := b.out.ReadBytes(0)
 		if err != nil {
-			t.Fatalf("%s: the browser has ended: %v", method, err)
+			t.Fatalf("%s: the browser does not answer: %v", method, err)
 		}
 		var a struct {
 			ID            int
@@ -149,12 +154,10 @@ func (b *browser) shows(t *testing.T, element, text string) {
 	t.Helper()
 	has := fmt.Sprintf("document.querySelector(%q)?.textContent || ''", element)
 	var is string
-	for end := time.Now().Add(deadline / 2); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		if is, _ = b.eval(t, has).(string); strings.Contains(is, text) {
-			return
-		}
-	}
-	t.Fatalf("%s does not show %q but %q", element, text, is)
+	steady.Until(t, fmt.Sprintf("%s shows %q", element, text), func() bool {
+		is, _ = b.eval(t, has).(string)
+		return strings.Contains(is, text)
+	}, &is)
 }
 
 // size makes the window so wide, and 720 px high.
@@ -187,10 +190,9 @@ func (b *browser) press(t *testing.T, keys ...string) {
 func (b *browser) click(t *testing.T, inside, text string) {
 	t.Helper()
 	script := fmt.Sprintf("[...document.querySelectorAll(%q)].flatMap(e => [...e.querySelectorAll('button, a')]).find(e => e.textContent.trim() === %q)", inside, text)
-	for end := time.Now().Add(deadline / 2); b.eval(t, "Boolean("+script+")") != true; time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("%s has no button %q, but %v", inside, text, b.eval(t, fmt.Sprintf("document.querySelector(%q)?.innerText", inside)))
-		}
-	}
-	b.eval(t, script+".click()")
+	// The page is redrawn at any time, so one script both finds the button and clicks it.
+	clicked := func() bool { return b.eval(t, "(e => { e?.click(); return Boolean(e) })("+script+")") == true }
+	steady.Until(t, fmt.Sprintf("%s has a button %q", inside, text), clicked, func() any {
+		return b.eval(t, fmt.Sprintf("document.querySelector(%q)?.innerText", inside))
+	})
 }

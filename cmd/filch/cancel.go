@@ -27,17 +27,19 @@ func newCancelCmd() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "cancel job…",
 		Short: "Cancel jobs",
-		Long: `Cancel jobs. ` + selectorHelp + ` Of a range or all, those that have not
-ended are cancelled. Tasks that have ended keep their outcome. Prints a line for each job, first
+		Long: `Cancel jobs and stop their running tasks. Finished tasks keep their outcomes. If a job was
+submitted with --carry and --home, cancelling it deletes the results that you have not fetched.
 
-  accepted              no task starts any more, and each ends as cancelled
+` + selectorHelp + ` A range or "all" cancels only unfinished jobs.
 
-and, after --timeout at most,
+filch reports the progress of each job with these words:
 
-  stopped               no task runs: every node has confirmed it, or its lease is over, which
-                        commands do not outlive
-  unconfirmed: NODE     NODE vanished and may still run tasks: functions, or commands with --keep`,
-		Args:              arguments(1, math.MaxInt, "which job"),
+  accepted           No further task will start.
+  stopped            No task is running on any node.
+  unconfirmed: NODE  NODE did not answer within --timeout. It may still be
+                     running tasks of the job, if they are Go functions or if
+                     the job was submitted with --keep.`,
+		Args:              arguments(1, math.MaxInt, "a job"),
 		ValidArgsFunction: local.completeJobs(0),
 		RunE: func(c *cobra.Command, args []string) error {
 			ctx := contextOf(c)
@@ -59,7 +61,7 @@ and, after --timeout at most,
 			var links []*jobLink
 			for _, j := range jobs {
 				if j.slash {
-					return fmt.Errorf("cancel: %s/%s: a job is cancelled as a whole: leave out the tasks", j.name, j.tasks)
+					return fmt.Errorf("cancel: %s/%s: only whole jobs can be cancelled: omit the task numbers", j.name, j.tasks)
 				}
 				link, err := linkJob(ctx, client, "cancel", j, c.ErrOrStderr())
 				if err != nil {
@@ -72,17 +74,20 @@ and, after --timeout at most,
 			if len(links) == 0 {
 				return nothingToDo(c.ErrOrStderr(), "cancel", args)
 			}
+			answers := cancelTogether(ctx, client, links, patience)
 			for _, link := range links {
-				var a control.Cancelled
-				err = link.ask(ctx, func(ctx context.Context) (err error) { a, err = client.Cancel(ctx, link.job.ID, patience); return err })
-				if err != nil {
-					return err
+				a, answered := answers[link.job.ID]
+				if !answered {
+					err = link.ask(ctx, func(ctx context.Context) (err error) { a, err = client.Cancel(ctx, link.job.ID, patience); return err })
+					if err != nil {
+						return err
+					}
 				}
 				if err := writeCancelled(c.OutOrStdout(), link.name, a, output, len(links) > 1 || len(args) > 1); err != nil {
 					return err
 				}
 				if a.ResultsDeleted > 0 {
-					fmt.Fprintf(c.ErrOrStderr(), "filch: cancel: the results of %d tasks had not been fetched, and are deleted\n", a.ResultsDeleted)
+					fmt.Fprintf(c.ErrOrStderr(), "filch: cancel: deleted the results of %d tasks, which had not been fetched\n", a.ResultsDeleted)
 				}
 			}
 			return nil
@@ -90,10 +95,23 @@ and, after --timeout at most,
 	}
 	local.register(c)
 	output.register(c)
-	states.register(c, "only jobs in one of these `STATES`, such as paused")
-	c.Flags().StringVar(&timeout, "timeout", "", "wait for at most `TIME` for the second answer (default: 15s; at most 25s)")
+	states.register(c, "cancel only jobs in these comma-separated `STATES`, such as paused")
+	c.Flags().StringVar(&timeout, "timeout", "",
+		"wait at most `TIME` for the nodes to confirm that the tasks have stopped (default 15s, maximum 25s)")
 	completeWords(c, map[string][]string{"timeout": nil})
 	return c
+}
+
+// cancelTogether cancels several jobs at once. The jobs that are missing from the result must be cancelled one by one.
+func cancelTogether(ctx context.Context, client *control.Client, links []*jobLink, patience time.Duration) map[string]control.Cancelled {
+	if len(links) == 1 {
+		return nil
+	}
+	ids := make([]string, len(links))
+	for k, link := range links {
+		ids[k] = link.job.ID
+	}
+	return client.CancelJobs(ctx, ids, patience)
 }
 
 func writeCancelled(w io.Writer, id string, a control.Cancelled, format outputFormat, several bool) (err error) {
@@ -115,7 +133,7 @@ func writeCancelled(w io.Writer, id string, a control.Cancelled, format outputFo
 			}
 		}
 	case a.Unknown:
-		_, err = fmt.Fprintf(w, "%sunconfirmed: a node that is not known any more\n", name)
+		_, err = fmt.Fprintf(w, "%sunconfirmed: a node did not confirm the cancellation, and is no longer known to the cluster, so it may still be running tasks of the job\n", name)
 	case a.Stopped:
 		_, err = fmt.Fprintf(w, "%sstopped\n", name)
 	default:

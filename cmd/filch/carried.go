@@ -7,7 +7,6 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"os"
@@ -15,12 +14,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/filchsched/filch/cmd/filch/parallel"
-	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/carry"
-	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/machine"
 )
 
@@ -34,8 +32,8 @@ type carried struct {
 	machine   *machine.Machine // what commands elsewhere may see of this machine; nil: only the folder
 	unname    func()           // ends the right to see what the command names
 
-	needing sync.Mutex
-	needed  map[string]int // how many commands have needed a path that does not travel; guarded by needing
+	returns   returns      // commands that other nodes have sent back
+	receiving atomic.Int32 // interrupted commands whose files are on their way
 
 	ctx     context.Context
 	end     context.CancelFunc
@@ -48,6 +46,7 @@ func newCarried(dir string, t *travel) (*carried, error) {
 		return nil, err
 	}
 	c := &carried{folder: f, located: newLocated(f), travel: t, told: make(map[string]bool), unname: func() {}}
+	f.WhenReturned(c.returns.add)
 	rand.Read(c.key[:]) // never fails
 	c.name = folderName(f.Root() + "/./" + f.Dir())
 	c.ctx, c.end = context.WithCancel(context.Background())
@@ -64,7 +63,7 @@ func (c *carried) see(caller int, args, show, env []string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.folder.See(m, true, c.needs)
+	c.folder.See(m, true)
 	c.unname = m.Name(args)
 	c.machine, c.name = m, folderName("machine of "+m.Project())
 	return slices.DeleteFunc(env, func(kv string) bool {
@@ -96,49 +95,6 @@ func machineOf(dir, above string, show []string) (*machine.Machine, error) {
 	}
 	givenOut.by[key] = m
 	return m, nil
-}
-
-// needs counts a command that runs here since it needs a path that does not travel.
-func (c *carried) needs(path string) {
-	c.needing.Lock()
-	defer c.needing.Unlock()
-	if c.needed == nil {
-		c.needed = make(map[string]int)
-	}
-	c.needed[path]++
-}
-
-// stayed returns a line about the commands that ran here since they needed what does not travel; "": there was none.
-func (c *carried) stayed() string {
-	if c == nil {
-		return ""
-	}
-	c.needing.Lock()
-	defer c.needing.Unlock()
-	sum, most, one := 0, "", len(c.needed) == 1
-	for path, n := range c.needed {
-		sum += n
-		if n > c.needed[most] || n == c.needed[most] && path < most {
-			most = path
-		}
-	}
-	private := sum > 0 && c.machine != nil && c.machine.IsPrivate(most)
-	if home, err := os.UserHomeDir(); err == nil && (most == home || strings.HasPrefix(most, home+"/")) {
-		most = "~" + most[len(home):]
-	}
-	switch {
-	case sum == 0:
-		return ""
-	case private && sum == 1:
-		return fmt.Sprintf("a command needs %s, which stays here, and ran here", most)
-	case private:
-		return fmt.Sprintf("%d commands need %s or other files that stay here, and ran here", sum, most)
-	case sum == 1:
-		return fmt.Sprintf("a command needs %s and ran here: --show %[1]s lets others run it", most)
-	case one:
-		return fmt.Sprintf("%d commands need %s and ran here: --show %[2]s lets others run them", sum, most)
-	}
-	return fmt.Sprintf("%d commands need %s or other files that do not travel, and ran here: --show %[2]s lets others read it", sum, most)
 }
 
 // folderName names a folder for peers, so that they use its files again for the next run there. Other users cannot guess it: it is made of a secret of this
@@ -240,29 +196,6 @@ func (c *carried) close() {
 	}
 }
 
-// take brings what a command has changed at a peer into the folder. An error is the task's outcome.
-func (s *spread) take(o *outcome, index uint64, state task.State) error {
-	c := s.carried
-	if c == nil {
-		return nil
-	}
-	changes := o.stream(index, command.Files, nil)
-	defer changes.Close()
-	if changes.Len() == 0 {
-		return nil
-	}
-	t, err := c.folder.Take(changes.Reader(), state == task.Done, fmt.Sprint(index+1))
-	if err != nil {
-		return fmt.Errorf("cannot keep what the command has made: %w", err)
-	}
-	for _, name := range t.Secret {
-		if c.first(name) {
-			s.notice("%s does not come back from other nodes unless it is named: add --fetch %s", name, name)
-		}
-	}
-	return t.Err()
-}
-
 // first reports whether a notice is new.
 func (c *carried) first(notice string) bool {
 	is := !c.told[notice]
@@ -273,7 +206,10 @@ func (c *carried) first(notice string) bool {
 // hint returns the reason for which a command has failed at a peer, without one that names the same flag as an earlier command's.
 func (c *carried) hint(reason string) string {
 	if c != nil && c.machine != nil {
-		reason = carry.WithoutAdvice(reason, c.machine.IsPrivate)
+		reason = carry.WithoutAdvice(reason, func(path string) bool { return filepath.IsAbs(path) && c.machine.IsPrivate(path) })
+	}
+	if c != nil {
+		reason = carry.Printable(reason) // nodes of earlier releases do not escape file names
 	}
 	if _, flag, ok := strings.Cut(reason, carry.Named); c != nil && ok && !c.first(flag) {
 		return ""

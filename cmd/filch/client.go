@@ -103,13 +103,13 @@ func (x *execution) runRows() error {
 	defer x.nameStrangers()()
 	size := x.capacity(x.jobs)
 	if n := x.plan.needs; x.spread == nil && (n.CoresOrOne() > size.Cores || size.Memory > 0 && n.Memory > size.Memory) {
-		return fmt.Errorf("no command could ever start: each needs %v, and there are only %v (see --cores, --mem and --jobs)", n, size)
+		return fmt.Errorf("no command can ever start: each needs %v, but only %v are available (see --cores, --mem and --jobs)", n, size)
 	}
 	if name := x.plan.needs.Lacking(x.supplies()); x.spread == nil && name != "" {
-		return fmt.Errorf("no command could ever start: each needs %v, and this machine has less %s (see --need, and --has of filch up)", x.plan.needs, name)
+		return fmt.Errorf("no command can ever start: each needs %v, but this machine does not have enough %s (see --need, and \"filch up --has\")", x.plan.needs, name)
 	}
 	if all := x.plan.counted(); len(all) > 0 && x.node == nil {
-		return fmt.Errorf("--need %s=%v: a node counts it for the whole cluster, and this run has none: start one here with filch up, or leave out --local", all[0].Name, all[0].Amount)
+		return fmt.Errorf("--need %s=%v: a cluster-wide resource requires a node, and this run is not using one: start a node with \"filch up\", or omit --local", all[0].Name, all[0].Amount)
 	}
 	c := newClient(x)
 	if err := c.enter(); err != nil {
@@ -135,14 +135,14 @@ func (c *client) enter() error {
 			c.at = p
 			return nil
 		}
-		why := "(if that node is of an earlier release, restart it)"
+		why := "(if the node runs an earlier release of filch, restart it)"
 		if refusal := new(control.Error); errors.As(err, &refusal) && refusal.Reason == control.ReasonForbidden {
-			why = "(\"filch submit\" leaves commands with it)"
+			why = "(use \"filch submit\" to run commands through that node)"
 		}
 		if c.needsNode() {
 			return fmt.Errorf("%w %s", err, why)
 		}
-		c.notice("commands run on this machine only, and do not share cores with its node: %v %s", err, why)
+		c.notice("commands run on this machine only, and may compete for cores with the node's own tasks: %v %s", err, why)
 	}
 	return c.settleHere()
 }
@@ -230,7 +230,7 @@ func (c *client) run() error {
 	close(c.ending)
 	c.running.Wait()
 	c.spread.settled()
-	for _, u := range c.open { // no other goroutine uses it any more
+	for _, u := range c.open { // no other goroutine changes it any more
 		c.pass(u.Row)
 	}
 	return err

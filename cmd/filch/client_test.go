@@ -81,6 +81,8 @@ type mortalNode struct {
 	t    *testing.T
 	ctx  context.Context
 	kill context.CancelFunc
+
+	mayClose chan struct{} // if not nil, the node's connections stay open until this channel is closed
 }
 
 // Session implements localHome.
@@ -93,8 +95,22 @@ func (n *mortalNode) Session(context.Context) (net.Conn, error) {
 	table.Begin(d)
 	n.t.Cleanup(d.Close)
 	here, there := net.Pipe()
-	go (&session.Desk{Table: table}).Serve(n.ctx, there)
+	go (&session.Desk{Table: table}).Serve(n.ctx, slowToClose{there, n.mayClose})
 	return here, nil
+}
+
+// slowToClose is a connection whose Close is delayed, as it is when the node's goroutine is preempted. The run therefore
+// receives everything that the node sends while it cancels the run's job.
+type slowToClose struct {
+	net.Conn
+	mayClose <-chan struct{}
+}
+
+func (c slowToClose) Close() error {
+	if c.mayClose != nil {
+		<-c.mayClose
+	}
+	return c.Conn.Close()
 }
 
 // TestARunGoesOnWithoutItsNode: whenever the node ends, each row runs once, and no more at a time than before.
@@ -241,11 +257,16 @@ func TestAnInterruptEndsNoCommand(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			node := &mortalNode{t: t}
 			node.ctx, node.kill = context.WithCancel(t.Context())
+			if killed {
+				node.mayClose = make(chan struct{})
+			}
 			x := executionOf(t, 1, []string{"a", "b"}, nil)
 			ended := 0
 			x.run = func(ctx context.Context, _ proc.Command) proc.Result {
 				if killed {
 					node.kill()
+					synctest.Wait()
+					close(node.mayClose)
 					synctest.Wait()
 				}
 				x.finish(signalled{signal: syscall.SIGINT})

@@ -50,8 +50,8 @@ func completeRunFlags(c *cobra.Command) {
 	completeWords(c, map[string][]string{
 		"halt":    {"never", "now,fail=1", "soon,fail=1", "now,success=1", "soon,fail=10%", "now,done=1"},
 		"output":  {"text", "json"},
-		"jobs":    {"100%\tas many as CPUs", "50%\thalf of the CPUs", "0\tas many as possible", "1\tone at a time", "+1\tone more than CPUs", "-1\tone fewer than CPUs"},
-		"timeout": {"10", "1m", "200%\tof the median"}, "delay": nil, "max-args": nil, "job": nil, "join": nil,
+		"jobs":    {"100%\tone command per CPU", "50%\thalf of the CPUs", "0\tas many as possible", "1\tone at a time", "+1\tone more than CPUs", "-1\tone fewer than CPUs"},
+		"timeout": {"10", "1m", "200%\ttwice the median run time"}, "delay": nil, "max-args": nil, "job": nil, "join": nil,
 	})
 	for _, flag := range []string{"workdir", "results"} {
 		if err := c.MarkFlagDirname(flag); err != nil {

@@ -13,27 +13,31 @@ import (
 func newCordonCmd() *cobra.Command {
 	return cordonCmd(&cobra.Command{
 		Use:   "cordon [node]",
-		Short: "Have a node start nothing more",
-		Long: `Have a node start nothing more, of its own jobs and runs either; without NODE it is this machine's. What runs there
-goes on, and what waits goes to other nodes, if it may. That lasts until "filch uncordon", also over restarts.
+		Short: "Stop a node from starting new tasks",
+		Long: `Stop a node from starting new tasks, including the tasks of its own jobs and runs. NODE defaults to
+this machine's node.
 
-"filch drain" also waits until the node is empty.`,
+Running tasks continue, and waiting tasks move to other nodes, unless their job can run only on this node. The node
+stays cordoned, even after a restart, until you run "filch uncordon".
+
+To also wait for the running tasks to finish, use "filch drain".`,
 		Example: "  filch cordon\n  filch cordon web2",
-	}, true, "%s starts nothing more: \"filch uncordon\" ends that")
+	}, true, "%s is cordoned and starts no new tasks: undo this with \"filch uncordon\"")
 }
 
 // newUncordonCmd is `filch uncordon`.
 func newUncordonCmd() *cobra.Command {
 	return cordonCmd(&cobra.Command{
 		Use:   "uncordon [node]",
-		Short: "Have a node start work again",
-		Long:  `Have a node start work again after "filch cordon" or "filch drain"; without NODE it is this machine's.`,
-	}, false, "%s starts work again")
+		Short: "Let a cordoned node start tasks again",
+		Long: `Let a node start tasks again after "filch cordon" or "filch drain". NODE defaults to this
+machine's node.`,
+	}, false, "%s can start tasks again")
 }
 
 func cordonCmd(c *cobra.Command, on bool, says string) *cobra.Command {
 	var local localNode
-	c.Args, c.ValidArgsFunction = arguments(0, 1, "which node"), local.completeNodes(1)
+	c.Args, c.ValidArgsFunction = arguments(0, 1, "one node"), local.completeNodes(1)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		client, err := local.find(contextOf(c))
 		if err != nil {

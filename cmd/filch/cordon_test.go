@@ -38,7 +38,7 @@ func TestAListOfJobsDoesNotWaitForOtherNodes(t *testing.T) {
 		json.NewEncoder(w).Encode(control.Jobs{Jobs: []control.Job{{ID: "QmHome/1.1", Name: "own"}}})
 	})
 	var out strings.Builder
-	if err := new(jobListing).jobs(t.Context(), node, &out); err != nil || !strings.Contains(out.String(), "own") || !strings.Contains(out.String(), "slow to answer: filch jobs --all\n") {
+	if err := new(jobListing).jobs(t.Context(), node, &out); err != nil || !strings.Contains(out.String(), "own") || !strings.Contains(out.String(), "slow to respond, so the cluster may have more jobs: list them with \"filch jobs --all\"\n") {
 		t.Errorf("%v: %s", err, &out)
 	}
 }
@@ -61,7 +61,7 @@ func TestADrainEndsWithTheCordon(t *testing.T) {
 	c.SetOut(&out)
 	c.SetErr(&errs)
 	err := drain(t.Context(), c, node, "web2", false, time.Hour)
-	if err == nil || !strings.Contains(err.Error(), "start work again") || out.Len() > 0 || asked != 2 {
+	if err == nil || !strings.Contains(err.Error(), "uncordoned") || out.Len() > 0 || asked != 2 {
 		t.Errorf("after %d requests: %v: %s", asked, err, &out)
 	}
 	if want := "filch: drain: web2: waiting for 3 tasks of job web1/1.1 (make), running for 0s\n"; errs.String() != want {

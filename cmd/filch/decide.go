@@ -17,16 +17,22 @@ import (
 // exitNotPlaceable is what decide exits with when no node may run the command.
 const exitNotPlaceable = 1
 
-const decideLong = `Say on which node a command should run, and why. Nothing is started.
+const decideLong = `Estimate which node would finish a command soonest, and explain why. filch bases the estimate
+on earlier tasks, and does not run the command.
 
-The table has a line for each node with the expected times, as P50/P90: half of such runs take no
-longer, and nine of ten. TOTAL is from now to the outcome: waiting for a core (QUEUE), the way there
-with the input (TRANSFER), the extra time of a first run there (COLD), the run, and the way back.
-SAMPLES is how many earlier runs that rests on, old ones counting less; NEWS is the age of the node's
-load.
+The table has one row per node. Where a cell shows two times, the first is the median estimate and the second is the
+90th percentile.
 
-The node learns from all tasks that run. The exit code is 0 if a node may run the command, 1 if none
-may, and 255 after an error.`
+  TOTAL     the time from now until the result arrives
+  QUEUE     the wait for a free core
+  TRANSFER  the time to send the input to the node
+  COLD      the extra start-up time when the node first runs the command
+  RUN       the run time of the command
+  RETURN    the time to send the result back
+  SAMPLES   the number of earlier runs behind the estimate; old runs count less
+  NEWS      how long ago the node last reported its load
+
+The exit code is 0 if a node can run the command, 1 if no node can, and 255 after an error.`
 
 // decideOptions are the flags of decide.
 type decideOptions struct {
@@ -43,7 +49,7 @@ func newDecideCmd() *cobra.Command {
 	var o decideOptions
 	c := &cobra.Command{
 		Use:   "decide [flags] [--] command [argument…]",
-		Short: "Say where a command should run, and why",
+		Short: "Estimate which node would finish a command soonest",
 		Long:  decideLong,
 		Example: `  filch decide -- convert photo.jpg photo.png
   filch decide --in 20M --deadline 2s --zone eu -- ./filter
@@ -61,15 +67,22 @@ func (o *decideOptions) register(c *cobra.Command) {
 	f := c.Flags()
 	f.SetInterspersed(false)
 	f.SortFlags = false
-	f.StringVar(&o.function, "function", "", "instead of a command: the registered function `NAME`")
-	f.StringVar(&o.in, "in", "", "`SIZE` of what has to travel to the command, such as 20M")
-	f.StringVar(&o.out, "out", "", "`SIZE` of what comes back; without it, what usually does")
-	f.StringVar(&o.deadline, "deadline", "", "how soon the outcome is needed: `TIME` such as 2s, 1m30s")
-	f.StringVar(&o.takes, "takes", "", "what you think it takes on a usual core: `TIME`; what was seen goes over it")
-	f.StringArrayVar(&o.zones, "zone", nil, "the data must not leave the zone `NAME`; may be repeated")
-	f.Float64Var(&o.energy, "energy", 0, "seconds of waiting `N` that a second of this machine's core at work is worth")
+	f.StringVar(&o.function, "function", "",
+		"estimate a call of the registered Go function `NAME` instead of a command")
+	f.StringVar(&o.in, "in", "", "assume that the command needs `SIZE` of input data, such as 20M")
+	f.StringVar(&o.out, "out", "",
+		"assume that the command returns `SIZE` of output data (default: estimated from earlier runs)")
+	f.StringVar(&o.deadline, "deadline", "",
+		"rule out nodes that are unlikely to deliver the result within `TIME`, such as 2s or 1m30s")
+	f.StringVar(&o.takes, "takes", "",
+		"assume that the command runs for `TIME` on a node of typical speed; if filch has measured earlier runs "+
+			"of the command, it uses those times instead")
+	f.StringArrayVar(&o.zones, "zone", nil, "consider only nodes in the zone `NAME`; may be repeated")
+	f.Float64Var(&o.energy, "energy", 0,
+		"save battery by preferring other nodes: accept up to `N` seconds of extra waiting for each second of CPU "+
+			"time that this machine saves")
 	o.registerBounds(f)
-	f.BoolVar(&o.Local, "local", false, "only on the local node")
+	f.BoolVar(&o.Local, "local", false, "consider only this machine's node")
 	o.node.register(c)
 	o.output.register(c)
 	completeWords(c, map[string][]string{"function": nil, "in": nil, "out": nil, "deadline": nil, "takes": nil,
@@ -114,11 +127,11 @@ func (o *decideOptions) checkCounted(ctx context.Context, client *control.Client
 	}
 	switch m, need, err := fit.Counter(&t.Needs, members); {
 	case o.function != "":
-		return fmt.Errorf("--need %s: that is for commands, which end with their lease; functions do not", need)
+		return fmt.Errorf("--need %s: only commands can use a cluster-wide resource, not Go functions: omit --need or --function", need)
 	case err != nil || m.Self:
 		return err
 	default:
-		return fmt.Errorf("--need %s: %s counts it, and is the home of such commands: ask there", need,
+		return fmt.Errorf("--need %s: node %s manages this cluster-wide resource, so only that node can make the estimate: run \"filch decide\" on that node's machine", need,
 			cmp.Or(m.Name, m.ID))
 	}
 }
@@ -128,9 +141,9 @@ func (o *decideOptions) question(args []string) (q control.Deciding, err error) 
 	q = control.Deciding{Function: o.function, Zones: o.zones, Energy: o.energy}
 	switch {
 	case o.function == "" && len(args) == 0:
-		return q, errors.New("decide: give a command, or a --function (see filch decide --help)")
+		return q, errors.New("decide: give a command or --function (see filch decide --help)")
 	case o.function != "" && len(args) > 0:
-		return q, errors.New("decide: a command or a --function, not both")
+		return q, errors.New("decide: give either a command or --function, not both")
 	}
 	if q.Demands, _, err = o.asked(); err != nil {
 		return q, err

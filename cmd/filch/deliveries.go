@@ -46,6 +46,6 @@ func (p *deliveries) sent(node string, bytes int, from, now time.Time) {
 	d.last = now
 	if d.bytes += bytes; !d.told && now.Sub(d.since) >= longDelivery && d.bytes >= 1e6 {
 		d.told = true
-		p.notify(fmt.Sprintf("%s fetches programs from here: %d MB so far", node, d.bytes/1e6))
+		p.notify(fmt.Sprintf("%s is downloading programs from this machine: %d MB so far", node, d.bytes/1e6))
 	}
 }

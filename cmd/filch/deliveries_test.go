@@ -16,7 +16,7 @@ func TestANodeThatFetchesForLongIsNamedOnce(t *testing.T) {
 		p.sent("slow", 4_000_000, at, at.Add(2500*time.Millisecond))
 		p.sent("other", 4_000_000, at, at.Add(time.Second))
 	}
-	if want := []string{"slow fetches programs from here: 8 MB so far"}; !slices.Equal(lines, want) {
+	if want := []string{"slow is downloading programs from this machine: 8 MB so far"}; !slices.Equal(lines, want) {
 		t.Errorf("%q, want %q", lines, want)
 	}
 }

@@ -23,10 +23,12 @@ func newDoctorCmd() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "doctor",
-		Short: "Find what is wrong with this machine's node, and say what to do",
-		Long: `Check ports, UDP, the clock, cgroups, multicast for mDNS, quotas and permissions, and say what to
-do about each problem. It works with and without a running node, and changes nothing. The exit code
-is 1 if something is wrong; warnings name what could be better.`,
+		Short: "Check this machine for problems and suggest fixes",
+		Long: `Check this machine for problems that affect a node, and suggest a fix for each problem. The checks
+cover ports, UDP, the clock, cgroups, multicast for mDNS, quotas and permissions. They change nothing, and they
+work whether or not a node is running.
+
+The exit code is 1 if a check finds a problem. Warnings only suggest improvements.`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p := doctor.Patient{DataDir: local.dataDir, Listen: listen}
@@ -69,7 +71,8 @@ is 1 if something is wrong; warnings name what could be better.`,
 	}
 	local.register(cmd)
 	output.register(cmd)
-	cmd.Flags().StringArrayVar(&listen, "listen", nil, "where a node would listen, if none runs: `HOST:PORT`; may be repeated")
+	cmd.Flags().StringArrayVar(&listen, "listen", nil,
+		"if no node is running, check whether a node could listen on `HOST:PORT`; may be repeated")
 	return cmd
 }
 

@@ -28,20 +28,21 @@ func newDrainCmd() *cobra.Command {
 	)
 	c := &cobra.Command{
 		Use:   "drain [flags] [node]",
-		Short: "Empty a node, so that it can be restarted or taken out",
-		Long: `Have a node start nothing more, as "filch cordon" does, and wait until nothing runs there and all outcomes are
-with their homes; without NODE it is this machine's. What holds it up is named on standard error.
+		Short: "Cordon a node and wait until it is idle",
+		Long: `Prepare a node for a restart or removal. filch stops the node from starting new tasks, as "filch
+cordon" does. It then waits until the node's tasks have finished and their results have been sent to the nodes that
+requested them, and reports on standard error what it is waiting for. NODE defaults to this machine's node.
 
-Nothing is ended for that, unless you say --force: then the commands that run there end, and their tasks start again
-on other nodes, at no charge. Functions run to their end.
+With --force, filch stops the running commands and restarts them on other nodes. These restarts do not count towards
+the --retries limit. Go functions cannot be stopped, so filch still waits for them.
 
-With --dry-run nothing changes: it prints what would be waited for, what would go on later, and what would be lost, and the
-exit code is 0 if the node can be restarted at once, else 1.
+With --dry-run, filch only prints which work a restart would delay or lose. The exit code is then 0 if you can
+restart the node immediately, and 1 otherwise.
 
-Jobs that were left with the node go on when it is back. To upgrade a cluster, do this for one node after the other:
-filch drain NODE; restart it; filch uncordon NODE.`,
+Jobs that are stored on the node resume after its restart. To restart a whole cluster, drain, restart and uncordon
+one node at a time.`,
 		Example: "  filch drain web2 && ssh web2 systemctl restart filch && filch uncordon web2",
-		Args:    arguments(0, 1, "which node"), ValidArgsFunction: local.completeNodes(1),
+		Args:    arguments(0, 1, "one node"), ValidArgsFunction: local.completeNodes(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			ctx, patience := contextOf(c), time.Duration(math.MaxInt64)
 			if within != "" {
@@ -61,13 +62,15 @@ filch drain NODE; restart it; filch uncordon NODE.`,
 		},
 	}
 	local.register(c)
-	c.Flags().BoolVar(&force, "force", false, "end the commands that run there; they start again on other nodes")
-	c.Flags().BoolVar(&dry, "dry-run", false, "print what would wait, go on later or be lost, and change nothing")
-	c.Flags().StringVar(&within, "timeout", "", "give up after a `TIME` like 10m; the node stays cordoned")
+	c.Flags().BoolVar(&force, "force", false,
+		"stop the node's running commands and restart them on other nodes, instead of waiting for them")
+	c.Flags().BoolVar(&dry, "dry-run", false,
+		"print which work a restart of the node would delay or lose, without draining the node")
+	c.Flags().StringVar(&within, "timeout", "", "give up waiting after `TIME`, such as 10m; the node stays cordoned")
 	return c
 }
 
-var errNotEmpty = errors.New("the node is not empty yet, and stays cordoned: wait longer, or end its commands with --force")
+var errNotEmpty = errors.New("the node is not empty yet and remains cordoned, so it starts no new tasks: run \"filch drain\" again to keep waiting, or add --force to stop its commands")
 
 // saidEvery is how often a drain names what it waits for.
 const saidEvery = 10 * time.Second
@@ -82,10 +85,10 @@ func drain(ctx context.Context, c *cobra.Command, client *control.Client, node s
 			return err
 		}
 		if !is.Cordoned {
-			return fmt.Errorf("drain: another user had %s start work again meanwhile: agree, and drain it again", plain(is.Node))
+			return fmt.Errorf("drain: someone uncordoned %s during the drain: check with them, then drain it again", plain(is.Node))
 		}
 		if is.Empty {
-			_, err = fmt.Fprintf(c.OutOrStdout(), "%s is empty: restart it or take it out; \"filch uncordon\" has it start work again\n", plain(is.Node))
+			_, err = fmt.Fprintf(c.OutOrStdout(), "%s is empty: you can restart or remove it, or let it start tasks again with \"filch uncordon\"\n", plain(is.Node))
 			return err
 		}
 		what = control.Cordoning{}
@@ -107,7 +110,7 @@ const maxNamed = 5
 func held(is control.Cordon, members []control.Member) string {
 	names := runningThere(is, members)
 	if len(names) == 0 {
-		return fmt.Sprintf("the outcomes of %s to arrive at their homes", tasks(is.Tasks))
+		return fmt.Sprintf("the results of %s to reach their home nodes", tasks(is.Tasks))
 	}
 	if more := len(names) - maxNamed; more > 0 {
 		names = append(names[:maxNamed], fmt.Sprintf("%d more jobs", more))
@@ -148,7 +151,7 @@ func wouldDrain(ctx context.Context, out io.Writer, client *control.Client, node
 	}
 	name, lines := plain(is.Node), []string(nil)
 	for _, what := range runningThere(is, members) {
-		lines = append(lines, "waits for      "+what+"; with --force they start again elsewhere")
+		lines = append(lines, "waits for      "+what+"; --force restarts them on other nodes")
 	}
 	if len(lines) == 0 && is.Tasks > 0 {
 		lines = append(lines, "waits for      "+held(is, members))
@@ -160,9 +163,9 @@ func wouldDrain(ctx context.Context, out io.Writer, client *control.Client, node
 		}
 		what := fmt.Sprintf("job %s (%s), with %s left", jobAmong(members, j.ID), plain(cmp.Or(j.Name, j.Runs)), tasks(left))
 		if j.Durable {
-			lines = append(lines, "goes on later  "+what+": it continues when "+name+" is back; \"filch take\" has another node go on with it")
+			lines = append(lines, "delays         "+what+": it resumes when "+name+" is back, or on another node after \"filch take\"")
 		} else {
-			lines = append(lines, "is lost        "+what+": "+name+" has it in memory only")
+			lines = append(lines, "loses          "+what+": "+name+" stores it only in memory")
 		}
 	}
 	work, err := client.AllWork(ctx)
@@ -172,15 +175,15 @@ func wouldDrain(ctx context.Context, out io.Writer, client *control.Client, node
 	for _, there := range work.Nodes {
 		for _, r := range there.Runs {
 			if there.Node == is.Node && (there.NodeID == is.NodeID || there.NodeID == "" || is.NodeID == "") { // earlier releases give only the name, which two nodes may have
-				lines = append(lines, fmt.Sprintf("ends with it   %s (%s), if the machine is switched off; else it goes on alone", plain(cmp.Or(r.Name, r.ID)), plain(r.Runs)))
+				lines = append(lines, fmt.Sprintf("may stop       the run %s (%s): it stops if the machine is switched off, and otherwise continues without the node", plain(cmp.Or(r.Name, r.ID)), plain(r.Runs)))
 			}
 		}
 	}
 	if len(lines) == 0 {
-		_, err = fmt.Fprintf(out, "%s can be restarted at once: nothing runs there, and no job has it as its home\n", name)
+		_, err = fmt.Fprintf(out, "%s can be restarted now: it is running no tasks and is not the home node of an unfinished job\n", name)
 		return err
 	}
-	if _, err = fmt.Fprintf(out, "%s is not empty. A drain and a restart:\n  %s\n", name, strings.Join(lines, "\n  ")); err != nil {
+	if _, err = fmt.Fprintf(out, "%s is not empty. Draining and restarting it would have these effects:\n  %s\n", name, strings.Join(lines, "\n  ")); err != nil {
 		return err
 	}
 	return exitCode(1)

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // A talk is a process that asks its user.
@@ -44,7 +45,7 @@ func (c *talk) hears(t *testing.T, pattern string) string {
 	t.Helper()
 	re := regexp.MustCompile(pattern)
 	var found []string
-	eventually(t, pattern, func() bool {
+	steady.Until(t, pattern, func() bool {
 		found = re.FindStringSubmatch(c.said.String())
 		return found != nil
 	})
@@ -68,25 +69,25 @@ func TestThreeWordsAdmitAMachine(t *testing.T) {
 	words := unwilling.hears(t, `the words are: (.*)\n`)
 	admits.hears(t, `bob \(127\.0\.0\.1, \d+ cores?\) asks to join`)
 	admits.types("amber canoe volcano")
-	admits.hears(t, "no machine that asks here has these words")
+	admits.hears(t, "these words match no request to join")
 	admits.types(words)
-	unwilling.hears(t, `ann-laptop has accepted them.*\[y/N\]`)
+	unwilling.hears(t, `ann-laptop has accepted the words.*\[y/N\]`)
 	unwilling.types("n")
 	if err := unwilling.Wait(); err == nil || !strings.Contains(unwilling.said.String(), "has not joined") {
 		t.Errorf("after a no: %v: %s", err, unwilling.said.String())
 	}
-	admits.hears(t, "bob asks no more")
+	admits.hears(t, "bob has withdrawn its request")
 
 	alone := startUp(t, filepath.Join(base, "kitchen-2"), "", "--listen", "127.0.0.1:0") // as people try it first
 	busy := ask("kitchen-2")
-	busy.hears(t, "another node is using it.*end that one first")
+	busy.hears(t, "another node is using this .*stop that node")
 	alone.Process.Signal(syscall.SIGTERM)
 	alone.waited()
 	kitchen := ask("kitchen-2")
 	words = kitchen.hears(t, `the words are: (.*)\n`)
 	admits.hears(t, `kitchen-2 \(127\.0\.0\.1, \d+ cores?\) asks to join`) // the member gets the request a moment later
 	admits.types(words)
-	kitchen.hears(t, `join\? \[y/N\]`)
+	kitchen.hears(t, `Join its cluster\? \[y/N\]`)
 	kitchen.types("y")
 	admits.hears(t, "kitchen-2 has joined")
 	if err := admits.Wait(); err != nil {

@@ -11,7 +11,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestAPIDocument runs the commands of docs/api.md against a node.
@@ -25,14 +26,11 @@ func TestAPIDocument(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := startUp(t, filepath.Join(t.TempDir(), "d"), "", "--solo", "--control-listen", "127.0.0.1:0")
-	listen := regexp.MustCompile(`control API on TCP" listen=(\S+)`)
+	listen := regexp.MustCompile(`control API over TCP" listen=(\S+)`)
+	// The log is another stream than the one on which the node says that it is ready.
+	steady.Until(t, "the node logs the address of its control API", func() bool { return listen.MatchString(p.said.String()) })
 	at := listen.FindStringSubmatch(p.said.String())
-	for late := time.Now().Add(deadline); at == nil && time.Now().Before(late); at = listen.FindStringSubmatch(p.said.String()) {
-		time.Sleep(10 * time.Millisecond) // it is said on another stream than that it is ready
-	}
-	if at == nil {
-		t.Fatalf("it does not say where its control API is: %s", p.said)
-	}
+
 	commands := regexp.MustCompile(`(?m)^curl (?:.*\\\n)*.*$`).FindAllString(string(text), -1)
 	if len(commands) != 5 {
 		t.Fatalf("%d commands in the document: %q", len(commands), commands)

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/cmd/filch/attendant"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // attendantsIn returns the numbers of the attendants with a working directory.
@@ -83,7 +84,7 @@ func TestCommandsShareAnAttendant(t *testing.T) {
 		if err := c.Start(); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the command has begun", func() bool { text, _ := os.ReadFile(begun); return len(text) > 1 })
+		steady.Until(t, "the command has begun", func() bool { text, _ := os.ReadFile(begun); return len(text) > 1 })
 		sig, isClient := ends[victim]
 		if isClient {
 			_ = c.Process.Signal(sig)
@@ -97,7 +98,7 @@ func TestCommandsShareAnAttendant(t *testing.T) {
 			t.Errorf("%v ends a client with %v", sig, c.ProcessState)
 		}
 		pid, _ := os.ReadFile(begun)
-		eventually(t, "the command has ended", func() bool {
+		steady.Until(t, "the command has ended", func() bool {
 			_, err := os.Stat("/proc/" + strings.TrimSpace(string(pid)))
 			return err != nil
 		})

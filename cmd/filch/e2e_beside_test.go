@@ -289,7 +289,7 @@ func (row *besideRow) run(t *testing.T, at besidePlace) string {
 }
 
 // besideTimes are the parts of outputs that depend on time and host.
-var besideTimes = regexp.MustCompile(`("(?:start|wall_seconds|user_seconds|system_seconds|max_memory_bytes|host)":|task \d+ ended after )[^,]*`)
+var besideTimes = regexp.MustCompile(`("(?:start|wall_seconds|user_seconds|system_seconds|max_memory_bytes|host)":|task \d+ timed out after )[^,]*`)
 
 // besideLog are such columns of a job log.
 var besideLog = regexp.MustCompile(`(?m)^(\d+\t)[^\t]+\t[0-9.]+\t *[0-9.]+\t\d+`)

@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestFilesFollowACommand: a command on another node opens files of this folder that the user has not named, and what it makes there comes back.
@@ -115,7 +117,7 @@ func TestCarriedResultsComeHomeOnce(t *testing.T) {
 		return n
 	}
 	for _, n := range []int{1, 12, 25, 40} {
-		eventually(t, fmt.Sprintf("%d files have come back", n), func() bool { return edited() >= n })
+		steady.Until(t, fmt.Sprintf("%d files have come back", n), func() bool { return edited() >= n })
 		home.Process.Kill()
 		home.waited()
 		home = startUp(t, home.dir, "", "--listen", port, "--name", "n0", "--workers", "1", "--accept", "exec")

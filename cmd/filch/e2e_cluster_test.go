@@ -5,8 +5,11 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -15,8 +18,12 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // An upProcess is a real "filch up".
@@ -66,9 +73,12 @@ func startUp(t *testing.T, dir string, stdin string, args ...string) *upProcess 
 // startUpWith is startUp with more in the environment.
 func startUpWith(t *testing.T, dir string, stdin string, env []string, args ...string) *upProcess {
 	t.Helper()
+	if i := slices.Index(args, "--listen") + 1; i > 0 && args[i] == "127.0.0.1:0" { // the test may restart the node on the same port
+		args = slices.Clone(args)
+		args[i] = steady.Address(t)
+	}
 	c := withoutNodeEnv(filch(t, append([]string{"up", "--data-dir", dir, "--no-mdns"}, args...)...), append([]string{"HOME=" + dir}, env...)...)
-	// In a group of its own: where that of the tests has no terminal behind it, the kernel ends stopped processes when another one of the group ends.
-	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // see freeze
 	p := &upProcess{Cmd: c, dir: dir, socket: filepath.Join(dir, control.SocketName), said: new(tail)}
 	c.Stderr = p.said
 	c.Stdin = strings.NewReader(stdin)
@@ -79,16 +89,18 @@ func startUpWith(t *testing.T, dir string, stdin string, env []string, args ...s
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
+	steady.OnTimeout(t, p.describe)
+	stuck := time.AfterFunc(steady.Patience, func() { c.Process.Signal(syscall.SIGABRT) }) // it prints its stacks
+	defer stuck.Stop()
 	lines := bufio.NewScanner(out)
 	lines.Buffer(nil, 1<<20)
-	for lines.Scan() {
+	started := false
+	for !started && lines.Scan() {
 		word, rest, _ := strings.Cut(lines.Text(), " ")
 		if word == "join" {
 			p.join = strings.TrimSpace(rest)
 		}
-		if word == "socket" && slices.Contains(args, "--solo") || word == "join" {
-			break
-		}
+		started = word == "socket" && slices.Contains(args, "--solo") || word == "join"
 	}
 	p.waited = sync.OnceValue(func() error {
 		for lines.Scan() {
@@ -105,7 +117,45 @@ func startUpWith(t *testing.T, dir string, stdin string, env []string, args ...s
 			t.Logf("%s said:\n%s", dir, p.said)
 		}
 	})
+	if !started {
+		t.Fatalf("the node in %s did not start (%v):\n%s", dir, p.waited(), p.said)
+	}
 	return p
+}
+
+// describe returns the members and the jobs that the node knows, and its log, for a test that has given up waiting.
+func (p *upProcess) describe() string {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	var text strings.Builder
+	fmt.Fprintf(&text, "the node in %s (process %d):\n", p.dir, p.Process.Pid)
+	client := control.NewClient(p.socket)
+	members, membersErr := client.Members(ctx)
+	for _, m := range members {
+		fmt.Fprintf(&text, "\tmember %q (%s) is %s\n", m.Name, m.ID, m.State)
+	}
+	jobs, jobsErr := client.Jobs(ctx)
+	for _, j := range jobs {
+		encoded, _ := json.Marshal(j)
+		fmt.Fprintf(&text, "\tjob %s\n", encoded)
+	}
+	if err := cmp.Or(membersErr, jobsErr); err != nil {
+		fmt.Fprintf(&text, "\tdoes not answer: %v\n", err)
+	}
+	return text.String() + short(p.said.String())
+}
+
+// freeze stops a process with SIGSTOP. The process must lead a process group of its own. Without a terminal, the group
+// of the tests is orphaned, and if it contains a stopped process, the kernel may send SIGHUP to the whole group when a
+// process of another test exits.
+func freeze(t *testing.T, p *os.Process) {
+	t.Helper()
+	if group, err := unix.Getpgid(p.Pid); err != nil || group != p.Pid {
+		t.Fatalf("process %d is in process group %d (%v); start it with Setpgid before you stop it", p.Pid, group, err)
+	}
+	if err := p.Signal(syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // ask runs a verb against the node.
@@ -125,14 +175,16 @@ func (p *upProcess) members(t *testing.T) []control.Member {
 	return all
 }
 
-// until follows the node's events until what it knows is as wanted.
+// until follows the node's events until wanted accepts its member list, for at most steady.Patience.
 func (p *upProcess) until(t *testing.T, what string, wanted func(map[string]control.Member) bool) {
 	t.Helper()
 	now := make(map[string]control.Member)
 	synced := false
-	for e, err := range control.NewClient(p.socket).Watch(t.Context()) {
+	ctx, cancel := context.WithTimeout(t.Context(), steady.Patience)
+	defer cancel()
+	for e, err := range control.NewClient(p.socket).Watch(ctx) {
 		if err != nil {
-			t.Fatalf("waiting until %s: %v; %s", what, err, p.said)
+			steady.GiveUp(t, fmt.Sprintf("%s at the node in %s: %v", what, p.dir, err))
 		}
 		switch e.Kind {
 		case control.EventSynced:
@@ -146,7 +198,7 @@ func (p *upProcess) until(t *testing.T, what string, wanted func(map[string]cont
 			return
 		}
 	}
-	t.Fatalf("%s did not come about", what)
+	steady.GiveUp(t, fmt.Sprintf("%s at the node in %s", what, p.dir))
 }
 
 // count counts the members in a state that have announced themselves.

@@ -30,7 +30,7 @@ func TestADetachedRun(t *testing.T) {
 	if out, _, code := run("", "--detach", "--dry-run", "echo", ":::", "a"); out != "echo a\n" || code != 0 {
 		t.Errorf("--dry-run: exit %d: %q", code, out)
 	}
-	if _, errs, code := run("", "--home", "one", "echo", ":::", "a"); code != 255 || !strings.Contains(errs, "give --detach, too") {
+	if _, errs, code := run("", "--home", "one", "echo", ":::", "a"); code != 255 || !strings.Contains(errs, "add --detach") {
 		t.Errorf("--home alone: exit %d: %s", code, errs)
 	}
 	out, _, _ = run("", "--detach", "printf '%s\\n'", ":::", "a\xff", "é")
@@ -44,7 +44,7 @@ func TestADetachedRun(t *testing.T) {
 			value = "=x"
 		}
 		more := map[string]string{"resume": "--joblog=x"}[f.flag]
-		if _, errs, code := run("", strings.Fields("--detach "+more+" "+given+value+" echo ::: a")...); code != 255 || !strings.Contains(errs, " does not go with --detach: leave it out; ") {
+		if _, errs, code := run("", strings.Fields("--detach "+more+" "+given+value+" echo ::: a")...); code != 255 || !strings.Contains(errs, " cannot be used with --detach: ") {
 			t.Errorf("%s: exit %d: %s", given, code, errs)
 		}
 	}

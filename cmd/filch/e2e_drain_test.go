@@ -55,7 +55,7 @@ func TestAClusterRestartsNodeByNode(t *testing.T) {
 			}
 			return count(m, control.StateAlive) == len(nodes) && cordoned == 1
 		})
-		if out, errs, code := asked.jobVerb(t, "uncordon", name); code != 0 || out != name+" starts work again\n" {
+		if out, errs, code := asked.jobVerb(t, "uncordon", name); code != 0 || out != name+" can start tasks again\n" {
 			t.Fatalf("uncordon: exit %d: %s%s", code, out, errs)
 		}
 	}
@@ -83,7 +83,7 @@ func TestADrainByForceRunsCommandsElsewhere(t *testing.T) {
 			t.Errorf("%s completes %s", verb, out)
 		}
 	}
-	if out, errs, code := nodes[0].jobVerb(t, "drain", "--dry-run", "n1"); code != 0 || out != "n1 can be restarted at once: nothing runs there, and no job has it as its home\n" {
+	if out, errs, code := nodes[0].jobVerb(t, "drain", "--dry-run", "n1"); code != 0 || out != "n1 can be restarted now: it is running no tasks and is not the home node of an unfinished job\n" {
 		t.Errorf("drain --dry-run of an idle node: exit %d: %s%s", code, out, errs)
 	}
 	job, errs, code := finish(t, nodes[0].filchSubmit(t, dir, "echo $$ > pid.{}; [ -e go ] || exec sleep 600", ":::", "1"))
@@ -91,7 +91,7 @@ func TestADrainByForceRunsCommandsElsewhere(t *testing.T) {
 		t.Fatal(errs)
 	}
 	pidsIn(t, dir, 1)
-	for node, want := range map[string]string{"n1": "waits for      1 task of job 1.1 (echo), running for ", "n0": "goes on later  job 1.1 (echo), with 1 task left: it continues when n0 is back"} {
+	for node, want := range map[string]string{"n1": "waits for      1 task of job 1.1 (echo), running for ", "n0": "delays         job 1.1 (echo), with 1 task left: it resumes when n0 is back"} {
 		if out, errs, code := nodes[0].jobVerb(t, "drain", "--dry-run", node); code != 1 || !strings.Contains(out, want) || strings.Count(out, "\n") != 2 {
 			t.Errorf("drain --dry-run %s: exit %d: %s%s, want %q", node, code, out, errs, want)
 		}
@@ -102,7 +102,7 @@ func TestADrainByForceRunsCommandsElsewhere(t *testing.T) {
 	if out, errs, code := nodes[0].jobVerb(t, "drain", "--timeout", "2s", "n1"); code == 0 || !strings.Contains(errs, "waiting for ") || !strings.Contains(errs, "--force") {
 		t.Errorf("drain: exit %d: %s%s", code, out, errs)
 	}
-	if _, errs, code := nodes[1].jobVerb(t, "drain", "--timeout", "0"); code == 0 || !strings.Contains(errs, "1 task of job n0/1.1 (echo), running for ") || !strings.Contains(errs, "stays cordoned") {
+	if _, errs, code := nodes[1].jobVerb(t, "drain", "--timeout", "0"); code == 0 || !strings.Contains(errs, "1 task of job n0/1.1 (echo), running for ") || !strings.Contains(errs, "remains cordoned") {
 		t.Errorf("drain --timeout 0: exit %d: %s", code, errs)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "go"), nil, 0o600); err != nil {
@@ -123,9 +123,9 @@ func TestADrainByForceRunsCommandsElsewhere(t *testing.T) {
 // TestADrainOfASilentNodeFails: it has not heard that it is to be cordoned.
 func TestADrainOfASilentNodeFails(t *testing.T) {
 	nodes := startCluster(t, 2)
-	nodes[1].Process.Signal(syscall.SIGSTOP)
+	freeze(t, nodes[1].Process)
 	defer nodes[1].Process.Signal(syscall.SIGCONT)
-	if out, errs, code := nodes[0].jobVerb(t, "drain", "--timeout", "1", "n1"); code == 0 || strings.Contains(errs, "stays cordoned") || !strings.Contains(errs, "n1 does not answer") {
+	if out, errs, code := nodes[0].jobVerb(t, "drain", "--timeout", "1", "n1"); code == 0 || strings.Contains(errs, "remains cordoned") || !strings.Contains(errs, "n1 does not answer") {
 		t.Errorf("drain: exit %d: %s%s", code, out, errs)
 	}
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestASubmittedJobSurvivesItsNode: its home is killed again and again, and comes back. Each time the outcomes that were shown are still there, and none of
@@ -66,7 +67,7 @@ func TestASubmittedJobSurvivesItsNode(t *testing.T) {
 	starts := make(map[int]int) // of tasks whose outcomes were shown
 	for _, before := range []int{1 + rng.IntN(12), 13 + rng.IntN(20)} {
 		var shown []int
-		eventually(t, fmt.Sprintf("%d tasks have ended", before), func() bool { shown = ended(); return len(shown) >= before })
+		steady.Until(t, fmt.Sprintf("%d tasks have ended", before), func() bool { shown = ended(); return len(shown) >= before })
 		for _, i := range shown {
 			starts[i] = ran(i)
 		}
@@ -78,7 +79,7 @@ func TestASubmittedJobSurvivesItsNode(t *testing.T) {
 			}
 		}
 	}
-	if _, errs, code := home.jobVerb(t, "wait", id); code != 1 || !strings.Contains(errs, "of 40 tasks 39 are done, 1 failed") {
+	if _, errs, code := home.jobVerb(t, "wait", id); code != 1 || !strings.Contains(errs, "of 40 tasks, 39 succeeded, 1 failed") {
 		t.Errorf("wait: exit %d: %s", code, errs)
 	}
 	for i, n := range starts {
@@ -127,11 +128,11 @@ func TestACommandAtAPeerOutlivesItsHome(t *testing.T) {
 	}
 	goesOn := func(what string) {
 		before := size("ticks")
-		eventually(t, what, func() bool { return size("ticks") > before })
+		steady.Until(t, what, func() bool { return size("ticks") > before })
 	}
 	goesOn("the peer runs it")
-	home.Process.Signal(syscall.SIGSTOP)
-	eventually(t, "it is stopped", func() bool { return idle() > time.Second })
+	freeze(t, home.Process)
+	steady.Until(t, "it is stopped", func() bool { return idle() > time.Second })
 	home.Process.Signal(syscall.SIGCONT)
 	goesOn("it goes on")
 	home.Process.Kill()
@@ -144,7 +145,7 @@ func TestACommandAtAPeerOutlivesItsHome(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "enough"), nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "it comes to its end", func() bool { return size("ended") > 0 })
+	steady.Until(t, "it comes to its end", func() bool { return size("ended") > 0 })
 	home = startUp(t, home.dir, "", "--listen", port, "--name", "n0", "--workers", "1", "--accept", "exec")
 	if _, errs, code := home.jobVerb(t, "wait", id); code != 0 {
 		t.Errorf("wait: exit %d: %s", code, errs)
@@ -191,10 +192,10 @@ func TestDamageInTheJournalIsNamed(t *testing.T) {
 		t.Fatal(err)
 	}
 	p = startUp(t, p.dir, "", args...)
-	if out, errs, code := p.jobVerb(t, "jobs"); code != 0 || !strings.Contains(out, "1.1 is paused: some of its records may be lost") || !strings.Contains(out, "filch jobs 1.1 --continue") {
+	if out, errs, code := p.jobVerb(t, "jobs"); code != 0 || !strings.Contains(out, "1.1 is paused: some of the job's records may be lost") || !strings.Contains(out, "filch jobs 1.1 --continue") {
 		t.Errorf("jobs: exit %d: %s%s", code, out, errs)
 	}
-	if out, errs, _ := p.ask(t, "doctor"); !strings.Contains(out, "the file is kept as "+log+".damaged") {
+	if out, errs, _ := p.ask(t, "doctor"); !strings.Contains(out, "the damaged file is saved as "+log+".damaged") {
 		t.Errorf("doctor: %s%s", out, errs)
 	}
 	if _, errs, code := p.jobVerb(t, "jobs", job, "--continue"); code != 0 {

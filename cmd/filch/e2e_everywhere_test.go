@@ -32,7 +32,7 @@ func TestAnyNodeTellsWhatIsUnderWay(t *testing.T) {
 	if rows := strings.Split(out, "\n"); code != 0 || len(rows) != 3 || !strings.HasPrefix(rows[1], "n0    1.1  ") {
 		t.Errorf("jobs --all: exit %d: %s%s", code, out, errs)
 	}
-	if out, _, _ := nodes[1].jobVerb(t, "jobs"); !strings.HasSuffix(out, "\n1 more under way in the cluster: filch jobs --all\n") {
+	if out, _, _ := nodes[1].jobVerb(t, "jobs"); !strings.HasSuffix(out, "\n1 more in progress elsewhere in the cluster: list all jobs with \"filch jobs --all\"\n") {
 		t.Errorf("jobs: %s", out)
 	}
 	if out, errs, code := nodes[0].jobVerb(t, "cancel", strings.TrimSpace(job)); code != 0 {

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestATaskOfARunIsExplainedFromAnyNode: while the run lives and after its end, every attempt with what was expected of
@@ -34,7 +35,7 @@ func TestATaskOfARunIsExplainedFromAnyNode(t *testing.T) {
 		text, _, _ = p.jobVerb(t, "explain", task)
 		return e, text
 	}
-	eventually(t, "three run", func() bool { began, _ := filepath.Glob(filepath.Join(dir, "began.*")); return len(began) == 3 })
+	steady.Until(t, "three run", func() bool { began, _ := filepath.Glob(filepath.Join(dir, "began.*")); return len(began) == 3 })
 	began, _ := filepath.Glob(filepath.Join(dir, "began.*"))
 	index := began[2][len(began[2])-1:]
 	var id string
@@ -45,12 +46,12 @@ func TestATaskOfARunIsExplainedFromAnyNode(t *testing.T) {
 				!strings.HasPrefix(e.Runs, "touch began."+index) || len(e.Accounts) == 0 || !e.Accounts[0].Home || len(e.Accounts[0].Holders) != 1 {
 				t.Errorf("while it runs: %+v", e)
 			}
-			if !regexp.MustCompile(`\d (granted to n[12]|started at n0)(?s:.*)held by n[012]: `).MatchString(text) {
+			if !regexp.MustCompile(`\d (sent to n[12]|started on n0)(?s:.*)currently (assigned to|queued on|running on) n[012]\b`).MatchString(text) {
 				t.Errorf("while it runs: %s", text)
 			}
 		}
 	}
-	if _, errs, code := nodes[1].jobVerb(t, "explain", "sums/7"); code == 0 || !strings.Contains(errs, "has tasks 1 to 6 so far, and no 7") {
+	if _, errs, code := nodes[1].jobVerb(t, "explain", "sums/7"); code == 0 || !strings.Contains(errs, "has tasks 1 to 6 so far, so there is no task 7") {
 		t.Errorf("a task that there is not: exit %d: %s", code, errs)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "go"), nil, 0o600); err != nil {
@@ -81,7 +82,7 @@ func TestATaskOfARunIsExplainedFromAnyNode(t *testing.T) {
 				}
 			}
 		}
-		if lent >= 0 && !regexp.MustCompile(`granted to n[12].*expected: here in .*, there in .* \(queue .*, transfer .*\), run .*, return .*; level \w+, load data .* old`).MatchString(text) {
+		if lent >= 0 && !regexp.MustCompile(`sent to n[12].* because .*; expected to start in .* \(queue .*, transfer .*\) instead of .* without moving; estimated run time .*, plus .* to return the result \(distance: \w+, load data .* old\)`).MatchString(text) {
 			t.Errorf("task %s: %s", i, text)
 		}
 	}
@@ -111,15 +112,15 @@ func TestARunThatIsKilledLeavesWhatItsNodeKnows(t *testing.T) {
 	if err := run.Start(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "it runs", func() bool { began, _ := filepath.Glob(filepath.Join(dir, "began.*")); return len(began) == 1 })
+	steady.Until(t, "it runs", func() bool { began, _ := filepath.Glob(filepath.Join(dir, "began.*")); return len(began) == 1 })
 	run.Process.Kill()
 	run.Wait()
-	eventually(t, "its node knows", func() bool {
+	steady.Until(t, "its node knows", func() bool {
 		out, _, _ := nodes[0].jobVerb(t, "jobs", "--runs")
 		return strings.Contains(out, "ended")
 	})
 	out, errs, code := nodes[1].jobVerb(t, "explain", "run/1")
-	if code != 0 || !regexp.MustCompile(`state  cancelled(?s:.*)granted to n1`).MatchString(out) {
+	if code != 0 || !regexp.MustCompile(`state  cancelled(?s:.*)sent to n1`).MatchString(out) {
 		t.Errorf("exit %d: %s%s", code, out, errs)
 	}
 }
@@ -137,15 +138,15 @@ func TestATaskOfARunIsCalledAsInItsJobLog(t *testing.T) {
 	}
 	for _, e := range entries[2:] {
 		out, errs, code := nodes[1].jobVerb(t, "explain", fmt.Sprintf("run/%d", e.Seq))
-		want := "committed from .*: done"
+		want := "finished on .*: done"
 		if e.Exit != 0 {
-			want = fmt.Sprintf("committed from .*: failed, exit %d\n", e.Exit)
+			want = fmt.Sprintf("finished on .*: failed, exit %d\n", e.Exit)
 		}
 		if code != 0 || !regexp.MustCompile(want).MatchString(out) {
 			t.Errorf("%d ended with %d: exit %d: %s%s", e.Seq, e.Exit, code, out, errs)
 		}
 	}
-	if _, errs, code := nodes[1].jobVerb(t, "explain", "run/0"); code != 255 || !strings.Contains(errs, "counted from 1, as in its job log") {
+	if _, errs, code := nodes[1].jobVerb(t, "explain", "run/0"); code != 255 || !strings.Contains(errs, "numbered from 1, as in its job log") {
 		t.Errorf("run/0: exit %d: %s", code, errs)
 	}
 }
@@ -154,21 +155,21 @@ func TestATaskOfARunIsCalledAsInItsJobLog(t *testing.T) {
 func TestDecideTellsWhereAndWhy(t *testing.T) {
 	nodes := startCluster(t, 2)
 	out, errs, code := nodes[0].jobVerb(t, "decide", "--", "sleep", "1")
-	if says := `(?m)^sleep: .*(here, )?on n[01]: .*% sure\)$\nNODE +TOTAL +QUEUE(?s:.*)^n[01] +\S+/\S+ `; code != 0 || !regexp.MustCompile(says).MatchString(out) {
+	if says := `(?m)^sleep should run (locally, )?on n[01]: .*% confidence\)$\nNODE +TOTAL +QUEUE(?s:.*)^n[01] +\S+/\S+ `; code != 0 || !regexp.MustCompile(says).MatchString(out) {
 		t.Errorf("exit %d: %s%s, want %s", code, out, errs, says)
 	}
 	var d control.Decision
 	out, errs, code = nodes[0].jobVerb(t, "decide", "-o", "json", "--avoid", "n0", "--in", "10M", "--", "sleep", "1")
 	if err := json.Unmarshal([]byte(out), &d); err != nil || code != 0 || d.Node != "n1" || d.Local || d.InBytes != 10<<20 && d.InBytes != 10e6 || len(d.Candidates) != 2 {
 		t.Errorf("exit %d, %v: %s%s", code, err, out, errs)
-	} else if c := d.Candidates; c[0].Total.P90Seconds < c[0].Total.P50Seconds || c[0].Total.P50Seconds < c[0].Transfer.P50Seconds || c[1].Rejected != "to be avoided" {
+	} else if c := d.Candidates; c[0].Total.P90Seconds < c[0].Total.P50Seconds || c[0].Total.P50Seconds < c[0].Transfer.P50Seconds || c[1].Rejected != "is on the list of nodes to avoid" {
 		t.Errorf("%+v", c)
 	}
 	for args, says := range map[string]string{
-		"--zone nowhere -- true":       "outside of the zones",
-		"--require gpu=yes -- true":    "lacks a label",
+		"--zone nowhere -- true":       "outside the allowed zones",
+		"--require gpu=yes -- true":    "lacks a required label",
 		"--function f@v1":              "no such function registered",
-		"--local --avoid n0 -- true":   "the task stays here",
+		"--local --avoid n0 -- true":   "the task must run locally",
 		"--deadline 0.000001s -- true": "",
 	} {
 		words := append([]string{"-o", "json"}, strings.Fields(args)...)

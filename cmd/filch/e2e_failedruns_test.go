@@ -8,6 +8,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 const listFailures = "jobs --all --state failed --since 24h"
@@ -66,7 +68,7 @@ func TestTheListSaysThatARunWentOnAlone(t *testing.T) {
 				t.Errorf("exit %d", run.ProcessState.ExitCode())
 			}
 			home = startUp(t, home.dir, "", "--listen", "127.0.0.1:0", "--name", "n0")
-			home.answer(t, listFailures, `^n0/run-\w+/1 .* alone +1/3 .*\nn0/run-\w+: the run went on without its node.*later tasks are not counted$`)
+			home.answer(t, listFailures, `^n0/run-\w+/1 .* alone +1/3 .*\nn0/run-\w+: the node stopped during this run.*later tasks are not counted$`)
 		})
 	}
 }
@@ -74,7 +76,7 @@ func TestTheListSaysThatARunWentOnAlone(t *testing.T) {
 // awaitStoredFailure waits until a crash of the node would not lose its first failure.
 func awaitStoredFailure(t *testing.T, p *upProcess) {
 	t.Helper()
-	eventually(t, "the failure is stored", func() bool {
+	steady.Until(t, "the failure is stored", func() bool {
 		_, err := os.Stat(filepath.Join(p.dir, "history", "failures"))
 		return err == nil
 	})
@@ -84,7 +86,7 @@ func awaitStoredFailure(t *testing.T, p *upProcess) {
 func TestATakenJobIsListedOnce(t *testing.T) {
 	nodes := startCluster(t, 3)
 	home, port, job := nodes[0], nodes[0].port(t), ""
-	eventually(t, "a job with copies is accepted", func() bool { // the other nodes are known to accept commands
+	steady.Until(t, "a job with copies is accepted", func() bool { // the other nodes are known to accept commands
 		out, _, code := home.jobVerb(t, "submit", "--copies", "2", "--max-running", "1", "--workdir", t.TempDir(), "--", "test {} = 1 || sleep 1000; false", ":::", "1", "2")
 		job = strings.TrimSpace(out)
 		return code == 0

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // submitIn leaves a job with a node from a directory and returns its name.
@@ -35,7 +36,7 @@ func (p *upProcess) killed() {
 	p.waited()
 }
 
-const awayNotice = "the node does not answer: waiting up to 5m0s for it; the job survives a restart\n"
+const awayNotice = "the node does not respond: waiting up to 5m0s for it to come back (the job survives a restart)\n"
 
 // TestWaitGoesOnAfterARestartOfTheNode: killed or ended, with one notice.
 func TestWaitGoesOnAfterARestartOfTheNode(t *testing.T) {
@@ -62,7 +63,7 @@ func TestWaitGoesOnAfterARestartOfTheNode(t *testing.T) {
 				waited <- err
 			}()
 			end(t, node)
-			eventually(t, "the user knows", func() bool {
+			steady.Until(t, "the user knows", func() bool {
 				select {
 				case err := <-waited:
 					t.Fatalf("the wait ended with the node: %v", err)
@@ -109,7 +110,7 @@ func TestAJobThatIsLostIsNotWaitedFor(t *testing.T) {
 	waited := make(chan error, 1)
 	go func() { _, _, err := link.wait(bounded, bounded); waited <- err }()
 	startUp(t, node.dir, "", "--solo", "--workers", "1")
-	if err := <-waited; err == nil || !strings.Contains(err.Error(), "does not have the job any more: ") {
+	if err := <-waited; err == nil || !strings.Contains(err.Error(), "no longer has the job: ") {
 		t.Errorf("without the job: %v", err)
 	}
 }
@@ -131,7 +132,7 @@ func TestOutputsOfAJobAreShown(t *testing.T) {
 	node := startUp(t, t.TempDir(), "", "--solo", "--workers", "3")
 	dir := t.TempDir()
 	job := node.submitIn(t, dir, "--", "until test {} -ge 2 || test -e go; do sleep 0.1; done; echo out {}; echo err {} >&2; exit {}", ":::", "0", "1", "2")
-	eventually(t, "one has ended", func() bool { out, _, _ := node.jobVerb(t, "logs", job); return out == "out 2\n" })
+	steady.Until(t, "one has ended", func() bool { out, _, _ := node.jobVerb(t, "logs", job); return out == "out 2\n" })
 	if err := os.WriteFile(filepath.Join(dir, "go"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -146,11 +147,11 @@ func TestOutputsOfAJobAreShown(t *testing.T) {
 		{args: "logs -k --tag 1.1/2,0", out: "0\tout 0\n2\tout 2\n", err: "0\terr 0\n2\terr 2\n"},
 		{args: "logs -f 1.1/1-1", out: "out 1\n", err: "err 1\n"},
 		{args: "jobs 1.1 --task 1", out: "out 1\n", err: "err 1\n"},
-		{args: "logs 1.1/3", says: "job 1.1 has tasks 0 to 2, and not all of 3", code: 255},
-		{args: "logs 1.1/b", says: `"b" selects no tasks`, code: 255},
-		{args: "logs 1.1/", says: "there are no tasks after the slash", code: 255},
+		{args: "logs 1.1/3", says: "job 1.1 has only tasks 0 to 2, but you asked for 3", code: 255},
+		{args: "logs 1.1/b", says: `"b" is not a valid task selection`, code: 255},
+		{args: "logs 1.1/", says: "give task numbers after the slash", code: 255},
 		{args: "logs 1.2", says: "there is no job", code: 255},
-		{args: "attach 1.1/0", says: "name the job 1.1", code: 255},
+		{args: "attach 1.1/0", says: "needs a whole job: give 1.1", code: 255},
 		{args: "explain 1.1", says: "1.1 has 3 tasks: name one, as in 1.1/0", code: 255},
 	} {
 		words := strings.Fields(c.args)
@@ -174,9 +175,9 @@ func TestFollowersGoOnAfterARestartOfTheNode(t *testing.T) {
 	job := node.submitIn(t, dir, "--", "until test {} -lt 2 || test -e go; do sleep 0.1; done; echo {}; exit $(({} % 2))", ":::", "0", "1", "2", "3")
 	_, logged, saidLogs, logsEnded := node.follow(t, "logs", "-f", job)
 	_, attached, saidAttach, attachEnded := node.follow(t, "attach", job)
-	eventually(t, "both follow", func() bool { return logged.String() == "0\n1\n" && attached.String() == "0\n1\n" })
+	steady.Until(t, "both follow", func() bool { return logged.String() == "0\n1\n" && attached.String() == "0\n1\n" })
 	node.killed()
-	eventually(t, "both users know", func() bool {
+	steady.Until(t, "both users know", func() bool {
 		return strings.Contains(saidLogs.String(), awayNotice) && strings.Contains(saidAttach.String(), awayNotice)
 	})
 	startUp(t, node.dir, "", "--solo", "--workers", "1")
@@ -202,9 +203,9 @@ func TestInterruptLeavesTheAttachedJobRunning(t *testing.T) {
 	node := startUp(t, t.TempDir(), "", "--solo", "--workers", "1")
 	job := node.submitIn(t, t.TempDir(), "--", "test {} -eq 0 || sleep 600; echo began", ":::", "0", "1")
 	c, out, said, ended := node.follow(t, "attach", job)
-	eventually(t, "it follows", func() bool { return out.String() != "" })
+	steady.Until(t, "it follows", func() bool { return out.String() != "" })
 	c.Process.Signal(syscall.SIGINT)
-	if code := ended(); code != 130 || !strings.HasPrefix(said.String(), "filch: the job goes on: ") {
+	if code := ended(); code != 130 || !strings.HasPrefix(said.String(), "filch: the job is still running: ") {
 		t.Errorf("attach: exit %d: %s", code, said)
 	}
 	if all := node.tasksOf(t, job); all[1].State != control.TaskRunning {
@@ -220,8 +221,8 @@ func TestANodeForgetsJobsInTime(t *testing.T) {
 	dir := t.TempDir()
 	node.submitIn(t, dir, "--", "sleep", "600")
 	node.submitIn(t, dir, "--", "touch", "ran")
-	eventually(t, "the job has run", func() bool { _, err := os.Stat(filepath.Join(dir, "ran")); return err == nil })
-	eventually(t, "it is forgotten", func() bool {
+	steady.Until(t, "the job has run", func() bool { _, err := os.Stat(filepath.Join(dir, "ran")); return err == nil })
+	steady.Until(t, "it is forgotten", func() bool {
 		jobs, err := control.NewClient(node.socket).Jobs(t.Context())
 		return err == nil && len(jobs) == 1 && jobs[0].Runs == "sleep"
 	})

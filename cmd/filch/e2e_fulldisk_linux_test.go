@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // smallDisk mounts a file system of some MiB, and returns its directory.
@@ -52,7 +53,7 @@ func TestResultsWithoutRoomAreNotTakenForDone(t *testing.T) {
 	nodes := startCluster(t, 2)
 	job := nodes[0].submitIn(t, disk, "--carry", "--on", "n1", "yes | head -c 9000000 >out")
 	out := filepath.Join(disk, "out")
-	if _, errs, code := nodes[0].jobVerb(t, "wait", job); code != 1 || !strings.Contains(errs, "not in "+disk) || !strings.Contains(errs, out+": no space left on device") {
+	if _, errs, code := nodes[0].jobVerb(t, "wait", job); code != 1 || !strings.Contains(errs, "could not be written to "+disk) || !strings.Contains(errs, out+": no space left on device") {
 		t.Errorf("wait: exit %d: %s", code, errs)
 	}
 	if _, err := os.Lstat(out); err == nil {
@@ -61,7 +62,7 @@ func TestResultsWithoutRoomAreNotTakenForDone(t *testing.T) {
 	if err := unix.Mount("none", disk, "tmpfs", unix.MS_REMOUNT, "size=40m"); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the result is there", func() bool {
+	steady.Until(t, "the result is there", func() bool {
 		_, _, code := nodes[0].jobVerb(t, "wait", job)
 		return code == 0
 	})
@@ -100,12 +101,12 @@ func TestAFullDiskLosesNothing(t *testing.T) {
 		_ = json.Unmarshal([]byte(out), &d)
 		return d
 	}
-	eventually(t, "both nodes are at work", func() bool { return len(started()) >= 2 })
+	steady.Until(t, "both nodes are at work", func() bool { return len(started()) >= 2 })
 	fill(t, filepath.Join(disk, "fill"))
 	if err := os.WriteFile(filepath.Join(dir, "go"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "what runs has ended, and the job waits", func() bool {
+	steady.Until(t, "what runs has ended, and the job waits", func() bool {
 		d := detail()
 		return d.State == control.JobPaused && d.Resumes && d.Done > 0 && d.Done == len(started())
 	})
@@ -125,7 +126,7 @@ func TestAFullDiskLosesNothing(t *testing.T) {
 	if d := detail(); d.Done != ended || d.State != control.JobPaused {
 		t.Errorf("after a restart on the full disk %d outcomes are there, want %d; the job is %s", d.Done, ended, d.State)
 	}
-	if out, errs, _ := home.jobVerb(t, "jobs"); !strings.Contains(out, "no space left on device; it goes on when there is room") {
+	if out, errs, _ := home.jobVerb(t, "jobs"); !strings.Contains(out, "no space left on device; it resumes when there is enough space") {
 		t.Errorf("jobs: %s%s", out, errs)
 	}
 	if err := os.Remove(filepath.Join(disk, "fill")); err != nil {

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestAGangStartsOverTwoNodes that have cores for a half of it each, beside a command that holds one of them. A job that is to begin later does not start before its time.
@@ -16,7 +18,7 @@ func TestAGangStartsOverTwoNodes(t *testing.T) {
 	a, _ := startPair(t, []string{"a"}, []string{"b"})
 	dir, marks := t.TempDir(), t.TempDir()
 	busy := a.submitIn(t, dir, "--on", "b", "--", fmt.Sprintf("touch %s/busy; until [ -e %[1]s/free ]; do sleep 0.1; done; : {}", marks), ":::", "1")
-	eventually(t, "a core of b is in use", func() bool { _, err := os.Stat(filepath.Join(marks, "busy")); return err == nil })
+	steady.Until(t, "a core of b is in use", func() bool { _, err := os.Stat(filepath.Join(marks, "busy")); return err == nil })
 	// Each member ends when all four have begun.
 	line := fmt.Sprintf("cd %s; touch $FILCH_GANG_RANK; for r in 0 1 2 3; do until [ -e $r ]; do sleep 0.1; done; done; echo {} $FILCH_GANG_RANK $FILCH_GANG_SIZE $FILCH_GANG_HOSTS", marks)
 	gang := a.submitIn(t, dir, "--gang", "4", "--", line, ":::", "1", "2", "3", "4")
@@ -26,7 +28,7 @@ func TestAGangStartsOverTwoNodes(t *testing.T) {
 		t.Errorf("exit %d after %v, want 2 s at least: %s", code, time.Since(before), errs)
 	}
 	early := a.submitIn(t, dir, "--at", "+3h", "--", "true {}", ":::", "1")
-	if out, errs, code := a.jobVerb(t, "jobs"); code != 0 || !strings.Contains(out+errs, "and its node keeps room for it by then") {
+	if out, errs, code := a.jobVerb(t, "jobs"); code != 0 || !strings.Contains(out+errs, "and its node reserves resources for that time") {
 		t.Errorf("exit %d: %s%s", code, out, errs)
 	}
 	for _, verb := range [][]string{{"jobs", early, "--continue"}, {"wait", early}} {
@@ -55,10 +57,10 @@ func TestAGangStartsOverTwoNodes(t *testing.T) {
 	if strings.Count(hosts, "a") != 2 || strings.Count(hosts, "b") != 2 {
 		t.Errorf("the gang ran at %s, want two at each node", hosts)
 	}
-	if _, errs, code := a.jobVerb(t, "submit", "--gang", "3", "--", "true {}", ":::", "1", "2"); code == 0 || !strings.Contains(errs, "give a multiple") {
+	if _, errs, code := a.jobVerb(t, "submit", "--gang", "3", "--", "true {}", ":::", "1", "2"); code == 0 || !strings.Contains(errs, "must be a multiple of the gang size") {
 		t.Errorf("exit %d: %s", code, errs)
 	}
-	if _, errs, code := a.jobVerb(t, "submit", "--gang", "5", "--", "true {}", ":::", "1", "2", "3", "4", "5"); code == 0 || !strings.Contains(errs, "room for 4") {
+	if _, errs, code := a.jobVerb(t, "submit", "--gang", "5", "--", "true {}", ":::", "1", "2", "3", "4", "5"); code == 0 || !strings.Contains(errs, "room for only 4") {
 		t.Errorf("exit %d: %s", code, errs)
 	}
 }

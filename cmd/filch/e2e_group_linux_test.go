@@ -45,7 +45,7 @@ func TestAGroupUsesTheNodeOfRoot(t *testing.T) {
 		t.Errorf("a job of user 54321: %s%s", out, errs)
 	}
 	for _, verb := range []string{"logs", "cancel", "retry"} {
-		if out, errs, code := as(54322, 54320, verb, "last"); code == 0 || !strings.Contains(errs, "is of 54321, and not yours") {
+		if out, errs, code := as(54322, 54320, verb, "last"); code == 0 || !strings.Contains(errs, "belongs to 54321, not to you") {
 			t.Errorf("%s by another user: exit %d: %s%s", verb, code, out, errs)
 		}
 	}
@@ -61,7 +61,7 @@ func TestAGroupUsesTheNodeOfRoot(t *testing.T) {
 	if out, errs, code := as(54321, 54320, "join-string"); code == 0 {
 		t.Errorf("the cluster's secret: %s%s", out, errs)
 	}
-	if out, errs, code := as(54321, 54320, "run", "echo {}", ":::", "1"); code != 0 || out != "1\n" || !strings.Contains(errs, "this is not for the sockets of groups") {
+	if out, errs, code := as(54321, 54320, "run", "echo {}", ":::", "1"); code != 0 || out != "1\n" || !strings.Contains(errs, "this request is not allowed on a group's socket") {
 		t.Errorf("run: exit %d: %s%s", code, out, errs)
 	}
 	if out, errs, code := as(54321, 54321, "jobs"); code == 0 {

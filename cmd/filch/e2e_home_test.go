@@ -41,7 +41,7 @@ func TestAJobIsLeftWithAnotherNode(t *testing.T) {
 		args string
 		want string
 	}{
-		{server, "--home laptop true", "laptop accepts no commands of other nodes"},
+		{server, "--home laptop true", "laptop does not accept commands from other nodes"},
 		{laptop, "--home nowhere true", `no node is called "nowhere"`},
 	} {
 		if _, errs, code := row.at.jobVerb(t, "submit", strings.Fields(row.args)...); code != 255 || !strings.Contains(errs, row.want) {
@@ -51,6 +51,23 @@ func TestAJobIsLeftWithAnotherNode(t *testing.T) {
 	out, _, _ = laptop.jobVerb(t, "submit", "--home", "server", "--anywhere", "--", "sleep", "1000")
 	if out, errs, code := laptop.jobVerb(t, "cancel", strings.TrimSpace(out)); out != "stopped\n" || code != 0 {
 		t.Errorf("cancel: exit %d, %q %q", code, out, errs)
+	}
+
+	// Several jobs are cancelled with one request, which the laptop passes on. One of them is sent as a template.
+	var ids []string
+	for _, tasks := range []int{1, 1500} {
+		out, errs, code := laptop.jobVerb(t, "submit", strings.Fields("--home server --anywhere --at +9h -- echo :::"+strings.Repeat(" x", tasks))...)
+		if code != 0 {
+			t.Fatalf("submit %d tasks: exit %d %s", tasks, code, errs)
+		}
+		ids = append(ids, strings.TrimSpace(out))
+	}
+	client := control.NewClient(laptop.socket)
+	if got := client.CancelJobs(t.Context(), append(ids, server.id(t)+"/9.9"), cancelPatience); len(got) != 2 || !got[ids[0]].Stopped || !got[ids[1]].Stopped {
+		t.Errorf("cancelling two jobs and an unknown one together: %+v", got)
+	}
+	if d, err := client.Job(t.Context(), ids[1], 1499, 1); err != nil || d.Cancelled != 1500 || d.Page[0].Runs != "echo x" {
+		t.Errorf("the large job is %+v, %v", d, err)
 	}
 }
 

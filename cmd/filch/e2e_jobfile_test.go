@@ -42,7 +42,7 @@ retries = 2
 	}
 	bad := filepath.Join(dir, "bad.toml")
 	for key, says := range map[string]string{
-		"home = 'n2'": "bad.toml:3: home: one node has all groups",
+		"home = 'n2'": "bad.toml:3: home: all groups share one home node",
 		"nice = 'x'":  `bad.toml:3: nice: "x" is not a whole number`,
 	} {
 		utf16 := append([]byte{0xff, 0xfe}, strings.Join(strings.Split("[[task]]\nrun = 'true'\n"+key+"\n", ""), "\x00")+"\x00"...) // as Windows saves it
@@ -56,7 +56,7 @@ retries = 2
 	stuck := func() {
 		t.Helper()
 		_, errs, code := node.jobVerb(t, "wait", jobs...)
-		again := regexp.MustCompile(`stuck: 1 of 3 tasks of sky/fetch \(1\.1\) were not done: "filch retry [^/ ]+/1\.1" runs them again`)
+		again := regexp.MustCompile(`stuck: 1 of 3 tasks of sky/fetch \(1\.1\) did not succeed: run "filch retry [^/ ]+/1\.1" to rerun them`)
 		if code != 1 || len(again.FindAllString(errs, -1)) != 2 {
 			t.Errorf("wait: exit %d: %s", code, errs)
 		}
@@ -96,10 +96,10 @@ retries = 2
 			t.Errorf("logs %s: %q, %s", word, out, errs)
 		}
 	}
-	if out, errs, code := node.jobVerb(t, "attach", "sky/0"); code != 255 || !strings.Contains(errs, "are tasks") {
+	if out, errs, code := node.jobVerb(t, "attach", "sky/0"); code != 255 || !strings.Contains(errs, "selects tasks") {
 		t.Errorf("attach to a task: exit %d: %s%s", code, out, errs)
 	}
-	if out, errs, code := node.jobVerb(t, "retry", jobs[0]); code != 255 || !strings.Contains(errs, "has been retried") {
+	if out, errs, code := node.jobVerb(t, "retry", jobs[0]); code != 255 || !strings.Contains(errs, "was already retried") {
 		t.Errorf("a second retry: exit %d: %s%s", code, out, errs)
 	}
 }

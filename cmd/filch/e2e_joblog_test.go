@@ -82,8 +82,8 @@ func TestAUsersFileIsNotOverwritten(t *testing.T) {
 	t.Parallel()
 	const precious = "precious\tnotes" // without a newline, as the last line of a torn log
 	for name, c := range map[string]struct{ file, flag, value, says string }{
-		"joblog":       {"notes.txt", "--joblog", "notes.txt", "filch: --joblog notes.txt: this file is no job log"},
-		"joblog added": {"notes.txt", "--joblog", "+notes.txt", "filch: --joblog notes.txt: this file is no job log"},
+		"joblog":       {"notes.txt", "--joblog", "notes.txt", "filch: --joblog notes.txt: this file is not a job log"},
+		"joblog added": {"notes.txt", "--joblog", "+notes.txt", "filch: --joblog notes.txt: this file is not a job log"},
 		"results":      {"notes.txt", "--results", "notes.txt", "filch: --results: notes.txt is a file, not a directory"},
 		"stdout":       {"out/1/a/stdout", "--results", "out", "out/1/a/stdout was not written by --results"},
 		"seq":          {"out/1/a/seq", "--results", "out", "out/1/a/seq was not written by --results"},

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // jobVerb runs a verb against the node; its flags come before the words of a command.
@@ -40,7 +41,7 @@ func TestJobsOnANode(t *testing.T) {
 	if code != 0 || !regexp.MustCompile(`^12D3\w+/1\.1$`).MatchString(id) {
 		t.Fatalf("submit: exit %d: %q %s", code, out, errs)
 	}
-	if out, errs, code := one.jobVerb(t, "wait", id); code != 1 || out != "" || !strings.Contains(errs, "of 3 tasks 2 are done, 1 failed") {
+	if out, errs, code := one.jobVerb(t, "wait", id); code != 1 || out != "" || !strings.Contains(errs, "of 3 tasks, 2 succeeded, 1 failed") {
 		t.Errorf("wait: exit %d: %s%s", code, out, errs)
 	}
 	for _, c := range []struct {
@@ -51,10 +52,10 @@ func TestJobsOnANode(t *testing.T) {
 		{one, "jobs", `(?m)^1\.1 +sums +failed +3 +2 +1 +0 `},
 		{one, "jobs 1.1", `(?m)^1\.1/1 +failed +3 +one +\S+ +echo 3; exit 3`},
 		{one, "jobs 1.1 --task 1", `^3\n$`},
-		{one, "explain 1.1/1", `(?m)^ended  on one, exit 3, (?s:.*)^  now committed$`},
+		{one, "explain 1.1/1", `(?m)^ended  on one, exit 3, (?s:.*)^  the task has finished, and its outcome is recorded$`},
 		{two, "explain one/1.1/1", `(?m)^home   one$(?s:.*)^node   one: `},
 		{one, "explain sums/1", `(?m)^ended  on one, exit 3`},
-		{one, "steals", `nothing was stolen\n$`},
+		{one, "steals", `no tasks were stolen\n$`},
 		{one, "trace --newest 1 " + id, `"args":{"name":"one"}}(?s:.*)"exit":0,"state":"done","task":2}}\n]}\n$`},
 	} {
 		args := strings.Fields(c.args)
@@ -66,13 +67,13 @@ func TestJobsOnANode(t *testing.T) {
 	if out, _, _ := one.jobVerb(t, "jobs", "-o", "json", id); json.Unmarshal([]byte(out), &d) != nil || len(d.Page) != 3 || *d.Page[1].Exit != 3 || d.ID != id {
 		t.Errorf("jobs as JSON: %s", out)
 	}
-	if out, errs, code := one.jobVerb(t, "wait", "--timeout", "0", id); code != 1 || !strings.Contains(errs, "of 3 tasks 2 are done, 1 failed") {
+	if out, errs, code := one.jobVerb(t, "wait", "--timeout", "0", id); code != 1 || !strings.Contains(errs, "of 3 tasks, 2 succeeded, 1 failed") {
 		t.Errorf("wait for no time for what has ended: exit %d: %s%s", code, out, errs)
 	}
 	out, _, _ = one.jobVerb(t, "submit", "--", "sleep", "600")
 	for _, patience := range []string{"0", "0.2"} {
 		out, errs, code := one.jobVerb(t, "wait", "--timeout", patience, strings.TrimSpace(out))
-		if code != 124 || !strings.Contains(errs, "was not enough: of 1 tasks 0 are done") {
+		if code != 124 || !strings.Contains(errs, "timed out after") || !strings.Contains(errs, "of 1 tasks, 0 succeeded") {
 			t.Errorf("wait: exit %d: %s%s", code, out, errs)
 		}
 	}
@@ -81,18 +82,18 @@ func TestJobsOnANode(t *testing.T) {
 	}
 	for args, says := range map[string]string{
 		"wait 1.9":                     "there is no job",
-		"wait one":                     `"one" is no job: a job is called NODE/START.NUMBER`,
-		"jobs two/1.1":                 "two accepts no commands of other nodes",
-		"explain two/sums/0":           "two accepts no commands of other nodes",
+		"wait one":                     `"one" is not a job ID: use an ID as shown by "filch jobs": NODE/START.NUMBER`,
+		"jobs two/1.1":                 "two does not accept commands from other nodes",
+		"explain two/sums/0":           "two does not accept commands from other nodes",
 		"explain 1.1":                  "1.1 has 3 tasks: name one",
-		"explain 1.1/3":                "has tasks 0 to 2, and no 3",
+		"explain 1.1/3":                "has tasks 0 to 2, so there is no task 3",
 		"explain nobody/1.1/0":         `no node is called "nobody"`,
 		"submit":                       "give a command",
 		"submit --on nobody -- true":   `no node is called "nobody"`,
 		"submit --require gpu -- true": "is not KEY=VALUE",
-		"submit --env A=b -- true":     "--env is for --anywhere",
+		"submit --env A=b -- true":     "--env requires --anywhere",
 		"submit --retries 0 -- true":   "is not between 1 and 256",
-		"submit -- echo {%} ::: 1":     "there are no slots",
+		"submit -- echo {%} ::: 1":     "cannot be used in a submitted job",
 		"submit --anywher -- true":     "did you mean --anywhere?",
 		"cancel --timeout soon 1.1":    "--timeout",
 	} {
@@ -116,7 +117,7 @@ func TestTheThreeAnswersOfCancel(t *testing.T) {
 		if code != 0 {
 			t.Fatalf("submit: exit %d: %s", code, errs)
 		}
-		eventually(t, name+" began", func() bool { _, err := os.Stat(filepath.Join(dir, "began."+name)); return err == nil })
+		steady.Until(t, name+" began", func() bool { _, err := os.Stat(filepath.Join(dir, "began."+name)); return err == nil })
 		return strings.TrimSpace(out)
 	}
 	cancel := func(job, within, want string) {

@@ -135,16 +135,16 @@ func TestARunThatCannotJoinSaysWhyAndRunsNothing(t *testing.T) {
 		env  string
 		says string
 	}{
-		{"nonsense", []string{"--join", "filch1nonsense"}, "", `^filch: --join: the join string is no good: `},
-		{"nonsense in the environment", nil, "FILCH_JOIN=filch1nonsense", `^filch: FILCH_JOIN: the join string is no good: `},
+		{"nonsense", []string{"--join", "filch1nonsense"}, "", `^filch: --join: the join string is invalid: `},
+		{"nonsense in the environment", nil, "FILCH_JOIN=filch1nonsense", `^filch: FILCH_JOIN: the join string is invalid: `},
 		{"no file", []string{"--join-file", "/proc/no-such"}, "", `^filch: --join-file: .*no such file`},
-		{"standard input", []string{"--join-file", "-"}, "", `^filch: --join-file: standard input is for the inputs`},
-		{"wrong secret", nil, "FILCH_JOIN=" + inv.Encode(), `^filch: FILCH_JOIN: the run cannot join: .*the join string is not of the cluster`},
-		{"nobody there", nil, "FILCH_JOIN=" + gone.join, `^filch: FILCH_JOIN: the run cannot join: after 5s: (.|\n)*see that one of those nodes is up`},
-		{"--local", []string{"--local", "--join", inv.Encode()}, "", `^filch: --local keeps commands here`},
-		{"--socket", []string{"--socket", nodes[0].socket, "--join", inv.Encode()}, "", `^filch: --socket and --data-dir name a node`},
-		{"a node of another cluster", nil, "FILCH_SOCKET=" + nodes[0].socket + " FILCH_JOIN=" + inv.Encode(), `^filch: FILCH_JOIN: the node of this machine is in cluster .*, and the join string is for cluster`},
-		{"what has to run here", []string{"-u", "--join", nodes[0].join}, "", `^filch: --ungroup needs commands that run here`},
+		{"standard input", []string{"--join-file", "-"}, "", `^filch: --join-file: cannot read the join string from standard input`},
+		{"wrong secret", nil, "FILCH_JOIN=" + inv.Encode(), `^filch: FILCH_JOIN: cannot join the cluster: .*the nodes at the join string's addresses belong to a different cluster`},
+		{"nobody there", nil, "FILCH_JOIN=" + gone.join, `^filch: FILCH_JOIN: cannot join the cluster: gave up after 5s: (.|\n)*check that one of those nodes is running`},
+		{"--local", []string{"--local", "--join", inv.Encode()}, "", `^filch: --local keeps commands on this machine`},
+		{"--socket", []string{"--socket", nodes[0].socket, "--join", inv.Encode()}, "", `^filch: --join cannot be used with --socket or --data-dir`},
+		{"a node of another cluster", nil, "FILCH_SOCKET=" + nodes[0].socket + " FILCH_JOIN=" + inv.Encode(), `^filch: FILCH_JOIN: this machine's node is in cluster .*, but the join string is for cluster`},
+		{"what has to run here", []string{"-u", "--join", nodes[0].join}, "", `^filch: --ungroup works only for commands on this machine`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			run := joiningRun(t, append(c.args, "echo", ":::", "1")...)
@@ -160,7 +160,7 @@ func TestARunThatCannotJoinSaysWhyAndRunsNothing(t *testing.T) {
 		run := joiningRun(t, "--join", nodes[0].join, "-k", "echo", ":::", "1", "2")
 		run.Env = append(run.Env, "FILCH_SOCKET="+nodes[0].socket)
 		out, errs, code := finish(t, run)
-		if code != 0 || out != "1\n2\n" || !strings.Contains(errs, seenByAll) || !strings.Contains(errs, "the node of this machine, n0, is a member of that cluster") {
+		if code != 0 || out != "1\n2\n" || !strings.Contains(errs, seenByAll) || !strings.Contains(errs, "this machine's node, n0, is already a member of that cluster") {
 			t.Errorf("exit %d: %s%s", code, out, errs)
 		}
 		if m := nodes[0].members(t); len(m) != 1 {

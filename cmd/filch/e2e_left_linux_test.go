@@ -11,6 +11,7 @@ import (
 
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // A household is a laptop that accepts no commands, with a project, and some nodes that stay on: n0 and so on.
@@ -120,25 +121,20 @@ func (h *household) until(at *upProcess, job, what string, is func(control.Job) 
 	h.t.Helper()
 	var d control.JobDetail
 	var err error
-	defer func() {
-		if h.t.Failed() {
-			h.t.Logf("%+v, %v", d, err)
-		}
-	}()
-	eventually(h.t, what, func() bool {
+	steady.Until(h.t, what, func() bool {
 		d, err = control.NewClient(at.socket).Job(h.t.Context(), job, 0, 10)
 		return err == nil && is(d.Job)
-	})
+	}, &d, &err)
 }
 
 // fetched returns what filch fetch says when all results of a job are on the laptop.
 func (h *household) fetched(job string) (said string) {
 	h.t.Helper()
 	defer func() { h.t.Logf("fetch: %s", said) }()
-	eventually(h.t, "all results are here", func() bool {
+	steady.Until(h.t, "all results are here", func() bool {
 		out, errs, code := h.laptop.jobVerb(h.t, "fetch", job)
 		said = out + errs
-		return code == 0 && !strings.Contains(errs, "goes on")
+		return code == 0 && !strings.Contains(errs, "still in progress")
 	})
 	return said
 }
@@ -147,7 +143,7 @@ func (h *household) fetched(job string) (said string) {
 func (h *household) emptied(nodes ...*upProcess) {
 	h.t.Helper()
 	for _, p := range nodes {
-		eventually(h.t, "no files are left in "+p.dir, func() bool {
+		steady.Until(h.t, "no files are left in "+p.dir, func() bool {
 			snapshots, _ := os.ReadDir(filepath.Join(p.dir, "snapshots"))
 			parts, _ := filepath.Glob(filepath.Join(p.dir, "parts/*/*"))
 			return len(snapshots)+len(parts) == 0
@@ -162,7 +158,7 @@ func TestFilesOutliveTheLaptopAndTheirHome(t *testing.T) {
 	port := h.nodes[0].port(t)
 	script := fmt.Sprintf("sleep 0; until test {} -lt 3 -o -e %s{} -o -e %[1]s; do sleep 0.1; done; cat out$(({}-1)) in >out{} && echo {} >>log", h.gate)
 	jobs, said := h.submit("--copies", "2", "--max-running", "1", "--", script, ":::", "1", "2", "3", "4", "5")
-	if !strings.Contains(said, "of disk at n0, and as much at each of n") {
+	if !strings.Contains(said, "of disk space on n0 and on each node with a replica (n") {
 		t.Errorf("submit does not say what copies cost: %s", said)
 	}
 	h.write("in", "edited")
@@ -207,7 +203,7 @@ func TestTheLaptopTakesItsOwnJob(t *testing.T) {
 		all, _ := filepath.Glob(filepath.Join(p.dir, "parts/*/*/"+strings.Repeat("?", 64)))
 		return all
 	}
-	eventually(t, "all have all parts", func() bool { return len(parts(h.nodes[1]))+len(parts(h.nodes[2])) == 2*len(parts(h.nodes[0])) })
+	steady.Until(t, "all have all parts", func() bool { return len(parts(h.nodes[1]))+len(parts(h.nodes[2])) == 2*len(parts(h.nodes[0])) })
 	h.nodes[0].switchOff()
 	for i, part := range parts(h.nodes[1]) {
 		at := filepath.Join(h.nodes[1+i%2].dir, strings.TrimPrefix(part, h.nodes[1].dir))
@@ -220,8 +216,8 @@ func TestTheLaptopTakesItsOwnJob(t *testing.T) {
 	}
 	h.openLaptop()
 	h.laptop.until(t, "both copies are there", func(all map[string]control.Member) bool { return count(all, control.StateAlive) >= 3 })
-	eventually(t, "the laptop has taken the job", func() bool { _, _, code := h.laptop.jobVerb(t, "take", jobs[0]); return code == 0 })
-	if said := h.fetched(jobs[0]); !strings.Contains(said, "out2 was changed here, too") || h.read("out2") != "mine" || h.read("out2.filch-1") != "text" || h.read("out1") != "text" {
+	steady.Until(t, "the laptop has taken the job", func() bool { _, _, code := h.laptop.jobVerb(t, "take", jobs[0]); return code == 0 })
+	if said := h.fetched(jobs[0]); !strings.Contains(said, "out2 was changed both on this machine and by the job") || h.read("out2") != "mine" || h.read("out2.filch-1") != "text" || h.read("out1") != "text" {
 		t.Errorf("fetch says %q; out2 has %q", said, h.read("out2"))
 	}
 	h.emptied(h.laptop, h.nodes[1], h.nodes[2])
@@ -252,9 +248,11 @@ after = ["sign"]
 	h.until(h.nodes[0], jobs[0], "a task is done", func(j control.Job) bool { return j.Done == 1 })
 	h.laptop.switchOff()
 	h.write(h.gate, "")
-	h.until(h.nodes[0], jobs[1], "the command waits", func(j control.Job) bool { return strings.Contains(j.Waits, "only the machine that has submitted") })
+	h.until(h.nodes[0], jobs[1], "the command waits", func(j control.Job) bool {
+		return strings.Contains(j.Waits, "only on the machine that submitted the job")
+	})
 	h.openLaptop()
-	if said := h.fetched(jobs[0]); !strings.Contains(said, "1 commands needed this machine") || strings.Contains(said, "changed here") || h.read("last") != "10\n" {
+	if said := h.fetched(jobs[0]); !strings.Contains(said, "1 commands could run only on this machine") || strings.Contains(said, "changed both") || h.read("last") != "10\n" {
 		t.Errorf("fetch says %q, and the last command has made %q", said, h.read("last"))
 	}
 	if out, errs, code := h.nodes[1].jobVerb(t, "logs", jobs[1]); out != "printed\n" || code != 0 {
@@ -263,7 +261,7 @@ after = ["sign"]
 	h.emptied(h.nodes...)
 	jobs, _ = h.submit("--avoid", "laptop", "--", "sh", "sign")
 	h.until(h.nodes[0], jobs[0], "a command that avoids the laptop fails", func(j control.Job) bool { return j.Failed == 1 })
-	if out, _, _ := h.nodes[0].jobVerb(t, "jobs", jobs[0], "-o", "json"); !strings.Contains(out, "cannot run at laptop") {
+	if out, _, _ := h.nodes[0].jobVerb(t, "jobs", jobs[0], "-o", "json"); !strings.Contains(out, "cannot run on laptop") {
 		t.Errorf("jobs does not say why:\n%s", out)
 	}
 }
@@ -272,10 +270,10 @@ after = ["sign"]
 func TestLabelsHoldForAllCopiesOfFiles(t *testing.T) {
 	h := newHousehold(t, 2, map[string]string{"in": "text"}, "--label", "zone=us")
 	for _, c := range []struct{ says, flags string }{
-		{"n0 may not keep the files of the job: it lacks the label zone=eu", "--require zone=eu"},
-		{"n0 may not keep the files of the job: the job avoids it", "--avoid zone=us"},
-		{"and there are 1, beside n0 and the machine that has the files", "--copies 2"},
-		{"avoided nodes leave 0", "--copies 1 --avoid n1"},
+		{"n0 is not allowed to store the job's files: it lacks the label zone=eu", "--require zone=eu"},
+		{"n0 is not allowed to store the job's files: it is excluded by --avoid", "--avoid zone=us"},
+		{"but the cluster has 1, not counting n0 and the machine that has the files", "--copies 2"},
+		{"--avoid leave only 0", "--copies 1 --avoid n1"},
 	} {
 		if _, errs, code := h.try(append(strings.Fields(c.flags), "--", "true")...); code == 0 || !strings.Contains(errs, c.says) || strings.Contains(errs, "sending") {
 			t.Errorf("%s: exit %d: %s", c.flags, code, errs)
@@ -298,7 +296,7 @@ func TestAnOutcomeWaitsForCopiesOfItsFiles(t *testing.T) {
 	h.nodes[1].switchOff()
 	h.nodes[1] = startUp(t, h.nodes[1].dir, "", "--listen", port, "--name", "n1", "--workers", "1", "--accept", "exec", "--snapshots", "20M")
 	var job string
-	eventually(t, "n1 is back, and takes its copy", func() bool {
+	steady.Until(t, "n1 is back, and takes its copy", func() bool {
 		out, _, code := h.try("--copies", "1", "--on", "n0", "--", "sleep 0; head -c 25000000 /dev/urandom >out")
 		job = strings.TrimSpace(out)
 		return code == 0
@@ -307,7 +305,7 @@ func TestAnOutcomeWaitsForCopiesOfItsFiles(t *testing.T) {
 	h.until(h.nodes[0], job, "the job waits", func(j control.Job) bool { is = j; return j.Done+j.Failed > 0 || j.Paused != "" })
 	time.Sleep(time.Second) // in which an outcome that does not wait would be recorded
 	h.until(h.nodes[0], job, "its home answers", func(j control.Job) bool { is = j; return true })
-	if is.Done > 0 || !strings.Contains(is.Paused, "too few nodes keep copies of its files: n1: n1 keeps at most") {
+	if is.Done > 0 || !strings.Contains(is.Paused, "too few nodes hold replicas of the job's files: n1: n1 stores at most") {
 		t.Errorf("done without a copy: %+v", is)
 	}
 	if _, errs, code := h.laptop.jobVerb(t, "cancel", job); code != 0 {
@@ -327,7 +325,7 @@ func TestARefusedTakeDoesNotStopTheJob(t *testing.T) {
 	small.until(t, "it knows all", func(all map[string]control.Member) bool { return count(all, control.StateAlive) == 5 })
 	h.nodes[0].switchOff()
 	h.write(h.gate, "")
-	if _, errs, code := small.jobVerb(t, "take", jobs[0]); code == 0 || !strings.Contains(errs, "small keeps at most") {
+	if _, errs, code := small.jobVerb(t, "take", jobs[0]); code == 0 || !strings.Contains(errs, "small stores at most") {
 		t.Fatalf("take: exit %d: %s", code, errs)
 	}
 	h.nodes[0] = startUp(t, h.nodes[0].dir, "", "--listen", port, "--name", "n0", "--workers", "1", "--accept", "exec")
@@ -358,21 +356,21 @@ func TestTheLaptopSaysWhatHasNotCome(t *testing.T) {
 	if err := os.Rename(h.project+"2", h.project); err != nil {
 		t.Fatal(err)
 	}
-	if said := h.fetched(job); h.read("in") != "x\n2\n" || !strings.Contains(said, "1 tasks have failed") {
+	if said := h.fetched(job); h.read("in") != "x\n2\n" || !strings.Contains(said, "1 tasks failed") {
 		t.Errorf("fetch says %q, and the file has %q", said, h.read("in"))
 	}
 	job = begin("3")
 	h.laptop.switchOff()
 	h.write(h.gate+"3", "")
 	h.until(h.nodes[0], job, "a result waits", func(j control.Job) bool { return j.Ended != nil && j.Results == 1 })
-	if _, errs, _ := h.nodes[0].jobVerb(t, "cancel", job); !strings.Contains(errs, "results of 1 tasks had not been fetched") {
+	if _, errs, _ := h.nodes[0].jobVerb(t, "cancel", job); !strings.Contains(errs, "deleted the results of 1 tasks, which had not been fetched") {
 		t.Errorf("cancel says %q", errs)
 	}
 	port := h.nodes[0].port(t)
 	h.nodes[0].switchOff()
 	h.nodes[0] = startUp(t, h.nodes[0].dir, "", "--listen", port, "--name", "n0", "--workers", "1", "--accept", "exec")
 	h.openLaptop()
-	if _, errs, code := h.laptop.jobVerb(t, "fetch", job); code == 0 || !strings.Contains(errs, "has deleted the results of 1 tasks") {
+	if _, errs, code := h.laptop.jobVerb(t, "fetch", job); code == 0 || !strings.Contains(errs, "the results of 1 tasks were deleted") {
 		t.Errorf("fetch: exit %d: %s", code, errs)
 	}
 }

@@ -77,7 +77,7 @@ func TestOutOfMemory(t *testing.T) {
 		if !regexp.MustCompile(`(?m)^1\t.*\t0\t9\t\(head`).Match(text) || !regexp.MustCompile(`(?m)^2\t.*\t3\t0\texit 3$`).Match(text) {
 			t.Errorf("the log: %s", text)
 		}
-		const notice = `(?s)^filch: --mem is looked at ten times a second: no cgroup: .*\nfilch: --cores is told to commands, but not enforced: no cgroup: [^\n]*\n$`
+		const notice = `(?s)^filch: --mem is enforced by polling ten times a second: no cgroup: .*\nfilch: --cores is passed to commands, but not enforced: no cgroup: [^\n]*\n$`
 		switch said := regexp.MustCompile(notice).MatchString(errs); {
 		case rights && strings.Contains(errs, "no cgroup"):
 			t.Log("no cgroups here: ", errs)

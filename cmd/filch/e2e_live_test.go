@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // waitsFor is a part of a command line that ends when a file is there.
@@ -36,7 +37,7 @@ func TestOutputIsShownWhileTheCommandRuns(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
 			job := one.submitIn(t, dir, "--on", at, "--", "echo first {}; echo oops {} >&2; printf par; "+waitsFor("go")+"echo tial; "+waitsFor("end")+"echo last {}", ":::", "a", "b")
-			eventually(t, "what there is of both commands", func() bool {
+			steady.Until(t, "what there is of both commands", func() bool {
 				out, errs, code := one.jobVerb(t, "logs", "-k", "--tag", job)
 				return out == "0\tfirst a\n0\tpar1\tfirst b\n1\tpar" && errs == "0\toops a\n1\toops b\n" && code == 0
 			})
@@ -56,11 +57,11 @@ func TestOutputIsShownWhileTheCommandRuns(t *testing.T) {
 			lines := func(text, want string) bool { // in any order between the tasks
 				return len(text) == len(want) && strings.Contains(text, want[:len(want)/2]) && strings.Contains(text, want[len(want)/2:])
 			}
-			eventually(t, "the followers have the beginning", func() bool {
+			steady.Until(t, "the followers have the beginning", func() bool {
 				return single.String() == "first a\npar" && lines(several.String(), "0\tfirst a\n1\tfirst b\n") && lines(saidSeveral.String(), "0\toops a\n1\toops b\n") && lines(attached.String(), "first a\nfirst b\n")
 			})
 			create(t, dir, "go")
-			eventually(t, "they have what follows", func() bool {
+			steady.Until(t, "they have what follows", func() bool {
 				return single.String() == "first a\npartial\n" && strings.Contains(several.String(), "1\tpartial\n") && strings.Count(attached.String(), "partial\n") == 2
 			})
 			if whole.String() != "" {
@@ -91,15 +92,15 @@ func TestAnOutputThatBeginsAnewSaysSo(t *testing.T) {
 	job := node.submitIn(t, dir, "--retries", "2", "--", `echo try $FILCH_ATTEMPT; printf half; `+waitsFor("go.$FILCH_ATTEMPT")+`test $FILCH_ATTEMPT = 2`)
 	_, out, said, ended := node.follow(t, "logs", "-f", job)
 	want := "try 1\nhalf"
-	eventually(t, "the first attempt", func() bool { return out.String() == want })
+	steady.Until(t, "the first attempt", func() bool { return out.String() == want })
 	create(t, dir, "go.1")
 	want += "\n" + beganAgain + "try 2\nhalf"
-	eventually(t, "the second one", func() bool { return out.String() == want })
+	steady.Until(t, "the second one", func() bool { return out.String() == want })
 	node.killed()
-	eventually(t, "the user knows", func() bool { return strings.Contains(said.String(), awayNotice) })
+	steady.Until(t, "the user knows", func() bool { return strings.Contains(said.String(), awayNotice) })
 	startUp(t, node.dir, "", "--solo", "--workers", "1")
 	want += "\n" + beganAgain + "try 2\nhalf"
-	eventually(t, "after the restart", func() bool { return out.String() == want })
+	steady.Until(t, "after the restart", func() bool { return out.String() == want })
 	create(t, dir, "go.2")
 	if code := ended(); code != 0 || out.String() != want {
 		t.Errorf("exit %d: %q, want %q", code, out, want)
@@ -125,7 +126,7 @@ func TestAFollowerThatStallsHoldsNothingUp(t *testing.T) {
 		t.Fatalf("%q, %v", begin, err)
 	}
 	create(t, dir, "go")
-	eventually(t, "the command has printed 22 MB", func() bool { _, err := os.Stat(filepath.Join(dir, "printed")); return err == nil })
+	steady.Until(t, "the command has printed 22 MB", func() bool { _, err := os.Stat(filepath.Join(dir, "printed")); return err == nil })
 	create(t, dir, "end")
 	if _, _, code := node.jobVerb(t, "wait", job); code != 0 {
 		t.Errorf("wait: exit %d", code)

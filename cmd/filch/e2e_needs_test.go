@@ -38,7 +38,7 @@ func TestCommandsGetTheirDevices(t *testing.T) {
 	}
 	for _, verb := range []string{"run", "submit"} {
 		cmd := withoutNodeEnv(filch(t, verb, "--socket", home.socket, "--need", "gpu=3", "true", ":::", "1"))
-		if _, errs, code := finish(t, cmd); code != 255 || !strings.Contains(errs, "2 do not have gpu=3") {
+		if _, errs, code := finish(t, cmd); code != 255 || !strings.Contains(errs, "2 nodes do not have gpu=3") {
 			t.Errorf("%s: exit %d: %s", verb, code, errs)
 		}
 	}

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // escaping starts processes that try to get away, each of which writes its number into a file in
@@ -52,7 +54,7 @@ func escapees(t *testing.T, mode []string, script string, n int) (*exec.Cmd, map
 		t.Fatal(err)
 	}
 	fds := make(map[string]int)
-	eventually(t, "all processes have said their number", func() bool {
+	steady.Until(t, "all processes have said their number", func() bool {
 		files, _ := os.ReadDir(dir)
 		for _, f := range files {
 			text, _ := os.ReadFile(filepath.Join(dir, f.Name()))
@@ -92,7 +94,7 @@ func expectEnded(t *testing.T, fds map[string]int, whoDied string) {
 func supervisorBelow(t *testing.T, pid int) int {
 	t.Helper()
 	found := 0
-	eventually(t, "there is a supervisor", func() bool {
+	steady.Until(t, "there is a supervisor", func() bool {
 		tasks, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
 		for _, path := range tasks {
 			children, _ := os.ReadFile(path)
@@ -178,7 +180,7 @@ func TestLiveCommandsAreLikeOthers(t *testing.T) {
 			t.Errorf("%s: %q, %q, %d", flag, out, errs, code)
 		}
 		out, errs, code = finish(t, filch(t, "run", flag, "--timeout", "2", `echo a; sleep 1000`, ":::", "0"))
-		if out != "a\n" || code != 1 || !strings.Contains(errs, "time-out") {
+		if out != "a\n" || code != 1 || !strings.Contains(errs, "timed out") {
 			t.Errorf("%s: %q, %q, %d", flag, out, errs, code)
 		}
 		_, errs, code = finish(t, filch(t, "run", flag, "no-such-command", ":::", "0"))

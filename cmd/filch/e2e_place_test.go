@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestANodeIsKeptForJobsThatRequireItsLabel: others do not get there, not even from its own machine.
@@ -33,7 +35,7 @@ func TestANodeIsKeptForJobsThatRequireItsLabel(t *testing.T) {
 			}
 		}
 	}
-	if _, errs, code := finish(t, home.filchRun(t, t.TempDir(), "--on", "gpus", "true", ":::", "1")); code != 255 || !strings.Contains(errs, "gpus is kept for jobs that require gpu=yes") {
+	if _, errs, code := finish(t, home.filchRun(t, t.TempDir(), "--on", "gpus", "true", ":::", "1")); code != 255 || !strings.Contains(errs, "gpus is reserved for jobs that require gpu=yes") {
 		t.Errorf("exit %d: %s", code, errs)
 	}
 	checkPool(t, home, gpus)
@@ -72,18 +74,18 @@ func checkPool(t *testing.T, at, has *upProcess) {
 		t.Errorf("a run beside the node that has the licence: exit %d: %q %s", code, out, errs)
 	}
 	for want, args := range map[string][]string{
-		"gpus counts it, and runs beside this node cannot have it: use filch submit": {"--need", "cluster:licence=1"},
+		"gpus manages this cluster-wide resource, so a run on this machine cannot use it: use \"filch submit\"": {"--need", "cluster:licence=1"},
 	} {
 		if _, errs, code := finish(t, at.filchRun(t, dir, append(args, "true", ":::", "1")...)); code != 255 || !strings.Contains(errs, want) {
 			t.Errorf("%v: exit %d: %s", args, code, errs)
 		}
 	}
-	for want, p := range map[string]*upProcess{"gpus counts it": at, "gpus": has} {
+	for want, p := range map[string]*upProcess{"gpus manages this cluster-wide resource": at, "gpus": has} {
 		if out, errs, _ := finish(t, withoutNodeEnv(filch(t, "decide", "--socket", p.socket, "--require", "gpu=yes", "--need", "cluster:licence=1", "true"))); !strings.Contains(out+errs, want) {
 			t.Errorf("decide: %s%s, want %q", out, errs, want)
 		}
 	}
-	if _, errs, code := finish(t, has.filchRun(t, dir, "--need", "cluster:licence=1", "--cut-off", "keep", "true", ":::", "1")); code != 255 || !strings.Contains(errs, "leave out --cut-off keep") {
+	if _, errs, code := finish(t, has.filchRun(t, dir, "--need", "cluster:licence=1", "--cut-off", "keep", "true", ":::", "1")); code != 255 || !strings.Contains(errs, "cannot be used with --cut-off keep") {
 		t.Errorf("a command that outlives its lease: exit %d: %s", code, errs)
 	}
 }
@@ -98,16 +100,16 @@ func checkCountedRunEnds(t *testing.T, has *upProcess) {
 		t.Fatal(err)
 	}
 	var pid int
-	eventually(t, "the command runs", func() bool {
+	steady.Until(t, "the command runs", func() bool {
 		text, _ := os.ReadFile(filepath.Join(dir, "pid"))
 		_, err := fmt.Sscan(string(text), &pid)
 		return err == nil
 	})
 	has.Process.Kill()
-	if err := run.Wait(); err == nil || !strings.Contains(errs.String(), "so the commands were ended") {
+	if err := run.Wait(); err == nil || !strings.Contains(errs.String(), "the commands were stopped because") {
 		t.Errorf("the run of a node that has ended: %v: %s", err, errs.String())
 	}
-	eventually(t, "the command has ended", func() bool { return gone(pid) })
+	steady.Until(t, "the command has ended", func() bool { return gone(pid) })
 }
 
 // TestNodesArePreferredAndCommandsSpread: a node with the label gets both commands, though the home has free cores; over racks each gets one.

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestAPrivateJobShowsOthersItsNameAndCounts, and so does a private run: the node that runs the tasks shows no more than that either. The submitter sees all.
@@ -21,12 +22,12 @@ func TestAPrivateJobShowsOthersItsNameAndCounts(t *testing.T) {
 	began := func(what string) func() bool {
 		return func() bool { _, err := os.Stat(filepath.Join(dir, "began."+what)); return err == nil }
 	}
-	eventually(t, "the job's command runs", began("job"))
+	steady.Until(t, "the job's command runs", began("job"))
 	run := nodes[0].filchRun(t, dir, "--private", "--job", "silent", "--on", "n0", line+waitsFor("go"), ":::", "run")
 	if err := run.Start(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the run's command runs", began("run"))
+	steady.Until(t, "the run's command runs", began("run"))
 
 	other := control.NewClient(nodes[1].socket)
 	shown := func(v any, err error) string {
@@ -37,7 +38,7 @@ func TestAPrivateJobShowsOthersItsNameAndCounts(t *testing.T) {
 		}
 		return string(b)
 	}
-	eventually(t, "n1 learns that n0 has work", func() bool {
+	steady.Until(t, "n1 learns that n0 has work", func() bool {
 		all, err := other.AllWork(t.Context())
 		return err == nil && len(all.Nodes) == 2 && len(all.Nodes[1].Jobs)+len(all.Nodes[1].Runs) == 2
 	})
@@ -50,7 +51,7 @@ func TestAPrivateJobShowsOthersItsNameAndCounts(t *testing.T) {
 	}
 	for _, args := range [][]string{{"jobs", "n0/1.1"}, {"logs", "n0/1.1"}, {"jobs", "--task", "0", "n0/1.1"}, {"trace", "n0/1.1"}, {"explain", "n0/1.1/0"}, {"explain", "silent/1"}} {
 		out, errs, code := nodes[1].jobVerb(t, args[0], args[1:]...)
-		if code == 0 || strings.Contains(out+errs, "hush") || !strings.Contains(errs, "is private: other users and nodes see only its name") {
+		if code == 0 || strings.Contains(out+errs, "hush") || !strings.Contains(errs, "is private: other users and nodes can see only its name") {
 			t.Errorf("%v at n1: exit %d: %s%s", args, code, out, errs)
 		}
 	}

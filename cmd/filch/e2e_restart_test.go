@@ -83,7 +83,7 @@ func TestARunBesideASilentNodeRunsAlone(t *testing.T) {
 		code      int
 	}{
 		"echo ::: a":                  {"a\n", "commands run on this machine only", 0},
-		"--anywhere echo ::: a":       {"", "the node of this machine does not answer", 255},
+		"--anywhere echo ::: a":       {"", "this machine's node does not respond", 255},
 		"--line-buffer echo {} ::: b": {"b\n", "commands run on this machine only", 0},
 	} {
 		out, errs, code := finish(t, node.filchRun(t, t.TempDir(), strings.Fields(args)...))

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestRunFlags: what each flag of run is for, on one command line.
@@ -33,10 +35,10 @@ func TestRunFlags(t *testing.T) {
 		{"the same shards each time", []string{"-k", "-j3", "--pipe", "--shard", "1", "paste -sd, #"}, "1\n2\n3\n4\n5\n6\n7\n8\n9\n10\n11\n12\n", "^3,10\n2,4,5,6,9,11\n1,7,8,12\n$", "^$", 0},
 		{"negative args", []string{"-n-1", "echo"}, "", "^$", "^filch: --max-args: ", 255},
 		{"quote", []string{"-q", "printf", "%s|", "a  b", "$HOME", "{}", ":::", "x y"}, "", `^a  b\|\$HOME\|x y\|$`, "^$", 0},
-		{"timeout", []string{"--timeout", "0.2", "exec sleep 1000 #", ":::", "1"}, "", "^$", "^filch: task 1 ended after 200ms, its time-out: exec sleep 1000 # 1\n$", 1},
-		{"timeout of the median", []string{"-j2", "--timeout", "400%", "exec sleep {} #", ":::", "1000", "0.1", "0.1", "0.1"}, "", "^$", "^filch: task 1 ended after .*: exec sleep 1000 #\n$", 1},
-		{"wrong timeout", []string{"--timeout", "soon", "echo"}, "", "^$", `^filch: --timeout: "soon" is not a time`, 255},
-		{"empty timeout", []string{"--timeout=", "echo"}, "", "^$", `^filch: --timeout: "" is not a time`, 255},
+		{"timeout", []string{"--timeout", "0.2", "exec sleep 1000 #", ":::", "1"}, "", "^$", "^filch: task 1 timed out after 200ms: exec sleep 1000 # 1\n$", 1},
+		{"timeout of the median", []string{"-j2", "--timeout", "400%", "exec sleep {} #", ":::", "1000", "0.1", "0.1", "0.1"}, "", "^$", "^filch: task 1 timed out after .*: exec sleep 1000 #\n$", 1},
+		{"wrong timeout", []string{"--timeout", "soon", "echo"}, "", "^$", `^filch: --timeout: "soon" is not a duration`, 255},
+		{"empty timeout", []string{"--timeout=", "echo"}, "", "^$", `^filch: --timeout: "" is not a duration`, 255},
 		{"retries", []string{"-j1", "--retries", "3", "echo x >> {}; echo $(wc -l < {}); test $(wc -l < {}) = 3", ":::", "tries"}, "", "^3\n$", "^$", 0},
 		{"retries spent", []string{"--retries", "2", "echo x; false #", ":::", "1"}, "", "^x\n$", "^$", 1},
 		{"retry until", []string{"--retries", "0", "echo x >> {}; test $(wc -l < {}) = 5", ":::", "until"}, "", "^$", "^$", 0},
@@ -44,35 +46,35 @@ func TestRunFlags(t *testing.T) {
 		{"variables of live commands", []string{"-j1", "-u", "--job", "nightly", "--retries", "2", "echo $FILCH_JOB_ID $FILCH_TASK_ID $FILCH_ATTEMPT; test $FILCH_ATTEMPT = 2 #", ":::", "a"}, "", "^nightly 1 1\nnightly 1 2\n$", "^$", 0},
 		{"variables of parallel", []string{"-j1", "--plus", "echo $PARALLEL_SEQ {slot} #", ":::", "a", "b"}, "", "^1 1\n2 1\n$", "^$", 0},
 		{"variables of cores", []string{"--cores", "1", "echo $OMP_NUM_THREADS $GOMAXPROCS #", ":::", "a"}, "", "^1 1\n$", "^$", 0},
-		{"halt now", []string{"-j2", "-k", "--halt", "now,fail=1", "{}", ":::", "exec sleep 1000", "echo bad; exit 7", "echo never"}, "", "^bad\n$", "^filch: halting: ending", 7},
+		{"halt now", []string{"-j2", "-k", "--halt", "now,fail=1", "{}", ":::", "exec sleep 1000", "echo bad; exit 7", "echo never"}, "", "^bad\n$", "^filch: halting: stopping", 7},
 		{"halt success", []string{"-j1", "--halt", "now,success=1", "exit {}", ":::", "1", "0", "1"}, "", "^$", "^filch: halting", 0},
 		{"halt percent", []string{"-j1", "--quiet", "--halt", "now,fail=50%", "exit {}", ":::", "0", "3", "1", "0"}, "", "^$", "^$", 50},
 		{"term-seq", []string{"-u", "-j2", "--quiet", "--halt", "now,fail=1", "--term-seq", "SIGUSR1,60000", "{}", ":::", "trap 'echo saved; exit' USR1; touch ready; while :; do sleep 0.01; done", "until test -e ready; do sleep 0.01; done; exit 7"}, "", "^saved\n$", "", 7},
-		{"wrong term-seq", []string{"--term-seq", "TERM,soon", "echo"}, "", "^$", `^filch: --term-seq: "soon" is no number`, 255},
+		{"wrong term-seq", []string{"--term-seq", "TERM,soon", "echo"}, "", "^$", `^filch: --term-seq: "soon" is not a number`, 255},
 		{"wrong halt", []string{"--halt", "later", "echo"}, "", "^$", "^filch: --halt: .*now,fail=1", 255},
 		{"line-buffer", []string{"-j1", "--line-buffer", "--tag", "echo {}; printf 2; echo e >&2", ":::", "a", "b"}, "", "^a\ta\na\t2b\tb\nb\t2$", "^a\te\nb\te\n$", 0},
 		{"ungroup", []string{"-u", "-j1", "echo {}; echo e >&2", ":::", "a"}, "", "^a\n$", "^e\n$", 0},
-		{"not grouped", []string{"--group=false", "echo"}, "", "^$", "^filch: --group=false: ", 255},
-		{"ungroup in order", []string{"-u", "-k", "echo"}, "", "^$", "^filch: --ungroup prints at once", 255},
+		{"not grouped", []string{"--group=false", "echo"}, "", "^$", "^filch: --group=false is not supported", 255},
+		{"ungroup in order", []string{"-u", "-k", "echo"}, "", "^$", "^filch: --ungroup prints output immediately", 255},
 		{"workdir", []string{"--workdir", "/", "pwd; true", ":::", "a"}, "", "^/\n$", "^$", 0},
 		{"no workdir", []string{"--workdir", "/proc/no-such", "pwd", ":::", "a"}, "", "^$", "^filch: --workdir: .*no such", 255},
 		{"nice", []string{"--nice", "7", "nice; true", ":::", "a"}, "", "^7\n$", "^$", 0},
 		{"too nice", []string{"--nice", "20", "nice", ":::", "a"}, "", "^$", "^filch: --nice: 20", 255},
-		{"cores", []string{"--cores", "100000", "true", ":::", "a"}, "", "^$", "^filch: no command could ever start: .*--cores", 255},
-		{"memory", []string{"--mem", "1000T", "true", ":::", "a"}, "", "^$", "^filch: no command could ever start: .*--mem", 255},
+		{"cores", []string{"--cores", "100000", "true", ":::", "a"}, "", "^$", "^filch: no command can ever start: .*--cores", 255},
+		{"memory", []string{"--mem", "1000T", "true", ":::", "a"}, "", "^$", "^filch: no command can ever start: .*--mem", 255},
 		{"some memory", []string{"-k", "--mem", "1M", "echo", ":::", "a", "b"}, "", "^a\nb\n$", "^$", 0},
 		{"wrong memory", []string{"--mem", "much", "true", ":::", "a"}, "", "^$", `^filch: --mem: "much"`, 255},
 		{"job", []string{"--job", "nightly", "--delay", "0.01", "--bar", "--eta", "echo", ":::", "a"}, "", "^a\n$", "^$", 0},
 		{"resume nothing", []string{"--resume", "echo", ":::", "a"}, "", "^$", "^filch: --resume needs --joblog", 255},
-		{"resume with slots", []string{"--resume", "--joblog", "l", "echo {%}", ":::", "a"}, "", "^$", "^filch: --resume: {%}", 255},
+		{"resume with slots", []string{"--resume", "--joblog", "l", "echo {%}", ":::", "a"}, "", "^$", "^filch: --resume cannot be used with {%}", 255},
 		{"log to nowhere", []string{"--joblog", "/proc/no-such/log", "echo", ":::", "a"}, "", "^$", "^filch: cannot open the job log: .*no such", 255},
 		{"log to a full disk", []string{"-j1", "--joblog", "/dev/full", "echo", ":::", "a", "b"}, "", "^$", "^filch: cannot .*job log.*no space left", 255},
 		{"results to a full disk", []string{"--results", "/dev/full/x", "echo", ":::", "a"}, "", "^$", "^filch: cannot save the output of task 1: ", 255},
-		{"a key that is no column", []string{"--pipe", "--header", ":", "--colsep", ",", "--group-by", "host", "cat"}, "id,name\n1,a\n", "^$", "^filch: host: no column has this name: there are id name\n", 255},
+		{"a key that is no column", []string{"--pipe", "--header", ":", "--colsep", ",", "--group-by", "host", "cat"}, "id,name\n1,a\n", "^$", "^filch: host: no column has this name: the columns are id name\n", 255},
 		{"no order after all", []string{"-k", "--no-keep-order", "-j2", "{}", ":::", "until test -e f; do sleep 0.01; done; echo a", "echo b", "touch f"}, "", "^b\na\n$", "^$", 0},
 		{"results as a table", []string{"--results", "-.csv", "echo", ":::", "a"}, "", "^Seq,Host,.*\n1,:,.*,\"echo a\",a,\"a\n\",\n$", "^$", 0},
 		{"json with tag", []string{"-o", "json", "--tag", "echo", ":::", "a"}, "", "^$", "^filch: --output json", 255},
-		{"split words", []string{"sh", "-c", "exit 1", ":::", "1", "2"}, "", "^$", "^filch: the shell splits \"exit 1\" into words again.* -q ", 0},
+		{"split words", []string{"sh", "-c", "exit 1", ":::", "1", "2"}, "", "^$", "^filch: the shell will split \"exit 1\" into separate words.* -q ", 0},
 		{"split words, quietly", []string{"--quiet", "sh", "-c", "exit 1", ":::", "1"}, "", "^$", "^$", 0},
 		{"whole words", []string{"-q", "sh", "-c", "exit 1", ":::", "1", "2"}, "", "^$", "^$", 2},
 		{"unbalanced quotes", []string{"echo 'a", ":::", "b"}, "", "^$", "(?i)^sh: .*(unterminated|unexpected)", 1},
@@ -233,7 +235,7 @@ func TestRecords(t *testing.T) {
 		{State: "done", Stdout64: "/w==", Attempts: 1},
 		{State: "failed", Exit: 127, Attempts: 2, Reason: `"no-such-program": command not found: install it, or give its path`},
 		{State: "failed", Signal: 9, Attempts: 2},
-		{State: "timeout", Exit: 124, Attempts: 2, Signal: 15, Reason: "task 5 ended after 5s, its time-out: exec sleep 1000"},
+		{State: "timeout", Exit: 124, Attempts: 2, Signal: 15, Reason: "task 5 timed out after 5s: exec sleep 1000"},
 	} {
 		var got record
 		if err := json.Unmarshal([]byte(lines[i]), &got); err != nil || got != want {
@@ -256,7 +258,7 @@ func TestInterruptOnce(t *testing.T) {
 	}
 	pid()
 	cmd.Process.Signal(syscall.SIGINT)
-	eventually(t, "the notice", func() bool { return strings.Contains(errs.String(), "interrupt again") })
+	steady.Until(t, "the notice", func() bool { return strings.Contains(errs.String(), "interrupt again") })
 	os.WriteFile(filepath.Join(dir, "go"), nil, 0o600)
 	cmd.Wait()
 	if code := cmd.ProcessState.ExitCode(); code != 130 || out.String() != "1\n" {
@@ -291,7 +293,7 @@ func TestSignalWhileReaderStalls(t *testing.T) {
 		if code := cmd.ProcessState.ExitCode(); code != 143 {
 			t.Errorf("%q: exit code %d", args, code)
 		}
-		eventually(t, "the command is gone", func() bool { return gone(child) })
+		steady.Until(t, "the command is gone", func() bool { return gone(child) })
 	}
 }
 
@@ -334,8 +336,8 @@ func TestExec(t *testing.T) {
 		{[]string{"./plain"}, "^$", "^filch: exec: .*permission denied: ", 126},
 		{[]string{"sh", "-c", "kill -9 $$"}, "^$", "^$", 137},
 		{[]string{"sh", "-c", "sleep 1000 & exit 4"}, "^$", "^$", 4},
-		{[]string{"--timeout", "0.1", "sleep", "1000"}, "^$", "^filch: exec: ended after 100ms, its time-out\n$", 124},
-		{[]string{"--timeout", "5%", "true"}, "^$", "no median", 125},
+		{[]string{"--timeout", "0.1", "sleep", "1000"}, "^$", "^filch: exec: timed out after 100ms\n$", 124},
+		{[]string{"--timeout", "5%", "true"}, "^$", "median run time when there is only one command", 125},
 		{[]string{"--workdir", "/", "pwd"}, "^/\n$", "^$", 0},
 		{[]string{"--workdir", "/proc/no-such", "pwd"}, "^$", "^filch: --workdir: ", 125},
 		{[]string{"--nice", "3", "nice"}, "^3\n$", "^$", 0},
@@ -382,7 +384,7 @@ func TestExecPassesSignals(t *testing.T) {
 	if code := cmd.ProcessState.ExitCode(); code != 42 {
 		t.Errorf("exit code %d", code)
 	}
-	eventually(t, "the command is gone", func() bool { return gone(child) })
+	steady.Until(t, "the command is gone", func() bool { return gone(child) })
 }
 
 func TestCompletion(t *testing.T) {
@@ -427,7 +429,7 @@ func TestHaltSoonWaitsForWhatRuns(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the notice", func() bool { return strings.Contains(errs.String(), "filch: halting: starting no more") })
+	steady.Until(t, "the notice", func() bool { return strings.Contains(errs.String(), "filch: halting: starting no more") })
 	if err := os.WriteFile(filepath.Join(dir, "go"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -444,7 +446,7 @@ func TestHaltNowLeavesNothingRunning(t *testing.T) {
 	cmd := filch(t, "run", "-j2", "--halt", "now,fail=1", "{}", ":::",
 		"echo $$ > "+path+"; exec sleep 1000", "until test -s "+path+"; do sleep 0.1; done; exit 7", "echo never")
 	out, errs, code := finish(t, cmd)
-	if code != 7 || out != "" || !strings.HasPrefix(errs, "filch: halting: ending") {
+	if code != 7 || out != "" || !strings.HasPrefix(errs, "filch: halting: stopping") {
 		t.Errorf("--halt now: got %q, %q, exit code %d", out, errs, code)
 	}
 	if child := pid(); !gone(child) {

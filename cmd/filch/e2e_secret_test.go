@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestTheSecretRotatesUnderLoad, and a node is expelled while it runs a command, which starts again elsewhere. A node that was off meanwhile comes back
@@ -34,21 +35,21 @@ func TestTheSecretRotatesUnderLoad(t *testing.T) {
 		}
 		return n
 	}
-	eventually(t, "each node runs a command", func() bool { return starts() == 3 })
+	steady.Until(t, "each node runs a command", func() bool { return starts() == 3 })
 
-	if _, errs, code := n0.ask(t, "expel", "--key", key, "n0"); code != 255 || strings.Contains(errs, "made the operator key") || !strings.Contains(errs, "cannot expel itself") {
+	if _, errs, code := n0.ask(t, "expel", "--key", key, "n0"); code != 255 || strings.Contains(errs, "created the operator key") || !strings.Contains(errs, "cannot expel itself") {
 		t.Errorf("a node expels itself: exit %d: %s", code, errs)
 	}
-	for _, want := range []string{"made the operator key " + key, ""} {
+	for _, want := range []string{"created the operator key " + key, ""} {
 		out, errs, code := n0.ask(t, "secret", "rotate", "--key", key)
-		if code != 0 || !strings.Contains(out, "3 of its nodes") || !strings.Contains(out, "when they are back, these get it, too: n3") || !strings.Contains(errs, want) {
+		if code != 0 || !strings.Contains(out, "3 of its nodes") || !strings.Contains(out, "these nodes will receive the secret when they come back: n3") || !strings.Contains(errs, want) {
 			t.Fatalf("secret rotate: exit %d: %s%s", code, out, errs)
 		}
 	}
 	if starts() != 3 {
 		t.Error("a rotation has ended commands")
 	}
-	if _, errs, code := nodes[1].ask(t, "expel", "--key", filepath.Join(dir, "other"), "n2"); code == 0 || !strings.Contains(errs, "there is no such file, and this cluster has an operator key") {
+	if _, errs, code := nodes[1].ask(t, "expel", "--key", filepath.Join(dir, "other"), "n2"); code == 0 || !strings.Contains(errs, "the operator key file does not exist") {
 		t.Errorf("without the operator key: exit %d: %s", code, errs)
 	}
 	if out, errs, code := nodes[1].ask(t, "expel", "--key", key, "n2"); code != 0 || !strings.Contains(out, "expelled: n2") {
@@ -73,7 +74,7 @@ func TestTheSecretRotatesUnderLoad(t *testing.T) {
 	}
 
 	late := withoutNodeEnv(filch(t, "up", "--data-dir", filepath.Join(dir, "late"), "--listen", "127.0.0.1:0", "--no-mdns"), "FILCH_JOIN="+n0.join)
-	if _, errs, code := finish(t, late); code != 255 || !strings.Contains(errs, "the join string is void, because the cluster's secret was rotated") {
+	if _, errs, code := finish(t, late); code != 255 || !strings.Contains(errs, "the join string is no longer valid, because the cluster's secret was rotated") {
 		t.Errorf("a new node with the old join string: exit %d: %s", code, errs)
 	}
 	back := startUp(t, absent.dir, n0.join, "--listen", "127.0.0.1:0", "--name", "n3", "--workers", "1", "--accept", "exec", "--join-file", "-")
@@ -84,9 +85,9 @@ func TestTheSecretRotatesUnderLoad(t *testing.T) {
 	expelled.waited()
 	again := startUp(t, expelled.dir, "", "--listen", "127.0.0.1:0", "--name", "n2")
 	again.until(t, "the expelled node is alone", func(m map[string]control.Member) bool { return count(m, control.StateAlive) == 1 })
-	eventually(t, "the expelled node knows why", func() bool {
+	steady.Until(t, "the expelled node knows why", func() bool {
 		out, _, _ := again.ask(t, "doctor")
-		return strings.Contains(out, "lost: this node is alone: ") && strings.Contains(out, "rotated without it; unless it was expelled")
+		return strings.Contains(out, "lost: this node has lost contact with its cluster: ") && strings.Contains(out, "rotated without it; unless it was expelled")
 	})
 	if present, _, _ := n0.ask(t, "nodes"); strings.Count(present, "alive") != 3+1 { // with the last line
 		t.Errorf("the expelled node is a member again:\n%s", present)

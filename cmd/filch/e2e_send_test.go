@@ -110,9 +110,9 @@ func TestAFileThatWasMissedIsNamed(t *testing.T) {
 		}
 	}
 	for _, row := range []struct{ command, says string }{
-		{"cat conf/.env", "it has looked for conf/.env, which stays at home unless it is named: add --send conf/.env\n"},
+		{"cat conf/.env", "after looking for conf/.env, which is not sent to other nodes by default: add --send conf/.env\n"},
 		{"cd conf; cat .env", "add --send conf/.env\n"},
-		{"cat data/x", "it has looked for data, a link that leads out of the folder: add --send ../data\n"},
+		{"cat data/x", "after looking for data, a symbolic link that points outside the directory: add --send ../data\n"},
 		{"cat conf/.env || true", ""},
 		{"cat none .env", ""},
 	} {
@@ -125,7 +125,7 @@ func TestAFileThatWasMissedIsNamed(t *testing.T) {
 		t.Errorf("as advised: exit %d, %q: %s", code, out, errs)
 	}
 	_, errs, code := c.filch("run", "--carry", "--on", "n1", "echo {} > .env; echo > {}", ":::", "1", "2")
-	if want := "filch: .env does not come back from other nodes unless it is named: add --fetch .env\n"; code != 0 || errs != want || c.read("1") != "\n" {
+	if want := "filch: .env may contain secrets, so it is not copied back from other nodes by default: add --fetch .env to copy it\n"; code != 0 || errs != want || c.read("1") != "\n" {
 		t.Errorf("a result that does not come back: exit %d: %s", code, errs)
 	}
 }
@@ -161,8 +161,8 @@ func TestASettingHasFilesTravel(t *testing.T) {
 		{"", "carried", []string{"submit", "--on", "n1", "stat -f -c %T . #"}},
 		{"", "at home", append([]string{"run", "--carry=false"}, run[1:]...)},
 		{"FILCH_CARRY=false", "at home", run},
-		{"HOME=" + c.dir, "at homefilch: as without --carry: DIR: this is too much to carry: go to the folder of your project\n", run},
-		{"FILCH_CARRY=perhaps", "at homefilch: as without --carry: FILCH_CARRY: \"perhaps\" is not true or false\n", run},
+		{"HOME=" + c.dir, "at homefilch: continuing without --carry: DIR: this directory is too broad for --carry: run the command from your project's directory\n", run},
+		{"FILCH_CARRY=perhaps", "at homefilch: continuing without --carry: FILCH_CARRY: \"perhaps\" is not true or false\n", run},
 		{"HOME=" + c.dir, "at home", []string{"run", "--local", "stat -f -c %T . #", ":::", "1"}},
 	} {
 		if got := where(row.env, row.args...); got != row.want {
@@ -176,7 +176,7 @@ func TestAProgramForAnotherProcessorStays(t *testing.T) {
 	c := newCarrier(t, map[string]string{"other": "\x7fELF\x02\x01\x01" + strings.Repeat("\x00", 9) + "\x02\x00\x02\x01" + strings.Repeat("\x00", 50)})
 	for _, verb := range []string{"run", "exec", "submit"} {
 		_, errs, code := c.filch(verb, "--carry", "--on", "n1", "./other", ":::", "1")
-		if code != 255 || !strings.Contains(errs, "no loong64 machine") {
+		if code != 255 || !strings.Contains(errs, "not run on loong64") {
 			t.Errorf("%s: exit %d: %s", verb, code, errs)
 		}
 	}

@@ -156,7 +156,7 @@ func TestDoctorDoesNotKnock(t *testing.T) {
 	t.Parallel()
 	p := startUp(t, filepath.Join(t.TempDir(), "d"), "", "--listen", "127.0.0.1:0")
 	out, errs, _ := p.ask(t, "doctor")
-	if !regexp.MustCompile(`(?m)^ok +port +held, on UDP and TCP: 127\.0\.0\.1:\d+`).MatchString(out) {
+	if !regexp.MustCompile(`(?m)^ok +port +listening on UDP and TCP: 127\.0\.0\.1:\d+`).MatchString(out) {
 		t.Errorf("doctor: %s%s", out, errs)
 	}
 	var metrics strings.Builder

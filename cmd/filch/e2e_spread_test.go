@@ -4,7 +4,6 @@ package main
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -173,10 +172,10 @@ func TestWhereARunGoesIsBounded(t *testing.T) {
 		flags []string
 		want  string
 	}{
-		{[]string{"--on", "n7"}, `no node is called "n7": there are n0, n1, n2`},
+		{[]string{"--on", "n7"}, `no node is called "n7": the nodes are n0, n1, n2`},
 		{[]string{"--max-level", "zone"}, `has no label "zone"`},
-		{[]string{"--on", "n1", "-u"}, "--ungroup needs commands that run here"},
-		{[]string{"--local"}, "--local keeps commands here"},
+		{[]string{"--on", "n1", "-u"}, "--ungroup works only for commands on this machine"},
+		{[]string{"--local"}, "--local keeps commands on this machine"},
 	} {
 		if out, errs, code := finish(t, nodes[0].filchRun(t, dir, append(c.flags, six...)...)); code != 255 || out != "" || !strings.Contains(errs, c.want) {
 			t.Errorf("%q: exit %d: %s%s", c.flags, code, out, errs)
@@ -208,7 +207,7 @@ func TestAnywhereIsAnEmptyDirectoryOnEveryMachine(t *testing.T) {
 	c := nodes[0].filchRun(t, t.TempDir(), "-o", "json", "-j1", "--anywhere", "--env", "A", "--env", "B=b", "--env", "UNSET_HERE", "pwd; ls -A; echo $A$B$C; sleep 0.3; : {}", ":::", "1", "2", "3", "4", "5", "6")
 	c.Env = append(c.Env, "A=a", "C=c")
 	out, errs, code := finish(t, c)
-	if code != 0 || errs != "filch: --env UNSET_HERE: there is no such variable to pass on\n" {
+	if code != 0 || errs != "filch: --env UNSET_HERE: there is no such variable in the environment\n" {
 		t.Fatalf("exit %d: %s", code, errs)
 	}
 	dirs := make(map[string]bool)
@@ -249,7 +248,7 @@ func begin(t *testing.T, run *exec.Cmd) (out, said *tail) {
 // pidsIn waits until so many commands have written their process numbers into a directory.
 func pidsIn(t *testing.T, dir string, n int) (pids []int) {
 	t.Helper()
-	for give := time.Now().Add(deadline / 2); time.Now().Before(give); time.Sleep(10 * time.Millisecond) {
+	steady.Until(t, fmt.Sprintf("%d commands have written their process IDs", n), func() bool {
 		pids = nil
 		files, _ := filepath.Glob(filepath.Join(dir, "pid.*"))
 		for _, f := range files {
@@ -258,26 +257,18 @@ func pidsIn(t *testing.T, dir string, n int) (pids []int) {
 				pids = append(pids, pid)
 			}
 		}
-		if len(pids) >= n {
-			return pids
-		}
-	}
-	t.Fatalf("%d of %d commands began", len(pids), n)
-	return nil
+		return len(pids) >= n
+	}, &pids)
+	return pids
 }
 
 // allGone waits until no process is left.
 func allGone(t *testing.T, pids []int) {
 	t.Helper()
-	for give := time.Now().Add(deadline / 2); ; time.Sleep(10 * time.Millisecond) {
-		pids = slices.DeleteFunc(pids, func(pid int) bool { return errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) })
-		if len(pids) == 0 {
-			return
-		}
-		if time.Now().After(give) {
-			t.Fatalf("%d still run", pids)
-		}
-	}
+	steady.Until(t, "all processes have ended", func() bool {
+		pids = slices.DeleteFunc(pids, gone)
+		return len(pids) == 0
+	}, &pids)
 }
 
 func TestNothingOfARunOutlivesIt(t *testing.T) {
@@ -303,9 +294,7 @@ func TestNothingOfARunOutlivesIt(t *testing.T) {
 			for k, s := range c.signal {
 				run.Process.Signal(s)
 				if k+1 < len(c.signal) { // they would be taken for one
-					for give := time.Now().Add(deadline / 2); !strings.Contains(said.String(), "interrupt again") && time.Now().Before(give); {
-						time.Sleep(10 * time.Millisecond)
-					}
+					steady.Until(t, "the run acknowledges the first interrupt", func() bool { return strings.Contains(said.String(), "interrupt again") })
 				}
 			}
 			run.Wait()
@@ -327,9 +316,7 @@ func TestARunThatIsInterruptedWaitsForWhatRunsEverywhere(t *testing.T) {
 	out, said := begin(t, run)
 	pidsIn(t, dir, 3)
 	run.Process.Signal(syscall.SIGINT)
-	for give := time.Now().Add(deadline / 2); !strings.Contains(said.String(), "interrupted") && time.Now().Before(give); {
-		time.Sleep(10 * time.Millisecond)
-	}
+	steady.Until(t, "the run acknowledges the interrupt", func() bool { return strings.Contains(said.String(), "interrupted") })
 	os.WriteFile(filepath.Join(dir, "go"), nil, 0o600)
 	err := run.Wait()
 	if run.ProcessState.ExitCode() != 130 {
@@ -359,9 +346,7 @@ func TestARunWhoseNodeIsKilledGoesOnAloneAndRunsNothingTwice(t *testing.T) {
 	pidsIn(t, dir, 1)
 	nodes[0].Process.Kill()
 	nodes[0].waited()
-	for give := time.Now().Add(deadline / 2); !strings.Contains(said.String(), "going on alone") && time.Now().Before(give); {
-		time.Sleep(10 * time.Millisecond)
-	}
+	steady.Until(t, "the run notices that its node is gone", func() bool { return strings.Contains(said.String(), "continuing on this machine only") })
 	os.WriteFile(filepath.Join(dir, "go"), nil, 0o600)
 	err := run.Wait()
 	ran, _ := os.ReadFile(filepath.Join(dir, "ran"))
@@ -382,13 +367,12 @@ func TestCommandsOnPeersOfANodeThatIsKilledComeBackAndNeverRunTwiceAtATime(t *te
 	elsewhere := pidsIn(t, dir, 3)
 	nodes[0].Process.Kill()
 	nodes[0].waited()
-	for give := time.Now().Add(deadline / 2); !strings.Contains(said.String(), "going on alone") && time.Now().Before(give); {
-		time.Sleep(10 * time.Millisecond)
-	}
+	steady.Until(t, "the run notices that its node is gone", func() bool { return strings.Contains(said.String(), "continuing on this machine only") })
 	// One of the three runs here and goes on; the others end with their lease.
-	for give := time.Now().Add(deadline / 2); len(elsewhere) > 1 && time.Now().Before(give); time.Sleep(10 * time.Millisecond) {
-		elsewhere = slices.DeleteFunc(elsewhere, func(pid int) bool { return errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) })
-	}
+	steady.Until(t, "the commands on the peers have ended", func() bool {
+		elsewhere = slices.DeleteFunc(elsewhere, gone)
+		return len(elsewhere) <= 1
+	}, &elsewhere)
 	os.WriteFile(filepath.Join(dir, "go"), nil, 0o600)
 	err := run.Wait()
 	if err != nil || out.String() != "1\n2\n3\n4\n" {
@@ -404,7 +388,7 @@ func TestRetriesTimeOutsAndOutputsOfFailuresAreAsAtHome(t *testing.T) {
 	if code != 4 || out != "2\nlate\nout\n" {
 		t.Errorf("exit %d: %q", code, out)
 	}
-	if !strings.Contains(errs, "task 2 ended after 2s, its time-out: echo late") || !strings.Contains(errs, "no-such-program") || !strings.Contains(errs, "err\n") {
+	if !strings.Contains(errs, "task 2 timed out after 2s: echo late") || !strings.Contains(errs, "no-such-program") || !strings.Contains(errs, "err\n") {
 		t.Errorf("%s", errs)
 	}
 	ends := make(map[uint64][2]int)
@@ -457,7 +441,7 @@ func TestARunWithoutRoomForWhatPeersSendFails(t *testing.T) {
 	run := nodes[0].filchRun(t, t.TempDir(), "-k", "--on", "n1", "head -c 20000000 /dev/zero; : {}", ":::", "1", "2")
 	run.Env = append(run.Env, "TMPDIR=/proc/nonexistent/for/outputs")
 	_, errs, code := finish(t, run)
-	if code != 255 || !strings.Contains(errs, "(free some space, or set TMPDIR") || !strings.Contains(errs, "/proc/nonexistent/for/outputs") {
+	if code != 255 || !strings.Contains(errs, "(free up space, or set TMPDIR") || !strings.Contains(errs, "/proc/nonexistent/for/outputs") {
 		t.Errorf("exit %d\n%s", code, errs)
 	}
 	if strings.Contains(errs, "12D3") {
@@ -476,7 +460,7 @@ func TestCommandsThatNeedThisMachineShareTheCoresOfItsNode(t *testing.T) {
 	if err := first.Start(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the first command runs", func() bool { _, err := os.Stat(filepath.Join(dir, "began")); return err == nil })
+	steady.Until(t, "the first command runs", func() bool { _, err := os.Stat(filepath.Join(dir, "began")); return err == nil })
 	if out, errs, _ := finish(t, withoutNodeEnv(filch(t, "jobs", "--runs", "--socket", nodes[0].socket))); !strings.Contains(out, "touch began") {
 		t.Errorf("the run is not listed: %s%s", out, errs)
 	}
@@ -495,7 +479,7 @@ func TestCommandsThatNeedThisMachineShareTheCoresOfItsNode(t *testing.T) {
 	if err := first.Wait(); err != nil || out.String() != "1\n" || errs.String() != "" {
 		t.Errorf("%v: %s%s", err, out.String(), errs.String())
 	}
-	eventually(t, "the story is remembered", func() bool {
+	steady.Until(t, "the story is remembered", func() bool {
 		out, _, code := finish(t, withoutNodeEnv(filch(t, "explain", "--socket", nodes[0].socket, "run/1")))
 		return code == 0 && strings.Contains(out, "done")
 	})
@@ -522,9 +506,9 @@ func TestCommandsThatNeedThisMachineOutliveItsNode(t *testing.T) {
 		}
 		return info.Size()
 	}
-	eventually(t, "three run on a node with one core", func() bool { return lines() == 3 })
+	steady.Until(t, "three run on a node with one core", func() bool { return lines() == 3 })
 	nodes[0].Process.Kill()
-	eventually(t, "the run notices", func() bool { return strings.Contains(errs.String(), "going on alone") })
+	steady.Until(t, "the run notices", func() bool { return strings.Contains(errs.String(), "continuing on this machine only") })
 	if n := lines(); n != 3 {
 		t.Errorf("%d commands have started", n)
 	}

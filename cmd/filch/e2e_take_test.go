@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestAJobOutlivesItsHome: its home is killed, and another node goes on with the job. What had an outcome keeps it, and does not run again. The old name leads to the
@@ -48,8 +49,8 @@ func TestAJobOutlivesItsHome(t *testing.T) {
 		}
 		return n
 	}
-	eventually(t, "two tasks have ended", func() bool { return ended(home, old) == 2 })
-	if _, errs, code := nodes[1].jobVerb(t, "take", old); code != 255 || !strings.Contains(errs, "n0, which answers") {
+	steady.Until(t, "two tasks have ended", func() bool { return ended(home, old) == 2 })
+	if _, errs, code := nodes[1].jobVerb(t, "take", old); code != 255 || !strings.Contains(errs, "still has a working home node, n0,") {
 		t.Errorf("take from a home that lives: exit %d: %s", code, errs)
 	}
 	home.Process.Kill()
@@ -59,7 +60,7 @@ func TestAJobOutlivesItsHome(t *testing.T) {
 	}
 	out, errs, code = nodes[1].jobVerb(t, "take", old)
 	job := strings.TrimSpace(out)
-	if code != 0 || !strings.HasPrefix(job, nodes[1].id(t)+"/") || !strings.Contains(errs, "its tasks start in 20s") {
+	if code != 0 || !strings.HasPrefix(job, nodes[1].id(t)+"/") || !strings.Contains(errs, "the job's tasks will start in 20s") {
 		t.Fatalf("take: exit %d: %q %s", code, out, errs)
 	}
 	if n := ended(nodes[1], job); n != 2 {
@@ -78,7 +79,7 @@ func TestAJobOutlivesItsHome(t *testing.T) {
 		t.Errorf("the commands that ran: %v; want each once, and the one that the old home was at twice", ran)
 	}
 	home = startUp(t, home.dir, "", "--listen", port, "--name", "n0", "--workers", "1", "--accept", "exec")
-	eventually(t, "the old home knows that the job has moved", func() bool {
+	steady.Until(t, "the old home knows that the job has moved", func() bool {
 		out, _, _ := home.jobVerb(t, "jobs", "-o", "json")
 		var all []control.Job
 		return json.Unmarshal([]byte(out), &all) == nil && len(all) == 1 && all[0].State == control.JobMoved && all[0].Next == job
@@ -100,7 +101,7 @@ func TestAJobWithCopiesStopsWhenItsHomeIsCutOff(t *testing.T) {
 	submit := func() string {
 		t.Helper()
 		var job string
-		eventually(t, "a job with a copy is accepted", func() bool { // the other node is known to accept commands
+		steady.Until(t, "a job with a copy is accepted", func() bool { // the other node is known to accept commands
 			out, _, code := home.jobVerb(t, "submit", "--copies", "1", "--local", "--workdir", dir, "--", "while :; do date +%s%N > alive; sleep 0.1; done")
 			job = strings.TrimSpace(out)
 			return code == 0
@@ -116,18 +117,16 @@ func TestAJobWithCopiesStopsWhenItsHomeIsCutOff(t *testing.T) {
 		return d.State
 	}
 	job := submit()
-	eventually(t, "it runs", runs)
+	steady.Until(t, "it runs", runs)
 	for what, frozen := range map[string]*upProcess{"member": member, "home": home} {
-		if err := frozen.Process.Signal(syscall.SIGSTOP); err != nil {
-			t.Fatal(err)
-		}
+		freeze(t, frozen.Process)
 		if frozen == member {
-			eventually(t, "the job is cut off", func() bool { return state(job) == control.JobCutOff })
-			if out, _, _ := home.jobVerb(t, "jobs"); !strings.Contains(out, "1.1 waits: too few nodes write its copies: n1: ") {
+			steady.Until(t, "the job is cut off", func() bool { return state(job) == control.JobCutOff })
+			if out, _, _ := home.jobVerb(t, "jobs"); !strings.Contains(out, "1.1 is waiting: too few of its replicas can be written: n1: ") {
 				t.Errorf("no reason: %s", out)
 			}
 		}
-		eventually(t, "with its "+what+" frozen the command ends", func() bool { return !runs() })
+		steady.Until(t, "with its "+what+" frozen the command ends", func() bool { return !runs() })
 		if frozen == member {
 			if _, errs, code := home.jobVerb(t, "submit", "--copies", "1", "true"); code != 255 || !strings.Contains(errs, "n1") && !strings.Contains(errs, "need as many other nodes") {
 				t.Errorf("submit: exit %d: %s", code, errs)
@@ -136,18 +135,18 @@ func TestAJobWithCopiesStopsWhenItsHomeIsCutOff(t *testing.T) {
 		if err := frozen.Process.Signal(syscall.SIGCONT); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "it runs again", runs)
+		steady.Until(t, "it runs again", runs)
 	}
 	home.Process.Kill()
 	home.waited()
-	if _, errs, code := member.jobVerb(t, "take", job); code != 255 || !strings.Contains(errs, "1 of the 2 nodes that have job "+job+" do not answer: n0") {
+	if _, errs, code := member.jobVerb(t, "take", job); code != 255 || !strings.Contains(errs, "1 of the 2 nodes that hold job "+job+" do not answer: n0") {
 		t.Errorf("take without a majority: exit %d: %s", code, errs)
 	}
 	out, errs, code := member.jobVerb(t, "take", "--force", job)
-	if code != 0 || !strings.Contains(errs, "n0 may still run commands of this job") {
+	if code != 0 || !strings.Contains(errs, "n0 did not respond and may still be running commands of this job") {
 		t.Errorf("take --force: exit %d: %s", code, errs)
 	}
-	eventually(t, "it runs at the other node", runs)
+	steady.Until(t, "it runs at the other node", runs)
 	if out, errs, _ := member.jobVerb(t, "cancel", strings.TrimSpace(out)); out != "stopped\n" {
 		t.Errorf("cancel: %q%s", out, errs)
 	}
@@ -158,12 +157,12 @@ func TestAJobIsTakenFromATakerThatIsGone(t *testing.T) {
 	nodes := startCluster(t, 4)
 	dir := t.TempDir()
 	var job string
-	eventually(t, "a job with copies is accepted", func() bool { // the other nodes are known to accept commands
+	steady.Until(t, "a job with copies is accepted", func() bool { // the other nodes are known to accept commands
 		out, _, code := nodes[0].jobVerb(t, "submit", "--copies", "2", "--name", "sums", "--max-running", "1", "--workdir", dir, "--", "echo out {}; test {} = 0 || test -e go || sleep 1000", ":::", "0", "1", "2")
 		job = strings.TrimSpace(out)
 		return code == 0
 	})
-	eventually(t, "a task has ended", func() bool { return nodes[0].tasksOf(t, job)[0].Ended != nil })
+	steady.Until(t, "a task has ended", func() bool { return nodes[0].tasksOf(t, job)[0].Ended != nil })
 	nodes[0].killed()
 	var taker *upProcess
 	var next string
@@ -174,7 +173,7 @@ func TestAJobIsTakenFromATakerThatIsGone(t *testing.T) {
 		}
 		if taker == nil {
 			taker, next = p, out
-		} else if out != next || !strings.Contains(errs, "another node was first") {
+		} else if out != next || !strings.Contains(errs, "another node has already taken over the job") {
 			t.Errorf("another take: %q and %q, want %q", out, errs, next)
 		}
 	}

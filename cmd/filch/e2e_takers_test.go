@@ -7,9 +7,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // A job that no node could take is refused; a waiting job that no node can take any more prints so.
@@ -32,11 +32,11 @@ func TestAJobThatFitsNobodyDoesNotWaitForEver(t *testing.T) {
 		flags []string
 		says  string
 	}{
-		{[]string{"--on", "closed"}, "no node can take this job: 2 are not among those that are named, closed does not accept commands: have one accept them with filch up --accept exec"},
-		{[]string{"--require", "gpu=no"}, "2 lack the label gpu=no, closed does not accept commands: have one"},
-		{[]string{"--require", "gpu=yes", "--avoid", "gpu"}, "closed does not accept commands, home lacks the label gpu=yes, gpu is avoided: have one"},
-		{[]string{"--cores", "1000"}, "2 have fewer cores than 1000, closed does not accept commands"},
-		{[]string{"--mem", "1000000G"}, "2 have less memory than 1024000000 MiB, closed does not accept commands"},
+		{[]string{"--on", "closed"}, "no node can take this job: 2 nodes are not listed in --on, closed does not accept commands: start a node with filch up --accept exec"},
+		{[]string{"--require", "gpu=no"}, "2 nodes lack the label gpu=no, closed does not accept commands: start a node with filch up"},
+		{[]string{"--require", "gpu=yes", "--avoid", "gpu"}, "closed does not accept commands, home lacks the label gpu=yes, gpu is excluded by --avoid: start a node with filch up"},
+		{[]string{"--cores", "1000"}, "2 nodes have fewer cores than 1000, closed does not accept commands"},
+		{[]string{"--mem", "1000000G"}, "2 nodes have less memory than 1024000000 MiB, closed does not accept commands"},
 	} {
 		for _, verb := range []string{"run", "submit"} {
 			cmd := withoutNodeEnv(filch(t, append(append([]string{verb, "--socket", home.socket}, c.flags...), "echo", ":::", "1")...))
@@ -62,15 +62,13 @@ func TestAJobThatFitsNobodyDoesNotWaitForEver(t *testing.T) {
 	gpu.Process.Signal(syscall.SIGTERM)
 	gpu.waited()
 	allGone(t, running)
-	const why = "no node can take this job: closed does not accept commands, home lacks the label gpu=yes: have one"
-	for give := time.Now().Add(deadline / 2); !strings.Contains(said.String(), "filch: commands wait: "+why) && time.Now().Before(give); {
-		time.Sleep(10 * time.Millisecond)
-	}
-	if strings.Count(said.String(), "commands wait") != 1 {
+	const why = "no node can take this job: closed does not accept commands, home lacks the label gpu=yes: start a node with filch up"
+	steady.Until(t, "the run says why its commands wait", func() bool { return strings.Contains(said.String(), "filch: commands are waiting: "+why) })
+	if strings.Count(said.String(), "commands are waiting") != 1 {
 		t.Errorf("it says %s", said)
 	}
 	for _, task := range []string{strings.TrimSpace(job) + "/0", "sums/2"} {
-		if out, errs, _ := home.jobVerb(t, "explain", task); !strings.Contains(out, "waits: "+why) {
+		if out, errs, _ := home.jobVerb(t, "explain", task); !strings.Contains(out, "waiting: "+why) {
 			t.Errorf("explain %s says %s%s", task, out, errs)
 		}
 	}

@@ -69,16 +69,46 @@ func filch(t *testing.T, args ...string) *exec.Cmd {
 	}
 	c := exec.CommandContext(t.Context(), self, args...)
 	c.Env = append(os.Environ(), asFilch+"=1")
-	c.WaitDelay = deadline                // for its last words; on a busy machine they take a while
-	if len(args) > 0 && args[0] != "up" { // a node lives as long as its test
+	c.WaitDelay = deadline                                    // for its last words; on a busy machine they take a while
+	if len(args) > 0 && args[0] != "up" && args[0] != "web" { // servers live as long as their test
 		timer := time.AfterFunc(deadline, func() {
 			if c.Process != nil {
 				c.Process.Signal(syscall.SIGABRT)
 			}
 		})
 		t.Cleanup(func() { timer.Stop() })
+		steady.OnTimeout(t, func() string { return describeBackground(c) })
 	}
 	return c
+}
+
+// describeBackground returns the output so far of a command that was started in the background with buffers that may be
+// read concurrently. For other commands it returns "".
+func describeBackground(c *exec.Cmd) (description string) {
+	for i, stream := range []io.Writer{c.Stdout, c.Stderr} {
+		switch stream.(type) {
+		case *tail, *lockedBuffer:
+			description += fmt.Sprintf("\n\t%s: %q", []string{"stdout", "stderr"}[i], short(fmt.Sprint(stream)))
+		}
+	}
+	if description == "" {
+		return ""
+	}
+	return fmt.Sprintf("filch %.200q has printed:%s", c.Args[1:], description)
+}
+
+// lastCommands maps each *testing.T to a description of the last command that finish ran for it.
+var lastCommands sync.Map
+
+// rememberCommand records the result of a command. If the test gives up polling, that is usually the state that it saw.
+func rememberCommand(t *testing.T, c *exec.Cmd, stdout, stderr string) {
+	description := fmt.Sprintf("the last command, %.200q, ended with %v:\n%s%s", c.Args[1:], c.ProcessState, short(stdout), short(stderr))
+	if _, known := lastCommands.Swap(t, description); !known {
+		steady.OnTimeout(t, func() string {
+			last, _ := lastCommands.Load(t)
+			return fmt.Sprint(last)
+		})
+	}
 }
 
 // finish runs c and returns what it printed and its exit code.
@@ -91,6 +121,7 @@ func finish(t *testing.T, c *exec.Cmd) (stdout, stderr string, code int) {
 	if err != nil && !errors.As(err, &exit) {
 		t.Fatal(err)
 	}
+	rememberCommand(t, c, out.String(), errs.String())
 	return out.String(), slowStart.ReplaceAllString(errs.String(), ""), c.ProcessState.ExitCode()
 }
 
@@ -126,7 +157,7 @@ func TestRun(t *testing.T) {
 		{name: "arg-file", args: []string{"-k", "-a", "A", "--arg-file", "-", "echo", ":::", "x"}, stdin: "1\n", out: "a 1 x\nb 1 x\n"},
 		{name: "NUL", args: []string{"-0k", "printf", "'%s|'"}, stdin: "a\nb\x00\x00c", out: "a\nb||c|"},
 		{name: "order", args: []string{"-k", "-j4", "sleep {}; echo {}", ":::", "0.3", "0.2", "0.1", "0"}, out: "0.3\n0.2\n0.1\n0\n"},
-		{name: "no order", args: []string{"-j4", "sleep {}; echo {}", ":::", "2", "0"}, out: "0\n2\n"},
+		{name: "no order", args: []string{"-j2", "{}", ":::", "until test -e third; do sleep 0.01; done; echo 1", "echo 2", "touch third"}, out: "2\n1\n"},
 		{name: "group", args: []string{"-j2", "-k", "echo {}; sleep 0.1; printf {}", ":::", "a", "b"}, out: "a\nab\nb"},
 		{name: "tag", args: []string{"-k", "--tag", "printf '1\\n2%.0s'", ":::", "a", "b c", ":::", "d"}, out: "a d\t1\na d\t21\na d\t2b c d\t1\nb c d\t21\nb c d\t2"},
 		{name: "tag of errors", args: []string{"--tag", "echo x >&2; false", ":::", "a"}, err: "^a\tx\n$", code: 1},
@@ -162,8 +193,8 @@ func TestRun(t *testing.T) {
 		{name: "unknown flag", args: []string{"--no-such", "echo", ":::", "a"}, err: `^filch: unknown flag --no-such`, code: 255},
 		{name: "misspelt flag", args: []string{"--keep-oder", "echo"}, err: `did you mean --keep-order\?\n$`, code: 255},
 		{name: "unknown letter", args: []string{"-ky", "echo"}, err: `^filch: unknown flag -y `, code: 255},
-		{name: "flag that filch lacks", args: []string{"--sqlmaster", "x", "echo"}, err: `^filch: --.*of GNU parallel: the node keeps jobs`, code: 255},
-		{name: "letter that filch lacks", args: []string{"-l", "echo"}, err: `^filch: -l of GNU parallel: give --max-lines`, code: 255},
+		{name: "flag that filch lacks", args: []string{"--sqlmaster", "x", "echo"}, err: `^filch: --.*is a GNU parallel flag: filch stores jobs on a node`, code: 255},
+		{name: "letter that filch lacks", args: []string{"-l", "echo"}, err: `^filch: -l is a GNU parallel flag: use --max-lines`, code: 255},
 		{name: "wrong jobs", args: []string{"-j", "many", "echo"}, err: `^filch: --jobs: "many"`, code: 255},
 		{name: "no jobs", args: []string{"-j0%", "echo"}, err: `^filch: --jobs: "0%"`, code: 255},
 		{name: "missing value", args: []string{"-j"}, err: `^filch: .*needs an argument.*-j`, code: 255},
@@ -222,7 +253,7 @@ func TestVerbs(t *testing.T) {
 		{"help run", "--keep-order", "^$", 0},
 		{"version", "^filch .*\nrevision .*\ngo1", "^$", 0},
 		{"version --output json", `"platform": "` + `[a-z]+/`, "^$", 0},
-		{"version --output xml", "^$", "text and json", 255},
+		{"version --output xml", "^$", "text or json", 255},
 		{"version x", "^$", "^filch: ", 255},
 		{"versoin", "^$", "version", 255},
 		{"--keep-order", "^$", "unknown flag --keep-order", 255},
@@ -288,27 +319,12 @@ func pidFile(t *testing.T) (path string, read func() int) {
 	path = filepath.Join(t.TempDir(), "pid")
 	return path, func() int {
 		var pid int
-		eventually(t, "the command starts", func() bool {
+		steady.Until(t, "the command starts", func() bool {
 			text, _ := os.ReadFile(path)
 			n, _ := fmt.Sscanf(string(text), "%d\n", &pid)
 			return n == 1
 		})
 		return pid
-	}
-}
-
-// eventually polls until ok, within the deadline.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	end := time.After(deadline)
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-end:
-			t.Fatalf("not true in %v: %s", deadline, what)
-		}
 	}
 }
 
@@ -357,7 +373,7 @@ func TestReaderGoesAway(t *testing.T) {
 	if code := cmd.ProcessState.ExitCode(); code != 141 || errs.Len() > 0 {
 		t.Errorf("exit code %d, %q", code, errs.String())
 	}
-	eventually(t, "the command is gone", func() bool { return gone(child) })
+	steady.Until(t, "the command is gone", func() bool { return gone(child) })
 }
 
 // A run that prints nothing goes on without a reader.
@@ -423,14 +439,14 @@ func TestSignals(t *testing.T) {
 			child := pid()
 			cmd.Process.Signal(sig)
 			if sig == syscall.SIGINT { // the first one waits
-				eventually(t, "the notice", func() bool { return strings.Contains(errs.String(), "interrupt again") })
+				steady.Until(t, "the notice", func() bool { return strings.Contains(errs.String(), "interrupt again") })
 				cmd.Process.Signal(sig)
 			}
 			cmd.Wait()
 			if code := cmd.ProcessState.ExitCode(); code != 128+int(sig) {
 				t.Errorf("exit code %d, %q, %q", code, out.String(), errs.String())
 			}
-			eventually(t, "the command is gone", func() bool { return gone(child) })
+			steady.Until(t, "the command is gone", func() bool { return gone(child) })
 		})
 	}
 }

@@ -12,12 +12,12 @@ func TestTestbedSaysWhatIsMissing(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for says, args := range map[string][]string{
-		"docker is not installed":        {"up"},
-		"0 racks: there can be 1 to 50":  {"plan", "--racks", "0"},
+		"docker is not installed":                               {"up"},
+		"0 racks: the number of racks must be between 1 and 50": {"plan", "--racks", "0"},
 		"--subnet:":                      {"plan", "--subnet", "x"},
 		"not a Linux executable":         {"plan", "--binary", "/dev/null"},
 		"there is no testbed in nowhere": {"status", "--dir", "nowhere"},
-		"--dir says where it is":         {"down", "--dir", "nowhere"},
+		"give its directory with --dir":  {"down", "--dir", "nowhere"},
 		`unknown command "dwon"`:         {"dwon"},
 	} {
 		c := filch(t, append([]string{"testbed"}, args...)...)

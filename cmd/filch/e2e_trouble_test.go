@@ -8,20 +8,16 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // answer runs a verb at a node until its output matches a pattern, and returns the output and the pattern's groups.
 func (p *upProcess) answer(t *testing.T, line, pattern string) (found []string) {
 	t.Helper()
-	words, last := strings.Fields(line), ""
-	defer func() {
-		if found == nil {
-			t.Log(last)
-		}
-	}()
-	eventually(t, line+" prints "+pattern, func() bool {
-		out, errs, _ := p.jobVerb(t, words[0], words[1:]...)
-		if last, found = out+errs, regexp.MustCompile("(?m)"+pattern).FindStringSubmatch(out); found != nil {
+	words := strings.Fields(line)
+	steady.Until(t, line+" prints "+pattern, func() bool {
+		out, _, _ := p.jobVerb(t, words[0], words[1:]...)
+		if found = regexp.MustCompile("(?m)" + pattern).FindStringSubmatch(out); found != nil {
 			found[0] = out
 		}
 		return found != nil
@@ -49,14 +45,14 @@ func TestAnotherNodeAnswersWhatFailedAndWhatRan(t *testing.T) {
 		t.Errorf("logs %s: exit %d: %s", found[1], code, errs)
 	}
 	other.answer(t, "jobs home/expr", `^home/1\.2/1 +failed +3 `) // a job without a name is found as tables call it
-	other.answer(t, "jobs --all --state failed --tenant lab", `WHY\n.* expr .*\nthe output`)
+	other.answer(t, "jobs --all --state failed --tenant lab", `WHY\n.* expr .*\nto see a task.s output`)
 	other.answer(t, "jobs --all --state failed --tenant la", `WHY\n\z`)
 	other.answer(t, "jobs --all --state failed --since 0s", `WHY\n\z`)
 	other.answer(t, "jobs --all --state running --tenant vision -o json", `"tenant": "vision"`)
 	all := found[0] + other.answer(t, "nodes --sort gpus", `^gpu=6[12] +home +train +vision$`)[0]
 	all += other.answer(t, "history home --at 0s", `^home +home/1\.1 +train +\S+ +now +1 +0 .*\nhome +home/1\.2 +expr +\S+ +\S+ +3 +1 `)[0]
 	other.answer(t, "history --job home/1.2", `RUNS\n.* expr .*\n\z`)
-	other.answer(t, "history home --at 1h", `RUNS\n.*remember only a later time: home`)
+	other.answer(t, "history home --at 1h", `RUNS\n.*covers only part of the period: home`)
 	all += other.answer(t, "usage", `^lab/etl +\S+ +\d+% +0 +3 +1$`)[0]
 	trace := other.answer(t, "trace --node home --since 1h", `"name":"expr".*"exit":3`)[0]
 	checkTraceFormat(t, []byte(trace))

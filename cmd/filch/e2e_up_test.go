@@ -12,6 +12,7 @@ import (
 
 	"github.com/filchsched/filch/gossip/identity"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestUpRefusesASecondOne: a second node on the same data directory is refused, and the error names the process that
@@ -20,12 +21,12 @@ func TestUpRefusesASecondOne(t *testing.T) {
 	t.Parallel()
 	p := startUp(t, filepath.Join(t.TempDir(), "d"), "", "--solo")
 	_, errs, code := finish(t, withoutNodeEnv(filch(t, "up", "--solo", "--data-dir", p.dir)))
-	want := regexp.MustCompile(`^filch: data directory .*/d: another node is using it \(process \d+\): .*--data-dir\n$`)
+	want := regexp.MustCompile(`^filch: data directory .*/d: another node is using this directory \(process \d+\): .*--data-dir\n$`)
 	if code != 255 || !want.MatchString(errs) {
 		t.Errorf("exit %d: %s", code, errs)
 	}
 	_, errs, code = finish(t, withoutNodeEnv(filch(t, "up", "--solo", "--data-dir", filepath.Join(t.TempDir(), "e"), "--socket", p.socket)))
-	if code != 255 || !strings.Contains(errs, "a node is running there (process ") {
+	if code != 255 || !strings.Contains(errs, "another node is using this socket (process ") {
 		t.Errorf("with another's socket: exit %d: %s", code, errs)
 	}
 }
@@ -38,7 +39,7 @@ func TestUpSolo(t *testing.T) {
 	if len(all) != 1 || !all[0].Self || all[0].Labels["rack"] != "r1" || all[0].State != control.StateAlive {
 		t.Errorf("%+v", all)
 	}
-	if out, errs, code := p.ask(t, "join-string"); code != 255 || out != "" || !strings.Contains(errs, "on its own") {
+	if out, errs, code := p.ask(t, "join-string"); code != 255 || out != "" || !strings.Contains(errs, "runs standalone") {
 		t.Errorf("join-string: exit %d: %s%s", code, out, errs)
 	}
 	p.Process.Signal(syscall.SIGTERM)
@@ -86,7 +87,7 @@ func TestUpWithTheWrongSecret(t *testing.T) {
 	dir := filepath.Join(base, "b")
 	c := withoutNodeEnv(filch(t, "up", "--data-dir", dir, "--listen", "127.0.0.1:0", "--no-mdns"), "FILCH_JOIN="+inv.Encode())
 	_, errs, code := finish(t, c)
-	if code != 255 || !strings.Contains(errs, "cluster") || !strings.Contains(errs, "filch: join: the join string is not of the cluster") {
+	if code != 255 || !strings.Contains(errs, "cluster") || !strings.Contains(errs, "filch: join: the nodes at the join string's addresses belong to a different cluster") {
 		t.Errorf("exit %d: %s", code, errs)
 	}
 	q := startUp(t, dir, p.join, "--listen", "127.0.0.1:0", "--join-file", "-")
@@ -108,22 +109,22 @@ func TestUpRefuses(t *testing.T) {
 		says string
 	}{
 		{"listen", []string{"--listen", "localhost"}, "", `^filch: --listen: "localhost" is not HOST:PORT`},
-		{"host name", []string{"--listen", "example.org:1"}, "", `^filch: --listen: "example.org:1": the host is an address`},
+		{"host name", []string{"--listen", "example.org:1"}, "", `^filch: --listen: "example.org:1": the host must be an IP address`},
 		{"label", []string{"--label", "rack"}, "", `^filch: --label: "rack" is not KEY=VALUE`},
-		{"label twice", []string{"--label", "a=1", "--label", "a=2"}, "", `^filch: --label: the label a is there twice`},
+		{"label twice", []string{"--label", "a=1", "--label", "a=2"}, "", `^filch: --label: the label a is given twice`},
 		{"workers", []string{"--workers", "x"}, "", `^filch: --workers: "x" is not a number`},
 		{"workers of the environment", nil, "FILCH_WORKERS=-1", `^filch: FILCH_WORKERS: "-1" is not a number`},
 		{"workers of the file", []string{"--config", file}, "", `^filch: .*filch.toml: workers: "many" is not a number`},
 		{"no file", []string{"--config", "/proc/no-such"}, "", `^filch: --config: .*no such file`},
-		{"accept", []string{"--accept", "web"}, "", `accept: there is no kind of task called "web"`},
-		{"join", []string{"--join", "filch1nonsense"}, "", `--join: every user(.|\n)*filch: .*the join string is no good: `},
-		{"empty join file", []string{"--join-file", "-"}, "", `^filch: --join-file: standard input: there is no join string`},
-		{"solo and join", []string{"--solo"}, "FILCH_JOIN=x", `^filch: --solo and FILCH_JOIN contradict`},
-		{"long socket", []string{"--solo", "--data-dir", dir + "/s", "--socket", "/tmp/" + strings.Repeat("x", 120)}, "", `has 125 bytes and this system allows \d+ .*--socket`},
-		{"foreign address", []string{"--data-dir", dir + "/f", "--listen", "192.0.2.1:0", "--no-mdns"}, "", `192\.0\.2\.1.*no address of this machine`},
-		{"argument", []string{"now"}, "", `^filch: up: "now" is too much: it takes flags only`},
+		{"accept", []string{"--accept", "web"}, "", `accept: unknown task kind "web"`},
+		{"join", []string{"--join", "filch1nonsense"}, "", `--join: every user(.|\n)*filch: .*the join string is invalid: `},
+		{"empty join file", []string{"--join-file", "-"}, "", `^filch: --join-file: standard input does not contain a join string`},
+		{"solo and join", []string{"--solo"}, "FILCH_JOIN=x", `^filch: --solo and FILCH_JOIN cannot be combined`},
+		{"long socket", []string{"--solo", "--data-dir", dir + "/s", "--socket", "/tmp/" + strings.Repeat("x", 120)}, "", `is 125 bytes long, but this system allows only \d+ .*--socket`},
+		{"foreign address", []string{"--data-dir", dir + "/f", "--listen", "192.0.2.1:0", "--no-mdns"}, "", `192\.0\.2\.1.*this machine does not have that address`},
+		{"argument", []string{"now"}, "", `^filch: up: unexpected argument "now": this command takes only flags`},
 		{"flag", []string{"--listne", "x"}, "", `^filch: unknown flag --listne`},
-		{"log", []string{"--log", "loud"}, "", `there is debug, info, warn and error`},
+		{"log", []string{"--log", "loud"}, "", `must be debug, info, warn or error`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cmd := withoutNodeEnv(filch(t, append([]string{"up"}, c.args...)...), "HOME="+dir, "XDG_STATE_HOME="+dir)
@@ -149,7 +150,7 @@ func TestVerbsWithoutANode(t *testing.T) {
 		}
 	}
 	out, errs, code := finish(t, withoutNodeEnv(filch(t, "doctor", "--data-dir", dir)))
-	if !strings.Contains(out, "no node is running here") {
+	if !strings.Contains(out, "no node is running on this machine") {
 		t.Errorf("doctor: exit %d: %s%s", code, out, errs)
 	}
 }
@@ -180,12 +181,12 @@ func TestLeaveWaitsAsLongAsItIsTold(t *testing.T) {
 		t.Fatalf("submit: exit %d: %s", code, errs)
 	}
 	exists := func(name string) bool { _, err := os.Stat(filepath.Join(dir, name)); return err == nil }
-	eventually(t, "the command began", func() bool { return exists("began") })
+	steady.Until(t, "the command began", func() bool { return exists("began") })
 	leave := withoutNodeEnv(filch(t, "leave", "--socket", p.socket, "--drain-timeout", "10m"))
 	if err := leave.Start(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the node is leaving", func() bool {
+	steady.Until(t, "the node is leaving", func() bool {
 		n, err := control.NewClient(p.socket).Node(t.Context())
 		return err == nil && n.Leaving
 	})
@@ -211,7 +212,7 @@ func TestLeaveNamesTheJobsThatWait(t *testing.T) {
 	}
 	out, errs, code := p.jobVerb(t, "leave", "--drain-timeout", "10ms")
 	if code != 0 || !strings.Contains(out, "has left") || strings.Contains(errs, "1.1") ||
-		!strings.Contains(errs, "job 1.2 (sums) waits for the next start of its node: 2 of 2 tasks without outcome\n") || strings.Contains(errs, "lost") {
+		!strings.Contains(errs, "job 1.2 (sums) will resume when the node starts again: 2 of 2 tasks had not finished\n") || strings.Contains(errs, "lost") {
 		t.Errorf("exit %d: %s%s", code, out, errs)
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // hiddenPeer starts a node that does not have what is in a folder of this machine, nor its gcc and python. Only the node finds the program nodetool.
@@ -81,8 +82,8 @@ func TestACommandSeesItsHome(t *testing.T) {
 		{"a program of the node", "peer", "nodetool", "old", nil, ""},
 		{"a script that needs one", "peer", "sh -c nodetool || cat ../inc/v.h", "new", nil, ""},
 		{"only appended", "peer", "echo 2 >> log; echo 3 >> log", "", map[string]string{"src/log": "1\n2\n3\n"}, ""},
-		{"what does not travel", "", "sh reads-notes", "private", nil, "~/notes and ran here: --show ~/notes lets others"},
-		{"a key", "", "sh reads-key", "secret", nil, "needs ~/.ssh/id_x, which stays here, and ran here\n"},
+		{"what does not travel", "", "sh reads-notes", "private", nil, "~/notes: add --show ~/notes to let other nodes"},
+		{"a key", "", "sh reads-key", "secret", nil, "needs ~/.ssh/id_x, which is private and is not sent to other nodes\n"},
 		{"the same, named", "peer", "cat ~/notes", "private", nil, ""},
 	} {
 		args := []string{"run", "--carry", row.script + " #", ":::", "1"}
@@ -116,6 +117,39 @@ func TestACommandSeesItsHome(t *testing.T) {
 		}
 	}
 	t.Run("a command that comes home has its input", func(t *testing.T) { comesHome(t, home, filepath.Join(project, "src"), user) })
+	t.Run("an interrupted command brings back its files", func(t *testing.T) { interruptedAway(t, home, project, user) })
+}
+
+// interruptedAway interrupts commands on a peer that write a checkpoint when they are told to stop. Under make the checkpoint stays away.
+func interruptedAway(t *testing.T, home *upProcess, dir, user string) {
+	bringsCheckpoint := func(makeLevel string) bool {
+		const script = `trap 'echo saved >checkpoint; exit 1' TERM; rm src/v.h; head -c 2000000 /dev/zero; while :; do sleep 0.05; done`
+		c := withoutNodeEnv(filch(t, "exec", "--carry", "--on", "peer", "sh", "-c", script), "FILCH_SOCKET="+home.socket, "HOME="+user, "MAKELEVEL="+makeLevel)
+		c.Dir = dir
+		out, err := c.StdoutPipe()
+		if err == nil {
+			err = c.Start()
+		}
+		if err == nil {
+			_, err = out.Read(make([]byte, 1)) // long output is shown while the command runs
+		}
+		if err == nil {
+			err = c.Process.Signal(syscall.SIGTERM) // a test that runs in the background ignores SIGINT
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		go io.Copy(io.Discard, out) // until Wait closes the pipe
+		_ = c.Wait()
+		return os.Remove(filepath.Join(dir, "checkpoint")) == nil
+	}
+	if bringsCheckpoint("1") {
+		t.Error("a file has come back under make")
+	}
+	steady.Until(t, "the checkpoint comes back", func() bool { return bringsCheckpoint("") }) // on a stalled machine the grace period can expire
+	if _, err := os.Stat(filepath.Join(dir, "src/v.h")); err != nil {
+		t.Errorf("a deletion was applied: %v", err)
+	}
 }
 
 // comesHome has a command read the first line of its input on a peer, as its home is busy. Then it needs what does not travel.
@@ -133,7 +167,7 @@ func comesHome(t *testing.T, home *upProcess, dir, user string) {
 	}
 	busy, _, _ := start(nil, "run", "--on", "home", "touch busy; until test -e go; do sleep 0.05; done #", ":::", "1")
 	exists := func(name string) bool { _, err := os.Stat(filepath.Join(dir, name)); return err == nil }
-	eventually(t, "the home is busy", func() bool { return exists("busy") })
+	steady.Until(t, "the home is busy", func() bool { return exists("busy") })
 	from, to, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
@@ -141,7 +175,7 @@ func comesHome(t *testing.T, home *upProcess, dir, user string) {
 	defer from.Close()
 	c, out, errs := start(from, "exec", "--carry", "sh", "-c", "read x; sh reads-notes; read y; echo $x$y")
 	to.WriteString("a\n")
-	eventually(t, "the command has read a line", func() bool {
+	steady.Until(t, "the command has read a line", func() bool {
 		n, err := unix.IoctlGetInt(int(from.Fd()), unix.TIOCINQ)
 		return n == 0 && err == nil
 	})
@@ -149,7 +183,7 @@ func comesHome(t *testing.T, home *upProcess, dir, user string) {
 		t.Fatal(err)
 	}
 	to.WriteString("b\nc\n")
-	if err := errors.Join(c.Wait(), busy.Wait()); err != nil || out.String() != "privateab\n" || !strings.Contains(errs.String(), "ran here") {
+	if err := errors.Join(c.Wait(), busy.Wait()); err != nil || out.String() != "privateab\n" || !strings.Contains(errs.String(), "ran on this machine") {
 		t.Errorf("%q: %v\n%s", out, err, errs)
 	}
 	to.Close()

@@ -52,12 +52,12 @@ func TestWebAssemblyRunsEverywhere(t *testing.T) {
 	_, errs, code = run("A=1", "run", "--on", "n1", "./up.wasm upper {} {}.up", ":::", "a")
 	made("in a folder that both have", errs, code)
 
-	if _, errs, _ = run("A=1", "run", "./up.wasm cat {} | cat", ":::", "a"); !strings.Contains(errs, `write "filch exec" before it`) {
+	if _, errs, _ = run("A=1", "run", "./up.wasm cat {} | cat", ":::", "a"); !strings.Contains(errs, `put "filch exec" before the program`) {
 		t.Errorf("in a line for a shell: %s", errs)
 	}
 
 	os.Mkdir(filepath.Join(dir, "below"), 0o777)
-	if _, errs, _ = run("A=1", "run", "--carry", "--on", "n0", "--wd", "below", "../up.wasm traces", ":::", "a"); !strings.Contains(errs, "outside of this directory") {
+	if _, errs, _ = run("A=1", "run", "--carry", "--on", "n0", "--wd", "below", "../up.wasm traces", ":::", "a"); !strings.Contains(errs, "outside this directory") {
 		t.Errorf("a program above the directory: %s", errs)
 	}
 
@@ -75,7 +75,7 @@ func TestWebAssemblyRunsEverywhere(t *testing.T) {
 	if first, next, _ := strings.Cut(out, "\n"); !strings.HasSuffix(first, " 0") || next != first+"\n" || errs != "" {
 		t.Errorf("a command finds what the one before has left: %q %s", out, errs)
 	}
-	if out, _, _ = run("A=1", "nodes"); !strings.HasSuffix(out, "; 1 node takes only WebAssembly\n") {
+	if out, _, _ = run("A=1", "nodes"); !strings.HasSuffix(out, "; 1 node accepts only WebAssembly programs\n") {
 		t.Errorf("nodes:\n%s", out)
 	}
 	out, errs, code = run("A=1", "run", "--carry", "--on", "only", "./up.wasm cat {}", ":::", only.socket)
@@ -84,7 +84,7 @@ func TestWebAssemblyRunsEverywhere(t *testing.T) {
 	}
 	for _, line := range []string{"cat {}", "./up.wasm cat {} | cat", "A=1 ./up.wasm cat {}"} {
 		_, errs, code = run("A=1", "run", "--carry", "--on", "only", line, ":::", "a")
-		if code != 255 || !strings.Contains(errs, "only takes only WebAssembly: have one") {
+		if code != 255 || !strings.Contains(errs, "only takes only WebAssembly: start a node") {
 			t.Errorf("%s: exit code %d, %s", line, code, errs)
 		}
 	}

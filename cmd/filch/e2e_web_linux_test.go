@@ -8,12 +8,15 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // webPage starts "filch web" beside a node and returns the URL that it prints.
 func (p *upProcess) webPage(t *testing.T) (string, *exec.Cmd) {
 	t.Helper()
 	c := withoutNodeEnv(filch(t, "web", "--socket", p.socket))
+	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // see freeze
 	out, err := c.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -87,17 +90,22 @@ func TestThePageInABrowser(t *testing.T) {
 	b.size(t, 1280)
 	url, web := nodes[1].webPage(t)
 	b.call(t, "Page.navigate", map[string]any{"url": url}, nil)
-	b.shows(t, "main", "3 of 3 cores are at work.") // not always the headline: this machine's disk may be filling
+	b.shows(t, "main", "3 of 3 cores are busy.") // not always the headline: this machine's disk may be filling
 	if at := b.eval(t, "location.hash"); at != "#/" {
 		t.Errorf("the URL still has the token: %v", at)
 	}
 	b.shows(t, "table[aria-label=Jobs]", "<img src=x onerror=window.broken=1> ?evil")
 	b.shows(t, "table[aria-label=Jobs]", "0 of 5")
+	b.shows(t, "table[aria-label=Jobs]", ", fair share 3")
 	b.shows(t, "table[aria-label=Jobs]", " · lab/vision")
 	b.eval(t, "document.querySelector('.chart').focus()")
-	for b.eval(t, "document.querySelector('.story a') !== null") != true {
+	steady.Until(t, "the arrow keys have selected a task in the chart", func() bool {
+		if b.eval(t, "document.querySelector('.story a') !== null") == true {
+			return true
+		}
 		b.press(t, "ArrowDown")
-	}
+		return false
+	}, func() any { return b.eval(t, "document.querySelector('main').innerText") })
 	b.shows(t, ".story", "echo \"<b>first")
 	b.checkLooks(t, "now")
 	b.click(t, "section", "As a table")
@@ -133,7 +141,7 @@ func TestThePageInABrowser(t *testing.T) {
 	if err := web.Wait(); err != nil {
 		t.Errorf("filch web ends with %v", err)
 	}
-	b.shows(t, "#alert", `"filch web" does not answer: has it ended?`)
+	b.shows(t, "#alert", `"filch web" does not answer: check that it is still running`)
 }
 
 // watchesOutput looks at a task while it runs and when it has ended.
@@ -164,7 +172,7 @@ func (b *browser) steers(t *testing.T, job string) {
 	b.shows(t, "dialog[open]", "filch cancel n0/"+short)
 	b.checkLooks(t, "cancel")
 	b.shows(t, "dialog[open] h2", "Cancel <img src=x")
-	if buttons := b.eval(t, "[...document.querySelectorAll('dialog button')].map(b => b.textContent).join()"); buttons != "Keep it,End 3 tasks" {
+	if buttons := b.eval(t, "[...document.querySelectorAll('dialog button')].map(b => b.textContent).join()"); buttons != "Keep it,Cancel 3 tasks" {
 		t.Errorf("the dialog has the buttons %v", buttons)
 	}
 	b.press(t, "Enter")
@@ -177,23 +185,23 @@ func (b *browser) steers(t *testing.T, job string) {
 	}
 	b.click(t, "main", "Cancel")
 	b.press(t, "Tab", "Enter")
-	b.shows(t, "dialog[open]", "Cancelled")
+	b.shows(t, "dialog[open]", "The job is cancelled")
 	b.press(t, "Escape")
 	b.shows(t, "main .lead", "3 cancelled")
 
 	b.eval(t, "location.hash = '#/jobs'")
-	b.shows(t, "h1", "No job is under way.")
+	b.shows(t, "h1", "No job is in progress.")
 	b.checkLooks(t, "jobs")
 	b.eval(t, "location.hash = '#/nodes'")
 	b.click(t, "main", "n2")
 	b.click(t, "main", "Drain")
 	b.shows(t, "dialog[open]", "filch drain n2")
 	b.click(t, "dialog[open]", "Drain")
-	b.shows(t, "dialog[open]", "It is empty")
+	b.shows(t, "dialog[open]", "The node is empty")
 	b.press(t, "Escape")
 	b.click(t, "main", "Uncordon")
 	b.click(t, "dialog[open]", "Uncordon")
-	b.shows(t, "dialog[open]", "It starts work again.")
+	b.shows(t, "dialog[open]", "The node can start tasks again.")
 	b.press(t, "Escape")
 	b.click(t, "main", "Cordon")
 	b.press(t, "Escape")
@@ -201,12 +209,13 @@ func (b *browser) steers(t *testing.T, job string) {
 }
 
 // pinClock keeps the page's clock from going more than 4.75 s beyond the last answer, and its requests from timing out. What the page shows then, it shows within 5 s
-// on a machine that is not overloaded: it checks four times a second.
+// on a machine that is not overloaded: it checks four times a second. The time limits of requests start when unpin is called.
 const pinClock = `import('/cluster.js').then(({ cluster }) => {
   const now = Date.now, timeout = AbortSignal.timeout
   Date.now = () => Math.min(now(), cluster.pulse.at + 4750)
-  AbortSignal.timeout = () => new AbortController().signal
-  window.unpin = () => { Date.now = now; AbortSignal.timeout = timeout }
+  const timers = []
+  AbortSignal.timeout = ms => { const c = new AbortController(); timers.push(() => setTimeout(() => c.abort(), ms)); return c.signal }
+  window.unpin = () => { Date.now = now; AbortSignal.timeout = timeout; timers.forEach(start => start()) }
 })`
 
 // TestThePageSaysWhenItIsOld: when its node or its server is frozen or gone, it says which, and recovers by itself.
@@ -216,18 +225,18 @@ func TestThePageSaysWhenItIsOld(t *testing.T) {
 	url, web := node.webPage(t)
 	b.call(t, "Page.navigate", map[string]any{"url": url}, nil)
 	for says, frozen := range map[string]*os.Process{"n0 does not answer: it is frozen": node.Process, `"filch web" does not answer: it is frozen`: web.Process} {
-		b.shows(t, ".page:not(.stale)", "0 of 1 core are at work.")
+		b.shows(t, ".page:not(.stale)", "0 of 1 core are busy.")
 		b.eval(t, pinClock)
 		t.Cleanup(func() { frozen.Signal(syscall.SIGCONT) })
-		frozen.Signal(syscall.SIGSTOP)
+		freeze(t, frozen)
 		b.shows(t, "#band:not([hidden])", "4 s old")
-		b.shows(t, "main", "were at work.")
+		b.shows(t, "main", "were busy.")
 		b.eval(t, "unpin()")
 		b.shows(t, "#alert", says)
 		b.checkLooks(t, "frozen")
 		frozen.Signal(syscall.SIGCONT)
 	}
-	b.shows(t, ".page:not(.stale)", "are at work.")
+	b.shows(t, ".page:not(.stale)", "are busy.")
 	node.Process.Kill()
-	b.shows(t, "#alert", `n0 does not answer: has it ended?`)
+	b.shows(t, "#alert", `n0 does not answer. If it has stopped`)
 }

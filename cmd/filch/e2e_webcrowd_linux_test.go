@@ -43,7 +43,7 @@ func TestThePageWithAThousandNodes(t *testing.T) {
 	b, c := startBrowser(t), newCrowd(1000)
 	c.work.Unasked = 36
 	b.visit(t, c)
-	b.shows(t, "h1", "of 32,000 cores are at work.")
+	b.shows(t, "h1", "of 32,000 cores are busy.")
 	b.shows(t, ".lead", "Nothing failed and no node was lost in the last day.")
 	b.shows(t, "#foot", "36 more were not asked")
 	b.shows(t, ".group:last-child", "no rack")
@@ -100,7 +100,7 @@ func (b *browser) listsJobs(t *testing.T) {
 	b.lacks(t, "table[aria-label=Jobs] tbody", "left") // its home has a figure, and no range
 	b.press(t, "Escape", "1")
 	b.shows(t, ".use", "lab/visionu1042 and 1 more1,005,608127,049")
-	b.shows(t, ".use", "The sums lack what ran on storage-heavy-frankfurt-400.")
+	b.shows(t, ".use", "The totals do not include tasks that ran on storage-heavy-frankfurt-400.")
 	b.click(t, ".open", "ops 635")
 	b.shows(t, "table[aria-label=Jobs] tbody tr:only-child", "nightly-etl") // not those of devops
 	b.shows(t, ".trouble", "312 failed")
@@ -112,7 +112,7 @@ func (b *browser) listsNodes(t *testing.T) {
 	t.Helper()
 	const first = "table[aria-label=Nodes] tbody tr"
 	b.press(t, "3")
-	b.shows(t, "table[aria-label='Commands that use most memory'] tbody tr", "105 GB")
+	b.shows(t, "table[aria-label='Commands that use the most memory'] tbody tr", "105 GB")
 	for _, c := range [][2]string{{"Speed", "0.41×"}, {"Speed ↑", "1.07×"}, {"Free disk", "18 GB"}, {"Memory in use", "109 of 128 GB"}, {"CPU", "100 %"}, {"GPUs and their holders", "–7 sweep-lr lab/text"}} {
 		b.click(t, ".nodes", c[0])
 		b.shows(t, first, c[1])
@@ -120,7 +120,7 @@ func (b *browser) listsNodes(t *testing.T) {
 	b.checkLooks(t, "nodes")
 	b.filter(t, "frankfurt-400")
 	b.shows(t, first, "of 32unknownunknownunknownunknowngpu=0-1: holders unknown")
-	b.shows(t, ".hungry", "Unknown of storage-heavy-frankfurt-400.")
+	b.shows(t, ".hungry", "No data from storage-heavy-frankfurt-400.")
 	b.filter(t, "gpu-262")
 }
 

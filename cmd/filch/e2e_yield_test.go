@@ -7,9 +7,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestARunsCommandStartsAnewForAnotherTenant: it gives its device back, runs again, and has one result.
@@ -33,9 +33,7 @@ func TestARunsCommandStartsAnewForAnotherTenant(t *testing.T) {
 		}
 		return attempts
 	}
-	for late := time.Now().Add(time.Minute); begun() < 2 && time.Now().Before(late); {
-		time.Sleep(10 * time.Millisecond)
-	}
+	steady.Until(t, "two attempts have begun", func() bool { return begun() >= 2 }, begun)
 	if got, errs, code := finish(t, n.filchRun(t, dir, "--as", "b", "--need", "gpu=1", "echo b #", ":::", "1")); code != 0 || got != "b\n" {
 		t.Errorf("the other tenant's command: exit %d: %q %s", code, got, errs)
 	}
@@ -57,20 +55,20 @@ func TestNodesKeepACeilingTogether(t *testing.T) {
 		all, _ := filepath.Glob(filepath.Join(dir, "began*"))
 		return len(all)
 	}
-	eventually(t, "one node has all of the ceiling", func() bool { return began() == 2 })
+	steady.Until(t, "one node has all of the ceiling", func() bool { return began() == 2 })
 	state := func(p *upProcess, job, index string) string {
 		out, _, _ := p.jobVerb(t, "explain", job+"/"+index)
 		return out
 	}
-	const full = "lab has 2 in use in the cluster, and its ceiling is 2"
+	const full = "lab is using 2 in the cluster, and its ceiling is 2"
 	short := ""
-	eventually(t, "the other node has heard of it", func() bool {
+	steady.Until(t, "the other node has heard of it", func() bool {
 		if short == "" || strings.Contains(state(second, short, "0"), "done") {
 			short = second.submitIn(t, dir, "--as", "lab", "true #", ":::", "1")
 		}
 		return strings.Contains(state(second, short, "0"), full)
 	})
-	eventually(t, "the third waits for the ceiling alone", func() bool { return strings.Contains(state(first, long, "2"), full) })
+	steady.Until(t, "the third waits for the ceiling alone", func() bool { return strings.Contains(state(first, long, "2"), full) })
 	if began() != 2 {
 		t.Errorf("%d have begun, want 2", began())
 	}
@@ -97,16 +95,16 @@ func TestAFrozenCommandIsShownAsFrozen(t *testing.T) {
 	var long string // the younger one
 	for _, name := range []string{"first", "second"} {
 		long = n.submitIn(t, dir, "--as", "a", "--yield", "freeze", "touch {}; until test -e go; do sleep 0.1; done", ":::", name)
-		eventually(t, name+" runs", func() bool { _, err := os.Stat(filepath.Join(dir, name)); return err == nil })
+		steady.Until(t, name+" runs", func() bool { _, err := os.Stat(filepath.Join(dir, name)); return err == nil })
 	}
 	other := n.submitIn(t, dir, "--as", "b", "until test -e go; do sleep 0.1; done #", ":::", "1")
 	shows := func(what string, verb ...string) {
 		t.Helper()
-		eventually(t, strings.Join(verb, " ")+" shows "+what, func() bool { out, _, _ := n.jobVerb(t, verb[0], verb[1:]...); return strings.Contains(out, what) })
+		steady.Until(t, strings.Join(verb, " ")+" shows "+what, func() bool { out, _, _ := n.jobVerb(t, verb[0], verb[1:]...); return strings.Contains(out, what) })
 	}
 	shows("frozen", "jobs", long)
-	shows("b has its core", "jobs", long)
-	shows("frozen: b lacks its share", "jobs")
+	shows("b is using its core", "jobs", long)
+	shows("frozen: b is below its fair share", "jobs")
 	shows(`"frozen_for": "b"`, "jobs", long, "-o", "json")
 	all, err := control.NewClient(n.socket).Activities(t.Context())
 	if r := all.Nodes; err != nil || len(r[0].Running) != 3 || r[0].Running[0].FrozenFor+r[0].Running[2].FrozenFor != "" || r[0].Running[1].FrozenFor != "b" {

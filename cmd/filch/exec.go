@@ -15,24 +15,26 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 )
 
-const execLong = `Run one command as if it had been started without filch: standard input, output and error are
-filch's own, signals are passed on, and the exit code is the command's.
+const execLong = `Run one command, on this machine or, with --carry, on any node. filch passes standard input,
+output, signals and the exit code through, so you can put "filch exec" in front of a command in a script or
+Makefile.
 
   filch exec make test
   filch exec --timeout 10m ./simulate < input > output
   filch exec 'cd build && make'
-  make -j12 CC='filch exec --carry gcc'      # on all nodes
+  make -j12 CC='filch exec --carry gcc'    # compile across the cluster
 
-A single word that is no program is a line for the shell. Flags end at the first word of the
-command. When the command has ended, filch ends what it left in the background.
+Put filch's flags before the command. If you give the command as one argument that does not name a program, such as
+'make && make test', your shell runs it. When the command exits, filch terminates any processes that it left in the
+background.
 
-Other exit codes:
+filch exits with the command's exit code, or with one of these codes:
 
-  124    its time was up (--timeout)
-  125    filch failed: a wrong flag, a missing directory
-  126    the command cannot be executed
-  127    the command was not found
-  128+n  signal n ended it`
+  124    The --timeout expired.
+  125    filch itself failed, for example because of an invalid flag.
+  126    The command is not executable.
+  127    The command was not found.
+  128+N  Signal N killed the command.`
 
 // execOptions are the flags of exec.
 type execOptions struct {
@@ -48,12 +50,12 @@ func newExecCmd() *cobra.Command {
 	var o execOptions
 	c := &cobra.Command{
 		Use:               "exec [flags] [--] command [argument…]",
-		Short:             "Run one command; streams, signals and exit code pass through",
+		Short:             "Run one command, on this machine or on another node",
 		Long:              execLong,
 		ValidArgsFunction: completeCommand,
 		RunE: func(c *cobra.Command, args []string) error {
 			if len(o.on) > 0 && !o.carries() {
-				return failedBefore{errors.New("--on names where else the command runs: give --carry, too")}
+				return failedBefore{errors.New("--on requires --carry, so that the other node can get the command's files")}
 			}
 			if o.carries() && len(args) > 0 {
 				return o.away(c.Context(), args, streams{os.Stdin, os.Stdout, os.Stderr}, nil)
@@ -74,11 +76,13 @@ func (o *execOptions) flags(c *cobra.Command) {
 	f := c.Flags()
 	f.SetInterspersed(false)
 	f.SortFlags = false
-	f.StringVar(&o.timeout, "timeout", "", "end the command after `TIME`: 10, 1m30s, 2h")
-	f.StringVar(&o.workdir, "workdir", "", "run it in `DIR`")
-	f.IntVar(&o.nice, "nice", 0, "its nice value `N`, -20 to 19")
+	f.StringVar(&o.timeout, "timeout", "",
+		"terminate the command if it runs longer than `TIME`, such as 10 (seconds), 1m30s or 2h")
+	f.StringVar(&o.workdir, "workdir", "", "run the command in the directory `DIR`")
+	f.IntVar(&o.nice, "nice", 0, "run the command with the nice value `N`, from -20 (highest priority) to 19 (lowest)")
 	o.register(f)
-	f.StringArrayVar(&o.on, "on", nil, "with --carry: run it on this `NODE`; may be repeated")
+	f.StringArrayVar(&o.on, "on", nil,
+		"with --carry, run the command on `NODE`; repeat the flag to allow several nodes")
 }
 
 // failedBefore is an error of exec that comes before there is a command: its exit code is 125, so that
@@ -125,7 +129,7 @@ func (o *execOptions) apply(c *proc.Command, niced bool) (err error) {
 	}
 	t, err := parallel.ParseTimeout(o.timeout)
 	if err == nil && t.Percent != 0 {
-		err = fmt.Errorf("%q: there is no median of one command", o.timeout)
+		err = fmt.Errorf("%q: a timeout cannot be a percentage of the median run time when there is only one command: give a duration, such as 30s", o.timeout)
 	}
 	if err != nil {
 		return fmt.Errorf("--timeout: %w", err)

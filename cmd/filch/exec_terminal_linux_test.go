@@ -11,9 +11,10 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // A terminal is our end of a pseudo-terminal.
@@ -105,21 +106,17 @@ func (term *terminal) press(keys string) {
 // expect waits until the screen shows what, and forgets everything before it.
 func (term *terminal) expect(what string) {
 	term.t.Helper()
-	for late := time.Now().Add(deadline); ; time.Sleep(5 * time.Millisecond) {
+	var screen string
+	steady.Until(term.t, fmt.Sprintf("the screen shows %q", what), func() bool {
 		term.mu.Lock()
-		_, after, found := strings.Cut(term.seen, what)
+		defer term.mu.Unlock()
+		screen = term.seen
+		_, after, found := strings.Cut(screen, what)
 		if found {
 			term.seen = after
 		}
-		seen := term.seen
-		term.mu.Unlock()
-		if found {
-			return
-		}
-		if time.Now().After(late) {
-			term.t.Fatalf("no %q on the screen: %q", what, seen)
-		}
-	}
+		return found
+	}, &screen)
 }
 
 // A command has the terminal: it reads from it, and Ctrl-C is its own.
@@ -158,7 +155,7 @@ func TestExecIsOneJob(t *testing.T) {
 	term.press("\x1a")
 	term.expect("Stopped")
 	term.expect("ready>")
-	eventually(t, "cat is stopped", func() bool { // bash waits for filch alone, and until then cat takes what is typed
+	steady.Until(t, "cat is stopped", func() bool { // bash waits for filch alone, and until then cat takes what is typed
 		stopped := false
 		for _, p := range inSession(cmd.Process.Pid) {
 			stopped = stopped || p.name == "cat" && p.state == "T"
@@ -256,7 +253,7 @@ func TestCommandsStopWithTheirRun(t *testing.T) {
 	t.Cleanup(func() { syscall.Kill(-run.Process.Pid, syscall.SIGCONT); run.Process.Kill() })
 	pids := []string{strconv.Itoa(run.Process.Pid)}
 	for _, name := range []string{"1", "2"} {
-		eventually(t, "the command has begun", func() bool {
+		steady.Until(t, "the command has begun", func() bool {
 			pid, err := os.ReadFile(filepath.Join(dir, name))
 			if err == nil {
 				pids = append(pids, strings.TrimSpace(string(pid)))
@@ -275,9 +272,9 @@ func TestCommandsStopWithTheirRun(t *testing.T) {
 	}
 	for range 2 {
 		syscall.Kill(-run.Process.Pid, syscall.SIGTSTP)
-		eventually(t, "all are stopped", func() bool { return stopped() == 3 })
+		steady.Until(t, "all are stopped", func() bool { return stopped() == 3 })
 		syscall.Kill(-run.Process.Pid, syscall.SIGCONT)
-		eventually(t, "all go on", func() bool { return stopped() == 0 })
+		steady.Until(t, "all go on", func() bool { return stopped() == 0 })
 	}
 	if err := os.WriteFile(filepath.Join(dir, "go"), nil, 0o600); err != nil {
 		t.Fatal(err)

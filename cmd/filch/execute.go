@@ -16,6 +16,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/peaks"
 )
@@ -242,12 +243,12 @@ func (x *execution) halt() {
 	code, _ := x.halted()
 	if x.plan.halt.Now {
 		if !x.plan.literal && !x.plan.asksSemaphore() { // exec has one command, and halts for its exit code
-			x.notice("halting: ending the commands that run (--halt %s)", x.plan.runOptions.halt)
+			x.notice("halting: stopping the running commands (--halt %s)", x.plan.runOptions.halt)
 		}
 		x.stop(exitCode(code))
 		return
 	}
-	x.notice("halting: starting no more commands and waiting for those that run (--halt %s)", x.plan.runOptions.halt)
+	x.notice("halting: starting no more commands and waiting for the running ones to finish (--halt %s)", x.plan.runOptions.halt)
 	x.finish(exitCode(code))
 }
 
@@ -259,7 +260,7 @@ func (x *execution) halted() (int, bool) {
 
 // notice tells the user something about the run, unless they want it quiet.
 func (x *execution) notice(format string, args ...any) {
-	fmt.Fprintf(x.notices, "filch: "+format+"\n", args...)
+	fmt.Fprintf(x.notices, "filch: %s\n", carry.Printable(fmt.Sprintf(format, args...)))
 }
 
 // complaint is what to say about a command that failed: nothing if it ran, for then

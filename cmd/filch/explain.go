@@ -18,22 +18,28 @@ func newExplainCmd() *cobra.Command {
 	)
 	c := &cobra.Command{
 		Use:   "explain task",
-		Short: "Show where a task ran, and why there",
-		Long: `Show the history of a task: each attempt, where it ran and why there, with the expected times; where
-the task is now, or why it waits; how it ended; and which nodes refused it, with the reasons. Any node
-can be asked.
+		Short: "Show where a task ran and why, or why it is waiting",
+		Long: `Show where each attempt of a task ran, why filch chose that node, and how the task ended. For a
+task that has not started, show why it is waiting. filch also lists the nodes that refused the task, with their
+reasons. You can run this command on any node.
 
-A task of a job is JOB/INDEX, counted from 0. JOB is what "filch submit" printed; at the job's own node
-its end, such as 3.7, is enough, elsewhere NODE/3.7; last is the newest job. The name of a job (--name)
-does as well, for the last one that has it. /INDEX can be left out if the job has one task.
+While the task's job is active, the "share" line compares the number of cores that the job is using with its fair
+share of the cluster. If the task is waiting for a core, filch also names its main competitor for cores: either one
+job, or the jobs of another node.
 
-A task of a "filch run" is RUN/NUMBER or NODE/RUN/NUMBER, counted from 1 as in the job log (Seq) and in
-{#}. RUN is its --job name (the newest of that name), its ID, or the beginning of its ID; "filch jobs
---runs" lists them. The node remembers its last runs.`,
+For a task of a submitted job, write JOB/INDEX. The first task of a job has the INDEX 0. JOB is the ID that "filch
+submit" printed, the job's --name, or "last" for the newest job. On the node that stores the job, a short ID such as
+3.7 is enough; on other nodes, write NODE/3.7. You can omit /INDEX if the job has only one task.
+
+For a task that "filch run" started, write RUN/NUMBER, or NODE/RUN/NUMBER if the run was started on another node.
+The first task of a run has the NUMBER 1. RUN is the run's --name, its ID, or the beginning of its ID. "filch jobs
+--runs" lists the recent runs that the node remembers.
+
+If several jobs or runs have the same name, filch uses the newest.`,
 		Example: `  filch explain 3.7/0
   filch explain web1/3.7/12
-  filch run --job sums -- 'md5sum {}' ::: *.iso & filch explain sums/3`,
-		Args:              arguments(1, 1, "which task, JOB/INDEX or RUN/NUMBER"),
+  filch run --name sums -- 'md5sum {}' ::: *.iso & filch explain sums/3`,
+		Args:              arguments(1, 1, "one task, as JOB/INDEX or RUN/NUMBER"),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(c *cobra.Command, args []string) error {
 			ctx := contextOf(c)
@@ -88,10 +94,15 @@ func newStealsCmd() *cobra.Command {
 	)
 	c := &cobra.Command{
 		Use:   "steals",
-		Short: "Show which node took tasks from which",
-		Long: `Show which tasks this machine's node took from other nodes and ran, and which they took from it, since
-it started, the nearest first. LEVEL is the distance: host, rack, zone or remote. HOME is the node where
-the tasks were submitted. JOB and RUNS are the name and the command of a "filch run".`,
+		Short: "Show which nodes stole tasks from which",
+		Long: `Show the tasks that this machine's node has stolen from other nodes since it started, and the tasks
+that other nodes have stolen from it. An idle node "steals" a task when it takes over a waiting task from a busy
+node. The nearest nodes are listed first.
+
+  LEVEL  how close the two nodes are: same host, rack or zone, or remote
+  HOME   the node where the tasks were submitted
+  JOB    the name of the "filch run" that the tasks belong to
+  RUNS   the command of that run`,
 		Args: noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
 			ctx := contextOf(c)

@@ -17,13 +17,13 @@ import (
 // readFailures returns the failures since a time; the zero time stands for the last day.
 func readFailures(ctx context.Context, c *control.Client, since time.Time) (control.Failures, error) {
 	all, err := c.Failures(ctx, since)
-	return all, needsUpgrade(err, "remember failures")
+	return all, needsUpgrade(err, "record failures")
 }
 
 // needsUpgrade explains the refusal of a node that lacks a route, and returns other errors as they are.
 func needsUpgrade(err error, lacks string) error {
 	if refusal := new(control.Error); errors.As(err, &refusal) && refusal.Reason == control.ReasonNotFound && strings.Contains(refusal.Message, "/"+control.Version+"/") {
-		return fmt.Errorf("the node is of an earlier release, which does not %s: upgrade it, or ask on another machine", lacks)
+		return fmt.Errorf("the node runs an earlier release of filch, which does not %s: upgrade it, or run this command on another machine", lacks)
 	}
 	return err
 }
@@ -105,12 +105,12 @@ func (p paper) failuresText(e *explainedFailures, members []control.Member, now 
 			word, exit, host = fmt.Sprint(job, "/", t.Index), exitCell(t), nodeCell(t.Host)
 		}
 		if f.Outputs && len(f.First) > 0 && hint == "" {
-			hint = fmt.Sprintf("the output of a task: filch logs %s\nof all that failed in its job: filch logs --state failed %s\n", word, job)
+			hint = fmt.Sprintf("to see a task's output: filch logs %s\nto see the output of all failed tasks in its job: filch logs --state failed %s\n", word, job)
 		}
 		state := stateCell(f.State)
 		if wentOnAlone(f) {
 			state = textCell("alone")
-			alone += job + ": the run went on without its node, unless it ended with it; later tasks are not counted\n"
+			alone += job + ": the node stopped during this run; if the run continued, its later tasks are not counted\n"
 		}
 		failed := cell{text: fmt.Sprintf("%s/%d", failedCell(f.Failed).text, f.Tasks)}
 		rows = append(rows, []cell{
@@ -121,18 +121,18 @@ func (p paper) failuresText(e *explainedFailures, members []control.Member, now 
 	for _, l := range e.Lost {
 		text += fmt.Sprintf("%s was lost %s ago", nodeCell(l.Node).text, ageCell(l.At, now).text)
 		if l.Back != nil {
-			text += ", and back after " + roughly(l.Back.Sub(l.At).Seconds())
+			text += ", and came back after " + roughly(l.Back.Sub(l.At).Seconds())
 		} else if with := lostWith(&l); with != "" {
 			text += ": " + plain(with)
 		}
 		text += "\n"
 	}
 	if e.More > 0 {
-		text += fmt.Sprintf("%d more jobs failed: filch jobs --home NODE --state failed lists all of a node\n", e.More)
+		text += fmt.Sprintf("%d more jobs failed: list a node's failed jobs with \"filch jobs --home NODE --state failed\"\n", e.More)
 	}
-	text += silentText(e.Silent, "its failures are missing")
+	text += silentText(e.Silent, "cannot list this node's failures")
 	if e.Unasked > 0 {
-		text += fmt.Sprintf("%d more nodes may have failures and were not asked\n", e.Unasked)
+		text += fmt.Sprintf("%d more nodes were not queried and may also have failures\n", e.Unasked)
 	}
 	return text + hint
 }
@@ -165,7 +165,7 @@ func lostWith(l *control.LostNode) string {
 	if len(jobs) == 0 {
 		return ""
 	}
-	return "home of " + strings.Join(jobs, ", ")
+	return "home node of " + strings.Join(jobs, ", ")
 }
 
 // silentText has a line for each of the first nodes that did not answer, with what follows from that.

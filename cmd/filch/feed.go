@@ -83,7 +83,7 @@ func (in *intake) translate(o *inputOptions, rows *parallel.Rows, command []stri
 		return err
 	}
 	if o.fills() && in.template.Chooses() && !w.dialect.lenient {
-		return errors.New("--fill, --fill-words and --xargs put many inputs into a command, of which {1} is one, and the others would be lost: write {}, or leave them out")
+		return errors.New("--fill, --fill-words and --xargs pass many inputs to each command, but {1} selects only one and would drop the rest: use {} instead, or omit these flags")
 	}
 	if packing.Most > 1 && packing.Chars == 0 {
 		packing.Chars = w.dialect.chars

@@ -26,11 +26,15 @@ func newFetchCmd() *cobra.Command {
 	)
 	c := &cobra.Command{
 		Use:   "fetch [job…]",
-		Short: "Bring back what jobs have made that were left with other nodes",
-		Long: `Bring back what the commands of jobs have made that were submitted here with --carry and --home. This machine's node does so by
-itself while the job's node is there; fetch does it now, and says what has come so far. Without a job it is done for all of them.
+		Short: "Copy back the results of jobs stored on other nodes",
+		Long: `Copy back the result files of jobs that you submitted from this machine with --carry and --home,
+and report which files have arrived. Without JOB, filch fetches the results of all such jobs.
 
-A file that was changed here meanwhile stays, and the job's version gets another name.`,
+Results are also copied back automatically whenever this machine's node and the job's home node are both running.
+Use this command to get them immediately.
+
+If you have changed a file in the meantime, filch keeps your version and saves the job's version under another
+name.`,
 		Example: `  filch fetch
   filch fetch server/1.7`,
 		ValidArgsFunction: cobra.NoFileCompletions,
@@ -61,10 +65,10 @@ A file that was changed here meanwhile stays, and the job's version gets another
 					continue // the groups of a job file come together
 				}
 				if f.Deleted > 0 {
-					failed = errors.Join(failed, fmt.Errorf("fetch: job %s was cancelled, which has deleted the results of %d tasks at %s", job, f.Deleted, plain(f.Home)))
+					failed = errors.Join(failed, fmt.Errorf("fetch: job %s was cancelled, so the results of %d tasks were deleted from %s", job, f.Deleted, plain(f.Home)))
 				}
 				if f.Lost {
-					failed = errors.Join(failed, fmt.Errorf("fetch: %s does not know job %s any more, and results may be missing: submit it again", plain(f.Home), job))
+					failed = errors.Join(failed, fmt.Errorf("fetch: node %s no longer has job %s, so results may be missing: submit the job again", plain(f.Home), job))
 				}
 				if all = append(all, f); output != outputJSON {
 					showFetched(c.OutOrStdout(), c.ErrOrStderr(), &f)
@@ -85,19 +89,19 @@ A file that was changed here meanwhile stays, and the job's version gets another
 func showFetched(out, notices io.Writer, f *control.Fetched) {
 	fmt.Fprintf(out, "%s: %d new files, %d changed\n", plain(f.Dir), f.New, f.Changed-f.New)
 	for _, path := range f.Conflicts {
-		fmt.Fprintf(notices, "filch: fetch: %s was changed here, too: what the job has made of it is beside it, as %[1]s.filch-…\n", plain(path))
+		fmt.Fprintf(notices, "filch: fetch: %s was changed both on this machine and by the job: the job's version is saved as %[1]s.filch-…\n", plain(path))
 	}
 	for _, path := range f.Refused {
-		fmt.Fprintf(notices, "filch: fetch: %s stays as it is: no command on another machine may change it\n", plain(path))
+		fmt.Fprintf(notices, "filch: fetch: %s was not updated, because commands on other machines are not allowed to change it\n", plain(path))
 	}
 	if f.RanHere > 0 {
-		fmt.Fprintf(notices, "filch: fetch: %d commands needed this machine, and ran here with the files as they were then\n", f.RanHere)
+		fmt.Fprintf(notices, "filch: fetch: %d commands could run only on this machine, so they used its current files instead of the copies sent with the job; any edits since you submitted the job may have affected their results\n", f.RanHere)
 	}
 	if f.Failed > 0 {
-		fmt.Fprintf(notices, "filch: fetch: %d tasks have failed: \"filch jobs %s\" says why\n", f.Failed, f.Job)
+		fmt.Fprintf(notices, "filch: fetch: %d tasks failed: run \"filch jobs %s\" to see why\n", f.Failed, f.Job)
 	}
 	if !f.Over {
-		fmt.Fprintf(notices, "filch: fetch: the job goes on at %s\n", plain(strings.TrimSuffix(f.Home+": "+f.Waits, ": ")))
+		fmt.Fprintf(notices, "filch: fetch: the job is still in progress on %s\n", plain(strings.TrimSuffix(f.Home+": "+f.Waits, ": ")))
 	}
 }
 
@@ -115,7 +119,7 @@ func send(ctx context.Context, client *control.Client, home string, all []contro
 	shows, began, last := isTerminal(os.Stderr), time.Now(), ""
 	j, err := client.Send(ctx, home, s, func(p control.Sent) {
 		if last == "" && len(p.Keepers) > 0 {
-			fmt.Fprintf(notices, "filch: copies take %s of disk at %s, and as much at each of %s; results, too\n", megabytes(p.Size), home, plain(strings.Join(p.Keepers, ", ")))
+			fmt.Fprintf(notices, "filch: the job's files take %s of disk space on %s and on each node with a replica (%s); results are replicated too\n", megabytes(p.Size), home, plain(strings.Join(p.Keepers, ", ")))
 		}
 		text := fmt.Sprintf("filch: sending %s to %s", megabytes(p.Size), home)
 		if shows {
@@ -149,7 +153,7 @@ func sendingLeft(p *control.Sent, took time.Duration) string {
 	}
 	left := time.Duration(float64(took) * float64(all-done) / float64(done)).Round(time.Second)
 	if p.Copied > 0 {
-		return fmt.Sprintf(": %s of its copies, %v left", megabytes(p.Copied), left)
+		return fmt.Sprintf(": %s sent to replicas, %v left", megabytes(p.Copied), left)
 	}
 	return fmt.Sprintf(": %s, %v left", megabytes(p.Done), left)
 }
@@ -162,11 +166,11 @@ func sayClose(ctx context.Context, client *control.Client, home string, j contro
 	for late := time.Now().Add(firstPatience); isTerminal(os.Stderr) && ctx.Err() == nil && time.Now().Before(late); time.Sleep(firstPatience / 50) {
 		d, err := client.Job(ctx, j.ID, 0, 0)
 		if err == nil && d.Done > 0 {
-			fmt.Fprintf(notices, "filch: you can close this machine: the results wait at %s\n", home)
+			fmt.Fprintf(notices, "filch: you can now disconnect this machine: %s keeps the results until you return\n", home)
 			return
 		}
 	}
-	fmt.Fprintf(notices, "filch: you can close this machine when a first command is done: until then %s may find that it needs more files. The results wait there\n", home)
+	fmt.Fprintf(notices, "filch: keep this machine connected until the first command has finished, because %s may need more files from it. That node keeps the results until you return\n", home)
 }
 
 func megabytes(n int64) string {
@@ -184,12 +188,12 @@ func leftJobs(ctx context.Context, c *control.Client) (text string, err error) {
 	}
 	members, err := c.Members(ctx)
 	for _, j := range left {
-		text += fmt.Sprintf("%s, left with its files: %s", jobAmong(members, j.ID), plain(j.State))
+		text += fmt.Sprintf("%s, submitted with its files: %s", jobAmong(members, j.ID), plain(j.State))
 		if j.Tasks > 0 { // else its home has not answered since this node has started
 			text += ", " + progressOf(j)
 		}
 		if j.Results > 0 {
-			text += fmt.Sprintf("; results of %d tasks wait there", j.Results)
+			text += fmt.Sprintf("; the results of %d tasks are ready to fetch", j.Results)
 		}
 		if why := cmp.Or(j.Waits, j.Paused); why != "" {
 			text += ": " + plain(why)

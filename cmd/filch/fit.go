@@ -153,7 +153,7 @@ type paper struct {
 	colour bool
 }
 
-const wideHelp = "print all columns and whole names, also on a narrow terminal"
+const wideHelp = "print all columns and full names, even if the terminal is too narrow"
 
 // standardPaper describes standard output. With whole, a terminal gets all columns, too.
 func standardPaper(whole bool) (p paper) {

@@ -22,11 +22,11 @@ func arguments(least, most int, what string) cobra.PositionalArgs {
 		help := "(see " + c.CommandPath() + " --help)"
 		switch {
 		case len(args) > most && most == 0:
-			return fmt.Errorf("%s: %q is too much: it takes flags only %s", c.Name(), args[0], help)
+			return fmt.Errorf("%s: unexpected argument %q: this command takes only flags %s", c.Name(), args[0], help)
 		case len(args) > most:
-			return fmt.Errorf("%s: %q is too much: say only %s %s", c.Name(), args[most], what, help)
+			return fmt.Errorf("%s: unexpected argument %q: give only %s %s", c.Name(), args[most], what, help)
 		case len(args) < least || slices.Contains(args, ""):
-			return fmt.Errorf("%s: say %s %s", c.Name(), what, help)
+			return fmt.Errorf("%s: missing argument: give %s %s", c.Name(), what, help)
 		}
 		return nil
 	}
@@ -47,7 +47,7 @@ const (
 // register adds --output to c, with text as the default.
 func (f *outputFormat) register(c *cobra.Command) {
 	*f = outputText
-	c.Flags().VarP(f, "output", "o", "text or json")
+	c.Flags().VarP(f, "output", "o", "print the result in this `FORMAT`: text or json")
 }
 
 // String, Set and Type make it a flag's value.
@@ -60,7 +60,7 @@ func (f *outputFormat) Set(s string) error {
 		*f = v
 		return nil
 	}
-	return errors.New("there is text and json")
+	return errors.New("the format must be text or json")
 }
 
 // Type is shown in the help.
@@ -81,11 +81,13 @@ type localNode struct{ socket, dataDir string }
 
 // register adds the flags to c.
 func (l *localNode) register(c *cobra.Command) {
-	c.Flags().StringVar(&l.socket, "socket", "", "ask the node with its control socket at `PATH` (default: FILCH_SOCKET, else the local node)")
+	c.Flags().StringVar(&l.socket, "socket", "",
+		"connect to the local node through the control socket at `PATH` (default: $FILCH_SOCKET, or found "+
+			"automatically)")
 	if err := c.MarkFlagFilename("socket", "sock"); err != nil {
 		panic(err) // a bug: there is no such flag
 	}
-	c.Flags().StringVar(&l.dataDir, "data-dir", "", "ask the node that keeps its data and its socket in `DIR`")
+	c.Flags().StringVar(&l.dataDir, "data-dir", "", "connect to the local node that uses the data directory `DIR`")
 	if err := c.MarkFlagDirname("data-dir"); err != nil {
 		panic(err)
 	}
@@ -99,7 +101,7 @@ func (l *localNode) find(ctx context.Context) (*control.Client, error) {
 		var once sync.Once
 		c.Slow = func(member string) {
 			once.Do(func() {
-				fmt.Fprintf(os.Stderr, "filch: waiting for the answer of %s\n", cmp.Or(plain(member), "the node"))
+				fmt.Fprintf(os.Stderr, "filch: waiting for %s to respond\n", cmp.Or(plain(member), "the node"))
 			})
 		}
 	}
@@ -132,7 +134,7 @@ func (t *givenText) String() string { return string(*t) }
 // Set implements pflag.Value.
 func (t *givenText) Set(s string) error {
 	if s == "" {
-		return errors.New("it is empty: give a value, or leave the flag out")
+		return errors.New("the value is empty: give a value, or omit the flag")
 	}
 	*t = givenText(s)
 	return nil

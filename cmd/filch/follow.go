@@ -150,7 +150,7 @@ type runningOutput struct {
 }
 
 // beganAgain stands in an output between those of two attempts.
-const beganAgain = "[filch: the command was started again, and its output begins anew]\n"
+const beganAgain = "[filch: the command was restarted; its output starts again below]\n"
 
 // add prints what follows. What filch says in between has a line of its own.
 func (r *runningOutput) add(t *control.Output) error {

@@ -24,7 +24,7 @@ func asGNU(program string, args []string) (c *cobra.Command, run []string, ok bo
 	c = newRunCmdOf(gnuParallel)
 	c.Use = name + " [flags] [command [argument…]] [::: value…] [:::: file…]"
 	c.SilenceUsage, c.SilenceErrors = true, true
-	c.SetUsageFunc(usage)
+	c.SetHelpFunc(printHelp)
 	if args, err = shebang(args); err != nil {
 		return nil, nil, true, err
 	}
@@ -202,7 +202,7 @@ func shellWords(text string) (words []string, err error) {
 		}
 	}
 	if quote != 0 {
-		return nil, fmt.Errorf("a profile or $PARALLEL has a %c without an end: %.60q", quote, text)
+		return nil, fmt.Errorf("a profile or $PARALLEL has an unclosed %c quote: %.60q", quote, text)
 	}
 	if in {
 		words = append(words, word.String())

@@ -319,7 +319,7 @@ func gnuLong(names map[string]gnuFlag, given string) (gnuFlag, error) {
 	case 1:
 		return flag, nil
 	}
-	return flag, fmt.Errorf("--%s may be %s: write it in full", given, strings.Join(found, " or "))
+	return flag, fmt.Errorf("--%s is ambiguous: it could mean %s", given, strings.Join(found, " or "))
 }
 
 // gnuLetters takes bundled letters apart, of which the last may have a value: the rest of the word, or the next one.
@@ -350,15 +350,15 @@ func gnuLetters(names map[string]gnuFlag, letters string, args []string) (out, r
 
 // substitutes are what to do instead of flags of GNU parallel that filch does not have.
 var substitutes = map[string]string{
-	"sshlogin": "start filch on that machine once (filch up --join …), and leave this out: commands run there, too",
-	"sql":      "the node keeps jobs: filch run --detach, filch jobs, filch attach",
-	"tmux":     "--tag --line-buffer shows the output of all commands while they run",
-	"embed":    "filch is one file: copy that beside the script",
+	"sshlogin": "filch does not log in to run commands: join that machine to the cluster once (\"filch add HOST\" or \"filch up --join\"), then omit this flag",
+	"sql":      "filch stores jobs on a node instead of in a database: use \"filch run --detach\", \"filch jobs\" and \"filch attach\"",
+	"tmux":     "use --tag --line-buffer to watch the output of all commands while they run",
+	"embed":    "filch is a single executable: copy it next to your script instead",
 	"shebang":  "begin the script with #!/bin/sh and call filch run in it",
-	"nonall":   "give --on NODE for each node of filch nodes",
-	"parset":   "it is for the function parset of a shell, which calls parallel (docs/parallel.md); or read the outputs into an array: mapfile -t array < <(filch run -k …)",
-	"ignored":  "it is for an older way to call parallel: leave it out",
-	"version":  "filch version",
+	"nonall":   "to run a command on every node, run it once with --on NODE for each node that \"filch nodes\" lists",
+	"parset":   "only the shell function parset uses this flag (see docs/parallel.md); to read the outputs into an array, use: mapfile -t array < <(filch run -k …)",
+	"ignored":  "this flag is obsolete: omit it",
+	"version":  "use \"filch version\"",
 }
 
 // substituteOf names the entry of substitutes for the flags that have one.
@@ -375,7 +375,7 @@ func insteadOf(name string) string {
 		return ""
 	}
 	if _, ok := optional[f.name]; ok {
-		return "give --" + strings.TrimSuffix(f.name, "-optional")
+		return "use --" + strings.TrimSuffix(f.name, "-optional")
 	}
-	return cmp.Or(substitutes[f.name], substitutes[substituteOf[f.name]], "filch does not have it; see docs/parallel.md")
+	return cmp.Or(substitutes[f.name], substitutes[substituteOf[f.name]], "filch does not support this flag; see docs/parallel.md")
 }

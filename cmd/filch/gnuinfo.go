@@ -112,7 +112,7 @@ func (o *hostOptions) inform(out io.Writer) (informed bool, err error) {
 	case o.longest:
 		answer = strconv.Itoa(maxLine)
 	case o.citation:
-		answer = "filch asks for no citation. That of GNU parallel is printed by its own --citation."
+		answer = "filch does not ask to be cited. To cite GNU parallel, run its own --citation."
 	case o.recordEnv: // commands get the whole environment
 		return true, nil
 	case o.limits:

@@ -54,11 +54,11 @@ func sayNearby(admit []string, machines []netip.Addr) string {
 	}
 	switch {
 	case len(admit) > 0:
-		return fmt.Sprintf("%s admits machines now: \"filch up --ask\" joins it", plain(admit[0]))
+		return fmt.Sprintf("%s is admitting new machines: to join its cluster, use \"filch up --ask\"", plain(admit[0]))
 	case len(all) == 1:
-		return "another cluster is nearby, at " + all[0]
+		return "another cluster is on this network, at " + all[0]
 	case len(all) > 1:
-		return "other clusters are nearby, at " + someOf(all)
+		return "other clusters are on this network, at " + someOf(all)
 	}
 	return ""
 }
@@ -81,23 +81,23 @@ func greeting(members []control.Member, nearby string) string {
 			twice = twice || m.Name == self.Name
 		}
 	}
-	text := fmt.Sprintf("%s is a node now, and alone in its cluster", plain(self.Name))
+	text := fmt.Sprintf("node %s is running, and is the only node in its cluster", plain(self.Name))
 	if len(others) == 0 && nearby != "" {
 		text += "; " + nearby
 	}
 	if len(others) > 0 {
-		text = fmt.Sprintf("%s is a node now, beside %s", plain(self.Name), someOf(others))
+		text = fmt.Sprintf("node %s is running in a cluster with %s", plain(self.Name), someOf(others))
 	}
 	if onlyWebAssembly(self.Kinds) {
-		text += "; of others it runs only WebAssembly programs"
+		text += "; it accepts only WebAssembly programs from other nodes"
 	} else if !slices.Contains(self.Kinds, "exec") {
-		text += "; it runs no commands of others without --accept exec"
+		text += "; it does not run commands for other nodes unless you start it with --accept exec"
 	}
 	if twice {
-		text += "; one of them has the same name: --name gives this one another"
+		text += "; another node has the same name: rename this node with --name"
 	}
 	return text + `
-to add a machine by ssh, in another terminal:  filch add HOST
-without ssh, there and here:                   filch up --ask     filch admit
+to add a machine over ssh, run "filch add HOST" in another terminal
+without ssh, run "filch admit" on this machine and "filch up --ask" on the new one
 `
 }

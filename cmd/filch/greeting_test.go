@@ -16,15 +16,15 @@ func TestGreeting(t *testing.T) {
 	if twice := greeting([]control.Member{{Name: "laptop", State: control.StateAlive}, self}, ""); !strings.Contains(twice, "--name") {
 		t.Error(twice)
 	}
-	if early := greeting([]control.Member{{ID: "12D3", State: control.StateAlive}, self}, ""); !strings.Contains(early, "beside 12D3\n") {
+	if early := greeting([]control.Member{{ID: "12D3", State: control.StateAlive}, self}, ""); !strings.Contains(early, "with 12D3\n") {
 		t.Error(early)
 	}
-	if near := greeting([]control.Member{self}, sayNearby([]string{"ann-laptop"}, nil)); !strings.Contains(near, "ann-laptop admits machines now") {
+	if near := greeting([]control.Member{self}, sayNearby([]string{"ann-laptop"}, nil)); !strings.Contains(near, "ann-laptop is admitting new machines") {
 		t.Error(near)
 	}
 	for text, want := range map[string]string{
-		alone:  "laptop is a node now, and alone in its cluster; it runs no commands of others without --accept exec\n",
-		beside: "laptop is a node now, beside p?i\n",
+		alone:  "node laptop is running, and is the only node in its cluster; it does not run commands for other nodes unless you start it with --accept exec\n",
+		beside: "node laptop is running in a cluster with p?i\n",
 	} {
 		if !strings.HasPrefix(text, want) || strings.Count(text, "\n") != 3 || !strings.Contains(text, "filch add HOST") || !strings.Contains(text, "filch admit") {
 			t.Errorf("%s\nwant %s", text, want)

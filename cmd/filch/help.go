@@ -2,8 +2,6 @@ package main
 
 import (
 	"fmt"
-	"io"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -20,27 +18,27 @@ type listing struct {
 // verbListings are the verbs as "filch help" shows them.
 var verbListings = []listing{
 	{"Run commands", []string{"run", "exec", "submit", "jobs", "logs"}},
-	{"Several machines", []string{"add", "nodes", "up", "admit", "join-string", "upgrade", "remove", "doctor"}},
-	{"Jobs that are left with a node", []string{"attach", "wait", "cancel", "retry", "take", "fetch"}},
-	{"What runs where, and why", []string{"top", "web", "explain", "history", "usage", "steals"}},
-	{"A node's life", []string{"cordon", "drain", "uncordon", "leave"}},
-	{"More", []string{"help", "version", "completion", "secret", "expel", "decide", "trace", "topology", "testbed"}},
+	{"Set up a cluster", []string{"add", "nodes", "up", "admit", "join-string", "upgrade", "remove", "doctor"}},
+	{"Manage background jobs", []string{"attach", "wait", "cancel", "retry", "take", "fetch"}},
+	{"Monitor the cluster", []string{"top", "web", "explain", "history", "usage", "steals"}},
+	{"Maintain nodes", []string{"cordon", "drain", "uncordon", "leave"}},
+	{"Other commands", []string{"help", "version", "completion", "secret", "expel", "decide", "trace", "topology", "testbed"}},
 }
 
 // runListings are the flags of run as its help shows them.
 var runListings = []listing{
-	{"Most used", []string{"jobs", "keep-order", "tag", "null", "dry-run", "detach", "bar", "timeout", "retries"}},
+	{"Common flags", []string{"jobs", "keep-order", "tag", "null", "dry-run", "detach", "bar", "timeout", "retries"}},
 	{"Inputs", []string{"arg-file", "colsep", "header", "csv", "delimiter", "eof", "trim", "raw", "no-run-if-empty", "link", "shuf", "filter", "arg-sep"}},
-	{"Inputs of a command", []string{"max-args", "max-replace-args", "max-lines", "fill", "fill-words", "xargs", "max-chars"}},
-	{"Blocks of standard input", []string{"pipe", "pipe-part", "block", "block-timeout", "recstart", "recend", "regexp", "remove-rec-sep", "group-by", "bin", "shard", "round-robin", "cat", "fifo", "tee"}},
-	{"The command", []string{"quote", "replace", "plus", "rpl", "template", "interactive", "tty"}},
+	{"Several inputs per command", []string{"max-args", "max-replace-args", "max-lines", "fill", "fill-words", "xargs", "max-chars"}},
+	{"Splitting a stream into blocks", []string{"pipe", "pipe-part", "block", "block-timeout", "recstart", "recend", "regexp", "remove-rec-sep", "group-by", "bin", "shard", "round-robin", "cat", "fifo", "tee"}},
+	{"Building and starting the command", []string{"quote", "replace", "plus", "rpl", "template", "interactive", "tty"}},
 	{"Output", []string{
 		"line-buffer", "latest-line", "ungroup", "tagstring", "show-command", "verbose", "results", "files", "output", "color", "color-failed", "eta", "progress", "quiet", "tmpdir",
 	}},
-	{"One at a time, across runs (sem)", []string{"semaphore", "semaphore-name", "semaphore-timeout", "fg", "wait"}},
-	{"Failures", []string{"halt", "term-seq", "joblog", "resume", "resume-failed", "retry-failed"}},
-	{"This machine", []string{"cores", "mem", "need", "load", "memfree", "noswap", "limit", "memsuspend", "delay", "rate", "nice", "workdir", "process-slot-var", "job", "as", "yield"}},
-	{"Other machines, with a node here (filch up) or --join-file", []string{
+	{"Semaphores, which limit commands across runs", []string{"semaphore", "semaphore-name", "semaphore-timeout", "fg", "wait"}},
+	{"Failures and resuming", []string{"halt", "term-seq", "joblog", "resume", "resume-failed", "retry-failed"}},
+	{"Resources and scheduling", []string{"cores", "mem", "need", "load", "memfree", "noswap", "limit", "memsuspend", "delay", "rate", "nice", "workdir", "process-slot-var", "job", "as", "yield"}},
+	{`Using other machines (needs "filch up" or --join-file)`, []string{
 		"carry", "send", "fetch", "show", "local", "anywhere", "env", "on", "avoid", "require", "prefer", "spread", "max-level", "max-running", "home", "gang", "at",
 		"join-file", "join", "idempotent", "private", "cut-off", "crash-limit", "socket", "data-dir",
 	}},
@@ -73,7 +71,7 @@ func verbs(c *cobra.Command) []listing {
 	if c.HasParent() {
 		return arrange(nil, "Commands", names)
 	}
-	return arrange(verbListings, "More", names)
+	return arrange(verbListings, "Other commands", names)
 }
 
 // flags lists the flags of c that help shows, by heading.
@@ -85,64 +83,9 @@ func flags(c *cobra.Command) []listing {
 		}
 	})
 	if c.CommandPath() == "filch run" {
-		return arrange(runListings, "More", names)
+		return arrange(runListings, "Other flags", names)
 	}
 	return arrange(nil, "Flags", names)
-}
-
-// helpWidth is where the descriptions of flags are wrapped, in columns.
-const helpWidth = 100
-
-// usage writes what follows a command's description in its help. Every verb inherits it from the root.
-func usage(c *cobra.Command) error {
-	w := c.OutOrStderr()
-	fmt.Fprint(w, "Usage:\n")
-	if c.Runnable() {
-		fmt.Fprintf(w, "  %s\n", c.UseLine())
-	}
-	if c.HasAvailableSubCommands() {
-		fmt.Fprintf(w, "  %s [command]\n", c.CommandPath())
-	}
-	if c.HasExample() {
-		fmt.Fprintf(w, "\nExamples:\n%s\n", c.Example)
-	}
-	writeVerbs(w, c)
-	writeFlags(w, c)
-	if c.HasAvailableSubCommands() {
-		fmt.Fprintf(w, "\nMore about a command: %s help%s COMMAND\n", c.Root().Name(), strings.TrimPrefix(c.CommandPath(), c.Root().Name()))
-	}
-	return nil
-}
-
-// writeVerbs lists the commands below c.
-func writeVerbs(w io.Writer, c *cobra.Command) {
-	for _, part := range verbs(c) {
-		fmt.Fprintf(w, "\n%s:\n", part.title)
-		for _, name := range part.names {
-			sub, _, _ := c.Find([]string{name})
-			fmt.Fprintf(w, "  %-*s  %s\n", c.NamePadding(), name, sub.Short)
-		}
-	}
-}
-
-// flagLine is the line of a flag, and not one that continues a description.
-var flagLine = regexp.MustCompile(`^ +(?:-\w, )?--([\w-]+)`)
-
-// writeFlags lists the flags of c, all in the same columns.
-func writeFlags(w io.Writer, c *cobra.Command) {
-	texts, name := make(map[string]string), ""
-	for line := range strings.Lines(c.LocalFlags().FlagUsagesWrapped(helpWidth)) {
-		if found := flagLine.FindStringSubmatch(line); found != nil {
-			name = found[1]
-		}
-		texts[name] += line
-	}
-	for _, part := range flags(c) {
-		fmt.Fprintf(w, "\n%s:\n", part.title)
-		for _, name := range part.names {
-			io.WriteString(w, texts[name])
-		}
-	}
 }
 
 // newHelpCmd is the verb help: it shows a command's help, or writes all of it as manual pages.
@@ -150,10 +93,10 @@ func newHelpCmd() *cobra.Command {
 	var man string
 	c := &cobra.Command{
 		Use:   "help [command]",
-		Short: "Explain a command",
-		Long: `Explain a command: what it does, its flags, examples.
+		Short: "Show the help for a command",
+		Long: `Show the description, examples and flags of a command.
 
-With --man, write the same as manual pages for all commands: filch.1, filch-run.1 and so on.`,
+With --man, write the help for all commands as man pages, named filch.1, filch-run.1 and so on.`,
 		ValidArgsFunction: completeVerbs,
 		RunE: func(c *cobra.Command, args []string) error {
 			if c.Flags().Changed("man") {
@@ -167,7 +110,8 @@ With --man, write the same as manual pages for all commands: filch.1, filch-run.
 			return of.Help()
 		},
 	}
-	c.Flags().StringVar(&man, "man", "", "write manual pages to `DIR`, which is made if need be")
+	c.Flags().StringVar(&man, "man", "",
+		"write man pages for all commands to the directory `DIR`, creating it if necessary")
 	if err := c.MarkFlagDirname("man"); err != nil {
 		panic(err) // a bug: there is no such flag
 	}

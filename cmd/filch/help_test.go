@@ -7,8 +7,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 // TestHelpListsEachFlagOnce, and each verb, below the heading that was chosen for it.
@@ -42,13 +44,80 @@ func TestHelpListsEachFlagOnce(t *testing.T) {
 			t.Errorf("help lists %q\nthe listings have %q", got, wanted)
 		}
 	}
-	help := run.UsageString()
+	help := helpText(run, defaultHelpWidth)
 	for _, part := range flags(run) {
 		for _, name := range part.names {
-			if n := strings.Count(help, "--"+name+" "); n == 0 {
+			if n := strings.Count(help, "--"+name+" ") + strings.Count(help, "--"+name+"\n"); n == 0 {
 				t.Errorf("--%s is not explained", name)
 			}
 		}
+	}
+}
+
+// TestHelpIsWrapped checks the help of every command at many widths, so that lines break at many different words. At
+// the default width, the examples and tables have to fit too.
+func TestHelpIsWrapped(t *testing.T) {
+	t.Parallel()
+	var check func(c *cobra.Command)
+	check = func(c *cobra.Command) {
+		for width := 40; width <= maxHelpWidth; width += 7 {
+			checkHelpLayout(t, c, helpText(c, width), width)
+		}
+		for line := range strings.SplitSeq(helpText(c, defaultHelpWidth), "\n") {
+			if utf8.RuneCountInString(line) > defaultHelpWidth {
+				t.Errorf("%s: a line is wider than %d columns: %q", c.CommandPath(), defaultHelpWidth, line)
+			}
+		}
+		for _, sub := range c.Commands() {
+			check(sub)
+		}
+	}
+	check(newRootCmd())
+}
+
+// checkHelpLayout checks that help, the help of c, fits into width columns and has lost no text, and that each flag is
+// directly followed by its whole description. Only examples and tables, which are indented in the source, may be wider.
+func checkHelpLayout(t *testing.T, c *cobra.Command, help string, width int) {
+	t.Helper()
+	for line := range strings.SplitSeq(help, "\n") {
+		verbatim := strings.HasPrefix(line, " ") && strings.Contains(c.Long+c.Example, line)
+		if n := utf8.RuneCountInString(line); n > width && !verbatim && len(strings.Fields(line)) > 1 {
+			t.Errorf("%s: a line has %d columns, but only %d fit: %q", c.CommandPath(), n, width, line)
+			break
+		}
+	}
+	unwrap := func(text string) string { return strings.Join(strings.Fields(text), " ") }
+	help = unwrap(help)
+	if !strings.Contains(help, unwrap(c.Long)) {
+		t.Errorf("%s: the description is incomplete at %d columns", c.CommandPath(), width)
+	}
+	for _, part := range flags(c) {
+		for _, name := range part.names {
+			_, text := pflag.UnquoteUsage(c.LocalFlags().Lookup(name))
+			before, _, found := strings.Cut(help, " "+unwrap(text))
+			words := strings.Fields(before)
+			nameAndValue := strings.Join(words[max(0, len(words)-3):], " ")
+			if !found || !strings.Contains(nameAndValue, "--"+name) {
+				t.Errorf("%s: --%s is not followed by its description at %d columns", c.CommandPath(), name, width)
+			}
+		}
+	}
+}
+
+// TestVersionFlag checks that --version is the verb version, except where filch stands in for GNU parallel.
+func TestVersionFlag(t *testing.T) {
+	t.Parallel()
+	for _, format := range [][]string{nil, {"-o", "json"}} {
+		want, _, _ := finish(t, filch(t, append([]string{"version"}, format...)...))
+		got, errs, code := finish(t, filch(t, append([]string{"--version"}, format...)...))
+		if got != want || got == "" || errs != "" || code != 0 {
+			t.Errorf("filch --version %q: got %q, %q and exit code %d, want %q", format, got, errs, code, want)
+		}
+	}
+	gnu := filch(t, "--version")
+	gnu.Args[0] = "parallel"
+	if got, errs, code := finish(t, gnu); !strings.HasPrefix(got, "GNU parallel 20221122\nThis is filch ") || code != 0 {
+		t.Errorf("parallel --version: got %q, %q and exit code %d", got, errs, code)
 	}
 }
 
@@ -129,8 +198,8 @@ func TestRecipes(t *testing.T) {
 		}
 	}
 	outputs := map[string]string{
-		"Files": "1\n", "Many combinations": "simulate --seed 3 --rate 0.5\na=1\nb=2\n", "A file of commands": "done\n",
-		"After a failure": "simulate 4\n", "Not too much at once": "batch a.csv\n", "Scripts": "1 failed\n",
+		"Process files": "1\n", "Sweep parameters": "simulate --seed 3 --rate 0.5\na=1\nb=2\n", "Run a file of commands": "done\n",
+		"Handle failures": "simulate 4\n", "Limit the load": "batch a.csv\n", "Use filch in scripts": "1 failed\n",
 	}
 	for section := range strings.SplitSeq(string(text), "\n## ") {
 		name, body, _ := strings.Cut(section, "\n")

@@ -24,17 +24,23 @@ func newHistoryCmd() *cobra.Command {
 	)
 	c := &cobra.Command{
 		Use:   "history [flags] [node…]",
-		Short: "List what nodes ran in the last day",
-		Long: `List what nodes ran in the last day, a row for each node and job; without NODE, of all nodes. Each node remembers
-what it executed, so the job's home may be gone. A node that is down does not answer.
+		Short: "List the work that nodes ran in the last day",
+		Long: `List the work that nodes ran in the last day, with one row for each node and job. Without NODE,
+filch asks all nodes.
 
-TASKS counts attempts, and CORE-TIME is for how long they held cores. Both include all of a task that reaches into the
-time that is asked for. LOST are those that ran when their node was killed. "filch trace --node" writes the same for a
-trace viewer.`,
+Each node records the tasks that it ran. The list therefore includes jobs whose home node is gone, but omits the
+work of nodes that are down.
+
+  TASKS      how many times a task was started, including retries
+  CORE-TIME  the total time for which these tasks occupied cores
+  LOST       how many of them were running when their node was killed
+
+If a task overlaps the requested period, its whole run time is counted, including the part outside the period. To
+see the same data as a timeline, use "filch trace --node".`,
 		Example: `  filch history web3 --at 1h
   filch history --job sky-stack
   filch history --since 03:00 --until 04:00 --tenant lab`,
-		Args:              arguments(0, math.MaxInt, "which node"),
+		Args:              arguments(0, math.MaxInt, "node names"),
 		ValidArgsFunction: local.completeNodes(0),
 		RunE: func(c *cobra.Command, nodes []string) error {
 			ctx := contextOf(c)
@@ -57,7 +63,7 @@ trace viewer.`,
 			return output.write(c.OutOrStdout(), all, func() string {
 				text := standardPaper(false).historyTable(all, members, time.Now())
 				if job != "" && !slices.ContainsFunc(all.Nodes, func(h control.History) bool { return len(h.Spans) > 0 }) {
-					text += fmt.Sprintf("no task of %s in this time: without --job the table has the names of all jobs\n", plain(job))
+					text += fmt.Sprintf("no task of job %s ran in this period: omit --job to see the names of all jobs\n", plain(job))
 				}
 				return text + historyGaps(all, &when)
 			})
@@ -67,7 +73,8 @@ trace viewer.`,
 	output.register(c)
 	when.register(c)
 	owner.register(c)
-	c.Flags().Var((*givenText)(&job), "job", "only the tasks of `JOB`, or of all jobs and runs with that name")
+	c.Flags().Var((*givenText)(&job), "job",
+		"list only the tasks of `JOB`; a name selects all jobs and runs with that name")
 	completeFlag(c, "job", local.completeJobs(0))
 	return c
 }
@@ -184,14 +191,14 @@ func historyGaps(all control.Histories, when *period) (text string) {
 	var short []string
 	for _, h := range all.Nodes {
 		if !from.IsZero() && h.Since.After(from) {
-			short = append(short, nodeCell(h.Node).text+" from "+clockOf(h.Since, time.Now()))
+			short = append(short, nodeCell(h.Node).text+" since "+clockOf(h.Since, time.Now()))
 		}
 		if h.More > 0 {
-			text += fmt.Sprintf("%s ran more before this: ask for a shorter time, with --at or --until\n", nodeCell(h.Node).text)
+			text += fmt.Sprintf("%s ran earlier tasks that are not shown: choose a shorter period with --at or --until\n", nodeCell(h.Node).text)
 		}
 	}
 	if len(short) > 0 {
-		text += "these nodes remember only a later time: " + someOf(short) + "\n"
+		text += "the history of these nodes covers only part of the period: " + someOf(short) + "\n"
 	}
-	return text + silentText(all.Silent, "its history is missing")
+	return text + silentText(all.Silent, "cannot show this node's history")
 }

@@ -63,41 +63,66 @@ var renamedFlags = []struct{ name, short, text string }{
 
 func (o *inputOptions) register(f *pflag.FlagSet) {
 	o.inputFlags = f
-	f.StringArrayVarP(&o.argFiles, "arg-file", "a", nil, "read inputs from `FILE`, as :::: does; - is standard input; may be repeated")
-	f.BoolVarP(&o.null, "null", "0", false, "inputs end with NUL, not newline (find -print0)")
-	f.StringVarP(&o.delimiter, "delimiter", "d", "", "inputs end with `TEXT`, not newline; \\t, \\0 and the like have their meaning")
-	f.StringVarP(&o.endOfFile, "eof", "E", "", "inputs end before the line `TEXT`")
-	f.BoolVarP(&o.skipBlank, "no-run-if-empty", "r", false, "skip inputs that are empty or blank")
-	f.StringVarP(&o.colsep, "colsep", "C", "", "cut inputs into columns at the regular expression `RE`: {1} {2} …")
-	f.BoolVar(&o.csv, "csv", false, "inputs are CSV, with newlines in quoted columns; --colsep is another separator than the comma")
-	f.StringVar(&o.header, "header", "", "with `:`, the first input of each source has the names of its columns: {name}")
+	f.StringArrayVarP(&o.argFiles, "arg-file", "a", nil,
+		"read inputs from `FILE`, one per line, or from standard input if FILE is -; may be repeated")
+	f.BoolVarP(&o.null, "null", "0", false, "separate inputs with NUL bytes instead of newlines, as find -print0 does")
+	f.StringVarP(&o.delimiter, "delimiter", "d", "",
+		"separate inputs with `TEXT` instead of newlines; escapes such as \\t and \\0 are understood")
+	f.StringVarP(&o.endOfFile, "eof", "E", "", "stop reading inputs at the first line that equals `TEXT`")
+	f.BoolVarP(&o.skipBlank, "no-run-if-empty", "r", false, "skip inputs that are empty or contain only white space")
+	f.StringVarP(&o.colsep, "colsep", "C", "",
+		"split each input at the regular expression `REGEXP` into the columns {1}, {2} and so on")
+	f.BoolVar(&o.csv, "csv", false,
+		"parse inputs as CSV into the columns {1}, {2} and so on; --colsep sets a separator other than the comma")
+	f.StringVar(&o.header, "header", "",
+		"write \"--header `:`\" to treat the first line of each input source as column names, so that the command "+
+			"can refer to a column as {name}")
 	f.BoolVar(&o.skipFirst, "skip-first-line", false, "")
-	f.StringVar(&o.trim, "trim", "", "remove white space from inputs: l, r or lr (`WHERE`); n is none")
-	f.BoolVar(&o.raw, "raw", false, "take inputs as the bytes that they are: CR, byte-order marks, quotes")
-	f.BoolVar(&o.link, "link", false, "read all sources in step, and short ones again: not each value with each other")
+	f.StringVar(&o.trim, "trim", "",
+		"remove white space from one `SIDE` of each input: l (left), r (right), lr (both) or n (neither)")
+	f.BoolVar(&o.raw, "raw", false,
+		"leave the inputs exactly as they are, without decoding UTF-16 or removing carriage returns, byte-order "+
+			"marks and quotes around columns")
+	f.BoolVar(&o.link, "link", false,
+		"pair the input sources line by line instead of running every combination; shorter sources are repeated")
 	f.IntSliceVar(&o.linkEach, "link-input-source", nil, "")
 	f.BoolVar(&o.shuffle, "shuf", false, "run the commands in random order")
 	f.Uint64Var(&o.totalJobs, "total-jobs", 0, "")
-	f.IntVarP(&o.maxArgs, "max-args", "n", 1, "`N` inputs for each command, or as many as fit; 0: run once per input without it")
-	f.IntVarP(&o.replaceArgs, "max-replace-args", "N", 0, "the same; a word with {} is repeated for each input: a{} becomes a1 a2")
-	f.StringVarP(&o.maxLines, "max-lines", "L", "", "the same for `N` lines; a blank at the end of a line joins the next one to it")
+	f.IntVarP(&o.maxArgs, "max-args", "n", 1,
+		"pass up to `N` inputs to each command; with 0, the command runs once per input but does not receive the "+
+			"input as an argument")
+	f.IntVarP(&o.replaceArgs, "max-replace-args", "N", 0,
+		"pass up to `N` inputs to each command, and repeat any text attached to {} for each input; with the "+
+			"inputs 1 and 2, a{} becomes a1 a2")
+	f.StringVarP(&o.maxLines, "max-lines", "L", "",
+		"pass up to `N` input lines to each command; a line that ends in a space continues on the next line")
 	f.Var(f.Lookup("max-lines").Value, "max-lines-optional", "")
-	f.BoolVarP(&o.fill, "fill", "X", false, "as many inputs for each command as fit, and at the end a fair share; words with {} are repeated")
-	f.BoolVarP(&o.fillOne, "fill-words", "m", false, "the same; a word with {} is not repeated")
-	f.BoolVar(&o.xargs, "xargs", false, "as many inputs for each command as fit")
-	f.StringVarP(&o.maxChars, "max-chars", "s", "", "command lines of several inputs have `N` characters at most")
+	f.BoolVarP(&o.fill, "fill", "X", false,
+		"like --xargs, but divide the last inputs evenly among the parallel commands, and repeat any text "+
+			"attached to {} for each input, as -N does")
+	f.BoolVarP(&o.fillOne, "fill-words", "m", false,
+		"like --xargs, but divide the last inputs evenly among the parallel commands; with the inputs 1 and 2, "+
+			"a{} becomes a1 2, whereas -X gives a1 a2")
+	f.BoolVar(&o.xargs, "xargs", false, "pass as many inputs to each command as fit on its command line")
+	f.StringVarP(&o.maxChars, "max-chars", "s", "", "limit a command line with several inputs to `N` characters")
 	f.BoolVarP(&o.exit, "exit", "x", false, "")
-	f.BoolVarP(&o.quote, "quote", "q", false, "keep each word of the command one word, without meaning to a shell")
+	f.BoolVarP(&o.quote, "quote", "q", false,
+		"quote each word of the command, so that the shell does not split or interpret it")
 	o.renamed = make(map[string]*string)
 	for _, r := range renamedFlags {
-		o.renamed[r.text] = f.StringP(r.name, r.short, "", "replace `TEXT` in the command, instead of "+r.text)
+		o.renamed[r.text] = f.StringP(r.name, r.short, "",
+			"use `TEXT` instead of "+r.text+" as the replacement string in the command")
 	}
-	f.StringArrayVar(&o.defined, "rpl", nil, "define a replacement string by an expression in Perl: `'TAG EXPRESSION'`; may be repeated")
-	f.BoolVar(&o.plus, "plus", false, "more replacement strings: {..} {+/} {+.} {##} {:3} {%.gz} {/from/to} …")
-	f.StringVar(&o.parens, "parens", "", "write expressions in Perl between the halves of `TEXT`, not {= and =}")
-	f.StringArrayVar(&o.filter, "filter", nil, "run only commands for which this `EXPRESSION` in Perl is true: '{1} < {2}'")
-	f.StringVar(&o.argSep, "arg-sep", "", "write `TEXT` for :::")
-	f.StringVar(&o.argFileSep, "arg-file-sep", "", "write `TEXT` for ::::")
+	f.StringArrayVar(&o.defined, "rpl", nil,
+		"define your own replacement string, given as `'TAG EXPRESSION'`; filch replaces TAG with the result of "+
+			"applying the Perl expression to the input; may be repeated")
+	f.BoolVar(&o.plus, "plus", false,
+		"enable GNU parallel's extra replacement strings, such as {..}, {+/}, {##}, {%.gz} and {/from/to}")
+	f.StringVar(&o.parens, "parens", "", "enclose Perl expressions in the two halves of `TEXT` instead of {= and =}")
+	f.StringArrayVar(&o.filter, "filter", nil,
+		"run only the commands for which the Perl `EXPRESSION` is true, such as '{1} < {2}'")
+	f.StringVar(&o.argSep, "arg-sep", "", "use `TEXT` instead of ::: to introduce input values")
+	f.StringVar(&o.argFileSep, "arg-file-sep", "", "use `TEXT` instead of :::: to introduce input files")
 	for _, name := range []string{"link-input-source", "total-jobs", "max-lines-optional", "skip-first-line", "exit", "extensionreplace", "basenamereplace", "dirnamereplace", "basenameextensionreplace", "seqreplace", "slotreplace", "arg-file-sep", "parens"} {
 		f.Lookup(name).Hidden = true
 	}
@@ -123,15 +148,15 @@ func (o *inputOptions) given(name string) bool {
 func (o *inputOptions) check() error {
 	switch {
 	case o.maxArgs < 0:
-		return fmt.Errorf("--max-args: %d is less than nothing", o.maxArgs)
+		return fmt.Errorf("--max-args: %d must not be negative", o.maxArgs)
 	case o.replaceArgs < 0:
-		return fmt.Errorf("--max-replace-args: %d is less than nothing", o.replaceArgs)
+		return fmt.Errorf("--max-replace-args: %d must not be negative", o.replaceArgs)
 	case o.given("header") && !o.given("pipe") && !o.given("pipe-part") && o.header != ":" && o.header != "0" && o.header != ".*\\n":
 		if n, err := strconv.Atoi(o.header); err != nil || n < 0 {
-			return fmt.Errorf("--header: %q: give : for names in the first line", o.header)
+			return fmt.Errorf("--header: invalid value %q: use \"--header :\" to take the column names from the first line", o.header)
 		}
 	case o.null && o.delimiter != "":
-		return errors.New("--null and --delimiter: give one of them")
+		return errors.New("--null and --delimiter cannot be used together")
 	}
 	_, err := o.packing(1)
 	if err == nil {
@@ -254,7 +279,7 @@ func (o *inputOptions) packing(jobs int) (parallel.Packing, error) {
 	if o.maxChars != "" {
 		n, err := parseCount(o.maxChars)
 		if err == nil && n == 0 {
-			err = errors.New("a command needs characters")
+			err = errors.New("the limit must be at least 1")
 		}
 		if err != nil {
 			return p, fmt.Errorf("--max-chars: %w", err)
@@ -292,7 +317,7 @@ func parseCount(s string) (int, error) {
 			return int(total), nil
 		}
 		if err != nil || rest == "" || strings.IndexByte("+-*/", rest[0]) < 0 {
-			return 0, fmt.Errorf("%q is not a number: give digits, perhaps with k, m or g", s)
+			return 0, fmt.Errorf("%q is not a number: give digits with an optional suffix k, m or g", s)
 		}
 		operator, rest = rest[0], rest[1:]
 	}

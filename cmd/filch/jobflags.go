@@ -37,48 +37,61 @@ type jobOptions struct {
 // registerBounds adds the flags that say which nodes could run a command.
 func (o *jobOptions) registerBounds(f *pflag.FlagSet) {
 	o.cores = "1"
-	f.Var((*givenText)(&o.cores), "cores", "`N` cores for each command, 0.25 for a part of one: only as many run at a "+
-		"time as fit")
+	f.Var((*givenText)(&o.cores), "cores",
+		"reserve `N` cores for each command; with a fraction such as 0.25, several commands share a core")
 	f.Var((*givenText)(&o.mem), "mem",
-		"memory for each command, a `SIZE` such as 500M, or 500M:2G with a limit above what is kept for it; auto: what "+
-			"such commands used before")
-	f.StringArrayVar(&o.Needs, "need", nil, "what each command holds of anything that nodes have, `NAME=N` such as "+
-		"gpu=1; may be repeated")
-	f.StringArrayVar(&o.Require, "require", nil, "only on nodes with the label `KEY=VALUE`; may be repeated")
-	f.StringArrayVar(&o.On, "on", nil, "only on `NODE`, by name or ID; may be repeated")
-	f.StringArrayVar(&o.Avoid, "avoid", nil, "not on `NODE`, nor on nodes with a label KEY=VALUE; may be repeated")
+		"reserve `SIZE` of memory for each command, such as 2G, and kill a command that uses more; 500M:2G "+
+			"reserves 500M and allows 2G; auto estimates the size from earlier runs")
+	f.StringArrayVar(&o.Needs, "need", nil,
+		"reserve N units of a resource for each command, given as `NAME=N`, such as gpu=1; may be repeated")
+	f.StringArrayVar(&o.Require, "require", nil, "use only nodes that have the label `KEY=VALUE`; may be repeated")
+	f.StringArrayVar(&o.On, "on", nil, "use only `NODE`, given by name or ID; repeat the flag to allow several nodes")
+	f.StringArrayVar(&o.Avoid, "avoid", nil,
+		"do not use `NODE`, given by name or ID; KEY=VALUE excludes all nodes with that label; may be repeated")
 }
 
 // register adds all flags. detached begins the help of those for commands that are left with a node.
 func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
-	f.Var((*givenText)(&o.home), "home", detached+"leave them with `NODE`, by name or ID, which stays on while this "+
-		"machine does not")
-	f.StringVar(&o.workdir, "workdir", "", "run the commands in `DIR`")
-	f.IntVar(&o.Nice, "nice", 0, "nice value `N` of the commands, and weight of the job among its node's, -20 to 19")
+	f.Var((*givenText)(&o.home), "home",
+		detached+"store the job on `NODE`, given by name or ID, so that the job can continue while this machine is "+
+			"off")
+	f.StringVar(&o.workdir, "workdir", "", "run the commands in the directory `DIR`")
+	f.IntVar(&o.Nice, "nice", 0,
+		"run the commands with the nice value `N`, from -20 (highest priority) to 19 (lowest); a lower value also "+
+			"gives the job a larger share of the cores than other jobs of the same node")
 	o.registerBounds(f)
-	f.Var((*givenText)(&o.As), "as", "run for the tenant `PATH`, such as lab/vision, with its share on each node "+
-		"(filch up --share)")
+	f.Var((*givenText)(&o.As), "as",
+		"run the commands on behalf of `TENANT`, a person, group or project such as lab/vision, so that they "+
+			"count towards that tenant's fair share (see \"filch up --share\")")
 	o.Yield = task.YieldBeside.String()
-	f.Var((*givenText)(&o.Yield), "yield", "`WHAT` may happen to a running command for a tenant that lacks its share: "+
-		"beside, freeze or requeue")
-	f.StringArrayVar(&o.Prefer, "prefer", nil, "first on nodes with the label `KEY=VALUE` that have room, else on "+
-		"others; may be repeated")
-	f.Var((*givenText)(&o.Spread), "spread", "spread the commands over the values of the label `KEY`, such as rack, as "+
-		"far as there is room")
-	f.Var((*givenText)(&o.Rate), "rate", "start at most so many commands in a time, on all machines together: `N/s`, "+
-		"N/m or N/h")
-	f.IntVar(&o.gang, "gang", 0, detached+"start `N` commands together, on any nodes, or none of them; each learns "+
-		"FILCH_GANG_RANK, _SIZE and _HOSTS")
-	f.Var((*givenText)(&o.at), "at", detached+"start no command before `TIME`: 18:30, \"2026-12-24 18:30\", or +2h30m "+
-		"from now")
-	f.BoolVar(&o.anywhere, "anywhere", false, "run wherever there is room, in an empty directory, with the variables "+
-		"of --env")
+	f.Var((*givenText)(&o.Yield), "yield",
+		"choose what happens to a running command when another job preempts it: the `ACTION` \"beside\" keeps it "+
+			"running on a shared core, \"freeze\" suspends it, and \"requeue\" also lets filch kill it and restart it "+
+			"later")
+	f.StringArrayVar(&o.Prefer, "prefer", nil,
+		"prefer nodes that have the label `KEY=VALUE`, and use other nodes if the preferred nodes are busy; may "+
+			"be repeated")
+	f.Var((*givenText)(&o.Spread), "spread",
+		"group the nodes by their label `KEY`, such as rack, and distribute the commands evenly over these "+
+			"groups, as far as free cores allow")
+	f.Var((*givenText)(&o.Rate), "rate",
+		"limit how often commands start in the whole cluster, to a `RATE` such as 5/s, 100/m or 10/h")
+	f.IntVar(&o.gang, "gang", 0,
+		detached+"start the commands in groups of `N` that begin together or not at all; each command learns "+
+			"about its group from the environment variables FILCH_GANG_RANK, FILCH_GANG_SIZE and FILCH_GANG_HOSTS")
+	f.Var((*givenText)(&o.at), "at",
+		detached+"delay the start of the job until `TIME`, such as 18:30, \"2026-12-24 18:30\" or +2h30m")
+	f.BoolVar(&o.anywhere, "anywhere", false,
+		"run each command on any node, in an empty temporary directory, without your files and with only the "+
+			"variables that you pass with --env")
 	o.carryOptions.register(f)
-	f.IntVar(&o.MaxRunning, "max-running", 0, "run at most `N` commands at a time, on all machines together")
+	f.IntVar(&o.MaxRunning, "max-running", 0, "run at most `N` commands at a time in the whole cluster")
 	f.BoolVar(&o.Idempotent, "idempotent", false,
-		"two copies of a command do no harm: it may be started again before the first is known to be dead")
-	f.BoolVar(&o.private, "private", false, "show other users and nodes only the name and how many tasks have ended: "+
-		"no commands, no outputs")
+		"declare that a command is safe to run twice at the same time, so that filch can restart it on another "+
+			"node without waiting until the first copy is known to have stopped")
+	f.BoolVar(&o.private, "private", false,
+		"hide the job's commands and output from other users and from listings on other nodes, leaving only its "+
+			"name and task counts visible; nodes that run a command still see it")
 }
 
 // complete registers what a shell proposes for the flags that c has of these.
@@ -181,9 +194,9 @@ func parseAt(text string, now time.Time) (at time.Time, err error) {
 	}
 	switch {
 	case at.IsZero():
-		return at, fmt.Errorf("%.64q is no time: give one such as 18:30, \"2026-12-24 18:30\" or +2h30m", text)
+		return at, fmt.Errorf("%.64q is not a valid time: use a form such as 18:30, \"2026-12-24 18:30\" or +2h30m", text)
 	case at.Before(now):
-		return at, fmt.Errorf("%s has passed", at.Format("2006-01-02 15:04:05"))
+		return at, fmt.Errorf("%s is in the past", at.Format("2006-01-02 15:04:05"))
 	case at.Sub(now) > farthestStart:
 		return at, fmt.Errorf("%s is more than ten years ahead", at.Format("2006-01-02 15:04:05"))
 	}

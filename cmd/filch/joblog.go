@@ -45,7 +45,7 @@ func (p *runPlan) openJoblog() (*joblog, error) {
 	l := &joblog{file: f, lines: parallel.NewSequencer(f, io.Discard, parallel.Arrange{KeepOrder: p.keepOrder && p.speaks().logsInOrder}), byNumber: p.speaks().resumeByNumber, again: p.resumeFailed}
 	if err := l.begin(resume); err != nil {
 		f.Close()
-		return nil, fmt.Errorf("cannot continue the job log %s: %w", name, err)
+		return nil, fmt.Errorf("cannot append to the job log %s: %w", name, err)
 	}
 	return l, nil
 }
@@ -71,7 +71,7 @@ func (l *joblog) begin(resume bool) error {
 	info, err := l.file.Stat()
 	if err != nil || !info.Mode().IsRegular() {
 		if err == nil && resume {
-			err = errors.New("it is not a file that can be read again")
+			err = errors.New("the job log must be a regular file, so that filch can read it back")
 		}
 		if err == nil {
 			_, err = io.WriteString(l.file, parallel.JoblogHeader)
@@ -154,7 +154,7 @@ func openRetries(path string) (*retries, error) {
 	name := strings.TrimPrefix(path, "+")
 	f, err := os.Open(name)
 	if err != nil {
-		return nil, fmt.Errorf("--retry-failed reads the job log: %w", err)
+		return nil, fmt.Errorf("--retry-failed: cannot read the job log: %w", err)
 	}
 	r := &retries{log: f, places: make(map[uint64]int64)}
 	if err = parallel.CheckJoblog(f); err == nil {
@@ -172,7 +172,7 @@ func openRetries(path string) (*retries, error) {
 		last = e
 	})
 	if err == nil && r.end.Open && last.Failed() {
-		err = fmt.Errorf("the last line has no newline, so the end of its command may be missing: %s: if it is whole, add a newline, as \"echo >> FILE\" does; else remove that line", abbreviated(last.Command))
+		err = fmt.Errorf("the last line has no newline, so its command may be truncated: %s: if the command is complete, add a newline with \"echo >> FILE\"; otherwise remove the line", abbreviated(last.Command))
 	}
 	if err != nil {
 		f.Close()
@@ -191,7 +191,7 @@ func (r *retries) Next() (parallel.Row, error) {
 	r.seqs = r.seqs[1:]
 	line, err := bufio.NewReader(io.NewSectionReader(r.log, r.places[seq], 1<<62)).ReadString('\n')
 	if err != nil {
-		return parallel.Row{}, fmt.Errorf("--retry-failed: the job log has changed: %w", err)
+		return parallel.Row{}, fmt.Errorf("--retry-failed: the job log has changed since filch began to read it: %w", err)
 	}
 	e, err := r.end.Entry(line)
 	return parallel.Row{Seq: seq, Columns: []string{e.Command}, Sources: 1}, err

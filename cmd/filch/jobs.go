@@ -15,22 +15,28 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-const jobsLong = `List the jobs of this machine's node, the oldest first; with JOB, list its tasks with state, exit code
-and node. ` + selectorHelp + ` A job without a name is called after its program.
-Old ended jobs are forgotten when there are many, or after the time that "filch up --remember" says.
+const jobsLong = `List the jobs of this machine's node, oldest first. With JOB, list that job's tasks with their
+state, exit code and node.
 
-A job is running, paused, done, failed (a task failed) or cancelled; a task is waiting, running, done, failed or
-cancelled. TIME is for how long its command ran, or has run. EXIT is 128 + n if signal n ended it. LEFT is the least and
-the most that the job's pace suggests. "filch explain" says why a task waits.
+` + selectorHelp + ` A job without a name is listed under the name of its program.
 
-A job comes back paused if its node ended three times without warning and without an outcome of the job,
-or if some of its records are damaged. With --continue it goes on. A job with --at starts then without waiting for its time.
+A job is usually running, done, failed or cancelled. It has failed if all its tasks have finished and at least one
+of them failed. A task is waiting, running, done, failed or cancelled; "filch explain" shows why a task is
+waiting.
 
-With --task, print the output of that task, as "filch logs JOB/INDEX" does.
-With --all, list what is under way in the whole cluster: jobs and runs of every node that accepts commands.
-With --all --state failed, list the jobs and runs of the cluster of which a task failed in the last day, and the
-lost nodes. TASK is the first that failed, as "filch logs" and "filch explain" take it.
-With --runs, list the runs of "filch run" beside this node instead.`
+  TIME  how long the command ran, or has been running
+  EXIT  the exit code, or 128+N if signal N killed the command
+  LEFT  the estimated remaining time, as a range
+
+filch pauses a job if the job's files on disk are damaged, or if the node that stores the job crashes three times in
+a row before another task finishes. Resume the job with --continue.
+
+With --all, filch lists the unfinished jobs and runs of every node that accepts commands. With --all --state failed,
+it lists the failures of the last day: nodes that failed, and jobs and runs in which a task failed. The TASK column
+then names the first failed task, which you can pass to "filch logs" or "filch explain".
+
+A node deletes its oldest finished jobs when it reaches its limit on stored jobs, or after the time set with "filch
+up --remember".`
 
 // newJobsCmd is `filch jobs`.
 func newJobsCmd() *cobra.Command {
@@ -41,7 +47,7 @@ func newJobsCmd() *cobra.Command {
 	)
 	c := &cobra.Command{
 		Use:   "jobs [job[/tasks]…]",
-		Short: "List jobs, or the tasks of some",
+		Short: "List jobs, or the tasks of a job",
 		Long:  jobsLong,
 		Example: `  filch jobs
   filch jobs 3.7
@@ -49,7 +55,7 @@ func newJobsCmd() *cobra.Command {
   filch jobs --all --state failed --since 24h
   filch jobs --all --tenant lab
   filch jobs -o json | jq -r '.[] | select(.state == "failed") | .id'`,
-		Args:              arguments(0, math.MaxInt, "which job"),
+		Args:              arguments(0, math.MaxInt, "a job"),
 		ValidArgsFunction: local.completeJobs(0),
 		RunE: func(c *cobra.Command, args []string) error {
 			client, err := local.find(contextOf(c))
@@ -66,13 +72,19 @@ func newJobsCmd() *cobra.Command {
 	local.register(c)
 	l.format.register(c)
 	l.owner.register(c)
-	c.Flags().IntVar(&l.task, "task", 0, "print what the task of `INDEX` printed")
-	c.Flags().StringVar(&l.home, "home", "", "list the jobs that were left with `NODE`, by name or ID")
-	l.states.register(c, "only jobs, or with JOB tasks, in one of these `STATES`, such as failed,running")
-	c.Flags().Var(&l.since, "since", "leave out what ended before `TIME`: 24h (ago), 03:15, 2026-12-24; with --all, list failures, too")
-	c.Flags().BoolVar(&l.goOn, "continue", false, "have a paused job go on, or one with --at start now")
-	c.Flags().BoolVar(&l.all, "all", false, "list the unfinished jobs and runs of all nodes, or with --state failed their failures")
-	c.Flags().BoolVar(&l.runs, "runs", false, "list the runs of \"filch run\" in place of jobs")
+	c.Flags().IntVar(&l.task, "task", 0, "print the output of the job's task number `INDEX`, counted from 0")
+	c.Flags().StringVar(&l.home, "home", "", "list the jobs that are stored on `NODE`, given by name or ID")
+	l.states.register(c, "list only jobs or tasks in these comma-separated `STATES`, such as failed,running")
+	c.Flags().Var(&l.since, "since",
+		"omit jobs that finished before `TIME`, such as 24h (ago), 03:15 or 2026-12-24; with --all, also list the "+
+			"failures since that time")
+	c.Flags().BoolVar(&l.goOn, "continue", false,
+		"resume a paused job, or immediately start a job that was delayed with --at")
+	c.Flags().BoolVar(&l.all, "all", false,
+		"list the unfinished jobs and runs of the whole cluster; with --state failed, list the cluster's recent "+
+			"failures instead")
+	c.Flags().BoolVar(&l.runs, "runs", false,
+		"list recent invocations of \"filch run\" on this machine instead of jobs")
 	c.Flags().BoolVar(&whole, "wide", false, wideHelp)
 	completeWords(c, map[string][]string{"since": nil})
 	return c
@@ -95,17 +107,17 @@ type jobListing struct {
 func (l *jobListing) check(args []string, oneTask bool) error {
 	switch {
 	case l.runs && (len(args) > 0 || oneTask):
-		return errors.New("--runs lists runs: leave out the job and --task; \"filch explain RUN/NUMBER\" tells of their tasks")
+		return errors.New("--runs cannot be used with a job or --task: to inspect a task of a run, use \"filch explain RUN/NUMBER\"")
 	case (l.runs || l.goOn) && len(l.states) > 0:
-		return errors.New("--state is for jobs and tasks: leave out --runs and --continue")
+		return errors.New("--state cannot be used with --runs or --continue")
 	case l.all && (len(args) > 0 || l.runs || l.home != "" || oneTask):
-		return errors.New("--all lists what every node has: leave out the job, --home, --runs and --task")
+		return errors.New("--all lists the jobs of all nodes, so it cannot be used with a job, --home, --runs or --task")
 	case len(args) > 0 && (!l.since.IsZero() || l.owner != ownerFilter{}):
-		return errors.New("--since, --user and --tenant choose among jobs: leave out the job")
+		return errors.New("--since, --user and --tenant filter the list of jobs, so they cannot be used with a job argument")
 	case len(args) == 0 && oneTask:
-		return fmt.Errorf("--task: name the job, too: filch jobs JOB --task %d", l.task)
+		return fmt.Errorf("--task requires a job: filch jobs JOB --task %d", l.task)
 	case len(args) == 0 && l.goOn:
-		return errors.New("--continue: name the job, too: filch jobs JOB --continue")
+		return errors.New("--continue requires a job: filch jobs JOB --continue")
 	}
 	return nil
 }
@@ -138,7 +150,7 @@ func (l *jobListing) run(c *cobra.Command, client *control.Client, args []string
 		}
 		return nil
 	case c.Flags().Changed("task") && len(jobs) > 1:
-		return fmt.Errorf("--task %d: name one job", l.task)
+		return fmt.Errorf("--task %d: give exactly one job", l.task)
 	case c.Flags().Changed("task"):
 		return printTask(c, client, jobs[0], l.task, l.format)
 	}
@@ -182,7 +194,7 @@ func othersWork(ctx context.Context, c *control.Client) string {
 	defer cancel()
 	all, err := c.AllWork(ctx)
 	if ctx.Err() != nil {
-		return "there may be more in the cluster, where a node is slow to answer: filch jobs --all\n"
+		return "a node is slow to respond, so the cluster may have more jobs: list them with \"filch jobs --all\"\n"
 	}
 	if err != nil || len(all.Nodes) == 0 { // a node of an earlier release does not know
 		return ""
@@ -194,7 +206,7 @@ func othersWork(ctx context.Context, c *control.Client) string {
 	if n == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%d more under way in the cluster: filch jobs --all\n", n)
+	return fmt.Sprintf("%d more in progress elsewhere in the cluster: list all jobs with \"filch jobs --all\"\n", n)
 }
 
 // pausedJobs says why jobs of a node are paused, or wait; "" is the local one.
@@ -202,18 +214,18 @@ func pausedJobs(jobs []control.Job, node string) (text string) {
 	at := selector{node: node}
 	for _, j := range jobs {
 		if j.Begins != nil {
-			text += fmt.Sprintf("%s starts at %s, and its node keeps room for it by then; to start it now: filch jobs %s --continue\n",
+			text += fmt.Sprintf("%s starts at %s, and its node reserves resources for that time; to start it now: filch jobs %s --continue\n",
 				shortJob(j.ID), j.Begins.Local().Format("2006-01-02 15:04:05"), at.beside(shortJob(j.ID)))
 		} else if j.Resumes {
-			text += fmt.Sprintf("%s starts no tasks for now: %s; it goes on when there is room\n", shortJob(j.ID), plain(j.Paused))
+			text += fmt.Sprintf("%s is not starting tasks: %s; it resumes when there is enough space\n", shortJob(j.ID), plain(j.Paused))
 		} else if j.Paused != "" {
-			text += fmt.Sprintf("%s is paused: %s; to go on with it: filch jobs %s --continue\n", shortJob(j.ID),
+			text += fmt.Sprintf("%s is paused: %s; to resume it: filch jobs %s --continue\n", shortJob(j.ID),
 				plain(j.Paused), at.beside(shortJob(j.ID)))
 		} else if j.Waits != "" {
-			text += fmt.Sprintf("%s waits: %s\n", shortJob(j.ID), plain(j.Waits))
+			text += fmt.Sprintf("%s is waiting: %s\n", shortJob(j.ID), plain(j.Waits))
 		}
 		if j.Results > 0 {
-			text += fmt.Sprintf("%s: results of %d tasks wait here for %s\n", shortJob(j.ID), j.Results, plain(j.Sender))
+			text += fmt.Sprintf("%s: the results of %d tasks are stored on this node until %s fetches them\n", shortJob(j.ID), j.Results, plain(j.Sender))
 		}
 	}
 	return text

@@ -29,7 +29,7 @@ var unfinishedStates = []string{control.JobRunning, control.JobPaused, control.J
 func (l *jobListing) cluster(ctx context.Context, c *control.Client, w, notices io.Writer) error {
 	for _, state := range l.states {
 		if state != control.JobFailed && !slices.Contains(unfinishedStates, state) {
-			return fmt.Errorf("--state %s: --all lists failed and unfinished jobs; \"filch jobs --home NODE\" has all of one node, and \"filch history\" what ran", state)
+			return fmt.Errorf("--state %s: --all lists only failed and unfinished jobs; use \"filch jobs --home NODE\" for all jobs of one node, or \"filch history\" for past tasks", state)
 		}
 	}
 	members, err := c.Members(ctx)
@@ -55,7 +55,7 @@ func (l *jobListing) cluster(ctx context.Context, c *control.Client, w, notices 
 			return err
 		}
 		if !l.since.IsZero() && time.Since(l.since.Time) > failuresKept+time.Minute {
-			fmt.Fprintln(notices, "filch: --since: these are the failures of the last day; \"filch jobs --home NODE --state failed\" may have older ones")
+			fmt.Fprintln(notices, "filch: --since: only failures from the last 24 hours are listed; for older ones, try \"filch jobs --home NODE --state failed\"")
 		}
 		failures.Jobs = slices.DeleteFunc(failures.Jobs, func(f control.FailedJob) bool { return !l.owner.has(f.User, f.Tenant) })
 		if all.Failures = &failures; text != "" {
@@ -81,5 +81,5 @@ func unlisted(members []control.Member, in control.AllWork) string {
 	if len(gone) == 0 {
 		return ""
 	}
-	return "not listed, since these nodes do not answer: the jobs of " + someOf(gone) + "\n"
+	return "the jobs of these nodes are not listed, because the nodes do not respond: " + someOf(gone) + "\n"
 }

@@ -37,6 +37,14 @@ func leftCell(j *control.Job) cell {
 	return noValue
 }
 
+// shareCell shows the cores that a job holds beside its fair share, such as "7.6/8". It sorts by their ratio.
+func shareCell(s *control.Share) cell {
+	if s == nil {
+		return noValue
+	}
+	return cell{control.FormatCores(s.Cores) + "/" + control.FormatCores(s.FairCores), s.Cores / max(s.FairCores, 0.01)}
+}
+
 // Columns that several tables have.
 var (
 	nameColumn   = column{head: "NAME", yield: itsMiddle}
@@ -51,7 +59,7 @@ func (p paper) jobTable(jobs []control.Job) string {
 	for _, j := range jobs {
 		runs := j.Runs
 		if j.Next != "" {
-			runs += ", as " + j.Next
+			runs += ", continued as " + j.Next
 		}
 		rows = append(rows, []cell{
 			textCell(shortJob(j.ID)), textCell(jobName(&j)), stateCell(j.State), countCell(j.Tasks), countCell(j.Done), failedCell(j.Failed), countCell(j.Cancelled),
@@ -93,7 +101,7 @@ func taskCells(d *control.JobDetail, t *control.Task, job string) []cell {
 		ran = cell{duration(t.RanSeconds), t.RanSeconds}
 	}
 	if t.FrozenFor != "" {
-		state, reason = "frozen", t.FrozenFor+" has its core"
+		state, reason = "frozen", t.FrozenFor+" is using its core"
 	}
 	if t.Tries > 1 {
 		reason = strings.TrimSuffix(fmt.Sprintf("%d tries; %s", t.Tries, reason), "; ")
@@ -140,7 +148,7 @@ type openJob struct {
 func runAsJob(r *control.Run) control.Job {
 	return control.Job{
 		ID: r.Job, Name: r.Name, Runs: r.Runs, State: control.JobRunning, Tasks: r.Tasks, Done: r.Done, Failed: r.Failed, Cancelled: r.Cancelled, Running: r.Running,
-		LeftRange: r.LeftRange, Submitted: r.Started, Ended: r.Ended, User: r.User, Tenant: r.Tenant,
+		LeftRange: r.LeftRange, Submitted: r.Started, Ended: r.Ended, User: r.User, Tenant: r.Tenant, Share: r.Share,
 	}
 }
 
@@ -171,12 +179,12 @@ func (p paper) workTable(all control.AllWork) string {
 	}, rows)
 	for _, n := range all.Nodes {
 		if n.More > 0 {
-			text += fmt.Sprintf("%s has %d more\n", plain(n.Node), n.More)
+			text += fmt.Sprintf("%s has %d more jobs that are not listed\n", plain(n.Node), n.More)
 		}
 	}
-	text += silentText(all.Silent, "it has work and does not say which")
+	text += silentText(all.Silent, "cannot list this node's jobs")
 	if all.Unasked > 0 {
-		text += fmt.Sprintf("%d more nodes have work and were not asked\n", all.Unasked)
+		text += fmt.Sprintf("%d more nodes have jobs but were not queried\n", all.Unasked)
 	}
 	return text
 }

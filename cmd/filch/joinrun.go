@@ -34,7 +34,7 @@ const (
 )
 
 // seenByAll warns of a join string on the command line.
-const seenByAll = "--join: every user of this machine can read the join string, and the secret in it, in the list of processes; --join-file and FILCH_JOIN are not seen"
+const seenByAll = "--join: every user of this machine can see the join string, which contains the cluster's secret, in the process list; use --join-file or FILCH_JOIN instead"
 
 // An invitation says which cluster a run is to join.
 type invitation struct {
@@ -64,7 +64,7 @@ func (o *spreadOptions) invitation(environment *node.Settings) (i invitation, er
 	for _, s := range []*node.Settings{&flags, &env} {
 		for _, name := range []string{"join", "join-file"} {
 			if v, where, _ := s.Said(name); slices.Contains(v, "-") {
-				return i, fmt.Errorf("%s: standard input is for the inputs of the commands: give the join string in a file", where)
+				return i, fmt.Errorf("%s: cannot read the join string from standard input, which supplies the commands' inputs: put the join string in a file", where)
 			}
 		}
 		if err := readJoinFile(s, nil); err != nil {
@@ -91,11 +91,11 @@ func (i *invitation) beside(own control.Node) error {
 	if len(i.strings) == 0 || own.Cluster == i.cluster {
 		return nil
 	}
-	in := "on its own"
+	in := "not in a cluster"
 	if own.Cluster != "" {
 		in = "in cluster " + own.Cluster
 	}
-	return fmt.Errorf("%s: the node of this machine is %s, and the join string is for cluster %s: leave the join string out to run over that node, or end it with filch leave", i.where, in, i.cluster)
+	return fmt.Errorf("%s: this machine's node is %s, but the join string is for cluster %s: omit the join string to use that node, or stop the node with \"filch leave\"", i.where, in, i.cluster)
 }
 
 // A clusterNode is a node as its guest sees it: a *control.Client, or ownNode.
@@ -138,7 +138,7 @@ func (i *invitation) joinAs(ctx context.Context, workers int, environment *node.
 		if ctx.Err() != nil { // interrupted
 			return nil, context.Cause(ctx)
 		}
-		return nil, fmt.Errorf("%s: the run cannot join: %w", i.where, err)
+		return nil, fmt.Errorf("%s: cannot join the cluster: %w", i.where, err)
 	}
 	return o, nil
 }
@@ -159,7 +159,7 @@ func (o *ownNode) arrive(ctx context.Context) error {
 	defer cancel()
 	if err := o.node.WaitJoined(joining); err != nil {
 		if joining.Err() != nil && ctx.Err() == nil {
-			err = fmt.Errorf("after %v: %w: see that one of those nodes is up and can be reached, or get another join string from one that is", joinWithin, err)
+			err = fmt.Errorf("gave up after %v: %w: check that one of those nodes is running and reachable, or get a new join string from a running node", joinWithin, err)
 		}
 		return err
 	}
@@ -223,11 +223,11 @@ func (i *invitation) announce(w io.Writer, own *localCluster) {
 		fmt.Fprintf(w, "filch: %s\n", seenByAll)
 	}
 	if i.given && own != nil {
-		fmt.Fprintf(w, "filch: the node of this machine, %s, is a member of that cluster: the run goes over it\n", own.node.Name)
+		fmt.Fprintf(w, "filch: this machine's node, %s, is already a member of that cluster, so the run uses it\n", own.node.Name)
 	}
 }
 
-var errNoNode = errors.New("no node is running here that commands could leave for: start one with filch up, join a cluster with --join, or leave out what says where they may run")
+var errNoNode = errors.New("no node is running on this machine, so commands cannot run on other machines: start one with \"filch up\", join a cluster with --join, or omit the flags that select other nodes")
 
 // newJoinStringCmd is `filch join-string`.
 func newJoinStringCmd() *cobra.Command {
@@ -237,9 +237,9 @@ func newJoinStringCmd() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "join-string",
-		Short: "Print what another machine needs to join this cluster",
-		Long: `Print a join string: the cluster's secret, and addresses of its nodes. A machine that has it can join
-and do what members may: keep it like a password.`,
+		Short: "Print the join string that lets a machine join the cluster",
+		Long: `Print a join string, which contains the cluster's secret and the addresses of some of its nodes.
+Any machine that has the string can join the cluster as a full member, so protect it like a password.`,
 		Example: `  ssh first filch join-string | filch up --join-file -`,
 		Args:    noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -253,12 +253,12 @@ and do what members may: keep it like a password.`,
 				return err
 			}
 			if j.Addrs == 0 {
-				fmt.Fprintln(cmd.ErrOrStderr(), "filch: the node listens nowhere: only machines of its local network can join with this, by mDNS")
+				fmt.Fprintln(cmd.ErrOrStderr(), "filch: the node has no listening address, so this join string works only on the local network, through mDNS")
 			}
 			if n, err := c.Node(ctx); err == nil && !usertext.LeadsElsewhere(j.JoinString) {
 				for _, p := range n.Problems {
 					if why, ok := strings.CutPrefix(p, "listen: "); ok {
-						fmt.Fprintf(cmd.ErrOrStderr(), "filch: this join string leads nowhere from another machine: %s\n", why)
+						fmt.Fprintf(cmd.ErrOrStderr(), "filch: other machines cannot reach the node with this join string: %s\n", why)
 					}
 				}
 			}
@@ -296,7 +296,7 @@ func (o *spreadOptions) findCluster(ctx context.Context) (cluster *localCluster,
 	return cluster, nil, err
 }
 
-var errNodeSilent = errors.New("the node of this machine does not answer")
+var errNodeSilent = errors.New("this machine's node does not respond")
 
 func newLocalCluster(ctx context.Context, node clusterNode) (_ *localCluster, err error) {
 	c := &localCluster{client: node}

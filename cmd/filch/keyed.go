@@ -21,9 +21,14 @@ type keyOptions struct {
 }
 
 func (o *keyOptions) register(f *pflag.FlagSet) {
-	f.StringVar(&o.groupBy, "group-by", "", "records are neighbouring lines with the same `KEY`: a column, or an expression in Perl, as in '2 s/ .*//'")
-	f.StringVar(&o.bin, "bin", "", "each command gets the lines whose `KEY`, a number, is that of its slot")
-	f.StringVar(&o.shard, "shard", "", "all lines with the same `KEY` go to the same command")
+	f.StringVar(&o.groupBy, "group-by", "",
+		"with --pipe, keep consecutive lines that have the same `KEY` in one block; KEY is a column, a Perl "+
+			"expression, or both; for example, '2 s/ .*//' compares the first word of column 2")
+	f.StringVar(&o.bin, "bin", "",
+		"with --pipe, use the number in the column `KEY` of each line, modulo the value of --jobs, to choose "+
+			"which command receives the line")
+	f.StringVar(&o.shard, "shard", "",
+		"with --pipe, send all lines that have the same value in the column `KEY` to the same command")
 }
 
 // divides returns the flag that is given, and its key.
@@ -48,7 +53,7 @@ var keyedScript string
 func (o *runOptions) keyed(in io.Reader, names ...string) (*exec.Cmd, error) {
 	program, err := exec.LookPath("perl")
 	if err != nil {
-		return nil, errors.New("--group-by, --bin and --shard use Perl, and this machine has none: install perl, or sort the input and give --recstart")
+		return nil, errors.New("--group-by, --bin and --shard require Perl, which is not installed: install perl, or sort the input and use --recstart")
 	}
 	how, key := o.divides()
 	between := o.colsep
@@ -113,7 +118,7 @@ func (r *outputOf) Read(p []byte) (int, error) {
 	n, err := r.Reader.Read(p)
 	if err == io.EOF && n == 0 {
 		if failed := r.command.Wait(); failed != nil && r.command.ProcessState != nil && !r.command.ProcessState.Success() {
-			err = errors.New("--group-by: its expression failed: see above")
+			err = errors.New("--group-by: the Perl expression failed: see the error above")
 		}
 	}
 	return n, err

@@ -19,7 +19,7 @@ if ($key =~ s/^\s*(\d+)(?:\s+|$)//) {
 	}
 }
 if ($key =~ /^\s*([a-z_]\w*)\s*$/i && $1 !~ /^chom?p$/) { # a name, or a function that changes nothing
-	die "filch: $1: no column has this name: " . ($header ? "there are @names\n" : "the first line has the names with --header :\n");
+	die "filch: $1: no column has this name: " . ($header ? "the columns are @names\n" : "use --header : to take the column names from the first line\n");
 }
 my $change = eval "no strict; no warnings; sub { $key\n }" or die "filch: $key: $@";
 sub key {

@@ -19,13 +19,13 @@ func newLeaveCmd() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "leave",
-		Short: "End this machine's node",
-		Long: `End this machine's node. Running tasks have --drain-timeout to finish, less a quarter for the goodbye; then
-other nodes list this one as left, not as failed. The data directory stays: a later "filch up" is the
-same node in the same cluster.
+		Short: "Shut down this machine's node",
+		Long: `Shut down this machine's node gracefully. The node first waits for its running tasks to finish. Tasks
+that are still running after three quarters of --drain-timeout are stopped. Other nodes then list this node as
+"left" rather than "failed".
 
-Jobs that were left with this node go on with its next start; those that it has in memory only are lost, and
-named on standard error.`,
+The data directory is kept, so a later "filch up" starts the same node in the same cluster and resumes its jobs. If
+the node has jobs that are not saved on disk, those jobs are lost, and filch lists them on standard error.`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx := contextOf(cmd)
@@ -54,7 +54,8 @@ named on standard error.`,
 		},
 	}
 	local.register(cmd)
-	cmd.Flags().StringVar(&within, "drain-timeout", "", "how long the end may take: a `TIME` like 60s (default: what the node was started with)")
+	cmd.Flags().StringVar(&within, "drain-timeout", "",
+		"allow `TIME` for the shutdown, such as 60s (default: the node's own drain-timeout setting)")
 	completeWords(cmd, map[string][]string{"drain-timeout": nil})
 	return cmd
 }
@@ -67,21 +68,21 @@ func printUnfinished(w io.Writer, jobs []control.Job) {
 	lost := false
 	for k, j := range jobs {
 		if k == maxUnfinished {
-			fmt.Fprintf(w, "filch: leave: and %d more jobs\n", len(jobs)-k)
+			fmt.Fprintf(w, "filch: leave: %d more jobs had not finished and are not listed\n", len(jobs)-k)
 			break
 		}
 		name := ""
 		if j.Name != "" {
 			name = " (" + plain(j.Name) + ")"
 		}
-		becomes := "waits for the next start of its node"
+		becomes := "will resume when the node starts again"
 		if !j.Durable {
-			becomes, lost = "is lost with its node", true
+			becomes, lost = "is lost, because the node stored it only in memory", true
 		}
-		fmt.Fprintf(w, "filch: leave: job %s%s %s: %d of %s without outcome\n",
+		fmt.Fprintf(w, "filch: leave: job %s%s %s: %d of %s had not finished\n",
 			shortJob(j.ID), name, becomes, j.Tasks-j.Done-j.Failed-j.Cancelled, tasks(j.Tasks))
 	}
 	if lost {
-		fmt.Fprintln(w, `filch: leave: submit them again at another node; next time "filch wait JOB" before leaving lets a job end`)
+		fmt.Fprintln(w, `filch: leave: submit the lost jobs again on another node; next time, run "filch wait JOB" before "filch leave"`)
 	}
 }

@@ -48,7 +48,7 @@ func newLiveOutput(std streams) *liveOutput {
 }
 
 // errEnough has a node show no more of its command's output before the end.
-var errEnough = errors.New("the rest is shown when the command has ended")
+var errEnough = errors.New("the rest of the output is shown when the command finishes")
 
 // show prints what follows.
 func (s *liveOutput) show(stream int, at int64, text []byte) error {
@@ -64,6 +64,17 @@ func (s *liveOutput) show(stream int, at int64, text []byte) error {
 		s.stop(err)
 	}
 	return err
+}
+
+// wasRead reports whether a program has already received some of the output, so that the command cannot start again.
+// On a terminal it can: a line tells the user so. A nil *liveOutput has shown nothing.
+func (s *liveOutput) wasRead() bool {
+	if s == nil {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.at[0] > 0 && s.from[0] > 1 || s.at[1] > 0 && s.from[1] > 1
 }
 
 // follow shows what a command prints that runs here, until end.
@@ -99,7 +110,7 @@ func (s *liveOutput) settle(f *finished) {
 			all[i] = parallel.Headed{Head: beganAgain, Stream: stream}
 		default:
 			f.result.State, f.result.Exit, f.result.Signal = task.Failed, proc.ExitFilchFailed, 0
-			f.result.Err = fmt.Errorf("the command had to start again, on another node or here, and has printed something else than the first %d bytes, which are passed on already: run it again", s.at[i])
+			f.result.Err = fmt.Errorf("the command had to be restarted, and its new output differs from the %d bytes that were already printed: run it again", s.at[i])
 			stream.Close()
 			all[i] = outputStream{inlineBlob("")}
 		}

@@ -26,22 +26,24 @@ func newLogsCmd() *cobra.Command {
 	)
 	c := &cobra.Command{
 		Use:   "logs [flags] job[/tasks]…",
-		Short: "Print what the tasks of a job have printed",
-		Long: `Print what the tasks of a job have printed so far, each task's output in one piece: first of those that have
-ended, in that order, then of those that run. TASKS are indices from 0, as in 3.7/12 or last/0,4-7; without them it is
-all tasks. ` + selectorHelp + `
+		Short: "Print the output of a job's tasks",
+		Long: `Print the output that a job's tasks have written so far, one task at a time. Finished tasks come
+first, in the order in which they finished, followed by running tasks.
 
-With --follow, print what the commands print while they run, line by line; --tag tells several apart, and with
---keep-order each output appears when its task has ended. When a command is started again, a line says so.
+` + selectorHelp + ` To select tasks, add their numbers, counted from 0, as in 3.7/12 or last/0,4-7.
 
-The node keeps 64 KiB of each stream of a task: of more, the beginning and the end.
+With --follow, filch prints each line while the commands run, and prints a notice if a command restarts. Add --tag
+to see which task wrote each line, or --keep-order to print each task's output only when the task has finished.
 
-The exit code is 0 if the outputs were printed, however the tasks ended, and 255 if not.`,
+For each task, the node keeps only 64 KiB of standard output and 64 KiB of standard error. If a task prints more,
+the node drops the middle of the output.
+
+The exit code is 0 if the output was printed, even if tasks failed, and 255 otherwise.`,
 		Example: `  filch logs 3.7
   filch logs -f 3.7
   filch logs -k --tag 3.7/10-20
   filch logs --state failed last`,
-		Args:              arguments(1, math.MaxInt, "which job"),
+		Args:              arguments(1, math.MaxInt, "a job"),
 		ValidArgsFunction: local.completeJobs(0),
 		RunE: func(c *cobra.Command, args []string) error {
 			shown.lines = true
@@ -58,8 +60,11 @@ The exit code is 0 if the outputs were printed, however the tasks ended, and 255
 			return explainIfRun("logs", args, err)
 		},
 	}
-	shown.states.register(c, "only of tasks in one of these `STATES`, such as failed; with --follow, when they have ended")
-	c.Flags().BoolVarP(&follow, "follow", "f", false, "go on until all these tasks have ended, also after a restart of the node")
+	shown.states.register(c,
+		"print only the output of tasks in these comma-separated `STATES`, such as failed; with --follow, print it "+
+			"when each task finishes")
+	c.Flags().BoolVarP(&follow, "follow", "f", false,
+		"keep printing new output until all selected tasks have finished, even if the node restarts")
 	shown.register(c)
 	local.register(c)
 	return c
@@ -75,7 +80,7 @@ func explainIfRun(verb string, words []string, err error) error {
 	}
 	for _, word := range words {
 		if m := runWord.FindStringSubmatch(word); m != nil {
-			return fmt.Errorf("%s: %s is a run: its output went to its terminal, and no node keeps it; \"filch explain %[2]s%s\" shows where and how the task ended", verb, m[1], cmp.Or(m[2], "/1"))
+			return fmt.Errorf("%s: %s is a run, not a submitted job, so its output went to its terminal and was not stored; \"filch explain %[2]s%s\" shows where and how the task ended", verb, m[1], cmp.Or(m[2], "/1"))
 		}
 	}
 	return err
@@ -89,24 +94,26 @@ func newAttachCmd() *cobra.Command {
 	)
 	c := &cobra.Command{
 		Use:   "attach [flags] job",
-		Short: "Follow a job as if \"filch run\" had started it",
-		Long: `Print what a job's tasks have printed and will print, and end with the job: the exit code is the number of tasks that
-failed or were cancelled, 101 if more than 100, 255 if filch failed. The node keeps 64 KiB of each stream of a task.
+		Short: "Follow a job's output and exit when the job finishes",
+		Long: `Print a job's output and exit when the job finishes, as if you had started it with "filch run". Each
+task's output appears when the task finishes, or while it runs if you pass --line-buffer or --ungroup. The node
+keeps only 64 KiB of standard output and 64 KiB of standard error for each task.
 
-An output appears when its command has ended; with --line-buffer or --ungroup, while the command runs.
+Ctrl-C stops only this command, with exit code 130, and leaves the job running. If the node restarts, filch
+reconnects and continues.
 
-Ctrl-C ends the attachment only, with exit code 130; the job goes on. So it does after a restart of the node, and the
-attachment with it.`,
+The exit code is the number of failed or cancelled tasks, 101 if there are more than 100, or 255 if filch itself
+fails.`,
 		Example: `  job=$(filch run --detach gzip -9k {} ::: *.log)
   filch attach $job`,
-		Args:              arguments(1, 1, "which job"),
+		Args:              arguments(1, 1, "one job"),
 		ValidArgsFunction: local.completeJobs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			switch {
 			case shown.lines && shown.pieces:
-				return errors.New("--line-buffer and --ungroup: give one of them")
+				return errors.New("--line-buffer and --ungroup cannot be used together")
 			case shown.keepOrder && (shown.lines || shown.pieces):
-				return errors.New("--line-buffer and --ungroup print at once: leave out --keep-order")
+				return errors.New("--line-buffer and --ungroup print output immediately, so they cannot be used with --keep-order")
 			}
 			client, err := local.find(contextOf(c))
 			if err != nil {
@@ -117,7 +124,7 @@ attachment with it.`,
 				return explainIfRun("attach", args, err)
 			}
 			if job.slash {
-				return fmt.Errorf("attach: %q are tasks: name the job %s, or use \"filch logs -f\"", args[0], job.name)
+				return fmt.Errorf("attach: %q selects tasks, but attach needs a whole job: give %s, or use \"filch logs -f\"", args[0], job.name)
 			}
 			failed, err := shown.print(c, client, "attach", job, true)
 			if err == nil && failed > 0 {
@@ -126,8 +133,9 @@ attachment with it.`,
 			return explainIfRun("attach", args, err)
 		},
 	}
-	c.Flags().BoolVar(&shown.lines, "line-buffer", false, "print each line as soon as it is complete")
-	c.Flags().BoolVarP(&shown.pieces, "ungroup", "u", false, "print everything at once; the outputs of several commands may mix within a line")
+	c.Flags().BoolVar(&shown.lines, "line-buffer", false, "print each line of output as soon as it is complete")
+	c.Flags().BoolVarP(&shown.pieces, "ungroup", "u", false,
+		"print output as soon as it arrives; the output of several commands can be mixed within a line")
 	shown.register(c)
 	local.register(c)
 	return c
@@ -141,8 +149,8 @@ type outputsShown struct {
 }
 
 func (o *outputsShown) register(c *cobra.Command) {
-	c.Flags().BoolVarP(&o.keepOrder, "keep-order", "k", false, "print in the order of the tasks")
-	c.Flags().BoolVar(&o.tag, "tag", false, "put the index of the task and a TAB before each line")
+	c.Flags().BoolVarP(&o.keepOrder, "keep-order", "k", false, "print the output in the order of the task numbers")
+	c.Flags().BoolVar(&o.tag, "tag", false, "prefix each line of output with the task number and a tab")
 }
 
 // wanted returns the tasks of a picked job.
@@ -168,10 +176,10 @@ func (o *outputsShown) print(c *cobra.Command, client *control.Client, verb stri
 		return 0, err
 	}
 	if last := link.job.Tasks - 1; len(tasks) > 0 && tasks[len(tasks)-1].Last > last {
-		return 0, fmt.Errorf("%s: job %s has tasks 0 to %d, and not all of %s", verb, job.name, last, job.tasks)
+		return 0, fmt.Errorf("%s: job %s has only tasks 0 to %d, but you asked for %s", verb, job.name, last, job.tasks)
 	}
 	s := newStopper(ctx)
-	s.onSignals(filchRun, io.Discard)
+	s.onSignals(filchRun, false, io.Discard)
 	defer s.finish(nil)
 	one := tasks.Rank(link.job.Tasks) == 1
 	arrange := parallel.Arrange{KeepOrder: o.keepOrder && !one, Tag: o.tag, Pieces: o.pieces || one && verb != "attach"}
@@ -188,12 +196,12 @@ func (o *outputsShown) print(c *cobra.Command, client *control.Client, verb stri
 	}
 	err = s.outcome(err)
 	if errors.As(context.Cause(s.feed), new(signalled)) && verb == "attach" {
-		fmt.Fprintf(c.ErrOrStderr(), "filch: the job goes on: \"filch attach %s\" follows it again, \"filch cancel %[1]s\" ends it\n", job.name)
+		fmt.Fprintf(c.ErrOrStderr(), "filch: the job is still running: follow it again with \"filch attach %s\", or stop it with \"filch cancel %[1]s\"\n", job.name)
 	}
 	return failed, err
 }
 
-var errNoTasks = errors.New("there are no tasks after the slash")
+var errNoTasks = errors.New("give task numbers after the slash, or omit the slash")
 
 // printed is what a task has printed, as the output of the row with number seq.
 func printed(t *control.Output, seq int) parallel.Output {
@@ -201,7 +209,7 @@ func printed(t *control.Output, seq int) parallel.Output {
 	if t.Reason != "" {
 		o.Note = "filch: " + strings.TrimPrefix(t.Reason, "filch: ")
 	} else if t.Dropped && t.StdoutMissing+t.StderrMissing == 0 { // else the streams contain a line about it
-		o.Note = fmt.Sprintf("filch: the output of task %d is not kept any more: it had %d bytes on standard output and %d on standard error", t.Index, t.StdoutBytes, t.StderrBytes)
+		o.Note = fmt.Sprintf("filch: the output of task %d is no longer stored: it had %d bytes on standard output and %d on standard error", t.Index, t.StdoutBytes, t.StderrBytes)
 	}
 	return o
 }

@@ -14,7 +14,7 @@ import (
 // follow from the help texts alone, so equal binaries write equal files.
 func writeManual(c *cobra.Command, dir string) error {
 	if dir == "" {
-		return fmt.Errorf("--man: give the directory for the pages")
+		return fmt.Errorf("--man: give the directory to write the manual pages to")
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("--man: %w", err)
@@ -77,16 +77,13 @@ func manualPage(c *cobra.Command) string {
 
 // option is one flag with its description.
 func option(f *pflag.Flag) string {
-	value, text := pflag.UnquoteUsage(f)
+	value, text := describeFlag(f)
 	name := `\fB` + roff("--"+f.Name) + `\fR`
 	if f.Shorthand != "" {
 		name = `\fB` + roff("-"+f.Shorthand) + `\fR, ` + name
 	}
 	if value != "" {
 		name += ` \fI` + roff(value) + `\fR`
-	}
-	if f.DefValue != "" && f.DefValue != "false" && f.DefValue != "0" && f.DefValue != "[]" {
-		text += " (default " + f.DefValue + ")"
 	}
 	return ".TP\n" + name + "\n" + roff(text) + "\n"
 }

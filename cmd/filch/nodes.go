@@ -32,18 +32,26 @@ func newNodesCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "nodes",
 		Short: "List the nodes of the cluster",
-		Long: `List the nodes of the cluster: state, distance, cores, how many are free, and what is in use of their machines.
+		Long: `List the nodes of the cluster with their state, their distance from this node, and their use of
+resources.
 
-STATE is alive, suspect (did not answer lately), left (said goodbye) or failed. LEVEL is the distance:
-host, rack, zone or remote, and in brackets how that is known. AGE is how old the news of FREE and LOAD
-is. "-" is unknown.
+  STATE   alive, suspect (not answering), left (shut down) or failed
+  LEVEL   how close it is to this node (host, rack, zone or remote), and why
+  RTT     the round-trip time from this node
+  FREE    the number of idle cores
+  LOAD    the amount of queued work
+  AGE     how long ago the node reported FREE and LOAD
+  SPEED   the speed relative to other nodes; at 0.50, tasks take twice as long
+  CPU     the CPU use of the whole machine
+  MEMORY  the memory use of the whole machine
+  DISK    the free disk space
+  GPUS    the number of GPUs in use; a second table shows who is using them
 
-SPEED compares a node with the others that ran tasks of the same jobs: at 0.50 these take twice as long there. CPU and
-MEMORY are what is in use of the whole machine, DISK is what is free, GPUS how many are held; a second table names the
-holders. "!" marks a node that is slow, and a disk that fills up. A narrow terminal gets fewer columns; --wide has all.
+A "-" marks an unknown value, and a "!" marks a slow node or a disk that is filling up. On a narrow terminal,
+filch omits some columns unless you pass --wide.
 
-With --watch the list stays on the screen; where that is no terminal, each change is a line. With
---output json, --watch prints the events of the API, one per line.`,
+With --watch, filch keeps the list on the screen up to date. If standard output is not a terminal, it prints a
+line for each change instead. With --watch --output json, it prints one control API event per line.`,
 		Example: `  filch nodes
   filch nodes --sort speed
   filch nodes --watch --sort memory
@@ -66,7 +74,7 @@ With --watch the list stays on the screen; where that is no terminal, each chang
 			return output.write(cmd.OutOrStdout(), members, func() string {
 				text := standardPaper(whole).nodeTable(members)
 				if len(members) > 0 && !strings.Contains(text, members[0].ID) {
-					text += "filch nodes --wide has more columns, with addresses and IDs\n"
+					text += "use \"filch nodes --wide\" for more columns, including addresses and IDs\n"
 				}
 				return text
 			})
@@ -74,8 +82,10 @@ With --watch the list stays on the screen; where that is no terminal, each chang
 	}
 	local.register(cmd)
 	output.register(cmd)
-	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "go on, and show what changes")
-	cmd.Flags().Var(&order, "sort", "sort by a `COLUMN` such as speed, cpu, memory, disk or gpus: the slowest, fullest or largest first")
+	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and update the list when nodes change")
+	cmd.Flags().Var(&order, "sort",
+		"sort by `COLUMN`, such as speed, cpu, memory, disk or gpus, with the slowest, fullest or largest node "+
+			"first")
 	cmd.Flags().BoolVar(&whole, "wide", false, wideHelp)
 	completeWords(cmd, map[string][]string{"sort": nodeOrders()})
 	return cmd
@@ -213,7 +223,7 @@ func (m nodesModel) lines() []string {
 // View draws the table, cut to the screen.
 func (m nodesModel) View() tea.View {
 	lines := m.lines()
-	last := lines[len(lines)-1] + "   q ends"
+	last := lines[len(lines)-1] + "   q quit"
 	if m.err != nil {
 		last = fmt.Sprintf("%v", m.err)
 	}

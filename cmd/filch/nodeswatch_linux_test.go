@@ -18,7 +18,7 @@ func TestNodesWatchOnATerminal(t *testing.T) {
 		t.Fatal(err)
 	}
 	screen.expect("only-one")
-	screen.expect("q ends")
+	screen.expect("q quit")
 	screen.press("q")
 	if err := watch.Wait(); err != nil {
 		t.Error(err)
@@ -26,7 +26,7 @@ func TestNodesWatchOnATerminal(t *testing.T) {
 
 	watch = withoutNodeEnv(filch(t, "nodes", "--watch", "--socket", p.socket), "TERM=xterm")
 	screen = onTerminal(t, watch)
-	screen.expect("q ends")
+	screen.expect("q quit")
 	if err := watch.Process.Signal(syscall.SIGHUP); err != nil {
 		t.Fatal(err)
 	}

@@ -49,7 +49,7 @@ func (p paper) nodeTable(members []control.Member) string {
 			devices = append(devices, []cell{textCell(d.Name), textCell(m.Name), textCell(holderOf(d)), textCell(d.For)})
 		}
 		if g.DiskFilling {
-			notes += fmt.Sprintf("the disk of %s fills up: %s\n", plain(m.Name), diskOutlook(&g))
+			notes += fmt.Sprintf("the disk of %s is filling up: %s\n", plain(m.Name), diskOutlook(&g))
 		}
 	}
 	text := p.table(nodeColumns, rows)

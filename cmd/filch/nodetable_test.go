@@ -51,7 +51,7 @@ func TestNodesInTroubleSortFirst(t *testing.T) {
 	}
 	table := paper{width: 80}.nodeTable(busyCluster().members.is)
 	for _, want := range []string{
-		`web6 +alive +4 +1 +6s +0\.40! +54% +7\.0G/11G +96G +-`, `gpu=0,2 +web0 +sky +lab`, `gpu=1 +web0 +free +-`, `the disk of web7 fills up: 200G of 1\.0T free, full in about 2\.0h`,
+		`web6 +alive +4 +1 +6s +0\.40! +54% +7\.0G/11G +96G +-`, `gpu=0,2 +web0 +sky +lab`, `gpu=1 +web0 +free +-`, `the disk of web7 is filling up: 200G of 1\.0T free, full in about 2\.0h`,
 	} {
 		if !regexp.MustCompile(`(?m)^` + want + `$`).MatchString(table) {
 			t.Errorf("no %s in\n%s", want, table)

@@ -263,7 +263,7 @@ func (x *execution) announce(line string) {
 func (x *execution) command(row parallel.Row, line string) (proc.Command, error) {
 	for _, v := range row.Columns {
 		if strings.IndexByte(v, 0) >= 0 {
-			return proc.Command{}, fmt.Errorf("task %d: the input contains a NUL byte, which no command can be given: use -0 if NUL separates the inputs", row.Seq)
+			return proc.Command{}, fmt.Errorf("task %d: the input contains a NUL byte, which cannot be passed to a command: use -0 if NUL separates the inputs", row.Seq)
 		}
 	}
 	c := x.shell.command(wordsOf(x.template, row, line), line)
@@ -319,7 +319,7 @@ func (x *execution) perform(ctx context.Context, c proc.Command, f *finished) pr
 	if f.row.Stdin != nil {
 		in, err := f.row.Stdin.Open()
 		if err != nil {
-			return unmade(fmt.Errorf("task %d: its standard input: %w", f.row.Seq, err))
+			return unmade(fmt.Errorf("task %d: cannot open its standard input: %w", f.row.Seq, err))
 		}
 		defer in.Close()
 		c.Stdin, c.Foreground = in, isTerminal(in) // else the terminal stops it when it reads

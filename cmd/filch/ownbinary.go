@@ -58,11 +58,11 @@ func binaryFor(arch machines.Arch) (staticBinary, error) {
 			return staticBinary{}, fmt.Errorf("%s: %w", path, err)
 		}
 		if order, known := releaseOf(info).Compare(ownRelease()); known && order != 0 {
-			return staticBinary{}, fmt.Errorf("%s is another release than this filch: build it anew with \"make dist\"", path)
+			return staticBinary{}, fmt.Errorf("%s is from a different release than this filch: rebuild it with \"make dist\"", path)
 		}
 		return weigh(path)
 	}
-	return staticBinary{}, fmt.Errorf("there is no static filch for %s here: in a clone, %s", arch.GOARCH, arch.Build(filepath.Join(dir, arch.File())))
+	return staticBinary{}, fmt.Errorf("found no static filch binary for %s on this machine: build one in a clone of the repository with: %s", arch.GOARCH, arch.Build(filepath.Join(dir, arch.File())))
 }
 
 // elfMachines are the processors that a file can be for, by Go's names.
@@ -79,11 +79,11 @@ func runsOn(path string, arch machines.Arch) error {
 	}
 	defer f.Close()
 	if f.Machine != elfMachines[arch.GOARCH] {
-		return errors.New("it is for another processor")
+		return errors.New("the binary is built for another processor architecture")
 	}
 	for _, p := range f.Progs {
 		if p.Type == elf.PT_INTERP {
-			return errors.New("it needs libraries")
+			return errors.New("the binary is dynamically linked")
 		}
 	}
 	info, err := buildinfo.ReadFile(path)
@@ -92,7 +92,7 @@ func runsOn(path string, arch machines.Arch) error {
 	}
 	for _, s := range info.Settings {
 		if s.Key == "GOARM" && strings.TrimSuffix(s.Value, ",softfloat") > arch.GOARM {
-			return errors.New("it is for a later version of the processor")
+			return errors.New("the binary is built for a newer ARM version than the target machine supports")
 		}
 	}
 	return nil

@@ -42,7 +42,7 @@ func startNamed(ctx context.Context, config node.Config, errs io.Writer) (*node.
 	if err := n.Drain(ctx); err != nil {
 		return nil, err
 	}
-	fmt.Fprintf(errs, "filch: another member is called %s: this node is %s (--name chooses one)\n", plain(own), plain(name))
+	fmt.Fprintf(errs, "filch: another node is already named %s, so this node is named %s (choose a name with --name)\n", plain(own), plain(name))
 	config.Name = name
 	return node.Start(ctx, config)
 }

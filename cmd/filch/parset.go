@@ -30,11 +30,11 @@ var aVariable = regexp.MustCompile(`^[a-zA-Z_][a-zA-Z_0-9]*(\[[0-9]+\])?$`)
 func parseParset(s string) (*parset, error) {
 	names := strings.FieldsFunc(s, func(r rune) bool { return r == ',' || r == ' ' })
 	if len(names) < 2 {
-		return nil, errors.New("name the variable")
+		return nil, errors.New("give a variable name: parset NAME command…")
 	}
 	for _, name := range names[1:] {
 		if !aVariable.MatchString(name) {
-			return nil, fmt.Errorf("%q is no name of a variable: parset NAME command…", name)
+			return nil, fmt.Errorf("%q is not a valid variable name (usage: parset NAME command…)", name)
 		}
 	}
 	return &parset{names: names[1:], keyed: names[0] == "assoc"}, nil
@@ -57,7 +57,7 @@ func (p *parset) assign(row parallel.Row, text string) string {
 	case len(p.names) == 1:
 		return fmt.Sprintf("%s+=(%s)\n", p.names[0], value)
 	case row.Seq > uint64(len(p.names)): // the shell comes to this after the other variables
-		return fmt.Sprintf("echo 'parset: there are more commands than the %d variables: name one for each' >&2; return %d\n", len(p.names), parallel.ExitError)
+		return fmt.Sprintf("echo 'parset: there are more commands than the %d variables: give one variable per command' >&2; return %d\n", len(p.names), parallel.ExitError)
 	}
 	return fmt.Sprintf("%s=%s\n", p.names[row.Seq-1], value)
 }

@@ -49,12 +49,12 @@ func parsePast(text string, now time.Time) (time.Time, error) {
 		switch at, err := time.ParseInLocation(layout, text, now.Location()); {
 		case err != nil || at.IsZero():
 		case at.After(now):
-			return time.Time{}, errors.New("that time is still to come")
+			return time.Time{}, errors.New("that time is in the future")
 		default:
 			return at, nil
 		}
 	}
-	return time.Time{}, errors.New(`give how long ago, such as 90m or 24h, or a time such as 03:15 or "2026-12-24 03:15"`)
+	return time.Time{}, errors.New(`give a duration before now, such as 90m or 24h, or a time such as 03:15 or "2026-12-24 03:15"`)
 }
 
 // A period is the flags that choose a part of the last day.
@@ -64,9 +64,12 @@ type period struct{ at, since, until pastTime }
 const aroundAt = 5 * time.Minute
 
 func (p *period) register(c *cobra.Command) {
-	c.Flags().Var(&p.at, "at", "only the ten minutes around `TIME`: 1h (ago), 03:15, \"2026-12-24 03:15\"")
-	c.Flags().Var(&p.since, "since", "only from `TIME` on, written as for --at")
-	c.Flags().Var(&p.until, "until", "only up to `TIME`, written as for --at")
+	c.Flags().Var(&p.at, "at",
+		"include only the ten minutes around `TIME`, such as 1h (ago), 03:15 or \"2026-12-24 03:15\"")
+	c.Flags().Var(&p.since, "since",
+		"include only the period after `TIME`, such as 1h (ago), 03:15 or \"2026-12-24 03:15\"")
+	c.Flags().Var(&p.until, "until",
+		"include only the period before `TIME`, such as 1h (ago), 03:15 or \"2026-12-24 03:15\"")
 	c.MarkFlagsMutuallyExclusive("at", "since")
 	c.MarkFlagsMutuallyExclusive("at", "until")
 	completeWords(c, map[string][]string{"at": nil, "since": nil, "until": nil})

@@ -37,7 +37,7 @@ var perlScript string
 func startPerl(codes []parallel.Expression) (*perl, error) {
 	program, err := exec.LookPath("perl")
 	if err != nil {
-		return nil, errors.New("{= … =} and --rpl are expressions in Perl, and this machine has none: install perl, or use the shell, for example $(printf %s {} | sed …)")
+		return nil, errors.New("{= … =} and --rpl require Perl, which is not installed: install perl, or use the shell, for example $(printf %s {} | sed …)")
 	}
 	args := []string{"-e", perlScript, "--"}
 	for _, c := range codes {
@@ -59,7 +59,7 @@ func startPerl(codes []parallel.Expression) (*perl, error) {
 	}
 	if _, err := p.number(); err != nil { // it is ready
 		p.close()
-		return nil, errors.New("an expression in Perl ({= … =}, --rpl, --filter) does not compile: see above")
+		return nil, errors.New("a Perl expression ({= … =}, --rpl or --filter) does not compile: see the error above")
 	}
 	return p, nil
 }
@@ -144,7 +144,7 @@ func (p *perl) failed(err error) error {
 		p.close()
 		return exitCode(p.cmd.ProcessState.ExitCode() & parallel.ExitError)
 	}
-	return fmt.Errorf("an expression in Perl ended the process that evaluates it: %w", err)
+	return fmt.Errorf("the Perl interpreter exited while evaluating an expression: %w", err)
 }
 
 // number reads one from a line.

@@ -29,20 +29,32 @@ type pipeOptions struct {
 }
 
 func (o *pipeOptions) register(f *pflag.FlagSet) {
-	f.BoolVar(&o.pipe, "pipe", false, "cut standard input into blocks of whole lines, and give one to each command on its standard input")
-	f.StringVar(&o.block, "block", "1M", "`SIZE` of a block, at most: 10M, 500k; -N gives each command N records instead")
-	f.StringVar(&o.patience, "block-timeout", "", "pass a block on that has waited `TIME` for more input")
-	f.StringVar(&o.recStart, "recstart", "", "records begin with `TEXT`")
-	f.StringVar(&o.recEnd, "recend", "\n", "records end with `TEXT`; '' cuts anywhere")
-	f.BoolVar(&o.regexp, "regexp", false, "--recstart and --recend are regular expressions")
-	f.BoolVar(&o.removeSep, "remove-rec-sep", false, "remove what --recstart and --recend say from the blocks")
+	f.BoolVar(&o.pipe, "pipe", false,
+		"split standard input into blocks of whole lines, and feed each block to the standard input of one command")
+	f.StringVar(&o.block, "block", "1M",
+		"with --pipe, make blocks of up to `SIZE`, such as 10M or 500k; to count lines or records instead, use -N")
+	f.StringVar(&o.patience, "block-timeout", "",
+		"with --pipe, pass on an incomplete block after waiting `TIME` for more input")
+	f.StringVar(&o.recStart, "recstart", "", "with --pipe, split the input only where a record begins with `TEXT`")
+	f.StringVar(&o.recEnd, "recend", "\n",
+		"with --pipe, split the input only where a record ends with `TEXT`; '' allows a split anywhere (default: a "+
+			"newline)")
+	f.BoolVar(&o.regexp, "regexp", false, "treat the values of --recstart and --recend as regular expressions")
+	f.BoolVar(&o.removeSep, "remove-rec-sep", false,
+		"remove the record separators given by --recstart and --recend from each block")
 	f.Lookup("recend").DefValue = ""
-	f.BoolVar(&o.part, "pipe-part", false, "the same with the files of -a or ::::, which commands read without a way through filch")
-	f.BoolVar(&o.roundRobin, "round-robin", false, "start each command once, and give it blocks while it runs")
-	f.BoolVar(&o.cat, "cat", false, "have a block in a file, with the name {}, and not on standard input")
-	f.BoolVar(&o.fifo, "fifo", false, "the same with a named pipe, which is read once from start to end")
+	f.BoolVar(&o.part, "pipe-part", false,
+		"like --pipe, but split the files given with -a or ::::; this is faster, because the data does not pass "+
+			"through filch")
+	f.BoolVar(&o.roundRobin, "round-robin", false,
+		"like --pipe, but start only as many commands as --jobs allows, and distribute all blocks among them")
+	f.BoolVar(&o.cat, "cat", false,
+		"like --pipe, but write each block to a temporary file and replace {} with the file's name")
+	f.BoolVar(&o.fifo, "fifo", false,
+		"like --pipe, but write each block to a named pipe and replace {} with the pipe's name")
 	o.keyOptions.register(f)
-	f.BoolVar(&o.tee, "tee", false, "give all of standard input to the command of each input: --pipe --tee 'wc {}' ::: -l -c")
+	f.BoolVar(&o.tee, "tee", false,
+		"send a copy of all standard input to every command, as in: filch run --pipe --tee 'wc {}' ::: -l -c")
 }
 
 // pipes reports whether commands read blocks, and the flag that says so.
@@ -60,20 +72,20 @@ func (o *runOptions) checkPipe() error {
 	case !ok:
 		for _, name := range []string{"block", "block-timeout", "recstart", "recend", "regexp", "remove-rec-sep", "group-by", "bin", "shard"} {
 			if o.given(name) && !o.speaks().quiet {
-				return fmt.Errorf("--%s says how --pipe divides standard input: give --pipe, too", name)
+				return fmt.Errorf("--%s requires --pipe, because it controls how standard input is split", name)
 			}
 		}
 		return nil
 	case o.shuffle:
-		return fmt.Errorf("%s reads no further ahead than commands need: leave out --shuf", flag)
+		return fmt.Errorf("%s cannot be used with --shuf, because it does not read all input in advance", flag)
 	case o.part && o.groupBy == "" && (o.given("max-replace-args") || o.given("max-args") || o.maxLines != ""):
-		return errors.New("--pipe-part cuts files without counting records: leave out -N, -n and -L, or give --pipe")
+		return errors.New("--pipe-part does not count records, so it cannot be used with -N, -n or -L: omit them, or use --pipe")
 	case o.roundRobin && o.retries != 1:
-		return errors.New("--round-robin gives input to commands once: leave out --retries")
+		return errors.New("--round-robin cannot give a command its input a second time, so a failed command cannot be retried: omit --retries")
 	case o.cat && o.fifo, o.tee && o.roundRobin:
-		return fmt.Errorf("%s: --cat and --fifo, --tee and --round-robin: give one of them", flag)
+		return fmt.Errorf("%s: --cat cannot be used with --fifo, and --tee cannot be used with --round-robin", flag)
 	case o.detached:
-		return fmt.Errorf("%s takes standard input to commands of this run: leave out --detach", flag)
+		return fmt.Errorf("%s cannot be used with --detach, because a background job cannot read your standard input", flag)
 	}
 	_, err := o.blocks(1, io.Discard)
 	return err
@@ -93,7 +105,7 @@ func (o *runOptions) blocks(jobs int, notices io.Writer) (b parallel.Blocks, err
 	}
 	b.Text = o.speaks().tidyInput && !o.raw && !o.given("recend")
 	if b.Size, err = parseCount(strings.TrimPrefix(o.block, "-")); err == nil && b.Size == 0 {
-		err = errors.New("a block needs bytes")
+		err = errors.New("the block size must be at least 1 byte")
 	}
 	if err != nil {
 		return b, fmt.Errorf("--block: %w", err)
@@ -134,7 +146,7 @@ func (o *runOptions) openPipe(command []string, sources []parallel.Source, w way
 		Quote: o.quote, Literal: w.literal, Syntax: w.syntax, Language: in.language, Repeat: o.repeats(), Jobs: w.jobs, NoInput: !o.cat && !o.fifo,
 	})
 	if err == nil && in.template.UsesTotal() {
-		err = errors.New("--pipe: {##} is not known before the last block was read: leave it out")
+		err = errors.New("--pipe: {##} cannot be used, because the number of blocks is not known in advance")
 	}
 	if err != nil {
 		return nil, err
@@ -205,7 +217,7 @@ func (o *runOptions) openStream(b parallel.Blocks, given []parallel.Source, w wa
 	}
 	if o.tee {
 		if values == nil {
-			return nil, errors.New("--tee: give after ::: the inputs that make the commands")
+			return nil, errors.New("--tee requires inputs after :::, one for each command that receives the data")
 		}
 		return parallel.Tee(w.stdin, values)
 	}

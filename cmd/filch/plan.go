@@ -72,7 +72,7 @@ func (o runOptions) plan() (*runPlan, error) {
 func (p *runPlan) contradictions() error {
 	for _, name := range impliedFlags {
 		if p.given(name) && p.flags.Lookup(name).Value.String() == "false" {
-			return fmt.Errorf("--%s=false: it is always so, unless --ungroup or --line-buffer say otherwise", name)
+			return fmt.Errorf("--%s=false is not supported: use --ungroup or --line-buffer to change how output is grouped", name)
 		}
 	}
 	if err := p.spreadOptions.check(p.given); err != nil {
@@ -83,31 +83,31 @@ func (p *runPlan) contradictions() error {
 	case p.checkPipe() != nil:
 		return p.checkPipe()
 	case p.given("profile") && !p.speaks().lenient:
-		return errors.New("--profile: filch run reads no profiles: put the flags into an alias of your shell, or call the program as parallel (docs/parallel.md)")
+		return errors.New("--profile: \"filch run\" does not read profiles: put the flags in a shell alias, or run filch under the name parallel (see docs/parallel.md)")
 	case p.hostOptions.check() != nil:
 		return p.hostOptions.check()
 	case p.inputOptions.check() != nil:
 		return p.inputOptions.check()
 	case p.retries < 0:
-		return fmt.Errorf("--retries: %d is less than nothing: give how often a command is tried, or 0 for until it succeeds", p.retries)
+		return fmt.Errorf("--retries: %d must not be negative: give the number of tries per command, or 0 to retry until it succeeds", p.retries)
 	case p.home != "" && !p.detached:
-		return errors.New("--home is for commands that are left with a node: give --detach, too")
+		return errors.New("--home applies only to background jobs: add --detach")
 	case !p.detached && (p.gang != 0 || p.at != ""):
-		return errors.New("--gang and --at are for commands that are left with a node: give --detach, too")
+		return errors.New("--gang and --at apply only to background jobs: add --detach")
 	case p.resume && p.joblog == "" && p.results == "":
-		return errors.New("--resume needs --joblog: that is where it reads what has been done")
+		return errors.New("--resume needs --joblog, which records the commands that have finished")
 	case (p.resumeFailed && (p.results == "" || !p.speaks().lenient) || p.retryFailed) && p.joblog == "":
-		return errors.New("--resume-failed and --retry-failed need --joblog: that is where they read what has failed")
+		return errors.New("--resume-failed and --retry-failed need --joblog, which records the commands that have failed")
 	case p.output == outputJSON && (live || p.tag || p.results != ""):
-		return errors.New("--output json tells inputs and output of each task in its record: leave out --tag, --line-buffer, --ungroup and --results")
+		return errors.New("--output json already includes each task's inputs and output, so it cannot be used with --tag, --line-buffer, --ungroup or --results")
 	case p.parset != nil && (p.results != "" || p.detached):
-		return errors.New("parset puts what commands print into variables: leave out --results and --detach")
+		return errors.New("parset stores the commands' output in variables, so it cannot be used with --results or --detach")
 	case live && p.results != "":
-		return errors.New("--line-buffer and --ungroup print at once: leave out --results")
+		return errors.New("--line-buffer and --ungroup print output immediately, so they cannot be used with --results")
 	case p.ungroup && p.keepOrder && !p.speaks().ungroupWins:
-		return errors.New("--ungroup prints at once: leave out --keep-order, or give --line-buffer")
+		return errors.New("--ungroup prints output immediately, so it cannot be used with --keep-order: use --line-buffer instead")
 	case p.lineBuffer && p.ungroup:
-		return errors.New("--line-buffer and --ungroup: give one of them")
+		return errors.New("--line-buffer and --ungroup cannot be used together")
 	}
 	return nil
 }

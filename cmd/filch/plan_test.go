@@ -47,12 +47,12 @@ func TestPace(t *testing.T) {
 func TestArgumentsThatAreMissingOrTooMany(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
-		"explain":     "filch: explain: say which task, JOB/INDEX or RUN/NUMBER (see filch explain --help)",
-		"explain ":    "filch: explain: say which task",
-		"explain a b": `filch: explain: "b" is too much: say only which task`,
-		"wait":        "filch: wait: say which job",
-		"cancel ":     "filch: cancel: say which job",
-		"steals now":  `filch: steals: "now" is too much: it takes flags only`,
+		"explain":     "filch: explain: missing argument: give one task, as JOB/INDEX or RUN/NUMBER (see filch explain --help)",
+		"explain ":    "filch: explain: missing argument: give one task",
+		"explain a b": `filch: explain: unexpected argument "b": give only one task`,
+		"wait":        "filch: wait: missing argument: give a job",
+		"cancel ":     "filch: cancel: missing argument: give a job",
+		"steals now":  `filch: steals: unexpected argument "now": this command takes only flags`,
 	} {
 		if _, errs, code := finish(t, filch(t, strings.Split(line, " ")...)); code != 255 || !strings.HasPrefix(errs, want) {
 			t.Errorf("%q: exit %d: %s", line, code, errs)

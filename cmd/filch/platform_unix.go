@@ -157,7 +157,7 @@ func setNiceOfThreads(n int) error {
 			again = true
 			done[id] = true
 			if err := unix.Setpriority(unix.PRIO_PROCESS, id, n); err != nil && err != unix.ESRCH {
-				return fmt.Errorf("cannot set the nice value %d (a lower one than before needs the right to): %w", n, err)
+				return fmt.Errorf("cannot set the nice value to %d (lowering it requires privileges): %w", n, err)
 			}
 		}
 	}

@@ -11,7 +11,9 @@ import (
 )
 
 // mkfifo would make a named pipe.
-func mkfifo(string) error { return errors.New("there are no named pipes on this system: give --cat") }
+func mkfifo(string) error {
+	return errors.New("named pipes are not supported on this system: use --cat")
+}
 
 // loginSession is 0: all of the user.
 func loginSession() int { return 0 }
@@ -25,7 +27,7 @@ func duplicate(f *os.File) (*os.File, error) { return f, nil }
 func umask() *int { return nil }
 
 // mostJobs returns the largest number of commands that may run at once, and why.
-func mostJobs() (most int, limit string) { return 256, "no run has more on this system" }
+func mostJobs() (most int, limit string) { return 256, "that is the maximum on this system" }
 
 // listSignals ask a run which commands run: there are none.
 var listSignals []os.Signal
@@ -37,7 +39,7 @@ func terminalSize(*os.File) (width, height int) { return 80, 24 }
 func watchReader(out *os.File, _ context.CancelCauseFunc) io.Writer { return out }
 
 // setNice would give this process the nice value n.
-func setNice(int) error { return errors.New("there are no nice values on this system") }
+func setNice(int) error { return errors.New("nice values are not supported on this system") }
 
 // signalNamed returns 0: commands cannot be asked to end.
 func signalNamed(string) syscall.Signal { return 0 }

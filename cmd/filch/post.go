@@ -141,7 +141,7 @@ func (p *post) Start(r core.Run, end func(steal.End)) {
 	}
 }
 
-var errNotHere = errors.New("the run does not have this task any more")
+var errNotHere = errors.New("the task is no longer part of the run")
 
 // Bodies implements home.Owner. A row that has been described to a peer may run there until its outcome is here. So one that an earlier home has
 // started is not: its command runs.
@@ -191,7 +191,7 @@ func (p *post) Ended(e core.Commit, outputs []steal.Output) {
 	if lost {
 		p.late.Go(p.retrieve)
 	}
-	o := outcome{Commit: e, outputs: outputs, row: u}
+	o := outcome{Commit: e, outputs: outputs, row: u, from: p}
 	if p.link != nil && p.spread != nil && p.spread.terms.Carries {
 		o.kept = func() { p.link.Kept(e.Piece.Lo) }
 	}
@@ -276,7 +276,7 @@ func (p *post) Left(closed bool) {
 	}
 	if first && !p.needsNode() {
 		if p == p.at {
-			p.notice("the node of this machine does not answer any more: going on alone")
+			p.notice("this machine's node stopped responding: continuing on this machine only")
 		}
 		p.move(false)
 	}
@@ -285,7 +285,7 @@ func (p *post) Left(closed bool) {
 	}
 }
 
-var errNodeGone = errors.New("the node of this machine, through which others are reached, does not answer any more")
+var errNodeGone = errors.New("this machine's node stopped responding, and the run cannot reach other nodes without it")
 
 // seek has the run return to its node, if that answers again in time. A node that has restarted goes on with the rows that its peers may have. Else these
 // start anew at the present home when the peers' lease is over.
@@ -310,7 +310,7 @@ func (p *post) seek() {
 		return
 	}
 	if n := len(p.rows(true)); n > 0 {
-		p.notice("commands that peers had start again, since the node of this machine has lost them: %d", n)
+		p.notice("restarting %d commands that were on other nodes, because this machine's node lost track of them and cannot collect their results", n)
 		p.move(true)
 	}
 }
@@ -348,7 +348,7 @@ func (p *post) comeBack() bool {
 	old := p.at
 	p.at = at
 	if old.link == nil {
-		p.notice("the node of this machine is back")
+		p.notice("this machine's node is responding again")
 	}
 	old.moveTo(at, false)
 	return true
@@ -444,16 +444,28 @@ func (c *client) cancelAll() {
 	}
 	late := time.NewTimer(stopWithin)
 	defer late.Stop()
-	for _, p := range away {
+	for waited := false; len(away) > 0; {
+		var impatient chan struct{}
+		if waited {
+			impatient = c.impatient
+		}
 		select {
-		case e := <-p.told:
+		case <-impatient:
+			return
+		case e := <-away[0].told:
+			away = away[1:]
 			if u, ok := e.(core.Unconfirmed); ok && len(u.Peers) == 0 {
-				c.notice("the node of this machine is gone: what other nodes run of its commands ends within %v", core.LeaseTTL)
+				c.notice("this machine's node has stopped: commands of this run on other nodes will stop within %v", core.LeaseTTL)
 			} else if ok {
-				c.notice("it is not confirmed that all commands have ended on %s", c.spread.names.list(u.Peers))
+				c.notice("could not confirm that all commands have stopped on %s", c.spread.names.list(u.Peers))
 			}
 		case <-late.C:
-			c.notice("not all nodes have confirmed within %v that their commands have ended", stopWithin)
+			if c.spread.awaitsFiles(!waited) {
+				waited = true
+				late.Reset(stopWithin)
+				continue
+			}
+			c.notice("some nodes did not confirm within %v that their commands have stopped", stopWithin)
 			return
 		}
 	}

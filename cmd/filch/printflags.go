@@ -29,19 +29,25 @@ type printOptions struct {
 }
 
 func (o *printOptions) register(f *pflag.FlagSet) {
-	f.StringVar(&o.tagString, "tagstring", "", "put `TEXT` and a TAB before each line of output; it may have replacement strings")
+	f.StringVar(&o.tagString, "tagstring", "",
+		"prefix each line of output with `TEXT` and a tab; TEXT may contain replacement strings such as {}")
 	f.CountVarP(&o.showCommand, "show-command", "v", "print each command before its output")
-	f.BoolVarP(&o.verbose, "verbose", "t", false, "print each command on standard error when it starts")
-	f.BoolVar(&o.progress, "progress", false, "show how many commands run and have ended, if standard error is a terminal")
-	f.BoolVar(&o.latestLine, "latest-line", false, "give each command one line of the terminal, for the latest line that it printed; elsewhere: --line-buffer")
-	f.BoolVar(&o.files, "files", false, "save the output of each command in a file, and print the name of that")
-	f.BoolVar(&o.color, "color", false, "give the output of each command a colour of its own")
+	f.BoolVarP(&o.verbose, "verbose", "t", false, "print each command to standard error when it starts")
+	f.BoolVar(&o.progress, "progress", false,
+		"show how many commands are running and how many have finished, if standard error is a terminal")
+	f.BoolVar(&o.latestLine, "latest-line", false,
+		"show only the latest line of each command's output, updated in place; without a terminal, act like "+
+			"--line-buffer")
+	f.BoolVar(&o.files, "files", false, "save each command's output in a temporary file, and print the file's name")
+	f.BoolVar(&o.color, "color", false, "print each command's output in a different colour")
 	f.BoolVar(&o.colorTag, "ctag", false, "")
 	f.StringVar(&o.colorTagString, "ctag-string", "", "")
 	f.Lookup("ctag").Hidden, f.Lookup("ctag-string").Hidden = true, true
-	f.BoolVar(&o.colorFailed, "color-failed", false, "give the output of commands that fail a colour")
-	f.StringArrayVar(&o.templates, "template", nil, "give each command a copy of a file, with its own values in it: `FILE=COPY`, as in t.conf={.}.conf")
-	f.StringVar(&o.tmpdir, "tmpdir", "", "keep output that has to wait in `DIR`, not in $TMPDIR")
+	f.BoolVar(&o.colorFailed, "color-failed", false, "highlight the output of failed commands in colour")
+	f.StringArrayVar(&o.templates, "template", nil,
+		"for each command, copy a template file and expand replacement strings such as {} in the copy; "+
+			"`FILE=COPY` names the template and the copy, as in t.conf={.}.conf; may be repeated")
+	f.StringVar(&o.tmpdir, "tmpdir", "", "store buffered output in the directory `DIR` instead of $TMPDIR")
 }
 
 // apply has this process and its commands use --tmpdir.

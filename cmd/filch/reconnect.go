@@ -34,6 +34,10 @@ const (
 // linkJob finds a job at a node for a verb. It waits for a job that its node does not have yet after a restart.
 func linkJob(ctx context.Context, node *control.Client, verb string, job picked, notices io.Writer) (*jobLink, error) {
 	l := &jobLink{node: node, verb: verb, name: job.name, within: restartWithin, notify: notices}
+	if j := job.listed; j != nil && j.State != control.JobMoved && j.State != control.JobLost && j.State != control.JobCutOff {
+		l.job = *j // asking again would take a request for each of thousands of jobs
+		return l, nil
+	}
 	l.job.ID = job.id
 	for told := false; ; told = true {
 		d, err := node.Job(ctx, job.id, 0, 0)
@@ -63,13 +67,13 @@ func (l *jobLink) ask(ctx context.Context, question func(context.Context) error)
 		err := question(ctx)
 		switch {
 		case restarted && errors.As(err, new(*control.Error)) && !isAway(err):
-			return fmt.Errorf("the node was restarted and does not have the job any more: %w", err)
+			return fmt.Errorf("the node was restarted and no longer has the job: %w", err)
 		case !isAway(err) || ctx.Err() != nil:
 			return err
 		case !l.job.Durable:
-			return fmt.Errorf("the job ended with its node, which kept it in memory: %w", err)
+			return fmt.Errorf("the job was lost when its node stopped, because it was stored only in memory: %w", err)
 		}
-		l.say("the node does not answer: waiting up to %v for it; the job survives a restart", l.within)
+		l.say("the node does not respond: waiting up to %v for it to come back (the job survives a restart)", l.within)
 		if err := l.awaitNode(ctx); err != nil {
 			return err
 		}
@@ -87,9 +91,9 @@ func (l *jobLink) awaitNode(ctx context.Context) error {
 				return context.Cause(ctx)
 			}
 			if refusal := new(control.Error); errors.As(last, &refusal) { // a node answers, and cannot ask the job's
-				return fmt.Errorf("after %v: %w", l.within, refusal)
+				return fmt.Errorf("gave up after %v: %w", l.within, refusal)
 			}
-			return fmt.Errorf("the node did not come back within %v: start it with \"filch up\", and the job goes on", l.within)
+			return fmt.Errorf("the node did not come back within %v: start it with \"filch up\" to resume the job", l.within)
 		case <-time.After(lookForRestart):
 		}
 		const beyond = math.MaxInt32 // no task ends after so many

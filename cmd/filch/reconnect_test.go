@@ -66,7 +66,7 @@ func TestAnAnswerThatDoesNotComeIsExplained(t *testing.T) {
 		conn.Close()
 	})
 	_, err := node.Members(t.Context())
-	if err == nil || !isAway(err) || !strings.HasSuffix(err.Error(), `control.sock ended before it answered: "filch doctor" shows whether it runs again`) {
+	if err == nil || !isAway(err) || !strings.HasSuffix(err.Error(), `control.sock shut down before it answered: run "filch doctor" to see whether it has restarted`) {
 		t.Errorf("it ended: %v", err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 0)

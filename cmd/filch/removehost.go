@@ -25,16 +25,20 @@ func newRemoveCmd() *cobra.Command {
 	var r removal
 	c := &cobra.Command{
 		Use:   "remove [flags] host",
-		Short: "Undo \"filch add\" on a machine",
-		Long: `Undo "filch add" on a machine: its node finishes what runs there, and ends; the cluster's secret and all that was installed are
-deleted. It refuses while jobs or results exist only there. With --force it does not wait if unfinished jobs are dropped.
+		Short: `Uninstall a node that "filch add" installed`,
+		Long: `Uninstall the node that "filch add" installed on HOST. filch waits for the node's running tasks,
+stops the node, and deletes the cluster's secret and the installed files from that machine.
 
-With --expel the cluster also gets a new secret, which the machine does not: for a machine that is no longer trusted, or is
-gone. Earlier join strings are void then.
+filch refuses to remove a node that has the only copy of a job or its results. With --force, filch removes the node
+anyway and deletes those jobs. If a deleted job is unfinished, filch stops the node without waiting for its running
+tasks.
+
+If the machine is lost or no longer trusted, add --expel. The other nodes then switch to a new secret, and all
+earlier join strings become invalid.
 
 ` + aboutOperatorKey,
 		Example: "  filch remove pc2\n  filch remove --expel lab3",
-		Args:    arguments(1, 1, "which machine, as for ssh"),
+		Args:    arguments(1, 1, "one machine's ssh destination"),
 		RunE: func(c *cobra.Command, args []string) error {
 			added, err := listAddedHosts()
 			if err != nil {
@@ -48,10 +52,13 @@ gone. Earlier join strings are void then.
 		},
 	}
 	r.rotation.local.register(c)
-	c.Flags().BoolVar(&r.force, "force", false, "drop jobs and results that exist only there")
-	c.Flags().BoolVar(&r.expel, "expel", false, "the machine is not trusted any more: give the cluster a new secret")
-	c.Flags().BoolVar(&r.yes, "yes", false, "do not ask before --expel")
-	c.Flags().StringVar(&r.rotation.keyFile, "key", "", "the `FILE` with the operator key, for --expel")
+	c.Flags().BoolVar(&r.force, "force", false,
+		"remove the node even if jobs or results exist only on that machine; those jobs and results are lost")
+	c.Flags().BoolVar(&r.expel, "expel", false,
+		"also change the cluster's secret, so that a lost or untrusted machine cannot rejoin")
+	c.Flags().BoolVar(&r.yes, "yes", false, "with --expel, do not ask for confirmation")
+	c.Flags().StringVar(&r.rotation.keyFile, "key", "",
+		"with --expel, read the operator key from `FILE`, or from standard input if FILE is -")
 	return c
 }
 
@@ -100,7 +107,7 @@ func (r *removal) decide(h *sshHost) (machines.Removal, error) {
 func (r *removal) expelAndRemove(c *cobra.Command, host addedHost) error {
 	target := host.target
 	if !r.yes {
-		fmt.Fprintf(c.ErrOrStderr(), "The cluster gets a new secret, and %s does not. All earlier join strings become void. Go on? [y/N] ", hostName(target))
+		fmt.Fprintf(c.ErrOrStderr(), "This changes the cluster's secret to lock out %s. All existing join strings will stop working. Continue? [y/N] ", hostName(target))
 		answer, err := bufio.NewReader(c.InOrStdin()).ReadString('\n')
 		if !strings.HasPrefix(strings.ToLower(answer), "y") {
 			return errors.Join(errors.New("nothing was changed"), ignoreEnd(err))

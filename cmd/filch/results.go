@@ -88,7 +88,7 @@ func (r *results) nameOf(row parallel.Row) string {
 
 func (r *results) record(row parallel.Row, e parallel.Entry, tag string, stdout, stderr parallel.Stream) (string, error) {
 	if stdout.Len()+stderr.Len() > maxInTable {
-		return "", fmt.Errorf("it has more than %d bytes, too many for a table: give a directory", maxInTable)
+		return "", fmt.Errorf("the output exceeds %d bytes, which is too large for a table: give --results a directory instead", maxInTable)
 	}
 	var texts [2]strings.Builder
 	for i, s := range []parallel.Stream{stdout, stderr} {

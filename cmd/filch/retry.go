@@ -20,14 +20,15 @@ func newRetryCmd() *cobra.Command {
 	)
 	c := &cobra.Command{
 		Use:   "retry [flags] job[/tasks]…",
-		Short: "Run failed tasks of a job again",
-		Long: `Run those tasks of a job again that failed or were cancelled, as a new job with the same commands, directory,
-environment and flags. The old job keeps its outcomes and outputs. Prints the new job's ID; its tasks are counted from 0,
-in the order of the old ones. ` + selectorHelp + ` Of a
-range or all, jobs without such tasks are left out.`,
+		Short: "Run the failed tasks of a job again",
+		Long: `Submit the failed and cancelled tasks of a job as a new job, and print the new job's ID. The new
+job has the same commands, directory, environment and flags. Its tasks keep their order, but are numbered from 0
+again. The old job keeps its outcomes and output.
+
+` + selectorHelp + ` A range or "all" skips jobs that have no tasks to retry.`,
 		Example: `  filch retry last
   filch wait $(filch retry 3.7/10-20 --state failed)`,
-		Args:              arguments(1, math.MaxInt, "which job"),
+		Args:              arguments(1, math.MaxInt, "a job"),
 		ValidArgsFunction: local.completeJobs(0),
 		RunE: func(c *cobra.Command, args []string) error {
 			ctx := contextOf(c)
@@ -69,6 +70,6 @@ range or all, jobs without such tasks are left out.`,
 	}
 	local.register(c)
 	output.register(c)
-	states.register(c, "tasks that ended in one of these `STATES` (default: failed,cancelled)")
+	states.register(c, "retry the tasks in these comma-separated `STATES` (default: failed,cancelled)")
 	return c
 }

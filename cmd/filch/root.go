@@ -44,6 +44,9 @@ func commandLine(program string, args []string) (*cobra.Command, []string, error
 	if c, args, ok, err := asGNU(program, args); ok {
 		return c, args, err
 	}
+	if len(args) > 0 && args[0] == "--version" {
+		args = append([]string{"version"}, args[1:]...)
+	}
 	return newRootCmd(args...), args, nil
 }
 
@@ -84,26 +87,31 @@ func report(err error, stderr io.Writer) int {
 	return parallel.ExitError
 }
 
-const rootLong = `Run many commands at once, on this machine or on several:
+const rootLong = `filch runs many commands in parallel, on this machine or across a cluster.
 
-  filch run gzip -9k {} ::: *.log                     one command for each file
+  filch run gzip -9k {} ::: *.log    # one command for each file
   find . -name '*.png' | filch run 'convert {} {.}.jpg'
   filch run -k --tag 'ping -c1 {} | tail -1' :::: hosts
 
-One machine needs no set-up. "filch help run" explains inputs and flags, which are GNU parallel's.`
+On one machine, filch needs no setup. "filch run" uses the syntax of GNU parallel, which "filch help run"
+explains.
+
+To use several machines, run "filch add HOST", which starts a node on each machine. A node is a filch process that
+shares work with the other nodes of its cluster. A task is one command, and a job is a set of tasks that you submit
+together.`
 
 // newRootCmd returns the command line with all verbs. If args begin with run or exec it has that verb alone: to describe
 // the flags of all others would take a tenth of a short run.
 func newRootCmd(args ...string) *cobra.Command {
 	root := &cobra.Command{
 		Use:           "filch",
-		Short:         "Run many commands at once",
+		Short:         "Run many commands in parallel, on one machine or a cluster",
 		Long:          rootLong,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
 	root.SetFlagErrorFunc(explainFlagError)
-	root.SetUsageFunc(usage)
+	root.SetHelpFunc(printHelp)
 	root.SetHelpCommand(newHelpCmd())
 	if len(args) > 0 {
 		switch args[0] {
@@ -115,6 +123,8 @@ func newRootCmd(args ...string) *cobra.Command {
 			return root
 		}
 	}
+	// This flag exists for the help and for completion. commandLine turns it into the verb version.
+	root.Flags().Bool("version", false, "print filch's version")
 	root.AddCommand(newRunCmd(), newExecCmd(), newTopologyCmd(), newVersionCmd())
 	root.AddCommand(newSubmitCmd(), newJobsCmd(), newLogsCmd(), newAttachCmd(), newWaitCmd(), newCancelCmd(), newRetryCmd(), newTakeCmd(), newFetchCmd(), newTopCmd(), newWebCmd(), newExplainCmd(), newStealsCmd(), newDecideCmd(), newTraceCmd(), newHistoryCmd(), newUsageCmd())
 	root.AddCommand(newUpCmd(), newAddCmd(), newAdmitCmd(), newUpgradeCmd(), newRemoveCmd(), newNodesCmd(), newLeaveCmd(), newCordonCmd(), newDrainCmd(), newUncordonCmd(), newJoinStringCmd(), newDoctorCmd(), newSecretCmd(), newExpelCmd())

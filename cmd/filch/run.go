@@ -11,7 +11,8 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-const runLong = `Run a command once for each input, as many at a time as there are CPUs.
+const runLong = `Run a command once for each input, as many at a time as you have CPUs. If a node is running on
+this machine, filch can also use the rest of the cluster.
 
   filch run gzip -9k {} ::: *.log
   find . -name '*.png' -print0 | filch run -0 convert {} {.}.jpg
@@ -19,38 +20,47 @@ const runLong = `Run a command once for each input, as many at a time as there a
   filch run echo {1}-{2} ::: a b ::: 1 2 3
   filch run < commands.txt
 
-Inputs are the values after :::, the lines of the files after ::::, or the lines of standard
-input. Several ::: or :::: combine each input with each other; :::+ and ::::+ go in step with the
-source before. Without a command each input is a command line.
+Put filch's flags before the command. The inputs are the values after :::, the lines of the files after ::::, or
+otherwise the lines of standard input. With several input sources, filch runs every combination; use :::+ or ::::+
+to pair a source with the previous source instead. If you give no command, each input is run as a command line.
 
-These are replaced in the command; without any of them " {}" is added:
+filch replaces these strings in the command, and appends {} if the command contains none of them:
 
-  {}    the input                      {1} {2} {-1}  the same of the first, second, last source
-  {.}   without extension              {2.} {1/} …   all forms work with a number
-  {/}   without directory              {#}  number of the task, from 1
-  {//}  its directory                  {%}  its slot, from 1 to the number of jobs
-  {/.}  without directory and extension
+  {}        the input
+  {.}       the input without its extension
+  {/}       the input's file name
+  {//}      the input's directory
+  {/.}      the input's file name without its extension
+  {1} {-1}  the input from the first or last source; {2.} and {1/} also work
+  {#}       the task number, counted from 1
+  {%}       the slot number, from 1 to the value of --jobs
 
-Inputs reach the command unchanged, whatever characters they have: put no quotes around {}. A
-command with shell syntax runs in the shell that calls filch, or the one in $PARALLEL_SHELL.
-Output appears when a command has ended, in one piece.
+Do not put quotes around {}, because filch already quotes each input. A command that contains shell syntax runs in
+the shell named in $PARALLEL_SHELL, or otherwise in the shell from which you called filch. Each command's output
+is printed in one piece when the command finishes.
 
-When commands fail:
+These flags help when commands can fail:
 
-  filch run --dry-run …                  print the commands first
-  filch run --halt now,fail=1 …          stop at the first failure
-  filch run --retries 3 --timeout 1m …   try again, and wait no longer than a minute
-  filch run --joblog log --resume …      keep a log; the same line again runs what it lacks
+  --dry-run                 print the commands without running them
+  --halt now,fail=1         stop at the first failure
+  --retries 3 --timeout 1m  try up to three times, for a minute each time
+  --joblog log --resume     keep a log, and skip the tasks that it lists
 
-With a node here (filch up), --detach leaves the commands with it and prints the ID of a job, which goes on without this
-terminal, also after a restart of the node: see filch attach, logs, wait, jobs and cancel.
+With --detach, filch submits the commands to this machine's node (see "filch up") and prints a job ID. The job
+continues when you close the terminal, and resumes after the node restarts. Follow it with "filch attach", "filch
+logs" or "filch wait", and stop it with "filch cancel".
 
-Flags end at the first word of the command. Ctrl-C starts no more commands and waits for those that
-run; a second one ends them.
+After the first Ctrl-C, filch starts no more commands and waits for the running commands. A second Ctrl-C
+terminates them.
 
-The exit code is the number of commands that failed, 101 if more than 100, 255 if filch failed, and
-128 + n if signal n ended the run (141: the reader of the output went away). With --halt …=1 it is that of
-the command that decided.`
+The exit code is the number of failed commands, or one of these codes:
+
+  101    More than 100 commands failed.
+  128+N  Signal N stopped the run; 141 means that the output pipe was closed.
+  255    filch itself failed.
+
+If the --halt condition counts just one command, as now,fail=1 does, filch exits with the exit code of the command
+that triggered the halt.`
 
 // newRunCmd is the verb run.
 func newRunCmd() *cobra.Command { return newRunCmdOf(filchRun) }
@@ -145,14 +155,14 @@ func (o *runOptions) start(ctx context.Context, plan *runPlan, command []string,
 	}
 	defer in.rows.Close()
 	if o.resume && in.template.UsesSlot() && !o.speaks().resumeByNumber {
-		return errors.New("--resume: {%} makes the command of an input another each time, so that none can be recognised: leave out one of them")
+		return errors.New("--resume cannot be used with {%}: the slot number changes between runs, so filch cannot recognise finished commands")
 	}
 	notices := io.Writer(std.err)
 	if o.quiet {
 		notices = io.Discard
 	}
 	if o.runner == nil {
-		s.onSignals(o.speaks(), notices)
+		s.onSignals(o.speaks(), o.literal, notices)
 	}
 	if o.dryRun || o.shellQuote > 0 {
 		err = dryRun(s.feed, in, *o, plan.parset, jobs, s.untilAbandoned(std.out, std.out))

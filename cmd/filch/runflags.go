@@ -99,39 +99,61 @@ func (o *runOptions) register(c *cobra.Command) {
 }
 
 func (o *runOptions) registerRunning(f *pflag.FlagSet) {
-	f.StringVarP(&o.jobs, "jobs", "j", "100%", "commands at a time: `N`, N% of the CPUs, +N more, -N fewer, 0 for as many as possible; or a file that says so")
-	f.BoolVar(&o.dryRun, "dry-run", false, "print the commands, run nothing")
-	f.BoolVar(&o.detached, "detach", false, "leave the commands with this machine's node, print the job's ID and return")
-	f.StringVar(&o.timeout, "timeout", "", "end a command after `TIME`: 10, 1m30s, or 200% of the median so far")
-	f.StringVar(&o.termSeq, "term-seq", "", "end commands by these signals, each with milliseconds to wait, `SEQUENCE`: INT,5000,TERM,200. The rest is killed")
-	f.IntVar(&o.retries, "retries", 1, "try a command up to `N` times until it succeeds; 0: as often as it takes")
-	f.StringVar(&o.halt, "halt", "", "end the run early, `WHEN`: never, or now|soon,fail|success|done=N or N%")
-	f.StringVar(&o.delay, "delay", "", "wait `TIME` between starts: 0.5, 10s")
+	f.StringVarP(&o.jobs, "jobs", "j", "100%",
+		"run `N` commands at a time on this machine; N% is a percentage of the CPUs, +N and -N are relative to "+
+			"the number of CPUs, 0 is as many as possible, and if N is the name of a file, filch reads the number "+
+			"from that file")
+	f.BoolVar(&o.dryRun, "dry-run", false, "print the commands without running them")
+	f.BoolVar(&o.detached, "detach", false,
+		"submit the commands to this machine's node as a background job, print the job's ID and return")
+	f.StringVar(&o.timeout, "timeout", "",
+		"terminate a command that runs longer than `TIME`, such as 10 (seconds) or 1m30s; 200% means twice the "+
+			"median run time so far")
+	f.StringVar(&o.termSeq, "term-seq", "",
+		"terminate commands with this `SEQUENCE` of signals and delays in milliseconds, such as INT,5000,TERM,200, "+
+			"and then with SIGKILL")
+	f.IntVar(&o.retries, "retries", 1, "try each command up to `N` times in total until it succeeds; 0 means no limit")
+	f.StringVar(&o.halt, "halt", "",
+		"stop the run early when a `CONDITION` is met: now,fail=1 terminates all commands at the first failure, "+
+			"and soon,fail=10% lets running commands finish once a tenth have failed; write success or done instead "+
+			"of fail to count successful or finished commands (default: never)")
+	f.StringVar(&o.delay, "delay", "", "wait `TIME` between the starts of commands, such as 0.5 (seconds) or 1m")
 	o.throttleOptions.register(f)
 	o.terminalOptions.register(f)
-	f.StringVar(&o.slotVariable, "process-slot-var", "", "set the variable `NAME` of each command to its slot, from 0")
-	f.StringVar(&o.jobName, "job", "run", "`NAME` of the job, as --name")
+	f.StringVar(&o.slotVariable, "process-slot-var", "",
+		"set the environment variable `NAME` to the command's slot number, counted from 0")
+	f.StringVar(&o.jobName, "job", "run",
+		"give the run a `NAME` for listings and \"filch explain\"; --name is a synonym")
 }
 
 func (o *runOptions) registerOutput(c *cobra.Command, f *pflag.FlagSet) {
-	f.BoolVarP(&o.keepOrder, "keep-order", "k", false, "print output in the order of the inputs")
-	f.BoolVar(&o.tag, "tag", false, "put the inputs and a TAB before each line of output")
-	f.BoolVar(&o.lineBuffer, "line-buffer", false, "print each line as soon as it is complete")
-	f.BoolVarP(&o.ungroup, "ungroup", "u", false, "let commands print directly; their output may mix")
+	f.BoolVarP(&o.keepOrder, "keep-order", "k", false, "print the output in the order of the inputs")
+	f.BoolVar(&o.tag, "tag", false, "prefix each line of output with the command's inputs and a tab")
+	f.BoolVar(&o.lineBuffer, "line-buffer", false, "print each line of output as soon as it is complete")
+	f.BoolVarP(&o.ungroup, "ungroup", "u", false,
+		"let commands write their output directly, so that the output of several commands can be mixed")
 	o.output.register(c)
-	f.Lookup("output").Usage = "text, or json: one record per task, with its output"
-	f.StringVar(&o.results, "results", "", "save output below `DIR` instead of printing it")
+	f.Lookup("output").Usage =
+		"print the output in this `FORMAT`: text, or json for one record per task with its exit code and output"
+	f.StringVar(&o.results, "results", "",
+		"save each command's output in files under the directory `DIR` instead of printing it; if DIR ends in "+
+			".csv, .tsv or .json, write all results to a single file in that format")
 	if o.speaks().lenient {
 		f.StringVar(&o.parset, "parset", "", "")
 		f.Lookup("parset").Hidden = true
 	}
-	f.StringVar(&o.joblog, "joblog", "", "log each ended task to `FILE`; +FILE appends")
-	f.BoolVar(&o.resume, "resume", false, "with --joblog: skip tasks that the log has, with the same number and command")
-	f.BoolVar(&o.resumeFailed, "resume-failed", false, "the same, and run those again that failed")
-	f.BoolVar(&o.retryFailed, "retry-failed", false, "run the commands again that --joblog has as failed; no command and inputs are needed")
+	f.StringVar(&o.joblog, "joblog", "",
+		"write a line for each finished task to `FILE`; +FILE appends to an existing log")
+	f.BoolVar(&o.resume, "resume", false,
+		"skip the tasks that the --joblog file already lists with the same number and command")
+	f.BoolVar(&o.resumeFailed, "resume-failed", false,
+		"skip the tasks that the --joblog file lists as successful, and run all others, including those that "+
+			"failed")
+	f.BoolVar(&o.retryFailed, "retry-failed", false,
+		"rerun only the commands that the --joblog file lists as failed; you need not give a command or inputs")
 	f.BoolVar(&o.bar, "bar", false, "show a progress bar, if standard error is a terminal")
-	f.BoolVar(&o.eta, "eta", false, "show progress and the time left, if standard error is a terminal")
-	f.BoolVar(&o.quiet, "quiet", false, "print errors only: no progress, no notices")
+	f.BoolVar(&o.eta, "eta", false, "show progress and the estimated remaining time, if standard error is a terminal")
+	f.BoolVar(&o.quiet, "quiet", false, "suppress filch's progress display and notices, but not its errors")
 }
 
 // impliedFlags ask for what is always so. They are accepted and have no effect.
@@ -160,7 +182,7 @@ func (o *runOptions) concurrency(cpus int, stderr io.Writer) (int, error) {
 	case n > most && o.literal: // one command
 		n = most
 	case n > most:
-		fmt.Fprintf(stderr, "filch: --jobs is %d here, not %d: %s\n", most, n, limit)
+		fmt.Fprintf(stderr, "filch: running at most %d commands at a time instead of %d (--jobs): %s\n", most, n, limit)
 		n = most
 	}
 	if o.MaxRunning > 0 { // also without a node, which would count those of all machines
@@ -221,7 +243,7 @@ func explainRunFlagError(c *cobra.Command, err error) error {
 	var unknown *pflag.NotExistError
 	if errors.As(err, &unknown) {
 		if instead := insteadOf(unknown.GetSpecifiedName()); instead != "" {
-			return fmt.Errorf("%s of GNU parallel: %s", asGiven(unknown), instead)
+			return fmt.Errorf("%s is a GNU parallel flag: %s", asGiven(unknown), instead)
 		}
 	}
 	return explainFlagError(c, err)

@@ -27,24 +27,26 @@ type rotation struct {
 	force   bool
 }
 
-const aboutOperatorKey = `The operator key signs this; it is made the first time. Move it off the machine, since a node does not need it, and keep a copy:
-its holder alone can rotate the secret or expel a node. Elsewhere, --key names it, or - for standard input:
-ssh web1 filch expel web3 --key - < operator-key`
+const aboutOperatorKey = `The first time that you change the cluster's secret, filch creates a key file, the
+operator key. From then on, you need this key to change the secret or to expel a node. No node needs the key, so
+move it off the machine and keep a backup. To use it on another machine, pass it with --key:
+
+  ssh web1 filch expel web3 --key - < operator-key`
 
 // newSecretCmd is `filch secret`.
 func newSecretCmd() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "secret",
-		Short: "Replace the cluster's secret",
+		Short: "Manage the cluster's secret",
 		Args:  noArguments,
 		RunE:  func(c *cobra.Command, _ []string) error { return c.Help() },
 	}
 	var r rotation
 	rotate := &cobra.Command{
 		Use:   "rotate [flags]",
-		Short: "Give the cluster a new secret, while it works",
-		Long: `Give the cluster a new secret, while it works. Earlier join strings are void then. A member that is off or cut off gets
-the new secret when it is back.
+		Short: "Replace the cluster's secret without stopping the cluster",
+		Long: `Replace the cluster's secret while the cluster keeps working. All earlier join strings become
+invalid. A node that is offline receives the new secret when it returns.
 
 ` + aboutOperatorKey,
 		Example: "  filch secret rotate\n  filch secret rotate --without web3",
@@ -52,7 +54,8 @@ the new secret when it is back.
 		RunE:    func(c *cobra.Command, _ []string) error { return r.run(c) },
 	}
 	r.register(rotate)
-	rotate.Flags().StringArrayVar(&r.without, "without", nil, "expel this `NODE`, by name or ID; may be repeated")
+	rotate.Flags().StringArrayVar(&r.without, "without", nil,
+		"expel `NODE`, given by name or ID, by withholding the new secret from it; may be repeated")
 	completeFlag(rotate, "without", r.local.completeNodes(0))
 	c.AddCommand(rotate)
 	return c
@@ -63,13 +66,14 @@ func newExpelCmd() *cobra.Command {
 	var r rotation
 	c := &cobra.Command{
 		Use:   "expel [flags] node",
-		Short: "Throw a node out of the cluster, for good",
-		Long: `Throw a node out of the cluster, for good: the cluster gets a new secret, and the node does not. Its connections are cut,
-and its tasks start elsewhere. "filch drain" before that lets them end.
+		Short: "Permanently lock a node out of the cluster",
+		Long: `Permanently lock a node out of the cluster. filch replaces the cluster's secret and withholds the
+new secret from NODE. The other nodes drop their connections to NODE and restart its tasks. To let those tasks
+finish instead, run "filch drain" first.
 
 ` + aboutOperatorKey,
 		Example: "  filch expel web3",
-		Args:    arguments(1, 1, "which node"), ValidArgsFunction: r.local.completeNodes(1),
+		Args:    arguments(1, 1, "one node"), ValidArgsFunction: r.local.completeNodes(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			r.without = args
 			return r.run(c)
@@ -81,8 +85,12 @@ and its tasks start elsewhere. "filch drain" before that lets them end.
 
 func (r *rotation) register(c *cobra.Command) {
 	r.local.register(c)
-	c.Flags().StringVar(&r.keyFile, "key", "", "the `FILE` with the operator key (default: filch/operator-key in the user's configuration directory)")
-	c.Flags().BoolVar(&r.force, "force", false, "cut off nodes of earlier releases until they are upgraded")
+	c.Flags().StringVar(&r.keyFile, "key", "",
+		"read the operator key from `FILE`, or from standard input if FILE is - (default: filch/operator-key in "+
+			"your configuration directory)")
+	c.Flags().BoolVar(&r.force, "force", false,
+		"change the secret even if some nodes run a release that is too old to receive it; those nodes are "+
+			"disconnected until you upgrade them")
 }
 
 func (r *rotation) run(c *cobra.Command) error {
@@ -104,12 +112,12 @@ func (r *rotation) run(c *cobra.Command) error {
 		return err
 	}
 	if slices.ContainsFunc(expelled, func(id peer.ID) bool { return id.String() == asked.ID }) { // before a key is made for it
-		return fmt.Errorf("%s is the node that is asked, which cannot expel itself: do this on the machine of another one", plain(asked.Name))
+		return fmt.Errorf("%s is this machine's node, and a node cannot expel itself: run this command on another machine of the cluster", plain(asked.Name))
 	}
 	if lost := membersOf(is, func(m control.SecretMember) bool {
 		return m.Has == control.CannotRotate && !slices.Contains(expelled, peerOf(m))
 	}); len(lost) > 0 && !r.force {
-		return fmt.Errorf("%s: earlier releases cannot change their secret, and are cut off until they are upgraded: upgrade them first, or say --force", someOf(lost))
+		return fmt.Errorf("%s: these nodes run an earlier release that cannot receive a new cluster secret, and would be cut off until they are upgraded: upgrade them first, or use --force", someOf(lost))
 	}
 	in := make([]identity.Rotation, len(is.Rotations))
 	for i, b := range is.Rotations {
@@ -148,7 +156,7 @@ func rotate(ctx context.Context, client *control.Client, is control.Secret, in [
 	secret := identity.NewSecret()
 	statement, err := identity.RotateOver(key, root, in, secret, members, expelled)
 	if errors.Is(err, identity.ErrOperator) {
-		return after, fmt.Errorf("%w: --key names the file with the one that was made with the first rotation", err)
+		return after, fmt.Errorf("%w: use --key to give the operator key file that was created when the secret was first changed", err)
 	}
 	if err != nil {
 		return after, err
@@ -176,14 +184,14 @@ func (r *rotation) expelled(is control.Secret) (all []peer.ID, err error) {
 		}
 		switch {
 		case len(found) > 1:
-			return nil, fmt.Errorf("%s: %d nodes have this name: say its ID, from filch nodes", plain(name), len(found))
+			return nil, fmt.Errorf("%s: %d nodes have this name: give a node ID from \"filch nodes\" instead", plain(name), len(found))
 		case len(found) == 1:
 			all = append(all, peerOf(found[0]))
 			continue
 		}
 		id, err := peer.Decode(name)
 		if err != nil {
-			return nil, fmt.Errorf("%q names no node, or several: give an ID, as \"filch nodes\" shows it", name)
+			return nil, fmt.Errorf("%q does not identify exactly one node: give a node ID from \"filch nodes\"", name)
 		}
 		all = append(all, id)
 	}
@@ -215,10 +223,10 @@ func (r *rotation) report(w io.Writer, is control.Secret) error {
 	has := func(what string) []string {
 		return membersOf(is, func(m control.SecretMember) bool { return m.Has == what })
 	}
-	text := fmt.Sprintf("the cluster has a new secret, and so have %d of its nodes; earlier join strings are void\n", len(has(control.HasSecret)))
+	text := fmt.Sprintf("the cluster has a new secret, and %d of its nodes have received it; earlier join strings no longer work\n", len(has(control.HasSecret)))
 	for _, line := range []struct{ what, says string }{
-		{control.LacksSecret, "when they are back, these get it, too"},
-		{control.CannotRotate, "these get it when they are upgraded"},
+		{control.LacksSecret, "these nodes will receive the secret when they come back"},
+		{control.CannotRotate, "these nodes will receive the secret when they are upgraded"},
 		{control.IsExpelled, "expelled"},
 	} {
 		if some := has(line.what); len(some) > 0 {
@@ -241,7 +249,7 @@ func (r *rotation) key(first bool, stdin io.Reader, errs io.Writer) (key identit
 	if name == "" {
 		dir, err := os.UserConfigDir()
 		if err != nil {
-			return key, fmt.Errorf("--key: say which file has the operator key: %w", err)
+			return key, fmt.Errorf("cannot find the default location of the operator key; give its file with --key: %w", err)
 		}
 		name = filepath.Join(dir, "filch", "operator-key")
 	}
@@ -253,13 +261,13 @@ func (r *rotation) key(first bool, stdin io.Reader, errs io.Writer) (key identit
 	case !errors.Is(err, fs.ErrNotExist):
 		return key, err
 	case !first:
-		return key, fmt.Errorf("%s: there is no such file, and this cluster has an operator key: --key names the file that it is in", name)
+		return key, fmt.Errorf("%s: the operator key file does not exist: use --key to give the file that holds this cluster's operator key", name)
 	}
 	key = identity.NewOperator()
 	if err := storeKey(name, key); err != nil {
-		return key, fmt.Errorf("the operator key cannot be stored: %w", err)
+		return key, fmt.Errorf("cannot save the operator key: %w", err)
 	}
-	fmt.Fprintf(errs, "filch: made the operator key %s: move it off this machine, and keep a copy\n", name)
+	fmt.Fprintf(errs, "filch: created the operator key %s, which you need to change the secret again: move it off this machine and keep a backup\n", name)
 	return key, nil
 }
 

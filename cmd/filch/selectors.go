@@ -17,8 +17,8 @@ import (
 // This file reads how users name jobs: [NODE/]JOBS[/TASKS]. JOBS is START.NUMBER as "filch jobs" shows it, NUMBER alone where that is clear, a range of
 // either, "last", "all", or the name that a job was given.
 
-const selectorHelp = `JOB is an ID as "filch jobs" shows it, its number alone (7 for 3.7),
-a range (7-9), last, all, or a name: the last job that has it.`
+const selectorHelp = `JOB is an ID as shown by "filch jobs" (3.7), a job number (7), a range of numbers (7-9),
+"last", "all", or a name, which selects the newest job with that name.`
 
 // A selector is one word that names jobs.
 type selector struct {
@@ -92,7 +92,7 @@ func (s *selector) among(all []control.Job) (found []control.Job, err error) {
 		newest := slices.MaxFunc(all, func(a, b control.Job) int { return a.Submitted.Compare(b.Submitted) })
 		return []control.Job{newest}, nil
 	case !ok || first > last:
-		return nil, fmt.Errorf("%s: %q names no jobs: give a name as in \"filch jobs\", a number, a range such as 3-5, last or all", s.word, s.jobs)
+		return nil, fmt.Errorf("%s: %q does not select any job: give an ID or name from \"filch jobs\", a number, a range such as 3-5, \"last\" or \"all\"", s.word, s.jobs)
 	}
 	names := make(map[uint64]string)
 	for _, j := range all {
@@ -102,7 +102,7 @@ func (s *selector) among(all []control.Job) (found []control.Job, err error) {
 			continue
 		}
 		if names[n] != "" {
-			return nil, fmt.Errorf("%s: both %s and %s have the number %d: give the whole name", s.word, names[n], shortJob(j.ID), n)
+			return nil, fmt.Errorf("%s: both %s and %s have the number %d: give the full job ID", s.word, names[n], shortJob(j.ID), n)
 		}
 		names[n] = shortJob(j.ID)
 		found = append(found, j)
@@ -117,6 +117,8 @@ type picked struct {
 	tasks string // "": all
 	slash bool
 	found bool // in a list: it was not named alone
+
+	listed *control.Job // the job as that list has shown it; nil unless found
 }
 
 // pickJobs returns the jobs that words name and that are in one of some states, if any are given. It asks for lists of jobs only where it has to.
@@ -142,11 +144,15 @@ func pickJobs(ctx context.Context, client *control.Client, words []string, state
 			return nil, err
 		}
 		if len(some) == 0 {
-			return nil, fmt.Errorf("%s: there is no such job: \"filch jobs\" lists those that there are", word)
+			return nil, fmt.Errorf("%s: there is no such job: list the jobs with \"filch jobs\"", word)
 		}
 		for _, j := range some {
 			if states.has(j.State) {
-				all = append(all, picked{id: j.ID, name: s.beside(shortJob(j.ID)), tasks: s.tasks, slash: s.slash, found: len(some) > 1})
+				one := picked{id: j.ID, name: s.beside(shortJob(j.ID)), tasks: s.tasks, slash: s.slash, found: len(some) > 1}
+				if one.found {
+					one.listed = &j
+				}
+				all = append(all, one)
 			}
 		}
 	}
@@ -185,7 +191,7 @@ func (s *selector) named(ctx context.Context, client *control.Client) (j control
 	case noTasks == nil && errors.As(err, &refusal) && refusal.Reason == control.ReasonNotFound:
 		return j, "", nil // it may be a job and its tasks
 	case noTasks != nil && err == nil:
-		err = fmt.Errorf("%s: %s has no job of that name: \"filch jobs --home %[2]s\" lists those that it has", s.word, node)
+		err = fmt.Errorf("%s: %s has no job of that name: list its jobs with \"filch jobs --home %[2]s\"", s.word, node)
 	}
 	return j, "", err
 }
@@ -221,7 +227,7 @@ func pickOne(ctx context.Context, client *control.Client, word string) (picked, 
 		return picked{}, err
 	}
 	if len(all) > 1 {
-		return picked{}, fmt.Errorf("%s: these are %d jobs: name one", word, len(all))
+		return picked{}, fmt.Errorf("%s matches %d jobs: give exactly one", word, len(all))
 	}
 	return all[0], nil
 }
@@ -248,7 +254,7 @@ func (l *stateList) Set(text string) error {
 	for _, one := range strings.Split(text, ",") {
 		one = strings.TrimSpace(one)
 		if !slices.Contains(jobStates, one) && !slices.Contains(taskStates, one) {
-			return fmt.Errorf("%q is no state: tasks are %s; jobs are %s", one, strings.Join(taskStates, ", "), strings.Join(jobStates, ", "))
+			return fmt.Errorf("%q is not a state: the task states are %s; the job states are %s", one, strings.Join(taskStates, ", "), strings.Join(jobStates, ", "))
 		}
 		*l = append(*l, one)
 	}
@@ -262,6 +268,6 @@ func (l stateList) has(state string) bool { return len(l) == 0 || slices.Contain
 
 // nothingToDo says that the words of a verb name no job for it, which is no failure.
 func nothingToDo(w io.Writer, verb string, words []string) error {
-	_, err := fmt.Fprintf(w, "filch: %s: %s: there is no such job under way\n", verb, strings.Join(words, " "))
+	_, err := fmt.Fprintf(w, "filch: %s: %s: no matching job is in progress\n", verb, strings.Join(words, " "))
 	return err
 }

@@ -27,9 +27,9 @@ func TestSelectorsNameJobs(t *testing.T) {
 		{"2-3/7", "", "7", "1.2 2.3"},
 		{"one/3/0,4", "one", "0,4", "2.3"},
 		{"2.1-9", "", "", "2.1 2.3"},
-		{"1", "", "", "1: both 1.1 and 2.1 have the number 1: give the whole name"},
+		{"1", "", "", "1: both 1.1 and 2.1 have the number 1: give the full job ID"},
 		{"7", "", "", ""},
-		{"x", "", "", `x: "x" names no jobs: give a name as in "filch jobs", a number, a range such as 3-5, last or all`},
+		{"x", "", "", `x: "x" does not select any job: give an ID or name from "filch jobs", a number, a range such as 3-5, "last" or "all"`},
 	} {
 		s := parseSelector(c.word)
 		found, err := s.among(all)
@@ -78,7 +78,7 @@ func TestAJobAtANodeThatIsGoneIsNoTask(t *testing.T) {
 		"dead/gone": "dead does not answer", "dead/gone/3": "dead does not answer", "dead/3": "dead does not answer", "dead/1.2": "dead/1.2 ",
 		"dead/own": "Qm1/1.2 ", "dead/own/3": "Qm1/1.2 3", "own/3": "Qm1/1.1 3", "own/0,4": "Qm1/1.1 0,4",
 		"live/sums": "Qm2/1.1 ", "live/sums/3": "Qm2/1.1 3", "live/a/b/3": "Qm2/1.7 3", "live/7": "Qm2/1.7 ",
-		"live/gone": `live/gone: live has no job of that name: "filch jobs --home live" lists those that it has`,
+		"live/gone": `live/gone: live has no job of that name: list its jobs with "filch jobs --home live"`,
 		"none/gone": "no node is called none",
 	} {
 		one, err := pickOne(t.Context(), node, word)
@@ -96,7 +96,7 @@ func TestAJobAtANodeThatIsGoneIsNoTask(t *testing.T) {
 func TestSilentNodesAreNamed(t *testing.T) {
 	all := control.AllWork{Nodes: []control.Work{{Node: "web1"}, {Node: "web2"}}}
 	members := []control.Member{{Name: "web1", State: control.StateAlive}, {Name: "web2", State: control.StateSuspect}, {Name: "web3", State: control.StateFailed}, {ID: "Qm4", State: control.StateSuspect}, {Name: "web5", State: control.StateLeft}}
-	if got, want := unlisted(members, all), "not listed, since these nodes do not answer: the jobs of web3, Qm4\n"; got != want {
+	if got, want := unlisted(members, all), "the jobs of these nodes are not listed, because the nodes do not respond: web3, Qm4\n"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 	if got := unlisted(members[:2], all); got != "" {

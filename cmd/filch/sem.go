@@ -36,12 +36,19 @@ type semaphoreOptions struct {
 }
 
 func (o *semaphoreOptions) register(f *pflag.FlagSet) {
-	f.BoolVar(&o.semaphore, "semaphore", false, "run one command, when fewer than --jobs (default 1) of the same --semaphore-name run; return when it has started")
-	f.StringVar(&o.semName, "semaphore-name", "", "the same, and `NAME` the semaphore; otherwise each login session has one")
-	f.StringVar(&o.semTimeout, "semaphore-timeout", "", "the same, and wait for `TIME` only: then run all the same, or give up if it is negative")
-	f.BoolVar(&o.foreground, "fg", false, "with --semaphore: return when the command has ended, with its exit code")
+	f.BoolVar(&o.semaphore, "semaphore", false,
+		"wait for a free slot in a counting semaphore, start one command in the background and return, like GNU "+
+			"sem; --jobs sets the number of slots (default 1)")
+	f.StringVar(&o.semName, "semaphore-name", "",
+		"use the semaphore called `NAME`; implies --semaphore (default: one semaphore per login session)")
+	f.StringVar(&o.semTimeout, "semaphore-timeout", "",
+		"wait at most `TIME` for the semaphore and then run the command anyway; if TIME is negative, such as -10, "+
+			"wait that long and then exit without running the command; implies --semaphore")
+	f.BoolVar(&o.foreground, "fg", false,
+		"with --semaphore, wait for the command to finish and exit with its exit code")
 	f.BoolVar(&o.background, "bg", false, "")
-	f.BoolVar(&o.waitForAll, "wait", false, "with --semaphore: run nothing, and return when no command of the semaphore runs")
+	f.BoolVar(&o.waitForAll, "wait", false,
+		"with --semaphore, start no command, but wait until all commands that hold the semaphore have finished")
 	f.Lookup("bg").Hidden = true
 }
 
@@ -56,7 +63,7 @@ const heldFile = 3
 // semaphored runs the command when there is a slot for it.
 func (o *runOptions) semaphored(ctx context.Context, plan *runPlan, command []string, sources []parallel.Source, std streams) error {
 	if !o.speaks().lenient && len(sources) > 0 {
-		return errors.New("--semaphore runs one command, without inputs: leave out what begins with :::, or give all commands to one filch run -j N")
+		return errors.New("--semaphore runs a single command and takes no inputs: remove the ::: arguments, or run all commands with one \"filch run -j N\"")
 	}
 	s, err := o.openSemaphore()
 	if err != nil {
@@ -76,7 +83,7 @@ func (o *runOptions) semaphored(ctx context.Context, plan *runPlan, command []st
 		if o.speaks().lenient {
 			return nil
 		}
-		return errors.New("--semaphore: give the command")
+		return errors.New("--semaphore requires a command")
 	}
 	if o.dryRun || o.shellQuote > 0 {
 		return plan.runInSlot(ctx, command, std)
@@ -96,14 +103,14 @@ func (o *runOptions) semaphored(ctx context.Context, plan *runPlan, command []st
 func (o *runOptions) openSemaphore() (*semaphore, error) {
 	home := parallelHome()
 	if !filepath.IsAbs(home) {
-		return nil, fmt.Errorf("%s is no place for its files: set HOME or PARALLEL_HOME", home)
+		return nil, fmt.Errorf("cannot store semaphores in %s, which is not an absolute path: set HOME or PARALLEL_HOME", home)
 	}
 	name := "id-" + url.PathEscape(o.semName)
 	if !o.given("semaphore-name") {
 		name = "session-" + strconv.Itoa(loginSession())
 	}
 	if len(name) > maxSemaphoreName {
-		return nil, fmt.Errorf("a name of %d characters is too long", len(o.semName))
+		return nil, fmt.Errorf("the semaphore name is too long (%d characters)", len(o.semName))
 	}
 	return &semaphore{dir: filepath.Join(home, "semaphores", "filch-"+name)}, nil
 }
@@ -139,10 +146,10 @@ func (o *runOptions) takeSlot(ctx context.Context, s *semaphore, std streams) (*
 	case !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil:
 		return held, err
 	case gives:
-		fmt.Fprintf(std.err, "%s: no slot of the semaphore was free within %v: the command does not run\n", o.speaks().program, patience)
+		fmt.Fprintf(std.err, "%s: no semaphore slot became free within %v: not running the command\n", o.speaks().program, patience)
 		return nil, exitCode(1)
 	}
-	fmt.Fprintf(std.err, "%s: no slot of the semaphore was free within %v: the command runs all the same\n", o.speaks().program, patience)
+	fmt.Fprintf(std.err, "%s: no semaphore slot became free within %v: running the command anyway\n", o.speaks().program, patience)
 	return s.take(ctx, anySlot)
 }
 
@@ -331,7 +338,7 @@ func (h *slot) leave(plan *runPlan, std streams) error {
 	}
 	c.ExtraFiles = []*os.File{h.file}
 	if err := c.Start(); err != nil {
-		return fmt.Errorf("--semaphore: cannot start the command in the background: %w; with --fg it runs in the foreground", err)
+		return fmt.Errorf("--semaphore: cannot start the command in the background: %w; use --fg to run it in the foreground", err)
 	}
 	h.file.Close() // the lock is the other process's now
 	return nil

@@ -33,10 +33,20 @@ type carryOptions struct {
 
 func (o *carryOptions) register(f *pflag.FlagSet) {
 	o.flags = f
-	f.BoolVar(&o.carry, "carry", false, "run on any node: the files of this folder that a command opens come along, and what it makes or changes there comes back")
-	f.StringArrayVar(&o.send, "send", nil, "with --carry: of this folder only files that fit `PATTERN` go along, and files from elsewhere too; !PATTERN leaves out; may be repeated")
-	f.StringArrayVar(&o.fetch, "fetch", nil, "with --carry: only results that fit `PATTERN` come back; may be repeated")
-	f.StringArrayVar(&o.show, "show", nil, "with --carry: commands elsewhere may also read and change `PATH` of this machine; all is everything; may be repeated")
+	f.BoolVar(&o.carry, "carry", false,
+		"let other nodes run commands with your files, and copy the changes back. Those nodes receive your "+
+			"environment. They can read and write your project directory and any path on the command line. They can "+
+			"also write to /tmp, and read /usr, /etc and the programs under $HOME")
+	f.StringArrayVar(&o.send, "send", nil,
+		"send only the files that match `PATTERN`, which may lie outside the current directory, and exclude files "+
+			"with !PATTERN; commands then use the programs installed on the other node instead of yours; implies "+
+			"--carry; may be repeated")
+	f.StringArrayVar(&o.fetch, "fetch", nil,
+		"copy back only the files that match `PATTERN`; commands then use the programs installed on the other "+
+			"node instead of yours; implies --carry; may be repeated")
+	f.StringArrayVar(&o.show, "show", nil,
+		"give other nodes both read and write access to `PATH` on this machine; \"all\" grants access to everything, "+
+			"including secrets; implies --carry; may be repeated")
 }
 
 // transferFlags are those with which GNU parallel is told which files a command on another machine needs and makes.
@@ -82,7 +92,7 @@ func (o *carryOptions) byDefault(dir string, notices io.Writer) bool {
 		}
 	}
 	if o.carry = false; err != nil && !errors.Is(err, fs.ErrPermission) { // the file may be for the node alone
-		fmt.Fprintf(notices, "filch: as without --carry: %v\n", err)
+		fmt.Fprintf(notices, "filch: continuing without --carry: %v\n", err)
 	}
 	return false
 }
@@ -142,7 +152,7 @@ func (t *travel) name(row parallel.Row, c *carry.Choice) error {
 	send, fetch := t.of(row)
 	for _, name := range slices.Concat(send, fetch) {
 		if !utf8.ValidString(name) {
-			return fmt.Errorf("%q is not UTF-8: name it by a pattern that has no replacement string", name)
+			return fmt.Errorf("the file name %q is not valid UTF-8, so it cannot be stored in a job: select the file with a wildcard such as * instead of {}", name)
 		}
 	}
 	c.Send, c.Fetch = append(c.Send, send...), append(c.Fetch, fetch...)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
@@ -22,6 +23,7 @@ type outcome struct {
 	core.Commit
 	outputs []steal.Output
 	row     *underway
+	from    *post  // has reported it
 	kept    func() // tells the home that the files are in their folder, so that the next task may start; nil: it does not need to know
 }
 
@@ -94,7 +96,10 @@ func (s *spread) settleAll(c *client) {
 			}
 			if s.write.Err() != nil {
 				s.pass(o.row.Row)
-			} else if err := s.settle(c, o); err != nil {
+			} else if err := s.settle(c, o); errors.Is(err, errDiscarded) {
+				o.drop()
+				continue
+			} else if err != nil {
 				s.stop(err)
 			}
 			o.drop()
@@ -104,6 +109,9 @@ func (s *spread) settleAll(c *client) {
 		}
 	}
 }
+
+// errDiscarded reports that an outcome was not written, because its row runs again.
+var errDiscarded = errors.New("the outcome was discarded")
 
 // settle writes one outcome.
 func (s *spread) settle(c *client, o *outcome) error {
@@ -123,7 +131,6 @@ func (s *spread) settle(c *client, o *outcome) error {
 		u.failed.discard()
 	}
 	f := finished{row: u.Row, line: s.template.Line(u.Row), attempts: max(1, int(o.Fails)), host: host, link: u.post.link}
-	s.announce(f.line)
 	if o.State == task.Done {
 		f.attempts = int(o.Fails) + 1
 	}
@@ -132,6 +139,11 @@ func (s *spread) settle(c *client, o *outcome) error {
 	if err != nil {
 		r = command.Result{State: task.Failed, Exit: proc.ExitFilchFailed, Reason: fmt.Sprintf("task %d: %v", u.Seq, err), Start: time.Now()}
 	}
+	discarded, notTaken := s.take(c, o, index, r.State)
+	if discarded {
+		return errDiscarded
+	}
+	s.announce(f.line)
 	f.result = proc.Result{
 		Outcome: task.Outcome{State: r.State, Exit: r.Exit, Signal: r.Signal, Wall: r.Wall, Usage: r.Usage},
 		Start:   r.Start,
@@ -142,18 +154,18 @@ func (s *spread) settle(c *client, o *outcome) error {
 		r.Reason = cmp.Or(r.Reason, o.Reason)
 	}
 	if r.Reason = s.carried.hint(r.Reason); r.Reason != "" {
-		f.result.Err = errors.New(r.Reason)
+		f.result.Err = errors.New(core.Reword(r.Reason))
 		if strings.Contains(r.Reason, command.NoDir) {
-			f.result.Err = fmt.Errorf("%s runs an earlier release, which takes no files along: upgrade it, or leave it out with --avoid", f.host)
+			f.result.Err = fmt.Errorf("%s runs an earlier release of filch, which does not support --carry: upgrade it, or exclude it with --avoid", f.host)
 		} else if s.shell.isMissing(r.Reason) {
-			f.result.Err = fmt.Errorf("%s does not have %s, the shell of this run: install it there, choose another one with PARALLEL_SHELL, or leave that node out with --avoid", f.host, s.shell.name)
+			f.result.Err = fmt.Errorf("%s does not have %s, the shell of this run: install it on that machine, choose another shell with PARALLEL_SHELL, or exclude that node with --avoid", f.host, s.shell.name)
 		} else if missing {
 			f.result.Err = errors.New(command.NotStartedAt(f.host, r.Reason, "here"))
 		}
 	}
 	f.stdout, f.stderr = o.stream(index, command.Stdout, r.Stdout), o.stream(index, command.Stderr, r.Stderr)
-	if err := s.take(o, index, r.State); err != nil {
-		f.result.State, f.result.Exit, f.result.Err = task.Failed, proc.ExitFilchFailed, err
+	if notTaken != nil {
+		f.result.State, f.result.Exit, f.result.Err = task.Failed, proc.ExitFilchFailed, carry.PrintableError(notTaken)
 	}
 	o.isHome() // before the output is printed, which may have to wait
 	if f.late {
@@ -172,7 +184,7 @@ func (o *outcome) result(index uint64) (r command.Result, err error) {
 	k := index - o.Piece.Lo
 	if k >= uint64(len(o.Values)) {
 		if o.Reason == "" {
-			o.Reason = "its node says nothing about its end"
+			o.Reason = "the node that ran the task did not report how it ended"
 		}
 		return r, errors.New(o.Reason)
 	}
@@ -194,7 +206,7 @@ func (o *outcome) result(index uint64) (r command.Result, err error) {
 			return r, errors.New(o.Reason)
 		}
 		if found != want {
-			return r, fmt.Errorf("of its output %d of %d bytes arrived", found, want)
+			return r, fmt.Errorf("the task's output is incomplete: only %d of %d bytes arrived", found, want)
 		}
 	}
 	return r, nil

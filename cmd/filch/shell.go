@@ -228,7 +228,7 @@ func (s *shell) isLine(command []string) bool {
 // hintAtSplit prints that the words of a command do not stay what they are, if that is likely to surprise.
 func hintAtSplit(out io.Writer, command []string) {
 	if w := parallel.SplitAgain(command); w != "" {
-		fmt.Fprintf(out, "filch: the shell splits %q into words again, as with GNU parallel: to keep each word whole give -q before the command\n", abbreviated(w))
+		fmt.Fprintf(out, "filch: the shell will split %q into separate words, as with GNU parallel: put -q before the command to keep each argument whole\n", abbreviated(w))
 	}
 }
 

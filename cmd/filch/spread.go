@@ -18,6 +18,7 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node"
+	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
@@ -42,6 +43,8 @@ type spread struct {
 	parts    sync.WaitGroup // writes them
 	watching sync.WaitGroup
 	names    names
+
+	conflictNotice sync.Once // for noteConflict
 }
 
 // newSpread prepares a run over the cluster of the local node, or over one that the run joins by a node of its own. It is
@@ -53,14 +56,14 @@ func newSpread(ctx context.Context, x *execution, runner *proc.Runner) (*spread,
 	}
 	home, away := x.plan.homebound(x.template), o.spreads(x.plan.given) || o.anywhere || o.joins()
 	if home != "" && away {
-		return nil, fmt.Errorf("%s needs commands that run here: leave it out, or what says where else they may run", home)
+		return nil, fmt.Errorf("%s works only for commands on this machine: omit it, or omit the flags that send commands to other nodes", home)
 	}
 	s := &spread{execution: x}
 	var err error
 	s.cluster, err = s.enter(ctx, home)
 	if errors.Is(err, errNodeSilent) && !away {
 		if !x.plan.quiet {
-			fmt.Fprintf(x.streams.err, "filch: commands run on this machine only, beside its other work: %v\n", err)
+			fmt.Fprintf(x.streams.err, "filch: commands run on this machine only, and may compete for cores with the node's own tasks: %v\n", err)
 		}
 		return nil, nil
 	}
@@ -68,10 +71,10 @@ func newSpread(ctx context.Context, x *execution, runner *proc.Runner) (*spread,
 		return nil, err
 	}
 	if s.cluster != nil && s.cluster.node.Has == nil && x.plan.asks.Every > 0 {
-		return nil, errors.New("this machine's node is of an earlier release, which knows no rates: restart it with this filch, or leave out --rate")
+		return nil, errors.New("this machine's node runs an earlier release, which does not support --rate: restart the node with this release, or omit --rate")
 	}
 	if s.cluster != nil && s.cluster.node.Has == nil && !x.plan.needs.Whole() {
-		return nil, errors.New("this machine's node is of an earlier release, which knows whole cores and memory only: restart it with this filch, or leave out --need")
+		return nil, errors.New("this machine's node runs an earlier release, which supports only whole cores and memory as resources: restart the node with this release, or omit --need")
 	}
 	if s.cluster != nil {
 		if err := s.checkCounted(); err != nil {
@@ -87,7 +90,7 @@ func newSpread(ctx context.Context, x *execution, runner *proc.Runner) (*spread,
 		return nil, nil
 	case home != "":
 		if othersExecute(s.cluster.members) && !x.plan.quiet {
-			fmt.Fprintf(x.streams.err, "filch: with %s commands run on this machine only\n", home)
+			fmt.Fprintf(x.streams.err, "filch: because of %s, commands run on this machine only\n", home)
 		}
 		if most := s.cluster.node.MemoryBytes; most == 0 || x.plan.needs.Memory <= most { // else no command could start there
 			x.node = s.cluster.client
@@ -112,6 +115,7 @@ func newSpread(ctx context.Context, x *execution, runner *proc.Runner) (*spread,
 		s.close()
 		return nil, err
 	}
+	s.avoidConflicts()
 	x.node = s.cluster.client
 	s.names.init(s.cluster)
 	s.outcomes.init()
@@ -207,7 +211,7 @@ func (s *spread) makeTerms() (core.Terms, error) {
 	if s.proof, err = steal.NewProof(s.directory()); err != nil {
 		t.Where.Local = true
 		if !s.plan.quiet {
-			fmt.Fprintf(s.streams.err, "filch: commands run on this machine only, because peers cannot prove that they have this directory: %v (--carry does without)\n", err)
+			fmt.Fprintf(s.streams.err, "filch: commands run on this machine only, because filch cannot check whether other nodes share this directory: %v (use --carry to send them the files)\n", err)
 		}
 		return t, nil
 	}
@@ -220,12 +224,12 @@ func (s *spread) requireProgram(t *core.Terms) {
 	runs, why := fit.Program(s.directory(), strings.Join(s.given, " ")), ""
 	switch isWasm := slices.Contains(runs, task.WebAssembly); {
 	case isWasm && (s.template.Program() == "" || strings.Contains(s.template.Program(), "=")): // a shell assigns variables
-		why = "no shell can start a WebAssembly program: write \"filch exec\" before it in the line"
+		why = "a shell cannot start a WebAssembly program directly: put \"filch exec\" before the program in the command"
 	case isWasm && !s.cluster.node.WebAssembly:
 		t.Where.Local = true
-		why = "commands run on this machine only: its node is of an earlier release, which knows no WebAssembly: restart it with this filch"
+		why = "commands run on this machine only: its node runs an earlier release, which does not support WebAssembly: restart the node with this release"
 	case t.Carries && fit.WebAssemblyOutside(s.directory(), strings.Join(s.given, " ")):
-		why = "the WebAssembly program is outside of this directory, so it counts as a program of this machine: for all nodes, start filch in a folder that contains it"
+		why = "the WebAssembly program is outside this directory, so it is treated like a native program of this machine: to run it on all nodes, start filch in a directory that contains it"
 	case isWasm || t.Carries:
 		t.Where.Require = append(t.Where.Require, runs...)
 	}
@@ -270,13 +274,14 @@ func (s *spread) makeHeader(runner *proc.Runner) (err error) {
 	h := &command.Header{Umask: ownUmask(), Cores: s.plan.needs.Cores.Ceil(), Memory: s.plan.needs.MostMemory(), Job: s.plan.jobName, Nice: ownNice(), By: command.Submitter(), Grow: s.plan.grow}
 	declared, missing := s.plan.declared()
 	if len(missing) > 0 && !s.plan.quiet {
-		fmt.Fprintf(s.streams.err, "filch: --env %s: there is no such variable to pass on\n", strings.Join(missing, ", "))
+		fmt.Fprintf(s.streams.err, "filch: --env %s: there is no such variable in the environment\n", strings.Join(missing, ", "))
 	}
 	switch {
 	case s.plan.carries():
 		if s.carried, err = newCarried(s.directory(), s.plan.travel(s.plan.literal)); err != nil {
 			return fmt.Errorf("--carry: %w", err)
 		}
+		s.carried.folder.WhenInUse(func(c *carry.ConflictError) { s.noteConflict(c.Error(), 0) })
 		s.carried.folder.Give(s.carried.ctx, s.plan.stdin)
 		if isTerminal(s.streams.err) {
 			p := deliveries{notify: func(line string) { s.notice("%s", line) }}
@@ -291,6 +296,7 @@ func (s *spread) makeHeader(runner *proc.Runner) (err error) {
 		}
 		h.Dir, h.Env, h.Carry = command.NoDir, append(command.Travelling(os.Environ()), declared...), &command.Carry{
 			Folder: s.carried.name, Key: s.carried.key, Root: s.carried.folder.Root(), Dir: s.carried.folder.Dir(), Env: env, Input: s.plan.stdin != nil, Short: s.plan.stdin.IsShort(),
+			Checks: true,
 		}
 		if s.shown != nil {
 			s.carried.folder.Show(s.shown.show)
@@ -333,14 +339,17 @@ func (s *spread) needsPeers() bool {
 func (s *spread) follow(c *client) (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s.parts.Go(func() { s.settleAll(c) })
+	s.acceptInterrupted(c)
 	s.carried.serve(s.cluster.client)
 	s.watching.Go(func() { s.watchTakers(ctx, c) })
 	return func() {
 		cancel()
 		s.watching.Wait()
 		s.settled()
-		if stayed := s.carried.stayed(); stayed != "" && s.here {
-			s.notice("%s", stayed)
+		if s.here {
+			for _, line := range s.carried.stayed() {
+				s.notice("%s", line)
+			}
 		}
 	}
 }

@@ -25,7 +25,7 @@ func TestHowFarCommandsMayGo(t *testing.T) {
 		{level: levelHost, labels: labels, want: core.Where{Local: true}},
 		{level: levelRack, labels: labels, want: core.Where{Require: []string{"rack=r1", "zone=z1"}}},
 		{level: levelZone, labels: labels, want: core.Where{Require: []string{"zone=z1"}}},
-		{level: levelRack, err: `has no label "rack": give it one with filch up --label rack=…`},
+		{level: levelRack, err: `has no label "rack": restart it with filch up --label rack=…`},
 	} {
 		o := spreadOptions{maxLevel: c.level}
 		got, err := o.among(control.Node{Labels: c.labels}, nil)

@@ -35,16 +35,28 @@ const (
 
 func (o *spreadOptions) register(c *cobra.Command) {
 	f := c.Flags()
-	o.jobOptions.register(f, "with --detach: ")
+	o.jobOptions.register(f, "with --detach, ")
 	o.cores = "" // without the flag a command does not say how many it uses
 	o.registerTransfer(f)
-	f.BoolVar(&o.Local, "local", false, "run on this machine and ask no node")
-	f.StringArrayVar(&o.env, "env", nil, "set `NAME=VALUE`, or with --anywhere pass NAME on; otherwise commands have all variables; may be repeated")
-	f.StringVar(&o.maxLevel, "max-level", levelRemote, "how far commands may go, `LEVEL`: host (here, and to no other node of this machine), rack, zone or remote")
-	f.StringVar(&o.cutOff, "cut-off", cutOffStop, "`WHAT` a node that is cut off from here does with commands: stop or keep")
-	f.IntVar(&o.crashLimit, "crash-limit", 0, "give up a command that ran while `N` nodes were lost (default 5)")
-	f.StringArrayVar(&o.join, "join", nil, "the same with a join `STRING`, which all users of the machine can read: prefer --join-file or FILCH_JOIN; may be repeated")
-	f.StringVar(&o.joinFile, "join-file", "", "without a node here: join a cluster for the length of the run, with the join strings in `FILE`, one per line")
+	f.BoolVar(&o.Local, "local", false, "run all commands on this machine, without contacting any node")
+	f.StringArrayVar(&o.env, "env", nil,
+		"set the environment variable `NAME=VALUE` for the commands; NAME alone copies the value from your "+
+			"environment, which commands do not inherit under --anywhere; may be repeated")
+	f.StringVar(&o.maxLevel, "max-level", levelRemote,
+		"limit how far from this machine commands may run; `LEVEL` is host (only this machine's own node), rack "+
+			"(the same rack), zone (the same zone) or remote (any node)")
+	f.StringVar(&o.cutOff, "cut-off", cutOffStop,
+		"choose what a node does with your commands if it loses contact with this machine: the `ACTION` \"stop\" "+
+			"terminates them, and \"keep\" lets them finish, at the risk that they run twice")
+	f.IntVar(&o.crashLimit, "crash-limit", 0,
+		"stop restarting a command, and count it as failed, once `N` nodes have crashed or disconnected while "+
+			"running it (default 5)")
+	f.StringArrayVar(&o.join, "join", nil,
+		"join a cluster for this run only, using the join `STRING`; other users can see it in the process list, so "+
+			"prefer --join-file or $FILCH_JOIN; may be repeated")
+	f.StringVar(&o.joinFile, "join-file", "",
+		"if this machine has no node, join a cluster for this run only, using the join strings in `FILE`, one per "+
+			"line")
 	o.node.register(c)
 }
 
@@ -52,20 +64,20 @@ func (o *spreadOptions) register(c *cobra.Command) {
 func (o *spreadOptions) check(given func(string) bool) error {
 	switch {
 	case o.MaxRunning < 0 || o.MaxRunning == 0 && given("max-running"):
-		return fmt.Errorf("--max-running: %d: give how many may run at a time, at least 1", o.MaxRunning)
+		return fmt.Errorf("--max-running: %d: the number of tasks that may run at a time must be at least 1", o.MaxRunning)
 	case o.crashLimit < 0 || o.crashLimit > math.MaxUint8 || o.crashLimit == 0 && given("crash-limit"):
 		return fmt.Errorf("--crash-limit: %d is not between 1 and %d", o.crashLimit, math.MaxUint8)
 	case !slices.Contains([]string{"", levelHost, levelRack, levelZone, levelRemote}, o.maxLevel):
-		return fmt.Errorf("--max-level: %q is none: give host, rack, zone or remote", o.maxLevel)
+		return fmt.Errorf("--max-level: %q is not a level: give host, rack, zone or remote", o.maxLevel)
 	case !slices.Contains([]string{"", cutOffStop, cutOffKeep}, o.cutOff):
 		return fmt.Errorf("--cut-off: %q is neither stop nor keep", o.cutOff)
 	case o.carries() && o.anywhere:
-		return errors.New("--carry takes the files of this folder along, and --anywhere none: give one of them")
+		return errors.New("--carry and --anywhere cannot be used together: --carry sends this directory's files to other nodes, and --anywhere sends none")
 	case o.joins() && (given("socket") || given("data-dir")):
-		return errors.New("--socket and --data-dir name a node to run over, and --join is for where there is none: give one of them")
+		return errors.New("--join cannot be used with --socket or --data-dir: those flags select a running node, and --join starts a temporary one")
 	case o.Local && (o.spreads(given) || o.joins() || o.anywhere || o.carries() || given("socket") ||
 		given("data-dir")):
-		return errors.New("--local keeps commands here: leave it out, or what says where else they may run")
+		return errors.New("--local keeps commands on this machine, so it cannot be used with flags that select a node or send commands to other nodes")
 	}
 	for _, kv := range o.env {
 		if name, _, _ := strings.Cut(kv, "="); name == "" || strings.IndexByte(kv, 0) >= 0 {
@@ -105,7 +117,7 @@ func (o *spreadOptions) among(node control.Node, members []control.Member) (t co
 	case levelRack, levelZone:
 		value, ok := node.Labels[o.maxLevel]
 		if !ok {
-			return t, fmt.Errorf("--max-level %s: the node of this machine has no label %q: give it one with filch up "+
+			return t, fmt.Errorf("--max-level %s: this machine's node has no label %q: restart it with filch up "+
 				"--label %[1]s=…", o.maxLevel, o.maxLevel)
 		}
 		d.Require = append(slices.Clone(d.Require), o.maxLevel+"="+value)

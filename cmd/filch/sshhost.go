@@ -42,7 +42,7 @@ func logIn(ctx context.Context, target string) (*sshHost, error) {
 	}
 	h.out = bufio.NewReader(out)
 	if err := h.ssh.Start(); err != nil {
-		return h, fmt.Errorf("ssh is needed: %w", err)
+		return h, fmt.Errorf("cannot start ssh: %w", err)
 	}
 	_, _ = io.WriteString(h.in, script) // if that fails, the reading finds why
 	if err = h.skipBanner(); err == nil {
@@ -64,7 +64,7 @@ func (h *sshHost) skipBanner() error {
 		}
 		_, _ = io.WriteString(&banner, line)
 		if err != nil {
-			why := "no POSIX shell answers there"
+			why := "the login did not start a POSIX shell"
 			if said := banner.String(); said != "" {
 				why += ": " + plain(said)
 			}
@@ -94,7 +94,7 @@ func (h *sshHost) order(line string, more ...io.Reader) (machines.Facts, error) 
 	for {
 		line, err := h.out.ReadString('\n')
 		if err != nil {
-			return facts, h.ended("the connection has ended early: try again")
+			return facts, h.ended("the ssh connection closed unexpectedly: try again")
 		}
 		line = strings.TrimSpace(line)
 		if why, failed := strings.CutPrefix(line, "failed "); failed {
@@ -115,7 +115,7 @@ func (h *sshHost) ended(otherwise string) error {
 	case said != "":
 		return errors.New(plain(said))
 	case h.ssh.ProcessState.ExitCode() == exitSSH:
-		return fmt.Errorf("cannot log in: \"ssh %s\" says more", plain(h.target))
+		return fmt.Errorf("cannot log in: run \"ssh %s\" to see why", plain(h.target))
 	}
 	return errors.New(otherwise)
 }

@@ -31,7 +31,7 @@ func TestWhatALoginPrintsIsNoAnswer(t *testing.T) {
 		`printf Welcome` + shell:                               "",
 		`echo ok` + shell:                                      "",
 		`echo failed logins: 3; echo unit 7 >&2` + shell:       "",
-		`echo This account is currently not available.`:        "no POSIX shell answers there: This account is currently not available.",
+		`echo This account is currently not available.`:        "the login did not start a POSIX shell: This account is currently not available.",
 		`echo Welcome >&2; echo Permission denied >&2; exit 1`: "Permission denied",
 	} {
 		useSSH(t, script)
@@ -46,7 +46,7 @@ func TestWhatALoginPrintsIsNoAnswer(t *testing.T) {
 			t.Fatalf("%s: %v, %v", script, h.facts, err)
 		}
 		h.in.Close()
-		if _, err := h.order("probe"); err == nil || !strings.Contains(err.Error(), "the connection has ended") {
+		if _, err := h.order("probe"); err == nil || !strings.Contains(err.Error(), "the ssh connection closed") {
 			t.Errorf("%s: after the end: %v", script, err)
 		}
 	}

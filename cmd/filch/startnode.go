@@ -58,15 +58,15 @@ func (l *localNode) findOrStart(ctx context.Context, errs io.Writer) (*control.C
 	for {
 		if client, err := l.find(ctx); err == nil {
 			if _, err := client.Node(ctx); err == nil {
-				fmt.Fprintln(errs, "filch: this machine has a node now, which runs no commands of others; after a reboot \"filch up\" starts it again")
+				fmt.Fprintln(errs, "filch: started a node on this machine; it does not run commands for other nodes, and after a reboot you must start it again with \"filch up\"")
 				return client, nil
 			}
 		}
 		select {
 		case <-ended:
-			return nil, fmt.Errorf("the node of this machine does not start: %s", lastOf(log.Name()))
+			return nil, fmt.Errorf("this machine's node failed to start: %s", lastOf(log.Name()))
 		case <-patience:
-			return nil, fmt.Errorf("the node of this machine does not answer: see %s", log.Name())
+			return nil, fmt.Errorf("this machine's node does not respond: see its log, %s", log.Name())
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case <-time.After(startPatience / 300):

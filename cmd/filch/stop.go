@@ -20,7 +20,7 @@ type signalled struct {
 	exit   int // code of filch; 0: 128 and the signal
 }
 
-func (s signalled) Error() string { return "ended by signal: " + s.signal.String() }
+func (s signalled) Error() string { return "stopped by signal: " + s.signal.String() }
 
 // A stopper is how a run ends before its inputs do. There are three degrees: finish
 // starts no more and lets what runs come to its end; stop ends that, too; abandon
@@ -34,13 +34,15 @@ type stopper struct {
 	abandon context.CancelCauseFunc
 	stop    context.CancelCauseFunc
 	finish  context.CancelCauseFunc
+
+	impatient chan struct{} // has a value after a signal that came when the run was already abandoned
 }
 
 func newStopper(parent context.Context) *stopper {
 	if parent == nil {
 		parent = context.Background()
 	}
-	s := &stopper{}
+	s := &stopper{impatient: make(chan struct{}, 1)}
 	s.write, s.abandon = context.WithCancelCause(parent)
 	s.run, s.stop = context.WithCancelCause(s.write)
 	s.feed, s.finish = context.WithCancelCause(s.run)
@@ -57,7 +59,8 @@ func newStopper(parent context.Context) *stopper {
 // tells. To ignore it instead would pass the ignoring on to the commands.
 //
 // With the rules of GNU parallel it is HUP that finishes the run, whose exit code is that of the commands then, and an interrupt ends them at once.
-func (s *stopper) onSignals(d *dialect, notices io.Writer) {
+// An interrupt also ends the single command of filch exec at once.
+func (s *stopper) onSignals(d *dialect, single bool, notices io.Writer) {
 	wanted := make(chan os.Signal, 2)
 	for _, sig := range []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT} {
 		if !signal.Ignored(sig) {
@@ -73,14 +76,17 @@ func (s *stopper) onSignals(d *dialect, notices io.Writer) {
 			}
 			if d.interrupts && sig == syscall.SIGHUP {
 				s.finish(errNoMore)
-				go fmt.Fprintln(notices, "parallel: SIGHUP received: starting no more commands and waiting for those that run; send TERM to end them")
+				go fmt.Fprintln(notices, "parallel: SIGHUP received: starting no more commands and waiting for the running ones to finish; send SIGTERM to stop them")
 				continue
 			}
-			if sig == syscall.SIGINT && s.feed.Err() == nil && !d.interrupts {
+			if sig == syscall.SIGINT && s.feed.Err() == nil && !d.interrupts && !single {
 				s.finish(cause)
 				// Not here: a terminal that is stopped must not keep the next signal from us.
-				go fmt.Fprintln(notices, "filch: interrupted: starting no more commands and waiting for those that run; interrupt again to end them")
+				go fmt.Fprintln(notices, "filch: interrupted: starting no more commands and waiting for the running ones to finish; interrupt again to stop them")
 				continue
+			}
+			if s.write.Err() != nil && len(s.impatient) == 0 {
+				s.impatient <- struct{}{}
 			}
 			s.abandon(cause)
 		}
@@ -88,7 +94,7 @@ func (s *stopper) onSignals(d *dialect, notices io.Writer) {
 }
 
 // errNoMore is the cause of a run that was to start no more commands. It is no failure.
-var errNoMore = errors.New("no more commands start")
+var errNoMore = errors.New("no more commands will start")
 
 // outcome turns how a run ended into the error to report. err is what
 // the run itself returned; if the run was stopped, the reason for that is what counts.

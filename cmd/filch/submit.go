@@ -21,23 +21,24 @@ import (
 	"github.com/filchsched/filch/steal"
 )
 
-const submitLong = `Leave commands with this machine's node and return at once. The node runs them on its cores, lets other
-nodes take some, and remembers how each ended. The job is on disk when its ID is printed, and survives a restart of
-the node. With --home another node has it: one that stays on, while this machine sleeps or is gone. With
---copies 2 the job also survives the loss of its node: see "filch take".
+const submitLong = `Submit commands to this machine's node as a background job, print the job's ID and return
+immediately. The node runs the commands, shares them with idle nodes, and records how each command ended. Pass the
+ID to "filch logs", "filch wait", "filch jobs" or "filch cancel".
 
-With ::: or ::::, or an --arg-file, there is a command for each input, as with "filch run". Without, the
-words are one command; a single word that is no program is a line for your shell.
+With :::, :::: or --arg-file, the job has one task for each input, as in "filch run". Otherwise it has a single
+task. If you give that task's command as one argument that does not name a program, such as 'make && make test',
+your shell runs it. Tasks are named JOB/INDEX, counted from 0.
 
-The commands run in this directory with this environment. Another node runs them if it accepts commands
-(filch up --accept exec) and proves that it has the same directory. With --carry it needs none: the files that a
-command opens come along, and what it changes comes back. With --anywhere they run in an empty directory, with
-the variables that --env names.
+The commands run in your current directory with your current environment. Another node runs them only if it was
+started with "filch up --accept exec" and shares that directory, for example over NFS. Without a shared directory,
+use --carry to send your files and copy the changes back, or use --anywhere if the commands need no files.
 
-With --file, a job file has groups of tasks, and says which wait for which; each group is a job. Other flags hold for
-all groups.
+The node that stores the job is called its home node. Once the ID is printed, the job is on disk and survives a
+restart of that node. To let the job continue while this machine is off, choose another home node with --home. To
+let it survive the permanent loss of its home node, use --copies 2 and see "filch help take".
 
-Prints the job's ID, for filch attach, logs, jobs, wait, cancel and explain. A task is JOB/INDEX, counted from 0.`
+With --file, filch reads groups of tasks and their dependencies from a job file, and submits each group as a
+separate job. Other flags on the command line apply to all groups.`
 
 // submitOptions are the flags of submit.
 type submitOptions struct {
@@ -59,7 +60,7 @@ func newSubmitCmd() *cobra.Command {
 	var o submitOptions
 	c := &cobra.Command{
 		Use:   "submit [flags] [--] command [argument…] [::: value…] [:::: file…]",
-		Short: "Leave commands with the node and return at once",
+		Short: "Submit commands as a background job",
 		Long:  submitLong,
 		Example: `  job=$(filch submit --name thumbs -- convert {} {.}.jpg ::: *.png)
   filch wait $job && filch jobs $job
@@ -78,15 +79,23 @@ func (o *submitOptions) register(c *cobra.Command) {
 	f := c.Flags()
 	f.SetInterspersed(false)
 	f.SortFlags = false
-	f.StringVar(&o.Title, "name", "", "`NAME` of the job, for people")
-	f.StringVar(&o.file, "file", "", "submit the groups of tasks that the job file `FILE` has, in TOML; - is standard input")
-	f.IntVar(&o.copies, "copies", 0, "keep the job at `K` other nodes, too, so that \"filch take\" can go on with it there; 2 survive the loss of any node")
-	f.IntVar(&o.retries, "retries", 1, "try a command up to `N` times until it succeeds, 256 at most")
-	f.StringVar(&o.timeout, "timeout", "", "end a command after `TIME`: 10, 1m30s, 2h")
+	f.StringVar(&o.Title, "name", "", "give the job a `NAME`, which you can use in place of its ID")
+	f.StringVar(&o.file, "file", "",
+		"submit the groups of tasks in the TOML job file `FILE`, or in standard input if FILE is -")
+	f.IntVar(&o.copies, "copies", 0,
+		"keep replicas of the job on `N` other nodes, so that \"filch take\" can recover it; with 2, the job "+
+			"survives the loss of any one node")
+	f.IntVar(&o.retries, "retries", 1, "try each command up to `N` times in total until it succeeds, from 1 to 256")
+	f.StringVar(&o.timeout, "timeout", "",
+		"terminate a command that runs longer than `TIME`, such as 10 (seconds), 1m30s or 2h")
 	o.jobOptions.register(f, "")
-	f.StringArrayVar(&o.env, "env", nil, "with --anywhere: set `NAME=VALUE`, or pass NAME on; may be repeated")
-	f.BoolVar(&o.Local, "local", false, "only on the local node")
-	f.BoolVar(&o.keep, "keep", false, "a node that is cut off goes on with what it runs")
+	f.StringArrayVar(&o.env, "env", nil,
+		"with --anywhere, set the environment variable `NAME=VALUE` for the commands; NAME alone copies the value "+
+			"from your environment; may be repeated")
+	f.BoolVar(&o.Local, "local", false, "run all commands on this machine's node")
+	f.BoolVar(&o.keep, "keep", false,
+		"let running commands finish even if their node loses contact with the node that stores the job; such "+
+			"commands may run twice")
 	o.inputOptions.register(f)
 	for _, name := range o.rare() {
 		f.Lookup(name).Hidden = true
@@ -114,7 +123,8 @@ func (o *submitOptions) submit(ctx context.Context, args []string, stdin io.Read
 	if err != nil {
 		return err
 	}
-	if s.Commands, err = o.commands(args, stdin, notices); err != nil {
+	words, sources := o.split(args)
+	if err := o.setCommands(&s, words, sources, stdin, notices); err != nil {
 		return err
 	}
 	if err := o.travels(ctx, &s, notices); err != nil {
@@ -155,8 +165,8 @@ func (o *submitOptions) findCounter(ctx context.Context, s *control.Submission) 
 	case err != nil || m.Self:
 		return err
 	case o.carries():
-		return fmt.Errorf("--need %s: %s counts it, and is the home of the job: --carry takes files of that machine "+
-			"only, so submit it there", need, cmp.Or(m.Name, m.ID))
+		return fmt.Errorf("--need %s: node %s manages this cluster-wide resource and must be the job's home node: to use --carry, "+
+			"submit the job on that node's machine", need, cmp.Or(m.Name, m.ID))
 	}
 	o.home = cmp.Or(m.ID, m.Name)
 	return nil
@@ -172,9 +182,11 @@ func (o *submitOptions) leave(ctx context.Context, all []control.Submission, out
 	said := ""
 	for i := range all {
 		s := &all[i]
-		awaitBack(ctx, client, func(m []control.Member) []string { members = m; return awaited(s, m) }, func(format string, args ...any) {
-			fmt.Fprintf(notices, "filch: "+format+"\n", args...)
-		})
+		if i == 0 || len(awaited(s, members)) > 0 { // a job file may have thousands of groups
+			awaitBack(ctx, client, func(m []control.Member) []string { members = m; return awaited(s, m) }, func(format string, args ...any) {
+				fmt.Fprintf(notices, "filch: "+format+"\n", args...)
+			})
+		}
 		if lacked := fit.Unpreferred(s.Prefer, members); lacked != said {
 			said = lacked
 			fmt.Fprintf(notices, "filch: %s\n", lacked)
@@ -185,7 +197,7 @@ func (o *submitOptions) leave(ctx context.Context, all []control.Submission, out
 		if o.home != "" && !s.Anywhere && !s.Carry {
 			proof, err := steal.NewProof(s.Dir)
 			if err != nil {
-				return fmt.Errorf("--home: that node has to find a file in the job's directory: %w (--anywhere does without the directory)", err)
+				return fmt.Errorf("--home: cannot check whether that node shares the job's directory: %w (use --anywhere if the job does not need the directory)", err)
 			}
 			defer proof.Remove()
 			s.Proof = &control.DirProof{File: proof.File, Content: proof.Nonce[:]}
@@ -230,11 +242,11 @@ func (o *submitOptions) submission() (s control.Submission, err error) {
 	case o.copies < 0:
 		return s, fmt.Errorf("--copies: %d must not be negative", o.copies)
 	case o.carries() && o.anywhere:
-		return s, errors.New("--carry takes the files of this folder along: leave out --anywhere")
+		return s, errors.New("--carry and --anywhere cannot be used together: --carry sends this directory's files to other nodes, and --anywhere sends none")
 	case o.carries() && o.copies > 0 && o.home == "":
-		return s, errors.New("--carry with --copies: the files have to be at a node other than this one first: name it with --home")
+		return s, errors.New("--carry with --copies requires --home: choose another node to store the job's files")
 	case len(o.env) > 0 && !o.anywhere:
-		return s, errors.New("--env is for --anywhere; otherwise commands have all of this environment")
+		return s, errors.New("--env requires --anywhere: without --anywhere, commands already get your whole environment")
 	}
 	s = control.Submission{Anywhere: o.anywhere, Keep: o.keep, Copies: o.copies, Carry: o.carries(), Show: o.show, Private: o.private,
 		AutoMemory: o.mem == autoMemory}
@@ -255,7 +267,7 @@ func (o *submitOptions) submission() (s control.Submission, err error) {
 	if o.anywhere {
 		var missing []string
 		if s.Env, missing = o.declared(); len(missing) > 0 {
-			err = fmt.Errorf("--env: there is no variable %s to pass on; give it a value: %[1]s=VALUE", missing[0])
+			err = fmt.Errorf("--env: the variable %s is not set; give it a value: %[1]s=VALUE", missing[0])
 		}
 		return s, err
 	}
@@ -270,64 +282,61 @@ func (o *submitOptions) submission() (s control.Submission, err error) {
 	return s, err
 }
 
-// commands are the job's tasks: one as it stands, or one for each input. Hints go to said.
-func (o *submitOptions) commands(args []string, stdin io.Reader, said io.Writer) (all []control.Command, err error) {
-	words, sources := o.split(args)
-	return o.commandsFor(words, sources, stdin, said)
-}
-
-// commandsFor is commands with the words and inputs apart.
-func (o *submitOptions) commandsFor(words []string, sources []parallel.Source, stdin io.Reader, said io.Writer) (all []control.Command, err error) {
+// setCommands sets the tasks of a job: the command as it stands, or one command for each input. Hints go to said.
+func (o *submitOptions) setCommands(s *control.Submission, words []string, sources []parallel.Source, stdin io.Reader, said io.Writer) error {
 	one := len(sources) == 0 && !o.each
 	files := o.travel(one)
 	o.choice = files.choice
 	if one && len(words) == 0 {
-		return nil, errors.New("submit: give a command (see filch submit --help)")
+		return errors.New("submit: give a command (see filch submit --help)")
 	}
 	if one && (o.quote || !(&shell{dir: o.workdir}).isLine(words)) {
-		return []control.Command{{Argv: words}}, nil // without any shell
+		s.Commands = []control.Command{{Argv: words}} // without any shell
+		return nil
 	}
 	sh, err := chooseShell(o.workdir)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("submit: %w", err)
+		return fmt.Errorf("submit: %w", err)
 	case one:
-		return []control.Command{sh.submitted(nil, words[0])}, nil
+		s.Commands = []control.Command{sh.submitted(nil, words[0])}
+		return nil
 	case o.maxArgs < 1 && !o.each:
-		return nil, fmt.Errorf("--max-args: %d is less than one", o.maxArgs)
+		return fmt.Errorf("--max-args: %d must be at least 1", o.maxArgs)
 	}
 	if !o.quote {
 		hintAtSplit(said, words)
 	}
 	in, err := o.open(words, sources, way{stdin: stdin, dialect: filchRun, syntax: sh.syntax, jobs: 1})
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if in.template.UsesSlot() {
-		return nil, errors.Join(errors.New("there are no slots that {%} could be the number of"), in.rows.Close())
+		return errors.Join(errors.New("{%} (the slot number) cannot be used in a submitted job, because only a foreground \"filch run\" has job slots: remove it from the command"), in.rows.Close())
 	}
 	if err := in.complete(&o.inputOptions); err != nil {
-		return nil, err
+		return err
 	}
 	defer in.rows.Close()
-	t := in.template
+	var all control.CommandList
+	t, values := in.template, make([]string, 0, control.MaxValues)
 	for {
 		row, err := in.rows.Next()
 		switch {
-		case err == io.EOF && len(all) == 0:
-			return nil, errors.New("there are no inputs, so that there is nothing to run")
+		case err == io.EOF && all.Len() == 0:
+			return errors.New("there are no inputs, so there is nothing to run")
 		case err == io.EOF:
-			return all, nil
+			return all.Fill(s)
 		case err != nil:
-			return nil, err
-		case len(all) == node.MaxTasks:
-			return nil, fmt.Errorf("there are more than %d inputs: submit them as several jobs", node.MaxTasks)
+			return err
+		case all.Len() == node.MaxTasks:
+			return fmt.Errorf("there are more than %d inputs: submit them as several jobs", node.MaxTasks)
 		}
 		if err := files.name(row, &o.choice); err != nil {
-			return nil, err
+			return err
 		}
 		line := t.Line(row)
-		all = append(all, sh.submitted(wordsOf(t, row, line), line))
+		all.Add(sh.submitted(wordsOf(t, row, line), line), t.AppendValues(values, row))
 	}
 }
 
@@ -350,7 +359,7 @@ func (s *shell) submitted(words []string, line string) control.Command {
 
 // Where a submitted job shows what a run prints or writes down.
 const (
-	inAttach = "give it to \"filch attach JOB\""
+	inAttach = "pass it to \"filch attach JOB\" instead"
 	inJobs   = "\"filch jobs JOB\" lists how each command ended"
 )
 
@@ -360,27 +369,27 @@ var neverDetached = []struct{ flag, instead string }{
 	{"tag", inAttach},
 	{"line-buffer", inAttach},
 	{"ungroup", inAttach},
-	{"output", inJobs + "; it has -o json, too"},
+	{"output", inJobs + ", also with -o json"},
 	{"results", "\"filch logs JOB/N\" prints the output of a command"},
 	{"joblog", inJobs},
-	{"resume", "the node remembers itself what is done"},
-	{"bar", "\"filch jobs\" shows how far the job is"},
-	{"eta", "\"filch jobs\" shows how far the job is"},
-	{"halt", "\"filch cancel JOB\" ends the job"},
-	{"delay", "--rate bounds how many commands start in a time"},
-	{"jobs", "the node has a core for each command; --max-running bounds how many run at a time"},
-	{"max-procs", "the node has a core for each command; --max-running bounds how many run at a time"},
+	{"resume", "the node already records which tasks have finished"},
+	{"bar", "\"filch jobs\" shows the job's progress"},
+	{"eta", "\"filch jobs\" shows the job's progress"},
+	{"halt", "use \"filch cancel JOB\" to stop the job"},
+	{"delay", "use --rate to limit how often commands start"},
+	{"jobs", "use --max-running to limit how many commands run at a time"},
+	{"max-procs", "use --max-running to limit how many commands run at a time"},
 	{"max-level", "use --local, --on, or --require with a label such as rack=r1"},
-	{"crash-limit", "the node gives a command up after 5 lost nodes"},
-	{"join", "start a node here with \"filch up\""},
-	{"join-file", "start a node here with \"filch up\""},
+	{"crash-limit", "a submitted command fails after 5 nodes have been lost while running it"},
+	{"join", "start a node on this machine with \"filch up\""},
+	{"join-file", "start a node on this machine with \"filch up\""},
 }
 
 // detach leaves the commands of a run with this machine's node, as "filch submit" does, and prints the job's ID.
 func (o *runOptions) detach(ctx context.Context, args []string, std streams) error {
 	for _, f := range neverDetached {
 		if o.given(f.flag) {
-			return fmt.Errorf("--%s does not go with --detach: leave it out; %s", f.flag, f.instead)
+			return fmt.Errorf("--%s cannot be used with --detach: %s", f.flag, f.instead)
 		}
 	}
 	s := submitOptions{jobOptions: o.jobOptions, inputOptions: o.inputOptions, each: true, keep: o.cutOff == cutOffKeep}

@@ -4,6 +4,7 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -49,10 +50,50 @@ func TestSubmitTakesCommandsAsRunDoes(t *testing.T) {
 		t.Setenv("PARALLEL_SHELL", c.shell)
 		o := submitOptions{inputOptions: inputOptions{quote: c.quote, maxArgs: 1}, jobOptions: jobOptions{workdir: dir}}
 		var said strings.Builder
-		got, err := o.commands(strings.Split(c.args, "|"), strings.NewReader(""), &said)
+		got, err := submittedCommands(&o, strings.Split(c.args, "|"), &said)
 		if err != nil || !reflect.DeepEqual(got, c.want) || (said.Len() > 0) != c.hint {
 			t.Errorf("%s, %s, -q %t: got %q, %v, %q, want %q", c.shell, c.args, c.quote, got, err, said.String(), c.want)
 		}
+	}
+}
+
+// submittedCommands returns the commands that submit would send for the arguments.
+func submittedCommands(o *submitOptions, args []string, said io.Writer) ([]control.Command, error) {
+	var s control.Submission
+	words, sources := o.split(args)
+	err := o.setCommands(&s, words, sources, strings.NewReader(""), said)
+	return s.Commands, err
+}
+
+func TestManyInputsShareAFewTemplates(t *testing.T) {
+	var values []string
+	for i := range 1500 {
+		values = append(values, fmt.Sprintf("dir/photo%d.png", i), fmt.Sprintf("dir/photo %d.png", i))
+	}
+	for _, shell := range []string{"/bin/sh", "/bin/bash"} {
+		if _, err := os.Stat(shell); err != nil {
+			continue
+		}
+		t.Setenv("PARALLEL_SHELL", shell)
+		for _, quote := range []bool{false, true} {
+			o := submitOptions{inputOptions: inputOptions{quote: quote, maxArgs: 1}}
+			templates, err := submittedCommands(&o, append([]string{"convert", "{}", "{/.}.jpg", ">", "{#}.log", ":::"}, values...), io.Discard)
+			if err != nil || len(templates) > 10 {
+				t.Errorf("%s, -q %t: %d templates for %d inputs, %v", shell, quote, len(templates), len(values), err)
+			}
+		}
+	}
+}
+
+func TestAJobFileWithTooManyGroupsIsRefusedWithoutANode(t *testing.T) {
+	var file strings.Builder
+	for i := range node.MaxJobs + 1 {
+		fmt.Fprintf(&file, "[[task]]\nid = \"t%d\"\nrun = \"true\"\n", i)
+	}
+	o := submitOptions{file: "-"}
+	err := o.submit(t.Context(), nil, strings.NewReader(file.String()), io.Discard, io.Discard)
+	if err == nil || !strings.Contains(err.Error(), "4097 groups") || !strings.Contains(err.Error(), "at most 4096") {
+		t.Errorf("got %v, want an error that names the number of groups and the limit", err)
 	}
 }
 
@@ -61,7 +102,7 @@ func TestSubmitNamesAMissingShell(t *testing.T) {
 	t.Setenv("PARALLEL_SHELL", "/proc/not/there")
 	for _, args := range [][]string{{"a; b"}, {"echo", ":::", "1"}} {
 		o := submitOptions{inputOptions: inputOptions{maxArgs: 1}}
-		if _, err := o.commands(args, strings.NewReader(""), io.Discard); err == nil || !strings.HasPrefix(err.Error(), "submit: PARALLEL_SHELL=/proc/not/there: ") {
+		if _, err := submittedCommands(&o, args, io.Discard); err == nil || !strings.HasPrefix(err.Error(), "submit: PARALLEL_SHELL=/proc/not/there: ") {
 			t.Errorf("%q: %v", args, err)
 		}
 	}

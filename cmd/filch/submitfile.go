@@ -16,6 +16,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/jobfile"
 	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/usertext"
 )
@@ -26,11 +27,15 @@ const maxJobFile = 16 << 20
 // submitFile submits each group of a job file as a job.
 func (o *submitOptions) submitFile(ctx context.Context, args []string, stdin io.Reader, out, notices io.Writer) error {
 	if len(args) > 0 {
-		return fmt.Errorf("--file %s has the commands: leave out %q", o.file, args[0])
+		return fmt.Errorf("--file %s already contains the commands: remove the argument %q", o.file, args[0])
 	}
 	f, err := readJobFile(o.file, stdin)
 	if err != nil {
 		return err
+	}
+	if len(f.Groups) > node.MaxJobs {
+		return fmt.Errorf("--file %s: there are %d groups, but each group is a job and a node takes at most %d unfinished jobs: "+
+			"combine groups with each, array or lines-of", o.file, len(f.Groups), node.MaxJobs)
 	}
 	var all []control.Submission
 	for i := range f.Groups {
@@ -45,11 +50,11 @@ func (o *submitOptions) submitFile(ctx context.Context, args []string, stdin io.
 		if o.home == "" && i == 0 {
 			o.home = of.home
 		} else if of.home != o.home {
-			return fmt.Errorf("%s: this group has to be left with another node (%s) than those before it: submit it by itself", f.Where(i, ""), of.home)
+			return fmt.Errorf("%s: this group needs a different home node (%s) than the groups before it: submit it separately", f.Where(i, ""), of.home)
 		}
 		for _, k := range s.Along {
 			if a, b := tasksOf(&s), tasksOf(&all[k]); a != b {
-				return fmt.Errorf("%s: along: this group has %d tasks and %s has %d: task n goes along with task n, so give both as many", f.Where(i, "along"), a, f.Groups[k].ID, b)
+				return fmt.Errorf("%s: along: this group has %d tasks and %s has %d: the key \"along\" pairs tasks by number, so both groups need the same number of tasks", f.Where(i, "along"), a, f.Groups[k].ID, b)
 			}
 		}
 		s.Title = strings.Trim(of.Title+"/"+f.Groups[i].ID, "/")
@@ -62,6 +67,11 @@ func (o *submitOptions) submitFile(ctx context.Context, args []string, stdin io.
 func tasksOf(s *control.Submission) uint64 {
 	if s.Array != nil {
 		return s.Array.Last - s.Array.First + 1
+	}
+	if s.Values != nil {
+		if table, err := s.Table(); err == nil { // otherwise the node refuses the job
+			return uint64(table.Len())
+		}
 	}
 	return uint64(len(s.Commands))
 }
@@ -80,7 +90,7 @@ func readJobFile(name string, stdin io.Reader) (*jobfile.File, error) {
 	}
 	text, err := io.ReadAll(io.LimitReader(from, maxJobFile+1))
 	if err == nil && len(text) > maxJobFile {
-		err = fmt.Errorf("it has more than %d MiB: name long lists of inputs with lines-of", maxJobFile>>20)
+		err = fmt.Errorf("the file is larger than %d MiB: put long lists of inputs in a separate file, and refer to it with lines-of", maxJobFile>>20)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("--file %s: %w", name, err)
@@ -99,10 +109,10 @@ func (o *submitOptions) ofGroup(f *jobfile.File, i int) (*submitOptions, error) 
 			where := f.Where(group, one.Name)
 			known := c.Flags().Lookup(one.Name) != nil && input.Lookup(one.Name) == nil && !slices.Contains([]string{"file", "name", "socket", "data-dir", "copies"}, one.Name)
 			if group >= 0 && one.Name == "home" {
-				return fmt.Errorf("%s: home: one node has all groups: put it above the first [[task]]", where)
+				return fmt.Errorf("%s: home: all groups share one home node: put this key above the first [[task]]", where)
 			}
 			if !known {
-				return fmt.Errorf("%s: %s: a job file has no such key: a group has id, run, each, array, lines-of, after, along, and flags of \"filch submit\"", where, one.Name)
+				return fmt.Errorf("%s: %s: unknown key: the keys of a group are id, run, each, array, lines-of, after, along, and the flags of \"filch submit\"", where, one.Name)
 			}
 			for _, v := range one.Values {
 				var invalid *pflag.InvalidValueError
@@ -152,13 +162,13 @@ func (o *submitOptions) group(ctx context.Context, g *jobfile.Group, stdin io.Re
 	o.quote = g.Words
 	switch {
 	case g.Array != nil:
-		s.Commands, s.Array, err = o.array(g.Run, *g.Array, notices)
+		err = o.setArray(&s, g.Run, *g.Array, notices)
 	case g.LinesOf != "":
-		s.Commands, err = o.commandsFor(g.Run, []parallel.Source{{File: g.LinesOf}}, stdin, notices)
+		err = o.setCommands(&s, g.Run, []parallel.Source{{File: g.LinesOf}}, stdin, notices)
 	case g.Each != nil:
-		s.Commands, err = o.commandsFor(g.Run, []parallel.Source{{Values: g.Each}}, nil, notices)
+		err = o.setCommands(&s, g.Run, []parallel.Source{{Values: g.Each}}, nil, notices)
 	default:
-		s.Commands, err = o.commandsFor(g.Run, nil, nil, notices)
+		err = o.setCommands(&s, g.Run, nil, nil, notices)
 	}
 	if err != nil {
 		return s, err
@@ -167,15 +177,16 @@ func (o *submitOptions) group(ctx context.Context, g *jobfile.Group, stdin io.Re
 	return s, o.travels(ctx, &s, notices)
 }
 
-// array returns one command for all numbers of a range, and these; or, if more than the number is different, as with {#}, a command for each.
-func (o *submitOptions) array(words []string, r jobfile.Range, notices io.Writer) ([]control.Command, *control.Array, error) {
+// setArray sets one command and the range of numbers for it. If more than the number differs between the tasks, as with
+// {#}, it sets a command for each number.
+func (o *submitOptions) setArray(s *control.Submission, words []string, r jobfile.Range, notices io.Writer) error {
 	numbers := []string{"7310482659", "8642097531"} // that no command has by chance
 	files := o.travel(false)
 	if !strings.Contains(strings.Join(words, " "), numbers[0]) && len(files.send)+len(files.fetch) == 0 {
-		two, err := o.commandsFor(words, []parallel.Source{{Values: numbers}}, nil, notices)
-		if err != nil {
-			return nil, nil, err
+		if err := o.setCommands(s, words, []parallel.Source{{Values: numbers}}, nil, notices); err != nil {
+			return err
 		}
+		two := s.Commands
 		for i := range two {
 			two[i].Line = strings.ReplaceAll(two[i].Line, numbers[i], "\x00")
 			for k, word := range two[i].Argv {
@@ -183,15 +194,15 @@ func (o *submitOptions) array(words []string, r jobfile.Range, notices io.Writer
 			}
 		}
 		if reflect.DeepEqual(two[0], two[1]) && strings.Contains(strings.Join(two[0].Argv, "")+two[0].Line, "\x00") {
-			return two[:1], &control.Array{First: r.First, Last: r.Last}, nil
+			s.Commands, s.Array = two[:1], &control.Array{First: r.First, Last: r.Last}
+			return nil
 		}
 	}
 	var all []string
 	for n := r.First; n <= r.Last && n-r.First <= maxExpanded; n++ {
 		all = append(all, strconv.FormatUint(n, 10))
 	}
-	commands, err := o.commandsFor(words, []parallel.Source{{Values: all}}, nil, notices)
-	return commands, nil, err
+	return o.setCommands(s, words, []parallel.Source{{Values: all}}, nil, notices)
 }
 
 // maxExpanded is more than a job may have.

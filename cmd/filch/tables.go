@@ -37,9 +37,9 @@ func totals(members []control.Member) string {
 	}
 	text := fmt.Sprintf("%s; %d cores, %d known to be free", strings.Join(parts, ", "), cores, free)
 	if confined == 1 {
-		text += "; 1 node takes only WebAssembly"
+		text += "; 1 node accepts only WebAssembly programs"
 	} else if confined > 1 {
-		text += fmt.Sprintf("; %d nodes take only WebAssembly", confined)
+		text += fmt.Sprintf("; %d nodes accept only WebAssembly programs", confined)
 	}
 	return text + "\n"
 }
@@ -253,7 +253,7 @@ func (p paper) stealTable(s control.Steals) string {
 		sums = append(sums, fmt.Sprintf("%s %d", l, byLevel[l]))
 	}
 	if len(sums) == 0 {
-		sums = []string{"nothing was stolen"}
+		sums = []string{"no tasks were stolen"}
 	}
 	return p.table(stealColumns, rows) + strings.Join(sums, ", ") + "\n"
 }
@@ -286,6 +286,9 @@ func explanationText(e control.Explanation, members []control.Member) string {
 		fmt.Fprintf(&b, "run    %s: %s; its tasks are counted from 1\n", dash(plain(r.Name)), state)
 	}
 	fmt.Fprintf(&b, "runs   %s (%s)\nhome   %s\n", plain(e.Runs), e.Kind, plain(e.Home))
+	if e.Share != nil {
+		fmt.Fprintf(&b, "share  the job holds %v\n", e.Share)
+	}
 	fmt.Fprintf(&b, "state  %s", e.State)
 	if t := e.Running; t != nil && t.RanSeconds > 0 {
 		fmt.Fprintf(&b, " on %s for %s", nodeCell(t.Host).text, duration(t.RanSeconds))

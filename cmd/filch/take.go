@@ -17,16 +17,21 @@ func newTakeCmd() *cobra.Command {
 	)
 	c := &cobra.Command{
 		Use:   "take job",
-		Short: "Go on here with a job that has lost its node",
-		Long: `Go on, at this machine's node, with a job that was submitted with --copies, when its home does not come back. Tasks
-that have ended keep their outcomes. The others start when nothing of the old home can run any more: after 20 s.
-Prints the job's new ID. The old one leads to it at all nodes that had the job. If the old home comes back, it
-drops the job.
+		Short: "Take over a job whose home node is lost",
+		Long: `Take over a job whose home node, the node that stored it, is permanently lost. This machine's node
+becomes the new home node. The job must have been submitted with --copies.
 
-JOB is its ID, NODE/3.7, or NODE/NAME: the last job with copies that has the name.
+JOB is the job's full ID, or its home node and short ID, as in server/3.7. You can also write NODE/NAME, which
+selects that node's newest replicated job with that name.
 
-More than half of the nodes that had the job have to answer. With --force fewer do, and the home may be alive:
-then commands may run twice, and outcomes that were shown may be lost.`,
+Finished tasks keep their outcomes. The remaining tasks start after 20 seconds, so that any commands that the old
+home node started have time to stop. filch prints a new ID for the job, but the old ID still works on every node
+that stored a copy of the job. If the old home node returns, it gives up the job.
+
+filch takes over the job only if it can reach more than half of the nodes that store a copy of it. The old home node
+counts as one of these nodes, so with --copies 2, filch must reach two of three. With --force, filch takes over the
+job even if it reaches fewer nodes, or if the home node is alive. Commands may then run twice, and filch may forget
+that some tasks had already finished.`,
 		Example: `  filch take 12D3KooWT1ofkmjC6fmA3EappCne6rQBECYE1XcRCUfa64ZzUjAz/1.1
   filch wait $(filch take server/1.1)
   filch take server/sums`,
@@ -47,12 +52,12 @@ then commands may run twice, and outcomes that were shown may be lost.`,
 			}
 			switch {
 			case t.WaitSeconds == 0:
-				fmt.Fprintln(c.ErrOrStderr(), "filch: take: another node was first")
+				fmt.Fprintln(c.ErrOrStderr(), "filch: take: another node has already taken over the job")
 			case force && len(t.Silent) > 0:
-				fmt.Fprintf(c.ErrOrStderr(), "filch: take: %s may still run commands of this job\n", plain(strings.Join(t.Silent, ", ")))
+				fmt.Fprintf(c.ErrOrStderr(), "filch: take: %s did not respond and may still be running commands of this job\n", plain(strings.Join(t.Silent, ", ")))
 			}
 			if t.WaitSeconds > 0 {
-				fmt.Fprintf(c.ErrOrStderr(), "filch: take: its tasks start in %v\n", time.Duration(t.WaitSeconds*float64(time.Second)))
+				fmt.Fprintf(c.ErrOrStderr(), "filch: take: the job's tasks will start in %v\n", time.Duration(t.WaitSeconds*float64(time.Second)))
 			}
 			_, err = fmt.Fprintln(c.OutOrStdout(), t.Job)
 			return err
@@ -60,6 +65,8 @@ then commands may run twice, and outcomes that were shown may be lost.`,
 	}
 	local.register(c)
 	output.register(c)
-	c.Flags().BoolVar(&force, "force", false, "also if fewer than half of its nodes answer, or its home does")
+	c.Flags().BoolVar(&force, "force", false,
+		"take the job over even if its home node is still alive, or if filch cannot reach a majority of the nodes "+
+			"that store a copy of the job; commands may then run twice")
 	return c
 }

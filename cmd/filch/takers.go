@@ -37,7 +37,7 @@ func (s *spread) takers() error {
 		return nil
 	}
 	if !s.plan.quiet {
-		fmt.Fprintf(s.streams.err, "filch: waiting for the node of this machine to join its cluster: so far %v\n", err)
+		fmt.Fprintf(s.streams.err, "filch: waiting for this machine's node to join its cluster, because so far %v\n", err)
 	}
 	text := err.Error()
 	s.unfit.Store(&text)
@@ -75,8 +75,8 @@ func (c *client) needsNode() bool { return len(c.plan.counted()) > 0 || c.spread
 
 // errUncounted is why a run ends with its node: what its commands hold would be lent to others when the node starts
 // again.
-var errUncounted = errors.New("the node that counts what --need takes from the whole cluster does not answer " +
-	"any more, so the commands were ended; go on with --joblog and --resume when it is back")
+var errUncounted = errors.New("the commands were stopped because the node that manages their cluster-wide resource (--need) stopped " +
+	"responding; when it is back, continue with --joblog and --resume")
 
 // checkCounted returns why commands of a run cannot have what they need of the whole cluster; nil if they can, or need
 // nothing of it.
@@ -86,10 +86,10 @@ func (s *spread) checkCounted() error {
 	case need == "":
 		return nil
 	case s.plan.cutOff == cutOffKeep:
-		return fmt.Errorf("--need %s: a command that needs it ends when its node is cut off, or it would be lent "+
-			"twice: leave out --cut-off keep", need)
+		return fmt.Errorf("--need %s: a cluster-wide resource cannot be used with --cut-off keep, because a "+
+			"command on a disconnected node would keep using the resource after filch has reassigned it", need)
 	case err == nil && !m.Self:
-		return fmt.Errorf("--need %s: %s counts it, and runs beside this node cannot have it: use filch submit, or "+
+		return fmt.Errorf("--need %s: node %s manages this cluster-wide resource, so a run on this machine cannot use it: use \"filch submit\" or "+
 			"--detach", need, cmp.Or(m.Name, m.ID))
 	}
 	return err
@@ -135,7 +135,7 @@ func (s *spread) watchTakers(ctx context.Context, c *client) {
 		}
 		text := why.Error()
 		if s.unfit.Swap(&text) == nil {
-			s.notice("commands wait: %v", why)
+			s.notice("commands are waiting: %v", why)
 		}
 	}
 }
@@ -165,7 +165,7 @@ func awaitBack(ctx context.Context, node interface {
 		}
 		if !said {
 			said = true
-			say("waiting up to %v for %s to come back: no other node can run this", backWithin, strings.Join(names, ", "))
+			say("waiting up to %v for %s to come back: no other node can run these commands", backWithin, strings.Join(names, ", "))
 		}
 		select {
 		case <-ctx.Done():
@@ -256,7 +256,7 @@ func (s *spread) watchIdle(ctx context.Context, c *client) {
 		return
 	}
 	if c.anyEnded() {
-		s.notice("commands wait: %v", why)
+		s.notice("commands are waiting: %v", why)
 	} else {
 		s.stop(why)
 	}

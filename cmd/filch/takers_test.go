@@ -44,7 +44,7 @@ func TestReasonsOfIdleNodesAreToldOnce(t *testing.T) {
 	}{
 		{1900 * time.Millisecond, []control.Explanation{{Unable: []control.Unable{closed}}}, nil, 0, "<nil>"},
 		{time.Minute, []control.Explanation{{}, {Unable: []control.Unable{closed}}, {Unable: []control.Unable{one, elsewhere}}}, []string{closed.String(), elsewhere.String()}, 4, "<nil>"},
-		{time.Minute, []control.Explanation{{NotBegun: "gpu: 2 of 2 here in use by lab"}, {NotBegun: "gpu: 2 of 2 here in use by b"}, {}}, []string{"nothing has started yet: gpu: 2 of 2 here in use by lab"}, 4, "<nil>"},
+		{time.Minute, []control.Explanation{{NotBegun: "gpu: 2 of 2 on this node in use by lab"}, {NotBegun: "gpu: 2 of 2 on this node in use by b"}, {}}, []string{"nothing has started yet: gpu: 2 of 2 on this node in use by lab"}, 4, "<nil>"},
 		{time.Hour, []control.Explanation{{Hopeless: "no node can"}}, nil, 1, "no node can"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -67,7 +67,7 @@ func TestReasonsOfIdleNodesAreToldOnce(t *testing.T) {
 // TestARunNamesTheNodeThatItCannotAsk after two seconds, once; a shorter run is silent.
 func TestARunNamesTheNodeThatItCannotAsk(t *testing.T) {
 	ann := &control.NotRunningError{Others: []control.Another{{Socket: "/a/control.sock", User: "ann"}}}
-	const says = "filch: commands run on this machine only: a node of user ann runs here; its socket is /a/control.sock: run this as ann, or start a node of your own with \"filch up\"\n"
+	const says = "filch: commands run on this machine only: a node of user ann is running on this machine; its socket is /a/control.sock: run this as ann, or start a node of your own with \"filch up\"\n"
 	for _, c := range []struct {
 		strangers *control.NotRunningError
 		lasts     time.Duration
@@ -99,7 +99,7 @@ func (r restarting) Members(context.Context) ([]control.Member, error) {
 
 // TestARestartingNodeIsAwaited for ten seconds at most, which the user is told once; another name is no reason to wait.
 func TestARestartingNodeIsAwaited(t *testing.T) {
-	const says = "waiting up to 10s for b to come back: no other node can run this"
+	const says = "waiting up to 10s for b to come back: no other node can run these commands"
 	for _, c := range []struct {
 		on    string
 		after time.Duration // that it is back

@@ -20,7 +20,7 @@ func (in *intake) readTemplates(flags []string) error {
 	for _, f := range flags {
 		from, to, ok := strings.Cut(f, "=")
 		if !ok || from == "" || to == "" {
-			return fmt.Errorf("--template: %q: give FILE=COPY, where COPY may have replacement strings", f)
+			return fmt.Errorf("--template: %q: give FILE=COPY, where the name COPY may contain replacement strings", f)
 		}
 		text, err := os.ReadFile(from)
 		if err != nil {

@@ -21,9 +21,13 @@ type terminalOptions struct {
 }
 
 func (o *terminalOptions) register(f *pflag.FlagSet) {
-	f.BoolVar(&o.tty, "tty", false, "give each command the terminal, as for an editor: one at a time, and its output at once")
-	f.BoolVar(&o.openTTY, "open-tty", false, "let commands read from the terminal; the rest stays as it is")
-	f.BoolVarP(&o.interactive, "interactive", "p", false, "ask at the terminal before each command, and run it if the answer begins with y")
+	f.BoolVar(&o.tty, "tty", false,
+		"give each command the terminal, as an editor needs; commands run one at a time and write their output "+
+			"directly")
+	f.BoolVar(&o.openTTY, "open-tty", false,
+		"let commands read from the terminal, without changing how many run or how their output is printed")
+	f.BoolVarP(&o.interactive, "interactive", "p", false,
+		"ask on the terminal before each command, and run the command only if the answer begins with y")
 	f.Lookup("open-tty").Hidden = true
 }
 
@@ -56,14 +60,14 @@ func (a *asker) ask(line string, out io.Writer) (yes bool, err error) {
 	if a.terminal == nil {
 		f, err := os.Open(terminalPath)
 		if err != nil {
-			return false, fmt.Errorf("--interactive asks at the terminal, and there is none: %w", err)
+			return false, fmt.Errorf("--interactive requires a terminal: %w", err)
 		}
 		a.terminal = bufio.NewReader(f) // it is open until the process ends, since a read cannot be interrupted
 	}
 	fmt.Fprintf(out, "%s ?...", line)
 	answer, err := a.terminal.ReadString('\n')
 	if err != nil && answer == "" {
-		return false, fmt.Errorf("--interactive: the terminal has no answer: %w", err)
+		return false, fmt.Errorf("--interactive: cannot read an answer from the terminal: %w", err)
 	}
 	return strings.HasPrefix(strings.ToLower(answer), "y"), nil
 }

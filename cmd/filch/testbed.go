@@ -19,18 +19,21 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-const testbedLong = `Racks of real nodes in containers on this machine, to see filch at work and to break it.
+const testbedLong = `Run a test cluster in containers on this machine, so that you can watch filch work and try
+out failures.
 
-It needs a Docker engine, and docker-compose or docker compose. The image is made of this very
-program, from nothing, so no registry is asked. Each rack is a network; a backbone joins them.
-All nodes share a directory, which is "files" in the testbed's directory here and ` + compose.Shared + ` there.
-Everything about a testbed is in its directory; compose's own verbs work there, too.`
+You need a Docker engine and either "docker compose" or "docker-compose". filch builds the image from its own
+binary, without downloading a base image. Each rack of nodes gets its own network, and a backbone network connects
+the racks.
+
+All files of a testbed are in one directory, where you can also run Compose commands. Its subdirectory "files" is
+shared by all nodes, which see it as ` + compose.Shared + `.`
 
 // newTestbedCmd is `filch testbed`.
 func newTestbedCmd() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "testbed",
-		Short: "Make racks of nodes in containers on this machine",
+		Short: "Run a test cluster in containers on this machine",
 		Long:  testbedLong,
 		Example: `  filch testbed up --racks 3 --nodes 3
   docker exec filch-r1n1 filch run 'sleep 1; hostname' ::: 1 2 3 4 5 6 7 8 9
@@ -61,7 +64,7 @@ type testbed struct {
 
 // where adds the flags that all verbs have.
 func (t *testbed) where(c *cobra.Command) {
-	c.Flags().StringVar(&t.dir, "dir", "filch-testbed", "the testbed's `DIR`")
+	c.Flags().StringVar(&t.dir, "dir", "filch-testbed", "keep the testbed's files in the directory `DIR`")
 	if err := c.MarkFlagDirname("dir"); err != nil {
 		panic(err) // a bug: there is no such flag
 	}
@@ -71,16 +74,24 @@ func (t *testbed) where(c *cobra.Command) {
 func (t *testbed) what(c *cobra.Command) {
 	f := c.Flags()
 	f.SortFlags = false
-	f.IntVar(&t.plan.Racks, "racks", compose.DefaultRacks, "`N` racks")
-	f.IntVar(&t.plan.PerRack, "nodes", compose.DefaultPerRack, "`N` nodes in each rack")
-	f.Float64Var(&t.plan.CPUs, "cpus", compose.DefaultCPUs, "`CORES` that a node may use at most")
-	f.Float64Var(&t.plan.SlowCPUs, "slow", compose.DefaultSlow, "`CORES` of the one slow node, the last one; 0: none is slow")
-	f.StringVar(&t.plan.Project, "project", compose.DefaultProject, "`NAME` with which image, containers and networks begin")
-	f.StringVar(&t.subnet, "subnet", compose.DefaultSubnet, "addresses of the testbed: a /16 `NETWORK` that nothing else here uses")
-	f.StringVar(&t.plan.User, "user", compose.Caller(), "`UID:GID` of the nodes, and so of the commands that they run")
-	f.StringVar(&t.parts.Filch, "binary", "", "the filch in the image: a static `FILE` for the engine's architecture (default: this program)")
-	f.StringVar(&t.parts.Busybox, "busybox", "", "the shell in the image: a static busybox, a `FILE` (default: the one of this machine, if it has one)")
-	f.StringArrayVar(&t.parts.Programs, "program", nil, "put another static `FILE` into the image, in /bin; may be repeated")
+	f.IntVar(&t.plan.Racks, "racks", compose.DefaultRacks, "create `N` racks")
+	f.IntVar(&t.plan.PerRack, "nodes", compose.DefaultPerRack, "create `N` nodes in each rack")
+	f.Float64Var(&t.plan.CPUs, "cpus", compose.DefaultCPUs, "limit each node to this number of `CORES`")
+	f.Float64Var(&t.plan.SlowCPUs, "slow", compose.DefaultSlow,
+		"make the last node slow by limiting it to this number of `CORES`; 0 makes no node slow")
+	f.StringVar(&t.plan.Project, "project", compose.DefaultProject,
+		"begin the names of the image, the containers and the networks with `NAME`")
+	f.StringVar(&t.subnet, "subnet", compose.DefaultSubnet,
+		"take the testbed's addresses from this /16 `NETWORK`, which must be unused on this machine")
+	f.StringVar(&t.plan.User, "user", compose.Caller(), "run the nodes and their commands as `UID:GID`")
+	f.StringVar(&t.parts.Filch, "binary", "",
+		"put the filch binary `FILE` into the image; it must be statically linked for the Docker engine's "+
+			"architecture (default: this program)")
+	f.StringVar(&t.parts.Busybox, "busybox", "",
+		"use the statically linked busybox `FILE` as the shell in the image (default: this machine's busybox, if "+
+			"it has one)")
+	f.StringArrayVar(&t.parts.Programs, "program", nil,
+		"add the statically linked program `FILE` to /bin in the image; may be repeated")
 	t.where(c)
 }
 
@@ -92,7 +103,7 @@ func (t *testbed) complete(arch string, said io.Writer) (err error) {
 	}
 	if t.parts.Filch == "" {
 		if runtime.GOOS != "linux" {
-			return errors.New("containers run Linux, and this program does not: build one with GOOS=linux CGO_ENABLED=0 go build, and name it by --binary")
+			return errors.New("the containers need a Linux build of filch: build one with \"GOOS=linux CGO_ENABLED=0 go build\", and pass it with --binary")
 		}
 		if t.parts.Filch, err = os.Executable(); err != nil {
 			return err
@@ -103,7 +114,7 @@ func (t *testbed) complete(arch string, said io.Writer) (err error) {
 	}
 	if t.parts.Busybox == "" {
 		if t.parts.Busybox, err = compose.FindShell(arch); err != nil {
-			fmt.Fprintf(said, "filch: %v. Without one only commands without shell syntax run there, and only programs that --program adds\n", err)
+			fmt.Fprintf(said, "filch: %v. Without a shell, the containers can run only programs added with --program, and no commands that use shell syntax\n", err)
 		}
 	}
 	return nil
@@ -119,7 +130,7 @@ func newTestbedUpCmd() *cobra.Command {
 	var t testbed
 	c := &cobra.Command{
 		Use:   "up",
-		Short: "Write a testbed, build its image, start it, and wait until all nodes see each other",
+		Short: "Create and start a testbed, and wait until its nodes are connected",
 		Args:  noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
 			ctx, stop := untilEnd(c)
@@ -128,8 +139,11 @@ func newTestbedUpCmd() *cobra.Command {
 		},
 	}
 	t.what(c)
-	c.Flags().BoolVar(&t.metrics, "metrics", false, "start Prometheus (127.0.0.1:9090) and Grafana (127.0.0.1:3000), too; their images come from a registry")
-	c.Flags().DurationVar(&t.timeout, "timeout", 2*time.Minute, "give up waiting for the nodes after `TIME`")
+	c.Flags().BoolVar(&t.metrics, "metrics", false,
+		"also start Prometheus (127.0.0.1:9090) and Grafana (127.0.0.1:3000), downloading their images from a "+
+			"registry")
+	c.Flags().DurationVar(&t.timeout, "timeout", 2*time.Minute,
+		"give up if the nodes have not found each other after `TIME`")
 	return c
 }
 
@@ -153,7 +167,7 @@ func (t *testbed) up(ctx context.Context, out, said io.Writer) error {
 		args = append([]string{"--profile", compose.MetricsProfile}, args...)
 	}
 	if err := engine.Run(ctx, t.dir, said, args...); err != nil {
-		return fmt.Errorf("%w; why is above (where pools overlap, --subnet chooses other addresses). What is there is removed by %s", err, t.end())
+		return fmt.Errorf("%w; see the error above (if address pools overlap, choose another --subnet). To clean up, run: %s", err, t.end())
 	}
 	return t.found(ctx, engine, out)
 }
@@ -163,7 +177,7 @@ func (t *testbed) found(ctx context.Context, engine *compose.Engine, out io.Writ
 	ctx, cancel := context.WithTimeoutCause(ctx, t.timeout, errors.New("gave up after "+t.timeout.String()))
 	defer cancel()
 	if err := engine.Assemble(ctx, &t.plan); err != nil {
-		return fmt.Errorf("%w (%s logs, in %s, tells what they say)", err, engine.Compose(), t.dir)
+		return fmt.Errorf("%w (to see the nodes' logs, run \"%s logs\" in %s)", err, engine.Compose(), t.dir)
 	}
 	first := t.plan.Nodes()[0].Container
 	members, err := engine.Members(ctx, first)
@@ -179,7 +193,7 @@ func (t *testbed) found(ctx context.Context, engine *compose.Engine, out io.Writ
 	}
 	_, err = fmt.Fprintf(out, `
 try       docker exec %s filch %s
-files     %s/files is %s in all nodes
+files     %s/files is mounted at %s on every node
 cut       docker network disconnect %s %[1]s
 end       %[6]s
 `, first, try, t.dir, compose.Shared, t.plan.Nodes()[0].Spine, t.end())
@@ -197,7 +211,7 @@ func newTestbedStatusCmd() *cobra.Command {
 	var t testbed
 	c := &cobra.Command{
 		Use:   "status",
-		Short: "Show a testbed's containers, and the cluster as one of its nodes sees it",
+		Short: "Show a testbed's containers and nodes",
 		Args:  noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
 			ctx, stop := untilEnd(c)
@@ -221,11 +235,11 @@ func (t *testbed) status(ctx context.Context, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	var last error = errors.New("no node runs")
+	var last error = errors.New("no node is running")
 	for _, container := range up {
 		members, err := engine.Members(ctx, container)
 		if err == nil {
-			fmt.Fprintf(out, "\nas %s sees it:\n", container)
+			fmt.Fprintf(out, "\nthe cluster as seen from %s:\n", container)
 			return writeNodes(out, members, outputText)
 		}
 		last = err
@@ -236,7 +250,7 @@ func (t *testbed) status(ctx context.Context, out io.Writer) error {
 // there is the engine, and an error if there is no testbed in the directory.
 func (t *testbed) there(ctx context.Context) (*compose.Engine, error) {
 	if _, err := compose.ProjectIn(t.dir); err != nil {
-		return nil, fmt.Errorf("there is no testbed in %s: %w; --dir says where it is", strings.TrimSuffix(t.dir, "/"), err)
+		return nil, fmt.Errorf("there is no testbed in %s: %w; give its directory with --dir", strings.TrimSuffix(t.dir, "/"), err)
 	}
 	return compose.Find(ctx)
 }
@@ -246,9 +260,9 @@ func newTestbedDownCmd() *cobra.Command {
 	var t testbed
 	c := &cobra.Command{
 		Use:   "down",
-		Short: "Have a testbed's nodes leave, and remove its containers, networks and image",
-		Long: `Have a testbed's nodes leave, and remove its containers, networks and image. Its directory
-stays, with what is in files.`,
+		Short: "Stop a testbed and remove its containers, networks and image",
+		Long: `Shut down a testbed's nodes, and remove its containers, networks and image. The testbed's directory
+is kept, including the shared subdirectory "files".`,
 		Args: noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
 			ctx, stop := untilEnd(c)
@@ -258,7 +272,7 @@ stays, with what is in files.`,
 				return err
 			}
 			if err := engine.Down(ctx, t.dir, c.ErrOrStderr()); err != nil {
-				return fmt.Errorf("%w; what is left can be seen with docker ps -a", err)
+				return fmt.Errorf("%w; list the remaining containers with \"docker ps -a\"", err)
 			}
 			return nil
 		},
@@ -272,10 +286,12 @@ func newTestbedPlanCmd() *cobra.Command {
 	var t testbed
 	c := &cobra.Command{
 		Use:   "plan",
-		Short: "Write a testbed's directory, compose file and build context, and start nothing",
-		Long: `Write a testbed's directory, and start nothing. No engine is needed. Then, in that
-directory, docker-compose (or docker compose) build and up -d do the rest; "--profile metrics" has
-Prometheus and Grafana, too.`,
+		Short: "Write a testbed's Compose file and build context without starting it",
+		Long: `Write a testbed's directory, with its Compose file and build context, without starting anything.
+This does not need a Docker engine.
+
+To start the testbed yourself, run "docker compose build" and "docker compose up -d" in that directory. Add
+"--profile metrics" to include Prometheus and Grafana.`,
 		Args: noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if err := t.complete("", c.ErrOrStderr()); err != nil {
@@ -284,7 +300,7 @@ Prometheus and Grafana, too.`,
 			if err := t.plan.Write(t.dir, t.parts, ""); err != nil {
 				return err
 			}
-			_, err := fmt.Fprintf(c.OutOrStdout(), "%d racks of %d nodes in %s\n", t.plan.Racks, t.plan.PerRack, t.dir)
+			_, err := fmt.Fprintf(c.OutOrStdout(), "wrote the files for %d racks of %d nodes to %s\n", t.plan.Racks, t.plan.PerRack, t.dir)
 			return err
 		},
 	}

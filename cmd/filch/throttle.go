@@ -30,11 +30,18 @@ type throttleOptions struct {
 }
 
 func (o *throttleOptions) register(f *pflag.FlagSet) {
-	f.StringVar(&o.load, "load", "", "start commands only while fewer than `N` processes run here; also N% of the CPUs")
-	f.StringVar(&o.memFree, "memfree", "", "start commands only while this `SIZE` of memory is free here: 2G")
-	f.BoolVar(&o.noSwap, "noswap", false, "start no commands while this machine moves memory to disk and back")
-	f.StringVar(&o.limit, "limit", "", "start commands only while `COMMAND` succeeds; it may be 'load N', 'mem SIZE' or 'io PERCENT'")
-	f.StringVar(&o.memSuspend, "memsuspend", "", "stop the youngest commands for a while when less than twice this `SIZE` of memory is free here")
+	f.StringVar(&o.load, "load", "",
+		"start commands only while this machine's load (the number of running processes) is below `N`; N% is a "+
+			"percentage of the number of CPUs")
+	f.StringVar(&o.memFree, "memfree", "",
+		"start commands only while this machine has at least `SIZE` of free memory, such as 2G")
+	f.BoolVar(&o.noSwap, "noswap", false, "do not start commands while this machine is swapping")
+	f.StringVar(&o.limit, "limit", "",
+		"start commands only while the shell command `COMMAND` succeeds; instead of a shell command, you can give "+
+			"one of the built-in checks 'load N', 'mem SIZE' and 'io PERCENT'")
+	f.StringVar(&o.memSuspend, "memsuspend", "",
+		"suspend commands, newest first, when this machine's free memory falls below twice `SIZE`; with 1G, for "+
+			"example, suspending begins below 2G")
 }
 
 // flag is the first one that was given; "" if none was.
@@ -145,7 +152,7 @@ func (t *throttle) wait(ctx context.Context) bool {
 		}
 		if !t.told {
 			t.told = true
-			t.notice("waiting before the next command: %s", why)
+			t.notice("delaying the next command: %s", why)
 		}
 		select {
 		case <-time.After(throttlePeriod):
@@ -160,13 +167,13 @@ func (t *throttle) busy() (why string, err error) {
 	if t.mostRunning > 0 {
 		running, err := runningProcesses()
 		if err != nil || running >= t.mostRunning {
-			return fmt.Sprintf("%d processes run, and --load allows %d", running, t.mostRunning), err
+			return fmt.Sprintf("%d processes are running, and --load allows %d", running, t.mostRunning), err
 		}
 	}
 	if t.leastFree > 0 {
 		free, err := freeMemory()
 		if err != nil || free < t.leastFree {
-			return fmt.Sprintf("%d MiB of memory are free, and %d are wanted (--memfree, --memsuspend, --limit)", free>>20, t.leastFree>>20), err
+			return fmt.Sprintf("%d MiB of memory are free, but %d MiB are required (--memfree, --memsuspend, --limit)", free>>20, t.leastFree>>20), err
 		}
 	}
 	if t.noSwap {
@@ -182,12 +189,12 @@ func (t *throttle) busy() (why string, err error) {
 		}
 	}
 	if t.limit != "" && exec.Command("sh", "-c", t.limit).Run() != nil {
-		return "the command of --limit fails", nil
+		return "the --limit command exited with a non-zero status", nil
 	}
 	return "", nil
 }
 
-var errNoProc = errors.New("this system does not tell: it needs /proc, as on Linux")
+var errNoProc = errors.New("checking this machine's load, memory or I/O requires /proc, which this system does not have")
 
 // runningProcesses is how many run now, apart from this one.
 func runningProcesses() (int, error) {

@@ -17,7 +17,7 @@ import (
 type timedOut struct{ limit time.Duration }
 
 func (t timedOut) Error() string {
-	return fmt.Sprintf("ended after %v, its time-out", t.limit.Round(time.Millisecond))
+	return fmt.Sprintf("timed out after %v", t.limit.Round(time.Millisecond))
 }
 
 // A timekeeper ends attempts that run too long. If the limit is a part of the
@@ -151,12 +151,12 @@ func parseEnding(s string) (asks []proc.Ask, err error) {
 			a.Signal = syscall.Signal(n)
 		}
 		if a.Signal <= 0 || a.Signal > maxSignal {
-			return nil, fmt.Errorf("%q is no signal: give signals and milliseconds in turn, such as INT,5000,TERM,200", words[0])
+			return nil, fmt.Errorf("%q is not a signal: give alternating signals and milliseconds, such as INT,5000,TERM,200", words[0])
 		}
 		if words = words[1:]; len(words) > 0 {
 			n, err := strconv.ParseUint(words[0], 10, 31)
 			if err != nil {
-				return nil, fmt.Errorf("%q is no number of milliseconds: give signals and milliseconds in turn, such as INT,5000,TERM,200", words[0])
+				return nil, fmt.Errorf("%q is not a number of milliseconds: give alternating signals and milliseconds, such as INT,5000,TERM,200", words[0])
 			}
 			a.Wait, words = time.Duration(n)*time.Millisecond, words[1:]
 		}

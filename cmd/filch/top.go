@@ -23,21 +23,46 @@ func newTopCmd() *cobra.Command {
 	var local localNode
 	c := &cobra.Command{
 		Use:   "top",
-		Short: "Watch the jobs and nodes of the cluster",
-		Long: `Show the cluster, anew every two seconds: the trouble of the last day, jobs, nodes, and the commands that use most
-memory. Where standard output is no terminal, print it once. NO_COLOR turns colours off.
+		Short: "Watch the cluster's jobs and nodes in the terminal",
+		Long: `Show the last day's problems, the cluster's jobs and nodes, and the commands that use the most
+memory. The screen refreshes every two seconds. If standard output is not a terminal, filch prints the screen
+once. Set NO_COLOR to turn off colours.
 
-  arrows, Tab   choose a row, or the next table        s, r   sort that table by its next column; reverse it
-  Enter, Esc    a job's tasks, a task's output; back   /      find rows by a text
-  x, R          cancel the job; run its failed tasks   f, n   of tasks: the next state; the next thousand
-  c, d          cordon the node, or end that; drain it q      end
+  arrows  select a row
+  Tab     move to the next table
+  Enter   open a job's tasks, or a task's output
+  Esc     go back
+  s       sort the table by its next column
+  r       reverse the sort order
+  /       search for rows that contain a text
+  f       in a list of tasks, filter by state; press again for the next state
+  n       in a list of tasks, show the next 1000 tasks
+  x       cancel the selected job
+  R       retry the failed tasks of the selected job
+  c       cordon or uncordon the selected node
+  d       drain the selected node
+  q       quit
 
-x, R, c and d ask first, and show the command that does the same.
+The keys x, R, c and d ask for confirmation and show the equivalent filch command.
 
-LEFT is the least and the most that the job's pace so far suggests; "-" if that is too uneven. CPU and MEMORY are of the
-whole machine, DISK is what is free, SPEED is as in "filch nodes". In CORES each letter is a core, and says how far its
-task is from where it was submitted:
-  o there   r same machine or rack   z same zone   f farther   * busy   . free   - cordoned   ? silent`,
+The CORES/FAIR column shows how many cores a job is using in the whole cluster, and how many are its fair share. If
+the job's tasks are waiting for cores, the WHY column names the job's main competitor for cores: either one job, or
+the jobs of another node.
+
+LEFT is a job's estimated remaining time, or "-" if its tasks finish too irregularly for an estimate. CPU and MEMORY
+show the use of the whole machine, DISK shows the free space, and SPEED shows how fast the node runs tasks compared
+with the other nodes.
+
+In the CORES column, each character stands for one core:
+
+  o  running a task that was submitted on this same node
+  r  running a task from the same machine or rack
+  z  running a task from the same zone
+  f  running a task from farther away
+  *  busy
+  .  idle
+  -  cordoned
+  ?  unknown, because the node is not answering`,
 		Args: noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
 			ctx := contextOf(c)
@@ -210,9 +235,9 @@ func (v *topView) headline() []string {
 	case members.at.IsZero() && (members.err != nil || v.now.Sub(v.began) >= oldMembers):
 		return []string{alarm("NO ANSWER for "+age(members.at), members.err)}
 	case members.at.IsZero():
-		return []string{"asking …"}
+		return []string{"loading …"}
 	case members.err != nil || v.now.Sub(members.at) >= oldMembers:
-		return []string{faint.on(ansi.Strip(v.counts())), alarm("NO ANSWER from the node; all this is "+age(members.at)+" old", members.err)}
+		return []string{faint.on(ansi.Strip(v.counts())), alarm("NO ANSWER from the node; this data is "+age(members.at)+" old", members.err)}
 	case work.err != nil || v.now.Sub(cmp.Or(work.at, v.began)) >= oldWork:
 		return []string{v.counts(), alarm("NO ANSWER about jobs for "+age(work.at), work.err)}
 	}
@@ -249,7 +274,7 @@ func (v *topView) counts() string {
 	}
 	text := fmt.Sprintf("%s, %d of %d cores busy, ", nodes.on(fmt.Sprintf("%d of %d nodes up", alive, len(v.members.is))), busy, cores)
 	if v.work.at.IsZero() {
-		return text + "asking for jobs …"
+		return text + "loading jobs …"
 	}
-	return text + fmt.Sprintf("%s open, %s failed in 24h", tasks(open), failedCell(failed).text)
+	return text + fmt.Sprintf("%s unfinished, %s failed in 24h", tasks(open), failedCell(failed).text)
 }

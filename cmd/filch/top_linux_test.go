@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestTopOnATerminal stays until q, and has colours unless NO_COLOR is set; where there is no terminal it prints once, without colours.
@@ -25,7 +26,7 @@ func TestTopOnATerminal(t *testing.T) {
 		if err := unix.IoctlSetWinsize(int(screen.keys.Fd()), unix.TIOCSWINSZ, &unix.Winsize{Row: 24, Col: 80}); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the node is on the screen", func() bool {
+		steady.Until(t, "the node is on the screen", func() bool {
 			screen.mu.Lock()
 			defer screen.mu.Unlock()
 			return strings.Contains(screen.seen, "only-one")
@@ -37,9 +38,9 @@ func TestTopOnATerminal(t *testing.T) {
 		screen.mu.Unlock()
 		if noColour != "" {
 			screen.press("Gc")
-			screen.expect("only-one start nothing more?")
+			screen.expect("only-one so that it starts no new tasks?")
 			screen.press("y")
-			eventually(t, "the node is cordoned", func() bool {
+			steady.Until(t, "the node is cordoned", func() bool {
 				is, err := control.NewClient(p.socket).Cordon(t.Context(), "", control.Cordoning{}, 0)
 				return err == nil && is.Cordoned
 			})

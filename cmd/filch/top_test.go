@@ -56,7 +56,8 @@ func busyCluster() topView {
 			{ID: "x/1.3", Runs: "gzip", State: control.JobPaused, Tasks: 16, Paused: "its node ended three times"},
 			{ID: "x/1.2", Name: longNames[1], State: control.JobRunning, Tasks: 1},
 		}},
-		{Node: "laptop", Runs: []control.Run{{ID: "run-0123456789abcdef", Name: "run", Runs: "convert {} {.}.jpg", Tasks: 40, Done: 10, Running: 2}}},
+		{Node: "laptop", Runs: []control.Run{{ID: "run-0123456789abcdef", Name: "run", Runs: "convert {} {.}.jpg", Tasks: 40, Done: 10, Running: 2,
+			Share: &control.Share{Cores: 2.04, FairCores: 7.96, Behind: "the jobs of web0"}}}},
 	}
 	v.failures.is = explainedFailures{control.Failures{
 		Jobs: []control.FailedJob{{
@@ -136,15 +137,15 @@ func TestTopShowsTheChosenRow(t *testing.T) {
 func TestTopActsAfterAY(t *testing.T) {
 	u := watching(t, 80, 24)
 	u.presses("tab tab x")
-	u.sees("Cancel job sky-?[2Jstack with 1673 of 4800 tasks open?\n= filch cancel web0/1.4   y does it")
+	u.sees("Cancel job sky-?[2Jstack with 1673 of 4800 tasks unfinished?\n= filch cancel web0/1.4   y confirms")
 	u.presses("n")
-	u.sees("not done")
+	u.sees("nothing was changed")
 	u.presses("R")
 	u.sees("3 tasks that failed?\n= filch retry --state failed web0/1.4 ")
 	u.presses("enter down down x")
-	u.sees("Cancel job a天の川", "s-17 with 1 of 1 task open?\n")
+	u.sees("Cancel job a天の川", "s-17 with 1 of 1 task unfinished?\n")
 	u.presses("x down x")
-	u.sees("ends with Ctrl-C in its own terminal")
+	u.sees("press Ctrl-C in its terminal")
 	u.presses("tab d")
 	u.sees("= filch drain web0 ")
 	u.presses("q down c")
@@ -181,7 +182,7 @@ func TestTopSortsAndFinds(t *testing.T) {
 		t.Errorf("a row without the text is shown:\n%s", u.screen())
 	}
 	u.presses("esc enter")
-	u.sees("web0: the commands that run now", "stack 7", "3.0G", "gpu=0", "thumb a.png")
+	u.sees("web0: running commands", "stack 7", "3.0G", "gpu=0", "thumb a.png")
 }
 
 // TestTopSaysHowOldItsFiguresAre within five seconds, also if the node is frozen and no request fails.
@@ -192,10 +193,10 @@ func TestTopSaysHowOldItsFiguresAre(t *testing.T) {
 		t.Errorf("fresh figures count as old:\n%s", u.screen())
 	}
 	u.gets(topTick(read.Add(4 * time.Second)))
-	u.sees("cores busy", "\nNO ANSWER from the node; all this is 4s old\n")
+	u.sees("cores busy", "\nNO ANSWER from the node; this data is 4s old\n")
 	u.gets(topTick(read.Add(75 * time.Second)))
 	u.gets(topNews(func(v *topView) { v.members.err = errors.New("gone") }))
-	u.sees("all this is 1m15s old: gone\n")
+	u.sees("this data is 1m15s old: gone\n")
 	u.gets(topNews(func(v *topView) { v.members.at, v.members.err = v.now, nil }))
 	u.sees("NO ANSWER about jobs for 1m15s")
 }

@@ -22,7 +22,7 @@ type topAction struct {
 
 // lines returns the question and the command.
 func (a *topAction) lines(width int) []string {
-	const answers = "   y does it, any other key does not"
+	const answers = "   y confirms, any other key aborts"
 	room := width - ansi.StringWidth(a.verb+"  "+a.extent+"?")
 	question := strings.TrimSpace(a.verb+" "+shortened(plain(a.name), max(room, leastName))+" "+a.extent) + "?"
 	return []string{yellow.on(question), "= " + shortened(a.command, max(width-len(answers)-2, 2*goodName)) + answers}
@@ -38,16 +38,16 @@ const topPatience = 10 * time.Second
 func (m *topModel) answer(key string) tea.Cmd {
 	asked, ctx := m.asks, m.ctx
 	if m.asks = nil; key != "y" {
-		m.said = "not done"
+		m.said = "nothing was changed"
 		return nil
 	}
-	m.said = "asking …"
+	m.said = "sending the request …"
 	return func() tea.Msg {
 		ctx, cancel := context.WithTimeout(ctx, topPatience)
 		defer cancel()
 		said, err := asked.do(ctx)
 		if err != nil {
-			said = "not confirmed: " + err.Error()
+			said = "the node did not confirm: " + err.Error()
 		}
 		return topDone(said)
 	}
@@ -61,7 +61,7 @@ func (m *topModel) action(r *topRow, key string) (_ *topAction, refusal string) 
 	case r.job != nil:
 		return jobAction(m.client, r.job, r.home, key), ""
 	case key == "x" && r.opens != nil && r.opens.run != "":
-		return nil, `a "filch run" ends with Ctrl-C in its own terminal`
+		return nil, `to stop a "filch run", press Ctrl-C in its terminal`
 	}
 	return nil, ""
 }
@@ -76,11 +76,11 @@ func nodeAction(client *control.Client, node *control.Member, key string) *topAc
 	}
 	switch {
 	case key == "c" && !on:
-		return cordon("Have", "uncordon", "start work again", "starts work again")
+		return cordon("Uncordon", "uncordon", "so that it starts tasks again", "can start tasks again")
 	case key == "c":
-		return cordon("Have", "cordon", "start nothing more", "starts nothing more")
+		return cordon("Cordon", "cordon", "so that it starts no new tasks", "starts no new tasks")
 	case key == "d" && on:
-		return cordon("Drain", "drain", "", "starts nothing more; it is empty when no job stands beside it")
+		return cordon("Drain", "drain", "", "starts no new tasks; it is empty once its running tasks have finished")
 	}
 	return nil
 }
@@ -89,7 +89,7 @@ func jobAction(client *control.Client, j *control.Job, home, key string) *topAct
 	short := plain(shortNode(home)) + "/" + shortJob(j.ID)
 	switch {
 	case key == "x" && j.Ended == nil:
-		extent := fmt.Sprintf("with %d of %s open", openTasks(j), tasks(j.Tasks))
+		extent := fmt.Sprintf("with %d of %s unfinished", openTasks(j), tasks(j.Tasks))
 		return &topAction{"Cancel job", jobName(j), extent, "filch cancel " + short, func(ctx context.Context) (string, error) {
 			_, err := client.Cancel(ctx, j.ID, 0)
 			return short + " is cancelled", err
@@ -97,7 +97,7 @@ func jobAction(client *control.Client, j *control.Job, home, key string) *topAct
 	case key == "R" && j.Failed > 0:
 		return &topAction{"Run", jobName(j), "again: " + tasks(j.Failed) + " that failed", "filch retry --state failed " + short, func(ctx context.Context) (string, error) {
 			again, err := client.Retry(ctx, j.ID, control.Retrying{States: []string{control.TaskFailed}})
-			return "the failed tasks are job " + shortJob(again.ID) + " now", err
+			return "the failed tasks were resubmitted as job " + shortJob(again.ID), err
 		}}
 	}
 	return nil

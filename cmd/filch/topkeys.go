@@ -191,7 +191,7 @@ func (m *topModel) nextPanel(panels []panel) {
 func (m *topModel) sort(panels []panel, reverse bool) {
 	at, row := m.chosen(panels)
 	if row == nil {
-		m.said = "choose a row of the table first, with the arrows or Tab"
+		m.said = "select a row first, with the arrow keys or Tab"
 		return
 	}
 	p := &panels[at]
@@ -239,8 +239,8 @@ func (m *topModel) footer(panels []panel) []string {
 			keys = append(keys, cyan.on(key)+" "+does)
 		}
 	}
-	offer(true, "q", "ends")
-	offer(m.place.filter != "", "Esc", fmt.Sprintf("drops /%s", shortened(m.place.filter, goodName)))
+	offer(true, "q", "quit")
+	offer(m.place.filter != "", "Esc", fmt.Sprintf("clear /%s", shortened(m.place.filter, goodName)))
 	offer(m.place.filter == "" && len(m.back) > 0, "Esc", "back")
 	offer(m.place.kind == placeOutput, "↑↓", "scroll")
 	offer(m.place.kind != placeOutput && row == nil, "↑↓", "choose")

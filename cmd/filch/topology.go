@@ -16,12 +16,12 @@ func newTopologyCmd() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "topology",
-		Short: "Show the CPUs of this machine, and what they share",
-		Long: `Show the machine as filch sees it: what its CPUs share, how far apart they
-are, and how many of them this process may use.
+		Short: "Show this machine's CPUs and the caches that they share",
+		Long: `Show this machine's CPUs as filch sees them: which cores, caches and memory they share, how far
+apart they are, and how many of them this process may use.
 
-With --root DIR, show the machine whose /sys and /proc were copied to DIR (or
-packed into DIR.tar, .tar.gz or .tar.bz2) instead of this one.`,
+With --root DIR, filch describes another machine from a copy of its /sys and /proc. The copy can be the directory
+DIR, or an archive named DIR.tar, DIR.tar.gz or DIR.tar.bz2.`,
 		Example: `  filch topology
   filch topology --root dumps/server
   filch topology -o json | jq '.cpus[] | select(.thread == 0).cpu'`,
@@ -32,12 +32,13 @@ packed into DIR.tar, .tar.gz or .tar.bz2) instead of this one.`,
 				return err
 			}
 			if err != nil {
-				fmt.Fprintf(cmd.ErrOrStderr(), "filch: this machine cannot be read in full: %v\n", err)
+				fmt.Fprintf(cmd.ErrOrStderr(), "filch: cannot read the full hardware topology of this machine: %v\n", err)
 			}
 			return writeTopology(cmd.OutOrStdout(), t, output)
 		},
 	}
-	cmd.Flags().StringVar(&root, "root", "", "read the machine whose root directory was copied to `DIR`")
+	cmd.Flags().StringVar(&root, "root", "",
+		"describe the machine whose /sys and /proc were copied to `DIR`, instead of this machine")
 	output.register(cmd)
 	return cmd
 }

@@ -83,10 +83,10 @@ func TestTopologyRefuses(t *testing.T) {
 		says string
 		args []string
 	}{
-		{"no machine described here", []string{"--root", t.TempDir()}},
+		{"no machine description found", []string{"--root", t.TempDir()}},
 		{"no such file", []string{"--root", filepath.Join(t.TempDir(), "nowhere")}},
-		{"there is text and json", []string{"-o", "yaml"}},
-		{`"surplus" is too much`, []string{"surplus"}},
+		{"must be text or json", []string{"-o", "yaml"}},
+		{`unexpected argument "surplus"`, []string{"surplus"}},
 		{"unknown flag", []string{"--rot", "x"}},
 	} {
 		out, err := runTopology(t, c.args...)

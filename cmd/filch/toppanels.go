@@ -57,10 +57,10 @@ func (v *topView) troublePanel() panel {
 		case m.State == control.StateFailed && !slices.ContainsFunc(failures.Lost, func(l control.LostNode) bool { return l.NodeID == m.ID && l.Back == nil }):
 			ofNode(m.ID, name, m.Gone, red.on("node lost"), "")
 		case m.State == control.StateSuspect:
-			ofNode(m.ID, name, nil, red.on("no answer"), "it may be lost")
+			ofNode(m.ID, name, nil, red.on("no answer"), "the node may be down")
 		case m.State == control.StateAlive && g != nil:
 			if g.DiskFilling {
-				ofNode(m.ID, name, nil, red.on("disk fills"), diskOutlook(g))
+				ofNode(m.ID, name, nil, red.on("disk filling"), diskOutlook(g))
 			}
 			if g.Slow && g.Speed != nil {
 				ofNode(m.ID, name, nil, yellow.on("slow"), fmt.Sprintf("tasks take %.1f times as long as elsewhere", 1 / *g.Speed))
@@ -75,7 +75,7 @@ func (v *topView) troublePanel() panel {
 		}
 	}
 	if n := max(v.work.is.Unasked, failures.Unasked); n > 0 {
-		ofNode("", fmt.Sprint(n, " nodes"), nil, yellow.on("jobs unknown"), "too many nodes have jobs to ask all")
+		ofNode("", fmt.Sprint(n, " nodes"), nil, yellow.on("jobs unknown"), "too many nodes have jobs to query them all")
 	}
 	if err := v.failures.err; err != nil && v.members.err == nil {
 		ofNode("", "failures", nil, yellow.on("unknown"), err.Error())
@@ -97,7 +97,7 @@ func (v *topView) failureRow(f *control.FailedJob) topRow {
 		why = strings.TrimSuffix(fmt.Sprintf("exit %d on %s: %s", *f.First[0].Exit, cmp.Or(shortNode(f.First[0].Host), "no node"), why), ": ")
 	}
 	if wentOnAlone(f) {
-		why = "went on alone, later tasks not counted; " + why
+		why = "the run continued without its node, later tasks not counted; " + why
 	}
 	what := cell{red.on(fmt.Sprintf("%d/%d failed", f.Failed, f.Tasks)), float64(f.Failed)}
 	r := topRow{id: "failure " + f.ID, cells: []cell{textCell(jobName(&f.Job)), ageCell(f.Last, v.now), what, textCell(why)}}
@@ -123,7 +123,7 @@ func (v *topView) jobs() []openJob {
 var topJobColumns = []column{
 	{head: "JOB", yield: itsMiddle}, {head: "HOME", yield: itsMiddle, spare: 3}, {head: "USER", yield: itsMiddle, spare: 6, ifAny: true},
 	{head: "TENANT", yield: itsMiddle, spare: 5, ifAny: true}, {head: "ENDED"}, {head: "RUN", spare: 1}, {head: "FAILED"}, {head: "PROGRESS", spare: 2}, {head: "LEFT"},
-	{head: "WHY", yield: itsEnd, spare: 4, ifAny: true},
+	{head: "WHY", yield: itsEnd, spare: 4, ifAny: true}, {head: "CORES/FAIR", spare: 3, ifAny: true},
 }
 
 func (v *topView) jobPanel(meter int) panel {
@@ -133,11 +133,12 @@ func (v *topView) jobPanel(meter int) panel {
 		share := float64(ended) / float64(max(1, j.Tasks))
 		r := topRow{id: "job " + cmp.Or(j.ID, j.run), cells: []cell{
 			textCell(jobName(&j.Job)), nodeCell(j.home), textCell(j.User), textCell(j.Tenant), {fmt.Sprintf("%d/%d", ended, j.Tasks), float64(ended)},
-			countCell(j.Running), failedCell(j.Failed), {gauge(share, 2*meter, green), share}, leftCell(&j.Job), textCell(cmp.Or(j.Paused, j.Waits)),
+			countCell(j.Running), failedCell(j.Failed), {gauge(share, 2*meter, green), share}, leftCell(&j.Job),
+			textCell(cmp.Or(j.Paused, j.Waits, j.Share.Waits())), shareCell(j.Share),
 		}}
 		switch {
 		case j.homeLost:
-			r.cells[5], r.cells[8] = noValue, cell{red.on("home lost"), math.Inf(1)}
+			r.cells[5], r.cells[8], r.cells[10] = noValue, cell{red.on("home lost"), math.Inf(1)}, noValue
 		case j.run != "":
 			r.opens = &topPlace{topQuery: topQuery{kind: placeCommands}, title: jobName(&j.Job), run: cmp.Or(j.ID, j.run)}
 		default:

@@ -150,9 +150,9 @@ func (p *topPlace) heading(width int) (lines []string) {
 	case p.kind == "":
 		return nil
 	case p.kind == placeCommands:
-		lines = []string{titled(": the commands that run now")}
+		lines = []string{titled(": running commands")}
 	case d.ID == "" && p.detail.err == nil:
-		lines = []string{titled(": asking …")}
+		lines = []string{titled(": loading …")}
 	case d.ID == "":
 		lines = []string{titled("")}
 	case p.kind == placeTasks:

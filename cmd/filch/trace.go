@@ -28,30 +28,32 @@ func newTraceCmd() *cobra.Command {
 	)
 	c := &cobra.Command{
 		Use:   "trace [flags] [job]",
-		Short: "Write which task ran when and where, for a trace viewer",
-		Long: `Write a job's tasks in the Trace Event Format, which chrome://tracing and https://ui.perfetto.dev show: a process for
-each node, and in it as many lanes as tasks ran at the same time. Zero is when the job was submitted.
+		Short: "Export a timeline of tasks for a trace viewer",
+		Long: `Print a timeline of a job's tasks in the Trace Event Format, which you can open in
+https://ui.perfetto.dev or chrome://tracing. The viewer shows each node as a process, and puts tasks that ran at the
+same time on separate rows. The timeline begins when the job was submitted.
 
-Of a task that was started several times it is the attempt that counted. Tasks that wait are left out; one that runs ends
-where the trace was written. An end is when the job's node heard of it: for commands on other nodes up to some
-milliseconds late.
+If a task started several times, the trace shows only the attempt that determined its final result. Waiting tasks
+are omitted, and running tasks are shown up to the present. A task's bar ends when its result arrived at the node
+that stores the job. If the task ran on another node, the bar can therefore be a few milliseconds too long.
 
-With --node or a time, write what nodes remember of the last day, as "filch history" does: each attempt of all jobs, or
-of JOB. Many short tasks are one bar. Zero is the first start.`,
+With --node, --at, --since or --until, filch instead builds the timeline from each node's record of the last day, as
+"filch history" does. This trace includes every attempt of all jobs, or of JOB if you give one. It merges
+consecutive short tasks into one bar, and begins when the first task started.`,
 		Example: `  filch trace 3.7 > trace.json
   filch trace --newest 0 3.7 | gzip > trace.json.gz
   filch trace --node web3 --at 1h > trace.json`,
-		Args:              arguments(0, 1, "which job"),
+		Args:              arguments(0, 1, "one job"),
 		ValidArgsFunction: local.completeJobs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			ofNodes := len(nodes) > 0 || when != period{}
 			switch {
 			case newest < 0:
-				return fmt.Errorf("--newest %d: give how many tasks, or 0 for all", newest)
+				return fmt.Errorf("--newest %d: give a positive number of tasks, or 0 for all", newest)
 			case ofNodes && c.Flags().Changed("newest"):
-				return errors.New("--newest is for the trace of a job: leave it out, and give a shorter time")
+				return errors.New("--newest applies only to the trace of a job, not to a trace selected with --node, --at, --since or --until: omit it, and choose a shorter period instead")
 			case !ofNodes && len(args) == 0:
-				return errors.New("trace: say which job, or give --node or a time: see filch help trace")
+				return errors.New("trace: give a job, --node or a period (see filch trace --help)")
 			}
 			client, err := local.find(contextOf(c))
 			if err != nil {
@@ -65,8 +67,9 @@ of JOB. Many short tasks are one bar. Zero is the first start.`,
 	}
 	local.register(c)
 	when.register(c)
-	c.Flags().IntVar(&newest, "newest", 100_000, "write at most the `N` tasks that ended last; 0: all")
-	c.Flags().StringArrayVar(&nodes, "node", nil, "write what `NODE` ran, by name or ID; may be repeated")
+	c.Flags().IntVar(&newest, "newest", 100_000, "include only the `N` tasks that finished last; 0 includes all tasks")
+	c.Flags().StringArrayVar(&nodes, "node", nil,
+		"include the tasks that ran on `NODE`, given by name or ID; may be repeated")
 	completeFlag(c, "node", local.completeNodes(0))
 	return c
 }
@@ -81,7 +84,7 @@ func traceJob(c *cobra.Command, client *control.Client, word string, newest int)
 		return err
 	}
 	if ran := job.Done + job.Failed; newest > 0 && ran > newest {
-		fmt.Fprintf(c.ErrOrStderr(), "filch: trace: these are the newest %d tasks; --newest 0 writes all\n", len(spans))
+		fmt.Fprintf(c.ErrOrStderr(), "filch: trace: the trace contains only the newest %d tasks; use --newest 0 to include all\n", len(spans))
 	}
 	return writeTrace(c.OutOrStdout(), map[string]any{"job": job.ID, "name": job.Name, "submitted": job.Submitted}, spans)
 }
@@ -94,7 +97,7 @@ func traceNodes(c *cobra.Command, client *control.Client, nodes []string, job st
 	zero, spans := spansOfNodes(all)
 	gaps := historyGaps(all, when)
 	if len(spans) == 0 {
-		gaps += "no task ran in that time\n"
+		gaps += "no task ran in that period\n"
 	}
 	for line := range strings.Lines(gaps) {
 		fmt.Fprint(c.ErrOrStderr(), "filch: trace: ", line)

@@ -26,24 +26,29 @@ func newUpCmd() *cobra.Command {
 	var o upOptions
 	cmd := &cobra.Command{
 		Use:   "up",
-		Short: "Make this machine a node, in the foreground",
-		Long: `Make this machine a node: find the other nodes, share work with them, and serve the other commands on a
-socket that only this user may open. SIGTERM and SIGINT end the node with a goodbye, a second one at once.
+		Short: "Run a node on this machine, in the foreground",
+		Long: `Run a node on this machine, in the foreground. The node connects to the other nodes of its cluster
+and shares work with them. It runs their commands only if you pass --accept exec. Other filch commands reach the
+node through a control socket that only your user can open.
 
-The first start makes an identity and, unless the node joins, a new cluster; the data directory keeps both.
-Where its output is no terminal, the node prints a join string, which contains the cluster's secret: keep it like a password.
-Nodes of one cluster in one local network find each other without addresses.
+On its first start, the node creates a new cluster, unless you tell it to join an existing cluster. Its data
+directory remembers the node's identity and its cluster. Nodes of one cluster find each other automatically on a
+local network.
 
-Without ssh and join strings, "filch up --ask" asks a member that runs "filch admit".
+To join a cluster, pass the output of "filch join-string" with --join-file, in $FILCH_JOIN or in the configuration
+file. Avoid --join, because other users can see it in the process list. Alternatively, run "filch admit" on a
+machine in the cluster and start this node with --ask.
 
-Join strings come from a file (--join-file FILE), standard input (--join-file -), FILCH_JOIN or the
-configuration file. With --join every user of this machine can read the secret.
+If standard output is not a terminal, the node prints a join string when it starts. A join string contains the
+cluster's secret, so protect it like a password.
 
-Each flag is also a variable (--data-dir is FILCH_DATA_DIR) and a line of a TOML file (data-dir = "…"). Flags
-override variables, variables override the file.`,
-		Example: `  filch up                                        # the first node
-  ssh first filch join-string | filch up --join-file -
-  filch up --ask                                  # the same without ssh
+You can also give the node's settings as environment variables (FILCH_DATA_DIR for --data-dir) or in a TOML file
+(data-dir = "…"). Flags override variables, and variables override the file.
+
+SIGTERM or Ctrl-C shuts the node down gracefully. A second signal stops it immediately.`,
+		Example: `  filch up --accept exec          # start the first node of a cluster
+  ssh first filch join-string | filch up --accept exec --join-file -
+  filch up --accept exec --ask    # join through "filch admit"
   filch up --listen 10.0.0.5:7447 --label rack=r1 --label zone=z1
   filch up --solo --data-dir /tmp/try`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -146,9 +151,9 @@ func makeRoom(workers int, getenv func(string) string) {
 func explainStart(err error) error {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		return fmt.Errorf("%w: something listens there already; choose another port with --listen, or 0 for any", err)
+		return fmt.Errorf("%w: choose another port with --listen, or port 0 for any free port", err)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return fmt.Errorf("%w: that is no address of this machine", err)
+		return fmt.Errorf("%w: this machine does not have that address", err)
 	}
 	return err
 }
@@ -191,7 +196,7 @@ func printNode(ctx context.Context, w io.Writer, n *node.Node, managed bool) err
 	var b strings.Builder
 	fmt.Fprintf(&b, "node     %s %s\n", about.Name, about.ID)
 	if about.Cluster == "" {
-		b.WriteString("cluster  none: on its own\n")
+		b.WriteString("cluster  none (standalone node)\n")
 	} else {
 		fmt.Fprintf(&b, "cluster  %s\n", about.Cluster)
 	}
@@ -204,13 +209,13 @@ func printNode(ctx context.Context, w io.Writer, n *node.Node, managed bool) err
 		fmt.Fprintf(&b, "socket   %s\n", about.Socket)
 	}
 	if about.RunsAs != "" {
-		fmt.Fprintf(&b, "run as   %s, for commands of other members\n", about.RunsAs)
+		fmt.Fprintf(&b, "run as   %s, for commands from other nodes\n", about.RunsAs)
 	}
 	join, err := n.JoinString(ctx)
 	switch {
 	case err != nil: // on its own
 	case managed:
-		b.WriteString("join     \"filch join-string\" prints what others join with\n")
+		b.WriteString("join     run \"filch join-string\" to get the string that other machines join with\n")
 	default:
 		fmt.Fprintf(&b, "join     %s\n", join)
 	}

@@ -19,7 +19,7 @@ func TestACopiedNodeIsNotRestarted(t *testing.T) {
 	t.Parallel()
 	var errs strings.Builder
 	code := report(explainEnd(fmt.Errorf("cluster: %w", node.ErrCopied), &errs), &errs)
-	if code != 78 || strings.Count(errs.String(), "\n") != 1 || !strings.HasPrefix(errs.String(), "filch: cluster: another node runs") {
+	if code != 78 || strings.Count(errs.String(), "\n") != 1 || !strings.HasPrefix(errs.String(), "filch: cluster: another node with the same identity") {
 		t.Errorf("exit code %d, and %q", code, errs.String())
 	}
 	unit, err := os.ReadFile("../../docs/filch.service")

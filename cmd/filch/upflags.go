@@ -33,24 +33,52 @@ var defaultPort = strconv.Itoa(node.DefaultPort)
 
 // upFlags are those flags of up that are settings of a node, with what the help says.
 var upFlags = [...]struct{ name, help string }{
-	{"join", "join the cluster of a join `STRING`; may be repeated; - reads standard input. Visible to all users of the machine: prefer --join-file"},
-	{"join-file", "read join strings from `FILE`, one per line; - is standard input"},
-	{"listen", "where others reach this node: `HOST:PORT`, one port for UDP and TCP, 0 picks one; may be repeated (default: port " + defaultPort + " of the addresses that the Internet does not route)"},
-	{"label", "`KEY=VALUE` of this node, as rack=r1; rack and zone say how far it is from others; !gpu=yes keeps out jobs that do not require gpu=yes; may be repeated"},
-	{"data-dir", "`DIR` for identity, secret and what else is kept (default: where the user's state is, /var/lib/filch for root)"},
-	{"name", "`NAME` of this node in tables and logs (default: the host's name)"},
-	{"workers", "cores that are for tasks: a `NUMBER` (default: as many as may be used)"},
-	{"has", "what this node has for tasks: `NAME=N` such as licence=3, gpu=0,1 for devices by index, mem=12G; may be repeated (default: GPUs are found)"},
-	{"peers-nice", "nice value of all work for other members beside this node's own: a `NUMBER` from -20 to 19 (default 0: half of the cores each while both want them)"},
-	{"share", "what a tenant is entitled to here: `TENANT=WEIGHT`, as lab=3,min=cpu:2,max=cpu:8 or peers=0.5; may be repeated"},
-	{"accept", "run other members' tasks of this `KIND`: exec, commands, which run as this user, or as their submitters if root starts the node; wasm, only WebAssembly programs, confined to their files"},
-	{"group", "give a group of this machine's users a control socket: `NAME=RIGHT`, where the right is see, run or steer; may be repeated"},
-	{"run-as", "`USER` that runs the commands of other members on a node of root (default: their submitters)"},
-	{"socket", "`PATH` of the control socket (default: control.sock in the data directory)"},
-	{"control-listen", "serve the control API on TCP, too, at `HOST:PORT`, with the token in the data directory's control-token file"},
-	{"snapshots", "files of jobs whose machine may be off, and their results, may take `SIZE` of the disk, such as 50G (default: a quarter of it)"},
-	{"remember", "forget jobs and their outputs so long after their end: a `TIME` like 7d or 12h (default: when there are more than 1024)"},
-	{"drain-timeout", "how long the goodbye may take: a `TIME` like 10s"},
+	{"join",
+		"join a cluster using the join `STRING`, or read the string from standard input if STRING is -; other " +
+			"users can see it in the process list, so prefer --join-file; may be repeated"},
+	{"join-file", "join a cluster using the join strings in `FILE`, one per line, or in standard input if FILE is -"},
+	{"listen", "listen for other nodes on `HOST:PORT`, with both UDP and TCP; port 0 picks a free port; " +
+		"may be repeated (default: port " + defaultPort + " on this machine's private addresses)"},
+	{"label",
+		"give this node the label `KEY=VALUE`, such as rack=r1; nodes with the same rack or zone label count as " +
+			"close to each other; a leading !, as in '!gpu=yes', reserves the node for jobs with --require gpu=yes; " +
+			"may be repeated"},
+	{"data-dir",
+		"store the node's identity, the cluster's secret and the jobs in `DIR` (default: ~/.local/state/filch, or " +
+			"/var/lib/filch for root)"},
+	{"name", "show this node as `NAME` in tables and logs (default: the host name)"},
+	{"workers", "use `N` cores for tasks (default: all usable cores)"},
+	{"has",
+		"offer a resource to tasks, given as `NAME=N`, such as licence=3, mem=12G, or gpu=0,1 for devices by " +
+			"index; may be repeated (default: all memory and the detected GPUs)"},
+	{"peers-nice",
+		"give the work of other nodes the nice value `N`, from -20 to 19; when that work competes with this " +
+			"node's own jobs, it gets half of the cores if N is 0 (the default), and a quarter if N is 5"},
+	{"share",
+		"set the fair-share weight of a tenant (a person, group or project), given as `TENANT=WEIGHT`, such as " +
+			"lab=3 or peers=0.5; you can add a minimum and a maximum amount of a resource, as in " +
+			"lab=3,min=cpu:2,max=cpu:8; may be repeated"},
+	{"accept",
+		"let other nodes run this `KIND` of task on this node: \"exec\" allows any command, without a sandbox, " +
+			"and \"wasm\" allows only sandboxed WebAssembly programs (default: accept neither kind)"},
+	{"group",
+		"let the members of a Unix group use this node through a separate control socket; in `GROUP=RIGHT`, RIGHT " +
+			"is \"see\" (list jobs), \"run\" (also submit jobs) or \"steer\" (also control all jobs and nodes); may " +
+			"be repeated"},
+	{"run-as",
+		"if the node runs as root, run the commands of other nodes as `USER`; by default they run as the " +
+			"submitting user, which filch cannot verify, so any member of the cluster can run commands as any user"},
+	{"socket", "create the control socket at `PATH` (default: control.sock in the data directory)"},
+	{"control-listen",
+		"also serve the control API over TCP on `HOST:PORT`; clients need the token from the file control-token in " +
+			"the data directory"},
+	{"snapshots",
+		"use at most `SIZE` of disk space, such as 50G, for the files and results of jobs that were submitted to " +
+			"this node with both --carry and --home (default: a quarter of the disk)"},
+	{"remember",
+		"delete finished jobs and their output after `TIME`, such as 7d or 12h (default: keep the latest 1024 " +
+			"finished jobs)"},
+	{"drain-timeout", "allow `TIME` for a graceful shutdown, during which running tasks can finish (default 10s)"},
 }
 
 func (o *upOptions) register(c *cobra.Command) {
@@ -64,12 +92,16 @@ func (o *upOptions) register(c *cobra.Command) {
 			f.String(to.name, "", to.help)
 		}
 	}
-	f.Bool("solo", false, "be a node on its own: listen nowhere and join no cluster")
-	f.Bool("no-mdns", false, "do not look for members on the local network, and do not be found there")
-	f.StringVar(&o.ask, "ask", "", "ask a member that runs \"filch admit\" to join its cluster: at `HOST[:PORT]`, or one that is found on the local network")
+	f.Bool("solo", false, "run a standalone node that does not listen on the network or join a cluster")
+	f.Bool("no-mdns", false, "do not use mDNS to find other nodes on the local network or to announce this node")
+	f.StringVar(&o.ask, "ask", "",
+		"ask to join the cluster of a machine that is running \"filch admit\"; give its address as `HOST[:PORT]`, or "+
+			"omit the address to search the local network")
 	f.Lookup("ask").NoOptDefVal = anyMember
-	f.StringVar(&o.configFile, "config", "", "read settings from `FILE`, in TOML (default: filch/filch.toml in the user's or the system's configuration directory, if it is there)")
-	f.Var(&o.level, "log", "least `LEVEL` of what is logged to standard error: debug, info, warn or error (default info)")
+	f.StringVar(&o.configFile, "config", "",
+		"read settings from the TOML file `FILE` (default: ~/.config/filch/filch.toml if it exists, otherwise "+
+			"/etc/filch/filch.toml)")
+	f.Var(&o.level, "log", "log messages of at least this `LEVEL` to standard error: debug, info, warn or error")
 	completeUpFlags(c)
 }
 
@@ -84,7 +116,7 @@ func repeats(name string) bool {
 func completeUpFlags(c *cobra.Command) {
 	completeWords(c, map[string][]string{
 		"accept": {"exec\tcommands", "wasm\tonly WebAssembly programs"}, "log": {"debug", "info", "warn", "error"},
-		"label":  {"rack=", "zone=", "host=\ta container that stands for a machine"},
+		"label":  {"rack=", "zone=", "host=\ttreat this container as a separate machine"},
 		"listen": {"127.0.0.1:0\tthis machine only", fmt.Sprintf("0.0.0.0:%d\tall addresses, public ones too", node.DefaultPort)},
 		"join":   nil, "name": nil, "workers": nil, "has": nil, "peers-nice": nil, "share": nil, "group": nil, "run-as": nil,
 		"control-listen": nil, "remember": nil, "snapshots": nil, "drain-timeout": nil,
@@ -166,7 +198,7 @@ func (o *upOptions) usual(c node.Config, s node.Settings, getenv func(string) st
 	}
 	for _, l := range now {
 		if doctor.CanListen(l) != nil {
-			notices = append(notices, fmt.Sprintf("port %d is taken on %s: this node picks another, which a firewall may not know; --listen chooses one", node.DefaultPort, l))
+			notices = append(notices, fmt.Sprintf("port %d is in use on %s, so this node picks another port, which your firewall may block; choose one with --listen", node.DefaultPort, l))
 			c.Listen = []string{"private:0"}
 			break
 		}
@@ -259,7 +291,7 @@ func joinStrings(r io.Reader, name string) ([]string, error) {
 	}
 	all := usertext.JoinStrings(string(text))
 	if len(all) == 0 {
-		return nil, fmt.Errorf("%s: there is no join string in it", name)
+		return nil, fmt.Errorf("%s does not contain a join string", name)
 	}
 	return all, nil
 }
@@ -273,7 +305,7 @@ func (l *logLevel) String() string { return strings.ToLower(l.level.String()) }
 // Set accepts slog's names.
 func (l *logLevel) Set(s string) error {
 	if err := l.level.UnmarshalText([]byte(s)); err != nil {
-		return errors.New("there is debug, info, warn and error")
+		return errors.New("the level must be debug, info, warn or error")
 	}
 	return nil
 }

@@ -21,20 +21,23 @@ func newUpgradeCmd() *cobra.Command {
 	var u upgrade
 	c := &cobra.Command{
 		Use:   "upgrade [flags] [host…]",
-		Short: "Bring this release to machines that were added",
-		Long: `Copy this program to machines that were added with "filch add", and restart their nodes with it, one after another: each
-starts nothing more, finishes what runs there, and is restarted, while the others go on. Without HOST, these are all machines
-that you have added from here. A release that does not start is taken back by itself.
+		Short: "Install this release on the machines that you added",
+		Long: `Install this release of filch on machines that you added with "filch add". Without HOST, filch
+upgrades all machines that you added from this machine.
 
-The first machine that fails ends the upgrade.`,
+filch upgrades one machine at a time, so the rest of the cluster keeps working. It waits for the node's running
+tasks to finish, and then restarts the node with the new binary. If the new release does not start, filch restores
+the previous release.
+
+The upgrade stops at the first machine that fails.`,
 		Example: "  filch upgrade\n  filch upgrade pc2 --back",
-		Args:    arguments(0, 1<<10, "which machines, as for ssh"),
+		Args:    arguments(0, 1<<10, "the machines' ssh destinations"),
 		RunE: func(c *cobra.Command, args []string) error {
 			return u.all(contextOf(c), args, c.OutOrStdout(), c.ErrOrStderr())
 		},
 	}
-	c.Flags().BoolVar(&u.force, "force", false, "replace a newer release, too")
-	c.Flags().BoolVar(&u.back, "back", false, "return to the release that was there before")
+	c.Flags().BoolVar(&u.force, "force", false, "install this release even on machines that have a newer release")
+	c.Flags().BoolVar(&u.back, "back", false, "roll back to the release that was installed before the last upgrade")
 	return c
 }
 
@@ -52,7 +55,7 @@ func (u *upgrade) all(ctx context.Context, targets []string, out, errs io.Writer
 		}
 	}
 	if len(targets) == 0 {
-		return errors.New("upgrade: no machine was added from here: say which, as for ssh")
+		return errors.New("upgrade: no machines were added from this machine: give the ssh destinations of the machines to upgrade")
 	}
 	r := newHostReport(out, errs, targets)
 	hosts := logInAll(ctx, targets, r)
@@ -64,7 +67,7 @@ func (u *upgrade) all(ctx context.Context, targets []string, out, errs io.Writer
 	failed := ""
 	for _, h := range hosts {
 		if failed != "" {
-			r.ended(h.name, fmt.Sprintf("is as it was, since %s failed", failed), nil)
+			r.ended(h.name, fmt.Sprintf("was skipped, because %s failed", failed), nil)
 			continue
 		}
 		text, err := u.one(ctx, h, r)
@@ -87,7 +90,7 @@ func mentionOwnNode(ctx context.Context, errs io.Writer) {
 		return
 	}
 	if n, err := client.Node(ctx); err == nil && !strings.HasPrefix(ownRelease().Version, n.Version) { // a node cuts a long version
-		fmt.Fprintf(errs, "filch: the node of this machine still has release %s: restart it, as with \"filch leave\" and \"filch up\"\n", plain(n.Version))
+		fmt.Fprintf(errs, "filch: this machine's node is still running release %s: restart it, for example with \"filch leave\" and \"filch up\"\n", plain(n.Version))
 	}
 }
 
@@ -108,7 +111,7 @@ func (u *upgrade) one(ctx context.Context, h *sshHost, r *hostReport) (string, e
 	case err != nil:
 		return "", err
 	case do.Current:
-		return "has this release", nil
+		return "already has this release", nil
 	case u.back:
 		_, err = h.order("back")
 	default:
@@ -125,7 +128,7 @@ func (u *upgrade) one(ctx context.Context, h *sshHost, r *hostReport) (string, e
 		return "", err
 	}
 	if u.back {
-		return "has the release from before", nil
+		return "rolled back to the previous release", nil
 	}
 	return "upgraded", nil
 }
@@ -145,7 +148,7 @@ func drainHost(ctx context.Context, h *sshHost, r *hostReport) error {
 		if !waits {
 			return nil
 		}
-		r.waiting(h.name, "waits for "+cmp.Or(plain(what), "what runs there"))
+		r.waiting(h.name, "is waiting for "+cmp.Or(plain(what), "its running tasks"))
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}

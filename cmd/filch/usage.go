@@ -25,12 +25,14 @@ func newUsageCmd() *cobra.Command {
 	)
 	c := &cobra.Command{
 		Use:   "usage [flags]",
-		Short: "Sum up the core-hours and GPU-hours of each tenant",
-		Long: `Sum up for how long the tasks of each tenant (--as) held cores and GPUs, in the last 30 days or in this month or
-the last. Days begin at midnight UTC. Each attempt counts, whether it failed or not. "-" is work without a tenant, and all
-private work is one row.
+		Short: "Report the core-hours and GPU-hours of each tenant",
+		Long: `Report how many core-hours and GPU-hours each tenant has used in the last 30 days. A tenant is the
+person, group or project that a job names with --as. Days begin at midnight UTC, and failed attempts count too.
 
-Each node counts what it executed. The nodes that do not answer are named: their share is missing in the sums.`,
+The row named "-" counts the jobs that were submitted without a tenant. All private jobs are combined into one row.
+
+Each node counts the tasks that it ran. If a node does not answer, its work is missing from the totals, and filch
+prints the node's name.`,
 		Example: `  filch usage
   filch usage --month 2026-11 --by tenant,user
   filch usage --by user -o json`,
@@ -49,7 +51,7 @@ Each node counts what it executed. The nodes that do not answer are named: their
 			}
 			all, err := client.Usage(contextOf(c), from, to)
 			if err != nil {
-				return needsUpgrade(err, "count what tenants use")
+				return needsUpgrade(err, "record usage by tenant")
 			}
 			all.Rows = summed(slices.DeleteFunc(all.Rows, func(u control.Used) bool { return !owner.has(u.User, u.Tenant) }), by)
 			return output.write(c.OutOrStdout(), all, func() string { return standardPaper(false).usageTable(all, by) })
@@ -58,8 +60,10 @@ Each node counts what it executed. The nodes that do not answer are named: their
 	local.register(c)
 	output.register(c)
 	owner.register(c)
-	c.Flags().Var(&month, "month", "the days of `MONTH`, such as 2026-11, in place of the last 30")
-	c.Flags().StringSliceVar(&by, "by", []string{"tenant"}, "a row for each `WHAT`: tenant, user, or tenant,user")
+	c.Flags().Var(&month, "month",
+		"report on `MONTH`, such as 2026-11, instead of the last 30 days; nodes keep their totals for 62 days")
+	c.Flags().StringSliceVar(&by, "by", []string{"tenant"},
+		"group the rows by these `FIELDS`: tenant, user, or tenant,user")
 	completeWords(c, map[string][]string{"month": nil, "by": {"tenant", "user", "tenant,user"}})
 	return c
 }
@@ -70,10 +74,10 @@ func daysOfMonth(month string, now time.Time) (first, last time.Time, err error)
 		return first, last, nil
 	}
 	if first, err = time.Parse("2006-01", month); err != nil || first.IsZero() || first.After(now) {
-		return first, last, fmt.Errorf("--month %.20q: give a month that has begun, such as %s", month, now.UTC().Format("2006-01"))
+		return first, last, fmt.Errorf("--month %.20q: give the current month or an earlier one, such as %s", month, now.UTC().Format("2006-01"))
 	}
 	if now.Sub(first) >= history.Days*24*time.Hour {
-		return first, last, fmt.Errorf("--month %s: nodes keep their sums for %d days; save those of each month with -o json", month, history.Days)
+		return first, last, fmt.Errorf("--month %s: nodes keep usage totals for only %d days; to keep them longer, save each month with -o json", month, history.Days)
 	}
 	if last = first.AddDate(0, 1, -1); last.After(now) {
 		last = now
@@ -126,7 +130,7 @@ func (p paper) usageTable(all control.Usage, by []string) string {
 		}
 	}
 	total := fmt.Sprintf("%s to %s, %d of %d nodes: %s core-hours, %s GPU-hours\n", plain(all.From), plain(all.To), all.Nodes, all.Nodes+len(all.Silent), hours(cores), hours(gpus))
-	return p.table(columns, rows) + total + silentText(all.Silent, "its share is missing")
+	return p.table(columns, rows) + total + silentText(all.Silent, "this node's usage is not included")
 }
 
 // hours renders a sum so that only nothing is 0.
@@ -144,8 +148,9 @@ func hours(h float64) string {
 type ownerFilter struct{ user, tenant givenText }
 
 func (f *ownerFilter) register(c *cobra.Command) {
-	c.Flags().Var(&f.user, "user", "only what the user `NAME` has submitted")
-	c.Flags().Var(&f.tenant, "tenant", "only what runs for the tenant `NAME` (--as), or for one below it")
+	c.Flags().Var(&f.user, "user", "include only the work that the user `NAME` submitted")
+	c.Flags().Var(&f.tenant, "tenant",
+		"include only the work of the tenant `NAME` and its subtenants, such as lab and lab/vision")
 	completeWords(c, map[string][]string{"user": nil, "tenant": nil})
 }
 

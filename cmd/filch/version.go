@@ -22,7 +22,7 @@ func newVersionCmd() *cobra.Command {
 	var output outputFormat
 	c := &cobra.Command{
 		Use:   "version",
-		Short: "Print the version",
+		Short: "Print filch's version",
 		Args:  noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
 			info, _ := debug.ReadBuildInfo()

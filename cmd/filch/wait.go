@@ -23,14 +23,15 @@ func newWaitCmd() *cobra.Command {
 	)
 	c := &cobra.Command{
 		Use:   "wait job…",
-		Short: "Wait until jobs have ended",
-		Long: `Wait until jobs have ended. ` + selectorHelp + `
+		Short: "Wait for jobs to finish",
+		Long: `Wait for jobs to finish. If the node restarts in the meantime, filch keeps waiting.
 
-The exit code is 0 if all their tasks are done, 1 if a task failed or was
-cancelled, and 124 after --timeout. If the node restarts meanwhile, the wait goes on.`,
+` + selectorHelp + `
+
+The exit code is 0 if all tasks succeeded, 1 if a task failed or was cancelled, and 124 if the --timeout expired.`,
 		Example: `  filch wait $(filch submit -- make -C /src/app)
   filch wait --timeout 1h 3.7 3.8`,
-		Args:              arguments(1, math.MaxInt, "which job"),
+		Args:              arguments(1, math.MaxInt, "a job"),
 		ValidArgsFunction: local.completeJobs(0),
 		RunE: func(c *cobra.Command, args []string) error {
 			ctx := contextOf(c)
@@ -59,7 +60,7 @@ cancelled, and 124 after --timeout. If the node restarts meanwhile, the wait goe
 			bad := false
 			for _, one := range jobs {
 				if one.slash {
-					return fmt.Errorf("wait: %s/%s: a job is waited for as a whole: leave out the tasks, or use \"filch logs -f\"", one.name, one.tasks)
+					return fmt.Errorf("wait: %s/%s: you can wait only for a whole job: omit the task numbers, or use \"filch logs -f\"", one.name, one.tasks)
 				}
 				link, err := linkJob(ctx, client, "wait", one, c.ErrOrStderr())
 				if err != nil {
@@ -67,7 +68,7 @@ cancelled, and 124 after --timeout. If the node restarts meanwhile, the wait goe
 				}
 				j, late, err := link.wait(ctx, timed)
 				if err == nil && late {
-					fmt.Fprintf(c.ErrOrStderr(), "filch: wait: %s: %v was not enough: %s\n", one.name, patience, progressOf(j))
+					fmt.Fprintf(c.ErrOrStderr(), "filch: wait: %s: timed out after %v: %s\n", one.name, patience, progressOf(j))
 					return exitCode(exitTimedOut)
 				}
 				if err != nil {
@@ -85,8 +86,8 @@ cancelled, and 124 after --timeout. If the node restarts meanwhile, the wait goe
 		},
 	}
 	local.register(c)
-	states.register(c, "only jobs that are in one of these `STATES` now, such as running")
-	c.Flags().StringVar(&timeout, "timeout", "", "wait for at most `TIME`: 10, 1m30s, 2h")
+	states.register(c, "wait only for jobs that are currently in these comma-separated `STATES`, such as running")
+	c.Flags().StringVar(&timeout, "timeout", "", "give up waiting after `TIME`, such as 10 (seconds), 1m30s or 2h")
 	completeWords(c, map[string][]string{"timeout": nil})
 	return c
 }
@@ -131,5 +132,5 @@ func (l *jobLink) watchIdle(ctx context.Context, hopeless context.CancelCauseFun
 }
 
 func progressOf(j control.Job) string {
-	return fmt.Sprintf("of %d tasks %d are done, %d failed, %d were cancelled", j.Tasks, j.Done, j.Failed, j.Cancelled)
+	return fmt.Sprintf("of %d tasks, %d succeeded, %d failed and %d were cancelled", j.Tasks, j.Done, j.Failed, j.Cancelled)
 }

@@ -27,14 +27,18 @@ func newWebCmd() *cobra.Command {
 	)
 	c := &cobra.Command{
 		Use:   "web",
-		Short: "Show and steer the cluster in a browser",
-		Long: `Serve a page that shows what failed, the jobs and nodes of the cluster, what runs where and what tasks print, and print its URL. It
-also cancels and retries jobs, and cordons and drains nodes. Ctrl-C ends it.
+		Short: "Watch and control the cluster in a web browser",
+		Long: `Serve a dashboard for the cluster and print its URL. The dashboard shows recent failures, jobs,
+nodes, running tasks and their output. It also lets you cancel and retry jobs, and cordon and drain nodes. Press
+Ctrl-C to stop serving it.
 
-The URL contains a token: with it a browser has your rights at the node. Only this machine can open the page. With --listen others can,
-and then it only shows; it is plain HTTP, so put something in front of it that encrypts.`,
+The URL contains a token that gives a browser your rights on the node, so do not share it. By default, only this
+machine can open the dashboard. If you use --listen to let other machines connect, the dashboard becomes
+read-only. It uses plain HTTP, so put a TLS proxy in front of it.`,
 		Example: `  filch web
-  ssh -L 7415:127.0.0.1:7415 web1 filch web --listen 127.0.0.1:7415    # a node elsewhere, with the browser here`,
+
+  # View the dashboard of the machine web1 in your own browser:
+  ssh -L 7415:127.0.0.1:7415 web1 filch web --listen 127.0.0.1:7415`,
 		Args: noArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
 			ctx, stop := signal.NotifyContext(contextOf(c), syscall.SIGINT, syscall.SIGTERM)
@@ -56,7 +60,8 @@ and then it only shows; it is plain HTTP, so put something in front of it that e
 		},
 	}
 	local.register(c)
-	c.Flags().StringVar(&listen, "listen", "127.0.0.1:0", "serve the page at `HOST:PORT`; port 0: any that is free")
+	c.Flags().StringVar(&listen, "listen", "127.0.0.1:0",
+		"serve the dashboard on `HOST:PORT`; port 0 picks a free port")
 	return c
 }
 

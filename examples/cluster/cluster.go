@@ -32,10 +32,10 @@ type Flags struct {
 // Register adds them to the flags of a command.
 func (f *Flags) Register(set *flag.FlagSet) {
 	set.IntVar(&f.Nodes, "nodes", 1, "run `N` nodes in this process")
-	set.IntVar(&f.Workers, "workers", 0, "cores of each node (0: the cores of the machine, divided by -nodes)")
-	set.StringVar(&f.Join, "join", "", "join the cluster of this join `STRING` (@FILE reads it from a file)")
+	set.IntVar(&f.Workers, "workers", 0, "cores per node (0 divides the machine's cores among the nodes)")
+	set.StringVar(&f.Join, "join", "", "join a cluster with this join `STRING` (@FILE reads it from a file)")
 	set.StringVar(&f.Listen, "listen", "", "listen on `HOST:PORT` for nodes on other machines, and print a join string")
-	set.BoolVar(&f.Serve, "serve", false, "do not begin anything; work for others until interrupted")
+	set.BoolVar(&f.Serve, "serve", false, "submit no work; only run tasks for other nodes until interrupted")
 }
 
 // maxNodes bounds -nodes: each is a full peer with connections to all others.
@@ -162,7 +162,7 @@ func (c *Cluster) Serve(ctx context.Context) error {
 	case <-ctx.Done():
 		return nil
 	case <-c.First().Done():
-		return errors.Join(errors.New("the node has ended"), c.First().Err())
+		return errors.Join(errors.New("the node has shut down"), c.First().Err())
 	}
 }
 

@@ -39,9 +39,9 @@ func run(ctx context.Context, args []string, out, log io.Writer) (err error) {
 	var c cluster.Flags
 	c.Register(set)
 	name := set.String("o", "mandelbrot.png", "write the picture to this `FILE`")
-	size := set.Int("size", 1024, "edge of the picture in pixels")
-	steps := set.Int("steps", 1000, "after how many steps a point counts as inside")
-	tint := set.Bool("tint", true, "tint tiles by node")
+	size := set.Int("size", 1024, "width and height of the picture in pixels")
+	steps := set.Int("steps", 1000, "iterations after which a point counts as inside the set")
+	tint := set.Bool("tint", true, "colour each tile by the node that computed it")
 	if err := set.Parse(args); err != nil {
 		return err
 	}

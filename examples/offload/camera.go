@@ -124,7 +124,7 @@ func (c frameCodec) Append(b []byte, f Frame) ([]byte, error) {
 // Decode implements node.Codec.
 func (frameCodec) Decode(b []byte) (f Frame, err error) {
 	if len(b) < frameHead {
-		return f, errors.New("a frame is cut off")
+		return f, errors.New("the frame is truncated")
 	}
 	w, h := binary.BigEndian.Uint32(b), binary.BigEndian.Uint32(b[4:])
 	if uint64(w)*uint64(h) != uint64(len(b)-frameHead) {

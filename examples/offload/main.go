@@ -41,10 +41,10 @@ func run(ctx context.Context, args []string, out, log io.Writer) error {
 	c.Register(set)
 	set.Lookup("nodes").DefValue, c.Nodes = "2", 2
 	var o options
-	set.IntVar(&o.frames, "frames", 120, "how many frames")
-	set.IntVar(&o.size, "size", 256, "edge of a frame in pixels")
+	set.IntVar(&o.frames, "frames", 120, "number of frames to process")
+	set.IntVar(&o.size, "size", 256, "width and height of a frame in pixels")
 	set.IntVar(&o.slow, "slow", 6, "how many times slower the camera's core is")
-	set.Int64Var(&o.rate, "rate", 400<<10, "bytes per second of the link when it is slow")
+	set.Int64Var(&o.rate, "rate", 400<<10, "speed of the slow link in bytes per second")
 	set.BoolVar(&o.explain, "explain", false, "print the estimates for all nodes whenever the decision changes")
 	if err := set.Parse(args); err != nil {
 		return err
@@ -53,11 +53,11 @@ func run(ctx context.Context, args []string, out, log io.Writer) error {
 	case set.NArg() > 0:
 		return fmt.Errorf("%q is not a flag", set.Arg(0))
 	case o.frames < 2:
-		return fmt.Errorf("-frames %d: two are needed, one before and one after the link turns slow", o.frames)
+		return fmt.Errorf("-frames %d: at least two frames are needed, one before and one after the link slows down", o.frames)
 	case o.size < 3 || o.size > maxEdge:
 		return fmt.Errorf("-size %d is not between 3 and %d", o.size, maxEdge)
 	case o.slow < 1 || o.rate < 1:
-		return errors.New("-slow and -rate are at least 1")
+		return errors.New("-slow and -rate must be at least 1")
 	}
 	nodes, err := cluster.Start(ctx, c, log)
 	if err != nil {
@@ -89,7 +89,7 @@ func film(ctx context.Context, c *cluster.Cluster, o options, out io.Writer) ([]
 	for i := range o.frames {
 		if i == o.frames/2 {
 			uplink.bytesPerSecond.Store(o.rate)
-			fmt.Fprintf(out, "          -- the link turns slow: %d KiB/s\n", o.rate>>10)
+			fmt.Fprintf(out, "          -- the link slows down to %d KiB/s\n", o.rate>>10)
 		}
 		frame := shoot(i, o.size)
 		d, took, err := filter(ctx, n, frame)

@@ -84,7 +84,7 @@ func TestItAdapts(t *testing.T) {
 	if fast < 10 || slow > 5 {
 		t.Errorf("of the last 20 frames with each link %d and %d went away\n%s", fast, slow, out.String())
 	}
-	if !strings.Contains(out.String(), "-- the link turns slow") {
+	if !strings.Contains(out.String(), "-- the link slows down") {
 		t.Error(fmt.Sprint("it does not say that the link turns slow:\n", out.String()))
 	}
 }

@@ -69,13 +69,13 @@ type options struct {
 // treeFlags are the flags of the reference program; see uts.Params.
 var treeFlags = map[string]string{
 	"t": "type of the tree: 0 binomial, 1 geometric, 2 hybrid",
-	"a": "how a geometric tree's mean changes with depth: 0 linear, 1 expdec, 2 cyclic, 3 fixed",
-	"d": "depth that -a refers to",
-	"b": "children of the root",
-	"r": "seed of the root",
+	"a": "how the branching factor of a geometric tree changes with depth: 0 linear, 1 expdec, 2 cyclic, 3 fixed",
+	"d": "depth parameter for the shape given by -a",
+	"b": "number of children of the root",
+	"r": "random seed of the root",
 	"q": "probability that a binomial node has children",
-	"m": "how many it then has",
-	"f": "a hybrid tree is geometric above this part of -d",
+	"m": "number of children of a binomial node that has any",
+	"f": "fraction of the depth -d at which a hybrid tree changes from geometric to binomial",
 }
 
 // glued matches a flag of the reference program with its value behind it, as in -t1.

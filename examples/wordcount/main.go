@@ -92,11 +92,11 @@ func compare(names []string, got Counts, out io.Writer) error {
 	for _, c := range []Counts{want, got} {
 		for _, w := range slices.Sorted(maps.Keys(c)) {
 			if want[w] != got[w] {
-				return fmt.Errorf("%q was counted %d times over the nodes and %d times sequentially", w, got[w], want[w])
+				return fmt.Errorf("%q was counted %d times by the nodes, but %d times sequentially", w, got[w], want[w])
 			}
 		}
 	}
-	fmt.Fprintln(out, "a sequential count says the same")
+	fmt.Fprintln(out, "a sequential count gives the same result")
 	return nil
 }
 
@@ -187,7 +187,7 @@ func split(from io.Reader, yield func(string) bool) (more bool, err error) {
 			}
 			b = b[:0]
 		case len(b) > chunkSize+maxWord:
-			return false, fmt.Errorf("a word of more than %d bytes", maxWord)
+			return false, fmt.Errorf("a word is longer than %d bytes", maxWord)
 		}
 	}
 }

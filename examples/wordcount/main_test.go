@@ -72,7 +72,7 @@ func TestTheCommand(t *testing.T) {
 	if err := run(t.Context(), append([]string{"-nodes", "2", "-check", "-top", "2"}, text(t, 3)...), &out, &log); err != nil {
 		t.Fatalf("%v\n%s", err, log.String())
 	}
-	if !strings.Contains(out.String(), "9000 words, 10 different ones\na sequential count says the same\n") {
+	if !strings.Contains(out.String(), "9000 words, 10 different ones\na sequential count gives the same result\n") {
 		t.Errorf("%s", out.String())
 	}
 }
@@ -82,7 +82,7 @@ func TestWhatIsWrongIsSaid(t *testing.T) {
 	if err := os.WriteFile(long, []byte(strings.Repeat("x", 1<<20)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for args, says := range map[string]string{"": "give at least one file", "/proc/no/such/file": "/proc/no/such/file: no such file", long: "a word of more than"} {
+	for args, says := range map[string]string{"": "give at least one file", "/proc/no/such/file": "/proc/no/such/file: no such file", long: "a word is longer than"} {
 		err := run(t.Context(), strings.Fields(args), &strings.Builder{}, &strings.Builder{})
 		if err == nil || !strings.Contains(err.Error(), says) {
 			t.Errorf("%s: %v", args, err)

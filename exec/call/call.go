@@ -1,10 +1,12 @@
-// Package call is about registered Go functions: a registry of named
-// functions over encoded arguments, and the codec of users' values.
+// Package call provides a registry of named Go functions that take encoded arguments, and the codecs for users'
+// arguments, results and errors.
 //
-// A function that stays on its node needs none of this: exec.Fn and exec.Bag
-// carry typed arguments. A name and bytes are what a task is made of when it
-// comes from elsewhere, so this package decides what a name means and what happens
-// when it means nothing here.
+// A function that runs only on its own node needs none of this, because exec.Fn and exec.Bag carry typed arguments. A
+// task from another node consists of a function name and bytes. This package resolves the name, and defines the error
+// for a name that is not registered.
+//
+// Values have two encodings, called forms. The first form (MsgPack) is plain MessagePack, as the first release of filch
+// wrote it. The exact form (Exact) preserves details that the first form loses, and is described in encode.go.
 package call
 
 import (
@@ -17,12 +19,11 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// A Func is a function over encoded values. It must not keep args after it
-// has returned, and what it returns belongs to the caller.
+// A Func is a function with an encoded argument and result. It must not retain args after it returns, and the returned
+// slice belongs to the caller.
 type Func func(ctx context.Context, args []byte) ([]byte, error)
 
-// MaxName bounds the length of a function's name in bytes: names travel with
-// every task.
+// MaxName is the maximum length of a function's name in bytes. The name is sent with every task.
 const MaxName = 255
 
 // ErrUnknown is the error for a name that is not registered.
@@ -35,19 +36,19 @@ type Registry struct {
 	funcs map[string]Func
 }
 
-// Register names fn. It returns an error if the name is empty, too long or
-// taken: two functions of one name could not be told apart by a peer.
+// Register registers fn under name. It returns an error if the name is empty, too long or already taken, since a peer
+// could not distinguish two functions with one name.
 func (r *Registry) Register(name string, fn Func) error {
 	switch {
 	case name == "" || len(name) > MaxName:
-		return fmt.Errorf("call: a function's name has 1 to %d bytes, not %d", MaxName, len(name))
+		return fmt.Errorf("call: a function name must be 1 to %d bytes long, not %d", MaxName, len(name))
 	case fn == nil:
 		return fmt.Errorf("call: function %q is nil", name)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if _, taken := r.funcs[name]; taken {
-		return fmt.Errorf("call: function %q is registered already", name)
+		return fmt.Errorf("call: function %q is already registered", name)
 	}
 	if r.funcs == nil {
 		r.funcs = make(map[string]Func)
@@ -56,7 +57,7 @@ func (r *Registry) Register(name string, fn Func) error {
 	return nil
 }
 
-// Names returns the registered names in order.
+// Names returns the registered names, sorted.
 func (r *Registry) Names() []string {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -75,42 +76,41 @@ func (r *Registry) Lookup(name string) Func {
 	return r.funcs[name]
 }
 
-// A Failure is why a call failed, as it travels: a code that says of what kind, and a text.
+// A Failure is a code for the reason that a call failed. It is sent to the caller along with the error text.
 type Failure int32
 
-// The kinds of failures. They travel as the exit code of a call; the zero value is an error of a peer
-// that does not tell.
+// The kinds of failure. They are sent as the call's exit code. Zero means that the peer did not specify a kind.
 const (
 	Failed      Failure = 1                  // the function returned an error
-	Panicked    Failure = 2                  // the function panicked; the text has the stack behind StackMark
+	Panicked    Failure = 2                  // the function panicked; the stack trace follows StackMark in the text
 	BadArgument Failure = 3                  // the argument could not be decoded
 	BadResult   Failure = 4                  // the result could not be encoded
 	TooDeep     Failure = 5                  // tasks are nested too deeply
 	TimedOut    Failure = 6                  // its deadline passed
-	Unknown     Failure = 7                  // the node that was to run it does not have the function
-	Lost        Failure = 8                  // the nodes that ran it were lost, too often
-	Permanent   Failure = task.ExitPermanent // the function returned an error that another attempt would return, too
+	Unknown     Failure = 7                  // the function is not registered on the executing node
+	Lost        Failure = 8                  // the executing node was lost too many times
+	Permanent   Failure = task.ExitPermanent // the function returned an error that a retry would not fix
 )
 
-// StackMark stands between what a function panicked with and the stack.
+// StackMark separates the panic value from the stack trace in an error text.
 const StackMark = "\n\n"
 
-// An Error is an error with the kind of the failure.
+// An Error is an error annotated with its kind of failure.
 type Error struct {
 	Kind Failure
 	Err  error
 }
 
-// Error is the text that travels.
+// Error returns the text of the underlying error, which is sent to the caller.
 func (e *Error) Error() string { return e.Err.Error() }
 
-// FailureKind is what KindOf finds.
+// FailureKind returns e.Kind, for KindOf.
 func (e *Error) FailureKind() Failure { return e.Kind }
 
-// Unwrap returns the error itself.
+// Unwrap returns the underlying error.
 func (e *Error) Unwrap() error { return e.Err }
 
-// KindOf is the kind of an error that a function returned.
+// KindOf classifies an error that a function returned.
 func KindOf(err error) Failure {
 	var e interface{ FailureKind() Failure }
 	if errors.As(err, &e) {
@@ -122,7 +122,7 @@ func KindOf(err error) Failure {
 	return Failed
 }
 
-// Errorf makes an Error.
+// Errorf returns an *Error of the given kind with a formatted message.
 func Errorf(kind Failure, format string, args ...any) error {
 	return &Error{kind, fmt.Errorf(format, args...)}
 }

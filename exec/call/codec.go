@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// A Codec turns arguments or results of one type into bytes and back. It is safe for concurrent use. A
-// function may bring its own.
+// A Codec encodes and decodes arguments or results of one type. It must be safe for concurrent use. A function may be
+// given a custom Codec.
 type Codec[T any] interface {
 	// Append appends the encoding of v to b and returns the extended slice; on an error it returns b as it was.
 	// v is only read.
@@ -16,16 +16,22 @@ type Codec[T any] interface {
 	Decode(b []byte) (T, error)
 }
 
-// MsgPack returns the codec that writes T as MessagePack by the rules of vmihailenco/msgpack: exported fields by name
-// or by their msgpack tag, types with EncodeMsgpack and DecodeMsgpack, MarshalMsgpack, MarshalBinary or MarshalText by
-// these. Decoding never panics, takes bounded memory (budget.go), and errors say where the value does not fit T.
+// MsgPack returns the codec for the first form, which encodes T as MessagePack by the rules of vmihailenco/msgpack.
+// Exported fields are keyed by name or by their msgpack tag. Types that implement EncodeMsgpack and DecodeMsgpack,
+// MarshalMsgpack, MarshalBinary or MarshalText are encoded with these methods. Decoding never panics and uses bounded
+// memory (budget.go), and its errors give the path at which the value does not fit T.
 //
-// Some values come back changed: a time.Time without its monotonic part and in UTC; empty and nil slices, maps and
-// bytes stay apart, but a pointer to a nil one comes back nil; numbers in an any have the width they were sent with, an int the smallest one;
-// structs in an any come back as map[string]any. A custom encoder is bounded by the encoding's size only.
+// Some values do not survive a round trip unchanged:
 //
-// It panics with the error of Supported if values of T cannot travel: that is a mistake of the program, found where the
-// function is defined.
+//   - A time.Time loses its monotonic reading and comes back in UTC.
+//   - Empty and nil slices and maps remain distinct, but a pointer to a nil slice or map comes back as nil.
+//   - A number in an any keeps the width with which it was sent, which for an int is the smallest that fits.
+//   - A struct in an any comes back as a map[string]any.
+//
+// A custom encoder is limited only by the size of the encoding.
+//
+// MsgPack panics with the error from Supported if T cannot be encoded. That is a programming error, which the panic
+// reveals where the function is defined.
 func MsgPack[T any]() Codec[T] {
 	if err := Supported[T](); err != nil {
 		panic(err)
@@ -36,12 +42,13 @@ func MsgPack[T any]() Codec[T] {
 	return newCodec[T](firstForm, nil)
 }
 
-// Supported returns why values of T cannot travel: a channel, a function, a complex number, a struct that hides all its fields, an
-// interface that no decoder can fill, and what else msgpack cannot do. It names the place inside of T.
+// Supported returns an error if MsgPack cannot encode T, for example because T contains a channel, a function, a
+// complex number, a struct with no exported fields, or an interface that a decoder cannot fill. The error gives the
+// path within T.
 func Supported[T any]() error { return firstForm.supports(reflect.TypeFor[T]()) }
 
-// ExactSupported returns why no value of T can travel in the exact form, but for an empty one: it is, or shows, a
-// channel, a function or an address, or it is a black box of Go's library.
+// ExactSupported returns an error if Exact can encode only empty values of T. That is the case if T is, or has an
+// exported part that is, a channel, a function, an address or an opaque standard library type.
 func ExactSupported[T any]() error { return exactForm.supports(reflect.TypeFor[T]()) }
 
 func (f *dialect) supports(t reflect.Type) error {
@@ -52,8 +59,8 @@ func (f *dialect) supports(t reflect.Type) error {
 	return err
 }
 
-// Exact returns the codec that gives back each value of T as it was: see encode.go. types are those that may lie in
-// interfaces.
+// Exact returns the codec for the exact form, which preserves every value of T that it can encode (see encode.go).
+// types lists the concrete types that interfaces may hold.
 func Exact[T any](types *Types) Codec[T] { return newCodec[T](exactForm, types) }
 
 type valueCodec[T any] struct {
@@ -63,8 +70,8 @@ type valueCodec[T any] struct {
 	holders sync.Pool // of *holder[T]
 }
 
-// A holder is where a value lies while it is encoded: in memory that its encoder may address, because
-// methods with a pointer receiver are not found otherwise.
+// A holder stores a value while it is being encoded. The value must be addressable, or methods with pointer receivers
+// would not be found.
 type holder[T any] struct {
 	value T
 	enc   encoder
@@ -82,7 +89,7 @@ func (c *valueCodec[T]) Append(b []byte, v T) (out []byte, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			out, err = b, &ValueError{What: fmt.Sprintf("an encoder panicked: %v", p)}
-			return // the holder may be in any state
+			return // do not reuse the holder, which may be in any state
 		}
 		*h = holder[T]{}
 		c.holders.Put(h)
@@ -95,7 +102,7 @@ func (c *valueCodec[T]) Append(b []byte, v T) (out []byte, err error) {
 		return b, err
 	}
 	if n := len(e.b) - e.start; c.form.exact && e.memory > perByte*n+headroom {
-		return b, tooLarge("it takes %d bytes of memory, too many for an encoding of %d", e.memory, n)
+		return b, tooLarge("the value takes %d bytes of memory, which is too much for an encoding of %d bytes", e.memory, n)
 	}
 	return e.b, nil
 }
@@ -120,7 +127,7 @@ func (c *valueCodec[T]) Decode(b []byte) (v T, err error) {
 	return *to, nil
 }
 
-// Guarded returns a codec that a program has brought, with panics as errors.
+// Guarded wraps a user-supplied codec so that its panics are returned as errors.
 func Guarded[T any](c Codec[T]) Codec[T] { return guarded[T]{c} }
 
 type guarded[T any] struct{ codec Codec[T] }

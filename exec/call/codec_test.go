@@ -239,11 +239,11 @@ func TestAWrongValueIsAnErrorThatSaysWhere(t *testing.T) {
 	refused[order](t, pack(t, m{"Numbers": []int{1, 2, 3, 4}}), call.ErrType, `room for 3`)
 	refused[order](t, pack(t, m{"F32": 0.1}), call.ErrType, `argument.F32: a float64 where a float32 is needed`)
 	refused[order](t, pack(t, []int{}), call.ErrType, `argument: an array where a map is needed`)
-	refused[[]own](t, pack(t, [][]int{{1, 2}, {1}}), errTwo, `argument[1]: call_test.own cannot read it: two numbers`)
+	refused[[]own](t, pack(t, [][]int{{1, 2}, {1}}), errTwo, `argument[1]: call_test.own cannot decode the value: two numbers`)
 	refused[struct{ E error }](t, pack(t, m{"E": 4}), call.ErrType, "the text of an error")
-	refused[map[any]int](t, []byte{0x81, 0x90, 1}, call.ErrType, "cannot be compared")
-	refused[any](t, []byte{0x81, 5, 1}, call.ErrType, "key of a map that lies in an any")
-	refused[item](t, []byte{0x82, 0xa1, 'n', 1, 0xa1, 'n', 2}, call.ErrMalformed, "argument.n: it comes twice")
+	refused[map[any]int](t, []byte{0x81, 0x90, 1}, call.ErrType, "is not comparable")
+	refused[any](t, []byte{0x81, 5, 1}, call.ErrType, "the only key type for a map stored in an any")
+	refused[item](t, []byte{0x82, 0xa1, 'n', 1, 0xa1, 'n', 2}, call.ErrMalformed, "argument.n: the field appears twice")
 	refused[pair](t, []byte{0x91, 1}, call.ErrType, "1 fields where")
 }
 
@@ -277,7 +277,7 @@ func TestDecodingTakesBoundedMemory(t *testing.T) {
 	refused[any](t, []byte{0xdf, 0xff, 0xff, 0xff, 0xff}, call.ErrMalformed, "cut off")
 	refused[string](t, []byte{0xdb, 0x7f, 0xff, 0xff, 0xff}, call.ErrMalformed, "cut off")
 	refused[string](t, []byte{0xda, 0x10, 0, 'x'}, call.ErrMalformed, "cut off")
-	refused[item](t, append(pack(t, item{}), 0), call.ErrMalformed, "1 bytes after its end")
+	refused[item](t, append(pack(t, item{}), 0), call.ErrMalformed, "1 extra bytes after the value")
 	refused[any](t, bytes.Repeat([]byte{0x91}, 5<<20), call.ErrTooLarge, "nested more than 64")
 	refused[item](t, append([]byte{0x81, 0xa1, 'x'}, bytes.Repeat([]byte{0x91}, 5<<20)...), call.ErrTooLarge, "nested more than 64")
 	refused[any](t, []byte{0xd4, 5, 0}, call.ErrType, "extension of type 5")
@@ -350,16 +350,16 @@ func TestTypesThatCannotTravelAreRefusedAtOnce(t *testing.T) {
 		err  error
 		says string
 	}{
-		{call.Supported[chan int](), "chan int: a chan (chan int) cannot travel"},
-		{call.Supported[func()](), "cannot travel"},
-		{call.Supported[complex128](), "cannot travel"},
-		{call.Supported[uintptr](), "cannot travel"},
+		{call.Supported[chan int](), "chan int: a chan (chan int) cannot be sent to another node"},
+		{call.Supported[func()](), "cannot be sent to another node"},
+		{call.Supported[complex128](), "cannot be sent to another node"},
+		{call.Supported[uintptr](), "cannot be sent to another node"},
 		{call.Supported[struct{ A []struct{ F func() } }](), ".A[…].F: a func"},
-		{call.Supported[map[string]fmt.Stringer](), "use any, and name the types that it holds with Types"},
+		{call.Supported[map[string]fmt.Stringer](), "use any, and list its concrete types with Types"},
 		{call.Supported[half](), "MarshalText"},
 		{call.Supported[Selfish](), "embeds itself"},
-		{call.Supported[hidden](), "hides all its fields"},
-		{call.Supported[endless](), "without an end"},
+		{call.Supported[hidden](), "has no exported fields"},
+		{call.Supported[endless](), "endlessly recursive"},
 		{call.Supported[struct {
 			A string `msgpack:",intern"`
 		}](), "intern"},

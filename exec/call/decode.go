@@ -7,22 +7,23 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 )
 
-// Neither direction leaves values to vmihailenco/msgpack, but for types that write or read themselves by its
-// interfaces. Its decoder dies of a length that lies and of deep nesting, cuts numbers off silently, decodes 100 KB to
-// 51 MB, panics on a nil where a time is, and starts a goroutine without an end for each embedded pointer; its encoder
-// dies of a cycle.
+// This package uses vmihailenco/msgpack only for types that encode or decode themselves through its interfaces. That
+// library's decoder crashes on false lengths and on deep nesting, silently truncates numbers, can decode 100 KB to 51
+// MB, panics on a nil in place of a time, and leaks a goroutine for each embedded pointer. Its encoder crashes on a
+// cycle.
 
-// A decoder is at one place of an encoding.
+// A decoder reads values from b, starting at the offset at.
 type decoder struct {
 	b      []byte
 	at     int
-	depth  int    // of containers that are entered
-	deeper int    // than MaxDepth they may be nested
+	depth  int    // number of containers currently entered
+	deeper int    // levels of nesting allowed beyond MaxDepth
 	left   int    // bytes of memory that may still be allocated
-	types  *Types // of values in interfaces; only in the exact form
+	types  *Types // types allowed in interfaces; exact form only
 }
 
-// head reads the head of the next value, of which everything that it says is there is there.
+// head returns the header of the next value without consuming it. It checks that the remaining input is long enough for
+// the lengths that the header declares.
 func (d *decoder) head() (pack.Head, error) {
 	h := pack.HeadOf(d.b[d.at:])
 	rest := len(d.b) - d.at - h.N
@@ -32,7 +33,7 @@ func (d *decoder) head() (pack.Head, error) {
 	return h, nil
 }
 
-// null reads a nil if that comes next.
+// null consumes the next value if it is nil, and reports whether it did.
 func (d *decoder) null() bool {
 	if d.at < len(d.b) && d.b[d.at] == 0xc0 {
 		d.at++
@@ -41,16 +42,17 @@ func (d *decoder) null() bool {
 	return false
 }
 
-// charge counts n elements of some size.
+// charge deducts n elements of the given size from the memory budget.
 func (d *decoder) charge(n, size int) error {
 	if size > 0 && n > d.left/size {
-		return tooLarge("%d elements of %d bytes each from an encoding of %d bytes, which may take %d in memory", n, size, len(d.b), perByte*len(d.b)+headroom)
+		return tooLarge("%d elements of %d bytes each exceed the memory limit for a %d-byte encoding, which is %d bytes", n, size, len(d.b), perByte*len(d.b)+headroom)
 	}
 	d.left -= n * size
 	return nil
 }
 
-// enter reads the head of an array or map; ok is false for a nil. The caller lowers depth again when it is through.
+// enter reads the header of an array or map. ok is false if the value is nil. Otherwise the caller must decrement depth
+// after reading the elements.
 func (d *decoder) enter(want pack.Kind) (n int, ok bool, err error) {
 	h, err := d.head()
 	if err != nil {
@@ -70,7 +72,7 @@ func (d *decoder) enter(want pack.Kind) (n int, ok bool, err error) {
 	return h.Elements, true, nil
 }
 
-// elements decodes the first n elements of v.
+// elements decodes the first n elements of v and leaves the container.
 func (d *decoder) elements(v reflect.Value, n int, elem *plan) error {
 	for i := range n {
 		if err := elem.decode(d, v.Index(i)); err != nil {
@@ -97,7 +99,7 @@ func decodeSlice(t reflect.Type, elem *plan) func(*decoder, reflect.Value) error
 	}
 }
 
-// decodeArray returns the decoder of an array type; least is how many elements have to come.
+// decodeArray returns the decoder of an array type. least is the minimum number of elements that the input must have.
 func decodeArray(t reflect.Type, elem *plan, least int) func(*decoder, reflect.Value) error {
 	return func(d *decoder, v reflect.Value) error {
 		n, ok, err := d.enter(pack.Array)
@@ -131,7 +133,7 @@ func decodeMap(t reflect.Type, key, elem *plan) func(*decoder, reflect.Value) er
 				return under("[key]", err)
 			}
 			if !k.Comparable() {
-				return wrongType("a key that cannot be compared")
+				return wrongType("a map key is not comparable")
 			}
 			if err := elem.decode(d, e); err != nil {
 				return under(keyStep(k), err)
@@ -143,7 +145,7 @@ func decodeMap(t reflect.Type, key, elem *plan) func(*decoder, reflect.Value) er
 	}
 }
 
-// mapSize is what an empty map takes.
+// mapSize is the memory used by an empty map, in bytes.
 const mapSize = 48
 
 func keyStep(k reflect.Value) string {
@@ -153,7 +155,7 @@ func keyStep(k reflect.Value) string {
 	return "[…]"
 }
 
-// skip passes over one value, which may be anything that is well-formed.
+// skip skips one well-formed value of any type.
 func (d *decoder) skip() error {
 	h, err := d.head()
 	if err != nil {
@@ -181,7 +183,7 @@ func (d *decoder) skip() error {
 	return nil
 }
 
-// take reads a head and the bytes that belong to it; containers only their head.
+// take consumes the header and payload of the next value. For a container it consumes only the header.
 func (d *decoder) take() (h pack.Head, body []byte, err error) {
 	if h, err = d.head(); err != nil {
 		return h, nil, err
@@ -189,13 +191,13 @@ func (d *decoder) take() (h pack.Head, body []byte, err error) {
 	end := d.at + h.N + h.Skip
 	body = d.b[d.at+h.N : end]
 	if h.Skip == 0 && h.Kind <= pack.Uint {
-		body = d.b[d.at:end] // a small number is its own head
+		body = d.b[d.at:end] // a small number is stored in its header
 	}
 	d.at = end
 	return h, body, nil
 }
 
-// exactly enters an array of n elements.
+// exactly enters an array, which must have exactly n elements.
 func (d *decoder) exactly(n int) error {
 	got, _, err := d.enter(pack.Array)
 	if err == nil && got != n {
@@ -204,10 +206,10 @@ func (d *decoder) exactly(n int) error {
 	return err
 }
 
-// end reports whether everything was read.
+// end returns an error if any input remains.
 func (d *decoder) end() error {
 	if d.at != len(d.b) {
-		return malformed(fmt.Sprintf("%d bytes after its end", len(d.b)-d.at))
+		return malformed(fmt.Sprintf("%d extra bytes after the value", len(d.b)-d.at))
 	}
 	return nil
 }

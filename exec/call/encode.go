@@ -11,49 +11,53 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 )
 
-// Exact is the second form of values. MsgPack loses something of some types: a time its zone, a number in an any its
-// type, a struct with an embedded time.Time all other fields. For these (Unchanged tells which) functions use Exact,
-// so that a function sees the same value wherever it runs. The form is:
+// The exact form is the second encoding of values. The first form, MsgPack, loses information for some types: a time
+// loses its zone, a number in an any loses its type, and a struct that embeds time.Time loses all its other fields.
+// Functions with such types (see Unchanged) use Exact, so that they see identical values on every node. The exact form
+// encodes values as follows:
 //
-//	nil, bool, numbers, strings, bytes     as MessagePack has them, each in the type that the reader expects
-//	slice, array, map                      array, map
-//	struct                                 a map of all fields by name, unexported ones with a point in front; embedded ones are fields like others
-//	pointer                                nil or its element; [element] where that may be nil itself
-//	any, other interfaces                  nil, bool, int, float64, string, map[string]any, or [type, value] (types.go)
-//	time                                   [seconds, nanoseconds], and unless in UTC the names of location and zone, and the offset
-//	error                                  text, or [type, value], or {text: known errors that it is} (exacterror.go)
+//	nil, bool, numbers, strings, bytes  as in MessagePack, each in the type that the reader expects
+//	slice, array, map                   array, map
+//	struct                              a map of all fields by name; unexported names start with a dot, and
+//	                                    embedded fields are not inlined
+//	pointer                             nil or the element; [element] if the element can itself be nil
+//	any, other interfaces               nil, bool, int, float64, string, map[string]any, or [type, value] (types.go)
+//	time                                [seconds, nanoseconds], plus offset, zone name and location name unless in UTC
+//	error                               text, [type, value], or {text: known errors that it matches} (exacterror.go)
 //
-// A type with EncodeMsgpack or MarshalMsgpack is what that writes. Other methods of a type (GobEncode, MarshalBinary,
-// MarshalText) are used only where its fields do not tell all: in Go they are often made for people, or come from an
-// embedded field.
+// A type with EncodeMsgpack or MarshalMsgpack is encoded by that method. Other methods (GobEncode, MarshalBinary,
+// MarshalText) are used only if the type's fields are not sufficient, because such methods are often meant for human
+// readers or are promoted from an embedded field.
 //
-// A struct without any exported field is a black box. It travels by its own methods, or by its fields; one of Go's
-// library, as a mutex, only while it is zero. A channel, a function and a value of a type that the reader could not
-// find travel only as nil. For anything else the encoder returns an error that wraps ErrStays, and the call stays in
-// its process; nothing arrives changed.
+// A struct without exported fields is called a black box. It is encoded by its own methods if it has any, and otherwise
+// by its fields. A black box from the standard library without such methods, such as a mutex, can be sent only while it
+// is zero. Channels and functions can be sent only as nil, and so can an interface value of a type that the reader
+// could not look up. In every other case the encoder returns an error that wraps ErrStays, and the call runs in its own
+// process, so no value ever arrives changed.
 //
-// Rejected: to add to the first form what it lacks. A released node refuses or drops what it does not know, and it has
-// nowhere to put the type of a number.
+// Extending the first form was rejected. Released nodes refuse or drop data that they do not recognise, and that form
+// has no room for the type of a number.
 
-// ErrStays is wrapped by the error of a value that has its meaning in its own process only.
-var ErrStays = errors.New("it cannot leave its process")
+// ErrStays is wrapped by the error for a value that is meaningful only in its own process.
+var ErrStays = errors.New("the value cannot be sent to another process")
 
 func stays(format string, args ...any) error {
 	return &ValueError{What: fmt.Sprintf(format, args...), Err: ErrStays}
 }
 
-// exactDepth is how many containers may be nested. An interface is up to two, where the first form has one.
+// exactDepth is the maximum nesting of containers in the exact form. It exceeds MaxDepth because an interface takes up
+// to two levels, where the first form takes one.
 const exactDepth = 4 * MaxDepth
 
-// An encoder appends to b. depth and memory are what the decoder is going to count.
+// An encoder appends values to b. depth and memory mirror the counts that the decoder will make.
 type encoder struct {
 	b        []byte
 	start    int
 	depth    int
-	pointers int // that are followed in the first form, where they are no containers
+	pointers int // depth of pointers in the first form, where they are not containers
 	memory   int
 	form     *dialect
-	types    *Types // of values in interfaces; only in the exact form
+	types    *Types // types allowed in interfaces; exact form only
 	wide     bool   // integers keep the width of their type
 }
 
@@ -64,7 +68,7 @@ func (e *encoder) checkSize() error {
 	return nil
 }
 
-// enter begins an array or map of n elements or pairs. Its end lowers depth again.
+// enter begins an array of n elements or a map of n pairs. The caller must decrement depth after writing them.
 func (e *encoder) enter(k pack.Kind, n int) error {
 	if e.depth >= e.form.most {
 		return tooDeep(e.form.most)
@@ -142,7 +146,7 @@ func encodeError(e *encoder, v reflect.Value) error {
 	return e.text(v.Interface().(error).Error())
 }
 
-// encodeTime writes MessagePack's own extension, in the first form.
+// encodeTime writes a time as MessagePack's timestamp extension, in the first form.
 func encodeTime(e *encoder, v reflect.Value) error {
 	t := reachable(v).Addr().Interface().(*time.Time)
 	seconds, nanos := uint64(t.Unix()), uint64(t.Nanosecond())
@@ -158,7 +162,7 @@ func encodeTime(e *encoder, v reflect.Value) error {
 	return nil
 }
 
-// encodeAny writes what lies in an interface without its type, in the first form.
+// encodeAny writes the value in an interface without its type, in the first form.
 func encodeAny(e *encoder, v reflect.Value) error {
 	if v.IsNil() {
 		e.null()
@@ -167,7 +171,8 @@ func encodeAny(e *encoder, v reflect.Value) error {
 	return e.copied(v.Elem())
 }
 
-// copied encodes a value that came from an interface, so that it has no address.
+// copied encodes a value taken from an interface. Such a value is not addressable, so structs and arrays are copied
+// first.
 func (e *encoder) copied(v reflect.Value) error {
 	if k := v.Kind(); k == reflect.Struct || k == reflect.Array {
 		v = reachable(v)

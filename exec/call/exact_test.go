@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/call"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // exactTrip sends a value in the exact form.
@@ -178,9 +179,9 @@ func TestWhatHasItsMeaningHereStays(t *testing.T) {
 		}
 	}
 	_, err := exactTrip([]any{unknown{1}})
-	check(err, "[0]: a call_test.unknown in an interface")
+	check(err, "[0]: an interface holds a call_test.unknown")
 	_, err = exactTrip(logger{out: os.Stdout})
-	check(err, ".out: a *os.File")
+	check(err, ".out: an interface holds a *os.File")
 	_, err = exactTrip(logger{ch: make(chan int)})
 	check(err, ".ch: a chan int cannot")
 	locked := &mixed{}
@@ -200,7 +201,7 @@ func TestWhatHasItsMeaningHereStays(t *testing.T) {
 
 // TestRandomValuesAreTheSame after the trip, with fixed seeds.
 func TestRandomValuesAreTheSame(t *testing.T) {
-	for seed := range int64(300) {
+	for seed := range int64(steady.Rounds(100, 300)) {
 		r := rand.New(rand.NewSource(seed))
 		in := []any{randomAny(r, 4)}
 		v, _ := quick.Value(reflect.TypeFor[map[string]optional](), r)

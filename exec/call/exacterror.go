@@ -12,19 +12,21 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 )
 
-// An error in a value is what errors.Is and errors.As ask for, and a text. A type that is known (Types) travels whole. Of others
-// the text does, and which known errors they are: these are variables, of which there is one in each process.
+// This file encodes errors inside values, preserving their text and their behaviour under errors.Is and errors.As. An
+// error of a registered type (see Types) is sent whole. Any other error is sent as its text, plus the numbers of the
+// known errors that it matches. Known errors are sentinel variables, of which each process has its own copy.
 
-var knownErrors = []error{ // append only: their places travel
+var knownErrors = []error{ // append only: the indices are part of the wire format
 	io.EOF, io.ErrUnexpectedEOF, io.ErrClosedPipe, context.Canceled, context.DeadlineExceeded,
 	fs.ErrInvalid, fs.ErrPermission, fs.ErrExist, fs.ErrNotExist, fs.ErrClosed, os.ErrDeadlineExceeded, errors.ErrUnsupported,
 	ErrGone,
 }
 
-// ErrGone is the error of a call whose argument had stayed at another node and is not there any more.
-var ErrGone = errors.New("the argument is not there any more")
+// ErrGone is the error for a call with an argument that was stored on another node and is no longer available.
+var ErrGone = errors.New("the call's argument was stored on another node, which no longer has it")
 
-// A known error has a number, which travels: those of this file from 0, those of a program from programErrors.
+// A known is a sentinel error and the number that identifies it on the wire. knownErrors are numbered from 0, and the
+// program's errors from programErrors or programPointers.
 type known struct {
 	number int
 	err    error
@@ -42,7 +44,7 @@ func numbered(from int, errs []error) (all []known) {
 	return all
 }
 
-// A farError is an error that was made in another process.
+// A farError stands in for an error from another process.
 type farError struct {
 	text string
 	is   []error
@@ -67,7 +69,7 @@ func encodeExactError(e *encoder, v reflect.Value) error {
 		if e.typed(c) == nil {
 			return nil
 		}
-		*e = before // an error that cannot travel whole has its text still
+		*e = before // the error cannot be sent whole, so fall back to its text
 	}
 	if len(is) == 0 {
 		return e.text(err.Error())
@@ -88,11 +90,12 @@ func (e *encoder) number(n int) error {
 	return nil
 }
 
-// errorsIn returns the numbers of the known errors that err is; -1-n alone if it is the variable n itself.
+// errorsIn returns the numbers of the known errors that err matches. If err is itself known error n, it returns only
+// -1-n.
 func (s *Types) errorsIn(err error) (is []int) {
 	for _, k := range s.known {
 		if k.number >= programPointers {
-			continue // the value travels, as it does from and to earlier releases
+			continue // sent by value, for compatibility with earlier releases
 		}
 		if reflect.TypeOf(err).Comparable() && err == k.err {
 			return []int{-1 - k.number}
@@ -126,7 +129,7 @@ func decodeExactError(d *decoder, v reflect.Value) error {
 	return decodeError(d, v)
 }
 
-// knownError reads a known error, or a text and the known errors that it is.
+// knownError decodes either a single known error, or a text together with the known errors that it matches.
 func (d *decoder) knownError(v reflect.Value) error {
 	n, _, err := d.enter(pack.Map)
 	if err == nil && n != 2 {
@@ -174,5 +177,5 @@ func (d *decoder) known() (error, error) {
 			return k.err, nil
 		}
 	}
-	return nil, wrongType("an error that is not known here")
+	return nil, wrongType("the error value is not registered in this program")
 }

@@ -17,19 +17,19 @@ type structPlan struct {
 	list    []*field
 	byName  map[string]*field
 	asArray bool
-	omits   bool  // some field may be left out
-	err     error // why no value can be read
+	omits   bool  // some field may be omitted
+	err     error // why the struct cannot be decoded, or nil
 }
 
 type field struct {
 	name   string
-	label  []byte // the name as it is written
-	number int    // for telling that it came twice
+	label  []byte // the encoded name
+	number int    // index in the list, for detecting duplicates in the input
 	index  []int  // as for reflect.Value.FieldByIndex
 	typ    reflect.Type
 	plan   *plan
-	empty  bool // first form: it is left out while it is empty
-	hidden bool // exact form: it is not exported, and left out while it is zero
+	empty  bool // first form: omitted when empty
+	hidden bool // exact form: unexported, and omitted when zero
 }
 
 func (s *structPlan) add(f *field) {
@@ -43,13 +43,13 @@ func (m *compiler) structure(p *plan, t reflect.Type) {
 	if !m.exact {
 		s = fieldsOf(t, nil)
 		if len(s.list) == 0 && t.NumField() > 0 && t.Size() > 0 {
-			s.fail(wrongType("%s hides all its fields, so nothing of it would travel: "+
-				"export them, or give it MarshalBinary and UnmarshalBinary", t))
+			s.fail(wrongType("%s has no exported fields, so it cannot be sent to another node: "+
+				"export them, or implement MarshalBinary and UnmarshalBinary", t))
 		}
 	}
 	for i, f := range s.list {
 		f.number, f.label = i, pack.AppendString(nil, f.name)
-		if m.exact && (f.hidden || closedBox(f.typ)) { // such as a mutex, which travels while it is not locked
+		if m.exact && (f.hidden || closedBox(f.typ)) { // such as a mutex, which can be sent while unlocked
 			f.plan = m.plan(f.typ)
 		} else {
 			f.plan = m.inside(p, f.typ, "."+f.name)
@@ -66,7 +66,7 @@ func (m *compiler) structure(p *plan, t reflect.Type) {
 		p.null = true
 		p.encode = func(e *encoder, v reflect.Value) error {
 			if v.IsZero() {
-				e.null() // as nodes write it that take no more of such a type
+				e.null() // matches nodes that accept only the zero value of such a type
 				return nil
 			}
 			return s.encode(e, v)
@@ -74,7 +74,8 @@ func (m *compiler) structure(p *plan, t reflect.Type) {
 	}
 }
 
-// exactFields are those of the exact form: all of the Go struct, embedded ones like others.
+// exactFields returns the fields of t in the exact form, which include unexported fields. Embedded fields are not
+// inlined.
 func exactFields(t reflect.Type) *structPlan {
 	s := &structPlan{byName: make(map[string]*field)}
 	for i := range t.NumField() {
@@ -100,9 +101,9 @@ func exactFields(t reflect.Type) *structPlan {
 	return s
 }
 
-// fieldsOf are those of the first form, by the rules of vmihailenco/msgpack, with which the first release writes:
-// embedded structs are part of their parent unless a name would be hidden; tags rename, alias and leave out. parents
-// are the structs that t is embedded in.
+// fieldsOf returns the fields of t in the first form. It follows the rules of vmihailenco/msgpack, which the first
+// release used: an embedded struct is inlined into its parent unless a name would be shadowed, and tags can rename,
+// alias or omit a field. parents lists the structs in which t is embedded.
 func fieldsOf(t reflect.Type, parents []reflect.Type) *structPlan {
 	s := &structPlan{byName: make(map[string]*field)}
 	for _, p := range parents {
@@ -116,7 +117,7 @@ func fieldsOf(t reflect.Type, parents []reflect.Type) *structPlan {
 	for i := range t.NumField() {
 		f := t.Field(i)
 		tag := tagparser.Parse(f.Tag.Get("msgpack"))
-		if f.Name == "_msgpack" && tag.Name != "-" { // its options are those of all fields behind it
+		if f.Name == "_msgpack" && tag.Name != "-" { // its options apply to all later fields
 			s.asArray = tag.HasOption("as_array") || tag.HasOption("asArray")
 			allEmpty = tag.HasOption("omitempty")
 		}
@@ -124,7 +125,7 @@ func fieldsOf(t reflect.Type, parents []reflect.Type) *structPlan {
 			continue
 		}
 		if tag.HasOption("intern") {
-			s.fail(under("."+f.Name, wrongType("the option intern of its tag is not known")))
+			s.fail(under("."+f.Name, wrongType(`the struct tag option "intern" is not supported`)))
 		}
 		to := &field{name: tag.Name, index: f.Index, typ: f.Type, empty: allEmpty || tag.HasOption("omitempty")}
 		if to.name == "" {
@@ -150,7 +151,7 @@ func (s *structPlan) fail(err error) {
 	}
 }
 
-// inline adds the fields of an embedded struct, if that is how it travels.
+// inline adds the fields of the embedded struct f to s if f should be inlined, and reports whether it did.
 func (s *structPlan) inline(f reflect.StructField, forced bool, parents []reflect.Type) bool {
 	t := f.Type
 	for t.Kind() == reflect.Pointer {
@@ -180,7 +181,8 @@ func (s *structPlan) inline(f reflect.StructField, forced bool, parents []reflec
 	return true
 }
 
-// of returns the field of v; false if it lies in an embedded pointer that is nil.
+// of returns field f of the struct v. If the path to it passes through a nil embedded pointer, it returns that pointer
+// and false.
 func (f *field) of(v reflect.Value) (reflect.Value, bool) {
 	for i, at := range f.index {
 		if i > 0 && v.Kind() == reflect.Pointer {
@@ -191,7 +193,7 @@ func (f *field) of(v reflect.Value) (reflect.Value, bool) {
 		}
 		v = v.Field(at)
 	}
-	if f.hidden { // as reflect hands out exported ones
+	if f.hidden { // bypass reflect's restrictions on unexported fields
 		v = reflect.NewAt(v.Type(), unsafe.Pointer(v.UnsafeAddr())).Elem()
 	}
 	return v, true
@@ -202,7 +204,7 @@ func (f *field) omitted(v reflect.Value) bool {
 	return !ok || f.hidden && x.IsZero() || f.empty && isEmpty(x)
 }
 
-// isEmpty is what msgpack takes for empty.
+// isEmpty reports whether msgpack's omitempty option would omit v.
 func isEmpty(v reflect.Value) bool {
 	for v.Kind() == reflect.Interface {
 		if v.IsNil() {
@@ -305,7 +307,7 @@ func (s *structPlan) decode(d *decoder, v reflect.Value) error {
 			return err
 		}
 		f := s.byName[string(name)]
-		if f == nil { // of a later version
+		if f == nil { // a field from a later version of the type
 			if err := d.skip(); err != nil {
 				return under("."+task.Clip(string(name), 32), err)
 			}
@@ -313,7 +315,7 @@ func (s *structPlan) decode(d *decoder, v reflect.Value) error {
 		}
 		bit := uint64(1) << (f.number % 64)
 		if came[f.number/64]&bit != 0 {
-			return under("."+f.name, malformed("it comes twice"))
+			return under("."+f.name, malformed("the field appears twice"))
 		}
 		came[f.number/64] |= bit
 		if err := f.decode(d, v); err != nil {
@@ -341,8 +343,8 @@ func (s *structPlan) decodeArray(d *decoder, v reflect.Value) error {
 	return nil
 }
 
-// decode decodes a field of v. Embedded pointers on the way are made, unless a nil comes: that is what is
-// written for the fields of one that is nil.
+// decode decodes field f of v. It allocates embedded pointers on the way to the field unless the input is nil, which is
+// how the fields of a nil embedded pointer are encoded.
 func (f *field) decode(d *decoder, v reflect.Value) error {
 	x, ok := f.of(v)
 	if len(f.index) > 1 && d.null() {

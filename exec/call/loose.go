@@ -8,7 +8,7 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 )
 
-// decodeAny decodes into an empty interface what the encoding says that it is.
+// decodeAny decodes a value into an empty interface, choosing the Go type from the encoding.
 func decodeAny(d *decoder, v reflect.Value) error {
 	x, err := d.any()
 	if err == nil && x != nil {
@@ -53,7 +53,7 @@ func (d *decoder) any() (any, error) {
 	return nil, nil
 }
 
-// widthOf is an integer in the type of its encoding; small ones are int8.
+// widthOf returns an integer as the Go type that matches its encoded width. Integers stored in the header become int8.
 func widthOf(k pack.Kind, body []byte, width int) any {
 	n, _ := pack.Number(k, body)
 	switch {
@@ -106,7 +106,7 @@ func (d *decoder) anyMap() (any, error) {
 	}
 	all := make(map[string]any, n)
 	for range n {
-		key, err := d.octets("a string, as key of a map that lies in an any,")
+		key, err := d.octets("a string (the only key type for a map stored in an any)")
 		if err != nil {
 			return nil, under("[key]", err)
 		}

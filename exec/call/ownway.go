@@ -18,23 +18,23 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 )
 
-// A way is how a type may write and read itself.
+// A way is a pair of methods with which a type can encode and decode itself.
 type way struct {
 	writes, reads reflect.Type
 	name          string
-	write         func(any) ([]byte, error) // nil: the type writes to an encoder
+	write         func(any) ([]byte, error) // nil for EncodeMsgpack, which writes to an encoder
 	read          func(any, []byte) error
-	value         bool // what is written is one MessagePack value, not bytes
+	value         bool // the output is a MessagePack value rather than raw bytes
 }
 
-// wayOf is that of types with the methods of a writer W and a reader R.
+// wayOf returns the way for types that implement the marshaler W and the unmarshaler R.
 func wayOf[W, R any](name string, write func(W) ([]byte, error), read func(R, []byte) error) way {
 	return way{reflect.TypeFor[W](), reflect.TypeFor[R](), name,
 		func(v any) ([]byte, error) { return write(v.(W)) },
 		func(v any, b []byte) error { return read(v.(R), bytes.Clone(b)) }, false}
 }
 
-// ways are in the order in which msgpack looks for them; it knows nothing of the last.
+// ways lists the ways in the order in which msgpack tries them. msgpack does not support the last, gob.
 var ways = [...]way{
 	{reflect.TypeFor[msgpack.CustomEncoder](), reflect.TypeFor[msgpack.CustomDecoder](),
 		"EncodeMsgpack or DecodeMsgpack", nil, readItself, true},
@@ -54,7 +54,7 @@ type (
 	gobDecoder interface{ GobDecode([]byte) error }
 )
 
-// ownWay fills the plan of a type that travels by its own methods.
+// ownWay fills in p and returns true if t is encoded by its own methods.
 func (m *compiler) ownWay(p *plan, t reflect.Type) bool {
 	if m.exact {
 		w := exactWay(t)
@@ -90,10 +90,10 @@ func (m *compiler) itself(p *plan, t reflect.Type, write, read *way) {
 		if err != nil {
 			return encoderError(err)
 		}
-		if exact && write == byText { // it is for people, and may leave something out
+		if exact && write == byText { // text is meant for people and may be lossy, so check the round trip
 			back := reflect.New(t).Interface()
 			if read.read(back, b) != nil || !reflect.DeepEqual(back, x) {
-				return stays("the text of a %s does not tell all of it", t)
+				return stays("a %s does not survive encoding as text", t)
 			}
 		}
 		if exact && b == nil {
@@ -102,7 +102,7 @@ func (m *compiler) itself(p *plan, t reflect.Type, write, read *way) {
 		return e.bytes(b)
 	}
 	p.decode = func(d *decoder, v reflect.Value) (err error) {
-		var b []byte // a nil is the zero value, without asking the type
+		var b []byte // nil decodes to the zero value without calling the type's method
 		if read.value {
 			b, err = d.whole()
 		} else {
@@ -112,13 +112,13 @@ func (m *compiler) itself(p *plan, t reflect.Type, write, read *way) {
 			return err
 		}
 		if err := read.read(v.Addr().Interface(), b); err != nil {
-			return &ValueError{What: fmt.Sprintf("%s cannot read it: %v", t, err), Err: err}
+			return &ValueError{What: fmt.Sprintf("%s cannot decode the value: %v", t, err), Err: err}
 		}
 		return nil
 	}
 }
 
-// reachable is v, or a copy of it that has an address.
+// reachable returns v if it is addressable, and an addressable copy otherwise.
 func reachable(v reflect.Value) reflect.Value {
 	if v.CanAddr() {
 		return v
@@ -128,10 +128,10 @@ func reachable(v reflect.Value) reflect.Value {
 	return to
 }
 
-// customOf returns how a type writes and reads itself in the first form, and why that is of no use.
+// customOf returns the ways in which t encodes and decodes itself in the first form, and an error if they do not match.
 func customOf(t reflect.Type) (write, read *way, err error) {
 	if t.Kind() == reflect.Pointer || t.Kind() == reflect.Interface {
-		return nil, nil, nil // methods are its element's
+		return nil, nil, nil // the methods are found on the element
 	}
 	for _, holder := range []reflect.Type{t, reflect.PointerTo(t)} { // in msgpack's order
 		for i := range ways[:4] {
@@ -147,19 +147,19 @@ func customOf(t reflect.Type) (write, read *way, err error) {
 	switch {
 	case write == read || write != nil && read != nil && write.value && read.value:
 	case write == nil:
-		err = wrongType("%s has a reader of its own (%s), but no writer", t, read.name)
+		err = wrongType("%s has a custom decoder (%s), but no encoder", t, read.name)
 	case read == nil:
-		err = wrongType("%s has a writer of its own (%s), but no reader", t, write.name)
+		err = wrongType("%s has a custom encoder (%s), but no decoder", t, write.name)
 	default:
-		err = wrongType("%s writes itself by %s and reads itself by %s, which do not match", t, write.name, read.name)
+		err = wrongType("%s encodes with %s but decodes with %s, which do not match", t, write.name, read.name)
 	}
 	return write, read, err
 }
 
 type bothWays struct{ write, read *way }
 
-// exactWay returns the way of a type that travels by its own methods rather than by its fields in the exact form; nil
-// for others.
+// exactWay returns the ways in which t encodes and decodes itself in the exact form, or nil if its methods are not
+// used.
 func exactWay(t reflect.Type) *bothWays {
 	if t.Kind() == reflect.Pointer || t.Kind() == reflect.Interface || t == timeType {
 		return nil
@@ -173,7 +173,7 @@ func exactWay(t reflect.Type) *bothWays {
 	return nil
 }
 
-// msgpackWayOf is that of a type with methods that are made for MessagePack.
+// msgpackWayOf returns the MessagePack-specific ways of t, or nil unless it declares both an encoder and a decoder.
 func msgpackWayOf(t reflect.Type) *bothWays {
 	var both bothWays
 	for i := range byMsgpack {
@@ -191,7 +191,7 @@ func msgpackWayOf(t reflect.Type) *bothWays {
 	return &both
 }
 
-// byteWayOf is that of a type with methods that write and read bytes, the most exact first.
+// byteWayOf returns the most exact way in which t marshals itself to and from bytes, or nil.
 func byteWayOf(t reflect.Type) *bothWays {
 	for _, w := range []*way{byGob, byBinary, byText} {
 		if declares(t, w.writes) && declares(t, w.reads) {
@@ -201,8 +201,9 @@ func byteWayOf(t reflect.Type) *bothWays {
 	return nil
 }
 
-// declares reports whether t itself has the methods of an interface. Those of an embedded field know only that field, although
-// Go gives them to the struct around it as well: the compiler writes the method that passes them on, and marks it.
+// declares reports whether t itself declares the method of the interface methods. A method promoted from an embedded
+// field does not count, because it encodes only that field. Promoted methods are recognisable because the compiler
+// marks their wrappers as autogenerated.
 func declares(t, methods reflect.Type) bool {
 	if !t.Implements(methods) {
 		if t = reflect.PointerTo(t); !t.Implements(methods) {
@@ -225,8 +226,8 @@ func declares(t, methods reflect.Type) bool {
 	return true
 }
 
-// methodOf finds the method of one of the interfaces in ways. Each name is a constant: a program that looks for other names has all exported methods of all
-// its types linked in, which are a third of it.
+// methodOf returns the method of t that implements one of the interfaces in ways. Each name must be a constant.
+// Otherwise the linker keeps every exported method of every type, which makes up a third of the binary.
 func methodOf(t, of reflect.Type) (reflect.Method, bool) {
 	switch of {
 	case ways[0].writes:
@@ -250,10 +251,10 @@ func methodOf(t, of reflect.Type) (reflect.Method, bool) {
 	case byGob.reads:
 		return t.MethodByName("GobDecode")
 	}
-	panic("call: no way of a type to write or read itself: " + of.String())
+	panic("call: unknown kind of custom encoder or decoder: " + of.String())
 }
 
-// borrows reports whether a struct has a method of MessagePack's from a field that is embedded in it.
+// borrows reports whether t has a marshaling method that msgpack would use and that is promoted from an embedded field.
 func borrows(t reflect.Type) bool {
 	for i := range ways[:4] {
 		for _, methods := range []reflect.Type{ways[i].writes, ways[i].reads} {
@@ -269,17 +270,18 @@ func implements(t, methods reflect.Type) bool {
 	return t.Implements(methods) || reflect.PointerTo(t).Implements(methods)
 }
 
-// blackBox reports whether a type shows none of its fields, so that only its own methods can tell what is in it.
+// blackBox reports whether t is a named struct with no exported fields, other than time.Time or an empty struct.
 func blackBox(t reflect.Type) bool {
 	return t.Kind() == reflect.Struct && t.Name() != "" && t.Size() > 0 && t != timeType && !shows(t)
 }
 
-// closedBox reports whether a type is a black box that does not travel by its fields: it has methods for that, or is
-// of Go's library, where the fields of a mutex or an open file mean something in their process only.
+// closedBox reports whether t is a black box that is not encoded by its fields. Either it has its own marshaling
+// methods, or it comes from the standard library, where the fields of a mutex or an open file are meaningful only
+// within their process.
 func closedBox(t reflect.Type) bool { return blackBox(t) && (exactWay(t) != nil || standard(t)) }
 
-// standard reports whether a type is of Go's library: no module of the program has it, and the first element of its
-// path has no point.
+// standard reports whether t is from the standard library, meaning that it belongs to none of the program's modules and
+// the first element of its package path contains no dot.
 func standard(t reflect.Type) bool {
 	first, _, _ := strings.Cut(t.PkgPath(), "/")
 	if first == "main" || strings.Contains(first, ".") {
@@ -288,7 +290,7 @@ func standard(t reflect.Type) bool {
 	return !slices.ContainsFunc(ownModules(), func(m string) bool { return strings.HasPrefix(t.PkgPath()+"/", m+"/") })
 }
 
-// ownModules are the modules of the program.
+// ownModules returns the paths of the program's main package, main module and dependencies.
 var ownModules = sync.OnceValue(func() (all []string) {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
@@ -301,7 +303,8 @@ var ownModules = sync.OnceValue(func() (all []string) {
 	return all
 })
 
-// Shows reports whether exported fields, or parts that are no structs, show something of a type's values.
+// Shows reports whether values of t, or of the type that t points to, expose any of their contents. It is false only
+// for a named struct with no exported fields.
 func Shows(t reflect.Type) bool {
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
@@ -319,7 +322,8 @@ func shows(t reflect.Type) bool {
 	return false
 }
 
-// hides reports whether a part of a struct may not travel by its fields. open are the types around it.
+// hides reports whether t contains a part that its fields may be insufficient to encode. open holds the types already
+// visited.
 func hides(t reflect.Type, open map[reflect.Type]bool) bool {
 	if t == timeType || open[t] {
 		return false
@@ -345,12 +349,12 @@ func hides(t reflect.Type, open map[reflect.Type]bool) bool {
 	return false
 }
 
-// travels reports whether a field is part of the value: its tag may say "-".
+// travels reports whether field f is encoded. Blank fields, zero-size fields and fields tagged "-" are not.
 func travels(f *reflect.StructField) bool {
 	return f.Name != "_" && f.Type.Size() > 0 && tagparser.Parse(f.Tag.Get("msgpack")).Name != "-"
 }
 
-// whole passes over one value and returns its bytes; nil for a nil.
+// whole consumes one value and returns its encoding, or nil if the value is nil.
 func (d *decoder) whole() ([]byte, error) {
 	if d.null() {
 		return nil, nil
@@ -360,7 +364,7 @@ func (d *decoder) whole() ([]byte, error) {
 	return d.b[from:d.at], err
 }
 
-// readers are for types with a DecodeMsgpack.
+// readers pools the decoders that are passed to DecodeMsgpack.
 var readers = sync.Pool{New: func() any { return new(reader) }}
 
 type reader struct {
@@ -377,32 +381,32 @@ func readItself(to any, b []byte) error {
 	r.bytes.Reset(nil)
 	readers.Put(r)
 	if err == nil && left > 0 {
-		err = fmt.Errorf("it left %d bytes of %d", left, len(b))
+		err = fmt.Errorf("the type's custom decoder left %d of %d bytes unread", left, len(b))
 	}
 	return err
 }
 
-// sinks are for types with an EncodeMsgpack.
+// sinks pools the writers for EncodeMsgpack and MarshalMsgpack.
 var sinks = sync.Pool{New: func() any { return &sink{enc: msgpack.NewEncoder(nil)} }}
 
-// A sink is what a type writes itself to. It follows the structure as it is written, so that a value that is nested
-// too deeply, or has a cycle, ends with an error and not with the stack.
+// A sink receives the output of a custom encoder. It tracks the nesting as the output is written, so that a cyclic or
+// too deeply nested value causes an error instead of a stack overflow.
 type sink struct {
 	enc   *msgpack.Encoder
 	b     []byte
-	start int // where the outermost value begins
-	most  int // containers that may be open
+	start int // offset in b of the outermost value
+	most  int // maximum number of open containers
 	begun bool
-	depth int                 // of the containers that are open
-	open  [exactDepth + 1]int // elements that are still to come in each
-	skip  int                 // bytes that belong to the last value
+	depth int                 // number of open containers
+	open  [exactDepth + 1]int // elements remaining in each open container
+	skip  int                 // payload bytes remaining in the current value
 }
 
 func notOne() error {
-	return &ValueError{What: "a custom encoder wrote what is not one MessagePack value"}
+	return &ValueError{What: "a custom encoder must write exactly one MessagePack value"}
 }
 
-// itself has a value write itself as one MessagePack value.
+// itself calls the custom encoder of v, which must write exactly one MessagePack value.
 func (e *encoder) itself(v any, w *way) error {
 	s := sinks.Get().(*sink)
 	s.b, s.start, s.most, s.begun, s.depth, s.skip = e.b, e.start, e.form.most-e.depth, false, 0, 0
@@ -439,14 +443,14 @@ func (s *sink) Write(p []byte) (int, error) {
 	return len(p), s.follow(p)
 }
 
-// WriteByte is there because encoders wrap writers that lack it.
+// WriteByte implements io.ByteWriter. Without it, the encoder would wrap the sink in another writer.
 func (s *sink) WriteByte(c byte) error {
 	_, err := s.Write([]byte{c})
 	return err
 }
 
-// follow walks over what was written. Encoders write the head of a value in one piece, but for the type of an
-// extension.
+// follow updates the nesting for the newly written bytes p. It relies on encoders writing each header in a single call,
+// except for the type byte of an extension.
 func (s *sink) follow(p []byte) error {
 	for len(p) > 0 {
 		if s.skip > 0 {
@@ -473,7 +477,7 @@ func (s *sink) follow(p []byte) error {
 	return nil
 }
 
-// closed leaves the containers that are full, and tells whether none is open.
+// closed pops the containers that are complete, and reports whether none remains open.
 func (s *sink) closed() bool {
 	for s.depth > 0 && s.open[s.depth] == 0 {
 		s.depth--
@@ -481,7 +485,7 @@ func (s *sink) closed() bool {
 	return s.depth == 0
 }
 
-// encoderError gives the error of a type's own encoder our form.
+// encoderError converts the error of a custom encoder to a *ValueError.
 func encoderError(err error) error {
 	if _, ok := err.(*ValueError); ok {
 		return err

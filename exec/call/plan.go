@@ -9,10 +9,10 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 )
 
-// A dialect is one of the two forms in which values travel: see MsgPack and Exact.
+// A dialect is one of the two encodings of values: the first form (MsgPack) or the exact form (Exact).
 type dialect struct {
 	exact bool
-	most  int      // containers that may be nested
+	most  int      // maximum nesting of containers
 	plans sync.Map // reflect.Type to *plan
 }
 
@@ -21,19 +21,20 @@ var (
 	exactForm = &dialect{most: exactDepth, exact: true}
 )
 
-// A plan is how values of one type are written and read in one dialect: made once per type, then only read.
+// A plan holds the functions that encode and decode one type in one dialect. It is built once and is then read-only.
 type plan struct {
 	encode func(e *encoder, v reflect.Value) error // structs and arrays are addressable
 	decode func(d *decoder, v reflect.Value) error // v is zero and addressable
 
-	null  bool // some value is written as a nil
-	loose bool // first form: an any is inside, where an integer's width is what is left of its type
-	// err is why no value can travel, but for an empty one. In the first form it may lie in an any, which is read without the type.
+	null  bool // some value of the type is encoded as nil
+	loose bool // first form: the type contains an any, where only its width records an integer's type
+	// err explains why only empty values of the type can be sent, or is nil. In the first form such a value may still
+	// be inside an any, which is decoded without its type.
 	err error
 }
 
-// A compiler makes the plans of a type and of all in it. Plans of types that contain themselves refer to one another
-// before they are complete, and only that of the outermost type has all of loose and err: the others are not kept.
+// A compiler builds the plans for a type and all its parts. Plans of recursive types refer to each other before they
+// are complete, so only the outermost plan has correct loose and err fields, and only that plan is cached.
 type compiler struct {
 	*dialect
 	made map[reflect.Type]*plan
@@ -58,7 +59,7 @@ func (m *compiler) plan(t reflect.Type) *plan {
 	return p
 }
 
-// inside returns the plan of a part of what p is for; step leads there.
+// inside returns the plan for t, a part of p's type at the path step, and merges its loose and err fields into p.
 func (m *compiler) inside(p *plan, t reflect.Type, step string) *plan {
 	q := m.plan(t)
 	p.loose = p.loose || q.loose
@@ -116,12 +117,13 @@ func (m *compiler) fill(p *plan, t reflect.Type) {
 	}
 }
 
-// closed is for what travels only as nothing, and in the first form not at all.
+// closed fills in the plan of a type that the exact form can send only as its zero value, and the first form not at
+// all.
 func (m *compiler) closed(p *plan, t reflect.Type) {
 	p.null = true
-	p.err = wrongType("a %s (%s) cannot travel", t.Kind(), t)
+	p.err = wrongType("a %s (%s) cannot be sent to another node", t.Kind(), t)
 	if t.Kind() == reflect.Struct {
-		p.err = wrongType("%s is of Go's library and hides its fields, so nothing of it would travel", t)
+		p.err = wrongType("%s is a standard library type without exported fields, so it cannot be sent to another node", t)
 	}
 	exact := m.exact
 	p.encode = func(e *encoder, v reflect.Value) error {
@@ -129,14 +131,14 @@ func (m *compiler) closed(p *plan, t reflect.Type) {
 			return p.err
 		}
 		if !v.IsZero() {
-			return stays("a %s cannot leave its process", t)
+			return stays("a %s cannot be sent to another process", t)
 		}
 		e.null()
 		return nil
 	}
 	p.decode = func(d *decoder, _ reflect.Value) error {
 		if !d.null() {
-			return wrongType("a value where none of %s can be", t)
+			return wrongType("got a value for %s, which can only be sent as nil or zero", t)
 		}
 		return nil
 	}
@@ -154,17 +156,18 @@ func (m *compiler) dynamic(p *plan, t reflect.Type) {
 	default:
 		p.encode, p.decode, p.loose = encodeAny, decodeAny, true
 		if t.NumMethod() > 0 {
-			p.err = wrongType("the interface %s cannot travel; use any, and name the types that it holds with Types", t)
+			p.err = wrongType("the interface %s cannot be sent to another node; use any, and list its concrete types with Types", t)
 		}
 	}
 }
 
-// pointer is for nil or the element; [element] in the exact form where that may be nil itself.
+// pointer fills in the plan of a pointer type, which is encoded as nil or as its element. The exact form writes
+// [element] if the element can itself be nil.
 func (m *compiler) pointer(p *plan, t reflect.Type) {
 	p.null = true
 	for e, n := t.Elem(), 0; e.Kind() == reflect.Pointer; e, n = e.Elem(), n+1 {
 		if n == MaxDepth {
-			p.err = wrongType("%s is a pointer to pointers without an end", t)
+			p.err = wrongType("%s is an endlessly recursive pointer type", t)
 			break
 		}
 	}
@@ -175,7 +178,7 @@ func (m *compiler) pointer(p *plan, t reflect.Type) {
 			return nil
 		}
 		e.memory += size
-		depth := &e.pointers // a cycle may have nothing else
+		depth := &e.pointers // a cycle may consist of pointers alone
 		if exact {
 			depth = &e.depth
 		}
@@ -215,7 +218,7 @@ func (m *compiler) pointer(p *plan, t reflect.Type) {
 	}
 }
 
-// list is for slices and arrays.
+// list fills in the plan of a slice or array type.
 func (m *compiler) list(p *plan, t reflect.Type) {
 	slice, least := t.Kind() == reflect.Slice, 0
 	if p.null = slice; m.exact && !slice {

@@ -17,19 +17,20 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 )
 
-// Types are the types that values in interfaces may have: those of Go, some of the standard library, all that a function's
-// argument and result are made of, and those that the program names; and slices, arrays, maps and pointers of them. A
-// value of another type stays in its process: Go finds no type by its name.
+// Types is the set of concrete types that interface values may have. It contains Go's basic types, some standard
+// library types, every type that occurs in a function's argument or result, and the types that the program registers.
+// Slices, arrays, maps and pointers of these types are allowed too. A value of any other type cannot be sent, because
+// Go cannot look up a type by name.
 type Types struct {
 	names  map[reflect.Type]string
-	byName map[string]reflect.Type // nil: two have the name
-	known  []known                 // errors that keep what they are
+	byName map[string]reflect.Type // nil if two types share the name
+	known  []known                 // sentinel errors that keep their identity when sent
 
-	cache sync.Map // reflect.Type to string; "": none
+	cache sync.Map // reflect.Type to its name; "" if it has none
 }
 
-// TypesOf returns the types that are parts of these, and errors that are told apart by what they are, not by their text. pointers are further ones, of
-// known types.
+// TypesOf returns the set that contains types and all their parts. known lists sentinel errors, which are recognised by
+// identity rather than by text. pointers lists further sentinel errors that have a registered type.
 func TypesOf(types []reflect.Type, known []error, pointers ...error) *Types {
 	s := &Types{names: make(map[reflect.Type]string), byName: make(map[string]reflect.Type)}
 	s.known = slices.Concat(numbered(0, knownErrors), numbered(programErrors, known), numbered(programPointers, pointers))
@@ -82,7 +83,7 @@ func (s *Types) add(t reflect.Type) {
 	}
 }
 
-// nameOf returns what a peer finds a type by; "": it cannot.
+// nameOf returns the name by which a peer can look up t, or "" if it cannot.
 func (s *Types) nameOf(t reflect.Type) string {
 	if name, ok := s.cache.Load(t); ok {
 		return name.(string)
@@ -123,7 +124,7 @@ func about(what, elem string) string {
 }
 
 const (
-	maxNested   = 8       // of slices, maps and pointers in a name: Go never forgets a type that was made of a peer's word
+	maxNested   = 8       // limits composite types in a name, since Go never frees a type built from a peer's input
 	maxArrayLen = 1 << 12 // likewise
 )
 
@@ -158,7 +159,7 @@ func (s *Types) find(name string, nested int) reflect.Type {
 	return nil
 }
 
-// encodeInterface writes the most frequent types as they are, and others with their names.
+// encodeInterface writes the most common types directly, and all other types together with their names.
 func encodeInterface(e *encoder, v reflect.Value) error {
 	if v.IsNil() {
 		e.null()
@@ -187,7 +188,7 @@ func encodeInterface(e *encoder, v reflect.Value) error {
 func (e *encoder) typed(v reflect.Value) error {
 	name := e.types.nameOf(v.Type())
 	if name == "" {
-		return stays("a %s in an interface: the type is not among those that the function is defined with", v.Type())
+		return stays("an interface holds a %s, which is not listed in the function's Types option", v.Type())
 	}
 	if err := e.enter(pack.Array, 2); err != nil {
 		return err
@@ -213,7 +214,7 @@ func decodeInterface(d *decoder, v reflect.Value) error {
 	return nil
 }
 
-// exactAny reads what encodeInterface has written; the zero Value is nil.
+// exactAny decodes the output of encodeInterface. It returns the zero Value for nil.
 func (d *decoder) exactAny() (v reflect.Value, err error) {
 	h, err := d.head()
 	if err != nil {
@@ -256,7 +257,7 @@ func (d *decoder) typed() (v reflect.Value, err error) {
 	}
 	t := d.types.find(string(name), 0)
 	if t == nil {
-		return v, wrongType("the type %s is not known here", quoted(string(name)))
+		return v, wrongType("the type %s is not registered in this program", quoted(string(name)))
 	}
 	v, err = d.valueOf(t)
 	d.depth--

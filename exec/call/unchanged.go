@@ -7,11 +7,12 @@ import (
 	"github.com/vmihailenco/tagparser/v2"
 )
 
-// ExactMark ends the names of functions that are called in the exact form. A node that has only the first form does not
-// have these names, so it never gets such a call; under the name without the mark it shares what it can read.
+// ExactMark is the suffix of a function's name when it is called in the exact form. A node that supports only the first
+// form has no such names, so it never receives such a call. It still takes part, under the unmarked name, in the calls
+// that it can decode.
 const ExactMark = "@exact"
 
-// Unchanged reports whether MsgPack gives back all values of these types as they were. Others need Exact.
+// Unchanged reports whether MsgPack preserves all values of the given types. If not, they need Exact.
 func Unchanged(types ...reflect.Type) bool {
 	for _, t := range types {
 		if !unchanged(t, make(map[reflect.Type]bool)) {
@@ -21,8 +22,8 @@ func Unchanged(types ...reflect.Type) bool {
 	return true
 }
 
-// Readable reports whether what MsgPack writes of these types is most of the value. It is not where a struct has borrowed the method of
-// an embedded field: that writes the one field, as if it were all.
+// Readable reports whether MsgPack preserves most of each value of the given types. It does not if a struct has a
+// marshaling method promoted from an embedded field, because that method encodes only the one field.
 func Readable(types ...reflect.Type) bool {
 	for _, t := range types {
 		if anyPart(t, make(map[reflect.Type]bool), func(t reflect.Type) bool { return t.Kind() == reflect.Struct && borrows(t) }) {
@@ -32,7 +33,8 @@ func Readable(types ...reflect.Type) bool {
 	return true
 }
 
-// Careful returns the codec that writes in the first form the values that this form keeps. Others stay: exact, which keeps all, tells them.
+// Careful returns a codec that writes the first form, but only for values that the first form preserves. It checks each
+// value against a round trip through exact, and fails with ErrStays if they differ.
 func Careful[T any](first, exact Codec[T]) Codec[T] { return careful[T]{first, exact} }
 
 type careful[T any] struct{ first, exact Codec[T] }
@@ -42,7 +44,7 @@ func (c careful[T]) Append(b []byte, v T) ([]byte, error) {
 	if err != nil {
 		return b, err
 	}
-	want, err := c.exact.Decode(kept) // v without what no form keeps, as the monotonic part of a time
+	want, err := c.exact.Decode(kept) // v without details that neither form keeps, such as a monotonic time
 	if err != nil {
 		return b, err
 	}
@@ -53,12 +55,12 @@ func (c careful[T]) Append(b []byte, v T) ([]byte, error) {
 			return out, nil
 		}
 	}
-	return b, stays("the first release of filch, which its node runs, cannot take it as it is: upgrade that node")
+	return b, stays("the receiving node runs the first release of filch, which cannot decode the value unchanged: upgrade that node")
 }
 
 func (c careful[T]) Decode(b []byte) (T, error) { return c.first.Decode(b) }
 
-// anyPart reports whether a type or a part of it is such.
+// anyPart reports whether such returns true for t or any type that it contains.
 func anyPart(t reflect.Type, seen map[reflect.Type]bool, such func(reflect.Type) bool) bool {
 	if t == timeType || seen[t] {
 		return false
@@ -88,17 +90,17 @@ func unchanged(t reflect.Type, seen map[reflect.Type]bool) bool {
 	}
 	seen[t] = true
 	if t == timeType {
-		return false // the zone
+		return false // loses its zone
 	}
 	if t == reflect.TypeFor[big.Int]() {
-		return true // its text tells all
+		return true // its text form is lossless
 	}
 	if write, _, err := customOf(t); write != nil && err == nil {
 		return !borrows(t) && (msgpackWayOf(t) != nil || blackBox(t) && byteWayOf(t) != nil && !implements(t, byGob.writes))
 	}
 	switch t.Kind() {
 	case reflect.Interface:
-		return false // the type
+		return false // loses its dynamic type
 	case reflect.Pointer:
 		switch t.Elem().Kind() {
 		case reflect.Pointer, reflect.Slice, reflect.Map, reflect.Interface:
@@ -110,7 +112,7 @@ func unchanged(t reflect.Type, seen map[reflect.Type]bool) bool {
 	case reflect.Map:
 		return unchanged(t.Key(), seen) && unchanged(t.Elem(), seen)
 	case reflect.Struct:
-		all, _ := t.FieldByName("_msgpack") // its options are those of all fields beside it
+		all, _ := t.FieldByName("_msgpack") // its options apply to the other fields
 		omits := len(all.Index) == 1 && omitsEmpty(&all)
 		for i := range t.NumField() {
 			if f := t.Field(i); travels(&f) && !unchangedField(&f, omits, seen) {
@@ -128,12 +130,12 @@ func omitsEmpty(f *reflect.StructField) bool {
 func unchangedField(f *reflect.StructField, omits bool, seen map[reflect.Type]bool) bool {
 	switch {
 	case !f.IsExported() && !(f.Anonymous && f.Type.Kind() == reflect.Struct && shows(f.Type)):
-		return false // it is left out
+		return false // the field is omitted
 	case f.Anonymous && f.Type.Kind() == reflect.Pointer:
 		return false // if all its fields are nil, it comes back as a nil
 	}
 	if omits || omitsEmpty(f) {
-		switch f.Type.Kind() { // others have empty values that are not zero
+		switch f.Type.Kind() { // other kinds have empty values that differ from the zero value
 		case reflect.Bool, reflect.String, reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64,
 			reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64, reflect.Pointer:
 		default:

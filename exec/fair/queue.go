@@ -1,49 +1,49 @@
-// Package fair decides which job gets the next turn. It is pure: the caller holds its lock, owns the clock, and
-// reports what was used.
+// Package fair decides which job gets the next turn, which is one worker's time slice. It is pure: the caller provides
+// the locking, reads the clock, and reports how much time each turn used.
 //
 // # States
 //
-// A job is queued while it wants one more turn and its limit allows it; it may have turns out at the same time.
-// It is away while it is neither queued nor has a turn out. Groups (tenants) hold jobs and groups; a group is
-// queued while any child is.
+// A job is queued while it wants another turn and its limit allows one. It may have outstanding turns (taken but not
+// yet settled) at the same time. A job is away while it is not queued and has no outstanding turn. Groups, which
+// represent tenants, contain jobs and other groups. A group is queued while any of its children is. Jobs and groups are
+// both called entities.
 //
 // # Rules
 //
-// Every level is ordered by virtual runtime: service × 1024 ÷ weight, as in the kernel's CFS
-// (kernel/sched/fair.c). Take descends from the root, at each level to the child with the least. A turn is
-// charged when it is taken, for a slice or for the usual task time of the job, at every level on the way, and
-// corrected when it is settled. Charging afterwards would let all workers that ask at the same time take the
-// same job (scx_flatcg). Renew settles a turn and extends it if no other job is further behind.
+// Each level of the tree is ordered by virtual runtime, which is service × 1024 ÷ weight, as in the Linux kernel's CFS
+// (kernel/sched/fair.c). Take descends from the root, choosing the child with the least virtual runtime at each level.
+// A turn is charged at every level as soon as it is taken, for one slice or the job's usual task duration, whichever is
+// longer. The charge is corrected when the turn is settled. Charging only afterwards would give one job all the workers
+// that ask at the same time (scx_flatcg). Renew settles a turn and extends it if no other job is further behind.
 //
-// The floor of a group is the virtual runtime of the least child that was taken last;
-// it only grows. Lag is kept against it:
+// The floor of a group is the virtual runtime of the child that was most recently chosen as its least. It never
+// decreases. Lag is measured against the floor:
 //
-//   - An entity that leaves keeps its runtime, and how far it was below the floor, at most
-//     creditSlices. It returns with that, or with its runtime if that is more. So
-//     absence earns nothing, and absence pays off a debt.
-//   - An entity that could not use its share, because it had no more work or had reached its
-//     limit, returns no further below the floor than creditSlices. Any such bound
-//     keeps it first in line for what it can use; clamping all the time instead
-//     takes its share away (Jain's index 0.72 in a simulation).
-//   - A new entity owes a slice; otherwise a stream of one-task jobs would starve all
-//     others.
+//   - An entity that goes away remembers its virtual runtime and how far it was below the floor, up to creditSlices. It
+//     returns at that distance below the current floor, or with its old virtual runtime if that is greater. Absence
+//     therefore earns no credit, but does pay off debt.
+//   - An entity that could not use its share, because it ran out of work or reached its limit, is requeued at most
+//     creditSlices below the floor. Any such bound keeps it first in line for as much as it can use. Clamping
+//     continuously instead deprives it of its share (Jain's index was 0.72 in a simulation).
+//   - A new entity starts one slice in debt. Otherwise a stream of one-task jobs would starve all other jobs.
 //
-// A group may be guaranteed a minimum of a resource, and may have a ceiling (share.go). Groups below their minimum
-// come before all weights, the one with the smallest part of its own first, as in Hadoop's Fair Scheduler. A job with a next turn that
-// would exceed a ceiling is not queued. With charges of time × Part(needs) a queue is fair by dominant
-// resource over time (Ghodsi et al., NSDI 2011). What runs already may be taken back for a job that lacks its share (back.go).
+// A group may have a guaranteed minimum and a ceiling for each resource (share.go). Groups below their minimum take
+// priority regardless of weights, starting with the group that holds the smallest fraction of its minimum, as in
+// Hadoop's Fair Scheduler. A job is not queued if its next turn would exceed a ceiling. If the caller charges time ×
+// Part(needs), the queue provides dominant resource fairness over time (Ghodsi et al., NSDI 2011). Running turns may be
+// preempted in favour of a job that is below its share (back.go).
 //
 // # Invariants
 //
-// The amount paid ahead equals, to the nanosecond, what the turns that are out have paid (checked at every
-// settlement). A job is in its group's heap exactly while it is queued. Virtual times are compared by
-// difference, so they may wrap around.
+// The queue's prepaid time equals the sum paid by the outstanding turns, to the nanosecond. Every settlement checks
+// that the two are zero together. A job is in its group's heap if and only if it is queued. Virtual times are compared
+// by subtraction, so they may wrap around.
 //
-// # Rejected
+// # Rejected alternatives
 //
-// EEVDF's eligibility and deadlines: in simulation the order of picks gained nothing over least runtime; a
-// latency requirement could justify them. V as the weighted average: a job of great weight that can use little
-// slows V down, which gives credit to every job that leaves and returns.
+// EEVDF's eligibility and deadlines gained nothing over least virtual runtime in a simulation, though a latency
+// requirement could justify them. Using the weighted average V in place of the floor was also rejected: a heavily
+// weighted job that can use only a little time slows V down, which gives credit to every job that leaves and returns.
 package fair
 
 import (
@@ -51,21 +51,21 @@ import (
 	"time"
 )
 
-// A Queue decides which job gets the next turn. It is a tree: groups (tenants) hold groups and jobs, and every
-// level is ordered by virtual runtime. It is a plain data structure: the caller holds its lock, owns the clock
-// and reports what was used.
+// A Queue decides which job gets the next turn. It is a tree in which groups (tenants) contain groups and jobs, and
+// every level is ordered by virtual runtime. It is a plain data structure: the caller provides the locking, reads the
+// clock and reports the time used.
 type Queue struct {
 	root   Group
 	slice  time.Duration
-	queued int   // jobs that stand in a heap
-	turns  int   // turns that are out
-	ahead  int64 // nanoseconds that those turns have paid ahead
+	queued int   // number of queued jobs
+	turns  int   // number of outstanding turns
+	ahead  int64 // nanoseconds prepaid by the outstanding turns
 
-	bounded []*Group // those with a minimum or a ceiling
-	has     []int64  // what there is of each resource; beyond its end and below 1: not known
+	bounded []*Group // groups that have a minimum or a ceiling
+	has     []int64  // capacity of each resource; unknown if missing or less than 1
 }
 
-// NewQueue returns an empty queue with turns that pay for at least slice.
+// NewQueue returns an empty queue in which each turn is charged at least slice in advance.
 func NewQueue(slice time.Duration) *Queue {
 	q := &Queue{slice: max(slice, 1)}
 	q.root.init(q, nil, unit)
@@ -75,27 +75,27 @@ func NewQueue(slice time.Duration) *Queue {
 // Root returns the group that holds the tenants.
 func (q *Queue) Root() *Group { return &q.root }
 
-// Slice returns the least time that a turn pays for.
+// Slice returns the minimum time that a turn is charged in advance.
 func (q *Queue) Slice() time.Duration { return q.slice }
 
 // TurnsOut returns the number of turns that have been taken and not settled.
 func (q *Queue) TurnsOut() int { return q.turns }
 
-// A Turn is a worker's slice on one job. It pays when it is taken, so that workers that ask at the same time
-// spread over the jobs instead of all taking the job that has had least so far.
+// A Turn is a worker's time slice on one job. It is charged when it is taken, so that workers asking at the same time
+// spread over the jobs instead of all choosing the least served job.
 type Turn struct {
 	Job  *Job
 	paid int64 // nanoseconds
 }
 
-// Paid returns what the turn has paid for so far.
+// Paid returns the time that has been charged for the turn so far.
 func (t *Turn) Paid() time.Duration { return time.Duration(t.paid) }
 
 // Empty reports whether no job wants a turn.
 func (q *Queue) Empty() bool { return len(q.root.heap) == 0 }
 
-// Take takes a turn on the job that has had the least of its share, in the group that has had the least of its
-// own. It reports false when no job wants a turn.
+// Take starts a turn on the job that has received the least of its share, within the group that has received the least
+// of its share. It returns false if no job wants a turn.
 func (q *Queue) Take() (Turn, bool) {
 	if len(q.bounded) > 0 {
 		if j := q.bound(); j != nil {
@@ -112,7 +112,8 @@ func (q *Queue) Take() (Turn, bool) {
 	return q.TakeFor(e.job), true
 }
 
-// TakeFor takes a turn on j, whichever job is next: for work that has waited for its resources and got them.
+// TakeFor starts a turn on j even if another job is next. It is meant for work that has waited for its resources and
+// now has them.
 func (q *Queue) TakeFor(j *Job) Turn {
 	t := Turn{Job: j, paid: max(int64(q.slice), j.usual)}
 	j.addOut(1)
@@ -127,8 +128,8 @@ func (q *Queue) TakeFor(j *Job) Turn {
 	return t
 }
 
-// Renew ends or extends a turn of a job with more work. If no other job is further behind, it settles the turn
-// for what it used, pays anew, and returns true. Otherwise it settles the turn and returns false.
+// Renew settles t, a turn of a job that has more work, for the time used. If no other job is further behind, it charges
+// for a new turn in t and returns true. Otherwise the turn ends, and Renew returns false.
 func (q *Queue) Renew(t *Turn, used time.Duration) bool {
 	j := t.Job
 	j.settle(t.paid, max(0, int64(used)))
@@ -171,7 +172,8 @@ func (q *Queue) Least() *Job {
 // Queued returns the number of jobs that want a turn and may have one.
 func (q *Queue) Queued() int { return q.queued }
 
-// TopUp charges a running turn for more than it paid: overruns are charged as they happen, not when the task ends.
+// TopUp adds more to the charge of a running turn, so that an overrun is charged as it happens and not only when the
+// task ends.
 func (q *Queue) TopUp(t *Turn, more time.Duration) {
 	if more <= 0 {
 		return
@@ -181,7 +183,8 @@ func (q *Queue) TopUp(t *Turn, more time.Duration) {
 	t.Job.charge(int64(more))
 }
 
-// Settle ends a turn that used the given slot time: the job gets a refund, or pays the rest.
+// Settle ends a turn that held its worker for the time used. The job is refunded or charged the difference from the
+// advance payment.
 func (q *Queue) Settle(t Turn, used time.Duration) {
 	j := t.Job
 	if j.out <= 0 || q.turns <= 0 {
@@ -199,7 +202,7 @@ func (q *Queue) Settle(t Turn, used time.Duration) {
 	j.refresh()
 }
 
-// check panics unless all time paid ahead belongs to turns that are out.
+// check panics if time is prepaid while no turn is outstanding, or the reverse.
 func (q *Queue) check() {
 	if q.ahead < 0 || (q.turns == 0) != (q.ahead == 0) {
 		panic(fmt.Sprintf("fair: %d turns are out, but %d ns are paid ahead", q.turns, q.ahead))
@@ -233,7 +236,7 @@ var niceWeights = [NiceMax - NiceMin + 1]int64{
 // error that names the bounds.
 func WeightOf(nice int) (int64, error) {
 	if nice < NiceMin || nice > NiceMax {
-		return 0, fmt.Errorf("fair: nice %d is outside %d..%d", nice, NiceMin, NiceMax)
+		return 0, fmt.Errorf("fair: nice %d is outside the allowed range %d..%d", nice, NiceMin, NiceMax)
 	}
 	return niceWeights[nice-NiceMin], nil
 }

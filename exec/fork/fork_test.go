@@ -133,15 +133,14 @@ func TestEachEndsWithTheFirstError(t *testing.T) {
 		for i := 0; yield(i); i++ {
 		}
 	}
-	err := Each(t.Context(), endless, func(_ *Task, i int) error {
-		begun.Add(1)
-		if i == 1000 {
+	err := Each(t.Context(), endless, func(*Task, int) error {
+		if begun.Add(1) == 1000 { // not the value 1000, which may begin before the values in another worker's batch
 			return errStop
 		}
 		return nil
 	})
-	if others := int64(runtime.GOMAXPROCS(0)); err != errStop || begun.Load() < 1001-others { // other workers may have taken a value, and not begun
-		t.Errorf("got %v after %d", err, begun.Load())
+	if err != errStop || begun.Load() < 1000 {
+		t.Errorf("got %v after %d calls, want the error of call 1000", err, begun.Load())
 	}
 	begun.Store(0)
 	err = Each(t.Context(), slices.Values(make([]int, 10)), func(*Task, int) error {

@@ -16,7 +16,7 @@ func TestForksAreInlinedInPrograms(t *testing.T) {
 		t.Skip("builds this test once more")
 	}
 	binary := filepath.Join(t.TempDir(), "fork.test")
-	if out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-o", binary, ".").CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-ldflags=-w", "-o", binary, ".").CombinedOutput(); err != nil {
 		t.Fatalf("go test -c: %v\n%s", err, out)
 	}
 	code, err := exec.CommandContext(t.Context(), "go", "tool", "objdump", "-s", `fork_test\.fibonacci$`, binary).Output()

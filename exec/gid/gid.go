@@ -1,22 +1,22 @@
-// Package gid identifies goroutines. Go gives a goroutine no name on purpose; the engine needs one all the
-// same: a task that forks may use its context from a goroutine of its own as well, which must not push onto a
-// deque that it does not own. A call costs a nanosecond or two, cheap enough for each spawn.
+// Package gid identifies goroutines. Go deliberately hides goroutine identity, but the engine needs it: a task may pass
+// its context to a goroutine that it starts, and that goroutine must not push onto a deque that it does not own. A call
+// costs a nanosecond or two, which is cheap enough for every spawn.
 //
-// On amd64 and arm64 Current returns the address of the runtime's g, which Go's assembler offers to all
-// programs (a register or a slot of thread-local storage); this package links to no symbol of the runtime. Stack reads
-// the one thing inside of g that stays where it is: its first two words are the ends of the stack, which cgo relies on. A g does not move. The runtime uses it again for another goroutine after its own
-// has ended, so a caller that stores an identity clears it before the goroutine ends. Elsewhere Current reads
-// the number in the first line of the goroutine's stack trace, which takes microseconds.
+// On amd64 and arm64, Current returns the address of the runtime's g structure, which Go's assembler makes available to
+// every program in a register or in thread-local storage. The package links to no runtime symbol. A g never moves, but
+// the runtime reuses it after its goroutine exits, so a caller that stores an identity must clear it before then. Stack
+// reads the only part of g with a stable layout: the first two words, which hold the stack bounds and which cgo relies
+// on. On other architectures, Current parses the goroutine number from a stack trace, which takes microseconds.
 //
-// Locked reads a word of the g as well. Releases of Go have it at different places, so the package finds it: a goroutine
-// locks itself to its thread a few times, and exactly one word has to follow. Otherwise Locked reads the stack trace.
+// Locked also reads a word of g. Its offset differs between Go releases, so the package discovers it: a goroutine locks
+// and unlocks its thread a few times, and exactly one word must change in step. If that fails, Locked falls back to
+// parsing a stack trace.
 //
-// # Rejected
+// # Rejected alternatives
 //
-//   - go:linkname to the runtime's getg or goid: the linker refuses symbols that the runtime
-//     does not export, and offsets inside of g change with each release.
-//   - Labels of the profiler (runtime/pprof): goroutines inherit them, so a child
-//     would be taken for its parent.
+//   - go:linkname to the runtime's getg or goid. The linker refuses symbols that the runtime does not export, and
+//     offsets within g change with each release.
+//   - Profiler labels (runtime/pprof). Goroutines inherit them, so a child would be mistaken for its parent.
 package gid
 
 import (
@@ -25,7 +25,7 @@ import (
 	"strconv"
 )
 
-// saysLocked reports whether the goroutine is locked to its thread. Then its stack trace begins with
+// saysLocked reports whether the goroutine is locked to its thread, judging by its stack trace, which then begins with
 // "goroutine 18 [running, locked to thread]:".
 func saysLocked() bool {
 	var head [128]byte
@@ -41,7 +41,7 @@ func numbered() uintptr {
 	number, _, more := bytes.Cut(rest, []byte(" "))
 	n, err := strconv.ParseUint(string(number), 10, 64)
 	if !ok || !more || err != nil {
-		panic("gid: a stack trace does not begin with the goroutine's number any more")
+		panic("gid: cannot find the goroutine ID in a stack trace")
 	}
 	return uintptr(n)
 }

@@ -2,29 +2,31 @@ package input
 
 import "errors"
 
-// A Question asks for what follows in an input.
+// A Question is a request from a Pipe for the next part of the input.
 type Question struct {
-	At    int64 // how many bytes the command has read
-	From  int64 // and how many it was sent
-	Most  int   // of the answer, in bytes; 0: the command has ended
-	Waits bool  // a process of the command waits for more
+	At    int64 // bytes that the command has read
+	From  int64 // bytes sent to the command so far; the answer starts at this offset
+	Most  int   // maximum size of the answer in bytes; 0 means that the command has exited
+	Waits bool  // one of the command's processes is blocked waiting for input
 }
 
-// A Part is the answer. The zero Part says that nothing has come yet. If the command has not read all that it was sent, the home cannot wait for more.
+// A Part is the answer to a Question. The zero Part means that no input is available yet. The home returns it without
+// waiting if the command has not read everything that it was sent.
 type Part struct {
-	Data   []byte // what follows
-	End    bool   // nothing does
-	Hidden bool   // something does, which the home can only take for good: the question comes again when a process Waits
+	Data   []byte // the next bytes of the input
+	End    bool   // the input has ended
+	Hidden bool   // input is available but cannot be peeked; ask again with Waits set once a process waits
 }
 
-// MaxPart is the most that is asked for at once, in bytes.
+// MaxPart is the maximum size of a Part in bytes.
 const MaxPart = 512 << 10
 
-// MaxShort is the size up to which a file is sent as a whole, in bytes: also for each of many commands that read nothing.
+// MaxShort is the size in bytes up to which a file is sent whole. That cost is paid for every command, even if it reads
+// nothing.
 const MaxShort = 256 << 10
 
-// errUnsent says that a question cannot be true.
-var errUnsent = errors.New("standard input: a node has read more than it was sent")
+// errUnsent is the error for a Question with impossible offsets.
+var errUnsent = errors.New("standard input: the node that runs the command reported reading more bytes than were sent to it")
 
-// errShared says that bytes which the command has read have gone to another program.
-var errShared = errors.New("standard input: another program reads it, too: give the command an input of its own")
+// errShared means that another program consumed bytes that the command has also read.
+var errShared = errors.New("standard input: another program is also reading it: redirect the command's input from a file, or from a pipe that nothing else reads")

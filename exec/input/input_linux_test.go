@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestMain(m *testing.M) { steady.Tests(m).Run() }
+func TestMain(m *testing.M) { steady.WaitingTests(m).Run() }
 
 // run executes a script with a Pipe from s as its standard input, and returns what it printed.
 func run(t *testing.T, s *Source, script string) string {

@@ -12,35 +12,37 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Source is the home's end of an input. Its methods may be called concurrently.
+// A Source is the home's end of a forwarded input. It is safe for concurrent use.
 type Source struct {
 	file  *os.File
-	kind  uint32 // as stat(2) has it
-	start int64  // of a file: where it was when the Source was made
+	kind  uint32 // file type (S_IFMT bits) from stat(2)
+	start int64  // for a file, its offset when the Source was created
 
 	mu    sync.Mutex
-	taken int64    // how many bytes the command has read, which are in the input no more; of a file: where it is
-	next  []byte   // what follows these, as far as it was looked at
-	ended bool     // nothing follows
-	err   error    // the input is of no more use
-	head  []byte   // what was taken, up to keptMemory
-	spill *os.File // all of it, if there is more; nil: head is all
-	lost  error    // why it could not be kept
-	copy  [2]int   // a pipe for what is looked at in another one
-	here  *Pipe    // of a command at the home; nil: it has the input itself
+	taken int64    // bytes consumed from the input; for a file, the offset from start, or -1 if unknown
+	next  []byte   // bytes after taken that have been peeked at
+	ended bool     // the end of the input was reached
+	err   error    // sticky error that makes the input unusable
+	head  []byte   // the consumed bytes, while they fit in keptMemory
+	spill *os.File // the consumed bytes, once they exceed keptMemory; nil until then
+	lost  error    // why the consumed bytes could not be saved
+	copy  [2]int   // scratch pipe for peeking at a pipe with tee
+	here  *Pipe    // feeds a command at the home; nil if that command reads the input directly
 }
 
-// keptMemory is how much of what was taken stays in memory, in bytes.
+// keptMemory is the number of consumed bytes that are saved in memory before they spill to a file.
 const keptMemory = 1 << 20
 
-// New returns a Source for the standard input of a command; nil: there is nothing to read. The caller keeps the file open, and closes the Source.
+// New returns a Source that reads from f, or nil if f has nothing to read. The caller must keep f open, and must close
+// the Source.
 func New(f *os.File) *Source {
 	var st unix.Stat_t
 	if unix.Fstat(int(f.Fd()), &st) != nil || st.Mode&unix.S_IFMT == unix.S_IFCHR && st.Rdev == unix.Mkdev(1, 3) { // /dev/null
 		return nil
 	}
 	fds := []unix.PollFd{{Fd: int32(f.Fd()), Events: unix.POLLIN}}
-	if _, err := unix.Poll(fds, 0); err == nil && fds[0].Revents == unix.POLLHUP { // an empty pipe without a writer, as make gives its commands
+	if _, err := unix.Poll(fds, 0); err == nil && fds[0].Revents == unix.POLLHUP {
+		// An empty pipe with no writer, such as make gives its commands.
 		return nil
 	}
 	s := &Source{file: f, kind: st.Mode & unix.S_IFMT, copy: [2]int{-1, -1}}
@@ -59,11 +61,12 @@ func (s *Source) IsTerminal() bool {
 	return err == nil
 }
 
-// isFile reports whether the input has a position, and can be read at others.
+// isFile reports whether the input is seekable: a regular file or a block device.
 func (s *Source) isFile() bool { return s.kind == unix.S_IFREG || s.kind == unix.S_IFBLK }
 
-// Short returns a file that is at most MaxShort long, and the position in it, to which it goes back if a former command has moved that; false: the input is something else. s
-// may be nil.
+// Short returns the whole contents of the input and its initial offset, if it is a regular file of at most MaxShort
+// bytes. It also seeks back to that offset, in case an earlier command moved it. For any other input ok is false. s may
+// be nil.
 func (s *Source) Short() (text []byte, at int64, ok bool) {
 	if !s.IsShort() || s.MoveTo(s.start) != nil {
 		return nil, 0, false
@@ -73,13 +76,13 @@ func (s *Source) Short() (text []byte, at int64, ok bool) {
 	return text[:n], s.start, err == io.EOF && n <= MaxShort
 }
 
-// IsShort reports whether Short may return a file.
+// IsShort reports whether the input is a regular file of at most MaxShort bytes. s may be nil.
 func (s *Source) IsShort() bool {
 	var st unix.Stat_t
 	return s != nil && s.kind == unix.S_IFREG && unix.Fstat(int(s.file.Fd()), &st) == nil && st.Size <= MaxShort
 }
 
-// MoveTo puts a file to the position at which a command has left its copy.
+// MoveTo seeks the input file to at, the offset at which a command left its copy.
 func (s *Source) MoveTo(at int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,7 +92,8 @@ func (s *Source) MoveTo(at int64) error {
 	return s.take(at - s.start)
 }
 
-// Next answers a Question. It waits until something has come, or ctx is done.
+// Next answers a Question. If the command has read everything that it was sent, Next waits until input is available or
+// ctx is done.
 func (s *Source) Next(ctx context.Context, q Question) (Part, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -105,7 +109,7 @@ func (s *Source) Next(ctx context.Context, q Question) (Part, error) {
 			continue
 		}
 		if err != unix.EAGAIN {
-			if err != nil && !q.Waits { // a command that does not read does not fail
+			if err != nil && !q.Waits { // defer the error, so that a command that never reads does not fail
 				return Part{Hidden: true}, nil
 			}
 			if err != nil {
@@ -125,7 +129,7 @@ func (s *Source) Next(ctx context.Context, q Question) (Part, error) {
 	}
 }
 
-// take takes from the input what the command has read by now.
+// take consumes the input up to at, the number of bytes that the command has read.
 func (s *Source) take(at int64) error {
 	n := at - s.taken
 	switch {
@@ -164,7 +168,7 @@ func (s *Source) take(at int64) error {
 	return nil
 }
 
-// keep keeps what was taken, for a second start. Without room for it there is none.
+// keep saves consumed bytes, so that the command can be restarted. If they cannot be saved, a restart will fail.
 func (s *Source) keep(b []byte) {
 	if s.spill == nil && s.lost == nil {
 		if s.taken+int64(len(b)) <= keptMemory {
@@ -180,7 +184,7 @@ func (s *Source) keep(b []byte) {
 	s.taken += int64(len(b))
 }
 
-// createSpill makes a file that is gone with this process.
+// createSpill creates an unlinked temporary file, which disappears with this process.
 func createSpill() (*os.File, error) {
 	f, err := os.CreateTemp("", "filch-input-")
 	if err != nil {
@@ -189,7 +193,7 @@ func createSpill() (*os.File, error) {
 	return f, os.Remove(f.Name())
 }
 
-// look returns what follows q.From; EAGAIN: nothing has come yet.
+// look returns the input from offset q.From on, or EAGAIN if none is available yet.
 func (s *Source) look(q *Question) (Part, error) {
 	most := min(q.Most, MaxPart)
 	switch {
@@ -209,7 +213,7 @@ func (s *Source) look(q *Question) (Part, error) {
 	}
 	sent := int(q.From - s.taken)
 	data, err := s.peek(sent + most)
-	if err == nil && len(data) > len(s.next) { // else two starts of the command ask at the same time
+	if err == nil && len(data) > len(s.next) { // never shrink next: two attempts of the command may be asking at once
 		s.next = data
 	}
 	if err == nil && sent > 0 {
@@ -237,24 +241,25 @@ func (s *Source) look(q *Question) (Part, error) {
 	return Part{Data: data, End: s.ended}, err
 }
 
-// again reads what was taken before.
+// again reads saved input, which was consumed earlier, at offset at.
 func (s *Source) again(buf []byte, at int64) (int, error) {
 	switch {
 	case s.lost != nil:
-		return 0, fmt.Errorf("cannot start the command again, as what it has read was not kept: %w: free some space, or set TMPDIR to a roomier disk", s.lost)
+		return 0, fmt.Errorf("cannot restart the command, because its standard input could not be saved: %w: free up space, or set TMPDIR to a larger disk", s.lost)
 	case s.spill == nil:
 		return copy(buf, s.head[at:]), nil
 	}
 	return s.spill.ReadAt(buf, at)
 }
 
-// pipeSize is the largest that the system allows, in bytes: another program writes what follows while the command reads a part.
+// pipeSize is the size in bytes to which pipes are enlarged, and the most that Linux allows by default. It lets the
+// writer produce the next part while the command reads the current part.
 const pipeSize = 2 * MaxPart
 
-// errHidden says that the input can only be read for good.
-var errHidden = errors.New("the input cannot be looked at")
+// errHidden means that the input cannot be read without consuming it.
+var errHidden = errors.New("standard input is a kind of file that filch cannot read ahead in without consuming the data")
 
-// peek reads what follows in the input, and leaves it there.
+// peek returns up to most bytes of the input without consuming them.
 func (s *Source) peek(most int) ([]byte, error) {
 	fd := int(s.file.Fd())
 	if s.kind == unix.S_IFSOCK {
@@ -292,7 +297,7 @@ func (s *Source) peek(most int) ([]byte, error) {
 	return buf, err
 }
 
-// A descriptor is read without os.File.
+// A descriptor is an io.Reader for a raw file descriptor.
 type descriptor int
 
 func (d descriptor) Read(p []byte) (int, error) { return unix.Read(int(d), p) }
@@ -304,7 +309,7 @@ func (s *Source) isReady() bool {
 	return n > 0
 }
 
-// wait returns when a read would return at once; false: ctx was done before.
+// wait blocks until a read would return immediately. It returns false if ctx is done first or waiting fails.
 func (s *Source) wait(ctx context.Context) bool {
 	wake, err := unix.Eventfd(0, unix.EFD_CLOEXEC)
 	if err != nil {
@@ -328,7 +333,8 @@ func (s *Source) wait(ctx context.Context) bool {
 	return err == nil && fds[0].Revents != 0
 }
 
-// Open returns the input from its beginning, for a command at the home. If that cannot be read to its end, failed is called. The caller closes the file.
+// Open returns the input, from its beginning, for a command that runs at the home. If the input later cannot be
+// delivered completely, failed is called. The caller must close the file.
 func (s *Source) Open(failed func(error)) (*os.File, error) {
 	s.finish()
 	s.mu.Lock()
@@ -338,7 +344,7 @@ func (s *Source) Open(failed func(error)) (*os.File, error) {
 		if _, err := s.file.Seek(s.start, io.SeekStart); err != nil {
 			return nil, fmt.Errorf("standard input: %w", err)
 		}
-		s.taken = -1 // it is not known any more
+		s.taken = -1 // the command moves the offset, so it is no longer known
 	}
 	if s.taken > 0 {
 		p, err := Open(s.Next, failed)
@@ -354,7 +360,7 @@ func (s *Source) Open(failed func(error)) (*os.File, error) {
 	return os.NewFile(uintptr(fd), from.Name()), nil
 }
 
-// finish ends the Pipe of a command at the home.
+// finish closes the Pipe, if any, that feeds a command at the home.
 func (s *Source) finish() {
 	s.mu.Lock()
 	p := s.here
@@ -365,7 +371,8 @@ func (s *Source) finish() {
 	}
 }
 
-// Close takes from the input what a command at the home has read, and frees the rest. No Next may run any more. s may be nil.
+// Close consumes the input that a command at the home has read, and releases the Source's resources. It must not be
+// called concurrently with Next. s may be nil.
 func (s *Source) Close() error {
 	if s == nil {
 		return nil

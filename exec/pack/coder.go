@@ -7,14 +7,15 @@ import (
 	"unicode/utf8"
 )
 
-// A Coder writes or reads values, in one order for both directions. The first error sticks: what is read after it is
-// zero. It is not safe for concurrent use.
+// A Coder encodes or decodes values, depending on Reading. Each method works in both directions, so one function can
+// define a message's format for both. Errors are sticky: after the first error, every read yields a zero value. A Coder
+// is not safe for concurrent use.
 type Coder struct {
 	Reading bool
 	Err     error
-	B       []byte // what has been written; or what is still to be read
+	B       []byte // the output so far, or the remaining input
 
-	arena []byte // the copies of byte strings that were read
+	arena []byte // backing store for the byte strings that Bytes has copied
 }
 
 // Read makes c read b.
@@ -23,29 +24,29 @@ func (c *Coder) Read(b []byte) { c.Reading, c.Err, c.B, c.arena = true, nil, b, 
 // Write makes c append to b.
 func (c *Coder) Write(b []byte) { c.Reading, c.Err, c.B = false, nil, b }
 
-// Fail keeps the first error.
+// Fail records err unless an error has already been recorded.
 func (c *Coder) Fail(err error) {
 	if c.Err == nil {
 		c.Err = err
 	}
 }
 
-// Failf is Fail with a text.
+// Failf is like Fail, with a formatted message.
 func (c *Coder) Failf(format string, args ...any) {
 	if c.Err == nil {
 		c.Err = fmt.Errorf(format, args...)
 	}
 }
 
-// kinds are a set of them.
+// kinds is a bit set of Kind values.
 type kinds uint16
 
 const (
 	numbers kinds = 1<<Int | 1<<Uint
-	texts   kinds = 1<<String | 1<<Bytes // older writers do not tell them apart
+	texts   kinds = 1<<String | 1<<Bytes // older writers do not distinguish the two
 )
 
-// take reads a value of some kind that is no array.
+// take reads a value that is not a container. Its kind must be in wanted; what names it in the error otherwise.
 func (c *Coder) take(wanted kinds, what string) (k Kind, body []byte) {
 	if c.Err != nil {
 		return Nil, nil
@@ -57,13 +58,13 @@ func (c *Coder) take(wanted kinds, what string) (k Kind, body []byte) {
 		return Nil, nil
 	}
 	if body = c.B[h.N:end]; h.Skip == 0 && h.Kind <= Uint {
-		body = c.B[:end] // a small number is its own head
+		body = c.B[:end] // a small number is stored in its head
 	}
 	c.B = c.B[end:]
 	return h.Kind, body
 }
 
-// elements reads the head of an array.
+// elements reads the head of an array and returns its length.
 func (c *Coder) elements() int {
 	h := HeadOf(c.B)
 	if h.N == 0 || h.Kind != Array {
@@ -76,7 +77,7 @@ func (c *Coder) elements() int {
 	return h.Elements
 }
 
-// Null reads a nil if that comes next.
+// Null consumes the next value if it is nil, and reports whether it did.
 func (c *Coder) Null() bool {
 	if c.Err == nil && len(c.B) > 0 && c.B[0] == 0xc0 {
 		c.B = c.B[1:]
@@ -85,8 +86,8 @@ func (c *Coder) Null() bool {
 	return false
 }
 
-// Open begins a struct of n fields, and Close ends it. A newer peer may have added fields at the end: extra is their
-// number, and Close skips them.
+// Open begins a struct of n fields. When reading, it returns the number of extra fields that a newer peer has appended.
+// Pass that number to Close, which skips them.
 func (c *Coder) Open(n int) (extra int) {
 	if !c.Reading {
 		c.B = AppendHead(c.B, Array, n)
@@ -94,14 +95,14 @@ func (c *Coder) Open(n int) (extra int) {
 	}
 	has := c.elements()
 	if has < n {
-		c.Failf("%d fields where %d were expected", has, n)
+		c.Failf("found %d fields where %d were expected", has, n)
 		return 0
 	}
 	return has - n
 }
 
-// OpenLater is Open for a struct of n fields and later ones, which older releases do not write. It returns the number
-// of those that are there.
+// OpenLater is like Open, for a struct with n original fields followed by later fields that older releases do not
+// write. It returns the number of fields that are present beyond the first n.
 func (c *Coder) OpenLater(n, later int) int {
 	if c.Reading {
 		return c.Open(n)
@@ -110,7 +111,7 @@ func (c *Coder) OpenLater(n, later int) int {
 	return later
 }
 
-// Close ends a struct.
+// Close ends a struct. When reading, it skips extra fields.
 func (c *Coder) Close(extra int) {
 	for ; c.Reading && extra > 0 && c.Err == nil; extra-- {
 		rest, ok := Skip(c.B, MaxDepth)
@@ -120,13 +121,14 @@ func (c *Coder) Close(extra int) {
 	}
 }
 
-// Count writes or reads the length of a list, which must not be above most. Each element takes at least each bytes.
+// Count writes or reads the length of a list, which must not exceed most. each is the minimum encoded size of an
+// element, and is used to reject a length that the remaining input cannot hold.
 func (c *Coder) Count(n, most, each int) int {
 	if c.Reading {
 		n = c.elements()
 	}
 	if n > most || c.Reading && n*each > len(c.B) {
-		c.Failf("a list of %d: too long", n)
+		c.Failf("a list of %d elements is too long", n)
 	}
 	if c.Err != nil {
 		return 0
@@ -137,10 +139,11 @@ func (c *Coder) Count(n, most, each int) int {
 	return n
 }
 
-// Base returns c, for List.
+// Base returns c. It lets List accept types that embed a Coder.
 func (c *Coder) Base() *Coder { return c }
 
-// List writes or reads a slice with element; see Count. An empty one is read as nil.
+// List writes or reads a slice, calling element for each item. most and each are as for Count. An empty list is read as
+// nil.
 func List[C interface{ Base() *Coder }, T any](c C, s *[]T, most, each int, element func(C, *T)) {
 	b := c.Base()
 	n := b.Count(len(*s), most, each)
@@ -164,7 +167,8 @@ func (c *Coder) U32(v *uint32) { unsigned(c, v, math.MaxUint32) }
 // U8 writes or reads an unsigned number.
 func (c *Coder) U8(v *uint8) { unsigned(c, v, math.MaxUint8) }
 
-// unsigned writes or reads a number. Like all that write, it leaves v alone then: others may be reading it.
+// unsigned writes or reads an unsigned number. Like all Coder functions, it does not store to *v when writing, because
+// other goroutines may be reading it.
 func unsigned[T uint8 | uint32 | uint64](c *Coder, v *T, most uint64) {
 	if !c.Reading {
 		c.B = AppendUint(c.B, uint64(*v))
@@ -177,7 +181,7 @@ func unsigned[T uint8 | uint32 | uint64](c *Coder, v *T, most uint64) {
 	k, body := c.take(1<<Uint, "unsigned number")
 	n, _ := Number(k, body)
 	if n > most {
-		c.Failf("the number %d: at most %d", n, most)
+		c.Failf("the number %d exceeds the limit of %d", n, most)
 		n = 0
 	}
 	*v = T(n)
@@ -205,7 +209,7 @@ func Between[T ~int | ~int8 | ~int32 | ~int64 | ~uint8](c *Coder, v *T, lo, hi i
 		n = int64(bits)
 	}
 	if n < lo || n > hi || n < 0 && !negative {
-		c.Failf("a number that is not from %d to %d", lo, hi)
+		c.Failf("a number is not between %d and %d", lo, hi)
 	}
 	switch {
 	case !c.Reading:
@@ -217,7 +221,7 @@ func Between[T ~int | ~int8 | ~int32 | ~int64 | ~uint8](c *Coder, v *T, lo, hi i
 	}
 }
 
-// Bool writes or reads a truth value.
+// Bool writes or reads a bool.
 func (c *Coder) Bool(v *bool) {
 	if !c.Reading {
 		c.B = AppendBool(c.B, *v)
@@ -231,13 +235,14 @@ func (c *Coder) Bool(v *bool) {
 func (c *Coder) Raw(most int) []byte {
 	_, body := c.take(texts, "string")
 	if len(body) > most {
-		c.Failf("%d bytes: at most %d", len(body), most)
+		c.Failf("a string is %d bytes long, and the limit is %d", len(body), most)
 		return nil
 	}
 	return body
 }
 
-// Text writes or reads a string; one that is too long is cut when it is written.
+// Text writes or reads a string of up to most bytes. A longer string is truncated when writing, and is an error when
+// reading.
 func (c *Coder) Text(s *string, most int) {
 	if c.Reading {
 		*s = string(c.Raw(most))
@@ -253,11 +258,11 @@ func (c *Coder) Text(s *string, most int) {
 	c.B = AppendString(c.B, t)
 }
 
-// Bytes writes or reads bytes, of which it makes a copy. nil stays nil.
+// Bytes writes or reads a byte slice of up to most bytes. The slice that it reads is a copy. nil is preserved.
 func (c *Coder) Bytes(b *[]byte, most int) {
 	if !c.Reading {
 		if len(*b) > most {
-			c.Failf("%d bytes: at most %d", len(*b), most)
+			c.Failf("a string is %d bytes long, and the limit is %d", len(*b), most)
 			return
 		}
 		c.B = AppendBytes(c.B, *b)
@@ -270,7 +275,7 @@ func (c *Coder) Bytes(b *[]byte, most int) {
 	if c.Err != nil {
 		return
 	}
-	if c.arena == nil { // one allocation for all of them
+	if c.arena == nil { // one allocation serves all byte strings of the message
 		c.arena = make([]byte, 0, len(raw)+len(c.B))
 	}
 	at := len(c.arena)
@@ -278,7 +283,7 @@ func (c *Coder) Bytes(b *[]byte, most int) {
 	*b = c.arena[at:len(c.arena):len(c.arena)]
 }
 
-// Fixed writes or reads an array of bytes.
+// Fixed writes or reads exactly len(b) bytes.
 func (c *Coder) Fixed(b []byte) {
 	if !c.Reading {
 		c.B = AppendBytes(c.B, b)
@@ -287,6 +292,6 @@ func (c *Coder) Fixed(b []byte) {
 	if raw := c.Raw(len(b)); len(raw) == len(b) {
 		copy(b, raw)
 	} else {
-		c.Failf("%d bytes where %d were expected", len(raw), len(b))
+		c.Failf("found %d bytes where %d were expected", len(raw), len(b))
 	}
 }

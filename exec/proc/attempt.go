@@ -10,26 +10,27 @@ import (
 )
 
 const (
-	// scarcePatience is how long a command waits for what the system has too little of while no
-	// other command of the Runner holds any of it.
+	// scarcePatience is how long a command waits for an exhausted system resource while no other command of the Runner
+	// is running that could release it.
 	scarcePatience = 20 * time.Second
 
-	// busyPatience is how long a program may be open for writing (ETXTBSY): what writes it is about to close it.
+	// busyPatience is how long a start is retried after ETXTBSY. The program's writer is probably about to close it.
 	busyPatience = 2 * time.Second
 
-	// mostKilled is how many supervisors may be killed, one after the other, before they have started a command.
+	// mostKilled is the number of supervisors that may die before starting a command until the command fails.
 	mostKilled = 5
 
 	scarceFirst = 5 * time.Millisecond
 	scarceMost  = time.Second
 )
 
-// attempt starts l, waits for its end and records that in res. It tries again as long as that may help: by an interpreter;
-// outside of its cgroups, if these let nothing in; and, if the system has no more processes, open files or
-// memory, whenever another command has ended, as xargs does. An error says why l could not be started.
+// attempt starts l, waits for it to exit, and records the result in res. It retries a failed start as long as that may
+// help: through an interpreter after ENOEXEC, outside the command's cgroups if they cannot be entered, and, like xargs,
+// whenever another command exits if the system is out of processes, file descriptors or memory. It returns an error
+// only if l could not be started.
 func (r *Runner) attempt(ctx context.Context, l *launch, w *limited, res *Result) error {
-	var since time.Time // when l had to wait first
-	killed := 0         // how many supervisors were killed before they started l
+	var since time.Time // when l first had to wait
+	killed := 0         // supervisors that died before they started l
 	for pause := scarceFirst; ; res.Start = time.Now() {
 		err := r.execute(ctx, r.starter, l, w, res)
 		patience := scarcePatience
@@ -78,25 +79,25 @@ func (r *Runner) attempt(ctx context.Context, l *launch, w *limited, res *Result
 	}
 }
 
-// tellScarce logs once what commands wait for.
+// tellScarce gives notice, once per Runner, that commands are waiting for an exhausted resource.
 func (r *Runner) tellScarce(err error) {
 	if r.notice != nil {
-		r.running.once.Do(func() { r.notice("commands wait until others have ended: " + exhaustedHint(err)) })
+		r.running.once.Do(func() { r.notice("new commands are waiting for running commands to finish: " + exhaustedHint(err)) })
 	}
 }
 
-// running are the commands that run.
+// running is the set of a Runner's running commands.
 type running struct {
 	once  sync.Once   // for tellScarce
 	waits sync.Once   // for the Notice of a command that waits for devices or memory
-	vain  atomic.Bool // the last command that waited for its start got none: the next ones need not
+	vain  atomic.Bool // the last command that waited for a resource timed out, so later commands fail at once
 
 	mu    sync.Mutex // guards the rest
 	all   map[process]*launch
-	ended chan struct{} // closed when the next one that has started ends; nil while nothing waits for that
+	ended chan struct{} // closed when the next started command exits; nil if there is no waiter
 }
 
-// add counts p until the function that it returns is called.
+// add registers p until the returned function is called.
 func (r *running) add(p process, l *launch) (remove func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -115,8 +116,8 @@ func (r *running) add(p process, l *launch) (remove func()) {
 	}
 }
 
-// Signal sends a signal to all commands that run, with what they have started in their groups. Those with Foreground are left out: they get what a terminal sends
-// without that. And what a Leash has stopped stays so.
+// Signal sends sig to the process groups of all running commands. It skips Foreground commands, which already receive
+// the terminal's signals, and commands that their Leash has suspended, which stay suspended.
 func (r *Runner) Signal(sig syscall.Signal) {
 	r.running.mu.Lock()
 	defer r.running.mu.Unlock()
@@ -127,7 +128,7 @@ func (r *Runner) Signal(sig syscall.Signal) {
 	}
 }
 
-// any reports whether a command has started and not ended.
+// any reports whether any command has started and not yet exited.
 func (r *running) any() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

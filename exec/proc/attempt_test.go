@@ -38,7 +38,7 @@ func TestScarceStartsAreTriedAgain(t *testing.T) {
 		within time.Duration
 		hint   string
 	}{
-		{syscall.EAGAIN, ExitFilchFailed, 2 * scarcePatience, "no more processes are allowed"},
+		{syscall.EAGAIN, ExitFilchFailed, 2 * scarcePatience, "the process limit was reached"},
 		{syscall.ENOMEM, ExitFilchFailed, 2 * scarcePatience, "out of memory"},
 		{&Failure{Op: "cannot open a pipe for a command: " + exhaustedHint(syscall.EMFILE), Err: syscall.EMFILE}, ExitFilchFailed, 2 * scarcePatience, "too many open files"},
 		{syscall.ETXTBSY, ExitNotExecutable, 2 * busyPatience, "text file busy"},

@@ -18,14 +18,15 @@ import (
 // leaves is set by LeaveBehind.
 var leaves atomic.Bool
 
-// LeaveBehind has what commands leave in the background run on when the Runner is closed and when this program ends, as under a shell. The program calls
-// it before it starts a supervisor. Commands that still run end with the program all the same, each with its process group.
+// LeaveBehind lets the background processes of finished commands keep running after the Runner is closed and after this
+// program exits, as a shell does. It must be called before a supervisor is started. Commands that are still running are
+// terminated with the program regardless, each with its process group.
 func LeaveBehind() { leaves.Store(true) }
 
-// leavesVariable tells a supervisor that LeaveBehind was called.
+// leavesVariable is the environment variable that is set for a supervisor if LeaveBehind was called.
 const leavesVariable = "FILCH_LEAVES"
 
-// endCommands ends the commands that run, with their process groups, and spares everything else.
+// endCommands terminates the running commands and their process groups, and spares all other processes.
 func (s *supervisor) endCommands() {
 	signal := func(sig syscall.Signal) (any bool) {
 		s.mu.Lock()
@@ -49,10 +50,11 @@ func (s *supervisor) endCommands() {
 	}
 }
 
-// EndRest ends what the command has left in its process group, as a cancelled command is ended. Without a supervisor it does nothing.
+// EndRest terminates the processes that remain in the command's process group, with SIGTERM and then SIGKILL. Without a
+// supervisor it does nothing.
 func (r *Result) EndRest() {
 	rest := func() (pids []int) {
-		ours := descendants(os.Getpid(), nil) // the group may be gone, and its number another's
+		ours := descendants(os.Getpid(), nil) // the group may be gone, and its ID reused
 		eachProcess(func(p processStat) bool {
 			if p.group == r.group && !p.zombie && slices.Contains(ours, p.pid) {
 				pids = append(pids, p.pid)
@@ -75,14 +77,15 @@ func (r *Result) EndRest() {
 	killAll(rest)
 }
 
-// unread are the output pipes of ended commands that processes in the background still have. Their output is dropped, but it has to be read: a pipe
-// without a reader ends the process that writes to it.
+// unread holds the output pipes of finished commands that background processes still have open. Their output is
+// discarded, but it must be read, because writing to a pipe without a reader kills the writer.
 var unread struct {
 	sync.Mutex
 	files map[*os.File]bool
 }
 
-// leave closes the pipe of a command that has ended, or goes on reading it if another process has it.
+// leave closes the write end of a finished command's pipe. If another process still has the pipe open, leave keeps
+// draining it in the background.
 func (p *pipe) leave() {
 	if p.r < 0 {
 		return
@@ -116,10 +119,11 @@ func isHeld(fd int) bool {
 	return err == nil && fds[0].Revents&unix.POLLHUP == 0
 }
 
-// drainName is what the process is called that reads the unread pipes after the end of this program.
+// drainName is the name of the process that drains the unread pipes after this program has exited.
 const drainName = "filch-drain"
 
-// leaveUnread starts that process if there is a pipe to read. It ends with the last process that has one.
+// leaveUnread starts the drain process if any pipe is still in use. That process exits after the last writer has closed
+// its pipe.
 func leaveUnread() error {
 	unread.Lock()
 	defer unread.Unlock()
@@ -132,12 +136,12 @@ func leaveUnread() error {
 		ExtraFiles: files, SysProcAttr: &syscall.SysProcAttr{Setsid: true},
 	}
 	if err := c.Start(); err != nil {
-		return &Failure{Op: "cannot go on reading what processes in the background print, so they may end", Err: err}
+		return &Failure{Op: "cannot keep reading the output of background processes, so they may be terminated", Err: err}
 	}
 	return nil
 }
 
-// readUnread is the life of that process, which has inherited n pipes.
+// readUnread is the main function of the drain process, which has inherited n pipes.
 func readUnread(n int) {
 	closeInherited(3 + n)
 	var all sync.WaitGroup
@@ -148,8 +152,9 @@ func readUnread(n int) {
 	all.Wait()
 }
 
-// closeInherited closes the files from a descriptor on that this process has from the caller of the program, such as a lock or a pipe: others wait for their
-// end. What the Go runtime has opened is closed by exec, and stays.
+// closeInherited closes the descriptors numbered from and above that were inherited from the program's caller, such as
+// locks or pipes, because other processes may be waiting for them to close. It leaves close-on-exec descriptors open,
+// since the Go runtime opened them.
 func closeInherited(from int) {
 	all, _ := os.ReadDir("/proc/self/fd")
 	for _, e := range all {

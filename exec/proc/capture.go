@@ -7,19 +7,18 @@ import (
 	"strings"
 )
 
-// errCaptureClosed is what reading from a closed Capture returns.
+// errCaptureClosed is the error for reading from a closed Capture.
 var errCaptureClosed = errors.New("proc: the captured output was closed")
 
-// A Capture is what a command wrote to one stream. A nil *Capture is an empty
-// one. Reading does not use it up, and goroutines may read at the same time;
-// Close must come after the last read.
+// A Capture holds the output that a command wrote to one stream. A nil *Capture is empty. It can be read repeatedly and
+// concurrently, but Close must follow the last read.
 type Capture struct {
 	mem    []byte
-	file   *os.File // not nil: the bytes are in there instead of in mem
-	base   int64    // where they begin there
-	shelf  *Shelf   // that the file is of, or nil
+	file   *os.File // if not nil, holds the bytes instead of mem
+	base   int64    // offset of the bytes in file
+	shelf  *Shelf   // the Shelf that owns file, or nil
 	size   int64
-	err    error // not nil: the command wrote more, which was lost
+	err    error // if not nil, the end of the output was lost
 	closed bool
 }
 
@@ -31,7 +30,7 @@ func (c *Capture) Len() int64 {
 	return c.size
 }
 
-// Err returns the *Failure of a stream that lost its end, or nil.
+// Err returns a *Failure if the end of the stream was lost, and nil otherwise.
 func (c *Capture) Err() error {
 	if c == nil {
 		return nil
@@ -39,8 +38,8 @@ func (c *Capture) Err() error {
 	return c.err
 }
 
-// Reader returns a reader of the whole stream, from its start; it is an io.Seeker, unless c is nil or empty. It is valid until
-// Close. If some output was lost it ends with the *Failure that says so in place of io.EOF.
+// Reader returns a reader for the whole stream, valid until Close. Unless c is nil or empty, the reader implements
+// io.Seeker. If some output was lost, the reader returns a *Failure instead of io.EOF.
 func (c *Capture) Reader() io.Reader {
 	if c == nil {
 		return strings.NewReader("")
@@ -48,8 +47,8 @@ func (c *Capture) Reader() io.Reader {
 	return &captureReader{c: c}
 }
 
-// WriteTo writes the whole stream to w and returns the number of bytes written. It returns w's error, the spill file's,
-// or, after everything that was kept has been written, the *Failure of a stream that lost its end.
+// WriteTo writes the whole stream to w and returns the number of bytes written. The error comes from w or from the
+// spill file. If the end of the stream was lost, WriteTo writes all stored bytes and then returns a *Failure.
 func (c *Capture) WriteTo(w io.Writer) (int64, error) {
 	switch {
 	case c == nil:
@@ -88,7 +87,7 @@ type captureReader struct {
 	at int64
 }
 
-// Seek implements io.Seeker. What is beyond the end reads as the end.
+// Seek implements io.Seeker. Reading beyond the end behaves like reading at the end.
 func (r *captureReader) Seek(offset int64, whence int) (int64, error) {
 	switch whence {
 	case io.SeekCurrent:
@@ -97,7 +96,7 @@ func (r *captureReader) Seek(offset int64, whence int) (int64, error) {
 		offset += r.c.size
 	}
 	if offset < 0 {
-		return r.at, errors.New("proc: a place before the beginning of a captured output")
+		return r.at, errors.New("proc: cannot seek to a negative offset in captured output")
 	}
 	r.at = offset
 	return offset, nil
@@ -124,7 +123,7 @@ func (r *captureReader) Read(p []byte) (int, error) {
 		n, err = c.file.ReadAt(p[:min(int64(len(p)), c.size-r.at)], c.base+r.at)
 		switch {
 		case n > 0:
-			err = nil // it comes again, without data
+			err = nil // the next Read returns the error again
 		case err == io.EOF:
 			err = io.ErrUnexpectedEOF // another process shortened the file
 		}

@@ -11,33 +11,33 @@ import (
 	"sync"
 )
 
-// A controller is where the cgroups of this process are for one resource.
+// A controller locates this process's cgroup for one resource.
 type controller struct {
 	name    string // "memory" or "cpu"
-	dir     string // our own cgroup, in which those of commands are made; "" if there is none
-	unified bool   // version 2
+	dir     string // this process's cgroup, the parent of the commands' cgroups; "" if there is none
+	unified bool   // cgroup v2
 }
 
-// controllerOf finds our cgroup for a resource. root is "" or, in tests, where proc is.
+// controllerOf finds this process's cgroup for a resource. root is a path prefix for tests, and otherwise "".
 func controllerOf(root, name string) (controller, error) {
 	mounts, err1 := os.ReadFile(root + "/proc/self/mountinfo")
 	membership, err2 := os.ReadFile(root + "/proc/self/cgroup")
 	if err1 != nil || err2 != nil {
-		return controller{name: name}, errors.New("/proc says nothing of cgroups")
+		return controller{name: name}, errors.New("/proc has no cgroup information")
 	}
 	c, err := findController(name, string(mounts), string(membership))
 	c.dir = root + c.dir
 	return c, err
 }
 
-// around yields the directories of c's group and of those above it, up to where they are mounted.
+// around yields the directories of c's cgroup and its ancestors, up to the mount point.
 func (c controller) around(yield func(dir string) bool) {
 	for dir := c.dir; exists(filepath.Join(dir, "cgroup.procs")) && yield(dir); dir = filepath.Dir(dir) {
 	}
 }
 
-// findController finds our cgroup for a resource from what /proc/self/mountinfo
-// and /proc/self/cgroup hold. A controller that is in version 1 is not in version 2.
+// findController finds this process's cgroup for a resource, given the contents of /proc/self/mountinfo and
+// /proc/self/cgroup. A controller that is bound to cgroup v1 is not available in v2.
 func findController(name, mountinfo, membership string) (controller, error) {
 	c := controller{name: name}
 	unified := ""
@@ -57,7 +57,7 @@ func findController(name, mountinfo, membership string) (controller, error) {
 	if unified != "" {
 		c.dir = subtreeOf(mountedAt(mountinfo, "cgroup2", "", unified))
 	}
-	return c, missing(c, "there are no cgroups")
+	return c, missing(c, "cgroups are not available")
 }
 
 func missing(c controller, why string) error {
@@ -67,8 +67,8 @@ func missing(c controller, why string) error {
 	return nil
 }
 
-// mountedAt is where path of a hierarchy is in the file system, "" if it is not. A line
-// of mountinfo is "ID PARENT DEVICE ROOT POINT OPTIONS … - TYPE SOURCE SUPEROPTIONS".
+// mountedAt returns the directory at which path of a cgroup hierarchy is mounted, or "" if it is not mounted. A line of
+// mountinfo has the form "ID PARENT DEVICE ROOT POINT OPTIONS … - TYPE SOURCE SUPEROPTIONS".
 func mountedAt(mountinfo, kind, option, path string) string {
 	for line := range strings.Lines(mountinfo) {
 		before, after, _ := strings.Cut(line, " - ")
@@ -85,10 +85,10 @@ func mountedAt(mountinfo, kind, option, path string) string {
 	return ""
 }
 
-// unescape undoes what mountinfo does to blanks in names.
+// unescape decodes the octal escapes in the paths of mountinfo.
 var unescape = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace
 
-// usable tries whether groups can be made in c, with its limit, by making one of that name.
+// usable checks that cgroups with c's limit can be created, by creating and removing a cgroup with the given name.
 func (c controller) usable(name string) error {
 	if c.unified {
 		if err := c.enable(); err != nil {
@@ -101,7 +101,7 @@ func (c controller) usable(name string) error {
 	}
 	defer os.Remove(g.dir)
 	if kind, _ := os.ReadFile(filepath.Join(g.dir, "cgroup.type")); strings.Contains(string(kind), "invalid") {
-		return fmt.Errorf("the groups below %s take no processes (its cgroup.type is %q)", c.dir, "domain threaded")
+		return fmt.Errorf("cgroups under %s cannot contain processes (its cgroup.type is %q)", c.dir, "domain threaded")
 	}
 	_, err := os.Stat(filepath.Join(g.dir, c.limitFile()))
 	return err
@@ -126,22 +126,22 @@ func (c controller) String() string {
 	return "cgroup v1 in " + c.dir
 }
 
-// runnerGroups are the cgroups that the supervisor's Runner made for commands. The
-// supervisor removes those at the end, because a filch that was killed cannot.
+// runnerGroups records, in the supervisor, the cgroups that its Runner created for commands. The supervisor removes
+// them when it exits, because a killed filch cannot.
 type runnerGroups struct {
 	mu       sync.Mutex
 	prefixes map[string]bool // their paths without the command's number
 }
 
-// remember takes note of where the groups of q are.
+// remember records the location of the cgroups of q.
 func (g *runnerGroups) remember(q *request, fds []int) {
 	for i := range q.entering {
 		path, err := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", fds[passedFixed+i]))
 		if err != nil || !q.unified && i%2 == 1 {
-			continue // the way out of the group before
+			continue // in v1, every second descriptor leads back to the supervisor's own cgroup
 		}
 		if !q.unified {
-			path = filepath.Dir(path) // of its list of tasks
+			path = filepath.Dir(path) // path is the cgroup's tasks file
 		}
 		g.mu.Lock()
 		if g.prefixes == nil {
@@ -152,7 +152,7 @@ func (g *runnerGroups) remember(q *request, fds []int) {
 	}
 }
 
-// remove removes what is left of the groups. Those of other Runners in the same process stay.
+// remove removes the remaining cgroups. It leaves the cgroups of other Runners in the process alone.
 func (g *runnerGroups) remove() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -164,7 +164,8 @@ func (g *runnerGroups) remove() {
 	}
 }
 
-// pathsIn returns the paths of the entries of dir that match pattern. Unlike filepath.Glob it takes dir as it is: systemd writes \x2d into names of cgroups.
+// pathsIn returns the paths of the entries of dir that match pattern. Unlike filepath.Glob, it does not treat dir as a
+// pattern, because systemd writes \x2d into cgroup names.
 func pathsIn(dir, pattern string) []string {
 	paths, _ := fs.Glob(os.DirFS(dir), pattern)
 	for i, name := range paths {

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // The supervisor takes note of a signal that was sent to everything, and the command is not blamed.
@@ -20,13 +21,14 @@ func TestSignalsToEverythingAreSeen(t *testing.T) {
 	r := newRunner(t, Config{ForOthers: true})
 	marker := t.TempDir() + "/begun"
 	go func() {
-		for !exists(marker) {
-			time.Sleep(time.Millisecond)
+		if !steady.Poll(func() bool { return exists(marker) }) {
+			t.Error("the command did not start")
+			return
 		}
 		line, _ := r.starter.(*supervisedStarter).current(nil)
 		unix.Kill(line.pid, syscall.SIGTERM)
-		for line.board.told.Load() == 0 { // the other order is TestShutdownIsNoFailure's
-			time.Sleep(time.Millisecond)
+		if !steady.Poll(func() bool { return line.board.told.Load() != 0 }) { // the other order is TestShutdownIsNoFailure's
+			t.Error("the supervisor did not notice the signal")
 		}
 		for _, pid := range descendants(line.pid, nil) {
 			unix.Kill(pid, syscall.SIGTERM)
@@ -77,6 +79,10 @@ func TestLeashHoldsWhileFilchIsFrozen(t *testing.T) {
 				"a child of one that obeys":         `trap 'exit 0' TERM; sh -c 'trap "" TERM; echo $$ >$0; exec sleep 1000' $0 & wait`,
 				"a child of one that obeys, setsid": `trap 'exit 0' TERM; setsid sh -c 'trap "" TERM; echo $$ >$0; exec sleep 1000' $0 & wait`,
 			}, victimLeash+"=1s")
+			v.in.Write([]byte{'\n'}) // only now, because a command that has not started when the leash ends never starts
+			if _, err := v.out.ReadString('\n'); err != nil {
+				t.Fatal(err)
+			}
 			if after != "" && !endsBy(v.escaped[after], time.Now().Add(tooLate)) {
 				t.Errorf("%s: still alive", after)
 			}

@@ -8,48 +8,47 @@ import (
 	"time"
 )
 
-// ErrSupervisorLost is the cause of a Failure: the supervisor was killed, and with it every command that ran. Whether
-// such a command had done its work is unknown.
-var ErrSupervisorLost = errors.New("the supervisor of the commands was killed, and so they were ended")
+// ErrSupervisorLost is the cause of a Failure when the supervisor was killed, and all running commands with it. It is
+// unknown whether such a command had finished its work.
+var ErrSupervisorLost = errors.New("the process that supervises commands was killed, so the commands were stopped")
 
-// errNotBegun is the error when the supervisor has died before it started the command, which may start in another way.
+// errNotBegun means that the supervisor died before starting the command, so the start can safely be retried.
 const errNotBegun = syscall.EOWNERDEAD
 
 // Exit codes that a shell, env(1) and GNU parallel also use.
 const (
-	ExitTimeout       = 124 // stopped because its time was up
+	ExitTimeout       = 124 // the command timed out
 	ExitFilchFailed   = 125 // filch itself failed, see Failure
 	ExitNotExecutable = 126 // found, but it cannot be executed
 	ExitNotFound      = 127
 )
 
-// A StartError says that a command could not be started, through no fault of
-// filch's: it is not there, is not executable, or does not fit. Another machine
-// may well be able to run it.
+// A StartError reports that a command could not be started through no fault of filch: the program is missing, not
+// executable, or unsuitable for this machine. Another machine may be able to run it.
 type StartError struct {
 	Name string // the command, as given
 	Exit int    // ExitNotExecutable or ExitNotFound
-	What string // what is wrong and what to do
+	What string // the problem and its remedy
 	Err  error  // the cause, often a syscall.Errno; may be nil
 }
 
 func (e *StartError) Error() string { return strconv.Quote(e.Name) + ": " + e.What }
 func (e *StartError) Unwrap() error { return e.Err }
 
-// A Failure says that filch, not the command, failed: no file descriptors or
-// processes left, or no room for output. Its exit code is ExitFilchFailed.
+// A Failure reports that filch failed rather than the command, for example because it ran out of file descriptors,
+// processes or space for output. Its exit code is ExitFilchFailed.
 type Failure struct {
-	Op  string // what filch tried to do, and what to do about it
+	Op  string // the failed operation and a remedy
 	Err error
 }
 
 func (e *Failure) Error() string { return "filch: " + e.Op + ": " + e.Err.Error() }
 func (e *Failure) Unwrap() error { return e.Err }
 
-// An ExitError says that a command ran and failed.
+// An ExitError reports that a command ran and failed.
 type ExitError struct {
 	Code   int
-	Signal syscall.Signal // not 0: the signal that ended it
+	Signal syscall.Signal // the signal that killed it, or 0
 }
 
 func (e *ExitError) Error() string {
@@ -59,27 +58,27 @@ func (e *ExitError) Error() string {
 	return fmt.Sprintf("exit code %d", e.Code)
 }
 
-// A TimeoutError says that a command was stopped because its time was up. Its
-// exit code is ExitTimeout, whatever the command made of that.
+// A TimeoutError reports that a command was stopped by its timeout. Its exit code is ExitTimeout, regardless of how the
+// command exited.
 type TimeoutError struct {
 	After time.Duration // Command.Timeout
 }
 
 func (e *TimeoutError) Error() string {
-	return fmt.Sprintf("stopped after its time-out of %v", e.After)
+	return fmt.Sprintf("stopped after its timeout of %v", e.After)
 }
 
-// A MemoryError says that a command was killed because it used more memory than it was
-// granted, or than there was. Its exit code is that of a command ended by KILL.
+// A MemoryError reports that a command was killed because it exceeded its memory limit or the machine ran out of
+// memory. Its exit code is that of a command killed by SIGKILL.
 type MemoryError struct {
 	Limit   int64 // bytes, Command.Memory
-	Peak    int64 // bytes, as far as it was seen
-	Machine bool  // it was within its limit, but the machine, or the container around it, had no memory left
+	Peak    int64 // highest observed use, in bytes
+	Machine bool  // the command was within its limit, but the machine or container ran out of memory
 }
 
 func (e *MemoryError) Error() string {
 	if e.Machine {
-		return fmt.Sprintf("killed because the machine had no memory left, while it used %d MiB (request that much for it)", e.Peak>>20)
+		return fmt.Sprintf("killed because the machine ran out of memory while the command was using %d MiB (request that much with --mem)", e.Peak>>20)
 	}
 	if e.Limit < 1<<20 {
 		return fmt.Sprintf("killed because it used more than its %d bytes of memory (raise its memory limit)", e.Limit)

@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// explain makes a sentence of the error that starting l ended in. The kernel
-// gives one number for several causes, so it looks around once more.
+// explain turns the error from starting l into a helpful message. One errno can have several causes, so explain
+// inspects the file system to find the actual cause.
 func explain(l *launch, err error) error {
 	var own *Failure
 	if errors.As(err, &own) {
@@ -18,7 +18,7 @@ func explain(l *launch, err error) error {
 	s := &StartError{Name: l.argv[0], Exit: ExitNotExecutable, Err: err}
 	switch {
 	case hasNUL(l.argv) || hasNUL(l.env) || hasNUL([]string{l.dir, l.path}):
-		s.What = "an argument, the environment or the directory has a NUL byte in it, which no command can receive"
+		s.What = "an argument, the environment or the directory contains a NUL byte, which cannot be passed to a command"
 	case exhausted(err):
 		return &Failure{Op: "cannot start " + l.argv[0] + ": " + exhaustedHint(err), Err: err}
 	case l.watch != nil:
@@ -34,9 +34,9 @@ func explain(l *launch, err error) error {
 	case isDir(fromDir(l.dir, l.path)):
 		s.What = "it is a directory, not a program"
 	case errors.Is(err, os.ErrPermission) && l.user != nil:
-		s.What = fmt.Sprintf("user %s may not execute it, or not enter the working directory %s: give that user the right to", l.user.Name, l.dir)
+		s.What = fmt.Sprintf("user %s may not execute it or may not enter the working directory %s: check the permissions", l.user.Name, l.dir)
 	case errors.Is(err, os.ErrPermission):
-		s.What = "permission denied: make it executable (chmod +x), and see that its filesystem allows that"
+		s.What = "permission denied: make it executable (chmod +x), and check that its file system is not mounted noexec"
 	case errors.Is(err, syscall.ENOEXEC):
 		s.What = "not a program for this machine, and not a script"
 	default:
@@ -45,7 +45,7 @@ func explain(l *launch, err error) error {
 	return s
 }
 
-const noInterpreter = "it is there, but the interpreter or loader that its first bytes name is not: install that, or correct its #! line"
+const noInterpreter = "the file exists, but its interpreter or dynamic loader does not: install that, or correct the #! line"
 
 func hasNUL(list []string) bool {
 	for _, s := range list {
@@ -56,7 +56,7 @@ func hasNUL(list []string) bool {
 	return false
 }
 
-// exhausted reports whether err is about what filch has too little of.
+// exhausted reports whether err means that the system is out of processes, memory or file descriptors.
 func exhausted(err error) bool {
 	for _, e := range []error{syscall.EAGAIN, syscall.ENOMEM, syscall.EMFILE, syscall.ENFILE} {
 		if errors.Is(err, e) {
@@ -70,9 +70,9 @@ func exhaustedHint(err error) string {
 	switch {
 	case errors.Is(err, syscall.EAGAIN):
 		if l := leastProcessLimit(); l.what != "" {
-			return "no more processes are allowed: " + l.what + " (raise it, or lower -j)"
+			return "the process limit was reached: " + l.what + " (raise it, or lower -j)"
 		}
-		return "no more processes are allowed (lower -j, or raise ulimit -u)"
+		return "the process limit was reached (lower -j, or raise ulimit -u)"
 	case errors.Is(err, syscall.ENOMEM):
 		return "out of memory (lower -j)"
 	}
@@ -84,7 +84,7 @@ func dirProblem(l *launch) error {
 	if l.dir == "" {
 		return nil
 	}
-	st, err := os.Stat(l.dir + "/.") // needs the right to enter, as chdir does
+	st, err := os.Stat(l.dir + "/.") // requires search permission, like chdir
 	if err == nil && !st.IsDir() {
 		err = syscall.ENOTDIR
 	}
@@ -101,8 +101,8 @@ func isDir(path string) bool {
 	return err == nil && st.IsDir()
 }
 
-// maxArgument is the kernel's limit on one argument, terminator included
-// (MAX_ARG_STRLEN, 32 pages of 4 KiB); it has no name that can be asked for.
+// maxArgument is the kernel's limit on the length of one argument, including its terminator (MAX_ARG_STRLEN, 32 pages
+// of 4 KiB). It cannot be queried at run time.
 const maxArgument = 128 << 10
 
 // tooLong explains E2BIG.

@@ -11,12 +11,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestAShortCommandStartsNoSecondProgram: the supervisor of a single short command stays a copy of filch, and serves a second
 // command as any other does.
 func TestAShortCommandStartsNoSecondProgram(t *testing.T) {
-	for late := time.Now().Add(tooLate); ; {
+	// On a busy machine no attempt is short enough, and further attempts only add to the load.
+	for late := time.Now().Add(time.Duration(steady.Rounds(10, 120)) * time.Second); ; {
 		r := newRunner(t, Config{})
 		s := &supervisedStarter{one: true}
 		r.starter = s
@@ -78,9 +80,7 @@ func TestALongCommandIsAdopted(t *testing.T) {
 			return s.line != nil && s.line.forked && strings.HasPrefix(commandLine(s.line.pid), supervisorName)
 		}
 		go func() {
-			for late := time.Now().Add(tooLate); !isProgram() && time.Now().Before(late); {
-				time.Sleep(time.Millisecond)
-			}
+			steady.Poll(isProgram) // checked below
 			os.WriteFile(done, nil, 0o600)
 		}()
 		res, out, _ := run(t, r, Command{Shell: "until [ -e " + done + " ]; do sleep 0.01; done; echo out; " + script})
@@ -101,11 +101,9 @@ func TestNothingSurvivesWhileTheSupervisorIsACopy(t *testing.T) {
 			t.Run(name+", "+when, func(t *testing.T) {
 				t.Parallel()
 				v := startVictim(t, map[string]string{name: escapes[name]}, victimOne+"=1")
-				for late := time.Now().Add(tooLate); when == "later" && !strings.HasPrefix(commandLine(v.supervisor), supervisorName); {
-					if time.Now().After(late) {
-						t.Fatal("the supervisor stays a copy")
-					}
-					time.Sleep(time.Millisecond)
+				if when == "later" {
+					line := func() string { return commandLine(v.supervisor) }
+					steady.Until(t, "the supervisor has executed the program", func() bool { return strings.HasPrefix(line(), supervisorName) }, line)
 				}
 				v.expectAlive()
 				v.escaped["the supervisor"] = openPidfd(t, v.supervisor)

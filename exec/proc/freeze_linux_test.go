@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // eachFreezer runs a test with each way to stop commands that this system has.
@@ -97,9 +98,7 @@ func testFrozenGoesOn(t *testing.T, r *Runner) {
 	const timeout = 3 * time.Second
 	leash, dir, done := frozen(t, t.Context(), r, Command{Timeout: timeout})
 	before := size(dir + "/one")
-	for leash.Slept() < timeout+timeout/2 {
-		time.Sleep(10 * time.Millisecond)
-	}
+	steady.Until(t, "the command has been frozen for longer than its timeout", func() bool { return leash.Slept() >= timeout+timeout/2 }, leash.Slept)
 	if size(dir+"/one") != before {
 		t.Error("it runs while it is frozen")
 	}
@@ -183,8 +182,8 @@ func TestACommandThatEndedFirstIsNotTakenBack(t *testing.T) {
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
-		for ends && !hasEnded(cmd.Process.Pid) {
-			time.Sleep(time.Millisecond)
+		if ends {
+			steady.Until(t, "the process has ended", func() bool { return hasEnded(cmd.Process.Pid) }, cmd)
 		}
 		slot := b.take()
 		leash.onBoard(b, slot)

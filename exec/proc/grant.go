@@ -14,31 +14,37 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// A Grant is an amount of a resource with a name, such as gpu or licence. The command sees it as FILCH_GPU or FILCH_LICENCE.
+// A Grant is an amount of a named resource, such as gpu or licence. The command sees it in a variable such as FILCH_GPU
+// or FILCH_LICENCE.
 //
 // # Indices
 //
-// Some resources are things that a program has to tell apart: the second GPU, the third robot. No two commands on a machine have the same index, whether one
-// filch started them or several. Each index is a file with a lock (flock), which is held by filch, by the supervisor and by the command with what it has
-// started, so it is free when all of them are gone, in whatever way. What a command with an index leaves behind ends with it.
+// Some resources consist of devices that a program must tell apart, such as the second GPU or the third robot. No two
+// commands on a machine get the same index, even if different filch processes started them. Each index has a lock file
+// (flock), which filch, the supervisor, the command and its descendants all hold, so the index becomes free when all of
+// them are gone, however they exit. The background processes of a command with an index are terminated when it exits.
 //
-// The files are in the first of lockFolders where every user may make some. That depends on the machine and not on the user, so all choose the same one; which
-// of them a user may write to alone would not do. /dev/shm would not do either: systemd removes there what belongs to a user that logs out. A lock needs no
-// right to write to the file, which belongs to its first user, so all others can take it. Containers number their devices themselves, and have files of their
-// own.
+// The lock files are in the first of lockFolders in which every user may create files. That choice depends only on the
+// machine, so all users agree on it, which would not hold for the first directory that the current user can write to.
+// /dev/shm is unsuitable because systemd removes a user's files from it at logout. A lock file belongs to its first
+// user, but other users can lock it too, because flock needs no write permission. Containers number their devices
+// independently and have their own lock files.
 //
-// Rejected: locks on the devices (opening one may take seconds, and starts it), sockets with abstract names (they end at the border of a network namespace,
-// which containers cannot share as they can a folder).
+// Two alternatives were rejected. Locking the device itself requires opening it, which can take seconds and starts the
+// device. Abstract sockets are confined to a network namespace, so containers cannot share them as they can share a
+// directory.
 type Grant struct {
 	Name   string
 	Amount task.Amount
-	// Of are the indices that this machine may give to commands, nil for a resource without indices. The command gets as many as Amount says.
+	// Of lists the indices that this machine may assign, or is nil for a resource without indices. The command gets
+	// Amount of them.
 	Of []int
 
 	has []int // the indices that the command got
 }
 
-// Give grants c what a task needs of what this machine has. What r does not say stays as it is.
+// Give sets c's limits and grants from a task's needs r and this machine's supplies has. It leaves the core and memory
+// limits unchanged if r does not specify them.
 func (c *Command) Give(r *task.Resources, has []task.Supply) {
 	if r.Cores > 0 {
 		c.MilliCores = int(r.Cores)
@@ -58,7 +64,7 @@ func (c *Command) Give(r *task.Resources, has []task.Supply) {
 	}
 }
 
-// value is what the command sees: its indices, or the amount.
+// value returns the value of the grant's environment variable: the assigned indices, or the amount.
 func (g *Grant) value() string {
 	if g.Of != nil {
 		return list(g.has)
@@ -70,7 +76,7 @@ func list(indices []int) string {
 	return strings.Trim(strings.ReplaceAll(fmt.Sprint(indices), " ", ","), "[]")
 }
 
-// variables are those by which a command sees g.
+// variables returns the environment variables that describe g to a command.
 func (g *Grant) variables() []string {
 	name := strings.Map(func(c rune) rune {
 		if c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' {
@@ -86,15 +92,15 @@ func (g *Grant) variables() []string {
 }
 
 const (
-	// What another program has is tried again after a time between these.
+	// lockFirst and lockMost bound the backoff between attempts to get a resource that another program holds.
 	lockFirst = 5 * time.Millisecond
 	lockMost  = 200 * time.Millisecond
-	// lockTold is after how long a command says that it waits.
+	// lockTold is how long a command waits before the wait is reported.
 	lockTold = 300 * time.Millisecond
 )
 
-// await calls try until it succeeds, with growing pauses. If that takes long, c.Waits gets the reason. ok is false if
-// ctx was done before.
+// await calls try with exponential backoff until it succeeds or returns an error. After lockTold, it passes the reason
+// for the wait to c.Waits. It returns false if ctx is done first.
 func (c *Command) await(ctx context.Context, why func() string, try func() (ok bool, err error)) (ok bool, err error) {
 	began, told := time.Now(), c.Waits == nil
 	if !told {
@@ -122,10 +128,12 @@ func (c *Command) await(ctx context.Context, why func() string, try func() (ok b
 	}
 }
 
-// taking is held while this process takes indices, so that two commands never have a part of what both need.
+// taking is held while this process locks indices, so that two commands never each hold a part of the devices that both
+// need.
 var taking sync.Mutex
 
-// take gives c the indices that it was granted, and returns the locks on them. It waits until there are enough; nil and no error: ctx was done before.
+// take assigns indices to c's grants and returns their locks, waiting until enough indices are free. It returns nil,
+// nil if ctx is done first, and an empty non-nil slice if c needs no indices.
 func take(ctx context.Context, c *Command) (locks []*os.File, err error) {
 	if !slices.ContainsFunc(c.Grants, func(g Grant) bool { return g.Of != nil }) {
 		return []*os.File{}, nil
@@ -139,20 +147,21 @@ func take(ctx context.Context, c *Command) (locks []*os.File, err error) {
 	return locks, err
 }
 
-// inUse says which devices a command waits for.
+// inUse describes the devices that a command is waiting for.
 func inUse(grants []Grant) string {
 	var all []string
 	for _, g := range grants {
 		if taken := len(Taken(g.Name, g.Of)); len(g.Of)-taken < g.Amount.Ceil() {
-			all = append(all, fmt.Sprintf("%s: %d of %d here in use by other programs of this machine",
+			all = append(all, fmt.Sprintf("%s: %d of %d are in use by other programs on this machine",
 				g.Name, taken, len(g.Of)))
 		}
 	}
 	return strings.Join(all, "; ")
 }
 
-// Hold takes the devices that r needs of what this machine has, for a caller that runs no command. It waits until they are free, and returns their indices by
-// the name of the resource. The caller calls free. The error is a *Failure, or the cause of ctx, which was done before.
+// Hold locks the devices that r needs out of the supplies has, for a caller that does not run a command. It waits until
+// they are free and returns their indices by resource name. The caller must call free to release them. The error is a
+// *Failure, or the cause of ctx if that is done first.
 func Hold(ctx context.Context, r *task.Resources, has []task.Supply) (indices map[string][]int, free func(), err error) {
 	var c Command
 	c.Give(r, has)
@@ -172,7 +181,7 @@ func Hold(ctx context.Context, r *task.Resources, has []task.Supply) (indices ma
 	return indices, func() { release(locks) }, nil
 }
 
-// takeAll locks enough indices for all grants, or none: then it returns nil.
+// takeAll locks enough indices for all grants. If it cannot, it locks none and returns nil.
 func takeAll(grants []Grant) (locks []*os.File, err error) {
 	taking.Lock()
 	defer taking.Unlock()
@@ -182,7 +191,7 @@ func takeAll(grants []Grant) (locks []*os.File, err error) {
 		g.has = nil
 		wanted := g.Amount.Ceil()
 		if g.Of != nil && (g.Amount%task.One != 0 || wanted > len(g.Of)) {
-			err = &Failure{Op: fmt.Sprintf("cannot give a command %v of %s: this machine has the indices %s, each whole", g.Amount, g.Name, list(g.Of)), Err: os.ErrInvalid}
+			err = &Failure{Op: fmt.Sprintf("cannot give a command %v of %s: this machine has the devices %s, which cannot be split", g.Amount, g.Name, list(g.Of)), Err: os.ErrInvalid}
 		}
 		for _, index := range g.Of {
 			if err != nil || len(g.has) == wanted {
@@ -201,7 +210,7 @@ func takeAll(grants []Grant) (locks []*os.File, err error) {
 	return locks, nil
 }
 
-// lockIndex returns a lock on an index; nil: it is taken.
+// lockIndex locks an index. It returns nil, nil if the index is taken.
 func lockIndex(name string, index int) (*os.File, error) {
 	f, err := lockFile(innerName(fmt.Sprintf("filch-%s-%d.lock", name, index)))
 	if errors.Is(err, errTaken) {
@@ -214,7 +223,7 @@ func lockIndex(name string, index int) (*os.File, error) {
 }
 
 // errTaken is the error of lockFile when another process has the lock.
-var errTaken = errors.New("it is taken")
+var errTaken = errors.New("another process has locked the file")
 
 func release(locks []*os.File) {
 	for _, f := range locks {
@@ -222,7 +231,7 @@ func release(locks []*os.File) {
 	}
 }
 
-// Taken returns which indices of a resource commands on this machine have now, those of other filches included.
+// Taken returns the indices in of that are in use on this machine, including by commands of other filch processes.
 func Taken(name string, of []int) (taken []int) {
 	taking.Lock()
 	defer taking.Unlock()

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // robots returns the name of a resource that no other test has.
@@ -84,11 +85,8 @@ func TestAnIndexIsTakenUntilItsCommandIsGone(t *testing.T) {
 					unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0)
 				}
 			}
-			for late := time.Now().Add(tooLate); len(Taken(name, []int{0, 1, 2})) > 0; time.Sleep(time.Millisecond) {
-				if time.Now().After(late) {
-					t.Fatalf("still taken: %v", Taken(name, []int{0, 1, 2}))
-				}
-			}
+			taken := func() []int { return Taken(name, []int{0, 1, 2}) }
+			steady.Until(t, "no index is taken", func() bool { return len(taken()) == 0 }, taken)
 			for name, fd := range v.escaped {
 				if !endsBy(fd, time.Now()) {
 					t.Errorf("%s: its index is free, and it runs", name)
@@ -118,7 +116,7 @@ func TestGrantsThatCannotBe(t *testing.T) {
 	r, name := newRunner(t, Config{}), robots(t)
 	for _, g := range []Grant{{Name: name, Amount: 500, Of: []int{0}}, {Name: name, Amount: 2000, Of: []int{0}}} {
 		res, _, _ := run(t, r, Command{Argv: []string{"true"}, Grants: []Grant{g}})
-		if !errors.As(res.Err, new(*Failure)) || !strings.Contains(res.Err.Error(), "this machine has the indices 0, each whole") {
+		if !errors.As(res.Err, new(*Failure)) || !strings.Contains(res.Err.Error(), "this machine has the devices 0, which cannot be split") {
 			t.Errorf("%+v: %+v", g, res.Outcome)
 		}
 	}

@@ -8,18 +8,17 @@ import (
 )
 
 // errFilchGone is the error when the other end of the supervisor's line is closed.
-var errFilchGone = errors.New("proc: filch is gone")
+var errFilchGone = errors.New("proc: the filch process has exited")
 
-// An inbox takes requests off the supervisor's socket. Each spawner has its own;
-// the kernel hands each packet to one of them.
+// An inbox reads requests from the supervisor's socket. Each spawner has its own inbox, and the kernel delivers each
+// packet to one of them.
 type inbox struct {
 	socket int
 	buf    []byte
 }
 
-// next returns a request and the descriptors that came with it, which are the
-// caller's to close. It drops a packet that is no request: the sender sees the
-// end of the pipe that it passed.
+// next returns the next request and its descriptors, which the caller must close. It discards malformed packets; the
+// sender then sees end of file on its report pipe.
 func (in *inbox) next() (*request, []int, error) {
 	oob := make([]byte, unix.CmsgSpace(passedMax*4))
 	for {
@@ -56,7 +55,7 @@ func passedIn(oob []byte) (fds []int) {
 	return fds
 }
 
-// readRequest decodes a packet, or the file that it stands for.
+// readRequest decodes the request in a packet or, for an oversize packet, in the last passed file.
 func readRequest(packet []byte, fds []int) (*request, error) {
 	files := 0
 	if string(packet) == oversize && len(fds) > passedFixed {

@@ -7,19 +7,19 @@ import (
 	"syscall"
 )
 
-// An insideError says what a command that looks for its program by itself (Command.Watch) did not find.
+// An insideError is a start failure of a command with a Watch, which looks up its directory and program itself.
 type insideError struct {
-	dir, loader bool // it cannot enter its working directory; what its program needs to be loaded is missing
+	dir, loader bool // the working directory cannot be entered; the program's interpreter or loader is missing
 	errno       syscall.Errno
 }
 
 func (e *insideError) Error() string { return e.errno.Error() }
 func (e *insideError) Unwrap() error { return e.errno }
 
-// insideShell is the shell of a command that looks for its program by itself.
+// insideShell is the shell of a command with a Watch.
 const insideShell = "/bin/sh"
 
-// search makes l look for its program as execvp(3) and the shells do, in the PATH of env.
+// search fills l.paths with the candidates that the child will try, following the PATH of env like execvp(3).
 func (l *launch) search(c *Command, env *environment) {
 	script := c.Shell
 	if script == "" && c.line != "" && (env.everything || env.shellOnly[c.Argv[0]]) {
@@ -33,7 +33,7 @@ func (l *launch) search(c *Command, env *environment) {
 	if strings.Contains(name, "/") {
 		l.paths = []string{name}
 	} else {
-		if c.line != "" && twinWords[name] { // a shell would use its own, which does the same as the system's
+		if c.line != "" && twinWords[name] { // a shell would use its built-in, which matches the system's program
 			l.paths = append(l.paths, "/usr/bin/"+name, "/bin/"+name)
 		}
 		for _, dir := range env.path {
@@ -46,7 +46,7 @@ func (l *launch) search(c *Command, env *environment) {
 	l.path, l.argv = l.paths[0], c.Argv
 }
 
-// explainInside completes s for a command that has looked for its program by itself.
+// explainInside fills in s for a command with a Watch.
 func explainInside(s *StartError, l *launch, err error) {
 	var inside *insideError
 	errors.As(err, &inside)
@@ -64,7 +64,7 @@ func explainInside(s *StartError, l *launch, err error) {
 	case errors.Is(err, syscall.EISDIR):
 		s.What = "it is a directory, not a program"
 	case errors.Is(err, os.ErrPermission):
-		s.What = "permission denied: make it executable (chmod +x), and see that its filesystem allows that"
+		s.What = "permission denied: make it executable (chmod +x), and check that its file system is not mounted noexec"
 	case errors.Is(err, syscall.ENOEXEC):
 		s.What = "not a program for this machine, and not a script"
 	default:

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestACommandFindsItsProgramItself as the shells do, if only it sees the files.
@@ -95,7 +97,7 @@ func TestAHelperOutlivesTheSupervisor(t *testing.T) {
 	_ = c.Process.Kill()
 	select {
 	case <-ended:
-	case <-time.After(10 * time.Second):
+	case <-time.After(steady.Patience):
 		t.Error("the end of the helper is not reported")
 	}
 }

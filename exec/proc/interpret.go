@@ -10,60 +10,62 @@ import (
 	"sync/atomic"
 )
 
-// WebAssemblyName is what this program is called when it runs a WebAssembly program. Its arguments are the folders of Command.Within, two words
-// each, an empty word, the program's file and the program's own arguments.
+// WebAssemblyName is the argv[0] under which this program runs a WebAssembly program. It is followed by two arguments
+// for each Folder of Command.Within, an empty argument, the program's file, and the program's own arguments.
 const WebAssemblyName = "filch-wasm"
 
-// ConfinedVariable is before the name of each variable that a confined program has. So the process around it, which is not confined from its first
-// moment, does not follow them.
+// ConfinedVariable is the prefix added to each environment variable of a confined program. It keeps the variables from
+// affecting the host process, which is not yet confined when it starts.
 const ConfinedVariable = "CONFINED_"
 
 // webAssemblyMagic is how a WebAssembly program begins.
 const webAssemblyMagic = "\x00asm"
 
-// A Folder is one that a confined command may use.
+// A Folder is a directory that a confined command may use.
 type Folder struct {
 	Path string // absolute
-	As   string // where the command finds it; absolute
+	As   string // absolute path at which the command sees it
 }
 
-// ConfinedHome is where a confined program finds its empty directory. No folder of a project has such a name, as one may have that of /tmp.
+// ConfinedHome is the path of a confined program's own empty directory. Unlike /tmp, it cannot collide with a project's
+// directory.
 const ConfinedHome = "/filch-home"
 
-// ConfinedAppended is the name of an empty file in ConfinedHome. It is there after a confined program that has opened a file for appending: the contents of
-// the file do not show that.
+// ConfinedAppended is the name of an empty marker file in ConfinedHome. It is created if the confined program opened a
+// file for appending, which cannot be seen from that file's contents.
 const ConfinedAppended = ".filch-appended"
 
-// An After says how a resident goes on after it was given a command. See Reside.
+// An After is the action that a resident takes after it was given a command. See Reside.
 type After int
 
-// What a resident does after a command.
+// The values of After.
 const (
 	Stays    After = iota // it waits for the next command
 	Ends                  // it exits with the exit code of the command
-	Declines              // it has not begun the command, and another resident has to
+	Declines              // it has not started the command, which another resident must run
 )
 
-// interpreter is what this program can do with WebAssembly programs; nil: nothing.
+// interpreter is the registered Interpreter, or nil.
 var interpreter atomic.Pointer[Interpreter]
 
-// An Interpreter runs WebAssembly programs in processes called WebAssemblyName: package wasm is one.
+// An Interpreter runs WebAssembly programs in processes named WebAssemblyName. Package wasm provides one.
 type Interpreter struct {
-	Confines func() error  // returns why it cannot confine programs to Command.Within on this machine; nil: it can
-	Slow     func() string // returns a sentence for Config.Notice if programs are slow on this machine; "": there is nothing to say, or nothing more
+	Confines func() error  // returns an error if Command.Within cannot be enforced on this machine
+	Slow     func() string // returns a new warning for Config.Notice if programs are slow on this machine, or ""
 }
 
-// Interpret has Runners start WebAssembly programs, as they start scripts: by this program, which has to know what its name WebAssemblyName means.
+// Interpret registers i, which lets Runners start WebAssembly programs as they start scripts. They do so by
+// re-executing this program under the name WebAssemblyName, which the program must recognize.
 func Interpret(i Interpreter) { interpreter.Store(&i) }
 
 // Interprets reports whether Runners start WebAssembly programs.
 func Interprets() bool { return interpreter.Load() != nil }
 
-// Confines returns why Runners start no commands with Command.Within on this machine; nil: they do.
+// Confines returns an error if commands with Command.Within cannot run on this machine.
 func Confines() error {
 	i := interpreter.Load()
 	if i == nil || i.Confines == nil {
-		return errors.New("this program does not run WebAssembly programs: have it import exec/wasm")
+		return errors.New("this Go program was built without WebAssembly support: import the package exec/wasm")
 	}
 	return i.Confines()
 }
@@ -88,13 +90,14 @@ func (l *launch) interpret(within []Folder) {
 	l.path = ownProgram()
 }
 
-// confine makes l run a WebAssembly program that may use the folders of c alone. Nothing else starts, whatever the file is.
+// confine makes l run a WebAssembly program that is restricted to c.Within. The file is never executed natively,
+// regardless of its contents.
 func (l *launch) confine(c *Command) error {
 	if err := Confines(); err != nil {
-		return &Failure{Op: "cannot confine a command", Err: err}
+		return &Failure{Op: "cannot sandbox a command", Err: err}
 	}
 	if c.Shell != "" || !strings.Contains(c.Argv[0], "/") {
-		return &StartError{Name: cmp.Or(c.Shell, strings.Join(c.Argv[:min(len(c.Argv), 1)], "")), Exit: ExitNotExecutable, What: "only WebAssembly programs start here, given by their paths and without a shell"}
+		return &StartError{Name: cmp.Or(c.Shell, strings.Join(c.Argv[:min(len(c.Argv), 1)], "")), Exit: ExitNotExecutable, What: "this node runs only WebAssembly programs, which must be given by path and without shell syntax"}
 	}
 	l.path, l.argv, l.env = c.Argv[0], c.Argv, slices.Clone(l.env)
 	for i := range l.env {
@@ -104,12 +107,12 @@ func (l *launch) confine(c *Command) error {
 	return nil
 }
 
-// ownProgram is the path of this program, for a child of it.
+// ownProgram returns a path by which a child can execute this program.
 func ownProgram() string {
 	if runtime.GOOS == "linux" {
-		return "/proc/self/exe" // also if the file has been replaced, and for a user who may not enter its folder
+		return "/proc/self/exe" // works even if the file was replaced, or the user may not enter its directory
 	}
-	path, _ := os.Executable() // without one, the start fails and says so
+	path, _ := os.Executable() // on error, the start fails and reports it
 	return path
 }
 

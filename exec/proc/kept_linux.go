@@ -13,38 +13,43 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// This file keeps memory for commands beside those of other filches on the same machine.
+// This file reserves memory for commands across all filch processes on a machine.
 //
-// Each filch starts as many commands as fit into the memory that it has for them, which may be all of the machine's. So a command with a request also keeps that
-// machine-wide, as an index of a device is kept (Grant): by a locked file, whose name has the process and the amount. The command waits while all that is kept and
-// its own request are more than the machine has. A filch alone never waits: it has counted its own commands before. The lock ends with its filch, whose supervisor
-// then ends the commands. The next filch that looks removes a file without a lock.
+// Each filch starts as many commands as fit into its own memory budget, which may be the whole machine. A command with
+// a memory request therefore also reserves that amount machine-wide, much as a device index is reserved (see Grant),
+// with a locked file named after the PID and the amount. The command waits while all reservations plus its own request
+// exceed the machine's memory. A filch that is alone never waits, because it has already accounted for its own
+// commands. If a filch dies, its locks are released and its supervisor terminates the commands. The next filch to scan
+// the files removes any that are unlocked.
 //
-// What a command keeps is also for what it starts (around.go).
+// A command's reservation also covers the commands that it starts (around.go).
 
-// keptNumber is that of the last one.
+// keptNumber is the sequence number of this process's last reservation.
 var keptNumber atomic.Uint64
 
-// keepMemory keeps what c requests of the machine's memory, when there is room. free ends that. ok is false if ctx was done before.
+// keepMemory waits until c's memory request can be reserved, and returns a function that releases the reservation. ok
+// is false if ctx is done first.
 func keepMemory(ctx context.Context, c *Command) (free func(), ok bool, err error) {
 	need, all := c.request(), machineMemory()
-	if need <= 0 || need > all { // it was told to have more memory than it has
+	if need <= 0 || need > all { // need > all: configured with more memory than the machine has
 		return func() {}, true, nil
 	}
 	around := locksAround()
-	why := func() string { return "memory: other programs of this machine have what the command asks for" }
+	why := func() string {
+		return "memory: other programs on this machine are using the memory that the command needs"
+	}
 	free = func() {}
 	ok, err = c.await(ctx, why, func() (bool, error) {
 		kept, err := tryKeep(need, all, around)
 		if err != nil {
-			return false, &Failure{Op: "cannot keep memory for a command", Err: err}
+			return false, &Failure{Op: "cannot reserve memory for a command", Err: err}
 		}
 		if kept == nil {
 			return false, nil
 		}
 		c.kept = append(c.kept, filepath.Base(kept.Name()))
 		free = func() {
-			os.Remove(kept.Name()) // while it is locked: no other filch has it
+			os.Remove(kept.Name()) // remove it while it is locked, so that no other filch can hold it
 			kept.Close()
 		}
 		return true, nil
@@ -52,7 +57,8 @@ func keepMemory(ctx context.Context, c *Command) (free func(), ok bool, err erro
 	return free, ok, err
 }
 
-// tryKeep returns nil if there is no room now, or another filch is looking.
+// tryKeep reserves need bytes and returns the lock. It returns nil, nil if the memory is not available now, or if
+// another filch is making a reservation.
 func tryKeep(need, all int64, around []string) (kept *os.File, err error) {
 	taking.Lock()
 	defer taking.Unlock()
@@ -70,7 +76,8 @@ func tryKeep(need, all int64, around []string) (kept *os.File, err error) {
 	return lockFile(fmt.Sprintf(keptName, os.Getpid(), need, keptNumber.Add(1)))
 }
 
-// keptAround adds up what the commands around this process keep. These wait for it, so it may use all of that.
+// keptAround sums the reservations of the enclosing commands. They are waiting for this process, so it may use all of
+// their memory.
 func keptAround(around []string) (all int64) {
 	for _, name := range around {
 		all += keptBytes(name)
@@ -78,7 +85,8 @@ func keptAround(around []string) (all int64) {
 	return all
 }
 
-// keptMemory adds up what commands of this process and of others keep, without those around this process. The caller has the turn.
+// keptMemory sums the reservations of this process and of other processes, excluding the enclosing commands. The caller
+// must hold filch-mem.lock.
 func keptMemory(around []string) (own, others int64) {
 	for _, name := range locksLike("filch-mem-*-*.lock") {
 		switch bytes := keptBytes(name); {
@@ -92,15 +100,16 @@ func keptMemory(around []string) (own, others int64) {
 	return own, others
 }
 
-// locksLike returns the names of the locks that processes hold and that match a pattern, in order. Files that a killed filch has left are removed.
+// locksLike returns the sorted names of the held lock files that match pattern. It removes unlocked files, which a
+// killed filch has left behind.
 func locksLike(pattern string) (names []string) {
 	for _, path := range pathsIn(lockFolder(), pattern) {
 		f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 		if err != nil {
-			continue // it has just gone
+			continue // it has just been removed
 		}
 		if err = unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB); err == nil {
-			os.Remove(path) // another user's file stays, and counts for nothing either
+			os.Remove(path) // fails for another user's file, which is ignored anyway
 		}
 		f.Close()
 		if err == unix.EWOULDBLOCK {

@@ -7,85 +7,81 @@ import (
 	"time"
 )
 
-// A launch is a Command made ready: the path is resolved, the environment is
-// whole, and there is somewhere for the output to go.
+// A launch is a Command that is ready to start, with a resolved path, a complete environment and destinations for its
+// output.
 type launch struct {
-	path  string   // as the child sees it, that is relative to dir
+	path  string   // as the child sees it, so possibly relative to dir
 	paths []string // where the child looks for the program, if it has a Watch
 	argv  []string
 	env   []string
-	dir   string // "" is ours
-	umask int    // -1 is ours
-	nice  int    // 0 is ours
-	user  *User  // nil is ours
-	class int    // by which the kernel chooses what to kill when it has no memory left
+	dir   string // "" to inherit
+	umask int    // -1 to inherit
+	nice  int    // 0 to inherit
+	user  *User  // nil to inherit
+	class int    // OOM class; see Command.class
 	stdin *os.File
 
-	// What leads into the cgroups to be started in: the directory, if unified, else
-	// the tasks files of each and of our own, in turn.
+	// entrances lead into the command's cgroups. If unified is set, it is the cgroup's directory. Otherwise it holds a
+	// pair per cgroup: its tasks file, and the tasks file of this process's own cgroup.
 	entrances []*os.File
 	unified   bool
 	out, err  outlet
 	joined    bool // out gets both streams
 
-	locks      []*os.File // on the indices that it has; it inherits them
-	foreground bool       // in our process group
+	locks      []*os.File // locks on the command's indices, which it inherits
+	foreground bool       // stay in this process's process group
 	leash      *Leash
-	watch      *Watch // nil: none
-	used       *Used  // nil: nobody looks
+	watch      *Watch // may be nil
+	used       *Used  // may be nil
 	signals    <-chan os.Signal
-	gone       chan struct{} // closed when the command was stopped and its time to end is over
+	gone       chan struct{} // closed when a stopped command's group is gone or its grace period is over
 }
 
-// A starter turns a launch into a running process that leads a process group of
-// its own, if it is not to stay in ours. This is the seam for supervision: a starter that enters every
-// command into a cgroup, or has another process do the spawning, is another
-// starter. Errors are the operating system's own (syscall.Errno), or a *Failure
-// where filch itself is at fault; explain makes sentences of the former.
+// A starter turns a launch into a running process, which leads its own process group unless it runs in the foreground.
+// Different ways of supervising, such as spawning through another process, are different starters. An error is either a
+// syscall.Errno, which explain turns into a message, or a *Failure if filch itself is at fault.
 //
-// start is called by many goroutines at once.
+// start must be safe for concurrent use.
 type starter interface {
 	start(l *launch) (process, error)
 }
 
 // A process is a command that was started.
 type process interface {
-	// wait blocks until the command itself has ended, while it moves what the
-	// command prints to the sinks. Whatever else may still hold the streams
-	// open, wait returns then, with all that was written by then. It is called
-	// once, and the sinks belong to it until it returns. An error that is a syscall.Errno
-	// says that the command did not start after all: start need not wait until it knows.
+	// wait copies the command's output to the sinks until the command itself has exited. It then returns, with all
+	// output written so far, even if other processes still hold the streams open. It is called once, and owns the sinks
+	// until it returns. A syscall.Errno means that the command never started, which start is not required to detect.
 	wait() (ended, error)
 
-	// signal sends sig to every process of the group, or to the command alone if it is in ours. It may be called at any
-	// time until release, concurrently with wait and after it; it reports
-	// whether anything is left that can be signalled, zombies included.
+	// signal sends sig to the command's process group, or only to the command if it runs in the foreground. It reports
+	// whether any process was left to signal, including zombies. It may be called at any time before release, even
+	// during or after wait.
 	signal(sig syscall.Signal) bool
 
-	// pid is the number of the process, or not above 0 if it has not started. It may be called
-	// at any time until release.
+	// pid returns the PID, or a value of 0 or less if the command has not started. It may be called at any time before
+	// release.
 	pid() int
 
-	// lives reports whether a process of the command's group runs. It is for after wait.
+	// lives reports whether any process of the command's group is still running. It is called after wait.
 	lives() bool
 
-	// release frees what the process held. It is called once, after wait.
+	// release frees the process's resources. It is called once, after wait.
 	release()
 }
 
-// An ended says how a command ended and what it took.
+// An ended holds a command's exit status and resource usage.
 type ended struct {
 	exit         int
-	sig          syscall.Signal // not 0: what killed it
+	sig          syscall.Signal // the signal that killed it, or 0
 	user, system time.Duration
 	maxMemory    int64 // bytes, 0 where it is not known
 
 	bytesRead, bytesWritten int64 // from and to storage
 
-	leashed bool // it was told to end because its leash was over
+	leashed bool // it was terminated because its leash expired
 }
 
-// errNeedsSupervisor is for starters that cannot do what a supervisor can.
+// errNeedsSupervisor returns the error for a feature that is unavailable without a supervisor.
 func errNeedsSupervisor(what string) error {
-	return &Failure{Op: "cannot give a command " + what + " in a program without a supervisor", Err: errors.ErrUnsupported}
+	return &Failure{Op: "cannot give a command " + what + " in a program without a supervisor process", Err: errors.ErrUnsupported}
 }

@@ -10,57 +10,58 @@ import (
 )
 
 var (
-	// ErrLeash is the cause of the end of a command that was still running when its leash was over.
-	ErrLeash = errors.New("its leash was over")
+	// ErrLeash is the cancellation cause of a command that was still running when its leash expired.
+	ErrLeash = errors.New("the command was stopped because the node that assigned it did not confirm in time that it should keep running")
 
-	// ErrTakenBack is the cause of the end of a command that Leash.TakeBack has stopped. It has to run again, and what it printed does not count.
-	ErrTakenBack = errors.New("what it used was taken back")
+	// ErrTakenBack is the cancellation cause of a command stopped by Leash.TakeBack. The command must run again, and
+	// its output does not count.
+	ErrTakenBack = errors.New("the command's resources were reclaimed for another job")
 )
 
-// A Leash is a moment after which commands must not run any more, whatever becomes of this
-// process until then. It can be moved while they run, and one may be that of many commands. When it is over a command gets
-// TERM, and KILL after the grace of two seconds, with everything that still is its descendant.
+// A Leash is a deadline after which commands must no longer run, no matter what happens to this process. It can be
+// moved while they run, and many commands may share it. When it expires, each command and its remaining descendants get
+// SIGTERM, and SIGKILL after a grace period of two seconds.
 //
-// Where there is a supervisor (see Supervise) it keeps the time itself, on memory that it shares with
-// filch: a filch that is stopped, or swapped out, does not prolong its commands' lives. Elsewhere
-// this process keeps it, as well as it runs.
+// If there is a supervisor (see Supervise), it enforces the deadline itself through shared memory, so a filch that is
+// stopped or swapped out does not extend the life of its commands. Otherwise this process enforces it, provided that it
+// gets to run.
 //
-// A leash of NewSleep does not end its commands. The supervisor stops them with all that they have started, and lets them go on when the
-// leash is moved. Where there is no supervisor it ends them. Freeze stops the commands of any leash in the same way. Commands that are stopped when they
-// have to end are killed without waking.
+// A leash created by NewSleep suspends its commands and their descendants when it expires, and resumes them when it is
+// moved. Without a supervisor it terminates them instead. Freeze likewise suspends the commands of any leash. Commands
+// that are suspended when they must terminate are killed without being resumed.
 //
-// It is safe for concurrent use.
+// A Leash is safe for concurrent use.
 type Leash struct {
 	mu     sync.Mutex
 	until  time.Duration
-	sleeps bool // its end stops commands; never changes
+	sleeps bool // expiry suspends commands instead of terminating them; never changes
 	frozen bool
-	ends   error // why its commands end, and nothing moves it any more; nil: it can be moved
+	ends   error // if not nil, the leash can no longer move, and this is the cancellation cause
 	slept  time.Duration
-	seen   time.Duration // slept counts until then
-	boards int           // commands on it of which a supervisor keeps the time
+	seen   time.Duration // when slept was last updated
+	boards int           // number of commands for which a supervisor enforces the leash
 	tied   map[*tie]struct{}
 }
 
-// A tie is a command, or a part of one, that wants to know of moves.
+// A tie is a subscription to the changes of a leash.
 type tie struct{ moved func(until time.Duration) }
 
-// Forever is a moment of Clock that does not come, for a leash that only stops commands or takes them back.
+// Forever is a Clock time that never arrives. It is for leashes that are used only to freeze or take back commands.
 const Forever = time.Duration(math.MaxInt64)
 
-// NewLeash returns a leash that is over at a moment of Clock.
+// NewLeash returns a leash that expires at the given Clock time.
 func NewLeash(until time.Duration) *Leash {
 	return &Leash{until: until, tied: make(map[*tie]struct{})}
 }
 
-// NewSleep returns a leash whose end stops commands until it is moved.
+// NewSleep returns a leash that, on expiry, suspends its commands until it is moved.
 func NewSleep(until time.Duration) *Leash {
 	l := NewLeash(until)
 	l.sleeps = true
 	return l
 }
 
-// Move moves the moment. What has begun to end by then still does.
+// Move sets a new deadline. It does not save commands that are already being terminated.
 func (l *Leash) Move(until time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -77,14 +78,14 @@ func (l *Leash) move(until time.Duration) {
 	}
 }
 
-// Freeze stops the commands on the leash within a moment (leashLook), with all that they have started, until Thaw. Those that begin meanwhile stop, too.
-// Without a supervisor it has no effect.
+// Freeze suspends the leash's commands and their descendants within one polling interval (leashLook), until Thaw is
+// called. Commands that start in the meantime are suspended too. Without a supervisor, Freeze has no effect.
 func (l *Leash) Freeze() { l.freeze(true) }
 
-// Thaw lets the commands on the leash go on that Freeze has stopped.
+// Thaw resumes the commands that Freeze has suspended.
 func (l *Leash) Thaw() { l.freeze(false) }
 
-// stops reports whether the commands on the leash, which may be nil, are stopped.
+// stops reports whether the leash's commands are suspended. l may be nil.
 func (l *Leash) stops() bool {
 	if l == nil {
 		return false
@@ -104,8 +105,9 @@ func (l *Leash) freeze(frozen bool) {
 	}
 }
 
-// TakeBack ends the commands on the leash as its end does; those that are frozen go on first, so that they can react to TERM. The supervisor decides how each
-// counts: one that has ended before TERM is sent, as it has ended; any other is Cancelled with ErrTakenBack, whatever its exit code is.
+// TakeBack terminates the leash's commands as if it had expired. Frozen commands are resumed first, so that they can
+// handle SIGTERM. The supervisor decides each result: a command that exited before SIGTERM was sent keeps its result,
+// and any other is Cancelled with ErrTakenBack, regardless of its exit code.
 func (l *Leash) TakeBack() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -116,8 +118,8 @@ func (l *Leash) TakeBack() {
 	}
 }
 
-// Cut ends commands that are stopped, without waking them, and reports whether they are. Nothing moves the leash afterwards. Commands that run are left
-// alone.
+// Cut kills the leash's commands without resuming them if they are suspended, and reports whether they are. The leash
+// cannot be moved afterwards. If the commands are running, Cut does nothing.
 func (l *Leash) Cut() bool {
 	if l == nil {
 		return false
@@ -132,21 +134,21 @@ func (l *Leash) Cut() bool {
 	return l.frozen && l.ends != nil
 }
 
-// why returns the cause of the end of a command on the leash.
+// why returns the cancellation cause for the leash's commands.
 func (l *Leash) why() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return cmp.Or(l.ends, ErrLeash)
 }
 
-// Until is the moment, in Clock's time.
+// Until returns the deadline as a Clock time.
 func (l *Leash) Until() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.until
 }
 
-// Slept is how long commands on it have been stopped so far.
+// Slept returns the total time for which the leash's commands have been suspended.
 func (l *Leash) Slept() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -154,7 +156,8 @@ func (l *Leash) Slept() time.Duration {
 	return l.slept
 }
 
-// count adds the time since the last count to slept if a supervisor has kept commands stopped. It comes before every change. The caller has the lock.
+// count adds the time since its last call to slept, as far as a supervisor kept commands suspended during it. It must
+// be called before every change, with l.mu held.
 func (l *Leash) count() {
 	now := Clock()
 	if from := max(l.seen, l.until); l.boards > 0 && l.frozen {
@@ -165,7 +168,7 @@ func (l *Leash) count() {
 	l.seen = now
 }
 
-// tie calls moved with the moment, now and whenever it moves, until untie. moved must not block.
+// tie calls moved with the deadline, immediately and after every change, until untie is called. moved must not block.
 func (l *Leash) tie(moved func(until time.Duration)) (untie func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -179,11 +182,13 @@ func (l *Leash) tie(moved func(until time.Duration)) (untie func()) {
 	}
 }
 
-// boardPatience is how long this process leaves it to the supervisor to end commands. If both did, and this process were stopped after its TERM, the supervisor
-// would find a command that has ended by itself, and leave alone what it had started.
+// boardPatience is how long this process leaves the termination of commands to the supervisor. If both acted, and this
+// process were stopped after sending SIGTERM, the supervisor would think that the command had exited by itself and
+// would spare its descendants.
 const boardPatience = leashLook + grace + killSettle
 
-// endsHere reports whether this process has to end the commands when the leash is over, or when it looks again.
+// endsHere reports whether this process must now terminate the commands of the expired leash. If not, it also returns
+// when to check again.
 func (l *Leash) endsHere() (bool, time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -197,13 +202,14 @@ func (l *Leash) endsHere() (bool, time.Duration) {
 	return false, time.Hour
 }
 
-// bind returns a context that ends when the leash is over, as far as this process gets to see that. On a sleeping leash it does not if a supervisor has
-// the command.
+// bind returns a context that is cancelled after the leash expires, provided that this process gets to run. If a
+// supervisor has the command, the cancellation is delayed by boardPatience, and a sleeping leash cancels only after
+// TakeBack.
 func (l *Leash) bind(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var timer *time.Timer
 	timer = time.AfterFunc(time.Hour, func() {
-		// A timer does not count while the machine is suspended, and Clock may.
+		// Timers pause while the machine is suspended, but Clock may keep running.
 		if left := l.Until() - Clock(); left > 0 {
 			timer.Reset(left)
 			return
@@ -222,7 +228,8 @@ func (l *Leash) bind(ctx context.Context) (context.Context, context.CancelFunc) 
 	}
 }
 
-// limit returns a context that ends when a command has run for d, without its sleep.
+// limit returns a context that is cancelled with a *TimeoutError when a command has run for d, not counting the time
+// for which it was suspended. l may be nil.
 func (l *Leash) limit(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	late := &TimeoutError{After: d}
 	if l == nil {
@@ -245,13 +252,13 @@ func (l *Leash) limit(ctx context.Context, d time.Duration) (context.Context, co
 	}
 }
 
-// sleepLook is the least time until a timeout looks again whether its command is still stopped.
+// sleepLook is the minimum interval at which a timeout rechecks a suspended command.
 const sleepLook = 50 * time.Millisecond
 
-// leashLook is how often the supervisor looks at leashes while there are any. The three seconds
-// by which a holder's lease ends before its grantor's have room for it and for the grace.
+// leashLook is the interval at which the supervisor polls leashes. Together with the grace period, it must fit into the
+// three seconds by which a holder's lease ends before its grantor's.
 const leashLook = 200 * time.Millisecond
 
-// virtual is the Clock in testing/synctest, where times have no monotonic part: the time since 1970 there. So leases and
-// leashes end when their test says, and supervisors, which go by the kernel's clock, end nothing sooner.
+// virtual returns the Clock under testing/synctest, where times have no monotonic reading: the virtual time since 1970.
+// Leases and leashes thus follow the test's clock, and supervisors, which use the kernel's clock, never act earlier.
 func virtual(now time.Time) time.Duration { return time.Duration(now.UnixNano()) }

@@ -10,20 +10,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-var errNoSupervisor = errors.New("this program has no supervisor")
+var errNoSupervisor = errors.New("cgroup limits need filch's supervisor process (the helper that starts and stops commands), and this program runs without it")
 
-// A limited is a running command with its limits: cgroups, or a goroutine that watches its memory.
+// A limited enforces the limits of one running command, with cgroups or with a goroutine that polls its memory.
 type limited struct {
-	groups []cgroup // what it was started in
+	groups []cgroup // the cgroups that the command starts in
 	limit  int64
 	p      process
 	over   chan struct{} // closed by rest
-	gone   chan struct{} // closed by look; nil while nothing is watched
-	peak   int64         // the watch's until gone is closed; bytes
-	killed bool          // likewise: it had too much
+	gone   chan struct{} // closed by look; nil while not polling
+	peak   int64         // bytes; owned by look until gone is closed
+	killed bool          // the command ran out of memory; owned by look until gone is closed
 }
 
-// prepareLimits makes what l has to be started in.
+// prepareLimits creates the cgroups for c and adds their entrances to l. It returns nil if c has no limits.
 func (r *Runner) prepareLimits(c *Command, l *launch) (*limited, error) {
 	if !c.limited() {
 		return nil, nil
@@ -46,7 +46,7 @@ func (r *Runner) prepareLimits(c *Command, l *launch) (*limited, error) {
 	return w, nil
 }
 
-// watch begins to look after p.
+// watch starts polling the memory of p, if it has a limit.
 func (w *limited) watch(p process) {
 	if w == nil || w.limit <= 0 {
 		return
@@ -67,22 +67,22 @@ func (w *limited) look(gone chan struct{}) {
 		}
 		if w.tooMuch() {
 			w.killed = true
-			w.kill() // again and again, until it has ended
+			w.kill() // repeated at every tick until the command has exited
 		}
 	}
 }
 
-// tooMuch looks once.
+// tooMuch reports whether the command has run out of memory.
 func (w *limited) tooMuch() bool {
 	if g, ok := w.memoryGroup(); ok {
-		return g.outOfMemory() // the kernel killed one of it, and may have left others
+		return g.outOfMemory() // the kernel killed one of its processes, and may have spared the rest
 	}
 	pid := w.p.pid()
 	if pid <= 0 {
 		return false
 	}
 	tree := treeOf(pid)
-	used := sum(tree, residentPages) // counts what processes share several times
+	used := sum(tree, residentPages) // counts shared pages once per process
 	if used > w.limit {
 		if exact := sum(tree, proportional); exact > 0 {
 			used = exact
@@ -101,7 +101,7 @@ func (w *limited) memoryGroup() (cgroup, bool) {
 	return cgroup{}, false
 }
 
-// kill ends the command and what belongs to it, in whatever group.
+// kill kills the command's process group and all its descendants.
 func (w *limited) kill() {
 	tree := treeOf(w.p.pid())
 	w.p.signal(unix.SIGKILL)
@@ -110,7 +110,7 @@ func (w *limited) kill() {
 	}
 }
 
-// rest ends the watch; the command has ended.
+// rest stops polling. It is called after the command has exited.
 func (w *limited) rest() {
 	if w != nil && w.gone != nil {
 		close(w.over)
@@ -119,7 +119,7 @@ func (w *limited) rest() {
 	}
 }
 
-// report puts what was seen into res. It comes after rest.
+// report records the peak memory and any out-of-memory kill in res. It must be called after rest.
 func (w *limited) report(res *Result) {
 	if w == nil {
 		return
@@ -127,7 +127,7 @@ func (w *limited) report(res *Result) {
 	if g, ok := w.memoryGroup(); ok {
 		w.killed = w.killed || g.outOfMemory()
 		if peak := g.peak(); peak > 0 {
-			w.peak, res.Usage.MaxMemory = peak, 0 // the kernel knows better now
+			w.peak, res.Usage.MaxMemory = peak, 0 // the cgroup's figure is more accurate
 		}
 	}
 	res.Usage.MaxMemory = max(res.Usage.MaxMemory, w.peak)
@@ -137,11 +137,11 @@ func (w *limited) report(res *Result) {
 	}
 }
 
-// leastMemory is more than the kernel needs for a process that has not executed its program yet.
+// leastMemory is an upper bound on the memory that the kernel needs for a process before its exec.
 const leastMemory = 1 << 20
 
-// tooLittle reports whether the command would start in a cgroup that does not even hold a process. It must not be tried: the thread of
-// the supervisor that enters such a group finds no room for its own page tables, and repeats a page fault for ever.
+// tooLittle reports whether the command's cgroup is too small to hold any process. Such a start must not be attempted:
+// the supervisor's thread that enters the cgroup cannot allocate its own page tables, and repeats a page fault forever.
 func (w *limited) tooLittle() bool {
 	if w == nil || w.limit <= 0 || w.limit >= leastMemory {
 		return false
@@ -150,7 +150,7 @@ func (w *limited) tooLittle() bool {
 	return ok
 }
 
-// drop frees what prepareLimits made. It is for a nil w too.
+// drop releases the cgroups and files created by prepareLimits. w may be nil.
 func (w *limited) drop(r *Runner, l *launch) {
 	if w == nil {
 		return
@@ -162,8 +162,8 @@ func (w *limited) drop(r *Runner, l *launch) {
 	r.limits.drop(w.groups)
 }
 
-// leaveGroups has l started outside of the cgroups that were made for it, and reports whether there were any. Its memory
-// is looked at then.
+// leaveGroups drops l's cgroups so that it starts outside them, and reports whether it had any. Its memory is then
+// polled instead.
 func (w *limited) leaveGroups(r *Runner, l *launch) bool {
 	if w == nil || len(w.groups) == 0 {
 		return false
@@ -173,8 +173,7 @@ func (w *limited) leaveGroups(r *Runner, l *launch) bool {
 	return true
 }
 
-// treeOf returns the process pid, what descends from it, and the rest of the group
-// that it leads.
+// treeOf returns pid, its descendants, and the other members of the process group that it leads.
 func treeOf(pid int) []int {
 	tree := append(descendants(pid, nil), pid)
 	in := make(map[int]bool, len(tree))
@@ -197,7 +196,7 @@ func sum(pids []int, of func(pid int) int64) (n int64) {
 	return n
 }
 
-// residentPages is the resident set of a process, bytes. The line is "SIZE RESIDENT …" in pages.
+// residentPages returns the resident set size of a process in bytes. statm holds "SIZE RESIDENT …" in pages.
 func residentPages(pid int) int64 {
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid))
 	var size, resident int64
@@ -205,8 +204,8 @@ func residentPages(pid int) int64 {
 	return resident * int64(os.Getpagesize())
 }
 
-// proportional is the resident set of a process with what it shares divided by
-// the number of those it shares it with; 0 if that is unknown.
+// proportional returns the proportional set size (PSS) of a process in bytes, which divides shared pages among their
+// users. It returns 0 if the size is unknown.
 func proportional(pid int) int64 {
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/smaps_rollup", pid))
 	for line := range strings.Lines(string(text)) {
@@ -219,14 +218,14 @@ func proportional(pid int) int64 {
 	return 0
 }
 
-// MemoryWithoutCgroup and CoresWithoutCgroup say how a grant is enforced where there is no cgroup.
+// MemoryWithoutCgroup and CoresWithoutCgroup describe how limits are enforced without a cgroup.
 const (
-	MemoryWithoutCgroup = "looked at ten times a second"
-	CoresWithoutCgroup  = "told to commands, but not enforced"
+	MemoryWithoutCgroup = "enforced by polling ten times a second"
+	CoresWithoutCgroup  = "passed to commands, but not enforced"
 )
 
-// NoCgroup returns why the memory and the cores that c is granted are not enforced by a
-// cgroup. Each is nil if they are, or if c is granted none. It is safe for concurrent use.
+// NoCgroup returns the reasons why no cgroup enforces c's memory and core limits. Each error is nil if a cgroup
+// enforces the limit or c has no such limit. It is safe for concurrent use.
 func (r *Runner) NoCgroup(c Command) (memory, cores error) {
 	if !c.limited() {
 		return nil, nil
@@ -245,8 +244,8 @@ func (r *Runner) NoCgroup(c Command) (memory, cores error) {
 	return memory, cores
 }
 
-// Limits describes how the grants of commands (Command.Memory, Command.MilliCores) are
-// enforced on this machine, and why not better.
+// Limits describes how Command.Memory and Command.MilliCores are enforced on this machine, including the reason if
+// cgroups are unavailable.
 func (r *Runner) Limits() string {
 	_, supervised := r.starter.(*supervisedStarter)
 	return r.limits.describe(supervised)

@@ -12,23 +12,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// limits enforces the grants of commands: by cgroups where we may make them, else
-// memory by looking, and cores not at all.
+// limits manages the cgroups that enforce the limits of a Runner's commands. If cgroups cannot be created, memory is
+// polled instead, and cores are not limited.
 type limits struct {
-	root string // "" or, in tests, where proc/self and the rest are
+	root string // path prefix for tests, otherwise ""
 
-	once        sync.Once // guards the finding of the next five
-	mark        int32     // random: tells the groups of this Runner from those of others with the same process number
+	once        sync.Once // initializes the next five fields
+	mark        int32     // random; distinguishes this Runner's cgroups from other Runners' with an equal PID
 	memory, cpu controller
-	memoryErr   error // why memory is not in a cgroup
+	memoryErr   error // why no cgroup can limit memory
 	cpuErr      error
 
-	number atomic.Uint64 // of the last command's groups
+	number atomic.Uint64 // sequence number of the last command's cgroups
 
 	mu    sync.Mutex // guards the rest
 	locks []*os.File // see hold
-	left  []cgroup   // could not be removed yet
-	below []string   // groups of version 2 with controllers that we need
+	left  []cgroup   // cgroups that could not be removed yet
+	below []string   // v2 cgroups that this Runner has claimed
 }
 
 func (l *limits) find() {
@@ -49,7 +49,7 @@ func (l *limits) find() {
 	})
 }
 
-// use tries whether c can limit commands, and keeps it so until close.
+// use checks that c can limit commands, and keeps it usable until close.
 func (l *limits) use(c controller) error {
 	l.hold(c.dir)
 	if !c.unified {
@@ -66,21 +66,22 @@ func (l *limits) use(c controller) error {
 	return nil
 }
 
-// groupName is the name of the groups of a filch's command.
-const groupName = "filch-%d-%d-%d" // process, mark of the Runner, command
+// groupName is the name format of a command's cgroups.
+const groupName = "filch-%d-%d-%d" // PID, mark of the Runner, sequence number
 
 func (l *limits) nextName() string {
 	return fmt.Sprintf(groupName, os.Getpid(), l.mark, l.number.Add(1))
 }
 
-// hold shows until close that the groups of l in dir are in use, by a lock on the byte of dir at l's mark. The process number alone
-// would not do: a filch in another PID namespace shows as another process, or none.
+// hold marks l's cgroups in dir as in use until close, by locking the byte of dir at offset l.mark. The PID alone is
+// not enough, because a filch in another PID namespace appears under a different PID or not at all.
 func (l *limits) hold(dir string) {
 	f, err := os.Open(dir)
 	if err != nil {
-		return // no group can be made there either
+		return // then no cgroup can be created in dir either
 	}
-	_ = unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_RDLCK, Start: int64(l.mark), Len: 1}) // else the process number counts alone
+	// If locking fails, only the PID protects the cgroups.
+	_ = unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_RDLCK, Start: int64(l.mark), Len: 1})
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.locks = append(l.locks, f)
@@ -97,8 +98,8 @@ func markIsLocked(dir string, mark int32) bool {
 	return unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK
 }
 
-// removeStaleLimits removes the groups that filches with limits left, of version 1: their processes were in a
-// stale runGroup, too, and have been killed with it.
+// removeStaleLimits removes the v1 cgroups that dead filch processes created for limits. Their processes were also in a
+// stale runGroup, and have been killed with it.
 func removeStaleLimits(mounts, membership string) {
 	for _, name := range []string{"memory", "cpu"} {
 		if c, err := findController(name, mounts, membership); err == nil && !c.unified {
@@ -107,21 +108,21 @@ func removeStaleLimits(mounts, membership string) {
 	}
 }
 
-// removeStale removes the groups of a filch that was killed together with its supervisor. The kernel
-// keeps those that have processes.
+// removeStale removes the cgroups of a filch that was killed together with its supervisor. The kernel refuses to remove
+// a cgroup that still has processes.
 func removeStale(dir string) {
 	for _, g := range pathsIn(dir, "filch-*-*") {
 		var pid, number int
 		var mark int32
-		n, _ := fmt.Sscanf(filepath.Base(g), groupName, &pid, &mark, &number) // 2: earlier releases have no mark
+		n, _ := fmt.Sscanf(filepath.Base(g), groupName, &pid, &mark, &number) // n is 2 for earlier releases (no mark)
 		if n >= 2 && unix.Kill(pid, 0) == unix.ESRCH && !markIsLocked(dir, mark) {
 			cgroup{dir: g}.remove()
 		}
 	}
 }
 
-// describe returns how limits are enforced, in words. supervised is whether there is a supervisor, without which
-// nothing can start inside a cgroup.
+// describe returns a description of how limits are enforced. supervised indicates whether there is a supervisor,
+// without which no command can start inside a cgroup.
 func (l *limits) describe(supervised bool) string {
 	l.find()
 	memory, cpu := "by "+l.memory.String(), "by "+l.cpu.String()
@@ -130,16 +131,15 @@ func (l *limits) describe(supervised bool) string {
 		memoryErr, cpuErr = errNoSupervisor, errNoSupervisor
 	}
 	if memoryErr != nil {
-		memory = fmt.Sprintf("by looking every %v (no cgroup: %v)", memoryLook, memoryErr)
+		memory = fmt.Sprintf("by polling every %v (no cgroup: %v)", memoryLook, memoryErr)
 	}
 	if cpuErr != nil {
-		cpu = fmt.Sprintf("told to commands, not enforced (no cgroup: %v)", cpuErr)
+		cpu = fmt.Sprintf("passed to commands, not enforced (no cgroup: %v)", cpuErr)
 	}
 	return "memory: " + memory + "; cores: " + cpu
 }
 
-// groupsFor makes the groups that c's grant calls for, as far as that is possible. around tells the group
-// that is around all commands, or nil.
+// groupsFor creates the cgroups for c's limits, as far as possible. around returns the runGroup, or nil.
 func (l *limits) groupsFor(c *Command, around func() *runGroup) (groups []cgroup) {
 	l.find()
 	name := l.nextName()
@@ -151,7 +151,7 @@ func (l *limits) groupsFor(c *Command, around func() *runGroup) (groups []cgroup
 	if c.MilliCores > 0 && l.cpuErr == nil {
 		cpu := l.cpu.inside(around)
 		if len(groups) > 0 && l.cpu.unified && l.memory.unified {
-			cgroup{cpu, groups[0].dir}.limit(c) // a group of version 2 has all controllers
+			cgroup{cpu, groups[0].dir}.limit(c) // one v2 cgroup has all controllers
 		} else if g, err := cpu.newCgroup(name, c); err == nil {
 			groups = append(groups, g)
 		}
@@ -159,9 +159,10 @@ func (l *limits) groupsFor(c *Command, around func() *runGroup) (groups []cgroup
 	return groups
 }
 
-// inside returns c with its groups inside the run's group, so that ending the run's group ends them, too. In version 1
-// they cannot be: the run's is in a hierarchy of its own, and a command is in both. If the run's group, of version 2,
-// does not take the controller, groups are made beside it, and a command in there is only found by its ancestors.
+// inside returns a controller that creates its cgroups inside the runGroup, so that killing the runGroup kills them
+// too. In v1 it returns c, because the runGroup is in a separate hierarchy and a command belongs to both. If a v2
+// runGroup cannot enable the controller, the cgroups are created next to it, and their commands can be found only
+// through their ancestors.
 func (c controller) inside(around func() *runGroup) controller {
 	if !c.unified {
 		return c
@@ -171,16 +172,16 @@ func (c controller) inside(around func() *runGroup) controller {
 		return c
 	}
 	in := controller{name: c.name, dir: run.dir, unified: true}
-	if in.enable() != nil { // all its processes are in leaves, so it may
+	if in.enable() != nil { // allowed, because all its processes are in leaves
 		return c
 	}
 	if c.name == "memory" {
-		cgroup{in, in.dir}.write("memory.low", "max") // so what is kept for this process is divided among its commands
+		cgroup{in, in.dir}.write("memory.low", "max") // pass this process's memory protection on to its commands
 	}
 	return in
 }
 
-// drop removes groups, or remembers them for later.
+// drop removes cgroups, and remembers for tidy any that it cannot remove yet.
 func (l *limits) drop(groups []cgroup) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -191,7 +192,7 @@ func (l *limits) drop(groups []cgroup) {
 	}
 }
 
-// tidy removes what could not be removed before. Nothing runs.
+// tidy retries the removals that failed earlier. No command may be running.
 func (l *limits) tidy() {
 	l.mu.Lock()
 	left := l.left
@@ -200,7 +201,7 @@ func (l *limits) tidy() {
 	l.drop(left)
 }
 
-// close frees everything. Nothing runs any more.
+// close releases all cgroups and locks. No command may be running.
 func (l *limits) close() {
 	l.tidy()
 	l.mu.Lock()
@@ -215,6 +216,6 @@ func (l *limits) close() {
 	}
 }
 
-// memoryLook is how often filch looks at the memory of commands where the kernel does not limit it. A command
-// that allocates a gigabyte between two looks is not stopped.
+// memoryLook is the interval at which filch polls the memory of commands that the kernel does not limit. A command can
+// allocate a gigabyte between two polls without being stopped.
 const memoryLook = 100 * time.Millisecond

@@ -229,7 +229,7 @@ func TestLimitsWithoutRights(t *testing.T) {
 	cmd.WaitDelay = tooLate
 	out, err := cmd.Output()
 	lines := bufio.NewScanner(bytes.NewReader(out))
-	if lines.Scan(); err != nil || !strings.Contains(lines.Text(), "memory: by looking every 100ms (no cgroup: ") {
+	if lines.Scan(); err != nil || !strings.Contains(lines.Text(), "memory: by polling every 100ms (no cgroup: ") {
 		t.Errorf("limits: %q, %v", lines.Text(), err)
 	}
 	if lines.Scan(); !strings.HasPrefix(lines.Text(), "OUT_OF_MEMORY") {

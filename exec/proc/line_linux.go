@@ -12,30 +12,29 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A line is one supervisor process as filch sees it, from its start to its end.
+// A line is filch's connection to one supervisor process, for that process's lifetime.
 type line struct {
 	mu    sync.RWMutex // held for reading to use fd, for writing to close it
-	fd    int          // our end of the socket; -1 when closed
+	fd    int          // filch's end of the socket; -1 when closed
 	pid   int
 	board *board
-	group *runGroup     // nil: none
-	gone  chan struct{} // closed when the supervisor and everything below it have ended
+	group *runGroup     // may be nil
+	gone  chan struct{} // closed when the supervisor and all its descendants have exited
 
 	forked  bool // the supervisor began as a fork with the first command
-	crashed bool // the supervisor ended by itself, as the Go runtime ends it for want of a thread; to be read when gone is closed
+	crashed bool // it died by itself, such as for lack of threads; valid once gone is closed
 }
 
-// lines are the supervisors of this process: the children that an emergency spares.
-// The lock is held while one is started and while orphans are ended, so that
-// no supervisor is taken for an orphan.
+// lines holds the PIDs of this process's supervisors and helpers, which endOrphans spares. The lock is held while one
+// of them is started and while orphans are killed, so that none is mistaken for an orphan.
 var lines struct {
 	sync.Mutex
 	pids map[int]bool
 }
 
-// newLine starts a supervisor. It does not wait until that
-// is ready: requests wait in the socket. It makes the threads for so many commands at once. If it can begin as first,
-// it does, and the command of that has the first slot.
+// newLine starts a supervisor without waiting until it is ready; requests queue in the socket. The supervisor creates
+// threads for reserved commands in advance. If first is not nil, its command gets the first slot, and the supervisor
+// begins as that fork if possible.
 func newLine(group *runGroup, reserved int, first *forkedSupervisor) (*line, error) {
 	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -70,8 +69,8 @@ func newLine(group *runGroup, reserved int, first *forkedSupervisor) (*line, err
 	return l, nil
 }
 
-// startSupervisor returns the number of the process. The first process that package os starts
-// takes it half a millisecond more to find out what the kernel can do.
+// startSupervisor starts the supervisor and returns its PID. It avoids package os, which spends an extra half
+// millisecond probing the kernel's features when it starts its first process.
 func startSupervisor(socket, board *os.File, group *runGroup, reserved int, first *forkedSupervisor) (int, error) {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err == unix.EINVAL {
 		return 0, errAlone // as under qemu-user
@@ -83,10 +82,10 @@ func startSupervisor(socket, board *os.File, group *runGroup, reserved int, firs
 		return 0, err
 	}
 	defer unix.Close(null)
-	// The Go runtime has a thread that wakes every 20 µs while a program works, to look for threads
-	// that wait in the kernel. In the supervisor all do, and it may take its time: with
-	// that thread's sleep rounded up, a command costs a tenth less CPU time. Threads and programs inherit
-	// the rounding, so it is set here, and the supervisor gives commands ours back.
+	// The Go runtime's sysmon thread wakes every 20 µs while a program is busy, to look for threads blocked in the
+	// kernel. In the supervisor all threads are blocked and the check is not urgent, so a larger timer slack saves a
+	// tenth of the CPU time per command. Threads and programs inherit the slack, so it is set before the fork, and the
+	// supervisor restores the original value for commands.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	slack, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0)
@@ -98,7 +97,7 @@ func startSupervisor(socket, board *os.File, group *runGroup, reserved int, firs
 	}
 	unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(supervisorTimerSlack), 0, 0, 0)
 	defer unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(slack), 0, 0, 0)
-	// In a process group of its own, what a terminal sends us does not reach it.
+	// A separate process group keeps terminal signals away from the supervisor.
 	pid, err := group.start(&syscall.ProcAttr{
 		Env:   supervisorEnv(reserved),
 		Files: []uintptr{uintptr(null), uintptr(null), uintptr(null), socket.Fd(), board.Fd()},
@@ -111,8 +110,8 @@ func startSupervisor(socket, board *os.File, group *runGroup, reserved int, firs
 	return pid, err
 }
 
-// supervisorEnv is the environment of the supervisor. That of commands comes with
-// each. In here the Go runtime finds its settings without having to change them.
+// supervisorEnv returns the supervisor's environment; each command's environment comes with its request. Passing the Go
+// runtime's settings this way saves changing them after the start.
 func supervisorEnv(reserved int) []string {
 	procs := placesAtFirst
 	if reserved > 0 {
@@ -121,13 +120,13 @@ func supervisorEnv(reserved int) []string {
 	env := []string{
 		spawnersVariable + "=" + strconv.Itoa(reserved),
 		filchVariable + "=" + strconv.Itoa(os.Getpid()),
-		// Small, because a command's peak memory can be told only if it is more than the supervisor's; large enough for
-		// a short run to end before the first collection, which costs as much as the start.
+		// Low, because a command's peak memory can be measured only above the supervisor's, but high enough for a short
+		// run to finish before the first collection, which costs as much as starting the supervisor.
 		"GOGC=50",
-		// See leaveSignals. No goroutine in there computes for long.
+		// See leaveSignals. No goroutine in the supervisor computes for long.
 		"GODEBUG=asyncpreemptoff=1",
 		"GOMAXPROCS=" + strconv.Itoa(procs), // see takePlaces
-		// Of a build with the race detector only, which sleeps for a second before it exits unless it is told otherwise.
+		// Only for builds with the race detector, which by default sleeps for a second before exiting.
 		"GORACE=" + os.Getenv("GORACE"),
 	}
 	if leaves.Load() {
@@ -136,11 +135,10 @@ func supervisorEnv(reserved int) []string {
 	return env
 }
 
-// supervisorTimerSlack is by how much timers in the supervisor may be late. None of
-// them is more precise than that.
+// supervisorTimerSlack is how late timers in the supervisor may fire. None of them needs more precision.
 const supervisorTimerSlack = 2 * time.Millisecond
 
-// watch waits for the end of the supervisor, and sees to what it left.
+// watch waits for the supervisor to exit, and kills any processes that it left behind.
 func (l *line) watch() {
 	defer close(l.gone)
 	var status syscall.WaitStatus
@@ -148,10 +146,10 @@ func (l *line) watch() {
 	for err == syscall.EINTR {
 		_, err = syscall.Wait4(l.pid, &status, 0, nil)
 	}
-	clean := err == nil && status.Exited() && status.ExitStatus() == 0 // it has seen to that itself
+	clean := err == nil && status.Exited() && status.ExitStatus() == 0 // it has cleaned up by itself
 	if !clean {
 		l.crashed = err == nil && status.Signal() != unix.SIGKILL
-		l.group.kill() // before the lock: its holder waits for the end of these commands, too, and frozen ones cannot die
+		l.group.kill() // before locking: the lock's holder may be waiting for these commands, which cannot die frozen
 	}
 	lines.Lock()
 	defer lines.Unlock()
@@ -160,13 +158,13 @@ func (l *line) watch() {
 	}
 }
 
-// endOrphans ends what has become ours by the death of a supervisor. There is no
-// grace: what the commands work for is gone. The caller holds lines.
+// endOrphans kills and reaps the processes that this process inherited from a dead supervisor. There is no grace
+// period, because their results can no longer be reported. The caller must hold the lock of lines.
 func endOrphans() {
 	self, spare := os.Getpid(), lines.pids
 	find := func() []int { return descendants(self, spare) }
 	look := groupLookFirst
-	for quiet := 0; quiet < 2; { // the list is not read at one instant: look twice
+	for quiet := 0; quiet < 2; { // the process list is not atomic, so require two empty scans
 		killAll(find)
 		left := 0
 		eachProcess(func(p processStat) bool {
@@ -185,8 +183,8 @@ func endOrphans() {
 	}
 }
 
-// send passes a packet and descriptors to the supervisor. EPIPE and ECONNRESET mean that there is none any more, and
-// that the packet has had no effect.
+// send passes a packet and descriptors to the supervisor. EPIPE and ECONNRESET mean that the supervisor is gone and the
+// packet had no effect.
 func (l *line) send(packet []byte, fds []int) error {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -202,7 +200,7 @@ func (l *line) send(packet []byte, fds []int) error {
 	}
 }
 
-// wake lets a stopped supervisor go on.
+// wake resumes the supervisor in case it is stopped.
 func (l *line) wake() {
 	select {
 	case <-l.gone:
@@ -211,8 +209,7 @@ func (l *line) wake() {
 	}
 }
 
-// close ends the supervisor, which first ends whatever commands left behind, and
-// waits for that.
+// close shuts the supervisor down, and waits until it has terminated all leftover processes and exited.
 func (l *line) close() error {
 	l.mu.Lock()
 	if l.fd >= 0 {
@@ -233,9 +230,9 @@ func (l *line) close() error {
 	case <-l.gone:
 		return nil
 	case <-time.After(killSettle):
-		return &Failure{Op: fmt.Sprintf("cannot end what commands left behind (look for the descendants of process %d)", os.Getpid()), Err: os.ErrDeadlineExceeded}
+		return &Failure{Op: fmt.Sprintf("cannot stop the processes that commands left running (look for the descendants of process %d)", os.Getpid()), Err: os.ErrDeadlineExceeded}
 	}
 }
 
-// supervisorSlack is what the supervisor has for itself, on top of the grace of what it ends.
+// supervisorSlack is the time that the supervisor gets to shut down, in addition to the grace period of its commands.
 const supervisorSlack = 5 * time.Second

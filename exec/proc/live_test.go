@@ -159,7 +159,7 @@ func TestStuckWriterDoesNotKeepTheTimeout(t *testing.T) {
 			res = r.Run(t.Context(), Command{Shell: "yes", Stdout: stuck, Timeout: limit})
 		}
 		var late *TimeoutError
-		if !errors.As(res.Err, &late) || !strings.Contains(res.Err.Error(), "took none of the next") {
+		if !errors.As(res.Err, &late) || !strings.Contains(res.Err.Error(), "did not accept the next") {
 			t.Errorf("%+v", res.Outcome)
 		}
 		if res.Wall > tooLate/2 {

@@ -29,7 +29,8 @@ const victimMemory = "FILCH_TEST_VICTIM_MEMORY"
 // victimGrant is a resource with the indices 0, 1 and 2 of which each command gets one.
 const victimGrant = "FILCH_TEST_VICTIM_GRANT"
 
-// victimLeash is how long the leash of a victim's commands is, counted from its start.
+// victimLeash is how long the leash of a victim's commands is, counted from the first byte on its standard input. The
+// victim prints a line when it has shortened the leash.
 const victimLeash = "FILCH_TEST_VICTIM_LEASH"
 
 // victimProcesses is how many more processes and threads a victim may have.
@@ -80,7 +81,12 @@ func victim(args []string) int {
 	}
 	var leash *Leash
 	if d, err := time.ParseDuration(os.Getenv(victimLeash)); err == nil {
-		leash = NewLeash(Clock() + d)
+		leash = NewLeash(Clock() + time.Hour)
+		go func() {
+			os.Stdin.Read(make([]byte, 1))
+			leash.Move(Clock() + d)
+			fmt.Println("the leash is short")
+		}()
 	}
 	tell := func(c Command) {
 		c.Memory, c.Leash = memory, leash

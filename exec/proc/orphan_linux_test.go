@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // escapes are the ways in which processes get away from their parent. Each script writes the number
@@ -103,11 +104,7 @@ func (v *victimRun) stop(pid int) {
 			return i >= 0 && !bytes.HasPrefix(stat[i+1:], []byte(" T"))
 		})
 	}
-	for late := time.Now().Add(tooLate); runs(); time.Sleep(groupLookFirst) {
-		if time.Now().After(late) {
-			v.t.Fatalf("process %d does not stop", pid)
-		}
-	}
+	steady.Until(v.t, fmt.Sprintf("process %d is stopped", pid), func() bool { return !runs() })
 }
 
 func openPidfd(t *testing.T, pid int) int {
@@ -374,21 +371,17 @@ func TestOrphansAreBuried(t *testing.T) {
 	v := startVictim(t, map[string]string{
 		"orphans": `for i in 1 2 3 4 5; do (sh -c : &); done; echo $$ >$0; exec sleep 1000`,
 	})
-	for late := time.Now().Add(tooLate); ; time.Sleep(groupLookMax) {
-		zombies := 0
+	var zombies int
+	steady.Until(t, "the supervisor has no zombies", func() bool {
+		zombies = 0
 		eachProcess(func(p processStat) bool {
 			if p.parent == v.supervisor && p.zombie {
 				zombies++
 			}
 			return true
 		})
-		if zombies == 0 {
-			return
-		}
-		if time.Now().After(late) {
-			t.Fatalf("%d zombies", zombies)
-		}
-	}
+		return zombies == 0
+	}, &zombies)
 }
 
 // Signals of a terminal go to the foreground group, where the supervisor is not;

@@ -6,44 +6,41 @@ import (
 	"os"
 )
 
-// An outlet is where one output stream of a command goes: into a file of the
-// caller's, to which the command then writes by itself, or through us into a sink.
+// An outlet is the destination of one output stream of a command: either a file that the command writes to directly, or
+// a sink that this process copies the stream into.
 type outlet struct {
-	file *os.File // nil: to
+	file *os.File // if nil, the stream goes to the sink
 	to   sink
 }
 
-// A sink takes an output stream that passes through us. It belongs to one
-// goroutine at a time.
+// A sink receives an output stream that this process copies. Only one goroutine may use it at a time.
 type sink interface {
-	// Write takes a copy of p, and blocks for as long as the command is to wait with more. After
-	// an error it wants nothing more.
+	// Write copies p. It may block to apply backpressure to the command. After an error, the sink accepts no more data.
 	io.Writer
 
-	// Err is nil if everything arrived that the command wrote.
+	// Err returns nil if all of the command's output was delivered.
 	Err() error
 
-	// capture is what was kept, nil if the stream went elsewhere. It is called once, and
-	// ends the sink.
+	// Capture closes the sink and returns the stored output, or nil if the stream was forwarded. It is called once.
 	Capture() *Capture
 }
 
-// outlet returns the destination of a command's stream that w is to have. The caller closes gone
-// when it has stopped the command, and waiting for w must have an end.
+// outlet returns the outlet that sends a command's stream to w, or captures it if w is nil. The caller closes gone
+// after it has stopped the command, which aborts any wait for w.
 func (r *Runner) outlet(w io.Writer, gone <-chan struct{}) (outlet, error) {
 	switch w := w.(type) {
 	case nil:
 		return outlet{to: kept{r.newSpool()}}, nil
 	case *os.File:
 		if w.Fd() == noFile {
-			return outlet{}, &Failure{Op: "cannot give a command its output", Err: os.ErrClosed}
+			return outlet{}, &Failure{Op: "cannot connect a command's output", Err: os.ErrClosed}
 		}
 		return outlet{file: w}, nil
 	}
 	return outlet{to: &live{w: w, gone: gone}}, nil
 }
 
-// capture ends the outlet.
+// capture closes the outlet and returns the captured output, if any.
 func (o *outlet) capture() *Capture {
 	if o.file != nil {
 		return nil
@@ -51,7 +48,7 @@ func (o *outlet) capture() *Capture {
 	return o.to.Capture()
 }
 
-// Err returns what was lost on the way, as an error.
+// Err returns an error if any output was lost.
 func (o *outlet) Err() error {
 	if o.file != nil {
 		return nil
@@ -59,7 +56,8 @@ func (o *outlet) Err() error {
 	return o.to.Err()
 }
 
-// A kept stream goes into a Spool. When the disk is full, a command still comes to its end, unless it prints without one.
+// A kept is a sink that writes to a Spool. If the disk is full, the command can still finish, unless it prints more
+// than maxLost further bytes.
 type kept struct{ *Spool }
 
 // maxLost is how many bytes of a stream may be lost before the command gets SIGPIPE.
@@ -72,13 +70,14 @@ func (k kept) Write(p []byte) (int, error) {
 	return k.Spool.Write(p)
 }
 
-// A live passes a stream on to a Writer while the command runs. It calls the Writer in a goroutine of its own: one that
-// blocks keeps the command waiting, since its pipe fills, but does not keep a caller that stops the command.
+// A live is a sink that forwards a stream to a Writer while the command runs. It calls the Writer on a separate
+// goroutine, so a blocked Writer blocks the command once its pipe is full, but does not block a caller that stops the
+// command.
 type live struct {
 	w    io.Writer
 	gone <-chan struct{}
 
-	handed  []byte      // is in w's hands while Write waits, and for good after gone
+	handed  []byte      // buffer in use by w during Write, and possibly forever once gone is closed
 	work    chan []byte // nil before the first Write
 	written chan error
 	err     error
@@ -120,7 +119,7 @@ func (l *live) Err() error {
 	if l.err == nil {
 		return nil
 	}
-	return &Failure{Op: "cannot pass on a command's output", Err: l.err}
+	return &Failure{Op: "cannot forward a command's output", Err: l.err}
 }
 
 func (l *live) Capture() *Capture {
@@ -135,5 +134,5 @@ func (l *live) Capture() *Capture {
 type stuckError struct{ bytes int }
 
 func (e *stuckError) Error() string {
-	return fmt.Sprintf("its reader took none of the next %d bytes, not even for a while after the command was stopped", e.bytes)
+	return fmt.Sprintf("the reader did not accept the next %d bytes, even after the command was stopped", e.bytes)
 }

@@ -7,18 +7,15 @@ import (
 	"unicode/utf8"
 )
 
-// errNUL refuses what no command could ever receive.
-var errNUL = errors.New("the command line has a NUL byte in it, which no command can receive (is the input NUL-separated? then use -0)")
+// errNUL is the error for a line with a NUL byte, which no command can receive.
+var errNUL = errors.New("the command line contains a NUL byte, which cannot be passed to a command (if the input is NUL-separated, use -0)")
 
-// Parse turns a command line into the Command that does what `sh -c line`
-// does, and leaves the shell out where that makes no difference: when the line
-// is plain words, of which the first is not one the shell itself knows.
+// Parse turns a command line into a Command that behaves like `sh -c line`. It skips the shell if that makes no
+// difference, that is, if the line consists of plain words and the first word is not special to the shell.
 //
-// It is a matter of whitelists. A byte that any shell might treat specially
-// anywhere, a first word that any shell might know, and the line goes to the
-// shell; so do lines that are merely unusual. The environment can still give
-// the first word a meaning (a function exported by bash, no PATH), which is why
-// the Command remembers its line and Run looks at that.
+// The test is conservative. The line goes to the shell if any shell might treat one of its bytes or its first word
+// specially, or if it is merely unusual. The environment can still give the first word a meaning (a function exported
+// by bash, or an unset PATH), so the Command remembers its line for Run to check.
 //
 // The only error is a NUL byte in the line.
 func Parse(line string) (Command, error) {
@@ -31,17 +28,16 @@ func Parse(line string) (Command, error) {
 		}
 	}
 	if line == "" {
-		line = ":" // Command wants a script; this one does as much
+		line = ":" // an empty Shell would mean no script, so use a no-op
 	}
 	return Command{Shell: line}, nil
 }
 
 func isBlank(r rune) bool { return r == ' ' || r == '\t' }
 
-// plainText reports whether line has only characters that mean themselves to
-// every shell. Not among them, beside the obvious: "#" and "~" (special only
-// before some words), "^" (a pipe to the Bourne shell), "!" and "{" (words),
-// "]" and "}", line breaks, and what is not UTF-8 or might count as blank somewhere.
+// plainText reports whether line contains only characters that every shell takes literally. Besides the obvious
+// metacharacters, it rejects "#" and "~" (special at the start of some words), "^" (a pipe in the Bourne shell), "!"
+// and "{" (reserved words), "]", "}", line breaks, invalid UTF-8, and anything that might count as white space.
 func plainText(line string) bool {
 	for i := 0; i < len(line); {
 		if c := line[i]; c < utf8.RuneSelf {
@@ -69,10 +65,8 @@ var plainASCII = func() (t [utf8.RuneSelf]bool) {
 	return t
 }()
 
-// Words is Parse for a caller that knows the words which a shell would find in
-// line, because it made the line from them, with what quoting it takes. The
-// Command executes them directly if the shell would not do anything else.
-// It keeps argv.
+// Words is like Parse for a caller that built line by quoting the words argv. The Command executes argv directly if the
+// shell would do nothing else. It retains argv.
 func Words(argv []string, line string) Command {
 	if len(argv) > 0 && plainWords(argv) {
 		return Command{Argv: argv, line: line}
@@ -83,10 +77,9 @@ func Words(argv []string, line string) Command {
 	return Command{Shell: line}
 }
 
-// plainWords reports whether the shell would start the program argv[0] with the
-// arguments argv, if these are its words. "=" is an assignment in the first
-// word, and zsh's path of a command at the start of any; "%" at its start is a job, ":" at
-// its end a label of old ksh, and a leading "-" or "+" may be taken for an option.
+// plainWords reports whether a shell would simply start the program argv[0] with the words argv. In the first word, "="
+// makes an assignment, a leading "%" names a job, a trailing ":" is a label in old ksh, and a leading "-" or "+" may be
+// taken for an option. In zsh, a leading "=" in any word expands to the path of a command.
 func plainWords(argv []string) bool {
 	name := argv[0]
 	if name == "" || strings.ContainsAny(name, "=%:") || strings.ContainsAny(name[:1], "-+@") || strings.Trim(name, ".") == "" {
@@ -104,17 +97,16 @@ func plainWords(argv []string) bool {
 	return true
 }
 
-// shellWords are the words that some shell with Bourne syntax (dash, bash,
-// busybox ash, ksh, mksh, posh, yash, zsh), as /bin/sh or under its own name, does not look up in PATH when they come
-// first on a line: reserved words, built-in commands and predefined aliases. A
-// word too many costs the start of a shell; a word too few would run another
-// program than the shell would. Left out are the built-ins that ksh and its kin
-// have to save a process and that do what the program does: cat, sleep and such.
+// shellWords are the command names that some Bourne-style shell (dash, bash, busybox ash, ksh, mksh, posh, yash or zsh,
+// as /bin/sh or under its own name) does not look up in PATH: reserved words, built-ins and predefined aliases. An
+// unnecessary entry only costs the start of a shell, whereas a missing entry would run a different program than the
+// shell would. The list omits built-ins such as cat and sleep, which ksh and its relatives have only to save a process
+// and which behave like the programs.
 var shellWords = wordSet(
 	// reserved
 	"case coproc do done elif else end esac fi for foreach function if in namespace nocorrect",
 	"repeat select then time until while",
-	// special built-ins of POSIX, and what it lists as intrinsic
+	// POSIX special built-ins and intrinsic utilities
 	"break continue eval exec exit export readonly return set shift times trap unset",
 	"alias bg cd command fc fg getopts hash jobs kill newgrp read type ulimit umask unalias wait",
 	// built-ins that differ from the program of the same name, or may
@@ -132,9 +124,9 @@ var shellWords = wordSet(
 	"zparseopts zregexparse zstyle",
 )
 
-// twinWords are the built-ins that do exactly the same as the program of their name, as long as
-// no argument begins with "-" or has a backslash in it (dash's echo interprets escapes).
-// Run makes sure that the program is the system's.
+// twinWords are the built-ins that behave exactly like the program of the same name, as long as no argument begins with
+// "-" or contains a backslash (dash's echo interprets escapes). Run checks that the program found in PATH is the
+// system's.
 var twinWords = wordSet("echo false true")
 
 func wordSet(lines ...string) map[string]bool {

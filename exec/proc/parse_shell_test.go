@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // A shell under test: a program that is /bin/sh somewhere.
@@ -142,6 +144,9 @@ func spell(choices []byte) string {
 func FuzzParseAgainstShell(f *testing.F) {
 	for i := range alphabet {
 		f.Add([]byte{byte(i)})
+		if i%steady.Rounds(3, 1) != 0 { // each seed starts every shell
+			continue
+		}
 		f.Add([]byte{byte(i), 6, 0, 6, byte(i), 0})
 		f.Add([]byte{0, byte(i), 6, 1, byte(i)})
 		f.Add([]byte{30, 6, byte(i), 0}) // echo

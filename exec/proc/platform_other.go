@@ -13,9 +13,9 @@ import (
 
 var started = time.Now()
 
-// Clock is the time since this process started. On macOS and Windows it stands still while the machine
-// sleeps: a node that wakes up takes its leases to be as young as before, until the first heartbeat is
-// answered or refused. In testing/synctest, Clock is the virtual time.
+// Clock returns the time since this process started. On macOS and Windows it stops while the machine sleeps, so after
+// waking up a node considers its leases still valid until its first heartbeat is answered or refused. Under
+// testing/synctest, Clock returns the virtual time.
 func Clock() time.Duration {
 	now := time.Now()
 	if now == now.Round(0) {
@@ -24,8 +24,7 @@ func Clock() time.Duration {
 	return now.Sub(started)
 }
 
-// createSpill makes a file in dir and unlinks it, where an open file can be
-// unlinked (not on Windows).
+// createSpill creates a file in dir and unlinks it, on systems that can unlink an open file (not Windows).
 func createSpill(dir string) (*os.File, error) {
 	f, err := os.CreateTemp(dir, spillPattern)
 	if err != nil {
@@ -38,11 +37,11 @@ func createSpill(dir string) (*os.File, error) {
 // closeSpill closes a spill file and makes sure that it is gone.
 func closeSpill(f *os.File) error {
 	err := f.Close()
-	os.Remove(f.Name()) // fails where createSpill could do it, as it should
+	os.Remove(f.Name()) // fails harmlessly if createSpill has already unlinked it
 	return err
 }
 
-// groupLives cannot tell zombies apart here.
+// groupLives always returns true, because zombies cannot be recognized on this system.
 func groupLives(int) bool { return true }
 
 // limits are not enforced on this system.
@@ -51,7 +50,7 @@ type limits struct{}
 func (*limits) tidy()  {}
 func (*limits) close() {}
 
-// A limited is empty here: memory is watched on Linux only.
+// A limited is empty, because memory is polled only on Linux.
 type limited struct{}
 
 func (*Runner) prepareLimits(*Command, *launch) (*limited, error) { return nil, nil }
@@ -64,17 +63,17 @@ func (*limited) drop(*Runner, *launch) {}
 
 func (*limited) leaveGroups(*Runner, *launch) bool { return false }
 
-// MemoryWithoutCgroup and CoresWithoutCgroup say how a grant is enforced where there is no cgroup.
+// MemoryWithoutCgroup and CoresWithoutCgroup describe how limits are enforced without a cgroup.
 const (
-	MemoryWithoutCgroup = "told to commands, but not enforced"
-	CoresWithoutCgroup  = "told to commands, but not enforced"
+	MemoryWithoutCgroup = "passed to commands, but not enforced"
+	CoresWithoutCgroup  = "passed to commands, but not enforced"
 )
 
 // errNoCgroups is the reason on systems other than Linux.
-var errNoCgroups = errors.New("there are none on this system")
+var errNoCgroups = errors.New("this system does not support cgroups")
 
-// NoCgroup returns why the memory and the cores that c is granted are not enforced by a
-// cgroup. Each is nil if they are, or if c is granted none. It is safe for concurrent use.
+// NoCgroup returns the reasons why no cgroup enforces c's memory and core limits. Each error is nil if c has no such
+// limit. It is safe for concurrent use.
 func (r *Runner) NoCgroup(c Command) (memory, cores error) {
 	if c.Memory > 0 {
 		memory = errNoCgroups
@@ -85,52 +84,50 @@ func (r *Runner) NoCgroup(c Command) (memory, cores error) {
 	return memory, cores
 }
 
-// Limits describes how the grants of commands (Command.Memory, Command.MilliCores) are
-// enforced on this machine, and why not better.
+// Limits describes how Command.Memory and Command.MilliCores are enforced on this machine.
 func (r *Runner) Limits() string {
-	return "memory and cores: told to commands, not enforced (there is no way on this system)"
+	return "memory and cores: passed to commands, not enforced (not supported on this system)"
 }
 
-// MemoryLimit is how much memory, in bytes, the cgroup of this process and those around it
-// allow; math.MaxInt64 if they set no bound, or none that can be seen from here.
+// MemoryLimit returns math.MaxInt64, because this system has no cgroups.
 func MemoryLimit() int64 { return math.MaxInt64 }
 
-// machineMemory is not known here.
+// machineMemory returns 0 (unknown) on this system.
 func machineMemory() int64 { return 0 }
 
-// keepMemory does nothing here.
+// keepMemory does nothing on this system.
 func keepMemory(context.Context, *Command) (free func(), ok bool, err error) {
 	return func() {}, true, nil
 }
 
-// Divide returns all cores here: filches on one machine do not see each other.
+// Divide returns all, because filch processes do not coordinate their cores on this system.
 func (*CoreUse) Divide(all, _ int) int { return all }
 
-// Close does nothing here.
+// Close does nothing on this system.
 func (*CoreUse) Close() {}
 
-// MayChangeUser reports whether this process may run commands as other users. On this system none does.
+// MayChangeUser reports whether this process may run commands as other users. On this system it returns false.
 func MayChangeUser() bool { return false }
 
-// As calls f: there is no other user here.
+// As calls f. Changing the user is not supported on this system.
 func As(_ *User, f func() error) error { return f() }
 
-// A Pressure sees nothing on this system.
+// A Pressure detects no memory pressure on this system.
 type Pressure struct{}
 
-// Short is false.
+// Short returns false.
 func (*Pressure) Short(time.Duration) bool { return false }
 
-// startOf is not known here.
+// startOf returns 0 (unknown) on this system.
 func startOf(int) uint64 { return 0 }
 
-// MemoryOf is not known on this system: it returns zeros.
+// MemoryOf returns zeros (unknown) on this system.
 func MemoryOf(all []Process) []int64 { return make([]int64, len(all)) }
 
-// MachineMemory is not known on this system.
+// MachineMemory returns zeros (unknown) on this system.
 func MachineMemory() (all, free int64) { return 0, 0 }
 
-// A CPUMeter knows nothing on this system.
+// A CPUMeter measures nothing on this system.
 type CPUMeter struct{}
 
 // Percent returns nil.
@@ -139,7 +136,7 @@ func (*CPUMeter) Percent(context.Context) *float64 { return nil }
 // SinceLast returns false.
 func (*CPUMeter) SinceLast() (percent float64, ok bool) { return 0, false }
 
-// A processLimit bounds how many processes there may be. On this system none is looked for.
+// A processLimit is a limit on the number of processes. Such limits are not detected on this system.
 type processLimit struct {
 	free int64
 	what string
@@ -162,7 +159,7 @@ func (*residents) endAll() {}
 
 func (*Runner) runResident(context.Context, *Command, *launch, *Result) bool { return false }
 
-// IsResident is false on this system.
+// IsResident returns false on this system.
 func IsResident([]string) bool { return false }
 
 // Reside fails on this system.
@@ -172,7 +169,7 @@ func Reside(func(args, env []string) (exit int, after After)) int { return ExitF
 // on this system, and it does nothing.
 func Supervise() {}
 
-// LeaveBehind does nothing: without a supervisor, what commands leave in the background runs on.
+// LeaveBehind does nothing, because without a supervisor background processes keep running anyway.
 func LeaveBehind() {}
 
 func leaveUnread() error { return nil }

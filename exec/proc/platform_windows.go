@@ -13,15 +13,14 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// strayDelay is how long output is read on after a command has ended, when processes that
-// it left behind hold its streams open. What is in a pipe cannot be told from what they
-// write, and so the output counts as lost then.
+// strayDelay is how long output is still read after a command has exited, if leftover processes hold its streams open.
+// Their writes cannot be distinguished from the command's, so after this delay the output counts as lost.
 const strayDelay = time.Second
 
-// drains are os/exec's goroutines.
+// drains is empty on Windows, where the goroutines of os/exec copy the output.
 type drains struct{}
 
-// attach gives cmd its output.
+// attach connects the output streams of cmd.
 func attach(cmd *exec.Cmd, l *launch) (*drains, error) {
 	cmd.WaitDelay = strayDelay
 	for _, s := range []struct {
@@ -39,10 +38,10 @@ func (*drains) begin()   {}
 func (*drains) close()   {}
 func (*drains) release() {}
 
-// rest returns an error if output may be missing, from what Wait returned.
+// rest returns an error if err, the result of Wait, shows that output may be missing.
 func (*drains) rest(err error) error {
 	if errors.Is(err, exec.ErrWaitDelay) {
-		return fmt.Errorf("it may be incomplete, for the command left a process behind that holds it open: %w", err)
+		return fmt.Errorf("the output may be incomplete, because a process that the command left running still has it open: %w", err)
 	}
 	return nil
 }
@@ -51,11 +50,11 @@ const sigCONT = syscall.Signal(0)
 
 func ownGroup() *syscall.SysProcAttr { return nil }
 
-// signalOne is signalGroup: the group is one process.
+// signalOne is equivalent to signalGroup, because Windows has no process groups.
 func signalOne(p *os.Process, sig syscall.Signal) bool { return signalGroup(p, sig) }
 
-// signalGroup ends the one process at KILL; there are no groups, and TERM has no
-// counterpart. Nothing is left that could be seen.
+// signalGroup kills the process if sig is SIGKILL, and reports whether it did. Windows has no process groups and no
+// counterpart of SIGTERM.
 func signalGroup(p *os.Process, sig syscall.Signal) bool {
 	return sig == syscall.SIGKILL && p.Kill() == nil
 }
@@ -69,7 +68,7 @@ func endedOf(ws syscall.WaitStatus, ru *syscall.Rusage) ended {
 	return e
 }
 
-// find leaves it to os/exec, which knows PATHEXT.
+// find delegates to os/exec, which handles PATHEXT.
 func (e *environment) find(name, dir string) (string, error) { return exec.LookPath(name) }
 
 func isTwin(string) bool { return false }

@@ -6,8 +6,8 @@ import (
 	"syscall"
 )
 
-// portableStarter starts commands with os/exec: two goroutines a command and a
-// fifth less throughput, on every system that Go knows.
+// portableStarter starts commands with os/exec. It works on every system that Go supports, but needs two goroutines per
+// command and has a fifth less throughput.
 type portableStarter struct{}
 
 type portableProcess struct {
@@ -18,10 +18,10 @@ type portableProcess struct {
 
 func (portableStarter) start(l *launch) (process, error) {
 	if l.user != nil {
-		return nil, errNeedsSupervisor("a user of its own")
+		return nil, errNeedsSupervisor("a different user")
 	}
 	if l.watch != nil {
-		return nil, errNeedsSupervisor("files on demand")
+		return nil, errNeedsSupervisor("on-demand file access")
 	}
 	cmd := &exec.Cmd{Path: l.path, Args: l.argv, Env: l.env, Dir: l.dir, Stdin: l.stdin}
 	if !l.foreground {
@@ -46,7 +46,7 @@ func (p portableProcess) wait() (ended, error) {
 	lost := p.output.rest(err)
 	ps := p.cmd.ProcessState
 	if ps == nil {
-		return ended{}, &Failure{Op: "lost sight of a command", Err: err}
+		return ended{}, &Failure{Op: "cannot wait for a command", Err: err}
 	}
 	var exit *exec.ExitError
 	if lost == nil && err != nil && !errors.As(err, &exit) && !errors.Is(err, exec.ErrWaitDelay) {
@@ -56,7 +56,7 @@ func (p portableProcess) wait() (ended, error) {
 		return ended{}, &Failure{Op: "cannot read a command's output", Err: lost}
 	}
 	ws := ps.Sys().(syscall.WaitStatus)
-	ru, _ := ps.SysUsage().(*syscall.Rusage) // always there, on every system
+	ru, _ := ps.SysUsage().(*syscall.Rusage) // present on every system
 	return endedOf(ws, ru), nil
 }
 

@@ -124,7 +124,7 @@ func TestFewProcessesLoseNoCommand(t *testing.T) {
 		}
 	}
 	out := withProcesses(t, leastProcesses-2, 1)
-	if !strings.HasPrefix(out, "ulimit -u is ") || strings.Count(out, "\n") != 1 || !strings.Contains(out, "raise it by 2 or more") {
+	if !strings.HasPrefix(out, "ulimit -u is ") || strings.Count(out, "\n") != 1 || !strings.Contains(out, "raise the limit by 2 or more") {
 		t.Errorf("too few processes: %s", out)
 	}
 }

@@ -7,43 +7,44 @@ import (
 )
 
 const (
-	// filesPerCommand: two pipes, of which we hold both ends, and a pidfd.
+	// filesPerCommand counts both ends of two pipes, and a pidfd.
 	filesPerCommand = 5
 
-	// filesForOthers is the share of our descriptors (one in so many) that
-	// commands leave alone: for spilled output, input, and everything else.
+	// filesForOthers reserves one in this many descriptors for spill files, input and all other uses.
 	filesForOthers = 4
 
-	// maxRunning: each running command has an operating-system thread that waits
-	// for it, and Go ends a process that comes to 10,000.
+	// maxRunning limits the number of concurrent commands. Each needs an operating-system thread to wait for it, and Go
+	// aborts a process that reaches 10,000 threads.
 	maxRunning = 4000
 
-	// processesPerCommand, of threads and processes, is what a command takes of a limit on them: itself and one that it
-	// starts, a thread here and one of the supervisor's that wait for it, and two more with which the Go runtime answers to
-	// that many goroutines.
+	// processesPerCommand is how much of a process limit one command uses: the command and one child, a waiting thread
+	// each in filch and the supervisor, and two more threads that the Go runtime creates for these goroutines.
 	processesPerCommand = 6
 
-	// threadsForOthers are left to the rest of this program and of the supervisor.
+	// threadsForOthers is the number of threads reserved for the rest of this program and of the supervisor.
 	threadsForOthers = 12
 
-	// fewProcesses: where fewer are allowed the threads are made before the commands (reserveThreads).
+	// fewProcesses is the process limit below which threads are created in advance (reserveThreads).
 	fewProcesses = 600
 
-	// supervisedProcesses: where fewer are allowed filch starts commands itself, for a supervisor takes as many as three commands.
+	// supervisedProcesses is the process limit below which filch starts commands itself, because a supervisor uses as
+	// much of the limit as three commands.
 	supervisedProcesses = 30
 
-	// processesPerChild is what a command takes then: itself, one that it starts, and the thread here that waits for it.
+	// processesPerChild replaces processesPerCommand without a supervisor: the command, one child, and a waiting
+	// thread.
 	processesPerChild = 3
 
-	// threadsBesideChildren are the threads that filch may come to need then beside one for each command.
+	// threadsBesideChildren is the number of threads that filch may need without a supervisor, besides one per command.
 	threadsBesideChildren = 5
 
-	// leastProcesses: with fewer a command may find none left for what it starts. On an idle machine five would do.
+	// leastProcesses is the lowest usable process limit. Below it, a command may be unable to start a child, although
+	// five would do on an idle machine.
 	leastProcesses = threadsBesideChildren + processesPerChild
 )
 
-// roomFor is how many commands can run at once with so many open files, 0 being unknown, and so many more processes and
-// threads.
+// roomFor returns how many commands can run at once, given the limit on open files (0 if unknown) and the number of
+// processes and threads that may still be created.
 func roomFor(openFiles, processes int64) int {
 	n := (processes - threadsForOthers) / processesPerCommand
 	if processes < supervisedProcesses {
@@ -55,13 +56,12 @@ func roomFor(openFiles, processes int64) int {
 	return int(max(1, min(n, maxRunning)))
 }
 
-// Capacity is how many commands this Runner runs at the same time: as many as
-// the limits on open files, processes and threads allow, which is in the
-// hundreds at least on usual systems. Run waits for its turn beyond that.
+// Capacity returns how many commands the Runner runs at once; further calls of Run wait. It follows from the limits on
+// open files, processes and threads, and is at least in the hundreds on typical systems.
 func (r *Runner) Capacity() int { return cap(r.room) }
 
-// MostCommands returns how many commands a Runner made now would run at the same time, and the limit that this comes from, in
-// words. Under a limit that is too low for any command, which is New's to say, it bounds nothing.
+// MostCommands returns the Capacity that a new Runner would have, and a description of the limit that determines it. It
+// ignores a process limit that is too low for any command, because New reports that error.
 func MostCommands() (most int, limit string) {
 	files, processes := openFiles(), leastProcessLimit()
 	if processes.free < leastProcesses {
@@ -74,10 +74,10 @@ func MostCommands() (most int, limit string) {
 	case most < maxRunning:
 		return most, fmt.Sprintf("ulimit -n is %d", files)
 	}
-	return most, "no program runs more at once"
+	return most, "filch's built-in limit"
 }
 
-// enter waits for room for one more command; false if ctx ended first.
+// enter waits until another command may run. It returns false if ctx is done first.
 func (r *Runner) enter(ctx context.Context) bool {
 	select {
 	case r.room <- struct{}{}:
@@ -95,7 +95,7 @@ func (r *Runner) enter(ctx context.Context) bool {
 // leave makes room for another command.
 func (r *Runner) leave() { <-r.room }
 
-// tooLow is the error of a limit under which no command can run.
+// tooLow returns the error for a limit under which no command can run.
 func (l processLimit) tooLow() error {
-	return fmt.Errorf("%s: filch needs %d more processes to run a command and may have %d; raise it by %d or more", l.what, leastProcesses, l.free, leastProcesses-l.free)
+	return fmt.Errorf("%s: filch needs %d more processes to run a command, but only %d are allowed; raise the limit by %d or more", l.what, leastProcesses, l.free, leastProcesses-l.free)
 }

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // victimRunGroup is the only hierarchy that a victim makes its runGroup in.
@@ -97,19 +99,10 @@ func TestNextFilchEndsWhatBothLeft(t *testing.T) {
 		run(t, r, Command{Argv: []string{"true"}})
 		dead.expectGone()
 		live.expectAlive()
-		for late := time.Now().Add(tooLate); len(limitGroupsOf(dead.cmd.Process.Pid)) > 0; time.Sleep(groupLookMax) { // another filch may be at it
-			if time.Now().After(late) {
-				t.Fatalf("%v are still there", limitGroupsOf(dead.cmd.Process.Pid))
-			}
-		}
-		for late := time.Now().Add(tooLate); ; time.Sleep(groupLookMax) { // another filch on this machine may be at it
-			if _, err := os.Stat(stale); err != nil {
-				break
-			}
-			if time.Now().After(late) {
-				t.Fatalf("%s is still there", stale)
-			}
-		}
+		// Another filch on this machine may be removing the groups at this moment.
+		groups := func() []string { return limitGroupsOf(dead.cmd.Process.Pid) }
+		steady.Until(t, "the groups of the dead process are gone", func() bool { return len(groups()) == 0 }, groups)
+		steady.Until(t, stale+" is gone", func() bool { return !exists(stale) })
 		if runGroupOf(t, kind, live.cmd.Process.Pid) == "" {
 			t.Error("the group of the living is gone")
 		}

@@ -12,70 +12,70 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// memoryPerStream is kept in memory of a stream by default. Most commands
-// print less than a pipe holds; those that print more don't notice the file.
+// memoryPerStream is the default for Config.MemoryPerStream. Most commands print less than a pipe holds, and for the
+// rest the cost of a file is negligible.
 const memoryPerStream = scratchSize
 
-// Config sets a Runner up. The zero value works.
+// Config configures a Runner. The zero value is valid.
 type Config struct {
 	MemoryPerStream int64  // bytes kept in memory per stream before spilling; 0 means 64 KiB
 	SpillDir        string // where output spills to; "" means os.TempDir()
 
-	// Notice gets a sentence when commands have to wait because the system allows no more processes or open files, once
-	// for each Runner; nil: it is dropped.
+	// Notice, if not nil, receives messages for the user, for example once per Runner when commands have to wait
+	// because the system is out of processes or file descriptors.
 	Notice func(string)
 
-	// Ending is how a cancelled command is asked to end, signal by signal; nil: TERM, with 2 s to act on it. What is left then is killed.
+	// Ending is the sequence of signals that asks a cancelled command to exit, after which any remaining processes are
+	// killed. If nil, it is SIGTERM with a grace period of 2 s.
 	Ending []Ask
 
-	// ForOthers is for a program with commands that can also run elsewhere. A command that was ended together with the
-	// whole program is then Cancelled (ErrShutdown), whatever its exit code; otherwise every end is the command's own.
+	// ForOthers is for programs with commands that can also run on other nodes. If it is set, a command that was
+	// terminated together with the whole program is Cancelled with ErrShutdown, regardless of its exit code. Otherwise
+	// its exit status counts as usual.
 	ForOthers bool
 }
 
-// A Runner executes commands. It is safe for concurrent use; how many commands
-// run at the same time is the caller's business, up to Capacity.
+// A Runner executes commands. It is safe for concurrent use. The caller decides how many commands run at once, up to
+// Capacity.
 type Runner struct {
 	memory    int64
 	spillDir  string
 	grace     time.Duration
-	ending    []Ask // nil: TERM, with grace
+	ending    []Ask // nil means SIGTERM with grace
 	starter   starter
-	shell     string       // "" where there is none
-	env       *environment // of the caller, as New found it
+	shell     string       // "" if there is no shell
+	env       *environment // the caller's, at the time of New
 	null      *os.File
 	limits    limits
-	room      chan struct{} // holds one for every command that runs
-	reserved  int           // for how many commands threads are made beforehand
-	procs     int           // the most that GOMAXPROCS may be for these threads to be enough; 0: any
+	room      chan struct{} // semaphore with one token per running command
+	reserved  int           // number of commands for which threads are created in advance
+	procs     int           // highest GOMAXPROCS for which these threads suffice; 0 means any
 	running   running
 	residents residents
 	notice    func(string)
 	forOthers bool
 }
 
-// A Result is how a command ended and what it printed. The caller owns the captures and closes
-// both. They are nil if the command did not start, and for a stream that
-// went elsewhere.
+// A Result holds a command's outcome and output. The caller must close both captures. A capture is nil if the command
+// did not start or the stream was sent to a Writer.
 //
-// Err is nil, a *StartError (Exit is 126 or 127), a *Failure (Exit is 125), a
-// *TimeoutError (Exit is 124), a *MemoryError, an *ExitError, or, when the context was cancelled before the command ended, an
-// error that wraps the context's cause. A command ended by a signal has Exit 0
-// and that Signal. Output that was lost makes a *Failure of any other end.
+// Err is nil, a *StartError (Exit is 126 or 127), a *Failure (Exit is 125), a *TimeoutError (Exit is 124), a
+// *MemoryError or an *ExitError. If the context was cancelled before the command exited, Err wraps the context's cause.
+// A command killed by a signal has Exit 0 and that Signal. Lost output turns any result other than a cancellation into
+// a *Failure.
 type Result struct {
 	task.Outcome
 	Start          time.Time
 	Stdout, Stderr *Capture
 
-	// What the command and its waited-for descendants moved from and to storage, bytes; not
-	// what came out of the page cache or is still in there. 0 where it is not known.
+	// BytesRead and BytesWritten count the storage I/O of the command and its reaped descendants. They exclude reads
+	// served by the page cache and writes that are still in it, and are 0 if unknown.
 	BytesRead, BytesWritten int64
 
-	group int // the process group that it led; 0: none
+	group int // the process group that the command led, or 0
 }
 
-// New makes a Runner. It takes note of the environment and the working
-// directory, which must not change afterwards.
+// New returns a Runner. It records the environment and the working directory, which must not change afterwards.
 func New(c Config) (*Runner, error) {
 	if c.MemoryPerStream < 0 {
 		return nil, fmt.Errorf("proc: MemoryPerStream is %d; it must not be negative", c.MemoryPerStream)
@@ -115,19 +115,19 @@ func New(c Config) (*Runner, error) {
 	if limit.free < supervisedProcesses {
 		r.starter = newChildStarter()
 	}
-	r.shell, _ = findShell() // without one, commands that need it will say so
+	r.shell, _ = findShell() // without a shell, only the commands that need one fail
 	return r, nil
 }
 
-// WarmUp begins what the first command would have to wait for, and returns at once.
+// WarmUp starts the supervisor in the background, so that the first command need not wait for it.
 func (r *Runner) WarmUp() {
 	if s, ok := r.starter.(interface{ warmUp() }); ok {
 		s.warmUp()
 	}
 }
 
-// EndStrays ends what commands left behind, as a cancelled command is ended, and returns when it has ended. No Run may be
-// under way. Without a supervisor it does nothing.
+// EndStrays terminates the processes that commands have left behind, with SIGTERM and then SIGKILL, and waits for them
+// to exit. No Run may be in progress. Without a supervisor it does nothing.
 func (r *Runner) EndStrays() {
 	if s, ok := r.starter.(interface{ endStrays(first func()) }); ok {
 		s.endStrays(r.residents.endAll)
@@ -135,8 +135,8 @@ func (r *Runner) EndStrays() {
 	}
 }
 
-// Close ends what commands left behind, as a cancelled command is ended, unless LeaveBehind was called, and frees what
-// the Runner holds. No Run may be under way, and none may follow. Captures outlive it.
+// Close terminates the processes that commands have left behind, unless LeaveBehind was called, and releases the
+// Runner's resources. No Run may be in progress or follow. Captures remain valid.
 func (r *Runner) Close() error {
 	r.residents.endAll()
 	var err error
@@ -147,11 +147,10 @@ func (r *Runner) Close() error {
 	return errors.Join(err, leaveUnread(), r.null.Close())
 }
 
-// Run executes c, blocks until it has ended, and tells what it ended in.
+// Run executes c, waits for it to exit, and returns the result.
 //
-// When ctx is cancelled the command's process group gets TERM, and after a
-// grace period KILL; Run returns when the group is gone. Processes that a
-// command left behind when it ended by itself are not waited for.
+// If ctx is cancelled, the command's process group gets SIGTERM, and SIGKILL after a grace period; Run returns when the
+// group is gone. If the command exits by itself, Run does not wait for processes that it left behind.
 func (r *Runner) Run(ctx context.Context, c Command) Result {
 	for {
 		res := r.runOnce(ctx, c)
@@ -182,7 +181,7 @@ func (r *Runner) runOnce(ctx context.Context, c Command) Result {
 	if c.Waits == nil && r.notice != nil {
 		c.Waits = func(why string) {
 			if why != "" {
-				r.running.waits.Do(func() { r.notice("a command waits: " + why) })
+				r.running.waits.Do(func() { r.notice("a command is waiting to start: " + why) })
 			}
 		}
 	}
@@ -235,7 +234,7 @@ func (r *Runner) runOnce(ctx context.Context, c Command) Result {
 	return res
 }
 
-// runProcess runs l in a process of its own, and records the end in res.
+// runProcess runs l in its own process and records the result in res.
 func (r *Runner) runProcess(ctx context.Context, c *Command, l *launch, res *Result) {
 	w, err := r.prepareLimits(c, l)
 	if err != nil {
@@ -250,8 +249,8 @@ func (r *Runner) runProcess(ctx context.Context, c *Command, l *launch, res *Res
 	}
 }
 
-// execute starts l, waits for its end and records that in res. An error says that l could
-// not be started.
+// execute starts l once, waits for it to exit, and records the result in res. It returns an error only if l could not
+// be started.
 func (r *Runner) execute(ctx context.Context, by starter, l *launch, w *limited, res *Result) error {
 	started := Clock()
 	p, err := by.start(l)

@@ -13,25 +13,22 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // counts is a command that adds a line to a file every 10 ms, in a child and in an orphan that has left its group.
 func counts(files ...string) Command {
-	loop := `while :; do echo >>"$0"; sleep 0.01; done`
+	// The orphan lives until the runner is closed. It opens its file only once, or it could create the file anew while
+	// the test's directory is being removed.
+	loop := `exec 3>>"$0"; while :; do echo >&3; sleep 0.01; done`
 	return Command{Argv: append([]string{"sh", "-c", `(setsid sh -c '` + loop + `' "$2" &); sh -c '` + loop + `' "$1" & wait`, "sh"}, files...)}
 }
 
-// grows reports whether a file becomes longer within 5 s.
+// grows reports whether a file becomes longer within steady.Patience.
 func grows(t *testing.T, file string) bool {
 	t.Helper()
 	before := size(file)
-	for range 500 {
-		if size(file) > before {
-			return true
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	return false
+	return steady.Poll(func() bool { return size(file) > before })
 }
 
 func size(file string) int64 {
@@ -67,11 +64,11 @@ func waitsForChild(pid int) bool {
 	return strings.HasPrefix(state, "D")
 }
 
-// awaitSleep waits until all processes that have a file in their command line are stopped, and fails if one still runs after 5 s.
+// awaitSleep waits until all processes that have a file in their command line are stopped.
 func awaitSleep(t *testing.T, file string) {
 	t.Helper()
 	running := ""
-	for range 500 {
+	steady.Until(t, "all processes of the command are stopped", func() bool {
 		running = ""
 		eachProcess(func(p processStat) bool {
 			line, _ := os.ReadFile("/proc/" + strconv.Itoa(p.pid) + "/cmdline")
@@ -82,12 +79,8 @@ func awaitSleep(t *testing.T, file string) {
 			}
 			return true
 		})
-		if running == "" {
-			return
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	t.Fatalf("something of the command still runs:\n%s", running)
+		return running == ""
+	}, &running)
 }
 
 // TestACommandSleepsUntilItsLeashMoves: with all that it has started, and its timeout does not count the time.

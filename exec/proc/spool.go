@@ -10,25 +10,25 @@ import (
 // spillPattern names spill files on systems where they must have a name for a moment.
 const spillPattern = "filch-output-"
 
-// A Spool takes one output stream of a running command: in memory up to a
-// limit, then in an unlinked file. It never fails and blocks on the disk alone, for a command must be able to
-// end though its output cannot be kept. The spool counts what it lost, and the Capture reports it.
+// A Spool stores one output stream of a running command, in memory up to a limit and then in an unlinked file. Writes
+// never fail and block only on the disk, so that a command can finish even if its output cannot be stored. The Spool
+// counts the lost bytes, and its Capture reports them.
 //
-// A Spool belongs to one goroutine at a time.
+// A Spool is not safe for concurrent use.
 type Spool struct {
 	limit  int64                    // bytes to keep in memory
 	create func() (*os.File, error) // makes the spill file
-	shelf  *Shelf                   // that the file is of; nil: it has this output alone
+	shelf  *Shelf                   // the Shelf that owns the file; nil if the file is not shared
 
 	mem  []byte
-	file *os.File // not nil: everything is in there, mem is nil
-	base int64    // where it begins there
+	file *os.File // if not nil, holds all data, and mem is nil
+	base int64    // offset of the data in file
 	kept int64
-	lost int64 // bytes that came after err
-	err  error // the first failure to keep something
+	lost int64 // bytes discarded after err
+	err  error // the first error while storing data
 }
 
-// NewSpool returns a Spool that keeps so many bytes in memory, and more in a file in the system's directory for temporary files.
+// NewSpool returns a Spool that keeps up to memory bytes in memory and spills longer output to a file in os.TempDir.
 func NewSpool(memory int64) *Spool {
 	return &Spool{limit: memory, create: func() (*os.File, error) { return createSpill(os.TempDir()) }}
 }
@@ -49,8 +49,7 @@ func (s *Spool) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// spill moves what is in memory to a new file and reports whether that worked.
-// If not, memory stays as it is.
+// spill moves the data from memory to a file and reports whether it succeeded. On failure, the data stays in memory.
 func (s *Spool) spill() bool {
 	f, err := s.create()
 	if err != nil {
@@ -75,7 +74,7 @@ func (s *Spool) writeFile(p []byte) {
 	}
 }
 
-// Capture hands over what was kept. The Spool is done with.
+// Capture returns the stored output. The Spool must not be written to afterwards.
 func (s *Spool) Capture() *Capture {
 	return &Capture{mem: s.mem, file: s.file, base: s.base, shelf: s.shelf, size: s.kept, err: s.Err()}
 }
@@ -83,29 +82,30 @@ func (s *Spool) Capture() *Capture {
 // Len returns how many bytes were written, lost ones included.
 func (s *Spool) Len() int64 { return s.kept + s.lost }
 
-// Err returns the *Failure of a stream that lost its end, or nil.
+// Err returns a *Failure if the end of the stream was lost, and nil otherwise.
 func (s *Spool) Err() error {
 	if s.err == nil {
 		return nil
 	}
 	return &Failure{
-		Op:  fmt.Sprintf("cannot keep a command's output, its last %d bytes are lost (free some space, or set TMPDIR to a roomier disk)", s.lost),
+		Op:  fmt.Sprintf("cannot store a command's output, so its last %d bytes are lost (free up space, or set TMPDIR to a larger disk)", s.lost),
 		Err: s.err,
 	}
 }
 
-// A Shelf makes spools that share files, for outputs of which many may wait at a time: the number of open files is limited. Its spools are filled one after
-// another, by one goroutine. Their captures may be used by any, and each file is closed with the last of its captures. The zero value is ready.
+// A Shelf creates spools that share spill files, so that many waiting outputs do not exhaust the limit on open files.
+// Its spools must be filled one after another by a single goroutine. Their captures may be used by any goroutine, and
+// each file is closed with the last of its captures. The zero value is ready to use.
 type Shelf struct {
 	mu   sync.Mutex
 	uses map[*os.File]int // outputs in each file
-	last *os.File         // takes more; nil: none does
+	last *os.File         // the file that takes the next output, or nil
 }
 
-// shelfFile is the length from which a file of a shelf takes no more outputs, so that its room on the disk is free again some time.
+// shelfFile is the size at which a Shelf starts a new file, so that the old file's disk space is eventually freed.
 const shelfFile = 64 << 20
 
-// NewSpool returns a Spool like the function of that name does.
+// NewSpool is like the function NewSpool, but the Spool spills to a shared file.
 func (h *Shelf) NewSpool(memory int64) *Spool {
 	s := NewSpool(memory)
 	create := s.create
@@ -132,7 +132,7 @@ func (h *Shelf) NewSpool(memory int64) *Spool {
 	return s
 }
 
-// release closes a file when no output in it is needed any more. A nil *Shelf has one in each.
+// release drops one reference to a file and closes it after the last. A nil Shelf closes the file immediately.
 func (h *Shelf) release(f *os.File) error {
 	if h == nil {
 		return closeSpill(f)
@@ -149,9 +149,9 @@ func (h *Shelf) release(f *os.File) error {
 	return closeSpill(f)
 }
 
-// scratchSize is what a Linux pipe holds by default: one read empties it.
+// scratchSize is the default capacity of a Linux pipe, so one read can empty it.
 const scratchSize = 64 << 10
 
-// scratch holds buffers for moving output. One is taken for a single move, not
-// for the life of a command, so that a thousand quiet commands hold none.
+// scratch is a pool of buffers for copying output. A buffer is taken per copy rather than per command, so a thousand
+// quiet commands hold none.
 var scratch = sync.Pool{New: func() any { return new([scratchSize]byte) }}

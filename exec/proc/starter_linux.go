@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// newStarter returns the best starter that this system and this program have. A supervisor makes the threads for
-// so many commands beforehand.
+// newStarter returns the best starter available to this program on this system. A supervisor will create threads for
+// reserved commands in advance.
 func newStarter(reserved int) starter {
 	if reserved > 0 {
 		EndEarly()
@@ -24,8 +24,8 @@ func newStarter(reserved int) starter {
 
 // newChildStarter returns the best starter that makes commands children of this process, without a supervisor.
 func newChildStarter() starter {
-	if unix.Prctl(unix.PR_GET_CHILD_SUBREAPER, 0, 0, 0, 0) == unix.EINVAL { // Linux has EFAULT
-		return portableStarter{} // qemu-user, which opens a pidfd but gives none with a child
+	if unix.Prctl(unix.PR_GET_CHILD_SUBREAPER, 0, 0, 0, 0) == unix.EINVAL { // real Linux returns EFAULT
+		return portableStarter{} // qemu-user, which supports pidfd_open but returns no pidfd from clone
 	}
 	fd, err := unix.PidfdOpen(unix.Getpid(), 0)
 	if err != nil {
@@ -35,16 +35,16 @@ func newChildStarter() starter {
 	return pidfdStarter{}
 }
 
-// pidfdStarter starts commands with two pipes and a pidfd, and lets the
-// goroutine that waits for a command move its output as well; doc.go says why.
+// pidfdStarter starts commands with two pipes and a pidfd. The goroutine that waits for a command also copies its
+// output; see doc.go for the reasons.
 type pidfdStarter struct{}
 
-// A pidfdProcess is our child, with both ends of its output pipes in our hands.
+// A pidfdProcess is a direct child of this process, which holds both ends of the child's output pipes.
 type pidfdProcess struct {
-	streams        // its end is a pidfd
-	number     int // of the process
+	streams        // streams.end is a pidfd
+	number     int // PID
 	foreground bool
-	watched    *watchedFork // nil: it has no Watch
+	watched    *watchedFork // nil without a Watch
 }
 
 func (pidfdStarter) start(l *launch) (process, error) {
@@ -67,7 +67,7 @@ func (pidfdStarter) start(l *launch) (process, error) {
 	return p, nil
 }
 
-// fork returns the number of a child that has executed l.
+// fork starts l and returns the child's PID.
 func (p *pidfdProcess) fork(l *launch) (pid int, err error) {
 	defer umaskTurn(l.umask)()
 	if l.watch != nil {
@@ -75,7 +75,7 @@ func (p *pidfdProcess) fork(l *launch) (pid int, err error) {
 			return 0, err
 		}
 		if p.end, err = unix.PidfdOpen(p.watched.pid, 0); err != nil {
-			p.end = -1 // the caller sees it
+			p.end = -1 // the caller checks for this
 		}
 		return p.watched.pid, nil
 	}
@@ -91,8 +91,8 @@ func (p *pidfdProcess) fork(l *launch) (pid int, err error) {
 	})
 }
 
-// abandon ends a child that came without a pidfd, which newStarter has ruled out
-// unless a sandbox came down on us since.
+// abandon kills a child for which no pidfd was obtained. newStarter rules that case out, unless this process has been
+// sandboxed since.
 func (p *pidfdProcess) abandon() error {
 	unix.Kill(-p.number, unix.SIGKILL)
 	p.reap()
@@ -113,7 +113,7 @@ func (p *pidfdProcess) wait() (ended, error) {
 	return e, err
 }
 
-// reap collects the process, which has ended or is about to.
+// reap waits for the process, which has exited or is about to.
 func (p *pidfdProcess) reap() (ended, error) {
 	var ws syscall.WaitStatus
 	var ru syscall.Rusage
@@ -123,7 +123,7 @@ func (p *pidfdProcess) reap() (ended, error) {
 			continue
 		}
 		if err != nil {
-			return ended{}, &Failure{Op: "lost sight of a command (does something else in this process wait for children?)", Err: err}
+			return ended{}, &Failure{Op: "cannot wait for a command (is other code in this process waiting for child processes?)", Err: err}
 		}
 		return endedOf(ws, &ru), nil
 	}
@@ -132,10 +132,9 @@ func (p *pidfdProcess) reap() (ended, error) {
 // pidfdSignalGroup is PIDFD_SIGNAL_PROCESS_GROUP, since Linux 6.9.
 const pidfdSignalGroup = 1 << 2
 
-// signal goes through the pidfd, which cannot mean another group even after the
-// process is reaped. Older kernels take the number of the group: it cannot be
-// given away while the group has a process, and an empty group is noticed within
-// groupLookMax, in which the kernel would have to go once through all numbers.
+// signal uses the pidfd, which cannot refer to another group even after the process has been reaped. On older kernels
+// it uses the group ID. That is safe because an ID is not reused while the group has a member, and an empty group is
+// noticed within groupLookMax, too soon for the kernel to cycle through all PIDs.
 func (p *pidfdProcess) signal(sig syscall.Signal) bool {
 	if p.foreground {
 		return signalled(unix.PidfdSendSignal(p.end, sig, nil, 0))

@@ -15,11 +15,11 @@ const (
 	// command which ignores TERM is dead before it can be started elsewhere.
 	grace = 2 * time.Second
 
-	// killSettle is how long we wait for the group to vanish after KILL. It takes
-	// a millisecond, unless a process is stuck in the kernel.
+	// killSettle is how long to wait for a process group to disappear after SIGKILL. That takes a millisecond unless a
+	// process is stuck in the kernel.
 	killSettle = time.Second
 
-	// There is no event for a group becoming empty, so we look, less and less often.
+	// No event signals that a process group has become empty, so it is polled with backoff between these intervals.
 	groupLookFirst = time.Millisecond
 	groupLookMax   = 50 * time.Millisecond
 )
@@ -30,7 +30,7 @@ type Ask struct {
 	Wait   time.Duration
 }
 
-// asks returns how commands are asked to end.
+// asks returns the sequence of signals that asks a command to exit.
 func (r *Runner) asks() []Ask {
 	if r.ending != nil {
 		return r.ending
@@ -38,24 +38,25 @@ func (r *Runner) asks() []Ask {
 	return []Ask{{syscall.SIGTERM, r.grace}}
 }
 
-// A stopper ends a command when its context is cancelled: TERM to the group, or what Config.Ending says, and
-// KILL after the grace period to what is left of it. Processes of the group that outlive
-// the command have the same grace. Its stop runs in a goroutine of context.AfterFunc.
+// A stopper terminates a command when its context is cancelled. It sends SIGTERM or the signals of Config.Ending to the
+// process group, and SIGKILL to any members left after the grace period, even if the command itself has already exited.
+// Its stop method runs on a goroutine of context.AfterFunc.
 type stopper struct {
 	p     process
 	leash *Leash
 	asks  []Ask
 
-	mu      sync.Mutex // guards started against over: exactly one of them is first
-	started bool       // by stop: TERM was or will be sent
-	over    bool       // by finish: the command had ended before
+	mu      sync.Mutex // orders started and over: exactly one of them is set first
+	started bool       // set by stop: a signal was or will be sent
+	over    bool       // set by finish: the command has exited
 
 	ended chan struct{} // closed by finish: the command itself has ended
-	gone  chan struct{} // closed by stop: nothing is left of the group, or its time is over
-	quit  func() bool   // of context.AfterFunc
+	gone  chan struct{} // closed by stop: the group is gone, or the wait for it has timed out
+	quit  func() bool   // returned by context.AfterFunc
 }
 
-// stopWith ties p to ctx, and closes gone when it has stopped p. The caller must call finish when p has ended.
+// stopWith arranges for p to be stopped when ctx is cancelled, and for gone to be closed afterwards. The caller must
+// call finish when p has exited.
 func stopWith(ctx context.Context, p process, leash *Leash, asks []Ask, gone chan struct{}) *stopper {
 	if ctx.Done() == nil {
 		return nil
@@ -65,9 +66,8 @@ func stopWith(ctx context.Context, p process, leash *Leash, asks []Ask, gone cha
 	return s
 }
 
-// finish records that the command has ended. It reports whether that was after we
-// began to stop it, and in that case waits until the group is gone. Afterwards
-// nothing signals the process any more.
+// finish records that the command has exited, and reports whether stopping had already begun. In that case it waits
+// until the group is gone. The stopper sends no signals after finish returns.
 func (s *stopper) finish() bool {
 	if s == nil {
 		return false
@@ -94,13 +94,13 @@ func (s *stopper) stop() {
 	s.mu.Unlock()
 	defer close(s.gone)
 
-	asleep := s.leash.Cut() // what sleeps ends without waking
+	asleep := s.leash.Cut() // a suspended command is killed without being resumed
 	for i, ask := range s.asks {
 		if !asleep && !s.p.signal(ask.Signal) && i > 0 {
 			return
 		}
 		if !asleep {
-			s.p.signal(sigCONT) // a stopped process acts on TERM only when it goes on
+			s.p.signal(sigCONT) // a stopped process handles SIGTERM only after it resumes
 		}
 		s.emptyWithin(ask.Wait)
 	}
@@ -109,8 +109,7 @@ func (s *stopper) stop() {
 	}
 }
 
-// emptyWithin waits until the command has ended and nothing of its group runs
-// any more, or until d has passed.
+// emptyWithin waits up to d until the command has exited and no process of its group is running.
 func (s *stopper) emptyWithin(d time.Duration) {
 	late := time.NewTimer(d)
 	defer late.Stop()
@@ -130,7 +129,7 @@ func (s *stopper) emptyWithin(d time.Duration) {
 	}
 }
 
-// passSignals sends p what comes through signals. rest ends that, and must be called when p has ended.
+// passSignals forwards signals to p until rest is called, which must happen when p has exited.
 func passSignals(signals <-chan os.Signal, p process) (rest func()) {
 	if signals == nil {
 		return func() {}
@@ -158,8 +157,8 @@ func passSignals(signals <-chan os.Signal, p process) (rest func()) {
 	}
 }
 
-// hasStarted waits until p has started and returns true, or false if over is closed before. A signal before the start
-// would prevent it. A supervisor that is stopped (SIGSTOP) would never report the start, so it is woken.
+// hasStarted waits until p has started and returns true, or returns false if over is closed first. Signalling p earlier
+// would prevent its start. It resumes the supervisor, which would never start p while it is stopped.
 func hasStarted(p process, over <-chan struct{}) bool {
 	if s, ok := p.(interface{ wake() }); ok && p.pid() <= 0 {
 		s.wake()
@@ -174,23 +173,23 @@ func hasStarted(p process, over <-chan struct{}) bool {
 	return true
 }
 
-// ErrShutdown is the cause of the end of a command that was told to end together with this program: a service
-// manager that stops the service, or a system that shuts down, sends SIGTERM to all processes at once.
-var ErrShutdown = errors.New("it was told to end together with filch")
+// ErrShutdown is the cancellation cause of a command that was terminated together with this program. That happens when
+// a service manager or a system shutdown sends SIGTERM to all processes at once.
+var ErrShutdown = errors.New("the command was terminated together with filch, for example by a system shutdown")
 
 const (
-	// toldPatience is how long the signal that ended a command may take to reach the supervisor, too. Every command of another node
-	// that ends by such a signal waits for so long, so it is short.
+	// toldPatience is how long to wait for the signal that terminated a command to reach the supervisor too. It is
+	// short, because it delays every command of another node that dies by such a signal.
 	toldPatience = 200 * time.Millisecond
 
-	// failedPatience is the same for a command that failed with an exit code of its own, as one that handles the signal may.
-	// Most such commands just failed, so it is shorter.
+	// failedPatience replaces toldPatience for a command that failed with its own exit code, as it may after handling
+	// the signal. It is shorter, because most such commands have simply failed.
 	failedPatience = 20 * time.Millisecond
 
 	toldLook = 5 * time.Millisecond
 )
 
-// asksToEnd reports whether sig is what processes are asked to end with, or are killed with if they do not.
+// asksToEnd reports whether sig is commonly used to terminate a process.
 func asksToEnd(sig syscall.Signal) bool {
 	switch sig {
 	case syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGKILL:
@@ -199,10 +198,10 @@ func asksToEnd(sig syscall.Signal) bool {
 	return false
 }
 
-// shutDown reports whether a command that ended in e was told to end together with this program. It was started
-// at a moment of Clock. Filch sends the supervisor no signal that asks to end, so if one came, it came to all.
+// shutDown reports whether a command, started at the Clock time started, was terminated together with this program.
+// filch never sends the supervisor a termination signal, so if the supervisor received one, all processes did.
 //
-// Success counts for nothing then: in "sleep 60; echo done" the signal may end sleep alone.
+// In that case even a successful exit is meaningless: in "sleep 60; echo done", the signal may kill only sleep.
 func (r *Runner) shutDown(p process, e ended, started time.Duration) bool {
 	s, ok := p.(interface{ told(time.Duration) bool })
 	if !r.forOthers || !ok {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 var errEnough = errors.New("enough")
@@ -36,7 +37,15 @@ func newFifo(t *testing.T) fifo {
 // await returns what was written to the fifo, once its last writer closed it.
 func (f fifo) await(t *testing.T) string {
 	t.Helper()
+	giveUp := time.AfterFunc(steady.Patience, func() {
+		if w, err := os.OpenFile(string(f), os.O_WRONLY|syscall.O_NONBLOCK, 0); err == nil {
+			w.Close() // ends the read
+		}
+	})
 	b, err := os.ReadFile(string(f))
+	if !giveUp.Stop() {
+		t.Errorf("no command has written to %s within %v", f, steady.Patience)
+	}
 	if err != nil {
 		t.Error(err)
 	}
@@ -160,8 +169,8 @@ func TestTheRestOfTheGroupHasItsGrace(t *testing.T) {
 func TestCancelReachesAStoppedCommand(t *testing.T) {
 	eachStarter(t, func(t *testing.T, r *Runner) {
 		r.grace = time.Hour
-		// The shell closes the fifo before it stops itself; CONT may come before that.
-		res, pid := runUntil(t, r, `trap 'exit 6' TERM; echo $$ >$0; kill -STOP $$; while :; do sleep 0.01; done`)
+		// A subshell stops the shell before it reports. If the shell stopped itself afterwards, SIGCONT could come first.
+		res, pid := runUntil(t, r, `trap 'exit 6' TERM; (kill -STOP $$; echo $$ >$0) & while :; do sleep 0.01; done`)
 		if res.Exit != 6 || !isGone(t, pid) {
 			t.Errorf("exit %d, gone %v", res.Exit, isGone(t, pid))
 		}

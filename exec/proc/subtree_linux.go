@@ -12,29 +12,28 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// In version 2 a group either has processes or gives limits to the groups below it. The kernel
-// refuses the memory controller to a group with processes; the cpu controller it grants, and then lets no
-// process into any group below ("domain invalid"). So filch moves itself one group down, into ownLeaf,
-// before it enables a controller:
+// In cgroup v2, a cgroup can either contain processes or enable controllers for its children. The kernel refuses to
+// enable the memory controller in a cgroup with processes. It does allow the cpu controller, but then admits no process
+// to any child ("domain invalid"). filch therefore moves itself into the child ownLeaf before it enables a controller:
 //
 //	G                 where filch was started, for instance filch.service
 //	G/filch-self      filch
 //	G/filch-run-…     the supervisor and the commands (rungroup_linux.go)
 //
-// It does so only if it is alone in G and G is delegated to it. Otherwise G stays as it is, and
-// limits are enforced without cgroups. The last Runner that is closed moves filch back, and after the death of filch its
-// supervisor tidies up, so that G takes processes again.
+// It does so only if it is alone in G and G is delegated to it. Otherwise it leaves G unchanged and enforces limits
+// without cgroups. Closing the last Runner moves filch back, and if filch dies its supervisor cleans up, so that G
+// accepts processes again.
 
 // ownLeaf is the name of the group that filch moves itself to.
 const ownLeaf = "filch-self"
 
-// moving is held while this process moves between groups, and while a group gets a controller.
+// moving is held while this process moves between cgroups or enables a controller.
 var moving struct {
 	sync.Mutex
 	users map[string]int // how many Runners need the controllers of a group
 }
 
-// claim counts a Runner that needs the controllers of dir, until its disclaim.
+// claim registers a Runner that needs the controllers of dir, until it calls disclaim.
 func claim(dir string) {
 	moving.Lock()
 	defer moving.Unlock()
@@ -44,7 +43,7 @@ func claim(dir string) {
 	moving.users[dir]++
 }
 
-// disclaim undoes claim. The last one has this process move back.
+// disclaim undoes claim. The last call moves this process back into dir.
 func disclaim(dir string) {
 	moving.Lock()
 	defer moving.Unlock()
@@ -54,7 +53,7 @@ func disclaim(dir string) {
 	}
 }
 
-// subtreeOf returns the group in which a process makes others, given the group that it is in.
+// subtreeOf returns the cgroup under which a process in dir creates its cgroups.
 func subtreeOf(dir string) string {
 	if filepath.Base(dir) == ownLeaf {
 		return filepath.Dir(dir)
@@ -62,7 +61,7 @@ func subtreeOf(dir string) string {
 	return dir
 }
 
-// enable gives the groups below c's the controller.
+// enable enables the controller for the children of c's cgroup.
 func (c controller) enable() error {
 	moving.Lock()
 	defer moving.Unlock()
@@ -70,7 +69,7 @@ func (c controller) enable() error {
 		return nil
 	}
 	if !c.lists("cgroup.controllers") {
-		return fmt.Errorf("%s has no %s controller: the group above does not pass it on", c.dir, c.name)
+		return fmt.Errorf("%s has no %s controller: the parent cgroup does not enable it", c.dir, c.name)
 	}
 	if err := vacate(c.dir); err != nil {
 		return err
@@ -78,7 +77,7 @@ func (c controller) enable() error {
 	return cgroup{dir: c.dir}.write("cgroup.subtree_control", "+"+c.name)
 }
 
-// lists reports whether a file of c's group has the controller in it.
+// lists reports whether a file of c's cgroup names the controller.
 func (c controller) lists(file string) bool {
 	text, _ := os.ReadFile(filepath.Join(c.dir, file))
 	return slices.Contains(strings.Fields(string(text)), c.name)
@@ -87,16 +86,16 @@ func (c controller) lists(file string) bool {
 // vacate moves this process out of dir, so that dir has no process. The caller holds moving.
 func vacate(dir string) error {
 	if _, err := os.Stat(filepath.Join(dir, "cgroup.type")); errors.Is(err, os.ErrNotExist) {
-		return nil // the root of the machine's groups, which may have both
+		return nil // the root cgroup may have both processes and controllers
 	}
 	group := runGroup{dir: dir}
 	switch procs := group.direct(); {
 	case len(procs) == 0:
 		return nil
 	case !slices.Equal(procs, []int{os.Getpid()}):
-		return fmt.Errorf("%s has other processes, and version 2 gives no limits below such a group: start filch in a group of its own (systemd-run --scope -p Delegate=yes filch …)", dir)
+		return fmt.Errorf("%s contains other processes, so cgroup v2 cannot set limits under it: start filch in its own cgroup (systemd-run --scope -p Delegate=yes filch …)", dir)
 	case !delegated(dir):
-		return fmt.Errorf("%s belongs to systemd: put Delegate=yes into the unit", dir)
+		return fmt.Errorf("the cgroup %s is managed by systemd: add Delegate=yes to the unit, so that filch can set limits", dir)
 	}
 	leaf := cgroup{dir: filepath.Join(dir, ownLeaf)}
 	if err := os.Mkdir(leaf.dir, 0o755); err != nil && !errors.Is(err, os.ErrExist) {
@@ -108,12 +107,12 @@ func vacate(dir string) error {
 	}
 	if len(group.direct()) > 0 {
 		moveBack(dir)
-		return fmt.Errorf("%s got another process meanwhile", dir)
+		return fmt.Errorf("cannot set resource limits under the cgroup %s, because another process was added to it; filch needs a cgroup of its own", dir)
 	}
 	return nil
 }
 
-// moveBack undoes vacate, as far as this process is alone in the leaf and no group needs the controllers.
+// moveBack undoes vacate, provided that this process is alone in the leaf and no child cgroup needs the controllers.
 func moveBack(dir string) {
 	leaf := runGroup{dir: filepath.Join(dir, ownLeaf)}
 	if !slices.Equal(leaf.direct(), []int{os.Getpid()}) {
@@ -138,7 +137,7 @@ func delegated(dir string) bool {
 		return true
 	}
 	mark := make([]byte, 1)
-	for _, name := range []string{"user.delegate", "trusted.delegate"} { // the first since systemd 251
+	for _, name := range []string{"user.delegate", "trusted.delegate"} { // user.delegate since systemd 251
 		if n, err := unix.Getxattr(dir, name, mark); err == nil && n == 1 && mark[0] == '1' {
 			return true
 		}

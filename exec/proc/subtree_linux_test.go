@@ -75,8 +75,8 @@ func TestControllersStayOutOfPopulatedGroups(t *testing.T) {
 		{"empty", "x", "domain", "", "cpu memory", "", "", true},
 		{"enabled before", "x", "domain", "", "cpu memory", "cpu", "", false},
 		{"the root", "x", "", "1\n2\n" + self + "\n", "cpu memory", "", "", true},
-		{"others inside", "x", "domain", self + "\n1\n", "cpu memory", "", "has other processes", false},
-		{"processes of another namespace inside", "x", "domain", self + "\n0\n", "cpu", "", "has other processes", false},
+		{"others inside", "x", "domain", self + "\n1\n", "cpu memory", "", "contains other processes", false},
+		{"processes of another namespace inside", "x", "domain", self + "\n0\n", "cpu", "", "contains other processes", false},
 		{"a unit that is not delegated", "x.service", "domain", self + "\n", "cpu", "", "Delegate=yes", false},
 		{"not passed on", "x", "domain", "", "memory", "", "no cpu controller", false},
 	} {

@@ -14,23 +14,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// supervisedStarter has a supervisor start commands. It starts that when
-// the first command comes, and another one when that was killed. Where there are too few processes for a supervisor, it starts
-// commands as children of this process.
+// supervisedStarter starts commands through a supervisor. It starts the supervisor for the first command, and replaces
+// it if it is killed. If the process limit is too low for a supervisor, it starts commands as children of this process.
 type supervisedStarter struct {
 	mu     sync.Mutex // guards the rest
 	line   *line      // nil before the first command
-	group  *runGroup  // nil before the first command, and where none can be made
+	group  *runGroup  // nil before the first command, or if none can be created
 	closed bool
-	alone  bool // no supervisor could be had, and no other one is started
+	alone  bool // no supervisor could run, so no further attempt is made
 
-	reserved int         // for how many commands the supervisor makes threads beforehand
+	reserved int         // number of commands for which the supervisor creates threads in advance
 	one      bool        // one command is expected; see ExpectOne
-	strays   atomic.Bool // commands may have left something behind
+	strays   atomic.Bool // commands may have left processes behind
 }
 
-// A supervisedProcess is a child of the supervisor, or about to be one. Its output pipes are in
-// our hands; its end, or why it did not start, comes as a finished on the pipe end.
+// A supervisedProcess is a child of the supervisor, or is about to become one. This process holds its output pipes. Its
+// exit status or start error arrives as a finished on the pipe streams.end.
 type supervisedProcess struct {
 	streams
 	from       *supervisedStarter
@@ -59,8 +58,8 @@ func (s *supervisedStarter) start(l *launch) (process, error) {
 	return p, nil
 }
 
-// errAlone says that there are too few processes for a supervisor, or that the system has no subreapers.
-var errAlone = errors.New("too few processes are allowed for a supervisor")
+// errAlone means that no supervisor can run, because the process limit is too low or the system has no subreapers.
+var errAlone = errors.New("the process limit is too low to start the process that supervises commands")
 
 // startAlone starts l as a child of this process, outside of cgroups, which only a supervisor can enter.
 func startAlone(l *launch) (process, error) {
@@ -70,7 +69,7 @@ func startAlone(l *launch) (process, error) {
 	return newChildStarter().start(l)
 }
 
-// request sends l to the supervisor, and to a new one if that turns out to be dead.
+// request sends l to the supervisor, and starts a new supervisor if the current one turns out to be dead.
 func (s *supervisedStarter) request(l *launch, p *supervisedProcess) error {
 	var report [2]int
 	if err := unix.Pipe2(report[:], unix.O_CLOEXEC); err != nil {
@@ -96,7 +95,7 @@ func (s *supervisedStarter) request(l *launch, p *supervisedProcess) error {
 			return err
 		}
 		if err != nil {
-			return &Failure{Op: "cannot start the supervisor of the commands" + missingProc(err), Err: err}
+			return &Failure{Op: "cannot start the process that supervises commands" + missingProc(err), Err: err}
 		}
 		if first.begun() {
 			p.line, p.untie = line, func() {}
@@ -108,7 +107,7 @@ func (s *supervisedStarter) request(l *launch, p *supervisedProcess) error {
 		if err == nil {
 			p.line, p.slot = line, slot
 			if line.forked {
-				line.wake() // it may wait for its first command only
+				line.wake() // the signal interrupts a forkedSupervisor's wait for its first command
 			}
 			return nil
 		}
@@ -116,17 +115,17 @@ func (s *supervisedStarter) request(l *launch, p *supervisedProcess) error {
 		line.board.giveBack(slot)
 		switch err {
 		case unix.EPIPE, unix.ECONNRESET, unix.ECONNREFUSED:
-			<-line.gone // nothing was started; the next one will
+			<-line.gone // the command was not started, so retry with a new supervisor
 		default:
-			return &Failure{Op: "cannot ask the supervisor for a command: " + exhaustedHint(err), Err: err}
+			return &Failure{Op: "cannot send a command to the supervisor process: " + exhaustedHint(err), Err: err}
 		}
 	}
 }
 
-// missingProc explains why this program could not be started once more, if it is that.
+// missingProc returns a hint if err suggests that /proc is not mounted, and "" otherwise.
 func missingProc(err error) string {
 	if err == unix.ENOENT {
-		return ": filch starts itself again, through /proc/self/exe (is /proc mounted?)"
+		return ": filch needs /proc/self/exe to start it (is /proc mounted?)"
 	}
 	return ""
 }
@@ -144,8 +143,8 @@ func (l *line) ask(c *launch, slot int, fds []int) error {
 	return l.send(packet, fds)
 }
 
-// pack encodes l. What is too long for a packet is in file, which is the caller's to
-// close, else file is -1.
+// pack encodes the request for l. A request that is too long for a packet is written to file, which the caller must
+// close. Otherwise file is -1.
 func pack(l *launch, slot int) (packet []byte, file int, err error) {
 	q := request{path: l.path, dir: l.dir, argv: l.argv, env: l.env, slot: slot, umask: l.umask, nice: l.nice, user: l.user, class: l.class, entering: len(l.entrances), unified: l.unified, locks: len(l.locks), paths: l.paths}
 	l.watch.ask(&q)
@@ -177,8 +176,8 @@ func pack(l *launch, slot int) (packet []byte, file int, err error) {
 	return []byte(oversize), file, err
 }
 
-// current returns the line to a supervisor that is not known to be dead, or errAlone. If it starts one, that begins as first, unless
-// that is nil.
+// current returns the line to a supervisor that is not known to be dead, starting a supervisor if necessary, or
+// errAlone. If first is not nil, a new supervisor begins as that fork.
 func (s *supervisedStarter) current(first *forkedSupervisor) (*line, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -189,7 +188,7 @@ func (s *supervisedStarter) current(first *forkedSupervisor) (*line, error) {
 		select {
 		case <-s.line.gone:
 			s.line.close()
-			s.group.remove() // the kernel may kill what is born in a group after cgroup.kill, too
+			s.group.remove() // after cgroup.kill, the kernel may also kill processes created in the cgroup later
 			s.alone = s.line.crashed
 			s.line, s.group = nil, nil
 		default:
@@ -213,31 +212,31 @@ func (s *supervisedStarter) current(first *forkedSupervisor) (*line, error) {
 	return s.line, err
 }
 
-// runGroup returns the group around the commands, nil if there is none. It starts the supervisor, if
-// there is none yet: the group is made with it, and replaced with it.
+// runGroup returns the cgroup that contains the commands, or nil. It starts the supervisor if necessary, because the
+// cgroup is created and replaced together with it.
 func (s *supervisedStarter) runGroup() *runGroup {
 	if _, err := s.current(nil); err != nil {
-		return nil // start will say why
+		return nil // start will report the error
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.group
 }
 
-// warmUp starts the supervisor while the caller does something else. If that fails the first command
-// tries again, and tells. One that is to start with its first command waits for that.
+// warmUp starts the supervisor in the background. If that fails, the first command retries and reports the error. After
+// ExpectOne it does nothing, because the supervisor starts together with the command.
 func (s *supervisedStarter) warmUp() {
 	if !s.one {
 		go s.current(nil)
 	}
 }
 
-// early is a starter that no Runner has yet; nil: none.
+// early holds the starter that was prepared for the next Runner, or nil.
 var early atomic.Pointer[supervisedStarter]
 
-// StartEarly starts the supervisor of the next Runner, and returns at once. It is for a program that is going to run commands and
-// has much to initialise before: both go on at the same time. What commands inherit, such as the nice value, must not change
-// between StartEarly and New. The program calls EndEarly before it exits.
+// StartEarly starts the supervisor for the next Runner in the background, so that it starts while the program is still
+// initializing. Attributes that commands inherit, such as the nice value, must not change between StartEarly and New.
+// The program must call EndEarly before it exits.
 func StartEarly() {
 	s := new(supervisedStarter)
 	early.Store(s)
@@ -248,14 +247,14 @@ func StartEarly() {
 	}()
 }
 
-// EndEarly ends the supervisor that StartEarly started if no Runner has it.
+// EndEarly shuts down the supervisor started by StartEarly, unless a Runner has taken it.
 func EndEarly() {
 	if s := early.Swap(nil); s != nil {
 		s.Close()
 	}
 }
 
-// Close ends the supervisor, and with it everything that commands left behind.
+// Close shuts down the supervisor, which terminates the processes that commands have left behind.
 func (s *supervisedStarter) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -287,12 +286,13 @@ func (p *supervisedProcess) wait() (ended, error) {
 	return f.ended(), nil
 }
 
-// told reports whether the supervisor got a signal to end since a moment of Clock.
+// told reports whether the supervisor has received a termination signal since the given Clock time.
 func (p *supervisedProcess) told(since time.Duration) bool {
 	return time.Duration(p.line.board.told.Load()) >= since
 }
 
-// endStrays has the supervisor end what commands left behind, and returns when it has. No command may run. If there may be such strays it calls first.
+// endStrays asks the supervisor to terminate the processes that commands have left behind, and waits until it has. If
+// there may be any, it calls first beforehand. No command may be running.
 func (s *supervisedStarter) endStrays(first func()) {
 	if !s.strays.Swap(false) {
 		return
@@ -303,21 +303,21 @@ func (s *supervisedStarter) endStrays(first func()) {
 	s.mu.Unlock()
 	var report [2]int
 	if line == nil || unix.Pipe2(report[:], unix.O_CLOEXEC) != nil {
-		return // the end of the supervisor will do
+		return // they will be terminated when the supervisor exits
 	}
 	defer unix.Close(report[0])
 	packet := (&request{umask: -1}).append(nil)
 	err := line.send(packet, []int{passedStdin: report[1], passedStdout: report[1], passedStderr: report[1], passedReport: report[1]})
 	unix.Close(report[1])
 	if err != nil {
-		return // it is dead, and filch ends what it had
+		return // the supervisor is dead, and filch kills its orphans
 	}
 	var f finished
 	_ = (&supervisedProcess{streams: streams{end: report[0]}, line: line}).read(&f)
 }
 
-// read takes the report. If there is none the supervisor is dead; then so are the
-// commands, once read returns.
+// read reads the command's report. If there is none, the supervisor has died, and read returns an error once the
+// commands are dead too.
 func (p *supervisedProcess) read(f *finished) error {
 	var buf [finishedSize]byte
 	for {
@@ -326,18 +326,18 @@ func (p *supervisedProcess) read(f *finished) error {
 		case err == unix.EINTR:
 			continue
 		case err != nil:
-			return &Failure{Op: "cannot hear the supervisor", Err: err}
+			return &Failure{Op: "cannot read from the supervisor process", Err: err}
 		case n == len(buf):
 			f.decode(buf[:])
 			return nil
 		case n != 0:
-			return &Failure{Op: "cannot understand the supervisor", Err: fmt.Errorf("%w: %d bytes of %d", io.ErrUnexpectedEOF, n, len(buf))}
+			return &Failure{Op: "invalid message from the supervisor process", Err: fmt.Errorf("%w: received only %d bytes of %d", io.ErrUnexpectedEOF, n, len(buf))}
 		}
 		<-p.line.gone
 		if p.line.board.refuse(p.slot) {
 			return errNotBegun
 		}
-		return &Failure{Op: "lost a command", Err: ErrSupervisorLost}
+		return &Failure{Op: "lost track of a command", Err: ErrSupervisorLost}
 	}
 }
 
@@ -359,14 +359,12 @@ func (f *finished) ended() ended {
 	return e
 }
 
-// forkPatience is how long signal waits for a fork that has begun. The kernel
-// may be reading the program from a disk that is slow.
+// forkPatience is how long signal waits for a fork in progress. The kernel may be loading the program from a slow disk.
 const forkPatience = time.Second
 
-// signal goes to the number of the group: it cannot be given away while the
-// group has a process, and an empty group is noticed within groupLookMax, in which
-// the kernel would have to go once through all numbers. A command that has not started
-// does not. A stopped supervisor would not report the end, so it is woken.
+// signal uses the group ID. That is safe because an ID is not reused while the group has a member, and an empty group
+// is noticed within groupLookMax, too soon for the kernel to cycle through all PIDs. If the command has not started
+// yet, signal prevents its start. It also resumes the supervisor, which would not report the exit while it is stopped.
 func (p *supervisedProcess) signal(sig syscall.Signal) bool {
 	refused := p.line.board.refuse(p.slot)
 	p.line.wake()
@@ -388,15 +386,14 @@ func (p *supervisedProcess) signal(sig syscall.Signal) bool {
 	}
 }
 
-// wake lets a stopped supervisor go on.
+// wake resumes the supervisor in case it is stopped.
 func (p *supervisedProcess) wake() { p.line.wake() }
 
-// ended reports whether the supervisor has told of the end. From then on the number of the
-// process may be another's.
+// ended reports whether the supervisor has reported the exit. From then on, the PID may be reused.
 func (p *supervisedProcess) ended() bool {
 	fds := []unix.PollFd{{Fd: int32(p.end), Events: unix.POLLIN}}
 	n, err := unix.Poll(fds, 0)
-	for err == unix.EINTR { // says nothing about the pipe
+	for err == unix.EINTR { // an interrupted poll has not checked the pipe
 		n, err = unix.Poll(fds, 0)
 	}
 	return err != nil || n > 0

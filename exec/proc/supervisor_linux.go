@@ -15,68 +15,67 @@ import (
 )
 
 const (
-	// supervisorName is what the supervisor is called in a list of processes,
-	// and how a program that was started to be one knows it.
+	// supervisorName is the supervisor's argv[0]. It appears in process lists, and lets the program recognize that it
+	// was started as a supervisor.
 	supervisorName = "filch-supervisor"
 
-	// The supervisor's descriptors of what it shares with filch.
+	// The descriptors that the supervisor inherits from filch.
 	supervisorSocket = 3
 	supervisorBoard  = 4
 
-	// idleSpawners wait for requests at most. One is enough for every request to be
-	// taken at once; more spare us the making and ending of threads when commands end in
-	// bursts.
+	// idleSpawners is the most spawners that wait for requests. One is enough to take every request immediately, but
+	// more avoid creating and destroying threads when commands finish in bursts.
 	idleSpawners = 8
 
-	// spawnersVariable tells the supervisor how many spawners to make at once and to keep, because later
-	// there may be no thread to be had; 0: that is no concern.
+	// spawnersVariable holds the number of commands for which the supervisor must create spawners in advance and keep
+	// them, because it may be unable to create threads later. Zero means that threads are not scarce.
 	spawnersVariable = "FILCH_SPAWNERS"
 )
 
-// A supervisor is the process that starts commands and outlives filch by as
-// long as it takes to end them. doc.go has the whole story.
+// A supervisor is the state of the process that starts commands, and that outlives filch for as long as it takes to
+// terminate them. See doc.go.
 type supervisor struct {
 	socket int
 	self   int
-	filch  int    // its process number, which may be another's when it is dead
+	filch  int    // filch's PID, which may be reused after filch dies
 	slack  uint64 // timer slack of commands, nanoseconds
 	board  *board
 	groups runnerGroups
 	floor  floor
 	scores *scores
-	run    *runGroup // that we are in, or nil
+	run    *runGroup // the cgroup that contains the supervisor, or nil
 
-	keep     int32          // how many spawners wait for requests at most
+	keep     int32          // maximum number of idle spawners
 	idle     atomic.Int32   // spawners that wait for a request
 	spawning sync.WaitGroup // all spawners
 	endOnce  sync.Once      // for end
 	places   sync.Once      // for takePlaces
-	looking  atomic.Bool    // a look for orphans is due
-	leashing atomic.Bool    // a look at leashes is due
+	looking  atomic.Bool    // reaping of orphans is scheduled
+	leashing atomic.Bool    // a check of the leashes is scheduled
 
-	// forking is held for reading from before a fork until the child is in
-	// running. So a process that holds it for writing can tell a command from an orphan.
+	// forking is held for reading from before a fork until the child has been added to running. A goroutine that holds
+	// it for writing can therefore distinguish commands from orphans.
 	forking sync.RWMutex
 
-	mu      sync.Mutex              // guards running and what is in it; taken inside forking
-	running map[int]*runningCommand // by process number, each waited for by its spawner
+	mu      sync.Mutex              // guards running and its entries; acquired after forking
+	running map[int]*runningCommand // by PID; each is waited for by its spawner
 }
 
-// A runningCommand is what the supervisor knows of a command.
+// A runningCommand is the supervisor's record of a command.
 type runningCommand struct {
 	slot       int // on the board
 	foreground bool
-	watched    *watchedFork // nil: it has no Watch
+	watched    *watchedFork // nil without a Watch
 
-	asleep []int    // what was stopped when its leash was over, parents first; nil: it runs
-	still  bool     // its orphans are among them
-	holds  *freezer // them; nil: signals have stopped them
+	asleep []int    // its suspended processes, parents first; nil while it runs
+	still  bool     // asleep includes its orphans
+	holds  *freezer // its freezer; nil if signals are used
 
-	told time.Duration // when its leash was over and it was told to end; 0: it was not
-	left []int         // its descendants then
+	told time.Duration // when its termination began, or 0
+	left []int         // its descendants at that time
 }
 
-// supervise is the life of a supervisor. It returns the exit code.
+// supervise is the main function of a supervisor. It returns the exit code.
 func supervise() int {
 	s := &supervisor{
 		socket:  supervisorSocket,
@@ -89,7 +88,7 @@ func supervise() int {
 		s.board, err = openBoard(supervisorBoard)
 	}
 	if err != nil || kind != unix.SOCK_SEQPACKET {
-		os.Stderr.WriteString(supervisorName + ": filch starts this by itself; it is of no use otherwise\n")
+		os.Stderr.WriteString(supervisorName + ": this is an internal helper process of filch; do not run it directly\n")
 		return ExitFilchFailed
 	}
 	unix.CloseOnExec(s.socket)
@@ -124,7 +123,7 @@ func supervise() int {
 	return 0
 }
 
-// adopt goes on with the command that a forkedSupervisor started in the first slot.
+// adopt takes over the command that a forkedSupervisor started in the first slot.
 func (s *supervisor) adopt(group string) {
 	unix.CloseOnExec(supervisorReport)
 	pid, foreground := s.board.state(firstSlot), group != "0"
@@ -137,12 +136,12 @@ func (s *supervisor) adopt(group string) {
 	s.lookLater()
 }
 
-// outliveSignals makes us immune to what a terminal, or the end of a session,
-// sends: filch decides what that means for commands. Signals that are
-// ignored already stay so, for commands inherit that. Filch itself sends us none that asks to end, so one that does
-// was sent to everything here, commands included; the board says when.
+// outliveSignals makes the supervisor survive signals from the terminal or the end of a session; filch decides how they
+// affect commands. Signals that are already ignored stay ignored, so that commands inherit that. filch never sends the
+// supervisor a termination signal, so such a signal must have gone to all processes, including the commands. Its time
+// is recorded on the board.
 func (s *supervisor) outliveSignals() {
-	var caught []os.Signal // not ignored, so that commands have the default
+	var caught []os.Signal // caught rather than ignored, so that commands get the default disposition
 	for _, sig := range []os.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGPIPE,
 		unix.SIGTSTP, unix.SIGTTIN, unix.SIGTTOU, unix.SIGUSR1, unix.SIGUSR2, unix.SIGALRM} {
 		if !signal.Ignored(sig) {
@@ -151,7 +150,7 @@ func (s *supervisor) outliveSignals() {
 	}
 	signals := make(chan os.Signal, 16)
 	signal.Notify(signals, caught...)
-	go func() { // as long as we live
+	go func() { // runs until the process exits
 		for sig := range signals {
 			if asksToEnd(sig.(syscall.Signal)) {
 				s.board.told.Store(int64(Clock()))
@@ -160,15 +159,16 @@ func (s *supervisor) outliveSignals() {
 	}()
 }
 
-// spawn starts a command, waits for its end, and so on until filch is gone. The last one
-// to see that ends what is left. A spawner has a thread to itself, whose umask and cgroups are
-// changed for the time of a fork. That a command has a thread which waits for it saves
-// every switch between goroutines.
+// spawn is the loop of a spawner: it reads a request, starts the command and waits for it to exit, until filch is gone.
+// The first spawner to notice that terminates all remaining processes. Each spawner has its own thread, and changes the
+// thread's umask and cgroups for the duration of a fork. Waiting for the command on that thread avoids all goroutine
+// switches.
 func (s *supervisor) spawn() {
-	runtime.LockOSThread()                                        // never unlocked: the thread's changes go with it
+	runtime.LockOSThread()                                        // never unlocked, so its changes die with it
 	unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(s.slack), 0, 0, 0) // for the commands
 	t := &spawner{ownUmask: unix.Unshare(unix.CLONE_FS) == nil}
-	in := inbox{socket: s.socket, buf: make([]byte, packetMax+1)} // too large for the stack, which would be cleared and copied
+	// The buffer is too large for the stack, which would have to be cleared and copied.
+	in := inbox{socket: s.socket, buf: make([]byte, packetMax+1)}
 	for {
 		q, fds, err := in.next()
 		if s.idle.Add(-1) == 0 && err == nil {
@@ -200,15 +200,16 @@ func (s *supervisor) spawn() {
 	}
 }
 
-// A spawner is what a thread can do.
+// A spawner holds the state of a thread that starts commands.
 type spawner struct {
-	ownUmask bool // its umask is not the process's
-	stranded bool // it is in a command's cgroup, or as nice as one, and starts no other
+	ownUmask bool // the thread has its own umask
+	stranded bool // it is stuck with a command's cgroup or nice value, and must start no other
 
-	watched *watchedFork // its present command, if that has a Watch
+	watched *watchedFork // its current command, if that has a Watch
 }
 
-// start starts one command and returns its number, or reports why it cannot.
+// start starts one command and returns its PID. On failure it writes the error to the report pipe and returns 0. A
+// request without a path terminates stray processes instead.
 func (s *supervisor) start(t *spawner, q *request, fds []int) int {
 	if q.path == "" {
 		s.endStrays(nil)
@@ -251,20 +252,20 @@ func (s *supervisor) start(t *spawner, q *request, fds []int) int {
 	return pid
 }
 
-// placesAtFirst are the supervisor's places in the Go scheduler while one command runs: for the thread that waits for
-// the command, for the one that waits for requests, and one that is free.
+// placesAtFirst is the supervisor's GOMAXPROCS while only one command runs: one processor for the thread that waits for
+// the command, one for the thread that waits for requests, and one spare.
 const placesAtFirst = 3
 
-// takePlaces raises GOMAXPROCS when several commands run at once. As many threads as may have gone to sleep in the kernel within
-// supervisorTimerSlack then keep their places in the scheduler, and go on at once when they wake. Each place costs
-// memory, so a supervisor of one command does without. Where threads are few (spawnersVariable), so are the places.
+// takePlaces raises GOMAXPROCS once several commands run at the same time. All threads that block in the kernel within
+// supervisorTimerSlack can then keep their processors and continue as soon as they wake. Each processor costs memory,
+// so a supervisor with one command does without. If threads are scarce (spawnersVariable), GOMAXPROCS stays low.
 func (s *supervisor) takePlaces() {
 	if s.keep == idleSpawners {
 		runtime.GOMAXPROCS(max(placesAtFirst, 4*runtime.NumCPU()))
 	}
 }
 
-// filchIsGone spares us starting what a dead filch had asked for.
+// filchIsGone reports whether filch has closed its end of the socket, so that its pending requests can be skipped.
 func (s *supervisor) filchIsGone() bool {
 	fds := []unix.PollFd{{Fd: int32(s.socket), Events: unix.POLLRDHUP}}
 	n, err := unix.Poll(fds, 0)
@@ -295,7 +296,7 @@ func (t *spawner) fork(q *request, fds []int) (pid int, err error) {
 		attr.Sys.UseCgroupFD, attr.Sys.CgroupFD = true, doors[0]
 		doors = nil
 	}
-	// A child is born where its parent's thread is.
+	// In cgroup v1, a child starts in the cgroups of the thread that forks it.
 	for ; len(doors) > 0; doors = doors[2:] {
 		if _, err := unix.Write(doors[0], []byte("0")); err != nil {
 			return 0, errCannotEnter
@@ -318,10 +319,10 @@ func (t *spawner) fork(q *request, fds []int) (pid int, err error) {
 	return w.pid, err
 }
 
-// beNice gives this thread a nice value, which its next child inherits, until the function that it returns is called. Where it may not
-// be less nice than before it stays as it is. A thread that may not go back either starts no other command.
+// beNice sets this thread's nice value, which its next child inherits, until the returned function is called. If the
+// value may not be set, it stays unchanged. If it cannot be restored, the spawner is marked as stranded.
 func (t *spawner) beNice(n int) (end func()) {
-	const kernel = 20 // the system call returns 20 less the nice value
+	const kernel = 20 // getpriority(2) returns 20 minus the nice value
 	before, err := unix.Getpriority(unix.PRIO_PROCESS, 0)
 	if err != nil || unix.Setpriority(unix.PRIO_PROCESS, 0, n) != nil {
 		return func() {}
@@ -333,18 +334,18 @@ func (t *spawner) beNice(n int) (end func()) {
 	}
 }
 
-// errCannotEnter says that the cgroup of a command did not let it in.
+// errCannotEnter means that a command could not be placed in its cgroup.
 const errCannotEnter = syscall.ENODEV
 
-// leave brings the thread back to our own cgroup.
+// leave moves the thread back into the supervisor's own cgroup.
 func (t *spawner) leave(door int) {
 	if _, err := unix.Write(door, []byte("0")); err != nil {
 		t.stranded = true
 	}
 }
 
-// tell writes a report. It may have no reader, which is all right; the
-// pipe never fills, for one report is all that it gets.
+// tell writes a report, ignoring the case that the pipe has no reader. It cannot block, because a pipe gets only one
+// report.
 func tell(report int, f finished) {
 	for {
 		if _, err := unix.Write(report, f.encode()); err != unix.EINTR {
@@ -353,7 +354,8 @@ func tell(report int, f finished) {
 	}
 }
 
-// await waits for the end of a command and reports it. Then no process has its locks, and they are closed.
+// await waits for a command to exit and reports its result. Before reporting, it terminates any process that still
+// holds the command's locks, and closes them.
 func (s *supervisor) await(pid int, foreground bool, report int, locks []int) {
 	var ws syscall.WaitStatus
 	var ru syscall.Rusage
@@ -398,5 +400,5 @@ func (s *supervisor) await(pid int, foreground bool, report int, locks []int) {
 	})
 }
 
-// rusageBlock is the unit of what Linux counts as input and output of a process.
+// rusageBlock is the unit of Rusage.Inblock and Rusage.Oublock on Linux, in bytes.
 const rusageBlock = 512

@@ -15,8 +15,8 @@ import (
 // maxGroups is how many groups a process may have (NGROUPS_MAX).
 const maxGroups = 1 << 16
 
-// MayChangeUser reports whether this process may run commands as other users: it is root's, with the rights that this takes. Root of a
-// container may lack them, or be the only user there.
+// MayChangeUser reports whether this process may run commands as other users, which requires root and certain
+// capabilities. In a container, root may lack them or be the only mapped user.
 func MayChangeUser() bool {
 	if os.Geteuid() != 0 {
 		return false
@@ -34,7 +34,7 @@ func MayChangeUser() bool {
 	return hasOtherUsers("/proc/self/uid_map") && hasOtherUsers("/proc/self/gid_map")
 }
 
-// hasOtherUsers reports whether a map of user numbers has more than that of root.
+// hasOtherUsers reports whether a uid_map or gid_map maps any ID besides root's.
 func hasOtherUsers(path string) bool {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -54,7 +54,7 @@ func countLines(text []byte) (n int) {
 	return n
 }
 
-// credential is u for a fork; nil: no change.
+// credential converts u for a fork. It returns nil if u is nil.
 func (u *User) credential() *syscall.Credential {
 	if u == nil {
 		return nil
@@ -75,7 +75,7 @@ func (u *User) append(b []byte) []byte {
 	return b
 }
 
-// user decodes what append made, but for the name.
+// user decodes the output of User.append, which omits the name.
 func (d *decoder) user() *User {
 	n := d.uvarint(maxGroups + 1)
 	if n == 0 || n > uint64(len(d.rest)) { // each takes a byte at least
@@ -89,14 +89,15 @@ func (d *decoder) user() *User {
 	return u
 }
 
-// As calls f with the rights to files that a user has; nil: those of this process. f must not leave work to other goroutines.
+// As calls f with the file permissions of u, or of this process if u is nil. They apply to one thread only, so f must
+// not hand work to other goroutines.
 func As(u *User, f func() error) error {
 	if u == nil {
 		return f()
 	}
 	result := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // for ever: the thread ends with this goroutine, and no other one gets its rights
+		runtime.LockOSThread() // never unlocked: the thread exits with this goroutine, so its identity cannot leak
 		err := u.onThisThread()
 		if err == nil {
 			err = f()
@@ -106,25 +107,26 @@ func As(u *User, f func() error) error {
 	return <-result
 }
 
-// onThisThread gives the thread, and not the process, a user's rights to files. The kernel takes the capabilities of root for files away with the number.
+// onThisThread gives only the calling thread the file permissions of u. The kernel drops root's file capabilities when
+// the file-system UID changes.
 func (u *User) onThisThread() error {
 	call := uintptr(unix.SYS_SETGROUPS)
 	if runtime.GOARCH == "386" || runtime.GOARCH == "arm" {
-		const setgroups32 = 206 // the other one knows 16 bits
+		const setgroups32 = 206 // plain setgroups takes 16-bit IDs
 		call = setgroups32
 	}
 	groups := append([]uint32{u.GID}, u.Groups...)
 	if _, _, no := unix.RawSyscall(call, uintptr(len(groups)), uintptr(unsafe.Pointer(&groups[0])), 0); no != 0 {
-		return fmt.Errorf("take the groups of %s: %w", u.Name, no)
+		return fmt.Errorf("cannot switch to the supplementary groups of user %s: %w", u.Name, no)
 	}
 	if err := unix.Setfsgid(int(u.GID)); err != nil {
-		return fmt.Errorf("take the group of %s: %w", u.Name, err)
+		return fmt.Errorf("cannot switch to the primary group of user %s: %w", u.Name, err)
 	}
 	if _, err := unix.SetfsuidRetUid(int(u.UID)); err != nil {
-		return fmt.Errorf("take the rights of %s: %w", u.Name, err)
+		return fmt.Errorf("cannot switch to user %s: %w", u.Name, err)
 	}
-	if now, err := unix.SetfsuidRetUid(-1); err != nil || now != int(u.UID) { // the call tells no failure
-		return fmt.Errorf("take the rights of %s: the thread has those of user %d: %w", u.Name, now, unix.EPERM)
+	if now, err := unix.SetfsuidRetUid(-1); err != nil || now != int(u.UID) { // setfsuid does not report failure
+		return fmt.Errorf("cannot switch to user %s: the thread still runs as user %d: %w", u.Name, now, unix.EPERM)
 	}
 	return nil
 }

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // A chatty command is left alone for longer and longer, up to a limit; one
@@ -66,9 +68,7 @@ func TestPollInPlaceLeavesRoom(t *testing.T) {
 			done <- nil
 		}()
 	}
-	for inPlace.Load() < waiters {
-		runtime.Gosched()
-	}
+	steady.Until(t, "all waiters are in place", func() bool { return inPlace.Load() >= waiters }, &inPlace)
 	begin := time.Now()
 	for range 10 {
 		runtime.GC()

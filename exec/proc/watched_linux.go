@@ -10,24 +10,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A watchedFork starts a command with a Watch. Go has no room for code of ours between fork and exec, and a program that is executed first
-// takes 20 ms. So the child is a copy of this process, as a forkedSupervisor is: it has one thread and no Go runtime, and does with raw system
-// calls what was prepared in here. It is no vfork: the exec may wait for files from another machine.
+// A watchedFork starts a command with a Watch. Go cannot run custom code between fork and exec, and executing a helper
+// program first would take 20 ms. So, like a forkedSupervisor, the child is a single-threaded fork without a working Go
+// runtime, and makes raw system calls with the data prepared in this struct. It does not use vfork, because the exec
+// may wait for files from another machine.
 //
-// All functions that run in the copy are marked go:nosplit: the linker checks that they need no larger stack.
+// All functions that run in the child are marked go:nosplit, so the linker checks that they need no larger stack.
 type watchedFork struct {
 	image
 	group   uintptr
-	files   [watchedFiles]uintptr // by the numbers that they get
+	files   [watchedFiles]uintptr // indexed by their descriptor number in the child
 	spaces  [maxNamespaces]uintptr
-	entered int // how many of spaces there are
+	entered int // number of entries used in spaces
 	limit   *unix.Rlimit
-	user    *User    // nil: no change
-	groups  []uint32 // of user, with one more behind, so that it is never empty
+	user    *User    // nil to inherit
+	groups  []uint32 // the user's groups, plus a dummy so that the slice is never empty
 	search  *search
 
 	filter  unix.SockFprog
-	message unix.Msghdr // with the listener
+	message unix.Msghdr // carries the listener
 	text    unix.Iovec
 	zero    byte
 	rights  struct {
@@ -37,22 +38,22 @@ type watchedFork struct {
 	}
 
 	clone        cloneArgs
-	signals, all uint64 // the signal mask of the thread; every signal
+	signals, all uint64 // the thread's signal mask; the set of all signals
 	pid          int
-	page         []byte     // shared with the copy
-	why          *[2]uint32 // in page: errno, and what the copy could not do, if it has not become the command
+	page         []byte     // shared with the child
+	why          *[2]uint32 // in page: the errno and the failed step, if the child could not exec
 }
 
-// The descriptors of the copy, behind the standard streams.
+// The child's descriptors after the standard streams.
 const (
 	watchedSocket = iota + 3
 	watchedFiles
 )
 
-// maxNamespaces: one of users, and one of mounts.
+// maxNamespaces allows for a user namespace and a mount namespace.
 const maxNamespaces = 2
 
-// What the copy could not do, and a finished then has for Status. 0: the exec.
+// The steps at which the child can fail, reported in finished.Status. Zero stands for any other step, such as the exec.
 const (
 	cannotEnter = iota + 1
 	cannotFilter
@@ -60,7 +61,8 @@ const (
 	cannotLoad
 )
 
-// newWatchedFork prepares the start of q. Its descriptors are as in a request; those of its Watch are watched.
+// newWatchedFork prepares the start of q. fds are ordered as in a request, and watched are the descriptors of its
+// Watch.
 func newWatchedFork(q *request, fds, watched []int) (*watchedFork, error) {
 	w := &watchedFork{
 		group: uintptr(q.group),
@@ -105,13 +107,13 @@ func newWatchedFork(q *request, fds, watched []int) (*watchedFork, error) {
 // sockFilterSize is the size of an instruction of a filter.
 const sockFilterSize = int(unsafe.Sizeof(unix.SockFilter{}))
 
-// into has the copy begin in a cgroup of version 2.
+// into makes the child start in the given v2 cgroup.
 func (w *watchedFork) into(cgroup int) {
 	w.clone.flags |= unix.CLONE_INTO_CGROUP
 	w.clone.cgroup = uint64(cgroup)
 }
 
-// start forks the copy. The caller calls ended when that has ended.
+// start forks the child. The caller must call ended after the child has exited.
 func (w *watchedFork) start() error {
 	var err error
 	w.page, err = unix.Mmap(-1, 0, os.Getpagesize(), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_ANONYMOUS)
@@ -130,7 +132,7 @@ func (w *watchedFork) start() error {
 	return nil
 }
 
-// ended returns a finished with an Errno if the copy did not become the command. w may be nil.
+// ended releases the shared page, and returns a finished with Errno set if the child could not exec. w may be nil.
 func (w *watchedFork) ended() (f finished) {
 	if w != nil {
 		f.Errno, f.Status = w.why[0], w.why[1]
@@ -153,7 +155,8 @@ func forkWatched(l *launch, to *streams) (*watchedFork, error) {
 	return w, err
 }
 
-// Try returns nil if commands can start under w here: it starts one that does not exist, as a child of this process.
+// Try checks that commands can start under w on this machine, by trying to start a nonexistent program as a child of
+// this process.
 func (w *Watch) Try() error {
 	const none = "/dev/null/none"
 	l := &launch{path: none, paths: []string{none}, argv: []string{none}, stdin: w.Listener, watch: w, umask: -1}
@@ -172,7 +175,7 @@ func (w *Watch) Try() error {
 	return nil
 }
 
-// fork returns in this process only.
+// fork forks the child. It returns only in the parent.
 //
 //go:noinline
 //go:norace
@@ -187,7 +190,7 @@ func (w *watchedFork) fork() (int, syscall.Errno) {
 	return int(r), errno
 }
 
-// unblock gives the thread the signal mask that it had.
+// unblock restores the thread's signal mask.
 //
 //go:nosplit
 //go:norace
@@ -196,7 +199,7 @@ func (w *watchedFork) unblock() {
 	syscall.RawSyscall6(unix.SYS_RT_SIGPROCMASK, unix.SIG_SETMASK, uintptr(unsafe.Pointer(&w.signals)), 0, signalSetSize, 0, 0)
 }
 
-// become is the life of the copy until its exec.
+// become runs in the child between fork and exec.
 //
 //go:nosplit
 //go:norace
@@ -229,7 +232,8 @@ func (w *watchedFork) become() {
 	syscall.RawSyscall(unix.SYS_EXIT_GROUP, ExitFilchFailed, 0, 0)
 }
 
-// enter puts the descriptors in their places, closes all others, as the exec may take long, and enters the namespaces.
+// enter enters the namespaces and moves the descriptors into place. It closes all other descriptors now, because the
+// exec may take a long time.
 //
 //go:nosplit
 //go:norace
@@ -240,7 +244,8 @@ func (w *watchedFork) enter() (errno syscall.Errno) {
 			_, _, errno = syscall.RawSyscall(unix.SYS_SETNS, w.spaces[i], 0, 0)
 		}
 	}
-	// A process that enters a namespace of users gets rights in it, and then counts as one that its user may not watch.
+	// Entering a user namespace grants capabilities, which makes the process non-dumpable, so that its user could no
+	// longer inspect it.
 	syscall.RawSyscall(unix.SYS_PRCTL, unix.PR_SET_DUMPABLE, 1, 0)
 	for i := range w.files {
 		if errno == 0 {
@@ -260,7 +265,7 @@ func (w *watchedFork) enter() (errno syscall.Errno) {
 	return errno
 }
 
-// changeUser makes the copy a process of the command's user.
+// changeUser switches the child to the command's user.
 //
 //go:nosplit
 //go:norace
@@ -276,7 +281,7 @@ func (w *watchedFork) changeUser() syscall.Errno {
 	return errno
 }
 
-// install puts the copy under the filter and sends the listener.
+// install sets the limit on open files, installs the seccomp filter and sends its listener.
 //
 //go:nosplit
 //go:norace
@@ -306,11 +311,11 @@ func (f *finished) notStarted() error {
 	case f.Errno == 0:
 		return nil
 	case f.Status == cannotEnter:
-		return &Failure{Op: "cannot give a command its view of the files", Err: errno}
+		return &Failure{Op: "cannot set up the file system for a command", Err: errno}
 	case f.Status == cannotChangeDir || f.Status == cannotLoad:
 		return &insideError{dir: f.Status == cannotChangeDir, loader: f.Status == cannotLoad, errno: errno}
 	case f.Status == cannotFilter:
-		return &Failure{Op: "cannot watch the system calls of a command: " + whyNoFilter(errno), Err: errno}
+		return &Failure{Op: "cannot intercept the system calls of a command: " + whyNoFilter(errno), Err: errno}
 	}
 	return errno
 }
@@ -318,16 +323,16 @@ func (f *finished) notStarted() error {
 func whyNoFilter(errno syscall.Errno) string {
 	switch errno {
 	case unix.EINVAL, unix.ENOSYS:
-		return "that takes Linux 5.19 or newer, and gVisor cannot do it"
+		return "this requires Linux 5.19 or newer, and does not work under gVisor"
 	case unix.EBUSY:
-		return "a container engine or another filch watches this process already"
+		return "a container engine or another filch already intercepts this process's system calls"
 	case unix.EPERM, unix.EACCES:
-		return "the rules of this container forbid it (seccomp)"
+		return "this container's seccomp profile forbids it"
 	}
-	return "the kernel does not take the filter"
+	return "the kernel rejected the seccomp filter"
 }
 
-// descriptors are those that a request has for w, which may be nil.
+// descriptors returns the descriptors that a request passes for w. w may be nil.
 func (w *Watch) descriptors() (fds []int) {
 	if w == nil {
 		return nil
@@ -339,7 +344,7 @@ func (w *Watch) descriptors() (fds []int) {
 	return fds
 }
 
-// ask puts w into a request.
+// ask fills in the fields of a request that describe w. w may be nil.
 func (w *Watch) ask(q *request) {
 	if w != nil {
 		q.watched, q.filter, q.files = 1+len(w.Namespaces), string(w.Filter), w.MaxFiles

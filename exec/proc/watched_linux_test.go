@@ -50,7 +50,7 @@ func TestAWatchedCommandIsLikeAnyOther(t *testing.T) {
 		}
 		bad := *w
 		bad.Filter = []byte{0xff, 0xff, 0, 0, 0, 0, 0, 0}
-		if res, _, _ := run(t, r, Command{Argv: []string{"true"}, Watch: &bad}); res.Err == nil || !strings.Contains(res.Err.Error(), "cannot watch the system calls") {
+		if res, _, _ := run(t, r, Command{Argv: []string{"true"}, Watch: &bad}); res.Err == nil || !strings.Contains(res.Err.Error(), "cannot intercept the system calls") {
 			t.Errorf("%s: a filter that is none: %v", name, res.Err)
 		}
 	}

@@ -6,34 +6,34 @@ import (
 	"math"
 )
 
-// A request asks the supervisor to start a command. It travels as one packet,
-// together with the descriptors below; how the command fared comes back on
-// the pipe that is one of them, as a finished. Without a path it asks for the end of what commands left behind.
+// A request asks the supervisor to start a command. It is sent as one packet, together with the descriptors listed
+// below, and the result comes back as a finished on the report pipe. A request without a path asks the supervisor to
+// terminate the processes that commands have left behind.
 type request struct {
 	path, dir string
 	argv, env []string
 	slot      int  // on the board
-	group     int  // the process group to be in; 0: one of its own
-	umask     int  // -1: the supervisor's
-	nice      int  // 0: the supervisor's
-	class     int  // 0: as hard to kill as the supervisor
-	entering  int  // how many descriptors of cgroups follow the fixed ones
-	unified   bool // they are of version 2
+	group     int  // process group to join; 0 means a new group
+	umask     int  // -1 to inherit the supervisor's
+	nice      int  // 0 to inherit the supervisor's
+	class     int  // OOM class; 0 to inherit the supervisor's score
+	entering  int  // number of cgroup descriptors after the fixed descriptors
+	unified   bool // the cgroup is v2
 
-	// Of a Watch; without one all are zero.
-	watched int      // how many descriptors of it follow those of cgroups: the listener's socket, and namespaces
+	// These fields describe the Watch, and are zero without one.
+	watched int      // number of its descriptors (listener socket, namespaces), which follow the cgroups'
 	filter  string   // the program of its filter
-	files   uint64   // how many files the command may open
-	paths   []string // where the command looks for its program; none: it is path
+	files   uint64   // soft limit on open files
+	paths   []string // candidate paths of the program
 	wasm    bool     // this program runs WebAssembly programs
 
-	locks int // how many descriptors of locks follow all others
+	locks int // number of lock descriptors, which follow the Watch's
 
-	user *User // nil: the supervisor's
+	user *User // nil to inherit the supervisor's
 }
 
-// The descriptors that come with every request, in this order. Behind them come those of
-// cgroups, and last, in a packet of oversize, the file that holds the request.
+// The descriptors that come with every request, in this order. They are followed by the descriptors of cgroups, of a
+// Watch and of locks, and last, for an oversize packet, by the file that holds the request.
 const (
 	passedStdin = iota
 	passedStdout
@@ -43,30 +43,28 @@ const (
 )
 
 const (
-	// packetMax bounds what goes through the socket at once. Nearly every request
-	// is below; larger ones go through a file, because the kernel's bound on a packet is
-	// the system's to set.
+	// packetMax is the largest request that is sent as a packet, which covers nearly all requests. Larger requests go
+	// through a file, because the kernel's limit on packets depends on the system's configuration.
 	packetMax = 64 << 10
 
-	// requestMax is beyond anything the kernel starts: it takes 6 MiB of
-	// arguments and environment at most.
+	// requestMax exceeds any request that could succeed: the kernel accepts at most 6 MiB of arguments and environment.
 	requestMax = 64 << 20
 
-	// enteringMax: two controllers of cgroup v1, with the way in and the way out of each.
+	// enteringMax allows for two cgroup v1 controllers, each with one descriptor to enter and one to leave.
 	enteringMax = 4
 
-	// locksMax is less than the kernel passes at once.
+	// locksMax keeps a request below the kernel's limit on descriptors per message.
 	locksMax = 200
 
 	passedMax = passedFixed + enteringMax + 1 + maxNamespaces + locksMax + 1
 )
 
-// oversize is the whole text of a packet that has its request in the last file that came with it.
+// oversize is the entire content of a packet when the request is in the last passed file.
 const oversize = "F"
 
-var errGarbled = errors.New("proc: a request to the supervisor is garbled")
+var errGarbled = errors.New("proc: malformed request to the supervisor process")
 
-// locksFrom is the place of the first lock among the descriptors.
+// locksFrom returns the index of the first lock among the request's descriptors.
 func (q *request) locksFrom() int { return passedFixed + q.entering + q.watched }
 
 // append encodes q.
@@ -104,7 +102,7 @@ func appendText(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// parseRequest decodes what append made. The strings share one copy of b.
+// parseRequest decodes the output of request.append. The strings share one copy of b.
 func parseRequest(b []byte) (*request, error) {
 	d := decoder{rest: string(b)}
 	if d.byte() != 'S' {
@@ -125,8 +123,8 @@ func parseRequest(b []byte) (*request, error) {
 	return q, nil
 }
 
-// A decoder takes values off the front of rest. After the first one that is not
-// there bad is set, and everything is zero.
+// A decoder consumes values from the front of rest. It sets bad if a value is missing or out of range, and then returns
+// zero values.
 type decoder struct {
 	rest string
 	bad  bool
@@ -187,18 +185,17 @@ func (d *decoder) list() []string {
 	return list
 }
 
-// A finished says how a command ended: what wait4 told the supervisor. It is all
-// that comes through the report pipe, and arrives whole or not at all, for it is
-// smaller than what a pipe takes in one piece.
+// A finished is the report of a command's exit, mostly the results of wait4. It is the only message on the report pipe,
+// and is small enough to be written atomically.
 type finished struct {
-	Errno                   uint32 // not 0: it did not start, and this is why
+	Errno                   uint32 // if not 0, the reason why the command did not start
 	Status                  uint32
 	User, System            int64 // nanoseconds
 	MaxRSS                  int64 // bytes
 	Floor                   int64 // bytes; a MaxRSS up to this may be the supervisor's own
 	BytesRead, BytesWritten int64 // from and to storage
-	Leashed                 int64 // 1: its leash was over, and it was told to end
-	Alone                   int64 // 1: when it had ended, the supervisor had no child left
+	Leashed                 int64 // 1 if it was terminated because its leash expired
+	Alone                   int64 // 1 if the supervisor had no children left after it exited
 }
 
 const finishedSize = 2*4 + 8*8

@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // classes explores a program and returns, for each class of runs that it met, how its first run ended, and the
@@ -134,7 +136,7 @@ func randomProgram(rng *rand.Rand, steps int) Program {
 var underRace bool
 
 func TestReductionMeetsEachClassOnce(t *testing.T) {
-	programs := 3000
+	programs := steady.Rounds(500, 3000)
 	if testing.Short() || underRace { // the race detector makes coroutines thirty times slower
 		programs = 100
 	}

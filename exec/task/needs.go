@@ -10,22 +10,23 @@ import (
 	"strings"
 )
 
-// This file defines what a task needs, and what a machine has for tasks: amounts of named resources. Both have one notation,
-// NAME=AMOUNT, which flags, settings, files and messages for people share.
+// This file defines the resources that a task needs. Needs and a machine's supplies are both amounts of named
+// resources, and are written NAME=AMOUNT in flags, settings, files and messages.
 
-// An Amount counts a resource in thousandths: a task may need a quarter of a core. Memory is counted in bytes instead.
+// An Amount is a quantity of a resource in thousandths, so that a task can ask for a quarter of a core. Memory is
+// counted in bytes instead.
 type Amount int64
 
 // One is a whole core, device or licence.
 const One Amount = 1000
 
-// maxAmount bounds what can be asked for, so that sums over many tasks do not overflow.
+// maxAmount is the largest amount that can be requested. It keeps sums over many tasks from overflowing.
 const maxAmount = 1 << 40
 
-// Count returns the amount of n whole ones.
+// Count returns the Amount for n whole units.
 func Count(n int) Amount { return Amount(n) * One }
 
-// Ceil returns a in whole ones, rounded up.
+// Ceil returns a in whole units, rounded up.
 func (a Amount) Ceil() int { return int((a + One - 1) / One) }
 
 // String renders a as a decimal number: "0.25".
@@ -33,31 +34,32 @@ func (a Amount) String() string {
 	return strconv.FormatFloat(float64(a)/float64(One), 'f', -1, 64)
 }
 
-// Names of the resources that every machine has, and of the one that is always a set of devices.
+// Names of the built-in resources. Every machine has cores and memory. GPU is always a set of devices.
 const (
 	Cores  = "cores"
 	Memory = "mem"
 	GPU    = "gpu"
 )
 
-// otherNames are accepted for them, because other schedulers use them.
+// otherNames maps the aliases that other schedulers use to the built-in names.
 var otherNames = map[string]string{"cpu": Cores, "cpus": Cores, "core": Cores, "memory": Memory, "gpus": GPU}
 
-// A Need is an amount of a resource that has no field in Resources.
+// A Need is an amount of a named resource.
 type Need struct {
 	Name   string
 	Amount Amount
 }
 
-// Resources is what a task holds while it runs. The zero value means one core and no declared memory. Copies share Named, which must not be changed.
+// Resources describes the resources that a task holds while it runs. The zero value means one core and no declared
+// memory. Copies share the Named slice, which must not be modified.
 type Resources struct {
 	Cores       Amount // 0 means One
-	Memory      int64  // bytes that are kept for it; 0 means undeclared
-	MemoryLimit int64  // bytes that it may use at most; 0 means Memory
-	Named       []Need // other resources: sorted by name, each once, and more than nothing
+	Memory      int64  // bytes reserved for the task; 0 means undeclared
+	MemoryLimit int64  // most bytes that the task may use; 0 means Memory
+	Named       []Need // other resources, sorted by name, without duplicates or zero amounts
 }
 
-// CoresOrOne returns the cores that r asks for, and One if it does not say.
+// CoresOrOne returns the cores that r requests, or One if it does not specify any.
 func (r *Resources) CoresOrOne() Amount {
 	if r.Cores <= 0 {
 		return One
@@ -68,7 +70,7 @@ func (r *Resources) CoresOrOne() Amount {
 // MostMemory returns how much memory the task may use, in bytes; 0 means that there is no limit.
 func (r *Resources) MostMemory() int64 { return cmp.Or(r.MemoryLimit, r.Memory) }
 
-// Equal reports whether r and o are the same needs.
+// Equal reports whether r and o describe identical needs.
 func (r *Resources) Equal(o *Resources) bool {
 	return r.Cores == o.Cores && r.Memory == o.Memory && r.MemoryLimit == o.MemoryLimit && slices.Equal(r.Named, o.Named)
 }
@@ -83,7 +85,7 @@ func (r *Resources) Of(name string) Amount {
 	return 0
 }
 
-// String renders r for people: "2 cores, 512 MiB, gpu 1".
+// String formats r for display, such as "2 cores, 512 MiB, gpu 1".
 func (r Resources) String() string {
 	var b strings.Builder
 	n := r.CoresOrOne()
@@ -100,12 +102,13 @@ func (r Resources) String() string {
 	return b.String()
 }
 
-// Whole reports whether whole cores and an amount of memory say all that r needs: what the first release of filch knew.
+// Whole reports whether r needs only whole cores and an amount of memory, which is all that the first release of filch
+// could express.
 func (r *Resources) Whole() bool {
 	return r.Cores%One == 0 && r.MemoryLimit == 0 && len(r.Named) == 0
 }
 
-// List returns r in the notation that Set reads, one resource each; empty for the zero value.
+// List returns one string per resource of r, in the notation that Set parses. It is empty for the zero value.
 func (r *Resources) List() (list []string) {
 	if r.Cores != 0 {
 		list = append(list, Cores+"="+r.Cores.String())
@@ -131,12 +134,13 @@ func ParseResources(list []string) (r Resources, err error) {
 		}
 	}
 	if len(r.Named) > MaxNamed {
-		return Resources{}, fmt.Errorf("%d named resources: at most %d", len(r.Named), MaxNamed)
+		return Resources{}, fmt.Errorf("too many named resources: %d (the limit is %d)", len(r.Named), MaxNamed)
 	}
 	return r, nil
 }
 
-// Set reads a need, NAME=REQUEST or NAME=REQUEST:LIMIT, and adds it to r. A later need of the same name replaces the earlier one; one of nothing removes it.
+// Set parses a need, NAME=REQUEST or (for memory) NAME=REQUEST:LIMIT, and adds it to r. It replaces any earlier need of
+// that name. An amount of 0 removes a named resource.
 func (r *Resources) Set(text string) error {
 	name, value, ok := strings.Cut(text, "=")
 	if !ok {
@@ -150,19 +154,19 @@ func (r *Resources) Set(text string) error {
 		return r.SetMemory(value)
 	}
 	if strings.Contains(value, ":") {
-		return fmt.Errorf("%s: only memory has a limit beside the request: give one number", name)
+		return fmt.Errorf("%s: only memory accepts the form REQUEST:LIMIT; give one number for this resource", name)
 	}
 	n, err := ParseAmount(value)
 	switch {
 	case err != nil:
 		return fmt.Errorf("%s: %w", name, err)
 	case name == Cores && n == 0:
-		return errors.New("cores: a task needs a part of a core at least, such as 0.1")
+		return errors.New("cores: the amount must be greater than 0, such as 0.1")
 	case name == Cores:
 		r.Cores = n
 		return nil
 	case name == GPU && n%One != 0:
-		return fmt.Errorf("gpu: %v is a part of a device, and each device is with one task at a time: ask for whole ones", n)
+		return fmt.Errorf("gpu: %v is not a whole number, and tasks cannot share a GPU", n)
 	}
 	r.Named = slices.DeleteFunc(slices.Clone(r.Named), func(o Need) bool { return o.Name == name })
 	if n > 0 {
@@ -172,7 +176,7 @@ func (r *Resources) Set(text string) error {
 	return nil
 }
 
-// SetMemory reads REQUEST or REQUEST:LIMIT, such as 500M:2G.
+// SetMemory parses REQUEST or REQUEST:LIMIT, such as 500M:2G, into Memory and MemoryLimit.
 func (r *Resources) SetMemory(text string) error {
 	request, limit, limited := strings.Cut(text, ":")
 	n, err := ParseBytes(request)
@@ -185,7 +189,7 @@ func (r *Resources) SetMemory(text string) error {
 			return err
 		}
 		if most < n {
-			return fmt.Errorf("%q: the limit is less than the request: give REQUEST:LIMIT", Clip(text, 64))
+			return fmt.Errorf("%q: the limit is less than the request: in REQUEST:LIMIT, put the smaller amount first", Clip(text, 64))
 		}
 	}
 	r.Memory, r.MemoryLimit = n, most
@@ -193,17 +197,17 @@ func (r *Resources) SetMemory(text string) error {
 }
 
 const (
-	// MaxNamed bounds the named resources of a task, and of a node.
+	// MaxNamed is the maximum number of named resources of a task or a node.
 	MaxNamed     = 16
 	maxNameBytes = 32
 )
 
-// resourceName returns the usual name of a resource, or what is wrong with it.
+// resourceName validates a resource name and returns its canonical form.
 func resourceName(name string) (string, error) {
 	if bare, shared := strings.CutPrefix(name, clusterWide); shared {
 		usual, err := resourceName(bare)
 		if err == nil && (usual == Cores || usual == Memory || usual == GPU || IsClusterWide(usual)) {
-			err = fmt.Errorf("%q: %s belongs to a machine, not to the whole cluster", Clip(name, 64), usual)
+			err = fmt.Errorf("%q: %s is a per-machine resource and cannot be cluster-wide", Clip(name, 64), usual)
 		}
 		return clusterWide + usual, err
 	}
@@ -211,7 +215,7 @@ func resourceName(name string) (string, error) {
 		return usual, nil
 	}
 	if name == "" || len(name) > maxNameBytes || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-_.") != "" || name[0] < 'a' {
-		return "", fmt.Errorf("%q is not a resource's name: use at most %d of a-z, 0-9, -, _ and ., a letter first", Clip(name, 64), maxNameBytes)
+		return "", fmt.Errorf("%q is not a valid resource name: use at most %d lower-case letters, digits, hyphens, underscores and dots, starting with a letter", Clip(name, 64), maxNameBytes)
 	}
 	return name, nil
 }
@@ -226,10 +230,11 @@ func ParseAmount(text string) (Amount, error) {
 	return Amount(n), nil
 }
 
-// byteUnits are what a size may be followed by: as in dd and systemd, powers of 1024.
+// byteUnits lists the suffixes of a size. As in dd and systemd, they are powers of 1024.
 const byteUnits = "KMGTPE"
 
-// ParseBytes reads an amount of memory: bytes, or a number with K, M, G, T (of 1024).
+// ParseBytes parses an amount of memory: a number of bytes, optionally with a suffix such as K, M, G or T, which are
+// powers of 1024.
 func ParseBytes(text string) (int64, error) {
 	number := strings.TrimSuffix(strings.TrimSuffix(strings.ToUpper(text), "B"), "I")
 	factor := 1.0

@@ -23,7 +23,7 @@ func TestNeedsAreReadAndWritten(t *testing.T) {
 		}
 	}
 	for text, says := range map[string]string{
-		"gpu": "NAME=AMOUNT", "gpu=0.5": "ask for whole ones", "gpu=1:2": "only memory has a limit", "cores=0": "a part of a core", "GPU=1": "name", "=1": "name",
+		"gpu": "NAME=AMOUNT", "gpu=0.5": "not a whole number", "gpu=1:2": "only memory accepts the form REQUEST:LIMIT", "cores=0": "must be greater than 0", "GPU=1": "name", "=1": "name",
 		"a=1.0001": "three decimals", "a=-1": "not an amount", "a=+1": "not an amount", "a=1e3": "not an amount", "a=": "not an amount", "a=.5": "not an amount", "a=99999999999999": "not an amount",
 		"mem=2G:1G": "less than the request", "mem=x": "not an amount of memory", "mem=1G:": "not an amount of memory",
 	} {

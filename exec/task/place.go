@@ -8,48 +8,51 @@ import (
 	"time"
 )
 
-// Bounds are what the tasks of a job ask of a node before they may run there. Bar is the one judge of that: the
-// scheduler, the cost model and the answers to users ask it. ID is the type of names that nodes have for each other.
+// Bounds are the placement constraints of a job: the conditions that a node must meet to run its tasks. The Bar method
+// is their only implementation, and serves the scheduler, the cost model and the explanations shown to users. ID is the
+// type of node identifiers.
 type Bounds[ID ~string] struct {
 	Kind    Kind
-	Needs   *Resources // nil: not asked for
-	Require []string   // labels, "key=value" each, that a node must have
-	Prefer  []string   // the same, while they are waited for
-	On      []ID       // the only nodes; none: all
-	Avoid   []ID       // nodes, or labels of nodes
-	Local   bool       // only the home
-	Shares  bool       // a folder that the home has, too: only nodes that accept all commands do that
+	Needs   *Resources // nil skips the check of resources
+	Require []string   // labels, each "key=value", that a node must have
+	Prefer  []string   // preferred labels; treated like Require while the job waits for such a node
+	On      []ID       // the only nodes allowed; empty allows all
+	Avoid   []ID       // excluded nodes, or labels of excluded nodes
+	Local   bool       // run only on the home node
+	Shares  bool       // uses a directory shared with the home node, so accepting only KindWasm is not enough
 }
 
-// A Site is what is known of a node.
+// A Site describes a node for the purpose of checking Bounds.
 type Site[ID ~string] struct {
 	ID     ID
-	Home   bool   // of the job: it runs its own tasks whatever it accepts from others
-	Kinds  []Kind // that it accepts
+	Home   bool   // the job's home node, which runs its own tasks regardless of Kinds
+	Kinds  []Kind // kinds of task that it accepts from other nodes
 	Labels []string
-	Cores  int   // 0: not known
-	Memory int64 // bytes; 0: not known
+	Cores  int   // 0 if unknown
+	Memory int64 // bytes; 0 if unknown
 	Has    []Supply
 }
 
-// A Bar is why tasks may not run at a node; empty: they may.
+// A Bar is the reason why a job's tasks may not run on a node. The empty Bar means that they may.
 type Bar string
 
-// The bars, in the order in which Bar looks for them.
+// The reasons, in the order in which Bounds.Bar checks them.
 const (
-	BarOn     Bar = "not among the peers that the job names"
-	BarAvoid  Bar = "the job avoids this peer"
-	BarLocal  Bar = "the job stays on its home's machine"
-	BarKind   Bar = "does not run this kind"
-	BarLabel  Bar = "label missing"
+	BarOn     Bar = "the node is not listed in --on"
+	BarAvoid  Bar = "the node is excluded by --avoid"
+	BarLocal  Bar = "the job runs only on its home node's machine"
+	BarKind   Bar = "the node does not accept this kind of task"
+	BarLabel  Bar = "the node lacks a required label"
 	BarMemory Bar = "not enough memory"
 	BarCores  Bar = "not enough cores"
-	BarNamed  Bar = "not enough " // of the resource that is named with it
-	// the label that is named with it; last, since to require it helps only where no other bar is
-	BarKept Bar = "kept for jobs that require "
+	BarNamed  Bar = "not enough " // followed by the name of the resource
+	// BarKept is followed by a label. It is checked last, because requiring that label helps only if no other reason
+	// applies.
+	BarKept Bar = "the node is reserved for jobs that require "
 )
 
-// Bar returns why tasks may not run at a node, and the label or the resource that is the cause, if one is.
+// Bar returns the reason why the tasks may not run on node s, or "" if they may. If a particular label or resource is
+// the cause, of names it.
 func (b *Bounds[ID]) Bar(s *Site[ID]) (why Bar, of string) {
 	why, of = b.excludes(s.ID, s.Labels)
 	switch {
@@ -66,12 +69,12 @@ func (b *Bounds[ID]) Bar(s *Site[ID]) (why Bar, of string) {
 	case b.Needs.Lacking(s.Has) != "":
 		return BarNamed, b.Needs.Lacking(s.Has)
 	case s.Home && b.Kind == KindFunc:
-		return "", "" // a program calls its own functions whatever its labels are
+		return "", "" // a program may call its own functions regardless of its labels
 	}
 	return why, of
 }
 
-// accepted reports whether a node that accepts these kinds runs such tasks.
+// accepted reports whether a node that accepts the given kinds will run tasks with these bounds.
 func (b *Bounds[ID]) accepted(kinds []Kind) bool {
 	if !slices.Contains(b.Require, WebAssembly) {
 		return slices.Contains(kinds, b.Kind)
@@ -79,7 +82,7 @@ func (b *Bounds[ID]) accepted(kinds []Kind) bool {
 	return slices.Contains(kinds, KindWasm) && (!b.Shares || slices.Contains(kinds, b.Kind))
 }
 
-// Why is Bar as a text.
+// Why returns the result of Bar as a message for users.
 func (b *Bounds[ID]) Why(s *Site[ID]) string {
 	why, of := b.Bar(s)
 	if why == BarNamed || why == BarKept {
@@ -115,28 +118,28 @@ func (b *Bounds[ID]) excludes(id ID, labels []string) (why Bar, of string) {
 	return "", ""
 }
 
-// Bounds of labels.
+// Size limits of labels.
 const (
 	maxLabelKey   = 64  // bytes
 	maxLabelValue = 128 // bytes
 )
 
-// CheckLabel returns what is wrong with a label; nil if nothing is.
+// CheckLabel returns an error if key and value do not form a valid label.
 func CheckLabel(key, value string) error {
 	const signs = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._/-"
 	switch {
 	case key == "" || len(key) > maxLabelKey || strings.Trim(key, signs) != "":
-		return fmt.Errorf("label %q: a key has 1 to %d letters, digits and ._/-", Clip(key, 60), maxLabelKey)
+		return fmt.Errorf("label %q: the key must have 1 to %d characters from letters, digits and ._/-", Clip(key, 60), maxLabelKey)
 	case len(value) > maxLabelValue || strings.ContainsFunc(value, Unprintable):
-		return fmt.Errorf("label %s: a value has at most %d bytes and no control characters", key, maxLabelValue)
+		return fmt.Errorf("label %s: the value must have at most %d bytes and no control characters", key, maxLabelValue)
 	}
 	return nil
 }
 
-// Unprintable reports whether a character has no place in a name or a label.
+// Unprintable reports whether r is a character that is not allowed in names and labels.
 func Unprintable(r rune) bool { return r < ' ' || r == 0x7f || r == '\u2028' || r == 0xfffd }
 
-// maxPause bounds the time between two starts: a rate below one a year is a mistake.
+// maxPause is the longest allowed interval between two starts. A rate below one per year is surely a mistake.
 const maxPause = 365 * 24 * time.Hour
 
 // ParseRate reads a rate such as 5/s, 100/m or 10/h, and returns the time between two starts.
@@ -145,11 +148,11 @@ func ParseRate(text string) (every time.Duration, err error) {
 	in := map[string]time.Duration{"s": time.Second, "m": time.Minute, "h": time.Hour}[unit]
 	n, err := strconv.ParseFloat(number, 64)
 	if in == 0 || err != nil || strings.Trim(number, "0123456789.") != "" || !(n > 0) {
-		return 0, fmt.Errorf("%q is not a rate: give a number a second, minute or hour, such as 5/s, 100/m or 10/h", Clip(text, 64))
+		return 0, fmt.Errorf("%q is not a rate: give a number per second, minute or hour, such as 5/s, 100/m or 10/h", Clip(text, 64))
 	}
 	pause := float64(in) / n
 	if pause < float64(time.Microsecond) || pause > float64(maxPause) {
-		return 0, fmt.Errorf("%s is not a rate between a million a second and one a year", Clip(text, 64))
+		return 0, fmt.Errorf("the rate %s must be between one per year and a million per second", Clip(text, 64))
 	}
 	return time.Duration(pause), nil
 }

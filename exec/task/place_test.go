@@ -95,7 +95,7 @@ func TestWhereTasksMayRun(t *testing.T) {
 	if why, _ := (&Bounds[string]{Kind: KindFunc, Needs: new(Resources)}).Bar(&kept); why != "" {
 		t.Errorf("a program's own functions do not run in it: %s", why)
 	}
-	if why := new(Bounds[string]).Why(&Site[string]{Home: true, Labels: kept.Labels}); why != "kept for jobs that require gpu=yes" {
+	if why := new(Bounds[string]).Why(&Site[string]{Home: true, Labels: kept.Labels}); why != "the node is reserved for jobs that require gpu=yes" {
 		t.Error(why)
 	}
 }

@@ -8,18 +8,19 @@ import (
 	"strings"
 )
 
-// A Share is what a tenant is entitled to on a machine beside others: a part by weight, of each resource at least Min, and at most Max.
+// A Share is a tenant's entitlement on a machine. The tenant gets a part that is proportional to Weight, but at least
+// Min and at most Max of each resource.
 type Share struct {
 	Tenant string  // a path, such as lab/vision
-	Weight float64 // 1 is that of a tenant that is not named
-	Min    []Need  // guaranteed, each name once. Memory is in bytes
+	Weight float64 // tenants without a Share have weight 1
+	Min    []Need  // guaranteed amounts, one per name; memory is in bytes
 	Max    []Need  // ceilings, which may be 0
 }
 
 // Tenants that every node has.
 const (
-	OwnTenant   = "own"   // work of this machine
-	PeersTenant = "peers" // that of others
+	OwnTenant   = "own"   // work submitted on this machine
+	PeersTenant = "peers" // work from other nodes
 )
 
 const (
@@ -29,7 +30,7 @@ const (
 	maxWeight = 1000
 )
 
-// ParseShare reads TENANT=WEIGHT, with ,min=RESOURCE:AMOUNT and ,max=RESOURCE:AMOUNT behind it as often as needed.
+// ParseShare parses TENANT=WEIGHT, followed by any number of ,min=RESOURCE:AMOUNT and ,max=RESOURCE:AMOUNT.
 func ParseShare(text string) (s Share, err error) {
 	head, rest, more := strings.Cut(text, ",")
 	path, weight, ok := strings.Cut(head, "=")
@@ -53,14 +54,14 @@ func ParseShare(text string) (s Share, err error) {
 	for _, low := range s.Min {
 		for _, high := range s.Max {
 			if low.Name == high.Name && low.Amount > high.Amount {
-				return s, fmt.Errorf("%s: the minimum of %s is above its ceiling", path, low.Name)
+				return s, fmt.Errorf("%s: the tenant's minimum for the resource %s is above its maximum; lower min= or raise max=", path, low.Name)
 			}
 		}
 	}
 	return s, nil
 }
 
-// bound reads min=RESOURCE:AMOUNT or max=RESOURCE:AMOUNT.
+// bound parses min=RESOURCE:AMOUNT or max=RESOURCE:AMOUNT into s.
 func (s *Share) bound(text string) error {
 	which, what, _ := strings.Cut(text, "=")
 	name, value, ok := strings.Cut(what, ":")
@@ -87,13 +88,13 @@ func (s *Share) bound(text string) error {
 	}
 	*list = append(slices.DeleteFunc(*list, func(o Need) bool { return o.Name == name }), n)
 	if len(*list) > MaxNamed {
-		return fmt.Errorf("more than %d resources", MaxNamed)
+		return fmt.Errorf("a tenant can have limits for at most %d resources", MaxNamed)
 	}
 	slices.SortFunc(*list, func(a, b Need) int { return cmp.Compare(a.Name, b.Name) })
 	return nil
 }
 
-// String is what ParseShare reads.
+// String formats s in the notation that ParseShare parses.
 func (s Share) String() string {
 	text := s.Tenant + "=" + strconv.FormatFloat(s.Weight, 'f', -1, 64)
 	for _, list := range []struct {
@@ -111,26 +112,27 @@ func (s Share) String() string {
 	return text
 }
 
-// CheckTenant returns what is wrong with a tenant's path, or nil.
+// CheckTenant returns an error if path is not a valid tenant path.
 func CheckTenant(path string) error {
 	names := strings.Split(path, "/")
 	bad := slices.ContainsFunc(names, func(name string) bool {
 		return name == "" || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r == '=' || r == ',' || r == 0x7f || r == 0xfffd })
 	})
 	if bad || len(path) > maxTenant || len(names) > maxDepth {
-		return fmt.Errorf("%q is not a tenant: give names with / between them, such as lab/vision, without spaces, = and commas", Clip(path, 64))
+		return fmt.Errorf("%q is not a tenant name: use names separated by /, such as lab/vision, without spaces, = or commas", Clip(path, 64))
 	}
 	return nil
 }
 
-// A Yield is what may happen to a task that runs, when its tenant holds more than its share and another one lacks its own.
+// A Yield is a preemption policy. It limits how a running task may be disturbed when its tenant holds more than its
+// share and another tenant holds less.
 type Yield uint8
 
-// Each of them includes the ones before it.
+// The policies. Each also permits the policies before it.
 const (
-	YieldBeside  Yield = iota // tasks of the other tenant start beside it, and share the cores
-	YieldFreeze               // it is stopped for a while, with all its memory
-	YieldRequeue              // it is ended, and starts anew later, here or elsewhere
+	YieldBeside  Yield = iota // the other tenant's tasks start alongside the task and share its cores
+	YieldFreeze               // the task is suspended for a while, and keeps its memory
+	YieldRequeue              // the task is killed and later restarted, possibly on another node
 )
 
 var yields = []string{"beside", "freeze", "requeue"}

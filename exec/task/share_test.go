@@ -26,7 +26,7 @@ func TestSharesAreRead(t *testing.T) {
 		"a=1,cpu:2":                     "min=RESOURCE:AMOUNT",
 		"a=1,min=cpu":                   "min=RESOURCE:AMOUNT",
 		"a=1,min=cpu:x":                 "cores:",
-		"a=1,min=cpu:3,max=cpu:2":       "above its ceiling",
+		"a=1,min=cpu:3,max=cpu:2":       "above its maximum",
 		"a=1,":                          "min=RESOURCE:AMOUNT",
 		strings.Repeat("a", 200) + "=1": "not a tenant",
 	} {

@@ -7,19 +7,19 @@ import (
 	"strings"
 )
 
-// A Supply is what a machine has of a resource: an amount, or devices that are told apart by their indices. A device is with one
-// task at a time. Copies share Indices, which must not be changed.
+// A Supply is a machine's stock of one resource: either an amount, or a set of devices identified by index. A device is
+// assigned to one task at a time. Copies share the Indices slice, which must not be modified.
 type Supply struct {
 	Name    string
-	Amount  Amount // with Indices: as many as these
-	Indices []int  // rising; nil: it is an amount
+	Amount  Amount // for devices, their count
+	Indices []int  // device indices in ascending order; nil for a plain amount
 }
 
-// maxIndices bounds the devices of one kind.
+// maxIndices is the maximum number of devices of one kind.
 const maxIndices = 1024
 
-// ParseSupply reads what a machine has, NAME=AMOUNT or NAME=INDICES. Indices are a list with ranges, such as 0,2-3; one device alone is 2-2.
-// A mere number of GPUs stands for the first ones.
+// ParseSupply parses NAME=AMOUNT or NAME=INDICES. INDICES is a list that may contain ranges, such as 0,2-3; a single
+// device is written 2-2. A plain number n of GPUs means the first n devices.
 func ParseSupply(text string) (s Supply, err error) {
 	name, value, ok := strings.Cut(text, "=")
 	if !ok {
@@ -30,15 +30,15 @@ func ParseSupply(text string) (s Supply, err error) {
 	}
 	switch {
 	case s.Name == Cores || s.Name == Memory:
-		return s, fmt.Errorf("%s is not a named resource", s.Name)
+		return s, fmt.Errorf("%s is built in and cannot be declared as a named resource", s.Name)
 	case IsClusterWide(s.Name) && strings.ContainsAny(value, ",-"):
-		return s, fmt.Errorf("%s: %q is not an amount: devices belong to a machine", s.Name, Clip(value, 64))
+		return s, fmt.Errorf("%s: %q is not an amount: a cluster-wide resource takes a single number, not a list of device indices", s.Name, Clip(value, 64))
 	case strings.ContainsAny(value, ",-"):
 		s.Indices, err = parseIndices(value)
 	default:
 		if s.Amount, err = ParseAmount(value); err == nil && s.Name == GPU {
 			if s.Amount%One != 0 || s.Amount > Count(maxIndices) {
-				err = fmt.Errorf("%v is not a number of devices", s.Amount)
+				err = fmt.Errorf("%v is not a valid number of devices", s.Amount)
 				break
 			}
 			for k := range int(s.Amount / One) {
@@ -55,7 +55,8 @@ func ParseSupply(text string) (s Supply, err error) {
 	return s, nil
 }
 
-// ParseSupplies reads what another program has announced. It leaves out what it cannot read: a later release may have another notation.
+// ParseSupplies parses the supplies that another process announced. It skips entries that it cannot parse, since a
+// later release may use another notation.
 func ParseSupplies(list []string) (has []Supply) {
 	for _, text := range list {
 		if s, err := ParseSupply(text); err == nil {
@@ -75,20 +76,20 @@ func parseIndices(list string) (all []int, err error) {
 		lo, err1 := strconv.ParseUint(first, 10, 16)
 		hi, err2 := strconv.ParseUint(last, 10, 16)
 		if err1 != nil || err2 != nil || hi < lo || hi-lo >= maxIndices {
-			return nil, fmt.Errorf("%q is not a list of indices, such as 0,2-3", Clip(list, 64))
+			return nil, fmt.Errorf("%q is not a list of device indices, such as 0,2-3", Clip(list, 64))
 		}
 		for i := lo; i <= hi; i++ {
 			all = append(all, int(i))
 		}
 		if len(all) > maxIndices {
-			return nil, fmt.Errorf("more than %d devices", maxIndices)
+			return nil, fmt.Errorf("the list has more than %d devices, which is the limit", maxIndices)
 		}
 	}
 	slices.Sort(all)
 	return slices.Compact(all), nil
 }
 
-// Takes returns how much of s a task that needs an amount holds: a part of a device takes it whole.
+// Takes returns how much of s is held by a task that needs the amount n. A fraction of a device takes the whole device.
 func (s *Supply) Takes(n Amount) Amount {
 	if s.Indices != nil {
 		return Count(n.Ceil())
@@ -96,7 +97,8 @@ func (s *Supply) Takes(n Amount) Amount {
 	return n
 }
 
-// Lacking returns the first named resource of which r needs more than a machine has; empty if there is enough of each. What belongs to the whole cluster does not count.
+// Lacking returns the first named resource that r needs more of than has supplies, or "" if there is enough of each.
+// Cluster-wide resources are ignored.
 func (r *Resources) Lacking(has []Supply) string {
 	for _, n := range r.Named {
 		if !IsClusterWide(n.Name) && !slices.ContainsFunc(has, func(s Supply) bool { return s.Name == n.Name && s.Takes(n.Amount) <= s.Amount }) {

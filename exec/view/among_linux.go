@@ -28,7 +28,7 @@ func (v *View) root(layers []string, n string, c *proc.Command, res *Result) (na
 		return namespaces, "", err
 	}
 	if needed := holder.Hides(c.Dir); needed != "" {
-		err = fmt.Errorf("they would hide %s", needed)
+		err = fmt.Errorf("mounting the job's files would hide this machine's %s, which commands need", needed)
 	} else {
 		namespaces, err = v.holder.Among(layers, n, v.at, c.Dir)
 	}
@@ -56,6 +56,7 @@ func (v *View) RunPlain(ctx context.Context, r *proc.Runner, c proc.Command, bef
 	}
 	defer namespaces[len(namespaces)-1].Close()
 	v.prepare(&c, namespaces)
+	c.Watch.Filter = appendFilter()
 	a := &appends{upper: v.Plain(), before: before, files: make(map[string]int64)}
 	if err := v.execute(ctx, r, c, nil, a, at, &res); err != nil {
 		res.fail(err)

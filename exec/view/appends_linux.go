@@ -5,42 +5,51 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 )
 
 // appends are the files that a command has opened to append, by the paths that it sees, with their sizes at that moment; changed: it has changed them
-// otherwise, too. One goroutine uses them until the command has ended.
+// otherwise, too. In an overlay, package files reports them. In an ordinary folder, a seccomp filter does.
 type appends struct {
-	upper  string           // the upper layer, or an ordinary folder
+	mu     sync.Mutex       // guards files
+	upper  string           // the ordinary folder
 	before map[string]Entry // what the folder had, by path
 	files  map[string]int64
-	tell   func(path string) // gets files that are only appended to, before they are opened; nil: it does not
 }
 
 const changed = -1
 
-// note records that a thread is going to open a path with these flags, which have O_APPEND.
+// begin records that a command's first write to a path is an append.
+func (a *appends) begin(path string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.files[path] = 0
+}
+
+// note records that a thread is going to open a path in an ordinary folder with these flags, which have O_APPEND.
 func (a *appends) note(path string, flags uint64) {
 	var st unix.Stat_t
 	err := unix.Lstat(filepath.Join(a.upper, path), &st)
 	if e, ok := a.before[strings.TrimPrefix(path, "/")]; err == nil && ok && e.Size == st.Size && e.MTime == st.Mtim.Nano() {
 		err = unix.ENOENT // the command has not written it yet
 	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	size, known := a.files[path]
 	if flags&unix.O_TRUNC != 0 || !known && err == nil || size == changed || st.Size < size {
 		st.Size = changed
 	}
 	a.files[path] = st.Size
-	if a.tell != nil && flags&unix.O_ACCMODE == unix.O_WRONLY && st.Size != changed {
-		a.tell(path)
-	}
 }
 
 // only reports whether the command has opened a file to append, and not changed it otherwise before it did so last. What it does afterwards without that flag
 // is not known.
 func (a *appends) only(path string) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	size, known := a.files[path]
 	return known && size != changed
 }

@@ -38,14 +38,15 @@ func callOf(n *notification) *call {
 	return nil
 }
 
-// appendFilter is what the kernel runs for each system call of a command, as it has that in memory. It notifies of files that are opened to append;
-// renameFilter does of renamed ones, too.
+// These are programs that the kernel runs for each system call of a command, as it has them in memory. A call that is
+// notified can fail with EINTR if the command handles signals, so a command gets the one that notifies of the least.
 var (
-	appendFilter = sync.OnceValue(func() []byte { return filterProgram(false) })
-	renameFilter = sync.OnceValue(func() []byte { return filterProgram(true) })
+	baseFilter   = sync.OnceValue(func() []byte { return filterProgram(false, false) })
+	appendFilter = sync.OnceValue(func() []byte { return filterProgram(true, false) }) // also of opens with O_APPEND
+	renameFilter = sync.OnceValue(func() []byte { return filterProgram(false, true) }) // also of renames
 )
 
-func filterProgram(renames bool) (b []byte) {
+func filterProgram(appends, renames bool) (b []byte) {
 	const (
 		load     = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
 		ifEqual  = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K
@@ -56,9 +57,9 @@ func filterProgram(renames bool) (b []byte) {
 		atArgs   = 16 // each has 8 bytes, the lower ones first
 	)
 	notify := unix.SockFilter{Code: end, K: unix.SECCOMP_RET_USER_NOTIF}
-	var program []unix.SockFilter
+	program := lockFilter()
 	for _, c := range calls {
-		if c.flags == none && !renames {
+		if c.flags == none && !renames || c.flags != none && !appends {
 			continue
 		}
 		what := []unix.SockFilter{notify}

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/view/files"
 	"github.com/filchsched/filch/exec/view/tree"
 )
@@ -24,11 +25,13 @@ type left struct {
 	xattrs   string // begins the names of the overlay's attributes
 	began    int64  // when the command did, in nanoseconds since 1970
 	appended *appends
-	chowns   bool // see View
+	creator  *proc.User // see View
+	failed   bool       // the command has
 
 	needs   []Need // why the command has to run at home
 	there   []item
 	deleted []Change
+	times   []Change         // see Result
 	severed map[version]bool // files with several names of which one is deleted: the overlay does not say that it has copied them
 }
 
@@ -73,7 +76,7 @@ func (l *left) changes(ctx context.Context, before string) ([]Change, error) {
 		if i.From != "" {
 			e, err := l.m.Find(ctx, i.From)
 			if err != nil || e == nil {
-				return nil, fmt.Errorf("%s, which has the contents of %s, is not there any more: %w", i.From, i.Path, errors.Join(err, fs.ErrNotExist))
+				return nil, fmt.Errorf("the file %s no longer exists on the job's home node, but the command renamed or linked it to %s: %w", i.From, i.Path, errors.Join(err, fs.ErrNotExist))
 			}
 			i.Source = l.entry(i.From, e)
 		}
@@ -94,13 +97,17 @@ func (l *left) folder(ctx context.Context, path, at, shows string, before *tree.
 	if err != nil {
 		return err
 	}
+	var above unix.Stat_t
+	if err := unix.Lstat(at, &above); err != nil {
+		return &fs.PathError{Op: "stat", Path: at, Err: err}
+	}
 	seen := make(map[string]bool, len(names)) // true: it is there
 	for _, name := range names {
 		was, err := l.find(ctx, before, filepath.Join(path, name.Name()))
 		if err != nil {
 			return err
 		}
-		there, err := l.look(ctx, filepath.Join(path, name.Name()), filepath.Join(at, name.Name()), shows, was)
+		there, err := l.look(ctx, filepath.Join(path, name.Name()), filepath.Join(at, name.Name()), shows, was, &above)
 		if err != nil {
 			return err
 		}
@@ -163,7 +170,7 @@ func (l *left) move(ctx context.Context, path, from string, e, folder *tree.Entr
 	if err != nil {
 		return err
 	}
-	i := item{Change: Change{Entry: l.entry(path, e), Op: Created}, before: before}
+	i := item{Change: Change{Entry: l.entry(path, e), Op: Created, Retouched: true}, before: before}
 	if before != nil {
 		i.Op = Changed
 	}
@@ -205,14 +212,14 @@ func (l *left) entry(path string, e *tree.Entry) Entry {
 	mode, _, _ := l.m.Owner(e)
 	is := Entry{Path: path, Mode: fileMode(mode), MTime: e.MTime, Link: e.Link}
 	if is.Mode.IsRegular() {
-		is.Size = e.Size
+		is.Size, is.Version = e.Size, tree.Version(e.Ino, e.CTime)
 	}
 	return is
 }
 
 // look records what the upper layer has at path, and reports whether the command sees anything there. shows is the folder of the home that is merged into the
-// one above; before is what was at path.
-func (l *left) look(ctx context.Context, path, at, shows string, before *tree.Entry) (there bool, err error) {
+// one above; before is what was at path, and above describes the folder of the upper layer that has it.
+func (l *left) look(ctx context.Context, path, at, shows string, before *tree.Entry, above *unix.Stat_t) (there bool, err error) {
 	var st unix.Stat_t
 	if err := unix.Lstat(at, &st); err != nil {
 		return false, &fs.PathError{Op: "stat", Path: at, Err: err}
@@ -228,8 +235,8 @@ func (l *left) look(ctx context.Context, path, at, shows string, before *tree.En
 		i.Op = Changed
 	}
 	alike := before != nil && before.Mode&unix.S_IFMT == st.Mode&unix.S_IFMT
-	if l.chowns && l.isGiven(&st, at, before, alike) {
-		l.needs = append(l.needs, Need{path, errOwner})
+	if why := l.givenAway(&st, above, at, before, alike); why != nil {
+		l.needs = append(l.needs, Need{path, why})
 	}
 	if isFolder(before) && !alike {
 		if err := l.replaced(ctx, path, "", before, make(map[string]bool)); err != nil {
@@ -241,14 +248,24 @@ func (l *left) look(ctx context.Context, path, at, shows string, before *tree.En
 		if alike {
 			i.Op = l.attributes(&i, i.MTime != before.MTime && i.MTime < l.began)
 		}
-		l.there = append(l.there, i)
 		if shows, err = l.shown(ctx, at, shows); err != nil {
 			return true, err
+		}
+		i.Fresh = shows == ""
+		i.Retouched = !i.Fresh || above.Mode&^st.Mode&unix.S_ISGID != 0
+		l.there = append(l.there, i)
+		if alike && i.MTime != before.MTime && path != "/tmp" && path != "/var/tmp" {
+			l.times = append(l.times, Change{Entry: i.Entry, Op: Attributes, Was: l.entry(path, before)})
+		}
+		if l.failed && l.xattrs == rootXattrs && shows == path && len(path) > files.MaxRedirect {
+			l.needs = append(l.needs, Need{path, errDeep}) // once a folder is copied up, the attempt to move it is not seen
 		}
 		return true, l.folder(ctx, path, at, shows, before)
 	case unix.S_IFLNK:
 		if i.Link, err = os.Readlink(at); alike && before.Link == i.Link {
-			i.Op = 0
+			if i.Op = 0; i.MTime != before.MTime {
+				l.times = append(l.times, Change{Entry: i.Entry, Op: Attributes, Was: l.entry(path, before)})
+			}
 		}
 	case unix.S_IFREG:
 		i.Size, i.File = st.Size, at
@@ -257,6 +274,7 @@ func (l *left) look(ctx context.Context, path, at, shows string, before *tree.En
 		}
 		_, i.copied = l.xattr(at, "origin")
 		i.copied = i.copied || alike && before.Nlink > 1 // the overlay does not say so of these
+		i.Fresh, i.Retouched = !i.copied, st.Ctim != st.Mtim
 		if i.copied && shows != "" {
 			i.source = filepath.Join(shows, filepath.Base(path))
 		}
@@ -273,18 +291,6 @@ func (l *left) look(ctx context.Context, path, at, shows string, before *tree.En
 	}
 	l.there = append(l.there, i)
 	return true, err
-}
-
-// isGiven reports whether a command has given a file to another user.
-func (l *left) isGiven(st *unix.Stat_t, at string, before *tree.Entry, alike bool) bool {
-	if _, copied := l.xattr(at, "origin"); copied {
-		if !alike {
-			return false // it was moved here, with its owner
-		}
-		_, uid, gid := l.m.Owner(before)
-		return st.Uid != uid || st.Gid != gid
-	}
-	return st.Uid != 0 && (before == nil || st.Uid != before.UID)
 }
 
 // isScratch reports whether a path is where programs leave pipes that they do not need any more.

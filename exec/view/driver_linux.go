@@ -97,7 +97,7 @@ func (v *View) placeDriver(ctx context.Context, m moment) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("cannot show the driver of this machine's GPU: %w", err)
+		return fmt.Errorf("cannot give the command access to this machine's GPU driver: %w", err)
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ import (
 // A View needs Linux. Elsewhere there is none.
 type View struct{}
 
-var errPlatform = fmt.Errorf("a command sees the files of another machine on Linux only, and this is %s (%w)", runtime.GOOS, errors.ErrUnsupported)
+var errPlatform = fmt.Errorf("mounting the files of another machine requires Linux, but this system is %s (%w)", runtime.GOOS, errors.ErrUnsupported)
 
 // Probe returns an error that says why there is no View here.
 func Probe(string) error { return errPlatform }
@@ -47,3 +47,6 @@ func (*View) Offer(string, *tree.Entry, []byte) {}
 
 // Close does nothing here.
 func (*View) Close() error { return nil }
+
+// HasAttributes returns false here.
+func HasAttributes(string) bool { return false }

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // otherHome is the variable that has this program serve a home in another process: one of another user, or one that is killed. It names the folder of the home.
@@ -92,6 +92,7 @@ func (o *other) see(t testing.TB, script string) (e end) {
 
 // TestAnOrdinaryUserHasViews runs the jobs on a node of another user, which may use /dev/fuse and namespaces of users, as most machines let it.
 func TestAnOrdinaryUserHasViews(t *testing.T) {
+	t.Parallel()
 	local, far := newHome(t), newHome(t)
 	const asAnn = `mknod fuse c 10 229 && chmod 666 fuse && mount --bind fuse /dev/fuse &&
 		exec setpriv --reuid 1234 --regid 1234 --clear-groups "$@"`
@@ -157,26 +158,16 @@ func TestNothingIsLeftOfAKilledProcess(t *testing.T) {
 	if err := o.ask.Encode("touch /tmp/on; (setsid sleep 76543 &); sleep 76543"); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the command has not started", func() bool { return len(processesWith(t, "76543")) >= 2 })
+	steady.Until(t, "the command has started", func() bool { return len(processesWith(t, "76543")) >= 2 })
 	if len(processesWith(t, o.dir)) == 0 {
 		t.Fatal("there is no holder")
 	}
 	if err := o.Process.Signal(syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "processes are left", func() bool { return len(processesWith(t, "76543")) == 0 && len(processesWith(t, o.dir)) == 0 })
+	steady.Until(t, "no process is left", func() bool { return len(processesWith(t, "76543")) == 0 && len(processesWith(t, o.dir)) == 0 })
 	mounts, err := os.ReadFile("/proc/self/mounts")
 	if err != nil || strings.Contains(string(mounts), o.dir) {
 		t.Errorf("%v, mounted:\n%s", err, mounts)
-	}
-}
-
-// await returns when something holds.
-func await(t testing.TB, what string, holds func() bool) {
-	t.Helper()
-	for late := time.Now().Add(20 * time.Second); !holds(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(late) {
-			t.Fatal(what)
-		}
 	}
 }

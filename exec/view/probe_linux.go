@@ -31,11 +31,11 @@ func Probe(dir string) error {
 	}
 	namespaces, err := v.holder.Root([]string{"1/lower"}, "1")
 	if err != nil {
-		const what = "files of another machine cannot be changed in %s: %w (%w): have the node keep its data on another file system, in a container on a volume"
+		const what = "files of another machine cannot be modified in %s: %w (%w): put the node's data directory on another file system (in a container, on a volume)"
 		return fmt.Errorf(what, dir, err, errors.ErrUnsupported)
 	}
 	defer namespaces[len(namespaces)-1].Close()
-	s, socket, err := newServer(nil, "", nil)
+	s, socket, err := newServer(nil, "", nil, func(Lock) {})
 	if err != nil {
 		return err
 	}
@@ -88,14 +88,14 @@ func (o *obstacles) remedy() string {
 	case o.container:
 		return ": start the container with --cap-add SYS_ADMIN --device /dev/fuse"
 	case errors.Is(o.fuse, fs.ErrNotExist):
-		return ": load the kernel's module for it (sudo modprobe fuse)"
+		return ": load the FUSE kernel module (sudo modprobe fuse)"
 	case errors.Is(o.fuse, fs.ErrPermission):
 		return ": let all users open /dev/fuse, as most systems do (sudo chmod 666 /dev/fuse)"
 	case o.disabled:
-		return ": allow namespaces of users (sudo sysctl -w user.max_user_namespaces=10000 kernel.unprivileged_userns_clone=1)"
+		return ": enable user namespaces (sudo sysctl -w user.max_user_namespaces=10000 kernel.unprivileged_userns_clone=1)"
 	case o.confined:
 		const profile = "abi <abi/4.0>,\\nprofile filch %s flags=(unconfined) { userns, }\\n"
-		return ": give the program a profile of AppArmor that allows it (printf '" + fmt.Sprintf(profile, o.program) +
+		return ": allow it with an AppArmor profile (printf '" + fmt.Sprintf(profile, o.program) +
 			"' | sudo tee /etc/apparmor.d/filch && sudo apparmor_parser -r /etc/apparmor.d/filch)"
 	}
 	return ""

@@ -19,12 +19,14 @@ type running struct {
 	inode  uint64
 	cancel context.CancelCauseFunc
 
+	appends *appends
+
 	mu    sync.Mutex
 	needs []Need
 }
 
 // errNeeds is why a command was ended that has to run at home.
-var errNeeds = errors.New("it needs files that its home does not give out")
+var errNeeds = errors.New("the command must run on the job's home node, because it needs files that are not available to other nodes")
 
 // execute runs c, which finds the home's files below at, and ends what it leaves behind. a gets the files that c has only appended to. Without a moment these are in an
 // ordinary folder.
@@ -35,7 +37,7 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m mo
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	one := &running{inode: inode, cancel: cancel}
+	one := &running{inode: inode, cancel: cancel, appends: a}
 	var renames func(string)
 	if v.xattrs == userXattrs && m != nil {
 		c.Watch.Filter = renameFilter()
@@ -45,7 +47,13 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m mo
 			}
 		}
 	}
-	s, socket, err := newServer(a, at, renames)
+	locks := make(map[Lock]bool) // only the server uses it until it has ended
+	s, socket, err := newServer(a, at, renames, func(l Lock) {
+		if !locks[l] {
+			locks[l] = true
+			v.checkLock(ctx, m, one, l)
+		}
+	})
 	if err != nil {
 		return err
 	}
@@ -63,6 +71,7 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m mo
 		behind.waiting = m.Waiting
 	}
 	err = s.end(behind)
+	res.Locks = slices.Collect(maps.Keys(locks))
 	v.mu.Lock()
 	delete(v.running, inode)
 	v.mu.Unlock()
@@ -81,6 +90,34 @@ func (v *View) needs(thread uint32, path string, why error) {
 	for _, one := range v.commandOf(int(thread)) {
 		one.end(path, why)
 	}
+}
+
+// A watcher passes on to the commands of a View what package files sees them do.
+type watcher struct{ *View }
+
+func (w watcher) Appends(thread uint32, path string, writeOnly bool) {
+	if one := w.owning(thread); one != nil {
+		one.appends.begin(path)
+		if writeOnly && w.appends != nil {
+			w.appends(path)
+		}
+	}
+}
+
+func (w watcher) MovesDeep(thread uint32, path string) {
+	if one := w.owning(thread); one != nil {
+		one.end(path, errDeep)
+	}
+}
+
+// owning returns the command to which a thread belongs, or nil if that is not known.
+func (v *View) owning(thread uint32) *running {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if all := v.commandOf(int(thread)); len(all) == 1 {
+		return all[0]
+	}
+	return nil
 }
 
 // end ends a command that has to run at home.

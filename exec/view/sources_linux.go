@@ -64,6 +64,10 @@ func (l *left) findSources(ctx context.Context) error {
 		}
 		if i.From != "" {
 			i.File = ""
+			// Renaming one link of a file onto another does nothing at home, but the overlay takes them for two files.
+			if was := i.before; was != nil && was.Nlink > 1 && l.severed[version{was.Size, was.MTime}] {
+				l.needs = append(l.needs, Need{i.Path, ErrNames})
+			}
 		}
 		switch {
 		case i.From == i.Path && i.From != "": // it has kept its contents

@@ -1,6 +1,7 @@
 package view
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"slices"
@@ -20,6 +21,8 @@ type Entry struct {
 	Size  int64       // bytes, of a file
 	MTime int64       // when its contents changed last, in nanoseconds since 1970
 	Link  string      // of a symbolic link: where it leads to. Of a file with several new names: the one that brings the contents
+
+	Version uint64 // of a regular file of the home, as tree.Version returns it; 0: not known
 }
 
 // A Change is a difference between what the home had when a command began and what the command left.
@@ -30,6 +33,9 @@ type Change struct {
 	Was    Entry  // what the home had at this path when the command began; the zero Entry: nothing
 	Source Entry  // and at From
 	File   string // where the contents are on this machine until Result.Close, of a file that is Created or Changed and has no From
+
+	Fresh     bool // the command has created this file or folder, rather than written to or renamed one of the home
+	Retouched bool // its mode may be from chmod(2) or from another place, rather than from its creation at this path
 }
 
 // An Op is a kind of change.
@@ -47,6 +53,19 @@ func (o Op) String() string {
 	return [...]string{"unchanged", "created", "changed", "attributes", "deleted"}[o]
 }
 
+// A Lock is one that a command has taken on a file or directory, or tried to take.
+type Lock struct {
+	Path      string // absolute among the home's files
+	Record    bool   // it was taken with fcntl(2) instead of flock(2)
+	Exclusive bool
+}
+
+// A Locker is a files.Home that is asked before a command first takes a lock on one of its files. If MayLock returns
+// an error, the command is ended with that as its Need.
+type Locker interface {
+	MayLock(context.Context, Lock) error
+}
+
 // A Need is a file without which a command cannot go on.
 type Need struct {
 	Path string
@@ -55,23 +74,37 @@ type Need struct {
 
 // AtHome reports whether only the home itself can run the command. Else the home that the caller has made returned an error.
 func (n *Need) AtHome() bool {
-	return slices.ContainsFunc([]error{files.ErrWithheld, files.ErrUnlisted, files.ErrSpecial, files.ErrUnreadable, ErrNames, ErrRename, errOwner, errBehind}, func(why error) bool {
+	return slices.ContainsFunc([]error{files.ErrWithheld, files.ErrUnlisted, files.ErrSpecial, files.ErrUnreadable, ErrNames, ErrRename, errOwner, ErrAttributes, errBehind}, func(why error) bool {
 		return errors.Is(n.Why, why)
 	})
 }
 
 // Reasons of Needs that a folder without an overlay does not have.
 var (
-	ErrNames  = errors.New("it has several names (hard links), and would be changed under one of them only")
-	errOwner  = errors.New("its owner changes")
-	ErrRename = errors.New("an ordinary user's node cannot rename folders of the home")
-	errBehind = errors.New("the command has ended and left it behind, and it still works")
+	ErrNames  = errors.New("the file has several hard links, and a change made on another node would reach only one of the file's names")
+	errOwner  = errors.New("the command changes the file's owner, which is not possible from another node")
+	ErrRename = errors.New("the command renames a directory, which is possible from another node only if that node runs as root")
+	errDeep   = error(deepRename{})
+	errBehind = errors.New("the command has exited, but a background process that it started is still active")
 )
+
+// ErrAttributes is the reason of a Need for a file that has got attributes which do not travel.
+var ErrAttributes = errors.New("the command sets the file's group, ACL or extended attributes, which is not possible from another node")
+
+// deepRename is ErrRename on a node that runs as root.
+type deepRename struct{}
+
+func (deepRename) Is(target error) bool { return target == ErrRename }
+func (deepRename) Error() string {
+	return "the directory's path is too long for a command on another node to move it"
+}
 
 // A Result is how a command ended, with what it changed: deletions first and children before their folders, then the rest, folders before their children.
 type Result struct {
 	proc.Result
 	Changes []Change
+	Times   []Change // folders and links of the home that have only got a new modification time, as changes of Attributes
+	Locks   []Lock
 	Aside   error  // why the command has not found the home's files at their path (View.At), but by relative paths only; nil: it has
 	Needs   []Need // not empty: the command was ended, has no results, and has to run elsewhere
 

@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
@@ -33,8 +36,9 @@ type View struct {
 	driver  *driver           // of this machine's GPU; nil: there is none
 	placed  bool              // commands find the driver; guarded by placing
 	appends func(path string) // see files.Appender; nil: the home is none
+	locker  Locker            // nil: the home is none
 	at      string            // see At
-	chowns  bool              // commands are root, also at home, and may give files to other users
+	creator *proc.User        // owns the files that commands create; nil: commands cannot give files to others
 
 	placing  sync.Mutex
 	removing sync.WaitGroup // the folders of former commands
@@ -67,9 +71,11 @@ func New(dir string, h files.Home, o files.Owner, u *proc.User) (*View, error) {
 	v.holder.Fuse = nil // it is the server's
 	v.driver = findDriver("")
 	v.lower = &homes{s, h}
+	v.locker, _ = h.(Locker)
 	if a, ok := h.(files.Appender); ok {
 		v.appends = a.Appends
 	}
+	s.Watch(watcher{v})
 	if err := v.holder.Ready(); err != nil {
 		return nil, errors.Join(err, v.Close())
 	}
@@ -96,7 +102,7 @@ func start(p *holder.Plan, o *files.Owner) (*View, error) {
 		return nil, err
 	}
 	p.Dir = dir
-	v := &View{dir: dir, xattrs: rootXattrs, running: make(map[uint64]*running), chowns: !p.Own && o.UID == 0}
+	v := &View{dir: dir, xattrs: rootXattrs, running: make(map[uint64]*running)}
 	if p.Own {
 		v.xattrs = userXattrs
 		if int(p.Runs.UID) != os.Geteuid() {
@@ -109,12 +115,16 @@ func start(p *holder.Plan, o *files.Owner) (*View, error) {
 			v.user.Groups = o.Groups
 		}
 	}
+	if !p.Own {
+		v.creator = cmp.Or(v.user, &proc.User{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid())})
+	}
 	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
 		return nil, err
 	}
 	if err := v.makeFolders(dir, holder.View); err != nil {
 		return nil, err
 	}
+	_ = unix.Removexattr(dir, defaultACL) // files of commands must not inherit an ACL of this machine
 	if v.holder, err = holder.Start(p); err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
@@ -175,19 +185,21 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 		return res
 	}
 	v.prepare(&c, namespaces)
-	a := &appends{upper: filepath.Join(scratch, "upper"), files: make(map[string]int64), tell: v.appends}
+	a := &appends{upper: filepath.Join(scratch, "upper"), files: make(map[string]int64)}
 	err = v.execute(ctx, r, c, m, a, at, &res)
 	namespaces[len(namespaces)-1].Close()
-	switch {
+	switch ctx, wanted := Collection(ctx, res.State); {
 	case err != nil:
 		res.fail(err)
-	case len(res.Needs) > 0 || res.State == task.Cancelled || errors.As(res.Err, new(*proc.StartError)):
+	case len(res.Needs) > 0 || !wanted || errors.As(res.Err, new(*proc.StartError)):
 	default:
-		l := left{m: m, upper: a.upper, xattrs: v.xattrs, appended: a, chowns: v.chowns}
+		l := left{m: m, upper: a.upper, xattrs: v.xattrs, appended: a, creator: v.creator, failed: res.State == task.Failed}
 		if res.Changes, err = l.changes(ctx, filepath.Join(scratch, "root")); err != nil {
-			res.fail(fmt.Errorf("cannot see what the command made: %w", err))
+			res.fail(fmt.Errorf("cannot collect the command's result files: %w", err))
 		} else if res.Needs = l.needs; len(l.needs) > 0 {
 			res.Changes = nil
+		} else {
+			res.Times = l.times
 		}
 	}
 	return res
@@ -212,7 +224,7 @@ func (v *View) layers(ctx context.Context, m moment) (all []string, err error) {
 
 // prepare has c enter the namespaces.
 func (v *View) prepare(c *proc.Command, namespaces []*os.File) {
-	c.Watch = &proc.Watch{Filter: appendFilter(), MaxFiles: v.holder.MaxFiles, Namespaces: namespaces, Owner: v.owner}
+	c.Watch = &proc.Watch{Filter: baseFilter(), MaxFiles: v.holder.MaxFiles, Namespaces: namespaces, Owner: v.owner}
 	c.User = v.user
 	if c.Env != nil && !slices.ContainsFunc(c.Env, func(kv string) bool { return strings.HasPrefix(kv, "PWD=") }) {
 		c.Env = append(slices.Clone(c.Env), "PWD="+c.Dir)

@@ -18,6 +18,7 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/exec/view/files"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // TestProbe has this machine answer that it can show files, as the tests below prove.
@@ -50,6 +51,7 @@ func TestAnObstacleHasARemedy(t *testing.T) {
 
 // TestJobsInAViewAreAsAtHome runs each job twice: at home, and in a view.
 func TestJobsInAViewAreAsAtHome(t *testing.T) {
+	t.Parallel()
 	local, far := newHome(t), newHome(t)
 	v, r := far.view(t), newRunner(t)
 	for _, j := range jobs {
@@ -308,7 +310,7 @@ func TestACommandStartsAsAtHome(t *testing.T) {
 		{proc.Command{Argv: []string{"lost"}}, "", "interpreter", 127},
 		{proc.Command{Argv: []string{"alien"}}, "", "not a program", 126},
 		{proc.Command{Argv: []string{"true"}, Dir: "/home/ann/none"}, "", "working directory", 126},
-		{proc.Command{Argv: []string{"sleep", "100"}, Timeout: 50 * time.Millisecond}, "", "time-out", 124},
+		{proc.Command{Argv: []string{"sleep", "100"}, Timeout: 50 * time.Millisecond}, "", "timeout", 124},
 	} {
 		if c.command.Dir == "" {
 			c.command.Dir = project
@@ -342,6 +344,7 @@ func TestWhatACommandLeavesBehind(t *testing.T) {
 
 // TestWhatWaitsForTheHomeMayFinish: it is not idle, however long the home takes.
 func TestWhatWaitsForTheHomeMayFinish(t *testing.T) {
+	t.Parallel()
 	h := newHome(t)
 	v, r := h.view(t), newRunner(t)
 	h.begin(t, "mkdir d; echo 1 >d/a")
@@ -363,12 +366,15 @@ func TestWhatStillWorksIsNamed(t *testing.T) {
 	defer c.Wait()
 	defer c.Process.Kill()
 	mine := namespaceOf(os.Getpid())
-	await(t, "there is no process in another namespace", func() bool { return namespaceOf(c.Process.Pid) != mine })
+	steady.Until(t, "the shell runs in another namespace", func() bool {
+		name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", c.Process.Pid)) // unshare has the namespace before it starts the shell
+		return string(name) == "sh\n" && namespaceOf(c.Process.Pid) != mine
+	})
 	left := rest{ctx: t.Context(), inode: namespaceOf(c.Process.Pid), began: time.Now().Add(-workPatience)}
 	if _, ok := left.look(); !ok || left.works != "sh" {
 		t.Errorf("%q still works, %v", left.works, ok)
 	}
-	await(t, "it is not killed", func() bool { return namespaceOf(c.Process.Pid) == 0 })
+	steady.Until(t, "the process is killed", func() bool { return namespaceOf(c.Process.Pid) == 0 })
 	if all := processesIn(0); len(all) > 0 {
 		t.Errorf("%v have ended, and count as those of a command", all)
 	}

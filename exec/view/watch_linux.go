@@ -16,18 +16,19 @@ type server struct {
 	at      string        // where the command has the home's files; "": it is their root
 	appends *appends      // to be read when the server has ended
 	renames func(string)  // gets the paths of files before they are renamed; nil: the filter does not notify of that
+	locks   func(Lock)    // gets each lock before it is taken
 	socket  int           // from which the listeners come
 	stop    int           // an eventfd, readable when the server has to end
 	over    chan struct{} // closed when serve returns
 }
 
 // newServer returns a running server, and the socket that takes its listeners.
-func newServer(a *appends, at string, renames func(path string)) (*server, *os.File, error) {
+func newServer(a *appends, at string, renames func(path string), locks func(Lock)) (*server, *os.File, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, nil, err
 	}
-	s := &server{at: at, appends: a, renames: renames, socket: pair[0], over: make(chan struct{})}
+	s := &server{at: at, appends: a, renames: renames, locks: locks, socket: pair[0], over: make(chan struct{})}
 	if s.stop, err = unix.Eventfd(0, unix.EFD_CLOEXEC); err != nil {
 		unix.Close(pair[0])
 		unix.Close(pair[1])
@@ -59,7 +60,7 @@ func (s *server) end(rest *rest) error {
 	_, _ = unix.Write(s.stop, binary.NativeEndian.AppendUint64(nil, 1))
 	_ = unix.Shutdown(s.socket, unix.SHUT_RD)
 	<-s.over
-	return errors.New("a process that the command has left behind cannot be ended, so its files may still change")
+	return errors.New("cannot stop a process that the command left running, so the command's output files may still change")
 }
 
 // serve is the life of the server's goroutine.
@@ -140,6 +141,10 @@ func (s *server) answer(listener int) bool {
 
 // note looks at what a thread is going to do. The thread waits until note returns.
 func (s *server) note(n *notification) {
+	if l, ok := lockOf(n, s.at); ok {
+		s.locks(l)
+		return
+	}
 	c := callOf(n)
 	if c == nil {
 		return

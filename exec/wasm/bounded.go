@@ -15,31 +15,33 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 )
 
-// What a confined program may make: the machine is another one's.
+// Limits on the files and output of a confined program, which runs on a machine that belongs to someone else.
 const (
-	maxFiles   = 100_000 // files, folders and links
-	maxWritten = 4 << 30 // bytes in all files together
-	maxOutput  = 1 << 30 // bytes on each of its streams
+	maxFiles   = 100_000 // new files, directories and links
+	maxWritten = 4 << 30 // total bytes written to files
+	maxOutput  = 1 << 30 // bytes on each output stream
 )
 
-// A limitError ends a program, as the value of a panic in a call to its host. An error number would not: a program that ignores it would succeed with a part of its results.
+// A limitError is the value with which a host function panics to terminate a program that exceeded a limit. Returning
+// an errno would not do: a program that ignored it would succeed with incomplete results.
 type limitError string
 
 func (e limitError) Error() string {
-	return "ended at this node's limit of " + string(e) + ": divide the work among more commands"
+	return "stopped at this node's limit of " + string(e) + ": split the work into more commands"
 }
 
-// An allowance is what one run of a confined program may still make. All its folders share it.
+// An allowance is the remaining quota of files and bytes for one run of a confined program. All of the program's
+// directories share it.
 type allowance struct {
 	files int
 	bytes int64
-	roots []*os.Root // of its folders
+	roots []*os.Root // the program's directories
 
-	home     *os.Root // the one of roots that is proc.ConfinedHome; nil: none
+	home     *os.Root // the element of roots that is mounted as proc.ConfinedHome, or nil
 	appended bool     // the program has opened a file for appending
 }
 
-// write counts bytes, and ends the program beyond the limit.
+// write charges n bytes to the allowance, and terminates the program if that exceeds the limit.
 func (a *allowance) write(n int64) {
 	if n > a.bytes {
 		panic(limitError(fmt.Sprintf("%d GiB written to files", maxWritten>>30)))
@@ -47,25 +49,27 @@ func (a *allowance) write(n int64) {
 	a.bytes -= max(n, 0)
 }
 
-// close records whether the program has appended, and closes the folders.
+// close records whether the program appended to a file, and closes the directories.
 func (a *allowance) close() {
 	if a.appended && a.home != nil {
-		_ = a.home.WriteFile(proc.ConfinedAppended, nil, 0o666) // else the home reports a conflict if two commands append
+		// Without this marker, the home node reports a conflict if two commands append.
+		_ = a.home.WriteFile(proc.ConfinedAppended, nil, 0o666)
 	}
 	for _, root := range a.roots {
 		root.Close()
 	}
 }
 
-// A boundedFolder is a folder that a program cannot leave, whatever links are in it. The kernel keeps it from the contents of other files, but not from
-// asking for their sizes and changing their times.
+// A boundedFolder is a directory that a program cannot escape from, even through symbolic links. Landlock already
+// denies access to the contents of outside files, but would still let the program read their sizes and change their
+// timestamps.
 type boundedFolder struct {
 	sys.FS
 	root *os.Root
 	left *allowance
 }
 
-// newBoundedFolder opens a folder, which stays open until left is closed.
+// newBoundedFolder opens a directory, which stays open until left is closed.
 func newBoundedFolder(path string, left *allowance) (*boundedFolder, error) {
 	root, err := os.OpenRoot(path)
 	if err != nil {
@@ -75,19 +79,21 @@ func newBoundedFolder(path string, left *allowance) (*boundedFolder, error) {
 	return &boundedFolder{folder{sysfs.DirFS(path)}, root, left}, nil
 }
 
-// refuses returns why a program may not use a path. follow: what a link at its end names counts, not the link.
+// refuses returns EPERM if path escapes from the directory, and 0 otherwise. If follow is true, a symbolic link in the
+// last element is followed.
 func (b *boundedFolder) refuses(path string, follow bool) sys.Errno {
 	look := b.root.Lstat
 	if follow {
 		look = b.root.Stat
 	}
 	if _, err := look(path); err != nil && !errors.As(err, new(syscall.Errno)) {
-		return sys.EPERM // it leads out: no system call has failed
+		return sys.EPERM // an error that is not an errno means that the path escapes
 	}
 	return 0
 }
 
-// makes counts a file unless it exists, and returns why there may be none. It ends the program beyond the limit.
+// makes charges the allowance for a new file unless path exists, and terminates the program if that exceeds the limit.
+// Like refuses, it returns an error if path escapes.
 func (b *boundedFolder) makes(path string) sys.Errno {
 	if _, err := b.root.Lstat(path); err != nil {
 		if b.left.files--; b.left.files < 0 {
@@ -195,13 +201,14 @@ func (b *boundedFolder) Unlink(path string) sys.Errno {
 	return b.FS.Unlink(path)
 }
 
-// A boundedFile counts what a program writes. Holes count, too: not all file systems have them.
+// A boundedFile charges a program's writes to its allowance. Holes count too, since not all file systems support sparse
+// files.
 type boundedFile struct {
 	sys.File
 	left *allowance
 }
 
-// reaches counts the bytes by which the file would have to grow to have that size.
+// reaches charges for the bytes by which the file must grow to reach size.
 func (f *boundedFile) reaches(size int64) {
 	if is, errno := f.Stat(); errno == 0 && size > is.Size {
 		f.left.write(size - is.Size)
@@ -230,7 +237,7 @@ func (f *boundedFile) Truncate(size int64) sys.Errno {
 	return f.File.Truncate(size)
 }
 
-// A boundedWriter takes so many bytes, and then ends the program.
+// A boundedWriter terminates the program once it has written more than left bytes.
 type boundedWriter struct {
 	to   io.Writer
 	left int

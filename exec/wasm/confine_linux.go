@@ -13,13 +13,15 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 )
 
-// noReserve has the kernel hand out more addresses than it has memory.
+// noReserve is the mmap flag that lets a mapping be larger than the available memory.
 const noReserve = unix.MAP_NORESERVE
 
-// leastLandlock is the version of Landlock from which on it also keeps a process from cutting off files (Linux 6.2).
+// leastLandlock is the first Landlock version that can also prevent truncation of files (Linux 6.2).
 const leastLandlock = 3
 
-// usable is what a confined process may do below its folders; all else, and everything elsewhere, is refused. It executes nothing and makes no devices.
+// usable lists the operations that a confined process may perform within its directories. The remaining operations in
+// handled, such as executing files and creating devices, are denied everywhere. Outside its directories, all are
+// denied.
 const (
 	usable = unix.LANDLOCK_ACCESS_FS_READ_FILE | unix.LANDLOCK_ACCESS_FS_READ_DIR | unix.LANDLOCK_ACCESS_FS_WRITE_FILE | unix.LANDLOCK_ACCESS_FS_TRUNCATE |
 		unix.LANDLOCK_ACCESS_FS_REMOVE_DIR | unix.LANDLOCK_ACCESS_FS_REMOVE_FILE | unix.LANDLOCK_ACCESS_FS_MAKE_DIR | unix.LANDLOCK_ACCESS_FS_MAKE_REG |
@@ -27,16 +29,16 @@ const (
 	handled = usable | unix.LANDLOCK_ACCESS_FS_EXECUTE | unix.LANDLOCK_ACCESS_FS_MAKE_CHAR | unix.LANDLOCK_ACCESS_FS_MAKE_BLOCK | unix.LANDLOCK_ACCESS_FS_MAKE_FIFO | unix.LANDLOCK_ACCESS_FS_MAKE_SOCK
 )
 
-// Confines returns why this machine cannot confine a program; nil: it can.
+// Confines returns nil if this machine can confine a program, and the reason otherwise.
 func Confines() error {
 	version, _, errno := unix.Syscall(unix.SYS_LANDLOCK_CREATE_RULESET, 0, 0, unix.LANDLOCK_CREATE_RULESET_VERSION)
 	switch {
 	case errno != 0:
-		return fmt.Errorf("the kernel has no Landlock, or does not use it (lsm=landlock,… on its command line): %w", errno)
+		return fmt.Errorf("the kernel lacks Landlock or has it disabled (enable it with lsm=landlock,… on the kernel command line): %w", errno)
 	case version < leastLandlock:
-		return errors.New("that takes Linux 6.2 or newer")
+		return errors.New("the sandbox requires Linux 6.2 or newer")
 	case len(callsOfSystem) == 0:
-		return errors.New("that takes a processor other than " + runtime.GOARCH)
+		return errors.New("the sandbox does not support the architecture " + runtime.GOARCH)
 	}
 	if _, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_GET_NO_NEW_PRIVS, 0, 0); errno != 0 {
 		return errors.New("this filch was built with cgo: build it with CGO_ENABLED=0")
@@ -44,10 +46,10 @@ func Confines() error {
 	return nil
 }
 
-// confine leaves this process nothing but what is below some folders. Another call can only take more away.
+// confine uses Landlock to restrict this process to the given directories. A later call can only restrict it further.
 func confine(to []proc.Folder) error {
 	if err := Confines(); err != nil {
-		return fmt.Errorf("cannot confine a program: %w", err)
+		return fmt.Errorf("cannot sandbox a program: %w", err)
 	}
 	rules := unix.LandlockRulesetAttr{Handled_access_fs: handled}
 	set, _, errno := unix.Syscall(unix.SYS_LANDLOCK_CREATE_RULESET, uintptr(unsafe.Pointer(&rules)), unsafe.Sizeof(rules.Handled_access_fs), 0)

@@ -10,8 +10,8 @@ import (
 
 const noReserve = 0
 
-// Confines returns why this machine cannot confine a program; nil: it can.
-func Confines() error { return errors.New("that takes Linux") }
+// Confines returns nil if this machine can confine a program, and the reason otherwise.
+func Confines() error { return errors.New("the sandbox requires Linux") }
 
 func confine([]proc.Folder) error { return Confines() }
 

@@ -19,13 +19,14 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 )
 
-// exitTrap is the exit code of a program that was ended for what it did, such as a division by zero. Shells have it for SIGABRT.
+// exitTrap is the exit code of a program that was terminated by a trap, such as a division by zero, or for exceeding a
+// limit. Shells use this code for SIGABRT.
 const exitTrap = 128 + 6
 
 // A job is one run of a program.
 type job struct {
-	within []proc.Folder // the only folders of a confined program; none: it is not confined
-	args   []string      // the file of the program, then its arguments
+	within []proc.Folder // the directories of a confined program; nil if it is not confined
+	args   []string      // the program's file, followed by its arguments
 	env    []string
 }
 
@@ -42,7 +43,8 @@ func parseJob(args, env []string) (j job, ok bool) {
 	return j, true
 }
 
-// A host is the process around a program. That of a resident runs many jobs, one after the other, which have the same folders.
+// A host is the process that runs a program. A resident host runs many jobs in sequence, all with one set of
+// directories.
 type host struct {
 	program  []byte // nil before the first job
 	runtime  wazero.Runtime
@@ -50,7 +52,7 @@ type host struct {
 	memory   mapping
 }
 
-// interpret is the life of a process called proc.WebAssemblyName, and returns its exit code.
+// interpret is the main function of a process named proc.WebAssemblyName. It returns the exit code.
 func interpret(args []string) int {
 	var h host
 	if proc.IsResident(args) {
@@ -60,11 +62,11 @@ func interpret(args []string) int {
 	return code
 }
 
-// run runs a job and returns its exit code. After any end that is not the program's own the process has to exit.
+// run runs a job and returns its exit code. Unless the program exited by itself, the process must not run another job.
 func (h *host) run(args, env []string) (int, proc.After) {
 	j, ok := parseJob(args, env)
 	if !ok {
-		fmt.Fprintln(os.Stderr, proc.WebAssemblyName+": filch starts this by itself; it is of no use otherwise")
+		fmt.Fprintln(os.Stderr, proc.WebAssemblyName+": this is an internal helper process of filch; do not run it directly")
 		return proc.ExitFilchFailed, proc.Ends
 	}
 	code, err := 0, error(nil)
@@ -83,7 +85,8 @@ func (h *host) run(args, env []string) (int, proc.After) {
 	return code, proc.Stays
 }
 
-// load compiles the program of j, and confines this process if j is confined. An error comes with an exit code.
+// load compiles the program of j, and confines this process if j is confined. code is meaningful only if err is not
+// nil.
 func (h *host) load(j *job) (code int, err error) {
 	cache := cacheDir()
 	if j.within != nil {
@@ -106,14 +109,16 @@ func (h *host) load(j *job) (code int, err error) {
 		return proc.ExitNotExecutable, err
 	}
 	if j.within != nil {
-		if err = confine(j.within); err == nil { // without the compiled programs, which others execute
+		// Drop access to the cache, which holds code that other processes execute.
+		if err = confine(j.within); err == nil {
 			err = filterCalls()
 		}
 	}
 	return proc.ExitFilchFailed, err
 }
 
-// instantiate runs j in a new instance: no memory, table or open file of an earlier one is left. It returns the exit code, and why that is not the program's own.
+// instantiate runs j in a new instance, which inherits no memory, table or open file from an earlier instance. It
+// returns the exit code, and an error if the program did not exit by itself.
 func (h *host) instantiate(j *job) (int, error) {
 	config, done, err := j.surroundings(isGo(h.program))
 	if err != nil {
@@ -132,11 +137,12 @@ func (h *host) instantiate(j *job) (int, error) {
 	case err != nil:
 		return exitTrap, err
 	}
-	_ = instance.Close(ctx) // as at the end of a process, a file that does not close is no failure
+	_ = instance.Close(ctx) // as at process exit, failing to close a file is not an error
 	return 0, nil
 }
 
-// surroundings returns what a program sees. The caller calls done when the program has ended.
+// surroundings returns the configuration of a program's arguments, environment, streams and files. The caller must call
+// done after the program has exited.
 func (j *job) surroundings(isGo bool) (c wazero.ModuleConfig, done func(), err error) {
 	c = wazero.NewModuleConfig().WithName("").WithArgs(j.args...).
 		WithSysWalltime().WithSysNanotime().WithSysNanosleep().WithOsyield(runtime.Gosched).WithRandSource(rand.Reader)
@@ -159,8 +165,9 @@ func (j *job) surroundings(isGo bool) (c wazero.ModuleConfig, done func(), err e
 	return c.WithFSConfig(all).WithEnv("PWD", dir).WithStdin(in).WithStdout(out).WithStderr(errs), left.close, err
 }
 
-// streams returns the standard streams for a program. Those of a Go program are no files to the library, but for a regular file as input. Else the program would
-// make them non-blocking, for all processes that share them, and could not wait for room in a pipe.
+// streams returns the standard streams for a program. For a Go program it hides from wazero that they are files, unless
+// the input is a regular file. Otherwise the program would make them non-blocking for every process that shares them,
+// and would be unable to wait for room in a pipe.
 func streams(isGo bool) (in io.Reader, out, errs io.Writer) {
 	if !isGo {
 		return os.Stdin, os.Stdout, os.Stderr
@@ -172,7 +179,7 @@ func streams(isGo bool) (in io.Reader, out, errs io.Writer) {
 	return in, struct{ io.Writer }{os.Stdout}, struct{ io.Writer }{os.Stderr}
 }
 
-// file returns where this process finds the program. A confined one may be named by its path at its home.
+// file returns the local path of the program. A confined program may be named by its path on the home node.
 func (j *job) file() string {
 	for _, f := range j.within {
 		if below, err := filepath.Rel(f.As, j.args[0]); err == nil && filepath.IsLocal(below) {

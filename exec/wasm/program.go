@@ -15,7 +15,7 @@ import (
 // maxProgram bounds the size of a program's file, in bytes.
 const maxProgram = 1 << 30
 
-// start is the function with which a program begins.
+// start is the name of a program's entry point.
 const start = "_start"
 
 // readProgram returns the contents of a program's file.
@@ -30,9 +30,9 @@ func readProgram(path string) ([]byte, error) {
 		return nil, err
 	}
 	if !is.Mode().IsRegular() || is.Size() > maxProgram {
-		return nil, fmt.Errorf("no file of up to %d MiB", maxProgram>>20)
+		return nil, fmt.Errorf("the program must be a regular file of at most %d MiB", maxProgram>>20)
 	}
-	if is.Mode()&0o111 == 0 { // the kernel has not looked, if the program is confined
+	if is.Mode()&0o111 == 0 { // for a confined program, the kernel has not checked this
 		return nil, errors.New("permission denied: make it executable (chmod +x)")
 	}
 	program := make([]byte, is.Size())
@@ -44,12 +44,13 @@ func readProgram(path string) ([]byte, error) {
 	case bytes.HasPrefix(program, []byte(module)):
 		return program, nil
 	case bytes.HasPrefix(program, []byte(component)):
-		return nil, errors.New("it is a component, for WASI preview 2: build it for preview 1 (wasm32-wasip1)")
+		return nil, errors.New("the file is a WASI preview 2 component: build it for preview 1 (wasm32-wasip1)")
 	}
-	return nil, errors.New("it is no WebAssembly program")
+	return nil, errors.New("the file is not a WebAssembly program")
 }
 
-// isProgram reports whether a file is still executable and has these contents. Its size and times would not prove that.
+// isProgram reports whether the file at path is still executable and still contains program. It compares the contents,
+// because size and timestamps are not proof.
 func isProgram(path string, program []byte) bool {
 	f, err := os.Open(path)
 	if err != nil {
@@ -68,20 +69,20 @@ func isProgram(path string, program []byte) bool {
 	return true
 }
 
-// isGo reports whether a program was built by Go, which begins it with its build ID.
+// isGo reports whether a program was built by Go, which puts its build ID at the start.
 func isGo(program []byte) bool {
 	return bytes.Contains(program[:min(len(program), 64)], []byte("go:buildid"))
 }
 
-// check returns why a module is no program for WASI preview 1; nil if it is one.
+// check returns an error if m is not a WASI preview 1 program.
 func check(m wazero.CompiledModule) error {
 	for _, f := range m.ImportedFunctions() {
 		if module, name, _ := f.Import(); module != wasi_snapshot_preview1.ModuleName {
-			return fmt.Errorf("it needs %s.%s, which WASI preview 1 does not have: build it for that (GOOS=wasip1, wasm32-wasip1)", module, name)
+			return fmt.Errorf("the program imports %s.%s, which is not part of WASI preview 1: build it for preview 1 (GOOS=wasip1, wasm32-wasip1)", module, name)
 		}
 	}
 	if m.ExportedFunctions()[start] == nil {
-		return fmt.Errorf("it is a library, without a function %s: build it as a program", start)
+		return fmt.Errorf("the WebAssembly module is a library (it has no entry point %s): build it as a program", start)
 	}
 	return nil
 }

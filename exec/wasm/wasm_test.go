@@ -24,7 +24,7 @@ import (
 
 func TestMain(m *testing.M) {
 	proc.Supervise()
-	code := steady.Tests(m).Run()
+	code := steady.WaitingTests(m).Run()
 	if built != "" {
 		os.RemoveAll(filepath.Dir(built))
 	}
@@ -239,7 +239,7 @@ func TestWhatIsNoProgramSaysWhy(t *testing.T) {
 	dir := t.TempDir()
 	for name, one := range map[string]struct{ text, says string }{
 		"component": {"\x00asm\x0d\x00\x01\x00", "preview 2"},
-		"library":   {magic, "without a function _start"},
+		"library":   {magic, "no entry point _start"},
 		"browser":   {magic + "\x01\x04\x01\x60\x00\x00" + "\x02\x0a\x01\x04gojs\x01f\x00\x00", "gojs.f"},
 		"torn":      {magic + "\x01\x04\x01", "section type"},
 	} {

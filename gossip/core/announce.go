@@ -45,7 +45,7 @@ func (o *own) announce(r Record, incarnation, sequence uint64) error {
 // before it sends RecordChanged, which ignores a record that is beyond a limit.
 func (m *Machine) CheckOwn(r Record) error {
 	if r.ID != "" && r.ID != m.self.id {
-		return fmt.Errorf("core: the record of another member")
+		return fmt.Errorf("core: the record that describes this node must have this node's ID, not another node's")
 	}
 	r.ID = m.self.id
 	_, err := r.Encode()
@@ -88,6 +88,7 @@ func (m *Machine) announce(r Record, incarnation, sequence uint64) {
 	m.do(Announce{Tag: m.self.tag, Encoded: m.self.encoded})
 	for _, p := range m.roster.present {
 		m.placeAgain(p)
+		m.introduceTo(p, recordOnly)
 	}
 	m.stir()
 }

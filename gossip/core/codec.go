@@ -33,7 +33,7 @@ const (
 )
 
 // ErrNews is wrapped by every error of decoding a datagram.
-var ErrNews = errors.New("core: not a datagram of news")
+var ErrNews = errors.New("core: the packet is not a valid load report")
 
 // A datagram is one message of news.
 type datagram struct {
@@ -69,20 +69,20 @@ func (d datagram) encode() []byte {
 // decodeNews reads a datagram, and refuses one that is shorter than its count says.
 func decodeNews(b []byte) (datagram, error) {
 	if len(b) < newsHeaderLen+entryLen || len(b) > MaxDatagramLen {
-		return datagram{}, fmt.Errorf("%w: %d bytes", ErrNews, len(b))
+		return datagram{}, fmt.Errorf("%w: the packet is too short or too long (%d bytes)", ErrNews, len(b))
 	}
 	if b[0] != newsVersion {
-		return datagram{}, fmt.Errorf("%w: version %d", ErrNews, b[0])
+		return datagram{}, fmt.Errorf("%w: the packet has the unknown format version %d", ErrNews, b[0])
 	}
 	n := int(b[1])
 	if n == 0 || len(b) < newsHeaderLen+n*entryLen {
-		return datagram{}, fmt.Errorf("%w: %d entries in %d bytes", ErrNews, n, len(b))
+		return datagram{}, fmt.Errorf("%w: the packet declares %d entries, which does not match its length of %d bytes", ErrNews, n, len(b))
 	}
 	d := datagram{digest: binary.BigEndian.Uint64(b[2:]), entries: make([]Entry, n)}
 	for i := range d.entries {
 		d.entries[i] = decodeEntry(b[newsHeaderLen+i*entryLen:])
 		if d.entries[i].standing&known == known {
-			return datagram{}, fmt.Errorf("%w: entry %d is both surplus and starved", ErrNews, i)
+			return datagram{}, fmt.Errorf("%w: entry %d of the packet contradicts itself: it marks one node both as having spare tasks and as needing tasks", ErrNews, i)
 		}
 	}
 	var err error
@@ -144,7 +144,7 @@ const recordVersion = 1
 const maxExtraFields = 64
 
 // ErrRecord is wrapped by every error of DecodeRecord.
-var ErrRecord = errors.New("core: not a record")
+var ErrRecord = errors.New("core: the data is not a valid node record")
 
 // Encode returns the encoding of r, which the record's hash is computed from, or the error of
 // Check.
@@ -197,7 +197,7 @@ func decodeRecord(b []byte) (Record, error) {
 		return Record{}, err
 	}
 	if len(b) == 0 || b[0] != recordVersion {
-		return Record{}, errors.New("of another version")
+		return Record{}, errors.New("the record has an unknown format version")
 	}
 	f := fields{rest: b[1:]}
 	r := Record{
@@ -224,7 +224,7 @@ func decodeRecord(b []byte) (Record, error) {
 	if f.more() {
 		v := f.whole()
 		if v > math.MaxUint16 {
-			return Record{}, errors.New("an invalid range of stealing versions")
+			return Record{}, errors.New("the other node sent an invalid value for the protocol versions that it supports")
 		}
 		r.Stealing = VersionRange{uint8(v >> 8), uint8(v)}
 	}
@@ -256,7 +256,7 @@ func (f *fields) labels() map[string]string {
 	labels := make(map[string]string, len(flat)/2)
 	for i := 0; i < len(flat); i += 2 {
 		if i > 0 && flat[i] <= flat[i-2] {
-			f.err = errors.New("labels out of order")
+			f.err = errors.New("the node's labels are not sorted by key")
 			return nil
 		}
 		labels[flat[i]] = flat[i+1]
@@ -275,13 +275,13 @@ func flatten(labels map[string]string) []string {
 func (f *fields) hostPart() (part [HostIDLen]byte) {
 	b := f.next()
 	if f.err == nil && len(b) != HostIDLen {
-		f.err = fmt.Errorf("a host identity of %d bytes, want %d", len(b), HostIDLen)
+		f.err = fmt.Errorf("the machine ID is %d bytes long, but must be %d", len(b), HostIDLen)
 	}
 	copy(part[:], b)
 	return part
 }
 
-var errCut = errors.New("core: cut off")
+var errCut = errors.New("core: the data is truncated")
 
 // fields reads a sequence of length-prefixed fields. Every length is checked
 // against the remaining bytes before anything is read, and nothing is copied, so a frame

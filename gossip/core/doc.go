@@ -10,11 +10,11 @@
 //	data                 source                         checked by
 //	members              Serf: MemberSeen, MemberGone   failure detection; the driver has the key
 //	a member's Tag       with the name, through Serf    the member's signature; positions only rise
-//	a member's Record    fetched by hash from any peer  the hash and the position in the tag
+//	a member's Record    its owner, or any peer by hash the hash and the position in the tag
 //	a member's News      a datagram a second            the sequence number alone
 //
 // Tags are broadcast: they change rarely and have some hundred bytes. A record,
-// ten times as large, is fetched once by every member, from any other (fetch.go). Load
+// ten times as large, is sent by its owner to each member (introduce.go), or else fetched from any other (fetch.go). Load
 // changes all the time and is never broadcast: at each turn a node sends one
 // random peer, half of the time one of its rack, its own load and the freshest
 // surplus and starved entries that it has (news.go, belief.go).

@@ -6,12 +6,10 @@ import (
 	"time"
 )
 
-// How records are fetched. After a mass join every node needs every record at
-// once, and asking each owner would open a connection between every two nodes. So
-// a node asks one random peer at a time for as many as fit, and the records that a peer has double with
-// every round; the peer that had most of a batch is asked for the next one, too. One new
-// record spreads in the same way: most nodes that miss it ask a random
-// member, a few ask the owner, and each round more members have it.
+// A node fetches the records that their owners have not sent to it (see introduce.go). A newcomer needs all of them at
+// once, and asking each owner would open a connection between every two nodes. So a node asks one peer at a time for as
+// many records as fit, and asks the peer that had most of a batch for the next one, too. It first asks peers with which
+// it has a connection anyway. Only if they fail, it dials a random member or the owner.
 const (
 	MaxFetch     = 128                    // hashes in one request: some 50 KB of answers
 	FetchDelay   = 100 * time.Millisecond // lets a batch form after the first want
@@ -26,6 +24,9 @@ const (
 // ownerAsks is how many members in all ask the owner of a new record
 // in the first round. Each round doubles it.
 const ownerAsks = 8
+
+// connectedTries is how many fetches of a record must bring nothing before a node dials a peer for it.
+const connectedTries = 2
 
 // MaxCached bounds the encoded records that are kept for other members, in bytes. Beyond it no record is
 // fetched until members leave; all 10,000 typical ones are 4 MB.
@@ -59,7 +60,7 @@ func (m *Machine) wantRecord(p *peer) {
 		m.fetch.wanting = append(m.fetch.wanting, p)
 	}
 	if m.fetch.from == nil {
-		m.fetch.due = min(m.fetch.due, m.now+m.jitter(FetchDelay, 50))
+		m.fetch.due = min(m.fetch.due, m.now+m.patience+m.jitter(FetchDelay, 50))
 	}
 }
 
@@ -82,6 +83,9 @@ func (f *fetch) remove(p *peer) {
 	all[p.want.index], last.want.index = last, p.want.index
 	f.wanting = all[:len(all)-1]
 	p.want = want{}
+	if len(f.wanting) == 0 && f.from == nil {
+		f.due = Never
+	}
 }
 
 func (m *Machine) fetchIfDue() {
@@ -127,6 +131,11 @@ func (m *Machine) wantedNow() (batch []*peer) {
 func (m *Machine) choosePeer(batch []*peer) *peer {
 	most := slices.MaxFunc(batch, func(a, b *peer) int { return cmp.Compare(a.want.tries, b.want.tries) })
 	tries := most.want.tries
+	if tries < connectedTries && len(m.roster.present) >= ownerAsks { // in a smaller cluster all are connected soon anyway
+		if p := m.connectedPeer(most); p != nil {
+			return p
+		}
+	}
 	byChance := m.rand.IntN(len(m.roster.present)) < ownerAsks<<min(tries, 16)
 	switch {
 	case byChance && (tries > 0 || m.fetch.good == nil || len(batch) < ownerAsks):
@@ -137,23 +146,60 @@ func (m *Machine) choosePeer(batch []*peer) *peer {
 	return m.randomPeer()
 }
 
+// connectedPeer returns the best of the present members that can be asked without a handshake, or nil if there is none.
+// The best is the owner of a wanted record, then the peer that had most of the last batch, then any.
+func (m *Machine) connectedPeer(owner *peer) *peer {
+	if m.connected == nil {
+		return nil
+	}
+	var peers []*peer
+	for _, id := range m.connected() {
+		if p := m.roster.byID[id]; p != nil && p.state.Present() {
+			peers = append(peers, p)
+		}
+	}
+	switch {
+	case len(peers) == 0:
+		return nil
+	case slices.Contains(peers, owner):
+		return owner
+	case slices.Contains(peers, m.fetch.good):
+		return m.fetch.good
+	}
+	return peers[m.rand.IntN(len(peers))]
+}
+
 func (m *Machine) recordArrived(e RecordArrived) {
-	r, err := DecodeRecord(e.Encoded)
-	p := m.roster.byID[r.ID]
-	if err != nil || p == nil || !p.want.wanted || HashOf(e.Encoded) != p.tag.Hash ||
-		r.Incarnation != p.tag.Incarnation || r.Sequence != p.tag.Sequence {
+	p, first := m.takeRecord(e.Encoded)
+	if p == nil {
 		m.stats.RecordsRefused++
 		return
 	}
 	if m.fetch.from != nil && m.fetch.from.id == e.From {
 		m.fetch.brought++
 	}
+	if first { // the owner has not introduced itself, so it probably does not know this node
+		m.introduceTo(p, tagAndRecord)
+	}
+}
+
+// takeRecord stores a record if it is missing and its owner's tag names it. It returns the owner, or nil if it has not
+// stored the record, and whether the record is the first one of the owner's incarnation.
+func (m *Machine) takeRecord(encoded []byte) (owner *peer, first bool) {
+	r, err := DecodeRecord(encoded)
+	p := m.roster.byID[r.ID]
+	if err != nil || p == nil || !p.want.wanted || HashOf(encoded) != p.tag.Hash ||
+		r.Incarnation != p.tag.Incarnation || r.Sequence != p.tag.Sequence {
+		return nil, false
+	}
+	first = p.record == nil || p.record.Incarnation != r.Incarnation
 	m.stats.RecordsTaken++
 	m.fetch.remove(p)
 	p.record = &r
-	m.keep(p, e.Encoded)
+	m.keep(p, encoded)
 	m.do(Changed{p.id, ChangedRecord})
 	m.placeAgain(p)
+	return p, first
 }
 
 func (m *Machine) fetchEnded(from ID) {
@@ -174,7 +220,7 @@ func (m *Machine) fetchEnded(from ID) {
 			w.tries++
 			wait = retryAfter(w.tries)
 		}
-		w.at = m.now + time.Duration(float64(wait)*luck.Seconds())
+		w.at = m.now + m.patience + time.Duration(float64(wait)*luck.Seconds())
 	}
 	m.fetch.good = nil
 	switch {

@@ -153,6 +153,13 @@ func (m *Machine) addGauges(d *datagram, size int, to *peer) (left []pendingGaug
 	return nil
 }
 
+// sparesGauges reports whether gauges must do without datagrams of their own for now. That is so in a large cluster while
+// this node lags or members keep joining. They catch up afterwards.
+func (m *Machine) sparesGauges() bool {
+	const large = 16
+	return len(m.roster.present) > large && (m.patience > 0 || m.reconcile.changing(m.now))
+}
+
 // tellGauges sends a datagram with this node's entry and as many of some gauges as fit.
 func (m *Machine) tellGauges(to *peer, due []pendingGauge) {
 	m.news.sequence++
@@ -185,7 +192,7 @@ func (m *Machine) heardGauges(from *peer, g gauges) {
 		}
 		p.gauge, p.readsGauges = heldGauge{Gauge: Gauge{slices.Clone(l.data), m.now - l.age}, incarnation: l.incarnation, sequence: l.sequence}, true
 	}
-	if g.have < m.gaugesHeld() && m.news.answers.take(m.now, answerEvery, answerBurst) {
+	if !m.sparesGauges() && g.have < m.gaugesHeld() && m.news.answers.take(m.now, answerEvery, answerBurst) {
 		m.tellGauges(from, m.gaugesFor(from, true))
 	}
 }
@@ -213,7 +220,7 @@ func decodeGauges(b []byte) (g gauges, err error) {
 	g.have = binary.BigEndian.Uint16(b)
 	for n, b := int(b[2]), b[3:]; n > 0; n-- {
 		if len(b) < gaugeHeaderLen || b[gaugeHeaderLen-1] == 0 || len(b) < gaugeHeaderLen+int(b[gaugeHeaderLen-1]) {
-			return gauges{}, fmt.Errorf("%w: %d gauges in %d bytes", ErrNews, n, len(b))
+			return gauges{}, fmt.Errorf("%w: the packet is truncated or damaged: it should contain %d more measurements in its last %d bytes", ErrNews, n, len(b))
 		}
 		end := gaugeHeaderLen + int(b[gaugeHeaderLen-1])
 		g.lines = append(g.lines, gaugeLine{

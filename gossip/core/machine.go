@@ -15,6 +15,8 @@ type Config struct {
 	Record      Record // this node's own; its ID is this node's ID
 	Incarnation uint64 // of this start, on disk already
 	Rand        *rand.Rand
+	// Connected returns the peers that can be asked for records without a handshake. If it is nil, all can.
+	Connected func() []ID
 }
 
 // A Machine is one node's part of the membership: its announcements, its news, and what it
@@ -22,34 +24,38 @@ type Config struct {
 // driver holds a lock or gives it a goroutine. Times are monotonic durations since
 // a moment that the driver chooses.
 type Machine struct {
-	now     time.Duration
-	rand    *rand.Rand
-	leaving bool
-	out     []Effect // of the step that is under way
+	now       time.Duration
+	rand      *rand.Rand
+	connected func() []ID
+	patience  time.Duration // see Lagging
+	leaving   bool
+	out       []Effect // of the step that is under way
 
-	self      own
-	roster    roster
-	digest    digest
-	news      news
-	fetch     fetch
-	reconcile reconcile
-	seeds     seeds
-	stats     Stats
+	self          own
+	roster        roster
+	digest        digest
+	news          news
+	fetch         fetch
+	introductions introductions
+	reconcile     reconcile
+	seeds         seeds
+	stats         Stats
 }
 
 // New returns the machine of a node without peers. It fails if the record is beyond a
 // limit.
 func New(now time.Duration, c Config) (*Machine, error) {
 	if c.Rand == nil {
-		return nil, fmt.Errorf("core: a machine needs a seeded random source")
+		return nil, fmt.Errorf("core: the gossip state machine needs a seeded random source")
 	}
-	m := &Machine{now: now, rand: c.Rand, roster: newRoster()}
+	m := &Machine{now: now, rand: c.Rand, connected: c.Connected, roster: newRoster()}
 	if err := m.self.begin(c.Record, c.Incarnation, now); err != nil {
 		return nil, err
 	}
 	m.digest.flip(m.self.id, m.self.tag)
 	m.news.begin(now)
 	m.fetch.begin()
+	m.introductions.due = Never
 	m.seeds.begin(now)
 	return m, nil
 }
@@ -69,6 +75,8 @@ func (m *Machine) Step(now time.Duration, e Event) []Effect {
 		m.measured(e.ID, e.RTT)
 	case RecordArrived:
 		m.recordArrived(e)
+	case Introduced:
+		m.introduced(e.Encoded)
 	case FetchEnded:
 		m.fetchEnded(e.From)
 	case NewsArrived:
@@ -81,16 +89,21 @@ func (m *Machine) Step(now time.Duration, e Event) []Effect {
 		m.recordChanged(e.Record)
 	case IncarnationRaised:
 		m.incarnationRaised(e.Incarnation)
+	case Probed:
+		m.probed(e.By)
 	case SyncEnded:
 		m.syncEnded(e.With)
 	case SeedLearned:
 		m.seedLearned(e.Seed)
+	case Lagging:
+		m.patience = min(max(e.Patience, 0), maxPatience)
 	case Leaving:
 		m.leaving = true
 	}
 	if !m.leaving {
 		m.announceIfDue()
 		m.fetchIfDue()
+		m.introduceIfDue()
 		m.tellIfDue()
 		m.redialIfDue()
 	}
@@ -105,7 +118,7 @@ func (m *Machine) NextWake() time.Duration {
 	if m.leaving {
 		return Never
 	}
-	return min(m.self.due, m.fetch.due, m.news.due, m.seeds.due)
+	return min(m.self.due, m.fetch.due, m.introductions.due, m.news.due, m.seeds.due)
 }
 
 // do adds an effect. A node that is leaving sends nothing more.
@@ -166,6 +179,9 @@ type RecordArrived struct {
 	Encoded []byte
 }
 
+// Introduced reports that a member has sent its record in a datagram. The record counts once a tag names it.
+type Introduced struct{ Encoded []byte }
+
 // FetchEnded: the answers of From to FetchRecords have all arrived as RecordArrived
 // before this event, or the fetch failed.
 type FetchEnded struct{ From ID }
@@ -188,12 +204,23 @@ type RecordChanged struct{ Record Record }
 // IncarnationRaised answers RaiseIncarnation: the number is on disk.
 type IncarnationRaised struct{ Incarnation uint64 }
 
+// Probed reports that the failure detector of another node has probed this one, so that node lists this one as a member.
+// The driver may leave out the probes of present members.
+type Probed struct{ By ID }
+
 // SyncEnded: the exchange that Sync started has ended or failed.
 type SyncEnded struct{ With ID }
 
 // SeedLearned: a peer to dial when no other is left: from a join
 // string, from disk, from mDNS.
 type SeedLearned struct{ Seed Seed }
+
+// Lagging reports how much longer than usual this node waits for answers, because it is short of CPU time. Until the
+// next such event, the Machine pauses that much longer between turns of news and between fetches, and puts gauges off.
+type Lagging struct{ Patience time.Duration }
+
+// maxPatience bounds the effect of Lagging, so that news still arrives well within MaxAge.
+const maxPatience = 2 * time.Second
 
 // Leaving: this node is about to leave; it sends nothing more.
 type Leaving struct{}
@@ -206,13 +233,16 @@ func (MemberGone) event()        {}
 func (MemberForgotten) event()   {}
 func (Measured) event()          {}
 func (RecordArrived) event()     {}
+func (Introduced) event()        {}
 func (FetchEnded) event()        {}
 func (NewsArrived) event()       {}
 func (LoadChanged) event()       {}
 func (RecordChanged) event()     {}
 func (IncarnationRaised) event() {}
+func (Probed) event()            {}
 func (SyncEnded) event()         {}
 func (SeedLearned) event()       {}
+func (Lagging) event()           {}
 func (Leaving) event()           {}
 func (Tick) event()              {}
 
@@ -238,6 +268,14 @@ type FetchRecords struct {
 	Hashes []Hash // at most MaxFetch
 }
 
+// Introduce tells the driver to seal this node's record for a member and to send it in one datagram. The driver must not
+// change Encoded.
+type Introduce struct {
+	To       ID
+	Encoded  []byte // nil if the record is longer than MaxIntroductionLen
+	Announce bool   // the member may not know this node at all, so the driver sends it the tag, too
+}
+
 // Announce: sign Tag, and make it this node's Serf tag. Encoded is its record;
 // Records serves it already.
 type Announce struct {
@@ -245,8 +283,8 @@ type Announce struct {
 	Encoded []byte
 }
 
-// Sync: the digests of this node and With have differed for a while. Exchange
-// the state. At the end, in any case, a SyncEnded.
+// Sync tells the driver to exchange the whole member list with a node that seems to have a different one. That node need
+// not be a member yet. The driver answers with SyncEnded, whether the exchange succeeds or fails.
 type Sync struct{ With ID }
 
 // Redial: try to reach these seeds and join through them. Success shows as
@@ -278,6 +316,7 @@ const (
 
 func (SendNews) effect()         {}
 func (FetchRecords) effect()     {}
+func (Introduce) effect()        {}
 func (Announce) effect()         {}
 func (Sync) effect()             {}
 func (Redial) effect()           {}

@@ -67,7 +67,7 @@ func play(t testing.TB, seed uint64, steps int) (all []Effect) {
 		now += time.Duration(r.Int64N(int64(300 * time.Millisecond)))
 		i := r.IntN(12)
 		var e Event
-		switch r.IntN(12) {
+		switch r.IntN(13) {
 		case 0, 1, 2:
 			e = MemberSeen{ID: idOf(i), State: State(1 + r.IntN(2)), Tag: Tag{Incarnation: uint64(r.IntN(3)), Sequence: uint64(r.IntN(4)), Hash: Hash{byte(r.IntN(2))}}}
 		case 3:
@@ -90,6 +90,8 @@ func play(t testing.TB, seed uint64, steps int) (all []Effect) {
 				d.entries = append(d.entries, Entry{member: handleOf(idOf(r.IntN(14))), incarnation: uint16(r.IntN(3)), sequence: r.Uint32(), standing: Standing(r.IntN(3)), age: time.Duration(r.Int64N(int64(40 * time.Second)))})
 			}
 			e = NewsArrived{From: "", Datagram: d.encode()}
+		case 11:
+			e = Probed{idOf(i)}
 		default:
 			e = SeedLearned{Seed{ID: idOf(i), Addrs: []string{"a"}}}
 		}

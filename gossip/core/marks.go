@@ -104,7 +104,7 @@ func decodeMarks(b []byte) (marks []mark, rest []byte, err error) {
 	}
 	n := int(b[0])
 	if b = b[1:]; len(b) < n*markLen {
-		return nil, nil, fmt.Errorf("%w: %d marks in %d bytes", ErrNews, n, len(b))
+		return nil, nil, fmt.Errorf("%w: the packet declares a list of %d items, but has only %d bytes left", ErrNews, n, len(b))
 	}
 	for ; n > 0; n-- {
 		marks = append(marks, mark{handle(binary.BigEndian.Uint64(b)), Standing(b[8]), time.Duration(binary.BigEndian.Uint16(b[9:])) * ageUnit})

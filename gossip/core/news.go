@@ -71,7 +71,7 @@ func (m *Machine) planTurn(interval time.Duration) {
 		m.news.due = Never
 		return
 	}
-	m.news.due = min(m.news.due, m.now+m.jitter(interval, newsJitter))
+	m.news.due = min(m.news.due, m.now+m.patience+m.jitter(interval, newsJitter))
 }
 
 func (m *Machine) interval() time.Duration {
@@ -203,7 +203,7 @@ func (m *Machine) tell(to *peer) {
 		b = d.encode()
 	}
 	m.send(to, b)
-	if len(left) > 0 {
+	if len(left) > 0 && !m.sparesGauges() {
 		m.tellGauges(to, left)
 	}
 }

@@ -12,9 +12,15 @@ import (
 // contradicts, not for the members that get a datagram from it now and then, so a single agreement
 // starts the wait anew. The cost of a sync grows with the members, and so does
 // the interval between two; while they do not help, it doubles.
+//
+// While members keep joining, digests never agree and a sync is soon out of date. So a node whose view keeps changing
+// postpones syncs, for up to maxUnsettled. In return it may sync once without the usual waits, as soon as its view has
+// been stable for SettleTime and still differs.
 const (
 	DigestPatience = 5 * time.Second // without any digest that agrees
-	digestVotes    = 2               // datagrams that disagree, at least
+	SettleTime     = 3 * time.Second // without a change of this node's view
+	maxUnsettled   = 45 * time.Second
+	digestVotes    = 2 // datagrams that disagree, at least
 
 	SyncGap      = 10 * time.Second      // between two syncs of one node, at least
 	SyncGapEach  = 50 * time.Millisecond // added for each member
@@ -38,6 +44,13 @@ type reconcile struct {
 	met    time.Duration // when the first member came
 	agreed bool          // some digest has agreed since met
 	with   ID            // the sync that is under way, or empty
+
+	unsettled   bool          // the view has changed since the last agreement or sync
+	firstChange time.Duration // the first of those changes
+	lastChange  time.Duration
+
+	stranger      ID            // a node that has probed this one and has not become a member since, or empty
+	strangerSince time.Duration // the time of that probe
 }
 
 func (m *Machine) compareDigest(from *peer, theirs uint64) {
@@ -45,6 +58,7 @@ func (m *Machine) compareDigest(from *peer, theirs uint64) {
 	if theirs == m.Digest() {
 		m.stats.DigestsEqual++
 		r.votes, r.slower, r.agreed = 0, 0, true
+		r.unsettled = false
 		return
 	}
 	m.stats.DigestsDiffered++
@@ -52,10 +66,26 @@ func (m *Machine) compareDigest(from *peer, theirs uint64) {
 	if r.votes++; r.votes == 1 {
 		r.since = m.now
 	}
-	if r.votes < digestVotes || m.now-r.since < DigestPatience || m.now < r.after {
-		return
+	settled := r.unsettled && r.with == "" && m.now-r.lastChange >= SettleTime
+	if r.votes >= digestVotes && (settled || m.now-r.since >= DigestPatience && r.maySync(m.now)) {
+		m.syncWith(from.id)
 	}
-	m.syncWith(from)
+}
+
+// viewChanged records that a member has come, gone, or announced another tag.
+func (r *reconcile) viewChanged(now time.Duration) {
+	if !r.unsettled {
+		r.unsettled, r.firstChange = true, now
+	}
+	r.lastChange = now
+}
+
+// maySync reports whether the pause after the last sync is over, and the view is not in the middle of changing.
+func (r *reconcile) maySync(now time.Duration) bool { return now >= r.after && !r.changing(now) }
+
+// changing reports whether the view has changed a moment ago, and has not been doing so for too long.
+func (r *reconcile) changing(now time.Duration) bool {
+	return r.unsettled && now-r.lastChange < SettleTime && now-r.firstChange < maxUnsettled
 }
 
 // company starts the waits of a node that had no present member.
@@ -70,20 +100,48 @@ func (r *reconcile) company(now time.Duration) {
 func (m *Machine) noticeSilence() {
 	r := &m.reconcile
 	silent, lost := m.now-r.heard >= Silence, !r.agreed && m.now-r.met >= DigestPatience
-	if (silent || lost) && m.now >= r.after {
-		m.syncWith(m.randomPeer())
+	if (silent || lost) && r.maySync(m.now) {
+		m.syncWith(m.randomPeer().id)
 	}
 }
 
-func (m *Machine) syncWith(from *peer) {
+// probed starts a sync with a node that lists this one as a member but is missing from this node's own list. Digests cannot
+// reveal that difference, because the news of strangers is refused. It arises when a node restarts without its address
+// book before its failure is detected: the others keep probing it, get answers, and see no reason to join it again.
+//
+// A new member often sends its first probe before gossip has announced it, so a node that has other members gives gossip
+// DigestPatience to do that. A node without members cannot expect any gossip and syncs at once.
+func (m *Machine) probed(by ID) {
+	if p := m.roster.byID[by]; by == m.self.id || p != nil && p.state.Present() {
+		return
+	}
 	r := &m.reconcile
-	r.with = from.id
+	if r.stranger == "" {
+		r.stranger, r.strangerSince = by, m.now
+	}
+	alone := len(m.roster.present) == 0
+	if m.now >= r.after && (alone || m.now-r.strangerSince >= DigestPatience) {
+		r.stranger = ""
+		m.syncWith(by)
+	}
+}
+
+// introduced records that a node has become a present member, so that its earlier probe needs no sync.
+func (r *reconcile) introduced(id ID) {
+	if r.stranger == id {
+		r.stranger = ""
+	}
+}
+
+func (m *Machine) syncWith(id ID) {
+	r := &m.reconcile
+	r.with = id
 	r.gap = m.jitter((SyncGap+SyncGapEach*time.Duration(m.Present()))<<r.slower, 25)
 	r.slower = min(r.slower+1, maxSyncSlows)
 	r.after = m.now + max(r.gap, SyncTimeout)
-	r.votes = 0
+	r.votes, r.unsettled = 0, false
 	m.stats.Syncs++
-	m.do(Sync{With: from.id})
+	m.do(Sync{With: id})
 }
 
 // syncEnded allows the next sync after its gap, instead of after SyncTimeout.

@@ -137,6 +137,55 @@ func TestANodeWithoutAgreementAsks(t *testing.T) {
 	}
 }
 
+// TestAProbeFromAStrangerStartsASync checks when a node exchanges its member list with a node that it does not list.
+func TestAProbeFromAStrangerStartsASync(t *testing.T) {
+	// syncs lets a node probe once a second for ten minutes, and returns the times of the syncs, none of which helps.
+	syncs := func(m *Machine, prober ID) (at []time.Duration) {
+		for now := time.Duration(0); now < 10*time.Minute; now += time.Second {
+			for _, s := range effectsOf[Sync](m.Step(now, Probed{By: prober})) {
+				if s.With == prober {
+					at = append(at, now)
+				}
+				m.Step(now, SyncEnded(s))
+			}
+			if m.Present() > 1 {
+				d := datagram{digest: m.Digest(), entries: []Entry{about(1, uint32(now/time.Second)+1, 0)}}
+				m.Step(now, NewsArrived{Datagram: d.encode()})
+			}
+		}
+		return at
+	}
+	if at := syncs(alone(t), idOf(9)); len(at) < 3 || len(at) > 10 || at[0] != 0 {
+		t.Errorf("a node without members synced at %v, want at once and then at growing intervals", at)
+	}
+	if at := syncs(acquainted(t, 1), idOf(9)); len(at) == 0 || at[0] != DigestPatience {
+		t.Errorf("a node with members synced at %v, want the first sync at %v", at, DigestPatience)
+	}
+	if at := syncs(acquainted(t, 1), idOf(1)); len(at) != 0 {
+		t.Errorf("probes of a member started syncs at %v", at)
+	}
+	left := acquainted(t, 2)
+	left.Step(0, MemberGone{idOf(2), Left})
+	if at := syncs(left, idOf(2)); len(at) == 0 {
+		t.Error("a node that is listed as having left keeps probing, and no sync starts")
+	}
+}
+
+// TestNewMembersThatProbeEarlyStartNoSync checks that a steady stream of new members, each of which probes shortly before
+// gossip announces it, costs no exchange of member lists.
+func TestNewMembersThatProbeEarlyStartNoSync(t *testing.T) {
+	m := acquainted(t, 1)
+	for i := 2; i < 60; i++ {
+		now := time.Duration(i) * time.Second
+		m.Step(now, NewsArrived{Datagram: datagram{digest: m.Digest(), entries: []Entry{about(1, uint32(i), 0)}}.encode()})
+		m.Step(now, Probed{By: idOf(i)})
+		m.Step(now+time.Second/2, seen(i, 1, 1, 1))
+	}
+	if n := m.Stats().Syncs; n != 0 {
+		t.Errorf("%d syncs with members that gossip announced in time", n)
+	}
+}
+
 // TestSilenceIsAskedAbout: a node with present members that gets no datagram syncs, at
 // growing intervals; one that gets some now and then does not.
 func TestSilenceIsAskedAbout(t *testing.T) {

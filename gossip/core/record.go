@@ -130,9 +130,9 @@ func (r *Record) Check() error {
 	}
 	switch {
 	case r.ID == "":
-		return fmt.Errorf("core: a record without an owner's ID")
+		return fmt.Errorf("core: the node record has no node ID")
 	case r.Cores < 0 || r.Memory < 0 || r.Speed < 0:
-		return fmt.Errorf("core: a record with %d cores of speed %d and %d bytes of memory", r.Cores, r.Speed, r.Memory)
+		return fmt.Errorf("core: the node record has a negative value (%d cores, speed %d, %d bytes of memory)", r.Cores, r.Speed, r.Memory)
 	}
 	return nil
 }

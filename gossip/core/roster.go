@@ -24,9 +24,10 @@ type peer struct {
 	since  time.Duration
 	tag    Tag
 
-	record  *Record // of tag, or of an earlier one while the new one is fetched
-	encoded []byte  // of tag; nil until it has arrived, and again once the peer is gone
-	want    want
+	record       *Record // of tag, or of an earlier one while the new one is fetched
+	encoded      []byte  // of tag; nil until it has arrived, and again once the peer is gone
+	want         want
+	introduction pendingIntroduction
 
 	rtt    time.Duration
 	level  Level
@@ -78,6 +79,9 @@ func (m *Machine) memberSeen(e MemberSeen) {
 		p.since = m.now
 		m.do(Changed{p.id, ChangedState})
 	}
+	if p.want.wanted {
+		m.takeEarlyRecord(p)
+	}
 }
 
 // admit makes room for a new member, or refuses it.
@@ -113,6 +117,7 @@ func (m *Machine) enter(p *peer, s State, t Tag) {
 	back := !p.state.Present()
 	if back {
 		m.ungone(p)
+		m.reconcile.introduced(p.id)
 		m.roster.present = insert(m.roster.present, p, &p.inPresent)
 		if len(m.roster.present) == 1 {
 			m.reconcile.company(m.now)
@@ -126,6 +131,7 @@ func (m *Machine) enter(p *peer, s State, t Tag) {
 	}
 	if back || p.tag != t {
 		m.digest.flip(p.id, t)
+		m.reconcile.viewChanged(m.now)
 		m.stir()
 	}
 	p.state, p.tag = s, t
@@ -148,6 +154,7 @@ func (m *Machine) memberGone(e MemberGone) {
 		m.unwant(p)
 		p.belief = belief{}
 		m.keep(p, nil)
+		m.reconcile.viewChanged(m.now)
 		m.stir()
 	}
 	p.state, p.since = e.State, m.now

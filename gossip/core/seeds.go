@@ -14,20 +14,22 @@ type Seed struct {
 // When to dial which seeds. A node without present members tries some seeds at a
 // time, for ever, at growing intervals, with jitter so that a rack that restarts at
 // once does not dial in step. A node with present members still tries an absent seed now
-// and then, because after a partition both halves have members.
+// and then, because after a partition both halves have members. It begins with short intervals, because nodes that
+// restart together may find each other in separate groups.
 const (
 	MaxSeeds     = 256
 	redialAtOnce = 3
 	redialFirst  = time.Second
 	redialMost   = time.Minute
-	redialSome   = 90 * time.Second // while there are present members
+	redialSoon   = 4 * time.Second  // after the first member has come
+	redialSome   = 90 * time.Second // the longest interval while there are present members
 	redialJitter = 50               // percent
 )
 
 type seeds struct {
 	all   []Seed
 	due   time.Duration
-	wait  time.Duration // before the next try, while alone
+	wait  time.Duration // before the next try
 	alone bool
 }
 
@@ -65,7 +67,8 @@ func (m *Machine) planRedial() {
 		s.wait = redialFirst
 		s.due = m.now + m.jitter(s.wait, redialJitter)
 	case !alone && (s.alone || s.due == Never):
-		s.due = m.now + m.jitter(redialSome, redialJitter)
+		s.wait = redialSoon
+		s.due = m.now + m.jitter(s.wait, redialJitter)
 	}
 	s.alone = alone
 }
@@ -80,10 +83,10 @@ func (m *Machine) redialIfDue() {
 	if s.alone {
 		most = redialAtOnce
 		s.wait = min(2*s.wait, redialMost)
-		s.due = m.now + m.jitter(s.wait, redialJitter)
 	} else {
-		s.due = m.now + m.jitter(redialSome, redialJitter)
+		s.wait = min(2*s.wait, redialSome)
 	}
+	s.due = m.now + m.jitter(s.wait, redialJitter)
 	if chosen := m.absentSeeds(most); len(chosen) > 0 {
 		m.stats.Redials++
 		m.do(Redial{Seeds: chosen})

@@ -73,33 +73,33 @@ func (t Tag) Encode() []byte {
 }
 
 // ErrTag is wrapped by every error of DecodeTag.
-var ErrTag = errors.New("core: not a tag")
+var ErrTag = errors.New("core: a node sent a malformed membership message")
 
 // DecodeTag reads a tag and refuses everything that Encode does not write. It
 // does not verify the signature.
 func DecodeTag(b []byte) (Tag, error) {
 	if len(b) == 0 || len(b) > MaxTagLen || b[0] != tagVersion {
-		return Tag{}, fmt.Errorf("%w: %d bytes", ErrTag, len(b))
+		return Tag{}, fmt.Errorf("%w: the message (%d bytes) has the wrong length or an unknown format version", ErrTag, len(b))
 	}
 	var t Tag
 	incarnation, n := binary.Uvarint(b[1:])
 	if n <= 0 {
-		return Tag{}, fmt.Errorf("%w: its incarnation is cut off", ErrTag)
+		return Tag{}, fmt.Errorf("%w: the message is truncated in the field that counts the node's restarts", ErrTag)
 	}
 	sequence, k := binary.Uvarint(b[1+n:])
 	if k <= 0 {
-		return Tag{}, fmt.Errorf("%w: its sequence is cut off", ErrTag)
+		return Tag{}, fmt.Errorf("%w: the message is truncated in its sequence number field", ErrTag)
 	}
 	rest := b[1+n+k:]
 	if n := len(rest) - HashLen - SignatureLen; n < 0 || n > maxAppended {
-		return Tag{}, fmt.Errorf("%w: hash and signature have %d bytes, want %d, and at most %d behind them", ErrTag, len(rest), HashLen+SignatureLen, maxAppended)
+		return Tag{}, fmt.Errorf("%w: the message has the wrong length: its signature section has %d bytes (expected %d, or up to %d more)", ErrTag, len(rest), HashLen+SignatureLen, maxAppended)
 	}
 	t.Incarnation, t.Sequence = incarnation, sequence
 	copy(t.Hash[:], rest)
 	copy(t.Signature[:], rest[HashLen:])
 	t.Appended = string(rest[HashLen+SignatureLen:])
 	if !bytes.Equal(t.Encode(), b) {
-		return Tag{}, fmt.Errorf("%w: its numbers have superfluous bytes", ErrTag)
+		return Tag{}, fmt.Errorf("%w: a number in the message is encoded with more bytes than the format allows", ErrTag)
 	}
 	return t, nil
 }
@@ -119,7 +119,7 @@ type RollbackError struct{ Known, Offered Tag }
 
 // Error contains both positions.
 func (e *RollbackError) Error() string {
-	return fmt.Sprintf("it announces an older state than before, as a copy of its data directory does, or one from a backup: start %d, record %d, after start %d, record %d",
+	return fmt.Sprintf("it announced an older state than before, so its data directory may be a copy or a restored backup: start %d, record %d, after start %d, record %d",
 		e.Offered.Incarnation, e.Offered.Sequence, e.Known.Incarnation, e.Known.Sequence)
 }
 
@@ -129,7 +129,7 @@ type ForkError struct{ Known, Offered Tag }
 
 // Error contains the position and both hashes.
 func (e *ForkError) Error() string {
-	return fmt.Sprintf("it announces two records at once, so another node runs with its identity: start %d, record %d: %s and %s",
+	return fmt.Sprintf("it announced two conflicting records, so another node is running with its identity: start %d, record %d: %s and %s",
 		e.Known.Incarnation, e.Known.Sequence, e.Known.Hash, e.Offered.Hash)
 }
 

@@ -171,7 +171,7 @@ func decodeLines(b []byte) (lines []line, rest []byte, err error) {
 	}
 	n := int(b[0])
 	if b = b[1:]; len(b) < n*useLen {
-		return nil, nil, fmt.Errorf("%w: %d uses in %d bytes", ErrNews, n, len(b))
+		return nil, nil, fmt.Errorf("%w: the packet declares %d usage entries, but has only %d bytes left", ErrNews, n, len(b))
 	}
 	for ; n > 0; n-- {
 		lines = append(lines, line{

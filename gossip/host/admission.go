@@ -36,7 +36,7 @@ const alpn = "filch/1"
 
 // ErrNoCertificate is returned for a peer that presented a valid libp2p identity without a
 // membership certificate: it is no node of any cluster.
-var ErrNoCertificate = errors.New("the peer presented no membership certificate; it is not a filch node, or one of another version")
+var ErrNoCertificate = errors.New("the peer presented no membership certificate; it is not a filch node, or runs an incompatible version")
 
 // RefusedError reports that the peer refused this node, although the peer's own
 // certificate is valid.
@@ -93,7 +93,7 @@ func (a *admission) presented() (*libp2ptls.Identity, error) {
 	certs := a.ring.Certificates(a.self.ID(), now.Add(-a.lifetime), now.Add(a.lifetime)) // the clocks of other members may be behind this one's
 	id, err := libp2ptls.NewIdentity(a.self.Key(), libp2ptls.WithCertTemplate(certificateTemplate(certs[0], certs[1:]...)))
 	if err != nil {
-		return nil, fmt.Errorf("making a TLS certificate: %w", err)
+		return nil, fmt.Errorf("cannot create a TLS certificate: %w", err)
 	}
 	a.tls, a.from, a.renew = id, certs[0].From(), now.Add(a.lifetime*2/3)
 	return id, nil

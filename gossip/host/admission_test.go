@@ -161,7 +161,7 @@ func TestWrongClockIsTold(t *testing.T) {
 		pi := start(t, func(c *Config) { c.Now = clock.get })
 		err := pi.Connect(within(t, patience), only(transport, info(member)))
 		var expired *identity.ExpiredError
-		if !errors.As(err, &expired) || !strings.Contains(err.Error(), "1970-01-01T01:00:00Z here; check the clocks") {
+		if !errors.As(err, &expired) || !strings.Contains(err.Error(), "1970-01-01T01:00:00Z; check the clocks") {
 			t.Fatalf("told: %v", err)
 		}
 		clock.set(time.Now())

@@ -34,7 +34,7 @@ const (
 )
 
 // ErrNotAdmitted is returned when the peer refuses this node, although the peer's own certificate is valid.
-var ErrNotAdmitted = errors.New("not a member of this cluster")
+var ErrNotAdmitted = errors.New("the peer says that this node is not a member of this cluster")
 
 // An admitter records which connected peers have proved to be members.
 type admitter struct {
@@ -124,7 +124,7 @@ func (a *admitter) greet(ctx context.Context, id peer.ID) error {
 			over := a.over
 			a.mu.Unlock()
 			if over {
-				return errors.New("the node has left its libp2p host")
+				return errors.New("this filch node has stopped, and no longer uses the program's libp2p host")
 			}
 			return nil
 		}
@@ -157,7 +157,7 @@ func (a *admitter) ask(ctx context.Context, id peer.ID) error {
 	defer context.AfterFunc(a.ctx, cancel)()
 	s, err := a.host.NewStream(ctx, id, admitProtocol)
 	if err != nil {
-		return fmt.Errorf("%s serves no filch node: %w", id, err)
+		return fmt.Errorf("%s does not run a filch node: %w", id, err)
 	}
 	defer context.AfterFunc(ctx, func() { s.Reset() })()
 	if _, err = s.Write(a.certificate()); err == nil {

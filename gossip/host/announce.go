@@ -33,7 +33,7 @@ func (h *Host) refreshAddrs() bool {
 	defer h.looking.Unlock()
 	own, err := ownAddrs()
 	if err != nil {
-		h.log.Debug("looking for this machine's addresses", "error", err)
+		h.log.Debug("cannot list this machine's addresses", "error", err)
 	}
 	now := announce(h.listeningAt(own), h.observed.addrs(h.now()), own)
 	before := h.announced.Swap(&now)

@@ -70,7 +70,7 @@ func openBook(file string) (*book, error) {
 		return b, nil
 	}
 	if err == nil && info.Size() > maxBookFile {
-		err = fmt.Errorf("%s: %d bytes are too many for an address book; beginning a new one", file, info.Size())
+		err = fmt.Errorf("%s: the address book is too large (%d bytes); starting a new one", file, info.Size())
 	}
 	if err != nil {
 		return b, err
@@ -85,7 +85,7 @@ func openBook(file string) (*book, error) {
 func (b *book) parse(text []byte) error {
 	var f bookFile
 	if err := json.Unmarshal(text, &f); err != nil {
-		return fmt.Errorf("%s: no address book (%w); beginning a new one", b.file, err)
+		return fmt.Errorf("%s: invalid address book (%w); starting a new one", b.file, err)
 	}
 	skipped, now := 0, time.Now()
 	for _, p := range f.Peers {
@@ -110,7 +110,7 @@ func (b *book) parse(text []byte) error {
 		b.peers[id] = entry
 	}
 	if skipped > 0 {
-		return fmt.Errorf("%s: %d entries of the address book are unreadable, and left out", b.file, skipped)
+		return fmt.Errorf("%s: skipped %d unreadable entries of the address book", b.file, skipped)
 	}
 	return nil
 }
@@ -263,7 +263,7 @@ const (
 	maxTaken = 1024
 )
 
-var errTaken = errors.New("another node answers at its old address; it is dialled again when it announces a new one, or after a while")
+var errTaken = errors.New("a different node now answers at the peer's old address; filch will retry later, or when the peer announces a new address")
 
 // taken stores these addresses. It is libp2p's gater, which libp2p calls before it dials an address. Safe for concurrent use.
 type taken struct {

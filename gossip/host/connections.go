@@ -19,7 +19,7 @@ import (
 // both sides dial at once.
 const maxConnsPerPeer = 8
 
-var errTooManyConns = errors.New("the peer has too many connections; this was the oldest")
+var errTooManyConns = errors.New("a peer has too many connections to this node, so the oldest one was closed")
 
 type counter struct{ atomic.Uint64 }
 
@@ -97,10 +97,15 @@ func (h *Host) neighbour(a net.Addr) bool {
 	return false
 }
 
-// idleAfter is how long a connection without streams stays open. Each one
-// costs some 10 bytes per second and 100 KB, and gossip contacts all members in
-// turn: kept open they would cost more than gossip itself.
-const idleAfter = time.Minute
+// Each connection costs some 10 bytes per second and 100 KB, so those without streams are closed.
+const (
+	// idleAfter is how long a connection without streams stays open, in case it is needed again.
+	idleAfter = time.Minute
+	// A host with more than spareBelow connections closes the surplus after surplusIdleAfter, the longest unused first.
+	// Stealing keeps streams on up to twelve connections of an idle node.
+	spareBelow       = 14
+	surplusIdleAfter = 5 * time.Second
+)
 
 // idleConns records since when each connection has had no streams, and which were greeted. Safe for
 // concurrent use.
@@ -108,16 +113,37 @@ type idleConns struct {
 	mu      sync.Mutex
 	since   map[network.Conn]time.Time
 	greeted map[network.Conn]time.Duration // round trip of the hello; 0 where the peer sent it
+	surplus chan struct{}                  // has a value when there may be more than spareBelow connections
 }
 
 func newIdleConns() *idleConns {
-	return &idleConns{since: make(map[network.Conn]time.Time), greeted: make(map[network.Conn]time.Duration)}
+	return &idleConns{since: make(map[network.Conn]time.Time), greeted: make(map[network.Conn]time.Duration), surplus: make(chan struct{}, 1)}
 }
 
 func (i *idleConns) opened(c network.Conn, now time.Time) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.since[c] = now
+	if i.since[c] = now; len(i.since) > spareBelow {
+		select {
+		case i.surplus <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// used records that a stream has been opened on a connection.
+func (i *idleConns) used(c network.Conn, now time.Time) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if _, open := i.since[c]; open {
+		i.since[c] = now
+	}
+}
+
+func (i *idleConns) count() int {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return len(i.since)
 }
 
 func (i *idleConns) ended(c network.Conn) {
@@ -167,16 +193,23 @@ func (h *Host) RTT(id peer.ID) (shortest time.Duration) {
 	return shortest
 }
 
-// expired returns the connections that have been idle for too long.
-func (i *idleConns) expired(now time.Time) (idle []network.Conn) {
+// expired returns the connections that have been idle for too long. A node that lags keeps them longer, by its
+// patience, because streams that time out are soon opened again.
+func (i *idleConns) expired(now time.Time, patience time.Duration) (idle []network.Conn) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	for c, since := range i.since {
 		switch {
 		case c.Stat().NumStreams > 0:
 			i.since[c] = now
-		case now.Sub(since) >= idleAfter:
+		case now.Sub(since) >= surplusIdleAfter+patience:
 			idle = append(idle, c)
+		}
+	}
+	slices.SortFunc(idle, func(a, b network.Conn) int { return i.since[a].Compare(i.since[b]) })
+	for k, c := range idle {
+		if len(i.since)-k <= spareBelow && now.Sub(i.since[c]) < idleAfter {
+			return idle[:k]
 		}
 	}
 	return idle

@@ -97,12 +97,12 @@ func dialError(id peer.ID, err error) error {
 	if errors.As(err, &dial) {
 		for _, e := range dial.DialErrors {
 			if why := reasonOf(e.Cause); why != NotFilch {
-				return fmt.Errorf("connecting to %s at %s: %w", id, e.Address, e.Cause)
+				return fmt.Errorf("cannot connect to %s at %s: %w", id, e.Address, e.Cause)
 			}
 			if errors.Is(dial.Cause, swarm.ErrNoGoodAddresses) && errors.Is(e.Cause, swarm.ErrGaterDisallowedConnection) {
-				return fmt.Errorf("connecting to %s at %s: %w", id, e.Address, errTaken)
+				return fmt.Errorf("cannot connect to %s at %s: %w", id, e.Address, errTaken)
 			}
 		}
 	}
-	return fmt.Errorf("connecting to %s: %w", id, err)
+	return fmt.Errorf("cannot connect to %s: %w", id, err)
 }

@@ -28,6 +28,12 @@
 // senders seal them. Where UDP does not get
 // through, packets take a stream; packetpath.go decides that for each peer. Long packets always do: see maxDatagram.
 //
+// # Connections
+//
+// A handshake costs far more than a packet, so the host limits the dials in flight, backs off after a timeout, and gives
+// QUIC a head start on TCP (dials.go). It closes connections without streams after a minute, or after a few seconds if it
+// has many (connections.go). When the node is short of CPU time, the timeouts that lead to a dial grow: see [Host.Lag].
+//
 // # Peers that cannot be dialled
 //
 // A peer behind address translation or a firewall dials the others, and its connections serve both sides. Without
@@ -56,6 +62,7 @@
 //	packets.go      packets;  packetpath.go  over UDP or a stream;  packetstream.go  streams
 //	packetpeers.go  the peers that packets go to, and their UDP addresses
 //	summon.go       dials, and asks a peer that cannot be dialled to dial this node
+//	dials.go        when a dial may begin, and over which transport first
 //	sockets.go      QUIC's UDP ports
 //	interfaces.go   this machine's addresses, and those of peers in a renumbered network
 //	listen.go       where to listen;  announce.go  which addresses to announce

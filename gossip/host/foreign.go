@@ -54,10 +54,10 @@ type Foreign struct {
 func ForeignIdentity(h libp2phost.Host) (identity.Identity, error) {
 	key := h.Peerstore().PrivKey(h.ID())
 	if key == nil {
-		return identity.Identity{}, errors.New("the libp2p host's private key is not in its peerstore; members sign what they announce with it")
+		return identity.Identity{}, errors.New("the libp2p host's private key is not in its peerstore; filch needs it to sign announcements")
 	}
 	if key.Type() != crypto.Ed25519 {
-		return identity.Identity{}, fmt.Errorf("the libp2p host's key is of type %v; members need Ed25519, libp2p's default", key.Type())
+		return identity.Identity{}, fmt.Errorf("the libp2p host's key is of type %v; filch needs Ed25519, libp2p's default", key.Type())
 	}
 	raw, err := key.Raw()
 	if err != nil || len(raw) < 32 {
@@ -65,14 +65,14 @@ func ForeignIdentity(h libp2phost.Host) (identity.Identity, error) {
 	}
 	id := identity.FromSeed([32]byte(raw[:32]))
 	if id.ID() != h.ID() {
-		return identity.Identity{}, errors.New("the libp2p host's key is not that of its peer ID")
+		return identity.Identity{}, errors.New("the libp2p host's key does not match its peer ID")
 	}
 	return id, nil
 }
 
 func cmpErr(err error) error {
 	if err == nil {
-		return errors.New("it is too short")
+		return errors.New("the private key is shorter than 32 bytes")
 	}
 	return err
 }
@@ -80,10 +80,10 @@ func cmpErr(err error) error {
 // NewForeign begins to serve members of the secret's cluster on a host, which still belongs to the caller. Close ends that.
 func NewForeign(h libp2phost.Host, id identity.Identity, secret identity.Secret, log *slog.Logger) (*Foreign, error) {
 	if id.ID() != h.ID() {
-		return nil, fmt.Errorf("the identity is %s and the libp2p host %s", id.ID(), h.ID())
+		return nil, fmt.Errorf("the filch node has the ID %s, but its libp2p host has the ID %s; both must use the same key", id.ID(), h.ID())
 	}
 	if slices.Contains(h.Mux().Protocols(), admitProtocol) {
-		return nil, errors.New("the libp2p host serves a filch node already: one host is one node")
+		return nil, errors.New("the libp2p host already runs a filch node, and can run only one")
 	}
 	f := &Foreign{host: h}
 	f.admit = newAdmitter(h, id, secret, newRefusals(log, time.Now))
@@ -201,7 +201,7 @@ func (f *Foreign) Unreached(id peer.ID) bool {
 func (f *Foreign) SendPacket(to peer.ID, kind byte, b []byte) error {
 	if len(b) > MaxPacket {
 		f.packets.counts.oversized.Add(1)
-		return fmt.Errorf("a packet of %d bytes is longer than %d", len(b), MaxPacket)
+		return fmt.Errorf("a packet is %d bytes long, and the limit is %d", len(b), MaxPacket)
 	}
 	return f.streams.send(to, append([]byte{kind}, b...))
 }

@@ -2,6 +2,7 @@ package host
 
 import (
 	"net"
+	"slices"
 
 	"github.com/libp2p/go-libp2p/p2p/transport/quicreuse"
 	"golang.org/x/net/ipv4"
@@ -10,8 +11,8 @@ import (
 // guarded says that guard puts the sieve in front of QUIC.
 const guarded = true
 
-// guard makes QUIC open its sockets with the sieve inside, so that a flood does not
-// push members' packets out of the short queue between QUIC and us.
+// guard makes QUIC open sockets that process the host's own datagrams as they are read. Otherwise these would pass
+// through a queue of 32 in quic-go, which overflows under a flood and whenever the process has had to wait for the CPU.
 func guard(p *packets) quicreuse.Option {
 	return quicreuse.OverrideListenUDP(func(network string, at *net.UDPAddr) (net.PacketConn, error) {
 		c, err := net.ListenUDP(network, at)
@@ -22,7 +23,7 @@ func guard(p *packets) quicreuse.Option {
 	})
 }
 
-// guardedSocket is a UDP socket that drops datagrams as they are read. quic-go
+// guardedSocket is a UDP socket that takes out the datagrams that are not QUIC's. quic-go
 // reads through ReadBatch where there is one, and keeps its other
 // optimisations.
 type guardedSocket struct {
@@ -31,7 +32,7 @@ type guardedSocket struct {
 	packets *packets
 }
 
-// ReadBatch reads as quic-go would, and leaves dropped datagrams with a length of
+// ReadBatch reads as quic-go would, and leaves the datagrams that it has taken with a length of
 // 0, which quic-go skips. They cannot be taken out: it keeps a buffer for each place.
 func (s *guardedSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	n, err := s.batch.ReadBatch(ms, flags)
@@ -40,9 +41,10 @@ func (s *guardedSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 		if m.N == 0 || isQUIC(m.Buffers[0][0]) {
 			continue
 		}
-		if from, ok := m.Addr.(*net.UDPAddr); !ok || !s.packets.pass(from.AddrPort()) {
-			m.N = 0
+		if from, ok := m.Addr.(*net.UDPAddr); ok && s.packets.pass(from.AddrPort()) {
+			s.packets.received(slices.Clone(m.Buffers[0][:m.N]), from.AddrPort())
 		}
+		m.N = 0
 	}
 	return n, err
 }

@@ -94,7 +94,7 @@ func parseHello(b []byte) (hello, error) {
 
 // greet sends a hello on a connection that this node dialled and waits for the answer.
 func (h *Host) greet(ctx context.Context, c network.Conn) error {
-	ctx, cancel := context.WithTimeout(ctx, helloTime)
+	ctx, cancel := context.WithTimeout(ctx, h.patient(helloTime))
 	defer cancel()
 	id := c.RemotePeer()
 	s, err := c.NewStream(ctx)
@@ -143,7 +143,7 @@ func (h *Host) whyClosed(c network.Conn, err error) error {
 
 // answer answers a hello of a peer that dialled this node.
 func (h *Host) answer(s network.Stream) {
-	s.SetDeadline(time.Now().Add(helloTime))
+	s.SetDeadline(time.Now().Add(h.patient(helloTime)))
 	b, err := io.ReadAll(io.LimitReader(s, maxHello))
 	if err != nil {
 		s.Reset()
@@ -172,6 +172,7 @@ func (h *Host) hello(c network.Conn) []byte {
 func (h *Host) greeted(c network.Conn, said hello, took time.Duration) {
 	id := c.RemotePeer()
 	h.idle.greet(c, took)
+	h.dials.reset(id)
 	h.learn(id, said.addrs, c)
 	if len(said.addrs) > 0 && quicAddress.Matches(c.RemoteMultiaddr()) {
 		h.packets.learn(id, []ma.Multiaddr{c.RemoteMultiaddr()})

@@ -24,6 +24,8 @@ import (
 	"github.com/libp2p/go-libp2p/p2p/transport/quicreuse"
 	ma "github.com/multiformats/go-multiaddr"
 	"github.com/quic-go/quic-go"
+
+	"github.com/filchsched/filch/gossip/internal/lag"
 )
 
 // Host connects a node to the others. All methods may be called
@@ -46,6 +48,8 @@ type Host struct {
 	idle      *idleConns
 	departed  departed
 	taken     *taken
+	lag       *lag.Meter // that of packets
+	dials     *dialLimiter
 	admitted  counter
 	arrivals  arrivals
 	summonses chan peer.ID // peers that ask this node to dial them
@@ -79,12 +83,14 @@ func New(cfg Config) (*Host, error) {
 	h := &Host{cfg: cfg, log: cfg.Logger, now: cfg.Now, observed: newObserved(), idle: newIdleConns(), taken: newTaken(), summonses: make(chan peer.ID, maxCalls)}
 	h.ctx, h.stop = context.WithCancel(context.Background())
 	if h.book, err = openBook(cfg.BookFile); err != nil {
-		h.log.Warn("the book of known peers is damaged", "error", err)
+		h.log.Warn("the address book of known nodes is damaged", "error", err)
 	}
 	h.refusals = newRefusals(cfg.Logger, cfg.Now)
 	h.admission = newAdmission(cfg, h.refusals)
 	h.sockets = &sockets{}
 	h.packets = newPackets(cfg.Identity.ID(), cfg.Secret.NewsKey(), cfg.NoUDP, h.sockets)
+	h.lag = &h.packets.lag
+	h.dials = newDialLimiter(h.lag)
 	h.packets.gone = func(id peer.ID) { go h.closeQUIC(id) }
 	h.packets.summoned = h.summoned
 	h.packets.connected = func(id peer.ID) bool { return len(h.with(id)) > 0 }
@@ -96,13 +102,14 @@ func New(cfg Config) (*Host, error) {
 
 	if err := h.build(); err != nil {
 		h.Close()
-		return nil, fmt.Errorf("starting the libp2p host: %w", err)
+		return nil, fmt.Errorf("cannot start the libp2p host: %w", err)
 	}
 	if err := h.open(endpoints); err != nil {
 		h.Close()
 		return nil, err
 	}
 	h.wg.Go(h.maintain)
+	h.wg.Go(h.closeSurplus)
 	h.wg.Go(h.saveNews)
 	h.wg.Go(h.tickPaths)
 	h.wg.Go(h.callBack)
@@ -128,7 +135,7 @@ func (h *Host) build() error {
 	bus := eventbus.NewBus()
 	// Black hole detection would stop dialling all peers over UDP after some
 	// machines that are off; packetPath decides that for each peer.
-	h.swarm, err = swarm.NewSwarm(id.ID(), store, bus, swarm.WithConnectionGater(h.taken),
+	h.swarm, err = swarm.NewSwarm(id.ID(), store, bus, swarm.WithConnectionGater(h.taken), swarm.WithDialRanker(h.rankAddrs),
 		swarm.WithUDPBlackHoleSuccessCounter(nil), swarm.WithIPv6BlackHoleSuccessCounter(nil))
 	if err != nil {
 		return err
@@ -149,7 +156,7 @@ func (h *Host) build() error {
 		}
 	}
 	if h.blank = blankhost.NewBlankHost(h.swarm, blankhost.WithEventBus(bus)); h.blank == nil {
-		return errors.New("libp2p's host did not start")
+		return errors.New("the libp2p host did not start")
 	}
 	h.swarm.Notify(&network.NotifyBundle{ConnectedF: h.connected, DisconnectedF: h.disconnected})
 	h.Handle(helloProtocol, h.answer)
@@ -223,7 +230,7 @@ func (h *Host) shareSockets() error {
 			continue
 		}
 		if err := h.sockets.share(h.quic, at, h.packets.received); err != nil {
-			return fmt.Errorf("sharing the UDP port of QUIC at %s: %w", at, err)
+			return fmt.Errorf("cannot use the UDP address %s for both QUIC connections and cluster membership packets: %w", at, err)
 		}
 	}
 	return nil
@@ -264,8 +271,11 @@ func (h *Host) ID() peer.ID { return h.cfg.Identity.ID() }
 // wait for one round trip more than those of OpenStream.
 func (h *Host) Libp2p() libp2phost.Host { return h.blank }
 
+// Lag returns the meter by which the host extends its timeouts when this node is slow. Users of the host share it.
+func (h *Host) Lag() *lag.Meter { return h.lag }
+
 // ErrSelf is returned for this node's own ID.
-var ErrSelf = errors.New("this is the node itself")
+var ErrSelf = errors.New("the peer ID is this node's own, and a node cannot connect to itself")
 
 // Connect connects to a peer, unless there is a connection already, and returns
 // when both sides have admitted each other. A peer that cannot be dialled is asked to dial this node, if any member
@@ -294,10 +304,11 @@ func (h *Host) OpenStream(ctx context.Context, to peer.ID, p protocol.ID) (netwo
 	for _, c := range h.with(to) {
 		var s network.Stream
 		if s, err = c.NewStream(ctx); err == nil {
+			h.idle.used(c, time.Now())
 			return lazily(s, p), nil
 		}
 	}
-	return nil, fmt.Errorf("opening a stream %s to %s: %w", p, to, err)
+	return nil, fmt.Errorf("cannot open a %s stream to %s: %w", p, to, err)
 }
 
 // Handle registers f for the streams that peers open for the protocol. Each call of f has a goroutine of its own,
@@ -307,7 +318,10 @@ func (h *Host) Handle(p protocol.ID, f func(network.Stream)) {
 		h.blank.RemoveStreamHandler(p)
 		return
 	}
-	h.blank.SetStreamHandler(p, f)
+	h.blank.SetStreamHandler(p, func(s network.Stream) {
+		h.idle.used(s.Conn(), time.Now())
+		f(s)
+	})
 }
 
 // SendPacket sends at most [MaxPacket] bytes to a peer, as a packet of a kind from
@@ -372,7 +386,8 @@ func (h *Host) learn(id peer.ID, addrs []ma.Multiaddr, on network.Conn) {
 		h.summoned(id)
 	}
 	h.taken.named(id, plain)
-	if len(h.peers.PeersWithAddrs()) < maxPeers {
+	h.dials.reset(id)
+	if h.packets.knows(id) { // which bounds the peers by maxPeers
 		h.peers.AddAddrs(id, plain, learnedLife)
 	}
 }
@@ -384,6 +399,7 @@ func (h *Host) Forget(id peer.ID) {
 	h.packets.streams.note(id, nil)
 	h.peers.ClearAddrs(id)
 	h.taken.forget(id)
+	h.dials.reset(id)
 	h.book.forget(id)
 }
 

@@ -28,7 +28,7 @@ type ownAddr struct {
 func ownAddrs() ([]ownAddr, error) {
 	interfaces, err := net.Interfaces()
 	if err != nil {
-		return nil, fmt.Errorf("reading this machine's addresses: %w", err)
+		return nil, fmt.Errorf("cannot read this machine's addresses: %w", err)
 	}
 	text, _ := os.ReadFile("/proc/net/if_inet6") // other systems do not mark temporary addresses
 	temporary := temporaryAddrs(string(text))
@@ -191,9 +191,9 @@ func unreachable(all []ownAddr, port int) string {
 		}
 	}
 	if len(public) == 0 {
-		return "this machine has no address that other machines can reach, so the node listens on 127.0.0.1 alone; it listens on the first private address that appears"
+		return "this machine has no address that other machines can reach, so the node listens only on 127.0.0.1; it will also listen on the first private address that appears"
 	}
-	return fmt.Sprintf("this machine has public addresses only, where a node opens no port unless it is told to, so it listens on 127.0.0.1 alone and no other machine can join it; start it with --listen %s to let them (peers without the cluster's secret are refused in the handshake)", public[0])
+	return fmt.Sprintf("this machine has only public addresses, which a node does not use by default, so it listens only on 127.0.0.1 and no other machine can join it; to allow that, start it with --listen %s (peers without the cluster's secret are refused)", public[0])
 }
 
 // Renumbered returns the probable addresses of a peer that had these, if all machines of its network got new ones, as

@@ -66,7 +66,7 @@ func (d *discovery) restart() {
 	for _, name := range names {
 		s := mdns.NewMdnsService(announcer{d.host.blank, d.host}, name, d)
 		if err := s.Start(); err != nil {
-			d.host.log.Info("no discovery on the local network", "error", err)
+			d.host.log.Info("cannot start node discovery on the local network", "error", err)
 			s.Close()
 			return
 		}

@@ -38,23 +38,23 @@ func parseListen(listen []string) (all []endpoint, err error) {
 	for _, text := range listen {
 		host, portText, err := net.SplitHostPort(text)
 		if err != nil {
-			return nil, fmt.Errorf("listening on %q: %w; write HOST:PORT, and an IPv6 address in brackets", text, err)
+			return nil, fmt.Errorf("cannot listen on %q: %w; write HOST:PORT, and put an IPv6 address in brackets", text, err)
 		}
 		port, err := strconv.ParseUint(portText, 10, 16)
 		if err != nil {
-			return nil, fmt.Errorf("listening on %q: the port is a number from 0 to 65535", text)
+			return nil, fmt.Errorf("cannot listen on %q: the port must be a number from 0 to 65535", text)
 		}
 		private := host == Private
 		ips, err := lookup(host)
 		if err != nil {
-			return nil, fmt.Errorf("listening on %q: %w", text, err)
+			return nil, fmt.Errorf("cannot listen on %q: %w", text, err)
 		}
 		for i, ip := range ips {
 			all = append(all, endpoint{ip: ip, port: uint16(port), optional: i > 0 && !private, private: private})
 		}
 	}
 	if len(all) > maxListen {
-		return nil, fmt.Errorf("listening on %d addresses: at most %d are possible; 0.0.0.0 stands for all of IPv4", len(all), maxListen)
+		return nil, fmt.Errorf("cannot listen on %d addresses: the limit is %d; use 0.0.0.0 for all IPv4 addresses", len(all), maxListen)
 	}
 	return all, nil
 }
@@ -73,7 +73,7 @@ func lookup(host string) ([]netip.Addr, error) {
 	}
 	if ip, err := netip.ParseAddr(host); err == nil {
 		if ip.Zone() != "" {
-			return nil, errors.New("an address with a zone cannot be announced to others; use another address")
+			return nil, errors.New("an IPv6 address with a zone cannot be announced to other nodes; use another address")
 		}
 		return []netip.Addr{ip.Unmap()}, nil
 	}
@@ -88,7 +88,7 @@ func lookup(host string) ([]netip.Addr, error) {
 		}
 	}
 	if len(ips) == 0 {
-		return nil, fmt.Errorf("%s has no address", host)
+		return nil, fmt.Errorf("the host name %s has no address", host)
 	}
 	return ips, nil
 }
@@ -133,7 +133,7 @@ func (h *Host) listen(all []endpoint) error {
 			return err
 		}
 	}
-	return fmt.Errorf("no port is free on UDP and TCP at all addresses: %w", err)
+	return fmt.Errorf("no port is free for both UDP and TCP on all addresses: %w", err)
 }
 
 // freePort asks the system for a UDP port at the first endpoint that wants one.
@@ -144,7 +144,7 @@ func freePort(all []endpoint) (uint16, error) {
 		}
 		c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(e.ip, 0)))
 		if err != nil {
-			return 0, fmt.Errorf("listening on %s: %w", e.ip, err)
+			return 0, fmt.Errorf("cannot listen on %s: %w", e.ip, err)
 		}
 		defer c.Close()
 		return c.LocalAddr().(*net.UDPAddr).AddrPort().Port(), nil
@@ -163,7 +163,7 @@ func (h *Host) listenAt(all []endpoint, free uint16) error {
 			}
 			err := h.swarm.AddListenAddr(a)
 			if err != nil && e.optional && !errors.Is(err, syscall.EADDRINUSE) {
-				h.log.Debug("not listening", "on", a, "error", err)
+				h.log.Debug("cannot listen on an optional address", "on", a, "error", err)
 				continue
 			}
 			if err != nil {
@@ -209,7 +209,7 @@ func (h *Host) listenOnNew() (more bool) {
 	}
 	if more {
 		if err := h.shareSockets(); err != nil {
-			h.log.Warn("packets of new addresses go over streams", "error", err)
+			h.log.Warn("cannot send plain UDP packets from this machine's new addresses; the node uses its TCP or QUIC connections instead", "error", err)
 		}
 	}
 	return more
@@ -236,11 +236,11 @@ func listenError(ip netip.Addr, port uint16, udp bool, err error) error {
 	at := netip.AddrPortFrom(ip, port)
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		return fmt.Errorf("listening on %s (%s): another program, perhaps another filch, has this port (ss -lp 'sport = :%d' names it); stop it, or listen on another port: %w", at, network, port, err)
+		return fmt.Errorf("cannot listen on %s (%s): another program, perhaps another filch, is using this port (ss -lp 'sport = :%d' shows which); stop it, or listen on another port: %w", at, network, port, err)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return fmt.Errorf("listening on %s (%s): this machine has no such address: %w", at, network, err)
+		return fmt.Errorf("cannot listen on %s (%s): this machine has no such address: %w", at, network, err)
 	case errors.Is(err, syscall.EACCES):
-		return fmt.Errorf("listening on %s (%s): ports below 1024 need privileges; listen on a higher one: %w", at, network, err)
+		return fmt.Errorf("cannot listen on %s (%s): ports below 1024 need privileges; listen on a higher one: %w", at, network, err)
 	}
-	return fmt.Errorf("listening on %s (%s): %w", at, network, err)
+	return fmt.Errorf("cannot listen on %s (%s): %w", at, network, err)
 }

@@ -23,8 +23,8 @@ func TestParseListen(t *testing.T) {
 		{"*:7447", "0.0.0.0:7447 [::]:7447"},
 		{"7447", "!missing port"},
 		{"::1:7447", "!too many colons"},
-		{"10.0.0.1:70000", "!the port is a number"},
-		{"10.0.0.1:http", "!the port is a number"},
+		{"10.0.0.1:70000", "!the port must be a number"},
+		{"10.0.0.1:http", "!the port must be a number"},
 		{"[fe80::1%eth0]:7447", "!zone"},
 	} {
 		all, err := parseListen([]string{c.text})
@@ -47,7 +47,7 @@ func TestPortInUseNamesTheAddress(t *testing.T) {
 	port := portOf(t, a.Addrs()[0])
 	at := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), port).String()
 	_, err := New(Config{Identity: identity.New(), Secret: secret, Listen: []string{at}})
-	if err == nil || !strings.Contains(err.Error(), "listening on "+at+" (UDP): another program, perhaps another filch, has this port") {
+	if err == nil || !strings.Contains(err.Error(), "cannot listen on "+at+" (UDP): another program, perhaps another filch, is using this port") {
 		t.Errorf("%v", err)
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0") // taken on TCP only

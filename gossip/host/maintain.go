@@ -14,9 +14,7 @@ const maintainEvery = 15 * time.Second
 // book, until the host is closed.
 func (h *Host) maintain() {
 	for range again.Every(h.ctx, maintainEvery) {
-		for _, c := range h.idle.expired(time.Now()) {
-			c.Close()
-		}
+		h.closeIdle()
 		if fresh := h.listenOnNew(); h.refreshAddrs() || fresh {
 			h.sockets.routesChanged()
 			if h.lan != nil {
@@ -28,13 +26,40 @@ func (h *Host) maintain() {
 	}
 }
 
+// closeIdle closes the connections that have been without streams for too long.
+func (h *Host) closeIdle() {
+	now := time.Now()
+	for _, c := range h.idle.expired(now, h.lag.Patience(now)) {
+		c.Close()
+	}
+}
+
+// closeSurplus calls closeIdle more often while there are more than spareBelow connections, until the host is closed.
+func (h *Host) closeSurplus() {
+	for {
+		select {
+		case <-h.idle.surplus:
+		case <-h.ctx.Done():
+			return
+		}
+		for h.idle.count() > spareBelow {
+			select {
+			case <-time.After(surplusIdleAfter / 2):
+			case <-h.ctx.Done():
+				return
+			}
+			h.closeIdle()
+		}
+	}
+}
+
 // logWays logs lasting changes between UDP and streams.
 func (h *Host) logWays() {
 	for id, stream := range h.packets.newWays(time.Now(), h.swarm.Peers()) {
 		if stream {
-			h.log.Info("UDP does not get through to a member: packets to it go over a stream", "member", id)
+			h.log.Info("UDP packets do not reach a node, so they are sent over a stream of the TCP or QUIC connection to that node instead", "member", id)
 		} else {
-			h.log.Info("UDP gets through to a member again", "member", id)
+			h.log.Info("UDP packets reach a node again", "member", id)
 		}
 	}
 }
@@ -67,7 +92,7 @@ func (h *Host) saveNews() {
 
 func (h *Host) saveBook() {
 	if err := h.book.save(); err != nil {
-		h.log.Warn("the book of known peers could not be saved", "error", err)
+		h.log.Warn("cannot save the address book of known nodes", "error", err)
 	}
 }
 
@@ -79,7 +104,9 @@ func (h *Host) tickPaths() {
 	for {
 		select {
 		case <-h.packets.wake:
-		case now := <-timer.C:
+		case due := <-timer.C:
+			now := time.Now()
+			h.lag.TimerFired(now, due)
 			if !h.packets.tick(now) {
 				continue
 			}

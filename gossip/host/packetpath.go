@@ -40,7 +40,7 @@ type packetPath struct {
 
 	everHeard bool // a datagram has come from the first of addrs at some time
 
-	suspected time.Time // when suspect last led to a probe
+	suspected time.Time // when suspect or retryEarly last led to a probe
 }
 
 type pathState uint8
@@ -107,15 +107,23 @@ func (p *packetPath) send(now time.Time) route {
 	return route{to: p.addrs[0], probe: probe}
 }
 
+// assumeDirect skips the first round of probes, unless that has to choose between several addresses.
+func (p *packetPath) assumeDirect() {
+	if p.state == pathGuess && len(p.addrs) == 1 {
+		p.state = pathDirect
+	}
+}
+
 // doubt begins a round of probes; the first is due now.
 func (p *packetPath) doubt(now time.Time) bool {
 	p.state, p.probes, p.next = pathDoubt, 1, now.Add(probeEvery)
 	return true
 }
 
-// tick reports whether a probe is due. It is called periodically.
-func (p *packetPath) tick(now time.Time) (probe bool) {
-	if p.state != pathDoubt || now.Before(p.next) {
+// tick reports whether a probe is due. It is called periodically. A node that lags waits longer for the answer to
+// each probe, by its patience.
+func (p *packetPath) tick(now time.Time, patience time.Duration) (probe bool) {
+	if p.state != pathDoubt || now.Before(p.next.Add(patience)) {
 		return false
 	}
 	if p.probes < maxProbes {
@@ -140,6 +148,15 @@ func (p *packetPath) suspect(now time.Time) (probe bool) {
 	}
 	p.suspected = now
 	return p.doubt(now)
+}
+
+// retryEarly reports whether to try UDP again now, after a sign that it may reach the peer again.
+func (p *packetPath) retryEarly(now time.Time) (probe bool) {
+	if p.state != pathStream || now.Sub(p.suspected) < retryFirst {
+		return false
+	}
+	p.suspected = now
+	return true
 }
 
 // candidate adds an address that the peer may have now. A round of probes checks it.
@@ -247,7 +264,7 @@ const (
 // the news key.
 const probeLabel = "filch 1 path probe"
 
-var errProbe = errors.New("not a probe of a member")
+var errProbe = errors.New("a packet that tests UDP connectivity is malformed, or does not come from a node of this cluster")
 
 // shortID returns a peer's name in probes.
 func shortID(id peer.ID) [8]byte {

@@ -158,7 +158,7 @@ func tell(t *testing.T, p *packetPath, line string) {
 		probe := false
 		switch words[1] {
 		case "tick":
-			probe = p.tick(now)
+			probe = p.tick(now, 0)
 		case "suspect":
 			probe = p.suspect(now)
 		case "maybe":

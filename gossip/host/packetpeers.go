@@ -3,6 +3,7 @@ package host
 import (
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	ma "github.com/multiformats/go-multiaddr"
@@ -10,15 +11,31 @@ import (
 )
 
 type packetPeer struct {
-	path   packetPath
-	nonce  uint64 // of the last probe
-	narrow bool   // the last connection was made over TCP, because QUIC did not get through
-	way    wayNews
+	path  packetPath
+	nonce uint64 // of the last probe
+	width pathWidth
+	way   wayNews
+}
+
+// A pathWidth records whether long datagrams reach a peer. A connection that was made over TCP raises the question, because
+// QUIC begins with long packets, but a busy machine causes that as well. So the answer to a padded probe settles it. Until
+// that answer arrives, long packets take the new connection. Earlier releases never answer padded probes.
+type pathWidth struct {
+	narrow bool      // the last padded probe is unanswered
+	nonce  uint64    // of that probe
+	retry  time.Time // when a long packet may cause the next one
+}
+
+// knows reports whether a peer has an entry.
+func (p *packets) knows(id peer.ID) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.peers[id] != nil
 }
 
 // carries reports whether a datagram of n bytes can reach the peer.
 func (p *packetPeer) carries(n int) bool {
-	return n <= narrowDatagram || n <= maxDatagram && !p.narrow
+	return n <= narrowDatagram || n <= maxDatagram && !p.width.narrow
 }
 
 // learn adds addresses of a peer, and reports whether there is a new one among them.

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/filchsched/filch/gossip/internal/lag"
 )
 
 // MaxPacket is the largest packet, in bytes, without its kind.
@@ -22,8 +24,7 @@ const MaxPacket = 1400
 const (
 	// maxDatagram is the longest datagram that is sent, in bytes under UDP: the size that QUIC requires of every path.
 	maxDatagram = 1200
-	// narrowDatagram is the longest one to a peer with a last connection over TCP: QUIC begins with packets of
-	// 1280 bytes, and they may not have got through. Every IPv4 path carries 576 with their headers.
+	// narrowDatagram is the longest one on a narrow path (see pathWidth). Every IPv4 path carries 576 bytes with their headers.
 	narrowDatagram = 548
 )
 
@@ -40,8 +41,8 @@ type Source struct {
 
 // Errors of SendPacket. All mean that the packet was not sent.
 var (
-	ErrPacketSize = fmt.Errorf("a packet has at most %d bytes and a kind of 1 to %d", MaxPacket, MaxKind)
-	ErrNoPath     = errors.New("no way to the peer is known: no address and no connection")
+	ErrPacketSize = fmt.Errorf("a packet must be at most %d bytes long, and its type number must be between 1 and %d", MaxPacket, MaxKind)
+	ErrNoPath     = errors.New("the peer has no known address and no open connection")
 	ErrQueueFull  = errors.New("the queue of packets to the peer is full")
 )
 
@@ -77,6 +78,7 @@ type packets struct {
 	heardAny time.Time // time of the last datagram from any peer
 
 	counts packetCounts
+	lag    lag.Meter
 }
 
 // packetCounts are for Stats; all atomic.
@@ -128,6 +130,17 @@ func (p *packets) handle(kind byte, f func(Source, []byte)) {
 	p.handlers[kind].Store(&f)
 }
 
+// probeAllUpTo is the number of peers up to which the first packet to each comes with a probe. In a larger cluster most
+// packets are first ones, so a node that UDP reaches probes a peer only when there is a reason for doubt.
+const probeAllUpTo = 16
+
+// assumeLocked treats a path that has not been tried as direct, if the cluster is large and UDP has worked lately.
+func (p *packets) assumeLocked(entry *packetPeer, now time.Time) {
+	if len(p.peers) > probeAllUpTo && now.Sub(p.heardAny) < retryFirst {
+		entry.path.assumeDirect()
+	}
+}
+
 // send sends a packet the way that the peer's path chooses.
 func (p *packets) send(to peer.ID, kind byte, b []byte) error {
 	if kind == 0 || kind > MaxKind || len(b) > MaxPacket {
@@ -139,11 +152,15 @@ func (p *packets) send(to peer.ID, kind byte, b []byte) error {
 
 	p.mu.Lock()
 	var r route
-	if entry := p.peers[to]; entry != nil && !p.noUDP && p.sockets.any() && entry.carries(len(frame)) {
-		r = entry.path.send(time.Now())
-		if r.probe {
+	switch entry, now := p.peers[to], time.Now(); {
+	case entry == nil || p.noUDP || !p.sockets.any():
+	case entry.carries(len(frame)):
+		p.assumeLocked(entry, now)
+		if r = entry.path.send(now); r.probe {
 			p.probeLocked(to, entry)
 		}
+	case entry.width.narrow && entry.path.state == pathDirect && !now.Before(entry.width.retry):
+		p.probeWidthLocked(to, entry)
 	}
 	p.mu.Unlock()
 	if r.to.IsValid() && p.sockets.write(frame, r.to) == nil {
@@ -158,9 +175,7 @@ func (p *packets) send(to peer.ID, kind byte, b []byte) error {
 // does not block for longer than the copy takes.
 func (p *packets) probeLocked(id peer.ID, entry *packetPeer) {
 	if entry.path.firstOfRound() {
-		var nonce [8]byte
-		rand.Read(nonce[:])
-		entry.nonce = binary.BigEndian.Uint64(nonce[:])
+		entry.nonce = newNonce()
 	}
 	b := probe{nonce: entry.nonce, from: p.short, to: shortID(id)}.marshal(p.sealing())
 	for _, a := range entry.path.addrs {
@@ -173,6 +188,25 @@ func (p *packets) probeLocked(id peer.ID, entry *packetPeer) {
 	case p.wake <- struct{}{}:
 	default:
 	}
+}
+
+// probeWidthLocked sends a probe that is padded to the longest datagram. The path counts as narrow until it is answered.
+func (p *packets) probeWidthLocked(id peer.ID, entry *packetPeer) {
+	entry.width = pathWidth{narrow: true, nonce: newNonce(), retry: time.Now().Add(retryFirst)}
+	b := make([]byte, maxDatagram)
+	copy(b, probe{nonce: entry.width.nonce, from: p.short, to: shortID(id)}.marshal(p.sealing()))
+	for _, a := range entry.path.addrs {
+		if p.sockets.write(b, a) == nil {
+			p.counts.probesSent.Add(1)
+			p.counts.sentBytes.Add(maxDatagram)
+		}
+	}
+}
+
+func newNonce() uint64 {
+	var nonce [8]byte
+	rand.Read(nonce[:])
+	return binary.BigEndian.Uint64(nonce[:])
 }
 
 // pass reports whether a datagram from the address is processed, and counts it if not.
@@ -222,12 +256,16 @@ func (p *packets) deliver(b []byte, from Source, count *atomic.Uint64) {
 
 // probed answers a probe, or processes an answer.
 func (p *packets) probed(b []byte, from netip.AddrPort) {
+	size := len(b)
+	if size == maxDatagram {
+		b = b[:probeSize] // the rest is padding
+	}
 	q, err := p.parseProbe(b)
 	if err != nil || q.to != p.short && q.kind != passType {
 		p.counts.badProbe.Add(1)
 		return
 	}
-	p.counts.gotBytes.Add(uint64(len(b)))
+	p.counts.gotBytes.Add(uint64(size))
 	if q.kind >= summonType {
 		p.gotSummons(q)
 		return
@@ -238,15 +276,29 @@ func (p *packets) probed(b []byte, from netip.AddrPort) {
 			p.counts.probesAnswered.Add(1)
 			p.counts.sentBytes.Add(probeSize)
 		}
+		p.probedBy(q.from)
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	id := p.byID[q.from]
-	if entry := p.peers[id]; entry != nil && entry.nonce == q.nonce {
+	switch entry := p.peers[id]; {
+	case entry != nil && entry.width.narrow && entry.width.nonce == q.nonce:
+		entry.width = pathWidth{}
+	case entry != nil && entry.nonce == q.nonce:
 		p.heardLocked(id, entry, from)
-	} else {
+	default:
 		p.counts.badProbe.Add(1)
+	}
+}
+
+// probedBy tries UDP again if a peer that it did not reach has sent a probe. Most likely the peer was down and is back.
+func (p *packets) probedBy(short [8]byte) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	id := p.byID[short]
+	if entry := p.peers[id]; entry != nil && entry.path.retryEarly(time.Now()) {
+		p.probeLocked(id, entry)
 	}
 }
 
@@ -287,8 +339,12 @@ func (p *packets) heardLocked(id peer.ID, entry *packetPeer, from netip.AddrPort
 // addresses, UDP may not reach the peer.
 func (p *packets) connectedOver(id peer.ID, quic bool) {
 	p.mu.Lock()
-	if entry := p.peers[id]; entry != nil {
-		entry.narrow = !quic
+	switch entry := p.peers[id]; {
+	case entry == nil:
+	case quic:
+		entry.width = pathWidth{}
+	case !p.noUDP && p.sockets.any():
+		p.probeWidthLocked(id, entry)
 	}
 	p.mu.Unlock()
 	if !quic {
@@ -309,11 +365,12 @@ func (p *packets) suspect(id peer.ID) {
 func (p *packets) tick(now time.Time) (more bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	patience := p.lag.Patience(now)
 	for id, entry := range p.peers {
 		if !entry.path.waiting() {
 			continue
 		}
-		if entry.path.tick(now) {
+		if entry.path.tick(now, patience) {
 			p.probeLocked(id, entry)
 		}
 		if entry.path.waiting() {
@@ -323,7 +380,7 @@ func (p *packets) tick(now time.Time) (more bool) {
 		if p.gone != nil {
 			p.gone(id)
 		}
-		if now.Sub(p.heardAny) >= maxProbes*probeEvery {
+		if now.Sub(p.heardAny) >= maxProbes*probeEvery+patience {
 			more = p.doubtAllLocked(now) || more
 		}
 	}

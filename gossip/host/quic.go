@@ -70,7 +70,7 @@ func (t *quicTransport) Dial(ctx context.Context, addr ma.Multiaddr, p peer.ID) 
 		return nil, alertOf(p, err)
 	case key == nil:
 		q.CloseWithError(0, "")
-		return nil, errors.New("TLS ended without a certificate") // excluded by crypto/tls
+		return nil, errors.New("the peer presented no TLS certificate") // excluded by crypto/tls
 	}
 	return t.conn(q, p, key, addr)
 }
@@ -94,7 +94,7 @@ func (t *quicTransport) Listen(addr ma.Multiaddr) (transport.Listener, error) {
 		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 			k, ok := hello.Context().Value(knockKey{}).(*knock)
 			if !ok {
-				return nil, errors.New("a handshake that did not come through the door") // a bug
+				return nil, errors.New("internal error: a connection was set up without the check that its peer belongs to the cluster") // a bug
 			}
 			from := &caller{addr: hello.Conn.RemoteAddr(), bad: func() { k.judged.Store(true) }}
 			conf, _, err := t.admission.config("", from)
@@ -116,7 +116,7 @@ type knockKey struct{}
 func (t *quicTransport) arrive(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
 	k := t.door.enter(addrOf(info.RemoteAddr), nil)
 	if k == nil {
-		err := errors.New("too many unfinished handshakes")
+		err := errors.New("refused a connection, because there are too many unfinished handshakes")
 		t.admission.refusals.refuse(Crowded, info.RemoteAddr, err)
 		return ctx, err
 	}

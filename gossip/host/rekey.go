@@ -31,7 +31,7 @@ func (h *Host) Rekey(k identity.Keys) {
 	// A peer that no rotation lists may have a certificate of the new secret, and is admitted again with it.
 	for _, c := range h.swarm.Conns() {
 		if id := c.RemotePeer(); !k.Ring.Listed(id) {
-			h.log.Info("closing a connection: the cluster's secret was rotated without this peer", "peer", id)
+			h.log.Info("the cluster's secret was changed; disconnecting a peer that is not on the list of nodes that receive the new secret", "peer", id)
 			c.Close()
 		}
 	}

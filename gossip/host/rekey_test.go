@@ -26,6 +26,7 @@ func rotated(t *testing.T, members, expelled []peer.ID) *identity.Keyring {
 
 // TestARotationCutsConnections with the expelled peer and none with a member. Afterwards the old secret admits members only.
 func TestARotationCutsConnections(t *testing.T) {
+	t.Parallel()
 	overBoth(t, func(t *testing.T, transport string) {
 		a, member, expelled, stranger := start(t), start(t), start(t), start(t)
 		for _, p := range []*Host{member, expelled} {

@@ -22,7 +22,7 @@ type sockets struct {
 	wg    sync.WaitGroup
 }
 
-var errNoSocket = errors.New("no UDP socket for an address of this family")
+var errNoSocket = errors.New("this node has no UDP socket for the IP version (IPv4 or IPv6) of the peer's address")
 
 // share reads the datagrams of a QUIC socket that are not QUIC.
 func (s *sockets) share(cm *quicreuse.ConnManager, local *net.UDPAddr, got func([]byte, netip.AddrPort)) error {

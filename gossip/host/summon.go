@@ -2,8 +2,6 @@ package host
 
 import (
 	"context"
-	crand "crypto/rand"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -81,6 +79,16 @@ func (a *arrivals) tell(id peer.ID) {
 func (h *Host) reach(ctx context.Context, id peer.ID) error {
 	came, forget := h.arrivals.of(id)
 	defer forget()
+	release, err := h.dials.acquire(ctx)
+	if err != nil {
+		return fmt.Errorf("connecting to %s: %w", id, err)
+	}
+	defer release()
+	if len(h.with(id)) > 0 { // it has connected during the wait
+		return nil
+	}
+	timer := time.NewTimer(h.patient(h.packets.summonDelay(id)))
+	defer timer.Stop()
 	ctx, cancel := context.WithCancel(ctx)
 	dialled := make(chan error, 1)
 	go func() { dialled <- h.dial(ctx, id) }()
@@ -93,8 +101,6 @@ func (h *Host) reach(ctx context.Context, id peer.ID) error {
 	}()
 	var failed error
 	var summoned time.Time
-	timer := time.NewTimer(summonAfter)
-	defer timer.Stop()
 	for {
 		select {
 		case failed = <-dialled:
@@ -127,13 +133,20 @@ func (h *Host) reach(ctx context.Context, id peer.ID) error {
 }
 
 // errGivenUp is returned when the peer closed a connection that it had made, without a hello.
-var errGivenUp = errors.New("the peer closed the connection that it had opened")
+var errGivenUp = errors.New("the peer connected to this node, but disconnected before the handshake was complete")
 
 // dial dials a peer and returns when both sides have admitted each other. It retries where the peer
 // is only crowded, or dialled this node at the same time and has given that up.
 func (h *Host) dial(ctx context.Context, id peer.ID) error {
+	if err := h.dials.backOff(ctx, id); err != nil {
+		return fmt.Errorf("connecting to %s, which did not answer the last dial: %w", id, err)
+	}
 	for wait := crowdedFirst; ; wait *= 2 {
+		begun := time.Now()
 		err := h.dialOnce(ctx, id)
+		if err != nil && len(h.with(id)) == 0 {
+			h.dials.failed(id, begun)
+		}
 		if !crowded(err) && !errors.Is(err, errGivenUp) || wait > crowdedLast {
 			return h.admission.explain(id, err)
 		}
@@ -167,7 +180,7 @@ func (h *Host) dialOnce(ctx context.Context, id peer.ID) error {
 	default:
 		c.Close()
 	}
-	return fmt.Errorf("connecting to %s: %w", id, err)
+	return fmt.Errorf("cannot connect to %s: %w", id, err)
 }
 
 // passers returns members that may have a connection with a peer: some that this node has one
@@ -215,10 +228,10 @@ func (h *Host) callBack() {
 		last[by] = now
 		calls.Go(func() {
 			defer func() { <-free }()
-			ctx, cancel := context.WithTimeout(h.ctx, helloTime)
+			ctx, cancel := context.WithTimeout(h.ctx, h.patient(helloTime))
 			defer cancel()
 			if err := h.call(ctx, by); err != nil {
-				h.log.Debug("a peer that asked to be called cannot be reached", "peer", by, "error", err)
+				h.log.Debug("cannot reach a peer that asked for a reverse connection", "peer", by, "error", err)
 			}
 		})
 	}
@@ -228,7 +241,7 @@ func (h *Host) callBack() {
 // dead, and is tested.
 func (h *Host) call(ctx context.Context, id peer.ID) error {
 	for _, c := range h.swarm.ConnsToPeer(id) {
-		short, cancel := context.WithTimeout(ctx, summonPatience/2)
+		short, cancel := context.WithTimeout(ctx, h.patient(summonPatience/2))
 		err := h.greet(short, c)
 		cancel()
 		if err == nil {
@@ -236,16 +249,33 @@ func (h *Host) call(ctx context.Context, id peer.ID) error {
 		}
 		c.Close()
 	}
+	release, err := h.dials.acquire(ctx)
+	if err != nil {
+		return err
+	}
+	defer release()
+	h.dials.reset(id) // the peer runs
 	h.packets.counts.called.Add(1)
 	return h.dial(ctx, id)
+}
+
+// summonDelay returns how long a dial may take before the peer is summoned. In a large cluster, a peer that datagrams
+// reach is more likely busy than behind a firewall, and a summons would make it do a second handshake.
+func (p *packets) summonDelay(id peer.ID) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if entry := p.peers[id]; entry != nil && len(p.peers) > probeAllUpTo {
+		if p.assumeLocked(entry, time.Now()); entry.path.state == pathDirect {
+			return quicHeadStartIfUDP
+		}
+	}
+	return summonAfter
 }
 
 // summon sends a summons to the address of a peer's datagrams and to some members. It reports whether
 // any could be sent.
 func (p *packets) summon(id peer.ID, over []peer.ID) (asked bool) {
-	var nonce [8]byte
-	crand.Read(nonce[:])
-	q := probe{kind: summonType, nonce: binary.BigEndian.Uint64(nonce[:]), from: p.short, to: shortID(id)}
+	q := probe{kind: summonType, nonce: newNonce(), from: p.short, to: shortID(id)}
 	asked = p.summonAt(id, q.marshal(p.sealing()))
 	q.kind = passType
 	b := q.marshal(p.sealing())

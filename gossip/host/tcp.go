@@ -100,7 +100,7 @@ func (l *tcpListener) Accept() (manet.Conn, network.ConnManagementScope, error) 
 	socket, ok := conn.(tcpSocket)
 	if !ok {
 		conn.Close()
-		return nil, nil, fmt.Errorf("accepted a %T, no TCP connection", conn) // a bug
+		return nil, nil, fmt.Errorf("accepted a %T instead of a TCP connection", conn) // a bug
 	}
 	f := l.front
 	heard := &firstBytes{tcpSocket: socket}
@@ -154,9 +154,9 @@ func (s *tcpScope) Done() {
 	case pushed:
 		refusals.refuse(Crowded, from, errCrowded)
 	case broken || s.heard.odd.Load():
-		refusals.refuse(NotFilch, from, errors.New("its first bytes are not those of a filch node"))
+		refusals.refuse(NotFilch, from, errors.New("the client is not a filch node: its first bytes do not match the protocol"))
 	case time.Since(s.begun) < acceptTimeout:
-		refusals.expect(Abandoned, from, errors.New("closed before the handshake was over"))
+		refusals.expect(Abandoned, from, errors.New("the connection closed during the handshake"))
 	case s.front.neighbour(from):
 		refusals.expect(Silent, from, errLate)
 	default:
@@ -165,8 +165,8 @@ func (s *tcpScope) Done() {
 }
 
 var (
-	errCrowded = errors.New("too many silent connections; this was the oldest")
-	errLate    = errors.New("no complete handshake in time")
+	errCrowded = errors.New("too many incoming connections have not started a handshake, so the oldest one was closed")
+	errLate    = errors.New("the handshake timed out")
 )
 
 func (s *tcpScope) end() bool {
@@ -276,7 +276,7 @@ func (t *tlsTransport) handshake(ctx context.Context, conn *tls.Conn, v *verdict
 	case err != nil:
 		return nil, err
 	case key == nil:
-		return nil, errors.New("TLS ended without a certificate") // tls.RequireAnyClientCert excludes it
+		return nil, errors.New("the peer presented no TLS certificate") // tls.RequireAnyClientCert excludes it
 	}
 	id, err := peer.IDFromPublicKey(key)
 	if err != nil {

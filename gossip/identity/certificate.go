@@ -52,7 +52,7 @@ func (e *WrongClusterError) Error() string {
 	if e.Theirs == "" {
 		return fmt.Sprintf("not a member of this cluster (%s): the secrets differ; start both nodes with the same join string", e.Ours)
 	}
-	return fmt.Sprintf("not a member of this cluster: it belongs to %s, this node to %s; start both nodes with the same join string", e.Theirs, e.Ours)
+	return fmt.Sprintf("not a member of this cluster: it belongs to cluster %s, and this node to %s; start both nodes with the same join string", e.Theirs, e.Ours)
 }
 
 // ExpiredError reports that a certificate is not valid now, by more than [Slack].
@@ -68,7 +68,7 @@ func (e *ExpiredError) Error() string {
 	if e.Now.Before(e.From) {
 		what = "is not valid yet"
 	}
-	return fmt.Sprintf("the membership certificate %s: valid from %s until %s, and it is %s here; check the clocks of both machines",
+	return fmt.Sprintf("the membership certificate %s: it is valid from %s until %s, and this machine's time is %s; check the clocks of both machines",
 		what, format(e.From), format(e.Until), format(e.Now))
 }
 
@@ -80,7 +80,7 @@ type NotForPeerError struct {
 
 // Error names both peers.
 func (e *NotForPeerError) Error() string {
-	return fmt.Sprintf("the membership certificate was issued for %s, and %s presented it", e.Issued, e.Presented)
+	return fmt.Sprintf("the membership certificate was issued for %s, but presented by %s", e.Issued, e.Presented)
 }
 
 // Issue makes a certificate for id, valid from one time until another, rounded
@@ -151,19 +151,19 @@ func ParseCertificate(b []byte) (Certificate, error) {
 	var c Certificate
 	switch {
 	case len(b) > MaxCertificate || len(b) < fixed:
-		return Certificate{}, fmt.Errorf("%w: %d bytes", ErrMalformed, len(b))
+		return Certificate{}, fmt.Errorf("%w: the certificate is too short or too long (%d bytes)", ErrMalformed, len(b))
 	case b[0] != certificateVersion:
-		return Certificate{}, fmt.Errorf("%w: version %d, this filch knows %d", ErrMalformed, b[0], certificateVersion)
+		return Certificate{}, fmt.Errorf("%w: the certificate has format version %d, but this release of filch reads only version %d", ErrMalformed, b[0], certificateVersion)
 	}
 	copy(c.cluster.key[:], b[1:])
 	n := int(b[fixed-1])
 	rest := b[fixed:]
 	if n == 0 || n > maxPeerID || len(rest) != n+8+8+ed25519.SignatureSize {
-		return Certificate{}, fmt.Errorf("%w: %d bytes with a peer ID of %d", ErrMalformed, len(b), n)
+		return Certificate{}, fmt.Errorf("%w: the certificate is truncated or damaged (total length %d bytes, peer ID length %d bytes)", ErrMalformed, len(b), n)
 	}
 	id, err := peer.IDFromBytes(rest[:n])
 	if err != nil {
-		return Certificate{}, fmt.Errorf("%w: peer ID: %v", ErrMalformed, err)
+		return Certificate{}, fmt.Errorf("%w: the peer ID is invalid: %v", ErrMalformed, err)
 	}
 	c.id = id
 	c.from = int64(binary.BigEndian.Uint64(rest[n:]))

@@ -205,7 +205,7 @@ func TestCertificateVerify(t *testing.T) {
 		{"another peer", cert, secret.Cluster(), other, noon, "was issued for"},
 		{"no peer", cert, secret.Cluster(), "", noon, "was issued for"},
 		{"life prolonged", forged, secret.Cluster(), member, noon, ErrForged.Error()},
-		{"another cluster", selfMade, secret.Cluster(), member, noon, "it belongs to " + known(2).Cluster().ID()},
+		{"another cluster", selfMade, secret.Cluster(), member, noon, "it belongs to cluster " + known(2).Cluster().ID()},
 		{"claims to be of this cluster", claims, secret.Cluster(), member, noon, ErrForged.Error()},
 		{"zero certificate", Certificate{}, secret.Cluster(), member, noon, "not a member"},
 		{"zero certificate, zero cluster", Certificate{}, Cluster{}, "", noon, "not a member"},

@@ -90,7 +90,7 @@ func parseInvitation(b []byte) (Invitation, error) {
 	for range peers {
 		id, err := peer.IDFromBytes(r.take(r.count(maxPeerID)))
 		if err != nil {
-			return Invitation{}, fmt.Errorf("%w (peer ID: %v)", ErrTyped, err)
+			return Invitation{}, fmt.Errorf("%w (a peer ID is invalid: %v)", ErrTyped, err)
 		}
 		info := peer.AddrInfo{ID: id}
 		for range r.count(MaxInvitedAddrs) {
@@ -172,13 +172,13 @@ var base32Lower = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPad
 // Errors of texts; use errors.Is.
 var (
 	// ErrTruncated: the text was cut short, as by a copy of half a line.
-	ErrTruncated = errors.New("it is cut short; copy the whole of it")
+	ErrTruncated = errors.New("the string is truncated; copy the whole string")
 	// ErrTyped: a character is wrong, or some are missing inside.
-	ErrTyped = errors.New("a character is wrong; copy it anew instead of typing it")
+	ErrTyped = errors.New("the string contains a typo; copy and paste it instead of typing it")
 	// ErrTextVersion: the text is of a format that this filch does not know yet.
-	ErrTextVersion = errors.New("a newer filch has made it; upgrade filch on this machine")
+	ErrTextVersion = errors.New("the string was created by a newer version of filch; upgrade filch on this machine")
 	// ErrTextKind: the text is something else.
-	ErrTextKind = errors.New("it is something else")
+	ErrTextKind = errors.New("the string has the wrong format")
 )
 
 // encode lays out length, payload and checksum behind the prefix.
@@ -192,7 +192,7 @@ func (k textKind) encode(payload []byte) string {
 // decode returns the payload, or an error for the kind of mistake.
 func (k textKind) decode(text string) ([]byte, error) {
 	if len(text) > maxText {
-		return nil, fmt.Errorf("%s: %w: %d bytes long", k.name, ErrTextKind, len(text))
+		return nil, fmt.Errorf("%s: %w: at %d bytes, the string is too long", k.name, ErrTextKind, len(text))
 	}
 	text = strings.ToLower(strings.Join(strings.Fields(text), "")) // a mail may have broken the line
 	body, err := k.cutPrefix(text)
@@ -209,7 +209,7 @@ func (k textKind) decode(text string) ([]byte, error) {
 // cutPrefix removes the prefix, or returns an error that names the kind of the text.
 func (k textKind) cutPrefix(text string) (string, error) {
 	if text == "" {
-		return "", errors.New("it is empty")
+		return "", errors.New("the string is empty")
 	}
 	word := text[:len(text)-len(strings.TrimLeft(text, "abcdefghijklmnopqrstuvwxyz"))]
 	if word != k.word {
@@ -221,7 +221,7 @@ func (k textKind) cutPrefix(text string) (string, error) {
 				return "", fmt.Errorf("%w: this is a %s", ErrTextKind, other.name)
 			}
 		}
-		return "", fmt.Errorf("%w: it should begin with %s%c", ErrTextKind, k.word, k.version)
+		return "", fmt.Errorf("%w: the string should begin with %s%c", ErrTextKind, k.word, k.version)
 	}
 	rest := text[len(word):]
 	switch {

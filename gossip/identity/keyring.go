@@ -68,9 +68,9 @@ var (
 	// ErrOperator: the cluster has another operator.
 	ErrOperator = errors.New("this is not the cluster's operator key")
 	// ErrStale: the rotation was made without one that the node has.
-	ErrStale = errors.New("the cluster's secret was rotated meanwhile")
+	ErrStale = errors.New("someone else rotated the cluster's secret while this rotation was being prepared")
 	// ErrOtherCluster: the keyring has nothing in common with this one.
-	ErrOtherCluster = errors.New("these are the secrets of another cluster")
+	ErrOtherCluster = errors.New("the secrets that this node received belong to another cluster")
 )
 
 // NewKeyring returns the keyring of a node that knows one secret.
@@ -223,7 +223,7 @@ func (k *Keyring) Adopt(r Rotation, to Secret) (*Keyring, error) {
 	case r.root != k.Root():
 		return nil, ErrOtherCluster
 	case r.cluster != to.Cluster():
-		return nil, fmt.Errorf("%w: it is for another secret", ErrRotation)
+		return nil, fmt.Errorf("%w: the new cluster secret is not the one that the operator signed", ErrRotation)
 	case slices.ContainsFunc(k.heads, func(h head) bool { return !r.replaces(h.id) }):
 		return nil, ErrStale
 	}
@@ -339,11 +339,11 @@ func ParseKeyring(b []byte) (*Keyring, error) {
 		return nil, fmt.Errorf("malformed keyring: %w", err)
 	}
 	if t.Version != 1 {
-		return nil, fmt.Errorf("the keyring has format %d, and this filch reads format 1: %w", t.Version, ErrTextVersion)
+		return nil, fmt.Errorf("the keyring has format %d, but this version of filch reads only format 1: %w", t.Version, ErrTextVersion)
 	}
 	k := &Keyring{}
 	if copy(k.base[:], t.Base) != KeySize {
-		return nil, errors.New("malformed keyring: its first secret is cut short")
+		return nil, errors.New("malformed keyring: the stored copy of the cluster's original secret is truncated")
 	}
 	for _, one := range t.Heads {
 		r, err := ParseRotation(one.Rotation)
@@ -352,7 +352,7 @@ func ParseKeyring(b []byte) (*Keyring, error) {
 		}
 		h := head{Rotation: r}
 		if copy(h.secret[:], one.Secret) != KeySize || h.secret.Cluster() != r.cluster {
-			return nil, fmt.Errorf("%w: it is for another secret", ErrRotation)
+			return nil, fmt.Errorf("%w: the stored cluster secret is not the one that the operator signed", ErrRotation)
 		}
 		if len(k.heads) > 0 && (r.operator != k.heads[0].operator || r.root != k.heads[0].root) {
 			return nil, ErrOperator
@@ -364,7 +364,7 @@ func ParseKeyring(b []byte) (*Keyring, error) {
 	for _, o := range t.Older {
 		var s Secret
 		if copy(s[:], o) != KeySize || len(older) >= maxOlder {
-			return nil, errors.New("malformed keyring: an older secret is cut short, or there are too many")
+			return nil, errors.New("malformed keyring: an older secret is truncated, or there are too many older secrets")
 		}
 		older = append(older, hold(s))
 	}

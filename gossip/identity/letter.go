@@ -94,10 +94,10 @@ func (l Letter) Marshal() []byte {
 func ParseLetter(b []byte) (l Letter, err error) {
 	var t letterText
 	if err := json.Unmarshal(b, &t); err != nil {
-		return l, fmt.Errorf("malformed letter: %w", err)
+		return l, fmt.Errorf("malformed secret rotation message: %w", err)
 	}
 	if len(t.Certificates) > 1+maxOlder || len(t.Rotations) > maxOver {
-		return l, errors.New("malformed letter: too many certificates or rotations")
+		return l, errors.New("malformed secret rotation message: too many certificates or rotations")
 	}
 	l.Settled = t.Settled
 	for _, text := range t.Certificates {

@@ -64,7 +64,7 @@ func ParseIdentity(text []byte) (Identity, error) {
 // owner may read. It panics on the zero Identity.
 func (i Identity) Marshal() []byte {
 	if i.key == nil {
-		panic(errors.New("identity: Marshal of the zero Identity"))
+		panic(errors.New("identity: cannot marshal an empty Identity"))
 	}
 	return append([]byte(identityText.encode(i.seed[:])), '\n')
 }

@@ -94,10 +94,10 @@ const (
 )
 
 // ErrRotation is returned for bytes that are no rotation of this version, or that no operator has signed.
-var ErrRotation = errors.New("malformed or forged rotation")
+var ErrRotation = errors.New("the secret rotation is malformed or forged")
 
 // ErrTooLong is returned for a rotation that would list more members or earlier rotations than one can.
-var ErrTooLong = fmt.Errorf("a rotation lists at most %d members, as many expelled nodes, and %d earlier rotations", maxListed, maxOver)
+var ErrTooLong = fmt.Errorf("cannot rotate the cluster's secret: the limits are %d members, equally many expelled nodes, and %d earlier rotations", maxListed, maxOver)
 
 // rotate signs a rotation. The lists are sorted and without duplicates afterwards.
 func (o Operator) rotate(r Rotation) (Rotation, error) {
@@ -117,7 +117,7 @@ func (o Operator) rotate(r Rotation) (Rotation, error) {
 		b = binary.BigEndian.AppendUint32(b, uint32(len(list)))
 		for _, id := range list {
 			if id == "" || len(id) > maxPeerID {
-				return Rotation{}, fmt.Errorf("%w: a peer ID of %d bytes", ErrRotation, len(id))
+				return Rotation{}, fmt.Errorf("%w: a peer ID has the invalid length of %d bytes", ErrRotation, len(id))
 			}
 			b = append(append(b, byte(len(id))), id...)
 		}
@@ -148,7 +148,7 @@ func ParseRotation(b []byte) (Rotation, error) {
 	r := Rotation{encoded: bytes.Clone(b)}
 	body := len(b) - ed25519.SignatureSize
 	if body < 1 || len(b) > MaxRotation || b[0] != rotationVersion {
-		return Rotation{}, fmt.Errorf("%w: %d bytes", ErrRotation, len(b))
+		return Rotation{}, fmt.Errorf("%w: the message (%d bytes) has the wrong length or an unknown format version", ErrRotation, len(b))
 	}
 	in := rotationReader{shortReader{b: b[1:body]}}
 	copy(r.operator[:], in.take(len(r.operator)))
@@ -161,10 +161,10 @@ func ParseRotation(b []byte) (Rotation, error) {
 	}
 	r.members, r.expelled = in.peers(), in.peers()
 	if in.short || len(in.b) > 0 {
-		return Rotation{}, fmt.Errorf("%w: its lists do not fit its length", ErrRotation)
+		return Rotation{}, fmt.Errorf("%w: the message is truncated, or has extra bytes at its end", ErrRotation)
 	}
 	if !ed25519.Verify(r.operator[:], append([]byte(rotationLabel), b[:body]...), b[body:]) {
-		return Rotation{}, fmt.Errorf("%w: its signature is wrong", ErrRotation)
+		return Rotation{}, fmt.Errorf("%w: the message's signature is wrong", ErrRotation)
 	}
 	r.id = idOf(b)
 	return r, nil

@@ -117,7 +117,7 @@ const clusterIDBytes = 10
 // ClusterOf returns the cluster of a key that verifies certificates.
 func ClusterOf(key []byte) (c Cluster, err error) {
 	if len(key) != len(c.key) {
-		return c, fmt.Errorf("the public part of a cluster has %d bytes, not %d", len(c.key), len(key))
+		return c, fmt.Errorf("a cluster's public key must be %d bytes long, not %d", len(c.key), len(key))
 	}
 	copy(c.key[:], key)
 	return c, nil

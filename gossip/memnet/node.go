@@ -32,9 +32,12 @@ type Node struct {
 	streams map[protocol.ID]func(transport.Stream)
 	open    map[*stream]bool
 
+	connections map[peer.ID]connection // guarded by mu
+	busyUntil   time.Time              // when the queued handshakes are done; guarded by mu
+
 	packetsSent, packetBytesSent         atomic.Int64
 	packetsReceived, packetBytesReceived atomic.Int64
-	streamsOpened                        atomic.Int64
+	streamsOpened, handshakes            atomic.Int64
 	streamBytesSent, streamBytesReceived atomic.Int64
 }
 
@@ -46,7 +49,10 @@ const (
 	closed        // resets the streams of others
 )
 
-var _ transport.Network = (*Node)(nil)
+var (
+	_ transport.Network     = (*Node)(nil)
+	_ transport.Connections = (*Node)(nil)
+)
 
 func newNode(w *World, id peer.ID) *Node {
 	// The address is computed from the identity, so a node that starts again has its old one.
@@ -59,6 +65,8 @@ func newNode(w *World, id peer.ID) *Node {
 		packets: make(map[byte]func(transport.Source, []byte)),
 		streams: make(map[protocol.ID]func(transport.Stream)),
 		open:    make(map[*stream]bool),
+
+		connections: make(map[peer.ID]connection),
 	}
 }
 
@@ -68,6 +76,7 @@ type Traffic struct {
 	PacketsSent, PacketBytesSent         int64
 	PacketsReceived, PacketBytesReceived int64
 	StreamsOpened                        int64 // by this node
+	Handshakes                           int64 // begun, by either side
 	StreamBytesSent, StreamBytesReceived int64
 }
 
@@ -81,7 +90,7 @@ func (t Traffic) Minus(earlier Traffic) Traffic {
 	return Traffic{
 		PacketsSent: t.PacketsSent - earlier.PacketsSent, PacketBytesSent: t.PacketBytesSent - earlier.PacketBytesSent,
 		PacketsReceived: t.PacketsReceived - earlier.PacketsReceived, PacketBytesReceived: t.PacketBytesReceived - earlier.PacketBytesReceived,
-		StreamsOpened:   t.StreamsOpened - earlier.StreamsOpened,
+		StreamsOpened: t.StreamsOpened - earlier.StreamsOpened, Handshakes: t.Handshakes - earlier.Handshakes,
 		StreamBytesSent: t.StreamBytesSent - earlier.StreamBytesSent, StreamBytesReceived: t.StreamBytesReceived - earlier.StreamBytesReceived,
 	}
 }
@@ -91,7 +100,7 @@ func (n *Node) Traffic() Traffic {
 	return Traffic{
 		PacketsSent: n.packetsSent.Load(), PacketBytesSent: n.packetBytesSent.Load(),
 		PacketsReceived: n.packetsReceived.Load(), PacketBytesReceived: n.packetBytesReceived.Load(),
-		StreamsOpened:   n.streamsOpened.Load(),
+		StreamsOpened: n.streamsOpened.Load(), Handshakes: n.handshakes.Load(),
 		StreamBytesSent: n.streamBytesSent.Load(), StreamBytesReceived: n.streamBytesReceived.Load(),
 	}
 }
@@ -174,7 +183,7 @@ func (n *Node) HandleStreams(p protocol.ID, f func(transport.Stream)) {
 // SendPacket sends a packet.
 func (n *Node) SendPacket(to peer.ID, kind byte, b []byte) error {
 	if len(b) > transport.MaxPacket {
-		return fmt.Errorf("a packet of %d bytes, the most is %d", len(b), transport.MaxPacket)
+		return fmt.Errorf("a packet is %d bytes long, and the limit is %d", len(b), transport.MaxPacket)
 	}
 	n.packetsSent.Add(1)
 	n.packetBytesSent.Add(int64(len(b)))
@@ -186,6 +195,9 @@ func (n *Node) SendPacket(to peer.ID, kind byte, b []byte) error {
 	n.world.tapped(n.id, to, kind, b)
 	if !open || n.world.lost() {
 		return nil
+	}
+	if d := n.world.peer(to); d != nil {
+		latency += d.backlog()
 	}
 	time.AfterFunc(latency, func() {
 		if _, open := n.world.open(n.id, to); !open {
@@ -237,6 +249,9 @@ func (n *Node) reach(ctx context.Context, to peer.ID) (*Node, error) {
 			there += handshakeRetry
 		}
 	}
+	if d != nil && d.is(running) {
+		there += n.handshake(d)
+	}
 	trip := time.NewTimer(there + back)
 	defer trip.Stop()
 	select {
@@ -247,6 +262,8 @@ func (n *Node) reach(ctx context.Context, to peer.ID) (*Node, error) {
 	if d == nil || !d.is(running) {
 		return nil, fmt.Errorf("%s: %w", to, ErrUnreachable)
 	}
+	n.connect(d)
+	d.connect(n)
 	return d, nil
 }
 
@@ -260,7 +277,7 @@ func (n *Node) OpenStream(ctx context.Context, to peer.ID, p protocol.ID) (trans
 	f := d.streams[p]
 	d.mu.RUnlock()
 	if f == nil {
-		return nil, fmt.Errorf("%s does not speak %s", to, p)
+		return nil, fmt.Errorf("node %s does not support the protocol %s", to, p)
 	}
 	n.streamsOpened.Add(1)
 	mine, theirs := pair(n, d)

@@ -18,6 +18,9 @@
 // done, towards a closed one it fails after a round trip. There is no bandwidth: bytes
 // are counted, not delayed.
 //
+// The first stream between two nodes needs a handshake, which may cost both of them CPU time and so delay their packets:
+// see SetHandshakeCost.
+//
 // Crash is a loss of power: no peer is notified. Close is the end of a process on a
 // running machine: streams are reset.
 //
@@ -41,6 +44,8 @@ type World struct {
 	loss    float64
 	latency func(from, to peer.ID) time.Duration
 	tap     func(from, to peer.ID, kind byte, b []byte)
+
+	handshakeCost time.Duration
 
 	diceMu sync.Mutex // a leaf; mu may be held
 	dice   *rand.Rand

@@ -48,6 +48,7 @@ type Passing struct {
 	Incarnation uint32 // memberlist's, of Node
 	Meta        string // Node's tags as memberlist has them; of members in a state only
 	Itself      bool   // Node has sent it itself, on its own stream
+	Spread      bool   // it is an announcement that this node does not repeat
 }
 
 // PassingKind is the claim of a Passing.
@@ -72,7 +73,7 @@ type seen struct {
 	acks    []uint32 // sequence numbers of answers
 }
 
-var errTrailing = errors.New("bytes after the end of a message")
+var errTrailing = errors.New("there are extra bytes after the end of a message")
 
 // checkPacket checks a packet before memberlist decodes it.
 func checkPacket(b []byte, s *seen) error {
@@ -92,14 +93,14 @@ func checkPacket(b []byte, s *seen) error {
 // Compounds do not nest.
 func checkCompound(b []byte, s *seen) error {
 	if len(b) < 1 || len(b) < 1+2*int(b[0]) {
-		return errors.New("a cut off compound message")
+		return errors.New("truncated compound message")
 	}
 	n := int(b[0])
 	lengths, b := b[1:1+2*n], b[1+2*n:]
 	for i := range n {
 		length := int(binary.BigEndian.Uint16(lengths[2*i:]))
 		if length > len(b) {
-			return errors.New("a cut off compound message")
+			return errors.New("truncated compound message")
 		}
 		if err := checkMessage(b[:length], s); err != nil {
 			return err
@@ -149,13 +150,13 @@ func checkMessage(b []byte, s *seen) error {
 		err = checkSerf(&c)
 		s.passing = append(s.passing, Passing{Kind: Intent})
 	default:
-		return fmt.Errorf("a message of type %d", b[0])
+		return fmt.Errorf("unexpected message type %d", b[0])
 	}
 	if err == nil && len(c.b) != 0 {
 		err = errTrailing
 	}
 	if err != nil {
-		return fmt.Errorf("a message of type %d: %w", b[0], err)
+		return fmt.Errorf("a gossip message of type %d is invalid: %w", b[0], err)
 	}
 	return nil
 }
@@ -163,7 +164,7 @@ func checkMessage(b []byte, s *seen) error {
 func nothing(string, token) (bool, error) { return false, nil }
 
 func checkLife(c *cursor, typ byte, s *seen) error {
-	p := Passing{Kind: map[byte]PassingKind{typeSuspect: Suspected, typeAlive: Alive, typeDead: Dead}[typ]}
+	p := Passing{Kind: [...]PassingKind{typeSuspect: Suspected, typeAlive: Alive, typeDead: Dead}[typ]}
 	err := c.fields(func(key string, t token) (bool, error) {
 		switch key {
 		case "Node", "From":
@@ -196,7 +197,7 @@ func checkLife(c *cursor, typ byte, s *seen) error {
 // another's with the highest incarnation can still block it.)
 const maxAccused = math.MaxUint32 - 1<<16
 
-var errAccused = errors.New("an accusation with an incarnation that no member has reached")
+var errAccused = errors.New("a peer sent an invalid report of a node failure: the report's incarnation number is too large")
 
 // checkFrame checks the content of a stream.
 func checkFrame(b []byte, s *seen) error {
@@ -204,7 +205,7 @@ func checkFrame(b []byte, s *seen) error {
 		return checkPushPull(&cursor{b[1:]}, s)
 	}
 	if len(b) > 0 && b[0] != typePing && b[0] != typeAck && b[0] != typeError {
-		return fmt.Errorf("a message of type %d on a stream", b[0])
+		return fmt.Errorf("unexpected message type %d on a stream", b[0])
 	}
 	return checkMessage(b, s)
 }
@@ -223,14 +224,14 @@ func checkPushPull(c *cursor, s *seen) error {
 		return false, nil
 	})
 	if err != nil {
-		return fmt.Errorf("the head of a state: %w", err)
+		return fmt.Errorf("the header of a peer's member list is invalid: %w", err)
 	}
 	if members > MaxMembers {
-		return fmt.Errorf("a state of %d members, the most is %d", members, MaxMembers)
+		return fmt.Errorf("a peer's member list has %d nodes, and the limit is %d", members, MaxMembers)
 	}
 	for range members {
 		if err := checkState(c, s); err != nil {
-			return fmt.Errorf("a member in a state: %w", err)
+			return fmt.Errorf("an entry in a peer's member list is invalid: %w", err)
 		}
 	}
 	if uint64(len(c.b)) != user {
@@ -240,7 +241,7 @@ func checkPushPull(c *cursor, s *seen) error {
 		return nil
 	}
 	if err := checkSerfState(c); err != nil {
-		return fmt.Errorf("a state's part of Serf's: %w", err)
+		return fmt.Errorf("the Serf section of a peer's member list is invalid: %w", err)
 	}
 	return nil
 }
@@ -334,7 +335,7 @@ func (r *refusals) refused(reason, from string, err error) {
 		args = append(args, "error", err)
 	}
 	x.at, x.logged = now, x.count
-	r.log.Warn("gossip refused", args...)
+	r.log.Warn("refused a gossip message (a cluster membership update) and discarded it", args...)
 }
 
 func (r *refusals) counts() map[string]uint64 {

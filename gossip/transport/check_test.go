@@ -310,19 +310,27 @@ func TestAddressFollowsFromThePeer(t *testing.T) {
 	}
 }
 
-// TestWhatIsDrawnIsWhatWasQueued: Draw removes its own answer, and leaves the queued messages whole.
+// TestWhatIsDrawnIsWhatWasQueued checks that the queued messages in a packet stay whole, and that only announcements
+// that have spread already are taken out.
 func TestWhatIsDrawnIsWhatWasQueued(t *testing.T) {
+	var a announcements
+	for i := range repeatAllUpTo + 1 {
+		a.markSpread([]Passing{{Kind: Alive, Node: string(rune('a' + i)), Incarnation: 1}})
+	}
+	about := func(kind byte, node string, incarnation uint) []byte {
+		return message(kind, field("Node", node), field("Incarnation", incarnation))
+	}
 	ack := message(typeAck, field("SeqNo", uint(0)))
-	one, two := message(typeAlive, field("Node", "a")), message(typeDead, field("Node", "b"))
+	spread, refutation, stranger, dead := about(typeAlive, "a", 1), about(typeAlive, "a", 2), about(typeAlive, "z", 1), about(typeDead, "a", 1)
 	for _, test := range []struct {
 		name       string
 		sent, want []byte
 	}{
-		{"nothing queued", ack, nil},
-		{"one message", compound(ack, one), compound(one)},
-		{"two messages", compound(ack, one, two), compound(one, two)},
+		{"nothing queued", ack, compound()},
+		{"only what has spread", compound(ack, spread), compound()},
+		{"several messages", compound(ack, refutation, spread, stranger, dead), compound(refutation, stranger, dead)},
 	} {
-		if got := withoutFirst(test.sent); !bytes.Equal(got, test.want) {
+		if got := joinCompound(a.withoutSpread(splitCompound(test.sent)[1:])); !bytes.Equal(got, test.want) {
 			t.Errorf("%s: % x, want % x", test.name, got, test.want)
 		}
 	}

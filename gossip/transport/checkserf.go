@@ -15,16 +15,16 @@ const MaxIntent = 1 << 62
 // later join, which needs some room; and no clock may overflow.
 const maxClock = MaxIntent + 1<<32
 
-var errIntent = errors.New("a time of Serf's clock that no member has reached")
+var errIntent = errors.New("a peer sent an invalid membership message: its logical clock (Lamport time) is too large")
 
 // checkSerf checks Serf's part of a packet.
 func checkSerf(c *cursor) error {
 	if len(c.b) == 0 {
-		return errors.New("an empty message of Serf's")
+		return errors.New("empty Serf message")
 	}
 	typ := c.b[0]
 	if typ != serfLeave && typ != serfJoin {
-		return fmt.Errorf("type %d of Serf's, which no member sends", typ)
+		return fmt.Errorf("unexpected Serf message type %d", typ)
 	}
 	latest := uint64(maxClock)
 	if typ == serfLeave {
@@ -34,7 +34,7 @@ func checkSerf(c *cursor) error {
 	return c.fields(func(key string, t token) (bool, error) {
 		switch {
 		case key == "Prune" && t.num != 0:
-			return false, errors.New("an intent to have a member forgotten")
+			return false, errors.New("a peer sent a Serf request to remove a node from the member list, which filch never sends")
 		case key == "LTime" && t.num > latest:
 			return false, errIntent
 		}
@@ -45,7 +45,7 @@ func checkSerf(c *cursor) error {
 // checkSerfState checks Serf's part of a state.
 func checkSerfState(c *cursor) error {
 	if c.b[0] != serfPushPull {
-		return fmt.Errorf("type %d", c.b[0])
+		return fmt.Errorf("unexpected Serf message type %d", c.b[0])
 	}
 	c.b = c.b[1:]
 	var late, left map[string]bool // members with a time beyond MaxIntent; members that left
@@ -141,7 +141,7 @@ func noEvents(c *cursor, t token) error {
 			return err
 		}
 		if e.kind != pack.Nil {
-			return errors.New("user events, which no member sends")
+			return errors.New("a peer sent Serf user events, which filch does not use")
 		}
 	}
 	return nil

@@ -42,14 +42,16 @@ type conn struct {
 func (c *conn) Write(b []byte) (int, error) {
 	size := len(b) + Overhead
 	if size > MaxFrame {
-		return 0, fmt.Errorf("a frame of %d bytes, the most is %d", size, MaxFrame)
+		return 0, fmt.Errorf("a gossip message is %d bytes long, and the limit is %d", size, MaxFrame)
 	}
 	frame := binary.BigEndian.AppendUint32(make([]byte, 0, frameHead+size), uint32(size))
 	frame = c.t.stream.Seal(frame, c.Peer(), b)
 	if _, err := c.Stream.Write(frame); err != nil {
 		return 0, err
 	}
-	c.gave = len(b) > 0 && b[0] == typePushPull
+	if c.gave = len(b) > 0 && b[0] == typePushPull; c.gave && c.dialled {
+		c.t.announcements.sentList(c.t.net.ID().String(), b)
+	}
 	return len(b), nil
 }
 
@@ -94,7 +96,7 @@ func (c *conn) readFrame() (plain []byte, reason string, err error) {
 	}
 	size := binary.BigEndian.Uint32(head[:])
 	if size > MaxFrame {
-		return nil, "oversized frame", fmt.Errorf("%d bytes announced, the most is %d", size, MaxFrame)
+		return nil, "oversized frame", fmt.Errorf("the peer announced a message of %d bytes, and the limit is %d", size, MaxFrame)
 	}
 	// The buffer grows with the received bytes: a large announced length costs nothing by itself.
 	var sealed bytes.Buffer
@@ -113,8 +115,12 @@ func (c *conn) readFrame() (plain []byte, reason string, err error) {
 	if err := checkFrame(plain, &s); err != nil {
 		return nil, "malformed frame", err
 	}
+	sender := c.Peer().String()
 	for i := range s.passing {
-		s.passing[i].Itself = s.passing[i].Node == c.Peer().String()
+		s.passing[i].Itself = s.passing[i].Node == sender
+	}
+	if plain[0] == typePushPull {
+		c.t.announcements.receivedList(s.passing, c.dialled)
 	}
 	c.t.pass(&s)
 	return plain, "", nil
@@ -148,7 +154,7 @@ const Overhead = 28
 
 // ErrSeal is returned for a message that was not sealed with this key, or not for this purpose, or
 // not for this member.
-var ErrSeal = errors.New("not sealed with this cluster's key for this member")
+var ErrSeal = errors.New("cannot decrypt the message: it is damaged, is meant for another node, or was encrypted with a different key")
 
 // Seal encrypts and authenticates messages between members with one key at a time. Each
 // message is bound to its purpose and to its receiver. It may be used concurrently.
@@ -176,11 +182,11 @@ func (s *Seal) Rekey(key []byte, others ...[]byte) error {
 	for _, k := range append([][]byte{key}, others...) {
 		block, err := aes.NewCipher(k)
 		if err != nil {
-			return fmt.Errorf("the key for %s: %w", s.purpose, err)
+			return fmt.Errorf("cannot use the encryption key for %s: %w", s.purpose, err)
 		}
 		aead, err := cipher.NewGCMWithRandomNonce(block)
 		if err != nil {
-			return fmt.Errorf("the key for %s: %w", s.purpose, err)
+			return fmt.Errorf("cannot use the encryption key for %s: %w", s.purpose, err)
 		}
 		aeads = append(aeads, aead)
 	}

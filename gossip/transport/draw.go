@@ -2,9 +2,8 @@ package transport
 
 import (
 	"context"
-	"encoding/binary"
-	"net"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -25,13 +24,22 @@ var drawSuffix = ":" + strconv.Itoa(drawPort)
 type Drawer struct {
 	*Transport
 	queued func()     // one of this node's messages contained queued ones
-	drawn  chan bool  // whether the answer to the last Draw contained any
+	drawn  chan drawn // what the answer to the last draw contained
 	mu     sync.Mutex // held by Draw
 }
 
+// drawn is the result of one draw.
+type drawn uint8
+
+const (
+	drewNothing drawn = iota // the queue is empty
+	drewSpread               // only announcements that are not repeated (see introduce.go)
+	drewNews                 // messages that were sent
+)
+
 // NewDrawer returns t for memberlist. queued is called when there may be more queued messages; it must not block.
 func NewDrawer(t *Transport, queued func()) *Drawer {
-	return &Drawer{Transport: t, queued: queued, drawn: make(chan bool, 1)}
+	return &Drawer{Transport: t, queued: queued, drawn: make(chan drawn, 1)}
 }
 
 // Draw sends a member one packet of memberlist's queued messages, and reports whether there were any. A
@@ -39,6 +47,15 @@ func NewDrawer(t *Transport, queued func()) *Drawer {
 func (d *Drawer) Draw(ctx context.Context, to peer.ID) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	for {
+		if result := d.drawOnce(ctx, to); result != drewSpread {
+			return result == drewNews
+		}
+	}
+}
+
+// drawOnce makes memberlist take one packet's worth of messages from its queue. d.mu is held.
+func (d *Drawer) drawOnce(ctx context.Context, to peer.ID) drawn {
 	b := append(appendKey([]byte{typePing, 0x80 | 4}, "SeqNo"), 0)
 	b = appendRaw(appendKey(b, "SourceAddr"), IP(to))
 	b = append(appendKey(b, "SourcePort"), drawPort)
@@ -47,13 +64,13 @@ func (d *Drawer) Draw(ctx context.Context, to peer.ID) bool {
 	select {
 	case d.packets <- &memberlist.Packet{Buf: b, From: addr("this node"), Timestamp: time.Now()}:
 	case <-ctx.Done():
-		return false
+		return drewNothing
 	}
 	select {
-	case any := <-d.drawn:
-		return any
+	case result := <-d.drawn:
+		return result
 	case <-ctx.Done():
-		return false
+		return drewNothing
 	}
 }
 
@@ -65,9 +82,8 @@ const longestProbe = 10 * time.Second
 func (d *Drawer) EndProbes(ctx context.Context) {
 	d.ending.Store(true)
 	for _, seq := range d.probes.recent(time.Now().Add(-longestProbe)) {
-		b := binary.BigEndian.AppendUint32(append(appendKey([]byte{typeAck, 0x80 | 1}, "SeqNo"), 0xce), seq)
 		select {
-		case d.packets <- &memberlist.Packet{Buf: b, From: addr("this node"), Timestamp: time.Now()}:
+		case d.packets <- &memberlist.Packet{Buf: ackMessage(seq), From: addr("this node"), Timestamp: time.Now()}:
 		case <-ctx.Done():
 			return
 		}
@@ -77,33 +93,30 @@ func (d *Drawer) EndProbes(ctx context.Context) {
 	}
 }
 
-// WriteToAddress sends a packet of memberlist's. From the answer to a Draw it first removes the answer itself.
+// WriteToAddress sends a packet of memberlist's, without the announcements that are not repeated. From the answer to a
+// Draw it also removes the answer itself.
 func (d *Drawer) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
-	if _, port, err := net.SplitHostPort(a.Addr); err != nil || ":"+port != drawSuffix {
-		if len(b) > 0 && b[0] == typeCompound {
-			d.queued()
+	messages := splitCompound(b)
+	queued := d.announcements.withoutSpread(messages[1:])
+	if !strings.HasSuffix(a.Addr, drawSuffix) {
+		if len(queued) == 0 {
+			return d.Transport.WriteToAddress(messages[0], a)
 		}
-		return d.Transport.WriteToAddress(b, a)
+		d.queued()
+		return d.Transport.WriteToAddress(joinCompound(append(messages[:1], queued...)), a)
 	}
-	rest := withoutFirst(b)
-	d.drawn <- rest != nil
-	if rest == nil {
+	switch {
+	case len(messages) == 1:
+		d.drawn <- drewNothing
+		return time.Now(), nil
+	case len(queued) == 0:
+		d.drawn <- drewSpread
 		return time.Now(), nil
 	}
+	d.drawn <- drewNews
 	to, err := PeerOf(a.Name)
 	if err != nil || to == d.net.ID() {
 		return time.Now(), err
 	}
-	return d.Transport.WriteToAddress(rest, Address(to))
-}
-
-// withoutFirst returns a packet without its first message, nil if it has no other.
-func withoutFirst(b []byte) []byte {
-	if len(b) < 4 || b[0] != typeCompound || b[1] < 2 {
-		return nil
-	}
-	n := int(b[1])
-	first := 2 + 2*n + int(binary.BigEndian.Uint16(b[2:]))
-	rest := append([]byte{typeCompound, byte(n - 1)}, b[4:2+2*n]...)
-	return append(rest, b[first:]...)
+	return d.Transport.WriteToAddress(joinCompound(queued), Address(to))
 }

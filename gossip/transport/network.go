@@ -15,6 +15,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/multiformats/go-multiaddr"
+
+	"github.com/filchsched/filch/gossip/internal/lag"
 )
 
 const (
@@ -82,6 +84,18 @@ type RoundTrips interface {
 	RTT(id peer.ID) time.Duration
 }
 
+// Connections is an optional interface of a Network on which the first stream to a peer costs a handshake.
+type Connections interface {
+	// Connected returns the peers with which there is a connection. It must not block, and may be called concurrently.
+	Connected() []peer.ID
+}
+
+// Lagging is an optional interface of a Network that has timeouts of its own, and extends them when the node is slow.
+type Lagging interface {
+	// Lag returns the meter that the Network feeds and consults, so that its users can share it.
+	Lag() *lag.Meter
+}
+
 // Company is an optional interface of a Network on which another program part closes connections.
 type Company interface {
 	// Present reports that a peer is a member now; Gone reports that it has left or failed. They must not block, and may be called
@@ -147,14 +161,14 @@ func hostPort(id peer.ID) string {
 // peer.ID.String, so that a member cannot have two names.
 func PeerOf(name string) (peer.ID, error) {
 	if len(name) > maxName {
-		return "", fmt.Errorf("a member's name of %d bytes, the most is %d", len(name), maxName)
+		return "", fmt.Errorf("a member's name is %d bytes long, and the limit is %d", len(name), maxName)
 	}
 	id, err := peer.Decode(name)
 	if err != nil {
 		return "", fmt.Errorf("a member's name is not a peer ID: %w", err)
 	}
 	if id.String() != name {
-		return "", errors.New("a member's name is an unusual spelling of its peer ID")
+		return "", errors.New("a name in the member list is a peer ID, but is not written in the standard form")
 	}
 	return id, nil
 }

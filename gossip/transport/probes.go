@@ -22,9 +22,12 @@ type probes struct {
 }
 
 type probe struct {
-	seq uint32
-	to  peer.ID // "" if answered, or never used
-	at  time.Time
+	seq      uint32
+	to       peer.ID // "" if the entry was never used
+	at       time.Time
+	open     bool          // no answer has arrived
+	relayed  bool          // other members were asked to probe, so an answer may have come through one of them
+	answered chan struct{} // closed by the first answer
 }
 
 func (p *probes) sent(now time.Time, to peer.ID, seqs []uint32) {
@@ -34,9 +37,21 @@ func (p *probes) sent(now time.Time, to peer.ID, seqs []uint32) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, seq := range seqs {
-		p.ring[p.next] = probe{seq, to, now}
+		p.ring[p.next] = probe{seq: seq, to: to, at: now, open: true, answered: make(chan struct{})}
 		p.next = (p.next + 1) % probesKept
 	}
+}
+
+// latest returns the most recent probe for which match is true. match may change the probe, which is locked.
+func (p *probes) latest(match func(*probe) bool) (probe, bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for back := 1; back <= probesKept; back++ {
+		if x := &p.ring[(p.next-back+probesKept)%probesKept]; x.to != "" && match(x) {
+			return *x, true
+		}
+	}
+	return probe{}, false
 }
 
 // recent returns the numbers of the probes that were sent since then, answered or not.
@@ -51,18 +66,24 @@ func (p *probes) recent(since time.Time) (seqs []uint32) {
 	return seqs
 }
 
-// answered returns the member that has answered, and the round trip.
-func (p *probes) answered(now time.Time, seq uint32) (peer.ID, time.Duration, bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for i := range p.ring {
-		if x := &p.ring[i]; x.to != "" && x.seq == seq {
-			id := x.to
-			x.to = ""
-			return id, now.Sub(x.at), true
+// answered records the answer to a probe and returns the probe. It returns false if the probe is unknown or was answered before.
+func (p *probes) answered(seq uint32) (probe, bool) {
+	return p.latest(func(x *probe) bool {
+		if x.seq != seq || !x.open {
+			return false
 		}
-	}
-	return "", 0, false
+		x.open = false
+		close(x.answered)
+		return true
+	})
+}
+
+// relayed records that other members have been asked to repeat a probe.
+func (p *probes) relayed(seq uint32) {
+	p.latest(func(x *probe) bool {
+		x.relayed = x.relayed || x.seq == seq
+		return x.seq == seq
+	})
 }
 
 // Remind sends a member its own later tags, if it announces older ones.
@@ -71,16 +92,19 @@ func (p *probes) answered(now time.Time, seq uint32) (peer.ID, time.Duration, bo
 // that it changes nothing at memberlist, which passes it to the member's delegate all the same.
 // versions are the six that memberlist and Serf announce. It may be called concurrently.
 func (t *Transport) Remind(to peer.ID, meta []byte, versions [6]byte) error {
-	name := to.String()
+	_, err := t.WriteToAddress(aliveMessage(to, 0, meta, versions), memberlist.Address{Name: to.String()})
+	return err
+}
+
+// aliveMessage returns memberlist's announcement of a member.
+func aliveMessage(id peer.ID, incarnation uint32, meta []byte, versions [6]byte) []byte {
 	b := []byte{typeAlive, 0x80 | 6}
-	b = append(appendKey(b, "Incarnation"), 0)
-	b = appendRaw(appendKey(b, "Node"), []byte(name))
-	b = appendRaw(appendKey(b, "Addr"), IP(to))
+	b = binary.BigEndian.AppendUint32(append(appendKey(b, "Incarnation"), 0xce), incarnation)
+	b = appendRaw(appendKey(b, "Node"), []byte(id.String()))
+	b = appendRaw(appendKey(b, "Addr"), IP(id))
 	b = binary.BigEndian.AppendUint16(append(appendKey(b, "Port"), 0xcd), Port)
 	b = appendRaw(appendKey(b, "Meta"), meta)
-	b = appendRaw(appendKey(b, "Vsn"), versions[:])
-	_, err := t.WriteToAddress(b, memberlist.Address{Name: name})
-	return err
+	return appendRaw(appendKey(b, "Vsn"), versions[:])
 }
 
 // CountFrom makes memberlist number its announcements of this node from above an incarnation. memberlist

@@ -29,9 +29,15 @@
 //
 // memberlist does not report which members it suspects. The check reads the kind and subject
 // of each message anyway, so Config.Observe gets each suspicion.
+//
+// # Load
+//
+// The transport also changes what memberlist sends, in two ways. It does not repeat the announcements of newcomers that
+// have introduced themselves (introduce.go), and it makes a slow node wait for late answers (patience.go).
 package transport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,6 +50,8 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
+
+	"github.com/filchsched/filch/gossip/internal/lag"
 )
 
 // The protocol and kind of memberlist's traffic on a Network, and its limits.
@@ -81,7 +89,7 @@ type Config struct {
 	// Measured, unless nil, is called with the round trip of each answered probe of this
 	// node. It must not block, and may be called concurrently.
 	Measured func(peer.ID, time.Duration)
-	// Probed, unless nil, is called with the name of each member that probes this node. It must
+	// Probed, unless nil, is called with the name of each node that probes this one. It must
 	// not block, and may be called concurrently.
 	Probed func(name string)
 	// Missing, unless nil, is called with the name of a member that cannot be reached for a
@@ -91,6 +99,8 @@ type Config struct {
 	// Strange, unless nil, is called for each message that does not open, with its sender; "" for a datagram, which
 	// any host can send. It must not block, and may be called concurrently.
 	Strange func(peer.ID)
+	// Lag measures how far this node is behind. The Transport both feeds and consults it. If it is nil, the Transport has its own.
+	Lag *lag.Meter
 	// Logger gets refusals, at a limited rate. nil is slog.Default.
 	Logger *slog.Logger
 }
@@ -105,6 +115,7 @@ type Transport struct {
 	probed  func(string)
 	missing func(string) bool
 	strange func(peer.ID)
+	lag     *lag.Meter
 
 	packets chan *memberlist.Packet
 	streams chan net.Conn
@@ -116,11 +127,12 @@ type Transport struct {
 	mu      sync.Mutex
 	perPeer map[peer.ID]int // inbound streams that are open or waiting
 
-	probes   probes
-	ending   atomic.Bool // no more probes
-	waiting  waiting
-	refusals refusals
-	dropped  atomic.Uint64
+	probes        probes
+	ending        atomic.Bool // no more probes
+	waiting       waiting
+	announcements announcements
+	refusals      refusals
+	dropped       atomic.Uint64
 }
 
 var _ memberlist.NodeAwareTransport = (*Transport)(nil)
@@ -145,6 +157,7 @@ func New(cfg Config) (*Transport, error) {
 		probed:  cfg.Probed,
 		missing: cfg.Missing,
 		strange: cfg.Strange,
+		lag:     cmp.Or(cfg.Lag, new(lag.Meter)),
 		packets: make(chan *memberlist.Packet, packetQueue),
 		streams: make(chan net.Conn),
 		slots:   make(chan struct{}, streamsAtOnce),
@@ -212,9 +225,9 @@ func (t *Transport) Shutdown() error {
 	return nil
 }
 
-var errEnding = errors.New("this node ends")
+var errEnding = errors.New("this node is shutting down")
 
-var errNameless = errors.New("members are reached by their name, not by an address alone")
+var errNameless = errors.New("cannot reach a node by its address alone: its ID is also needed")
 
 // WriteTo is for peers without a name, which do not exist here.
 func (t *Transport) WriteTo([]byte, string) (time.Time, error) { return time.Now(), errNameless }
@@ -236,13 +249,18 @@ func (t *Transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 	}
 	t.pass(&s)
 	t.probes.sent(now, to, s.pings)
+	if len(s.asked) > 0 {
+		if p, ok := t.probes.latest(func(p *probe) bool { return p.seq == s.asked[0] }); ok && t.lagging(p.at) {
+			return now, nil // see patience.go
+		}
+	}
 	t.unanswered(&s)
 	if len(s.pings) > 0 && t.ending.Load() {
 		return now, errEnding
 	}
 	sealed := t.packet.Seal(make([]byte, 0, len(b)+Overhead), to, b)
 	if len(sealed) > MaxPacket {
-		return now, fmt.Errorf("a packet of %d bytes, the most is %d", len(sealed), MaxPacket)
+		return now, fmt.Errorf("a packet is %d bytes long, and the limit is %d", len(sealed), MaxPacket)
 	}
 	err = t.net.SendPacket(to, PacketKind, sealed)
 	if err == nil || t.net.Knows(to) {
@@ -266,6 +284,11 @@ func (t *Transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 	if err != nil {
 		return nil, err
 	}
+	if timeout < ExchangeTimeout { // memberlist repeats a probe
+		if p, ok := t.probes.latest(func(p *probe) bool { return p.to == to }); ok && t.lagging(p.at) {
+			return &lateAnswer{t: t, to: to, deadline: time.Now().Add(timeout)}, nil
+		}
+	}
 	ctx, cancel := context.WithTimeout(t.life, timeout)
 	defer cancel()
 	s, err := t.net.OpenStream(ctx, to, Protocol)
@@ -288,6 +311,10 @@ func (t *Transport) receive(from Source, b []byte) {
 		t.refusals.refused("malformed packet", from.String(), err)
 		return
 	}
+	plain = t.withoutHearsay(plain, &s)
+	if plain[0] == typeAlive { // memberlist itself never sends one alone and without a checksum
+		t.announcements.markSpread(s.passing)
+	}
 	t.located(&s, from)
 	if d, ok := t.net.(Doubts); ok && from.ID != "" {
 		d.Doubt(from.ID) // its datagrams do not get through; ours to it may not, either
@@ -304,24 +331,31 @@ func (t *Transport) receive(from Source, b []byte) {
 func (t *Transport) located(s *seen, from Source) {
 	h, tells := t.net.(Heard)
 	for _, seq := range s.acks {
-		id, took, ok := t.probes.answered(time.Now(), seq)
+		p, ok := t.probes.answered(seq)
 		if !ok {
 			continue
 		}
-		t.measure(id, took)
+		now := time.Now()
+		took := now.Sub(p.at)
+		if took > ProbeInterval {
+			t.lag.AnswerWasLate(now, took)
+		}
+		if p.relayed {
+			continue
+		}
+		t.measure(p.to, took)
 		if tells {
-			h.Heard(id, from)
+			h.Heard(p.to, from)
 		}
 	}
-	if s.sender != "" {
-		t.probed(s.sender)
+	if s.sender == "" {
+		return
 	}
-	if s.sender != "" && tells {
-		if id, err := PeerOf(s.sender); err == nil {
-			h.Hinted(id, from)
-			t.Reachable(id)
-		}
+	if id, err := PeerOf(s.sender); err == nil && tells {
+		h.Hinted(id, from)
+		t.Reachable(id)
 	}
+	t.probed(s.sender) // after the hint, because the observer may dial the sender
 }
 
 // unanswered handles requests to other members to send a probe: its receiver did not answer this node in
@@ -329,7 +363,7 @@ func (t *Transport) located(s *seen, from Source) {
 // neither the address nor the round trip.
 func (t *Transport) unanswered(s *seen) {
 	for _, seq := range s.asked {
-		t.probes.answered(time.Time{}, seq)
+		t.probes.relayed(seq)
 	}
 	d, ok := t.net.(Doubts)
 	if !ok {
@@ -344,6 +378,7 @@ func (t *Transport) unanswered(s *seen) {
 
 func (t *Transport) pass(s *seen) {
 	for _, p := range s.passing {
+		p.Spread = t.announcements.isSpread(p)
 		t.observe(p)
 	}
 }

@@ -1,12 +1,15 @@
 package carry
 
 import (
-	"errors"
+	"bufio"
 	"io/fs"
-	"path/filepath"
+	"os"
+	"path"
+	"syscall"
 	"time"
 
 	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/carry/internal/replace"
 )
 
 // settable returns the bits of a mode that chmod(2) sets. Special ones are those of folders that a group shares: a file with them could run with the rights
@@ -18,14 +21,18 @@ func settable(m fs.FileMode) fs.FileMode {
 	return m.Perm()
 }
 
-// unlock lets this user write to the folder of a path.
-func (f *Folder) unlock(d *delivery, path string) {
-	up := filepath.Dir(path)
-	if d.open == up {
+// unlock lets this user write to the folder of a path, and records the folder's time before the delivery changes it.
+func (f *Folder) unlock(d *delivery, at string) {
+	up := path.Dir(at)
+	if _, known := d.times[up]; known {
 		return
 	}
-	d.open = up
-	if info, err := f.root.Lstat(up); err == nil && info.IsDir() && info.Mode()&0o700 != 0o700 && f.root.Chmod(up, settable(info.Mode())|0o700) == nil {
+	info, err := f.root.Lstat(up)
+	if err != nil || !info.IsDir() {
+		return
+	}
+	d.times[up] = info.ModTime()
+	if info.Mode()&0o700 != 0o700 && f.root.Chmod(up, settable(info.Mode())|0o700) == nil {
 		d.locked[up] = settable(info.Mode())
 	}
 }
@@ -36,46 +43,174 @@ func (f *Folder) lock(d *delivery) {
 		_ = f.root.Chmod(path, mode)
 	}
 	clear(d.locked)
-	d.open = ""
 }
 
-// takeFolder makes a folder.
-func (f *Folder) takeFolder(c *result) error {
-	info, err := f.root.Lstat(c.Path)
-	switch {
-	case err == nil && !info.IsDir() && f.isStill(&c.Was): // it was a file
-		if err := f.root.Remove(c.Path); err != nil {
-			return err
+// changesMode reports whether a command has left a file with other permissions than it has seen.
+func (c *result) changesMode() bool { return settable(c.Mode) != settable(c.Was.Mode) }
+
+// inPlace reports whether a command has written into the file that is at home, as far as that is known. If the file was
+// not sent, the command cannot have removed it first.
+func (s *staged) inPlace() bool {
+	return s.old != nil && s.old.Mode().IsRegular() && s.hasContents() && (!s.Fresh || s.Was.Path == "")
+}
+
+// inherit decides which permissions and attributes a staged regular file gets in the directory dir.
+func (f *Folder) inherit(d *delivery, s *staged, dir string) {
+	s.perm = s.Mode.Perm()
+	if d.verbatim || s.nowhere || !s.hasContents() || s.appends && s.old != nil {
+		return
+	}
+	doubt := func(why error) {
+		if !f.isCache(s.Path) {
+			d.object(s.Path, why)
 		}
-		fallthrough
-	case errors.Is(err, fs.ErrNotExist):
-		err = f.root.MkdirAll(c.Path, 0o777)
+		if d.refused && s.old != nil {
+			s.unfaithful = why
+		}
 	}
-	if info != nil && info.IsDir() && c.Op == view.Created { // by another command, too
-		c.Op = 0
+	inherited := d.tx.Inherited(dir)
+	if !s.inPlace() {
+		sure := false
+		if s.perm, sure = inherited.NewPerm(s.Mode, s.Retouched); !sure && !d.guesses {
+			doubt(errPermissions)
+		}
 	}
-	return err
+	if s.old == nil || !s.old.Mode().IsRegular() {
+		return
+	}
+	attributes := d.tx.Attributes(s.Path, s.old)
+	if !s.inPlace() {
+		// Tools such as sed -i copy the attributes to their new file, and others do not. The better guess is to keep
+		// them, because the mask of a lost ACL would become the rights of the group.
+		if !attributes.AreInherited(inherited, false) {
+			if attributes.Copyable(inherited) {
+				s.attributes = &attributes
+			}
+			if !d.guesses {
+				doubt(errAttributes)
+			}
+		}
+		return
+	}
+	if s.attributes = &attributes; !attributes.Copyable(inherited) {
+		s.attributes, s.unfaithful = nil, errForeign
+	}
+	switch {
+	case s.Was.Path == "" && !s.Retouched, s.Was.Path != "" && !s.changesMode():
+		s.perm = s.old.Mode().Perm()
+	case s.Was.Path != "" && s.old.Mode().Perm() != s.Was.Mode.Perm():
+		doubt(replace.ErrChanged)
+	}
+	if replace.Links(s.old) > 1 && s.Link == "" && f.isTop { // in directory mode, the other names may be outside
+		doubt(errLinked)
+	}
 }
 
-// finishFolder gives a folder its permissions when everything is in it: it may be read-only. Its time comes from home, unless the command has set it, as tar does.
-func (f *Folder) finishFolder(c *result) error {
+// dress gives a staged file its attributes and permissions. Until then, only its owner may read it.
+func (f *Folder) dress(d *delivery, s *staged, file *os.File) error {
+	if s.From != "" && !d.verbatim { // a copy of a renamed file
+		if info, err := d.tx.Lstat(s.Source.Path); err == nil {
+			s.attributes = new(d.tx.Attributes(s.Source.Path, info))
+		}
+	}
+	if s.attributes != nil && s.attributes.CopyTo(file) != nil {
+		s.unfaithful = errForeign
+	}
+	return file.Chmod(s.perm)
+}
+
+// finishFolder gives a folder its permissions and its time when everything is in it: it may be read-only.
+func (f *Folder) finishFolder(d *delivery, c *result) error {
 	if c.Op == 0 {
 		return nil
 	}
-	if at := time.Unix(0, c.MTime); at.Before(f.since) {
+	info, err := f.root.Lstat(c.Path)
+	if err != nil {
+		return err
+	}
+	if !info.IsDir() {
+		return &fs.PathError{Op: "mkdir", Path: c.Path, Err: syscall.ENOTDIR}
+	}
+	has, mode, made := settable(info.Mode()), settable(c.Mode), d.turned[c.Path]
+	// The times of other folders follow the changes. Earlier releases send only those that a command has set back.
+	if at := time.Unix(0, c.MTime); made || at.Before(f.since) && c.MTime != c.Was.MTime {
 		if err := f.root.Chtimes(c.Path, time.Time{}, at); err != nil {
 			return err
 		}
 	}
-	return f.root.Chmod(c.Path, settable(c.Mode))
+	switch {
+	case d.verbatim:
+	case made && !c.Retouched: // the node may not have known that the parent passes on its setgid bit
+		mode |= has & fs.ModeSetgid
+	case !made && c.Was.Mode.IsDir(): // the node may not have seen all bits, so only those that the command has changed are set
+		changed := mode ^ settable(c.Was.Mode)
+		if changed.Perm() != 0 {
+			changed |= fs.ModePerm
+		}
+		mode = has&^changed | mode&changed
+	}
+	if mode == has { // chmod(2) would clear the setgid bit of a group that the user is not in
+		return nil
+	}
+	return f.root.Chmod(c.Path, mode)
 }
 
-func (f *Folder) takeAttributes(c *result) error {
-	if !f.isStill(&c.Was) {
-		return nil // of a version that is no more
+// takeAttributes applies a change of a file's permissions or time.
+func (f *Folder) takeAttributes(d *delivery, c *result) error {
+	info, err := d.tx.Lstat(c.Path)
+	if err != nil || !f.isStill(&c.Was) && !same(info, &c.Entry) { // another name of the file may have got the time already
+		if d.atomic && c.Was.Path != "" && !f.isCache(c.Path) {
+			return about(c.Path, replace.ErrChanged)
+		}
+		return nil
 	}
-	if err := f.root.Chmod(c.Path, settable(c.Mode)); err != nil {
-		return err
+	if !info.Mode().IsRegular() {
+		return nil
 	}
-	return f.root.Chtimes(c.Path, time.Time{}, time.Unix(0, c.MTime))
+	mode, mtime := info.Mode(), time.Time{}
+	if c.changesMode() {
+		mode = settable(c.Mode)
+	}
+	if c.MTime != c.Was.MTime {
+		mtime = time.Unix(0, c.MTime)
+	}
+	return about(c.Path, d.tx.Touch(c.Path, info, mode, mtime))
+}
+
+// takeTimes reads the times of directories and links that follow the changes, and sets them where that is allowed. Without them a
+// directory would be newer than a stamp file that the command has written last. A directory that others have changed
+// later than the command keeps its time.
+func (f *Folder) takeTimes(r *bufio.Reader, d *delivery) {
+	atHome := f.atHome()
+	for {
+		c, err := readResult(r)
+		if err != nil || c.Op != view.Attributes {
+			return
+		}
+		if !atHome(&c) || !f.isStill(&c.Was) {
+			continue
+		}
+		if c.Was.Mode.Type() == fs.ModeSymlink {
+			d.tx.SetLinkTime(c.Path, time.Unix(0, c.MTime))
+		}
+		info, err := f.root.Lstat(c.Path)
+		if err != nil || !info.IsDir() {
+			continue
+		}
+		before, known := d.times[c.Path]
+		if !known {
+			before = info.ModTime()
+		}
+		if before.UnixNano() == c.Was.MTime || before.UnixNano() < c.MTime {
+			_ = f.root.Chtimes(c.Path, time.Time{}, time.Unix(0, c.MTime))
+		}
+	}
+}
+
+// restoreTimes gives the directories in which a delivery has staged files their earlier times. Otherwise make could
+// take them for up to date when the command runs again.
+func (f *Folder) restoreTimes(d *delivery) {
+	for dir, before := range d.times {
+		_ = f.root.Chtimes(dir, time.Time{}, before)
+	}
 }

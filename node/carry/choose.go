@@ -165,7 +165,7 @@ func (w *way) drop(paths []string) {
 func (w *way) read(given string) (r rule, err error) {
 	text, not := strings.CutPrefix(given, "!")
 	if text == "" || strings.IndexByte(text, 0) >= 0 {
-		return r, fmt.Errorf("%q names no file", given)
+		return r, fmt.Errorf("%q is not a file name", given)
 	}
 	if !strings.Contains(strings.TrimSuffix(text, "/"), "/") && text != "." && text != ".." {
 		text = "**/" + text
@@ -185,11 +185,11 @@ func (w *way) read(given string) (r rule, err error) {
 	}
 	for _, part := range r.parts {
 		if _, err := path.Match(part, ""); err != nil {
-			return r, fmt.Errorf("%q is not a pattern: a bracket or backslash is without its end", given)
+			return r, fmt.Errorf("%q is not a valid pattern: it has an unclosed bracket or a trailing backslash", given)
 		}
 	}
 	if fixed(r.parts) < r.moved {
-		return r, fmt.Errorf("%q: there must be no pattern before /./", given)
+		return r, fmt.Errorf("%q: the part before \"/./\" must be a directory name without wildcards; write one pattern for each directory", given)
 	}
 	r.exact = !not && fixed(r.parts) == len(r.parts)
 	inside := r.parts

@@ -22,22 +22,33 @@ const (
 	maxError = 1024
 )
 
-var errCode = errors.New("carry: the other node says something else than was asked")
+var errCode = errors.New("the other node sent invalid data while transferring files")
 
 func appendText(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
 func appendEntry(b []byte, e *view.Entry) []byte {
-	b = binary.AppendUvarint(appendText(b, e.Path), uint64(e.Mode))
+	mode := e.Mode
+	if e.Version != 0 {
+		mode |= hasVersion
+	}
+	b = binary.AppendUvarint(appendText(b, e.Path), uint64(mode))
 	b = binary.AppendVarint(binary.AppendUvarint(b, uint64(e.Size)), e.MTime)
-	return appendText(b, e.Link)
+	if b = appendText(b, e.Link); e.Version != 0 {
+		b = binary.LittleEndian.AppendUint64(b, e.Version)
+	}
+	return b
 }
+
+// hasVersion is set in the encoded mode of an entry that ends with its version. Only nodes that have asked with
+// askVersions get such entries, and send them back.
+const hasVersion fs.FileMode = 1 << 15
 
 func readText(r *bufio.Reader, most int) (string, error) {
 	n, err := binary.ReadUvarint(r)
 	if err == nil && n > uint64(most) {
-		err = fmt.Errorf("%w: a text of %d bytes", errCode, n)
+		err = fmt.Errorf("%w: a string of %d bytes is too long", errCode, n)
 	}
 	if err != nil {
 		return "", err
@@ -52,7 +63,7 @@ func readEntry(r *bufio.Reader) (e view.Entry, err error) {
 		return e, err
 	}
 	if e.Path != "" && path.Clean(filepath.ToSlash(e.Path)) != e.Path { // it would not be seen that ".git/./hooks" is Secret
-		return e, fmt.Errorf("%w: the path %q", errCode, e.Path)
+		return e, fmt.Errorf("%w: the path %q has redundant parts, such as ./ or a doubled slash", errCode, e.Path)
 	}
 	mode, err := binary.ReadUvarint(r)
 	if err != nil {
@@ -63,14 +74,16 @@ func readEntry(r *bufio.Reader) (e view.Entry, err error) {
 		return e, err
 	}
 	e.Mode, e.Size = fs.FileMode(mode), int64(size)
-	e.Mode &= fs.ModeType | fs.ModeAppend | inParts | settable(e.Mode)
+	e.Mode &= fs.ModeType | fs.ModeAppend | inParts | onlyIfIdle | resultFlags | settable(e.Mode)
 	if e.Size < 0 || mode>>32 != 0 {
-		return e, fmt.Errorf("%w: %q has %d bytes", errCode, e.Path, size)
+		return e, fmt.Errorf("%w: the file %q has an invalid mode or size (%d bytes)", errCode, e.Path, size)
 	}
 	if e.MTime, err = binary.ReadVarint(r); err != nil {
 		return e, err
 	}
-	e.Link, err = readText(r, maxPath)
+	if e.Link, err = readText(r, maxPath); err == nil && fs.FileMode(mode)&hasVersion != 0 {
+		err = binary.Read(r, binary.LittleEndian, &e.Version)
+	}
 	return e, err
 }
 
@@ -84,9 +97,37 @@ func (f *failure) Is(target error) bool {
 	switch target {
 	case files.ErrUnreadable:
 		target = fs.ErrPermission
-	case errChanged, machine.ErrChanged, machine.ErrWithheld, store.ErrChanged:
+	case errInUse, errChanged, machine.ErrChanged, machine.ErrWithheld, store.ErrChanged:
 	default:
 		return false
 	}
 	return strings.HasSuffix(f.text, target.Error())
+}
+
+// protocolTexts holds the texts that stand for errors between nodes. Released nodes recognize these errors by the end of
+// a failure's text, so the texts must not change.
+var protocolTexts = map[error]string{
+	errChanged:          "it has changed since the command began",
+	machine.ErrChanged:  "it has changed since it was listed",
+	machine.ErrWithheld: "it does not travel: name it with --show, or run the command at home",
+}
+
+// toProtocolText returns the text that is sent to another node for an error message.
+func toProtocolText(message string) string {
+	for err, text := range protocolTexts {
+		if before, ok := strings.CutSuffix(message, err.Error()); ok {
+			return before + text
+		}
+	}
+	return message
+}
+
+// fromProtocolText is the inverse of toProtocolText.
+func fromProtocolText(received string) string {
+	for err, text := range protocolTexts {
+		if before, ok := strings.CutSuffix(received, text); ok {
+			return before + err.Error()
+		}
+	}
+	return received
 }

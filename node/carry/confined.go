@@ -23,7 +23,7 @@ func (s *whole) confine(c *proc.Command) (leave func(), err error) {
 		err = os.Lchown(home, int(s.owner.UID), int(s.owner.GID))
 	}
 	if err != nil && !errors.Is(err, fs.ErrExist) {
-		return nil, fmt.Errorf("a scratch directory for a command: %w", err)
+		return nil, fmt.Errorf("cannot create a scratch directory for a command: %w", err)
 	}
 	if c.Umask != nil {
 		c.Umask = new(*c.Umask &^ 0o700) // this node has to read and remove what the command makes
@@ -63,9 +63,8 @@ func (s *Sandboxes) runLoaded(ctx context.Context, r *proc.Runner, c proc.Comman
 	}
 	b.unfit = &at.Key
 	b.source.turnTo(at.Key)
-	soon, cancel := context.WithTimeout(ctx, listPatience)
-	defer cancel()
-	list, err := b.source.list(soon)
+	b.source.checks.Store(at.Checks)
+	list, err := b.source.list(beforeStart(ctx))
 	if err != nil || !list.isSmall() {
 		return res, nil, false
 	}
@@ -82,7 +81,7 @@ func (s *Sandboxes) runLoaded(ctx context.Context, r *proc.Runner, c proc.Comman
 		return res, nil, false
 	}
 	b.unfit = nil
-	res, changes = s.collect(b, &ran)
+	res, changes = s.collect(ctx, b, &ran, at)
 	return res, changes, true
 }
 

@@ -35,7 +35,7 @@ func (f *Folder) conflicts(r *bufio.Reader) (paths, comes []string, err error) {
 			return paths, comes, nil
 		}
 		if err != nil {
-			return nil, nil, fmt.Errorf("results did not arrive whole: %w", err)
+			return nil, nil, fmt.Errorf("the command's result files arrived incomplete: %w", err)
 		}
 		file := atHome(&c) && c.Mode.IsRegular() && (c.Op == view.Created || c.Op == view.Changed)
 		if file {
@@ -43,7 +43,7 @@ func (f *Folder) conflicts(r *bufio.Reader) (paths, comes []string, err error) {
 		}
 		_, gone := f.root.Lstat(c.Path)
 		contents := c.contents(r)
-		if file && gone == nil && !f.appends(&c) && !f.mayReplace(&c) {
+		if file && gone == nil && !f.appends(&c) && !f.mayReplace(&c) && !f.isCache(c.Path) {
 			same := false
 			switch {
 			case c.From != "":

@@ -152,7 +152,7 @@ func (s *Sandboxes) sourceOf(from Place) (c *source, done func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
-		return nil, nil, errors.New("this node ends")
+		return nil, nil, errors.New("this node is shutting down")
 	}
 	s.openStock()
 	c = s.newSource(from)
@@ -178,7 +178,7 @@ func (c *copier) begin(ctx context.Context, starts []string) error {
 	c.about.Programs = starts
 	c.about.Ahead = time.Duration(c.source.ahead)
 	if c.about.Kept.Tree == "" {
-		return errors.New("this folder is too much to send: go to the folder of your project")
+		return errors.New("this directory is too broad to send to other nodes (for example, it is your home directory): run the command from your project's directory")
 	}
 	var folders []string
 	want := func(dir string) {

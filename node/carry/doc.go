@@ -20,7 +20,7 @@
 // # What travels
 //
 // A peer keeps contents in its store, those that its commands have made included (stock.go), so a file comes once for each node. Which contents a file has is known
-// by its path, size and time, as make goes by these. If they are new to the peer, it names what it has of this size when it asks for the file, and the home
+// by its path and version, which is made of its inode and ctime; with a home of an earlier release, by its path, size and time. If they are new to the peer, it names what it has of this size when it asks for the file, and the home
 // answers that it is one of these. So another checkout, another home or a restart costs some bytes for each file, and no home has to keep hashes: with exec each
 // command has a home of its own.
 //
@@ -37,13 +37,27 @@
 //
 // # Results
 //
-// Folder.Take writes the contents of all changed files beside their destinations first, and syncs them. Then it renames them. So there is never half
-// a file under its own name, and a disk that is full changes nothing. What the command has deleted goes after that, so a moved file has one of its names at any moment (moves.go). What two commands have written at once cannot be merged: the second version gets another
-// name, and its task fails with a message that says so. What commands have only appended, as to a log, travels alone and is appended at home, in place: others may have the file
-// open. If the home is killed between that and the record of it, it is appended again. A file that a command has deleted is deleted if the command succeeded and the file is still the one that
-// the command has seen.
+// Folder.Commit writes the contents of all changed files beside their destinations first, and syncs them. So there is
+// never half a file under its own name, and a full disk changes nothing. It then checks that each file is as the command
+// saw it and is not in use (commit.go), and replaces the files in steps that can be undone (package replace). Deletions
+// follow, so that a moved file has one of its names at any moment (moves.go). They are applied only if the command
+// succeeded. After a conflict nothing has changed, and the command can run at home. Folder.Take is for commands that
+// cannot: it applies what it can, and saves a file that conflicts under another name.
+//
+// Text that a command has only appended, as to a log, travels alone and is appended in place, because others may have
+// the file open (append.go). If the home is killed between that and the record of it, the text is appended again.
+//
+// Nodes see neither ACLs nor extended attributes. The home copies them to a rewritten file, and reports a conflict where
+// they might have made the command behave differently (attributes.go).
 //
 // A try that is repeated (--retries) brings nothing home. Its partial files would take the place of good ones, and the next try, on any node, would run on its own result.
+//
+// # Commands as transactions
+//
+// A command reads at its start and writes at its end, and the files at home must end up as they could have after running it there. The home therefore refuses files and
+// locks that are in use (inuse.go), checks cached files at each start (edits.go), and validates a command's premises before it commits the changes (validate.go). After a
+// conflict the attempt is discarded and the command runs at home. An edit of a file that the command has only read is no conflict, or a long build might never
+// finish elsewhere: the results are dated before the edit.
 //
 // # Standard streams
 //
@@ -59,8 +73,13 @@
 // Before a command starts, room for its inputs and results is reserved, as far as they are known (room.go): results take twice their size, in the sandbox and on their way home.
 // If large files seem not to fit and the home's list says that they may have holes, the peer asks which pieces they have, and pieces of zeros do not count. Without room sandboxes that no command uses go first. Then the command waits for others to end, and soon its task goes back to its home, which gives it to any node. How large
 // results will be is a guess, so on a small disk a command runs by itself if its files fit. A node without room for these, though nothing runs there, is named as the reason, and does
-// not get that task again. A command that fills the disk all the same has no results: they may be half. That, and a failure on a disk with little room, counts against the node:
+// not get that task again. If the disk is full at any time while a command runs, the command has no results, because they may be truncated (diskwatch.go). That, and a failure on a disk with little room, counts against the node:
 // another one runs the command. Without another one it is the outcome, and names the disk.
+//
+// # Failures of the machinery
+//
+// A command restarts if its home does not answer, or if the directory with the sandboxes is cleaned (restart.go). The home is told of each command that has to
+// run there (returns.go). A command that the user interrupts sends its files on a stream of its own (interrupt.go).
 //
 // # Where commands run
 //

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/input"
+	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/store"
 )
@@ -48,20 +49,24 @@ type Folder struct {
 
 	send, fetch *way // what travels to peers, and what comes back; nil: everything
 	since       time.Time
-	swept       sync.Map     // folders in which Take has looked for what killed processes have left
+	swept       sync.Map     // folders in which results were staged: see temporaryIn
 	placed      sync.Map     // paths that Take has written, of those that peers have not seen
 	places      store.Places // what is in the files that peers have asked for
 	locator     *Locator
 	machine     shownMachine                   // what peers may see of this machine; nil: only the folder
 	shared      bool                           // machine is not for this folder alone
 	sent        func(string, int, time.Time)   // see WhenSent
-	needs       func(string)                   // with machine: is told of what commands have needed in vain
+	returned    func(Return)                   // see WhenReturned
+	inUse       func(*ConflictError)           // see WhenInUse; may be nil
 	top         *Folder                        // with machine: the root of its file system, for results
 	isTop       bool                           // this one is such a root
 	input       *input.Source                  // what commands read as their standard input; nil: nothing
 	given       context.Context                // ends when it is needed no more
 	show        func(int, int64, []byte) error // see Show; nil: nothing is shown
 	holders     holders
+	scan        sharedScan
+
+	interrupted func(uint64, func() (*proc.Capture, error)) // see WhenInterrupted
 }
 
 // maxEntries bounds the files of a folder. Each costs some hundred bytes on every node that runs commands there.
@@ -102,9 +107,10 @@ func Open(dir string, choice Choice) (*Folder, error) {
 	}
 	for _, start := range slices.Concat(f.send.starts(), f.fetch.starts()) {
 		if at := filepath.Join(top, filepath.FromSlash(start)); TooMuch(at) {
-			return nil, fmt.Errorf("%s: this is too much to carry: go to the folder of your project", at)
+			return nil, fmt.Errorf("%s: this directory is too broad for --carry: run the command from your project's directory", at)
 		}
 	}
+	sweepAbandoned()
 	f.root, err = os.OpenRoot(top)
 	return f, err
 }
@@ -133,6 +139,7 @@ func (f *Folder) Since(at time.Time) {
 
 // Close frees what the folder holds.
 func (f *Folder) Close() error {
+	f.forgetStaging()
 	if f.top == nil {
 		return f.root.Close()
 	}
@@ -181,7 +188,7 @@ func (f *Folder) Entries() ([]view.Entry, error) {
 		}
 	}
 	if len(l.all) > maxEntries {
-		return nil, fmt.Errorf("%s: there are more than %d files: carry a smaller folder", f.dir, maxEntries)
+		return nil, fmt.Errorf("%s has more than %d files: use --carry in a smaller directory", f.dir, maxEntries)
 	}
 	return appendNames(l.all, l.names), nil
 }
@@ -235,7 +242,7 @@ func (l *list) add(at string, info fs.FileInfo) {
 		l.leave(at)
 		return
 	case info.Mode().IsRegular():
-		e.Size = info.Size()
+		e.Size, e.Version = info.Size(), versionAt(info)
 		inode, several = store.HasNames(info)
 	case info.Mode().Type() == fs.ModeSymlink:
 		var err error
@@ -277,9 +284,6 @@ func (l *list) above(box string) {
 	}
 }
 
-// staleAfter is how long a temporary file may be on its way.
-const staleAfter = 24 * time.Hour
-
 func (f *Folder) read(at string) ([]os.DirEntry, error) {
 	if at == "" {
 		at = "."
@@ -293,7 +297,7 @@ func (f *Folder) read(at string) ([]os.DirEntry, error) {
 }
 
 // errChanged says that a file is not the one any more that a command has seen.
-var errChanged = errors.New("it has changed since the command began")
+var errChanged = errors.New("the file has changed since the command started")
 
 // open returns a file if it is still as e says.
 func (f *Folder) open(e *view.Entry) (*os.File, error) {
@@ -335,7 +339,7 @@ func (f *Folder) isUnchanged(file *os.File, e *view.Entry) error {
 		return nil
 	}
 	info, err := file.Stat()
-	if err == nil && !same(info, e) {
+	if err == nil && (!same(info, e) || e.Version != 0 && e.Version != versionAt(info)) {
 		err = fmt.Errorf("%s: %w", e.Path, errChanged)
 	}
 	return err

@@ -119,7 +119,7 @@ func (g *growing) fetch(at, file string) error {
 	i, ok := tree.Find(all, path.Base(file))
 	has, err := g.Snapshot.Look(file)
 	if err != nil || !ok || all[i].Size != has.Size || all[i].MTime != has.MTime {
-		return errors.Join(err, &failure{fmt.Sprintf("%s: it has changed on its machine since the job was submitted", file)})
+		return errors.Join(err, &failure{fmt.Sprintf("%s: the file has changed on the submitting machine since the job was submitted", file)})
 	}
 	if all[i].Withheld {
 		return &failure{fmt.Sprintf("%s: %v", file, machine.ErrWithheld)}

@@ -48,6 +48,7 @@ func (o *outlook) fetchGrown(ctx context.Context, f *view.Entry, name string) er
 		if err != nil {
 			break
 		}
+		is = evenInUse(is)
 		n := min(part, f.Size-at)
 		if _, bad := o.source.fetchPiece(ctx, &is, at, buf[:n], file); bad == nil {
 			at, failed = at+n, 0

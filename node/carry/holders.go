@@ -39,7 +39,7 @@ type description struct {
 }
 
 // errUnheard ends the reading of a file that no peer wants any more.
-var errUnheard = errors.New("no peer asks for the file any more")
+var errUnheard = errors.New("the transfer was stopped because no node needs the file any more")
 
 // describe hands over the pieces of a large file, each as soon as it is known. It has read called once for each version, which finds them: should the file change without
 // another time, the peer notices it by the hash of a piece.

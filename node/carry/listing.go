@@ -110,7 +110,7 @@ func appendDifference(b []byte, entries []view.Entry, has []uint16) []byte {
 }
 
 // errOtherList says that a difference has not led to the home's list: two groups have the same short sum.
-var errOtherList = errors.New("carry: ask for the whole list")
+var errOtherList = errors.New("the updated file list differs from the sender's list, so the full list is needed")
 
 // readDifference returns the home's listing. l is what the peer has, or nil.
 func (l *listing) readDifference(r *bufio.Reader) (*listing, error) {

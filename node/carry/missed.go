@@ -16,9 +16,9 @@ import (
 
 // leave notes that an entry of the folder is not in the sandbox, and which flag helps.
 func (b *box) leave(e *view.Entry) {
-	name, why := e.Path, "which stays at home unless it is named"
+	name, why := e.Path, "which is not sent to other nodes by default"
 	if e.Mode&fs.ModeSymlink != 0 {
-		name, why = e.Link, "a link that leads out of the folder"
+		name, why = e.Link, "a symbolic link that points outside the directory"
 		if !path.IsAbs(name) {
 			name = path.Join(path.Dir(e.Path), name)
 		}
@@ -43,7 +43,7 @@ func (b *box) explain(r *proc.Result, missed []string) {
 	for _, name := range missed {
 		for up := name; up != "." && up != "/"; up = path.Dir(up) {
 			if why := b.left[up]; why != "" {
-				r.Err = fmt.Errorf("the command has failed (exit code %d), and it has looked for %s, %s", ran.Code, name, why)
+				r.Err = fmt.Errorf("the command failed (exit code %d) after looking for %s, %s", ran.Code, name, why)
 				return
 			}
 		}
@@ -57,5 +57,5 @@ func (b *box) hint(r *proc.Result, argv []string, line string) {
 	if b.lacks == nil || b.Path == "" || !errors.As(r.Err, &ran) || ran.Signal != 0 || errors.As(r.Err, new(*proc.Failure)) || !names(line) && !slices.ContainsFunc(argv, names) {
 		return
 	}
-	r.Err = fmt.Errorf("the command has failed (exit code %d), and it names files below %s, which it finds on another node by relative paths only: %w", ran.Code, b.Path, b.lacks)
+	r.Err = fmt.Errorf("the command failed (exit code %d); it uses absolute paths under %s, but only relative paths work on the node that ran it: %w", ran.Code, b.Path, b.lacks)
 }

@@ -44,7 +44,7 @@ func TestMovedFilesAreNotLost(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			f.See(m, false, nil)
+			f.See(m, false)
 			at.Path, at.Env = dir, os.Environ()
 		}
 		if err := os.Symlink("d", filepath.Join(dir, "l")); err != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
@@ -28,6 +27,9 @@ const changesFor = time.Minute
 //	this node could not fetch it                   another node runs it
 //	the home does not give it out, or has none     it runs at home
 func (s *Sandboxes) without(ctx context.Context, c *scene, r *proc.Result, n *view.Need) proc.Result {
+	if res, ok := c.outlook.sendHome(ctx, r, n, n.Path); ok {
+		return res
+	}
 	switch {
 	case isFull(n.Why):
 		full := fmt.Errorf("%s is full", s.disk())
@@ -36,23 +38,9 @@ func (s *Sandboxes) without(ctx context.Context, c *scene, r *proc.Result, n *vi
 		}
 		return instead(r, &proc.Failure{Op: core.NoRoom, Err: full})
 	case errors.Is(n.Why, files.ErrWithheld), errors.Is(n.Why, files.ErrUnlisted), errors.Is(n.Why, machine.ErrWithheld):
-		return c.runsAtHome(ctx, r, n.Path, "%s"+advice+"%[1]s"+letsRead)
+		return withheld(r, []string{n.Path}, false)
 	}
 	return c.outlook.without(r, n)
-}
-
-// A reason why a command runs at home ends with the flag that lets others have what the command has needed.
-const advice, letsRead, letsChange = "; --show ", " lets others read it", " gives it to others"
-
-// WithoutAdvice returns such a reason without that, if the path is private: no user should be led to show it.
-func WithoutAdvice(reason string, isPrivate func(path string) bool) string {
-	why, rest, _ := strings.Cut(reason, advice)
-	for _, end := range []string{letsRead, letsChange} {
-		if path, _, ok := strings.Cut(rest, end); ok && isPrivate(path) {
-			return why
-		}
-	}
-	return reason
 }
 
 // without is the same where neither the disk of this node is full nor the home withholds n.
@@ -60,9 +48,9 @@ func (o *outlook) without(r *proc.Result, n *view.Need) proc.Result {
 	why := &proc.Failure{Op: cannotRun, Err: fmt.Errorf("%s: %w", n.Path, n.Why)}
 	switch changed := hasChanged(n.Why); {
 	case changed && o.changesOnce(n.Path):
-		return instead(r, &Later{fmt.Errorf("%s has changed since the command began, so it starts again", n.Path)})
+		return instead(r, &Later{fmt.Errorf("%s changed after the command started, so the command is restarted", n.Path)})
 	case changed:
-		why = &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s, which changes while other nodes read it", n.Path)}
+		why = &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: the file keeps changing while other nodes read it", n.Path)}
 	case n.AtHome(), errors.As(n.Why, new(*failure)):
 		why.Op = core.AtHome
 	}

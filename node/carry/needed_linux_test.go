@@ -2,6 +2,7 @@ package carry
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,12 +27,17 @@ import (
 type seeing struct {
 	*Sandboxes
 	r       *proc.Runner
+	folder  *Folder
 	dir     string   // the folder
 	results int64    // bytes of results of the last command
 	needs   []string // what commands have needed in vain
+	reasons []string // why other commands were sent back
+	home    *Folder
 
 	ctx   context.Context // is done when the home goes away for ever
 	leave context.CancelFunc
+
+	command context.Context // for the next commands; nil means that of the test
 }
 
 // newSeeing returns such a node, which keeps its files in room.
@@ -45,11 +51,20 @@ func newSeeing(t *testing.T, room string, files map[string]string) *seeing {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &seeing{dir: dir}
+	n := &seeing{folder: f, dir: dir}
 	n.ctx, n.leave = context.WithCancel(t.Context())
-	f.See(m, false, func(path string) { n.needs = append(n.needs, path) })
+	n.home = f
+	f.See(m, false)
+	f.WhenReturned(func(back Return) {
+		for _, need := range back.Needs {
+			n.needs = append(n.needs, need.Path)
+		}
+		if back.Reason != "" {
+			n.reasons = append(n.reasons, back.Reason)
+		}
+	})
 	n.Sandboxes = &Sandboxes{
-		Rooms: []func() (string, func(), error){func() (string, func(), error) { return room, func() {}, nil }}, Name: "n1",
+		Rooms: []func() (string, func(), error){func() (string, func(), error) { return room, func() {}, os.MkdirAll(room, 0o755) }}, Name: "n1",
 		Dial: func(context.Context, string, Key) (io.ReadWriteCloser, error) {
 			if n.ctx.Err() != nil {
 				return nil, n.ctx.Err()
@@ -101,7 +116,7 @@ func (n *seeing) runAt(t *testing.T, at Place, script string, change func() erro
 		over <- err
 	}()
 	c := proc.Command{Argv: []string{"sh", "-c", script}, Stdin: answer, Stderr: asks}
-	res, changes := n.Run(t.Context(), n.r, c, at)
+	res, changes := n.Run(cmp.Or(n.command, t.Context()), n.r, c, at)
 	asks.Close()
 	if err := <-over; err != nil {
 		t.Fatal(err)
@@ -179,7 +194,7 @@ func TestAFullNodeIsNamed(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = unix.Unmount(disk, unix.MNT_DETACH) })
 	n := newSeeing(t, disk, map[string]string{"large": strings.Repeat("filch ", 5<<20), "one": strings.Repeat("1", 12<<20), "two": strings.Repeat("2", 12<<20)})
-	full := "the disk of node n1 with " + disk
+	full := "the disk of node n1 that holds " + disk
 	for _, c := range []struct {
 		script, says string
 		later        bool

@@ -33,7 +33,7 @@ func isObserved(r *bufio.Reader) bool {
 func (f *Folder) Observe(to io.Writer, run func()) error {
 	m, ok := f.machine.(*machine.Machine)
 	if !ok {
-		return errors.New("only the machine that has the files itself sees them change")
+		return errors.New("cannot track which files the command changes, because this node has only a copy of the job's files, not the originals")
 	}
 	kept := m.Kept()
 	before, err := wholeOf(m, kept)

@@ -39,6 +39,9 @@ type outlook struct {
 	told   []*told               // by processes of the home, the last one first
 	coming map[string]*arrival
 
+	cached   []string        // the files whose contents this node has, except installed ones; only appended to
+	isCached map[string]bool // the same
+
 	changed  map[string]time.Time // files that have changed before a command could read them, and when it wanted to
 	programs map[string]bool      // of which the home has sent the trail
 	tracked  map[string]bool      // the paths of all trails
@@ -68,7 +71,7 @@ func newOutlook(s *source, kept string) *outlook {
 	o := &outlook{
 		source: s, kept: kept, lists: make(map[string]remembered), news: make(map[string]tree.Folder), coming: make(map[string]*arrival), programs: make(map[string]bool), tracked: make(map[string]bool),
 	}
-	o.current = o.now
+	o.current, o.isCached = o.now, make(map[string]bool)
 	return o
 }
 
@@ -172,6 +175,9 @@ func (o *outlook) learn(of uint64, folders []namedFolder) map[string]tree.Folder
 			delete(by.folders, f.Path)
 		} else {
 			o.lists[f.Path] = now
+			if !known {
+				o.noteStocked(f)
+			}
 		}
 		if !known || was.sum != now.sum || f.Missing || unsure {
 			news[f.Path] = o.folderHere(now.Folder)
@@ -203,7 +209,7 @@ func (o *outlook) Changed(ctx context.Context) (map[string]tree.Folder, error) {
 			l.Knows = append(l.Knows, known{Path: dir})
 		}
 		l.Path = o.begins(ctx)
-		s, news, err := o.ask(ctx, l)
+		s, news, complete, err := o.askWithReads(ctx, by, l)
 		if err != nil {
 			return nil, err
 		}
@@ -219,7 +225,10 @@ func (o *outlook) Changed(ctx context.Context) (map[string]tree.Folder, error) {
 		}
 		whole := by == s.Of || !slices.ContainsFunc(slices.Collect(maps.Keys(o.lists)), func(path string) bool { return !now.folders[path] })
 		o.mu.Unlock()
-		if whole && len(unseen) == 0 {
+		if whole && complete && len(unseen) == 0 {
+			if began, ok := ctx.Value(beganWith{}).(*start); ok {
+				*began = start{s.cursor, s.Clock}
+			}
 			o.expect(expected)
 			all := o.news
 			o.news = make(map[string]tree.Folder)
@@ -234,7 +243,7 @@ func (o *outlook) owner(ctx context.Context) (files.Owner, error) {
 	asked := time.Now()
 	s, _, err := o.ask(ctx, look{Kind: lookOwner})
 	if err == nil && s.System != system {
-		err = fmt.Errorf("programs for %s do not run here: %w", s.System, errors.ErrUnsupported)
+		err = fmt.Errorf("programs for %s cannot run on this machine: %w", s.System, errors.ErrUnsupported)
 	}
 	o.source.tellClock(asked, s.Clock)
 	o.source.ends, o.source.parts, o.source.links = true, true, true
@@ -268,25 +277,30 @@ func within(e view.Entry) view.Entry {
 	return e
 }
 
-// mayChange returns those of the paths that no command may change from here. If the home is away until the deadline of ctx the results wait for it, and it refuses
-// them itself.
-func (o *outlook) mayChange(ctx context.Context, changes []view.Change) ([]string, error) {
-	l := look{Kind: lookMay}
+// mayChange returns those of the paths that no command may change from here, and the first edit since the command began. If the home is away until the
+// deadline of ctx the results wait for it, and it refuses them itself.
+func (o *outlook) mayChange(ctx context.Context, changes []view.Change, began start) ([]string, edit, error) {
+	l := look{Kind: lookMay, Since: []cursor{began.cursor}, Began: began.clock}
 	for i := range changes {
 		c := &changes[i]
 		l.Knows = append(l.Knows, known{c.Path, uint64(changeMode(c.Mode, c.Op == view.Deleted))})
 	}
-	s, _, err := o.ask(ctx, l)
-	if errors.Is(err, context.DeadlineExceeded) {
-		return nil, nil
+	s, _, complete, err := o.askWithReads(ctx, began.Of, l)
+	for err == nil && !complete {
+		s, _, complete, err = o.askWithReads(ctx, s.Of, l)
 	}
-	return s.Paths, err
+	first := editOf(&s, err, began.clock)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return nil, first, nil
+	}
+	return s.Paths, first, err
 }
 
 // Open implements files.Home.
 func (o *outlook) Open(ctx context.Context, path string, e *tree.Entry) (files.Contents, error) {
 	f := o.described(path, e)
 	o.uses(path)
+	o.hasRead(path)
 	stock := o.source.stock.store
 	if _, appends := o.logs.Load(path); appends || f.Size <= store.PieceSize || stock == nil || !stock.HasRoom(f.Size) {
 		return o.open(ctx, &f)
@@ -307,7 +321,7 @@ func (o *outlook) Open(ctx context.Context, path string, e *tree.Entry) (files.C
 func (o *outlook) described(path string, e *tree.Entry) view.Entry {
 	at := *e
 	at.MTime, at.CTime = e.MTime+o.source.ahead, e.CTime+o.source.ahead
-	return entryOf(path, &at)
+	return o.request(path, &at)
 }
 
 // open returns a local file with the contents of f, which is in the time of the home.
@@ -332,7 +346,7 @@ func (o *outlook) open(ctx context.Context, f *view.Entry) (*os.File, error) {
 
 // nameOf returns where contents are that are not one piece of the store.
 func (o *outlook) nameOf(f *view.Entry) string {
-	return filepath.Join(o.kept, store.HashOf(fmt.Append(nil, f.Path, "\x00", f.Link, "\x00", f.Size, f.MTime)).String())
+	return filepath.Join(o.kept, store.HashOf(fmt.Append(nil, f.Path, "\x00", f.Link, "\x00", f.Size, f.MTime, f.Version)).String())
 }
 
 // piece opens contents that are one piece of the store; nil: they are not there.
@@ -368,7 +382,8 @@ func (o *outlook) bring(ctx context.Context, f *view.Entry, name string, small i
 	}
 	select {
 	case <-a.done:
-		if ctx.Err() != nil || errors.Is(a.err, context.Canceled) {
+		_, appends := o.logs.Load(f.Path)
+		if ctx.Err() != nil || errors.Is(a.err, context.Canceled) || appends && errors.Is(a.err, errInUse) {
 			return context.Cause(ctx) // nil: the other call was given up, and this one tries again
 		}
 		return a.err

@@ -28,7 +28,7 @@ func shown(t testing.TB, files map[string]string) (f *Folder, o *outlook, dir st
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.See(m, false, nil)
+	f.See(m, false)
 	o, in, _ = seenBy(t, f)
 	return f, o, dir, in
 }
@@ -185,7 +185,7 @@ func TestANewHomeTellsOfFilesBesideTheProject(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.See(m, false, nil)
+	f.See(m, false)
 	o.source.dial = sourceOf(t, f).dial
 	o.source.turnTo(Key{1})
 	for i, want := range []bool{true, false} {
@@ -234,7 +234,7 @@ func TestEachProcessOfTheHomeIsAskedForAName(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	other.See(m, false, nil)
+	other.See(m, false)
 	beside := t.TempDir()
 	write(t, beside, map[string]string{"data": "one"})
 	if _, err := o.List(t.Context(), beside); err != nil {

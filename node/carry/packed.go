@@ -117,7 +117,7 @@ func UnpackSnapshot(dir string, from io.Reader) error {
 	defer root.Close()
 	r := bufio.NewReaderSize(from, 256<<10)
 	if format, err := r.ReadByte(); err != nil || format != packedFormat {
-		return errors.Join(err, fmt.Errorf("packed files have format %d, and this filch reads format %d: run the newer one", format, packedFormat))
+		return errors.Join(err, fmt.Errorf("the packed files have format %d, but this version of filch reads only format %d: upgrade filch", format, packedFormat))
 	}
 	for {
 		kind, err := r.ReadByte()

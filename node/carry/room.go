@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/exec/proc"
-	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/store"
 	"github.com/filchsched/filch/steal/core"
@@ -43,8 +42,6 @@ const (
 	firstResults = 16 << 20
 	// moreResults is how much larger they may be than the largest so far.
 	moreResults = 1 << 20
-	// fullDisk is how many bytes are free at most on a disk that may have had no room for a command.
-	fullDisk = 64 << 10
 )
 
 // A shortage says that there is no room for a command.
@@ -55,7 +52,7 @@ type shortage struct {
 }
 
 func (s *shortage) Error() string {
-	return fmt.Sprintf("they and its results take about %d MB, and %s has %d MB free", (s.need+1e6-1)/1e6, s.at, s.have/1e6)
+	return fmt.Sprintf("the files and results need about %d MB, but %s has only %d MB free", (s.need+1e6-1)/1e6, s.at, s.have/1e6)
 }
 
 // reserve takes room for the missing ones of these files, and for the results of a command in folder. release gives back what was not needed. Without room the
@@ -109,7 +106,7 @@ func (b *box) measure(ctx context.Context, files map[string]view.Entry) {
 	if len(files) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, listPatience) // later the home knows it
+	ctx, cancel := context.WithTimeout(ctx, homePatience) // later the home knows it
 	defer cancel()
 	data := make(map[view.Entry]int64)
 	for _, more := range b.source.stock.listed(b.source.folder).entries {
@@ -190,7 +187,7 @@ func (s *Sandboxes) reserve(ctx context.Context, b *box, files map[string]view.E
 	begun, measured := time.Now(), false
 	for pause := roomFirst; ; pause = min(2*pause, roomMax) {
 		waited := time.Since(begun)
-		release, err = b.inputs.reserve(s.dir, b.source.folder, files, waited >= noPatience)
+		release, err = b.inputs.reserve(s.directory(), b.source.folder, files, waited >= noPatience)
 		short, ok := err.(*shortage)
 		if ok {
 			short.at = s.disk()
@@ -239,8 +236,10 @@ func (s *Sandboxes) dropIdle() bool {
 
 // watchDisk begins to look at the disk with the sandboxes. The caller has mu, and has made room.
 func (s *Sandboxes) watchDisk() {
-	if s.room.disk == nil {
-		s.room.disk, s.room.dir = store.DiskOf, s.dir
+	s.room.mu.Lock()
+	defer s.room.mu.Unlock()
+	if s.room.dir = s.dir; s.room.disk == nil {
+		s.room.disk = store.DiskOf
 	}
 }
 
@@ -248,31 +247,8 @@ func (s *Sandboxes) watchDisk() {
 func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
 // disk names the disk with the sandboxes in messages.
-func (s *Sandboxes) disk() string { return fmt.Sprintf("the disk of node %s with %s", s.Name, s.dir) }
-
-// lacked reports whether a command may have found no room for its results. Then they are not kept: they may be half. A failure on a disk with little room may come from that,
-// too: programs remove what they could not write. Both count against this node, so that another one runs the command. Without another one that is its outcome.
-func (s *Sandboxes) lacked(ran *view.Result) (full bool) {
-	_, free, err := s.room.disk(s.dir)
-	if err != nil {
-		return false
-	}
-	full = free <= fullDisk
-	var exit *proc.ExitError
-	switch own := errors.As(ran.Err, &exit) && !errors.As(ran.Err, new(*proc.Failure)); {
-	case isFull(ran.Err):
-		full = true
-		ran.Err = &proc.Failure{Op: core.NoRoom, Err: fmt.Errorf("%s is full", s.disk())}
-	case full && ran.State == task.Done && len(ran.Changes) > 0:
-		ran.State, ran.Exit, ran.Err = task.Failed, proc.ExitFilchFailed, &proc.Failure{Op: "cannot keep what the command has made", Err: fmt.Errorf("%s is full", s.disk())}
-	case ran.State != task.Failed || !own || exit.Signal != 0 && exit.Signal != syscall.SIGBUS: // SIGBUS: a mapped file has no room
-	case exit.Code == proc.ExitNotExecutable || exit.Code == proc.ExitNotFound:
-	case full:
-		ran.Err = &proc.Failure{Op: "the command has failed", Err: fmt.Errorf("%v, and %s was full: what it has made is not kept", exit, s.disk())}
-	case free < firstResults:
-		ran.Err = &proc.Failure{Op: "the command has failed", Err: fmt.Errorf("%v, and %s has only %d MB free", exit, s.disk(), free/1e6)}
-	}
-	return full
+func (s *Sandboxes) disk() string {
+	return fmt.Sprintf("the disk of node %s that holds %s", s.Name, s.directory())
 }
 
 // took notes that bytes which were reserved are on the disk, or not needed. The caller has room.mu.

@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -166,8 +167,8 @@ func root(t *testing.T) *os.Root {
 
 // TestHalfAResultOnAFullDiskIsNotKept: neither after a failure nor when the command has not noticed. Another node runs it, as after a failure with little room.
 func TestHalfAResultOnAFullDiskIsNotKept(t *testing.T) {
-	free := int64(0)
-	s := &Sandboxes{dir: "/disk", Name: "n1", room: room{disk: func(string) (int64, int64, error) { return 1e9, free, nil }}}
+	var free atomic.Int64
+	s := &Sandboxes{dir: "/disk", Name: "n1", room: room{disk: func(string) (int64, int64, error) { return 1e9, free.Load(), nil }}}
 	done := task.Outcome{State: task.Done}
 	failed := func(exit proc.ExitError) task.Outcome {
 		return task.Outcome{State: task.Failed, Exit: exit.Code, Err: &exit}
@@ -178,24 +179,49 @@ func TestHalfAResultOnAFullDiskIsNotKept(t *testing.T) {
 		lost  bool
 		says  string // "": it counts as it ended
 	}{
-		{0, done, true, "the disk of node n1 with /disk is full"},
-		{0, failed(proc.ExitError{Code: 3}), true, "exit code 3, and the disk of node n1 with /disk was full"},
+		{0, done, true, "the disk of node n1 that holds /disk was full"},
+		{0, failed(proc.ExitError{Code: 3}), true, "exit code 3, and the disk of node n1 that holds /disk was full"},
 		{0, failed(proc.ExitError{Signal: syscall.SIGBUS}), true, "was full"},
-		{9e6, failed(proc.ExitError{Code: 3}), false, "exit code 3, and the disk of node n1 with /disk has only 9 MB free"},
+		{9e6, failed(proc.ExitError{Code: 3}), false, "exit code 3, and the disk of node n1 that holds /disk has only 9 MB free"},
 		{9e6, failed(proc.ExitError{Code: proc.ExitNotFound}), false, ""},
 		{9e6, failed(proc.ExitError{Signal: syscall.SIGTERM}), false, ""},
 		{9e6, done, false, ""},
 		{1e9, failed(proc.ExitError{Code: 3}), false, ""},
 	} {
-		free = c.free
-		ran := view.Result{Result: proc.Result{Outcome: c.ended}, Changes: make([]view.Change, 1)}
-		lost := s.lacked(&ran)
+		free.Store(c.free)
+		ran := s.watchingDisk(func() view.Result {
+			return view.Result{Result: proc.Result{Outcome: c.ended}, Changes: make([]view.Change, 1)}
+		})
+		lost := ran.Changes == nil
 		if ofNode := errors.As(ran.Err, new(*proc.Failure)); lost != c.lost || ofNode != (c.says != "") || ofNode && !strings.Contains(ran.Err.Error(), c.says) {
 			t.Errorf("%d bytes are free after %+v: %+v, lost: %v", c.free, c.ended, ran.Outcome, lost)
 		}
 		if c.ended.State == task.Failed && ran.Exit != c.ended.Exit {
 			t.Errorf("exit %d after %+v", ran.Exit, c.ended)
 		}
+	}
+}
+
+// TestADiskThatWasFullForAMomentIsNoticed fills a disk at 1 GB/s and frees it at once. The command succeeds and changes no file, but its
+// output may be wrong.
+func TestADiskThatWasFullForAMomentIsNoticed(t *testing.T) {
+	const size = 40e6
+	for written, wantFailure := range map[int64]bool{size: true, size / 4 * 3: false} {
+		synctest.Test(t, func(t *testing.T) {
+			var used atomic.Int64
+			s := &Sandboxes{room: room{disk: func(string) (int64, int64, error) { return size, size - used.Load(), nil }}}
+			ran := s.watchingDisk(func() view.Result {
+				for range written / 100e3 {
+					time.Sleep(100 * time.Microsecond)
+					used.Add(100e3)
+				}
+				used.Store(0)
+				return view.Result{Result: proc.Result{Outcome: task.Outcome{State: task.Done}}}
+			})
+			if failed := errors.As(ran.Err, new(*proc.Failure)); failed != wantFailure {
+				t.Errorf("after writing %d bytes: %+v", written, ran.Outcome)
+			}
+		})
 	}
 }
 

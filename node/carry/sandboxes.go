@@ -52,6 +52,10 @@ type Sandboxes struct {
 
 	scenes []*scene
 	losses int // scenes whose mounts were lost
+
+	canaries []canary // in dir
+	cleanups int      // how often dir has been cleaned
+	restarts restarts
 }
 
 // A Key is a secret name. Only nodes that have a command of the job know it.
@@ -65,9 +69,14 @@ type Place struct {
 	Dir    string   // the working directory, relative to the folder
 	Path   string   // the folder, at the home; absolute. Commands find it there, if this machine lets them; "": anywhere
 	Env    []string // the whole environment at home, if that shows commands all of its machine
+	Task   uint64   // the index of the command in its job
 	Input  bool     // the home has a standard input for the command
 	Short  bool     // that is a short file
 	Shows  [2]int64 // from how many bytes on the home shows standard output and error while the command runs; 0: it does not
+
+	// Checks is set if the home has the original files and validates commands against them: see validate.go. Homes of
+	// earlier releases and homes with a snapshot do not.
+	Checks bool
 
 	WebAssembly bool // the command is such a program; in a box: the box is for runLoaded
 }
@@ -86,6 +95,7 @@ type box struct {
 	opened []string              // files that commands have read here
 	ahead  atomic.Pointer[ahead]
 	since  *time.Timer
+	epoch  int // Sandboxes.cleanups when it was created
 
 	left  map[string]string // what the folder has and the sandbox not: why, and what to do
 	lacks error             // why commands do not find the folder at its Path; nil: they do
@@ -95,14 +105,22 @@ type box struct {
 const (
 	// idleFor is how long a sandbox waits for the next command of its job.
 	idleFor = time.Minute
-	// listPatience is how long a command waits for its home before it starts. Later it waits as long as its home may be away.
-	listPatience = 30 * time.Second
 	// resultMemory is how much of a command's results stays in memory on their way into a file.
 	resultMemory = 64 << 10
 )
 
 // Run executes c with the files of another node. changes are for Folder.Take there; the caller closes them. nil: there are none.
 func (s *Sandboxes) Run(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
+	res, changes = s.interruptible(ctx, at, func(ctx context.Context) (proc.Result, *proc.Capture) {
+		return s.restarting(ctx, at.Key, func() (proc.Result, *proc.Capture) { return s.run(ctx, r, c, at) })
+	})
+	s.tellReturn(ctx, at, res.Err)
+	res.Err = PrintableError(res.Err)
+	return res, changes
+}
+
+// run chooses the kind of sandbox for a command, and executes it there.
+func (s *Sandboxes) run(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
 	if res, changes, ok := s.runLoaded(ctx, r, c, at); ok {
 		return res, changes
 	}
@@ -125,14 +143,13 @@ func (s *Sandboxes) follow(ctx context.Context, r *proc.Runner, c proc.Command, 
 	}
 	defer s.giveBack(b)
 	b.source.turnTo(at.Key)
+	b.source.checks.Store(at.Checks)
 	var mounting sync.WaitGroup
 	mounting.Go(func() { err = s.mount(b) })
-	soon, cancel := context.WithTimeout(ctx, listPatience)
-	list, unlisted := b.source.list(soon)
-	cancel()
+	list, unlisted := b.source.list(beforeStart(ctx))
 	mounting.Wait()
 	if err = cmp.Or(err, unlisted); err != nil {
-		return unable(fmt.Errorf("cannot lay out the files of %s: %w", at.Home, err)), nil
+		return unable(fmt.Errorf("cannot prepare the command's copy of the files from %s: %w", at.Home, err)), nil
 	}
 	c.Dir = at.Dir
 	ran, release, err := s.runIn(ctx, b, list, r, c, at)
@@ -149,7 +166,7 @@ func (s *Sandboxes) follow(ctx context.Context, r *proc.Runner, c proc.Command, 
 	}
 	defer release()
 	defer ran.Close()
-	return s.collect(b, &ran)
+	return s.collect(ctx, b, &ran, at)
 }
 
 // runIn brings a sandbox up to date and executes c there. The caller calls release when the results are on their way.
@@ -160,7 +177,7 @@ func (s *Sandboxes) runIn(ctx context.Context, b *box, l *listing, r *proc.Runne
 	}
 	end := b.fetchAhead(ctx, slices.Concat(known, b.opened))
 	unread := s.withStreams(ctx, at, c, func(ctx context.Context, c proc.Command) *proc.Result {
-		ran = b.sandbox.Run(ctx, r, c)
+		ran = s.watchingDisk(func() view.Result { return b.sandbox.Run(ctx, r, c) })
 		return &ran.Result
 	})
 	end()
@@ -181,24 +198,28 @@ func (s *Sandboxes) runIn(ctx context.Context, b *box, l *listing, r *proc.Runne
 }
 
 // collect packs what a command has made.
-func (s *Sandboxes) collect(b *box, ran *view.Result) (res proc.Result, changes *proc.Capture) {
-	if ran.State == task.Cancelled || s.lacked(ran) {
+func (s *Sandboxes) collect(ctx context.Context, b *box, ran *view.Result, at Place) (res proc.Result, changes *proc.Capture) {
+	ctx, wanted := view.Collection(ctx, ran.State)
+	if !wanted {
 		return ran.Result, nil
 	}
-	if len(ran.Changes) == 0 {
+	if !hasResults(ran, at) {
 		if ran.State == task.Done {
 			s.room.learn(b.source.folder, 0)
 		}
 		return ran.Result, nil
 	}
-	return s.keep(ran, b.source.folder, b.source.packAll)
+	return s.keep(ran, b.source, b.packer(ctx, ran, at))
 }
 
 // keep has pack write what a command in a folder has changed, on its way home.
-func (s *Sandboxes) keep(ran *view.Result, folder folderID, pack func(io.Writer, []view.Change) error) (res proc.Result, changes *proc.Capture) {
+func (s *Sandboxes) keep(ran *view.Result, from *source, pack func(io.Writer, []view.Change) error) (res proc.Result, changes *proc.Capture) {
 	spool := proc.NewSpool(resultMemory)
 	err := pack(spool, ran.Changes)
-	s.room.learn(folder, spool.Len())
+	if err == nil {
+		err = from.packTimes(spool, ran.Times)
+	}
+	s.room.learn(from.folder, spool.Len())
 	changes = spool.Capture()
 	if err = errors.Join(err, changes.Err()); err == nil {
 		return ran.Result, changes
@@ -207,7 +228,7 @@ func (s *Sandboxes) keep(ran *view.Result, folder folderID, pack func(io.Writer,
 	if isFull(err) {
 		err = fmt.Errorf("%s is full", s.disk())
 	}
-	ran.State, ran.Exit, ran.Err = task.Failed, proc.ExitFilchFailed, &proc.Failure{Op: "cannot keep what the command has made", Err: err}
+	ran.State, ran.Exit, ran.Err = task.Failed, proc.ExitFilchFailed, &proc.Failure{Op: "cannot save the command's result files", Err: err}
 	return ran.Result, nil
 }
 
@@ -231,7 +252,7 @@ func (s *Sandboxes) layOut(ctx context.Context, b *box, l *listing, c *proc.Comm
 		if fetches {
 			release()
 		}
-		return nil, nil, &proc.Failure{Op: cannotRun, Err: fmt.Errorf("cannot lay out the files of %s: %w", b.Home, err)}
+		return nil, nil, &proc.Failure{Op: cannotRun, Err: fmt.Errorf("cannot prepare the command's copy of the files from %s: %w", b.Home, err)}
 	}
 	if fetches {
 		return nil, release, nil
@@ -301,7 +322,7 @@ func (s *Sandboxes) take(at Place, u *proc.User) (*box, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
-		return nil, errors.New("this node ends")
+		return nil, errors.New("this node is shutting down")
 	}
 	for i, b := range s.idle {
 		if b.Home == at.Home && b.Folder == at.Folder && b.WebAssembly == at.WebAssembly && sameUser(b.user, u) && b.since.Stop() {
@@ -314,7 +335,7 @@ func (s *Sandboxes) take(at Place, u *proc.User) (*box, error) {
 	}
 	s.openStock()
 	s.made++
-	b := &box{Place: at, user: u}
+	b := &box{Place: at, user: u, epoch: s.cleanups}
 	b.source = s.newSource(at)
 	s.watchDisk()
 	b.inputs.room = &s.room
@@ -368,67 +389,11 @@ func (s *Sandboxes) mount(b *box) error {
 	return err
 }
 
-// turnWhole has all files come before a command starts in b.
-func (s *Sandboxes) turnWhole(b *box, why error) (err error) {
-	dir := filepath.Join(b.dir, "whole")
-	under, _ := b.sandbox.(*shownFolder)
-	if under != nil && under.view != nil {
-		dir = under.view.Plain()
-	} else {
-		b.lacks, under = why, nil
-	}
-	w, err := newWhole(dir, b.user, func(ctx context.Context, e view.Entry, w io.Writer) error {
-		err := b.source.fetch(ctx, e, w)
-		if err == nil {
-			b.inputs.has(&e)
-		}
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	w.under, w.at = under, b.Path
-	b.sandbox, b.listed, b.inputs = w, nil, inputs{room: &s.room}
-	return nil
-}
-
 // newSource returns the way to the files of a home. The caller has mu, and has opened the stock.
 func (s *Sandboxes) newSource(at Place) *source {
 	return &source{self: s.Self, stock: s.stock, folder: folderID{at.Home, at.Folder}, dial: func(ctx context.Context, key Key) (io.ReadWriteCloser, error) {
 		return s.Dial(ctx, at.Home, key)
 	}}
-}
-
-// makeRoom makes the folder for all sandboxes. The caller has mu.
-func (s *Sandboxes) makeRoom() (err error) {
-	if s.dir != "" {
-		return nil
-	}
-	if s.Plain {
-		s.whole = true
-		s.dir, s.remove, err = s.Rooms[0]()
-		return err
-	}
-	for _, room := range s.Rooms {
-		dir, remove, bad := room()
-		if bad == nil {
-			if bad = view.Probe(dir); bad == nil {
-				s.dir, s.remove = dir, remove
-				return nil
-			}
-			remove()
-		}
-		err = errors.Join(err, bad)
-	}
-	if !errors.Is(err, errors.ErrUnsupported) {
-		return err
-	}
-	if s.Notice != nil {
-		s.Notice("commands of other nodes get all files of their folders before they start", err)
-	}
-	s.whole = true
-	s.dir, s.remove, err = s.Rooms[0]()
-	return err
 }
 
 // openStock has the store opened. Commands run without one, too. The caller has mu.
@@ -444,14 +409,14 @@ func (s *Sandboxes) openStock() {
 	if err == nil {
 		s.stock.store = kept
 	} else if s.Notice != nil {
-		s.Notice("files of other nodes are not kept for later commands", err)
+		s.Notice("cannot cache files from other nodes for later commands", err)
 	}
 }
 
 func (s *Sandboxes) giveBack(b *box) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed {
+	if s.closed || b.epoch != s.cleanups {
 		go s.drop(b)
 		return
 	}

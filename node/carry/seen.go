@@ -39,6 +39,10 @@ type look struct {
 	Path  string   // absolute; of lookFolder and lookEntry. Of lookChanged: the program that begins, if the node wants its trail
 	Since []cursor // for lookChanged: what processes of the home have said last
 	Knows []known  // for lookChanged: folders that the node has from other processes, and their sums; for lookMay: paths that a command has changed, and their modes
+
+	Reads []string    // for lookChanged and lookMay: further files that the node has cached
+	Began int64       // for lookMay and lookEdits: when the command began, by the home's clock, in nanoseconds since 1970
+	Locks []view.Lock // for lookLock
 }
 
 // The kinds of looks.
@@ -48,7 +52,7 @@ const (
 	lookEntry              // one name in a folder that may not be listed
 	lookChanged            // which of the listed folders have changed
 	lookMay                // which paths may not be changed from elsewhere
-	lookNeeds              // nothing: a command has needed a path that does not travel, and will run at home
+	lookNeeds              // what to pass to --show: a command has needed a path that does not travel, and will run at home (returns.go)
 	lookTrail              // nothing: these paths belong to the trail of a program
 )
 
@@ -73,6 +77,7 @@ type sight struct {
 	Entry    tree.Entry
 	Folders  []namedFolder
 	Paths    []string // of lookMay; of lookChanged: the trail
+	Edited   string   // of lookMay and lookEdits: the cached file that has changed first, at the time Clock
 }
 
 // A namedFolder is what is in a folder of the home. If it is a part, its entries are those that have changed, and the names that are gone are with it.
@@ -95,7 +100,7 @@ const (
 )
 
 func (l *look) code(c *pack.Coder) {
-	extra := c.Open(4)
+	extra := c.OpenLater(4, 3)
 	c.U8(&l.Kind)
 	c.Text(&l.Path, maxPath)
 	pack.List(c, &l.Since, maxNames, 3, func(c *pack.Coder, k *cursor) {
@@ -104,19 +109,27 @@ func (l *look) code(c *pack.Coder) {
 		c.U64(&k.Now)
 		c.Close(extra)
 	})
-	pack.List(c, &l.Knows, maxNames, 3, func(c *pack.Coder, k *known) {
-		extra := c.Open(2)
-		codePath(c, &k.Path)
-		c.U64(&k.Is)
-		c.Close(extra)
-	})
+	pack.List(c, &l.Knows, maxNames, 3, codeKnown)
+	if extra >= 3 {
+		pack.List(c, &l.Reads, maxNames, 1, codePath)
+		c.I64(&l.Began)
+		pack.List(c, &l.Locks, maxNames, 4, codeLock)
+		extra -= 3
+	}
+	c.Close(extra)
+}
+
+func codeKnown(c *pack.Coder, k *known) {
+	extra := c.Open(2)
+	codePath(c, &k.Path)
+	c.U64(&k.Is)
 	c.Close(extra)
 }
 
 func codePath(c *pack.Coder, s *string) { c.Text(s, maxPath) }
 
 func (s *sight) code(c *pack.Coder) {
-	extra := c.Open(12)
+	extra := c.OpenLater(12, 1)
 	c.Bool(&s.Missing)
 	c.U32(&s.UID)
 	c.U32(&s.GID)
@@ -137,6 +150,10 @@ func (s *sight) code(c *pack.Coder) {
 	})
 	pack.List(c, &s.Paths, maxNames, 1, codePath)
 	c.Bool(&s.Wants)
+	if extra >= 1 {
+		codePath(c, &s.Edited)
+		extra--
+	}
 	c.Close(extra)
 }
 
@@ -284,11 +301,14 @@ func (f *Folder) see(r *bufio.Reader, w *bufio.Writer) error {
 	if err := readFramed(r, maxLook, l.code); err != nil {
 		return err
 	}
-	if f.machine == nil {
-		return fail(w, errors.New("this command has files of its folder only"))
+	if s, ok := f.answerCheck(&l); ok {
+		return saySight(w, &s)
 	}
-	if l.Kind == lookNeeds && f.needs != nil {
-		f.needs(l.Path)
+	if l.Kind == lookNeeds || l.Kind == lookReturned {
+		return f.answerReturn(&l, w)
+	}
+	if f.machine == nil {
+		return fail(w, errors.New("this command can access only the files in its directory"))
 	}
 	var above []string
 	if l.Kind == lookChanged {
@@ -311,6 +331,10 @@ func (f *Folder) see(r *bufio.Reader, w *bufio.Writer) error {
 	if err != nil {
 		return fail(w, err)
 	}
+	return saySight(w, &s)
+}
+
+func saySight(w *bufio.Writer, s *sight) error {
 	b, err := framed(saySeen, s.code)
 	if err != nil {
 		return fail(w, err)
@@ -320,6 +344,7 @@ func (f *Folder) see(r *bufio.Reader, w *bufio.Writer) error {
 }
 
 func answerLook(m shownMachine, l *look) (s sight, err error) {
+	checkReads(m, l)
 	switch l.Kind {
 	case lookOwner:
 		a := aboutOf(m)
@@ -334,13 +359,8 @@ func answerLook(m shownMachine, l *look) (s sight, err error) {
 	case lookChanged:
 		return answerChanged(m, l)
 	case lookMay:
-		mayChange := m.ForResult()
-		for _, k := range l.Knows {
-			if mayChange(k.Path, uint32(k.Is)) != nil && !m.IsCache(k.Path) {
-				s.Paths = append(s.Paths, k.Path)
-			}
-		}
-	case lookNeeds, lookTrail:
+		return answerMay(m, l)
+	case lookTrail:
 	default:
 		err = errCode
 	}
@@ -356,7 +376,7 @@ func answerChanged(m shownMachine, l *look) (s sight, err error) {
 	if err != nil {
 		return s, err
 	}
-	s.Now = c.Next
+	s.Now, s.Clock = c.Next, time.Now().UnixNano()
 	for path, f := range c.Folders {
 		if names, ok := c.Names[path]; ok && !f.Missing {
 			s.Folders = append(s.Folders, part(path, &f, names))
@@ -391,7 +411,7 @@ func describedBy(e *view.Entry) (is tree.Entry, err error) {
 	is.Ino, errs[1] = strconv.ParseUint(ino, 16, 64)
 	is.CTime, errs[2] = strconv.ParseInt(ctime, 16, 64)
 	if err = errors.Join(errs[:]...); err != nil {
-		err = fmt.Errorf("%w: the version %q", errCode, e.Link)
+		err = fmt.Errorf("%w: the file version %q is malformed", errCode, e.Link)
 	}
 	return is, err
 }
@@ -412,10 +432,10 @@ const ViewVariable = "FILCH_VIEW"
 // Views reports whether commands with an environment see their home's machine elsewhere.
 func Views(env []string) bool { return !slices.Contains(env, ViewVariable+"=folder") }
 
-// See has peers show commands this machine as m gives it out. The folder closes m, unless others share it. needs is called with each path that a
-// command has needed in vain: it runs here. See is for a folder without a Choice, before it is used.
-func (f *Folder) See(m *machine.Machine, shared bool, needs func(path string)) {
-	f.needs, f.shared = needs, shared
+// See has peers show commands this machine as m gives it out. The folder closes m, unless others share it.
+// See is for a folder without a Choice, before it is used.
+func (f *Folder) See(m *machine.Machine, shared bool) {
+	f.shared = shared
 	f.showMachine(m, m.Root())
 }
 

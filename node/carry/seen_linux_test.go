@@ -69,7 +69,7 @@ func TestAMemberCannotTakeMoreThanTheRulesAllow(t *testing.T) {
 				t.Fatal(err)
 			}
 			f.Since(time.Now())
-			f.See(m, false, nil)
+			f.See(m, false)
 			defer f.Close()
 			b := []byte{seenResults}
 			for _, r := range c.results {
@@ -170,7 +170,7 @@ func TestALinkOfAResultDoesNotWidenTheNextRun(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		f.See(m, false, nil)
+		f.See(m, false)
 		return f, m
 	}
 	f, _ := open()

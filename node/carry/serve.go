@@ -21,6 +21,7 @@ import (
 // What a peer asks on a stream, one question after the other, and how the home answers:
 //
 //	list      the sums of the groups that the peer has     list, the time, what the home wants (see wantsNews), the difference: see listing; or failed, why
+//	versions  as list                                      as list, with the version of each file. Only for a home with Place.Checks
 //	has       the name of the peer, large files there       same
 //	describe  an entry, the name of the peer               pieces, the names of other peers that have them, their hashes; or failed, why
 //	read      an entry, a part of it, and the beginnings   bytes, those of the part, same; or have, the hash, if the file is one of these; or failed, why.
@@ -30,8 +31,10 @@ import (
 //	name      that of the peer, for the user               none: a peer that sees all of the home's machine begins each stream with it
 //	input     see input.go                                 likewise
 //	show      see streams.go                               likewise
+//	interrupted, see interrupt.go
 const (
 	askList     = 'l'
+	askVersions = 'v'
 	askHas      = 'h'
 	askDescribe = 'd'
 	askRead     = 'r'
@@ -74,8 +77,8 @@ func (f *Folder) Serve(s io.ReadWriter) error {
 			return err
 		}
 		switch ask {
-		case askList:
-			err = f.answerList(r, w)
+		case askList, askVersions:
+			err = f.answerList(r, w, ask == askVersions)
 		case askHas:
 			if err = f.readNews(r); err == nil {
 				err = w.WriteByte(saySame)
@@ -103,6 +106,8 @@ func (f *Folder) Serve(s io.ReadWriter) error {
 			err = f.answerMove(r, w)
 		case askShow:
 			err = f.answerShow(r, w)
+		case askInterrupted:
+			err = f.answerInterrupted(r, w)
 		default:
 			err = errCode
 		}
@@ -137,22 +142,28 @@ func (f *Folder) tellSent(peer, at string, bytes int, from time.Time) {
 }
 
 func fail(w *bufio.Writer, err error) error {
-	text := err.Error()
+	text := toProtocolText(err.Error())
 	_, err = w.Write(appendText([]byte{sayFailed}, text[:min(len(text), maxError)]))
 	return err
 }
 
-func (f *Folder) answerList(r *bufio.Reader, w *bufio.Writer) error {
+func (f *Folder) answerList(r *bufio.Reader, w *bufio.Writer, versions bool) error {
 	has, err := readGroups(r)
 	if err != nil {
 		return err
 	}
 	if f.snapshotOf() != nil { // else programs of the other node would run with them
-		return fail(w, errors.New("these files are a snapshot, which only nodes can show that run Linux and may mount file systems"))
+		return fail(w, errors.New("the job uses a snapshot of another machine's files, so it can run only on Linux nodes that have permission to mount that snapshot"))
 	}
-	all, err := f.Entries()
+	all, err := f.scan.fresh(f.Entries)
 	if err != nil {
 		return fail(w, err)
+	}
+	if !versions {
+		all = slices.Clone(all)
+		for i := range all {
+			all[i].Version = 0
+		}
 	}
 	_, err = w.Write(appendDifference(append(binary.AppendVarint([]byte{sayList}, time.Now().UnixNano()), f.locator.wants()|wantsEnds|wantsParts|wantsLinks), all, has))
 	return err
@@ -216,7 +227,7 @@ func (f *Folder) answerDescribe(r *bufio.Reader, w *bufio.Writer) error {
 
 // describe finds the pieces of a file that is still as e says.
 func (f *Folder) describe(e *view.Entry, found func(store.Hash) error) error {
-	file, err := f.open(e)
+	file, err := f.openIdle(e)
 	if err != nil {
 		return err
 	}
@@ -247,7 +258,7 @@ func (f *Folder) answerRead(e *view.Entry, r *bufio.Reader, w *bufio.Writer) err
 	if part[0] > uint64(e.Size) || part[1] > uint64(e.Size)-part[0] {
 		return errCode
 	}
-	file, err := f.open(e)
+	file, err := f.openIdle(e)
 	if err == nil && part[1] == uint64(e.Size) && e.Size <= largeFile {
 		defer file.Close()
 		return f.answerSmall(w, file, e, has)

@@ -93,7 +93,7 @@ func (s *shownFolder) Plant(all []view.Entry) error {
 			folders[at] = tree.Folder{}
 			is.Size = 0
 		case e.Mode.IsRegular():
-			is.Ino, is.Nlink, is.Blocks = numberOf(firstName(&e)), names[firstName(&e)], (e.Size+511)/512
+			is.Ino, is.Nlink, is.Blocks = numberOf(firstName(&e))^s.was[firstName(&e)].Version, names[firstName(&e)], (e.Size+511)/512
 		default:
 			is.Link = e.Link
 		}
@@ -159,7 +159,7 @@ func (s *shownFolder) Open(ctx context.Context, path string, is *tree.Entry) (fi
 		s.opened = append(s.opened, e.Path)
 	}
 	s.mu.Unlock()
-	if !e.Mode.IsRegular() || e.Size != is.Size || e.MTime != is.MTime {
+	if !e.Mode.IsRegular() || e.Size != is.Size || e.MTime != is.MTime || numberOf(e.Path)^e.Version != is.Ino {
 		return nil, fmt.Errorf("%s: %w", path[1:], errChanged)
 	}
 	return s.open(ctx, e)
@@ -223,9 +223,13 @@ func (s *shownFolder) Run(ctx context.Context, r *proc.Runner, c proc.Command) v
 	s.mu.Unlock()
 	res := s.view.Run(ctx, r, s.place(c))
 	if len(res.Needs) > 0 && !needsFolder(&res) {
-		res.Result = s.from.without(&res.Result, &res.Needs[0])
-		res.Needs = nil
+		end, ok := s.from.sendHome(ctx, &res.Result, &res.Needs[0], strings.TrimPrefix(res.Needs[0].Path, "/"))
+		if !ok {
+			end = s.from.without(&res.Result, &res.Needs[0])
+		}
+		res.Result, res.Needs = end, nil
 	}
+	s.from.logs.Clear() // the next command may read these files
 	return res
 }
 
@@ -245,7 +249,13 @@ func withoutPWD(env []string, more ...string) []string {
 
 // runPlain executes c with an ordinary folder in place of this one.
 func (s *shownFolder) runPlain(ctx context.Context, r *proc.Runner, c proc.Command, was map[string]view.Entry) (view.Result, func(path string) bool) {
-	return s.view.RunPlain(ctx, r, s.place(c), was)
+	res, appended := s.view.RunPlain(ctx, r, s.place(c), was)
+	if len(res.Needs) > 0 {
+		if end, ok := s.from.sendHome(ctx, &res.Result, &res.Needs[0], strings.TrimPrefix(res.Needs[0].Path, "/")); ok {
+			res.Result, res.Needs = end, nil
+		}
+	}
+	return res, appended
 }
 
 // needsFolder reports whether a command has done what works in an ordinary folder only.

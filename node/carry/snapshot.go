@@ -55,7 +55,7 @@ func aboutOf(m shownMachine) (a snapshot.About) {
 func (s *Sandboxes) OpenSnapshot(at, dir string, since time.Time, from Place) (*Folder, error) {
 	kept, err := snapshot.Open(at)
 	if err != nil {
-		return nil, fmt.Errorf("the files of %s: %w", dir, err)
+		return nil, fmt.Errorf("cannot open the stored copy of the directory %s: %w", dir, err)
 	}
 	f := &Folder{dir: dir, name: dir, id: rand.Text(), since: since}
 	f.locator = newLocator(f)
@@ -63,7 +63,7 @@ func (s *Sandboxes) OpenSnapshot(at, dir string, since time.Time, from Place) (*
 		f.send, err = newWay("", "", nil)
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("the files of %s: %w", dir, err), kept.Close())
+		return nil, errors.Join(fmt.Errorf("cannot open the stored copy of the directory %s: %w", dir, err), kept.Close())
 	}
 	f.showMachine(s.growing(kept, from), kept.Root())
 	return f, nil
@@ -146,7 +146,7 @@ func (f *Folder) copied(q *copying) (a copied, err error) {
 	a.About.Kept, a.Clock = new(machine.Kept), time.Now().UnixNano()
 	m, ok := f.machine.(*machine.Machine)
 	if !ok {
-		return a, errors.New("only the machine that has the files itself gives them out for a snapshot")
+		return a, errors.New("cannot take a snapshot of the job's files, because the originals are on another machine")
 	}
 	if len(q.Folders) == 0 {
 		a.About = aboutOf(m)

@@ -45,7 +45,7 @@ func newLaptop(t *testing.T, files map[string]string) *laptop {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.folder.See(m, false, nil)
+	l.folder.See(m, false)
 	t.Cleanup(func() { l.folder.Close() })
 	return l
 }

@@ -9,6 +9,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/filchsched/filch/exec/view"
@@ -38,6 +39,7 @@ type source struct {
 	links  bool         // of results that are one file it wants the contents once
 	closed bool
 
+	checks   atomic.Bool  // Place.Checks of the latest command
 	gathered sync.Map     // each *gathering that is not closed
 	young    store.Places // as stock.known, for files that have just changed
 
@@ -131,6 +133,7 @@ func (s *source) hangUp() {
 // ask runs f on a stream, again and again until the home has answered, or ctx is done. A home that is away comes back, or the command that waits here is
 // ended.
 func (s *source) ask(ctx context.Context, question func() []byte, f func(*talk) error) error {
+	var firstFailure time.Time
 	for pause := againFirst; ; pause = min(2*pause, againMax) {
 		answered, err := s.askOnce(ctx, question(), f)
 		var said *failure
@@ -139,6 +142,11 @@ func (s *source) ask(ctx context.Context, question func() []byte, f func(*talk) 
 		}
 		if answered {
 			pause = againFirst
+		}
+		if firstFailure.IsZero() {
+			firstFailure = time.Now()
+		} else if givesUp(ctx, firstFailure) {
+			return fmt.Errorf("%w: %w", errHomeSilent, err)
 		}
 		select {
 		case <-time.After(pause):
@@ -166,7 +174,7 @@ func (s *source) askOnce(ctx context.Context, question []byte, f func(*talk) err
 	if t == nil {
 		c, err := s.dial(ctx, key)
 		if err != nil {
-			return false, fmt.Errorf("cannot reach the files: %w", err)
+			return false, fmt.Errorf("cannot reach the node that has the files: %w", err)
 		}
 		t = &talk{c, bufio.NewReaderSize(c, 64<<10)}
 		question = slices.Concat(s.hello, question)
@@ -211,7 +219,7 @@ func (t *talk) says() (byte, error) {
 		if err != nil {
 			return b, err
 		}
-		return b, &failure{text}
+		return b, &failure{fromProtocolText(text)}
 	}
 	return b, err
 }
@@ -224,7 +232,14 @@ func (s *source) list(ctx context.Context) (l *listing, err error) {
 	has := s.stock.listed(s.folder)
 	for whole := 0; ; {
 		asked := time.Now()
-		err = s.ask(ctx, has.question, func(t *talk) error {
+		question := func() []byte {
+			b := has.question()
+			if s.checks.Load() {
+				b[0] = askVersions
+			}
+			return b
+		}
+		err = s.ask(ctx, question, func(t *talk) error {
 			b, err := t.says()
 			if err == nil && b != sayList {
 				err = errCode

@@ -6,60 +6,81 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"runtime"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/filchsched/filch/node/carry/internal/replace"
 )
-
-// temporary begins the names of files that are on their way. Behind it stands when they began, in seconds since 1970: they have the times of what they become. A process that is
-// killed leaves some, which later results in the same folder delete.
-const temporary = ".filch-new-"
-
-// isStale reports whether a name is that of a temporary file which no process can need.
-func isStale(name string) bool {
-	rest, ok := strings.CutPrefix(name, temporary)
-	at, _, _ := strings.Cut(rest, "-")
-	began, err := strconv.ParseInt(at, 10, 64)
-	return ok && err == nil && time.Since(time.Unix(began, 0)) > staleAfter
-}
 
 // A staged file waits under another name until all of a result is here.
 type staged struct {
 	result
-	hidden  string // the other name; "": it has its own
+	hidden  string // the other name
 	appends bool   // only what the command has appended, for the end of the file
 	nowhere bool   // it does not come back, but other names of it may
 	first   string // where another name of it is staged
+
+	old        fs.FileInfo         // the file that had its name when it was staged; nil: none
+	perm       fs.FileMode         // the permissions that it gets
+	attributes *replace.Attributes // the attributes that it gets; nil: those of a new file
+	unfaithful error               // why it cannot take the place of the old file; nil: it can
 
 	before, after int64 // the size of that file, before and after it was appended
 }
 
 // A delivery is the result of a command on its way into the folder.
 type delivery struct {
-	files     []staged
 	succeeded bool      // the command
-	wins      bool      // as of each result
+	atomic    bool      // all changes are applied or none: see Commit
+	dry       bool      // nothing is written: see Check
+	guesses   bool      // the command cannot run at home, so the likeliest attributes are better than a conflict
+	refused   bool      // Commit has reported a conflict, and the file in question must stay as it is
+	beside    bool      // Validate has reported a conflict, so no existing file is replaced
+	suffix    string    // ends the names of files that conflict
 	appending Appending // nil: no earlier try has appended anything
+	wins      bool      // as of each result
+	verbatim  bool      // the files go into a snapshot, which no process uses and which keeps no attributes
+	workDir   string    // where the command has run
 
+	tx        *replace.Tx
+	objection error // the first reason why the result cannot be committed
+	settled   bool  // the changes cannot be undone any more
+	numbered  int   // how many temporary names were given out
+
+	files                        []staged
 	deleted, folders, attributes []result
 	gone                         map[string]bool        // what the command has deleted, or replaced by a folder
-	turned                       map[string]bool        // folders that come in place of a file, and those in them: they are made when all is staged
+	turned                       map[string]bool        // folders that are made when all is staged
+	displaced                    map[string]fs.FileInfo // files that such folders replace
 	comes                        map[string]bool        // paths of files that come, in small letters
 	names                        map[string]string      // where files are staged of which other names follow, by their path in the sandbox
 	copies                       map[string]string      // where files are staged that the command has renamed or linked, by From
-	open                         string                 // the folder that unlock has looked at last
+	times                        map[string]time.Time   // of folders, before the delivery has changed them
 	locked                       map[string]fs.FileMode // folders that get these permissions back: the command has written to them for a while
-
-	up  *os.Root // the folder of the last staged file: to find it from the top each time takes most of the time of a small one
-	its string   // path
+	unsynced                     map[string]bool        // folders with new names
 
 	syncing sync.WaitGroup
 	room    chan struct{}         // for a file that is being synced
 	failed  atomic.Pointer[error] // the first error of these
+}
+
+func (d *delivery) begin(root fileRoot) {
+	d.tx, d.room = replace.Begin(root), make(chan struct{}, syncAtOnce)
+	d.gone, d.turned, d.comes, d.unsynced = make(map[string]bool), make(map[string]bool), make(map[string]bool), make(map[string]bool)
+	d.names, d.copies = make(map[string]string), make(map[string]string)
+	d.displaced, d.times, d.locked = make(map[string]fs.FileInfo), make(map[string]time.Time), make(map[string]fs.FileMode)
+}
+
+// stepDone makes a step final at once, unless the delivery may have to undo it.
+func (d *delivery) stepDone() {
+	if !d.atomic {
+		d.tx.Keep()
+	}
 }
 
 // syncAtOnce is how many files are synced at a time: a file system has its journal written once for all of them.
@@ -85,48 +106,7 @@ func notWritten(path string, err error) error {
 	return fmt.Errorf("%s: %w", path, err)
 }
 
-// folder returns a folder for staged files, and makes it: perhaps only its files come back.
-func (f *Folder) folder(d *delivery, path string) (*os.Root, error) {
-	if d.up != nil && d.its == path {
-		return d.up, nil
-	}
-	err := f.root.MkdirAll(path, 0o777)
-	if err != nil {
-		return nil, err
-	}
-	if d.up != nil {
-		d.up.Close()
-	}
-	d.its = path
-	if d.up, err = f.root.OpenRoot(path); err != nil {
-		return nil, err
-	}
-	if _, known := f.swept.LoadOrStore(path, true); !known {
-		sweep(d.up)
-	}
-	return d.up, nil
-}
-
-// sweep deletes temporary files that no process needs.
-func sweep(dir *os.Root) {
-	d, err := dir.Open(".")
-	if err != nil {
-		return
-	}
-	defer d.Close()
-	names, _ := d.Readdirnames(-1)
-	for _, name := range names {
-		if isStale(name) {
-			_ = dir.Remove(name)
-		}
-	}
-}
-
 func (d *delivery) synced() error {
-	if d.up != nil {
-		d.up.Close()
-		d.up = nil
-	}
 	d.syncing.Wait()
 	if err := d.failed.Load(); err != nil {
 		return *err
@@ -135,14 +115,15 @@ func (d *delivery) synced() error {
 }
 
 // sync has the new names in folders survive a power failure, where folders can be synced.
-func (f *Folder) sync(folders map[string]bool) (err error) {
+func (f *Folder) sync(d *delivery) (err error) {
+	defer clear(d.unsynced)
 	if runtime.GOOS == "windows" {
 		return nil
 	}
-	for path := range folders {
-		d, bad := f.root.Open(path)
+	for path := range d.unsynced {
+		dir, bad := f.root.Open(path)
 		if bad == nil {
-			bad = errors.Join(d.Sync(), d.Close())
+			bad = errors.Join(dir.Sync(), dir.Close())
 		}
 		err = errors.Join(err, bad)
 	}
@@ -150,38 +131,64 @@ func (f *Folder) sync(folders map[string]bool) (err error) {
 }
 
 // stage writes a file or link under a temporary name.
-func (f *Folder) stage(d *delivery, s staged, contents io.Reader) error {
-	up := d.above(s.Path)
-	s.hidden = filepath.Join(up, fmt.Sprintf("%s%d-%s-%d", temporary, time.Now().Unix(), f.id, len(d.files)))
-	d.files = append(d.files, s)
+func (f *Folder) stage(d *delivery, next staged, contents io.Reader) error {
+	if err := f.reach(d, next.Path); err != nil {
+		return err
+	}
+	d.files = append(d.files, next)
+	s, up := &d.files[len(d.files)-1], d.above(next.Path)
+	if !s.nowhere {
+		d.comes[strings.ToLower(s.Path)] = true
+		s.old, _ = d.lstat(s.Path)
+	}
+	if s.Mode.IsRegular() {
+		f.inherit(d, s, up)
+	}
+	if d.dry || d.atomic && d.objection != nil {
+		d.copies[s.From] = s.From
+		return nil
+	}
+	s.hidden = f.temporaryIn(d, up)
+	d.tx.Stage(s.hidden)
 	if s.isFirst() {
 		d.names[s.box] = s.hidden
 	}
-	if !s.nowhere {
-		d.comes[strings.ToLower(s.Path)] = true
-	}
-	if s.From != "" && !f.isStill(&s.Source) && f.isStill(&s.Entry) {
+	if s.From != "" && !d.atomic && !f.isStill(&s.Source) && f.isStill(&s.Entry) {
 		s.Source = s.Entry // an earlier try has placed it
 	}
-	dir, err := f.folder(d, up)
-	if err != nil {
+	dir, err := d.tx.Dir(up)
+	switch {
+	case err != nil:
 		return err
-	}
-	name := filepath.Base(s.hidden)
-	if s.Mode.Type() == fs.ModeSymlink {
-		_ = dir.Remove(name)
-		if err := dir.Symlink(s.Link, name); err != nil || f.machine == nil {
-			return err
-		}
-		info, err := dir.Lstat(name)
-		if err == nil {
-			err = f.machine.MadeLink("/"+s.Path, info, s.Link)
-		}
-		return err
-	}
-	if f.link(d, &s) {
+	case s.Mode.Type() == fs.ModeSymlink:
+		return f.stageLink(d, s, dir)
+	case f.link(d, s):
 		return nil
 	}
+	return f.stageFile(d, s, dir, contents)
+}
+
+func (f *Folder) stageLink(d *delivery, s *staged, dir *os.Root) error {
+	name := path.Base(s.hidden)
+	_ = dir.Remove(name)
+	if err := dir.Symlink(s.Link, name); err != nil {
+		return err
+	}
+	if s.MTime != 0 {
+		d.tx.SetLinkTime(s.hidden, time.Unix(0, s.MTime))
+	}
+	if f.machine == nil {
+		return nil
+	}
+	info, err := dir.Lstat(name)
+	if err == nil {
+		err = f.machine.MadeLink("/"+s.Path, info, s.Link)
+	}
+	return err
+}
+
+func (f *Folder) stageFile(d *delivery, s *staged, dir *os.Root, contents io.Reader) error {
+	name := path.Base(s.hidden)
 	file, err := dir.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, fs.ErrExist) && dir.Remove(name) == nil { // a former try has left it
 		file, err = dir.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
@@ -207,7 +214,7 @@ func (f *Folder) stage(d *delivery, s staged, contents io.Reader) error {
 	if err != nil {
 		return notWritten(filepath.Join(f.dir, s.Path), errors.Join(err, file.Close()))
 	}
-	err = errors.Join(file.Chmod(s.Mode.Perm()), dir.Chtimes(name, time.Time{}, time.Unix(0, s.MTime)))
+	err = errors.Join(dir.Chtimes(name, time.Time{}, time.Unix(0, s.MTime)), f.dress(d, s, file))
 	d.sync(file, filepath.Join(f.dir, s.Path))
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 
@@ -64,6 +65,8 @@ func nameOf(id folderID, e *view.Entry) string {
 	name := id.home + string(id.folder[:]) + e.Path
 	if path.IsAbs(e.Path) {
 		name += "\x00" + e.Link
+	} else if e.Version != 0 {
+		name += "\x00" + strconv.FormatUint(e.Version, 16)
 	}
 	return name
 }

@@ -14,6 +14,7 @@ type told struct {
 	cursor
 	folders map[string]bool
 	looked  map[string]bool // and of these paths, in folders that are not listed
+	reads   int             // it knows so many of outlook.cached
 }
 
 // maxTold bounds the processes of a home that are told apart. With recursive makefiles each folder has one.

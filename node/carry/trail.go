@@ -245,6 +245,7 @@ func (o *outlook) fetchAhead(ctx context.Context) (end func()) {
 		last := o.users == 0
 		if last {
 			end, o.ahead = o.endAhead, nil
+			o.logs.Clear() // the next command may read these files
 		}
 		o.mu.Unlock()
 		end()
@@ -286,7 +287,7 @@ func (o *outlook) missing(at string) (e view.Entry, ok bool) {
 	if !ok || entries[i].Type() != tree.TypeFile || entries[i].Withheld || entries[i].Size == 0 {
 		return e, false
 	}
-	e = entryOf(at, &entries[i])
+	e = o.request(at, &entries[i])
 	_, here := o.source.recall(&e)
 	e.MTime -= o.source.ahead
 	return e, !here
@@ -296,6 +297,7 @@ func (o *outlook) missing(at string) (e view.Entry, ok bool) {
 func (o *outlook) take(ctx context.Context, e *view.Entry) {
 	there := *e
 	there.MTime += o.source.ahead
+	o.hasRead(e.Path)
 	var text bytes.Buffer
 	if err := o.bring(ctx, &there, o.nameOf(&there), &text); err != nil || o.offer == nil || int64(text.Len()) != e.Size || o.offered.Add(1)%askedEach == 0 {
 		return

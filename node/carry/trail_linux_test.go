@@ -43,7 +43,7 @@ func TestAProgramBeginsWithFewQuestions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.See(m, false, nil)
+	f.See(m, false)
 	sent := make(map[string]int)
 	var sending sync.Mutex
 	f.WhenSent(func(peer string, bytes int, _ time.Time) {

@@ -19,7 +19,6 @@ import (
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/exec/view/files"
-	"github.com/filchsched/filch/steal/core"
 )
 
 // A scene is a home's machine as commands of one user see it on this node. Commands that know the same folder of the home share it.
@@ -58,7 +57,10 @@ func (s *Sandboxes) enter(at Place, u *proc.User) (*scene, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
-		return nil, errors.New("this node ends")
+		return nil, errors.New("this node is shutting down")
+	}
+	if err := s.makeRoom(); err != nil {
+		return nil, err
 	}
 	i := slices.IndexFunc(s.scenes, func(c *scene) bool {
 		return !c.gone && c.at.Home == at.Home && c.at.Folder == at.Folder && sameUser(c.user, u)
@@ -82,6 +84,7 @@ func (s *Sandboxes) enter(at Place, u *proc.User) (*scene, error) {
 	c.commands++
 	c.keys[at.Key]++
 	c.outlook.source.turnTo(at.Key)
+	c.outlook.source.checks.Store(at.Checks)
 	return c, nil
 }
 
@@ -123,7 +126,7 @@ func (s *Sandboxes) leave(c *scene, at Place) {
 	}
 	patience := sceneFor
 	if s.closed || c.gone || c.err != nil && !errors.Is(c.err, errors.ErrUnsupported) {
-		patience = 0
+		c.gone, patience = true, 0
 	}
 	c.since = time.AfterFunc(patience, func() { s.closeScene(c) })
 }
@@ -149,11 +152,11 @@ func (s *Sandboxes) closeScene(c *scene) {
 // open asks the home for its user, and mounts its machine.
 func (c *scene) open(ctx context.Context) error {
 	c.begin.Do(func() {
-		ctx, cancel := context.WithTimeout(ctx, listPatience)
-		defer cancel()
 		var owner files.Owner
-		if owner, c.err = c.outlook.owner(ctx); c.err == nil {
+		if owner, c.err = c.outlook.owner(beforeStart(ctx)); c.err == nil {
 			c.err = os.MkdirAll(c.outlook.kept, 0o700)
+		} else if ctx.Err() != nil { // other commands wait for this scene, too
+			c.err = &Later{c.err}
 		}
 		if c.err == nil {
 			if c.view, c.err = view.New(filepath.Join(c.dir, "view"), c.outlook, owner, c.user); c.err == nil {
@@ -176,7 +179,7 @@ func (s *Sandboxes) runSeeing(ctx context.Context, r *proc.Runner, c proc.Comman
 		return s.follow(ctx, r, c, at)
 	}
 	if err != nil {
-		return unable(fmt.Errorf("cannot show the machine of %s: %w", at.Home, err)), nil
+		return unable(fmt.Errorf("cannot mount the files from %s: %w", at.Home, err)), nil
 	}
 	release, err := s.reserveIn(ctx, sc)
 	if err != nil {
@@ -189,11 +192,17 @@ func (s *Sandboxes) runSeeing(ctx context.Context, r *proc.Runner, c proc.Comman
 	var ran view.Result
 	defer ran.Close()
 	program := programOf(&inside)
+	var began start
 	unread := s.withStreams(ctx, at, inside, func(ctx context.Context, c proc.Command) *proc.Result {
-		ran = sc.view.Run(context.WithValue(ctx, startsProgram{}, program), r, c)
+		ctx = context.WithValue(context.WithValue(ctx, beganWith{}, &began), startsProgram{}, program)
+		ran = s.watchingDisk(func() view.Result { return sc.view.Run(ctx, r, c) })
 		return &ran.Result
 	})
-	soon, cancel := context.WithTimeout(ctx, awayPatience)
+	collection, wanted := view.Collection(ctx, ran.State)
+	if !wanted {
+		collection = ctx
+	}
+	soon, cancel := context.WithTimeout(collection, awayPatience)
 	defer cancel()
 	var telling sync.WaitGroup
 	telling.Go(func() {
@@ -217,7 +226,7 @@ func (s *Sandboxes) runSeeing(ctx context.Context, r *proc.Runner, c proc.Comman
 		release()
 		return s.follow(ctx, r, c, at)
 	}
-	return s.collectSeen(soon, sc, &ran)
+	return s.collectSeen(soon, sc, &ran, at, began)
 }
 
 // lacks reports whether the home does not have the program with which a command begins, and this machine does. What the command starts later is looked for at
@@ -244,26 +253,25 @@ func (o *outlook) lacks(ctx context.Context, c *proc.Command, env []string) bool
 }
 
 // collectSeen packs what a command in a scene has made, if it may change that.
-func (s *Sandboxes) collectSeen(ctx context.Context, c *scene, ran *view.Result) (res proc.Result, changes *proc.Capture) {
-	if ran.State == task.Cancelled || s.lacked(ran) || len(ran.Changes) == 0 {
+func (s *Sandboxes) collectSeen(ctx context.Context, c *scene, ran *view.Result, at Place, began start) (res proc.Result, changes *proc.Capture) {
+	if !hasResults(ran, at) {
 		return ran.Result, nil
 	}
-	refused, err := c.outlook.mayChange(ctx, ran.Changes)
+	refused, first, err := c.outlook.mayChange(ctx, ran.Changes, began)
 	if len(refused) > 0 {
-		return c.runsAtHome(ctx, &ran.Result, refused[0], "the right to change %s"+advice+"%[1]s"+letsChange), nil
+		return withheld(&ran.Result, refused, true), nil
 	}
-	return s.keep(ran, c.outlook.source.folder, func(w io.Writer, changes []view.Change) error {
+	ahead := c.outlook.source.ahead
+	first.date(ran, ahead)
+	return s.keep(ran, c.outlook.source, func(w io.Writer, changes []view.Change) error {
+		if err == nil && at.Checks {
+			err = premisesOf(ran, true, first.path, ahead, func(was *view.Entry) uint64 { return was.Version + uint64(ahead) }).write(w)
+		}
 		if err != nil {
 			return err
 		}
 		return c.outlook.pack(w, changes)
 	})
-}
-
-// runsAtHome turns the end of a command into one that has its home run it. why names the path that it needs.
-func (c *scene) runsAtHome(ctx context.Context, r *proc.Result, needs, why string) proc.Result {
-	_, _, _ = c.outlook.ask(ctx, look{Kind: lookNeeds, Path: needs}) // if the home is away it does without
-	return instead(r, &proc.Failure{Op: core.AtHome, Err: fmt.Errorf(why, needs)})
 }
 
 // drop closes the output of a command that another one replaces.

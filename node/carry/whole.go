@@ -17,6 +17,7 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/store"
+	"github.com/filchsched/filch/steal/core"
 )
 
 // A sandbox is where a command runs that carries its files: a shownFolder, or a whole one.
@@ -42,6 +43,7 @@ type whole struct {
 	under *shownFolder          // has the folder stand at the path of the home; nil: commands find it by relative paths
 
 	stamps   map[string]store.Stamp // of the files of was, before the command
+	inUse    map[string]bool        // files that were in use at home, where they can change without a new version
 	appended bool                   // the last command was confined, and has opened a file for appending
 }
 
@@ -55,6 +57,35 @@ func newWhole(dir string, owner *proc.User, fetch fetch) (*whole, error) {
 	}
 	s := &whole{Folder: &Folder{root: root, dir: dir}, fetch: fetch, ctx: context.Background(), was: make(map[string]view.Entry), owner: owner}
 	return s, s.own(".")
+}
+
+// turnWhole has all files come before a command starts in b.
+func (s *Sandboxes) turnWhole(b *box, why error) (err error) {
+	dir := filepath.Join(b.dir, "whole")
+	under, _ := b.sandbox.(*shownFolder)
+	if under != nil && under.view != nil {
+		dir = under.view.Plain()
+	} else {
+		b.lacks, under = why, nil
+	}
+	var w *whole
+	w, err = newWhole(dir, b.user, func(ctx context.Context, e view.Entry, to io.Writer) error {
+		err := b.source.fetch(ctx, e, to)
+		if errors.Is(err, errInUse) { // the command may never read it, as with a log that the run itself writes
+			w.inUse[e.Path] = true
+			err = b.source.fetchInUse(ctx, e, to)
+		}
+		if err == nil {
+			b.inputs.has(&e)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	w.under, w.at = under, b.Path
+	b.sandbox, b.listed, b.inputs = w, nil, inputs{room: &s.room}
+	return nil
 }
 
 // own gives what is at a path to the owner.
@@ -89,13 +120,13 @@ func (s *whole) Plant(all []view.Entry) error {
 		wanted[e.Path] = e
 	}
 	for _, e := range slices.Backward(there) {
-		if w, ok := wanted[e.Path]; !ok || w.Mode.Type() != e.Mode.Type() || w.Link != e.Link || e.Mode.Type() == fs.ModeSymlink || s.isTouched(e.Path) {
+		if w, ok := wanted[e.Path]; !ok || w.Mode.Type() != e.Mode.Type() || w.Link != e.Link || w.Version != s.was[e.Path].Version || s.inUse[e.Path] || e.Mode.Type() == fs.ModeSymlink || s.isTouched(e.Path) {
 			if err := s.root.RemoveAll(e.Path); err != nil {
 				return err
 			}
 		}
 	}
-	s.stamps = nil
+	s.stamps, s.inUse = nil, make(map[string]bool)
 	for _, e := range all {
 		if err := s.put(&e); err != nil {
 			return fmt.Errorf("%s: %w", e.Path, err)
@@ -129,9 +160,7 @@ const maxRelists = 20
 func (b *box) plantLatest(ctx context.Context, l *listing) error {
 	err := b.plant(l)
 	for n := 0; err != nil && n < maxRelists; n++ {
-		soon, cancel := context.WithTimeout(ctx, listPatience)
-		newer, unlisted := b.source.list(soon)
-		cancel()
+		newer, unlisted := b.source.list(beforeStart(ctx))
 		if unlisted != nil || newer.sum == l.sum {
 			break
 		}
@@ -202,7 +231,8 @@ func (s *whole) Run(ctx context.Context, r *proc.Runner, c proc.Command) view.Re
 		}
 		res.Result = r.Run(ctx, c)
 	}
-	if errors.As(res.Err, new(*proc.Failure)) {
+	ctx, wanted := view.Collection(ctx, res.State)
+	if !wanted || errors.As(res.Err, new(*proc.Failure)) {
 		return res
 	}
 	after, err := s.Entries()
@@ -215,7 +245,12 @@ func (s *whole) Run(ctx context.Context, r *proc.Runner, c proc.Command) view.Re
 	for path := range s.was {
 		gone[path] = true
 	}
+	inherits := view.HasAttributes(filepath.Dir(s.dir)) // this machine gives all files an ACL
 	for _, e := range readNames(after) {
+		if !inherits && view.HasAttributes(filepath.Join(s.dir, e.Path)) {
+			_ = s.root.RemoveAll(e.Path) // the next command gets it without them
+			return view.Result{Result: instead(&res.Result, &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: %w", e.Path, view.ErrAttributes)})}
+		}
 		gone[e.Path] = false
 		was, ok := s.was[e.Path]
 		op := view.Created

@@ -18,6 +18,7 @@ const (
 	seenFields   = 2 // behind the tail, if there is a Carry: its Env and Show
 	streamFields = 5 // and behind these: its Input, Short, Joined and Shows
 	awayFields   = 1 // and its Away, as bytes of their own
+	checksFields = 1 // and its Checks, if that is set
 	bodyFields   = 4
 	usedFields   = 3 // behind these, of a command that runs
 	resultFields = 16
@@ -27,7 +28,7 @@ const (
 func (h *Header) Append(b []byte) ([]byte, error) {
 	what := "the environment of a command"
 	if h.Carry != nil && len(h.Carry.Choice.Send)+len(h.Carry.Choice.Fetch) > 0 {
-		what += ", with the names of its files (a pattern like '*.png' is shorter than a name for each input),"
+		what += ", including its list of files (use a pattern such as '*.png' instead of listing each input),"
 	}
 	return write(b, h, MaxHeader, what)
 }
@@ -39,6 +40,9 @@ func (h *Header) code(c *pack.Coder) {
 	later := tailFields
 	if h.Carry != nil {
 		later += carryFields + seenFields + streamFields + awayFields
+	}
+	if h.Carry != nil && h.Carry.Checks {
+		later += checksFields
 	}
 	later = c.OpenLater(headerFields, later)
 	c.Text(&h.Dir, maxPath)
@@ -82,6 +86,10 @@ func (h *Header) code(c *pack.Coder) {
 		h.Carry.codeAway(c)
 		later -= awayFields
 	}
+	if later >= tailFields+checksFields && h.Carry != nil {
+		c.Bool(&h.Carry.Checks)
+		later -= checksFields
+	}
 	c.Close(later - tailFields)
 }
 
@@ -98,7 +106,7 @@ func (f *Carry) codeAway(c *pack.Coder) {
 	}
 	rest, ok := pack.Skip(b, maxNested)
 	if !ok || len(rest) > 0 {
-		c.Failf("what it says of a snapshot is malformed")
+		c.Failf("the snapshot description is malformed")
 		return
 	}
 	f.Away = new(Away)
@@ -208,7 +216,7 @@ func write(b []byte, v coded, most int, what string) ([]byte, error) {
 		v.code(&c)
 	}
 	if size := len(c.B) - len(b); c.Err == nil && size > most {
-		c.Failf("%s has %d bytes, and %d can travel", what, size, most)
+		c.Failf("%s is %d bytes long, but at most %d can be sent to another node", what, size, most)
 	}
 	if c.Err != nil {
 		return b, fmt.Errorf("command: %w", c.Err)
@@ -222,7 +230,7 @@ func read[T any, P interface {
 }](b []byte, most int) (v T, err error) {
 	rest, ok := pack.Skip(b, maxNested)
 	if !ok || len(rest) > 0 || len(b) > most {
-		return v, fmt.Errorf("command: %T: malformed, or more than %d bytes", v, most)
+		return v, fmt.Errorf("cannot decode a %T: the data is malformed, or longer than %d bytes", v, most)
 	}
 	var c pack.Coder
 	c.Read(b)

@@ -41,6 +41,7 @@ var examples = []struct {
 	{"seen", &Header{Dir: NoDir, Umask: -1, Carry: &Carry{Root: "/home/a", Env: []string{"HOME=/home/a", "PATH=/bin"}, Show: []string{"/data"}}}, decodeHeader},
 	{"read", &Header{Dir: NoDir, Umask: -1, Carry: &Carry{Root: "/home/a", Env: []string{"HOME=/home/a"}, Input: true}}, decodeHeader},
 	{"away", &Header{Dir: NoDir, Umask: -1, Carry: &Carry{Root: "/home/a", Env: []string{"HOME=/home/a"}, Away: &Away{Snapshot: "X1", Node: "12D3", Name: "laptop", Key: carry.Key{3}}}}, decodeHeader},
+	{"checks", &Header{Dir: NoDir, Umask: -1, Carry: &Carry{Root: "/home/a", Checks: true}}, decodeHeader},
 	{"words", &Body{Argv: []string{"gzip", "-9", "", "\x80"}, Line: "gzip -9 '' \x80", Seq: 1 << 40, Timeout: time.Hour}, decodeBody},
 	{"line", &Body{Line: "a | b", Seq: 1}, decodeBody},
 	{"used", &Body{Line: "a | b", Seq: 1, Process: proc.Process{Number: 7, Start: 1 << 40}, Devices: []string{"gpu=1"}}, decodeBody},
@@ -113,6 +114,9 @@ func TestHeadersWithoutASubmitter(t *testing.T) {
 
 func TestFieldsThatANewerFilchAddsAreLeftOut(t *testing.T) {
 	for _, x := range examples {
+		if h, ok := x.value.(*Header); ok && h.Carry != nil && !h.Carry.Checks {
+			continue // its last field is left out, which a newer filch writes before its own
+		}
 		b, _ := x.value.Append(nil)
 		if b[0]>>4 == 9 {
 			b[0]++
@@ -158,7 +162,7 @@ func TestWhatIsNoCommandIsRefused(t *testing.T) {
 // TestTooManyNamesOfFiles: the message does not blame the environment.
 func TestTooManyNamesOfFiles(t *testing.T) {
 	h := Header{Dir: NoDir, Carry: &Carry{Root: "/x", Choice: carry.Choice{Fetch: []string{strings.Repeat("x", MaxHeader)}}}}
-	if _, err := h.Append(nil); err == nil || !strings.Contains(err.Error(), "names of its files") {
+	if _, err := h.Append(nil); err == nil || !strings.Contains(err.Error(), "its list of files") {
 		t.Error(err)
 	}
 }

@@ -23,7 +23,7 @@ type Confinement struct {
 // apply confines a command of another node. The folders come when they have been made.
 func (f *Confinement) apply(h *Header, c *proc.Command) error {
 	if h.Carry == nil {
-		return errors.New("this node runs WebAssembly programs that bring their files: use --carry")
+		return errors.New("this node runs WebAssembly programs only if their files are sent with them: use --carry")
 	}
 	c.Within, c.Timeout = []proc.Folder{}, cmp.Or(c.Timeout, guestTimeout)
 	if c.Memory == 0 {

@@ -120,7 +120,7 @@ type leash struct {
 }
 
 // ErrHalted is the cause of the end of a command that the driver halted.
-var ErrHalted = errors.New("its home has halted it")
+var ErrHalted = errors.New("the job's home node stopped the command")
 
 // NewExecutor returns an executor for encoded tasks of other homes. A nil log discards. The
 // driver's clock has to be proc.Clock.
@@ -197,7 +197,7 @@ func (x *Executor) execute(
 ) (res proc.Result, files *proc.Capture) {
 	k := index - r.Piece.Lo
 	if k >= uint64(len(r.Bodies)) {
-		return unfit(fmt.Errorf("command: %d tasks came with %d bodies", r.Piece.Len(), len(r.Bodies))), nil
+		return unfit(fmt.Errorf("this node received %d tasks to run, but only %d command lines for them", r.Piece.Len(), len(r.Bodies))), nil
 	}
 	h, err := DecodeHeader(r.Header)
 	if err != nil {
@@ -223,7 +223,7 @@ func (x *Executor) execute(
 			return unfit(err), nil
 		}
 	}
-	x.log.Debug("a command begins", "home", r.Piece.Job.Home, "task", b.Seq, "try", try)
+	x.log.Debug("starting a command", "home", r.Piece.Job.Home, "task", b.Seq, "try", try)
 	if h.Carry == nil {
 		return h.Run(ctx, x.runner, c), nil
 	}
@@ -231,7 +231,7 @@ func (x *Executor) execute(
 		return h.atHome().Run(ctx, x.runner, c), nil
 	}
 	if x.Boxes == nil {
-		return unfit(errors.New("this node runs no commands that carry their files")), nil
+		return unfit(errors.New("this node does not run commands that use --carry")), nil
 	}
 	leave, err := h.carried(&c)
 	if err != nil {
@@ -239,7 +239,7 @@ func (x *Executor) execute(
 	}
 	defer leave()
 	res, files = x.Boxes.Run(ctx, x.runner, c, carry.Place{Home: string(r.Piece.Job.Home), Folder: h.Carry.Folder, Key: h.Carry.Key, Dir: h.Carry.Dir, Path: h.Carry.Root, Env: h.Carry.Env, Input: h.Carry.Input, Short: h.Carry.Short, Shows: h.Carry.Shows,
-		WebAssembly: slices.Contains(r.Terms.Where.Require, task.WebAssembly)})
+		Task: index, Checks: h.Carry.Checks, WebAssembly: slices.Contains(r.Terms.Where.Require, task.WebAssembly)})
 	if h.Carry.Away != nil && r.From == "" && x.PassOn != nil && needsOrigin(&res) {
 		return x.passOn(ctx, &r.Terms, h.Carry.Away, Passed{Key: h.Carry.Away.Key, Body: r.Bodies[k], Try: try, Timeout: h.Timeout, Memory: h.Memory}, res)
 	}
@@ -250,7 +250,7 @@ func (x *Executor) execute(
 // not of the command.
 func unfit(err error) proc.Result {
 	return proc.Result{Start: time.Now(), Outcome: task.Outcome{
-		State: task.Failed, Exit: proc.ExitFilchFailed, Err: &proc.Failure{Op: "cannot execute a command for a peer", Err: err},
+		State: task.Failed, Exit: proc.ExitFilchFailed, Err: &proc.Failure{Op: "cannot run a command for another node", Err: err},
 	}}
 }
 

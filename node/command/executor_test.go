@@ -300,16 +300,14 @@ func TestWhatIsTakenBackHasNoOutcome(t *testing.T) {
 		return len(text)
 	}
 	x.Order(r.Piece, steal.Freeze)
-	for before := -1; before != length(); time.Sleep(300 * time.Millisecond) { // longer than the supervisor takes to see it
-		before = length()
-	}
+	steady.Until(t, "the frozen command writes nothing more", func() bool {
+		before := length()
+		time.Sleep(300 * time.Millisecond) // longer than the supervisor takes to see it
+		return length() == before
+	}, length)
 	before := length()
 	x.Order(r.Piece, steal.Thaw)
-	for late := time.Now().Add(20 * time.Second); length() == before; time.Sleep(time.Millisecond) {
-		if time.Now().After(late) {
-			t.Fatal("it does not go on")
-		}
-	}
+	steady.Until(t, "the thawed command writes again", func() bool { return length() != before }, length)
 	x.Order(r.Piece, steal.TakeBack)
 	if e := <-end; e.State != task.Cancelled || e.Piece != r.Piece || len(e.Values)+len(e.Outputs) > 0 {
 		t.Errorf("%+v", e)
@@ -451,7 +449,7 @@ func TestACommandOfAUserWhoIsNotHereIsRefusedWithTheRemedy(t *testing.T) {
 	x := asRoot(t)
 	for by, says := range map[string]string{
 		"carol:1000": "useradd -u 1000 carol",
-		"bob:1001":   "number is 1001 there and 54321 here",
+		"bob:1001":   "UID is 1001 on the submitting machine but 54321 on this one",
 	} {
 		end, _ := execute(t, x, Header{Dir: "/", Umask: -1, By: by}, Body{Line: "id -u"})
 		if end.State != task.Failed || !end.Smell || !strings.Contains(end.Reason, says) || !strings.Contains(end.Reason, "--run-as") {

@@ -75,7 +75,7 @@ func (x *Executor) passOn(ctx context.Context, t *core.Terms, to *Away, p Passed
 	case errors.As(err, new(*KeptAway)):
 		here.Err = &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%w: %s", err, needs)}
 	default:
-		x.log.Debug("a command waits for the machine that has its files", "node", to.Name, "err", err)
+		x.log.Debug("a command is waiting for the machine that has its files", "node", to.Name, "err", err)
 		here.Err = &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: %s", carry.WithoutAdvice(needs, func(string) bool { return true }), core.Away)}
 	}
 	return here, nil
@@ -108,7 +108,7 @@ func readRan(from io.Reader) (res proc.Result, files *proc.Capture, err error) {
 			break
 		}
 		if bad := (*to).Err(); bad != nil { // the command has run, so it does not wait to run again
-			res.State, res.Exit, res.Err = task.Failed, proc.ExitFilchFailed, fmt.Errorf("cannot keep what the command has made: %w", bad)
+			res.State, res.Exit, res.Err = task.Failed, proc.ExitFilchFailed, fmt.Errorf("cannot save the command's result files: %w", bad)
 		}
 	}
 	if err != nil || files.Len() == 0 || files.Err() != nil {

@@ -28,6 +28,7 @@ func Scratch() (dir string, remove func(), err error) { return makeScratch(nil) 
 // The lock on the directory marks it as in use. SweepScratch removes directories without a lock, which killed nodes left.
 func makeScratch(u *proc.User) (dir string, remove func(), err error) {
 	sweepOnce.Do(SweepScratch)
+	_ = os.MkdirAll(os.TempDir(), 0o755) // a cleanup may have removed it; MkdirTemp reports any problem
 	for range scratchTries {
 		if dir, err = os.MkdirTemp("", lockedScratch); err != nil {
 			return "", nil, err
@@ -44,7 +45,7 @@ func makeScratch(u *proc.User) (dir string, remove func(), err error) {
 			return dir, remove, nil
 		}
 	}
-	return "", nil, errors.Join(errors.New("scratch directories cannot be locked"), err)
+	return "", nil, errors.Join(errors.New("cannot lock the scratch directory"), err)
 }
 
 var sweepOnce sync.Once

@@ -60,7 +60,7 @@ func splitSubmitter(s string) (name string, uid uint32, err error) {
 	name, number, ok := strings.Cut(s, ":")
 	n, err := strconv.ParseUint(number, 10, 32)
 	if !ok || err != nil || name == "" || len(s) > maxName || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r == 0x7f }) {
-		return "", 0, fmt.Errorf("the submitter %.40q, which is not NAME:NUMBER", s)
+		return "", 0, fmt.Errorf("invalid submitter %.40q: expected NAME:UID", s)
 	}
 	return name, uint32(n), nil
 }
@@ -89,7 +89,7 @@ const rememberUser = time.Minute
 func NewUsers(as string) (*Users, error) {
 	if !proc.MayChangeUser() {
 		if as != "" && as != NameOf(Submitter()) {
-			return nil, fmt.Errorf("run-as: only a node that root starts on Linux can run commands as %.60q: start it with sudo, or leave that out", as)
+			return nil, fmt.Errorf("run-as: only a node running as root on Linux can run commands as %.60q: start it with sudo, or remove --run-as", as)
 		}
 		return nil, nil
 	}
@@ -111,7 +111,7 @@ func (u *Users) String() string {
 	case u.fixed != nil:
 		return u.fixed.Name
 	}
-	return "their submitters"
+	return "the users who submitted them"
 }
 
 // of returns the user that runs a command of the submitter by; nil: this process's user. own is set for a job of this node.
@@ -134,11 +134,11 @@ func (u *Users) of(by string, own bool) (*proc.User, error) {
 	}
 	switch {
 	case errors.As(err, new(user.UnknownUserError)):
-		return nil, fmt.Errorf("%s has submitted it, and there is no such user here: make one with the number %d (useradd -u %d %s), or have the node run commands as one user (filch up --run-as USER)", name, uid, uid, name)
+		return nil, fmt.Errorf("the job was submitted by %s, who has no account on this machine: create one with UID %d (useradd -u %d %s), or run all commands as one user (filch up --run-as USER)", name, uid, uid, name)
 	case err != nil:
-		return nil, fmt.Errorf("%s has submitted it: %w", name, err)
+		return nil, fmt.Errorf("cannot look up %s, the user who submitted the job: %w", name, err)
 	case is.UID != uid:
-		return nil, fmt.Errorf("%s has submitted it, whose number is %d there and %d here: give that user one number on all machines, or have the node run commands as one user (filch up --run-as USER)", name, uid, is.UID)
+		return nil, fmt.Errorf("the job was submitted by %s, whose UID is %d on the submitting machine but %d on this one: use the same UID on all machines, or run all commands as one user (filch up --run-as USER)", name, uid, is.UID)
 	}
 	return other(is), nil
 }
@@ -210,7 +210,7 @@ func findUser(name string) (*proc.User, error) {
 		}
 	}
 	if len(all) < 2 {
-		return nil, fmt.Errorf("cannot look up the user %s: it has no group", name)
+		return nil, fmt.Errorf("cannot look up the user %s: the account has no group", name)
 	}
 	return is, nil
 }

@@ -85,6 +85,7 @@ type Carry struct {
 	Joined      bool         // its standard output and error are one
 	Shows       [2]int64     // from how many bytes on the home shows the standard output and error of its command while that runs; 0: it does not
 	Away        *Away        // nil: the home has the files itself
+	Checks      bool         // as carry.Place.Checks
 }
 
 // Away says that the home of a command has a snapshot of its files, and where these come from.
@@ -153,25 +154,25 @@ func (h *Header) command(b *Body, try int) proc.Command {
 func (h *Header) check() error {
 	switch {
 	case h.Anywhere && h.Dir != "":
-		return errors.New("a directory for a command that runs anywhere")
+		return errors.New("a command submitted with --anywhere cannot have a working directory")
 	case !h.Anywhere && (!filepath.IsAbs(h.Dir) || len(h.Dir) > maxPath):
 		return fmt.Errorf("the directory %.80q is not an absolute path", h.Dir)
 	case strings.IndexByte(h.Dir, 0) >= 0:
-		return errors.New("a directory with a NUL byte in its name")
+		return errors.New("the directory name contains a NUL byte")
 	case h.Carry != nil && (h.Dir != NoDir || h.Carry.Dir != "" && !filepath.IsLocal(h.Carry.Dir) || !filepath.IsAbs(h.Carry.Root) || len(h.Carry.Root) > maxPath || len(h.Carry.Dir) > maxPath):
-		return fmt.Errorf("files of %.80q for %.80q", h.Carry.Dir, h.Dir)
+		return fmt.Errorf("a command that uses --carry has invalid directory settings (subdirectory %.80q, working directory %.80q)", h.Carry.Dir, h.Dir)
 	case h.Umask < -1 || h.Umask > 0o777:
-		return fmt.Errorf("the umask %d", h.Umask)
+		return fmt.Errorf("invalid umask %d", h.Umask)
 	case h.Nice < minNice || h.Nice > maxNice:
-		return fmt.Errorf("the nice value %d", h.Nice)
+		return fmt.Errorf("invalid nice value %d", h.Nice)
 	case h.Timeout < 0, h.Cores < 0, h.Memory < 0:
-		return errors.New("a negative need or time-out")
+		return errors.New("the timeout, cores and memory must not be negative")
 	case h.By != "" && !IsSubmitter(h.By):
-		return fmt.Errorf("the submitter %.40q, which is not NAME:NUMBER", h.By)
+		return fmt.Errorf("invalid submitter %.40q: expected NAME:UID", h.By)
 	case h.Grow < 0 || h.Grow > MaxGrow:
-		return fmt.Errorf("%d starts with more memory: at most %d", h.Grow, MaxGrow)
+		return fmt.Errorf("invalid number of restarts for a command that runs out of memory: %d (the limit is %d)", h.Grow, MaxGrow)
 	case len(h.Job) > maxName:
-		return fmt.Errorf("a job's name of %d bytes: at most %d", len(h.Job), maxName)
+		return fmt.Errorf("the job name is %d bytes long, and the limit is %d", len(h.Job), maxName)
 	}
 	env := h.Env
 	if h.Carry != nil {
@@ -179,7 +180,7 @@ func (h *Header) check() error {
 	}
 	for _, kv := range env {
 		if i := strings.IndexByte(kv, '='); i <= 0 || strings.IndexByte(kv, 0) >= 0 {
-			return fmt.Errorf("%.40q is not a variable of an environment", kv)
+			return fmt.Errorf("%.40q is not a valid environment variable: expected NAME=VALUE", kv)
 		}
 	}
 	return nil
@@ -188,11 +189,11 @@ func (h *Header) check() error {
 func (b *Body) check() error {
 	switch {
 	case len(b.Argv) == 0 && b.Line == "":
-		return errors.New("neither arguments nor a shell line")
+		return errors.New("the command is empty: it has neither arguments nor a shell line")
 	case len(b.Argv) > 0 && b.Argv[0] == "":
-		return errors.New("a program without a name")
+		return errors.New("the program name is empty")
 	case b.Timeout < 0:
-		return errors.New("a negative time-out")
+		return errors.New("the timeout must not be negative")
 	}
 	return nil
 }
@@ -200,15 +201,15 @@ func (b *Body) check() error {
 func (r *Result) check() error {
 	switch {
 	case r.State != task.Done && r.State != task.Failed:
-		return fmt.Errorf("the state %v", r.State)
+		return fmt.Errorf("the command's result has the invalid state %v", r.State)
 	case r.Detail != "" && r.Detail != Timeout && r.Detail != OutOfMemory:
-		return fmt.Errorf("the detail %.40q", r.Detail)
+		return fmt.Errorf("the command's result names an unknown cause of failure, %.40q", r.Detail)
 	case r.OutLen < 0, r.ErrLen < 0, r.Wall < 0:
-		return errors.New("a negative length or time")
+		return errors.New("the command's result has a negative output length or run time")
 	case r.Inline && (int64(len(r.Stdout)) != r.OutLen || int64(len(r.Stderr)) != r.ErrLen || r.OutLen+r.ErrLen > MaxInline):
-		return errors.New("an output without its declared length")
+		return errors.New("the command's result is malformed: the length of its output is wrong")
 	case !r.Inline && len(r.Stdout)+len(r.Stderr) > 0:
-		return errors.New("an output that is too long to be inline")
+		return errors.New("the command's result is malformed: it includes output that should have been sent separately")
 	}
 	return nil
 }
@@ -234,7 +235,7 @@ func (h *Header) carried(c *proc.Command) (leave func(), err error) {
 	dir, leave := proc.ConfinedHome, func() {} // its sandbox has that
 	if c.Within == nil {
 		if dir, leave, err = makeScratch(c.User); err != nil {
-			return nil, fmt.Errorf("a scratch directory for a command: %w", err)
+			return nil, fmt.Errorf("cannot create a scratch directory for a command: %w", err)
 		}
 	}
 	away := *h
@@ -270,7 +271,7 @@ func (h *Header) place(u *proc.User) (dir string, env []string, leave func(), er
 		return h.Dir, h.Env, func() {}, nil
 	}
 	if dir, leave, err = makeScratch(u); err != nil {
-		return "", nil, nil, fmt.Errorf("a scratch directory for a command: %w", err)
+		return "", nil, nil, fmt.Errorf("cannot create a scratch directory for a command: %w", err)
 	}
 	return dir, h.declared(dir), leave, nil
 }

@@ -10,105 +10,106 @@ import (
 	"time"
 )
 
-// This file tells what nodes run, core by core. The node that is asked asks the others that the viewer names, since the viewer shows some of them at a time.
+// This file reports the tasks that nodes are running, core by core. A viewer shows only some nodes at a time, so the
+// request names the nodes, and the server queries only these.
 
 const (
-	maxShown     = 32       // nodes of one request
-	maxActivity  = 64 << 10 // bytes of a member's answer
-	maxMirrored  = 256      // members that have an answer here
+	maxShown     = 32       // nodes per request
+	maxActivity  = 64 << 10 // bytes in a member's response
+	maxMirrored  = 256      // cached responses of members
 	forgotAfter  = time.Minute
-	lookFor      = 2 * time.Second // until a node counts as silent: the viewer wants to see the others
+	lookFor      = 2 * time.Second // per-member timeout; short, so that one node does not delay the view
 	activityPath = "/" + Version + "/activity"
 )
 
-// Activity is what one node runs, and ran lately.
+// Activity describes the tasks that one node is running and has run recently.
 type Activity struct {
-	Node    string       `json:"node"` // its name
+	Node    string       `json:"node"` // the node's name
 	NodeID  string       `json:"node_id"`
 	Cores   int          `json:"cores"`
-	Jobs    []ActiveJob  `json:"jobs"`    // that the tasks belong to
-	Running []ActiveTask `json:"running"` // now, the oldest first, at most 100
-	More    int          `json:"more"`    // that run, beyond those
+	Jobs    []ActiveJob  `json:"jobs"`    // the jobs that the tasks belong to
+	Running []ActiveTask `json:"running"` // oldest first, at most 100
+	More    int          `json:"more"`    // running tasks omitted from Running
 	Past    Past         `json:"past"`
-	Use     *Use         `json:"use,omitempty"` // null: a node of an earlier release, or a brief answer
+	Use     *Use         `json:"use,omitempty"` // nil for an older release or a brief response
 }
 
-// Use is what is in use of a node's machine now, and which tasks have its devices.
+// Use describes the current resource use of a node's machine, and which tasks hold its devices.
 type Use struct {
-	CPUPercent      *float64 `json:"cpu_percent,omitempty"`       // of all its CPUs, by whatever runs there; null: not known
-	MemoryBytes     int64    `json:"memory_bytes,omitempty"`      // in use by whatever runs there; 0: not known
-	MemoryFreeBytes int64    `json:"memory_free_bytes,omitempty"` // that commands can still get
+	CPUPercent      *float64 `json:"cpu_percent,omitempty"`       // of all CPUs, by any process; nil if unknown
+	MemoryBytes     int64    `json:"memory_bytes,omitempty"`      // used by all processes; 0 if unknown
+	MemoryFreeBytes int64    `json:"memory_free_bytes,omitempty"` // still available to commands
 	Disks           []Disk   `json:"disks"`
-	Devices         []Device `json:"devices"` // that the node has for tasks, by name
+	Devices         []Device `json:"devices"` // the devices for tasks, sorted by name
 }
 
-// A Disk is one that tasks or the node write to.
+// A Disk describes a disk that the node or its tasks write to.
 type Disk struct {
-	For       string `json:"for"` // what is written there: DiskOfNode or DiskOfTasks; both are one entry if they are on one disk
+	For       string `json:"for"` // DiskOfNode, DiskOfTasks, or both if they share a disk
 	Path      string `json:"path"`
 	FreeBytes int64  `json:"free_bytes"`
 	SizeBytes int64  `json:"size_bytes"`
 }
 
-// What a Disk is for.
+// Values of Disk.For.
 const (
 	DiskOfNode  = "records and outputs of jobs" // the data directory
 	DiskOfTasks = "temporary files"
 )
 
-// A Device is a GPU, or another thing with an index, and the task that has it.
+// A Device describes a GPU or another indexed resource, and the task that holds it.
 type Device struct {
 	Name   string `json:"name"`             // such as gpu=0
-	Job    int    `json:"job"`              // index in Activity.Jobs of the task that has it; -1: none has
-	Task   uint64 `json:"task"`             // index in that job
-	Tenant string `json:"tenant,omitempty"` // that the task runs for
-	Other  bool   `json:"other,omitempty"`  // another filch on the machine has it
+	Job    int    `json:"job"`              // the holder's job, as an index in Activity.Jobs; -1 if none
+	Task   uint64 `json:"task"`             // the holder's index in that job
+	Tenant string `json:"tenant,omitempty"` // the holder's tenant
+	Other  bool   `json:"other,omitempty"`  // held by another filch process on the machine
 }
 
-// An ActiveJob is what tasks at a node belong to.
+// An ActiveJob describes a job or run that has tasks on a node.
 type ActiveJob struct {
-	ID    string `json:"id"`            // HOME/START.NUMBER; of a run the name that nodes use among each other: see Run.Job
-	Run   string `json:"run,omitempty"` // the run's ID, where its node is asked
+	ID    string `json:"id"`            // HOME/START.NUMBER; for a run, its internal ID (Run.Job)
+	Run   string `json:"run,omitempty"` // the run's ID, set only by the run's own node
 	Name  string `json:"name"`
 	Runs  string `json:"runs"`
-	Home  string `json:"home"`  // name of the node
-	Level string `json:"level"` // how far that is from the node that runs the tasks: as Member.Level
+	Home  string `json:"home"`  // the home node's name
+	Level string `json:"level"` // distance between the home and the executing node, as in Member.Level
 
-	User   string `json:"user,omitempty"` // as Job.User, like Tenant
+	User   string `json:"user,omitempty"` // User and Tenant are as in Job
 	Tenant string `json:"tenant,omitempty"`
 }
 
-// An ActiveTask runs.
+// An ActiveTask describes a running task.
 type ActiveTask struct {
 	Job        int      `json:"job"`   // index in Activity.Jobs
 	Task       uint64   `json:"task"`  // index in its job
-	Tasks      uint64   `json:"tasks"` // with those that follow it in the same place
-	Runs       string   `json:"runs"`  // the command, or the function
+	Tasks      uint64   `json:"tasks"` // count, including tasks that follow it in the same slot
+	Runs       string   `json:"runs"`  // the command or function
 	RanSeconds float64  `json:"ran_seconds"`
-	Cores      [][2]int `json:"cores"`                // that it has: the first, and how many from there on
-	FrozenFor  string   `json:"frozen_for,omitempty"` // as Task.FrozenFor
+	Cores      [][2]int `json:"cores"`                // the cores it holds, as {first, count} pairs
+	FrozenFor  string   `json:"frozen_for,omitempty"` // as in Task.FrozenFor
 
-	MemoryBytes int64    `json:"memory_bytes,omitempty"` // in use by the command and what it has started; 0: not known
-	Devices     []string `json:"devices,omitempty"`      // that it has, such as gpu=0
+	MemoryBytes int64    `json:"memory_bytes,omitempty"` // used by the command and its children; 0 if unknown
+	Devices     []string `json:"devices,omitempty"`      // the devices it holds, such as gpu=0
 }
 
-// Past are attempts that have ended, in columns: entry i of each column is about the same attempt. They are in the order of their ends. Short ones in a row
-// count as one.
+// Past lists finished attempts as parallel slices, ordered by end time. Element i of each slice describes attempt i.
+// Consecutive short attempts are merged into one entry.
 type Past struct {
-	WindowSeconds float64   `json:"window_seconds"` // none that ended before is told
-	Ago           []float64 `json:"ago_seconds"`    // from its start until the answer
+	WindowSeconds float64   `json:"window_seconds"` // attempts that ended earlier are omitted
+	Ago           []float64 `json:"ago_seconds"`    // time since the attempt started
 	Took          []float64 `json:"took_seconds"`
-	Busy          []int     `json:"busy_percent"` // of that time; less than 100 if several had pauses between them
-	Core          []int     `json:"core"`         // the first that it had
-	Cores         []int     `json:"cores"`        // how many from there on
-	Job           []int     `json:"job"`          // index in Activity.Jobs; -1: several
+	Busy          []int     `json:"busy_percent"` // share of Took; below 100 if merged attempts had gaps
+	Core          []int     `json:"core"`         // the first core it held
+	Cores         []int     `json:"cores"`        // number of cores, starting at Core
+	Job           []int     `json:"job"`          // index in Activity.Jobs; -1 for several jobs
 	Task          []uint64  `json:"task"`
 	Tasks         []uint64  `json:"tasks"`
-	States        string    `json:"states"` // a letter each: d(one), f(ailed), c(ancelled)
+	States        string    `json:"states"` // one letter per attempt: d(one), f(ailed), c(ancelled)
 	Exit          []int     `json:"exit"`
 }
 
-// A PastAttempt is an entry of all columns of Past.
+// A PastAttempt is one row of Past.
 type PastAttempt struct {
 	Ago, Took, Busy  float64 // in seconds
 	Core, Cores, Job int
@@ -119,7 +120,7 @@ type PastAttempt struct {
 
 // Add appends an attempt.
 func (p *Past) Add(a PastAttempt) {
-	const hundredths = 100 // a pixel is more
+	const hundredths = 100 // finer times would be less than a pixel in the viewer
 	round := func(seconds float64) float64 { return float64(int64(seconds*hundredths+0.5)) / hundredths }
 	percent := 100
 	if a.Took > 0 {
@@ -131,27 +132,28 @@ func (p *Past) Add(a PastAttempt) {
 	p.States += a.State[:1]
 }
 
-// Activities is the answer to GET /v1/activity.
+// Activities is the response to GET /v1/activity.
 type Activities struct {
 	Nodes  []Activity `json:"nodes"`  // in the order of the request
-	Silent []Silent   `json:"silent"` // that did not answer
+	Silent []Silent   `json:"silent"` // nodes that did not respond
 }
 
-// A mirror is the latest answer of a member, for all viewers.
+// A mirror caches a member's latest activity response, which all viewers share.
 type mirror struct {
-	mu  sync.Mutex // held while the member is asked
+	mu  sync.Mutex // held while the member is queried
 	at  time.Time
 	is  Activity
 	err error
 }
 
-// mirrors are those of the members that viewers look at.
+// mirrors holds a mirror for each member that viewers are watching.
 type mirrors struct {
 	mu sync.Mutex
-	of map[string]*mirror // by path and member; guarded by mu
+	of map[string]*mirror // keyed by path and member; guarded by mu
 }
 
-// get returns the mirror of a member, and forgets those that no viewer has asked for lately.
+// get returns a member's mirror, creating it if necessary. Before creating one, it evicts mirrors that have not been
+// refreshed recently or that exceed maxMirrored.
 func (m *mirrors) get(member string) *mirror {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -183,10 +185,11 @@ func (s *Server) activity(w http.ResponseWriter, r *http.Request) error {
 		return answer(w, Activities{Nodes: []Activity{own}, Silent: []Silent{}}, err)
 	}
 	if len(names) > maxShown {
-		return badRequest("node: %d nodes are more than %d", len(names), maxShown)
+		return badRequest("node: too many nodes: %d (the limit is %d)", len(names), maxShown)
 	}
 	defer patient(w)()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), lookFor) // other viewers get the answers, too
+	// The responses are cached for other viewers, so the queries must outlive this request.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), lookFor)
 	defer cancel()
 	found, errs := make([]Activity, len(names)), make([]error, len(names))
 	AtOnce(len(names), askedAtOnce, func(i int) { found[i], errs[i] = s.activityOf(ctx, names[i], path, here) })
@@ -201,7 +204,8 @@ func (s *Server) activity(w http.ResponseWriter, r *http.Request) error {
 	return answer(w, all, nil)
 }
 
-// activityOf returns what a member runs, as of the last seconds. Other members are asked for path; here answers for this node.
+// activityOf returns a member's activity, cached for up to workKept. It requests path from a remote member, and calls
+// the given function for the local node.
 func (s *Server) activityOf(ctx context.Context, member, path string, here func(context.Context) (Activity, error)) (Activity, error) {
 	way, err := s.backend.Way(member)
 	if err != nil {
@@ -223,13 +227,14 @@ func (s *Server) activityOf(ctx context.Context, member, path string, here func(
 	return m.is, m.err
 }
 
-// Activities returns what nodes run, by name or ID, at most 32; without any, that of the node itself.
+// Activities returns the activity of up to 32 nodes, given by name or ID. With no nodes, it returns the activity of the
+// client's own node.
 func (c *Client) Activities(ctx context.Context, nodes ...string) (all Activities, err error) {
 	err = c.call(ctx, http.MethodGet, activityPath+"?"+url.Values{"node": nodes}.Encode(), &all)
 	return all, err
 }
 
-// NameOrProgram returns the name of a job or run, or the first word of what it runs if its user gave none.
+// NameOrProgram returns the name of a job or run, or the first word of its command if the user did not name it.
 func NameOrProgram(name, runs string) string {
 	const ofRuns = "run" // the default of --job
 	if name = strings.TrimSpace(name); name != "" && name != ofRuns {

@@ -167,7 +167,7 @@ func (silentMember) RoundTrip(r *http.Request) (*http.Response, error) {
 // TestASilentMemberIsNotWaitedForTooLong: the client of the asked node would give up first, and not learn which node is silent.
 func TestASilentMemberIsNotWaitedForTooLong(t *testing.T) {
 	_, err := answering{silentMember{}, time.Millisecond}.RoundTrip(httptest.NewRequest(http.MethodGet, "/", nil))
-	if err == nil || !strings.Contains(err.Error(), "nothing came for 1ms") {
+	if err == nil || !strings.Contains(err.Error(), "no reply for 1ms") {
 		t.Error(err)
 	}
 	if most := max(memberAnswers, maxWait+answerSlack); most >= answerTimeout {

@@ -12,16 +12,18 @@ import (
 	"time"
 )
 
-// This file has the node that is asked pass requests about a job on to the job's home. Members serve each other the paths below /v1/jobs, over
-// streams of the cluster, so that a job is asked for in the same way wherever it is.
+// This file forwards requests about a job to the job's home node. Members serve the paths under /v1/jobs to each other
+// over cluster streams, so a client can address any job through any node.
 
-// asMember marks a request that a member passes on. It is answered here or not at all, so that none goes round.
+// asMember is the header that marks a request from another member. Such a request is never forwarded again, which
+// prevents loops.
 const asMember = "Filch-Member"
 
-// ForSubmitter is the header by which a member names the user whose request it passes on.
+// ForSubmitter is the header in which a member names the user that it forwards a request for.
 const ForSubmitter = "Filch-Submitter"
 
-// passOn has the member of that name answer, if it is another one; false: it is this node, which answers itself.
+// passOn proxies the request to the named member and reports whether it has handled the request. It returns false with
+// a nil error if the local node should serve the request itself.
 func (s *Server) passOn(w http.ResponseWriter, r *http.Request, member string) (bool, error) {
 	if member == "" || r.Header.Get(asMember) != "" {
 		return false, nil
@@ -45,16 +47,16 @@ func (s *Server) passOn(w http.ResponseWriter, r *http.Request, member string) (
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host = "http", "filch"
 			p.Out.Header.Set(asMember, "1")
-			if s.readsBody(r) == nil { // it has been read
+			if s.readsBody(r) == nil { // the body has already been consumed
 				p.Out.Body, p.Out.ContentLength = http.NoBody, 0
 			}
 		},
-		FlushInterval: -1, // what comes bit by bit is wanted so
+		FlushInterval: -1, // flush at once, so that streamed responses are not delayed
 		ErrorLog:      slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
 			var e *Error
 			if !errors.As(err, &e) {
-				e = &Error{http.StatusBadGateway, clip(member) + " does not answer: " + err.Error(), ReasonUnreachable, "\"filch nodes\" shows whether it is there; \"filch take\" goes on here with a job that has copies"}
+				e = &Error{http.StatusBadGateway, clip(member) + " does not answer: " + err.Error(), ReasonUnreachable, "check its state with \"filch nodes\"; if the job has replicas, \"filch take\" resumes it on this node"}
 			}
 			s.refuse(w, r, e)
 		},
@@ -62,13 +64,14 @@ func (s *Server) passOn(w http.ResponseWriter, r *http.Request, member string) (
 	return true, nil
 }
 
-// A member has memberAnswers to begin its answer, and answerSlack beyond the time that it was told to wait: less than the client of the asked node has.
+// A member must start its response within memberAnswers, or within answerSlack after the request's own timeout if that
+// is later. Both deadlines expire before the client's.
 const (
 	memberAnswers = 15 * time.Second
 	answerSlack   = 3 * time.Second
 )
 
-// answering is a way to a member that has to begin its answer within a time.
+// answering is a transport to a member that limits the time until the response starts.
 type answering struct {
 	http.RoundTripper
 	within time.Duration
@@ -80,7 +83,7 @@ func (a answering) RoundTrip(r *http.Request) (*http.Response, error) {
 	late := time.AfterFunc(a.within, cancel)
 	resp, err := a.RoundTripper.RoundTrip(r.WithContext(ctx))
 	if !late.Stop() && r.Context().Err() == nil {
-		err = fmt.Errorf("nothing came for %v", a.within)
+		err = fmt.Errorf("the node sent no reply for %v", a.within)
 		if resp != nil {
 			resp.Body.Close()
 		}
@@ -89,7 +92,7 @@ func (a answering) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
-// homeOf is the node in a job's name; "": the one that is asked.
+// homeOf returns the node part of a job ID, or "" if the ID has none and so refers to the local node.
 func homeOf(job string) string {
 	home, _, ok := strings.Cut(job, "/")
 	if !ok {
@@ -98,22 +101,23 @@ func homeOf(job string) string {
 	return home
 }
 
-// NewMemberGuard returns the guard of what members of the cluster may ask for: jobs, and that nothing starts here, as long as closed returns nil. A member that may
-// have commands run here could ask this machine for all of it anyway.
+// NewMemberGuard returns the guard for requests from other cluster members. It allows requests about jobs and cordoning
+// for as long as closed returns nil. This grants no new power: a member that may run commands on this machine could
+// make these requests locally anyway.
 func NewMemberGuard(closed func() error) *Guard { return &Guard{closed: closed} }
 
-// OtherPath begins the refusal of a path that members do not ask for: a later release may.
+// OtherPath is the prefix of the error for a path that members may not request. A later release may allow more paths.
 const OtherPath = "members ask each other"
 
-// memberPaths are those that members ask each other for, beside those of single jobs.
-var memberPaths = []string{"/jobs", "/cordon", "/work", "/activity", "/sent", "/failures", "/history", "/usage"}
+// memberPaths are the paths that members may request, in addition to the paths of individual jobs.
+var memberPaths = []string{"/jobs", "/cancel", "/cordon", "/work", "/activity", "/sent", "/failures", "/history", "/usage"}
 
-// checkMember returns why a member's request is refused.
+// checkMember returns an error if a member's request is not allowed.
 func (g *Guard) checkMember(r *http.Request) error {
 	path, version := strings.CutPrefix(r.URL.Path, "/"+Version)
 	allowed := version && (slices.Contains(memberPaths, path) || strings.HasPrefix(path, "/jobs/"))
 	if r.Header.Get(asMember) == "" || !allowed {
-		return &Error{http.StatusForbidden, OtherPath + " for jobs only, and to be empty", ReasonForbidden, "ask on the node's machine"}
+		return &Error{http.StatusForbidden, OtherPath + " only about jobs and draining, so this request is not allowed from another node", ReasonForbidden, "run the command on the node's machine"}
 	}
 	return g.closed()
 }

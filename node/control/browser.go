@@ -6,17 +6,18 @@ import (
 	"strings"
 )
 
-// This file decides what the page of "filch web" may ask for. Its server is a client of the node, with the rights of the user that started it; the Browser
-// keeps other sites and other users of the machine from using these rights, and the page from more than it needs.
+// This file decides which requests the page of "filch web" may make. The page's server is a client of the node and has
+// the rights of the user that started it. Browser prevents other sites and other local users from using these rights,
+// and restricts the page to the requests it needs.
 
-// A Browser guards a page that browsers load, and its requests. It does not change, so any number of goroutines may use it.
+// A Browser guards a web page and its API requests. It is immutable and safe for concurrent use.
 type Browser struct {
 	guard  *Guard
 	steers bool
 }
 
-// NewBrowser returns the guard of a page with a token, of at least MinToken bytes. hosts are names that Host may have beside addresses and localhost. Without steers the page only
-// shows.
+// NewBrowser returns a guard that requires token, which must have at least MinToken bytes. hosts lists the names
+// allowed in the Host header in addition to IP addresses and localhost. If steers is false, the page is read-only.
 func NewBrowser(token string, steers bool, hosts ...string) *Browser {
 	return &Browser{guard: NewGuard(token, hosts...), steers: steers}
 }
@@ -24,19 +25,19 @@ func NewBrowser(token string, steers bool, hosts ...string) *Browser {
 // Steers reports whether the page may change anything.
 func (b *Browser) Steers() bool { return b.steers }
 
-// seenByPage lists what the page reads beside jobs.
+// seenByPage lists the paths that the page may read, in addition to the paths of jobs.
 var seenByPage = []string{"/node", "/nodes", "/work", "/activity", "/explain", "/runs", "/steals", "/failures", "/history", "/usage"}
 
-// steeredByPage lists what the page may do to a job.
+// steeredByPage lists the actions that the page may apply to a job.
 var steeredByPage = []string{"cancel", "continue", "retry"}
 
-// Check returns why a request for data is refused, whatever its method; nil: it may go to the node.
+// Check returns an error if an API request, of any method, must be refused, or nil if it may be sent to the node.
 func (b *Browser) Check(r *http.Request) *Error {
 	if err := b.foreign(r); err != nil {
 		return err
 	}
 	if !b.guard.admits(r.Header.Get("Authorization")) {
-		return &Error{http.StatusUnauthorized, "the bearer token is missing or wrong", ReasonUnauthorized, `open the whole URL that "filch web" has printed`}
+		return &Error{http.StatusUnauthorized, "the bearer token is missing or wrong", ReasonUnauthorized, `open the full URL that "filch web" printed`}
 	}
 	path := strings.TrimPrefix(r.URL.Path, "/"+Version)
 	job, verb := "", ""
@@ -54,35 +55,35 @@ func (b *Browser) Check(r *http.Request) *Error {
 		} else if b.steers {
 			return nil
 		}
-		return &Error{http.StatusForbidden, "this page only shows: it is served beyond its machine", ReasonForbidden, "use the command on a machine with a node"}
+		return &Error{http.StatusForbidden, "this page is read-only, because it is reachable from other machines", ReasonForbidden, "use the filch command on a machine that runs a node"}
 	}
-	return &Error{http.StatusForbidden, "the page has no use for " + clip(r.Method) + " " + clip(r.URL.Path), ReasonForbidden, "use the Unix socket"}
+	return &Error{http.StatusForbidden, "the web page does not allow " + clip(r.Method) + " " + clip(r.URL.Path), ReasonForbidden, "use the Unix socket"}
 }
 
-// CheckPage returns why a request for a file of the page is refused. These files have no secrets, so they need no token: the browser has that in the fragment of
-// the URL, which it does not send.
+// CheckPage returns an error if a request for one of the page's static files must be refused. These files contain no
+// secrets and need no token. The browser could not send it anyway, because the token is in the URL's fragment.
 func (b *Browser) CheckPage(r *http.Request) *Error {
 	if err := b.foreign(r); err != nil {
 		return err
 	}
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
-		return &Error{http.StatusMethodNotAllowed, clip(r.Method) + " is not for a page", ReasonMethod, "use GET"}
+		return &Error{http.StatusMethodNotAllowed, clip(r.Method) + " is not allowed for web pages", ReasonMethod, "use GET"}
 	}
 	return nil
 }
 
-// foreign returns why a request is refused that another site may have caused.
+// foreign returns an error if another site may have caused the request.
 func (b *Browser) foreign(r *http.Request) *Error {
 	switch {
 	case !b.guard.knows(r.Host):
-		return &Error{http.StatusForbidden, "this page is not called " + clip(r.Host), ReasonForbidden, "open it by its address"}
+		return &Error{http.StatusForbidden, "this page is not served under the host name " + clip(r.Host), ReasonForbidden, "open it by its IP address"}
 	case crossSite(r):
-		return &Error{http.StatusForbidden, "the request comes from a web page of another site", ReasonForbidden, `open the URL that "filch web" has printed in a tab of its own`}
+		return &Error{http.StatusForbidden, "the request comes from a web page of another site", ReasonForbidden, `open the URL that "filch web" printed in a new tab`}
 	}
 	return nil
 }
 
-// Refuse answers a request with an error.
+// Refuse writes e as the response.
 func Refuse(w http.ResponseWriter, e *Error) {
 	b, _ := marshal(e)
 	if e.Status == http.StatusUnauthorized {
@@ -90,5 +91,5 @@ func Refuse(w http.ResponseWriter, e *Error) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(e.Status)
-	_, _ = w.Write(b) // a client that has disconnected needs no answer
+	_, _ = w.Write(b) // fails only if the client has disconnected
 }

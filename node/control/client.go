@@ -19,33 +19,34 @@ import (
 	"time"
 )
 
-// A Client asks one node over its Unix socket. It keeps no connection between calls and
-// may be used concurrently.
+// A Client sends requests to one node over its Unix socket. It keeps no connection between calls and is safe for
+// concurrent use.
 type Client struct {
 	socket string
 	dial   dialer
 	http   *http.Client
 
-	// Slow is called when an answer has not begun after a second, with the member that the node has to ask for it; "":
-	// none. It is not called for what waits by its nature. Set it before the first call; nil: nothing is.
+	// Slow, if not nil, is called when a response has not started after a second. Its argument is the member that the
+	// request is forwarded to, or "". It is not called for requests that are meant to wait. Set it before the first
+	// call.
 	Slow func(member string)
 }
 
-// Limits of the client, against a broken node.
+// Limits that protect the client from a broken node.
 const (
-	maxAnswer     = 64 << 20         // bytes of an answer; 10,000 members have about 6 MB
-	maxEvent      = 1 << 20          // bytes of one event
-	answerTimeout = 30 * time.Second // for an answer to begin
-	slowAnswer    = time.Second      // after which Slow is called
+	maxAnswer     = 64 << 20         // bytes in a response; 10,000 members take about 6 MB
+	maxEvent      = 1 << 20          // bytes in one event
+	answerTimeout = 30 * time.Second // for a response to start
+	slowAnswer    = time.Second      // delay before Slow is called
 )
 
-// NewClient returns a client of the node at a socket. It does not connect yet.
+// NewClient returns a client for the node at socket. It does not connect yet.
 func NewClient(socket string) *Client {
 	var d net.Dialer
 	return newClient(socket, answerTimeout, func(ctx context.Context, _, _ string) (net.Conn, error) { return d.DialContext(ctx, "unix", socket) })
 }
 
-// newClient returns a client that waits for an answer to begin for as long as patience.
+// newClient returns a client that waits up to patience for each response to start.
 func newClient(socket string, patience time.Duration, dial dialer) *Client {
 	return &Client{socket: socket, dial: dial, http: &http.Client{
 		Transport: &http.Transport{
@@ -63,10 +64,10 @@ type dialer func(ctx context.Context, network, addr string) (net.Conn, error)
 // Socket returns the path of the node's socket.
 func (c *Client) Socket() string { return c.socket }
 
-// Way returns the way to the node's API, for requests that are made elsewhere.
+// Way returns the transport to the node's API, for callers that build their own requests.
 func (c *Client) Way() http.RoundTripper { return c.http.Transport }
 
-// Node asks the node about itself.
+// Node returns the node's description of itself.
 func (c *Client) Node(ctx context.Context) (Node, error) { return get[Node](ctx, c, "/v1/node") }
 
 // Members returns the members that the node knows.
@@ -80,8 +81,9 @@ func (c *Client) JoinString(ctx context.Context) (JoinString, error) {
 	return get[JoinString](ctx, c, "/v1/join-string")
 }
 
-// Leave makes the node leave its cluster and end, within a time; 0: the one that the node is configured for. It
-// returns when the cluster has been notified, with the unfinished jobs that have the node as their home: those that are not Durable have ended with it.
+// Leave makes the node leave its cluster and shut down. within is the drain timeout, or 0 for the node's configured
+// timeout. Leave returns once the cluster has been notified. The result lists the node's unfinished jobs, which have
+// ended with the node unless they are Durable.
 func (c *Client) Leave(ctx context.Context, within time.Duration) (unfinished []Job, err error) {
 	path := "/v1/leave"
 	if within > 0 {
@@ -93,7 +95,7 @@ func (c *Client) Leave(ctx context.Context, within time.Duration) (unfinished []
 		}
 		within = time.Duration(n.DrainTimeoutSeconds * float64(time.Second))
 	}
-	// The answer begins when the running tasks have ended.
+	// The response starts only after the running tasks have ended.
 	patient := newClient(c.socket, within+answerTimeout, c.dial)
 	var left LeftJobs
 	err = patient.call(ctx, http.MethodPost, path, &left)
@@ -111,8 +113,8 @@ func (c *Client) Metrics(ctx context.Context, w io.Writer) error {
 	return err
 }
 
-// Watch yields the present members and then each change, until ctx ends, the stream breaks or
-// the node ends it; after an error it yields nothing more.
+// Watch yields the current members and then each change, until ctx is done, the stream breaks or the node closes it. It
+// yields nothing after an error.
 func (c *Client) Watch(ctx context.Context) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		body, err := c.open(ctx, http.MethodGet, "/v1/watch")
@@ -140,20 +142,21 @@ func (c *Client) Watch(ctx context.Context) iter.Seq2[Event, error] {
 			yield(Event{}, err)
 			return
 		}
-		yield(Event{}, fmt.Errorf("the node at %s ended: %w", c.socket, cmp.Or(lines.Err(), io.EOF)))
+		yield(Event{}, fmt.Errorf("the node at %s closed the connection: %w", c.socket, cmp.Or(lines.Err(), io.EOF)))
 	}
 }
 
-// get requests a T.
+// get sends a GET request and decodes the response as a T.
 func get[T any](ctx context.Context, c *Client, path string) (v T, err error) {
 	err = c.call(ctx, http.MethodGet, path, &v)
 	return v, err
 }
 
-// ofJob requests a T of a job: what verb names, or "" the job itself. It refuses an empty name before that becomes part of a path.
+// ofJob requests /v1/jobs/ID/VERB, or the job itself if verb is "", and decodes the response as a T. It rejects an
+// empty id, which would change the meaning of the path.
 func ofJob[T any](ctx context.Context, c *Client, method, id, verb string, q url.Values) (v T, err error) {
 	if id == "" {
-		return v, errors.New("the name of the job is empty; \"filch jobs\" lists those left with the node")
+		return v, errors.New("the job name is empty; \"filch jobs\" lists the jobs")
 	}
 	path := "/v1/jobs/" + escapeID(id)
 	if verb != "" {
@@ -163,12 +166,12 @@ func ofJob[T any](ctx context.Context, c *Client, method, id, verb string, q url
 	return v, err
 }
 
-// call makes a request and reads the answer into out.
+// call sends a request and decodes the JSON response into out.
 func (c *Client) call(ctx context.Context, method, path string, out any) error {
 	return c.send(ctx, method, path, nil, out)
 }
 
-// send is call with a body.
+// send is like call, but also sends a request body.
 func (c *Client) send(ctx context.Context, method, path string, content io.Reader, out any) error {
 	body, err := c.openWith(ctx, method, path, content)
 	if err != nil {
@@ -176,13 +179,13 @@ func (c *Client) send(ctx context.Context, method, path string, content io.Reade
 	}
 	defer body.Close()
 	if err := json.NewDecoder(io.LimitReader(body, maxAnswer)).Decode(out); err != nil {
-		return fmt.Errorf("the node at %s answered %s without JSON: %w", c.socket, path, err)
+		return fmt.Errorf("the node at %s answered the request for %s with invalid JSON: %w", c.socket, path, err)
 	}
 	return nil
 }
 
-// open makes a request and returns the answer's body if it is one. A refusal is an
-// *Error, a missing node a *NotRunningError.
+// open sends a request and returns the body of a successful response. It returns an *Error if the node refuses the
+// request, and a *NotRunningError if it cannot connect.
 func (c *Client) open(ctx context.Context, method, path string) (io.ReadCloser, error) {
 	return c.openWith(ctx, method, path, nil)
 }
@@ -207,35 +210,35 @@ func (c *Client) openWith(ctx context.Context, method, path string, content io.R
 	defer resp.Body.Close()
 	refusal := &Error{Status: resp.StatusCode}
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxEvent)).Decode(refusal); err != nil || refusal.Message == "" {
-		return nil, fmt.Errorf("the node at %s answered %s with %s", c.socket, path, resp.Status)
+		return nil, fmt.Errorf("the node at %s answered the request for %s with HTTP status %s", c.socket, path, resp.Status)
 	}
 	return nil, refusal.explained(c.socket)
 }
 
-// A silentError is the error of a request without an answer.
+// A silentError reports that a request got no response.
 type silentError struct {
 	socket string
-	err    error // of the HTTP client
+	err    error // the HTTP client's error
 }
 
-// Error says what the node did, without the words of the HTTP client.
+// Error describes the failure in terms of the node rather than of the HTTP client.
 func (e *silentError) Error() string {
 	of := "the node at " + e.socket
 	var timed net.Error
 	switch {
 	case errors.Is(e.err, context.Canceled):
-		return of + " was not waited for"
+		return of + " had not answered when the request was cancelled"
 	case errors.As(e.err, &timed) && timed.Timeout():
-		return of + " does not answer in time: it may be busy; its log says more"
+		return of + " does not answer in time: it may be busy; check its log"
 	case errors.Is(e.err, io.EOF), errors.Is(e.err, syscall.ECONNRESET), errors.Is(e.err, syscall.EPIPE):
-		return of + " ended before it answered: \"filch doctor\" shows whether it runs again"
+		return of + " shut down before it answered: run \"filch doctor\" to see whether it has restarted"
 	}
 	return fmt.Sprintf("%s does not answer: %v", of, errors.Unwrap(e.err))
 }
 
 func (e *silentError) Unwrap() error { return e.err }
 
-// watchSlow calls Slow if the caller does not call end soon.
+// watchSlow calls Slow unless the caller calls end within slowAnswer.
 func (c *Client) watchSlow(r *http.Request) (end func()) {
 	id, verb := jobPath(r)
 	if c.Slow == nil || verb == "wait" || verb == "outputs" || r.URL.Path == "/"+Version+"/leave" {
@@ -255,15 +258,16 @@ func (c *Client) Submit(ctx context.Context, s Submission) (Job, error) {
 	return c.SubmitAt(ctx, "", s)
 }
 
-// SubmitAt leaves a job with another member, by name or ID; "" is the node itself.
+// SubmitAt submits a job to the member home, given by name or ID. "" means the client's own node.
 func (c *Client) SubmitAt(ctx context.Context, home string, s Submission) (Job, error) {
-	all, err := c.submit(ctx, home, s)
+	all, err := withOrWithoutTemplates(s, func(s Submission) (Submitted, error) { return c.submit(ctx, home, s) })
 	return all.Job, err
 }
 
-// SubmitTogether leaves several jobs with a member, as SubmitAt does: all or none. After and Along of each name those before it.
+// SubmitTogether is like SubmitAt, but submits several jobs atomically. Each job's After and Along refer to earlier
+// jobs in the list.
 func (c *Client) SubmitTogether(ctx context.Context, home string, all []Submission) ([]Job, error) {
-	s, err := c.submit(ctx, home, Submission{Together: all})
+	s, err := withOrWithoutTemplates(Submission{Together: all}, func(s Submission) (Submitted, error) { return c.submit(ctx, home, s) })
 	return s.Together, err
 }
 
@@ -273,16 +277,16 @@ func (c *Client) submit(ctx context.Context, home string, s Submission) (j Submi
 		return j, err
 	}
 	if len(b) > maxSubmission {
-		return j, fmt.Errorf("the job has %d MiB of commands and environment, and a node takes %d MiB: submit it in parts", len(b)>>20, maxSubmission>>20)
+		return j, fmt.Errorf("the job's commands and environment take %d MiB, and the limit is %d MiB: split it into smaller jobs", len(b)>>20, maxSubmission>>20)
 	}
 	err = c.send(ctx, http.MethodPost, "/v1/jobs"+atHome(home), bytes.NewReader(b), &j)
 	if err != nil && !errors.As(err, new(*Error)) && !errors.As(err, new(*NotRunningError)) {
-		err = fmt.Errorf("%w: the job may be accepted all the same: look with \"filch jobs\" before you submit it again", err)
+		err = fmt.Errorf("%w: the job may have been accepted anyway: check \"filch jobs\" before you submit it again", err)
 	}
 	return j, err
 }
 
-// atHome is the query that has another member answer.
+// atHome returns the query string that forwards a request to the member home, or "" if home is empty.
 func atHome(home string) string {
 	if home == "" {
 		return ""
@@ -293,7 +297,7 @@ func atHome(home string) string {
 // Jobs lists the submitted jobs of the node.
 func (c *Client) Jobs(ctx context.Context) ([]Job, error) { return c.JobsAt(ctx, "") }
 
-// JobsAt lists those of another member, by name or ID; "" is the node itself.
+// JobsAt lists the jobs of the member home, given by name or ID. "" means the client's own node.
 func (c *Client) JobsAt(ctx context.Context, home string) ([]Job, error) {
 	j, err := get[Jobs](ctx, c, "/v1/jobs"+atHome(home))
 	return j.Jobs, err
@@ -304,7 +308,7 @@ func (c *Client) Job(ctx context.Context, id string, from, most int) (JobDetail,
 	return ofJob[JobDetail](ctx, c, http.MethodGet, id, "", url.Values{"from": {strconv.Itoa(from)}, "limit": {strconv.Itoa(most)}})
 }
 
-// Wait returns when a job has ended, or is JobStuck, or ctx is done.
+// Wait blocks until a job has ended or is JobStuck, or until ctx is done.
 func (c *Client) Wait(ctx context.Context, id string) (Job, error) {
 	for {
 		j, err := ofJob[Job](ctx, c, http.MethodPost, id, "wait", url.Values{"stuck": {"true"}})
@@ -317,12 +321,12 @@ func (c *Client) Wait(ctx context.Context, id string) (Job, error) {
 	}
 }
 
-// Continue has a job go on that came back paused.
+// Continue resumes a paused job.
 func (c *Client) Continue(ctx context.Context, id string) (Job, error) {
 	return ofJob[Job](ctx, c, http.MethodPost, id, "continue", nil)
 }
 
-// Retry runs tasks of a job again that have ended, and returns the new job that has them.
+// Retry resubmits finished tasks of a job as a new job, and returns the new job.
 func (c *Client) Retry(ctx context.Context, id string, which Retrying) (Job, error) {
 	q := url.Values{}
 	if len(which.Tasks) > 0 {
@@ -333,7 +337,7 @@ func (c *Client) Retry(ctx context.Context, id string, which Retrying) (Job, err
 	}
 	j, err := ofJob[Job](ctx, c, http.MethodPost, id, "retry", q)
 	if refusal := new(Error); errors.As(err, &refusal) && refusal.Reason == ReasonMethod {
-		err = fmt.Errorf("the job's node is of an earlier release, which cannot retry: %w", err)
+		err = fmt.Errorf("the job's home node runs an older release of filch, which cannot retry tasks: %w", err)
 	}
 	return j, err
 }
@@ -343,9 +347,10 @@ func (c *Client) Cancel(ctx context.Context, id string, patience time.Duration) 
 	return ofJob[Cancelled](ctx, c, http.MethodPost, id, "cancel", url.Values{"timeout": {inSeconds(patience)}})
 }
 
-// Take has the node go on with a job whose home is gone.
+// Take makes the node take over a job that has lost its home node.
 func (c *Client) Take(ctx context.Context, id string, force bool) (Taken, error) {
-	const patience = 24 * time.Hour // the node limits what it asks of others, but for the files of a job, which may be large
+	// The node applies its own timeouts, except to the transfer of the job's files, which may be large.
+	const patience = 24 * time.Hour
 	return ofJob[Taken](ctx, newClient(c.socket, patience, c.dial), http.MethodPost, id, "take", url.Values{"force": {strconv.FormatBool(force)}})
 }
 
@@ -354,9 +359,11 @@ func (c *Client) Output(ctx context.Context, id string, index int) (Output, erro
 	return ofJob[Output](ctx, c, http.MethodGet, id, "output", url.Values{"task": {strconv.Itoa(index)}})
 }
 
-// Outputs returns tasks with their outputs, in the order in which they ended, without the first ones: as many as after says, which is Outputs.After of
-// the call before. Without any it waits for one for as long as patience, 25 s at most. With seen, SeenNothing at first and then Outputs.Seen of the call before,
-// there is also what running tasks have printed, if no other has ended; "": not. A node of an earlier release returns no Outputs.Seen, and ended tasks only.
+// Outputs returns finished tasks with their output, in order of completion. It skips the first after tasks; pass
+// Outputs.After from the previous call. If there are none, it waits for up to patience (at most 25 s).
+//
+// To follow running tasks too, pass SeenNothing as seen, and then Outputs.Seen from the previous call. Their output is
+// returned when no task has finished. Older nodes return only finished tasks and no Outputs.Seen.
 func (c *Client) Outputs(ctx context.Context, id string, tasks Tasks, after int, seen string, patience time.Duration) (Outputs, error) {
 	q := url.Values{"after": {strconv.Itoa(after)}, "timeout": {inSeconds(patience)}}
 	if len(tasks) > 0 {
@@ -370,7 +377,7 @@ func (c *Client) Outputs(ctx context.Context, id string, tasks Tasks, after int,
 
 func inSeconds(d time.Duration) string { return strconv.FormatFloat(d.Seconds(), 'f', -1, 64) }
 
-// Explain returns the story of a task, whichever node its home is.
+// Explain returns the history of a task. The task's home may be any node.
 func (c *Client) Explain(ctx context.Context, task string) (Explanation, error) {
 	return get[Explanation](ctx, c, "/v1/explain?"+url.Values{"task": {task}}.Encode())
 }
@@ -380,23 +387,24 @@ func (c *Client) Steals(ctx context.Context) (Steals, error) {
 	return get[Steals](ctx, c, "/v1/steals")
 }
 
-// Runs lists the present and recent "filch run" processes that have their home at the node.
+// Runs lists the current and recent "filch run" processes that have the node as their home.
 func (c *Client) Runs(ctx context.Context) ([]Run, error) {
 	r, err := get[Runs](ctx, c, "/v1/runs")
 	return r.Runs, err
 }
 
-// TryLimits has the node find out whether the kernel holds its commands to limits.
+// TryLimits makes the node test whether the kernel enforces resource limits on its commands.
 func (c *Client) TryLimits(ctx context.Context) (l Limits, err error) {
 	err = c.call(ctx, http.MethodPost, "/v1/limits", &l)
 	return l, err
 }
 
-// Session connects to the node as the home of this process's job: what is said on the connection afterwards is package
-// node/session's business. The caller closes it. Nodes of the first release refuse.
+// Session opens a connection that makes the node the home of this process's job. Package node/session defines its
+// protocol. The caller must close the connection. Nodes of the first release refuse it.
 func (c *Client) Session(ctx context.Context) (net.Conn, error) { return c.upgraded(ctx, RunProtocol) }
 
-// Files connects to the node to serve the files of this process to one peer, when that comes: see node/carry. The caller closes the connection.
+// Files opens a connection to the node over which this process serves its files to one peer, once a peer asks for them.
+// See node/carry. The caller must close the connection.
 func (c *Client) Files(ctx context.Context) (net.Conn, error) { return c.upgraded(ctx, filesProtocol) }
 
 func (c *Client) upgraded(ctx context.Context, protocol string) (net.Conn, error) {
@@ -407,12 +415,12 @@ func (c *Client) upgraded(ctx context.Context, protocol string) (net.Conn, error
 	}
 	if err := upgrade(ctx, conn, protocol); err != nil {
 		conn.Close()
-		return nil, fmt.Errorf("the node at %s: %w", c.socket, err)
+		return nil, fmt.Errorf("cannot open a session with the node at %s: %w", c.socket, err)
 	}
 	return conn, nil
 }
 
-// upgrade asks for a protocol on a new connection.
+// upgrade switches a new connection to protocol with an HTTP Upgrade request.
 func upgrade(ctx context.Context, conn net.Conn, protocol string) error {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Now()) })
 	defer stop()
@@ -421,7 +429,7 @@ func upgrade(ctx context.Context, conn net.Conn, protocol string) error {
 	if _, err := io.WriteString(conn, ask); err != nil {
 		return err
 	}
-	// Byte by byte to the end of the answer's head: the data behind it belongs to the run.
+	// Read the header byte by byte, because the data after it belongs to the new protocol.
 	resp, err := readHead(conn)
 	if err != nil {
 		return err
@@ -432,7 +440,7 @@ func upgrade(ctx context.Context, conn net.Conn, protocol string) error {
 		if err := json.NewDecoder(io.LimitReader(conn, maxEvent)).Decode(refusal); err == nil && refusal.Message != "" {
 			return refusal
 		}
-		return fmt.Errorf("it answered with %s", resp.Status)
+		return fmt.Errorf("the node answered with HTTP status %s", resp.Status)
 	}
 	if !stop() {
 		return context.Cause(ctx)
@@ -440,7 +448,7 @@ func upgrade(ctx context.Context, conn net.Conn, protocol string) error {
 	return conn.SetDeadline(time.Time{})
 }
 
-var errLongHead = errors.New("its answer does not end")
+var errLongHead = errors.New("the node's HTTP response header is too long")
 
 func readHead(conn net.Conn) (*http.Response, error) {
 	var head []byte
@@ -456,5 +464,5 @@ func readHead(conn net.Conn) (*http.Response, error) {
 	return http.ReadResponse(bufio.NewReader(bytes.NewReader(head)), nil)
 }
 
-// escapeID keeps an ID within the path; the slash after its node stays one.
+// escapeID escapes a job ID for use in a URL path. It preserves the slash after the node.
 func escapeID(id string) string { return (&url.URL{Path: id}).EscapedPath() }

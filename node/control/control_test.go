@@ -199,6 +199,21 @@ func TestGuard(t *testing.T) {
 	}
 }
 
+// TestNoRouteTakesCommandsOverTCP checks that the token alone does not allow submitting a job by any route.
+func TestNoRouteTakesCommandsOverTCP(t *testing.T) {
+	const token = "correct horse battery"
+	h := NewServer(fake{}, nil).Handler(NewGuard(token))
+	for _, path := range []string{"/v1/jobs", "/v1/jobs?home=n", "/v1/sent", "/v1/sent?home=n"} {
+		r := httptest.NewRequest("POST", "http://localhost"+path, strings.NewReader("not a job"))
+		r.Header.Set("Authorization", "Bearer "+token)
+		w := httptest.NewRecorder()
+		h.ServeHTTP(w, r)
+		if w.Code != 403 {
+			t.Errorf("POST %s: status %d, want 403: %s", path, w.Code, w.Body)
+		}
+	}
+}
+
 // TestSocketOfADeadNodeIsReplaced; Listen refuses the socket of a living one.
 func TestSocketOfADeadNodeIsReplaced(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "sub", SocketName)
@@ -233,7 +248,7 @@ func TestListenRefuses(t *testing.T) {
 	if err := os.WriteFile(file, []byte("mine"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Listen(file); err == nil || !strings.Contains(err.Error(), "something else of that name") {
+	if _, err := Listen(file); err == nil || !strings.Contains(err.Error(), "exists and is not a socket") {
 		t.Errorf("%v", err)
 	}
 	if _, err := Listen(filepath.Join(dir, strings.Repeat("x", MaxSocketPath))); err == nil || !strings.Contains(err.Error(), "--socket") {
@@ -360,9 +375,9 @@ func TestAnotherUsersNodeIsNamed(t *testing.T) {
 		others []Another
 		says   string
 	}{
-		{[]Another{{Socket: "/a/control.sock", User: "ann"}}, `a node of user ann runs here; its socket is /a/control.sock: run this as ann, or start a node of your own with "filch up"`},
-		{[]Another{{Socket: "/a/control.sock", User: "bob", Open: true}, {}, {}}, "a node runs here with its socket at /a/control.sock: name that with --socket or FILCH_SOCKET (there are 2 more)"},
-		{nil, "no node is running here (no socket at /b)"},
+		{[]Another{{Socket: "/a/control.sock", User: "ann"}}, `a node of user ann is running on this machine; its socket is /a/control.sock: run this as ann, or start a node of your own with "filch up"`},
+		{[]Another{{Socket: "/a/control.sock", User: "bob", Open: true}, {}, {}}, "a node is running on this machine with its socket at /a/control.sock: select it with --socket or FILCH_SOCKET (there are 2 more)"},
+		{nil, "no node is running on this machine (no socket at /b)"},
 	} {
 		if got := (&NotRunningError{Tried: []string{"/b"}, Others: c.others}).Error(); !strings.HasPrefix(got, c.says) {
 			t.Errorf("%+v: %s, want %s", c.others, got, c.says)

@@ -11,24 +11,24 @@ import (
 	"time"
 )
 
-// Deciding is the body of POST /v1/decide: a command, or a function, for which the node chooses a place. Of Demands
-// counts what a task needs, and where it may run.
+// Deciding is the body of POST /v1/decide. It describes a command or function for which the node should recommend a
+// place. Only the resource needs and placement constraints in Demands are used.
 type Deciding struct {
 	Demands
 	Command         *Command `json:"command,omitempty"`
-	Function        string   `json:"function,omitempty"`  // instead of a command
-	InBytes         int64    `json:"in_bytes,omitempty"`  // that travel with it
-	OutBytes        *int64   `json:"out_bytes,omitempty"` // that come back; null: as many as usual
+	Function        string   `json:"function,omitempty"`  // alternative to Command
+	InBytes         int64    `json:"in_bytes,omitempty"`  // bytes sent with the task
+	OutBytes        *int64   `json:"out_bytes,omitempty"` // bytes returned; nil means the usual amount
 	TakesSeconds    float64  `json:"takes_seconds,omitempty"`
 	DeadlineSeconds float64  `json:"deadline_seconds,omitempty"`
-	Zones           []string `json:"zones,omitempty"` // that the data must not leave
+	Zones           []string `json:"zones,omitempty"` // zones that the data must not leave
 	Energy          float64  `json:"energy,omitempty"`
 }
 
-// A Decision is the answer: where a task should run, and why.
+// A Decision is the response to POST /v1/decide. It recommends a node for a task and gives the reason.
 type Decision struct {
 	ID            string      `json:"id"`
-	Placeable     bool        `json:"placeable"` // some node may run it
+	Placeable     bool        `json:"placeable"` // at least one node may run the task
 	Node          string      `json:"node"`      // "" if there is none
 	NodeID        string      `json:"node_id"`
 	Local         bool        `json:"local"`
@@ -39,52 +39,52 @@ type Decision struct {
 	MarginSeconds float64     `json:"margin_seconds"`
 	Reason        string      `json:"reason"`
 	Expires       time.Time   `json:"expires"`
-	Candidates    []Candidate `json:"candidates"` // the best first; those that are rejected last
+	Candidates    []Candidate `json:"candidates"` // best first, rejected nodes last
 }
 
 // A Candidate is the estimate for one node.
 type Candidate struct {
 	Name       string   `json:"name"`
 	ID         string   `json:"id"`
-	Rejected   string   `json:"rejected"` // why it is not a candidate; "": it is one
+	Rejected   string   `json:"rejected"` // why the node was ruled out, or ""
 	Total      Dist     `json:"total"`
 	Queue      Dist     `json:"queue"`
 	Transfer   Dist     `json:"transfer"`
 	Cold       Dist     `json:"cold"`
 	Run        Dist     `json:"run"`
 	Return     Dist     `json:"return"`
-	AgeSeconds *float64 `json:"age_seconds"` // of the news of its load; null without any
+	AgeSeconds *float64 `json:"age_seconds"` // age of its load report; nil if there is none
 	Samples    int      `json:"samples"`
 }
 
-// A Dist is an estimated duration.
+// A Dist is an estimated duration, given as two percentiles.
 type Dist struct {
 	P50Seconds float64 `json:"p50_seconds"`
 	P90Seconds float64 `json:"p90_seconds"`
 }
 
-// maxTold bounds the lines of Text.
+// maxTold is the maximum number of candidates that Text lists.
 const maxTold = 50
 
-// Text formats a decision: a sentence, and a table with a line for each node, each time as P50/P90.
+// Text formats the decision as a sentence followed by a table with one row per node. Times are shown as P50/P90.
 func (d *Decision) Text() string {
 	var b strings.Builder
 	switch {
 	case !d.Placeable:
-		fmt.Fprintf(&b, "%s: nowhere: %s\n", d.Runs, d.Reason)
+		fmt.Fprintf(&b, "%s cannot run on any node: %s\n", d.Runs, d.Reason)
 	case d.Local:
-		fmt.Fprintf(&b, "%s: here, on %s: %s", d.Runs, d.Node, d.Reason)
+		fmt.Fprintf(&b, "%s should run locally, on %s: %s", d.Runs, d.Node, d.Reason)
 	default:
-		fmt.Fprintf(&b, "%s: on %s: %s", d.Runs, d.Node, d.Reason)
+		fmt.Fprintf(&b, "%s should run on %s: %s", d.Runs, d.Node, d.Reason)
 	}
 	if d.Placeable {
 		if d.choices() > 1 {
-			fmt.Fprintf(&b, " (%s by the 90th percentile than the next, %.0f %% sure)", sooner(d.MarginSeconds), 100*d.Confidence)
+			fmt.Fprintf(&b, " (%s than the next best node at the 90th percentile, %.0f %% confidence)", sooner(d.MarginSeconds), 100*d.Confidence)
 		}
 		b.WriteByte('\n')
 	}
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "NODE\tTOTAL\tQUEUE\tTRANSFER\tCOLD\tRUN\tRETURN\tSAMPLES\tNEWS\tNO CANDIDATE SINCE IT")
+	fmt.Fprintln(w, "NODE\tTOTAL\tQUEUE\tTRANSFER\tCOLD\tRUN\tRETURN\tSAMPLES\tNEWS\tEXCLUDED BECAUSE IT")
 	for k, c := range d.Candidates {
 		if k == maxTold {
 			fmt.Fprintf(w, "and %d more\n", len(d.Candidates)-k)
@@ -110,7 +110,7 @@ func (d *Decision) choices() (n int) {
 	return n
 }
 
-// String returns P50/P90.
+// String formats the duration as P50/P90.
 func (d Dist) String() string {
 	if d.P90Seconds == 0 {
 		return "0"
@@ -118,7 +118,7 @@ func (d Dist) String() string {
 	return digits(d.P50Seconds) + "/" + digits(d.P90Seconds)
 }
 
-// digits formats a time with two or three digits.
+// digits formats a duration with two or three significant digits.
 func digits(seconds float64) string {
 	d := time.Duration(seconds * float64(time.Second))
 	for unit := time.Microsecond; unit < time.Hour; unit *= 10 {
@@ -137,7 +137,7 @@ func sooner(seconds float64) string {
 }
 
 func (s *Server) decide(w http.ResponseWriter, r *http.Request) error {
-	q, err := readBody[Deciding](w, r, maxBody, "task to decide about")
+	q, err := readBody[Deciding](w, r, maxBody, "decision request")
 	if err != nil {
 		return err
 	}

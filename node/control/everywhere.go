@@ -12,43 +12,44 @@ import (
 	"time"
 )
 
-// This file tells what is under way in the whole cluster. No node collects that: the node that is asked asks those members that say they have work, and
-// remembers the answers for a moment, so that many viewers cost as much as one.
+// This file reports the unfinished work in the whole cluster. No node tracks this centrally. The server queries the
+// members that announce work and briefly caches their responses, so that many viewers cost no more than one.
 
 const (
-	maxListed   = 50              // jobs, and runs, of one node
-	maxAsked    = 64              // members
-	askedAtOnce = 16              // of those
-	maxWork     = 16 << 10        // bytes of a member's answer
-	askFor      = 5 * time.Second // until a member counts as silent
+	maxListed   = 50              // jobs listed per node, and likewise runs
+	maxAsked    = 64              // members queried per request
+	askedAtOnce = 16              // concurrent queries
+	maxWork     = 16 << 10        // bytes in a member's response
+	askFor      = 5 * time.Second // timeout for a member's response
 	workKept    = 2 * time.Second
 )
 
-// Work is what is under way at one node: the answer to GET /v1/work.
+// Work lists one node's unfinished jobs and runs. It is the response to GET /v1/work.
 type Work struct {
-	Node   string `json:"node"`              // its name
-	NodeID string `json:"node_id,omitempty"` // "": its own answer of an earlier release
-	Jobs   []Job  `json:"jobs"`              // without those that have ended, the newest first
-	Runs   []Run  `json:"runs"`              // "filch run" beside it, likewise
-	More   int    `json:"more"`              // of both, beyond 50 each, or beyond the 16 KiB that another member gets
+	Node   string `json:"node"`              // the node's name
+	NodeID string `json:"node_id,omitempty"` // empty in an older release's own response
+	Jobs   []Job  `json:"jobs"`              // unfinished jobs, newest first
+	Runs   []Run  `json:"runs"`              // unfinished runs on its machine, newest first
+	// More counts the jobs and runs omitted to stay within 50 of each, or within the 16 KiB sent to another member.
+	More int `json:"more"`
 }
 
-// AllWork is what is under way in the cluster: the answer to GET /v1/work?all=true.
+// AllWork lists the cluster's unfinished work. It is the response to GET /v1/work?all=true.
 type AllWork struct {
-	Nodes   []Work   `json:"nodes"`   // that have any, by name; the one that is asked comes first
-	Silent  []Silent `json:"silent"`  // that have some, and did not answer
-	Unasked int      `json:"unasked"` // how many more have some: at most 64 are asked
+	Nodes   []Work   `json:"nodes"`   // the queried node, then the other nodes with work, by name
+	Silent  []Silent `json:"silent"`  // nodes that have work but did not respond
+	Unasked int      `json:"unasked"` // nodes with work beyond the 64 that are queried
 }
 
-// Silent is a node that did not answer.
+// Silent identifies a node that did not respond, and gives the reason.
 type Silent struct {
 	Node string `json:"node"`
 	Why  string `json:"why"`
 }
 
-// everywhere remembers the last answer.
+// everywhere caches the other members' latest responses to /v1/work.
 type everywhere struct {
-	mu sync.Mutex // held while members are asked
+	mu sync.Mutex // held while members are queried
 	at time.Time
 	is AllWork
 }
@@ -70,14 +71,15 @@ func (s *Server) work(w http.ResponseWriter, r *http.Request) error {
 	s.others.mu.Lock()
 	defer s.others.mu.Unlock()
 	if time.Since(s.others.at) > workKept {
-		s.others.is, s.others.at = s.askAll(context.WithoutCancel(r.Context()), members), time.Now() // for other viewers, too
+		// The result is cached for other viewers, so the queries must outlive this request.
+		s.others.is, s.others.at = s.askAll(context.WithoutCancel(r.Context()), members), time.Now()
 	}
 	all := s.others.is
 	all.Nodes = append([]Work{own}, all.Nodes...)
 	return answer(w, all, nil)
 }
 
-// ownWork is what is under way here.
+// ownWork returns the local node's unfinished jobs and runs.
 func (s *Server) ownWork(ctx context.Context) (own Work, err error) {
 	n, err := s.backend.Node(ctx)
 	if err != nil {
@@ -96,10 +98,11 @@ func (s *Server) ownWork(ctx context.Context) (own Work, err error) {
 	return own, err
 }
 
-// fit leaves out the oldest jobs and runs until what is left has at most so many bytes as JSON: first of the list that is longer then.
+// fit drops the oldest jobs and runs until w takes at most most bytes as JSON. Each step drops from the list with the
+// longer encoding.
 func (w *Work) fit(most int) {
 	size := func(one any) int {
-		b, _ := json.Marshal(one) // what cannot be encoded is no answer either
+		b, _ := json.Marshal(one) // if this fails, encoding the response fails too
 		return len(b) + 1
 	}
 	jobs, runs := size(w.Jobs), size(w.Runs)
@@ -115,7 +118,7 @@ func (w *Work) fit(most int) {
 	}
 }
 
-// newest returns the last of a list in the opposite order, and more with how many are left out.
+// newest returns the last maxListed elements of all in reverse order, and more plus the number of omitted elements.
 func newest[T any](all []T, more int) ([]T, int) {
 	left := max(0, len(all)-maxListed)
 	all = append([]T{}, all[left:]...)
@@ -151,7 +154,7 @@ func (s *Server) askAll(ctx context.Context, members []Member) AllWork {
 	return all
 }
 
-// AtOnce calls f for 0 to n-1, most at a time, and returns when all calls have.
+// AtOnce calls f for 0 to n-1, with up to most concurrent calls, and waits for all of them to return.
 func AtOnce(n, most int, f func(i int)) {
 	var all sync.WaitGroup
 	turns := make(chan struct{}, most)
@@ -165,7 +168,7 @@ func AtOnce(n, most int, f func(i int)) {
 	all.Wait()
 }
 
-// askMember has a member answer a request for path, of at most most bytes, over the way to it.
+// askMember requests path from a member over the transport way, and decodes up to most bytes of JSON into into.
 func askMember(ctx context.Context, way http.RoundTripper, path string, most int64, into any) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://filch"+path, nil)
 	if err != nil {
@@ -186,12 +189,12 @@ func askMember(ctx context.Context, way http.RoundTripper, path string, most int
 		return &refusal
 	}
 	if err = body.Decode(into); err != nil {
-		err = fmt.Errorf("its answer is no JSON, or has more than %d KiB: %w", most>>10, err)
+		err = fmt.Errorf("the node's reply is not valid JSON, or is larger than %d KiB: %w", most>>10, err)
 	}
 	return err
 }
 
-// AllWork returns what is under way in the whole cluster, as the node learns it.
+// AllWork returns the unfinished work in the whole cluster, as collected by the node.
 func (c *Client) AllWork(ctx context.Context) (all AllWork, err error) {
 	err = c.call(ctx, http.MethodGet, "/v1/work?all=true", &all)
 	return all, err

@@ -14,59 +14,60 @@ import (
 	"strings"
 )
 
-// This file is about sockets for groups: other users of the machine ask the node there. File permissions keep other users out, and the kernel tells which user is at the
-// other end: nothing that a client says of itself counts.
+// This file implements group sockets, through which other users of the machine reach the node. File permissions keep
+// out users outside the group. The kernel identifies the connecting user, so the node never trusts a client's own
+// claim.
 
-// A Right is what members of a group may do at their socket. Each includes those before.
+// A Right is the level of access that a group has through its socket. Each right includes the lower rights.
 type Right int
 
-// The rights. With none of them can a user read the cluster's secret, or end the node.
+// The rights. None of them allows reading the cluster's secret or shutting down the node.
 const (
-	RightSee   Right = iota + 1 // nodes, jobs and their commands, but not what the commands of others print
-	RightRun                    // leave jobs, which run as the user that leaves them; cancel and retry one's own, and read their outputs
-	RightSteer                  // the same with the jobs of all, and cordon nodes
+	RightSee   Right = iota + 1 // view nodes, jobs and their commands, but not other users' output
+	RightRun                    // submit jobs, which run as the submitter; cancel, retry and read one's own jobs
+	RightSteer                  // cancel, retry and read any user's jobs, and cordon nodes
 )
 
 var rights = []string{"see", "run", "steer"}
 
-// A Group is users of this machine that have a socket, as in NAME=RIGHT:PATH.
+// A Group is a group of local users that has its own socket. It is written as NAME=RIGHT:PATH.
 type Group struct {
-	Name  string // or its number
+	Name  string // name or numeric group ID
 	Right Right
-	Path  string // of the socket
+	Path  string // the socket's path
 }
 
-// groupSockets is where the sockets of groups are.
+// groupSockets is the default directory for group sockets.
 const groupSockets = "/run/filch"
 
-// ParseGroup reads NAME[=RIGHT[:PATH]]. Without them the right is see, and the path /run/filch/NAME.sock.
+// ParseGroup parses NAME[=RIGHT[:PATH]]. The default right is see, and the default path is /run/filch/NAME.sock.
 func ParseGroup(text string) (g Group, err error) {
 	name, rest, _ := strings.Cut(text, "=")
 	right, path, _ := strings.Cut(rest, ":")
 	g = Group{Name: name, Right: RightSee, Path: path}
 	if right != "" {
 		if g.Right = Right(slices.Index(rights, right) + 1); g.Right == 0 {
-			return g, fmt.Errorf("%q is no right: there are %s", clip(right), strings.Join(rights, ", "))
+			return g, fmt.Errorf("unknown right %q for a group: use one of %s", clip(right), strings.Join(rights, ", "))
 		}
 	}
 	switch {
 	case name == "" || strings.ContainsAny(name, "/ "):
-		return g, fmt.Errorf("%q names no group: write NAME=RIGHT, as in lab=run", clip(text))
+		return g, fmt.Errorf("%q has no valid group name: use NAME=RIGHT, such as lab=run", clip(text))
 	case path == "":
 		g.Path = filepath.Join(groupSockets, name+".sock")
 	case !filepath.IsAbs(path):
-		return g, fmt.Errorf("%q is not the absolute path of a socket", clip(path))
+		return g, fmt.Errorf("the socket path %q must be absolute", clip(path))
 	}
 	return g, nil
 }
 
-// Listen listens at the group's socket, which only the group and this process's user can open.
+// Listen listens on the group's socket, which only the group and this process's user can open.
 func (g *Group) Listen() (*Socket, error) {
 	number, err := strconv.Atoi(g.Name)
 	if err != nil {
 		known, err := user.LookupGroup(g.Name)
 		if errors.As(err, new(user.UnknownGroupError)) {
-			return nil, fmt.Errorf("--group %s: this machine has no such group: make it, or give the number of one", clip(g.Name))
+			return nil, fmt.Errorf("--group %s: this machine has no such group: create it, or give a numeric group ID", clip(g.Name))
 		}
 		if err != nil {
 			return nil, fmt.Errorf("group %s: %w", g.Name, err)
@@ -76,7 +77,7 @@ func (g *Group) Listen() (*Socket, error) {
 		}
 	}
 	const (
-		others = 0o022 // may write
+		others = 0o022 // write permission for group and other users
 		forAll = 0o755
 	)
 	dir := filepath.Dir(g.Path)
@@ -85,7 +86,7 @@ func (g *Group) Listen() (*Socket, error) {
 	}
 	info, err := os.Stat(dir)
 	if err == nil && info.Mode()&others != 0 && info.Mode()&os.ModeSticky == 0 {
-		err = fmt.Errorf("other users can replace files in %s: choose another place for its socket", dir)
+		err = fmt.Errorf("other users can replace files in %s: choose another directory for the group's socket", dir)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("group %s: %w", g.Name, err)
@@ -102,7 +103,7 @@ func (g *Group) Listen() (*Socket, error) {
 	return s, nil
 }
 
-// A peerListener has connections whose remote address is the number of the user at the other end.
+// A peerListener reports the connecting user's ID as each connection's remote address.
 type peerListener struct{ net.Listener }
 
 // Accept implements net.Listener.
@@ -133,26 +134,27 @@ type peerUser uint32
 func (peerUser) Network() string  { return "user" }
 func (u peerUser) String() string { return strconv.FormatUint(uint64(u), 10) }
 
-// A localUser is the one that a request at a group's socket comes from.
+// A localUser is the sender of a request over a group socket.
 type localUser struct {
-	name  string // as command.Submitter has it
+	name  string // in the form of command.Submitter
 	right Right
 }
 
 type localUserKey struct{}
 
-// userOf returns the user that a request comes from; nil: the node's own, or another member.
+// userOf returns the sender of a request on a group socket. It returns nil for other requests, which come from the
+// node's owner or another member.
 func userOf(r *http.Request) *localUser {
 	u, _ := r.Context().Value(localUserKey{}).(*localUser)
 	return u
 }
 
-// NewGroupGuard returns the guard of a group's socket. submitter returns the name of a user by its number.
+// NewGroupGuard returns the guard for a group socket. submitter maps a user ID to the user's name.
 func NewGroupGuard(right Right, submitter func(uid uint32) string) *Guard {
 	return &Guard{right: right, submitter: submitter}
 }
 
-// identify returns a request with its user.
+// identify returns r with the connecting user stored in its context.
 func (g *Guard) identify(r *http.Request) *http.Request {
 	uid, err := strconv.ParseUint(r.RemoteAddr, 10, 32)
 	if err != nil {
@@ -161,10 +163,10 @@ func (g *Guard) identify(r *http.Request) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), localUserKey{}, &localUser{g.submitter(uint32(uid)), g.right}))
 }
 
-// seenPaths are those that a group may read, beside those of jobs.
+// seenPaths are the paths that a group may read, in addition to the paths of jobs.
 var seenPaths = []string{"/", "/metrics", "/" + Version + "/node", "/" + Version + "/nodes", "/" + Version + "/work", "/" + Version + "/watch", "/" + Version + "/explain", "/" + Version + "/steals", "/" + Version + "/runs", activityPath, failuresPath, historyPath, usagePath}
 
-// checkUser returns why a user's request is refused. For the owner of a job see mayTouch.
+// checkUser returns an error if the group's right does not allow the request. mayTouch checks the job's owner.
 func (g *Guard) checkUser(r *http.Request) error {
 	needs := Right(0)
 	_, verb := jobPath(r)
@@ -173,21 +175,21 @@ func (g *Guard) checkUser(r *http.Request) error {
 	case userOf(r) == nil:
 	case read && (job || r.URL.Path == "/"+Version+"/jobs" || slices.Contains(seenPaths, r.URL.Path)), job && verb == "wait":
 		needs = RightSee
-	case r.URL.Path == "/"+Version+"/jobs", job && verb != "take":
+	case r.URL.Path == "/"+Version+"/jobs", r.URL.Path == cancelPath, job && verb != "take":
 		needs = RightRun
 	case r.URL.Path == "/"+Version+"/cordon":
 		needs = RightSteer
 	}
 	switch {
 	case needs == 0:
-		return &Error{http.StatusForbidden, "this is not for the sockets of groups", ReasonForbidden, "ask at the node's own socket, as its user"}
+		return &Error{http.StatusForbidden, "this request is not allowed on a group's socket", ReasonForbidden, "use the node's own socket, as the user who runs the node"}
 	case needs > g.right:
-		return &Error{http.StatusForbidden, fmt.Sprintf("your group may %s here, and this needs the right to %s", rights[g.right-1], rights[needs-1]), ReasonForbidden, "the node's user gives it: filch up --group NAME=" + rights[needs-1]}
+		return &Error{http.StatusForbidden, fmt.Sprintf(`your group has the "%s" right on this node, but this request needs the "%s" right`, rights[g.right-1], rights[needs-1]), ReasonForbidden, "the user who runs the node can grant it with filch up --group NAME=" + rights[needs-1]}
 	}
 	return nil
 }
 
-// mayTouch returns why a user may not do something with a job, or read its outputs.
+// mayTouch returns an error if the requesting user may not apply verb to a job, which includes reading its output.
 func (s *Server) mayTouch(r *http.Request, id, verb string) error {
 	u := userOf(r)
 	if u == nil || u.right == RightSteer || verb == "" || verb == "wait" {
@@ -196,16 +198,17 @@ func (s *Server) mayTouch(r *http.Request, id, verb string) error {
 	owner, err := s.jobs.Owner(id)
 	if err == nil && owner != u.name {
 		name, _, _ := strings.Cut(owner, ":")
-		err = &Error{http.StatusForbidden, fmt.Sprintf("job %s is of %s, and not yours", clip(id), name), ReasonForbidden, "with the right to steer you could do that with all jobs"}
+		err = &Error{http.StatusForbidden, fmt.Sprintf("job %s belongs to %s, not to you", clip(id), name), ReasonForbidden, `your group needs the "steer" right to do this with other users' jobs`}
 	}
 	return err
 }
 
-// staysHere returns why a user's request is not passed on to another member, which would take it for one of this node's user.
+// staysHere returns an error if a request from a group socket must not be forwarded. The other member would treat it as
+// coming from this node's owner.
 func staysHere(r *http.Request) error {
 	u := userOf(r)
 	if _, verb := jobPath(r); u == nil || r.Method != http.MethodPost || verb == "wait" || u.right == RightSteer && r.URL.Path != "/"+Version+"/jobs" {
 		return nil
 	}
-	return &Error{http.StatusForbidden, "requests of a group are not passed on to other nodes", ReasonForbidden, "leave out --home, or ask on that machine"}
+	return &Error{http.StatusForbidden, "requests on a group's socket are not forwarded to other nodes", ReasonForbidden, "remove --home, or run the command on that machine"}
 }

@@ -45,6 +45,23 @@ func TestRightsOfGroups(t *testing.T) {
 	}
 }
 
+func TestUsersCancelOnlyTheirOwnJobsTogether(t *testing.T) {
+	for _, test := range []struct {
+		right   Right
+		user    string // the job belongs to ann
+		cancels bool
+	}{{RightSee, "ann:1001", false}, {RightRun, "ann:1001", true}, {RightRun, "bob:1002", false}, {RightSteer, "bob:1002", true}} {
+		h := NewServer(fake{}, nil).Handler(NewGroupGuard(test.right, func(uint32) string { return test.user }))
+		r := httptest.NewRequest(http.MethodPost, "http://filch/v1/cancel", strings.NewReader(`{"jobs": ["n/1.1"]}`))
+		r.RemoteAddr = "1000"
+		w := httptest.NewRecorder()
+		h.ServeHTTP(w, r)
+		if strings.Contains(w.Body.String(), "accepted") != test.cancels {
+			t.Errorf("%s with the right to %s: %d %s", test.user, rights[test.right-1], w.Code, w.Body)
+		}
+	}
+}
+
 // TestTheSocketOfAGroupIsForThatGroup, and tells which user connects.
 func TestTheSocketOfAGroupIsForThatGroup(t *testing.T) {
 	dir := t.TempDir()
@@ -74,10 +91,10 @@ func TestTheSocketOfAGroupIsForThatGroup(t *testing.T) {
 	if _, err := g.Listen(); err == nil || !strings.Contains(err.Error(), "other users can replace files") {
 		t.Errorf("in a directory where all may write: %v", errors.Join(err))
 	}
-	if _, err := (&Group{Name: "nobody-has-made-it", Path: g.Path}).Listen(); err == nil || !strings.Contains(err.Error(), "no such group: make it") {
+	if _, err := (&Group{Name: "nobody-has-made-it", Path: g.Path}).Listen(); err == nil || !strings.Contains(err.Error(), "no such group: create it") {
 		t.Errorf("a group that is missing: %v", err)
 	}
-	for text, want := range map[string]string{"lab": "/run/filch/lab.sock", "lab=steer": "/run/filch/lab.sock", "lab=all": "no right", "=see": "names no group", "lab=see:x": "absolute"} {
+	for text, want := range map[string]string{"lab": "/run/filch/lab.sock", "lab=steer": "/run/filch/lab.sock", "lab=all": "unknown right", "=see": "has no valid group name", "lab=see:x": "absolute"} {
 		if g, err := ParseGroup(text); !strings.Contains(fmt.Sprint(g.Path, err), want) {
 			t.Errorf("%s: %+v, %v", text, g, err)
 		}

@@ -10,22 +10,22 @@ import (
 	"strings"
 )
 
-// MinToken is the least length of a bearer token, in bytes; shorter ones could be guessed.
+// MinToken is the minimum length of a bearer token in bytes. A shorter token could be guessed.
 const MinToken = 16
 
-// A Guard decides which requests from other machines are answered. It does not change, so any
-// number of goroutines may use it.
+// A Guard authorizes requests that arrive over TCP, from other members or over a group socket. It is immutable and safe
+// for concurrent use.
 type Guard struct {
 	token  [sha256.Size]byte
 	hosts  []string
-	closed func() error // of a member guard; see checkMember
+	closed func() error // set for a member guard; see checkMember
 
-	right     Right // of a group guard; see checkUser
+	right     Right // set for a group guard; see checkUser
 	submitter func(uid uint32) string
 }
 
-// NewGuard returns a guard that requires the token, and accepts the given names in Host
-// beside addresses and localhost.
+// NewGuard returns a guard that requires token. It accepts the given names in the Host header, in addition to IP
+// addresses and localhost.
 func NewGuard(token string, hosts ...string) *Guard {
 	return &Guard{token: sha256.Sum256([]byte(token)), hosts: hosts}
 }
@@ -33,8 +33,8 @@ func NewGuard(token string, hosts ...string) *Guard {
 // secretPaths are not served over TCP, which is not encrypted.
 var secretPaths = []string{"/" + Version + "/join-string", "/" + Version + "/secret"}
 
-// check returns why a request is refused, nil when it is not. The order matters: a
-// browser's request from another site is refused whatever token it has.
+// check returns an error if the request must be refused. The order matters: a cross-site request from a browser is
+// refused regardless of its token.
 func (g *Guard) check(r *http.Request) error {
 	switch {
 	case g.closed != nil:
@@ -42,21 +42,21 @@ func (g *Guard) check(r *http.Request) error {
 	case g.right > 0:
 		return g.checkUser(r)
 	case !g.knows(r.Host):
-		return &Error{http.StatusForbidden, "this node is not called " + clip(r.Host), ReasonForbidden, "ask for it by its address"}
+		return &Error{http.StatusForbidden, "this node is not served under the host name " + clip(r.Host), ReasonForbidden, "use its IP address"}
 	case crossSite(r):
 		return &Error{http.StatusForbidden, "the request comes from a web page of another site", ReasonForbidden, ""}
 	case !g.admits(r.Header.Get("Authorization")):
-		return &Error{http.StatusUnauthorized, "the bearer token is missing or wrong", ReasonUnauthorized, `send "Authorization: Bearer TOKEN" with what is in the node's control token file`}
-	case r.Method == http.MethodPost && r.URL.Path == "/"+Version+"/jobs":
-		return &Error{http.StatusForbidden, "commands are not taken over TCP, where the token may be overheard", ReasonForbidden, `use the Unix socket: "filch submit" on the node's machine`}
+		return &Error{http.StatusUnauthorized, "the bearer token is missing or wrong", ReasonUnauthorized, `send "Authorization: Bearer TOKEN" with the token from the node's control token file`}
+	case r.Method == http.MethodPost && (r.URL.Path == "/"+Version+"/jobs" || r.URL.Path == sentPath):
+		return &Error{http.StatusForbidden, "jobs cannot be submitted over TCP, where the token could be intercepted", ReasonForbidden, `use the Unix socket: run "filch submit" on the node's machine`}
 	case slices.Contains(secretPaths, r.URL.Path):
-		return &Error{http.StatusForbidden, "the cluster's secret is not told over TCP", ReasonForbidden, `use the Unix socket, as the filch command does on the node's machine`}
+		return &Error{http.StatusForbidden, "the cluster's secret is not available over TCP", ReasonForbidden, `use the Unix socket, as the filch command does on the node's machine`}
 	}
 	return nil
 }
 
-// knows reports whether Host is an address or a name of this node. A page with a name that was
-// made to point at this machine sends that name.
+// knows reports whether host is an IP address, localhost or one of the node's names. This prevents DNS rebinding,
+// because a page whose name was pointed at this machine sends that name as its Host.
 func (g *Guard) knows(host string) bool {
 	name := host
 	if h, _, err := net.SplitHostPort(host); err == nil {
@@ -79,7 +79,8 @@ func crossSite(r *http.Request) bool {
 	return origin != "" && !strings.EqualFold(origin, "http://"+r.Host) && !strings.EqualFold(origin, "https://"+r.Host)
 }
 
-// admits compares hashes, which have one length, so that the time does not depend on the token.
+// admits reports whether an Authorization header contains the token. It compares fixed-length hashes, so that its
+// timing reveals nothing about the token.
 func (g *Guard) admits(header string) bool {
 	scheme, token, _ := strings.Cut(header, " ")
 	sum := sha256.Sum256([]byte(strings.TrimSpace(token)))

@@ -11,53 +11,55 @@ import (
 	"time"
 )
 
-// This file reports what nodes ran in the last day. Each node remembers what it executed, whatever the home of the tasks.
+// This file reports the tasks that nodes ran in the last day. Each node records the tasks that it executed, regardless
+// of their home.
 
 const (
 	historyPath  = "/" + Version + "/history"
-	defaultSpans = 2_000 // of each node
+	defaultSpans = 2_000 // per node
 	maxSpans     = 40_000
-	maxAllSpans  = 200_000  // of all nodes together
-	maxHistory   = 16 << 20 // bytes of a member's answer
+	maxAllSpans  = 200_000  // for all nodes together
+	maxHistory   = 16 << 20 // bytes in a member's response
 )
 
 // A HistoryQuery is a request to GET /v1/history.
 type HistoryQuery struct {
-	Nodes    []string  // by name or ID, at most 32; none: the asked node
-	All      bool      // all members, in place of Nodes
-	Job      string    // only the tasks of this job: its whole ID, or its name
-	From, To time.Time // only what ran between them; zero: no bound
-	Limit    int       // spans of each node; 0: 2,000, or less if many nodes are asked
+	Nodes    []string  // names or IDs, at most 32; empty means the queried node
+	All      bool      // query all members instead of Nodes
+	Job      string    // if set, only the tasks of the job with this full ID or name
+	From, To time.Time // only tasks that ran in this interval; zero means no bound
+	Limit    int       // spans per node; 0 means 2,000; reduced if many nodes are queried
 }
 
-// Histories is the answer to GET /v1/history.
+// Histories is the response to GET /v1/history.
 type Histories struct {
 	Nodes  []History `json:"nodes"`
-	Silent []Silent  `json:"silent"` // that did not answer
+	Silent []Silent  `json:"silent"` // nodes that did not respond
 }
 
-// History is what one node ran.
+// History lists the tasks that one node ran.
 type History struct {
-	Node   string      `json:"node"` // its name
+	Node   string      `json:"node"` // the node's name
 	NodeID string      `json:"node_id"`
 	Cores  int         `json:"cores"`
-	Since  time.Time   `json:"since"` // the node remembers nothing that ended before
+	Since  time.Time   `json:"since"` // attempts that ended earlier are no longer recorded
 	Jobs   []ActiveJob `json:"jobs"`
-	Spans  []Span      `json:"spans"` // by their start
-	More   int         `json:"more"`  // older spans that are left out, since summing up did not reach the limit
+	Spans  []Span      `json:"spans"` // sorted by start time
+	More   int         `json:"more"`  // older spans omitted because merging could not meet the limit
 }
 
-// SpanLost is the state of tasks that ran when their node's process was killed. They end where the node last wrote its history.
+// SpanLost is the state of tasks that were running when their node's process was killed. Their spans end at the time
+// when the node last saved its history.
 const SpanLost = "lost"
 
-// A Span is one attempt of a task, or several of one job that began at about the same time and ended alike.
+// A Span is one attempt of a task, or several attempts of one job that started close together and ended alike.
 type Span struct {
-	Job         int       `json:"job"`   // index in History.Jobs; -1: of jobs beyond the 256 of an hour
-	Task        uint64    `json:"task"`  // index of the first one; 0 of a private job
-	Tasks       uint64    `json:"tasks"` // how many
+	Job         int       `json:"job"`   // index in History.Jobs; -1 beyond 256 jobs in an hour
+	Task        uint64    `json:"task"`  // index of the first task; 0 for a private job
+	Tasks       uint64    `json:"tasks"` // number of tasks
 	Start       time.Time `json:"start"`
 	Seconds     float64   `json:"seconds"`      // from the first start to the last end, or until now
-	CoreSeconds float64   `json:"core_seconds"` // that they held together; divided by Seconds it is how many cores, on average
+	CoreSeconds float64   `json:"core_seconds"` // total held; divide by Seconds for the average cores
 	State       string    `json:"state"`        // running, done, failed, cancelled or lost
 	Exit        int       `json:"exit,omitempty"`
 }
@@ -74,9 +76,9 @@ func historyQuery(v url.Values) (q HistoryQuery, err error) {
 	case err != nil || q.Limit < 1 || q.Limit > maxSpans:
 		return q, badRequest("limit: %q is not between 1 and %d", clip(v.Get("limit")), maxSpans)
 	case !q.To.IsZero() && q.To.Before(q.From):
-		return q, badRequest("to: it lies before from")
+		return q, badRequest(`to: the time must not be earlier than "from"`)
 	case len(q.Nodes) > maxShown:
-		return q, badRequest("node: %d nodes are more than %d", len(q.Nodes), maxShown)
+		return q, badRequest("node: too many nodes: %d (the limit is %d)", len(q.Nodes), maxShown)
 	}
 	return q, nil
 }
@@ -124,23 +126,25 @@ func (s *Server) history(w http.ResponseWriter, r *http.Request) error {
 	found, errs := askEach(ctx, s, idsOf(members), q.path(), maxHistory, own)
 	for i, err := range errs {
 		if err == nil && !found[i].sound() {
-			err = errors.New("its answer is no history")
+			err = errors.New("the node replied with invalid history data")
 		}
 		if err != nil {
 			all.Silent = append(all.Silent, silent(&members[i], err))
-		} else if is := found[i].Nodes[0]; is.NodeID == "" || !slices.ContainsFunc(all.Nodes, func(h History) bool { return h.NodeID == is.NodeID }) { // it may be named twice
+			// The request may name a node twice.
+		} else if is := found[i].Nodes[0]; is.NodeID == "" || !slices.ContainsFunc(all.Nodes, func(h History) bool { return h.NodeID == is.NodeID }) {
 			all.Nodes = append(all.Nodes, is)
 		}
 	}
 	return answer(w, all, nil)
 }
 
-// sound reports whether a member has answered for itself, with spans of the jobs that it lists.
+// sound reports whether a member's response is valid: it describes exactly one node, and its spans refer only to listed
+// jobs.
 func (h *Histories) sound() bool {
 	return len(h.Nodes) == 1 && !slices.ContainsFunc(h.Nodes[0].Spans, func(s Span) bool { return s.Job < -1 || s.Job >= len(h.Nodes[0].Jobs) })
 }
 
-// History returns what nodes ran.
+// History returns the tasks that the selected nodes ran.
 func (c *Client) History(ctx context.Context, q HistoryQuery) (all Histories, err error) {
 	err = c.call(ctx, http.MethodGet, q.path(), &all)
 	return all, err

@@ -60,6 +60,13 @@ func (fake) Retry(_ context.Context, id string, which Retrying) (Job, error) {
 func (fake) Cancel(context.Context, string) (Cancelled, error) {
 	return Cancelled{Accepted: true, Unconfirmed: []string{"web1"}}, nil
 }
+func (f fake) CancelJobs(ctx context.Context, ids []string) (map[string]Cancelled, error) {
+	all := make(map[string]Cancelled)
+	for _, id := range ids {
+		all[id], _ = f.Cancel(ctx, id)
+	}
+	return all, nil
+}
 func (fake) Outputs(_ context.Context, _ string, after int, wanted Tasks, seen *Seen) (Outputs, error) {
 	o := Outputs{After: after}
 	for ; o.After < 20; o.After++ {
@@ -154,7 +161,7 @@ func TestJobsOverTheSocket(t *testing.T) {
 	_, err3 := c.Cancel(ctx, "", time.Second)
 	_, err4 := c.Output(ctx, "", 0)
 	for _, err := range []error{err1, err2, err3, err4} {
-		if err == nil || !strings.Contains(err.Error(), "the name of the job is empty") {
+		if err == nil || !strings.Contains(err.Error(), "the job name is empty") {
 			t.Errorf("a job without a name: %v", err)
 		}
 	}
@@ -168,20 +175,20 @@ func TestJobRequestsAreChecked(t *testing.T) {
 	h := NewServer(fake{}, nil).Handler(nil)
 	for _, c := range []struct{ method, path, body, says string }{
 		{"POST", "/v1/jobs", `{"must": ["command"], "command": []}`, `unknown field \"command\"`},
-		{"POST", "/v1/jobs", `{} {}`, "more than a job"},
-		{"POST", "/v1/jobs", `no`, "the body is no job"},
-		{"GET", "/v1/jobs/n/1.1?from=-1", "", "from: -1 is no number"},
-		{"GET", "/v1/jobs/n/1.1?limit=1001", "", "limit: 1001 is no number from 0 to 1000"},
-		{"POST", "/v1/jobs/n/1.1/wait?timeout=soon", "", "timeout: soon is no number"},
-		{"GET", "/v1/jobs/n/1.1/wait", "", "GET is not for"},
+		{"POST", "/v1/jobs", `{} {}`, "extra data after the job"},
+		{"POST", "/v1/jobs", `no`, "the request body is not a valid job"},
+		{"GET", "/v1/jobs/n/1.1?from=-1", "", "from: -1 is not a number"},
+		{"GET", "/v1/jobs/n/1.1?limit=1001", "", "limit: 1001 is not a number from 0 to 1000"},
+		{"POST", "/v1/jobs/n/1.1/wait?timeout=soon", "", "timeout: soon is not a number"},
+		{"GET", "/v1/jobs/n/1.1/wait", "", "GET is not allowed for"},
 		{"GET", "/v1/jobs/", "", "there is no /v1/jobs/"},
-		{"GET", "/v1/jobs/n/1.1/output?task=x", "", "task: x is no number"},
-		{"GET", "/v1/jobs/n/1.1/outputs?seen=3", "", "begin with 0"},
-		{"GET", "/v1/explain", "", "say which task"},
+		{"GET", "/v1/jobs/n/1.1/output?task=x", "", "task: x is not a number"},
+		{"GET", "/v1/jobs/n/1.1/outputs?seen=3", "", "start with 0"},
+		{"GET", "/v1/explain", "", "no task was given"},
 		{"POST", "/v1/decide", `{"zone": "eu", "must": ["zone"]}`, `unknown field \"zone\"`},
-		{"POST", "/v1/decide", `{} {}`, "more than a task"},
-		{"GET", "/v1/decide", "", "GET is not for"},
-		{"POST", "/v1/guest", "", "for runs"},
+		{"POST", "/v1/decide", `{} {}`, "extra data after the decision request"},
+		{"GET", "/v1/decide", "", "GET is not allowed for"},
+		{"POST", "/v1/guest", "", "only for connections from"},
 	} {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequest(c.method, c.path, strings.NewReader(c.body)))
@@ -206,7 +213,7 @@ func TestRunsConnection(t *testing.T) {
 		t.Errorf("%q, %v", line, err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	if err := ofTheFirstRelease(c.socket); err == nil || !strings.Contains(err.Error(), "earlier release") {
+	if err := ofTheFirstRelease(c.socket); err == nil || !strings.Contains(err.Error(), "older release") {
 		t.Errorf("a run of the first release gets %v", err)
 	}
 	const token = "0123456789abcdef"
@@ -372,9 +379,9 @@ func TestUnknownFieldsAreSkipped(t *testing.T) {
 		{commands + `, "colour": 1, "must": ["colour"]}`, ``, `unknown field \"colour\"`},
 		{commands + `, "must": ["commands.shell"]}`, ``, `unknown field \"commands.shell\"`},
 		{commands + `, "must": ["name.first"]}`, ``, `unknown field \"name.first\"`},
-		{commands + `, "must": "colour"}`, ``, `must: a list of fields is expected`},
-		{commands + `, "colour": 1, "name": 5}`, `"colour"`, `the body is no job: `},
-		{commands + `, "colour": 1} {}`, `"colour"`, `more than a job`},
+		{commands + `, "must": "colour"}`, ``, `must: expected a list of field names`},
+		{commands + `, "colour": 1, "name": 5}`, `"colour"`, `the request body is not a valid job: `},
+		{commands + `, "colour": 1} {}`, `"colour"`, `extra data after the job`},
 	} {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequest("POST", "/v1/jobs", strings.NewReader(c.body)))
@@ -391,7 +398,7 @@ func TestARefusalNamesSkippedFields(t *testing.T) {
 	NewServer(fake{}, nil).Handler(nil).ServeHTTP(w, httptest.NewRequest("POST", "/v1/jobs", body))
 	var e Error
 	err := json.Unmarshal(w.Body.Bytes(), &e)
-	const hint = `this release does not know "command" and skipped it: see docs/api.md`
+	const hint = `this release does not support "command" and ignored it: see docs/api.md`
 	if err != nil || w.Code != http.StatusBadRequest || e.Hint != hint {
 		t.Errorf("%d %s, %v", w.Code, w.Body, err)
 	}
@@ -413,7 +420,7 @@ func TestAnOlderNodeIsNamed(t *testing.T) {
 	older.Start()
 	defer older.Close()
 	_, err = NewClient(socket).Submit(t.Context(), Submission{})
-	const want = `is of an older release, which does not know "colour": restart the node with this release, or leave out what needs it`
+	const want = `runs an older release of filch, which does not support "colour": restart the node with this release, or remove the option that needs it`
 	if err == nil || !strings.HasSuffix(err.Error(), want) || !errors.As(err, new(*Error)) {
 		t.Errorf("it says %v", err)
 	}

@@ -18,7 +18,7 @@ import (
 	"time"
 )
 
-// A JobBackend is the part of a node that has jobs. IDs have the form that users see.
+// A JobBackend is the part of a node that manages jobs. IDs are in the form that users see.
 type JobBackend interface {
 	FilesBackend
 	Submit(context.Context, Submission) (Job, error)
@@ -26,66 +26,71 @@ type JobBackend interface {
 	SubmitTogether(context.Context, []Submission) ([]Job, error)
 	Jobs(context.Context) ([]Job, error)
 	Job(ctx context.Context, id string, from, most int) (JobDetail, error)
-	// Wait returns when the job has ended, or ctx is done; the job's state shows which. With stuck it also returns when the job is JobStuck.
+	// Wait returns when the job has ended or ctx is done; the job's state shows which. If stuck is true, it also
+	// returns when the job is JobStuck.
 	Wait(ctx context.Context, id string, stuck bool) (Job, error)
-	// Cancel returns when the job has stopped, or with its present state when ctx is done.
+	// Cancel cancels a job and waits until it has stopped. If ctx is done first, it returns the current state.
 	Cancel(ctx context.Context, id string) (Cancelled, error)
-	// Continue has a job go on that came back paused.
+	// CancelJobs is like Cancel for several of this node's jobs. The result omits jobs that it did not cancel.
+	CancelJobs(ctx context.Context, ids []string) (map[string]Cancelled, error)
+	// Continue resumes a paused job.
 	Continue(ctx context.Context, id string) (Job, error)
-	// Retry runs tasks of a job again that have ended, as a new job.
+	// Retry resubmits finished tasks of a job as a new job.
 	Retry(ctx context.Context, id string, which Retrying) (Job, error)
-	// Owner returns the submitter of a job of this node, as Submission.By.
+	// Owner returns the submitter of one of this node's jobs, in the form of Submission.By.
 	Owner(id string) (string, error)
 	Output(ctx context.Context, id string, index int) (Output, error)
-	// Outputs returns tasks that ended after the first ones, as soon as there are any, or none when ctx is done. With seen, it also returns as soon as tasks that run
-	// have printed more than that, and changes seen.
+	// Outputs skips the first after finished tasks and returns later tasks as soon as there are any, or none when ctx
+	// is done. If seen is not nil, it also returns when running tasks have printed more, and it updates seen.
 	Outputs(ctx context.Context, id string, after int, wanted Tasks, seen *Seen) (Outputs, error)
-	// Take goes on with a job that has lost its home, at this node. force does so although that is not sure.
+	// Take makes this node the new home of a job that has lost its home. With force, it does so even if the old home
+	// may still be running the job.
 	Take(ctx context.Context, id string, force bool) (Taken, error)
-	// Follow returns the job that goes on with a job elsewhere, as far as the node knows; "": none.
+	// Follow returns the ID under which a moved job continues, or "" if the node knows of none.
 	Follow(id string) string
 	Explain(ctx context.Context, task string) (Explanation, error)
 	Decide(context.Context, Deciding) (Decision, error)
 	Steals(context.Context) (Steals, error)
 	Runs(context.Context) ([]Run, error)
-	// TryLimits runs a command with limits, which is no job, and returns what it finds.
+	// TryLimits runs a test command with resource limits, outside any job, and returns the findings.
 	TryLimits(context.Context) Limits
-	// Activity returns what the node runs, whatever the home of the tasks.
+	// Activity returns the tasks that the node is running, regardless of their home.
 	Activity(context.Context) (Activity, error)
-	// BriefActivity leaves out Use and the memory of tasks, for which the node reads the list of all processes.
+	// BriefActivity is like Activity, but omits Use and the tasks' memory, which require scanning all processes.
 	BriefActivity(context.Context) (Activity, error)
-	// Session serves a connection of a process that has its job's home at the node, until it ends.
+	// Session serves the connection of a process that uses this node as its job's home, until the connection ends.
 	Session(context.Context, net.Conn) error
-	// Files serves a connection of a process that has files for peers, until it ends.
+	// Files serves the connection of a process that offers files to peers, until the connection ends.
 	Files(context.Context, net.Conn) error
 }
 
 // Limits of jobs in the API.
 const (
-	maxSubmission = 256 << 20        // bytes of a job: a million commands of some words
-	submitTimeout = 2 * time.Minute  // for those to arrive
-	maxWait       = 25 * time.Second // that a request waits for a job; then the client repeats it
-	maxPage       = 1000             // tasks of a page
+	maxSubmission = 256 << 20        // bytes in a job: enough for a million short commands
+	submitTimeout = 2 * time.Minute  // for a submission to arrive
+	maxWait       = 25 * time.Second // longest wait for a job; the client then repeats the request
+	maxPage       = 1000             // tasks per page
 	defaultPage   = 100
-	maxRuns       = 64 // at once, so that other requests are still answered; each may have some more connections for its files
+	// maxRuns limits concurrent runs, so that connections remain for other requests. Each run may open a few more
+	// connections for its files.
+	maxRuns = 64
 )
 
 // Protocols that a connection can be upgraded to.
 const (
-	RunProtocol   = "filch-run/1"   // of a run that has its home at the node
-	filesProtocol = "filch-files/1" // of a run that has files for peers: see package carry
-	guestProtocol = "filch-guest/1" // of a run of the first release, which had its home itself
+	RunProtocol   = "filch-run/1"   // for a run that has the node as its home
+	filesProtocol = "filch-files/1" // for a run that offers files to peers; see package carry
+	guestProtocol = "filch-guest/1" // for a run of the first release, which was its own home
 )
 
 func badRequest(format string, args ...any) error {
 	return &Error{http.StatusBadRequest, fmt.Sprintf(format, args...), ReasonBadRequest, seeDocs}
 }
 
-// seeDocs is the hint of a request that is not as the API wants it.
+// seeDocs is the hint for a malformed request.
 const seeDocs = "see docs/api.md"
 
-// jobPath splits /v1/jobs/HOME/1.2/VERB. An ID may contain a slash, escaped or
-// not.
+// jobPath splits /v1/jobs/HOME/1.2/VERB into the job's ID and the verb. An ID may contain a slash, escaped or not.
 func jobPath(r *http.Request) (id, verb string) {
 	rest := strings.TrimPrefix(r.URL.Path, "/"+Version+"/jobs/")
 	for _, v := range []string{"wait", "cancel", "output", "outputs", "continue", "take", "retry", "results", "taken", "fetch"} {
@@ -129,7 +134,7 @@ func (s *Server) submit(w http.ResponseWriter, r *http.Request) error {
 }
 
 func tooLarge() error {
-	return &Error{http.StatusRequestEntityTooLarge, "the request's body is too large or did not arrive", ReasonTooLarge, ""}
+	return &Error{http.StatusRequestEntityTooLarge, "the request body is too large or incomplete", ReasonTooLarge, ""}
 }
 
 func (s *Server) listJobs(w http.ResponseWriter, r *http.Request) error {
@@ -140,7 +145,7 @@ func (s *Server) listJobs(w http.ResponseWriter, r *http.Request) error {
 	return answer(w, Jobs{Jobs: j, Left: s.jobs.Left(), Room: s.jobs.Room()}, err)
 }
 
-// job answers requests about one job.
+// job serves requests about one job.
 func (s *Server) job(w http.ResponseWriter, r *http.Request) error {
 	id, verb := jobPath(r)
 	q := r.URL.Query()
@@ -149,7 +154,7 @@ func (s *Server) job(w http.ResponseWriter, r *http.Request) error {
 		t, err := s.jobs.Take(r.Context(), id, q.Get("force") == "true")
 		return answer(w, t, err)
 	}
-	if verb == "fetch" { // whatever node has the job
+	if verb == "fetch" { // served locally, wherever the job's home is
 		if err := s.mayTouch(r, id, verb); err != nil {
 			return err
 		}
@@ -177,7 +182,7 @@ func (s *Server) job(w http.ResponseWriter, r *http.Request) error {
 		}, id)
 		return answer(w, j, err)
 	case "cancel":
-		// The cancel holds even if the client disconnects.
+		// The cancellation takes effect even if the client disconnects.
 		c, err := withPatience(w, r, q, s.jobs.Cancel, id)
 		return answer(w, c, err)
 	case "continue":
@@ -215,7 +220,7 @@ func (s *Server) job(w http.ResponseWriter, r *http.Request) error {
 	return answer(w, d, err)
 }
 
-// outputs answers with what tasks have printed, as soon as there is some.
+// outputs responds with the output of a job's tasks as soon as any is available.
 func (s *Server) outputs(w http.ResponseWriter, r *http.Request, id string) error {
 	q := r.URL.Query()
 	after, err := number(q, "after", 0, 0, 1<<31-1)
@@ -238,7 +243,7 @@ func (s *Server) outputs(w http.ResponseWriter, r *http.Request, id string) erro
 	return answer(w, o, err)
 }
 
-// withPatience calls f with the time that the query's timeout allows.
+// withPatience calls f with a context that expires after the query's timeout parameter.
 func withPatience[T any](w http.ResponseWriter, r *http.Request, q url.Values, f func(context.Context, string) (T, error), id string) (v T, err error) {
 	within, err := seconds(q, "timeout", maxWait, maxWait)
 	if err != nil {
@@ -250,7 +255,8 @@ func withPatience[T any](w http.ResponseWriter, r *http.Request, q url.Values, f
 	return f(ctx, id)
 }
 
-// seconds returns a time of a query, at most most.
+// seconds parses the query parameter name as a duration in seconds, capped at most. It returns usual if the parameter
+// is absent.
 func seconds(q url.Values, name string, usual, most time.Duration) (time.Duration, error) {
 	text := q.Get(name)
 	if text == "" {
@@ -258,7 +264,7 @@ func seconds(q url.Values, name string, usual, most time.Duration) (time.Duratio
 	}
 	n, err := strconv.ParseFloat(text, 64)
 	if err != nil || !(n >= 0) {
-		return 0, badRequest("%s: %s is no number of seconds", name, clip(text))
+		return 0, badRequest("%s: %s is not a number of seconds", name, clip(text))
 	}
 	return min(most, time.Duration(min(n, most.Seconds())*float64(time.Second))), nil
 }
@@ -270,7 +276,7 @@ func number(q url.Values, name string, usual, least, most int) (int, error) {
 	}
 	n, err := strconv.Atoi(text)
 	if err != nil || n < least || n > most {
-		return 0, badRequest("%s: %s is no number from %d to %d", name, clip(text), least, most)
+		return 0, badRequest("%s: %s is not a number from %d to %d", name, clip(text), least, most)
 	}
 	return n, nil
 }
@@ -282,7 +288,7 @@ func (s *Server) explain(w http.ResponseWriter, r *http.Request) error {
 		which = job + "/" + which
 	}
 	if which == "" {
-		return badRequest("say which task: ?task=JOB/INDEX, or ?job=JOB&task=INDEX")
+		return badRequest("no task was given: use ?task=JOB/INDEX, or ?job=JOB&task=INDEX")
 	}
 	e, err := s.jobs.Explain(r.Context(), which)
 	return answer(w, e, err)
@@ -297,7 +303,7 @@ func (s *Server) tryLimits(w http.ResponseWriter, r *http.Request) error {
 	return answer(w, s.jobs.TryLimits(r.Context()), nil)
 }
 
-// visit passes the connection to the node: the data behind the request is not HTTP.
+// visit upgrades the connection of a "filch run" and hands it over to the node.
 func (s *Server) visit(w http.ResponseWriter, r *http.Request) error {
 	protocol, serve := RunProtocol, s.jobs.Session
 	switch asked := r.Header.Get("Upgrade"); {
@@ -307,7 +313,7 @@ func (s *Server) visit(w http.ResponseWriter, r *http.Request) error {
 		protocol, serve = guestProtocol, refuseGuest
 	case !strings.EqualFold(asked, RunProtocol):
 		w.Header().Set("Upgrade", RunProtocol)
-		return &Error{http.StatusUpgradeRequired, "this path is for runs", ReasonBadRequest, "send Connection: Upgrade and Upgrade: " + RunProtocol}
+		return &Error{http.StatusUpgradeRequired, `this path is only for connections from "filch run"`, ReasonBadRequest, "send Connection: Upgrade and Upgrade: " + RunProtocol}
 	}
 	c := http.NewResponseController(w)
 	s.hosting.Add(1)
@@ -316,7 +322,7 @@ func (s *Server) visit(w http.ResponseWriter, r *http.Request) error {
 	case s.visitors <- struct{}{}:
 		defer func() { <-s.visitors }()
 	default:
-		return &Error{http.StatusTooManyRequests, "too many runs are here already", ReasonBusy, "end some"}
+		return &Error{http.StatusTooManyRequests, "too many runs are connected to this node", ReasonBusy, "wait for some to finish, or stop them"}
 	}
 	conn, buffered, err := c.Hijack()
 	if err != nil {
@@ -324,46 +330,48 @@ func (s *Server) visit(w http.ResponseWriter, r *http.Request) error {
 	}
 	defer conn.Close()
 	if buffered.Reader.Buffered() > 0 {
-		return nil // the client sent data before the answer, so its protocol is unclear
+		return nil // the client sent data before the response, so its protocol is unclear
 	}
 	_ = conn.SetDeadline(time.Time{})
 	if _, err := io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: "+protocol+"\r\n\r\n"); err != nil {
 		return nil
 	}
-	// net/http ends the context of a hijacked request with the server's.
+	// net/http cancels the context of a hijacked request when the server's base context is cancelled.
 	if err := serve(r.Context(), conn); err != nil && r.Context().Err() == nil {
-		s.log.Info("a run's connection has failed", "err", err)
+		s.log.Info("the connection to a \"filch run\" process failed", "err", err)
 	}
 	return nil
 }
 
-// refuseGuest tells a run of the first release, in that one's protocol, why it has to execute its commands itself.
+// refuseGuest refuses a run of the first release in that release's protocol, giving the reason why the run must execute
+// its commands itself.
 func refuseGuest(_ context.Context, conn net.Conn) error {
-	const why = "this filch is of an earlier release than the node of this machine"
+	const why = "this filch is an older release than the node on this machine"
 	if err := conn.SetDeadline(time.Now().Add(answerTimeout)); err != nil {
 		return err
 	}
-	if _, err := conn.Read(make([]byte, 1<<10)); err != nil { // the run introduces itself
+	if _, err := conn.Read(make([]byte, 1<<10)); err != nil { // the run's greeting
 		return err
 	}
 	_, err := io.WriteString(conn, "filch-guest\n\x02\x00"+string(rune(1+len(why)))+"\x01"+why)
 	return err
 }
 
-// Requests of clients of other releases: they may have fields that the node does not know.
+// Requests from clients of other releases may contain fields that this node does not know.
 
-// skippedHeader lists, in an answer, the fields of the request that the node has skipped.
+// skippedHeader is the response header that lists the request fields that the node ignored.
 const skippedHeader = "Filch-Skipped"
 
-// readBody reads a request's body, which is one T. Fields that T does not have are skipped and named in the answer's headers, except
-// those in the list "must": "zone", or "commands.shell" for a field inside another.
+// readBody decodes a request body of up to most bytes as one T. Unknown fields are ignored and listed in skippedHeader,
+// unless the body's "must" list names them, which is an error. An entry in that list looks like "zone", or
+// "commands.shell" for a nested field.
 func readBody[T any](w http.ResponseWriter, r *http.Request, most int64, what string) (v T, err error) {
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, most))
 	if errors.As(err, new(*http.MaxBytesError)) {
 		return v, tooLarge()
 	}
 	if err != nil {
-		return v, badRequest("the body is no %s: %s", what, clip(err.Error()))
+		return v, badRequest("the request body is not a valid %s: %s", what, clip(err.Error()))
 	}
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
@@ -376,30 +384,30 @@ func readBody[T any](w http.ResponseWriter, r *http.Request, most int64, what st
 		err = d.Decode(&v)
 	}
 	if err != nil {
-		return v, badRequest("the body is no %s: %s", what, clip(err.Error()))
+		return v, badRequest("the request body is not a valid %s: %s", what, clip(err.Error()))
 	}
 	if _, err := d.Token(); err != io.EOF {
-		return v, badRequest("there is more than a %s in the body", what)
+		return v, badRequest("the request body has extra data after the %s", what)
 	}
 	return v, nil
 }
 
-// skipUnknown lists the fields of a body that T does not have, and refuses the body if one of them is required.
+// skipUnknown lists the body's fields that T lacks in skippedHeader. It returns an error if "must" names such a field.
 func skipUnknown[T any](w http.ResponseWriter, b []byte) error {
 	var wish struct {
 		Must []string `json:"must"`
 	}
 	if err := json.NewDecoder(bytes.NewReader(b)).Decode(&wish); err != nil {
-		return badRequest("must: a list of fields is expected: %s", clip(err.Error()))
+		return badRequest("must: expected a list of field names: %s", clip(err.Error()))
 	}
 	for _, field := range wish.Must {
 		if !hasField(reflect.TypeFor[T](), field) {
-			return &Error{http.StatusBadRequest, fmt.Sprintf("unknown field %q, which the request requires", clip(field)), ReasonBadRequest,
-				"ask a node of a newer release, or leave the field out"}
+			return &Error{http.StatusBadRequest, fmt.Sprintf("unknown field %q, which the request marks as required", clip(field)), ReasonBadRequest,
+				"use a node with a newer release, or remove the field"}
 		}
 	}
 	var all map[string]unread
-	_ = json.NewDecoder(bytes.NewReader(b)).Decode(&all) // it is an object, because it had a field
+	_ = json.NewDecoder(bytes.NewReader(b)).Decode(&all) // b is an object, because it had an unknown field
 	var skipped []string
 	for _, field := range slices.Sorted(maps.Keys(all)) {
 		if field != "must" && !hasField(reflect.TypeFor[T](), field) {
@@ -412,13 +420,14 @@ func skipUnknown[T any](w http.ResponseWriter, b []byte) error {
 	return nil
 }
 
-// unread skips a value of JSON.
+// unread discards a JSON value.
 type unread struct{}
 
 // UnmarshalJSON implements json.Unmarshaler.
 func (*unread) UnmarshalJSON([]byte) error { return nil }
 
-// hasField reports whether a struct has a field of that name in JSON; a dot leads into the struct, or the list of structs, of a field.
+// hasField reports whether struct type t has a field with the JSON name path. A dot in path descends into a nested
+// struct or slice of structs.
 func hasField(t reflect.Type, path string) bool {
 	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
 		t = t.Elem()
@@ -428,14 +437,15 @@ func hasField(t reflect.Type, path string) bool {
 	}
 	first, rest, deeper := strings.Cut(path, ".")
 	for _, f := range reflect.VisibleFields(t) {
-		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" && strings.EqualFold(name, first) { // as encoding/json reads it
+		// Ignore case, as encoding/json does.
+		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" && strings.EqualFold(name, first) {
 			return !deeper || hasField(f.Type, rest)
 		}
 	}
 	return false
 }
 
-// unknownField returns the name of the unknown field in an error of the decoder, or "".
+// unknownField returns the field name from the JSON decoder's "unknown field" error, or "" for any other error.
 func unknownField(err error) string {
 	if err == nil {
 		return ""
@@ -446,11 +456,11 @@ func unknownField(err error) string {
 	return name
 }
 
-// explained rewrites the error of an older node that refuses a field, so that it names the cause and what to do.
+// explained rewrites an older node's error about an unknown field, so that it gives the cause and the remedy.
 func (e *Error) explained(socket string) *Error {
 	if field := unknownField(errors.New(e.Message)); field != "" && e.Status == http.StatusBadRequest {
-		e.Message = fmt.Sprintf("the node at %s is of an older release, which does not know %q", socket, field)
-		e.Hint = "restart the node with this release, or leave out what needs it"
+		e.Message = fmt.Sprintf("the node at %s runs an older release of filch, which does not support %q", socket, field)
+		e.Hint = "restart the node with this release, or remove the option that needs it"
 	}
 	return e
 }

@@ -8,14 +8,14 @@ import (
 // States of a job and of a task. A task is waiting or running until it has its one outcome.
 const (
 	JobRunning   = "running"   // some task has no outcome yet
-	JobPaused    = "paused"    // as running, but no task starts: see Job.Paused
+	JobPaused    = "paused"    // like JobRunning, but no task starts; see Job.Paused
 	JobDone      = "done"      // all tasks are done
 	JobFailed    = "failed"    // it ended, and some tasks failed
 	JobCancelled = "cancelled" // it was cancelled before it ended
-	JobCutOff    = "cut off"   // it has copies, and waits until more than half of the nodes that have it answer
-	JobStuck     = "stuck"     // the tasks that it waits for were not done, as Job.Waits says; it goes on when they are retried
-	JobMoved     = "moved"     // it goes on at another node, as Job.Next
-	JobLost      = "lost"      // its records are not on its node's disk any more
+	JobCutOff    = "cut off"   // it has replicas and waits for a majority of the nodes that store it
+	JobStuck     = "stuck"     // its dependencies did not succeed (Job.Waits); it resumes when they are retried
+	JobMoved     = "moved"     // it continues on another node as Job.Next
+	JobLost      = "lost"      // its records are no longer on its node's disk
 
 	TaskWaiting   = "waiting"
 	TaskRunning   = "running"
@@ -28,66 +28,71 @@ const (
 type Submission struct {
 	Demands
 	Commands []Command `json:"commands"`
-	Dir      string    `json:"dir,omitempty"` // absolute; needed unless Anywhere
+	Dir      string    `json:"dir,omitempty"` // absolute; required unless Anywhere is set
 	Anywhere bool      `json:"anywhere,omitempty"`
-	// Env is "NAME=value": the whole environment, or with Anywhere what is declared.
+	// Env holds "NAME=value" strings: the whole environment or, with Anywhere, only the declared variables.
 	Env            []string   `json:"env,omitempty"`
-	Umask          *int       `json:"umask,omitempty"` // null: the node's
+	Umask          *int       `json:"umask,omitempty"` // nil means the node's umask
 	TimeoutSeconds float64    `json:"timeout_seconds,omitempty"`
-	AutoMemory     bool       `json:"auto_memory,omitempty"` // as much as such commands have used before, as "filch submit --mem auto"
-	Gang           int        `json:"gang,omitempty"`        // so many commands in a row start together, or none
-	At             *time.Time `json:"at,omitempty"`          // none starts before
-	Keep           bool       `json:"keep,omitempty"`        // a node that is cut off finishes its running tasks
+	AutoMemory     bool       `json:"auto_memory,omitempty"` // as "filch submit --mem auto": use past peaks
+	Gang           int        `json:"gang,omitempty"`        // consecutive commands that must start together
+	At             *time.Time `json:"at,omitempty"`          // earliest start time
+	Keep           bool       `json:"keep,omitempty"`        // a disconnected node finishes its running tasks
 	Private        bool       `json:"private,omitempty"`     // other users and nodes see only its name and counts
-	RawDir         []byte     `json:"dir_base64,omitempty"`  // in place of Dir, where that is not UTF-8; Client sets them
+	RawDir         []byte     `json:"dir_base64,omitempty"`  // replaces Dir if that is not UTF-8; set by Client
 	RawEnv         [][]byte   `json:"env_base64,omitempty"`
-	Copies         int        `json:"copies,omitempty"` // other nodes that keep its records, so that one can go on with it
-	Carry          bool       `json:"carry,omitempty"`  // the files of Dir that a command opens go along, and what it changes there comes back
-	Send           []string   `json:"send,omitempty"`   // patterns of the files that go along with Carry; null: all
-	Fetch          []string   `json:"fetch,omitempty"`  // the same of those that come back
-	Show           []string   `json:"show,omitempty"`   // with Carry: further paths that commands may read and change; "all" is everything
-	// Proof is for a job that is left with another node: a file in Dir, which that node must find. "filch submit" makes it.
+	Copies         int        `json:"copies,omitempty"` // number of replicas on other nodes
+	Carry          bool       `json:"carry,omitempty"`  // send the files in Dir that commands open; copy changes back
+	Send           []string   `json:"send,omitempty"`   // patterns of the files that Carry sends; nil means all
+	Fetch          []string   `json:"fetch,omitempty"`  // patterns of the files that Carry copies back; nil means all
+	Show           []string   `json:"show,omitempty"`   // with Carry, more paths to read and write, or "all"
+	// Proof is a file in Dir that the home must find if the job is submitted to another node. "filch submit" creates
+	// it.
 	Proof *DirProof `json:"proof,omitempty"`
-	// Array has the one command run for each number, which stands where the command has a NUL.
+	// Array runs the single command once for each number, which replaces every NUL in the command.
 	Array *Array `json:"array,omitempty"`
-	// Together are jobs that are submitted in place of this one: all of them, or none. After and Along of each name jobs before it in the list, by index. The tasks of
-	// these have to be done before its own start: all of them, or only the one of the same index.
+	// Values, if not nil, turns Commands into templates and holds each task's values. See CommandTable.
+	Values []byte `json:"values_base64,omitempty"`
+	// Together lists jobs that are submitted atomically instead of this one. In each of them, After and Along hold
+	// indices of earlier jobs in the list. A task starts only when all tasks of the After jobs have succeeded, as well
+	// as the task with its own index in each Along job.
 	Together []Submission `json:"together,omitempty"`
 	After    []int        `json:"after,omitempty"`
 	Along    []int        `json:"along,omitempty"`
-	// By is the submitter that another member names; nil: the node's own user.
+	// By is the submitter, as named by a forwarding member or a group socket. It is nil for the node's own user.
 	By *string `json:"-"`
-	// Files are those of a job that another member sends, with From as its ID: see FilesBackend.
+	// Files locates the files of a job that another member sends, and From is that member's ID. See FilesBackend.
 	Files *SentFiles `json:"files,omitempty"`
 	From  string     `json:"-"`
-	// Guest: By is another user of this machine, at the socket of a group.
+	// Guest reports that By is another user of this machine, and that the job arrived over a group socket.
 	Guest bool `json:"-"`
 }
 
-// An Array is the numbers from First to Last.
+// An Array is the range of numbers from First to Last, inclusive.
 type Array struct {
 	First uint64 `json:"first"`
 	Last  uint64 `json:"last"`
 }
 
-// Submitted is the answer to POST /v1/jobs.
+// Submitted is the response to POST /v1/jobs.
 type Submitted struct {
-	Job            // the last, if there are several
-	Together []Job `json:"together,omitempty"` // all of them
+	Job            // the last job, if there are several
+	Together []Job `json:"together,omitempty"` // all jobs
 }
 
-// A DirProof is a file that proves a directory: its name and content are known only where the directory is.
+// A DirProof proves that two nodes share a directory. It describes a file in that directory whose name and content are
+// otherwise unknown.
 type DirProof struct {
 	File    string `json:"file"`
 	Content []byte `json:"content"`
 }
 
-// Command is one task of a Submission. Argv is executed as it is; Line goes to a shell if
-// there is no Argv, or if a shell would treat it differently.
+// Command is one task of a Submission. Argv is executed directly. Line is passed to a shell if Argv is empty, or if a
+// shell would interpret Line differently.
 type Command struct {
 	Argv    []string `json:"argv,omitempty"`
 	Line    string   `json:"line,omitempty"`
-	RawArgv [][]byte `json:"argv_base64,omitempty"` // in place of Argv, where that is not UTF-8; Client sets them
+	RawArgv [][]byte `json:"argv_base64,omitempty"` // replaces Argv if that is not UTF-8; set by Client
 	RawLine []byte   `json:"line_base64,omitempty"`
 }
 
@@ -102,167 +107,177 @@ type Job struct {
 	Done      int    `json:"done"`
 	Failed    int    `json:"failed"`
 	Cancelled int    `json:"cancelled"`
-	Running   int    `json:"running,omitempty"` // tasks, as far as the home knows: what another node has counts, up to its number of cores
-	// LeftSeconds is how long the job takes if it goes on as since its first task started, and LeftRange the least and the most that
-	// its pace so far suggests. Both are null if too few tasks have ended, or the pace is too uneven.
+	Running   int    `json:"running,omitempty"` // the home's estimate: another node's tasks count up to its cores
+	// LeftSeconds estimates the remaining time from the pace since the first task started, and LeftRange gives its
+	// lower and upper bounds. Both are nil if too few tasks have ended or the pace is too uneven.
 	LeftSeconds *float64    `json:"left_seconds,omitempty"`
 	LeftRange   *[2]float64 `json:"left_range_seconds,omitempty"`
 
 	Nice      int        `json:"nice"`
 	Submitted time.Time  `json:"submitted"`
-	Ended     *time.Time `json:"ended"`             // null while it runs
-	Durable   bool       `json:"durable,omitempty"` // it survives its node
-	Paused    string     `json:"paused,omitempty"`  // why none of its tasks starts
-	Resumes   bool       `json:"resumes,omitempty"` // it goes on by itself when that is over; else a user has to say so
-	Next      string     `json:"next,omitempty"`    // the job that goes on with it, if its state is moved
-	// Begins is before which time none of its tasks starts; nil once that has come, or the job has been told to go on.
+	Ended     *time.Time `json:"ended"`             // nil until the job ends
+	Durable   bool       `json:"durable,omitempty"` // it survives a restart of its node
+	Paused    string     `json:"paused,omitempty"`  // why the job is paused
+	Resumes   bool       `json:"resumes,omitempty"` // the pause ends automatically, without a user's action
+	Next      string     `json:"next,omitempty"`    // the successor's ID, if State is JobMoved
+	// Begins is the earliest start time. It is nil once that time has passed or the job has been continued.
 	Begins *time.Time `json:"begins,omitempty"`
-	// Waits is why none of its tasks runs, such as "gpu: 2 of 2 here in use by lab/vision, …"; "": one does, or it has ended.
+	// Waits explains why no task is running, such as "gpu: 2 of 2 here in use by lab/vision, …". It is empty if a task
+	// is running or the job has ended.
 	Waits string `json:"waits,omitempty"`
-	// NextWaits is why no further task starts while some run; "": all have started.
+	// NextWaits explains why no further task starts while some are running. It is empty if all have started.
 	NextWaits string `json:"next_waits,omitempty"`
-	// Sender is the node whose machine has sent the job's files along; "": none. Results is of how many tasks what they have made waits for it here.
+	// Sender is the node that sent the job's files, if any. Results counts the tasks whose results are waiting for that
+	// node to fetch them.
 	Sender  string `json:"sender,omitempty"`
 	Results int    `json:"results,omitempty"`
-	// FilesKept says that these files are still here. Results may come until they are not, also from other jobs that have them.
+	// FilesKept reports that the home still stores the sent files. Until they are deleted, more results may arrive,
+	// also from other jobs that share the files.
 	FilesKept bool `json:"files_kept,omitempty"`
-	// ResultsDeleted is of how many tasks a cancel has deleted results that had not been fetched.
+	// ResultsDeleted counts the tasks whose unfetched results were deleted by a cancellation.
 	ResultsDeleted int `json:"results_deleted,omitempty"`
-	// MemoryBytes is what is kept for each command; 0: nothing was requested.
+	// MemoryBytes is the memory reserved for each command, or 0 if none was requested.
 	MemoryBytes int64 `json:"memory_bytes,omitempty"`
-	// User is the name of the user that submitted it, and Tenant that of --as. "": not known, or hidden from the caller.
+	// User is the submitter's name, and Tenant is the value of --as. They are empty if unknown or hidden from the
+	// caller.
 	User   string `json:"user,omitempty"`
 	Tenant string `json:"tenant,omitempty"`
+	// Share is nil unless the job holds cores or waits for some.
+	Share *Share `json:"share,omitempty"`
 }
 
-// Taken is the answer to POST /v1/jobs/ID/take.
+// Taken is the response to POST /v1/jobs/ID/take.
 type Taken struct {
-	Job         string   `json:"job"`          // that goes on with the one that was taken, here or, if WaitSeconds is 0, where another node was first
-	Was         string   `json:"was"`          // the one that was asked for
-	WaitSeconds float64  `json:"wait_seconds"` // until its tasks start: commands of the former home have ended by then
-	Silent      []string `json:"silent"`       // nodes that had the job and do not answer
+	// Job is the successor's ID. If WaitSeconds is 0, another node took the job first and is the successor's home.
+	Job         string   `json:"job"`
+	Was         string   `json:"was"`          // the job in the request
+	WaitSeconds float64  `json:"wait_seconds"` // until tasks start; the old home's commands end by then
+	Silent      []string `json:"silent"`       // nodes that stored the job and did not respond
 }
 
 // Retrying selects tasks for POST /v1/jobs/ID/retry.
 type Retrying struct {
 	Tasks  Tasks
-	States []string // done, failed, cancelled; none: the last two
+	States []string // done, failed or cancelled; empty means failed and cancelled
 }
 
-// Jobs is the answer to GET /v1/jobs, the oldest first.
+// Jobs is the response to GET /v1/jobs. It lists the oldest job first.
 type Jobs struct {
 	Jobs []Job `json:"jobs"`
-	// Left are those that the node's machine has left with other nodes, with their files: what they make comes back here.
+	// Left lists the jobs that this machine has sent to other nodes with their files. Their results return to it.
 	Left []Job `json:"left,omitempty"`
-	// Room is how many bytes of files there may come here with jobs of other machines.
+	// Room is the number of bytes available for the files of other machines' jobs.
 	Room int64 `json:"room_bytes,omitempty"`
 }
 
-// Task is the outcome of a job's task, or its present state.
+// Task describes a task's outcome, or its current state if it has none.
 type Task struct {
 	ID         string     `json:"id"` // HOME/START.NUMBER/INDEX
 	Index      int        `json:"index"`
 	Runs       string     `json:"runs"` // the command
 	State      string     `json:"state"`
-	Exit       *int       `json:"exit"` // null without an outcome; 128 + n: signal n ended it
+	Exit       *int       `json:"exit"` // nil without an outcome; 128+n if killed by signal n
 	Reason     string     `json:"reason,omitempty"`
-	Host       string     `json:"host"` // name of the node that ran it, or runs it; "" if none does
+	Host       string     `json:"host"` // name of the executing node, if any
 	HostID     string     `json:"host_id"`
-	Attempt    uint32     `json:"attempt"`     // the number of the attempt that counted, counted per job
-	RanSeconds float64    `json:"ran_seconds"` // of a command that runs: so far
+	Attempt    uint32     `json:"attempt"`     // the attempt that produced the outcome; numbered per job
+	RanSeconds float64    `json:"ran_seconds"` // so far, if the command is still running
 	Ended      *time.Time `json:"ended"`
-	PeakBytes  int64      `json:"peak_bytes,omitempty"` // the most memory that the command has used; 0: not known
-	// FrozenFor is the tenant, or its job, that has the core of a command in state running that is frozen meanwhile; "": it is not.
+	PeakBytes  int64      `json:"peak_bytes,omitempty"` // the command's peak memory use; 0 if unknown
+	// FrozenFor names the tenant or job that has taken the core of a suspended command; State remains running. It is
+	// empty if the command is not suspended.
 	FrozenFor string `json:"frozen_for,omitempty"`
-	// Tries is how often this task was started, with failures and losses; 0: it has not ended, was cancelled, or an earlier release recorded it.
+	// Tries is the number of times the task was started, including failed and lost attempts. It is 0 if the task has
+	// not ended, was cancelled, or was recorded by an older release.
 	Tries int `json:"tries,omitempty"`
 }
 
-// LeftJobs is the whole answer to POST /v1/leave.
+// LeftJobs is the full response to POST /v1/leave.
 type LeftJobs struct {
 	Left
-	Unfinished []Job `json:"unfinished_jobs"`        // jobs that had the node as their home, and ended with it
-	Waiting    []Job `json:"waiting_jobs,omitempty"` // those that go on when it starts again
+	Unfinished []Job `json:"unfinished_jobs"`        // the node's jobs that ended with it
+	Waiting    []Job `json:"waiting_jobs,omitempty"` // its jobs that resume when it restarts
 }
 
-// JobDetail is the answer to GET /v1/jobs/ID: a page of tasks. Next is the index at which
-// the next page begins, 0 after the last.
+// JobDetail is the response to GET /v1/jobs/ID: a job with one page of its tasks. Next is the index at which the next
+// page begins, or 0 on the last page.
 type JobDetail struct {
 	Job
 	Page []Task `json:"page"`
 	Next int    `json:"next"`
 }
 
-// Output is the answer to GET /v1/jobs/ID/output: the stored output of a task. The
-// texts are base64 in JSON.
+// Output is the response to GET /v1/jobs/ID/output: the stored output of a task. JSON encodes the bytes as base64.
 type Output struct {
 	Task
 	Stdout      []byte `json:"stdout"`
 	Stderr      []byte `json:"stderr"`
-	StdoutBytes int64  `json:"stdout_bytes"` // of all that it printed
+	StdoutBytes int64  `json:"stdout_bytes"` // total printed, whether stored or not
 	StderrBytes int64  `json:"stderr_bytes"`
-	// Of a long stream the beginning and the end are kept, with a line in between that contains the number of missing bytes.
+	// A long stream is cut to its beginning and end, with a line between them that gives the number of missing bytes.
 	StdoutMissing int64  `json:"stdout_missing_bytes"`
 	StderrMissing int64  `json:"stderr_missing_bytes"`
-	Result        []byte `json:"result,omitempty"` // of a function
-	Dropped       bool   `json:"dropped"`          // a part of it is no longer stored
-	// Again: the command was started again since the reader had output of it, and this is from the beginning.
+	Result        []byte `json:"result,omitempty"` // a function's return value
+	Dropped       bool   `json:"dropped"`          // part of the output is no longer stored
+	// Again reports that the command has restarted since the reader's last request, so the output starts over.
 	Again bool `json:"again,omitempty"`
 }
 
-// Outputs is the answer to GET /v1/jobs/ID/outputs: tasks with their outputs, in the order in which they ended. After is what the next request continues with.
+// Outputs is the response to GET /v1/jobs/ID/outputs: tasks with their output, in order of completion. After is the
+// cursor for the next request.
 type Outputs struct {
 	Outputs []Output `json:"outputs"`
 	After   int      `json:"after"`
-	Over    bool     `json:"over"` // the job has ended, and nothing follows
-	// Running is what tasks have printed that have not ended, behind what the request said was seen; Seen is for the next request. Both are only for a request with
-	// seen. Of a task that ended, Outputs then has what follows behind that.
+	Over    bool     `json:"over"` // the job has ended, and no more output follows
+	// Running holds the new output of unfinished tasks, and Seen is the cursor for the next request. Both are set only
+	// if the request had a seen cursor. In that case Outputs also omits output that was already seen.
 	Running []Output `json:"running,omitempty"`
 	Seen    string   `json:"seen,omitempty"`
 }
 
-// Cancelled is the answer to POST /v1/jobs/ID/cancel.
+// Cancelled is the response to POST /v1/jobs/ID/cancel.
 type Cancelled struct {
-	Accepted bool `json:"accepted"` // no task starts any more, and each unfinished one ends as cancelled
-	Stopped  bool `json:"stopped"`  // no task of it runs on any node
-	// Unconfirmed are the nodes, by name, that vanished with tasks of it.
+	Accepted bool `json:"accepted"` // no more tasks start, and unfinished tasks end as cancelled
+	Stopped  bool `json:"stopped"`  // none of its tasks is running on any node
+	// Unconfirmed names the nodes that vanished while they held tasks of the job.
 	Unconfirmed []string `json:"unconfirmed"`
-	Unknown     bool     `json:"unknown"` // some node may still run a part of it, but it is not known which
+	Unknown     bool     `json:"unknown"` // a task may still be running on an unidentified node
 
-	ResultsDeleted int `json:"results_deleted,omitempty"` // as of Job
+	ResultsDeleted int `json:"results_deleted,omitempty"` // as in Job
 }
 
-// Explanation is the answer to GET /v1/explain: what happened to a task, and why.
+// Explanation is the response to GET /v1/explain. It describes a task's history and the reasons for it.
 type Explanation struct {
 	Task  string `json:"task"` // HOME/START.NUMBER/INDEX
-	Home  string `json:"home"` // the home's name; of a task of a "filch run" that of its node
-	Run   *Run   `json:"run"`  // the run that the task belongs to; null unless it is a "filch run"
-	Job   *Job   `json:"job"`  // null for single calls and runs
+	Home  string `json:"home"` // the home's name; for a run, the name of its node
+	Run   *Run   `json:"run"`  // nil unless the task belongs to a "filch run"
+	Job   *Job   `json:"job"`  // nil for single calls and runs
 	Runs  string `json:"runs"`
 	Kind  string `json:"kind"`
 	State string `json:"state"`
-	Ended *Task  `json:"ended"` // its outcome; null without one, and of runs
-	// Running is the task while its command runs; null else, and of runs.
+	Ended *Task  `json:"ended"` // the outcome; nil if there is none, and for runs
+	// Running describes the task while its command is running. It is nil otherwise, and for runs.
 	Running *Task    `json:"running,omitempty"`
 	Story   []string `json:"story"` // the accounts as text
-	// Accounts are the records of each process that had the task: the home's first, then those of the nodes
-	// that it was lent to.
+	// Accounts holds the record of each process that had the task: first the home, then the nodes it was lent to.
 	Accounts []Account `json:"accounts"`
-	Peers    []Peer    `json:"peers"` // the nodes in the story, as the home's node sees them now
-	// NotBegun is why no task of its job has started yet; "" if some have, or that is not known.
+	Peers    []Peer    `json:"peers"` // the nodes in Story, as the home node sees them now
+	// NotBegun explains why no task of the job has started yet. It is empty if some have or the reason is unknown.
 	NotBegun string `json:"not_begun,omitempty"`
-	// Unable are the idle nodes that cannot run the task, by reason; only while it waits.
+	// Unable lists the idle nodes that cannot run the task, grouped by reason. It is set only while the task waits.
 	Unable []Unable `json:"unable"`
-	// Hopeless is why no node can run the task at present; "" if one may.
+	// Hopeless explains why no node can currently run the task. It is empty if some node can.
 	Hopeless string `json:"hopeless"`
+	// Share belongs to the task's job or run. It is nil unless that job holds cores or waits for some.
+	Share *Share `json:"share,omitempty"`
 }
 
-// Unable is why idle nodes cannot run a waiting task.
+// Unable describes a group of idle nodes that cannot run a waiting task for one reason.
 type Unable struct {
-	Nodes  int    `json:"nodes"`  // how many
-	Name   string `json:"name"`   // of the first
+	Nodes  int    `json:"nodes"`  // number of nodes
+	Name   string `json:"name"`   // name of the first node
 	Reason string `json:"reason"` // such as "they do not accept commands"
-	Hint   string `json:"hint"`   // what to do about it
+	Hint   string `json:"hint"`   // the remedy
 }
 
 // String returns a sentence such as "2 idle nodes cannot run this: they do not accept commands (have one accept them …)".
@@ -276,90 +291,95 @@ func (u Unable) String() string {
 
 // Account is one process's record of a task.
 type Account struct {
-	By       string     `json:"by"` // name
+	By       string     `json:"by"` // the node's name
 	ByID     string     `json:"by_id"`
-	Home     bool       `json:"home"`  // the account of the task's home, which decides
+	Home     bool       `json:"home"`  // this is the home's account, which is authoritative
 	State    string     `json:"state"` // at home: queued, held or committed
 	Events   []Incident `json:"events"`
-	Older    uint64     `json:"older"`   // number of the job's forgotten events
+	Older    uint64     `json:"older"`   // number of the job's discarded events
 	Holders  []Holder   `json:"holders"` // the nodes that have it now
 	Refusals []Refusal  `json:"refusals"`
 	Waits    []string   `json:"waits"` // why it does not run; empty unless it is queued
-	// Failures count against the retries, Losses against the crash limit; Blamed are failures attributed to nodes.
+	// Failures count against the retries, and Losses against the crash limit. Blamed counts the failures that were
+	// attributed to a node rather than to the task.
 	Failures int  `json:"failures"`
 	Losses   int  `json:"losses"`
 	Blamed   int  `json:"blamed"`
-	Suspect  bool `json:"suspect"` // it was lost once, perhaps after its start, and is sent alone
+	Suspect  bool `json:"suspect"` // it was lost once, possibly after starting, and is now sent alone
 }
 
-// Incident is one event of a task.
+// Incident is one event in a task's history.
 type Incident struct {
 	Time    time.Time `json:"time"`
 	What    string    `json:"what"`    // such as "granted to", followed by the node
-	Tasks   string    `json:"tasks"`   // indices of the tasks with the same event, such as 0-63
-	Attempt uint32    `json:"attempt"` // 0: no particular one
+	Tasks   string    `json:"tasks"`   // indices of all tasks in this event, such as 0-63
+	Attempt uint32    `json:"attempt"` // 0 if the event concerns no particular attempt
 	Node    string    `json:"node"`    // name; "" if no node is involved
 	NodeID  string    `json:"node_id"`
 	Why     string    `json:"why"`
-	// Estimates are the basis of a decision where the task runs; null for other events.
+	// Estimates are the basis of a placement decision. The field is nil for other events.
 	Estimates *Estimates `json:"estimates"`
 }
 
-// Estimates are in seconds, as of the decision.
+// Estimates holds the times, in seconds, that were expected when a task was placed.
 type Estimates struct {
-	Level    string  `json:"level"`            // distance of the node; "self": the deciding node
-	Here     float64 `json:"here_seconds"`     // until the last waiting task would have started where it was
-	Queue    float64 `json:"queue_seconds"`    // until a core is free at the node
-	Transfer float64 `json:"transfer_seconds"` // to the node
+	Level    string  `json:"level"`            // distance of the node; "self" for the deciding node
+	Here     float64 `json:"here_seconds"`     // wait of the last queued task if it were not moved
+	Queue    float64 `json:"queue_seconds"`    // until a core is free on the node
+	Transfer float64 `json:"transfer_seconds"` // time to send the task to the node
 	Run      float64 `json:"run_seconds"`
 	Return   float64 `json:"return_seconds"`
-	LoadAge  float64 `json:"load_age_seconds"` // of the node's announced load
+	LoadAge  float64 `json:"load_age_seconds"` // age of the node's load report
 }
 
 // Holder is a node that has a task now.
 type Holder struct {
-	Node    string `json:"node"` // name; "": unknown after a restart
+	Node    string `json:"node"` // name; empty if unknown after a restart
 	NodeID  string `json:"node_id"`
 	Attempt uint32 `json:"attempt"`
 	State   string `json:"state"`
-	LentTo  string `json:"lent_to"` // name of the node that it was lent on to; ""
+	LentTo  string `json:"lent_to"` // name of the node that it was lent on to, if any
 }
 
-// Refusal counts how often a node did not get, or did not accept, tasks of the job, for one reason.
+// Refusal counts how often a node was denied, or declined, tasks of the job for one reason.
 type Refusal struct {
-	Node   string `json:"node"` // name; "": several nodes
+	Node   string `json:"node"` // name; empty for several nodes
 	NodeID string `json:"node_id"`
 	Reason string `json:"reason"`
-	Tasks  uint64 `json:"tasks"` // those of all times: one that waits is counted each time
+	Tasks  uint64 `json:"tasks"` // summed over all refusals, so a waiting task counts repeatedly
 	Times  uint64 `json:"times"`
 }
 
 // Run is a "filch run" on a node's machine, as the node reports it.
 type Run struct {
-	ID      string     `json:"id"`   // run-…, a new one each time
+	ID      string     `json:"id"`   // run-…, unique to each invocation
 	Name    string     `json:"name"` // --job
 	Runs    string     `json:"runs"` // its command
-	Node    string     `json:"node"` // name of the node
+	Node    string     `json:"node"` // the node's name
 	NodeID  string     `json:"node_id"`
 	Started time.Time  `json:"started"`
-	Ended   *time.Time `json:"ended"` // null while it lives
+	Ended   *time.Time `json:"ended"` // nil while it is running
 
-	Job string `json:"job,omitempty"` // what nodes call it among each other, as ActiveJob.ID
-	// Tasks are the inputs that it has read so far, and what became of them; 0 if the node does not remember.
+	Job string `json:"job,omitempty"` // the internal ID that nodes use, as in ActiveJob.ID
+	// Tasks counts the inputs read so far, and the following fields count them by state. All are 0 if the node no
+	// longer has the counts.
 	Tasks     int `json:"tasks,omitempty"`
 	Done      int `json:"done,omitempty"`
 	Failed    int `json:"failed,omitempty"`
 	Cancelled int `json:"cancelled,omitempty"`
 	Running   int `json:"running,omitempty"`
-	// LeftSeconds and LeftRange are as those of a Job, for these inputs. NextWaits is why the last of them does not start; "": it has.
+	// LeftSeconds and LeftRange are as in Job, for the inputs read so far. NextWaits explains why the last of these has
+	// not started, or is empty if it has.
 	LeftSeconds *float64    `json:"left_seconds,omitempty"`
 	LeftRange   *[2]float64 `json:"left_range_seconds,omitempty"`
 	NextWaits   string      `json:"next_waits,omitempty"`
-	User        string      `json:"user,omitempty"` // as Job.User, like Tenant
+	User        string      `json:"user,omitempty"` // User and Tenant are as in Job
 	Tenant      string      `json:"tenant,omitempty"`
+	Share       *Share      `json:"share,omitempty"` // as in Job
 }
 
-// TimeLeft estimates how many seconds the tasks take that have no outcome, from the time that the others took since the start; nil: there is nothing to go by.
+// TimeLeft extrapolates the seconds that the remaining tasks will take, given that ended tasks took the time since. It
+// returns nil if there is no basis for an estimate.
 func TimeLeft(since time.Duration, ended, tasks int) *float64 {
 	if ended <= 0 || ended >= tasks || since <= 0 {
 		return nil
@@ -368,7 +388,7 @@ func TimeLeft(since time.Duration, ended, tasks int) *float64 {
 	return &left
 }
 
-// Runs is the answer to GET /v1/runs, the oldest first.
+// Runs is the response to GET /v1/runs. It lists the oldest run first.
 type Runs struct {
 	Runs []Run `json:"runs"`
 }
@@ -382,7 +402,7 @@ type Peer struct {
 	LevelReason string   `json:"level_reason"`
 	RTTSeconds  *float64 `json:"rtt_seconds"`
 	FreeCores   *int     `json:"free_cores"`
-	AgeSeconds  *float64 `json:"age_seconds"` // of the news of its load
+	AgeSeconds  *float64 `json:"age_seconds"` // age of its load report
 }
 
 // Steal counts the tasks that one node took from another and ran, or lent on, since the reporting node started.
@@ -391,50 +411,49 @@ type Steal struct {
 	Victim  string  `json:"victim"`
 	ThiefID string  `json:"thief_id"`
 	FromID  string  `json:"victim_id"`
-	Level   string  `json:"level"` // how far they are from each other
-	Home    string  `json:"home"`  // of the tasks: a node's name, or NODE of a "filch run"
+	Level   string  `json:"level"` // distance between thief and victim
+	Home    string  `json:"home"`  // the tasks' home: a node's name, or the node of a "filch run"
 	HomeID  string  `json:"home_id"`
-	Job     string  `json:"job"`  // of a "filch run": its name; "" if it is not known
-	Runs    string  `json:"runs"` // and what it runs
+	Job     string  `json:"job"`  // a run's name; empty if unknown
+	Runs    string  `json:"runs"` // a run's command
 	Tasks   uint64  `json:"tasks"`
-	Failed  uint64  `json:"failed"` // of them
+	Failed  uint64  `json:"failed"` // how many of Tasks failed
 	Seconds float64 `json:"ran_seconds"`
 }
 
-// Steals is the answer to GET /v1/steals. Totals are the protocol's counters on this node.
+// Steals is the response to GET /v1/steals. Totals holds this node's protocol counters.
 type Steals struct {
-	Steals []Steal           `json:"steals"` // by level, then tasks
+	Steals []Steal           `json:"steals"` // sorted by level, then by tasks
 	Totals map[string]uint64 `json:"totals"`
 }
 
-// Explaining is a request between nodes for the story of a task of the
-// receiver's. It is not part of the HTTP API.
+// Explaining is a request from one node to another for the history of a task. It is not part of the HTTP API.
 type Explaining struct {
 	Task string `json:"task"`
-	Held bool   `json:"held,omitempty"` // only the account of the asked node, whatever the task's home is
-	// FromOne: the task is one of a run. The story counts tasks from 1, as the run does.
+	Held bool   `json:"held,omitempty"` // return only the receiver's own account, regardless of the task's home
+	// FromOne reports that the task belongs to a run, so the story numbers tasks from 1 as the run does.
 	FromOne bool `json:"from_one,omitempty"`
-	// To, if it is above the index of Task, asks for the Places of that task and the following ones, up to it. Nodes
-	// without this field answer with an account.
+	// To, if greater than the index of Task, requests the Places of the tasks from that index up to To. Nodes that do
+	// not know this field respond with an account.
 	To uint64 `json:"to,omitempty"`
 }
 
-// Place is where some unfinished tasks of a job are, as far as the asked node knows.
+// Place locates a range of a job's unfinished tasks, as far as the queried node knows.
 type Place struct {
 	From    uint64 `json:"from"`
-	To      uint64 `json:"to"` // beyond the last
+	To      uint64 `json:"to"` // exclusive
 	NodeID  string `json:"node_id"`
 	Running bool   `json:"running"`
-	// RanSeconds is for how long a command has run; 0: not known.
+	// RanSeconds is how long the command has been running, or 0 if unknown.
 	RanSeconds float64 `json:"ran_seconds,omitempty"`
-	FrozenFor  string  `json:"frozen_for,omitempty"` // as Task.FrozenFor
+	FrozenFor  string  `json:"frozen_for,omitempty"` // as in Task.FrozenFor
 }
 
-// Explained is the answer to Explaining: one of the fields, with Status beside Error.
+// Explained is the response to Explaining. Only one field is set, except that Status accompanies Error.
 type Explained struct {
 	Explanation *Explanation `json:"explanation,omitempty"`
 	Account     *Account     `json:"account,omitempty"`
 	Error       *Error       `json:"error,omitempty"`
-	Status      int          `json:"status,omitempty"` // of the error
-	Places      []Place      `json:"places"`           // null: no places were requested, or the node does not know the field
+	Status      int          `json:"status,omitempty"` // the HTTP status of Error
+	Places      []Place      `json:"places"`           // nil if not requested, or if the node does not support it
 }

@@ -9,12 +9,12 @@ import (
 )
 
 // ErrLocked is returned when another process holds the lock.
-var ErrLocked = errors.New("locked by another process")
+var ErrLocked = errors.New("the file is locked by another process")
 
-// TryLock takes an exclusive lock on an open file, or returns ErrLocked at once. The lock
-// lives as long as the file is open, and dies with the process.
+// TryLock takes an exclusive lock on an open file, or returns ErrLocked without waiting. The lock is released when the
+// file is closed or the process exits.
 func TryLock(f *os.File) error {
-	// One byte far behind the end, so that other processes can still read the file.
+	// Lock one byte far beyond the end, so that other processes can still read the file.
 	at := windows.Overlapped{Offset: 1 << 30}
 	err := windows.LockFileEx(windows.Handle(f.Fd()), windows.LOCKFILE_EXCLUSIVE_LOCK|windows.LOCKFILE_FAIL_IMMEDIATELY, 0, 1, 0, &at)
 	if errors.Is(err, windows.ERROR_LOCK_VIOLATION) {
@@ -23,7 +23,7 @@ func TryLock(f *os.File) error {
 	return err
 }
 
-// Unlock ends the lock.
+// Unlock releases the lock.
 func Unlock(f *os.File) error {
 	return windows.UnlockFileEx(windows.Handle(f.Fd()), 0, 1, 0, &windows.Overlapped{Offset: 1 << 30})
 }
@@ -31,5 +31,5 @@ func Unlock(f *os.File) error {
 // ownerOnly does nothing: the directory's access list protects the socket.
 func ownerOnly(_, _ string, _ syscall.RawConn) error { return nil }
 
-// ownerOf returns no owner: Windows has no user numbers.
+// ownerOf reports no owner, because Windows has no numeric user IDs.
 func ownerOf(os.FileInfo) (uid int, ok bool) { return 0, false }

@@ -11,33 +11,33 @@ import (
 	"time"
 )
 
-// This file asks many members about their past, for answers about the whole cluster.
+// This file queries many members for their records, in order to build responses about the whole cluster.
 
-// A PastBackend is the part of a node that remembers. Each method answers for that node alone.
+// A PastBackend is the part of a node that keeps records of past work. Each method covers only that node.
 type PastBackend interface {
 	Failures(context.Context) (HomeFailures, error)
-	// History does not heed the query's Nodes and All. Its Limit is positive.
+	// History ignores the query's Nodes and All. The query's Limit is positive.
 	History(context.Context, HistoryQuery) (History, error)
-	// Usage returns the rows of the days in UTC that begin at first and last, and of those between. A tenant and user may have several. Silent
-	// names the node itself if it lacks a part of that time.
+	// Usage returns the rows for the UTC days from first to last, inclusive; both times are midnights. A tenant and
+	// user may have several rows. Silent names the node itself if its records do not cover the whole period.
 	Usage(ctx context.Context, first, last time.Time) (Usage, error)
-	// Roster returns the other members that the node has seen, and its losses of at least the last day.
+	// Roster returns the other members that the node has seen, and the nodes lost during at least the last day.
 	Roster() ([]Acquaintance, []LostNode)
 }
 
-// An Acquaintance is a present or former member.
+// An Acquaintance is a current or former member.
 type Acquaintance struct {
 	ID   string    `json:"id"`
 	Name string    `json:"name"`
-	Gone time.Time `json:"gone,omitzero"` // zero: it is present
-	// Clean says that it has left, and had no failures to report then.
+	Gone time.Time `json:"gone,omitzero"` // zero while it is a member
+	// Clean reports that the member left gracefully and had no failures to report at that time.
 	Clean bool `json:"clean,omitempty"`
 }
 
-// isGone is why a node says nothing that gossip has forgotten.
-const isGone = "it is no member any more"
+// isGone is the Silent reason for a node that gossip has forgotten.
+const isGone = "it is no longer in the cluster"
 
-// former returns the nodes that are not among the members, but were at some time since another.
+// former returns the nodes that are missing from members but belonged to the cluster at some time after since.
 func (s *Server) former(members []Member, since time.Time) (all []Acquaintance) {
 	ids := idsOf(members)
 	known, _ := s.backend.Roster()
@@ -49,11 +49,12 @@ func (s *Server) former(members []Member, since time.Time) (all []Acquaintance) 
 func (m *Acquaintance) silent() Silent { return Silent{cmp.Or(m.Name, m.ID), isGone} }
 
 const (
-	manyAtOnce = 32               // members that are asked for history or usage
-	askAllFor  = 20 * time.Second // until all that have not answered count as silent: less than a client waits
+	manyAtOnce = 32               // concurrent queries in askEach
+	askAllFor  = 20 * time.Second // timeout for all queries together; shorter than the client's
 )
 
-// askEach asks members by name or ID for a path, each for askFor and at most most bytes. own answers for this node.
+// askEach requests path from each member, given by name or ID. Each response is limited to askFor and to most bytes.
+// For the local node it calls own instead.
 func askEach[T any](ctx context.Context, s *Server, members []string, path string, most int64, own func() (T, error)) ([]T, []error) {
 	found, errs := make([]T, len(members)), make([]error, len(members))
 	AtOnce(len(members), manyAtOnce, func(i int) {
@@ -66,22 +67,23 @@ func askEach[T any](ctx context.Context, s *Server, members []string, path strin
 			found[i], errs[i] = own()
 		default:
 			if errs[i] = ifEarlier(askMember(ctx, way, path, most, &found[i])); errs[i] != nil && ctx.Err() != nil {
-				errs[i] = errors.New("it did not answer in time")
+				errs[i] = errors.New("the node did not answer in time")
 			}
 		}
 	})
 	return found, errs
 }
 
-// ifEarlier rewords the refusal of a member that does not know a path.
+// ifEarlier rewords the error of a member with a release too old to know the requested path.
 func ifEarlier(err error) error {
 	if refusal := new(Error); errors.As(err, &refusal) && (refusal.Reason == ReasonNotFound || strings.HasPrefix(refusal.Message, OtherPath)) {
-		return errors.New("it is of an earlier release, which does not tell that")
+		return errors.New("the node runs an older release of filch, which does not support this request")
 	}
 	return err
 }
 
-// silent returns the entry of a member that did not answer. The reason does not repeat its name, nor advice about jobs.
+// silent returns the entry for a member that did not respond. It strips the member's name and the hint about jobs from
+// the reason.
 func silent(m *Member, err error) Silent {
 	why := err.Error()
 	if refusal := new(Error); errors.As(err, &refusal) && refusal.Reason == ReasonUnreachable {
@@ -102,18 +104,20 @@ func idsOf(members []Member) (ids []string) {
 	return ids
 }
 
-// present reports whether the member may answer.
+// present reports whether the member is alive or suspect, and so may respond.
 func (m *Member) present() bool { return m.State == StateAlive || m.State == StateSuspect }
 
-// kept is the latest answer of the other members, so that many viewers cost as much as one. The zero value is empty.
+// kept caches the latest combined response of the other members, so that many viewers cost no more than one. The zero
+// value is an empty cache.
 type kept[T any] struct {
-	mu  sync.Mutex // held while members are asked
+	mu  sync.Mutex // held while members are queried
 	key string
 	at  time.Time
 	is  T
 }
 
-// get returns the answer for a key, which the caller does not change. It calls ask unless there is one that is younger than fresh says.
+// get returns the value for key, which the caller must not modify. It calls ask unless the cached value has that key
+// and is younger than the lifetime that fresh returns for it.
 func (k *kept[T]) get(key string, fresh func(*T) time.Duration, ask func() T) T {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -124,7 +128,7 @@ func (k *kept[T]) get(key string, fresh func(*T) time.Duration, ask func() T) T 
 	return k.is
 }
 
-// timeIn reads a time of a query; zero: it has none.
+// timeIn parses the query parameter name as a time. It returns the zero time if the parameter is absent.
 func timeIn(q url.Values, name, layout, example string) (t time.Time, err error) {
 	if text := q.Get(name); text != "" {
 		if t, err = time.Parse(layout, text); err != nil {

@@ -78,8 +78,8 @@ func asks[T any](t *testing.T, h http.Handler, path string) (v T) {
 }
 
 const (
-	frozenIsSilent = "{frozen it did not answer in time}"
-	oldIsSilent    = "{old it is of an earlier release, which does not tell that}"
+	frozenIsSilent = "{frozen the node did not answer in time}"
+	oldIsSilent    = "{old the node runs an older release of filch, which does not support this request}"
 )
 
 // TestSumsNameTheMembersThatTheyLack: those that do not answer, and those that were members at that time.
@@ -89,7 +89,7 @@ func TestSumsNameTheMembersThatTheyLack(t *testing.T) {
 		h := NewServer(c, nil).Handler(nil)
 		for range 5 {
 			u := asks[Usage](t, h, usagePath)
-			want := "1999-12-03 2000-01-01 3 [{lab  6 6 9 3}] [" + frozenIsSilent + " " + oldIsSilent + " {sold it is no member any more}]"
+			want := "1999-12-03 2000-01-01 3 [{lab  6 6 9 3}] [" + frozenIsSilent + " " + oldIsSilent + " {sold it is no longer in the cluster}]"
 			if got := fmt.Sprintln(u.From, u.To, u.Nodes, u.Rows, u.Silent); got != want+"\n" || c.asked.Load() != 2 {
 				t.Fatalf("after %d questions: %s", c.asked.Load(), got)
 			}
@@ -132,8 +132,8 @@ func TestViewersOfFailuresCostLittle(t *testing.T) {
 func TestBadQuestionsAboutThePastAreRefused(t *testing.T) {
 	for path, want := range map[string]string{
 		failuresPath + "?since=24h": "is not of the form 2026-01-02T10:00:00Z", usagePath + "?from=May": "is not of the form 2026-01-02",
-		usagePath + "?from=2026-02-01&to=2026-01-01": "lies after", historyPath + "?limit=0": "is not between 1 and 40000",
-		historyPath + "?from=2026-01-02T10:00:00Z&to=2026-01-01T10:00:00Z": "lies before from", historyPath + "?" + strings.Repeat("node=a&", 33): "more than 32",
+		usagePath + "?from=2026-02-01&to=2026-01-01": "is later than", historyPath + "?limit=0": "is not between 1 and 40000",
+		historyPath + "?from=2026-01-02T10:00:00Z&to=2026-01-01T10:00:00Z": "must not be earlier than", historyPath + "?" + strings.Repeat("node=a&", 33): "the limit is 32",
 	} {
 		w := httptest.NewRecorder()
 		NewServer(fake{}, nil).Handler(nil).ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))

@@ -7,11 +7,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// peerOf returns the number of the user that has made a connection, as the kernel knows it.
+// peerOf returns the ID of the connecting user, as reported by the kernel.
 func peerOf(c net.Conn) (uid uint32, err error) {
 	conn, ok := c.(*net.UnixConn)
 	if !ok {
-		return 0, errors.New("this is no Unix socket")
+		return 0, errors.New("cannot identify the connecting user, because the connection is not a Unix socket")
 	}
 	raw, err := conn.SyscallConn()
 	if err != nil {

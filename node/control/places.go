@@ -23,11 +23,11 @@ const SocketName = "control.sock"
 // service manager starts.
 const systemDataDir = "/var/lib/filch"
 
-// DefaultDataDir returns the directory of a node's persistent files if no other is configured:
-// the service manager's, /var/lib/filch for root, else one in the
-// user's state directory. getenv is os.Getenv or a stand-in.
+// DefaultDataDir returns the default directory for a node's persistent files: the directory that the service manager
+// provides, /var/lib/filch for root, or else a directory in the user's state directory. getenv is os.Getenv or a
+// substitute.
 func DefaultDataDir(getenv func(string) string) (string, error) {
-	// systemd sets STATE_DIRECTORY; with several in the unit they are separated by colons.
+	// systemd sets STATE_DIRECTORY, and separates several directories with colons.
 	if dir, _, _ := strings.Cut(getenv("STATE_DIRECTORY"), ":"); filepath.IsAbs(dir) {
 		return dir, nil
 	}
@@ -43,12 +43,11 @@ func DefaultDataDir(getenv func(string) string) (string, error) {
 	if dir := getenv("LocalAppData"); filepath.IsAbs(dir) { // Windows
 		return filepath.Join(dir, "filch"), nil
 	}
-	return "", fmt.Errorf("there is no HOME to keep the node's data in; name a directory with --data-dir or FILCH_DATA_DIR")
+	return "", fmt.Errorf("HOME is not set, so there is no default data directory; choose one with --data-dir or FILCH_DATA_DIR")
 }
 
-// Places lists where the socket of the local node may be, likeliest first:
-// FILCH_SOCKET or FILCH_DATA_DIR if set, else the user's own node and
-// the machine's.
+// Places lists the possible paths of the local node's socket, likeliest first. It uses FILCH_SOCKET or FILCH_DATA_DIR
+// if set, and otherwise lists the user's own node and then the machine's node.
 func Places(getenv func(string) string) []string {
 	if s := getenv("FILCH_SOCKET"); s != "" {
 		return []string{s}
@@ -64,25 +63,25 @@ func Places(getenv func(string) string) []string {
 		places = append(places, filepath.Join(dir, "filch", SocketName))
 	}
 	for _, dir := range []string{"/run/filch", systemDataDir} {
-		if path := filepath.Join(dir, SocketName); !slices.Contains(places, path) { // root's own node is the machine's
+		if path := filepath.Join(dir, SocketName); !slices.Contains(places, path) { // avoid a duplicate for root
 			places = append(places, path)
 		}
 	}
 	return places
 }
 
-// NotRunningError reports that no node answers, and which sockets were tried.
+// NotRunningError reports that no node is reachable, and lists the sockets that were tried.
 type NotRunningError struct {
-	Tried []string // paths
-	Err   error    // error of the first socket that exists
-	// Others are nodes of this machine that belong to other users, or have their socket elsewhere; those that this
+	Tried []string // socket paths
+	Err   error    // the error for the first socket that exists
+	// Others lists the nodes on this machine that belong to other users or have their socket elsewhere. Nodes that this
 	// user can use come first.
 	Others []Another
 }
 
-// Error includes what to do.
+// Error describes the problem and the remedy.
 func (e *NotRunningError) Error() string {
-	const todo = `start one with "filch up", or say where it is with --socket or FILCH_SOCKET`
+	const todo = `start one with "filch up", or give its socket with --socket or FILCH_SOCKET`
 	if len(e.Others) > 0 {
 		more := ""
 		if n := len(e.Others) - 1; n > 0 {
@@ -93,14 +92,13 @@ func (e *NotRunningError) Error() string {
 	if e.Err != nil {
 		return fmt.Sprintf("no node answers: %v: %s", e.Err, todo)
 	}
-	return fmt.Sprintf("no node is running here (no socket at %s): %s", strings.Join(e.Tried, " or "), todo)
+	return fmt.Sprintf("no node is running on this machine (no socket at %s): %s", strings.Join(e.Tried, " or "), todo)
 }
 
 func (e *NotRunningError) Unwrap() error { return e.Err }
 
-// Find returns a client of the node at the given socket, or with "" of the local node:
-// the first of Places where a node listens. The error is a *NotRunningError. It takes
-// no longer than a local connection, and ctx bounds it.
+// Find returns a client for the node at socket. If socket is "", it uses the first of Places on which a node is
+// listening. Any error is a *NotRunningError. Find only makes local connections, and ctx bounds them.
 func Find(ctx context.Context, socket string, getenv func(string) string) (*Client, error) {
 	places := []string{socket}
 	if socket == "" {
@@ -121,7 +119,7 @@ func Find(ctx context.Context, socket string, getenv func(string) string) (*Clie
 			absent.Err = err
 		}
 	}
-	if len(places) > 1 { // none was named
+	if len(places) > 1 { // the user did not choose a socket
 		if all, ok := others(); ok {
 			absent.Others = all
 		}
@@ -129,7 +127,7 @@ func Find(ctx context.Context, socket string, getenv func(string) string) (*Clie
 	return nil, absent
 }
 
-// Another is a node of this machine that was not in any of this user's Places.
+// Another describes a node on this machine that Find did not connect to through this user's Places.
 type Another struct {
 	Socket string
 	User   string // its owner; "" if unknown
@@ -139,14 +137,15 @@ type Another struct {
 // unixSockets is where Linux lists the Unix sockets of all users.
 const unixSockets = "/proc/net/unix"
 
-// others returns the nodes of this machine that listen; ok is false if the system does not list them.
+// others returns the nodes that are listening on this machine. ok is false if the system does not list sockets.
 func others() (all []Another, ok bool) {
 	list, err := os.ReadFile(unixSockets)
 	if err != nil {
 		return nil, false
 	}
 	for _, path := range listening(string(list)) {
-		if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) { // sockets of other containers are in the list, too
+		// The list also includes sockets of other containers.
+		if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
 			all = append(all, another(path))
 		}
 	}
@@ -159,8 +158,8 @@ func others() (all []Another, ok bool) {
 	return all, true
 }
 
-// listening returns the sockets of nodes in the kernel's list. Its fields are: number, references, protocol, flags, type, state,
-// inode, path.
+// listening returns the paths of the nodes' listening sockets in list, the content of /proc/net/unix. Its columns are
+// number, references, protocol, flags, type, state, inode and path.
 func listening(list string) (paths []string) {
 	const accepts = "00010000" // the flag of a listening socket
 	for line := range strings.Lines(list) {
@@ -168,7 +167,7 @@ func listening(list string) (paths []string) {
 		if len(f) < 8 || f[3] != accepts {
 			continue
 		}
-		path := strings.TrimSuffix(line[strings.Index(line, f[7]):], "\n") // it may contain blanks
+		path := strings.TrimSuffix(line[strings.Index(line, f[7]):], "\n") // the path may contain spaces
 		if filepath.IsAbs(path) && filepath.Base(path) == SocketName && !slices.Contains(paths, path) {
 			paths = append(paths, path)
 		}
@@ -176,8 +175,8 @@ func listening(list string) (paths []string) {
 	return paths
 }
 
-// another returns the owner of a socket. Of a socket in a directory that this process may not read, it returns the
-// directory's owner.
+// another describes the socket at path and its owner. If the socket is in a directory that this process cannot read, it
+// reports the directory's owner.
 func another(path string) Another {
 	a := Another{Socket: path}
 	for at := path; ; at = filepath.Dir(at) {
@@ -197,24 +196,24 @@ func another(path string) Another {
 	}
 }
 
-// Found names the node's owner and its place.
+// Found returns a sentence that names the node's owner and socket.
 func (a Another) Found() string {
 	switch {
 	case a.Open:
-		return "a node runs here with its socket at " + a.Socket
+		return "a node is running on this machine with its socket at " + a.Socket
 	case a.User == "":
-		return "a node of another user runs here; its socket is " + a.Socket
+		return "another user's node is running on this machine; its socket is " + a.Socket
 	}
-	return fmt.Sprintf("a node of user %s runs here; its socket is %s", a.User, a.Socket)
+	return fmt.Sprintf("a node of user %s is running on this machine; its socket is %s", a.User, a.Socket)
 }
 
-// Todo is what this user can do to use a node.
+// Todo returns advice on how this user can get a usable node.
 func (a Another) Todo() string {
 	if a.Open {
-		return "name that with --socket or FILCH_SOCKET"
+		return "select it with --socket or FILCH_SOCKET"
 	}
 	return fmt.Sprintf("run this as %s, or start a node of your own with \"filch up\"", cmp.Or(a.User, "that user"))
 }
 
-// String names the node's owner and what to do.
+// String combines Found and Todo.
 func (a Another) String() string { return a.Found() + ": " + a.Todo() }

@@ -5,16 +5,18 @@ import (
 	"unicode/utf8"
 )
 
-// This file has the texts of a submission that JSON cannot express: names of files are bytes, and need not be UTF-8. Such a text goes
-// along in base64, in a field of its own that the node must know, beside a text for people.
+// This file encodes the strings of a submission that JSON cannot represent, such as file names that are not UTF-8. Such
+// a string is also sent as base64 in a separate field, which the node is required to support. The ordinary field
+// remains as a readable approximation.
 
-// A rawSubmission is a submission as it is sent.
+// A rawSubmission is the wire form of a Submission.
 type rawSubmission struct {
 	Submission
 	Must []string `json:"must,omitempty"`
 }
 
-// raw returns s with each text that is not UTF-8 in base64, too.
+// raw returns the wire form of s. It adds base64 fields for strings that are not UTF-8, and lists the fields that the
+// node must support.
 func (s Submission) raw() rawSubmission {
 	r := rawSubmission{Submission: s}
 	must := func(field string) {
@@ -31,6 +33,9 @@ func (s Submission) raw() rawSubmission {
 	}
 	if s.Array != nil {
 		must("array")
+	}
+	if s.Values != nil {
+		must(valuesField)
 	}
 	for i, one := range s.Together {
 		if i == 0 {
@@ -57,7 +62,7 @@ func (s Submission) raw() rawSubmission {
 	return r
 }
 
-// rawTexts returns texts as bytes if one of them is not UTF-8, else nil.
+// rawTexts converts texts to byte slices if any of them is not UTF-8. Otherwise it returns nil.
 func rawTexts(texts []string) (raw [][]byte) {
 	if !slices.ContainsFunc(texts, func(s string) bool { return !utf8.ValidString(s) }) {
 		return nil
@@ -68,7 +73,7 @@ func rawTexts(texts []string) (raw [][]byte) {
 	return raw
 }
 
-// unraw puts the texts in base64 in their places.
+// unraw moves the content of the base64 fields into the ordinary fields.
 func (s *Submission) unraw() {
 	put := func(to *[]string, raw *[][]byte) {
 		if *raw == nil {

@@ -9,30 +9,32 @@ import (
 	"strings"
 )
 
-// This file is how a reader follows commands that run. Its requests contain how far it has come, in the answer's own words (Outputs.Seen), so a node keeps nothing
-// for a reader, and a reader goes on after a restart of the node.
+// This file defines the cursor with which a reader follows the output of running commands. Each request repeats the
+// cursor from the previous response (Outputs.Seen). The node therefore keeps no state for a reader, and the reader can
+// resume after the node restarts.
 
-// SeenNothing is what a reader has seen that follows running tasks from their beginning.
+// SeenNothing is the initial cursor, which follows running tasks from their beginning.
 const SeenNothing = "0"
 
-// Seen is how far a reader has come with the tasks that run.
+// Seen is a reader's position in the output of running tasks.
 type Seen struct {
-	Tasks []SeenTask // those first that have waited longest for a place in an answer
-	More  bool       // there was more than an answer takes: the next one need not wait
+	Tasks []SeenTask // tasks that have waited longest to be included in a response come first
+	More  bool       // output remained after the last response, so the next request need not wait
 }
 
-// A SeenTask is how many bytes a reader has had of a task, and from which attempt: its number, and a mark of the
-// home's start that counts it. Without an attempt it has had nothing.
+// A SeenTask records how many bytes of a task's output the reader has received, and from which attempt. Attempt is the
+// attempt's number, and Start identifies the incarnation of the home that numbered it. If Attempt is 0, the reader has
+// received nothing.
 type SeenTask struct {
 	Index          int
 	Start, Attempt uint32
 	Stdout, Stderr int64
 }
 
-// MaxSeen is how many running tasks a reader follows at a time. With more, the text of Seen would not fit into a request.
+// MaxSeen is the number of running tasks that a reader can follow at once. A longer cursor would not fit in a request.
 const MaxSeen = 128
 
-// String returns the text that ParseSeen reads.
+// String encodes s in the form that ParseSeen accepts.
 func (s *Seen) String() string {
 	if len(s.Tasks) == 0 {
 		return SeenNothing
@@ -55,7 +57,7 @@ func (s *Seen) String() string {
 	return string(b)
 }
 
-// ParseSeen reads what an earlier answer said.
+// ParseSeen parses the cursor from an earlier response.
 func ParseSeen(text string) (*Seen, error) {
 	s := new(Seen)
 	if text == SeenNothing {
@@ -64,7 +66,7 @@ func ParseSeen(text string) (*Seen, error) {
 	text, s.More = strings.CutSuffix(text, "~")
 	parts := strings.Split(text, "_")
 	if len(parts) > MaxSeen {
-		return nil, fmt.Errorf("%d tasks are more than %d", len(parts), MaxSeen)
+		return nil, fmt.Errorf("the request asks for the output of too many tasks at once: %d (the limit is %d)", len(parts), MaxSeen)
 	}
 	for _, part := range parts {
 		var n [5]int64
@@ -76,7 +78,7 @@ func ParseSeen(text string) (*Seen, error) {
 			}
 			v, err := strconv.ParseUint(f, 36, bits)
 			if err != nil || len(fields) != len(n) || k == 0 && v > 1<<31-1 {
-				return nil, fmt.Errorf("%q is not from an earlier answer: begin with %s", clip(text), SeenNothing)
+				return nil, fmt.Errorf("%q is not a valid position in the job's output: pass the position from the node's previous reply, or start with %s to read from the beginning", clip(text), SeenNothing)
 			}
 			n[k] = int64(v)
 		}
@@ -95,10 +97,11 @@ func (s *Seen) Of(index int) *SeenTask {
 	return nil
 }
 
-// AskHolder asks a member, over the way to it, what commands of another node's job have printed that run at the member.
+// AskHolder requests the output of the commands that a member is running for another node's job. way is the transport
+// to that member.
 func AskHolder(ctx context.Context, way http.RoundTripper, job string, seen *Seen) (o Outputs, err error) {
 	q := url.Values{"timeout": {"0"}, "seen": {seen.String()}}
-	const most = 4 << 20 // bytes: twice what a holder answers with
+	const most = 4 << 20 // bytes; twice the size of a holder's largest response
 	err = askMember(ctx, way, "/"+Version+"/jobs/"+escapeID(job)+"/outputs?"+q.Encode(), most, &o)
 	return o, err
 }

@@ -14,68 +14,74 @@ import (
 	"time"
 )
 
-// This file is about jobs that are left with another node together with their files: see node/snapshot. The node of the submitter's machine opens the files, and has the other one
-// ask for them; so it is that node, and no other, which gets the results later.
+// This file handles jobs that are submitted to another node together with their files; see node/snapshot. The
+// submitter's node opens the files, and the new home fetches them from it. Only that sending node can later fetch the
+// results.
 
-// SentFiles says where a node finds the files of a job that is left with it: at the member that passes the job on, under a secret name.
+// SentFiles holds the secret key under which the home can fetch a job's files from the member that forwards the job.
 type SentFiles struct {
 	Key []byte `json:"key"`
 }
 
-// A Sent is a line of the answer to POST /v1/sent: how far the files are, and at last the job, or an error.
+// A Sent is one line of the response to POST /v1/sent. The lines report the upload's progress, and the last line holds
+// the job or an error.
 type Sent struct {
-	Size     int64    `json:"size,omitempty"`    // bytes of all files
-	Done     int64    `json:"done,omitempty"`    // of these, how many have come
-	Keepers  []string `json:"keepers,omitempty"` // names of the nodes that get a copy of them when all have come
-	Copied   int64    `json:"copied,omitempty"`  // bytes that have gone to these together
+	Size     int64    `json:"size,omitempty"`    // total bytes of the files
+	Done     int64    `json:"done,omitempty"`    // bytes transferred so far
+	Keepers  []string `json:"keepers,omitempty"` // names of the nodes that get replicas after the upload
+	Copied   int64    `json:"copied,omitempty"`  // total bytes sent to Keepers
 	Job      *Job     `json:"job,omitempty"`
-	Together []Job    `json:"together,omitempty"` // with Job, as in Submitted
+	Together []Job    `json:"together,omitempty"` // set with Job, as in Submitted
 	Refusal  *Error   `json:"refusal,omitempty"`
-	Status   int      `json:"status,omitempty"` // with Refusal
+	Status   int      `json:"status,omitempty"` // the HTTP status of Refusal
 }
 
-// A Fetched is the answer to POST /v1/jobs/ID/fetch: what has come so far of results that have waited at the job's home.
+// A Fetched is the response to POST /v1/jobs/ID/fetch. It sums up all results fetched so far from the job's home.
 type Fetched struct {
 	Job       string   `json:"job"`
-	Home      string   `json:"home"`               // name of the node
-	Dir       string   `json:"dir"`                // the folder that has the results
-	Results   int      `json:"results"`            // of so many tasks
-	Changed   int      `json:"changed"`            // files and links, each once
-	New       int      `json:"new"`                // of these, those that were not there before
-	Conflicts []string `json:"conflicts"`          // files that were changed here, too: the job's versions have other names
-	Refused   []string `json:"refused"`            // paths that no command of another machine may change
-	RanHere   int      `json:"ran_here,omitempty"` // commands that needed this machine, and ran in the folder itself
-	Lost      bool     `json:"lost,omitempty"`     // the job's home has forgotten it before all results were here
-	Failed    int      `json:"failed,omitempty"`   // tasks
-	Deleted   int      `json:"deleted,omitempty"`  // as Job.ResultsDeleted
-	Waits     string   `json:"waits,omitempty"`    // why the job does not go on
-	Over      bool     `json:"over"`               // the job has ended, and nothing of it is left there
+	Home      string   `json:"home"`               // the home node's name
+	Dir       string   `json:"dir"`                // the directory that receives the results
+	Results   int      `json:"results"`            // tasks that have delivered results
+	Changed   int      `json:"changed"`            // distinct files and links that changed
+	New       int      `json:"new"`                // how many of Changed did not exist before
+	Conflicts []string `json:"conflicts"`          // also changed locally; the job's versions got other names
+	Refused   []string `json:"refused"`            // paths that remote commands may not change
+	RanHere   int      `json:"ran_here,omitempty"` // commands that had to run on this machine, directly in Dir
+	Lost      bool     `json:"lost,omitempty"`     // the home forgot the job before all results arrived
+	Failed    int      `json:"failed,omitempty"`   // number of failed tasks
+	Deleted   int      `json:"deleted,omitempty"`  // as in Job.ResultsDeleted
+	Waits     string   `json:"waits,omitempty"`    // why the job is not progressing
+	Over      bool     `json:"over"`               // the job has ended, and nothing remains to be fetched
 }
 
-// A Result is what a task has changed in its files, on its way to the submitter. It is a line of the answer to GET /v1/jobs/ID/results, and its bytes follow.
+// A Result is the header of one task's file changes on their way to the submitter. In the response to GET
+// /v1/jobs/ID/results, each Result is a line of JSON followed by Bytes bytes of data.
 type Result struct {
-	Number uint64 `json:"number"`       // in the order in which they have to be taken
-	ID     uint64 `json:"id,omitempty"` // the same at each home that the job has; 0: not known
+	Number uint64 `json:"number"`       // results must be applied in this order
+	ID     uint64 `json:"id,omitempty"` // unchanged when the job moves to another home; 0 if unknown
 	Task   uint64 `json:"task"`
-	Done   bool   `json:"done"` // the command has succeeded
+	Done   bool   `json:"done"` // the command succeeded
 	Bytes  int64  `json:"bytes"`
 }
 
-// A Sender is the member that has sent the files of a job, and its user there.
+// A Sender identifies the member that sent a job's files, and the submitting user on that member.
 type Sender struct{ Node, User string }
 
-// A FilesBackend is the part of a node that has jobs with files of machines that may be off.
+// A FilesBackend is the part of a node that handles jobs with uploaded files, so that the submitter's machine may be
+// off while they run.
 type FilesBackend interface {
-	// Send leaves a job with its files at another member, or takes it from one, if Submission.From says so. It calls tell with how far the files are, and ends with ctx.
+	// Send submits a job and its files to another member or, if Submission.From is set, receives them from that member.
+	// It reports progress to the callback, and stops when ctx is done.
 	Send(ctx context.Context, home string, s Submission, tell func(Sent)) (Submitted, error)
-	// Results yields what waits for a sender, and Taken notes that it has all up to a number.
+	// Results calls send for each result that is waiting for a sender. Taken records that the sender has received all
+	// results up to the number upTo.
 	Results(ctx context.Context, id string, to Sender, send func(Result, io.Reader) error) error
 	Taken(ctx context.Context, id string, by Sender, upTo uint64) error
-	// Fetch brings what waits at the home of a job into its folder here.
+	// Fetch copies the waiting results from a job's home into the job's local directory.
 	Fetch(ctx context.Context, id string) (Fetched, error)
-	// Left returns the jobs that this machine has left with other nodes, with their files.
+	// Left returns the jobs that this machine has sent to other nodes with their files.
 	Left() []Job
-	// Room returns how many bytes of files may come here with jobs of other machines.
+	// Room returns the number of bytes available for the files of other machines' jobs.
 	Room() int64
 }
 
@@ -84,12 +90,12 @@ const sentPath = "/" + Version + "/sent"
 // sender returns the member that a request comes from.
 func sender(r *http.Request) (s Sender, err error) {
 	if r.Header.Get(asMember) == "" {
-		return s, &Error{http.StatusForbidden, "only the machine that has submitted the job gets its results", ReasonForbidden, "type \"filch fetch\" there"}
+		return s, &Error{http.StatusForbidden, "only the machine that submitted the job can fetch its results", ReasonForbidden, "run \"filch fetch\" on that machine"}
 	}
 	return Sender{r.RemoteAddr, r.Header.Get(ForSubmitter)}, nil
 }
 
-// send answers POST /v1/sent.
+// send serves POST /v1/sent.
 func (s *Server) send(w http.ResponseWriter, r *http.Request) error {
 	c := http.NewResponseController(w)
 	_ = c.SetReadDeadline(time.Now().Add(submitTimeout))
@@ -110,7 +116,7 @@ func (s *Server) send(w http.ResponseWriter, r *http.Request) error {
 		}
 		_ = c.SetWriteDeadline(time.Now().Add(writeTimeout))
 		if b, err := marshal(line); err == nil {
-			_, _ = w.Write(b) // without a client the request's context ends
+			_, _ = w.Write(b) // if the client is gone, the request's context is cancelled
 			_ = c.Flush()
 		}
 	}
@@ -130,14 +136,14 @@ func (s *Server) send(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// readSent reads the lines of such an answer.
+// readSent reads the response to POST /v1/sent. It passes progress lines to the callback and returns the final result.
 func readSent(body io.Reader, tell func(Sent)) (Submitted, error) {
 	lines := bufio.NewScanner(body)
 	lines.Buffer(nil, maxEvent)
 	for lines.Scan() {
 		var line Sent
 		if err := json.Unmarshal(lines.Bytes(), &line); err != nil {
-			return Submitted{}, fmt.Errorf("the node's answer is no JSON: %w", err)
+			return Submitted{}, fmt.Errorf("the node's reply is not valid JSON: %w", err)
 		}
 		switch {
 		case line.Refusal != nil:
@@ -151,11 +157,15 @@ func readSent(body io.Reader, tell func(Sent)) (Submitted, error) {
 	if lines.Err() != nil {
 		return Submitted{}, lines.Err()
 	}
-	return Submitted{}, errors.New("the connection has ended before all files were there: nothing was submitted")
+	return Submitted{}, errors.New("the connection closed before all files were transferred, so nothing was submitted")
 }
 
-// Send leaves a job with its files at another member, by name or ID. tell is called with how far the files are.
+// Send submits a job and its files to the member home, given by name or ID. It reports progress to the callback.
 func (c *Client) Send(ctx context.Context, home string, s Submission, tell func(Sent)) (j Submitted, err error) {
+	return withOrWithoutTemplates(s, func(s Submission) (Submitted, error) { return c.sendJob(ctx, home, s, tell) })
+}
+
+func (c *Client) sendJob(ctx context.Context, home string, s Submission, tell func(Sent)) (j Submitted, err error) {
 	b, err := json.Marshal(s.raw())
 	if err != nil {
 		return j, err
@@ -169,7 +179,7 @@ func (c *Client) Send(ctx context.Context, home string, s Submission, tell func(
 	return readSent(body, tell)
 }
 
-// SendOver has a member take a job with its files, over the way to it.
+// SendOver submits a job and its files to a member over the transport way.
 func SendOver(ctx context.Context, way http.RoundTripper, s Submission, tell func(Sent)) (j Submitted, err error) {
 	b, err := json.Marshal(s.raw())
 	if err != nil {
@@ -183,7 +193,7 @@ func SendOver(ctx context.Context, way http.RoundTripper, s Submission, tell fun
 	return readSent(body, tell)
 }
 
-// request asks a member, and returns the body of its answer.
+// request sends a request to a member and returns the response body. A refusal is returned as an *Error.
 func request(ctx context.Context, way http.RoundTripper, method, path string, content io.Reader) (io.ReadCloser, error) {
 	r, err := http.NewRequestWithContext(ctx, method, "http://filch"+path, content)
 	if err != nil {
@@ -205,13 +215,13 @@ func request(ctx context.Context, way http.RoundTripper, method, path string, co
 	return nil, refusal
 }
 
-// JobOver asks a member for a job of its own.
+// JobOver requests one of a member's own jobs, without its tasks, over the transport way.
 func JobOver(ctx context.Context, way http.RoundTripper, id string) (j JobDetail, err error) {
 	err = askMember(ctx, way, "/"+Version+"/jobs/"+escapeID(id)+"?limit=0", maxEvent, &j)
 	return j, err
 }
 
-// results answers GET /v1/jobs/ID/results.
+// results serves GET /v1/jobs/ID/results.
 func (s *Server) results(w http.ResponseWriter, r *http.Request, id string) error {
 	to, err := sender(r)
 	if err != nil {
@@ -231,12 +241,13 @@ func (s *Server) results(w http.ResponseWriter, r *http.Request, id string) erro
 		return err
 	})
 	if err != nil && begun {
-		panic(http.ErrAbortHandler) // the other side has to see that something is missing
+		panic(http.ErrAbortHandler) // lets the receiver detect that the response is incomplete
 	}
 	return err
 }
 
-// ResultsOver calls take with what waits at a member for this node, one after the other. take reads all of each.
+// ResultsOver calls take, in order, for each result that a member stores for this node. Any data that take leaves
+// unread is discarded.
 func ResultsOver(ctx context.Context, way http.RoundTripper, id string, take func(Result, io.Reader) error) error {
 	body, err := request(ctx, way, http.MethodGet, "/"+Version+"/jobs/"+escapeID(id)+"/results", nil)
 	if err != nil {
@@ -253,7 +264,7 @@ func ResultsOver(ctx context.Context, way http.RoundTripper, id string, take fun
 			err = json.Unmarshal(line, &head)
 		}
 		if err != nil {
-			return fmt.Errorf("results did not arrive whole: %w", err)
+			return fmt.Errorf("the job's result files arrived incomplete: %w", err)
 		}
 		rest := &io.LimitedReader{R: in, N: head.Bytes}
 		if err = take(head, rest); err == nil {
@@ -265,7 +276,7 @@ func ResultsOver(ctx context.Context, way http.RoundTripper, id string, take fun
 	}
 }
 
-// TakenOver tells a member that this node has the results up to a number.
+// TakenOver acknowledges to a member that this node has received all results up to the number upTo.
 func TakenOver(ctx context.Context, way http.RoundTripper, id string, upTo uint64) error {
 	q := url.Values{"upto": {strconv.FormatUint(upTo, 10)}}
 	body, err := request(ctx, way, http.MethodPost, "/"+Version+"/jobs/"+escapeID(id)+"/taken?"+q.Encode(), nil)
@@ -275,25 +286,25 @@ func TakenOver(ctx context.Context, way http.RoundTripper, id string, upTo uint6
 	return body.Close()
 }
 
-// Fetch has the node bring what waits at the home of a job into its folder here.
+// Fetch makes the node copy the waiting results from a job's home into the job's local directory.
 func (c *Client) Fetch(ctx context.Context, id string) (Fetched, error) {
-	const patience = 24 * time.Hour // results may be large, and the line slow
+	const patience = 24 * time.Hour // results may be large, and the link slow
 	return ofJob[Fetched](ctx, newClient(c.socket, patience, c.dial), http.MethodPost, id, "fetch", nil)
 }
 
-// Left returns the jobs that the node has left with others, with their files. It is empty if the node is of an earlier release.
+// Left returns the jobs that the node has sent to other nodes with their files. Older releases return none.
 func (c *Client) Left(ctx context.Context) ([]Job, error) {
 	j, err := get[Jobs](ctx, c, "/v1/jobs")
 	return j.Left, err
 }
 
-// Room returns how many bytes of files may come to a member with jobs; 0: it takes none.
+// Room returns the number of bytes that a member has available for the files of jobs, or 0 if it accepts none.
 func (c *Client) Room(ctx context.Context, member string) (int64, error) {
 	j, err := get[Jobs](ctx, c, "/v1/jobs"+atHome(member))
 	return j.Room, err
 }
 
-// files answers requests about the files of a job that was left with another node; false: it is none.
+// files serves the verbs that concern the files of a sent job. It returns false for any other verb.
 func (s *Server) files(w http.ResponseWriter, r *http.Request, id, verb string) (bool, error) {
 	switch verb {
 	case "results":
@@ -305,7 +316,7 @@ func (s *Server) files(w http.ResponseWriter, r *http.Request, id, verb string) 
 		}
 		upTo, err := strconv.ParseUint(r.URL.Query().Get("upto"), 10, 64)
 		if err != nil {
-			return true, badRequest("upto: %s is no number", clip(r.URL.Query().Get("upto")))
+			return true, badRequest("upto: %s is not a number", clip(r.URL.Query().Get("upto")))
 		}
 		return true, answer(w, struct{}{}, s.jobs.Taken(r.Context(), id, by, upTo))
 	case "fetch":

@@ -17,62 +17,60 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// A Backend is the node behind the API. All methods may be called concurrently. The client gets
-// an *Error as it is, and other errors as internal ones.
+// A Backend is the node behind the API. Its methods may be called concurrently. An *Error is sent to the client
+// unchanged, and any other error is reported as an internal error.
 type Backend interface {
 	Node(context.Context) (Node, error)
 	Members(context.Context) ([]Member, error)
-	// Leave notifies the cluster and returns when that is done; the node ends
-	// afterwards, by itself. within bounds it; 0: as the node is configured.
+	// Leave returns once the cluster has been notified that the node is leaving. The node then shuts down by itself.
+	// within is the drain timeout, or 0 for the configured timeout.
 	Leave(ctx context.Context, within time.Duration) error
 	JoinString(context.Context) (JoinString, error)
-	// Watch yields the present members and then each change, until ctx ends or the watcher
-	// falls behind; the last event then is EventLost.
+	// Watch yields the current members and then each change, until ctx is done or the watcher falls behind. The last
+	// event is then EventLost.
 	Watch(context.Context) iter.Seq[Event]
-	// Meet has the node dial a member, by its ID and addresses, and returns when they have met.
+	// Meet dials the member with the given ID and addresses, and returns once they are connected.
 	Meet(ctx context.Context, id string, addrs []string) error
-	// Cordon has the node start nothing more, or start work again, and returns when nothing runs there, or after a time.
+	// Cordon cordons or uncordons the node, and returns once it is idle or the duration has passed.
 	Cordon(context.Context, Cordoning, time.Duration) (Cordon, error)
-	// Secret returns which members have the cluster's secret; Rotate gives the cluster another one.
+	// Secret reports which members have the cluster's secret. Rotate replaces the secret.
 	Secret(context.Context) (Secret, error)
 	Rotate(context.Context, Rotation) (Secret, error)
-	// Way returns the way to another member's API, by name or ID; nil: it is the node itself.
+	// Way returns a transport to the API of the member with the given name or ID, or nil if that is this node.
 	Way(member string) (http.RoundTripper, error)
-	// Metrics serves Prometheus' format.
+	// Metrics returns a handler that serves metrics in Prometheus' format.
 	Metrics() http.Handler
 	JobBackend
 	PastBackend
 }
 
-// Limits of the server. A node has few clients, all of them near; the limits are against
-// broken ones.
+// Limits of the server. A node has only a few clients, all of them nearby, so the limits guard against broken clients.
 const (
-	maxHeader      = 16 << 10         // bytes of a request's headers
-	maxBody        = 64 << 10         // bytes of a request's body; a job may have maxSubmission
-	maxConnections = 256              // at once, runs included; more wait in the kernel's queue
-	maxWatchers    = 32               // of those, so that other requests are still answered
+	maxHeader      = 16 << 10         // bytes in a request's headers
+	maxBody        = 64 << 10         // bytes in a request's body; a job may have maxSubmission
+	maxConnections = 256              // including runs; further connections wait in the kernel's queue
+	maxWatchers    = 32               // leaves connections for other requests
 	readTimeout    = 10 * time.Second // for a whole request to arrive
-	writeTimeout   = 30 * time.Second // for a client to read an answer, or one event of a watcher
+	writeTimeout   = 30 * time.Second // for a client to read a response, or a watcher one event
 	idleTimeout    = time.Minute      // for the next request on a connection
 	maxLeave       = 30 * 24 * time.Hour
 )
 
-// A Server answers the API for one node.
+// A Server serves the API for one node.
 type Server struct {
 	backend  Backend
-	jobs     JobBackend // the same
+	jobs     JobBackend // backend, as a JobBackend
 	log      *slog.Logger
 	others   everywhere
 	mirrors  mirrors
 	failed   kept[memberFailures]
 	used     kept[Usage]
-	watchers chan struct{}  // holds a token for each watcher there is
-	visitors chan struct{}  // and for each run
-	hosting  sync.WaitGroup // waits for runs' requests, which the HTTP server no longer tracks
+	watchers chan struct{}  // semaphore that limits watchers
+	visitors chan struct{}  // semaphore that limits the connections of runs
+	hosting  sync.WaitGroup // counts hijacked connections, which the HTTP server no longer tracks
 }
 
-// NewServer returns a server without a listener; see Serve and Handler. A nil log
-// discards.
+// NewServer returns a server without a listener; see Serve and Handler. If log is nil, nothing is logged.
 func NewServer(b Backend, log *slog.Logger) *Server {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
@@ -80,12 +78,12 @@ func NewServer(b Backend, log *slog.Logger) *Server {
 	return &Server{backend: b, jobs: b, log: log, watchers: make(chan struct{}, maxWatchers), visitors: make(chan struct{}, maxRuns)}
 }
 
-// Serve answers on l until ctx ends, and returns when every request has been answered or
-// after two seconds. The server owns the listener, and has closed it when it returns. With a
-// guard, every request has to pass it; nil is for a Unix socket, which its permissions guard.
+// Serve serves requests on l until ctx is done, and then waits up to two seconds for pending requests. It closes l
+// before it returns. Every request must pass g. Use a nil guard only for the node's own Unix socket, which its file
+// permissions protect.
 func (s *Server) Serve(ctx context.Context, l net.Listener, g *Guard) error {
 	base, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	defer cancel() // watchers and runs end
+	defer cancel() // stops watchers and runs
 	h := &http.Server{
 		Handler:           s.Handler(g),
 		ReadHeaderTimeout: readTimeout,
@@ -100,7 +98,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener, g *Guard) error {
 	stop := context.AfterFunc(ctx, func() {
 		defer close(stopped)
 		cancel()
-		// Finish the answers in progress, above all the one to leave.
+		// Finish the pending responses, especially the response to /v1/leave.
 		const moment = 2 * time.Second
 		over, done := context.WithTimeout(context.Background(), moment)
 		defer done()
@@ -122,7 +120,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener, g *Guard) error {
 	return err
 }
 
-// Handler answers requests without a listener. See Serve for the guard.
+// Handler returns the API as an http.Handler. See Serve for the meaning of g.
 func (s *Server) Handler(g *Guard) http.Handler {
 	routes := map[string]route{
 		"/":                            {http.MethodGet, s.index},
@@ -141,19 +139,20 @@ func (s *Server) Handler(g *Guard) http.Handler {
 		usagePath:                      {http.MethodGet, s.usage},
 		"/" + Version + "/explain":     {http.MethodGet, s.explain},
 		"/" + Version + "/decide":      {http.MethodPost, s.decide},
+		cancelPath:                     {http.MethodPost, s.cancelJobs},
 		"/" + Version + "/steals":      {http.MethodGet, answers(s.jobs.Steals)},
 		"/" + Version + "/runs":        {http.MethodGet, s.runs},
 		"/" + Version + "/limits":      {http.MethodPost, s.tryLimits},
 		"/metrics":                     {http.MethodGet, s.metrics},
 	}
-	if g == nil { // a run's connection is as good as the socket's permissions
+	if g == nil { // only the socket's permissions authenticate a run
 		routes["/"+Version+"/guest"] = route{http.MethodPost, s.visit}
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Filch-Api", Version)
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
-		if g == nil || g.closed == nil { // only members say so
+		if g == nil || g.closed == nil { // only members may set these headers
 			r.Header.Del(asMember)
 			r.Header.Del(ForSubmitter)
 		}
@@ -180,10 +179,10 @@ func (s *Server) Handler(g *Guard) http.Handler {
 		r.Body = http.MaxBytesReader(w, r.Body, maxBody)
 		switch {
 		case !ok:
-			s.refuse(w, r, &Error{http.StatusNotFound, "there is no " + clip(r.URL.Path), ReasonNotFound, "GET / lists what there is; another version of filch may have more"})
+			s.refuse(w, r, &Error{http.StatusNotFound, "there is no " + clip(r.URL.Path), ReasonNotFound, "GET / lists the available paths; a newer version of filch may have more"})
 		case r.Method != to.method && !(to.method == http.MethodGet && r.Method == http.MethodHead):
 			w.Header().Set("Allow", to.method)
-			s.refuse(w, r, &Error{http.StatusMethodNotAllowed, clip(r.Method) + " is not for " + r.URL.Path, ReasonMethod, "use " + to.method})
+			s.refuse(w, r, &Error{http.StatusMethodNotAllowed, clip(r.Method) + " is not allowed for " + r.URL.Path, ReasonMethod, "use " + to.method})
 		default:
 			if _, err := io.Copy(io.Discard, r.Body); err != nil {
 				s.refuse(w, r, tooLarge())
@@ -196,7 +195,7 @@ func (s *Server) Handler(g *Guard) http.Handler {
 	})
 }
 
-// readsBody returns the handler of a request with a body, or nil.
+// readsBody returns the handler for a request that takes a body, or nil for any other request.
 func (s *Server) readsBody(r *http.Request) func(http.ResponseWriter, *http.Request) error {
 	switch r.Method + " " + r.URL.Path {
 	case "POST /" + Version + "/jobs":
@@ -205,6 +204,8 @@ func (s *Server) readsBody(r *http.Request) func(http.ResponseWriter, *http.Requ
 		return s.decide
 	case "POST /" + Version + "/secret":
 		return s.rotate
+	case "POST " + cancelPath:
+		return s.cancelJobs
 	case "POST " + sentPath:
 		return s.send
 	}
@@ -233,10 +234,10 @@ func (s *Server) jobRoute(r *http.Request) (route, bool) {
 	return route{http.MethodGet, s.job}, true
 }
 
-// clip shortens a part of a request for an answer.
+// clip truncates a string from a request, so that it can be quoted in a response.
 func clip(s string) string { return task.Clip(s, 100) }
 
-// refuse answers with an error.
+// refuse writes err as the response.
 func (s *Server) refuse(w http.ResponseWriter, r *http.Request, err error) {
 	var e *Error
 	if !errors.As(err, &e) {
@@ -245,13 +246,13 @@ func (s *Server) refuse(w http.ResponseWriter, r *http.Request, err error) {
 	}
 	if skipped := w.Header().Get(skippedHeader); skipped != "" && (e.Hint == "" || e.Hint == seeDocs) {
 		with := *e
-		with.Hint = "this release does not know " + skipped + " and skipped it: " + seeDocs
+		with.Hint = "this release does not support " + skipped + " and ignored it: " + seeDocs
 		e = &with
 	}
 	Refuse(w, e)
 }
 
-// answers serves what ask returns.
+// answers returns a handler that responds with the result of ask.
 func answers[T any](ask func(context.Context) (T, error)) func(http.ResponseWriter, *http.Request) error {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		v, err := ask(r.Context())
@@ -259,7 +260,7 @@ func answers[T any](ask func(context.Context) (T, error)) func(http.ResponseWrit
 	}
 }
 
-// answer writes v as the answer.
+// answer writes v as a JSON response. If err is not nil, it writes nothing and returns err.
 func answer(w http.ResponseWriter, v any, err error) error {
 	if err != nil {
 		return err
@@ -269,7 +270,7 @@ func answer(w http.ResponseWriter, v any, err error) error {
 		return err
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_, _ = w.Write(b) // a client that has disconnected needs no answer
+	_, _ = w.Write(b) // fails only if the client has disconnected
 	return nil
 }
 
@@ -280,7 +281,7 @@ func (s *Server) index(w http.ResponseWriter, _ *http.Request) error {
 			"GET /v1/node", "GET /v1/nodes", "GET /v1/join-string", "POST /v1/leave", "GET /v1/watch", "GET /metrics",
 			"POST /v1/jobs", "GET /v1/jobs", "GET /v1/jobs/ID", "POST /v1/jobs/ID/wait", "POST /v1/jobs/ID/cancel", "POST /v1/jobs/ID/continue", "GET /v1/jobs/ID/output", "GET /v1/jobs/ID/outputs", "POST /v1/jobs/ID/take", "POST /v1/jobs/ID/retry", "POST /v1/jobs/ID/fetch",
 			"POST /v1/sent", "GET /v1/explain", "POST /v1/decide", "GET /v1/steals", "GET /v1/runs", "POST /v1/guest", "GET /v1/work", "GET /v1/activity", "POST /v1/cordon", "POST /v1/meet", "POST /v1/limits",
-			"GET /v1/failures", "GET /v1/history", "GET /v1/usage",
+			"GET /v1/failures", "GET /v1/history", "GET /v1/usage", "POST /v1/cancel",
 		},
 	}, nil)
 }
@@ -295,14 +296,14 @@ func (s *Server) leave(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	// The node leaves even if the client disconnects. The node bounds how long that takes; running tasks
-	// may have been given hours.
+	// The node leaves even if the client disconnects. The write deadline is lifted because the node enforces its own
+	// drain timeout, which may give running tasks hours.
 	done := patient(w)
 	err = s.backend.Leave(context.WithoutCancel(r.Context()), within)
 	done()
 	left := LeftJobs{Left: Left{Left: true}, Unfinished: []Job{}}
 	if err == nil {
-		all, _ := s.backend.Jobs(r.Context()) // the node has left, whether its jobs are known or not
+		all, _ := s.backend.Jobs(r.Context()) // leaving succeeded even if this fails
 		for _, j := range all {
 			switch {
 			case j.Ended != nil || j.State == JobMoved:
@@ -316,7 +317,7 @@ func (s *Server) leave(w http.ResponseWriter, r *http.Request) error {
 	return answer(w, left, err)
 }
 
-// patient removes the time limit from an answer that begins late; done sets the usual one for reading it.
+// patient removes the write deadline for a response that may start late. done restores the usual deadline.
 func patient(w http.ResponseWriter) (done func()) {
 	c := http.NewResponseController(w)
 	_ = c.SetWriteDeadline(time.Time{})
@@ -328,13 +329,13 @@ func (s *Server) metrics(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// watch streams events, a line of JSON each, for as long as the client takes them.
+// watch streams events as lines of JSON for as long as the client reads them.
 func (s *Server) watch(w http.ResponseWriter, r *http.Request) error {
 	select {
 	case s.watchers <- struct{}{}:
 		defer func() { <-s.watchers }()
 	default:
-		return &Error{http.StatusTooManyRequests, "too many are watching already", ReasonBusy, "end some, or ask /v1/nodes now and then"}
+		return &Error{http.StatusTooManyRequests, "too many clients are watching this node", ReasonBusy, "close some of them, or poll /v1/nodes instead"}
 	}
 	c := http.NewResponseController(w)
 	_ = c.SetReadDeadline(time.Time{})

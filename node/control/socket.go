@@ -13,12 +13,12 @@ import (
 	"strings"
 )
 
-// MaxSocketPath is the longest path of a Unix socket, in bytes: the kernel keeps
-// it in a fixed array, of 108 bytes on Linux and 104 on macOS and the BSDs, with a NUL at the end.
+// MaxSocketPath is the maximum length of a Unix socket's path in bytes. The kernel stores the path, with a terminating
+// NUL, in an array of 108 bytes on Linux and 104 bytes on macOS and the BSDs.
 var MaxSocketPath = map[bool]int{true: 107, false: 103}[runtime.GOOS == "linux" || runtime.GOOS == "windows"]
 
-// ErrInUse is wrapped by the error of Listen when a living node has the socket.
-var ErrInUse = errors.New("a node is running there")
+// ErrInUse is wrapped by the error that Listen returns when a running node is using the socket.
+var ErrInUse = errors.New("another node is using this socket")
 
 // A Socket is a listening Unix socket with the lock that marks it as in use. Close
 // removes the socket's file.
@@ -27,12 +27,11 @@ type Socket struct {
 	lock *os.File
 }
 
-// Listen listens on a Unix socket that only this user may open. It creates the directory
-// if it is missing. It replaces the socket of a dead node, and refuses the path of a living one's socket, or
-// of another file.
+// Listen listens on a Unix socket that only this user may open, and creates its directory if necessary. It replaces a
+// stale socket, but fails if path is the socket of a running node or is not a socket.
 func Listen(path string) (*Socket, error) {
 	if len(path) > MaxSocketPath {
-		return nil, fmt.Errorf("control socket %s: the path has %d bytes and this system allows %d for a Unix socket; choose a shorter one with --socket", path, len(path), MaxSocketPath)
+		return nil, fmt.Errorf("control socket %s: the path is %d bytes long, but this system allows only %d for a Unix socket; choose a shorter one with --socket", path, len(path), MaxSocketPath)
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return nil, fmt.Errorf("control socket: %w", err)
@@ -49,7 +48,7 @@ func Listen(path string) (*Socket, error) {
 	return &Socket{Listener: l, lock: lock}, nil
 }
 
-// lockBeside takes the lock that belongs to a socket and writes this process's number into it.
+// lockBeside locks the socket's lock file and writes this process's ID into it.
 func lockBeside(path string) (*os.File, error) {
 	f, err := os.OpenFile(path+".lock", os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -58,9 +57,9 @@ func lockBeside(path string) (*os.File, error) {
 	if err := TryLock(f); err != nil {
 		defer f.Close()
 		if !errors.Is(err, ErrLocked) {
-			return nil, fmt.Errorf("control socket: lock %s: %w", f.Name(), err)
+			return nil, fmt.Errorf("control socket: cannot lock %s: %w", f.Name(), err)
 		}
-		return nil, fmt.Errorf("control socket %s: %w%s; choose another with --socket, or end that node with: filch leave --socket %[1]s", path, ErrInUse, LockedBy(f))
+		return nil, fmt.Errorf("control socket %s: %w%s; choose another with --socket, or stop that node with: filch leave --socket %[1]s", path, ErrInUse, LockedBy(f))
 	}
 	if err := WriteOwner(f); err != nil {
 		f.Close()
@@ -69,7 +68,7 @@ func lockBeside(path string) (*os.File, error) {
 	return f, nil
 }
 
-// listenLocked listens at path. Its lock is held, so a socket there is a dead node's.
+// listenLocked listens on path. The caller holds the lock, so an existing socket cannot belong to a running node.
 func listenLocked(path string) (net.Listener, error) {
 	info, err := os.Lstat(path)
 	switch {
@@ -77,15 +76,15 @@ func listenLocked(path string) (net.Listener, error) {
 	case err != nil:
 		return nil, fmt.Errorf("control socket: %w", err)
 	case info.Mode().Type() != fs.ModeSocket:
-		return nil, fmt.Errorf("control socket %s: there is something else of that name; remove it or choose another with --socket", path)
+		return nil, fmt.Errorf("control socket %s: the path exists and is not a socket; remove it or choose another with --socket", path)
 	default:
 		// A program that does not use the lock may be listening.
 		if c, err := net.Dial("unix", path); err == nil {
 			c.Close()
-			return nil, fmt.Errorf("control socket %s: %w (it holds no lock, so it is no node of this version); choose another with --socket", path, ErrInUse)
+			return nil, fmt.Errorf("control socket %s: %w, or another program is listening on it; choose a different path with --socket", path, ErrInUse)
 		}
 		if err := os.Remove(path); err != nil {
-			return nil, fmt.Errorf("control socket: remove what a dead node left: %w", err)
+			return nil, fmt.Errorf("control socket: cannot remove the stale socket: %w", err)
 		}
 	}
 	lc := net.ListenConfig{Control: ownerOnly}
@@ -100,20 +99,19 @@ func listenLocked(path string) (net.Listener, error) {
 	return l, nil
 }
 
-// Close stops listening, removes the socket, and releases the lock last, so that a
-// successor finds no socket of this node. The lock's file stays: removing it would let two nodes
-// lock two files of one name.
+// Close stops listening and removes the socket. It releases the lock last, so that a successor never finds this node's
+// socket. The lock file is kept, because removing it would let two nodes lock different files with one name.
 func (s *Socket) Close() error {
 	return errors.Join(s.Listener.Close(), s.lock.Close())
 }
 
-// maxOwner bounds the part of a lock file that is read.
+// maxOwner is the number of bytes that LockedBy reads from a lock file.
 const maxOwner = 64
 
-// WriteOwner writes this process's number into a lock file that it has locked.
+// WriteOwner writes this process's ID into a lock file that it has locked.
 func WriteOwner(f *os.File) error {
 	text := strconv.Itoa(os.Getpid()) + "\n"
-	_, err := f.WriteAt([]byte(text), 0) // in place, since the disk may be full
+	_, err := f.WriteAt([]byte(text), 0) // overwrite in place, because the disk may be full
 	if err == nil {
 		err = f.Truncate(int64(len(text)))
 	}

@@ -9,15 +9,17 @@ import (
 	"strings"
 )
 
-// mostSearched is how many tasks are looked at for one page of those in a state; a client goes on where that ended.
+// mostSearched limits how many tasks are scanned for one page that is filtered by state. The client continues from the
+// index where the scan stopped.
 const mostSearched = 20 * maxPage
 
-// taskPage returns at most most tasks of a job from an index on: those in one of the states, with commas between them, or all.
+// taskPage returns up to most tasks of a job, starting at index from. states is a comma-separated list of the task
+// states to include, or "" for all.
 func (s *Server) taskPage(ctx context.Context, id string, from, most int, states string) (JobDetail, error) {
 	wanted := strings.Split(states, ",")
 	for _, one := range wanted {
 		if states != "" && !slices.Contains([]string{TaskWaiting, TaskRunning, TaskDone, TaskFailed, TaskCancelled}, one) {
-			return JobDetail{}, badRequest("state: a task is never %q", clip(one))
+			return JobDetail{}, badRequest("state: unknown task state %q", clip(one))
 		}
 	}
 	if states == "" || most == 0 {
@@ -45,7 +47,7 @@ func (s *Server) taskPage(ctx context.Context, id string, from, most int, states
 	}
 }
 
-// TasksIn is Job with only the tasks that are in one of the states. A page may be empty although Next is not 0.
+// TasksIn is like Job, but returns only tasks in the given states. A page may be empty even though Next is not 0.
 func (c *Client) TasksIn(ctx context.Context, id string, from, most int, states []string) (JobDetail, error) {
 	q := url.Values{"from": {strconv.Itoa(from)}, "limit": {strconv.Itoa(most)}, "state": {strings.Join(states, ",")}}
 	return ofJob[JobDetail](ctx, c, http.MethodGet, id, "", q)

@@ -7,23 +7,23 @@ import (
 	"strings"
 )
 
-// Tasks selects tasks of a job by their indices, in ranges that are in order and do not overlap. The zero Tasks are all.
+// Tasks selects tasks of a job by index, as sorted ranges that do not overlap. The zero value selects all tasks.
 type Tasks []TaskRange
 
-// A TaskRange is the tasks from First to Last.
+// A TaskRange selects the tasks from First to Last, inclusive.
 type TaskRange struct{ First, Last int }
 
-// maxRanges bounds a selection.
+// maxRanges is the maximum number of ranges in a selection.
 const maxRanges = 1000
 
-// ParseTasks reads a selection such as 3, 10-20 or 0,4-7; "" is all.
+// ParseTasks parses a selection such as 3, 10-20 or 0,4-7. The empty string selects all tasks.
 func ParseTasks(text string) (all Tasks, err error) {
 	if text == "" {
 		return nil, nil
 	}
 	parts := strings.Split(text, ",")
 	if len(parts) > maxRanges {
-		return nil, fmt.Errorf("%d parts are more than %d", len(parts), maxRanges)
+		return nil, fmt.Errorf("the task selection has too many ranges: %d (the limit is %d)", len(parts), maxRanges)
 	}
 	for _, part := range parts {
 		first, last, several := strings.Cut(part, "-")
@@ -33,7 +33,7 @@ func ParseTasks(text string) (all Tasks, err error) {
 		from, err1 := strconv.ParseUint(first, 10, 31)
 		to, err2 := strconv.ParseUint(last, 10, 31)
 		if err1 != nil || err2 != nil || from > to {
-			return nil, fmt.Errorf("%q selects no tasks: give indices from 0, as in 3, 10-20 or 0,4-7", clip(part))
+			return nil, fmt.Errorf("%q is not a valid task selection: give numbers from 0, such as 3, 10-20 or 0,4-7", clip(part))
 		}
 		all = append(all, TaskRange{int(from), int(to)})
 	}
@@ -65,7 +65,7 @@ func (t Tasks) Rank(index int) (n int) {
 	return n
 }
 
-// String is the selection as ParseTasks reads it.
+// String formats the selection in the form that ParseTasks accepts.
 func (t Tasks) String() string {
 	var parts []string
 	for _, r := range t {

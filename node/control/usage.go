@@ -10,36 +10,38 @@ import (
 	"time"
 )
 
-// This file sums up what tenants and users held. Each node counts what it executed, day by day; the asked node adds the members' sums.
+// This file sums up the resources that tenants and users have held. Each node keeps daily totals of the tasks it
+// executed, and the queried node adds up the members' totals.
 
 const (
 	usagePath   = "/" + Version + "/usage"
 	defaultDays = 30
-	maxUsage    = 8 << 20 // bytes of a member's answer
-	// The answers of the other members are kept for so long for each of them, within bounds: in a large cluster they cost much.
+	maxUsage    = 8 << 20 // bytes in a member's response
+	// Querying a large cluster is expensive, so responses are cached for usageKeptEach per member, within these bounds.
 	usageKeptEach, leastUsageKept, mostUsageKept = time.Second, 5 * time.Second, time.Minute
 )
 
-// Usage is the answer to GET /v1/usage.
+// Usage is the response to GET /v1/usage.
 type Usage struct {
-	From   string   `json:"from"`   // the first day, in UTC, as 2026-01-02
-	To     string   `json:"to"`     // the last one
-	Rows   []Used   `json:"rows"`   // the most core-hours first
-	Nodes  int      `json:"nodes"`  // that have answered
-	Silent []Silent `json:"silent"` // members of that time that are missing in the sums, also former ones
+	From   string   `json:"from"`   // the first day in UTC, such as 2026-01-02
+	To     string   `json:"to"`     // the last day
+	Rows   []Used   `json:"rows"`   // most core-hours first
+	Nodes  int      `json:"nodes"`  // number of nodes that responded
+	Silent []Silent `json:"silent"` // current and former members of that period that the sums omit
 }
 
-// Used is what the tasks of one user held for one tenant. Each attempt counts, for as long as it held cores.
+// Used sums up the resources that one user's tasks held for one tenant. Every attempt counts for as long as it held
+// cores.
 type Used struct {
-	Tenant    string  `json:"tenant"` // "": none was named; Private: all private work; Others: what a node had no room for
-	User      string  `json:"user"`   // "": not known, as of functions
+	Tenant    string  `json:"tenant"` // empty if none; Private for all private work; see also Others
+	User      string  `json:"user"`   // empty if unknown, as for functions
 	CoreHours float64 `json:"core_hours"`
 	GPUHours  float64 `json:"gpu_hours"`
 	Tasks     uint64  `json:"tasks"`  // attempts that have ended
-	Failed    uint64  `json:"failed"` // of them
+	Failed    uint64  `json:"failed"` // how many of Tasks failed
 }
 
-// Others is the tenant of what a node ran for more than 256 pairs of tenant and user in one day.
+// Others is the tenant under which a node counts work beyond the first 256 pairs of tenant and user in a day.
 const Others = "(others)"
 
 // daysIn returns the first and the last day of a query.
@@ -53,7 +55,7 @@ func daysIn(q url.Values) (first, last time.Time, err error) {
 		first = last.AddDate(0, 0, 1-defaultDays)
 	}
 	if err = cmp.Or(errFirst, errLast); err == nil && last.Before(first) {
-		err = badRequest("from: %s lies after %s", first.Format(time.DateOnly), last.Format(time.DateOnly))
+		err = badRequest("from: %s is later than %s", first.Format(time.DateOnly), last.Format(time.DateOnly))
 	}
 	return first, last, err
 }
@@ -83,7 +85,7 @@ func (s *Server) usage(w http.ResponseWriter, r *http.Request) error {
 	return answer(w, all, nil)
 }
 
-// askUsage returns the sums of the other members.
+// askUsage returns the combined usage of the other members.
 func (s *Server) askUsage(ctx context.Context, first, last time.Time) (all Usage) {
 	members, _ := s.backend.Members(ctx) // the node has just answered, so it is ready
 	members = slices.DeleteFunc(slices.Clone(members), func(m Member) bool { return m.Self || m.Gone != nil && m.Gone.Before(first) })
@@ -105,7 +107,7 @@ func (s *Server) askUsage(ctx context.Context, first, last time.Time) (all Usage
 	return all
 }
 
-// summed returns a row for each tenant and user, the most core-hours first.
+// summed merges lists into one row for each tenant and user, sorted by descending core-hours.
 func summed(lists ...[]Used) []Used {
 	sums := make(map[[2]string]Used)
 	for _, u := range slices.Concat(lists...) {
@@ -120,7 +122,7 @@ func summed(lists ...[]Used) []Used {
 	return all
 }
 
-// Usage returns the sums of the cluster for the days of from and to in UTC, and those between. Zero times stand for the last 30 days.
+// Usage returns the cluster's usage for the UTC days from from to to, inclusive. Zero times select the last 30 days.
 func (c *Client) Usage(ctx context.Context, from, to time.Time) (all Usage, err error) {
 	err = c.call(ctx, http.MethodGet, usageQuery(from, to), &all)
 	return all, err

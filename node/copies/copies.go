@@ -1,16 +1,19 @@
-// Package copies keeps the records of a job at several members of the cluster, so that the job can go on at another node when its home is gone. Package
-// quorum decides what may be told, which node may run the job and which successor counts; this package has the disk, the network and the clock.
+// Package copies replicates a job's records on several members of the cluster, so that another node can take over the
+// job if its home is lost. Package quorum decides which records are committed, which node may run the job and which
+// successor wins. This package supplies the disk, the network and the clock.
 //
 // # On disk
 //
-// Each log has a directory of its own with a journal, at the home as at the members: so a log that is not needed any more is deleted without a
-// snapshot, and nothing of it has to be in memory. It costs two open files, and an fsync for each job.
+// On the home and on the members, each log is a journal in its own directory. An obsolete log can therefore be deleted
+// without a snapshot, and no log has to be kept in memory. The cost is two open files and a separate fsync for each
+// job.
 //
-// # Questions
+// # Requests
 //
-// Members ask each other on streams, one question and one answer each. A home asks each member of its log once a second as long as the job has not ended:
-// the answers are what allows it to run the job. A member takes records from the log's home only, and everything else from any member: members may run
-// commands here anyway.
+// Members communicate over streams, each of which carries one request and one response. Until a job has ended, its home
+// sends a request to each member of the group once a second, and the responses entitle it to keep running the job. A
+// member accepts records and deletions only from the log's home. It accepts all other requests from any member, since
+// members may run commands on this node anyway.
 package copies
 
 import (
@@ -31,45 +34,46 @@ import (
 	"github.com/filchsched/filch/steal"
 )
 
-// Config is what Copies need of their node.
+// Config holds the settings and services that Copies needs from its node.
 type Config struct {
 	Self    string // the node's peer ID
-	Dir     string // for the logs; it is made
+	Dir     string // directory for the logs; created if missing
 	Network steal.Network
-	Clock   func() time.Duration // counts suspends, too
+	Clock   func() time.Duration // includes time that the machine was suspended
 	Log     *slog.Logger
-	Accepts bool                   // the node keeps copies for others
-	Name    func(id string) string // of a node, for people
-	// Until is told when the commands of a job have to have ended, unless it is told a later time before. The key is that of Log.Key; keys of others have the highest bit 0. It
-	// must not block.
+	Accepts bool                   // the node stores replicas for other nodes
+	Name    func(id string) string // returns a node's display name
+	// Until is called with the time by which a job's commands must have stopped, unless a later call extends that time.
+	// key is the job's Log.Key. Its highest bit is set, unlike that of keys from other sources. Until must not block.
 	Until func(key uint64, until time.Duration)
 }
 
 const (
-	// maxLogs bounds the logs that a node has, of its own jobs and of others'.
+	// maxLogs is the maximum number of logs on a node, counting its own jobs and its replicas.
 	maxLogs = 2048
-	// keepFor is how long a copy is kept that no node asks for. Its home is gone, and no node has taken the job. So long does a home know which job goes on
-	// with one of its own.
+	// keepFor is how long a replica is kept without any request for it, which means that its home is gone and no node
+	// has taken over the job. It is also how long a home remembers the successor of one of its jobs.
 	keepFor = 30 * 24 * time.Hour
-	// touchEvery is how often the time of the last question is written down.
+	// touchEvery is how often the time of the last request is saved.
 	touchEvery = 24 * time.Hour
 )
 
-// Copies are the logs on a node: those of its own jobs with copies, and the copies that it keeps for others. Its methods may be called concurrently.
+// Copies manages the logs on a node: the logs of its own replicated jobs, and the replicas that it stores for other
+// nodes. Its methods may be called concurrently.
 type Copies struct {
 	Config
-	ctx     context.Context // of the goroutines of logs, for which Run waits
+	ctx     context.Context // for the logs' goroutines, which Run waits for
 	stop    context.CancelFunc
 	wait    sync.WaitGroup
 	mu      sync.Mutex
-	files   map[string]*file // by job; guarded by mu, like what follows
-	logs    map[string]*Log  // of them, those that this node is writing
+	files   map[string]*file // keyed by job ID; mu guards this and the fields below
+	logs    map[string]*Log  // the logs that this node writes as their home
 	touched map[string]time.Time
 	ballot  uint64
 	keys    uint64
 }
 
-// Open reads the logs that earlier processes have left.
+// Open loads the logs that earlier processes left in c.Dir.
 func Open(c Config) (*Copies, error) {
 	if err := os.Mkdir(c.Dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return nil, err
@@ -88,14 +92,15 @@ func Open(c Config) (*Copies, error) {
 		}
 		f, err := s.openFile(dir)
 		if err != nil {
-			c.Log.Warn("the copy of a job cannot be read", "dir", dir, "err", err)
+			c.Log.Warn("cannot read the replica of a job", "dir", dir, "err", err)
 			continue
 		}
-		if f.copy.Damaged && f.head.Job == "" { // what else it had, the other members know
+		if f.copy.Damaged && f.head.Job == "" { // the other members know the rest of the lost head
 			f.head.Job, f.head.Submitted = strings.Replace(e.Name(), "_", "/", 1), info.ModTime()
 		}
 		mine := HomeOf(f.head.Job) == c.Self
-		if s.path(f.head.Job) != dir || (!mine || f.copy.Decided) && time.Since(info.ModTime()) > keepFor { // it was never answered for, or not for long
+		// Delete a log whose head was never written, or that has been unused for too long.
+		if s.path(f.head.Job) != dir || (!mine || f.copy.Decided) && time.Since(info.ModTime()) > keepFor {
 			f.remove()
 			continue
 		}
@@ -107,7 +112,7 @@ func Open(c Config) (*Copies, error) {
 	return s, nil
 }
 
-// Run answers other members until ctx is done. Then it ends all logs. It is called once.
+// Run serves requests from other members until ctx is done, and then closes all logs. It must be called only once.
 func (c *Copies) Run(ctx context.Context) error {
 	c.serve(ctx)
 	c.stop()
@@ -120,13 +125,15 @@ func (c *Copies) Run(ctx context.Context) error {
 	return nil
 }
 
-// Own returns the logs of this node's jobs that earlier processes have left, and follows them from now on. It is called once, when the network is there.
+// Own returns the logs that earlier processes left for this node's own jobs, and resumes replicating them. It must be
+// called once, after the network is up.
 func (c *Copies) Own() (all []*Log) {
 	for _, job := range slices.Collect(maps.Keys(c.files)) {
 		f := c.files[job]
 		switch {
 		case HomeOf(job) != c.Self || f.copy.Decided:
-		case f.head.Of != "" && !f.whole && !f.copy.Damaged: // its process was killed while it took a job: no member has voted for this one
+		// The process was killed during a takeover, before any member could vote for this successor.
+		case f.head.Of != "" && !f.whole && !f.copy.Damaged:
 			c.forget(job)
 		default:
 			all = append(all, c.follow(f))
@@ -141,7 +148,7 @@ func (c *Copies) file(job string) *file {
 	return c.files[job]
 }
 
-// create makes a log, unless it is there.
+// create creates a log, or returns the existing log of the job.
 func (c *Copies) create(head *Head) (*file, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -149,7 +156,7 @@ func (c *Copies) create(head *Head) (*file, error) {
 		return f, nil
 	}
 	if len(c.files) >= maxLogs {
-		return nil, fmt.Errorf("it keeps the records of %d jobs already", len(c.files))
+		return nil, fmt.Errorf("the node already holds replicas of %d jobs, which is the limit", len(c.files))
 	}
 	f, err := c.openFile(c.path(head.Job))
 	if err != nil {
@@ -176,7 +183,7 @@ func (c *Copies) forget(job string) {
 	}
 }
 
-// answer answers a question of a member, or of this node.
+// answer handles a request from another member or from this node.
 func (c *Copies) answer(from string, q *question) (a answer) {
 	if q.Title != "" {
 		return answer{Head: c.titled(q.Job, q.Title)}
@@ -186,16 +193,16 @@ func (c *Copies) answer(from string, q *question) (a answer) {
 	f := c.file(q.Job)
 	switch {
 	case home == "":
-		return refuse(errors.New("that is no job"))
+		return refuse(errors.New("the job ID is invalid"))
 	case f == nil && home == c.Self:
 		a.Home = true
 		return a
 	case f == nil && (q.Head == nil || q.Head.Job != q.Job || q.Kind == asksState || q.Kind == asksRead):
 		return a
 	case f == nil && !c.Accepts:
-		return refuse(errors.New("it accepts no commands, and so keeps no jobs for others"))
+		return refuse(errors.New("the node does not accept commands from other nodes, so it does not store replicas of their jobs"))
 	case q.Kind == asksAppend && from != home, q.Kind == asksForget && from != home, home == c.Self && q.Kind > asksAppend && q.Kind != asksRead && q.Kind != asksDecide:
-		return refuse(errors.New("that is for the job's home"))
+		return refuse(errors.New("only the job's home node may make this change to the job's replica"))
 	case q.Kind == asksForget:
 		c.forget(q.Job)
 		return a
@@ -218,7 +225,7 @@ func (c *Copies) answer(from string, q *question) (a answer) {
 	return a
 }
 
-// change carries a question out. f.mu is held.
+// change applies a request to f. f.mu must be held.
 func (c *Copies) change(f *file, from string, q *question, a *answer) (err error) {
 	switch q.Kind {
 	case asksAppend:
@@ -228,7 +235,7 @@ func (c *Copies) change(f *file, from string, q *question, a *answer) (err error
 		}
 		if next != f.copy {
 			if q.Head == nil || q.Head.Job != q.Job {
-				return errors.New("that is another job")
+				return errors.New("another node sent a malformed update for a job's replica: the job ID is missing or wrong")
 			}
 			if err := f.renew(q.Head, next); err != nil {
 				return err
@@ -254,7 +261,7 @@ func (c *Copies) change(f *file, from string, q *question, a *answer) (err error
 	return err
 }
 
-// stuck reports whether the home can write nothing more, and no other job goes on.
+// stuck reports whether this node, as the job's home, can commit no more records and knows of no successor.
 func (c *Copies) stuck(job string) bool {
 	c.mu.Lock()
 	l := c.logs[job]
@@ -268,7 +275,7 @@ func (c *Copies) stuck(job string) bool {
 	return ended && next == ""
 }
 
-// moved has the home of a log look at it.
+// moved wakes the goroutines of a job's Log, if this node is its home, so that they notice the successor.
 func (c *Copies) moved(job string) {
 	c.mu.Lock()
 	l := c.logs[job]
@@ -280,17 +287,17 @@ func (c *Copies) moved(job string) {
 	}
 }
 
-// touch writes down that a log is in use.
+// touch records that a log is in use by updating its directory's modification time.
 func (c *Copies) touch(job string, f *file) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if now := time.Now(); now.Sub(c.touched[job]) > touchEvery {
 		c.touched[job] = now
-		_ = os.Chtimes(f.dir, now, now) // then the copy may be deleted early, after a month
+		_ = os.Chtimes(f.dir, now, now) // on failure, the replica may expire while still in use
 	}
 }
 
-// Next returns the job that a job goes on as, as far as this node knows; "": none.
+// Next returns the latest successor of a job that this node knows of, or "" if there is none.
 func (c *Copies) Next(job string) (next string) {
 	for range maxLogs {
 		f := c.file(job)
@@ -308,7 +315,7 @@ func (c *Copies) Next(job string) (next string) {
 	return next
 }
 
-// Heads returns what is known of the jobs that have their home here, the oldest first, and of each the job that goes on with it elsewhere, or "".
+// Heads returns the heads of this node's own jobs, oldest first. next[i] is the successor of all[i], or "".
 func (c *Copies) Heads() (all []Head, next []string) {
 	all = c.HeadsOf(c.Self)
 	for _, h := range all {
@@ -317,7 +324,7 @@ func (c *Copies) Heads() (all []Head, next []string) {
 	return all, next
 }
 
-// HeadsOf returns what is known of the logs on this node that have a home, the oldest first.
+// HeadsOf returns the heads of the logs on this node that belong to the given home, oldest first.
 func (c *Copies) HeadsOf(home string) (all []Head) {
 	c.mu.Lock()
 	files := maps.Clone(c.files)
@@ -333,13 +340,13 @@ func (c *Copies) HeadsOf(home string) (all []Head) {
 	return all
 }
 
-// Waits reports whether a job has its home here and does not go on elsewhere.
+// Waits reports whether this node is the home of a job that has a log and no successor.
 func (c *Copies) Waits(job string) bool {
 	return HomeOf(job) == c.Self && c.file(job) != nil && c.Next(job) == ""
 }
 
-// nextBallot returns a ballot that this node has not used for a log. Its members remember the highest, so it only has to differ from those of other processes of
-// this node.
+// nextBallot returns a ballot, at least above, that this node has not used for any log. The members remember the
+// highest ballot, so it only needs to differ from the ballots of this node's other processes.
 func (c *Copies) nextBallot(above uint64) quorum.Ballot {
 	c.mu.Lock()
 	defer c.mu.Unlock()

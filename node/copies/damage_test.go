@@ -293,17 +293,42 @@ func TestAFullDiskAtAMemberStopsNothing(t *testing.T) {
 			Running: true, Ready: func() {}, Moved: func(string) {},
 			Run: func(on bool) { t.Errorf("the job may run: %v", on) },
 		})
-		if err := b.file("A/1.1").log.Close(); err != nil { // it refuses all records, as a full disk does
+		if err := b.file("A/1.1").log.Close(); err != nil { // it refused all records, as a full disk does
 			t.Fatal(err)
 		}
 		told := make(chan error, 1)
 		go func() { told <- l.Append([]byte("outcome"), nil) }()
 		time.Sleep(time.Minute)
-		if why := l.Missing(); len(told) > 0 || !strings.Contains(why, "B: it refuses: the journal is closed") {
+		if why := l.Missing(); len(told) > 0 || !strings.Contains(why, "B: it refused: the journal is closed") {
 			t.Errorf("told: %d; missing: %q", len(told), why)
 		}
-		if all := home.Waiting(); !strings.HasPrefix(all, "job 1.1 waits for B: it refuses") {
+		if all := home.Waiting(); !strings.HasPrefix(all, "job 1.1 is waiting for B: it refused") {
 			t.Errorf("the node says %q", all)
+		}
+	})
+}
+
+// TestTheFirstRecordAfterKeepWaits checks that a record does not time out although nothing has looked at the log since Keep.
+func TestTheFirstRecordAfterKeepWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newCluster(t)
+		home, stop := w.boot("A")
+		defer stop()
+		_, stopB := w.boot("B")
+		defer stopB()
+		l, err := home.Create(Head{Job: "A/1.1", Members: []string{"B"}})
+		if err == nil {
+			err = l.Append([]byte("job"), nil)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		w.cut("B", true)
+		l.Keep()
+		time.AfterFunc(2*acceptWithin, func() { w.cut("B", false) })
+		if err := l.Append([]byte("outcome"), nil); err != nil {
+			t.Error(err)
 		}
 	})
 }
@@ -319,14 +344,14 @@ func TestOneFullDiskOfThreeHoldsNothingUp(t *testing.T) {
 		_, stopC := w.boot("C")
 		defer stopC()
 		l := w.submitted(home, "B", "C")
-		if err := b.file("A/1.1").log.Close(); err != nil { // it refuses all records, as a full disk does
+		if err := b.file("A/1.1").log.Close(); err != nil { // it refused all records, as a full disk does
 			t.Fatal(err)
 		}
 		if err := l.Append([]byte("outcome"), nil); err != nil {
 			t.Error(err)
 		}
 		time.Sleep(time.Minute)
-		if why, all := l.Missing(), home.Waiting(); !strings.HasPrefix(why, "B: it refuses") || all != "" {
+		if why, all := l.Missing(), home.Waiting(); !strings.HasPrefix(why, "B: it refused") || all != "" {
 			t.Errorf("missing: %q; the job waits for %q", why, all)
 		}
 	})

@@ -17,14 +17,14 @@ import (
 	"github.com/filchsched/filch/node/journal"
 )
 
-// The first byte of a record in a log's journal is its kind. Later releases read them: what follows the byte is a map in msgpack that only gains keys, or
-// a record of the job as it is.
+// The first byte of each record in a log's journal is its kind. The rest is a msgpack map, or an unmodified record of
+// the job. Later releases read these records, so a map may only gain keys.
 const (
 	recordHead  = 1
-	recordState = 2 // a quorum.Copy; at the home the successor, if there is one
+	recordState = 2 // a quorum.Copy; on the home it names the successor, if any
 	recordOfJob = 3
-	recordWhole = 4 // the home of a successor: the log has all of its job, so that others may vote for it
-	recordBegun = 5 // the same: they have
+	recordWhole = 4 // on a successor's home: the log is complete, so members may vote for it
+	recordBegun = 5 // on a successor's home: it has won the vote
 )
 
 // A file is a log on this node's disk.
@@ -32,28 +32,28 @@ type file struct {
 	dir string
 
 	mu    sync.Mutex
-	log   *journal.Log // nil: it is deleted. Guarded by mu, like what follows
+	log   *journal.Log // nil once closed or deleted; mu guards this and the fields below
 	head  Head
 	copy  quorum.Copy
 	whole bool
 	begun bool
-	sums  []uint64           // of the records, for the home when it starts
-	reads map[string]*cursor // by the member that reads, or is brought records
+	sums  []uint64           // the records' checksums, which the home needs when it starts
+	reads map[string]*cursor // keyed by the member that the records are for
 }
 
-// A cursor is between two records of a log, so that a long one is read once, and not again for each message.
+// A cursor is a position in a log. It lets a long log be read once, rather than from the start for each message.
 type cursor struct {
-	at   uint64 // number of the next record of the job
+	at   uint64 // number of the job's next record
 	next func() ([]byte, error, bool)
 	stop func()
 }
 
-// maxReads bounds the cursors of a log. Each has an open file.
+// maxReads is the maximum number of cursors per log. Each holds an open file.
 const maxReads = 8
 
-var errForgotten = errors.New("the job is forgotten")
+var errForgotten = errors.New("the job's replica has been deleted")
 
-// path is the directory of a log.
+// path returns the directory of a job's log.
 func (c *Copies) path(job string) string {
 	return filepath.Join(c.Dir, strings.Replace(job, "/", "_", 1))
 }
@@ -64,9 +64,9 @@ func (c *Copies) openFile(dir string) (*file, error) {
 	return f, f.open(c.Log.Warn)
 }
 
-// open opens the journal. f.mu is held, or f is new.
+// open opens and replays the journal. f.mu must be held, unless f is new.
 func (f *file) open(warn func(string, ...any)) (err error) {
-	lost := func(err error) { warn("part of the copy of a job is lost", "dir", f.dir, "err", err) }
+	lost := func(err error) { warn("part of a job's replica is lost", "dir", f.dir, "err", err) }
 	f.log, err = journal.Open(f.dir, func(b []byte) {
 		if err := f.took(b); err != nil {
 			lost(err)
@@ -80,10 +80,10 @@ func (f *file) open(warn func(string, ...any)) (err error) {
 	return err
 }
 
-// damaged notes that records are lost. f.mu is held, or f is new.
+// damaged notes that records have been lost. f.mu must be held, unless f is new.
 func (f *file) damaged() { f.copy.Damaged, f.copy.Needs = true, 0 }
 
-// renew replaces all of the log by the beginning of another one. f.mu is held.
+// renew discards the log's content and starts over with head and state. f.mu must be held.
 func (f *file) renew(head *Head, state quorum.Copy) error {
 	if f.log == nil {
 		return errForgotten
@@ -100,10 +100,10 @@ func (f *file) renew(head *Head, state quorum.Copy) error {
 	return err
 }
 
-// took takes a record from the disk in.
+// took applies a record that was replayed from disk.
 func (f *file) took(b []byte) (err error) {
 	if len(b) == 0 {
-		return errors.New("an empty record")
+		return errors.New("empty record")
 	}
 	switch b[0] {
 	case recordHead:
@@ -123,12 +123,12 @@ func (f *file) took(b []byte) (err error) {
 	case recordBegun:
 		f.begun = true
 	default:
-		err = fmt.Errorf("a record of kind %d, which this release does not know", b[0])
+		err = fmt.Errorf("a job's replica contains the unknown record type %d, possibly from a newer release", b[0])
 	}
 	return err
 }
 
-// write returns when a record is on the disk. f.mu is held.
+// write appends a record and returns once it is durable. f.mu must be held.
 func (f *file) write(kind byte, v any) error {
 	if f.log == nil {
 		return errForgotten
@@ -139,12 +139,12 @@ func (f *file) write(kind byte, v any) error {
 func encode(kind byte, v any) []byte {
 	b, ok := v.([]byte)
 	if !ok {
-		b, _ = msgpack.Marshal(v) // the types above can all be encoded
+		b, _ = msgpack.Marshal(v) // encoding cannot fail for these record types
 	}
 	return append([]byte{kind}, b...)
 }
 
-// set writes a new state of the copy, if it has changed.
+// set saves the replica's new state, if it has changed.
 func (f *file) set(next quorum.Copy) error {
 	if next == f.copy {
 		return nil
@@ -156,7 +156,8 @@ func (f *file) set(next quorum.Copy) error {
 	return nil
 }
 
-// read returns records from number first to end for a member, as many as make about a batch. f.mu is held.
+// read returns the job's records in [first, end) for a member. It stops early after about batch bytes. f.mu must be
+// held.
 func (f *file) read(member string, first, end uint64, warn func(string, ...any)) (some [][]byte, err error) {
 	c := f.reads[member]
 	if c == nil || c.at != first {
@@ -183,7 +184,8 @@ func (f *file) read(member string, first, end uint64, warn func(string, ...any))
 	return some, nil
 }
 
-// seek begins to read the log for a member. f.mu is held.
+// seek returns a new cursor for a member at the start of the log, evicting other cursors if necessary. f.mu must be
+// held.
 func (f *file) seek(member string, warn func(string, ...any)) *cursor {
 	f.leave(member)
 	for other := range f.reads {
@@ -193,14 +195,14 @@ func (f *file) seek(member string, warn func(string, ...any)) *cursor {
 	}
 	c := &cursor{}
 	c.next, c.stop = iter.Pull2(journal.Read(f.dir, func(err error) {
-		f.damaged() // f.mu is held: all calls of next are in read
-		warn("part of the copy of a job is lost", "dir", f.dir, "err", err)
+		f.damaged() // f.mu is held, because only read calls next
+		warn("part of a job's replica is lost", "dir", f.dir, "err", err)
 	}))
 	f.reads[member] = c
 	return c
 }
 
-// leave ends what a member reads. f.mu is held.
+// leave closes a member's cursor. f.mu must be held.
 func (f *file) leave(member string) {
 	if c := f.reads[member]; c != nil {
 		c.stop()
@@ -208,13 +210,13 @@ func (f *file) leave(member string) {
 	}
 }
 
-// shut closes the files. f.mu is held.
+// shut closes the cursors and the journal. f.mu must be held.
 func (f *file) shut() {
 	for member := range f.reads {
 		f.leave(member)
 	}
 	if f.log != nil {
-		_ = f.log.Close() // what counts is synced
+		_ = f.log.Close() // all acknowledged data is already synced
 		f.log = nil
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/filchsched/filch/node/journal"
 )
 
-// A Log is the log of a job at its home. It has the methods that package home needs of a journal.
+// A Log is a job's replicated log on its home node. It has the methods that package home requires of a journal.
 type Log struct {
 	c *Copies
 	f *file
@@ -26,41 +26,42 @@ type Log struct {
 	writing sync.Mutex // held by Append
 
 	mu      sync.Mutex
-	state   *quorum.Home // guarded by mu, like what follows
-	recent  [][]byte     // the last records
-	silent  []error      // why members do not answer, by member
+	state   *quorum.Home // mu guards this and the fields below
+	recent  [][]byte     // the latest records
+	silent  []error      // for each member, the error of its last request
 	changed chan struct{}
-	found   uint64        // records that an earlier process has written
-	kept    bool          // they may be told
-	begins  time.Duration // it does not run before
-	until   time.Duration // as Config.Until has been told
-	resting bool          // the job has ended: nothing depends on the members
-	warned  bool          // of damage
-	over    bool          // the log is closed: the job is forgotten, or goes on elsewhere
+	found   uint64        // records that an earlier process wrote
+	kept    bool          // the found records are committed; see ready
+	begins  time.Duration // the job must not run before this time
+	until   time.Duration // the last time passed to Config.Until
+	resting bool          // the job has ended, so it no longer depends on the members
+	warned  bool          // damage has been logged
+	over    bool          // the log is closed, because the job was forgotten or has moved
 }
 
 const (
-	// maxRecent bounds the records that are kept in memory for members that are behind, in bytes. Older ones are read from the disk.
+	// maxRecent is how many bytes of records are kept in memory for members that lag. Older records are read from disk.
 	maxRecent = 4 << 20
-	// acceptWithin is how long the records of a new job may take to reach its members.
+	// acceptWithin is the timeout for replicating the records of a new job.
 	acceptWithin = 15 * time.Second
-	// endEarly is how much earlier than it has to a home ends the commands of a job, since that takes a moment.
+	// endEarly is how long before its deadline a home starts to stop a job's commands, since that takes a moment.
 	endEarly = time.Second
-	// restPause is how often the home of an ended job tries members that are behind.
+	// restPause is the interval at which the home of a finished job retries members that lag.
 	restPause = 30 * time.Second
-	// regainPause is how often a damaged home tries to take its job.
+	// regainPause is the interval at which a damaged home retries taking over its own job.
 	regainPause = 5 * time.Second
-	// takerPatience is how long a home waits for the successor of a log that a take has ended. Then it takes the job itself: that node has failed, or was refused.
+	// takerPatience is how long a home waits for a successor after a takeover has sealed its log. It then assumes that
+	// the taker has failed or was refused, and takes over the job itself.
 	takerPatience = 10 * time.Second
 )
 
-// undecided is when a job begins that other nodes may still vote against.
+// undecided is the value of Log.begins for a successor that has not yet won the vote.
 const undecided = time.Duration(math.MaxInt64)
 
-// errOver is the error for records of a log that is closed.
-var errOver = errors.New("the job's records are not written here any more")
+// errOver is the error for operations on a closed log.
+var errOver = errors.New("cannot record changes to the job, because this node has stopped managing it")
 
-// Create makes the log of a new job of this node.
+// Create creates the log for a new job with this node as its home.
 func (c *Copies) Create(head Head) (*Log, error) {
 	f, err := c.create(&head)
 	if err != nil {
@@ -69,11 +70,11 @@ func (c *Copies) Create(head Head) (*Log, error) {
 	l := c.follow(f)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.found = math.MaxUint64 // until Keep
+	l.found = math.MaxUint64 // keeps the log from being ready until Keep is called
 	return l, nil
 }
 
-// follow begins to write a log.
+// follow returns the Log for f and starts replicating it to its members.
 func (c *Copies) follow(f *file) *Log {
 	l := &Log{c: c, f: f, found: f.copy.Records, state: quorum.NewHome(len(f.head.Members), f.sums, f.copy.Damaged), silent: make([]error, len(f.head.Members)), changed: make(chan struct{})}
 	f.sums = nil
@@ -89,7 +90,7 @@ func (c *Copies) follow(f *file) *Log {
 	}
 	switch {
 	case f.head.Of == "":
-	case f.begun: // not long ago, perhaps
+	case f.begun: // the takeover may have been recent, so wait again
 		l.begins = c.Clock() + quorum.Wait
 	default:
 		l.begins = undecided
@@ -100,20 +101,21 @@ func (c *Copies) follow(f *file) *Log {
 	return l
 }
 
-// Key is the log's name in calls of Config.Until; 0: there are none, since the log has no members.
+// Key returns the key that identifies the log in calls to Config.Until. It returns 0 if the log has no members, in
+// which case there are no such calls.
 func (l *Log) Key() uint64 { return l.key }
 
-// Head returns what all copies know.
+// Head returns the log's head, which every replica stores.
 func (l *Log) Head() Head { return l.f.head }
 
-// wake lets all look at the state again. l.mu is held.
+// wake wakes all goroutines that wait for the state to change. l.mu must be held.
 func (l *Log) wake() {
 	close(l.changed)
 	l.changed = make(chan struct{})
 }
 
-// Append returns when a record may be told, and apply, if not nil, has been called. An error means that it may not be, now or ever; the record may be in the log all
-// the same.
+// Append appends a record, and returns once it is committed and apply, if not nil, has been called. After an error the
+// caller must not treat the record as committed, although it may still be in the log.
 func (l *Log) Append(record []byte, apply func()) error {
 	l.writing.Lock()
 	defer l.writing.Unlock()
@@ -138,7 +140,7 @@ func (l *Log) Append(record []byte, apply func()) error {
 	l.recent = append(l.recent, bytes.Clone(record))
 	l.trim()
 	l.wake()
-	kept := l.kept
+	kept := l.ready()
 	l.mu.Unlock()
 	ctx := l.c.ctx
 	if !kept {
@@ -155,7 +157,8 @@ func (l *Log) Append(record []byte, apply func()) error {
 	return nil
 }
 
-// await returns when ready is true, which is called with l.mu held. The error says why that has taken too long.
+// await waits until ready, which is called with l.mu held, returns true. It returns an error if the log is closed or
+// ctx is done first.
 func (l *Log) await(ctx context.Context, ready func() bool) error {
 	for {
 		l.mu.Lock()
@@ -170,12 +173,12 @@ func (l *Log) await(ctx context.Context, ready func() bool) error {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return fmt.Errorf("fewer than half of its copies can be written: %s", l.Missing())
+			return fmt.Errorf("cannot write to a majority of the job's replicas: %s", l.Missing())
 		}
 	}
 }
 
-// Missing names the members that do not answer, and why.
+// Missing describes the members that failed their last request, with the reasons.
 func (l *Log) Missing() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -188,8 +191,8 @@ func (l *Log) Missing() string {
 	return strings.Join(all, "; ")
 }
 
-// Lacks returns why a job of this node cannot go on: without the members that it names, no more than half of the nodes that have the job write its records.
-// Empty: it can.
+// Lacks names the unreachable members if one of this node's jobs is blocked because it cannot write to a majority of
+// its group. It returns "" if the job is not blocked.
 func (c *Copies) Lacks(job string) string {
 	c.mu.Lock()
 	l := c.logs[job]
@@ -207,7 +210,8 @@ func (c *Copies) Lacks(job string) string {
 	return l.Missing()
 }
 
-// Waiting says which jobs of this node cannot go on, and why; empty: there is none.
+// Waiting describes which of this node's jobs are blocked by unreachable members, and why. It returns "" if there are
+// none.
 func (c *Copies) Waiting() string {
 	c.mu.Lock()
 	jobs := slices.Collect(maps.Keys(c.logs))
@@ -216,17 +220,17 @@ func (c *Copies) Waiting() string {
 	for _, job := range jobs {
 		if why := c.Lacks(job); why != "" {
 			_, name, _ := strings.Cut(job, "/")
-			all = append(all, fmt.Sprintf("job %s waits for %s", name, why))
+			all = append(all, fmt.Sprintf("job %s is waiting for %s", name, why))
 		}
 	}
 	slices.Sort(all)
 	return strings.Join(all[:min(len(all), mostWaiting)], "; ")
 }
 
-// mostWaiting bounds the jobs that Waiting names.
+// mostWaiting is the maximum number of jobs that Waiting lists.
 const mostWaiting = 5
 
-// Keep says that the job has its name: from now on records wait for as long as it takes.
+// Keep notes that the new job has been accepted under its ID. From then on, Append waits without a timeout.
 func (l *Log) Keep() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -234,7 +238,8 @@ func (l *Log) Keep() {
 	l.wake()
 }
 
-// Read passes on all records that the log has. An error means that some are damaged, perhaps: the next process of the node finds out.
+// Read calls record for each of the job's records in the log. An error means that some records may be damaged, which
+// the node determines on its next start.
 func (l *Log) Read(record func([]byte), _ func(error)) (damaged error) {
 	l.f.mu.Lock()
 	defer l.f.mu.Unlock()
@@ -252,19 +257,20 @@ func (l *Log) Read(record func([]byte), _ func(error)) (damaged error) {
 	return damaged
 }
 
-// AppendReserved is Append: on a full disk, the job waits until its home has room, or can be taken by another node.
+// AppendReserved is equivalent to Append, because a replicated log has no reserve. On a full disk, the job waits until
+// its home has space, or another node takes it over.
 func (l *Log) AppendReserved(record []byte, apply func()) error { return l.Append(record, apply) }
 
-// Reserve returns nil.
+// Reserve does nothing and returns nil.
 func (l *Log) Reserve(int64) error { return nil }
 
-// Snapshot does nothing: a job's log has little that is not needed.
+// Snapshot does nothing, because a job's log contains few obsolete records.
 func (l *Log) Snapshot(func() iter.Seq[[]byte]) error { return nil }
 
 // Size returns 0, so that no snapshot is made.
 func (l *Log) Size() (int64, error) { return 0, nil }
 
-// trim drops old records from memory. l.mu is held.
+// trim drops old records from memory. l.mu must be held.
 func (l *Log) trim() {
 	size := 0
 	for i := len(l.recent) - 1; i >= 0; i-- {
@@ -275,7 +281,7 @@ func (l *Log) trim() {
 	}
 }
 
-// records returns some from number first on.
+// records returns records in [first, end), up to about batch bytes, from memory if possible.
 func (l *Log) records(member string, first, end uint64) (some [][]byte, err error) {
 	l.mu.Lock()
 	recent, total := l.recent, l.state.Records()
@@ -295,12 +301,12 @@ func (l *Log) records(member string, first, end uint64) (some [][]byte, err erro
 	defer l.f.mu.Unlock()
 	some, err = l.f.read(member, first, end, l.c.Log.Warn)
 	if l.f.copy.Damaged {
-		return nil, errors.New("this node's disk has lost records that it needs")
+		return nil, errors.New("part of the job's saved state is damaged or missing on this node's disk")
 	}
 	return some, err
 }
 
-// feed brings a member what it lacks, and asks it once a second, until the log is over.
+// feed sends member i the records that it lacks, and a heartbeat once a second, until the log is closed.
 func (l *Log) feed(ctx context.Context, i int) {
 	for ctx.Err() == nil {
 		l.mu.Lock()
@@ -333,7 +339,7 @@ func (l *Log) feed(ctx context.Context, i int) {
 	}
 }
 
-// bring asks one question. more: the member lacks more.
+// bring sends one append request to member i, and reports whether the member still lacks records.
 func (l *Log) bring(ctx context.Context, i int, first, end uint64) (more bool) {
 	some, err := l.records(l.f.head.Members[i], first, end)
 	var a answer
@@ -346,18 +352,18 @@ func (l *Log) bring(ctx context.Context, i int, first, end uint64) (more bool) {
 	defer l.mu.Unlock()
 	told, may := l.state.Told(), l.may()
 	if a.Refused != "" && (l.silent[i] == nil || l.silent[i].Error() != err.Error()) {
-		l.c.Log.Warn("a node does not keep its copy of a job",
+		l.c.Log.Warn("another node is failing to store its replica of a job",
 			"node", l.c.Name(l.f.head.Members[i]), "job", l.f.head.Job, "err", err)
 	}
 	l.silent[i] = err
 	if err != nil && a.Head == nil {
 		l.state.Silent(i)
 	} else {
-		l.state.Answered(i, a.Copy) // also of a full disk: the member is there, and nobody takes the job
+		l.state.Answered(i, a.Copy) // even if its disk is full: it is reachable, and reveals any takeover
 	}
 	if l.state.Damaged() && !l.warned {
 		l.warned = true
-		l.c.Log.Warn("this node's disk has lost records of a job: it goes on with what the other nodes have, when enough of them answer", "job", l.f.head.Job)
+		l.c.Log.Warn("this node's disk has lost records of a job: the job resumes from its replicas when enough of them can be reached", "job", l.f.head.Job)
 	}
 	if until := l.state.Until(); until > l.until {
 		l.until = until
@@ -369,13 +375,14 @@ func (l *Log) bring(ctx context.Context, i int, first, end uint64) (more bool) {
 	return err == nil && l.state.Behind(i)
 }
 
-// may reports whether the home may run the job now. l.mu is held.
+// may reports whether the home may run the job now. l.mu must be held.
 func (l *Log) may() bool {
 	now := l.c.Clock()
 	return l.ready() && now >= l.begins && now < l.state.Until()-endEarly
 }
 
-// ready reports whether all records that an earlier process has written may be told, and the job is the one that counts. l.mu is held.
+// ready reports whether all records from earlier processes are committed and, if the job is a successor, whether it has
+// won the vote. l.mu must be held.
 func (l *Log) ready() bool {
 	if !l.kept && !l.state.Damaged() && l.state.Heard() && l.state.Told() >= l.found && l.begins != undecided {
 		l.kept = true
@@ -383,7 +390,7 @@ func (l *Log) ready() bool {
 	return l.kept && !l.over
 }
 
-// Rest says that the job has ended: its home does not depend on the members any more.
+// Rest notes that the job has ended, so that its home no longer depends on the members.
 func (l *Log) Rest() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -391,7 +398,7 @@ func (l *Log) Rest() {
 	l.wake()
 }
 
-// Close has the log take no more records.
+// Close makes the log reject further records.
 func (l *Log) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -401,12 +408,13 @@ func (l *Log) Close() {
 	}
 }
 
-// Forget deletes the log here, and at the members that answer.
+// Forget deletes the log on this node and on the reachable members.
 func (l *Log) Forget() {
 	l.Close()
 	head := l.f.head
 	l.c.wait.Go(func() {
 		l.c.forget(head.Job)
-		l.c.askAll(l.c.ctx, head.Members, question{Kind: asksForget, Job: head.Job, Head: &head}) // others delete it after a month
+		// Members that miss this request delete their replicas after keepFor.
+		l.c.askAll(l.c.ctx, head.Members, question{Kind: asksForget, Job: head.Job, Head: &head})
 	})
 }

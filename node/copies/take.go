@@ -13,37 +13,37 @@ import (
 	"github.com/filchsched/filch/node/copies/quorum"
 )
 
-// A MissingError says why a job cannot be taken without force: too few of its group answer.
+// A MissingError reports that a job cannot be taken over without force, because too few nodes of its group respond.
 type MissingError struct {
 	Head   Head
-	Silent []string // its members and its home, by ID
+	Silent []string // IDs of the nodes that did not respond, which may include the home
 }
 
 // Error implements error.
 func (e *MissingError) Error() string {
-	return fmt.Sprintf("%d of the %d nodes that have job %s do not answer", len(e.Silent), len(e.Head.Members)+1, e.Head.Job)
+	return fmt.Sprintf("%d of the %d nodes that hold job %s do not answer", len(e.Silent), len(e.Head.Members)+1, e.Head.Job)
 }
 
-// ErrHomeAnswers is the error for a job with a home that is not gone.
-var ErrHomeAnswers = errors.New("the job's home answers")
+// ErrHomeAnswers is returned by Take if the job's home is still reachable.
+var ErrHomeAnswers = errors.New("the job's home node is still reachable")
 
-// ErrUnknown is the error for a job of which no node that answers has a copy.
-var ErrUnknown = errors.New("no node that answers has a copy of the job")
+// ErrUnknown is returned by Find if no reachable node has a replica of the job.
+var ErrUnknown = errors.New("no reachable node has a replica of the job")
 
 const (
-	moreAsks = 2               // times that a group of which too few answer is asked again
-	maxTries = 8               // of a take, while others take the same job
-	maxPause = 2 * time.Second // between two of them
-	maxAsked = 256             // members that are asked for a log
+	moreAsks = 2               // retries when too few nodes of a group respond
+	maxTries = 8               // ballots per takeover, when other nodes compete for the job
+	maxPause = 2 * time.Second // longest random pause between attempts
+	maxAsked = 256             // members queried in a search for a log
 )
 
-// Find returns what is known of a job's log. members are asked if this node has no copy.
+// Find returns the head of a job's log. It queries members if this node has no usable replica.
 func (c *Copies) Find(ctx context.Context, job string, members []string) (Head, error) {
 	if f := c.file(job); f != nil {
 		f.mu.Lock()
 		head := f.head
 		f.mu.Unlock()
-		if len(head.Members) > 0 { // else the disk has lost them
+		if len(head.Members) > 0 { // no members means that the disk has lost the head
 			return head, nil
 		}
 	}
@@ -56,7 +56,8 @@ func (c *Copies) Find(ctx context.Context, job string, members []string) (Head, 
 	return Head{}, ErrUnknown
 }
 
-// Titled returns the job with copies that a home has had last under a title, as far as this node and members know; "": none.
+// Titled returns the ID of home's newest replicated job with the given title, as far as this node and members know. It
+// returns "" if there is none.
 func (c *Copies) Titled(ctx context.Context, home, title string, members []string) (job string) {
 	asked := append([]string{c.Self}, members[:min(len(members), maxAsked)]...)
 	var newest time.Time
@@ -68,7 +69,7 @@ func (c *Copies) Titled(ctx context.Context, home, title string, members []strin
 	return job
 }
 
-// titled is Titled for what this node has.
+// titled is like Titled, but searches only this node's logs and returns the head.
 func (c *Copies) titled(home, title string) (newest *Head) {
 	c.mu.Lock()
 	files := slices.Collect(maps.Values(c.files))
@@ -84,7 +85,7 @@ func (c *Copies) titled(home, title string) (newest *Head) {
 	return newest
 }
 
-// askAll asks several members at once. Those that do not answer, or refuse, have nil.
+// askAll sends q to all members concurrently. The result is nil for a member that does not respond or refuses.
 func (c *Copies) askAll(ctx context.Context, members []string, q question) []*answer {
 	all := make([]*answer, len(members))
 	var wait sync.WaitGroup
@@ -99,12 +100,12 @@ func (c *Copies) askAll(ctx context.Context, members []string, q question) []*an
 	return all
 }
 
-// A Taking is a log that this node has ended, to go on with its job.
+// A Taking is a takeover in progress: this node has sealed a job's log in order to continue the job.
 type Taking struct {
 	Head    Head
-	Records [][]byte // of the job
-	Next    string   // the job goes on as this one already; then there is no more to do
-	Silent  []string // the nodes of the group that did not answer
+	Records [][]byte // the job's records
+	Next    string   // an existing successor; if set, the caller need not create one
+	Silent  []string // the nodes of the group that did not respond
 
 	c      *Copies
 	take   *quorum.Take
@@ -112,18 +113,19 @@ type Taking struct {
 	forced bool
 }
 
-// Take ends the log of a job at its members and returns its records. The error may wrap ErrHomeAnswers, or be a *MissingError; forced goes on in both cases, if any member
-// answers.
+// Take seals a job's log on its members and returns its records. It returns ErrHomeAnswers if the home is still
+// working, and a *MissingError if too few nodes respond. If forced is true, it proceeds in both cases as long as any
+// member responds.
 func (c *Copies) Take(ctx context.Context, head Head, forced bool) (*Taking, error) {
 	t := &Taking{Head: head, c: c, forced: forced}
 	home := HomeOf(head.Job)
 	if home == c.Self && head.Of != "" && c.doubtful(head.Job) {
-		return nil, fmt.Errorf("it is not known yet whether job %s goes on as job %s", head.Of, head.Job)
+		return nil, fmt.Errorf("this node is taking over job %s as job %s, but the nodes that hold the job's replicas have not yet confirmed the takeover", head.Of, head.Job)
 	}
 	group := append(slices.Clone(head.Members), home)
-	ask := question{Kind: asksState, Job: head.Job} // nothing changes yet
+	ask := question{Kind: asksState, Job: head.Job} // this request changes nothing
 	alive := c.askAll(ctx, group, ask)
-	for range moreAsks { // a member that is there may be slow, or cannot be reached for a moment
+	for range moreAsks { // a live member may be slow or briefly unreachable
 		if forced || 2*answered(alive) > len(group) || pauseFor(ctx) != nil {
 			break
 		}
@@ -160,7 +162,7 @@ func answered(all []*answer) (n int) {
 	return n
 }
 
-// doubtful reports whether the disk has lost records of a successor, perhaps the one that says that it counts.
+// doubtful reports whether a successor's log is damaged and may have lost the record that it won the vote.
 func (c *Copies) doubtful(job string) bool {
 	f := c.file(job)
 	if f == nil {
@@ -171,7 +173,8 @@ func (c *Copies) doubtful(job string) bool {
 	return f.copy.Damaged && !f.begun
 }
 
-// again asks for promises until it has enough, and reads the records of the longest copy, or the successor that others have voted for.
+// again requests promises until it has enough. It then adopts a successor that members have already voted for, or else
+// reads the records of the longest replica.
 func (t *Taking) again(ctx context.Context) error {
 	above := uint64(0)
 	for range maxTries {
@@ -202,10 +205,11 @@ func (t *Taking) again(ctx context.Context) error {
 			return err
 		}
 	}
-	return fmt.Errorf("job %s could not be taken: nodes that have it stopped answering or have lost records of it, or others take it, too", t.Head.Job)
+	return fmt.Errorf("cannot take over job %s: either another node is also taking it over, or too many of the job's replicas are unreachable or damaged", t.Head.Job)
 }
 
-// whole reports whether these are the records that a copy had when it promised. Its disk may have lost some since.
+// whole reports whether records match the checksum that a replica had when it promised. The member's disk may have lost
+// records since then.
 func whole(records [][]byte, of *quorum.Copy) bool {
 	var c quorum.Copy
 	for _, r := range records {
@@ -223,7 +227,7 @@ func pauseFor(ctx context.Context) error {
 	}
 }
 
-// readAll returns the records of a copy that takes no more.
+// readAll returns all records of a member's sealed replica.
 func (c *Copies) readAll(ctx context.Context, member, job string) (all [][]byte, err error) {
 	for {
 		a, err := c.ask(ctx, member, question{Kind: asksRead, Job: job, First: uint64(len(all))})
@@ -237,11 +241,12 @@ func (c *Copies) readAll(ctx context.Context, member, job string) (all [][]byte,
 	}
 }
 
-// Propose has the group vote for a successor, and returns the one that counts: l, or another one. l has all of the job. It may be nil if there is another successor
-// already. After an error it is not known whether l counts: see Conclude.
+// Propose asks the group to vote for a successor, and returns the winner, which is either l's job or another job. l
+// must already contain the whole job. It may be nil if t.Next is set. After an error it is unknown whether l has won;
+// see Conclude.
 func (t *Taking) Propose(ctx context.Context, l *Log) (next string, err error) {
 	if t.take == nil {
-		return t.Next, nil // it is decided already
+		return t.Next, nil // the successor was already decided
 	}
 	if l != nil {
 		l.f.mu.Lock()
@@ -272,14 +277,16 @@ func (t *Taking) Propose(ctx context.Context, l *Log) (next string, err error) {
 		}
 	}
 	group := append(slices.Clone(t.Head.Members), HomeOf(t.Head.Job))
-	t.c.askAll(ctx, group, question{Kind: asksDecide, Job: t.Head.Job, Head: &t.Head, Next: next}) // the others learn it when they ask
+	// Nodes that miss the decision learn it from their own later requests.
+	t.c.askAll(ctx, group, question{Kind: asksDecide, Job: t.Head.Job, Head: &t.Head, Next: next})
 	if l != nil && l.f.head.Job == next {
 		return next, l.begin(t.since + quorum.Wait)
 	}
 	return next, nil
 }
 
-// conclude finds out whether a successor that this node has made counts. An earlier process, or a request, has ended before it knew.
+// conclude determines whether a successor that this node created has won the vote, after an earlier process or request
+// ended without knowing. It deletes the log if the successor has lost.
 func (l *Log) conclude() {
 	of := l.f.head
 	t := &Taking{Head: Head{Job: of.Of, Members: of.OfMembers}, Records: [][]byte{}, c: l.c}
@@ -290,7 +297,7 @@ func (l *Log) conclude() {
 		l.mu.Lock()
 		damaged := l.state.Damaged()
 		l.mu.Unlock()
-		if damaged && t.Next == "" { // no member has voted for it, and it is not whole any more
+		if damaged && t.Next == "" { // no member has voted for it, and it is no longer complete
 			l.Forget()
 			return
 		}
@@ -305,10 +312,10 @@ func (l *Log) conclude() {
 	}
 }
 
-// Conclude is for a successor of which Propose could not say whether it counts: the log finds out by itself.
+// Conclude determines in the background whether the successor has won the vote. Call it after Propose has failed.
 func (l *Log) Conclude() { l.c.wait.Go(l.conclude) }
 
-// begin says that the job is the successor that counts.
+// begin records that the job has won the vote and may run from time at.
 func (l *Log) begin(at time.Duration) error {
 	l.f.mu.Lock()
 	err := l.f.write(recordBegun, struct{}{})
@@ -321,7 +328,8 @@ func (l *Log) begin(at time.Duration) error {
 	return err
 }
 
-// Successor returns the job that goes on with a job, as far as this node and members know; "": none. group are the nodes that have the job; nil: none has answered.
+// Successor returns a job's successor as far as this node and members know, or "" if there is none. group lists the
+// nodes that store the job, or is nil if none of them responded.
 func (c *Copies) Successor(ctx context.Context, job string, members []string) (next string, group []string) {
 	asked := append([]string{c.Self}, members[:min(len(members), maxAsked)]...)
 	for _, a := range c.askAll(ctx, asked, question{Kind: asksState, Job: job}) {

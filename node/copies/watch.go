@@ -5,35 +5,37 @@ import (
 	"time"
 )
 
-// This file tells the home of a log what it may do with the job, whenever that changes.
+// This file notifies a job's home whenever its permission to run the job changes.
 
-// Hooks are called by Log.Watch, one at a time.
+// Hooks holds the callbacks of Log.Watch, which calls them one at a time.
 type Hooks struct {
-	Running bool              // the home runs the job already
-	Ready   func()            // once: all records of the log may be told
-	Run     func(bool)        // whether the home may run the job from now on, or has to end its commands; first true
-	Moved   func(next string) // at the end: the job goes on as another one
-	// Lost: the home has lost records, or a take has ended the log without a successor. The home has to take its own job as another node would. It is called until that is done.
+	Running bool              // the home is already running the job
+	Ready   func()            // called once, when the log's existing records are committed
+	Run     func(bool)        // called with true when the job may run, and false when its commands must stop
+	Moved   func(next string) // called last, when the job has a successor
+	// Lost is called when the home has lost records, or a takeover has sealed the log without choosing a successor. The
+	// home must then take over its own job as another node would. Lost is called repeatedly until that succeeds.
 	Lost func(context.Context) error
 }
 
-// regain has a home that has lost its job, or records of it, try to take it. It returns when to try again. said is the last error.
+// regain calls lost, which tries to take over the home's own job, and returns the time of the next attempt. The string
+// holds the last error, so that repeated errors are logged only once.
 func (l *Log) regain(lost func(context.Context) error, said *string) time.Duration {
 	if err := lost(l.c.ctx); err != nil && err.Error() != *said {
 		*said = err.Error()
-		l.c.Log.Warn("a job waits for nodes that have what this node has lost of it", "job", l.f.head.Job, "err", err)
+		l.c.Log.Warn("this node lost part of a job's saved state: the job waits until that state is restored from replicas on other nodes", "job", l.f.head.Job, "err", err)
 	}
 	return l.c.Clock() + regainPause
 }
 
-// Watch follows what the home may do, until the log is over or the node ends.
+// Watch calls the hooks as the log's state changes, until the log is closed or the node shuts down.
 func (l *Log) Watch(h Hooks) {
 	there, running, retry, said := false, h.Running, time.Duration(0), ""
 	for {
 		l.mu.Lock()
 		next, ended := l.state.Ended()
 		ready, may, changed, over := l.ready(), l.may(), l.changed, l.over
-		again := l.begins // when the answer may be another one without news
+		again := l.begins // when the state can change merely because time passes
 		if may {
 			again = l.state.Until() - endEarly
 		}
@@ -84,13 +86,13 @@ func (l *Log) Watch(h Hooks) {
 	}
 }
 
-// successor returns the job that goes on with this one, and writes it down when a member has said so.
+// successor returns the job's successor, or "". If a member has reported one in the argument, it is saved to disk.
 func (l *Log) successor(said string) string {
 	l.f.mu.Lock()
 	defer l.f.mu.Unlock()
 	if said != "" && !l.f.copy.Decided {
 		if err := l.f.set(l.f.copy.Decide(said)); err != nil {
-			l.c.Log.Warn("a job goes on elsewhere, which cannot be written down", "job", l.f.head.Job, "as", said, "err", err)
+			l.c.Log.Warn("cannot record that another node has taken over a job", "job", l.f.head.Job, "as", said, "err", err)
 			return said
 		}
 	}

@@ -17,27 +17,27 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Protocol carries questions about logs between members.
+// Protocol identifies the streams on which members send requests about logs.
 const Protocol = "/filch/copies/1"
 
 const (
-	maxMessage = 16 << 20         // bytes: a few records, each of which journal.MaxRecord bounds
-	batch      = 256 << 10        // bytes of records from which on a message gets no more
-	patience   = 5 * time.Second  // for an answer
-	maxServed  = 64               // questions at once
-	serveTime  = 20 * time.Second // for one of them
+	maxMessage = 16 << 20         // bytes: a few records of up to journal.MaxRecord each
+	batch      = 256 << 10        // a message gets no more records once it has this many bytes
+	patience   = 5 * time.Second  // timeout for a response
+	maxServed  = 64               // requests served concurrently
+	serveTime  = 20 * time.Second // timeout for serving a request
 )
 
-// A kind of question.
+// A kind is the type of a request.
 type kind uint8
 
 const (
 	asksState   kind = iota + 1
-	asksAppend       // takes records
+	asksAppend       // appends records
 	asksPromise      // see quorum.Copy
 	asksAccept
 	asksDecide
-	asksRead // returns records
+	asksRead // reads records
 	asksForget
 )
 
@@ -47,40 +47,42 @@ type question struct {
 	Head    *Head         `msgpack:"h,omitempty"` // for a member that does not have the log yet
 	First   uint64        `msgpack:"f,omitempty"`
 	Records [][]byte      `msgpack:"r,omitempty"`
-	All     uint64        `msgpack:"a,omitempty"` // records that the home has
+	All     uint64        `msgpack:"a,omitempty"` // the home's total number of records
 	Ballot  quorum.Ballot `msgpack:"b"`
 	Next    string        `msgpack:"n,omitempty"`
-	Title   string        `msgpack:"t,omitempty"` // asks for the Head of the last job that has it; Job is the home alone
+	// Title, if set, requests the Head of the newest job with that title. Job then holds only the home's ID.
+	Title string `msgpack:"t,omitempty"`
 }
 
 type answer struct {
-	Head    *Head       `msgpack:"h,omitempty"` // nil: the log is not known there
-	Home    bool        `msgpack:"o,omitempty"` // it is the log's home
-	Stuck   bool        `msgpack:"s,omitempty"` // and a take has ended the log without a successor
+	Head    *Head       `msgpack:"h,omitempty"` // nil if the node does not have the log
+	Home    bool        `msgpack:"o,omitempty"` // the responding node is the log's home
+	Stuck   bool        `msgpack:"s,omitempty"` // it is the home, cannot commit and knows no successor
 	Copy    quorum.Copy `msgpack:"c"`
 	Records [][]byte    `msgpack:"r,omitempty"`
 	Refused string      `msgpack:"e,omitempty"`
 }
 
-// A Head is what all copies of a log know from the beginning.
+// A Head holds the metadata that every replica of a log stores from the start.
 type Head struct {
 	Job       string    `msgpack:"j"` // HOME/START.NUMBER
-	Members   []string  `msgpack:"m"` // that keep copies, beside the home
+	Members   []string  `msgpack:"m"` // the nodes that store replicas, not including the home
 	Title     string    `msgpack:"t,omitempty"`
 	Runs      string    `msgpack:"r,omitempty"`
 	Tasks     int       `msgpack:"n,omitempty"`
 	Dir       string    `msgpack:"d,omitempty"` // where its commands run
 	Submitted time.Time `msgpack:"s"`
-	Of        string    `msgpack:"o,omitempty"` // the job that this one goes on with; "": none
-	OfMembers []string  `msgpack:"p,omitempty"` // of that log
-	Files     string    `msgpack:"f,omitempty"` // the name of the snapshot in which its commands run, and of its set in package parts; "": it has none
+	Of        string    `msgpack:"o,omitempty"` // the job that this job succeeds, or ""
+	OfMembers []string  `msgpack:"p,omitempty"` // the members of that job's log
+	// Files names the snapshot in which the commands run, and its set in package parts. It is empty if there is none.
+	Files string `msgpack:"f,omitempty"`
 }
 
 var jobName = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^([1-9A-HJ-NP-Za-km-z]{1,128})/([0-9]{1,10}\.[0-9]{1,10})$`)
 })
 
-// HomeOf returns the home in a job's name; "" if it is none.
+// HomeOf returns the home's ID from a job ID, or "" if job is not a valid ID.
 func HomeOf(job string) string {
 	if m := jobName().FindStringSubmatch(job); m != nil {
 		return m[1]
@@ -88,7 +90,7 @@ func HomeOf(job string) string {
 	return ""
 }
 
-// ask asks a member. The error says that there is no answer, or why the question is refused.
+// ask sends a request to a member. It returns an error if a remote member does not respond or refuses the request.
 func (c *Copies) ask(ctx context.Context, member string, q question) (a answer, err error) {
 	if member == c.Self {
 		return c.answer(c.Self, &q), nil
@@ -102,12 +104,12 @@ func (c *Copies) ask(ctx context.Context, member string, q question) (a answer, 
 		return read(s, &a)
 	})
 	if err == nil && a.Refused != "" {
-		err = fmt.Errorf("it refuses: %s", a.Refused)
+		err = fmt.Errorf("it refused: %s", a.Refused)
 	}
 	return a, err
 }
 
-// serve answers questions of members until ctx is done.
+// serve handles requests from members until ctx is done.
 func (c *Copies) serve(ctx context.Context) {
 	steal.Serve(ctx, c.Network, Protocol, maxServed, serveTime, func(_ context.Context, from core.PeerID, s steal.Stream) error {
 		var q question

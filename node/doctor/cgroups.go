@@ -14,19 +14,20 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// Whether the kernel enforces limits is tested, not derived from files: a command runs with limits, and prints
-// those that apply to it. A running node runs it, because the groups of the node are not those of this process. It is no job: there is nothing to list or to log.
+// This file tests whether the kernel enforces resource limits, rather than inferring it from files. A test command runs
+// with limits and prints the limits that apply to it. If a node is running, the node starts the command, because its
+// cgroups differ from this process's. The command is not a job, so it is neither listed nor logged.
 
 const (
-	// triedMemory and triedCores are the limits of that command; the memory in bytes.
+	// triedMemory, in bytes, and triedCores are the limits of the test command.
 	triedMemory = 96 << 20
 	triedCores  = 1
 
 	tryTimeout = 5 * time.Second
 )
 
-// tryLimits prints the limits of the shell that runs it: memory in bytes, CPU time in microseconds. A line is
-// missing where there is no limit, or where it is not visible from inside.
+// tryLimits is a script that prints the limits of its own shell: memory in bytes and CPU time in microseconds. A value
+// is missing if there is no limit, or if the limit is not visible from inside the cgroup.
 const tryLimits = `of() { sed -n "s/^[0-9]*:\([^:]*,\)*$1\(,[^:]*\)*:\(.*\)/\3/p" /proc/self/cgroup; }
 two=/sys/fs/cgroup$(sed -n 's/^0:://p' /proc/self/cgroup)
 one() { cat "/sys/fs/cgroup/$1$(of "$1")/$2" 2>/dev/null; }
@@ -36,7 +37,7 @@ echo "cpu $(cat "$two/cpu.max" 2>/dev/null || one cpu cpu.cfs_quota_us)"
 
 // cgroupFacts describe the machine's control groups.
 type cgroupFacts struct {
-	version     int // 0: none
+	version     int // 0 if there are no cgroups
 	controllers []string
 
 	control.Limits
@@ -68,11 +69,11 @@ func readCgroups(root string) cgroupFacts {
 	return cgroupFacts{}
 }
 
-// tryAtNode has the node run the command.
+// tryAtNode asks the node to run the test command.
 func (c *cgroupFacts) tryAtNode(ctx context.Context, node *control.Client) {
 	l, err := node.TryLimits(ctx)
 	if errors.As(err, new(*control.Error)) {
-		err = fmt.Errorf("the running node refuses, as an earlier release does: restart it: %w", err)
+		err = fmt.Errorf("the running node refused to run a test command, probably because it is an older release: restart the node: %w", err)
 	}
 	c.Limits = l
 	if err != nil {
@@ -80,7 +81,7 @@ func (c *cgroupFacts) tryAtNode(ctx context.Context, node *control.Client) {
 	}
 }
 
-// TryLimits runs the command as the node in this process does, or one that is started here.
+// TryLimits runs the test command from this process, as a node in this process would run it.
 func TryLimits(ctx context.Context) (l control.Limits) {
 	r, err := proc.New(proc.Config{})
 	if err != nil {
@@ -105,7 +106,7 @@ func reason(err error) string {
 	return err.Error()
 }
 
-// found returns the printed value of a resource.
+// found returns the limit that the test command printed for a resource.
 func (c *cgroupFacts) found(resource string) string {
 	for l := range strings.Lines(c.Printed) {
 		if v, ok := strings.CutPrefix(strings.TrimSpace(l), resource+" "); ok {
@@ -117,24 +118,24 @@ func (c *cgroupFacts) found(resource string) string {
 
 func judgeCgroups(c cgroupFacts) Finding {
 	const (
-		without  = "commands' memory is then measured by looking, not limited by the kernel"
-		delegate = "start the node as a systemd service with Delegate=yes (docs/filch.service); its log says what is in the way"
+		without  = "filch polls the memory use of commands instead of having the kernel limit it"
+		delegate = "start the node as a systemd service with Delegate=yes (docs/filch.service); the node's log has details"
 	)
 	memory := c.found("memory") == fmt.Sprint(triedMemory)
 	cpu := strings.HasPrefix(c.found("cpu"), "100000")
 	switch {
 	case c.version == 0:
-		return Finding{"cgroups", Warning, "there are none that this process can see; " + without, ""}
+		return Finding{"cgroups", Warning, "no cgroups are visible to this process; " + without, ""}
 	case c.Failed != "":
-		return Finding{"cgroups", Warning, "a command with limits did not run: " + c.Failed, "see what the node logs"}
+		return Finding{"cgroups", Warning, "a test command with limits failed to run: " + c.Failed, "check the node's log"}
 	case memory && cpu:
-		return Finding{"cgroups", OK, fmt.Sprintf("version %d; a command was held to %d MiB of memory and to %d core", c.version, triedMemory>>20, triedCores), ""}
+		return Finding{"cgroups", OK, fmt.Sprintf("version %d; a test command was limited to %d MiB of memory and %d core", c.version, triedMemory>>20, triedCores), ""}
 	case c.version == 2 && !slices.Contains(c.controllers, "memory"):
-		return Finding{"cgroups", Warning, "the memory controller is off, as Raspberry Pi OS has it; " + without, "add cgroup_enable=memory to the kernel's command line"}
+		return Finding{"cgroups", Warning, "the memory controller is disabled, which is the default on Raspberry Pi OS; " + without, "add cgroup_enable=memory to the kernel's command line"}
 	case !memory && c.Memory != "":
 		return Finding{"cgroups", Warning, fmt.Sprintf("version %d; %s: %s", c.version, without, c.Memory), delegate}
 	case !memory:
-		return Finding{"cgroups", Warning, fmt.Sprintf("version %d, and a command with limits found no memory limit; %s", c.version, without), delegate}
+		return Finding{"cgroups", Warning, fmt.Sprintf("version %d, but a test command got no memory limit; %s", c.version, without), delegate}
 	}
-	return Finding{"cgroups", Warning, strings.TrimSuffix(fmt.Sprintf("version %d; a command was held to its memory, but not to its cores: %s", c.version, c.CPU), ": "), delegate}
+	return Finding{"cgroups", Warning, strings.TrimSuffix(fmt.Sprintf("version %d; a test command got its memory limit, but not its CPU limit: %s", c.version, c.CPU), ": "), delegate}
 }

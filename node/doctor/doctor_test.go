@@ -60,9 +60,9 @@ func TestAnotherUsersNodeIsNamed(t *testing.T) {
 		absent error
 		want   string
 	}{
-		{nil, "no node is running here"},
-		{&control.NotRunningError{}, "no node is running here"},
-		{&control.NotRunningError{Others: []control.Another{{Socket: "/a/control.sock", User: "ann"}}}, "a node of user ann runs here; its socket is /a/control.sock"},
+		{nil, "no node is running on this machine"},
+		{&control.NotRunningError{}, "no node is running on this machine"},
+		{&control.NotRunningError{Others: []control.Another{{Socket: "/a/control.sock", User: "ann"}}}, "a node of user ann is running on this machine; its socket is /a/control.sock"},
 	} {
 		if _, got := askNode(t.Context(), Patient{Absent: c.absent}); len(got) != 1 || got[0].Found != c.want || got[0].Status != Skipped {
 			t.Errorf("%v: %+v, want %s", c.absent, got, c.want)
@@ -80,14 +80,14 @@ func TestCgroupsAreJudgedByWhatACommandFound(t *testing.T) {
 		want  Status
 		says  string
 	}{
-		{"version 2", cgroupFacts{version: 2, controllers: both, Limits: control.Limits{Printed: held}}, OK, "held to 96 MiB of memory and to 1 core"},
+		{"version 2", cgroupFacts{version: 2, controllers: both, Limits: control.Limits{Printed: held}}, OK, "limited to 96 MiB of memory and 1 core"},
 		{"version 1", cgroupFacts{version: 1, controllers: both, Limits: control.Limits{Printed: "memory 100663296\ncpu 100000\n"}}, OK, "version 1"},
-		{"none", cgroupFacts{}, Warning, "there are none"},
-		{"the command failed", cgroupFacts{version: 2, controllers: both, Limits: control.Limits{Failed: "exit 126"}}, Warning, "did not run: exit 126"},
-		{"no memory controller", cgroupFacts{version: 2, controllers: []string{"cpu"}, Limits: control.Limits{Printed: "memory \ncpu 100000 100000\n"}}, Warning, "memory controller is off"},
-		{"not delegated", cgroupFacts{version: 2, controllers: both, Limits: control.Limits{Printed: "memory max\ncpu max 100000\n"}}, Warning, "found no memory limit"},
+		{"none", cgroupFacts{}, Warning, "no cgroups are visible"},
+		{"the command failed", cgroupFacts{version: 2, controllers: both, Limits: control.Limits{Failed: "exit 126"}}, Warning, "failed to run: exit 126"},
+		{"no memory controller", cgroupFacts{version: 2, controllers: []string{"cpu"}, Limits: control.Limits{Printed: "memory \ncpu 100000 100000\n"}}, Warning, "memory controller is disabled"},
+		{"not delegated", cgroupFacts{version: 2, controllers: both, Limits: control.Limits{Printed: "memory max\ncpu max 100000\n"}}, Warning, "got no memory limit"},
 		{"not delegated, here", cgroupFacts{version: 2, controllers: both, Limits: control.Limits{Printed: "memory max\ncpu max 100000\n", Memory: "not ours"}}, Warning, "not ours"},
-		{"memory alone", cgroupFacts{version: 2, controllers: both, Limits: control.Limits{Printed: "memory 100663296\ncpu max 100000\n", CPU: "no controller"}}, Warning, "not to its cores: no controller"},
+		{"memory alone", cgroupFacts{version: 2, controllers: both, Limits: control.Limits{Printed: "memory 100663296\ncpu max 100000\n", CPU: "no controller"}}, Warning, "not its CPU limit: no controller"},
 	} {
 		f := judgeCgroups(c.facts)
 		if f.Status != c.want || !strings.Contains(f.Found, c.says) {

@@ -10,12 +10,14 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// This file judges what the members announce of their machines, so that one run on any of them finds the slow node and the full disk.
+// This file checks the gauges that members announce, so that running doctor on any machine finds slow nodes and full
+// disks in the whole cluster.
 
-// mostNamed is how many members a finding names.
+// mostNamed is the maximum number of members that a finding names.
 const mostNamed = 5
 
-// judgeGauges names the present members that are slow, and those with a disk that fills up. It reports nothing of what no member has measured.
+// judgeGauges reports the present members that are slow or whose disk is filling up. It returns no finding for a
+// quantity that no member has measured.
 func judgeGauges(members []control.Member) (all []Finding) {
 	members = slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool { return m.Gauges == nil || m.Gone != nil })
 	timed := slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool { return m.Gauges.Speed == nil })
@@ -23,14 +25,14 @@ func judgeGauges(members []control.Member) (all []Finding) {
 	var slow, filling []string
 	for _, m := range timed {
 		if m.Gauges.Slow {
-			slow = append(slow, fmt.Sprintf("%s (%.1f times)", cmp.Or(m.Name, m.ID), 1 / *m.Gauges.Speed))
+			slow = append(slow, fmt.Sprintf("%s (%.1f times as long)", cmp.Or(m.Name, m.ID), 1 / *m.Gauges.Speed))
 		}
 	}
 	switch {
 	case len(slow) > 0:
-		all = append(all, Finding{"speed", Warning, "tasks take longer than those of the same jobs elsewhere on " + named(slow), `look there for other programs, heat or a slow disk; "filch cordon NODE" keeps tasks away`})
+		all = append(all, Finding{"speed", Warning, "tasks of the same jobs take longer than elsewhere on " + named(slow), `check those machines for other programs, overheating or a slow disk; "filch cordon NODE" stops new tasks on a node`})
 	case len(timed) > 0:
-		all = append(all, Finding{"speed", OK, fmt.Sprintf("no node is slow; compared by tasks of the same jobs: %d", len(timed)), ""})
+		all = append(all, Finding{"speed", OK, fmt.Sprintf("no node is unusually slow (nodes compared: %d)", len(timed)), ""})
 	}
 	slices.SortStableFunc(members, func(a, b control.Member) int { return cmp.Compare(a.Gauges.DiskFreeBytes, b.Gauges.DiskFreeBytes) })
 	for _, m := range members {
@@ -39,7 +41,7 @@ func judgeGauges(members []control.Member) (all []Finding) {
 		}
 	}
 	if len(filling) > 0 {
-		all = append(all, Finding{"disks", Warning, named(filling), "make room there, for the data directory and for temporary files"})
+		all = append(all, Finding{"disks", Warning, named(filling), "free up space there for the data directory and temporary files"})
 	}
 	return all
 }
@@ -54,7 +56,7 @@ func describeDisk(m *control.Member) string {
 	return text
 }
 
-// named joins the first of some texts, and counts the rest.
+// named joins the first mostNamed strings with commas, and adds the number of omitted strings.
 func named(all []string) string {
 	if len(all) > mostNamed {
 		return fmt.Sprintf("%s and %d more", strings.Join(all[:mostNamed], ", "), len(all)-mostNamed)

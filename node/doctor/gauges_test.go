@@ -19,8 +19,8 @@ func TestDoctorNamesASlowNodeAndAFillingDisk(t *testing.T) {
 	}
 	for n, want := range map[int][]string{
 		2: nil,
-		4: {"ok: no node is slow; compared by tasks of the same jobs: 1"},
-		6: {"warning: tasks take longer than those of the same jobs elsewhere on hot (2.5 times)", "warning: full has 1536 MiB free, 1.5 % of its disk (full in about 1h30m)"},
+		4: {"ok: no node is unusually slow (nodes compared: 1)"},
+		6: {"warning: tasks of the same jobs take longer than elsewhere on hot (2.5 times as long)", "warning: full has 1536 MiB free, 1.5 % of its disk (full in about 1h30m)"},
 	} {
 		var got []string
 		for _, f := range judgeGauges(members[:n]) {

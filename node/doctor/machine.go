@@ -22,8 +22,8 @@ type clockFacts struct {
 	known        bool // whether synchronized is known
 }
 
-// noSooner is the date of this source text: a clock before it is wrong. Certificates have a
-// day of slack, so a machine that boots in 1970 is refused everywhere.
+// noSooner is about the date of this source code, so a clock that shows an earlier time is wrong. Certificates tolerate
+// only a day of clock error, so every node rejects a machine that boots in 1970.
 var noSooner = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 func checkClock() Finding { return judgeClock(readClock(time.Now())) }
@@ -32,13 +32,13 @@ func judgeClock(c clockFacts) Finding {
 	at := c.now.UTC().Format(time.RFC3339)
 	switch {
 	case c.now.Before(noSooner):
-		return Finding{"clock", Wrong, "it shows " + at + ": no other node accepts certificates from then", "set the clock, and have it synchronised (timedatectl set-ntp true)"}
+		return Finding{"clock", Wrong, "the time is " + at + ", which is in the past: other nodes will reject this node's certificates", "set the clock and enable time synchronisation (timedatectl set-ntp true)"}
 	case c.known && !c.synchronized:
-		return Finding{"clock", Warning, "it shows " + at + " and is not synchronised; a day of error is tolerated", "timedatectl set-ntp true"}
+		return Finding{"clock", Warning, "the time is " + at + " and the clock is not synchronised; filch tolerates an error of up to a day", "timedatectl set-ntp true"}
 	case !c.known:
-		return Finding{"clock", OK, "it shows " + at + "; whether it is synchronised cannot be told here", ""}
+		return Finding{"clock", OK, "the time is " + at + "; filch cannot tell on this system whether the clock is synchronised", ""}
 	}
-	return Finding{"clock", OK, "it shows " + at + ", synchronised", ""}
+	return Finding{"clock", OK, "the time is " + at + ", synchronised", ""}
 }
 
 func checkQuota() Finding {
@@ -53,35 +53,34 @@ func checkQuota() Finding {
 func judgeQuota(usable, total int, quota float64, from string) Finding {
 	switch {
 	case quota > 0 && quota < 1:
-		return Finding{"quota", Warning, fmt.Sprintf("a cgroup allows %.2f CPUs (%s): the node is stopped for most of every tenth of a second, and other members may declare it failed", quota, from), "allow at least one CPU"}
+		return Finding{"quota", Warning, fmt.Sprintf("a cgroup allows only %.2f CPUs (%s): the node will be throttled, and other nodes may mark it as failed", quota, from), "allow at least one CPU"}
 	case quota > 0 && quota < float64(usable):
 		return Finding{"quota", OK, fmt.Sprintf("a cgroup allows %.2f of %d CPUs (%s)", quota, usable, from), ""}
 	}
-	return Finding{"quota", OK, fmt.Sprintf("none; %d of %d CPUs are usable", usable, total), ""}
+	return Finding{"quota", OK, fmt.Sprintf("no CPU quota; %d of %d CPUs are usable", usable, total), ""}
 }
 
-// judgeMemory checks whether the machine, or a cgroup around this process, runs out of memory.
+// judgeMemory reports whether the machine, or a cgroup that contains this process, is running out of memory.
 func judgeMemory(short bool) Finding {
 	if short {
-		return Finding{"memory", Warning, "less than a thirty-second is left, here or in a cgroup around this process: a node takes no work of others, and ends commands that allow it (--yield requeue)",
-			"end something, or say what commands need with --mem, so that fewer run at a time"}
+		return Finding{"memory", Warning, "less than 1/32 of the memory of this machine or cgroup is free: the node takes no tasks from other nodes, and stops commands that allow it (--yield requeue)",
+			"stop some programs, or declare the memory that commands need with --mem, so that fewer run at a time"}
 	}
-	return Finding{"memory", OK, "enough is left", ""}
+	return Finding{"memory", OK, "enough memory is free", ""}
 }
 
-// minFiles is the least limit of open files for a node: a connection takes one, and a
-// command some more.
+// minFiles is the lowest acceptable limit on a node's open files. Each connection takes one, and each command several.
 const minFiles = 1024
 
 func judgeFiles(limit uint64) Finding {
 	if limit < minFiles {
-		return Finding{"open files", Wrong, fmt.Sprintf("at most %d per process", limit), "ulimit -n 65536, or LimitNOFILE= in the service's unit"}
+		return Finding{"open files", Wrong, fmt.Sprintf("at most %d per process", limit), "raise the limit with ulimit -n 65536, or with LimitNOFILE= in the systemd unit"}
 	}
 	return Finding{"open files", OK, fmt.Sprintf("at most %d per process", limit), ""}
 }
 
-// wantBuffer is the buffer that QUIC requests from the kernel, in bytes. With less it loses packets in
-// bursts.
+// wantBuffer is the UDP buffer size in bytes that QUIC requests from the kernel. With a smaller buffer, it loses
+// packets during bursts.
 const wantBuffer = 7 << 20
 
 func checkBuffers() Finding {
@@ -93,23 +92,24 @@ func judgeBuffers(rmem, wmem string) Finding {
 	w, err2 := strconv.ParseInt(wmem, 10, 64)
 	switch {
 	case err != nil || err2 != nil:
-		return Finding{"udp buffers", Skipped, "their limits cannot be read here", ""}
+		return Finding{"udp buffers", Skipped, "cannot read the buffer limits on this system", ""}
 	case min(r, w) < wantBuffer:
 		return Finding{"udp buffers", Warning, fmt.Sprintf("at most %d KiB to receive and %d KiB to send; large transfers over QUIC are slower than they could be", r>>10, w>>10), fmt.Sprintf("sysctl -w net.core.rmem_max=%d net.core.wmem_max=%[1]d", wantBuffer+(1<<19))}
 	}
 	return Finding{"udp buffers", OK, fmt.Sprintf("at most %d KiB", min(r, w)>>10), ""}
 }
 
-// checkDataDir checks which users may read the node's files.
+// checkDataDir checks the permissions of the data directory and the node's private files, and looks for damaged journal
+// files.
 func checkDataDir(dir string) []Finding {
 	info, err := os.Stat(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return []Finding{{"data directory", OK, dir + " is not there yet; the first start makes it", ""}}
+		return []Finding{{"data directory", OK, dir + " does not exist yet; the node creates it when it first starts", ""}}
 	case err != nil:
-		return []Finding{{"data directory", Wrong, err.Error(), "start filch as the user whose directory it is, or name another with --data-dir"}}
+		return []Finding{{"data directory", Wrong, err.Error(), "start filch as the directory's owner, or choose another directory with --data-dir"}}
 	case !info.IsDir():
-		return []Finding{{"data directory", Wrong, dir + " is no directory", "name another with --data-dir"}}
+		return []Finding{{"data directory", Wrong, dir + " is not a directory", "choose another directory with --data-dir"}}
 	}
 	all := []Finding{judgeDirMode(dir, info.Mode())}
 	if broken, _ := fs.Glob(os.DirFS(dir), "journal/*.damaged"); len(broken) > 0 {
@@ -125,7 +125,7 @@ func checkDataDir(dir string) []Finding {
 		case errors.Is(err, fs.ErrNotExist):
 			continue
 		case err != nil:
-			all = append(all, Finding{name, Wrong, err.Error(), "start filch as the user whose directory it is"})
+			all = append(all, Finding{name, Wrong, err.Error(), "start filch as the directory's owner"})
 		default:
 			if f := judgeMode(name, path, info.Mode()); f.Status != OK {
 				all = append(all, f)
@@ -135,22 +135,21 @@ func checkDataDir(dir string) []Finding {
 	return all
 }
 
-// judgeJournal reports damaged files of the journal of jobs, which are kept for people.
+// judgeJournal reports the damaged files that the job journal has kept for inspection.
 func judgeJournal(broken []string) Finding {
-	found := "a part of it was damaged, and jobs may have lost something; the file is kept as " + broken[len(broken)-1]
+	found := "a journal file was damaged, so job records may be lost; the damaged file is saved as " + broken[len(broken)-1]
 	if n := len(broken); n > 1 {
-		found = fmt.Sprintf("%d of its files were damaged, and jobs may have lost something; the newest is kept as %s", n, broken[n-1])
+		found = fmt.Sprintf("%d journal files were damaged, so job records may be lost; the newest is saved as %s", n, broken[n-1])
 	}
-	return Finding{"journal", Warning, found, `"filch jobs" names jobs that are paused for it; check the disk, then delete what is kept`}
+	return Finding{"journal", Warning, found, `"filch jobs" shows the jobs that were paused because of this; check the disk, then delete the saved files`}
 }
 
-// judgeDirMode wants a directory in which no other user can replace a file. Others may
-// list it.
+// judgeDirMode requires that no other user can replace files in the directory. Other users may list it.
 func judgeDirMode(dir string, mode fs.FileMode) Finding {
 	if mode.Perm()&0o022 != 0 && runtime.GOOS != "windows" {
-		return Finding{"data directory", Wrong, fmt.Sprintf("%s has mode %04o: others can replace the cluster's secret, and no node starts with it", dir, mode.Perm()), "chmod go-w " + dir}
+		return Finding{"data directory", Wrong, fmt.Sprintf("%s has mode %04o: other users can replace the cluster's secret, so the node will refuse to start", dir, mode.Perm()), "chmod go-w " + dir}
 	}
-	return Finding{"data directory", OK, fmt.Sprintf("%s, only its owner changes it", dir), ""}
+	return Finding{"data directory", OK, fmt.Sprintf("%s, writable only by its owner", dir), ""}
 }
 
 // judgeMode requires that a node's private files are closed to other users.
@@ -158,34 +157,34 @@ func judgeMode(check, path string, mode fs.FileMode) Finding {
 	if mode.Perm()&0o077 != 0 && runtime.GOOS != "windows" {
 		return Finding{check, Wrong, fmt.Sprintf("%s has mode %04o: other users can read the cluster's secret", path, mode.Perm()), "chmod go-rwx " + path}
 	}
-	return Finding{check, OK, fmt.Sprintf("%s, closed to others", path), ""}
+	return Finding{check, OK, fmt.Sprintf("%s, accessible only to its owner", path), ""}
 }
 
-// checkSocket checks the place where the control socket is, or would be.
+// checkSocket checks the path of the control socket, whether or not the socket exists.
 func checkSocket(path string) Finding {
 	if len(path) > control.MaxSocketPath {
-		return Finding{"socket", Wrong, fmt.Sprintf("%s has %d bytes; this system allows %d for a Unix socket", path, len(path), control.MaxSocketPath), "choose a shorter path with --socket"}
+		return Finding{"socket", Wrong, fmt.Sprintf("%s is %d bytes long; this system allows only %d for a Unix socket", path, len(path), control.MaxSocketPath), "choose a shorter path with --socket"}
 	}
 	info, err := os.Lstat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return Finding{"socket", OK, path + " is free", ""}
+		return Finding{"socket", OK, path + " is not in use", ""}
 	case err != nil:
-		return Finding{"socket", Wrong, err.Error(), "ask as the user whose node it is, or name another socket with --socket"}
+		return Finding{"socket", Wrong, err.Error(), "run this as the user who runs the node, or choose another socket with --socket"}
 	case info.Mode().Type() != fs.ModeSocket:
-		return Finding{"socket", Wrong, path + " is no socket", "remove it, or choose another path with --socket"}
+		return Finding{"socket", Wrong, path + " is not a socket", "remove it, or choose another path with --socket"}
 	}
 	return judgeMode("socket", path, info.Mode())
 }
 
-// minFree is the least free space on disk for a node: it stores little,
-// but on a full disk it cannot count its next start.
+// minFree is the minimum free disk space for a node. A node stores little, but on a full disk it cannot record its next
+// incarnation, and so cannot start.
 const minFree = 64 << 20 // bytes
 
 // judgeDisk checks the free space of the data directory's disk.
 func judgeDisk(dir string, free uint64) Finding {
 	if free < minFree {
-		return Finding{"disk", Wrong, fmt.Sprintf("%d MiB are free at %s: a node does not start if it cannot write its count of starts", free>>20, dir), "make room"}
+		return Finding{"disk", Wrong, fmt.Sprintf("only %d MiB free at %s: a node cannot start if it cannot write to its data directory", free>>20, dir), "free up disk space"}
 	}
 	return Finding{"disk", OK, fmt.Sprintf("%d MiB are free at %s", free>>20, dir), ""}
 }
@@ -204,7 +203,7 @@ func existing(path string) string {
 	}
 }
 
-// line returns the first line of a small file; "" if it cannot be read.
+// line returns the first line of a small file, or "" if it cannot be read.
 func line(path string) string {
 	text, _ := os.ReadFile(path)
 	first, _, _ := strings.Cut(string(text), "\n")

@@ -16,35 +16,36 @@ import (
 	"github.com/filchsched/filch/gossip/host"
 )
 
-// packetTimeout is how long a packet to this machine itself may take.
+// packetTimeout is the timeout for a packet that this machine sends to itself.
 const packetTimeout = time.Second
 
 // checkPorts checks whether a node could listen at its addresses.
 func checkPorts(listen []string) Finding {
 	if len(listen) == 0 {
-		return Finding{"port", Skipped, "no address to listen at", ""}
+		return Finding{"port", Skipped, "no listen address is configured", ""}
 	}
 	for _, l := range listen {
 		if err := CanListen(l); err != nil {
-			do := "choose another with --listen"
+			do := "choose another address with --listen"
 			if errors.Is(err, syscall.EADDRINUSE) {
-				do = "something listens there: a node picks another port by itself, or choose one with --listen"
+				do = "the port is in use: let the node pick another port, or choose one with --listen"
 			}
 			return Finding{"port", Warning, fmt.Sprintf("%s: %v", l, err), do}
 		}
 	}
 	if !slices.ContainsFunc(listen, func(l string) bool { return !strings.HasPrefix(l, "127.") }) {
 		if why := Unreachable(host.DefaultPort); why != "" {
-			return Finding{"port", Warning, "only this machine could reach a node", why}
+			return Finding{"port", Warning, "other machines could not reach a node on this machine", why}
 		}
 	}
-	return Finding{"port", OK, "free, on UDP and TCP: " + strings.Join(listen, " "), ""}
+	return Finding{"port", OK, "available for UDP and TCP: " + strings.Join(listen, " "), ""}
 }
 
-// Unreachable returns why no other machine could join a node without --listen, and what to do; "" if others could.
+// Unreachable explains why no other machine could join a node that is started without --listen, and gives a remedy. It
+// returns "" if other machines could join.
 func Unreachable(port int) string { return host.Unreachable(port) }
 
-// CanListen returns why no node can listen at a HOST:PORT, on UDP and TCP; nil if one can.
+// CanListen returns an error unless a node could listen on hostPort with both UDP and TCP.
 func CanListen(hostPort string) error {
 	t, err := net.Listen("tcp", hostPort)
 	if err != nil {
@@ -58,8 +59,8 @@ func CanListen(hostPort string) error {
 	return u.Close()
 }
 
-// checkUDP sends a datagram from each of this machine's addresses to itself. It detects a firewall
-// of this machine that drops UDP, but not one elsewhere.
+// checkUDP sends a datagram from each of this machine's addresses to itself. It detects a local firewall that drops
+// UDP, but not a firewall elsewhere.
 func checkUDP() Finding {
 	addrs, err := ownAddrs()
 	if err != nil {
@@ -72,12 +73,12 @@ func checkUDP() Finding {
 		}
 	}
 	if len(blocked) > 0 {
-		return Finding{"udp", Wrong, "datagrams to this machine itself do not arrive at " + strings.Join(blocked, ", "), "allow UDP in this machine's firewall; until then the node uses TCP, which costs more"}
+		return Finding{"udp", Wrong, "UDP test packets from this machine to itself did not arrive at " + strings.Join(blocked, ", "), "allow UDP in this machine's firewall; until then the node uses TCP, which is less efficient"}
 	}
 	return Finding{"udp", OK, fmt.Sprintf("not blocked on this machine (%d addresses tried)", len(addrs)), ""}
 }
 
-// ownAddrs returns some addresses of this machine: with hundreds of them a test of each is
+// ownAddrs returns up to eight of this machine's addresses. A machine may have hundreds, and testing them all is
 // unnecessary.
 func ownAddrs() ([]netip.Addr, error) {
 	const most = 8
@@ -110,7 +111,7 @@ func loop(addr netip.Addr) error {
 	return exchange(from, to, from.Write)
 }
 
-// exchange has send write a datagram and waits until it arrives at to.
+// exchange writes a datagram with send, and waits until to receives it.
 func exchange(from, to net.Conn, send func([]byte) (int, error)) error {
 	token := []byte("filch doctor " + rand.Text())
 	if err := errors.Join(from.SetDeadline(time.Now().Add(packetTimeout)), to.SetDeadline(time.Now().Add(packetTimeout))); err != nil {
@@ -123,7 +124,7 @@ func exchange(from, to net.Conn, send func([]byte) (int, error)) error {
 	for {
 		n, err := to.Read(buffer)
 		if err != nil {
-			return errors.New("it does not arrive")
+			return errors.New("the test packet that this machine sent to itself did not arrive")
 		}
 		if slices.Equal(buffer[:n], token) {
 			return nil
@@ -131,8 +132,8 @@ func exchange(from, to net.Conn, send func([]byte) (int, error)) error {
 	}
 }
 
-// mdnsGroup is the multicast group of mDNS. The check uses another port than mDNS does, so that it
-// disturbs no other program.
+// mdnsGroup is the multicast group of mDNS. The check uses a different port than mDNS, so that it does not disturb
+// other programs.
 var mdnsGroup = net.IPv4(224, 0, 0, 251)
 
 // checkMulticast sends a packet to mDNS's group, and checks whether it comes back to this
@@ -160,10 +161,10 @@ func checkMulticast() Finding {
 }
 
 func judgeMulticast(good, bad []string) Finding {
-	const do = "allow UDP to 224.0.0.251 port 5353; or join with addresses, which needs no mDNS, and start with --no-mdns"
+	const do = "allow UDP to 224.0.0.251 port 5353, or start the node with --no-mdns and a join string that contains addresses"
 	switch {
 	case len(good) == 0 && len(bad) == 0:
-		return Finding{"mdns", Warning, "no interface of this machine can multicast, so nodes of the local network are not found automatically", "join with addresses: filch up --join-file"}
+		return Finding{"mdns", Warning, "no network interface supports multicast, so nodes on the local network are not discovered automatically", "use a join string that contains addresses: filch up --join-file"}
 	case len(good) == 0:
 		return Finding{"mdns", Wrong, "multicast does not work on " + strings.Join(bad, ", "), do}
 	case len(bad) > 0:
@@ -211,7 +212,7 @@ func firstIPv4(i net.Interface) net.IP {
 	return nil
 }
 
-// through sends multicast through an interface, and checks that it arrives.
+// through configures c to send multicast packets through interface i, and to loop them back to this machine.
 func through(c *net.UDPConn, i net.Interface) error {
 	p := ipv4.NewPacketConn(c)
 	return errors.Join(p.SetMulticastInterface(&i), p.SetMulticastLoopback(true))

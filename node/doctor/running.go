@@ -12,10 +12,10 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// askTimeout bounds one question to a node, which answers in milliseconds.
+// askTimeout is the timeout for one request to the node, which normally responds in milliseconds.
 const askTimeout = 3 * time.Second
 
-// askNode asks the node about itself. A missing node is no fault.
+// askNode fetches and checks the node's description of itself. It is not an error if no node is running.
 func askNode(ctx context.Context, p Patient) (*control.Node, []Finding) {
 	if p.Client == nil {
 		return nil, judgeAbsence(p.Absent)
@@ -24,34 +24,34 @@ func askNode(ctx context.Context, p Patient) (*control.Node, []Finding) {
 	defer cancel()
 	n, err := p.Client.Node(ctx)
 	if err != nil {
-		return nil, []Finding{{"node", Wrong, fmt.Sprintf("the node does not answer: %v", err), "read its log; end it with SIGTERM and start it again"}}
+		return nil, []Finding{{"node", Wrong, fmt.Sprintf("the node does not answer: %v", err), "check its log; stop it with SIGTERM and start it again"}}
 	}
 	return &n, judgeNode(n)
 }
 
-// judgeAbsence names the nodes of this machine that the user cannot ask, or has not asked.
+// judgeAbsence reports that the user has no running node, and names any other nodes on this machine.
 func judgeAbsence(why error) []Finding {
 	var absent *control.NotRunningError
 	if !errors.As(why, &absent) || len(absent.Others) == 0 {
-		return []Finding{{"node", Skipped, "no node is running here", `start one with "filch up"; the rest shows what it would find`}}
+		return []Finding{{"node", Skipped, "no node is running on this machine", `start one with "filch up"; the other checks show whether it would work`}}
 	}
 	const most = 5
 	var all []Finding
 	for _, o := range absent.Others[:min(most, len(absent.Others))] {
-		all = append(all, Finding{"node", Skipped, o.Found(), o.Todo() + "; the rest shows what a node of yours would find"})
+		all = append(all, Finding{"node", Skipped, o.Found(), o.Todo() + "; the other checks show whether your own node would work"})
 	}
 	return all
 }
 
-// judgeNode checks what a node reports of itself.
+// judgeNode checks a node's description of itself.
 func judgeNode(n control.Node) []Finding {
 	found := fmt.Sprintf("%s (%s), up for %s", n.Name, n.ID, time.Since(n.Started).Round(time.Second))
 	all := []Finding{{"node", OK, found, ""}}
 	if n.RunsAs != "" {
-		all = append(all, Finding{"user", OK, "commands of other members run as " + n.RunsAs, ""})
+		all = append(all, Finding{"user", OK, "commands from other nodes run as " + n.RunsAs, ""})
 	}
 	if !n.Joined {
-		all = append(all, Finding{"join", Wrong, "the node has not reached any member of its cluster yet", "see the problems below; check that the addresses in the join string are right, and that UDP and TCP to their port are open"})
+		all = append(all, Finding{"join", Wrong, "the node has not reached any other node of its cluster yet", "see the problems below; check that the addresses in the join string are right, and that their port is open for UDP and TCP"})
 	}
 	for _, p := range n.Problems {
 		all = append(all, Finding{"problem", Warning, p, ""})
@@ -59,13 +59,13 @@ func judgeNode(n control.Node) []Finding {
 	return all
 }
 
-// judgeJobs names what the jobs of a node wait for.
+// judgeJobs reports why jobs are waiting, for up to five jobs.
 func judgeJobs(jobs []control.Job) (all []Finding) {
 	const most = 5
 	for _, j := range jobs {
 		if j.Waits != "" && len(all) < most {
 			name := j.ID[strings.LastIndexByte(j.ID, '/')+1:]
-			all = append(all, Finding{"job " + name, OK, "waits: " + j.Waits, ""})
+			all = append(all, Finding{"job " + name, OK, "waiting: " + j.Waits, ""})
 		}
 	}
 	return all
@@ -74,14 +74,14 @@ func judgeJobs(jobs []control.Job) (all []Finding) {
 func askJobs(ctx context.Context, p Patient) []control.Job {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	jobs, _ := p.Client.Jobs(ctx) // a node that does not answer was reported before
+	jobs, _ := p.Client.Jobs(ctx) // askNode has already reported an unresponsive node
 	return jobs
 }
 
 func askMembers(ctx context.Context, p Patient) []control.Member {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	m, _ := p.Client.Members(ctx) // a node that does not answer was reported before
+	m, _ := p.Client.Members(ctx) // askNode has already reported an unresponsive node
 	return m
 }
 
@@ -100,25 +100,25 @@ func judgePeers(members []control.Member) []Finding {
 	}
 	switch {
 	case len(gone) > 0:
-		return []Finding{{"members", Warning, fmt.Sprintf("%d answer; these do not: %s", there, named(gone)), "if they run, something between here and there drops packets"}}
+		return []Finding{{"members", Warning, fmt.Sprintf("other nodes that answer: %d; not answering: %s", there, named(gone)), "if they are running, check for a firewall or network problem between the machines"}}
 	case there == 0:
-		return []Finding{{"members", OK, "no other member is there", ""}}
+		return []Finding{{"members", OK, "the cluster has no other nodes", ""}}
 	}
-	return []Finding{{"members", OK, fmt.Sprintf("%d beside this node, all alive", there), ""}}
+	return []Finding{{"members", OK, fmt.Sprintf("%d besides this node, all alive", there), ""}}
 }
 
-// checkHeld checks whether the node has the ports that it lists, by trying to
-// take them. It does not connect: the node would log, and count, a stranger.
+// checkHeld checks that the node holds the ports it lists, by trying to bind them. It does not connect to them, because
+// the node would log and count that as a connection from a stranger.
 func checkHeld(listen []string) Finding {
 	if len(listen) == 0 {
 		return Finding{"port", OK, "the node does not listen, as configured", ""}
 	}
 	for _, l := range listen {
 		if !held(l) {
-			return Finding{"port", Wrong, fmt.Sprintf("the node lists %s among its ports, but that port is free", l), "the address may have gone from this machine: start the node anew"}
+			return Finding{"port", Wrong, fmt.Sprintf("the node reports that it listens on %s, but nothing is listening there", l), "the machine may have lost that address: restart the node"}
 		}
 	}
-	return Finding{"port", OK, "held, on UDP and TCP: " + strings.Join(listen, " ") + " (only other machines can test whether they reach it)", ""}
+	return Finding{"port", OK, "listening on UDP and TCP: " + strings.Join(listen, " ") + " (reachability can be tested only from another machine)", ""}
 }
 
 // held reports whether a HOST:PORT is in use, on both UDP and TCP.

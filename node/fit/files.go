@@ -10,10 +10,12 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file has which nodes may keep the files of a job that was left with another node, and whether its commands may run on the machine that these come from.
+// This file covers jobs that are sent to another node with their files. It decides which nodes may store the files, and
+// whether the job's commands may run on the machine that the files came from.
 
-// MayKeepFiles returns why this node, which is among the members, may not be the home of such a job; nil: it may. The job's labels hold for its files as for its commands, but for
-// system and processor, and for nodes that it names: a home need not run commands.
+// MayKeepFiles returns an error if the local node, which is in members, may not be the home of a job with uploaded
+// files. The job's label constraints apply to its files as well as to its commands. Constraints on the operating
+// system, the architecture and individual nodes are ignored, because a home need not run the commands.
 func MayKeepFiles(t *core.Terms, members []control.Member) error {
 	i := slices.IndexFunc(members, func(m control.Member) bool { return m.Self })
 	if i < 0 {
@@ -24,33 +26,34 @@ func MayKeepFiles(t *core.Terms, members []control.Member) error {
 		Avoid:   slices.DeleteFunc(slices.Clone(t.Where.Avoid), func(a core.PeerID) bool { return !strings.Contains(string(a), "=") }),
 	}
 	if why := keepsFrom(&bounds, &members[i]); why != "" {
-		return fmt.Errorf("%s may not keep the files of the job: %s", members[i].Name, why)
+		return fmt.Errorf("%s is not allowed to store the job's files: %s", members[i].Name, why)
 	}
 	return nil
 }
 
-// KeepsFromOrigin returns why a command of such a job may not run on the machine that has its files, whatever that accepts of others; "": it may.
+// KeepsFromOrigin returns the reason why a job's command may not run on origin, the machine that sent its files, or ""
+// if it may. It does not matter which tasks origin accepts from other nodes.
 func KeepsFromOrigin(t *core.Terms, origin *control.Member) string {
 	switch {
 	case t.Where.Local:
-		return "the job stays at its home (--local)"
+		return "the job runs only on its home node (--local)"
 	case t.Gang > 0 || slices.ContainsFunc(t.Needs.Named, func(n task.Need) bool { return !task.IsClusterWide(n.Name) }):
-		return "a command runs there by itself, and without devices"
+		return "commands of a gang, or commands that need devices, cannot be sent back to the submitting machine"
 	}
 	return keepsFrom(&task.Bounds[core.PeerID]{Require: t.Where.Require, On: t.Where.On, Avoid: t.Where.Avoid}, origin)
 }
 
-// keepsFrom returns why names and labels keep a job from a member; "": they do not.
+// keepsFrom returns the reason why the node names and labels in b exclude m, or "" if they do not.
 func keepsFrom(b *task.Bounds[core.PeerID], m *control.Member) string {
 	switch bar, of := b.Bar(&task.Site[core.PeerID]{ID: core.PeerID(m.ID), Home: true, Labels: Labels(m.Labels, m.OS, m.Arch)}); bar {
 	case task.BarOn:
-		return "it is not named with --on"
+		return "it is not listed in --on"
 	case task.BarAvoid:
-		return "the job avoids it"
+		return "it is excluded by --avoid"
 	case task.BarLabel:
 		return "it lacks the label " + of
 	case task.BarKept:
-		return "it is kept for jobs that require " + of
+		return "it is reserved for jobs that require " + of
 	}
 	return ""
 }

@@ -1,13 +1,13 @@
-// Package fit decides whether any member of a cluster could take a job's commands, or a call of a function, and counts
-// the reasons if none could. Such a job would wait for ever, usually for a wrong flag, so its submitter gets the
-// reasons at once. Slurm refuses such jobs, too; Kubernetes and Nomad keep them and return the counts on request, for
-// clusters that grow by themselves.
+// Package fit decides whether any member of a cluster could run a job's commands or a function call, and counts the
+// reasons if none could. Such a job would wait forever, usually because of a wrong flag, so its submitter gets the
+// reasons at once. Slurm refuses such jobs too. Kubernetes and Nomad keep them and report the counts on request, which
+// suits clusters that scale automatically.
 //
-// Check judges what members announce, not whether one has room now or has the directory: for those a job waits. No job
-// is refused while a member has not announced itself, nor while the node has not joined its cluster: an able member may
-// appear.
+// Check considers only the members' announcements. It ignores whether a member currently has free capacity or has the
+// job's directory, because a job can wait for these. No job is refused while a member has not yet announced itself or
+// the node has not yet joined its cluster, since a suitable member may still appear.
 //
-// The scheduler (steal/core, where.go) judges again for itself when it hands tasks over, by the same words.
+// The scheduler (steal/core, where.go) applies these rules again, independently, when it hands over tasks.
 package fit
 
 import (
@@ -22,73 +22,85 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// What members announce that run commands for others, and functions.
+// The kinds of tasks that members announce: commands, Go functions and WebAssembly programs.
 const (
 	kindExec = "exec"
 	kindFunc = "func"
 	kindWasm = "wasm"
 )
 
-// A Reason is why a member cannot take a job. They are in the order in which a user can do something about them.
+// A Reason explains why a member cannot take a job. Reasons are ordered from the easiest to the hardest to remedy.
 type Reason uint8
 
 // The reasons.
 const (
-	// it does not have the job's directory. No member announces that: it is found out when a task is about to go there
+	// Directory means that the member lacks the job's directory. Members do not announce this, so it is discovered only
+	// when a task is about to be sent.
 	Directory  Reason = iota + 1
-	Unreadable        // the same: it runs as a user that may not read there
+	Unreadable        // like Directory, but its user may not read the directory
 	Kind              // it accepts no commands, or runs no functions
 	Function          // it does not know the function
-	Label             // it lacks one that the job requires
-	Kept              // it is for jobs that require one of its labels, and this one does not
+	Label             // it lacks a label that the job requires
+	Kept              // it is reserved for jobs that require one of its labels
 	Version           // its release is too far from this node's
-	Memory            // it has too little
-	Cores             // it has too few
-	Resource          // it has too little of another one
-	Down              // it does not answer
-	Gone              // it has left, and is named
-	Avoid             // the job says so
-	On                // the job names others
-	Away              // the job stays where it is
+	Memory            // it has too little memory
+	Cores             // it has too few cores
+	Resource          // it has too little of another resource
+	Down              // it does not respond
+	Gone              // the job names it, but it has left
+	Avoid             // the job avoids it
+	On                // the job is restricted to other nodes
+	Away              // the job must stay on its home node
 )
 
-// A Count is how many members cannot take a job for one reason.
+// A Count is the number of members that cannot take a job for one reason.
 type Count struct {
 	Reason Reason
-	Of     string // such as the label, or the version
+	Of     string // the reason's detail, such as the label or the version
 	N      int
-	Name   string // of the first of them
+	Name   string // name of the first such member
 }
 
-// A Verdict counts the members that could take a job, and those that could not by reason.
+// A Verdict counts the members that could take a job, and groups the remaining members by reason.
 type Verdict struct {
-	Able    int     // members that could
-	Unknown int     // that might
-	Counts  []Count // of those that could not, the most frequent reason first
+	Able    int     // members that could take the job
+	Unknown int     // members about which too little is known
+	Counts  []Count // members that could not, most frequent reason first
 }
 
 // A judge decides which members could take a job.
 type judge struct {
 	terms *core.Terms
-	lacks []core.Lack                             // members that have said that they lack its directory
-	knows func(*control.Member) (yes, known bool) // whether a member has the function that is called; nil: all have
+	lacks []core.Lack                             // members that have reported lacking the job's directory
+	knows func(*control.Member) (yes, known bool) // whether a member has the called function; nil if all do
 }
 
-// Check judges members for a job that is submitted where the member that is Self is: that one runs it whatever it
-// accepts from others.
+// Check determines which members could take a job that is submitted on the member marked Self. That member can run the
+// job regardless of which tasks it accepts from other nodes.
 func Check(t *core.Terms, members []control.Member) Verdict { return judge{terms: t}.all(members) }
 
-// CheckKnowing is Check for a call of a function, where knows tells whether a member knows it, and whether that is
-// known.
+// CheckKnowing is like Check for a function call. knows reports whether a member has the function, and whether that
+// information is available.
 func CheckKnowing(t *core.Terms, members []control.Member, knows func(*control.Member) (yes, known bool)) Verdict {
 	return judge{terms: t, knows: knows}.all(members)
+}
+
+// UsableCores returns the total cores of the members that could take a job and are not cordoned. lacks lists the
+// members that have reported that they lack the job's directory.
+func UsableCores(t *core.Terms, members []control.Member, lacks []core.Lack) (cores int) {
+	for k := range members {
+		if why, _ := (judge{terms: t, lacks: lacks}).one(&members[k]); why == 0 && !members[k].Cordoned {
+			cores += members[k].Cores
+		}
+	}
+	return cores
 }
 
 func (j judge) all(members []control.Member) (v Verdict) {
 	for k := range members {
 		m := &members[k]
 		if m.State == control.StateLeft && !slices.Contains(j.terms.Where.On, core.PeerID(m.ID)) {
-			continue // it is no member
+			continue // no longer a member
 		}
 		switch why, of := j.one(m); {
 		case why != 0:
@@ -105,23 +117,23 @@ func (j judge) all(members []control.Member) (v Verdict) {
 	return v
 }
 
-// unknown is what one returns with the reason 0 for a member that might take a job: it has not said what it has.
+// unknown is the detail that judge.one returns, with reason 0, for a member that has not announced enough to decide.
 const unknown = "unknown"
 
-// What Count.Of says beside a kind if the reason is Kind.
+// Values of Count.Of, other than a task kind, when the reason is Kind.
 const (
-	onlyWasm    = "only wasm"    // the node accepts commands, but of WebAssembly programs alone
-	onlyCarried = "carried wasm" // the same, and this is one, but needs a directory that the node does not give
-	oldForWasm  = "no wasm"      // it accepts commands, and cannot run these programs
+	onlyWasm    = "only wasm"    // the node accepts only WebAssembly programs
+	onlyCarried = "carried wasm" // the job is WebAssembly, but needs a directory that the node does not expose
+	oldForWasm  = "no wasm"      // the node accepts commands, but cannot run WebAssembly
 )
 
-// reasons are the bars of task.Bounds as Reasons.
+// reasons maps the results of task.Bounds.Bar to Reasons.
 var reasons = map[task.Bar]Reason{
 	"": 0, task.BarOn: On, task.BarAvoid: Avoid, task.BarLocal: Away, task.BarKind: Kind, task.BarLabel: Label, task.BarMemory: Memory, task.BarCores: Cores,
 	task.BarNamed: Resource, task.BarKept: Kept,
 }
 
-// one returns why a member cannot take the job; 0 if it may.
+// one returns the reason why m cannot take the job, with its detail, or 0 if m may be able to.
 func (j judge) one(m *control.Member) (why Reason, of string) {
 	t, w := j.terms, &j.terms.Where
 	bounds := task.Bounds[core.PeerID]{Kind: cmp.Or(t.Kind, task.KindProc), Needs: &t.Needs, Require: w.Require,
@@ -140,7 +152,7 @@ func (j judge) one(m *control.Member) (why Reason, of string) {
 	case !m.Self && m.Cores == 0:
 		return 0, unknown
 	case m.Conflict != "":
-		return Version, strings.Trim(m.Version, "()") // "(devel)" of one that was built by hand
+		return Version, strings.Trim(m.Version, "()") // a local build reports "(devel)"
 	case why == Kind && slices.Contains(w.Require, task.WebAssembly) && slices.Contains(m.Kinds, kindExec):
 		return why, oldForWasm
 	case why == Kind && slices.Contains(m.Kinds, kindWasm) && slices.Contains(w.Require, task.WebAssembly):
@@ -167,7 +179,7 @@ func (j judge) one(m *control.Member) (why Reason, of string) {
 	}
 	k := slices.IndexFunc(j.lacks, func(l core.Lack) bool { return string(l.Peer) == m.ID })
 	switch {
-	case k < 0 || w.Dir == nil || m.State != control.StateAlive: // one that comes back may have it
+	case k < 0 || w.Dir == nil || m.State != control.StateAlive: // it may have the directory when it returns
 		return 0, ""
 	case strings.Contains(j.lacks[k].Reason, "permission denied"):
 		return Unreadable, w.Dir.Path
@@ -175,7 +187,7 @@ func (j judge) one(m *control.Member) (why Reason, of string) {
 	return Directory, w.Dir.Path
 }
 
-// Kinds returns the kinds of tasks that a node has announced. It leaves out those that this release does not know.
+// Kinds converts the task kinds that a node has announced. It omits kinds that this release does not know.
 func Kinds(names []string) []task.Kind {
 	kinds := []task.Kind{}
 	for _, name := range names {
@@ -191,7 +203,7 @@ func Kinds(names []string) []task.Kind {
 	return kinds
 }
 
-// Labels returns the labels of a node, "key=value" each, with those of its machine.
+// Labels returns a node's labels as sorted "key=value" strings, including the implicit os and arch labels.
 func Labels(own map[string]string, system, arch string) []string {
 	list := []string{labelOS + system, labelArch + arch}
 	for key, value := range own {
@@ -218,10 +230,10 @@ func (v Verdict) Err() error {
 	return &Refusal{v.Counts}
 }
 
-// A Refusal says that no node can take a job, and why.
+// A Refusal is the error for a job that no node can take. It holds the reasons.
 type Refusal struct{ Counts []Count }
 
-// Error returns the counts and what to do.
+// Error returns the message followed by the hint.
 func (r *Refusal) Error() string {
 	if len(r.Counts) == 0 {
 		return r.Message()
@@ -229,10 +241,10 @@ func (r *Refusal) Error() string {
 	return r.Message() + ": " + r.Hint()
 }
 
-// maxCounts bounds what a message says.
+// maxCounts is the maximum number of reasons in a message.
 const maxCounts = 6
 
-// Message returns the counts.
+// Message lists the reasons with their counts.
 func (r *Refusal) Message() string {
 	var parts []string
 	for k, c := range r.Counts {
@@ -243,12 +255,12 @@ func (r *Refusal) Message() string {
 		parts = append(parts, c.String())
 	}
 	if len(parts) == 0 {
-		return "no node can take this job: none is known"
+		return "no node can take this job: no nodes are known"
 	}
 	return "no node can take this job: " + strings.Join(parts, ", ")
 }
 
-// Hint returns what to do about the reason that is the easiest to remedy.
+// Hint returns advice for the reason that is easiest to remedy.
 func (r *Refusal) Hint() string {
 	if len(r.Counts) == 0 {
 		return ""
@@ -258,42 +270,42 @@ func (r *Refusal) Hint() string {
 	case Directory, Unreadable:
 		switch {
 		case carry.TooMuch(c.Of):
-			return "run it in the folder of your project with --carry, which takes the files along"
+			return "run it from your project's directory with --carry, which sends the files to other nodes"
 		case c.Reason == Unreadable:
-			return "start filch up there as the user who runs this, or use --carry, which takes the files along"
+			return "run that node as the user who submits the job, or use --carry to send the files to other nodes"
 		}
-		return "use --carry, which takes the files along, or work in a directory that all nodes share"
+		return "use --carry to send the files to other nodes, or work in a directory that all nodes share"
 	case Kind:
 		if c.Of == string(task.KindFunc) {
-			return "start a program there that defines the function"
+			return "start a program that defines the function on that machine"
 		} else if c.Of == oldForWasm {
-			return "run the newest filch there"
+			return "upgrade filch on that machine"
 		} else if c.Of == onlyCarried {
-			return "use --carry, which takes the files along"
+			return "use --carry to send the files to other nodes"
 		}
-		return "have one accept them with filch up --accept exec"
+		return "start a node with filch up --accept exec"
 	case Function:
-		return "run the same program there, or one that defines it in this version"
+		return "run the same program on that machine, or one that defines this version of the function"
 	case Label:
 		if c.machine() != "" {
-			return "start a node on such a machine, or build the program for those that there are"
+			return "start a node on such a machine, or build the program for the machines that you have"
 		}
-		return "start a node with --label " + c.Of + ", or require what there is (filch nodes)"
+		return "start a node with --label " + c.Of + ", or require a label that a node has (see filch nodes)"
 	case Kept:
-		return "require it, as with --require " + c.Of + ", if the job is meant to run there"
+		return "add --require " + c.Of + " if the job is meant to run there"
 	case Version:
-		return "run the newest filch on all machines"
+		return "upgrade filch on all machines"
 	case Memory, Cores:
-		return "ask for less, or join a machine that has more"
+		return "request less, or add a larger machine"
 	case Resource:
-		return "ask for less, or say what a machine has with filch up --has " + c.Of
+		return "request less, or declare the resource on a node with filch up --has " + c.Of
 	case Down, Gone:
-		return "start it again, or name others (filch nodes)"
+		return "restart that node, or choose other nodes (see filch nodes)"
 	}
-	return "name others (filch nodes)"
+	return "choose other nodes (see filch nodes)"
 }
 
-// machine is the operating system or processor that members lack; "": they lack something else.
+// machine returns the operating system or architecture that the members lack, or "" if the reason is something else.
 func (c Count) machine() string {
 	for _, kind := range []string{labelOS, labelArch} {
 		if what, ok := strings.CutPrefix(c.Of, kind); ok && c.Reason == Label {
@@ -303,9 +315,9 @@ func (c Count) machine() string {
 	return ""
 }
 
-// String is such as "3 do not accept commands", or "n1 does not accept commands" of a single one.
+// String returns a phrase such as "3 nodes do not accept commands" or, for one node, "n1 does not accept commands".
 func (c Count) String() string {
-	who, one := fmt.Sprint(c.N), c.N == 1
+	who, one := fmt.Sprintf("%d nodes", c.N), c.N == 1
 	if one {
 		who = c.Name
 	}
@@ -317,7 +329,7 @@ func (c Count) String() string {
 	}
 	switch c.Reason {
 	case Directory:
-		return is("does not see", "do not see") + " " + c.Of
+		return is("does not have the directory", "do not have the directory") + " " + c.Of
 	case Unreadable:
 		because := map[bool]string{true: ", because it runs", false: ", because they run"}[one]
 		return is("may not read", "may not read") + " " + c.Of + because + " as another user"
@@ -329,24 +341,24 @@ func (c Count) String() string {
 		} else if c.Of == onlyCarried {
 			return is("takes", "take") + " WebAssembly only with --carry"
 		} else if c.Of == oldForWasm {
-			return is("runs", "run") + " no WebAssembly"
+			return is("does not support", "do not support") + " WebAssembly"
 		}
 		return is("does not accept commands", "do not accept commands")
 	case Function:
 		return is("does not know", "do not know") + " the function " + c.Of
 	case Label:
 		if m := c.machine(); m != "" {
-			return is("is no", "are no") + " " + m + " machine" + map[bool]string{false: "s"}[one]
+			return is("does not run on", "do not run on") + " " + m
 		}
 		return is("lacks", "lack") + " the label " + c.Of
 	case Kept:
-		return is("is", "are") + " kept for jobs that require " + c.Of
+		return is("is", "are") + " reserved for jobs that require " + c.Of
 	case Version:
 		of := ""
 		if c.Of != "" {
 			of = " (" + c.Of + ")"
 		}
-		return is("has", "have") + " another version of filch" + of + ", which cannot work with this node's"
+		return is("has", "have") + " a version of filch" + of + " that is incompatible with this node's"
 	case Memory:
 		return is("has", "have") + " less memory than " + c.Of
 	case Cores:
@@ -359,17 +371,17 @@ func (c Count) String() string {
 		return is("has left", "have left")
 	case Avoid:
 		if c.Of != "" {
-			return is("has", "have") + " the label " + c.Of + ", which is avoided"
+			return is("has", "have") + " the label " + c.Of + ", which --avoid excludes"
 		}
-		return is("is avoided", "are avoided")
+		return is("is excluded by --avoid", "are excluded by --avoid")
 	case On:
-		return is("is", "are") + " not among those that are named"
+		return is("is", "are") + " not listed in --on"
 	}
-	return is("is", "are") + " elsewhere and the job stays here"
+	return is("is", "are") + " remote, and the job must stay on its home machine"
 }
 
-// Returning names the members that are down or have left and could take a job if they were back. It is empty if another member
-// can take the job now, and if none could: then there is nothing to wait for.
+// Returning names the members that have failed or left but could take a job if they returned. It returns nothing if
+// another member can take the job now, or if no absent member could take it either.
 func Returning(t *core.Terms, members []control.Member) (names []string) {
 	if Check(t, members).Err() == nil {
 		return nil
@@ -380,16 +392,18 @@ func Returning(t *core.Terms, members []control.Member) (names []string) {
 		}
 		m.State = control.StateAlive
 		named := slices.Contains(t.Where.On, core.PeerID(m.ID))
-		if why, _ := (judge{terms: t}).one(&m); why == 0 && (named || m.Cores > 0) { // else it is not known what it had
+		// The resources of a member without cores are unknown, so it counts only if the job names it.
+		if why, _ := (judge{terms: t}).one(&m); why == 0 && (named || m.Cores > 0) {
 			names = append(names, cmp.Or(m.Name, m.ID))
 		}
 	}
 	return names
 }
 
-// Keepers chooses the members that keep copies of a job's records: nodes on other machines first, those on a battery last, then the nearest. The records have
-// the job's commands and environment, so they go only to nodes that the job requires and does not avoid. Those that it names with On come first: a job on one
-// node can have copies, too.
+// Keepers chooses k members to store replicas of a job's records. The records contain the job's commands and
+// environment, so only nodes that satisfy its Require and Avoid constraints qualify. In order of importance, it prefers
+// nodes named in On, nodes on other machines, nodes without a battery, and nearby nodes. On is only a preference, so
+// that a job restricted to one node can have replicas too.
 func Keepers(t *core.Terms, members []control.Member, k int) (ids []string, err error) {
 	may := judge{terms: &core.Terms{Where: core.Where{Require: t.Where.Require, Avoid: t.Where.Avoid}}}
 	others, left := 0, []control.Member{}
@@ -403,9 +417,9 @@ func Keepers(t *core.Terms, members []control.Member, k int) (ids []string, err 
 		}
 	}
 	if len(left) < k {
-		err = fmt.Errorf("copies: %d need as many other nodes that accept commands (filch up --accept exec), and there are %d", k, others)
+		err = fmt.Errorf("copies: %d replicas need as many other nodes that accept commands (filch up --accept exec), but the cluster has %d", k, others)
 		if len(left) < others {
-			err = fmt.Errorf("%w, of which the job's labels and avoided nodes leave %d", err, len(left))
+			err = fmt.Errorf("%w, and --require and --avoid leave only %d of those nodes", err, len(left))
 		}
 		return nil, err
 	}

@@ -47,38 +47,38 @@ func TestAJobThatFitsNobodyIsRefusedWithCounts(t *testing.T) {
 		{"anywhere", core.Where{}, task.Resources{}, []control.Member{member("a", self)}, ""},
 		{"here, whatever it accepts", core.Where{}, task.Resources{}, []control.Member{member("a", self, idle)}, ""},
 		{"on one that accepts none", core.Where{On: []core.PeerID{"id-b"}}, task.Resources{}, []control.Member{member("a", self), member("b", idle), member("c")},
-			"2 are not among those that are named, b does not accept commands: have one accept them with filch up --accept exec"},
+			"2 nodes are not listed in --on, b does not accept commands: start a node with filch up --accept exec"},
 		{"a command on those for WebAssembly alone", core.Where{Avoid: []core.PeerID{"id-a"}}, task.Resources{}, []control.Member{member("a", self), member("b", wasm), member("c", wasm), member("d", wasm)},
-			"3 take only WebAssembly, a is avoided: have one accept them with filch up --accept exec"},
+			"3 nodes take only WebAssembly, a is excluded by --avoid: start a node with filch up --accept exec"},
 		{"WebAssembly without its files", core.Where{Avoid: []core.PeerID{"id-a"}, Require: []string{task.WebAssembly}, Dir: new(core.Dir)}, task.Resources{}, []control.Member{member("a", self), member("b", wasm)},
-			"b takes WebAssembly only with --carry, a is avoided: use --carry, which takes the files along"},
+			"b takes WebAssembly only with --carry, a is excluded by --avoid: use --carry to send the files to other nodes"},
 		{"WebAssembly on an earlier release", core.Where{Avoid: []core.PeerID{"id-a"}, Require: []string{task.WebAssembly}}, task.Resources{}, []control.Member{member("a", self), member("b")},
-			"b runs no WebAssembly, a is avoided: run the newest filch there"},
+			"b does not support WebAssembly, a is excluded by --avoid: upgrade filch on that machine"},
 		{"WebAssembly", core.Where{Avoid: []core.PeerID{"id-a"}, Require: []string{task.WebAssembly}}, task.Resources{}, []control.Member{member("a", self), member("b", wasm)}, ""},
 		{"another release", core.Where{On: []core.PeerID{"id-b"}}, task.Resources{}, []control.Member{member("b", strange)},
-			"b has another version of filch, which cannot work with this node's: run the newest filch on all machines"},
+			"b has a version of filch that is incompatible with this node's: upgrade filch on all machines"},
 		{"several reasons", core.Where{Require: []string{"gpu=yes"}, Avoid: []core.PeerID{"id-a"}}, task.Resources{},
 			[]control.Member{member("a", self, gpu), member("b", idle), member("c", idle), member("d", idle), member("e"), member("f"), member("g", left)},
-			"3 do not accept commands, 2 lack the label gpu=yes, a is avoided: have one"},
+			"3 nodes do not accept commands, 2 nodes lack the label gpu=yes, a is excluded by --avoid: start a node with filch up"},
 		{"a label that one has", core.Where{Require: []string{"gpu=yes"}}, task.Resources{}, []control.Member{member("a", self), member("b", gpu)}, ""},
 		{"a label that one has who is suspect", core.Where{Require: []string{"gpu=yes"}}, task.Resources{}, []control.Member{member("a", self), member("b", gpu, suspect)}, ""},
 		{"a label that is empty", core.Where{Require: []string{"gpu="}}, task.Resources{}, []control.Member{member("a", self)}, "a lacks the label gpu=: start a node with --label gpu="},
 		{"who may yet tell", core.Where{Require: []string{"gpu=yes"}}, task.Resources{}, []control.Member{member("a", self), member("b", silent)}, ""},
 		{"who may yet tell, and is avoided", core.Where{Require: []string{"gpu=yes"}, Avoid: []core.PeerID{"id-b"}}, task.Resources{},
-			[]control.Member{member("a", self), member("b", silent)}, "a lacks the label gpu=yes, id-b is avoided: start"},
+			[]control.Member{member("a", self), member("b", silent)}, "a lacks the label gpu=yes, id-b is excluded by --avoid: start"},
 		{"one that has failed", core.Where{On: []core.PeerID{"id-b"}}, task.Resources{}, []control.Member{member("a", self), member("b", failed)},
-			"b does not answer, a is not among those that are named: start it again"},
+			"b does not answer, a is not listed in --on: restart that node"},
 		{"one that has left", core.Where{On: []core.PeerID{"id-b"}}, task.Resources{}, []control.Member{member("a", self), member("b", left), member("c", left)},
-			"b has left, a is not among those that are named: start it again"},
-		{"memory", core.Where{}, task.Resources{Memory: 9 << 30}, []control.Member{member("a", self), member("b")}, "2 have less memory than 9216 MiB: ask for less"},
+			"b has left, a is not listed in --on: restart that node"},
+		{"memory", core.Where{}, task.Resources{Memory: 9 << 30}, []control.Member{member("a", self), member("b")}, "2 nodes have less memory than 9216 MiB: request less"},
 		{"memory that is not known", core.Where{}, task.Resources{Memory: 9 << 30}, []control.Member{member("a", self, func(m *control.Member) { m.MemoryBytes = 0 })}, ""},
-		{"cores", core.Where{}, task.Resources{Cores: 5 * task.One}, []control.Member{member("a", self), member("b")}, "2 have fewer cores than 5: ask for less"},
+		{"cores", core.Where{}, task.Resources{Cores: 5 * task.One}, []control.Member{member("a", self), member("b")}, "2 nodes have fewer cores than 5: request less"},
 		{"as many cores as there are", core.Where{}, task.Resources{Cores: 4 * task.One}, []control.Member{member("a", self)}, ""},
-		{"a label that would help", core.Where{}, task.Resources{}, []control.Member{member("a", kept)}, "a is kept for jobs that require gpu=yes: require it"},
-		{"a label that would not help", core.Where{}, task.Resources{Cores: 5 * task.One}, []control.Member{member("a", self), member("b", kept)}, "2 have fewer cores than 5: ask for less"},
+		{"a label that would help", core.Where{}, task.Resources{}, []control.Member{member("a", kept)}, "a is reserved for jobs that require gpu=yes: add --require gpu=yes"},
+		{"a label that would not help", core.Where{}, task.Resources{Cores: 5 * task.One}, []control.Member{member("a", self), member("b", kept)}, "2 nodes have fewer cores than 5: request less"},
 		{"at home, which is avoided", core.Where{Local: true, Avoid: []core.PeerID{"id-a"}}, task.Resources{}, []control.Member{member("a", self), member("b"), member("c")},
-			"2 are elsewhere and the job stays here, a is avoided: name others"},
-		{"nobody", core.Where{}, task.Resources{}, nil, "none is known"},
+			"2 nodes are remote, and the job must stay on its home machine, a is excluded by --avoid: choose other nodes"},
+		{"nobody", core.Where{}, task.Resources{}, nil, "no nodes are known"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			err := fit.Check(&core.Terms{Kind: task.KindProc, Where: c.where, Needs: c.needs}, c.members).Err()
@@ -163,13 +163,13 @@ func TestCopiesLieOnlyWhereTheJobMayBe(t *testing.T) {
 		want  string
 	}{
 		{core.Where{}, 3, "id-a id-b id-d"},
-		{core.Where{}, 4, "copies: 4 need as many other nodes that accept commands (filch up --accept exec), and there are 4, of which the job's labels and avoided nodes leave 3"},
+		{core.Where{}, 4, "copies: 4 replicas need as many other nodes that accept commands (filch up --accept exec), but the cluster has 4, and --require and --avoid leave only 3"},
 		{core.Where{Require: []string{"zone=eu"}}, 2, "id-b id-d"},
-		{core.Where{Require: []string{"zone=eu"}}, 3, "leave 2"},
+		{core.Where{Require: []string{"zone=eu"}}, 3, "leave only 2"},
 		{core.Where{Avoid: []core.PeerID{"id-b"}}, 2, "id-a id-d"},
 		{core.Where{Require: []string{"gpu=yes"}}, 1, "id-c"},
 		{core.Where{On: []core.PeerID{"id-d"}}, 2, "id-d id-a"},
-		{core.Where{}, 5, "and there are 4"},
+		{core.Where{}, 5, "but the cluster has 4"},
 	} {
 		ids, err := fit.Keepers(&core.Terms{Where: c.where}, all, c.k)
 		got := strings.Join(ids, " ")
@@ -211,8 +211,8 @@ func TestTasksAreSpreadOverALabelThatThereIs(t *testing.T) {
 		members []control.Member
 		err     string
 	}{
-		{"", all, ""}, {"rack", all, ""}, {"os", all, ""}, {"rac", all, "no node has the label rac,"},
-		{"rack", all[:1], "no node has the label rack,"},
+		{"", all, ""}, {"rack", all, ""}, {"os", all, ""}, {"rac", all, "no node has the label rac that"},
+		{"rack", all[:1], "no node has the label rack that"},
 		{"rack", append(all[:1:1], member("c", silent)), ""},
 	} {
 		err := fit.Admit(&core.Terms{Kind: task.KindProc, Spread: c.spread}, c.members)

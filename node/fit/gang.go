@@ -10,8 +10,8 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Admit returns why a job is refused when it is submitted, if all members are known: none could run it, its gang would
-// never start, or a flag would have no effect.
+// Admit returns an error if a job must be refused at submission: no member could run it, its gang could never start, or
+// a flag would have no effect. It refuses a job only if all members that matter have announced themselves.
 func Admit(t *core.Terms, members []control.Member) error {
 	if err := Check(t, members).Err(); err != nil {
 		return err
@@ -24,26 +24,27 @@ func Admit(t *core.Terms, members []control.Member) error {
 	return CheckSpread(t, members)
 }
 
-// CheckSpread returns an error if no member has the label over whose values tasks are to be spread.
+// CheckSpread returns an error if no member has the label that the job's tasks are to be spread over.
 func CheckSpread(t *core.Terms, members []control.Member) error {
 	if t.Spread == "" || anyHas(members, func(l string) bool { return strings.HasPrefix(l, t.Spread+"=") }) {
 		return nil
 	}
-	return fmt.Errorf("no node has the label %s, over whose values tasks are to be spread (--spread): give it to nodes "+
+	return fmt.Errorf("no node has the label %s that --spread uses: add it to nodes "+
 		"with filch up --label %[1]s=VALUE", t.Spread)
 }
 
-// Unpreferred returns a notice about the labels that a job prefers and no member has; "" if there are none. The job is not refused: it would
-// be while the only such node is off.
+// Unpreferred returns a warning about preferred labels that no member has, or "" if there are none. This is not an
+// error, because the job would then be refused whenever the only such node is off.
 func Unpreferred(prefer []string, members []control.Member) string {
 	lacked := slices.DeleteFunc(slices.Clone(prefer), func(l string) bool { return anyHas(members, func(has string) bool { return has == l }) })
 	if len(lacked) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("--prefer: no node has the label %s, so commands start on any node: give it to nodes with filch up --label %s", listed(lacked), lacked[0])
+	return fmt.Sprintf("--prefer: no node has the label %s, so commands start on any node: add it to nodes with filch up --label %s", listed(lacked), lacked[0])
 }
 
-// anyHas reports whether a member has a label like that, or may: one that has not announced what it has.
+// anyHas reports whether any member has a label that satisfies like, or might have one because it has not announced
+// itself yet.
 func anyHas(members []control.Member, like func(label string) bool) bool {
 	return slices.ContainsFunc(members, func(m control.Member) bool {
 		silent := m.Cores == 0 && m.State != control.StateLeft
@@ -51,8 +52,8 @@ func anyHas(members []control.Member, like func(label string) bool) bool {
 	})
 }
 
-// checkGang returns an error if the members that could take a job of gangs have too little for one of these, everything
-// free counted. It would hold what there is again and again, and never start.
+// checkGang returns an error if the eligible members could not hold one whole gang even if they were idle. Such a job
+// would repeatedly reserve the available resources and never start.
 func checkGang(t *core.Terms, members []control.Member) error {
 	able, most := 0, int(t.Gang)
 	for k := range members {
@@ -64,14 +65,14 @@ func checkGang(t *core.Terms, members []control.Member) error {
 		if why == 0 && m.State != control.StateLeft {
 			able += atOnce(t, m)
 		}
-		if m.Self { // it counts what belongs to the whole cluster
+		if m.Self { // the home accounts for cluster-wide resources
 			most = fitting(t.Needs.ClusterWide(), m, most)
 		}
 	}
 	if able = min(able, most); able >= int(t.Gang) {
 		return nil
 	}
-	return fmt.Errorf("gang: %d commands start together, each with %v, and there is room for %d on the nodes that could run them: make the gang smaller, or let more nodes join", t.Gang, t.Needs, able)
+	return fmt.Errorf("gang: %d commands must start together, each with %v, but the eligible nodes have room for only %d: use a smaller gang, or add nodes", t.Gang, t.Needs, able)
 }
 
 // atOnce returns how many tasks of a job a member can run at a time.
@@ -84,7 +85,7 @@ func atOnce(t *core.Terms, m *control.Member) int {
 	return fitting(own, m, n)
 }
 
-// fitting returns how many tasks with these needs a member has enough for, most at most.
+// fitting returns how many tasks with the given needs m has resources for, capped at most.
 func fitting(needs []task.Need, m *control.Member, most int) int {
 	has := task.ParseSupplies(m.Has)
 	for _, need := range needs {

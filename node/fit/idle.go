@@ -10,15 +10,15 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file finds out why idle nodes do not run the tasks of a job that wait: users expect that such a node helps. It leaves
-// out reasons that the job gives itself, like --avoid.
+// This file explains why idle nodes do not run a waiting job's tasks, since users expect idle nodes to help. It omits
+// restrictions that the job itself imposes, such as --avoid.
 
-// Idle counts the other members that have free cores and cannot run a job's tasks, by reason. Cordoned ones count if
-// there is no other that could. lacks are those that have said that they lack the directory.
+// Idle counts, by reason, the other members that have free cores but cannot run a job's tasks. Cordoned members are
+// reported only if no other member could run them. lacks lists the members that have reported lacking the directory.
 func Idle(t *core.Terms, members []control.Member, lacks []core.Lack) []control.Unable {
 	var v Verdict
 	cordoned, others := control.Unable{Reason: "they are cordoned",
-		Hint: "\"filch uncordon NODE\" has one start work again"}, false
+		Hint: "run \"filch uncordon NODE\" to let a node start tasks again"}, false
 	for k := range members {
 		m := &members[k]
 		if m.State != control.StateAlive {
@@ -39,7 +39,7 @@ func Idle(t *core.Terms, members []control.Member, lacks []core.Lack) []control.
 	}
 	all := []control.Unable{}
 	for _, c := range v.Counts {
-		who, they := fmt.Sprint(c.N), "they"
+		who, they := fmt.Sprintf("%d nodes", c.N), "they"
 		if c.N == 1 {
 			who, they = c.Name, "it"
 		}
@@ -55,15 +55,15 @@ func Idle(t *core.Terms, members []control.Member, lacks []core.Lack) []control.
 	return all
 }
 
-// Hopeless returns why no member can run a job's tasks, if a directory is among the reasons; nil if one can, or may
-// when it is back.
+// Hopeless returns an error if no member can run a job's tasks and a missing or unreadable directory is among the
+// reasons. It returns nil if a member can run them, or is down and might do so after it returns.
 func Hopeless(t *core.Terms, members []control.Member, lacks []core.Lack) error {
 	v := judge{terms: t, lacks: lacks}.all(members)
 	has := func(reasons ...Reason) bool {
 		return slices.ContainsFunc(v.Counts, func(c Count) bool { return slices.Contains(reasons, c.Reason) })
 	}
 	if has(Down) || !has(Directory, Unreadable) {
-		return nil // Check alone tells the rest
+		return nil // Check covers the other reasons
 	}
 	return v.Err()
 }

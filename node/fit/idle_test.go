@@ -22,7 +22,7 @@ func TestIdleNodesThatCannotHelp(t *testing.T) {
 	t.Setenv("HOME", "/home/a")
 	shared := core.Where{Dir: &core.Dir{Path: "/home/a/work"}}
 	const missing, forbidden = "no such directory", "open /home/a/work/x: permission denied"
-	const share = "(use --carry, which takes the files along, or work in a directory that all nodes share)"
+	const share = "(use --carry to send the files to other nodes, or work in a directory that all nodes share)"
 	home := member("home", self, free(1))
 	cordoned := func(m *control.Member) { m.Cordoned = true }
 	for _, c := range []struct {
@@ -34,23 +34,23 @@ func TestIdleNodesThatCannotHelp(t *testing.T) {
 	}{
 		{"all can", core.Terms{}, []control.Member{home, member("a", free(1))}, nil, "[]"},
 		{"no directory", core.Terms{Where: shared}, []control.Member{home, member("a", free(1)), member("b", free(4))}, []core.Lack{{Peer: "id-a", Reason: missing}, {Peer: "id-b", Reason: missing}},
-			"[2 idle nodes cannot run this: they do not see /home/a/work " + share + "]"},
+			"[2 idle nodes cannot run this: they do not have the directory /home/a/work " + share + "]"},
 		{"a home directory", core.Terms{Where: core.Where{Dir: &core.Dir{Path: "/home/a"}}}, []control.Member{home, member("a", free(1))}, []core.Lack{{Peer: "id-a", Reason: missing}},
-			"[1 idle node (a) cannot run this: it does not see /home/a (run it in the folder of your project with --carry, which takes the files along)]"},
+			"[1 idle node (a) cannot run this: it does not have the directory /home/a (run it from your project's directory with --carry, which sends the files to other nodes)]"},
 		{"another user", core.Terms{Where: shared}, []control.Member{home, member("a", free(1))}, []core.Lack{{Peer: "id-a", Reason: forbidden}},
-			"[1 idle node (a) cannot run this: it may not read /home/a/work, because it runs as another user (start filch up there as the user who runs this, or use --carry, which takes the files along)]"},
+			"[1 idle node (a) cannot run this: it may not read /home/a/work, because it runs as another user (run that node as the user who submits the job, or use --carry to send the files to other nodes)]"},
 		{"no commands", core.Terms{}, []control.Member{home, member("a", idle, free(1)), member("b", idle, free(1)), member("c", idle, free(0)), member("d", idle)}, nil,
-			"[2 idle nodes cannot run this: they do not accept commands (have one accept them with filch up --accept exec)]"},
+			"[2 idle nodes cannot run this: they do not accept commands (start a node with filch up --accept exec)]"},
 		{"two reasons", core.Terms{Where: shared, Needs: task.Resources{Cores: 5 * task.One}}, []control.Member{home, member("a", idle, free(1)), member("b", free(1))}, nil,
-			"[1 idle node (a) cannot run this: it does not accept commands (have one accept them with filch up --accept exec) 1 idle node (b) cannot run this: it has fewer cores than 5 (ask for less, or join a machine that has more)]"},
+			"[1 idle node (a) cannot run this: it does not accept commands (start a node with filch up --accept exec) 1 idle node (b) cannot run this: it has fewer cores than 5 (request less, or add a larger machine)]"},
 		{"another version", core.Terms{}, []control.Member{home, member("a", newer, free(1)), member("b", free(1)), member("c", newer, free(2))}, nil,
-			"[2 idle nodes cannot run this: they have another version of filch (v0.9.0), which cannot work with this node's (run the newest filch on all machines)]"},
+			"[2 idle nodes cannot run this: they have a version of filch (v0.9.0) that is incompatible with this node's (upgrade filch on all machines)]"},
 		{"kept away", core.Terms{Where: core.Where{Avoid: []core.PeerID{"id-a"}, Require: []string{"x=y"}}}, []control.Member{home, member("a", free(1)), member("b", free(1))}, nil, "[]"},
 		{"all are cordoned", core.Terms{}, []control.Member{member("home", self, free(0), cordoned), member("a", free(0), cordoned), member("b", failed)}, nil,
-			"[2 idle nodes cannot run this: they are cordoned (\"filch uncordon NODE\" has one start work again)]"},
+			"[2 idle nodes cannot run this: they are cordoned (run \"filch uncordon NODE\" to let a node start tasks again)]"},
 		{"one that is not cordoned is busy", core.Terms{}, []control.Member{member("home", self, free(0), cordoned), member("a", free(0))}, nil, "[]"},
 		{"only this one, which is cordoned", core.Terms{Where: core.Where{Local: true}}, []control.Member{member("home", self, free(0), cordoned), member("a", free(0))}, nil,
-			"[1 idle node (home) cannot run this: it is cordoned (\"filch uncordon NODE\" has one start work again)]"},
+			"[1 idle node (home) cannot run this: it is cordoned (run \"filch uncordon NODE\" to let a node start tasks again)]"},
 		{"gone", core.Terms{}, []control.Member{home, member("a", idle, failed, free(1)), member("b", idle, left, free(1)), member("c", idle, suspect, free(1))}, nil, "[]"},
 	} {
 		c.terms.Kind = task.KindProc
@@ -66,7 +66,7 @@ func TestHopelessIsCertain(t *testing.T) {
 	on := core.Where{Dir: &core.Dir{Path: "/w"}, On: []core.PeerID{"id-a", "id-b"}}
 	home, a, b := member("home", self), member("a"), member("b")
 	lackA, lackB := core.Lack{Peer: "id-a", Reason: "no such directory"}, core.Lack{Peer: "id-b", Reason: "no such directory"}
-	const hint = ": use --carry, which takes the files along, or work in a directory that all nodes share"
+	const hint = ": use --carry to send the files to other nodes, or work in a directory that all nodes share"
 	for _, c := range []struct {
 		name    string
 		where   core.Where
@@ -75,13 +75,12 @@ func TestHopelessIsCertain(t *testing.T) {
 		want    string
 	}{
 		{"both lack it", on, []control.Member{home, a, b}, []core.Lack{lackA, lackB},
-			"no node can take this job: 2 do not see /w, home is not among those that are named" + hint},
+			"no node can take this job: 2 nodes do not have the directory /w, home is not listed in --on" + hint},
 		{"one lacks it", on, []control.Member{home, a, b}, []core.Lack{lackA}, "<nil>"},
 		{"the other is down", on, []control.Member{home, a, member("b", failed)}, []core.Lack{lackA}, "<nil>"},
 		{"the other is suspect", on, []control.Member{home, a, member("b", suspect)}, []core.Lack{lackA, lackB}, "<nil>"},
 		{"the other accepts no commands", on, []control.Member{home, a, member("b", idle)}, []core.Lack{lackA},
-			"no node can take this job: a does not see /w, b does not accept commands, home is not among those that " +
-				"are named" + hint},
+			"no node can take this job: a does not have the directory /w, b does not accept commands, home is not listed in --on" + hint},
 		{"it runs here", core.Where{Dir: on.Dir}, []control.Member{home, a, b}, []core.Lack{lackA, lackB}, "<nil>"},
 		{"nobody has said so", on, []control.Member{home, a, b}, nil, "<nil>"},
 	} {

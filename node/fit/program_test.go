@@ -43,7 +43,7 @@ func TestAProgramNeedsItsProcessor(t *testing.T) {
 	if err := fit.Check(&terms, []control.Member{member("home", self, intel), member("a", arm)}).Err(); err != nil {
 		t.Error(err)
 	}
-	const want = "no node can take this job: 2 are no arm64 machines: start a node on such a machine, or build the program for those that there are"
+	const want = "no node can take this job: 2 nodes do not run on arm64: start a node on such a machine, or build the program for the machines that you have"
 	if err := fit.Check(&terms, []control.Member{member("home", self, intel), member("a", intel)}).Err(); err == nil || err.Error() != want {
 		t.Error(err)
 	}

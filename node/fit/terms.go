@@ -14,15 +14,15 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Bounds of what a job may say.
+// Limits on a job's demands.
 const (
 	MaxNamed = 64      // labels or nodes in one list
 	maxTitle = 256     // bytes
-	maxCores = 1 << 16 // of a task
+	maxCores = 1 << 16 // per task
 )
 
-// Terms reads what a job asks for. The result is what its home leases the tasks by, but for the nodes that are named:
-// TermsAmong knows these. An error begins with the name of the flag.
+// Terms validates a job's demands and converts them to the terms under which its home leases the tasks. It omits On and
+// Avoid, which TermsAmong resolves. An error begins with the name of the flag.
 func Terms(d *control.Demands) (t core.Terms, err error) {
 	switch {
 	case d.Nice < -20 || d.Nice > 19:
@@ -30,13 +30,13 @@ func Terms(d *control.Demands) (t core.Terms, err error) {
 	case d.Retries < 0 || d.Retries > 255:
 		return t, fmt.Errorf("retries: %d is not between 0 and 255", d.Retries)
 	case d.Cores < 0 || d.Cores > maxCores:
-		return t, fmt.Errorf("cores: %d is not between 0 (one) and %d", d.Cores, maxCores)
+		return t, fmt.Errorf("cores: %d is not between 0 (the default, one core) and %d", d.Cores, maxCores)
 	case d.Memory < 0:
-		return t, fmt.Errorf("mem: %d bytes: must not be negative", d.Memory)
+		return t, fmt.Errorf("mem: the memory size must not be negative, but is %d bytes", d.Memory)
 	case d.MaxRunning < 0:
-		return t, fmt.Errorf("max-running: %d: must not be negative", d.MaxRunning)
+		return t, fmt.Errorf("max-running: the number of tasks must not be negative, but is %d", d.MaxRunning)
 	case len(d.Title) > maxTitle || strings.ContainsFunc(d.Title, task.Unprintable):
-		return t, fmt.Errorf("name: a job's has at most %d bytes and no control characters", maxTitle)
+		return t, fmt.Errorf("name: a job name must have at most %d bytes and no control characters", maxTitle)
 	}
 	t = core.Terms{Nice: int8(d.Nice), Retries: uint8(d.Retries), Idempotent: d.Idempotent, As: d.As, Prefer: d.Prefer,
 		Spread: d.Spread}
@@ -49,7 +49,7 @@ func Terms(d *control.Demands) (t core.Terms, err error) {
 			return t, fmt.Errorf("as: %w", err)
 		}
 		if top, _, _ := strings.Cut(d.As, "/"); top == control.Private || top == control.Others || top == "(none)" {
-			return t, fmt.Errorf("as: %q is reserved for a row of filch usage and of the metrics; choose another name", top)
+			return t, fmt.Errorf("as: %q is a reserved name and cannot be used for a tenant; choose another name", top)
 		}
 	}
 	if d.Yield != "" {
@@ -77,7 +77,7 @@ func Terms(d *control.Demands) (t core.Terms, err error) {
 		}))
 }
 
-// needs returns what each task holds.
+// needs returns the resources that each task holds.
 func needs(d *control.Demands) (r task.Resources, err error) {
 	r = task.Resources{Cores: task.Count(d.Cores), Memory: d.Memory}
 	for _, text := range d.Needs {
@@ -92,14 +92,14 @@ func needs(d *control.Demands) (r task.Resources, err error) {
 		}
 	}
 	if len(r.Named) > task.MaxNamed {
-		return r, fmt.Errorf("need: %d resources are more than %d", len(r.Named), task.MaxNamed)
+		return r, fmt.Errorf("need: too many resources: %d (the limit is %d)", len(r.Named), task.MaxNamed)
 	}
 	return r, nil
 }
 
 func checkList(flag string, list []string, check func(string) error) error {
 	if len(list) > MaxNamed {
-		return fmt.Errorf("%s: %d are more than %d", flag, len(list), MaxNamed)
+		return fmt.Errorf("%s: too many values: %d (the limit is %d)", flag, len(list), MaxNamed)
 	}
 	for _, one := range list {
 		if err := check(one); err != nil {
@@ -117,7 +117,7 @@ func checkLabel(text string) error {
 	return task.CheckLabel(key, value)
 }
 
-// TermsAmong is Terms with the nodes that a job names. These are looked up among the members.
+// TermsAmong is like Terms, but also resolves the nodes in On and Avoid among members.
 func TermsAmong(d *control.Demands, members []control.Member) (t core.Terms, err error) {
 	if t, err = Terms(d); err != nil {
 		return t, err
@@ -126,7 +126,7 @@ func TermsAmong(d *control.Demands, members []control.Member) (t core.Terms, err
 		return t, fmt.Errorf("on: %w", err)
 	}
 	for _, name := range d.Avoid {
-		ids := []core.PeerID{core.PeerID(name)} // a label stands for itself
+		ids := []core.PeerID{core.PeerID(name)} // a label is kept as it is
 		if !strings.Contains(name, "=") {
 			if ids, err = Named([]string{name}, members); err != nil {
 				return t, fmt.Errorf("avoid: %w", err)
@@ -137,11 +137,11 @@ func TermsAmong(d *control.Demands, members []control.Member) (t core.Terms, err
 	return t, nil
 }
 
-// minSuffix is how much of a peer ID's end names the peer.
+// minSuffix is the length of the shortest suffix of a peer ID that may identify a node.
 const minSuffix = 6
 
-// Named returns the IDs of nodes that users call by their names, by peer IDs, or by the ends of these. Of several with
-// a name it is the one that is there; if all are down or have left, each of them, since one may come back.
+// Named resolves node names, peer IDs and suffixes of peer IDs to peer IDs. If several nodes match, it chooses the one
+// that is present. If all of them have failed or left, it returns them all, since any of them may return.
 func Named(names []string, members []control.Member) (ids []core.PeerID, err error) {
 	for _, name := range names {
 		var there, away []core.PeerID
@@ -157,13 +157,13 @@ func Named(names []string, members []control.Member) (ids []core.PeerID, err err
 		_, unknown := peer.Decode(name)
 		switch {
 		case len(there) > 1:
-			return nil, fmt.Errorf("several nodes are called %q: give the ID of one: %s", task.Clip(name, 60),
+			return nil, fmt.Errorf("several nodes are called %q: use one of their IDs: %s", task.Clip(name, 60),
 				listed(there))
 		case len(there) == 1:
 			ids = append(ids, there[0])
 		case len(away) > 0:
 			ids = append(ids, away...)
-		case unknown == nil: // it may come
+		case unknown == nil: // a valid peer ID, which may join later
 			ids = append(ids, core.PeerID(name))
 		default:
 			return nil, unknownName(name, members)
@@ -182,18 +182,18 @@ func namesOf(members []control.Member) (names []string) {
 	return names
 }
 
-// ErrNamesMissing is in the error for a name that no member has, if it may be that of a new member.
-var ErrNamesMissing = errors.New("the names of new members have not arrived yet; try again")
+// ErrNamesMissing is wrapped by the error for an unknown name if a new member has not yet announced its name.
+var ErrNamesMissing = errors.New("the names of newly joined nodes are not known yet; try again")
 
 func unknownName(name string, members []control.Member) error {
-	err := fmt.Errorf("no node is called %q: there are %s", task.Clip(name, 60), listed(namesOf(members)))
+	err := fmt.Errorf("no node is called %q: the nodes are %s", task.Clip(name, 60), listed(namesOf(members)))
 	if slices.ContainsFunc(members, func(m control.Member) bool { return m.Name == "" && m.State == control.StateAlive }) {
 		return fmt.Errorf("%w; %w", err, ErrNamesMissing)
 	}
 	return err
 }
 
-// listed names some, and says how many more there are.
+// listed joins the first few names with commas, and adds the number of omitted names.
 func listed[S ~string](names []S) string {
 	const most = 8
 	var text strings.Builder
@@ -209,8 +209,8 @@ func listed[S ~string](names []S) string {
 	return text.String()
 }
 
-// Counter returns the member that counts what a task needs of the whole cluster, and the first such need as people
-// write it; "": there is none.
+// Counter returns the member that accounts for the cluster-wide resources in r. need is the first such resource in the
+// form NAME=AMOUNT, or "" if r has none.
 func Counter(r *task.Resources, members []control.Member) (m control.Member, need string, err error) {
 	needs := r.ClusterWide()
 	if len(needs) == 0 {
@@ -222,5 +222,5 @@ func Counter(r *task.Resources, members []control.Member) (m control.Member, nee
 			return m, need, nil
 		}
 	}
-	return m, need, fmt.Errorf("no node has %s: say so where it belongs, with filch up --has %s=N", need, needs[0].Name)
+	return m, need, fmt.Errorf("no node has %s: declare this resource on one node with filch up --has %s=N", need, needs[0].Name)
 }

@@ -1,20 +1,20 @@
-// Package function runs pieces of calls of registered Go functions on a node's engine.
+// Package function runs calls of registered Go functions on a node's engine.
 //
-// A piece, up to 64 calls, is one task of the engine, so that the engine's overhead is
-// paid per piece. The state machine hands out no more pieces than there are cores. On the
-// engine a call can fork and join on all cores,
-// and its core does other work while it waits.
+// Calls arrive in pieces of up to 64. Each piece is one engine task, so the engine's overhead is paid once per piece.
+// The state machine hands out no more pieces than there are cores. On the engine, a call can fork and join on all
+// cores, and its core does other work while it waits.
 //
-// The pieces of one home are one job of the engine: those of this node under the default
-// tenant, those of others under the tenant "peers", which the machine's owner can weigh.
-// Nice values apply at each home's own queue, where they are exact, and not here.
+// The calls of one root job and all their descendants form one engine job (roots.go). That job belongs to the default
+// tenant if this node is the root's home, and otherwise to the tenant "peers", whose weight the machine's owner can
+// set. The engine therefore divides its workers between jobs even if the children of a single call could use them all.
 //
-// A function is not stopped when its node is cut off. Its effects end with its outcome,
-// which is delivered late or not at all, and a second copy elsewhere does no harm. Halt
-// cancels its context, and its result is ignored.
+// A function is not stopped when its node is disconnected. Its only effect is its outcome, which is then delivered late
+// or not at all, so a second copy on another node does no harm. A Halt order cancels the function's context and
+// discards its result.
 package function
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"runtime/debug"
@@ -31,73 +31,56 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Tenant is the tenant of other nodes' calls.
+// Tenant is the tenant under which calls from other nodes run.
 const Tenant = "peers"
 
-const (
-	// maxReason bounds a failure's text in bytes, a panic's stack included.
-	maxReason = 2 << 10
-	// maxIdle is how many homes without a call keep their job.
-	maxIdle = 64
-)
+// maxReason is the maximum length of a failure's text in bytes, including the stack trace of a panic.
+const maxReason = 2 << 10
 
-// An Executor is a steal.Executor for tasks of kind task.KindFunc. Make one with New;
-// Close it after the driver has ended.
+// An Executor is a steal.Executor for tasks of kind task.KindFunc. Create it with New, and close it after the driver
+// has stopped.
 type Executor struct {
 	self   core.PeerID
 	funcs  *call.Registry
 	engine *exec.Engine
-	// Own returns the calls of a piece of this process's own, if they need no encoding; nil: they do.
-	// It is set before the first Start, if at all.
+	// Own returns the calls of a piece that this process submitted, if they can run without encoding, or else nil. It
+	// is optional and must be set before the first Start.
 	Own func(core.Piece) Local
-	// Owner becomes the Owner of each task.
+	// Owner is copied to Task.Owner for each task.
 	Owner any
-	// Has is what this node has for tasks beside cores and memory. It is set like Own.
+	// Has lists the node's resources other than cores and memory. It must be set before the first Start.
 	Has []task.Supply
 
 	mu    sync.Mutex
-	homes map[key]*homeJob    // guarded by mu
-	runs  map[core.Piece]*run // by runKey
+	jobs  []*rootJob          // guarded by mu
+	runs  map[core.Piece]*run // keyed by runKey; guarded by mu
 	ended bool
 }
 
 var _ steal.Executor = (*Executor)(nil)
 
-// A key names a job of the engine. All tasks of a bag have the same needs.
-type key struct {
-	home  core.PeerID
-	cores int
-}
-
-type homeJob struct {
-	job *exec.Job
-	bag *exec.Bag[*run]
-	out int // running pieces; guarded by Executor.mu
-}
-
-// A run is a started piece.
+// A run is a piece that has been started.
 type run struct {
 	steal.Run
 	end    func(steal.End)
-	of     *homeJob
+	of     *rootJob
 	fn     call.Func
-	local  Local // instead of fn and bodies
+	local  Local // if set, used instead of fn and Bodies
 	name   string
-	todo   int                // calls of the piece; used only by the running goroutine
-	cancel context.CancelFunc // guarded by Executor.mu; nil until it runs
+	todo   int                // number of calls to run; used only by the running goroutine
+	cancel context.CancelFunc // guarded by Executor.mu; nil until the piece is running
 	halted bool               // guarded by Executor.mu
 
 	devices *Devices // guarded by Executor.mu
 }
 
-// New returns an executor of the registry's functions on the engine, which the caller
-// still owns.
+// New returns an executor that runs the functions in funcs on engine. The caller keeps ownership of the engine.
 func New(self core.PeerID, funcs *call.Registry, engine *exec.Engine) *Executor {
-	return &Executor{self: self, funcs: funcs, engine: engine, homes: make(map[key]*homeJob), runs: make(map[core.Piece]*run)}
+	return &Executor{self: self, funcs: funcs, engine: engine, runs: make(map[core.Piece]*run)}
 }
 
-// Wants implements steal.Executor: calls need their encoded arguments, except those of this process
-// that are still Go values.
+// Wants implements steal.Executor. All calls need their encoded arguments, except for this process's own calls whose
+// arguments are still Go values.
 func (x *Executor) Wants(id core.JobID) bool {
 	return id.Home != x.self || x.Own == nil || x.Own(core.Piece{Job: id}) == nil
 }
@@ -107,7 +90,7 @@ func (x *Executor) Start(r steal.Run, end func(steal.End)) {
 	if r.Header == nil && r.Bodies == nil && r.Piece.Job.Home == x.self && x.Own != nil {
 		u := &run{Run: r, end: end, name: r.Terms.Name, local: x.Own(r.Piece)}
 		if u.local == nil {
-			end(refusal(r.Piece, "it has returned already"))
+			end(refusal(r.Piece, "the function was not run, because its caller is no longer waiting for the result"))
 			return
 		}
 		if err := x.submit(u); err != nil {
@@ -116,7 +99,7 @@ func (x *Executor) Start(r steal.Run, end func(steal.End)) {
 		return
 	}
 	if uint64(len(r.Bodies)) != r.Piece.Len() {
-		end(refusal(r.Piece, fmt.Sprintf("%d arguments came for %d calls", len(r.Bodies), r.Piece.Len())))
+		end(refusal(r.Piece, fmt.Sprintf("received %d arguments for %d calls", len(r.Bodies), r.Piece.Len())))
 		return
 	}
 	u := &run{Run: r, end: end, name: string(r.Header)}
@@ -132,17 +115,16 @@ func (x *Executor) Start(r steal.Run, end func(steal.End)) {
 // submit hands a run to the engine.
 func (x *Executor) submit(u *run) error {
 	x.mu.Lock()
-	h, err := x.homeOf(u)
+	h, err := x.jobOf(u)
 	if err != nil {
 		x.mu.Unlock()
 		return err
 	}
 	u.of = h
-	h.out++
 	u.todo = int(u.Piece.Len())
 	x.runs[runKey(u.Piece)] = u
 	x.mu.Unlock()
-	// The inbox has room for far more pieces than there are cores, so this does not wait.
+	// The inbox has room for far more pieces than there are cores, so this does not block.
 	if err := h.bag.Submit(context.Background(), u); err != nil {
 		x.forget(u)
 		return err
@@ -150,44 +132,8 @@ func (x *Executor) submit(u *run) error {
 	return nil
 }
 
-// homeOf returns the engine's job for a run. x.mu is held.
-func (x *Executor) homeOf(u *run) (*homeJob, error) {
-	if x.ended {
-		return nil, exec.ErrClosed
-	}
-	k := key{u.Piece.Job.Home, u.Terms.Needs.CoresOrOne().Ceil()}
-	if h := x.homes[k]; h != nil {
-		return h, nil
-	}
-	x.dismissIdle()
-	c := exec.JobConfig{Name: "calls of " + string(k.home), Tenant: Tenant}
-	if k.home == x.self {
-		c.Name, c.Tenant = "calls", ""
-	}
-	j, err := x.engine.NewJob(c)
-	if err != nil {
-		return nil, err
-	}
-	h := &homeJob{job: j, bag: exec.NewBag(j, x.execute)}
-	h.bag.SetCores(k.cores)
-	x.homes[k] = h
-	return h, nil
-}
-
-// dismissIdle closes jobs of homes without a run here, if there are many. x.mu is held.
-func (x *Executor) dismissIdle() {
-	if len(x.homes) < maxIdle {
-		return
-	}
-	for k, h := range x.homes {
-		if h.out == 0 {
-			h.job.Close()
-			delete(x.homes, k)
-		}
-	}
-}
-
-// runKey returns the key of a run in Executor.runs. The piece may be shortened while it runs, so its length is no part of it.
+// runKey returns the key of a run in Executor.runs. The key omits the piece's length, because a piece may be shortened
+// while it runs.
 func runKey(p core.Piece) core.Piece {
 	p.Hi = p.Lo
 	return p
@@ -200,10 +146,10 @@ func (x *Executor) forget(u *run) {
 	delete(x.runs, runKey(u.Piece))
 }
 
-// execute is the engine's task: the calls of a piece, one after the other.
+// execute is the engine task that runs the calls of a piece in order.
 func (x *Executor) execute(c *exec.Ctx, u *run) {
 	start := time.Now()
-	t := &Task{Stack: c, Piece: u.Piece, Name: u.name, From: u.From, Nice: u.Terms.Nice, Owner: x.Owner}
+	t := &Task{Stack: c, Piece: u.Piece, Name: u.name, From: u.From, Nice: u.Terms.Nice, Root: cmp.Or(u.Terms.Root, u.Piece.Job), Owner: x.Owner}
 	ctx, cancel := context.WithCancel(context.WithValue(c.Context(), taskKey{}, t))
 	defer cancel()
 	x.mu.Lock()
@@ -211,9 +157,9 @@ func (x *Executor) execute(c *exec.Ctx, u *run) {
 	halted := u.halted
 	x.mu.Unlock()
 	e := steal.End{Finished: core.Finished{State: task.Done}}
-	defer func() { // also where a function ends its goroutine
+	defer func() { // also runs if a function calls runtime.Goexit
 		e.Piece = u.Reach.End(u.Piece)
-		if ctx.Err() != nil || halted { // it has no outcome, whatever it returned
+		if ctx.Err() != nil || halted { // a cancelled piece has no outcome, regardless of its results
 			e = steal.End{Finished: core.Finished{Piece: e.Piece, State: task.Cancelled}}
 		}
 		if e.Values != nil {
@@ -243,8 +189,8 @@ func (x *Executor) execute(c *exec.Ctx, u *run) {
 	}
 }
 
-// all runs the calls from argument next on. A function that ends its goroutine affects only its own call: a deferred function goes on
-// with the others.
+// all runs the piece's calls, starting at index next. If a function calls runtime.Goexit, only its own call fails,
+// because a deferred function runs the remaining calls.
 func (u *run) all(ctx context.Context, t *Task, next int, e *steal.End) {
 	defer func() {
 		if next < u.todo && ctx.Err() == nil {
@@ -256,7 +202,8 @@ func (u *run) all(ctx context.Context, t *Task, next int, e *steal.End) {
 	}
 }
 
-// calls runs the calls from argument next on, until one panics, all are done, or ctx is; next is where to continue.
+// calls runs the calls starting at index *next until one panics, all are done or ctx is done. It leaves the index at
+// which to continue in *next.
 func (u *run) calls(ctx context.Context, t *Task, next *int, e *steal.End) {
 	finished := false
 	defer func() {
@@ -293,7 +240,7 @@ func (u *run) calls(ctx context.Context, t *Task, next *int, e *steal.End) {
 	finished = true
 }
 
-// one calls the function with an encoded argument.
+// one runs call number next with its encoded argument, and records the result in e.
 func (u *run) one(ctx context.Context, next int, e *steal.End) {
 	v, err := u.fn(ctx, u.Bodies[next])
 	if err != nil {
@@ -310,7 +257,7 @@ func (u *run) exception(i int, kind call.Failure, why string) core.Exception {
 	return core.Exception{Index: u.Piece.Lo + uint64(i), State: task.Failed, Exit: int32(kind), Reason: task.Clip(why, maxReason)}
 }
 
-// stack returns the stack of a panic, from the function on.
+// stack returns the current stack trace, starting at the panic.
 func stack() string {
 	s := string(debug.Stack())
 	if _, after, ok := strings.Cut(s, "panic("); ok {
@@ -319,12 +266,13 @@ func stack() string {
 	return s
 }
 
-// refusal returns the end of a piece that this node cannot run. It counts against the node, so that home tries another.
+// refusal returns the End for a piece that this node cannot run. The failure is attributed to the node, so the home
+// tries another node.
 func refusal(p core.Piece, why string) steal.End {
 	return steal.End{Finished: core.Finished{Piece: p, State: task.Failed, Smell: true, Reason: task.Clip(why, maxReason)}}
 }
 
-// Order implements steal.Executor. Functions are only halted; for other orders they run on.
+// Order implements steal.Executor. It obeys only Halt, and functions keep running on any other order.
 func (x *Executor) Order(p core.Piece, o steal.Order) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -336,11 +284,10 @@ func (x *Executor) Order(p core.Piece, o steal.Order) {
 	}
 }
 
-// Leash implements steal.Executor: functions run on.
+// Leash implements steal.Executor. It does nothing, because functions keep running when the node is disconnected.
 func (x *Executor) Leash(uint64, time.Duration) {}
 
-// Close cancels the running calls and accepts no more. It does not wait: the engine's Close
-// does.
+// Close cancels the running calls and rejects new calls. It does not wait for them; the engine's Close does.
 func (x *Executor) Close() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -351,17 +298,17 @@ func (x *Executor) Close() {
 			u.cancel()
 		}
 	}
-	for _, h := range x.homes {
+	for _, h := range x.jobs {
 		h.job.Close()
 	}
 }
 
-// Jobs returns the engine's jobs of all homes with calls here.
+// Jobs returns the engine's jobs that have calls.
 func (x *Executor) Jobs() []*exec.Job {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	all := make([]*exec.Job, 0, len(x.homes))
-	for _, h := range x.homes {
+	all := make([]*exec.Job, 0, len(x.jobs))
+	for _, h := range x.jobs {
 		if h.out > 0 {
 			all = append(all, h.job)
 		}
@@ -369,7 +316,7 @@ func (x *Executor) Jobs() []*exec.Job {
 	return all
 }
 
-// Running returns the names of the running functions, each once.
+// Running returns the sorted, distinct names of the running functions.
 func (x *Executor) Running() (names []string) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -382,24 +329,25 @@ func (x *Executor) Running() (names []string) {
 	return slices.Compact(names)
 }
 
-// A Task describes a running call to the function. It is valid until the call returns.
+// A Task describes a running call to the function that is called. It is valid until the call returns.
 type Task struct {
 	Stack *exec.Ctx
 	Piece core.Piece
-	Index uint64      // in the job of Piece
-	Name  string      // of the function
-	From  core.PeerID // the node that lent it; "" if its home is this node
-	Nice  int8        // its weight at its home
-	Owner any         // what the executor works for: the node
+	Index uint64      // the call's index in Piece.Job
+	Name  string      // the function's name
+	From  core.PeerID // the node that lent the call; "" if this node is its home
+	Nice  int8        // the job's nice value at its home
+	Root  core.JobID  // the job that is charged for the call and its descendants
+	Owner any         // the executor's Owner, which is the node
 
-	Devices *Devices // that it has; nil: none
-	Kept    any      // state that the caller of the functions keeps between the calls of a piece
+	Devices *Devices // the devices that the call holds, or nil
+	Kept    any      // state that the code invoking the functions keeps between the calls of a piece
 }
 
-// Devices are what a call has of the resources with indices. They do not change.
+// Devices is the immutable set of indexed resources, such as GPUs, that a call holds.
 type Devices struct{ indices map[string][]int }
 
-// Devices returns the names of the devices that the call with an index has, such as gpu=0.
+// Devices returns the names of the devices, such as gpu=0, that the given call holds.
 func (x *Executor) Devices(job core.JobID, index uint64) (all []string) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -417,7 +365,7 @@ func (x *Executor) Devices(job core.JobID, index uint64) (all []string) {
 	return all
 }
 
-// Of returns the indices of a resource; nil: it has none, or d is nil.
+// Of returns the held indices of a resource. It returns nil if there are none or d is nil.
 func (d *Devices) Of(resource string) []int {
 	if d == nil {
 		return nil
@@ -425,16 +373,16 @@ func (d *Devices) Of(resource string) []int {
 	return d.indices[resource]
 }
 
-// A Local is a set of calls of this process's own that run as Go values, without an encoding. Run
-// stores the result itself if its attempt committed, and returns why the call failed.
+// A Local is a set of this process's own calls that run on Go values, without encoding. Run stores the result itself if
+// its attempt is committed, and returns the call's error.
 type Local interface {
 	Run(ctx context.Context, t *Task) error
 }
 
-// taskKey finds the Task in a context.
+// taskKey is the context key for the *Task.
 type taskKey struct{}
 
-// TaskOf returns the running call that ctx was made for, or nil.
+// TaskOf returns the running call that ctx belongs to, or nil.
 func TaskOf(ctx context.Context) *Task {
 	t, _ := ctx.Value(taskKey{}).(*Task)
 	return t

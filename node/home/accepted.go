@@ -162,10 +162,10 @@ func (s *store) missing(here map[uint64]LostJob, forgotten map[uint64]bool) []Lo
 		lost, err = list.compare(here, forgotten)
 	}
 	if err != nil {
-		s.Warn("jobs that the journal loses will have no name", err)
+		s.Warn("cannot read or write the list of accepted jobs: jobs still run, but if their journal is ever damaged, this node cannot report which jobs were lost", err)
 	}
 	for _, j := range lost {
-		s.Warn("a submitted job is lost", fmt.Errorf("job %v (%s) of %v is not in the journal any more: submit it again",
+		s.Warn("a submitted job is lost", fmt.Errorf("job %v (%s), submitted at %v, has disappeared from the journal: submit it again",
 			core.JobID{Home: s.Home, Seq: j.Seq}, cmp.Or(j.Title, j.Runs), j.Submitted.Format(time.DateTime)))
 	}
 	return lost

@@ -107,7 +107,7 @@ func TestJobsStayWhenTheirHomeGetsAnotherName(t *testing.T) {
 		}
 		for i, r := range restored {
 			want := core.JobID{Home: "new", Seq: 1<<32 | uint64(i+1)}
-			if r.Job != want || !strings.Contains(r.Held, "this node was me when") {
+			if r.Job != want || !strings.Contains(r.Held, "this node had the identity me when") {
 				t.Errorf("%v: %q", r.Job, r.Held)
 			}
 		}

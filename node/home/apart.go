@@ -46,7 +46,7 @@ func (t *Table) closeApart() {
 }
 
 // ErrNoJob is the error for a journal that has only a part of a job: its submission was never acknowledged.
-var ErrNoJob = errors.New("there is no whole job in its journal")
+var ErrNoJob = errors.New("the job's journal is incomplete, because its submission never finished")
 
 // read returns the job that a journal has for itself.
 func (t *Table) read(s *store) (*Job, error) {
@@ -67,7 +67,7 @@ func (t *Table) read(s *store) (*Job, error) {
 }
 
 // errDamaged is the error for a job that may have been acknowledged.
-var errDamaged = errors.New("its journal is damaged")
+var errDamaged = errors.New("the job's journal is damaged")
 
 // RestoreApart reads a job that an earlier process of this home has left in a journal of its own. Go on with Enlist.
 func (t *Table) RestoreApart(from Journal) (*Job, error) { return t.read(newStore(t, from)) }

@@ -51,6 +51,10 @@ const pageLen = 256
 // bounded by MaxInFlight.
 const maxCalls = 1024
 
+// sweepDescendantsEvery is after how many new Calls with a root job the unused ones are forgotten. Each root job has its
+// own, and most are never used again after it has ended.
+const sweepDescendantsEvery = 16
+
 // A callsKind is what tells Calls of equal terms apart.
 type callsKind struct {
 	live bool // the calls are Go values
@@ -64,12 +68,13 @@ type callsKey struct {
 	live  bool
 	name  string
 	nice  int8
+	root  core.JobID
 	on    core.PeerID // the first
 	label string      // the first that is required
 }
 
 func keyOf(terms *core.Terms, live bool) callsKey {
-	k := callsKey{live: live, name: terms.Name, nice: terms.Nice}
+	k := callsKey{live: live, name: terms.Name, nice: terms.Nice, root: terms.Root}
 	if w := &terms.Where; len(w.On) > 0 {
 		k.on = w.On[0]
 	} else if len(w.Require) > 0 {
@@ -111,7 +116,7 @@ func (t *Table) Calls(ctx context.Context, terms core.Terms) (*Calls, error) {
 func (t *Table) callsOf(ctx context.Context, terms core.Terms, kind callsKind) (*Calls, error) {
 	terms.Kind = task.KindFunc
 	if terms.Name == "" || len(terms.Name) > call.MaxName {
-		return nil, fmt.Errorf("a function's name has 1 to %d bytes, not %d", call.MaxName, len(terms.Name))
+		return nil, fmt.Errorf("a function name must be 1 to %d bytes long, not %d", call.MaxName, len(terms.Name))
 	}
 	t.mu.RLock()
 	c, closed := t.callsOfTerms(&terms, kind), t.closed
@@ -145,6 +150,11 @@ func (t *Table) callsOf(ctx context.Context, terms core.Terms, kind callsKind) (
 	c = &Calls{ID: id, name: terms.Name, terms: terms, table: t, kind: kind, used: true}
 	c.more = c.untold
 	forgotten = t.forgetIdleCalls()
+	if terms.Root != (core.JobID{}) {
+		if t.newDescendants++; t.newDescendants == sweepDescendantsEvery {
+			t.newDescendants, forgotten = 0, t.sweep(forgotten, true, func(k callsKey) bool { return k.root != core.JobID{} })
+		}
+	}
 	k := keyOf(&terms, kind.live)
 	t.calls[k], t.records[id] = append(t.calls[k], c), c
 	t.callsKnown++
@@ -164,19 +174,29 @@ func (t *Table) forgetIdleCalls() (forgotten []core.Event) {
 		if t.callsKnown < maxCalls {
 			break
 		}
-		for k, all := range t.calls {
-			all = slices.DeleteFunc(all, func(c *Calls) bool {
-				if !c.forget(sparing) {
-					return false
-				}
-				delete(t.records, c.ID)
-				t.callsKnown--
-				forgotten = forget(forgotten, c.ID)
-				return true
-			})
-			if t.calls[k] = all; len(all) == 0 {
-				delete(t.calls, k)
+		forgotten = t.sweep(forgotten, sparing, func(callsKey) bool { return true })
+	}
+	return forgotten
+}
+
+// sweep forgets the idle Calls whose key matches, and appends the events for the driver to forgotten. If sparing is
+// set, it keeps the Calls that were used since the last sweep. t.mu is held.
+func (t *Table) sweep(forgotten []core.Event, sparing bool, match func(callsKey) bool) []core.Event {
+	for k, all := range t.calls {
+		if !match(k) {
+			continue
+		}
+		all = slices.DeleteFunc(all, func(c *Calls) bool {
+			if !c.forget(sparing) {
+				return false
 			}
+			delete(t.records, c.ID)
+			t.callsKnown--
+			forgotten = forget(forgotten, c.ID)
+			return true
+		})
+		if t.calls[k] = all; len(all) == 0 {
+			delete(t.calls, k)
 		}
 	}
 	return forgotten
@@ -289,7 +309,7 @@ func (c *Calls) body(b []byte, i uint64) ([]byte, error) {
 	defer c.mu.Unlock()
 	p := c.at(i)
 	if p == nil || !p.live {
-		return b, fmt.Errorf("call %d of %s has returned", i, c.name)
+		return b, fmt.Errorf("call %d of %s has already returned", i, c.name)
 	}
 	if p.value != nil {
 		all, err := encoded(b, p.value.Encode)

@@ -64,6 +64,42 @@ func (j *Job) Cancel(ctx context.Context) (Cancelled, error) {
 	if err := j.table.driver.Tell(core.CancelJob{Job: j.ID}); err != nil {
 		return Cancelled{}, ended(err)
 	}
+	return j.awaitCancel(ctx)
+}
+
+// CancelAll cancels several jobs at once, so that none of them starts on a core that another has just freed. It waits
+// like Job.Cancel and returns the state of each job. Accepted is false where Job.Cancel would have returned an error.
+func (t *Table) CancelAll(ctx context.Context, jobs []*Job) ([]Cancelled, error) {
+	// No job may be forgotten before its answer is read. Looking for others to forget would visit all of these jobs
+	// each time that one of them ends, so that waits as well.
+	hold := func(n int) {
+		t.mu.Lock()
+		t.cancels += n
+		t.mu.Unlock()
+		for _, j := range jobs {
+			j.Hold(n)
+		}
+	}
+	hold(1)
+	defer t.forgetOld(1)
+	defer hold(-1)
+
+	events := make([]core.Event, len(jobs))
+	for k, j := range jobs {
+		events[k] = core.CancelJob{Job: j.ID}
+	}
+	if err := t.driver.Tell(events...); err != nil {
+		return nil, ended(err)
+	}
+	all := make([]Cancelled, len(jobs))
+	for k, j := range jobs {
+		all[k], _ = j.awaitCancel(ctx)
+	}
+	return all, nil
+}
+
+// awaitCancel waits for the answer to a cancel that the driver was told, as Cancel describes.
+func (j *Job) awaitCancel(ctx context.Context) (Cancelled, error) {
 	for {
 		j.mu.Lock()
 		now, answered, over := j.cancel.now, j.cancel.answered, j.cancel.over

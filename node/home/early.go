@@ -22,7 +22,7 @@ func (j *Job) Begins() time.Time {
 // early returns why no task of the job starts before its time; empty: it has come.
 func (j *Job) early() string {
 	if at := j.Begins(); !at.IsZero() {
-		return "they start at " + at.Format("2006-01-02 15:04:05") + " or later"
+		return "its tasks start at " + at.Format("2006-01-02 15:04:05") + " or later"
 	}
 	return ""
 }

@@ -37,9 +37,9 @@ var (
 	ErrArgument        = errors.New("the argument cannot be decoded")
 	ErrResult          = errors.New("the result cannot be encoded")
 	ErrTooDeep         = errors.New("tasks are nested too deeply")
-	ErrUnknownFunction = errors.New("the function is not known there")
-	ErrPermanent       = errors.New("the function has failed for good")
-	ErrLost            = errors.New("the nodes that ran it were lost, too often")
+	ErrUnknownFunction = errors.New("the function is not defined on the node that received the call")
+	ErrPermanent       = errors.New("the function failed with an error marked Permanent, so it is not retried")
+	ErrLost            = errors.New("the call was abandoned, because too many nodes crashed or became unreachable while running it")
 	ErrTimedOut        = fmt.Errorf("the deadline of the call has passed: %w", context.DeadlineExceeded)
 )
 

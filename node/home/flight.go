@@ -7,7 +7,7 @@ import (
 )
 
 // ErrFull says that there is no room for a call that does not wait.
-var ErrFull = errors.New("as many calls are under way as there may be")
+var ErrFull = errors.New("too many calls are in flight")
 
 // A Flight counts calls that have not returned, and has more than most of them wait. Make it with Table.NewFlight. Its methods may be called concurrently.
 type Flight struct {

@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -47,7 +46,7 @@ func TestJobKeepsAnOutcomePerTask(t *testing.T) {
 		t.Fatal(err)
 	}
 	var failed *home.JobError
-	if err := j.Wait(t.Context()); !errors.As(err, &failed) || failed.First.Index != 1 || !strings.Contains(err.Error(), "1 of 4 tasks failed, the first: task 1: no good") {
+	if err := j.Wait(t.Context()); !errors.As(err, &failed) || failed.First.Index != 1 || !strings.Contains(err.Error(), "1 of 4 tasks failed; the first failure was task 1: no good") {
 		t.Fatalf("%v", err)
 	}
 	got := map[int]string{}
@@ -109,8 +108,9 @@ func TestCancelAnswersTwice(t *testing.T) {
 	impatient, cancel := context.WithCancel(t.Context())
 	stop := make(chan struct{})
 	go func() { // gives up once the cancel is accepted
-		for <-j.Done(); !j.Cancellation().Accepted; {
-			runtime.Gosched()
+		<-j.Done()
+		if !steady.Poll(func() bool { return j.Cancellation().Accepted }) {
+			t.Errorf("the cancellation is not accepted: %+v", j.Cancellation())
 		}
 		cancel()
 		close(stop)

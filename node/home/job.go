@@ -41,6 +41,8 @@ type Job struct {
 	again  *Again                 // nil: it runs no tasks anew
 	linked atomic.Pointer[linked] // nil: no other job has to do with it
 
+	finished bool // the job counts in Table.finished; guarded by Table.mu
+
 	steering sync.Mutex // held while the driver is told whether tasks may start
 	terms    core.Terms
 	head     []byte
@@ -146,7 +148,6 @@ func (j *Job) record(c core.Commit, outputs []steal.Output) {
 	}
 	place := j.stage(&c, ran, outputs)
 	if place == nil {
-		j.recordLater(c, outputs)
 		return
 	}
 	e := &ending{
@@ -245,7 +246,7 @@ func (e *JobError) Error() string {
 	if why == "" {
 		why = fmt.Sprintf("exit %d", e.First.Exit)
 	}
-	return fmt.Sprintf("%s, the first: task %d: %s", what, e.First.Index, why)
+	return fmt.Sprintf("%s; the first failure was task %d: %s", what, e.First.Index, why)
 }
 
 // Wait returns when every task has its outcome: nil if all are done, else a *JobError; or
@@ -315,7 +316,7 @@ func (j *Job) Outcome(index int) (Outcome, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if index < 0 || index >= j.N {
-		return Outcome{}, fmt.Errorf("job %v has tasks 0 to %d, and no %d", j.ID, j.N-1, index)
+		return Outcome{}, fmt.Errorf("job %v has tasks 0 to %d, so there is no task %d", j.ID, j.N-1, index)
 	}
 	return j.outcome(index, true), nil
 }

@@ -25,16 +25,16 @@ const (
 )
 
 // ErrTooMany is wrapped by the error for what is beyond a bound.
-var ErrTooMany = errors.New("too much")
+var ErrTooMany = errors.New("limit exceeded")
 
 // ErrEnded says that the table's node has ended, or is about to and takes nothing more.
-var ErrEnded = errors.New("the node has ended")
+var ErrEnded = errors.New("the node has shut down")
 
 // ErrUnknown says that there is no such job here, or none any more.
-var ErrUnknown = errors.New("no such job is known here")
+var ErrUnknown = errors.New("this node does not know the job")
 
 func tooMany(what string, got, most int) error {
-	return fmt.Errorf("%w: %s: %d is more than %d", ErrTooMany, what, got, most)
+	return fmt.Errorf("%w: %s: %d (the limit is %d)", ErrTooMany, what, got, most)
 }
 
 // TooLong is the error of an argument beyond MaxArgument.

@@ -142,9 +142,9 @@ func (l *links) check(s *Submission) error {
 	for _, a := range s.After {
 		switch j := l.table.Job(a.Job); {
 		case j == nil:
-			return fmt.Errorf("job %v is not known here, so that nothing can wait for it", a.Job)
+			return fmt.Errorf("cannot depend on job %v, which this node does not know", a.Job)
 		case a.Along && j.N != s.Len():
-			return fmt.Errorf("%d tasks cannot go along with the %d of job %v, one after one", s.Len(), j.N, a.Job)
+			return fmt.Errorf("%d tasks cannot depend one-to-one on the %d tasks of job %v: the jobs must have the same number of tasks", s.Len(), j.N, a.Job)
 		}
 	}
 	return nil
@@ -198,7 +198,7 @@ func (l *links) begin(j *Job) error {
 func (l *links) connect(j *Job) []core.Span {
 	x := l.of(j)
 	for _, a := range j.after {
-		p := &linked{name: "job " + numberOf(a.Job) + ", which is not known any more", id: a.Job.String(), n: x.n}
+		p := &linked{name: "job " + numberOf(a.Job) + ", which this node no longer knows", id: a.Job.String(), n: x.n}
 		if of := l.table.Job(a.Job); of != nil {
 			p = l.of(of)
 		} else {
@@ -387,8 +387,8 @@ func (x *linked) stuckAmong(known map[*linked]string) (why string) {
 			never.Set(core.Span{Hi: x.n}, true)
 		}
 		if failed := p.failed(); failed > 0 && before == "" {
-			before = fmt.Sprintf("%d of %d tasks of %s were not done: \"filch retry %s\" runs them again, and this "+
-				"goes on", failed, p.n, p.name, p.id)
+			before = fmt.Sprintf("%d of %d tasks of %s did not succeed: run \"filch retry %s\" to rerun them, and this "+
+				"job will continue", failed, p.n, p.name, p.id)
 		}
 		if before != "" && !e.along {
 			return before
@@ -426,7 +426,7 @@ func (j *Job) Links() (waits string, stuck bool) {
 	}
 	for _, e := range x.after {
 		if e.to.done < e.to.n {
-			return fmt.Sprintf("for %s, of which %d of %d tasks are done", e.to.name, e.to.done, e.to.n), false
+			return fmt.Sprintf("it depends on %s, which has %d of %d tasks done", e.to.name, e.to.done, e.to.n), false
 		}
 	}
 	return "", false

@@ -62,7 +62,7 @@ func TestTasksWaitForOthers(t *testing.T) {
 		}
 		why, stuck := last.Links()
 		if c := along.Counts(); !stuck || c != (home.JobCounts{Done: 2}) ||
-			!strings.Contains(why, `1 of 3 tasks of test (1.1) were not done: "filch retry `+fetch.ID.String()+`"`) {
+			!strings.Contains(why, `1 of 3 tasks of test (1.1) did not succeed: run "filch retry `+fetch.ID.String()+`"`) {
 			t.Errorf("stuck: %v, %q; along: %+v", stuck, why, c)
 		}
 	}

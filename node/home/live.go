@@ -55,7 +55,7 @@ func encoded(b []byte, encode func([]byte) ([]byte, error)) (all []byte, err err
 			err = fmt.Errorf("panic: %v", v)
 		}
 		if err == nil && len(all) < len(b) {
-			err = errors.New("the codec has taken bytes away that are not its own")
+			err = errors.New("the custom codec must append to the buffer that it is given, but it returned a shorter buffer")
 		}
 		if err == nil && len(all)-len(b) > MaxArgument {
 			err = TooLong(len(all) - len(b))
@@ -131,7 +131,7 @@ func (c *Calls) Run(ctx context.Context, t *function.Task) error {
 	return v.Run(ctx, t)
 }
 
-var errReturned = errors.New("the call has returned")
+var errReturned = errors.New("the function was not run, because its caller is no longer waiting for the result")
 
 // Local returns what runs pieces of a job of this table as Go values; nil if they need their encodings.
 func (t *Table) Local(id core.JobID) function.Local {

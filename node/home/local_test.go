@@ -111,7 +111,14 @@ func newTable(t *testing.T, run func(job core.JobID, header, body []byte) ([]byt
 // begin runs a table until end is called, or the test ends.
 func begin(t *testing.T, table *home.Table, c core.Config, run func(job core.JobID, header, body []byte) ([]byte, error)) (end func()) {
 	t.Helper()
-	c.ID, c.Cores, c.Kinds, c.Check = "me", 2, []task.Kind{task.KindFunc, task.KindProc}, true
+	c.Check = true
+	return beginUnchecked(t, table, c, run)
+}
+
+// beginUnchecked is begin without the core's assertions, which visit every job in every step.
+func beginUnchecked(t *testing.T, table *home.Table, c core.Config, run func(job core.JobID, header, body []byte) ([]byte, error)) (end func()) {
+	t.Helper()
+	c.ID, c.Cores, c.Kinds = "me", 2, []task.Kind{task.KindFunc, task.KindProc}
 	l := &local{t: t, home: table, run: run, refs: make(map[uint64]core.JobID), core: core.New(c, 0)}
 	l.step(core.Tick{})
 	table.Begin(l)

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/function"
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // A slow driver has somebody delayed at a moment of the test's choice: before it is told of the first calls, or after it has named
@@ -159,7 +159,7 @@ func TestAJobIsCancelledAtOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), steady.Patience)
 	defer cancel()
 	if err := j.Wait(ctx); ctx.Err() != nil {
 		t.Errorf("it has not ended: %v", err)
@@ -185,7 +185,7 @@ func TestAForgottenJobCanBeCancelled(t *testing.T) {
 	if table.Job(first.ID) != nil {
 		t.Fatal("the first job is remembered still")
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), steady.Patience)
 	defer cancel()
 	if got, err := first.Cancel(ctx); err != nil || !got.Accepted || ctx.Err() != nil {
 		t.Errorf("%+v, %v, after %v", got, err, ctx.Err())

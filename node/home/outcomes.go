@@ -23,13 +23,16 @@ type outcome struct {
 }
 
 // outcomes are those of a job's tasks, by index. They take memory from when tasks of about the same index have ended: a million that wait take none.
-type outcomes struct{ pages [][]outcome }
+type outcomes struct {
+	pages [][]outcome
+	tasks int
+}
 
-// outcomePage is how many share a page.
+// outcomePage is how many outcomes share a page. The last page of a job is only as long as needed.
 const outcomePage = 1 << 10
 
 func newOutcomes(n int) outcomes {
-	return outcomes{make([][]outcome, (n+outcomePage-1)/outcomePage)}
+	return outcomes{make([][]outcome, (n+outcomePage-1)/outcomePage), n}
 }
 
 // at returns the outcome of a task, which is not changed; its state is 0 if there is none yet.
@@ -45,7 +48,7 @@ var none outcome
 func (all *outcomes) set(i int, o outcome) {
 	page := &all.pages[i/outcomePage]
 	if *page == nil {
-		*page = make([]outcome, outcomePage)
+		*page = make([]outcome, min(outcomePage, all.tasks-i/outcomePage*outcomePage))
 	}
 	(*page)[i%outcomePage] = o
 }
@@ -86,7 +89,7 @@ func (j *Job) settle(e *ending) {
 	j.table.links.ended(j, e.Span, e.state == task.Done)
 	j.table.counts.add(j.Kind, e.state, e.Len())
 	if last {
-		j.table.jobEnded()
+		j.table.jobEnded(j)
 		close(j.done)
 	}
 }

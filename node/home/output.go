@@ -27,7 +27,8 @@ const (
 type Stage interface {
 	// Stage puts the changes of a task on the disk, before its outcome is recorded; o has Index, State, Attempt and Ran of that. place brings them to their folder, when the outcome
 	// is on the disk. An error is the task's outcome, but for ErrNoRoom. For a job with Files it is also called if nothing has changed: then changes is nil.
-	Stage(j *Job, o Outcome, changes steal.Blob) (place func(), err error)
+	// With mayRerun the error may be a *Discarded.
+	Stage(j *Job, o Outcome, changes steal.Blob, mayRerun bool) (place func(), err error)
 	// Waits returns why no task of a job may start: changes that others have made cannot come to its folder for now. Empty: tasks may. What it says changes with Table.Steer.
 	Waits(j *Job) string
 }
@@ -41,9 +42,16 @@ func (j *Job) behind() string {
 }
 
 // ErrNoRoom is returned by Stage for changes that have to wait: the outcome is neither recorded nor acknowledged until a later call takes them.
-var ErrNoRoom = errors.New("there is no room for what the command has made")
+var ErrNoRoom = errors.New("there is no disk space for the command's result files")
 
-// stage puts what a command has changed aside. place is called when its outcome is on the disk; nil: the outcome has to wait.
+// Discarded is returned by Stage for changes that conflict with the files at home. The outcome is not recorded, and
+// the task runs again on this node.
+type Discarded struct{ Reason string }
+
+func (d *Discarded) Error() string { return d.Reason }
+
+// stage puts what a command has changed aside. place is called when its outcome is on the disk. If it is nil, the
+// outcome is not to be recorded now, and stage has taken over the outputs.
 func (j *Job) stage(c *core.Commit, ran time.Duration, outputs []steal.Output) (place func()) {
 	var changes steal.Blob
 	if i := slices.IndexFunc(outputs, func(o steal.Output) bool { return o.Name == Files && o.Data != nil && o.Data.Len() > 0 }); i >= 0 {
@@ -52,9 +60,15 @@ func (j *Job) stage(c *core.Commit, ran time.Duration, outputs []steal.Output) (
 	if j.table.Stage == nil || j.Kind != task.KindProc || c.State == task.Cancelled || changes == nil && len(j.Files()) == 0 {
 		return func() {}
 	}
-	place, err := j.table.Stage.Stage(j, Outcome{Index: int(c.Piece.Lo), State: c.State, Attempt: c.Piece.Attempt.N, Ran: ran}, changes)
+	place, err := j.table.Stage.Stage(j, Outcome{Index: int(c.Piece.Lo), State: c.State, Attempt: c.Piece.Attempt.N, Ran: ran}, changes, c.MayRerun)
+	discarded := new(Discarded)
 	switch waits := errors.Is(err, ErrNoRoom); {
+	case errors.As(err, &discarded):
+		steal.CloseAll(outputs)
+		_ = j.table.driver.Tell(core.Rerun{Of: *c, Reason: discarded.Reason}) // after a restart a task without an outcome runs again anyway
+		return nil
 	case waits && !j.Cancellation().Accepted:
+		j.recordLater(*c, outputs)
 		return nil
 	case waits:
 		c.State, c.Reason = task.Cancelled, "cancelled"

@@ -18,7 +18,7 @@ import (
 const maxEnds = 3
 
 // lostTask is the reason of a task that cannot run any more.
-const lostTask = "what the task is was in a part of the journal that is damaged"
+const lostTask = "the task's definition was in a damaged part of the journal"
 
 // A pauseRecord is what a job comes back with.
 type pauseRecord struct {
@@ -36,7 +36,7 @@ func (t *Table) begins() {
 		j.mu.Lock()
 		if j.ended.IsZero() {
 			if j.ends >= maxEnds && j.paused == "" {
-				j.paused = fmt.Sprintf("the node has ended %d times without warning, and without an outcome of the job in between", j.ends)
+				j.paused = fmt.Sprintf("the node crashed or was killed %d times in a row before any task of the job finished", j.ends)
 			}
 			if j.before = j.ends; j.paused == "" {
 				j.ends++
@@ -49,7 +49,7 @@ func (t *Table) begins() {
 		return
 	}
 	if err := t.store.write(some, t.store.append); err != nil {
-		t.store.Warn("this start of the node is not counted for its jobs", err)
+		t.store.Warn("cannot record this node's restart in the journal of jobs", err)
 		for _, c := range some {
 			c.job.mu.Lock()
 			c.job.ends = c.job.before
@@ -79,7 +79,7 @@ func (r *reading) damaged(why error) {
 	for _, j := range r.jobs {
 		if j.counts.Ended() < j.N {
 			j.damaged = true
-			j.paused = fmt.Sprintf("some of its records may be lost, an outcome or a cancel among them: %v", why)
+			j.paused = fmt.Sprintf("some of the job's records may be lost, including task outcomes or a cancellation: %v", why)
 		}
 	}
 }

@@ -287,7 +287,7 @@ type inflater struct {
 // open returns a record's kind and what follows it.
 func (f *inflater) open(b []byte) (kind byte, text io.Reader, err error) {
 	if len(b) == 0 {
-		return 0, nil, errors.New("an empty record")
+		return 0, nil, errors.New("empty record")
 	}
 	kind, text = b[0]&^recordPacked, bytes.NewReader(b[1:])
 	switch {
@@ -309,7 +309,7 @@ func (f *inflater) decode(b []byte) (kind byte, text []byte, err error) {
 	}
 	f.text.Reset()
 	if _, err = f.text.ReadFrom(r); err != nil {
-		return kind, nil, fmt.Errorf("a compressed record: %w", err)
+		return kind, nil, fmt.Errorf("cannot decompress a journal record: %w", err)
 	}
 	return kind, f.text.Bytes(), nil
 }
@@ -318,11 +318,11 @@ func (f *inflater) decode(b []byte) (kind byte, text []byte, err error) {
 // the tasks.
 func (j *Job) records(n int) iter.Seq2[[]byte, int] {
 	return func(yield func([]byte, int) bool) {
-		all, files := j.tasks.all(), j.Files()
+		files := j.Files()
 		links := j.linkRecords()
 		first := bodies{}
 		if len(files) == 0 && links.Series == nil {
-			first = packBodies(all[:n])
+			first = j.tasks.pack(0, n)
 		}
 		begin := jobRecord{
 			Home: string(j.ID.Home), Job: j.ID.Seq, Title: j.Title, Submitted: j.Submitted.UnixNano(), Terms: recordTerms(&j.terms), Header: j.head, N: j.N, Tasks: first, At: j.at.Load(), linkRecords: links,
@@ -339,7 +339,7 @@ func (j *Job) records(n int) iter.Seq2[[]byte, int] {
 			}
 		}
 		for at := first.N; at < n; {
-			more := packBodies(all[at:n])
+			more := j.tasks.pack(at, n)
 			if !yield(encodeRecord(recordTasks, tasksRecord{Job: j.ID.Seq, First: at, Tasks: more}), more.N) {
 				return
 			}
@@ -352,6 +352,7 @@ func (j *Job) records(n int) iter.Seq2[[]byte, int] {
 type changesWriter struct {
 	write func(record []byte) error
 	all   changes
+	jobs  map[uint64]int // indices into all.Jobs
 	size  int
 }
 
@@ -360,7 +361,15 @@ func (w *changesWriter) job(j *Job) int {
 	if n := len(w.all.Jobs); n > 0 && w.all.Jobs[n-1] == j.ID.Seq {
 		return n - 1
 	}
-	return place(&w.all.Jobs, j.ID.Seq)
+	k, ok := w.jobs[j.ID.Seq]
+	if !ok {
+		if w.jobs == nil {
+			w.jobs = make(map[uint64]int)
+		}
+		k, w.all.Jobs = len(w.all.Jobs), append(w.all.Jobs, j.ID.Seq)
+		w.jobs[j.ID.Seq] = k
+	}
+	return k
 }
 
 // host returns the place of a node from 1 on.
@@ -441,6 +450,6 @@ func (w *changesWriter) flush() error {
 		return nil
 	}
 	err := w.write(encodeRecord(recordChanges, &w.all))
-	w.all, w.size = changes{}, 0
+	w.all, w.jobs, w.size = changes{}, nil, 0
 	return err
 }

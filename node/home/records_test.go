@@ -138,7 +138,7 @@ func TestTermsSurviveInTheJournal(t *testing.T) {
 	terms.Prefer, terms.Spread, terms.Every, terms.Gang = []string{"gpu=yes"}, "rack", time.Second, 4
 	terms.Rest, terms.LongestRest = time.Second, time.Minute
 	// These are of runs and functions, or are known by the job's header or the home's own experience.
-	others := []string{"InBytes", "OutBytes", "Here", "Over", "Child", "Carries", "Origin", "Near"}
+	others := []string{"InBytes", "OutBytes", "Here", "Over", "Child", "Carries", "Origin", "Near", "Root", "Hops"}
 	v := reflect.ValueOf(terms)
 	for i := range v.NumField() {
 		if name := v.Type().Field(i).Name; v.Field(i).IsZero() == !slices.Contains(others, name) {
@@ -161,7 +161,7 @@ func FuzzRecords(f *testing.F) {
 		long[i] = fmt.Appendf(nil, "%0300d", i)
 	}
 	id := core.JobID{Home: "me", Seq: 1}
-	more := encodeRecord(recordTasks, tasksRecord{Job: 1, First: 1, Tasks: packBodies(long)})
+	more := encodeRecord(recordTasks, tasksRecord{Job: 1, First: 1, Tasks: (&tasks{bodies: long}).pack(0, len(long))})
 	ends := encodeRecord(recordChanges, &changes{Jobs: []uint64{1}, Hosts: []string{"a"}, Ends: []endRecord{{N: 3, State: 1, Host: 1, Reason: "x"}, {First: 5, N: 1, Output: &outputRecord{Stdout: []byte("y")}}}})
 	f.Add(more)
 	f.Add(ends)

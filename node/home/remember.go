@@ -11,14 +11,18 @@ import (
 // This file has what a table remembers of jobs that have ended: all, until one of the limits is reached, or for as long as Table.Remember says.
 
 // jobEnded counts a job out.
-func (t *Table) jobEnded() {
+func (t *Table) jobEnded(j *Job) {
 	t.mu.Lock()
 	t.finished++
+	j.finished = true
+	postponed := t.cancels > 0
 	if t.expiry == nil {
 		t.expireIn(t.Remember) // jobs that end later are due later
 	}
 	t.mu.Unlock()
-	t.forgetOld(1)
+	if !postponed {
+		t.forgetOld(1)
+	}
 }
 
 // expireIn has forgetLate be called. t.mu is held.
@@ -69,7 +73,7 @@ func (t *Table) forget(which func(*Job) (due, enough bool)) {
 		if enough {
 			break
 		}
-		if !due || !j.forget() {
+		if !due || !j.finished || !j.forget() {
 			i++
 			continue
 		}

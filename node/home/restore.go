@@ -22,7 +22,7 @@ func (t *Table) Restore(from Journal) ([]*Job, error) {
 	t.mu.Unlock()
 	r := reading{table: t, store: s, jobs: make(map[uint64]*readJob), home: from.Home, forgotten: make(map[uint64]bool)}
 	lost := func(err error) {
-		s.Warn("some of the journal of jobs is lost", err)
+		s.Warn("part of the journal of jobs is lost", err)
 		r.damaged(err)
 	}
 	if err := r.open(lost); err != nil {
@@ -55,7 +55,7 @@ func (t *Table) Restore(from Journal) ([]*Job, error) {
 	if r.damage || r.renamed { // it is told once: the files are kept under another name
 		s.list.sync()
 		if err := s.log.Snapshot(s.state); err != nil {
-			s.Warn("the journal stays damaged", err)
+			s.Warn("cannot repair the damaged journal", err)
 		}
 	}
 	t.begins()
@@ -74,6 +74,7 @@ func (t *Table) take(j *Job) {
 	if j.counts.Ended() == j.N {
 		j.ended = j.Submitted.Add(j.outcomes.at(int(j.order[j.N-1])).at)
 		t.finished++
+		j.finished = true
 		close(j.done)
 	}
 }
@@ -150,14 +151,14 @@ func (r *reading) record(b []byte) error {
 			return err
 		}
 		if begin.N < 1 || begin.N > MaxTasks {
-			return fmt.Errorf("a job of %d tasks", begin.N)
+			return fmt.Errorf("a job in the journal has an invalid number of tasks: %d", begin.N)
 		}
 		former := begin.Home
 		begin.Home = cmp.Or(string(r.home), former)
 		j := &readJob{Job: r.table.restored(r.store, &begin)}
 		if former != begin.Home {
 			r.renamed = true
-			j.paused = fmt.Sprintf("this node was %s when the job was submitted: other nodes may still run some of it", former)
+			j.paused = fmt.Sprintf("this node had the identity %s when the job was submitted, so other nodes may still be running some of its tasks", former)
 		}
 		if begin.Series != nil {
 			j.came = begin.N
@@ -179,7 +180,7 @@ func (r *reading) record(b []byte) error {
 		clear(all.Ends)
 		r.ends = all.Ends[:0]
 	default:
-		err = fmt.Errorf("a record of kind %d, which this release does not know", kind)
+		err = fmt.Errorf("the journal contains the unknown record type %d, possibly from a newer release", kind)
 	}
 	return err
 }

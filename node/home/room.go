@@ -31,9 +31,9 @@ const (
 // notKept is the error for a job that is not accepted.
 func notKept(err error) error {
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
-		return fmt.Errorf("the job cannot be kept: %w: make room on the disk of its node", err)
+		return fmt.Errorf("cannot save the job: %w: free up space on its home node's disk", err)
 	}
-	return fmt.Errorf("the job cannot be kept: %w", err)
+	return fmt.Errorf("cannot save the job: %w", err)
 }
 
 // appendReserved is append for what becomes of accepted jobs.
@@ -60,7 +60,7 @@ func (s *store) look() {
 	s.full = ""
 	s.todo, s.waiting = append(s.waiting, s.todo...), nil
 	s.mu.Unlock()
-	s.Warn("the journal of jobs can be written again: they go on", nil)
+	s.Warn("the journal of jobs can be written again, so jobs resume", nil)
 	s.table.Steer()
 }
 
@@ -72,7 +72,7 @@ func (s *store) hold(why error) {
 	s.mu.Lock()
 	s.full, s.spent = "the journal of jobs cannot be written: "+why.Error(), 0
 	s.mu.Unlock()
-	s.Warn("the journal of jobs cannot be written: until there is room none of their tasks starts, and new jobs are refused", why)
+	s.Warn("the journal of jobs cannot be written: until disk space is freed, this node refuses new jobs and starts no more tasks of the jobs submitted to it", why)
 	s.table.Steer()
 }
 
@@ -107,7 +107,7 @@ func (s *store) later(c *change) bool {
 // giveUp has a cancel end the tasks whose outcomes wait for room, if all others have an outcome. Else the journal would not have the cancel, and these tasks
 // would run again after a crash. before is what is recorded with the cancel.
 func (s *store) giveUp(c *change, before []change) {
-	if c.job.Counts().Cancelled > 0 || slices.ContainsFunc(before, func(o change) bool { return o.job == c.job && o.end != nil && o.end.state == task.Cancelled }) {
+	if len(s.waiting) == 0 || c.job.Counts().Cancelled > 0 || slices.ContainsFunc(before, func(o change) bool { return o.job == c.job && o.end != nil && o.end.state == task.Cancelled }) {
 		return
 	}
 	size := int64(0)

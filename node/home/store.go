@@ -207,7 +207,7 @@ func (s *store) run() {
 		}
 		if over {
 			if len(s.waiting) > 0 {
-				s.Warn("outcomes with output had no room: their tasks run again", errors.New(s.Full()))
+				s.Warn("there is no disk space for the output of some finished tasks, so they will run again", errors.New(s.Full()))
 			}
 			return
 		}
@@ -342,7 +342,7 @@ func (s *store) shrink() {
 	}
 	s.list.sync()
 	if err := s.log.Snapshot(s.state); err != nil {
-		s.Warn("the journal of jobs is longer than it has to be", err)
+		s.Warn("cannot compact the journal of jobs", err)
 		s.shrinkNow = time.Now().Add(shrinkPause)
 	}
 	size, _ := s.log.Size()
@@ -398,7 +398,7 @@ func (s *store) state() iter.Seq[[]byte] {
 	}
 }
 
-var errStopped = errors.New("no more records are wanted")
+var errStopped = errors.New("reading the journal was stopped early, because no more records are needed")
 
 // writeEnd adds the outcome that came as number at.
 func (j *Job) writeEnd(w *changesWriter, at int) error {

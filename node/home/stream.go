@@ -2,6 +2,7 @@ package home
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -128,6 +129,16 @@ func (s *Stream) Cancel() error { return ended(s.table.driver.Tell(core.CancelJo
 // Kept says that the owner has the outcome of a task that a peer has run.
 func (s *Stream) Kept(index uint64) error {
 	return ended(s.table.driver.Tell(core.Kept{Job: s.ID, Span: core.Span{Lo: index, Hi: index + 1}}))
+}
+
+// Rerun is called instead of Kept to discard the outcome of a task, which then runs on this machine: see core.Rerun.
+func (s *Stream) Rerun(of core.Commit, reason string) error {
+	of.Piece.Job = s.ID
+	s.ended.add(task.KindProc, of.State, ^uint64(0)) // subtracts one
+	s.mu.Lock()
+	s.failed = slices.DeleteFunc(slices.Clone(s.failed), func(o Outcome) bool { return uint64(o.Index) == of.Piece.Lo })
+	s.mu.Unlock()
+	return ended(s.table.driver.Tell(core.Rerun{Of: of, Reason: reason}))
 }
 
 // Counts returns how many tasks ended in what since this process has the job.

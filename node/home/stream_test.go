@@ -4,11 +4,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // streamOf returns a job of a home without peers. run executes its tasks, each on a goroutine of its own.
@@ -39,7 +39,6 @@ func TestAStreamsTasksRunUntilTheirOwnerIsContent(t *testing.T) {
 	var times [n]atomic.Int64
 	var first sync.WaitGroup // tasks that begin together
 	first.Add(cores)
-	done := make(chan struct{})
 	s := streamOf(t, cores, func(r core.Run) core.Finished {
 		if now := now.Add(1); now > most.Load() {
 			most.Store(now)
@@ -51,8 +50,8 @@ func TestAStreamsTasksRunUntilTheirOwnerIsContent(t *testing.T) {
 			first.Wait()
 		}
 		end := core.Finished{State: task.Failed, Exit: 1, Again: times[i].Add(1) <= int64(i%4)}
-		if !end.Again && over.Add(1) == n/2 {
-			close(done)
+		if !end.Again {
+			over.Add(1)
 		}
 		return end
 	})
@@ -61,9 +60,7 @@ func TestAStreamsTasksRunUntilTheirOwnerIsContent(t *testing.T) {
 			t.Fatal(i, err)
 		}
 	}
-	select {
-	case <-done:
-	case <-time.After(20 * time.Second):
+	if !steady.Poll(func() bool { return over.Load() >= n/2 }) {
 		t.Errorf("%d of %d tasks have ended as their owner wants", over.Load(), n/2)
 	}
 	for i := range times {

@@ -49,10 +49,10 @@ func (t *Table) Submit(ctx context.Context, s Submission) (*Job, error) {
 	case n > MaxTasks:
 		return nil, tooMany("tasks of one job", n, MaxTasks)
 	case s.Terms.Name == "" || s.Terms.Kind == "":
-		return nil, errors.New("a job needs to say what its tasks run")
+		return nil, errors.New("a job needs a name and a task kind (command or function)")
 	}
 	if s.Terms.Durable && t.store == nil && s.Apart == nil {
-		return nil, errors.New("a job that survives its node needs a node with a data directory")
+		return nil, errors.New("a durable job needs a node with a data directory")
 	}
 	j := t.newJob(&s, monotone())
 	for i, b := range s.Bodies {
@@ -112,6 +112,7 @@ func (t *Table) Start(j *Job) error {
 	// Listed when it has its tasks: any caller that finds it may cancel it, and a cancelled job gets no more.
 	t.mu.Lock()
 	t.jobs = append(t.jobs, j)
+	t.unlisted--
 	t.mu.Unlock()
 	if j.Waits() != "" {
 		j.steer() // since a moment ago
@@ -142,7 +143,7 @@ func (t *Table) newJob(s *Submission, at time.Time) *Job {
 		j.size += int64(len(b))
 	}
 	if s.Series != nil {
-		j.size = int64(len(s.Series.Record))
+		j.size = int64(len(s.Series.Record)) + s.Series.Size
 	}
 	for _, f := range s.Files {
 		j.size += int64(len(f.Record))
@@ -158,6 +159,22 @@ func ended(err error) error {
 	return err
 }
 
+// CheckRoom returns an error that wraps ErrTooMany if n more jobs would exceed MaxJobs. It lets a caller refuse a set
+// of jobs before it has written any of them to the journal.
+func (t *Table) CheckRoom(n int) error {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.checkRoom(n)
+}
+
+// checkRoom is CheckRoom with t.mu held.
+func (t *Table) checkRoom(n int) error {
+	if n += len(t.jobs) + t.unlisted - t.finished; n > MaxJobs {
+		return tooMany("unfinished jobs", n, MaxJobs)
+	}
+	return nil
+}
+
 // reserve counts a job in, before it has a name.
 func (t *Table) reserve(j *Job) error {
 	t.mu.Lock()
@@ -165,13 +182,14 @@ func (t *Table) reserve(j *Job) error {
 	switch {
 	case t.closed:
 		return ErrEnded
-	case len(t.jobs)-t.finished >= MaxJobs:
-		return tooMany("jobs that have not ended", len(t.jobs)-t.finished+1, MaxJobs)
+	case t.checkRoom(1) != nil:
+		return t.checkRoom(1)
 	case t.tasks+j.N > MaxAllTasks:
 		return tooMany("tasks of all jobs", t.tasks+j.N, MaxAllTasks)
 	case t.bodies+j.size > MaxAllBodies:
 		return tooMany("bytes of all jobs' arguments", int(t.bodies+j.size), MaxAllBodies)
 	}
+	t.unlisted++
 	t.tasks += j.N
 	t.bodies += j.size
 	return nil
@@ -180,6 +198,7 @@ func (t *Table) reserve(j *Job) error {
 func (t *Table) release(j *Job) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.unlisted--
 	t.tasks -= j.N
 	t.bodies -= j.size
 }

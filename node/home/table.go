@@ -42,6 +42,8 @@ type Table struct {
 	records  map[core.JobID]record // guarded by mu, like what follows
 	jobs     []*Job                // the oldest first
 	finished int                   // of jobs
+	unlisted int                   // jobs that were reserved and are not in jobs yet
+	cancels  int                   // calls of CancelAll in progress
 	tasks    int                   // of jobs
 	bodies   int64                 // bytes of arguments of jobs' tasks without an outcome
 	kept     int64                 // bytes of output
@@ -51,7 +53,8 @@ type Table struct {
 	life     context.Context // over when the table takes and tells nothing any more
 	die      context.CancelFunc
 
-	callsKnown int // in calls
+	callsKnown     int // in calls
+	newDescendants int // Calls with a root job that were made since idle ones were last forgotten
 
 	links  links
 	flight *Flight

@@ -12,7 +12,7 @@ import (
 )
 
 // errTasks is the error for tasks that the journal has and that cannot be read.
-var errTasks = errors.New("the tasks of a job cannot be read")
+var errTasks = errors.New("cannot read the tasks of a job")
 
 // tasks are what the tasks of a job are. Those of a job that comes back from the journal are unpacked when one of them is wanted, some thousands at once: a million
 // take a tenth of the memory until then, and a restart does not wait for them. Its methods may be called concurrently, but for add and keep.
@@ -25,7 +25,8 @@ type tasks struct {
 // A Series is tasks that are made when they are wanted: a million cost as much as one.
 type Series struct {
 	N      int
-	Record []byte                      // has what Make needs, for the next process
+	Record []byte                      // has what Make needs, for the next process; if it is nil, the journal stores every task
+	Size   int64                       // bytes of all tasks if Record is nil, and otherwise 0
 	Make   func(i int) ([]byte, error) // returns what a task is, encoded; it may be called concurrently
 }
 
@@ -144,12 +145,11 @@ type bodies struct {
 	Text []byte `msgpack:"t"`
 }
 
-// packBodies takes the first of some tasks into one record.
-func packBodies(all [][]byte) (b bodies) {
-	for _, one := range all {
-		if len(b.Text) >= recordSize {
-			break
-		}
+// pack takes as many tasks from index first on as fit into one record, but none from index end on. A task that cannot
+// be read is stored as empty.
+func (t *tasks) pack(first, end int) (b bodies) {
+	for i := first; i < end && len(b.Text) < recordSize; i++ {
+		one, _ := t.of(i)
 		b.Text = append(binary.AppendUvarint(b.Text, uint64(len(one))), one...)
 		b.N++
 	}

@@ -15,15 +15,15 @@ import (
 )
 
 var (
-	// ErrLocked is wrapped by the error for a directory that another process uses.
-	ErrLocked = errors.New("another process uses this journal")
-	// ErrUnsynced is wrapped by what Open reports when it cannot sync. Then nothing is lost yet.
-	ErrUnsynced = errors.New("the latest records may be lost when the machine fails")
+	// ErrLocked is wrapped by the error that Open returns if another process is using the directory.
+	ErrLocked = errors.New("another process is using this journal")
+	// ErrUnsynced is wrapped by the error that Open passes to lost if it cannot sync. No record is lost yet.
+	ErrUnsynced = errors.New("the journal could not be flushed to disk, so its latest records may be lost if the machine crashes")
 	// ErrClosed is returned after Close.
 	ErrClosed = errors.New("the journal is closed")
-	// ErrUncertain is wrapped by the error for a record that could neither be written nor taken back. The next record that is appended makes it
-	// void. If the machine fails before that, Open may return it.
-	ErrUncertain = errors.New("the disk failed, and the record may come back after a restart")
+	// ErrUncertain is wrapped by the error for a failed write that could not be undone. The next successful append
+	// invalidates the record, but if the machine crashes before then, Open may replay it.
+	ErrUncertain = errors.New("writing a journal record failed and could not be undone, so the record may still take effect after a restart")
 )
 
 // A Log is an open journal. Its methods may be called concurrently.
@@ -32,39 +32,40 @@ type Log struct {
 	lock  io.Closer
 
 	mu   sync.Mutex
-	open *group // takes records; nil: the next record begins one. Guarded by mu
+	open *group // the group that accepts new records, or nil; guarded by mu
 
 	snapshot sync.Mutex // held while a snapshot is made
 
-	writing sync.Mutex // held while a group is written and applied; guards what follows
-	file    writer     // nil: the next group begins a file
-	size    int64      // bytes of file that count
+	writing sync.Mutex // held while a group is written and applied; guards the fields below
+	file    writer     // the current log file; if nil, the next group starts one
+	size    int64      // valid bytes in file
 	next    uint64     // number of the next record
 	closed  bool
-	full    bool     // the disk is: file is one of the reserve's
-	spare   []string // files of the reserve
+	full    bool     // the disk is full, so new log files come from the reserve
+	spare   []string // unused reserve files
 
-	reserved atomic.Bool // Reserve has nothing to do
+	reserved atomic.Bool // the reserve is complete, so Reserve(0) has nothing to do
 }
 
-// A group is a batch with the callers of Append that wait for it. The caller that begins a group writes it.
+// A group is a batch together with the callers of Append that wait for it. The caller that starts a group writes it.
 type group struct {
 	batch
-	apply       []func()      // for each record; may be nil
-	reserved    []bool        // for each record: it is of AppendReserved
-	done        chan struct{} // closed when the group is written, or refused
-	err         error         // for callers of Append; set before that, like what follows
-	reservedErr error         // for callers of AppendReserved
+	apply       []func()      // one per record; an element may be nil
+	reserved    []bool        // for each record, whether it came from AppendReserved
+	done        chan struct{} // closed when the group has been written or has failed
+	err         error         // the result for Append; set before done is closed
+	reservedErr error         // the result for AppendReserved; set before done is closed
 }
 
-// Open opens the journal in a directory, which it makes if it is missing, but not the parent. It calls record with each record, in order; the slice is valid
-// until record returns. Where records are damaged or missing it calls lost with the reason, and goes on behind them. An error means that the
-// directory cannot be used, or that a later release has written it.
+// Open opens the journal in dir. It creates dir if necessary, but not its parent. It calls record for each record in
+// order; the slice is valid only until record returns. Where records are damaged or missing, it calls lost with the
+// reason and continues after them. It returns an error if the directory is unusable or was written by a later release.
 func Open(dir string, record func([]byte), lost func(error)) (*Log, error) {
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return nil, fmt.Errorf("journal: %w", err)
 	}
-	if err := folder(filepath.Dir(dir)).sync("."); err != nil && !errors.Is(err, fs.ErrPermission) { // the directory itself has to survive
+	// Make the directory's own entry durable.
+	if err := folder(filepath.Dir(dir)).sync("."); err != nil && !errors.Is(err, fs.ErrPermission) {
 		return nil, fmt.Errorf("journal: %w", err)
 	}
 	lock, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
@@ -73,12 +74,12 @@ func Open(dir string, record func([]byte), lost func(error)) (*Log, error) {
 	}
 	if err := control.TryLock(lock); errors.Is(err, control.ErrLocked) {
 		defer lock.Close()
-		return nil, fmt.Errorf("journal: %s: %w%s: end that one first", dir, ErrLocked, control.LockedBy(lock))
+		return nil, fmt.Errorf("journal: %s: %w%s: stop that process first", dir, ErrLocked, control.LockedBy(lock))
 	} else if err != nil {
 		lock.Close()
-		return nil, fmt.Errorf("journal: lock %s: %w", lock.Name(), err)
+		return nil, fmt.Errorf("journal: cannot lock %s: %w", lock.Name(), err)
 	}
-	_ = control.WriteOwner(lock) // for the message above; a full disk refuses it
+	_ = control.WriteOwner(lock) // only for the message above, so it may fail on a full disk
 	l, err := open(folder(dir), record, lost)
 	if err != nil {
 		lock.Close()
@@ -94,7 +95,8 @@ func open(f files, record func([]byte), lost func(error)) (*Log, error) {
 		return nil, err
 	}
 	snapshot, logs, old := parts(all)
-	// A process that was killed may have left names and records in memory only. What is read now has to stay.
+	// A killed process may have left names and records that are only in the page cache. Sync them, so that the records
+	// replayed now cannot disappear later.
 	unsynced := f.sync(".")
 	spare, used := spares(all)
 	if unsynced == nil {
@@ -115,16 +117,17 @@ func open(f files, record func([]byte), lost func(error)) (*Log, error) {
 	return &Log{files: f, next: r.next, spare: spare}, nil
 }
 
-// Append returns when the record is durable and apply, if not nil, has been called. An error says why the record is not in the journal; see
-// ErrUncertain. The caller may try again: the next write begins a new file.
+// Append writes a record, and returns once it is durable and apply, if not nil, has been called. An error means that
+// the record is not in the journal, except as described for ErrUncertain. The caller may retry, because the next write
+// starts a new file.
 //
-// Records that come while the disk is busy wait together, and one fsync makes all of them durable. apply is called for one record at a
-// time, in the order in which Open will return them. It must not call the Log.
+// Records that arrive while the disk is busy are made durable together by one fsync. The apply functions are called one
+// at a time, in the order in which Open will replay the records. They must not call methods of the Log.
 func (l *Log) Append(record []byte, apply func()) error { return l.append(record, false, apply) }
 
 func (l *Log) append(record []byte, reserved bool, apply func()) error {
 	if len(record) > MaxRecord {
-		return fmt.Errorf("journal: a record has %d bytes: at most %d", len(record), MaxRecord)
+		return fmt.Errorf("journal: a record is %d bytes long, and the limit is %d", len(record), MaxRecord)
 	}
 	g, first := l.join(record, reserved, apply)
 	if first {
@@ -137,7 +140,7 @@ func (l *Log) append(record []byte, reserved bool, apply func()) error {
 	return g.err
 }
 
-// join adds a record to the open group. first: the caller has begun the group, and must commit it.
+// join adds a record to the open group. If first is true, the caller has started the group and must commit it.
 func (l *Log) join(record []byte, reserved bool, apply func()) (g *group, first bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -156,7 +159,7 @@ func (l *Log) join(record []byte, reserved bool, apply func()) (g *group, first 
 	return g, first
 }
 
-// commit waits for the group before, and writes this one.
+// commit waits for the previous group to finish, and then writes and applies g.
 func (l *Log) commit(g *group) {
 	l.writing.Lock()
 	defer l.writing.Unlock()
@@ -170,7 +173,7 @@ func (l *Log) commit(g *group) {
 	if IsFull(g.err) {
 		l.spend(g)
 	}
-	if g.reservedErr == nil { // else no record of the group is there
+	if g.reservedErr == nil { // otherwise none of the group's records was written
 		for _, apply := range g.apply {
 			if apply != nil {
 				apply()
@@ -180,8 +183,9 @@ func (l *Log) commit(g *group) {
 	close(g.done)
 }
 
-// write appends a batch to the file. After an error it cuts the batch off again and ends the file: a second fsync of the same data would
-// succeed without writing it. The next file begins with the same number, which makes void what the disk may have kept all the same.
+// write appends a batch to the log file and syncs it. After an error it truncates the batch and closes the file,
+// because a second fsync would succeed without writing the data. The next file starts at this batch's number, which
+// invalidates any part of the batch that remains on disk.
 func (l *Log) write(b *batch) error {
 	if l.closed {
 		return ErrClosed
@@ -215,17 +219,18 @@ func (l *Log) write(b *batch) error {
 	return nil
 }
 
-// endFile has the next group begin a file.
+// endFile closes the log file, so that the next group starts a new one.
 func (l *Log) endFile() {
 	if l.file != nil {
-		_ = l.file.Close() // what counts is synced
+		_ = l.file.Close() // all acknowledged data is already synced
 		l.file = nil
 	}
 }
 
-// Snapshot replaces all records so far by those that state returns, and deletes their files. state is called between two groups: the records
-// in the journal are those that have been applied. Until it returns, appends wait. The sequence that it returns is read afterwards, beside
-// further appends, so it must not change with them. On an error the journal has what it had.
+// Snapshot replaces all records so far with the records that state returns, and deletes the old files. state is called
+// between two groups, when exactly the records in the journal have been applied, and appends wait until it returns. The
+// returned sequence is read later, concurrently with further appends, so these must not change it. If Snapshot fails,
+// no records are lost.
 func (l *Log) Snapshot(state func() iter.Seq[[]byte]) error {
 	l.snapshot.Lock()
 	defer l.snapshot.Unlock()
@@ -236,7 +241,8 @@ func (l *Log) Snapshot(state func() iter.Seq[[]byte]) error {
 	}
 	if l.full {
 		l.writing.Unlock()
-		return fmt.Errorf("journal: snapshot: %w", errFull) // the file has room that the next one would not get
+		// Keep the current file, whose preallocated space a new file would not have.
+		return fmt.Errorf("journal: snapshot: %w", errFull)
 	}
 	l.endFile()
 	number, all := l.next, state()
@@ -257,21 +263,22 @@ func (l *Log) Snapshot(state func() iter.Seq[[]byte]) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("journal: delete what the snapshot replaces: %w", err)
+		return fmt.Errorf("journal: cannot delete old journal files after compaction: %w", err)
 	}
 	return nil
 }
 
-// snapshotBatch is the length at which a batch of a snapshot is written.
+// snapshotBatch is the size at which a snapshot's batch is flushed.
 const snapshotBatch = 256 << 10
 
-// writeSnapshot writes the records in front of a number, and returns the file's name when it is durable.
+// writeSnapshot writes a snapshot that replaces the records before number. It returns the file's name once the file is
+// durable.
 func (l *Log) writeSnapshot(number uint64, all iter.Seq[[]byte]) (name string, err error) {
 	f, err := l.files.create(unfinished)
 	if err != nil {
 		return "", err
 	}
-	defer l.files.remove(unfinished) // in vain once it is renamed
+	defer l.files.remove(unfinished) // no effect after the rename
 	b, count := newBatch(), uint64(0)
 	flush := func() {
 		if err == nil && b.records > 0 {
@@ -282,7 +289,7 @@ func (l *Log) writeSnapshot(number uint64, all iter.Seq[[]byte]) (name string, e
 	}
 	for record := range all {
 		if len(record) > MaxRecord {
-			err = fmt.Errorf("a record has %d bytes: at most %d", len(record), MaxRecord)
+			err = fmt.Errorf("a journal record is %d bytes long, and the limit is %d", len(record), MaxRecord)
 		}
 		if !b.fits(record) || len(b.text) >= snapshotBatch {
 			flush()
@@ -306,7 +313,7 @@ func (l *Log) writeSnapshot(number uint64, all iter.Seq[[]byte]) (name string, e
 	return name, l.files.sync(".")
 }
 
-// Size returns how many bytes the journal's files have.
+// Size returns the total size of the log and snapshot files in bytes.
 func (l *Log) Size() (n int64, err error) {
 	all, err := l.files.list()
 	for _, info := range all {
@@ -317,7 +324,7 @@ func (l *Log) Size() (n int64, err error) {
 	return n, err
 }
 
-// Close waits for the group that is being written, and lets another process open the journal.
+// Close waits for any write or snapshot in progress, and releases the journal for other processes.
 func (l *Log) Close() error {
 	l.snapshot.Lock()
 	defer l.snapshot.Unlock()

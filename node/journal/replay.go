@@ -12,18 +12,18 @@ import (
 	"syscall"
 )
 
-// A part is a file that the journal consists of.
+// A part is one of the journal's log or snapshot files.
 type part struct {
 	name   string
 	size   int64
-	number uint64 // of a log: its first record; of a snapshot: the first one that it does not contain
-	count  uint64 // records of a snapshot
+	number uint64 // a log's first record, or the first record after a snapshot
+	count  uint64 // number of records in a snapshot
 }
 
-// maxDamaged bounds the damaged files that are kept. The oldest go first.
+// maxDamaged is the number of damaged files to keep. The oldest are deleted first.
 const maxDamaged = 8
 
-// parts returns the newest snapshot, or nil, the logs that follow it, and the names that are not needed any more.
+// parts returns the newest snapshot (or nil), the logs that follow it, and the names of obsolete files.
 func parts(all []fs.FileInfo) (snapshot *part, logs []part, old []string) {
 	var broken []string
 	for _, info := range all {
@@ -35,7 +35,7 @@ func parts(all []fs.FileInfo) (snapshot *part, logs []part, old []string) {
 			old = append(old, name)
 		case strings.HasSuffix(name, damaged):
 			broken = append(broken, name)
-		case !ok: // not ours
+		case !ok: // not a log or snapshot
 		case !isSnapshot(name):
 			logs = append(logs, p)
 		default:
@@ -59,17 +59,17 @@ type replay struct {
 	lost   func(error)
 	next   uint64 // number of the next record
 	last   string // the file that is being read, or was read last
-	kept   bool   // last is kept for people
-	over   bool   // record wants no more
+	kept   bool   // last has been reported as damaged and kept for inspection
+	over   bool   // the consumer has stopped reading
 }
 
-var errOver = errors.New("the caller has what it needs")
+var errOver = errors.New("reading the journal was stopped early, because no more records are needed")
 
-// Read yields the records that a directory has, as Open does, each valid until the next one. A Log may be open there; what it appends meanwhile may be missing. Where
-// records are damaged Read calls lost.
+// Read yields the records in dir, as Open does. Each record is valid until the next one is yielded. The journal may be
+// open at the time, in which case concurrently appended records may be omitted. Read calls lost for damaged records.
 func Read(dir string, lost func(error)) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
-		synced := parseMark(folder(dir).marked()) // first: a Log that is open there may go on
+		synced := parseMark(folder(dir).marked()) // read the mark first, because an open Log may advance it
 		all, err := folder(dir).list()
 		if err == nil {
 			snapshot, logs, _ := parts(all)
@@ -83,7 +83,7 @@ func Read(dir string, lost func(error)) iter.Seq2[[]byte, error] {
 	}
 }
 
-// all reads what the journal has. Records up to number synced were durable.
+// all replays the snapshot and the logs. The records before number synced are known to have been durable.
 func (r *replay) all(snapshot *part, logs []part, synced uint64) error {
 	if snapshot != nil {
 		if err := r.part(*snapshot, snapshot.count); err != nil {
@@ -96,7 +96,7 @@ func (r *replay) all(snapshot *part, logs []part, synced uint64) error {
 		r.missing(p.number)
 		end := uint64(maxNumber)
 		if i+1 < len(logs) {
-			end = logs[i+1].number // what this file has from there on was refused
+			end = logs[i+1].number // this file's records from that number on were rejected
 		}
 		if err := r.part(p, end); err != nil {
 			return err
@@ -106,7 +106,7 @@ func (r *replay) all(snapshot *part, logs []part, synced uint64) error {
 	return nil
 }
 
-// part reads the records of a file below number end.
+// part replays the records in p whose numbers are below end.
 func (r *replay) part(p part, end uint64) error {
 	r.last, r.kept = p.name, false
 	f, err := r.files.open(p.name)
@@ -114,7 +114,7 @@ func (r *replay) part(p part, end uint64) error {
 		r.report(err.Error())
 		return nil
 	} else if err != nil {
-		return err // wrong permissions, too many open files: nothing is lost yet
+		return err // such as wrong permissions or too many open files; no data is lost
 	}
 	defer f.Close()
 	disk := &survivor{f: f, size: p.size}
@@ -125,14 +125,14 @@ func (r *replay) part(p part, end uint64) error {
 			break
 		}
 		if h.format != format {
-			return fmt.Errorf("%s has format %d and this filch reads format %d: start the newer filch that has written it, or move the file away", p.name, h.format, format)
+			return fmt.Errorf("%s has format %d, but this version of filch reads only format %d: use the newer filch that wrote it, or move the file away", p.name, h.format, format)
 		}
 		if h.number >= end {
 			break
 		}
 		r.missing(h.number)
 		if h.number < r.next {
-			continue // a piece of an older file
+			continue // stale data from an older file
 		}
 		for b := range records(payload) {
 			if r.next == end {
@@ -146,16 +146,16 @@ func (r *replay) part(p part, end uint64) error {
 		}
 	}
 	switch {
-	case r.kept: // it is reported already
+	case r.kept: // already reported
 	case disk.err != nil:
 		r.report(disk.err.Error())
 	case s.tail > headLen+maxPayload:
-		r.report(fmt.Sprintf("the last %d bytes are damaged", s.tail)) // a write that was cut off leaves fewer
+		r.report(fmt.Sprintf("the last %d bytes are damaged", s.tail)) // too long for a torn write
 	}
 	return nil
 }
 
-// missing reports the records from the next one up to number, if any.
+// missing reports the records from r.next up to number as lost, if there are any, and skips them.
 func (r *replay) missing(number uint64) {
 	switch n := number - r.next; {
 	case r.next >= number:
@@ -168,7 +168,8 @@ func (r *replay) missing(number uint64) {
 	r.next = number
 }
 
-// report reports damage in the last file, and keeps that under another name. A full disk, or one without links, keeps nothing.
+// report reports damage in the current file, and preserves the file under another name. The file is not preserved if
+// the disk is full or does not support hard links.
 func (r *replay) report(what string) {
 	if r.last == "" {
 		r.lost(fmt.Errorf("journal: %s", what))
@@ -181,11 +182,11 @@ func (r *replay) report(what string) {
 	r.lost(fmt.Errorf("journal: %s: %s", r.last, what))
 }
 
-// A survivor reads a file to its end: what the disk does not return is zeros.
+// A survivor reads a file to its end despite read errors. It returns zeros for unreadable blocks.
 type survivor struct {
 	f        io.ReaderAt
 	at, size int64
-	err      error // the first of the disk
+	err      error // the first read error
 }
 
 const diskBlock = 4 << 10

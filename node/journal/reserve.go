@@ -10,35 +10,38 @@ import (
 	"syscall"
 )
 
-// This file sets room aside for records that have to be written on a full disk, too: the outcomes and the cancel of what was accepted while there
-// was room.
+// This file reserves disk space for records that must be written even on a full disk: the outcomes and cancellations of
+// jobs that were accepted while there was space.
 //
-// The reserve is a few files of size 0 to which the file system has given blocks (fallocate with FALLOC_FL_KEEP_SIZE). On a full disk the journal begins
-// its next log by renaming one of them. So no other program can take the room in between, as it could if a file were deleted to make some.
+// The reserve consists of a few empty files with preallocated blocks (fallocate with FALLOC_FL_KEEP_SIZE). On a full
+// disk, the journal starts its next log file by renaming one of them. No other program can take the space in the
+// meantime, as it could if a file were deleted to free space.
 //
-// A batch in such a log begins at a new block. btrfs writes to a block that it has given ahead in place only once; ext4, xfs and tmpfs do so always.
-// Rejected: a file that is deleted to make room, like the ballast of CockroachDB, for the reason above; and to watch how much is free, as RabbitMQ does, since a disk
-// fills up between two looks, and a quota is not seen.
+// Each batch in such a file starts on a new block, because btrfs writes a preallocated block in place only once. ext4,
+// xfs and tmpfs always write in place.
 //
-// Where the system cannot give blocks ahead (macOS, Windows, NFS 3) there is no reserve, and on a full disk all records are refused.
+// Two alternatives were rejected. A ballast file that is deleted to free space, as in CockroachDB, has the race
+// described above. Polling the free space, as RabbitMQ does, misses quotas and a disk that fills between two polls.
+//
+// Systems without preallocation (macOS, Windows, NFS 3) have no reserve, so a full disk rejects all records.
 
 const (
 	reserveFile  = "reserve-%d"
 	reserveFiles = 4
-	reserveSize  = MaxRecord + 64<<10 // of each: it has room for the longest batch
+	reserveSize  = MaxRecord + 64<<10 // per file; enough for the largest batch
 	reserveBlock = 4 << 10
 	probeFile    = "reserve.new"
 )
 
-// errFull is why records of Append are refused while the reserve is in use.
-var errFull = fmt.Errorf("what is left is for what was accepted before: %w", syscall.ENOSPC)
+// errFull is the error that Append returns while the reserve is in use.
+var errFull = fmt.Errorf("the remaining disk space is reserved for jobs that were already accepted: %w", syscall.ENOSPC)
 
-// IsFull reports whether an error means that the disk is full, or the user's quota.
+// IsFull reports whether err means that the disk is full or the user's quota is exhausted.
 func IsFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
-// Reserve returns nil if room is set aside for records of AppendReserved, which it does if there is none, and the disk has room for so many bytes more. The error
-// says that there is not enough. From when the disk is full until Reserve has returned nil again, Append refuses all records. Reserve(0) costs nothing as
-// long as the reserve is not in use.
+// Reserve sets aside space for AppendReserved if that has not been done yet, and checks that the disk has another more
+// bytes free. It returns an error if there is not enough space. Once the reserve is in use, Append rejects all records
+// until Reserve has refilled it. Reserve(0) is free while the reserve is intact.
 func (l *Log) Reserve(more int64) error {
 	if l.reserved.Load() && more == 0 {
 		return nil
@@ -51,14 +54,14 @@ func (l *Log) Reserve(more int64) error {
 	if err := l.reserve(); err != nil || more == 0 {
 		return err
 	}
-	defer l.files.remove(probeFile) // in vain if there is no room
+	defer l.files.remove(probeFile) // no effect if the allocation fails
 	if err := l.files.reserve(probeFile, more); err != nil && !errors.Is(err, errors.ErrUnsupported) {
-		return fmt.Errorf("journal: %d MiB more: %w", more>>20+1, err)
+		return fmt.Errorf("journal: cannot reserve another %d MiB of disk space: %w", more>>20+1, err)
 	}
 	return nil
 }
 
-// reserve completes the reserve. l.writing is held.
+// reserve creates any missing reserve files. l.writing must be held.
 func (l *Log) reserve() error {
 	for i := range reserveFiles {
 		name := fmt.Sprintf(reserveFile, i)
@@ -67,7 +70,7 @@ func (l *Log) reserve() error {
 			break
 		} else if err != nil {
 			l.spare = slices.DeleteFunc(l.spare, func(s string) bool { return s == name })
-			return fmt.Errorf("journal: %d MiB for outcomes and cancels: %w", reserveFiles*reserveSize>>20, err)
+			return fmt.Errorf("journal: cannot reserve %d MiB of disk space for recording task outcomes and cancellations: %w", reserveFiles*reserveSize>>20, err)
 		}
 		if !slices.Contains(l.spare, name) {
 			l.spare = append(l.spare, name)
@@ -78,10 +81,12 @@ func (l *Log) reserve() error {
 	return nil
 }
 
-// AppendReserved is Append for a record that was given room by Reserve: it is written on a full disk, too, while the reserve lasts.
+// AppendReserved is like Append, but may use the space that Reserve has set aside. It succeeds on a full disk for as
+// long as the reserve lasts.
 func (l *Log) AppendReserved(record []byte, apply func()) error { return l.append(record, true, apply) }
 
-// spend writes a group on a full disk: its records of AppendReserved go to the reserve, the others are refused. l.writing is held.
+// spend writes a group on a full disk. Records from AppendReserved go to the reserve, and all other records are
+// rejected. l.writing must be held.
 func (l *Log) spend(g *group) {
 	g.keepReserved()
 	if g.records == 0 {
@@ -101,7 +106,7 @@ func (l *Log) spend(g *group) {
 	}
 }
 
-// keepReserved leaves only the records of AppendReserved in the group.
+// keepReserved drops all records from the group that did not come from AppendReserved.
 func (g *group) keepReserved() {
 	all, apply, i := g.batch, g.apply, 0
 	g.batch, g.apply = newBatch(), nil
@@ -114,7 +119,7 @@ func (g *group) keepReserved() {
 	}
 }
 
-// begin opens the file that begins with the next record.
+// begin opens a new log file that starts at the next record. On a full disk it uses a reserve file.
 func (l *Log) begin() (writer, error) {
 	name := fmt.Sprintf(logFile, l.next)
 	for l.full && len(l.spare) > 0 {
@@ -122,15 +127,15 @@ func (l *Log) begin() (writer, error) {
 		l.spare = l.spare[1:]
 		if err := l.files.rename(spare, name); err == nil {
 			return l.files.reuse(name)
-		} else if !errors.Is(err, fs.ErrNotExist) { // see GiveUp
+		} else if !errors.Is(err, fs.ErrNotExist) { // GiveUp may have deleted the file
 			return nil, err
 		}
 	}
 	return l.files.create(name)
 }
 
-// GiveUp deletes a file of the reserve in a journal's directory, so that there is room for what a process has to write before it can go on with the journal. It
-// reports whether there was one.
+// GiveUp deletes one reserve file in a journal's directory. This frees space for data that a process must write before
+// it can open the journal. It reports whether there was a file to delete.
 func GiveUp(dir string) bool {
 	for i := range reserveFiles {
 		if os.Remove(filepath.Join(dir, fmt.Sprintf(reserveFile, i))) == nil {
@@ -140,7 +145,7 @@ func GiveUp(dir string) bool {
 	return false
 }
 
-// align makes a batch of the reserve end with its block.
+// align pads a batch to the end of its block while the reserve is in use.
 func (l *Log) align(text []byte) []byte {
 	if over := (l.size + int64(len(text))) % reserveBlock; l.full && over > 0 {
 		return append(text, make([]byte, reserveBlock-over)...)
@@ -148,7 +153,8 @@ func (l *Log) align(text []byte) []byte {
 	return text
 }
 
-// spares returns the files of the reserve that an earlier process has left, and those that it was about to use.
+// spares returns the unused reserve files that an earlier process left, and the names of leftover files to delete: the
+// probe file and any reserve files that are not empty.
 func spares(all []fs.FileInfo) (spare, old []string) {
 	for _, info := range all {
 		if info.Name() == probeFile {
@@ -182,7 +188,7 @@ func (d folder) reserve(name string, size int64) error {
 	}
 	defer f.Close()
 	if err = allocate(f, size); err != nil {
-		_ = d.remove(name) // what it has got so far is for others
+		_ = d.remove(name) // release any blocks that were allocated
 	}
 	return err
 }

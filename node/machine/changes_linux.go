@@ -187,6 +187,9 @@ func (m *Machine) take(id int32, mask uint32, name string) {
 		m.suspectBelow("/")
 	}
 	for _, k := range m.marks[id] {
+		if mask&unix.IN_CLOSE_WRITE != 0 {
+			k.folder.noteClosed(name)
+		}
 		switch {
 		case k.name != "":
 			m.watcher.suspect(k.folder, k.name)

@@ -28,14 +28,16 @@ type folder struct {
 	changed uint64            // when the list was last another one, as a number of the watcher
 	news    map[string]uint64 // names that have changed, and when last; all of those since newest
 	newest  uint64
-	watches map[string]int32 // of the folder (""), and of entries that can change without an event of the folder; -1: by stat only
-	stale   map[string]bool  // names that may have changed; "": all of them
+	watches map[string]int32  // of the folder (""), and of entries that can change without an event of the folder; -1: by stat only
+	stale   map[string]bool   // names that may have changed; "": all of them
+	read    map[string]bool   // names of files that members have cached; true: a writer has closed it since the last check
+	filled  map[string]uint64 // names of files that were empty, and when they last stopped being so
 }
 
 // maxLooked bounds the folders for which members can ask, and the names in those that they may not list. Each takes some hundred bytes here.
 const maxLooked = 1_000_000
 
-var errTooMany = fmt.Errorf("other machines have asked for more than %d names: run the command at home", maxLooked)
+var errTooMany = fmt.Errorf("commands on other machines have looked up more than %d file names, which is the limit: run the command on this machine", maxLooked)
 
 // List returns what is in a folder. If it may not be listed, that are the names for which members have asked. The caller does not write to the entries.
 func (m *Machine) List(dir string) (tree.Folder, error) {
@@ -139,6 +141,9 @@ func (m *Machine) update(f *folder, names map[string]bool, first string) error {
 		if a != b && (name != first || a.Name != "") {
 			other = true
 			f.note(name, next)
+			if d.works && a.Type() == tree.TypeFile && a.Size == 0 && b.Size > 0 {
+				m.noteFilled(f, name, next)
+			}
 		}
 		if a.Type() == tree.TypeFolder && (a.Ino != b.Ino || a.Dev != b.Dev) {
 			m.suspectBelow(path.Join(f.dir, name)) // another folder has its path

@@ -7,10 +7,10 @@ import (
 )
 
 // ErrWithheld says that contents do not travel: a command that needs them runs at home.
-var ErrWithheld = errors.New("it does not travel: name it with --show, or run the command at home")
+var ErrWithheld = errors.New("other nodes may not read this file: allow it with --show, or run the command on the machine that has the file")
 
 // ErrChanged says that a file is not the one any more that was listed. The next answer of Changed has the new one.
-var ErrChanged = errors.New("it has changed since it was listed")
+var ErrChanged = errors.New("the file has changed since its directory was listed")
 
 // Changes are the folders that have another list than an asker knows.
 type Changes struct {

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -28,12 +29,16 @@ type Machine struct {
 	folders map[string]*folder // of which members have asked, and those around them
 	looked  int                // names in all of them for which members have asked
 	watcher
+
+	withReads []*folder     // the folders with files that members have cached; guarded by mu, and only appended to
+	checking  sync.Mutex    // held by CheckReads
+	checks    atomic.Uint64 // the number of checks that have begun
 }
 
 // Open returns the machine as the commands of a project see it. The error wraps errors.ErrUnsupported if this system cannot protect its files.
 func Open(p Project) (*Machine, error) {
 	if _, err := openPath("/", unix.O_PATH); err != nil {
-		return nil, fmt.Errorf("other machines cannot see the files of this one, which takes Linux 5.6 and /proc: %w (%w)", errors.ErrUnsupported, err)
+		return nil, fmt.Errorf("sharing this machine's files with other machines requires Linux 5.6 and /proc: %w (%w)", errors.ErrUnsupported, err)
 	}
 	s, err := p.scope()
 	if err != nil {
@@ -48,8 +53,9 @@ func Open(p Project) (*Machine, error) {
 // Name lets members read and change the paths that the words of a command line name, until drop.
 func (m *Machine) Name(args []string) (drop func()) {
 	m.judging.RLock()
-	all := m.scope.paths(args)
+	all, venvs := m.scope.paths(args)
 	m.judging.RUnlock()
+	m.addVenvs(venvs)
 	if len(all) == 0 {
 		return func() {}
 	}
@@ -80,6 +86,28 @@ func (m *Machine) Name(args []string) (drop func()) {
 			}
 		}
 	})
+}
+
+// addVenvs lets members read Python virtual environments from now on.
+func (m *Machine) addVenvs(venvs []string) {
+	for _, venv := range venvs {
+		m.judging.Lock()
+		added := m.scope.addVenv(venv)
+		m.judging.Unlock()
+		m.mu.Lock()
+		for _, at := range added {
+			m.suspect(path.Dir(at), path.Base(at))
+			m.suspectBelow(at)
+		}
+		m.mu.Unlock()
+	}
+}
+
+// Advise returns the paths to pass to --show so that commands with these needs can run on other machines. It leaves out needs that are private.
+func (m *Machine) Advise(needs []Need) []string {
+	m.judging.RLock()
+	defer m.judging.RUnlock()
+	return m.scope.advise(needs)
 }
 
 // ID tells this Machine from all others of the home.
@@ -182,7 +210,7 @@ func (m *Machine) mayChange(at string, mode uint32) error {
 	ok := m.scope.mayChange(at, mode)
 	m.judging.RUnlock()
 	if !ok {
-		return fmt.Errorf("%s: other machines may not change it: name it with --show, or run the command at home", at)
+		return fmt.Errorf("%s: commands on other machines may not change this file: allow it with --show, or run the command on this machine", at)
 	}
 	return nil
 }
@@ -195,7 +223,7 @@ func reach(dir, at string) error {
 			return unix.Close(fd)
 		}
 		if !errors.Is(err, fs.ErrNotExist) { // else another result makes this folder
-			return &fs.PathError{Op: "change", Path: at, Err: fmt.Errorf("%s is a link, or no folder: %w", up, err)}
+			return &fs.PathError{Op: "change", Path: at, Err: fmt.Errorf("%s is a symbolic link or not a directory: %w", up, err)}
 		}
 	}
 	return nil
@@ -227,7 +255,7 @@ func check(at string) error {
 }
 
 // errElsewhere says that a file was renamed while it was opened.
-var errElsewhere = errors.New("it has another path by now")
+var errElsewhere = errors.New("the file was renamed while it was being opened")
 
 // openPath opens a path in which no part is a link. What it returns has exactly this path, so the rules for the path are those for the file.
 func openPath(at string, flags uint64) (int, error) {
@@ -330,9 +358,6 @@ func isOpen(dir string) bool {
 	}
 	return true
 }
-
-// maxSettings bounds a file of settings or keys, in bytes. A longer one does not travel.
-const maxSettings = 4 << 20
 
 // inspect closes a file and returns ErrWithheld if it holds a secret, or is a program with rights of its own. Of what it has looked at it returns a
 // copy that cannot change, with the same time.

@@ -7,11 +7,12 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"time"
 
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-var errSystem = fmt.Errorf("commands of other nodes see the files of a Linux machine only: %w", errors.ErrUnsupported)
+var errSystem = fmt.Errorf("only a Linux machine can share its whole file system with commands on other nodes: %w", errors.ErrUnsupported)
 
 // A Machine is what members see of this one. This system has none.
 type Machine struct{}
@@ -78,11 +79,26 @@ func (*Machine) ID() uint64 { return 0 }
 // A Root is the files of the machine.
 type Root struct{ *os.Root }
 
-// RenameNew returns an error.
-func (*Root) RenameNew(string, string) error { return errSystem }
-
 // Root returns nil.
 func (*Machine) Root() *Root { return nil }
 
 // IsPrivate returns true.
 func (*Machine) IsPrivate(string) bool { return true }
+
+// WasRead does nothing.
+func (*Machine) WasRead(string) {}
+
+// CheckReads does nothing.
+func (*Machine) CheckReads() {}
+
+// Edited returns an error.
+func (*Machine) Edited(uint64, time.Time) (map[string]tree.Entry, error) { return nil, errSystem }
+
+// InUse returns false, because this system does not tell.
+func InUse(*os.File) bool { return false }
+
+// TryLock returns true without taking a lock.
+func TryLock(f *os.File, record, exclusive bool) bool { return true }
+
+// Advise returns nil.
+func (*Machine) Advise([]Need) []string { return nil }

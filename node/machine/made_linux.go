@@ -19,7 +19,7 @@ import (
 func madeFile() (string, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
-		return "", fmt.Errorf("a link that leads out of the project cannot be recorded as one of another node: %w", err)
+		return "", fmt.Errorf("a command on another node created a symbolic link that points outside the project, and filch cannot save the record that marks the link as untrusted: %w", err)
 	}
 	return filepath.Join(cache, "filch", "links"), nil
 }

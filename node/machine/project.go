@@ -31,7 +31,11 @@ func (p *Project) Named() ([]string, error) {
 		return nil, err
 	}
 	all := slices.Clone(p.Show)
-	all = append(all, s.paths(p.Args)...)
+	named, venvs := s.paths(p.Args)
+	all = append(all, named...)
+	for _, venv := range venvs {
+		all = append(all, venvPrefix+venv)
+	}
 	slices.Sort(all)
 	return slices.Compact(all), nil
 }
@@ -47,6 +51,8 @@ type scope struct {
 	home string // of the user; "" for none
 	dir  string // where the commands run
 	tree string // the project; "" for none
+
+	venvs map[string]bool // the Python virtual environments that addVenv has added
 }
 
 // scope reads from disk what other machines may see and change. The links of the project are still to be added.
@@ -67,7 +73,7 @@ func (p *Project) scope() (s scope, err error) {
 		s.dir, err = filepath.EvalSymlinks(s.dir)
 	}
 	if err != nil {
-		return s, fmt.Errorf("the folder of the commands: %w", err)
+		return s, fmt.Errorf("cannot resolve the commands' working directory: %w", err)
 	}
 	s.rules = newRules(s.home)
 	if u, err := user.LookupId(strconv.Itoa(os.Geteuid())); err == nil { // programs in Java look there when they start
@@ -92,7 +98,9 @@ func (p *Project) scope() (s scope, err error) {
 		}
 	}
 	for _, show := range p.Show {
-		if s.all = s.all || show == "all"; show != "all" {
+		if venv, ok := strings.CutPrefix(show, venvPrefix+"/"); ok {
+			s.addVenv("/" + venv)
+		} else if s.all = s.all || show == "all"; show != "all" {
 			s.named[real(s.absolute(show))]++
 		}
 	}
@@ -272,8 +280,9 @@ func (s *scope) findLinks(made func(link fs.DirEntry, to string) bool) (all []st
 	return all
 }
 
-// paths returns what the words of a command line name, but for what members may read and change anyway.
-func (s *scope) paths(args []string) (all []string) {
+// paths returns what the words of a command line name, but for what members may read and change anyway. venvs are the Python virtual
+// environments that they refer to, and that have not been added yet.
+func (s *scope) paths(args []string) (all, venvs []string) {
 	seen, folders := make(map[string]bool), make(map[string]string)
 	unnamed := *s.rules // what one command line names may end before the next one
 	unnamed.named = nil
@@ -292,6 +301,15 @@ func (s *scope) paths(args []string) (all []string) {
 		}
 		at = filepath.Join(folders[up], filepath.Base(at))
 		info, err := os.Lstat(at)
+		if err == nil {
+			venv := venvOf(at, info.IsDir())
+			if venv != "" && !s.venvs[venv] && !slices.Contains(venvs, venv) {
+				venvs = append(venvs, venv)
+			}
+			if venv != "" && venv != at { // an installed program is not writable
+				return
+			}
+		}
 		if err == nil && info.Mode().Type() == fs.ModeSymlink {
 			at = real(at)
 			info, err = os.Lstat(at)
@@ -317,5 +335,5 @@ func (s *scope) paths(args []string) (all []string) {
 		}
 	}
 	slices.Sort(all)
-	return slices.Compact(all)
+	return slices.Compact(all), venvs
 }

@@ -115,13 +115,6 @@ func (r *Root) Link(from, to string) error {
 // Rename is os.Root.Rename.
 func (r *Root) Rename(from, to string) error { return r.between(from, to, unix.Renameat) }
 
-// RenameNew is Rename, and fails if the new name is there already. Some file systems cannot do it.
-func (r *Root) RenameNew(from, to string) error {
-	return r.between(from, to, func(a int, from string, b int, to string) error {
-		return unix.Renameat2(a, from, b, to, unix.RENAME_NOREPLACE)
-	})
-}
-
 // between calls f with the folders of two names.
 func (r *Root) between(from, to string, f func(a int, from string, b int, to string) error) error {
 	from, to = path.Join("/", from), path.Join("/", to)

@@ -60,6 +60,16 @@ const diaries = `.config/go/telemetry .npm/_logs .npm/_update-notifier-last-chec
 // cacheNames are caches in any folder.
 var cacheNames = map[string]bool{"__pycache__": true, ".pytest_cache": true, ".mypy_cache": true, ".ruff_cache": true}
 
+// HasCacheName reports whether a slash-separated path is in a directory that is a cache wherever it is.
+func HasCacheName(at string) bool {
+	for name := range strings.SplitSeq(at, "/") {
+		if cacheNames[name] {
+			return true
+		}
+	}
+	return false
+}
+
 // rules say what a member may see and change of this machine. They go by paths and modes, and open no file. All paths are absolute and free of links.
 type rules struct {
 	areas map[string]right

@@ -21,7 +21,7 @@ func TestWhatNobodyCanRunIsRefusedWithWhy(t *testing.T) {
 		"lack the label gpu=yes": {node.Require("gpu=yes")},
 		"less memory":            {node.Memory(1 << 60)},
 		"fewer cores":            {node.Cores(1000)},
-		"not among those":        {node.At(c.Node(1).ID()), node.Local()},
+		"not listed in --on":     {node.At(c.Node(1).ID()), node.Local()},
 	} {
 		if _, err := square.Call(t.Context(), c.Node(0), 1, o...); !errors.Is(err, node.ErrNoCapableNode) || !strings.Contains(err.Error(), says) {
 			t.Errorf("%q: %v", says, err)

@@ -1,6 +1,6 @@
-// Package nodetest has clusters of nodes for tests of programs that use package node: in memory, in the
-// process of the test, without ports or files. They run under the race detector and inside testing/synctest, where
-// leases and time-outs cost no time.
+// Package nodetest provides in-memory clusters for testing programs that use package node. The nodes run in the test's
+// process and use no ports or files. They work under the race detector and inside testing/synctest, where leases and
+// timeouts take no real time.
 //
 //	func TestResize(t *testing.T) {
 //		c := nodetest.Start(t, 3)
@@ -8,11 +8,11 @@
 //		…
 //	}
 //
-// Every call is encoded and decoded, wherever it runs (node.Config.EncodeAlways), so that what does not travel, and a
-// function that changes its argument, is found on one machine.
+// Every call is encoded and decoded, even if it runs locally (node.Config.EncodeAlways). A test on one machine
+// therefore finds values that cannot be sent, and functions that modify their argument.
 //
-// A cluster can lose nodes (Kill), be cut in two (Cut, Heal) and grow (Add). A killed node vanishes without notice, as
-// in a power failure; Node.Drain leaves in order.
+// A test can remove nodes (Kill), partition the network (Cut, Heal) and add nodes (Add). A killed node vanishes without
+// notice, as in a power failure. Use Node.Drain for a graceful shutdown.
 package nodetest
 
 import (
@@ -29,7 +29,7 @@ import (
 	"github.com/filchsched/filch/node/internal/inmemory"
 )
 
-// A Cluster is nodes in memory that are members of one cluster. Its methods may be called concurrently.
+// A Cluster is a set of in-memory nodes that form one cluster. Its methods may be called concurrently.
 type Cluster struct {
 	t     testing.TB
 	world *memnet.World
@@ -46,8 +46,9 @@ type member struct {
 	dead bool
 }
 
-// Start starts n nodes with a core each, and returns when each of them knows all. The setups may change the
-// configuration of node i, from 0; a test that fails to start fails. The nodes end with the test.
+// Start starts n nodes with one core each, and returns once they have all discovered each other. The setup functions
+// may change the configuration of node i, counted from 0. If a node cannot start, the test fails. The nodes are shut
+// down when the test ends.
 func Start(t testing.TB, n int, setup ...func(i int, c *node.Config)) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t, world: memnet.New(1), setup: setup}
@@ -58,15 +59,15 @@ func Start(t testing.TB, n int, setup ...func(i int, c *node.Config)) *Cluster {
 	return c
 }
 
-// Workers is a setup: so many cores for each node.
+// Workers returns a setup function for Start that gives each node n cores.
 func Workers(n int) func(int, *node.Config) {
 	return func(_ int, c *node.Config) { c.Workers = n }
 }
 
-// Unencoded is a setup: calls that stay on a node are not encoded, as in production.
+// Unencoded is a setup function for Start that turns off the encoding of local calls, as in production.
 func Unencoded(_ int, c *node.Config) { c.EncodeAlways = false }
 
-// Add starts one more node, and returns it when all know it.
+// Add starts one more node, and returns it once all nodes have discovered each other.
 func (c *Cluster) Add() *node.Node {
 	c.t.Helper()
 	n := c.start()
@@ -74,7 +75,7 @@ func (c *Cluster) Add() *node.Node {
 	return n
 }
 
-// start starts one more node.
+// start starts one more node without waiting for discovery.
 func (c *Cluster) start() *node.Node {
 	c.t.Helper()
 	c.mu.Lock()
@@ -110,14 +111,14 @@ func (c *Cluster) start() *node.Node {
 	return n
 }
 
-// Node returns node i, from 0.
+// Node returns node i, counted from 0.
 func (c *Cluster) Node(i int) *node.Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.nodes[i].node
 }
 
-// Nodes returns those that were not killed.
+// Nodes returns the nodes that have not been killed.
 func (c *Cluster) Nodes() (all []*node.Node) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -136,7 +137,8 @@ func (c *Cluster) anyAlive() *node.Node {
 	return nil
 }
 
-// WaitKnown returns when each node knows all others that live as alive, and what they have.
+// WaitKnown waits until each live node sees all live nodes as alive and knows their resources. It fails the test if a
+// node takes more than a minute.
 func (c *Cluster) WaitKnown() {
 	c.t.Helper()
 	all := c.Nodes()
@@ -150,7 +152,7 @@ func (c *Cluster) WaitKnown() {
 		}
 		cancel()
 		if !known && !knows(n, all) {
-			c.t.Fatalf("%v does not know all of its %d members after a minute", n.ID(), len(all))
+			c.t.Fatalf("%v has not discovered all %d nodes after a minute", n.ID(), len(all))
 		}
 	}
 }
@@ -168,7 +170,7 @@ func knows(n *node.Node, all []*node.Node) bool {
 	return true
 }
 
-// Kill takes node i away without a word to the others, and waits until it has ended.
+// Kill crashes node i without notifying the other nodes, and waits until it has stopped.
 func (c *Cluster) Kill(i int) {
 	c.mu.Lock()
 	m := c.nodes[i]
@@ -183,7 +185,7 @@ func (c *Cluster) Kill(i int) {
 	<-m.node.Done()
 }
 
-// Cut parts node i from all others; Heal ends that.
+// Cut partitions node i from all other nodes until Heal is called.
 func (c *Cluster) Cut(i int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -196,10 +198,10 @@ func (c *Cluster) Cut(i int) {
 	c.world.Partition([]peer.ID{c.nodes[i].net.ID()}, rest)
 }
 
-// Heal mends what Cut has cut.
+// Heal removes all partitions that Cut has created.
 func (c *Cluster) Heal() { c.world.Heal() }
 
-// Latency sets how long everything takes from one node to another.
+// Latency sets the one-way network delay between any two nodes.
 func (c *Cluster) Latency(d time.Duration) {
 	c.world.SetLatency(func(peer.ID, peer.ID) time.Duration { return d })
 }

@@ -196,7 +196,7 @@ func TestFilesThatAreGone(t *testing.T) {
 	}{
 		{changed, "changed: the file has changed meanwhile", "n0: " + filepath.Join(dir, "changed") + ": the file has changed meanwhile"},
 		{vanished, "no such file", "no such file"},
-		{node.File{}, "make it with ShareFile or NewFile", "make it with ShareFile or NewFile"},
+		{node.File{}, "create it with ShareFile or NewFile", "create it with ShareFile or NewFile"},
 	} {
 		for i, want := range []string{x.here, x.away} {
 			if text, err := openFile.Call(t.Context(), home, x.file, node.At(c.Node(i).ID())); err == nil || !strings.Contains(err.Error(), want) {

@@ -20,6 +20,7 @@ import (
 
 	"github.com/filchsched/filch/gossip/identity"
 	"github.com/filchsched/filch/node"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // programHost is a libp2p host as a program makes it.
@@ -55,7 +56,7 @@ func joinString(t *testing.T, n *node.Node) string {
 
 func waitMembers(t *testing.T, n *node.Node, want int) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), steady.Patience)
 	defer cancel()
 	alive := func() (k int) {
 		for _, m := range n.Members() {
@@ -73,7 +74,7 @@ func waitMembers(t *testing.T, n *node.Node, want int) {
 			return
 		}
 	}
-	t.Fatalf("%d members, not %d", alive(), want)
+	steady.GiveUp(t, fmt.Sprintf("%d members are alive: %+v", want, n.Members()))
 }
 
 // TestProgramsOwnHosts: three programs with hosts of their own are a cluster, beside what the programs say to each other.
@@ -191,9 +192,9 @@ func TestHostsThatCannotBeNodes(t *testing.T) {
 	good := programHost(t)
 	onHost(t, good)
 	for says, c := range map[string]node.Config{
-		"Ed25519":         {Host: h},
-		"leave Listen":    {Host: programHost(t), Listen: []string{"127.0.0.1:0"}},
-		"one host is one": {Host: good},
+		"Ed25519":          {Host: h},
+		"must be unset":    {Host: programHost(t), Listen: []string{"127.0.0.1:0"}},
+		"can run only one": {Host: good},
 	} {
 		if _, err := node.Start(t.Context(), c); err == nil || !strings.Contains(err.Error(), says) {
 			t.Errorf("%q: %v", says, err)
@@ -221,7 +222,7 @@ func TestConnectionManagerKeepsMembers(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "strangers' connections are closed", func() bool {
+	steady.Until(t, "strangers' connections are closed", func() bool {
 		limits.TrimOpenConns(t.Context())
 		return len(a.Network().Peers()) <= 2
 	})
@@ -231,17 +232,7 @@ func TestConnectionManagerKeepsMembers(t *testing.T) {
 	if err := two.Drain(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the former member's connection is one of many", func() bool { return !limits.IsProtected(b.ID(), "") })
-}
-
-// eventually waits until something is so.
-func eventually(t *testing.T, what string, is func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !is(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not after a minute: %s", what)
-		}
-	}
+	steady.Until(t, "the former member's connection is one of many", func() bool { return !limits.IsProtected(b.ID(), "") })
 }
 
 // TestANodeThatHasJoinedIsFoundByName at once, also by a node that has not read its announcement yet.

@@ -109,7 +109,7 @@ func TestWaitMembers(t *testing.T) {
 	if err := c.Node(1).WaitMembers(t.Context(), 1); !errors.Is(err, node.ErrEnded) {
 		t.Errorf("of a node that has ended: %v", err)
 	}
-	if err := alone.WaitMembers(t.Context(), 2); err == nil || !strings.Contains(err.Error(), "on its own") {
+	if err := alone.WaitMembers(t.Context(), 2); err == nil || !strings.Contains(err.Error(), "runs standalone") {
 		t.Errorf("%v", err)
 	}
 }

@@ -11,34 +11,36 @@ import (
 	"time"
 )
 
-// A Feed brings the parts of a set to the members that keep it, until it is closed. Its methods may be called concurrently.
+// A Feed replicates the parts of a set to the members that store it, until it is closed. Its methods may be called
+// concurrently.
 type Feed struct {
 	store   *Store
 	set     string
 	members []string
-	ctx     context.Context // ends with Close, and with the Store
+	ctx     context.Context // cancelled by Close, or when the Store stops
 	close   context.CancelCauseFunc
 	sent    atomic.Int64
 
-	mu      sync.Mutex // guards the rest
+	mu      sync.Mutex // guards the fields below
 	parts   []Part
 	added   map[Part]bool
-	has     []int   // by member: how many of parts, from the first on
-	failed  []error // by member: why it takes no more; nil: it does
+	has     []int   // for each member, the length of the prefix of parts that it has
+	failed  []error // for each member, the error of the last offer
 	changed chan struct{}
 }
 
 const (
-	// againAfter is the pause after an offer that has failed.
+	// againAfter is the delay before a failed offer is retried.
 	againAfter = time.Second
-	// checkEvery is how often a member that has all parts is asked how many it has: its disk may have lost them.
+	// checkEvery is how often a member that has all parts is asked for its count, in case its disk has lost some.
 	checkEvery = 30 * time.Second
 )
 
-// errClosed is the cause of the end of a Feed that was closed.
-var errClosed = errors.New("the files of the job are not copied any more")
+// errClosed is the cancellation cause of a closed Feed.
+var errClosed = errors.New("the job's files are no longer being replicated")
 
-// Feed begins to offer members the first parts of a set, which are here. Config.Needs reports the set until the Feed is closed.
+// Feed starts replicating a set to members, beginning with the parts in first, which must be stored locally.
+// Config.Needs must report the set until the Feed is closed.
 func (s *Store) Feed(set string, members []string, first []Part) *Feed {
 	f := &Feed{
 		store: s, set: set, members: members, added: make(map[Part]bool),
@@ -52,7 +54,7 @@ func (s *Store) Feed(set string, members []string, first []Part) *Feed {
 	return f
 }
 
-// Add has further parts offered, which are here.
+// Add queues more parts for replication. They must be stored locally.
 func (f *Feed) Add(more ...Part) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -64,19 +66,20 @@ func (f *Feed) Add(more ...Part) {
 	f.wake()
 }
 
-// wake lets all look at the state again. f.mu is held.
+// wake wakes all goroutines that wait for the state to change. f.mu must be held.
 func (f *Feed) wake() {
 	close(f.changed)
 	f.changed = make(chan struct{})
 }
 
-// Sent returns how many bytes have gone to all members together.
+// Sent returns the total number of bytes sent to all members.
 func (f *Feed) Sent() int64 { return f.sent.Load() }
 
-// Majority is how many members have to have a part, so that more than half of the job's nodes do, its home included.
+// Majority returns how many members must have a part so that, with the home, a majority of the job's nodes has it.
 func (f *Feed) Majority() int { return (len(f.members) + 1) / 2 }
 
-// Await returns when a majority has all parts that were added before, however long that takes, or when the Feed is closed. The error says that the Store has ended.
+// Await waits, without a timeout, until a majority has all parts added so far or the Feed is closed. It returns an
+// error only if the Store has stopped.
 func (f *Feed) Await() error {
 	if err := f.await(context.Background(), f.Majority(), false); !errors.Is(err, errClosed) {
 		return err
@@ -84,7 +87,8 @@ func (f *Feed) Await() error {
 	return nil
 }
 
-// Reach returns when so many members have all parts that were added before. It returns an error as soon as too many have failed to take them.
+// Reach waits until the given number of members have all parts added so far. It returns an error as soon as too many
+// members have failed to store them.
 func (f *Feed) Reach(ctx context.Context, members int) error { return f.await(ctx, members, true) }
 
 func (f *Feed) await(ctx context.Context, members int, givesUp bool) error {
@@ -117,7 +121,8 @@ func (f *Feed) await(ctx context.Context, members int, givesUp bool) error {
 	}
 }
 
-// Lacks names the members that do not take the parts, if no majority does; "": one does, or the Feed is closed.
+// Lacks describes the failing members if too few remain for a majority. It returns "" if enough remain or the Feed is
+// closed.
 func (f *Feed) Lacks() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -127,7 +132,7 @@ func (f *Feed) Lacks() string {
 	return f.lacks(f.Majority())
 }
 
-// lacks is Lacks for another number of members. f.mu is held.
+// lacks is like Lacks for any required number of members. f.mu must be held.
 func (f *Feed) lacks(members int) string {
 	var why []string
 	for i, err := range f.failed {
@@ -141,16 +146,18 @@ func (f *Feed) lacks(members int) string {
 	return strings.Join(why, "; ")
 }
 
-// Close ends the offers. Members keep what they have for as long as Config.Needs reports the set; those that answer ask that now.
+// Close stops the replication, and prompts the reachable members to check whether the set is still needed. Members keep
+// their parts for as long as Config.Needs reports the set.
 func (f *Feed) Close() {
 	f.close(errClosed)
 	f.store.Sweep()
 	for _, m := range f.members {
-		f.store.begin(func() { _, _ = f.store.askBriefly(f.store.ctx, m, question{Kind: asksSweep, Set: f.set}) }) // the others ask when they are back
+		// Members that miss this request check by themselves when they return.
+		f.store.begin(func() { _, _ = f.store.askBriefly(f.store.ctx, m, question{Kind: asksSweep, Set: f.set}) })
 	}
 }
 
-// feed offers one member what it lacks.
+// feed offers member i the parts that it lacks, until the Feed is closed.
 func (f *Feed) feed(i int) {
 	for f.ctx.Err() == nil {
 		f.mu.Lock()
@@ -160,7 +167,7 @@ func (f *Feed) feed(i int) {
 		count, err := f.offer(f.members[i], some)
 		f.mu.Lock()
 		if err == nil {
-			if f.has[i] += len(some); count < f.has[i] { // it has lost some
+			if f.has[i] += len(some); count < f.has[i] { // the member has lost parts, so start over
 				f.has[i] = 0
 			}
 		}
@@ -170,7 +177,7 @@ func (f *Feed) feed(i int) {
 		f.mu.Unlock()
 		if news && f.ctx.Err() == nil {
 			if err != nil {
-				f.store.Log.Warn("a node does not keep its copy of a job's files", "node", f.store.Name(f.members[i]), "err", err)
+				f.store.Log.Warn("another node is failing to store its replica of a job's files", "node", f.store.Name(f.members[i]), "err", err)
 			}
 			f.store.Changed()
 		}
@@ -178,7 +185,7 @@ func (f *Feed) feed(i int) {
 	}
 }
 
-// rest returns when a member is to get the next offer.
+// rest waits until the next offer to member i is due.
 func (f *Feed) rest(i int, failed bool) {
 	pause := checkEvery
 	if failed {
@@ -201,7 +208,7 @@ func (f *Feed) rest(i int, failed bool) {
 	}
 }
 
-// offer has a member keep some parts, and returns how many of the set it has then.
+// offer sends a member the given parts that it lacks, and returns how many parts of the set it then has.
 func (f *Feed) offer(member string, some []Part) (count int, err error) {
 	err = f.store.ask(f.ctx, member, question{Kind: asksOffer, Set: f.set, Parts: some}, func(t *talk, a answer) error {
 		if err := f.store.sendAll(counting{t, &f.sent}, f.set, a.Lacks); err != nil {
@@ -214,7 +221,7 @@ func (f *Feed) offer(member string, some []Part) (count int, err error) {
 	return count, err
 }
 
-// A counting writer adds up how many bytes it has written.
+// counting is a writer that counts the bytes written through it.
 type counting struct {
 	io.Writer
 	bytes *atomic.Int64

@@ -166,7 +166,7 @@ func TestGatherTakesWholePartsOfAnyMember(t *testing.T) {
 		damage(b, 1)
 		c.set("taker needs", true)
 		taker, _ := c.start("taker")
-		if err := taker.Gather(c.t.Context(), name, all, []string{"home", "a"}); err == nil || !strings.Contains(err.Error(), "1 of their 258 parts") {
+		if err := taker.Gather(c.t.Context(), name, all, []string{"home", "a"}); err == nil || !strings.Contains(err.Error(), "1 of the 258 parts") {
 			t.Errorf("without the member that has it whole: %v", err)
 		}
 		damage(taker, 2)

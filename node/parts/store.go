@@ -1,22 +1,29 @@
-// Package parts keeps the files of a job with copies at several members, so that the job can go on with them at another node.
+// Package parts replicates the files of a replicated job on several members, so that another node can take over the job
+// together with its files.
 //
-// A part is a file that never changes, named by its SHA-256. The parts of one job are a set. This package does not know what is in them, or which of them count: the job's
-// log names them (package copies), and is written only when more than half of the job's nodes have what it names. So each majority that can take the job has all parts.
+// A part is an immutable file that is named by its SHA-256 hash. The parts of one job form a set. This package does not
+// know what the parts contain or which of them are in use. The job's log (package copies) names them, and a record is
+// appended only after a majority of the job's nodes has the parts that it names. Any majority that can take over the
+// job therefore has all parts.
 //
-//	home      adds parts, and a Feed offers them to each member in order
-//	member    keeps a set for each home that has offered it, and asks these now and then whether they need it
-//	taker     gathers the parts from the members that answer, checks each, and is a home from then on
+//	home      adds parts, which a Feed offers to each member in order
+//	member    stores a set on behalf of each home that has offered it, and periodically asks if it is still needed
+//	taker     gathers the parts from the reachable members, verifies them, and becomes a home
 //
-// A member deletes a set when no home needs it. Since the member asks, that also happens if it was absent when the job ended.
+// A member deletes a set when no home needs it. Because the member polls, this works even if it was unreachable when
+// the job ended.
 //
 // # On disk
 //
-// Format 1 has a folder for each set, with a file for each part, named by the sum in hexadecimal, and an empty file "for-ID" for each home.
+// In format 1, each set is a directory. It contains a file for each part, named by its hash in hexadecimal, and an
+// empty file "for-ID" for each home.
 //
-// # Rejected
+// # Rejected alternatives
 //
-//   - Contents as records of the job's log: a taker reads these into memory, and the questions that carry them are the heartbeat of the job.
-//   - A mirror of the home's folder: a member would have to change many files at once, and only for outcomes that were recorded.
+//   - Storing the content as records in the job's log: a taker reads these into memory, and the requests that carry
+//     them are also the job's heartbeat.
+//   - Mirroring the home's directory: a member would have to change many files atomically, and only for outcomes that
+//     were recorded.
 package parts
 
 import (
@@ -40,60 +47,61 @@ import (
 	"github.com/filchsched/filch/steal"
 )
 
-// A Part names a file by its contents.
+// A Part identifies a file by its content.
 type Part struct {
 	Sum  [sha256.Size]byte `msgpack:"s"`
 	Size int64             `msgpack:"n"` // bytes
 }
 
-// Config is what a Store needs of its node. The functions are called concurrently, and without any lock of the Store.
+// Config holds the settings and services that a Store needs from its node. The functions are called concurrently,
+// without any of the Store's locks held.
 type Config struct {
-	Dir     string // for the sets; it is made with the first one
+	Dir     string // directory for the sets; created with the first set
 	Network steal.Network
 	Log     *slog.Logger
-	Accepts bool                   // the node keeps sets for others
-	Name    func(id string) string // of a node, for people
-	// Full returns why so many more bytes have no room here; "": they have.
+	Accepts bool                   // the node stores sets for other nodes
+	Name    func(id string) string // returns a node's display name
+	// Full explains why the given number of additional bytes does not fit on this node, or returns "" if it fits.
 	Full func(bytes int64) string
 	// Needs reports whether this node is the home of a job that needs a set.
 	Needs func(set string) bool
-	// Replaced reports whether a home that does not answer cannot need a set any more. It has offered the set last at a time.
+	// Replaced reports whether an unreachable home can no longer need a set. offered is when it last offered the set.
 	Replaced func(ctx context.Context, set, home string, offered time.Time) bool
-	// Changed is called when Size, or Lacks of a Feed, may return something else.
+	// Changed is called when the result of Size, or of a Feed's Lacks, may have changed.
 	Changed func()
 }
 
-// A Store has the sets on a node: those of its own jobs, and those that it keeps for others. Its methods may be called concurrently.
+// A Store holds the sets on a node, both for its own jobs and for other nodes. Its methods may be called concurrently.
 type Store struct {
 	Config
-	ctx  context.Context // of feeds, for which Run waits
+	ctx  context.Context // for the feeds, which Run waits for
 	stop context.CancelFunc
 	wait sync.WaitGroup
-	look chan struct{} // has a value when a set may not be needed any more
+	look chan struct{} // signals Run that a set may no longer be needed
 
 	mu   sync.Mutex
-	sets map[string]*set // guarded by mu, with their fields
+	sets map[string]*set // guarded by mu, as are the fields of each set
 }
 
-// A set is on the disk.
+// A set describes the parts of one job that are on disk.
 type set struct {
 	parts  map[Part]bool
 	size   int64
-	homes  map[string]time.Time // that have offered it, and when they did so last
-	offers int                  // that are under way
+	homes  map[string]time.Time // the homes that have offered it, with the time of their last offer
+	offers int                  // offers in progress
 }
 
 const (
-	formatDir  = "1" // in Config.Dir
+	formatDir  = "1" // subdirectory of Config.Dir
 	homePrefix = "for-"
 
-	// askEvery is how often a member asks the homes of its sets whether they need these.
+	// askEvery is how often a member asks the homes of its sets whether they still need them.
 	askEvery = 10 * time.Second
-	// maxSets bounds the sets on a node, as package copies bounds the logs.
+	// maxSets is the maximum number of sets on a node. It equals the limit on logs in package copies.
 	maxSets = 2048
 )
 
-// Open finds the sets that earlier processes have left.
+// Open returns a Store with the sets that earlier processes left in c.Dir.
 func Open(c Config) *Store {
 	s := &Store{Config: c, sets: make(map[string]*set), look: make(chan struct{}, 1)}
 	s.ctx, s.stop = context.WithCancel(context.Background())
@@ -111,7 +119,7 @@ func Open(c Config) *Store {
 				of.homes[home] = info.ModTime()
 			} else if err == nil && len(sum) == sha256.Size {
 				of.add(Part{[sha256.Size]byte(sum), info.Size()})
-			} else { // it was on its way
+			} else { // an incomplete transfer
 				_ = os.Remove(filepath.Join(s.folder(d.Name()), f.Name()))
 			}
 		}
@@ -121,12 +129,12 @@ func Open(c Config) *Store {
 
 func (s *Store) folder(set string) string { return filepath.Join(s.Dir, formatDir, set) }
 
-// Path returns the file of a part. The caller may read it, or link it, while Config.Needs reports the set.
+// Path returns the path of a part's file. The caller may read or link the file while Config.Needs reports the set.
 func (s *Store) Path(set string, p Part) string {
 	return filepath.Join(s.folder(set), hex.EncodeToString(p.Sum[:]))
 }
 
-// set returns the set of a name, which it makes if need be. s.mu is held.
+// set returns the set with the given name, creating it if necessary. s.mu must be held.
 func (s *Store) set(name string) *set {
 	if s.sets[name] == nil {
 		s.sets[name] = &set{parts: make(map[Part]bool), homes: make(map[string]time.Time)}
@@ -141,7 +149,7 @@ func (of *set) add(p Part) {
 	}
 }
 
-// Size returns how many bytes all sets take. A nil Store has none.
+// Size returns the total size of all sets in bytes. It returns 0 for a nil Store.
 func (s *Store) Size() (bytes int64) {
 	if s == nil {
 		return 0
@@ -154,7 +162,7 @@ func (s *Store) Size() (bytes int64) {
 	return bytes
 }
 
-// lacks returns the parts that are not here, and their size in bytes.
+// lacks returns the parts in all that are not stored locally, and their total size in bytes.
 func (s *Store) lacks(set string, all []Part) (lacked []Part, bytes int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -166,7 +174,7 @@ func (s *Store) lacks(set string, all []Part) (lacked []Part, bytes int64) {
 	return lacked, bytes
 }
 
-// Add makes a part of what write writes. The part survives a power failure when Add returns nil.
+// Add creates a part from the data that write produces. If it returns nil, the part survives a power failure.
 func (s *Store) Add(set string, write func(io.Writer) error) (Part, error) {
 	p, err := s.write(set, nil, write)
 	if err == nil {
@@ -175,10 +183,10 @@ func (s *Store) Add(set string, write func(io.Writer) error) (Part, error) {
 	return p, err
 }
 
-// errDamaged is the error for contents that are not those of their part.
-var errDamaged = errors.New("a part is damaged")
+// errDamaged is the error for content that does not match its Part.
+var errDamaged = errors.New("a replica of some of the job's files is damaged")
 
-// write is Add without syncing the folder. If want is not nil, other contents are refused.
+// write is like Add, but does not sync the directory. If want is not nil, it rejects content that does not match.
 func (s *Store) write(set string, want *Part, write func(io.Writer) error) (p Part, err error) {
 	if err := os.MkdirAll(s.folder(set), 0o700); err != nil {
 		return p, err
@@ -187,7 +195,7 @@ func (s *Store) write(set string, want *Part, write func(io.Writer) error) (p Pa
 	if err != nil {
 		return p, err
 	}
-	defer os.Remove(f.Name()) // in vain once it is renamed
+	defer os.Remove(f.Name()) // no effect after the rename
 	hash := sha256.New()
 	if err = write(io.MultiWriter(f, hash)); err == nil {
 		p.Size, err = f.Seek(0, io.SeekCurrent)
@@ -210,12 +218,12 @@ func (s *Store) write(set string, want *Part, write func(io.Writer) error) (p Pa
 	return p, nil
 }
 
-// sync has the names of a set's parts survive a power failure.
+// sync makes the directory entries of a set and its parts durable.
 func (s *Store) sync(set string) error {
 	return errors.Join(durable.SyncFolder(s.folder(set)), durable.SyncFolder(s.folder("")))
 }
 
-// dropDamaged deletes those of the parts that the disk has changed.
+// dropDamaged verifies the given parts, and deletes any whose content no longer matches.
 func (s *Store) dropDamaged(set string, all []Part) {
 	for _, p := range all {
 		hash := sha256.New()
@@ -226,7 +234,7 @@ func (s *Store) dropDamaged(set string, all []Part) {
 		if of := s.sets[set]; of != nil && of.parts[p] {
 			delete(of.parts, p)
 			of.size -= p.Size
-			_ = os.Remove(s.Path(set, p)) // else the next one takes its place
+			_ = os.Remove(s.Path(set, p)) // on failure, the refetched part overwrites the file
 		}
 		s.mu.Unlock()
 	}
@@ -245,15 +253,16 @@ func (s *Store) copyTo(w io.Writer, set string, p Part) error {
 	return err
 }
 
-// copyAtOnce is the size of a write, bytes.
+// copyAtOnce is the size of the copy buffer in bytes.
 const copyAtOnce = 256 << 10
 
-// keepFor records that a home offers a set. The set stays until done is called, and then for as long as that home needs it.
+// keepFor records that a home is offering a set. The set is kept until done is called, and afterwards for as long as
+// that home needs it.
 func (s *Store) keepFor(name, home string) (done func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.sets[name] == nil && len(s.sets) >= maxSets {
-		return nil, fmt.Errorf("it keeps the files of %d jobs already", len(s.sets))
+		return nil, fmt.Errorf("the node already holds the files of %d jobs, which is the limit", len(s.sets))
 	}
 	of := s.set(name)
 	if _, known := of.homes[home]; !known {
@@ -273,7 +282,8 @@ func (s *Store) keepFor(name, home string) (done func(), err error) {
 	}, nil
 }
 
-// Run answers other members, and deletes sets that no home needs, until ctx is done. Then it ends all feeds. It is called once, when Config.Needs knows all jobs.
+// Run serves other members and deletes sets that no home needs, until ctx is done. It then stops all feeds. It must be
+// called once, after Config.Needs knows all jobs.
 func (s *Store) Run(ctx context.Context) error {
 	defer context.AfterFunc(ctx, s.stop)()
 	s.wait.Go(func() { s.serve(ctx) })
@@ -292,13 +302,13 @@ func (s *Store) Run(ctx context.Context) error {
 		}
 	}
 	s.mu.Lock()
-	s.stop() // so no feed begins after this
+	s.stop() // under s.mu, so that no feed starts afterwards
 	s.mu.Unlock()
 	s.wait.Wait()
 	return nil
 }
 
-// begin runs f until the Store ends, unless it has.
+// begin runs f in a goroutine that Run waits for, unless the Store has already stopped.
 func (s *Store) begin(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -307,7 +317,7 @@ func (s *Store) begin(f func()) {
 	}
 }
 
-// Sweep has Run look now whether sets are still needed. A nil Store does nothing.
+// Sweep makes Run check now whether its sets are still needed. It does nothing on a nil Store.
 func (s *Store) Sweep() {
 	if s == nil {
 		return
@@ -318,7 +328,8 @@ func (s *Store) Sweep() {
 	}
 }
 
-// sweep deletes a set if no home needs it. Homes that are silent are not asked, and it adds those that do not answer.
+// sweep deletes a set if no home needs it. It does not query the homes marked in silent, and marks any home that fails
+// to respond.
 func (s *Store) sweep(ctx context.Context, name string, silent map[string]bool) {
 	s.mu.Lock()
 	of := s.sets[name]
@@ -336,9 +347,9 @@ func (s *Store) sweep(ctx context.Context, name string, silent map[string]bool) 
 	needed := s.Needs(name)
 	s.mu.Lock()
 	for home, offered := range over {
-		if of.homes[home] == offered && of.offers == 0 { // else it has offered the set again
+		if of.homes[home] == offered && of.offers == 0 { // otherwise the home has offered the set again
 			delete(of.homes, home)
-			_ = os.Remove(filepath.Join(s.folder(name), homePrefix+home)) // else the next process asks again
+			_ = os.Remove(filepath.Join(s.folder(name), homePrefix+home)) // on failure, the next process asks again
 		}
 	}
 	if needed || len(of.homes) > 0 || ctx.Err() != nil {
@@ -346,11 +357,11 @@ func (s *Store) sweep(ctx context.Context, name string, silent map[string]bool) 
 		return
 	}
 	delete(s.sets, name)
-	gone := s.folder(name + ".gone") // the next process takes that for a set without a home
+	gone := s.folder(name + ".gone") // after a crash, the next process deletes this as a set without a home
 	err := os.Rename(s.folder(name), gone)
 	s.mu.Unlock()
 	if err = errors.Join(err, os.RemoveAll(gone)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.Log.Warn("copies of a job's files are not needed any more, and cannot be deleted", "dir", gone, "err", err)
+		s.Log.Warn("cannot delete replicas of job files that are no longer needed", "dir", gone, "err", err)
 	}
 	s.Changed()
 }

@@ -17,12 +17,12 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Protocol carries one question about a set, in frames of MessagePack:
+// Protocol identifies the streams that each carry one request about a set, in MessagePack frames:
 //
-//	offer   question with parts; answer with those that the member lacks; their contents; answer
-//	fetch   question with parts; answer with those that the member lacks; the contents of the others
-//	need    question; answer whether the asked node is a home that needs the set
-//	sweep   question; answer. The member asks its homes soon
+//	offer   request with parts; response with the parts that the member lacks; their content; final response
+//	fetch   request with parts; response with the parts that the member lacks; the content of the rest
+//	need    request; response that reports whether the receiver is a home that needs the set
+//	sweep   request; response. The member soon checks with its homes
 const Protocol = "/filch/parts/1"
 
 const (
@@ -33,14 +33,14 @@ const (
 )
 
 const (
-	batch     = 256      // parts of a question
+	batch     = 256      // parts per request
 	maxFrame  = 64 << 10 // bytes
-	maxServed = 64       // questions at once
-	maxName   = 64       // bytes of a set's name
+	maxServed = 64       // requests served concurrently
+	maxName   = 64       // bytes in a set's name
 
-	patience  = 5 * time.Second // for an answer without contents
-	maxStall  = 2 * time.Minute // in which no byte moves: a slow disk syncs a large part
-	serveTime = 48 * time.Hour  // for one question, however slow the line is
+	patience  = 5 * time.Second // timeout for a request that transfers no content
+	maxStall  = 2 * time.Minute // idle timeout; long enough for a slow disk to sync a large part
+	serveTime = 48 * time.Hour  // timeout for serving a request, generous enough for slow links
 )
 
 type question struct {
@@ -51,7 +51,7 @@ type question struct {
 
 type answer struct {
 	Lacks   []Part `msgpack:"l,omitempty"`
-	Count   int    `msgpack:"c,omitempty"` // parts that the member has of the set
+	Count   int    `msgpack:"c,omitempty"` // how many parts of the set the member has
 	Needs   bool   `msgpack:"n,omitempty"`
 	Refused string `msgpack:"e,omitempty"`
 }
@@ -62,7 +62,7 @@ type talk struct {
 	stalled *time.Timer
 }
 
-// newTalk watches a stream. The caller stops stalled.
+// newTalk starts the idle timer for a stream. The caller must stop the timer in the field stalled.
 func newTalk(s steal.Stream) *talk { return &talk{s, time.AfterFunc(maxStall, func() { s.Reset() })} }
 
 func (t *talk) Read(b []byte) (int, error) {
@@ -91,15 +91,15 @@ func (t *talk) receive(v any) error {
 	return decode(b, v)
 }
 
-// decode reads a frame. It takes no memory for lists that are longer than the frame.
+// decode decodes a frame. It validates the frame first, so that a bogus list length cannot cause a large allocation.
 func decode(b []byte, v any) error {
 	if rest, ok := pack.Skip(b, pack.MaxDepth); !ok || len(rest) > 0 {
-		return errors.New("a frame is malformed")
+		return errors.New("another node sent a malformed message about a job's replicated files")
 	}
 	return msgpack.Unmarshal(b, v)
 }
 
-// answer reads one. A refusal is an error.
+// answer reads a response. It returns a refusal as an error.
 func (t *talk) answer() (a answer, err error) {
 	if err = t.receive(&a); err == nil && a.Refused != "" {
 		err = errors.New(a.Refused)
@@ -107,7 +107,7 @@ func (t *talk) answer() (a answer, err error) {
 	return a, err
 }
 
-// ask puts a question to a member, and has then go on with the first answer.
+// ask sends a request to a member, and calls then with the first response to continue the exchange.
 func (s *Store) ask(ctx context.Context, member string, q question, then func(*talk, answer) error) error {
 	err := steal.Ask(ctx, s.Network, core.PeerID(member), Protocol, func(stream steal.Stream) error {
 		t := newTalk(stream)
@@ -122,12 +122,12 @@ func (s *Store) ask(ctx context.Context, member string, q question, then func(*t
 		return then(t, a)
 	})
 	if err != nil && strings.Contains(err.Error(), "protocols not supported") {
-		return errors.New("it runs an earlier release, which keeps no files of jobs: upgrade it, or leave it out with --avoid")
+		return errors.New("the node runs an older release of filch, which cannot store job files: upgrade it, or exclude it with --avoid")
 	}
 	return err
 }
 
-// askBriefly is ask for a question without contents.
+// askBriefly is like ask, with a short timeout, for a request that transfers no content.
 func (s *Store) askBriefly(ctx context.Context, member string, q question) (a answer, err error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -135,7 +135,7 @@ func (s *Store) askBriefly(ctx context.Context, member string, q question) (a an
 	return a, err
 }
 
-// serve answers questions of members until ctx is done.
+// serve handles requests from members until ctx is done.
 func (s *Store) serve(ctx context.Context) {
 	steal.Serve(ctx, s.Network, Protocol, maxServed, serveTime, func(_ context.Context, from core.PeerID, stream steal.Stream) error {
 		t := newTalk(stream)
@@ -146,7 +146,7 @@ func (s *Store) serve(ctx context.Context) {
 		}
 		switch {
 		case !q.isSound():
-			return t.send(answer{Refused: "the question is malformed"})
+			return t.send(answer{Refused: "the request is malformed"})
 		case q.Kind == asksOffer:
 			a, err := s.takeOffer(t, string(from), &q)
 			if err != nil {
@@ -166,7 +166,8 @@ func (s *Store) serve(ctx context.Context) {
 	})
 }
 
-// isSound reports whether a question is within the limits, and its set has a name of capitals and digits, which is safe as that of a folder.
+// isSound reports whether a request is within the limits. The set's name may contain only capital letters and digits,
+// so that it is safe as a directory name.
 func (q *question) isSound() bool {
 	odd := func(r rune) bool { return (r < 'A' || r > 'Z') && (r < '0' || r > '9') }
 	return q.Set != "" && len(q.Set) <= maxName && !strings.ContainsFunc(q.Set, odd) && len(q.Parts) <= batch &&
@@ -177,10 +178,10 @@ func without(all, some []Part) []Part {
 	return slices.DeleteFunc(slices.Clone(all), func(p Part) bool { return slices.Contains(some, p) })
 }
 
-// takeOffer keeps what a home offers, and returns the last answer.
+// takeOffer stores the parts that a home offers, and returns the final response.
 func (s *Store) takeOffer(t *talk, home string, q *question) (a answer, err error) {
 	if !s.Accepts {
-		return a, errors.New("it accepts no commands, and so keeps no files for others")
+		return a, errors.New("the node does not accept commands from other nodes, so it does not store their files")
 	}
 	done, err := s.keepFor(q.Set, home)
 	if err != nil {
@@ -200,7 +201,7 @@ func (s *Store) takeOffer(t *talk, home string, q *question) (a answer, err erro
 	return answer{Count: len(s.set(q.Set).parts)}, err
 }
 
-// sendAll writes the contents of parts, one after the other.
+// sendAll writes the content of the parts back to back.
 func (s *Store) sendAll(to io.Writer, set string, all []Part) error {
 	w := bufio.NewWriterSize(to, copyAtOnce)
 	for _, p := range all {
@@ -211,7 +212,8 @@ func (s *Store) sendAll(to io.Writer, set string, all []Part) error {
 	return w.Flush()
 }
 
-// receiveAll keeps what sendAll has written. It goes on behind a part that it cannot keep, and returns the first error.
+// receiveAll stores the parts that sendAll has written. It continues after a part that it cannot store, and returns the
+// first error.
 func (s *Store) receiveAll(r io.Reader, set string, all []Part) (first error) {
 	if len(all) == 0 {
 		return nil
@@ -233,10 +235,11 @@ func (s *Store) receiveAll(r io.Reader, set string, all []Part) (first error) {
 	return errors.Join(first, s.sync(set))
 }
 
-// ErrNone is the error of Gather if all members have answered, and no node has any of the parts.
-var ErrNone = errors.New("they are at no node that answers")
+// ErrNone is returned by Gather if all members have responded and no node has any of the parts.
+var ErrNone = errors.New("no reachable node has the job's files")
 
-// Gather has all these parts be here, undamaged: it fetches what is missing from members. Config.Needs reports the set meanwhile.
+// Gather ensures that all the given parts are stored locally and intact, fetching missing or damaged parts from
+// members. Config.Needs must report the set during the call.
 func (s *Store) Gather(ctx context.Context, set string, all []Part, members []string) error {
 	s.dropDamaged(set, all)
 	lacked, bytes := s.lacks(set, all)
@@ -262,7 +265,7 @@ func (s *Store) Gather(ctx context.Context, set string, all []Part, members []st
 		return ErrNone
 	}
 	if len(lacked) > 0 {
-		return fmt.Errorf("%d of their %d parts are at no node that answers%s", len(lacked), len(all), strings.Join(slices.Compact(why), ""))
+		return fmt.Errorf("some of the job's files are unavailable: %d of the %d parts of their stored copy are not on any reachable node%s", len(lacked), len(all), strings.Join(slices.Compact(why), ""))
 	}
 	return nil
 }

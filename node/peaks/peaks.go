@@ -1,10 +1,12 @@
-// Package peaks remembers how much memory programs have used, so that a command can request what it probably needs.
+// Package peaks records the peak memory use of programs, so that a command can request the amount it probably needs.
 //
-// The unit is a program: what its commands have used before says more than any input. The last measurements of each program count, and of
-// these the 95th percentile: a request that one command in twenty exceeds costs less than one that keeps room for the largest ever seen.
+// Measurements are kept per program, because a program's earlier commands predict its use better than any input does.
+// The estimate is the 95th percentile of the program's latest measurements. A request that one command in twenty
+// exceeds costs less than always reserving the largest peak ever seen.
 //
-// The file is text, a program and its peaks in bytes per line, the oldest first. A node and the runs of its user share it. There is no lock: of two processes that save at
-// the same instant one may lose measurements, and later ones replace them.
+// The file is text. Each line holds a program and its peaks in bytes, oldest first. A node and its user's runs share
+// the file without a lock. If two processes save simultaneously, one may lose its measurements, which later
+// measurements make up for.
 package peaks
 
 import (
@@ -23,10 +25,10 @@ import (
 )
 
 const (
-	maxPeaks    = 100  // of a program
-	maxPrograms = 1000 // those that were measured last stay
+	maxPeaks    = 100  // per program
+	maxPrograms = 1000 // the most recently measured programs are kept
 	maxFile     = 4 << 20
-	maxFresh    = 10_000 // measurements that are not saved
+	maxFresh    = 10_000 // unsaved measurements
 
 	// saveEvery is how often Add saves.
 	saveEvery = time.Minute
@@ -35,12 +37,13 @@ const (
 // FileName is the usual name of the file in the data directory of a node.
 const FileName = "peaks"
 
-// Peaks are measurements of one process, and the file that keeps them. A nil *Peaks knows and keeps nothing. All methods may be called concurrently.
+// Peaks holds one process's measurements and the file that stores them. A nil *Peaks is valid, and records and returns
+// nothing. All methods may be called concurrently.
 type Peaks struct {
 	path string
 
-	mu    sync.Mutex // guards the rest
-	fresh []peak     // not in the file yet
+	mu    sync.Mutex // guards the fields below
+	fresh []peak     // not yet saved
 	saved time.Time
 }
 
@@ -49,32 +52,33 @@ type peak struct {
 	bytes   int64
 }
 
-// At returns the measurements that the file at path keeps. The file, and its directory, need not exist.
+// At returns the measurements stored in the file at path. Neither the file nor its directory needs to exist.
 func At(path string) *Peaks { return &Peaks{path: path, saved: time.Now()} }
 
-// Add records the peak of a command, in bytes. 0 is not known, and left out. About once a minute it saves.
+// Add records a command's peak memory use in bytes. It ignores 0, which means unknown. It saves the measurements about
+// once a minute.
 func (p *Peaks) Add(program string, bytes int64) {
 	if p == nil || bytes <= 0 || program == "" || strings.ContainsAny(program, "\t\n") {
 		return
 	}
 	p.mu.Lock()
-	if len(p.fresh) >= maxFresh { // the disk is full
+	if len(p.fresh) >= maxFresh { // saving keeps failing, as on a full disk
 		p.fresh = p.fresh[maxFresh/2:]
 	}
 	p.fresh = append(p.fresh, peak{program, bytes})
 	due := time.Since(p.saved) >= saveEvery
 	p.mu.Unlock()
 	if due {
-		_ = p.Save() // the next one tries again
+		_ = p.Save() // a later Save retries
 	}
 }
 
-// Request returns the 95th percentile of a program's peaks in bytes; 0: none is known.
+// Request returns the 95th percentile of a program's peaks in bytes, or 0 if none are known.
 func (p *Peaks) Request(program string) int64 {
 	if p == nil {
 		return 0
 	}
-	all, _ := read(p.path) // without the file there are those of this process
+	all, _ := read(p.path) // without the file, only this process's measurements count
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	known := slices.Clone(all[program])
@@ -91,11 +95,12 @@ func (p *Peaks) Request(program string) int64 {
 	return known[(len(known)*percent+99)/100-1]
 }
 
-// maxGrow is how often a command starts again with twice its memory.
+// maxGrow is how many times a command may be restarted with twice its memory.
 const maxGrow = 4
 
-// Give has a command request as much memory as 95 of 100 of its program have used, and lets it use twice that. grow is for proc.Command. Of a program that was
-// never measured the command requests what r says.
+// Give sets the memory request in r to the 95th percentile of the program's peaks, and the limit to twice that. The
+// result is the number of restarts with more memory to allow in proc.Command. If the program has never been measured,
+// Give leaves r unchanged and returns 0.
 func (p *Peaks) Give(r *task.Resources, program string) (grow int) {
 	most := p.Request(program)
 	if most == 0 {
@@ -135,13 +140,13 @@ func (p *Peaks) Save() error {
 		err = durable.Replace(p.path, strings.NewReader(b.String()))
 	}
 	if err != nil {
-		return fmt.Errorf("keep measured memory: %w", err)
+		return fmt.Errorf("cannot save the measured memory use of commands: %w", err)
 	}
 	p.fresh = nil
 	return nil
 }
 
-// read returns what a file has, and its programs in order. What it cannot read it leaves out.
+// read returns the peaks in a file, and its programs in order. It skips anything that it cannot read.
 func read(path string) (all map[string][]int64, order []string) {
 	info, err := os.Stat(path)
 	if err != nil || info.Size() > maxFile || info.Mode().Type() != fs.FileMode(0) {

@@ -17,28 +17,31 @@ import (
 )
 
 const (
-	// dialPatience is how long a member may take to accept a stream.
+	// dialPatience is the timeout for opening a stream to a member.
 	dialPatience = 10 * time.Second
 
-	// stored is how many pieces are checked and written while the next ones arrive. Each takes PieceSize of memory.
+	// stored is the number of pieces that may be in memory while they are received, verified and written. Each takes up
+	// to PieceSize bytes.
 	stored = 3
 
-	// idleRounds is how often all members are asked in vain before a fetch fails.
+	// idleRounds is the number of rounds over all members without progress after which a fetch fails.
 	idleRounds = 2
 )
 
-// A Member may have a file.
+// A Member is a node that may have a file.
 type Member struct{ ID, Name string }
 
-// A flight is a fetch that several callers wait for.
+// A flight is a fetch in progress, which several callers may wait for.
 type flight struct {
 	key  Key
-	done chan struct{} // closed at the end
-	err  error         // written before
+	done chan struct{} // closed when the fetch ends
+	err  error         // set before done is closed
 }
 
-// Fetch brings a file into the store, and returns when all of it is here. It asks the members that from returns in their order, and calls from only if something is missing. The pieces stay until the caller releases the
-// Pin. The error is a *store.FullError if there is no room, the context's cause, or names each member with the reason why it did not send the file.
+// Fetch copies a file into the store, and returns when it is complete. It calls from only if pieces are missing, and
+// tries the returned members in order. The pieces stay in the store until the caller releases the Pin. The error is a
+// *store.FullError if there is no room, the context's cause, or a list of the reasons why each member did not send the
+// file.
 func (x *Exchange) Fetch(ctx context.Context, key Key, f store.File, from func() []Member) (*store.Pin, error) {
 	s, err := x.store()
 	if err != nil {
@@ -59,7 +62,8 @@ func (x *Exchange) Fetch(ctx context.Context, key Key, f store.File, from func()
 	return pin, nil
 }
 
-// together calls fetch, or waits for the caller that does it for the same file already. nil is no promise: that caller may have given up.
+// together calls fetch, or waits for another caller that is already fetching f. A nil result does not guarantee that
+// the file is complete, because that caller may have given up.
 func (x *Exchange) together(ctx context.Context, key Key, f store.File, fetch func() error) error {
 	all := sha256.New()
 	for _, h := range f.Pieces {
@@ -77,7 +81,7 @@ func (x *Exchange) together(ctx context.Context, key Key, f store.File, fetch fu
 		select {
 		case <-other.done:
 			if other.key != key {
-				return nil // other members may have the file under this key
+				return nil // retry, because other members may share the file under this key
 			}
 			return other.err
 		case <-ctx.Done():
@@ -134,7 +138,7 @@ func (x *Exchange) fetch(ctx context.Context, s *store.Store, key Key, f store.F
 	if len(all) == 0 {
 		return errors.New("no other node has the file")
 	}
-	return fmt.Errorf("no node sends the file: %s", strings.Join(all, "; "))
+	return fmt.Errorf("no node could send the file: %s", strings.Join(all, "; "))
 }
 
 // wanted returns each missing piece once.
@@ -146,10 +150,10 @@ func wanted(s *store.Store, f store.File) []store.Piece {
 	})
 }
 
-// A localError is none of the member's: to ask the next one is in vain.
+// A localError is a failure on this node, so trying the next member would not help.
 type localError struct{ error }
 
-// take fetches from one member what it has of the pieces. The error is why a piece is still missing.
+// take fetches the given pieces from one member, as far as it has them. An error explains why a piece is still missing.
 func (x *Exchange) take(ctx context.Context, s *store.Store, key Key, member string, pieces []store.Piece) error {
 	dialled, cancel := context.WithTimeout(ctx, dialPatience)
 	stream, err := x.dial(dialled, member)
@@ -166,14 +170,15 @@ func (x *Exchange) take(ctx context.Context, s *store.Store, key Key, member str
 		for _, piece := range pieces {
 			ask = append(ask, piece.Hash[:]...)
 		}
-		if _, err := stream.Write(ask); err == nil { // without a deadline: the member reads on when it has sent
+		// No deadline applies, because the member reads further hashes only after sending the earlier pieces.
+		if _, err := stream.Write(ask); err == nil {
 			_ = stream.CloseWrite()
 		}
 	})
 	return x.receive(s, &patient{stream: stream}, pieces)
 }
 
-// receive reads the answers. Pieces are stored while the next ones arrive.
+// receive reads the member's responses, and stores each piece while the next pieces arrive.
 func (x *Exchange) receive(s *store.Store, r io.Reader, pieces []store.Piece) error {
 	free := make(chan []byte, stored)
 	for range stored {
@@ -221,12 +226,12 @@ func (x *Exchange) receive(s *store.Store, r io.Reader, pieces []store.Piece) er
 	return refused
 }
 
-// A refusal is why a member does not send a piece.
+// A refusal is a member's reason for not sending a piece.
 type refusal struct{ why string }
 
 func (r *refusal) Error() string { return r.why }
 
-// read returns the answer for one piece, in buf if it has room.
+// read reads the response for one piece. It reuses buf if that is large enough.
 func read(r io.Reader, buf []byte, size int64) ([]byte, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -251,13 +256,13 @@ func read(r io.Reader, buf []byte, size int64) ([]byte, error) {
 	return buf, &refusal{string(why)}
 }
 
-// ended gives the early end of a stream a text for people.
+// ended replaces the errors for a truncated or stalled stream with messages for users.
 func ended(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return errors.New("it has ended the transfer")
+		return errors.New("the sending node aborted the transfer")
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		return fmt.Errorf("it was silent for %v", patience)
+		return fmt.Errorf("the other node sent nothing for %v", patience)
 	}
 	return err
 }

@@ -171,7 +171,7 @@ func TestOnlyTheKeyOpensAFile(t *testing.T) {
 		}
 		all[0].Share(Key{9}, other.File, nil)
 		for _, key := range []Key{{}, {9}} {
-			if _, err := all[1].Fetch(t.Context(), key, f, called("a")); err == nil || err.Error() != "no node sends the file: na: it does not have the file" {
+			if _, err := all[1].Fetch(t.Context(), key, f, called("a")); err == nil || err.Error() != "no node could send the file: na: the node does not have the requested file" {
 				t.Errorf("key %v: %v", key, err)
 			}
 		}
@@ -224,7 +224,7 @@ func TestNoMemberHasTheFile(t *testing.T) {
 		all[0].Share(secret, f, func(int) (io.ReadCloser, error) { return nil, errors.New("/data/in: the file has changed") })
 		all[1].net.HandleStreams("/pieces", func(s gossip.Stream) {})
 		_, err := all[2].Fetch(t.Context(), secret, f, called("ab"))
-		if err == nil || err.Error() != "no node sends the file: na: /data/in: the file has changed; nb: it was silent for 20s" {
+		if err == nil || err.Error() != "no node could send the file: na: /data/in: the file has changed; nb: the other node sent nothing for 20s" {
 			t.Error(err)
 		}
 		if _, err := all[2].Fetch(t.Context(), secret, f, called("")); err == nil || err.Error() != "no other node has the file" {

@@ -18,52 +18,54 @@ import (
 // A Key is the secret under which a file is shared.
 type Key [16]byte
 
-// A Source opens piece number i of a file that is not in the store. The pieces are checked where they arrive.
+// A Source opens piece i of a file that is not in the store. It need not verify the piece, because the receiver does.
 type Source func(i int) (io.ReadCloser, error)
 
-// An Exchange gives pieces to other members, and fetches pieces from them. Make one with New. Its methods may be called concurrently.
+// An Exchange serves pieces to other members and fetches pieces from them. Create it with New. Its methods may be
+// called concurrently.
 type Exchange struct {
 	store func() (*store.Store, error)
 	dial  func(ctx context.Context, member string) (gossip.Stream, error)
 
-	mu      sync.Mutex // guards the rest
+	mu      sync.Mutex // guards the maps and the list
 	shares  map[Key]*share
-	fetched list.List // the Key of each share that Fetch has made, the one that was fetched from first the longest time ago
+	fetched list.List // keys that only Fetch has shared, least recently fetched first
 	flights map[store.Hash]*flight
 
 	sent, received atomic.Uint64 // bytes of pieces
 }
 
-// New returns an Exchange. open returns the store of this process, and opens it when it is first called. dial opens a stream on which the member calls Serve.
+// New returns an Exchange. open returns this process's store, and may open it on the first call. dial opens a stream
+// that the member passes to Serve.
 func New(open func() (*store.Store, error), dial func(ctx context.Context, member string) (gossip.Stream, error)) *Exchange {
 	return &Exchange{store: open, dial: dial, shares: make(map[Key]*share), flights: make(map[store.Hash]*flight)}
 }
 
-// A share is what members may read under a key.
+// A share is the set of pieces that members may read with one key.
 type share struct {
 	pieces map[store.Hash]sharedPiece
-	place  *list.Element // in Exchange.fetched; nil: Share was called for the key
+	place  *list.Element // its element in Exchange.fetched; nil if Share was called for the key
 }
 
-// A sharedPiece is in the store if it has no source.
+// A sharedPiece is read from its Source, or from the store if it has none.
 type sharedPiece struct {
 	store.Piece
 	from Source
 }
 
 const (
-	// mostFetched is how many keys stay shared that this process has only fetched under.
+	// mostFetched is the maximum number of keys that stay shared merely because this process has fetched with them.
 	mostFetched = 1000
 
-	// patience is how long the other side of a stream may be silent, or not read.
+	// patience is how long the other side of a stream may stall while sending or reading.
 	patience = 20 * time.Second
 
-	// maxReason bounds the text with which a member refuses a piece, bytes.
+	// maxReason is the maximum length in bytes of a member's reason for refusing a piece.
 	maxReason = 500
 )
 
-// Share lets members that know key read a file, until Unshare. The pieces come from the given Source, or, if it is nil, from the store: the caller pins them there. A key
-// may have several files.
+// Share lets members that know key read a file, until Unshare is called. The pieces are read from the given Source or,
+// if it is nil, from the store, where the caller must pin them. Several files may share a key.
 func (x *Exchange) Share(key Key, f store.File, from Source) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -75,7 +77,8 @@ func (x *Exchange) Share(key Key, f store.File, from Source) {
 	s.add(f, from)
 }
 
-// shareFetched is Share for a file that is being fetched. The oldest of such keys is forgotten if there are many.
+// shareFetched is like Share for a file that is being fetched. If there are more than mostFetched such keys, it drops
+// the least recently used.
 func (x *Exchange) shareFetched(key Key, f store.File) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -93,7 +96,7 @@ func (x *Exchange) shareFetched(key Key, f store.File) {
 	}
 }
 
-// shareOf returns the share of a key, a new one if there is none. x.mu is held.
+// shareOf returns the share for key, creating it if necessary. x.mu must be held.
 func (x *Exchange) shareOf(key Key) *share {
 	s := x.shares[key]
 	if s == nil {
@@ -103,7 +106,7 @@ func (x *Exchange) shareOf(key Key) *share {
 	return s
 }
 
-// add keeps the source that a piece has already.
+// add adds the pieces of f to the share. A piece that is already shared keeps its source.
 func (s *share) add(f store.File, from Source) {
 	for i, h := range f.Pieces {
 		if _, known := s.pieces[h]; !known {
@@ -112,7 +115,7 @@ func (s *share) add(f store.File, from Source) {
 	}
 }
 
-// Unshare ends what Share and Fetch began: members get nothing more under key.
+// Unshare stops serving all files that Share or Fetch has shared under key.
 func (x *Exchange) Unshare(key Key) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -122,7 +125,7 @@ func (x *Exchange) Unshare(key Key) {
 	delete(x.shares, key)
 }
 
-var errNotShared = errors.New("it does not have the file")
+var errNotShared = errors.New("the node does not have the requested file")
 
 // open returns a piece that is shared under key.
 func (x *Exchange) open(key Key, h store.Hash) (io.ReadCloser, int64, error) {
@@ -146,12 +149,12 @@ func (x *Exchange) open(key Key, h store.Hash) (io.ReadCloser, int64, error) {
 	}
 	r, err := s.OpenPiece(h)
 	if err != nil {
-		return nil, 0, errNotShared // not yet, or not any more
+		return nil, 0, errNotShared // not fetched yet, or already evicted
 	}
 	return r, p.Size, nil
 }
 
-// Serve answers a member that fetches, until it has all it has asked for, and ends the stream.
+// Serve sends the pieces that a fetching member requests on s, and then closes the stream.
 func (x *Exchange) Serve(s gossip.Stream) {
 	if err := x.serve(s); err != nil {
 		s.Reset()
@@ -180,7 +183,7 @@ func (x *Exchange) serve(s gossip.Stream) error {
 	}
 }
 
-// send answers for one piece. An error ends the stream.
+// send writes the response for one piece. An error aborts the stream.
 func (x *Exchange) send(to io.Writer, key Key, h store.Hash, buf []byte) error {
 	r, size, err := x.open(key, h)
 	if err != nil {
@@ -197,15 +200,16 @@ func (x *Exchange) send(to io.Writer, key Key, h store.Hash, buf []byte) error {
 	n, err := io.CopyBuffer(to, io.LimitReader(r, size), buf)
 	x.sent.Add(uint64(n))
 	if err == nil && n < size {
-		err = fmt.Errorf("piece %v has %d bytes in place of %d: %w", h, n, size, io.ErrUnexpectedEOF)
+		err = fmt.Errorf("file chunk %v has %d bytes instead of %d: %w", h, n, size, io.ErrUnexpectedEOF)
 	}
 	return err
 }
 
-// Traffic returns how many bytes of pieces this process has sent to others, and received.
+// Traffic returns the number of bytes of pieces that this process has sent and received.
 func (x *Exchange) Traffic() (sent, received uint64) { return x.sent.Load(), x.received.Load() }
 
-// A patient stream ends with os.ErrDeadlineExceeded when the other side is silent, or does not read, for about as long as patience.
+// A patient wraps a stream with an idle timeout. Its methods fail with os.ErrDeadlineExceeded if the other side does
+// not send, or does not read, for about patience.
 type patient struct {
 	stream      gossip.Stream
 	read, write time.Time // deadlines
@@ -227,7 +231,7 @@ func (p *patient) Write(b []byte) (int, error) {
 	return p.stream.Write(b)
 }
 
-// late moves a deadline, if it was not moved just before.
+// late extends a deadline to patience from now and reports true, unless the deadline was extended recently.
 func late(deadline *time.Time) bool {
 	now := time.Now()
 	if deadline.Sub(now) > patience*3/4 {

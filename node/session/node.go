@@ -56,7 +56,7 @@ func (d *Desk) Serve(ctx context.Context, conn net.Conn) error {
 	}
 	f, err := readFrame(r)
 	if err != nil || f.kind != frameOpen {
-		return fmt.Errorf("a run did not open its job: %w", errors.Join(err, errFrame))
+		return fmt.Errorf("a \"filch run\" process connected but did not start a job: %w", errors.Join(err, errFrame))
 	}
 	terms, err := f.terms()
 	if err != nil {
@@ -112,7 +112,7 @@ func (d *Desk) open(ctx context.Context, f *frame, terms core.Terms, v *visitor)
 			return d.Table.Adopt(id, terms, past.Tasks, past.Out, v)
 		}
 	}
-	return nil, fmt.Errorf("a run comes back with job %d.%d, which is of no earlier process of this node", past.Job>>32, uint32(past.Job))
+	return nil, fmt.Errorf("a \"filch run\" process reconnected to resume job %d.%d, but this node has no record of that job", past.Job>>32, uint32(past.Job))
 }
 
 // A visitor is a run, as the node sees it. It is the home.Owner of the run's job.
@@ -169,7 +169,7 @@ func (v *visitor) read(ctx context.Context, r *bufio.Reader, s *home.Stream, par
 		switch f.kind {
 		case frameAdd:
 			if f.n[0] > maxTask || f.n[1] > maxTask || n+f.n[0]+f.n[1] > maxTask {
-				return fmt.Errorf("%w: a job of more than %d tasks", errFrame, uint64(maxTask))
+				return fmt.Errorf("%w: the job has more than %d tasks", errFrame, uint64(maxTask))
 			}
 			n += f.n[0] + f.n[1]
 			err = s.Add(f.n[0], f.n[1])
@@ -187,9 +187,11 @@ func (v *visitor) read(ctx context.Context, r *bufio.Reader, s *home.Stream, par
 			v.mu.Unlock()
 		case frameKept:
 			err = s.Kept(min(f.n[0], maxTask))
+		case frameRerun:
+			err = s.Rerun(f.discarded(), f.text[1])
 		case frameReads:
 			if f.n[0] > f.n[1] || f.n[1] > maxTask {
-				return fmt.Errorf("%w: files of tasks from %d to %d", errFrame, f.n[0], f.n[1])
+				return fmt.Errorf("%w: a list of input files refers to the invalid task range %d to %d", errFrame, f.n[0], f.n[1])
 			}
 			err = s.Reads([]core.Files{{Span: core.Span{Lo: f.n[0], Hi: f.n[1]}, Bytes: int64(min(f.n[2], 1<<62)), At: splitPeers(f.text[0])}})
 		case framePause:
@@ -200,7 +202,7 @@ func (v *visitor) read(ctx context.Context, r *bufio.Reader, s *home.Stream, par
 		case framePing:
 			v.send(f)
 		default:
-			return fmt.Errorf("%w: a run sends a frame of kind %d", errFrame, f.kind)
+			return fmt.Errorf("%w: the node did not expect a message of type %d", errFrame, f.kind)
 		}
 		if err != nil {
 			return err
@@ -268,16 +270,22 @@ func (v *visitor) Start(r core.Run, end func(steal.End)) {
 	v.put(frame{kind: frameStart, n: [5]uint64{r.Piece.Lo, uint64(r.Fails)}})
 }
 
-// Order implements home.Owner.
+// Order implements home.Owner. It does not pass on the halts that follow when the session cancels its own job, because
+// the run lets its commands finish even if it loses this node.
 func (v *visitor) Order(index uint64, o steal.Order) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if o == steal.Halt && v.over {
+		return
+	}
 	f := frame{kind: [...]kind{steal.Halt: frameHalt, steal.Freeze: frameFreeze, steal.Thaw: frameFreeze, steal.TakeBack: frameTake}[o]}
 	if f.n[0] = index; o == steal.Freeze {
 		f.n[1] = 1
 	}
-	v.send(f)
+	v.put(f)
 }
 
-var errSilent = errors.New("the run does not say what the task is")
+var errSilent = errors.New("the \"filch run\" process did not send the task's command line to the node")
 
 // Bodies implements home.Owner: it asks the run.
 func (v *visitor) Bodies(s core.Span, most int) ([][]byte, error) {
@@ -324,7 +332,7 @@ func splitBodies(text string) (all [][]byte, err error) {
 	for b := []byte(text); len(b) > 0; {
 		n, size := binary.Uvarint(b)
 		if size <= 0 || n > uint64(len(b)-size) {
-			return nil, fmt.Errorf("%w: a description of %d bytes", errFrame, n)
+			return nil, fmt.Errorf("%w: a task description of %d bytes is truncated or malformed", errFrame, n)
 		}
 		b = b[size:]
 		all = append(all, b[:n:n])
@@ -445,6 +453,9 @@ func (s *sending) append(b []byte) []byte {
 	for i := s.Piece.Lo; i < s.Piece.Hi; i++ {
 		f := frame{kind: frameOutcome, n: [5]uint64{i, uint64(s.State), uint64(uint32(s.Exit)), uint64(max(s.Ran, 0)), uint64(s.Fails)}}
 		f.text[0], f.text[1] = string(s.Host), s.Reason
+		if s.MayRerun {
+			f.n[4] |= mayRerun
+		}
 		if k := i - s.Piece.Lo; k < uint64(len(s.Values)) {
 			f.text[2] = string(s.Values[k])
 		}

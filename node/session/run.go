@@ -43,6 +43,8 @@ type Job struct {
 	shelf     proc.Shelf   // for outputs that the owner may keep for long
 	carries   bool         // the owner calls Kept
 
+	replies []byte // frames to send before the next read from conn; used only by the goroutine that reads
+
 	mu  sync.Mutex // guards buf, and writes
 	buf []byte
 }
@@ -79,7 +81,8 @@ func open(conn net.Conn, t core.Terms, header []byte, a About, p *Past, o Owner)
 	if p != nil {
 		f.n[2], f.n[3], f.text[5] = p.Job, p.Tasks, p.spans()
 	}
-	j := &Job{conn: conn, in: bufio.NewReaderSize(conn, partLen), owner: o, over: make(chan struct{}), next: time.NewTimer(pingEvery), carries: t.Carries}
+	j := &Job{conn: conn, owner: o, over: make(chan struct{}), next: time.NewTimer(pingEvery), carries: t.Carries}
+	j.in = bufio.NewReaderSize(replyingReader{j}, partLen)
 	err = j.send(f) // if it fails, so does reading
 	if p != nil {
 		if err == nil {
@@ -121,6 +124,12 @@ func (j *Job) Reads(all []core.Files) error {
 // Kept tells the node that the run has all of a task's outcome. The owner calls it for jobs on core.Terms with Carries, when the files are in their folder.
 func (j *Job) Kept(i uint64) { _ = j.send(frame{kind: frameKept, n: [5]uint64{i}}) } // a node that is gone does not need to know
 
+// Rerun is called instead of Kept to discard an outcome that has MayRerun set. The node then starts the task on this
+// machine. A node that is gone does not need to know.
+func (j *Job) Rerun(of *core.Commit, reason string) {
+	_ = j.send(frame{kind: frameRerun, n: [5]uint64{of.Piece.Lo, uint64(of.State), uint64(max(of.Ran, 0))}, text: [6]string{string(of.Host), reason}})
+}
+
 // Pause has no further task start. What peers run comes to its end.
 func (j *Job) Pause() error { return j.send(frame{kind: framePause}) }
 
@@ -138,17 +147,43 @@ func (j *Job) send(f frame) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.buf = f.append(j.buf[:0])
-	if err := j.conn.SetWriteDeadline(time.Now().Add(patience)); err != nil {
-		return err
-	}
-	_, err := j.conn.Write(j.buf)
-	if err != nil {
-		j.hangUp() // part of a frame may have left
-	}
+	err := j.write(j.buf)
 	if cap(j.buf) > partLen {
 		j.buf = nil
 	}
 	return err
+}
+
+// write sends encoded frames. The caller holds mu.
+func (j *Job) write(frames []byte) error {
+	if err := j.conn.SetWriteDeadline(time.Now().Add(patience)); err != nil {
+		return err
+	}
+	_, err := j.conn.Write(frames)
+	if err != nil {
+		j.hangUp() // part of a frame may have left
+	}
+	return err
+}
+
+// reply queues an answer to a frame of the node. The answers to all frames that arrived together leave with one write,
+// so the node wakes up once for them.
+func (j *Job) reply(f frame) { j.replies = f.append(j.replies) }
+
+// A replyingReader reads from a job's connection, and sends the queued replies first.
+type replyingReader struct{ job *Job }
+
+func (r replyingReader) Read(p []byte) (int, error) {
+	j := r.job
+	if len(j.replies) > 0 {
+		j.mu.Lock()
+		_ = j.write(j.replies) // a node that is gone does not need to know
+		j.mu.Unlock()
+		if j.replies = j.replies[:0]; cap(j.replies) > partLen {
+			j.replies = nil
+		}
+	}
+	return j.conn.Read(p)
 }
 
 // hangUp ends this side of the connection. The node ends its own when it has cancelled the job.
@@ -234,7 +269,7 @@ func (j *Job) obey(f *frame, arriving map[arrival]*proc.Spool) {
 		if err != nil {
 			all = nil
 		}
-		_ = j.send(frame{kind: frameTold, n: [5]uint64{i}, text: [6]string{joinBodies(all)}})
+		j.reply(frame{kind: frameTold, n: [5]uint64{i}, text: [6]string{joinBodies(all)}})
 	case frameOutput:
 		k := arrival{i, uint8(f.n[1])}
 		s := arriving[k]
@@ -246,7 +281,7 @@ func (j *Job) obey(f *frame, arriving map[arrival]*proc.Spool) {
 	case frameOutcome:
 		c := core.Commit{
 			Piece: core.Piece{Span: core.Span{Lo: i, Hi: i + 1}}, State: task.State(f.n[1]), Exit: int32(f.n[2]), Ran: time.Duration(f.n[3]), Fails: uint8(f.n[4]),
-			Host: core.PeerID(f.text[0]), Reason: f.text[1],
+			Host: core.PeerID(f.text[0]), Reason: f.text[1], MayRerun: f.n[4]&mayRerun != 0,
 		}
 		if f.text[2] != "" {
 			c.Values = [][]byte{[]byte(f.text[2])}
@@ -260,7 +295,7 @@ func (j *Job) obey(f *frame, arriving map[arrival]*proc.Spool) {
 		}
 		j.owner.Ended(c, outputs)
 		if !j.carries {
-			j.Kept(i)
+			j.reply(frame{kind: frameKept, n: [5]uint64{i}})
 		}
 	case frameIdle:
 		j.owner.Idle()
@@ -277,6 +312,9 @@ func (j *Job) obey(f *frame, arriving map[arrival]*proc.Spool) {
 
 // awaitFrame waits until a frame begins; false: none comes. A node that is silent for long is left: Left(false).
 func (j *Job) awaitFrame(r *bufio.Reader) bool {
+	if r.Buffered() > 0 {
+		return true
+	}
 	for silent := 0; ; silent++ {
 		if silent < 2 && j.conn.SetReadDeadline(time.Now().Add(patience)) != nil {
 			return false

@@ -9,6 +9,7 @@
 //	ended    run    task, state, exit code, time in nanoseconds, 1: it is to start again, 2: it could not start; why
 //	told     run    question; what the tasks are, or nothing. Question 0: a task that has failed, and its command
 //	kept     run    task: its outcome from a peer is safe here
+//	rerun    run    task, state, time; the node that ran it, why. In place of kept, after an outcome with mayRerun: it is discarded, and the task starts here
 //	reads    run    span, bytes; peers: each of the tasks, which may be yet to come, reads files of so many bytes, and these peers have them
 //	pause    run    no further task is to start. The node answers with idle when no peer has any
 //	cancel   run    the same, and what peers run ends. The node answers with stopped, and the peers that have not confirmed that
@@ -19,7 +20,7 @@
 //	take     node   task: its memory or devices are needed. End it, as cancelled, so that it starts again
 //	ask      node   question, span, bytes: what are the first of these tasks? No bytes: a user asks, and no peer gets the answer
 //	output   node   task, stream; a part of what it printed at a peer
-//	outcome  node   task, state, exit code, time, failures before; the node that ran it, why it failed, its value. Cancelled: it has none, and is the run's again
+//	outcome  node   task, state, exit code, time, failures before and mayRerun; the node that ran it, why it failed, its value. Cancelled: it has none, and is the run's again
 //	leaving  node   the node is about to end: it starts nothing more, and waits for what peers run
 //	ping     both   the node sends it back
 //
@@ -28,7 +29,7 @@
 //
 // # What a peer may have
 //
-// A peer cannot start a task before it has asked the run, by way of the node, what the task is. So the run knows which of its tasks may run
+// A peer cannot start a task before the node has asked the run what the task is. So the run knows which of its tasks may run
 // elsewhere: those that it has described. All others can start at another home at once, also while the node is only stopped. The described
 // ones can when a lease has passed since the node closed the connection: it closes its end only after it has cancelled the job, or by dying. If the
 // node is back before that, the run opens the old job once more for these tasks alone: peers that run them go on, and report to the node's new process.
@@ -47,6 +48,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/filchsched/filch/exec/task"
@@ -78,8 +80,13 @@ const (
 	frameReads
 	frameFreeze
 	frameTake
+	frameRerun
 	kinds
 )
+
+// mayRerun is added to the number of failures in frameOutcome if the node accepts frameRerun for the task. Runs of
+// earlier releases read only the lowest byte.
+const mayRerun = 1 << 8
 
 // A shape is how many numbers a frame of a kind has, and how long its texts may be.
 type shape struct {
@@ -100,6 +107,7 @@ var shapes = [kinds]shape{
 	frameEnded:   {5, []int{maxText}},
 	frameTold:    {1, []int{maxData}},
 	frameKept:    {1, nil},
+	frameRerun:   {3, []int{maxText, maxText}},
 	frameReads:   {3, []int{maxData}},
 	frameStart:   {2, nil},
 	frameHalt:    {1, nil},
@@ -145,7 +153,7 @@ func (f *frame) append(b []byte) []byte {
 	return b
 }
 
-var errFrame = errors.New("session: the other side does not speak this protocol")
+var errFrame = errors.New("protocol error between \"filch run\" and the node")
 
 // readFrame reads a frame. The error is io.EOF where the connection ends between frames.
 func readFrame(r *bufio.Reader) (f frame, err error) {
@@ -154,7 +162,7 @@ func readFrame(r *bufio.Reader) (f frame, err error) {
 		return f, err
 	}
 	if f.kind = kind(k); f.kind == 0 || f.kind >= kinds {
-		return f, fmt.Errorf("%w: a frame of kind %d", errFrame, k)
+		return f, fmt.Errorf("%w: the message type %d is unknown", errFrame, k)
 	}
 	s := &shapes[f.kind]
 	for i := range s.numbers {
@@ -173,14 +181,14 @@ func readFrame(r *bufio.Reader) (f frame, err error) {
 func readText(r *bufio.Reader, most int) (string, error) {
 	n, err := binary.ReadUvarint(r)
 	if err != nil || n > uint64(most) {
-		return "", fmt.Errorf("%w: a text of %d bytes: %w", errFrame, n, err)
+		return "", fmt.Errorf("%w: a string of %d bytes is too long or cannot be read: %w", errFrame, n, err)
 	}
 	var text strings.Builder
 	if _, err := io.CopyN(&text, r, int64(n)); err != nil { // which takes memory for what comes, not for what was announced
 		return "", fmt.Errorf("%w: %w", errFrame, err)
 	}
 	if most == maxText && !utf8.ValidString(text.String()) {
-		return "", fmt.Errorf("%w: a text that is none", errFrame)
+		return "", fmt.Errorf("%w: a string is not valid UTF-8", errFrame)
 	}
 	return text.String(), nil
 }
@@ -227,14 +235,20 @@ func (f *frame) past() (*Past, error) {
 		lo, n := binary.Uvarint(b)
 		hi, m := binary.Uvarint(b[max(n, 0):])
 		if n <= 0 || m <= 0 || lo >= hi || hi > p.Tasks {
-			return nil, fmt.Errorf("%w: tasks from %d to %d of %d", errFrame, lo, hi, p.Tasks)
+			return nil, fmt.Errorf("%w: the task range %d to %d is invalid for a job of %d tasks", errFrame, lo, hi, p.Tasks)
 		}
 		p.Out, b = append(p.Out, core.Span{Lo: lo, Hi: hi}), b[n+m:]
 	}
 	if p.Tasks > maxTask || len(p.Out) == 0 {
-		return nil, fmt.Errorf("%w: %d tasks, none of them without an outcome", errFrame, p.Tasks)
+		return nil, fmt.Errorf("%w: cannot resume the job: either it has too many tasks (%d), or all of them have finished", errFrame, p.Tasks)
 	}
 	return p, nil
+}
+
+// discarded returns the outcome that a frameRerun discards, without its job.
+func (f *frame) discarded() core.Commit {
+	i := min(f.n[0], maxTask)
+	return core.Commit{Piece: core.Piece{Span: core.Span{Lo: i, Hi: i + 1}}, State: task.State(f.n[1]), Ran: time.Duration(min(f.n[2], 1<<62)), Host: core.PeerID(f.text[0])}
 }
 
 // openFrame is what opens a job on these terms. header is what its tasks have in common, for peers.
@@ -255,7 +269,7 @@ func (f *frame) terms() (t core.Terms, err error) {
 	}
 	here, cores := f.n[0], t.Needs.Cores
 	if t.Kind != task.KindProc || cores < 0 || cores > task.Count(most) || t.Needs.Memory < 0 || t.Nice < -nices || t.Nice >= nices || here == 0 || here > most || f.n[1] > 1 {
-		return t, fmt.Errorf("%w: a job of %v cores, %d bytes, nice value %d, %d at a time", errFrame, cores, t.Needs.Memory, t.Nice, here)
+		return t, fmt.Errorf("%w: the job's settings are invalid (%v cores, %d bytes of memory, nice value %d, %d tasks at a time)", errFrame, cores, t.Needs.Memory, t.Nice, here)
 	}
 	t.Here, t.Over, t.Receipts = uint32(here), f.n[1] == 1, true
 	return t, nil

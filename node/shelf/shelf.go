@@ -1,7 +1,9 @@
-// Package shelf stores values as a folder of small files in JSON, each with the version of its format and a checksum. A file is replaced whole, so a crash
-// leaves its old content or the new one, and damage to one file costs no other. A node keeps its history there.
+// Package shelf stores values in a directory of small JSON files, each with a format version and a checksum. A file is
+// replaced atomically, so a crash leaves either its old or its new content, and damage to one file does not affect the
+// rest. A node stores its history this way.
 //
-// Rejected: node/journal, which syncs each record before it counts and keeps 16 MiB in reserve. A history may lose its last seconds.
+// Package node/journal was rejected for this purpose, because it syncs every record and reserves 16 MiB, whereas a
+// history can afford to lose its last few seconds.
 package shelf
 
 import (
@@ -19,19 +21,20 @@ import (
 	"github.com/filchsched/filch/exec/durable"
 )
 
-// maxPage bounds what is read of a file, in bytes.
+// maxPage is the maximum number of bytes read from a file.
 const maxPage = 16 << 20
 
-// A Shelf is a folder that one process has to itself. Its methods must not be called concurrently.
+// A Shelf is a directory that one process uses exclusively. Its methods must not be called concurrently.
 type Shelf struct {
 	dir     string
 	version int
 }
 
-// At returns the shelf in a folder, which the first Write makes. version is that of the values' format, from 1 on.
+// At returns the shelf in dir, which the first Write creates. version is the format version of the values, starting at
+// 1.
 func At(dir string, version int) *Shelf { return &Shelf{dir, version} }
 
-// A Page is a file that was read. See Decode.
+// A Page is a file that Read has read. Use Decode to get its value.
 type Page struct {
 	Name, Path string
 
@@ -42,7 +45,7 @@ type Page struct {
 // file is the content of a page.
 type file struct {
 	Version int             `json:"version"`
-	Sum     uint32          `json:"crc32"` // of the page's name and Data
+	Sum     uint32          `json:"crc32"` // covers the page's name and Data
 	Data    json.RawMessage `json:"data"`
 }
 
@@ -50,8 +53,9 @@ func sumOf(name string, data []byte) uint32 {
 	return crc32.Update(crc32.ChecksumIEEE([]byte(name)), crc32.IEEETable, data)
 }
 
-// Read returns all pages, by name, and removes what a killed process has left unfinished. It fails if the folder cannot be read, or a page is of
-// a later version: the caller then writes nothing, which would overwrite it.
+// Read returns all pages, sorted by name, and removes temporary files that a killed process left behind. It fails if
+// the directory cannot be read or a page has a later version. The caller must then not write, since that could
+// overwrite such a page.
 func (s *Shelf) Read() (all []Page, err error) {
 	entries, err := os.ReadDir(s.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -60,7 +64,7 @@ func (s *Shelf) Read() (all []Page, err error) {
 	for _, e := range entries {
 		p := Page{Name: e.Name(), Path: filepath.Join(s.dir, e.Name())}
 		if strings.Contains(p.Name, durable.Unfinished) {
-			_ = os.Remove(p.Path) // what stays does no harm
+			_ = os.Remove(p.Path) // a leftover file is harmless
 			continue
 		}
 		if !e.Type().IsRegular() {
@@ -69,9 +73,9 @@ func (s *Shelf) Read() (all []Page, err error) {
 		var f file
 		switch p.err = readFile(p.Path, &f); {
 		case f.Version > s.version:
-			return nil, fmt.Errorf("%s has format %d, and this release reads up to %d; upgrade filch, or remove the folder", p.Path, f.Version, s.version)
+			return nil, fmt.Errorf("%s has format %d, but this version of filch reads only up to format %d; upgrade filch, or delete the directory", p.Path, f.Version, s.version)
 		case p.err == nil && f.Sum != sumOf(p.Name, f.Data):
-			p.err = errors.New("its checksum is wrong")
+			p.err = errors.New("the file is damaged: its checksum is wrong")
 		}
 		p.data = f.Data
 		all = append(all, p)
@@ -88,7 +92,7 @@ func readFile(path string, into any) error {
 	return json.NewDecoder(io.LimitReader(f, maxPage)).Decode(into)
 }
 
-// Decode returns the value of a page. If that is damaged it returns instead, and why.
+// Decode returns the value of a page. If the page is damaged, it returns the fallback value instead, with an error.
 func Decode[T any](p Page, instead T) (v T, err error) {
 	if err = p.err; err == nil {
 		err = json.Unmarshal(p.data, &v)
@@ -99,7 +103,7 @@ func Decode[T any](p Page, instead T) (v T, err error) {
 	return v, nil
 }
 
-// Write replaces a page, or with nil removes it. When it returns nil a new page survives a power failure.
+// Write replaces a page, or removes it if v is nil. Once Write has returned nil, the new page survives a power failure.
 func (s *Shelf) Write(name string, v any) error {
 	path := filepath.Join(s.dir, name)
 	if v == nil {

@@ -43,7 +43,7 @@ func TestDamageCostsOnePageAndIsSeen(t *testing.T) {
 	if err := At(dir, 2).Write("later", 1); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Read(); err == nil || !strings.Contains(err.Error(), "later has format 2, and this release reads up to 1") {
+	if _, err := s.Read(); err == nil || !strings.Contains(err.Error(), "later has format 2, but this version of filch reads only up to format 1") {
 		t.Errorf("a later format: %v", err)
 	}
 }

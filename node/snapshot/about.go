@@ -68,7 +68,7 @@ func readAbout(dir string) (a About, err error) {
 	}
 	is, n := binary.Uvarint(b)
 	if n <= 0 || is != format {
-		return a, fmt.Errorf("%s has format %d, and this filch reads format %d: run the newer one", name, is, format)
+		return a, fmt.Errorf("%s has format %d, but this version of filch reads only format %d: upgrade filch", name, is, format)
 	}
 	var c pack.Coder
 	if rest, ok := pack.Skip(b[n:], pack.MaxDepth); !ok || len(rest) > 0 {

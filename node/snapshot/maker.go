@@ -155,7 +155,7 @@ func (m *Maker) Name(at, first string) error { return m.files.Link(local(first),
 func (m *Maker) End(a *About) error {
 	m.Close()
 	if err := syncAll(filepath.Join(m.dir, filesName)); err != nil {
-		return fmt.Errorf("the snapshot: %w", err)
+		return fmt.Errorf("cannot write the snapshot to disk: %w", err)
 	}
 	return errors.Join(a.write(m.dir), durable.SyncFolder(filepath.Dir(m.dir)), m.files.Close())
 }

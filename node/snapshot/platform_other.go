@@ -15,5 +15,5 @@ func stat(fs.FileInfo) tree.Entry { return tree.Entry{} }
 
 // syncAll returns an error: this system shows no files of other machines, and so no snapshots.
 func syncAll(string) error {
-	return fmt.Errorf("only Linux keeps files for jobs of other machines: %w", errors.ErrUnsupported)
+	return fmt.Errorf("only Linux nodes can store files for jobs from other machines: %w", errors.ErrUnsupported)
 }

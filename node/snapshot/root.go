@@ -19,6 +19,9 @@ func (s *Snapshot) Root() *Root { return &Root{s.files, s} }
 // Close does nothing: the Snapshot is closed by itself.
 func (r *Root) Close() error { return nil }
 
+// Changed records a change that was made through a directory from OpenRoot.
+func (r *Root) Changed(name string) { r.s.mark(name) }
+
 // Chmod is os.Root.Chmod.
 func (r *Root) Chmod(name string, mode fs.FileMode) error {
 	defer r.s.mark(name)

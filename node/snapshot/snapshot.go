@@ -247,7 +247,7 @@ func (s *Snapshot) MayChange(at string, mode uint32) error {
 	if s.Kept.MayChange(at, mode) {
 		return nil
 	}
-	return fmt.Errorf("%s: other machines may not change it: name it with --show", at)
+	return fmt.Errorf("%s: commands on other machines may not change this file: allow it with --show", at)
 }
 
 // IsCache reports whether new files of a path stay on the node that made them.

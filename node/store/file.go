@@ -16,41 +16,42 @@ import (
 	"github.com/filchsched/filch/exec/durable"
 )
 
-// PieceSize is the size of each piece of a file but the last, bytes.
+// PieceSize is the size in bytes of every piece of a file except the last.
 const PieceSize = 4 << 20
 
-// syncedMode are the permissions of a piece that a power failure does not harm, looseMode those of the others.
+// A piece's permissions are syncedMode if it is durable, and looseMode if a power failure could damage it.
 const (
 	syncedMode = 0o400
 	looseMode  = 0o600
 )
 
-// A File names the contents of a file. Two files with the same contents have equal ones.
+// A File identifies the content of a file. Files with equal content have equal Files.
 type File struct {
 	Size   int64  // bytes
-	Pieces []Hash // each of PieceSize, but for the last one; an empty file has none
+	Pieces []Hash // all but the last have PieceSize bytes; an empty file has none
 }
 
-// pieceSize is the size of the piece number i.
+// pieceSize returns the size of piece i.
 func (f File) pieceSize(i int) int64 { return min(PieceSize, f.Size-int64(i)*PieceSize) }
 
 // Piece describes piece number i, from 0 to len(f.Pieces)-1.
 func (f File) Piece(i int) Piece { return Piece{i, f.Pieces[i], f.pieceSize(i)} }
 
-// Check returns an error if the number of pieces does not fit to the size.
+// Check returns an error if the number of pieces does not match the size.
 func (f File) Check() error {
 	if f.Size < 0 || int64(len(f.Pieces)) != (f.Size+PieceSize-1)/PieceSize {
-		return fmt.Errorf("a file of %d bytes cannot have %d pieces", f.Size, len(f.Pieces))
+		return fmt.Errorf("the file's metadata is invalid: its size (%d bytes) does not match its number of chunks (%d)", f.Size, len(f.Pieces))
 	}
 	return nil
 }
 
-// Describe reads contents to their end and returns their File. It stores nothing.
+// Describe reads r to its end and returns the File for its content. It stores nothing.
 func Describe(r io.Reader) (File, error) {
 	return cut(r, make([]byte, PieceSize), func(Hash, []byte) error { return nil })
 }
 
-// cut reads r to its end and hands over each piece, which is valid until the call returns. buf has room for a piece, or for more than all of r.
+// cut reads r to its end and calls take for each piece. The data is valid only until take returns. buf must have the
+// size of a piece, or else be larger than all of r.
 func cut(r io.Reader, buf []byte, take func(Hash, []byte) error) (File, error) {
 	var f File
 	for {
@@ -72,11 +73,12 @@ func cut(r io.Reader, buf []byte, take func(Hash, []byte) error) (File, error) {
 	}
 }
 
-// ZeroPiece is the hash of a whole piece of zeros, as large files with holes have many.
+// ZeroPiece returns the hash of a full piece of zeros, which is common in large sparse files.
 var ZeroPiece = sync.OnceValue(func() Hash { return sha256.Sum256(make([]byte, PieceSize)) })
 
-// Holes returns how many bytes of a file may be holes: it takes so much less room. Compressed files do, too. Where holes are only its contents tell: file systems have returned
-// data as holes (SEEK_DATA on APFS, ZFS and virtiofs).
+// Holes returns how many bytes of a file may be holes, which is its size minus its allocated space. Compression also
+// causes such a difference. Only the content shows where the holes are, because file systems have reported data as
+// holes (SEEK_DATA on APFS, ZFS and virtiofs).
 func Holes(info fs.FileInfo) int64 { return max(0, info.Size()-allocated(info)) }
 
 // HasHoles reports whether an open file may have holes.
@@ -85,7 +87,7 @@ func HasHoles(f *os.File) bool {
 	return err == nil && Holes(info) > 0
 }
 
-// HashOf returns the hash of a piece. That it is one of zeros is seen in less time than its hash takes.
+// HashOf returns the hash of a piece. It checks for a piece of zeros first, which is faster than hashing it.
 func HashOf(piece []byte) Hash {
 	if len(piece) == PieceSize && piece[0] == 0 && bytes.Equal(piece[1:], piece[:PieceSize-1]) {
 		return ZeroPiece()
@@ -93,11 +95,12 @@ func HashOf(piece []byte) Hash {
 	return sha256.Sum256(piece)
 }
 
-// Put stores contents and pins them. When it returns they survive a power failure. After an error nothing is pinned. The disk syncs
-// several files in hardly more time than one, so many small files are stored by several goroutines.
+// Put stores and pins the content of r, and makes it durable before returning. After an error, nothing is pinned. A
+// disk syncs several files almost as fast as one, so use several goroutines to store many small files.
 func (s *Store) Put(r io.Reader) (*Pin, error) { return s.put(r, true) }
 
-// PutLoose is Put for contents that no later process needs: a power failure may take them, and nothing waits for the disk.
+// PutLoose is like Put, but does not sync, so a power failure may lose the content. Use it for content that no later
+// process needs.
 func (s *Store) PutLoose(r io.Reader) (*Pin, error) { return s.put(r, false) }
 
 func (s *Store) put(r io.Reader, synced bool) (*Pin, error) {
@@ -124,10 +127,10 @@ func (s *Store) put(r io.Reader, synced bool) (*Pin, error) {
 	return pin, nil
 }
 
-// ErrDamaged says that bytes do not have the hash under which they came.
-var ErrDamaged = errors.New("a piece was damaged on its way: fetch it again")
+// ErrDamaged reports that data does not match its expected hash.
+var ErrDamaged = errors.New("part of the file was corrupted in transit: fetch it again")
 
-// Add stores a piece that came from elsewhere. If data are not those of h the error is ErrDamaged.
+// Add stores a piece that was fetched from elsewhere. It returns ErrDamaged if data does not have the hash h.
 func (s *Store) Add(h Hash, data []byte) error {
 	if len(data) > PieceSize || sha256.Sum256(data) != h {
 		return ErrDamaged
@@ -135,24 +138,25 @@ func (s *Store) Add(h Hash, data []byte) error {
 	return s.add(h, data)
 }
 
-// Keep stores a piece that can be had again elsewhere, and returns its hash, also with an error.
+// Keep stores a piece that can be fetched again if it is lost. It returns the piece's hash even if there is an error.
 func (s *Store) Keep(data []byte) (Hash, error) {
 	h := HashOf(data)
 	return h, s.add(h, data)
 }
 
 func (s *Store) add(h Hash, data []byte) error {
-	if err := s.tryPin([]Hash{h}, []int64{int64(len(data))}); err != nil { // without Relieve, which costs more than the piece is worth
+	// Do not call Relieve, which costs more than the piece is worth.
+	if err := s.tryPin([]Hash{h}, []int64{int64(len(data))}); err != nil {
 		return err
 	}
 	err := s.store(h, data, false)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.unpinLocked([]Hash{h}) // its file says that it was used now
+	s.unpinLocked([]Hash{h}) // no need to call use, because the file was just written
 	return err
 }
 
-// store writes a pinned piece, unless it is here in the way that is wanted.
+// store writes a pinned piece, unless it is already present, verified and, if requested, synced.
 func (s *Store) store(h Hash, data []byte, synced bool) error {
 	s.mu.Lock()
 	p := s.pieces[h]
@@ -163,7 +167,7 @@ func (s *Store) store(h Hash, data []byte, synced bool) error {
 	done, sound := p.here && (p.synced || !synced), p.sound
 	s.mu.Unlock()
 	if done {
-		if is, err := stampAt(s.file(h)); err == nil && is == sound { // else the one that is here may be damaged
+		if is, err := stampAt(s.file(h)); err == nil && is == sound { // otherwise the stored piece may be damaged
 			return nil
 		}
 	}
@@ -178,7 +182,7 @@ func (s *Store) store(h Hash, data []byte, synced bool) error {
 		p.length = int64(len(data))
 		s.alike.add(p.length, h)
 		s.expected -= p.size
-		size := onDisk(int64(len(data))) // what a File says of it may be wrong
+		size := onDisk(int64(len(data))) // the size that a File reserved may be wrong
 		s.taken += size - p.size
 		p.size = size
 	}
@@ -186,8 +190,8 @@ func (s *Store) store(h Hash, data []byte, synced bool) error {
 	return nil
 }
 
-// write gives data a name when they are whole, and returns the stamp of the file; the zero stamp: it may have changed
-// since.
+// write writes data to a temporary file and renames it to path. It returns the file's stamp, or the zero stamp if the
+// file may have changed since it was written.
 func (s *Store) write(path string, data []byte, synced bool) (is stamp, err error) {
 	f, err := create(filepath.Join(s.path(temporaryName), strconv.FormatInt(s.written.Add(1), 10)))
 	if err != nil {
@@ -214,14 +218,14 @@ func (s *Store) write(path string, data []byte, synced bool) (is stamp, err erro
 	return is, nil
 }
 
-// OpenPiece opens a piece that is here and not damaged, else the error is fs.ErrNotExist. The caller closes it, and
-// reads it only; it stays readable when the store deletes the piece.
+// OpenPiece opens a stored piece for reading. If the piece is missing or damaged, the error wraps fs.ErrNotExist. The
+// caller must close the file and must not write to it. The file stays readable even if the store evicts the piece.
 func (s *Store) OpenPiece(h Hash) (*os.File, error) {
 	f, _, err := s.openPiece(h)
 	return f, err
 }
 
-// openPiece is OpenPiece, and returns the stamp that the file keeps for as long as its contents are the same.
+// openPiece is like OpenPiece, but also returns the file's stamp, with which the caller can detect later changes.
 func (s *Store) openPiece(h Hash) (*os.File, stamp, error) {
 	s.mu.Lock()
 	p := s.pieces[h]
@@ -236,7 +240,7 @@ func (s *Store) openPiece(h Hash) (*os.File, stamp, error) {
 	return s.openSound(h, p)
 }
 
-// lose records that a piece is not on the disk any more, though the store has not deleted it.
+// lose records that a piece has disappeared from the disk without being evicted.
 func (s *Store) lose(h Hash) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -255,9 +259,9 @@ func (s *Store) lose(h Hash) {
 	}
 }
 
-// CopyTo writes the contents of a file to w. If w is an *os.File, the kernel copies or shares the blocks. A piece that
-// is not here, or damaged, ends it with fs.ErrNotExist before any of the piece is written; one that changes meanwhile
-// ends it with ErrChanged.
+// CopyTo writes the content of f to w. If w is an *os.File, the kernel copies or shares the blocks. For a missing or
+// damaged piece, it fails with fs.ErrNotExist before writing any of that piece. If a piece changes while it is being
+// copied, it fails with ErrChanged.
 func (s *Store) CopyTo(w io.Writer, f File) error {
 	for i, h := range f.Pieces {
 		p, is, err := s.openPiece(h)
@@ -281,20 +285,20 @@ func (s *Store) CopyTo(w io.Writer, f File) error {
 	return nil
 }
 
-// wrongSize is the error for a File that says something else of piece number i than the piece.
+// wrongSize returns the error for a piece whose size on disk differs from the size that f implies.
 func wrongSize(f File, i int, is stamp) error {
-	return fmt.Errorf("piece %v has %d bytes, and its file needs %d: %w", f.Pieces[i], is.size, f.pieceSize(i), io.ErrUnexpectedEOF)
+	return fmt.Errorf("file chunk %v has %d bytes, but should have %d: %w", f.Pieces[i], is.size, f.pieceSize(i), io.ErrUnexpectedEOF)
 }
 
-// A Pin keeps pieces in the store, and room for those that are still to come.
+// A Pin keeps pieces from being evicted, and reserves room for pieces that have not arrived yet.
 type Pin struct {
-	File   File // what Put has stored
+	File   File // the file that Put stored
 	store  *Store
 	pieces []Hash
 }
 
-// Pin pins files, whether their pieces are here or not, and reserves room for what is missing. If there is not enough the error is a
-// *FullError, and nothing is pinned.
+// Pin pins files, whether or not their pieces are present, and reserves room for the missing pieces. If there is not
+// enough room, it returns a *FullError and pins nothing.
 func (s *Store) Pin(files ...File) (*Pin, error) {
 	pin := &Pin{store: s}
 	var sizes []int64
@@ -312,7 +316,7 @@ func (s *Store) Pin(files ...File) (*Pin, error) {
 	return pin, nil
 }
 
-// Release gives up the pin. Further calls do nothing. A nil *Pin has nothing to give up.
+// Release releases the pin. It is safe to call more than once, and on a nil *Pin.
 func (p *Pin) Release() {
 	if p != nil {
 		p.store.unpin(p.pieces)
@@ -356,7 +360,7 @@ func (s *Store) tryPin(pieces []Hash, sizes []int64) error {
 	return err
 }
 
-// unpin also records when the pieces were used last, for a later process.
+// unpin unpins pieces, and records their time of last use on disk for later processes.
 func (s *Store) unpin(pieces []Hash) {
 	s.mu.Lock()
 	rested := s.unpinLocked(pieces)
@@ -366,7 +370,7 @@ func (s *Store) unpin(pieces []Hash) {
 	}
 }
 
-// unpinLocked returns the pieces that nothing pins any more.
+// unpinLocked unpins pieces and returns the stored pieces that are no longer pinned at all. s.mu must be held.
 func (s *Store) unpinLocked(pieces []Hash) (rested []Hash) {
 	for _, h := range pieces {
 		p := s.pieces[h]
@@ -385,7 +389,7 @@ func (s *Store) unpinLocked(pieces []Hash) (rested []Hash) {
 	return rested
 }
 
-// Missing returns the pieces of a file that are not here, in order.
+// Missing returns the pieces of f that the store lacks, in order.
 func (s *Store) Missing(f File) []Piece {
 	s.mu.Lock()
 	defer s.mu.Unlock()

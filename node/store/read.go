@@ -9,30 +9,31 @@ import (
 	"sync"
 )
 
-// A Reader reads a file of which all pieces are here, and pinned by the caller. It is an io.ReaderAt, and safe for concurrent use.
+// A Reader reads a file whose pieces are all in the store and pinned by the caller. It implements io.ReaderAt and is
+// safe for concurrent use.
 type Reader struct {
 	store *Store
 	file  File
 
-	mu   sync.Mutex // guards the rest
-	last *openPiece // the one that was used last, which most reads need again; nil: none
+	mu   sync.Mutex // guards last
+	last *openPiece // the most recently used piece, which the next read probably needs, or nil
 }
 
-// An openPiece is closed after its last use.
+// An openPiece is a reference-counted open piece. It is closed after its last use.
 type openPiece struct {
 	*os.File
-	is     stamp // of the file, for as long as its contents are the same
+	is     stamp // the file's stamp when it was opened, for detecting changes
 	number int
-	users  int // reads under way, and one more as Reader.last; guarded by Reader.mu
+	users  int // reads in progress, plus 1 while it is Reader.last; guarded by Reader.mu
 }
 
-// Open returns a Reader of f. The caller closes it.
+// Open returns a Reader for f. The caller must close it.
 func (s *Store) Open(f File) *Reader { return &Reader{store: s, file: f} }
 
 // ReadAt implements io.ReaderAt.
 func (r *Reader) ReadAt(b []byte, at int64) (n int, err error) {
 	if at < 0 {
-		return 0, fmt.Errorf("a file has no byte %d", at)
+		return 0, fmt.Errorf("invalid file offset %d", at)
 	}
 	for len(b) > 0 {
 		if at >= r.file.Size {
@@ -60,7 +61,7 @@ func (r *Reader) ReadAt(b []byte, at int64) (n int, err error) {
 	return n, nil
 }
 
-// use opens a piece. The caller gives it back to done.
+// use opens piece i. The caller must release it with done.
 func (r *Reader) use(i int) (*openPiece, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -87,7 +88,7 @@ func (r *Reader) done(p *openPiece) {
 	r.drop(p)
 }
 
-// drop ends one use. r.mu is held.
+// drop releases one reference to p. r.mu must be held.
 func (r *Reader) drop(p *openPiece) {
 	if p == nil {
 		return
@@ -97,7 +98,7 @@ func (r *Reader) drop(p *openPiece) {
 	}
 }
 
-// Close frees what the Reader holds. It is called once, after the last read.
+// Close releases the Reader's open piece. Call it once, after the last read.
 func (r *Reader) Close() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -106,7 +107,8 @@ func (r *Reader) Close() error {
 	return nil
 }
 
-// OpenPlace opens piece number i of a file outside of the store. file is what it was when it was described; if the piece is another one by now the error is ErrChanged.
+// OpenPlace opens piece i of a file outside the store. file is the file's earlier description. If the piece has changed
+// since then, the error wraps ErrChanged.
 func OpenPlace(path string, file File, i int) (io.ReadCloser, error) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -11,29 +11,30 @@ import (
 	"time"
 )
 
-// This file finds damage on the disk: a caller that opens a piece gets the contents of its hash, or fs.ErrNotExist.
+// This file detects damage on disk. A caller that opens a piece gets either content that matches the hash, or
+// fs.ErrNotExist.
 //
-// A process reads each piece once for that, before its first use, and again when the stamp of its file has changed.
-// Since file systems count time in steps, a change could leave the stamp as it was. So the store gives the file an old
-// time first: whatever is written later has another one.
+// A process verifies each piece before its first use, and again whenever the stamp of its file has changed. Because
+// file systems record time in steps, a change could leave the stamp unchanged. The store therefore first seals the file
+// by backdating its modification time, so that any later write produces a different time.
 
-// sealedFor is how old the time of a file is made. It is more than two steps of any file system.
+// sealedFor is how far seal backdates a file. It is at least two time steps of any file system.
 const sealedFor = 2 * Settled
 
-// seal gives a file an old time, which no other file system operation leaves behind.
+// seal backdates a file's modification time to a value that no later write can produce.
 func seal(path string) (at time.Time, err error) {
 	at = time.Now().Truncate(Settled).Add(-sealedFor)
 	return at, os.Chtimes(path, time.Time{}, at)
 }
 
-// sameContents reports whether the contents of a sealed file are still those that it had with the other stamp.
-// Permissions and names may differ.
+// sameContents reports whether two stamps of a sealed file show unchanged content. Its permissions and names may
+// differ.
 func (s stamp) sameContents(other stamp) bool {
 	s.changed = other.changed
 	return s == other && s != stamp{}
 }
 
-// openSound opens a piece that is here, and checks it if that is necessary.
+// openSound opens a stored piece, and verifies it if necessary.
 func (s *Store) openSound(h Hash, p *piece) (*os.File, stamp, error) {
 	f, is, err := openStamped(s.file(h))
 	if err == nil && s.soundAs(p) == is {
@@ -49,22 +50,22 @@ func (s *Store) openSound(h Hash, p *piece) (*os.File, stamp, error) {
 	return f, is, err
 }
 
-// soundAs returns the stamp with which the contents of a piece were right; the zero stamp: they were not read yet.
+// soundAs returns the stamp at which a piece was last verified, or the zero stamp if it has not been verified.
 func (s *Store) soundAs(p *piece) stamp {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return p.sound
 }
 
-// inspect reads a piece, and throws it away if it is damaged.
+// inspect opens and verifies a piece, and deletes it if it is damaged.
 func (s *Store) inspect(h Hash, p *piece) (*os.File, stamp, error) {
 	p.writing.Lock()
 	defer p.writing.Unlock()
 	f, is, err := openStamped(s.file(h))
-	if err != nil || is == s.soundAs(p) { // another caller was faster
+	if err != nil || is == s.soundAs(p) { // another caller has just verified it
 		return f, is, err
 	}
-	if !is.sameContents(s.soundAs(p)) { // else it is sealed
+	if !is.sameContents(s.soundAs(p)) { // otherwise it is still sealed
 		_, err = seal(f.Name())
 	}
 	hash := sha256.New()
@@ -84,22 +85,22 @@ func (s *Store) inspect(h Hash, p *piece) (*os.File, stamp, error) {
 	}
 	f.Close()
 	if err == nil {
-		err = fmt.Errorf("piece %v is damaged on the disk: %w", h, fs.ErrNotExist)
+		err = fmt.Errorf("file chunk %v is damaged on the disk: %w", h, fs.ErrNotExist)
 		return nil, is, errors.Join(err, os.Remove(f.Name()))
 	} else if errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EISDIR) {
-		err = fmt.Errorf("piece %v: %w: %w", h, err, fs.ErrNotExist)
+		err = fmt.Errorf("cannot read file chunk %v: %w: %w", h, err, fs.ErrNotExist)
 	}
 	return nil, is, err
 }
 
-// setSound notes the stamp of a piece with the right contents.
+// setSound records the stamp of a piece that has been verified.
 func (s *Store) setSound(p *piece, is stamp) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p.sound = is
 }
 
-// Inspect throws away the pieces of a file that are damaged on the disk, so that Missing names them.
+// Inspect deletes any pieces of f that are damaged on disk, so that Missing reports them.
 func (s *Store) Inspect(f File) {
 	doubtful := make(map[Hash]bool)
 	for _, h := range f.Pieces {
@@ -122,11 +123,12 @@ func (s *Store) Inspect(f File) {
 		if err == nil {
 			piece.Close()
 		}
-		return nil // what is damaged is missing now
+		return nil // a damaged piece now counts as missing
 	})
 }
 
-// restamp notes that the store itself has changed permissions or times of a piece, but no contents. p.writing is held.
+// restamp updates a piece's verified stamp after the store itself has changed the file's permissions or times, but not
+// its content. p.writing must be held.
 func (s *Store) restamp(p *piece, before, after stamp) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -135,7 +137,7 @@ func (s *Store) restamp(p *piece, before, after stamp) {
 	}
 }
 
-// use records for later processes that a piece was used now.
+// use sets a piece's access time to now, so that later processes know when it was last used.
 func (s *Store) use(h Hash) {
 	s.mu.Lock()
 	p := s.pieces[h]

@@ -17,68 +17,71 @@ import (
 )
 
 const (
-	// diskShare is the part of its disk that a store may take: one in so many.
+	// A store may use 1/diskShare of its disk.
 	diskShare = 10
 
-	// freeShare is the part of the disk that a store leaves free for others: one in so many.
+	// A store leaves 1/freeShare of its disk free for other uses.
 	freeShare = 20
 
-	// blockSize is what the smallest file takes of a disk, bytes.
+	// blockSize is the assumed unit of disk allocation in bytes.
 	blockSize = 4 << 10
 )
 
-// Names in the directory of a store. Pieces lie in folders named by the first byte of their hash.
+// Names in a store's directory. Pieces are in subdirectories named after the first byte of their hash.
 const (
 	temporaryName = "tmp"
-	bootName      = "boot" // the start of the machine that the pieces which are not synced are from
+	bootName      = "boot" // holds the ID of the boot during which the unsynced pieces were written
 )
 
-// A Store is safe for concurrent use. One process may use a directory at a time; the caller sees to that.
+// A Store holds pieces in a directory. It is safe for concurrent use. The caller must ensure that only one process uses
+// the directory at a time.
 type Store struct {
 	dir string
 
-	// Disk returns how large the disk of the store is, and how much of it is free, in bytes. A test may set it before the store is used.
+	// Disk returns the total and free space of the store's disk in bytes. A test may replace it before the store is
+	// used.
 	Disk func() (total, free int64, err error)
 
-	// Relieve is called when there is no room, and releases the pins that nothing needs any more. nil: there are none. It is set before the store is used.
+	// Relieve, if not nil, is called when there is no room, and should release any pins that are no longer needed. Set
+	// it before the store is used.
 	Relieve func()
 
-	written atomic.Int64 // files; their temporary names are numbers
+	written atomic.Int64 // counts written files, to number their temporary names
 
-	mu       sync.Mutex // guards the rest
+	mu       sync.Mutex // guards the fields below
 	pieces   map[Hash]*piece
-	idle     *list.List // the Hash of each piece that is here and not pinned, the one that was not used for the longest time first
-	idleSize int64      // what these take, bytes
-	taken    int64      // what all pieces take, those that are expected included
-	expected int64      // what the pinned ones that are not here will take
+	idle     *list.List // hashes of the stored, unpinned pieces, least recently used first
+	idleSize int64      // bytes that the idle pieces occupy
+	taken    int64      // bytes that all pieces occupy, including expected pieces
+	expected int64      // bytes reserved for pinned pieces that have not arrived
 	alike    alike
 }
 
-// A piece is here, or expected, or both while it is written.
+// A piece is the state of a piece that is stored, expected, or being written.
 type piece struct {
-	size   int64 // bytes on the disk
-	length int64 // bytes, of one that is here
+	size   int64 // bytes allocated on disk
+	length int64 // bytes of content, once it is stored
 	here   bool
 	synced bool
 	pins   int
-	sound  stamp         // of the file when it had the right contents; the zero stamp: this process has not read it
-	place  *list.Element // in idle; nil: it is pinned or not here
+	sound  stamp         // the file's stamp when it was verified; zero if this process has not done so
+	place  *list.Element // its element in idle; nil if it is pinned or not stored
 
-	writing sync.Mutex // held while the file is written, and taken before the lock of the Store
+	writing sync.Mutex // held while the file is written; acquired before Store.mu
 }
 
-// A FullError says that a store has no room, and that deleting what is not pinned would not make enough.
+// A FullError reports that a store has too little room, even if it evicted all unpinned pieces.
 type FullError struct {
 	Dir        string
 	Need, Have int64 // bytes
 }
 
 func (e *FullError) Error() string {
-	return fmt.Sprintf("the store in %s has room for %d MB of the %d MB that are needed: free space on its disk, of which it takes a tenth and leaves a twentieth free",
+	return fmt.Sprintf("the file store in %s has room for only %d MB of the %d MB needed: free up space on its disk (the store uses at most 10%% of the disk and leaves 5%% free)",
 		e.Dir, e.Have/1e6, (e.Need+1e6-1)/1e6)
 }
 
-// Open opens the store in a directory, or makes one.
+// Open opens the store in dir, creating it if necessary.
 func Open(dir string) (*Store, error) {
 	return open(dir, boot(), func() (int64, int64, error) { return DiskOf(dir) })
 }
@@ -102,7 +105,8 @@ func open(dir, boot string, disk func() (total, free int64, err error)) (*Store,
 	return s, err
 }
 
-// read finds the pieces. Those that are not synced stay if the machine has run on since.
+// read scans the directory for pieces. It deletes unsynced pieces unless ranOn reports that the machine has not
+// rebooted since they were written.
 func (s *Store) read(ranOn bool) error {
 	type one struct {
 		hash Hash
@@ -121,7 +125,7 @@ func (s *Store) read(ranOn bool) error {
 		for _, f := range files {
 			h, ok := parseHash(filepath.Base(folder) + f.Name())
 			if !ok {
-				continue // not ours
+				continue // not a piece
 			}
 			st, err := f.Info()
 			if err != nil {
@@ -153,23 +157,23 @@ func (s *Store) read(ranOn bool) error {
 
 func (s *Store) path(name string) string { return filepath.Join(s.dir, name) }
 
-// onDisk is what a file of so many bytes takes.
+// onDisk returns the disk space that a file of the given size occupies.
 func onDisk(size int64) int64 { return (size + blockSize - 1) / blockSize * blockSize }
 
-// rest puts a piece that is here and not pinned behind all others that may go.
+// rest appends a stored, unpinned piece to the idle list, so that it is evicted last.
 func (s *Store) rest(h Hash, p *piece) {
 	p.place = s.idle.PushBack(h)
 	s.idleSize += p.size
 }
 
-// makeRoom deletes pieces that are not pinned until need more bytes may be taken.
+// makeRoom evicts unpinned pieces until another need bytes are available. s.mu must be held.
 func (s *Store) makeRoom(need int64) error {
 	if need == 0 {
-		return nil // also on a disk that others have filled
+		return nil // even if other programs have filled the disk
 	}
 	total, free, err := s.Disk()
 	if err != nil {
-		return fmt.Errorf("cannot see how much room the store in %s has: %w", s.dir, err)
+		return fmt.Errorf("cannot determine the free space of the file store in %s: %w", s.dir, err)
 	}
 	have := s.have(total, free)
 	if have+s.idleSize < need {
@@ -192,12 +196,12 @@ func (s *Store) makeRoom(need int64) error {
 	return nil
 }
 
-// have returns how many bytes the store may take of a disk before it deletes something. The caller has the lock.
+// have returns how many more bytes the store may use without evicting anything. s.mu must be held.
 func (s *Store) have(total, free int64) int64 {
 	return min(total/diskShare-s.taken, free-total/freeShare-s.expected)
 }
 
-// HasRoom reports whether there is room for so many bytes now. Pin reserves it.
+// HasRoom reports whether the given number of bytes would fit now. Unlike Pin, it reserves nothing.
 func (s *Store) HasRoom(bytes int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -205,7 +209,7 @@ func (s *Store) HasRoom(bytes int64) bool {
 	return err == nil && s.have(total, free)+s.idleSize >= bytes
 }
 
-// A Hash is the sha256 of a piece.
+// A Hash is the SHA-256 hash of a piece.
 type Hash [sha256.Size]byte
 
 func (h Hash) String() string { return hex.EncodeToString(h[:]) }
@@ -215,7 +219,7 @@ func parseHash(text string) (h Hash, ok bool) {
 	return h, err == nil && copy(h[:], b) == len(h) && len(b) == len(h) && text == strings.ToLower(text)
 }
 
-// file is the path of a piece.
+// file returns the path of a piece.
 func (s *Store) file(h Hash) string {
 	name := h.String()
 	return filepath.Join(s.dir, name[:2], name[2:])

@@ -1,23 +1,20 @@
-// Package story translates what the state machines of processes record of a task into the types of the control API, and
-// exchanges it between processes.
+// Package story converts the records that state machines keep about a task into the types of the control API, and
+// exchanges them between processes.
 //
 // # Accounts
 //
-// A task's home records every attempt: the node it was granted to, the expected cost, the result, and which one
-// counted. A node that lends a task on records that. So an explanation is several accounts, one for each node that had
-// the task, the home's first. They are not merged: each uses its own clock. The home of a "filch run" is the node that
-// it is a guest of, which keeps the stories of the last runs.
+// A task's home records every attempt: the node it was granted to, the expected cost, the result, and which attempt
+// produced the outcome. A node that lends a task on records that too. An explanation therefore consists of one account
+// for each node that had the task, starting with the home. The accounts are not merged, because each uses its own
+// clock. The home of a "filch run" is the node that it connects to, which keeps the stories of recent runs.
 //
-// # The wire
+// # Wire format
 //
-// Frames of JSON, four bytes of length before each: one question and one answer to a
-// stream. A length is checked before anything is read.
+// A message is JSON preceded by a four-byte length, which is checked before the JSON is read. Each stream carries one
+// request and one response.
 package story
 
 import (
-	"cmp"
-	"fmt"
-	"strings"
 	"time"
 
 	"github.com/filchsched/filch/exec/task"
@@ -29,12 +26,12 @@ import (
 // A Clock converts the time of a state machine to wall-clock time.
 type Clock struct {
 	Now  time.Duration
-	Wall time.Time // at the same moment
+	Wall time.Time // the wall-clock time that corresponds to Now
 }
 
 func (c Clock) at(t time.Duration) time.Time { return c.Wall.Add(t - c.Now) }
 
-// Of converts a process's record of a task to an account, without names.
+// Of converts a process's record of a task to an account. The account has node IDs but no names; see Name.
 func Of(by core.PeerID, s *core.Story, c Clock) control.Account {
 	a := control.Account{
 		ByID: string(by), Home: s.Home, State: s.State, Older: s.Older, Events: []control.Incident{}, Holders: []control.Holder{},
@@ -50,7 +47,7 @@ func Of(by core.PeerID, s *core.Story, c Clock) control.Account {
 	return a
 }
 
-// FromOne numbers the tasks of a story from 1, like the inputs of a "filch run" everywhere else.
+// FromOne renumbers the tasks of a story from 1, which is how a "filch run" numbers its inputs everywhere else.
 func FromOne(lines []core.Line) {
 	for k := range lines {
 		lines[k].Span.Lo++
@@ -87,7 +84,7 @@ func State(s *core.Story) string {
 	if s.State != "committed" {
 		return control.TaskWaiting
 	}
-	state := "ended" // the event that shows how is forgotten
+	state := "ended" // used if the event with the outcome has been discarded
 	for _, l := range s.Lines {
 		switch l.Ended {
 		case task.Done:
@@ -101,7 +98,7 @@ func State(s *core.Story) string {
 	return state
 }
 
-// Name replaces IDs in accounts by the names of nodes.
+// Name fills in the names of the nodes in accounts, using name to look up their IDs.
 func Name(accounts []control.Account, name func(id string) string) {
 	for k := range accounts {
 		a := &accounts[k]
@@ -119,7 +116,7 @@ func Name(accounts []control.Account, name func(id string) string) {
 	}
 }
 
-// Peers returns the IDs of all peers of an account that had the task.
+// Peers returns the IDs of the nodes in an account's events and holders. The result may contain duplicates and "".
 func Peers(a *control.Account) (ids []string) {
 	for k := range a.Events {
 		ids = append(ids, a.Events[k].NodeID)
@@ -128,92 +125,4 @@ func Peers(a *control.Account) (ids []string) {
 		ids = append(ids, a.Holders[k].NodeID, a.Holders[k].LentTo)
 	}
 	return ids
-}
-
-// Lines formats accounts, with their names, as text. It leaves out the numbers of attempts, which count across all tasks of a job.
-func Lines(accounts []control.Account) (lines []string) {
-	for k := range accounts {
-		a := &accounts[k]
-		if k > 0 && !Empty(a) {
-			lines = append(lines, "as "+a.By+" tells:")
-		}
-		lines = append(lines, linesOf(a)...)
-	}
-	return lines
-}
-
-func linesOf(a *control.Account) (lines []string) {
-	say := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
-	if a.Older > 0 {
-		say("%d older events of the job are forgotten", a.Older)
-	}
-	for k := range a.Events {
-		lines = append(lines, line(&a.Events[k]))
-	}
-	if a.Home && a.State != "" {
-		say("now %s", a.State)
-	}
-	if a.Failures+a.Losses+a.Blamed > 0 || a.Suspect {
-		say("failures %d, charged losses %d, blamed on nodes %d, suspect %v", a.Failures, a.Losses, a.Blamed, a.Suspect)
-	}
-	for _, h := range a.Holders {
-		text := fmt.Sprintf("held by %s: %s", orUnknown(h.Node), h.State)
-		if h.LentTo != "" {
-			text += ", lent on to " + h.LentTo
-		}
-		lines = append(lines, text)
-	}
-	for _, w := range a.Waits {
-		say("waits: %s", w)
-	}
-	for _, r := range a.Refusals {
-		n, times := cmp.Or(r.Times, r.Tasks), "times" // a home of an earlier release counts tasks only
-		if n == 1 {
-			times = "time"
-		}
-		say("%s: refused %d %s: %s", orUnknown(r.Node), n, times, r.Reason)
-	}
-	return lines
-}
-
-func orUnknown(name string) string {
-	if name == "" {
-		return "others"
-	}
-	return name
-}
-
-func line(e *control.Incident) string {
-	text := e.Time.Format("15:04:05.000 ") + e.What
-	if e.Node != "" {
-		text += " " + e.Node
-	}
-	if strings.Contains(e.Tasks, "-") {
-		text += " with tasks " + e.Tasks
-	}
-	if e.Why != "" {
-		text += ": " + e.Why
-	}
-	if x := e.Estimates; x != nil {
-		text += "; " + estimates(x)
-	}
-	return text
-}
-
-func estimates(x *control.Estimates) string {
-	d := func(seconds float64) string {
-		v := time.Duration(seconds * float64(time.Second))
-		switch {
-		case v > 10*time.Second:
-			return v.Round(100 * time.Millisecond).String()
-		case v > 10*time.Millisecond:
-			return v.Round(time.Millisecond).String()
-		}
-		return v.Round(time.Microsecond).String()
-	}
-	if x.Level == gossipcore.LevelSelf.String() {
-		return "expected to run " + d(x.Run)
-	}
-	return fmt.Sprintf("expected: here in %s, there in %s (queue %s, transfer %s), run %s, return %s; level %s, load data %s old",
-		d(x.Here), d(x.Queue+x.Transfer), d(x.Queue), d(x.Transfer), d(x.Run), d(x.Return), x.Level, d(x.LoadAge))
 }

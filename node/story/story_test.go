@@ -20,11 +20,11 @@ var clock = Clock{Now: time.Hour, Wall: time.Date(2026, 1, 2, 10, 0, 0, 0, time.
 var told = core.Story{
 	Home: true, State: "committed",
 	Lines: []core.Line{
-		{At: time.Hour - time.Minute, What: "granted to", Span: core.Span{Lo: 0, Hi: 4}, Attempt: core.Attempt{Incarnation: 1, N: 7}, Peer: "A", Why: "it offered room",
+		{At: time.Hour - time.Minute, What: "granted to", Span: core.Span{Lo: 0, Hi: 4}, Attempt: core.Attempt{Incarnation: 1, N: 7}, Peer: "A", Why: "it had spare capacity",
 			Choice: core.Choice{Level: 6, Here: 2 * time.Second, Queue: 50 * time.Millisecond, Transfer: time.Millisecond, Task: time.Second, Return: 2 * time.Millisecond, Age: 3 * time.Second}},
 		{At: time.Hour - time.Second, What: "committed from", Span: core.Span{Lo: 2, Hi: 3}, Attempt: core.Attempt{Incarnation: 1, N: 7}, Peer: "B", Why: "failed, exit 3", Ended: task.Failed},
 	},
-	Refusals: []core.RefusalCount{{Peer: "C", Reason: "label missing", Tasks: 1200, Times: 12}},
+	Refusals: []core.RefusalCount{{Peer: "C", Reason: "the node lacks a required label", Tasks: 1200, Times: 12}},
 	Failures: 1,
 }
 
@@ -33,13 +33,14 @@ func TestAnAccountForPeople(t *testing.T) {
 	a := []control.Account{Of("H", &told, clock), {ByID: "A", Events: []control.Incident{}, Holders: []control.Holder{{NodeID: "A", Attempt: 7, State: "running", LentTo: "B"}}}, {ByID: "C"}}
 	Name(a, strings.ToLower)
 	want := []string{
-		"09:59:00.000 granted to a with tasks 0-3: it offered room; expected: here in 2s, there in 51ms (queue 50ms, transfer 1ms), run 1s, return 2ms; level rack, load data 3s old",
-		"09:59:59.000 committed from b: failed, exit 3",
-		"now committed",
-		"failures 1, charged losses 0, blamed on nodes 0, suspect false",
-		"c: refused 12 times: label missing",
-		"as a tells:",
-		"held by a: running, lent on to b",
+		"09:59:00.000 sent to a (tasks 0-3) because it had spare capacity; expected to start in 51ms (queue 50ms, transfer 1ms) instead of 2s without moving; " +
+			"estimated run time 1s, plus 2ms to return the result (distance: rack, load data 3s old)",
+		"09:59:59.000 finished on b: failed, exit 3",
+		"the task has finished, and its outcome is recorded",
+		"1 attempt failed",
+		"c did not take tasks of this job (12 times): the node lacks a required label",
+		"reported by a:",
+		"currently running on a, which passed it on to b",
 	}
 	if got := Lines(a); !slices.Equal(got, want) {
 		t.Errorf("it says\n%s\nnot\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
@@ -52,6 +53,43 @@ func TestAnAccountForPeople(t *testing.T) {
 	}
 	if e := a[0].Events[0].Estimates; e.Level != "rack" || e.LoadAge != 3 || a[0].Events[1].Estimates != nil {
 		t.Errorf("%+v", e)
+	}
+}
+
+// TestTermsOfTheSchedulerAreTranslated checks the events and counts that an ordinary task does not have, and that terms of
+// other releases are shown as they are.
+func TestTermsOfTheSchedulerAreTranslated(t *testing.T) {
+	event := func(what, why string) control.Incident {
+		return control.Incident{Time: clock.Wall, What: what, Node: "n1", Why: why}
+	}
+	a := control.Account{
+		Home: true, State: "queued", Older: 1, Losses: 2, Blamed: 1, Suspect: true,
+		Events: []control.Incident{
+			event("ended at", "returned: cordoned"),
+			event("ended at", "lost"),
+			event("ended at", "its gang starts again"),
+			event("refused by", core.AtHome+": .env"),
+			event("teleported to", "a later release"),
+		},
+		Holders: []control.Holder{{Node: "n1", State: "hovering"}},
+		Waits:   []string{"the job is paused"},
+	}
+	want := []string{
+		"the node no longer stores 1 older event of the job",
+		"10:00:00.000 handed back by n1: cordoned",
+		"10:00:00.000 lost on n1",
+		"10:00:00.000 stopped on n1: its gang starts again",
+		"10:00:00.000 rejected by n1: the command needs something that only the submitting machine has: .env",
+		"10:00:00.000 teleported to n1: a later release",
+		"the task is queued on its home node",
+		"filch lost 2 attempts because the node running the task stopped or became unreachable",
+		"1 attempt could not start, which does not count against --retries",
+		"the task may have crashed a node, so it is no longer sent to nodes together with other tasks",
+		"hovering on n1",
+		"waiting: the job is paused",
+	}
+	if got := Lines([]control.Account{a}); !slices.Equal(got, want) {
+		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 }
 

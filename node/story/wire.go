@@ -10,18 +10,18 @@ import (
 	"github.com/filchsched/filch/steal"
 )
 
-// Protocol is the protocol for requests for a task's story.
+// Protocol identifies the streams on which nodes request a task's story.
 const Protocol = "/filch/explain/1"
 
 // Limits of messages.
 const (
 	maxAsk    = 4 << 10 // bytes
 	maxAnswer = 1 << 20 // bytes
-	// Patience is the time limit of an answer.
+	// Patience is the timeout for a response.
 	Patience = 5 * time.Second
 )
 
-// Ask sends a question on a stream, and reads the answer.
+// Ask sends a request on a stream and reads the response.
 func Ask(s io.ReadWriter, q control.Explaining) (a control.Explained, err error) {
 	if err := write(s, q, maxAsk); err != nil {
 		return a, err
@@ -29,7 +29,7 @@ func Ask(s io.ReadWriter, q control.Explaining) (a control.Explained, err error)
 	return a, read(s, &a, maxAnswer)
 }
 
-// Answer answers one question on a stream.
+// Answer reads one request from a stream and responds with the result of f.
 func Answer(s io.ReadWriter, f func(control.Explaining) control.Explained) error {
 	var q control.Explaining
 	if err := read(s, &q, maxAsk); err != nil {
@@ -41,7 +41,7 @@ func Answer(s io.ReadWriter, f func(control.Explaining) control.Explained) error
 func write(w io.Writer, v any, most int) error {
 	b, err := json.Marshal(v)
 	if err == nil && len(b) > most {
-		err = errors.New("it is too long")
+		err = errors.New("the message about a task's history is too long to send to another node")
 	}
 	if err != nil {
 		return err

@@ -1,7 +1,7 @@
-// Package usertext reads the small text files that people write, save and redirect: settings, join strings, secrets, tokens.
-// Windows begins them with a byte-order mark, or writes UTF-16, and ends lines with two characters; what is pasted has
-// quotes around it, or the whole command line. All of that reads as the text that was meant. What is
-// no text, or another one than expected, is for the reader of its contents to refuse.
+// Package usertext reads small text files that users write, paste or redirect, such as settings, join strings, secrets
+// and tokens. Windows tools add a byte-order mark or write UTF-16, and end lines with CRLF. Pasted text may come with
+// quotes or with a whole command line around it. This package recovers the intended text in all these cases. It leaves
+// it to the caller to reject content that is not text or not the expected text.
 package usertext
 
 import (
@@ -23,20 +23,21 @@ import (
 	"github.com/filchsched/filch/gossip/identity"
 )
 
-// ReadFrom returns the text of r, at most most bytes; name is used in errors.
+// ReadFrom reads r and returns its text as decoded by Decode. It fails if r has more than most bytes. name is used in
+// errors.
 func ReadFrom(r io.Reader, name string, most int64) ([]byte, error) {
 	b, err := io.ReadAll(io.LimitReader(r, most+1))
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("read %s: %w", name, err)
 	case int64(len(b)) > most:
-		return nil, fmt.Errorf("%s: more than %d bytes, which cannot be right", name, most)
+		return nil, fmt.Errorf("%s: the file is too large (the limit is %d bytes)", name, most)
 	}
 	return Decode(b), nil
 }
 
-// Decode returns a file's contents as UTF-8 without a byte-order mark, with lines that end in "\n". UTF-16 is known by its
-// byte-order mark, or by the zeros that it has beside ASCII. Bytes that are no UTF-8 stay as they are.
+// Decode converts a file's content to UTF-8 without a byte-order mark and with lines that end in "\n". It recognizes
+// UTF-16 by its byte-order mark, or by the zero bytes in its ASCII characters. Invalid UTF-8 is left unchanged.
 func Decode(b []byte) []byte {
 	var order binary.ByteOrder
 	switch {
@@ -61,9 +62,10 @@ func Decode(b []byte) []byte {
 	return bytes.ReplaceAll(bytes.ReplaceAll(b, []byte("\r\n"), []byte("\n")), []byte("\r"), []byte("\n"))
 }
 
-// guessUTF16 returns the byte order of UTF-16 that has no mark, nil for other texts: one of the two bytes of most characters is zero.
+// guessUTF16 returns the byte order if b looks like UTF-16 without a byte-order mark, or else nil. In such text, one
+// byte of most characters is zero.
 func guessUTF16(b []byte) binary.ByteOrder {
-	var zeros [2]int // at even and odd places
+	var zeros [2]int // zero bytes at even and odd offsets
 	for i, c := range b {
 		if c == 0 {
 			zeros[i%2]++
@@ -78,20 +80,21 @@ func guessUTF16(b []byte) binary.ByteOrder {
 	return nil
 }
 
-// joinString finds what looks like a join string among other words.
+// joinString matches anything that looks like a join string within other text.
 var joinString = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?i)\bfilch[0-9][a-z2-7]+`) })
 
-// upPrints is how the lines begin that "filch up" prints beside its join string.
+// upPrints matches the lines that "filch up" prints in addition to its join string.
 var upPrints = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(node|cluster|listen|socket)\s`) })
 
-// unseen are characters without a width, which chats and web pages put into long words.
+// unseen removes the zero-width characters that chat programs and web pages insert into long words.
 var unseen = strings.NewReplacer("\u200b", "", "\u200c", "", "\u200d", "", "\u2060", "", "\ufeff", "", "\u00ad", "")
 
-// JoinStrings returns the join strings in a text: one a line, in quotes or not, or in the middle of a command line or of
-// the output of "filch up". One that was broken into several lines is put together. Empty lines, and those that begin
-// with #, are skipped. A line without a join string is returned as it is, so that the caller can report what is wrong with it.
+// JoinStrings extracts the join strings from a text. They may be on their own lines, with or without quotes, or within
+// a command line or the output of "filch up". A join string that was wrapped over several lines is reassembled. Empty
+// lines and lines that begin with # are skipped. A line without a join string is returned unchanged, so that the caller
+// can report the problem.
 func JoinStrings(text string) (all []string) {
-	broken := "" // a join string without its end so far
+	broken := "" // a truncated join string that the next line may continue
 	for line := range strings.Lines(unseen.Replace(string(Decode([]byte(text))))) {
 		line = strings.TrimSpace(line)
 		if line == "" || strings.HasPrefix(line, "#") || upPrints().MatchString(line) {
@@ -116,7 +119,7 @@ func JoinStrings(text string) (all []string) {
 	return all
 }
 
-// LeadsElsewhere reports whether a join string has an address other than the loopback of the machine that made it.
+// LeadsElsewhere reports whether a join string contains an address that is not a loopback address.
 func LeadsElsewhere(join string) bool {
 	inv, err := identity.ParseInvitation(join)
 	return err == nil && slices.ContainsFunc(inv.Peers, func(p peer.AddrInfo) bool {

@@ -48,7 +48,7 @@ func TestTextOfEverySystem(t *testing.T) {
 			}
 		}
 	}
-	if _, err := ReadFrom(strings.NewReader("12345"), "x", 4); err == nil || !strings.Contains(err.Error(), "x: more than 4 bytes") {
+	if _, err := ReadFrom(strings.NewReader("12345"), "x", 4); err == nil || !strings.Contains(err.Error(), "x: the file is too large (the limit is 4 bytes)") {
 		t.Errorf("too long: %v", err)
 	}
 }

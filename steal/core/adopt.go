@@ -7,15 +7,16 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// This file takes over jobs of earlier incarnations of this home. Durable ones come from the journal (restore). Of others an owner, a
-// `filch run` that outlives its node, knows which tasks have no outcome yet (inherit).
+// This file takes over jobs from earlier incarnations of this home node. Durable jobs come from the journal (restore).
+// For other jobs an owner, a `filch run` that has outlived its node, knows which tasks still lack an outcome (inherit).
 //
-// What an earlier incarnation granted may be with holders for one lease from the start of this process: grace holds it for so long.
-// A holder that dials in that time shows what it has, and goes on with it. Of a durable job the journal knows the peers that got something; when all
-// of them have dialled, the wait is over (granted.go).
+// Holders may keep tasks from an earlier incarnation for one lease period after this process starts. During this grace
+// period the tasks are recorded as held by the pseudo-downlink home.grace. A holder that connects in time reports its
+// tasks and keeps them. For a durable job, the journal lists the peers that were granted tasks, and the grace period
+// ends as soon as all of them have connected (granted.go).
 
-// ownerPatience is how long after its start a home waits for the owners of jobs that it does not know and holders show. It is shorter than a holder
-// waits for an answer (ackPatience), and leaves half of the holder's lease.
+// ownerPatience is how long after its start a home node waits for the owners of unknown jobs that holders claim. It is
+// shorter than a holder's wait for an acknowledgement (ackPatience), and leaves half of the holder's lease.
 const ownerPatience = 2500 * time.Millisecond
 
 // restore rebuilds durable jobs from the journal.
@@ -37,6 +38,9 @@ func (c *Core) restore(jobs []Restored) {
 		}
 		j.cancelled, j.cancelledAt = r.Cancelled && j.state.Count(taskCommitted) == j.n, c.now
 		j.cutCancel = r.Cancelled && !j.cancelled
+		if r.Cancelled {
+			c.stopping.add(j)
+		}
 		j.paused, j.held = r.Held != "", r.Held
 		j.granted, j.awaited = r.Granted, slices.Clone(r.Granted.Peers)
 		c.holdBack(j, r.Granted.Below)
@@ -46,7 +50,8 @@ func (c *Core) restore(jobs []Restored) {
 	}
 }
 
-// restoreLate takes up a durable job whose records come from other nodes, or have to be confirmed by them.
+// restoreLate restores a durable job after startup, because its records came from other nodes or had to be confirmed by
+// them.
 func (c *Core) restoreLate(ev Restore) {
 	if c.jobs[ev.Job] != nil || ev.Job.Home != c.cfg.ID {
 		return
@@ -57,8 +62,9 @@ func (c *Core) restoreLate(ev Restore) {
 	c.serveSoon()
 }
 
-// inherit takes over a job of an earlier incarnation for its owner, which starts anew, as another job, what gets no outcome here. So nothing of the
-// job is granted or started any more: a task that no holder has is committed as cancelled.
+// inherit takes over a job from an earlier incarnation on behalf of its owner. The owner resubmits, as a new job, every
+// task that gets no outcome in the inherited job. No task of that job is therefore granted or started any more, and a
+// task without a holder is committed as cancelled.
 func (c *Core) inherit(ev Adopt) {
 	if c.jobs[ev.Job] != nil || !c.outlived(ev.Job) {
 		return
@@ -80,12 +86,12 @@ func (c *Core) inherit(ev Adopt) {
 	c.answerHellos()
 }
 
-// outlived reports whether a job is of an earlier incarnation of this home.
+// outlived reports whether a job belongs to an earlier incarnation of this home node.
 func (c *home) outlived(id JobID) bool {
 	return id.Home == c.cfg.ID && id.Seq>>32 < c.cfg.Incarnation
 }
 
-// holdBack has grace hold the tasks of a job below an index that have no outcome.
+// holdBack starts a job's grace period: it records the queued tasks with an index less than below as held by c.grace.
 func (c *Core) holdBack(j *job, below uint64) {
 	j.committed = j.state.Count(taskCommitted)
 	j.done = j.committed == j.n
@@ -102,7 +108,7 @@ func (c *Core) holdBack(j *job, below uint64) {
 	c.alarm(c.began + LeaseTTL)
 }
 
-// live counts the attempts of a task that are known to be out. What an earlier incarnation may have granted is none.
+// live returns how many attempts at task i are known to be out. A hold of the grace period does not count.
 func (c *home) live(j *job, i uint64) int {
 	n, _ := j.holds.Get(i)
 	if c.grace.covers(Piece{Job: j.id, Span: Span{i, i + 1}}) {
@@ -111,8 +117,8 @@ func (c *home) live(j *job, i uint64) int {
 	return int(n)
 }
 
-// unseen returns the parts of a piece that an earlier incarnation has granted and no holder has shown since. A failure of these counts: no attempt is
-// known to be later, and the task would only run again.
+// unseen returns the parts of p that an earlier incarnation granted and that no holder has claimed since. A failure in
+// these parts counts, because no later attempt is known and ignoring it would only run the task again.
 func (c *home) unseen(j *job, p Piece) (parts []Span) {
 	if j.hasFailed(p) {
 		return nil
@@ -142,7 +148,7 @@ func (c *Core) endGrace() {
 	}
 }
 
-// endGraceOf forgets what earlier incarnations may have granted of a job.
+// endGraceOf ends a job's grace period and removes the holds for grants that earlier incarnations may have made.
 func (c *Core) endGraceOf(j *job) {
 	j.grace = false
 	j.awaited = nil
@@ -151,7 +157,7 @@ func (c *Core) endGraceOf(j *job) {
 	}
 }
 
-// settlePast commits the tasks of an inherited job that no holder has.
+// settlePast commits the tasks in s that have no holder as cancelled. j must be an inherited job.
 func (c *Core) settlePast(j *job, s Span) {
 	for _, r := range j.state.In(s) {
 		if r.Value == taskQueued || r.Value == taskAstray {
@@ -160,10 +166,11 @@ func (c *Core) settlePast(j *job, s Span) {
 	}
 }
 
-const reasonNoHolder = "its home was restarted, and no node has it"
+const reasonNoHolder = "the home node restarted, and no node has the task"
 
-// awaitsOwner reports whether the first set of a channel shows pieces of a job that this home does not know, and its owner may still come back. Until then the set is
-// neither taken in nor acknowledged, since the home would stop what the owner wants.
+// awaitsOwner reports whether the set in a holder's Hello claims pieces of an unknown job, and the job's owner may
+// still reconnect. Until then the set is neither processed nor acknowledged, because processing it would stop tasks
+// that the owner still wants.
 func (c *Core) awaitsOwner(d *downlink) bool {
 	if _, hello := d.setKind.(Hello); !hello || c.now >= c.began+ownerPatience {
 		return false
@@ -171,7 +178,7 @@ func (c *Core) awaitsOwner(d *downlink) bool {
 	return slices.ContainsFunc(d.set, func(q Claim) bool { return c.jobs[q.Job] == nil && c.outlived(q.Job) })
 }
 
-// answerHellos takes in the sets that have waited for owners, if these have come back, or too late.
+// answerHellos processes the sets that were waiting for owners, if the owners have reconnected or the wait is over.
 func (c *Core) answerHellos() {
 	for _, d := range c.downList {
 		if d.awaits {

@@ -9,28 +9,32 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// This file keeps room for jobs of this home that start at a certain time (PauseJob.In): as many of their tasks as fit start then, before any others. Until then
-// a task may use the room if it is expected to end before that time: nine of ten alike did. A task that would take longer has to fit beside what is
-// kept, and beside the runs that are not expected to have ended by then. So the room is given up the earlier the longer tasks are, and nothing is ended for it.
+// This file reserves capacity for local jobs that start at a known time (PauseJob.In). At that time, as many of the
+// job's tasks as fit start ahead of all other tasks. Until then another task may use the capacity if the 90th
+// percentile of its run time indicates that it will finish first. A longer task must fit beside the reservation and
+// beside the runs that are expected to outlast the start time. The longer the tasks, the earlier the capacity is
+// vacated, and no task is ever stopped to make room.
 //
-// A task that waits for that makes no reservation (reserve.go), since shorter ones may pass it, and if it came from a peer it goes back there.
+// A task that is held up in this way makes no reservation of its own (reserve.go), because shorter tasks may overtake
+// it. If it came from a peer, it is handed back.
 //
-// Rejected: room on other nodes. Their tasks would have to be lent before their time.
+// Reserving capacity on other nodes was rejected, because the tasks would have to be granted before their start time.
 
 const (
-	// unmeasured is for how long a task is expected to run if none like it has ended yet.
+	// unmeasured is the assumed run time of a task if no similar task has finished yet.
 	unmeasured = 10 * time.Minute
 
-	reasonAhead = "room is kept for a job that starts soon"
+	reasonAhead = "resources are reserved for a job that starts soon"
 )
 
-// later is what a tenant has of that.
+// later is a tenant's state for a scheduled start.
 type later struct {
-	begins   time.Duration // its job is paused until about then; 0: it is not, or that is not known
-	promised uint64        // so many of its tasks start before others
+	begins   time.Duration // when the paused job is expected to resume; 0 if it is not paused or the time is unknown
+	promised uint64        // number of its tasks that start ahead of all other tasks
 }
 
-// setLater records that the job of a tenant is paused, and after what time it goes on (0: that is not known), or that it goes on now.
+// setLater records that a tenant's job is paused and expected to resume after in (0 if unknown), or that it resumes
+// now.
 func (c *machine) setLater(x *tenant, paused bool, in time.Duration) {
 	if x.begins > 0 {
 		c.coming = slices.DeleteFunc(c.coming, func(o *tenant) bool { return o == x })
@@ -49,7 +53,8 @@ func (c *machine) setLater(x *tenant, paused bool, in time.Duration) {
 	c.stir()
 }
 
-// promises returns for how many tasks of a tenant room is kept: as many as there are, and may run here at once.
+// promises returns the number of a tenant's tasks for which capacity is reserved: as many as are queued and can run on
+// this machine at once.
 func (c *machine) promises(x *tenant) uint64 {
 	n := x.most()
 	for k := c.last(x.terms); k >= ofCores && n > 0; k-- {
@@ -60,18 +65,19 @@ func (c *machine) promises(x *tenant) uint64 {
 	return n
 }
 
-// lasts returns how long a task is expected to run at most.
+// lasts returns a pessimistic estimate of a task's run time: the 90th percentile, if it is known.
 func (c *machine) lasts(t *Terms) time.Duration {
 	switch s := c.est.find(t.Name); {
 	case s != nil && s.samples > 0:
 		return s.p90
-	case t.Estimate > 0 && t.Estimate != guess: // its home has measured it
+	case t.Estimate > 0 && t.Estimate != guess: // measured by the home node
 		return min(t.Estimate, maxEstimate)
 	}
 	return unmeasured
 }
 
-// endsAfter reports whether a run is expected to go on until after a time. One that takes longer than expected is expected to take as long again.
+// endsAfter reports whether the run is expected to continue past at. An overdue run is expected to need as much time
+// again as it has already taken.
 func (r *running) endsAfter(at, now time.Duration) bool {
 	end := r.since + r.lasts
 	if end < now {
@@ -80,8 +86,9 @@ func (r *running) endsAfter(at, now time.Duration) bool {
 	return end > at && !r.halted && !r.taken
 }
 
-// besideTimed returns how much of a resource a task that starts now may take beside what is kept for jobs that start before it ends, and the first of these; 0 or
-// less is nothing. As soon as nothing is left, it looks at no more of them: there may be thousands.
+// besideTimed returns how much of resource k a task that starts now may use, given the reservations of scheduled jobs
+// that start before the task ends. It also returns the first of these jobs. left may be negative. Because there may be
+// thousands of scheduled jobs, the search stops as soon as nothing is left.
 func (c *machine) besideTimed(t *Terms, k int) (left task.Amount, first *tenant) {
 	left = unlimited
 	for _, x := range c.coming {
@@ -102,7 +109,7 @@ func (c *machine) besideTimed(t *Terms, k int) (left task.Amount, first *tenant)
 	return left, first
 }
 
-// freeAt returns how much of a resource is left at a time by the runs that are expected to go on until then.
+// freeAt returns how much of resource k is expected to be free at the given time, counting only the current runs.
 func (c *machine) freeAt(k int, at time.Duration) task.Amount {
 	left := c.stock[k].has
 	for _, r := range c.runs {
@@ -121,7 +128,7 @@ func (c *machine) freeAt(k int, at time.Duration) task.Amount {
 	return left
 }
 
-// waitsForTimed returns the job that starts soon and for which the room is kept that a task needs; nil: there is none.
+// waitsForTimed returns the tenant of the scheduled job that has reserved the room that a task needs, or nil.
 func (c *machine) waitsForTimed(t *Terms) *tenant {
 	for k := c.last(t); k >= ofCores && len(c.coming) > 0 && !t.Child; k-- {
 		if need := c.need(t, k); need > 0 {
@@ -133,7 +140,8 @@ func (c *machine) waitsForTimed(t *Terms) *tenant {
 	return nil
 }
 
-// startTimed starts the tasks for which room was kept until now. What they lack becomes theirs when it is free, in the order of their jobs.
+// startTimed starts the tasks of scheduled jobs that are now due. Resources that they still lack are reserved for them,
+// in the order of the jobs.
 func (c *machine) startTimed() {
 	c.begun = slices.DeleteFunc(c.begun, func(x *tenant) bool { return x.promised == 0 || !x.pending() })
 	var first []*tenant
@@ -154,7 +162,7 @@ func (c *machine) startTimed() {
 	}
 }
 
-// returnTimed returns tasks of other homes that cannot start here before a job that starts soon.
+// returnTimed hands back tasks of other home nodes that cannot start because of a scheduled job's reservation.
 func (c *Core) returnTimed() {
 	for _, u := range c.upOrder {
 		for _, h := range u.order {
@@ -171,10 +179,10 @@ func (c *Core) returnTimed() {
 	}
 }
 
-// sayTimed returns what is kept for a tenant whose job starts later; empty: nothing.
+// sayTimed describes the reservation for a tenant's scheduled start, or returns "" if it has none.
 func (c *machine) sayTimed(x *tenant) string {
 	if x == nil || x.begins == 0 || c.promises(x) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("; room for %d of them is kept here by then", c.promises(x))
+	return fmt.Sprintf("; this node reserves room for %d of them by then", c.promises(x))
 }

@@ -54,10 +54,10 @@ func TestRoomIsKeptForAJobThatStartsLater(t *testing.T) {
 		w.doneNamed("node", "short", time.Second)
 	}
 	text := strings.Join(w.nodes["node"].Explain(long, 99), "\n")
-	if !strings.Contains(text, "room here is kept for "+timed.String()+", which starts in 1s, and this task is expected to take up to 20s") {
+	if !strings.Contains(text, "this node is reserving room for job "+timed.String()+", which starts in 1s, and this task may take up to 20s") {
 		t.Errorf("a long task waits, and explain says:\n%s", text)
 	}
-	if why := strings.Join(w.nodes["node"].WaitsFor(timed), "\n"); !strings.Contains(why, "room for 1 of them is kept here") {
+	if why := strings.Join(w.nodes["node"].WaitsFor(timed), "\n"); !strings.Contains(why, "this node reserves room for 1 of them") {
 		t.Errorf("the job waits: %s", why)
 	}
 	w.pass(time.Second)

@@ -34,6 +34,7 @@ func (c *Core) homeOutcome(d *downlink, o *Outcome) {
 	if j == nil || o.Hi > j.n {
 		return
 	}
+	j.leaveCohort() // after a restart, an outcome can arrive for a job that seems never to have started
 	onEdge := d.covers(o.Piece)
 	if !onEdge && !c.genuine(o.Piece, &o.Warrant) {
 		c.stats.ForgedOutcomes++
@@ -50,7 +51,7 @@ func (c *Core) homeOutcome(d *downlink, o *Outcome) {
 		c.stoppedDue(j)
 		return
 	}
-	failed := make([]Span, 0, len(o.Exceptions))
+	failed := slices.Grow(j.repeats(o), len(o.Exceptions))
 	for _, x := range o.Exceptions {
 		one := Span{x.Index, x.Index + 1}
 		if x.State != task.Done && o.Lo <= x.Index && x.Index < o.Hi && !slices.Contains(failed, one) {
@@ -59,6 +60,7 @@ func (c *Core) homeOutcome(d *downlink, o *Outcome) {
 		}
 	}
 	slices.SortFunc(failed, func(a, b Span) int { return int(a.Lo) - int(b.Lo) })
+	j.recordUsage(o.Ran, o.Len())
 	for _, ok := range o.Span.minus(failed) {
 		c.succeeded(j, o, ok)
 	}
@@ -116,7 +118,7 @@ func (c *Core) failed(j *job, d *downlink, o *Outcome, x *Exception, live bool) 
 	case st == taskCommitted:
 		c.stats.DuplicateOutcomes++
 	case !live || others > 0: // another attempt may still succeed
-		j.tell(entry{Kind: storyFailed, Span: one, Attempt: o.Attempt, Peer: o.Host, Why: "does not count: " + x.ended()})
+		j.tell(entry{Kind: storyFailed, Span: one, Attempt: o.Attempt, Peer: o.Host, Why: "this failure is ignored, because another attempt replaces it: " + x.ended()})
 	case j.terms.Gang > 0 && undescribed(x.Reason): // its gang starts anew
 	case x.Smell && j.terms.Gang == 0 && c.elsewhere(j, o, x):
 		j.charge(x.Index, func(n *Note) bool { n.Smells++; return false })
@@ -142,7 +144,7 @@ func (c *Core) countFailure(j *job, end Commit) {
 		c.commit(j, end)
 		return
 	}
-	when := "is tried again"
+	when := "it will be retried"
 	if rest := c.rest(j, end.Piece.Lo); rest > 0 {
 		when += " after " + rest.Round(time.Millisecond).String()
 	}
@@ -159,7 +161,7 @@ func (c *Core) homeEnded(d *downlink, p Piece, h hold, how EndKind, refused stri
 	why := how.String()
 	if how == EndLost {
 		c.lost(j, d, p, h)
-		why += ": its lease is over, or its holder is another now"
+		why += ": the node stopped answering or was restarted"
 	} else if refused != "" {
 		why += ": " + refused
 	}

@@ -6,20 +6,19 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// A Note is what went wrong with a task so far. There are two budgets: failures,
-// which the task itself reports, and charged losses. Nothing that never started
-// costs anything.
+// A Note records a task's failures so far. A task has two budgets: one for failures that the task itself reports, and
+// one for charged losses of the node that ran it. An attempt that never started counts against neither.
 type Note struct {
 	Fails   uint8
-	Losses  uint8   // of a start that was recorded
-	Smells  uint8   // starts that failed for want of something on the node
-	Failed  Attempt // the last one with a counted failure: a set that was sent before it may come after it
-	Suspect bool    // lost once with an unknown start: it may be what kills its holders
+	Losses  uint8   // attempts that were lost after their start was recorded
+	Smells  uint8   // attempts that could not start because the node lacked something
+	Failed  Attempt // last attempt with a counted failure; a set that still claims it may arrive later
+	Suspect bool    // the task was lost with a holder and may have started, so it may be crashing its holders
 }
 
-// fail counts a failure, and tells whether it was the last one.
+// fail counts a failure and reports whether the retries are used up.
 func (n *Note) fail(retries uint8) (last bool) {
-	if n.Fails == math.MaxUint8 { // nor are there more retries
+	if n.Fails == math.MaxUint8 { // retries cannot be greater, either
 		return true
 	}
 	n.Fails++
@@ -31,8 +30,8 @@ func (j *job) noteAt(i uint64) Note {
 	return n
 }
 
-// alike is the first part of s that may go together: it holds no suspect, and all of it has failed as often. What could not start
-// somewhere goes alone.
+// alike returns the longest prefix of s that can be granted or started as one piece: it contains no suspect, and all
+// its tasks have failed equally often. A task that failed to start on some node is returned alone.
 func (j *job) alike(s Span) Span {
 	if len(j.missing.tried) > 0 {
 		s = j.missing.untried(s)
@@ -55,13 +54,13 @@ func (j *job) alike(s Span) Span {
 	return s
 }
 
-// charge changes the note of a task and returns what f says.
+// charge applies f to the note of task i and returns the result of f.
 func (j *job) charge(i uint64, f func(*Note) bool) (over bool) {
 	j.annotate(Span{i, i + 1}, func(n Note) Note { over = f(&n); return n })
 	return over
 }
 
-// annotate changes the notes of a span. The journal of a durable job gets them.
+// annotate updates the notes of a span. For a durable job it also writes them to the journal.
 func (j *job) annotate(s Span, f func(Note) Note) {
 	j.notes.update(s, f)
 	if !j.terms.Durable {
@@ -75,11 +74,11 @@ func (j *job) annotate(s Span, f func(Note) Note) {
 // suspect marks tasks that were lost with their holder.
 func suspect(n Note) Note { n.Suspect = true; return n }
 
-// lost ends an attempt after its holder has vanished. Whether it had started is not
-// known, except for a suspect: home records its start.
+// lost handles an attempt after its holder has vanished. Whether the attempt had started is known only for a suspect,
+// because the home node records its start.
 func (c *Core) lost(j *job, d *downlink, p Piece, h hold) {
 	if j.terms.Gang > 0 {
-		return // it starts anew as a whole, at no charge
+		return // the whole gang restarts, and the loss is not charged
 	}
 	if !j.terms.fences() && (!h.suspect || h.recorded) {
 		if len(j.unconfirmed) < maxVanished {
@@ -96,7 +95,8 @@ func (c *Core) lost(j *job, d *downlink, p Piece, h hold) {
 		for _, o := range j.holds.In(r.Span) {
 			out = append(out, o.Span)
 		}
-		if !h.suspect { // also beside another attempt, or hedges would kill one peer after the other
+		// Mark tasks that have another live attempt too, or hedging would crash one peer after another.
+		if !h.suspect {
 			for _, s := range out {
 				j.annotate(s, suspect)
 			}
@@ -115,7 +115,7 @@ func (c *Core) lostSpan(j *job, from PeerID, a Attempt, s Span, h hold) {
 	if !h.recorded {
 		return // it never started
 	}
-	for i := s.Lo; i < s.Hi; i++ { // suspects are granted alone: once
+	for i := s.Lo; i < s.Hi; i++ { // runs once, because suspects are granted alone
 		if j.charge(i, func(n *Note) bool { n.Losses++; return n.Losses >= j.terms.crashLimit() }) {
 			c.commit(j, Commit{Piece: Piece{j.id, Span{i, i + 1}, a}, State: task.Failed, Reason: reasonCrashLimit, Host: from})
 		}
@@ -123,3 +123,7 @@ func (c *Core) lostSpan(j *job, from PeerID, a Attempt, s Span, h hold) {
 }
 
 const reasonCrashLimit = "crash-limit"
+
+// maxVanished limits the lost pieces that a job remembers in order to answer a cancellation. Beyond the limit, the
+// answer is Unconfirmed and does not name the additional peers.
+const maxVanished = 1024

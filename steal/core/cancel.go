@@ -6,8 +6,8 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// cancel commits everything that has no outcome as cancelled. The journal has the
-// cancel before Accepted is answered, since effects are carried out in order.
+// cancel commits every task that has no outcome as cancelled. Effects are carried out in order, so the journal has the
+// cancellation before CancelAccepted is delivered.
 func (c *Core) cancel(id JobID) {
 	j := c.jobs[id]
 	if j == nil {
@@ -20,10 +20,10 @@ func (c *Core) cancel(id JobID) {
 				c.record(j, Commit{Piece: Piece{Job: id, Span: r.Span}, State: task.Cancelled, Reason: "cancelled"})
 			}
 		}
-		if j.out > 0 { // all at once: pieces that are in part committed already are stopped whole
+		if j.out > 0 { // drop the whole job at once, so that partly committed pieces are stopped too
 			c.dropHolds(id, Span{0, j.n})
 		}
-		if !j.terms.Durable { // its owner may be gone, and nothing else waits for its files
+		if !j.terms.Durable { // the owner may be gone, and nothing else waits for the job's files
 			c.ownerHas(Kept{id, Span{0, j.n}})
 		}
 		j.cancelled, j.cancelledAt = true, c.now
@@ -32,11 +32,13 @@ func (c *Core) cancel(id JobID) {
 		}
 	}
 	c.emit(CancelAccepted{id})
-	c.stoppedDue(j)
+	if c.stoppedDue(j); !j.stopped {
+		c.stopping.add(j)
+	}
 }
 
-// stoppedDue answers a cancel for the second time: either nothing runs any more, or some
-// peers have not confirmed that. A cancel that a restart has interrupted is completed first.
+// stoppedDue emits the second answer to a cancellation: Stopped if no task runs any more, or Unconfirmed if some peers
+// have not confirmed that. It first completes a cancellation that a restart has interrupted.
 func (c *Core) stoppedDue(j *job) {
 	if j.cutCancel {
 		j.cutCancel = false
@@ -60,14 +62,14 @@ func (c *Core) stoppedDue(j *job) {
 	}
 }
 
-// stillHeld reports whether any holder, our own cores or an earlier incarnation's
-// grant may still have something of the job.
+// stillHeld reports whether a task of the job may still be held by a peer, by the local cores, or under a grant from an
+// earlier incarnation.
 func (c *home) stillHeld(id JobID) bool {
 	j := c.jobs[id]
 	return j.out > 0 || j.grace
 }
 
-// mightRun lists the peers that vanished with something of the job and never confirmed its end.
+// mightRun returns the peers that vanished with tasks of the job and never confirmed that these ended.
 func (j *job) mightRun() (peers []PeerID) {
 	for _, l := range j.unconfirmed {
 		if !slices.Contains(peers, l.peer) {
@@ -78,7 +80,7 @@ func (j *job) mightRun() (peers []PeerID) {
 	return peers
 }
 
-// dropHeld stops and forgets a piece that is held from u. It confirms the end as soon as there is one.
+// dropHeld stops and forgets a piece held from u. The drop is confirmed to the grantor as soon as the tasks have ended.
 func (c *Core) dropHeld(u *uplink, p Piece) {
 	h := u.held(p.Job)
 	if h == nil {
@@ -99,8 +101,8 @@ func (c *Core) dropHeld(u *uplink, p Piece) {
 	})
 }
 
-// dropRuns stops runs of which nothing is wanted any more. Several tasks that were started together are dropped
-// together: tasks that are unwanted by themselves, because another attempt was quicker, run on with the others.
+// dropRuns halts the runs in which every task has been dropped. A batch of tasks can only be halted as a whole, so a
+// single task that is dropped, because another attempt was faster, keeps running with the rest of its batch.
 func (c *Core) dropRuns(h *heldJob, p Piece) {
 	for k := h.find(p.Lo); k < len(h.slots) && h.slots[k].Lo < p.Hi; k++ {
 		q := &h.slots[k]
@@ -123,8 +125,8 @@ func (c *Core) dropRuns(h *heldJob, p Piece) {
 	}
 }
 
-// dropBelow passes a drop on to the peer that a piece was sub-granted to. We confirm it when
-// that peer has, or is lost.
+// dropBelow forwards a drop to the peer that holds a sub-granted piece. This node confirms the drop once that peer has
+// confirmed it or is lost.
 func (c *grantor) dropBelow(p Piece, q *slot) {
 	q.flags |= slotDrop
 	if d := c.downs[q.to]; d != nil {
@@ -132,7 +134,7 @@ func (c *grantor) dropBelow(p Piece, q *slot) {
 	}
 }
 
-// cutBelow ends a sub-grant that no grantor waits for any more.
+// cutBelow drops a sub-granted piece without waiting for confirmation, because no grantor is waiting for it any more.
 func (c *grantor) cutBelow(p Piece, q *slot) {
 	c.dropBelow(p, q)
 	if d := c.downs[q.to]; d != nil {
@@ -140,10 +142,10 @@ func (c *grantor) cutBelow(p Piece, q *slot) {
 	}
 }
 
-// cancelTasks commits the tasks of a part of a job that have no outcome as cancelled: calls that their caller has given up. Holders
-// are told to drop them, none of them is granted or started any more, and an outcome that
-// comes all the same is counted and dropped, like that of any second attempt. The rest of the job goes on. Indices beyond
-// the job are ignored; cancelling twice changes nothing.
+// cancelTasks commits the tasks of a span that have no outcome as cancelled. It is used when a caller stops waiting for
+// its calls. Holders are told to drop the tasks, and none is granted or started again. An outcome that arrives anyway
+// is counted and discarded like any duplicate. The rest of the job continues. Indices beyond the end of the job are
+// ignored, and cancelling twice has no further effect.
 func (c *Core) cancelTasks(ev CancelTasks) {
 	j := c.jobs[ev.Job]
 	if j == nil {
@@ -155,7 +157,7 @@ func (c *Core) cancelTasks(ev CancelTasks) {
 	}
 	for _, r := range j.state.In(s) {
 		if r.Value != taskCommitted {
-			j.tell(entry{Kind: storyCancelled, Span: r.Span, Why: "its caller has given it up"})
+			j.tell(entry{Kind: storyCancelled, Span: r.Span, Why: "its caller stopped waiting for it"})
 			c.commit(j, Commit{Piece: Piece{Job: j.id, Span: r.Span}, State: task.Cancelled, Reason: "cancelled"})
 		}
 	}

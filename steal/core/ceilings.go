@@ -11,62 +11,69 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// This file holds the ceilings of shares (Config.Shares) over the whole cluster. Every node keeps to them by itself in what it runs (tenants.go). Beyond that, each
-// home counts what tasks of its jobs hold under a ceiling, wherever they are. It starts and lends only what the other homes leave free. Homes learn of each
-// other's use by load news (Uses, UsedElsewhere).
+// This file enforces tenant ceilings (Config.Shares) across the cluster. Every node enforces them for the tasks that it
+// runs (tenants.go). In addition, each home node counts the resources that its jobs hold under a ceiling, on any node,
+// and starts or grants tasks only within the amount that the other home nodes leave free. Home nodes learn each other's
+// usage from load news (Uses, UsedElsewhere).
 //
-// So a ceiling is exact for the jobs of one home, which may use all of it, and eventual for several. Homes that begin at the same moment may exceed it. Then nothing
-// starts until enough of their tasks have ended; no task is ended for a ceiling.
+// A ceiling is therefore exact for the jobs of one home node, which may use all of it, and eventually consistent across
+// several. Home nodes that start jobs at the same moment may exceed it. No task starts then until enough tasks have
+// finished; a ceiling never stops a running task.
 //
-// All homes compute from the same news which of them gets what is free: the one that holds least comes first, of those with nothing the one that has waited
-// longest, one task at a time. So what becomes free is not taken by all of them at once, and none keeps everything. A gang counts as one task, and as a whole from
-// when its first member has room.
+// All home nodes compute from the same news which of them gets the free capacity, one task at a time. The node that
+// holds least goes first, and among nodes that hold nothing, the node that has waited longest. Freed capacity is thus
+// not taken by all of them at once, and none of them keeps everything. A gang counts as one task, and counts in full as
+// soon as its first member has room.
 //
-// Rejected: nodes that lessen the ceiling of what they run themselves. Thieves that ask one home at the same moment would all find the same room. Also rejected: parts of the
-// ceiling by the number of homes. A part is often smaller than a task.
+// Two alternatives were rejected. If each executing node lowered its local ceiling, thieves that ask one home node at
+// the same moment would all see the same free capacity. If the ceiling were divided by the number of home nodes, each
+// part would often be smaller than a task.
 
 const (
-	// wantsFor is how long a home counts as waiting after a ceiling has kept a task. A home that has room and does not use it for so long waits for something else.
+	// wantsFor is how long a home node counts as waiting after a ceiling last blocked one of its tasks. If it has room
+	// and leaves it unused for this long, it is waiting for something else.
 	wantsFor = 3 * time.Second
-	// MaxUses bounds the ceilings of which a home tells others at a time.
+	// MaxUses limits the number of Use entries that a home node announces at a time.
 	MaxUses = 8
-	// MaxUse bounds an amount of other homes, so that sums have room.
+	// MaxUse limits the amounts that other home nodes report, so that sums cannot overflow.
 	MaxUse = 1 << 52
 )
 
-// A Use is what the jobs of one home hold of a resource below the ceiling of a tenant.
+// A Use is the amount of a resource that one home node's jobs hold under a tenant's ceiling, or the cores that they
+// hold for a declared tenant.
 type Use struct {
-	Ceiling uint32        // names the tenant and the resource: a hash
-	Held    task.Amount   // by tasks that run, or may, wherever they are
-	Next    task.Amount   // what the next task or gang needs, which the ceiling has kept from starting; 0: there is none
-	Idle    time.Duration // since a task started last
+	Ceiling uint32        // hash of the tenant and the resource
+	Held    task.Amount   // held by tasks that are or may be running, on any node
+	Next    task.Amount   // needed by the next task or gang that the ceiling is blocking; 0 if there is none
+	Idle    time.Duration // time since a task last started
 }
 
-// A HomeUse is the Use of another home.
+// A HomeUse is a Use that another home node has reported.
 type HomeUse struct {
 	Home PeerID
 	Use
 }
 
-// A ceiling is that of one tenant for one resource.
+// A ceiling is the cluster-wide limit on one resource for one tenant.
 type ceiling struct {
 	share   *task.Share
-	of      task.Need // the resource, and the most of it that the tenant may hold
+	of      task.Need // the resource and its limit
 	key     uint32
 	held    task.Amount
-	started time.Duration // when a task started last
-	kept    time.Duration // when a task was kept from starting last; before wantsFor: never
+	started time.Duration // when a task last started
+	kept    time.Duration // when the ceiling last blocked a task; initially wantsFor in the past
 	others  []otherUse
 }
 
-// An otherUse is the Use of another home, in the time of this one.
+// An otherUse is another home node's Use, converted to the local clock.
 type otherUse struct {
 	home       PeerID
 	held, next task.Amount
 	started    time.Duration
 }
 
-// initCeilings lists the ceilings of tenants that are the same on all nodes: not those of this machine's work, and of that of others.
+// initCeilings builds the list of cluster-wide ceilings. It skips task.OwnTenant and task.PeersTenant, which mean
+// something different on each node.
 func (c *home) initCeilings() {
 	for k := range c.cfg.Shares {
 		s := &c.cfg.Shares[k]
@@ -81,7 +88,8 @@ func (c *home) initCeilings() {
 	}
 }
 
-// ceilingsFor returns those that a job of this home is under. Children may have what their waiting parents hold, which counts already.
+// ceilingsFor returns the ceilings that apply to a local job. None applies to children, which may use the resources of
+// their waiting parents; these are counted already.
 func (c *home) ceilingsFor(t *Terms) (all []*ceiling) {
 	for _, x := range c.ceilings {
 		if !t.Child && (t.As == x.share.Tenant || strings.HasPrefix(t.As, x.share.Tenant+"/")) && x.need(t) > 0 {
@@ -91,7 +99,7 @@ func (c *home) ceilingsFor(t *Terms) (all []*ceiling) {
 	return all
 }
 
-// need returns how much a task holds of the ceiling's resource.
+// need returns how much of the ceiling's resource one task holds.
 func (x *ceiling) need(t *Terms) task.Amount {
 	switch x.of.Name {
 	case task.Cores:
@@ -102,13 +110,13 @@ func (x *ceiling) need(t *Terms) task.Amount {
 	return t.Needs.Of(x.of.Name)
 }
 
-// unit returns how much of the ceiling's resource starts at once: that of a task, or of a whole gang.
+// unit returns how much of the ceiling's resource is acquired at once: the need of one task, or of a whole gang.
 func (x *ceiling) unit(t *Terms) task.Amount {
 	n := task.Amount(max(1, t.Gang))
 	return min(x.need(t), MaxUse/n) * n
 }
 
-// used returns what jobs of this home hold below a ceiling, with what is left to start of the gang that gathers.
+// used returns how much the local jobs hold under a ceiling, including the still queued members of the gathering gang.
 func (c *home) used(x *ceiling) task.Amount {
 	if j := c.gathering; j != nil && slices.Contains(j.ceilings, x) {
 		return x.held + x.need(&j.terms)*task.Amount(j.queuedIn(j.gangSpan(j.gangs.number)))
@@ -116,9 +124,10 @@ func (c *home) used(x *ceiling) task.Amount {
 	return x.held
 }
 
-// countOut counts n more holds of a job as out, or fewer.
+// countOut adds n, which may be negative, to the job's outstanding holds and updates its ceilings.
 func (j *job) countOut(n int64) {
 	j.out += uint64(n)
+	j.leasesChanged()
 	for _, x := range j.ceilings {
 		x.held += x.need(&j.terms) * task.Amount(n)
 		if n > 0 {
@@ -127,11 +136,11 @@ func (j *job) countOut(n int64) {
 	}
 }
 
-// ceilingSpare returns how many more tasks of a job of this home may run below its ceilings.
+// ceilingSpare returns how many more tasks of a local job its ceilings allow.
 func (c *home) ceilingSpare(j *job) uint64 {
 	n := uint64(1<<64 - 1)
 	if j.gangs.gathers {
-		return n // the whole gang counts already
+		return n // the whole gang is counted already
 	}
 	for _, x := range j.ceilings {
 		n = min(n, c.below(x, x.unit(&j.terms))*uint64(max(1, j.terms.Gang)))
@@ -139,7 +148,7 @@ func (c *home) ceilingSpare(j *job) uint64 {
 	return n
 }
 
-// below returns how many more tasks, or gangs, that need so much this home may have below a ceiling.
+// below returns how many more tasks or gangs, each of which requires need, this home node may start under a ceiling.
 func (c *home) below(x *ceiling, need task.Amount) uint64 {
 	self, held := c.cfg.ID, c.used(x)
 	left := x.of.Amount - held
@@ -152,7 +161,7 @@ func (c *home) below(x *ceiling, need task.Amount) uint64 {
 	}))
 }
 
-// before returns how much other homes get before the home does, while it holds so much.
+// before returns the total amount that other home nodes are due ahead of the home node self, if self holds has.
 func (x *ceiling) before(self PeerID, has task.Amount) (sum task.Amount) {
 	for _, o := range x.others {
 		if o.next == 0 || o.held > has {
@@ -167,8 +176,9 @@ func (x *ceiling) before(self PeerID, has task.Amount) (sum task.Amount) {
 	return sum
 }
 
-// precedes reports whether the other home has its turn before this one, when both hold so much. Of those with nothing, it is the one that has waited longer. Between others the
-// order is fixed: news of when a home with short tasks has started one is always old, and each home would leave the turn to the other.
+// precedes reports whether the other home node goes before self when both hold has. If both hold nothing, the node that
+// has waited longer goes first. Otherwise the order is fixed by name: with short tasks, the news of a node's last start
+// is always stale, and each node would yield to the other.
 func (o *otherUse) precedes(x *ceiling, self PeerID, has task.Amount) bool {
 	if has == 0 && o.started != x.started {
 		return o.started < x.started
@@ -176,13 +186,15 @@ func (o *otherUse) precedes(x *ceiling, self PeerID, has task.Amount) bool {
 	return o.home < self
 }
 
-// Uses returns what jobs of this home hold below ceilings, for load news: at most MaxUses, those that hold nothing and wait for nothing left out.
+// Uses returns the entries for load news: first the amounts that local jobs hold under ceilings, then the cores that
+// they hold for declared tenants (accounts.go). It returns at most MaxUses entries, and omits resources that are
+// neither held nor wanted.
 func (c *home) Uses() (all []Use) {
 	if len(c.ceilings) == 0 {
-		return nil
+		return c.tenantUses(nil)
 	}
 	next := make(map[*ceiling]task.Amount)
-	for j := range c.queuedJobs() {
+	for j := range c.distinctJobs() {
 		for _, x := range j.ceilings {
 			need := x.unit(&j.terms)
 			if j.paused || j.gangs.gathers || next[x] > 0 || need > x.of.Amount {
@@ -201,11 +213,14 @@ func (c *home) Uses() (all []Use) {
 			all = append(all, Use{Ceiling: x.key, Held: held, Next: next[x], Idle: c.now - x.started})
 		}
 	}
-	return all
+	return c.tenantUses(all)
 }
 
-// usedElsewhere replaces what is known of other homes.
+// usedElsewhere replaces the recorded usage of other home nodes.
 func (c *home) usedElsewhere(list []HomeUse) {
+	if c.tenantsElsewhere(list); len(c.ceilings) == 0 {
+		return
+	}
 	for _, x := range c.ceilings {
 		x.others = x.others[:0]
 		for _, u := range list {
@@ -218,7 +233,7 @@ func (c *home) usedElsewhere(list []HomeUse) {
 	c.stir()
 }
 
-// waitsForCeiling returns which ceiling keeps the next task of a job of this home from starting; empty: none.
+// waitsForCeiling describes the ceiling that blocks the next task of a local job, or returns "" if none does.
 func (c *home) waitsForCeiling(j *job) string {
 	for _, x := range j.ceilings {
 		need := x.unit(&j.terms)
@@ -227,19 +242,19 @@ func (c *home) waitsForCeiling(j *job) string {
 		}
 		name, most := x.of.Name, amountText(x.of.Name, x.of.Amount)
 		if need > x.of.Amount && j.terms.Gang > 1 {
-			return fmt.Sprintf("%s: %d tasks that start together need %s, and the ceiling of %s is %s: they never start (filch up --share)", name, j.terms.Gang, amountText(name, need), x.share.Tenant, most)
+			return fmt.Sprintf("%s: a gang of %d tasks needs %s, but the ceiling of tenant %s is %s, so it can never start (see filch up --share)", name, j.terms.Gang, amountText(name, need), x.share.Tenant, most)
 		}
 		if need > x.of.Amount {
-			return fmt.Sprintf("%s: the task needs %s, and the ceiling of %s is %s: it never starts (filch up --share)", name, amountText(name, need), x.share.Tenant, most)
+			return fmt.Sprintf("%s: the task needs %s, but the ceiling of tenant %s is %s, so it can never start (see filch up --share)", name, amountText(name, need), x.share.Tenant, most)
 		}
 		held := c.used(x)
 		for _, o := range x.others {
 			held += o.held
 		}
 		if held+need <= x.of.Amount {
-			return fmt.Sprintf("%s: %s has %s of %s in use in the cluster, and what is free goes to another node's jobs first", name, x.share.Tenant, amountText(name, held), most)
+			return fmt.Sprintf("%s: tenant %s is using %s of %s in the cluster, and the rest goes to its jobs on another node first", name, x.share.Tenant, amountText(name, held), most)
 		}
-		return fmt.Sprintf("%s: %s has %s in use in the cluster, and its ceiling is %s", name, x.share.Tenant, amountText(name, held), most)
+		return fmt.Sprintf("%s: tenant %s is using %s in the cluster, and its ceiling is %s", name, x.share.Tenant, amountText(name, held), most)
 	}
 	return ""
 }

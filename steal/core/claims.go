@@ -1,13 +1,11 @@
 package core
 
-import (
-	"iter"
-	"slices"
-)
+import "github.com/filchsched/filch/exec/task"
 
-// This file shows the machine what waits here: jobs of ours, and what is held of others (see claimant and board).
+// This file presents waiting work, both local jobs and tasks held for other home nodes, to the machine. See claimant
+// and board.
 
-// ownWork is a job of ours as the machine sees it.
+// ownWork is the claimant for a local job.
 type ownWork struct {
 	tenant tenant
 	c      *Core
@@ -18,12 +16,15 @@ func (w *ownWork) pending() bool { return w.j.queued() && !w.j.paused }
 func (w *ownWork) ready() bool {
 	return w.j.queued() && w.c.spareHere(w.j) > 0 && w.c.barredJob(w.j) == ""
 }
-func (w *ownWork) start() bool { return w.c.startOwn(w.j) }
+func (w *ownWork) start() bool {
+	w.j.leaveCohort() // the job may be set aside if it does not start
+	return w.c.startOwn(w.j)
+}
 func (w *ownWork) blocked() bool {
-	return w.pending() && !w.j.missing.away && w.c.barredBy(&w.j.terms) == ""
+	return w.pending() && !w.j.missing.away && !w.c.keptOut(&w.j.terms) && w.c.barredBy(&w.j.terms) == ""
 }
 
-// most: as many as there are, and its terms, ceilings and the resources of the whole cluster allow.
+// most returns the number of queued tasks, limited by the job's terms, its ceilings and the resources in Config.Has.
 func (w *ownWork) most() uint64 {
 	c, j, t := w.c, w.j, &w.j.terms
 	n := j.queue.Len()
@@ -48,8 +49,9 @@ func (w *ownWork) most() uint64 {
 
 func (w *ownWork) asked() int     { return 0 }
 func (w *ownWork) answered() bool { return false }
+func (w *ownWork) reserved()      { w.j.leaveCohort() }
 
-// heldWork is what we hold of a job.
+// heldWork is the claimant for the tasks of one job that are held from one grantor.
 type heldWork struct {
 	tenant tenant
 	c      *Core
@@ -61,11 +63,13 @@ func (w *heldWork) pending() bool  { return w.h.hasUnstarted() }
 func (w *heldWork) most() uint64   { return 0 }
 func (w *heldWork) start() bool    { return w.c.startHeld(w.u, w.h) }
 func (w *heldWork) blocked() bool  { return w.h.hasUnstarted() }
+func (w *heldWork) reserved()      {}
 func (w *heldWork) asked() int     { return w.h.asked }
 func (w *heldWork) answered() bool { return w.h.allowed() }
 
-// ready: a suspect counts while its home is being asked. The home charges the start when it answers. A home that does not answer loses the channel,
-// or what is held of it.
+// ready reports whether a waiting task has a valid lease. A suspect counts while its home node is being asked, because
+// the home node charges the start when it answers. If it does not answer, the channel is closed or the held tasks are
+// dropped.
 func (w *heldWork) ready() bool {
 	for _, q := range w.h.waiting() {
 		if w.c.leased(w.h, q) && (!q.suspect || q.flags&slotAllowed != 0 || w.u.state == linkOpen) {
@@ -75,13 +79,8 @@ func (w *heldWork) ready() bool {
 	return false
 }
 
-// claims returns the tenants that have something waiting here.
-func (c *Core) claims() (all []*tenant) {
-	for j := range c.queuedJobs() {
-		if j.tenant != nil {
-			all = append(all, j.tenant)
-		}
-	}
+// heldClaims returns the tenants of other home nodes' jobs that have tasks waiting on this node.
+func (c *holder) heldClaims() (all []*tenant) {
 	for _, u := range c.upOrder {
 		for _, h := range u.order {
 			if !h.hasUnstarted() {
@@ -94,19 +93,46 @@ func (c *Core) claims() (all []*tenant) {
 	return all
 }
 
-// wakeJob says that a job of ours has something queued, for this machine or for peers.
+// callOverdue is how long a held call waits before it may start out of turn. Calls that were fetched ahead normally
+// start sooner.
+const callOverdue = 3 * takeAhead
+
+// startOwedCall starts a call of another home node out of turn, if it has waited for callOverdue and its job is owed a
+// core. The tenant tree charges a long task when it ends, even for time in which no other tenant wanted the core, so a
+// tenant can be far in debt. A command would then oversubscribe the cores (entitled.go), but a call needs a free
+// worker. Its home node cannot help either, because it counts the waiting call as served.
+func (c *Core) startOwedCall() bool {
+	for _, u := range c.upOrder {
+		for _, h := range u.order {
+			overdue := false
+			for _, next := range h.waiting() {
+				overdue = c.now-next.born >= callOverdue
+				break
+			}
+			if overdue && h.terms.Kind == task.KindFunc && c.owed(h.tenant) {
+				if started, _ := c.startOf(h.tenant); started {
+					return true
+				}
+			}
+		}
+	}
+	return false
+}
+
+// wakeJob notifies the machine and waiting peers that a local job has queued tasks.
 func (c *Core) wakeJob(j *job) {
 	if !j.listed {
-		j.listed = true
-		c.queued = append(c.queued, j)
-		j.uninvited, c.inviter.fresh = true, true
+		j.reclaim.beginWait(c.now)
+		c.enqueue(j)
+		j.uninvited, c.inviter.fresh, c.inviter.newest = true, true, j
 	}
+	j.activate()
 	c.claimOf(j).want()
 	c.stir()
 	c.serveSoon()
 }
 
-// claimOf returns the tenant of a job of ours.
+// claimOf returns the tenant of a local job, creating it if necessary.
 func (c *Core) claimOf(j *job) *tenant {
 	if j.tenant == nil {
 		w := &ownWork{c: c, j: j}
@@ -115,7 +141,7 @@ func (c *Core) claimOf(j *job) *tenant {
 	return j.tenant
 }
 
-// wakeHeld says that we hold something unstarted of a job.
+// wakeHeld notifies the machine and waiting peers that a held job has unstarted tasks.
 func (c *Core) wakeHeld(u *uplink, h *heldJob) {
 	if h.tenant == nil {
 		w := &heldWork{c: c, u: u, h: h}
@@ -126,28 +152,8 @@ func (c *Core) wakeHeld(u *uplink, h *heldJob) {
 	c.serveSoon()
 }
 
-// queued tells whether anything of the job waits.
+// queued reports whether the job has queued tasks.
 func (j *job) queued() bool { return j.queue.Len() > 0 }
 
-// queuedJobs goes through those of our jobs that have something in the queue and are not paused: every step looks at them, and a home
-// remembers thousands that have ended or start tomorrow.
-func (c *home) queuedJobs() iter.Seq[*job] {
-	return func(yield func(*job) bool) {
-		for k := 0; k < len(c.queued); {
-			j := c.queued[k]
-			if !j.queued() || j.paused {
-				j.listed = false
-				c.queued = slices.Delete(c.queued, k, k+1)
-				j.tenant.count()
-				continue
-			}
-			if !yield(j) {
-				return
-			}
-			k++
-		}
-	}
-}
-
-// hasUnstarted tells whether anything is held that may start here.
+// hasUnstarted reports whether any held task has yet to start.
 func (h *heldJob) hasUnstarted() bool { return h.unstarted > 0 }

@@ -6,20 +6,22 @@ import (
 	"time"
 )
 
-// This file closes a process to work. What runs goes on, and what has not started goes back.
+// This file stops a node from accepting work. Running tasks continue, and unstarted tasks are handed back.
 //
-// A node on which too many outputs of others' tasks wait for their homes takes no more of any kind: they are never deleted, so the next ones would fill its disk.
+// A node with a backlog, that is, too many outputs waiting for delivery to other home nodes, accepts no tasks of any
+// kind from peers. Such outputs are never deleted, so more of them would fill the disk.
 //
-// A node that is cordoned starts nothing at all, of its own jobs either, so that an operator can take its machine out. Peers still take what waits here. Only what
-// running functions wait for starts: they would never end.
+// A cordoned node starts no tasks, not even for its own jobs, so that an operator can take the machine out of service.
+// Peers can still steal its queued tasks. Children are the exception, because the functions waiting for them would
+// otherwise never finish.
 
 const (
-	reasonBacklog  = "keeps too many outputs that their homes have not taken yet"
+	reasonBacklog  = "the node has too much output waiting to be delivered to home nodes"
 	reasonCordoned = "cordoned"
-	reasonEvicted  = "ended there, since that node is drained by force"
+	reasonEvicted  = "the task was stopped because its node was drained by force"
 )
 
-// takesNone returns why this process takes no work of others; empty if it does.
+// takesNone returns the reason why this node accepts no work from peers, or "" if it accepts work.
 func (c *machine) takesNone() string {
 	switch {
 	case c.draining:
@@ -34,7 +36,7 @@ func (c *machine) takesNone() string {
 	return ""
 }
 
-// returnUnstarted hands back what is held for others and has not started.
+// returnUnstarted withdraws this node's offers and hands back all held tasks that have not started.
 func (c *Core) returnUnstarted(why string) {
 	c.thief.withdraw(c)
 	for _, u := range c.upOrder {
@@ -72,15 +74,15 @@ func (c *Core) cordon(on bool) {
 		return
 	}
 	c.thief.nextAsk = c.now
-	for j := range c.queuedJobs() {
+	for _, j := range c.queuedJobs() {
 		c.wakeJob(j)
 	}
 }
 
-// keptOut reports whether a task may not start here since nothing may.
+// keptOut reports whether the cordon keeps a task from starting on this node.
 func (c *machine) keptOut(t *Terms) bool { return c.cordoned && !t.Child }
 
-// evict ends the commands that run here; their tasks start again elsewhere, at no charge. Functions run on.
+// evict stops all running commands. Their tasks restart elsewhere without being charged. Functions keep running.
 func (c *machine) evict() {
 	for _, p := range c.running() {
 		if r := c.runs[p]; !r.function && !r.halted && !r.taken {
@@ -89,19 +91,19 @@ func (c *machine) evict() {
 	}
 }
 
-// running returns what runs here, the oldest first.
+// running returns the pieces that run on this node, oldest first.
 func (c *machine) running() []Piece {
 	return slices.SortedFunc(maps.Keys(c.runs), func(a, b Piece) int { return c.younger(b, a) })
 }
 
-// A Busy is a piece that runs here.
+// A Busy describes a piece that is running on this node.
 type Busy struct {
 	Piece
 	Name string        // the function or program
-	For  time.Duration // since it started
+	For  time.Duration // time since it started
 }
 
-// Busy returns what runs here, the oldest first, and at most so many.
+// Busy returns up to most of the pieces that run on this node, oldest first.
 func (c *Core) Busy(most int) (list []Busy) {
 	for _, p := range c.running() {
 		if len(list) == most {

@@ -59,6 +59,9 @@ type Core struct {
 	scout   // which peers there are, and whom to ask for work
 	counts  // what is only told: metrics, and stories of other homes' jobs
 
+	reclaimer reclaimer // gets cores for jobs that are far below their share
+	families  families  // the cores that descendants of calls hold
+
 	hedgeAt    time.Duration // when tasks that take long are looked for; never
 	receiptsAt time.Duration // when an acknowledgement has waited for its job's owner for too long; never
 	wanted     bool          // the owner knows that peers wait for work
@@ -70,14 +73,17 @@ type home struct {
 	*moment
 	mac hash.Hash // of sign: keyed once
 
+	jobLists
 	jobs     map[JobID]*job
-	jobOrder []*job
-	queued   []*job // those with something in the queue, and some that had lately
 	jobCount uint64
 	local    *downlink     // what was granted to the process's own cores
 	grace    *downlink     // what earlier incarnations may have granted, to any peer
 	graces   bool          // there are jobs of which it has something
 	began    time.Duration // this process; later by the time that it was frozen
+
+	accounts       map[string]*account // by top-level tenant
+	contestedUntil time.Duration       // until then its jobs count as competing with others for thieves
+	declared       []*account          // of the tenants in Config.Shares
 
 	children  []*job        // that runs may wait for
 	ganged    []*job        // whose tasks start in gangs
@@ -151,16 +157,19 @@ func New(cfg Config, now time.Duration) *Core {
 	m := newMoment(cfg, now)
 	c := &Core{
 		moment:  m,
-		home:    home{moment: m, jobs: make(map[JobID]*job), local: newDownlink(cfg.ID), grace: newDownlink(""), began: now},
+		home:    home{moment: m, jobs: make(map[JobID]*job), accounts: make(map[string]*account), local: newDownlink(cfg.ID), grace: newDownlink(""), began: now},
 		holder:  holder{moment: m, ups: make(map[PeerID]*uplink), gangsAt: never},
 		grantor: grantor{moment: m, downs: make(map[PeerID]*downlink), expireAt: never, limboEnds: never, levelAt: never},
 		scout:   scout{moment: m},
 		counts:  counts{moment: m, asks: make(map[uint8]Histogram), handed: make(map[uint8]uint64)},
 		hedgeAt: never, receiptsAt: never,
 	}
+	c.cohorts = make(map[cohortKey][]*cohort)
 	c.machine = newMachine(m, c)
+	c.reclaimer.c, c.families.c = c, c
 	c.thief.init()
 	c.initCeilings()
+	c.declareAccounts()
 	c.restore(cfg.Restored)
 	return c
 }
@@ -202,6 +211,8 @@ func (c *Core) Step(now time.Duration, ev Event) []Effect {
 		c.cancelTasks(ev)
 	case Slack:
 		c.setSlack(ev.Cores)
+	case Spawning:
+		c.families.measured(ev)
 	case RecallJob:
 		c.recall(ev.Job, ev.Span)
 	case HedgeTask:
@@ -210,6 +221,8 @@ func (c *Core) Step(now time.Duration, ev Event) []Effect {
 		c.inputs(ev)
 	case Kept:
 		c.ownerHas(ev)
+	case Rerun:
+		c.rerun(ev)
 	case Marked:
 		c.marked(ev.Job)
 	case Forget:
@@ -220,6 +233,9 @@ func (c *Core) Step(now time.Duration, ev Event) []Effect {
 		c.usedElsewhere(ev.List)
 	case Members:
 		c.meet(ev.List)
+		c.lookElsewhere()
+	case SettlingMembers:
+		c.meetSettling(ev.List)
 		c.lookElsewhere()
 	case Resize:
 		c.resize(ev.Cores)
@@ -259,10 +275,12 @@ func (c *Core) Step(now time.Duration, ev Event) []Effect {
 	c.steerGangs()
 	c.reconsider()
 	c.dispatch()
+	c.formCohorts()
 	c.serve()
 	for c.endReservation() { // a peer has it, or it cannot start since the last dispatch
 		c.dispatch()
 	}
+	c.reclaimer.step()
 	c.want()
 	c.hunt()
 	c.flush()
@@ -270,21 +288,6 @@ func (c *Core) Step(now time.Duration, ev Event) []Effect {
 		c.mustHold()
 	}
 	return c.out
-}
-
-// awake notices that this step comes late: the process was frozen or suspended.
-// Its holders may have been sending all the time, so what it keeps as grantor
-// moves by the gap; what it keeps as holder does not, since its grantors went on.
-func (c *Core) awake(now time.Duration) {
-	if late := now - c.due; c.due != never && late > lateAfter {
-		c.stats.FrozenSteps++
-		c.shift(late)
-		c.note("frozen: lease deadlines of holders moved by %v", late.Round(time.Millisecond))
-	}
-	c.now = max(c.now, now)
-	if c.due < c.now {
-		c.due = c.now // until the tick
-	}
 }
 
 // tick does what time brings. Each part sets its own next alarm. beats: this node is awake for a heartbeat; see tickWithBeats.
@@ -302,10 +305,12 @@ func (c *Core) tick(beats bool) {
 		c.giveUpDue(u)
 		c.linkDue(u, beats)
 		u.probeDue()
+		u.returnReclaimed()
 	}
 	c.upOrder = slices.DeleteFunc(c.upOrder, func(u *uplink) bool { u.listed = !u.asleep(); return !u.listed })
 	c.thiefDue()
 	c.inviteDue()
+	c.families.due()
 	c.hedgeDue()
 	c.curtailDue()
 	c.returnGangs()
@@ -315,13 +320,21 @@ func (c *Core) tick(beats bool) {
 	c.receiptsDue()
 	c.calmDue()
 	c.endRests()
-	for _, j := range c.jobOrder {
-		c.stoppedDue(j)
+	for _, j := range slices.Clone(c.stopping) {
+		if c.stoppedDue(j); j.stopped {
+			c.stopping.remove(j)
+		}
 	}
 }
 
 func (c *Core) receive(ev Received) {
-	if m, ok := ev.Frame.Msg.(Invite); ok {
+	if m, ok := ev.Frame.Msg.(Invite); ok && m.Reclaim != nil {
+		c.reclaimer.invited(ev.From, m.Reclaim)
+		return
+	} else if ok && m.Service > 0 {
+		c.invitedToCatchUp(ev.From, m)
+		return
+	} else if ok {
 		c.invited(ev.From, m.Surplus)
 		return
 	}
@@ -392,7 +405,7 @@ func (c *machine) endRun(p Piece, ran time.Duration, stopped bool) bool {
 		c.functionCores -= r.cores
 	}
 	c.unhold(r)
-	c.slack = min(c.slack, c.busy())
+	c.limitSlack()
 	if ran <= 0 {
 		ran = c.now - r.since
 	}

@@ -6,14 +6,14 @@ import (
 	"strings"
 )
 
-// This file splits runs of functions that were started together because they used to be short, and are not. Calls that
-// have not begun are taken back, so that other cores and other peers may have them: the first of a thousand calls
-// that take a minute each must not keep the others for a day.
+// This file splits batches of function calls that were expected to be short but turn out to be long. Calls that have
+// not begun are taken out of the batch, so that other cores and peers can run them. If a thousand calls take a minute
+// each, the last of them must not wait most of a day in one batch.
 
-// curtailAfter is how long several tasks may run together that were expected to end in chunkTime.
+// curtailAfter is how long a batch that was expected to take chunkTime may run before it is split.
 const curtailAfter = 10 * chunkTime
 
-// watchRun has a run of several tasks checked after curtailAfter.
+// watchRun schedules a check after curtailAfter if the run is a batch of several tasks.
 func (c *machine) watchRun(p Piece, r *running) {
 	if p.Len() > 1 {
 		r.curtailAt = c.now + curtailAfter
@@ -22,7 +22,8 @@ func (c *machine) watchRun(p Piece, r *running) {
 	}
 }
 
-// curtailDue asks for what has not begun of runs that take too long, less and less often.
+// curtailDue asks the engine to give up the unstarted tasks of overdue batches. It repeats the request with exponential
+// backoff.
 func (c *machine) curtailDue() {
 	if !c.comes(&c.curtailAt) {
 		return
@@ -39,7 +40,7 @@ func (c *machine) curtailDue() {
 		c.curtailAt = min(c.curtailAt, r.curtailAt)
 	}
 	c.alarm(c.curtailAt)
-	slices.SortFunc(late, func(a, b Piece) int { // a map has no order, and a step has one
+	slices.SortFunc(late, func(a, b Piece) int { // map order is random, but a step must be deterministic
 		return cmp.Or(strings.Compare(string(a.Job.Home), string(b.Job.Home)), cmp.Compare(a.Job.Seq, b.Job.Seq), cmp.Compare(a.Lo, b.Lo))
 	})
 	for _, p := range late {
@@ -47,7 +48,7 @@ func (c *machine) curtailDue() {
 	}
 }
 
-// curtailed takes back the last tasks of a run, which have not begun and will not begin there.
+// curtailed requeues the last tasks of a batch, which the engine has given up before they began.
 func (c *Core) curtailed(ev Curtailed) {
 	if !c.has(ev.Piece) || ev.Left == 0 || ev.Left >= ev.Piece.Len() {
 		return
@@ -62,7 +63,7 @@ func (c *Core) curtailed(ev Curtailed) {
 			return
 		}
 		c.est.raise(j.terms.Name, c.now-since, ran.Len())
-		j.tell(entry{Kind: storyEnded, Span: rest, Attempt: ran.Attempt, Peer: c.cfg.ID, Why: "had not begun: what was started with it takes longer than it used to"})
+		j.tell(entry{Kind: storyEnded, Span: rest, Attempt: ran.Attempt, Peer: c.cfg.ID, Why: "it was requeued before it began, because other tasks in its batch took longer than expected"})
 		c.withoutOutcome(j, Piece{j.id, rest, ran.Attempt})
 		return
 	}
@@ -74,7 +75,8 @@ func (c *Core) curtailed(ev Curtailed) {
 	}
 }
 
-// curtailHeld makes rest wait again here, unless it is recalled or dropped; false when the run is not of h.
+// curtailHeld marks the tasks in rest as unstarted again, and applies any pending recall or drop to them. It returns
+// false if the run does not belong to h.
 func (c *Core) curtailHeld(u *uplink, h *heldJob, ran Piece, rest Span) bool {
 	k := h.find(ran.Lo)
 	if k == len(h.slots) || h.slots[k].state != ClaimRunning || h.slots[k].attempt != ran.Attempt || h.slots[k].Span != (Span{ran.Lo, rest.Hi}) {
@@ -85,7 +87,7 @@ func (c *Core) curtailHeld(u *uplink, h *heldJob, ran Piece, rest Span) bool {
 	waits.Span, waits.state, waits.flags = rest, ClaimUnstarted, 0
 	h.add(waits)
 	switch flags := h.slots[k].flags; {
-	case flags&slotDrop != 0: // it is being stopped
+	case flags&slotDrop != 0: // the run is being stopped
 		c.dropHeld(u, Piece{ran.Job, rest, ran.Attempt})
 	case c.draining || flags&slotRecall != 0:
 		c.recallHeld(u, Piece{ran.Job, rest, ran.Attempt})

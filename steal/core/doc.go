@@ -1,204 +1,263 @@
-// Package core decides about tasks between nodes: which node holds what and for how long,
-// which outcome counts, which peer to ask for work and what to hand over. It is a state
-// machine: Step takes the time and one event and returns effects. There is no
-// goroutine, clock, socket or global randomness in it, so that the simulator
-// (testbed/sim) runs the very code that production runs, and repeats any failure
-// from its seed.
+// Package core decides how tasks move between nodes: which node holds a task and for how long, which outcome counts,
+// which peer to ask for work, and which tasks to hand over.
 //
-// # What is promised
+// Core is a state machine: Step takes the time and one event, and returns effects for the caller, the driver, to carry
+// out. It uses no goroutines, clocks, sockets or global randomness. The simulator (testbed/sim) therefore runs exactly
+// the production code, and can reproduce any failure from its seed.
 //
-// A task may start more than once; it has one outcome. Home, the process where
-// the task was submitted, alone commits. It never commits twice, never commits or
-// grants after it has accepted a cancel, and reports Stopped only when nothing of
-// the job runs anywhere. Two copies of a command never run at the same time,
-// unless the command is declared idempotent or told to outlive its lease. Nothing
-// that home has acknowledged is forgotten while home lives, or, if the job is
-// durable, while its journal does.
+// # Terms
 //
-// # Two parties
+// ARCHITECTURE.md defines the project's general terms, such as home node, holder, grantor, middle, thief and victim.
+// This package also uses the following:
 //
-// Every edge is the same protocol between a grantor and a holder, whatever they
-// are otherwise: home and thief; a thief and a second thief that stole from it; the
-// root home and an orphan that turned to it. The holder opens the channel and
-// numbers its epochs. The holder renews its leases by heartbeats; the grantor only answers.
+//	local job    a job that has this process as its home node
+//	engine       the part of the process that executes tasks (the Run effect)
+//	piece        a span of a job's task indices under one attempt
+//	hold, slot   the grantor's and the holder's record of a leased piece
+//	out          started or granted, and not yet known to have ended
+//	commit       to record the single outcome of a task
+//	sub-grant    a grant by a middle, of tasks that it holds itself
+//	root home    the home node of a sub-granted task, at the root of the tree of leases
+//	incarnation  one lifetime of a process; the number increases at each restart
+//	epoch        one connection of a channel between a holder and a grantor
+//	set          the list of all pieces that a holder claims to have
+//	end          a report that an attempt has finished without an outcome
+//	leash        a lease deadline that the supervisor process enforces on commands
+//	suspect      a task that was lost with its holder, and so may be crashing nodes
+//	child        a task that a running function has spawned and may be waiting for
+//	load news    the load figures that nodes announce by gossip
 //
-//	up:   Hello, Beat, Page   "I hold this" (all of it, or its digest)
-//	      Report              outcomes; ends without an outcome
-//	      StartAsk            may this suspect start?
-//	      Offer, Withdraw     room for tasks
-//	down: Ack                 the lease, per lane
-//	      Grant               pieces, numbered within the epoch
-//	      Drop, Gone, Recall  stop and forget; ask the root home; hand back what has not started
-//	      Recorded, StartOK   answers to Report and StartAsk
-//	      NoWork, News        answers to Offer
-//	      Refused             this epoch is over
+// # Guarantees
 //
-// A piece at a holder is unstarted, running, sub-granted; then ended (an outcome
-// is on its way), killed, lost, gone up (the root home was asked), until its end
-// is recorded; then it is forgotten. A task at home is queued, held, or committed.
-// Both are kept by intervals, never by task (Spans, slots, holds): a bag of a
-// million is one record that splits as it is granted.
+// A task may start more than once, but it has exactly one outcome. Only the home node, the process to which the task
+// was submitted, commits outcomes. It never commits a task twice. After it has accepted a cancellation, it grants no
+// task of the job and commits no other outcome, and it reports Stopped only when no task of the job runs on any node.
+// Two copies of a command never run at the same time, unless the command is declared idempotent or is allowed to
+// outlive its lease. The home node forgets nothing that it has acknowledged for as long as its process lives or, for a
+// durable job, for as long as its journal survives.
 //
-// The unit of lease is the grant, the unit of commit the index, and the fencing
-// token the attempt, which is counted per job and incarnation of its home. A
-// grant's pieces carry a warrant, home's signature over interval, attempt and
-// holder. Outcomes and claims return the warrant, so that home tells late ones from
-// forged ones without a record of all grants that it ever made.
+// # Grantors and holders
+//
+// Every edge in the tree of leases runs one protocol between a grantor and a holder. The pair may be a home node and a
+// thief, a thief and a second thief that stole from it, or the root home and an orphan, which is a holder that has lost
+// its middle. The holder opens the channel, numbers its epochs, and renews its leases with heartbeats. The grantor only
+// responds.
+//
+//	up:   Hello, Beat, Page   the holder's set, in full or as a digest
+//	      Report              outcomes, and ends without an outcome
+//	      StartAsk            asks whether a suspect or gang member may start
+//	      Offer, Withdraw     announce and retract room for tasks
+//	down: Ack                 renews the lease of each lane
+//	      Grant               leases pieces; numbered within the epoch
+//	      Drop                stop and forget these pieces
+//	      Gone                turn to the root home for these pieces
+//	      Recall              hand back the tasks that have not started
+//	      Recorded, StartOK   answer Report and StartAsk
+//	      NoWork, News        answer Offer
+//	      Refused             closes the epoch
+//
+// At a holder, a piece is unstarted, running or sub-granted. It then becomes ended (it has an outcome), killed, lost or
+// gone up (claimed from the root home), and is forgotten once the grantor has recorded that. At the home node, a task
+// is queued, held or committed. Both sides store intervals rather than single tasks (Spans, slots and holds), so a job
+// of a million tasks is one record that splits as tasks are granted.
+//
+// Leases are issued per grant, and outcomes are committed per task index. The fencing token is the attempt, which is
+// numbered per job and per incarnation of the home node. Each granted piece carries a warrant, the home node's
+// signature over the interval, attempt and holder. Outcomes and claims return the warrant, so the home node can
+// distinguish late reports from forged reports without remembering every grant that it has made.
 //
 // # Lanes
 //
-// What a middle sub-grants hangs on a lease that the middle holds itself. One
-// channel can carry pieces that hang on several: own jobs are lane 0, the others
-// are numbered by the middle. An acknowledgement says for each lane how much is
-// left. A deadline is therefore a property of the lane, not of the channel, and a
-// middle that is cut off from one home does not stop what it passes on for another.
+// A sub-grant depends on a lease that the middle holds itself, and one channel can carry pieces that depend on several
+// such leases. Each of these leases is a lane. The grantor's own jobs use lane 0, and the middle numbers the remaining
+// lanes. An Ack states the remaining time of each lane. A deadline therefore belongs to a lane and not to the channel,
+// and a middle that is cut off from one home node does not stop the tasks that it passes on for another.
 //
 // # Rules
 //
-// The protocol was model-checked before it was written; each rule has a
-// counterexample without it. Where they live:
+// The protocol was model-checked before it was implemented, and the model has a counterexample for the omission of each
+// rule. The table gives each rule's name, its meaning, and the code that implements it.
 //
-//	nest        an ack carries at most what is left of the grantor's own deadline: laneLeft (lease.go)
-//	guard       start and sub-grant look at the deadline themselves: startHeld (holder.go), share.unfit (victim.go)
-//	limbo       commands of a holder's dead incarnation wait until its old lease is over: reconcile (grantor.go), endLimbo (expire.go); middles, too
-//	doneheld    what has finished and is not acknowledged is in the set: claims (epoch.go)
-//	lostup      a middle reports a lost sub-grant and never runs that attempt again: middleEnded (middle.go)
-//	killed      what was killed stays in the set until its end is acknowledged: ranHere (holder.go)
-//	orphmark    what went up to the root home stays in the middle's set, as gone up: orphan (orphan.go); of a home
-//	            that only the middle reaches it waits for the middle
-//	applied     a set is reconciled only up to the last grant applied: inFlight (grantor.go)
-//	journal     a cancel's commits come before CancelAccepted: cancel (cancel.go); effects are carried out in order
-//	inc         incarnations are the driver's (Config); attempts and frames carry them
-//	grace       a restarted home waits one lease before it grants what may be held: holdBack, endGrace (adopt.go);
-//	            for a command also when a holder returns with it, since that attempt may be an old one: adopt
-//	unacc       Stopped counts what was lost without a confirmed end: lost (budget.go), stoppedDue (cancel.go)
-//	dropsub     a middle confirms a drop when its own holder has: dropHeld, middleEnded
-//	oldepoch    nothing of an older epoch is read: holderGets (epoch.go), grantorGets (grantor.go)
-//	byattempt   ends, drops and acks name the attempt: Piece (words.go)
-//	livefail    a failure counts only from a live attempt, and commits only when no other is: failed (attempt.go)
-//	suspleaf    a suspect is not sub-granted: share.unfit (victim.go)
-//	susprec     only a loss after a recorded start is charged: lostSpan (budget.go)
-//	lapse       after a deadline has passed, a new epoch comes first: lapseDue (lease.go)
-//	oldinc      a restarted durable home takes outcomes and claims of its earlier incarnations: adopt (home.go), homeOutcome (attempt.go)
-//	owner       it neither stops nor records what may be of a run that has yet to come back to it: awaitsOwner (adopt.go)
-//	giveup      work is stopped after its home has been silent for long: giveUpDue (away.go)
-//	gone        a middle answers an unknown claim with Gone, not Drop: middleClaim (middle.go)
-//	freshinc    a grantor's new incarnation does not extend what the old one lent on: newGrantor (orphan.go)
-//	moved       an end counts only from the channel that holds the attempt: takeEnd (grantor.go)
-//	keepend     a drop does not erase what is not recorded: dropHeld (cancel.go)
-//	noend       the answer to a recall that comes too late is not acknowledged: takeEnd (grantor.go)
-//	acklast     an ack follows the drops that the set earned: prolong (grantor.go)
-//	supervisor  a command's deadline is kept outside of this process: the effect Leash
-//	amnesia     a holder that gave up on a grantor greets it as a new incarnation: Session, abandon (away.go)
+//	nest        An Ack grants no more time than is left of the grantor's own lease: laneLeft (lease.go).
+//	guard       Every start and sub-grant checks the deadline itself: startHeld (holder.go), share.unfit (victim.go).
+//	limbo       Commands of a holder's dead incarnation are not reassigned until its old lease has expired. Middles
+//	            follow this rule too: reconcile (grantor.go), endLimbo (expire.go).
+//	doneheld    A finished piece stays in the set until it is acknowledged: claims (epoch.go).
+//	lostup      A middle reports a lost sub-grant and never runs that attempt again: middleEnded (middle.go).
+//	killed      A killed piece stays in the set until its end is acknowledged: ranHere (holder.go).
+//	orphmark    A piece that has moved to the root home stays in the set for the middle, marked as gone up. If the
+//	            home node is reachable only through the middle, the piece waits for the middle: orphan (orphan.go).
+//	applied     A set is reconciled only up to the last grant that the holder has applied: inFlight (grantor.go).
+//	journal     A cancellation's commits precede CancelAccepted, and effects run in order: cancel (cancel.go).
+//	inc         The driver counts incarnations (Config), and attempts and frames carry them.
+//	grace       A restarted home node waits one lease period before it grants tasks that may be held: holdBack,
+//	            endGrace (adopt.go). For a command it waits even if a holder returns with the task, because that
+//	            attempt may be an old one: adopt (home.go).
+//	unacc       Stopped waits for pieces lost without a confirmed end: lost (budget.go), stoppedDue (cancel.go).
+//	dropsub     A middle confirms a drop only after its own holder has: dropHeld (cancel.go), middleEnded.
+//	oldepoch    Frames of an older epoch are ignored: holderGets (epoch.go), grantorGets (grantor.go).
+//	byattempt   Ends, drops and acknowledgements name the attempt: Piece (words.go).
+//	livefail    A failure counts only if its attempt is live and no other attempt is: failed (attempt.go).
+//	suspleaf    A suspect is never sub-granted: share.unfit (victim.go).
+//	susprec     A loss is charged only after a recorded start: lostSpan (budget.go).
+//	lapse       After a lease has expired, a new epoch must begin first: lapseDue (lease.go).
+//	oldinc      A restarted home node accepts outcomes and claims for durable jobs of its earlier incarnations:
+//	            adopt (home.go), homeOutcome (attempt.go).
+//	owner       A restarted home node neither stops nor records pieces that may belong to a `filch run` which has
+//	            yet to reconnect: awaitsOwner (adopt.go).
+//	giveup      Tasks are stopped after their home node has been silent for a long time: giveUpDue (away.go).
+//	gone        A middle answers an unknown claim with Gone, not Drop: middleClaim (middle.go).
+//	freshinc    A grantor's new incarnation does not extend the old one's sub-grants: newGrantor (orphan.go).
+//	moved       An end counts only if it comes from the channel that holds the attempt: takeEnd (grantor.go).
+//	keepend     A drop does not erase an unacknowledged outcome or end: dropHeld (cancel.go).
+//	noend       The answer to a recall that came too late is not acknowledged: takeEnd (grantor.go).
+//	acklast     An Ack follows the drops that the holder's set has caused: prolong (grantor.go).
+//	supervisor  A command's deadline is enforced outside this process: the Leash effect.
+//	amnesia     A holder that has given up on a grantor reconnects as a new incarnation: Frame.Session, abandon
+//	            (away.go).
 //
-// Beyond the model: warrants; digests instead of sets while both sides agree; a holder
-// sends an outcome or end again that was not acknowledged for a beat (streams lose
-// nothing, peers do), and missing frames end the epoch; claims that an outcome
-// overtook on the data stream do not revive its attempt (hasFailed, home.go:
-// the simulator found a failure counted twice); a grantor that finds more than a third of its holders silent
-// waits one lease more; a late step shifts what the node keeps as grantor.
+// The implementation adds the following to the model:
 //
-// Different from the model: a claim does not carry its outcome, which is sent
-// again after each full set; a middle that gets an outcome which it does not know
-// sends the holder to the root instead of passing it on; a command that its
-// middle does not know is stopped instead of shown to the root, because its leash
-// is that of the old lease.
+//   - Warrants.
+//   - Heartbeats carry a digest instead of the full set while both sides agree.
+//   - A holder resends an outcome or end that has been unacknowledged for a heartbeat interval, because peers can lose
+//     messages even though streams do not. A missing frame ends the epoch.
+//   - A claim that an outcome has overtaken on the data stream does not revive its attempt (hasFailed in home.go).
+//     Without this, the simulator found a failure that was counted twice.
+//   - A grantor that finds more than a third of its holders silent waits for one more lease period.
+//   - A late step postpones the deadlines that the node keeps as a grantor.
+//
+// It differs from the model in three ways:
+//
+//   - A claim does not carry its outcome. The outcome is resent with each full set.
+//   - A middle that receives an unknown outcome redirects the holder to the root home instead of forwarding it.
+//   - A command that its middle does not know is stopped instead of being claimed from the root home, because its leash
+//     belongs to the old lease.
 //
 // # Time
 //
-// Steps get a monotonic time that includes suspends. Deadlines travel as what is
-// left of them. A holder counts from when it sent the heartbeat that was
-// acknowledged, a grantor from when it got it, and 7 s against 10 s leave room for
-// clocks that differ and for processes that take a while to die. The driver hands
-// in the frames that have arrived before it hands in Tick.
+// Step takes a monotonic time that keeps counting while the machine is suspended. Deadlines are sent as remaining
+// durations. A holder counts 7 s from when it sent the acknowledged heartbeat, and the grantor counts 10 s from when it
+// received that heartbeat. The difference allows for clock drift and for processes that take a while to die. The driver
+// delivers all frames that have arrived before it delivers a Tick.
 //
 // # Stealing
 //
-// A node with free cores asks one victim at a time: of the nearest level that is
-// believed to have surplus, the better of two at random. It asks for one
-// task per free core at first, and for twice as many as outcomes come back. The
-// victim grants at most half of its surplus, in estimated time, oldest
-// first. After three failed tries the thief leaves a standing offer at
-// its lifelines and stops asking; the first grant uses the offer up. (Lifelines: Saraswat
-// et al., PPoPP 2011. Half: Hendler and Shavit, PODC 2002.) Work that comes from a
-// peer goes back to that peer when it asks; work never travels up its own chain.
+// A node with free cores asks one victim at a time. It picks two random peers from the nearest level that it believes
+// to have surplus work, and asks the better one. After a failed try, it ignores the few tasks that other thieves have
+// prefetched, provided that some peer has a lot of work. The thief first asks for one task per free core, and the
+// request doubles as tasks finish. The victim grants at most half of its surplus, measured in estimated time,
+// least-served job first. After three failed tries, the thief stops asking and leaves a standing offer at a few fixed
+// peers, its lifelines. The first grant consumes the offer. (Lifelines: Saraswat et al., PPoPP 2011. Stealing half:
+// Hendler and Shavit, PODC 2002.) When a peer asks for tasks that came from it, they are handed back; tasks are never
+// granted up their own chain of leases.
 //
-// In a large cluster a thief asks a member that is nearer than the source, and that member asks for all thieves that
-// wait there (way.go): so some dozens of nodes, not thousands, dial a home with a million tasks.
+// In a large cluster, a thief asks a member that is nearer than the source of the work, and that member asks on behalf
+// of all thieves that wait for it (way.go). A home node with a million tasks is thus dialled by dozens of nodes instead
+// of thousands.
 //
-// A task moves when it would start there sooner than here (cost.go); a task that has waited
-// for two round trips and 50 ms moves to a free core in any case. Offers are answered
-// nearest first. A victim without work names other candidates; a home that cannot run its work
-// itself invites members to ask (invite.go). Invited members ask there next, even if other peers have more, and even if commands
-// hold all their cores (entitled.go). A job that has nothing queued gives its slowest tasks to a second peer, if they may run twice (hedge.go).
+// A task moves if it would start sooner at the thief than at the victim (cost.go). A task that has waited for two round
+// trips plus 50 ms moves to a free core in any case. Offers are answered nearest first, and a victim without work
+// suggests other candidates. A home node that cannot run its own tasks invites members to steal them (invite.go). An
+// invited member asks that node next, even if other peers have more work, and even if commands hold all its cores
+// (entitled.go). A job with no queued tasks grants second attempts at its slowest tasks, if they may run twice
+// (hedge.go).
 //
-// All of this rests on estimates, which may be wrong by any factor. Functions that were started together because they used to be
-// short are split when the first takes long (curtail.go). A grantor with free cores, or with offers of peers that have some,
-// asks for a part of what waits elsewhere back (level.go).
+// A node on which too many outputs are waiting for delivery accepts no more work of any kind, because these outputs are
+// never deleted and every task may add another (closed.go). A cordoned node does not start its own tasks either.
 //
-// A node on which too many outputs wait for their homes takes no more work, of any kind: they are never deleted, and each task may make another one (closed.go). One that is cordoned starts nothing of its own either.
+// # Wrong estimates
+//
+// Run times are estimated from earlier tasks of the same command or function, round trips from heartbeats, and
+// bandwidth from earlier transfers (100 MiB/s until the first). These estimates may be wrong by any factor, and two
+// rules correct the consequences. A batch of short calls is split if it is still running after 10 ms (curtail.go). A
+// grantor that has had an idle core for a second, or has offers from peers with idle cores, recalls some of the granted
+// tasks that have not started (level.go).
 //
 // # Where tasks run
 //
-// A job names the nodes where it may run (Where). Each grantor checks that before it grants, and the
-// process that runs a task checks it again. A node that lacks the program or the directory is
-// left out (missing.go, handback.go). The directory of a job is proven on each
-// channel before the first grant over it (prove.go). On a core that is free the
-// tenant furthest below its weight is next (tenants.go). If its task needs more cores or memory than are free, what becomes
-// free is kept for it (reserve.go). Tasks of a job with an owner, a "filch run", are executed by that owner if they start at
-// their home (owner.go).
+// A job specifies the nodes on which it may run (Where). Every grantor checks this before it grants a task, and the
+// node that runs the task checks it again. A node that lacks the program or the directory is excluded (missing.go,
+// handback.go). A peer must prove that it has the job's directory before the first grant over each channel (prove.go).
 //
-// Among nodes that may run a task, a job can prefer some (prefer.go), and it can bound its starts (pace.go). What belongs to the whole cluster is counted by the home
-// that has it (pool.go). Homes keep the ceilings of tenants together (ceilings.go). Tasks can start together, or not at all (gang.go), and room can be
-// kept for jobs that start later (ahead.go).
+// A free core goes to the tenant that is furthest below its weighted share (tenants.go). If its task needs more cores
+// or memory than are free, resources are reserved for it as they become free (reserve.go). If a job has an owner, a
+// `filch run`, the owner executes the tasks that start on the home node (owner.go).
 //
-// A run frees its core for other tasks while its function waits for children elsewhere (slack.go). Children that the
-// engine keeps in its own deques are fetched when peers wait for work (invite.go).
+// A job can prefer some of the nodes that may run it (prefer.go), and can limit the rate at which its tasks start
+// (pace.go). A cluster-wide resource is counted by the home node that has it (pool.go). Home nodes jointly enforce the
+// ceilings of tenants (ceilings.go). Tasks can be required to start together (gang.go), and capacity can be reserved
+// for jobs that start later (ahead.go).
 //
-// # Not here yet
+// A function that waits for children on other nodes frees its core for other tasks (slack.go). Children in the engine's
+// own deques are fetched when peers are waiting for work (invite.go).
 //
-// Fairness between homes is exact on a node and not across nodes.
+// # Shares of the cluster
+//
+// The cluster shares its cores like one fair scheduler, although no node knows all jobs. A home node knows how many
+// cores its own jobs hold anywhere, and that number divided by their weight is their service (service.go). It grants
+// its least-served job first, tenants before jobs, and reports its service to the nodes that hold its tasks. A thief
+// with a free core makes a conditional offer to the home node that seems furthest behind, which checks the condition
+// against its current service (rivals.go). A job that is far behind invites thieves instead of waiting for gossip
+// (catchup.go). If cores do not come free, it reclaims some (reclaim.go). Children count for their root job
+// (descendants.go). Invitations go to at most 32 nearby nodes. While jobs compete, thieves do not prefetch tasks that
+// take more than about 0.3 s.
+//
+// A home node weighs as much as its heaviest job, but never more than a job of nice 0. A tenant that the nodes declare
+// has its weight once, however many home nodes have its jobs (accounts.go). Only the top level of tenants and only
+// cores are shared in this way; nested weights, minima and memory apply on each machine. No grant depends on the
+// estimate of a fair share that users see (fairshare.go).
 //
 // # Explaining
 //
-// Home keeps a story of each job (story.go); any other node keeps one of what it lent on of other homes' jobs. A command that explains
-// a task asks along the tree (explain.go).
-// Waits and run times are counted in the process where they happen (times.go).
+// The home node keeps an event log, the story, of each job (story.go). Other nodes keep a story of the tasks that they
+// have sub-granted. To explain a task, a client follows the tree of leases and asks each node (explain.go). Waiting and
+// run times are measured on the node where they occur (times.go).
 //
 // # Parts
 //
-// Core consists of types that have their own state, which others change by methods only (owners_test.go):
+// Core consists of several types. Each has its own state, which the rest of Core changes only through methods
+// (owners_test.go):
 //
-//	machine            what this process has for tasks, and who may use it; what waits is behind a claimant, work from elsewhere behind a board
-//	home, job          the jobs of this process, and how many of their tasks may be out
-//	scout              the members, and whom to ask for work
-//	holder, uplink     what is held of other homes
-//	grantor, downlink  what peers hold from here
-//	counts             what is only told
-//	moment             the time, the effects, and what is to be looked at again
+//	machine            the local resources and who may use them; it sees waiting work through claimant and board
+//	home, job          the local jobs, and how many of their tasks may be out
+//	scout              the members of the cluster, and which of them to ask for work
+//	holder, uplink     the tasks that this node holds for other home nodes
+//	grantor, downlink  the tasks that peers hold from this node
+//	counts             metrics and stories, which are only reported
+//	moment             the time and effects of the current step, and the pending checks
 //
 // # Invariants
 //
-// Asserted after every step with Config.Check (invariant.go): queued, held and
-// committed partition each job; a task is held exactly if a hold covers it; slots are
-// disjoint; a sub-granted piece is held by exactly the peer that it was granted to; cores are
-// reserved only for tasks that could start on them.
+// If Config.Check is set, every step asserts these invariants (invariant.go):
 //
-// # Rejected
+//   - The queued, held and committed tasks partition each job.
+//   - A task without an outcome is held if and only if a hold covers it.
+//   - Slots are disjoint.
+//   - A sub-granted piece is held by exactly the peer to which it was granted.
+//   - Cores are reserved only for tasks that could start on them.
 //
-//   - A lease per task. A heartbeat would grow with what is held, and a bag of a
-//     million tasks with it.
-//   - A channel per pair and root home. Simple to think about, but heartbeats,
-//     epochs and reconnects multiply by the number of homes; lanes cost a number.
-//   - Passing a lease on when a holder's work is stolen. Home would have to follow every
-//     steal; with sub-grants only victim and thief record it.
-//   - Taking work back when a failure detector suspects its holder. Gossip errs under load, and
-//     an error would start commands twice. Silence for a whole lease does not err
-//     as long as clocks run at about the same rate.
-//   - A redirect in the answer of a home that every thief asks (NoWork.Ask alone). It comes after the dial that
-//     it should save, and the named peer is then asked by all the others.
-//   - Starting each call by itself, or a tighter limit on what a thief may hold, so that wrong estimates do no
-//     harm: the first costs short calls a step each, the second round trips. Wrong placements are corrected instead.
-//   - Asking for more than the waiting peers want, because they will ask again. Two nodes that ask each other add up without end.
-//   - Consensus among grantors. Only home commits, so there is nothing to agree on.
+// # Rejected alternatives
+//
+//   - One lease per task. Heartbeats would grow with the number of held tasks, and so would the record of a job with a
+//     million tasks.
+//   - One channel per pair of nodes and root home. This is easier to reason about, but it multiplies heartbeats, epochs
+//     and reconnects by the number of home nodes. A lane costs only a number.
+//   - Transferring the lease when tasks are stolen from a holder. The home node would have to track every steal,
+//     whereas only the victim and the thief record a sub-grant.
+//   - Taking tasks back when a failure detector suspects their holder. Gossip makes mistakes under load, and a mistake
+//     would start commands twice. Silence for a whole lease period is reliable as long as clocks run at about the same
+//     rate.
+//   - Relying on redirects (NoWork.Ask) to relieve a home node that every thief asks. The redirect comes after the
+//     connection that it should have saved, and all thieves then ask the peer that it names.
+//   - Starting each call separately, or limiting more tightly how many tasks a thief may hold, so that wrong estimates
+//     do no harm. The first costs a step per short call, and the second costs round trips. Bad placements are corrected
+//     afterwards instead.
+//   - Asking for more tasks than the waiting peers want, on the grounds that they will ask again. The demand of two
+//     nodes that ask each other would grow without limit.
+//   - Announcing service in load news. It would arrive seconds late, and send all thieves to the same home node.
+//   - Letting thieves choose by their own beliefs, without a condition in the offer. Traffic across racks tripled.
+//   - Counting only leases as service. Short tasks are prefetched and mostly wait, so their jobs got almost no cores.
+//     Some history helps even for long tasks: without it, the job with the longest tasks keeps every chance gain.
+//   - Consensus among grantors. Only the home node commits, so there is nothing to agree on.
 package core

@@ -8,57 +8,61 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// This file shares cores that running tasks hold for long. A command is not preempted, so a job that has its turn could wait
-// for hours until one ends. Therefore a tenant that is entitled to a core and has got none for entitledAfter starts its share beside what
-// runs, and the kernel divides the CPU.
+// This file shares cores that are held by long-running tasks. Commands are not normally preempted, so even the next job
+// in line could wait hours for a core. A tenant that is entitled to a core and has had none for entitledAfter therefore
+// starts its share of tasks "beside" the running tasks: it oversubscribes the cores, and the kernel divides the CPU
+// time.
 //
-// What a tenant is entitled to follows from the weights in the tree (tenants.go), at each of its levels: the owner's work beside that of
-// peers, peers' homes beside each other, jobs of one home. It is rounded, so that a hundred small jobs do not start all at once. Of those that are entitled to
-// less than half a run, one at a time has a task beside the others, in turn. Memory
-// and reservations are respected: while cores are kept for a task, only that one may start beside others.
+// A tenant's entitlement follows from the weights at each level of the tenant tree (tenants.go): local work against
+// peers' work, peers' home nodes against each other, and the jobs of one home node. It is rounded, so that a hundred
+// small jobs do not all start at once. Tenants that are entitled to less than half a run take turns, with one
+// oversubscribing task at a time. Memory limits and reservations still apply: while cores are reserved for a task, only
+// that task may oversubscribe them.
 //
-// Functions share the engine's workers. One starts beside others only while commands hold cores, so that a worker is idle.
+// Functions share the engine's workers. A function oversubscribes only while commands hold cores, so that a worker is
+// idle, or while the calls of another job spawn children, so that the engine can switch between the jobs at each join.
 //
-// That is for work that is here. A job may wait elsewhere for this node alone, as with On. Its grantor invites this node (invite.go), which leaves
-// an offer there that says that its cores are held (coresHeld). The grantor answers with some tasks of each job
-// that has none out elsewhere.
+// These rules apply to tasks that are already on this node. A job may also be waiting elsewhere for this particular
+// node, for example because of Where.On. Its grantor then invites this node (invite.go), which responds with a standing
+// offer marked coresHeld. The grantor answers with a few tasks of each job that has no tasks out on other nodes. A job
+// that is far below its share of the cluster reaches this node in the same way (reclaim.go).
 
 const (
-	// entitledAfter is how long a tenant waits for a core before its tasks start beside those that run.
+	// entitledAfter is how long a tenant waits for a core before its tasks oversubscribe the cores.
 	entitledAfter = time.Second
-	// entitledEvery is how often it is looked for such tenants while all cores are in use.
+	// entitledEvery is the interval between checks for such tenants while all cores are in use.
 	entitledEvery = 100 * time.Millisecond
-	// maxBeside bounds the cores that tasks use beside others, for each core that there is.
+	// maxBeside limits the cores used by oversubscribing tasks, as a multiple of the machine's cores.
 	maxBeside = 3
-	// heldFor is how long no core has been free when others are told that they are held. Short tasks end before.
+	// heldFor is how long all cores must have been busy before peers get a coresHeld offer. Short tasks end sooner.
 	heldFor = 250 * time.Millisecond
-	// invitationLasts is how long an offer for tasks to start beside others lies at a peer that none comes from.
+	// invitationLasts is how long a coresHeld offer stays at a peer that grants no tasks.
 	invitationLasts = 10 * time.Second
-	// coresHeld is Offer.Cores of a node while tasks hold its cores for long.
+	// coresHeld is the value of Offer.Cores when long-running tasks hold all of the thief's cores.
 	coresHeld = -1
 )
 
-// entitled is the state of that.
+// entitled is the machine's state for oversubscription.
 type entitled struct {
-	lookAt time.Duration       // before then it is not looked for tenants again
-	beside bool                // what starts now may use more cores than there are
-	over   task.Amount         // and so many of them, if that is more
-	since  time.Duration       // when a task started on a free core last
-	passes time.Duration       // until then the place of a task that has ended beside others is the next one's at once
-	extra  [places]task.Amount // cores of what runs, by place
+	lookAt time.Duration       // earliest time of the next check for entitled tenants
+	beside bool                // the task now being started may oversubscribe the cores
+	over   task.Amount         // during startBeyond, the cores that may be in use, if more than the machine has
+	since  time.Duration       // when a task last started on a free core
+	passes time.Duration       // until then, the next task may replace a finished oversubscribing task at once
+	extra  [places]task.Amount // cores used by runs, by place
 }
 
-// A place is why a task could start.
+// A place is the reason why a task was allowed to start.
 type place uint8
 
 const (
-	placeFree   place = iota // there was a core
-	placeBeside              // its tenant was entitled to one
-	placeOver                // its job may use more cores than there are: see startOver
+	placeFree   place = iota // a core was free
+	placeBeside              // its tenant was entitled to a core
+	placeOver                // its job may use more cores than the machine has; see startOver
 	places
 )
 
-// placeFor returns the place of a task that starts now and takes n of the cores.
+// placeFor returns the place of a task that starts now and needs n cores.
 func (c *machine) placeFor(n task.Amount) place {
 	switch e := &c.entitled; {
 	case c.inUse()+n <= c.stock[ofCores].has:
@@ -72,7 +76,7 @@ func (c *machine) placeFor(n task.Amount) place {
 	return placeFree
 }
 
-// most is how much of the cores may be in use when a task has started.
+// most returns how many cores may be in use once the current task has started.
 func (c *machine) most() task.Amount {
 	if c.entitled.beside {
 		return task.Count(c.cores*(1+maxBeside)) + c.entitled.extra[placeOver]
@@ -80,7 +84,7 @@ func (c *machine) most() task.Amount {
 	return max(c.stock[ofCores].has, c.entitled.over)
 }
 
-// startEntitled starts tasks beside those that run, for tenants that have waited long enough for their share.
+// startEntitled oversubscribes the cores with tasks of tenants that have waited long enough for their share.
 func (c *machine) startEntitled() {
 	e := &c.entitled
 	if !c.full() || c.cores == 0 || c.settled {
@@ -91,7 +95,7 @@ func (c *machine) startEntitled() {
 		return
 	}
 	e.lookAt, c.settled = c.now+entitledEvery, true
-	for _, x := range c.waitingTenants() {
+	c.visitWaiting(func(x *tenant) (tried bool) {
 		x.came = cmp.Or(x.came, c.now)
 		may := c.hasTurn
 		if c.owed(x) {
@@ -101,31 +105,34 @@ func (c *machine) startEntitled() {
 			x.waits = 0
 		}
 		if !may(x) {
-			continue
+			return false
 		}
 		c.stir()
 		c.alarm(e.lookAt)
 		held := c.now-e.since >= entitledAfter && (c.now < e.passes || c.now-x.came >= entitledAfter)
-		if held || x.waits > 0 && (c.now < x.beside || c.now-x.waits >= entitledAfter) {
+		if held || x.waits > 0 && (c.board.engineDivides(x.id, x.terms) || c.now < x.beside || c.now-x.waits >= entitledAfter) {
 			c.startBeside(x, may)
+			return true
 		}
-	}
+		return false
+	})
 }
 
-// hasTurn tells whether a tenant without a run may have one although it is entitled to less: no other has.
+// hasTurn reports whether a tenant that is entitled to less than one run may start one anyway. It may if its job has no
+// run and no other task is oversubscribing the cores.
 func (c *machine) hasTurn(x *tenant) bool {
 	return c.entitled.extra[placeBeside] == 0 && x.leaf.TurnsOut() == 0 && c.runsOf(x.id) == 0
 }
 
-// startBeside starts tasks of a tenant for as long as it may have more.
+// startBeside oversubscribes the cores with tasks of x for as long as may(x) holds.
 func (c *machine) startBeside(x *tenant, may func(*tenant) bool) {
 	x.beside = never
 	c.entitled.beside = true
 	defer func() { c.entitled.beside = false }()
-	for first := true; may(x) && c.hasWorker(x); first = false {
+	for first := true; may(x) && c.hasWorker(x) && (first || x.hasTasks()); first = false {
 		c.freezeFor(x)
 		if started, _ := c.startOf(x); !started {
-			if first { // what was frozen for it just now has to wait
+			if first { // x may need a resource of a command that was just frozen for it
 				c.thawFor(x)
 			}
 			return
@@ -136,39 +143,53 @@ func (c *machine) startBeside(x *tenant, may func(*tenant) bool) {
 	}
 }
 
-// waitingTenants are those that have a task which could start if there were room. The first has least of what it is entitled to. While cores
-// are kept for one, it is the only one.
-func (c *machine) waitingTenants() []*tenant {
-	if x := c.stock[ofCores].kept; x != nil && c.keptOf(ofCores) > 0 {
-		if c.hasWorker(x) && c.wantsRoom(x) {
-			return []*tenant{x}
-		}
-		return nil
+// visitWaiting calls visit for the tenants that wait for room, as board.visitClaims does. While cores are reserved for
+// a tenant, it visits only that tenant.
+func (c *machine) visitWaiting(visit func(*tenant) (tried bool)) {
+	if x := c.stock[ofCores].kept; x == nil || c.keptOf(ofCores) <= 0 {
+		c.board.visitClaims(visit)
+	} else if c.waitsForRoom(x) {
+		visit(x)
 	}
-	return c.allWaiting()
 }
 
-// allWaiting returns the same whatever is kept.
-func (c *machine) allWaiting() (all []*tenant) {
-	all = slices.DeleteFunc(c.board.claims(), func(x *tenant) bool { return !c.hasWorker(x) || !c.wantsRoom(x) })
-	waited := func(x *tenant) time.Duration { return cmp.Or(x.came, never) }
-	slices.SortStableFunc(all, func(a, b *tenant) int {
-		return cmp.Or(cmp.Compare(a.leaf.TurnsOut(), b.leaf.TurnsOut()), cmp.Compare(waited(a), waited(b)))
-	})
-	return all
-}
+// waitsForRoom reports whether a tenant has a task that could start if there were room.
+func (c *machine) waitsForRoom(x *tenant) bool { return c.hasWorker(x) && c.wantsRoom(x) }
 
-// hasWorker tells whether the engine has a worker for a task of the tenant. Commands need none.
+// hasWorker reports whether the engine has a worker for a task of the tenant. Commands need no worker.
 func (c *machine) hasWorker(x *tenant) bool {
-	return x.terms.Kind != task.KindFunc || c.functionCores < c.stock[ofCores].has
+	return x.terms.Kind != task.KindFunc || c.functionCores < c.stock[ofCores].has || c.board.engineDivides(x.id, x.terms)
 }
 
-// owed tells whether a tenant, or a group that it is in, has fewer runs than its weight says beside those of the others there: by half a run
-// at least, or holds less than it is guaranteed. A gang may need more than that to start at all: one at a time is owed all of it, and the kernel divides the CPU. No job is
-// entitled to more cores than there are.
+// startsBeside reports whether the task that is starting now is entitled to its core and has not found a free one.
+func (c *machine) startsBeside() bool { return c.entitled.beside }
+
+// skipWait lets a tenant oversubscribe the cores at once, because its job has already waited on another node.
+func (c *machine) skipWait(x *tenant) {
+	x.waits, c.entitled.lookAt = max(1, c.now-entitledAfter), 0
+	c.stir()
+}
+
+// coresOfJob returns the cores that a job's runs hold on this machine.
+func (c *machine) coresOfJob(id JobID) (n task.Amount) {
+	for p, r := range c.runs {
+		if p.Job == id {
+			n += r.cores
+		}
+	}
+	return n
+}
+
+// owed reports whether a tenant is entitled to another run. It is if the tenant, or a group that contains it, is at
+// least half a run below its weighted share relative to its siblings, or holds less than its guaranteed minimum. A gang
+// may need more than its share in order to start at all, so one gang at a time is owed all that it needs, and the
+// kernel divides the CPU time. No job is entitled to more cores than the machine has.
 func (c *machine) owed(x *tenant) bool {
-	x.leaf.SetWant(true) // it may be set aside, and counts among those that divide
+	x.leaf.SetWant(true) // the tenant may have been set aside, but must count when shares are computed
 	wide, same := float64(c.coresOf(x.terms))/float64(task.One), c.runsOf(x.id)
+	if c.board.engineDivides(x.id, x.terms) {
+		return float64(same+1)*wide <= float64(callsPerWorker*c.cores)
+	}
 	if float64(same+1)*wide > float64(c.cores) {
 		return false
 	}
@@ -176,22 +197,34 @@ func (c *machine) owed(x *tenant) bool {
 	if x.leaf.Lacks() != nil || gang && !c.gangBeside(x.id) {
 		return true
 	}
+	inner := x.grouped
+	// A tenant may match other tenants' runs beyond its share of the real cores only if one of their runs has outlasted
+	// its own last run. Otherwise two jobs that once ran beside each other would keep the machine oversubscribed
+	// forever.
+	outlasted := x.lastRunStart == 0
+	for p, r := range c.runs {
+		outlasted = outlasted || p.Job != x.id && r.since < x.lastRunStart
+	}
 	for share, out := range x.leaf.Levels() {
+		if inner {
+			inner = false
+			continue // the parts of one job do not compete with each other
+		}
 		has, others := out[0], out[1]
-		if same >= 0 { // the job itself: what came from several grantors is of several tenants
+		if same >= 0 { // at the job's level, count all its runs: each grantor's part has its own tenant
 			has, others, same = same, has+others-same, -1
 			if gang {
-				continue // gangs come one by one, and each would have a part of what those before it have
+				continue // gangs arrive one by one, and each would get only a fraction of its predecessors' runs
 			}
 		}
-		if others > 0 && share < 1 && float64(has)*wide+0.5 <= share/(1-share)*float64(others) {
+		if others > 0 && share < 1 && float64(has)*wide+0.5 <= share/(1-share)*float64(others) && (outlasted || float64(has)*wide+0.5 <= float64(c.cores)*share) {
 			return true
 		}
 	}
 	return false
 }
 
-// gangBeside tells whether members of another job's gang have started beside others.
+// gangBeside reports whether gang members of a job other than id are oversubscribing the cores.
 func (c *machine) gangBeside(id JobID) bool {
 	for p, r := range c.runs {
 		if r.gang && r.place == placeBeside && p.Job != id {
@@ -201,7 +234,7 @@ func (c *machine) gangBeside(id JobID) bool {
 	return false
 }
 
-// runsOf counts the runs of a job here.
+// runsOf returns the number of a job's runs on this machine.
 func (c *machine) runsOf(id JobID) (n int) {
 	for p := range c.runs {
 		if p.Job == id {
@@ -211,7 +244,8 @@ func (c *machine) runsOf(id JobID) (n int) {
 	return n
 }
 
-// endBeside has the next task of a tenant take the place of one that has ended, if it has waited for its share.
+// endBeside lets the next task of a tenant replace a finished task at once, if the tenant has already waited for its
+// share.
 func (c *machine) endBeside(x *tenant) {
 	if x.beside == 0 {
 		return
@@ -223,10 +257,10 @@ func (c *machine) endBeside(x *tenant) {
 	c.stir()
 }
 
-// offerBeside leaves an offer at a peer that has invited this node, while all cores are held for long. It takes the offer back when a core is
-// free, or when the peer has had nothing for long.
+// offerBeside leaves a coresHeld offer at a peer that has invited this node, once all cores have been busy for heldFor.
+// It withdraws the offer when a core is free, or when the invitation has expired and no tasks are held from the peer.
 func (c *Core) offerBeside(u *uplink) {
-	if u.invited == 0 {
+	if u.offerOccupied(); u.invited == 0 {
 		return
 	}
 	full, at := c.cores > 0 && c.full(), c.heldSince()+heldFor
@@ -239,15 +273,15 @@ func (c *Core) offerBeside(u *uplink) {
 		if over {
 			u.invited = 0
 		}
-	case u.offer.n != 0 || u.unstarted() >= maxUnasked: // a peer of the first release gives more than is wanted
+	case u.offer.n != 0 || u.unstarted() >= maxUnasked: // peers of the first release grant more than requested
 	case c.now < at:
 		c.alarm(at)
 	case len(c.kindsBeside()) > 0:
-		c.layAt(u, uint32(2*c.cores)) // some run, and the next wait
+		c.layAt(u, uint32(2*c.cores)) // one task to run on each core, and one to wait
 	}
 }
 
-// layAt leaves an offer for so many tasks at one peer, beside those that hold all cores.
+// layAt leaves a standing coresHeld offer for the given number of tasks at one peer.
 func (c *Core) layAt(u *uplink, tasks uint32) {
 	c.thief.offers++
 	u.offer = ask{n: c.thief.offers, standing: true, tasks: tasks}
@@ -258,41 +292,45 @@ func (c *Core) layAt(u *uplink, tasks uint32) {
 	}
 }
 
-// laidOffer is what layAt leaves.
+// laidOffer returns the Offer message for an offer made by layAt.
 func (c *Core) laidOffer(u *uplink) Offer {
-	return Offer{N: u.offer.n, Standing: true, Cores: coresHeld, Tasks: u.offer.tasks, Time: maxOfferTime,
-		Memory: c.cfg.Memory, Kinds: c.kindsBeside(), Labels: c.cfg.Labels, Functions: c.functions, Free: c.freeForGangs(u.peer)}
+	kinds := c.kindsBeside()
+	if len(u.reclaim.occupants) > 0 && u.reclaim.job.Spawns {
+		kinds = c.cfg.Kinds // a child may also wait for a brief call to end
+	}
+	return Offer{N: u.offer.n, Standing: true, Cores: coresHeld, Tasks: u.offer.tasks, Time: maxOfferTime, Occupants: u.reclaim.occupants,
+		Memory: c.cfg.Memory, Kinds: kinds, Labels: c.cfg.Labels, Functions: c.functions, Free: c.freeForGangs(u.peer)}
 }
 
-// maxOfferTime is no bound on time, and leaves room for sums.
+// maxOfferTime is an Offer.Time that means no limit, but is small enough not to overflow in sums.
 const maxOfferTime = 1 << 60 * time.Nanosecond
 
-// kindsBeside are the kinds of tasks that could start beside those that hold all cores.
+// kindsBeside returns the kinds of tasks that could start by oversubscribing the cores.
 func (c *machine) kindsBeside() []task.Kind {
-	if c.functionCores < c.stock[ofCores].has {
+	if c.functionCores < c.stock[ofCores].has || c.board.engineDivides(JobID{}, &Terms{Kind: task.KindFunc}) {
 		return c.cfg.Kinds
 	}
 	return slices.DeleteFunc(slices.Clone(c.cfg.Kinds), func(k task.Kind) bool { return k == task.KindFunc })
 }
 
-// takeUp takes an offer back that layAt has left.
+// takeUp withdraws the offer that layAt has left. If that offer had replaced the standing offer at a lifeline, takeUp
+// restores the standing offer.
 func (u *uplink) takeUp() {
 	if u.offer.sent {
 		u.send(Withdraw{u.offer.n})
 	}
 	u.offer = ask{}
+	u.core.thief.layAgain(u.core, u)
 }
 
-// holdsCores tells whether what waits here of the peer is an offer for tasks to start beside those that hold all its cores.
+// holdsCores reports whether the peer's pending offer is a coresHeld offer.
 func (d *downlink) holdsCores() bool { return len(d.offers) > 0 && d.offers[0].Cores == coresHeld }
 
-// beside returns how many tasks of a source go to a peer that holds its cores: those that wait for it alone. Peers with free cores had
-// two round trips and a bit to come for them.
+// beside returns how many tasks of a source to grant to a peer that has no free core. Tasks qualify if their job is far
+// below its share, or if they wait for this peer alone. Peers with free cores first get a little over two round trips
+// to take them.
 func (s *share) beside(src *source) uint64 {
 	c, id, out, has := s.c, src.id(), uint64(0), uint64(0)
-	if src.stays && c.cores > 0 {
-		return 0
-	}
 	for _, h := range s.d.held(id) {
 		has += h.Len()
 	}
@@ -300,6 +338,9 @@ func (s *share) beside(src *source) uint64 {
 		if s.parts[k].Job == id {
 			has += s.parts[k].Len()
 		}
+	}
+	if n := s.reclaimed(src, has); n > 0 || src.stays && c.cores > 0 {
+		return n
 	}
 	since := src.since
 	if src.job != nil {
@@ -312,9 +353,10 @@ func (s *share) beside(src *source) uint64 {
 		}
 	}
 	if src.terms.Gang > 0 {
-		out, has = 0, 0 // the offer leaves out the cores that members have there
+		out, has = 0, 0 // the offer already excludes the cores of the gang's members at the peer
 	}
-	elsewhere := out > has && src.tried == nil // what could not start elsewhere leaves wherever others of its job run
+	// A task that failed to start somewhere may move even if other tasks of its job are running elsewhere.
+	elsewhere := out > has && src.tried == nil
 	if elsewhere || has >= uint64(s.o.Tasks) {
 		return 0
 	}

@@ -267,3 +267,36 @@ func TestAPeerWithRoomIsServedBeforeOneWhoseCoresAreHeld(t *testing.T) {
 		t.Errorf("%d run where the core is held, and %d where it is free", there, room)
 	}
 }
+
+// TestOversubscriptionEndsWithTheLongCommands checks that two jobs that have run beside each other return to one
+// command per core once the commands that were in the way have ended. Both jobs run the same program, so the estimate
+// of its run time says little about either.
+func TestOversubscriptionEndsWithTheLongCommands(t *testing.T) {
+	const cores, step, settled, end = 2, 100 * time.Millisecond, 30 * time.Second, 130 * time.Second
+	w := newConcert(t, map[PeerID]int{"node": cores})
+	lengths := []time.Duration{10 * time.Second, time.Second}
+	for _, length := range lengths {
+		w.submit("node", 1000, Terms{Name: "sh", Kind: task.KindProc, Estimate: length})
+	}
+	node, began := w.nodes["node"], w.now
+	mean := make(map[time.Duration]float64) // running commands, by their length
+	for w.now-began < end {
+		w.pass(step)
+		for _, r := range slices.Clone(w.runs["node"]) {
+			if run := node.runs[r.Piece]; run != nil && w.now-run.since >= r.Terms.Estimate {
+				w.step("node", Finished{Piece: r.Piece, State: task.Done, Ran: r.Terms.Estimate})
+			}
+		}
+		w.runs["node"] = slices.DeleteFunc(w.runs["node"], func(r Run) bool { return node.runs[r.Piece] == nil })
+		if w.now-began > settled {
+			for _, r := range w.runs["node"] {
+				mean[r.Terms.Estimate] += float64(step) / float64(end-settled)
+			}
+		}
+	}
+	for _, length := range lengths {
+		if n := mean[length]; n < 0.49*cores || n > 0.51*cores {
+			t.Errorf("oversubscribed: on average %.1f commands of %v run on %d cores, want half as many as cores", n, length, cores)
+		}
+	}
+}

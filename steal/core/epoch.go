@@ -13,53 +13,56 @@ type linkState uint8
 
 const (
 	linkClosed   linkState = iota
-	linkGreeting           // hello sent
-	linkOpen               // hello acknowledged
+	linkGreeting           // Hello was sent
+	linkOpen               // Hello was acknowledged
 )
 
-// An uplink is the channel to a grantor, or to a peer that is asked for work: its epoch,
-// its leases, and what is held over it. The holder opens channels, so the epoch is ours.
+// An uplink is the holder's end of a channel to a grantor, or to a peer that is being asked for work. It has the
+// channel's epoch, its leases and the tasks held over it. The holder opens channels, so it also numbers the epochs.
 type uplink struct {
 	*moment
 	peer    PeerID
-	inc     uint64 // the peer's, as far as it is known
-	session uint32 // how often we forgot what we held: makes us a new incarnation to the peer
+	inc     uint64 // the peer's incarnation, or 0 if unknown
+	session uint32 // incremented when held tasks are forgotten; the peer then sees a new incarnation
 	epoch   uint64
 	state   linkState
 
-	seq, dataSeq uint64 // sent
-	seen         uint64 // received
-	applied      uint64 // last grant
+	seq, dataSeq uint64 // last frame sent on the control and data streams
+	seen         uint64 // last frame received
+	applied      uint64 // last grant applied
 	beats        uint64
 	unanswered   []sentBeat
-	acked        bool          // something was acknowledged in this epoch
-	ackedAt      time.Duration // when the heartbeat was sent that was acknowledged last
-	rtt          time.Duration // of heartbeats, smoothed
+	acked        bool          // an Ack has arrived in this epoch
+	ackedAt      time.Duration // when the last acknowledged heartbeat was sent
+	rtt          time.Duration // smoothed round-trip time of heartbeats
 	heard        time.Duration // when the peer last acknowledged anything
-	away         bool          // it was given up since, and what has started of its durable jobs is kept
+	away         bool          // the peer was abandoned, but started tasks of its durable jobs are kept
 	full         bool          // the next heartbeat carries the full set
-	repeatAt     time.Duration // before then outcomes are not sent again: the home's disk may be slow, or full
-	repeatAfter  time.Duration // the pause before the next time; 0: something was acknowledged since
+	repeatAt     time.Duration // do not resend outcomes before then; the home node's disk may be slow or full
+	repeatAfter  time.Duration // current backoff between resends; reset to 0 by Recorded
 
 	nextBeat, redialAt, probeAt, backoff, usedAt time.Duration
 
 	lanes    map[uint32]*lane
 	laneList []*lane
-	lapseAt  time.Duration // before then none of them ends
+	lapseAt  time.Duration // no lease expires before then
 	jobs     map[JobID]*heldJob
 	order    []*heldJob
-	report   Report        // collected in this step, or for a little longer: see gathers
-	prompt   bool          // the report has ends of this node's own runs
-	told     time.Duration // when the last report was sent
-	offer    ask           // what lies at the peer
-	invited  time.Duration // when the peer last invited us to run its work while no core was free; 0: not lately
-	pace     cost.Pace     // of transfers with it
-	window   uint32        // tasks that are asked for at most: slow start
-	renewed  time.Duration // the belief in its surplus
-	proving  []JobID       // directories of the peer's jobs that are being proven
+	report   Report        // collected during this step, or a little longer; see gathers
+	prompt   bool          // the report has more than forwarded outcomes, so it must not be delayed
+	told     time.Duration // when outcomes were last sent
+	offer    ask           // this node's pending offer at the peer
+	invited  time.Duration // when the peer last invited this node while no core was free; 0 if not recently
+	pace     cost.Pace     // measured transfer rate
+	window   uint32        // the most tasks to request (slow start)
+	renewed  time.Duration // when the belief in the peer's surplus was last renewed
+	proving  []JobID       // jobs with a directory challenge in progress
+
+	services []JobService // service of the held root jobs, from the last Ack
+	reclaim  reclaimLink
 
 	core    *Core
-	touched bool // there is a report: it is in core.touchedUps
+	touched bool // it has a report to send, and is in core.touchedUps
 	listed  bool // it is in core.upOrder
 }
 
@@ -68,7 +71,7 @@ type sentBeat struct {
 	at time.Duration
 }
 
-// uplinkTo returns the channel to a grantor, making it when there is none.
+// uplinkTo returns the channel to a grantor, creating it if necessary.
 func (c *Core) uplinkTo(p PeerID) *uplink {
 	u := c.ups[p]
 	if u == nil {
@@ -83,8 +86,8 @@ func (c *Core) uplinkTo(p PeerID) *uplink {
 	return u
 }
 
-// dial opens the next epoch with the full set. Frames of older epochs are
-// ignored from then on: the set replaces whatever they say.
+// dial opens the next epoch and sends the full set. Frames of older epochs are ignored from then on, because the set
+// supersedes them.
 func (u *uplink) dial() {
 	u.epoch++
 	u.state = linkGreeting
@@ -107,8 +110,8 @@ func (u *uplink) dial() {
 	u.alarm(u.now + ackPatience)
 }
 
-// resendOutcomes sends outcomes again that were not acknowledged. It follows each full
-// set, in which a claim only announces that an outcome is on its way.
+// resendOutcomes resends all unacknowledged outcomes. It accompanies every full set, because a claim only announces
+// that an outcome is coming.
 func (u *uplink) resendOutcomes() {
 	for _, h := range u.order {
 		for k := range h.slots {
@@ -132,7 +135,7 @@ func (u *uplink) pages(rest []Claim) {
 	}
 }
 
-// closeLink gives the channel up; it is dialled anew when there is a reason.
+// closeLink closes the channel. It is redialled after a backoff if it is still needed.
 func (c *Core) closeLink(u *uplink) {
 	u.report = Report{}
 	if u.state == linkClosed {
@@ -146,19 +149,19 @@ func (c *Core) closeLink(u *uplink) {
 	c.alarm(u.redialAt)
 }
 
-// hangUp closes a channel that nothing needs.
+// hangUp closes a channel that is no longer needed.
 func (u *uplink) hangUp() {
 	u.state = linkClosed
 	u.emit(Close{u.peer, u.epoch})
 }
 
-// asleep reports whether nothing is held from a peer or wanted of it. Its epochs
-// are remembered, and steps do not look at it until it is needed.
+// asleep reports whether nothing is held from the peer or wanted of it. Such an uplink remembers its epoch, but steps
+// skip it until it is needed again.
 func (u *uplink) asleep() bool {
-	return u.state == linkClosed && u.empty() && u.offer.n == 0 && !u.touched && u.invited == 0
+	return u.state == linkClosed && u.empty() && u.offer.n == 0 && !u.touched && u.invited == 0 && u.reclaim.until == 0
 }
 
-// broken records that a connection has ended. Nothing is taken back for that.
+// broken records that a connection has ended. This alone does not end any lease.
 func (c *Core) broken(ev Broken) {
 	if ev.Up {
 		if u := c.ups[ev.Peer]; u != nil && u.epoch == ev.Epoch {
@@ -167,16 +170,16 @@ func (c *Core) broken(ev Broken) {
 		return
 	}
 	if d := c.downs[ev.Peer]; d != nil && d.epoch == ev.Epoch {
-		d.cut = true // no grants until its next hello
+		d.cut = true // no grants until the peer's next Hello
 		d.offers = nil
 		c.lookElsewhere()
 	}
 }
 
-// tickWithBeats makes idle channels share their wake-ups. A node without work that receives a heartbeat also sends its own ones
-// that are due soon, as it does when one of its own is due. So the heartbeats of all idle nodes come to coincide, and a node
-// wakes up as often with many standing offers as with one. Each heartbeat and answer moves the ends of leases, so that no alarm
-// is left at an earlier one.
+// tickWithBeats coalesces the wake-ups of idle channels. When an idle node receives a heartbeat, it also sends its own
+// heartbeats that are due soon, as it does when one of them is due. The heartbeats of all idle nodes thus come to
+// coincide, and a node wakes up no more often with many standing offers than with one. Every heartbeat and Ack moves
+// lease deadlines, so their alarms are recomputed to avoid a wake-up at an outdated deadline.
 func (c *Core) tickWithBeats(received Message) {
 	if c.busy() > 0 || len(c.jobOrder) > 0 {
 		return
@@ -197,7 +200,8 @@ func (c *Core) beatIsDue() bool {
 	return slices.ContainsFunc(c.upOrder, func(u *uplink) bool { return u.state == linkOpen && c.now >= u.nextBeat })
 }
 
-// linkDue dials, beats, and notices silence. beats: idle channels beat early.
+// linkDue dials, sends heartbeats and detects silence on a channel. If beats is set, an idle channel sends its
+// heartbeat early.
 func (c *Core) linkDue(u *uplink, beats bool) {
 	wanted := !u.empty() || c.thief.wants(u)
 	if u.state == linkClosed {
@@ -214,7 +218,7 @@ func (c *Core) linkDue(u *uplink, beats bool) {
 		if end := u.usedAt + LeaseTTL; c.now < end {
 			c.alarm(end)
 		} else {
-			u.hangUp() // the grantor does not keep it any longer either
+			u.hangUp() // the grantor expires an unused channel at about this time, too
 		}
 		return
 	}
@@ -242,7 +246,7 @@ func (c *Core) linkDue(u *uplink, beats bool) {
 }
 
 func (u *uplink) beat() {
-	u.flush() // what has ended goes before the set that does not show it
+	u.flush() // report ended pieces before sending a set that omits them
 	u.beats++
 	every := BeatEvery
 	if u.empty() {
@@ -250,7 +254,7 @@ func (u *uplink) beat() {
 	}
 	u.nextBeat = u.now + every
 	u.unanswered = append(u.unanswered, sentBeat{u.beats, u.now})
-	b := Beat{N: u.beats, Applied: u.applied, Digest: u.digest(), Full: u.full}
+	b := Beat{N: u.beats, Applied: u.applied, Digest: u.digest(), Full: u.full, Descendants: u.core.families.reportsFor(u)}
 	var rest []Claim
 	if u.repeats() || u.full {
 		b.Full, u.full = true, false
@@ -262,7 +266,7 @@ func (u *uplink) beat() {
 	u.pages(rest)
 }
 
-// hasten moves the next heartbeat forward, from the pace of an idle channel to that of one over which something is held.
+// hasten moves the next heartbeat forward when an idle channel begins to hold tasks.
 func (u *uplink) hasten() {
 	last := u.ackedAt
 	if n := len(u.unanswered); n > 0 {
@@ -271,7 +275,8 @@ func (u *uplink) hasten() {
 	u.nextBeat = min(u.nextBeat, last+BeatEvery)
 }
 
-// repeats reports whether outcomes and ends are to be sent again with this heartbeat: after one without an acknowledgement, and then less and less often.
+// repeats reports whether this heartbeat should resend outcomes and ends. They are first resent after a whole heartbeat
+// interval without acknowledgement, and then with exponential backoff.
 func (u *uplink) repeats() bool {
 	if !u.overdue() || u.now < u.repeatAt {
 		return false
@@ -281,8 +286,8 @@ func (u *uplink) repeats() bool {
 	return true
 }
 
-// overdue reports whether an outcome or an end has not been acknowledged for a whole
-// beat. Streams lose nothing, but peers may.
+// overdue reports whether an outcome or end has been unacknowledged since the previous call, and marks all current ones
+// for the next call. Streams lose nothing, but peers may.
 func (u *uplink) overdue() (late bool) {
 	for _, h := range u.order {
 		for k := range h.slots {
@@ -295,7 +300,7 @@ func (u *uplink) overdue() (late bool) {
 	return late
 }
 
-// take returns when an acknowledged heartbeat was sent, and forgets it and older ones.
+// take returns when heartbeat n was sent, and removes it and all older heartbeats from the unanswered list.
 func (u *uplink) take(n uint64) (sent time.Duration, ok bool) {
 	for k, b := range u.unanswered {
 		if b.n == n {
@@ -306,8 +311,7 @@ func (u *uplink) take(n uint64) (sent time.Duration, ok bool) {
 	return 0, false
 }
 
-// claims returns the full set: everything held, and everything that ended without an
-// acknowledgement so far.
+// claims returns the full set: all held pieces, including pieces with an unacknowledged end.
 func (u *uplink) claims() (all []Claim) {
 	for _, h := range u.order {
 		for k := range h.slots {
@@ -318,8 +322,8 @@ func (u *uplink) claims() (all []Claim) {
 	return all
 }
 
-// digest sums up the held pieces without a reported end. It does not depend
-// on order nor on how spans are split, so that both sides come to the same sum.
+// digest returns a checksum of the held pieces that have no reported end. It does not depend on their order or on how
+// spans are split, so both sides compute the same value.
 func (u *uplink) digest() (d uint64) {
 	for _, h := range u.order {
 		for k := range h.slots {
@@ -331,7 +335,7 @@ func (u *uplink) digest() (d uint64) {
 	return d
 }
 
-// digest of a piece: adjacent pieces telescope.
+// digest returns the checksum of a piece. The checksums of adjacent pieces add up to the checksum of their union.
 func digest(p Piece) uint64 {
 	h := mix(p.Job.Seq ^ mix(p.Attempt.Incarnation^mix(uint64(p.Attempt.N))))
 	for _, b := range []byte(p.Job.Home) {
@@ -340,7 +344,7 @@ func digest(p Piece) uint64 {
 	return mix(h^p.Hi) - mix(h^p.Lo)
 }
 
-// mix is the finisher of splitmix64.
+// mix is the finalizer of splitmix64.
 func mix(x uint64) uint64 {
 	x += 0x9e3779b97f4a7c15
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
@@ -348,14 +352,14 @@ func mix(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// send sends a frame of the present epoch; without a channel it is lost.
+// send sends a message in the current epoch. The message is dropped if the channel is closed.
 func (u *uplink) send(m Message) {
 	if u.state == linkClosed {
 		return
 	}
 	u.usedAt = u.now
 	f := Frame{Inc: u.cfg.Incarnation, Session: u.session, Epoch: u.epoch, Msg: m}
-	// While the hello is not answered everything stays behind it.
+	// Until the Hello is acknowledged, all frames use the control stream so that they cannot overtake it.
 	if r, ok := m.(Report); ok && u.cfg.Loose && len(r.Ends) == 0 && u.state == linkOpen {
 		u.dataSeq++
 		f.Seq, f.Data = u.dataSeq, true
@@ -378,7 +382,7 @@ func (u *uplink) end(e End) {
 	u.touch()
 }
 
-// touch has the report sent at the end of the step.
+// touch schedules the report to be sent at the end of the step.
 func (u *uplink) touch() {
 	if !u.touched {
 		u.touched = true
@@ -386,7 +390,7 @@ func (u *uplink) touch() {
 	}
 }
 
-// flush sends what has ended in this step.
+// flush sends the collected outcomes and ends.
 func (u *uplink) flush() {
 	r := u.report
 	u.report, u.prompt = Report{}, false
@@ -405,11 +409,11 @@ func (u *uplink) flush() {
 	}
 }
 
-// holderGets takes a frame from a grantor.
+// holderGets handles a frame from a grantor.
 func (c *Core) holderGets(from PeerID, f *Frame) {
 	u := c.ups[from]
 	if u == nil || u.state == linkClosed || f.Session != u.session || f.Epoch != u.epoch {
-		return // an older epoch: its set is history
+		return // the frame belongs to an older epoch, which a newer set has superseded
 	}
 	if f.Seq <= u.seen {
 		return
@@ -461,7 +465,7 @@ func (c *Core) holderGets(from PeerID, f *Frame) {
 	}
 }
 
-// stamp orders the hellos of one peer.
+// A stamp orders the Hello messages of one peer.
 type stamp struct {
 	inc     uint64
 	session uint32

@@ -107,12 +107,15 @@ type (
 	// Members lists the cluster's members and their places ("zone/rack/host"). The
 	// Core keeps List, which must not be changed any more.
 	Members struct{ List []Member }
+	// SettlingMembers is like Members, for a list that is likely to change again soon. The Core takes no new lifelines
+	// from it, because each one costs a connection. A Members event must follow.
+	SettlingMembers struct{ List []Member }
 	// Functions is which functions this process knows, as FunctionHash; nil: any.
 	Functions struct{ Hashes []uint32 }
 	// Resize changes the number of cores that tasks may use here.
 	Resize struct{ Cores int }
-	// Slack is how many cores the engine leaves idle of those that runs count for here,
-	// because tasks wait: at most as many as are busy. It should have lasted for a moment, longer than a run takes
+	// Slack is how many of the cores that functions hold are idle because those functions wait.
+	// The cores of commands must not be included. It should have lasted for a moment, longer than a run takes
 	// from its effect to its start.
 	Slack struct{ Cores int }
 	// Drain hands back what has not started and takes nothing more.
@@ -178,6 +181,7 @@ type Candidate struct {
 	Surplus time.Duration // estimated work it could give away
 	Age     time.Duration // of that belief
 	RTT     time.Duration
+	Home    bool // it has jobs of its own
 }
 
 // A Member is a peer and where it sits.
@@ -212,20 +216,22 @@ func (Curtailed) event()     {}
 func (Candidates) event()    {}
 func (Members) event()       {}
 func (UsedElsewhere) event() {}
-func (Resize) event()        {}
-func (Functions) event()     {}
-func (Drain) event()         {}
-func (Unkept) event()        {}
-func (Backlog) event()       {}
-func (Scarce) event()        {}
-func (Cordon) event()        {}
-func (Evict) event()         {}
-func (Left) event()          {}
-func (Down) event()          {}
-func (PauseJob) event()      {}
-func (Restore) event()       {}
-func (Proved) event()        {}
-func (Moved) event()         {}
+
+func (SettlingMembers) event() {}
+func (Resize) event()          {}
+func (Functions) event()       {}
+func (Drain) event()           {}
+func (Unkept) event()          {}
+func (Backlog) event()         {}
+func (Scarce) event()          {}
+func (Cordon) event()          {}
+func (Evict) event()           {}
+func (Left) event()            {}
+func (Down) event()            {}
+func (PauseJob) event()        {}
+func (Restore) event()         {}
+func (Proved) event()          {}
+func (Moved) event()           {}
 
 // An Effect is something for the driver to do: one of the structs below. Effects
 // are carried out in order. Those of a durable job that the journal needs
@@ -303,6 +309,8 @@ type (
 		Ran    time.Duration
 		Fails  uint8 // failures and losses of the task, this one among them
 		Owner  bool  // the job's owner has reported it
+
+		MayRerun bool // the owner may discard the outcome with Rerun
 	}
 	// Retain has what a task has printed kept, since the outcome may be committed later. Over: it is not.
 	Retain struct {

@@ -12,81 +12,79 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// This file answers questions about a task: where it is, where it was, why there,
-// and why it waits.
+// This file explains where a task is, where it has been, why it was placed on a node, and why it is waiting.
 
-// A Story is what a process knows about one task. Home knows most; a node that
-// holds a task for others, or did so lately, knows where it sent the task and which peers refused it.
+// A Story is a node's knowledge about one task. The home node knows most. A node that holds the task, or held it
+// recently, knows where it sent the task and which peers refused it.
 type Story struct {
 	Job      JobID
 	Index    uint64
-	Home     bool   // this process is its home, and remembers the job
-	State    string // at home: queued, held or committed; else unknown
-	Lines    []Line // what happened, in order
-	Older    uint64 // lines of the job that were forgotten
-	Attempts []Live // that are out now
+	Home     bool   // this node is the job's home node and still remembers the job
+	State    string // "queued", "held" or "committed" on the home node; otherwise "unknown"
+	Lines    []Line // the task's events, in order
+	Older    uint64 // number of the job's events that have been discarded
+	Attempts []Live // the attempts that are currently out
 	Refusals []RefusalCount
-	Waits    []string // why it does not run now; empty unless it is queued
-	// Failures counts against the retries, Losses against the crash limit; Blamed are
-	// failures that were put down to the peer.
+	Waits    []string // reasons why the task is not running now
+	// Failures counts against the retries, and Losses against the crash limit. Blamed counts failures that were
+	// attributed to the node instead of the task.
 	Failures, Losses, Blamed int
-	Suspect                  bool // it was lost once with an unknown start, and is granted alone
+	Suspect                  bool // the task was lost with a holder and may have started, so it is granted alone
 }
 
-// A Line is one thing that happened to some tasks of a job.
+// A Line is one event that concerns some tasks of a job.
 type Line struct {
-	At      time.Duration // in the time of this process's Step
+	At      time.Duration // on the clock that is passed to Step
 	What    string        // such as "granted to"
-	Span    Span          // that it happened to
+	Span    Span          // the tasks concerned
 	Attempt Attempt
 	Peer    PeerID
 	Why     string
-	Choice  Choice     // of a grant to a peer
-	Ended   task.State // of the task's outcome; 0 for other events
+	Choice  Choice     // set for a grant to a peer
+	Ended   task.State // state of the task's outcome; 0 for other events
 }
 
-// A Choice holds the estimates on which the place of a task was decided.
+// A Choice holds the estimates that determined where a task was placed.
 type Choice struct {
-	Level    uint8         // of the peer: smaller is nearer
-	Here     time.Duration // until the last of what waits here would start here
-	Queue    time.Duration // until a core is free there
-	Transfer time.Duration // of the grant, and of what the task is
-	Task     time.Duration // what it takes to run
-	Return   time.Duration // of the outcome
-	Age      time.Duration // of what the peer had said of its room
+	Level    uint8         // distance of the peer; smaller is nearer
+	Here     time.Duration // wait until the last queued task would start locally
+	Queue    time.Duration // wait for a free core at the peer
+	Transfer time.Duration // time to send the grant and the task's description
+	Task     time.Duration // run time of the task
+	Return   time.Duration // time to return the outcome
+	Age      time.Duration // age of the peer's offer
 }
 
-// There returns how long the task was expected to take until it starts there.
+// There returns the expected delay until the task starts at the peer.
 func (c *Choice) There() time.Duration { return c.Queue + c.Transfer }
 
-// String returns the choice as text for people.
+// String formats the choice for display.
 func (c Choice) String() string {
 	round := func(d time.Duration) time.Duration { return d.Round(time.Microsecond) }
 	if c.There() == 0 {
-		return fmt.Sprintf("a task takes %v", round(c.Task)) // it starts here, now
+		return fmt.Sprintf("a task takes %v", round(c.Task)) // the task started locally
 	}
 	return fmt.Sprintf("a task takes %v; here it starts in %v, there in %v (queue %v, transfer %v), return %v; level %d, its offer was %v old",
 		round(c.Task), round(c.Here), round(c.There()), round(c.Queue), round(c.Transfer), round(c.Return), c.Level, round(c.Age))
 }
 
-// A Live is an attempt that is out.
+// A Live is an attempt that is currently out.
 type Live struct {
-	Peer    PeerID // that was granted it; empty: unknown, since before a restart
+	Peer    PeerID // the holder; empty if unknown because the grant predates a restart
 	Attempt Attempt
-	State   string // such as "granted", "started"; of a task that is held here for another home, its state here
-	To      PeerID // that it was lent on to, if that is known here
+	State   string // such as "granted" or "started"; on a holder, the local state of the task
+	To      PeerID // the peer to which the task was sub-granted, if known
 }
 
-// A RefusalCount counts how often a peer did not get, or did not want, tasks of the
-// job.
+// A RefusalCount counts how often a peer was denied tasks of a job, or refused them itself.
 type RefusalCount struct {
-	Peer   PeerID // empty: several that are too many to tell apart
+	Peer   PeerID // empty for the sum over peers beyond the limit
 	Reason string
-	Tasks  uint64 // those of all times: a peer that asks ten times for a hundred tasks counts a thousand
-	Times  uint64 // how often
+	Tasks  uint64 // summed over all refusals: ten refusals of a hundred tasks count as a thousand
+	Times  uint64 // number of refusals
 }
 
-// ExplainTask returns what is known here about a task. It costs the length of its job's story.
+// ExplainTask returns this node's knowledge about a task. Its cost is linear in the length of the job's story.
 func (c *Core) ExplainTask(id JobID, index uint64) Story {
 	s := Story{Job: id, Index: index, State: "unknown"}
 	c.explainHeld(&s)
@@ -113,7 +111,7 @@ func (c *Core) ExplainTask(id JobID, index uint64) Story {
 			}
 		}
 	}
-	s.Refusals = append(s.Refusals, j.story.refusals.list()...)
+	s.Refusals = append(s.Refusals, j.refusalCounts()...)
 	switch st {
 	case taskQueued:
 		s.Waits = c.waits(j)
@@ -122,12 +120,12 @@ func (c *Core) ExplainTask(id JobID, index uint64) Story {
 			s.Waits = []string{why}
 		}
 	case taskAstray:
-		s.Waits = []string{"it could not start here, and waits for another node", c.waitsThere(id)}
+		s.Waits = []string{"the task could not start on this node and needs another one", c.waitsThere(id)}
 	}
 	return s
 }
 
-// Tasks returns how many tasks a job of ours has; 0 for any other.
+// Tasks returns the number of tasks in a local job, or 0 for any other job.
 func (c *home) Tasks(id JobID) uint64 {
 	if j := c.jobs[id]; j != nil {
 		return j.n
@@ -135,7 +133,7 @@ func (c *home) Tasks(id JobID) uint64 {
 	return 0
 }
 
-// explainHeld adds what is known here of a task that is held for another home.
+// explainHeld adds to s whether the task is frozen, and this node's knowledge of it as a holder or middle.
 func (c *Core) explainHeld(s *Story) {
 	for _, f := range c.Frozen() {
 		if f.Job == s.Job && f.Lo <= s.Index && s.Index < f.Hi {
@@ -164,86 +162,99 @@ func (c *Core) explainHeld(s *Story) {
 	}
 }
 
-// heldWaits returns why a task that is held here for another home has not started.
+// heldWaits returns the reasons why a task held for another home node has not started.
 func (c *Core) heldWaits(h *heldJob, q *slot) (why []string) {
 	switch {
 	case !q.lane.mayRun(c.now):
-		why = append(why, "there is no lease under which it could start here")
+		why = append(why, "this node has no valid lease from the task's home node")
 	case q.suspect && q.flags&slotAllowed == 0:
-		why = append(why, "its home has not recorded its start yet, after a loss")
+		why = append(why, "a node was lost while it had this task, so the home node must first record the new start")
 	default:
 		why = append(why, c.waitsHere(&h.terms, h.tenant)...)
 	}
 	return append(why, c.waitsThere(h.id))
 }
 
-// waits returns why a queued task of a job of ours has not started.
+// waits returns the reasons why a queued task of a local job has not started.
 func (c *Core) waits(j *job) (why []string) {
-	switch {
-	case j.paused:
-		if j.held != "" {
-			return []string{reasonPaused + ": " + j.held + c.sayTimed(j.tenant)}
-		}
-		return []string{reasonPaused}
-	case j.turns() == 0:
-		return []string{fmt.Sprintf("its rate: one task starts every %v", j.terms.Every)}
-	case c.waitsForPool(&j.terms) != "":
-		return []string{c.waitsForPool(&j.terms)}
-	case c.waitsForCeiling(j) != "":
-		return []string{c.waitsForCeiling(j)}
-	case j.terms.Gang > 0:
-		return []string{c.waitsForGang(j)}
-	case c.spare(j) == 0:
-		return []string{reasonFull}
+	if reason := c.heldBack(j); reason != "" {
+		return []string{reason}
 	}
 	if t := c.narrowed(j); t != &j.terms && c.barred(t) != "" {
-		wish := "one with " + strings.Join(t.Where.wishes, ", ")
+		wish := "a node with " + strings.Join(t.Where.wishes, ", ")
 		if len(t.Where.wishes) == 0 {
-			wish = "the one that has its argument"
+			wish = "the node that has its argument"
 		}
-		why = append(why, fmt.Sprintf("for up to %v for a node that its job prefers: %s", preferFor, wish))
+		why = append(why, fmt.Sprintf("the job waits up to %v for a preferred node: %s", preferFor, wish))
 	}
 	if j.missing.away {
-		return []string{"not here: " + reasonLacks, c.waitsThere(j.id)}
+		return []string{"this node cannot run it: " + reasonLacks, c.waitsThere(j.id)}
 	}
 	return append(append(why, c.waitsHere(&j.terms, j.tenant)...), c.waitsThere(j.id))
 }
 
-// waitsHere returns why a task of a tenant does not start on the cores of this process. x is nil if nothing of its job was to be started yet.
+// heldBack returns why a job's next task could not start even on a free core, or "" if it could.
+func (c *Core) heldBack(j *job) string {
+	switch {
+	case j.paused && j.held != "":
+		return reasonPaused + ": " + j.held + c.sayTimed(j.tenant)
+	case j.paused:
+		return reasonPaused
+	case j.turns() == 0:
+		return fmt.Sprintf("the job's --rate allows one task start every %v", j.terms.Every)
+	case c.waitsForPool(&j.terms) != "":
+		return c.waitsForPool(&j.terms)
+	case c.waitsForCeiling(j) != "":
+		return c.waitsForCeiling(j)
+	case j.terms.Gang > 0:
+		return c.waitsForGang(j)
+	case c.spare(j) == 0:
+		return reasonFull
+	}
+	return ""
+}
+
+// WaitsForCores reports whether a job of this home node has queued tasks that none of the job's own limits holds back.
+func (c *Core) WaitsForCores(id JobID) bool {
+	j := c.jobs[id]
+	return j != nil && j.queued() && c.heldBack(j) == ""
+}
+
+// waitsHere returns the reasons why a task does not start on this node. x is nil if the job has no tenant yet.
 func (c *Core) waitsHere(t *Terms, x *tenant) []string {
 	switch bar := c.barred(t); {
 	case c.keptOut(t):
-		return []string{"not here: " + reasonCordoned}
+		return []string{"this node cannot run it: " + reasonCordoned}
 	case bar != "":
-		return []string{"not here: " + bar}
+		return []string{"this node cannot run it: " + bar}
 	}
 	return c.why(t, x)
 }
 
-// why returns why a task of a tenant finds no room here; nil: it does. x may be nil.
+// why returns the reasons why this machine has no room for a task, or nil if it has room. x may be nil.
 func (c *machine) why(t *Terms, x *tenant) []string {
 	switch {
 	case c.cores == 0:
-		return []string{"this process has no cores of its own"}
+		return []string{"this process has no cores for tasks"}
 	case c.overlent() && !t.Child:
-		return []string{fmt.Sprintf("tasks here wait for others, and %v cores were lent in their place already", -c.unheld())}
+		return []string{fmt.Sprintf("tasks on this node are blocked on other tasks, and %v extra cores are already in use in their place", -c.unheld())}
 	case c.waitsForMemory(t):
 		return []string{reasonScarce}
 	case c.waitsForTimed(t) != nil:
 		x := c.waitsForTimed(t)
-		return []string{fmt.Sprintf("room here is kept for %v, which starts in %v, and this task is expected to take up to %v", x.id, max(0, x.begins-c.now).Round(time.Second), c.lasts(t).Round(time.Second))}
+		return []string{fmt.Sprintf("this node is reserving room for job %v, which starts in %v, and this task may take up to %v", x.id, max(0, x.begins-c.now).Round(time.Second), c.lasts(t).Round(time.Second))}
 	case x != nil && x.capped() != nil:
 		return []string{c.cappedBy(x.capped(), x)}
 	case c.reservedBy(t) != nil:
 		r := c.reservedBy(t)
-		return []string{fmt.Sprintf("what becomes free here is kept for a task of %v, which needs %v", r.id, r.terms.Needs)}
+		return []string{fmt.Sprintf("this node is reserving freed resources for a task of job %v, which needs %v", r.id, r.terms.Needs)}
 	case !c.fits(t):
 		return []string{c.inUseBy(c.short(t, 1, ofCores))}
 	}
 	return nil
 }
 
-// cappedBy returns how a group's ceiling keeps a tenant's next task from starting.
+// cappedBy describes the ceiling of group g that blocks the next task of tenant x.
 func (c *machine) cappedBy(g *fair.Group, x *tenant) string {
 	for k, need := range x.needs {
 		most := g.Ceiling(k)
@@ -253,14 +264,14 @@ func (c *machine) cappedBy(g *fair.Group, x *tenant) string {
 		name := c.stock[k].name
 		has := amountText(name, task.Amount(most))
 		if need > most {
-			return fmt.Sprintf("%s: the task needs %s, and the ceiling of %s here is %s: it never starts here (filch up --share)", name, amountText(name, task.Amount(need)), g.Name(), has)
+			return fmt.Sprintf("%s: the task needs %s, but the ceiling of tenant %s on this node is %s, so it can never start there (see filch up --share)", name, amountText(name, task.Amount(need)), g.Name(), has)
 		}
-		return fmt.Sprintf("%s: %s has %s in use, and its ceiling here is %s", name, g.Name(), amountText(name, task.Amount(g.Held(k))), has)
+		return fmt.Sprintf("%s: tenant %s is using %s, and its ceiling on this node is %s", name, g.Name(), amountText(name, task.Amount(g.Held(k))), has)
 	}
-	return fmt.Sprintf("%s is at its ceiling here", g.Name())
+	return fmt.Sprintf("tenant %s has reached its ceiling on this node", g.Name())
 }
 
-// amountText renders an amount of a resource.
+// amountText formats an amount of a resource.
 func amountText(name string, n task.Amount) string {
 	if name == task.Memory {
 		return fmt.Sprintf("%d MiB", int64(n)>>20)
@@ -268,7 +279,7 @@ func amountText(name string, n task.Amount) string {
 	return n.String()
 }
 
-// inUseBy returns how much of a resource is in use here, and the job that holds most of it.
+// inUseBy describes how much of resource k is in use on this node, and which job holds most of it.
 func (c *machine) inUseBy(k int) string {
 	r := &c.stock[k]
 	used, has := r.used.String(), r.has.String()
@@ -292,7 +303,7 @@ func (c *machine) inUseBy(k int) string {
 	most := slices.SortedFunc(maps.Keys(by), func(a, b JobID) int {
 		return cmp.Or(cmp.Compare(by[b], by[a]), cmp.Compare(a.Home, b.Home), cmp.Compare(a.Seq, b.Seq))
 	})
-	text := fmt.Sprintf("%s: %s of %s here in use", r.name, used, has)
+	text := fmt.Sprintf("%s: %s of %s on this node in use", r.name, used, has)
 	if len(most) > 0 && by[most[0]] > 0 {
 		text += " by "
 		if as := c.tenantOf(most[0]); as != "" {
@@ -306,7 +317,7 @@ func (c *machine) inUseBy(k int) string {
 	return text
 }
 
-// tenantOf returns the tenant that a job with running tasks names; empty: none.
+// tenantOf returns Terms.As of a job that has running tasks, or "".
 func (c *machine) tenantOf(id JobID) string {
 	for p, r := range c.runs {
 		if p.Job == id && r.tenant != nil {
@@ -316,7 +327,8 @@ func (c *machine) tenantOf(id JobID) string {
 	return ""
 }
 
-// WaitsFor returns why no task of a job of ours runs; nil: some do, it has ended, or it is not known here.
+// WaitsFor returns the reasons why no task of a local job is running. It returns nil if a task is running, or if the
+// job is finished or unknown.
 func (c *Core) WaitsFor(id JobID) []string {
 	j := c.jobs[id]
 	if why := cmp.Or(c.allFrozen(j), j.waitsForOrigin()); why != "" {
@@ -328,19 +340,19 @@ func (c *Core) WaitsFor(id JobID) []string {
 	return c.waits(j)
 }
 
-// WaitsToBegin returns why no task of a job of ours has started yet; empty: some have, or it is not known here.
+// WaitsToBegin returns the reason why no task of a local job has started yet, or "" if one has or the job is unknown.
 func (c *Core) WaitsToBegin(id JobID) string {
 	if j := c.jobs[id]; j == nil || j.committed > 0 {
 		return ""
 	}
 	why := c.WaitsFor(id)
-	if i := slices.IndexFunc(why, func(text string) bool { return !strings.HasPrefix(text, "not here: ") }); i >= 0 {
-		why = why[:i+1] // that it cannot run here does not say what keeps it from others
+	if i := slices.IndexFunc(why, func(text string) bool { return !strings.HasPrefix(text, "this node cannot run it: ") }); i >= 0 {
+		why = why[:i+1] // "cannot run it" alone does not explain why no other node takes the task
 	}
 	return strings.Join(why, "; ")
 }
 
-// waitsThere returns why no other node has taken a task of a job.
+// waitsThere returns the reason why no other node has taken a task of the job.
 func (c *grantor) waitsThere(id JobID) string {
 	room, asked := 0, 0
 	for _, d := range c.downList {
@@ -353,11 +365,11 @@ func (c *grantor) waitsThere(id JobID) string {
 	}
 	switch {
 	case asked > 0:
-		return fmt.Sprintf("%d that offer room have not answered yet whether they have the directory", asked)
+		return fmt.Sprintf("nodes with spare capacity (%d) have not confirmed yet that they have the job's directory", asked)
 	case room == 0:
-		return "no peer offers room"
+		return "no other node is asking for work"
 	}
-	return fmt.Sprintf("of %d offers that wait here none fits", room)
+	return fmt.Sprintf("other nodes (%d) are asking for work, but none can take this task", room)
 }
 
 // Explain returns ExplainTask as lines of text.
@@ -368,7 +380,7 @@ func (c *Core) Explain(id JobID, index uint64) (lines []string) {
 	}
 	say := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
 	if s.Older > 0 {
-		say("%d older lines are forgotten", s.Older)
+		say("%d older events of the job are no longer stored", s.Older)
 	}
 	for _, l := range s.Lines {
 		text := fmt.Sprintf("%10.3fs attempt %d.%d %s %s (%v) %s", l.At.Seconds(), l.Attempt.Incarnation, l.Attempt.N, l.What, l.Peer, l.Span, l.Why)
@@ -381,26 +393,26 @@ func (c *Core) Explain(id JobID, index uint64) (lines []string) {
 		say("now %s", s.State)
 	}
 	if s.Failures+s.Losses+s.Blamed > 0 || s.Suspect {
-		say("failures %d, charged losses %d, blamed on peers %d, suspect %v", s.Failures, s.Losses, s.Blamed, s.Suspect)
+		say("failed attempts: %d; attempts lost because their node was lost: %d; failures caused by a node rather than by the task: %d; the task may have crashed a node: %v", s.Failures, s.Losses, s.Blamed, s.Suspect)
 	}
 	for _, a := range s.Attempts {
 		to := ""
 		if a.To != "" {
 			to = ", lent on to " + string(a.To)
 		}
-		say("held by %q as attempt %d.%d: %s%s", a.Peer, a.Attempt.Incarnation, a.Attempt.N, a.State, to)
+		say("node %q has the task as attempt %d.%d: %s%s", a.Peer, a.Attempt.Incarnation, a.Attempt.N, a.State, to)
 	}
 	for _, w := range s.Waits {
 		say("waits: %s", w)
 	}
 	for _, r := range s.Refusals {
-		say("%s: refused %d times: %s", r.Peer, r.Times, r.Reason)
+		say("node %s refused the task %d times: %s", r.Peer, r.Times, r.Reason)
 	}
 	return lines
 }
 
-// Counts returns how many tasks of a job of this home are in each state; all are 0 for an unknown
-// job. Together they are all of the job's tasks.
+// Counts returns how many tasks of a local job are in each state. The counts add up to the size of the job, and are 0
+// for an unknown job.
 func (c *home) Counts(id JobID) (queued, held, committed uint64) {
 	j := c.jobs[id]
 	if j == nil {
@@ -409,7 +421,7 @@ func (c *home) Counts(id JobID) (queued, held, committed uint64) {
 	return j.state.Count(taskQueued) + j.state.Count(taskAstray) + j.state.Count(taskWithheld), j.state.Count(taskHeld), j.state.Count(taskCommitted)
 }
 
-// Terms returns those of a job of this home.
+// Terms returns the terms of a local job.
 func (c *home) Terms(id JobID) (t Terms, ok bool) {
 	if j := c.jobs[id]; j != nil {
 		return j.terms, true
@@ -417,7 +429,7 @@ func (c *home) Terms(id JobID) (t Terms, ok bool) {
 	return t, false
 }
 
-// Failures returns how often a task of this home has failed, or was lost when it is known to have run.
+// Failures returns how many times a task of a local job has failed or was lost after a recorded start.
 func (c *home) Failures(id JobID, index uint64) int {
 	j := c.jobs[id]
 	if j == nil {
@@ -427,17 +439,17 @@ func (c *home) Failures(id JobID, index uint64) int {
 	return int(n.Fails) + int(n.Losses)
 }
 
-// A Lack is a peer that has answered that it cannot work in a job's directory.
+// A Lack is a peer that has reported that it cannot use a job's directory.
 type Lack struct {
 	Peer   PeerID
 	Reason string // such as "permission denied"
 }
 
-// reasonProvingMany begins the answer of a peer that has no time to look into one more directory.
+// reasonProvingMany is the prefix of a peer's refusal when it is already checking too many directories.
 const reasonProvingMany = "too many directories"
 
-// Lacking returns the terms of a job that is here, of any home, and the peers that lack its directory. A peer
-// that did not answer, or had no time to look, is not among them: it may have the directory.
+// Lacking returns the terms of a local or held job, and the peers that lack its directory. Peers that did not answer or
+// were too busy to check are omitted, because they may have the directory.
 func (c *Core) Lacking(id JobID) (t Terms, lacks []Lack, ok bool) {
 	if j := c.jobs[id]; j != nil {
 		t, ok = j.terms, true

@@ -53,10 +53,10 @@ func TestAHolderExplainsWhyATaskWaits(t *testing.T) {
 	w, _ := lentOn(t, task.KindFunc)
 	id := w.nodes["home"].jobOrder[0].id
 	s := w.nodes["middle"].ExplainTask(id, 2)
-	if !slices.Equal(s.Waits, []string{"cores: 1 of 1 here in use by " + id.String(), "no peer offers room"}) {
+	if !slices.Equal(s.Waits, []string{"cores: 1 of 1 on this node in use by " + id.String(), "no other node is asking for work"}) {
 		s = w.nodes["thief"].ExplainTask(id, 2)
 	}
-	if !slices.Equal(s.Waits, []string{"cores: 1 of 1 here in use by " + id.String(), "no peer offers room"}) {
+	if !slices.Equal(s.Waits, []string{"cores: 1 of 1 on this node in use by " + id.String(), "no other node is asking for work"}) {
 		t.Errorf("%q", s.Waits)
 	}
 	if s := w.nodes["middle"].ExplainTask(id, 0); len(s.Waits) > 0 || s.Attempts[0].State != "running" {
@@ -237,10 +237,10 @@ func TestAJobSaysWhatItWaitsFor(t *testing.T) {
 	node := b.nodes["node"]
 	for _, j := range node.jobOrder {
 		want := map[string]string{
-			"another":   "gpu: lab has 2 in use in the cluster, and its ceiling is 2",
-			"too many":  "gpu: the task needs 3, and the ceiling of lab is 2: it never starts (filch up --share)",
-			"own":       "gpu: 3 of 3 here in use by lab/vision, " + node.jobOrder[0].id.String() + " and 1 more",
-			"elsewhere": "not here: not among the peers that the job names; no peer offers room",
+			"another":   "gpu: tenant lab is using 2 in the cluster, and its ceiling is 2",
+			"too many":  "gpu: the task needs 3, but the ceiling of tenant lab is 2, so it can never start (see filch up --share)",
+			"own":       "gpu: 3 of 3 on this node in use by lab/vision, " + node.jobOrder[0].id.String() + " and 1 more",
+			"elsewhere": "this node cannot run it: the node is not listed in --on; no other node is asking for work",
 		}[j.terms.Name]
 		got := node.WaitsFor(j.id)
 		if (want == "") != (got == nil) || want != "" && !strings.HasPrefix(want, got[0]) {
@@ -248,6 +248,28 @@ func TestAJobSaysWhatItWaitsFor(t *testing.T) {
 		}
 		if got := node.WaitsToBegin(j.id); got != want {
 			t.Errorf("%s has not begun because of %q, want %q", j.terms.Name, got, want)
+		}
+	}
+}
+
+// TestOnlyJobsThatCouldStartWaitForCores checks that a job's own limits do not count as competition for cores.
+func TestOnlyJobsThatCouldStartWaitForCores(t *testing.T) {
+	for name, c := range map[string]struct {
+		tasks uint64
+		terms Terms
+		want  bool
+	}{
+		"more tasks than cores":     {3, Terms{}, true},
+		"all tasks are running":     {2, Terms{}, false},
+		"a limit on running tasks":  {3, Terms{Where: Where{MaxRunning: 1}}, false},
+		"a limit on the start rate": {3, Terms{Every: time.Hour}, false},
+	} {
+		w := newConcert(t, map[PeerID]int{"home": 2})
+		w.submit("home", c.tasks, c.terms)
+		w.pass(time.Second)
+		home := w.nodes["home"]
+		if got := home.WaitsForCores(home.jobOrder[0].id); got != c.want {
+			t.Errorf("%s: WaitsForCores = %v, want %v", name, got, c.want)
 		}
 	}
 }

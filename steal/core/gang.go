@@ -8,38 +8,46 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// This file starts tasks together. The tasks of a job with Terms.Gang form gangs, as many in a row as it says; all of one start, or none.
+// This file implements gang scheduling. The tasks of a job with Terms.Gang form gangs of that many consecutive tasks,
+// and either all members of a gang start or none does.
 //
-// A member gets its cores and everything else like any task: it counts as a run where it is, but the engine does not have it yet (running.gate). Its holder
-// asks the home for its start (StartAsk). When all members have asked, the home answers each of them (StartOK), and they start within one message's time. If
-// some have not for a while (patience), the home takes all back (Drop), and gathers no gang for about as long, so that gangs of other homes, and other tasks, get these cores. The
-// time grows with the age of the gang and is a little random, and a home gathers one gang at a time: so two gangs do not hold what the other one needs for ever, and the older one
-// starts first.
+// A member acquires its cores and other resources like any task and counts as a run, but is not yet passed to the
+// engine (running.gate). Its holder sends StartAsk to the home node. While the home node collects these requests, the
+// gang is "gathering". Once all members have asked, it sends StartOK to each, so they start within one message delay of
+// each other. If some members have not asked in time (patience), the home node drops them all and gathers no gang for
+// about as long again, so that other tasks and other home nodes' gangs get the cores. The timeout grows with the gang's
+// age and is slightly random, and a home node gathers only one gang at a time. Two gangs therefore cannot deadlock on
+// each other's resources, and the older gang starts first.
 //
-// A thief may ask for others, too, but members are not lent on. So offers say how many members fit, and the home invites as many nodes at once as it needs (invite.go).
+// A thief may ask on behalf of other thieves, but gang members are never sub-granted. Offers therefore state how many
+// members fit, and the home node invites as many nodes at once as it needs (invite.go).
 //
-// Only queued members of the gang that gathers may leave the queue. A member of a started gang that comes back to the queue, whatever the reason, takes the others with it:
-// the home has them dropped, ignores what they end in meanwhile, and starts the gang anew, at no charge. A gang of which a member has an outcome cannot start again as a whole; the rest
-// of it fails. What an earlier process of the home has started is dropped, too (disbanded).
+// Only members of the gathering gang may leave the queue. If a member of a started gang returns to the queue for any
+// reason, the home node drops the other members, ignores their outcomes, and restarts the gang without charging it. If
+// a member already has an outcome, the gang cannot restart as a whole, and the remaining members fail. Members started
+// by an earlier incarnation of the home node are dropped too (disbanded).
 //
-// Rejected: a second kind of grant that only reserves cores. A run that waits has its cores, memory and devices already, and ends like one.
+// A second kind of grant that only reserves cores was rejected. A gated run already holds its cores, memory and
+// devices, and ends like any other run.
 
 const (
-	// gangPatience is for how long the first members of a young gang wait for the others. Long tasks may hold the cores, so it grows up to maxGangPatience.
-	// gangPause is before a gang that was broken starts anew.
+	// gangPatience is how long the first members of a new gang wait for the rest. Long tasks may hold the cores, so the
+	// timeout grows up to maxGangPatience. gangPause is the delay before a disbanded gang gathers again.
 	gangPatience    = 3 * time.Second
 	maxGangPatience = 5 * time.Minute
 	gangPause       = time.Second
-	// gangLate is how long a member may wait at its holder for cores that the holder has offered, or for those that it is entitled to beside others.
+	// gangLate is how long a member may wait at its holder, for offered cores or for its turn to oversubscribe.
 	gangLate = 2 * entitledAfter
 )
 
-// gangsKnown is listed among the free resources of an offer by a process that runs commands and knows Terms.Gang. No resource has that name. The amount is what the
-// process has free of its own cores, and a thousandth more, since it may ask for others as well, and members of a gang are not lent on. 0: an earlier release does not tell.
+// gangsKnown is a pseudo-resource in Offer.Free that marks a node which runs commands and supports gangs. Its amount is
+// the node's own free cores plus one thousandth. Offer.Cores cannot serve for this, because it may include other
+// thieves' cores and members are never sub-granted. An amount of 0 comes from an earlier release and means unknown.
 const gangsKnown = "+gang"
 
-// freeForGangs is freeNamed with the cores for members of a home's gangs: those that are free. If none is, members start beside what runs, and may have all cores
-// but those that others of the home have. They do not wait beside members of other homes' gangs, which may give up.
+// freeForGangs returns freeNamed plus the cores available to gang members from the given home node. These are the free
+// cores, if there are any. Otherwise members oversubscribe, and may use all cores except the cores of that home node's
+// other members. No cores are offered then while members from another home node wait, since their gang may give up.
 func (c *machine) freeForGangs(home PeerID) []task.Need {
 	free := c.freeNamed()
 	if !slices.Contains(c.cfg.Kinds, task.KindProc) {
@@ -60,7 +68,7 @@ func (c *machine) freeForGangs(home PeerID) []task.Need {
 	return append(free, task.Need{Name: gangsKnown, Amount: 1 + max(0, cores)})
 }
 
-// takesOfGang returns how many members of a gang find free cores where an offer comes from. Of other tasks it is any number.
+// takesOfGang returns how many gang members fit on the offering node. For other tasks there is no limit.
 func (o *Offer) takesOfGang(t *Terms) uint64 {
 	for _, f := range o.Free {
 		if f.Name == gangsKnown && f.Amount > 0 && t.Gang > 0 {
@@ -70,7 +78,7 @@ func (o *Offer) takesOfGang(t *Terms) uint64 {
 	return 1<<64 - 1
 }
 
-// fillWithGang takes the cores of n members from what an offer has free.
+// fillWithGang subtracts the cores of n gang members from the offer.
 func (o *Offer) fillWithGang(t *Terms, n uint64) {
 	for k := range o.Free {
 		if f := &o.Free[k]; f.Name == gangsKnown && f.Amount > 0 {
@@ -79,26 +87,27 @@ func (o *Offer) fillWithGang(t *Terms, n uint64) {
 	}
 }
 
-// gangs are those of a job.
+// gangs is the gang scheduling state of a job.
 type gangs struct {
-	gathers bool   // a gang waits for its members: only one in this home at a time, see Core.gathering
-	number  uint64 // of that gang
+	gathers bool   // a gang is gathering; at most one per home node, see Core.gathering
+	number  uint64 // index of the gathering gang
 	ready   map[uint64]member
-	until   time.Duration // it is given up
-	pause   time.Duration // none gathers before
-	tries   int           // in a row that were given up
-	since   time.Duration // when the next gang began to wait: with the job, or when the one before it started
-	started []uint64      // the gangs that have started and are not over
+	until   time.Duration // when the gathering times out
+	pause   time.Duration // no gang gathers before then
+	tries   int           // consecutive timeouts
+	since   time.Duration // when the next gang began to wait: at submission, or when its predecessor started
+	started []uint64      // gangs that have started and not finished
 }
 
-// A member of a gang that gathers holds its cores.
+// A member is a task of the gathering gang that has acquired its cores.
 type member struct {
 	attempt Attempt
 	at      PeerID
 }
 
-// patience returns for how long the first members wait for the others: a quarter of the time for which the gang has waited. So of two gangs that have a part of the room
-// each, the older one keeps it for longer, and starts first. It differs a little between homes, for gangs of the same age.
+// patience returns how long the first members wait for the rest: a quarter of the time that the gang has waited so far.
+// If two gangs each hold part of the capacity, the older gang thus keeps its part longer and starts first. Jitter
+// breaks ties between gangs of equal age.
 func (c *home) patience(g *gangs) time.Duration {
 	d := min(max(gangPatience, (c.now-g.since)/4), maxGangPatience)
 	return d*9/10 + time.Duration(c.rng.Int64N(int64(d/5)))
@@ -110,7 +119,7 @@ func (j *job) gangSpan(number uint64) Span {
 	return Span{number * n, min(j.n, number*n+n)}
 }
 
-// nextGang returns the tasks of the gang that may leave the queue next, whether or not it may now.
+// nextGang returns the tasks of the gang that is next to leave the queue, even if it may not leave yet.
 func (j *job) nextGang() (s Span, ok bool) {
 	if j.gangs.gathers {
 		return j.gangSpan(j.gangs.number), true
@@ -121,7 +130,7 @@ func (j *job) nextGang() (s Span, ok bool) {
 	return Span{}, false
 }
 
-// queuedIn counts what is queued of a span.
+// queuedIn returns the number of queued tasks in s.
 func (j *job) queuedIn(s Span) (n uint64) {
 	for _, r := range j.queue.In(s) {
 		n += r.Len()
@@ -129,7 +138,7 @@ func (j *job) queuedIn(s Span) (n uint64) {
 	return n
 }
 
-// gangSpare returns how many tasks of a job may leave the queue now by the rules for gangs.
+// gangSpare returns how many of a job's tasks the gang rules allow to leave the queue now.
 func (c *home) gangSpare(j *job) uint64 {
 	if j.terms.Gang == 0 {
 		return 1<<64 - 1
@@ -149,7 +158,7 @@ func (c *home) gangSpare(j *job) uint64 {
 	return 0
 }
 
-// wholeGang returns how many of n tasks may leave the queue: none, if they are the first ones of a gang, and not all of it.
+// wholeGang returns n, or 0 if n tasks are too few for the whole of a gang that has yet to begin gathering.
 func (j *job) wholeGang(n uint64) uint64 {
 	if n == 0 || j.terms.Gang == 0 || j.gangs.gathers {
 		return n
@@ -160,7 +169,7 @@ func (j *job) wholeGang(n uint64) uint64 {
 	return n
 }
 
-// gather notes that a task of a job has left the queue: the first member of a gang begins its time.
+// gather records that task i has left the queue. The first member of a gang starts the gathering and its timeout.
 func (c *home) gather(j *job, i uint64) {
 	g := &j.gangs
 	if j.terms.Gang == 0 || g.gathers {
@@ -180,10 +189,10 @@ func (c *home) endGathering(j *job) {
 	c.stir()
 }
 
-// fullOfGang reports whether a member has as much of a gang as it has cores for.
+// fullOfGang reports whether node m already holds as many members of a gang as it has cores for.
 func (c *grantor) fullOfGang(m *Member, s *source) bool {
 	d := c.downs[m.Peer]
-	if s.terms.Gang == 0 || d == nil || m.Cores == 0 { // 0: it has not said how many it has
+	if s.terms.Gang == 0 || d == nil || m.Cores == 0 { // 0 means that the node has not announced its cores
 		return false
 	}
 	n := uint64(0)
@@ -193,7 +202,7 @@ func (c *grantor) fullOfGang(m *Member, s *source) bool {
 	return n > 0 && task.Amount(n+1)*s.terms.Needs.CoresOrOne() > task.Count(int(m.Cores))
 }
 
-// gate keeps a run that has its cores from the engine until its gang is whole.
+// gate reports to the home node that a gang member has its cores. The run waits until the whole gang is ready.
 func (c *Core) gate(e Run) {
 	if j := c.jobs[e.Piece.Job]; e.From == "" && j != nil {
 		c.memberReady(j, e.Piece, c.cfg.ID)
@@ -202,7 +211,7 @@ func (c *Core) gate(e Run) {
 	}
 }
 
-// askForGangs repeats the questions for the start of members, in case one or its answer was lost.
+// askForGangs resends StartAsk for all waiting gang members, in case a request or its answer was lost.
 func (u *uplink) askForGangs() {
 	for _, h := range u.order {
 		if h.terms.Gang == 0 {
@@ -216,7 +225,7 @@ func (u *uplink) askForGangs() {
 	}
 }
 
-// memberReady takes in that a member holds its cores. The last one starts the gang.
+// memberReady records that a gang member has acquired its cores, and starts the gang if it was the last.
 func (c *Core) memberReady(j *job, p Piece, at PeerID) {
 	g, number := &j.gangs, p.Lo/uint64(j.terms.Gang)
 	s := j.gangSpan(number)
@@ -241,7 +250,7 @@ func (c *Core) memberReady(j *job, p Piece, at PeerID) {
 	}
 }
 
-// start has a member start where it is.
+// start tells the node at to start a gang member.
 func (c *Core) start(p Piece, at PeerID, hosts []PeerID) {
 	if at == c.cfg.ID {
 		c.openGate(p, hosts)
@@ -250,7 +259,8 @@ func (c *Core) start(p Piece, at PeerID, hosts []PeerID) {
 	}
 }
 
-// openHeld starts a member that is held from another home, if its lease allows it: the answer may have been under way for long.
+// openHeld starts a gang member held for another home node. It checks the lease first, because the StartOK may have
+// been delayed.
 func (c *Core) openHeld(u *uplink, m *StartOK) {
 	h := u.held(m.Piece.Job)
 	if h == nil || h.terms.Gang == 0 {
@@ -261,7 +271,7 @@ func (c *Core) openHeld(u *uplink, m *StartOK) {
 	}
 }
 
-// openGate gives the run of a member to the engine.
+// openGate passes a gang member's run to the engine.
 func (c *machine) openGate(p Piece, hosts []PeerID) {
 	r := c.runs[p]
 	if r == nil || r.gate == nil || r.halted || r.taken {
@@ -272,7 +282,7 @@ func (c *machine) openGate(p Piece, hosts []PeerID) {
 	c.emit(e)
 }
 
-// holds reports whether a node, this one included, holds a piece of a job of ours.
+// holds reports whether a node, which may be this node, holds a piece of a local job.
 func (c *Core) holds(at PeerID, p Piece) bool {
 	d := c.downs[at]
 	if at == c.cfg.ID {
@@ -296,7 +306,8 @@ func (c *Core) hostsOf(j *job, s Span) []PeerID {
 	return hosts
 }
 
-// disbanded reports whether a task is of a gang that is neither started nor gathers: what holders show of it is stopped.
+// disbanded reports whether task i belongs to a gang that is neither started nor gathering. Holders that claim such a
+// task are told to drop it.
 func (j *job) disbanded(i uint64) bool {
 	if j.terms.Gang == 0 {
 		return false
@@ -305,7 +316,7 @@ func (j *job) disbanded(i uint64) bool {
 	return !slices.Contains(j.gangs.started, number) && !(j.gangs.gathers && j.gangs.number == number)
 }
 
-// steerGangs gives up gangs that are not whole.
+// steerGangs disbands gangs that have lost a member or timed out.
 func (c *Core) steerGangs() {
 	if len(c.ganged) == 0 {
 		return
@@ -343,11 +354,11 @@ func (c *Core) steerGangsOf(j *job) {
 		c.alarm(g.until)
 	}
 	if s, ok := j.nextGang(); ok && !g.gathers && j.committedIn(s) > 0 && j.queuedIn(s)+j.committedIn(s) == s.Len() {
-		c.disband(j, s) // of an earlier process
+		c.disband(j, s) // the gang was started by an earlier incarnation
 	}
 }
 
-// breakUp takes the gang back that waits for its members, if there is one.
+// breakUp disbands the job's gathering gang, if there is one.
 func (c *Core) breakUp(j *job) {
 	if j.gangs.gathers {
 		c.endGathering(j)
@@ -355,7 +366,7 @@ func (c *Core) breakUp(j *job) {
 	}
 }
 
-// committedIn counts the tasks of a span that have their outcome.
+// committedIn returns the number of committed tasks in s.
 func (j *job) committedIn(s Span) (n uint64) {
 	for _, r := range j.state.In(s) {
 		if r.Value == taskCommitted {
@@ -365,12 +376,13 @@ func (j *job) committedIn(s Span) (n uint64) {
 	return n
 }
 
-// disband ends what is left of a gang. It starts again when all of it is back in the queue; if a member has its outcome, the others fail.
+// disband stops the remaining members of a gang, which restarts once all of them are back in the queue. If a member
+// already has an outcome, the remaining members fail instead.
 func (c *Core) disband(j *job, s Span) {
 	j.gangs.pause = c.now + c.jitter(gangPause)
 	c.serveAgain(j.gangs.pause)
 	if j.committedIn(s) == 0 {
-		j.tell(entry{Kind: storyEnded, Span: s, Peer: c.cfg.ID, Why: "its gang was not whole: all of it starts anew"})
+		j.tell(entry{Kind: storyEnded, Span: s, Peer: c.cfg.ID, Why: "not all tasks of its gang could start, so the whole gang starts again"})
 		c.dropHolds(j.id, s)
 		return
 	}
@@ -382,9 +394,9 @@ func (c *Core) disband(j *job, s Span) {
 }
 
 const (
-	reasonGangBroken = "its gang lost a member after another one had ended, so it cannot start again as a whole"
-	reasonGang       = "its gang starts from its home only"
-	reasonGangLate   = "no room for a member of a gang"
+	reasonGangBroken = "a task of its gang was lost after another had finished, so the gang cannot be restarted"
+	reasonGang       = "only the home node can assign the tasks of a gang"
+	reasonGangLate   = "the node has no room for a task of the gang"
 )
 
 // waitsForOthers reports whether a task that has left the queue belongs to a gang that has not started.
@@ -392,27 +404,27 @@ func (j *job) waitsForOthers(i uint64) bool {
 	return j.terms.Gang > 0 && !slices.Contains(j.gangs.started, i/uint64(j.terms.Gang))
 }
 
-// waitsAtGate reports whether a run holds its room and waits for the others of its gang.
+// waitsAtGate reports whether a run holds its resources and is waiting for the rest of its gang.
 func (c *machine) waitsAtGate(p Piece) bool {
 	r := c.runs[p]
 	return r != nil && r.gate != nil
 }
 
-// waitsForGang returns what a queued member of a gang waits for.
+// waitsForGang describes why a job's next gang has not started.
 func (c *home) waitsForGang(j *job) string {
-	text := fmt.Sprintf("for room for all %d tasks of its gang at once", j.terms.Gang)
+	text := fmt.Sprintf("the gang needs room for all %d tasks at once", j.terms.Gang)
 	switch g := &j.gangs; {
 	case g.gathers:
-		text += fmt.Sprintf(": %d have it", len(g.ready))
+		text += fmt.Sprintf("; %d have room so far", len(g.ready))
 	case c.gathering != nil:
-		text += "; another gang is before it"
+		text += "; another gang is ahead of it"
 	case g.tries > 0:
-		text += fmt.Sprintf("; tried so far: %d", g.tries)
+		text += fmt.Sprintf("; attempts so far: %d", g.tries)
 	}
 	return text
 }
 
-// returnGangs returns members that have found no room here at once: their gang is waiting.
+// returnGangs hands back gang members that did not find room promptly, because the rest of their gang is waiting.
 func (c *Core) returnGangs() {
 	if !c.comes(&c.gangsAt) {
 		return
@@ -441,13 +453,13 @@ func (c *Core) returnGangs() {
 	}
 }
 
-// shut ends a run that the engine does not have. The step that follows reports that.
+// shut ends a run that was never passed to the engine. endShut reports the end later.
 func (c *machine) shut(p Piece) {
 	c.shuts = append(c.shuts, p)
 	c.alarm(c.now)
 }
 
-// endShut reports the ends of such runs.
+// endShut reports the runs that shut has ended as cancelled.
 func (c *Core) endShut() {
 	for p, ok := c.nextShut(); ok; p, ok = c.nextShut() {
 		c.finished(Finished{Piece: p, State: task.Cancelled})

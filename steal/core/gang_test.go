@@ -161,7 +161,7 @@ func TestAWaitingGangDoesNotRun(t *testing.T) {
 			}
 		}
 	}
-	if why := home.WaitsFor(id); len(why) != 1 || why[0] != "for room for all 3 tasks of its gang at once: 2 have it" {
+	if why := home.WaitsFor(id); len(why) != 1 || why[0] != "the gang needs room for all 3 tasks at once; 2 have room so far" {
 		t.Errorf("it waits: %q", why)
 	}
 }

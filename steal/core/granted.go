@@ -5,19 +5,20 @@ import (
 	"time"
 )
 
-// This file keeps what the journal of a durable job has to know of grants. After a restart of the home, peers may still have tasks that the former
-// process granted. Home must not grant these again before it knows better. It knows that for tasks which no peer ever got, and for all others as soon
-// as the peers that got some have shown what they hold.
+// This file journals the grants of durable jobs. After a restart of the home node, peers may still hold tasks from the
+// previous process, and these must not be granted again until their state is known. A task that was never granted is
+// safe at once. All other tasks are safe as soon as every peer that was granted tasks has reported its set.
 //
-// So the journal has a mark and the peers before any of these gets a task. That takes a write, so the mark runs ahead of the grants.
+// The journal therefore records a high-water mark of granted indices and the list of holders, before a peer gets a
+// task. Each update costs a write, so the mark runs ahead of the grants.
 
-// Granted is what peers may have got of a durable job.
+// Granted is an upper bound on the grants of a durable job: which tasks may have been granted, and to which peers.
 type Granted struct {
 	Below uint64 // no task from this index on was granted
 	Peers []Holder
 }
 
-// A Holder is one life of a peer: a process, as long as it does not give up its grantor.
+// A Holder identifies one session of a peer: one process, until it gives up on its grantor.
 type Holder struct {
 	Peer        PeerID
 	Incarnation uint64
@@ -25,17 +26,19 @@ type Holder struct {
 }
 
 const (
-	// markAhead is the part of the tasks below the mark that the next mark lies ahead, so that a million tasks take some sixty writes.
+	// markAhead makes a new mark lie 1/markAhead beyond the requested index, so that a million tasks need about sixty
+	// writes.
 	markAhead = 4
-	// markPatience is how long an offer waits for the journal before it is refused.
+	// markPatience is how long an offer waits for a journal write before it is refused.
 	markPatience = 2 * time.Second
 )
 
-const reasonJournal = "the journal of its home cannot be written"
+const reasonJournal = "the home node cannot write its journal"
 
 func (d *downlink) holder() Holder { return Holder{d.peer, d.at.inc, d.at.session} }
 
-// grantable returns the first part of s that may go to a peer now, and has the journal note the rest.
+// grantable returns the prefix of s that the journal already allows to be granted to a peer. It starts a journal write
+// for the remainder.
 func (c *Core) grantable(j *job, d *downlink, s Span) Span {
 	if !j.terms.Durable {
 		return s
@@ -50,22 +53,24 @@ func (c *Core) grantable(j *job, d *downlink, s Span) Span {
 	return Span{s.Lo, max(s.Lo, min(s.Hi, j.granted.Below))}
 }
 
-// namesLost reports whether the journal still names a peer that this home has given up, though its commands may be asleep and come back. They
-// must not be taken for the present attempts after a restart, when others have got their tasks.
+// namesLost reports whether the journal still lists a holder that this home node has given up on, but that may come
+// back with suspended commands. Once their tasks have gone to other peers, these commands must not be mistaken for the
+// current attempts after a restart.
 func (c *Core) namesLost(j *job) bool {
 	return j.terms.Sleep && slices.ContainsFunc(j.granted.Peers, func(h Holder) bool { return !c.mayHold(h) })
 }
 
-// outdated reports whether a peer comes back with commands that the former process of this home had given up, while the present attempts may be
-// elsewhere.
+// outdated reports whether a peer returns with commands that the previous incarnation of this home node had given up
+// on. The current attempts at these tasks may be on other nodes.
 func (j *job) outdated(d *downlink) bool {
 	return j.terms.Sleep && j.grace && !slices.ContainsFunc(j.granted.Peers, d.was)
 }
 
-// was reports whether the peer is a holder that the journal names, whether or not it has given this home up since.
+// was reports whether the peer is the same process as h, regardless of its session.
 func (d *downlink) was(h Holder) bool { return h.Peer == d.peer && h.Incarnation == d.at.inc }
 
-// mark has the journal note that a peer may get tasks below an index. One note is written at a time; a grant that comes meanwhile asks again after it.
+// mark starts a journal write that allows the holder to be granted tasks with an index less than below. Only one write
+// is in progress at a time; a grant that needs another write asks again afterwards.
 func (c *Core) mark(j *job, to Holder, below uint64) {
 	if j.marking != nil {
 		return
@@ -81,7 +86,7 @@ func (c *Core) mark(j *job, to Holder, below uint64) {
 	c.emit(Mark{Job: j.id, Granted: *next})
 }
 
-// marked goes on with the grants that waited for the journal.
+// marked completes a journal write and resumes the grants that were waiting for it.
 func (c *Core) marked(id JobID) {
 	if j := c.jobs[id]; j != nil && j.marking != nil {
 		j.granted, j.marking = *j.marking, nil
@@ -89,7 +94,7 @@ func (c *Core) marked(id JobID) {
 	}
 }
 
-// unmarked returns why a peer gets nothing that waits for the journal.
+// unmarked returns the reason for denying a peer tasks while a journal write is pending.
 func (j *job) unmarked() string {
 	if end := j.markedAt + markPatience; j.now < end {
 		j.serveAgain(end)
@@ -98,19 +103,21 @@ func (j *job) unmarked() string {
 	return reasonJournal
 }
 
-// mayHold reports whether a life of a peer may still have something that this home granted.
+// mayHold reports whether h may still hold tasks that this home node granted.
 func (c *Core) mayHold(h Holder) bool {
 	d := c.downs[h.Peer]
 	switch {
-	case d == nil || !d.known: // it was a holder of the former process
+	case d == nil || !d.known: // it was a holder of the previous incarnation
 		return c.now < c.began+LeaseTTL
-	case d.was(h): // also if it has given this home up since: it keeps what has started
+	case d.was(h): // in any session, because a holder that gives up keeps its started tasks
 		return d.open || !d.empty()
 	}
 	return c.now < d.oldExpires
 }
 
-// greeted ends the wait for a peer, which has shown all that it holds. One that had given this home up does not: what it had lent on may still end elsewhere. When no other may have anything, tasks that none has shown are free.
+// greeted records that a peer has reported its full set during the grace period. When no awaited peer is left, the
+// grace period ends and unclaimed tasks are requeued. A peer that had given up on this home node is still awaited,
+// because tasks that it sub-granted may yet finish elsewhere.
 func (c *Core) greeted(d *downlink) {
 	for _, j := range c.jobOrder {
 		if !j.grace || j.past || !slices.Contains(j.awaited, d.holder()) {

@@ -11,62 +11,62 @@ import (
 type hold struct {
 	Span
 	attempt  Attempt
-	epoch    uint64 // in which it was granted or last shown
-	n        uint64 // the grant's number in that epoch; 0: shown by a hello
-	lane     *lane  // our own lease that it hangs on; nil for our own jobs
+	epoch    uint64 // epoch in which it was granted or last claimed
+	n        uint64 // number of the grant in that epoch; 0 if claimed in a Hello
+	lane     *lane  // this node's own lease on the piece; nil for local jobs
 	fences   bool   // a second copy could do harm
 	suspect  bool
-	recorded bool          // a suspect's start
+	recorded bool          // the start of this suspect has been recorded
 	known    bool          // it is known to have started
-	up       bool          // its outcome may go to the root home without us
-	since    time.Duration // it was granted
-	below    []PeerID      // peers that have reported to run it, by way of this holder; shared
-	limbo    time.Duration // its holder has a new incarnation; what the old one runs is dead by then
+	up       bool          // its outcome may go directly to the root home node
+	since    time.Duration // when it was granted
+	below    []PeerID      // peers known to have it through a sub-grant of this holder; shared slice
+	limbo    time.Duration // if not 0, the holder has restarted, and its old commands are dead by this time
 }
 
-// A downlink is the channel to a peer that holds what we granted: as home, or as
-// a middle that sub-granted. Both are the same except for where an end is reported to.
+// A downlink is the grantor's end of a channel to a holder. A home node and a middle use it in the same way, except for
+// where they report the end of a hold.
 type downlink struct {
-	*moment // nil as core
+	*moment // nil if core is nil
 	peer    PeerID
-	at      stamp // of the hello that opened the epoch
+	at      stamp // from the Hello that opened the epoch
 	epoch   uint64
-	known   bool // said hello once
+	known   bool // the peer has sent a Hello
 	open    bool
-	cut     bool // the connection ended: nothing is granted before the next hello
+	cut     bool // the connection ended; no grants until the next Hello
 	seq     uint64
-	seen    [2]uint64 // control, data
+	seen    [2]uint64 // last frame received on the control and data streams
 	granted uint64    // number of the last grant in this epoch
-	applied uint64    // as the peer last said
+	applied uint64    // last grant that the peer reports as applied
 	expires time.Duration
 	heard   time.Duration
-	acked   time.Duration // when its heartbeat came that was acknowledged last
-	spared  bool          // its lease was prolonged once since it was heard, because we suspected ourselves
+	acked   time.Duration // when the last acknowledged heartbeat arrived
+	spared  bool          // the lease got its one extension because of doubtsItself
 
 	jobs    map[JobID][]hold // sorted by index; may overlap after a commit
-	tangled bool             // some overlap, or did
+	tangled bool             // some holds overlap, or once did
 	order   []JobID
 
-	set     []Claim // pages so far
-	setKind Message // the Hello or Beat that they belong to
-	awaits  bool    // the set waits for the owner of a job: see awaitsOwner
-	fresh   bool    // the peer is a new incarnation, and its first set is not in yet
+	set     []Claim // the pages of a full set received so far
+	setKind Message // the Hello or Beat that began the set
+	awaits  bool    // the set is waiting for a job's owner; see awaitsOwner
+	fresh   bool    // the peer is a new incarnation, and its first set is not processed yet
 
-	oldExpires time.Duration // when the former incarnation's leases have run out
+	oldExpires time.Duration // when the leases of its previous incarnation expire
 
-	offers   []standing // that wait here, or are to be answered in this step
-	last     Offer      // the last offer: what the peer can run
+	offers   []standing // pending offers
+	last     Offer      // the last offer, which shows the peer's capabilities
 	refusals []refusal
 	proofs   []dirProof
-	looked   bool      // serve has left its offer waiting in this step
+	looked   bool      // serve has left its offer pending in this step
 	offering bool      // it is in core.offering
-	level    uint8     // how far it is
-	pace     cost.Pace // of transfers with it
+	level    uint8     // distance of the peer
+	pace     cost.Pace // measured transfer rate
 
 	drops, gones, recordeds, recalls []Piece // collected in this step
 
-	core    *Core // nil: own cores and grace, which are no peers and get no frames
-	touched bool  // something was collected: it is in core.touchedDowns
+	core    *Core // nil for home.local and home.grace, which are not peers and get no frames
+	touched bool  // it has pieces to send, and is in core.touchedDowns
 	listed  bool  // it is in core.downList
 }
 
@@ -77,7 +77,7 @@ type refusal struct {
 	reason string
 }
 
-// maxSet bounds the claims of a full set: a holder has a second's work of each home, in 4096 pieces at most.
+// maxSet limits the claims in a full set. A holder has a second's work per home node, in at most 4096 pieces.
 const maxSet = 1 << 17
 
 const (
@@ -104,7 +104,7 @@ func (c *Core) downlinkTo(p PeerID) *downlink {
 	return d
 }
 
-// collect adds a piece to what is sent at the end of the step.
+// collect appends a piece to a list that is sent at the end of the step.
 func (d *downlink) collect(to *[]Piece, p Piece) {
 	*to = append(*to, p)
 	if d.core != nil && !d.touched {
@@ -113,17 +113,17 @@ func (d *downlink) collect(to *[]Piece, p Piece) {
 	}
 }
 
-// asleep reports whether a peer neither holds anything nor can be granted anything.
-// It is remembered, for the order of its hellos, and steps do not look at it.
+// asleep reports whether the peer holds nothing and cannot be granted anything. Steps skip such a downlink, which is
+// kept only to order the peer's Hello messages.
 func (d *downlink) asleep() bool { return !d.open && d.empty() && !d.touched }
 
-// send sends a frame of the present epoch.
+// send sends a message in the current epoch.
 func (d *downlink) send(m Message) {
 	d.seq++
 	d.emit(Send{To: d.peer, Holder: d.at.inc, Frame: Frame{Inc: d.cfg.Incarnation, Session: d.at.session, Epoch: d.epoch, Seq: d.seq, Msg: m}})
 }
 
-// flush sends what was collected; an acknowledgement comes after it.
+// flush sends the collected pieces. It must be called before an Ack is sent.
 func (d *downlink) flush() {
 	if !d.open || d.cut {
 		d.drops, d.gones, d.recordeds, d.recalls = nil, nil, nil, nil
@@ -143,7 +143,7 @@ func (d *downlink) flush() {
 	batch(&d.recalls, func(p []Piece) Message { return Recall{p} })
 }
 
-// grantorGets takes a frame from a holder.
+// grantorGets handles a frame from a holder.
 func (c *Core) grantorGets(from PeerID, f *Frame) {
 	at := stamp{f.Inc, f.Session, f.Epoch}
 	d := c.downlinkTo(from)
@@ -155,7 +155,7 @@ func (c *Core) grantorGets(from PeerID, f *Frame) {
 		return
 	}
 	if !d.open || at != d.at {
-		if !f.Data && (!d.known || at.compare(d.at) >= 0) { // data may overtake a hello
+		if !f.Data && (!d.known || at.compare(d.at) >= 0) { // a data frame may overtake the Hello
 			c.refuseEpoch(from, f)
 		}
 		return
@@ -173,7 +173,7 @@ func (c *Core) grantorGets(from PeerID, f *Frame) {
 		return
 	}
 	d.seen[stream] = f.Seq
-	if d.awaits { // the acknowledgement of its set has the peer send again what it reports before
+	if d.awaits { // the Ack for the waiting set will make the peer resend its reports
 		return
 	}
 	switch m := f.Msg.(type) {
@@ -208,15 +208,15 @@ func (c *Core) grantorGets(from PeerID, f *Frame) {
 	}
 }
 
-// refuseEpoch has the holder begin a new epoch. The frame needs no place in the order of frames.
+// refuseEpoch tells the holder to open a new epoch. The frame is exempt from sequence checks.
 func (c *moment) refuseEpoch(to PeerID, f *Frame) {
 	c.emit(Send{To: to, Holder: f.Inc, Frame: Frame{Inc: c.cfg.Incarnation, Session: f.Session, Epoch: f.Epoch, Seq: lastSeq, Msg: Refused{}}})
 }
 
-// lastSeq is greater than every number that a frame gets by counting.
+// lastSeq is greater than any regular sequence number.
 const lastSeq = 1 << 62
 
-// greet begins an epoch.
+// greet handles a Hello, which opens an epoch.
 func (c *Core) greet(d *downlink, at stamp, seq uint64, m *Hello) {
 	if d.known && !d.fresh && (at.inc != d.at.inc || at.session != d.at.session) {
 		d.fresh, d.oldExpires = true, d.expires
@@ -236,9 +236,10 @@ func (c *Core) greet(d *downlink, at stamp, seq uint64, m *Hello) {
 	}
 }
 
-// takeBeat compares the set that the holder reports with the one recorded here.
+// takeBeat handles a heartbeat, and compares the holder's set or digest with the local records.
 func (c *Core) takeBeat(d *downlink, m *Beat) {
 	d.applied = m.Applied
+	c.families.reported(d.peer, m.Descendants)
 	if m.Full {
 		d.set, d.setKind = m.Claims, *m
 		if !m.More {
@@ -249,7 +250,7 @@ func (c *Core) takeBeat(d *downlink, m *Beat) {
 	c.prolong(d, m.N, d.digest() != m.Digest)
 }
 
-// digest sums up the pieces that the holder must have, by the grants that it applied.
+// digest returns the checksum of the pieces that the holder must have, given the grants that it has applied.
 func (d *downlink) digest() (sum uint64) {
 	for _, id := range d.order {
 		for k := range d.jobs[id] {
@@ -261,26 +262,24 @@ func (d *downlink) digest() (sum uint64) {
 	return sum
 }
 
-// inFlight reports whether a hold's grant can still be under way to a holder that
-// has applied the grants up to n.
+// inFlight reports whether a hold's grant may still be in flight to a holder that has applied grants up to n.
 func (d *downlink) inFlight(h *hold, n uint64) bool { return h.epoch == d.epoch && h.n > n }
 
-// prolong gives the holder another lease, by an acknowledgement. That follows everything
-// that the holder's set has caused.
+// prolong renews the holder's lease with an Ack, which follows all other responses to the holder's set.
 func (c *Core) prolong(d *downlink, beat uint64, sync bool) {
 	d.heard, d.acked, d.spared = c.now, c.now, false
 	d.expires = c.now + LeaseTTL
 	c.expiry(d.expires)
-	c.watchItself() // a hello may have shown something that it holds
-	// Perhaps by the late end of a former life's connection: without an answer its holder dials anew.
+	c.watchItself() // the Hello may have claimed tasks
+	// The cut may come from a late close of an old incarnation's connection. Without an Ack, the holder reconnects.
 	if d.cut {
 		return
 	}
 	d.flush()
-	d.send(Ack{Beat: beat, Lanes: d.lanesOf(), Sync: sync})
+	d.send(Ack{Beat: beat, Lanes: d.lanesOf(), Sync: sync, Jobs: d.jobServices(), Service: c.serviceAt(d)})
 }
 
-// lanesOf returns what is left of each lease that the peer's pieces hang on.
+// lanesOf returns the remaining time of each lease on which the peer's pieces depend.
 func (d *downlink) lanesOf() []LaneLeft {
 	lefts := []LaneLeft{{0, HolderTTL}}
 	for _, id := range d.order {
@@ -304,8 +303,8 @@ func (d *downlink) addLane(lefts []LaneLeft, l *lane) []LaneLeft {
 	return append(lefts, LaneLeft{l.onto, d.laneLeft(l)})
 }
 
-// takeSet reconciles the records with a holder's full set. A recorded piece that the set lacks is taken back at
-// once, unless its grant may be in flight; a piece that the set shows and that is not wanted is dropped.
+// takeSet reconciles the records with a holder's full set. A recorded piece that is missing from the set is taken back
+// at once, unless its grant may be in flight. A claimed piece that is not wanted is dropped.
 func (c *Core) takeSet(d *downlink) {
 	waited := d.awaits
 	if d.awaits = c.awaitsOwner(d); d.awaits {
@@ -353,7 +352,7 @@ func (c *Core) reconcile(d *downlink, id JobID, h hold, claims []Claim, hello bo
 	if hello && d.fresh {
 		parts := d.takeOut(id, h.Span, same)
 		for _, part := range parts {
-			if h.fences { // its commands may outlive it for as long as its lease
+			if h.fences { // its commands may keep running until the old lease expires
 				part.limbo = max(d.oldExpires, c.now+1)
 				d.add(id, part)
 				c.inLimbo(part.limbo)
@@ -400,8 +399,8 @@ func (c *Core) reconcile(d *downlink, id JobID, h hold, claims []Claim, hello bo
 	}
 }
 
-// holdEnded reports the end of a hold to where the piece comes from: the job, or the slot that was
-// sub-granted. The hold is out of the downlink.
+// holdEnded reports the end of a hold to the piece's origin: the local job, or the sub-granted slot. The caller has
+// already removed the hold from d.
 func (c *Core) holdEnded(d *downlink, p Piece, h hold, how EndKind, refused string) {
 	if p.Job.Home == c.cfg.ID {
 		c.homeEnded(d, p, h, how, refused)
@@ -410,15 +409,15 @@ func (c *Core) holdEnded(d *downlink, p Piece, h hold, how EndKind, refused stri
 	}
 }
 
-// takeEnd handles the end of an attempt without an outcome, as its holder reports it.
+// takeEnd handles a holder's report that an attempt has ended without an outcome.
 func (c *Core) takeEnd(d *downlink, e *End) {
-	if e.Kind == EndStarted { // not acknowledged: the holder would take that for the acknowledgement of its outcome, which may be on its way
+	if e.Kind == EndStarted { // no Recorded: the holder would mistake it for the receipt of an outcome in flight
 		c.markStarted(d, e.Piece)
 		return
 	}
 	d.collect(&d.recordeds, e.Piece)
 	if e.Refused != "" {
-		if e.Refused != reasonNoRoom { // it asks again when it has some
+		if e.Refused != reasonNoRoom { // the peer asks again when it has room
 			d.refuse(e.Piece, e.Refused)
 		}
 		if e.Job.Home != c.cfg.ID && d.covers(e.Piece) {
@@ -439,7 +438,7 @@ func (c *Core) markStarted(d *downlink, p Piece) {
 		part.known = true
 		d.add(p.Job, part)
 	}
-	if p.Job.Home != c.cfg.ID { // the grantor that recalled it waits for the answer, too
+	if p.Job.Home != c.cfg.ID { // the upstream grantor that recalled the piece needs the answer too
 		c.subs(p, d.peer, func(u *uplink, h *heldJob, q *slot) bool {
 			if q.flags&slotRecall != 0 {
 				u.end(End{Piece: h.piece(q), Kind: EndStarted, Warrant: q.warrant})
@@ -449,7 +448,7 @@ func (c *Core) markStarted(d *downlink, p Piece) {
 	}
 }
 
-// refuse remembers that the peer did not take a piece.
+// refuse records that the peer refused a piece.
 func (d *downlink) refuse(p Piece, reason string) {
 	if len(d.refusals) == maxRefusals {
 		d.refusals = slices.Delete(d.refusals, 0, 1)
@@ -457,7 +456,7 @@ func (d *downlink) refuse(p Piece, reason string) {
 	d.refusals = append(d.refusals, refusal{p, d.now + d.jitter(refusalLasts), reason})
 }
 
-// refused reports whether the peer refused part of a span a moment ago.
+// refused reports whether the peer has recently refused any part of s.
 func (d *downlink) refused(now time.Duration, id JobID, s Span) bool {
 	d.refusals = slices.DeleteFunc(d.refusals, func(r refusal) bool { return now >= r.until })
 	return slices.ContainsFunc(d.refusals, func(r refusal) bool {
@@ -466,10 +465,10 @@ func (d *downlink) refused(now time.Duration, id JobID, s Span) bool {
 	})
 }
 
-// grant sends pieces as one numbered grant. It records them as held first.
+// grant records the parts as held by the peer, and then sends them as one numbered Grant.
 func (c *Core) grant(d *downlink, offer uint64, parts []Part, holds []hold, rest time.Duration) {
 	d.granted++
-	if d.empty() { // it was heard at the pace of an idle channel: it has a whole lease's time from here
+	if d.empty() { // an idle channel has infrequent heartbeats, so start a full lease now
 		d.heard, d.expires = c.now, max(d.expires, c.now+LeaseTTL)
 	}
 	var lefts []LaneLeft
@@ -487,5 +486,5 @@ func (c *Core) grant(d *downlink, offer uint64, parts []Part, holds []hold, rest
 	}
 	c.watchItself()
 	d.flush()
-	d.send(Grant{N: d.granted, Offer: offer, Parts: parts, Lanes: lefts, Rest: rest})
+	d.send(Grant{N: d.granted, Offer: offer, Parts: parts, Lanes: lefts, Rest: rest, Service: c.serviceAt(d), Weight: c.totalWeight()})
 }

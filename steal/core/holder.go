@@ -9,19 +9,19 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// slotState is a held piece's state.
+// slotState is the state of a held piece.
 type slotState = ClaimState
 
 // Flags of a slot.
 const (
-	slotAsked   = 1 << iota // home was asked whether this suspect may start
-	slotAllowed             // home has allowed it
-	slotDrop                // drop it as soon as its holder confirms
-	slotRecall              // return it when it comes back
-	slotOverdue             // has ended, and was not acknowledged at the last heartbeat either
+	slotAsked   = 1 << iota // StartAsk was sent for this suspect
+	slotAllowed             // the home node has allowed the start
+	slotDrop                // forget it as soon as its run or sub-grant has ended
+	slotRecall              // hand it back to the grantor if it returns unstarted
+	slotOverdue             // it has ended, and was already unacknowledged at the last heartbeat
 )
 
-// A lot is what the slots of one granted part share, however they are split.
+// A lot holds the properties that all slots of one granted Part share, however the part is split.
 type lot struct {
 	attempt Attempt
 	warrant Warrant
@@ -31,40 +31,43 @@ type lot struct {
 	fails   uint8
 	unasked bool          // the grant answered no offer
 	not     []PeerID      // nodes that must not start it
-	anyway  bool          // home wants it started here though other tasks of its job could not start
-	here    bool          // the files are here that it reads
-	safe    time.Duration // it runs before it may be taken back
-	born    time.Duration // when it came
+	anyway  bool          // start it even if other tasks of its job failed to start on this node
+	here    bool          // this node has its input files
+	safe    time.Duration // how long it may run before it can be preempted and requeued
+	born    time.Duration // when it arrived
+
+	hops      uint32 // distance from the home node of its root job
+	reclaimed bool   // it was granted for cores that other jobs occupy
 }
 
-// A slot is a piece that we hold.
+// A slot is a piece that this node holds.
 type slot struct {
 	Span
 	*lot
 	state slotState
 	flags uint8
-	to    PeerID   // holder, when sub-granted
-	out   *Outcome // when ended; its span is the slot's
+	to    PeerID   // the peer that holds it, if sub-granted
+	out   *Outcome // the outcome, if ended; it covers exactly the slot's span
 }
 
-// live reports whether the slot's end has not been reported yet: digests cover live slots.
+// live reports whether the slot's end has not been reported yet. Digests cover only live slots.
 func (s *slot) live() bool { return s.state <= ClaimSub }
 
-// heldJob is what we hold of one job from one grantor. slots are sorted by index
-// and disjoint: a node holds a task at most once.
+// A heldJob holds the tasks of one job that this node has from one grantor. Its slots are sorted by index and disjoint,
+// because a node holds a task at most once.
 type heldJob struct {
 	id    JobID
 	terms Terms
 	slots []slot
 
-	tenant    *tenant     // nil: nothing of it was to be started yet
-	unwanted  Spans[bool] // tasks of runs of several, of which others are wanted still
-	unstarted uint64      // tasks of the slots that have not started
-	asked     int         // suspects among these that home was asked about
-	lowest    uint64      // none of them is below
+	tenant    *tenant     // nil until the job first has a task to start
+	unwanted  Spans[bool] // dropped tasks in batches that keep running for their other tasks
+	unstarted uint64      // number of tasks that have not started
+	asked     int         // number of unstarted suspects for which StartAsk was sent
+	lowest    uint64      // no unstarted task has a lower index
 
-	able  map[PeerID]bool          // peers that have run some of it for us
-	lacks map[PeerID]time.Duration // peers that could not start one, and when that was
+	able  map[PeerID]bool          // peers that have run sub-granted tasks
+	lacks map[PeerID]time.Duration // peers that failed to start a task, and when
 }
 
 func (h *heldJob) piece(s *slot) Piece { return Piece{h.id, s.Span, s.attempt} }
@@ -74,7 +77,7 @@ func (h *heldJob) find(i uint64) int {
 	return sort.Search(len(h.slots), func(k int) bool { return h.slots[k].Hi > i })
 }
 
-// cut makes i a border between slots. Runs that are under way and outcomes stay whole.
+// cut splits the slot that contains i, so that a slot begins at i. Running and ended slots are never split.
 func (h *heldJob) cut(i uint64) {
 	k := h.find(i)
 	if k == len(h.slots) || h.slots[k].Lo >= i || h.slots[k].state == ClaimRunning || h.slots[k].state == ClaimEnded {
@@ -86,8 +89,8 @@ func (h *heldJob) cut(i uint64) {
 	h.slots = slices.Insert(h.slots, k, low)
 }
 
-// each calls f with every slot of the attempt that lies in s. f may change the
-// slot's state; it returns false to have the slot removed.
+// each calls f for every slot of attempt a that lies within s. f may change the slot's state, and returns false to
+// remove the slot.
 func (h *heldJob) each(s Span, a Attempt, f func(*slot) bool) {
 	h.cut(s.Lo)
 	h.cut(s.Hi)
@@ -108,7 +111,7 @@ func (h *heldJob) each(s Span, a Attempt, f func(*slot) bool) {
 	h.slots = slices.Delete(h.slots, at, to)
 }
 
-// count keeps unstarted, asked and lowest in step with a slot that comes or goes.
+// count updates unstarted, asked and lowest for a slot that is added (comes is true) or removed.
 func (h *heldJob) count(q *slot, comes bool) {
 	asked := int(q.flags & slotAsked)
 	switch {
@@ -123,7 +126,7 @@ func (h *heldJob) count(q *slot, comes bool) {
 	}
 }
 
-// recount computes the counts anew after a change that did not go through each.
+// recount recomputes the counts after a change that bypassed each.
 func (h *heldJob) recount() {
 	h.unstarted, h.asked, h.lowest = 0, 0, 0
 	for k := range h.slots {
@@ -131,7 +134,7 @@ func (h *heldJob) recount() {
 	}
 }
 
-// waiting goes through the slots that have not started, oldest index first.
+// waiting yields the unstarted slots and their positions, lowest index first.
 func (h *heldJob) waiting() iter.Seq2[int, *slot] {
 	return func(yield func(int, *slot) bool) {
 		if h.unstarted == 0 {
@@ -153,7 +156,7 @@ func (h *heldJob) waiting() iter.Seq2[int, *slot] {
 	}
 }
 
-// allowed reports whether home has allowed a waiting suspect to start.
+// allowed reports whether the home node has allowed a waiting suspect to start.
 func (h *heldJob) allowed() bool {
 	for _, q := range h.waiting() {
 		if q.flags&slotAllowed != 0 {
@@ -163,7 +166,7 @@ func (h *heldJob) allowed() bool {
 	return false
 }
 
-// held returns what u holds of a job; nil when nothing.
+// held returns the tasks of a job that are held from u, or nil.
 func (u *uplink) held(id JobID) *heldJob { return u.jobs[id] }
 
 func (u *uplink) hold(id JobID, t *Terms) *heldJob {
@@ -176,7 +179,7 @@ func (u *uplink) hold(id JobID, t *Terms) *heldJob {
 	return h
 }
 
-// tidy forgets jobs of which nothing is held any more.
+// tidy removes the jobs that have no slots left.
 func (u *uplink) tidy() {
 	u.order = slices.DeleteFunc(u.order, func(h *heldJob) bool {
 		if len(h.slots) == 0 {
@@ -192,7 +195,7 @@ func (u *uplink) empty() bool {
 	return !slices.ContainsFunc(u.order, func(h *heldJob) bool { return len(h.slots) > 0 })
 }
 
-// unstarted counts the tasks held from u that wait here.
+// unstarted returns the number of tasks held from u that have not started.
 func (u *uplink) unstarted() (n uint64) {
 	for _, h := range u.order {
 		n += h.unstarted
@@ -200,9 +203,9 @@ func (u *uplink) unstarted() (n uint64) {
 	return n
 }
 
-// occupied reports whether this node holds any task of a part, from any grantor. Unacknowledged ends of older attempts at a command
-// are no obstacle while their grantor does not answer: a command has one attempt at a time, so its home has given those up,
-// and no other node may be left to run it.
+// occupied reports whether this node already holds any task of p, from any grantor. Unacknowledged ends of a command's
+// older attempts do not count while their grantor is unreachable: a command has one attempt at a time, so its home node
+// has given up on them, and no other node may be left to run it.
 func (c *holder) occupied(p *Part) bool {
 	for _, u := range c.upOrder {
 		h := u.held(p.Job)
@@ -218,8 +221,8 @@ func (c *holder) occupied(p *Part) bool {
 	return false
 }
 
-// HeldOf returns the parts of a piece that are held here for other nodes, unacknowledged ends and outcomes
-// included; not sorted.
+// HeldOf returns the spans of p that this node holds for other nodes, in no particular order. It includes tasks with an
+// unacknowledged end or outcome.
 func (c *holder) HeldOf(p Piece) (parts []Span) {
 	for _, u := range c.upOrder {
 		h := u.held(p.Job)
@@ -241,7 +244,7 @@ func (h *heldJob) add(q slot) {
 	h.count(&q, true)
 }
 
-// takeGrant adds a grant's pieces to what is held from u, and returns those that cannot be held.
+// takeGrant adds a grant's pieces to the tasks held from u, and hands back the pieces that it cannot accept.
 func (c *Core) takeGrant(u *uplink, m *Grant) {
 	if m.N <= u.applied {
 		return
@@ -256,12 +259,17 @@ func (c *Core) takeGrant(u *uplink, m *Grant) {
 	if u.acked {
 		u.extendLanes(m.Lanes, u.ackedAt)
 	}
+	conditional := c.thief.asking == u.peer && c.thief.limit > 0
+	reclaimed := u.answersOccupants(m.Offer)
 	stale := c.thief.answered(c, u, m.Offer, m.Parts, m.Rest)
+	c.thief.recordGrant(c.now, u.peer, m.Service, conditional)
+	c.thief.recordWeight(u.peer, m.Weight)
+	c.thief.recordUnreported(u.peer, m)
 	taken := uint64(0)
 	for k := range m.Parts {
 		p := &m.Parts[k]
 		why := c.declines(u, p)
-		if why == "" && stale && c.room() <= 0 {
+		if why == "" && stale && !reclaimed && c.room() <= 0 {
 			why = reasonNoRoom
 		}
 		if why == "" && c.tooMuch(u, p, m.Offer == 0) {
@@ -276,19 +284,20 @@ func (c *Core) takeGrant(u *uplink, m *Grant) {
 		taken += p.Len()
 		h := u.hold(p.Job, &p.Terms)
 		if h.unwanted.Len() > 0 {
-			h.unwanted.Clear(p.Span) // of former attempts
+			h.unwanted.Clear(p.Span) // left over from earlier attempts
 		}
 		h.add(slot{Span: p.Span, state: ClaimUnstarted, lot: &lot{
 			attempt: p.Attempt, warrant: p.Warrant, lane: u.lane(u.laneOf(p)), depth: p.Depth, suspect: p.Suspect, fails: p.Fails, unasked: m.Offer == 0, born: c.now,
-			not: p.Not, anyway: p.Anyway, here: p.Here, safe: p.Safe}})
+			not: p.Not, anyway: p.Anyway, here: p.Here, safe: p.Safe, hops: max(p.Terms.Hops, uint32(p.Depth)), reclaimed: reclaimed}})
 		if len(p.Not) > 0 {
 			c.lookElsewhere()
 		}
 		if p.Terms.Gang > 0 {
-			c.gangsAt = c.now // what does not start in this step is looked at
+			c.gangsAt = c.now // check members that do not start in this step
 			c.alarm(c.now)
 		}
 		c.wakeHeld(u, h)
+		u.cameToReclaim(h, reclaimed)
 	}
 	if taken > 0 {
 		c.steals.took(u.peer, c.near.level(u.peer), taken)
@@ -296,31 +305,31 @@ func (c *Core) takeGrant(u *uplink, m *Grant) {
 	switch l := u.lanes[0]; {
 	case u.empty():
 	case l == nil || c.now >= l.until:
-		u.nextBeat = c.now // no lease to start under: ask for one now
+		u.nextBeat = c.now // there is no valid lease, so request one now
 	default:
 		u.hasten()
 	}
 	c.alarm(u.nextBeat)
 }
 
-// Reasons that are counted and shown.
+// Reasons for refusing or returning tasks. They are counted and shown to users.
 const (
 	reasonBusyHere  = "another attempt is here"
 	reasonDraining  = "draining"
 	reasonMemory    = string(task.BarMemory)
-	reasonOwn       = "its own job"
+	reasonOwn       = "the node is the job's home node"
 	reasonNoRoom    = "the offer was answered elsewhere"
-	reasonDepth     = "lent on four times already"
-	reasonLease     = "too little left of the lease"
-	reasonSuspect   = "suspect: only its home grants it"
-	reasonRefused   = "handed it back a moment ago"
+	reasonDepth     = "the tasks have already been passed on four times"
+	reasonLease     = "the lease on the tasks is about to expire"
+	reasonSuspect   = "the task may have crashed a node, so only its home node can assign it"
+	reasonRefused   = "the node handed these tasks back a moment ago"
 	reasonSmell     = "it could not start there"
-	reasonNoSurplus = "no surplus"
+	reasonNoSurplus = "no tasks to spare"
 	reasonSilent    = "no answer"
 	reasonTaken     = "taken back for a tenant that lacks its share"
 )
 
-// declines returns why a granted part is not wanted here; empty when it is.
+// declines returns the reason why this node refuses a granted part, or "" if it accepts the part.
 func (c *Core) declines(u *uplink, p *Part) string {
 	why := c.takesNone()
 	switch {
@@ -336,7 +345,7 @@ func (c *Core) declines(u *uplink, p *Part) string {
 	return c.unable(&p.Terms)
 }
 
-// startHeld starts the next piece of a job that is held from u, if its lease allows it.
+// startHeld starts the next piece of a job held from u, if its lease allows, and reports whether it did.
 func (c *Core) startHeld(u *uplink, h *heldJob) bool {
 	if !c.fits(&h.terms) {
 		return false
@@ -362,8 +371,8 @@ func (c *Core) startHeld(u *uplink, h *heldJob) bool {
 	return false
 }
 
-// leased reports whether a slot may start by its lease. It checks the deadline itself and does not rely on the timer:
-// the process may just have been woken from a freeze.
+// leased reports whether the slot's lease allows it to start. It checks the deadline itself instead of relying on the
+// timer, because the process may just have woken from a freeze.
 func (c *Core) leased(h *heldJob, q *slot) bool {
 	left := time.Duration(0)
 	if h.terms.fences() {
@@ -372,8 +381,8 @@ func (c *Core) leased(h *heldJob, q *slot) bool {
 	return q.lane.mayRun(c.now + left)
 }
 
-// chunk returns how many tasks go to the engine at a time: several if the function is short,
-// so that a million of them do not cost a step each.
+// chunk returns how many of n tasks to pass to the engine as one batch. Short functions are batched so that a million
+// calls do not cost a step each.
 func (c *machine) chunk(t *Terms, n uint64) uint64 {
 	return c.chunkOf(t, n, maxChunk)
 }
@@ -387,9 +396,9 @@ func (c *machine) chunkOf(t *Terms, n, most uint64) uint64 {
 }
 
 const (
-	chunkTime = time.Millisecond // what is started together, in estimated time: small against a round trip
+	chunkTime = time.Millisecond // estimated run time of a batch; small compared with a round trip
 	maxChunk  = 64
-	ownChunk  = 1024 // of a home's own tasks: their results take no frame
+	ownChunk  = 1024 // maxChunk for local jobs, since their results need no frame
 )
 
 func (c *Core) startSlot(u *uplink, h *heldJob, k int) {
@@ -409,9 +418,12 @@ func (c *Core) startSlot(u *uplink, h *heldJob, k int) {
 		key = s.lane.leash(c)
 	}
 	c.run(Run{Piece: h.piece(s), Terms: h.terms, Leash: key, Sleeps: u.sleeps(h), Suspect: s.suspect, Fails: s.fails, Safe: s.safe, From: u.peer, Depth: s.depth}, s.born)
+	if !c.startsBeside() {
+		u.reclaim.startedFree(c.now, h.id)
+	}
 }
 
-// ranHere records the end of a run of a piece that is held for another home.
+// ranHere records the end of a run of a piece held for another home node.
 func (c *Core) ranHere(ev Finished, o Outcome, r *running) {
 	for _, u := range c.upOrder {
 		h := u.held(ev.Piece.Job)
@@ -424,7 +436,9 @@ func (c *Core) ranHere(ev Finished, o Outcome, r *running) {
 			if q.state != ClaimRunning || q.Span != ev.Piece.Span {
 				return true
 			}
-			found = true
+			if found = true; q.reclaimed {
+				u.reclaim.renew(c.now)
+			}
 			if ev.State != task.Cancelled {
 				of = q.lot
 				o.Warrant = q.warrant
@@ -467,7 +481,7 @@ func (u *uplink) recorded(pieces []Piece) {
 	u.tidy()
 }
 
-// allowStart marks suspects as allowed: their home has recorded the start.
+// allowStart marks suspects as allowed to start, now that their home node has recorded the start.
 func (u *uplink) allowStart(p Piece) {
 	if h := u.held(p.Job); h != nil {
 		h.each(p.Span, p.Attempt, func(q *slot) bool {

@@ -1,7 +1,6 @@
 package core
 
 import (
-	"fmt"
 	"math"
 	"slices"
 	"time"
@@ -22,6 +21,7 @@ const (
 // A job is home's record of a set of tasks.
 type job struct {
 	*moment
+	listing
 	id    JobID
 	terms Terms
 	n     uint64
@@ -65,6 +65,8 @@ type job struct {
 	wishes   wishes
 	missing  missing
 	story    story
+	usage    usage
+	reclaim  reclaimState
 	tenant   *tenant    // nil: nothing of it was to be started yet
 	ceilings []*ceiling // that it is under
 }
@@ -76,14 +78,11 @@ type vanished struct {
 	peer    PeerID
 }
 
-// maxVanished bounds what is remembered for the answer to a cancel; beyond it the
-// answer is "unconfirmed" without names.
-const maxVanished = 1024
-
 func (c *home) addJob(id JobID, t Terms) *job {
 	j := &job{moment: c.moment, id: id, terms: t, since: c.now, story: story{most: c.cfg.Story}, ceilings: c.ceilingsFor(&t)}
 	c.jobs[id] = j
-	c.jobOrder = append(c.jobOrder, j)
+	c.enlist(j)
+	c.openAccount(j)
 	c.addChildren(j)
 	if j.gangs.since = c.now; t.Gang > 0 {
 		c.ganged = append(c.ganged, j)
@@ -101,7 +100,7 @@ func (c *Core) submit(ev Submit) {
 
 func (c *Core) extend(ev Extend) {
 	if j := c.jobs[ev.Job]; j != nil && !j.cancelled && !j.past && ev.N > 0 {
-		j.done = false
+		j.reopen()
 		if ev.Past > 0 {
 			j.put(Span{j.n, j.n + ev.Past}, taskCommitted)
 			j.n, j.committed = j.n+ev.Past, j.committed+ev.Past
@@ -125,6 +124,7 @@ func (c *Core) grow(j *job, n uint64) {
 
 // put moves tasks into a state.
 func (j *job) put(s Span, to taskState) {
+	j.leaveCohort()
 	j.state.Set(s, to)
 	if to == taskQueued {
 		j.queue.Set(s, true)
@@ -133,6 +133,7 @@ func (j *job) put(s Span, to taskState) {
 	}
 	if to == taskAstray {
 		j.astray.Set(s, true)
+		j.lists.straying.add(j)
 	} else if j.astray.Len() > 0 {
 		j.astray.Clear(s)
 	}
@@ -164,7 +165,7 @@ func (c *home) countHold(j *job, s Span) {
 // uncount is the other half: the hold is out of its downlink.
 func (c *home) uncount(j *job, s Span) {
 	j.holds.update(s, func(n uint8) uint8 { return n - 1 })
-	if j.countOut(-int64(s.Len())); j.terms.Where.MaxRunning > 0 || len(j.terms.Needs.Named)+len(j.ceilings) > 0 {
+	if j.countOut(-int64(s.Len())); j.terms.Where.MaxRunning > 0 || len(j.terms.Needs.Named)+len(j.ceilings) > 0 || j.reclaim.grantedAt > 0 {
 		c.serveSoon()
 		c.stir()
 	}
@@ -225,28 +226,12 @@ func (c *Core) record(j *job, o Commit) {
 	if j.terms.Receipts && o.State != task.Cancelled && !o.Owner && (o.Host != c.cfg.ID || j.terms.Origin) { // here, too, files come into a snapshot later
 		j.unkept.Set(o.Piece.Span, true)
 	}
-	c.emit(o)
+	c.emit(c.offerRerun(j, o))
 	j.tell(entry{Kind: storyCommitted, Span: o.Piece.Span, Attempt: o.Piece.Attempt, Peer: o.Host, Why: o.ended(), Ended: o.State})
 	if j.committed == j.n && !j.done {
 		j.done = true
 		c.emit(JobDone{j.id})
 	}
-}
-
-// ended is what a task ended in, for people.
-func (o *Commit) ended() string { return ended(o.State, o.Exit, o.Reason) }
-
-func (x *Exception) ended() string { return ended(x.State, x.Exit, x.Reason) }
-
-func ended(s task.State, exit int32, reason string) string {
-	text := s.String()
-	if exit != 0 {
-		text += fmt.Sprintf(", exit %d", exit)
-	}
-	if reason != "" && reason != text {
-		text += ": " + reason
-	}
-	return text
 }
 
 // dropHolds has all holders of a span stop and forget their parts.
@@ -282,7 +267,7 @@ func (c *Core) startOwn(j *job) bool {
 		a := j.issue(s.Len())
 		c.putHold(j, c.local, hold{Span: s, attempt: a, suspect: susp, recorded: susp, known: true})
 		p := Piece{j.id, s, a}
-		j.tell(entry{Kind: storyStarted, Span: s, Attempt: a, Peer: c.cfg.ID, Why: "a core is free at home", Choice: Choice{Task: c.est.of(&j.terms)}})
+		j.tell(entry{Kind: storyStarted, Span: s, Attempt: a, Peer: c.cfg.ID, Why: "the home node had a free core", Choice: Choice{Task: c.est.of(&j.terms)}})
 		c.run(Run{Piece: p, Terms: j.terms, Suspect: susp, Fails: n.Fails, Safe: j.safe(r.Lo)}, j.arrived(r.Lo))
 		return true
 	}
@@ -421,7 +406,7 @@ func (c *Core) adopt(j *job, d *downlink, q *Claim, s Span) {
 		}
 		c.putHold(j, d, hold{Span: r.Span, attempt: q.Attempt, epoch: d.epoch, known: q.State != ClaimUnstarted, fences: j.terms.fences()})
 		c.confirm(p)
-		j.tell(entry{Kind: storyAdopted, Span: r.Span, Attempt: q.Attempt, Peer: d.peer, Why: "it came back with it"})
+		j.tell(entry{Kind: storyAdopted, Span: r.Span, Attempt: q.Attempt, Peer: d.peer, Why: "the node reconnected and still had the task"})
 		if r.Value == taskCommitted || j.halted || j.terms.Gang > 0 {
 			d.collect(&d.drops, p)
 		}
@@ -480,7 +465,7 @@ func (c *Core) startAsked(d *downlink, p Piece) {
 	for _, part := range d.takeOut(j.id, p.Span, func(h *hold) bool { return h.attempt == p.Attempt && h.limbo == 0 }) {
 		part.recorded = true
 		d.add(j.id, part)
-		j.tell(entry{Kind: storyStarted, Span: part.Span, Attempt: p.Attempt, Peer: d.peer, Why: "suspect: its start is recorded"})
+		j.tell(entry{Kind: storyStarted, Span: part.Span, Attempt: p.Attempt, Peer: d.peer, Why: "the home node had recorded the start, as it does for a task that may have crashed a node"})
 		d.send(StartOK{Piece: p})
 	}
 }
@@ -494,7 +479,8 @@ func (c *Core) forget(id JobID) {
 	if j != nil && (j.done || j.n == 0) && !c.stillHeld(id) {
 		c.setLater(c.claimOf(j), true, 0)
 		delete(c.jobs, id)
-		c.jobOrder = slices.DeleteFunc(c.jobOrder, func(o *job) bool { return o == j })
+		c.delist(j)
+		c.closeAccount(j)
 		c.children = slices.DeleteFunc(c.children, func(o *job) bool { return o == j })
 	}
 }

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -145,6 +146,27 @@ func TestIdleNodesShareWakeUps(t *testing.T) {
 	for _, id := range w.order {
 		if n := wakes[id]; n < most/4 || n > most {
 			t.Errorf("%s wakes up %d times in a minute, want at most %d", id, n, most)
+		}
+	}
+}
+
+// TestASettlingListOpensNoChannel checks that a node takes new lifelines only from a list of members that is stable.
+func TestASettlingListOpensNoChannel(t *testing.T) {
+	w := newConcert(t, map[PeerID]int{"a": 1, "b": 1, "c": 1})
+	all := []Member{{Peer: "a"}, {Peer: "b"}, {Peer: "c"}}
+	for _, step := range []struct {
+		event Event
+		want  []PeerID
+	}{
+		{SettlingMembers{all}, nil},
+		{Members{all}, []PeerID{"b", "c"}},
+		{SettlingMembers{[]Member{all[0], all[2]}}, []PeerID{"c"}},
+		{SettlingMembers{all}, []PeerID{"c"}},
+	} {
+		w.step("a", step.event)
+		w.pass(time.Second)
+		if got := w.nodes["a"].thief.lifelines; !slices.Equal(got, step.want) {
+			t.Fatalf("after %T%v the lifelines are %v, want %v", step.event, step.event, got, step.want)
 		}
 	}
 }

@@ -5,44 +5,50 @@ import (
 	"math/bits"
 )
 
-// This file has work go where its data are. The driver tells which files the tasks of a job read, and which peers have them (the event Inputs).
-// A thief gets the tasks first for which it lacks nothing, then those for which no other peer has anything, and last what other peers could start at
-// once. The home itself has all files, and so it begins with what no peer has. What a thief lacks has to travel before a task can start there: see share.sooner.
+// This file implements data locality. The driver reports which files a job's tasks read and which peers have them (the
+// Inputs event). A thief first gets the tasks for which it has all files, then the tasks for which no peer has the
+// files, and last the tasks that another peer could start at once. The home node has all files, so it begins with the
+// tasks for which no peer has them. Missing files must be transferred before a task can start; see share.sooner.
 //
-// It is about order and cost only: a task that the best peer does not take goes to any other one. That peer does not lend it on, either, before it has waited there for as long
-// as one takes (Part.Here): else nodes that finish at the same time would trade their tasks. And a peer that has yet to say what it has gets no more tasks than it has free cores,
-// as it does of those for which another peer has the files.
+// Locality affects only order and cost: a task that the best peer does not take can go to any other peer. A peer that
+// has the files (Part.Here) does not sub-grant the task until it has waited for one task's run time, because nodes that
+// finish at the same time would otherwise swap tasks. A peer gets no more tasks than it has free cores if it has not
+// yet reported its files, or if another peer has the tasks' files.
 
-// inputs is what is known of the files of a job's tasks. It is kept until a task has its outcome.
+// inputs records the input files of a job's tasks. A task's entry is kept until the task has an outcome.
 type inputs struct {
-	size    Spans[uint8] // of a task's files: the bits that the number of bytes takes
-	at      []located    // by peer, in the order in which they were named first
-	located Spans[bool]  // what any of them has
+	size    Spans[uint8] // bit length of the total size of a task's files
+	at      []located    // one per peer, in order of first mention
+	located Spans[bool]  // tasks for which some peer has the files
 }
 
 // A located set holds the tasks for which a peer has all files.
 type located struct {
 	peer PeerID
 	has  Spans[bool]
-	said bool // there is no more that it has yet to say
+	said bool // the peer's report is complete
 }
 
-// Files are what each task of a span reads, beside its arguments. Slices of it are only read.
+// Files describes the files that each task of a span reads, in addition to its arguments. The Core does not modify its
+// slices.
 type Files struct {
 	Span
-	Bytes int64    // together, for one task
-	At    []PeerID // peers that have them all. Of an empty span, which follows the others: they have said what they have
+	Bytes int64 // total size for one task
+	// At lists the peers that have all the files. In a final entry with an empty span, it lists the peers that have
+	// finished reporting.
+	At []PeerID
 }
 
 func (c *Core) inputs(ev Inputs) {
 	if j := c.jobs[ev.Job]; j != nil {
 		j.learnFiles(ev.Files)
-		c.serveSoon() // for peers that had yet to say what they have
+		c.serveSoon() // for peers that had not finished reporting
 	}
 }
 
 func (j *job) learnFiles(all []Files) {
 	if j.inputs == nil && len(all) > 0 {
+		j.leaveCohort()
 		j.inputs = new(inputs)
 	}
 	in := j.inputs
@@ -63,7 +69,7 @@ func (j *job) learnFiles(all []Files) {
 	}
 }
 
-// find returns the set of a peer; nil: it has said nothing. nil has none.
+// find returns the set of a peer, or nil if the peer has reported nothing. in may be nil.
 func (in *inputs) find(p PeerID) *located {
 	if in != nil {
 		for k := range in.at {
@@ -75,7 +81,7 @@ func (in *inputs) find(p PeerID) *located {
 	return nil
 }
 
-// of returns the set of a peer, a new one if there is none.
+// of returns the set of a peer, creating it if necessary.
 func (in *inputs) of(p PeerID) *located {
 	if l := in.find(p); l != nil {
 		return l
@@ -84,7 +90,8 @@ func (in *inputs) of(p PeerID) *located {
 	return &in.at[len(in.at)-1]
 }
 
-// knows reports whether a peer has said what it has. nil does not ask.
+// knows reports whether the peer has reported which files it has. It returns true if in is nil, since no report is
+// needed then.
 func (in *inputs) knows(p PeerID) bool {
 	if in == nil {
 		return true
@@ -93,7 +100,7 @@ func (in *inputs) knows(p PeerID) bool {
 	return l != nil && l.said
 }
 
-// isAt reports whether a peer has the files of a task. nil: there are none.
+// isAt reports whether a peer has the files of task i. in may be nil.
 func (in *inputs) isAt(p PeerID, i uint64) bool {
 	l := in.find(p)
 	if l == nil {
@@ -103,7 +110,7 @@ func (in *inputs) isAt(p PeerID, i uint64) bool {
 	return has
 }
 
-// forget drops what is known of tasks. nil knows nothing.
+// forget deletes the entries for the tasks in s. in may be nil.
 func (in *inputs) forget(s Span) {
 	if in == nil {
 		return
@@ -115,14 +122,15 @@ func (in *inputs) forget(s Span) {
 	}
 }
 
-// A lacking span is queued tasks for each of which a peer lacks so many bytes.
+// A lacking is a span of queued tasks, with the number of bytes per task that a peer lacks.
 type lacking struct {
 	Span
 	bytes     int64
 	elsewhere bool // another peer has the files
 }
 
-// queuedFor goes through what is queued of a job: what suits a peer best first, else in order. "" is this home.
+// queuedFor yields a job's queued tasks: first the tasks that suit peer p best, and otherwise in index order. An empty
+// p means this home node.
 func (j *job) queuedFor(p PeerID) iter.Seq[lacking] {
 	return func(yield func(lacking) bool) {
 		if j.terms.Gang > 0 {
@@ -169,7 +177,8 @@ func (j *job) queuedFor(p PeerID) iter.Seq[lacking] {
 	}
 }
 
-// lacked yields what of a stretch of located a peer does not have, by size; false: the caller wants no more.
+// lacked yields the tasks of s, a stretch of in.located, that are not in has, split by file size. It returns false if
+// yield does.
 func (in *inputs) lacked(s Stretch[bool], has *Spans[bool], yield func(lacking) bool) bool {
 	for r := range has.parts(s.Span) {
 		if r.Value {
@@ -184,7 +193,7 @@ func (in *inputs) lacked(s Stretch[bool], has *Spans[bool], yield func(lacking) 
 	return true
 }
 
-// within goes through what lies in s, clipped to it. m must not be changed meanwhile.
+// within yields the stretches that overlap s, clipped to s. m must not be modified during the iteration.
 func (m *Spans[V]) within(s Span) iter.Seq[Stretch[V]] {
 	return func(yield func(Stretch[V]) bool) {
 		for r := range m.runsFrom(s.Lo) {
@@ -196,7 +205,7 @@ func (m *Spans[V]) within(s Span) iter.Seq[Stretch[V]] {
 	}
 }
 
-// parts goes through all of s: what has no value has the zero value here. A nil m has no values.
+// parts yields stretches that cover all of s, with the zero value for indices that have none. A nil m counts as empty.
 func (m *Spans[V]) parts(s Span) iter.Seq[Stretch[V]] {
 	return func(yield func(Stretch[V]) bool) {
 		var none V

@@ -5,12 +5,13 @@ import (
 	"slices"
 )
 
-// mustHold asserts what must be true between any two steps. It panics, since
-// continuing after a broken invariant does more harm than an end.
+// mustHold asserts the invariants that hold between any two steps. It panics on a violation, because continuing would
+// do more harm than crashing.
 func (c *Core) mustHold() {
 	c.listsHold()
 	c.offersHold()
 	c.roomHolds()
+	c.cohortsHold()
 	for _, j := range c.jobOrder {
 		c.jobHolds(j)
 		c.strayHolds(j)
@@ -34,7 +35,7 @@ func (c *Core) mustHold() {
 	}
 }
 
-// listsHold: links that a step does not look at need no look.
+// listsHold asserts that links which a step skips need no attention.
 func (c *Core) listsHold() {
 	for _, d := range c.downs {
 		must(len(d.drops)+len(d.gones)+len(d.recordeds)+len(d.recalls) == 0, "flush: something for %s was not sent", d.peer)
@@ -50,7 +51,8 @@ func (c *Core) listsHold() {
 	}
 }
 
-// offersHold: a standing offer, or a question, lies at every lifeline. A thief that wrongly believes so never asks again.
+// offersHold asserts that every lifeline has a standing or ordinary offer while the thief believes so. A thief that is
+// wrong about this never asks again.
 func (c *Core) offersHold() {
 	if c.thief.laid == 0 {
 		return
@@ -68,8 +70,8 @@ func must(ok bool, format string, args ...any) {
 	}
 }
 
-// jobHolds: queued, held and committed partition the job; a held task has a hold
-// and no outcome, a queued one neither.
+// jobHolds asserts that the task states partition the job, that every held task has a hold and no outcome, and that a
+// queued task has neither.
 func (c *Core) jobHolds(j *job) {
 	must(j.listed || !j.queued() || j.paused, "queue: %v has something in it, and is not among those that have", j.id)
 	at := uint64(0)
@@ -106,8 +108,8 @@ func (c *Core) jobHolds(j *job) {
 	must(slices.Equal(counted, there), "holds: %v: %v is counted, %v is there", j.id, counted, there)
 }
 
-// strayHolds: a task that could not start somewhere waits only while another node may start it. After a change that is not followed by lookElsewhere it would
-// wait for ever.
+// strayHolds asserts that a task which failed to start somewhere waits only while another node may be able to start it.
+// If a state change is not followed by lookElsewhere, such a task waits forever.
 func (c *Core) strayHolds(j *job) {
 	if len(j.missing.tried) > manyTried || c.waitElsewhere.soon {
 		return // they are checked later
@@ -123,8 +125,8 @@ func (c *Core) strayHolds(j *job) {
 	}
 }
 
-// slotsHold: slots are sorted and disjoint, a running slot is with the engine, and a
-// sub-granted one is held by exactly the peer that it names.
+// slotsHold asserts that slots are sorted and disjoint, that every running slot has a run, and that a sub-granted slot
+// is held by exactly the peer that it names.
 func (c *Core) slotsHold(u *uplink, h *heldJob) {
 	at, unstarted, asked := uint64(0), uint64(0), 0
 	defer func() {
@@ -157,7 +159,7 @@ func (c *Core) slotsHold(u *uplink, h *heldJob) {
 	}
 }
 
-// subHolds: each recorded hold of a peer on another home's tasks is a slot of ours.
+// subHolds asserts that a peer's hold on another home node's tasks matches sub-granted slots of this node.
 func (c *Core) subHolds(d *downlink, id JobID, h hold) {
 	n := uint64(0)
 	for _, u := range c.upOrder {
@@ -175,7 +177,8 @@ func (c *Core) subHolds(d *downlink, id JobID, h hold) {
 	must(h.limbo != 0 || n == h.Len(), "sub-granted: %s holds %v of %v for us, and %d of it are lent to it", d.peer, h.Span, id, n)
 }
 
-// roomHolds: room is kept only for what can start, and no core idles for a task that waits for another resource.
+// roomHolds asserts that resources are reserved only for tasks that could start, and that no core is kept idle for a
+// task that waits for another resource.
 func (c *machine) roomHolds() {
 	for k := range c.stock {
 		r := &c.stock[k]

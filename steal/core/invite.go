@@ -7,34 +7,35 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// This file invites members to ask for work that its holder cannot run itself: the holder has no cores, or the
-// job keeps the work from running here. Invitations start when no offer that waits here fits the work, and go to members that
-// may be able to run it.
+// This file invites members to steal work that this node cannot run itself, because it has no cores or the job excludes
+// it. Invitations are sent when no pending offer fits the work, and go to members that may be able to run it.
 
 // An inviter records when to invite next, and which members were invited.
 type inviter struct {
-	at      time.Duration // of the next round for all jobs; not before
-	again   bool          // a round is due then
-	backoff time.Duration
-	last    time.Duration // when the last round was
-	fresh   bool          // a job may be uninvited; it does not wait for at
-	next    int           // the source with which the next round for all jobs begins
-	asked   []invitation  // members that were invited a moment ago
+	at        time.Duration // earliest time of the next round over all jobs
+	again     bool          // another round is needed
+	backoff   time.Duration
+	last      time.Duration // time of the last round
+	fresh     bool          // some job may not have had a round yet, and need not wait for at
+	next      int           // index of the source at which the next round over all jobs begins
+	asked     []invitation  // recently invited members
+	newest    *job          // the job that received tasks last, until inviteToCatchUp has seen it
+	catchUpAt time.Duration // inviteToCatchUp does nothing before this time
 }
 
-// An invitation is not repeated before until, unless for an uninvited job.
+// An invitation records that a peer was invited. It is not repeated before until, except for a new job.
 type invitation struct {
 	peer      PeerID
 	at, until time.Duration
 }
 
 const (
-	inviteEvery   = 250 * time.Millisecond // at first; rounds are never closer
-	inviteMax     = 8 * time.Second        // at last, while no member comes
-	invitesEach   = 2                      // for a job in a round
-	jobsServed    = 4                      // jobs that members are invited for in a round
-	membersLooked = 32 << 10               // members that a round looks at, over all jobs: about a millisecond
-	maxInvited    = 64                     // members that are remembered
+	inviteEvery   = 250 * time.Millisecond // initial and minimum interval between rounds
+	inviteMax     = 8 * time.Second        // maximum interval, reached while no member responds
+	invitesEach   = 2                      // invitations per job and round
+	jobsServed    = 4                      // jobs per round for which members are invited
+	membersLooked = 32 << 10               // members examined per round over all jobs; takes about a millisecond
+	maxInvited    = 64                     // invitations that are remembered
 )
 
 // due returns the time of the next round.
@@ -51,27 +52,27 @@ func (c *Core) inviteDue() {
 	case c.now < v.due():
 		c.alarm(v.due())
 	default:
-		c.invite() // serve would have waiting peers hand work to and fro
+		c.invite() // calling serve instead would make waiting peers pass work back and forth
 	}
 }
 
-// A round is one look for members to invite.
+// A round is one search for members to invite.
 type round struct {
-	surplus time.Duration // what waits here and cannot start here
-	looks   int           // for how many more jobs the members may be searched
-	last    JobID         // the last of these; the sources of a job stand together
-	served  []JobID       // jobs that members were invited for
-	needed  bool          // a job needs members
+	surplus time.Duration // estimated work that is waiting and cannot start on this node
+	looks   int           // how many more jobs may search the member list
+	last    JobID         // the job that searched last; the sources of a job are adjacent
+	served  []JobID       // jobs for which members were invited
+	needed  bool          // some job needs members
 }
 
 func (r *round) over() bool { return r.looks <= 0 || len(r.served) >= jobsServed }
 
-// invite looks for work that waits here without a matching offer. Uninvited jobs come first, the newest of them first. Then all jobs take
-// turns, so that a job that waits for absent members cannot starve the others.
+// invite sends invitations for waiting work that has no matching offer. Jobs that have had no round yet come first,
+// newest first. Then all jobs take turns, so that a job that waits for absent members cannot starve the rest.
 func (c *Core) invite() {
 	v := &c.inviter
 	if c.now < v.due() {
-		v.again = true // what has come since the last look is seen then
+		v.again = true // the next round picks up any work that has arrived meanwhile
 		c.alarm(v.due())
 		return
 	}
@@ -82,6 +83,7 @@ func (c *Core) invite() {
 	if sum == stays {
 		sources = nil
 	}
+	sources = withFollowers(sources, "")
 	looks := max(jobsServed, membersLooked/max(1, len(c.near.members)))
 	r := round{surplus: sum - stays, looks: looks}
 	for k := len(sources) - 1; k >= 0 && v.fresh && !r.over(); k-- {
@@ -92,7 +94,8 @@ func (c *Core) invite() {
 	}
 	v.last, v.fresh = c.now, r.over()
 	if c.now >= v.at {
-		r.looks, r.served = looks, r.served[:min(len(r.served), jobsServed-1)] // a stream of new jobs leaves the others a place
+		// Keep one slot for the older jobs, even under a steady stream of new jobs.
+		r.looks, r.served = looks, r.served[:min(len(r.served), jobsServed-1)]
 		c.inviteInTurn(&r, sources)
 	}
 	if v.again {
@@ -100,7 +103,7 @@ func (c *Core) invite() {
 	}
 }
 
-// inviteInTurn is the round for all jobs. It sets the time of the next one.
+// inviteInTurn runs the round over all jobs, and schedules the next one.
 func (c *Core) inviteInTurn(r *round, sources []source) {
 	v := &c.inviter
 	for range sources {
@@ -119,13 +122,13 @@ func (c *Core) inviteInTurn(r *round, sources []source) {
 	v.at, v.again = c.now+c.jitter(v.backoff), true
 }
 
-// inviteFor invites members for a source, if it needs them. first: its job was uninvited.
+// inviteFor invites members for a source if it needs them. first is set in the job's first round.
 func (c *Core) inviteFor(r *round, s *source, first bool) {
 	if c.cores > 0 && s.stays || s.terms.Where.Local || s.tried == nil && s.id() == r.last || slices.Contains(r.served, s.id()) || c.awaited(s) {
 		return
 	}
 	r.needed, r.last, r.looks = true, s.id(), r.looks-1
-	missing := 0 // cores for the rest of a gang: all of it has to find room at once
+	missing := 0 // cores for the rest of a gang, which must all find room at once
 	if j := s.job; j != nil && j.terms.Gang > 0 {
 		missing = int(c.spare(j)) * c.coresOf(&j.terms).Ceil()
 	}
@@ -143,7 +146,7 @@ func (c *Core) inviteFor(r *round, s *source, first bool) {
 	}
 }
 
-// awaited reports whether an offer waits here from a peer that could run tasks like these.
+// awaited reports whether a peer that could run the source's tasks already has a pending offer.
 func (c *Core) awaited(s *source) bool {
 	id := s.id()
 	return slices.ContainsFunc(c.offering, func(d *downlink) bool {
@@ -155,20 +158,20 @@ func (c *Core) awaited(s *source) bool {
 	})
 }
 
-// invitee returns the better of two random members that may be able to run a task: the
-// nearer one, then the one with more cores.
+// invitee picks two random members that may be able to run the source's tasks. It returns the nearer member, or at
+// equal distance the member with more cores.
 func (c *Core) invitee(s *source, uninvited bool) (PeerID, bool) {
 	v := &c.inviter
-	v.asked = slices.DeleteFunc(v.asked, func(i invitation) bool { return c.now >= i.until })
+	v.forgetOld(c.now)
 	asked := func(p PeerID) bool {
 		return slices.ContainsFunc(v.asked, func(i invitation) bool { return i.peer == p && (!uninvited || c.now < i.at+4*inviteEvery) })
 	}
 	var best *Member
 	n := len(c.near.members)
-	first := c.rng.IntN(max(1, n)) // names do not depend on location, so neighbours in the list are as good as any
+	first := c.rng.IntN(max(1, n)) // names are independent of location, so list neighbours are a fair sample
 	for found, k := 0, 0; found < 2 && k < n; k++ {
 		m := &c.near.members[(first+k)%n]
-		if m.Peer == c.cfg.ID || !m.mayRun(s.terms) || s.keepsFrom(m.Peer) || c.fullOfGang(m, s) || asked(m.Peer) {
+		if m.Peer == c.cfg.ID || !s.job.mayRunAt(m, s.terms) || s.keepsFrom(m.Peer) || c.fullOfGang(m, s) || asked(m.Peer) {
 			continue
 		}
 		found++
@@ -179,14 +182,29 @@ func (c *Core) invitee(s *source, uninvited bool) (PeerID, bool) {
 	if best == nil {
 		return "", false
 	}
-	if len(v.asked) == maxInvited {
-		v.asked = slices.Delete(v.asked, 0, 1)
-	}
-	v.asked = append(v.asked, invitation{peer: best.Peer, at: c.now, until: c.now + c.jitter(4*max(v.backoff, inviteEvery))})
+	v.remember(c.moment, best.Peer)
 	return best.Peer, true
 }
 
-// came forgets that a peer was invited, since it has got work: the next work may be for it as well.
+// remember records an invitation, so that it is not repeated at once.
+func (v *inviter) remember(c *moment, p PeerID) {
+	if len(v.asked) == maxInvited {
+		v.asked = slices.Delete(v.asked, 0, 1)
+	}
+	v.asked = append(v.asked, invitation{peer: p, at: c.now, until: c.now + c.jitter(4*max(v.backoff, inviteEvery))})
+}
+
+// forgetOld forgets the invitations that may be repeated.
+func (v *inviter) forgetOld(now time.Duration) {
+	v.asked = slices.DeleteFunc(v.asked, func(i invitation) bool { return now >= i.until })
+}
+
+// invitedLately reports whether a peer was invited within the last second.
+func (v *inviter) invitedLately(now time.Duration, p PeerID) bool {
+	return slices.ContainsFunc(v.asked, func(i invitation) bool { return i.peer == p && now < i.at+4*inviteEvery })
+}
+
+// came forgets that a peer was invited once it has been granted work, so that it can be invited for the next work too.
 func (v *inviter) came(p PeerID) {
 	if len(v.asked) > 0 {
 		v.asked = slices.DeleteFunc(v.asked, func(i invitation) bool { return i.peer == p })
@@ -194,12 +212,12 @@ func (v *inviter) came(p PeerID) {
 	}
 }
 
-// mayRun reports whether a member, as far as is known, can run a task.
+// mayRun reports whether a member can run a task, as far as its announcements show.
 func (m *Member) mayRun(t *Terms) bool {
 	s := task.Site[PeerID]{ID: m.Peer, Kinds: m.Kinds, Labels: m.Labels, Cores: int(m.Cores), Has: m.Has}
 	needs := &t.Needs
 	if m.Cores == 0 {
-		needs = nil // it has not said what it has
+		needs = nil // the member has not announced its resources
 	}
 	if m.Kinds == nil {
 		s.Kinds = []task.Kind{t.Kind}
@@ -207,7 +225,7 @@ func (m *Member) mayRun(t *Terms) bool {
 	return t.bars(&s, needs) == ""
 }
 
-// invited makes the inviting peer the next candidate. Invitations of unknown peers are ignored.
+// invited makes the inviting peer the thief's next candidate. Invitations from unknown peers are ignored.
 func (c *Core) invited(from PeerID, surplus time.Duration) {
 	if _, ok := c.near.find(from); !ok || surplus <= 0 {
 		return
@@ -217,22 +235,24 @@ func (c *Core) invited(from PeerID, surplus time.Duration) {
 	}
 	t := &c.thief
 	t.invitedBy(c.now, Candidate{Peer: from, Level: c.near.level(from), Surplus: min(surplus, time.Hour)})
+	t.belief(from).confined = true
 	t.nextAsk = min(t.nextAsk, c.now+c.jitter(time.Millisecond))
 	c.alarm(t.nextAsk)
 }
 
-// This file fetches work that this Core does not see: tasks that running functions have spawned wait in the engine's
-// deques, and their number is not known here. When peers that have free cores wait here and there is nothing for them, the
-// owner is notified once (Wanted); it looks for such tasks and asks by Appetite how many to bring.
+// The rest of this file fetches work that the Core cannot see: tasks spawned by running functions wait in the engine's
+// deques, and the Core does not know their number. When peers with free cores are waiting and there is no work for
+// them, the driver is notified once (Wanted). It then looks for spawned tasks and calls Appetite to learn how many to
+// submit.
 
-// appetiteEvery is how often the appetite is computed while there is work for the waiting peers.
+// appetiteEvery is the minimum interval between checks of the appetite while it is 0.
 const appetiteEvery = time.Millisecond
 
-// Appetite returns how many tasks the peers that wait here with free cores could take now, less what is queued here and
-// may leave. When it returns 0, Wanted comes again as soon as that changes; so an owner that keeps Wanted as a flag clears
-// it before asking, and sets it again when the answer is more than 0.
+// Appetite returns how many tasks the waiting peers with free cores could take now, minus the queued tasks that may
+// move to them. After it returns 0, Wanted is emitted again as soon as the result changes. A driver that stores Wanted
+// as a flag should therefore clear the flag before calling Appetite, and set it again if the result is positive.
 func (c *Core) Appetite() int {
-	n := c.appetite()
+	n := c.appetite() + c.families.appetite()
 	c.wanted = n > 0
 	return n
 }
@@ -249,9 +269,14 @@ func (c *Core) appetite() (n int) {
 		return 0
 	}
 	left := uint64(n)
-	for _, j := range c.jobOrder {
+	for _, j := range c.distinct {
 		if !j.terms.Where.Local {
-			left -= min(left, j.queue.Len(), c.spare(j))
+			left -= min(left, min(j.queue.Len(), c.spare(j))*j.represents())
+		}
+	}
+	for _, j := range c.paced {
+		if !j.terms.Where.Local {
+			c.spare(j) // sets an alarm for the job's next turn
 		}
 	}
 	for _, u := range c.upOrder {
@@ -260,7 +285,8 @@ func (c *Core) appetite() (n int) {
 	return int(left)
 }
 
-// want notifies the owner that peers wait for work: once, until Appetite has returned 0 or no peer waits.
+// want emits Wanted if peers are waiting for work. It does not emit it again until Appetite has returned 0 or no peer
+// is waiting.
 func (c *Core) want() {
 	switch {
 	case len(c.offering) == 0:
@@ -268,7 +294,7 @@ func (c *Core) want() {
 	case c.wanted:
 	case c.now < c.appetiteAt:
 		c.alarm(c.appetiteAt)
-	case c.appetite() > 0:
+	case c.appetite()+c.families.appetite() > 0:
 		c.wanted = true
 		c.emit(Wanted{})
 	default:

@@ -6,21 +6,19 @@ import (
 	"time"
 )
 
-// A lane is one lease of an uplink: lane 0 is for the grantor's own jobs, the
-// others for what the grantor itself holds, so that deadlines nest. A lane that
-// belongs to a former incarnation of the grantor is taken out of its uplink and
-// can never be extended again, while slots still point at it.
+// A lane is one lease on an uplink. Lane 0 covers the grantor's own jobs. Each other lane corresponds to a lease that
+// the grantor itself holds, so that deadlines nest. A lane from an earlier incarnation of the grantor is removed from
+// its uplink and can never be extended again, although slots may still point to it.
 type lane struct {
-	until time.Duration // what it holds may start before; 0: no lease
-	key   uint64        // of the engine's leash; 0: none was needed yet
-	onto  uint32        // the number under which we lend on what it holds; 0: none yet
+	until time.Duration // its tasks may start before this time; 0 if there is no lease
+	key   uint64        // key of its Leash; 0 until one is needed
+	onto  uint32        // lane number under which its tasks are sub-granted; 0 until one is needed
 }
 
-// mayRun is the guard at every start and every sub-grant.
+// mayRun reports whether the lease is valid at now. It guards every start.
 func (l *lane) mayRun(now time.Duration) bool { return now < l.until }
 
-// leash returns the engine's key of the deadline, and passes the deadline to the engine at
-// the first use.
+// leash returns the key under which the engine enforces the lane's deadline. The first call emits the Leash.
 func (l *lane) leash(c *Core) uint64 {
 	if l.key == 0 {
 		c.leashes++
@@ -30,7 +28,7 @@ func (l *lane) leash(c *Core) uint64 {
 	return l.key
 }
 
-// lane returns the lease of a number, making it when it is new.
+// lane returns lane n, creating it if necessary.
 func (u *uplink) lane(n uint32) *lane {
 	l := u.lanes[n]
 	if l == nil {
@@ -41,11 +39,11 @@ func (u *uplink) lane(n uint32) *lane {
 	return l
 }
 
-// lapsed reports whether a lease has run out and lapseDue has not handled that yet.
+// lapsed reports whether the lease has expired and lapseDue has not handled that yet.
 func (l *lane) lapsed(now time.Duration) bool { return l.until != 0 && now >= l.until }
 
-// takeAck extends leases by the holder's acknowledged heartbeat. They count from when
-// the heartbeat was sent, which is before the grantor can have seen it.
+// takeAck extends the leases when a heartbeat is acknowledged. They count from when the heartbeat was sent, which is
+// before the grantor can have received it.
 func (c *Core) takeAck(u *uplink, m *Ack) {
 	sent, ok := u.take(m.Beat)
 	if !ok {
@@ -57,10 +55,12 @@ func (c *Core) takeAck(u *uplink, m *Ack) {
 	u.backoff = redialMin
 	u.acked, u.ackedAt = true, sent
 	if c.lapseDue(u) {
-		return // too late: what was acknowledged has been given up, and the channel with it
+		return // too late: the lease has already expired, and the channel is closed
 	}
 	u.extendLanes(m.Lanes, sent)
 	u.askForGangs()
+	u.recordServices(m.Jobs)
+	c.thief.recordService(c.now, u.peer, m.Service)
 	if m.Sync {
 		u.full = true
 		u.nextBeat = c.now
@@ -69,7 +69,7 @@ func (c *Core) takeAck(u *uplink, m *Ack) {
 	c.thief.opened(c, u)
 }
 
-// extendLanes moves deadlines outwards, never back.
+// extendLanes extends each listed lease, counting from the time from. It never shortens a lease.
 func (u *uplink) extendLanes(lefts []LaneLeft, from time.Duration) {
 	for _, left := range lefts {
 		l := u.lanes[left.Lane]
@@ -92,7 +92,7 @@ func (u *uplink) extendLane(l *lane, until time.Duration) {
 		return
 	}
 	if l.until < u.now+startLeft {
-		u.stir() // what waits for this lease may start now
+		u.stir() // tasks that were waiting for this lease may start now
 	}
 	again := l.until == 0
 	l.until = until
@@ -105,10 +105,9 @@ func (u *uplink) extendLane(l *lane, until time.Duration) {
 	}
 }
 
-// lapseDue acts on deadlines that have passed: tasks that have not started are
-// dropped, commands are stopped, functions run on, and tasks that a middle
-// lent us go to their home. The channel is opened anew before this
-// node counts as a holder again, since its set has changed without the grantor's knowledge.
+// lapseDue handles expired leases, and reports whether any of them covered tasks. Unstarted tasks are dropped, commands
+// are stopped, functions keep running, and tasks from a middle turn to their home node. The channel is then closed: the
+// set has changed without the grantor's knowledge, so a new epoch must begin before this node counts as a holder again.
 func (c *Core) lapseDue(u *uplink) bool {
 	if c.now < u.lapseAt {
 		if u.lapseAt != never {
@@ -132,7 +131,7 @@ func (c *Core) lapseDue(u *uplink) bool {
 			any = true
 			continue
 		}
-		l.until = 0 // of nothing
+		l.until = 0 // the lease covered no tasks
 		if l != u.lanes[0] {
 			u.laneList = slices.DeleteFunc(u.laneList, func(o *lane) bool { return o == l })
 			maps.DeleteFunc(u.lanes, func(_ uint32, o *lane) bool { return o == l })
@@ -144,13 +143,13 @@ func (c *Core) lapseDue(u *uplink) bool {
 	return any
 }
 
-// lapses has the leases checked at a time, or before.
+// lapses schedules a check of the leases no later than at.
 func (u *uplink) lapses(at time.Duration) {
 	u.lapseAt = min(u.lapseAt, at)
 	u.alarm(u.lapseAt)
 }
 
-// hangs reports whether anything that we hold hangs on a lease.
+// hangs reports whether any held slot depends on the lease l.
 func (u *uplink) hangs(l *lane) bool {
 	for _, h := range u.order {
 		for k := range h.slots {
@@ -175,7 +174,8 @@ func (c *Core) lapse(u *uplink, l *lane) {
 			if q.lane == l && q.state == ClaimRunning && h.terms.fences() && (c.draining || !u.sleeps(h)) {
 				c.halt(h.piece(&q))
 			}
-			if q.lane == l && q.state == ClaimSub { // nor does it start there, should we get another lease
+			// Recall the piece, so that it does not start at the peer if this node gets a new lease.
+			if q.lane == l && q.state == ClaimSub {
 				c.recallBelow(h.piece(&q), &q)
 			}
 			keep = append(keep, q)
@@ -188,6 +188,6 @@ func (c *Core) lapse(u *uplink, l *lane) {
 	u.tidy()
 }
 
-// laneLeft returns how long what we lend on may run at a peer: our own deadline bounds it. It counts from the heartbeat that was
-// acknowledged last, as the peer will, also in a grant, which may come seconds later.
+// laneLeft returns how long a peer may run tasks sub-granted under l, which is limited by this node's own deadline.
+// Like the peer, it counts from the last acknowledged heartbeat, even for a Grant that is sent seconds later.
 func (d *downlink) laneLeft(l *lane) time.Duration { return min(HolderTTL, l.until-d.acked) }

@@ -7,56 +7,62 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// A machine is what this process has for tasks, and who may use it: what runs, what is free, which tenant is next, what is kept for it and
-// what is taken back for it. It knows nothing of jobs, leases or peers: what waits is behind a claimant, and what comes from elsewhere behind a board.
+// A machine is the local scheduler. It tracks this node's resources and runs, decides which tenant is next, and
+// reserves or reclaims resources for it. It knows nothing about jobs, leases or peers: it sees waiting work through
+// claimant, and the rest of the Core through board.
 type machine struct {
 	*moment
 	board board // the rest of Core
 
-	runs  map[Piece]*running // what was handed to the engine and has not ended
-	shuts []Piece            // runs that end before the engine had them
+	runs  map[Piece]*running // pieces that have started and not ended
+	shuts []Piece            // runs that ended before they reached the engine
 	times map[task.Kind]*KindTimes
 
-	functions []uint32 // FunctionHash of those that this process knows; empty: any
+	functions []uint32 // FunctionHash of each registered function; empty means any
 	draining  bool
-	backlog   bool // no work of others is taken
-	cordoned  bool // nothing starts
+	backlog   bool // accept no work from peers
+	cordoned  bool // start no tasks
 
-	stock         []resource // what runs may hold, and what they do
+	stock         []resource // capacity and usage of each resource
 	cores         int
-	freed         bool          // a run has returned a named resource since the last offer
-	curtailAt     time.Duration // when a run of several may take too long; never
-	slack         task.Amount   // of the cores that they hold, not in use
-	functionCores task.Amount   // of busy: held by functions
+	freed         bool          // a run has released a named resource since the last call of returned
+	curtailAt     time.Duration // when to check for overdue batches, or never
+	slack         task.Amount   // cores that functions hold but leave idle
+	functionCores task.Amount   // cores that functions hold
 
 	tenants  tenants
-	paying   *tenant // the tenant of the task that dispatch starts
+	paying   *tenant // the tenant to charge for the task that is being started
 	entitled entitled
 	yielding yielding
-	coming   []*tenant // of jobs that start later and keep room (ahead.go), the next one first
-	begun    []*tenant // of those for which room was kept until now
+	coming   []*tenant // tenants of jobs with a scheduled start (ahead.go), earliest first
+	begun    []*tenant // tenants that have reached their scheduled start
 }
 
-// A claimant is what a tenant stands for: a job of ours, or what is held of one.
+// A claimant is the waiting work behind a tenant: a local job, or the held tasks of another home node's job.
 type claimant interface {
-	pending() bool  // something of it waits here
-	ready() bool    // something of it could start if it had room
-	most() uint64   // so many of its tasks may run here at once, whatever room there is; 0 if it is not of this home
-	start() bool    // starts its next task, if there is room
-	blocked() bool  // it did not start, and waits for room
-	asked() int     // suspects that wait for their home's answer
-	answered() bool // one of them has it
+	pending() bool  // reports whether it has waiting tasks
+	ready() bool    // reports whether a task could start if there were room
+	most() uint64   // returns how many tasks may run locally at once, ignoring room; 0 unless the job is local
+	start() bool    // starts the next task if there is room
+	blocked() bool  // reports, after start has failed, whether it is waiting for room
+	asked() int     // returns the number of suspects for which StartAsk was sent
+	answered() bool // reports whether one of these suspects may start
+	reserved()      // notifies it that it is about to get a reservation
 }
 
-// A board is what else the machine has to know of work.
+// A board gives the machine access to the waiting work in the rest of the Core.
 type board interface {
-	claims() []*tenant    // those that have something waiting here: own jobs first, then what is held
-	startChild() bool     // starts an own task that runs may wait for
-	startHeldChild() bool // or one that is held for a peer
-	startOver()           // starts own tasks that may use more cores than there are
+	allWaiting() []*tenant // returns the tenants that wait for room, least served first
+	startChild() bool      // starts a child task of a local job
+	startHeldChild() bool  // starts a child task held for a peer
+	startOwedCall() bool   // starts a held call that has waited for its share of the cores
+	startOver()            // starts local tasks that may exceed the number of cores
+
+	visitClaims(visit func(*tenant) (tried bool)) // visits allWaiting, skipping visits that would do nothing
+	engineDivides(JobID, *Terms) bool             // reports whether calls share workers with another job's children
 }
 
-// occupy is the machine's part of a start: the run holds its room from here on.
+// occupy records a new run and allocates its resources. It reports whether the run must wait for its gang.
 func (c *machine) occupy(e Run, came time.Duration) (gated bool) {
 	n := c.coresOf(&e.Terms)
 	r := &running{cores: n, function: e.Terms.Kind == task.KindFunc, yield: e.Terms.Yield, class: classOf(&e.Terms.Needs), safe: e.Safe, since: c.now, lasts: c.lasts(&e.Terms) * time.Duration(e.Piece.Len()), times: c.timesOf(e.Terms.Kind)}
@@ -75,7 +81,7 @@ func (c *machine) occupy(e Run, came time.Duration) (gated bool) {
 	}
 	c.watchRun(e.Piece, r)
 	if r.gang = e.Terms.Gang > 0; r.gang {
-		gate := e // a copy: else each start would put its Run on the heap
+		gate := e // copy, so that e does not escape to the heap on every start
 		r.gate = &gate
 	}
 	return r.gang
@@ -88,19 +94,19 @@ func newMachine(m *moment, b board) machine {
 	return c
 }
 
-// runOf returns a run, for what its end says of it; nil: there is none.
+// runOf returns the run of a piece, or nil.
 func (c *machine) runOf(p Piece) *running { return c.runs[p] }
 
-// has reports whether a piece runs here.
+// has reports whether a piece is running on this machine.
 func (c *machine) has(p Piece) bool { return c.runs[p] != nil }
 
-// halted reports whether a run is to end.
+// halted reports whether a run has been told to stop.
 func (c *machine) halted(p Piece) bool { r := c.runs[p]; return r != nil && r.halted }
 
-// startedAt returns when a run has started.
+// startedAt returns when a run started.
 func (c *machine) startedAt(p Piece) time.Duration { return c.runs[p].since }
 
-// cutRun has a run go on as a part of what it was.
+// cutRun shrinks the run of p to part, and returns when the run started.
 func (c *machine) cutRun(p, part Piece) (since time.Duration) {
 	r := c.runs[p]
 	delete(c.runs, p)
@@ -108,10 +114,11 @@ func (c *machine) cutRun(p, part Piece) (since time.Duration) {
 	return r.since
 }
 
-// takenFor returns why a run was ended so that its task starts anew; empty: it was not.
+// takenFor returns the reason why the run was stopped in order to requeue its task, or "" if it was not.
 func (r *running) takenFor() string { return r.why }
 
-// gated lists the jobs with members of gangs that have room here and wait for others, perhaps for long.
+// gated returns the jobs of the gang members that hold resources on this machine while they wait, perhaps for a long
+// time, for the rest of their gang.
 func (c *machine) gated() (jobs []JobID) {
 	for p, r := range c.runs {
 		if r.gate != nil {
@@ -121,7 +128,7 @@ func (c *machine) gated() (jobs []JobID) {
 	return jobs
 }
 
-// nextShut takes the next run that ends before the engine had it.
+// nextShut removes and returns the next run that ended before it reached the engine.
 func (c *machine) nextShut() (p Piece, ok bool) {
 	if len(c.shuts) == 0 {
 		return p, false
@@ -130,14 +137,14 @@ func (c *machine) nextShut() (p Piece, ok bool) {
 	return p, true
 }
 
-// lendPiece has the cores of a run count as free, or takes them back.
+// lendPiece makes the cores of a run count as free if on is set, and as used otherwise.
 func (c *machine) lendPiece(p Piece, on bool) {
 	if r := c.runs[p]; r != nil {
 		c.lendRun(r, on)
 	}
 }
 
-// startBeyond starts tasks of a tenant that may use so many cores, though there are fewer.
+// startBeyond starts tasks of a tenant until over cores are in use, even if the machine has fewer.
 func (c *machine) startBeyond(x *tenant, over task.Amount) {
 	c.entitled.over = over
 	for started := true; started; {
@@ -146,17 +153,17 @@ func (c *machine) startBeyond(x *tenant, over task.Amount) {
 	c.entitled.over = 0
 }
 
-// unused returns how much of the cores no run uses, and unheld how much none holds.
+// unused returns the cores that no run is using. unheld returns the cores that no run holds, which excludes slack.
 func (c *machine) unused() task.Amount { return c.stock[ofCores].has - c.inUse() }
 func (c *machine) unheld() task.Amount { return c.stock[ofCores].has - c.busy() }
 
-// heldSince returns since when all cores have been in use.
+// heldSince returns when a task last started on a free core.
 func (c *machine) heldSince() time.Duration { return c.entitled.since }
 
-// keepsCores reports whether cores are kept for a tenant.
+// keepsCores reports whether cores are reserved for a tenant.
 func (c *machine) keepsCores(x *tenant) bool { return c.stock[ofCores].kept == x }
 
-// calmDue has a step when memory counts as enough again.
+// calmDue sets an alarm for the end of the current memory shortage.
 func (c *machine) calmDue() {
 	if c.scarce() {
 		c.alarm(c.yielding.calmAt)
@@ -166,7 +173,7 @@ func (c *machine) calmDue() {
 func (x *tenant) want()               { x.leaf.SetWant(true) }
 func (x *tenant) capped() *fair.Group { return x.leaf.Capped() }
 
-// returned reports whether a run has returned a named resource since it was asked last.
+// returned reports whether a run has released a named resource since the previous call.
 func (c *machine) returned() (yes bool) {
 	yes, c.freed = c.freed, false
 	return yes

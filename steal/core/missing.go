@@ -52,6 +52,8 @@ type tried struct {
 	why   string   // the last node's reason
 	again int      // how often it came back to one of them, by way of a middle that does not have this list
 	end   Commit   // its last failure
+
+	discarded bool // it has had an outcome, which its owner has discarded (rerun.go)
 }
 
 const (
@@ -63,8 +65,6 @@ const (
 	manyTried  = 64
 	busyEvery  = time.Second // tasks that wait for devices of other nodes are checked so often
 	triedEvery = 100 * time.Millisecond
-	// stayFirst is how long the rest of a job stays after a task that needed its home; after each further one twice as long, up to stayLongest.
-	stayFirst, stayLongest = time.Second, time.Minute
 )
 
 // unstarted reports whether none of the tasks could start.
@@ -75,8 +75,8 @@ func (o *Outcome) unstarted() bool {
 // ranAt records that tasks of a job have run on a node.
 func (j *job) ranAt(o *Outcome) {
 	m, at := &j.missing, j.placeOf(o)
-	if at != j.cfg.ID {
-		m.needHome, m.stayUntil = 0, 0
+	if at != j.cfg.ID && !(j.terms.Carries && j.terms.Receipts) { // otherwise the outcome may still be discarded: see ownerHas
+		m.spreadAgain()
 	}
 	if m.able[at] {
 		return
@@ -155,9 +155,7 @@ func (c *Core) elsewhere(j *job, o *Outcome, x *Exception) bool {
 	c.dropTry(t)
 	t.why, t.end = x.Reason, o.failure(j.id, x)
 	if t.needsHome() && at != c.cfg.ID && c.startsHere(&j.terms) {
-		m.stayUntil = c.now + min(stayFirst<<min(m.needHome, 10), stayLongest)
-		m.needHome++
-		c.serveAgain(m.stayUntil)
+		c.serveAgain(j.stayHome(o.Ran))
 	}
 	if t.again > maxAgain || !c.startsSomewhere(j, t) {
 		delete(m.tried, x.Index)
@@ -287,7 +285,7 @@ func (c *Core) otherNode(j *job, not []PeerID, lacksDir func(*downlink, JobID, *
 		return j.missing.able[p]
 	}
 	for k := range c.near.members {
-		if m := &c.near.members[k]; m.mayRun(t) && may(m.Peer) {
+		if m := &c.near.members[k]; j.mayRunAt(m, t) && may(m.Peer) {
 			return true, 0
 		}
 	}
@@ -302,6 +300,18 @@ func (c *Core) otherNode(j *job, not []PeerID, lacksDir func(*downlink, JobID, *
 	return busy, c.now + busyEvery
 }
 
+// mayRunAt reports whether a member may run tasks of a job, which is nil if its home is another node. A member with
+// fewer cores than a task asks for is not sought out, but it runs such a task if it gets one. Once it has done so, it
+// counts like any other member that has the program.
+func (j *job) mayRunAt(m *Member, t *Terms) bool {
+	if j != nil && len(j.missing.lacks) > 0 && j.missing.able[m.Peer] {
+		anySize := *m
+		anySize.Cores = 0
+		return anySize.mayRun(t)
+	}
+	return m.mayRun(t)
+}
+
 // busy reports whether only other tasks keep a peer from running one: they hold the devices that it has.
 func (d *downlink) busy(t *Terms) bool {
 	if !d.open || d.cut || d.last.N == 0 {
@@ -312,27 +322,13 @@ func (d *downlink) busy(t *Terms) bool {
 	return has && d.last.unable(d.peer, t) == notEnough(short)+" free"
 }
 
-// silentTimes is how often a peer is asked for a directory before its silence counts as an answer.
-const silentTimes = 3
-
-// lacksDir reports whether a peer has answered that it does not have a job's directory, and asks for it if there is a channel.
-func (d *downlink) lacksDir(id JobID, t *Terms) bool {
-	if d.open && !d.cut && d.dirOf(id, t) == reasonProving {
-		return false
+// reopen marks a job as unfinished again. Its list of nodes to avoid was not kept up to date while it was done, and could
+// otherwise bar its new tasks from every node for ever.
+func (j *job) reopen() {
+	if j.done && len(j.missing.lacks) > 0 {
+		j.lookElsewhere()
 	}
-	return d.saidNoDir(id, t)
-}
-
-// proves reports whether a peer has yet to answer whether it has a job's directory.
-func (d *downlink) proves(id JobID) bool {
-	return slices.ContainsFunc(d.proofs, func(p dirProof) bool { return p.job == id && p.state == proofAsked })
-}
-
-// saidNoDir reports whether a peer has answered that it does not have the directory.
-func (d *downlink) saidNoDir(id JobID, t *Terms) bool {
-	return !d.proves(id) && slices.ContainsFunc(d.proofs, func(p dirProof) bool {
-		return p.state == proofRefused && (p.reason != reasonSilent || p.times >= silentTimes) && (p.job == id || p.job.Home == id.Home && p.dir.Path == t.Where.Dir.Path)
-	})
+	j.done = false
 }
 
 // reconsider checks again what waits for another node, when something has changed.

@@ -306,7 +306,7 @@ func TestNothingStartsOnACordonedNode(t *testing.T) {
 		t.Fatalf("another node runs %v", w.runs["a"])
 	}
 	job := w.runs["a"][0].Piece.Job
-	if s := w.nodes["home"].ExplainTask(job, 2); !slices.Contains(s.Waits, "not here: "+reasonCordoned) {
+	if s := w.nodes["home"].ExplainTask(job, 2); !slices.Contains(s.Waits, "this node cannot run it: "+reasonCordoned) {
 		t.Errorf("it is explained by %q", s.Waits)
 	}
 	w.step("a", Cordon{On: true})

@@ -6,19 +6,21 @@ import (
 	"time"
 )
 
-// A moment is what all parts of a Core share within a step: the time, the settings, the effects so far, and what is to be looked at again.
+// A moment is the state that all parts of a Core share: the configuration, the time and effects of the current step,
+// and the checks that are pending.
 type moment struct {
 	cfg   Config
 	now   time.Duration
-	due   time.Duration // when Step wants to be called with Tick; never if negative
+	due   time.Duration // deadline for the next Tick, or never
 	rng   *rand.Rand
 	out   []Effect
 	stats Stats
-	est   estimates // how long tasks take
+	est   estimates // run time estimates
+	lag   lagMeter
 
-	offers        again // that wait here: see serve
-	waitElsewhere again // tasks that wait for another node: see reconsider
-	settled       bool  // no tenant waited for its share at the last look, and nothing has come, started or ended since: see startEntitled
+	offers        again // when to answer the pending offers; see serve
+	waitElsewhere again // when to recheck tasks that wait for another node; see reconsider
+	settled       bool  // startEntitled found no waiting tenant, and no task has arrived, started or ended since
 }
 
 func newMoment(cfg Config, now time.Duration) *moment {
@@ -28,22 +30,24 @@ func newMoment(cfg Config, now time.Duration) *moment {
 	return m
 }
 
-// again says whether something that waits is looked at again: a look costs time, and without a change it finds nothing.
+// An again schedules a recheck of something that is waiting. Checks cost time and find nothing unless the state has
+// changed, so they run only on request.
 type again struct {
-	soon bool          // in this step
-	at   time.Duration // or then; never
+	soon bool          // check in this step
+	at   time.Duration // time of the next check, or never
 }
 
-// serveSoon has the offers that wait here answered in this step: there may be something for them now.
+// serveSoon schedules the pending offers to be answered in this step, because there may be work for them now.
 func (c *moment) serveSoon() { c.offers.soon = true }
 
-// serveAgain does so at a time: the obstacle between a peer and some task is gone then.
+// serveAgain schedules the pending offers to be answered at the given time, when some obstacle to a grant expires.
 func (c *moment) serveAgain(at time.Duration) { c.again(&c.offers, at) }
 
-// lookElsewhere has the tasks that wait for another node checked in this step: there may be one now, or none any more.
+// lookElsewhere schedules a check, in this step, of the tasks that wait for another node. It is called when a suitable
+// node may have appeared or disappeared.
 func (c *moment) lookElsewhere() { c.waitElsewhere.soon = true }
 
-// lookElsewhereAt does so at a time.
+// lookElsewhereAt is like lookElsewhere, but schedules the check for the given time.
 func (c *moment) lookElsewhereAt(at time.Duration) { c.again(&c.waitElsewhere, at) }
 
 func (c *moment) again(a *again, at time.Duration) {
@@ -51,21 +55,22 @@ func (c *moment) again(a *again, at time.Duration) {
 	c.alarm(at)
 }
 
-// stir has this machine look again for tenants that wait for their share: something has come, may start now, or has ended.
+// stir makes the machine check again for tenants that wait for their share. It is called when a task arrives, becomes
+// able to start, or ends.
 func (c *moment) stir() { c.settled = false }
 
-// looks reports whether something is to be looked at in this step, and forgets that.
+// looks reports whether the check a is due in this step, and clears the request if so.
 func (c *moment) looks(a *again) bool {
 	now := a.soon
 	a.soon = false
 	return c.comes(&a.at) || now
 }
 
-// alarm asks for a Tick at t or before; at once if t has passed. A time in the
-// past would make the next step look late.
+// alarm requests a Tick no later than t. A time in the past counts as now, because it would otherwise make the next
+// step look late.
 func (c *moment) alarm(t time.Duration) { c.due = min(c.due, max(t, c.now)) }
 
-// comes tells whether a moment has come that something waits for, and forgets it then; else it is an alarm.
+// comes reports whether the time *at has arrived, and if so resets it to never. Otherwise it sets an alarm for *at.
 func (c *moment) comes(at *time.Duration) bool {
 	if c.now < *at {
 		c.alarm(*at)
@@ -77,12 +82,12 @@ func (c *moment) comes(at *time.Duration) bool {
 
 func (c *moment) emit(e Effect) { c.out = append(c.out, e) }
 
-// jitter is d, more or less by up to a quarter.
+// jitter returns d changed at random by up to 25% in either direction.
 func (c *moment) jitter(d time.Duration) time.Duration {
 	return d*3/4 + time.Duration(c.rng.Int64N(int64(d/2)+1))
 }
 
-// note logs an event that concerns the node and no single job.
+// note logs an event that concerns the node rather than a single job.
 func (c *moment) note(format string, args ...any) {
 	if c.cfg.Log != nil {
 		c.cfg.Log(c.now, fmt.Sprintf(format, args...))

@@ -28,6 +28,7 @@ func (c *Core) ranByOwner(ev Finished) {
 	}
 	if ev.State != task.Cancelled {
 		c.est.learn(j.terms.Name, ev.Ran, ev.Piece.Len())
+		j.recordUsage(ev.Ran, ev.Piece.Len())
 		j.ranAt(&Outcome{Piece: ev.Piece, Host: c.cfg.ID})
 	}
 	c.endHolds(j, c.local, ev.Piece, true)
@@ -38,7 +39,7 @@ func (c *Core) ranByOwner(ev Finished) {
 		j.tookBack(ev.Piece, c.cfg.ID, ev.Ran, r.takenFor())
 	case ev.Again:
 		j.charge(ev.Piece.Lo, func(n *Note) bool { return n.fail(math.MaxUint8) })
-		j.tell(entry{Kind: storyFailed, Span: ev.Piece.Span, Attempt: ev.Piece.Attempt, Peer: c.cfg.ID, Why: "is tried again: " + end.ended()})
+		j.tell(entry{Kind: storyFailed, Span: ev.Piece.Span, Attempt: ev.Piece.Attempt, Peer: c.cfg.ID, Why: "it will be retried: " + end.ended()})
 	default:
 		c.commit(j, end)
 	}
@@ -72,7 +73,7 @@ func (c *machine) lendRun(r *running, on bool) {
 // startOver starts tasks of jobs that may use more cores than there are: the user of -j asks for as many commands at a
 // time, because they mostly wait.
 func (c *Core) startOver() {
-	for j := range c.queuedJobs() {
+	for j := range c.distinctJobs() {
 		if !j.terms.Over || j.tenant == nil {
 			continue
 		}
@@ -125,6 +126,9 @@ func (c *Core) acknowledge(d *downlink, p Piece) {
 // ownerHas records that the owner of a job has the outcomes of a span.
 func (c *Core) ownerHas(ev Kept) {
 	if j := c.jobs[ev.Job]; j != nil {
+		if j.terms.Carries && len(j.unkept.In(ev.Span)) > 0 {
+			j.missing.spreadAgain()
+		}
 		j.unkept.Clear(ev.Span)
 		c.payReceipts(j)
 		if j.terms.Carries {

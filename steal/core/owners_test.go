@@ -34,6 +34,7 @@ const (
 func TestPartsStayApart(t *testing.T) {
 	p := readPackage(t)
 	t.Run("owners", func(t *testing.T) { stateHasOwners(t, p) })
+	t.Run("walks", func(t *testing.T) { fewFunctionsVisitAllJobs(t, p) })
 	t.Run("sizes", func(t *testing.T) { partsStaySmall(t, p) })
 }
 
@@ -52,6 +53,20 @@ func stateHasOwners(t *testing.T, p readPkg) {
 		for _, o := range uses {
 			if by := ownedBy[o]; by != nil && !slices.Contains(by, receiver(fn)) {
 				t.Errorf("%s touches %s, which belongs to %s: call a method of it", fn.FullName(), o.Name(), by[0])
+			}
+		}
+	}
+}
+
+// visitAllJobs lists the functions that may use the lists of all jobs, or of all waiting jobs. They loop over
+// them only for a rare event, on a timer or for a rare kind of job. Other functions use distinctJobs or a jobSet.
+const visitAllJobs = "enlist delist mustHold allWaiting cordon endGrace greeted hedgeDue pool receiptsDue reconsider tickWithBeats"
+
+func fewFunctionsVisitAllJobs(t *testing.T, p readPkg) {
+	for fn, uses := range p.uses {
+		for _, o := range uses {
+			if o != nil && (o.Name() == "jobOrder" || o.Name() == "queuedJobs") && !slices.Contains(strings.Fields(visitAllJobs), fn.Name()) {
+				t.Errorf("%s uses %s, which may hold thousands of jobs: see joblists.go", fn.FullName(), o.Name())
 			}
 		}
 	}

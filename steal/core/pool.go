@@ -6,17 +6,19 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// This file counts resources that belong to the whole cluster, such as licences (cluster:licence in Config.Has). The node that has them is the home of
-// all jobs that need some: it lends a task only while enough is left, and the lease of the task is that of the licence. What may still run counts: a holder that is
-// cut off has ended its command before the lease is over here. So there are never more in use than there are, whatever is cut.
+// This file counts cluster-wide resources such as licences (cluster:licence in Config.Has). The node that has the
+// resource is the home node of all jobs that need it. It grants a task only while enough is left, and the task's lease
+// doubles as the lease on the licence. Every task that may still be running is counted, and a holder that is cut off
+// stops its command before the lease expires on the home node. Usage therefore never exceeds the supply, even during a
+// network partition.
 //
-// A new process does not know what was lent before it, so it lends nothing for the length of a lease. Callers see to it that such jobs are
-// commands that end with their lease (node/jobs.go).
+// A restarted node does not know its predecessor's grants, so it grants nothing for one lease period. Callers must
+// ensure that such jobs are commands that stop when their lease expires (node/jobs.go).
 //
-// Rejected: homes that lease licences from the node that has them, for jobs of their own. A licence would hang on two leases, of which the outer one has
-// to outlast the inner one, and idle ones would have to be called back.
+// Letting other home nodes lease licences for their own jobs was rejected. A licence would depend on two nested leases,
+// of which the outer must outlast the inner, and idle licences would have to be recalled.
 
-// poolSpare returns how many more tasks of a job may run by what it needs of the whole cluster's resources.
+// poolSpare returns how many more tasks with these terms the cluster-wide resources allow.
 func (c *home) poolSpare(t *Terms) uint64 {
 	n := uint64(1<<64 - 1)
 	for _, need := range t.Needs.Named {
@@ -33,10 +35,10 @@ func (c *home) poolSpare(t *Terms) uint64 {
 	return n
 }
 
-// countedSpare returns how many more tasks of a job of this home may run by what it counts for the whole cluster.
+// countedSpare returns how many more tasks of a local job the cluster-wide resources and ceilings allow.
 func (c *home) countedSpare(j *job) uint64 { return min(c.poolSpare(&j.terms), c.ceilingSpare(j)) }
 
-// pool returns how much there is of a resource of the whole cluster, and how much tasks may be using, wherever they are.
+// pool returns the supply of a cluster-wide resource, and how much of it tasks on any node may be using.
 func (c *home) pool(name string) (has, used task.Amount) {
 	for _, s := range c.cfg.Has {
 		if s.Name == name {
@@ -51,13 +53,13 @@ func (c *home) pool(name string) (has, used task.Amount) {
 	return has, used
 }
 
-// waitsForPool returns what a job waits for of the whole cluster's resources; empty: nothing.
+// waitsForPool describes the cluster-wide resource that a job is waiting for, or returns "" if there is none.
 func (c *home) waitsForPool(t *Terms) string {
 	if c.poolSpare(t) > 0 {
 		return ""
 	}
 	if c.now < c.began+LeaseTTL {
-		return fmt.Sprintf("this node has just started, and what it lent before may be in use for %v", LeaseTTL)
+		return fmt.Sprintf("this node has just started, and resources that it assigned earlier may stay in use for %v", LeaseTTL)
 	}
 	for _, need := range t.Needs.ClusterWide() {
 		if has, used := c.pool(need.Name); has-used < need.Amount {

@@ -6,35 +6,43 @@ import (
 	"time"
 )
 
-// This file decides between nodes that may all run a task. A job may prefer those with some labels (Terms.Prefer), and may want its tasks spread
-// over the values of one (Terms.Spread), or near data that a node has (Terms.Near). For preferFor after a task has come, the home treats these wishes as requirements: only the
-// best nodes get it, and they are invited. Then any node may have it that the job allows. (Delay scheduling: Zaharia et al., EuroSys 2010.)
+// This file implements placement preferences among the nodes that may run a task. A job may prefer nodes with certain
+// labels (Terms.Prefer), spread its tasks over the values of a label (Terms.Spread), or prefer the node that has its
+// data (Terms.Near). For preferFor after a task arrives, the home node treats these preferences as requirements: it
+// invites the preferred nodes and grants the task only to them. After that, any node that the job allows may take the
+// task. (Delay scheduling: Zaharia et al., EuroSys 2010.)
 //
-// A task is spread to the value that has got the fewest tasks of the job so far, ended ones included. Wishes that no known
-// member could fulfil delay nothing. Holders do not learn of any: what they lend on goes to whatever peer is free.
+// Spreading picks the label value that has received the fewest of the job's tasks so far, including finished tasks. A
+// preference that no known member can satisfy causes no delay. Holders do not learn the preferences, so they sub-grant
+// to any free peer.
 //
-// Rejected: to score nodes. The home does not choose a node, it answers those that ask.
+// Scoring nodes was rejected, because the home node does not choose a node; it only answers the nodes that ask.
 
-// preferFor is how long a task waits for the nodes that its job prefers: long enough for an idle one to be invited, dialled and asked for its directory.
+// preferFor is how long a task waits for a preferred node. It is long enough to invite an idle node, let it connect,
+// and check its directory.
 const preferFor = time.Second
 
-// wishes are the terms of a job with its preferences as requirements.
+// wishes caches a job's terms with its preferences turned into requirements.
 type wishes struct {
 	terms Terms
-	known bool // a member could fulfil them
+	known bool // some known node can satisfy them
 	batch uint64
-	at    time.Duration // when they were made
+	at    time.Duration // when they were computed
 
-	attempts uint32            // that had been issued then
-	ended    map[string]uint64 // tasks that have ended, by value of Terms.Spread
+	attempts uint32            // job.attempts at that time
+	ended    map[string]uint64 // finished tasks, by value of the Terms.Spread label
 }
 
-// wishesLast bounds how old wishes get while members change.
+// wishesLast is how long wishes stay cached, since the members may change.
 const wishesLast = 100 * time.Millisecond
 
-// narrowed returns the terms on which the next task of a job may leave its queue now.
+// hasWishes reports whether the job has placement preferences.
+func (t *Terms) hasWishes() bool { return len(t.Prefer) > 0 || t.Spread != "" || t.Near != "" }
+
+// narrowed returns the terms that currently apply to the job's next queued task. They include the job's preferences as
+// requirements until the task has waited for preferFor.
 func (c *Core) narrowed(j *job) *Terms {
-	if t := &j.terms; len(t.Prefer) == 0 && t.Spread == "" && t.Near == "" {
+	if t := &j.terms; !t.hasWishes() {
 		return t
 	}
 	for r := range j.queue.Runs() {
@@ -54,7 +62,7 @@ func (c *Core) narrowed(j *job) *Terms {
 	return &j.terms
 }
 
-// wish computes the wishes of a job anew.
+// wish recomputes j.wishes.
 func (c *Core) wish(j *job) {
 	w := &j.wishes
 	w.at, w.attempts, w.batch, w.terms = max(c.now, 1), j.attempts, 1<<64-1, j.terms
@@ -102,7 +110,7 @@ func (c *Core) wish(j *job) {
 	w.terms.Where.wishes = append(w.terms.Where.wishes, j.terms.Spread+"="+least)
 }
 
-// ableFor returns the labels of the nodes, as far as is known, that could run a task, this one included.
+// ableFor returns the labels of each node that is believed able to run a task, including this node.
 func (c *Core) ableFor(t *Terms) (all [][]string) {
 	if c.cores > 0 && c.barred(t) == "" {
 		all = append(all, c.cfg.Labels)
@@ -134,7 +142,7 @@ func labelled(labels []string, key string) (value string, ok bool) {
 	return "", false
 }
 
-// endedAt counts tasks that have their outcome by where they ran.
+// endedAt counts n finished tasks under the host's value of the Terms.Spread label.
 func (c *Core) endedAt(j *job, host PeerID, n uint64) {
 	if j.terms.Spread == "" {
 		return
@@ -147,7 +155,8 @@ func (c *Core) endedAt(j *job, host PeerID, n uint64) {
 	}
 }
 
-// forHolders returns the terms of a job as its holders get them: without what only the home decides.
+// forHolders returns a copy of the terms without the preferences, rate limit and retry delays, which only the home node
+// uses.
 func (t *Terms) forHolders() Terms {
 	less := *t
 	less.Prefer, less.Near, less.Spread, less.Every, less.Rest, less.LongestRest = nil, "", "", 0, 0, 0

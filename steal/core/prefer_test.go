@@ -96,7 +96,7 @@ func TestANodeKeepsOutJobsThatDoNotRequireItsLabel(t *testing.T) {
 			if got := w.ran(); got != test.want {
 				t.Errorf("%v, want %v", got, test.want)
 			}
-			if why := strings.Join(w.nodes["home"].Explain(w.nodes["home"].jobOrder[0].id, 5), "\n"); test.require == nil && !strings.Contains(why, "kept for jobs that require gpu=yes") {
+			if why := strings.Join(w.nodes["home"].Explain(w.nodes["home"].jobOrder[0].id, 5), "\n"); test.require == nil && !strings.Contains(why, "the node is reserved for jobs that require gpu=yes") {
 				t.Errorf("the reason is missing:\n%s", why)
 			}
 		})

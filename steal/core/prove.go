@@ -8,19 +8,19 @@ import (
 	"time"
 )
 
-// This file checks directories. A job that runs in its home's working directory
-// goes only to peers that have the same one. Before the first grant over a channel the grantor
-// asks the peer to prove that it has read a file there. The file's content is a secret that the job's terms carry.
+// This file verifies shared directories. A job that runs in its home node's working directory is granted only to peers
+// that see the same directory. Before the first grant over a channel, the grantor challenges the peer to prove that it
+// can read a file in that directory. The file contains a secret, which the job's terms also carry.
 
-// A dirProof is a peer's answer about a job's directory in this epoch.
+// A dirProof is the state of a challenge to a peer about a job's directory. It is valid for one epoch.
 type dirProof struct {
 	job    JobID
 	dir    *Dir
 	state  proofState
-	until  time.Duration // of what is asked, or of a refusal
-	used   time.Duration // when it was last of use, if it is good
-	times  uint          // refused in a row
-	reason string        // of the refusal
+	until  time.Duration // when the challenge times out, or the refusal expires
+	used   time.Duration // when a good proof was last used
+	times  uint          // consecutive refusals
+	reason string        // reason for the refusal
 }
 
 type proofState uint8
@@ -32,16 +32,16 @@ const (
 )
 
 const (
-	maxProofs      = 64              // jobs per peer; others wait until one of them is of no use any more
-	maxProving     = 16              // challenges of one peer that are being answered; more are refused
-	proofPatience  = 5 * time.Second // for an answer
-	proofAgain     = time.Second     // after a refusal, doubled each time
-	maxProofAgain  = 6               // doublings
+	maxProofs      = 64              // jobs per peer; further jobs wait until a proof becomes idle
+	maxProving     = 16              // outstanding challenges per peer; further challenges are refused
+	proofPatience  = 5 * time.Second // timeout for an answer
+	proofAgain     = time.Second     // delay after a refusal, doubled each time
+	maxProofAgain  = 6               // limit on these doublings
 	maxProofReason = 200             // bytes of a peer's reason that are kept
 )
 
-// dirOf returns why a peer is not given a job's task because of its directory, and
-// asks for the proof when that is worth it.
+// dirOf returns the reason why the job's directory prevents a grant to the peer, or "" if it does not. It sends a
+// challenge if one is due.
 func (d *downlink) dirOf(id JobID, t *Terms) string {
 	dir := t.Where.Dir
 	if dir == nil {
@@ -66,7 +66,7 @@ func (d *downlink) dirOf(id JobID, t *Terms) string {
 		p.refuse(d.moment, reasonSilent)
 		return reasonNoDir + ": " + p.reason
 	case asked >= maxProving:
-		d.serveAgain(d.now + proofAgain) // or as soon as one is answered
+		d.serveAgain(d.now + proofAgain) // or as soon as a challenge is answered
 		return reasonProving
 	}
 	p.state, p.until = proofAsked, d.now+proofPatience
@@ -75,10 +75,11 @@ func (d *downlink) dirOf(id JobID, t *Terms) string {
 	return reasonProving
 }
 
-// proofOf returns the peer's answer about a job's directory, or room for it, and how many answers are outstanding.
-// While another job of the same home and directory is asked for, or was refused a moment ago, its answer counts for this one, too.
-// nil: there is no room now. A proof that is asked for, was refused a moment ago, or is in use keeps its room: otherwise a home with more
-// jobs than that would ask for all of them in turn, for ever.
+// proofOf returns the peer's dirProof for a job, adding one if necessary, and the number of outstanding challenges. A
+// pending or recently refused challenge for another job with the same home node and directory counts for this job too.
+//
+// p is nil if there is no room for another proof. Proofs that are pending, recently refused or in use are never
+// evicted; otherwise a home node with more than maxProofs jobs would cycle through challenges forever.
 func (d *downlink) proofOf(now time.Duration, id JobID, dir *Dir) (p *dirProof, asked int) {
 	mine, alike, idle := -1, -1, -1
 	for k := range d.proofs {
@@ -110,7 +111,7 @@ func (d *downlink) proofOf(now time.Duration, id JobID, dir *Dir) (p *dirProof, 
 	return &d.proofs[len(d.proofs)-1], asked
 }
 
-// idle reports whether a proof may make room for that of another job.
+// idle reports whether the proof may be evicted in favour of another job's proof.
 func (p *dirProof) idle(now time.Duration) bool {
 	if p.state == proofGood {
 		return now >= p.used+proofPatience
@@ -123,10 +124,10 @@ func (p *dirProof) refuse(c *moment, reason string) {
 	p.until = c.now + c.jitter(proofAgain<<min(p.times, maxProofAgain))
 	p.times++
 	c.serveAgain(p.until)
-	c.lookElsewhere() // a task may wait for this peer alone
+	c.lookElsewhere() // a task may be waiting for this peer alone
 }
 
-// takeProof checks a peer's answer to a challenge. Answers that were not asked for are ignored.
+// takeProof verifies a peer's answer to a challenge. Unsolicited answers are ignored.
 func (d *downlink) takeProof(m *Proof) {
 	k := slices.IndexFunc(d.proofs, func(p dirProof) bool { return p.job == m.Job && p.state == proofAsked })
 	if k < 0 {
@@ -139,16 +140,16 @@ func (d *downlink) takeProof(m *Proof) {
 	case m.Refused != "":
 		p.refuse(d.moment, m.Refused)
 	case !hmac.Equal(want[:], m.MAC[:]):
-		p.refuse(d.moment, "the file there is another")
+		p.refuse(d.moment, "the node has a different directory at the same path as the job's directory, so it does not share the job's files")
 	default:
 		p.state, p.times, p.used = proofGood, 0, d.now
 	}
 }
 
-// challenged has the driver read the file that a grantor asks for.
+// challenged asks the driver to read the file that a grantor's challenge names.
 func (u *uplink) challenged(m *Challenge) {
 	if len(u.proving) >= maxProving {
-		u.send(Proof{Job: m.Job, Refused: "too many directories are to be proven at once"})
+		u.send(Proof{Job: m.Job, Refused: "too many directories are being checked at once"})
 		return
 	}
 	if !slices.Contains(u.proving, m.Job) {
@@ -157,7 +158,7 @@ func (u *uplink) challenged(m *Challenge) {
 	}
 }
 
-// proved sends the driver's answer to the grantor, unless the epoch that asked is over.
+// proved sends the driver's answer to the grantor, unless the epoch of the challenge has ended.
 func (c *Core) proved(ev Proved) {
 	u := c.ups[ev.Peer]
 	if u == nil {
@@ -169,17 +170,61 @@ func (c *Core) proved(ev Proved) {
 	}
 }
 
-// ProveDir returns the proof that prover has read a file in a job's directory, where it is to
-// run tasks. content is that of the file, the whole of it; it is the key, so that
-// an observer of the proof learns nothing.
+// ProveDir returns the proof that prover has read the secret file in a job's directory. content is the entire content
+// of the file. It serves as the HMAC key, so the proof reveals nothing about it to an observer.
 func ProveDir(content []byte, job JobID, prover PeerID) (mac [16]byte) {
 	h := hmac.New(sha256.New, content)
 	h.Write([]byte(job.Home))
-	h.Write([]byte{0}) // between names of any length
+	h.Write([]byte{0}) // terminates the variable-length name
 	var seq [8]byte
 	binary.BigEndian.PutUint64(seq[:], job.Seq)
 	h.Write(seq[:])
 	h.Write([]byte(prover))
 	copy(mac[:], h.Sum(nil))
 	return mac
+}
+
+// silentTimes is how many challenges must time out before a peer's silence counts as a refusal.
+const silentTimes = 3
+
+// lacksDir reports whether the peer has answered that it lacks a job's directory. If the channel is open, it also sends
+// a challenge when one is due.
+func (d *downlink) lacksDir(id JobID, t *Terms) bool {
+	proving := d.open && !d.cut && d.dirOf(id, t) == reasonProving
+	for _, p := range d.proofs {
+		if p.state == proofAsked && p.job != id && p.concerns(id, t) && d.now < p.until {
+			d.lookElsewhereAt(p.until) // another job's unanswered challenge then stops counting for this job
+		}
+	}
+	return !proving && d.saidNoDir(id, t)
+}
+
+// concerns reports whether the proof is about this job, or about another job with the same home node and directory.
+func (p *dirProof) concerns(id JobID, t *Terms) bool {
+	return p.job == id || p.job.Home == id.Home && p.dir.Path == t.Where.Dir.Path
+}
+
+// proves reports whether a peer has yet to answer whether it has a job's directory.
+func (d *downlink) proves(id JobID) bool {
+	return slices.ContainsFunc(d.proofs, func(p dirProof) bool { return p.job == id && p.state == proofAsked })
+}
+
+// hasProof reports whether the peer has a dirProof for this particular job.
+func (d *downlink) hasProof(id JobID) bool {
+	return slices.ContainsFunc(d.proofs, func(p dirProof) bool { return p.job == id })
+}
+
+// saidNoDir reports whether the peer has answered that it lacks the directory, and is not being challenged again. As in
+// proofOf, challenges for another job with the same home node and directory count too.
+func (d *downlink) saidNoDir(id JobID, t *Terms) (refused bool) {
+	for _, p := range d.proofs {
+		switch {
+		case !p.concerns(id, t):
+		case p.state == proofAsked && (p.job == id || d.now < p.until):
+			return false
+		case p.state == proofRefused && (p.reason != reasonSilent || p.times >= silentTimes):
+			refused = true
+		}
+	}
+	return refused
 }

@@ -87,10 +87,10 @@ func TestReservedCoresAreNotOffered(t *testing.T) {
 	}
 	w.submit("node", 1, Terms{Name: "late"})
 	late := node.jobOrder[2].id
-	if text := strings.Join(node.Explain(late, 0), "\n"); !strings.Contains(text, "is kept for a task of") || !strings.Contains(text, "3 cores") {
+	if text := strings.Join(node.Explain(late, 0), "\n"); !strings.Contains(text, "reserving freed resources for a task of") || !strings.Contains(text, "3 cores") {
 		t.Errorf("explain does not tell why it waits:\n%s", text)
 	}
-	if text := strings.Join(node.Explain(node.jobOrder[1].id, 0), "\n"); !strings.Contains(text, "cores: 2 of 4 here in use by ") {
+	if text := strings.Join(node.Explain(node.jobOrder[1].id, 0), "\n"); !strings.Contains(text, "cores: 2 of 4 on this node in use by ") {
 		t.Errorf("explain does not tell what it waits for:\n%s", text)
 	}
 }
@@ -176,7 +176,7 @@ func TestMemoryOfRunningTasksIsSummed(t *testing.T) {
 		t.Errorf("much starts after %d others", started)
 	}
 	text := strings.Join(node.Explain(node.jobOrder[0].id, 99), "\n")
-	if !strings.Contains(text, "MiB here in use") && !strings.Contains(text, "is kept for") {
+	if !strings.Contains(text, "MiB on this node in use") && !strings.Contains(text, "is reserving") {
 		t.Errorf("explain does not tell why it waits:\n%s", text)
 	}
 	for k := range node.jobOrder {
@@ -254,6 +254,43 @@ func TestAChildPassesReservations(t *testing.T) {
 		w.step("node", Finished{Piece: r.Piece, State: task.Done, Ran: time.Second})
 	}
 	t.Error("a child waits for memory that its parents hold")
+}
+
+// TestNoCoresAreReservedAfterAChildTookTheMemory checks that a task loses its reserved cores when a child, which may
+// pass reservations, takes the memory or the device that the task also needs. Other tasks then use the cores.
+func TestNoCoresAreReservedAfterAChildTookTheMemory(t *testing.T) {
+	for name, needs := range map[string]task.Resources{
+		"memory": {Memory: 60},
+		"gpu":    {Named: []task.Need{{Name: "gpu", Amount: task.One}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newConcert(t, map[PeerID]int{"far": 0, "node": 3})
+			cfg := w.nodes["node"].cfg
+			cfg.Memory, cfg.Has = 100, []task.Supply{{Name: "gpu", Amount: task.One}}
+			w.nodes["node"] = New(cfg, w.now)
+			w.members()
+			w.pass(3 * time.Second)
+
+			// The node reserves room for a suspect while it waits for the home node's permission, which never arrives.
+			w.lost = func(f flight) bool { _, permits := f.frame.Msg.(StartOK); return permits }
+			w.alter = func(f *flight) {
+				if grant, ok := f.frame.Msg.(Grant); ok && len(grant.Parts) > 0 {
+					grant.Parts[0].Suspect = true
+				}
+			}
+			w.submit("far", 1, Terms{Name: "suspect", Estimate: time.Second, Needs: needs})
+			w.settle()
+			if w.nodes["node"].stock[ofCores].kept == nil {
+				t.Fatalf("no core is reserved for the suspect:\n%s", w)
+			}
+
+			w.submit("node", 1, Terms{Name: "child", Child: true, Needs: needs})
+			w.submit("node", 10, Terms{Name: "plain", Estimate: time.Second})
+			if n := len(w.runs["node"]); n != 3 {
+				t.Errorf("%d tasks run on 3 cores, want the child and two plain tasks", n)
+			}
+		})
+	}
 }
 
 // TestASuspectStartsWhenItsStartIsRecorded: home charges it for the loss of a holder from then on, so it must not wait for a core

@@ -53,6 +53,21 @@ func TestSlackIsNoMoreThanWhatIsBusy(t *testing.T) {
 	}
 }
 
+// TestOnlyFunctionsLeaveSlack checks that the cores of commands stay in use, whatever the driver reports.
+func TestOnlyFunctionsLeaveSlack(t *testing.T) {
+	w := newConcert(t, map[PeerID]int{"home": 3})
+	w.submit("home", 1, Terms{Estimate: time.Second})
+	w.submit("home", 10, Terms{Kind: task.KindProc, Estimate: time.Second})
+	w.step("home", Slack{3})
+	if n := len(w.runs["home"]); n != 4 {
+		t.Fatalf("%d tasks run on 3 cores, want the waiting function and 3 commands", n)
+	}
+	w.step("home", Finished{Piece: w.runs["home"][0].Piece, State: task.Done, Ran: time.Second})
+	if home := w.nodes["home"]; home.busy() != task.Count(3) || home.slack != 0 {
+		t.Errorf("after the function has ended, commands hold %v cores and the slack is %v", home.busy(), home.slack)
+	}
+}
+
 // TestOnlyChildrenStartBeyondTheBound: runs that wait and start others in their place cannot pile up; the children that they wait
 // for start all the same, before other own work.
 func TestOnlyChildrenStartBeyondTheBound(t *testing.T) {

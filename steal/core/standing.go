@@ -11,8 +11,9 @@ import (
 // A standing is an offer of a peer that waits here, or is to be answered now.
 type standing struct {
 	Offer
-	came time.Duration
-	kept bool // it waits until our own offer is answered
+	came    time.Duration
+	kept    bool    // it waits until our own offer is answered
+	service Service // the lowest among the jobs that were not below its limit
 }
 
 type newsKey struct {
@@ -51,12 +52,25 @@ func (c *Core) meet(list []Member) {
 			lines = append(lines, sorted[(me+stride)%n].Peer)
 		}
 	}
-	if slices.Equal(lines, c.thief.lifelines) {
+	c.thief.setLifelines(c, lines)
+}
+
+// meetSettling takes a list of members without choosing new lifelines. It drops those that are gone.
+func (c *Core) meetSettling(list []Member) {
+	c.near.meet(c.cfg.ID, list)
+	c.thief.setLifelines(c, slices.DeleteFunc(slices.Clone(c.thief.lifelines), func(p PeerID) bool {
+		_, member := c.near.find(p)
+		return !member
+	}))
+}
+
+func (t *thief) setLifelines(c *Core, lines []PeerID) {
+	if slices.Equal(lines, t.lifelines) {
 		return
 	}
-	c.thief.withdraw(c)
-	c.thief.lifelines = lines
-	c.thief.nextAsk = c.now
+	t.withdraw(c)
+	t.lifelines = lines
+	t.nextAsk = c.now
 }
 
 // lay leaves an offer at every lifeline.
@@ -126,6 +140,7 @@ func (c *Core) serve() {
 		c.levelSoon()
 	}
 	c.invite()
+	c.inviteToCatchUp()
 }
 
 // place returns the rank of the peer's offer among those that wait here: a peer that holds its cores comes after all that have room.
@@ -155,11 +170,11 @@ func (c *Core) answer(d *downlink) {
 		}
 	case o.Standing || why == reasonProving || why == reasonUnsaid:
 		d.looked = true
-	case c.keepsOffer(d, &o):
+	case o.Below == 0 && c.keepsOffer(d, &o):
 		d.looked, d.offers[0].kept = true, true
 	default:
 		d.offers = slices.Delete(d.offers, 0, 1)
-		d.send(NoWork{Offer: o.N, Reason: why, Ask: c.others(d.peer)})
+		d.send(NoWork{Offer: o.N, Reason: why, Ask: c.others(d.peer), Service: o.service, Weight: c.totalWeight()})
 	}
 }
 

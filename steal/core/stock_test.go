@@ -42,7 +42,7 @@ func TestATaskThatWaitsForADeviceKeepsNoCoreIdle(t *testing.T) {
 		t.Fatalf("%d run with 2 devices", n)
 	}
 	node := w.nodes["node"]
-	if text := strings.Join(node.Explain(node.jobOrder[0].id, 4), "\n"); !strings.Contains(text, "gpu: 2 of 2 here in use by node/1.1") {
+	if text := strings.Join(node.Explain(node.jobOrder[0].id, 4), "\n"); !strings.Contains(text, "gpu: 2 of 2 on this node in use by node/1.1") {
 		t.Errorf("explain does not tell what it waits for:\n%s", text)
 	}
 	first := w.runs["node"][0]

@@ -171,7 +171,7 @@ func TestScaledMinimaAreSaidOnce(t *testing.T) {
 	for _, cores := range []int{2, 4, 8, 4} {
 		b.step("node", Resize{Cores: cores})
 	}
-	if len(said) != 1 || !strings.Contains(said[0], "cores: tenants are guaranteed 6, and there are 4") {
+	if len(said) != 1 || !strings.Contains(said[0], "cores: the tenants' minimums add up to 6, but this node has only 4") {
 		t.Errorf("the minima are scaled down, and the node says %q", said)
 	}
 }

@@ -15,17 +15,23 @@ type thief struct {
 	beliefs  []belief
 	shuns    []shun
 
-	offers    uint64 // sent
-	asking    PeerID
-	source    PeerID // the peer whose work is wanted
-	feeder    PeerID // the peer that gave us work last, of what feedFor has, at fedAt
-	feedFor   PeerID
-	fedDepth  uint8
-	fedAt     time.Duration
-	askedAt   time.Duration
-	nextAsk   time.Duration
-	tries     int
-	roomSince time.Duration // since when there is room; never when there is none
+	offers      uint64 // sent
+	asking      PeerID
+	source      PeerID // the peer whose work is wanted
+	feeder      PeerID // the peer that gave us work last, of what feedFor has, at fedAt
+	feedFor     PeerID
+	fedDepth    uint8
+	fedAt       time.Duration
+	worksFor    PeerID        // the home node that granted tasks last
+	limit       Service       // of the conditional offer that is out or has just been declined
+	makeRoomAt  time.Duration // makeRoom does nothing before this time
+	strangerAt  time.Duration // when a stranger last got a conditional offer; 0 if none did
+	misses      int           // conditional offers in a row that found no work
+	rivalsUntil time.Duration // until then it counts as having moved between home nodes recently
+	askedAt     time.Duration
+	nextAsk     time.Duration
+	tries       int
+	roomSince   time.Duration // since when there is room; never when there is none
 
 	lifelines []PeerID
 	laid      uint64 // the standing offer that is out; 0: none
@@ -34,6 +40,7 @@ type thief struct {
 
 type belief struct {
 	Candidate
+	rival
 	at      time.Duration
 	invited bool // it has invited us since we asked it last
 }
@@ -73,13 +80,13 @@ func (t *thief) init() { t.roomSince = never }
 
 func (t *thief) believe(now time.Duration, list []Candidate) {
 	for _, c := range list {
-		invited := false
-		t.beliefs = slices.DeleteFunc(t.beliefs, func(b belief) bool {
-			same := b.Peer == c.Peer
-			invited = invited || same && b.invited
-			return same
-		})
-		t.beliefs = append(t.beliefs, belief{c, now - c.Age, invited})
+		var was belief
+		if k := slices.IndexFunc(t.beliefs, func(b belief) bool { return b.Peer == c.Peer }); k >= 0 {
+			was = t.beliefs[k]
+			t.beliefs = slices.Delete(t.beliefs, k, k+1)
+		}
+		was.isHome = was.isHome || c.Home
+		t.beliefs = append(t.beliefs, belief{c, was.rival, now - c.Age, was.invited})
 	}
 	if over := len(t.beliefs) - maxBeliefs; over > 0 {
 		t.beliefs = slices.Delete(t.beliefs, 0, over)
@@ -101,7 +108,8 @@ func (t *thief) renew(now time.Duration, u *uplink) {
 func (t *thief) invitedBy(now time.Duration, c Candidate) {
 	t.shuns = slices.DeleteFunc(t.shuns, func(s shun) bool { return s.peer == c.Peer && s.reason != reasonSilent }) // it had nothing, and has
 	t.believe(now, []Candidate{c})
-	t.beliefs[len(t.beliefs)-1].invited = true
+	b := &t.beliefs[len(t.beliefs)-1]
+	b.invited, b.behind = true, false
 }
 
 // believes reports whether any peer is believed to have work, or was lately.
@@ -120,19 +128,22 @@ func (c *Core) room() int {
 	if c.takesNone() != "" || c.overlent() {
 		return 0
 	}
-	room, ahead := c.unused().Ceil(), 0
+	room, ahead, followers := c.unused().Ceil(), 0, uint64(0)
 	if c.collects() {
 		room = min(room, 0)
 	}
-	for j := range c.queuedJobs() {
+	for j := range c.distinctJobs() {
 		spare := c.spare(j)
 		if spare == 0 || c.barredJob(j) != "" || !c.equipped(&j.terms) {
 			continue // it takes no core of ours
 		}
-		if room -= int(min(j.queue.Len(), spare, 1<<30)); room < -c.cores*maxAhead {
+		tasks := min(j.queue.Len(), spare, 1<<30)
+		if room -= int(tasks); room < -c.cores*maxAhead {
 			return 0
 		}
+		followers += tasks * (j.represents() - 1)
 	}
+	room -= int(min(followers, 1<<30))
 	room = min(room, c.belowCeilings().Ceil())
 	for _, u := range c.upOrder {
 		for _, h := range u.order {
@@ -187,6 +198,7 @@ func (c *Core) hunt() {
 		t.roomSince = never
 		c.thief.withdraw(c)
 		if kept.tasks == 0 {
+			c.makeRoom()
 			return
 		}
 	} else if t.roomSince == never {
@@ -204,22 +216,23 @@ func (c *Core) hunt() {
 		return
 	}
 	if p, source, ok := c.chooseVictim(c.lends); ok && t.tries < triesBeforeQuiet {
+		p, t.limit = t.fairVictim(&c.scout, p)
 		t.accept(source)
 		t.source, t.asking, t.askedAt = source, p, c.now
 		c.offerTo(t.asking, false)
 		c.alarm(c.now + askPatience)
 		return
 	}
-	t.tries = 0
+	t.tries, t.limit, t.misses = 0, 0, 0
 	t.nextAsk = c.now + c.jitter(time.Second)
-	if t.believes() {
+	if t.believes() || c.strain() > 0 {
 		c.alarm(t.nextAsk)
 	}
 	if kept.tasks > 0 {
 		c.serveSoon() // the waiting peers are answered that there is nothing
 		c.alarm(c.now)
 	}
-	if t.laid == 0 && room > 0 {
+	if t.laid == 0 && room > 0 && c.strain() == 0 {
 		c.lay()
 	}
 	if c.free() > 0 {
@@ -235,8 +248,9 @@ func (t *thief) pick(c *scout) (belief, bool) {
 	t.shuns = slices.DeleteFunc(t.shuns, func(s shun) bool { return c.now >= s.until+shunMin<<maxShunDoubling })
 	t.beliefs = slices.DeleteFunc(t.beliefs, func(b belief) bool { return c.now-b.at > beliefLasts })
 	var near []belief
+	plenty := t.tries > 0 && c.knowsPlenty() || c.strain() > 0
 	for _, b := range t.beliefs {
-		if b.Surplus <= 0 || b.Peer == c.cfg.ID || t.shunned(c.now, b.Peer) {
+		if b.Surplus <= 0 || b.Peer == c.cfg.ID || t.shunned(c.now, b.Peer) || plenty && b.onlyLeftovers() {
 			continue
 		}
 		if len(near) > 0 && (b.invited && !near[0].invited || b.invited == near[0].invited && b.Level < near[0].Level) {
@@ -255,7 +269,7 @@ func (t *thief) pick(c *scout) (belief, bool) {
 		if b >= a {
 			b++
 		}
-		if near[b].Surplus > near[a].Surplus {
+		if near[b].Surplus > near[a].Surplus && !near[b].competesBlindly(&near[a].rival) {
 			a = b
 		}
 	}
@@ -311,8 +325,12 @@ func (c *Core) sendOffer(u *uplink) {
 	}
 	room := c.room()
 	var more demand
+	var below Service
 	if !u.offer.standing {
 		more = c.kept()
+		if u.peer == c.thief.asking && c.thief.limit > 0 {
+			below, room = c.thief.limit, max(room, 1)
+		}
 	}
 	if room <= 0 && more.tasks == 0 || u.offer.sent {
 		return
@@ -323,7 +341,7 @@ func (c *Core) sendOffer(u *uplink) {
 		w = 0 // it is for others
 	}
 	o := Offer{N: u.offer.n, Standing: u.offer.standing, Cores: int32(min(c.free(), c.belowCeilings().Ceil())) + more.cores, Tasks: min(w, uint32(room+c.cores*maxAhead)) + more.tasks,
-		Time: time.Duration(c.cores)*takeAhead + more.time, Memory: c.cfg.Memory, Kinds: c.cfg.Kinds, Labels: c.cfg.Labels, Functions: c.functions, Free: c.freeForGangs(u.peer)}
+		Time: time.Duration(c.cores)*takeAhead + more.time, Memory: c.cfg.Memory, Kinds: c.cfg.Kinds, Labels: c.cfg.Labels, Functions: c.functions, Free: c.freeForGangs(u.peer), Below: below}
 	if c.thief.roomSince != never {
 		o.Waiting = c.now - c.thief.roomSince
 	}
@@ -357,13 +375,19 @@ func (t *thief) silent(c *Core, u *uplink) {
 func (t *thief) fail(c *Core, p PeerID, reason string) {
 	c.steals.failed(p, c.near.level(p), reason)
 	t.avoid(c, p, reason)
+	if t.limit > 0 {
+		t.missed(&c.scout, p, reason)
+		return
+	}
 	t.asking = ""
 	t.tries++
 	if c.crowded() {
 		c.serveSoon() // peers that wait for what we would have got are answered
 	}
-	t.nextAsk = c.now
-	c.alarm(c.now)
+	if t.nextAsk = c.now; c.strain() > 0 {
+		t.nextAsk += c.jitter(c.strain() / 2)
+	}
+	c.alarm(t.nextAsk)
 }
 
 // answered takes a grant in answer to an offer. stale: the offer was withdrawn.
@@ -380,7 +404,7 @@ func (t *thief) answered(c *Core, u *uplink, n uint64, parts []Part, rest time.D
 	t.fedBy(u.peer, c.now, parts)
 	if t.asking == u.peer {
 		c.asked(c.near.level(u.peer), c.now-t.askedAt)
-		t.asking = ""
+		t.asking, t.limit, t.misses = "", 0, 0
 	}
 	t.tries, t.nextAsk = 0, c.now
 	t.shuns = slices.DeleteFunc(t.shuns, func(s shun) bool { return s.peer == u.peer })
@@ -394,6 +418,11 @@ func (t *thief) refused(c *Core, u *uplink, m *NoWork) {
 	}
 	u.offer = ask{}
 	t.layAgain(c, u)
+	if m.Reason == reasonService && t.asking == u.peer {
+		t.recordWeight(u.peer, m.Weight)
+		t.declined(&c.scout, u.peer, m.Service)
+		return
+	}
 	t.recommended(c, m.Ask)
 	for k := range t.beliefs {
 		if t.beliefs[k].Peer == u.peer {
@@ -449,7 +478,7 @@ func (c *Core) thiefDue() {
 	if t.asking == "" {
 		return
 	}
-	if at := t.askedAt + askPatience; c.now < at {
+	if at := t.askedAt + askPatience + c.strain(); c.now < at {
 		c.alarm(at)
 		return
 	}
@@ -461,31 +490,4 @@ func (c *Core) thiefDue() {
 		t.layAgain(c, u)
 	}
 	t.fail(c, t.asking, reasonSilent)
-}
-
-// Bounds of grants that answer no offer. Home may give a second attempt to any peer (hedge.go), so
-// such grants are taken; but a grantor must not fill our memory with them.
-const (
-	// maxUnasked is how many tasks of one grantor wait here at most that answer no offer. Hedges are
-	// single tasks, for peers with nothing else to do.
-	maxUnasked = 64
-)
-
-const reasonUnasked = "more than was asked for"
-
-// tooMuch reports whether a part is more than we would ever have asked its grantor for.
-func (c *Core) tooMuch(u *uplink, p *Part, unasked bool) bool {
-	return unasked && u.unasked()+p.Len() > maxUnasked
-}
-
-// unasked counts the tasks held from u that wait here and answered no offer.
-func (u *uplink) unasked() (n uint64) {
-	for _, h := range u.order {
-		for _, q := range h.waiting() {
-			if q.unasked {
-				n += q.Len()
-			}
-		}
-	}
-	return n
 }

@@ -20,6 +20,11 @@ type source struct {
 	tried *tried // it could not start where it was tried
 	lacks int64  // bytes of files that each task needs and the peer that asks does not have
 	near  bool   // its files are here, or at another peer
+
+	place   uint64  // job.place of a queued job, 0 for a task that waits for another node, or heldPlace
+	cohort  *cohort // whose later members the source also stands for, or nil
+	tenant  Service // of the job's tenant, if the sources are ordered by service
+	service float64 // of the job, likewise
 }
 
 // id is the job's.
@@ -42,14 +47,20 @@ func (s *source) keepsFrom(p PeerID) bool {
 }
 
 // handOver grants a share of the surplus to a peer that offers room: at most half in
-// estimated time, rounded up to a task, oldest first; not more than the offer
-// asks for.
+// estimated time, rounded up to a task, least-served job first (service.go), otherwise oldest first;
+// not more than the offer asks for.
 func (c *Core) handOver(d *downlink, o *standing) (why string, rest time.Duration, ok bool) {
 	if back := c.returnToLender(d.peer, o); back != "" {
 		return back, 0, false
 	}
 	sources, surplus, stays := c.surplusFor(d.peer)
+	if o.Below == 0 && severalCompete(sources) && slices.ContainsFunc(sources, func(s source) bool { return !s.job.competes() }) {
+		sources = withFollowers(sources, d.peer) // the position of a source that does not compete depends on all others
+	}
 	slices.SortStableFunc(sources, func(a, b source) int { return cmp.Compare(a.since, b.since) })
+	if sources, o.service = c.orderFor(sources, o.Below); len(sources) == 0 && o.service > 0 {
+		return reasonService, surplus, false
+	}
 	half := surplus - stays/2 // of what cannot run here, all
 	if c.cores == 0 {
 		half = surplus
@@ -57,13 +68,10 @@ func (c *Core) handOver(d *downlink, o *standing) (why string, rest time.Duratio
 	offer := o.Offer
 	offer.Free = slices.Clone(o.Free)
 	s := share{c: c, d: d, o: &offer, came: o.came, here: surplus / time.Duration(max(1, c.cores)), stays: stays, time: max(0, min(half, o.Time)), tasks: uint64(o.Tasks), why: reasonNoSurplus}
-	for k := range sources {
-		if s.full() {
-			break
-		}
-		s.take(&sources[k])
-	}
-	if len(s.parts) == 0 {
+	walk(sources, sourceWalker{&s})
+	if len(s.parts) == 0 && o.service > 0 && s.why != reasonProving && s.why != reasonUnsaid {
+		return reasonService, surplus, false // the peer cannot run the jobs below its limit, and may run the others later
+	} else if len(s.parts) == 0 {
 		return s.why, surplus, false
 	}
 	rest = surplus - s.given
@@ -72,7 +80,7 @@ func (c *Core) handOver(d *downlink, o *standing) (why string, rest time.Duratio
 }
 
 // surplus returns what waits here and may leave, how long it would take one core, and how
-// much of that could start here.
+// much of that could start here. The list has only the first member of each cohort.
 func (c *Core) surplus() (list []source, sum, stays time.Duration) { return c.surplusFor("") }
 
 // surplusFor is surplus with the tasks of each job in the order in which a peer should get them.
@@ -82,15 +90,17 @@ func (c *Core) surplusFor(p PeerID) (list []source, sum, stays time.Duration) {
 			return // listed, so that the refusal is counted
 		}
 		work := c.est.work(s.terms, n)
+		if s.cohort != nil {
+			jobs := time.Duration(len(s.cohort.members))
+			work = min(work, maxWork/jobs+1) * jobs
+		}
 		sum = min(sum+work, maxWork)
 		if s.stays {
 			stays = min(stays+work, maxWork)
 		}
 	}
-	for _, j := range c.jobOrder {
-		if j.astray.Len() == 0 {
-			continue
-		}
+	c.straying = slices.DeleteFunc(c.straying, func(j *job) bool { return j.astray.Len() == 0 })
+	for _, j := range c.straying {
 		s := source{since: j.since, terms: &j.terms, job: j}
 		count(&s, min(j.astray.Len(), c.spare(j)))
 		for _, i := range c.strays(j) {
@@ -98,7 +108,7 @@ func (c *Core) surplusFor(p PeerID) (list []source, sum, stays time.Duration) {
 			list = append(list, s)
 		}
 	}
-	for j := range c.queuedJobs() {
+	for j := range c.distinctJobs() {
 		spare := c.spare(j)
 		if spare -= min(spare, j.astray.Len()); spare == 0 {
 			continue
@@ -107,7 +117,7 @@ func (c *Core) surplusFor(p PeerID) (list []source, sum, stays time.Duration) {
 		if t == &j.wishes.terms {
 			spare = min(spare, j.wishes.batch)
 		}
-		s := source{since: j.since, terms: t, job: j, stays: t.Gang == 0 && c.barredJob(j) == "" && c.equipped(&j.terms)}
+		s := source{since: j.since, terms: t, job: j, place: j.place, cohort: j.followers(), stays: t.Gang == 0 && c.barredJob(j) == "" && c.equipped(&j.terms)}
 		count(&s, min(j.queue.Len(), spare))
 		most := len(list) + maxParts
 		for r := range j.queuedFor(p) {
@@ -120,7 +130,7 @@ func (c *Core) surplusFor(p PeerID) (list []source, sum, stays time.Duration) {
 	}
 	for _, u := range c.upOrder {
 		for _, h := range u.order {
-			s := source{terms: &h.terms, up: u, held: h, stays: c.equipped(&h.terms)}
+			s := source{terms: &h.terms, up: u, held: h, place: heldPlace, stays: c.equipped(&h.terms)}
 			count(&s, h.unstarted)
 			most := len(list) + maxParts
 			for _, q := range h.waiting() {
@@ -179,6 +189,8 @@ type share struct {
 	parts []Part
 	holds []hold
 	why   string
+
+	reached takeStage // by the last call of take
 }
 
 func (s *share) full() bool {
@@ -228,6 +240,7 @@ func (s *share) take(src *source) {
 		s.refuse(src, why)
 		return
 	}
+	s.reached = checkedRoom
 	e := s.c.est.of(src.terms)
 	unknown := src.job != nil && !src.job.inputs.knows(s.d.peer)
 	near := src.job != nil && src.near
@@ -240,7 +253,7 @@ func (s *share) take(src *source) {
 		s.refuse(src, reasonSooner)
 		return
 	}
-	blind := unknown || near || src.job != nil && (src.terms.Every > 0 || src.terms.Gang > 0 && !s.joins(src.terms))
+	blind := unknown || near || src.job != nil && (s.noPrefetch(src.job, e) || src.terms.Every > 0 || src.terms.Gang > 0 && !s.joins(src.terms))
 	for at := src.span.Lo; at < src.span.Hi && !s.full(); {
 		n := max(1, min(uint64((s.time-s.given)/e), s.tasks))
 		if blind {
@@ -269,6 +282,7 @@ func (s *share) take(src *source) {
 				return
 			}
 		}
+		s.reached = checkedTasks
 		part := Span{at, min(src.span.Hi, at+n)}
 		at = part.Hi
 		suspect := false
@@ -324,6 +338,9 @@ func (s *share) refuse(src *source, why string) {
 	if why == reasonProving || why == reasonUnsaid {
 		return // an answer is outstanding: nothing was refused
 	}
+	if src.cohort != nil {
+		src.cohort.recordRefusal(s.d.peer, why, s.c.now)
+	}
 	if src.job != nil {
 		src.job.story.refusals.count(s.d.peer, why, src.span.Len(), s.c.now)
 	} else {
@@ -359,10 +376,12 @@ func (s *share) add(src *source, span Span, suspect bool) {
 		})
 		c.pass(p.Piece, storyLent, s.d.peer, offeredRoom, s.choice(src))
 	}
-	p.Terms.Estimate = c.est.of(t)
+	if p.Terms.Estimate = c.est.of(t); t.descends() {
+		p.Terms.Hops = c.nextHops(t.Root)
+	}
 	s.parts = append(s.parts, p)
 	s.holds = append(s.holds, h)
 }
 
 // offeredRoom is why a share goes to a peer, for the story.
-const offeredRoom = "it offered room"
+const offeredRoom = "it had spare capacity"

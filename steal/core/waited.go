@@ -5,23 +5,25 @@ import (
 	"slices"
 )
 
-// This file gives a command at least the weight of the tasks that wait for what it holds. A frozen command keeps its devices and its memory. A tenant whose next
-// task needs them would wait until it is the turn of the frozen command's tenant, however little weight that has. Therefore
-//   - such a command goes on at the turn of the tenant that waits for it, and
+// This file implements priority inheritance for frozen commands. A frozen command keeps its devices and memory. A
+// tenant that needs them for its next task would have to wait for the turn of the command's tenant, however small its
+// weight. Therefore:
+//   - the command is thawed on the turn of the tenant that waits for it, and
 //   - it is not frozen while that tenant is entitled to a core.
 //
-// The same holds for what functions wait for: a child has the weight of the call that waits for it, and starts in its place (slack.go).
+// Functions inherit priority too: a child has the weight of the call that waits for it, and starts in its place
+// (slack.go).
 
-// lacksFrom reports whether the next task of a tenant lacks something that a run holds.
+// lacksFrom reports whether a tenant's next task lacks a resource, other than cores, that run r holds.
 func (c *machine) lacksFrom(x *tenant, r *running) bool {
 	k := c.short(x.terms, 1, ofCores+1)
 	return k != enough && slices.ContainsFunc(r.holds, func(h holding) bool { return h.of == k })
 }
 
-// thawFor has a frozen command go on in the place of the tenant's next task, which lacks what the command holds. It reports whether there was one, and a core
-// for it.
+// thawFor thaws a command that holds a resource which the tenant's next task lacks, in place of starting that task. It
+// reports whether it found such a command and a core for it.
 func (c *machine) thawFor(x *tenant) bool {
-	if c.yielding.runs == 0 || !c.owed(x) { // else the command would be frozen again a second later
+	if c.yielding.runs == 0 || !c.owed(x) { // unless x is owed a core, the command would be frozen again a second later
 		return false
 	}
 	var frozen []Piece
@@ -39,9 +41,9 @@ func (c *machine) thawFor(x *tenant) bool {
 	return c.goOn(p)
 }
 
-// waitedFor returns the tenants that are entitled to a core and lack something else for their next task.
+// waitedFor returns the tenants that are entitled to a core but lack another resource for their next task.
 func (c *machine) waitedFor() (all []*tenant) {
-	for _, x := range c.allWaiting() {
+	for _, x := range c.board.allWaiting() {
 		if c.short(x.terms, 1, ofCores+1) != enough && c.owed(x) {
 			all = append(all, x)
 		}

@@ -3,6 +3,7 @@ package core
 import (
 	"cmp"
 	"math/bits"
+	"slices"
 	"time"
 )
 
@@ -39,20 +40,36 @@ func (c *scout) crowded() bool {
 
 // chooseVictim returns the next peer to ask, and the source whose work is wanted. It prefers a peer that has invited us; then the
 // one that gave us work a moment ago, unless a nearer one has much; else the next on the way to the source that is believed to have work.
-// lends reports whether a peer holds something from here.
+// The last try may go to a large job instead (fallback). lends reports whether a peer holds something from here.
 func (c *scout) chooseVictim(lends func(PeerID) bool) (peer, source PeerID, ok bool) {
 	t := &c.thief
 	best, ok := t.pick(c)
+	if large := t.fallback(c); large != nil {
+		return c.byWay(large.Peer), large.Peer, true
+	}
 	switch {
 	case !c.crowded(), ok && best.invited:
 		return best.Peer, best.Peer, ok
-	case t.feeder != "" && c.now-t.fedAt < feedsFor && !t.shunned(c.now, t.feeder) && !(ok && best.Surplus >= muchFrom && best.Level < c.near.level(t.feeder) && !lends(best.Peer)):
+	case t.feeder != "" && c.now-t.fedAt < feedsFor+c.strain() && !t.shunned(c.now, t.feeder) && !(ok && best.Surplus >= muchFrom && best.Level < c.near.level(t.feeder) && !lends(best.Peer)):
 		return t.feeder, t.feedFor, true
 	case !ok:
 		return "", "", false
 	}
 	return c.byWay(best.Peer), best.Peer, true
 }
+
+// knowsPlenty reports whether a thief in a small cluster believes that a peer it may ask has a lot of work. After one
+// failed try, the thief then ignores peers that have only leftovers, even if they are nearer. In a large cluster,
+// chooseVictim gets a similar effect by returning to the peer that gave work last.
+func (c *scout) knowsPlenty() bool {
+	return !c.crowded() && slices.ContainsFunc(c.thief.beliefs, func(b belief) bool {
+		return b.Surplus >= muchFrom && b.Peer != c.cfg.ID && !c.thief.shunned(c.now, b.Peer)
+	})
+}
+
+// onlyLeftovers reports whether a peer's surplus is just the few tasks that it has taken ahead for itself. These have
+// usually started by the time the news arrives, so a thief that asks for them wastes its tries.
+func (b *belief) onlyLeftovers() bool { return b.Surplus < muchFrom && !b.isHome && !b.invited }
 
 // lends reports whether a peer holds something from us.
 func (c *grantor) lends(p PeerID) bool { d := c.downs[p]; return d != nil && !d.empty() }
@@ -138,8 +155,8 @@ func (c *scout) between(s uint64, g group) (p PeerID, first bool) {
 
 // keepsOffer reports whether an offer that cannot be met now waits until our own offer is answered.
 func (c *Core) keepsOffer(d *downlink, o *standing) bool {
-	t := &c.thief
-	if !c.crowded() || c.takesNone() != "" || t.tries > 0 || c.now >= o.came+keepFor || c.now < t.nextAsk && t.asking == "" {
+	t, until := &c.thief, o.came+keepFor+c.strain()/2
+	if !c.crowded() || c.takesNone() != "" || t.tries > 0 || c.now >= until || c.now < t.nextAsk && t.asking == "" {
 		return false
 	}
 	source, ask := t.source, t.asking
@@ -155,7 +172,7 @@ func (c *Core) keepsOffer(d *downlink, o *standing) bool {
 	if ask == d.peer || !before(source, c.cfg.ID, d.peer) {
 		return false
 	}
-	c.serveAgain(o.came + keepFor)
+	c.serveAgain(until)
 	return true
 }
 

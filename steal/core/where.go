@@ -8,26 +8,24 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// This file decides where tasks may run: by what a job says (Where), and by what a
-// process can run at all.
+// This file decides where tasks may run, based on the job's constraints (Where) and each node's capabilities.
 
-// Reasons, counted and shown like the bars of task.Bounds.
+// Reasons why a task cannot run on a node. They are counted and shown like the reasons from task.Bounds.
 const (
-	reasonFunction = "does not know this function"
+	reasonFunction = "the node does not have this function"
 	reasonPaused   = "the job is paused"
-	reasonFull     = "as many run as the job allows"
-	reasonProving  = "has not answered yet whether it has the directory"
-	reasonUnsaid   = "has yet to say which files it has"
-	reasonSooner   = "it starts here sooner than it could there"
-	reasonNoDir    = "does not have the directory"
-	reasonUnlent   = "has no cores, and no peer there has taken it"
-	reasonLater    = "it could not start there at once, and its job has a rate"
-	reasonOldGang  = "is of an earlier release, which knows no gangs"
+	reasonFull     = "the job is already running as many tasks as it allows"
+	reasonProving  = "the node has not confirmed yet that it has the job's directory"
+	reasonUnsaid   = "the node has not reported yet which files it has"
+	reasonSooner   = "the tasks would start sooner without moving"
+	reasonNoDir    = "the node does not have the job's directory"
+	reasonUnlent   = "the node has no cores, and found no other node to take the tasks"
+	reasonLater    = "the job has a --rate, and the node could not start a task immediately"
+	reasonOldGang  = "the node runs an older release of filch, which does not support gangs"
 	reasonLacks    = "tasks of this job could not start there"
 )
 
-// excludes returns why a peer with these labels is not to run a job's tasks; empty
-// when it may.
+// excludes returns the reason why a node with these labels may not run the job's tasks, or "" if it may.
 func (w *Where) excludes(p PeerID, labels []string) string {
 	b := w.bounds(nil)
 	return b.Why(&task.Site[PeerID]{ID: p, Home: true, Labels: labels})
@@ -37,14 +35,16 @@ func (w *Where) bounds(needs *task.Resources) task.Bounds[PeerID] {
 	return task.Bounds[PeerID]{Needs: needs, Require: w.Require, Prefer: w.wishes, On: w.On, Avoid: w.Avoid, Shares: w.Dir != nil, Local: w.Local}
 }
 
-// bars returns why tasks of another home cannot run at a node; "" if they may. needs is nil if that does not matter.
+// bars returns the reason why a node other than the home node cannot run the tasks, or "" if it can. If needs is nil,
+// resources are not checked.
 func (t *Terms) bars(s *task.Site[PeerID], needs *task.Resources) string {
 	b := t.Where.bounds(needs)
 	b.Kind = t.Kind
 	return b.Why(s)
 }
 
-// barred returns why tasks cannot start on this process's cores, whatever runs them.
+// barred returns the reason why the job's placement or resource needs exclude this node, or "". It does not check the
+// kind of task.
 func (c *machine) barred(t *Terms) string {
 	if why := t.Where.excludes(c.cfg.ID, c.cfg.Labels); why != "" {
 		return why
@@ -52,7 +52,8 @@ func (c *machine) barred(t *Terms) string {
 	return c.lacks(t)
 }
 
-// barredJob is barred for a job of ours. A job that could not start here waits for nodes that may be able.
+// barredJob is like barred for a local job, but also considers the cordon and the job's preferences. If its tasks
+// failed to start on this node, the job waits for other nodes.
 func (c *Core) barredJob(j *job) string {
 	switch {
 	case c.keptOut(&j.terms):
@@ -63,16 +64,16 @@ func (c *Core) barredJob(j *job) string {
 	return c.barredBy(c.narrowed(j))
 }
 
-// barredBy is barred for terms of a job of ours.
+// barredBy is like barred for the terms of a local job.
 func (c *machine) barredBy(t *Terms) string {
 	why := c.barred(t)
 	if t.Kind == task.KindFunc && strings.HasPrefix(why, string(task.BarKept)) {
-		return c.lacks(t) // a program calls its own functions whatever its labels are
+		return c.lacks(t) // a program may call its own functions regardless of its labels
 	}
 	return why
 }
 
-// unable returns why tasks of another home cannot run in this process.
+// unable returns the reason why this node cannot run another home node's tasks, or "" if it can.
 func (c *machine) unable(t *Terms) string {
 	if why := t.bars(&task.Site[PeerID]{ID: c.cfg.ID, Kinds: c.cfg.Kinds, Labels: c.cfg.Labels}, nil); why != "" {
 		return why
@@ -83,7 +84,7 @@ func (c *machine) unable(t *Terms) string {
 	return c.lacks(t)
 }
 
-// unable returns why the peer that made an offer cannot run tasks of a job.
+// unable returns the reason why peer p, which made the offer, cannot run the tasks, or "" if it can.
 func (o *Offer) unable(p PeerID, t *Terms) string {
 	why := t.bars(&task.Site[PeerID]{ID: p, Kinds: o.Kinds, Labels: o.Labels}, nil)
 	switch {
@@ -102,8 +103,8 @@ func (o *Offer) unable(p PeerID, t *Terms) string {
 	return ""
 }
 
-// takes returns how many tasks alike find enough free of each named resource where an offer comes from, and if that is none, of which there is too little. An offer of an
-// earlier release names no resources.
+// takes returns how many tasks with these terms fit into the offer's free named resources and gang cores. If none fits,
+// short names the lacking resource. Offers from earlier releases list no resources.
 func (o *Offer) takes(t *Terms) (n uint64, short string) {
 	if n = o.takesOfGang(t); n == 0 {
 		return 0, task.Cores
@@ -123,7 +124,7 @@ func (o *Offer) takes(t *Terms) (n uint64, short string) {
 	return n, ""
 }
 
-// fill takes what n tasks hold from what an offer has free.
+// fill subtracts the resources of n tasks from o.Free.
 func (o *Offer) fill(t *Terms, n uint64) {
 	if t.Gang > 0 {
 		o.fillWithGang(t, n)
@@ -139,6 +140,7 @@ func (o *Offer) fill(t *Terms, n uint64) {
 
 // spare returns how many of a job's queued tasks may leave the queue now.
 func (c *home) spare(j *job) uint64 {
+	c.examined++
 	if j.paused {
 		return 0
 	}
@@ -149,8 +151,8 @@ func (c *home) spare(j *job) uint64 {
 	return j.wholeGang(n)
 }
 
-// places returns how many tasks of a job count as running where only so many may. One that brings files does until they are home: the next one may start because
-// it has ended, and needs them.
+// places returns how many of a job's tasks count against concurrency limits. A task that returns files counts until
+// they have been delivered, because the next task may start as soon as it ends and may need them.
 func (j *job) places() uint64 {
 	if j.terms.Carries {
 		return j.out + j.unkept.Len()
@@ -158,7 +160,7 @@ func (j *job) places() uint64 {
 	return j.out
 }
 
-// pause holds a job back, or lets it go on. Tasks that run go on in any case.
+// pause pauses or resumes a job. Running tasks continue unless ev.Halt is set.
 func (c *Core) pause(ev PauseJob) {
 	j := c.jobs[ev.Job]
 	if j == nil {
@@ -175,6 +177,7 @@ func (c *Core) pause(ev PauseJob) {
 	if j.paused == ev.On {
 		return
 	}
+	j.leaveCohort()
 	j.paused = ev.On
 	if ev.On {
 		j.tell(entry{Kind: storyPaused, Span: Span{0, j.n}})
@@ -189,7 +192,7 @@ func (c *Core) pause(ev PauseJob) {
 	}
 }
 
-// FunctionHash is a function's name in offers: FNV-1a.
+// FunctionHash returns the FNV-1a hash of a function's name, which identifies the function in offers.
 func FunctionHash(name string) uint32 {
 	h := uint32(2166136261)
 	for i := range len(name) {
@@ -198,14 +201,14 @@ func FunctionHash(name string) uint32 {
 	return h
 }
 
-// knows reports whether a process with these functions can run a job. An empty
-// list stands for a process that does not list its functions.
+// knows reports whether a node with these functions can run a job. An empty list stands for a node that does not list
+// its functions.
 func knows(functions []uint32, t *Terms) bool {
 	return len(functions) == 0 || t.Kind != task.KindFunc || slices.Contains(functions, FunctionHash(t.Name))
 }
 
-// learnFunctions changes the functions that this process announces. An offer that lies at a peer
-// lists the old ones: it is taken back, and laid anew.
+// learnFunctions changes the functions that this node announces. A standing offer lists the old functions, so it is
+// withdrawn and made again.
 func (c *Core) learnFunctions(hashes []uint32) {
 	if slices.Equal(hashes, c.functions) {
 		return
@@ -215,7 +218,8 @@ func (c *Core) learnFunctions(hashes []uint32) {
 	c.thief.nextAsk = c.now
 }
 
-// Known yields the peers that have listed their functions, and the lists, as FunctionHash. The lists are the Core's.
+// Known yields each peer that has listed its functions, with their FunctionHash values. The lists belong to the Core
+// and must not be modified.
 func (c *grantor) Known() iter.Seq2[PeerID, []uint32] {
 	return func(yield func(PeerID, []uint32) bool) {
 		for _, d := range c.downList {

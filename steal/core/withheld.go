@@ -1,18 +1,18 @@
 package core
 
-// This file has tasks that their home keeps back until others have ended: it says which may start. They are in no queue, so that a million of them cost
-// one interval, and a step nothing.
+// This file implements withheld tasks, which wait for other tasks to finish until the driver releases them. They are in
+// no queue, so a million of them cost one interval of memory and no time in a step.
 
 // taskWithheld is the state of a task that waits for a Release.
 const taskWithheld = taskAstray + 1
 
 type (
-	// Withhold adds N tasks to a job, of which none starts before a Release. A cancel ends them as it ends others.
+	// Withhold adds N tasks to a job that do not start until they are released. Cancelling the job cancels them too.
 	Withhold struct {
 		Job JobID
 		N   uint64
 	}
-	// Release lets withheld tasks of a span start. Others of the span are left as they are.
+	// Release queues the withheld tasks of a span. Other tasks in the span are not affected.
 	Release struct {
 		Job  JobID
 		Span Span
@@ -27,7 +27,7 @@ func (c *home) withhold(ev Withhold) {
 	if j == nil || j.cancelled || j.past || ev.N == 0 {
 		return
 	}
-	j.done = false
+	j.reopen()
 	j.put(Span{j.n, j.n + ev.N}, taskWithheld)
 	j.n += ev.N
 }

@@ -7,12 +7,12 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// A PeerID names a process of the cluster for as long as it keeps its identity
-// on disk; a process without a disk has a fresh one at each start.
+// A PeerID identifies a process in the cluster. It stays valid for as long as the process keeps its identity on disk; a
+// process without a data directory gets a new PeerID each time it starts.
 type PeerID string
 
-// A JobID names a job for ever: a home never uses a number twice, because the
-// upper half is its incarnation.
+// A JobID identifies a job permanently. A home node never reuses a Seq, because its upper half is the node's
+// incarnation number.
 type JobID struct {
 	Home PeerID
 	Seq  uint64 // incarnation<<32 | count within the incarnation
@@ -23,7 +23,7 @@ func (j JobID) String() string { return fmt.Sprintf("%s/%d.%d", j.Home, j.Seq>>3
 // A Span is the half-open interval of task indices [Lo, Hi) of one job.
 type Span struct{ Lo, Hi uint64 }
 
-// Len is the number of indices in s.
+// Len returns the number of indices in s.
 func (s Span) Len() uint64 { return s.Hi - s.Lo }
 
 func (s Span) String() string {
@@ -33,21 +33,20 @@ func (s Span) String() string {
 	return fmt.Sprintf("%d-%d", s.Lo, s.Hi-1)
 }
 
-// meet is the part that s and o share; ok is false when there is none.
+// meet returns the intersection of s and o. ok is false if it is empty.
 func (s Span) meet(o Span) (both Span, ok bool) {
 	both = Span{max(s.Lo, o.Lo), min(s.Hi, o.Hi)}
 	return both, both.Lo < both.Hi
 }
 
-// within tells whether s lies inside o.
+// within reports whether s lies inside o.
 func (s Span) within(o Span) bool { return o.Lo <= s.Lo && s.Hi <= o.Hi }
 
-// Attempt is the fencing token of one try at the tasks of a span. Numbers are
-// counted per job and incarnation of its home, and never issued twice.
+// An Attempt is the fencing token for one try at running a span of tasks. Attempts are numbered per job and per
+// incarnation of the home node, and are never issued twice.
 type Attempt = task.Attempt
 
-// A Piece is a span of a job under one attempt: what grants, claims, ends and
-// outcomes speak about.
+// A Piece is a span of a job's tasks under one attempt. Grants, claims, ends and outcomes all refer to pieces.
 type Piece struct {
 	Job JobID
 	Span
@@ -58,79 +57,86 @@ func (p Piece) String() string {
 	return fmt.Sprintf("%v[%v]/%d.%d", p.Job, p.Span, p.Attempt.Incarnation, p.Attempt.N)
 }
 
-// Terms are what a holder has to know about a job in order to lease its tasks.
-// What to run travels on the data stream and is no business of this package.
+// Terms are the scheduling parameters of a job, which a holder needs in order to lease its tasks. The command or call
+// itself travels on the data stream, and this package never sees it.
 type Terms struct {
-	Name       string // of the registered function, or the command's program: what estimates are kept by
+	Name       string // registered function or the command's program; the key for run time estimates
 	Kind       task.Kind
 	Idempotent bool          // two copies of a command may run at the same time
-	Keep       bool          // a command outlives the lease of the node that runs it (--cut-off=keep)
-	Durable    bool          // home journals accepts, commits and cancels
-	Retries    uint8         // failures of a task that are tried again
-	CrashLimit uint8         // charged losses after which a task has failed; 0 means defaultCrashLimit
-	Estimate   time.Duration // run time of one task, as far as home knows; 0 when it does not
+	Keep       bool          // a command keeps running after its lease expires (--cut-off=keep)
+	Durable    bool          // the home node journals submissions, commits and cancellations
+	Retries    uint8         // how many times a failed task is retried
+	CrashLimit uint8         // charged losses after which a task fails; 0 means defaultCrashLimit
+	Estimate   time.Duration // the home node's estimate of one task's run time; 0 if unknown
 	Needs      task.Resources
-	Nice       int8   // −20..19, within its home
-	InBytes    uint32 // of one task's arguments, as far as home knows
-	OutBytes   uint32 // of one task's result
+	Nice       int8   // −20..19, relative to the other jobs of the home node
+	InBytes    uint32 // size of one task's arguments, as far as the home node knows
+	OutBytes   uint32 // size of one task's result
 	Where      Where
-	Here       uint32     // most of them at once at home; 0: no bound
-	Over       bool       // so many start there though there are fewer cores
-	Receipts   bool       // a holder is told that an outcome is recorded once the job's owner has it: see Kept
-	Carries    bool       // with Receipts: outcomes bring files, and Kept says that they are in their folder: see places
-	Sleep      bool       // a command is not ended with the lease of the node that runs it: it is stopped, and goes on when its home is back (sleep.go)
-	Child      bool       // running tasks may wait for these: they start before other own work, and in its place (slack.go)
-	As         string     // the tenant's path; empty: the owner's own work, or that of its home
-	Yield      task.Yield // what may happen to a running task for a tenant that lacks its share (yield.go)
+	Here       uint32     // limit on tasks running at once on the home node; 0 means no limit
+	Over       bool       // start up to Here tasks on the home node even if it has fewer cores
+	Receipts   bool       // acknowledge an outcome only once the job's owner has it; see Kept
+	Carries    bool       // with Receipts: outcomes include files, and Kept means they are in place; see job.places
+	Sleep      bool       // suspend commands when their lease expires, until the home node is back (sleep.go)
+	Child      bool       // running tasks may be waiting for these tasks, so they start first (slack.go)
+	As         string     // path of the tenant; empty means the default tenant of the job's home node
+	Yield      task.Yield // how a running task may be preempted for a tenant below its share (yield.go)
 
-	Gang uint32 // so many tasks in a row start together, or none (gang.go); 0: each by itself
+	Gang uint32 // number of consecutive tasks that must start together (gang.go); 0 means no gangs
 
-	// The home alone heeds these; holders do not get them.
-	Prefer []string      // labels, "key=value" each, of nodes that get tasks first (prefer.go)
-	Spread string        // the key of a label over whose values tasks are spread
-	Near   PeerID        // a node that gets tasks first, as one with the preferred labels does; "": none
-	Every  time.Duration // between two starts, on average; 0: no bound (pace.go)
-	Origin bool          // the home has a snapshot of the files that tasks read, from a machine that may be off (origin.go)
-	Rest   time.Duration // before a task that has failed for the first time is tried again, and twice as long after each further failure; 0: none (rest.go)
+	// Root is the job that is charged for these tasks, if they were spawned by a call of that job or by one of its
+	// descendants. Hops is then greater than the Hops of every task of the root job that the grantor holds
+	// (jobservice.go).
+	Root JobID
+	Hops uint32
+
+	// Only the home node acts on the remaining fields; see forHolders.
+	Prefer []string      // "key=value" labels of the nodes that get tasks first (prefer.go)
+	Spread string        // a label key; tasks are spread evenly over its values
+	Near   PeerID        // a node that gets tasks first, as with Prefer; empty means none
+	Every  time.Duration // average interval between task starts; 0 means no limit (pace.go)
+	Origin bool          // tasks read a snapshot on the home node, as the submitter may be offline (origin.go)
+	Rest   time.Duration // delay before the first retry, doubled for each further one; 0 means none (rest.go)
 
 	LongestRest time.Duration
 }
 
-// Where bounds where the tasks of a job may run. The zero value is: anywhere.
-// Slices are read-only and shared.
+// Where restricts the nodes on which a job's tasks may run. The zero value allows all nodes. The slices are shared and
+// must not be modified.
 type Where struct {
-	Require    []string // labels, "key=value" each, that a peer must have, all of them
-	On         []PeerID // the only peers that may run them; empty: all may
+	Require    []string // "key=value" labels, all of which a node must have
+	On         []PeerID // the only nodes that may run the tasks; empty means any
 	Avoid      []PeerID
-	Local      bool     // only the home
-	MaxRunning uint32   // at once, everywhere together; 0: no bound
-	wishes     []string // labels as Require, for the moment (prefer.go)
-	Dir        *Dir     // the working directory that a peer has to prove before it gets one; nil: none
+	Local      bool     // run only on the home node
+	MaxRunning uint32   // limit on tasks running at once in the whole cluster; 0 means no limit
+	wishes     []string // preferred labels that are temporarily treated like Require (prefer.go)
+	Dir        *Dir     // working directory to which a peer must prove access before it gets a task, or nil
 }
 
-// Dir is a directory and what proves that a peer has the same one: a file in it
-// that holds a secret.
+// A Dir is a job's working directory. A peer proves that it sees the same directory by reading a secret, Nonce, from a
+// file in it.
 type Dir struct {
 	Path  string // absolute
-	File  string // name of the file in it
+	File  string // name of the file in Path that contains Nonce
 	Nonce [32]byte
 }
 
-// String keeps the secret.
+// String returns only the path, so that the secret is never printed.
 func (d *Dir) String() string { return d.Path }
 
-// fences tells whether two copies of a task could do harm, so that a holder
-// which is cut off stops it and its grantor waits until the lease has run out.
+// fences reports whether a second running copy of a task could do harm. If so, a holder that is cut off stops the task,
+// and its grantor waits for the lease to expire before granting it again.
 //
-// A command of a durable job that may run twice is not stopped: its home may be away, and takes the outcome when it is back.
+// An idempotent command of a durable job is not fenced: its home node may be down, and accepts the outcome when it
+// comes back.
 func (t *Terms) fences() bool {
 	return t.Kind == task.KindProc && !t.Keep && !(t.Durable && t.Idempotent)
 }
 
-// single tells whether the task must never run twice at the same time.
+// single reports whether two copies of a task must never run at the same time.
 func (t *Terms) single() bool { return t.fences() && !t.Idempotent }
 
-// defaultCrashLimit is HyperQueue's, too.
+// defaultCrashLimit is the same as HyperQueue's default.
 const defaultCrashLimit = 5
 
 func (t *Terms) crashLimit() uint8 {
@@ -140,49 +146,46 @@ func (t *Terms) crashLimit() uint8 {
 	return t.CrashLimit
 }
 
-// Limits of the protocol. Times are those of the design; grantor and holder need
-// not agree on them exactly, since every acknowledgement says what it grants.
+// Limits and timing of the protocol. Grantor and holder need not agree on the times exactly, because every
+// acknowledgement states how long the lease lasts.
 const (
-	// LeaseTTL is how long a grantor waits for a sign of life, from the last one.
+	// LeaseTTL is how long a grantor waits after a holder's last heartbeat before it expires the lease.
 	LeaseTTL = 10 * time.Second
-	// HolderTTL is how long a holder may run what it was granted, from when it
-	// sent the heartbeat that was acknowledged. The difference pays for clocks
-	// that run differently and for commands that take a moment to die.
+	// HolderTTL is how long a holder may run its tasks, counted from when it sent the last acknowledged heartbeat. The
+	// margin to LeaseTTL allows for clock drift and for commands that take a moment to die.
 	HolderTTL = 7 * time.Second
-	// BeatEvery is the pace of heartbeats of a holder that holds something.
+	// BeatEvery is the heartbeat interval of a holder that holds tasks.
 	BeatEvery = time.Second
-	// idleBeatEvery is the pace while only a standing offer is out: as rare as keeps
-	// the lease ready, so that what it brings starts without a round trip. That a peer
-	// has gone is heard sooner, from its connection and from gossip.
+	// idleBeatEvery is the heartbeat interval on a channel that has only a standing offer. It is just short enough to
+	// keep the lease valid, so that granted tasks can start without another round trip. Failure detection does not
+	// depend on it: the connection and gossip reveal a lost peer sooner.
 	idleBeatEvery = 4 * time.Second
-	// ackPatience is how old a heartbeat without answer gets before the holder
-	// dials anew: three lost seconds leave four for a second try.
+	// ackPatience is how long a holder waits for a heartbeat's acknowledgement before it reconnects. After three
+	// seconds, four seconds of the lease remain for a second try.
 	ackPatience = 3 * time.Second
-	// redialMin and redialMax bound the back-off of reconnects.
+	// redialMin and redialMax bound the backoff between reconnects.
 	redialMin = 50 * time.Millisecond
 	redialMax = 2 * time.Second
-	// repeatMax bounds the pause between two reports of an outcome that its home does not acknowledge.
+	// repeatMax is the longest interval between retransmissions of an unacknowledged outcome.
 	repeatMax = 30 * time.Second
-	// giveUpAfter is how long work outlives a home that is silent.
+	// giveUpAfter is the default for Config.GiveUp: how long a holder keeps the tasks of a silent home node.
 	giveUpAfter = 10 * time.Minute
-	// keepOutcomes is how long outcomes of durable jobs are kept for a home that is away. There is at most what it has granted at once.
+	// keepOutcomes is how long a holder keeps outcomes of durable jobs for an unreachable home node. Their number is
+	// limited to the tasks that the home node had granted at one time.
 	keepOutcomes = 7 * 24 * time.Hour
-	// lateAfter is how late a step may be before the node counts as having been
-	// frozen: a quarter lease.
+	// lateAfter is how late a step may be before the node assumes that it was frozen.
 	lateAfter = LeaseTTL / 4
-	// maxDepth bounds the tree of leases.
+	// maxDepth limits the depth of the tree of leases.
 	maxDepth = 4
-	// maxClaims bounds the claims in one frame: at about 100 bytes each they
-	// stay below 64 KiB.
+	// maxClaims limits the claims in one frame. At about 100 bytes each, they stay below 64 KiB.
 	maxClaims = 500
-	// maxParts bounds the spans of one grant, by the same reckoning.
+	// maxParts limits the parts in one grant, also to stay below 64 KiB.
 	maxParts = 256
-	// maxReport bounds outcomes and ends in one frame.
+	// maxReport limits the outcomes or ends in one frame.
 	maxReport = 256
-	// minLeft is the shortest lease worth handing down: what has less left is
-	// not sub-granted.
+	// minLeft is how much of its own lease a middle must have left in order to sub-grant tasks.
 	minLeft = 2 * time.Second
-	// startLeft is the shortest lease under which a command is worth a start that the
-	// end of the lease would stop: the next acknowledgement is under way.
+	// startLeft is how much of a lease must be left in order to start a command that the lease's expiry would stop.
+	// With less, the holder waits for the next acknowledgement, which should be on its way.
 	startLeft = BeatEvery
 )

@@ -9,38 +9,42 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// This file takes back what running commands hold beyond the share of their tenant, for a tenant that has lacked its own for takeAfter. Package fair says
-// which tenants give how much back: none falls below its share. The youngest of a tenant's commands goes first.
+// This file preempts the commands of tenants that hold more than their share, in favour of a tenant that has been below
+// its share for takeAfter. Package fair decides which tenants give up how much; none falls below its share. A tenant's
+// youngest command goes first.
 //
-// Only what a job allows happens to its commands (Terms.Yield). For a core a command is frozen: it keeps its memory and its devices, counts as if it had
-// no core, and goes on when it is its tenant's turn again, before any other task of that tenant. Without a command that may be frozen, the waiting task starts beside the others (entitled.go). For
-// memory and devices a command is ended. Its task is queued again, at no charge: whatever it ends in after that is dropped.
+// A command is preempted only in the ways that its job allows (Terms.Yield). To free a core, a command is frozen. It
+// keeps its memory and devices, counts as using no core, and is thawed on its tenant's next turn, before any other task
+// of that tenant. If no command may be frozen, the waiting task oversubscribes the cores (entitled.go). To free memory
+// or devices, a command is stopped. Its task is requeued without being charged, and any later result of that run is
+// discarded.
 //
-// A task that was taken back twice is safe until it has run for as long as it has lost. Otherwise a long task might never end.
+// A task that has been stopped twice is protected until it has run for as long as it has lost. Otherwise a long task
+// might never finish.
 //
-// The driver decides a race: a command that had ended by itself before it was to be frozen or ended has its outcome.
+// The driver resolves races: a command that exits before it can be frozen or stopped keeps its outcome.
 
 const (
 	takeAfter = entitledAfter
 	takeEvery = entitledEvery
-	// safeAfter is how often a task is taken back before what it loses counts.
+	// safeAfter is how many times a task can be stopped before it is protected.
 	safeAfter = 2
 )
 
-// yielding is the state of that.
+// yielding is the machine's state for preemption.
 type yielding struct {
-	runs   int           // that may be frozen or ended
-	lookAt time.Duration // before then it is not looked for tenants that lack something
-	calmAt time.Duration // until then memory counts as short (pressure.go)
+	runs   int           // number of runs that may be frozen or stopped
+	lookAt time.Duration // earliest time of the next check for tenants that lack resources
+	calmAt time.Duration // memory counts as short until then (pressure.go)
 }
 
-// A loss is what a task has lost by being taken back.
+// A loss records how often a task was stopped and requeued, and how much run time it lost.
 type loss struct {
 	times uint8
 	ran   time.Duration
 }
 
-// yields reports whether a run may give a resource back now.
+// yields reports whether the run may be preempted now to free resource k.
 func (r *running) yields(now time.Duration, k int) bool {
 	switch {
 	case r.function || r.halted || r.taken || r.tenant == nil || r.gate != nil:
@@ -51,7 +55,8 @@ func (r *running) yields(now time.Duration, k int) bool {
 	return r.yield == task.YieldRequeue && now-r.since >= r.safe
 }
 
-// takeBack returns the runs that give a resource back for a tenant's next task, or none if they have not enough.
+// takeBack selects the runs to preempt so that a tenant's next task gets the lacking amount of resource k. It returns
+// no runs if they could not free enough.
 func (c *machine) takeBack(x *tenant, k int, lacks task.Amount) []Piece {
 	var pieces []Piece
 	var others []*tenant
@@ -60,7 +65,8 @@ func (c *machine) takeBack(x *tenant, k int, lacks task.Amount) []Piece {
 	}
 	for p, r := range c.runs {
 		waits := func(o *tenant) bool { return c.lacksFrom(o, r) }
-		if p.Job != x.id && r.yields(c.now, k) && !slices.ContainsFunc(others, waits) { // what came of a job from several grantors is of several tenants
+		// Compare jobs, not tenants: a job that came from several grantors has several tenants.
+		if p.Job != x.id && r.yields(c.now, k) && !slices.ContainsFunc(others, waits) {
 			pieces = append(pieces, p)
 		}
 	}
@@ -70,19 +76,19 @@ func (c *machine) takeBack(x *tenant, k int, lacks task.Amount) []Piece {
 		turns[i] = c.runs[p].tenant.leaf
 	}
 	var taken []Piece
-	first := func(o *fair.Job) bool { return x.own && !o.Owner.(*tenant).own } // beside work of peers
+	first := func(o *fair.Job) bool { return x.own && !o.Owner.(*tenant).own } // at equal shares, local work wins
 	for _, i := range x.leaf.TakeBack(k, int64(lacks), turns, first) {
 		taken = append(taken, pieces[i])
 	}
 	return taken
 }
 
-// younger compares two runs: the one that started last is the first, and less than 0.
+// younger orders runs from youngest to oldest: it returns a negative number if a started after b.
 func (c *machine) younger(a, b Piece) int {
 	return cmp.Or(cmp.Compare(c.runs[b].since, c.runs[a].since), cmp.Compare(b.Job.Home, a.Job.Home), cmp.Compare(b.Job.Seq, a.Job.Seq), cmp.Compare(b.Lo, a.Lo))
 }
 
-// freezeFor freezes runs so that the next task of a tenant finds cores, if there are such runs.
+// freezeFor freezes runs to free cores for a tenant's next task, if any runs may be frozen.
 func (c *machine) freezeFor(x *tenant) {
 	if c.yielding.runs == 0 || c.short(x.terms, 1, ofCores+1) != enough {
 		return
@@ -101,13 +107,13 @@ func (c *machine) freezeFor(x *tenant) {
 	}
 }
 
-// thaw has the tenant's command go on that was frozen first, if there are cores for it. Unless cores would be idle, the tenant must be below its share:
-// otherwise it would be frozen again a second later.
+// thaw resumes the tenant's longest-frozen command if there are cores for it. Unless the cores would otherwise be idle,
+// the tenant must be below its share, or the command would be frozen again a second later.
 func (c *machine) thaw(x *tenant, idle bool) bool {
 	return (idle || x.leaf.Below(ofCores)) && c.goOn(x.frozen[0])
 }
 
-// goOn thaws a run if there are cores for it, and reports whether there were.
+// goOn thaws a run if there are cores for it, and reports whether it did.
 func (c *machine) goOn(p Piece) bool {
 	r := c.runs[p]
 	if c.inUse() > 0 && c.inUse()+r.cores > c.most() {
@@ -125,21 +131,21 @@ func (c *machine) goOn(p Piece) bool {
 	return true
 }
 
-// thawIdle has frozen commands go on where cores are free that no other task can use.
+// thawIdle resumes frozen commands on free cores that no other task can use.
 func (c *machine) thawIdle() {
 	if c.yielding.runs == 0 {
 		return
 	}
-	for _, x := range c.tenants.aside {
+	for _, x := range append(c.reservers(), c.tenants.aside...) { // a tenant can reserve cores without being set aside
 		if len(x.frozen) > 0 && x.asked() == 0 {
-			c.release(x) // its next task starts after those that are frozen
+			c.release(x) // its frozen commands resume before its next task starts
 		}
 		for len(x.frozen) > 0 && c.free() > 0 && c.thaw(x, true) {
 		}
 	}
 }
 
-// asleep returns how long a run was frozen, until now.
+// asleep returns the total time that the run has been frozen.
 func (r *running) asleep(now time.Duration) time.Duration {
 	if r.frozen > 0 {
 		return r.slept + now - r.frozen
@@ -147,7 +153,7 @@ func (r *running) asleep(now time.Duration) time.Duration {
 	return r.slept
 }
 
-// quit ends the wait of a frozen run that ends.
+// quit removes a frozen run that is ending from its tenant's list of frozen runs.
 func (c *machine) quit(p Piece, r *running) {
 	if r.frozen > 0 && !r.taken {
 		r.tenant.frozen = slices.DeleteFunc(r.tenant.frozen, func(o Piece) bool { return o == p })
@@ -155,8 +161,8 @@ func (c *machine) quit(p Piece, r *running) {
 	}
 }
 
-// startTaking gets memory and devices for tenants that have lacked them for long, and are entitled to them: it ends runs, and reservations of tenants that would
-// have more than their share.
+// startTaking reclaims memory and devices for tenants that are entitled to them and have lacked them for takeAfter. It
+// stops runs, and cancels the reservations of tenants that would exceed their share.
 func (c *machine) startTaking() {
 	y := &c.yielding
 	if y.runs == 0 && !slices.ContainsFunc(c.stock[ofMemory:], func(r resource) bool { return r.kept != nil }) {
@@ -167,9 +173,9 @@ func (c *machine) startTaking() {
 		return
 	}
 	y.lookAt = c.now + takeEvery
-	waiting := c.allWaiting()
+	waiting := c.board.allWaiting()
 	for _, x := range waiting {
-		x.leaf.SetWant(true) // it was set aside, and counts among those that divide
+		x.leaf.SetWant(true) // the tenant may have been set aside, but must count when shares are computed
 	}
 	for _, x := range waiting {
 		k := c.short(x.terms, 1, ofCores+1)
@@ -180,7 +186,7 @@ func (c *machine) startTaking() {
 		keeper := c.stock[k].kept
 		lacks := c.need(x.terms, k) - (c.stock[k].has - c.stock[k].used) - c.returning(k)
 		if lacks <= 0 && (keeper == nil || keeper == x) {
-			continue // it is on its way
+			continue // enough is already being freed
 		}
 		back := c.takeBack(x, k, lacks)
 		if lacks > 0 && len(back) == 0 || keeper != nil && keeper != x && !x.leaf.Precedes(k, keeper.leaf) {
@@ -194,14 +200,14 @@ func (c *machine) startTaking() {
 		if keeper != nil {
 			c.release(keeper)
 		}
-		c.reserve(x) // what becomes free is for this tenant
+		c.reserve(x) // the freed resources go to this tenant
 		for _, p := range back {
 			c.endFor(p, reasonTaken)
 		}
 	}
 }
 
-// returning returns how much of a resource runs hold that end because it is taken back.
+// returning returns how much of resource k is held by preempted runs that have not ended yet.
 func (c *machine) returning(k int) (n task.Amount) {
 	for _, r := range c.runs {
 		for _, h := range r.holds {
@@ -213,12 +219,12 @@ func (c *machine) returning(k int) (n task.Amount) {
 	return n
 }
 
-// endFor ends a run whose task is to start anew.
+// endFor stops a run so that its task can be requeued.
 func (c *machine) endFor(p Piece, why string) {
 	r := c.runs[p]
 	c.quit(p, r)
 	r.taken, r.why = true, why
-	c.endTurn(r, 0) // the tenant does not pay for what it loses
+	c.endTurn(r, 0) // the tenant is not charged for the lost run time
 	c.note("%v ends after %v, and starts anew: %s", p, (c.now - r.since).Round(time.Second), why)
 	if r.gate != nil {
 		c.shut(p)
@@ -227,7 +233,7 @@ func (c *machine) endFor(p Piece, why string) {
 	c.emit(TakeBack{p})
 }
 
-// tookBack records that a task of this home has been taken back after a time.
+// tookBack records that a task of a local job was stopped and requeued after running for ran.
 func (j *job) tookBack(p Piece, at PeerID, ran time.Duration, why string) {
 	j.losses.update(p.Span, func(l loss) loss { return loss{min(l.times+1, safeAfter), l.ran + max(0, ran)} })
 	if at == j.cfg.ID {
@@ -235,7 +241,7 @@ func (j *job) tookBack(p Piece, at PeerID, ran time.Duration, why string) {
 	}
 }
 
-// safe returns how long a task runs before it may be taken back again.
+// safe returns how long task i may run before it can be stopped and requeued again.
 func (j *job) safe(i uint64) time.Duration {
 	l, _ := j.losses.Get(i)
 	if l.times < safeAfter {
@@ -244,7 +250,7 @@ func (j *job) safe(i uint64) time.Duration {
 	return l.ran
 }
 
-// lostAlike returns the first part of a span in which no task was taken back, or all have lost the same.
+// lostAlike returns the longest prefix of s in which all tasks have the same loss record, or none.
 func (j *job) lostAlike(s Span) Span {
 	if all := j.losses.In(s); len(all) > 0 && all[0].Lo > s.Lo {
 		s.Hi = all[0].Lo
@@ -254,12 +260,12 @@ func (j *job) lostAlike(s Span) Span {
 	return s
 }
 
-// reasonFrozen returns why a command is frozen for a tenant or job.
+// reasonFrozen returns the explanation for a command that is frozen in favour of a tenant or job.
 func reasonFrozen(by string) string {
-	return "frozen: " + by + " lacks its share, and has the core until it is this one's turn"
+	return "frozen: " + by + " is below its fair share and is using the core until this task's next turn"
 }
 
-// allFrozen returns why everything of a job of ours that has left the queue is frozen; empty: it is not.
+// allFrozen returns the reason if all outstanding tasks of a local job are frozen, and "" otherwise. j may be nil.
 func (c *Core) allFrozen(j *job) string {
 	n, by := uint64(0), ""
 	for _, f := range c.Frozen() {

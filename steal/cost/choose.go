@@ -10,44 +10,44 @@ import (
 // A Why is the reason for a choice.
 type Why uint8
 
-// The reasons of choices.
+// The reasons for a choice.
 const (
-	Nowhere   Why = iota // no node may run it
+	Nowhere   Why = iota // no node may run the task
 	Only                 // there is no other candidate
-	Best                 // it is the best by the 90th percentile of the whole
-	TooLittle            // another is better, and not by enough
-	TooUnsure            // another seems better, but it is not likely enough
-	Stays                // the last move was a few runs ago, and staying is not much worse
-	Explores             // few samples of it, and it may be the best
-	Hurries              // every node would probably miss the deadline; this one is the soonest
+	Best                 // it has the lowest 90th percentile of the total time
+	TooLittle            // another node is better, but not by enough
+	TooUnsure            // another node seems better, but the estimate is too uncertain
+	Stays                // the function moved recently, and staying is not much worse
+	Explores             // it has few samples and may be the best
+	Hurries              // every node would probably miss the deadline, and this one is the fastest
 )
 
 // String returns the reason as a clause, such as "it is the best".
 func (w Why) String() string {
 	return [...]string{
-		"no node may run it", "there is no other candidate", "it is the soonest by the 90th percentile",
-		"another is sooner, and not by enough to move", "another seems sooner, and that is not likely enough",
-		"it moved a few runs ago, and no other is much sooner", "little is known of it, and it may be the soonest",
-		"none is likely to meet the deadline, and it is the soonest",
+		"no node can run the task", "it is the only eligible node", "it is expected to finish first",
+		"another node is faster, but not by enough to justify moving", "another node may be faster, but the estimate is too uncertain",
+		"the work moved here recently, and no other node is much faster", "it has few measurements and may be the fastest",
+		"no node is likely to meet the deadline, and this one is the fastest",
 	}[w]
 }
 
-// A Choice says where a task should run, and why.
+// A Choice is the decision where a task should run, with its reason.
 type Choice struct {
-	Peer       string        // empty: nowhere
-	Local      bool          // it is this node
+	Peer       string        // empty if no node may run the task
+	Local      bool          // Peer is this node
 	Chosen     Estimate      // for Peer
-	Here       Estimate      // for this node, also when it is not a candidate
-	Other      Estimate      // the best of the others, if there is one (its Peer says)
+	Here       Estimate      // for this node, even if it is not a candidate
+	Other      Estimate      // for the best other candidate; its Peer is empty if there is none
 	Confidence float64       // probability that the chosen node is usually faster than Other
-	Margin     time.Duration // how much smaller its 90th percentile is; below 0: larger
+	Margin     time.Duration // by how much Chosen beats Other at the 90th percentile; negative if it loses
 	Why        Why
 	Candidates int
-	Guess      bool // no input near this size was seen; the run times are hardly more than guesses
+	Guess      bool // no input of a similar size has been seen, so the run times are little more than guesses
 }
 
-// Choose returns the best place for a task among all known members. It records the choice: the next one counts a core there as
-// busy, and stays there for a few runs.
+// Choose returns the best node for a task among all known members. It records the choice, so later choices count a core
+// of that node as busy and prefer to keep the function on that node for a few runs.
 func (m *Model) Choose(now time.Duration, a *Ask) Choice {
 	f := m.function(a.Function)
 	s := search{m: m, f: f, a: a, now: now, view: f.see(now, a)}
@@ -75,14 +75,15 @@ type search struct {
 	late bool // no peer meets the deadline
 
 	count        int
-	best, second Estimate // slot −1: none
-	here, stays  Estimate // this node, and where the function went last, if they are candidates
-	try          Estimate // worth exploring
-	hope         float64  // of try: what it may take if all is well
+	best, second Estimate // slot is −1 if there is none
+	here, stays  Estimate // this node and the function's last node, if they are candidates
+	try          Estimate // the most promising peer for a trial
+	hope         float64  // optimistic total time of try
 }
 
-// all compares all peers. Most have no chance, and little is computed for those: first a lower bound of the 90th percentile
-// (floor), then the percentile, and labels and zones last.
+// all compares all peers. If onTime is set, it skips peers that would miss the deadline. Most peers cannot win, so the
+// cheap checks come first: a lower bound of the 90th percentile (floor), then the percentile itself, and labels and
+// zones last.
 func (s *search) all(onTime bool) {
 	s.count = 0
 	s.best.slot, s.second.slot, s.here.slot, s.stays.slot, s.try.slot = -1, -1, -1, -1, -1
@@ -102,7 +103,7 @@ func (s *search) all(onTime bool) {
 		}
 		special, trial := p.Self || p.slot == staying, p.slot >= from && p.slot < to
 		if !special && !trial && s.second.slot >= 0 && s.view.floor(s.a, p, t) >= s.second.score {
-			s.count++ // as far as is known
+			s.count++ // assumed to be eligible without checking
 			continue
 		}
 		parts := s.view.parts(s.now, s.a, p, t)
@@ -127,7 +128,7 @@ func (s *search) all(onTime bool) {
 	}
 }
 
-// take compares a candidate with the best ones so far.
+// take compares a candidate with the best candidates so far.
 func (s *search) take(p *peer, e *Estimate, trial bool) {
 	if p.Self {
 		s.here = *e
@@ -148,24 +149,25 @@ func (s *search) take(p *peer, e *Estimate, trial bool) {
 	}
 }
 
-// An Ask describes a task for which Choose looks for a place. Slices are only read, and only during the call.
+// An Ask describes a task to be placed by Choose. Its slices are only read, and only during the call.
 type Ask struct {
-	Function string // name, with the version if there is one; of a command, the program
-	Hash     uint32 // of a function's name, as Peer.Functions has them; 0: unknown
+	Function string // function name, including any version, or the program of a command
+	Hash     uint32 // hash of the function's name, as in Peer.Functions; 0 if unknown
 	Kind     task.Kind
-	In       int64         // bytes of its input that would have to travel
-	Out      int64         // bytes of its result; −1: what it usually is
-	Hint     time.Duration // the caller's estimate of its run time on a usual core; 0: none. Samples take precedence
-	Deadline time.Duration // from now, for the outcome to be here; 0: none
+	In       int64 // bytes of input that would have to be transferred
+	Out      int64 // bytes of the result; −1 means the function's average
+	// Hint is the caller's estimate of the run time on a reference core, or 0. Samples take precedence.
+	Hint     time.Duration
+	Deadline time.Duration // time from now by which the outcome must be back; 0 means none
 	Needs    task.Resources
 	Local    bool     // only this node may run it
-	NotHere  bool     // this node does not know the function
-	Zones    []string // the data must not leave these; this node counts by its own zone, too. nil: anywhere
+	NotHere  bool     // the function is not registered on this node
+	Zones    []string // zones that the data must not leave, checked for this node too; nil means any
 	Require  []string // labels, "key=value", that the node must have
-	On       []string // IDs; no other node may run it
-	Avoid    []string // IDs, or labels of nodes
-	// Energy is how many seconds of waiting equal a second of a busy core on this machine. A busy line counts
-	// RadioShare of that.
+	On       []string // IDs of the only nodes that may run it
+	Avoid    []string // IDs or labels of nodes to avoid
+	// Energy is the number of seconds of waiting that are worth one second of a busy core on this machine. A second of
+	// network transfer counts as RadioShare of a core second.
 	Energy float64
 }
 
@@ -174,12 +176,12 @@ const RadioShare = 0.3
 
 // Reasons why a peer is not a candidate.
 const (
-	RejectedLocal    = "the task stays here"
-	RejectedOn       = "not among the nodes that are named"
-	RejectedAvoid    = "to be avoided"
-	RejectedZone     = "outside of the zones that the data may be in"
-	RejectedLabel    = "lacks a label that is required"
-	RejectedKind     = "does not run such tasks for others"
+	RejectedLocal    = "is remote, and the task must run locally"
+	RejectedOn       = "is not among the requested nodes"
+	RejectedAvoid    = "is on the list of nodes to avoid"
+	RejectedZone     = "is outside the allowed zones"
+	RejectedLabel    = "lacks a required label"
+	RejectedKind     = "does not accept such tasks from other nodes"
 	RejectedMemory   = "has too little memory"
 	RejectedCores    = "has too few cores"
 	RejectedFunction = "is not known to have this function"
@@ -187,17 +189,17 @@ const (
 	RejectedDeadline = "would probably miss the deadline"
 )
 
-// rejections are the bars of task.Bounds in the words of an estimate.
+// rejections maps each task.Bar to the text for Estimate.Rejected.
 var rejections = [...]struct {
 	bar task.Bar
 	why string
 }{
 	{task.BarLocal, RejectedLocal}, {task.BarOn, RejectedOn}, {task.BarAvoid, RejectedAvoid},
 	{task.BarKind, RejectedKind}, {task.BarLabel, RejectedLabel}, {task.BarMemory, RejectedMemory},
-	{task.BarCores, RejectedCores}, {task.BarNamed, "has too little "}, {task.BarKept, "is kept for jobs that require "},
+	{task.BarCores, RejectedCores}, {task.BarNamed, "has too little "}, {task.BarKept, "is reserved for jobs that require "},
 }
 
-// rejects returns why the task cannot run at a peer, or "". t is the function's track there, or nil.
+// rejects returns the reason why the task cannot run on p, or "" if it can. t is the function's track for p, or nil.
 func (a *Ask) rejects(p *peer, t *track) string {
 	bounds := task.Bounds[string]{Kind: a.Kind, Needs: &a.Needs, Require: a.Require, On: a.On, Avoid: a.Avoid,
 		Local: a.Local}

@@ -2,23 +2,23 @@ package cost
 
 import "time"
 
-// A Model holds what one node has measured of how long tasks take where. It is a plain state machine: times come in as
-// arguments, in one monotonic time, and it is not safe for concurrent use. Make one with New.
+// A Model holds one node's measurements of how long tasks take on each member. All now arguments must come from one
+// monotonic clock. A Model is not safe for concurrent use. Create one with New.
 type Model struct {
-	peers     []peer // by slot; an empty ID marks a free one
+	peers     []peer // indexed by slot; an empty ID marks a free slot
 	slots     map[string]int32
 	free      []int32
-	self      int32                // slot of this node; −1: not yet in a Meet
-	functions map[string]*function // used lately
-	old       map[string]*function // used before; dropped when functions is full
+	self      int32                // slot of this node, or −1 if it is not known yet
+	functions map[string]*function // recently used
+	old       map[string]*function // the previous generation; dropped when functions is full
 	errors    errorRatio
 }
 
-// maxFunctions bounds the remembered functions: at most twice as many, the last used.
+// maxFunctions is the size of one generation of the function cache. A Model remembers at most twice as many.
 const maxFunctions = 4096
 
-// notMet is why a peer that is known only from outcomes is no candidate.
-const notMet = "is not known to be a member"
+// notMet is the Away reason of a peer that is known only from outcomes.
+const notMet = "is not known to be in the cluster"
 
 // MaxPeers bounds the known members.
 const MaxPeers = 1 << 16
@@ -28,8 +28,8 @@ func New() *Model {
 	return &Model{slots: make(map[string]int32), self: -1, functions: make(map[string]*function)}
 }
 
-// Meet replaces the list of members, this node included. A member that is missing from the list is forgotten with its
-// samples; the others keep theirs. List is not kept.
+// Meet replaces the list of members, which includes this node. Members that are missing from list are forgotten along
+// with their samples; the remaining members keep theirs. Meet does not retain list.
 func (m *Model) Meet(list []Peer) {
 	met := 0
 	for k := range list {
@@ -50,7 +50,7 @@ func (m *Model) Meet(list []Peer) {
 	}
 }
 
-// Update replaces what is known of one member.
+// Update adds a member or replaces its description.
 func (m *Model) Update(from Peer) {
 	slot, known := m.slots[from.ID]
 	if !known {
@@ -87,8 +87,8 @@ func (m *Model) peer(id string) *peer {
 	return nil
 }
 
-// Learn adds the cost of tasks that ran at a member. A peer that was in no Meet becomes a candidate with the first that has it;
-// its samples are kept until the next Meet without it.
+// Learn records a sample of the named function on a member. The sample of an unknown peer is kept until the next Meet,
+// which either makes the peer a candidate or forgets it.
 func (m *Model) Learn(now time.Duration, name, peer string, s Sample) {
 	p := m.peer(peer)
 	if p == nil {

@@ -11,20 +11,20 @@ import (
 // A coder writes or reads one record at a time. It is not safe for concurrent use.
 type coder struct {
 	pack.Coder
-	peers []core.PeerID     // of this record, in the order of their first appearance
-	names map[string]string // that were read: names are short, with few different values
+	peers []core.PeerID     // peers in the current record, in order of appearance
+	names map[string]string // interned names; names are short and have few distinct values
 
-	fields int // of the record that is read, behind its tag
+	fields int // number of fields after the tag in the record being read
 }
 
-// name is a string that must not be cut.
+// name codes a short string. Unlike Text, it fails instead of truncating.
 func (c *coder) name(s *string) {
 	if c.Reading {
 		*s = c.interned(c.Raw(maxName))
 		return
 	}
 	if len(*s) > maxName {
-		c.Failf("a name of %d bytes: at most %d", len(*s), maxName)
+		c.Failf("a name is %d bytes long, and the limit is %d", len(*s), maxName)
 	}
 	c.Text(s, maxName)
 }
@@ -43,7 +43,8 @@ func (c *coder) interned(b []byte) string {
 
 func (c *coder) taskKind(k *task.Kind) { c.name((*string)(k)) }
 
-// peer is written whole at its first appearance, afterwards as the number of that.
+// peer codes a peer ID. The ID is written in full the first time, and as an index into c.peers if it recurs within the
+// last maxBack entries.
 func (c *coder) peer(p *core.PeerID) {
 	if !c.Reading {
 		for k := len(c.peers) - 1; k >= max(0, len(c.peers)-maxBack); k-- {
@@ -57,7 +58,7 @@ func (c *coder) peer(p *core.PeerID) {
 		if c.U32(&k); int64(k) < int64(len(c.peers)) {
 			*p = c.peers[k]
 		} else {
-			c.Failf("peer %d of %d", k, len(c.peers))
+			c.Failf("a message refers to peer %d, but lists only %d peers", k, len(c.peers))
 		}
 		return
 	}
@@ -65,10 +66,10 @@ func (c *coder) peer(p *core.PeerID) {
 	c.peers = append(c.peers, *p)
 }
 
-// value is one of many byte strings.
+// value codes a byte string as an element of a list.
 func (c *coder) value(b *[]byte) { c.Bytes(b, MaxData) }
 
-// list writes or reads a slice. Each element takes at least each bytes.
+// list codes a slice of at most most elements, each of which takes at least each bytes on the wire.
 func list[T any](c *coder, s *[]T, most, each int, element func(*coder, *T)) {
 	pack.List(c, s, most, each, element)
 }

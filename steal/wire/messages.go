@@ -7,7 +7,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Tags of records. Those below 64 are messages of core. They are never given a new meaning.
+// Record tags. Tags below 64 are messages of package core. A tag must never be given a new meaning.
 const (
 	tagHello = iota + 1
 	tagBeat
@@ -43,25 +43,37 @@ const (
 type kind struct {
 	tag  uint64
 	typ  reflect.Type
-	code func(c *coder, v any) any // writes v, or reads one and returns it
+	code func(c *coder, v any) any // writes v, or reads and returns a value
 }
 
-// A later field is one that a release after the first has added to a T. It is left out where it says nothing.
+// A later is an optional field that was added to T after the first release. says reports whether the field is set;
+// trailing fields that are not set are omitted.
 type later[T any] struct {
 	says func(*T) bool
 	code func(*coder, *T)
 }
 
-// kindOf is the kind of T, which has so many fields and perhaps later ones behind them.
+// service returns the later field that carries a core.Service.
+func service[T any](of func(*T) *core.Service) later[T] {
+	return later[T]{func(m *T) bool { return *of(m) > 0 }, func(c *coder, m *T) { c.U32((*uint32)(of(m))) }}
+}
+
+// weight returns the later field that carries a core.Weight.
+func weight[T any](of func(*T) *core.Weight) later[T] {
+	return later[T]{func(m *T) bool { return *of(m) > 0 }, func(c *coder, m *T) { c.U32((*uint32)(of(m))) }}
+}
+
+// kindOf returns the kind for T. code handles the given number of required fields, and more lists the optional fields
+// that follow them.
 func kindOf[T any](tag uint64, fields int, code func(*coder, *T), more ...later[T]) kind {
 	return kind{tag, reflect.TypeFor[T](), func(c *coder, v any) any {
 		var m T
 		later := 0
 		if !c.Reading {
 			m = v.(T)
-			for _, f := range more {
+			for k, f := range more {
 				if f.says(&m) {
-					later++
+					later = k + 1
 				}
 			}
 		}
@@ -88,18 +100,19 @@ func init() {
 	claims := func(c *coder, claims *[]core.Claim, more *bool) { c.claims(claims); c.Bool(more) }
 	for _, k := range []kind{
 		kindOf(tagHello, 2, func(c *coder, m *core.Hello) { claims(c, &m.Claims, &m.More) }),
-		kindOf(tagBeat, 6, (*coder).beat),
+		kindOf(tagBeat, 6, (*coder).beat, beatDescendants),
 		kindOf(tagPage, 2, func(c *coder, m *core.Page) { claims(c, &m.Claims, &m.More) }),
 		kindOf(tagReport, 2, (*coder).report),
 		kindOf(tagStartAsk, 1, func(c *coder, m *core.StartAsk) { c.piece(&m.Piece) }),
 		kindOf(tagOffer, 10, (*coder).offer, later[core.Offer]{
-			func(m *core.Offer) bool { return len(m.Free) > 0 },
+			func(m *core.Offer) bool { return len(m.Free) > 0 || m.Below > 0 },
 			func(c *coder, m *core.Offer) { list(c, &m.Free, task.MaxNamed+1, 3, (*coder).need) },
-		}),
+		}, service(func(m *core.Offer) *core.Service { return &m.Below }), offerOccupants),
 		kindOf(tagWithdraw, 1, func(c *coder, m *core.Withdraw) { c.U64(&m.N) }),
 		kindOf(tagProof, 4, (*coder).proof),
-		kindOf(tagAck, 3, (*coder).ack),
-		kindOf(tagGrant, 6, (*coder).grant),
+		kindOf(tagAck, 3, (*coder).ack, service(func(m *core.Ack) *core.Service { return &m.Service }), ackJobs),
+		kindOf(tagGrant, 6, (*coder).grant, service(func(m *core.Grant) *core.Service { return &m.Service }),
+			weight(func(m *core.Grant) *core.Weight { return &m.Weight })),
 		kindOf(tagDrop, 1, func(c *coder, m *core.Drop) { c.pieces(&m.Pieces) }),
 		kindOf(tagGone, 1, func(c *coder, m *core.Gone) { c.pieces(&m.Pieces) }),
 		kindOf(tagRecorded, 1, func(c *coder, m *core.Recorded) { c.pieces(&m.Pieces) }),
@@ -109,10 +122,11 @@ func init() {
 		}),
 		kindOf(tagRecall, 1, func(c *coder, m *core.Recall) { c.pieces(&m.Pieces) }),
 		kindOf(tagRefused, 0, func(*coder, *core.Refused) {}),
-		kindOf(tagNoWork, 3, (*coder).noWork),
+		kindOf(tagNoWork, 3, (*coder).noWork, service(func(m *core.NoWork) *core.Service { return &m.Service }),
+			weight(func(m *core.NoWork) *core.Weight { return &m.Weight })),
 		kindOf(tagNews, 4, (*coder).news),
 		kindOf(tagChallenge, 4, (*coder).challenge),
-		kindOf(tagInvite, 1, func(c *coder, m *core.Invite) { c.Duration(&m.Surplus) }),
+		kindOf(tagInvite, 1, func(c *coder, m *core.Invite) { c.Duration(&m.Surplus) }, service(func(m *core.Invite) *core.Service { return &m.Service }), inviteReclaim),
 
 		kindOf(tagHeader, 3, (*coder).header),
 		kindOf(tagBodies, 4, (*coder).bodies),

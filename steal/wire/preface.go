@@ -6,21 +6,21 @@ import (
 	"io"
 )
 
-// Version is the newest protocol version that this release speaks.
+// Version is the newest protocol version that this release supports.
 const Version = 2
 
-// Versions are those that a process speaks, the oldest and the newest.
+// Versions is the inclusive range of protocol versions that a process supports.
 type Versions struct{ Oldest, Newest uint8 }
 
-// Spoken are the versions of this release. A version stays as long as some release speaks only that one and
-// older ones.
+// Spoken is the range that this release supports. A version must stay in the range as long as some release supports
+// nothing newer.
 var Spoken = Versions{Oldest: 2, Newest: Version}
 
 // Has reports whether v includes a version.
 func (v Versions) Has(version uint8) bool { return v.Oldest <= version && version <= v.Newest }
 
-// With returns the version for streams to a peer that speaks theirs: the newest that both speak. A peer that has not announced any is
-// expected to speak the oldest. The error is a *VersionError if there is none.
+// With returns the newest version in both v and a peer's range, or a *VersionError if they do not overlap. A peer that
+// has announced no versions is assumed to support v.Oldest.
 func (v Versions) With(theirs Versions) (uint8, error) {
 	switch {
 	case theirs == Versions{}:
@@ -31,7 +31,7 @@ func (v Versions) With(theirs Versions) (uint8, error) {
 	return min(v.Newest, theirs.Newest), nil
 }
 
-// String is "version 2", or "versions 2 to 3".
+// String returns text such as "version 2" or "versions 2 to 3".
 func (v Versions) String() string {
 	if v.Oldest == v.Newest {
 		return fmt.Sprint("version ", v.Newest)
@@ -41,14 +41,14 @@ func (v Versions) String() string {
 
 const magic = "filch\x00\x00"
 
-// prefaceSize: magic, version, incarnation, epoch. It is the same in each version.
+// prefaceSize is the size of the magic string, version, incarnation and epoch. It is equal in all versions.
 const prefaceSize = len(magic) + 1 + 8 + 8
 
-// A Preface begins each direction of a stream. The peer that opens the stream chooses the version, and the other one answers in
-// the same. If it does not speak that version it answers with its newest and ends the stream.
+// A Preface begins each direction of a stream. The peer that opens the stream chooses the version, and the other peer
+// answers with that version. If it does not support the version, it answers with its newest and closes the stream.
 type Preface struct {
-	Inc   uint64 // of the writer
-	Epoch uint64 // of the channel that the stream belongs to; 0: none
+	Inc   uint64 // incarnation of the writer
+	Epoch uint64 // epoch of the stream's channel, or 0 if it belongs to none
 }
 
 // AppendIn appends the preface of a stream in the given version.
@@ -59,22 +59,22 @@ func (p Preface) AppendIn(b []byte, version uint8) []byte {
 	return binary.BigEndian.AppendUint64(b, p.Epoch)
 }
 
-// A VersionError reports that no version is spoken by both the peer and this node.
+// A VersionError reports that the peer and this node have no protocol version in common.
 type VersionError struct{ Theirs, Ours Versions }
 
 func (v *VersionError) Error() string {
-	return fmt.Sprintf("it speaks %v of the stealing protocol and this process %v: run the newer filch on both", v.Theirs, v.Ours)
+	return fmt.Sprintf("the peer uses %v of the stealing protocol, but this process uses %v: run the same release of filch on both", v.Theirs, v.Ours)
 }
 
-// ReadPrefaceIn reads the beginning of a stream and returns its version. The error is a *VersionError if spoken does not
-// include it.
+// ReadPrefaceIn reads the preface of a stream and returns it with its version. The error is a *VersionError if spoken
+// does not include that version.
 func ReadPrefaceIn(r io.Reader, spoken Versions) (p Preface, version uint8, err error) {
 	var b [prefaceSize]byte
 	if _, err := io.ReadFull(r, b[:len(magic)+1]); err != nil {
-		return p, 0, fmt.Errorf("wire: reading a preface: %w", err)
+		return p, 0, fmt.Errorf("wire: cannot read the protocol header from the peer: %w", err)
 	}
 	if string(b[:len(magic)]) != magic {
-		return p, 0, Garbage("the stream does not begin with filch's preface")
+		return p, 0, Garbage("the stream does not begin with filch's protocol header")
 	}
 	version = b[len(magic)]
 	rest := b[len(magic)+1:]
@@ -82,7 +82,7 @@ func ReadPrefaceIn(r io.Reader, spoken Versions) (p Preface, version uint8, err 
 		return p, version, &VersionError{Theirs: Versions{version, version}, Ours: spoken}
 	}
 	if _, err := io.ReadFull(r, rest); err != nil {
-		return p, version, fmt.Errorf("wire: reading a preface: %w", err)
+		return p, version, fmt.Errorf("wire: cannot read the protocol header from the peer: %w", err)
 	}
 	return Preface{Inc: binary.BigEndian.Uint64(rest), Epoch: binary.BigEndian.Uint64(rest[8:])}, version, nil
 }

@@ -10,40 +10,40 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A Record is the content of one frame on a stream: one of the structs below.
+// A Record is one length-prefixed unit on a stream. It is one of the structs below.
 type Record interface{ record() }
 
 type (
-	// Frame is a message of core. More: the next frame has more parts of the same grant,
-	// which core gets as one. Outputs is the number of outputs of a report that have been sent
-	// before it on the same stream.
+	// Frame carries a message of package core. More indicates that the next frame continues this grant; the core
+	// receives the parts as one grant. For a report, Outputs is the number of its outputs that preceded it on the
+	// stream.
 	Frame struct {
 		core.Frame
 		More    bool
 		Outputs uint32
 	}
-	// Header is the common part of a job's tasks.
+	// Header is the description that all tasks of a job share.
 	Header struct {
 		Job  core.JobID
 		Data []byte
 	}
-	// Bodies are the tasks from Lo on.
+	// Bodies holds the descriptions of consecutive tasks, starting at index Lo.
 	Bodies struct {
 		Job  core.JobID
 		Lo   uint64
 		Data [][]byte
 	}
-	// Fetch requests the bodies of a span, and perhaps the header. The other side sends at least the first, and as many
-	// as it wants to send at once. The answers are Header,
-	// Bodies, Chunk (of a long one), or Missing.
+	// Fetch requests the bodies of a span, and optionally the job's header. The peer sends at least the first body, and
+	// as many more as it chooses. The answer consists of Header, Bodies and, for long bodies, Chunk records, and ends
+	// with a Missing.
 	Fetch struct {
-		N      uint64 // counted per stream; named by Missing
+		N      uint64 // request number, echoed by Missing
 		Job    core.JobID
 		Span   core.Span
 		Header bool
 	}
-	// Missing reports that a Fetch cannot be answered. With an empty reason it ends an answer
-	// that is complete.
+	// Missing ends the answer to a Fetch. Why is the reason for a failure, or empty on success. Missing also
+	// acknowledges outputs; see Alive.
 	Missing struct {
 		N   uint64
 		Job core.JobID
@@ -61,15 +61,15 @@ type (
 	}
 )
 
-// Alive as the number of a Missing confirms a part of an output; 1 confirms the report, and
-// ends the answer to it.
+// Alive is the N of a Missing that acknowledges one chunk of an output. An N of 1 acknowledges the report that follows
+// the outputs, and completes the answer.
 const Alive = 0
 
 // Names of chunks that are not outputs.
 const (
 	NameValue  = 253 // a value that is too long for a report
-	NameHeader = 254 // of a job, in answer to Fetch
-	NameBody   = 255 // of a task, in answer to Fetch
+	NameHeader = 254 // a job's header, in answer to Fetch
+	NameBody   = 255 // a task's body, in answer to Fetch
 )
 
 func (Frame) record()   {}
@@ -110,13 +110,13 @@ func (c *coder) chunk(r *Chunk) {
 	c.U8(&r.Name)
 	c.I64(&r.Offset)
 	if r.Offset < 0 {
-		c.Failf("a chunk at %d", r.Offset)
+		c.Failf("a chunk of data has the negative offset %d", r.Offset)
 	}
 	c.Bool(&r.Last)
 	c.Bytes(&r.Data, MaxChunk)
 }
 
-// frameFields are [tag, incarnation, session, epoch, number, data, more, outputs, message].
+// frameFields is the length of a frame's array: [tag, incarnation, session, epoch, seq, data, more, outputs, message].
 const frameFields = 9
 
 func (c *coder) frame(f *Frame) {
@@ -129,7 +129,8 @@ func (c *coder) frame(f *Frame) {
 	c.U32(&f.Outputs)
 }
 
-// begin begins the fields of a message, or those of a record, which follow its tag; see OpenLater.
+// begin starts coding the fields of a message, or the fields that follow a record's tag. Like OpenLater, it returns the
+// number of fields beyond the required fields.
 func (c *coder) begin(tag uint64, fields, later int) int {
 	switch {
 	case tag < tagHeader:
@@ -154,8 +155,8 @@ type Encoder struct {
 // NewEncoder returns an encoder.
 func NewEncoder() *Encoder { return new(Encoder) }
 
-// Append appends a record, with its length before it, to b and returns it. It fails,
-// with b as it was, when the record is longer than most.
+// Append appends the record r, preceded by its length, to b and returns the result. If r cannot be encoded or is longer
+// than most bytes, Append returns b unchanged and an error.
 func (e *Encoder) Append(b []byte, r Record, most int) ([]byte, error) {
 	c := &e.c
 	at := len(b)
@@ -197,7 +198,7 @@ func (c *coder) record(r Record) {
 type TooLong struct{ Size, Most int }
 
 func (t *TooLong) Error() string {
-	return fmt.Sprintf("wire: a record of %d bytes: at most %d", t.Size, t.Most)
+	return fmt.Sprintf("wire: a record is %d bytes long, and the limit is %d", t.Size, t.Most)
 }
 
 // A Decoder reads records. It interns names, so that they are not
@@ -207,8 +208,8 @@ type Decoder struct{ c coder }
 // NewDecoder returns a decoder.
 func NewDecoder() *Decoder { return new(Decoder) }
 
-// Decode checks and reads a record, without its length. The record does not refer to b
-// afterwards. Unknown kinds of records are errors: a new kind needs a new version.
+// Decode validates and decodes a record, given without its length prefix. The result does not refer to b. An unknown
+// kind of record is an error, because a new kind requires a new protocol version.
 func (d *Decoder) Decode(b []byte) (Record, error) {
 	c := &d.c
 	if err := c.open(b); err != nil {
@@ -221,7 +222,7 @@ func (d *Decoder) Decode(b []byte) (Record, error) {
 	return r, nil
 }
 
-// open checks b before any of it is read.
+// open validates the structure of b and prepares c to read it.
 func (c *coder) open(b []byte) error {
 	if rest, ok := pack.Skip(b, maxDepth); !ok || len(rest) > 0 {
 		return errMalformed

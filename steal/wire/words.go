@@ -8,7 +8,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// The least encoded sizes of the structs in this file, in bytes.
+// Minimum encoded sizes of the structs in this file, in bytes.
 const (
 	leastPiece   = 7
 	leastClaim   = 1 + leastPiece + 1 + leastWarrant
@@ -30,7 +30,7 @@ func (c *coder) span(s *core.Span) {
 	c.U64(&s.Lo)
 	c.U64(&s.Hi)
 	if c.Reading && c.Err == nil && s.Hi <= s.Lo {
-		c.Failf("the span from %d to %d", s.Lo, s.Hi)
+		c.Failf("the task range from %d to %d is empty", s.Lo, s.Hi)
 	}
 }
 
@@ -49,7 +49,8 @@ func (c *coder) piece(p *core.Piece) {
 
 func (c *coder) pieces(p *[]core.Piece) { list(c, p, maxClaims, leastPiece, (*coder).piece) }
 
-// warrant is empty where a relay reports on tasks that it never got: Lo and Hi are 0 then.
+// warrant codes a Warrant. Unlike a span, its range may be empty: Lo and Hi are 0 when a middle reports on tasks that
+// it never received.
 func (c *coder) warrant(w *core.Warrant) {
 	x := c.Open(4)
 	c.U64(&w.Lo)
@@ -63,7 +64,7 @@ func (c *coder) claim(q *core.Claim) {
 	x := c.Open(3)
 	c.piece(&q.Piece)
 	if c.U8((*uint8)(&q.State)); c.Reading && (q.State < core.ClaimUnstarted || q.State > core.ClaimGoneUp) {
-		c.Failf("a claim in state %d", q.State)
+		c.Failf("a task is reported in the unknown state %d", q.State)
 	}
 	c.warrant(&q.Warrant)
 	c.Close(x)
@@ -122,7 +123,14 @@ func (c *coder) terms(t *core.Terms) {
 	if x >= gangFields {
 		c.U32(&t.Gang)
 	}
-	for _, known := range []int{gangFields, placeFields, tenantFields, needFields} {
+	if x >= rootFields {
+		// The home node is written as a plain name. Earlier releases skip this field, so it must not get an index in
+		// c.peers.
+		c.name((*string)(&t.Root.Home))
+		c.U64(&t.Root.Seq)
+		c.U32(&t.Hops)
+	}
+	for _, known := range []int{rootFields, gangFields, placeFields, tenantFields, needFields} {
 		if x >= known {
 			c.Close(x - known)
 			return
@@ -130,17 +138,22 @@ func (c *coder) terms(t *core.Terms) {
 	}
 }
 
-// How many fields follow those that every release since the second writes: with exact needs, a tenant as well, and what only a home heeds.
+// The number of optional fields of Terms, up to and including each group. They follow Child and Sleep, which every
+// release since the second writes. The groups are the exact needs, the tenant, the placement options that only the home
+// node uses, the gang size and the root job.
 const (
 	needFields   = 1
 	tenantFields = needFields + 2
 	placeFields  = tenantFields + 3
 	gangFields   = placeFields + 1
+	rootFields   = gangFields + 3
 )
 
-// laterFields returns how many of them terms need. The last ones are left out where they say nothing.
+// laterFields returns the number of optional fields needed to encode t. Trailing groups that are not set are omitted.
 func laterFields(t *core.Terms) int {
 	switch {
+	case t.Root != core.JobID{}:
+		return rootFields
 	case t.Gang > 0:
 		return gangFields
 	case len(t.Prefer) > 0 || t.Spread != "" || t.Every != 0:
@@ -153,7 +166,7 @@ func laterFields(t *core.Terms) int {
 	return 0
 }
 
-// needs are those of the first release: whole cores, and the most memory that the task may use.
+// needs codes resources in the format of the first release: whole cores, and the most memory that the task may use.
 func (c *coder) needs(r *task.Resources) {
 	cores, memory := int32(r.Cores.Ceil()), r.MostMemory()
 	c.I32(&cores)
@@ -163,7 +176,8 @@ func (c *coder) needs(r *task.Resources) {
 	}
 }
 
-// exactNeeds say more than needs do, in the notation of package task. The first release skips them: its offers name no resources, so it gets no task that needs any.
+// exactNeeds codes resources in full, in the notation of package task. The first release skips this field. That is safe
+// because its offers list no named resources, so it is never granted a task that needs any.
 func (c *coder) exactNeeds(r *task.Resources) {
 	all := r.List()
 	list(c, &all, task.MaxNamed+2, 1, (*coder).name)
@@ -202,10 +216,10 @@ func (c *coder) dir(d **core.Dir) {
 	c.Close(x)
 }
 
-// path must not be cut.
+// path codes a file path. Unlike Text, it fails instead of truncating.
 func (c *coder) path(s *string) {
 	if !c.Reading && len(*s) > maxPath {
-		c.Failf("a path of %d bytes: at most %d", len(*s), maxPath)
+		c.Failf("a path is %d bytes long, and the limit is %d", len(*s), maxPath)
 	}
 	c.Text(s, maxPath)
 }
@@ -229,13 +243,14 @@ func equalTerms(a, b *core.Terms) bool {
 	v, w := &a.Where, &b.Where
 	return a.Name == b.Name && a.Kind == b.Kind && a.Idempotent == b.Idempotent && a.Keep == b.Keep && a.Durable == b.Durable &&
 		a.Retries == b.Retries && a.CrashLimit == b.CrashLimit && a.Estimate == b.Estimate && a.Needs.Equal(&b.Needs) && a.Nice == b.Nice &&
-		a.Child == b.Child && a.Sleep == b.Sleep && a.As == b.As && a.Yield == b.Yield && a.Spread == b.Spread && a.Every == b.Every && a.Gang == b.Gang && slices.Equal(a.Prefer, b.Prefer) && a.InBytes == b.InBytes && a.OutBytes == b.OutBytes && v.Local == w.Local && v.MaxRunning == w.MaxRunning &&
+		a.Root == b.Root && a.Hops == b.Hops && a.Child == b.Child && a.Sleep == b.Sleep && a.As == b.As && a.Yield == b.Yield && a.Spread == b.Spread && a.Every == b.Every && a.Gang == b.Gang && slices.Equal(a.Prefer, b.Prefer) && a.InBytes == b.InBytes && a.OutBytes == b.OutBytes && v.Local == w.Local && v.MaxRunning == w.MaxRunning &&
 		slices.Equal(v.Require, w.Require) && slices.Equal(v.On, w.On) && slices.Equal(v.Avoid, w.Avoid) && equalDirs(v.Dir, w.Dir)
 }
 
 func equalDirs(a, b *core.Dir) bool { return a == b || a != nil && b != nil && *a == *b }
 
-// parts writes terms once per job. A part is its job's index in that list and the remaining fields.
+// parts codes the parts of a grant as two lists: the jobs with their terms, and the parts, which refer to their job by
+// index. Terms are thus written once per job.
 func (c *coder) parts(parts *[]core.Part) {
 	var jobs []jobTerms
 	if !c.Reading {
@@ -252,8 +267,8 @@ func (c *coder) parts(parts *[]core.Part) {
 		if !c.Reading {
 			n = uint32(slices.IndexFunc(jobs, func(j jobTerms) bool { return j.covers(p) }))
 		}
-		// A part without Not and Anyway is from a home or relay of the first release. That home gets a report of each task
-		// that could not start and decides by itself, so the holder starts them all.
+		// A part without Not and Anyway comes from a home node or middle of the first release. Such a home node decides
+		// by itself after a report of each task that could not start, so the holder tries to start them all.
 		later := 0
 		switch {
 		case p.Safe > 0:
@@ -267,7 +282,7 @@ func (c *coder) parts(parts *[]core.Part) {
 		c.U32(&n)
 		if c.Reading && c.Err == nil {
 			if int(n) >= len(jobs) {
-				c.Failf("job %d of %d", n, len(jobs))
+				c.Failf("a message refers to job %d, but lists only %d jobs", n, len(jobs))
 				return
 			}
 			p.Job, p.Terms = jobs[n].job, jobs[n].terms
@@ -302,7 +317,7 @@ func (c *coder) end(e *core.End) {
 	x := c.Open(4)
 	c.piece(&e.Piece)
 	if c.U8((*uint8)(&e.Kind)); c.Reading && (e.Kind < core.EndReturned || e.Kind > core.EndStarted) {
-		c.Failf("an end of kind %d", e.Kind)
+		c.Failf("a task report has the unknown kind %d", e.Kind)
 	}
 	c.Text(&e.Refused, maxText)
 	c.warrant(&e.Warrant)
@@ -325,7 +340,7 @@ func (c *coder) outcome(o *core.Outcome) {
 	c.warrant(&o.Warrant)
 	list(c, &o.Values, maxValues, 1, (*coder).value)
 	if c.Reading && c.Err == nil && len(o.Values) > 0 && uint64(len(o.Values)) != o.Len() {
-		c.Failf("%d values of %d tasks", len(o.Values), o.Len())
+		c.Failf("a message has %d results for %d tasks", len(o.Values), o.Len())
 	}
 	list(c, &o.Exceptions, maxValues, leastExcept, (*coder).exception)
 	c.Duration(&o.Ran)
@@ -333,7 +348,8 @@ func (c *coder) outcome(o *core.Outcome) {
 	c.Close(x)
 }
 
-// AppendTerms appends the terms of a job to b, as they stand in a grant. It fails if a text or list in them is too long for one.
+// AppendTerms appends the terms of a job to b, encoded as in a grant. It fails if a string or list in them exceeds the
+// limits of a grant.
 func AppendTerms(b []byte, t *core.Terms) ([]byte, error) {
 	var c coder
 	c.Write(b)
@@ -341,7 +357,7 @@ func AppendTerms(b []byte, t *core.Terms) ([]byte, error) {
 	return c.B, c.Err
 }
 
-// ParseTerms reads what AppendTerms has written, and nothing behind it.
+// ParseTerms decodes the output of AppendTerms. Trailing bytes are an error.
 func ParseTerms(b []byte) (t core.Terms, err error) {
 	var c coder
 	if err := c.open(b); err != nil {

@@ -19,7 +19,7 @@ import (
 // engineKeys are the contests of the engine, compareKeys those with other tools, both in the order of their runs.
 var (
 	engineKeys  = []string{"fib", "submit", "uts", "allocs"}
-	compareKeys = []string{"start", "tag", "files", "noop", "pinned", "fib", "submit", "uts"}
+	compareKeys = []string{"start", "tag", "files", "noop", "pinned", "submit", "uts"}
 )
 
 // known reports whether a contest with that name exists.

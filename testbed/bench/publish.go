@@ -56,16 +56,16 @@ func (r report) section(o options) []byte {
 	var b bytes.Buffer
 	m := r.machine
 	kernel, _, _ := strings.Cut(m.Kernel, "-") // the rest names the builder
-	fmt.Fprintf(&b, "One run of `make compare` on %s, %d usable CPUs, %s, kernel %s, %s. ", m.CPU, m.UsableCPUs, m.OS, kernel, m.Go)
-	fmt.Fprintf(&b, "%d rounds after one that is dropped, contenders alternating and taking turns at going first; each has %d workers. ", r.settings.Rounds, r.settings.Workers)
-	fmt.Fprintf(&b, "Load before: %s; %.1f %% of CPU time stolen by the hypervisor meanwhile.\n\n", orDefault(m.LoadBefore, "unknown"), 100*r.stolen)
-	fmt.Fprintf(&b, "With: %s.\n\n", strings.Join(r.withVersions(), "; "))
+	fmt.Fprintf(&b, "`make compare` measured these figures on %s, %d usable CPUs, %s, kernel %s, %s. ", m.CPU, m.UsableCPUs, m.OS, kernel, m.Go)
+	fmt.Fprintf(&b, "It ran %d rounds after a warm-up, with %d workers for each tool. ", r.settings.Rounds, r.settings.Workers)
+	fmt.Fprintf(&b, "The load average at the start was %s, and the hypervisor took %.1f %% of the CPU time.\n\n", orDefault(m.LoadBefore, "unknown"), 100*r.stolen)
+	fmt.Fprintf(&b, "Versions: %s.\n\n", strings.Join(r.withVersions(), "; "))
 	if o.plot != "" {
 		name := filepath.Base(o.plot)
-		fmt.Fprintf(&b, "![How often filch's time fits into that of others](%s)\n\n", name)
+		fmt.Fprintf(&b, "![The time of each tool divided by filch's time](%s)\n\n", name)
 	}
-	fmt.Fprintf(&b, "A number behind a rival is how often filch's time fits into the rival's, of the medians, and in brackets the least and the most of single rounds: "+
-		"above 1 filch is faster. Rivals in parentheses run another program, for proportion.\n\n| contest | filch | others ÷ filch |\n|---|---|---|\n")
+	fmt.Fprintf(&b, "The last column divides each tool's median time by filch's, so a number above 1 means that filch is faster. "+
+		"Entries in parentheses do a different amount of work and are shown for reference.\n\n| Benchmark | filch's time | Other tool's time ÷ filch's time |\n|---|---|---|\n")
 	for _, s := range r.standings {
 		s.writeRow(&b)
 	}
@@ -140,17 +140,17 @@ func (r report) writeLosses(b *bytes.Buffer) {
 			if of := timesFaster(ours, sc); of.value > 1 {
 				another := ""
 				if sc.contender.aside {
-					another = ", with another program"
+					another = ", but does different work"
 				}
 				lost = append(lost, fmt.Sprintf("- %s: %s is %.2f times as fast [%.2f..%.2f]%s", s.contest.key, sc.contender.name, of.value, of.min, of.max, another))
 			}
 		}
 	}
 	if len(lost) == 0 {
-		fmt.Fprintf(b, "In none of these contests, in this run.\n")
+		fmt.Fprintf(b, "No tool was faster than filch in these benchmarks.\n")
 		return
 	}
-	fmt.Fprintf(b, "All of it, whether or not the spread covers it:\n\n%s\n", strings.Join(lost, "\n"))
+	fmt.Fprintf(b, "These tools had a shorter median time than filch:\n\n%s\n", strings.Join(lost, "\n"))
 }
 
 // checkPublish checks the options before the run, which takes minutes.

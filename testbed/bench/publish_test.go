@@ -42,12 +42,12 @@ func TestSectionIsHonest(t *testing.T) {
 	got := string(sampleReport().section(options{plot: "docs/comparison.svg"}))
 	for _, want := range []string{
 		"A CPU, 2 usable CPUs, linux/amd64, kernel 6.1.2, go1",
-		"With: xargs 4.9; not dask (install it); example.org/pool v1.",
+		"Versions: xargs 4.9; not dask (install it); example.org/pool v1.",
 		"(comparison.svg)",
 		"| **start**: start `true` <100> times | 200µs per command | xargs 0.50 [0.25..0.50]; parallel ",
 		"; (by hand 0.05 [0.05..0.05]); ",
 		"; dask skipped: install it |\n",
-		"- start: xargs is 2.00 times as fast [2.00..4.00]\n- start: by hand is 20.00 times as fast [20.00..20.00], with another program\n",
+		"- start: xargs is 2.00 times as fast [2.00..4.00]\n- start: by hand is 20.00 times as fast [20.00..20.00], but does different work\n",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("no %q in:\n%s", want, got)

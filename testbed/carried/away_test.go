@@ -53,7 +53,7 @@ func TestTheLaptopIsClosed(t *testing.T) {
 		}
 		r.home.Start(t, r.join)
 		nodes.Assemble(t, []*nodes.Process{r.home, r.hidden}, nil)
-		if said := r.fetched(t, dir, job); !strings.Contains(said, names[1]+".2 was changed here, too") {
+		if said := r.fetched(t, dir, job); !strings.Contains(said, names[1]+".2 was changed both on this machine and by the job") {
 			t.Errorf("fetch says %q", said)
 		}
 		lines := int64(0)
@@ -94,7 +94,7 @@ func TestTheLaptopIsClosed(t *testing.T) {
 func (r *rig) fetched(t *testing.T, dir, job string) string {
 	t.Helper()
 	for late := time.Now().Add(2 * time.Minute); ; time.Sleep(200 * ms) {
-		if out, errs, code := r.run(t, dir, "fetch", strings.TrimSpace(job)); code == 0 && !strings.Contains(errs, "goes on") {
+		if out, errs, code := r.run(t, dir, "fetch", strings.TrimSpace(job)); code == 0 && !strings.Contains(errs, "still in progress") {
 			t.Logf("laptop$ filch fetch %s%s%s", job, errs, out)
 			return errs + out
 		} else if time.Now().After(late) {
@@ -251,7 +251,7 @@ func (r *rig) noRoom(t *testing.T) {
 	}
 	for late := time.Now().Add(time.Minute); ; time.Sleep(100 * ms) {
 		d, err := r.home.Client().Job(t.Context(), strings.TrimSpace(job), 0, 100)
-		if err == nil && (strings.Contains(d.Paused, "raise that, or cancel") || d.Failed > 0) && d.Results == 0 && d.Running == 0 {
+		if err == nil && (strings.Contains(d.Paused, "raise the limit, or cancel") || d.Failed > 0) && d.Results == 0 && d.Running == 0 {
 			t.Logf("%d of %d have ended, and %d failed: %s", d.Done, d.Tasks, d.Failed, d.Paused)
 			if there := check(t, "a full home", dir, names, true); d.Failed > 0 || there != d.Done {
 				t.Errorf("%d of %d results are here, and %d tasks failed", there, d.Done, d.Failed)

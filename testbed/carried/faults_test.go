@@ -174,7 +174,7 @@ func (r *rig) undelivered(t *testing.T) {
 		for late := time.Now().Add(time.Minute); time.Now().Before(late); time.Sleep(100 * ms) { // the moment when it ends is not announced
 			n, err := loaded.Client().Node(t.Context())
 			said = strings.Join(n.Problems, "\n")
-			if err == nil && strings.Contains(said, "outputs: this node takes no tasks of others") == want {
+			if err == nil && strings.Contains(said, "outputs: this node has stopped taking tasks from other nodes") == want {
 				return said
 			}
 		}

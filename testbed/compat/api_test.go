@@ -14,6 +14,7 @@ import (
 
 // TestWhatProgramsUseIsStillThere: a program that compiled against the release compiles against this tree.
 func TestWhatProgramsUseIsStillThere(t *testing.T) {
+	t.Parallel()
 	forEach(t, func(t *testing.T, r release) {
 		want := r.listed(t, "exported", Exported) // first, since a shallow clone ends here
 		now, err := Exported(root)
@@ -31,6 +32,7 @@ func TestWhatProgramsUseIsStillThere(t *testing.T) {
 
 // TestAnswersHaveTheirFields: a script finds in the control API's answers what it found in the release's.
 func TestAnswersHaveTheirFields(t *testing.T) {
+	t.Parallel()
 	forEach(t, func(t *testing.T, r release) {
 		want := r.listed(t, "json", JSON) // first, since a shallow clone ends here
 		now, err := JSON(root)

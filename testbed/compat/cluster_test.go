@@ -4,7 +4,6 @@ package compat
 
 import (
 	"fmt"
-	"path/filepath"
 	"reflect"
 	"slices"
 	"strconv"
@@ -22,8 +21,8 @@ func TestReleasedAndNewNodesShareWork(t *testing.T) {
 	t.Parallel()
 	forEach(t, func(t *testing.T, r release) {
 		released, current := r.build(t), thisTree(t)
-		old := released.up(t, "old", filepath.Join(t.TempDir(), "d"), "")
-		new := current.up(t, "new", filepath.Join(t.TempDir(), "d"), old.join)
+		old := released.up(t, "old", dataDir(t), "")
+		new := current.up(t, "new", dataDir(t), old.join)
 		oldProgram, newProgram := released.program(t, "old-program", new.join), current.program(t, "new-program", old.join)
 		assemble(t, old, new, oldProgram, newProgram)
 
@@ -40,11 +39,11 @@ func TestReleasedAndNewNodesShareWork(t *testing.T) {
 				want := finished{out: "1 1\na  b 1\n$x 1\n"}
 				if r.isFirst() && filch.name == "released" != (c.beside == old) {
 					got := filch.command(t, c.beside, args...)
-					if got.code != 255 || !strings.Contains(got.errs, "earlier release") {
+					if got.code != 255 || !blamesRelease(got.errs) {
 						t.Errorf("the %s filch beside %s, on %s: %+v, want the reason why not", filch.name, c.beside.name, c.on.name, got)
 					}
 					got = filch.command(t, c.beside, "run", "-k", "echo", ":::", "1", "a  b")
-					if got.code != 0 || got.out != "1\na  b\n" || !strings.Contains(got.errs, "on this machine only") || !strings.Contains(got.errs, "earlier release") {
+					if got.code != 0 || got.out != "1\na  b\n" || !strings.Contains(got.errs, "on this machine only") || !blamesRelease(got.errs) {
 						t.Errorf("the %s filch beside %s: %+v, want its commands to run here, and a line about that", filch.name, c.beside.name, got)
 					}
 				} else if got := filch.command(t, c.beside, args...); got != want {
@@ -58,10 +57,10 @@ func TestReleasedAndNewNodesShareWork(t *testing.T) {
 			}
 		}
 		got := current.command(t, new, "run", "--carry", "--on", old.name, "echo {}", ":::", "1")
-		if r.isFirst() && (got.code != 1 || !strings.Contains(got.errs, "earlier release")) || !r.isFirst() && got != (finished{out: "1\n"}) {
+		if r.isFirst() && (got.code != 1 || !blamesRelease(got.errs)) || !r.isFirst() && got != (finished{out: "1\n"}) {
 			t.Errorf("files that are to go to the released node: %+v, want the output, or why the first release has none", got)
 		}
-		checkAnswers(t, released, current, old, new, jobs[old], jobs[new])
+		checkAnswers(t, r, released, current, old, new, jobs[old], jobs[new])
 	})
 }
 
@@ -112,7 +111,7 @@ func TestAnUpgradeDuringARunLosesNothing(t *testing.T) {
 	t.Parallel()
 	forEach(t, func(t *testing.T, r release) {
 		released, current := r.build(t), thisTree(t)
-		first, second := filepath.Join(t.TempDir(), "d"), filepath.Join(t.TempDir(), "d")
+		first, second := dataDir(t), dataDir(t)
 		a := released.up(t, "a", first, "")
 		b := released.up(t, "b", second, a.join)
 		assemble(t, a, b)
@@ -140,4 +139,9 @@ func numbers(n int) (all []string) {
 		all = append(all, strconv.Itoa(i))
 	}
 	return all
+}
+
+// blamesRelease reports whether a message gives an old release as the reason, in the released wording or the current one.
+func blamesRelease(message string) bool {
+	return strings.Contains(message, "earlier release") || strings.Contains(message, "older release")
 }

@@ -5,12 +5,16 @@ package compat
 import (
 	"bufio"
 	"bytes"
+	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -19,10 +23,32 @@ import (
 
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/testbed/compat/member"
+	"github.com/filchsched/filch/testbed/steady"
 )
 
-// patience is long after everything here has happened, also on a busy machine.
-const patience = time.Minute
+// patience bounds every wait. It is far longer than any step takes, even when all cores of the machine are busy.
+const patience = steady.Patience
+
+// eventually calls check until it returns nil. If that takes longer than patience, the test fails with the last error,
+// which should describe the state that check saw.
+func eventually(t *testing.T, what string, check func(context.Context) error) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), steady.Patience+10*time.Second) // lets the last check see a state
+	defer cancel()
+	var err error
+	steady.Until(t, what, func() bool { err = check(ctx); return err == nil }, &err)
+}
+
+// abortIfStuck aborts a process that is still running after patience, unless stop is called first. A Go program then
+// prints its goroutines to standard error.
+func abortIfStuck(p *os.Process) (stop func()) {
+	abort := time.AfterFunc(patience, func() { p.Signal(syscall.SIGABRT) })
+	kill := time.AfterFunc(patience+10*time.Second, func() { p.Kill() })
+	return func() {
+		abort.Stop()
+		kill.Stop()
+	}
+}
 
 // A process is a node of one version or the other.
 type process struct {
@@ -52,21 +78,56 @@ func (l *log) String() string {
 	return l.b.String()
 }
 
-// clean is the environment without settings of the tester's own node.
-func clean(more ...string) (env []string) {
-	for _, kv := range os.Environ() {
-		if !strings.HasPrefix(kv, "FILCH_") {
-			env = append(env, kv)
+// environment returns the environment for a program of b, without the settings and directories of the tester's filch.
+// A user with a home directory of their own inherits only PATH and TMPDIR, because --carry sends along directories
+// that other variables name.
+func (b built) environment(t *testing.T, more ...string) []string {
+	env := slices.DeleteFunc(os.Environ(), func(kv string) bool {
+		if b.home != "" {
+			return !strings.HasPrefix(kv, "PATH=") && !strings.HasPrefix(kv, "TMPDIR=")
 		}
-	}
-	return append(env, more...)
+		return strings.HasPrefix(kv, "FILCH_") || strings.HasPrefix(kv, "XDG_")
+	})
+	return slices.Concat(env, []string{"HOME=" + cmp.Or(b.home, t.TempDir())}, b.env, more)
 }
 
-// up starts "filch up" on a data directory, which may be another version's.
+// as returns b for a user with the given home directory, working directory and additional environment variables.
+func (b built) as(home, workDir string, env ...string) built {
+	b.home, b.workDir, b.env = home, workDir, slices.Concat(b.env, env)
+	return b
+}
+
+// dataDir returns the path of a data directory that does not exist yet.
+func dataDir(t *testing.T) string { return filepath.Join(t.TempDir(), "d") }
+
+func readFile(t *testing.T, path string) []byte {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return text
+}
+
+func writeFile(t *testing.T, path, text string, mode os.FileMode) {
+	t.Helper()
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), mode)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// up starts a node that accepts commands. Its data directory may have been written by another version.
 func (b built) up(t *testing.T, name, dir, join string) *process {
 	t.Helper()
-	p := launch(t, name, dir, clean("FILCH_JOIN="+join), append(b.around, b.filch, "up", "--name", name, "--data-dir", dir, "--listen", "127.0.0.1:0", "--no-mdns", "--accept", "exec", "--workers", "2")...)
-	for p.lines.Scan() {
+	return b.upWith(t, name, dir, join, "--name", name, "--accept", "exec")
+}
+
+// upWith starts "filch up" with additional flags. The name only identifies the process in the test's messages.
+func (b built) upWith(t *testing.T, name, dir, join string, flags ...string) *process {
+	t.Helper()
+	up := []string{b.filch, "up", "--data-dir", dir, "--listen", "127.0.0.1:0", "--no-mdns", "--workers", "2"}
+	p := launch(t, name, dir, b.environment(t, "FILCH_JOIN="+join), slices.Concat(b.around, up, flags)...)
+	for p.scan() {
 		switch word, rest, _ := strings.Cut(p.lines.Text(), " "); word {
 		case "node":
 			_, p.id, _ = strings.Cut(strings.TrimSpace(rest), " ")
@@ -82,9 +143,9 @@ func (b built) up(t *testing.T, name, dir, join string) *process {
 // program starts the program of package member.
 func (b built) program(t *testing.T, name, join string) *process {
 	t.Helper()
-	dir := filepath.Join(t.TempDir(), "d")
-	p := launch(t, name, dir, clean(append(b.env, "FILCH_JOIN="+join)...), append(b.member, name, dir)...)
-	if !p.lines.Scan() {
+	dir := dataDir(t)
+	p := launch(t, name, dir, b.environment(t, asMember+"=1", "FILCH_JOIN="+join), append(b.member, name, dir)...)
+	if !p.scan() {
 		t.Fatalf("%s did not start", name)
 	}
 	p.id = p.lines.Text()
@@ -106,8 +167,7 @@ func launch(t *testing.T, name, dir string, env []string, args ...string) *proce
 	p.lines = bufio.NewScanner(out)
 	p.lines.Buffer(nil, 1<<20)
 	t.Cleanup(func() {
-		p.cmd.Process.Kill() // no-one waits for a goodbye
-		p.cmd.Wait()
+		p.kill()
 		if t.Failed() {
 			t.Logf("%s said:\n%s", name, &p.said)
 		}
@@ -115,9 +175,22 @@ func launch(t *testing.T, name, dir string, env []string, args ...string) *proce
 	return p
 }
 
+// scan reads the next line of standard output. It reports false if the process has ended or is stuck.
+func (p *process) scan() bool {
+	defer abortIfStuck(p.cmd.Process)()
+	return p.lines.Scan()
+}
+
+// kill ends the node as a crash does.
+func (p *process) kill() {
+	p.cmd.Process.Kill()
+	p.cmd.Wait()
+}
+
 // end ends the node as a service manager does.
 func (p *process) end(t *testing.T) {
 	t.Helper()
+	defer abortIfStuck(p.cmd.Process)()
 	p.cmd.Process.Signal(syscall.SIGTERM)
 	if err := p.cmd.Wait(); err != nil {
 		t.Errorf("%s ended with %v", p.name, err)
@@ -126,13 +199,28 @@ func (p *process) end(t *testing.T) {
 
 func (p *process) socket() string { return filepath.Join(p.dir, control.SocketName) }
 
+func (p *process) client() *control.Client { return control.NewClient(p.socket()) }
+
+// awaitJob waits until a job at this node satisfies a condition.
+func (p *process) awaitJob(t *testing.T, id, what string, is func(control.Job) bool) {
+	t.Helper()
+	eventually(t, what, func(ctx context.Context) error {
+		job, err := p.client().Job(ctx, id, 0, 10)
+		if err == nil && !is(job.Job) {
+			state, _ := json.Marshal(job)
+			return fmt.Errorf("%s has %s", p.name, state)
+		}
+		return err
+	})
+}
+
 // ask has a member call its functions at a node.
 func (p *process) ask(t *testing.T, at string) (r member.Reply) {
 	t.Helper()
 	if err := json.NewEncoder(p.in).Encode(member.Request{At: at}); err != nil {
 		t.Fatal(err)
 	}
-	if !p.lines.Scan() {
+	if !p.scan() {
 		t.Fatalf("%s ended", p.name)
 	}
 	if err := json.Unmarshal(p.lines.Bytes(), &r); err != nil {
@@ -144,12 +232,11 @@ func (p *process) ask(t *testing.T, at string) (r member.Reply) {
 // assemble waits until each of the nodes sees all of them alive, with what they announce.
 func assemble(t *testing.T, all ...*process) {
 	t.Helper()
-	for late := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
-		missing := ""
+	eventually(t, "the nodes see each other", func(ctx context.Context) error {
 		for _, p := range all {
-			members, err := control.NewClient(p.socket()).Members(t.Context())
+			members, err := p.client().Members(ctx)
 			if err != nil {
-				missing = err.Error()
+				return err
 			}
 			alive := make(map[string]bool)
 			for _, m := range members {
@@ -160,17 +247,12 @@ func assemble(t *testing.T, all ...*process) {
 			}
 			for _, other := range all {
 				if !alive[other.id] {
-					missing = p.name + " does not see " + other.name
+					return fmt.Errorf("%s does not see %s among %+v", p.name, other.name, members)
 				}
 			}
 		}
-		if missing == "" {
-			return
-		}
-		if time.Now().After(late) {
-			t.Fatal(missing)
-		}
-	}
+		return nil
+	})
 }
 
 // A finished command: what it printed, and its exit code.
@@ -185,21 +267,32 @@ func (b built) command(t *testing.T, beside *process, args ...string) finished {
 	return b.begin(t, beside, args...)()
 }
 
+// must runs filch beside a node and returns its standard output, trimmed. The test fails unless the exit code is 0.
+func (b built) must(t *testing.T, beside *process, args ...string) string {
+	t.Helper()
+	got := b.command(t, beside, args...)
+	if got.code != 0 {
+		t.Fatalf("filch %q beside %s: %+v", args, beside.name, got)
+	}
+	return strings.TrimSpace(got.out)
+}
+
 // begin starts filch beside a node; wait waits for its end.
 func (b built) begin(t *testing.T, beside *process, args ...string) (wait func() finished) {
 	t.Helper()
 	c := exec.CommandContext(t.Context(), b.filch, args...)
-	c.Env = clean("FILCH_SOCKET=" + beside.socket())
-	c.Dir = t.TempDir()
+	c.Env = b.environment(t, "FILCH_SOCKET="+beside.socket())
+	c.Dir = cmp.Or(b.workDir, t.TempDir())
+	c.WaitDelay = 20 * time.Second // its children may keep the output open
 	var out, errs bytes.Buffer
 	c.Stdout, c.Stderr = &out, &errs
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
-	late := time.AfterFunc(patience, func() { c.Process.Signal(syscall.SIGABRT) })
+	stop := abortIfStuck(c.Process)
 	return func() finished {
 		c.Wait()
-		late.Stop()
+		stop()
 		return finished{out.String(), errs.String(), c.ProcessState.ExitCode()}
 	}
 }

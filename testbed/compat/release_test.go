@@ -29,6 +29,9 @@ func TestMain(m *testing.M) {
 	if os.Getenv(asMember) != "" {
 		member.Main()
 	}
+	if filepath.Base(os.Args[0]) == "ssh" {
+		standInForSSH(os.Args[1:])
+	}
 	os.Setenv("FILCH_SOCKET", os.DevNull) // not the tester's own node
 	code := steady.WaitingTests(m).Run()
 	if current.filch != "" {
@@ -72,11 +75,48 @@ func releases(t *testing.T) (all []release) {
 	return all
 }
 
-// forEach runs f for each release that is to be looked at.
+// forEach runs f in a parallel subtest for each release that is to be checked.
 func forEach(t *testing.T, f func(t *testing.T, r release)) {
 	for _, r := range releases(t) {
-		t.Run(r.name, func(t *testing.T) { f(t, r) })
+		t.Run(r.name, func(t *testing.T) {
+			t.Parallel()
+			f(t, r)
+		})
 	}
+}
+
+// A feature is something that not every release has. Its value is the path of the source that introduced it.
+type feature string
+
+const (
+	journals    feature = "node/journal"
+	lostJobs    feature = "node/home/accepted.go"
+	leftJobs    feature = "node/snapshot"
+	history     feature = "node/shelf"
+	addedHosts  feature = "cmd/filch/machines"
+	storedNames feature = "cmd/filch/ownname.go"
+	webAssembly feature = "exec/wasm"
+)
+
+// has reports whether the release has a feature. Features are never removed, so the test fails if the newest release
+// seems to lack one: its source has moved, and the checks of the feature would be skipped from then on.
+func (r release) has(t *testing.T, f feature) bool {
+	t.Helper()
+	_, err := os.Stat(filepath.Join(r.tree(t), string(f)))
+	if all := releases(t); err != nil && r == all[len(all)-1] {
+		t.Fatalf("the newest release lacks %s: name a path that identifies this feature in every release", f)
+	}
+	return err == nil
+}
+
+// forEachWith is like forEach, but skips the releases that lack a feature.
+func forEachWith(t *testing.T, needed feature, f func(t *testing.T, r release)) {
+	forEach(t, func(t *testing.T, r release) {
+		if !r.has(t, needed) {
+			t.Skipf("this release does not have %s", needed)
+		}
+		f(t, r)
+	})
 }
 
 // A built is the programs that come of a tree.
@@ -84,7 +124,9 @@ type built struct {
 	filch  string   // the program
 	around []string // what starts its nodes; nil: nothing
 	member []string // how to start package member
-	env    []string // and what its environment needs
+
+	home, workDir string   // the user's directories; "" stands for a new, empty directory
+	env           []string // additional environment variables
 }
 
 var building sync.Mutex // one test makes what is kept, and the others find it
@@ -233,7 +275,7 @@ func thisTree(t *testing.T) built {
 	if err != nil {
 		t.Fatal(err)
 	}
-	current = built{filch: filepath.Join(dir, "filch"), member: []string{self}, env: []string{asMember + "=1"}}
+	current = built{filch: filepath.Join(dir, "filch"), member: []string{self}}
 	compile(t, root, current.filch, "./cmd/filch")
 	return current
 }

@@ -10,8 +10,8 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"net/url"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -36,7 +36,7 @@ func TestCommandLinesAreStillUnderstood(t *testing.T) {
 		compare = func(verb ...string) {
 			for _, begins := range []string{"", "-"} {
 				now := current.completions(t, append(verb, begins)...)
-				for _, word := range released.completions(t, append(verb, begins)...) {
+				for _, word := range r.completions(t, released, append(verb, begins)...) {
 					words++
 					if !slices.Contains(now, word) && !current.takes(t, append(verb, word)...) {
 						t.Errorf("filch %s %s is gone", strings.Join(verb, " "), word)
@@ -66,18 +66,25 @@ func (b built) alone(t *testing.T, args ...string) finished {
 // completions are the words that a shell offers.
 func (b built) completions(t *testing.T, args ...string) (words []string) {
 	t.Helper()
-	c := exec.CommandContext(t.Context(), b.filch, append([]string{"__complete"}, args...)...)
-	c.Env, c.Dir = clean("PATH="), t.TempDir()
-	out, err := c.Output()
-	if err != nil {
-		t.Fatalf("filch __complete %q: %v", args, err)
+	got := b.as("", "", "PATH=").alone(t, append([]string{"__complete"}, args...)...)
+	if got.code != 0 {
+		t.Fatalf("filch __complete %q: %+v", args, got)
 	}
-	for line := range strings.Lines(string(out)) {
+	for line := range strings.Lines(got.out) {
 		if word, _, _ := strings.Cut(strings.TrimSpace(line), "\t"); word != "" && word[0] != ':' {
 			words = append(words, word)
 		}
 	}
 	return words
+}
+
+// completions returns the words that the release offers to a shell. They are cached, because they never change.
+func (r release) completions(t *testing.T, released built, args ...string) []string {
+	t.Helper()
+	name := "completions-" + url.PathEscape(strings.Join(args, "+"))
+	return strings.Fields(string(readFile(t, r.file(t, name, func(to string) {
+		writeFile(t, to, strings.Join(released.completions(t, args...), "\n"), 0o644)
+	}))))
 }
 
 // takes tells whether filch knows a verb or flag that it does not offer.
@@ -89,6 +96,7 @@ func (b built) takes(t *testing.T, args ...string) bool {
 
 // TestSettingsAreStillRead: a configuration file and an environment that the release read are read.
 func TestSettingsAreStillRead(t *testing.T) {
+	t.Parallel()
 	values := map[string]string{"workers": "2", "drain-timeout": "3s", "solo": "true", "no-mdns": "true", "listen": "127.0.0.1:0", "label": "rack=r1", "accept": "exec"}
 	forEach(t, func(t *testing.T, r release) {
 		source, err := os.ReadFile(filepath.Join(r.tree(t), "node/settings.go"))
@@ -122,7 +130,7 @@ func TestSettingsAreStillRead(t *testing.T) {
 }
 
 // checkAnswers compares what two nodes of the same history answer: routes, metrics, and the JSON of each verb.
-func checkAnswers(t *testing.T, released, current built, old, new *process, jobOfOld, jobOfNew string) {
+func checkAnswers(t *testing.T, r release, released, current built, old, new *process, jobOfOld, jobOfNew string) {
 	t.Helper()
 	for _, line := range gone(routes(t, old), routes(t, new)) {
 		t.Errorf("the control API has lost %s", line)
@@ -130,10 +138,14 @@ func checkAnswers(t *testing.T, released, current built, old, new *process, jobO
 	for _, line := range gone(metrics(t, old), metrics(t, new)) {
 		t.Errorf("the metrics have lost %s", line)
 	}
-	for _, args := range [][]string{
+	verbs := [][]string{
 		{"nodes"}, {"jobs"}, {"jobs", "JOB"}, {"explain", "JOB/0"}, {"doctor"}, {"topology"}, {"version"}, {"join-string"}, {"decide", "--", "true"},
 		{"run", "echo", ":::", "a"},
-	} {
+	}
+	if r.has(t, history) {
+		verbs = append(verbs, []string{"history"}, []string{"usage"}, []string{"jobs", "--all", "--state", "failed"})
+	}
+	for _, args := range verbs {
 		shapes := make([]map[string]string, 3)
 		for i, side := range []struct {
 			built
@@ -157,7 +169,11 @@ func checkAnswers(t *testing.T, released, current built, old, new *process, jobO
 				shape(shapes[i], "", v)
 			}
 		}
-		delete(shapes[0], "[].working") // nodes -o json has it while a node has jobs, and it may hear a moment late that they have ended
+		// A member has these fields only while they are not zero, which changes from one moment to the next and reaches
+		// the nodes at different times. TestAnswersHaveTheirFields checks that they still exist.
+		maps.DeleteFunc(shapes[0], func(path, _ string) bool {
+			return path == "[].working" || strings.HasPrefix(path, "[].gauges")
+		})
 		if len(shapes[0]) < 2 {
 			t.Errorf("filch %s -o json of the release says nothing: %v", args[0], shapes[0])
 		}
@@ -208,7 +224,7 @@ func lostFields(was, is map[string]string) (lost []string) {
 // get asks a node's control API.
 func get(t *testing.T, p *process, path string) string {
 	t.Helper()
-	c := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+	c := http.Client{Timeout: patience, Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", p.socket())
 	}}}
 	r, err := c.Get("http://node" + path)

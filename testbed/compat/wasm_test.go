@@ -29,13 +29,37 @@ func wasmProject(t *testing.T) string {
 	return dir
 }
 
-// TestReleasesGetNoWebAssembly: such a node would fail the commands. It is idle and has the directory, while the commands wait at their home.
+// TestReleasesShareWebAssembly checks that a release with WebAssembly and this tree run each other's programs.
+func TestReleasesShareWebAssembly(t *testing.T) {
+	t.Parallel()
+	forEachWith(t, webAssembly, func(t *testing.T, r release) {
+		released, current, dir := r.build(t), thisTree(t), wasmProject(t)
+		old := released.up(t, "old", dataDir(t), "")
+		new := current.up(t, "new", dataDir(t), old.join)
+		assemble(t, old, new)
+		for _, c := range []struct {
+			built
+			beside, on *process
+		}{{released, old, new}, {current, new, old}} {
+			got := c.command(t, c.beside, "run", "--wd", dir, "--carry", "--on", c.on.name, "./p.wasm sum", ":::", "1000")
+			if got.code != 0 || got.out != "168\n" {
+				t.Errorf("submitted at %s and run on %s: %+v, want the output 168", c.beside.name, c.on.name, got)
+			}
+		}
+	})
+}
+
+// TestReleasesGetNoWebAssembly checks that a release without WebAssembly is given no such commands, which it would
+// fail. Its node is idle and has the directory while the commands wait at their home node.
 func TestReleasesGetNoWebAssembly(t *testing.T) {
 	t.Parallel()
 	forEach(t, func(t *testing.T, r release) {
+		if r.has(t, webAssembly) {
+			t.Skip("this release runs WebAssembly")
+		}
 		released, current, dir := r.build(t), thisTree(t), wasmProject(t)
-		home := current.up(t, "new", filepath.Join(t.TempDir(), "d"), "")
-		assemble(t, home, released.up(t, "old", filepath.Join(t.TempDir(), "d"), home.join))
+		home := current.up(t, "new", dataDir(t), "")
+		assemble(t, home, released.up(t, "old", dataDir(t), home.join))
 		log := filepath.Join(t.TempDir(), "log")
 		got := current.command(t, home, append([]string{"run", "--wd", dir, "--joblog", log, "./p.wasm sum 300000", ":::"}, numbers(40)...)...)
 		if strings.HasPrefix(got.errs, "filch: 1 idle node (old) cannot run this") && strings.Count(got.errs, "\n") == 1 { // said after some seconds
@@ -45,7 +69,7 @@ func TestReleasesGetNoWebAssembly(t *testing.T) {
 			t.Errorf("%+v\n%s", got, text)
 		}
 		got = current.command(t, home, "run", "--wd", dir, "--carry", "--on", "old", "./p.wasm echo", ":::", "a")
-		if got.code != 255 || !strings.Contains(got.errs, "old runs no WebAssembly") {
+		if got.code != 255 || !strings.Contains(got.errs, "old does not support WebAssembly") {
 			t.Errorf("on the released node alone: %+v", got)
 		}
 	})
@@ -78,8 +102,8 @@ func TestOneProgramOnTwoProcessors(t *testing.T) {
 		crossCompile(t, foreign, "./cmd/filch", "linux", "arm64")
 	}
 	current, dir := thisTree(t), wasmProject(t)
-	home := current.up(t, "home", filepath.Join(t.TempDir(), "d"), "")
-	assemble(t, home, current.up(t, "amd64", filepath.Join(t.TempDir(), "d"), home.join), built{filch: foreign, around: inside}.up(t, "arm64", filepath.Join(t.TempDir(), "d"), home.join))
+	home := current.up(t, "home", dataDir(t), "")
+	assemble(t, home, current.up(t, "amd64", dataDir(t), home.join), built{filch: foreign, around: inside}.up(t, "arm64", dataDir(t), home.join))
 	nodes := current.command(t, home, "nodes").out
 	if t.Log("\n" + nodes); strings.Count(nodes, "arm64") != 2 { // its name and its processor
 		t.Fatal("no node is on arm64")

@@ -21,13 +21,13 @@ func TestAddKinds(t *testing.T) {
 			l.at(name).expect("hostname pi")
 		}
 		out, code := laptop.says("filch add pc1 ann@pc2 pc3 bob@pc4 eve@pc5")
-		for _, line := range []string{"pc1  joined, ", "pc2  joined, ", "pc3  joined", "pc4  joined", " as pi-2, ", "pc5  eve may not write to /home/eve"} {
+		for _, line := range []string{"pc1  joined, ", "pc2  joined, ", "pc3  joined", "pc4  joined", " as pi-2, ", "pc5  user eve cannot write to /home/eve"} {
 			if !strings.Contains(out, line) || code != 1 {
 				t.Errorf("exit code %d, and there is no %q", code, line)
 			}
 		}
 		laptop.expect("filch nodes", "5 alive", "\npi  ", "\npi-2  ")
-		laptop.expect("filch add pc1 ann@pc2 pc3 bob@pc4", "pc1  is a member already", "pc2  is a member already", "pc3  is a member already", "pc4  is a member already")
+		laptop.expect("filch add pc1 ann@pc2 pc3 bob@pc4", "pc1  is already a member", "pc2  is already a member", "pc3  is already a member", "pc4  is already a member")
 		laptop.expect("filch run --anywhere 'sleep 1; hostname; id -un; : {}' ::: $(seq 20) | sort | uniq -c", "pc1", "pc2", "pi", "ann", "bob", "filch")
 	})
 }
@@ -40,16 +40,16 @@ func TestAskNearby(t *testing.T) {
 		laptop.expect("mkfifo typed; setsid filch up >/dev/null 2>&1 & until filch nodes >/dev/null 2>&1; do sleep 0.1; done")
 		terminal := pc1.run("command -v script") == nil // for the node
 		if terminal {
-			pc1.expect("timeout -s INT 8 script -qc 'filch up --data-dir /tmp/try' /dev/null || true", "alone in its cluster; another cluster is nearby, at 10.99.0.10")
+			pc1.expect("timeout -s INT 8 script -qc 'filch up --data-dir /tmp/try' /dev/null || true", "only node in its cluster; another cluster is on this network, at 10.99.0.10")
 		}
 		laptop.expect("setsid sh -c 'exec 3<>typed; filch admit <&3' >admit 2>&1 &")
 		if terminal {
-			pc1.expect("timeout -s INT 6 script -qc 'filch up --data-dir /tmp/try' /dev/null || true", "pc1 is a node now, and alone in its cluster; laptop admits machines now")
+			pc1.expect("timeout -s INT 6 script -qc 'filch up --data-dir /tmp/try' /dev/null || true", "node pc1 is running, and is the only node in its cluster; laptop is admitting new machines")
 		}
 		pc1.expect("mkfifo typed; setsid sh -c 'exec 3<>typed; filch up --ask <&3' >up 2>&1 &")
 		words := strings.TrimSpace(pc1.expect("until grep -q 'words are' up; do sleep 0.1; done; sed -n 's/^the words are: //p' up"))
 		laptop.expect("until grep -q 'asks to join' admit; do sleep 0.1; done; echo '" + words + "' >typed")
-		pc1.expect("until grep -q 'join?' up; do sleep 0.1; done; echo y >typed; cat up")
+		pc1.expect("until grep -q 'Join its cluster?' up; do sleep 0.1; done; echo y >typed; cat up")
 		laptop.expect("until grep -q 'has joined' admit; do sleep 0.1; done; cat admit", "pc1 (10.99.0.11, ")
 		laptop.expect("until filch nodes | grep '2 alive'; do sleep 0.1; done")
 	})

@@ -22,7 +22,7 @@ func TestUpgradeAndRemove(t *testing.T) {
 		laptop.expect("filch add pc1 ann@pc2 pc3", "pc1  joined", "pc2  joined", "pc3  joined")
 		before := l.at("pc1").expect("ls -i /usr/local/bin/filch; cat /proc/$(pgrep -u filch -x filch | head -n 1)/stat | cut -d ' ' -f 22")
 
-		laptop.expect("filch upgrade", "pc1  has this release", "pc2  has this release", "pc3  has this release")
+		laptop.expect("filch upgrade", "pc1  already has this release", "pc2  already has this release", "pc3  already has this release")
 		if l.at("pc1").expect("ls -i /usr/local/bin/filch; cat /proc/$(pgrep -u filch -x filch | head -n 1)/stat | cut -d ' ' -f 22") != before {
 			t.Error("an upgrade to the same release changed something")
 		}
@@ -41,7 +41,7 @@ func TestUpgradeAndRemove(t *testing.T) {
 		laptop.expect("filch nodes", "4 alive")
 		laptop.expect("filch run --on pc1 --anywhere 'hostname; : {}' ::: x", "pc1")
 		l.at("pc1").expect("tail -c 5 /usr/local/bin/filch", "more")
-		laptop.expect("filch upgrade --back pc1", "pc1  has the release from before")
+		laptop.expect("filch upgrade --back pc1", "pc1  rolled back to the previous release")
 		if l.at("pc1").expect("sha256sum </usr/local/bin/filch") != laptop.expect("sha256sum </usr/bin/filch") {
 			t.Error("the release before is not back")
 		}
@@ -49,14 +49,14 @@ func TestUpgradeAndRemove(t *testing.T) {
 		l.at("pc1").takesBack()
 		l.at("pc3").takesBack()
 		laptop.expect("filch submit --home pc1 --anywhere 'echo result'; filch wait pc1/last || sleep 1")
-		if out, code := laptop.says("filch remove pc1"); code == 0 || !strings.Contains(out, "exist only there") {
+		if out, code := laptop.says("filch remove pc1"); code == 0 || !strings.Contains(out, "holds the only copy") {
 			t.Error("a machine with results was removed")
 		}
 		laptop.expect("filch remove --force pc1", "pc1  removed")
 		late := laptop.command("filch run --on pc2 --anywhere 'touch /tmp/runs; until test -e /tmp/ends; do sleep 0.1; done; : {}' ::: x")
 		must(t, late.Start())
 		l.at("pc2").until("a command runs", func() bool { return l.at("pc2").run("test -e /tmp/runs") == nil })
-		laptop.expect("filch remove ann@pc2 >/tmp/said 2>&1 & until grep 'pc2 waits for 1 task' /tmp/said; do sleep 0.1; done; ssh pc2 touch /tmp/ends; wait; cat /tmp/said", "pc2  removed")
+		laptop.expect("filch remove ann@pc2 >/tmp/said 2>&1 & until grep 'pc2 is waiting for 1 task' /tmp/said; do sleep 0.1; done; ssh pc2 touch /tmp/ends; wait; cat /tmp/said", "pc2  removed")
 		must(t, late.Wait())
 		l.at("pc3").expect("rm /var/lib/filch/control.sock") // the node cannot be asked to end
 		join := laptop.expect("filch join-string")
@@ -84,9 +84,9 @@ func TestOlderAndNewerReleases(t *testing.T) {
 			laptop.copyRelease(major)
 		}
 		laptop.expect("filch1 add pc1 && filch3 add pc2", "pc1  joined", "pc2  joined")
-		laptop.expect("filch2 add pc1 pc2", "pc1  is a member already", "pc2  is a member already")
-		laptop.refused("filch2 upgrade", "pc1  upgraded", "pc2  has a newer release, v3", "the node of this machine still has release v1")
-		laptop.expect("filch2 upgrade --force", "pc1  has this release", "pc2  upgraded")
+		laptop.expect("filch2 add pc1 pc2", "pc1  is already a member", "pc2  is already a member")
+		laptop.refused("filch2 upgrade", "pc1  upgraded", "pc2  that machine has release v3", "this machine's node is still running release v1")
+		laptop.expect("filch2 upgrade --force", "pc1  already has this release", "pc2  upgraded")
 	})
 }
 
@@ -112,7 +112,7 @@ func (h *machine) takesBack() {
 	c := h.command(line)
 	c.Stdin = strings.NewReader(fmt.Sprintf("%sprobe\ncopy %d\n%sdrain 5\nswap\n", script, len(broken), broken))
 	out, _ := c.CombinedOutput()
-	if !strings.HasSuffix(string(out), "\nfailed the new release does not start, and the one before is back: filch: broken\n") {
+	if !strings.HasSuffix(string(out), "\nfailed the new release failed to start, so the previous release was restored: filch: broken\n") {
 		h.lab.t.Errorf("%s: a broken release: %s", h.name, out)
 	}
 	h.until("it starts work again", func() bool {

@@ -36,8 +36,8 @@ func TestAddRefuses(t *testing.T) {
 		laptop.expect("printf 'ControlMaster auto\nControlPath /root/.ssh/%%C\nControlPersist 600\n' >>/root/.ssh/config") // ssh leaves a process behind
 		out, code := laptop.says("filch add pc1 pc2 pc3 pc4 pi@pc5 nowhere")
 		for _, line := range []string{
-			"pc1      has ", " MB free and needs ", "pc2      port 7447 is closed to this machine: open it for UDP and TCP there",
-			"pc3      a node of another cluster runs there", "pc4      joined", "nowhere  ssh: Could not resolve hostname nowhere",
+			"pc1      that machine has ", " MB of disk space free, but filch needs ", "pc2      that machine cannot be reached on port 7447: open that port in its firewall, for UDP and TCP",
+			"pc3      that machine is running a node of another cluster", "pc4      joined", "nowhere  ssh: Could not resolve hostname nowhere",
 		} {
 			if !strings.Contains(out, line) {
 				t.Errorf("there is no %q", line)
@@ -66,7 +66,7 @@ func (h *machine) cutOff(program string) {
 	c := h.command(line)
 	c.Stdin = strings.NewReader(fmt.Sprintf("%sprobe\ncopy %d\n%s", script, len(binary), binary[:len(binary)/2]))
 	out, _ := c.CombinedOutput()
-	if !strings.HasSuffix(string(out), "\nok\nfailed the copy was cut off\n") {
+	if !strings.HasSuffix(string(out), "\nok\nfailed the copy of the filch binary is incomplete: try again\n") {
 		h.lab.t.Errorf("a copy that is cut off: %s", out)
 	}
 	h.expect("test ! -e /usr/local/bin/filch.new && test ! -e /usr/local/bin/filch")
@@ -79,7 +79,7 @@ func (h *machine) installItself(member *machine) {
 	if out, code := h.says("cd /root && sh add.sh /tmp/filch </dev/null"); code == 0 || !strings.Contains(out, "the join string is missing") {
 		h.lab.t.Error("it does not say what is missing")
 	}
-	h.expect("cd /root && sh add.sh /tmp/filch <join", "the node runs (detached)")
-	h.expect("cd /root && sh add.sh /tmp/filch <join", "a node runs here already")
+	h.expect("cd /root && sh add.sh /tmp/filch <join", "the node is running (detached)")
+	h.expect("cd /root && sh add.sh /tmp/filch <join", "a node is already running")
 	member.expect("filch run --on pc4 --anywhere 'hostname; : {}' ::: x", "pc4")
 }

@@ -37,11 +37,11 @@ func TestAddUsedMachines(t *testing.T) {
 		pc3.expect("touch /var/lib/filch/peers") // its cluster had other members
 
 		laptop.refused("filch add ann@pc1 pc2 root@pc2 pc3", "pc1  joined as raspberrypi, ", "pc2  joined, ", "pc2  is the same machine as pc2",
-			"pc3  the node does not start: filch: the join string is for cluster")
+			"pc3  the node failed to start: filch: the join string is for cluster")
 		pc3.expect("test ! -e /etc/filch && ! find /etc/systemd -name 'filch*' | grep . && test -O /var/lib/filch/secret && filch version")
 
 		before := pc2.expect(nodeProcess)
-		laptop.expect("filch leave; rm /var/lib/filch/peers; FILCH_NO_MDNS=true FILCH_LISTEN=10.99.0.10:7500 filch add pc2", "pc2  is a member already")
+		laptop.expect("filch leave; rm /var/lib/filch/peers; FILCH_NO_MDNS=true FILCH_LISTEN=10.99.0.10:7500 filch add pc2", "pc2  is already a member")
 		if pc2.expect(nodeProcess) != before {
 			t.Error("a node that the one here had not seen yet was restarted")
 		}

@@ -336,7 +336,7 @@ func TestPairThatOnlyAThirdReaches(t *testing.T) {
 		other := map[string]string{"one": "two", "two": "one"}
 		r.until(t, "doctor names the unreachable node", func(n *process) bool {
 			out, _ := exec.Command(r.program, "doctor", "--socket", n.Socket()).Output() // exit code 1: doctor also finds other problems here
-			return n.Name == "third" || bytes.Contains(out, []byte("between this node and "+other[n.Name]+","))
+			return n.Name == "third" || bytes.Contains(out, []byte("this node cannot connect to "+other[n.Name]+" over"))
 		})
 		r.healthy(t, "that")
 	}, "../../cmd/filch")

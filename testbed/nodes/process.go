@@ -33,6 +33,7 @@ type Process struct {
 
 	cmd *exec.Cmd
 	in  io.WriteCloser
+	out io.Reader
 
 	mu      sync.Mutex
 	asked   int
@@ -76,6 +77,13 @@ func (p *Process) In(args ...string) *exec.Cmd {
 // Start runs the node, and returns its join string.
 func (p *Process) Start(t *testing.T, join string) string {
 	t.Helper()
+	p.Launch(t, join)
+	return p.AwaitStart(t)
+}
+
+// Launch starts the node's process and returns at once, so that many nodes can start at the same time.
+func (p *Process) Launch(t *testing.T, join string) {
+	t.Helper()
 	if err := os.MkdirAll(filepath.Dir(p.Dir()), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -88,14 +96,19 @@ func (p *Process) Start(t *testing.T, join string) string {
 		t.Fatal(err)
 	}
 	p.in = in
-	out, err := p.cmd.StdoutPipe()
+	p.out, err = p.cmd.StdoutPipe()
 	if err == nil {
 		err = p.cmd.Start()
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	lines := bufio.NewScanner(out)
+}
+
+// AwaitStart waits until a launched node has printed its join string, and returns that string.
+func (p *Process) AwaitStart(t *testing.T) string {
+	t.Helper()
+	lines := bufio.NewScanner(p.out)
 	lines.Buffer(nil, 64<<20)
 	for lines.Scan() {
 		if word, rest, _ := strings.Cut(lines.Text(), " "); word == "join" {
@@ -179,6 +192,9 @@ func (p *Process) Kill() (below []string) {
 	p.cmd.Wait()
 	return below
 }
+
+// Wait waits for the node to exit after Signal.
+func (p *Process) Wait() { p.cmd.Wait() }
 
 // Stop ends the node in good order, or kills it if it needs longer than a service has. It returns what Kill does.
 func (p *Process) Stop() (below []string) {

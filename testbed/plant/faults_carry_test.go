@@ -6,17 +6,17 @@ func carryTest(name string) check { return check{folder: "node/carry", run: "^" 
 var carryFaults = []fault{
 	{
 		name: "a file that has changed meanwhile is overwritten",
-		file: "node/carry/results.go",
-		old:  `(!f.mayReplace(&s.result) || info`,
-		new:  `(info`,
+		file: "node/carry/take.go",
+		old:  `case d.beside, !f.mayReplace(&s.result):`,
+		new:  `case d.beside, false:`,
 		test: carryTest("TestNothingOfOthersIsOverwritten"),
 		says: `Conflict:[]`,
 	},
 	{
 		name: "what a command has appended takes the place of the whole file",
-		file: "node/carry/results.go",
-		old:  `if c.Mode&fs.ModeAppend == 0 ||`,
-		new:  `if c.Mode&fs.ModeAppend != 0 ||`,
+		file: "node/carry/append.go",
+		old:  `if !c.isAppend() {`,
+		new:  `if c.isAppend() {`,
 		test: carryTest("TestCommandsAppendToOneLog"),
 		says: `conflicts ["log"`,
 	},
@@ -31,8 +31,8 @@ var carryFaults = []fault{
 	{
 		name: "a command that has failed deletes files",
 		file: "node/carry/moves.go",
-		old:  `if d.succeeded && (c.wins`,
-		new:  `if (c.wins`,
+		old:  `if !d.succeeded || d.isInTheWay`,
+		new:  `if d.isInTheWay`,
 		test: carryTest("TestHalfAResultChangesNothing"),
 		says: "a command that has failed deletes a file",
 	},
@@ -126,7 +126,7 @@ var carryFaults = []fault{
 	},
 	{
 		name: "half a result on a full disk is one",
-		file: "node/carry/room.go",
+		file: "node/carry/diskwatch.go",
 		old:  `free <= fullDisk`,
 		new:  `free < 0`,
 		test: carryTest("TestHalfAResultOnAFullDiskIsNotKept"),
@@ -170,7 +170,7 @@ var carryFaults = []fault{
 		old:  `if !differ[groupOf(l.entries[i].Path, groups)] {`,
 		new:  `if differ[0] || !differ[groupOf(l.entries[i].Path, groups)] {`,
 		test: carryTest("TestADifferenceMakesTheList"),
-		says: "ask for the whole list",
+		says: "the full list is needed",
 	},
 }
 

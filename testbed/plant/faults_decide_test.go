@@ -80,6 +80,6 @@ var decideFaults = []fault{
 		old:  `a.Zones != nil && !slices.Contains(a.Zones, p.Zone)`,
 		new:  `a.Zones != nil && p.Zone != "" && len(a.Zones) == 0`,
 		test: check{folder: "steal/cost", run: "TestConstraints"},
-		says: "outside of the zones",
+		says: "outside the allowed zones",
 	},
 }

@@ -21,8 +21,8 @@ var entitledFaults = []fault{
 	{
 		name: "a job that came from two peers starts beside itself",
 		file: "steal/core/entitled.go",
-		old:  `/float64(task.One), c.runsOf(x.id)`,
-		new:  `/float64(task.One), -1`,
+		old:  ` && c.runsOf(x.id) == 0`,
+		new:  ``,
 		test: coreTest("TestAJobDoesNotStartBesideItself"),
 		says: "2 run on one core",
 	},
@@ -65,6 +65,14 @@ var entitledFaults = []fault{
 		new:  `out > has && false`,
 		test: coreTest("TestAPeerWithRoomIsServedBeforeOneWhoseCoresAreHeld"),
 		says: "run where the core is held",
+	},
+	{
+		name: "two jobs keep a machine oversubscribed after the long commands have ended",
+		file: "steal/core/entitled.go",
+		old:  `outlasted := x.lastRunStart == 0`,
+		new:  `outlasted := true`,
+		test: coreTest("TestOversubscriptionEndsWithTheLongCommands"),
+		says: "oversubscribed:",
 	},
 }
 

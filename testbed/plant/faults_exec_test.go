@@ -72,7 +72,7 @@ var execFaults = []fault{
 		old:  "\treturn e.wakeOne()\n",
 		new:  "\treturn false\n",
 		test: execTest("TestQueuedWorkAndIdleWorkerImplySearcher"),
-		says: "work is queued and workers sleep, but no worker searches",
+		says: "tasks are queued and workers are asleep, but no worker is looking for a task",
 	},
 	{
 		name: "who has found work does not wake the next",
@@ -80,7 +80,7 @@ var execFaults = []fault{
 		old:  `if (others > 0 || w.job.present.Any()) && e.wakeOne() {`,
 		new:  `if false && others > 0 {`,
 		test: execTest("TestQueuedWorkAndIdleWorkerImplySearcher"),
-		says: "work is queued and workers sleep, but no worker searches",
+		says: "tasks are queued and workers are asleep, but no worker is looking for a task",
 	},
 	{
 		name: "what is found in a place that was vacated is not announced",

@@ -8,7 +8,7 @@ var fileFaults = []fault{
 		old:  `if files := refsIn(d.files, v); len(files) > 0 {`,
 		new:  `if files := refsIn(d.files, v); len(files) > 1<<30 {`,
 		test: check{folder: "node/nodetest", run: "^TestFilesTravelInValues$"},
-		says: "no node of this process has the file",
+		says: "without a node to fetch it",
 	},
 	{
 		name: "any key opens a file",

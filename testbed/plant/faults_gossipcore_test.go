@@ -155,7 +155,7 @@ var gossipcoreFaults = []fault{
 	{
 		name: "a record is taken for what its tag does not name",
 		file: "gossip/core/fetch.go",
-		old:  `|| HashOf(e.Encoded) != p.tag.Hash ||`,
+		old:  `|| HashOf(encoded) != p.tag.Hash ||`,
 		new:  `||`,
 		test: gossipRecords,
 		says: "owner: a record of another hash",
@@ -215,6 +215,14 @@ var gossipcoreFaults = []fault{
 		new:  `b.was, b.settled = false, m.now`,
 		test: gossipSpread,
 		says: "settled: ",
+	},
+	{
+		name: "probes from strangers are ignored",
+		file: "gossip/core/reconcile.go",
+		old:  `if m.now >= r.after && (alone ||`,
+		new:  `if false && (alone ||`,
+		test: check{folder: "gossip", run: "TestSimNodesThatExchangePacketsAgree"},
+		says: "agreement:",
 	},
 	{
 		name: "one datagram that agrees does not count",

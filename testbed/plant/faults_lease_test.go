@@ -4,6 +4,9 @@ package plant
 // seed. The comment beside a fault's test is the first seed that found it.
 var leaseWorlds = check{folder: "testbed/sim", run: "^TestSimulation$"}
 
+// keptSeeds runs the worlds that are kept because they find faults which few others find.
+var keptSeeds = check{folder: "testbed/sim", run: "^TestKeptSeeds$"}
+
 // leaseTheme is the simulator with one kind of trouble.
 func leaseTheme(name string) check {
 	return check{folder: "testbed/sim", run: "^TestThemes$/^" + name + "$"}
@@ -108,7 +111,7 @@ var leaseFaults = []fault{
 	},
 	{
 		name: "a late step does not shift the leases of others",
-		file: "steal/core/core.go",
+		file: "steal/core/strain.go",
 		old:  "\t\tc.shift(late)\n",
 		new:  "",
 		test: coreTest("TestAFrozenGrantorBlamesItself"),
@@ -287,7 +290,7 @@ var leaseFaults = []fault{
 		file: "steal/core/cancel.go",
 		old:  "\t\t\t\tc.dropBelow(h.piece(q), q)\n\t\t\t}\n\t\t}\n\t\treturn true",
 		new:  "\t\t\t\tc.cutBelow(h.piece(q), q)\n\t\t\t\tu.end(End{Piece: h.piece(q), Kind: EndDropped, Warrant: q.warrant})\n\t\t\t\treturn false\n\t\t\t}\n\t\t}\n\t\treturn true",
-		test: leaseTheme("chains"), // seed 9
+		test: keptSeeds,
 		says: "stopped:",
 	},
 	{
@@ -295,7 +298,7 @@ var leaseFaults = []fault{
 		file: "steal/core/lease.go",
 		old:  `c.orphan(u, l, true)`,
 		new:  `c.orphan(u, l, false)`,
-		test: leaseTheme("chains"), // seed 34
+		test: keptSeeds,
 		says: "attempt:",
 	},
 	{
@@ -303,7 +306,7 @@ var leaseFaults = []fault{
 		file: "steal/core/grantor.go",
 		old:  "\tparts := d.takeOut(e.Job, e.Span, func(h *hold) bool { return h.attempt == e.Attempt && h.limbo == 0 })\n",
 		new:  "\tvar parts []hold\n\tfor _, d := range c.downList {\n\t\tparts = append(parts, d.takeOut(e.Job, e.Span, func(h *hold) bool { return h.attempt == e.Attempt && h.limbo == 0 })...)\n\t}\n",
-		test: leaseTheme("lies"), // seed 14
+		test: keptSeeds,
 		says: "copies:",
 	},
 	{
@@ -542,8 +545,8 @@ var thiefFaults = []fault{
 	{
 		name: "who invites is outbid by who has more",
 		file: "steal/core/thief.go",
-		old:  "\tt.beliefs[len(t.beliefs)-1].invited = true\n",
-		new:  "",
+		old:  "b.invited, b.behind = true, false",
+		new:  "b.behind = false",
 		test: coreTest("TestInvitationIsNotOutbid"),
 		says: "of the other home",
 	},
@@ -629,7 +632,7 @@ var thiefFaults = []fault{
 	},
 	{
 		name: "what nobody asked for is held without a bound",
-		file: "steal/core/thief.go",
+		file: "steal/core/unasked.go",
 		old:  `return unasked && u.unasked()+p.Len() > maxUnasked`,
 		new:  `return false`,
 		test: coreTest("TestUnaskedGrantsAreBounded"),

@@ -59,6 +59,14 @@ var reserveFaults = []fault{
 		says: "are free",
 	},
 	{
+		name: "cores stay reserved after a child took the memory",
+		file: "steal/core/reserve.go",
+		old:  `x != nil && !x.terms.Child && c.short(`,
+		new:  `false && c.short(`,
+		test: coreTest("TestNoCoresAreReservedAfterAChildTookTheMemory"),
+		says: "cores are kept for a task that waits for",
+	},
+	{
 		name: "cores are kept for what cannot start any more",
 		file: "steal/core/reserve.go",
 		old:  "if !c.wantsRoom(x) {\n\t\t\tc.release(x)",

@@ -199,7 +199,7 @@ var runFaults = []fault{
 		old:  `if err := l.file.Truncate(end.Whole); err != nil {`,
 		new:  `if end.Whole, err = l.file.Seek(0, io.SeekEnd); err != nil {`,
 		test: runTest("TestResume"),
-		says: "not a line of a job log",
+		says: "invalid job log entry",
 	},
 	{
 		name: "--resume looks at the number alone",
@@ -303,7 +303,7 @@ var runFaults = []fault{
 		old:  `r.Memory = usableMemory()`,
 		new:  `r.Memory = 1 << 62`,
 		test: runTest("TestRunFlags/memory"),
-		says: "no command could ever start",
+		says: "no command can ever start",
 	},
 	{
 		name: "--output json takes bytes for text",

@@ -29,15 +29,15 @@ var slackFaults = []fault{
 	{
 		name: "slack is added to what was told before",
 		file: "steal/core/slack.go",
-		old:  `c.slack = min(task.Count(max(0, cores)), c.busy())`,
-		new:  `c.slack = min(task.Count(max(0, cores))+c.slack, c.busy())`,
+		old:  `c.slack = task.Count(max(0, cores))`,
+		new:  `c.slack += task.Count(max(0, cores))`,
 		test: leaseWorlds,
 		says: "cores:",
 	},
 	{
 		name: "slack outlives what was busy",
 		file: "steal/core/core.go",
-		old:  "\tc.slack = min(c.slack, c.busy())\n",
+		old:  "\tc.limitSlack()\n",
 		new:  "",
 		test: coreTest("TestSlackIsNoMoreThanWhatIsBusy"),
 		says: "at the end",

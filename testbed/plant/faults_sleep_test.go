@@ -48,7 +48,7 @@ var sleepFaults = []fault{
 		old:  `!r.still && s.forking.TryLock()`,
 		new:  `r.still && s.forking.TryLock()`,
 		test: check{folder: "exec/proc", run: "^TestACommandSleepsUntilItsLeashMoves$"},
-		says: "still runs",
+		says: "gave up waiting until all processes of the command are stopped",
 	},
 	{
 		name: "what others have started sleeps, too",

@@ -51,7 +51,7 @@ var valueFaults = []fault{
 		old:  `if d.at != len(d.b) {`,
 		new:  `if d.at > len(d.b) {`,
 		test: valueBudget,
-		says: "bytes after its end",
+		says: "extra bytes after the value",
 	},
 	{
 		name: "a field may come twice",
@@ -59,7 +59,7 @@ var valueFaults = []fault{
 		old:  `if came[f.number/64]&bit != 0 {`,
 		new:  `if came[f.number/64]&bit == 1<<63 {`,
 		test: valueWhere,
-		says: "it comes twice",
+		says: "the field appears twice",
 	},
 	{
 		name: "the depth of what is written is not followed",
@@ -99,7 +99,7 @@ var valueFaults = []fault{
 		old:  `if len(s.list) == 0 && t.NumField() > 0 && t.Size() > 0 {`,
 		new:  `if len(s.list) == 0 && t.NumField() > 0 && t.Size() > 1<<20 {`,
 		test: valueTypes,
-		says: "hides all its fields",
+		says: "has no exported fields",
 	},
 	{
 		name: "both sides of a split search the same children",

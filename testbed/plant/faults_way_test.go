@@ -11,6 +11,14 @@ var wayFaults = []fault{
 		says: "ask p",
 	},
 	{
+		name: "thieves chase the leftovers of their neighbours",
+		file: "steal/core/thief.go",
+		old:  ` || plenty && b.onlyLeftovers()`,
+		new:  ` || plenty && false`,
+		test: check{folder: "testbed/sim", run: "^TestThievesDoNotChaseLeftovers$"},
+		says: "frames per task to look for work",
+	},
+	{
 		name: "a middle asks for nobody else",
 		file: "steal/core/thief.go",
 		old:  `more = c.kept()`,

@@ -53,7 +53,7 @@ var yieldFaults = []fault{
 		file: "steal/core/yield.go",
 		old:  `if len(x.frozen) > 0 && x.asked() == 0 {`,
 		new:  `if false {`,
-		test: check{folder: "testbed/sim", run: "^TestKeptSeeds$"},
+		test: keptSeeds,
 		says: "frozen: ",
 	},
 	{

@@ -54,6 +54,7 @@ const root = "../.."
 // faults are all of them, by area.
 var faults = map[string][]fault{
 	"deque":      dequeFaults,
+	"service":    serviceFaults,
 	"values":     valueFaults,
 	"span":       spanFaults,
 	"park":       parkFaults,

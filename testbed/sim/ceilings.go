@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"hash/fnv"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -64,11 +65,25 @@ func (w *world) ceiling(tenant, of string) task.Amount {
 	return -1
 }
 
+// ceilingKey returns the name of the world's ceiling in load news, or 0 if there is no ceiling.
+func (w *world) ceilingKey() uint32 {
+	for _, s := range w.shares {
+		for _, most := range s.Max {
+			h := fnv.New32a()
+			h.Write([]byte(s.Tenant + "\x00" + most.Name))
+			return h.Sum32()
+		}
+	}
+	return 0
+}
+
 // usesBelowCeiling returns what a home holds under the world's ceiling.
 func (n *node) usesBelowCeiling() (sum task.Amount) {
 	if n.alive {
 		for _, u := range n.core.Uses() {
-			sum += u.Held
+			if u.Ceiling == n.w.ceilingKey() {
+				sum += u.Held
+			}
 		}
 	}
 	return sum

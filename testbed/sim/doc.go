@@ -32,6 +32,8 @@
 //   - scale_gossip.go: load news; each node uses only the news that it has received
 //   - scale_load.go: bags and trees, and the check that each task is committed once
 //   - scale_figures.go: the counters
+//   - scale_starvation.go: the check that no job stays far below its share of the cluster
+//   - scale_fair_test.go, scale_short_test.go: fair shares, compared with a central scheduler (make fair)
 //
 // # What the large worlds show
 //

@@ -60,5 +60,5 @@ func (c *checker) checkGang(f *fate, x *execution) {
 
 // ofBrokenGang reports whether a task has failed since its gang could not start again as a whole.
 func (f *fate) ofBrokenGang(e *core.Commit) bool {
-	return f.terms.Gang > 0 && e.State == task.Failed && strings.HasPrefix(e.Reason, "its gang")
+	return f.terms.Gang > 0 && e.State == task.Failed && strings.Contains(e.Reason, "the gang cannot be restarted")
 }

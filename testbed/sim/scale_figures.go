@@ -18,6 +18,8 @@ type figures struct {
 	submitted                   int
 	ran                         time.Duration
 
+	longestStarved time.Duration
+
 	busyNow int
 	reached [3]time.Duration // when half, 90 % and 99 % of the cores were busy for the first time
 	fell    [3]time.Duration // the last time at which they were

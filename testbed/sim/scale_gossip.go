@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"cmp"
+	"slices"
 	"time"
 
 	"github.com/filchsched/filch/steal/core"
@@ -16,13 +18,29 @@ type entry struct {
 	peer    int32
 	surplus time.Duration // 0: it has ended
 	said    time.Duration
+	home    bool // of jobs that have not ended
+}
+
+// A useLine is one node's report of what its jobs hold for tenants (gossip/core/uses.go).
+type useLine struct {
+	peer int32
+	uses []core.Use // empty: they have ended
+	said time.Duration
+}
+
+// A datagram is the load news that one node sends to another.
+type datagram struct {
+	entries []entry
+	uses    []useLine
 }
 
 type gossiper struct {
-	known    []entry // latest entries of others, one for each
-	standing bool    // it has reported a surplus
-	tokens   float64 // for urgent datagrams
-	filled   time.Duration
+	known        []entry   // latest entries of others, one for each
+	uses         []useLine // latest lines of others, freshest first
+	reportedUses bool      // it has sent uses of its own
+	standing     bool      // it has reported a surplus
+	tokens       float64   // for urgent datagrams
+	filled       time.Duration
 }
 
 const (
@@ -31,6 +49,7 @@ const (
 	newsLasts  = 30 * time.Second
 	overLasts  = 10 * time.Second
 	mostKnown  = 48 // entries; the oldest go first
+	tellUses   = 8  // lines in a datagram
 	urgentMost = 8  // datagrams at once, one more every two seconds
 )
 
@@ -40,7 +59,7 @@ func (p *plant) ownEntry(m *machine, n int32) entry {
 		s = 0
 	}
 	m.gossip.standing = s > 0
-	return entry{n, s, p.now}
+	return entry{n, s, p.now, m.open > 0}
 }
 
 // gossipTurn sends news to a random peer.
@@ -104,7 +123,7 @@ func (p *plant) tell(m *machine, n, to int32, own entry) {
 	level := p.level(n, to)
 	p.news++
 	p.bytes[level] += newsBytes
-	p.queue.add(occasion{at: max(p.now, m.loopFree) + latency[level], kind: onNews, node: to, what: p.papers.put(list)})
+	p.queue.add(occasion{at: max(p.now, m.loopFree) + latency[level], kind: onNews, node: to, what: p.papers.put(datagram{list, p.useLines(m, n)})})
 }
 
 // freshest appends the n youngest entries that fit.
@@ -131,16 +150,51 @@ func (g *gossiper) freshest(list []entry, not int32, n int, fits func(*entry) bo
 	return list
 }
 
-func (p *plant) newsArrived(m *machine, n int32, list []entry) {
+// useLines returns the uses that a node sends: its own, and the freshest that it knows of others.
+func (p *plant) useLines(m *machine, n int32) (lines []useLine) {
+	g := &m.gossip
+	if own := m.core.Uses(); len(own) > 0 || g.reportedUses {
+		lines, g.reportedUses = append(lines, useLine{n, own, p.now}), true
+	}
+	return append(lines, g.uses[:min(len(g.uses), tellUses-len(lines))]...)
+}
+
+// usesArrived stores the lines that are newer than the stored ones, and passes all uses to the core.
+func (p *plant) usesArrived(m *machine, n int32, lines []useLine) {
+	g, changed := &m.gossip, false
+	for _, l := range lines {
+		switch k := slices.IndexFunc(g.uses, func(o useLine) bool { return o.peer == l.peer }); {
+		case l.peer == n:
+		case k < 0:
+			g.uses, changed = append(g.uses, l), true
+		case g.uses[k].said < l.said:
+			g.uses[k], changed = l, true
+		}
+	}
+	if !changed {
+		return
+	}
+	slices.SortStableFunc(g.uses, func(a, b useLine) int { return cmp.Compare(b.said, a.said) })
+	var list []core.HomeUse
+	for _, l := range g.uses {
+		for _, u := range l.uses {
+			list = append(list, core.HomeUse{Home: p.nodes[l.peer].id, Use: u})
+		}
+	}
+	p.enqueue(m, n, inboxItem{letter: -1, ev: core.UsedElsewhere{List: list}})
+}
+
+func (p *plant) newsArrived(m *machine, n int32, news datagram) {
 	m.spent += costNews
+	p.usesArrived(m, n, news.uses)
 	var fresh []core.Candidate
 	g := &m.gossip
-	for _, e := range list {
+	for _, e := range news.entries {
 		if e.peer == n || !g.adopt(p.now, e) {
 			continue
 		}
 		level := p.level(n, e.peer)
-		c := core.Candidate{Peer: p.nodes[e.peer].id, Level: uint8(level), Surplus: e.surplus, Age: p.now - e.said, RTT: 2 * latency[level]}
+		c := core.Candidate{Peer: p.nodes[e.peer].id, Level: uint8(level), Surplus: e.surplus, Age: p.now - e.said, RTT: 2 * latency[level], Home: e.home}
 		if p.blind {
 			c.Level, c.RTT = levelRack, 0
 		}

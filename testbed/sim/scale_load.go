@@ -18,6 +18,9 @@ type load struct {
 	mean  time.Duration
 	sigma float64
 	n     uint64
+	nice  int8
+	as    string
+	where core.Where
 	seeds []uint64 // of a tree's tasks; a bag's are counted
 	depth []uint8
 	tree  *tree
@@ -27,6 +30,10 @@ type load struct {
 	begun, over       time.Duration
 	firstRun, waited  time.Duration // until the first start; of all starts together
 	starts, committed uint64
+	running           int // cores
+
+	share   float64       // cores, as of the last check for starvation
+	starved time.Duration // how long it has been far below that share
 }
 
 // A tree is the same tree wherever its tasks run: a task's seed determines the number of its children. Numbers
@@ -134,13 +141,14 @@ func (p *plant) submit(m *machine, n int32, l *load) {
 	l.seen = make([]uint8, l.n)
 	l.begun = p.now
 	p.left += l.n
+	m.open += l.n
 	p.tasks += l.n
 	if l.tree != nil && m.tree == nil {
 		m.tree = l
 	}
 	// Within this step: a busy loop would delay it, and children may follow before that.
 	p.handle(m, n, inboxItem{letter: -1, ev: core.Submit{Ref: uint64(len(p.loads) - 1), N: l.n, Terms: core.Terms{
-		Name: l.name, Kind: task.KindFunc, InBytes: uint32(p.args), OutBytes: uint32(p.results)}, Files: l.files.all(l.n)}})
+		Name: l.name, Nice: l.nice, As: l.as, Where: l.where, Child: l.tree != nil && l.depth[0] > 0, Kind: task.KindFunc, InBytes: uint32(p.args), OutBytes: uint32(p.results)}, Files: l.files.all(l.n)}})
 	p.alarm(m, n)
 	p.noticeSurplus(m, n)
 }
@@ -149,6 +157,7 @@ func (p *plant) starts(n int32, l *load, w *piecework, at time.Duration) {
 	if l.starts == 0 {
 		l.firstRun = at - l.begun
 	}
+	l.running++
 	l.starts += w.Piece.Len()
 	l.waited += (at - l.begun) * time.Duration(w.Piece.Len())
 	if n != l.home {
@@ -162,7 +171,7 @@ func (p *plant) ended(m *machine, n int32, w *piecework) {
 	p.shrinkBusy()
 	p.ran += w.takes
 	l := p.of[w.Piece.Job]
-	if l.tree == nil {
+	if l.running--; l.tree == nil {
 		return
 	}
 	for i := w.Piece.Lo; i < w.Piece.Hi; i++ {
@@ -187,6 +196,7 @@ func (p *plant) ended(m *machine, n int32, w *piecework) {
 		}
 		t.seen = append(t.seen, make([]uint8, kids)...)
 		p.left += uint64(kids)
+		m.open += uint64(kids)
 		p.tasks += uint64(kids)
 		p.enqueue(m, n, inboxItem{letter: -1, ev: core.Extend{Job: t.job, N: uint64(kids)}})
 	}
@@ -207,4 +217,5 @@ func (p *plant) committed(m *machine, n int32, e core.Commit) {
 	l.committed += e.Piece.Len()
 	l.over = p.now
 	p.left -= e.Piece.Len()
+	m.open -= e.Piece.Len()
 }

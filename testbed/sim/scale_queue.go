@@ -14,6 +14,7 @@ const (
 	onGossip                      // a node sends news
 	onNews                        // datagram what reaches a node
 	onSubmit                      // errand what is due
+	onCheck                       // the check for starvation is due
 )
 
 type occasion struct {

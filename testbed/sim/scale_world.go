@@ -22,7 +22,7 @@ type plant struct {
 	nodes   []machine
 	letters pool[letter]
 	runs    pool[piecework]
-	papers  pool[[]entry]
+	papers  pool[datagram]
 	wires   map[uint64]*wire // between pairs that have a connection
 	errands []errand
 
@@ -39,6 +39,8 @@ type shape struct {
 	nodes, cores, perRack, racksPerZone int
 	blind                               bool // nodes do not know levels: all peers seem equally far
 	args, results                       int  // bytes of a task
+	shares                              []task.Share
+	mayStarve                           bool // starvation is measured, but does not fail the run
 	check                               bool
 	seed                                uint64
 }
@@ -57,9 +59,10 @@ type machine struct {
 	inbox      []inboxItem
 	head       int
 	gossip     gossiper
-	tree       *load // the job of the tasks that its tasks spawn
-	degree     int32 // connections
-	frames     int32 // received
+	tree       *load  // the job of the tasks that its tasks spawn
+	degree     int32  // connections
+	frames     int32  // received
+	open       uint64 // tasks of its own jobs that are not committed
 }
 
 type inboxItem struct {
@@ -102,9 +105,10 @@ func newPlant(s shape) *plant {
 		m.zone = m.rack / int32(s.racksPerZone)
 		m.ticked = -1
 		m.core = core.New(core.Config{ID: m.id, Incarnation: 1, Key: [32]byte{byte(k), byte(k >> 8)}, Seed: s.seed<<20 + uint64(k),
-			Cores: s.cores, Kinds: []task.Kind{task.KindFunc}, Loose: true, Check: s.check}, 0)
+			Cores: s.cores, Shares: s.shares, Kinds: []task.Kind{task.KindFunc}, Loose: true, Check: s.check}, 0)
 	}
 	p.introduce()
+	p.queue.add(occasion{kind: onCheck})
 	for k := range p.nodes {
 		p.queue.add(occasion{at: time.Duration(p.rng.Int64N(int64(time.Second))), kind: onGossip, node: int32(k)})
 	}
@@ -208,6 +212,8 @@ func (p *plant) happen(o occasion) {
 		p.gossipTurn(m, o.node)
 	case onNews:
 		p.newsArrived(m, o.node, p.papers.take(o.what))
+	case onCheck:
+		p.checkStarvation()
 	case onSubmit:
 		e := p.errands[o.what]
 		p.submitted++
@@ -343,6 +349,9 @@ func (p *plant) dial(m *machine, n, to int32, at time.Duration) time.Duration {
 
 func (p *plant) send(m *machine, n int32, e core.Send, at time.Duration) time.Duration {
 	to := index(e.To)
+	if p.wires[pair(n, to)] == nil { // an invitation needs no channel
+		at = p.dial(m, n, to, at)
+	}
 	size, records := weigh(e.Frame.Msg, p.args, p.results)
 	at += costFrame + time.Duration(records)*costPiece
 	level := p.level(n, to)

@@ -4,7 +4,10 @@ import (
 	"flag"
 	"fmt"
 	"maps"
+	"math"
 	"math/rand/v2"
+	"runtime"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -28,7 +31,7 @@ var (
 func TestSimulation(t *testing.T) {
 	if *flagSeed != 0 {
 		w := newWorld(*flagSeed, true, themes[*flagTheme]...)
-		why := w.play()
+		why := w.playWithinMemory()
 		fmt.Println(strings.Join(w.trace, "\n"))
 		if why != "" {
 			t.Fatalf("seed %d: %s\n%s", *flagSeed, why, w.story())
@@ -62,8 +65,22 @@ func TestKeptSeeds(t *testing.T) {
 		{90, ""},           // one that had its devices in use gets them back
 		{145, ""},          // one that is not announced yet has its devices in use
 		{288, "tenants"},   // a core is kept for a tenant whose commands are frozen
+		{7404215, ""},      // a child takes the memory of a task for which cores are reserved
+		{56, "chains"},     // a job is cancelled while a thief of a middle node runs one of its tasks
+		{90021585, ""},     // a peer is asked again for a directory that several jobs share
+		{90026691, ""},     // an offer for occupied cores has replaced the standing offer at a lifeline
+		{90510963, ""},     // a job gets more tasks after all of its earlier tasks have ended
+		{91503134, ""},     // a command is put to sleep while a function runs beside it
+		{104, "chains"},    // a lease from a middle node runs out, and the holder turns to the home node
+		{16, "lies"},       // a peer reports the end of a command that another peer runs
+		{120001165, ""},    // a held call is overdue and cannot start on the free core
+		{410015115, ""},    // a restarted home node got an outcome for a job that was in a cohort
+		{410029809, ""},    // the same
+		{300807773, ""},    // two small jumps of the home node's clock ended a lease early
+		{300818673, ""},    // only a node with fewer cores than the tasks ask for had the program
+		{130012357, ""},    // a silent peer was asked for the directory on behalf of another job
 	} {
-		if why := newWorld(kept.seed, false, themes[kept.theme]...).play(); why != "" {
+		if why := newWorld(kept.seed, false, themes[kept.theme]...).playWithinMemory(); why != "" {
 			t.Errorf("seed %d: %s\nagain: go test ./testbed/sim -run TestSimulation -seed %d -theme %q", kept.seed, why, kept.seed, kept.theme)
 		}
 	}
@@ -73,11 +90,35 @@ func runSeeds(t *testing.T, theme string, seeds int) {
 	begin := time.Now()
 	for seed := *flagFrom; seed < *flagFrom+uint64(seeds); seed++ {
 		w := newWorld(seed, false, themes[theme]...)
-		if why := w.play(); why != "" {
+		if why := w.playWithinMemory(); why != "" {
 			t.Fatalf("seed %d (the %dth): %s\nagain: go test ./testbed/sim -run TestSimulation -seed %d -theme %q\n%s", seed, seed-*flagFrom+1, why, seed, theme, w.story())
 		}
 	}
 	t.Logf("%d seeds in %v", seeds, time.Since(begin).Round(time.Millisecond))
+}
+
+// playWithinMemory plays a world, and ends the process if the heap keeps growing meanwhile. An endless loop within one
+// step of a node never returns to the checker, and could otherwise use up the machine's memory before the test times out.
+func (w *world) playWithinMemory() string {
+	const maxGrowth = 256 << 20 // a world needs a few megabytes
+	result := make(chan string, 1)
+	go func() { result <- w.play() }()
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for least := uint64(math.MaxUint64); ; {
+		select {
+		case why := <-result:
+			return why
+		case <-tick.C:
+		}
+		var heap runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&heap)
+		if least = min(least, heap.HeapAlloc); heap.HeapAlloc-least > maxGrowth {
+			debug.SetTraceback("all")
+			panic(fmt.Sprintf("seed %d: the heap has grown by %d MB, so a node probably loops forever", w.seed, (heap.HeapAlloc-least)>>20))
+		}
+	}
 }
 
 // story returns the history of the failed task, as its home explains it.
@@ -225,4 +266,15 @@ func TestNobodySleepsBesideWork(t *testing.T) {
 		}
 	}
 	t.Logf("at worst %v and a task's time longer than all cores together need", worst)
+}
+
+// TestAWorldInWhichTimeStandsStillFails checks that the simulator reports a livelock instead of running forever.
+func TestAWorldInWhichTimeStandsStillFails(t *testing.T) {
+	w := calm(1, 1, 1)
+	var again func()
+	again = func() { w.in(0, again) }
+	again()
+	if w.advance(time.Second); !strings.Contains(w.check.broken, "livelock:") {
+		t.Errorf("the checker reports %q", w.check.broken)
+	}
 }

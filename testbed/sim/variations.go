@@ -73,7 +73,7 @@ func (c *checker) checkCancelled(f *fate, s core.Span, where string) {
 	}
 }
 
-// slacken has a run leave its cores idle for a while, like a function that waits for its children.
+// slacken has a function leave its cores idle for a while, as if it waited for its children. Commands leave no slack.
 func (w *world) slacken() {
 	n := w.nodes[w.extra.IntN(len(w.nodes))]
 	if !n.alive || n.frozen || len(n.engine.runs) == 0 {
@@ -83,9 +83,10 @@ func (w *world) slacken() {
 	if x.idle || x.over || x.still() {
 		return
 	}
-	x.idle = true
-	w.logf("%s: %v leaves its cores", n.name, x.Piece)
-	n.tellSlack()
+	if x.idle = x.Terms.Kind == task.KindFunc; x.idle {
+		w.logf("%s: %v leaves its cores", n.name, x.Piece)
+		n.tellSlack()
+	}
 	w.in(w.betweenExtra(0, 5*time.Second), func() { x.endIdle() })
 }
 

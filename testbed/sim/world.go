@@ -82,11 +82,17 @@ func (w *world) in(d time.Duration, do func()) {
 
 // run advances the time to until, or to the first broken promise, or until enough returns true.
 func (w *world) run(until time.Duration, enough func() bool) {
-	for len(w.queue) > 0 && w.check.broken == "" && !enough() {
+	const maxEventsAtOnce = 1_000_000 // a whole world has some ten thousand
+	for instant := 0; len(w.queue) > 0 && w.check.broken == "" && !enough(); {
 		if w.queue[0].at > until {
 			break
 		}
 		e := heap.Pop(&w.queue).(event)
+		if instant++; e.at > w.now {
+			instant = 0
+		} else if instant > maxEventsAtOnce {
+			w.check.breaks("livelock: time stands still after %d events", maxEventsAtOnce)
+		}
 		w.now = e.at
 		e.do()
 	}
@@ -267,7 +273,7 @@ func (n *node) gossip(life int) {
 	for range 2 {
 		o := n.w.nodes[n.w.rng.IntN(len(n.w.nodes))]
 		if o != n && o.alive && !o.frozen && !n.w.isBlocked(o, n) {
-			list = append(list, core.Candidate{Peer: o.id, Level: uint8(len(o.name) % 2), Surplus: o.core.Surplus(), Age: time.Second / 2})
+			list = append(list, core.Candidate{Peer: o.id, Level: uint8(len(o.name) % 2), Surplus: o.core.Surplus(), Age: time.Second / 2, Home: true})
 		}
 	}
 	if len(list) > 0 {

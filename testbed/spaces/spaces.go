@@ -31,7 +31,7 @@ const insideVariable = "FILCH_INSIDE"
 // bounds its life, including the build.
 func Isolated(t *testing.T, whole time.Duration, inside func(t *testing.T, programs []string), packages ...string) {
 	t.Helper()
-	if programs := os.Getenv(insideVariable); programs != "" {
+	if programs, ok := os.LookupEnv(insideVariable); ok {
 		prepare(t)
 		inside(t, filepath.SplitList(programs))
 		return

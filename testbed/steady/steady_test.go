@@ -13,7 +13,17 @@ import (
 // hangs in the environment makes TestHangs do so.
 const hangs = "FILCH_TEST_HANGS"
 
-func TestMain(m *testing.M) { Tests(m).Run() }
+// withWatchdog in the environment makes the test binary use WaitingTests.
+const withWatchdog = "FILCH_TEST_WATCHDOG"
+
+func TestMain(m *testing.M) {
+	if os.Getenv(withWatchdog) != "" {
+		shortestStall = 0
+		WaitingTests(m).Run()
+	} else {
+		Tests(m).Run()
+	}
+}
 
 func TestHangs(t *testing.T) {
 	if os.Getenv(hangs) != "" {

@@ -15,8 +15,8 @@ const maxCgroupDepth = 64
 // A membership is the cgroup of the process, per hierarchy, from the
 // lines "number:controllers:path" of /proc/self/cgroup.
 type membership struct {
-	unified string            // of version 2, "" when it is not used
-	byName  map[string]string // of version 1, by controller
+	unified string            // path in cgroup v2; "" if v2 is not in use
+	byName  map[string]string // paths in cgroup v1, by controller
 	cpuset  string            // /proc/self/cpuset
 }
 
@@ -47,8 +47,7 @@ func parseMembership(text string) membership {
 	return m
 }
 
-// path is the process's cgroup in the hierarchy mounted at mount, for a
-// controller.
+// path returns the process's cgroup for a controller in the hierarchy mounted at mount.
 func (m membership) path(mount cgroupMount, controller string) string {
 	if mount.version == 2 {
 		return m.unified
@@ -56,13 +55,11 @@ func (m membership) path(mount cgroupMount, controller string) string {
 	return m.byName[controller]
 }
 
-// ancestors lists the directories of a cgroup and of those above it up to the
-// mount's root, innermost first, as far as they can be seen through the mount.
+// ancestors lists the directories of a cgroup and its ancestors up to the root of the mount, innermost first.
 //
-// Inside a container the path may be that of the host's hierarchy while the
-// mount shows only the container's part of it; then the part that the mount
-// leaves out is cut off, and what is not below the mount at all counts as the
-// mount's root.
+// Inside a container, the cgroup's path may be relative to the host's hierarchy while the mount shows only the
+// container's subtree. The hidden prefix is then removed, and a cgroup outside the subtree is treated as the root of
+// the mount.
 func ancestors(mount cgroupMount, cgroup string) []string {
 	rel := path.Clean("/" + cgroup)
 	if mount.root != "/" {
@@ -83,8 +80,7 @@ func ancestors(mount cgroupMount, cgroup string) []string {
 	return dirs
 }
 
-// cpusetMount finds the hierarchy that holds cpusets: the usual places first,
-// as hwloc does, then those in the mount table.
+// cpusetMount finds the hierarchy that holds cpusets. Like hwloc, it tries the usual locations before the mount table.
 func (t tree) cpusetMount(mounts []cgroupMount) (cgroupMount, bool) {
 	for _, usual := range []struct {
 		point, file string
@@ -95,7 +91,7 @@ func (t tree) cpusetMount(mounts []cgroupMount) (cgroupMount, bool) {
 		{"dev/cpuset", "cpus", 0},
 	} {
 		if t.exists(usual.point, usual.file) {
-			for _, m := range mounts { // for its root
+			for _, m := range mounts { // prefer the entry in the mount table, which knows its root
 				if m.point == usual.point && m.version == usual.version {
 					return m, true
 				}
@@ -120,7 +116,7 @@ func (t tree) cpusetMount(mounts []cgroupMount) (cgroupMount, bool) {
 // allowed is the set of CPUs and nodes that the process's cpuset grants. A nil set is no restriction.
 type allowed struct {
 	cpus, mems cpuSet
-	from       string // the file of cpus
+	from       string // the file that cpus was read from
 }
 
 func (t tree) allowed(mounts []cgroupMount, m membership) allowed {
@@ -160,8 +156,8 @@ func (t tree) firstList(dirs []string, file string) (cpuSet, string) {
 	return nil, ""
 }
 
-// quota returns the least CPU bandwidth that the process's cgroups and those above
-// them allow, in CPUs, and the file that it is from; 0 for none.
+// quota returns the smallest CPU bandwidth limit, in CPUs, among the process's cgroups and their ancestors, and the
+// file that sets it. It returns 0 if there is no limit.
 func (t tree) quota(mounts []cgroupMount, m membership) (float64, string) {
 	if len(mounts) == 0 {
 		mounts = usualMounts
@@ -223,13 +219,13 @@ const defaultPeriodMicros = 100_000
 func parseCPUMax(text string) (float64, error) {
 	fields := strings.Fields(text)
 	if len(fields) == 0 || len(fields) > 2 {
-		return 0, fmt.Errorf("cpu.max %q: want a quota and a period", clip(text))
+		return 0, fmt.Errorf("cpu.max contains %q, but should contain a quota and a period", clip(text))
 	}
 	period := int64(defaultPeriodMicros)
 	if len(fields) == 2 {
 		var err error
 		if period, err = parseNumber(fields[1]); err != nil {
-			return 0, fmt.Errorf("cpu.max %q: period: %w", clip(text), err)
+			return 0, fmt.Errorf("cpu.max %q has an invalid period: %w", clip(text), err)
 		}
 	}
 	if fields[0] == "max" {
@@ -237,13 +233,13 @@ func parseCPUMax(text string) (float64, error) {
 	}
 	quota, err := parseNumber(fields[0])
 	if err != nil {
-		return 0, fmt.Errorf("cpu.max %q: quota: %w", clip(text), err)
+		return 0, fmt.Errorf("cpu.max %q has an invalid quota: %w", clip(text), err)
 	}
 	return bandwidth(quota, period)
 }
 
-// parseCFSQuota reads version 1's two files, both in microseconds, as CPUs; a
-// negative quota is none, 0.
+// parseCFSQuota converts the quota and period of cgroup v1, both in microseconds, to CPUs. A negative quota means no
+// limit, and yields 0.
 func parseCFSQuota(quota, period string) (float64, error) {
 	if strings.HasPrefix(strings.TrimSpace(quota), "-") {
 		return 0, nil
@@ -261,7 +257,7 @@ func parseCFSQuota(quota, period string) (float64, error) {
 
 func bandwidth(quota, period int64) (float64, error) {
 	if quota <= 0 || quota > maxBandwidthMicros || period <= 0 || period > maxBandwidthMicros {
-		return 0, fmt.Errorf("quota %d in a period of %d: out of range", quota, period)
+		return 0, fmt.Errorf("the CPU quota of %d microseconds in a period of %d is out of range", quota, period)
 	}
 	return float64(quota) / float64(period), nil
 }
@@ -382,8 +378,7 @@ func unescapeMount(s string) string {
 	return b.String()
 }
 
-// rooted turns an absolute path into one that an fs.FS takes, with no way out
-// of the root.
+// rooted converts an absolute path to an fs.FS path that cannot escape from the root.
 func rooted(p string) string {
 	p = strings.TrimPrefix(path.Clean("/"+p), "/")
 	if p == "" {

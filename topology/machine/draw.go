@@ -14,10 +14,9 @@ const DefaultWidth = 100
 // minWidth is the least line length that Draw can keep to.
 const minWidth = 60
 
-// Draw writes the machine as text: a headline, the tree of what is shared,
-// and the matrix of levels, in lines of at most width characters (0 means
-// DefaultWidth). Large machines are drawn by example: of equal siblings
-// the first is drawn and the rest are counted.
+// Draw writes a text description of the machine: a summary, the tree of shared components, and the matrix of distances.
+// Lines have at most width characters; 0 means DefaultWidth. On a large machine, only the first of several identical
+// siblings is drawn, and the rest are counted.
 func (t *Topology) Draw(w io.Writer, width int) error {
 	if width <= 0 {
 		width = DefaultWidth
@@ -50,7 +49,7 @@ func (d *drawing) line(format string, args ...any) {
 	d.b.WriteByte('\n')
 }
 
-// joined stands for a space that no line breaks at.
+// joined is a non-breaking space.
 const joined = "\u00a0"
 
 // field writes a labelled line and wraps it at spaces.
@@ -94,7 +93,7 @@ func (d *drawing) headline() {
 	d.field("workers", strconv.Itoa(t.Workers()))
 }
 
-// AffinityText returns a sentence with the number of usable CPUs, and why others are not usable.
+// AffinityText describes how many CPUs are usable, and why the rest are not.
 func (t *Topology) AffinityText() string {
 	l := t.Limits
 	if len(t.CPUs) >= l.Total {
@@ -105,10 +104,10 @@ func (t *Topology) AffinityText() string {
 		why = append(why, fmt.Sprintf("%s offline (%s)", isAre(n), shortList(l.Offline)))
 	}
 	if n := len(l.Cpuset); n > 0 {
-		why = append(why, fmt.Sprintf("the cgroup's cpuset /%s withholds %d (%s)", l.CpusetFrom, n, shortList(l.Cpuset)))
+		why = append(why, fmt.Sprintf("the cgroup's cpuset /%s excludes %d (%s)", l.CpusetFrom, n, shortList(l.Cpuset)))
 	}
 	if n := len(l.Affinity); n > 0 {
-		why = append(why, fmt.Sprintf("the affinity mask withholds %d (%s)", n, shortList(l.Affinity)))
+		why = append(why, fmt.Sprintf("the affinity mask excludes %d (%s)", n, shortList(l.Affinity)))
 	}
 	s := fmt.Sprintf("%d of %d CPUs usable", len(t.CPUs), l.Total)
 	if len(why) > 0 {
@@ -128,7 +127,7 @@ func (t *Topology) QuotaText() string {
 	if n == "1" {
 		unit = "CPU"
 	}
-	return fmt.Sprintf("%s %s, says /%s", n, unit, t.QuotaFrom)
+	return fmt.Sprintf("%s %s, set by /%s", n, unit, t.QuotaFrom)
 }
 
 func isAre(n int) string {
@@ -145,7 +144,7 @@ func plural(n int, noun string) string {
 	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-// shortList is FormatList, cut behind a comma where it is long.
+// shortList is like FormatList, but truncates a long list after a comma.
 func shortList(ns []int) string {
 	const most = 40
 	s := FormatList(ns)
@@ -168,7 +167,7 @@ func bytesText(n int64) string {
 	return fmt.Sprintf("%d B", n)
 }
 
-// cacheName is "L1d", "L1i", "L2".
+// cacheName returns a name such as "L1d", "L1i" or "L2".
 func cacheName(level int, typ CacheType) string {
 	switch typ {
 	case CacheData:

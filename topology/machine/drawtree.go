@@ -6,13 +6,12 @@ import (
 	"strings"
 )
 
-// A machine of up to fullTreeCPUs is drawn core by core; above that a line
-// lists all cores of a last-level cache, and siblings that look alike are
-// drawn once.
+// fullTreeCPUs is the largest machine that is drawn core by core. On larger machines, one line lists all cores of a
+// last-level cache, and identical siblings are drawn once.
 const fullTreeCPUs = 32
 
-// A branch is a line of the tree with what hangs below it. Two branches of one
-// shape differ only in their numbers and sizes.
+// A branch is a line of the tree together with its children. Branches with equal shape differ only in their numbers and
+// sizes.
 type branch struct {
 	label    string
 	shape    string
@@ -27,7 +26,7 @@ func (d *drawing) tree() {
 	d.branches(root.children, 0)
 }
 
-// A treeLevel is one of the things that a machine is divided into.
+// A treeLevel is a kind of component by which the tree groups CPUs.
 type treeLevel struct {
 	noun  string
 	nouns string
@@ -42,8 +41,8 @@ var treeLevels = []treeLevel{
 	{"core", "cores", func(c CPU) int { return c.Core }, coreName},
 }
 
-// split divides CPUs by the largest of the remaining levels, so that a NUMA
-// node inside a cache comes out below it and one around packages above.
+// split groups CPUs by the coarsest of the remaining levels. A NUMA node inside a cache thus appears below the cache,
+// and a node that spans packages appears above them.
 func (d *drawing) split(cpus []CPU, levels []treeLevel) []branch {
 	if len(levels) == 0 {
 		return nil
@@ -140,7 +139,7 @@ func nodeName(t *Topology, c CPU) string {
 	i := slices.IndexFunc(t.Nodes, func(n Node) bool { return n.OS == c.Node })
 	switch {
 	case i < 0:
-		name += ", memory not granted"
+		name += ", memory not usable"
 	case t.Nodes[i].Memory > 0:
 		name += ", " + bytesText(t.Nodes[i].Memory)
 	}
@@ -159,7 +158,7 @@ func llcName(t *Topology, c CPU) string {
 	return name
 }
 
-// lenders are the nodes that no usable CPU belongs to.
+// lenders returns a branch for each NUMA node that has no usable CPU and so contributes only memory.
 func (d *drawing) lenders() []branch {
 	var out []branch
 	for _, n := range d.t.Nodes {
@@ -175,10 +174,9 @@ func (d *drawing) lenders() []branch {
 	return out
 }
 
-// branches draws siblings; on a large machine a run of one shape is drawn by
-// its first.
+// branches draws siblings. On a large machine it draws only the first of a run of siblings with equal shape.
 func (d *drawing) branches(bs []branch, depth int) {
-	const runs = 3 // fewer than that many alike are drawn
+	const runs = 3 // shorter runs are drawn in full
 	indent := strings.Repeat("  ", depth)
 	for i := 0; i < len(bs); {
 		run := 1
@@ -208,8 +206,8 @@ func (d *drawing) branches(bs []branch, depth int) {
 	}
 }
 
-// maxMatrix is the most rows and columns of a drawn matrix: with two
-// characters a column and the labels it fits 80.
+// maxMatrix is the maximum number of rows and columns in the matrix. At two characters per column, plus labels, it fits
+// in 80 columns.
 const maxMatrix = 24
 
 // levelLetters stand for the levels within a machine.

@@ -10,8 +10,8 @@ import (
 // be: archives tend to wrap it in a directory or two.
 const maxRootDepth = 3
 
-// Find returns the machine's root: the directory itself, or the one
-// directory below it that is a root.
+// Find returns the root of the machine description in fsys. That is either fsys itself or the only subdirectory, at
+// most two levels down, that holds such a description.
 func Find(fsys fs.FS) (fs.FS, error) {
 	level := []string{"."}
 	for range maxRootDepth {
@@ -31,13 +31,13 @@ func Find(fsys fs.FS) (fs.FS, error) {
 		case len(found) == 1:
 			return fs.Sub(fsys, found[0])
 		case len(found) > 1:
-			return nil, fmt.Errorf("it contains several machines (%s, %s); name one", found[0], found[1])
+			return nil, fmt.Errorf("the directory contains the hardware descriptions of several machines (%s, %s); give the path of one", found[0], found[1])
 		case len(next) > maxCandidates:
 			next = next[:maxCandidates]
 		}
 		level = next
 	}
-	return nil, fmt.Errorf("no %s and no proc/cpuinfo in it", cpuDir)
+	return nil, fmt.Errorf("the directory contains no %s and no proc/cpuinfo", cpuDir)
 }
 
 // maxCandidates bounds the directories looked at per level, so that a wrong

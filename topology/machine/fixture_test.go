@@ -294,7 +294,7 @@ func TestContainerIsExplained(t *testing.T) {
 		if got := FormatList(top.Limits.Cpuset); got != "0-1,4-9,12-15" {
 			t.Errorf("%s: cpuset withholds %s", name, got)
 		}
-		if got := top.QuotaText(); !strings.HasPrefix(got, "0.5 CPUs, says /sys/fs/cgroup/") {
+		if got := top.QuotaText(); !strings.HasPrefix(got, "0.5 CPUs, set by /sys/fs/cgroup/") {
 			t.Errorf("%s: %s", name, got)
 		}
 	}

@@ -2,18 +2,17 @@ package machine
 
 import "fmt"
 
-// A Level is the distance of two places: the nearest thing that they
-// share. Levels are totally ordered, nearest first, and a smaller Level is
-// always the cheaper one to steal across. LevelCore is the level of two
-// hardware threads of one core, LevelRack that of two hosts in one rack.
+// A Level is the distance between two places, named after the nearest component that they share. Levels are totally
+// ordered, nearest first, and stealing across a smaller Level is always cheaper. For example, two hardware threads of
+// one core are at LevelCore, and two hosts in one rack are at LevelRack.
 //
 // The order is fixed even where hardware nests the other way round (several
 // NUMA nodes behind one cache, or a node that spans several packages): the
 // distance of two CPUs is the least level among all that they share.
 type Level uint8
 
-// The levels, nearest first. The numbers are part of the API: they travel on
-// the wire and index arrays of NumLevels elements.
+// The levels, nearest first. Their values are part of the API: they are sent over the network and index arrays of
+// NumLevels elements.
 const (
 	LevelSelf   Level = iota // one and the same place
 	LevelCore                // hardware threads (SMT siblings) of one core
@@ -33,8 +32,7 @@ var levelNames = [NumLevels]string{
 	"self", "core", "llc", "numa", "socket", "host", "rack", "zone", "remote",
 }
 
-// String returns the level's lower-case name, or "level(n)" for a number that
-// is no level.
+// String returns the level's lower-case name, or "level(n)" for an invalid level.
 func (l Level) String() string {
 	if int(l) < len(levelNames) {
 		return levelNames[l]
@@ -52,13 +50,13 @@ func ParseLevel(name string) (Level, error) {
 			return Level(i), nil
 		}
 	}
-	return 0, fmt.Errorf("topology: %q is no level (want one of %v)", name, levelNames)
+	return 0, fmt.Errorf("topology: unknown level %q (want one of %v)", name, levelNames)
 }
 
-// MarshalText writes the level's name; a number that is no level is an error.
+// MarshalText returns the level's name, or an error for an invalid level.
 func (l Level) MarshalText() ([]byte, error) {
 	if !l.Valid() {
-		return nil, fmt.Errorf("topology: cannot write %v: no such level", l)
+		return nil, fmt.Errorf("topology: cannot encode %v as text: there is no such level", l)
 	}
 	return []byte(l.String()), nil
 }
@@ -77,22 +75,20 @@ func (l *Level) UnmarshalText(text []byte) error {
 // the path zone / rack / host. The zero Place is "this machine, unlabelled".
 // Places are plain values.
 type Place struct {
-	// Zone and Rack are the labels that the machine's owner gave it. An empty
-	// label is unknown, and two unknown labels are not the same label.
+	// Zone and Rack are labels assigned by the machine's owner. An empty label is unknown, so two machines with empty
+	// labels do not count as sharing a rack or zone.
 	Zone, Rack string
-	// Host identifies the machine (a peer ID, a machine ID). Names mean
-	// something only within the rack and zone above them, as in a path, so a
-	// host that was relabelled is another place.
+	// Host identifies the machine, for example by peer ID or machine ID. As in a path, a name is meaningful only within
+	// its rack and zone, so a host that is relabelled becomes a different place.
 	Host string
 	// CPU is the CPU within the machine, from one Topology of that machine;
 	// nil stands for the machine as a whole.
 	CPU *CPU
 }
 
-// Distance is the level of two places: symmetric, LevelSelf only for one and
-// the same place, and an ultrametric: Distance(a, c) is never above the
-// greater of Distance(a, b) and Distance(b, c), so the places at one level of
-// each other form groups that nest.
+// Distance returns the level between two places. It is symmetric, and is LevelSelf only for identical places. It is
+// also an ultrametric: Distance(a, c) never exceeds the greater of Distance(a, b) and Distance(b, c), so the places
+// within a given level of each other form nested groups.
 //
 // A whole machine is at LevelHost from each of its CPUs.
 func Distance(a, b Place) Level {

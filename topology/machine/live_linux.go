@@ -23,8 +23,8 @@ func readLive() (*Topology, error) {
 	return top, nil
 }
 
-// affinity is the mask of a process's first thread: that of the calling thread
-// may be narrowed, because workers can be pinned.
+// affinity returns the affinity mask of a process's main thread. The mask of the calling thread could be narrower, if
+// that thread has been pinned.
 func affinity(pid int) (cpuSet, error) {
 	set := unix.NewCPUSet(maxCPUs - 1)
 	if err := unix.SchedGetaffinityDynamic(pid, set); err != nil {
@@ -37,15 +37,14 @@ func affinity(pid int) (cpuSet, error) {
 		}
 	}
 	if s.empty() {
-		return nil, fmt.Errorf("topology: sched_getaffinity: empty mask")
+		return nil, fmt.Errorf("topology: sched_getaffinity reported that this process may use no CPU")
 	}
 	return s, nil
 }
 
-// WorkersNow returns the present Topology.Workers of the running machine
-// from the affinity mask (which follows cpusets and CPUs that go
-// offline) and the cgroup quota alone: cheap enough for a call per second. It
-// returns 0 if it cannot read them.
+// WorkersNow returns the current value of Topology.Workers for this machine, or 0 if it cannot be read. It uses only
+// the cgroup quota and the affinity mask, which reflects cpusets and offline CPUs, so it is cheap enough to call once
+// per second.
 func WorkersNow() int {
 	mask, err := affinity(os.Getpid())
 	if err != nil {

@@ -10,24 +10,21 @@ import (
 )
 
 // ErrNoMachine is returned for a tree that describes no CPU.
-var ErrNoMachine = errors.New("topology: no machine described here")
+var ErrNoMachine = errors.New("topology: no machine description found in sys or proc")
 
 // ErrNoCPU is returned for a tree with a cpuset that grants no existing CPU.
 var ErrNoCPU = errors.New("topology: no usable CPU")
 
-// ReadFS reads the machine with the root directory fsys, from sys and
-// proc. Any file may be missing. It fails with ErrNoMachine
-// when no CPU is described, and with ErrNoCPU when none is usable.
+// ReadFS reads a machine from the sys and proc directories of fsys. Any file may be missing. It returns ErrNoMachine if
+// no CPU is described, and ErrNoCPU if none is usable.
 //
-// Usable are the CPUs that are online, described and granted by the cpuset of
-// the process that /proc/self stands for.
+// A CPU is usable if it is online, described, and allowed by the cpuset of the process in /proc/self.
 func ReadFS(fsys fs.FS) (*Topology, error) {
 	return tree{fsys}.read(nil)
 }
 
-// read makes a Topology of the tree. affinity, if not nil, is the live
-// process's mask; it then decides which CPUs are usable, and the cpuset, which
-// it includes, only explains it.
+// read builds a Topology from the tree. affinity, if not nil, is the live process's affinity mask. The mask already
+// reflects the cpuset, so it then decides which CPUs are usable, and the cpuset only explains why.
 func (t tree) read(affinity cpuSet) (*Topology, error) {
 	info := t.cpuinfo()
 	census := t.census()
@@ -62,8 +59,8 @@ func (t tree) read(affinity cpuSet) (*Topology, error) {
 	return top, nil
 }
 
-// otherCensus counts CPUs where sysfs has no directory for any: by sysfs's
-// lists, else by /proc/cpuinfo.
+// otherCensus finds the CPUs when sysfs has no per-CPU directories, from the CPU lists in sysfs or else from
+// /proc/cpuinfo.
 func (t tree) otherCensus(info cpuinfo) cpuCensus {
 	var c cpuCensus
 	for _, name := range []string{"online", "present", "possible"} {
@@ -79,7 +76,7 @@ func (t tree) otherCensus(info cpuinfo) cpuCensus {
 	return c
 }
 
-// restrict decides which CPUs are usable and records why others are not.
+// restrict decides which CPUs are usable, and records why the remaining CPUs are not.
 func (m *machine) restrict(grant allowed, affinity cpuSet) (Limits, error) {
 	c := m.census
 	m.usable = c.described
@@ -89,8 +86,7 @@ func (m *machine) restrict(grant allowed, affinity cpuSet) (Limits, error) {
 		withheld = m.usable.without(grant.cpus)
 	}
 	if affinity != nil {
-		// The mask counts; a cpuset file that disagrees is of another
-		// namespace.
+		// The mask takes precedence. A cpuset file that disagrees with it belongs to another namespace.
 		withheld = withheld.without(affinity)
 		l.Affinity = m.usable.without(affinity).without(withheld).slice()
 		m.usable = m.usable.and(affinity)
@@ -99,15 +95,15 @@ func (m *machine) restrict(grant allowed, affinity cpuSet) (Limits, error) {
 	}
 	l.Cpuset = withheld.slice()
 	if m.usable.empty() {
-		return l, fmt.Errorf("%w: %d CPUs described (%s), none of them granted (cpuset %s)",
+		return l, fmt.Errorf("%w: %d CPUs found (%s), but the cpuset allows none of them (cpuset %s)",
 			ErrNoCPU, c.described.count(), clip(c.described.String()), clip(grant.cpus.String()))
 	}
 	return l, nil
 }
 
-// Read describes the machine it runs on, as far as this process may use it. It
-// always returns a usable Topology: where the machine cannot be read, the CPUs
-// that the Go runtime counts, on one package, with the error that says why.
+// Read describes the part of the current machine that this process may use. It always returns a usable Topology. If the
+// machine cannot be read, it returns the error along with a single package that has as many CPUs as the Go runtime
+// counts.
 func Read() (*Topology, error) {
 	t, err := readLive()
 	if t == nil {
@@ -119,8 +115,7 @@ func Read() (*Topology, error) {
 	return t, err
 }
 
-// flat returns a machine with nothing but its CPUs, of which threadsPerCore
-// consecutive ones share a core.
+// flat returns a Topology that has only the given CPUs, where each threadsPerCore consecutive CPUs share a core.
 func flat(cpus cpuSet, threadsPerCore int) *Topology {
 	f := &family{}
 	for n := range cpus.members {
@@ -136,7 +131,7 @@ func flat(cpus cpuSet, threadsPerCore int) *Topology {
 	return t
 }
 
-// describe fills in what the files lack from the processor's own description.
+// describe uses CPUID to fill in the brand, features and caches if the files lacked them.
 func describe(t *Topology, c *cpuid.CPUInfo) {
 	if t.Brand == "" {
 		t.Brand = c.BrandName

@@ -10,10 +10,9 @@ import (
 	"strings"
 )
 
-// Limits of what is read of one file and one directory. A file of sysfs is a
-// page at most; the text files grow with the CPUs (cpuinfo: about 1.5 KB each)
-// or with the mounts. Longer ones are cut, never an error: the parsers
-// accept truncated input.
+// Limits on how much is read from one file or directory. A sysfs file holds at most one page. The text files grow with
+// the number of CPUs (about 1.5 KB each in cpuinfo) or mounts. Longer files are truncated rather than rejected, and the
+// parsers accept truncated input.
 const (
 	maxSmallFile = 64 << 10
 	maxTextFile  = 16 << 20
@@ -104,7 +103,7 @@ func (t tree) names(elem ...string) []string {
 	return out
 }
 
-// numbered is the set of n for which the directory has an entry prefix+n.
+// numbered returns the set of n for which the directory has an entry named prefix+n.
 func (t tree) numbered(prefix string, elem ...string) cpuSet {
 	var s cpuSet
 	for _, name := range t.names(elem...) {
@@ -124,8 +123,8 @@ func nodePath(node int) string { return fmt.Sprintf("%s/node%d", nodeDir, node) 
 // any int64 that the kernel prints.
 const maxNumberDigits = 19
 
-// maxMaskDigits bounds a mask: four CPUs a digit, and as much again of
-// leading zeros, because the kernel pads to the size it was built for.
+// maxMaskDigits limits the length of a mask. Each digit holds four CPUs, and the limit allows as many digits again for
+// leading zeros, because the kernel pads masks to the size that it was built for.
 const maxMaskDigits = 2 * maxCPUs / 4
 
 var errEmpty = errors.New("empty")
@@ -152,7 +151,7 @@ func parseList(text string) (cpuSet, error) {
 			}
 		}
 		if last < first {
-			return nil, fmt.Errorf("list %q: range %q runs backwards", clip(text), clip(part))
+			return nil, fmt.Errorf("list %q: the range %q ends before it begins", clip(text), clip(part))
 		}
 		s.addRange(int(min(first, maxCPUs)), int(min(last, maxCPUs)))
 	}
@@ -175,7 +174,7 @@ func parseMask(text string) (cpuSet, error) {
 	for i := range len(digits) {
 		v, ok := hexValue(digits[len(digits)-1-i])
 		if !ok {
-			return nil, fmt.Errorf("mask %q: %q is no hexadecimal digit", clip(text), digits[len(digits)-1-i])
+			return nil, fmt.Errorf("mask %q: %q is not a hexadecimal digit", clip(text), digits[len(digits)-1-i])
 		}
 		for bit := range 4 {
 			if v&(1<<bit) != 0 {
@@ -194,14 +193,14 @@ func maskDigits(text string) (string, error) {
 	for i, word := range strings.Split(text, ",") {
 		word = strings.TrimPrefix(strings.TrimSpace(word), "0x")
 		if word == "" {
-			return "", fmt.Errorf("mask %q: %w word", clip(text), errEmpty)
+			return "", fmt.Errorf("mask %q has an %w group of digits: check for an extra comma", clip(text), errEmpty)
 		}
 		if pad := wordDigits - len(word); i > 0 && pad > 0 {
 			b.WriteString(strings.Repeat("0", pad))
 		}
 		b.WriteString(word)
 		if b.Len() > maxMaskDigits {
-			return "", fmt.Errorf("mask %q: more than %d digits", clip(text), maxMaskDigits)
+			return "", fmt.Errorf("mask %q has more than %d digits", clip(text), maxMaskDigits)
 		}
 	}
 	return b.String(), nil
@@ -231,7 +230,7 @@ func parseNumber(text string) (int64, error) {
 	}
 	n, err := strconv.ParseUint(text, 10, 63)
 	if err != nil {
-		return 0, fmt.Errorf("%q is no number", clip(text))
+		return 0, fmt.Errorf("%q is not a number", clip(text))
 	}
 	return int64(n), nil
 }
@@ -256,8 +255,8 @@ func leadingNumber(text string) (int64, bool) {
 	return n, true
 }
 
-// parseSize reads a cache size as sysfs prints it: "32K", rarely "1M" or plain
-// bytes with no unit, which old kernels never used: a bare number is KiB.
+// parseSize parses a cache size as sysfs prints it, usually "32K" and rarely "1M", and returns it in bytes. A number
+// without a unit is taken as KiB.
 func parseSize(text string) int64 {
 	n, ok := leadingNumber(text)
 	if !ok || n < 0 || n > 1<<40 {

@@ -30,11 +30,11 @@ const maxText = 128
 func (p Party) check() error {
 	for _, s := range []string{p.Name, p.Cluster, p.Release} {
 		if len(s) > maxText || !utf8.ValidString(s) {
-			return errors.New("a name is too long, or no text")
+			return errors.New("the other machine sent a name that is too long or is not valid UTF-8")
 		}
 	}
 	if p.Name == "" || p.Cores < 0 {
-		return errors.New("the name is missing")
+		return errors.New("the other machine did not send its name")
 	}
 	return nil
 }
@@ -68,10 +68,10 @@ func encode(v any) []byte {
 
 func decode[T any](b []byte) (v T, err error) {
 	if len(b) > MaxMessage {
-		return v, errors.New("a message is too long")
+		return v, errors.New("the other machine sent a message that is too long")
 	}
 	if err := json.Unmarshal(b, &v); err != nil {
-		return v, fmt.Errorf("a message is damaged: %w", err)
+		return v, fmt.Errorf("the other machine sent a malformed message: %w", err)
 	}
 	return v, nil
 }
@@ -106,7 +106,7 @@ func (o opening) commitment(role string) []byte {
 // check returns an error if the other side committed to another key.
 func (o opening) check(role string, commitment []byte) error {
 	if len(o.Nonce) != SeedSize/2 || !hmac.Equal(o.commitment(role), commitment) {
-		return errors.New("the other side has changed its key: another machine may be between the two")
+		return errors.New("the other machine changed its key during the handshake: someone may be intercepting the connection")
 	}
 	return nil
 }

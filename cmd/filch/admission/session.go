@@ -45,13 +45,13 @@ func (x *exchange) greeted(b []byte) (err error) {
 		return err
 	}
 	if x.theirs.Version != Version {
-		return fmt.Errorf("the other side has version %d of this exchange, and this one %d: both need the same release of filch", x.theirs.Version, Version)
+		return fmt.Errorf("the other machine uses version %d of the admission protocol, but this machine uses version %d: install the same release of filch on both", x.theirs.Version, Version)
 	}
 	if err := x.theirs.Party.check(); err != nil {
 		return err
 	}
 	if len(x.theirs.Commitment) != sha256.Size {
-		return errors.New("the commitment is missing")
+		return errors.New("the other machine sent an invalid handshake: it lacks the hash of that machine's key")
 	}
 	x.hear(b)
 	return nil
@@ -98,7 +98,7 @@ func (x *exchange) Other() Party { return x.theirs.Party }
 func (x *exchange) proves(b []byte, purpose string) error {
 	p, err := decode[proof](b)
 	if err == nil && !hmac.Equal(p.Proof, x.derive(purpose, sha256.Size)) {
-		err = errors.New("the other side does not have the same keys")
+		err = errors.New("the handshake failed, possibly because someone is intercepting the connection: the two machines derived different keys")
 	}
 	return err
 }
@@ -115,7 +115,7 @@ func (x *exchange) seal() cipher.AEAD {
 	return aead
 }
 
-var errOrder = errors.New("a message comes at the wrong time")
+var errOrder = errors.New("the other machine sent a handshake message out of order")
 
 // An Asker is the new machine's side. One goroutine uses it.
 type Asker struct{ exchange }
@@ -181,7 +181,7 @@ func (a *Asker) Invitation(message []byte) (string, error) {
 	aead := a.seal()
 	text, err := aead.Open(nil, make([]byte, aead.NonceSize()), s.Invitation, nil) // the key seals one message
 	if err != nil {
-		return "", errors.New("the join string is damaged")
+		return "", errors.New("the other machine sent a corrupt join string")
 	}
 	return string(text), nil
 }

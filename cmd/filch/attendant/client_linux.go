@@ -1,6 +1,8 @@
 package attendant
 
 import (
+	"os"
+	"os/signal"
 	"syscall"
 	"unsafe"
 )
@@ -19,33 +21,16 @@ func init() {
 // sysCloseRange has the same number on all machines.
 const sysCloseRange = 436
 
-// arguments returns the command line, or nil if it is too long. Package os has it only later.
-func arguments() (args []string) {
-	fd, err := syscall.Open("/proc/self/cmdline", syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
-	if err != nil {
+// arguments returns the command line, or nil if it is too long.
+func arguments() []string {
+	size := 0
+	for _, a := range os.Args {
+		size += len(a) + 1
+	}
+	if size > MaxArguments {
 		return nil
 	}
-	defer syscall.Close(fd)
-	text, n := make([]byte, 4<<10), 0
-	for {
-		got, err := syscall.Read(fd, text[n:])
-		if err != nil || n+got > MaxArguments {
-			return nil
-		}
-		if got == 0 {
-			break
-		}
-		if n += got; n == len(text) {
-			text = append(text, make([]byte, n)...)
-		}
-	}
-	for from, i := 0, 0; i < n; i++ {
-		if text[i] == 0 {
-			args = append(args, string(text[from:i]))
-			from = i + 1
-		}
-	}
-	return args
+	return os.Args
 }
 
 // isCarried reports whether this may be a filch exec --carry. The attendant knows better.
@@ -201,16 +186,54 @@ func handOver(args []string) {
 		return
 	}
 	for _, sig := range []syscall.Signal{syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM} {
-		var defaults [8]uint64 // a struct sigaction; the Go runtime prints its stacks, or does nothing
-		syscall.RawSyscall6(syscall.SYS_RT_SIGACTION, uintptr(sig), uintptr(unsafe.Pointer(&defaults)), 0, 8, 0, 0)
+		restoreDefault(sig) // the Go runtime prints its stacks, or does nothing
 	}
+	caught := stopOnSignal(fd)
 	code, ok := answer(fd)
+	if len(caught) > 0 {
+		dieOf(<-caught)
+	}
 	if !ok {
-		const lost = "filch: exec: the filch that ran the command for this one was killed\n"
+		const lost = "filch: exec: the helper process that was running the command was killed\n"
 		syscall.Write(2, []byte(lost))
 		code = 125
 	}
 	syscall.Exit(int(code))
+}
+
+// stopOnSignal has the attendant stop the command when this process is interrupted or terminated. The process lives on until the attendant has
+// brought back the command's files and closed the connection, or until a second signal. The first signal is sent to the returned channel.
+//
+// Under make a signal ends this process at once, because no files are brought back there.
+func stopOnSignal(fd int) <-chan syscall.Signal {
+	if level, _ := syscall.Getenv("MAKELEVEL"); level != "" {
+		return nil
+	}
+	signals, caught := make(chan os.Signal, 1), make(chan syscall.Signal, 1)
+	for _, sig := range []os.Signal{syscall.SIGINT, syscall.SIGTERM} {
+		if !signal.Ignored(sig) {
+			signal.Notify(signals, sig)
+		}
+	}
+	go func() { // until the process exits
+		caught <- (<-signals).(syscall.Signal)
+		signal.Stop(signals)
+		_ = syscall.Shutdown(fd, syscall.SHUT_WR)
+	}()
+	return caught
+}
+
+// dieOf ends this process by a signal, so that a calling shell sees the interruption.
+func dieOf(sig syscall.Signal) {
+	restoreDefault(sig)
+	_ = syscall.Tgkill(syscall.Getpid(), syscall.Gettid(), sig)
+	syscall.Exit(128 + int(sig))
+}
+
+// restoreDefault gives a signal its default action, in place of the Go runtime's handler.
+func restoreDefault(sig syscall.Signal) {
+	var defaults [8]uint64 // a struct sigaction
+	syscall.RawSyscall6(syscall.SYS_RT_SIGACTION, uintptr(sig), uintptr(unsafe.Pointer(&defaults)), 0, 8, 0, 0)
 }
 
 // answer reads one byte.

@@ -217,7 +217,7 @@ func TestSecretsAreThereAllOrAgain(t *testing.T) {
 // TestOneNameInTheImage belongs to one program.
 func TestOneNameInTheImage(t *testing.T) {
 	for _, names := range [][]string{{"/a/filch"}, {"/a/x", "/b/x"}} {
-		if err := (&Parts{Filch: "/bin/filch", Programs: names}).check(""); err == nil || !strings.Contains(err.Error(), "one name") {
+		if err := (&Parts{Filch: "/bin/filch", Programs: names}).check(""); err == nil || !strings.Contains(err.Error(), "the same name") {
 			t.Errorf("%s: %v", names, err)
 		}
 	}
@@ -237,7 +237,7 @@ func TestShellThatNeedsLibrariesIsNone(t *testing.T) {
 	if err := os.Symlink(sh, filepath.Join(bin, "busybox")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := FindShell(""); err == nil || !strings.Contains(err.Error(), "needs libraries") {
+	if _, err := FindShell(""); err == nil || !strings.Contains(err.Error(), "needs shared libraries") {
 		t.Errorf("one with libraries: %v", err)
 	}
 }

@@ -96,7 +96,7 @@ func (p *Plan) setOwner(dir string) error {
 	}
 	for _, name := range []string{"files", "join", "token"} {
 		if err := os.Chown(filepath.Join(dir, name), uid, gid); err != nil {
-			return fmt.Errorf("user %s: only root can give it the nodes' files: %w", p.User, err)
+			return fmt.Errorf("user %s: cannot make this user the owner of the testbed's files, because only root can change a file's owner: %w", p.User, err)
 		}
 	}
 	return nil
@@ -112,7 +112,7 @@ func checkOverwritable(dir string) error {
 		return nil
 	}
 	if err == nil {
-		return fmt.Errorf("%s: its %s was not written by filch testbed; choose another directory", dir, FileName)
+		return fmt.Errorf("%s: this directory already has a %s that was not written by filch testbed; choose another directory", dir, FileName)
 	}
 	all, err := os.ReadDir(dir)
 	switch {
@@ -121,7 +121,7 @@ func checkOverwritable(dir string) error {
 	case err != nil:
 		return err
 	case len(all) > 0:
-		return fmt.Errorf("%s: it is not empty and holds no testbed: choose another directory", dir)
+		return fmt.Errorf("%s: the directory is not empty and does not contain a testbed: choose another directory", dir)
 	}
 	return nil
 }
@@ -158,7 +158,7 @@ func (s *Parts) check(arch string) error {
 	named := map[string]string{"filch": s.Filch, "busybox": s.Busybox}
 	for _, path := range s.Programs {
 		if other := named[filepath.Base(path)]; other != "" {
-			return fmt.Errorf("%s and %s would have one name in the image: rename one of them", other, path)
+			return fmt.Errorf("%s and %s would have the same name in the container image: rename one of them", other, path)
 		}
 		named[filepath.Base(path)] = path
 	}
@@ -184,18 +184,18 @@ func checkStatic(path, arch string) error {
 	f, err := elf.Open(path)
 	var format *elf.FormatError
 	if errors.As(err, &format) || errors.Is(err, io.EOF) {
-		return errors.New("it is not a Linux executable")
+		return errors.New("the file is not a Linux executable")
 	}
 	if err != nil {
 		return err
 	}
 	defer f.Close()
 	if want, known := machines[arch]; known && f.Machine != want {
-		return fmt.Errorf("it is for %v, but the Docker engine is %s; build a Go program with GOARCH=%[2]s", f.Machine, arch)
+		return fmt.Errorf("the program is built for %v, but the Docker engine runs on %s; build Go programs with GOARCH=%[2]s", f.Machine, arch)
 	}
 	for _, segment := range f.Progs {
 		if segment.Type == elf.PT_INTERP {
-			return errors.New("it needs libraries, which the image does not have; build a Go program with CGO_ENABLED=0, as make build does")
+			return errors.New("the program needs shared libraries, which the image does not have; build Go programs with CGO_ENABLED=0, as \"make build\" does")
 		}
 	}
 	return nil
@@ -278,7 +278,7 @@ func FindShell(arch string) (string, error) {
 		if err = checkStatic(path, arch); err == nil {
 			return path, nil
 		}
-		why = fmt.Errorf("%s cannot run there: %w", path, err)
+		why = fmt.Errorf("%s cannot run in the image: %w", path, err)
 	}
 	return "", &MissingError{"the image needs a shell, and " + why.Error(), "install busybox-static, or your system's equivalent"}
 }

@@ -35,7 +35,7 @@ var answerWithin = 30 * time.Second
 // Find finds the engine and compose. The error is a [MissingError] if one of them is missing or does not answer.
 func Find(ctx context.Context) (*Engine, error) {
 	if _, err := exec.LookPath("docker"); err != nil {
-		return nil, &MissingError{"docker is not installed", "a testbed needs a Docker engine and its command line"}
+		return nil, &MissingError{"docker is not installed", "a testbed needs a Docker engine and the docker command"}
 	}
 	patient, cancel := context.WithTimeoutCause(ctx, answerWithin, errors.New("no answer within "+answerWithin.String()))
 	defer cancel()
@@ -48,7 +48,7 @@ func Find(ctx context.Context) (*Engine, error) {
 		return nil, context.Cause(ctx)
 	}
 	if err != nil {
-		return nil, &MissingError{"no Docker engine answers: " + err.Error(), "start it, or allow this user to use it (docker ps shows whether that works)"}
+		return nil, &MissingError{"the Docker engine does not respond: " + err.Error(), "start it, or give this user permission to use it (check with \"docker ps\")"}
 	}
 	var server struct{ Arch string }
 	if err := json.Unmarshal(out, &server); err != nil {
@@ -136,7 +136,7 @@ func (e *Engine) Write(ctx context.Context, p *Plan, dir string, parts Parts) er
 		return err
 	}
 	if most := max(p.CPUs, p.SlowCPUs); most > float64(e.CPUs) {
-		return fmt.Errorf("%g CPUs per node: the Docker engine has %d", most, e.CPUs)
+		return fmt.Errorf("%g CPUs per node: the Docker engine has only %d CPUs, so ask for fewer", most, e.CPUs)
 	}
 	if err := e.checkNameFree(ctx, dir, p.Project); err != nil {
 		return err
@@ -165,7 +165,7 @@ func (e *Engine) Down(ctx context.Context, dir string, w io.Writer) error {
 		return err
 	}
 	if elsewhere != "" {
-		return fmt.Errorf("the containers of %s belong to the testbed in %s", name, elsewhere)
+		return fmt.Errorf("cannot stop this testbed, because the containers of %s belong to the testbed in %s: to stop them, give that directory with --dir", name, elsewhere)
 	}
 	if err := e.Run(ctx, dir, w, "--profile", MetricsProfile, "down", "--volumes", "--remove-orphans"); err != nil {
 		return err
@@ -203,12 +203,12 @@ const lookAgain = 200 * time.Millisecond
 // error names what is missing.
 func (e *Engine) Assemble(ctx context.Context, p *Plan) error {
 	all := p.Nodes()
-	missing := errors.New("no node was asked")
+	missing := errors.New("no node has been queried yet")
 	for _, n := range all {
 		for {
 			members, err := e.Members(ctx, n.Container)
 			if ctx.Err() != nil {
-				return fmt.Errorf("the nodes do not find each other: %w (%w)", missing, context.Cause(ctx))
+				return fmt.Errorf("the nodes did not find each other: %w (%w)", missing, context.Cause(ctx))
 			}
 			if missing = err; err == nil {
 				missing = missingPeers(n.Name, members, all)
@@ -233,7 +233,7 @@ func missingPeers(name string, sees []control.Member, all []Node) error {
 	}
 	for _, n := range all {
 		if !alive[n.Name] {
-			return fmt.Errorf("%s does not see %s", name, n.Name)
+			return fmt.Errorf("node %s does not see %s as a running member of the cluster", name, n.Name)
 		}
 	}
 	return nil
@@ -276,7 +276,7 @@ func ProjectIn(dir string) (string, error) {
 	}
 	name, ours := strings.CutPrefix(string(text), header+"COMPOSE_PROJECT_NAME=")
 	if !ours {
-		return "", fmt.Errorf("%s does not belong to a testbed", path)
+		return "", fmt.Errorf("%s does not belong to a testbed: the file was not written by \"filch testbed\"", path)
 	}
 	name, _, _ = strings.Cut(name, "\n")
 	return name, nil
@@ -290,7 +290,7 @@ func (e *Engine) checkNameFree(ctx context.Context, dir, project string) error {
 		return err
 	}
 	if elsewhere != "" {
-		return fmt.Errorf("the testbed in %s is called %s, too: remove it (filch testbed down --dir %[1]s), or choose another name and other addresses (--project, --subnet)", elsewhere, project)
+		return fmt.Errorf("the testbed in %s is also named %s: remove it (filch testbed down --dir %[1]s), or choose another name and subnet (--project, --subnet)", elsewhere, project)
 	}
 	old, err := ProjectIn(dir)
 	if err != nil || old == project {

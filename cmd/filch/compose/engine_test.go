@@ -112,7 +112,7 @@ func TestEngineThatHangsIsMissing(t *testing.T) {
 		fakeDocker(t, knows+"exec sleep 600")
 		answerWithin = 500 * time.Millisecond
 		within, cancel := context.WithTimeout(t.Context(), time.Minute)
-		if _, err := Find(within); !errors.As(err, &missing) || !strings.Contains(err.Error(), "no Docker engine answers") {
+		if _, err := Find(within); !errors.As(err, &missing) || !strings.Contains(err.Error(), "the Docker engine does not respond") {
 			t.Errorf("%v", err)
 		}
 		cancel()
@@ -129,7 +129,7 @@ func TestEngineThatHangsIsMissing(t *testing.T) {
 func TestMoreCoresThanThereAre(t *testing.T) {
 	p := smallPlan()
 	p.CPUs = 8
-	if err := (&Engine{CPUs: 2}).Write(t.Context(), p, t.TempDir(), Parts{}); err == nil || !strings.Contains(err.Error(), "the Docker engine has 2") {
+	if err := (&Engine{CPUs: 2}).Write(t.Context(), p, t.TempDir(), Parts{}); err == nil || !strings.Contains(err.Error(), "the Docker engine has only 2") {
 		t.Errorf("%v", err)
 	}
 }

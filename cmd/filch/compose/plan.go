@@ -92,19 +92,19 @@ func (p *Plan) Check() error {
 	case !projectName().MatchString(p.Project):
 		return fmt.Errorf("project %q: use at most 41 lower-case letters, digits, - and _, and begin with a letter or digit", p.Project)
 	case p.Racks < 1 || p.Racks > MaxRacks:
-		return fmt.Errorf("%d racks: there can be 1 to %d", p.Racks, MaxRacks)
+		return fmt.Errorf("%d racks: the number of racks must be between 1 and %d", p.Racks, MaxRacks)
 	case p.PerRack < 1 || p.PerRack > MaxNodes || p.Racks*p.PerRack > MaxNodes:
-		return fmt.Errorf("%d nodes in each of %d racks: there have to be 1 in each at least, and %d in all at most", p.PerRack, p.Racks, MaxNodes)
+		return fmt.Errorf("%d nodes in each of %d racks: each rack needs at least 1 node, and a testbed can have at most %d nodes", p.PerRack, p.Racks, MaxNodes)
 	case p.CPUs > mostCPUs, p.SlowCPUs > mostCPUs:
 		return fmt.Errorf("%g CPUs per node: give at most %d", max(p.CPUs, p.SlowCPUs), mostCPUs)
 	case !(p.CPUs >= leastCPUs):
-		return fmt.Errorf("%g CPUs per node: give at least %g; below one the engine stops a node for a part of every tenth of a second", p.CPUs, leastCPUs)
+		return fmt.Errorf("%g CPUs per node: give at least %g (with less than one CPU, Docker pauses a node for part of every 100 ms)", p.CPUs, leastCPUs)
 	case p.SlowCPUs != 0 && !(p.SlowCPUs >= leastCPUs):
 		return fmt.Errorf("%g CPUs for the slow node: give at least %g, or 0 for no slow node", p.SlowCPUs, leastCPUs)
 	case !p.Subnet.IsValid() || !p.Subnet.Addr().Is4() || p.Subnet.Bits() != 16 || p.Subnet.Masked() != p.Subnet:
-		return fmt.Errorf("subnet %v: give a network of IPv4 with 16 bits that nothing else here uses, such as %s", p.Subnet, DefaultSubnet)
+		return fmt.Errorf("subnet %v: give an unused IPv4 /16 network, such as %s", p.Subnet, DefaultSubnet)
 	case !userAndID().MatchString(p.User):
-		return fmt.Errorf("user %q: give numbers, UID:GID", p.User)
+		return fmt.Errorf("user %q: give a numeric UID:GID", p.User)
 	}
 	return nil
 }

@@ -1,4 +1,5 @@
-// Package jobfile reads what "filch submit --file" gets: groups of tasks, and which of them wait for others. The file is TOML.
+// Package jobfile parses the TOML files that "filch submit --file" accepts. A file describes groups of tasks and the
+// dependencies between them.
 //
 //	name = "sky"
 //	[[task]]
@@ -8,13 +9,15 @@
 //	[[task]]
 //	id    = "stack"
 //	run   = "stack {}.fits"
-//	along = "fetch"            # task n after fetch's task n
+//	along = "fetch"            # task n runs after task n of fetch
 //	[[task]]
 //	run   = "mosaic *.stack"
-//	after = "stack"            # after all of it
+//	after = "stack"            # runs after all tasks of stack
 //
-// Other keys are flags of "filch submit" under their own names: above the first [[task]] for all groups, in one for that group. The package does not know them.
-// There are no times, templates or conditions: make, Snakemake and systemd call filch.
+// Any other key is the name of a flag of "filch submit", which this package passes on without interpreting it. A key
+// above the first [[task]] applies to all groups, and a key within a [[task]] applies to that group.
+//
+// The format has no schedules, templates or conditions. For these, call filch from make, Snakemake or systemd.
 package jobfile
 
 import (
@@ -29,42 +32,44 @@ import (
 	"github.com/BurntSushi/toml"
 )
 
-// A File is what a job file says.
+// A File is a parsed job file.
 type File struct {
 	Name   string
-	Flags  []Flag // of all groups
+	Flags  []Flag // apply to all groups
 	Groups []Group
 
 	from *parser
 }
 
-// A Flag is a key that has the name of a flag.
+// A Flag is a key that names a flag of "filch submit", with its values.
 type Flag struct {
 	Name   string
-	Values []string // a list has several
+	Values []string // several if the value is a list
 }
 
-// A Group is tasks that are alike.
+// A Group is one [[task]] table: a command that runs once for each input.
 type Group struct {
-	ID    string // "": it has none
+	ID    string // may be empty
 	Run   []string
-	Words bool // Run are words, which no shell splits; else it is one line
+	Words bool // Run is a list of arguments that no shell splits, rather than one command line
 	Flags []Flag
 
-	// Inputs, at most one of them; none: that of the first group that this one goes along with, or else one task.
+	// At most one source of inputs is set. A group that specifies none inherits the inputs of its first Along group, or
+	// else has a single task.
 	Each    []string
 	LinesOf string
 	Array   *Range
 
-	After, Along []int // groups before this one, by index
+	After, Along []int // indices of earlier groups in File.Groups
 
-	table int // in the file
+	table int // the group's position in the file
 }
 
-// A Range is numbers from First to Last.
+// A Range is the numbers from First to Last, inclusive.
 type Range struct{ First, Last uint64 }
 
-// Parse reads a job file. name is for messages. Groups that others wait for come before these, and otherwise stay in their order.
+// Parse parses a job file. name is used in errors. Each group in the result comes after the groups that it depends on,
+// and otherwise the groups keep their order.
 func Parse(name string, text []byte) (*File, error) {
 	p := parser{name: name, text: string(text)}
 	var err error
@@ -82,8 +87,8 @@ type parser struct {
 	name, text string
 	doc        map[string]any
 	meta       toml.MetaData
-	ids        map[string]int // groups, as the file has them
-	after      [][]int        // and what each waits for
+	ids        map[string]int // maps a group's ID to its position in the file
+	after      [][]int        // each group's dependencies, by position in the file; likewise along
 	along      [][]int
 }
 
@@ -94,10 +99,10 @@ func (p *parser) file() (*File, error) {
 		for _, key := range slices.Sorted(maps.Keys(p.doc)) {
 			switch p.doc[key].(type) {
 			case map[string]any, []map[string]any:
-				return nil, fmt.Errorf("%s: %s: there are no tasks: begin each group of them with a line [[task]]", p.where(-1, key), key)
+				return nil, fmt.Errorf("%s: %s: the file has no tasks: begin each group of tasks with the line [[task]]", p.where(-1, key), key)
 			}
 		}
-		return nil, fmt.Errorf("%s: there are no tasks: begin each group of them with a line [[task]]", p.name)
+		return nil, fmt.Errorf("%s: the file has no tasks: begin each group of tasks with the line [[task]]", p.name)
 	}
 	delete(p.doc, "task")
 	for _, key := range slices.Sorted(maps.Keys(p.doc)) {
@@ -116,7 +121,7 @@ func (p *parser) file() (*File, error) {
 		id, said := t["id"]
 		text, ok := id.(string)
 		if _, twice := p.ids[text]; said && (!ok || text == "" || twice) {
-			return nil, fmt.Errorf("%s: id: %v: give each group a name of its own, in quotes", p.where(i, "id"), id)
+			return nil, fmt.Errorf("%s: id: %v: each group's id must be a unique, non-empty string in quotes", p.where(i, "id"), id)
 		}
 		if said {
 			p.ids[text] = i
@@ -133,7 +138,7 @@ func (p *parser) file() (*File, error) {
 	if err != nil {
 		return nil, err
 	}
-	at := make([]int, len(groups)) // where each group goes
+	at := make([]int, len(groups)) // each group's index in f.Groups
 	for k, i := range order {
 		at[i] = k
 	}
@@ -150,7 +155,7 @@ func (p *parser) file() (*File, error) {
 	return f, f.inherit(p)
 }
 
-// group reads one table.
+// group parses table i into g.
 func (p *parser) group(i int, t map[string]any, g *Group) error {
 	g.table = i
 	inputs := 0
@@ -172,11 +177,11 @@ func (p *parser) group(i int, t map[string]any, g *Group) error {
 		case "run":
 			_, g.Words = t[key].([]any)
 			if g.Run = values; len(values) == 0 || strings.TrimSpace(values[0]) == "" {
-				return wrong("it is empty: give a command")
+				return wrong("the value is empty: give a command")
 			}
 		case "each":
 			if g.Each, inputs = values, inputs+1; len(values) == 0 {
-				return wrong("the list is empty, so that there is nothing to run")
+				return wrong("the list is empty, so there is nothing to run")
 			}
 		case "lines-of":
 			if g.LinesOf, inputs = one, inputs+1; one == "" {
@@ -185,7 +190,7 @@ func (p *parser) group(i int, t map[string]any, g *Group) error {
 		case "array":
 			inputs++
 			if g.Array = parseRange(one); g.Array == nil {
-				return wrong("%q is no range of numbers: write it as in \"1-1000\"", one)
+				return wrong("%q is not a range of numbers: write a range such as \"1-1000\"", one)
 			}
 		case "after", "along":
 			for _, id := range values {
@@ -209,21 +214,21 @@ func (p *parser) group(i int, t map[string]any, g *Group) error {
 		if len(t) > 0 {
 			has = ", only " + strings.Join(slices.Sorted(maps.Keys(t)), ", ")
 		}
-		return fmt.Errorf("%s: this [[task]] has no run%s: give its command", p.where(i, ""), has)
+		return fmt.Errorf("%s: this [[task]] has no run key%s: add run = \"COMMAND\"", p.where(i, ""), has)
 	case inputs > 1:
-		return fmt.Errorf("%s: this [[task]] has several of each, array and lines-of: give one of them", p.where(i, ""))
+		return fmt.Errorf("%s: this [[task]] can have only one of the keys each, array and lines-of", p.where(i, ""))
 	}
 	return nil
 }
 
 func (p *parser) known() string {
 	if len(p.ids) == 0 {
-		return "none has one"
+		return "the file defines no ids"
 	}
-	return "there are " + strings.Join(slices.Sorted(maps.Keys(p.ids)), ", ")
+	return "the ids are " + strings.Join(slices.Sorted(maps.Keys(p.ids)), ", ")
 }
 
-// parseRange reads 1-1000; nil: it is none.
+// parseRange parses a range such as 1-1000. It returns nil if text is not a valid range.
 func parseRange(text string) *Range {
 	first, last, ok := strings.Cut(text, "-")
 	from, err1 := strconv.ParseUint(strings.TrimSpace(first), 10, 53)
@@ -234,7 +239,7 @@ func parseRange(text string) *Range {
 	return &Range{from, to}
 }
 
-// values returns what a key has as text: one value, or those of a list.
+// values returns a key's value, or the elements of its list, as strings.
 func (p *parser) values(group int, key string, v any) (all []string, err error) {
 	list, ok := v.([]any)
 	if !ok {
@@ -247,15 +252,15 @@ func (p *parser) values(group int, key string, v any) (all []string, err error) 
 		case int64, bool, float64:
 			all = append(all, fmt.Sprint(one))
 		case time.Time:
-			return nil, fmt.Errorf("%s: %s: put a time in quotes", p.where(group, key), key)
+			return nil, fmt.Errorf("%s: %s: a date or time must be written in quotes", p.where(group, key), key)
 		default:
-			return nil, fmt.Errorf("%s: %s: a text, a number, true, false, or a list of these is expected", p.where(group, key), key)
+			return nil, fmt.Errorf("%s: %s: the value must be a string, a number, true, false, or a list of these", p.where(group, key), key)
 		}
 	}
 	return all, nil
 }
 
-// order puts groups behind those that they wait for.
+// order sorts the groups topologically, so that each follows its dependencies. It returns an error for a cycle.
 func (p *parser) order(groups []Group) (order []int, err error) {
 	const (
 		open = iota + 1
@@ -273,7 +278,7 @@ func (p *parser) order(groups []Group) (order []int, err error) {
 			for _, k := range append(path[slices.Index(path, i):], i) {
 				names = append(names, groups[k].ID)
 			}
-			return fmt.Errorf("%s: these groups wait for each other, so that none could start: %s", p.where(i, ""), strings.Join(names, " waits for "))
+			return fmt.Errorf("%s: these groups wait for each other, so none of them can start: %s", p.where(i, ""), strings.Join(names, " waits for "))
 		}
 		state[i], path = open, append(path, i)
 		for _, k := range slices.Concat(p.after[i], p.along[i]) {
@@ -293,7 +298,8 @@ func (p *parser) order(groups []Group) (order []int, err error) {
 	return order, nil
 }
 
-// inherit gives groups that go along with others, and have no inputs, those of the first of these.
+// inherit gives each group that has Along but no inputs the inputs of its first Along group. It also checks that paired
+// groups have equal numbers of tasks.
 func (f *File) inherit(p *parser) error {
 	for i := range f.Groups {
 		g := &f.Groups[i]
@@ -306,14 +312,14 @@ func (f *File) inherit(p *parser) error {
 		}
 		for _, k := range g.Along {
 			if a, b := g.size(), f.Groups[k].size(); a != 0 && b != 0 && a != b {
-				return fmt.Errorf("%s: along: this group has %d tasks and %s has %d: task n goes along with task n, so give both as many", p.where(g.table, ""), a, f.Groups[k].ID, b)
+				return fmt.Errorf("%s: along: this group has %d tasks and %s has %d: the key \"along\" pairs tasks by number, so both groups need the same number of tasks", p.where(g.table, ""), a, f.Groups[k].ID, b)
 			}
 		}
 	}
 	return nil
 }
 
-// size is how many tasks there are; 0: the lines of a file say.
+// size returns the number of tasks, or 0 if that depends on the lines of a file.
 func (g *Group) size() uint64 {
 	switch {
 	case g.LinesOf != "":
@@ -324,7 +330,8 @@ func (g *Group) size() uint64 {
 	return uint64(max(1, len(g.Each)))
 }
 
-// Where returns FILE:LINE of a key: of a group by its index in Groups, or for -1 of the whole file. An empty key is the line [[task]].
+// Where returns the position of a key as FILE:LINE. group is an index in Groups, or -1 for a top-level key. An empty
+// key selects the group's [[task]] line.
 func (f *File) Where(group int, key string) string {
 	if group >= 0 {
 		group = f.Groups[group].table
@@ -332,10 +339,10 @@ func (f *File) Where(group int, key string) string {
 	return f.from.where(group, key)
 }
 
-// where returns FILE:LINE of a key: of the table i, or for -1 above the first one.
+// where returns the position, as FILE:LINE, of a key in table i, or of a top-level key if i is -1.
 //
-// The library tells lines of syntax errors only. But it lists keys in their order, and what stands above the line of a key is a whole document that has those before
-// it.
+// The TOML library reports line numbers only for syntax errors, but it lists the keys in order. The right line is
+// therefore the one above which the text is a valid document with exactly the preceding keys.
 func (p *parser) where(i int, key string) string {
 	before, group := 0, -1
 	for _, k := range p.meta.Keys() {

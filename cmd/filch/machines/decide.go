@@ -17,9 +17,9 @@ func refuse(format string, args ...any) error { return Refusal(fmt.Sprintf(forma
 // OtherCluster returns the error of a machine with a node of another cluster, or of one that it cannot name.
 func (f Facts) OtherCluster() error {
 	if f["added"] != "" {
-		return refuse("was added to another cluster: \"filch remove\" takes it out of that one")
+		return refuse("that machine already belongs to another cluster: run \"filch remove\" from that cluster first, so that the machine can join this cluster")
 	}
-	return refuse("a node of another cluster runs there: end it first with \"filch leave\", and delete its data directory")
+	return refuse("that machine is running a node of another cluster: run \"filch leave\" on it and delete the node's data directory first")
 }
 
 // spare is how much of a disk stays free, beside the binary, for what the node writes at first.
@@ -36,11 +36,11 @@ type Addition struct {
 func (f Facts) Suits() error {
 	switch os := f["os"]; {
 	case os == "Darwin":
-		return refuse("is a Mac, where filch cannot install itself yet: install it there with Go, and run \"filch up --accept exec --join-file -\" with what \"filch join-string\" prints here")
+		return refuse("that machine is a Mac, which \"filch add\" does not support yet: install filch on it with Go, run \"filch up --accept exec --join-file -\", and paste this machine's \"filch join-string\" output")
 	case strings.HasSuffix(os, "BSD") || os == "DragonFly":
-		return refuse("runs %s: filch runs commands of other machines on Linux only", os)
+		return refuse("that machine runs %s, but only Linux nodes can run commands for other machines", os)
 	case os != "Linux":
-		return refuse("runs %s: filch can be added on Linux only", os)
+		return refuse("that machine runs %s, but \"filch add\" supports only Linux", os)
 	}
 	_, err := f.Arch()
 	return err
@@ -59,18 +59,18 @@ func (f Facts) Addition(own Release, member func(id string) bool) (a Addition, e
 		case slices.Contains(n.Kinds, "exec"):
 			return Addition{Member: true}, nil
 		case f["added"] == "":
-			return a, refuse("is a member and runs no commands of others: restart its node with --accept exec")
+			return a, refuse("that machine is already a member, but does not run commands for other nodes: restart its node with --accept exec")
 		}
 	}
 	switch {
 	case f["silent"] != "" && f["added"] == "":
-		return a, refuse("a node has its socket at %s and does not answer: end it, and add the machine again", f["silent"])
+		return a, refuse("that machine has a node that does not respond on the socket %s: stop that node, then add the machine again", f["silent"])
 	case f["machinewide"] != "":
-		return a, refuse("has a node of the whole machine, which %s may not ask: add it as root, or as a user with sudo", f["user"])
+		return a, refuse("that machine has a system-wide node that user %s is not allowed to access: add the machine as root, or as a user with sudo", f["user"])
 	case f["unit"] != "":
-		return a, refuse("has a service that is not from \"filch add\", and does not run: start it there, or delete %s", f["unit"])
+		return a, refuse("that machine has a stopped filch service that \"filch add\" did not install: start that service, or delete %s", f["unit"])
 	case f["closed"] != "":
-		return a, refuse("%s may not write to %s: add it as another user, or make that writable", f["user"], f["closed"])
+		return a, refuse("user %s cannot write to %s: add the machine as another user, or make that directory writable", f["user"], f["closed"])
 	}
 	has, works := f.Release()
 	order, known := has.Compare(own)
@@ -84,7 +84,7 @@ func (f Facts) Room(size int64) error {
 		size *= 2
 	}
 	if free := f.free(); free >= 0 && free < size+spare {
-		return refuse("has %d MB free and needs %d for filch: make room below %s", free>>20, (size+spare)>>20, strings.Fields(f["room"])[0])
+		return refuse("that machine has only %d MB of disk space free, but filch needs %d MB: free some space under %s", free>>20, (size+spare)>>20, strings.Fields(f["room"])[0])
 	}
 	return nil
 }
@@ -98,17 +98,17 @@ func (f Facts) Upgrade(own Release, sum string, force bool) (u Upgrade, err erro
 		return u, err
 	}
 	if f["added"] == "" {
-		return u, refuse("was not added with \"filch add\": upgrade it the way it was installed")
+		return u, refuse("that machine was not added with \"filch add\": upgrade it the way it was installed")
 	}
 	if _, ok := f.Node(); !ok {
-		return u, refuse("its node does not answer: \"filch add\" mends it")
+		return u, refuse("that machine's node does not respond: run \"filch add\" to repair it")
 	}
 	if sum != "" && f.Sum() == sum {
 		return Upgrade{Current: true}, nil
 	}
 	if has, ok := f.Release(); ok && !force {
 		if order, known := has.Compare(own); known && order > 0 {
-			return u, refuse("has a newer release, %v, and this one is %v: --force replaces it", has, own)
+			return u, refuse("that machine has release %v, which is newer than this machine's %v: use --force to downgrade it", has, own)
 		}
 	}
 	return u, nil
@@ -123,7 +123,7 @@ type Removal struct {
 // unless that would wait for a job that is dropped.
 func (f Facts) Removal(jobs string, force bool) (r Removal, err error) {
 	if f["added"] == "" {
-		return r, refuse("was not added with \"filch add\": remove it the way it was installed")
+		return r, refuse("that machine was not added with \"filch add\": remove it the way it was installed")
 	}
 	n, answers := f.Node()
 	open, ended, err := jobsOnlyThere(jobs)
@@ -131,13 +131,13 @@ func (f Facts) Removal(jobs string, force bool) (r Removal, err error) {
 	case force:
 		return Removal{Drain: answers && err == nil && len(open) == 0}, nil
 	case !answers:
-		return r, refuse("its node does not answer, and jobs may exist only there: \"filch add\" mends it, --force removes it as it is")
+		return r, refuse("that machine's node does not respond and may hold the only copy of some jobs: repair it with \"filch add\", or remove it anyway with --force")
 	case err != nil:
-		return r, refuse("its node does not list its jobs: --force removes it nevertheless")
+		return r, refuse("cannot list the jobs on that machine's node: use --force to remove the node anyway")
 	case len(open) > 0:
-		return r, refuse("jobs that are not done exist only there (%d): \"filch wait %s/%s\" waits for one, --force drops them", len(open), n.Name, open[0])
+		return r, refuse("that machine holds the only copy of unfinished jobs (%d): wait for each, as in \"filch wait %s/%s\", or discard them with --force", len(open), n.Name, open[0])
 	case len(ended) > 0:
-		return r, refuse("results of jobs exist only there (%d): save them, as with \"filch logs %s/%s\" or \"filch fetch\", and then use --force",
+		return r, refuse("that machine holds the only copy of the results of finished jobs (%d): save them, for example with \"filch logs %s/%s\" or \"filch fetch\", then use --force",
 			len(ended), n.Name, ended[0])
 	}
 	return Removal{Drain: true}, nil

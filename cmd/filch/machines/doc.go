@@ -47,10 +47,10 @@ func Command() (line, input string) {
 // Script returns a script that makes the machine where it runs a member. It contains no secret.
 func Script() string {
 	const usage = `#!/bin/sh
-# Makes this machine a member of a cluster, as "filch add" does by ssh, and changes nothing where a node runs already.
+# Adds this machine to a cluster, as "filch add" does over ssh. It changes nothing if a node is already running.
 # Usage: sh add.sh FILCH <JOIN
-#   FILCH  a static binary for this machine, as "make dist" makes them
-#   JOIN   a file with the cluster's join string, from "filch join-string": keep it like a password, and delete it afterwards
+#   FILCH  a static filch binary for this machine, built with "make dist"
+#   JOIN   a file with the output of "filch join-string"; protect it like a password, and delete it afterwards
 `
 	return usage + strings.TrimRight(host, "\n") + "\n\nonce \"$@\"\n"
 }

@@ -126,7 +126,7 @@ func (a Arch) Build(file string) string {
 func (f Facts) Arch() (Arch, error) {
 	a, ok := archs[f["machine"]]
 	if !ok {
-		return a, fmt.Errorf("there is no filch for its processor, %s", f["machine"])
+		return a, fmt.Errorf("filch is not available for the processor architecture %s", f["machine"])
 	}
 	return a, nil
 }

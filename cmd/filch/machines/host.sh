@@ -87,7 +87,7 @@ cluster() { say join "$("$asks" join-string --socket "$socket" 2>/dev/null)"; }
 copy() {
 	try mkdir -p "$bin"
 	why=$({ head -c "$1" >"$filch.new"; } 2>&1) || fail "${why:-$filch.new cannot be written}"
-	[ "$(wc -c <"$filch.new")" -eq "$1" ] || fail "the copy was cut off"
+	[ "$(wc -c <"$filch.new")" -eq "$1" ] || fail "the copy of the filch binary is incomplete: try again"
 	check
 }
 
@@ -180,7 +180,7 @@ start() {
 	begin || {
 		why=$(complaint)
 		[ -z "$first" ] || undo
-		fail "the node does not start: $why"
+		fail "the node failed to start: $why"
 	}
 	say how "$how"
 	node ''
@@ -294,14 +294,14 @@ swap() {
 		why=$(complaint)
 		mv -f "$filch.before" "$filch"
 		begin
-		fail "the new release does not start, and the one before is back: $why"
+		fail "the new release failed to start, so the previous release was restored: $why"
 	}
 	uncordon
 }
 
 # back: the release before is the next one to start.
 back() {
-	[ -e "$filch.before" ] || fail "there is no release before this one"
+	[ -e "$filch.before" ] || fail "there is no previous release to roll back to"
 	try cp -pf "$filch.before" "$filch.new"
 	fresh=yes
 }
@@ -313,7 +313,7 @@ remove() {
 	how=$(cat "$added") drained=''
 	uninstall
 	all=$?
-	rm -rf "$data" && [ $all = 0 ] || fail "not all files of filch can be deleted"
+	rm -rf "$data" && [ $all = 0 ] || fail "could not delete all of filch's files"
 }
 
 # uninstall: ends the node, and deletes all of "filch add" but the data directory.
@@ -341,7 +341,7 @@ obey() {
 		probe | cluster | copy | start | drain | swap | back | remove) "$order" "$value" ;;
 		jobs) jobs_ ;;
 		*)
-			say failed "there is no order $order"
+			say failed "the setup script received an unknown request: $order"
 			exit 1
 			;;
 		esac
@@ -354,13 +354,13 @@ once() {
 	say() { [ "$1" != failed ] || echo "filch: $2" >&2; } # the facts are for "filch add"
 	node ''
 	if [ -n "$asks" ]; then
-		echo 'a node runs here already'
+		echo 'a node is already running on this machine'
 		return
 	fi
-	[ -f "${1:-}" ] || fail 'name the binary of filch that is to be installed: sh add.sh FILCH <JOIN'
+	[ -f "${1:-}" ] || fail 'give the filch binary to install: sh add.sh FILCH <JOIN'
 	try mkdir -p "$bin"
 	try cp -f "$1" "$filch.new"
 	check
 	start ''
-	echo "the node runs ($how)"
+	echo "the node is running ($how)"
 }

@@ -50,14 +50,14 @@ func TestAddition(t *testing.T) {
 		{"older release that does not run", probed(`release {"version":"v1.0.0"}`), false, Addition{Copy: true}, ""},
 		{"added, with an older release", probed("added detached", `release {"version":"v1.0.0"}`), false, Addition{}, ""},
 		{"binary is damaged", probed("added systemd", "release Segmentation fault"), false, Addition{Copy: true}, ""},
-		{"node hangs", probed("silent /home/pi/control.sock"), false, Addition{}, "does not answer"},
+		{"node hangs", probed("silent /home/pi/control.sock"), false, Addition{}, "does not respond"},
 		{"added node hangs", probed("added systemd", installed, "silent /x"), false, Addition{}, ""},
-		{"read-only home", probed("closed /home/pi"), false, Addition{}, "pi may not write to /home/pi"},
+		{"read-only home", probed("closed /home/pi"), false, Addition{}, "pi cannot write to /home/pi"},
 		{"service of a package", probed("unit /etc/systemd/system/filch.service"), false, Addition{}, "filch.service"},
 		{"node of the machine", probed("machinewide yes"), false, Addition{}, "sudo"},
 		{"Mac", probed("os Darwin"), false, Addition{}, "is a Mac"},
 		{"BSD", probed("os OpenBSD"), false, Addition{}, "runs OpenBSD"},
-		{"Windows", probed("os MINGW64_NT-10.0"), false, Addition{}, "Linux only"},
+		{"Windows", probed("os MINGW64_NT-10.0"), false, Addition{}, "only Linux"},
 		{"unknown processor", probed("machine vax"), false, Addition{}, "vax"},
 	} {
 		got, err := c.facts.Addition(Release{Version: "v1.1.0"}, func(id string) bool { return c.member && id == "ID" })
@@ -105,7 +105,7 @@ func TestRoom(t *testing.T) {
 	if err := probed(tight).Room(40 << 20); err != nil {
 		t.Error(err)
 	}
-	if err := probed(tight, installed).Room(40 << 20); err == nil || !strings.Contains(err.Error(), "107 MB free and needs 144") || !strings.HasSuffix(err.Error(), "/usr/local/bin") {
+	if err := probed(tight, installed).Room(40 << 20); err == nil || !strings.Contains(err.Error(), "107 MB of disk space free, but filch needs 144") || !strings.HasSuffix(err.Error(), "/usr/local/bin") {
 		t.Error(err)
 	}
 	if err := probed("room nothing known").Room(40 << 20); err != nil {
@@ -126,7 +126,7 @@ func TestUpgradeDecision(t *testing.T) {
 		current bool
 		says    string
 	}{
-		{"newer there", probed(there...), own, "4567", false, false, "has a newer release, v1.2.0"},
+		{"newer there", probed(there...), own, "4567", false, false, "has release v1.2.0, which is newer"},
 		{"newer there, forced", probed(there...), own, "4567", true, false, ""},
 		{"older there", probed(there...), Release{Version: "v1.3.0"}, "4567", false, false, ""},
 		{"the same file", probed(there...), own, "0123", false, true, ""},
@@ -174,14 +174,14 @@ func TestRemovalDecision(t *testing.T) {
 		says       string
 	}{
 		{"no jobs", "[]", probed(node...), false, true, ""},
-		{"a job runs", `[{"id":"ID/1.2","state":"running"},{"state":"done"}]`, probed(node...), false, false, `only there (1): "filch wait pc/1.2"`},
+		{"a job runs", `[{"id":"ID/1.2","state":"running"},{"state":"done"}]`, probed(node...), false, false, `unfinished jobs (1): wait for each, as in "filch wait pc/1.2"`},
 		{"a job runs, forced", `[{"state":"running"}]`, probed(node...), true, false, ""},
-		{"a paused job", `[{"state":"paused"}]`, probed(node...), false, false, "not done"},
-		{"results", `[{"id":"ID/1.1","state":"done"},{"state":"failed"}]`, probed(node...), false, false, `only there (2): save them, as with "filch logs pc/1.1"`},
+		{"a paused job", `[{"state":"paused"}]`, probed(node...), false, false, "unfinished jobs"},
+		{"results", `[{"id":"ID/1.1","state":"done"},{"state":"failed"}]`, probed(node...), false, false, `finished jobs (2): save them, for example with "filch logs pc/1.1"`},
 		{"results, forced", `[{"state":"done"}]`, probed(node...), true, true, ""},
 		{"a job that goes on elsewhere", `[{"state":"moved"}]`, probed(node...), false, true, ""},
-		{"no answer", "", probed(node...), false, false, "does not list"},
-		{"no node", "[]", probed("added detached"), false, false, "does not answer"},
+		{"no answer", "", probed(node...), false, false, "cannot list the jobs"},
+		{"no node", "[]", probed("added detached"), false, false, "does not respond"},
 		{"no node, forced", "[]", probed("added detached"), true, false, ""},
 		{"not added", "[]", probed(running), true, false, "was not added"},
 	} {
@@ -230,7 +230,7 @@ func TestScriptInShells(t *testing.T) {
 		c := exec.CommandContext(t.Context(), shell[0], append(slices.Clone(shell[1:]), "-c", line+" no-sudo")...)
 		c.Stdin = strings.NewReader(script + "nonsense\n")
 		out, _ := c.CombinedOutput()
-		if string(out) != strings.Repeat("\n"+Ready+"\n", 2)+"failed there is no order nonsense\n" {
+		if string(out) != strings.Repeat("\n"+Ready+"\n", 2)+"failed the setup script received an unknown request: nonsense\n" {
 			t.Errorf("%q: %s", shell, out)
 		}
 		if shell[0] == "fish" || shell[0] == "tcsh" {

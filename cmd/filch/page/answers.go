@@ -62,7 +62,7 @@ func (s *sharing) RoundTrip(r *http.Request) (*http.Response, error) {
 		defer resp.Body.Close()
 		body, err := io.ReadAll(http.MaxBytesReader(nil, resp.Body, maxAnswer))
 		if err != nil {
-			return nil, fmt.Errorf("reading its answer: %w", err)
+			return nil, fmt.Errorf("reading the node's response: %w", err)
 		}
 		a.at, a.body = time.Now(), body
 	}

@@ -66,7 +66,7 @@ func (b *backlog) add(o Output, s *Sequencer) error {
 	}
 	defer o.close()
 	if err := b.spill(o, s); err != nil {
-		return fmt.Errorf("cannot hold back the output of task %d in %s until its turn: %w (choose another place with TMPDIR, or leave out --keep-order)", o.Seq, b.place(), err)
+		return fmt.Errorf("cannot buffer the output of task %d in %s: %w (set TMPDIR to another directory, or omit --keep-order)", o.Seq, b.place(), err)
 	}
 	b.mark(o.Seq, onDisk)
 	return nil

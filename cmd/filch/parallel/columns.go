@@ -50,7 +50,7 @@ func ParseTrim(s string) (Trim, error) {
 	case "lr", "rl":
 		return TrimLeft | TrimRight, nil
 	}
-	return 0, fmt.Errorf("%q: give n, l, r or lr", s)
+	return 0, fmt.Errorf("%q: the value must be n, l, r or lr", s)
 }
 
 const whiteSpace = " \t\n\r\f\v"
@@ -78,7 +78,7 @@ func newSplitter(c Columns) (*splitter, error) {
 	s := &splitter{quotes: c.Quotes}
 	pattern, err := regexp.Compile("(?s)" + c.Separator)
 	if err != nil {
-		return nil, fmt.Errorf("%q is not a regular expression that filch knows (RE2): %w", c.Separator, err)
+		return nil, fmt.Errorf("%q is not a valid regular expression (filch uses RE2 syntax): %w", c.Separator, err)
 	}
 	if text, whole := pattern.LiteralPrefix(); whole && text != "" {
 		s.text = text
@@ -93,7 +93,7 @@ func newSplitter(c Columns) (*splitter, error) {
 }
 
 // errQuote reports a quote without an end.
-var errQuote = errors.New("a column begins with a double quote, and no other one ends it")
+var errQuote = errors.New("a column has an opening double quote but no closing one")
 
 // cut splits a record. errQuote: it may go on in the next one.
 func (s *splitter) cut(record string) ([]string, error) {
@@ -253,7 +253,7 @@ func (t *table) cut(record string) ([]string, error) {
 		columns, err = t.split.cut(record)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w: %.60q (--csv allows newlines between quotes, --raw takes quotes as text)", t.name, err, record)
+		return nil, fmt.Errorf("%s: %w: %.60q (use --csv to allow newlines inside quotes, or --raw to treat quotes as ordinary text)", t.name, err, record)
 	}
 	return columns, nil
 }

@@ -106,7 +106,7 @@ const textSample = 4 << 10
 // warnOfUTF16 reports text in UTF-16 whose lines are to be found: blocks are cut at bytes, and never changed.
 func warnOfUTF16(start []byte, name string, warn func(string)) {
 	if order, _ := plainUTF16(start); order != nil {
-		warn(name + " is text in UTF-16, in which no lines are found: convert it first, with iconv -f UTF-16 -t UTF-8; --raw takes it as it is")
+		warn(name + " is encoded in UTF-16, so filch cannot split it into lines: convert it with \"iconv -f UTF-16 -t UTF-8\", or use --raw to read it unchanged")
 	}
 }
 
@@ -126,7 +126,7 @@ func (d *utf16Decoder) unit() (uint16, error) {
 	var b [2]byte
 	n, err := io.ReadFull(d.r, b[:])
 	if n == 1 {
-		return 0, fmt.Errorf("text in UTF-16 ends within a character: the file is cut off")
+		return 0, fmt.Errorf("the UTF-16 input ends in the middle of a character: the file is truncated")
 	}
 	return d.order.Uint16(b[:]), err
 }

@@ -38,7 +38,7 @@ func (e *Entry) AppendTo(dst []byte) []byte {
 }
 
 // errEntry reports a malformed line.
-var errEntry = errors.New("not a line of a job log")
+var errEntry = errors.New("invalid job log entry")
 
 // ParseEntry reads a line of a job log, without its newline.
 func ParseEntry(line string) (Entry, error) {
@@ -144,7 +144,7 @@ func CheckJoblog(r io.Reader) error {
 		return err
 	}
 	if order, _ := plainUTF16(head); order != nil {
-		return errors.New("this file is in UTF-16, and a job log has other bytes: save it in UTF-8")
+		return errors.New("this file is encoded in UTF-16, but a job log must be UTF-8: convert it to UTF-8")
 	}
 	first, _, whole := strings.Cut(strings.TrimPrefix(string(head), markUTF8), "\n")
 	first = strings.TrimSuffix(first, "\r")
@@ -152,7 +152,7 @@ func CheckJoblog(r io.Reader) error {
 		return nil
 	}
 	if _, err = ParseEntry(first); err != nil {
-		return errors.New("this file is no job log, as line 1 shows, and stays as it is: give another name")
+		return errors.New("this file is not a job log (judging by line 1), so filch will not overwrite it: choose another file name")
 	}
 	return nil
 }

@@ -105,7 +105,7 @@ func NewLanguage(r Replacements) (*Language, error) {
 	for i, t := range l.tags {
 		if now, ok := r.Renamed[t.text]; ok {
 			if now == "" {
-				return nil, fmt.Errorf("%s cannot be replaced by an empty text", t.text)
+				return nil, fmt.Errorf("the replacement string %s cannot be renamed to an empty string", t.text)
 			}
 			l.tags[i].text = now
 		}
@@ -124,7 +124,7 @@ func NewLanguage(r Replacements) (*Language, error) {
 	slices.SortStableFunc(l.tags, func(a, b tag) int { return cmp.Compare(b.length(), a.length()) })
 	if n := len(r.Parens); n > 0 {
 		if n%2 == 1 {
-			return nil, fmt.Errorf("--parens: %q has no two halves of the same length", r.Parens)
+			return nil, fmt.Errorf("--parens: %q must have an even length: its first half opens an expression and its second half closes it", r.Parens)
 		}
 		l.open, l.close = r.Parens[:n/2], r.Parens[n/2:]
 	}
@@ -146,7 +146,7 @@ var perlQuotes = strings.NewReplacer(`\`, `\\`, `'`, `\'`)
 func defined(s string) (tag, error) {
 	text, code, ok := strings.Cut(s, " ")
 	if !ok || text == "" {
-		return tag{}, fmt.Errorf("%q: give TAG and an expression in Perl, such as '{..} s/\\.[^.]+\\.[^.]+$//'", s)
+		return tag{}, fmt.Errorf("%q: give a replacement string followed by a Perl expression, such as '{..} s/\\.[^.]+\\.[^.]+$//'", s)
 	}
 	code = strings.TrimSpace(code)
 	t := fixed(text, expression(code))
@@ -186,7 +186,7 @@ func (t tag) withGroups() (tag, error) {
 	}
 	var err error
 	if t.pattern, err = regexp.Compile(b.String()); err != nil {
-		err = fmt.Errorf("%q: what is between parentheses is not a regular expression that filch knows (RE2): %w", t.text, err)
+		err = fmt.Errorf("%q: the text in parentheses is not a valid regular expression (filch uses RE2 syntax): %w", t.text, err)
 	}
 	return t, err
 }
@@ -372,7 +372,7 @@ func (l *Language) unknownColumn(parts []part) error {
 	for _, p := range parts {
 		for _, name := range aName.FindAllStringSubmatch(p.text, -1) {
 			if first, _, _ := strings.Cut(name[1], " "); !slices.Contains(awkWords, first) {
-				return fmt.Errorf("{%s}: the inputs have no column of this name, but %q: if it is text, put a blank behind its first brace", name[1], l.names)
+				return fmt.Errorf("{%s}: no input column has this name; the columns are %q. If you mean literal text, put a space after the opening brace", name[1], l.names)
 			}
 		}
 	}

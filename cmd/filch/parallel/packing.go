@@ -79,7 +79,7 @@ func (k *Packer) gather() ([]Row, error) {
 			continue
 		}
 		if n == 0 && k.p.Strict {
-			return nil, fmt.Errorf("--max-chars: the command for %.60q has %d characters, and %d are allowed", k.ahead[0].Columns, size+1, k.p.Chars)
+			return nil, fmt.Errorf("--max-chars: the command for %.60q has %d characters, but the limit is %d", k.ahead[0].Columns, size+1, k.p.Chars)
 		}
 		n = max(n, 1)
 		break

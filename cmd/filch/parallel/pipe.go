@@ -77,7 +77,7 @@ func OpenPipe(r io.Reader, b Blocks) (*Pipe, error) {
 	p.cut = &cutter{r: r, marks: m, size: cmp.Or(b.Size, DefaultBlock), records: b.Records, lines: max(1, b.Lines), warn: b.Warn, free: make(chan []byte, p.jobs+spareBlocks)}
 	if b.Header != "" {
 		if p.begin, err = regexp.Compile(`\A(?:` + b.Header + ")"); err != nil {
-			return nil, fmt.Errorf("--header: %q is not a regular expression that filch knows (RE2): %w", b.Header, err)
+			return nil, fmt.Errorf("--header: %q is not a valid regular expression (filch uses RE2 syntax): %w", b.Header, err)
 		}
 	}
 	return p, nil

@@ -13,6 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 	"unicode/utf16"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // cutAll returns the blocks of a text, as commands read them.
@@ -79,7 +81,7 @@ func TestBlocksTogetherAreTheStream(t *testing.T) {
 	const seed = 7
 	r := rand.New(rand.NewPCG(seed, 0))
 	marks := []Marks{{End: "\n"}, {Start: ">"}, {End: "b\n", Start: ">"}, {}, {End: "aba"}}
-	for range 3000 {
+	for range steady.Rounds(1000, 3000) {
 		text := make([]byte, r.IntN(400))
 		for i := range text {
 			text[i] = "ab>\n"[r.IntN(4)]

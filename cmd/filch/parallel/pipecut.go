@@ -119,9 +119,9 @@ func (c *cutter) fill() error {
 		before := c.size
 		c.size += (3*c.size+9)/10 + 1
 		if c.size > maxBlock {
-			return fmt.Errorf("--pipe: a record is longer than %d bytes: name its end with --recend or its start with --recstart, or cut anywhere with --recend ''", before)
+			return fmt.Errorf("--pipe: a record is longer than %d bytes: set the record separator with --recend or --recstart, or use --recend '' to split anywhere", before)
 		}
-		c.warn(fmt.Sprintf("a record was longer than %d bytes: --block is %d from here on", before, c.size))
+		c.warn(fmt.Sprintf("a record was longer than %d bytes: increasing --block to %d", before, c.size))
 	}
 	if cap(c.buf) < c.size {
 		c.buf = append(make([]byte, 0, c.size), c.buf...)

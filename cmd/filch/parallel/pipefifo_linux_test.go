@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // A fullInput has more in its pipe than a named one holds.
@@ -30,7 +32,7 @@ func (fullInput) Len() int64   { return fullSize }
 
 // TestFifoWithoutReader: a command that never opens its named pipe holds nothing up, however far the writer is when it ends.
 func TestFifoWithoutReader(t *testing.T) {
-	for range 300 {
+	for range steady.Rounds(100, 300) {
 		n := &namedInput{Input: fullInput{}, name: t.TempDir() + "/fifo", mkfifo: func(path string) error { return unix.Mkfifo(path, 0o600) }}
 		in, err := n.Open()
 		if err != nil {

@@ -7,7 +7,7 @@ import (
 )
 
 // errLate is returned by a hasty reader when nothing has come for a while.
-var errLate = errors.New("nothing to read for now")
+var errLate = errors.New("no more input has arrived yet")
 
 // A hasty reader waits for no more than its patience, and then returns errLate. What comes later is returned by a later Read.
 //

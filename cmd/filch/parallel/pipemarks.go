@@ -37,7 +37,7 @@ func newMarks(m Marks) (*marks, error) {
 	} {
 		var err error
 		if *p.re, err = regexp.Compile(p.text); err != nil {
-			return nil, fmt.Errorf("--regexp: %q and %q are not regular expressions that filch knows (RE2): %w", m.End, m.Start, err)
+			return nil, fmt.Errorf("--regexp: %q or %q is not a valid regular expression (filch uses RE2 syntax): %w", m.End, m.Start, err)
 		}
 	}
 	return k, nil

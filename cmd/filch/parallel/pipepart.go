@@ -30,7 +30,7 @@ func OpenParts(names []string, b Blocks, divides int) (_ *Parts, err error) {
 	}
 	if b.Header != "" {
 		if p.begin, err = regexp.Compile(`\A(?:` + b.Header + ")"); err != nil {
-			return nil, fmt.Errorf("--header: %q is not a regular expression that filch knows (RE2): %w", b.Header, err)
+			return nil, fmt.Errorf("--header: %q is not a valid regular expression (filch uses RE2 syntax): %w", b.Header, err)
 		}
 	}
 	for _, name := range names {
@@ -41,7 +41,7 @@ func OpenParts(names []string, b Blocks, divides int) (_ *Parts, err error) {
 		p.files = append(p.files, f)
 		size, err := f.Seek(0, io.SeekEnd)
 		if info, e := f.Stat(); err != nil || e != nil || info.IsDir() {
-			return nil, errors.Join(fmt.Errorf("--pipe-part: %q is no file that can be read from anywhere: give it to --pipe on standard input", name), p.Close())
+			return nil, errors.Join(fmt.Errorf("--pipe-part: %q is not a seekable file: use --pipe and pass the data on standard input", name), p.Close())
 		}
 		if b.Text {
 			start := make([]byte, min(size, textSample))
@@ -195,7 +195,7 @@ func (p *Parts) border(f *os.File, at, size int64) (int64, error) {
 			break
 		}
 		if length > maxBlock {
-			return 0, errors.New("a record is too long: name its end with --recend")
+			return 0, errors.New("a record is too long: set the record separator with --recend")
 		}
 	}
 	return size, nil

@@ -114,7 +114,7 @@ type member struct {
 // Open implements Input.
 func (m *member) Open() (*os.File, error) {
 	if m.w != nil {
-		return nil, errors.New("--round-robin has given its input away: leave out --retries")
+		return nil, errors.New("--round-robin cannot give a command its input a second time, so a failed command cannot be retried: omit --retries")
 	}
 	r, w, err := os.Pipe()
 	if err != nil {

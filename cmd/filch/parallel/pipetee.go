@@ -23,7 +23,7 @@ func Tee(r io.Reader, from Feed) (Feed, error) {
 	}
 	t := &teed{Feed: from, file: f}
 	if t.size, err = io.Copy(f, bufio.NewReaderSize(r, readBuffer)); err != nil {
-		return nil, errors.Join(fmt.Errorf("--tee: cannot keep standard input: %w", err), t.Close())
+		return nil, errors.Join(fmt.Errorf("--tee: cannot save standard input to a temporary file: %w", err), t.Close())
 	}
 	return t, nil
 }

@@ -84,7 +84,7 @@ func expansions() (tags []tag) {
 		t, err := tag{text: text, meaning: func(groups []string) (replacement, error) {
 			of, err := meaning(groups)
 			if err != nil {
-				err = fmt.Errorf("%s: %q is not a regular expression that filch knows (RE2): %w", text, groups[0], err)
+				err = fmt.Errorf("%s: %q is not a valid regular expression (filch uses RE2 syntax): %w", text, groups[0], err)
 			}
 			return replacement{of: of}, err
 		}}.withGroups()

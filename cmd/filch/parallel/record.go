@@ -48,7 +48,7 @@ func RecordStream(r Record, stdout, stderr Stream) (Stream, error) {
 	r.keepRaw()
 	head, err := json.Marshal(r)
 	if err != nil {
-		return nil, fmt.Errorf("cannot make a record of task %d: %w", r.Seq, err)
+		return nil, fmt.Errorf("cannot encode task %d as JSON: %w", r.Seq, err)
 	}
 	return &recordStream{head: head[:len(head)-1], out: stdout, err: stderr}, nil
 }

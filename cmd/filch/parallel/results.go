@@ -76,7 +76,7 @@ func (r *Results) Files(row Row) (stdout, stderr, seq string, err error) {
 func (r *Results) inside(row Row) error {
 	for _, v := range row.Columns {
 		if !filepath.IsLocal(strings.TrimLeft(v, "/")) && slices.Contains(strings.Split(v, "/"), "..") {
-			return fmt.Errorf("--results: the input %q leads out of the directory: name the files after {/} or {#}", v)
+			return fmt.Errorf("--results: the input %q would put files outside the results directory: use {/} or {#} in the file names", v)
 		}
 	}
 	return nil

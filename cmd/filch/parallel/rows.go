@@ -227,7 +227,7 @@ func (r *Rows) start() error {
 				size += int64(len(v)) + stringOverhead
 			}
 			if size > r.limit {
-				return fmt.Errorf("the sources after the first hold more than %d bytes, which have to stay in memory: give the largest source first, it is streamed", r.limit)
+				return fmt.Errorf("filch keeps all input sources except the first in memory, and they exceed %d bytes: give the largest source first", r.limit)
 			}
 			rows = append(rows, row)
 		}
@@ -296,7 +296,7 @@ func (g *group) recycle(s *table, l *loop) ([]string, error) {
 			*g.limit -= int64(len(c)) + stringOverhead
 		}
 		if *g.limit < 0 {
-			return nil, fmt.Errorf("%s is too long for --link to keep it in memory, since a pipe can be read only once: save it as a file", s.name)
+			return nil, fmt.Errorf("%s is too large for --link to keep in memory, and a pipe cannot be read twice: save it to a file first", s.name)
 		}
 		l.kept = append(l.kept, columns)
 	}

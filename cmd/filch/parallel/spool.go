@@ -38,7 +38,7 @@ func Gather(from Feed, shuffle *rand.Rand, dir string) (Feed, error) {
 
 func (s *spool) fill(dir string) (err error) {
 	if s.file, err = namelessFile(dir); err != nil {
-		return fmt.Errorf("cannot keep the inputs until all are read: %w", err)
+		return fmt.Errorf("cannot save the inputs to a temporary file: %w", err)
 	}
 	w := bufio.NewWriterSize(s.file, readBuffer)
 	var at int64
@@ -58,7 +58,7 @@ func (s *spool) fill(dir string) (err error) {
 			record = append(record, c...)
 		}
 		if _, err := w.Write(record); err != nil {
-			return fmt.Errorf("cannot keep the inputs until all are read: %w", err)
+			return fmt.Errorf("cannot save the inputs to a temporary file: %w", err)
 		}
 		at += int64(len(record))
 	}

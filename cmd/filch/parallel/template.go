@@ -275,6 +275,22 @@ func (t *Template) Line(r Row) string {
 	return string(dst)
 }
 
+// AppendValues appends the texts that replace the replacement strings in the command of a row, unquoted and each once.
+// It stops when dst has reached its capacity.
+func (t *Template) AppendValues(dst []string, r Row) []string {
+	for _, p := range t.parts {
+		if p.field == nil {
+			continue
+		}
+		for i, to := p.field.span(&r, allValues); i < to && len(dst) < cap(dst); i++ {
+			if v, _ := p.field.value(&r, i, t.jobs); !slices.Contains(dst, v) {
+				dst = append(dst, v)
+			}
+		}
+	}
+	return dst
+}
+
 // appendParts appends parts with the values of a row. only is the index of the one value that {} stands for, or allValues.
 func (t *Template) appendParts(dst []byte, parts []part, r *Row, only int) []byte {
 	for _, p := range parts {

@@ -21,13 +21,13 @@ func ParseTimeout(s string) (Timeout, error) {
 	if !percent {
 		d, err := ParseDuration(s)
 		if err == nil && d == 0 {
-			err = fmt.Errorf("%q would end every command at once: give more, or leave it out for no limit", s)
+			err = fmt.Errorf("%q would stop every command immediately: give a longer time, or omit the flag for no limit", s)
 		}
 		return Timeout{Fixed: d}, err
 	}
 	n, err := strconv.ParseFloat(digits, 64)
 	if err != nil || !(n > 0) || math.IsInf(n, 0) {
-		return Timeout{}, fmt.Errorf("%q is not a percentage of the median: give one above zero, such as 200%%", s)
+		return Timeout{}, fmt.Errorf("%q is not a valid percentage of the median run time: give one above zero, such as 200%%", s)
 	}
 	return Timeout{Percent: n}, nil
 }
@@ -124,5 +124,5 @@ func ParseDuration(s string) (time.Duration, error) {
 }
 
 func errDuration(s string) error {
-	return fmt.Errorf("%q is not a time: give seconds (10, 0.5), or numbers with units (500ms, 90s, 1m30s, 2h, 1d)", s)
+	return fmt.Errorf("%q is not a duration: give seconds (10, 0.5), or numbers with units (500ms, 90s, 1m30s, 2h, 1d)", s)
 }

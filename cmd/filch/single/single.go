@@ -73,7 +73,7 @@ func codeOf(res proc.Result) (int, error) {
 	var late *proc.TimeoutError
 	switch {
 	case errors.As(res.Err, &late):
-		return proc.ExitTimeout, fmt.Errorf("exec: ended after %v, its time-out", late.After.Round(time.Millisecond))
+		return proc.ExitTimeout, fmt.Errorf("exec: timed out after %v", late.After.Round(time.Millisecond))
 	case res.Signal != 0:
 		return 128 + res.Signal, nil
 	case res.Err == nil || errors.As(res.Err, &ran) && !errors.As(res.Err, new(*proc.Failure)):

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -24,7 +25,7 @@ type caller struct {
 
 func from(cancel <-chan struct{}, h *fuse.InHeader) caller { return caller{h.Pid, cancel} }
 
-var errKilled = errors.New("the process that waits was killed")
+var errKilled = errors.New("a process of the command was killed while it waited for a file from another node")
 
 // killedEvery is how often a thread that has got a signal is looked at: the kernel reports only the first one.
 const killedEvery = 20 * time.Millisecond
@@ -181,13 +182,46 @@ func (s *Server) fail(c caller, path string, why error) fuse.Status {
 	return fuse.EIO
 }
 
+// maxAwake is how long call waits for a thread that has made a request to go to sleep. It takes that long only if the
+// kernel is reading ahead for a thread that does not wait for it.
+const maxAwake = 2 * time.Second
+
 // call returns the system call that the thread is in; false: it cannot be seen.
-func (c caller) call() (number int, args [3]uint64, ok bool) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/syscall", c.pid))
-	if err == nil {
-		_, err = fmt.Sscanf(string(text), "%d 0x%x 0x%x 0x%x", &number, &args[0], &args[1], &args[2])
+func (c caller) call() (number int, args [4]uint64, ok bool) {
+	var buf [256]byte
+	fd, err := unix.Open("/proc/"+strconv.Itoa(int(c.pid))+"/syscall", unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return 0, args, false
+	}
+	defer unix.Close(fd)
+	n, err := unix.Pread(fd, buf[:], 0)
+	for began := time.Now(); err == nil && string(buf[:n]) == "running\n" && time.Since(began) < maxAwake; {
+		pause := unix.NsecToTimespec(int64(time.Since(began)/4 + time.Microsecond))
+		_ = unix.Nanosleep(&pause, nil)
+		n, err = unix.Pread(fd, buf[:], 0)
+	}
+	fields := strings.Fields(string(buf[:max(n, 0)]))
+	if len(fields) <= len(args) {
+		return 0, args, false
+	}
+	number, err = strconv.Atoi(fields[0])
+	for i := 0; i < len(args) && err == nil; i++ {
+		args[i], err = strconv.ParseUint(fields[1+i], 0, 64)
 	}
 	return number, args, err == nil
+}
+
+// text returns a path in the memory of the thread, or "" if it cannot be read.
+func (c caller) text(at uint64) string {
+	mem, err := os.Open("/proc/" + strconv.Itoa(int(c.pid)) + "/mem")
+	if err != nil {
+		return ""
+	}
+	defer mem.Close()
+	buf := make([]byte, unix.PathMax)
+	n, _ := mem.ReadAt(buf, int64(at)) // the memory may end before the buffer does
+	text, _, _ := strings.Cut(string(buf[:n]), "\x00")
+	return text
 }
 
 // copies reports whether the thread is in a call for which an overlay copies a file, and which at home does not need the right to read it.

@@ -34,6 +34,9 @@ func (s *Server) contents(c caller, n tree.Node) (*openFile, error) {
 		if f := s.open.use(n.ID); f != nil {
 			return f, nil
 		}
+		if s.owner.mayWrite(n.Entry) {
+			s.noteOpen(c, n.Path) // a copy-up reads the contents first, and the home serves a log differently
+		}
 		err := s.share(c, fmt.Sprint("contents ", n.ID), func(ctx context.Context) error {
 			f, err := s.home.Open(ctx, n.Path, n.Entry)
 			if err != nil {
@@ -41,7 +44,7 @@ func (s *Server) contents(c caller, n tree.Node) (*openFile, error) {
 			}
 			if size, err := f.Seek(0, io.SeekEnd); err != nil || size != n.Entry.Size {
 				_ = f.Close()
-				return fmt.Errorf("the home's file has %d bytes, and its copy not: %w", n.Entry.Size, err)
+				return fmt.Errorf("the file has %d bytes on the job's home node, but the copy that this node fetched has a different size: %w", n.Entry.Size, err)
 			}
 			s.open.add(n.ID, f)
 			return nil

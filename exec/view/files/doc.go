@@ -24,6 +24,7 @@
 // # The kernel
 //
 //   - It keeps names, attributes, lists and contents until it is told otherwise. A second command makes hardly any request.
+//   - The overlay asks before it creates or copies up a file, which shows how a command opens that file (writes_linux.go).
 //   - It opens pipes, sockets and devices without a request. So it may not keep their names, and each look-up sees in /proc/PID/syscall whether the thread opens them.
 //     Programs for 32-bit processors have other numbers for their calls: with these an open is not seen, and waits.
 //   - It reports only the first signal of a thread that waits. From then on the Server looks for SIGKILL. All other signals wait, as with a local disk.

@@ -76,7 +76,7 @@ type Noticer interface {
 
 // ErrUnreadable is in the error of Home.Open for a file that the home's user may not read either: the command gets the same error, and goes on. One that changes the
 // file without reading it has to run at home.
-var ErrUnreadable = errors.New("it may not be read at home")
+var ErrUnreadable = errors.New("the user has no permission to read the file on the job's home node")
 
 // An Owner is the home's user, by the numbers that the home has.
 type Owner struct {
@@ -92,7 +92,7 @@ type Needs func(pid uint32, path string, why error)
 
 // Reasons that Needs is called with, besides errors of the Home.
 var (
-	ErrWithheld = errors.New("its contents do not leave the home")
-	ErrUnlisted = errors.New("the home does not list this folder for other nodes")
-	ErrSpecial  = errors.New("pipes and sockets work on the home only")
+	ErrWithheld = errors.New("the job's home node does not allow other nodes to read this file")
+	ErrUnlisted = errors.New("the job's home node does not allow other nodes to list this directory")
+	ErrSpecial  = errors.New("a command cannot use a pipe, socket or device of the job's home node while it runs on another node")
 )

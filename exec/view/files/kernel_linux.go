@@ -37,11 +37,12 @@ func (k *kernel) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name string, 
 		n, q = k.tree.Lookup(in.NodeId, name)
 		return q
 	})
-	switch {
-	case err != nil:
+	if err != nil {
 		return k.fail(c, "", err)
-	case n == nil: // node 0 is a name that is not there, for the kernel to keep
-		if !k.missed(in.NodeId, name) {
+	}
+	dir, _ := k.node(in.NodeId)
+	if n == nil { // node 0 is a name that is not there, for the kernel to keep
+		if created := k.isCreated(c, &dir, name); !k.missed(&dir, name) && !created {
 			out.SetEntryTimeout(forever)
 		}
 		return fuse.OK
@@ -50,19 +51,21 @@ func (k *kernel) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name string, 
 		k.forget(n.ID, 1)
 		return k.fail(c, n.Path, ErrSpecial)
 	}
-	k.describe(n, out)
+	k.describe(&dir, n, out)
+	if isWhiteout(n) {
+		k.isCreated(c, &dir, name)
+	}
 	return fuse.OK
 }
 
 // missed reports whether the kernel has to ask for a name again that is not there.
-func (k *kernel) missed(folder uint64, name string) bool {
+func (k *kernel) missed(dir *tree.Node, name string) bool {
 	h, ok := k.home.(Noticer)
-	if !ok {
-		return false
-	}
-	n, ok := k.node(folder)
-	return ok && h.Missed(path.Join(n.Path, name))
+	return ok && dir.Entry != nil && h.Missed(path.Join(dir.Path, name))
 }
+
+// isWhiteout reports whether a node hides a name of the layer below.
+func isWhiteout(n *tree.Node) bool { return n.Path == "" && n.Entry.Type() == tree.TypeDevice }
 
 // isSpecial reports whether a node is a pipe, a socket or a device of the home.
 func isSpecial(n *tree.Node) bool {
@@ -73,9 +76,10 @@ func isSpecial(n *tree.Node) bool {
 	return n.Path != "" // else it hides a name of the layer below
 }
 
-func (k *kernel) describe(n *tree.Node, out *fuse.EntryOut) {
+func (k *kernel) describe(dir, n *tree.Node, out *fuse.EntryOut) {
+	k.classify(dir, n)
 	out.NodeId = n.ID
-	if !isSpecial(n) { // those the kernel opens without a request. So it has to look them up each time
+	if !isSpecial(n) && !isWhiteout(n) { // the kernel opens those without a request, so it has to look them up each time
 		out.SetEntryTimeout(forever)
 	}
 	out.SetAttrTimeout(forever)
@@ -85,6 +89,9 @@ func (k *kernel) describe(n *tree.Node, out *fuse.EntryOut) {
 func (k *kernel) attributes(n *tree.Node, out *fuse.Attr) {
 	e := n.Entry
 	out.Mode, out.Uid, out.Gid = k.owner.seen(e)
+	if k.isForeign(n) {
+		out.Mode, out.Uid, out.Gid = e.Mode, e.UID, e.GID
+	}
 	out.Ino, out.Nlink, out.Size, out.Blocks, out.Blksize = inode(e), e.Nlink, uint64(e.Size), uint64(e.Blocks), 4096
 	modified, changed := time.Unix(0, e.MTime), time.Unix(0, e.CTime)
 	out.SetTimes(&modified, &modified, &changed)
@@ -105,6 +112,7 @@ func (s *Server) forget(id, count uint64) {
 	_, known := s.tree.Node(id)
 	s.mu.Unlock()
 	if !known {
+		s.foreign.forget(id)
 		s.open.mu.Lock()
 		s.open.remove(id)
 		s.open.mu.Unlock()
@@ -146,6 +154,7 @@ func (k *kernel) ReadDir(cancel <-chan struct{}, in *fuse.ReadIn, out *fuse.DirE
 
 // ReadDirPlus saves the kernel a look-up for each name.
 func (k *kernel) ReadDirPlus(cancel <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
+	dir, _ := k.node(in.NodeId)
 	return k.list(from(cancel, &in.InHeader), in, func(e *tree.Entry) bool {
 		one := out.AddDirLookupEntry(fuse.DirEntry{Name: e.Name, Mode: e.Mode, Ino: inode(e)})
 		if one == nil || e == &dots[0] || e == &dots[1] {
@@ -154,7 +163,7 @@ func (k *kernel) ReadDirPlus(cancel <-chan struct{}, in *fuse.ReadIn, out *fuse.
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		if n, _ := k.tree.Lookup(in.NodeId, e.Name); n != nil {
-			k.describe(n, one)
+			k.describe(&dir, n, one)
 		}
 		return true
 	})

@@ -20,7 +20,7 @@ func (m *Moment) List(ctx context.Context, dir string) ([]tree.Entry, error) {
 		err = ctx.Err()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("view: ask the home for %s: %w", dir, err)
+		return nil, fmt.Errorf("cannot get the listing of %s from the home node: %w", dir, err)
 	}
 	all := make([]tree.Entry, 0, len(names))
 	for _, name := range names {

@@ -34,3 +34,15 @@ func (o *Owner) seen(e *tree.Entry) (mode, uid, gid uint32) {
 	}
 	return mode, o.UID, o.GID
 }
+
+// mayWrite reports whether the home's user may write to a file or directory.
+func (o *Owner) mayWrite(e *tree.Entry) bool { return o.rights(e)&2 != 0 }
+
+// mayShowOwner reports whether seen changes the mode of an entry only to keep the user from writing, and whether the
+// user would have the same rights if the entry were shown with an owner that the node lacks.
+func (o *Owner) mayShowOwner(e *tree.Entry) bool {
+	if o.All || e.UID == o.UID || o.mayWrite(e) || e.Mode&setID != 0 || e.Type() != tree.TypeFile && e.Type() != tree.TypeFolder {
+		return false
+	}
+	return e.GID == o.GID || o.rights(e) == e.Mode&7 // the node lacks the user's other groups
+}

@@ -12,7 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
+
+	"github.com/filchsched/filch/testbed/steady"
 )
 
 // needed returns what Needs was called with, without waiting.
@@ -118,9 +119,7 @@ func TestOnlyKillEndsARequest(t *testing.T) {
 	}
 	<-v.holding
 	_ = c.Process.Signal(syscall.SIGUSR1)
-	for !strings.Contains(status(t, c.Process.Pid), "State:\tD") { // the kernel has told the server of the signal
-		time.Sleep(time.Millisecond)
-	}
+	awaitUninterruptible(t, c.Process.Pid) // the kernel has told the server of the signal
 	killed := s.command("exec cat b/d")
 	if err := killed.Start(); err != nil {
 		t.Fatal(err)
@@ -197,9 +196,7 @@ func TestAFileIsReadWhileItComes(t *testing.T) {
 	if err := killed.Start(); err != nil {
 		t.Fatal(err)
 	}
-	for !strings.Contains(status(t, killed.Process.Pid), "State:\tD") {
-		time.Sleep(time.Millisecond)
-	}
+	awaitUninterruptible(t, killed.Process.Pid)
 	_ = killed.Process.Signal(syscall.SIGTERM)
 	_ = killed.Wait()
 	close(v.comes)
@@ -248,4 +245,14 @@ func TestOfferedContentsAreNotAskedFor(t *testing.T) {
 	if out := s.run("cat changed"); out != "old\n" {
 		t.Errorf("a version that was not looked up was taken: %q", out)
 	}
+}
+
+// awaitUninterruptible waits until a process is in uninterruptible sleep.
+func awaitUninterruptible(t *testing.T, pid int) {
+	t.Helper()
+	var last string
+	steady.Until(t, "the process sleeps uninterruptibly", func() bool {
+		last = status(t, pid)
+		return strings.Contains(last, "State:\tD")
+	}, &last)
 }

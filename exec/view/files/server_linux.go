@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -39,6 +40,9 @@ type Server struct {
 	asked   map[string]*question // under way
 	waiting map[uint32]int       // how many answers threads wait for
 	open    openFiles
+
+	watcher atomic.Pointer[Watcher]
+	foreign foreign
 }
 
 // Serve answers requests from fd, an open /dev/fuse that is mounted, until Close. The process that mounted it shares the caller's PID namespace.
@@ -57,7 +61,7 @@ func Serve(fd *os.File, h Home, o Owner, n Needs) (*Server, error) {
 			if i > 0 {
 				_ = unix.Close(copies[0])
 			}
-			return nil, fmt.Errorf("view: copy the descriptor of /dev/fuse: %w", err)
+			return nil, fmt.Errorf("cannot duplicate the file descriptor of /dev/fuse: %w", err)
 		}
 		copies[i] = one
 	}
@@ -68,7 +72,6 @@ func Serve(fd *os.File, h Home, o Owner, n Needs) (*Server, error) {
 	s.raw, err = fuse.NewServer(&kernel{fuse.NewDefaultRawFileSystem(), s}, fmt.Sprint("/dev/fd/", copies[0]), &fuse.MountOptions{
 		MaxWrite:                 maxRead,
 		MaxBackground:            64,
-		DisableXAttrs:            true,
 		EnableSymlinkCaching:     true,
 		ExplicitDataCacheControl: true,
 		Logger:                   log.New(io.Discard, "", 0), // each request of a killed process would be a line
@@ -77,7 +80,7 @@ func Serve(fd *os.File, h Home, o Owner, n Needs) (*Server, error) {
 	if err != nil {
 		s.close()
 		_ = unix.Close(s.fd)
-		return nil, fmt.Errorf("view: serve /dev/fuse: %w", err)
+		return nil, fmt.Errorf("cannot start the FUSE server that gives commands the home node's files: %w", err)
 	}
 	go func() {
 		defer close(s.ended)
@@ -128,7 +131,7 @@ func (s *Server) Begin(ctx context.Context) (*Moment, error) {
 	defer s.begin.Unlock()
 	changed, err := s.home.Changed(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("view: ask the home what has changed: %w", err)
+		return nil, fmt.Errorf("cannot ask the home node which files have changed: %w", err)
 	}
 	s.mu.Lock()
 	m, stale := s.tree.Begin(changed)
@@ -161,7 +164,7 @@ func (m *Moment) Find(ctx context.Context, path string) (e *tree.Entry, err erro
 		err = ctx.Err()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("view: ask the home for %s: %w", path, err)
+		return nil, fmt.Errorf("cannot ask the home node for %s: %w", path, err)
 	}
 	return e, nil
 }

@@ -32,7 +32,7 @@ func (m *mounter) layOutAmong(n string, layers []string, at, dir string) error {
 			return err
 		}
 	}
-	return explain("show the files at "+at, place(box, at, parts))
+	return explain("mount the files at "+at, place(box, at, parts))
 }
 
 // Hides returns what a program cannot do without and would not find if a folder stood at that path; "": nothing.
@@ -182,7 +182,7 @@ func extend(dir string, parts []missing) error {
 		return err
 	}
 	if len(beside) > maxBeside {
-		return fmt.Errorf("%s does not exist here, and %s has more than %d files: make the folder", filepath.Join(dir, parts[0].path), dir, maxBeside)
+		return fmt.Errorf("create the missing directory %s on this machine: filch needs it as a mount point, and cannot add it because %s has more than %d files", filepath.Join(dir, parts[0].path), dir, maxBeside)
 	}
 	old, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {

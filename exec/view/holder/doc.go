@@ -11,4 +11,4 @@ package holder
 import "errors"
 
 // ErrGone is the error of a Holder without its process, which has ended or was killed.
-var ErrGone = errors.New("the process that mounts files for commands has ended")
+var ErrGone = errors.New("the process that mounts files for commands has exited")

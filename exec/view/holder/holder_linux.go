@@ -88,7 +88,7 @@ func Start(p *Plan) (*Holder, error) {
 	ended, err := proc.StartHelper(c)
 	if err != nil {
 		h.socket.Close()
-		return nil, unsupported("this machine does not let a program mount files for itself (user namespaces)", err)
+		return nil, unsupported("this machine does not allow unprivileged mounts (user namespaces)", err)
 	}
 	h.PID = c.Process.Pid
 	go func() {

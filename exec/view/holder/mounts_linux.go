@@ -46,7 +46,7 @@ var nodes = []node{
 func hold(args []string) int {
 	const socket = 0
 	if kind, err := unix.GetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_TYPE); err != nil || kind != unix.SOCK_SEQPACKET {
-		os.Stderr.WriteString(holderName + ": filch starts this by itself; it is of no use otherwise\n")
+		os.Stderr.WriteString(holderName + ": this is an internal helper process of filch; do not run it directly\n")
 		return proc.ExitFilchFailed
 	}
 	m := &mounter{own: args[2] != "", nodes: nodes}
@@ -98,7 +98,7 @@ func fileLimit() uint64 {
 func (m *mounter) prepare(dir, lower, user string) (passed []int, err error) {
 	// What is mounted on the machine from now on appears here, too, but not the other way round.
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
-		return nil, fmt.Errorf("this machine does not let a program mount files for itself: %w", err)
+		return nil, fmt.Errorf("this machine does not allow unprivileged mounts: %w", err)
 	}
 	if err := unix.Chdir(dir); err != nil {
 		return nil, &fs.PathError{Op: "enter", Path: dir, Err: err}
@@ -143,7 +143,7 @@ func become(user string) error {
 	if err == nil {
 		err = syscall.Setresuid(uid, uid, uid)
 	}
-	return explain("become the user of the commands", err)
+	return explain("switch to the commands' user", err)
 }
 
 func explain(what string, err error) error {
@@ -194,7 +194,7 @@ func (m *mounter) makeRoot(n string, layers []string, among string) (namespace i
 	go func() {
 		defer close(ended)
 		runtime.LockOSThread() // for ever: no other goroutine gets into the namespace
-		if err = explain("make a namespace of mounts", unix.Unshare(unix.CLONE_NEWNS)); err != nil {
+		if err = explain("create a mount namespace", unix.Unshare(unix.CLONE_NEWNS)); err != nil {
 			return
 		}
 		if namespace, err = unix.Open("/proc/thread-self/ns/mnt", unix.O_RDONLY|unix.O_CLOEXEC, 0); err != nil {
@@ -213,14 +213,21 @@ func (m *mounter) makeRoot(n string, layers []string, among string) (namespace i
 	return namespace, err
 }
 
+// overlayOptions returns the options for an overlay with its upper layer in the folder n. own is set in a user namespace.
+func overlayOptions(n string, layers []string, own bool) string {
+	// A kernel may enable these features by default. With metacopy, chmod or rename leaves a file without its contents in
+	// the upper layer. With index, that layer lacks changes that were made through another hard link.
+	const pinned = "metacopy=off,index=off,nfs_export=off,xino=off"
+	options := fmt.Sprintf("volatile,%s,lowerdir=%s,upperdir=%s/upper,workdir=%[3]s/work", pinned, strings.Join(layers, ":"), n)
+	if own {
+		return options + ",userxattr"
+	}
+	return options + ",redirect_dir=on"
+}
+
 // mountOverlay mounts layers under a new one, and returns where.
 func (m *mounter) mountOverlay(n string, layers []string) (root string, err error) {
-	options := fmt.Sprintf("volatile,lowerdir=%s,upperdir=%s/upper,workdir=%s/work", strings.Join(layers, ":"), n, n)
-	if m.own {
-		options += ",userxattr"
-	} else {
-		options += ",redirect_dir=on"
-	}
+	options := overlayOptions(n, layers, m.own)
 	root = n + "/root"
 	return root, explain("mount an overlay ("+options+")", unix.Mount("overlay", root, "overlay", unix.MS_NOSUID|unix.MS_NODEV, options))
 }
@@ -245,7 +252,7 @@ func (m *mounter) layOut(n string, layers []string) error {
 		}
 	}
 	// A process that enters the namespace gets what is uppermost at / as its root. To unmount the former one would take longer than all of the above.
-	return explain("make it the root", unix.Mount(root, "/", "", unix.MS_MOVE, ""))
+	return explain("change the root directory", unix.Mount(root, "/", "", unix.MS_MOVE, ""))
 }
 
 // bring mounts a path of this machine under top. What either of them does not have is left out. A link, such as many an /etc/resolv.conf, is covered itself: it

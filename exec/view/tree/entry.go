@@ -31,6 +31,10 @@ const (
 // Type returns the type of the file: Mode without permissions.
 func (e *Entry) Type() uint32 { return e.Mode & TypeMask }
 
+// Version returns a number that differs after any change to a file, even one that keeps its size and mtime. It is linear
+// in the ctime, so the difference between two clocks can be added to it. It is 0 if inode and ctime are.
+func Version(inode uint64, ctime int64) uint64 { return inode*0x9e3779b97f4a7c15 + uint64(ctime) }
+
 // Find returns where a name is among entries, which are sorted by name, or where it would be.
 func Find(all []Entry, name string) (at int, ok bool) {
 	return slices.BinarySearchFunc(all, name, func(e Entry, name string) int { return strings.Compare(e.Name, name) })

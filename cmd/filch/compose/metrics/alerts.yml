@@ -9,8 +9,8 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} members of {{ $labels.job }} vanished without leaving"
-          description: "filch top names them, and the jobs that they were the home of."
+          summary: "{{ $value }} nodes of {{ $labels.job }} disappeared without shutting down"
+          description: "Run filch top to see the lost nodes and their jobs."
 
       - alert: FilchNodeNotScraped
         expr: up == 0 and on (job, instance) max_over_time(filch_build_info[1d])
@@ -18,14 +18,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not answer Prometheus"
-          description: "filch nodes shows whether the other members reach it."
+          description: "filch nodes shows whether the other nodes can reach it."
 
       - alert: FilchNodeRestartsOften
         expr: changes(filch_node_incarnation[30m]) >= 3
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} started {{ $value }} times in half an hour"
-          description: "Read its log. Its jobs come back paused after three ends without warning."
+          description: "Read the node's log. After three crashes, its jobs are paused when it restarts."
 
       - alert: FilchTasksFailAtOneNode
         # More than half of at least 20 attempts fail there, while nine in ten succeed at another node.
@@ -46,15 +46,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the {{ $labels.disk }} disk of {{ $labels.instance }} is free"
-          description: "Jobs start no tasks while their home has no room for records."
+          description: "Jobs start no tasks while their home node has no disk space for their records."
 
       - alert: FilchDiskFillsUp
         expr: predict_linear(filch_disk_free_bytes[1h], 6 * 3600) < 0 and filch_disk_free_bytes / filch_disk_size_bytes < 0.3
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The {{ $labels.disk }} disk of {{ $labels.instance }} is full within six hours"
-          description: "filch history NODE --since 1h shows what ran there."
+          summary: "The {{ $labels.disk }} disk of {{ $labels.instance }} will be full within six hours"
+          description: "filch history NODE --since 1h shows which tasks ran on the node."
 
       - alert: FilchMemoryAlmostFull
         expr: filch_machine_memory_used_bytes / (filch_machine_memory_used_bytes + filch_machine_memory_free_bytes) > 0.95
@@ -62,7 +62,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the memory of {{ $labels.instance }} is in use"
-          description: "filch top names the commands that use most; --mem gives them a limit."
+          description: "filch top shows the commands that use the most memory; limit them with --mem."
 
       - alert: FilchJobsNeedAUser
         # A job that waits for its time (--at) is not among them.
@@ -71,7 +71,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} jobs of {{ $labels.instance }} are {{ $labels.state }}"
-          description: "filch jobs --home NODE says why, and what to do."
+          description: "filch jobs --home NODE shows the reason and the remedy."
 
       - alert: FilchNodeSlow
         expr: filch_speed_ratio > 0 and filch_speed_ratio < 0.5
@@ -79,4 +79,4 @@ groups:
         labels: {severity: info}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of the speed of the other nodes"
-          description: "Run filch doctor there, and look for other load on the machine."
+          description: "Run filch doctor on that machine, and check it for other load."

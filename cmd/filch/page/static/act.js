@@ -35,14 +35,14 @@ function confirm({ title, effect, go, keep, same, path, says }) {
       told.textContent = says(await ask(path, { method: 'POST', within: patience }))
       act.remove()
     } catch (e) {
-      told.textContent = (e.late || e.ended ? 'It may or may not have been done: ' : 'Not done: ') + plain(e.message)
+      told.textContent = (e.late || e.ended ? 'The action may or may not have taken effect: ' : 'The action failed: ') + plain(e.message)
       act.disabled = false
     }
     askAgain()
   } }, go)
   if (act && !keep) leave.className = 'do quiet'
-  open(title, h('p', null, effect), h('p', { class: 'soft' }, steers ? 'The same as a command:' : 'This page only shows: it is served beyond its machine. The command for it:'), line(same),
-    cluster.stale && h('p', { class: 'bad' }, `The page is not up to date: its numbers are from ${clock(cluster.pulse.at)}. Try the command at another node.`), told, h('div', { class: 'acts' }, keep ? [leave, act] : [act, leave]))
+  open(title, h('p', null, effect), h('p', { class: 'soft' }, steers ? 'The equivalent command:' : 'This page is read-only because other machines can reach it. Run this command instead:'), line(same),
+    cluster.stale && h('p', { class: 'bad' }, `This page is out of date: its data is from ${clock(cluster.pulse.at)}. Try the command on another node.`), told, h('div', { class: 'acts' }, keep ? [leave, act] : [act, leave]))
   ;(!keep && act || leave).focus()
 }
 
@@ -53,35 +53,35 @@ export const called = job => `${job.home}/${shortJob(job.id)}`
 // cancelJob has no button "Cancel" in its dialog: that could mean the job or the dialog.
 export function cancelJob(job) {
   const ended = job.tasks - job.running - job.waiting, by = [job.user && ` by ${job.user}`, job.tenant && ` for ${job.tenant}`].filter(Boolean).join('')
-  const parts = [job.running > 0 && `${many(job.running, 'task that runs', 'tasks that run')} will be ended`, job.waiting > 0 && `${many(job.waiting, 'task')} will not start`].filter(Boolean)
+  const parts = [job.running > 0 && `${many(job.running, 'running task')} will be stopped`, job.waiting > 0 && `${many(job.waiting, 'task')} will not start`].filter(Boolean)
   return action('Cancel', {
-    named: 'Cancel ' + plain(job.title), title: ['Cancel ', whole(job.title), '?'], keep: 'Keep it', go: `End ${many(job.running + job.waiting, 'task')}`,
-    effect: [parts.join(', and ') || 'No task is left', '. ', ended > 0 && (ended === 1 ? 'The one that has ended keeps its outcome. ' : `The ${count(ended)} that have ended keep their outcome. `), plain(`Submitted${by} at ${job.home}.`)],
+    named: 'Cancel ' + plain(job.title), title: ['Cancel ', whole(job.title), '?'], keep: 'Keep it', go: `Cancel ${many(job.running + job.waiting, 'task')}`,
+    effect: [parts.join(', and ') || 'No task is left', '. ', ended > 0 && (ended === 1 ? 'The finished task keeps its result. ' : `The ${count(ended)} finished tasks keep their results. `), plain(`Submitted${by} on ${job.home}.`)],
     same: command('filch', 'cancel', called(job)), path: jobPath(job.id) + '/cancel?timeout=5',
-    says: is => is.stopped ? 'Cancelled: nothing of it runs any more.' : 'Cancelled: what still runs is being ended.',
+    says: is => is.stopped ? 'The job is cancelled, and all its tasks have stopped.' : 'The job is cancelled, and its running tasks are being stopped.',
   })
 }
 
 export const retryJob = job => action('Retry failed', {
-  title: ['Run what failed of ', whole(job.title), ' again?'], same: command('filch', 'retry', '--state', 'failed', called(job)), path: jobPath(job.id) + '/retry?state=failed',
-  effect: `${many(job.failed, 'task')} will run again, as a new job. This one keeps its outcomes and outputs.`,
-  says: is => `They are job ${shortJob(is.id)} now.`,
+  title: ['Retry the failed tasks of ', whole(job.title), '?'], same: command('filch', 'retry', '--state', 'failed', called(job)), path: jobPath(job.id) + '/retry?state=failed',
+  effect: `${many(job.failed, 'task')} will run again, as a new job. The original job keeps its results and output.`,
+  says: is => `The tasks were resubmitted as job ${shortJob(is.id)}.`,
 })
 
 export const continueJob = job => action('Continue', {
   title: ['Continue ', whole(job.title), '?'], same: command('filch', 'jobs', called(job), '--continue'), path: jobPath(job.id) + '/continue',
-  effect: 'The job is paused. Its tasks will start again.', says: () => 'It goes on.',
+  effect: 'The job is paused. Its tasks will start again.', says: () => 'The job has resumed.',
 })
 
 const cordon = (m, label, on, effect) => action(label, {
   title: [label, ' ', whole(m.name), '?'], effect, same: command('filch', label.toLowerCase(), m.name), path: `/v1/cordon?on=${on}&node=` + encodeURIComponent(m.id),
-  says: is => !on ? 'It starts work again.' : is.empty ? 'It is empty: it can be restarted or taken out.' : `It starts nothing more. ${many(is.busy.reduce((n, b) => n + b.tasks, 0), 'task still runs', 'tasks still run')} there.`,
+  says: is => !on ? 'The node can start tasks again.' : is.empty ? 'The node is empty: you can restart or remove it.' : `The node starts no new tasks. ${many(is.busy.reduce((n, b) => n + b.tasks, 0), 'task is', 'tasks are')} still running on it.`,
 })
 
 // steerNode are the actions for a node.
-export const steerNode = m => m.cordoned ? [cordon(m, 'Uncordon', false, 'The node will start work again.')] : [
-  cordon(m, 'Cordon', true, 'The node will start nothing more. What runs there goes on, and what waits there goes to other nodes.'),
-  cordon(m, 'Drain', true, 'The node will start nothing more, and is empty when what runs there has ended: nothing is killed. The page of the node shows what is left.'),
+export const steerNode = m => m.cordoned ? [cordon(m, 'Uncordon', false, 'The node will start tasks again.')] : [
+  cordon(m, 'Cordon', true, 'The node will start no new tasks. Its running tasks continue, and its waiting tasks move to other nodes.'),
+  cordon(m, 'Drain', true, 'The node will start no new tasks, and will be empty once its running tasks have finished. No task is killed. The page of the node shows the remaining tasks.'),
 ]
 
 // hint is a button that only shows a command.

@@ -18,11 +18,11 @@ function problem(now) {
     const mine = probe = { of: waits, answered: Boolean(error) && probe.answered }
     fetch('/', { method: 'HEAD', signal: AbortSignal.timeout(staleAfter) }).then(() => { mine.answered = true }, () => { mine.answered = false })
   }
-  if (error?.status === 502) return `${node} does not answer: has it ended? "filch up" starts it.`
+  if (error?.status === 502) return `${node} does not answer. If it has stopped, start it with "filch up".`
   if (error && !error.late) return plain(error.message).replace(/[^.?]$/, '$&.')
   if (!error && now - (at || opened) <= staleAfter) return ''
-  if (!error && !slow) return 'Asking again.' // the page was hidden, or this machine was asleep
-  return probe.answered ? `${node} does not answer: it is frozen or overloaded.` : '"filch web" does not answer: it is frozen, or its machine is asleep or cut off.'
+  if (!error && !slow) return 'Refreshing.' // the page was hidden, or this machine was asleep
+  return probe.answered ? `${node} does not answer: it is frozen or overloaded.` : '"filch web" does not answer: it is frozen, or its machine is asleep or unreachable.'
 }
 
 const write = (id, text) => { if (element(id).textContent !== text) element(id).textContent = text }
@@ -32,7 +32,7 @@ export function showAge() {
   if (!cluster.pulse) return
   const now = Date.now(), { at } = cluster.pulse, why = problem(now)
   write('seen-at', at ? clock(at) : '')
-  write('alert', why && why + (at ? ` What you see is from ${clock(at)}.` : ''))
+  write('alert', why && why + (at ? ` The data shown is from ${clock(at)}.` : ''))
   write('age', why && at ? `${span(Math.max(0, now - at) / 1000).replace(/\.\d/, '')} old` : '')
   element('band').hidden = !why
   if (cluster.stale === Boolean(why)) return

@@ -27,17 +27,17 @@ async function request(path, { method = 'GET', signal, within = patience } = {})
     answer = await fetch(path, { method, headers, signal: signal ? AbortSignal.any([signal, limit]) : limit })
     said = await answer.text()
   } catch {
-    throw Object.assign(new Error(limit.aborted ? `no answer within ${within / 1000} s` : '"filch web" does not answer: has it ended?'), { late: limit.aborted, ended: !limit.aborted })
+    throw Object.assign(new Error(limit.aborted ? `no answer within ${within / 1000} s` : '"filch web" does not answer: check that it is still running'), { late: limit.aborted, ended: !limit.aborted })
   }
   if (answer.ok) return { value: JSON.parse(said), age: Number(answer.headers.get('Filch-Age')) }
   throw Object.assign(new Error(refusal(answer, said)), { status: answer.status })
 }
 
 function refusal(answer, text) {
-  if (answer.status === 401) return 'This tab has no token: open the whole URL that "filch web" has printed.'
+  if (answer.status === 401) return 'This tab has no access token: open the full URL that "filch web" printed.'
   try {
     const said = JSON.parse(text)
-    if (answer.status === 404 && said.error.startsWith('there is no /v1/')) return 'the node is of an earlier release'
+    if (answer.status === 404 && said.error.startsWith('there is no /v1/')) return 'the node runs an earlier release of filch'
     return said.hint ? `${said.error}: ${said.hint}` : said.error
   } catch {
     return `${answer.status} ${answer.statusText}`

@@ -6,7 +6,7 @@ import { button, h, link, name, section } from './dom.js'
 import { runningTable } from './running.js'
 import { clock, many, plain, ranFor, span, when } from './words.js'
 
-const levels = [['own', 'where it was submitted'], ['rack', 'same machine or rack'], ['zone', 'same zone'], ['remote', 'farther'], ['failed', 'failed']]
+const levels = [['own', 'on its home node'], ['rack', 'same machine or rack'], ['zone', 'same zone'], ['remote', 'another zone'], ['failed', 'failed']]
 
 let chosen = null, hovered = null, told = null // told: what the home says of the chosen task
 let asTable = false
@@ -14,7 +14,7 @@ let asTable = false
 // chart shows nodes core by core; with tabled also as a table, if the viewer prefers that.
 export function chart(members, tabled = true) {
   const running = watch(members, tabled && !asTable)
-  return section('what-runs', 'What runs where', [h('span', { class: 'soft' }, 'a row per core'),
+  return section('what-runs', 'What runs where', [h('span', { class: 'soft' }, 'one row per core'),
     h('div', { class: 'legend push' }, levels.map(([level, says]) => h('span', { class: 'near' }, h('canvas', { 'data-keep': '', 'data-level': level, 'aria-hidden': 'true' }), says)),
       tabled && button('As a table', () => { asTable = !asTable; repaint() }, { 'aria-pressed': String(asTable) }))],
   tabled && asTable ? runningTable('What runs now', running) : [picture(members), story()])
@@ -24,7 +24,7 @@ function picture(shown) {
   const choose = bar => { if (bar) { chosen = bar; told = null; repaint(); explain() } }
   const hover = bar => { if (!sameBar(bar, hovered)) { hovered = bar; repaint() } }
   const says = m => condition(m) || (cluster.silent.has(m.id) ? 'does not report' : '')
-  return h('div', { class: shown.some(says) ? 'chart' : 'chart calm', tabindex: '0', role: 'group', 'aria-label': 'Tasks by core. The arrow keys go from task to task; the line below tells about it.', onkeydown: e => walk(e, shown, choose) },
+  return h('div', { class: shown.some(says) ? 'chart' : 'chart calm', tabindex: '0', role: 'group', 'aria-label': 'Tasks by core. Use the arrow keys to select a task; its details appear below the chart.', onkeydown: e => walk(e, shown, choose) },
     h('div', { class: 'axis', 'aria-hidden': 'true' }, h('div'), h('div', null, [['2 min ago', 0], ['1 min', 50], ['30 s', 75], [cluster.stale ? clock(cluster.pulse.at) : 'now', 100]].map(([says, left]) => h('span', { left }, says))), h('div')),
     shown.map(m => h('div', { class: 'node', 'data-key': m.id },
       h('div', { class: 'what' }, h('a', { href: link(['node', m.id]) }, name(m.name)), h('span', { class: 'soft' }, m.busy === null ? many(m.cores, 'core') : `${m.busy} of ${many(m.cores, 'core')}`)),
@@ -80,7 +80,7 @@ async function explain() {
 
 function story() {
   const b = hovered || chosen && (bars(chosen.node).find(b => sameBar(b, chosen)) || chosen), own = b === hovered ? null : told
-  if (!b) return h('div', { class: 'story' }, h('span', { class: 'soft' }, 'Click a bar, or use the arrow keys, to see what it is.'))
+  if (!b) return h('div', { class: 'story' }, h('span', { class: 'soft' }, 'Click a bar, or use the arrow keys, to see details of a task.'))
   const says = { running: ranFor(b.took, b.frozen), done: 'took ' + span(b.took), failed: `failed after ${span(b.took)} (exit ${b.exit})`, cancelled: 'cancelled after ' + span(b.took) }
   const one = b.tasks === 1, runs = plain(own?.runs || b.runs || b.job?.runs)
   return h('div', { class: 'story', 'aria-live': 'polite' },
@@ -88,6 +88,6 @@ function story() {
     h('code', { class: 'cut', title: runs }, runs),
     h('span', null, name(cluster.byID.get(b.node)?.name), b.rows > 1 ? `, cores ${b.row + 1} to ${b.row + b.rows}` : `, core ${b.row + 1}`),
     h('span', { class: b.state === 'failed' && 'bad' }, says[b.state]),
-    b.job && h('span', { class: 'soft' }, byWhom(b.job) && [name(byWhom(b.job)), ', '], 'submitted at ', name(b.job.home), levelSays[b.job.level] && `, ${levelSays[b.job.level]}`),
-    own?.story.length > 0 && h('details', null, h('summary', null, 'Whole story'), own.story.map(line => h('div', null, plain(line)))))
+    b.job && h('span', { class: 'soft' }, byWhom(b.job) && [name(byWhom(b.job)), ', '], 'submitted on ', name(b.job.home), levelSays[b.job.level] && `, ${levelSays[b.job.level]}`),
+    own?.story.length > 0 && h('details', null, h('summary', null, 'Full history'), own.story.map(line => h('div', null, plain(line)))))
 }

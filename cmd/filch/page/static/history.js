@@ -29,16 +29,16 @@ export function ranOn(m) {
   return section('history', 'What ran here', h('span', { class: 'legend push' }, windows.map(([says, ms]) => button('last ' + says, show(ms), { 'aria-pressed': String(!at && last === ms) })),
     h('label', null, 'around ', h('input', { id: 'around', type: 'time', value: at > 0 && clock(at).slice(0, 5), onchange: choose }))),
   why ? note(plain('Unknown: ' + why)) : !is ? note('Asking …') : [jobRows(is, from, to),
-    new Date(is.since) > from && note(`The node remembers nothing before ${when(is.since)}.`), is.more > 0 && note(`${count(is.more)} older entries are left out: choose a shorter time.`)])
+    new Date(is.since) > from && note(`The node has no history before ${when(is.since)}.`), is.more > 0 && note(`${count(is.more)} older entries are not shown: choose a shorter period.`)])
 }
 
 function jobRows(is, from, to) {
   const spans = is.spans.map(s => ({ ...s, from: Date.parse(s.start), to: Date.parse(s.start) + s.seconds * 1000 })).filter(s => s.to >= from && s.from <= to)
   const jobs = grouped(spans, s => s.job).map(([k, all]) => ({ ...is.jobs[k], title: is.jobs[k] ? titleOf(is.jobs[k]) : 'other jobs', all, failed: sum(all, s => s.state === 'failed' ? s.tasks : 0) })).reverse()
-  if (!jobs.length) return note('Nothing ran then.')
+  if (!jobs.length) return note('No task ran in this period.')
   const axis = h('th', { scope: 'col', class: 'times' }, [0, .5, 1].map(part => h('span', null, when(from + part * (to - from)), ' ')))
   return [table('What ran here', ['Job', 'User and tenant', axis, ['When', 'num'], ['Tasks', 'num'], ['Failed', 'num']], jobs.slice(0, mostJobs).map(j => row(j, from, to))),
-    jobs.length > mostJobs && note(`${count(jobs.length - mostJobs)} earlier jobs are left out: choose a shorter time.`)]
+    jobs.length > mostJobs && note(`${count(jobs.length - mostJobs)} earlier jobs are not shown: choose a shorter period.`)]
 }
 
 function row(j, from, to) {

@@ -5,7 +5,7 @@ import { alive, be, byWhom, cluster, failedJobs, nameOf, ofHome } from './cluste
 import { h, link, name, note, section, table } from './dom.js'
 import { ofJob } from './filter.js'
 import { toFailure } from './trouble.js'
-import { ago, clock, count, listed, many, plain, range, sum } from './words.js'
+import { ago, clock, count, listed, many, plain, range, shareOf, sum } from './words.js'
 
 const mostListed = 200
 const endedEvery = 10000 // ms
@@ -27,10 +27,11 @@ function state(j) {
 }
 
 export function jobTable(label, all) {
-  const heads = ['Job', 'User and tenant', 'Home', 'Progress', 'Done', 'Running', 'Failed', 'Time left', 'Action']
+  const heads = ['Job', 'User and tenant', 'Home', 'Progress', 'Done', 'Running', 'Cores', 'Failed', 'Time left', 'Action']
   return [table(label, heads, all.slice(0, mostListed).map(j => h('tr', { 'data-key': j.key, class: j.lost && 'lost' },
-    h('th', { scope: 'row' }, h('a', { href: link(['job', j.key]) }, name(j.title))), h('td', { class: 'soft by' }, name(byWhom(j))), h('td', { class: 'soft home pair' }, h('span', { class: 'near' }, j.run ? 'a run at' : 'from'), ' ', name(j.home)),
+    h('th', { scope: 'row' }, h('a', { href: link(['job', j.key]) }, name(j.title))), h('td', { class: 'soft by' }, name(byWhom(j))), h('td', { class: 'soft home pair' }, h('span', { class: 'near' }, j.run ? 'a run on' : 'from'), ' ', name(j.home)),
     h('td', null, bar(j)), h('td', { class: 'num' }, j.lost && !j.tasks ? 'unknown' : `${count(j.done)} of ${count(j.tasks)}`), h('td', { class: 'num soft running' }, j.running > 0 && `${count(j.running)} running`),
+    h('td', { class: 'num soft share' }, shareOf(j)),
     h('td', { class: 'num bad' }, j.failed > 0 && h('a', { href: toFailure(j).to }, `${count(j.failed)} failed`)), h('td', { class: j.lost ? 'num left bad' : 'num left' }, state(j)),
     h('td', { class: 'num act' }, !j.ended && !j.lost && !j.run && j.state !== 'lost' && cancelJob(j)))), { unseen: true, kind: 'jobs' }),
   all.length > mostListed && note(`${count(all.length - mostListed)} more are not listed.`)]
@@ -41,7 +42,7 @@ export function blindSpots() {
   const { silent, unasked } = cluster.failures, present = silent.filter(s => !cluster.members.some(m => m.name === s.node && !alive(m)))
   const failed = (f, what) => f.error && !cluster.stale && (f.at ? `${what} are shown as of ${clock(f.at)}: ` : `${what} are unknown: `) + f.error.message + '. '
   const all = [failed(cluster.feeds.work, 'Jobs'), failed(cluster.feeds.failures, 'Failures and lost nodes of the last day'),
-    present.length > 0 && `Failures at ${listed(present.map(s => s.node), 3)} are unknown: ${present[0].why}. `, unasked > 0 && `${many(unasked, 'more node was', 'more nodes were')} not asked for failures.`].filter(Boolean)
+    present.length > 0 && `Failures at ${listed(present.map(s => s.node), 3)} are unknown: ${present[0].why}. `, unasked > 0 && `${many(unasked, 'more node was', 'more nodes were')} not queried for failures.`].filter(Boolean)
   return all.length > 0 && h('p', { class: 'soft blind' }, plain(all.join('')))
 }
 
@@ -51,9 +52,9 @@ export function jobsView() {
   const { jobs } = cluster, open = jobs.filter(j => !j.lost).length + sum(cluster.work.nodes, w => w.more), more = open - jobs.filter(j => !j.lost).length, lost = jobs.filter(j => j.lost).length
   const some = jobs.filter(ofJob), failed = failedJobs().filter(j => !jobs.some(o => o.key === j.key) && ofJob(j))
   return [
-    h('h1', null, !cluster.feeds.work.at ? 'Asking for jobs …' : [open ? many(open, 'job') : 'No job', ` ${be(open || 1)} under way`, lost > 0 && `, and ${many(lost, 'job has lost its home', 'jobs have lost their homes')}`, '.']),
-    more > 0 && h('p', { class: 'lead' }, `The newest jobs and runs of each node are listed; ${count(more)} are not.`), blindSpots(),
-    jobs.length > 0 && h('section', { 'data-key': 'open', 'aria-label': 'Jobs' }, some.length ? jobTable('Jobs', some) : note('None of them is like that.')),
+    h('h1', null, !cluster.feeds.work.at ? 'Loading jobs …' : [open ? many(open, 'job') : 'No job', ` ${be(open || 1)} in progress`, lost > 0 && `, and ${many(lost, 'job has lost its home node', 'jobs have lost their home nodes')}`, '.']),
+    more > 0 && h('p', { class: 'lead' }, `Only the newest jobs and runs of each node are listed; ${count(more)} older ones are not shown.`), blindSpots(),
+    jobs.length > 0 && h('section', { 'data-key': 'open', 'aria-label': 'Jobs' }, some.length ? jobTable('Jobs', some) : note('No job matches the filter.')),
     failed.length > 0 && section('failed', 'Ended with failures in the last day', cluster.failures.more > 0 && h('span', { class: 'soft' }, `${count(cluster.failures.more)} older ones are not listed`), jobTable('Failed jobs', failed)),
     ended(),
   ]
@@ -65,5 +66,5 @@ function ended() {
   const all = (asked.value?.jobs || []).filter(j => j.ended).reverse().map(j => ofHome(j, nameOf(at))).filter(ofJob)
   return section('ended', 'Ended', h('label', { class: 'soft' }, 'at ', h('select', { 'data-keep': '', 'data-key': homes.map(m => m.id).join(), onchange: e => { home = e.target.value; repaint() } },
     homes.map(m => h('option', { value: m.id, selected: m.id === at }, plain(m.name))))),
-  all.length ? jobTable('Ended jobs', all) : note(asked.error ? plain(asked.error.message) : asked.value ? 'None is remembered.' : 'Asking …'))
+  all.length ? jobTable('Ended jobs', all) : note(asked.error ? plain(asked.error.message) : asked.value ? 'This node has no finished jobs on record.' : 'Loading …'))
 }

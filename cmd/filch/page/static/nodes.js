@@ -41,11 +41,11 @@ export function nodesView() {
   const { members } = cluster, up = members.filter(alive), shown = members.filter(m => ofNode(m, m.holders)), some = shown.filter(m => !m.gone).sort(compare), large = some.length > mostInDetail
   const nodes = h('section', { class: 'nodes', 'data-key': 'nodes', 'aria-label': 'Nodes' },
     some.length > 0 && table('Nodes', columns.slice(0, large ? -1 : undefined).map(head), some.slice(0, all ? Infinity : mostRows).map(m => row(m, !large)), { kind: large && 'many' }),
-    !all && some.length > mostRows && h('p', { class: 'more' }, button(`${count(some.length - mostRows)} more`, () => { all = true; repaint() })), !shown.length && note('No node is like that.'))
+    !all && some.length > mostRows && h('p', { class: 'more' }, button(`${count(some.length - mostRows)} more`, () => { all = true; repaint() })), !shown.length && note('No node matches the filter.'))
   const commands = some.length > 0 && memoryUsers(some)
   if (members.length <= mostInDetail) watch(members) // also those that the filter hides: it finds nodes by what they run
   return [
-    h('h1', null, up.length < members.length ? `${count(up.length)} of ${many(members.length, 'node')} ${be(up.length)} up.` : up.length === 1 ? `The one node ${be(1)} up.` : `All ${count(up.length)} nodes ${be()} up.`),
+    h('h1', null, up.length < members.length ? `${count(up.length)} of ${many(members.length, 'node')} ${be(up.length)} up.` : up.length === 1 ? `The only node ${be(1)} up.` : `All ${count(up.length)} nodes ${be()} up.`),
     lead(up, shown.length < members.length && `The filter shows ${many(shown.length, 'node')}.`), troubleTable('Lost nodes', lossRows(shown)), large ? [commands, nodes] : [nodes, commands],
   ]
 }
@@ -58,18 +58,18 @@ function lead(up, filtered) {
   return h('p', { class: 'lead' }, parts.map((part, k) => [k === 0 ? '' : k === parts.length - 1 ? ' and ' : ', ', part]), ` ${be()} in use. `, untold > 0 && `${many(untold, 'node reports', 'nodes report')} only cores. `, filtered)
 }
 
-// memoryUsers lists the largest commands. In a large cluster only the nodes with most memory in use are asked.
+// memoryUsers lists the largest commands. In a large cluster only the nodes with the most memory in use are asked.
 function memoryUsers(nodes) {
   const asked = nodes.filter(alive).sort((a, b) => (b.memory?.used || 0) - (a.memory?.used || 0)).slice(0, mostInDetail), running = watch(asked).sort((a, b) => (b.memory_bytes || 0) - (a.memory_bytes || 0))
   const silent = asked.filter(m => cluster.silent.has(m.id)), answered = asked.some(m => cluster.activity.get(m.id) && !cluster.activity.get(m.id).missed)
-  return section('hungry', 'Commands that use most memory', h('span', { class: 'soft' }, nodes.length > mostInDetail && `on the ${asked.length} nodes with most memory in use`),
-    answered ? runningTable('Commands that use most memory', running.slice(0, mostCommands)) : !silent.length && note('Asking …'), silent.length > 0 && note(plain(`Unknown of ${listed(silent.map(m => m.name), 3)}.`)))
+  return section('hungry', 'Commands that use the most memory', h('span', { class: 'soft' }, nodes.length > mostInDetail && `on the ${asked.length} nodes with the most memory in use`),
+    answered ? runningTable('Commands that use the most memory', running.slice(0, mostCommands)) : !silent.length && note('Loading …'), silent.length > 0 && note(plain(`No data from ${listed(silent.map(m => m.name), 3)}.`)))
 }
 
 const meter = (part, says) => h('div', { class: 'meter' }, h('div', { class: 'bar', 'aria-hidden': 'true' }, part > 0 && h('span', { class: 'done', width: part * 100 })), h('span', { class: 'near' }, says))
 
 // untold stands for a figure that a node has not announced.
-export const untold = m => unknown(!alive(m) ? 'The node does not answer.' : m.gauges ? 'The node has not measured that.' : 'The node is of an earlier release, or has not announced that yet.')
+export const untold = m => unknown(!alive(m) ? 'The node does not answer.' : m.gauges ? 'The node has not measured this value.' : 'The node runs an earlier release, or has not reported this value yet.')
 
 function row(m, withOwners) {
   const figure = (says, value, bad) => h('td', { class: bad ? 'num bad' : 'num', 'data-says': says }, value || untold(m)), state = !alive(m) ? 'no answer' : m.conflict ? 'other release' : m.cordoned && 'cordoned'

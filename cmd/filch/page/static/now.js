@@ -17,12 +17,12 @@ export function nowView() {
   const up = members.filter(m => m.busy !== null), busy = sum(up, m => m.busy), work = `${count(busy)} of ${many(sum(up, m => m.cores), 'core')}`, waiting = sum(jobs, j => j.waiting)
   const untold = members.filter(m => alive(m) && m.busy === null).length, sure = cluster.feeds.failures.at > 0 && !unseen && !worst.length && !cluster.failures.lost.length
   return [
-    h('h1', null, worst.length ? worst.join(', and ') : `${work} ${be(busy)} at work`, '.'),
-    h('p', { class: 'lead' }, worst.length > 0 && [h('strong', null, work), `${members.every(alive) ? '' : ' of the others'} ${be(busy)} at work. `],
+    h('h1', null, worst.length ? worst.join(', and ') : `${work} ${be(busy)} busy`, '.'),
+    h('p', { class: 'lead' }, worst.length > 0 && [h('strong', null, work), `${members.every(alive) ? '' : ' of the others'} ${be(busy)} busy. `],
       cluster.feeds.work.at > 0 && [waiting ? h('strong', null, many(waiting, 'task')) : 'Nothing', cluster.stale ? ' waited. ' : waiting > 1 ? ' wait. ' : ' waits. '],
       untold > 0 && `The load of ${many(untold, 'node')} is unknown. `, sure && 'Nothing failed and no node was lost in the last day.'),
-    troubleTable('Trouble of the last day', troubleRows(kinds)), unseen,
-    cluster.feeds.work.at > 0 && section('open', 'Jobs', tenantButtons(), some.length ? jobTable('Jobs', some.slice(0, mostJobs)) : note(words().length ? 'No job is like that.' : 'None is under way.'),
+    troubleTable('Problems in the last day', troubleRows(kinds)), unseen,
+    cluster.feeds.work.at > 0 && section('open', 'Jobs', tenantButtons(), some.length ? jobTable('Jobs', some.slice(0, mostJobs)) : note(words().length ? 'No job matches the filter.' : 'No job is in progress.'),
       some.length > mostJobs && h('p', { class: 'more' }, h('a', { href: link(['jobs']) }, `${count(some.length - mostJobs)} more`))),
     shown.length > mostInDetail ? strips(shown) : chart(shown),
     h('div', { class: 'two', 'data-key': 'two' }, waits(some), usage()),
@@ -31,8 +31,8 @@ export function nowView() {
 
 function waits(jobs) {
   const free = cluster.members.some(m => m.busy !== null && !m.cordoned && m.busy < m.cores), all = jobs.filter(j => j.waiting > 0)
-  const why = j => j.lost ? `its home ${j.home} ${j.lost}` : j.paused || j.waits || j.next_waits || (free ? 'nodes with free cores take them' : 'every core that takes work is busy')
+  const why = j => j.lost ? `its home node ${j.home} ${j.lost}` : j.paused || j.waits || j.next_waits || (free ? 'nodes with free cores are about to start them' : 'all available cores are busy')
   const row = j => h('tr', null, h('td', { class: 'num' }, count(j.waiting)), h('th', { scope: 'row' }, h('a', { href: link(['job', j.key]) }, name(j.title))), h('td', null, plain(why(j))))
-  return section('waits', 'What waits, and why', null, all.length ? table('What waits', ['Tasks', 'Job', 'Why'], all.slice(0, mostWaits).map(row), { unseen: true }) : note('Nothing.'),
+  return section('waits', 'Waiting tasks', null, all.length ? table('What waits', ['Tasks', 'Job', 'Why'], all.slice(0, mostWaits).map(row), { unseen: true }) : note('No task is waiting.'),
     all.length > mostWaits && note(`and tasks of ${many(all.length - mostWaits, 'more job')}`))
 }

@@ -16,7 +16,7 @@ export function outputOf(job, task, about) {
   const how = about?.state === 'failed' && [`failed with exit ${about.exit}`, about.host && ` on ${about.host}`, about.reason && `: ${about.reason}`].filter(Boolean).join('')
   return section('output', `Output of task ${task}`, [how && h('span', { class: 'bad' }, plain(how)), h('span', { class: 'soft' }, shown.says),
     h('span', { class: 'acts push' }, button('Wrap lines', () => { wraps = !wraps; repaint() }, { 'aria-pressed': String(wraps) }),
-      hint('Whole', 'All that the task printed', 'Of long output the beginning and the end are kept.', command('filch', 'logs', `${called(job)}/${task}`)))],
+      hint('Full output', 'The full output of the task', 'If the output is very long, only its beginning and end are stored.', command('filch', 'logs', `${called(job)}/${task}`)))],
   about?.runs && h('p', null, h('code', null, plain(about.runs))), h('pre', { id: 'out', 'data-keep': '', 'data-key': `${job.id}/${task}`, tabindex: '0', 'aria-label': 'Output', class: wraps && 'wrap' }))
 }
 
@@ -44,7 +44,7 @@ async function follow(id, task) {
         }
         for (const stream of ['stdout', 'stderr']) write(me, decode[stream].decode(Uint8Array.from(atob(o[stream] || ''), c => c.charCodeAt(0)), { stream: true }), stream === 'stderr')
       }
-      const ended = is.outputs?.length > 0 || is.over, says = ended ? me.length ? '' : 'it printed nothing' : is.running?.length || me.length ? 'follows while it runs' : 'nothing yet'
+      const ended = is.outputs?.length > 0 || is.over, says = ended ? me.length ? '' : 'the task printed nothing' : is.running?.length || me.length ? 'updates while the task runs' : 'no output yet'
       seen = is.seen || seen
       after = is.after
       me.ended = is.outputs?.[0]

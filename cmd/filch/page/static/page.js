@@ -86,7 +86,7 @@ onresize = paintAll
 find.oninput = repaint
 
 // ---- keys ----
-const keys = [['/', 'filter'], ['1 2 3', 'Now, Jobs, Nodes'], ['← → ↑ ↓', 'in the picture: from task to task, or node to node'], ['Tab, Enter', 'through links and buttons'], ['Esc', 'close, or clear the filter'], ['?', 'these keys']]
+const keys = [['/', 'filter'], ['1 2 3', 'Now, Jobs, Nodes'], ['← → ↑ ↓', 'select a task or node in the chart'], ['Tab, Enter', 'move between links and buttons, and activate them'], ['Esc', 'close, or clear the filter'], ['?', 'show these shortcuts']]
 const showKeys = () => tell('Keys', keys.map(([k, says]) => h('p', null, h('kbd', null, k), ' ', says)))
 document.getElementById('keys').onclick = showKeys
 document.onkeydown = e => {

@@ -15,12 +15,12 @@ export function strips(members) {
   const labels = groupingLabels(), label = labels.includes(by) ? by : labels[0], shown = members.slice(0, mostStrips)
   const groups = grouped(shown, m => m.labels?.[label] ?? '').sort(([a], [b]) => !a - !b || inOrder(a, b)), m = cluster.byID.get(chosen)
   const point = e => { const id = e.target.closest('.strips a')?.dataset.key; if (id && id !== chosen) { chosen = id; repaint() } }
-  return section('what-runs', 'What runs where', [h('span', { class: 'soft' }, `a strip per node, the last 10 min until ${cluster.stale ? clock(cluster.pulse.at) : 'now'}; its height is the cores at work`),
+  return section('what-runs', 'What runs where', [h('span', { class: 'soft' }, `one strip per node, for the 10 min until ${cluster.stale ? clock(cluster.pulse.at) : 'now'}; the height shows the busy cores`),
     h('span', { class: 'legend push' }, labels.length > 1 && h('label', null, 'by ', h('select', { onchange: e => { by = e.target.value; repaint() } }, labels.map(k => h('option', { value: k, selected: k === label }, plain(k))))), h('a', { href: link(['nodes']) }, 'As a table'))],
-  h('div', { class: 'chart', tabindex: '0', role: 'group', 'aria-label': 'Nodes. The arrow keys go from node to node, the line below tells about it, and Enter opens it.', onkeydown: walk, onmouseover: point },
+  h('div', { class: 'chart', tabindex: '0', role: 'group', 'aria-label': 'Nodes. Use the arrow keys to select a node and Enter to open it; its details appear below the chart.', onkeydown: walk, onmouseover: point },
     groups.map(([value, all]) => group(value || (label ? `no ${label}` : 'all nodes'), all))),
-  members.length > shown.length && note(`${count(members.length - shown.length)} more nodes: the filter chooses among them.`),
-  h('div', { class: m ? 'story on' : 'story', 'aria-live': 'polite' }, m ? story(m) : h('span', { class: 'soft' }, 'Point at a strip, or use the arrow keys, to see what it is.')))
+  members.length > shown.length && note(`${count(members.length - shown.length)} more nodes are not shown: use the filter to find them.`),
+  h('div', { class: m ? 'story on' : 'story', 'aria-live': 'polite' }, m ? story(m) : h('span', { class: 'soft' }, 'Point at a strip, or use the arrow keys, to see details of a node.')))
 }
 
 function groupingLabels() {

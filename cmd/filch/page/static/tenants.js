@@ -37,5 +37,5 @@ export function usage() {
     used.length ? table('Use by tenant', ['Tenant', 'Users', ['Core-hours', 'num'], ['GPU-hours', 'num']], used.slice(0, all ? Infinity : mostRows).map(row))
       : note(asked.value ? 'None.' : asked.error ? plain('Unknown: ' + asked.error.message) : 'Asking …'),
     !all && used.length > mostRows && h('p', { class: 'more' }, button(`${count(used.length - mostRows)} more`, () => { all = true; repaint() })),
-    silent.length > 0 && note(plain(`The sums lack what ran on ${listed(silent.map(s => s.node), 3)}.`)))
+    silent.length > 0 && note(plain(`The totals do not include tasks that ran on ${listed(silent.map(s => s.node), 3)}.`)))
 }

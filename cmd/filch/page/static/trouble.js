@@ -29,8 +29,8 @@ function byRack(nodes) {
 
 function goneRow(all) {
   const homed = m => Math.max(m.gauges?.open_jobs || 0, cluster.jobs.filter(j => j.lost && j.key.startsWith(m.id + '/')).length), homes = sum(all, homed)
-  const jobs = homes > 0 ? `; home of ${many(homes, 'unfinished job')}` : all.some(m => m.working) ? '; home of unfinished jobs' : ''
-  if (all.length === 1) return { ...toNode(all[0]), what: 'gone', why: 'it vanished without leaving' + jobs, when: earliest(all) }
+  const jobs = homes > 0 ? `; home node of ${many(homes, 'unfinished job')}` : all.some(m => m.working) ? '; home node of unfinished jobs' : ''
+  if (all.length === 1) return { ...toNode(all[0]), what: 'gone', why: 'it disappeared without shutting down' + jobs, when: earliest(all) }
   const groups = byRack(all), entire = groups.filter(g => g.entire), part = groups.filter(g => g.rack && !g.entire).slice(0, 2), rest = all.length - sum([...entire, ...part], g => g.all.length)
   const where = [entire.length > 0 && 'all of ' + listed(entire.map(g => g.rack), 4), ...part.map(g => `${g.all.length} of ${g.rack}`), rest > 0 && (rest < all.length ? `${count(rest)} elsewhere` : names(all))]
   return { ...nodesAre('gone', { find: 'gone' })(all), why: where.filter(Boolean).join(', ') + jobs, when: earliest(all) }
@@ -55,12 +55,12 @@ export function toFailure(j) {
 function failedRow(j) {
   const first = j.first_failed?.[0]
   const how = first ? [j.failed > 1 && 'first', first.host && `on ${first.host},`, `exit ${first.exit}`].filter(Boolean).join(' ') : `of ${many(j.tasks, 'task')}`, words = first && (lastWords(j, first) || first.reason)
-  return { ...toFailure(j), what: `${count(j.failed)} failed`, why: how + (words ? `: ${words}` : '') + (j.lost ? `; its home ${j.home} ${j.lost}` : ''), when: j.last_failure && ago(j.last_failure) }
+  return { ...toFailure(j), what: `${count(j.failed)} failed`, why: how + (words ? `: ${words}` : '') + (j.lost ? `; its home node ${j.home} ${j.lost}` : ''), when: j.last_failure && ago(j.last_failure) }
 }
 
-const diskRow = m => ({ ...toNode(m), what: 'disk is filling', why: m.disk && `${size(m.disk.free)} of ${size(m.disk.all)} free` + (m.disk.fullIn > 0 ? `, for about ${span(m.disk.fullIn)} at this pace` : '') })
-const slowRow = m => ({ ...toNode(m), what: 'slow', why: m.speed > 0 && `takes ${(1 / m.speed).toFixed(1)} times as long as others for tasks of the same jobs` })
-const lostRow = j => ({ ...toJob(j), what: `home ${j.lost}`, why: `as last known of ${j.home}, ${j.tasks > 0 ? `${count(j.waiting)} of ${many(j.tasks, 'task')}` : 'it'} had not ended` })
+const diskRow = m => ({ ...toNode(m), what: 'disk is filling', why: m.disk && `${size(m.disk.free)} of ${size(m.disk.all)} free` + (m.disk.fullIn > 0 ? `, full in about ${span(m.disk.fullIn)} at this rate` : '') })
+const slowRow = m => ({ ...toNode(m), what: 'slow', why: m.speed > 0 && `takes ${(1 / m.speed).toFixed(1)} times as long as other nodes for tasks of the same jobs` })
+const lostRow = j => ({ ...toJob(j), what: `home ${j.lost}`, why: `at the last report from ${j.home}, ${j.tasks > 0 ? `${count(j.waiting)} of ${many(j.tasks, 'task')}` : 'the job'} had not finished` })
 const stuckRow = j => ({ ...toJob(j), what: j.state === 'running' ? 'cannot start' : j.state, why: j.paused || j.waits, when: j.state === 'running' && 'since ' + when(j.from) })
 const backRow = m => ({ ...toNode(m), what: 'was gone', calm: true, why: `for ${span((new Date(m.back) - new Date(m.at)) / 1000)}, and is back` + (m.times > 1 ? `; ${m.times} times in the last day` : ''), when: ago(m.at) })
 
@@ -81,12 +81,12 @@ export function troubles() {
     { all: failedJobs(), one: failedRow, several: (all, shown) => jobsAre(`${count(sum(all, j => j.failed))} failed`, 'failed')(all, shown), headline: n => `${many(n + cluster.failures.more, 'job')} had failures` },
     { all: jobs.filter(j => j.lost), one: lostRow, several: jobsAre('home is gone', 'gone') },
     { all: members.filter(m => m.filling), one: diskRow, several: nodesAre('disk is filling', { find: 'filling' }), headline: n => `${many(n, 'disk')} ${be(n)} filling` },
-    { all: jobs.filter(stuck), one: stuckRow, several: jobsAre('cannot go on', 'waits') },
+    { all: jobs.filter(stuck), one: stuckRow, several: jobsAre('cannot continue', 'waits') },
     { all: members.filter(m => m.slow), one: slowRow, several: nodesAre('slow', { find: 'slow' }), headline: n => `${many(n, 'node')} ${be(n)} slow` },
     { all: cluster.work.silent.map(s => ({ ...s, name: s.node })).filter(s => members.some(m => m.name === s.name && alive(m))), one: s => ({ of: s.name, what: 'jobs unknown', why: s.why }), several: nodesAre('jobs unknown') },
     { all: members.filter(m => alive(m) && m.conflict), one: m => ({ ...toNode(m), what: 'other release', why: m.conflict }), several: nodesAre('other release', { find: 'release' }) },
     { all: returned(), one: backRow, several: (all, shown) => ({ ...nodesAre('were gone')(all, shown), calm: true, when: ago(all[0].at) }) },
-    { all: members.filter(m => alive(m) && m.cordoned), one: m => ({ of: m.name, what: 'cordoned', calm: true, why: 'it starts nothing', act: steerNode(m) }), several: (all, shown) => ({ ...nodesAre('cordoned', { find: 'cordoned' })(all, shown), calm: true }) },
+    { all: members.filter(m => alive(m) && m.cordoned), one: m => ({ of: m.name, what: 'cordoned', calm: true, why: 'it starts no new tasks', act: steerNode(m) }), several: (all, shown) => ({ ...nodesAre('cordoned', { find: 'cordoned' })(all, shown), calm: true }) },
   ].filter(kind => kind.all.length > 0)
 }
 

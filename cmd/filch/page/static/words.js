@@ -7,6 +7,17 @@ const numbers = new Intl.NumberFormat('en')
 export const count = n => numbers.format(Math.round(n))
 export const many = (n, one, more = one + 's') => `${count(n)} ${n === 1 ? one : more}`
 
+// cores formats a number of cores with at most one decimal place, or with none from 100 cores up.
+const cores = n => n >= 100 ? count(n) : String(Math.round(n * 10) / 10)
+
+// shareOf compares the cores that a job holds with its fair share, as in "7.6 cores, fair share 8". It is empty if the
+// job's home node reports no share.
+export function shareOf({ share, lost }) {
+  if (!share || lost) return ''
+  const held = cores(share.cores)
+  return `${held} ${held === '1' ? 'core' : 'cores'}, fair share ${cores(share.fair_cores)}`
+}
+
 export const sum = (all, of) => all.reduce((n, x) => n + of(x), 0)
 
 // grouped returns the entries of a list by key, in the order in which the keys first occur.
@@ -25,8 +36,8 @@ export function listed(all, most = Infinity) {
 // inOrder compares names so that n2 comes before n10.
 export const inOrder = new Intl.Collator('en', { numeric: true }).compare
 
-// ranFor says for how long a task has run, and if it is frozen, which tenant or job has its core meanwhile.
-export const ranFor = (seconds, frozen) => 'for ' + span(seconds) + (frozen ? `, frozen: ${plain(frozen)} has its core` : '')
+// ranFor says for how long a task has run, and if it is frozen, which tenant or job is using its core meanwhile.
+export const ranFor = (seconds, frozen) => 'for ' + span(seconds) + (frozen ? `, frozen: ${plain(frozen)} is using its core` : '')
 
 // span is a duration in words.
 export function span(seconds) {

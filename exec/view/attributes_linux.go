@@ -1,0 +1,77 @@
+package view
+
+import (
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/exec/view/tree"
+)
+
+// This file finds owners, groups, ACLs and extended attributes that a command has set. None of them travels, so such a
+// command has to run at home.
+
+// The extended attributes that hold POSIX ACLs.
+const (
+	accessACL  = "system.posix_acl_access"
+	defaultACL = "system.posix_acl_default"
+)
+
+// givenAway returns why a file of the upper layer cannot go home with its owner and attributes, or nil if it can. above
+// describes its folder, and before is what the home had at its path.
+func (l *left) givenAway(st, above *unix.Stat_t, at string, before *tree.Entry, alike bool) error {
+	if hasAttributes(at, l.xattrs) {
+		return ErrAttributes
+	}
+	if l.creator == nil {
+		return nil
+	}
+	uid, gid := l.creator.UID, l.creator.GID
+	if above.Mode&unix.S_ISGID != 0 {
+		gid = above.Gid
+	}
+	if st.Uid == uid && st.Gid == gid && (before == nil || before.UID == uid && before.GID == gid) {
+		return nil
+	}
+	_, copied := l.xattr(at, "origin")
+	switch {
+	case copied && !alike:
+		return nil // it was moved here, with its owner
+	case copied:
+		uid, gid = before.UID, before.GID
+	case before != nil: // the home compares a file with the one that it replaces
+		if st.Uid == before.UID {
+			uid = before.UID
+		}
+		if st.Gid == before.GID {
+			gid = before.GID
+		}
+	}
+	switch {
+	case st.Uid != uid:
+		return errOwner
+	case st.Gid != gid:
+		return ErrAttributes
+	}
+	return nil
+}
+
+// HasAttributes reports whether a file has an ACL or extended attributes, other than labels that the system assigns.
+func HasAttributes(path string) bool { return hasAttributes(path, "\x00") }
+
+// hasAttributes is HasAttributes without the attributes whose names begin with ignored.
+func hasAttributes(path, ignored string) bool {
+	var b [1024]byte
+	n, err := unix.Llistxattr(path, b[:])
+	if err != nil {
+		return err == unix.ERANGE
+	}
+	for name := range strings.SplitSeq(string(b[:n]), "\x00") {
+		switch {
+		case strings.HasPrefix(name, ignored):
+		case name == accessACL, name == defaultACL, name == "security.capability", strings.HasPrefix(name, "user."), strings.HasPrefix(name, "trusted."):
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,35 @@
+package holder
+
+import (
+	"errors"
+	"os"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/testbed/steady"
+)
+
+func TestMain(m *testing.M) { os.Exit(steady.Tests(m).Run()) }
+
+// TestTheUpperLayerHasContents imitates a kernel that enables metacopy by default, with an option that comes first.
+func TestTheUpperLayerHasContents(t *testing.T) {
+	dir := t.TempDir()
+	for _, name := range []string{"lower", "upper", "work", "root"} {
+		if err := os.Mkdir(dir+"/"+name, 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := os.WriteFile(dir+"/lower/a", []byte("text"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.Mount("overlay", dir+"/root", "overlay", 0, "metacopy=on,"+overlayOptions(dir, []string{dir + "/lower"}, false)); err != nil {
+		t.Skip("cannot mount an overlay: ", err)
+	}
+	if err := errors.Join(os.Chmod(dir+"/root/a", 0o600), unix.Unmount(dir+"/root", unix.MNT_DETACH)); err != nil {
+		t.Fatal(err)
+	}
+	if text, err := os.ReadFile(dir + "/upper/a"); err != nil || string(text) != "text" {
+		t.Errorf("after chmod the upper layer has %q, %v", text, err)
+	}
+}

@@ -1,0 +1,107 @@
+package view
+
+import (
+	"context"
+	"encoding/binary"
+	"os"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// This file finds the locks that a command takes. The kernel grants them within the command's own overlay, where no
+// other process competes for them, so the caller has to check them against the home.
+
+// A lockCall is flock(2), or fcntl(2) if record is set. Both take a descriptor and an operation.
+type lockCall struct {
+	arch   uint32
+	number int32
+	record bool
+}
+
+var lockCalls = map[string][]lockCall{
+	"amd64": {
+		{unix.AUDIT_ARCH_X86_64, 73, false}, {unix.AUDIT_ARCH_X86_64, 72, true},
+		{unix.AUDIT_ARCH_I386, 143, false}, {unix.AUDIT_ARCH_I386, 55, true}, {unix.AUDIT_ARCH_I386, 221, true},
+	},
+	"arm64": {{unix.AUDIT_ARCH_AARCH64, 32, false}, {unix.AUDIT_ARCH_AARCH64, 25, true}},
+}[runtime.GOARCH]
+
+// setsLock lists the operations of fcntl that set a lock: F_SETLK and F_SETLKW, their 64-bit forms for 32-bit programs,
+// and those for open file descriptions.
+var setsLock = []uint32{6, 7, 13, 14, unix.F_OFD_SETLK, unix.F_OFD_SETLKW}
+
+// lockFilter returns the part of a seccomp filter that notifies of these calls. Other calls fall through it.
+func lockFilter() (program []unix.SockFilter) {
+	const (
+		load        = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
+		ifEqual     = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K
+		ifAny       = unix.BPF_JMP | unix.BPF_JSET | unix.BPF_K
+		atNumber    = 0 // in struct seccomp_data
+		atArch      = 4
+		atOperation = 24
+	)
+	notify := unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_USER_NOTIF}
+	for _, c := range lockCalls {
+		tests := []unix.SockFilter{{Code: load, K: atOperation}}
+		if c.record {
+			for _, op := range setsLock {
+				tests = append(tests, unix.SockFilter{Code: ifEqual, K: op, Jf: 1}, notify)
+			}
+		} else {
+			tests = append(tests, unix.SockFilter{Code: ifAny, K: unix.LOCK_UN, Jt: 1}, notify)
+		}
+		program = append(program,
+			unix.SockFilter{Code: load, K: atNumber},
+			unix.SockFilter{Code: ifEqual, K: uint32(c.number), Jf: uint8(2 + len(tests))},
+			unix.SockFilter{Code: load, K: atArch},
+			unix.SockFilter{Code: ifEqual, K: c.arch, Jf: uint8(len(tests))})
+		program = append(program, tests...)
+	}
+	return program
+}
+
+// lockOf returns the lock that a waiting thread is about to take on one of the home's files, which the command sees
+// below at. It returns false for any other call.
+func lockOf(n *notification, at string) (l Lock, ok bool) {
+	i := slices.IndexFunc(lockCalls, func(c lockCall) bool { return c.arch == n.arch && c.number == n.number })
+	if i < 0 {
+		return l, false
+	}
+	l.Record, l.Exclusive = lockCalls[i].record, n.args[1]&unix.LOCK_EX != 0
+	if l.Record {
+		kind, err := readMemory(int(n.thread), n.args[2], 2) // struct flock begins with its type
+		known := err == nil && len(kind) == 2
+		if known && binary.NativeEndian.Uint16(kind) == unix.F_UNLCK {
+			return l, false
+		}
+		l.Exclusive = !known || binary.NativeEndian.Uint16(kind) == unix.F_WRLCK
+	}
+	path, err := os.Readlink("/proc/" + strconv.Itoa(int(n.thread)) + "/fd/" + strconv.Itoa(int(int32(n.args[0]))))
+	if err != nil || strings.HasSuffix(path, " (deleted)") {
+		return l, false
+	}
+	if l.Path, ok = strings.CutPrefix(path, at); ok && l.Path == "" {
+		l.Path = "/"
+	}
+	return l, ok && l.Path[0] == '/'
+}
+
+// checkLock ends a command if the home does not let it have a lock. The moment may be nil. A file that the home did not
+// have when the command began is not asked about.
+func (v *View) checkLock(ctx context.Context, m moment, one *running, l Lock) {
+	if v.locker == nil {
+		return
+	}
+	if m != nil {
+		if e, err := m.Find(ctx, l.Path); err == nil && e == nil {
+			return
+		}
+	}
+	if err := v.locker.MayLock(ctx, l); err != nil {
+		one.end(l.Path, err)
+	}
+}

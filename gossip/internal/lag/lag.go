@@ -1,0 +1,71 @@
+// Package lag estimates how far a node is behind, so that it does not mistake its own slowness for a failure of its peers.
+//
+// Two things show that a node or its surroundings are short of CPU time: timers fire late, and answers arrive after
+// their timeouts. A peer that has been killed causes neither, so it is detected as quickly as without this package.
+//
+// The package has no clock. Callers pass the time as an argument.
+package lag
+
+import (
+	"math"
+	"sync"
+	"time"
+)
+
+const (
+	// harmless is the delay below which a node counts as healthy. It is a fifth of the shortest timeout that it could upset.
+	harmless = 100 * time.Millisecond
+	// maxDelay bounds one observation, because a machine that wakes from sleep finds its timers hours late.
+	maxDelay = 5 * time.Second
+	// maxAnswerDelay bounds what a late answer counts for, because only the peer that sent it may be slow.
+	maxAnswerDelay = time.Second
+	// halfLife is how quickly an observation fades. Gossip has a timer at least every three seconds, so lasting overload renews it.
+	halfLife = 4 * time.Second
+	// delaysPerExchange is how often a request and its answer wait for the CPU: twice on each node.
+	delaysPerExchange = 4
+)
+
+// A Meter remembers the longest recent delay. The zero value is a healthy node. A Meter is safe for concurrent use.
+type Meter struct {
+	mu   sync.Mutex
+	peak time.Duration
+	at   time.Time // when peak was observed
+}
+
+// TimerFired records that a timer which was set for the time due has fired at the time now.
+func (m *Meter) TimerFired(now, due time.Time) { m.observe(now, min(now.Sub(due), maxDelay)) }
+
+// AnswerWasLate records an answer that arrived after its timeout, with its round-trip time.
+func (m *Meter) AnswerWasLate(now time.Time, rtt time.Duration) {
+	m.observe(now, min(rtt/2, maxAnswerDelay))
+}
+
+// Patience returns how much longer than usual the node should wait for an answer. It is zero for a healthy node.
+func (m *Meter) Patience(now time.Time) time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return delaysPerExchange * m.delayLocked(now)
+}
+
+func (m *Meter) observe(now time.Time, delay time.Duration) {
+	if delay < harmless {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if delay > m.delayLocked(now) {
+		m.peak, m.at = delay, now
+	}
+}
+
+// delayLocked returns what is left of the peak, or zero if that is harmless.
+func (m *Meter) delayLocked(now time.Time) time.Duration {
+	if m.peak == 0 {
+		return 0
+	}
+	delay := time.Duration(float64(m.peak) * math.Exp2(-max(now.Sub(m.at), 0).Seconds()/halfLife.Seconds()))
+	if delay < harmless {
+		return 0
+	}
+	return delay
+}

@@ -1,0 +1,81 @@
+package memnet
+
+import (
+	"slices"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+)
+
+// connectionLife is how long a connection stays open after its last stream was opened, as on a real host.
+const connectionLife = time.Minute
+
+// A connection is one node's view of its connection with a peer.
+type connection struct {
+	peer *Node // the process at the other end
+	used time.Time
+}
+
+// SetHandshakeCost sets the CPU time that each of two nodes spends when they connect. The default is zero. A node has one
+// processor: it does one handshake at a time, and packets to it wait until it has done them all. The time is spent even
+// if the dialling side gives up.
+func (w *World) SetHandshakeCost(cost time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.handshakeCost = cost
+}
+
+// Connected returns the peers with which the node has a connection, in the order of their IDs.
+func (n *Node) Connected() (ids []peer.ID) {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	for id, c := range n.connections {
+		if time.Since(c.used) < connectionLife {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// handshake returns how long the node must wait before it can open a stream to d, beyond the round trip. If the two
+// are not connected, it charges both for a handshake.
+func (n *Node) handshake(d *Node) time.Duration {
+	n.mu.RLock()
+	c := n.connections[d.id]
+	n.mu.RUnlock()
+	if c.peer == d && time.Since(c.used) < connectionLife {
+		return d.backlog()
+	}
+	n.world.mu.RLock()
+	cost := n.world.handshakeCost
+	n.world.mu.RUnlock()
+	return max(n.spend(cost), d.spend(cost))
+}
+
+// spend queues a handshake on the node's processor, and returns the time until it is done.
+func (n *Node) spend(cost time.Duration) time.Duration {
+	n.handshakes.Add(1)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	now := time.Now()
+	if n.busyUntil.Before(now) {
+		n.busyUntil = now
+	}
+	n.busyUntil = n.busyUntil.Add(cost)
+	return n.busyUntil.Sub(now)
+}
+
+// backlog returns the time until the node has done the handshakes that are queued.
+func (n *Node) backlog() time.Duration {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	return max(0, time.Until(n.busyUntil))
+}
+
+// connect records that the node uses a connection with d.
+func (n *Node) connect(d *Node) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.connections[d.id] = connection{d, time.Now()}
+}

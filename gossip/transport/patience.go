@@ -1,0 +1,128 @@
+package transport
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+)
+
+// When a probe has had no answer for ProbeTimeout, memberlist asks three members to probe the peer, and repeats the
+// probe on a stream. That helps if the path is broken. If the answer is merely late because CPU time is short, it adds
+// twelve packets and a handshake to the load, and ends in a suspicion all the same.
+//
+// So a node that lags (see package lag) does neither. memberlist gets a lateAnswer in place of the stream, and waits for
+// it however long it takes. Because memberlist has one probe under way at a time, the node also probes less often.
+//
+// memberlist also shortens a suspicion to a sixth once two other members share it. A node that lags badly cannot expect
+// to see the refutation in that time, so it ignores the suspicions of others.
+
+const (
+	// ProbeInterval is the time between two probes of a healthy node, and how long it waits for an answer before it suspects the peer.
+	ProbeInterval = time.Second
+	// ProbeTimeout is how long an answer may take before other members are asked to probe, too.
+	ProbeTimeout = 500 * time.Millisecond
+	// ExchangeTimeout bounds one exchange of the whole state. memberlist dials with a shorter timeout only to repeat a probe.
+	ExchangeTimeout = 10 * time.Second
+)
+
+// hearsayPatience is the patience from which on a node ignores what others suspect.
+const hearsayPatience = time.Second
+
+var errNoAnswer = errors.New("no answer to the probe, even after waiting longer")
+
+// lagging reports whether this node should wait for a late answer to a probe that was sent at the given time. It is
+// called when memberlist's timer for ProbeTimeout has fired, so it also measures how late that timer is.
+func (t *Transport) lagging(sent time.Time) bool {
+	now := time.Now()
+	t.lag.TimerFired(now, sent.Add(ProbeTimeout))
+	return t.lag.Patience(now) > 0
+}
+
+// withoutHearsay returns a checked packet without the suspicions of other members, if this node lags badly. It also
+// removes them from s, which describes the packet.
+func (t *Transport) withoutHearsay(packet []byte, s *seen) []byte {
+	if packet[0] != typeCompound || t.lag.Patience(time.Now()) < hearsayPatience {
+		return packet
+	}
+	self := t.net.ID().String()
+	hearsay := func(p Passing) bool { return p.Kind == Suspected && p.Node != self }
+	s.passing = slices.DeleteFunc(s.passing, hearsay)
+	return joinCompound(slices.DeleteFunc(splitCompound(packet), func(b []byte) bool {
+		var one seen
+		return b[0] == typeSuspect && checkMessage(b, &one) == nil && hearsay(one.passing[0])
+	}))
+}
+
+// A lateAnswer stands in for the stream on which memberlist repeats a probe. It sends nothing, and delivers the answer
+// to the original probe if that arrives within the node's patience. One goroutine uses it.
+type lateAnswer struct {
+	t        *Transport
+	to       peer.ID
+	deadline time.Time // of a healthy node
+	probe    probe     // set by Write
+	answer   *bytes.Reader
+}
+
+// Write takes the repeated probe, and finds the original one by its sequence number.
+func (c *lateAnswer) Write(b []byte) (int, error) {
+	var s seen
+	if checkMessage(b, &s) == nil && len(s.pings) == 1 {
+		if p, ok := c.t.probes.latest(func(p *probe) bool { return p.seq == s.pings[0] }); ok {
+			c.probe = p
+			return len(b), nil
+		}
+	}
+	return 0, errNoAnswer
+}
+
+// Read waits for the answer, and returns it as memberlist's message.
+func (c *lateAnswer) Read(b []byte) (int, error) {
+	if c.answer == nil {
+		if err := c.wait(); err != nil {
+			return 0, err
+		}
+		c.answer = bytes.NewReader(ackMessage(c.probe.seq))
+	}
+	return c.answer.Read(b)
+}
+
+// wait returns nil once the probe has been answered. It waits on as long as the node's patience grows.
+func (c *lateAnswer) wait() error {
+	for {
+		now := time.Now()
+		due := c.deadline.Add(c.t.lag.Patience(now))
+		if !now.Before(due) {
+			select {
+			case <-c.probe.answered:
+				return nil
+			default:
+				return errNoAnswer
+			}
+		}
+		select {
+		case <-c.probe.answered:
+			return nil
+		case <-c.t.life.Done():
+			return errEnding
+		case <-time.After(due.Sub(now)):
+			c.t.lag.TimerFired(time.Now(), due)
+		}
+	}
+}
+
+func (c *lateAnswer) Close() error                     { return nil }
+func (c *lateAnswer) LocalAddr() net.Addr              { return addr(c.t.net.ID().String()) }
+func (c *lateAnswer) RemoteAddr() net.Addr             { return addr(c.to.String()) }
+func (c *lateAnswer) SetDeadline(time.Time) error      { return nil }
+func (c *lateAnswer) SetReadDeadline(time.Time) error  { return nil }
+func (c *lateAnswer) SetWriteDeadline(time.Time) error { return nil }
+
+// ackMessage returns memberlist's answer to the probe with a sequence number.
+func ackMessage(seq uint32) []byte {
+	return binary.BigEndian.AppendUint32(append(appendKey([]byte{typeAck, 0x80 | 1}, "SeqNo"), 0xce), seq)
+}

@@ -1,0 +1,74 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"github.com/filchsched/filch/node/control"
+)
+
+// acceptPatience is how long a cancel waits to be accepted by a node that is busy.
+const acceptPatience = 5 * time.Second
+
+// withTimeToAccept returns a context in which a cancel can be accepted even if ctx has ended, because that takes a step
+// of the scheduler.
+func withTimeToAccept(ctx context.Context) (context.Context, context.CancelFunc) {
+	if ctx.Err() == nil {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(context.WithoutCancel(ctx), acceptPatience)
+}
+
+// Cancel implements control.Backend.
+func (a api) Cancel(ctx context.Context, name string) (control.Cancelled, error) {
+	j, err := a.find(name)
+	if err != nil {
+		return control.Cancelled{}, err
+	}
+	ctx, cancel := withTimeToAccept(ctx)
+	defer cancel()
+	a.node.work.snapshots.giveUp(j)
+	c, err := j.Cancel(ctx)
+	if err != nil {
+		return control.Cancelled{}, wrong(err)
+	}
+	return a.node.finishCancel(j, c), nil
+}
+
+// CancelJobs implements control.Backend.
+func (a api) CancelJobs(ctx context.Context, names []string) (map[string]control.Cancelled, error) {
+	var jobs []*Job
+	var found []string
+	for _, name := range names {
+		if j, err := a.find(name); err == nil {
+			a.node.work.snapshots.giveUp(j)
+			jobs, found = append(jobs, j), append(found, name)
+		}
+	}
+	answers := make(map[string]control.Cancelled, len(jobs))
+	if len(jobs) == 0 {
+		return answers, a.up()
+	}
+	ctx, cancel := withTimeToAccept(ctx)
+	defer cancel()
+	all, err := a.node.work.table.CancelAll(ctx, jobs)
+	if err != nil {
+		return nil, wrong(err)
+	}
+	for k, c := range all {
+		if c.Accepted {
+			answers[found[k]] = a.node.finishCancel(jobs[k], c)
+		}
+	}
+	return answers, nil
+}
+
+// finishCancel deletes the results of a cancelled job that were not fetched, and returns the answer for the API.
+func (n *Node) finishCancel(j *Job, c Cancelled) control.Cancelled {
+	n.work.snapshots.cancelled(j)
+	v := control.Cancelled{Accepted: c.Accepted, Stopped: c.Stopped, Unknown: c.Unknown, Unconfirmed: []string{}, ResultsDeleted: n.viewJob(j).ResultsDeleted}
+	for _, p := range c.Unconfirmed {
+		v.Unconfirmed = append(v.Unconfirmed, n.nameOf(p))
+	}
+	return v
+}

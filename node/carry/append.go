@@ -1,0 +1,82 @@
+package carry
+
+import (
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+)
+
+// isAppend reports whether a command has only appended to a file.
+func (c *result) isAppend() bool { return c.Mode&fs.ModeAppend != 0 && c.hasContents() }
+
+// appends reports whether a command has only appended to a file, so that it does not matter what others have appended meanwhile.
+func (f *Folder) appends(c *result) bool {
+	if !c.isAppend() {
+		return false
+	}
+	info, err := f.root.Lstat(c.Path)
+	return errors.Is(err, fs.ErrNotExist) || err == nil && info.Mode().IsRegular()
+}
+
+// isAppended reports whether an earlier try has appended a staged file already.
+func (f *Folder) isAppended(d *delivery, s *staged) bool {
+	if !s.appends || d.appending == nil {
+		return false
+	}
+	size := int64(0)
+	if info, err := f.root.Lstat(s.Path); err == nil {
+		size = info.Size()
+	}
+	first := d.appending(s.Path, size)
+	if size == first {
+		return false
+	}
+	file, err := f.root.Open(s.Path)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+	return f.has(s.hidden, io.NewSectionReader(file, first, s.Size))
+}
+
+// append appends a staged file to the one that has its name. Others may have that open to append to it, so it is not replaced.
+func (f *Folder) append(s *staged) error {
+	from, err := f.root.Open(s.hidden)
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+	to, err := f.root.OpenFile(s.Path, os.O_WRONLY|os.O_APPEND, 0)
+	if err != nil {
+		return err
+	}
+	info, err := to.Stat()
+	if err == nil && !s.keepsMode && info.Mode().Perm() != s.Mode.Perm() {
+		err = f.root.Chmod(s.Path, s.Mode.Perm())
+	}
+	buf := make([]byte, min(s.Size+1, appendAtOnce)) // so that a line is written whole, and not into the line of another command
+	if err == nil {
+		var n int64
+		n, err = io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{from}, buf)
+		s.before, s.after = info.Size(), info.Size()+n
+	}
+	return errors.Join(err, to.Sync(), to.Close())
+}
+
+// shorten takes back what was appended to a file, since the whole result is tried again. It cannot once others have appended to it, too.
+func (f *Folder) shorten(s *staged) {
+	if s.after <= s.before {
+		return
+	}
+	file, err := f.root.OpenFile(s.Path, os.O_WRONLY, 0)
+	if err != nil {
+		return
+	}
+	defer file.Close()
+	if info, err := file.Stat(); err == nil && info.Size() == s.after {
+		_ = file.Truncate(s.before)
+	}
+}
+
+const appendAtOnce = 1 << 20

@@ -1,0 +1,48 @@
+package carry
+
+import (
+	"errors"
+	"fmt"
+	"io"
+)
+
+// Apply validates and commits the changes of a command. Each call of results returns them from their beginning.
+//
+// If they conflict, the error wraps a *ConflictError. With mayRerun nothing has changed then, and the caller runs the
+// command at home. Without it, the files that conflict are saved under names that end in name, and the command has
+// failed.
+func (f *Folder) Apply(results func() io.Reader, succeeded bool, name string, mayRerun bool) (Taken, error) {
+	v, err := f.Validate(results, mayRerun)
+	if err != nil {
+		return Taken{}, err
+	}
+	defer v.Release()
+	return v.Apply(succeeded, name)
+}
+
+// Apply is the part of Folder.Apply that follows Validate.
+func (v *Validated) Apply(succeeded bool, name string) (t Taken, err error) {
+	conflict := v.conflict
+	if conflict == nil {
+		t, conflict = v.folder.deliver(v.Changes(), &delivery{succeeded: succeeded, atomic: true, guesses: !v.mayRerun})
+		if v.mayRerun || !errors.As(conflict, new(*ConflictError)) {
+			return t, conflict
+		}
+	}
+	rescue := &delivery{suffix: name, guesses: true, refused: true, beside: v.conflict != nil}
+	if t, err = v.folder.deliver(v.Changes(), rescue); err != nil || t.Err() != nil {
+		return t, err
+	}
+	return t, cannotRerun(conflict)
+}
+
+// Check returns the *ConflictError that Apply would meet at this moment, and changes nothing.
+func (v *Validated) Check(succeeded bool) error {
+	_, err := v.folder.deliver(v.Changes(), &delivery{succeeded: succeeded, atomic: true, dry: true, guesses: !v.mayRerun})
+	return err
+}
+
+// cannotRerun returns the failure of a command whose results conflict, and that cannot be restarted at home.
+func cannotRerun(conflict error) error {
+	return fmt.Errorf("%w, and the command cannot be restarted on the machine that has the file: run it again", conflict)
+}

@@ -1,0 +1,108 @@
+package carry
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/filchsched/filch/exec/view"
+)
+
+// This file manages the directory that holds the sandboxes. A node recovers when that directory is cleaned, as cron jobs and administrators do with /tmp.
+
+// A canary is a file or directory that only a cleanup removes.
+type canary struct {
+	path string
+	info fs.FileInfo
+}
+
+// placeCanaries creates an empty file and an empty directory in dir, and returns them together with dir. They are the oldest entries, so a cleanup
+// by age or by type removes one of them, too. A canary that cannot be created, as on a full disk, is left out.
+func placeCanaries(dir string) (all []canary) {
+	file, empty := filepath.Join(dir, "canary"), filepath.Join(dir, "canary.d")
+	_ = os.WriteFile(file, nil, 0o600)
+	_ = os.Mkdir(empty, 0o700)
+	for _, path := range []string{dir, file, empty} {
+		if info, err := os.Lstat(path); err == nil {
+			all = append(all, canary{path, info})
+		}
+	}
+	return all
+}
+
+func (c canary) isGone() bool {
+	info, err := os.Lstat(c.path)
+	return os.IsNotExist(err) || err == nil && !os.SameFile(info, c.info)
+}
+
+// makeRoom makes the folder for all sandboxes. The caller has mu.
+func (s *Sandboxes) makeRoom() (err error) {
+	if s.dir != "" {
+		return nil
+	}
+	defer func() {
+		if err != nil {
+			s.dir = ""
+			return
+		}
+		s.canaries = placeCanaries(s.dir)
+	}()
+	if s.Plain {
+		s.whole = true
+		s.dir, s.remove, err = s.Rooms[0]()
+		return err
+	}
+	for _, room := range s.Rooms {
+		dir, remove, bad := room()
+		if bad == nil {
+			if bad = view.Probe(dir); bad == nil {
+				s.dir, s.remove = dir, remove
+				return nil
+			}
+			remove()
+		}
+		err = errors.Join(err, bad)
+	}
+	if !errors.Is(err, errors.ErrUnsupported) {
+		return err
+	}
+	if s.Notice != nil {
+		s.Notice("cannot fetch files on demand, so commands from other nodes copy their whole directory before they start", err)
+	}
+	s.whole = true
+	s.dir, s.remove, err = s.Rooms[0]()
+	return err
+}
+
+// directory returns the directory that holds the sandboxes, or "" if there is none yet.
+func (s *Sandboxes) directory() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.dir
+}
+
+// checkCleaned gives up all sandboxes if their directory has been cleaned, so that the next command creates a new one. It returns how often that has
+// happened so far. If the number grows while a command runs, some of the command's files may have been removed.
+func (s *Sandboxes) checkCleaned() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed || !slices.ContainsFunc(s.canaries, canary.isGone) {
+		return s.cleanups
+	}
+	for _, c := range s.scenes {
+		if c.gone = true; c.since != nil && c.since.Stop() {
+			c.since.Reset(0)
+		}
+	}
+	for _, b := range s.idle {
+		if b.since.Stop() {
+			b.since.Reset(0)
+		}
+	}
+	s.remove()
+	s.dir, s.remove, s.canaries, s.idle = "", nil, nil, nil
+	s.cleanups++
+	return s.cleanups
+}

@@ -1,0 +1,32 @@
+package carry
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/filchsched/filch/node/machine"
+)
+
+// TestFailuresKeepTheTextsOfReleases checks both directions for the errors that nodes recognize by their text.
+func TestFailuresKeepTheTextsOfReleases(t *testing.T) {
+	for cause, released := range map[error]string{
+		errChanged:          "a.txt: it has changed since the command began",
+		machine.ErrChanged:  "a.txt: it has changed since it was listed",
+		machine.ErrWithheld: "a.txt: it does not travel: name it with --show, or run the command at home",
+	} {
+		failed := fmt.Errorf("a.txt: %w", cause)
+		want := appendText([]byte{sayFailed}, released)
+		var sent bytes.Buffer
+		w := bufio.NewWriter(&sent)
+		if err := errors.Join(fail(w, failed), w.Flush()); err != nil || !bytes.Equal(sent.Bytes(), want) {
+			t.Errorf("sent %q, %v; want %q", sent.Bytes(), err, want)
+		}
+		receiver := talk{r: bufio.NewReader(bytes.NewReader(want))}
+		if _, err := receiver.says(); !errors.Is(err, cause) || err.Error() != failed.Error() {
+			t.Errorf("received %v, want %v", err, failed)
+		}
+	}
+}

@@ -1,0 +1,252 @@
+package carry
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path"
+	"syscall"
+
+	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/carry/internal/replace"
+	"github.com/filchsched/filch/node/machine"
+)
+
+// A ConflictError reports that Commit has changed nothing, because a result conflicts with a change at home or cannot
+// be applied faithfully. The caller runs the command at home, or calls Take with the same results.
+type ConflictError struct {
+	Path   string // relative to the directory in which the command runs
+	Reason string // completes a sentence whose subject is the file, such as "was changed by another process"
+}
+
+func (e *ConflictError) Error() string { return fmt.Sprintf("%q %s", e.Path, e.Reason) }
+
+// Reasons of conflicts, besides those of package replace.
+var (
+	errRemoved     = errors.New("was removed by another process")
+	errForeign     = errors.New("has an owner, a group or attributes that only a command on its own machine can preserve")
+	errAttributes  = errors.New("has a group, an ACL or extended attributes that the command could not see on another node")
+	errPermissions = errors.New("gets its permissions from a default ACL that the command could not see on another node")
+	errLinked      = errors.New("has other hard links, which the change would not reach")
+)
+
+// Commit applies all changes of a command or none of them. Where Take would save a file under another name or make a
+// guess, Commit returns a *ConflictError and leaves the directory as it was. Results that may have been applied in part
+// before need Take.
+func (f *Folder) Commit(data io.Reader, succeeded bool) (Taken, error) {
+	return f.deliver(data, &delivery{succeeded: succeeded, atomic: true})
+}
+
+// check looks for conflicts before the first file changes, so that other processes rarely see a step that is undone.
+// Each step checks its file again.
+func (f *Folder) check(d *delivery) error {
+	for i := range d.files {
+		if s := &d.files[i]; !s.nowhere && !f.isCache(s.Path) {
+			d.object(s.Path, f.checkFile(d, s))
+		}
+		if d.objection != nil {
+			return d.objection
+		}
+	}
+	for i := range d.deleted {
+		if c := &d.deleted[i]; d.succeeded && d.objection == nil && !f.isCache(c.Path) {
+			d.object(c.Path, f.checkDeletion(d, c))
+		}
+	}
+	for name := range d.displaced {
+		d.object(name, d.tx.Probe(name, d.use(false)))
+	}
+	for i := range d.attributes {
+		if c := &d.attributes[i]; d.objection == nil && !f.isCache(c.Path) {
+			d.object(c.Path, f.checkAttributes(d, c))
+		}
+	}
+	if d.objection == nil {
+		f.checkMoves(d)
+	}
+	return d.objection
+}
+
+// object records the first reason why a delivery cannot be committed. why may be nil.
+func (d *delivery) object(path string, why error) {
+	if d.objection == nil {
+		d.objection = about(path, why)
+	}
+}
+
+func (f *Folder) checkFile(d *delivery, s *staged) error {
+	switch {
+	case s.appends:
+		return nil
+	case s.From != "" && !f.isStill(&s.Source):
+		return about(s.Source.Path, replace.ErrChanged)
+	case s.old == nil && s.Was.Path != "":
+		return errRemoved
+	case s.old == nil:
+		return s.unfaithful
+	case !f.mayReplace(&s.result):
+		return replace.ErrChanged
+	case s.unfaithful != nil:
+		return s.unfaithful
+	case s.old.IsDir() && !d.succeeded:
+		return replace.ErrChanged // the deletions that would empty it are not applied
+	case s.old.IsDir():
+		return f.checkEmptied(d, s.Path)
+	}
+	return d.tx.Probe(s.Path, d.use(s.inPlace()))
+}
+
+// use returns which processes keep a file from being replaced or removed. A process that reads a file would see a write
+// to it, but keeps the old contents if the file is replaced. A command may have written to a file before it removed it,
+// so readers count for every file if the command can run at home.
+func (d *delivery) use(inPlace bool) replace.Use {
+	switch {
+	case d.verbatim:
+		return replace.Ignored
+	case d.atomic && !d.guesses, inPlace && (d.atomic || d.refused):
+		return replace.Readers
+	}
+	return replace.Writers
+}
+
+func (f *Folder) checkDeletion(d *delivery, c *result) error {
+	switch {
+	case c.Was.Path == "": // the file that has this name at home was not sent
+		return nil
+	case !f.isStill(&c.Was):
+		return replace.ErrChanged
+	case c.Mode.IsDir():
+		return f.checkEmptied(d, c.Path)
+	}
+	return d.tx.Probe(c.Path, d.use(false))
+}
+
+// checkEmptied returns an error if a directory has an entry that the command would have found there, but has not deleted.
+func (f *Folder) checkEmptied(d *delivery, dir string) error {
+	entries, _ := f.read(dir)
+	for _, e := range entries {
+		name := path.Join(dir, e.Name())
+		if !d.gone[name] && !ours(e.Name()) && !f.isCache(name) && f.send.travels(name) && f.fetch.travels(name) {
+			return about(name, replace.ErrChanged)
+		}
+	}
+	return nil
+}
+
+func (f *Folder) checkAttributes(d *delivery, c *result) error {
+	info, err := d.tx.Lstat(c.Path)
+	switch {
+	case c.Was.Path == "":
+		return nil
+	case err != nil || !f.isStill(&c.Was) || c.changesMode() && info.Mode().Perm() != c.Was.Mode.Perm():
+		return replace.ErrChanged
+	case c.MTime != c.Was.MTime: // the command may have written the same bytes again
+		return d.tx.Probe(c.Path, replace.Writers)
+	}
+	return nil
+}
+
+// checkMoves objects if a command may have renamed something that has special attributes. Renamed directories, and
+// files that were both renamed and changed, arrive as a deletion and a new entry, which would lose the attributes.
+func (f *Folder) checkMoves(d *delivery) {
+	moved := make(map[bool]map[string]bool) // directories that get such entries, by whether the entries are directories
+	add := func(c *result) {
+		if moved[c.Mode.IsDir()] == nil {
+			moved[c.Mode.IsDir()] = make(map[string]bool)
+		}
+		moved[c.Mode.IsDir()][d.above(c.Path)] = true
+	}
+	for i := range d.files {
+		if s := &d.files[i]; s.hasContents() && !s.Fresh && !s.appends && !s.nowhere {
+			add(&s.result)
+		}
+	}
+	for i := range d.folders {
+		if c := &d.folders[i]; c.Op != view.Attributes && !c.Fresh {
+			add(c)
+		}
+	}
+	for i := range d.deleted {
+		c := &d.deleted[i]
+		if len(moved[c.Mode.IsDir()]) == 0 || c.Mode.Type() == fs.ModeSymlink || d.copies[c.Path] != "" || f.isCache(c.Path) {
+			continue
+		}
+		info, err := d.tx.Lstat(c.Path)
+		if err != nil {
+			continue
+		}
+		attributes := d.tx.Attributes(c.Path, info)
+		for dir := range moved[c.Mode.IsDir()] {
+			if !attributes.AreInherited(d.tx.Inherited(dir), info.IsDir()) {
+				d.object(c.Path, errAttributes)
+				return
+			}
+		}
+	}
+}
+
+// isCache reports whether a path is in a cache of a tool. Such files never conflict: the version that came first stays.
+func (f *Folder) isCache(at string) bool {
+	if f.isTop {
+		return f.machine.IsCache("/" + at)
+	}
+	return machine.HasCacheName(at)
+}
+
+// abort undoes a delivery that has ended with err, which may be nil, and returns the error of Commit.
+func (f *Folder) abort(d *delivery, err error) error {
+	if d.settled {
+		return err
+	}
+	if bad := d.tx.Rollback(); bad != nil {
+		return fmt.Errorf("%v, and the changes made before that cannot be undone: %w", err, bad)
+	}
+	d.tx.Settle()
+	if !d.dry {
+		f.restoreTimes(d)
+	}
+	file := new(fileError)
+	if !errors.As(err, &file) || !isConflict(err) && !isRefusal(err) {
+		return err
+	}
+	why := file.err
+	switch errno := syscall.Errno(0); {
+	case errors.Is(why, fs.ErrNotExist):
+		why = errRemoved
+	case errors.Is(why, fs.ErrExist), hasChanged(why):
+		why = replace.ErrChanged
+	case errors.As(why, &errno):
+		why = fmt.Errorf("cannot be written for another node (%w)", errno)
+	}
+	return &ConflictError{file.path, why.Error()}
+}
+
+// isConflict reports whether a file cannot be replaced because of another process, or not faithfully.
+func isConflict(err error) bool {
+	return errors.Is(err, replace.ErrChanged) || errors.Is(err, replace.ErrBusy) || errors.Is(err, errRemoved) || errors.Is(err, errForeign) ||
+		errors.Is(err, errAttributes) || errors.Is(err, errPermissions) || errors.Is(err, errLinked) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist)
+}
+
+// isRefusal reports whether a step has failed for a reason that the command itself might not meet, or would have to handle.
+func isRefusal(err error) bool {
+	return hasChanged(err) || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.ENOTDIR) || errors.Is(err, syscall.ELOOP) ||
+		errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EBUSY) || errors.Is(err, syscall.EXDEV)
+}
+
+// A fileError says which file of a result an error is about. Its message is that of the error.
+type fileError struct {
+	path string
+	err  error
+}
+
+func (e *fileError) Error() string { return e.err.Error() }
+func (e *fileError) Unwrap() error { return e.err }
+
+// about returns err with the path that it is about, unless it is nil or has one.
+func about(path string, err error) error {
+	if err == nil || errors.As(err, new(*fileError)) {
+		return err
+	}
+	return &fileError{path, err}
+}

@@ -1,0 +1,96 @@
+package replace
+
+import (
+	"encoding/binary"
+	"io/fs"
+	"strings"
+)
+
+// Attributes are the properties of a file that a new file with the same contents and permissions would lack. They are
+// known on Linux only. Elsewhere all files have the zero Attributes.
+type Attributes struct {
+	uid, gid int
+	setgid   bool              // of a directory
+	extended map[string]string // includes the ACLs
+	partial  bool              // an extended attribute could not be read
+	umask    fs.FileMode       // set by Inherited if there is a default ACL
+}
+
+// The extended attributes that hold POSIX ACLs.
+const (
+	accessACL  = "system.posix_acl_access"
+	defaultACL = "system.posix_acl_default"
+)
+
+// Tags of ACL entries, as in the kernel's posix_acl.h.
+const (
+	tagOwner = 0x01
+	tagGroup = 0x04
+	tagMask  = 0x10
+	tagOther = 0x20
+)
+
+// splitACL returns the permission bits that an ACL amounts to, and its entries that chmod(2) does not change.
+func splitACL(acl string) (perm fs.FileMode, rest string) {
+	const header, entry = 4, 8
+	bits := make(map[uint16]fs.FileMode)
+	for b := []byte(acl[min(header, len(acl)):]); len(b) >= entry; b = b[entry:] {
+		tag := binary.LittleEndian.Uint16(b)
+		bits[tag] = fs.FileMode(b[2] & 7)
+		if tag != tagOwner && tag != tagMask && tag != tagOther {
+			rest += string(b[:entry])
+		}
+	}
+	group, masked := bits[tagMask]
+	if !masked {
+		group, rest = bits[tagGroup], ""
+	}
+	return bits[tagOwner]<<6 | group<<3 | bits[tagOther], rest
+}
+
+// AreInherited reports whether a new file would get the same group, ACL and extended attributes from a directory, of
+// which from is the result of Inherited. Security labels do not count, since the system assigns them.
+func (a Attributes) AreInherited(from Attributes, isDir bool) bool {
+	if a.partial || a.gid != from.gid || from.uid == 0 && a.uid != 0 { // programs that run as root preserve the owner
+		return false
+	}
+	if isDir && (a.setgid != from.setgid || a.extended[defaultACL] != from.extended[defaultACL]) {
+		return false
+	}
+	for name := range a.extended {
+		if name != accessACL && name != defaultACL && !strings.HasPrefix(name, "security.") {
+			return false
+		}
+	}
+	_, has := splitACL(a.extended[accessACL])
+	_, gets := splitACL(from.extended[defaultACL])
+	return has == gets
+}
+
+// NewPerm returns the permissions for a new file in a directory, of which a is the result of Inherited. The file was
+// created on a machine that did not know the directory's default ACL, and ended up with mode there. retouched says that
+// it may have got that mode from chmod(2).
+//
+// A default ACL takes the place of the umask when a file is created, but it does not restrict chmod(2). sure is false if
+// the result depends on which of the two calls has set the mode.
+func (a Attributes) NewPerm(mode fs.FileMode, retouched bool) (perm fs.FileMode, sure bool) {
+	acl, ok := a.extended[defaultACL]
+	if perm = mode.Perm(); !ok {
+		return perm, true
+	}
+	allowed, _ := splitACL(acl)
+	requested := fs.FileMode(0o666) // by programs that leave the permissions to the user
+	if mode.IsDir() || perm&0o111 != 0 {
+		requested = 0o777
+	}
+	switch inherited := allowed & requested; {
+	case perm != requested&^a.umask:
+		return perm, perm&^allowed == 0
+	case perm == inherited:
+		return perm, true
+	case retouched, perm&0o077 == 0, !mode.IsDir() && requested == 0o777: // private files and programs get their modes on purpose
+		return perm, false
+	default:
+		return inherited, true
+	}
+}

@@ -1,0 +1,129 @@
+package replace
+
+import (
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// Attributes returns the attributes of the file or directory that info describes.
+func (tx *Tx) Attributes(name string, info fs.FileInfo) (a Attributes) {
+	if st, ok := info.Sys().(*syscall.Stat_t); ok {
+		a = Attributes{uid: int(st.Uid), gid: int(st.Gid), setgid: info.IsDir() && info.Mode()&fs.ModeSetgid != 0}
+	}
+	if d, err := tx.dir(path.Dir(name)); err == nil { // opening the file would break the leases of others
+		a.extended, a.partial = readExtended(procPath(d.file) + "/" + path.Base(name))
+	}
+	return a
+}
+
+// Inherited returns the attributes that a directory passes on to the files which this process creates in it.
+func (tx *Tx) Inherited(name string) Attributes {
+	a := Attributes{uid: os.Geteuid(), gid: os.Getegid()}
+	d, err := tx.dir(name)
+	if err != nil {
+		return a
+	}
+	if d.inherited == nil {
+		fd := int(d.file.Fd())
+		var st unix.Stat_t
+		if unix.Fstat(fd, &st) == nil && st.Mode&unix.S_ISGID != 0 {
+			a.gid, a.setgid = int(st.Gid), true
+		}
+		if acl, ok := readValue(func(b []byte) (int, error) { return unix.Fgetxattr(fd, defaultACL, b) }); ok {
+			a.extended, a.umask = map[string]string{defaultACL: acl}, umask()
+		}
+		d.inherited = &a
+	}
+	return *d.inherited
+}
+
+// umask returns the umask of this process. The system call of that name would change it for other goroutines.
+func umask() fs.FileMode {
+	status, _ := os.ReadFile("/proc/self/status")
+	_, text, _ := strings.Cut(string(status), "\nUmask:")
+	mask := uint32(0o022)
+	_, _ = fmt.Sscanf(text, "%o", &mask)
+	return fs.FileMode(mask)
+}
+
+func procPath(file *os.File) string { return "/proc/self/fd/" + strconv.Itoa(int(file.Fd())) }
+
+// readExtended returns the extended attributes of a file that survive a write to it.
+func readExtended(file string) (all map[string]string, partial bool) {
+	names, _ := readValue(func(b []byte) (int, error) { return unix.Listxattr(file, b) })
+	for name := range strings.SplitSeq(names, "\x00") {
+		if name == "" || name == "security.capability" || name == "security.ima" || name == "security.evm" {
+			continue
+		}
+		if all == nil {
+			all = make(map[string]string)
+		}
+		value, ok := readValue(func(b []byte) (int, error) { return unix.Getxattr(file, name, b) })
+		if partial = partial || !ok; ok {
+			all[name] = value
+		}
+	}
+	return all, partial
+}
+
+// readValue calls a system call that returns the size it needs when it gets no buffer.
+func readValue(call func([]byte) (int, error)) (value string, ok bool) {
+	for {
+		size, err := call(nil)
+		if err != nil || size == 0 {
+			return "", err == nil
+		}
+		b := make([]byte, size)
+		if size, err = call(b); err != unix.ERANGE {
+			return string(b[:max(size, 0)]), err == nil
+		}
+	}
+}
+
+// Copyable reports whether this process may give its own files these attributes, in a directory of which in is the
+// result of Inherited.
+func (a Attributes) Copyable(in Attributes) bool {
+	if a.partial {
+		return false
+	}
+	if in.uid == 0 || a.uid == in.uid && (a.gid == in.gid || a.gid == os.Getegid()) {
+		return true
+	}
+	groups, _ := os.Getgroups()
+	return a.uid == in.uid && slices.Contains(groups, a.gid)
+}
+
+// Owned reports whether this process may change the mode and the times of a file with these attributes.
+func (a Attributes) Owned() bool { return os.Geteuid() == 0 || os.Geteuid() == a.uid }
+
+// CopyTo gives a new, writable file these attributes. The caller sets its permissions afterwards.
+func (a Attributes) CopyTo(file *os.File) error {
+	fd := int(file.Fd())
+	var st unix.Stat_t
+	err := unix.Fstat(fd, &st)
+	if err == nil && (int(st.Uid) != a.uid || int(st.Gid) != a.gid) {
+		err = unix.Fchown(fd, a.uid, a.gid)
+	}
+	has, _ := readExtended(procPath(file))
+	for _, name := range []string{accessACL, defaultACL} {
+		if has[name] != "" && a.extended[name] == "" && err == nil {
+			err = unix.Fremovexattr(fd, name)
+		}
+	}
+	// The ACL can take away the write permission that user.* attributes need, so it comes after them.
+	for _, name := range slices.Backward(slices.Sorted(maps.Keys(a.extended))) {
+		if value, ok := has[name]; err == nil && (!ok || value != a.extended[name]) {
+			err = unix.Fsetxattr(fd, name, []byte(a.extended[name]), 0)
+		}
+	}
+	return err
+}

@@ -1,0 +1,99 @@
+package replace
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path"
+)
+
+// A dir is an open directory. Resolving its path for each step would take most of the time of a small file.
+type dir struct {
+	root      *os.Root
+	file      *os.File    // the same directory, for system calls that os.Root lacks
+	inherited *Attributes // nil until Inherited is called
+}
+
+// maxOpen limits the directories that a Tx keeps open.
+const maxOpen = 32
+
+// dir opens a directory. The result stays valid during one more call, so that a rename can use two directories.
+func (tx *Tx) dir(name string) (*dir, error) {
+	if d := tx.dirs[name]; d != nil {
+		tx.last = d
+		return d, nil
+	}
+	if len(tx.dirs) >= maxOpen {
+		for other, d := range tx.dirs {
+			if d != tx.last {
+				tx.closeDir(other)
+			}
+		}
+	}
+	root, err := tx.root.OpenRoot(name)
+	if err != nil {
+		return nil, err
+	}
+	file, err := root.Open(".")
+	if err != nil {
+		return nil, errors.Join(err, root.Close())
+	}
+	tx.last = &dir{root: root, file: file}
+	tx.dirs[name] = tx.last
+	return tx.last, nil
+}
+
+func (tx *Tx) closeDir(name string) {
+	if d := tx.dirs[name]; d != nil {
+		d.file.Close()
+		d.root.Close()
+		delete(tx.dirs, name)
+	}
+}
+
+// Dir returns an open directory, which is valid until the Tx is used for another directory.
+func (tx *Tx) Dir(name string) (*os.Root, error) {
+	d, err := tx.dir(name)
+	if err != nil {
+		return nil, err
+	}
+	return d.root, nil
+}
+
+// Lstat describes a file without following a symbolic link.
+func (tx *Tx) Lstat(name string) (fs.FileInfo, error) {
+	d, err := tx.dir(path.Dir(name))
+	if err != nil {
+		return nil, err
+	}
+	return d.root.Lstat(path.Base(name))
+}
+
+// renameNewInSteps is renameNew for file systems whose rename cannot refuse to overwrite.
+func (tx *Tx) renameNewInSteps(from, to string) error {
+	if _, err := tx.Lstat(to); err == nil {
+		return &os.LinkError{Op: "rename", Old: from, New: to, Err: fs.ErrExist}
+	}
+	return tx.root.Rename(from, to)
+}
+
+// exchangeInSteps is exchange for file systems that cannot do it atomically. If they have hard links, the name always
+// refers to one of the two files.
+func (tx *Tx) exchangeInSteps(staged, name string) error {
+	spare := staged + "-old"
+	linked := tx.root.Link(name, spare) == nil
+	if !linked {
+		if err := tx.root.Rename(name, spare); err != nil {
+			return err
+		}
+	}
+	if err := tx.root.Rename(staged, name); err != nil {
+		if linked {
+			tx.discard(spare)
+			return err
+		}
+		return errors.Join(err, tx.root.Rename(spare, name))
+	}
+	tx.temporary[spare] = true // a rename between two names of one file leaves both
+	return tx.root.Rename(spare, staged)
+}

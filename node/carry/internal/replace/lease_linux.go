@@ -1,0 +1,174 @@
+package replace
+
+import (
+	"io/fs"
+	"os"
+	"path"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// A lease is an open file that no other process was using when it was opened. Its methods accept nil, which stands for
+// a file about which nothing can be known.
+type lease struct {
+	fd     int
+	kind   int  // F_WRLCK, F_RDLCK, or F_UNLCK if the kernel grants no lease
+	use    Use  // what counts as a break
+	locked bool // by flock(2)
+}
+
+// open opens a file without waiting for a lease of another process.
+func (tx *Tx) open(name string) (fd int, err error) {
+	d, err := tx.dir(path.Dir(name))
+	if err != nil {
+		return -1, err
+	}
+	for {
+		fd, err = unix.Openat(int(d.file.Fd()), path.Base(name), unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
+		if err != unix.EINTR {
+			return fd, err
+		}
+	}
+}
+
+// lease returns ErrBusy if a file is in use.
+func (tx *Tx) lease(name string, use Use) (*lease, error) {
+	if use == Ignored {
+		return nil, nil
+	}
+	fd, err := tx.open(name)
+	if err == unix.EWOULDBLOCK {
+		return nil, ErrBusy
+	}
+	if err != nil { // a symbolic link, an unreadable file, or a missing one, which the caller notices
+		return nil, nil
+	}
+	l := &lease{fd: fd, kind: unix.F_UNLCK, use: use}
+	if !l.acquire() {
+		l.release()
+		return nil, ErrBusy
+	}
+	return l, nil
+}
+
+// acquire reports whether the file is idle.
+func (l *lease) acquire() bool {
+	// The kernel grants a write lease only if no other process has the file open, so none can hold a lock on it.
+	err := l.set(unix.F_WRLCK)
+	if err == nil {
+		return true
+	}
+	if err == unix.EAGAIN && !isRemote(l.fd) && (l.use == Readers || l.set(unix.F_RDLCK) == unix.EAGAIN) {
+		return false
+	}
+	lock := unix.Flock_t{Type: unix.F_WRLCK}
+	if unix.FcntlFlock(uintptr(l.fd), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK {
+		return false
+	}
+	err = unix.Flock(l.fd, unix.LOCK_EX|unix.LOCK_NB)
+	l.locked = err == nil
+	return err != unix.EWOULDBLOCK
+}
+
+func (l *lease) set(kind int) error {
+	// A broken lease raises SIGIO by default. The Go runtime already uses and ignores SIGURG.
+	_, _ = unix.FcntlInt(uintptr(l.fd), unix.F_SETSIG, int(unix.SIGURG))
+	_, err := unix.FcntlInt(uintptr(l.fd), unix.F_SETLEASE, kind)
+	if err == nil {
+		l.kind = kind
+	}
+	return err
+}
+
+// isRemote reports whether a file is on a file system that refuses leases for reasons of its own.
+func isRemote(fd int) bool {
+	var st unix.Statfs_t
+	if unix.Fstatfs(fd, &st) != nil {
+		return true
+	}
+	kind := uint32(st.Type)
+	return kind == unix.NFS_SUPER_MAGIC || kind == unix.CIFS_SUPER_MAGIC || kind == unix.SMB2_SUPER_MAGIC
+}
+
+// broken reports whether another process is waiting to use the file.
+func (l *lease) broken() bool {
+	if l == nil || l.kind == unix.F_UNLCK {
+		return false
+	}
+	// While a lease is being broken, the kernel reports the kind to which it has to be reduced.
+	kind, err := unix.FcntlInt(uintptr(l.fd), unix.F_GETLEASE, 0)
+	return err != nil || kind == unix.F_UNLCK || l.use == Readers && kind != l.kind
+}
+
+// covers reports whether info describes the leased file.
+func (l *lease) covers(info fs.FileInfo) bool {
+	var st unix.Stat_t
+	other, ok := info.Sys().(*syscall.Stat_t)
+	return l == nil || !ok || unix.Fstat(l.fd, &st) != nil || st.Ino == other.Ino
+}
+
+// release unlocks the file explicitly, because a child process between fork and exec shares the descriptor.
+func (l *lease) release() {
+	if l == nil {
+		return
+	}
+	if l.kind != unix.F_UNLCK {
+		_, _ = unix.FcntlInt(uintptr(l.fd), unix.F_SETLEASE, unix.F_UNLCK)
+	}
+	if l.locked {
+		_ = unix.Flock(l.fd, unix.LOCK_UN)
+	}
+	unix.Close(l.fd)
+}
+
+// renameNew renames a file unless its new name exists.
+func (tx *Tx) renameNew(from, to string) error {
+	return tx.rename(from, to, unix.RENAME_NOREPLACE, tx.renameNewInSteps)
+}
+
+// exchange swaps the names of two files.
+func (tx *Tx) exchange(staged, name string) error {
+	return tx.rename(staged, name, unix.RENAME_EXCHANGE, tx.exchangeInSteps)
+}
+
+func (tx *Tx) rename(from, to string, flags uint, fallback func(from, to string) error) error {
+	a, err := tx.dir(path.Dir(from))
+	if err != nil {
+		return err
+	}
+	b, err := tx.dir(path.Dir(to))
+	if err != nil {
+		return err
+	}
+	for {
+		switch err := unix.Renameat2(int(a.file.Fd()), path.Base(from), int(b.file.Fd()), path.Base(to), flags); err {
+		case nil:
+			tx.report(from)
+			tx.report(to)
+			return nil
+		case unix.EINTR:
+		case unix.EINVAL, unix.ENOSYS, unix.EOPNOTSUPP:
+			return fallback(from, to)
+		default:
+			return &os.LinkError{Op: "rename", Old: from, New: to, Err: err}
+		}
+	}
+}
+
+// SetLinkTime sets the modification time of a symbolic link, where the file system allows that.
+func (tx *Tx) SetLinkTime(name string, mtime time.Time) {
+	if d, err := tx.dir(path.Dir(name)); err == nil {
+		times := []unix.Timespec{{Nsec: unix.UTIME_OMIT}, unix.NsecToTimespec(mtime.UnixNano())}
+		_ = unix.UtimesNanoAt(int(d.file.Fd()), path.Base(name), times, unix.AT_SYMLINK_NOFOLLOW)
+	}
+}
+
+// Links returns the number of names that a file has.
+func Links(info fs.FileInfo) int {
+	if st, ok := info.Sys().(*syscall.Stat_t); ok {
+		return int(st.Nlink)
+	}
+	return 1
+}

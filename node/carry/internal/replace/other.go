@@ -1,0 +1,41 @@
+//go:build !linux
+
+package replace
+
+import (
+	"io/fs"
+	"os"
+	"time"
+)
+
+// A lease is empty, because this system does not tell which processes use a file.
+type lease struct{}
+
+func (*Tx) lease(string, Use) (*lease, error) { return nil, nil }
+func (*lease) broken() bool                   { return false }
+func (*lease) covers(fs.FileInfo) bool        { return true }
+func (*lease) release()                       {}
+
+func (tx *Tx) renameNew(from, to string) error    { return tx.renameNewInSteps(from, to) }
+func (tx *Tx) exchange(staged, name string) error { return tx.exchangeInSteps(staged, name) }
+
+// SetLinkTime does nothing on this system.
+func (*Tx) SetLinkTime(string, time.Time) {}
+
+// Links returns 1.
+func Links(fs.FileInfo) int { return 1 }
+
+// Attributes returns the zero Attributes.
+func (*Tx) Attributes(string, fs.FileInfo) Attributes { return Attributes{} }
+
+// Inherited returns the zero Attributes.
+func (*Tx) Inherited(string) Attributes { return Attributes{} }
+
+// Copyable returns true.
+func (Attributes) Copyable(Attributes) bool { return true }
+
+// Owned returns true.
+func (Attributes) Owned() bool { return true }
+
+// CopyTo does nothing on this system.
+func (Attributes) CopyTo(*os.File) error { return nil }

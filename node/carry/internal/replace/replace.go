@@ -1,0 +1,346 @@
+// Package replace changes files that other processes may be using, in steps that can be undone.
+//
+// Checking that a file is unchanged and then renaming another file over it loses every write that happens in between.
+// On Linux, a Tx therefore takes a lease on the old file, exchanges the two names with RENAME_EXCHANGE, and only then
+// looks at the file that it has displaced. A process that opens the old file meanwhile breaks the lease and waits, and
+// the Tx exchanges the names back. Displaced files keep a temporary name until the Tx ends, so that all steps can be
+// rolled back.
+//
+// There are no leases on other systems, on network file systems and on files of other users. In these cases a Tx
+// notices changes of size, time and mode, and on Linux also locks, but not a writer that has not written yet.
+//
+// Writing into the old file under a lease was rejected, because a crash would leave half a file.
+package replace
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"slices"
+	"time"
+)
+
+// Errors of steps that have changed nothing because of another process.
+var (
+	ErrChanged = errors.New("was changed by another process")
+	ErrBusy    = errors.New("is locked or open in another process")
+)
+
+// A Use says which processes keep a file from being replaced.
+type Use int
+
+// Each Use includes the ones before it.
+const (
+	Ignored Use = iota
+	Writers     // processes that have locked the file, or have opened or mapped it for writing
+	Readers     // all processes that have the file open
+)
+
+// A Root is the part of *os.Root that a Tx needs.
+type Root interface {
+	OpenRoot(name string) (*os.Root, error)
+	Link(from, to string) error
+	Rename(from, to string) error
+}
+
+// A Tx is a sequence of changes below a Root. Its paths are relative to the Root and separated by slashes. It must not
+// be used concurrently.
+type Tx struct {
+	root      Root
+	dirs      map[string]*dir // open directories by path
+	last      *dir            // the directory that was used last
+	temporary map[string]bool // files that Settle deletes
+	displaced []displaced
+	undo      []func() error
+}
+
+// A displaced file was replaced or removed, and has a temporary name.
+type displaced struct {
+	path, aside string
+	seen        fs.FileInfo
+	use         Use
+}
+
+// Begin returns an empty Tx. The caller closes it.
+func Begin(root Root) *Tx {
+	return &Tx{root: root, dirs: make(map[string]*dir), temporary: make(map[string]bool)}
+}
+
+// Stage has the Tx delete a temporary file at its end, unless a step has given the file its final name.
+func (tx *Tx) Stage(name string) { tx.temporary[name] = true }
+
+// Create gives a staged file a name that does not exist. Otherwise the error wraps fs.ErrExist.
+func (tx *Tx) Create(staged, name string) error {
+	placed, err := tx.Lstat(staged)
+	if err == nil {
+		err = tx.renameNew(staged, name)
+	}
+	if err != nil {
+		return err
+	}
+	delete(tx.temporary, staged)
+	tx.undo = append(tx.undo, func() error {
+		tx.temporary[staged] = true
+		return named(name, tx.moveAside(name, staged, placed, Writers))
+	})
+	return nil
+}
+
+// Replace puts a staged file in place of the file that seen describes.
+func (tx *Tx) Replace(staged, name string, seen fs.FileInfo, use Use) error {
+	placed, err := tx.Lstat(staged)
+	if err == nil {
+		err = tx.swap(staged, name, seen, use)
+	}
+	if err != nil {
+		return err
+	}
+	tx.displaced = append(tx.displaced, displaced{name, staged, seen, use})
+	tx.undo = append(tx.undo, func() error { return tx.rescue(name, staged, tx.swap(staged, name, placed, Writers)) })
+	return nil
+}
+
+// Remove removes the file that seen describes. Until the Tx ends, the file has the name aside, in a directory that stays.
+func (tx *Tx) Remove(name, aside string, seen fs.FileInfo, use Use) error {
+	if err := tx.moveAside(name, aside, seen, use); err != nil {
+		return err
+	}
+	tx.temporary[aside] = true
+	tx.displaced = append(tx.displaced, displaced{name, aside, seen, use})
+	tx.undo = append(tx.undo, func() error { return tx.rescue(name, aside, tx.renameNew(aside, name)) })
+	return nil
+}
+
+func (tx *Tx) swap(staged, name string, seen fs.FileInfo, use Use) error {
+	exchange := func() error { return tx.exchange(staged, name) }
+	return tx.displace(displaced{name, staged, seen, use}, exchange, exchange)
+}
+
+func (tx *Tx) moveAside(name, aside string, seen fs.FileInfo, use Use) error {
+	return tx.displace(displaced{name, aside, seen, use}, func() error { return tx.renameNew(name, aside) }, func() error { return tx.renameNew(aside, name) })
+}
+
+// beforeMove is called between the last check of a file and its rename. Tests act as another process there.
+var beforeMove = func() {}
+
+// displace calls move to take a file from its name, and moveBack if the file turns out to be changed or in use.
+func (tx *Tx) displace(d displaced, move, moveBack func() error) error {
+	l, err := tx.await(d.path, d.use)
+	if err != nil {
+		return err
+	}
+	defer l.release()
+	if now, err := tx.Lstat(d.path); err != nil || !os.SameFile(now, d.seen) || !unchanged(now, d.seen) {
+		return ErrChanged
+	}
+	beforeMove()
+	if err := move(); err != nil {
+		return err
+	}
+	switch now, bad := tx.Lstat(d.aside); {
+	case bad != nil || !unchanged(now, d.seen) || !l.covers(now):
+		err = ErrChanged
+	case l.broken():
+		err = ErrBusy
+	default:
+		return nil
+	}
+	if bad := moveBack(); bad != nil {
+		return tx.rescue(d.path, d.aside, bad)
+	}
+	return err
+}
+
+// unchanged reports whether two descriptions agree in all that a rename leaves alone.
+func unchanged(a, b fs.FileInfo) bool {
+	return a.Mode() == b.Mode() && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime())
+}
+
+// rescue keeps a displaced file that could not get its name back because of err, which may be nil. The error that it
+// returns does not wrap err, since something has changed.
+func (tx *Tx) rescue(name, aside string, err error) error {
+	if err == nil {
+		return nil
+	}
+	delete(tx.temporary, aside)
+	kept := fmt.Sprintf("%s.filch-old-%d", name, time.Now().UnixNano())
+	if tx.renameNew(aside, kept) != nil {
+		kept = aside
+	}
+	return fmt.Errorf("cannot restore %s (%v): its earlier contents are in %s", name, err, kept)
+}
+
+func named(name string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("cannot restore %s (%v)", name, err)
+}
+
+// maxPause ends the doubling pauses of await, which add up to twice as much. They outlast a short read, and a child
+// process that holds a descriptor between fork and exec.
+const maxPause = 64 * time.Millisecond
+
+// await returns a lease on a file, and waits briefly if the file is in use.
+func (tx *Tx) await(name string, use Use) (*lease, error) {
+	for pause := time.Millisecond; ; pause *= 2 {
+		l, err := tx.lease(name, use)
+		if err != ErrBusy || pause > maxPause {
+			return l, err
+		}
+		time.Sleep(pause)
+	}
+}
+
+// Probe returns ErrBusy if a file is in use.
+func (tx *Tx) Probe(name string, use Use) error {
+	l, err := tx.await(name, use)
+	l.release()
+	return err
+}
+
+// Mkdir creates a directory with the permissions that the umask or a default ACL gives it.
+func (tx *Tx) Mkdir(name string) error {
+	err := tx.in(name, func(dir *os.Root, base string) error { return dir.Mkdir(base, 0o777) })
+	if err == nil {
+		tx.undo = append(tx.undo, func() error {
+			_ = tx.rmdir(name) // it stays if another process has put files there
+			return nil
+		})
+	}
+	return err
+}
+
+// Rmdir removes an empty directory. A rollback creates it again, since overlayfs cannot rename every directory.
+func (tx *Tx) Rmdir(name string) error {
+	seen, err := tx.Lstat(name)
+	if err != nil {
+		return err
+	}
+	attributes := tx.Attributes(name, seen)
+	if err := tx.rmdir(name); err != nil {
+		return err
+	}
+	tx.undo = append(tx.undo, func() error {
+		return named(name, tx.in(name, func(dir *os.Root, base string) error {
+			if err := dir.Mkdir(base, 0o700); err != nil {
+				return err
+			}
+			file, err := dir.Open(base)
+			if err != nil {
+				return err
+			}
+			return errors.Join(attributes.CopyTo(file), file.Close(), dir.Chmod(base, seen.Mode()))
+		}))
+	})
+	return nil
+}
+
+func (tx *Tx) rmdir(name string) error {
+	tx.closeDir(name)
+	if info, err := tx.Lstat(name); err == nil && !info.IsDir() {
+		return ErrChanged
+	}
+	return tx.in(name, (*os.Root).Remove)
+}
+
+// Touch sets the mode and the modification time of the file that seen describes. A zero time is not set.
+func (tx *Tx) Touch(name string, seen fs.FileInfo, mode fs.FileMode, mtime time.Time) error {
+	set := func(mode fs.FileMode, changesMode bool, mtime time.Time) error {
+		return tx.in(name, func(dir *os.Root, base string) (err error) {
+			if changesMode {
+				err = dir.Chmod(base, mode)
+			}
+			if err == nil && !mtime.IsZero() {
+				err = dir.Chtimes(base, time.Time{}, mtime)
+			}
+			return err
+		})
+	}
+	changesMode, before := mode != seen.Mode(), time.Time{}
+	if !mtime.IsZero() {
+		before = seen.ModTime()
+	}
+	err := set(mode, changesMode, mtime)
+	if err == nil {
+		tx.undo = append(tx.undo, func() error { return named(name, set(seen.Mode(), changesMode, before)) })
+	}
+	return err
+}
+
+// Verify looks at the displaced files once more, and returns the path of one that another process has reached after all.
+// That happens if open(2) had already found the old file, but had not yet checked for leases, when the file was renamed.
+func (tx *Tx) Verify() (name string, err error) {
+	for _, d := range tx.displaced {
+		now, err := tx.Lstat(d.aside)
+		if err != nil || d.use == Ignored || Links(now) > 1 { // other names of the file remain in use
+			continue
+		}
+		if err := tx.Probe(d.aside, Writers); err != nil {
+			return d.path, err
+		}
+		if now, err = tx.Lstat(d.aside); err == nil && !unchanged(now, d.seen) {
+			return d.path, ErrChanged
+		}
+	}
+	return "", nil
+}
+
+// Rollback undoes all steps since the last call of Keep. It never discards a file that another process has changed
+// meanwhile: the error names such files.
+func (tx *Tx) Rollback() (err error) {
+	for _, undo := range slices.Backward(tx.undo) {
+		err = errors.Join(err, undo())
+	}
+	tx.undo, tx.displaced = nil, nil
+	return err
+}
+
+// Keep makes the steps so far final, and deletes the files that they have displaced.
+func (tx *Tx) Keep() {
+	for _, d := range tx.displaced {
+		tx.discard(d.aside)
+	}
+	tx.undo, tx.displaced = nil, nil
+}
+
+func (tx *Tx) discard(name string) {
+	delete(tx.temporary, name)
+	_ = tx.in(name, (*os.Root).Remove)
+}
+
+// Settle is Keep, and also deletes the staged files that no step has used.
+func (tx *Tx) Settle() {
+	tx.Keep()
+	for _, name := range slices.Sorted(maps.Keys(tx.temporary)) { // one directory after the other
+		tx.discard(name)
+	}
+}
+
+// Close calls Settle and closes the open directories.
+func (tx *Tx) Close() {
+	tx.Settle()
+	for name := range tx.dirs {
+		tx.closeDir(name)
+	}
+}
+
+// in calls f, which changes a path, with its directory and its base name.
+func (tx *Tx) in(name string, f func(dir *os.Root, base string) error) error {
+	d, err := tx.dir(path.Dir(name))
+	if err != nil {
+		return err
+	}
+	defer tx.report(name)
+	return f(d.root, path.Base(name))
+}
+
+// report tells a Root that tracks its changes about one that has bypassed its methods.
+func (tx *Tx) report(name string) {
+	if r, ok := tx.root.(interface{ Changed(name string) }); ok {
+		r.Changed(name)
+	}
+}

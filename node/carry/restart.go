@@ -1,0 +1,101 @@
+package carry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/task"
+)
+
+// This file keeps passing faults of the machinery from becoming the outcome of a command. The command restarts instead.
+
+const (
+	// homePatience is how long a command that has not started keeps trying to reach its home. An answer that is merely slow, such as the list of a
+	// large directory, has no time limit. A command that has started waits for as long as its lease lasts.
+	homePatience = 30 * time.Second
+	// maxRestarts is how many times in a row the commands of a job restart on one node. After that the fault counts against the node.
+	maxRestarts = 2
+	// maxRestartedJobs bounds the jobs whose restarts are counted.
+	maxRestartedJobs = 1024
+)
+
+// errHomeSilent means that a command could not start because its home did not answer, perhaps because the machine is asleep.
+var errHomeSilent = errors.New("the node that has the files does not answer")
+
+type beforeStartKey struct{}
+
+// beforeStart returns a context in which source.ask gives up with errHomeSilent after its attempts have failed for homePatience.
+func beforeStart(ctx context.Context) context.Context {
+	return context.WithValue(ctx, beforeStartKey{}, true)
+}
+
+// givesUp reports whether a question should be given up whose first attempt failed at the given time.
+func givesUp(ctx context.Context, firstFailure time.Time) bool {
+	return ctx.Value(beforeStartKey{}) != nil && time.Since(firstFailure) > homePatience
+}
+
+// restarts counts the restarts of each job. Its methods may be called concurrently.
+type restarts struct {
+	mu    sync.Mutex
+	byJob map[Key]restartCount
+}
+
+type restartCount struct {
+	n    int
+	last time.Time
+}
+
+// allow reports whether a command that began at the given time may restart. All commands that one fault hits count as one restart.
+func (r *restarts) allow(job Key, began time.Time) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.byJob == nil || len(r.byJob) >= maxRestartedJobs {
+		r.byJob = make(map[Key]restartCount)
+	}
+	count := r.byJob[job]
+	if !began.Before(count.last) {
+		count = restartCount{count.n + 1, time.Now()}
+		r.byJob[job] = count
+	}
+	return count.n <= maxRestarts
+}
+
+// reset notes that a command of a job has ended without a fault.
+func (r *restarts) reset(job Key) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.byJob, job)
+}
+
+// restarting calls run, which executes a command of a job, and replaces its result if the machinery has failed in a way that will probably pass.
+func (s *Sandboxes) restarting(ctx context.Context, job Key, run func() (proc.Result, *proc.Capture)) (proc.Result, *proc.Capture) {
+	began, cleanups := time.Now(), s.checkCleaned()
+	res, changes := run()
+	var fault error
+	switch {
+	case s.checkCleaned() != cleanups:
+		fault = fmt.Errorf("the temporary directory of node %s was cleaned while the command ran", s.Name)
+	case errors.Is(res.Err, errHomeSilent):
+		fault = errHomeSilent
+	case ctx.Err() != nil && errors.As(res.Err, new(*proc.Failure)): // the cancellation has caused the failure
+		res.State, res.Err = task.Cancelled, context.Cause(ctx)
+		return res, changes
+	default:
+		if res.State != task.Cancelled {
+			s.restarts.reset(job)
+		}
+		return res, changes
+	}
+	changes.Close()
+	switch {
+	case ctx.Err() != nil || s.restarts.allow(job, began):
+		return instead(&res, &Later{fault}), nil
+	case fault == errHomeSilent:
+		return res, nil
+	}
+	return instead(&res, &proc.Failure{Op: cannotRun, Err: fault}), nil
+}

@@ -1,0 +1,329 @@
+package carry
+
+import (
+	"bufio"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/carry/internal/replace"
+)
+
+// A Taken says what came of results.
+type Taken struct {
+	Changed  int      // files, folders and links
+	New, Old []string // of these, the paths of files and links that were not there before, and of those that were; without conflicts
+	Secret   []string // left out, because they are Secret or elsewhere and the user has not named them
+	Refused  []string // left out, because no other machine may change them: nothing else has come either
+	Conflict []string // files that others have written meanwhile; the new versions have other names
+}
+
+// Err is the reason for which the task has failed; nil: it has not.
+func (t *Taken) Err() error {
+	if len(t.Refused) > 0 {
+		return fmt.Errorf("%s: commands on other machines may not change this file: allow it with --show, or run the command without --carry", Printable(t.Refused[0]))
+	}
+	if len(t.Conflict) == 0 {
+		return nil
+	}
+	more := ""
+	if n := len(t.Conflict) - 1; n > 0 {
+		more = fmt.Sprintf(" (and %d more files)", n)
+	}
+	return fmt.Errorf("%s%s: another command wrote the same file, and filch does not merge changes; write a separate file for each input", Printable(t.Conflict[0]), more)
+}
+
+// taking has one result taken at a time, in all folders: two of them may be one inside the other.
+var taking sync.Mutex
+
+// Take brings the changes of a command into the folder. succeeded: deletions count. name is added to the names of files that
+// conflict. If it fails before all is staged, nothing has changed but new folders. After any failure the caller may try the same changes again.
+func (f *Folder) Take(data io.Reader, succeeded bool, name string) (Taken, error) {
+	return f.TakeOnce(data, succeeded, name, nil)
+}
+
+// Appending is called before a result is appended to a file of a size, in bytes. It records that, and returns the size that it has recorded for this result and path first.
+type Appending func(path string, size int64) (first int64)
+
+// TakeOnce is Take for changes that a process may have been taking when it was killed: what it has appended is not appended again. appending may be nil.
+func (f *Folder) TakeOnce(data io.Reader, succeeded bool, name string, appending Appending) (Taken, error) {
+	return f.deliver(data, &delivery{succeeded: succeeded, suffix: name, appending: appending})
+}
+
+// deliver applies changes in the way that the options of d select.
+func (f *Folder) deliver(data io.Reader, d *delivery) (t Taken, err error) {
+	taking.Lock()
+	defer taking.Unlock()
+	r := bufio.NewReaderSize(data, 64<<10)
+	d.wins, d.workDir = isObserved(r), f.Dir()
+	d.verbatim = d.wins || f.snapshotOf() != nil
+	if !f.seenWhole(r) {
+		return f.take(r, d)
+	}
+	if _, err := os.Stat(f.dir); err != nil && f.snapshotOf() == nil { // it was moved: it would be made anew, with nothing but these changes
+		return t, err
+	}
+	d.succeeded, d.workDir = d.succeeded || d.wins, strings.TrimPrefix(filepath.Join(f.dir, f.Dir()), "/")
+	t, err = f.top.take(r, d)
+	f.fromHere(t.Conflict)
+	if conflict := new(ConflictError); errors.As(err, &conflict) {
+		near := []string{conflict.Path}
+		f.fromHere(near)
+		conflict.Path = near[0]
+	}
+	return t, err
+}
+
+// take is deliver for the root that the changes belong to.
+func (f *Folder) take(r *bufio.Reader, d *delivery) (t Taken, err error) {
+	d.begin(f.root)
+	defer d.tx.Close()
+	defer f.lock(d)
+	err = f.receive(r, d, &t)
+	if err = errors.Join(err, d.synced()); err == nil && len(t.Refused) == 0 && d.atomic {
+		err = f.check(d)
+	}
+	if err == nil && len(t.Refused) == 0 && !d.dry {
+		if err = f.apply(d, &t); err == nil {
+			f.takeTimes(r, d)
+			return t, nil
+		}
+	}
+	for i := range d.files {
+		f.shorten(&d.files[i])
+	}
+	if d.atomic {
+		return Taken{Refused: t.Refused}, f.abort(d, err)
+	}
+	return t, err
+}
+
+// apply makes the changes that receive has prepared.
+func (f *Folder) apply(d *delivery, t *Taken) error {
+	if err := f.makeWay(d, t); err != nil {
+		return err
+	}
+	slices.SortStableFunc(d.files, func(a, b staged) int { return a.turn() - b.turn() })
+	appends := len(d.files)
+	for appends > 0 && d.files[appends-1].appends {
+		appends--
+	}
+	if err := f.placeAll(d, d.files[:appends], t); err != nil {
+		return err
+	}
+	if err := f.delete(d, t, false); err != nil {
+		return err
+	}
+	for i := range d.attributes {
+		if err := f.takeAttributes(d, &d.attributes[i]); err != nil {
+			return err
+		}
+	}
+	if err := f.sync(d); err != nil { // before the displaced files are deleted
+		return err
+	}
+	if name, err := d.tx.Verify(); err != nil {
+		return about(name, err)
+	}
+	// Readers of a log must not see lines that are taken back, so appends come after everything that can conflict.
+	if err := errors.Join(f.placeAll(d, d.files[appends:], t), f.sync(d)); err != nil {
+		return err
+	}
+	d.tx.Settle()
+	d.settled = true
+	f.lock(d)
+	for _, c := range slices.Backward(d.folders) {
+		if err := f.finishFolder(d, &c); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// receive reads all changes, and stages the files.
+func (f *Folder) receive(r *bufio.Reader, d *delivery, t *Taken) error {
+	atHome := f.atHome()
+	for {
+		c, err := readResult(r)
+		if err == io.EOF {
+			return nil
+		}
+		if err != nil {
+			return fmt.Errorf("the command's result files arrived incomplete: %w", err)
+		}
+		contents := c.contents(r)
+		switch c.wins = d.wins; {
+		case !atHome(&c):
+			if f.refuses(&c) {
+				t.Refused = append(t.Refused, "/"+c.Path)
+			} else if n := len(t.Secret); f.isMissed(c.Path) && (n == 0 || !strings.HasPrefix(c.Path, t.Secret[n-1]+"/")) { // a folder stands for what is in it
+				t.Secret = append(t.Secret, c.Path)
+			}
+			if c.isFirst() {
+				c.Path = filepath.Join(d.workDir, filepath.Base(c.Path))
+				err = f.stage(d, staged{result: c, nowhere: true}, contents)
+			}
+		case c.Op == view.Deleted:
+			d.deleted = append(d.deleted, c)
+			d.gone[c.Path] = true
+		case c.Mode.IsDir():
+			err = f.planFolder(d, &c)
+			d.folders = append(d.folders, c)
+			t.Changed++
+		case c.Op == view.Attributes:
+			d.attributes = append(d.attributes, c) // links to the file need it as it was
+			t.Changed, t.Old = t.Changed+1, append(t.Old, c.Path)
+		default:
+			err = f.stage(d, staged{result: c, appends: f.appends(&c) || d.isNew(c.Path) && c.isAppend(), first: d.names[c.Link]}, contents)
+		}
+		if err != nil {
+			return about(c.Path, err)
+		}
+		if _, err := io.Copy(io.Discard, contents); err != nil {
+			return err
+		}
+	}
+}
+
+func (f *Folder) placeAll(d *delivery, files []staged, t *Taken) error {
+	for i := range files {
+		s := &files[i]
+		if s.nowhere || f.isAppended(d, s) {
+			continue
+		}
+		if err := f.place(d, s, t); err != nil {
+			return about(s.Path, err)
+		}
+		d.unsynced[path.Dir(s.Path)] = true
+		d.stepDone()
+	}
+	return nil
+}
+
+// place gives a staged file its name. If others have written that file, it fails or uses another name.
+func (f *Folder) place(d *delivery, s *staged, t *Taken) error {
+	err := fs.ErrExist
+	if s.old == nil || s.appends {
+		err = d.tx.Create(s.hidden, s.Path)
+	}
+	switch {
+	case err == nil:
+		if t.New = append(t.New, s.Path); s.appends && !d.atomic {
+			s.after = s.Size
+		}
+	case !errors.Is(err, fs.ErrExist):
+		return err
+	case s.appends:
+		t.Changed, t.Old = t.Changed+1, append(t.Old, s.Path)
+		return f.append(s)
+	default:
+		switch err = f.overwrite(d, s); {
+		case err == nil:
+			t.Old = append(t.Old, s.Path)
+		case isConflict(err) && f.isCache(s.Path):
+			return nil
+		case isConflict(err) && !d.atomic:
+			return f.placeBeside(d, s, t)
+		default:
+			return err
+		}
+	}
+	t.Changed++
+	f.notePlaced(s.Path)
+	return nil
+}
+
+func (f *Folder) notePlaced(at string) {
+	if !f.send.travels(at) {
+		f.placed.Store(at, true)
+	}
+}
+
+// overwrite puts a staged file in place of the version that the command has seen.
+func (f *Folder) overwrite(d *delivery, s *staged) error {
+	info, err := d.tx.Lstat(s.Path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && (!d.atomic || d.gone[s.Path]):
+		return d.tx.Create(s.hidden, s.Path)
+	case err != nil:
+		return err
+	case d.beside, !f.mayReplace(&s.result):
+		return replace.ErrChanged
+	case s.unfaithful != nil:
+		return s.unfaithful
+	case info.IsDir():
+		if d.tx.Rmdir(s.Path) != nil {
+			return replace.ErrChanged
+		}
+		delete(d.locked, s.Path)
+		return d.tx.Create(s.hidden, s.Path)
+	case d.verbatim:
+		return d.tx.Replace(s.hidden, s.Path, info, replace.Ignored)
+	}
+	return d.tx.Replace(s.hidden, s.Path, cmp.Or(s.old, info), d.use(s.inPlace()))
+}
+
+// placeBeside saves a file that conflicts under another name, unless the contents are there already.
+func (f *Folder) placeBeside(d *delivery, s *staged, t *Taken) error {
+	if f.alike(s) {
+		return nil
+	}
+	t.Conflict = append(t.Conflict, s.Path)
+	for s.Path += ".filch-" + d.suffix; !f.alike(s); s.Path += "+" { // other runs have tasks with this number, too
+		if err := d.tx.Create(s.hidden, s.Path); !errors.Is(err, fs.ErrExist) {
+			t.Changed++
+			return err
+		}
+	}
+	return nil
+}
+
+// real returns the path of a file without links to folders in it: what may not come back does not come by way of a link either. A link that leads out stays, and is refused.
+func (f *Folder) real(at string) string {
+	up, rest := "", split(at)
+	for links := 0; len(rest) > 1; {
+		next := path.Join(up, rest[0])
+		to, err := f.root.Readlink(next)
+		if err != nil {
+			up, rest = next, rest[1:]
+			continue
+		}
+		absolute := filepath.IsAbs(to)
+		to = path.Join(up, filepath.ToSlash(to))
+		if links++; links > maxLinks || absolute || !filepath.IsLocal(to) {
+			return at
+		}
+		up, rest = "", append(split(to), rest[1:]...)
+	}
+	return path.Join(append([]string{up}, rest...)...)
+}
+
+// maxLinks is how many links a path may lead through, as in Linux.
+const maxLinks = 40
+
+// isStill reports whether what a command has seen is there as it was. Of a folder only that counts.
+func (f *Folder) isStill(was *view.Entry) bool {
+	if was.Path == "" {
+		return false
+	}
+	info, err := f.root.Lstat(was.Path)
+	switch {
+	case err != nil || info.Mode().Type() != was.Mode.Type():
+		return false
+	case info.IsDir():
+		return true
+	case info.Mode().IsRegular():
+		return same(info, was)
+	}
+	link, err := f.root.Readlink(was.Path)
+	return err == nil && link == was.Link
+}

@@ -1,0 +1,68 @@
+package control
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+)
+
+// This file cancels many jobs with one request.
+
+const (
+	cancelPath = "/" + Version + "/cancel"
+	// maxCancellation bounds the body of the request in bytes. A node has some thousands of jobs, and an ID is short.
+	maxCancellation = 1 << 20
+)
+
+// A Cancellation is the body of POST /v1/cancel.
+type Cancellation struct {
+	Jobs []string `json:"jobs"` // IDs of jobs that have the same home node
+}
+
+// CancelledJobs is the answer to POST /v1/cancel.
+type CancelledJobs struct {
+	// Jobs is keyed by the IDs in the request. It omits jobs that are unknown, have moved to another node, or may not
+	// be cancelled by the caller. POST /v1/jobs/ID/cancel follows such a job or returns the reason for the failure.
+	Jobs map[string]Cancelled `json:"jobs"`
+}
+
+// cancelJobs answers POST /v1/cancel.
+func (s *Server) cancelJobs(w http.ResponseWriter, r *http.Request) error {
+	if away, err := s.passOn(w, r, r.URL.Query().Get("home")); away || err != nil {
+		return err
+	}
+	request, err := readBody[Cancellation](w, r, maxCancellation, "list of jobs")
+	if err != nil {
+		return err
+	}
+	ids := slices.DeleteFunc(request.Jobs, func(id string) bool { return s.jobs.Follow(id) != "" || s.mayTouch(r, id, "cancel") != nil })
+	all, err := withPatience(w, r, r.URL.Query(), func(ctx context.Context, _ string) (map[string]Cancelled, error) {
+		return s.jobs.CancelJobs(ctx, ids)
+	}, "")
+	return answer(w, CancelledJobs{all}, err)
+}
+
+// CancelJobs cancels jobs with one request for each of their home nodes, and returns their states when they have
+// stopped, or after patience. The result omits the jobs of any failed request, for example because their node runs an
+// earlier release. Use Cancel to handle these jobs one by one and to get the errors.
+func (c *Client) CancelJobs(ctx context.Context, ids []string, patience time.Duration) map[string]Cancelled {
+	byHome := make(map[string][]string)
+	for _, id := range ids {
+		byHome[homeOf(id)] = append(byHome[homeOf(id)], id)
+	}
+	all := make(map[string]Cancelled)
+	for home, ids := range byHome {
+		body, _ := json.Marshal(Cancellation{ids}) // strings can always be encoded
+		query := url.Values{"home": {home}, "timeout": {inSeconds(patience)}}
+		var some CancelledJobs
+		if c.send(ctx, http.MethodPost, cancelPath+"?"+query.Encode(), bytes.NewReader(body), &some) == nil {
+			maps.Copy(all, some.Jobs)
+		}
+	}
+	return all
+}

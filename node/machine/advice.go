@@ -1,0 +1,168 @@
+package machine
+
+import (
+	"io"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/filchsched/filch/exec/view/tree"
+)
+
+// This file chooses the paths that the user is advised to pass to --show. A command is stopped at the first file that it may not read, and only
+// some commands of a run are tried on other nodes. So the advice names directories, which also hold the files that nobody has asked for yet.
+
+// A Need is a path that a command was not allowed to read, or to change.
+type Need struct {
+	Path   string
+	Change bool
+}
+
+// maxSearched bounds the entries of a directory tree that are searched for secrets. Any further secrets are still withheld by their names.
+const maxSearched = 20_000
+
+// sharedByTools are the directories below HOME in which unrelated programs keep their files.
+var sharedByTools = []string{".config", ".cache", ".local", ".local/share", ".local/state"}
+
+// An adviser computes one piece of advice.
+type adviser struct {
+	*scope
+	safe map[string]bool // results of isSafe
+}
+
+// advise returns the paths to show for these needs, sorted. Needs that share a safe ancestor are covered by that ancestor.
+func (s *scope) advise(needs []Need) (show []string) {
+	a := adviser{s, make(map[string]bool)}
+	covered := make(map[string][]Need)
+	for _, n := range needs {
+		at := a.choose(n)
+		if at == "" {
+			continue
+		}
+		all := []Need{n}
+		for _, other := range show {
+			up, both := commonAncestor(at, other), slices.Concat(all, covered[other])
+			if a.isSafe(up) && a.frees(up, both...) {
+				at, all = up, both
+				delete(covered, other)
+			}
+		}
+		show = append(slices.DeleteFunc(show, func(other string) bool { return covered[other] == nil }), at)
+		covered[at] = all
+	}
+	slices.Sort(show)
+	return slices.Compact(show)
+}
+
+// choose returns the directory to show for a need, or else the path itself. It returns "" if neither is safe and sufficient.
+func (a *adviser) choose(n Need) string {
+	if !path.IsAbs(n.Path) || path.Clean(n.Path) != n.Path || a.isSecret(n.Path) || a.holdsSecret(n.Path) {
+		return ""
+	}
+	candidates := []string{path.Dir(n.Path), n.Path}
+	if !n.Change && modeOf(n.Path)&tree.TypeMask == tree.TypeFolder {
+		candidates = candidates[1:]
+	}
+	for _, at := range candidates {
+		if a.isSafe(at) && a.frees(at, n) {
+			return at
+		}
+	}
+	return ""
+}
+
+// frees reports whether showing a path satisfies all of these needs.
+func (a *adviser) frees(shown string, needs ...Need) bool {
+	with := *a.rules
+	with.named = map[string]int{shown: 1}
+	return !slices.ContainsFunc(needs, func(n Need) bool {
+		if n.Change {
+			return !with.mayChange(n.Path, modeOf(n.Path))
+		}
+		return with.judge(n.Path, modeOf(n.Path))&read == 0
+	})
+}
+
+// isSafe reports whether a path may be advised: it is neither HOME nor a similarly broad directory, and has no secrets in it.
+func (a *adviser) isSafe(at string) bool {
+	safe, known := a.safe[at]
+	if !known {
+		broad := a.isTooMuch(at) || slices.Contains(sharedByTools, strings.TrimPrefix(at, a.home+"/"))
+		safe = !broad && !a.isSecret(at) && !a.containsSecret(at)
+		a.safe[at] = safe
+	}
+	return safe
+}
+
+// containsSecret searches a directory tree for secrets, breadth first.
+func (a *adviser) containsSecret(top string) bool {
+	left := maxSearched
+	for queue := []string{top}; len(queue) > 0 && left > 0; queue = queue[1:] {
+		for _, e := range readSome(queue[0], left) {
+			left--
+			at := path.Join(queue[0], e.Name())
+			if a.never[at] || secretAt(strings.Split(at[len(path.Dir(top)):], "/"), e.IsDir()) >= 0 || a.holdsSecret(at) {
+				return true
+			}
+			if e.IsDir() {
+				queue = append(queue, at)
+			}
+		}
+	}
+	return false
+}
+
+// holdsSecret reports whether a path is a settings file with a key or a password in it.
+func (a *adviser) holdsSecret(at string) bool {
+	if !a.looksInside(at) {
+		return false
+	}
+	if info, err := os.Lstat(at); err != nil || !info.Mode().IsRegular() {
+		return false
+	}
+	f, err := os.Open(at)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	text, _ := io.ReadAll(io.LimitReader(f, maxSettings))
+	return HasSecret(text)
+}
+
+// maxSettings bounds a file of settings or keys, in bytes. A longer one does not travel.
+const maxSettings = 4 << 20
+
+// readSome returns up to n entries of a directory, and none if the path is not a readable directory.
+func readSome(dir string, n int) []os.DirEntry {
+	if modeOf(dir)&tree.TypeMask != tree.TypeFolder {
+		return nil
+	}
+	d, err := os.Open(dir)
+	if err != nil {
+		return nil
+	}
+	defer d.Close()
+	entries, _ := d.ReadDir(n)
+	return entries
+}
+
+// modeOf returns the mode by which the rules judge a path. A path that does not exist counts as a file.
+func modeOf(at string) uint32 {
+	info, err := os.Lstat(at)
+	switch {
+	case err == nil && info.IsDir():
+		return tree.TypeFolder | 0o755
+	case err == nil && info.Mode()&(os.ModeSetuid|os.ModeSetgid) != 0:
+		return tree.TypeFile | setID | uint32(info.Mode().Perm())
+	}
+	return tree.TypeFile | 0o644
+}
+
+// commonAncestor returns the deepest path that is or contains both of two absolute paths.
+func commonAncestor(a, b string) string {
+	for !within(a, b) {
+		a = path.Dir(a)
+	}
+	return a
+}

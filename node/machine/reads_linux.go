@@ -1,0 +1,178 @@
+package machine
+
+import (
+	"maps"
+	"path"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/exec/view/tree"
+)
+
+// This file tracks the files whose contents members have cached. No event reports a write through a memory mapping, so
+// each of these files is compared with its listed entry before a command starts.
+
+// WasRead notes that a member has the contents of a file.
+func (m *Machine) WasRead(at string) {
+	if check(at) != nil || m.IsCache(at) {
+		return
+	}
+	f, err := m.folder(path.Dir(at))
+	if err != nil {
+		return
+	}
+	name := path.Base(at)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if _, known := f.read[name]; known || m.looked >= maxLooked {
+		return
+	}
+	m.trackReads(f)
+	f.read[name] = false
+	m.looked++
+}
+
+// trackReads includes a folder in CheckReads and Edited. The lock of the machine is held.
+func (m *Machine) trackReads(f *folder) {
+	if f.read == nil {
+		f.read, f.filled = make(map[string]bool), make(map[string]uint64)
+		m.withReads = append(m.withReads, f)
+	}
+}
+
+// noteFilled records that a file that was empty has changed, with the number of that change. Members never ask for the
+// contents of an empty file, so any of their commands may have read it. The lock of the machine is held.
+func (m *Machine) noteFilled(f *folder, name string, when uint64) {
+	if m.trackReads(f); len(f.filled) < maxFilled {
+		f.filled[name] = when
+	}
+}
+
+// maxFilled bounds the formerly empty files that are remembered for each folder.
+const maxFilled = 10_000
+
+// CheckReads has the next call of Changed report the cached files that have changed without an event.
+func (m *Machine) CheckReads() {
+	before := m.checks.Load()
+	m.checking.Lock()
+	defer m.checking.Unlock()
+	if m.checks.Load() != before {
+		return // a check that began after this call has done the work
+	}
+	m.checks.Add(1)
+	m.mu.Lock()
+	m.drain()
+	folders := m.withReads
+	m.mu.Unlock()
+	for _, f := range folders {
+		m.checkFolder(f)
+	}
+}
+
+func (m *Machine) checkFolder(f *folder) {
+	m.mu.Lock()
+	n := len(f.read)
+	m.mu.Unlock()
+	if n == 0 {
+		return
+	}
+	f.mu.Lock()
+	entries, known := f.now.Entries, f.known
+	f.mu.Unlock()
+	if !known { // the member has cached the files from an earlier Machine
+		list, _ := m.List(f.dir) // the member asks for the list too, and gets the error
+		entries = list.Entries
+	}
+	dir, err := openPath(f.dir, unix.O_PATH|unix.O_DIRECTORY)
+	if err != nil {
+		return // an event reports that the directory is gone
+	}
+	defer unix.Close(dir)
+	var fs unix.Statfs_t
+	inMemory := unix.Fstatfs(dir, &fs) == nil && fs.Type == unix.TMPFS_MAGIC
+	m.mu.Lock()
+	read := maps.Clone(f.read)
+	for name, closed := range read {
+		if closed {
+			f.read[name] = false
+		}
+	}
+	m.mu.Unlock()
+	for name, closed := range read {
+		i, ok := tree.Find(entries, name)
+		if !ok || entries[i].Type() != tree.TypeFile || entries[i].Withheld {
+			continue
+		}
+		var st unix.Stat_t
+		same := unix.Fstatat(dir, name, &st, unix.AT_SYMLINK_NOFOLLOW) == nil && isSame(&st, &entries[i])
+		if same && inMemory && (closed || isInUseAt(dir, name)) {
+			// On tmpfs a write to a mapped page that was read first leaves the ctime alone. Setting the atime to its
+			// present value gives the file a new ctime, and so a version that no member has cached.
+			same = unix.UtimesNanoAt(dir, name, []unix.Timespec{st.Atim, {Nsec: unix.UTIME_OMIT}}, unix.AT_SYMLINK_NOFOLLOW) != nil
+		}
+		if !same {
+			m.mu.Lock()
+			m.watcher.suspect(f, name)
+			m.mu.Unlock()
+		}
+	}
+}
+
+// noteClosed records that a process has closed a file that it had open for writing. The lock of the machine is held.
+func (f *folder) noteClosed(name string) {
+	if _, cached := f.read[name]; cached {
+		f.read[name] = true
+	}
+}
+
+// Edited returns the cached files that have changed since a command began, by path. since is the Next of the answer of
+// Changed with which the command began, and began is the time of that answer. If since comes from another Machine,
+// only the time counts.
+func (m *Machine) Edited(since uint64, began time.Time) (map[string]tree.Entry, error) {
+	m.CheckReads()
+	c, err := m.Changed(since)
+	if err != nil {
+		return nil, err
+	}
+	m.mu.Lock()
+	folders := m.withReads
+	m.mu.Unlock()
+	edited := make(map[string]tree.Entry)
+	for _, f := range folders {
+		m.mu.Lock()
+		names, exact := f.newsSince(since)
+		if exact = exact && !c.Lost; exact {
+			names = slices.DeleteFunc(names, func(name string) bool { _, cached := f.read[name]; return !cached })
+		} else if c.Lost || f.changed > since {
+			names = slices.Collect(maps.Keys(f.read))
+		}
+		for name, when := range f.filled {
+			if (c.Lost || when > since) && !m.IsCache(path.Join(f.dir, name)) {
+				names = append(names, name)
+			}
+		}
+		m.mu.Unlock()
+		if len(names) == 0 {
+			continue
+		}
+		list, err := m.List(f.dir)
+		if err != nil {
+			return nil, err
+		}
+		after := began
+		if exact { // the time only rules out entries that differ for other reasons, so it allows for coarse timestamps
+			after = began.Add(-coarsestTime)
+		}
+		for _, name := range names {
+			if e := entryOf(list.Entries, name); e.Type() == tree.TypeFile && e.CTime > after.UnixNano() {
+				edited[path.Join(f.dir, name)] = e
+			}
+		}
+	}
+	return edited, nil
+}
+
+// coarsestTime is the largest step in which a file system counts time.
+const coarsestTime = 2 * time.Second

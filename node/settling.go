@@ -1,0 +1,47 @@
+package node
+
+import (
+	"math/rand/v2"
+	"time"
+)
+
+// Every member that comes or goes shifts the peers at which an idle node leaves its offers (its lifelines), and each
+// new lifeline costs a handshake. So in a cluster of more than settleAbove members, a node chooses them anew only when
+// the list has been stable for settleTime, or at the latest after maxSettling. A random time of up to settleSpread is
+// added for each member, so that nodes do not dial at the same moment.
+const (
+	settleAbove  = 16
+	settleTime   = 2 * time.Second
+	settleSpread = 100 * time.Millisecond
+	maxSettling  = time.Minute
+)
+
+// settling decides whether the list of members counts as still changing. The zero value is a stable list.
+type settling struct {
+	since time.Time // when the list began to change; zero if it is stable
+	until time.Time // when it counts as stable again
+}
+
+// changed records that the list has changed, and now has the given number of members.
+func (s *settling) changed(now time.Time, members int) {
+	if members <= settleAbove {
+		*s = settling{}
+		return
+	}
+	if s.since.IsZero() {
+		s.since = now
+	}
+	s.until = now.Add(settleTime + rand.N(min(time.Duration(members)*settleSpread, maxSettling/2)))
+	if latest := s.since.Add(maxSettling); latest.Before(s.until) {
+		s.until = latest
+	}
+}
+
+// lasts reports whether the list is still changing. Once it has returned false, the next change begins a new period.
+func (s *settling) lasts(now time.Time) bool {
+	if now.Before(s.until) {
+		return true
+	}
+	*s = settling{}
+	return false
+}

@@ -1,0 +1,42 @@
+package node
+
+import (
+	"fmt"
+	"math"
+	"testing"
+
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/testbed/steady"
+)
+
+// TestAJobShowsTheCoresThatItsCommandsHold checks commands that need several cores or a part of one. They fill another
+// node of three cores, which also holds commands that wait, and those must not count.
+func TestAJobShowsTheCoresThatItsCommandsHold(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		need    string
+		running uint64
+		cores   float64
+	}{
+		{"cores=1.5", 2, 3},
+		{"cores=0.5", 6, 3},
+	} {
+		t.Run(test.need, func(t *testing.T) {
+			t.Parallel()
+			home := cluster(t, Config{Workers: 1}, Config{Workers: 3, Accept: []string{KindExec}})[0]
+			j := submitSleeping(t, home, Common{Needs: []string{test.need}, Where: control.Where{On: []string{"n1"}}}, 20)
+			var granted uint64
+			steady.Until(t, "the other node holds more commands than it can run", func() bool {
+				unlimited := func(core.PeerID) int { return math.MaxInt }
+				if err := home.work.driver.Ask(t.Context(), func(c *core.Core) { granted = c.Running(j.ID, unlimited) }); err != nil {
+					t.Fatal(err)
+				}
+				return granted > test.running
+			}, func() string { return fmt.Sprintf("it holds %d", granted) })
+			if s := home.jobShare(t.Context(), home.Members(), j.ID); s == nil || s.Cores != test.cores {
+				t.Errorf("the job has the share %#v, want %v cores", s, test.cores)
+			}
+		})
+	}
+}

@@ -1,0 +1,39 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"github.com/filchsched/filch/steal/core"
+)
+
+// spawningPeriod is how often a busy node measures the workers that spawning calls use.
+const spawningPeriod = 250 * time.Millisecond
+
+// reportSpawning tells the scheduler how many workers each job uses while calls spawn children on this node, so that
+// the job is charged for them. It samples the engine, which adds nothing to a call, and it sleeps while nothing runs.
+func (w *work) reportSpawning(ctx context.Context) error {
+	pause := time.NewTimer(spawningPeriod)
+	defer pause.Stop()
+	reported := false
+	for {
+		if atWork := w.exec.atWork(); w.exec.busy() == 0 && !reported {
+			select {
+			case <-ctx.Done():
+				return nil
+			case <-atWork:
+			}
+		}
+		pause.Reset(spawningPeriod)
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-pause.C:
+		}
+		uses := w.calls.Measure()
+		if (len(uses) > 0 || reported) && w.driver.Tell(core.Spawning{Jobs: uses}) != nil {
+			return nil // the driver has ended
+		}
+		reported = len(uses) > 0
+	}
+}

@@ -1,0 +1,165 @@
+package story
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	gossipcore "github.com/filchsched/filch/gossip/core"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// Accounts name events and states in the scheduler's terms, which are part of the API and the same in all releases.
+// These tables translate them for users. A term without an entry is shown as it is.
+var (
+	// decisions are the events whose reason follows after "because".
+	decisions = map[string]string{
+		"granted to": "sent to",
+		"lent on to": "passed on to",
+		"started at": "started on",
+		"cancelled":  "cancelled",
+	}
+	// events are the other events, whose details follow after a colon.
+	events = map[string]string{
+		"ended at":       "stopped on",
+		"failed at":      "an attempt failed on",
+		"refused by":     "rejected by",
+		"adopted from":   "found again on",
+		"committed from": "finished on",
+		"committed":      "finished",
+	}
+	// endings refine the event "ended at" by the first word of its reason.
+	endings = map[string]string{
+		"returned":         "handed back by",
+		"dropped":          "withdrawn from",
+		"killed":           "stopped on",
+		"lost":             "lost on",
+		"with its outcome": "finished on",
+	}
+	// homeStates describe the state of a task on its home node.
+	homeStates = map[string]string{
+		"queued":    "the task is queued on its home node",
+		"held":      "the task is assigned to a node",
+		"committed": "the task has finished, and its outcome is recorded",
+		"unknown":   "the home node does not know the task",
+	}
+	// holderStates describe the state of a task on a node that has it. The node's name follows.
+	holderStates = map[string]string{
+		"granted":          "currently assigned to",
+		"unstarted":        "currently queued on",
+		"started":          "currently running on",
+		"running":          "currently running on",
+		"sub-granted":      "currently assigned to",
+		"ended":            "finished, but not yet reported, on",
+		"killed":           "stopped on",
+		"lost":             "lost on",
+		"gone-up":          "being reported directly to its home node by",
+		"ready, and waits": "ready to start on",
+		"ready, and waits for the others of its gang": "waiting for the rest of its gang on",
+	}
+)
+
+// Lines formats accounts as text, after Name has been applied. It omits attempt numbers, because these count across all
+// tasks of a job.
+func Lines(accounts []control.Account) (lines []string) {
+	for k := range accounts {
+		a := &accounts[k]
+		if k > 0 && !Empty(a) {
+			lines = append(lines, "reported by "+a.By+":")
+		}
+		lines = append(lines, linesOf(a)...)
+	}
+	return lines
+}
+
+func linesOf(a *control.Account) (lines []string) {
+	say := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
+	if a.Older > 0 {
+		say("the node no longer stores %s of the job", count(a.Older, "older event"))
+	}
+	for k := range a.Events {
+		lines = append(lines, line(&a.Events[k]))
+	}
+	if a.Home && a.State != "" {
+		lines = append(lines, cmp.Or(homeStates[a.State], "the task is "+a.State))
+	}
+	if a.Failures > 0 {
+		say("%s failed", count(a.Failures, "attempt"))
+	}
+	if a.Losses > 0 {
+		say("filch lost %s because the node running the task stopped or became unreachable", count(a.Losses, "attempt"))
+	}
+	if a.Blamed > 0 {
+		say("%s could not start, which does not count against --retries", count(a.Blamed, "attempt"))
+	}
+	if a.Suspect {
+		say("the task may have crashed a node, so it is no longer sent to nodes together with other tasks")
+	}
+	for _, h := range a.Holders {
+		text := cmp.Or(holderStates[h.State], h.State+" on") + " " + cmp.Or(h.Node, "another node")
+		if h.LentTo != "" {
+			text += ", which passed it on to " + h.LentTo
+		}
+		lines = append(lines, text)
+	}
+	for _, w := range a.Waits {
+		say("waiting: %s", core.Reword(w))
+	}
+	for _, r := range a.Refusals {
+		n := cmp.Or(r.Times, r.Tasks) // the home of an older release counts only tasks
+		say("%s did not take tasks of this job (%s): %s", cmp.Or(r.Node, "other nodes"), count(n, "time"), core.Reword(r.Reason))
+	}
+	return lines
+}
+
+// count returns a number with its noun, such as "1 attempt" or "2 attempts".
+func count[N int | uint64](n N, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return fmt.Sprintf("%d %s", n, noun)
+}
+
+func line(e *control.Incident) string {
+	what, link, why := cmp.Or(events[e.What], e.What), ": ", e.Why
+	if decision, ok := decisions[e.What]; ok {
+		what, link = decision, " because "
+	} else if first, rest, _ := strings.Cut(why, ": "); e.What == "ended at" && endings[first] != "" {
+		what, why = endings[first], rest
+	}
+	text := e.Time.Format("15:04:05.000 ") + what
+	if e.Node != "" {
+		text += " " + e.Node
+	}
+	if strings.Contains(e.Tasks, "-") {
+		text += " (tasks " + e.Tasks + ")"
+	}
+	if why != "" {
+		text += link + core.Reword(why)
+	}
+	if x := e.Estimates; x != nil {
+		text += "; " + estimates(x)
+	}
+	return text
+}
+
+func estimates(x *control.Estimates) string {
+	d := func(seconds float64) string {
+		v := time.Duration(seconds * float64(time.Second))
+		switch {
+		case v > 10*time.Second:
+			return v.Round(100 * time.Millisecond).String()
+		case v > 10*time.Millisecond:
+			return v.Round(time.Millisecond).String()
+		}
+		return v.Round(time.Microsecond).String()
+	}
+	if x.Level == gossipcore.LevelSelf.String() {
+		return "estimated run time " + d(x.Run)
+	}
+	return fmt.Sprintf("expected to start in %s (queue %s, transfer %s) instead of %s without moving; "+
+		"estimated run time %s, plus %s to return the result (distance: %s, load data %s old)",
+		d(x.Queue+x.Transfer), d(x.Queue), d(x.Transfer), d(x.Here), d(x.Run), d(x.Return), x.Level, d(x.LoadAge))
+}

@@ -1,0 +1,255 @@
+package core
+
+import (
+	"cmp"
+	"hash/fnv"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/filchsched/filch/exec/task"
+)
+
+// This file sums the service of jobs by tenant. A tenant that Config.Shares declares has its weight once in the whole
+// cluster, however many home nodes have its jobs. These nodes report in their load news how many cores they hold for
+// the tenant, as they do for ceilings (ceilings.go).
+//
+// A home node counts each other home node with at most as many cores as it holds itself. The node that holds most
+// therefore reports the tenant's true service, and a node that holds less reports less and catches up. A node that
+// wants few cores, or cannot use them, leaves the rest of the tenant's share to the remaining nodes.
+//
+// Two simpler rules were rejected. If all home nodes reported the plain sum, nothing would divide the share between
+// them, and old news would make them overshoot in turn. If each took an equal part of the weight, the tenant would lose
+// the part of a home node that has little to do.
+
+// An account sums the service of one top-level tenant's jobs at this home node. Jobs without a tenant share the
+// account with the empty name.
+type account struct {
+	*moment
+	name     string
+	weight   float64 // from Config.Shares, or 0
+	jobs     int     // number of jobs that refer to the account, including finished jobs
+	holding  []*job  // jobs that hold cores or did recently; jobs that only wait are never visited
+	heaviest *job    // the active job with the highest weight, or nil; see home.weightOf
+
+	key       uint32      // names a declared tenant in load news; 0 if the tenant is not declared
+	elsewhere []homeCores // the cores that other home nodes hold for a declared tenant
+
+	held   float64       // cached result of coresHeld
+	heldAt time.Duration // when held was computed
+	stale  bool          // a lease has begun or ended since then
+}
+
+// A homeCores is the number of cores that another home node holds for a tenant.
+type homeCores struct {
+	home  PeerID
+	cores float64
+}
+
+// declareAccounts opens the accounts of the tenants in Config.Shares. They stay open without jobs.
+func (c *home) declareAccounts() {
+	for _, s := range c.cfg.Shares {
+		name, _, nested := strings.Cut(s.Tenant, "/")
+		if name == task.OwnTenant || name == task.PeersTenant {
+			continue
+		}
+		a := c.account(name)
+		if a.key == 0 {
+			h := fnv.New32a()
+			h.Write([]byte(name + "\x00")) // like the key of a ceiling, without a resource
+			a.key, c.declared = max(1, h.Sum32()), append(c.declared, a)
+		}
+		if !nested {
+			a.weight = s.Weight
+		}
+	}
+}
+
+// account returns the account of a top-level tenant, and opens it if there is none.
+func (c *home) account(name string) *account {
+	if c.accounts[name] == nil {
+		c.accounts[name] = &account{moment: c.moment, name: name}
+	}
+	return c.accounts[name]
+}
+
+// openAccount attaches a new job to the account of its tenant.
+func (c *home) openAccount(j *job) {
+	name, _, _ := strings.Cut(j.terms.As, "/")
+	a := c.account(name)
+	a.jobs++
+	j.usage.account = a
+}
+
+// closeAccount detaches a job that the home node forgets.
+func (c *home) closeAccount(j *job) {
+	a := j.usage.account
+	if a.jobs--; a.jobs == 0 && a.key == 0 {
+		delete(c.accounts, a.name)
+	}
+	if j.usage.listed {
+		a.holding, a.stale = slices.DeleteFunc(a.holding, func(o *job) bool { return o == j }), true
+	}
+}
+
+// leasesChanged notifies the job's account that the number of its leased tasks has changed.
+func (j *job) leasesChanged() {
+	a := j.usage.account
+	a.stale = true
+	if !j.usage.listed && j.competes() {
+		j.usage.listed, a.holding = true, append(a.holding, j)
+	}
+}
+
+// activate notifies the job's account that the job has tasks to run.
+func (j *job) activate() {
+	if a := j.usage.account; a.heaviest != nil && j.competes() && j.terms.Nice < a.heaviest.terms.Nice {
+		a.heaviest = j
+	}
+}
+
+// coresHeld returns the cores that the account's active jobs hold in the cluster.
+func (a *account) coresHeld() float64 {
+	if !a.stale && a.heldAt == a.now {
+		return a.held
+	}
+	a.held, a.heldAt, a.stale = 0, a.now, false
+	a.holding = slices.DeleteFunc(a.holding, func(j *job) bool {
+		n := 0.0
+		if j.active() {
+			n = j.coresHeld()
+		}
+		a.held += n
+		j.usage.listed = j.out > 0 || n > 0.001
+		return !j.usage.listed
+	})
+	return a.held
+}
+
+// weightOf returns the weight of an account. A tenant has its declared weight, or 1. Jobs without a tenant together
+// weigh as much as the heaviest of them, but at most 1, so a nice value can yield cores to other home nodes and never
+// takes any from them.
+func (c *home) weightOf(a *account) float64 {
+	if a.name != "" {
+		return cmp.Or(a.weight, 1)
+	}
+	if a.heaviest == nil || !a.heaviest.active() {
+		a.heaviest = nil
+		for _, list := range [][]*job{a.holding, c.distinct} {
+			for _, j := range list {
+				if a.heaviest != nil && a.heaviest.terms.Nice <= 0 {
+					break
+				}
+				if j.usage.account == a && j.competes() && j.active() && (a.heaviest == nil || j.terms.Nice < a.heaviest.terms.Nice) {
+					a.heaviest = j
+				}
+			}
+		}
+	}
+	if a.heaviest == nil {
+		return 1
+	}
+	return min(1, a.heaviest.weight())
+}
+
+// counted returns the cores that count for the tenant when its jobs at this home node hold own cores.
+func (a *account) counted(own float64) float64 {
+	sum := own
+	for _, o := range a.elsewhere {
+		sum += min(own, o.cores)
+	}
+	return sum
+}
+
+// tenantUses appends the cores that this home node holds for declared tenants, up to a length of MaxUses. They are
+// rounded, so that load news does not change with every task.
+func (c *home) tenantUses(all []Use) []Use {
+	for _, a := range c.declared {
+		if held := math.Round(a.coresHeld() * float64(task.One) / useStep); held > 0 && len(all) < MaxUses {
+			all = append(all, Use{Ceiling: a.key, Held: task.Amount(held * useStep)})
+		}
+	}
+	return all
+}
+
+// useStep is the unit to which tenantUses rounds.
+const useStep = float64(task.One) / 2
+
+// tenantsElsewhere replaces the record of the cores that other home nodes hold for declared tenants.
+func (c *home) tenantsElsewhere(list []HomeUse) {
+	for _, a := range c.declared {
+		a.elsewhere = a.elsewhere[:0]
+		for _, u := range list {
+			if u.Ceiling == a.key && u.Home != c.cfg.ID && u.Held > 0 {
+				a.elsewhere = append(a.elsewhere, homeCores{u.Home, float64(u.Held) / float64(task.One)})
+			}
+		}
+	}
+}
+
+// localWeight returns the part of an account's weight that falls to this home node.
+func (c *home) localWeight(a *account) float64 {
+	own := max(1, a.coresHeld())
+	return c.weightOf(a) * own / a.counted(own)
+}
+
+// totalWeight returns the sum of the local weights of the accounts that hold cores.
+func (c *home) totalWeight() Weight {
+	sum := uint64(0) // an integer, so that the order of the map does not matter
+	for _, a := range c.accounts {
+		if a.coresHeld() > 0 {
+			sum += uint64(min(math.Ceil(1000*c.localWeight(a)), math.MaxUint32))
+		}
+	}
+	if sum == 1000 {
+		return 0
+	}
+	return Weight(min(sum, math.MaxUint32))
+}
+
+// tenantService returns the service of the job's account.
+func (c *home) tenantService(j *job) Service {
+	a := j.usage.account
+	return serviceOf(a.counted(a.coresHeld()) / c.weightOf(a))
+}
+
+// nextService returns the service of the job's account halfway to its next core. It is compared with the limit of a
+// conditional offer, so that two home nodes with almost equal service do not trade a core back and forth.
+func (c *home) nextService(j *job) Service {
+	a := j.usage.account
+	held := a.coresHeld()
+	return serviceOf(j.discount() * a.counted(held+min(held, 0.5)) / c.weightOf(a))
+}
+
+// claimedService returns the service with which a job competes for thieves.
+func (c *home) claimedService(j *job) Service {
+	a := j.usage.account
+	return serviceOf(j.discount() * a.counted(a.coresHeld()) / c.weightOf(a))
+}
+
+// discount returns the factor by which a confined job lowers the service of its account when it competes for thieves.
+// It leaves out the cores that make the account's other jobs better served than this job will be halfway to its next
+// core. Without the discount, the other jobs would take the account's whole share on machines that this job cannot use,
+// and its own machines would never see a reason to work for this home node. The other jobs compete with the full
+// service, so they give up as many cores as this job gains. If they cannot, this job still gains no more than its own
+// part of the account's share.
+func (j *job) discount() float64 {
+	a := j.usage.account
+	if !j.confined() || a.coresHeld() == 0 {
+		return 1
+	}
+	level, counted := (j.coresHeld()+j.taskCores()/2)/j.weight(), 0.0
+	for _, other := range a.holding {
+		if other.active() {
+			counted += min(other.coresHeld(), level*other.weight())
+		}
+	}
+	return counted / a.held
+}
+
+// confined reports whether the job's placement or its need for devices may keep it from some machines.
+func (j *job) confined() bool {
+	w := &j.terms.Where
+	return len(w.On)+len(w.Require)+len(w.Avoid)+len(j.terms.Needs.Named) > 0
+}

@@ -1,0 +1,198 @@
+package core
+
+import (
+	"cmp"
+	"slices"
+)
+
+// This file estimates each job's fair share of the cluster. Grants do not depend on the estimate: they follow from
+// comparisons of service. It is for people, and for rules that must know whether a job is far below its share.
+
+// A JobShare compares the cores that a job holds in the whole cluster with its fair share.
+type JobShare struct {
+	Job  JobID
+	Held float64 // cores; for short tasks, an average over the last few seconds
+	Fair float64 // estimated cores under a central fair scheduler; never more than the job can use
+
+	// If the job has waiting tasks, at most one of these fields names its main competitor.
+	BehindJob  JobID  // another job of this home node
+	BehindHome PeerID // another home node
+}
+
+// JobShares returns the shares of this home node's jobs that hold cores or wait for some, oldest job first. Children
+// and jobs that must stay on this machine are left out. If only is not empty, so are all jobs that it does not list.
+func (c *Core) JobShares(only ...JobID) (all []JobShare) {
+	jobs := c.competitors()
+	for i, share := range c.sharesOf(jobs) {
+		switch first := jobs[i]; {
+		case len(only) > 0:
+			for _, id := range only {
+				if j := c.jobs[id]; j == first || j != nil && j.cohort != nil && j.cohort == first.cohort {
+					share.Job = id
+					all = append(all, share)
+				}
+			}
+		case first.cohort != nil:
+			for _, j := range first.cohort.members {
+				share.Job = j.id
+				all = append(all, share)
+			}
+		default:
+			all = append(all, share)
+		}
+	}
+	slices.SortFunc(all, func(a, b JobShare) int { return cmp.Compare(c.jobs[a.Job].ordinal, c.jobs[b.Job].ordinal) })
+	return all
+}
+
+// competitors returns the jobs that share the cluster now, with only the first member of each cohort.
+func (c *home) competitors() (jobs jobSet) {
+	add := func(list []*job) {
+		for _, j := range list {
+			if j.competes() && j.active() && (j.cohort == nil || j.cohort.members[0] == j) {
+				jobs.add(j)
+			}
+		}
+	}
+	add(c.distinct)
+	for _, a := range c.accounts {
+		add(a.holding)
+	}
+	return jobs
+}
+
+// sharesOf returns the share of each competitor.
+func (c *Core) sharesOf(jobs []*job) []JobShare {
+	if len(jobs) == 0 {
+		return nil
+	}
+	var accounts []*account
+	members := make(map[*account][]int) // indices into jobs
+	for i, j := range jobs {
+		a := j.usage.account
+		if members[a] == nil {
+			accounts = append(accounts, a)
+		}
+		members[a] = append(members[a], i)
+	}
+
+	// The accounts divide the cluster with the other home nodes.
+	total, held := c.clusterCores(), 0.0
+	var siblings []homeCores // other home nodes with jobs of the same declared tenants
+	var siblingWeight float64
+	tenants, wants := make([]portion, len(accounts)), make([]portion, len(jobs))
+	for k, a := range accounts {
+		tenants[k].weight = c.localWeight(a)
+		siblingWeight += c.weightOf(a) - tenants[k].weight
+		siblings = append(siblings, a.elsewhere...)
+		held += a.coresHeld()
+		for _, i := range members[a] {
+			j, n := jobs[i], float64(jobs[i].represents())
+			wants[i] = portion{weight: n * j.weight(), demand: n * float64(j.out+min(j.queue.Len(), c.spare(j))) * j.taskCores()}
+			tenants[k].demand += wants[i].demand
+		}
+	}
+	rivals, strongest := c.rivalPortions(total, siblings)
+	tenants = append(append(tenants, rivals...), portion{weight: siblingWeight, demand: total})
+	divide(total, tenants)
+
+	shares, fair := make([]JobShare, len(jobs)), 0.0
+	for k, a := range accounts {
+		var parts []portion
+		for _, i := range members[a] {
+			parts = append(parts, wants[i])
+		}
+		divide(tenants[k].cores, parts)
+		for n, i := range members[a] {
+			shares[i] = JobShare{Job: jobs[i].id, Held: jobs[i].coresHeld(), Fair: parts[n].cores / float64(jobs[i].represents())}
+		}
+		fair += tenants[k].cores
+	}
+
+	// A waiting job is behind the party that is furthest above its own share: a local job, or the other home nodes.
+	byExcess := slices.SortedStableFunc(slices.Values(shares), func(a, b JobShare) int { return cmp.Compare(b.Held-b.Fair, a.Held-a.Fair) })
+	for i, j := range jobs {
+		ahead := byExcess[0]
+		if ahead.Job == j.id && len(byExcess) > 1 {
+			ahead = byExcess[1]
+		}
+		switch excess := ahead.Held - ahead.Fair; {
+		case !j.queued() || c.spare(j) == 0:
+		case ahead.Job != j.id && ahead.Held > 0 && (strongest == "" || excess > max(0.5, fair-held)):
+			shares[i].BehindJob = ahead.Job
+		default:
+			shares[i].BehindHome = strongest
+		}
+	}
+	return shares
+}
+
+// clusterCores returns the cores of all members, this node included.
+func (c *Core) clusterCores() float64 {
+	total := float64(c.cores)
+	for k := range c.near.members {
+		if m := &c.near.members[k]; m.Peer != c.cfg.ID {
+			total += float64(m.Cores)
+		}
+	}
+	return total
+}
+
+// rivalPortions returns the claims of the other home nodes, and the one that holds the most cores. A home node with
+// waiting tasks is assumed to want all of the cluster's cores, and any other only its current cores. A node that has
+// not reported its weight counts as 1. Siblings get no portion, because they share the weight of a tenant with this
+// node.
+func (c *scout) rivalPortions(total float64, siblings []homeCores) (rivals []portion, strongest PeerID) {
+	var best *belief
+	held := func(b *belief) float64 { return b.service.cores() * b.weight.value() }
+	for k := range c.thief.beliefs {
+		b := &c.thief.beliefs[k]
+		waits := b.Surplus > 0 && c.now-b.at <= beliefLasts
+		if !b.isHome || b.Peer == c.cfg.ID || !waits && (b.service == 0 || c.now-b.reportedAt >= beliefLasts) {
+			continue
+		}
+		if best == nil || cmp.Or(cmp.Compare(held(b), held(best)), cmp.Compare(b.Surplus, best.Surplus)) > 0 {
+			best, strongest = b, b.Peer
+		}
+		switch {
+		case slices.ContainsFunc(siblings, func(s homeCores) bool { return s.home == b.Peer }):
+		case waits:
+			rivals = append(rivals, portion{weight: b.weight.value(), demand: total})
+		default:
+			rivals = append(rivals, portion{weight: b.weight.value(), demand: held(b)})
+		}
+	}
+	return rivals, strongest
+}
+
+// rivalWeight returns the total weight of the other home nodes that hold or want cores, without the siblings.
+func (c *scout) rivalWeight(siblings []homeCores) (sum float64) {
+	rivals, _ := c.rivalPortions(0, siblings)
+	for _, r := range rivals {
+		sum += r.weight
+	}
+	return sum
+}
+
+// A portion is one party's claim on cores that are divided by weight.
+type portion struct {
+	weight, demand float64
+	cores          float64 // the result of divide
+}
+
+// divide gives each party its weighted max-min fair part of total: a party that wants less than its share gets its
+// demand, and the remaining parties divide the rest.
+func divide(total float64, parties []portion) {
+	var order []*portion
+	weights := 0.0
+	for k := range parties {
+		if p := &parties[k]; p.weight > 0 {
+			order, weights = append(order, p), weights+p.weight
+		}
+	}
+	slices.SortStableFunc(order, func(a, b *portion) int { return cmp.Compare(a.demand/a.weight, b.demand/b.weight) })
+	for _, p := range order {
+		p.cores = min(p.demand, total*p.weight/max(weights, p.weight))
+		total, weights = total-p.cores, weights-p.weight
+	}
+}

@@ -1,0 +1,169 @@
+package core
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/exec/task"
+)
+
+// This file informs every node how well the jobs that run on it are served in the whole cluster. Only a job's home node
+// knows that, so it puts the figures into its acknowledgements, and middles pass them on to their own holders. Tasks
+// that a function has spawned count towards their root job, which made the first call (Terms.Root).
+
+// maxJobReports bounds the jobs that one message reports on.
+const maxJobReports = 16
+
+// A JobService describes how well a root job is served in the whole cluster.
+type JobService struct {
+	Job           JobID
+	Tenant        string  // the top-level tenant, or empty
+	TenantService Service // of the tenant, or of all jobs of the home node that have none
+	Service       Service // of the job itself
+	Nice          int8
+	Calls         bool // its tasks are calls of Go functions
+	Spawns        bool // those calls spawn children
+}
+
+// sharesTenant reports whether two jobs divide one tenant's share between them.
+func (a *JobService) sharesTenant(b *JobService) bool {
+	return a.Tenant == b.Tenant && (a.Tenant != "" || a.Job.Home == b.Job.Home)
+}
+
+// root returns the job that is charged for a task of job id with these terms.
+func (t *Terms) root(id JobID) JobID { return cmp.Or(t.Root, id) }
+
+// descends reports whether the tasks were spawned by a call of another job.
+func (t *Terms) descends() bool { return t.Root != JobID{} }
+
+// runTime returns how long the job's tasks have recently taken. The estimate for the program does not serve, because
+// the program may be a shell.
+func (j *job) runTime() (each time.Duration, known bool) {
+	if u := &j.usage; u.tasks > 0 {
+		return max(1, time.Duration(u.seconds/u.tasks*float64(time.Second)), j.now-u.lastEnd), true
+	}
+	return max(1, j.est.of(&j.terms)), !j.runTimeUnknown()
+}
+
+// coresLeased returns the cores that the job holds or is about to hold. Unlike coresHeld it follows new grants at once,
+// except for short tasks, most of which wait at their holders.
+func (j *job) coresLeased() float64 {
+	if each, known := j.runTime(); known && each < heldFor {
+		return j.coresHeld()
+	}
+	return max(0, float64(j.out)*j.taskCores()+j.usage.descendants)
+}
+
+// ownService returns the service of a job of this home node.
+func (c *home) ownService(j *job) JobService {
+	return JobService{
+		Job: j.id, Tenant: j.usage.account.name, TenantService: c.tenantService(j), Service: serviceOf(j.coresHeld() / j.weight()),
+		Nice: j.terms.Nice, Calls: j.terms.Kind == task.KindFunc, Spawns: j.usage.spawns,
+	}
+}
+
+// jobService returns the service of a root job: exactly if this is its home node, and otherwise as the grantor nearest
+// to the home node has reported it. ok is false if it is not known, or if the job does not compete for the cluster.
+func (c *Core) jobService(root JobID) (s JobService, ok bool) {
+	if root.Home == c.cfg.ID {
+		if j := c.jobs[root]; j.competes() {
+			return c.ownService(j), true
+		}
+		return s, false
+	}
+	nearest := uint32(math.MaxUint32)
+	for _, u := range c.upOrder {
+		k := slices.IndexFunc(u.services, func(s JobService) bool { return s.Job == root })
+		if k < 0 || c.now-u.ackedAt > HolderTTL {
+			continue
+		}
+		if hops, _, holds := u.hops(root); holds && hops <= nearest {
+			s, ok, nearest = u.services[k], true, hops
+		}
+	}
+	return s, ok
+}
+
+// rootOf returns the root of a job that this node has granted tasks of.
+func (d *downlink) rootOf(id JobID) JobID {
+	if j := d.core.jobs[id]; j != nil {
+		return j.terms.root(id)
+	}
+	for _, u := range d.core.upOrder {
+		if h := u.held(id); h != nil {
+			return h.terms.root(id)
+		}
+	}
+	return id
+}
+
+// jobServices returns the services of the root jobs that the peer holds tasks of, for an acknowledgement. To save
+// bytes, jobs of this home node are sent without its name.
+func (d *downlink) jobServices() (all []JobService) {
+	var seen []JobID
+	for _, id := range d.order[:min(len(d.order), 4*maxJobReports)] {
+		root := d.rootOf(id)
+		if len(all) == maxJobReports || slices.Contains(seen, root) {
+			continue
+		}
+		seen = append(seen, root)
+		if s, ok := d.core.jobService(root); ok {
+			if s.Job.Home == d.cfg.ID {
+				s.Job.Home = ""
+			}
+			all = append(all, s)
+		}
+	}
+	return all
+}
+
+// recordServices stores the services that came with an acknowledgement.
+func (u *uplink) recordServices(all []JobService) {
+	u.services = append(u.services[:0], all[:min(len(all), maxJobReports)]...)
+	for k := range u.services {
+		id := &u.services[k].Job
+		id.Home = cmp.Or(id.Home, u.peer)
+	}
+}
+
+// hops returns the lowest and the highest distance from the root's home node among the tasks of a root job that are
+// held from this grantor and have not ended. ok is false if there are none.
+func (u *uplink) hops(root JobID) (lowest, highest uint32, ok bool) {
+	lowest = math.MaxUint32
+	for _, h := range u.order {
+		if h.terms.root(h.id) != root {
+			continue
+		}
+		for k := range h.slots {
+			if q := &h.slots[k]; q.live() {
+				lowest, highest, ok = min(lowest, q.hops), max(highest, q.hops), true
+			}
+		}
+	}
+	return lowest, highest, ok
+}
+
+// upstream returns the grantor that is nearest to the home node of a root job, or nil if this node holds no task of the
+// job. Children travel in all directions, but a task always has more hops than its parent and than the lease that it
+// was sub-granted under. Following upstream from node to node therefore ends at the root's home node, and never in a
+// cycle.
+func (c *holder) upstream(root JobID) (best *uplink) {
+	nearest := uint32(math.MaxUint32)
+	for _, u := range c.upOrder {
+		if hops, _, ok := u.hops(root); ok && (best == nil || hops < nearest) {
+			best, nearest = u, hops
+		}
+	}
+	return best
+}
+
+// nextHops returns Terms.Hops for a descendant of a root job that this node grants now.
+func (c *holder) nextHops(root JobID) (hops uint32) {
+	for _, u := range c.upOrder {
+		_, highest, _ := u.hops(root)
+		hops = max(hops, highest)
+	}
+	return min(hops, math.MaxUint32-1) + 1
+}

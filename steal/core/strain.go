@@ -1,0 +1,68 @@
+package core
+
+import "time"
+
+// When the machines of a large cluster are short of CPU time, answers come late. A thief that reacts by asking other
+// peers needs a handshake with each of them, which makes the answers later still. So a node measures how late its own
+// steps come, and while they do, it waits longer for an answer, pauses after a failure, leaves no standing offers, and
+// neither announces nor chases the few tasks that thieves have taken ahead.
+const (
+	// strainAbove is the number of members up to which a thief ignores its lag. It is soon connected with all of them.
+	strainAbove = 32
+	// harmlessLag is the delay of a step that a healthy machine may show.
+	harmlessLag = 30 * time.Millisecond
+	// maxLag bounds one observation, because a machine that wakes from sleep finds its step hours late.
+	maxLag = time.Second
+	// lagHalfLife is how quickly an observation fades.
+	lagHalfLife = 2 * time.Second
+	// lagsPerAnswer is about how often a dial, an offer and its answer wait for the CPU.
+	lagsPerAnswer = 8
+)
+
+// A lagMeter remembers the longest recent delay of a step. The zero value is a healthy node.
+type lagMeter struct{ peak, at time.Duration }
+
+// observe records a step that came late by the given time.
+func (m *lagMeter) observe(now, late time.Duration) {
+	if late = min(late, maxLag); late >= harmlessLag && late > m.value(now) {
+		m.peak, m.at = late, now
+	}
+}
+
+// value returns what is left of the peak, or zero if that is harmless.
+func (m *lagMeter) value(now time.Duration) time.Duration {
+	if lag := m.peak >> min(max(now-m.at, 0)/lagHalfLife, 63); lag >= harmlessLag {
+		return lag
+	}
+	return 0
+}
+
+// strain returns how much longer than usual an answer may take. It is zero on a healthy node and in a small cluster.
+func (c *scout) strain() time.Duration {
+	if len(c.near.members) <= strainAbove {
+		return 0
+	}
+	return lagsPerAnswer * c.lag.value(c.now)
+}
+
+// awake advances the clock and notices if the step comes late, because the process was frozen, suspended or starved.
+// Its holders may have been sending heartbeats all the time, so the leases that it has granted are extended by the gap.
+// The leases that it holds are not, because the clocks of its grantors went on.
+func (c *Core) awake(now time.Duration) {
+	late := time.Duration(0)
+	if c.due != never {
+		late = now - c.due
+	}
+	c.lag.observe(now, late)
+	if late > lateAfter/5 { // a few short gaps within one lease would use up the holders' margin like one long gap
+		c.shift(late)
+	}
+	if late > lateAfter {
+		c.stats.FrozenSteps++
+		c.note("frozen: lease deadlines of holders moved by %v", late.Round(time.Millisecond))
+	}
+	c.now = max(c.now, now)
+	if c.due < c.now {
+		c.due = c.now // until the tick
+	}
+}

@@ -1,0 +1,76 @@
+package wire
+
+import (
+	"github.com/filchsched/filch/exec/pack"
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// This file encodes the per-job reports that nodes use to share the cluster fairly: a job's service, the cores that its
+// descendants hold, and the cores that it occupies on one machine.
+
+const (
+	maxJobReports   = 256 // in one message; core sends 16
+	leastJobService = 1 + 2 + 6
+	leastJobCores   = 1 + 2 + 1
+	leastOccupant   = 1 + leastJobService + 2
+)
+
+// jobReports returns the later field that carries a list of reports.
+func jobReports[M, T any](of func(*M) *[]T, least int, code func(*coder, *T)) later[M] {
+	return later[M]{
+		func(m *M) bool { return len(*of(m)) > 0 },
+		func(c *coder, m *M) { list(c, of(m), maxJobReports, least, code) },
+	}
+}
+
+var (
+	beatDescendants = jobReports(func(m *core.Beat) *[]core.JobCores { return &m.Descendants }, leastJobCores, (*coder).jobCores)
+	offerOccupants  = jobReports(func(m *core.Offer) *[]core.Occupant { return &m.Occupants }, leastOccupant, (*coder).occupant)
+	ackJobs         = jobReports(func(m *core.Ack) *[]core.JobService { return &m.Jobs }, leastJobService, (*coder).jobService)
+	inviteReclaim   = later[core.Invite]{func(m *core.Invite) bool { return m.Reclaim != nil }, (*coder).reclaim}
+)
+
+func (c *coder) jobService(s *core.JobService) {
+	x := c.Open(8)
+	c.job(&s.Job)
+	c.name(&s.Tenant)
+	c.U32((*uint32)(&s.TenantService))
+	c.U32((*uint32)(&s.Service))
+	c.I8(&s.Nice)
+	c.Bool(&s.Calls)
+	c.Bool(&s.Spawns)
+	c.Close(x)
+}
+
+func (c *coder) jobCores(r *core.JobCores) {
+	x := c.Open(3)
+	c.job(&r.Job)
+	c.I64((*int64)(&r.Cores))
+	c.Close(x)
+}
+
+func (c *coder) occupant(o *core.Occupant) {
+	x := c.Open(3)
+	c.jobService(&o.JobService)
+	for _, cores := range []*task.Amount{&o.Yields, &o.Uses} {
+		if c.I64((*int64)(cores)); c.Reading && *cores < 0 {
+			c.Failf("a job is reported to use a negative amount of CPU (%d thousandths of a core)", *cores)
+		}
+	}
+	c.Close(x)
+}
+
+// reclaim codes Invite.Reclaim, which is nil on the wire if only later fields are set.
+func (c *coder) reclaim(m *core.Invite) {
+	switch {
+	case c.Reading && c.Null():
+		return
+	case c.Reading:
+		m.Reclaim = new(core.JobService)
+	case m.Reclaim == nil:
+		c.B = pack.AppendNil(c.B)
+		return
+	}
+	c.jobService(m.Reclaim)
+}

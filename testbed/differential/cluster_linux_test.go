@@ -1,0 +1,172 @@
+package differential
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/filchsched/filch/testbed/nodes"
+	"github.com/filchsched/filch/testbed/spaces"
+)
+
+// A cluster is three nodes: the home, a node of root and a node of an ordinary user. Only the home has the work directory.
+type cluster struct {
+	filch, actor string
+	work         string
+	address      string // where actors reach the test
+	home         *nodes.Process
+	roles        sync.Map // the part for each Role
+}
+
+// A part is a program of a play.
+type part struct {
+	play    *Play
+	program int
+}
+
+// workers is the number of commands that each node and each job may run at once. Commands mostly wait for their schedule,
+// and must not keep others from starting meanwhile.
+const workers = batchesAtOnce * seedsAtOnce * maxAtOnce
+
+// startCluster starts the nodes and accepts the connections of actors. It runs inside [spaces.Isolated].
+func startCluster(t *testing.T, filch, actor string) *cluster {
+	t.Setenv("GOMAXPROCS", "2") // a node would otherwise have a thread for each worker
+	top := t.TempDir()
+	c := &cluster{filch: top + "/filch", actor: top + "/actor", work: top + "/work"}
+	spaces.Run(t, "cp "+filch+" "+c.filch)
+	spaces.Run(t, "cp "+actor+" "+c.actor)
+	spaces.Run(t, "mkdir -p /run/filch/user "+c.work)
+	spaces.Run(t, "chmod 755 "+filepath.Dir(top))
+	spaces.Run(t, "chown 65534:65534 /run/filch/user")
+	spaces.Run(t, "mknod -m 666 /run/fuse c 10 229") // ordinary users may not open /dev/fuse on all machines
+	spaces.Run(t, "mount --bind /run/fuse /dev/fuse")
+
+	var all []*nodes.Process
+	var join string
+	start := func(name string, wrapper ...string) {
+		address := fmt.Sprint("10.99.0.", 10+len(all))
+		spaces.Add(t, name, address)
+		args := append(wrapper, c.filch, "up", "--accept", "exec", "--no-mdns", "--workers", strconv.Itoa(workers))
+		if len(all) > 0 {
+			args = append([]string{"sh", "-c", `mount -t tmpfs none "$0" && exec "$@" --label peer=` + name, c.work}, args...)
+		}
+		node := nodes.At(t, name, name, address, nodes.OwnMachine(t, args[0], args[1:]...)...)
+		join = cmp.Or(join, node.Start(t, join))
+		t.Cleanup(func() { node.Kill() })
+		all = append(all, node)
+	}
+	start("home")
+	start("root")
+	start("user", "setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "env", "HOME=/run/filch/user")
+	nodes.Assemble(t, all, nil)
+	c.home = all[0]
+	c.listen(t)
+	return c
+}
+
+func (c *cluster) listen(t *testing.T) {
+	listener, err := net.Listen("tcp", "10.99.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.address = listener.Addr().String()
+	var serving sync.WaitGroup
+	serving.Go(func() {
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			serving.Go(func() {
+				defer conn.Close()
+				defer context.AfterFunc(t.Context(), func() { conn.Close() })() // the actor may hang
+				Direct(conn, c.find)
+			})
+		}
+	})
+	t.Cleanup(func() {
+		listener.Close()
+		serving.Wait()
+	})
+}
+
+func (c *cluster) find(role string) (*Play, int) {
+	value, _ := c.roles.Load(role)
+	p, _ := value.(part)
+	return p.play, p.program
+}
+
+// A job is a "filch run --carry" that reads roles from its standard input.
+type job struct {
+	cmd     *exec.Cmd
+	input   io.WriteCloser
+	notices spaces.Log
+	reading sync.WaitGroup
+}
+
+// startJob starts a job that prefers one peer. Without a preference, filch would keep such short commands at home.
+func (c *cluster) startJob(project, peer string, directoryMode bool) (*job, error) {
+	j := &job{cmd: c.home.In(c.filch, "run", "--carry", "-j", strconv.Itoa(workers), "--prefer", "peer="+peer, "-o", "json", c.actor, c.address)}
+	j.cmd.Dir, j.cmd.Stderr = project, &j.notices
+	j.cmd.Env = append(os.Environ(), "FILCH_SOCKET="+c.home.Socket())
+	if directoryMode {
+		j.cmd.Env = append(j.cmd.Env, "FILCH_VIEW=folder")
+	}
+	output, err := j.cmd.StdoutPipe()
+	if err == nil {
+		j.input, err = j.cmd.StdinPipe()
+	}
+	if err == nil {
+		err = j.cmd.Start()
+	}
+	if err != nil {
+		return nil, err
+	}
+	j.reading.Go(func() { c.report(output) })
+	return j, nil
+}
+
+// report passes the records of "filch run -o json" on to the plays.
+func (c *cluster) report(output io.Reader) {
+	for records := json.NewDecoder(output); ; {
+		var r struct {
+			Inputs                              []string
+			Exit                                int
+			State, Reason, Host, Stdout, Stderr string
+		}
+		if records.Decode(&r) != nil {
+			return
+		}
+		attempt, err := strconv.Atoi(r.Stdout)
+		outcome := Outcome{Attempt: attempt, Node: r.Host}
+		if r.Host == ":" {
+			outcome.Node = "home"
+		}
+		if r.State != "done" || r.Exit != 0 || err != nil {
+			outcome.Failure = fmt.Sprintf("%+v", r)
+		}
+		play, program := c.find(r.Inputs[0])
+		play.Report(program, outcome)
+	}
+}
+
+// end closes the job's input and waits until it has exited. It kills a job that hangs.
+func (j *job) end() error {
+	defer time.AfterFunc(endPatience, func() { j.cmd.Process.Kill() }).Stop()
+	j.input.Close()
+	j.reading.Wait()
+	if err := j.cmd.Wait(); err != nil {
+		return fmt.Errorf("filch run: %w\n%s", err, &j.notices)
+	}
+	return nil
+}

@@ -1,0 +1,40 @@
+// Package differential checks that commands which run with --carry leave the files at home as they could have left
+// them by running there. "make differential" runs it on real nodes, which needs Linux, root, ip and iptables.
+//
+// # Scenarios
+//
+// A seed determines a [Scenario]: a few files, the programs of several commands and of an editor that runs at home,
+// and a schedule. A program is a list of system calls that write, append, rename, link, remove, lock and map files, and
+// change their modes and times. Every write has its own contents, except that increments of one value are equal.
+//
+// Each command is a process of package actor, which "filch run --carry" starts on any node. It connects to a [Play] in
+// the test and performs the operations that it is sent. The Play therefore sees every attempt, including those that
+// filch discards, and can place an edit at home between any two system calls of a remote command without sleeping. A
+// seed does not determine the node of a command or the moment of its commit, so a failure may need several runs to recur.
+//
+// # The oracle
+//
+// [Judge] takes the [History] of a scenario: the result of every operation of the editor and of each command's last
+// attempt, and the files at the end. It searches a model of a local file system, with inodes, open files and locks, for
+// one order of all operations that gives the same results and the same files. Operations at home keep the order in
+// which they really happened. An operation of a remote command may take effect at any moment between the submission of
+// the command and the report of its end. This is the test for linearizability of Wing and Gong, with Lowe's memo of
+// visited states. Every command may run at home, so none may fail and none may leave a NAME.filch-TASK.
+//
+// filch differs from a local file system in that a remote command reads files as of its start, and its changes arrive at
+// its end. Two programs that each write one file and then read the other's may therefore both read old contents. A
+// command that appends to a log and reads it back misses the lines that others have appended meanwhile. If there is no
+// strict order, Judge tries again: it lets a remote command's operations on unrelated files overtake each other, and
+// ignores what the command reads back from its own appends. Operations on one file stay in order, and changes stay inside
+// their locks. Such histories are counted separately as [Reordered]. In return, Judge requires that a result which was
+// built from an outdated source is older than that source, so that make builds it again.
+//
+// # Limits
+//
+// The programs use no directories, symbolic links, ACLs or extended attributes. No node fails and no disk fills up;
+// package carried tests those cases.
+//
+// About two seeds in a thousand fail because of two known faults. If a remote command changes a file that has several
+// hard links and then removes that name, the other names miss the change (seeds 752, 892 and 1082). If it links a file
+// and renames the new name onto the old one, the rename can fail with ESTALE (seed 1502).
+package differential

@@ -1,0 +1,6 @@
+//go:build !linux
+
+package steady
+
+// startReaper does nothing, because the reaper needs Linux's /proc to find the processes of the tests.
+func startReaper() error { return nil }
