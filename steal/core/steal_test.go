@@ -292,3 +292,20 @@ func TestStandingOfferSaysThatACoreIsFree(t *testing.T) {
 		t.Errorf("its last offer is %+v", last)
 	}
 }
+
+// TestANodeLooksForWorkAfterItsOwnJob gives a job to an idle node, which withdraws its standing offer. When the job
+// has ended, the node must not sit out the rest of its idle pause, because no offer would bring it work meanwhile.
+func TestANodeLooksForWorkAfterItsOwnJob(t *testing.T) {
+	for idle := 5 * time.Second; idle < 6*time.Second; idle += 100 * time.Millisecond {
+		w := newConcert(t, map[PeerID]int{"home": 0, "thief": 1})
+		w.members()
+		w.pass(idle)
+		w.submit("thief", 1, Terms{Estimate: time.Minute})
+		w.pass(200 * time.Millisecond)
+		w.done("thief", 200*time.Millisecond)
+		w.settle()
+		if !slices.ContainsFunc(w.nodes["home"].offering, (*downlink).waits) {
+			t.Fatalf("after %v of idleness and a job of its own, the node has no offer at its peer\n%v", idle, w)
+		}
+	}
+}

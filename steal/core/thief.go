@@ -76,6 +76,11 @@ const (
 	maxAhead         = 1024                 // tasks per core that are asked for ahead
 )
 
+// reofferDelay bounds the pause of a thief that has withdrawn its standing offer because it became busy. The long pause
+// of an idle thief relies on that offer. Some pause must remain, or a stream of short local tasks would cost several
+// messages each.
+const reofferDelay = 100 * time.Millisecond
+
 func (t *thief) init() { t.roomSince = never }
 
 func (t *thief) believe(now time.Duration, list []Candidate) {
@@ -196,7 +201,10 @@ func (c *Core) hunt() {
 	room, kept := c.room(), c.kept()
 	if room <= 0 {
 		t.roomSince = never
-		c.thief.withdraw(c)
+		if t.laid != 0 {
+			t.withdraw(c)
+			t.nextAsk = min(t.nextAsk, c.now+reofferDelay)
+		}
 		if kept.tasks == 0 {
 			c.makeRoom()
 			return
