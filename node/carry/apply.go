@@ -6,7 +6,8 @@ import (
 	"io"
 )
 
-// Apply validates and commits the changes of a command. Each call of results returns them from their beginning.
+// Apply validates the changes of a command, and commits all or none of them. Each call of results returns them from their
+// beginning. Results that may have been applied in part before need Take.
 //
 // If they conflict, the error wraps a *ConflictError. With mayRerun nothing has changed then, and the caller runs the
 // command at home. Without it, the files that conflict are saved under names that end in name, and the command has

@@ -3,7 +3,6 @@ package carry
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"path"
 	"syscall"
@@ -13,7 +12,7 @@ import (
 	"github.com/filchsched/filch/node/machine"
 )
 
-// A ConflictError reports that Commit has changed nothing, because a result conflicts with a change at home or cannot
+// A ConflictError reports that Apply has changed nothing, because a result conflicts with a change at home or cannot
 // be applied faithfully. The caller runs the command at home, or calls Take with the same results.
 type ConflictError struct {
 	Path   string // relative to the directory in which the command runs
@@ -30,13 +29,6 @@ var (
 	errPermissions = errors.New("gets its permissions from a default ACL that the command could not see on another node")
 	errLinked      = errors.New("has other hard links, which the change would not reach")
 )
-
-// Commit applies all changes of a command or none of them. Where Take would save a file under another name or make a
-// guess, Commit returns a *ConflictError and leaves the directory as it was. Results that may have been applied in part
-// before need Take.
-func (f *Folder) Commit(data io.Reader, succeeded bool) (Taken, error) {
-	return f.deliver(data, &delivery{succeeded: succeeded, atomic: true})
-}
 
 // check looks for conflicts before the first file changes, so that other processes rarely see a step that is undone.
 // Each step checks its file again.
@@ -194,7 +186,7 @@ func (f *Folder) isCache(at string) bool {
 	return machine.HasCacheName(at)
 }
 
-// abort undoes a delivery that has ended with err, which may be nil, and returns the error of Commit.
+// abort undoes a delivery that has ended with err, which may be nil, and returns the error of Apply.
 func (f *Folder) abort(d *delivery, err error) error {
 	if d.settled {
 		return err

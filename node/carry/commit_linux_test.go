@@ -106,7 +106,7 @@ func TestAConflictLeavesNothingBehind(t *testing.T) {
 		data, _ := io.ReadAll(results(t, was, changes...))
 		before := describeTree(t, dir, c.other != nil)
 		dry := (&Validated{folder: f, results: func() io.Reader { return bytes.NewReader(data) }, mayRerun: true}).Check(true)
-		_, err = f.Commit(bytes.NewReader(data), true)
+		_, err = f.Apply(func() io.Reader { return bytes.NewReader(data) }, true, "", true)
 		conflict := new(ConflictError)
 		switch after := describeTree(t, dir, c.other != nil); {
 		case c.path == "":
@@ -114,7 +114,7 @@ func TestAConflictLeavesNothingBehind(t *testing.T) {
 				t.Errorf("no conflict: %v, %v\n%s", err, dry, after)
 			}
 		case err == nil || c.other != nil && (!errors.As(err, &conflict) || conflict.Path != c.path || fmt.Sprint(dry) != err.Error()):
-			t.Errorf("%s: Commit returns %v, and Check %v", c.path, err, dry)
+			t.Errorf("%s: Apply returns %v, and Check %v", c.path, err, dry)
 		case after != before:
 			t.Errorf("%s: the conflict leaves\n%swant\n%s", c.path, after, before)
 		}
@@ -176,7 +176,7 @@ func TestAFileIsMoreThanItsBytes(t *testing.T) {
 				return fmt.Errorf("no changes: %w", res.Err)
 			}
 			defer changes.Close()
-			_, err := f.Commit(changes.Reader(), true)
+			_, err := f.Apply(func() io.Reader { return changes.Reader() }, true, "", true)
 			return err
 		}
 		for _, script := range []string{"sed -i s/1/2/ a", "mv a c; echo 2 >>c", "mv team other", "install -m 604 b team/new"} {

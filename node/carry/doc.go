@@ -37,7 +37,7 @@
 //
 // # Results
 //
-// Folder.Commit writes the contents of all changed files beside their destinations first, and syncs them. So there is
+// Folder.Apply writes the contents of all changed files beside their destinations first, and syncs them. So there is
 // never half a file under its own name, and a full disk changes nothing. It then checks that each file is as the command
 // saw it and is not in use (commit.go), and replaces the files in steps that can be undone (package replace). Deletions
 // follow, so that a moved file has one of its names at any moment (moves.go). They are applied only if the command

@@ -36,10 +36,10 @@ type staged struct {
 // A delivery is the result of a command on its way into the folder.
 type delivery struct {
 	succeeded bool      // the command
-	atomic    bool      // all changes are applied or none: see Commit
+	atomic    bool      // all changes are applied or none: see Apply
 	dry       bool      // nothing is written: see Check
 	guesses   bool      // the command cannot run at home, so the likeliest attributes are better than a conflict
-	refused   bool      // Commit has reported a conflict, and the file in question must stay as it is
+	refused   bool      // Apply has reported a conflict, and the file in question must stay as it is
 	beside    bool      // Validate has reported a conflict, so no existing file is replaced
 	suffix    string    // ends the names of files that conflict
 	appending Appending // nil: no earlier try has appended anything

@@ -19,7 +19,7 @@ import (
 	"github.com/filchsched/filch/node/machine"
 )
 
-// This file checks what a command has relied on, before its changes are committed. Commit compares the files that it
+// This file checks what a command has relied on, before its changes are committed. Apply compares the files that it
 // replaces by size and time. The premises add what the changes alone do not show.
 
 // premisesFollow precedes the changes in the results for a home with Place.Checks. The length of the premises and the
@@ -98,7 +98,7 @@ func premisesOf(ran *view.Result, wholeMachine bool, edited string, ahead int64,
 		l.Path, p.Edited = l.Path[1:], strings.TrimPrefix(edited, "/")
 		p.Guarded = p.Guarded || l.Exclusive && (c == nil && !l.Record || c != nil && c.Size == 0)
 		if c != nil && !c.Mode.IsDir() {
-			l.Path = committed // Commit checks that no other process has locked it, and must not find this lock
+			l.Path = committed // Apply checks that no other process has locked it, and must not find this lock
 		}
 		p.Locks = append(p.Locks, l)
 	}
@@ -224,7 +224,7 @@ func (v *Validated) check(p *premises) error {
 		if !ok || seen.appended && !v.mayRerun {
 			continue
 		}
-		// Differences in size or time are left to Commit, after which the command's version can be saved.
+		// Differences in size or time are left to Apply, after which the command's version can be saved.
 		info, err := root.Lstat(at)
 		if err == nil && seen.Version != 0 && versionAt(info) != seen.Version && (seen.appended || same(info, &seen.Entry)) {
 			return f.conflictAt(seen.Path, p.Machine, "was changed by another process")
@@ -296,7 +296,7 @@ func (f *Folder) conflictAt(box string, wholeMachine bool, reason string) *Confl
 	return &ConflictError{Path: paths[0], Reason: reason}
 }
 
-// Changes returns the changes from their beginning, for Commit, Conflicts and Take.
+// Changes returns the changes from their beginning, for Apply, Conflicts and Take.
 func (v *Validated) Changes() io.Reader {
 	r := bufio.NewReaderSize(v.results(), 64<<10)
 	_, _ = readPremises(r) // Validate has read them without an error
