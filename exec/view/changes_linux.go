@@ -27,6 +27,7 @@ type left struct {
 	appended *appends
 	creator  *proc.User // see View
 	failed   bool       // the command has
+	linked   []string   // see Result
 
 	needs   []Need // why the command has to run at home
 	there   []item

@@ -46,6 +46,8 @@
 //     On a node of root, that applies to moving a folder whose path is longer than 256 bytes.
 //   - A signal whose handler does not restart system calls can make a copy-up fail with EINTR, and any call that the seccomp filter reports.
 //   - A file with several names (hard links) that a command changes would be another one under the other names. So the command has to run at home.
+//   - On a node of an ordinary user, renaming a new hard link onto the file that it was made from fails with ESTALE. So a
+//     command that fails there after it has linked a file runs at home.
 //   - A file that a command first appends to and then rewrites counts as appended, if it still begins with what the home had.
 //   - Processes have the numbers of the machine. A namespace for them was rejected: its first process cannot be killed from within (kill -9 $$), and package
 //     proc would see none of the others.

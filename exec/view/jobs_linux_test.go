@@ -105,6 +105,10 @@ echo 'int f(void);' >c.h; printf '#include "c.h"\nint main(){return f();}\n'>a.c
 		`gcc -I../inc -Iold a.c -o a && ./a`, false, false},
 	{"a link to a folder takes the place of another one", "mkdir a b; ln -s a now",
 		"ln -s b new; mv -T new now; readlink now; ls", false, false},
+	{"a new hard link is renamed onto its own file", "echo 1 >a",
+		`ln a b; /usr/bin/python3 -c "import os; os.rename('b', 'a')"`, false, false},
+	{"a hard link is changed and then removed", "echo 1 >a; ln a b",
+		"echo 2 >a; rm a", false, false},
 	{"folders with nothing in them", "mkdir e e/f",
 		"ls -a e /opt; find e; rmdir e/f; rmdir e", false, false},
 }

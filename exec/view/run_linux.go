@@ -21,8 +21,9 @@ type running struct {
 
 	appends *appends
 
-	mu    sync.Mutex
-	needs []Need
+	mu     sync.Mutex
+	needs  []Need
+	linked []string // see Result
 }
 
 // errNeeds is why a command was ended that has to run at home.
@@ -77,6 +78,7 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m mo
 	v.mu.Unlock()
 	one.mu.Lock()
 	defer one.mu.Unlock()
+	res.linked = one.linked
 	if res.Needs = one.needs; behind.works != "" && len(one.needs) == 0 {
 		res.Needs = []Need{{behind.works, errBehind}}
 	}
@@ -101,6 +103,18 @@ func (w watcher) Appends(thread uint32, path string, writeOnly bool) {
 		if writeOnly && w.appends != nil {
 			w.appends(path)
 		}
+	}
+}
+
+// CopiesLinked notes the file for every running command if it cannot tell to which one the thread belongs, because a
+// false alarm costs only a run at home.
+func (w watcher) CopiesLinked(thread uint32, path string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, one := range w.commandOf(int(thread)) {
+		one.mu.Lock()
+		one.linked = append(one.linked, path)
+		one.mu.Unlock()
 	}
 }
 

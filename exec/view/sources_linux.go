@@ -57,10 +57,16 @@ func (l *left) findSources(ctx context.Context) error {
 			}
 		}
 	}
+	intact := make(map[string]bool) // files of the home that still exist under some name, with the same contents
 	for n := range l.there {
 		i := &l.there[n]
 		if i.inode != 0 && i.From == "" {
 			i.From = names[i.inode]
+		}
+		intact[i.From] = true
+		// An ordinary user's overlay fails with ESTALE to rename a new link onto the file that it was made from.
+		if l.failed && l.xattrs == userXattrs && i.inode != 0 && i.From != "" && i.From != i.Path {
+			l.needs = append(l.needs, Need{i.Path, ErrNames})
 		}
 		if i.From != "" {
 			i.File = ""
@@ -77,6 +83,12 @@ func (l *left) findSources(ctx context.Context) error {
 			if err := l.findChanged(ctx, i); err != nil {
 				return err
 			}
+		}
+	}
+	// The command may have changed a file with several links before it removed or renamed the name that it used.
+	for _, path := range l.linked {
+		if !intact[path] {
+			l.needs = append(l.needs, Need{path, ErrNames})
 		}
 	}
 	return nil

@@ -109,6 +109,7 @@ type Result struct {
 	Needs   []Need // not empty: the command was ended, has no results, and has to run elsewhere
 
 	remove func()
+	linked []string // the home's files with several hard links that the overlay has copied up
 }
 
 // Close deletes the contents of the changes. The caller has read them, or does without.

@@ -193,7 +193,7 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 		res.fail(err)
 	case len(res.Needs) > 0 || !wanted || errors.As(res.Err, new(*proc.StartError)):
 	default:
-		l := left{m: m, upper: a.upper, xattrs: v.xattrs, appended: a, creator: v.creator, failed: res.State == task.Failed}
+		l := left{m: m, upper: a.upper, xattrs: v.xattrs, appended: a, creator: v.creator, failed: res.State == task.Failed, linked: res.linked}
 		if res.Changes, err = l.changes(ctx, filepath.Join(scratch, "root")); err != nil {
 			res.fail(fmt.Errorf("cannot collect the command's result files: %w", err))
 		} else if res.Needs = l.needs; len(l.needs) > 0 {

@@ -186,13 +186,22 @@ func TestACommandThatNeedsMoreRunsAtHome(t *testing.T) {
 	h := newHome(t)
 	h.withheld[project+"/key"], h.closed[project+"/shut"] = true, true
 	v, r := h.view(t), newRunner(t)
-	h.begin(t, "echo secret >key; echo secret >shut; echo 1 >n; ln n m; python3 -c 'import socket; socket.socket(1).bind(\"s\")'")
+	h.begin(t, "echo secret >key; echo secret >shut; echo 1 >n; ln n m; echo 1 >plain; python3 -c 'import socket; socket.socket(1).bind(\"s\")'")
 	for script, needs := range map[string]string{
 		"ls -l key; test -r key":                    "",
 		"cat key; echo made >m2":                    "key",
 		"trap '' TERM; cat key | cat; sleep 100":    "key",
 		"(sleep 0.1; exec cat key) & wait; echo >c": "key",
-		"echo 2 >n":                            "n",
+		"echo 2 >n":                      "n",
+		"echo 2 >n; rm n":                "n",
+		"chmod 600 n; echo 2 >c; mv c n": "n",
+		"mv n o; echo 2 >o":              "n",
+		"mv n o; echo 2 >>o; rm o":       "n",
+		"rm n":                           "",
+		"mv n o":                         "",
+		"chmod 600 m":                    "",
+		"ln n o":                         "",
+		"ln plain o":                     "",
 		"cat shut":                             "",
 		"chmod 600 shut":                       "shut",
 		"echo 1 >>shut":                        "shut",

@@ -1,6 +1,7 @@
 package differential
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -35,7 +36,7 @@ func identify(dir string) (identity, error) {
 func Role(dir string, program int) string { return fmt.Sprintf("%s/%d", dir, program) }
 
 // Act is the actor's side of a connection. It performs the operations that it is sent, and finally prints the index of
-// its attempt.
+// its attempt. Like a real program, it fails if an operation has returned ESTALE, which local files never do.
 func Act(conn io.ReadWriter, role string) error {
 	directory, err := identify(".")
 	if err != nil {
@@ -43,6 +44,7 @@ func Act(conn io.ReadWriter, role string) error {
 	}
 	in, out := json.NewDecoder(conn), json.NewEncoder(conn)
 	process := Process{Dir: filepath.Dir(role)}
+	var stale error
 	for err = out.Encode(greeting{role, directory}); err == nil; {
 		var r request
 		if err := in.Decode(&r); err != nil {
@@ -50,9 +52,13 @@ func Act(conn io.ReadWriter, role string) error {
 		}
 		if r.Op.Kind == Exit {
 			_, err := fmt.Fprint(os.Stdout, r.Attempt)
-			return err
+			return cmp.Or(err, stale)
 		}
-		err = out.Encode(process.Do(r.Op))
+		result := process.Do(r.Op)
+		if result.Err == "ESTALE" {
+			stale = fmt.Errorf("%v: %w", r.Op, syscall.ESTALE)
+		}
+		err = out.Encode(result)
 	}
 	return err
 }

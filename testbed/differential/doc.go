@@ -33,8 +33,4 @@
 //
 // The programs use no directories, symbolic links, ACLs or extended attributes. No node fails and no disk fills up;
 // package carried tests those cases.
-//
-// About two seeds in a thousand fail because of two known faults. If a remote command changes a file that has several
-// hard links and then removes that name, the other names miss the change (seeds 752, 892 and 1082). If it links a file
-// and renames the new name onto the old one, the rename can fail with ESTALE (seed 1502).
 package differential

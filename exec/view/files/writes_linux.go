@@ -23,6 +23,9 @@ type Watcher interface {
 	// Appends reports that a thread opens a file with O_APPEND, and that its command has not written the file before.
 	// writeOnly is false if the thread can read the file, too.
 	Appends(thread uint32, path string, writeOnly bool)
+	// CopiesLinked reports that the overlay copies up a file with several hard links, which separates this name from
+	// the others.
+	CopiesLinked(thread uint32, path string)
 	// MovesDeep reports that a thread moves a directory with a path longer than MaxRedirect to another directory.
 	MovesDeep(thread uint32, path string)
 }
@@ -58,8 +61,13 @@ func (k *kernel) ListXAttr(cancel <-chan struct{}, in *fuse.InHeader, _ []byte) 
 	n, ok := k.node(in.NodeId)
 	switch c, w := from(cancel, in), k.watcher.Load(); {
 	case !ok || w == nil:
-	case n.Entry.Type() == tree.TypeFile && k.owner.mayWrite(n.Entry):
-		k.noteOpen(c, n.Path)
+	case n.Entry.Type() == tree.TypeFile:
+		if n.Entry.Nlink > 1 {
+			(*w).CopiesLinked(c.pid, n.Path)
+		}
+		if k.owner.mayWrite(n.Entry) {
+			k.noteOpen(c, n.Path)
+		}
 	case n.Entry.Type() == tree.TypeFolder && len(n.Path) > MaxRedirect && c.moves(path.Base(n.Path)):
 		(*w).MovesDeep(c.pid, n.Path)
 	}
