@@ -36,6 +36,22 @@ var differentialFaults = []fault{
 		says: noLocalOrder,
 	},
 	{
+		name: "a write through a memory mapping does not reach a node's cache",
+		file: "node/machine/reads_linux.go",
+		old:  `func (m *Machine) CheckReads() {`,
+		new:  `func (m *Machine) CheckReads() { return;`,
+		test: differentialTest("cache"),
+		says: "(theme cache, directory mode false)", // as a stale read, or as an output that was built from one
+	},
+	{
+		name: "a change is lost with the hard link through which it was made",
+		file: "exec/view/sources_linux.go",
+		old:  `if !intact[path] {`,
+		new:  `if false && !intact[path] {`,
+		test: differentialTest("names"),
+		says: noLocalOrder,
+	},
+	{
 		name: "a result is newer than an edit that it has missed",
 		file: "node/carry/edits.go",
 		old:  `func dateBefore(changes []view.Change, before, end int64) {`,
