@@ -22,18 +22,18 @@ type Bag[A any] struct {
 	cores int // see chunk.cores
 
 	// Guarded by j.in.mu.
-	open *argChunk[A] // the chunk that Submit fills
-	n    int64        // number of arguments in open
-	free *argChunk[A]
+	openChunk  *argChunk[A] // the chunk that Submit fills
+	openLen    int64        // number of arguments in open
+	freeChunks *argChunk[A]
 }
 
 // An argChunk holds the arguments of separately submitted tasks.
 type argChunk[A any] struct {
-	chunk // must be first, so that a *chunk can be converted to *argChunk[A]
-	bag   *Bag[A]
-	next  *argChunk[A]
-	left  atomic.Int64 // slots that are still unused, or belong to an unfinished task
-	args  [chunkLen]A
+	chunk      // must be first, so that a *chunk can be converted to *argChunk[A]
+	bag        *Bag[A]
+	next       *argChunk[A]
+	unfinished atomic.Int64 // slots that are still unused, or belong to an unfinished task
+	args       [chunkLen]A
 }
 
 // NewBag returns a Bag that runs fn as tasks of j. fn may spawn children, and its Ctx is valid until it returns. A
@@ -61,26 +61,26 @@ func (b *Bag[A]) SetCores(n int) {
 // the cause. It returns ErrTooDeep if inline tasks are nested so deeply that the goroutine's stack is close to its
 // limit.
 func (b *Bag[A]) Submit(ctx context.Context, a A) error {
-	in := &b.j.in
+	in := &b.j.inbox
 	in.mu.Lock()
-	if in.queued >= in.limit || in.closed || in.refuse {
+	if in.queued >= in.maxQueued || in.closed || in.cancelled {
 		in.mu.Unlock()
-		c := insideOf(ctx, b.j)
+		c := taskOfJob(ctx, b.j)
 		if c != nil && b.cores == 0 && !b.j.cancelled() && c.Current() {
-			return b.runInside(c, a)
+			return b.runInline(c, a)
 		}
-		if err := b.j.room(ctx); err != nil {
+		if err := b.j.waitForRoom(ctx); err != nil {
 			return err
 		}
 	}
-	h := b.open
+	h := b.openChunk
 	if h == nil {
 		h = b.newChunk()
 	}
-	i := b.n
+	i := b.openLen
 	h.args[i] = a
-	if b.n++; b.n == chunkLen {
-		b.open = nil
+	if b.openLen++; b.openLen == chunkLen {
+		b.openChunk = nil
 	}
 	if p := in.pieces.newest(); p != nil && p.chunk == &h.chunk && p.hi == i {
 		p.hi++
@@ -88,7 +88,7 @@ func (b *Bag[A]) Submit(ctx context.Context, a A) error {
 		in.pieces.push(piece{&h.chunk, i, i + 1})
 	}
 	in.queued++
-	announce := b.j.arrived()
+	announce := b.j.markInbox()
 	in.mu.Unlock()
 	if announce {
 		b.j.e.announce(b.j)
@@ -96,17 +96,17 @@ func (b *Bag[A]) Submit(ctx context.Context, a A) error {
 	return nil
 }
 
-// runInside runs a task inline, within the task that submitted it, to keep the queue bounded. The task is counted like
+// runInline runs a task inline, within the task that submitted it, to keep the queue bounded. The task is counted like
 // any other, and its panic is recorded as a failure of the job.
-func (b *Bag[A]) runInside(c *Ctx, a A) error {
+func (b *Bag[A]) runInline(c *Ctx, a A) error {
 	if c.tooDeep() {
 		return ErrTooDeep
 	}
 	finished := false
 	defer func() {
-		b.j.ran.Add(1)
+		b.j.tasksRun.Add(1)
 		if !finished {
-			b.j.failures.add(caught(recover()))
+			b.j.failures.add(newPanicError(recover()))
 		}
 	}()
 	b.fn(c, a)
@@ -116,13 +116,13 @@ func (b *Bag[A]) runInside(c *Ctx, a A) error {
 
 // submitPiece adds the tasks of p, which must not be empty, to the inbox. It blocks as Submit does.
 func (j *Job) submitPiece(ctx context.Context, p piece) error {
-	if err := j.room(ctx); err != nil {
+	if err := j.waitForRoom(ctx); err != nil {
 		return err
 	}
-	j.in.pieces.push(p)
-	j.in.queued += p.len()
-	announce := j.arrived()
-	j.in.mu.Unlock()
+	j.inbox.pieces.push(p)
+	j.inbox.queued += p.len()
+	announce := j.markInbox()
+	j.inbox.mu.Unlock()
 	if announce {
 		j.e.announce(j)
 	}
@@ -131,16 +131,16 @@ func (j *Job) submitPiece(ctx context.Context, p piece) error {
 
 // newChunk makes a new or recycled chunk the one that Submit fills. The caller holds j.in.mu.
 func (b *Bag[A]) newChunk() *argChunk[A] {
-	h := b.free
+	h := b.freeChunks
 	if h == nil {
 		h = &argChunk[A]{bag: b}
-		h.run, h.ended, h.dropped, h.cores = runArg[A], endArgs[A], dropArgs[A], b.cores
+		h.run, h.onEnd, h.onDrop, h.cores = runArg[A], endArgs[A], dropArgs[A], b.cores
 	} else {
-		b.free = h.next
+		b.freeChunks = h.next
 		h.next = nil
 	}
-	h.left.Store(chunkLen)
-	b.open, b.n = h, 0
+	h.unfinished.Store(chunkLen)
+	b.openChunk, b.openLen = h, 0
 	return h
 }
 
@@ -157,14 +157,14 @@ func runArg[A any](c *Ctx, h *chunk, i int64) {
 // have freed the chunk already, and a chunk that is listed twice would be used twice at once.
 func endArgs[A any](h *chunk, n int64) {
 	t := (*argChunk[A])(unsafe.Pointer(h))
-	if n == 0 || t.left.Add(-n) > 0 {
+	if n == 0 || t.unfinished.Add(-n) > 0 {
 		return
 	}
 	b := t.bag
-	b.j.in.mu.Lock()
-	t.next = b.free
-	b.free = t
-	b.j.in.mu.Unlock()
+	b.j.inbox.mu.Lock()
+	t.next = b.freeChunks
+	b.freeChunks = t
+	b.j.inbox.mu.Unlock()
 }
 
 // dropArgs releases the arguments of dropped tasks.

@@ -59,18 +59,18 @@ func TestSubmitAfterAPieceWasPutBack(t *testing.T) {
 	e := &Engine{queue: fair.NewQueue(DefaultSlice)}
 	j := &Job{e: e, fair: e.queue.Root().NewJob(1024, 0)}
 	j.ctx, j.cancel = context.WithCancelCause(context.Background())
-	j.in.init(1000)
-	j.present.Mark(inboxPlace) // as if announced
+	j.inbox.init(1000)
+	j.presence.Mark(inboxPlace) // as if announced
 	bag := NewBag(j, func(*Ctx, int) {})
 	for i := range 100 {
 		bag.Submit(t.Context(), i)
 	}
-	_, p := j.takeFrom(1, 100)
+	_, p := j.takeFromInbox(1, 100)
 	j.putBack(piece{p.chunk, 50, 75}) // thieves have the other tasks
 	bag.Submit(t.Context(), 100)
 	var got []piece
-	for j.in.pieces.len() > 0 {
-		got = append(got, j.in.pieces.shift())
+	for j.inbox.pieces.len() > 0 {
+		got = append(got, j.inbox.pieces.popFront())
 	}
 	if len(got) != 2 || got[0].lo != 50 || got[0].hi != 75 || got[1].lo != 100 || got[1].hi != 101 {
 		t.Errorf("each live task is in exactly one place: got %v", got)
@@ -82,18 +82,18 @@ func TestSubmitAfterAPieceWasPutBack(t *testing.T) {
 func TestAChunkIsPutBackOnce(t *testing.T) {
 	e := &Engine{queue: fair.NewQueue(DefaultSlice)}
 	j := &Job{e: e, fair: e.queue.Root().NewJob(1024, 0)}
-	j.in.init(10 * chunkLen)
-	j.present.Mark(inboxPlace) // as if announced
+	j.inbox.init(10 * chunkLen)
+	j.presence.Mark(inboxPlace) // as if announced
 	bag := NewBag(j, func(*Ctx, int) {})
 	submit := func() *chunk {
 		for i := range chunkLen {
 			bag.Submit(t.Context(), i)
 		}
-		return j.in.pieces.shift().chunk
+		return j.inbox.pieces.popFront().chunk
 	}
 	h := submit()
-	h.ended(h, chunkLen)                         // the thieves
-	h.ended(h, 0)                                // the owner
+	h.onEnd(h, chunkLen)                         // the thieves
+	h.onEnd(h, 0)                                // the owner
 	h.drop(piece{h, chunkLen / 2, chunkLen / 2}) // the owner, if the job is cancelled
 	if a, b := submit(), submit(); a == b {
 		t.Error("two runs of tasks share the memory of their arguments")
@@ -152,7 +152,7 @@ func TestPutBackPieceIsNotExtendedOverStolenTasks(t *testing.T) {
 	for i := range 6 {
 		bag.Submit(t.Context(), i)
 	}
-	_, p := j.takeFrom(1, 6)
+	_, p := j.takeFromInbox(1, 6)
 	j.putBack(piece{p.chunk, 1, 3}) // as if 0 had run and 3, 4, 5 were stolen
 	bag.Submit(t.Context(), 6)
 	j.putBack(piece{p.chunk, 3, 6})
@@ -223,11 +223,11 @@ func TestSubmittersThatGiveUpLeaveNothing(t *testing.T) {
 			break
 		}
 	}
-	j.in.mu.Lock()
-	if n := len(j.in.waiting); n > 0 {
+	j.inbox.mu.Lock()
+	if n := len(j.inbox.blockedSubmitters); n > 0 {
 		t.Errorf("%d waiters are left", n)
 	}
-	j.in.mu.Unlock()
+	j.inbox.mu.Unlock()
 	close(release)
 	end(t, j, nil)
 }

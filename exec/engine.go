@@ -53,31 +53,31 @@ type Config struct {
 // Lock order: a job's inbox.mu is acquired before Engine.mu, and Engine.ctxMu is a leaf lock. No code steals, parks or
 // runs a user function while holding any of them, except for the Config.Idle hook.
 type Engine struct {
-	base time.Time
-	log  *slog.Logger
-	load func() (cpu time.Duration, runnable int, ok bool)
-	near near // immutable
+	startTime    time.Time
+	log          *slog.Logger
+	readLoad     func() (cpu time.Duration, runnable int, ok bool)
+	cpuDistances cpuDistances // immutable
 
 	// mu is the fair lock. It is taken once per turn, and once each time a presence bit goes from clear to set.
 	mu    sync.Mutex
 	queue *fair.Queue
 	jobs  map[*Job]struct{}
-	crew
-	admission
+	workerSet
+	wideAdmission
 
-	// events counts announcements of work. It is written under mu. Workers poll it without mu while they spin before
+	// announcements counts announcements of work. It is written under mu. Workers poll it without mu while they spin before
 	// going to sleep.
-	events atomic.Uint64
-	// hungry counts the workers that are searching or asleep, so that a task can decide whether to split with a single
+	announcements atomic.Uint64
+	// hungryWorkers counts the workers that are searching or asleep, so that a task can decide whether to split with a single
 	// load.
-	hungry atomic.Int32
+	hungryWorkers atomic.Int32
 	// idle holds the number of sleeping workers. It is written under mu and read without it.
 	idle struct {
 		hook  func(int) // immutable
 		count atomic.Int32
 	}
 
-	stacks
+	stackPool
 	watchdog
 }
 
@@ -109,20 +109,20 @@ func New(c Config) (*Engine, error) {
 		c.cpu = currentCPU
 	}
 	e := &Engine{
-		base:  time.Now(),
-		log:   c.Log,
-		load:  c.load,
-		queue: fair.NewQueue(c.Slice),
-		jobs:  make(map[*Job]struct{}),
+		startTime: time.Now(),
+		log:       c.Log,
+		readLoad:  c.load,
+		queue:     fair.NewQueue(c.Slice),
+		jobs:      make(map[*Job]struct{}),
 	}
-	e.near = newNear(top, c.cpu)
+	e.cpuDistances = newCPUDistances(top, c.cpu)
 	e.idle.hook = c.Idle
 	e.watchdog.kick = make(chan struct{}, 1)
 	e.watchdog.stop = make(chan struct{})
-	e.stacks.wg.Add(1)
-	go e.watch()
+	e.stackPool.wg.Add(1)
+	go e.runWatchdog()
 	e.mu.Lock()
-	e.setTarget(c.Workers)
+	e.setTargetWorkers(c.Workers)
 	e.mu.Unlock()
 	return e, nil
 }
@@ -140,7 +140,7 @@ var localTopology = sync.OnceValue(func() *machine.Topology {
 })
 
 // now returns the engine's clock: nanoseconds since New, monotonic.
-func (e *Engine) now() int64 { return int64(time.Since(e.base)) }
+func (e *Engine) now() int64 { return int64(time.Since(e.startTime)) }
 
 // Close cancels every job that is still open, waits for running tasks to return, and stops the workers. It must not be
 // called from a task.
@@ -152,7 +152,7 @@ func (e *Engine) CloseWithin(ctx context.Context) error {
 	e.mu.Lock()
 	if e.closed {
 		e.mu.Unlock()
-		e.stacks.wg.Wait()
+		e.stackPool.wg.Wait()
 		return nil
 	}
 	e.closed = true
@@ -174,21 +174,21 @@ func (e *Engine) CloseWithin(ctx context.Context) error {
 		}
 	}
 	e.mu.Lock()
-	e.setExtra(0)
-	e.left = true
-	e.leaveToTasks()
+	e.setSubstitutes(0)
+	e.draining = true
+	e.retireIdleWorkers()
 	e.mu.Unlock()
 	close(e.watchdog.stop)
-	e.dismissSpare()
+	e.stopSpareStacks()
 	if late == nil {
-		e.stacks.wg.Wait()
+		e.stackPool.wg.Wait()
 	}
 	return late
 }
 
-// leaveToTasks retires all workers of a closed engine that are not running a task. If all remaining tasks are
+// retireIdleWorkers retires all workers of a closed engine that are not running a task. If all remaining tasks are
 // suspended, it keeps one worker for them. The caller holds e.mu.
-func (e *Engine) leaveToTasks() {
+func (e *Engine) retireIdleWorkers() {
 	held := 0
 	if len(e.jobs) > 0 {
 		for _, w := range e.workers {
@@ -198,5 +198,5 @@ func (e *Engine) leaveToTasks() {
 		}
 		held = max(held, 1)
 	}
-	e.setTarget(held)
+	e.setTargetWorkers(held)
 }

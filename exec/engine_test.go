@@ -221,15 +221,15 @@ func (e *Engine) describe() string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	var b strings.Builder
-	fmt.Fprintf(&b, "target %d extra %d workers %d idle %d searching %d hungry %d queued %d stalled %d\n", e.target, e.extra, len(e.workers), e.lot.Idle(), e.lot.Searching(), e.hungry.Load(), e.queue.Queued(), len(e.stalled))
-	if r := e.resv; r != nil {
+	fmt.Fprintf(&b, "target %d extra %d workers %d idle %d searching %d hungry %d queued %d stalled %d\n", e.targetWorkers, e.substitutes, len(e.workers), e.parkingLot.Idle(), e.parkingLot.Searching(), e.hungryWorkers.Load(), e.queue.Queued(), len(e.stalledJobs))
+	if r := e.collecting; r != nil {
 		fmt.Fprintf(&b, "reservation needs %d cores, %d donors\n", r.cores, len(r.donors))
 	}
 	for _, w := range e.workers {
-		fmt.Fprintf(&b, "worker %d job %v resting %v searching %v assigned %v wake %d\n", w.id, w.job != nil, w.resting, w.searching, w.assigned != nil, len(w.wake))
+		fmt.Fprintf(&b, "worker %d job %v resting %v searching %v assigned %v wake %d\n", w.id, w.job != nil, w.asleep, w.searching, w.reservation != nil, len(w.wake))
 	}
 	for j := range e.jobs {
-		fmt.Fprintf(&b, "job %q want %v queued %d units %d present %v\n", j.name, j.fair.Want(), j.in.queued, j.units.Load(), j.present.Any())
+		fmt.Fprintf(&b, "job %q want %v queued %d units %d present %v\n", j.name, j.fair.Want(), j.inbox.queued, j.runningUnits.Load(), j.presence.Any())
 	}
 	return b.String()
 }

@@ -173,7 +173,7 @@ func TestJobThatComesAndGoesNeitherGainsNorStarves(t *testing.T) {
 // synctestDrain waits until j has no tasks left.
 func synctestDrain(t *testing.T, j *Job) {
 	t.Helper()
-	for start := time.Now(); j.Stats().Queued != 0 || j.units.Load() != 0; time.Sleep(100 * time.Microsecond) {
+	for start := time.Now(); j.Stats().Queued != 0 || j.runningUnits.Load() != 0; time.Sleep(100 * time.Microsecond) {
 		if time.Since(start) > steady.Patience { // steady.Until polls too coarsely for a test that measures virtual time
 			steady.GiveUp(t, fmt.Sprintf("the job has no tasks left: %+v", j.Stats()))
 		}

@@ -14,11 +14,11 @@ const inboxPlace = 0
 type chunk struct {
 	// run runs task i of the chunk on c.
 	run func(c *Ctx, h *chunk, i int64)
-	// ended records that n tasks of the chunk have ended or were dropped.
-	ended func(h *chunk, n int64)
-	// dropped releases the arguments of tasks that a cancel has dropped; nil if there is nothing to release.
-	dropped func(h *chunk, p piece)
-	cores   int // cores that each task holds; 0 means one
+	// onEnd records that n tasks of the chunk have ended or were dropped.
+	onEnd func(h *chunk, n int64)
+	// onDrop releases the arguments of tasks that a cancel has dropped; nil if there is nothing to release.
+	onDrop func(h *chunk, p piece)
+	cores  int // cores that each task holds; 0 means one
 }
 
 // A piece is the range of tasks [lo, hi) of a chunk.
@@ -31,66 +31,66 @@ func (p piece) len() int64 { return p.hi - p.lo }
 
 // drop ends the tasks of p without running them.
 func (h *chunk) drop(p piece) {
-	if h.dropped != nil {
-		h.dropped(h, p)
+	if h.onDrop != nil {
+		h.onDrop(h, p)
 	}
-	h.ended(h, p.len())
+	h.onEnd(h, p.len())
 }
 
 // An inbox holds the work of a job that is not in any deque: submitted pieces, and stacks that are ready to resume. It
 // is bounded, so Submit waits when it is full.
 type inbox struct {
-	mu      sync.Mutex
-	pieces  fifo[piece]
-	ready   fifo[*Ctx] // stacks that are ready to resume; they take priority over pieces
-	queued  int64      // total number of tasks in pieces
-	limit   int64
-	waiting []chan struct{} // submitters that wait for room
-	closed  bool            // submissions from outside the job are refused
-	refuse  bool            // the job was cancelled
-	stalled bool            // pieces are held back behind another task's reservation
-	piece   bool            // take a piece next, even if stacks are ready
-	over    bool            // the job has finished; see checkDone
+	mu                sync.Mutex
+	pieces            fifo[piece]
+	readyStacks       fifo[*Ctx] // stacks that are ready to resume; they take priority over pieces
+	queued            int64      // total number of tasks in pieces
+	maxQueued         int64
+	blockedSubmitters []chan struct{} // submitters that wait for room
+	closed            bool            // submissions from outside the job are refused
+	cancelled         bool            // the job was cancelled
+	stalled           bool            // pieces are held back behind another task's reservation
+	preferPiece       bool            // take a piece next, even if stacks are ready
+	jobFinished       bool            // the job has finished; see checkDone
 }
 
-func (in *inbox) init(limit int) { in.limit = int64(limit) }
+func (in *inbox) init(limit int) { in.maxQueued = int64(limit) }
 
-// arrived marks the inbox in the job's presence after an item was added. It reports whether the caller must announce
+// markInbox marks the inbox in the job's presence after an item was added. It reports whether the caller must announce
 // the job after unlocking j.in.mu, which it holds.
-func (j *Job) arrived() bool {
-	return j.in.offers() && !j.present.Marked(inboxPlace) && j.present.Mark(inboxPlace)
+func (j *Job) markInbox() bool {
+	return j.inbox.hasWork() && !j.presence.Marked(inboxPlace) && j.presence.Mark(inboxPlace)
 }
 
-// left clears the inbox's presence bit if nothing remains to be taken. The caller holds j.in.mu.
-func (j *Job) left() {
-	if !j.in.offers() {
-		j.present.Clear(inboxPlace)
+// unmarkInboxIfEmpty clears the inbox's presence bit if nothing remains to be taken. The caller holds j.in.mu.
+func (j *Job) unmarkInboxIfEmpty() {
+	if !j.inbox.hasWork() {
+		j.presence.Clear(inboxPlace)
 	}
 }
 
-// offers reports whether the inbox has an item that a worker can take. Ready stacks are offered even while the inbox is
+// hasWork reports whether the inbox has an item that a worker can take. Ready stacks are offered even while the inbox is
 // stalled, because they may hold the cores that the pieces are waiting for.
-func (in *inbox) offers() bool { return in.ready.len() > 0 || in.hasPieces() }
+func (in *inbox) hasWork() bool { return in.readyStacks.len() > 0 || in.hasPieces() }
 
 func (in *inbox) hasPieces() bool { return in.queued > 0 && !in.stalled }
 
-// pieceFirst lets one piece go ahead of the ready stacks. It reports whether a piece is available.
-func (j *Job) pieceFirst() bool {
-	if !j.present.Marked(inboxPlace) {
+// prioritizePiece lets one piece go ahead of the ready stacks. It reports whether a piece is available.
+func (j *Job) prioritizePiece() bool {
+	if !j.presence.Marked(inboxPlace) {
 		return false
 	}
-	j.in.mu.Lock()
-	defer j.in.mu.Unlock()
-	j.in.piece = j.in.hasPieces()
-	return j.in.piece
+	j.inbox.mu.Lock()
+	defer j.inbox.mu.Unlock()
+	j.inbox.preferPiece = j.inbox.hasPieces()
+	return j.inbox.preferPiece
 }
 
 // pushReady queues a stack that is ready to resume.
 func (j *Job) pushReady(c *Ctx) {
-	j.in.mu.Lock()
-	j.in.ready.push(c)
-	announce := j.arrived()
-	j.in.mu.Unlock()
+	j.inbox.mu.Lock()
+	j.inbox.readyStacks.push(c)
+	announce := j.markInbox()
+	j.inbox.mu.Unlock()
 	if announce {
 		j.e.announce(j)
 	}
@@ -101,39 +101,39 @@ func (j *Job) putBack(p piece) {
 	if p.len() == 0 {
 		return
 	}
-	j.in.mu.Lock()
-	if j.in.refuse {
-		j.in.mu.Unlock()
+	j.inbox.mu.Lock()
+	if j.inbox.cancelled {
+		j.inbox.mu.Unlock()
 		p.chunk.drop(p)
 		return
 	}
-	j.in.pieces.unshift(p)
-	j.in.queued += p.len()
-	announce := j.arrived()
-	j.in.mu.Unlock()
+	j.inbox.pieces.pushFront(p)
+	j.inbox.queued += p.len()
+	announce := j.markInbox()
+	j.inbox.mu.Unlock()
 	if announce {
 		j.e.announce(j)
 	}
 }
 
-// takeFrom removes the next item from the inbox, if any: either a ready stack, or a piece, which becomes a running
+// takeFromInbox removes the next item from the inbox, if any: either a ready stack, or a piece, which becomes a running
 // unit. A piece is limited to most tasks and to 1/share of the queued tasks.
-func (j *Job) takeFrom(share int64, most int64) (c *Ctx, p piece) {
-	if !j.present.Marked(inboxPlace) {
+func (j *Job) takeFromInbox(share int64, most int64) (c *Ctx, p piece) {
+	if !j.presence.Marked(inboxPlace) {
 		return nil, p
 	}
-	in := &j.in
+	in := &j.inbox
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	skip := in.piece && in.hasPieces()
-	in.piece = false
-	if in.ready.len() > 0 && !skip {
-		c = in.ready.shift()
-		j.left()
+	skip := in.preferPiece && in.hasPieces()
+	in.preferPiece = false
+	if in.readyStacks.len() > 0 && !skip {
+		c = in.readyStacks.popFront()
+		j.unmarkInboxIfEmpty()
 		return c, p
 	}
-	if !in.offers() {
-		j.left() // the job is cancelled or stalled
+	if !in.hasWork() {
+		j.unmarkInboxIfEmpty() // the job is cancelled or stalled
 		return nil, p
 	}
 	first := in.pieces.first()
@@ -144,12 +144,12 @@ func (j *Job) takeFrom(share int64, most int64) (c *Ctx, p piece) {
 	p = piece{first.chunk, first.lo, first.lo + n}
 	first.lo += n
 	if first.lo == first.hi {
-		in.pieces.shift()
+		in.pieces.popFront()
 	}
 	in.queued -= n
-	j.units.Add(1)
-	j.left()
-	if len(in.waiting) > 0 && in.queued <= in.limit/2 {
+	j.runningUnits.Add(1)
+	j.unmarkInboxIfEmpty()
+	if len(in.blockedSubmitters) > 0 && in.queued <= in.maxQueued/2 {
 		in.wakeSubmitters()
 	}
 	return nil, p
@@ -159,10 +159,10 @@ func (j *Job) takeFrom(share int64, most int64) (c *Ctx, p piece) {
 func (in *inbox) drain() []piece {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	in.refuse = true
+	in.cancelled = true
 	var all []piece
 	for in.pieces.len() > 0 {
-		all = append(all, in.pieces.shift())
+		all = append(all, in.pieces.popFront())
 	}
 	in.queued = 0
 	in.wakeSubmitters()
@@ -170,38 +170,38 @@ func (in *inbox) drain() []piece {
 }
 
 func (in *inbox) wakeSubmitters() {
-	for _, c := range in.waiting {
+	for _, c := range in.blockedSubmitters {
 		close(c)
 	}
-	in.waiting = nil
+	in.blockedSubmitters = nil
 }
 
-// room waits until the inbox has room. On success it returns with j.in.mu held; on error the lock is not held. The
+// waitForRoom waits until the inbox has room. On success it returns with j.in.mu held; on error the lock is not held. The
 // job's own tasks never wait, because they are the means by which the inbox empties.
-func (j *Job) room(ctx context.Context) error {
-	in := &j.in
+func (j *Job) waitForRoom(ctx context.Context) error {
+	in := &j.inbox
 	in.mu.Lock()
 	for {
 		switch {
-		case in.refuse:
+		case in.cancelled:
 			in.mu.Unlock()
 			return context.Cause(j.ctx)
-		case (in.closed || in.queued >= in.limit) && !in.over && insideOf(ctx, j) != nil:
+		case (in.closed || in.queued >= in.maxQueued) && !in.jobFinished && taskOfJob(ctx, j) != nil:
 			return nil
 		case in.closed:
 			in.mu.Unlock()
 			return ErrJobClosed
-		case in.queued < in.limit:
+		case in.queued < in.maxQueued:
 			return nil
 		}
 		c := make(chan struct{})
-		in.waiting = append(in.waiting, c)
+		in.blockedSubmitters = append(in.blockedSubmitters, c)
 		in.mu.Unlock()
 		select {
 		case <-c:
 		case <-ctx.Done():
 			in.mu.Lock()
-			in.waiting = slices.DeleteFunc(in.waiting, func(x chan struct{}) bool { return x == c })
+			in.blockedSubmitters = slices.DeleteFunc(in.blockedSubmitters, func(x chan struct{}) bool { return x == c })
 			in.mu.Unlock()
 			return context.Cause(ctx)
 		}
@@ -236,7 +236,7 @@ func (f *fifo[T]) push(x T) {
 	f.items = append(f.items, x)
 }
 
-func (f *fifo[T]) shift() T {
+func (f *fifo[T]) popFront() T {
 	x := f.items[f.head]
 	var none T
 	f.items[f.head] = none
@@ -247,8 +247,8 @@ func (f *fifo[T]) shift() T {
 	return x
 }
 
-// unshift puts x at the head.
-func (f *fifo[T]) unshift(x T) {
+// pushFront puts x at the head.
+func (f *fifo[T]) pushFront(x T) {
 	if f.head > 0 {
 		f.head--
 		f.items[f.head] = x

@@ -30,7 +30,7 @@ func TestSpawnAndJoinAreInlined(t *testing.T) {
 	if call := regexp.MustCompile(`CALL .*\.(Spawn|Join)\b.*`).FindString(code); call != "" || code == "" {
 		t.Fatalf("not inlined: %q", call)
 	}
-	out, err = exec.CommandContext(t.Context(), "go", "tool", "objdump", "-s", `deque\.\(\*shared\)\.run$`, binary).Output()
+	out, err = exec.CommandContext(t.Context(), "go", "tool", "objdump", "-s", `deque\.\(\*coalescer\)\.run$`, binary).Output()
 	if err != nil {
 		t.Fatal(err)
 	}

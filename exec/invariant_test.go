@@ -25,17 +25,17 @@ func TestIdleEngineUsesNothing(t *testing.T) {
 		j.Close()
 		j.Wait(t.Context())
 		time.Sleep(time.Second)
-		before, events := ticks, e.events.Load()
+		before, events := ticks, e.announcements.Load()
 		if before == 0 {
 			t.Error("the watchdog did not look while the engine was busy")
 		}
 		time.Sleep(time.Hour)
-		if ticks != before || e.events.Load() != events {
+		if ticks != before || e.announcements.Load() != events {
 			t.Errorf("the watchdog looked %d times in an idle hour", ticks-before)
 		}
 		e.mu.Lock()
-		if e.lot.Idle() != 8 || !e.asleep {
-			t.Errorf("%d of 8 workers sleep, watchdog asleep: %v", e.lot.Idle(), e.asleep)
+		if e.parkingLot.Idle() != 8 || !e.asleep {
+			t.Errorf("%d of 8 workers sleep, watchdog asleep: %v", e.parkingLot.Idle(), e.asleep)
 		}
 		e.mu.Unlock()
 		if err := e.Close(); err != nil {
@@ -78,11 +78,11 @@ func TestQueuedWorkAndIdleWorkerImplySearcher(t *testing.T) {
 				time.Sleep(time.Duration(rng.IntN(2_000_000)))
 				synctest.Wait()
 				e.mu.Lock()
-				if err := e.invariant(); err != nil {
+				if err := e.checkInvariants(); err != nil {
 					t.Errorf("seed %d: %v", seed, err)
 				}
-				if e.stranded() {
-					t.Errorf("seed %d: %v", seed, errStranded)
+				if e.hasStrandedWork() {
+					t.Errorf("seed %d: %v", seed, errStrandedWork)
 				}
 				e.mu.Unlock()
 			}
@@ -130,19 +130,19 @@ func TestFairLockIsFreeWhileTasksRun(t *testing.T) {
 func TestAtMostThreeResumedStacksInARow(t *testing.T) {
 	c := &Ctx{e: &Engine{}, w: &worker{}}
 	j := &Job{e: c.e}
-	j.in.init(10)
-	j.present.Mark(inboxPlace) // as if announced
+	j.inbox.init(10)
+	j.presence.Mark(inboxPlace) // as if announced
 	c.w.job = j
-	for i := range maxNext + 2 {
+	for i := range maxDirectResumes + 2 {
 		s := &Ctx{}
 		s.job.Store(j)
-		c.w.next = nil
-		c.ready(s)
-		if direct := c.w.next == s; direct != (i < maxNext) {
+		c.w.nextStack = nil
+		c.makeReady(s)
+		if direct := c.w.nextStack == s; direct != (i < maxDirectResumes) {
 			t.Errorf("stack %d went on directly: %v", i, direct)
 		}
 	}
-	if n := j.in.ready.len(); n != 2 {
+	if n := j.inbox.readyStacks.len(); n != 2 {
 		t.Errorf("%d stacks are queued, want 2", n)
 	}
 }
@@ -235,7 +235,7 @@ func TestWatchdogSleepsWithTheWorkers(t *testing.T) {
 		e.mu.Unlock()
 		time.Sleep(time.Hour)
 		e.mu.Lock()
-		if e.broken {
+		if e.violationLogged {
 			t.Error("the watchdog looked in an idle hour")
 		}
 		e.workers[0].searching = false

@@ -43,17 +43,17 @@ type Job struct {
 	done   chan struct{}
 	fair   *fair.Job // guarded by Engine.mu
 
-	present park.Presence
-	in      inbox
+	presence park.Presence
+	inbox    inbox
 
-	// units counts the running units: pieces and calls taken from the inbox, and stolen children. The job cannot finish
+	// runningUnits counts the running units: pieces and calls taken from the inbox, and stolen children. The job cannot finish
 	// while a unit is running.
-	units atomic.Int64
-	// usual is an exponentially weighted moving average of the task duration, in nanoseconds. Workers update it without
+	runningUnits atomic.Int64
+	// avgTaskNanos is an exponentially weighted moving average of the task duration, in nanoseconds. Workers update it without
 	// a lock at the end of each batch, so some samples may be lost.
-	usual atomic.Int64
+	avgTaskNanos atomic.Int64
 
-	ran      atomic.Int64 // tasks that have run, excluding children
+	tasksRun atomic.Int64 // tasks that have run, excluding children
 	failures failures
 }
 
@@ -97,7 +97,7 @@ func (e *Engine) NewJob(c JobConfig) (*Job, error) {
 	}
 	j := &Job{e: e, name: c.Name, done: make(chan struct{})}
 	j.ctx, j.cancel = context.WithCancelCause(context.Background())
-	j.in.init(c.MaxQueued)
+	j.inbox.init(c.MaxQueued)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.closed {
@@ -118,17 +118,17 @@ func (e *Engine) SetTenant(name string, nice int) error {
 	if err != nil {
 		return fmt.Errorf("exec: tenant %q: %w", name, err)
 	}
-	e.setTenant(name, weight)
+	e.setTenantWeight(name, weight)
 	return nil
 }
 
 // WeighTenant sets the weight of a tenant, on a scale where the default weight is 1.
 func (e *Engine) WeighTenant(name string, weight float64) {
 	same, _ := fair.WeightOf(0)
-	e.setTenant(name, int64(weight*float64(same)))
+	e.setTenantWeight(name, int64(weight*float64(same)))
 }
 
-func (e *Engine) setTenant(name string, weight int64) {
+func (e *Engine) setTenantWeight(name string, weight int64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.queue.Root().Child(name).SetShare(fair.Share{Weight: weight})
@@ -149,10 +149,10 @@ var ErrCancelled = errors.New("exec: job was cancelled")
 // Close stops the job from accepting submissions, except from its own tasks. Use Wait to wait for the submitted tasks.
 // It is safe to call Close more than once.
 func (j *Job) Close() {
-	j.in.mu.Lock()
-	j.in.closed = true
-	j.in.wakeSubmitters()
-	j.in.mu.Unlock()
+	j.inbox.mu.Lock()
+	j.inbox.closed = true
+	j.inbox.wakeSubmitters()
+	j.inbox.mu.Unlock()
 	j.checkDone()
 }
 
@@ -165,7 +165,7 @@ func (j *Job) Cancel(cause error) {
 	}
 	j.cancel(cause)
 	j.e.dropReserved(j)
-	for _, p := range j.in.drain() {
+	for _, p := range j.inbox.drain() {
 		p.chunk.drop(p)
 	}
 	j.checkDone()
@@ -196,27 +196,27 @@ func (j *Job) Done() <-chan struct{} { return j.done }
 
 // unitDone records that a running unit has finished.
 func (j *Job) unitDone() {
-	if j.units.Add(-1) == 0 {
+	if j.runningUnits.Add(-1) == 0 {
 		j.checkDone()
 	}
 }
 
 // checkDone finishes the job if it is closed or cancelled and no work is left.
 func (j *Job) checkDone() {
-	j.in.mu.Lock()
-	over := (j.in.closed || j.in.refuse) && j.in.queued == 0 && j.units.Load() == 0 && !j.in.over
+	j.inbox.mu.Lock()
+	over := (j.inbox.closed || j.inbox.cancelled) && j.inbox.queued == 0 && j.runningUnits.Load() == 0 && !j.inbox.jobFinished
 	if over {
-		j.in.over = true
+		j.inbox.jobFinished = true
 	}
-	j.in.mu.Unlock()
+	j.inbox.mu.Unlock()
 	if !over {
 		return
 	}
 	j.e.mu.Lock()
 	j.fair.SetWant(false)
 	delete(j.e.jobs, j)
-	if j.e.left {
-		j.e.leaveToTasks()
+	if j.e.draining {
+		j.e.retireIdleWorkers()
 	}
 	j.e.mu.Unlock()
 	j.cancel(errFinished)
@@ -233,19 +233,19 @@ type JobStats struct {
 
 // Stats returns the job's counters.
 func (j *Job) Stats() JobStats {
-	j.in.mu.Lock()
-	queued := j.in.queued
-	j.in.mu.Unlock()
+	j.inbox.mu.Lock()
+	queued := j.inbox.queued
+	j.inbox.mu.Unlock()
 	j.failures.mu.Lock()
 	failed := j.failures.n
 	j.failures.mu.Unlock()
 	j.e.mu.Lock()
 	defer j.e.mu.Unlock()
-	return JobStats{Ran: j.ran.Load(), Failed: failed, Queued: queued, Service: j.service()}
+	return JobStats{Ran: j.tasksRun.Load(), Failed: failed, Queued: queued, Service: j.slotTime()}
 }
 
-// service returns the job's total slot time, including turns in progress. The caller holds Engine.mu.
-func (j *Job) service() time.Duration {
+// slotTime returns the job's total slot time, including turns in progress. The caller holds Engine.mu.
+func (j *Job) slotTime() time.Duration {
 	total := j.fair.Service()
 	for _, w := range j.e.workers {
 		if w.job == j && w.turn.Job != nil {

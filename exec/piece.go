@@ -9,13 +9,13 @@ import (
 	"github.com/filchsched/filch/exec/deque"
 )
 
-// share returns the divisor for a worker that takes tasks from the inbox. It is twice the number of workers, so pieces
+// inboxDivisor returns the divisor for a worker that takes tasks from the inbox. It is twice the number of workers, so pieces
 // shrink as the inbox empties (guided self-scheduling, Polychronopoulos and Kuck 1987).
-func (e *Engine) share() int64 { return 2 * e.size.Load() }
+func (e *Engine) inboxDivisor() int64 { return 2 * e.numWorkers.Load() }
 
-// batch returns how many tasks of the job fit into one time slice, judging by their average duration.
-func (j *Job) batch() int64 {
-	usual := j.usual.Load()
+// tasksPerSlice returns how many tasks of the job fit into one time slice, judging by their average duration.
+func (j *Job) tasksPerSlice() int64 {
+	usual := j.avgTaskNanos.Load()
 	if usual <= 0 {
 		return 1 // no duration has been measured yet
 	}
@@ -26,7 +26,7 @@ func (j *Job) batch() int64 {
 // returns false.
 func (c *Ctx) runPiece(p piece) bool {
 	if p.chunk.cores > 0 {
-		return c.runAdmitted(p)
+		return c.admitAndRun(p)
 	}
 	c.runUnit(p)
 	return true
@@ -47,10 +47,10 @@ func (c *Ctx) runUnit(p piece) {
 // the stack parks when the turn is over, and it periodically lets a piece from the inbox go first.
 func (c *Ctx) endUnit() {
 	for picks := 1; c.dq.Len() > 0; picks++ {
-		if c.turnIsOver() || picks%inboxEvery == 0 && c.wide == nil && c.job.Load().pieceFirst() {
+		if c.turnIsOver() || picks%inboxCheckPeriod == 0 && c.reservation == nil && c.job.Load().prioritizePiece() {
 			c.suspendReady()
 		}
-		c.runOwn()
+		c.runOwnChild()
 	}
 	c.dq.Reset()
 	c.inUnit = false
@@ -64,31 +64,31 @@ func (c *Ctx) runSingle(p piece) {
 		p.chunk.drop(p)
 		return
 	}
-	defer p.chunk.ended(p.chunk, 1)
+	defer p.chunk.onEnd(p.chunk, 1)
 	start := c.e.now()
 	c.runOne(p.chunk, p.lo)
-	c.learn(start, 1)
+	c.recordDuration(start, 1)
 }
 
 // runSpan publishes p in the stack's span, where thieves can steal from it, and runs its tasks one by one.
 func (c *Ctx) runSpan(p piece) {
 	j := c.job.Load()
 	c.span.open(p)
-	if c.place > 0 && !j.present.Marked(c.place) {
-		c.mark()
+	if c.place > 0 && !j.presence.Marked(c.place) {
+		c.markPresent()
 	}
 	n := int64(0) // tasks that ran
-	defer func() { p.chunk.ended(p.chunk, n) }()
+	defer func() { p.chunk.onEnd(p.chunk, n) }()
 	for more := true; more; {
 		if j.cancelled() { // checked before the first batch too, since p may have been stolen after the cancellation
 			p.chunk.drop(c.span.close())
 			return
 		}
 		before, start := n, c.e.now()
-		size := min(maxBatch, max(1, batchTime/max(1, j.usual.Load())))
+		size := min(maxBatch, max(1, batchDuration/max(1, j.avgTaskNanos.Load())))
 		more = c.runBatch(p.chunk, size, &n)
-		c.learn(start, n-before)
-		if more && c.clock >= c.w.deadline && !c.e.renew(c.w) {
+		c.recordDuration(start, n-before)
+		if more && c.lastClock >= c.w.turnDeadline && !c.e.renewTurn(c.w) {
 			j.putBack(c.span.close())
 			return
 		}
@@ -103,11 +103,11 @@ func (c *Ctx) runBatch(h *chunk, size int64, n *int64) (more bool) {
 	finished := false
 	defer func() {
 		if !finished {
-			c.job.Load().failures.add(caught(recover()))
+			c.job.Load().failures.add(newPanicError(recover()))
 			more = true
 		}
 	}()
-	uncut := c.uncut
+	uncut := c.lastYieldPoint
 	for range size {
 		i, ok := c.span.next()
 		if !ok {
@@ -116,7 +116,7 @@ func (c *Ctx) runBatch(h *chunk, size int64, n *int64) (more bool) {
 		}
 		*n++
 		h.run(c, h, i)
-		if c.w.overdue.Load() || c.uncut != uncut {
+		if c.w.overdue.Load() || c.lastYieldPoint != uncut {
 			break
 		}
 	}
@@ -129,30 +129,30 @@ func (c *Ctx) runOne(h *chunk, i int64) {
 	finished := false
 	defer func() {
 		if !finished {
-			c.job.Load().failures.add(caught(recover()))
+			c.job.Load().failures.add(newPanicError(recover()))
 		}
 	}()
 	h.run(c, h, i)
 	finished = true
 }
 
-// learn counts n tasks that ran since start, and adds their duration to the job's moving average, which has a half-life
+// recordDuration counts n tasks that ran since start, and adds their duration to the job's moving average, which has a half-life
 // of about five samples. The average determines the advance charge for a turn and the size of batches. It measures how
 // long a task holds its worker with no opportunity to end the turn, so for a task that forks or blocks only the last
 // stretch counts.
-func (c *Ctx) learn(start, n int64) {
+func (c *Ctx) recordDuration(start, n int64) {
 	j := c.job.Load()
-	c.clock = c.e.now()
+	c.lastClock = c.e.now()
 	if n == 0 {
 		return
 	}
-	j.ran.Add(n)
-	per := max(1, min((c.clock-start)/n, c.clock-c.uncut))
-	old := j.usual.Load()
+	j.tasksRun.Add(n)
+	per := max(1, min((c.lastClock-start)/n, c.lastClock-c.lastYieldPoint))
+	old := j.avgTaskNanos.Load()
 	if old != 0 {
 		per = old + (per-old)/8
 	}
-	j.usual.Store(per)
+	j.avgTaskNanos.Store(per)
 	// A turn is charged for at least a slice, so the fair queue only needs to know about longer tasks.
 	if slice := int64(j.e.queue.Slice()); per > slice || old > slice {
 		j.e.mu.Lock()
@@ -193,9 +193,9 @@ func (p *PanicError) Unwrap() error {
 // ErrGoexit is the PanicError.Value of a task that called runtime.Goexit, as testing.T.FailNow does.
 var ErrGoexit = errors.New("exec: task called runtime.Goexit")
 
-// caught converts the result of recover, in a task that did not return normally, to a PanicError. A nil v means that
+// newPanicError converts the result of recover, in a task that did not return normally, to a PanicError. A nil v means that
 // the task called runtime.Goexit.
-func caught(v any) *PanicError {
+func newPanicError(v any) *PanicError {
 	if p, ok := v.(*PanicError); ok {
 		return p // rethrown by Join: keep the original stack trace
 	}
@@ -205,9 +205,9 @@ func caught(v any) *PanicError {
 	return &PanicError{Value: v, Stack: debug.Stack()}
 }
 
-// exited runs when a stack's goroutine exits, either normally or because a task called runtime.Goexit. In the latter
+// onGoroutineExit runs when a stack's goroutine exits, either normally or because a task called runtime.Goexit. In the latter
 // case the stack still holds a worker and may have children to run, so it continues on a new goroutine.
-func (c *Ctx) exited() {
+func (c *Ctx) onGoroutineExit() {
 	c.goroutine.Store(0)
 	if c.w != nil {
 		go c.serve()
@@ -217,8 +217,8 @@ func (c *Ctx) exited() {
 	c.e.wg.Done()
 }
 
-// endCut finishes the unit, if any, that was interrupted when a task called runtime.Goexit.
-func (c *Ctx) endCut() {
+// endInterruptedUnit finishes the unit, if any, that was interrupted when a task called runtime.Goexit.
+func (c *Ctx) endInterruptedUnit() {
 	if c.inUnit {
 		c.job.Load().putBack(c.span.close())
 		c.endUnit()

@@ -15,7 +15,7 @@ type rangeChunk struct {
 func submitRange(ctx context.Context, b *Bag[int], lo, hi int) error {
 	h := &rangeChunk{bag: b}
 	h.run, h.cores = runRangeArg, b.cores
-	h.ended = func(*chunk, int64) {}
+	h.onEnd = func(*chunk, int64) {}
 	return b.j.submitPiece(ctx, piece{&h.chunk, int64(lo), int64(hi)})
 }
 

@@ -35,64 +35,64 @@ import (
 // function, or a test's FailNow, would then unavoidably terminate the caller. A new goroutine for each region costs 0.5
 // µs more, and waking a goroutine through a channel makes Go wake another thread to look for more work.
 type region struct {
-	c     *Ctx
-	next  func() (struct{}, bool) // runs the call on the stack's goroutine
-	stop  func()                  // stops that goroutine while it is waiting for a call
-	alone worker                  // placeholder until the stack has a real worker; flagged overdue once there is a job
-	// hungry replaces Engine.hungry until the region enlists. No worker wants its children before it has a job.
-	hungry atomic.Int32
-	// state is regionLeft, regionEnded or a time from regionNow. A positive time is when the current call started. A
+	stack             *Ctx
+	switchToCall      func() (struct{}, bool) // runs the call on the stack's goroutine
+	stop              func()                  // stops that goroutine while it is waiting for a call
+	placeholderWorker worker                  // placeholder until the stack has a real worker; flagged overdue once there is a job
+	// hungryWorkers replaces Engine.hungry until the region enlists. No worker wants its children before it has a job.
+	hungryWorkers atomic.Int32
+	// state is regionRetired, regionReturning or a time from regionNow. A positive time is when the current call started. A
 	// negative value -t means that the stack has been idle since about t.
 	state atomic.Int64
 
 	// The current call. These fields are set before it starts.
-	ctx   context.Context
-	enter Enter // called at most once, when the region needs a job
-	start int64 // from regionNow
-	task  *record
-	// exited is set if the function called runtime.Goexit, and stuck if it left the goroutine locked to a thread.
-	exited, stuck bool
-	brief         bool // the function returned before the region had a job
+	ctx     context.Context
+	openJob Enter // called at most once, when the region needs a job
+	start   int64 // from regionNow
+	task    *childRecord
+	// calledGoexit is set if the function called runtime.Goexit, and stuck if it left the goroutine locked to a thread.
+	calledGoexit, threadLocked bool
+	finishedAlone              bool // the function returned before the region had a job
 
-	mu    sync.Mutex
-	job   *Job
-	leave func()
-	over  bool // the job has finished, or is about to
+	mu          sync.Mutex
+	job         *Job
+	closeJob    func()
+	jobFinished bool // the job has finished, or is about to
 }
 
 // States of a region.
 const (
-	regionLeft  = 0             // the region has a job or is being stopped, and will not be reused
-	regionEnded = math.MinInt64 // the call has finished, and control is returning to the caller
+	regionRetired   = 0             // the region has a job or is being stopped, and will not be reused
+	regionReturning = math.MinInt64 // the call has finished, and control is returning to the caller
 )
 
 const (
-	// regionTime is how long a region may run alone. It is a few times the cost of enlisting.
-	regionTime = int64(500 * time.Microsecond)
-	// restTime is how long an idle stack waits for another call.
-	restTime = int64(2 * time.Millisecond)
-	// shortCall is the threshold for a call that ran on workers. If either its wall time or its slot time is lower, the
+	// maxRunAlone is how long a region may run alone. It is a few times the cost of enlisting.
+	maxRunAlone = int64(500 * time.Microsecond)
+	// regionIdleTimeout is how long an idle stack waits for another call.
+	regionIdleTimeout = int64(2 * time.Millisecond)
+	// shortCallThreshold is the threshold for a call that ran on workers. If either its wall time or its slot time is lower, the
 	// next call starts alone. Slot time is considered because, next to a long call, the wait for a worker alone exceeds
 	// the threshold, so every short call would have to wait again.
-	shortCall = 4 * time.Duration(regionTime)
+	shortCallThreshold = 4 * time.Duration(maxRunAlone)
 )
 
 // Values of Fn.last, which describes the function's previous call.
 const (
-	unknown int32 = iota // there was no call, or it was long
-	short
-	keeps // a call left its goroutine locked to a thread, so all calls run on workers
+	lastCallUnknown int32 = iota // there was no call, or it was long
+	lastCallShort
+	lastCallLockedThread // a call left its goroutine locked to a thread, so all calls run on workers
 )
 
-var regionClock = time.Now()
+var regionEpoch = time.Now()
 
 // regionNow returns the nanoseconds since the program started. It is negative in testing/synctest, where the year is
 // 2000.
-func regionNow() int64 { return int64(time.Since(regionClock)) }
+func regionNow() int64 { return int64(time.Since(regionEpoch)) }
 
-// regions lists the regions that have no job. While there are any, lookAtRegions runs every regionTime.
+// regions lists the regions that have no job. While there are any, sweepRegions runs every maxRunAlone.
 var regions struct {
-	resting sync.Pool // idle regions; some may have been stopped since (regionLeft)
+	resting sync.Pool // idle regions; some may have been stopped since (regionRetired)
 	mu      sync.Mutex
 	all     []*region
 	timer   *time.Timer
@@ -101,61 +101,61 @@ var regions struct {
 // newRegion returns a region that waits for a call.
 func newRegion() *region {
 	r := &region{}
-	r.c = newCtx(&r.hungry)
-	r.c.region, r.c.w = r, &r.alone
-	r.next, r.stop = iter.Pull(r.serve)
+	r.stack = newCtx(&r.hungryWorkers)
+	r.stack.region, r.stack.w = r, &r.placeholderWorker
+	r.switchToCall, r.stop = iter.Pull(r.serve)
 	r.state.Store(-regionNow())
 	regions.mu.Lock()
 	defer regions.mu.Unlock()
 	regions.all = append(regions.all, r)
 	switch {
 	case regions.timer == nil:
-		regions.timer = time.AfterFunc(time.Duration(regionTime), lookAtRegions)
+		regions.timer = time.AfterFunc(time.Duration(maxRunAlone), sweepRegions)
 	case len(regions.all) == 1:
-		regions.timer.Reset(time.Duration(regionTime))
+		regions.timer.Reset(time.Duration(maxRunAlone))
 	}
 	return r
 }
 
-// lookAtRegions exposes long-running regions to thieves, and stops regions that have been idle for restTime.
-func lookAtRegions() {
+// sweepRegions exposes long-running regions to thieves, and stops regions that have been idle for regionIdleTimeout.
+func sweepRegions() {
 	var long, idle []*region
 	now := regionNow()
 	regions.mu.Lock()
 	regions.all = slices.DeleteFunc(regions.all, func(r *region) bool {
 		switch since := r.state.Load(); {
-		case since == regionLeft:
+		case since == regionRetired:
 			return true
-		case since > 0 && now-since > regionTime && r.state.CompareAndSwap(since, regionLeft):
+		case since > 0 && now-since > maxRunAlone && r.state.CompareAndSwap(since, regionRetired):
 			long = append(long, r)
 			return true
-		case since < 0 && now+since > restTime && r.state.CompareAndSwap(since, regionLeft):
+		case since < 0 && now+since > regionIdleTimeout && r.state.CompareAndSwap(since, regionRetired):
 			idle = append(idle, r)
 			return true
 		}
 		return false
 	})
 	if len(regions.all) > 0 {
-		regions.timer.Reset(time.Duration(regionTime))
+		regions.timer.Reset(time.Duration(maxRunAlone))
 	}
 	regions.mu.Unlock()
 	for _, r := range idle {
 		r.stop()
 	}
 	for _, r := range long {
-		r.expose()
+		r.exposeToThieves()
 	}
 }
 
-// restingRegion claims an idle or new region for a call that starts at now.
-func restingRegion(ctx context.Context, enter Enter, now int64) *region {
+// claimRegion claims an idle or new region for a call that starts at now.
+func claimRegion(ctx context.Context, enter Enter, now int64) *region {
 	for {
 		r, ok := regions.resting.Get().(*region)
 		if !ok {
 			r = newRegion()
 		}
-		r.ctx, r.enter, r.start = ctx, enter, now
-		if since := r.state.Load(); since != regionLeft && r.state.CompareAndSwap(since, now) {
+		r.ctx, r.openJob, r.start = ctx, enter, now
+		if since := r.state.Load(); since != regionRetired && r.state.CompareAndSwap(since, now) {
 			return r
 		}
 	}
@@ -171,41 +171,41 @@ type Enter = func(ctx context.Context) (j *Job, leave func())
 func (f *Fn[A, R]) Here(ctx context.Context, a A, enter Enter) (res R, err error) {
 	now := regionNow()
 	// Goroutines in a testing/synctest bubble (now <= 0) cannot share timers or channels with those outside it.
-	if f.last.Load() != short || now <= 0 || gid.Locked() {
-		return f.there(ctx, a, enter)
+	if f.lastCall.Load() != lastCallShort || now <= 0 || gid.Locked() {
+		return f.callOnWorker(ctx, a, enter)
 	}
-	r := restingRegion(ctx, enter, now)
-	t := (*Child[A, R])(unsafe.Pointer(r.c.frame(unsafe.Pointer(f))))
-	t.arg, r.task = a, &t.record
-	r.next()
-	if t.fail != nil {
-		err = t.fail
+	r := claimRegion(ctx, enter, now)
+	t := (*Child[A, R])(unsafe.Pointer(r.stack.allocFrame(unsafe.Pointer(f))))
+	t.arg, r.task = a, &t.childRecord
+	r.switchToCall()
+	if t.panicErr != nil {
+		err = t.panicErr
 	}
 	res = t.res
 	switch {
-	case r.stuck:
-		f.last.Store(keeps)
-		r.state.Store(regionLeft)
-	case r.exited:
-		r.state.Store(regionLeft)
+	case r.threadLocked:
+		f.lastCall.Store(lastCallLockedThread)
+		r.state.Store(regionRetired)
+	case r.calledGoexit:
+		r.state.Store(regionRetired)
 		go r.stop() // stop propagates the Goexit to the goroutine that calls it
-	case r.state.Load() == regionLeft:
-		if !r.brief {
-			f.last.Store(unknown)
+	case r.state.Load() == regionRetired:
+		if !r.finishedAlone {
+			f.lastCall.Store(lastCallUnknown)
 		}
 		r.stop()
 	default:
-		t.arg, t.res, t.fail = *new(A), *new(R), nil
-		t.slab.put(&t.record)
-		r.ctx, r.enter, r.task = nil, nil, nil
+		t.arg, t.res, t.panicErr = *new(A), *new(R), nil
+		t.pool.put(&t.childRecord)
+		r.ctx, r.openJob, r.task = nil, nil, nil
 		r.state.Store(-now)
 		regions.resting.Put(r)
 	}
 	return res, err
 }
 
-// there calls f on a worker, and records whether the call was short.
-func (f *Fn[A, R]) there(ctx context.Context, a A, enter Enter) (res R, err error) {
+// callOnWorker calls f on a worker, and records whether the call was short.
+func (f *Fn[A, R]) callOnWorker(ctx context.Context, a A, enter Enter) (res R, err error) {
 	j, leave := enter(ctx)
 	defer leave()
 	start, used := time.Now(), j.Stats().Service
@@ -213,8 +213,8 @@ func (f *Fn[A, R]) there(ctx context.Context, a A, enter Enter) (res R, err erro
 	if errors.Is(err, ErrTooDeep) {
 		j.Cancel(err) // the remaining children would recurse without end too
 	}
-	if time.Since(start) < shortCall || j.Stats().Service-used < shortCall {
-		f.last.CompareAndSwap(unknown, short)
+	if time.Since(start) < shortCallThreshold || j.Stats().Service-used < shortCallThreshold {
+		f.lastCall.CompareAndSwap(lastCallUnknown, lastCallShort)
 	}
 	return res, err
 }
@@ -222,26 +222,26 @@ func (f *Fn[A, R]) there(ctx context.Context, a A, enter Enter) (res R, err erro
 // serve runs calls on the stack's own goroutine. yield switches to the caller, and returns true when there is another
 // call to run.
 func (r *region) serve(yield func(struct{}) bool) {
-	r.c.goroutine.Store(gid.Current())
+	r.stack.goroutine.Store(gid.Current())
 	stopped := false
 	defer func() {
 		if !stopped {
-			r.exited = true
-			r.comeBack(yield)
+			r.calledGoexit = true
+			r.switchToCaller(yield)
 		}
 	}()
-	for another := true; another; another = r.comeBack(yield) {
+	for another := true; another; another = r.switchToCaller(yield) {
 		r.call()
 	}
 	stopped = true
 }
 
-// comeBack switches to the caller's goroutine.
-func (r *region) comeBack(yield func(struct{}) bool) (another bool) {
+// switchToCaller switches to the caller's goroutine.
+func (r *region) switchToCaller(yield func(struct{}) bool) (another bool) {
 	if gid.Locked() {
 		// Switching from a locked goroutine would crash the program. The function may also have changed the state of
 		// its thread, so block forever to keep other goroutines off that thread.
-		r.stuck = true
+		r.threadLocked = true
 		go yield(struct{}{})
 		select {}
 	}
@@ -251,25 +251,25 @@ func (r *region) comeBack(yield func(struct{}) bool) (another bool) {
 // call runs the region's task.
 func (r *region) call() {
 	defer r.end() // also if the function calls runtime.Goexit
-	r.c.dq.Fuel = maxFuel
-	r.c.runRecord(r.task)
+	r.stack.dq.Fuel = maxFuel
+	r.stack.runRecord(r.task)
 }
 
 // end cleans up after the region's function has returned, and leaves the engine if the region had a job.
 func (r *region) end() {
-	c := r.c
-	r.brief = r.state.Load() != regionLeft
+	c := r.stack
+	r.finishedAlone = r.state.Load() != regionRetired
 	if c.dq.Len() > 0 {
-		c.engaged() // children that were not joined need a job to run in
+		c.ensureEnlisted() // children that were not joined need a job to run in
 	}
-	if since := r.state.Load(); since != regionLeft && r.state.CompareAndSwap(since, regionEnded) {
+	if since := r.state.Load(); since != regionRetired && r.state.CompareAndSwap(since, regionReturning) {
 		return
 	}
-	c.engaged() // the timer may only just have exposed the region
+	c.ensureEnlisted() // the timer may only just have exposed the region
 	r.mu.Lock()
-	r.over = true
+	r.jobFinished = true
 	r.mu.Unlock()
-	if p := r.task.fail; p != nil && errors.Is(p, ErrTooDeep) {
+	if p := r.task.panicErr; p != nil && errors.Is(p, ErrTooDeep) {
 		r.job.Cancel(p) // the remaining children would recurse without end too
 	}
 	r.leaveEngine()
@@ -278,7 +278,7 @@ func (r *region) end() {
 // leaveEngine runs the children that were not joined, removes the stack from the engine, and calls r.leave, which waits
 // for the children that were stolen.
 func (r *region) leaveEngine() {
-	c, left := r.c, false
+	c, left := r.stack, false
 	defer func() {
 		if !left {
 			r.leaveEngine() // a child called runtime.Goexit
@@ -287,78 +287,78 @@ func (r *region) leaveEngine() {
 	c.endUnit()
 	c.seesWork()
 	c.goroutine.Store(0)
-	c.e.give(c.lend())
+	c.e.handOffWorker(c.yieldWorker())
 	c.e.retireStack(c)
 	c.e.wg.Done()
 	left = true
-	r.leave()
+	r.closeJob()
 }
 
-// publish gives the region a job, if it has none. Any goroutine may call it.
-func (r *region) publish() {
+// ensureJob gives the region a job, if it has none. Any goroutine may call it.
+func (r *region) ensureJob() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.over || r.job != nil {
+	if r.jobFinished || r.job != nil {
 		return
 	}
-	r.job, r.leave = r.enter(r.ctx)
+	r.job, r.closeJob = r.openJob(r.ctx)
 	j := r.job
-	j.units.Add(1)
+	j.runningUnits.Add(1)
 	j.e.ctxMu.Lock()
-	j.e.enrol(r.c)
+	j.e.registerStack(r.stack)
 	j.e.ctxMu.Unlock()
-	r.c.job.Store(j)
-	r.hungry.Store(1)
-	r.alone.overdue.Store(true)
+	r.stack.job.Store(j)
+	r.hungryWorkers.Store(1)
+	r.placeholderWorker.overdue.Store(true)
 }
 
-// expose lets thieves steal from the region even if its function never spawns or joins again.
-func (r *region) expose() {
-	r.publish()
+// exposeToThieves lets thieves steal from the region even if its function never spawns or joins again.
+func (r *region) exposeToThieves() {
+	r.ensureJob()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.over {
+	if r.jobFinished {
 		return
 	}
-	c := r.c
+	c := r.stack
 	c.dq.Alert()
-	if j := r.job; c.place > 0 && j.present.Mark(c.place) && j.e.announce(j) {
-		handOver()
+	if j := r.job; c.place > 0 && j.presence.Mark(c.place) && j.e.announce(j) {
+		flushRunnext()
 	}
 }
 
 // enlist gives the stack of a region a job and a worker, and charges the job for the time that the region ran alone.
 func (c *Ctx) enlist() {
 	r := c.region
-	r.state.Store(regionLeft)
-	r.publish()
+	r.state.Store(regionRetired)
+	r.ensureJob()
 	c.region = nil
 	j := c.job.Load()
-	c.hungry = &c.e.hungry
+	c.hungryWorkers = &c.e.hungryWorkers
 	if c.place > 0 {
-		c.bit, c.mask = j.present.Word(c.place)
+		c.presenceWord, c.presenceMask = j.presence.Word(c.place)
 	}
 	c.w = nil
 	before := regionNow() - r.start
 	j.pushReady(c)
 	<-c.wake
-	c.resumed()
+	c.afterResume()
 	c.e.mu.Lock()
-	c.w.start -= before
+	c.w.turnStart -= before
 	c.e.mu.Unlock()
-	c.advertise() // children spawned before enlisting
+	c.advertiseChildren() // children spawned before enlisting
 }
 
-// engaged enlists the stack if it is a region running alone. Call it before anything that needs the job or the worker.
-func (c *Ctx) engaged() {
+// ensureEnlisted enlists the stack if it is a region running alone. Call it before anything that needs the job or the worker.
+func (c *Ctx) ensureEnlisted() {
 	if c.region != nil {
 		c.enlist()
 	}
 }
 
-// lookUp replaces refuel for a region that is running alone. It enlists the region once it has run for regionTime.
-func (c *Ctx) lookUp() {
-	if c.w.overdue.Load() || regionNow()-c.region.start > regionTime {
+// enlistIfLong replaces refuel for a region that is running alone. It enlists the region once it has run for maxRunAlone.
+func (c *Ctx) enlistIfLong() {
+	if c.w.overdue.Load() || regionNow()-c.region.start > maxRunAlone {
 		c.enlist()
 		return
 	}

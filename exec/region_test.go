@@ -19,7 +19,7 @@ func regionsOf(t *testing.T, e *Engine) Enter {
 }
 
 // knownShort has a function begin its next region on the caller's goroutine.
-func knownShort[A, R any](f *Fn[A, R]) { f.last.Store(short) }
+func knownShort[A, R any](f *Fn[A, R]) { f.lastCall.Store(lastCallShort) }
 
 // TestARegionPaysForItsTimeAlone: once it has a job, that has used as much as if it had begun on a worker.
 func TestARegionPaysForItsTimeAlone(t *testing.T) {
@@ -94,7 +94,7 @@ func TestWaitingDoesNotMakeAFunctionLong(t *testing.T) {
 		f := Define(func(*Ctx, int) int { return 1 })
 		long := Define(func(*Ctx, int) int {
 			close(holds)
-			for start := time.Now(); time.Since(start) < 3*shortCall; {
+			for start := time.Now(); time.Since(start) < 3*shortCallThreshold; {
 			}
 			return 1
 		})
@@ -108,7 +108,7 @@ func TestWaitingDoesNotMakeAFunctionLong(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if waited > 2*shortCall && f.last.Load() == short && long.last.Load() != short {
+		if waited > 2*shortCallThreshold && f.lastCall.Load() == lastCallShort && long.lastCall.Load() != lastCallShort {
 			return
 		}
 	}

@@ -17,7 +17,7 @@ func (e *Engine) Resize(workers int) error {
 	if e.closed {
 		return ErrClosed
 	}
-	e.setTarget(workers)
+	e.setTargetWorkers(workers)
 	return nil
 }
 
@@ -25,64 +25,64 @@ func (e *Engine) Resize(workers int) error {
 func (e *Engine) Workers() int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.target
+	return e.targetWorkers
 }
 
-// setTarget sets the requested number of workers to n. It starts missing workers and wakes surplus workers so that they
+// setTargetWorkers sets the requested number of workers to n. It starts missing workers and wakes surplus workers so that they
 // retire. The caller holds e.mu.
-func (e *Engine) setTarget(n int) {
-	e.target = n
-	e.lot.SetLimit(n / 2)
+func (e *Engine) setTargetWorkers(n int) {
+	e.targetWorkers = n
+	e.parkingLot.SetLimit(n / 2)
 	e.shrinkReservations()
-	for len(e.workers) < e.due() {
-		e.hire()
+	for len(e.workers) < e.wantedWorkers() {
+		e.addWorker()
 	}
-	e.dismissSleepers()
+	e.wakeSurplusWorkers()
 }
 
-// dismissSleepers wakes one sleeping worker for each surplus worker, so that it retires. The caller holds e.mu.
-func (e *Engine) dismissSleepers() {
-	for surplus := len(e.workers) - e.due(); surplus > 0; surplus-- {
-		w, ok := e.lot.Pop()
+// wakeSurplusWorkers wakes one sleeping worker for each surplus worker, so that it retires. The caller holds e.mu.
+func (e *Engine) wakeSurplusWorkers() {
+	for surplus := len(e.workers) - e.wantedWorkers(); surplus > 0; surplus-- {
+		w, ok := e.parkingLot.Pop()
 		if !ok {
 			return // the remaining surplus workers retire when their turns end
 		}
-		e.tellIdle()
+		e.publishIdleCount()
 		w.wake <- struct{}{}
 	}
 }
 
-// hire adds a worker and a stack that holds it. The caller holds e.mu.
-func (e *Engine) hire() *worker {
-	id := slices.Index(e.slots, false)
+// addWorker adds a worker and a stack that holds it. The caller holds e.mu.
+func (e *Engine) addWorker() *worker {
+	id := slices.Index(e.idInUse, false)
 	if id < 0 {
-		id = len(e.slots)
-		e.slots = append(e.slots, false)
+		id = len(e.idInUse)
+		e.idInUse = append(e.idInUse, false)
 	}
-	e.slots[id] = true
+	e.idInUse[id] = true
 	w := &worker{id: id, wake: make(chan struct{}, 1)}
 	w.rng.Seed(uint64(id)+1, uint64(time.Now().UnixNano()))
 	e.workers = append(e.workers, w)
-	e.size.Store(int64(len(e.workers)))
-	e.give(w)
+	e.numWorkers.Store(int64(len(e.workers)))
+	e.handOffWorker(w)
 	return w
 }
 
-// surplus reports whether there are more workers than there should be.
-func (e *Engine) surplus() bool { return len(e.workers) > e.due() }
+// hasSurplusWorkers reports whether there are more workers than there should be.
+func (e *Engine) hasSurplusWorkers() bool { return len(e.workers) > e.wantedWorkers() }
 
-// due returns how many workers there should be, including substitutes.
-func (e *Engine) due() int { return e.target + e.extra }
+// wantedWorkers returns how many workers there should be, including substitutes.
+func (e *Engine) wantedWorkers() int { return e.targetWorkers + e.substitutes }
 
-// retire removes w permanently. The caller holds e.mu, and the stack that holds w must drop it.
-func (e *Engine) retire(w *worker) {
+// retireWorker removes w permanently. The caller holds e.mu, and the stack that holds w must drop it.
+func (e *Engine) retireWorker(w *worker) {
 	if w.searching {
 		e.endSearch(w)
 	}
-	e.slots[w.id] = false
+	e.idInUse[w.id] = false
 	i := slices.Index(e.workers, w)
 	e.workers = slices.Delete(e.workers, i, i+1)
-	e.size.Store(int64(len(e.workers)))
+	e.numWorkers.Store(int64(len(e.workers)))
 	// w may have been woken for work that it will not do now.
 	if !e.queue.Empty() {
 		e.wakeOne()
@@ -93,10 +93,10 @@ func (e *Engine) retire(w *worker) {
 // workers that are reserved for a task with several cores. It costs one atomic load.
 func (e *Engine) Idle() int { return int(e.idle.count.Load()) }
 
-// tellIdle publishes the number of sleeping workers and calls the Config.Idle hook if it has changed. The caller holds
+// publishIdleCount publishes the number of sleeping workers and calls the Config.Idle hook if it has changed. The caller holds
 // e.mu, which ensures that the last call of the hook carries the current number.
-func (e *Engine) tellIdle() {
-	n := e.lot.Idle()
+func (e *Engine) publishIdleCount() {
+	n := e.parkingLot.Idle()
 	if int(e.idle.count.Load()) == n {
 		return
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/filchsched/filch/topology/machine"
 )
 
-// stealRetries is how often a thief tries one victim, when it keeps losing races, before it chooses a victim again.
-const stealRetries = 4
+// maxStealRetries is how often a thief tries one victim, when it keeps losing races, before it chooses a victim again.
+const maxStealRetries = 4
 
 // steal takes work of the current job from another stack and runs it. It considers only places that are marked in the
 // job's presence, nearest first and in random order within a level.
@@ -18,30 +18,30 @@ const stealRetries = 4
 // places then keep the job in the fair queue.
 func (c *Ctx) steal() bool {
 	j := c.w.job
-	if !c.w.rest(c.e) {
+	if !c.w.awaitBackoff(c.e) {
 		return false
 	}
-	c.locate()
+	c.recordCPU()
 	start := c.e.now()
 	for {
 		victim := c.nearestVictim(j)
 		if victim < 0 {
 			now := c.e.now()
-			c.w.weigh(0, now-start, now)
+			c.w.recordSteal(0, now-start, now)
 			return false
 		}
-		r, p := c.rob(j, victim)
+		r, p := c.stealFrom(j, victim)
 		if r == nil && p.chunk == nil {
 			continue // rob has cleared the place or lost its races
 		}
 		c.foundWork()
-		c.w.nextInRow = 0
+		c.w.directResumes = 0
 		if r != nil {
 			c.inUnit = true
 			began := c.e.now()
-			c.runRoot(r)
-			c.clock = c.e.now()
-			c.w.weigh(c.clock-began, began-start, c.clock)
+			c.runDetachedChild(r)
+			c.lastClock = c.e.now()
+			c.w.recordSteal(c.lastClock-began, began-start, c.lastClock)
 			c.endUnit()
 		} else {
 			c.runUnit(p) // a span never holds wide tasks, so no admission is needed
@@ -57,26 +57,26 @@ func (c *Ctx) steal() bool {
 // Counting only the time during which work is visible towards the backoff was rejected. It removes the 15% that a
 // second worker costs the smallest trees, but makes 200 children of 10 µs each take a fifth longer.
 const (
-	restFactor = 40                            // a victim loses at most 1/40 of its time to unprofitable steals
-	restMost   = int64(time.Millisecond)       // caps the backoff: a thief that was preempted measures a long search
-	mostGain   = int64(400 * time.Microsecond) // caps the credit from earlier profitable steals
+	stealBackoffFactor = 40                            // a victim loses at most 1/40 of its time to unprofitable steals
+	maxStealBackoff    = int64(time.Millisecond)       // caps the backoff: a thief that was preempted measures a long search
+	maxStealCredit     = int64(400 * time.Microsecond) // caps the credit from earlier profitable steals
 )
 
-// weigh records that stolen work ran for loot nanoseconds after a search of search nanoseconds, half of which counts as
+// recordSteal records that stolen work ran for loot nanoseconds after a search of search nanoseconds, half of which counts as
 // the victim's cost. If the costs exceed the gains, it starts a backoff.
-func (w *worker) weigh(loot, search, now int64) {
-	if w.gain = min(w.gain+loot-search/2, mostGain); w.gain < 0 {
-		w.restUntil = now + min(-w.gain*restFactor, restMost)
-		w.gain = 0
+func (w *worker) recordSteal(loot, search, now int64) {
+	if w.stealCredit = min(w.stealCredit+loot-search/2, maxStealCredit); w.stealCredit < 0 {
+		w.backoffUntil = now + min(-w.stealCredit*stealBackoffFactor, maxStealBackoff)
+		w.stealCredit = 0
 	}
 }
 
-// rest spins until the worker's backoff has expired or no place is marked. It returns false if work was announced in
+// awaitBackoff spins until the worker's backoff has expired or no place is marked. It returns false if work was announced in
 // the meantime, since that work may belong to another job.
-func (w *worker) rest(e *Engine) bool {
-	c := w.on.Load()
-	for seen := e.events.Load(); e.now() < w.restUntil && (c == nil || c.seesWork()); pause(spinPause) {
-		if e.events.Load() != seen {
+func (w *worker) awaitBackoff(e *Engine) bool {
+	c := w.stack.Load()
+	for seen := e.announcements.Load(); e.now() < w.backoffUntil && (c == nil || c.seesWork()); busyWait(spinPause) {
+		if e.announcements.Load() != seen {
 			return false
 		}
 	}
@@ -88,11 +88,11 @@ func (w *worker) rest(e *Engine) bool {
 // for the job to finish.
 func (c *Ctx) seesWork() bool {
 	j := c.job.Load()
-	if c.bit != nil && c.bit.Load()&c.mask != 0 {
-		j.present.Clear(c.place)
+	if c.presenceWord != nil && c.presenceWord.Load()&c.presenceMask != 0 {
+		j.presence.Clear(c.place)
 		c.dq.Ring()
 	}
-	return j.present.Any()
+	return j.presence.Any()
 }
 
 // nearestVictim returns the marked place that runs nearest to this stack, breaking ties at random. It returns -1 if no
@@ -100,7 +100,7 @@ func (c *Ctx) seesWork() bool {
 func (c *Ctx) nearestVictim(j *Job) int {
 	victim, equals := -1, uint64(0)
 	nearest := machine.LevelRemote
-	j.present.Each(func(place int) bool {
+	j.presence.Each(func(place int) bool {
 		if place == inboxPlace {
 			return true
 		}
@@ -119,30 +119,30 @@ func (c *Ctx) nearestVictim(j *Job) int {
 	return victim
 }
 
-// rob steals a child, or part of the span, from the stack at place. The stolen work counts as a running unit. If the
+// stealFrom steals a child, or part of the span, from the stack at place. The stolen work counts as a running unit. If the
 // place is empty, rob clears its presence bit.
-func (c *Ctx) rob(j *Job, place int) (r *record, p piece) {
+func (c *Ctx) stealFrom(j *Job, place int) (r *childRecord, p piece) {
 	v := c.e.byPlace[place].Load()
 	if v == nil {
-		c.vacate(j, place)
+		c.vacatePlace(j, place)
 		return nil, p
 	}
-	v.visitors.Add(1)
-	defer v.visitors.Add(-1)
+	v.visitingThieves.Add(1)
+	defer v.visitingThieves.Add(-1)
 	if v.job.Load() != j {
-		c.vacate(j, place) // the stack has moved to another job, so it has no work of j
+		c.vacatePlace(j, place) // the stack has moved to another job, so it has no work of j
 		return nil, p
 	}
-	j.units.Add(1) // before the victim can end the job
-	for range stealRetries {
-		if r = (*record)(unsafe.Pointer(v.dq.Steal())); r != nil {
+	j.runningUnits.Add(1) // before the victim can end the job
+	for range maxStealRetries {
+		if r = (*childRecord)(unsafe.Pointer(v.dq.Steal())); r != nil {
 			return r, p
 		}
 		var again bool
 		if p, again = v.span.steal(); p.chunk != nil {
 			return nil, p
 		}
-		if !again && c.vacate(j, place) {
+		if !again && c.vacatePlace(j, place) {
 			break
 		}
 	}
@@ -150,10 +150,10 @@ func (c *Ctx) rob(j *Job, place int) (r *record, p piece) {
 	return nil, piece{}
 }
 
-// vacate clears the presence bit of a place that was found empty, and reports whether the bit stays clear. Another
+// vacatePlace clears the presence bit of a place that was found empty, and reports whether the bit stays clear. Another
 // stack may have taken over the place and seen the bit set, so the second check looks up the place's current stack.
-func (c *Ctx) vacate(j *Job, place int) bool {
-	vacated, announce := j.present.Vacate(place, func() bool {
+func (c *Ctx) vacatePlace(j *Job, place int) bool {
+	vacated, announce := j.presence.Vacate(place, func() bool {
 		v := c.e.byPlace[place].Load()
 		return v == nil || v.job.Load() != j || v.dq.Idle() && v.span.empty()
 	})
@@ -163,19 +163,19 @@ func (c *Ctx) vacate(j *Job, place int) bool {
 	return vacated
 }
 
-// near measures how far apart two stacks are running. Workers are not pinned to CPUs, so each stack records its current
-// CPU when a turn begins, when it resumes after a wait, every fuelTime while it spawns, and when it looks for work. A
+// cpuDistances measures how far apart two stacks are running. Workers are not pinned to CPUs, so each stack records its current
+// CPU when a turn begins, when it resumes after a wait, every refuelInterval while it spawns, and when it looks for work. A
 // victim's record is at most one turn old, and the kernel rarely migrates a busy thread in that time.
-type near struct {
-	cpus []machine.CPU    // indexed by the kernel's CPU number
-	now  func(*Ctx) int32 // returns the caller's CPU, negative if unknown; nil if all CPUs are equidistant
+type cpuDistances struct {
+	cpus       []machine.CPU    // indexed by the kernel's CPU number
+	currentCPU func(*Ctx) int32 // returns the caller's CPU, negative if unknown; nil if all CPUs are equidistant
 }
 
-// newNear returns the distances between the machine's CPUs. If all CPUs are equally far apart, stacks do not
+// newCPUDistances returns the distances between the machine's CPUs. If all CPUs are equally far apart, stacks do not
 // record their CPU.
-func newNear(t *machine.Topology, now func(*Ctx) int32) (n near) {
-	if equallyFar(t.CPUs) {
-		return near{}
+func newCPUDistances(t *machine.Topology, now func(*Ctx) int32) (n cpuDistances) {
+	if allEquidistant(t.CPUs) {
+		return cpuDistances{}
 	}
 	for _, c := range t.CPUs {
 		for len(n.cpus) <= c.OS {
@@ -183,12 +183,12 @@ func newNear(t *machine.Topology, now func(*Ctx) int32) (n near) {
 		}
 		n.cpus[c.OS] = c
 	}
-	n.now = now
+	n.currentCPU = now
 	return n
 }
 
-// equallyFar reports whether every two CPUs are at the same distance.
-func equallyFar(cpus []machine.CPU) bool {
+// allEquidistant reports whether every two CPUs are at the same distance.
+func allEquidistant(cpus []machine.CPU) bool {
 	for i, a := range cpus {
 		for _, b := range cpus[:i] {
 			if a.Distance(b) != cpus[0].Distance(cpus[1]) {
@@ -199,9 +199,9 @@ func equallyFar(cpus []machine.CPU) bool {
 	return true
 }
 
-// locate records the CPU on which the stack runs.
-func (c *Ctx) locate() {
-	if now := c.e.near.now; now != nil {
+// recordCPU records the CPU on which the stack runs.
+func (c *Ctx) recordCPU() {
+	if now := c.e.cpuDistances.currentCPU; now != nil {
 		c.cpu.Store(now(c))
 	}
 }
@@ -210,18 +210,18 @@ func (c *Ctx) locate() {
 // unknown.
 func (c *Ctx) distance(place int) machine.Level {
 	v := c.e.byPlace[place].Load()
-	if v == nil || c.e.near.now == nil {
+	if v == nil || c.e.cpuDistances.currentCPU == nil {
 		return machine.LevelHost
 	}
-	a, b := c.e.near.at(c.cpu.Load()), c.e.near.at(v.cpu.Load())
+	a, b := c.e.cpuDistances.lookup(c.cpu.Load()), c.e.cpuDistances.lookup(v.cpu.Load())
 	if a == nil || b == nil {
 		return machine.LevelHost
 	}
 	return a.Distance(*b)
 }
 
-// at returns the CPU with the kernel's number os, or nil if the topology has none.
-func (n *near) at(os int32) *machine.CPU {
+// lookup returns the CPU with the kernel's number os, or nil if the topology has none.
+func (n *cpuDistances) lookup(os int32) *machine.CPU {
 	if os < 0 || int(os) >= len(n.cpus) || n.cpus[os].OS < 0 {
 		return nil
 	}

@@ -32,7 +32,7 @@ func TestThievesPreferTheNearestStack(t *testing.T) {
 	for cpu := range int32(4) {
 		if cpu != 1 { // CPU 1 has no victim
 			e.byPlace[first+int(cpu)].Store(onCPU(cpu))
-			j.present.Mark(first + int(cpu))
+			j.presence.Mark(first + int(cpu))
 		}
 	}
 	for thief, want := range []int{first, first, first + 2, first + 3} {
@@ -50,7 +50,7 @@ func TestThievesPreferTheNearestStack(t *testing.T) {
 		t.Errorf("after both moved to CPU 1 the thief chose the stack on CPU %d", got-first)
 	}
 	for cpu := range int32(4) {
-		j.present.Clear(first + int(cpu))
+		j.presence.Clear(first + int(cpu))
 		e.byPlace[first+int(cpu)].Store(nil)
 	}
 }
@@ -76,8 +76,8 @@ func TestNoOrderAmongEqualCPUs(t *testing.T) {
 		"two cores":     {CPUs: twoSockets.CPUs[1:3]},
 		"one cache":     {CPUs: []machine.CPU{{OS: 0}, {OS: 1, Core: 1}, {OS: 2, Core: 2}}},
 	} {
-		n := newNear(top, func(*Ctx) int32 { t.Errorf("%s: a stack asked for its CPU", name); return 0 })
-		if n.now != nil {
+		n := newCPUDistances(top, func(*Ctx) int32 { t.Errorf("%s: a stack asked for its CPU", name); return 0 })
+		if n.currentCPU != nil {
 			t.Errorf("%s: stacks would ask for their CPUs", name)
 		}
 		e := newEngine(t, Config{Workers: 1, Topology: top})
@@ -85,7 +85,7 @@ func TestNoOrderAmongEqualCPUs(t *testing.T) {
 			t.Errorf("%s: a stack is at level %v", name, level)
 		}
 	}
-	if newNear(twoSockets, currentCPU).now == nil {
+	if newCPUDistances(twoSockets, currentCPU).currentCPU == nil {
 		t.Error("two sockets: no stack asks for its CPU")
 	}
 }
@@ -99,8 +99,8 @@ func TestPlaceThatWasFoundEmptyAndHasANewStack(t *testing.T) {
 	s := e.newStack() // its place is that of a stack that has ended
 	e.ctxMu.Unlock()
 	s.w = new(worker)
-	j.present.Mark(s.place) // which has left its mark
-	s.attach(j)
+	j.presence.Mark(s.place) // which has left its mark
+	s.attachToJob(j)
 	var ran atomic.Int64
 	counts.Spawn(s, &ran) // sees the mark and announces nothing
 	thief := &Ctx{e: e}
@@ -109,7 +109,7 @@ func TestPlaceThatWasFoundEmptyAndHasANewStack(t *testing.T) {
 	e.mu.Unlock()
 	defer e.wg.Done()
 	defer e.retireStack(s)
-	if thief.vacate(j, s.place) { // otherwise the worker is awake now, and may have emptied it
+	if thief.vacatePlace(j, s.place) { // otherwise the worker is awake now, and may have emptied it
 		t.Fatal("the place counts as empty")
 	}
 	soon(t, e, func() {
@@ -155,29 +155,29 @@ func TestMoreBlockedStacksThanPlaces(t *testing.T) {
 // TestStealsPay: a worker rests after steals that cost more than they brought, never for long, and earlier loot pays for some.
 func TestStealsPay(t *testing.T) {
 	w := new(worker)
-	if w.weigh(15_000, 20_000, 1); w.restUntil != 0 {
+	if w.recordSteal(15_000, 20_000, 1); w.backoffUntil != 0 {
 		t.Error("a worker rests after a steal that has paid")
 	}
-	if w.weigh(0, 8_000, 2); w.restUntil != 0 || w.gain != 1_000 {
-		t.Errorf("earlier loot does not pay: %d ns are left", w.gain)
+	if w.recordSteal(0, 8_000, 2); w.backoffUntil != 0 || w.stealCredit != 1_000 {
+		t.Errorf("earlier loot does not pay: %d ns are left", w.stealCredit)
 	}
-	if w.weigh(0, 4_000, 3); w.restUntil != 3+restFactor*1_000 {
-		t.Errorf("it rests until %d", w.restUntil)
+	if w.recordSteal(0, 4_000, 3); w.backoffUntil != 3+stealBackoffFactor*1_000 {
+		t.Errorf("it rests until %d", w.backoffUntil)
 	}
-	if w.weigh(0, int64(time.Second), 4); w.restUntil != 4+restMost {
-		t.Errorf("it rests until %d, though it was interrupted itself", w.restUntil)
+	if w.recordSteal(0, int64(time.Second), 4); w.backoffUntil != 4+maxStealBackoff {
+		t.Errorf("it rests until %d, though it was interrupted itself", w.backoffUntil)
 	}
-	if w.weigh(int64(time.Hour), 0, 5); w.gain != mostGain {
-		t.Errorf("one large steal pays for %d ns of small ones", w.gain)
+	if w.recordSteal(int64(time.Hour), 0, 5); w.stealCredit != maxStealCredit {
+		t.Errorf("one large steal pays for %d ns of small ones", w.stealCredit)
 	}
 }
 
 // TestAnnouncedWorkEndsARest: a worker that rests after small steals takes the work of another job at once.
 func TestAnnouncedWorkEndsARest(t *testing.T) {
 	e := newEngine(t, Config{Workers: 1})
-	w := &worker{restUntil: e.now() + int64(time.Hour)}
+	w := &worker{backoffUntil: e.now() + int64(time.Hour)}
 	ended := make(chan bool)
-	go func() { ended <- w.rest(e) }()
+	go func() { ended <- w.awaitBackoff(e) }()
 	for {
 		select {
 		case full := <-ended:
@@ -186,7 +186,7 @@ func TestAnnouncedWorkEndsARest(t *testing.T) {
 			}
 			return
 		default:
-			e.events.Add(1)
+			e.announcements.Add(1)
 			runtime.Gosched()
 		}
 	}

@@ -19,75 +19,75 @@ var ErrTooDeep = errors.New("exec: tasks are nested too deeply; check for infini
 // errBadJoin is the panic value of an invalid join, which would otherwise corrupt a deque.
 var errBadJoin = errors.New("exec: a child task was joined twice, or by a task that did not spawn it")
 
-// errLent is the panic value of a spawn or join inside Ctx.Block, where the stack has no worker.
-var errLent = errors.New("exec: a task must not spawn or join child tasks inside a function passed to Block")
+// errInsideBlock is the panic value of a spawn or join inside Ctx.Block, where the stack has no worker.
+var errInsideBlock = errors.New("exec: a task must not spawn or join child tasks inside a function passed to Block")
 
 // States of a record. A child that is run by its owner's Join stays pending.
 const (
-	pending uint32 = iota
-	awaited        // not done, and the owner is suspended until it is
-	done
+	childPending uint32 = iota
+	childAwaited        // not done, and the owner is suspended until it is
+	childDone
 )
 
 // A record is the type-independent header of a Child. It is the only part that the deque and thieves use.
-type record struct {
-	deque.Frame                         // must be first, so that a *deque.Frame can be converted to *record
-	fn          unsafe.Pointer          // the *Fn; nil in closedFrame only
-	run         func(c *Ctx, r *record) // runFrame, instantiated for the child's types
-	slab        *slab                   // free list to return the frame to when it leaves the deque
-	owner       *Ctx                    // the stack that spawned the child; only that stack may join it
-	next        *record                 // next in the slab's free list
-	fail        *PanicError             // written by the runner before state becomes done
+type childRecord struct {
+	deque.Frame                              // must be first, so that a *deque.Frame can be converted to *record
+	fn          unsafe.Pointer               // the *Fn; nil in closedFrame only
+	run         func(c *Ctx, r *childRecord) // runFrame, instantiated for the child's types
+	pool        *framePool                   // free list to return the frame to when it leaves the deque
+	owner       *Ctx                         // the stack that spawned the child; only that stack may join it
+	next        *childRecord                 // next in the slab's free list
+	panicErr    *PanicError                  // written by the runner before state becomes done
 	state       atomic.Uint32
 }
 
 // closedFrame is the sentinel at every deque position where a spawn or join must take the slow path.
-var closedFrame record
+var closedFrame childRecord
 
 // A Fn is a function that tasks can spawn. Create one with Define. It is safe for concurrent use.
 type Fn[A, R any] struct {
-	fnHead
-	body func(*Ctx, A) R
-	last atomic.Int32 // unknown, short or keeps; see Here
+	fnHeader
+	body     func(*Ctx, A) R
+	lastCall atomic.Int32 // unknown, short or keeps; see Here
 }
 
-// fnHead is the type-independent header of a Fn. It must be the first field.
-type fnHead struct {
-	id   int                                     // index into Ctx.slabs
-	more func(c *Ctx, f unsafe.Pointer, s *slab) // allocates more frames for the slab
+// fnHeader is the type-independent header of a Fn. It must be the first field.
+type fnHeader struct {
+	id          int                                          // index into Ctx.slabs
+	allocFrames func(c *Ctx, f unsafe.Pointer, s *framePool) // allocates more frames for the slab
 }
 
-// fnCount is the source of fnHead.id.
+// fnCount is the source of fnHeader.id.
 var fnCount atomic.Int32
 
 // Define makes fn spawnable. It is meant for package-level variables, because each call permanently uses up an id.
 func Define[A, R any](fn func(*Ctx, A) R) *Fn[A, R] {
-	return &Fn[A, R]{fnHead: fnHead{int(fnCount.Add(1)) - 1, newFrames[A, R]}, body: fn}
+	return &Fn[A, R]{fnHeader: fnHeader{int(fnCount.Add(1)) - 1, newFrames[A, R]}, body: fn}
 }
 
 // A Child is a spawned task. Only the task that spawned it may join it, and
 // only once; its memory is reused afterwards.
 type Child[A, R any] struct {
-	record // must be first, so that a *record can be converted to *Child[A, R]
-	arg    A
-	body   func(*Ctx, A) R // copy of Fn.body
-	late   func(*Ctx, A) R // joinLate
-	res    R
+	childRecord // must be first, so that a *record can be converted to *Child[A, R]
+	arg         A
+	body        func(*Ctx, A) R // copy of Fn.body
+	slowPath    func(*Ctx, A) R // joinSlow
+	res         R
 }
 
 // A slab is a stack's list of free frames for one function.
-type slab struct{ free *record }
+type framePool struct{ free *childRecord }
 
-// framesPerSlab is the number of frames in one allocation.
-const framesPerSlab = 32
+// framesPerAlloc is the number of frames in one allocation.
+const framesPerAlloc = 32
 
 // Spawn and Join owe half of their speed to being inlined. The compiler's inlining budget is 80 nodes. It charges 57
 // for an ordinary call but only 17 for calling a parameter, which is why call1, call2 and callBody exist. Similarly,
 // (&c.dq).Next costs less than c.dq.Next. TestSpawnAndJoinAreInlined checks that both stay within the budget.
 
-func call1(f func(*Ctx), c *Ctx) { f(c) }
+func cheapCall1(f func(*Ctx), c *Ctx) { f(c) }
 
-func call2(f func(*Ctx, unsafe.Pointer), c *Ctx, p unsafe.Pointer) { f(c, p) }
+func cheapCall2(f func(*Ctx, unsafe.Pointer), c *Ctx, p unsafe.Pointer) { f(c, p) }
 
 func callBody[A, R any](f func(*Ctx, A) R, c *Ctx, a A) R { return f(c, a) }
 
@@ -103,11 +103,11 @@ func (f *Fn[A, R]) Spawn(c *Ctx, a A) (t *Child[A, R]) {
 		if t.fn == unsafe.Pointer(f) {
 			break
 		}
-		call2(fit, c, unsafe.Pointer(f))
+		cheapCall2(installFrame, c, unsafe.Pointer(f))
 	}
 	t.arg = a
 	if (&c.dq).Next++; (&c.dq).Alarm != 0 {
-		call1(attend, c)
+		cheapCall1(handleAlarm, c)
 	}
 	return
 }
@@ -116,7 +116,7 @@ func (f *Fn[A, R]) Spawn(c *Ctx, a A) (t *Child[A, R]) {
 // the task is suspended, and its worker does other work of the job. If the child panics, so does Join: with the
 // original value if Join ran the child directly, and with a *PanicError otherwise.
 func (t *Child[A, R]) Join(c *Ctx) R {
-	run, a := t.late, t.arg
+	run, a := t.slowPath, t.arg
 	(&c.dq).Next--
 	(&c.dq).Fuel--
 	if unsafe.Pointer((&c.dq).Open[uint8((&c.dq).Next)]) == unsafe.Pointer(t) && (&c.dq).Fuel >= 0 {
@@ -125,20 +125,20 @@ func (t *Child[A, R]) Join(c *Ctx) R {
 	return callBody(run, c, a)
 }
 
-// joinLate is the slow path of Join.
-func (t *Child[A, R]) joinLate(c *Ctx, a A) R {
-	if mine, deep := c.claim(&t.record); mine {
+// joinSlow is the slow path of Join.
+func (t *Child[A, R]) joinSlow(c *Ctx, a A) R {
+	if mine, deep := c.claimChild(&t.childRecord); mine {
 		t.arg = *new(A)
 		if deep {
 			panic(ErrTooDeep) // the child counts as joined, since running it would only recurse further
 		}
 		return t.body(c, a)
 	}
-	res, fail := t.res, t.fail
-	t.arg, t.res, t.fail = *new(A), *new(R), nil
-	t.state.Store(pending)
+	res, fail := t.res, t.panicErr
+	t.arg, t.res, t.panicErr = *new(A), *new(R), nil
+	t.state.Store(childPending)
 	if c.dq.Release(&t.Frame) {
-		t.slab.put(&t.record)
+		t.pool.put(&t.childRecord)
 	}
 	if fail != nil {
 		panic(fail)
@@ -146,130 +146,130 @@ func (t *Child[A, R]) joinLate(c *Ctx, a A) R {
 	return res
 }
 
-// claim resolves the join of r, for which the caller has already decremented Next. If mine is true, the caller must run
+// claimChild resolves the join of r, for which the caller has already decremented Next. If mine is true, the caller must run
 // r, unless deep reports that tasks are nested too deeply. If mine is false, r has already run; claim waits for it if
 // necessary.
-func (c *Ctx) claim(r *record) (mine, deep bool) {
+func (c *Ctx) claimChild(r *childRecord) (mine, deep bool) {
 	if r.owner != c || c.w == nil || c.dq.Fuel < 0 || c.w.overdue.Load() {
 		c.dq.Next++
 		if r.owner != c {
 			panic(errBadJoin)
 		}
-		c.advertise() // let thieves take the child if refuel parks the stack
-		c.refuel()
+		c.advertiseChildren() // let thieves take the child if refuel parks the stack
+		c.refuelAndYield()
 		deep = c.tooDeep()
 		c.dq.Next--
 	}
 	found := c.dq.Claim(&r.Frame)
-	c.advertise() // a thief may have found nothing while Next was lowered
+	c.advertiseChildren() // a thief may have found nothing while Next was lowered
 	switch found {
 	case deque.Unknown:
 		panic(errBadJoin)
 	case deque.Mine:
 		return true, deep
 	}
-	if r.state.Load() != done {
-		c.engaged()
-		c.await(r)
+	if r.state.Load() != childDone {
+		c.ensureEnlisted()
+		c.awaitChild(r)
 	}
 	return false, deep
 }
 
-// fit is the slow path of Spawn. It installs a frame for the function f at the next position, when that position is
+// installFrame is the slow path of Spawn. It installs a frame for the function f at the next position, when that position is
 // closed or holds a frame for another function.
-func fit(c *Ctx, f unsafe.Pointer) {
+func installFrame(c *Ctx, f unsafe.Pointer) {
 	if c.w == nil {
-		panic(errLent)
+		panic(errInsideBlock)
 	}
-	r := (*record)(unsafe.Pointer(c.dq.Bound()))
+	r := (*childRecord)(unsafe.Pointer(c.dq.Bound()))
 	if r == nil || r.fn != f {
-		r = c.frame(f)
+		r = c.allocFrame(f)
 	}
-	if old := (*record)(unsafe.Pointer(c.dq.Place(&r.Frame))); old != nil {
-		old.slab.put(old)
+	if old := (*childRecord)(unsafe.Pointer(c.dq.Place(&r.Frame))); old != nil {
+		old.pool.put(old)
 	}
 }
 
-// frame returns a free frame of the function f.
-func (c *Ctx) frame(f unsafe.Pointer) *record {
-	h := (*fnHead)(f)
-	for len(c.slabs) <= h.id {
-		c.slabs = append(c.slabs, nil)
+// allocFrame returns a free frame of the function f.
+func (c *Ctx) allocFrame(f unsafe.Pointer) *childRecord {
+	h := (*fnHeader)(f)
+	for len(c.framePools) <= h.id {
+		c.framePools = append(c.framePools, nil)
 	}
-	s := c.slabs[h.id]
+	s := c.framePools[h.id]
 	if s == nil {
-		s = new(slab)
-		c.slabs[h.id] = s
+		s = new(framePool)
+		c.framePools[h.id] = s
 	}
 	if s.free == nil {
-		h.more(c, f, s)
+		h.allocFrames(c, f, s)
 	}
 	r := s.free
 	s.free, r.next = r.next, nil
 	return r
 }
 
-func (s *slab) put(r *record) { r.next, s.free = s.free, r }
+func (s *framePool) put(r *childRecord) { r.next, s.free = s.free, r }
 
-func newFrames[A, R any](c *Ctx, p unsafe.Pointer, s *slab) {
+func newFrames[A, R any](c *Ctx, p unsafe.Pointer, s *framePool) {
 	f := (*Fn[A, R])(p)
-	block := make([]Child[A, R], framesPerSlab)
+	block := make([]Child[A, R], framesPerAlloc)
 	for i := range block {
 		t := &block[i]
-		t.fn, t.run, t.slab, t.owner = p, runFrame[A, R], s, c
-		t.body, t.late = f.body, t.joinLate
+		t.fn, t.run, t.pool, t.owner = p, runFrame[A, R], s, c
+		t.body, t.slowPath = f.body, t.joinSlow
 		t.Frame.Init()
-		s.put(&t.record)
+		s.put(&t.childRecord)
 	}
 }
 
-func runFrame[A, R any](c *Ctx, r *record) {
+func runFrame[A, R any](c *Ctx, r *childRecord) {
 	t := (*Child[A, R])(unsafe.Pointer(r))
 	t.res = t.body(c, t.arg)
 }
 
-// attend is called after a spawn that found the deque's alarm raised. It runs the child if the deque had no room for
+// handleAlarm is called after a spawn that found the deque's alarm raised. It runs the child if the deque had no room for
 // it, advertises the deque to thieves, and checks whether the turn is over.
 //
 // It panics with ErrTooDeep if this task, or the child that it ran, is nested too deeply. The check is needed because
 // an infinite recursion may spawn at every level and never reach a join.
-func attend(c *Ctx) {
-	r := (*record)(unsafe.Pointer(c.dq.Attend()))
+func handleAlarm(c *Ctx) {
+	r := (*childRecord)(unsafe.Pointer(c.dq.Attend()))
 	deep := c.tooDeep()
 	if r != nil && !deep {
 		c.dq.Fuel--
 		c.runRecord(r)
-		r.state.Store(done)
+		r.state.Store(childDone)
 	}
-	c.advertise()
+	c.advertiseChildren()
 	if c.dq.Fuel < 0 || c.w.overdue.Load() {
-		c.refuel()
+		c.refuelAndYield()
 	}
 	if deep {
 		panic(ErrTooDeep)
 	}
-	if r != nil && r.fail != nil && errors.Is(r.fail, ErrTooDeep) {
-		panic(r.fail)
+	if r != nil && r.panicErr != nil && errors.Is(r.panicErr, ErrTooDeep) {
+		panic(r.panicErr)
 	}
 }
 
-// advertise sets the stack's presence bit if it is clear and the deque has children. If the deque is empty, it arranges
+// advertiseChildren sets the stack's presence bit if it is clear and the deque has children. If the deque is empty, it arranges
 // for the next spawn to set the bit.
-func (c *Ctx) advertise() {
+func (c *Ctx) advertiseChildren() {
 	switch {
-	case c.bit == nil || c.bit.Load()&c.mask != 0:
+	case c.presenceWord == nil || c.presenceWord.Load()&c.presenceMask != 0:
 	case c.dq.Len() > 0:
-		c.mark()
+		c.markPresent()
 	default:
 		c.dq.Ring()
 	}
 }
 
-// mark sets the stack's presence bit, and announces the job if the bit was clear.
-func (c *Ctx) mark() {
+// markPresent sets the stack's presence bit, and announces the job if the bit was clear.
+func (c *Ctx) markPresent() {
 	j := c.job.Load()
-	if j.present.Mark(c.place) && c.e.announce(j) {
-		handOver()
+	if j.presence.Mark(c.place) && c.e.announce(j) {
+		flushRunnext()
 	}
 }
 
@@ -277,41 +277,41 @@ func (c *Ctx) mark() {
 // GB, so 512 MB is the real maximum. Joins check the depth only periodically, and may use much of the margin between
 // two checks.
 const (
-	deepStack  = 256 << 20 // bytes
-	deepFrames = 1 << 19   // call frames; catches infinite recursion before it uses deepStack bytes
-	deepStep   = 16 << 20  // bytes of stack growth between two counts of the frames
+	maxStackBytes   = 256 << 20 // bytes
+	maxCallDepth    = 1 << 19   // call frames; catches infinite recursion before it uses maxStackBytes bytes
+	depthCheckBytes = 16 << 20  // bytes of stack growth between two counts of the frames
 )
 
 // tooDeep reports whether the tasks on this goroutine are nested too deeply.
 func (c *Ctx) tooDeep() bool {
 	used := gid.Stack()
-	if used < c.counted+deepStep {
-		c.counted = min(c.counted, used)
-		return used > deepStack
+	if used < c.checkedStackSize+depthCheckBytes {
+		c.checkedStackSize = min(c.checkedStackSize, used)
+		return used > maxStackBytes
 	}
-	c.counted = used
-	return used > deepStack || runtime.Callers(deepFrames, make([]uintptr, 1)) > 0
+	c.checkedStackSize = used
+	return used > maxStackBytes || runtime.Callers(maxCallDepth, make([]uintptr, 1)) > 0
 }
 
 // runRecord runs r and stores its panic for the join.
-func (c *Ctx) runRecord(r *record) {
-	if p := c.job.Load().endless(); p != nil {
-		r.fail = p
+func (c *Ctx) runRecord(r *childRecord) {
+	if p := c.job.Load().tooDeepPanic(); p != nil {
+		r.panicErr = p
 		return
 	}
 	finished := false
 	defer func() {
 		if !finished {
-			r.fail = caught(recover())
+			r.panicErr = newPanicError(recover())
 		}
 	}()
 	r.run(c, r)
 	finished = true
 }
 
-// endless returns the panic that cancelled the job if it was ErrTooDeep, and nil otherwise. No more children start
+// tooDeepPanic returns the panic that cancelled the job if it was ErrTooDeep, and nil otherwise. No more children start
 // after such a panic, because each would nest just as deeply and leave more children behind.
-func (j *Job) endless() *PanicError {
+func (j *Job) tooDeepPanic() *PanicError {
 	if j == nil || !j.cancelled() {
 		return nil // return before declaring p, which escapes to the heap
 	}
@@ -322,25 +322,25 @@ func (j *Job) endless() *PanicError {
 	return nil
 }
 
-// finish marks r done, and makes its owner ready if it waits for r.
-func (c *Ctx) finish(r *record) {
+// finishChild marks r done, and makes its owner ready if it waits for r.
+func (c *Ctx) finishChild(r *childRecord) {
 	owner := r.owner // r may be reused as soon as it is done
-	if r.state.Swap(done) == awaited {
-		c.ready(owner)
+	if r.state.Swap(childDone) == childAwaited {
+		c.makeReady(owner)
 	}
 }
 
-// await suspends the stack until r, which another goroutine runs, is done.
-func (c *Ctx) await(r *record) {
-	w := c.lend() // must precede the swap, after which another goroutine may resume c
-	if !r.state.CompareAndSwap(pending, awaited) {
+// awaitChild suspends the stack until r, which another goroutine runs, is done.
+func (c *Ctx) awaitChild(r *childRecord) {
+	w := c.yieldWorker() // must precede the swap, after which another goroutine may resume c
+	if !r.state.CompareAndSwap(childPending, childAwaited) {
 		c.w = w
-		c.resumed()
+		c.afterResume()
 		return
 	}
-	c.e.give(w)
+	c.e.handOffWorker(w)
 	<-c.wake
-	c.resumed()
+	c.afterResume()
 }
 
 // Call runs f as a task of j and waits for its result. It is meant for callers that are not tasks; a task should use
@@ -348,7 +348,7 @@ func (c *Ctx) await(r *record) {
 // returns immediately: a task that has started keeps running, and a task that has not started never will.
 func (f *Fn[A, R]) Call(ctx context.Context, j *Job, a A) (R, error) {
 	t := &callChunk[A, R]{fn: f, arg: a, done: make(chan struct{})}
-	t.run, t.ended = runCall[A, R], endCall[A, R]
+	t.run, t.onEnd = runCall[A, R], endCall[A, R]
 	var none R
 	if err := j.submitPiece(ctx, piece{&t.chunk, 0, 1}); err != nil {
 		return none, err
@@ -356,14 +356,14 @@ func (f *Fn[A, R]) Call(ctx context.Context, j *Job, a A) (R, error) {
 	select {
 	case <-t.done:
 	case <-ctx.Done():
-		t.begun.Store(true) // a task that has not begun must not begin later
+		t.claimed.Store(true) // a task that has not begun must not begin later
 		return none, context.Cause(ctx)
 	}
 	switch {
 	case t.ran:
 		return t.res, nil
-	case t.fail != nil:
-		return none, t.fail
+	case t.panicErr != nil:
+		return none, t.panicErr
 	}
 	return none, context.Cause(j.ctx) // dropped by a cancel
 }
@@ -371,23 +371,23 @@ func (f *Fn[A, R]) Call(ctx context.Context, j *Job, a A) (R, error) {
 // A callChunk is the single task of a Call.
 type callChunk[A, R any] struct {
 	chunk
-	fn    *Fn[A, R]
-	arg   A
-	res   R
-	begun atomic.Bool // the task has started, or Call has abandoned it
-	ran   bool
-	fail  *PanicError
-	done  chan struct{}
+	fn       *Fn[A, R]
+	arg      A
+	res      R
+	claimed  atomic.Bool // the task has started, or Call has abandoned it
+	ran      bool
+	panicErr *PanicError
+	done     chan struct{}
 }
 
 func runCall[A, R any](c *Ctx, h *chunk, _ int64) {
 	t := (*callChunk[A, R])(unsafe.Pointer(h))
-	if t.begun.Swap(true) {
+	if t.claimed.Swap(true) {
 		return
 	}
 	defer func() {
 		if !t.ran {
-			t.fail = caught(recover())
+			t.panicErr = newPanicError(recover())
 		}
 	}()
 	t.res = t.fn.body(c, t.arg)

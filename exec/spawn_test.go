@@ -150,7 +150,7 @@ func TestTangledTreesRunEveryTaskOnce(t *testing.T) {
 				e.Resize(1 + rng.IntN(6))
 			}
 			e.mu.Lock()
-			if err := e.invariant(); err != nil {
+			if err := e.checkInvariants(); err != nil {
 				t.Error(err)
 			}
 			e.mu.Unlock()
@@ -197,7 +197,7 @@ func init() {
 	})
 	bottomlessHuge = Define(func(c *Ctx, n int) int {
 		if n == 0 {
-			c.burn, c.dq.Fuel = maxFuel, maxFuel // as after joins at a pace that has the engine look rarely
+			c.fuelPerRefill, c.dq.Fuel = maxFuel, maxFuel // as after joins at a pace that has the engine look rarely
 		}
 		var room [120 << 10]byte
 		room[n%len(room)] = byte(bottomlessHuge.Spawn(c, n+1).Join(c))
@@ -301,7 +301,7 @@ func TestSpawnOrJoinInsideBlockIsAnError(t *testing.T) {
 		})
 	})
 	submitRange(t.Context(), bag, 0, 10)
-	end(t, j, errLent)
+	end(t, j, errInsideBlock)
 	if ran.Load() != 10 {
 		t.Errorf("%d children ran, not the 10 that were spawned outside of Block", ran.Load())
 	}
@@ -393,18 +393,18 @@ func TestCallThatGaveUpDoesNotRunLater(t *testing.T) {
 
 // TestSpawnsThatQuickenReadTheClockLess, after spawns so rare that each one read it.
 func TestSpawnsThatQuickenReadTheClockLess(t *testing.T) {
-	e := &Engine{base: time.Now()}
-	w := &worker{turn: fair.Turn{Job: new(fair.Job)}, deadline: math.MaxInt64}
-	c := &Ctx{e: e, w: w, burn: firstFuel}
+	e := &Engine{startTime: time.Now()}
+	w := &worker{turn: fair.Turn{Job: new(fair.Job)}, turnDeadline: math.MaxInt64}
+	c := &Ctx{e: e, w: w, fuelPerRefill: initialFuel}
 	for range 10 {
-		c.clock = e.now() - int64(time.Second)
-		c.refuel()
+		c.lastClock = e.now() - int64(time.Second)
+		c.refuelAndYield()
 	}
 	for range 100 {
-		c.refuel()
+		c.refuelAndYield()
 	}
-	if c.burn < firstFuel {
-		t.Errorf("the clock is read after %d spawns", c.burn)
+	if c.fuelPerRefill < initialFuel {
+		t.Errorf("the clock is read after %d spawns", c.fuelPerRefill)
 	}
 }
 

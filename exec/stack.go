@@ -24,29 +24,29 @@ type Ctx struct {
 	dq deque.Deque // first, because every spawn and join uses it
 
 	// Owned by the stack.
-	mask    uint64
-	bit     *park.Word // the word of the job's presence that holds this stack's bit (mask)
-	slabs   []*slab    // free frames, indexed by fnHead.id
-	hungry  *atomic.Int32
-	counted uintptr // size of the goroutine's stack when tooDeep last counted its frames
+	presenceMask     uint64
+	presenceWord     *park.Word   // the word of the job's presence that holds this stack's bit (mask)
+	framePools       []*framePool // free frames, indexed by fnHeader.id
+	hungryWorkers    *atomic.Int32
+	checkedStackSize uintptr // size of the goroutine's stack when tooDeep last counted its frames
 
 	e     *Engine
 	w     *worker       // nil while blocked; set by the goroutine that resumes the stack
 	wake  chan struct{} // capacity 1
 	place int           // index of the stack's presence bit; 0 if no place was free
 
-	burn   int64        // the value that dq.Fuel was last refilled to
-	clock  int64        // the last reading of the engine's clock
-	uncut  int64        // when the turn last had a chance to end: at a refuel or on resuming
-	inUnit bool         // the stack is running a unit of job
-	wide   *reservation // reservation of the current task; nil unless the task is wide
+	fuelPerRefill  int64        // the value that dq.Fuel was last refilled to
+	lastClock      int64        // the last reading of the engine's clock
+	lastYieldPoint int64        // when the turn last had a chance to end: at a refuel or on resuming
+	inUnit         bool         // the stack is running a unit of job
+	reservation    *reservation // reservation of the current task; nil unless the task is wide
 
 	// job is the job of the stack's current or most recent task, and of every child in its deque. Only the stack writes
 	// it. Thieves check it after incrementing visitors.
-	job        atomic.Pointer[Job]
-	visitors   atomic.Int32
-	lastWorker atomic.Int32 // id of the worker that the stack last ran on
-	cpu        atomic.Int32 // kernel's number of the CPU last recorded by locate; read by thieves
+	job             atomic.Pointer[Job]
+	visitingThieves atomic.Int32
+	lastWorker      atomic.Int32 // id of the worker that the stack last ran on
+	cpu             atomic.Int32 // kernel's number of the CPU last recorded by locate; read by thieves
 	// goroutine identifies the stack's goroutine (package gid), 0 while it has none. That goroutine writes it;
 	// any caller of Current reads it.
 	goroutine atomic.Uintptr
@@ -59,21 +59,21 @@ type Ctx struct {
 	region *region // set while the stack runs alone, outside an engine
 }
 
-// stacks holds the spare stacks, which are waiting to be given a worker, and the index of stacks by place. It is
+// stackPool holds the spare stacks, which are waiting to be given a worker, and the index of stacks by place. It is
 // guarded by ctxMu, a leaf lock.
-type stacks struct {
-	ctxMu   sync.Mutex
-	spare   []*Ctx
-	free    []int  // places available for reuse
-	places  int    // highest place ever used
-	serial  uint64 // serial of the newest stack
-	leaving bool   // the engine is closing, so spare stacks exit
-	byPlace [park.Places]atomic.Pointer[Ctx]
-	wg      sync.WaitGroup
+type stackPool struct {
+	ctxMu        sync.Mutex
+	spare        []*Ctx
+	freePlaces   []int  // places available for reuse
+	highestPlace int    // highest place ever used
+	lastSerial   uint64 // serial of the newest stack
+	closing      bool   // the engine is closing, so spare stacks exit
+	byPlace      [park.Places]atomic.Pointer[Ctx]
+	wg           sync.WaitGroup
 }
 
-// give hands w to a spare stack, or to a new stack if there is no spare.
-func (e *Engine) give(w *worker) {
+// handOffWorker hands w to a spare stack, or to a new stack if there is no spare.
+func (e *Engine) handOffWorker(w *worker) {
 	e.ctxMu.Lock()
 	if n := len(e.spare); n > 0 {
 		c := e.spare[n-1]
@@ -91,29 +91,29 @@ func (e *Engine) give(w *worker) {
 
 // newStack makes a stack. The caller holds ctxMu.
 func (e *Engine) newStack() *Ctx {
-	c := newCtx(&e.hungry)
-	e.enrol(c)
+	c := newCtx(&e.hungryWorkers)
+	e.registerStack(c)
 	return c
 }
 
 func newCtx(hungry *atomic.Int32) *Ctx {
-	c := &Ctx{wake: make(chan struct{}, 1), hungry: hungry, burn: firstFuel}
+	c := &Ctx{wake: make(chan struct{}, 1), hungryWorkers: hungry, fuelPerRefill: initialFuel}
 	c.dq.Init(&closedFrame.Frame)
-	c.dq.Fuel = firstFuel
+	c.dq.Fuel = initialFuel
 	return c
 }
 
-// enrol registers c with e and assigns it a place, if one is free. The caller holds ctxMu.
-func (e *Engine) enrol(c *Ctx) {
+// registerStack registers c with e and assigns it a place, if one is free. The caller holds ctxMu.
+func (e *Engine) registerStack(c *Ctx) {
 	c.e = e
-	e.stacks.serial++
-	c.serial = e.stacks.serial
-	if n := len(e.free); n > 0 {
-		c.place = e.free[n-1]
-		e.free = e.free[:n-1]
-	} else if e.places+1 < park.Places {
-		e.places++
-		c.place = e.places // 0 is the inbox
+	e.stackPool.lastSerial++
+	c.serial = e.stackPool.lastSerial
+	if n := len(e.freePlaces); n > 0 {
+		c.place = e.freePlaces[n-1]
+		e.freePlaces = e.freePlaces[:n-1]
+	} else if e.highestPlace+1 < park.Places {
+		e.highestPlace++
+		c.place = e.highestPlace // 0 is the inbox
 	}
 	if c.place > 0 {
 		e.byPlace[c.place].Store(c)
@@ -127,16 +127,16 @@ func (e *Engine) retireStack(c *Ctx) {
 	defer e.ctxMu.Unlock()
 	if c.place > 0 {
 		e.byPlace[c.place].Store(nil)
-		e.free = append(e.free, c.place)
+		e.freePlaces = append(e.freePlaces, c.place)
 	}
 }
 
-// lend takes the worker from c, which is about to be suspended.
-func (c *Ctx) lend() *worker {
+// yieldWorker takes the worker from c, which is about to be suspended.
+func (c *Ctx) yieldWorker() *worker {
 	w := c.w
 	c.w = nil
-	if c.wide != nil {
-		c.e.suspendWide(c.wide)
+	if c.reservation != nil {
+		c.e.suspendWide(c.reservation)
 	}
 	return w
 }
@@ -153,8 +153,8 @@ func (c *Ctx) resume(w *worker) {
 // serve is the main loop of a stack's goroutine.
 func (c *Ctx) serve() {
 	c.goroutine.Store(gid.Current())
-	defer c.exited()
-	c.endCut()
+	defer c.onGoroutineExit()
+	c.endInterruptedUnit()
 	for c.w != nil {
 		w := c.w
 		if w.job == nil && !c.e.nextTurn(w, true) {
@@ -162,17 +162,17 @@ func (c *Ctx) serve() {
 		} else {
 			c.runTurn()
 		}
-		if c.w == nil && !c.waitSpare() {
+		if c.w == nil && !c.waitAsSpare() {
 			return
 		}
 	}
 }
 
-// waitSpare offers c for reuse and waits for a worker. It returns false when the goroutine should end instead.
-func (c *Ctx) waitSpare() bool {
+// waitAsSpare offers c for reuse and waits for a worker. It returns false when the goroutine should end instead.
+func (c *Ctx) waitAsSpare() bool {
 	e := c.e
 	e.ctxMu.Lock()
-	if e.leaving || len(e.spare) >= maxSpareStacks {
+	if e.closing || len(e.spare) >= maxSpareStacks {
 		e.ctxMu.Unlock()
 		return false
 	}
@@ -182,33 +182,33 @@ func (c *Ctx) waitSpare() bool {
 	return c.w != nil
 }
 
-// dismissSpare stops all spare stacks, and any that become spare later.
-func (e *Engine) dismissSpare() {
+// stopSpareStacks stops all spare stacks, and any that become spare later.
+func (e *Engine) stopSpareStacks() {
 	e.ctxMu.Lock()
 	defer e.ctxMu.Unlock()
-	e.leaving = true
+	e.closing = true
 	for _, c := range e.spare {
 		c.wake <- struct{}{}
 	}
 	e.spare = nil
 }
 
-// attach switches c to job j. The deque of c must be empty. attach waits for thieves of the old job to leave, so that
+// attachToJob switches c to job j. The deque of c must be empty. attach waits for thieves of the old job to leave, so that
 // they cannot steal work of the new job.
-func (c *Ctx) attach(j *Job) {
+func (c *Ctx) attachToJob(j *Job) {
 	old := c.job.Load()
 	if old == j {
 		return
 	}
 	c.job.Store(j)
-	for c.visitors.Load() > 0 {
+	for c.visitingThieves.Load() > 0 {
 		runtime.Gosched() // visits are short, but the visitor may have been preempted
 	}
 	if old != nil && c.place > 0 {
-		old.present.Clear(c.place)
+		old.presence.Clear(c.place)
 	}
 	if c.place > 0 {
-		c.bit, c.mask = j.present.Word(c.place)
+		c.presenceWord, c.presenceMask = j.presence.Word(c.place)
 		c.dq.Ring() // make the next spawn check the presence bit
 	}
 }
@@ -217,17 +217,17 @@ func (c *Ctx) attach(j *Job) {
 // for a worker again, ahead of the job's unstarted tasks. fn must not spawn or join. A nested Block simply calls its
 // function.
 func (c *Ctx) Block(fn func()) {
-	c.engaged()
+	c.ensureEnlisted()
 	if c.w == nil {
 		fn() // the worker is lent already
 		return
 	}
 	c.dq.Bar() // detect a spawn or join inside fn
-	c.e.give(c.lend())
+	c.e.handOffWorker(c.yieldWorker())
 	defer func() {
 		c.job.Load().pushReady(c)
 		<-c.wake
-		c.resumed()
+		c.afterResume()
 	}()
 	fn()
 }
@@ -238,7 +238,7 @@ type ctxKey struct{}
 // Context returns a context that is cancelled with the job. Bag.Submit uses it to recognise calls by tasks of
 // the job. It must not be used after the task has returned.
 func (c *Ctx) Context() context.Context {
-	c.engaged()
+	c.ensureEnlisted()
 	j := c.job.Load()
 	if c.ctx == nil || c.ctxJob != j {
 		c.ctx = context.WithValue(j.ctx, ctxKey{}, c)
@@ -247,8 +247,8 @@ func (c *Ctx) Context() context.Context {
 	return c.ctx
 }
 
-// insideOf returns the Ctx if ctx derives from the Ctx.Context of a task of j, and nil otherwise.
-func insideOf(ctx context.Context, j *Job) *Ctx {
+// taskOfJob returns the Ctx if ctx derives from the Ctx.Context of a task of j, and nil otherwise.
+func taskOfJob(ctx context.Context, j *Job) *Ctx {
 	if c, ok := ctx.Value(ctxKey{}).(*Ctx); ok && c.job.Load() == j {
 		return c
 	}
@@ -258,12 +258,12 @@ func insideOf(ctx context.Context, j *Job) *Ctx {
 // Hungry reports whether a worker is idle and this stack has no queued child for it to steal. It costs a single load
 // while no worker is idle, so a task that can split its work may call it at every step and split only when another
 // worker will take the other half.
-func (c *Ctx) Hungry() bool { return c.hungry.Load() > 0 && c.dq.Len() == 0 }
+func (c *Ctx) Hungry() bool { return c.hungryWorkers.Load() > 0 && c.dq.Len() == 0 }
 
 // Worker returns the index, counted from 0, of the worker that is running the task. It may change whenever the task
 // spawns, joins or blocks.
 func (c *Ctx) Worker() int {
-	c.engaged()
+	c.ensureEnlisted()
 	return int(c.lastWorker.Load())
 }
 
@@ -278,7 +278,7 @@ func (c *Ctx) Current() bool {
 
 // Job returns the job of the task.
 func (c *Ctx) Job() *Job {
-	c.engaged()
+	c.ensureEnlisted()
 	return c.job.Load()
 }
 
@@ -288,7 +288,7 @@ func (c *Ctx) ShouldYield() bool {
 	if c.region != nil && !c.w.overdue.Load() {
 		return c.region.ctx.Err() != nil
 	}
-	c.engaged()
+	c.ensureEnlisted()
 	return c.w != nil && c.w.overdue.Load() || c.job.Load().cancelled()
 }
 

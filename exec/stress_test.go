@@ -69,8 +69,8 @@ func quiet(t *testing.T, e *Engine) {
 	soon(t, e, func() {
 		for {
 			e.mu.Lock()
-			ok := e.lot.Idle() == e.target && len(e.workers) == e.target && e.lot.Searching() == 0 && int(e.hungry.Load()) == e.target &&
-				e.queue.TurnsOut() == 0 && e.resv == nil && len(e.stalled) == 0 && e.invariant() == nil
+			ok := e.parkingLot.Idle() == e.targetWorkers && len(e.workers) == e.targetWorkers && e.parkingLot.Searching() == 0 && int(e.hungryWorkers.Load()) == e.targetWorkers &&
+				e.queue.TurnsOut() == 0 && e.collecting == nil && len(e.stalledJobs) == 0 && e.checkInvariants() == nil
 			e.mu.Unlock()
 			if ok {
 				return
@@ -146,7 +146,7 @@ func TestChaos(t *testing.T) {
 				runtime.Gosched()
 			}
 			e.mu.Lock()
-			if err := e.invariant(); err != nil {
+			if err := e.checkInvariants(); err != nil {
 				t.Error(err)
 			}
 			e.mu.Unlock()
@@ -243,7 +243,7 @@ func TestNoLockIsHeldWhileUserCodeRuns(t *testing.T) {
 	e := unaided(t, Config{Workers: 2})
 	j := open(t, e, JobConfig{})
 	free := func(where string) {
-		for _, mu := range []*sync.Mutex{&e.mu, &e.ctxMu, &j.in.mu} {
+		for _, mu := range []*sync.Mutex{&e.mu, &e.ctxMu, &j.inbox.mu} {
 			start := time.Now()
 			for !mu.TryLock() { // other workers hold it for a moment
 				if time.Since(start) > patience/15 {
@@ -271,7 +271,7 @@ func TestNoLockIsHeldWhileUserCodeRuns(t *testing.T) {
 		}
 	}
 	var ended atomic.Int64 // by the cancel
-	last := &chunk{run: func(*Ctx, *chunk, int64) { j.Cancel(nil) }, ended: func(_ *chunk, n int64) {
+	last := &chunk{run: func(*Ctx, *chunk, int64) { j.Cancel(nil) }, onEnd: func(_ *chunk, n int64) {
 		ended.Add(n)
 		defer func() {
 			if held := recover(); held != nil {

@@ -9,8 +9,8 @@ import (
 // watchInterval is the time between two checks while any worker is busy. The watchdog sleeps while none is.
 const watchInterval = 10 * time.Millisecond
 
-// maxExtra limits the number of substitute workers, since each may block just like the task that it replaces.
-const maxExtra = 1000
+// maxSubstitutes limits the number of substitute workers, since each may block just like the task that it replaces.
+const maxSubstitutes = 1000
 
 // watchdog is the state of the engine's one background goroutine. Its fields
 // other than the channels are guarded by Engine.mu.
@@ -19,13 +19,13 @@ type watchdog struct {
 	stop   chan struct{}
 	asleep bool
 	// strandedAt is 1 plus the value of Engine.events when the last check found stranded work, or 0 if it found none.
-	strandedAt uint64
-	broken     bool // a violated invariant has been logged
+	strandedAt      uint64
+	violationLogged bool // a violated invariant has been logged
 }
 
-// watch is the watchdog's goroutine.
-func (e *Engine) watch() {
-	defer e.stacks.wg.Done()
+// runWatchdog is the watchdog's goroutine.
+func (e *Engine) runWatchdog() {
+	defer e.stackPool.wg.Done()
 	timer := time.NewTimer(watchInterval)
 	defer timer.Stop()
 	var last cpuSample
@@ -40,7 +40,7 @@ func (e *Engine) watch() {
 		case <-timer.C:
 		}
 		e.mu.Lock()
-		busy := e.lookAround(&last)
+		busy := e.checkWorkers(&last)
 		e.watchdog.asleep = !busy
 		e.mu.Unlock()
 		if busy {
@@ -60,9 +60,9 @@ func (e *Engine) wakeWatchdog() {
 	}
 }
 
-// lookAround charges overruns, flags workers with an overdue turn, and adds or removes substitutes. It reports
+// checkWorkers charges overruns, flags workers with an overdue turn, and adds or removes substitutes. It reports
 // whether any worker is busy. The caller holds e.mu.
-func (e *Engine) lookAround(last *cpuSample) (busy bool) {
+func (e *Engine) checkWorkers(last *cpuSample) (busy bool) {
 	now := e.now()
 	inside := 0 // workers that are running tasks, and so should be using CPU time
 	for _, w := range e.workers {
@@ -70,50 +70,50 @@ func (e *Engine) lookAround(last *cpuSample) (busy bool) {
 			continue
 		}
 		busy = true
-		if !w.resting {
+		if !w.asleep {
 			inside++
 		}
-		if now > w.deadline {
+		if now > w.turnDeadline {
 			e.chargeOverrun(w, now)
 		}
 	}
 	e.assertInvariants()
 	if !busy {
-		e.setExtra(0)
+		e.setSubstitutes(0)
 		return false
 	}
-	e.substitute(last, now, inside)
+	e.adjustSubstitutes(last, now, inside)
 	return true
 }
 
 // assertInvariants logs the first violated invariant. It also repairs the worst possible effect: if work has been
 // stranded for two checks in a row, it wakes a worker. The caller holds e.mu.
 func (e *Engine) assertInvariants() {
-	err := e.invariant()
-	stranded := e.stranded()
-	if stranded && e.strandedAt == e.events.Load()+1 {
-		err = errStranded
+	err := e.checkInvariants()
+	stranded := e.hasStrandedWork()
+	if stranded && e.strandedAt == e.announcements.Load()+1 {
+		err = errStrandedWork
 		e.wakeOne()
 	}
 	e.strandedAt = 0
 	if stranded {
-		e.strandedAt = e.events.Load() + 1 // 0 is reserved for "not stranded"
+		e.strandedAt = e.announcements.Load() + 1 // 0 is reserved for "not stranded"
 	}
-	if err != nil && !e.broken {
-		e.broken = true
+	if err != nil && !e.violationLogged {
+		e.violationLogged = true
 		e.log.Error("internal error in the task engine; please report this", "err", err)
 	}
 }
 
-var errStranded = errors.New("exec: tasks are queued and workers are asleep, but no worker is looking for a task")
+var errStrandedWork = errors.New("exec: tasks are queued and workers are asleep, but no worker is looking for a task")
 
 // chargeOverrun charges the job of w for the time beyond its turn, and flags the worker so that the task may end early.
 func (e *Engine) chargeOverrun(w *worker, now int64) {
 	w.overdue.Store(true)
-	if c := w.on.Load(); c != nil {
+	if c := w.stack.Load(); c != nil {
 		c.dq.Alert()
 	}
-	if more := time.Duration(now-w.start) - w.turn.Paid(); more > 0 {
+	if more := time.Duration(now-w.turnStart) - w.turn.Paid(); more > 0 {
 		e.queue.TopUp(&w.turn, more)
 	}
 }
@@ -124,47 +124,47 @@ type cpuSample struct {
 	cpu time.Duration
 }
 
-// substitute adjusts the number of substitute workers by comparing the CPU usage of the process with the number of busy
+// adjustSubstitutes adjusts the number of substitute workers by comparing the CPU usage of the process with the number of busy
 // workers. If cores are idle while work is queued, tasks must be blocking outside Ctx.Block, so it adds substitutes. If
 // the cores are busy or no work is queued, substitutes retire as their turns end.
 //
 // Low CPU usage alone proves nothing, because other processes may be occupying the cores. Runnable goroutines are
 // therefore counted too: a goroutine that is waiting for a core is not blocked.
-func (e *Engine) substitute(last *cpuSample, now int64, inside int) {
-	cpu, runnable, ok := e.load()
+func (e *Engine) adjustSubstitutes(last *cpuSample, now int64, inside int) {
+	cpu, runnable, ok := e.readLoad()
 	before := *last
 	*last = cpuSample{at: now, cpu: cpu}
 	if !ok || before.at == 0 || now <= before.at || e.closed {
 		return
 	}
-	claimed := min(inside, e.target)
+	claimed := min(inside, e.targetWorkers)
 	used := float64(cpu-before.cpu) / float64(now-before.at)
 	idle := min(float64(claimed)-used, float64(claimed-runnable))
 	switch {
-	case !e.backlog():
-		e.setExtra(e.extra * 7 / 8)
-	case idle >= 0.5 && e.lot.Idle() == 0:
-		e.setExtra(min(e.extra+int(idle+0.5), maxExtra))
+	case !e.hasBacklog():
+		e.setSubstitutes(e.substitutes * 7 / 8)
+	case idle >= 0.5 && e.parkingLot.Idle() == 0:
+		e.setSubstitutes(min(e.substitutes+int(idle+0.5), maxSubstitutes))
 	case idle < 0.25:
-		e.setExtra(e.extra * 7 / 8)
+		e.setSubstitutes(e.substitutes * 7 / 8)
 	}
 }
 
-// setExtra sets the number of substitutes. The caller holds e.mu.
-func (e *Engine) setExtra(n int) {
-	if n == e.extra {
+// setSubstitutes sets the number of substitutes. The caller holds e.mu.
+func (e *Engine) setSubstitutes(n int) {
+	if n == e.substitutes {
 		return
 	}
-	e.log.Debug("tasks are blocking outside Block; adjusting the number of extra workers", "substitutes", n, "before", e.extra)
-	e.extra = n
-	e.setTarget(e.target)
+	e.log.Debug("tasks are blocking outside Block; adjusting the number of extra workers", "substitutes", n, "before", e.substitutes)
+	e.substitutes = n
+	e.setTargetWorkers(e.targetWorkers)
 }
 
-// backlog reports whether any queued job has work. Along the way it dequeues jobs that have none, which happens when a
+// hasBacklog reports whether any queued job has work. Along the way it dequeues jobs that have none, which happens when a
 // worker took a job's last work and has not looked again. The caller holds e.mu.
-func (e *Engine) backlog() bool {
+func (e *Engine) hasBacklog() bool {
 	for j := e.queue.Least(); j != nil; j = e.queue.Least() {
-		if j.Owner.(*Job).present.Any() {
+		if j.Owner.(*Job).presence.Any() {
 			return true
 		}
 		j.SetWant(false)
@@ -176,8 +176,8 @@ func (e *Engine) backlog() bool {
 // prepaid time belongs to outstanding turns (fair.Queue). The functions below check the rest. The watchdog calls them
 // in production, and tests call them at every step.
 
-// invariant returns an error if the engine's state is inconsistent. The caller holds e.mu.
-func (e *Engine) invariant() error {
+// checkInvariants returns an error if the engine's state is inconsistent. The caller holds e.mu.
+func (e *Engine) checkInvariants() error {
 	turns, searching := 0, 0
 	for _, w := range e.workers {
 		if w.turn.Job != nil {
@@ -190,16 +190,16 @@ func (e *Engine) invariant() error {
 	switch {
 	case turns != e.queue.TurnsOut():
 		return fmt.Errorf("exec: inconsistent state: %d workers are assigned to jobs, but the job queue counts %d", turns, e.queue.TurnsOut())
-	case searching != e.lot.Searching():
-		return fmt.Errorf("exec: inconsistent state: %d workers are looking for tasks, but the counter says %d", searching, e.lot.Searching())
+	case searching != e.parkingLot.Searching():
+		return fmt.Errorf("exec: inconsistent state: %d workers are looking for tasks, but the counter says %d", searching, e.parkingLot.Searching())
 	}
 	return nil
 }
 
-// stranded reports whether work is queued and workers are asleep, but no worker is searching. This is a bug only if it
+// hasStrandedWork reports whether work is queued and workers are asleep, but no worker is searching. This is a bug only if it
 // persists, because a thread that has just marked a place may be about to announce it. The caller holds e.mu.
-func (e *Engine) stranded() bool {
-	return e.lot.Idle() > 0 && e.lot.Searching() == 0 && e.resv == nil && e.backlog()
+func (e *Engine) hasStrandedWork() bool {
+	return e.parkingLot.Idle() > 0 && e.parkingLot.Searching() == 0 && e.collecting == nil && e.hasBacklog()
 }
 
 // processLoad returns the total user and system CPU time of this process, and the number of running or runnable

@@ -17,39 +17,39 @@ type worker struct {
 	wake chan struct{} // capacity 1: an early wake-up is not lost
 
 	// Owned by the stack that holds the worker.
-	rng       rand.PCG
-	next      *Ctx // a stack that this worker has just made ready, and will resume next
-	nextInRow int
-	assigned  *reservation // a completed reservation that this worker must run first in its turn
-	gain      int64        // nanoseconds by which its steals have exceeded their cost, up to mostGain
-	restUntil int64        // engine time before which the worker does not steal
+	rng           rand.PCG
+	nextStack     *Ctx // a stack that this worker has just made ready, and will resume next
+	directResumes int
+	reservation   *reservation // a completed reservation that this worker must run first in its turn
+	stealCredit   int64        // nanoseconds by which its steals have exceeded their cost, up to maxStealCredit
+	backoffUntil  int64        // engine time before which the worker does not steal
 
 	// The current turn. The stack that holds the worker writes these fields under Engine.mu and reads them without it.
 	// The watchdog reads them under Engine.mu.
-	job      *Job
-	turn     fair.Turn // zero while job is set if the turn has already been settled
-	start    int64     // when the turn began, engine time
-	deadline int64     // when the turn expires, engine time
+	job          *Job
+	turn         fair.Turn // zero while job is set if the turn has already been settled
+	turnStart    int64     // when the turn began, engine time
+	turnDeadline int64     // when the turn expires, engine time
 
 	// Guarded by Engine.mu.
 	searching bool // counted in the lot and in hungry
-	resting   bool // asleep, or a donor to a wide task
+	asleep    bool // asleep, or a donor to a wide task
 
 	// overdue is set by the watchdog when the deadline has passed. The stack polls it between tasks.
 	overdue atomic.Bool
-	on      atomic.Pointer[Ctx] // the stack that holds or last held the worker; initially nil
+	stack   atomic.Pointer[Ctx] // the stack that holds or last held the worker; initially nil
 }
 
-// crew is the set of workers. All fields are guarded by Engine.mu.
-type crew struct {
-	workers []*worker
-	target  int          // requested number of workers
-	extra   int          // substitutes for workers that are blocked outside Ctx.Block
-	slots   []bool       // slot numbers in use
-	size    atomic.Int64 // len(workers), for readers without the lock
-	lot     park.Lot[*worker]
-	closed  bool
-	left    bool // Close is no longer waiting for tasks; the remaining workers retire as their tasks return
+// workerSet is the set of workers. All fields are guarded by Engine.mu.
+type workerSet struct {
+	workers       []*worker
+	targetWorkers int          // requested number of workers
+	substitutes   int          // substitutes for workers that are blocked outside Ctx.Block
+	idInUse       []bool       // slot numbers in use
+	numWorkers    atomic.Int64 // len(workers), for readers without the lock
+	parkingLot    park.Lot[*worker]
+	closed        bool
+	draining      bool // Close is no longer waiting for tasks; the remaining workers retire as their tasks return
 }
 
 // spinRounds is how many times an idle worker polls Engine.events before it sleeps, and spinPause is the number of
@@ -65,21 +65,21 @@ const (
 func (e *Engine) nextTurn(w *worker, found bool) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.settle(w, found)
-	if e.left {
-		e.leaveToTasks() // w was counted as running a task until now
+	e.settleTurn(w, found)
+	if e.draining {
+		e.retireIdleWorkers() // w was counted as running a task until now
 	}
 	spun := false
 	for {
 		switch {
-		case w.assigned != nil:
+		case w.reservation != nil:
 			return true // w has completed a reservation and begun its turn
-		case e.surplus():
-			e.retire(w)
+		case e.hasSurplusWorkers():
+			e.retireWorker(w)
 			return false
-		case e.donate(w):
+		case e.donateWorker(w):
 			spun = false
-		case e.take(w):
+		case e.takeTurn(w):
 			return true
 		case !spun && e.beginSearch(w):
 			spun = true
@@ -92,14 +92,14 @@ func (e *Engine) nextTurn(w *worker, found bool) bool {
 	}
 }
 
-// settle ends the turn of w. If the worker found no work and no place is marked, it also takes the job out of the fair
+// settleTurn ends the turn of w. If the worker found no work and no place is marked, it also takes the job out of the fair
 // queue. The caller holds e.mu.
-func (e *Engine) settle(w *worker, found bool) {
+func (e *Engine) settleTurn(w *worker, found bool) {
 	j := w.job
 	if j == nil {
 		return
 	}
-	if !found && !j.present.Any() {
+	if !found && !j.presence.Any() {
 		j.fair.SetWant(false)
 	}
 	if w.turn.Job != nil {
@@ -110,16 +110,16 @@ func (e *Engine) settle(w *worker, found bool) {
 }
 
 // slotTime returns the time that the turn of w has used so far.
-func (e *Engine) slotTime(w *worker) time.Duration { return time.Duration(e.now() - w.start) }
+func (e *Engine) slotTime(w *worker) time.Duration { return time.Duration(e.now() - w.turnStart) }
 
-// take takes a turn for w if a job wants one. The caller holds e.mu.
-func (e *Engine) take(w *worker) bool {
+// takeTurn takes a turn for w if a job wants one. The caller holds e.mu.
+func (e *Engine) takeTurn(w *worker) bool {
 	t, ok := e.queue.Take()
 	if !ok {
 		return false
 	}
-	e.begin(w, t)
-	if e.lot.Idle() > 0 {
+	e.beginTurn(w, t)
+	if e.parkingLot.Idle() > 0 {
 		// Other workers are asleep. Until w finds its first task, it counts as the searcher responsible for waking the
 		// next worker.
 		e.beginSearch(w)
@@ -127,23 +127,23 @@ func (e *Engine) take(w *worker) bool {
 	return true
 }
 
-// begin starts a turn that was taken. The caller holds e.mu.
-func (e *Engine) begin(w *worker, t fair.Turn) {
+// beginTurn starts a turn that was taken. The caller holds e.mu.
+func (e *Engine) beginTurn(w *worker, t fair.Turn) {
 	w.turn = t
 	w.job = t.Job.Owner.(*Job)
-	w.start = e.now()
-	w.deadline = w.start + int64(t.Paid())
+	w.turnStart = e.now()
+	w.turnDeadline = w.turnStart + int64(t.Paid())
 	w.overdue.Store(false)
 	e.wakeWatchdog()
 }
 
-// renew tries to extend the expired turn of w when its job has more work, and reports whether it did. If not, the turn
+// renewTurn tries to extend the expired turn of w when its job has more work, and reports whether it did. If not, the turn
 // has been settled, and the caller must put back its remaining work and take a new turn.
-func (e *Engine) renew(w *worker) bool {
+func (e *Engine) renewTurn(w *worker) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	w.overdue.Store(false)
-	if e.surplus() || e.wantsDonor() || w.job.cancelled() {
+	if e.hasSurplusWorkers() || e.needsDonor() || w.job.cancelled() {
 		e.queue.Settle(w.turn, e.slotTime(w))
 		w.turn = fair.Turn{}
 		return false
@@ -153,14 +153,14 @@ func (e *Engine) renew(w *worker) bool {
 		w.turn = fair.Turn{}
 		return false
 	}
-	w.start = e.now()
-	w.deadline = w.start + int64(w.turn.Paid())
+	w.turnStart = e.now()
+	w.turnDeadline = w.turnStart + int64(w.turn.Paid())
 	return true
 }
 
-// found ends the search of w, which has found its first task, and wakes a sleeper if there is more work. So
+// foundFirstTask ends the search of w, which has found its first task, and wakes a sleeper if there is more work. So
 // wake-ups spread from worker to worker.
-func (e *Engine) found(w *worker) {
+func (e *Engine) foundFirstTask(w *worker) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.endSearch(w)
@@ -168,22 +168,22 @@ func (e *Engine) found(w *worker) {
 	if w.job.fair.Queued() {
 		others--
 	}
-	if (others > 0 || w.job.present.Any()) && e.wakeOne() {
-		handOver()
+	if (others > 0 || w.job.presence.Any()) && e.wakeOne() {
+		flushRunnext()
 	}
 }
 
-// handOver lets an idle processor pick up a goroutine that the caller has just woken, when the caller itself keeps
+// flushRunnext lets an idle processor pick up a goroutine that the caller has just woken, when the caller itself keeps
 // running. Go holds the most recently woken goroutine back until the caller blocks, and lets idle processors take it
 // only after about 50 µs. Starting an empty goroutine displaces it from that slot.
-func handOver() { go func() {}() }
+func flushRunnext() { go func() {}() }
 
 // announce queues j as having work, and reports whether it woke a worker. It is called after the work has been
 // published and its presence bit has gone from clear to set.
 func (e *Engine) announce(j *Job) (woken bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.events.Add(1)
+	e.announcements.Add(1)
 	j.fair.SetWant(true)
 	return e.wakeOne()
 }
@@ -191,11 +191,11 @@ func (e *Engine) announce(j *Job) (woken bool) {
 // wakeOne wakes a sleeping worker unless a worker is already searching. The send never blocks, because each sleeper is
 // woken only once. The caller holds e.mu.
 func (e *Engine) wakeOne() (woken bool) {
-	w, ok := e.lot.Wake()
+	w, ok := e.parkingLot.Wake()
 	if ok {
-		e.tellIdle()
+		e.publishIdleCount()
 		w.searching = true
-		w.resting = false
+		w.asleep = false
 		w.wake <- struct{}{}
 	}
 	return ok
@@ -204,9 +204,9 @@ func (e *Engine) wakeOne() (woken bool) {
 // beginSearch makes w a searcher unless there are enough already, and reports whether w is now searching. The caller
 // holds e.mu.
 func (e *Engine) beginSearch(w *worker) bool {
-	if !w.searching && e.lot.BeginSearch() {
+	if !w.searching && e.parkingLot.BeginSearch() {
 		w.searching = true
-		e.hungry.Add(1)
+		e.hungryWorkers.Add(1)
 	}
 	return w.searching
 }
@@ -214,20 +214,20 @@ func (e *Engine) beginSearch(w *worker) bool {
 func (e *Engine) endSearch(w *worker) {
 	if w.searching {
 		w.searching = false
-		e.lot.EndSearch()
-		e.hungry.Add(-1)
+		e.parkingLot.EndSearch()
+		e.hungryWorkers.Add(-1)
 	}
 }
 
 // spin releases e.mu for a few microseconds, or until the next announcement.
 func (e *Engine) spin() {
-	seen := e.events.Load()
+	seen := e.announcements.Load()
 	e.mu.Unlock()
 	for range spinRounds {
-		if e.events.Load() != seen {
+		if e.announcements.Load() != seen {
 			break
 		}
-		pause(spinPause)
+		busyWait(spinPause)
 	}
 	e.mu.Lock()
 }
@@ -235,23 +235,23 @@ func (e *Engine) spin() {
 // sleep releases e.mu until w is woken. The caller found the fair queue empty while holding the lock, so any later
 // announcement sees w among the sleepers.
 func (e *Engine) sleep(w *worker) {
-	e.lot.Sleep(w)
-	e.tellIdle()
-	e.hungry.Add(1)
-	w.resting = true
+	e.parkingLot.Sleep(w)
+	e.publishIdleCount()
+	e.hungryWorkers.Add(1)
+	w.asleep = true
 	e.mu.Unlock()
 	<-w.wake
 	e.mu.Lock()
-	w.resting = false
+	w.asleep = false
 	if !w.searching {
-		e.hungry.Add(-1) // woken for some reason other than new work
+		e.hungryWorkers.Add(-1) // woken for some reason other than new work
 	}
 }
 
-// pause burns about n cycles without touching shared memory.
+// busyWait burns about n cycles without touching shared memory.
 //
 //go:noinline
-func pause(n int) {
+func busyWait(n int) {
 	for range n {
 	}
 }

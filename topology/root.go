@@ -55,31 +55,31 @@ func openRoot(dir string) (fs.FS, func(), error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	return plainFS{root.FS()}, func() { root.Close() }, nil
+	return regularFS{root.FS()}, func() { root.Close() }, nil
 }
 
-// plainFS opens regular files and directories only: opening a named pipe
+// regularFS opens regular files and directories only: opening a named pipe
 // would wait for a writer.
-type plainFS struct{ fs.FS }
+type regularFS struct{ fs.FS }
 
-func (p plainFS) Open(name string) (fs.File, error) {
+func (p regularFS) Open(name string) (fs.File, error) {
 	info, err := fs.Stat(p.FS, name)
 	if err != nil {
 		return nil, err
 	}
 	if m := info.Mode(); !m.IsRegular() && !m.IsDir() {
-		return nil, &fs.PathError{Op: "open", Path: name, Err: errNotPlain}
+		return nil, &fs.PathError{Op: "open", Path: name, Err: errNotRegular}
 	}
 	return p.FS.Open(name)
 }
 
 // Stat implements fs.StatFS without opening the file.
-func (p plainFS) Stat(name string) (fs.FileInfo, error) { return fs.Stat(p.FS, name) }
+func (p regularFS) Stat(name string) (fs.FileInfo, error) { return fs.Stat(p.FS, name) }
 
-var errNotPlain = errors.New("the path is neither a regular file nor a directory")
+var errNotRegular = errors.New("the path is neither a regular file nor a directory")
 
-// maxFile is the maximum number of bytes unpacked per file. Package machine never reads more.
-const maxFile = 16 << 20
+// maxFileBytes is the maximum number of bytes unpacked per file. Package machine never reads more.
+const maxFileBytes = 16 << 20
 
 // archiveLimits bound an archive that is unpacked into memory.
 type archiveLimits struct {
@@ -138,7 +138,7 @@ func unpack(r io.Reader, most archiveLimits) (*memfs.FS, error) {
 			return m, nil
 		}
 		if err == nil {
-			err = unpackOne(m, h, in)
+			err = unpackEntry(m, h, in)
 		}
 		if err != nil && limited.N > 0 {
 			return nil, fmt.Errorf("read tar: %w", err)
@@ -146,13 +146,13 @@ func unpack(r io.Reader, most archiveLimits) (*memfs.FS, error) {
 	}
 }
 
-func unpackOne(m *memfs.FS, h *tar.Header, content io.Reader) error {
+func unpackEntry(m *memfs.FS, h *tar.Header, content io.Reader) error {
 	name := strings.TrimPrefix(path.Clean("/"+h.Name), "/")
 	switch h.Typeflag {
 	case tar.TypeDir:
 		m.Mkdir(name)
 	case tar.TypeReg:
-		text, err := io.ReadAll(io.LimitReader(content, maxFile))
+		text, err := io.ReadAll(io.LimitReader(content, maxFileBytes))
 		if err != nil {
 			return fmt.Errorf("%.40s: %w", h.Name, err)
 		}

@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 )
 
-// fence coalesces concurrent calls of barrier. failed is set once the kernel has refused membarrier.
-var fence struct {
-	shared
+// barrierState coalesces concurrent calls of barrier. failed is set once the kernel has refused membarrier.
+var barrierState struct {
+	coalescer
 	failed atomic.Bool
 }
 
@@ -17,15 +17,15 @@ var fence struct {
 // is unavailable, it stops the world instead, which has that effect too but costs a hundred times as much. Owners then
 // see that unfenceable is true and switch to fenced mode.
 func barrier() {
-	fence.run(func() {
-		if !fence.failed.Load() && membarrier() == nil {
+	barrierState.run(func() {
+		if !barrierState.failed.Load() && membarrier() == nil {
 			return
 		}
-		fence.failed.Store(true)
+		barrierState.failed.Store(true)
 		var m runtime.MemStats
 		runtime.ReadMemStats(&m)
 	})
 }
 
-// unfenceable reports whether membarrier is unavailable, so that the owner of a Deque must order its own accesses.
-func unfenceable() bool { return !asymmetric || fence.failed.Load() }
+// membarrierUnavailable reports whether membarrier is unavailable, so that the owner of a Deque must order its own accesses.
+func membarrierUnavailable() bool { return !useMembarrier || barrierState.failed.Load() }

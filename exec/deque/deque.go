@@ -89,62 +89,62 @@
 // 2001 (asymmetric Dekker synchronisation); membarrier(2).
 package deque
 
-// pad keeps the words that thieves write away from the words that the owner writes. 128 bytes, not 64: the
+// cacheLinePad keeps the words that thieves write away from the words that the owner writes. 128 bytes, not 64: the
 // adjacent-line prefetcher loads pairs of lines; sync.Pool pads to 128 for the same reason.
-const pad = 128
+const cacheLinePad = 128
 
 // A Frame is the memory of a child, or the first field of that memory. It sits at a position of a Deque and is reused
 // by successive children. A frame never moves to another Deque.
 type Frame struct {
 	frameModel
-	at     int16  // its position, or one of the constants below
+	pos    int16  // its position, or one of the constants below
 	number uint64 // assigned by Oldest and valid while the child is closed to the owner; 0 if none
 }
 
 const (
-	nowhere int16 = -1 - iota // free and not at any position; never 0, which is a valid position
-	loose                     // not at any position, but its child has not been joined yet
+	posFree    int16 = -1 - iota // free and not at any position; never 0, which is a valid position
+	posEvicted                   // not at any position, but its child has not been joined yet
 )
 
 // Init prepares a free frame.
-func (f *Frame) Init() { f.at = nowhere }
+func (f *Frame) Init() { f.pos = posFree }
 
 // A Deque holds the children that a stack has spawned and not joined. One goroutine, the owner, uses Next, Alarm, Fuel
 // and Open without a lock, in the way that the package comment describes, and calls Init, Bound, Place, Attend, Bar,
 // Ring, Claim, Release, Pop, Len and Reset. Any goroutine may call Steal, Oldest, StealAt, Alert and Idle.
 type Deque struct {
-	Next  uint64            // the position of the next child
-	Alarm uint32            // if nonzero, the owner must call Attend after its next spawn
-	Fuel  int64             // joins left until the owner reads the clock; Alert makes it negative
-	Open  [positions]*Frame // the frame at each position if the owner may use it without mu, else closed
-	model                   //lint:ignore U1000 of the tests that enumerate interleavings
-	_     [pad]byte
+	Next  uint64               // the position of the next child
+	Alarm uint32               // if nonzero, the owner must call Attend after its next spawn
+	Fuel  int64                // joins left until the owner reads the clock; Alert makes it negative
+	Open  [numPositions]*Frame // the frame at each position if the owner may use it without mu, else closed
+	model                      //lint:ignore U1000 of the tests that enumerate interleavings
+	_     [cacheLinePad]byte
 
-	mu      mutex
-	home    [positions]*Frame // the frame at each position, or nil; written by the owner under mu
-	head    index             // position of the oldest unstolen child; written under mu
-	shut    int64             // positions below shut are closed, so absent from Open; guarded by mu
-	fenced  bool              // fenced mode (see the package comment); guarded by mu
-	numbers uint64            // the last number assigned by Oldest; guarded by mu
-	closed  *Frame            // sentinel for closed positions in Open; immutable
-	_       [pad]byte
+	mu          mutex
+	frames      [numPositions]*Frame // the frame at each position, or nil; written by the owner under mu
+	head        atomicInt64          // position of the oldest unstolen child; written under mu
+	closedBelow int64                // positions below shut are closed, so absent from Open; guarded by mu
+	fenced      bool                 // fenced mode (see the package comment); guarded by mu
+	lastNumber  uint64               // the last number assigned by Oldest; guarded by mu
+	sentinel    *Frame               // sentinel for closed positions in Open; immutable
+	_           [cacheLinePad]byte
 }
 
 // Init prepares an empty Deque. closed is the sentinel that Open holds at positions that the owner must not use.
 func (d *Deque) Init(closed *Frame) {
-	d.closed = closed
+	d.sentinel = closed
 	for p := range d.Open {
 		d.Open[p] = closed
 	}
 	d.Alarm = 1 // the first spawn must announce its work
-	d.fenced = unfenceable()
+	d.fenced = membarrierUnavailable()
 }
 
 // Len returns how many children are queued, by the owner's count: thieves may be taking some of them.
 func (d *Deque) Len() int { return int(max(0, int64(d.Next)-d.head.Load())) }
 
 // Bound returns the frame at the position of the next child, or nil.
-func (d *Deque) Bound() *Frame { return d.home[d.Next] }
+func (d *Deque) Bound() *Frame { return d.frames[d.Next] }
 
 // Place installs f at the position of the next child and opens that position. f must be free or the result of Bound.
 // Place returns the frame that f replaced, if any. If the deque is full, the child must run immediately, and the next
@@ -152,22 +152,22 @@ func (d *Deque) Bound() *Frame { return d.home[d.Next] }
 func (d *Deque) Place(f *Frame) (old *Frame) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.Next == lastPosition && d.evict() && f.at >= 0 {
-		d.home[f.at] = nil
-		d.show(int64(f.at))
-		f.at = nowhere
+	if d.Next == lastPosition && d.evictStolen() && f.pos >= 0 {
+		d.frames[f.pos] = nil
+		d.syncOpen(int64(f.pos))
+		f.pos = posFree
 	}
 	p := int64(d.Next)
-	if old = d.home[p]; old == f {
+	if old = d.frames[p]; old == f {
 		old = nil
 	} else if old != nil {
-		old.at = nowhere
+		old.pos = posFree
 	}
-	d.home[p], f.at = f, int16(p)
+	d.frames[p], f.pos = f, int16(p)
 	d.reopen()
-	d.show(p)
+	d.syncOpen(p)
 	if p == lastPosition {
-		d.raise()
+		d.raiseAlarm()
 	}
 	return old
 }
@@ -177,21 +177,21 @@ func (d *Deque) Place(f *Frame) (old *Frame) {
 func (d *Deque) Attend() (spilt *Frame) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.fenced = d.fenced || unfenceable()
-	if d.Next > lastPosition && !d.evict() {
+	d.fenced = d.fenced || membarrierUnavailable()
+	if d.Next > lastPosition && !d.evictStolen() {
 		d.setNext(lastPosition)
-		spilt = d.home[lastPosition]
-		spilt.at = loose
-		d.home[lastPosition] = nil
-		d.show(lastPosition)
+		spilt = d.frames[lastPosition]
+		spilt.pos = posEvicted
+		d.frames[lastPosition] = nil
+		d.syncOpen(lastPosition)
 		d.reopen()
 	}
 	if !d.fenced {
-		d.calm()
+		d.clearAlarm()
 		return spilt
 	}
-	for ; d.shut < int64(d.Next); d.shut++ {
-		d.setOpen(d.shut, d.closed)
+	for ; d.closedBelow < int64(d.Next); d.closedBelow++ {
+		d.setOpen(d.closedBelow, d.sentinel)
 	}
 	return spilt
 }
@@ -201,12 +201,12 @@ func (d *Deque) Attend() (spilt *Frame) {
 func (d *Deque) Bar() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.setOpen(int64(d.Next), d.closed)
-	d.drain()
+	d.setOpen(int64(d.Next), d.sentinel)
+	d.exhaustFuel()
 }
 
 // Ring raises the alarm, so that the owner's next spawn calls Attend. Only the owner may call it.
-func (d *Deque) Ring() { d.raise() }
+func (d *Deque) Ring() { d.raiseAlarm() }
 
 // Results of Claim.
 const (
@@ -221,15 +221,15 @@ func (d *Deque) Claim(f *Frame) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.setNext(d.Next + 1)
-	switch at := int64(f.at); {
-	case f.at == loose:
+	switch at := int64(f.pos); {
+	case f.pos == posEvicted:
 		return Elsewhere
-	case f.at < 0 || at >= int64(d.Next) || d.home[at] != f:
+	case f.pos < 0 || at >= int64(d.Next) || d.frames[at] != f:
 		return Unknown
 	case at < d.head.Load():
 		return Elsewhere
 	default:
-		d.exchange(at, int64(d.Next)-1)
+		d.swapFrames(at, int64(d.Next)-1)
 	}
 	d.setNext(d.Next - 1)
 	f.number = 0
@@ -242,14 +242,14 @@ func (d *Deque) Claim(f *Frame) int {
 func (d *Deque) Release(f *Frame) (out bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if f.at == loose {
-		f.at = nowhere
+	if f.pos == posEvicted {
+		f.pos = posFree
 		return true
 	}
 	// Keep the stolen children before the queued children.
 	h, end := d.head.Load()-1, int64(d.Next)-1
-	d.exchange(int64(f.at), h)
-	d.exchange(h, end)
+	d.swapFrames(int64(f.pos), h)
+	d.swapFrames(h, end)
 	d.head.Store(h)
 	d.setNext(uint64(end))
 	d.reopen()
@@ -265,11 +265,11 @@ func (d *Deque) Pop() *Frame {
 	if p < d.head.Load() {
 		return nil
 	}
-	f := d.home[p]
-	d.home[p], f.at, f.number = nil, nowhere, 0
+	f := d.frames[p]
+	d.frames[p], f.pos, f.number = nil, posFree, 0
 	d.setNext(uint64(p))
 	d.reopen()
-	d.show(p)
+	d.syncOpen(p)
 	return f
 }
 
@@ -281,54 +281,54 @@ func (d *Deque) Reset() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for p := range int64(d.Next) {
-		d.home[p].at = nowhere
-		d.home[p] = nil
+		d.frames[p].pos = posFree
+		d.frames[p] = nil
 	}
 	d.head.Store(0)
 	d.setNext(0)
 	d.reopen()
 }
 
-// exchange swaps the frames at positions i and k.
-func (d *Deque) exchange(i, k int64) {
+// swapFrames swaps the frames at positions i and k.
+func (d *Deque) swapFrames(i, k int64) {
 	if i == k {
 		return
 	}
-	d.home[i], d.home[k] = d.home[k], d.home[i]
-	d.home[i].at, d.home[k].at = int16(i), int16(k)
-	d.show(i)
-	d.show(k)
+	d.frames[i], d.frames[k] = d.frames[k], d.frames[i]
+	d.frames[i].pos, d.frames[k].pos = int16(i), int16(k)
+	d.syncOpen(i)
+	d.syncOpen(k)
 }
 
-// evict removes the frames of stolen children to make room, and reports whether there were any.
-func (d *Deque) evict() bool {
+// evictStolen removes the frames of stolen children to make room, and reports whether there were any.
+func (d *Deque) evictStolen() bool {
 	h, end := d.head.Load(), int64(d.Next)
 	if h == 0 {
 		return false
 	}
 	for p := range h {
-		d.home[p].at = loose
+		d.frames[p].pos = posEvicted
 	}
 	for p := range end {
-		if d.home[p] = nil; p+h < end {
-			d.home[p] = d.home[p+h]
-			d.home[p].at = int16(p)
+		if d.frames[p] = nil; p+h < end {
+			d.frames[p] = d.frames[p+h]
+			d.frames[p].pos = int16(p)
 		}
 	}
 	d.head.Store(0)
-	d.shut = max(0, d.shut-h)
+	d.closedBelow = max(0, d.closedBelow-h)
 	d.setNext(uint64(end - h))
 	for p := range end {
-		d.show(p)
+		d.syncOpen(p)
 	}
 	return true
 }
 
-// show updates Open[p] from home[p] and shut.
-func (d *Deque) show(p int64) {
-	f := d.home[p]
-	if f == nil || p < d.shut {
-		f = d.closed
+// syncOpen updates Open[p] from home[p] and shut.
+func (d *Deque) syncOpen(p int64) {
+	f := d.frames[p]
+	if f == nil || p < d.closedBelow {
+		f = d.sentinel
 	}
 	d.setOpen(p, f)
 }
@@ -337,19 +337,19 @@ func (d *Deque) show(p int64) {
 // remaining children, so that the owner takes the slow path, and thieves need a barrier, only once per halving.
 func (d *Deque) reopen() {
 	end := int64(d.Next)
-	if d.shut <= end {
+	if d.closedBelow <= end {
 		return
 	}
 	low := end
 	if h := d.head.Load(); !d.fenced {
 		low = h + (end-h)/2
 	}
-	for d.shut > low {
-		d.shut--
-		if f := d.home[d.shut]; f != nil {
+	for d.closedBelow > low {
+		d.closedBelow--
+		if f := d.frames[d.closedBelow]; f != nil {
 			f.number = 0 // the owner may use it unseen for another child
 		}
-		d.show(d.shut)
+		d.syncOpen(d.closedBelow)
 	}
 }
 
@@ -357,7 +357,7 @@ func (d *Deque) reopen() {
 func (d *Deque) Steal() *Frame {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !d.secure() {
+	if !d.closeOldest() {
 		return nil
 	}
 	return d.takeOldest()
@@ -366,31 +366,31 @@ func (d *Deque) Steal() *Frame {
 // takeOldest takes the oldest child, which is closed to the owner.
 func (d *Deque) takeOldest() *Frame {
 	h := d.head.Load()
-	f := d.home[h]
+	f := d.frames[h]
 	f.number = 0
 	d.head.Store(h + 1)
 	return f
 }
 
-// secure closes the oldest child to the owner, and reports whether there is one.
-func (d *Deque) secure() bool {
+// closeOldest closes the oldest child to the owner, and reports whether there is one.
+func (d *Deque) closeOldest() bool {
 	h := d.head.Load()
-	if h < d.shut || d.fenced {
-		return h < d.end()
+	if h < d.closedBelow || d.fenced {
+		return h < d.visibleEnd()
 	}
-	n := d.end()
+	n := d.visibleEnd()
 	if h >= n {
 		return false
 	}
 	// Close half of the children, so that a flat loop costs one barrier per halving.
-	for upto := h + (n-h+1)/2; d.shut < upto; d.shut++ {
-		d.setOpen(d.shut, d.closed)
+	for upto := h + (n-h+1)/2; d.closedBelow < upto; d.closedBelow++ {
+		d.setOpen(d.closedBelow, d.sentinel)
 	}
 	d.barrier()
-	if unfenceable() {
-		d.raise() // the owner changes over
+	if membarrierUnavailable() {
+		d.raiseAlarm() // the owner changes over
 	}
-	return h < d.end()
+	return h < d.visibleEnd()
 }
 
 // Oldest returns a number that identifies the oldest child, or false if there is none. No other child of this Deque
@@ -399,13 +399,13 @@ func (d *Deque) secure() bool {
 func (d *Deque) Oldest() (number uint64, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !d.secure() {
+	if !d.closeOldest() {
 		return 0, false
 	}
-	f := d.home[d.head.Load()]
+	f := d.frames[d.head.Load()]
 	if f.number == 0 {
-		d.numbers++
-		f.number = d.numbers
+		d.lastNumber++
+		f.number = d.lastNumber
 	}
 	return f.number, true
 }
@@ -414,7 +414,7 @@ func (d *Deque) Oldest() (number uint64, ok bool) {
 func (d *Deque) StealAt(number uint64) *Frame {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if f := d.home[d.head.Load()]; number == 0 || f == nil || f.number != number {
+	if f := d.frames[d.head.Load()]; number == 0 || f == nil || f.number != number {
 		return nil
 	}
 	return d.takeOldest()
@@ -426,8 +426,8 @@ func (d *Deque) Alert() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.fenced { // in fenced mode the owner always takes the slow path
-		d.raise()
-		d.drain()
+		d.raiseAlarm()
+		d.exhaustFuel()
 	}
 }
 
@@ -436,27 +436,27 @@ func (d *Deque) Idle() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.fenced {
-		d.raise()
+		d.raiseAlarm()
 		d.barrier()
 	}
-	return d.head.Load() >= d.end()
+	return d.head.Load() >= d.visibleEnd()
 }
 
 // A shared lets overlapping calls share one run of a function. It is used for barriers, which the kernel executes one
 // at a time.
-type shared struct {
-	mu    mutex
-	begun index // number of runs started; written under mu
+type coalescer struct {
+	mu          mutex
+	runsStarted atomicInt64 // number of runs started; written under mu
 }
 
 // run returns once a run of do, by this or another caller, has both started and finished since run was called.
-func (f *shared) run(do func()) {
-	before := f.begun.Add(0) // Add is a fence: a later run helps only if the caller's stores are visible to it
+func (f *coalescer) run(do func()) {
+	before := f.runsStarted.Add(0) // Add is a fence: a later run helps only if the caller's stores are visible to it
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.begun.Load() > before {
+	if f.runsStarted.Load() > before {
 		return
 	}
-	f.begun.Add(1)
+	f.runsStarted.Add(1)
 	do()
 }

@@ -71,22 +71,22 @@ func TestOwnerTakesTheNewestThievesTheOldest(t *testing.T) {
 func TestFullDequeMakesRoom(t *testing.T) {
 	d, _ := newDeque()
 	for i := range lastPosition {
-		if k := d.spawn(); k.at != int16(i) {
-			t.Fatalf("child %d is at %d", i, k.at)
+		if k := d.spawn(); k.pos != int16(i) {
+			t.Fatalf("child %d is at %d", i, k.pos)
 		}
 	}
-	if k := d.spawn(); k.at != loose {
+	if k := d.spawn(); k.pos != posEvicted {
 		t.Error("a full deque has room")
 	}
 	for range 10 {
 		d.Steal()
 	}
 	for range 10 {
-		if k := d.spawn(); k.at < 0 {
+		if k := d.spawn(); k.pos < 0 {
 			t.Error("no room, though children were stolen")
 		}
 	}
-	if k := d.spawn(); k.at != loose {
+	if k := d.spawn(); k.pos != posEvicted {
 		t.Error("there is more room than positions")
 	}
 }
@@ -97,10 +97,10 @@ func TestStress(t *testing.T) { stress(t, func(*Deque, int) {}) }
 
 // TestStressWithoutMembarrier: the kernel refuses from some moment on, and the owner changes over.
 func TestStressWithoutMembarrier(t *testing.T) {
-	defer fence.failed.Store(fence.failed.Load())
+	defer barrierState.failed.Store(barrierState.failed.Load())
 	d := stress(t, func(d *Deque, done int) {
 		if done == 1000 {
-			fence.failed.Store(true)
+			barrierState.failed.Store(true)
 			d.Idle() // as a thief that is sure to come by
 		}
 	})
@@ -140,7 +140,7 @@ func stress(t *testing.T, progress func(d *Deque, done int)) *Deque {
 	for i := range n {
 		progress(d, i)
 		k := d.spawn()
-		if k.at == loose {
+		if k.pos == posEvicted {
 			take(&k.Frame)
 			continue
 		}

@@ -138,7 +138,7 @@ func (m *match) join(k *token) {
 	}
 }
 
-// pop mirrors Ctx.runOwn.
+// pop mirrors Ctx.runOwnChild.
 func (m *match) pop() bool {
 	m.busy = true
 	defer func() { m.busy = false }()
@@ -218,7 +218,7 @@ func (m *match) rob(name, calls string) {
 
 // note remembers the child of a number. No other thread runs between Oldest and this.
 func (m *match) note(number uint64) {
-	for _, f := range m.d.home {
+	for _, f := range m.d.frames {
 		if number == 0 || f == nil || f.number != number {
 			continue
 		}

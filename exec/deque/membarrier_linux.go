@@ -4,23 +4,23 @@ package deque
 
 import "syscall"
 
-// asymmetric reports whether owners may leave fences to thieves. That is safe on amd64, which reorders no memory
+// useMembarrier reports whether owners may leave fences to thieves. That is safe on amd64, which reorders no memory
 // accesses except a store and a later load.
-const asymmetric = true
+const useMembarrier = true
 
 const (
 	sysMembarrier = 324
 	// The commands MEMBARRIER_CMD_PRIVATE_EXPEDITED and MEMBARRIER_CMD_REGISTER_PRIVATE_EXPEDITED.
-	fenceThreads = 1 << 3
-	register     = 1 << 4
+	cmdPrivateExpedited = 1 << 3
+	cmdRegister         = 1 << 4
 )
 
 // membarrier makes every running thread of the process execute a full fence. Calls must not overlap.
 func membarrier() error {
-	_, _, e := syscall.RawSyscall(sysMembarrier, fenceThreads, 0, 0)
+	_, _, e := syscall.RawSyscall(sysMembarrier, cmdPrivateExpedited, 0, 0)
 	if e == syscall.EPERM { // not registered yet; registering may take a millisecond
-		if _, _, e = syscall.Syscall(sysMembarrier, register, 0, 0); e == 0 {
-			_, _, e = syscall.RawSyscall(sysMembarrier, fenceThreads, 0, 0)
+		if _, _, e = syscall.Syscall(sysMembarrier, cmdRegister, 0, 0); e == 0 {
+			_, _, e = syscall.RawSyscall(sysMembarrier, cmdPrivateExpedited, 0, 0)
 		}
 	}
 	if e != 0 {

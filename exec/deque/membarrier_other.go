@@ -4,7 +4,7 @@ package deque
 
 import "errors"
 
-// asymmetric reports whether owners may leave fences to thieves.
-const asymmetric = false
+// useMembarrier reports whether owners may leave fences to thieves.
+const useMembarrier = false
 
 func membarrier() error { return errors.ErrUnsupported }

@@ -16,11 +16,11 @@ func TestThievesShareOneFence(t *testing.T) {
 	shares := 0
 	stats := stepper.Check(t, stepper.Options{}, func(s *stepper.Scene) {
 		d := New("deque", true)
-		var f shared
+		var f coalescer
 		var taken stepper.Int64
 		var closed [2]stepper.Int64
 		stepper.Name(&f.mu, "fence.mu")
-		stepper.Name(&f.begun, "fence.begun")
+		stepper.Name(&f.runsStarted, "fence.begun")
 		stepper.Name(&taken, "taken")
 		var ownerSaw, thiefSaw [2]bool
 		s.Daemon("buffer", d.Drain)

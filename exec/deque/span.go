@@ -18,14 +18,14 @@ const MaxSpanSteal = 32
 //
 // The Span never reads the body.
 type Span[T any] struct {
-	word word
-	body pointer[T] // written by the owner before word, while the Span is empty
-	base index      // written like body
+	word atomicUint64
+	body atomicPointer[T] // written by the owner before word, while the Span is empty
+	base atomicInt64      // written like body
 }
 
 const (
-	spanBits = 16
-	spanEnd  = 1<<spanBits - 1
+	spanBits    = 16
+	spanEndMask = 1<<spanBits - 1
 )
 
 func packSpan(generation, hi, lo uint64) uint64 {
@@ -33,7 +33,7 @@ func packSpan(generation, hi, lo uint64) uint64 {
 }
 
 func unpackSpan(w uint64) (generation, hi, lo uint64) {
-	return w >> (2 * spanBits), w >> spanBits & spanEnd, w & spanEnd
+	return w >> (2 * spanBits), w >> spanBits & spanEndMask, w & spanEndMask
 }
 
 // Open publishes the indices from lo up to, not including, hi; at most MaxSpan.

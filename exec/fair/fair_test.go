@@ -84,7 +84,7 @@ func TestPayingUpFrontSpreadsWorkers(t *testing.T) {
 	q := NewQueue(slice)
 	var jobs []*Job
 	for range 4 {
-		jobs = append(jobs, wanting(q.Root(), unit, 0))
+		jobs = append(jobs, wanting(q.Root(), defaultWeight, 0))
 	}
 	got := map[*Job]int{}
 	for range 8 {
@@ -139,14 +139,14 @@ func TestRefundAndTopUpAreExact(t *testing.T) {
 		for _, turn := range out {
 			ahead += turn.paid
 		}
-		if q.TurnsOut() != len(out) || q.ahead != ahead {
-			t.Fatalf("seed %d: paid-ahead charges equal outstanding turns: %d turns and %d ns, want %d and %d", seed, q.TurnsOut(), q.ahead, len(out), ahead)
+		if q.TurnsOut() != len(out) || q.prepaidNanos != ahead {
+			t.Fatalf("seed %d: paid-ahead charges equal outstanding turns: %d turns and %d ns, want %d and %d", seed, q.TurnsOut(), q.prepaidNanos, len(out), ahead)
 		}
 		for i, j := range jobs {
 			if j.Service() != used[j] {
 				t.Fatalf("seed %d: job %d has had %v, want %v", seed, i, j.Service(), used[j])
 			}
-			if want := j.Want() && (j.limit == 0 || j.out < j.limit); j.Queued() != want {
+			if want := j.Want() && (j.maxTurns == 0 || j.turnsOut < j.maxTurns); j.Queued() != want {
 				t.Fatalf("seed %d: job %d queued: %v, want %v", seed, i, j.Queued(), want)
 			}
 		}
@@ -177,8 +177,8 @@ func shareOf(j *Job) float64 {
 func checkHeap(t *testing.T, g *Group, seed uint64) {
 	t.Helper()
 	for i, e := range g.heap {
-		if e.pos != i || e.away {
-			t.Fatalf("seed %d: a queued entity at %d says %d, away %v", seed, i, e.pos, e.away)
+		if e.heapIndex != i || e.away {
+			t.Fatalf("seed %d: a queued entity at %d says %d, away %v", seed, i, e.heapIndex, e.away)
 		}
 		if i > 0 && g.less(i, (i-1)/2) {
 			t.Fatalf("seed %d: the heap is out of order at %d", seed, i)
@@ -194,8 +194,8 @@ func checkHeap(t *testing.T, g *Group, seed uint64) {
 
 func TestSharesFollowWeightsAtEveryLevel(t *testing.T) {
 	q := NewQueue(slice)
-	a, b := q.Root().NewGroup(3*unit), q.Root().NewGroup(unit)
-	jobs := []*Job{wanting(a, 2*unit, 0), wanting(a, unit, 0), wanting(b, unit, 0)}
+	a, b := q.Root().NewGroup(3*defaultWeight), q.Root().NewGroup(defaultWeight)
+	jobs := []*Job{wanting(a, 2*defaultWeight, 0), wanting(a, defaultWeight, 0), wanting(b, defaultWeight, 0)}
 	want := []float64{0.5, 0.25, 0.25}
 	rng := rand.New(rand.NewPCG(1, 1))
 	got := model(q, 16, 50000, func(*Job) time.Duration { return time.Duration(1 + rng.IntN(int(2*slice))) })
@@ -213,8 +213,8 @@ func TestSharesFollowWeightsAtEveryLevel(t *testing.T) {
 // A stream of one-task jobs must not starve an old job of the same tenant: each new job owes a slice.
 func TestNewbornsDoNotStarveTheOld(t *testing.T) {
 	q := NewQueue(slice)
-	old := wanting(q.Root(), unit, 0)
-	wanting(q.Root(), unit, 1)
+	old := wanting(q.Root(), defaultWeight, 0)
+	wanting(q.Root(), defaultWeight, 1)
 	service := time.Duration(0)
 	for range 10000 {
 		turn, _ := q.Take()
@@ -224,7 +224,7 @@ func TestNewbornsDoNotStarveTheOld(t *testing.T) {
 			continue
 		}
 		turn.Job.SetWant(false) // its one task has run: the next job starts
-		wanting(q.Root(), unit, 1)
+		wanting(q.Root(), defaultWeight, 1)
 	}
 	if r := float64(service) / float64(10000*slice); r < 0.3 {
 		t.Errorf("beside a stream of newborns an old job had %.3f of the time", r)
@@ -233,8 +233,8 @@ func TestNewbornsDoNotStarveTheOld(t *testing.T) {
 
 func TestAbsenceEarnsNoCreditAndPaysDebt(t *testing.T) {
 	q := NewQueue(slice)
-	others := []*Job{wanting(q.Root(), unit, 0), wanting(q.Root(), unit, 0)}
-	guest := wanting(q.Root(), unit, 0)
+	others := []*Job{wanting(q.Root(), defaultWeight, 0), wanting(q.Root(), defaultWeight, 0)}
+	guest := wanting(q.Root(), defaultWeight, 0)
 	use := func(n int) (got int) {
 		for range n {
 			turn, _ := q.Take()
@@ -249,7 +249,7 @@ func TestAbsenceEarnsNoCreditAndPaysDebt(t *testing.T) {
 	guest.SetWant(false)
 	use(10000) // it sleeps
 	guest.SetWant(true)
-	if got := use(30); got < 9 || got > 12+creditSlices {
+	if got := use(30); got < 9 || got > 12+maxCreditSlices {
 		t.Errorf("after a long sleep it had %d of the next 30 turns, want about 10", got)
 	}
 	// It overruns by 100 slices, leaves, and returns at once: it waits.
@@ -266,7 +266,7 @@ func TestAbsenceEarnsNoCreditAndPaysDebt(t *testing.T) {
 	q.Settle(turn, 100*slice)
 	use(1000)
 	guest.SetWant(true)
-	if got := use(30); got < 9 || got > 12+creditSlices {
+	if got := use(30); got < 9 || got > 12+maxCreditSlices {
 		t.Errorf("after its absence has paid the debt it had %d of the next 30 turns, want about 10", got)
 	}
 	_ = others
@@ -275,10 +275,10 @@ func TestAbsenceEarnsNoCreditAndPaysDebt(t *testing.T) {
 // A job that can suddenly use more than its few workers gets no credit for the time in which it could not.
 func TestNarrowTimesEarnNoCredit(t *testing.T) {
 	q := NewQueue(slice)
-	wide := wanting(q.Root(), unit, 0)
-	narrow := wanting(q.Root(), unit, 1)
+	wide := wanting(q.Root(), defaultWeight, 0)
+	narrow := wanting(q.Root(), defaultWeight, 1)
 	model(q, 8, 20000, func(*Job) time.Duration { return slice })
-	narrow.limit = 0
+	narrow.maxTurns = 0
 	narrow.SetWant(true)
 	got := model(q, 8, 800, func(*Job) time.Duration { return slice })
 	if r := float64(got[narrow]) / float64(got[narrow]+got[wide]); r > 0.53 {
@@ -288,29 +288,29 @@ func TestNarrowTimesEarnNoCredit(t *testing.T) {
 
 func TestVirtualTimeWrapsAround(t *testing.T) {
 	q := NewQueue(slice)
-	q.root.floor = math.MaxInt64 - int64(50*slice)
-	a, b := wanting(q.Root(), unit, 0), wanting(q.Root(), unit, 0)
+	q.root.minVruntime = math.MaxInt64 - int64(50*slice)
+	a, b := wanting(q.Root(), defaultWeight, 0), wanting(q.Root(), defaultWeight, 0)
 	got := model(q, 3, 2000, func(*Job) time.Duration { return slice })
-	if got[a]-got[b] > 4*slice || got[b]-got[a] > 4*slice || a.v > 0 {
-		t.Errorf("across the wrap: %v and %v, v %d", got[a], got[b], a.v)
+	if got[a]-got[b] > 4*slice || got[b]-got[a] > 4*slice || a.vruntime > 0 {
+		t.Errorf("across the wrap: %v and %v, v %d", got[a], got[b], a.vruntime)
 	}
 }
 
 func TestRenewKeepsTheLeastAndEndsTheOthers(t *testing.T) {
 	q := NewQueue(slice)
-	a := wanting(q.Root(), unit, 0)
+	a := wanting(q.Root(), defaultWeight, 0)
 	turn, _ := q.Take()
 	for range 5 {
 		if !q.Renew(&turn, slice) {
 			t.Fatal("alone, it must go on")
 		}
 	}
-	wanting(q.Root(), unit, 0)
+	wanting(q.Root(), defaultWeight, 0)
 	renewed := 0
 	for q.Renew(&turn, slice) {
 		renewed++
 	}
-	if renewed > creditSlices+1 {
+	if renewed > maxCreditSlices+1 {
 		t.Errorf("it went on %d times beside one that had had nothing", renewed)
 	}
 	if q.TurnsOut() != 0 || turn.Paid() != 0 || turn.Job != a {
@@ -320,7 +320,7 @@ func TestRenewKeepsTheLeastAndEndsTheOthers(t *testing.T) {
 
 func TestSettlingTwiceIsCaught(t *testing.T) {
 	q := NewQueue(slice)
-	wanting(q.Root(), unit, 0)
+	wanting(q.Root(), defaultWeight, 0)
 	turn, _ := q.Take()
 	q.Settle(turn, 0)
 	defer func() {

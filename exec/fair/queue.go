@@ -19,11 +19,11 @@
 // The floor of a group is the virtual runtime of the child that was most recently chosen as its least. It never
 // decreases. Lag is measured against the floor:
 //
-//   - An entity that goes away remembers its virtual runtime and how far it was below the floor, up to creditSlices. It
+//   - An entity that goes away remembers its virtual runtime and how far it was below the floor, up to maxCreditSlices. It
 //     returns at that distance below the current floor, or with its old virtual runtime if that is greater. Absence
 //     therefore earns no credit, but does pay off debt.
 //   - An entity that could not use its share, because it ran out of work or reached its limit, is requeued at most
-//     creditSlices below the floor. Any such bound keeps it first in line for as much as it can use. Clamping
+//     maxCreditSlices below the floor. Any such bound keeps it first in line for as much as it can use. Clamping
 //     continuously instead deprives it of its share (Jain's index was 0.72 in a simulation).
 //   - A new entity starts one slice in debt. Otherwise a stream of one-task jobs would starve all other jobs.
 //
@@ -31,7 +31,7 @@
 // priority regardless of weights, starting with the group that holds the smallest fraction of its minimum, as in
 // Hadoop's Fair Scheduler. A job is not queued if its next turn would exceed a ceiling. If the caller charges time ×
 // Part(needs), the queue provides dominant resource fairness over time (Ghodsi et al., NSDI 2011). Running turns may be
-// preempted in favour of a job that is below its share (back.go).
+// preempted in favour of a job that is below its share (preempt.go).
 //
 // # Invariants
 //
@@ -55,20 +55,20 @@ import (
 // every level is ordered by virtual runtime. It is a plain data structure: the caller provides the locking, reads the
 // clock and reports the time used.
 type Queue struct {
-	root   Group
-	slice  time.Duration
-	queued int   // number of queued jobs
-	turns  int   // number of outstanding turns
-	ahead  int64 // nanoseconds prepaid by the outstanding turns
+	root         Group
+	slice        time.Duration
+	queuedJobs   int   // number of queued jobs
+	turnsOut     int   // number of outstanding turns
+	prepaidNanos int64 // nanoseconds prepaid by the outstanding turns
 
-	bounded []*Group // groups that have a minimum or a ceiling
-	has     []int64  // capacity of each resource; unknown if missing or less than 1
+	boundedGroups []*Group // groups that have a minimum or a ceiling
+	capacity      []int64  // capacity of each resource; unknown if missing or less than 1
 }
 
 // NewQueue returns an empty queue in which each turn is charged at least slice in advance.
 func NewQueue(slice time.Duration) *Queue {
 	q := &Queue{slice: max(slice, 1)}
-	q.root.init(q, nil, unit)
+	q.root.init(q, nil, defaultWeight)
 	return q
 }
 
@@ -79,7 +79,7 @@ func (q *Queue) Root() *Group { return &q.root }
 func (q *Queue) Slice() time.Duration { return q.slice }
 
 // TurnsOut returns the number of turns that have been taken and not settled.
-func (q *Queue) TurnsOut() int { return q.turns }
+func (q *Queue) TurnsOut() int { return q.turnsOut }
 
 // A Turn is a worker's time slice on one job. It is charged when it is taken, so that workers asking at the same time
 // spread over the jobs instead of all choosing the least served job.
@@ -97,8 +97,8 @@ func (q *Queue) Empty() bool { return len(q.root.heap) == 0 }
 // Take starts a turn on the job that has received the least of its share, within the group that has received the least
 // of its share. It returns false if no job wants a turn.
 func (q *Queue) Take() (Turn, bool) {
-	if len(q.bounded) > 0 {
-		if j := q.bound(); j != nil {
+	if len(q.boundedGroups) > 0 {
+		if j := q.applyBounds(); j != nil {
 			return q.TakeFor(j), true
 		}
 	}
@@ -107,7 +107,7 @@ func (q *Queue) Take() (Turn, bool) {
 	}
 	e := &q.root.entity
 	for e.group != nil {
-		e = e.group.first()
+		e = e.group.leastServedChild()
 	}
 	return q.TakeFor(e.job), true
 }
@@ -115,16 +115,16 @@ func (q *Queue) Take() (Turn, bool) {
 // TakeFor starts a turn on j even if another job is next. It is meant for work that has waited for its resources and
 // now has them.
 func (q *Queue) TakeFor(j *Job) Turn {
-	t := Turn{Job: j, paid: max(int64(q.slice), j.usual)}
-	j.addOut(1)
-	j.stay()
+	t := Turn{Job: j, paid: max(int64(q.slice), j.usualTaskNanos)}
+	j.addTurnsOut(1)
+	j.markActive()
 	if j.needs != nil {
-		j.hold(1)
+		j.holdResources(1)
 	}
-	q.turns++
-	q.ahead += t.paid
+	q.turnsOut++
+	q.prepaidNanos += t.paid
 	j.charge(t.paid)
-	j.refresh()
+	j.updateQueued()
 	return t
 }
 
@@ -133,29 +133,29 @@ func (q *Queue) TakeFor(j *Job) Turn {
 func (q *Queue) Renew(t *Turn, used time.Duration) bool {
 	j := t.Job
 	j.settle(t.paid, max(0, int64(used)))
-	j.used += max(0, int64(used))
-	q.ahead -= t.paid
-	if !j.least() || len(q.bounded) > 0 && q.bound() != nil {
+	j.usedNanos += max(0, int64(used))
+	q.prepaidNanos -= t.paid
+	if !j.confirmLeastServed() || len(q.boundedGroups) > 0 && q.applyBounds() != nil {
 		t.paid = 0
-		j.addOut(-1)
-		q.turns--
-		q.check()
+		j.addTurnsOut(-1)
+		q.turnsOut--
+		q.checkPrepaid()
 		if j.needs != nil {
-			j.hold(-1)
+			j.holdResources(-1)
 		}
-		j.refresh()
+		j.updateQueued()
 		return false
 	}
-	t.paid = max(int64(q.slice), j.usual)
-	q.ahead += t.paid
+	t.paid = max(int64(q.slice), j.usualTaskNanos)
+	q.prepaidNanos += t.paid
 	j.charge(t.paid)
 	return true
 }
 
 // Least returns the job that Take would take a turn on, or nil.
 func (q *Queue) Least() *Job {
-	if len(q.bounded) > 0 {
-		if j := q.bound(); j != nil {
+	if len(q.boundedGroups) > 0 {
+		if j := q.applyBounds(); j != nil {
 			return j
 		}
 	}
@@ -170,7 +170,7 @@ func (q *Queue) Least() *Job {
 }
 
 // Queued returns the number of jobs that want a turn and may have one.
-func (q *Queue) Queued() int { return q.queued }
+func (q *Queue) Queued() int { return q.queuedJobs }
 
 // TopUp adds more to the charge of a running turn, so that an overrun is charged as it happens and not only when the
 // task ends.
@@ -179,7 +179,7 @@ func (q *Queue) TopUp(t *Turn, more time.Duration) {
 		return
 	}
 	t.paid += int64(more)
-	q.ahead += int64(more)
+	q.prepaidNanos += int64(more)
 	t.Job.charge(int64(more))
 }
 
@@ -187,25 +187,25 @@ func (q *Queue) TopUp(t *Turn, more time.Duration) {
 // advance payment.
 func (q *Queue) Settle(t Turn, used time.Duration) {
 	j := t.Job
-	if j.out <= 0 || q.turns <= 0 {
-		panic(fmt.Sprintf("fair: settling a turn of a job with %d turns out", j.out))
+	if j.turnsOut <= 0 || q.turnsOut <= 0 {
+		panic(fmt.Sprintf("fair: settling a turn of a job with %d turns out", j.turnsOut))
 	}
-	j.addOut(-1)
-	q.turns--
-	q.ahead -= t.paid
-	q.check()
+	j.addTurnsOut(-1)
+	q.turnsOut--
+	q.prepaidNanos -= t.paid
+	q.checkPrepaid()
 	j.settle(t.paid, max(0, int64(used)))
-	j.used += max(0, int64(used))
+	j.usedNanos += max(0, int64(used))
 	if j.needs != nil {
-		j.hold(-1)
+		j.holdResources(-1)
 	}
-	j.refresh()
+	j.updateQueued()
 }
 
-// check panics if time is prepaid while no turn is outstanding, or the reverse.
-func (q *Queue) check() {
-	if q.ahead < 0 || (q.turns == 0) != (q.ahead == 0) {
-		panic(fmt.Sprintf("fair: %d turns are out, but %d ns are paid ahead", q.turns, q.ahead))
+// checkPrepaid panics if time is prepaid while no turn is outstanding, or the reverse.
+func (q *Queue) checkPrepaid() {
+	if q.prepaidNanos < 0 || (q.turnsOut == 0) != (q.prepaidNanos == 0) {
+		panic(fmt.Sprintf("fair: %d turns are out, but %d ns are paid ahead", q.turnsOut, q.prepaidNanos))
 	}
 }
 
@@ -215,9 +215,9 @@ const (
 	NiceMax = 19
 )
 
-// unit is the weight of nice 0. Virtual time of an entity of this weight runs
+// defaultWeight is the weight of nice 0. Virtual time of an entity of this weight runs
 // as fast as real time.
-const unit = 1024
+const defaultWeight = 1024
 
 // niceWeights is the Linux kernel's sched_prio_to_weight (kernel/sched/core.c):
 // each step of nice changes the share by a factor of about 1.25.

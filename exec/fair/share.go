@@ -24,27 +24,27 @@ type Excess struct {
 	Guaranteed, Has int64
 }
 
-// maxNamed limits the named subgroups for which a group remembers past usage. At the limit, Child forgets subgroups
+// maxSubgroups limits the named subgroups for which a group remembers past usage. At the limit, Child forgets subgroups
 // that are away and have no declared share.
-const maxNamed = 1024
+const maxSubgroups = 1024
 
 // Child returns the group of that name in g. It makes one with the weight of nice 0 if there is none.
 func (g *Group) Child(name string) *Group {
-	child := g.named[name]
+	child := g.subgroups[name]
 	if child == nil {
-		if g.named == nil {
-			g.named = make(map[string]*Group)
+		if g.subgroups == nil {
+			g.subgroups = make(map[string]*Group)
 		}
-		if len(g.named) >= maxNamed {
-			for name, c := range g.named {
-				if c.away && !c.declared() {
-					delete(g.named, name)
+		if len(g.subgroups) >= maxSubgroups {
+			for name, c := range g.subgroups {
+				if c.away && !c.hasDeclaredShare() {
+					delete(g.subgroups, name)
 				}
 			}
 		}
-		child = g.NewGroup(unit)
+		child = g.NewGroup(defaultWeight)
 		child.name = strings.TrimPrefix(g.name+"/"+name, "/")
-		g.named[name] = child
+		g.subgroups[name] = child
 	}
 	return child
 }
@@ -61,19 +61,19 @@ func (g *Group) At(path string) *Group {
 // group, and from under otherwise.
 func (q *Queue) Tenant(path string, under *Group) *Group {
 	top, _, _ := strings.Cut(path, "/")
-	if g := q.root.named[top]; g != nil && g.declared() {
+	if g := q.root.subgroups[top]; g != nil && g.hasDeclaredShare() {
 		under = &q.root
 	}
 	return under.At(path)
 }
 
-// declared reports whether SetShare has been called on the group or on any group below it.
-func (g *Group) declared() bool {
+// hasDeclaredShare reports whether SetShare has been called on the group or on any group below it.
+func (g *Group) hasDeclaredShare() bool {
 	if g.share.Weight > 0 {
 		return true
 	}
-	for _, c := range g.named {
-		if c.declared() {
+	for _, c := range g.subgroups {
+		if c.hasDeclaredShare() {
 			return true
 		}
 	}
@@ -86,46 +86,46 @@ func (g *Group) SetShare(s Share) []Excess {
 	s.Weight = g.weight
 	g.share = s
 	q := g.q
-	q.bounded = slices.DeleteFunc(q.bounded, func(x *Group) bool { return x == g })
+	q.boundedGroups = slices.DeleteFunc(q.boundedGroups, func(x *Group) bool { return x == g })
 	if len(s.Min)+len(s.Max) > 0 {
-		q.bounded = append(q.bounded, g)
+		q.boundedGroups = append(q.boundedGroups, g)
 	}
-	g.uncap()
-	return q.SetCapacity(q.has)
+	g.requeueCapped()
+	return q.SetCapacity(q.capacity)
 }
 
 // SetCapacity sets the available amount of each resource. It returns the resources for which the minima add up to more
 // than that, and scales these minima down proportionally.
 func (q *Queue) SetCapacity(has []int64) (over []Excess) {
-	q.has = slices.Clone(has)
-	for _, g := range q.bounded {
-		g.min = slices.Clone(g.share.Min)
+	q.capacity = slices.Clone(has)
+	for _, g := range q.boundedGroups {
+		g.scaledMin = slices.Clone(g.share.Min)
 	}
 	for r, n := range has {
-		sum := q.guaranteed(&q.root, r)
+		sum := q.sumOfMinima(&q.root, r)
 		if n < 1 || sum <= n {
 			continue
 		}
 		over = append(over, Excess{r, sum, n})
-		for _, g := range q.bounded {
-			if r < len(g.min) {
-				g.min[r] = int64(float64(g.min[r]) * float64(n) / float64(sum))
+		for _, g := range q.boundedGroups {
+			if r < len(g.scaledMin) {
+				g.scaledMin[r] = int64(float64(g.scaledMin[r]) * float64(n) / float64(sum))
 			}
 		}
 	}
 	return over
 }
 
-// guaranteed returns the sum of the minima for resource r below g. A minimum nested inside another group's minimum
+// sumOfMinima returns the sum of the minima for resource r below g. A minimum nested inside another group's minimum
 // counts as part of the outer minimum.
-func (q *Queue) guaranteed(g *Group, r int) (sum int64) {
-	for _, x := range q.bounded {
+func (q *Queue) sumOfMinima(g *Group, r int) (sum int64) {
+	for _, x := range q.boundedGroups {
 		up := x.parent
-		for up != g && up != nil && !slices.Contains(q.bounded, up) {
+		for up != g && up != nil && !slices.Contains(q.boundedGroups, up) {
 			up = up.parent
 		}
 		if up == g {
-			sum += max(at(x.share.Min, r, 0), q.guaranteed(x, r))
+			sum += max(elementOr(x.share.Min, r, 0), q.sumOfMinima(x, r))
 		}
 	}
 	return sum
@@ -134,15 +134,15 @@ func (q *Queue) guaranteed(g *Group, r int) (sum int64) {
 // Part returns the dominant share of needs: the largest fraction that they take of any resource, from 0 to 1.
 func (q *Queue) Part(needs []int64) (part float64) {
 	for r, n := range needs {
-		if has := at(q.has, r, 0); has > 0 {
+		if has := elementOr(q.capacity, r, 0); has > 0 {
 			part = max(part, float64(n)/float64(has))
 		}
 	}
 	return min(part, 1)
 }
 
-// at returns all[r], or beyond if r is out of range.
-func at(all []int64, r int, beyond int64) int64 {
+// elementOr returns all[r], or beyond if r is out of range.
+func elementOr(all []int64, r int, beyond int64) int64 {
 	if r < len(all) {
 		return all[r]
 	}
@@ -151,7 +151,7 @@ func at(all []int64, r int, beyond int64) int64 {
 
 // SetNeeds sets how much of each resource a turn of the job holds. It panics if the job has outstanding turns.
 func (j *Job) SetNeeds(needs []int64) {
-	if j.out > 0 {
+	if j.turnsOut > 0 {
 		panic("fair: the needs of a job change while it has turns out")
 	}
 	needs = slices.Clone(needs)
@@ -163,7 +163,7 @@ func (j *Job) need(r int) int64 {
 	if j.needs == nil {
 		return 0
 	}
-	return at(*j.needs, r, 0)
+	return elementOr(*j.needs, r, 0)
 }
 
 // Capped returns the group with a ceiling that forbids another turn of the job, or nil. If the job has a paused turn,
@@ -171,7 +171,7 @@ func (j *Job) need(r int) int64 {
 func (j *Job) Capped() *Group {
 	for g := j.parent; g != nil && j.needs != nil; g = g.parent {
 		for r, most := range g.share.Max {
-			if need := j.need(r); need > 0 && (r == 0 || j.paused == 0) && most >= 0 && g.Held(r)+need > most {
+			if need := j.need(r); need > 0 && (r == 0 || j.pausedTurns == 0) && most >= 0 && g.Held(r)+need > most {
 				return g
 			}
 		}
@@ -182,8 +182,8 @@ func (j *Job) Capped() *Group {
 // Lacks returns an enclosing group that holds less than its minimum of a resource that the job needs, or nil.
 func (j *Job) Lacks() *Group {
 	for g := j.parent; g != nil; g = g.parent {
-		for r := range g.min {
-			if g.part(r) < 1 && j.need(r) > 0 {
+		for r := range g.scaledMin {
+			if g.fractionOfMin(r) < 1 && j.need(r) > 0 {
 				return g
 			}
 		}
@@ -193,7 +193,7 @@ func (j *Job) Lacks() *Group {
 
 // Spare returns how much more of resource r the turns below the group may hold before reaching its ceiling.
 func (g *Group) Spare(r int) int64 {
-	if most := at(g.share.Max, r, -1); most >= 0 {
+	if most := elementOr(g.share.Max, r, -1); most >= 0 {
 		return max(0, most-g.Held(r))
 	}
 	return math.MaxInt64 // there is no ceiling
@@ -203,22 +203,22 @@ func (g *Group) Spare(r int) int64 {
 func (g *Group) Name() string { return g.name }
 
 // Ceiling returns the group's ceiling for resource r, or a negative number if it has none.
-func (g *Group) Ceiling(r int) int64 { return at(g.share.Max, r, -1) }
+func (g *Group) Ceiling(r int) int64 { return elementOr(g.share.Max, r, -1) }
 
 // Held returns how much of resource r the turns below the group hold.
-func (g *Group) Held(r int) int64 { return at(g.held, r, 0) }
+func (g *Group) Held(r int) int64 { return elementOr(g.held, r, 0) }
 
-// part returns the fraction of its minimum of resource r that the group holds, or 1 if it has no minimum.
-func (g *Group) part(r int) float64 {
-	if g.min[r] <= 0 {
+// fractionOfMin returns the fraction of its minimum of resource r that the group holds, or 1 if it has no minimum.
+func (g *Group) fractionOfMin(r int) float64 {
+	if g.scaledMin[r] <= 0 {
 		return 1
 	}
-	return float64(g.Held(r)) / float64(g.min[r])
+	return float64(g.Held(r)) / float64(g.scaledMin[r])
 }
 
-// hold adds the resources of n turns of the job to the groups above it. If n is negative, it requeues the jobs that
+// holdResources adds the resources of n turns of the job to the groups above it. If n is negative, it requeues the jobs that
 // their ceilings had blocked.
-func (j *Job) hold(n int64) {
+func (j *Job) holdResources(n int64) {
 	for g := j.parent; g != nil; g = g.parent {
 		if len(g.held) < len(*j.needs) {
 			g.held = append(g.held, make([]int64, len(*j.needs)-len(g.held))...)
@@ -228,24 +228,24 @@ func (j *Job) hold(n int64) {
 		}
 	}
 	for g := j.parent; g != nil && n < 0; g = g.parent {
-		g.uncap()
+		g.requeueCapped()
 	}
 }
 
-// uncap requeues the jobs that the group's ceiling had blocked.
-func (g *Group) uncap() {
-	jobs := g.capped
-	g.capped = nil
+// requeueCapped requeues the jobs that the group's ceiling had blocked.
+func (g *Group) requeueCapped() {
+	jobs := g.cappedJobs
+	g.cappedJobs = nil
 	for _, j := range jobs {
 		j.capped = false
-		j.refresh()
+		j.updateQueued()
 	}
 }
 
-// bound applies minima and ceilings. If a job has priority because a group above it is below its minimum, bound returns
+// applyBounds applies minima and ceilings. If a job has priority because a group above it is below its minimum, bound returns
 // that job. Otherwise it dequeues jobs that a ceiling blocks until the next job in line may run, and returns nil.
-func (q *Queue) bound() *Job {
-	if j := q.first(); j != nil {
+func (q *Queue) applyBounds() *Job {
+	if j := q.nextBelowMin(); j != nil {
 		return j
 	}
 	for len(q.root.heap) > 0 {
@@ -258,20 +258,20 @@ func (q *Queue) bound() *Job {
 			return nil
 		}
 		e.job.capped = true
-		g.capped = append(g.capped, e.job)
-		e.job.refresh()
+		g.cappedJobs = append(g.cappedJobs, e.job)
+		e.job.updateQueued()
 	}
 	return nil
 }
 
-// first returns the next job of the group that holds the smallest fraction of its minimum. It considers only groups
+// nextBelowMin returns the next job of the group that holds the smallest fraction of its minimum. It considers only groups
 // that are below their minimum and have a job that can use more, and returns nil if there are none.
-func (q *Queue) first() (next *Job) {
+func (q *Queue) nextBelowMin() (next *Job) {
 	least := 1.0
-	for _, g := range q.bounded {
-		for r := range g.min {
-			if part := g.part(r); part < least {
-				if j := g.needing(r); j != nil {
+	for _, g := range q.boundedGroups {
+		for r := range g.scaledMin {
+			if part := g.fractionOfMin(r); part < least {
+				if j := g.nextJobNeeding(r); j != nil {
 					next, least = j, part
 				}
 			}
@@ -280,18 +280,18 @@ func (q *Queue) first() (next *Job) {
 	return next
 }
 
-// needing returns the least served queued job below the group that needs resource r and is not blocked by a ceiling, or
+// nextJobNeeding returns the least served queued job below the group that needs resource r and is not blocked by a ceiling, or
 // nil.
-func (g *Group) needing(r int) (next *Job) {
+func (g *Group) nextJobNeeding(r int) (next *Job) {
 	least := int64(math.MaxInt64)
 	for _, e := range g.heap {
-		behind := e.v - g.floor // compared by difference, as virtual times may wrap around
+		behind := e.vruntime - g.minVruntime // compared by difference, as virtual times may wrap around
 		if next != nil && behind >= least {
 			continue
 		}
 		j := e.job
 		if j == nil {
-			j = e.group.needing(r)
+			j = e.group.nextJobNeeding(r)
 		}
 		if j != nil && j.need(r) > 0 && j.Capped() == nil {
 			next, least = j, behind

@@ -36,7 +36,7 @@ func (m *machine) tenant(path string, s Share, needs ...int64) *Job {
 	if s.Weight > 0 {
 		g.SetShare(s)
 	}
-	j := g.NewJob(unit, 0)
+	j := g.NewJob(defaultWeight, 0)
 	j.SetNeeds(needs)
 	j.SetWant(true)
 	return j
@@ -140,7 +140,7 @@ func TestCeilingsHoldAndMinimaComeFirst(t *testing.T) {
 					return
 				}
 				for _, x := range jobs {
-					if x.want && x.Lacks() != nil && x.Capped() == nil {
+					if x.wantsTurn && x.Lacks() != nil && x.Capped() == nil {
 						t.Fatalf("seed %d: a job starts before one of a tenant that lacks its minimum", seed)
 					}
 				}
@@ -153,7 +153,7 @@ func TestCeilingsHoldAndMinimaComeFirst(t *testing.T) {
 				}
 			}
 			for _, j := range jobs {
-				if len(m.runs) == 0 && j.want && j.Capped() == nil {
+				if len(m.runs) == 0 && j.wantsTurn && j.Capped() == nil {
 					t.Fatalf("seed %d: nothing runs, and a job waits that may start", seed)
 				}
 			}
@@ -170,21 +170,21 @@ func TestCeilingsHoldAndMinimaComeFirst(t *testing.T) {
 func TestMinimaAreScaledDownToWhatThereIs(t *testing.T) {
 	q := NewQueue(slice)
 	q.SetCapacity([]int64{8000, 2})
-	if over := q.Root().At("a").SetShare(Share{Weight: unit, Min: []int64{6000, 1}}); len(over) > 0 {
+	if over := q.Root().At("a").SetShare(Share{Weight: defaultWeight, Min: []int64{6000, 1}}); len(over) > 0 {
 		t.Errorf("6 of 8 cores are too many: %v", over)
 	}
-	q.Root().At("a/one").SetShare(Share{Weight: unit, Min: []int64{4000}}) // a part of what a has
-	over := q.Root().At("b").SetShare(Share{Weight: unit, Min: []int64{10000, 1}})
+	q.Root().At("a/one").SetShare(Share{Weight: defaultWeight, Min: []int64{4000}}) // a part of what a has
+	over := q.Root().At("b").SetShare(Share{Weight: defaultWeight, Min: []int64{10000, 1}})
 	if want := []Excess{{0, 16000, 8000}}; !slices.Equal(over, want) {
 		t.Errorf("%v, want %v", over, want)
 	}
 	for path, want := range map[string][]int64{"a": {3000, 1}, "a/one": {2000}, "b": {5000, 1}} {
-		if got := q.Root().At(path).min; !slices.Equal(got, want) {
+		if got := q.Root().At(path).scaledMin; !slices.Equal(got, want) {
 			t.Errorf("%s is guaranteed %v, want %v", path, got, want)
 		}
 	}
-	if over := q.SetCapacity([]int64{16000, 2}); len(over) > 0 || q.Root().At("b").min[0] != 10000 {
-		t.Errorf("with 16 cores: %v, %v", over, q.Root().At("b").min)
+	if over := q.SetCapacity([]int64{16000, 2}); len(over) > 0 || q.Root().At("b").scaledMin[0] != 10000 {
+		t.Errorf("with 16 cores: %v, %v", over, q.Root().At("b").scaledMin)
 	}
 }
 
@@ -221,19 +221,19 @@ func TestDominantSharesAreWithinOneTaskOfEqual(t *testing.T) {
 func TestTenantsStandWhereTheyAreDeclared(t *testing.T) {
 	q := NewQueue(slice)
 	root, own := q.Root(), q.Root().Child("own")
-	root.At("lab/vision").SetShare(Share{Weight: 3 * unit})
+	root.At("lab/vision").SetShare(Share{Weight: 3 * defaultWeight})
 	for path, want := range map[string]*Group{"lab/vision": root.At("lab/vision"), "lab/text": root.At("lab/text"), "home": own.At("home"), "home/lab": own.At("home/lab")} {
 		if got := q.Tenant(path, own); got != want {
 			t.Errorf("%s does not stand where it should", path)
 		}
 	}
-	for k := range 3 * maxNamed {
+	for k := range 3 * maxSubgroups {
 		root.Child(fmt.Sprint(k))
 	}
-	if n := len(root.named); n > maxNamed {
+	if n := len(root.subgroups); n > maxSubgroups {
 		t.Errorf("%d names are remembered", n)
 	}
-	if root.named["lab"] == nil {
+	if root.subgroups["lab"] == nil {
 		t.Error("a declared tenant is forgotten")
 	}
 }

@@ -97,7 +97,7 @@ func Run[A, R any](ctx context.Context, f *Func[A, R], a A) (R, error) {
 	if err := context.Cause(ctx); err != nil {
 		return *new(R), err
 	}
-	result, err := f.Here(ctx, a, mustEnter)
+	result, err := f.Here(ctx, a, mustOpenJob)
 	if err == nil && ctx.Err() != nil {
 		err = context.Cause(ctx) // f may have returned early because of the cancellation
 	}
@@ -114,7 +114,7 @@ func Run[A, R any](ctx context.Context, f *Func[A, R], a A) (R, error) {
 // first such error. A panic fails only the call for its own value: the other calls continue, and Each then returns an
 // error that wraps the first *PanicError.
 func Each[A any](ctx context.Context, values iter.Seq[A], fn func(*Task, A) error) error {
-	return within(ctx, func(j *exec.Job) error {
+	return withJob(ctx, func(j *exec.Job) error {
 		bag := exec.NewBag(j, func(t *Task, a A) {
 			if err := fn(t, a); err != nil {
 				j.Cancel(err)
@@ -130,12 +130,12 @@ func Each[A any](ctx context.Context, values iter.Seq[A], fn func(*Task, A) erro
 	})
 }
 
-// within runs work with a job of its own, and returns when all tasks of the job have ended.
-func within(ctx context.Context, work func(*exec.Job) error) error {
+// withJob runs work with a job of its own, and returns when all tasks of the job have ended.
+func withJob(ctx context.Context, work func(*exec.Job) error) error {
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
-	j, leave, err := enter(ctx)
+	j, leave, err := openJob(ctx)
 	if err != nil {
 		return err
 	}
@@ -149,14 +149,14 @@ func within(ctx context.Context, work func(*exec.Job) error) error {
 	return nil
 }
 
-// enter opens a job that is cancelled with ctx. leave returns when all tasks of the job have ended.
-func enter(ctx context.Context) (j *exec.Job, leave func(), err error) {
-	e, err := workers.hire()
+// openJob opens a job that is cancelled with ctx. leave returns when all tasks of the job have ended.
+func openJob(ctx context.Context) (j *exec.Job, leave func(), err error) {
+	e, err := workers.acquire()
 	if err != nil {
 		return nil, nil, err
 	}
 	if j, err = e.NewJob(exec.JobConfig{}); err != nil {
-		workers.dismiss()
+		workers.release()
 		return nil, nil, err
 	}
 	stop := context.AfterFunc(ctx, func() { j.Cancel(context.Cause(ctx)) })
@@ -164,12 +164,12 @@ func enter(ctx context.Context) (j *exec.Job, leave func(), err error) {
 		stop()
 		j.Close()
 		<-j.Done()
-		workers.dismiss()
+		workers.release()
 	}, nil
 }
 
-func mustEnter(ctx context.Context) (*exec.Job, func()) {
-	j, leave, err := enter(ctx)
+func mustOpenJob(ctx context.Context) (*exec.Job, func()) {
+	j, leave, err := openJob(ctx)
 	if err != nil {
 		panic(err) // the default configuration is always valid
 	}
@@ -177,15 +177,15 @@ func mustEnter(ctx context.Context) (*exec.Job, func()) {
 }
 
 // workers holds the engine that all calls share. The engine exists only while a call is using it.
-var workers crew
+var workers sharedEngine
 
-type crew struct {
+type sharedEngine struct {
 	mu     sync.Mutex
 	engine *exec.Engine // nil while calls is 0
 	calls  int
 }
 
-func (c *crew) hire() (*exec.Engine, error) {
+func (c *sharedEngine) acquire() (*exec.Engine, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.engine == nil {
@@ -199,7 +199,7 @@ func (c *crew) hire() (*exec.Engine, error) {
 	return c.engine, nil
 }
 
-func (c *crew) dismiss() {
+func (c *sharedEngine) release() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.calls--; c.calls == 0 {

@@ -25,8 +25,8 @@ const MaxPart = 512 << 10
 // nothing.
 const MaxShort = 256 << 10
 
-// errUnsent is the error for a Question with impossible offsets.
-var errUnsent = errors.New("standard input: the node that runs the command reported reading more bytes than were sent to it")
+// errBadOffset is the error for a Question with impossible offsets.
+var errBadOffset = errors.New("standard input: the node that runs the command reported reading more bytes than were sent to it")
 
-// errShared means that another program consumed bytes that the command has also read.
-var errShared = errors.New("standard input: another program is also reading it: redirect the command's input from a file, or from a pipe that nothing else reads")
+// errOtherReader means that another program consumed bytes that the command has also read.
+var errOtherReader = errors.New("standard input: another program is also reading it: redirect the command's input from a file, or from a pipe that nothing else reads")

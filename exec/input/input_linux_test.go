@@ -221,7 +221,7 @@ func waitsForAnother(t *testing.T, s *Source) {
 	}
 	from.Close()
 	<-hidden
-	if waits, err := p.isAwaited(); waits || err != nil {
+	if waits, err := p.hasBlockedReader(); waits || err != nil {
 		t.Errorf("a command that reads from another pipe waits for input: %v", err)
 	}
 	io.WriteString(to, "\n")

@@ -15,23 +15,23 @@ import (
 type Pipe struct {
 	File *os.File // the read end, to be given to the command
 
-	ask    func(context.Context, Question) (Part, error)
-	to     *os.File // the write end
-	cancel context.CancelFunc
-	filled chan struct{} // closed when fill has returned
-	known  int64         // bytes read by the command, as last reported to the home
-	sent   int64         // bytes written to the pipe
+	ask          func(context.Context, Question) (Part, error)
+	writeEnd     *os.File // the write end
+	cancel       context.CancelFunc
+	fillDone     chan struct{} // closed when fill has returned
+	reportedRead int64         // bytes read by the command, as last reported to the home
+	sent         int64         // bytes written to the pipe
 }
 
 const (
-	// firstPart is the size of the first request. It is small because most commands read nothing.
-	firstPart = 4 << 10
+	// firstPartSize is the size of the first request. It is small because most commands read nothing.
+	firstPartSize = 4 << 10
 
-	// lookFirst and lookMost are the initial and maximum pauses between checks for a process that waits for input.
-	lookFirst, lookMost = 5 * time.Millisecond, 500 * time.Millisecond
+	// minReaderPoll and maxReaderPoll are the initial and maximum pauses between checks for a process that waits for input.
+	minReaderPoll, maxReaderPoll = 5 * time.Millisecond, 500 * time.Millisecond
 
-	// drainFirst and drainMost are the initial and maximum pauses between attempts to shrink the pipe.
-	drainFirst, drainMost = 100 * time.Microsecond, 100 * time.Millisecond
+	// minDrainPause and maxDrainPause are the initial and maximum pauses between attempts to shrink the pipe.
+	minDrainPause, maxDrainPause = 100 * time.Microsecond, 100 * time.Millisecond
 )
 
 // Open returns a Pipe that fetches input by calling ask, until Close is called. If fetching fails, the Pipe calls
@@ -46,11 +46,11 @@ func Open(ask func(context.Context, Question) (Part, error), failed func(error))
 		unix.Close(fds[1])
 		return nil, err
 	}
-	p := &Pipe{File: os.NewFile(uintptr(fds[0]), "input"), to: os.NewFile(uintptr(fds[1]), "input"), ask: ask, filled: make(chan struct{})}
+	p := &Pipe{File: os.NewFile(uintptr(fds[0]), "input"), writeEnd: os.NewFile(uintptr(fds[1]), "input"), ask: ask, fillDone: make(chan struct{})}
 	ctx, cancel := context.WithCancel(context.Background())
 	p.cancel = cancel
 	go func() {
-		defer close(p.filled)
+		defer close(p.fillDone)
 		if err := p.fill(ctx); err != nil && ctx.Err() == nil {
 			failed(err)
 		}
@@ -61,45 +61,45 @@ func Open(ask func(context.Context, Question) (Part, error), failed func(error))
 // fill copies the input into the pipe until it ends. After an error it leaves the write end open, so that the command
 // does not mistake partial input for the whole.
 func (p *Pipe) fill(ctx context.Context) error {
-	q := Question{Most: firstPart}
+	q := Question{Most: firstPartSize}
 	for {
 		part, err := p.ask(ctx, q)
 		if err != nil || ctx.Err() != nil {
 			return err
 		}
-		p.known = q.At
+		p.reportedRead = q.At
 		switch {
 		case part.End:
-			return p.to.Close()
+			return p.writeEnd.Close()
 		case part.Hidden:
-			q.Waits = again.Until(ctx, lookFirst, lookMost, p.isAwaited) == nil
+			q.Waits = again.Until(ctx, minReaderPoll, maxReaderPoll, p.hasBlockedReader) == nil
 			continue
 		case len(part.Data) > 0:
-			n, err := p.to.Write(part.Data)
+			n, err := p.writeEnd.Write(part.Data)
 			if p.sent += int64(n); err != nil {
 				return err
 			}
 			q = Question{From: p.sent, Most: min(4*q.Most, MaxPart)}
 		}
-		if len(part.Data) == 0 || p.known == 0 { // no input yet, or the command may never read at all
-			if err := p.drain(ctx); err != nil {
+		if len(part.Data) == 0 || p.reportedRead == 0 { // no input yet, or the command may never read at all
+			if err := p.waitUntilEmpty(ctx); err != nil {
 				return err
 			}
 		}
-		q.At = p.sent - p.unread()
+		q.At = p.sent - p.unreadBytes()
 	}
 }
 
-// drain waits until the command has emptied the pipe. The kernel only signals that a pipe is writable, which for a
+// waitUntilEmpty waits until the command has emptied the pipe. The kernel only signals that a pipe is writable, which for a
 // one-page pipe means that it is empty. So drain temporarily shrinks the pipe to one page, which the kernel refuses
 // while it holds more than that.
-func (p *Pipe) drain(ctx context.Context) error {
+func (p *Pipe) waitUntilEmpty(ctx context.Context) error {
 	pipe := p.File.Fd()
 	size, err := unix.FcntlInt(pipe, unix.F_GETPIPE_SZ, 0)
 	if err != nil {
 		return err
 	}
-	err = again.Until(ctx, drainFirst, drainMost, func() (bool, error) {
+	err = again.Until(ctx, minDrainPause, maxDrainPause, func() (bool, error) {
 		_, err := unix.FcntlInt(pipe, unix.F_SETPIPE_SZ, os.Getpagesize())
 		if err == unix.EBUSY {
 			return false, nil
@@ -109,16 +109,16 @@ func (p *Pipe) drain(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	to, err := p.to.SyscallConn()
+	to, err := p.writeEnd.SyscallConn()
 	if err == nil {
-		err = to.Write(func(uintptr) bool { return p.unread() == 0 })
+		err = to.Write(func(uintptr) bool { return p.unreadBytes() == 0 })
 	}
 	_, _ = unix.FcntlInt(pipe, unix.F_SETPIPE_SZ, size) // a small pipe still works
 	return err
 }
 
-// unread returns the number of bytes in the pipe.
-func (p *Pipe) unread() int64 {
+// unreadBytes returns the number of bytes in the pipe.
+func (p *Pipe) unreadBytes() int64 {
 	n, err := unix.IoctlGetInt(int(p.File.Fd()), unix.TIOCINQ)
 	if err != nil {
 		return 0
@@ -129,11 +129,11 @@ func (p *Pipe) unread() int64 {
 // Close reports to the home how much the command has read, and closes the pipe. Call it after the command has exited.
 func (p *Pipe) Close(ctx context.Context) error {
 	p.cancel()
-	_ = p.to.SetWriteDeadline(time.Unix(1, 0)) // so that fill returns
-	<-p.filled
+	_ = p.writeEnd.SetWriteDeadline(time.Unix(1, 0)) // so that fill returns
+	<-p.fillDone
 	defer p.File.Close()
-	defer p.to.Close()
-	if at := p.sent - p.unread(); at > p.known && ctx.Err() == nil {
+	defer p.writeEnd.Close()
+	if at := p.sent - p.unreadBytes(); at > p.reportedRead && ctx.Err() == nil {
 		_, err := p.ask(ctx, Question{At: at, From: at})
 		return err
 	}

@@ -14,24 +14,24 @@ import (
 
 // A Source is the home's end of a forwarded input. It is safe for concurrent use.
 type Source struct {
-	file  *os.File
-	kind  uint32 // file type (S_IFMT bits) from stat(2)
-	start int64  // for a file, its offset when the Source was created
+	file        *os.File
+	fileType    uint32 // file type (S_IFMT bits) from stat(2)
+	startOffset int64  // for a file, its offset when the Source was created
 
-	mu    sync.Mutex
-	taken int64    // bytes consumed from the input; for a file, the offset from start, or -1 if unknown
-	next  []byte   // bytes after taken that have been peeked at
-	ended bool     // the end of the input was reached
-	err   error    // sticky error that makes the input unusable
-	head  []byte   // the consumed bytes, while they fit in keptMemory
-	spill *os.File // the consumed bytes, once they exceed keptMemory; nil until then
-	lost  error    // why the consumed bytes could not be saved
-	copy  [2]int   // scratch pipe for peeking at a pipe with tee
-	here  *Pipe    // feeds a command at the home; nil if that command reads the input directly
+	mu        sync.Mutex
+	consumed  int64    // bytes consumed from the input; for a file, the offset from start, or -1 if unknown
+	peeked    []byte   // bytes after taken that have been peeked at
+	ended     bool     // the end of the input was reached
+	err       error    // sticky error that makes the input unusable
+	saved     []byte   // the consumed bytes, while they fit in maxSavedInMemory
+	spill     *os.File // the consumed bytes, once they exceed maxSavedInMemory; nil until then
+	saveErr   error    // why the consumed bytes could not be saved
+	teePipe   [2]int   // scratch pipe for peeking at a pipe with tee
+	localPipe *Pipe    // feeds a command at the home; nil if that command reads the input directly
 }
 
-// keptMemory is the number of consumed bytes that are saved in memory before they spill to a file.
-const keptMemory = 1 << 20
+// maxSavedInMemory is the number of consumed bytes that are saved in memory before they spill to a file.
+const maxSavedInMemory = 1 << 20
 
 // New returns a Source that reads from f, or nil if f has nothing to read. The caller must keep f open, and must close
 // the Source.
@@ -45,9 +45,9 @@ func New(f *os.File) *Source {
 		// An empty pipe with no writer, such as make gives its commands.
 		return nil
 	}
-	s := &Source{file: f, kind: st.Mode & unix.S_IFMT, copy: [2]int{-1, -1}}
-	if s.isFile() {
-		s.start, _ = f.Seek(0, io.SeekCurrent)
+	s := &Source{file: f, fileType: st.Mode & unix.S_IFMT, teePipe: [2]int{-1, -1}}
+	if s.isSeekable() {
+		s.startOffset, _ = f.Seek(0, io.SeekCurrent)
 	}
 	return s
 }
@@ -61,35 +61,35 @@ func (s *Source) IsTerminal() bool {
 	return err == nil
 }
 
-// isFile reports whether the input is seekable: a regular file or a block device.
-func (s *Source) isFile() bool { return s.kind == unix.S_IFREG || s.kind == unix.S_IFBLK }
+// isSeekable reports whether the input is seekable: a regular file or a block device.
+func (s *Source) isSeekable() bool { return s.fileType == unix.S_IFREG || s.fileType == unix.S_IFBLK }
 
 // Short returns the whole contents of the input and its initial offset, if it is a regular file of at most MaxShort
 // bytes. It also seeks back to that offset, in case an earlier command moved it. For any other input ok is false. s may
 // be nil.
 func (s *Source) Short() (text []byte, at int64, ok bool) {
-	if !s.IsShort() || s.MoveTo(s.start) != nil {
+	if !s.IsShort() || s.MoveTo(s.startOffset) != nil {
 		return nil, 0, false
 	}
 	text = make([]byte, MaxShort+1)
 	n, err := s.file.ReadAt(text, 0)
-	return text[:n], s.start, err == io.EOF && n <= MaxShort
+	return text[:n], s.startOffset, err == io.EOF && n <= MaxShort
 }
 
 // IsShort reports whether the input is a regular file of at most MaxShort bytes. s may be nil.
 func (s *Source) IsShort() bool {
 	var st unix.Stat_t
-	return s != nil && s.kind == unix.S_IFREG && unix.Fstat(int(s.file.Fd()), &st) == nil && st.Size <= MaxShort
+	return s != nil && s.fileType == unix.S_IFREG && unix.Fstat(int(s.file.Fd()), &st) == nil && st.Size <= MaxShort
 }
 
 // MoveTo seeks the input file to at, the offset at which a command left its copy.
 func (s *Source) MoveTo(at int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.isFile() {
-		return errUnsent
+	if !s.isSeekable() {
+		return errBadOffset
 	}
-	return s.take(at - s.start)
+	return s.consume(at - s.startOffset)
 }
 
 // Next answers a Question. If the command has read everything that it was sent, Next waits until input is available or
@@ -97,14 +97,14 @@ func (s *Source) MoveTo(at int64) error {
 func (s *Source) Next(ctx context.Context, q Question) (Part, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.take(q.At); err != nil || q.Most <= 0 {
+	if err := s.consume(q.At); err != nil || q.Most <= 0 {
 		return Part{}, err
 	}
-	if !s.isFile() && q.From > s.taken+int64(len(s.next)) {
-		return Part{}, errUnsent
+	if !s.isSeekable() && q.From > s.consumed+int64(len(s.peeked)) {
+		return Part{}, errBadOffset
 	}
 	for {
-		part, err := s.look(&q)
+		part, err := s.nextPart(&q)
 		if err == unix.EINTR {
 			continue
 		}
@@ -121,7 +121,7 @@ func (s *Source) Next(ctx context.Context, q Question) (Part, error) {
 			return Part{}, nil
 		}
 		s.mu.Unlock()
-		came := s.wait(ctx)
+		came := s.waitReadable(ctx)
 		s.mu.Lock()
 		if !came {
 			return Part{}, nil
@@ -129,59 +129,59 @@ func (s *Source) Next(ctx context.Context, q Question) (Part, error) {
 	}
 }
 
-// take consumes the input up to at, the number of bytes that the command has read.
-func (s *Source) take(at int64) error {
-	n := at - s.taken
+// consume consumes the input up to at, the number of bytes that the command has read.
+func (s *Source) consume(at int64) error {
+	n := at - s.consumed
 	switch {
 	case s.err != nil:
 		return s.err
-	case s.isFile():
+	case s.isSeekable():
 		if n != 0 {
-			if _, err := s.file.Seek(s.start+at, io.SeekStart); err != nil {
+			if _, err := s.file.Seek(s.startOffset+at, io.SeekStart); err != nil {
 				return fmt.Errorf("standard input: %w", err)
 			}
-			s.taken = at
+			s.consumed = at
 		}
 		return nil
 	case n <= 0:
 		return nil
-	case n > int64(len(s.next)):
-		return errUnsent
+	case n > int64(len(s.peeked)):
+		return errBadOffset
 	}
 	got := make([]byte, n)
 	for rest := got; len(rest) > 0; {
 		k, err := 0, error(nil)
-		if s.isReady() {
+		if s.isReadable() {
 			k, err = unix.Read(int(s.file.Fd()), rest)
 		}
 		if err == unix.EINTR {
 			continue
 		}
-		if k <= 0 || !bytes.HasPrefix(s.next[len(got)-len(rest):], rest[:k]) {
-			s.err = errShared
+		if k <= 0 || !bytes.HasPrefix(s.peeked[len(got)-len(rest):], rest[:k]) {
+			s.err = errOtherReader
 			return s.err
 		}
 		rest = rest[k:]
 	}
-	s.next = s.next[n:]
-	s.keep(got)
+	s.peeked = s.peeked[n:]
+	s.save(got)
 	return nil
 }
 
-// keep saves consumed bytes, so that the command can be restarted. If they cannot be saved, a restart will fail.
-func (s *Source) keep(b []byte) {
-	if s.spill == nil && s.lost == nil {
-		if s.taken+int64(len(b)) <= keptMemory {
-			s.head = append(s.head, b...)
-		} else if s.spill, s.lost = createSpill(); s.lost == nil {
-			_, s.lost = s.spill.Write(s.head)
-			s.head = nil
+// save saves consumed bytes, so that the command can be restarted. If they cannot be saved, a restart will fail.
+func (s *Source) save(b []byte) {
+	if s.spill == nil && s.saveErr == nil {
+		if s.consumed+int64(len(b)) <= maxSavedInMemory {
+			s.saved = append(s.saved, b...)
+		} else if s.spill, s.saveErr = createSpill(); s.saveErr == nil {
+			_, s.saveErr = s.spill.Write(s.saved)
+			s.saved = nil
 		}
 	}
-	if s.spill != nil && s.lost == nil {
-		_, s.lost = s.spill.WriteAt(b, s.taken)
+	if s.spill != nil && s.saveErr == nil {
+		_, s.saveErr = s.spill.WriteAt(b, s.consumed)
 	}
-	s.taken += int64(len(b))
+	s.consumed += int64(len(b))
 }
 
 // createSpill creates an unlinked temporary file, which disappears with this process.
@@ -193,28 +193,28 @@ func createSpill() (*os.File, error) {
 	return f, os.Remove(f.Name())
 }
 
-// look returns the input from offset q.From on, or EAGAIN if none is available yet.
-func (s *Source) look(q *Question) (Part, error) {
+// nextPart returns the input from offset q.From on, or EAGAIN if none is available yet.
+func (s *Source) nextPart(q *Question) (Part, error) {
 	most := min(q.Most, MaxPart)
 	switch {
-	case s.isFile():
+	case s.isSeekable():
 		buf := make([]byte, most)
-		n, err := s.file.ReadAt(buf, s.start+q.From)
+		n, err := s.file.ReadAt(buf, s.startOffset+q.From)
 		if n > 0 || err == io.EOF {
 			err = nil
 		}
 		return Part{Data: buf[:n], End: n == 0 && err == nil}, err
-	case q.From < s.taken:
-		buf := make([]byte, min(int64(most), s.taken-q.From))
-		n, err := s.again(buf, q.From)
+	case q.From < s.consumed:
+		buf := make([]byte, min(int64(most), s.consumed-q.From))
+		n, err := s.readSaved(buf, q.From)
 		return Part{Data: buf[:n]}, err
 	case s.ended:
 		return Part{End: true}, nil
 	}
-	sent := int(q.From - s.taken)
+	sent := int(q.From - s.consumed)
 	data, err := s.peek(sent + most)
-	if err == nil && len(data) > len(s.next) { // never shrink next: two attempts of the command may be asking at once
-		s.next = data
+	if err == nil && len(data) > len(s.peeked) { // never shrink next: two attempts of the command may be asking at once
+		s.peeked = data
 	}
 	if err == nil && sent > 0 {
 		if len(data) <= sent {
@@ -222,8 +222,8 @@ func (s *Source) look(q *Question) (Part, error) {
 		}
 		return Part{Data: data[sent:]}, nil
 	}
-	if err == errHidden {
-		if !s.isReady() {
+	if err == errCannotPeek {
+		if !s.isReadable() {
 			return Part{}, unix.EAGAIN
 		}
 		if !q.Waits {
@@ -235,19 +235,19 @@ func (s *Source) look(q *Question) (Part, error) {
 			return Part{}, err
 		}
 		data = data[:n]
-		s.keep(data)
+		s.save(data)
 	}
 	s.ended = len(data) == 0 && err == nil
 	return Part{Data: data, End: s.ended}, err
 }
 
-// again reads saved input, which was consumed earlier, at offset at.
-func (s *Source) again(buf []byte, at int64) (int, error) {
+// readSaved reads saved input, which was consumed earlier, at offset at.
+func (s *Source) readSaved(buf []byte, at int64) (int, error) {
 	switch {
-	case s.lost != nil:
-		return 0, fmt.Errorf("cannot restart the command, because its standard input could not be saved: %w: free up space, or set TMPDIR to a larger disk", s.lost)
+	case s.saveErr != nil:
+		return 0, fmt.Errorf("cannot restart the command, because its standard input could not be saved: %w: free up space, or set TMPDIR to a larger disk", s.saveErr)
 	case s.spill == nil:
-		return copy(buf, s.head[at:]), nil
+		return copy(buf, s.saved[at:]), nil
 	}
 	return s.spill.ReadAt(buf, at)
 }
@@ -256,61 +256,61 @@ func (s *Source) again(buf []byte, at int64) (int, error) {
 // writer produce the next part while the command reads the current part.
 const pipeSize = 2 * MaxPart
 
-// errHidden means that the input cannot be read without consuming it.
-var errHidden = errors.New("standard input is a kind of file that filch cannot read ahead in without consuming the data")
+// errCannotPeek means that the input cannot be read without consuming it.
+var errCannotPeek = errors.New("standard input is a kind of file that filch cannot read ahead in without consuming the data")
 
 // peek returns up to most bytes of the input without consuming them.
 func (s *Source) peek(most int) ([]byte, error) {
 	fd := int(s.file.Fd())
-	if s.kind == unix.S_IFSOCK {
+	if s.fileType == unix.S_IFSOCK {
 		if kind, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_TYPE); err != nil || kind != unix.SOCK_STREAM {
-			return nil, errHidden
+			return nil, errCannotPeek
 		}
 		buf := make([]byte, most)
 		n, _, err := unix.Recvfrom(fd, buf, unix.MSG_PEEK|unix.MSG_DONTWAIT)
 		return buf[:max(n, 0)], err
 	}
-	if s.kind != unix.S_IFIFO {
-		return nil, errHidden
+	if s.fileType != unix.S_IFIFO {
+		return nil, errCannotPeek
 	}
-	if s.copy[0] < 0 {
-		if err := unix.Pipe2(s.copy[:], unix.O_CLOEXEC); err != nil {
+	if s.teePipe[0] < 0 {
+		if err := unix.Pipe2(s.teePipe[:], unix.O_CLOEXEC); err != nil {
 			return nil, err
 		}
 	}
-	if s.taken > 0 { // the command has begun to read
-		for _, pipe := range []int{fd, s.copy[1]} {
+	if s.consumed > 0 { // the command has begun to read
+		for _, pipe := range []int{fd, s.teePipe[1]} {
 			if size, err := unix.FcntlInt(uintptr(pipe), unix.F_GETPIPE_SZ, 0); err == nil && size < pipeSize {
 				_, _ = unix.FcntlInt(uintptr(pipe), unix.F_SETPIPE_SZ, pipeSize)
 			}
 		}
 	}
-	n, err := unix.Tee(fd, s.copy[1], most, unix.SPLICE_F_NONBLOCK)
+	n, err := unix.Tee(fd, s.teePipe[1], most, unix.SPLICE_F_NONBLOCK)
 	switch {
 	case err == unix.EINVAL || err == unix.ENOSYS: // gVisor
-		return nil, errHidden
+		return nil, errCannotPeek
 	case err != nil || n == 0:
 		return nil, err
 	}
 	buf := make([]byte, n)
-	_, err = io.ReadFull(descriptor(s.copy[0]), buf)
+	_, err = io.ReadFull(fdReader(s.teePipe[0]), buf)
 	return buf, err
 }
 
 // A descriptor is an io.Reader for a raw file descriptor.
-type descriptor int
+type fdReader int
 
-func (d descriptor) Read(p []byte) (int, error) { return unix.Read(int(d), p) }
+func (d fdReader) Read(p []byte) (int, error) { return unix.Read(int(d), p) }
 
-// isReady reports whether a read would return at once.
-func (s *Source) isReady() bool {
+// isReadable reports whether a read would return at once.
+func (s *Source) isReadable() bool {
 	fds := []unix.PollFd{{Fd: int32(s.file.Fd()), Events: unix.POLLIN}}
 	n, _ := unix.Poll(fds, 0)
 	return n > 0
 }
 
-// wait blocks until a read would return immediately. It returns false if ctx is done first or waiting fails.
-func (s *Source) wait(ctx context.Context) bool {
+// waitReadable blocks until a read would return immediately. It returns false if ctx is done first or waiting fails.
+func (s *Source) waitReadable(ctx context.Context) bool {
 	wake, err := unix.Eventfd(0, unix.EFD_CLOEXEC)
 	if err != nil {
 		return false
@@ -336,22 +336,22 @@ func (s *Source) wait(ctx context.Context) bool {
 // Open returns the input, from its beginning, for a command that runs at the home. If the input later cannot be
 // delivered completely, failed is called. The caller must close the file.
 func (s *Source) Open(failed func(error)) (*os.File, error) {
-	s.finish()
+	s.closeLocalPipe()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	from := s.file
-	if s.isFile() {
-		if _, err := s.file.Seek(s.start, io.SeekStart); err != nil {
+	if s.isSeekable() {
+		if _, err := s.file.Seek(s.startOffset, io.SeekStart); err != nil {
 			return nil, fmt.Errorf("standard input: %w", err)
 		}
-		s.taken = -1 // the command moves the offset, so it is no longer known
+		s.consumed = -1 // the command moves the offset, so it is no longer known
 	}
-	if s.taken > 0 {
+	if s.consumed > 0 {
 		p, err := Open(s.Next, failed)
 		if err != nil {
 			return nil, err
 		}
-		s.here, from = p, p.File
+		s.localPipe, from = p, p.File
 	}
 	fd, err := unix.FcntlInt(from.Fd(), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
@@ -360,11 +360,11 @@ func (s *Source) Open(failed func(error)) (*os.File, error) {
 	return os.NewFile(uintptr(fd), from.Name()), nil
 }
 
-// finish closes the Pipe, if any, that feeds a command at the home.
-func (s *Source) finish() {
+// closeLocalPipe closes the Pipe, if any, that feeds a command at the home.
+func (s *Source) closeLocalPipe() {
 	s.mu.Lock()
-	p := s.here
-	s.here = nil
+	p := s.localPipe
+	s.localPipe = nil
 	s.mu.Unlock()
 	if p != nil {
 		_ = p.Close(context.Background())
@@ -377,8 +377,8 @@ func (s *Source) Close() error {
 	if s == nil {
 		return nil
 	}
-	s.finish()
-	for _, fd := range s.copy {
+	s.closeLocalPipe()
+	for _, fd := range s.teePipe {
 		if fd >= 0 {
 			unix.Close(fd)
 		}

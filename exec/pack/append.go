@@ -5,9 +5,9 @@ import (
 	"math"
 )
 
-// headForms holds the format codes of the kinds that have a length. A length below few is stored in the first byte,
+// lengthFormats holds the format codes of the kinds that have a length. A length below few is stored in the first byte,
 // combined with short. Otherwise the code one, two or four is followed by a length of that many bytes.
-var headForms = [...]struct {
+var lengthFormats = [...]struct {
 	few                   int
 	short, one, two, four byte // 0 if the kind has no such format
 }{
@@ -19,7 +19,7 @@ var headForms = [...]struct {
 
 // AppendHead appends the head of a String, Bytes, Array or Map with n bytes, elements or pairs.
 func AppendHead(b []byte, k Kind, n int) []byte {
-	f := &headForms[k]
+	f := &lengthFormats[k]
 	switch {
 	case n < f.few:
 		return append(b, f.short|byte(n))

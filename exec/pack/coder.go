@@ -38,16 +38,16 @@ func (c *Coder) Failf(format string, args ...any) {
 	}
 }
 
-// kinds is a bit set of Kind values.
-type kinds uint16
+// kindSet is a bit set of Kind values.
+type kindSet uint16
 
 const (
-	numbers kinds = 1<<Int | 1<<Uint
-	texts   kinds = 1<<String | 1<<Bytes // older writers do not distinguish the two
+	numberKinds kindSet = 1<<Int | 1<<Uint
+	textKinds   kindSet = 1<<String | 1<<Bytes // older writers do not distinguish the two
 )
 
-// take reads a value that is not a container. Its kind must be in wanted; what names it in the error otherwise.
-func (c *Coder) take(wanted kinds, what string) (k Kind, body []byte) {
+// readScalar reads a value that is not a container. Its kind must be in wanted; what names it in the error otherwise.
+func (c *Coder) readScalar(wanted kindSet, what string) (k Kind, body []byte) {
 	if c.Err != nil {
 		return Nil, nil
 	}
@@ -64,8 +64,8 @@ func (c *Coder) take(wanted kinds, what string) (k Kind, body []byte) {
 	return h.Kind, body
 }
 
-// elements reads the head of an array and returns its length.
-func (c *Coder) elements() int {
+// readArrayLen reads the head of an array and returns its length.
+func (c *Coder) readArrayLen() int {
 	h := HeadOf(c.B)
 	if h.N == 0 || h.Kind != Array {
 		c.Failf("no array where one was expected")
@@ -93,7 +93,7 @@ func (c *Coder) Open(n int) (extra int) {
 		c.B = AppendHead(c.B, Array, n)
 		return 0
 	}
-	has := c.elements()
+	has := c.readArrayLen()
 	if has < n {
 		c.Failf("found %d fields where %d were expected", has, n)
 		return 0
@@ -125,7 +125,7 @@ func (c *Coder) Close(extra int) {
 // element, and is used to reject a length that the remaining input cannot hold.
 func (c *Coder) Count(n, most, each int) int {
 	if c.Reading {
-		n = c.elements()
+		n = c.readArrayLen()
 	}
 	if n > most || c.Reading && n*each > len(c.B) {
 		c.Failf("a list of %d elements is too long", n)
@@ -159,17 +159,17 @@ func List[C interface{ Base() *Coder }, T any](c C, s *[]T, most, each int, elem
 }
 
 // U64 writes or reads an unsigned number.
-func (c *Coder) U64(v *uint64) { unsigned(c, v, math.MaxUint64) }
+func (c *Coder) U64(v *uint64) { codeUnsigned(c, v, math.MaxUint64) }
 
 // U32 writes or reads an unsigned number.
-func (c *Coder) U32(v *uint32) { unsigned(c, v, math.MaxUint32) }
+func (c *Coder) U32(v *uint32) { codeUnsigned(c, v, math.MaxUint32) }
 
 // U8 writes or reads an unsigned number.
-func (c *Coder) U8(v *uint8) { unsigned(c, v, math.MaxUint8) }
+func (c *Coder) U8(v *uint8) { codeUnsigned(c, v, math.MaxUint8) }
 
-// unsigned writes or reads an unsigned number. Like all Coder functions, it does not store to *v when writing, because
+// codeUnsigned writes or reads an unsigned number. Like all Coder functions, it does not store to *v when writing, because
 // other goroutines may be reading it.
-func unsigned[T uint8 | uint32 | uint64](c *Coder, v *T, most uint64) {
+func codeUnsigned[T uint8 | uint32 | uint64](c *Coder, v *T, most uint64) {
 	if !c.Reading {
 		c.B = AppendUint(c.B, uint64(*v))
 		return
@@ -178,7 +178,7 @@ func unsigned[T uint8 | uint32 | uint64](c *Coder, v *T, most uint64) {
 		*v, c.B = T(c.B[0]), c.B[1:]
 		return
 	}
-	k, body := c.take(1<<Uint, "unsigned number")
+	k, body := c.readScalar(1<<Uint, "unsigned number")
 	n, _ := Number(k, body)
 	if n > most {
 		c.Failf("the number %d exceeds the limit of %d", n, most)
@@ -203,7 +203,7 @@ func (c *Coder) Duration(v *time.Duration) { Between(c, v, math.MinInt64, math.M
 func Between[T ~int | ~int8 | ~int32 | ~int64 | ~uint8](c *Coder, v *T, lo, hi int64) {
 	n, negative := int64(*v), *v < 0
 	if c.Reading {
-		k, body := c.take(numbers, "number")
+		k, body := c.readScalar(numberKinds, "number")
 		var bits uint64
 		bits, negative = Number(k, body)
 		n = int64(bits)
@@ -227,13 +227,13 @@ func (c *Coder) Bool(v *bool) {
 		c.B = AppendBool(c.B, *v)
 		return
 	}
-	_, body := c.take(1<<Bool, "truth value")
+	_, body := c.readScalar(1<<Bool, "truth value")
 	*v = len(body) > 0 && body[0] == 0xc3
 }
 
 // Raw reads a string or bytes without copying them.
 func (c *Coder) Raw(most int) []byte {
-	_, body := c.take(texts, "string")
+	_, body := c.readScalar(textKinds, "string")
 	if len(body) > most {
 		c.Failf("a string is %d bytes long, and the limit is %d", len(body), most)
 		return nil

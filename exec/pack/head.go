@@ -64,39 +64,39 @@ func HeadOf(b []byte) Head {
 	case c >= 0xe0:
 		return Head{Kind: Int, N: 1}
 	default:
-		return longHead(c, b)
+		return parseLongHead(c, b)
 	}
 }
 
 // A form describes a format code. The code is followed by a length field of size bytes, and then by width bytes of
 // fixed payload.
-type form struct {
-	kind  Kind
-	size  int
-	width int
+type formatCode struct {
+	kind         Kind
+	lengthBytes  int
+	payloadBytes int
 }
 
-// forms describes the codes 0xc0 to 0xdf. 0xc1 is unused.
-var forms = [32]form{
-	{kind: Nil}, {size: -1}, {kind: Bool}, {kind: Bool},
-	{kind: Bytes, size: 1}, {kind: Bytes, size: 2}, {kind: Bytes, size: 4},
-	{kind: Ext, size: 1, width: 1}, {kind: Ext, size: 2, width: 1}, {kind: Ext, size: 4, width: 1},
-	{kind: Float32, width: 4}, {kind: Float64, width: 8},
-	{kind: Uint, width: 1}, {kind: Uint, width: 2}, {kind: Uint, width: 4}, {kind: Uint, width: 8},
-	{kind: Int, width: 1}, {kind: Int, width: 2}, {kind: Int, width: 4}, {kind: Int, width: 8},
-	{kind: Ext, width: 2}, {kind: Ext, width: 3}, {kind: Ext, width: 5}, {kind: Ext, width: 9}, {kind: Ext, width: 17},
-	{kind: String, size: 1}, {kind: String, size: 2}, {kind: String, size: 4},
-	{kind: Array, size: 2}, {kind: Array, size: 4}, {kind: Map, size: 2}, {kind: Map, size: 4},
+// formatCodes describes the codes 0xc0 to 0xdf. 0xc1 is unused.
+var formatCodes = [32]formatCode{
+	{kind: Nil}, {lengthBytes: -1}, {kind: Bool}, {kind: Bool},
+	{kind: Bytes, lengthBytes: 1}, {kind: Bytes, lengthBytes: 2}, {kind: Bytes, lengthBytes: 4},
+	{kind: Ext, lengthBytes: 1, payloadBytes: 1}, {kind: Ext, lengthBytes: 2, payloadBytes: 1}, {kind: Ext, lengthBytes: 4, payloadBytes: 1},
+	{kind: Float32, payloadBytes: 4}, {kind: Float64, payloadBytes: 8},
+	{kind: Uint, payloadBytes: 1}, {kind: Uint, payloadBytes: 2}, {kind: Uint, payloadBytes: 4}, {kind: Uint, payloadBytes: 8},
+	{kind: Int, payloadBytes: 1}, {kind: Int, payloadBytes: 2}, {kind: Int, payloadBytes: 4}, {kind: Int, payloadBytes: 8},
+	{kind: Ext, payloadBytes: 2}, {kind: Ext, payloadBytes: 3}, {kind: Ext, payloadBytes: 5}, {kind: Ext, payloadBytes: 9}, {kind: Ext, payloadBytes: 17},
+	{kind: String, lengthBytes: 1}, {kind: String, lengthBytes: 2}, {kind: String, lengthBytes: 4},
+	{kind: Array, lengthBytes: 2}, {kind: Array, lengthBytes: 4}, {kind: Map, lengthBytes: 2}, {kind: Map, lengthBytes: 4},
 }
 
-func longHead(c byte, b []byte) Head {
-	f := forms[c-0xc0]
-	if f.size < 0 || len(b) < 1+f.size {
+func parseLongHead(c byte, b []byte) Head {
+	f := formatCodes[c-0xc0]
+	if f.lengthBytes < 0 || len(b) < 1+f.lengthBytes {
 		return Head{}
 	}
-	h := Head{Kind: f.kind, N: 1 + f.size, Skip: f.width}
+	h := Head{Kind: f.kind, N: 1 + f.lengthBytes, Skip: f.payloadBytes}
 	length := 0
-	switch f.size {
+	switch f.lengthBytes {
 	case 0:
 		return h
 	case 1:

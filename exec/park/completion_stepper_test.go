@@ -9,7 +9,7 @@ import (
 	"github.com/filchsched/filch/exec/stepper"
 )
 
-// An account mirrors the fields by which a Job detects its end: inbox.queued, inbox.closed, inbox.over and Job.units.
+// An account mirrors the fields by which a Job detects its end: inbox.queued, inbox.closed, inbox.jobFinished and Job.runningUnits.
 type account struct {
 	mu     stepper.Mutex // inbox.mu
 	units  stepper.Int64
@@ -64,7 +64,7 @@ func (a *account) run(k *task) {
 	}
 }
 
-// take mirrors Job.takeFrom.
+// take mirrors Job.takeFromInbox.
 func (a *account) take() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -106,7 +106,7 @@ func TestAJobEndsOnceAndNotTooEarly(t *testing.T) {
 				for i := range g.thieves {
 					s.Go(fmt.Sprint("thief", i+1), func() {
 						for range g.tries {
-							a.rob(stacks[0])
+							a.stealFrom(stacks[0])
 						}
 					})
 				}
@@ -122,7 +122,7 @@ func TestAJobEndsOnceAndNotTooEarly(t *testing.T) {
 	t.Log(sum)
 }
 
-// unit mirrors Ctx.pick, Ctx.runUnit and Ctx.endUnit, for a task that spawns
+// unit mirrors Ctx.runNextItem, Ctx.runUnit and Ctx.endUnit, for a task that spawns
 // children and joins none.
 func (a *account) unit(d *shelf, children int) {
 	if !a.take() {
@@ -139,8 +139,8 @@ func (a *account) unit(d *shelf, children int) {
 	a.unitDone()
 }
 
-// rob mirrors Ctx.rob and Ctx.steal.
-func (a *account) rob(d *shelf) {
+// stealFrom mirrors Ctx.stealFrom and Ctx.steal.
+func (a *account) stealFrom(d *shelf) {
 	a.units.Add(1)
 	if k := d.take(false); k != nil {
 		a.run(k)
@@ -163,7 +163,7 @@ type joint struct {
 	wake   stepper.Signal    // Ctx.wake
 }
 
-// join mirrors Child.Join and Ctx.await.
+// join mirrors Child.Join and Ctx.awaitChild.
 func (r *joint) join() {
 	if r.state.Load() != done {
 		w := r.worker.Read()
@@ -180,11 +180,11 @@ func (r *joint) join() {
 	if got := r.result.Read(); got != 7 {
 		stepper.Failf("result: Join returned %d", got)
 	}
-	r.state.Store(pending) // Child.recycle: the frame is used again
+	r.state.Store(pending) // Child.joinSlow: the frame is used again
 }
 
-// finish mirrors Ctx.finish, Ctx.ready and Ctx.resume.
-func (r *joint) finish(worker int) {
+// finishChild mirrors Ctx.finishChild, Ctx.makeReady and Ctx.resume.
+func (r *joint) finishChild(worker int) {
 	r.result.Write(7)
 	if r.state.Swap(done) == awaited {
 		r.worker.Write(worker)
@@ -202,6 +202,6 @@ func TestAJoinGetsItsResultAndAWorker(t *testing.T) {
 		stepper.Name(&r.wake, "wake")
 		r.worker.Write(1)
 		s.Go("owner", func() { r.join() })
-		s.Go("runner", func() { r.finish(2) })
+		s.Go("runner", func() { r.finishChild(2) })
 	}))
 }

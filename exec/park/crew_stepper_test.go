@@ -79,7 +79,7 @@ func (e *crew) newWorker(name string) *worker {
 func (e *crew) nextTurn(w *worker, found bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.settle(w, found)
+	e.settleTurn(w, found)
 	e.findTurn(w, false)
 }
 
@@ -87,7 +87,7 @@ func (e *crew) nextTurn(w *worker, found bool) {
 func (e *crew) findTurn(w *worker, spun bool) {
 	for {
 		switch {
-		case e.take(w):
+		case e.takeTurn(w):
 			return
 		case !spun && e.beginSearch(w):
 			spun = true
@@ -100,8 +100,8 @@ func (e *crew) findTurn(w *worker, spun bool) {
 	}
 }
 
-// settle mirrors Engine.settle.
-func (e *crew) settle(w *worker, found bool) {
+// settleTurn mirrors Engine.settleTurn.
+func (e *crew) settleTurn(w *worker, found bool) {
 	j := w.job
 	if j == nil {
 		return
@@ -114,8 +114,8 @@ func (e *crew) settle(w *worker, found bool) {
 	w.job = nil
 }
 
-// take mirrors Engine.take and Engine.begin.
-func (e *crew) take(w *worker) bool {
+// takeTurn mirrors Engine.takeTurn and Engine.beginTurn.
+func (e *crew) takeTurn(w *worker) bool {
 	t, ok := e.queue.Take()
 	if !ok {
 		return false
@@ -128,8 +128,8 @@ func (e *crew) take(w *worker) bool {
 	return true
 }
 
-// found mirrors Engine.found.
-func (e *crew) found(w *worker) {
+// foundFirstTask mirrors Engine.foundFirstTask.
+func (e *crew) foundFirstTask(w *worker) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.endSearch(w)

@@ -20,13 +20,14 @@ var update = flag.Bool("update", false, "take the functions of package exec as t
 
 // mirrored lists the functions of package exec that this package's tests mirror.
 var mirrored = []string{
-	"Engine.nextTurn", "Engine.settle", "Engine.take", "Engine.found", "Engine.announce", "Engine.wakeOne",
-	"Engine.beginSearch", "Engine.endSearch", "Engine.spin", "Engine.sleep",
-	"Ctx.attach", "Ctx.mark", "Ctx.advertise", "Ctx.pick", "Ctx.runOwn", "Ctx.foundWork", "Ctx.steal",
-	"Ctx.seesWork", "Ctx.rob", "Ctx.vacate",
-	"Job.arrived", "Job.left", "Job.pushReady", "Job.takeFrom", "Job.unitDone", "Job.checkDone",
-	"Ctx.await", "Ctx.finish",
-	"Ctx.enlist", "Ctx.lookUp", "region.call", "region.end", "region.leaveEngine", "region.publish", "region.expose",
+	"Engine.nextTurn", "Engine.settleTurn", "Engine.takeTurn", "Engine.foundFirstTask", "Engine.announce",
+	"Engine.wakeOne", "Engine.beginSearch", "Engine.endSearch", "Engine.spin", "Engine.sleep",
+	"Ctx.attachToJob", "Ctx.markPresent", "Ctx.advertiseChildren", "Ctx.runNextItem", "Ctx.runOwnChild",
+	"Ctx.foundWork", "Ctx.steal", "Ctx.seesWork", "Ctx.stealFrom", "Ctx.vacatePlace",
+	"Job.markInbox", "Job.unmarkInboxIfEmpty", "Job.pushReady", "Job.takeFromInbox", "Job.unitDone", "Job.checkDone",
+	"Ctx.awaitChild", "Ctx.finishChild",
+	"Ctx.enlist", "Ctx.enlistIfLong", "region.call", "region.end", "region.leaveEngine", "region.ensureJob",
+	"region.exposeToThieves",
 }
 
 // TestTheMirrorIsUpToDate fails when one of those functions has changed since its mirror was last compared with

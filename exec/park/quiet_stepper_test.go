@@ -84,19 +84,19 @@ func (c *stack) play(calls string) *stack {
 		case '+', 'L':
 			c.spawn(c.e.newTask(c.w.job, letter == 'L'))
 		case '-':
-			c.runOwn()
+			c.runOwnChild()
 		case '=':
 			c.run(c.e.newTask(c.w.job, true))
 		case 'R':
-			for c.runOwn() {
+			for c.runOwnChild() {
 			}
 			c = c.replace()
 		case 'S':
-			for c.runOwn() {
+			for c.runOwnChild() {
 			}
 			c.seesWork(c.w.job)
 		case 'J':
-			for c.runOwn() {
+			for c.runOwnChild() {
 			}
 			c.changeJob()
 		}
@@ -109,7 +109,7 @@ func (c *stack) replace() *stack {
 	e, w := c.e, c.w
 	e.byPlace[c.place].Store(nil)
 	n := e.newStack(c.name+"'", c.place, w)
-	n.attach(w.job)
+	n.attachToJob(w.job)
 	return n
 }
 
@@ -121,10 +121,10 @@ func (c *stack) changeJob() {
 		other = e.jobs[0]
 	}
 	e.mu.Lock()
-	e.settle(w, true)
+	e.settleTurn(w, true)
 	e.begin(w, other)
 	e.mu.Unlock()
-	c.attach(other)
+	c.attachToJob(other)
 	c.foundWork() // the next operation of c.play is a task from the inbox
 }
 
@@ -139,7 +139,7 @@ func (g scene) program(s *stepper.Scene) {
 		name := fmt.Sprint("spawner", i+1)
 		c := e.newStack(name, i+1, e.newWorker(name))
 		e.begin(c.w, j)
-		c.attach(j)
+		c.attachToJob(j)
 		if g.stale {
 			j.present.Mark(c.place)
 			j.fair.SetWant(true)
@@ -205,7 +205,7 @@ func (c *stack) from(start rune, j *job) func() {
 		w.job = j
 		e.workers = slices.DeleteFunc(e.workers, func(x *worker) bool { return x == w })
 		return func() {
-			if k := c.rob(j, 1); k != nil {
+			if k := c.stealFrom(j, 1); k != nil {
 				c.run(k)
 			}
 		}

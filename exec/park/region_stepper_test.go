@@ -49,15 +49,15 @@ func (r *region) play(calls string) {
 		switch letter {
 		case '+', 'L':
 			if c.dq.push(c.e.newTask(r.job, letter == 'L')) {
-				r.attend()
+				r.handleAlarm()
 			}
 		case '-':
-			r.lookUp()
+			r.enlistIfLong()
 			if k := c.dq.take(true); k != nil { // else a worker has it
 				k.ran++
 			}
 		case 'E':
-			r.engaged()
+			r.ensureEnlisted()
 		case '=':
 			if c.w != nil {
 				c.run(c.e.newTask(r.job, true))
@@ -68,41 +68,41 @@ func (r *region) play(calls string) {
 	r.end()
 }
 
-// attend mirrors attend in a region.
-func (r *region) attend() {
+// handleAlarm mirrors handleAlarm in a region.
+func (r *region) handleAlarm() {
 	r.c.dq.attend()
 	if r.c.w != nil {
-		r.c.advertise()
+		r.c.advertiseChildren()
 		return
 	}
-	r.lookUp()
+	r.enlistIfLong()
 }
 
-// lookUp mirrors Ctx.lookUp. The clock is a letter of its own.
-func (r *region) lookUp() {
+// enlistIfLong mirrors Ctx.enlistIfLong. The clock is a letter of its own.
+func (r *region) enlistIfLong() {
 	if r.overdue.Load() != 0 {
-		r.engaged()
+		r.ensureEnlisted()
 	}
 }
 
-// engaged mirrors Ctx.engaged and Ctx.enlist. The task stands for the stack, which waits for a worker.
-func (r *region) engaged() {
+// ensureEnlisted mirrors Ctx.ensureEnlisted and Ctx.enlist. The task stands for the stack, which waits for a worker.
+func (r *region) ensureEnlisted() {
 	c := r.c
 	if c.w != nil {
 		return
 	}
 	r.state.Store(regionLeft)
-	r.publish()
+	r.ensureJob()
 	c.bit, c.mask = r.job.present.Word(c.place)
 	k := c.e.newTask(r.job, false)
 	k.resumes = r
 	r.job.submit(k)
 	r.wake.Receive()
-	c.advertise()
+	c.advertiseChildren()
 }
 
-// publish mirrors region.publish.
-func (r *region) publish() {
+// ensureJob mirrors region.ensureJob.
+func (r *region) ensureJob() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.over || r.open {
@@ -114,12 +114,12 @@ func (r *region) publish() {
 	r.overdue.Store(1)
 }
 
-// expose mirrors lookAtRegions and region.expose, for a region that is old.
-func (r *region) expose() {
+// exposeToThieves mirrors sweepRegions and region.exposeToThieves, for a region that is old.
+func (r *region) exposeToThieves() {
 	if !r.state.CompareAndSwap(regionRuns, regionLeft) {
 		return
 	}
-	r.publish()
+	r.ensureJob()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.over {
@@ -139,17 +139,17 @@ func (r *region) expose() {
 func (r *region) end() {
 	c := r.c
 	if c.dq.any() {
-		r.engaged()
+		r.ensureEnlisted()
 	}
 	if r.state.CompareAndSwap(regionRuns, regionEnded) {
 		r.alone = true
 		return
 	}
-	r.engaged()
+	r.ensureEnlisted()
 	r.mu.Lock()
 	r.over = true
 	r.mu.Unlock()
-	for c.runOwn() {
+	for c.runOwnChild() {
 	}
 	c.seesWork(r.job)
 	r.retired = true
@@ -175,7 +175,7 @@ func TestRegionsThatLastFindWorkers(t *testing.T) {
 					s.Daemon("worker"+name, e.newStack("worker"+name, 2+i, e.newWorker("worker"+name)).from(start, r.job))
 				}
 				s.Daemon("region", func() { r.play(g.calls) })
-				s.Go("timer", r.expose)
+				s.Go("timer", r.exposeToThieves)
 				s.Finally(func() {
 					e.atRest()
 					if r.alone && r.open {

@@ -86,15 +86,15 @@ func (c *stack) serve() {
 		if c.w.job == nil {
 			c.e.nextTurn(c.w, found)
 		}
-		c.attach(c.w.job)
-		for c.pick() {
+		c.attachToJob(c.w.job)
+		for c.runNextItem() {
 		}
 		c.e.nextTurn(c.w, false) // leave
 	}
 }
 
-// attach mirrors Ctx.attach.
-func (c *stack) attach(j *job) {
+// attachToJob mirrors Ctx.attachToJob.
+func (c *stack) attachToJob(j *job) {
 	old := c.job.Load()
 	if old == j {
 		return
@@ -111,41 +111,41 @@ func (c *stack) attach(j *job) {
 // spawn mirrors Fn.Spawn.
 func (c *stack) spawn(k *task) {
 	if c.dq.push(k) {
-		c.attend()
+		c.handleAlarm()
 	}
 }
 
-// attend mirrors attend, for a deque with room.
-func (c *stack) attend() {
+// handleAlarm mirrors handleAlarm, for a deque with room.
+func (c *stack) handleAlarm() {
 	c.dq.attend()
-	c.advertise()
+	c.advertiseChildren()
 }
 
-// advertise mirrors Ctx.advertise.
-func (c *stack) advertise() {
+// advertiseChildren mirrors Ctx.advertiseChildren.
+func (c *stack) advertiseChildren() {
 	switch {
 	case c.bit.Load()&c.mask != 0:
 	case c.dq.any():
-		c.mark()
+		c.markPresent()
 	default:
 		c.dq.ring()
 	}
 }
 
-// mark mirrors Ctx.mark.
-func (c *stack) mark() {
+// markPresent mirrors Ctx.markPresent.
+func (c *stack) markPresent() {
 	j := c.job.Load()
 	if j.present.Mark(c.place) {
 		c.e.announce(j)
 	}
 }
 
-// pick mirrors Ctx.pick.
-func (c *stack) pick() bool {
-	if c.runOwn() {
+// runNextItem mirrors Ctx.runNextItem.
+func (c *stack) runNextItem() bool {
+	if c.runOwnChild() {
 		return true
 	}
-	if k := c.w.job.takeFrom(); k != nil {
+	if k := c.w.job.takeFromInbox(); k != nil {
 		c.foundWork()
 		c.run(k)
 		return true
@@ -153,8 +153,8 @@ func (c *stack) pick() bool {
 	return c.steal()
 }
 
-// runOwn mirrors Ctx.runOwn.
-func (c *stack) runOwn() bool {
+// runOwnChild mirrors Ctx.runOwnChild.
+func (c *stack) runOwnChild() bool {
 	k := c.dq.take(true)
 	if k != nil {
 		c.run(k)
@@ -165,7 +165,7 @@ func (c *stack) runOwn() bool {
 // foundWork mirrors Ctx.foundWork.
 func (c *stack) foundWork() {
 	if c.w.searching {
-		c.e.found(c.w)
+		c.e.foundFirstTask(c.w)
 	}
 }
 
@@ -182,7 +182,7 @@ func (c *stack) steal() bool {
 		if victim < 0 {
 			return false
 		}
-		k := c.rob(j, victim)
+		k := c.stealFrom(j, victim)
 		if k == nil {
 			continue
 		}
@@ -215,15 +215,15 @@ func (c *stack) nearestVictim(j *job) int {
 	return victim
 }
 
-// stealRetries mirrors the constant in package exec; more retries than thieves
+// stealRetries mirrors maxStealRetries in package exec; more retries than thieves
 // change nothing.
 const stealRetries = 2
 
-// rob mirrors Ctx.rob.
-func (c *stack) rob(j *job, place int) *task {
+// stealFrom mirrors Ctx.stealFrom.
+func (c *stack) stealFrom(j *job, place int) *task {
 	v := c.e.byPlace[place].Load()
 	if v == nil {
-		c.vacate(j, place)
+		c.vacatePlace(j, place)
 		return nil
 	}
 	if len(c.e.jobs) > 1 { // otherwise no stack waits for visitors
@@ -231,7 +231,7 @@ func (c *stack) rob(j *job, place int) *task {
 		defer v.visitors.Add(-1)
 	}
 	if v.job.Load() != j {
-		c.vacate(j, place)
+		c.vacatePlace(j, place)
 		return nil
 	}
 	for range stealRetries {
@@ -241,15 +241,15 @@ func (c *stack) rob(j *job, place int) *task {
 			}
 			return k
 		}
-		if c.vacate(j, place) {
+		if c.vacatePlace(j, place) {
 			break
 		}
 	}
 	return nil
 }
 
-// vacate mirrors Ctx.vacate.
-func (c *stack) vacate(j *job, place int) bool {
+// vacatePlace mirrors Ctx.vacatePlace.
+func (c *stack) vacatePlace(j *job, place int) bool {
 	vacated, announce := j.present.Vacate(place, func() bool {
 		v := c.e.byPlace[place].Load()
 		return v == nil || v.job.Load() != j || v.dq.idle()
@@ -283,7 +283,7 @@ type inbox struct {
 	tasks []*task
 }
 
-// submit mirrors Job.submitPiece, Job.arrived and Job.pushReady.
+// submit mirrors Job.submitPiece, Job.markInbox and Job.pushReady.
 func (j *job) submit(k *task) {
 	j.in.mu.Lock()
 	j.in.tasks = append(j.in.tasks, k)
@@ -294,8 +294,8 @@ func (j *job) submit(k *task) {
 	}
 }
 
-// takeFrom mirrors Job.takeFrom and Job.left.
-func (j *job) takeFrom() *task {
+// takeFromInbox mirrors Job.takeFromInbox and Job.unmarkInboxIfEmpty.
+func (j *job) takeFromInbox() *task {
 	if !j.present.Marked(inboxPlace) {
 		return nil
 	}

@@ -51,7 +51,7 @@ func benchmarkLine(b *testing.B, line string, s starter) {
 func BenchmarkFind(b *testing.B) {
 	r := newRunner(b, Config{})
 	for b.Loop() {
-		if _, err := r.env.find("true", ""); err != nil {
+		if _, err := r.env.lookPath("true", ""); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -54,8 +54,8 @@ func (c *Capture) WriteTo(w io.Writer) (int64, error) {
 	case c == nil:
 		return 0, nil
 	case c.file != nil || c.closed:
-		buf := scratch.Get().(*[scratchSize]byte)
-		defer scratch.Put(buf)
+		buf := copyBuffers.Get().(*[copyBufferSize]byte)
+		defer copyBuffers.Put(buf)
 		// The struct hides any ReadFrom of w, which would ignore our buffer.
 		return io.CopyBuffer(struct{ io.Writer }{w}, c.Reader(), buf[:])
 	case len(c.mem) == 0:

@@ -84,7 +84,7 @@ func TestChosenGPUs(t *testing.T) {
 			for _, s := range g.supply() {
 				has, last = s.String(), s.Indices[len(s.Indices)-1:]
 			}
-			if got := has + " " + g.variables(last)[0]; got != c.want {
+			if got := has + " " + g.visibilityEnv(last)[0]; got != c.want {
 				t.Errorf("%s; right is %s", got, c.want)
 			}
 		})

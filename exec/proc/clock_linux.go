@@ -19,17 +19,17 @@ import (
 func Clock() time.Duration {
 	now := time.Now()
 	if now == now.Round(0) {
-		return virtual(now)
+		return synctestClock(now)
 	}
-	if r := lastReading.Load(); r != nil {
-		if since := now.Sub(r.at); r.together(now) {
+	if r := lastClockReading.Load(); r != nil {
+		if since := now.Sub(r.at); r.clocksAgree(now) {
 			return r.boot + since
 		}
 	}
 	r := &clockReading{boot: bootTime(), at: time.Now()}
 	r.wall = r.at.UnixNano()
-	if r.at.Sub(now) < clockSlack && r.together(now) { // otherwise the thread was preempted between the reads
-		lastReading.Store(r)
+	if r.at.Sub(now) < clockTolerance && r.clocksAgree(now) { // otherwise the thread was preempted between the reads
+		lastClockReading.Store(r)
 	}
 	return r.boot
 }
@@ -41,16 +41,16 @@ type clockReading struct {
 	wall int64 // wall clock of at, in Unix nanoseconds
 }
 
-var lastReading atomic.Pointer[clockReading]
+var lastClockReading atomic.Pointer[clockReading]
 
-// clockSlack is the tolerated difference between the wall clock and the monotonic clock, which arises because they are
+// clockTolerance is the tolerated difference between the wall clock and the monotonic clock, which arises because they are
 // read one after the other.
-const clockSlack = 20 * time.Microsecond
+const clockTolerance = 20 * time.Microsecond
 
-// together reports whether both clocks have advanced equally between the reading and t.
-func (r *clockReading) together(t time.Time) bool {
+// clocksAgree reports whether both clocks have advanced equally between the reading and t.
+func (r *clockReading) clocksAgree(t time.Time) bool {
 	apart := time.Duration(t.UnixNano()-r.wall) - t.Sub(r.at)
-	return apart.Abs() < clockSlack
+	return apart.Abs() < clockTolerance
 }
 
 func bootTime() time.Duration {

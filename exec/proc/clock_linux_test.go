@@ -11,7 +11,7 @@ func TestClockIsTheKernels(t *testing.T) {
 	for range 1000 {
 		before := bootTime()
 		now := Clock()
-		if after := bootTime(); now < before-2*clockSlack || now > after+2*clockSlack {
+		if after := bootTime(); now < before-2*clockTolerance || now > after+2*clockTolerance {
 			t.Fatalf("%v, and the kernel says %v to %v", now, before, after)
 		}
 	}
@@ -32,7 +32,7 @@ func TestClockInVirtualTime(t *testing.T) {
 // TestClockCountsSuspends: the wall clock has moved on by an hour, and the monotonic one stood still.
 func TestClockCountsSuspends(t *testing.T) {
 	now := time.Now()
-	lastReading.Store(&clockReading{boot: -time.Hour, at: now, wall: now.Add(-time.Hour).UnixNano()})
+	lastClockReading.Store(&clockReading{boot: -time.Hour, at: now, wall: now.Add(-time.Hour).UnixNano()})
 	if got := Clock(); got < 0 {
 		t.Errorf("%v, as if the machine had not been suspended", got)
 	}

@@ -96,40 +96,40 @@ type Command struct {
 	Job     string
 	Attempt task.Attempt
 
-	// line is the command line from which Parse made Argv. Run passes it to the shell if only the shell can resolve the
+	// commandLine is the command line from which Parse made Argv. Run passes it to the shell if only the shell can resolve the
 	// first word.
-	line string
+	commandLine string
 
-	kept []string // names of the locks that the command holds; see around.go
+	heldLocks []string // names of the locks that the command holds; see nested.go
 }
 
-// request returns the memory promised to c, or 0 if none was.
-func (c *Command) request() int64 { return cmp.Or(c.MemoryRequest, c.Memory) }
+// requestedMemory returns the memory promised to c, or 0 if none was.
+func (c *Command) requestedMemory() int64 { return cmp.Or(c.MemoryRequest, c.Memory) }
 
-// limited reports whether c has a request or limit for a cgroup to enforce.
-func (c *Command) limited() bool { return c.request() > 0 || c.MilliCores > 0 }
+// hasLimits reports whether c has a request or limit for a cgroup to enforce.
+func (c *Command) hasLimits() bool { return c.requestedMemory() > 0 || c.MilliCores > 0 }
 
 // The OOM classes of commands. When the machine runs out of memory, the kernel kills higher classes first and filch
 // last.
 const (
-	guaranteed = iota + 1 // the request covers the limit
-	burstable             // the request is below the limit, or there is no limit
-	bestEffort            // no request
-	classes
+	oomGuaranteed = iota + 1 // the request covers the limit
+	oomBurstable             // the request is below the limit, or there is no limit
+	oomBestEffort            // no request
+	numOOMClasses
 )
 
-func (c *Command) class() int {
-	switch r := c.request(); {
+func (c *Command) oomClass() int {
+	switch r := c.requestedMemory(); {
 	case r <= 0:
-		return bestEffort
+		return oomBestEffort
 	case r < c.Memory || c.Memory <= 0:
-		return burstable
+		return oomBurstable
 	}
-	return guaranteed
+	return oomGuaranteed
 }
 
-// variables returns the variables that c adds to the environment env.
-func (c *Command) variables(env []string) []string {
+// addedEnv returns the variables that c adds to the environment env.
+func (c *Command) addedEnv(env []string) []string {
 	var add []string
 	if c.MilliCores > 0 {
 		cores := strconv.Itoa((c.MilliCores + 999) / 1000)
@@ -140,10 +140,10 @@ func (c *Command) variables(env []string) []string {
 		}
 	}
 	for i := range c.Grants {
-		add = append(add, c.Grants[i].variables()...)
+		add = append(add, c.Grants[i].env()...)
 	}
-	if len(c.kept) > 0 || hasVariable(env, keptVariable) { // override a value that may come from another machine
-		add = append(add, keptVariable+"="+strings.Join(append(locksAround(), c.kept...), " "))
+	if len(c.heldLocks) > 0 || hasVariable(env, heldLocksVariable) { // override a value that may come from another machine
+		add = append(add, heldLocksVariable+"="+strings.Join(append(enclosingLocks(), c.heldLocks...), " "))
 	}
 	add = append(add, c.Also...)
 	if c.Task != 0 {

@@ -15,20 +15,20 @@ import (
 // A lock per core and command was rejected. It would cost every short command several system calls, even on a machine
 // with only one filch.
 
-// coresName is the name format of the file that publishes a process's demand: PID, cores, sequence number.
-const coresName = "filch-cores-%d-%d-%d.lock"
+// coresLockFormat is the name format of the file that publishes a process's demand: PID, cores, sequence number.
+const coresLockFormat = "filch-cores-%d-%d-%d.lock"
 
 // A CoreUse publishes this process's demand for the machine's cores. The zero value has published nothing. It is safe
 // for concurrent use.
 type CoreUse struct {
-	mu    sync.Mutex // guards what follows
-	file  *os.File
-	wants int
+	mu     sync.Mutex // guards what follows
+	file   *os.File
+	demand int
 }
 
-// partOf divides all cores among processes and returns the share of process self, which is at least one. Cores are
+// shareOfCores divides all cores among processes and returns the share of process self, which is at least one. Cores are
 // dealt round-robin until each process has as many as it wants, and the remainder is divided equally.
-func partOf(all int, wants []int, self int) int {
+func shareOfCores(all int, wants []int, self int) int {
 	parts := make([]int, len(wants))
 	deal := func(may func(k int) bool) {
 		for dealt := true; dealt && all > 0; {

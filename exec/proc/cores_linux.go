@@ -9,26 +9,26 @@ import (
 	"sync/atomic"
 )
 
-// usedNumber is the sequence number of the last file created by a CoreUse.
-var usedNumber atomic.Uint64
+// coresLockSeq is the sequence number of the last file created by a CoreUse.
+var coresLockSeq atomic.Uint64
 
 // Divide publishes that this process could use wants cores now, and returns its share of the machine's all cores, given
 // the demand of other filch processes. If it cannot create a lock file, it returns all.
 func (u *CoreUse) Divide(all, wants int) int {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if wants = min(max(wants, 0), all); u.file == nil || u.wants != wants {
-		f, err := (*os.File)(nil), errTaken
-		for errors.Is(err, errTaken) { // another filch probed the file before this process locked it
-			f, err = lockFile(fmt.Sprintf(coresName, os.Getpid(), wants, usedNumber.Add(1)))
+	if wants = min(max(wants, 0), all); u.file == nil || u.demand != wants {
+		f, err := (*os.File)(nil), errLocked
+		for errors.Is(err, errLocked) { // another filch probed the file before this process locked it
+			f, err = lockFile(fmt.Sprintf(coresLockFormat, os.Getpid(), wants, coresLockSeq.Add(1)))
 		}
 		if err != nil {
 			return all
 		}
 		u.withdraw() // only after the new file exists, so that this process is always visible
-		u.file, u.wants = f, wants
+		u.file, u.demand = f, wants
 	}
-	names := locksLike("filch-cores-*-*-*.lock")
+	names := heldLocksMatching("filch-cores-*-*-*.lock")
 	self := slices.Index(names, filepath.Base(u.file.Name()))
 	if self < 0 { // a temp-file cleaner has removed the file
 		u.withdraw()
@@ -37,11 +37,11 @@ func (u *CoreUse) Divide(all, wants int) int {
 	each := make([]int, len(names))
 	for k, name := range names {
 		var pid, number uint64
-		if _, err := fmt.Sscanf(name, coresName, &pid, &each[k], &number); err != nil {
+		if _, err := fmt.Sscanf(name, coresLockFormat, &pid, &each[k], &number); err != nil {
 			each[k] = 0
 		}
 	}
-	return partOf(all, each, self)
+	return shareOfCores(all, each, self)
 }
 
 // Close withdraws the published demand. Divide may be called again afterwards.

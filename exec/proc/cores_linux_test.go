@@ -22,7 +22,7 @@ func TestCoresAreDivided(t *testing.T) {
 		{2, []int{2, 2, 2}, []int{1, 1, 1}},
 	} {
 		for k, want := range c.each {
-			if got := partOf(c.all, c.wants, k); got != want {
+			if got := shareOfCores(c.all, c.wants, k); got != want {
 				t.Errorf("%d cores for %v: %d get %d, want %d", c.all, c.wants, k, got, want)
 			}
 		}

@@ -7,7 +7,7 @@
 // arguments, environment and directory (prepare.go, environ.go, lookup.go). A starter turns the launch into a process;
 // launch.go defines both interfaces, and supervised_linux.go, starter_linux.go and portable.go implement them. While
 // the command runs, its output goes into two spools (wait_linux.go, spool.go), which become the captures of the Result
-// (capture.go). A stopper watches the context (stop.go). A failed start is retried if that may help (attempt.go), and
+// (capture.go). A stopper watches the context (stop.go). A failed start is retried if that may help (retry.go), and
 // otherwise turned into a helpful error (explain.go). A command that was terminated together with this program does not
 // count as failed (stop.go).
 //
@@ -28,7 +28,7 @@
 //     after SIGKILL. If the command is in uninterruptible sleep (state D), Run blocks until it dies, because its core
 //     and memory are not free either.
 //   - Under a supervisor, no descendant of a command outlives the Runner, whether the Runner is closed or filch dies.
-//     After LeaveBehind, this applies only to running commands and their process groups (behind_linux.go).
+//     After LeaveBehind, this applies only to running commands and their process groups (background_linux.go).
 //   - A command on a leash (leash.go) and its descendants are dead two seconds plus one polling interval after the
 //     leash expires. Under a supervisor, this holds even if filch itself is not scheduled.
 //   - A command can be frozen together with its descendants, and preempted (leash.go, freezer_linux.go). Its supervisor
@@ -43,7 +43,7 @@
 // subreaper, and the parent of all commands. filch sends it each start request (wire_linux.go) and the command's pipes
 // over a socket, so a command needs only one fork. The socket also ties the lifetimes of the two processes. When filch
 // closes it or dies for any reason, the supervisor sends SIGTERM to all its descendants, then SIGKILL after the grace
-// period, and repeats until it has no children (orphans_linux.go, group_linux.go). It relies on the kernel's ECHILD for
+// period, and repeats until it has no children (orphans_linux.go, proctree_linux.go). It relies on the kernel's ECHILD for
 // that, not on a process list that may be stale.
 //
 //	process killed            cleaned up by
@@ -99,8 +99,8 @@
 // stopper needs the PID, and it reads the PID from shared memory (board_linux.go). A failed start is reported like an
 // exit. Each running command has a supervisor thread that sleeps in wait4; see spawn and startSupervisor for how the Go
 // runtime would behave otherwise. The Go runtime used to account for half of the cost, through its sysmon thread (see
-// startSupervisor, pollInPlace, and the GOMAXPROCS of filch run), a SIGCHLD for every exit, and a system call per
-// signal in each child (leaveSignals).
+// startSupervisor, pollRaw, and the GOMAXPROCS of filch run), a SIGCHLD for every exit, and a system call per
+// signal in each child (resetSignalHandlers).
 //
 // About 400 µs of CPU time remain, on top of the 1,100 µs that GNU true takes. Under a profiler, fork and exec take 145
 // µs, searching 13 directories of PATH 30 µs, three pipes 20 µs, the request 45 µs and its answer 25 µs. `make rates`
@@ -114,7 +114,7 @@
 //
 // A Command with a Watch also needs code between fork and exec, which likewise runs without a Go runtime
 // (watched_linux.go). That code enters namespaces, installs a seccomp filter, sends the filter's listener to the
-// caller, and searches for the program, which may be visible only from inside (search_linux.go).
+// caller, and searches for the program, which may be visible only from inside (pathsearch_linux.go).
 //
 // The supervisor has no queue of requests, although one would let the next command start without a round trip. It would
 // have to know about --delay, --halt and the first interrupt, and to report start times.
@@ -122,25 +122,25 @@
 // # Limits
 //
 // Command.Memory and Command.MilliCores are enforced by v1 or v2 cgroups if filch may create them and a supervisor
-// starts the command, which then begins life inside them (limits_linux.go, cgroup_linux.go, cgroups_linux.go). In v2
+// starts the command, which then begins life inside them (limits_linux.go, cgroup_controller_linux.go, cgroup_command_linux.go). In v2
 // this process must first leave its own cgroup (subtree_linux.go). Otherwise, or if a command cannot enter its cgroup,
-// memory is polled ten times a second (limited_linux.go) and the number of cores is only passed to the command.
+// memory is polled ten times a second (enforcer_linux.go) and the number of cores is only passed to the command.
 // Runner.Limits describes which method applies. A command that exceeds its memory limit is killed with its descendants,
 // and no other command is affected. When the machine itself runs out of memory, Command.MemoryRequest determines which
-// command the kernel kills first (class_linux.go).
+// command the kernel kills first (oomscore_linux.go).
 //
-// A limit on processes bounds how many commands run at once (room.go, processes_linux.go). The Go runtime aborts when
+// A limit on processes bounds how many commands run at once (capacity.go, proclimit_linux.go). The Go runtime aborts when
 // it cannot create a thread, so under a low limit filch and the supervisor create their threads before the first
 // command. If that would leave too few processes for commands, or the supervisor could not create its threads, commands
 // become direct children of filch, without the supervisor's guarantees and without cgroup limits. That also happens
 // under qemu-user, which has no subreapers. A command that cannot get a process, a file descriptor or memory waits for
-// other commands to exit (attempt.go).
+// other commands to exit (retry.go).
 //
 // # WebAssembly
 //
-// This program runs WebAssembly programs by re-executing itself under another name (interpret.go, package wasm).
+// This program runs WebAssembly programs by re-executing itself under another name (webassembly.go, package wasm).
 // Loading a program takes far longer than a short command, so under a supervisor the process stays alive for the next
-// command with the same program, directory, user and limits (resident_linux.go, turn_linux.go). A command that has a
+// command with the same program, directory, user and limits (resident_linux.go, resident_command_linux.go). A command that has a
 // Watch or devices, or runs in the foreground, gets its own process.
 //
 // # Waiting and reading output
@@ -159,7 +159,7 @@
 // unnoticed. A file is also truncated by any program that opens /dev/stdout or /dev/stderr for writing, as tee does,
 // and cannot be read line by line while it grows. Pipes have none of these problems, but a command that prints line by
 // line would wake its reader for every line, which takes 0.9 s for 200,000 lines of a shell loop. wait therefore pauses
-// between reads, watching only for the exit, and lets the pipe fill (nextPause). The loop then takes 0.4 s, as with a
+// between reads, watching only for the exit, and lets the pipe fill (nextReadPause). The loop then takes 0.4 s, as with a
 // file, and a short command causes a single wake-up.
 //
 // This process keeps the write ends of the pipes open while a command runs. That costs two descriptors and saves two

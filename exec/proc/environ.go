@@ -17,8 +17,8 @@ type environment struct {
 	path []string // the directories of PATH, in order; "" is the working directory
 	// shellOnly holds the command names that only the shell can resolve, namely functions exported by bash. If
 	// everything is set, all command lines must go to the shell.
-	shellOnly  map[string]bool
-	everything bool
+	shellOnly        map[string]bool
+	alwaysNeedsShell bool
 }
 
 // readEnvironment parses list.
@@ -31,7 +31,7 @@ func readEnvironment(list []string) *environment {
 		case name == "PATH":
 			path = value
 		case name == "SHELLOPTS" || name == "BASHOPTS":
-			e.everything = true // options for every bash, such as xtrace
+			e.alwaysNeedsShell = true // options for every bash, such as xtrace
 		case strings.HasPrefix(name, "BASH_FUNC_"):
 			if e.shellOnly == nil {
 				e.shellOnly = make(map[string]bool)
@@ -40,7 +40,7 @@ func readEnvironment(list []string) *environment {
 		}
 	}
 	if path == "" {
-		e.everything = true // every shell has a default of its own
+		e.alwaysNeedsShell = true // every shell has a default of its own
 		path = defaultPath
 	}
 	e.path = filepath.SplitList(path)
@@ -105,7 +105,7 @@ func withVariables(list, add []string) []string {
 // modified.
 func environmentOf(c *Command, own *environment) *environment {
 	e := givenEnvironment(c, own)
-	add := c.variables(e.list)
+	add := c.addedEnv(e.list)
 	if len(add) == 0 {
 		return e
 	}

@@ -8,9 +8,9 @@ import (
 	"syscall"
 )
 
-// explain turns the error from starting l into a helpful message. One errno can have several causes, so explain
+// explainStartError turns the error from starting l into a helpful message. One errno can have several causes, so explain
 // inspects the file system to find the actual cause.
-func explain(l *launch, err error) error {
+func explainStartError(l *launch, err error) error {
 	var own *Failure
 	if errors.As(err, &own) {
 		return err
@@ -19,19 +19,19 @@ func explain(l *launch, err error) error {
 	switch {
 	case hasNUL(l.argv) || hasNUL(l.env) || hasNUL([]string{l.dir, l.path}):
 		s.What = "an argument, the environment or the directory contains a NUL byte, which cannot be passed to a command"
-	case exhausted(err):
-		return &Failure{Op: "cannot start " + l.argv[0] + ": " + exhaustedHint(err), Err: err}
+	case isExhaustion(err):
+		return &Failure{Op: "cannot start " + l.argv[0] + ": " + exhaustionHint(err), Err: err}
 	case l.watch != nil:
-		explainInside(s, l, err)
-	case dirProblem(l) != nil:
-		s.What, s.Err = "cannot enter the working directory "+l.dir+" (create it, or choose another)", dirProblem(l)
+		explainWatchedError(s, l, err)
+	case checkWorkDir(l) != nil:
+		s.What, s.Err = "cannot enter the working directory "+l.dir+" (create it, or choose another)", checkWorkDir(l)
 	case errors.Is(err, syscall.E2BIG):
-		s.What = tooLong(l)
-	case errors.Is(err, os.ErrNotExist) && exists(fromDir(l.dir, l.path)):
-		s.Exit, s.What = ExitNotFound, noInterpreter
+		s.What = explainTooLong(l)
+	case errors.Is(err, os.ErrNotExist) && exists(resolveFromDir(l.dir, l.path)):
+		s.Exit, s.What = ExitNotFound, noInterpreterMessage
 	case errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ENOTDIR):
 		s.Exit, s.What = ExitNotFound, "no such file: check the path"
-	case isDir(fromDir(l.dir, l.path)):
+	case isDir(resolveFromDir(l.dir, l.path)):
 		s.What = "it is a directory, not a program"
 	case errors.Is(err, os.ErrPermission) && l.user != nil:
 		s.What = fmt.Sprintf("user %s may not execute it or may not enter the working directory %s: check the permissions", l.user.Name, l.dir)
@@ -45,7 +45,7 @@ func explain(l *launch, err error) error {
 	return s
 }
 
-const noInterpreter = "the file exists, but its interpreter or dynamic loader does not: install that, or correct the #! line"
+const noInterpreterMessage = "the file exists, but its interpreter or dynamic loader does not: install that, or correct the #! line"
 
 func hasNUL(list []string) bool {
 	for _, s := range list {
@@ -56,8 +56,8 @@ func hasNUL(list []string) bool {
 	return false
 }
 
-// exhausted reports whether err means that the system is out of processes, memory or file descriptors.
-func exhausted(err error) bool {
+// isExhaustion reports whether err means that the system is out of processes, memory or file descriptors.
+func isExhaustion(err error) bool {
 	for _, e := range []error{syscall.EAGAIN, syscall.ENOMEM, syscall.EMFILE, syscall.ENFILE} {
 		if errors.Is(err, e) {
 			return true
@@ -66,11 +66,11 @@ func exhausted(err error) bool {
 	return false
 }
 
-func exhaustedHint(err error) string {
+func exhaustionHint(err error) string {
 	switch {
 	case errors.Is(err, syscall.EAGAIN):
-		if l := leastProcessLimit(); l.what != "" {
-			return "the process limit was reached: " + l.what + " (raise it, or lower -j)"
+		if l := tightestProcessLimit(); l.description != "" {
+			return "the process limit was reached: " + l.description + " (raise it, or lower -j)"
 		}
 		return "the process limit was reached (lower -j, or raise ulimit -u)"
 	case errors.Is(err, syscall.ENOMEM):
@@ -79,8 +79,8 @@ func exhaustedHint(err error) string {
 	return "too many open files (lower -j, or raise ulimit -n)"
 }
 
-// dirProblem returns why l's working directory cannot be entered, or nil.
-func dirProblem(l *launch) error {
+// checkWorkDir returns why l's working directory cannot be entered, or nil.
+func checkWorkDir(l *launch) error {
 	if l.dir == "" {
 		return nil
 	}
@@ -101,20 +101,20 @@ func isDir(path string) bool {
 	return err == nil && st.IsDir()
 }
 
-// maxArgument is the kernel's limit on the length of one argument, including its terminator (MAX_ARG_STRLEN, 32 pages
+// maxArgumentBytes is the kernel's limit on the length of one argument, including its terminator (MAX_ARG_STRLEN, 32 pages
 // of 4 KiB). It cannot be queried at run time.
-const maxArgument = 128 << 10
+const maxArgumentBytes = 128 << 10
 
-// tooLong explains E2BIG.
-func tooLong(l *launch) string {
+// explainTooLong explains E2BIG.
+func explainTooLong(l *launch) string {
 	longest, total := 0, 0
 	for _, list := range [][]string{l.argv, l.env} {
 		for _, s := range list {
 			longest, total = max(longest, len(s)), total+len(s)+1
 		}
 	}
-	if longest >= maxArgument {
-		return fmt.Sprintf("argument list too long: one argument has %d bytes, and the system takes %d at most: pass it in a file or on standard input", longest, maxArgument-1)
+	if longest >= maxArgumentBytes {
+		return fmt.Sprintf("argument list too long: one argument has %d bytes, and the system takes %d at most: pass it in a file or on standard input", longest, maxArgumentBytes-1)
 	}
 	return fmt.Sprintf("argument list too long: arguments and environment take %d bytes: pass fewer at a time, or raise ulimit -s (a quarter of it is the limit)", total)
 }

@@ -14,43 +14,43 @@ import (
 // ExpectOne is like StartEarly for a program that will run a single command, which may finish faster than a supervisor
 // can start. The supervisor then begins as a fork of this process, created together with the command, and executes this
 // program only if necessary. The program must call EndEarly before it exits.
-func ExpectOne() { early.Store(&supervisedStarter{one: true}) }
+func ExpectOne() { earlyStarter.Store(&supervisedStarter{expectOne: true}) }
 
 // A forkedSupervisor is a supervisor that has not executed this program yet. It is a single-threaded fork of filch
 // without a working Go runtime, so it must not allocate, grow its stack or take a lock. Using raw system calls and the
 // data prepared in this struct, it does only four things:
 //
 //   - It becomes a subreaper and starts the first command, like any supervisor.
-//   - It waits up to forkedPatience for that command to exit, and reports the exit.
+//   - It waits up to forkedExecDelay for that command to exit, and reports the exit.
 //   - It exits when filch closes the socket, if it has no descendants left.
 //   - In every other case it executes this program, which takes over its children, including the first command if that
 //     is still running (see adopt).
 //
 // All functions that run in the fork are marked go:nosplit, so the linker checks that they need no larger stack.
 type forkedSupervisor struct {
-	image
+	execArgs
 	streams [3]uintptr
-	group   uintptr       // the command's process group; 0 means a new group
+	pgid    uintptr       // the command's process group; 0 means a new group
 	slot    *atomic.Int32 // the command's slot on the board
 	pid     int           // the supervisor's PID, once it has started
 
-	filch   uintptr
-	null    uintptr
-	lock    uintptr    // lock of the runGroup, or null if there is none
-	line    [3]uintptr // socket, board and report
-	program *byte
-	args    []*byte
-	alone   []*byte // the supervisor's environment if it adopts no command
-	with    []*byte // its environment if it adopts the first command
+	filchPID uintptr
+	nullFD   uintptr
+	lockFD   uintptr    // lock of the runGroup, or null if there is none
+	connFDs  [3]uintptr // socket, board and report
+	program  *byte
+	args     []*byte
+	plainEnv []*byte // the supervisor's environment if it adopts no command
+	adoptEnv []*byte // its environment if it adopts the first command
 
 	// Buffers for system calls.
-	clone, cloneCommand cloneArgs
-	signals, all        uint64 // filch's signal mask; the set of all signals
-	patience, none      unix.Timespec
-	status              int32
-	usage, own          syscall.Rusage
-	info                unix.Siginfo
-	end                 finished
+	clone, cloneCommand      cloneArgs
+	savedMask, allSignals    uint64 // filch's signal mask; the set of all signals
+	waitTimeout, zeroTimeout unix.Timespec
+	status                   int32
+	usage, ownUsage          syscall.Rusage
+	info                     unix.Siginfo
+	result                   exitReport
 }
 
 // cloneArgs is the kernel's struct clone_args.
@@ -59,54 +59,54 @@ type cloneArgs struct {
 }
 
 const (
-	// forkedPatience is how long the first command may run before the supervisor executes this program, which then
+	// forkedExecDelay is how long the first command may run before the supervisor executes this program, which then
 	// handles leashes, orphans and job control.
-	forkedPatience = 100 * time.Millisecond
+	forkedExecDelay = 100 * time.Millisecond
 
-	// supervisorReport is the descriptor of the report pipe of an adopted command.
-	supervisorReport = 5
+	// supervisorReportFD is the descriptor of the report pipe of an adopted command.
+	supervisorReportFD = 5
 
-	// forkedFiles is the number of descriptors of a forkedSupervisor: standard streams, line and lock.
-	forkedFiles = supervisorReport + 2
+	// forkedNumFDs is the number of descriptors of a forkedSupervisor: standard streams, line and lock.
+	forkedNumFDs = supervisorReportFD + 2
 
-	// forkedFloor is how far the memory of a command before its exec may exceed the forkedSupervisor's peak.
-	forkedFloor = 1 << 20
+	// forkedRSSMargin is how far the memory of a command before its exec may exceed the forkedSupervisor's peak.
+	forkedRSSMargin = 1 << 20
 
 	// adoptVariable is set for a supervisor that must adopt a running command. Its value is the command's process
 	// group, or 0 if the command leads its own.
 	adoptVariable = "FILCH_ADOPT"
 
-	// filchVariable holds the PID of the supervisor's filch, which may already be dead.
-	filchVariable = "FILCH_PID"
+	// filchPIDVariable holds the PID of the supervisor's filch, which may already be dead.
+	filchPIDVariable = "FILCH_PID"
 )
 
 // mayFork reports whether a forkedSupervisor can start l. The command's OOM class is applied only after the supervisor
 // has executed this program, which is early enough.
 func mayFork(l *launch) bool {
-	return l.umask < 0 && l.nice == 0 && l.user == nil && l.class == bestEffort && len(l.locks) == 0 && l.leash == nil && l.watch == nil && len(l.entrances) == 0
+	return l.umask < 0 && l.nice == 0 && l.user == nil && l.oomClass == oomBestEffort && len(l.locks) == 0 && l.leash == nil && l.watch == nil && len(l.cgroupFiles) == 0
 }
 
 // newForkedSupervisor prepares the start of l. fds holds its streams and report pipe, ordered as in a request.
 func newForkedSupervisor(l *launch, fds []int) *forkedSupervisor {
 	f := &forkedSupervisor{
-		streams:  [3]uintptr{uintptr(fds[passedStdin]), uintptr(fds[passedStdout]), uintptr(fds[passedStderr])},
-		filch:    uintptr(os.Getpid()),
-		line:     [3]uintptr{2: uintptr(fds[passedReport])},
-		all:      ^uint64(0),
-		patience: unix.NsecToTimespec(int64(forkedPatience)),
+		streams:     [3]uintptr{uintptr(fds[passedStdin]), uintptr(fds[passedStdout]), uintptr(fds[passedStderr])},
+		filchPID:    uintptr(os.Getpid()),
+		connFDs:     [3]uintptr{2: uintptr(fds[passedReport])},
+		allSignals:  ^uint64(0),
+		waitTimeout: unix.NsecToTimespec(int64(forkedExecDelay)),
 	}
 	if l.foreground {
-		f.group = uintptr(unix.Getpgrp())
+		f.pgid = uintptr(unix.Getpgrp())
 	}
 	var err error
-	if f.image, err = newImage(l.path, l.dir, l.argv, l.env); err != nil {
+	if f.execArgs, err = newExecArgs(l.path, l.dir, l.argv, l.env); err != nil {
 		return nil // the ordinary supervisor will report the error
 	}
 	return f
 }
 
-// begun reports whether the supervisor has been forked. f may be nil.
-func (f *forkedSupervisor) begun() bool { return f != nil && f.pid > 0 }
+// awaitStart reports whether the supervisor has been forked. f may be nil.
+func (f *forkedSupervisor) hasStarted() bool { return f != nil && f.pid > 0 }
 
 // start forks the supervisor with its first command. If that is not possible, it returns false and starts nothing.
 func (f *forkedSupervisor) start(socket, board, null int, group *runGroup, slack int) bool {
@@ -114,25 +114,25 @@ func (f *forkedSupervisor) start(socket, board, null int, group *runGroup, slack
 	if unix.Access(program, unix.X_OK) != nil || group != nil && !group.unified {
 		return false
 	}
-	f.line[0], f.line[1], f.null, f.lock = uintptr(socket), uintptr(board), uintptr(null), uintptr(null)
+	f.connFDs[0], f.connFDs[1], f.nullFD, f.lockFD = uintptr(socket), uintptr(board), uintptr(null), uintptr(null)
 	f.clone = cloneArgs{flags: unix.CLONE_CLEAR_SIGHAND, exitSignal: uint64(unix.SIGCHLD)}
 	f.cloneCommand = cloneArgs{exitSignal: uint64(unix.SIGCHLD)}
 	env := supervisorEnv(0)
 	if group != nil {
-		home, err := unix.Open(group.home(), unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+		home, err := unix.Open(group.supervisorDir(), unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 		if err != nil {
 			return false
 		}
 		defer unix.Close(home)
 		f.clone.flags |= unix.CLONE_INTO_CGROUP
 		f.clone.cgroup = uint64(home)
-		f.lock = group.lock.Fd()
+		f.lockFD = group.lock.Fd()
 		env = append(env, runGroupVariable+"="+group.dir)
 	}
 	f.program, _ = syscall.BytePtrFromString(program)
 	f.args, _ = syscall.SlicePtrFromStrings([]string{supervisorName, strconv.Itoa(slack)})
-	f.alone, _ = syscall.SlicePtrFromStrings(env)
-	f.with, _ = syscall.SlicePtrFromStrings(append(env, adoptVariable+"="+strconv.Itoa(int(f.group))))
+	f.plainEnv, _ = syscall.SlicePtrFromStrings(env)
+	f.adoptEnv, _ = syscall.SlicePtrFromStrings(append(env, adoptVariable+"="+strconv.Itoa(int(f.pgid))))
 
 	// Go has raised this process's limit on open files. syscall.Exec restores the original limit first, and leaves it
 	// restored if the exec fails. The command should inherit that limit, and it is enough for a program that runs a
@@ -151,25 +151,25 @@ func (f *forkedSupervisor) start(socket, board, null int, group *runGroup, slack
 //go:norace
 //go:nocheckptr
 func (f *forkedSupervisor) fork() int {
-	syscall.RawSyscall6(unix.SYS_RT_SIGPROCMASK, unix.SIG_BLOCK, uintptr(unsafe.Pointer(&f.all)), uintptr(unsafe.Pointer(&f.signals)), signalSetSize, 0, 0)
+	syscall.RawSyscall6(unix.SYS_RT_SIGPROCMASK, unix.SIG_BLOCK, uintptr(unsafe.Pointer(&f.allSignals)), uintptr(unsafe.Pointer(&f.savedMask)), signalSetSize, 0, 0)
 	r, _, errno := syscall.RawSyscall(unix.SYS_CLONE3, uintptr(unsafe.Pointer(&f.clone)), unsafe.Sizeof(f.clone), 0)
 	if errno == 0 && r == 0 {
 		f.supervise()
 	}
-	f.unblock()
+	f.restoreSignalMask()
 	if errno != 0 {
 		return 0
 	}
 	return int(r)
 }
 
-// unblock restores filch's signal mask on the calling thread.
+// restoreSignalMask restores filch's signal mask on the calling thread.
 //
 //go:nosplit
 //go:norace
 //go:nocheckptr
-func (f *forkedSupervisor) unblock() {
-	syscall.RawSyscall6(unix.SYS_RT_SIGPROCMASK, unix.SIG_SETMASK, uintptr(unsafe.Pointer(&f.signals)), 0, signalSetSize, 0, 0)
+func (f *forkedSupervisor) restoreSignalMask() {
+	syscall.RawSyscall6(unix.SYS_RT_SIGPROCMASK, unix.SIG_SETMASK, uintptr(unsafe.Pointer(&f.savedMask)), 0, signalSetSize, 0, 0)
 }
 
 // supervise is the main function of the forked supervisor. It does not return.
@@ -184,37 +184,37 @@ func (f *forkedSupervisor) supervise() {
 	switch {
 	case errno != 0:
 		*(*int32)(unsafe.Pointer(f.slot)) = slotRefused
-		f.end.Errno = uint32(errno)
-		f.report(f.line[2])
-		f.leaveFiles()
-		f.execute(false)
+		f.result.Errno = uint32(errno)
+		f.writeReport(f.connFDs[2])
+		f.arrangeFDs()
+		f.execSupervisor(false)
 	case command == 0:
-		f.command()
+		f.execCommand()
 	}
 	*(*int32)(unsafe.Pointer(f.slot)) = int32(command)
-	if !f.leaveFiles() || !f.await(command) {
-		f.execute(true)
+	if !f.arrangeFDs() || !f.awaitCommand(command) {
+		f.execSupervisor(true)
 	}
-	f.report(supervisorReport)
-	if f.end.Alone == 0 {
-		f.execute(false)
+	f.writeReport(supervisorReportFD)
+	if f.result.Alone == 0 {
+		f.execSupervisor(false)
 	}
 	// Block until filch closes the socket, sends a request or dies.
-	n, _, errno := syscall.RawSyscall6(unix.SYS_RECVFROM, supervisorSocket, uintptr(unsafe.Pointer(&f.status)), 1, unix.MSG_PEEK, 0, 0)
+	n, _, errno := syscall.RawSyscall6(unix.SYS_RECVFROM, supervisorSocketFD, uintptr(unsafe.Pointer(&f.status)), 1, unix.MSG_PEEK, 0, 0)
 	parent, _, _ := syscall.RawSyscall(unix.SYS_GETPPID, 0, 0, 0)
-	if n == 0 && errno == 0 && parent == f.filch {
+	if n == 0 && errno == 0 && parent == f.filchPID {
 		syscall.RawSyscall(unix.SYS_EXIT_GROUP, 0, 0, 0)
 	}
-	f.execute(false)
+	f.execSupervisor(false)
 }
 
-// command runs in the command's process between fork and exec.
+// execCommand runs in the command's process between fork and exec.
 //
 //go:nosplit
 //go:norace
 //go:nocheckptr
-func (f *forkedSupervisor) command() {
-	_, _, errno := syscall.RawSyscall(unix.SYS_SETPGID, 0, f.group, 0)
+func (f *forkedSupervisor) execCommand() {
+	_, _, errno := syscall.RawSyscall(unix.SYS_SETPGID, 0, f.pgid, 0)
 	if errno == 0 && f.dir != nil {
 		_, _, errno = syscall.RawSyscall(unix.SYS_CHDIR, uintptr(unsafe.Pointer(f.dir)), 0, 0)
 	}
@@ -229,86 +229,86 @@ func (f *forkedSupervisor) command() {
 		}
 	}
 	if errno == 0 {
-		f.unblock()
+		f.restoreSignalMask()
 		_, _, errno = syscall.RawSyscall(unix.SYS_EXECVE, uintptr(unsafe.Pointer(f.path)), uintptr(unsafe.Pointer(&f.argv[0])), uintptr(unsafe.Pointer(&f.env[0])))
 	}
-	f.end.Errno = uint32(errno)
-	f.report(f.line[2]) // filch uses the first report and ignores the supervisor's
+	f.result.Errno = uint32(errno)
+	f.writeReport(f.connFDs[2]) // filch uses the first report and ignores the supervisor's
 	syscall.RawSyscall(unix.SYS_EXIT_GROUP, ExitFilchFailed, 0, 0)
 }
 
-// leaveFiles closes all of filch's descriptors except the supervisor's, which it moves to their expected numbers.
+// arrangeFDs closes all of filch's descriptors except the supervisor's, which it moves to their expected numbers.
 //
 //go:nosplit
 //go:norace
 //go:nocheckptr
-func (f *forkedSupervisor) leaveFiles() bool {
-	files := [forkedFiles]uintptr{f.null, f.null, f.null, f.line[0], f.line[1], f.line[2], f.lock}
+func (f *forkedSupervisor) arrangeFDs() bool {
+	files := [forkedNumFDs]uintptr{f.nullFD, f.nullFD, f.nullFD, f.connFDs[0], f.connFDs[1], f.connFDs[2], f.lockFD}
 	for i := range files {
-		files[i], _, _ = syscall.RawSyscall(unix.SYS_FCNTL, files[i], unix.F_DUPFD_CLOEXEC, forkedFiles)
+		files[i], _, _ = syscall.RawSyscall(unix.SYS_FCNTL, files[i], unix.F_DUPFD_CLOEXEC, forkedNumFDs)
 	}
 	for i := range files {
 		flags := uintptr(0)
-		if i >= supervisorReport {
+		if i >= supervisorReportFD {
 			flags = unix.O_CLOEXEC
 		}
 		syscall.RawSyscall(unix.SYS_DUP3, files[i], uintptr(i), flags)
 	}
-	_, _, errno := syscall.RawSyscall(unix.SYS_CLOSE_RANGE, forkedFiles, uintptr(^uint32(0)), 0)
+	_, _, errno := syscall.RawSyscall(unix.SYS_CLOSE_RANGE, forkedNumFDs, uintptr(^uint32(0)), 0)
 	return errno == 0
 }
 
-// await waits for the command to exit and stores the result in f.end. It returns false if the command is still running
-// after forkedPatience, or if any other signal arrives first.
+// awaitCommand waits for the command to exit and stores the result in f.end. It returns false if the command is still running
+// after forkedExecDelay, or if any other signal arrives first.
 //
 //go:nosplit
 //go:norace
 //go:nocheckptr
-func (f *forkedSupervisor) await(command uintptr) bool {
-	syscall.RawSyscall6(unix.SYS_RT_SIGTIMEDWAIT, uintptr(unsafe.Pointer(&f.all)), 0, uintptr(unsafe.Pointer(&f.patience)), signalSetSize, 0, 0)
+func (f *forkedSupervisor) awaitCommand(command uintptr) bool {
+	syscall.RawSyscall6(unix.SYS_RT_SIGTIMEDWAIT, uintptr(unsafe.Pointer(&f.allSignals)), 0, uintptr(unsafe.Pointer(&f.waitTimeout)), signalSetSize, 0, 0)
 	pid, _, errno := syscall.RawSyscall6(unix.SYS_WAIT4, command, uintptr(unsafe.Pointer(&f.status)), unix.WNOHANG, uintptr(unsafe.Pointer(&f.usage)), 0, 0)
 	if errno != 0 || pid != command {
 		return false
 	}
-	syscall.RawSyscall(unix.SYS_GETRUSAGE, unix.RUSAGE_SELF, uintptr(unsafe.Pointer(&f.own)), 0)
+	syscall.RawSyscall(unix.SYS_GETRUSAGE, unix.RUSAGE_SELF, uintptr(unsafe.Pointer(&f.ownUsage)), 0)
 	_, _, errno = syscall.RawSyscall6(unix.SYS_WAITID, unix.P_ALL, 0, uintptr(unsafe.Pointer(&f.info)), unix.WEXITED|unix.WNOWAIT|unix.WNOHANG, 0, 0)
 	if errno == unix.ECHILD {
-		f.end.Alone = 1
+		f.result.Alone = 1
 	}
-	f.end.Status = uint32(f.status)
-	f.end.User = int64(f.usage.Utime.Sec)*1e9 + int64(f.usage.Utime.Usec)*1e3
-	f.end.System = int64(f.usage.Stime.Sec)*1e9 + int64(f.usage.Stime.Usec)*1e3
-	f.end.MaxRSS = int64(f.usage.Maxrss) << 10
-	f.end.Floor = int64(f.own.Maxrss)<<10 + forkedFloor
-	f.end.BytesRead = int64(f.usage.Inblock) * rusageBlock
-	f.end.BytesWritten = int64(f.usage.Oublock) * rusageBlock
+	f.result.Status = uint32(f.status)
+	f.result.User = int64(f.usage.Utime.Sec)*1e9 + int64(f.usage.Utime.Usec)*1e3
+	f.result.System = int64(f.usage.Stime.Sec)*1e9 + int64(f.usage.Stime.Usec)*1e3
+	f.result.MaxRSS = int64(f.usage.Maxrss) << 10
+	f.result.Floor = int64(f.ownUsage.Maxrss)<<10 + forkedRSSMargin
+	f.result.BytesRead = int64(f.usage.Inblock) * rusageBlockBytes
+	f.result.BytesWritten = int64(f.usage.Oublock) * rusageBlockBytes
 	return true
 }
 
-// report writes f.end to a descriptor. The memory layout of a finished equals its encoding.
+// writeReport writes f.end to a descriptor. The memory layout of a finished equals its encoding.
 //
 //go:nosplit
 //go:norace
 //go:nocheckptr
-func (f *forkedSupervisor) report(to uintptr) {
-	syscall.RawSyscall(unix.SYS_WRITE, to, uintptr(unsafe.Pointer(&f.end)), finishedSize)
+func (f *forkedSupervisor) writeReport(to uintptr) {
+	syscall.RawSyscall(unix.SYS_WRITE, to, uintptr(unsafe.Pointer(&f.result)), exitReportSize)
 }
 
-// execute replaces the fork with an ordinary supervisor, which adopts the running command if adopt is set. Pending
+// execSupervisor replaces the fork with an ordinary supervisor, which adopts the running command if adopt is set. Pending
 // signals are discarded, because they would kill the new supervisor before it is ready.
 //
 //go:nosplit
 //go:norace
 //go:nocheckptr
-func (f *forkedSupervisor) execute(adopt bool) {
+func (f *forkedSupervisor) execSupervisor(adopt bool) {
 	for errno := syscall.Errno(0); errno == 0; {
-		_, _, errno = syscall.RawSyscall6(unix.SYS_RT_SIGTIMEDWAIT, uintptr(unsafe.Pointer(&f.all)), 0, uintptr(unsafe.Pointer(&f.none)), signalSetSize, 0, 0)
+		_, _, errno = syscall.RawSyscall6(unix.SYS_RT_SIGTIMEDWAIT, uintptr(unsafe.Pointer(&f.allSignals)), 0, uintptr(unsafe.Pointer(&f.zeroTimeout)), signalSetSize, 0, 0)
 	}
-	f.unblock()
-	env := f.alone
+	f.restoreSignalMask()
+	env := f.plainEnv
 	if adopt {
-		env = f.with
-		syscall.RawSyscall(unix.SYS_FCNTL, supervisorReport, unix.F_SETFD, 0)
+		env = f.adoptEnv
+		syscall.RawSyscall(unix.SYS_FCNTL, supervisorReportFD, unix.F_SETFD, 0)
 	}
 	syscall.RawSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(supervisorTimerSlack), 0)
 	syscall.RawSyscall(unix.SYS_EXECVE, uintptr(unsafe.Pointer(f.program)), uintptr(unsafe.Pointer(&f.args[0])), uintptr(unsafe.Pointer(&env[0])))
@@ -316,12 +316,12 @@ func (f *forkedSupervisor) execute(adopt bool) {
 }
 
 // An image holds the arguments of an exec. It is encoded before the fork, because the child cannot allocate.
-type image struct {
+type execArgs struct {
 	path, dir *byte // a nil dir means this process's directory
 	argv, env []*byte
 }
 
-func newImage(path, dir string, argv, env []string) (i image, err error) {
+func newExecArgs(path, dir string, argv, env []string) (i execArgs, err error) {
 	if i.path, err = syscall.BytePtrFromString(path); err == nil {
 		i.argv, err = syscall.SlicePtrFromStrings(argv)
 	}

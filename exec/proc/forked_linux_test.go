@@ -20,23 +20,23 @@ func TestAShortCommandStartsNoSecondProgram(t *testing.T) {
 	// On a busy machine no attempt is short enough, and further attempts only add to the load.
 	for late := time.Now().Add(time.Duration(steady.Rounds(10, 120)) * time.Second); ; {
 		r := newRunner(t, Config{})
-		s := &supervisedStarter{one: true}
+		s := &supervisedStarter{expectOne: true}
 		r.starter = s
 		if res, out, _ := run(t, r, Command{Argv: []string{"echo", "first"}}); res.Err != nil || out != "first\n" {
 			t.Fatalf("%q, %v", out, res.Err)
-		} else if res.Wall > forkedPatience/4 {
+		} else if res.Wall > forkedExecDelay/4 {
 			if time.Now().After(late) {
 				t.Skip("the machine is too busy for a short command")
 			}
 			continue
 		}
-		if line := commandLine(s.line.pid); strings.HasPrefix(line, supervisorName) {
+		if line := commandLine(s.conn.pid); strings.HasPrefix(line, supervisorName) {
 			t.Error("the supervisor has executed this program")
 		}
 		if res, out, _ := run(t, r, Command{Shell: "echo second; exit 7"}); res.Exit != 7 || out != "second\n" {
 			t.Errorf("%q, %+v", out, res.Outcome)
 		}
-		if line := commandLine(s.line.pid); !strings.HasPrefix(line, supervisorName) {
+		if line := commandLine(s.conn.pid); !strings.HasPrefix(line, supervisorName) {
 			t.Errorf("a second command has started under %q", line)
 		}
 		return
@@ -45,23 +45,23 @@ func TestAShortCommandStartsNoSecondProgram(t *testing.T) {
 
 // TestAForkIsNoMust: where the supervisor cannot be forked into the group of the run, it executes this program at once.
 func TestAForkIsNoMust(t *testing.T) {
-	before := runGroupKinds
-	defer func() { runGroupKinds = before }()
-	runGroupKinds = []string{"freezer"}
+	before := runGroupHierarchies
+	defer func() { runGroupHierarchies = before }()
+	runGroupHierarchies = []string{"freezer"}
 	g := newRunGroup()
 	if g == nil {
 		t.Skip("no right to make cgroups of version 1, or none here")
 	}
 	g.remove()
 	r := newRunner(t, Config{})
-	s := &supervisedStarter{one: true}
+	s := &supervisedStarter{expectOne: true}
 	r.starter = s
 	for _, word := range []string{"first", "second"} {
 		if res, out, _ := run(t, r, Command{Argv: []string{"echo", word}}); res.Err != nil || out != word+"\n" {
 			t.Errorf("%q, %v", out, res.Err)
 		}
 	}
-	if s.line.forked {
+	if s.conn.forked {
 		t.Error("the supervisor is a fork")
 	}
 }
@@ -71,13 +71,13 @@ func TestALongCommandIsAdopted(t *testing.T) {
 	t.Parallel()
 	for script, want := range map[string]int{"exit 7": 7, "kill -9 $$": 0} {
 		r := newRunner(t, Config{})
-		s := &supervisedStarter{one: true}
+		s := &supervisedStarter{expectOne: true}
 		r.starter = s
 		done := filepath.Join(t.TempDir(), "adopted")
 		isProgram := func() bool {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			return s.line != nil && s.line.forked && strings.HasPrefix(commandLine(s.line.pid), supervisorName)
+			return s.conn != nil && s.conn.forked && strings.HasPrefix(commandLine(s.conn.pid), supervisorName)
 		}
 		go func() {
 			steady.Poll(isProgram) // checked below
@@ -147,7 +147,7 @@ func TestTheNextCommandStartsWhateverTheFirstOneDid(t *testing.T) {
 	dir := files(t)
 	for range 40 {
 		r := newRunner(t, Config{SpillDir: dir})
-		r.starter = &supervisedStarter{one: true}
+		r.starter = &supervisedStarter{expectOne: true}
 		first, _, _ := run(t, r, Command{Argv: []string{dir + "/foreign"}})
 		next, out, _ := run(t, r, Command{Argv: []string{dir + "/hello"}})
 		if first.Exit != ExitNotExecutable || next.State != task.Done || !strings.HasPrefix(out, "hello") {

@@ -34,7 +34,7 @@ func eachFreezer(t *testing.T, f func(t *testing.T, r *Runner)) {
 				}
 			}
 			var err error
-			if s.line, err = newLine(s.group, 0, nil); err != nil {
+			if s.conn, err = newSupervisorConn(s.group, 0, nil); err != nil {
 				t.Fatal(err)
 			}
 			r.starter = s
@@ -76,7 +76,7 @@ func sawSignal(dir string) (any bool) {
 func TestAFrozenCommandDiesWithItsSupervisor(t *testing.T) {
 	eachFreezer(t, func(t *testing.T, r *Runner) {
 		_, dir, done := frozen(t, t.Context(), r, Command{})
-		unix.Kill(r.starter.(*supervisedStarter).line.pid, unix.SIGKILL)
+		unix.Kill(r.starter.(*supervisedStarter).conn.pid, unix.SIGKILL)
 		res := <-done
 		defer discardResult(res)
 		if !errors.Is(res.Err, ErrSupervisorLost) {
@@ -183,21 +183,21 @@ func TestACommandThatEndedFirstIsNotTakenBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		if ends {
-			steady.Until(t, "the process has ended", func() bool { return hasEnded(cmd.Process.Pid) }, cmd)
+			steady.Until(t, "the process has ended", func() bool { return hasExited(cmd.Process.Pid) }, cmd)
 		}
-		slot := b.take()
-		leash.onBoard(b, slot)
+		slot := b.allocSlot()
+		leash.mirrorToBoard(b, slot)
 		leash.TakeBack()
 		r := &runningCommand{slot: slot}
-		s := &supervisor{self: os.Getpid(), board: b, running: map[int]*runningCommand{cmd.Process.Pid: r}}
-		s.leashing.Store(true) // this is the look
-		s.lookAtLeashes()
+		s := &supervisor{pid: os.Getpid(), board: b, running: map[int]*runningCommand{cmd.Process.Pid: r}}
+		s.leashCheckScheduled.Store(true) // this is the look
+		s.checkLeashes()
 		s.mu.Lock()
 		clear(s.running)
 		s.mu.Unlock()
 		cmd.Wait()
-		if (r.told == 0) != ends {
-			t.Errorf("ended before: %v, told to end: %v", ends, r.told != 0)
+		if (r.terminatedAt == 0) != ends {
+			t.Errorf("ended before: %v, told to end: %v", ends, r.terminatedAt != 0)
 		}
 	}
 }

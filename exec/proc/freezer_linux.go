@@ -16,30 +16,30 @@ import (
 // A command is moved into a freezer when it is first suspended, so other commands pay nothing. A command with cgroup v2
 // limits already has its own cgroup, which is used instead. If no cgroup is available, signals are used.
 type freezer struct {
-	dir     string
-	unified bool // cgroup v2
-	made    bool // the cgroup was created only for freezing
+	dir       string
+	unified   bool // cgroup v2
+	dedicated bool // the cgroup was created only for freezing
 }
 
-// freezerName is the prefix of the names of freezer cgroups.
-const freezerName = "frozen-"
+// freezerPrefix is the prefix of the names of freezer cgroups.
+const freezerPrefix = "frozen-"
 
 // newFreezer returns a frozen freezer for the command with the given PID, or nil if none is available.
 func (g *runGroup) newFreezer(pid int) *freezer {
 	if g == nil {
 		return nil
 	}
-	f := &freezer{dir: filepath.Join(g.dir, freezerName+strconv.Itoa(pid)), unified: g.unified, made: true}
+	f := &freezer{dir: filepath.Join(g.dir, freezerPrefix+strconv.Itoa(pid)), unified: g.unified, dedicated: true}
 	if g.unified {
 		switch own := g.leafOf(pid); own {
 		case "":
 			return nil
-		case filepath.Base(g.home()):
+		case filepath.Base(g.supervisorDir()):
 		default:
-			f.dir, f.made = filepath.Join(g.dir, own), false
+			f.dir, f.dedicated = filepath.Join(g.dir, own), false
 		}
 	}
-	if f.made && os.Mkdir(f.dir, 0o755) != nil {
+	if f.dedicated && os.Mkdir(f.dir, 0o755) != nil {
 		return nil
 	}
 	if !f.freeze(true) { // Linux before 5.2, or a v1 hierarchy without the freezer controller
@@ -51,7 +51,7 @@ func (g *runGroup) newFreezer(pid int) *freezer {
 
 // leafOf returns the name of the child cgroup of g that contains a process, or "" if none does. g must be a v2 cgroup.
 func (g *runGroup) leafOf(pid int) string {
-	membership, _ := field("/proc/"+strconv.Itoa(pid)+"/cgroup", "0::")
+	membership, _ := readField("/proc/"+strconv.Itoa(pid)+"/cgroup", "0::")
 	if filepath.Base(filepath.Dir(membership)) != filepath.Base(g.dir) {
 		return ""
 	}
@@ -73,9 +73,9 @@ func (f *freezer) freeze(on bool) bool {
 	return cgroup{dir: f.dir}.write(file, value) == nil
 }
 
-// stop suspends a process by moving it into the freezer. It falls back to SIGSTOP if f is nil or the move fails.
-func (f *freezer) stop(pid int) {
-	if f == nil || f.made && (cgroup{dir: f.dir}).write("cgroup.procs", strconv.Itoa(pid)) != nil {
+// suspend suspends a process by moving it into the freezer. It falls back to SIGSTOP if f is nil or the move fails.
+func (f *freezer) suspend(pid int) {
+	if f == nil || f.dedicated && (cgroup{dir: f.dir}).write("cgroup.procs", strconv.Itoa(pid)) != nil {
 		unix.Kill(pid, unix.SIGSTOP)
 	}
 }
@@ -84,7 +84,7 @@ func (f *freezer) stop(pid int) {
 func (f *freezer) remove() {
 	if f != nil {
 		f.freeze(false)
-		if f.made {
+		if f.dedicated {
 			cgroup{dir: f.dir}.remove()
 		}
 	}
@@ -92,7 +92,7 @@ func (f *freezer) remove() {
 
 // thaw thaws all freezers in g. In cgroup v1, a killed process does not die while it is frozen.
 func (g *runGroup) thaw() {
-	for _, dir := range pathsIn(g.dir, freezerName+"*") {
+	for _, dir := range globIn(g.dir, freezerPrefix+"*") {
 		(&freezer{dir: dir, unified: g.unified}).freeze(false)
 	}
 }

@@ -13,12 +13,12 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// gpus describes the GPUs of a machine that commands may use. If several vendors are present, only the first counts,
+// gpuSet describes the GPUs of a machine that commands may use. If several vendors are present, only the first counts,
 // because a program written for one vendor cannot use another's GPUs.
 //
 // An index is the number that the vendor's tools give a GPU. All filch processes on a machine name their locks after
 // it, so it must identify the same GPU in each of them.
-type gpus struct {
+type gpuSet struct {
 	vendor  string // "" if there are none
 	indices []int  // in ascending order
 	// names maps an index to the name that the vendor's programs use for it, if the two differ. That is the case for a
@@ -34,13 +34,13 @@ const (
 
 // A gpu is a device that its vendor's programs enumerate. Its index is its position in the vendor's order.
 type gpu struct {
-	id     string // alternative name in a mask, or ""
-	screen bool   // an integrated GPU for the display; commands get it only if a mask names it
+	id          string // alternative name in a mask, or ""
+	displayOnly bool   // an integrated GPU for the display; commands get it only if a mask names it
 }
 
-// vendors lists the supported GPU vendors. masks are the environment variables that restrict the visible GPUs; the
+// gpuVendors lists the supported GPU vendors. masks are the environment variables that restrict the visible GPUs; the
 // first that is set applies.
-var vendors = []struct {
+var gpuVendors = []struct {
 	name  string
 	find  func(root string) []gpu
 	masks []string
@@ -55,7 +55,7 @@ var vendors = []struct {
 // returned.
 func Devices() []task.Supply { return findGPUs("").supply() }
 
-func (g gpus) supply() []task.Supply {
+func (g gpuSet) supply() []task.Supply {
 	if len(g.indices) == 0 {
 		return nil
 	}
@@ -64,8 +64,8 @@ func (g gpus) supply() []task.Supply {
 
 // findGPUs detects GPUs from Linux's proc, sys and dev under root. It only reads driver information and opens no
 // device.
-func findGPUs(root string) gpus {
-	for _, v := range vendors {
+func findGPUs(root string) gpuSet {
+	for _, v := range gpuVendors {
 		all := v.find(root)
 		for _, name := range v.masks {
 			// An empty mask hides all NVIDIA GPUs, whereas the other vendors treat it as unset.
@@ -73,12 +73,12 @@ func findGPUs(root string) gpus {
 				if len(all) == 0 {
 					break
 				}
-				return allowed(v.name, all, mask)
+				return gpusInMask(v.name, all, mask)
 			}
 		}
-		g := gpus{vendor: v.name}
+		g := gpuSet{vendor: v.name}
 		for i := range all {
-			if !all[i].screen {
+			if !all[i].displayOnly {
 				g.indices = append(g.indices, i)
 			}
 		}
@@ -86,15 +86,15 @@ func findGPUs(root string) gpus {
 			return g
 		}
 	}
-	return gpus{}
+	return gpuSet{}
 }
 
-// allowed returns the GPUs that a mask names. Like the vendors' programs, it stops at the first invalid entry.
+// gpusInMask returns the GPUs that a mask names. Like the vendors' programs, it stops at the first invalid entry.
 //
 // If Slurm restricts a job to its GPUs with a cgroup, the mask numbers them from 0, and Slurm's own variables provide
 // their machine-wide indices.
-func allowed(vendor string, all []gpu, mask string) gpus {
-	g := gpus{vendor: vendor, names: make(map[int]string)}
+func gpusInMask(vendor string, all []gpu, mask string) gpuSet {
+	g := gpuSet{vendor: vendor, names: make(map[int]string)}
 	list := strings.Split(mask, ",")
 	global := strings.Split(cmp.Or(os.Getenv("SLURM_STEP_GPUS"), os.Getenv("SLURM_JOB_GPUS")), ",")
 	for k, name := range list {
@@ -112,7 +112,7 @@ func allowed(vendor string, all []gpu, mask string) gpus {
 		if number != index {
 			g.names[number], index = name, number
 		} else if isPart := strings.HasPrefix(name, "MIG-") || strings.Contains(name, "."); isPart {
-			index = numberOfPart(name)
+			index = partitionIndex(name)
 			g.names[index] = name
 		} else if index < 0 || index >= len(all) {
 			break
@@ -124,9 +124,9 @@ func allowed(vendor string, all []gpu, mask string) gpus {
 	return g
 }
 
-// numberOfPart returns an index for a GPU partition, which has a name but no number. The index is above the indices of
+// partitionIndex returns an index for a GPU partition, which has a name but no number. The index is above the indices of
 // whole GPUs, and every process computes the same value.
-func numberOfPart(name string) int {
+func partitionIndex(name string) int {
 	const first, last = 1 << 10, 1<<16 - 1
 	h := fnv.New32a()
 	h.Write([]byte(name))
@@ -138,9 +138,9 @@ func numberOfPart(name string) int {
 func nvidiaGPUs(root string) (found []gpu) {
 	all, _ := filepath.Glob(root + "/proc/driver/nvidia/gpus/*/information")
 	for _, path := range all {
-		minor, ok := field(path, "Device Minor:")
+		minor, ok := readField(path, "Device Minor:")
 		if _, err := os.Stat(root + "/dev/nvidia" + minor); ok && err == nil {
-			id, _ := field(path, "GPU UUID:")
+			id, _ := readField(path, "GPU UUID:")
 			found = append(found, gpu{id: id})
 		}
 	}
@@ -159,7 +159,7 @@ func amdGPUs(root string) (found []gpu) {
 		return cmp.Or(len(a)-len(b), strings.Compare(a, b))
 	})
 	number := func(path, name string) uint64 {
-		text, _ := field(path, name)
+		text, _ := readField(path, name)
 		n, _ := strconv.ParseUint(text, 10, 64)
 		return n
 	}
@@ -170,9 +170,9 @@ func amdGPUs(root string) (found []gpu) {
 	}
 	for _, path := range all {
 		target := int(number(path, "gfx_target_version "))
-		one := gpu{screen: slices.Contains(withoutROCm, target)}
+		one := gpu{displayOnly: slices.Contains(withoutROCm, target)}
 		if target == 0 { // old drivers do not report the target
-			one.screen = number(path, "simd_count ") < most/4
+			one.displayOnly = number(path, "simd_count ") < most/4
 		}
 		if id := number(path, "unique_id "); id != 0 {
 			one.id = fmt.Sprintf("GPU-%016x", id)
@@ -196,13 +196,13 @@ func intelGPUs(root string) (found []gpu) {
 	}
 	slices.Sort(addresses)
 	for _, address := range slices.Compact(addresses) { // a card's connectors do not count as cards
-		found = append(found, gpu{screen: strings.HasPrefix(address, "0000:00:")})
+		found = append(found, gpu{displayOnly: strings.HasPrefix(address, "0000:00:")})
 	}
 	return found
 }
 
-// field returns the rest of the line of a file that begins with name.
-func field(path, name string) (string, bool) {
+// readField returns the rest of the line of a file that begins with name.
+func readField(path, name string) (string, bool) {
 	text, _ := os.ReadFile(path)
 	for line := range strings.Lines(string(text)) {
 		if rest, ok := strings.CutPrefix(line, name); ok {
@@ -212,7 +212,7 @@ func field(path, name string) (string, bool) {
 	return "", false
 }
 
-// variables returns the environment variables that restrict a program to the GPUs with the given indices.
+// visibilityEnv returns the environment variables that restrict a program to the GPUs with the given indices.
 //
 // AMD's runtime first filters GPUs by ROCR_VISIBLE_DEVICES and renumbers the rest. Only then does HIP apply
 // HIP_VISIBLE_DEVICES or CUDA_VISIBLE_DEVICES, and OpenCL GPU_DEVICE_ORDINAL, so using the same numbers in all of them
@@ -220,7 +220,7 @@ func field(path, name string) (string, bool) {
 // result has CUDA_VISIBLE_DEVICES, which both NVIDIA's and AMD's programs read. Without the variable for the device
 // order, NVIDIA's programs number the fastest GPU first, and Intel's use an unspecified order (docs.nvidia.com, CUDA
 // environment variables; the Level Zero specification, environment variables).
-func (g gpus) variables(indices []int) []string {
+func (g gpuSet) visibilityEnv(indices []int) []string {
 	names, anew := make([]string, len(indices)), make([]string, len(indices))
 	for i, index := range indices {
 		names[i], anew[i] = cmp.Or(g.names[index], strconv.Itoa(index)), strconv.Itoa(i)

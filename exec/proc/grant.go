@@ -24,7 +24,7 @@ import (
 // (flock), which filch, the supervisor, the command and its descendants all hold, so the index becomes free when all of
 // them are gone, however they exit. The background processes of a command with an index are terminated when it exits.
 //
-// The lock files are in the first of lockFolders in which every user may create files. That choice depends only on the
+// The lock files are in the first of lockDirs in which every user may create files. That choice depends only on the
 // machine, so all users agree on it, which would not hold for the first directory that the current user can write to.
 // /dev/shm is unsuitable because systemd removes a user's files from it at logout. A lock file belongs to its first
 // user, but other users can lock it too, because flock needs no write permission. Containers number their devices
@@ -40,7 +40,7 @@ type Grant struct {
 	// Amount of them.
 	Of []int
 
-	has []int // the indices that the command got
+	assigned []int // the indices that the command got
 }
 
 // Give sets c's limits and grants from a task's needs r and this machine's supplies has. It leaves the core and memory
@@ -64,44 +64,44 @@ func (c *Command) Give(r *task.Resources, has []task.Supply) {
 	}
 }
 
-// value returns the value of the grant's environment variable: the assigned indices, or the amount.
-func (g *Grant) value() string {
+// envValue returns the value of the grant's environment variable: the assigned indices, or the amount.
+func (g *Grant) envValue() string {
 	if g.Of != nil {
-		return list(g.has)
+		return formatIndices(g.assigned)
 	}
 	return g.Amount.String()
 }
 
-func list(indices []int) string {
+func formatIndices(indices []int) string {
 	return strings.Trim(strings.ReplaceAll(fmt.Sprint(indices), " ", ","), "[]")
 }
 
-// variables returns the environment variables that describe g to a command.
-func (g *Grant) variables() []string {
+// env returns the environment variables that describe g to a command.
+func (g *Grant) env() []string {
 	name := strings.Map(func(c rune) rune {
 		if c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' {
 			return c
 		}
 		return '_'
 	}, strings.ToUpper(g.Name))
-	all := []string{"FILCH_" + name + "=" + g.value()}
+	all := []string{"FILCH_" + name + "=" + g.envValue()}
 	if g.Name == task.GPU && g.Of != nil {
-		all = append(all, findGPUs("").variables(g.has)...)
+		all = append(all, findGPUs("").visibilityEnv(g.assigned)...)
 	}
 	return all
 }
 
 const (
-	// lockFirst and lockMost bound the backoff between attempts to get a resource that another program holds.
-	lockFirst = 5 * time.Millisecond
-	lockMost  = 200 * time.Millisecond
-	// lockTold is how long a command waits before the wait is reported.
-	lockTold = 300 * time.Millisecond
+	// minLockBackoff and maxLockBackoff bound the backoff between attempts to get a resource that another program holds.
+	minLockBackoff = 5 * time.Millisecond
+	maxLockBackoff = 200 * time.Millisecond
+	// waitNoticeDelay is how long a command waits before the wait is reported.
+	waitNoticeDelay = 300 * time.Millisecond
 )
 
-// await calls try with exponential backoff until it succeeds or returns an error. After lockTold, it passes the reason
+// retryUntilFree calls try with exponential backoff until it succeeds or returns an error. After waitNoticeDelay, it passes the reason
 // for the wait to c.Waits. It returns false if ctx is done first.
-func (c *Command) await(ctx context.Context, why func() string, try func() (ok bool, err error)) (ok bool, err error) {
+func (c *Command) retryUntilFree(ctx context.Context, why func() string, try func() (ok bool, err error)) (ok bool, err error) {
 	began, told := time.Now(), c.Waits == nil
 	if !told {
 		defer func() {
@@ -110,11 +110,11 @@ func (c *Command) await(ctx context.Context, why func() string, try func() (ok b
 			}
 		}()
 	}
-	for pause := lockFirst; ; pause = min(2*pause, lockMost) {
+	for pause := minLockBackoff; ; pause = min(2*pause, maxLockBackoff) {
 		if ok, err = try(); ok || err != nil {
 			return ok, err
 		}
-		if !told && time.Since(began) >= lockTold {
+		if !told && time.Since(began) >= waitNoticeDelay {
 			told = true
 			c.Waits(why())
 		}
@@ -128,27 +128,27 @@ func (c *Command) await(ctx context.Context, why func() string, try func() (ok b
 	}
 }
 
-// taking is held while this process locks indices, so that two commands never each hold a part of the devices that both
+// deviceLockMu is held while this process locks indices, so that two commands never each hold a part of the devices that both
 // need.
-var taking sync.Mutex
+var deviceLockMu sync.Mutex
 
-// take assigns indices to c's grants and returns their locks, waiting until enough indices are free. It returns nil,
+// lockDevices assigns indices to c's grants and returns their locks, waiting until enough indices are free. It returns nil,
 // nil if ctx is done first, and an empty non-nil slice if c needs no indices.
-func take(ctx context.Context, c *Command) (locks []*os.File, err error) {
+func lockDevices(ctx context.Context, c *Command) (locks []*os.File, err error) {
 	if !slices.ContainsFunc(c.Grants, func(g Grant) bool { return g.Of != nil }) {
 		return []*os.File{}, nil
 	}
 	grants := slices.Clone(c.Grants)
-	_, err = c.await(ctx, func() string { return inUse(grants) }, func() (bool, error) {
-		locks, err = takeAll(grants)
+	_, err = c.retryUntilFree(ctx, func() string { return describeBusyDevices(grants) }, func() (bool, error) {
+		locks, err = tryLockDevices(grants)
 		return locks != nil, err
 	})
 	c.Grants = grants
 	return locks, err
 }
 
-// inUse describes the devices that a command is waiting for.
-func inUse(grants []Grant) string {
+// describeBusyDevices describes the devices that a command is waiting for.
+func describeBusyDevices(grants []Grant) string {
 	var all []string
 	for _, g := range grants {
 		if taken := len(Taken(g.Name, g.Of)); len(g.Of)-taken < g.Amount.Ceil() {
@@ -165,7 +165,7 @@ func inUse(grants []Grant) string {
 func Hold(ctx context.Context, r *task.Resources, has []task.Supply) (indices map[string][]int, free func(), err error) {
 	var c Command
 	c.Give(r, has)
-	locks, err := take(ctx, &c)
+	locks, err := lockDevices(ctx, &c)
 	if err == nil && locks == nil {
 		err = context.Cause(ctx)
 	}
@@ -175,35 +175,35 @@ func Hold(ctx context.Context, r *task.Resources, has []task.Supply) (indices ma
 	indices = make(map[string][]int)
 	for i := range c.Grants {
 		if g := &c.Grants[i]; g.Of != nil {
-			indices[g.Name] = g.has
+			indices[g.Name] = g.assigned
 		}
 	}
-	return indices, func() { release(locks) }, nil
+	return indices, func() { releaseLocks(locks) }, nil
 }
 
-// takeAll locks enough indices for all grants. If it cannot, it locks none and returns nil.
-func takeAll(grants []Grant) (locks []*os.File, err error) {
-	taking.Lock()
-	defer taking.Unlock()
+// tryLockDevices locks enough indices for all grants. If it cannot, it locks none and returns nil.
+func tryLockDevices(grants []Grant) (locks []*os.File, err error) {
+	deviceLockMu.Lock()
+	defer deviceLockMu.Unlock()
 	locks = []*os.File{}
 	for i := range grants {
 		g := &grants[i]
-		g.has = nil
+		g.assigned = nil
 		wanted := g.Amount.Ceil()
 		if g.Of != nil && (g.Amount%task.One != 0 || wanted > len(g.Of)) {
-			err = &Failure{Op: fmt.Sprintf("cannot give a command %v of %s: this machine has the devices %s, which cannot be split", g.Amount, g.Name, list(g.Of)), Err: os.ErrInvalid}
+			err = &Failure{Op: fmt.Sprintf("cannot give a command %v of %s: this machine has the devices %s, which cannot be split", g.Amount, g.Name, formatIndices(g.Of)), Err: os.ErrInvalid}
 		}
 		for _, index := range g.Of {
-			if err != nil || len(g.has) == wanted {
+			if err != nil || len(g.assigned) == wanted {
 				break
 			}
 			var f *os.File
 			if f, err = lockIndex(g.Name, index); f != nil {
-				locks, g.has = append(locks, f), append(g.has, index)
+				locks, g.assigned = append(locks, f), append(g.assigned, index)
 			}
 		}
-		if err != nil || g.Of != nil && len(g.has) < wanted {
-			release(locks)
+		if err != nil || g.Of != nil && len(g.assigned) < wanted {
+			releaseLocks(locks)
 			return nil, err
 		}
 	}
@@ -212,8 +212,8 @@ func takeAll(grants []Grant) (locks []*os.File, err error) {
 
 // lockIndex locks an index. It returns nil, nil if the index is taken.
 func lockIndex(name string, index int) (*os.File, error) {
-	f, err := lockFile(innerName(fmt.Sprintf("filch-%s-%d.lock", name, index)))
-	if errors.Is(err, errTaken) {
+	f, err := lockFile(nestedLockName(fmt.Sprintf("filch-%s-%d.lock", name, index)))
+	if errors.Is(err, errLocked) {
 		return nil, nil
 	}
 	if err != nil {
@@ -222,10 +222,10 @@ func lockIndex(name string, index int) (*os.File, error) {
 	return f, nil
 }
 
-// errTaken is the error of lockFile when another process has the lock.
-var errTaken = errors.New("another process has locked the file")
+// errLocked is the error of lockFile when another process has the lock.
+var errLocked = errors.New("another process has locked the file")
 
-func release(locks []*os.File) {
+func releaseLocks(locks []*os.File) {
 	for _, f := range locks {
 		f.Close()
 	}
@@ -233,8 +233,8 @@ func release(locks []*os.File) {
 
 // Taken returns the indices in of that are in use on this machine, including by commands of other filch processes.
 func Taken(name string, of []int) (taken []int) {
-	taking.Lock()
-	defer taking.Unlock()
+	deviceLockMu.Lock()
+	defer deviceLockMu.Unlock()
 	for _, index := range of {
 		if f, err := lockIndex(name, index); f != nil {
 			f.Close()

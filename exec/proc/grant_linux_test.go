@@ -22,7 +22,7 @@ import (
 func robots(t *testing.T) string {
 	name := fmt.Sprintf("robot-%d-%d", os.Getpid(), time.Now().UnixNano())
 	t.Cleanup(func() {
-		all, _ := filepath.Glob(filepath.Join(lockFolder(), "filch-"+name+"-*"))
+		all, _ := filepath.Glob(filepath.Join(lockDir(), "filch-"+name+"-*"))
 		for _, path := range all {
 			os.Remove(path)
 		}
@@ -172,7 +172,7 @@ func TestCommandsSeeTheirGPUs(t *testing.T) {
 			}
 		}
 		g := findGPUs(root)
-		if got := strings.Join(g.variables([]int{0, 2}), " "); len(g.indices) != c.count || got != c.want {
+		if got := strings.Join(g.visibilityEnv([]int{0, 2}), " "); len(g.indices) != c.count || got != c.want {
 			t.Errorf("%s: %+v, %s", c.name, g, got)
 		}
 	}

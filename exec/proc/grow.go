@@ -2,14 +2,14 @@ package proc
 
 import "errors"
 
-// grows reports whether a command that exceeded its memory limit should be restarted. If so, it doubles the command's
+// growForRetry reports whether a command that exceeded its memory limit should be restarted. If so, it doubles the command's
 // memory.
-func (c *Command) grows(res *Result) bool {
+func (c *Command) growForRetry(res *Result) bool {
 	var short *MemoryError
 	if c.Grow <= 0 || c.Stdin != nil || c.Stdout != nil || c.Stderr != nil || !errors.As(res.Err, &short) || short.Machine {
 		return false
 	}
-	if most := machineMemory(); most > 0 && 2*c.request() > most {
+	if most := machineMemory(); most > 0 && 2*c.requestedMemory() > most {
 		return false
 	}
 	c.Grow--

@@ -7,22 +7,22 @@ import (
 // StartHelper starts a process that is not a command, and so is spared when the supervisor is killed and its orphans
 // are terminated. ended is closed when the process has exited. The streams of c must be files or nil.
 func StartHelper(c *exec.Cmd) (ended <-chan struct{}, err error) {
-	lines.Lock()
-	defer lines.Unlock()
+	ownChildren.Lock()
+	defer ownChildren.Unlock()
 	if err := c.Start(); err != nil {
 		return nil, err
 	}
-	if lines.pids == nil {
-		lines.pids = make(map[int]bool)
+	if ownChildren.pids == nil {
+		ownChildren.pids = make(map[int]bool)
 	}
-	lines.pids[c.Process.Pid] = true
+	ownChildren.pids[c.Process.Pid] = true
 	over := make(chan struct{})
 	go func() {
 		defer close(over)
 		_ = c.Wait() // the exit status is of no interest
-		lines.Lock()
-		defer lines.Unlock()
-		delete(lines.pids, c.Process.Pid)
+		ownChildren.Lock()
+		defer ownChildren.Unlock()
+		delete(ownChildren.pids, c.Process.Pid)
 	}()
 	return over, nil
 }

@@ -48,7 +48,7 @@ func TestUmasksWithoutThreadsOfTheirOwn(t *testing.T) {
 	for i := range 40 {
 		mask, path := []int{-1, 0, 0o27, 0o77}[i%4], filepath.Join(dir, strconv.Itoa(i))
 		all.Go(func() {
-			q := &request{path: sh, argv: []string{"sh", "-c", ": >" + path}, env: os.Environ(), umask: mask}
+			q := &startRequest{path: sh, argv: []string{"sh", "-c", ": >" + path}, env: os.Environ(), umask: mask}
 			pid, err := new(spawner).fork(q, []int{fd, fd, fd, fd})
 			if err != nil {
 				t.Error(err)

@@ -10,23 +10,23 @@ import (
 // A launch is a Command that is ready to start, with a resolved path, a complete environment and destinations for its
 // output.
 type launch struct {
-	path  string   // as the child sees it, so possibly relative to dir
-	paths []string // where the child looks for the program, if it has a Watch
-	argv  []string
-	env   []string
-	dir   string // "" to inherit
-	umask int    // -1 to inherit
-	nice  int    // 0 to inherit
-	user  *User  // nil to inherit
-	class int    // OOM class; see Command.class
-	stdin *os.File
+	path        string   // as the child sees it, so possibly relative to dir
+	searchPaths []string // where the child looks for the program, if it has a Watch
+	argv        []string
+	env         []string
+	dir         string // "" to inherit
+	umask       int    // -1 to inherit
+	nice        int    // 0 to inherit
+	user        *User  // nil to inherit
+	oomClass    int    // OOM class; see Command.class
+	stdin       *os.File
 
-	// entrances lead into the command's cgroups. If unified is set, it is the cgroup's directory. Otherwise it holds a
+	// cgroupFiles lead into the command's cgroups. If unified is set, it is the cgroup's directory. Otherwise it holds a
 	// pair per cgroup: its tasks file, and the tasks file of this process's own cgroup.
-	entrances []*os.File
-	unified   bool
-	out, err  outlet
-	joined    bool // out gets both streams
+	cgroupFiles []*os.File
+	cgroupV2    bool
+	out, err    outlet
+	mergeStderr bool // out gets both streams
 
 	locks      []*os.File // locks on the command's indices, which it inherits
 	foreground bool       // stay in this process's process group
@@ -34,7 +34,7 @@ type launch struct {
 	watch      *Watch // may be nil
 	used       *Used  // may be nil
 	signals    <-chan os.Signal
-	gone       chan struct{} // closed when a stopped command's group is gone or its grace period is over
+	groupGone  chan struct{} // closed when a stopped command's group is gone or its grace period is over
 }
 
 // A starter turns a launch into a running process, which leads its own process group unless it runs in the foreground.
@@ -51,7 +51,7 @@ type process interface {
 	// wait copies the command's output to the sinks until the command itself has exited. It then returns, with all
 	// output written so far, even if other processes still hold the streams open. It is called once, and owns the sinks
 	// until it returns. A syscall.Errno means that the command never started, which start is not required to detect.
-	wait() (ended, error)
+	wait() (exitStatus, error)
 
 	// signal sends sig to the command's process group, or only to the command if it runs in the foreground. It reports
 	// whether any process was left to signal, including zombies. It may be called at any time before release, even
@@ -62,23 +62,23 @@ type process interface {
 	// release.
 	pid() int
 
-	// lives reports whether any process of the command's group is still running. It is called after wait.
-	lives() bool
+	// groupAlive reports whether any process of the command's group is still running. It is called after wait.
+	groupAlive() bool
 
 	// release frees the process's resources. It is called once, after wait.
 	release()
 }
 
 // An ended holds a command's exit status and resource usage.
-type ended struct {
-	exit         int
-	sig          syscall.Signal // the signal that killed it, or 0
-	user, system time.Duration
-	maxMemory    int64 // bytes, 0 where it is not known
+type exitStatus struct {
+	code                 int
+	sig                  syscall.Signal // the signal that killed it, or 0
+	userTime, systemTime time.Duration
+	maxMemory            int64 // bytes, 0 where it is not known
 
 	bytesRead, bytesWritten int64 // from and to storage
 
-	leashed bool // it was terminated because its leash expired
+	leashExpired bool // it was terminated because its leash expired
 }
 
 // errNeedsSupervisor returns the error for a feature that is unavailable without a supervisor.

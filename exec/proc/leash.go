@@ -32,32 +32,32 @@ var (
 //
 // A Leash is safe for concurrent use.
 type Leash struct {
-	mu     sync.Mutex
-	until  time.Duration
-	sleeps bool // expiry suspends commands instead of terminating them; never changes
-	frozen bool
-	ends   error // if not nil, the leash can no longer move, and this is the cancellation cause
-	slept  time.Duration
-	seen   time.Duration // when slept was last updated
-	boards int           // number of commands for which a supervisor enforces the leash
-	tied   map[*tie]struct{}
+	mu               sync.Mutex
+	deadline         time.Duration
+	suspendsOnExpiry bool // expiry suspends commands instead of terminating them; never changes
+	frozen           bool
+	endCause         error // if not nil, the leash can no longer move, and this is the cancellation cause
+	slept            time.Duration
+	sleptUpdatedAt   time.Duration // when slept was last updated
+	supervised       int           // number of commands for which a supervisor enforces the leash
+	subscribers      map[*leashSubscriber]struct{}
 }
 
 // A tie is a subscription to the changes of a leash.
-type tie struct{ moved func(until time.Duration) }
+type leashSubscriber struct{ onMove func(until time.Duration) }
 
 // Forever is a Clock time that never arrives. It is for leashes that are used only to freeze or take back commands.
 const Forever = time.Duration(math.MaxInt64)
 
 // NewLeash returns a leash that expires at the given Clock time.
 func NewLeash(until time.Duration) *Leash {
-	return &Leash{until: until, tied: make(map[*tie]struct{})}
+	return &Leash{deadline: until, subscribers: make(map[*leashSubscriber]struct{})}
 }
 
 // NewSleep returns a leash that, on expiry, suspends its commands until it is moved.
 func NewSleep(until time.Duration) *Leash {
 	l := NewLeash(until)
-	l.sleeps = true
+	l.suspendsOnExpiry = true
 	return l
 }
 
@@ -65,43 +65,43 @@ func NewSleep(until time.Duration) *Leash {
 func (l *Leash) Move(until time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.ends == nil {
-		l.count()
-		l.move(until)
+	if l.endCause == nil {
+		l.updateSlept()
+		l.setDeadline(until)
 	}
 }
 
-func (l *Leash) move(until time.Duration) {
-	l.until = until
-	for t := range l.tied {
-		t.moved(until)
+func (l *Leash) setDeadline(until time.Duration) {
+	l.deadline = until
+	for t := range l.subscribers {
+		t.onMove(until)
 	}
 }
 
-// Freeze suspends the leash's commands and their descendants within one polling interval (leashLook), until Thaw is
+// Freeze suspends the leash's commands and their descendants within one polling interval (leashPollInterval), until Thaw is
 // called. Commands that start in the meantime are suspended too. Without a supervisor, Freeze has no effect.
-func (l *Leash) Freeze() { l.freeze(true) }
+func (l *Leash) Freeze() { l.setFrozen(true) }
 
 // Thaw resumes the commands that Freeze has suspended.
-func (l *Leash) Thaw() { l.freeze(false) }
+func (l *Leash) Thaw() { l.setFrozen(false) }
 
-// stops reports whether the leash's commands are suspended. l may be nil.
-func (l *Leash) stops() bool {
+// isSuspended reports whether the leash's commands are suspended. l may be nil.
+func (l *Leash) isSuspended() bool {
 	if l == nil {
 		return false
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.frozen || l.sleeps && Clock() >= l.until
+	return l.frozen || l.suspendsOnExpiry && Clock() >= l.deadline
 }
 
-func (l *Leash) freeze(frozen bool) {
+func (l *Leash) setFrozen(frozen bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.ends == nil {
-		l.count()
+	if l.endCause == nil {
+		l.updateSlept()
 		l.frozen = frozen
-		l.move(l.until)
+		l.setDeadline(l.deadline)
 	}
 }
 
@@ -111,10 +111,10 @@ func (l *Leash) freeze(frozen bool) {
 func (l *Leash) TakeBack() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.ends == nil {
-		l.count()
-		l.ends, l.frozen = ErrTakenBack, false
-		l.move(Clock())
+	if l.endCause == nil {
+		l.updateSlept()
+		l.endCause, l.frozen = ErrTakenBack, false
+		l.setDeadline(Clock())
 	}
 }
 
@@ -126,86 +126,86 @@ func (l *Leash) Cut() bool {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if now := Clock(); l.ends == nil && l.boards > 0 && (l.frozen || l.sleeps && l.until <= now) {
-		l.count()
-		l.ends, l.frozen = ErrLeash, true
-		l.move(min(l.until, now))
+	if now := Clock(); l.endCause == nil && l.supervised > 0 && (l.frozen || l.suspendsOnExpiry && l.deadline <= now) {
+		l.updateSlept()
+		l.endCause, l.frozen = ErrLeash, true
+		l.setDeadline(min(l.deadline, now))
 	}
-	return l.frozen && l.ends != nil
+	return l.frozen && l.endCause != nil
 }
 
-// why returns the cancellation cause for the leash's commands.
-func (l *Leash) why() error {
+// cause returns the cancellation cause for the leash's commands.
+func (l *Leash) cause() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return cmp.Or(l.ends, ErrLeash)
+	return cmp.Or(l.endCause, ErrLeash)
 }
 
 // Until returns the deadline as a Clock time.
 func (l *Leash) Until() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.until
+	return l.deadline
 }
 
 // Slept returns the total time for which the leash's commands have been suspended.
 func (l *Leash) Slept() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.count()
+	l.updateSlept()
 	return l.slept
 }
 
-// count adds the time since its last call to slept, as far as a supervisor kept commands suspended during it. It must
+// updateSlept adds the time since its last call to slept, as far as a supervisor kept commands suspended during it. It must
 // be called before every change, with l.mu held.
-func (l *Leash) count() {
+func (l *Leash) updateSlept() {
 	now := Clock()
-	if from := max(l.seen, l.until); l.boards > 0 && l.frozen {
-		l.slept += now - l.seen
-	} else if l.boards > 0 && l.sleeps {
+	if from := max(l.sleptUpdatedAt, l.deadline); l.supervised > 0 && l.frozen {
+		l.slept += now - l.sleptUpdatedAt
+	} else if l.supervised > 0 && l.suspendsOnExpiry {
 		l.slept += max(0, now-from)
 	}
-	l.seen = now
+	l.sleptUpdatedAt = now
 }
 
-// tie calls moved with the deadline, immediately and after every change, until untie is called. moved must not block.
-func (l *Leash) tie(moved func(until time.Duration)) (untie func()) {
+// subscribe calls moved with the deadline, immediately and after every change, until untie is called. moved must not block.
+func (l *Leash) subscribe(moved func(until time.Duration)) (untie func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	t := &tie{moved}
-	l.tied[t] = struct{}{}
-	moved(l.until)
+	t := &leashSubscriber{moved}
+	l.subscribers[t] = struct{}{}
+	moved(l.deadline)
 	return func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		delete(l.tied, t)
+		delete(l.subscribers, t)
 	}
 }
 
-// boardPatience is how long this process leaves the termination of commands to the supervisor. If both acted, and this
+// supervisorKillTimeout is how long this process leaves the termination of commands to the supervisor. If both acted, and this
 // process were stopped after sending SIGTERM, the supervisor would think that the command had exited by itself and
 // would spare its descendants.
-const boardPatience = leashLook + grace + killSettle
+const supervisorKillTimeout = leashPollInterval + gracePeriod + killTimeout
 
-// endsHere reports whether this process must now terminate the commands of the expired leash. If not, it also returns
+// mustTerminateLocally reports whether this process must now terminate the commands of the expired leash. If not, it also returns
 // when to check again.
-func (l *Leash) endsHere() (bool, time.Duration) {
+func (l *Leash) mustTerminateLocally() (bool, time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch ends := !l.sleeps || l.ends == ErrTakenBack; {
-	case l.boards == 0:
+	switch ends := !l.suspendsOnExpiry || l.endCause == ErrTakenBack; {
+	case l.supervised == 0:
 		return true, 0
 	case ends:
-		left := boardPatience - (Clock() - l.until)
+		left := supervisorKillTimeout - (Clock() - l.deadline)
 		return left <= 0, left
 	}
 	return false, time.Hour
 }
 
-// bind returns a context that is cancelled after the leash expires, provided that this process gets to run. If a
-// supervisor has the command, the cancellation is delayed by boardPatience, and a sleeping leash cancels only after
+// cancelOnExpiry returns a context that is cancelled after the leash expires, provided that this process gets to run. If a
+// supervisor has the command, the cancellation is delayed by supervisorKillTimeout, and a sleeping leash cancels only after
 // TakeBack.
-func (l *Leash) bind(ctx context.Context) (context.Context, context.CancelFunc) {
+func (l *Leash) cancelOnExpiry(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var timer *time.Timer
 	timer = time.AfterFunc(time.Hour, func() {
@@ -214,13 +214,13 @@ func (l *Leash) bind(ctx context.Context) (context.Context, context.CancelFunc) 
 			timer.Reset(left)
 			return
 		}
-		if here, again := l.endsHere(); here {
-			cancel(l.why())
+		if here, again := l.mustTerminateLocally(); here {
+			cancel(l.cause())
 		} else {
 			timer.Reset(again)
 		}
 	})
-	untie := l.tie(func(until time.Duration) { timer.Reset(max(0, until-Clock())) })
+	untie := l.subscribe(func(until time.Duration) { timer.Reset(max(0, until-Clock())) })
 	return ctx, func() {
 		untie()
 		timer.Stop()
@@ -228,9 +228,9 @@ func (l *Leash) bind(ctx context.Context) (context.Context, context.CancelFunc) 
 	}
 }
 
-// limit returns a context that is cancelled with a *TimeoutError when a command has run for d, not counting the time
+// withTimeout returns a context that is cancelled with a *TimeoutError when a command has run for d, not counting the time
 // for which it was suspended. l may be nil.
-func (l *Leash) limit(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+func (l *Leash) withTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	late := &TimeoutError{After: d}
 	if l == nil {
 		return context.WithTimeoutCause(ctx, d, late)
@@ -240,7 +240,7 @@ func (l *Leash) limit(ctx context.Context, d time.Duration) (context.Context, co
 	var timer *time.Timer
 	timer = time.AfterFunc(time.Hour, func() {
 		if left := d - (Clock() - began) + l.Slept() - slept; left > 0 {
-			timer.Reset(max(left, sleepLook))
+			timer.Reset(max(left, suspendedPollInterval))
 			return
 		}
 		cancel(late)
@@ -252,13 +252,13 @@ func (l *Leash) limit(ctx context.Context, d time.Duration) (context.Context, co
 	}
 }
 
-// sleepLook is the minimum interval at which a timeout rechecks a suspended command.
-const sleepLook = 50 * time.Millisecond
+// suspendedPollInterval is the minimum interval at which a timeout rechecks a suspended command.
+const suspendedPollInterval = 50 * time.Millisecond
 
-// leashLook is the interval at which the supervisor polls leashes. Together with the grace period, it must fit into the
+// leashPollInterval is the interval at which the supervisor polls leashes. Together with the grace period, it must fit into the
 // three seconds by which a holder's lease ends before its grantor's.
-const leashLook = 200 * time.Millisecond
+const leashPollInterval = 200 * time.Millisecond
 
-// virtual returns the Clock under testing/synctest, where times have no monotonic reading: the virtual time since 1970.
+// synctestClock returns the Clock under testing/synctest, where times have no monotonic reading: the virtual time since 1970.
 // Leases and leashes thus follow the test's clock, and supervisors, which use the kernel's clock, never act earlier.
-func virtual(now time.Time) time.Duration { return time.Duration(now.UnixNano()) }
+func synctestClock(now time.Time) time.Duration { return time.Duration(now.UnixNano()) }

@@ -12,83 +12,83 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// limits manages the cgroups that enforce the limits of a Runner's commands. If cgroups cannot be created, memory is
+// cgroupManager manages the cgroups that enforce the limits of a Runner's commands. If cgroups cannot be created, memory is
 // polled instead, and cores are not limited.
-type limits struct {
+type cgroupManager struct {
 	root string // path prefix for tests, otherwise ""
 
 	once        sync.Once // initializes the next five fields
-	mark        int32     // random; distinguishes this Runner's cgroups from other Runners' with an equal PID
-	memory, cpu controller
+	runnerID    int32     // random; distinguishes this Runner's cgroups from other Runners' with an equal PID
+	memory, cpu cgroupController
 	memoryErr   error // why no cgroup can limit memory
 	cpuErr      error
 
-	number atomic.Uint64 // sequence number of the last command's cgroups
+	seq atomic.Uint64 // sequence number of the last command's cgroups
 
-	mu    sync.Mutex // guards the rest
-	locks []*os.File // see hold
-	left  []cgroup   // cgroups that could not be removed yet
-	below []string   // v2 cgroups that this Runner has claimed
+	mu             sync.Mutex // guards the rest
+	locks          []*os.File // see hold
+	pendingRemoval []cgroup   // cgroups that could not be removed yet
+	claimedDirs    []string   // v2 cgroups that this Runner has claimed
 }
 
-func (l *limits) find() {
+func (l *cgroupManager) findControllers() {
 	l.once.Do(func() {
-		l.mark = rand.Int32()
+		l.runnerID = rand.Int32()
 		for _, c := range []struct {
 			name string
-			to   *controller
+			to   *cgroupController
 			err  *error
 		}{{"memory", &l.memory, &l.memoryErr}, {"cpu", &l.cpu, &l.cpuErr}} {
 			if *c.to, *c.err = controllerOf(l.root, c.name); *c.err == nil {
-				*c.err = l.use(*c.to)
+				*c.err = l.useController(*c.to)
 			}
 			if *c.err == nil {
-				removeStale(c.to.dir)
+				removeStaleCgroups(c.to.dir)
 			}
 		}
 	})
 }
 
-// use checks that c can limit commands, and keeps it usable until close.
-func (l *limits) use(c controller) error {
-	l.hold(c.dir)
+// useController checks that c can limit commands, and keeps it usable until close.
+func (l *cgroupManager) useController(c cgroupController) error {
+	l.lockDir(c.dir)
 	if !c.unified {
-		return c.usable(l.nextName())
+		return c.checkUsable(l.nextName())
 	}
-	claim(c.dir)
-	if err := c.usable(l.nextName()); err != nil {
-		disclaim(c.dir)
+	claimCgroup(c.dir)
+	if err := c.checkUsable(l.nextName()); err != nil {
+		unclaimCgroup(c.dir)
 		return err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.below = append(l.below, c.dir)
+	l.claimedDirs = append(l.claimedDirs, c.dir)
 	return nil
 }
 
-// groupName is the name format of a command's cgroups.
-const groupName = "filch-%d-%d-%d" // PID, mark of the Runner, sequence number
+// cgroupNameFormat is the name format of a command's cgroups.
+const cgroupNameFormat = "filch-%d-%d-%d" // PID, mark of the Runner, sequence number
 
-func (l *limits) nextName() string {
-	return fmt.Sprintf(groupName, os.Getpid(), l.mark, l.number.Add(1))
+func (l *cgroupManager) nextName() string {
+	return fmt.Sprintf(cgroupNameFormat, os.Getpid(), l.runnerID, l.seq.Add(1))
 }
 
-// hold marks l's cgroups in dir as in use until close, by locking the byte of dir at offset l.mark. The PID alone is
+// lockDir marks l's cgroups in dir as in use until close, by locking the byte of dir at offset l.mark. The PID alone is
 // not enough, because a filch in another PID namespace appears under a different PID or not at all.
-func (l *limits) hold(dir string) {
+func (l *cgroupManager) lockDir(dir string) {
 	f, err := os.Open(dir)
 	if err != nil {
 		return // then no cgroup can be created in dir either
 	}
 	// If locking fails, only the PID protects the cgroups.
-	_ = unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_RDLCK, Start: int64(l.mark), Len: 1})
+	_ = unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_RDLCK, Start: int64(l.runnerID), Len: 1})
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.locks = append(l.locks, f)
 }
 
-// markIsLocked reports whether the Runner with that mark holds dir.
-func markIsLocked(dir string, mark int32) bool {
+// runnerIsAlive reports whether the Runner with that mark holds dir.
+func runnerIsAlive(dir string, mark int32) bool {
 	f, err := os.Open(dir)
 	if err != nil {
 		return false
@@ -103,19 +103,19 @@ func markIsLocked(dir string, mark int32) bool {
 func removeStaleLimits(mounts, membership string) {
 	for _, name := range []string{"memory", "cpu"} {
 		if c, err := findController(name, mounts, membership); err == nil && !c.unified {
-			removeStale(c.dir)
+			removeStaleCgroups(c.dir)
 		}
 	}
 }
 
-// removeStale removes the cgroups of a filch that was killed together with its supervisor. The kernel refuses to remove
+// removeStaleCgroups removes the cgroups of a filch that was killed together with its supervisor. The kernel refuses to remove
 // a cgroup that still has processes.
-func removeStale(dir string) {
-	for _, g := range pathsIn(dir, "filch-*-*") {
+func removeStaleCgroups(dir string) {
+	for _, g := range globIn(dir, "filch-*-*") {
 		var pid, number int
 		var mark int32
-		n, _ := fmt.Sscanf(filepath.Base(g), groupName, &pid, &mark, &number) // n is 2 for earlier releases (no mark)
-		if n >= 2 && unix.Kill(pid, 0) == unix.ESRCH && !markIsLocked(dir, mark) {
+		n, _ := fmt.Sscanf(filepath.Base(g), cgroupNameFormat, &pid, &mark, &number) // n is 2 for earlier releases (no mark)
+		if n >= 2 && unix.Kill(pid, 0) == unix.ESRCH && !runnerIsAlive(dir, mark) {
 			cgroup{dir: g}.remove()
 		}
 	}
@@ -123,15 +123,15 @@ func removeStale(dir string) {
 
 // describe returns a description of how limits are enforced. supervised indicates whether there is a supervisor,
 // without which no command can start inside a cgroup.
-func (l *limits) describe(supervised bool) string {
-	l.find()
+func (l *cgroupManager) describe(supervised bool) string {
+	l.findControllers()
 	memory, cpu := "by "+l.memory.String(), "by "+l.cpu.String()
 	memoryErr, cpuErr := l.memoryErr, l.cpuErr
 	if !supervised {
 		memoryErr, cpuErr = errNoSupervisor, errNoSupervisor
 	}
 	if memoryErr != nil {
-		memory = fmt.Sprintf("by polling every %v (no cgroup: %v)", memoryLook, memoryErr)
+		memory = fmt.Sprintf("by polling every %v (no cgroup: %v)", memoryPollInterval, memoryErr)
 	}
 	if cpuErr != nil {
 		cpu = fmt.Sprintf("passed to commands, not enforced (no cgroup: %v)", cpuErr)
@@ -139,19 +139,19 @@ func (l *limits) describe(supervised bool) string {
 	return "memory: " + memory + "; cores: " + cpu
 }
 
-// groupsFor creates the cgroups for c's limits, as far as possible. around returns the runGroup, or nil.
-func (l *limits) groupsFor(c *Command, around func() *runGroup) (groups []cgroup) {
-	l.find()
+// createCgroups creates the cgroups for c's limits, as far as possible. around returns the runGroup, or nil.
+func (l *cgroupManager) createCgroups(c *Command, around func() *runGroup) (groups []cgroup) {
+	l.findControllers()
 	name := l.nextName()
-	if c.request() > 0 && l.memoryErr == nil {
-		if g, err := l.memory.inside(around).newCgroup(name, c); err == nil {
+	if c.requestedMemory() > 0 && l.memoryErr == nil {
+		if g, err := l.memory.insideRunGroup(around).newCgroup(name, c); err == nil {
 			groups = append(groups, g)
 		}
 	}
 	if c.MilliCores > 0 && l.cpuErr == nil {
-		cpu := l.cpu.inside(around)
+		cpu := l.cpu.insideRunGroup(around)
 		if len(groups) > 0 && l.cpu.unified && l.memory.unified {
-			cgroup{cpu, groups[0].dir}.limit(c) // one v2 cgroup has all controllers
+			cgroup{cpu, groups[0].dir}.applyLimit(c) // one v2 cgroup has all controllers
 		} else if g, err := cpu.newCgroup(name, c); err == nil {
 			groups = append(groups, g)
 		}
@@ -159,11 +159,11 @@ func (l *limits) groupsFor(c *Command, around func() *runGroup) (groups []cgroup
 	return groups
 }
 
-// inside returns a controller that creates its cgroups inside the runGroup, so that killing the runGroup kills them
+// insideRunGroup returns a controller that creates its cgroups inside the runGroup, so that killing the runGroup kills them
 // too. In v1 it returns c, because the runGroup is in a separate hierarchy and a command belongs to both. If a v2
 // runGroup cannot enable the controller, the cgroups are created next to it, and their commands can be found only
 // through their ancestors.
-func (c controller) inside(around func() *runGroup) controller {
+func (c cgroupController) insideRunGroup(around func() *runGroup) cgroupController {
 	if !c.unified {
 		return c
 	}
@@ -171,7 +171,7 @@ func (c controller) inside(around func() *runGroup) controller {
 	if run == nil || !run.unified {
 		return c
 	}
-	in := controller{name: c.name, dir: run.dir, unified: true}
+	in := cgroupController{name: c.name, dir: run.dir, unified: true}
 	if in.enable() != nil { // allowed, because all its processes are in leaves
 		return c
 	}
@@ -181,41 +181,41 @@ func (c controller) inside(around func() *runGroup) controller {
 	return in
 }
 
-// drop removes cgroups, and remembers for tidy any that it cannot remove yet.
-func (l *limits) drop(groups []cgroup) {
+// removeCgroups removes cgroups, and remembers for tidy any that it cannot remove yet.
+func (l *cgroupManager) removeCgroups(groups []cgroup) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, g := range groups {
 		if !g.remove() {
-			l.left = append(l.left, g)
+			l.pendingRemoval = append(l.pendingRemoval, g)
 		}
 	}
 }
 
-// tidy retries the removals that failed earlier. No command may be running.
-func (l *limits) tidy() {
+// retryRemovals retries the removals that failed earlier. No command may be running.
+func (l *cgroupManager) retryRemovals() {
 	l.mu.Lock()
-	left := l.left
-	l.left = nil
+	left := l.pendingRemoval
+	l.pendingRemoval = nil
 	l.mu.Unlock()
-	l.drop(left)
+	l.removeCgroups(left)
 }
 
 // close releases all cgroups and locks. No command may be running.
-func (l *limits) close() {
-	l.tidy()
+func (l *cgroupManager) close() {
+	l.retryRemovals()
 	l.mu.Lock()
-	below, locks := l.below, l.locks
-	l.below, l.locks = nil, nil
+	below, locks := l.claimedDirs, l.locks
+	l.claimedDirs, l.locks = nil, nil
 	l.mu.Unlock()
 	for _, f := range locks {
 		f.Close()
 	}
 	for _, dir := range below {
-		disclaim(dir)
+		unclaimCgroup(dir)
 	}
 }
 
-// memoryLook is the interval at which filch polls the memory of commands that the kernel does not limit. A command can
+// memoryPollInterval is the interval at which filch polls the memory of commands that the kernel does not limit. A command can
 // allocate a gigabyte between two polls without being stopped.
-const memoryLook = 100 * time.Millisecond
+const memoryPollInterval = 100 * time.Millisecond

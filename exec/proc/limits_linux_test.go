@@ -28,7 +28,7 @@ const hog = `(head -c 100000000 /dev/zero; sleep 1000) | tail >/dev/null`
 func limitWays(t *testing.T, f func(t *testing.T, r *Runner)) {
 	t.Run("cgroups", func(t *testing.T) {
 		r := newRunner(t, Config{})
-		if r.limits.find(); r.limits.memoryErr != nil {
+		if r.limits.findControllers(); r.limits.memoryErr != nil {
 			t.Skip(r.Limits())
 		}
 		f(t, r)
@@ -118,7 +118,7 @@ func TestPeakMemoryIsTheCommands(t *testing.T) {
 
 func TestCoresAreLimited(t *testing.T) {
 	r := newRunner(t, Config{})
-	if r.limits.find(); r.limits.cpuErr != nil || r.limits.cpu.unified {
+	if r.limits.findControllers(); r.limits.cpuErr != nil || r.limits.cpu.unified {
 		t.Skip(r.Limits())
 	}
 	// The last part of the path is the command's own group.
@@ -132,11 +132,11 @@ func TestCoresAreLimited(t *testing.T) {
 // Nothing is left of cgroups: not while the run goes on, not after it, not after it was killed.
 func TestGroupsAreRemoved(t *testing.T) {
 	r := newRunner(t, Config{})
-	if r.limits.find(); r.limits.memoryErr != nil {
+	if r.limits.findControllers(); r.limits.memoryErr != nil {
 		t.Skip(r.Limits())
 	}
 	groups := func(pid int) (found []string) {
-		for _, c := range []controller{r.limits.memory, r.limits.cpu} {
+		for _, c := range []cgroupController{r.limits.memory, r.limits.cpu} {
 			some, _ := filepath.Glob(filepath.Join(c.dir, "filch-"+strconv.Itoa(pid)+"-*"))
 			found = append(found, some...)
 		}
@@ -155,7 +155,7 @@ func TestGroupsAreRemoved(t *testing.T) {
 	if err := r.Close(); err != nil {
 		t.Error(err)
 	}
-	r.null, _ = os.Open(os.DevNull) // for the second Close
+	r.devNull, _ = os.Open(os.DevNull) // for the second Close
 	if left := groups(os.Getpid()); len(left) > 0 {
 		t.Errorf("left after the run: %v", left)
 	}
@@ -179,12 +179,12 @@ func TestGroupsAreRemoved(t *testing.T) {
 func TestRunnersKeepTheirGroupsApart(t *testing.T) {
 	t.Parallel()
 	r := newRunner(t, Config{})
-	if r.limits.find(); r.limits.memoryErr != nil {
+	if r.limits.findControllers(); r.limits.memoryErr != nil {
 		t.Skip(r.Limits())
 	}
 	c := Command{Shell: fmt.Sprintf("grep -c /filch-%d- /proc/self/cgroup", os.Getpid()), Memory: 64 << 20}
-	groups := r.limits.groupsFor(&c, r.starter.(*supervisedStarter).runGroup)
-	defer r.limits.drop(groups)
+	groups := r.limits.createCgroups(&c, r.starter.(*supervisedStarter).runGroup)
+	defer r.limits.removeCgroups(groups)
 	t.Run("another", func(t *testing.T) {
 		if res, out, _ := run(t, newRunner(t, Config{}), c); res.Err != nil {
 			t.Errorf("its command is in %q groups: %v", out, res.Err)
@@ -199,18 +199,18 @@ func TestRunnersKeepTheirGroupsApart(t *testing.T) {
 func TestGroupsOfAnotherPIDNamespaceAreNotStale(t *testing.T) {
 	t.Parallel()
 	const beyondAllPIDs = 1<<22 + 1
-	l, dir := limits{mark: 7}, filepath.Join(t.TempDir(), `app-gnome\x2dterminal.scope`) // as systemd names groups
+	l, dir := cgroupManager{runnerID: 7}, filepath.Join(t.TempDir(), `app-gnome\x2dterminal.scope`) // as systemd names groups
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	l.hold(dir)
+	l.lockDir(dir)
 	defer l.close()
 	for mark, lives := range map[int32]bool{7: true, 8: false} {
-		group := filepath.Join(dir, fmt.Sprintf(groupName, beyondAllPIDs, mark, 1))
+		group := filepath.Join(dir, fmt.Sprintf(cgroupNameFormat, beyondAllPIDs, mark, 1))
 		if err := os.Mkdir(group, 0o755); err != nil {
 			t.Fatal(err)
 		}
-		removeStale(dir)
+		removeStaleCgroups(dir)
 		if _, err := os.Stat(group); (err == nil) != lives {
 			t.Errorf("its Runner lives: %v; the group: %v", lives, err)
 		}
@@ -275,19 +275,19 @@ func TestFindController(t *testing.T) {
 // What is written into a group, of either version, on a directory that looks like one.
 func TestGroupsAreSetUp(t *testing.T) {
 	for _, c := range []struct {
-		controller controller
+		controller cgroupController
 		want       map[string]string
 	}{
-		{controller{name: "memory"}, map[string]string{"memory.limit_in_bytes": "1000", "memory.memsw.limit_in_bytes": "1000", "memory.soft_limit_in_bytes": "600"}},
-		{controller{name: "cpu"}, map[string]string{"cpu.cfs_period_us": "100000", "cpu.cfs_quota_us": "300000"}},
-		{controller{name: "memory", unified: true}, map[string]string{"memory.max": "1000", "memory.oom.group": "1", "memory.swap.max": "0", "memory.low": "600"}},
-		{controller{name: "cpu", unified: true}, map[string]string{"cpu.max": "300000 100000"}},
+		{cgroupController{name: "memory"}, map[string]string{"memory.limit_in_bytes": "1000", "memory.memsw.limit_in_bytes": "1000", "memory.soft_limit_in_bytes": "600"}},
+		{cgroupController{name: "cpu"}, map[string]string{"cpu.cfs_period_us": "100000", "cpu.cfs_quota_us": "300000"}},
+		{cgroupController{name: "memory", unified: true}, map[string]string{"memory.max": "1000", "memory.oom.group": "1", "memory.swap.max": "0", "memory.low": "600"}},
+		{cgroupController{name: "cpu", unified: true}, map[string]string{"cpu.max": "300000 100000"}},
 	} {
 		g := cgroup{c.controller, t.TempDir()}
 		for file := range c.want {
 			os.WriteFile(filepath.Join(g.dir, file), nil, 0o600)
 		}
-		if err := g.limit(&Command{MilliCores: 3000, Memory: 1000, MemoryRequest: 600}); err != nil {
+		if err := g.applyLimit(&Command{MilliCores: 3000, Memory: 1000, MemoryRequest: 600}); err != nil {
 			t.Error(err)
 		}
 		for file, want := range c.want {
@@ -307,14 +307,14 @@ func TestGroupsAreSetUp(t *testing.T) {
 		{true, "memory.events", "low 0\nmax 3\noom 1\noom_kill 2\noom_group_kill 1\n", true, "memory.peak", "77\n"},
 		{true, "memory.events", "oom_group_kill 1\n", false, "memory.peak", "77\n"},
 	} {
-		g := cgroup{controller{name: "memory", unified: c.unified}, t.TempDir()}
-		if g.outOfMemory() || g.peak() != 0 {
+		g := cgroup{cgroupController{name: "memory", unified: c.unified}, t.TempDir()}
+		if g.outOfMemory() || g.peakMemory() != 0 {
 			t.Error("an empty directory says something")
 		}
 		os.WriteFile(filepath.Join(g.dir, c.file), []byte(c.text), 0o600)
 		os.WriteFile(filepath.Join(g.dir, c.peakFile), []byte(c.peak), 0o600)
-		if g.outOfMemory() != c.out || g.peak() != 77 {
-			t.Errorf("%+v: %v, %d", c, g.outOfMemory(), g.peak())
+		if g.outOfMemory() != c.out || g.peakMemory() != 77 {
+			t.Errorf("%+v: %v, %d", c, g.outOfMemory(), g.peakMemory())
 		}
 	}
 }
@@ -328,7 +328,7 @@ func TestBornInUnifiedGroup(t *testing.T) {
 	if err != nil {
 		t.Skip(err)
 	}
-	g := cgroup{c, filepath.Join(c.dir, fmt.Sprintf(groupName, os.Getpid(), 77, 1))}
+	g := cgroup{c, filepath.Join(c.dir, fmt.Sprintf(cgroupNameFormat, os.Getpid(), 77, 1))}
 	if err := os.Mkdir(g.dir, 0o755); err != nil {
 		t.Skip(err)
 	}
@@ -339,11 +339,11 @@ func TestBornInUnifiedGroup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.stdin, l.out.to, l.err.to, l.unified = r.null, r.newSpool(), r.newSpool(), true
-	if l.entrances, err = g.entrances(); err != nil {
+	l.stdin, l.out.to, l.err.to, l.cgroupV2 = r.devNull, r.newSpool(), r.newSpool(), true
+	if l.cgroupFiles, err = g.openEntryFiles(); err != nil {
 		t.Fatal(err)
 	}
-	defer l.entrances[0].Close()
+	defer l.cgroupFiles[0].Close()
 	var res Result
 	if err := r.execute(t.Context(), r.starter, l, nil, &res); err != nil {
 		t.Fatal(err)
@@ -376,7 +376,7 @@ func TestMemoryLimitOfOurs(t *testing.T) {
 				os.WriteFile(filepath.Join(dir, c.file), []byte(text), 0o600)
 			}
 		}
-		if got := (controller{name: "memory", dir: inner, unified: c.file == "memory.max"}).memoryLimit(); got != c.want {
+		if got := (cgroupController{name: "memory", dir: inner, unified: c.file == "memory.max"}).memoryLimit(); got != c.want {
 			t.Errorf("%+v: %d", c, got)
 		}
 	}

@@ -11,12 +11,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lockFolders are the candidate directories for lock files; see Grant.
-var lockFolders = []string{"/run/lock", "/tmp"}
+// lockDirs are the candidate directories for lock files; see Grant.
+var lockDirs = []string{"/run/lock", "/tmp"}
 
-// lockFolder returns the first of lockFolders that is world-writable and sticky, or else os.TempDir.
-func lockFolder() string {
-	for _, dir := range lockFolders {
+// lockDir returns the first of lockDirs that is world-writable and sticky, or else os.TempDir.
+func lockDir() string {
+	for _, dir := range lockDirs {
 		const shared = fs.ModeSticky | 0o003
 		if info, err := os.Stat(dir); err == nil && info.IsDir() && info.Mode()&shared == shared {
 			return dir
@@ -25,14 +25,14 @@ func lockFolder() string {
 	return os.TempDir()
 }
 
-// lockFile takes the named lock without blocking, or returns errTaken. The lock is held until this process and all
+// lockFile takes the named lock without blocking, or returns errLocked. The lock is held until this process and all
 // processes that inherit the file have closed it.
 func lockFile(name string) (*os.File, error) {
-	path := filepath.Join(lockFolder(), name)
+	path := filepath.Join(lockDir(), name)
 	for {
 		f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 		if errors.Is(err, fs.ErrNotExist) {
-			if err = makeLock(path); err == nil || errors.Is(err, fs.ErrExist) {
+			if err = createLockFile(path); err == nil || errors.Is(err, fs.ErrExist) {
 				continue
 			}
 		}
@@ -40,22 +40,22 @@ func lockFile(name string) (*os.File, error) {
 			return nil, err
 		}
 		err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
-		if err == nil && isAt(f, path) {
+		if err == nil && isFileAt(f, path) {
 			return f, nil
 		}
 		f.Close()
 		switch err {
 		case nil: // it was removed meanwhile
 		case unix.EWOULDBLOCK:
-			return nil, errTaken
+			return nil, errLocked
 		default:
 			return nil, err
 		}
 	}
 }
 
-// makeLock atomically creates a lock file that every user can read, regardless of the umask.
-func makeLock(path string) error {
+// createLockFile atomically creates a lock file that every user can read, regardless of the umask.
+func createLockFile(path string) error {
 	f, err := os.CreateTemp(filepath.Dir(path), "filch-lock-")
 	if err != nil {
 		return err
@@ -68,8 +68,8 @@ func makeLock(path string) error {
 	return os.Link(f.Name(), path)
 }
 
-// isAt reports whether path still leads to f.
-func isAt(f *os.File, path string) bool {
+// isFileAt reports whether path still leads to f.
+func isFileAt(f *os.File, path string) bool {
 	is, err1 := f.Stat()
 	there, err2 := os.Lstat(path)
 	return err1 == nil && err2 == nil && os.SameFile(is, there)

@@ -15,13 +15,13 @@ import (
 // shellPath is the shell of `sh -c`.
 const shellPath = "/bin/sh"
 
-// find returns the path to execute for name, searching like execvp(3) and the shells for the first executable file in
+// lookPath returns the path to execute for name, searching like execvp(3) and the shells for the first executable file in
 // PATH. It skips directories. The error is fs.ErrPermission if there are only non-executable matches, and
 // fs.ErrNotExist if there are none. Relative elements of PATH refer to dir, the command's working directory.
 //
 // Results are not cached. Searching four directories takes 4 µs of the 500 µs or more that a start takes, and a cache
 // would miss a program that is later installed in an earlier directory.
-func (e *environment) find(name, dir string) (string, error) {
+func (e *environment) lookPath(name, dir string) (string, error) {
 	if strings.Contains(name, "/") {
 		return name, nil
 	}
@@ -31,7 +31,7 @@ func (e *environment) find(name, dir string) (string, error) {
 			d = "."
 		}
 		p := d + "/" + name
-		switch e := executable(fromDir(dir, p)); {
+		switch e := checkExecutable(resolveFromDir(dir, p)); {
 		case e == nil:
 			return p, nil
 		case errors.Is(e, fs.ErrPermission):
@@ -41,9 +41,9 @@ func (e *environment) find(name, dir string) (string, error) {
 	return "", err
 }
 
-// executable returns nil if path is a file that this process may execute, EACCES if it exists but is not executable,
+// checkExecutable returns nil if path is a file that this process may execute, EACCES if it exists but is not executable,
 // and EISDIR if it is a directory.
-func executable(path string) error {
+func checkExecutable(path string) error {
 	var st syscall.Stat_t
 	if err := syscall.Stat(path, &st); err != nil {
 		return err
@@ -57,8 +57,8 @@ func executable(path string) error {
 	return syscall.EACCES
 }
 
-// isTwin reports whether path is the system's own program of that name.
-func isTwin(path string) bool {
+// isSystemProgram reports whether path is the system's own program of that name.
+func isSystemProgram(path string) bool {
 	return strings.HasPrefix(path, "/bin/") || strings.HasPrefix(path, "/usr/bin/")
 }
 
@@ -68,5 +68,5 @@ func findShell() (string, error) {
 	if _, err := os.Stat(shellPath); err == nil {
 		return shellPath, nil
 	}
-	return callersEnvironment().find("sh", "")
+	return callersEnvironment().lookPath("sh", "")
 }

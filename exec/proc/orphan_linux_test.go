@@ -122,7 +122,7 @@ func supervisorOf(t *testing.T, pid int) (found int) {
 	t.Helper()
 	own := commandLine(pid)
 	eachProcess(func(p processStat) bool {
-		if line := commandLine(p.pid); p.parent == pid && (strings.HasPrefix(line, supervisorName) || line == own) {
+		if line := commandLine(p.pid); p.ppid == pid && (strings.HasPrefix(line, supervisorName) || line == own) {
 			found = p.pid
 		}
 		return found == 0
@@ -375,7 +375,7 @@ func TestOrphansAreBuried(t *testing.T) {
 	steady.Until(t, "the supervisor has no zombies", func() bool {
 		zombies = 0
 		eachProcess(func(p processStat) bool {
-			if p.parent == v.supervisor && p.zombie {
+			if p.ppid == v.supervisor && p.zombie {
 				zombies++
 			}
 			return true

@@ -13,32 +13,32 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// orphanLook is the interval at which exited orphans are reaped while commands are running.
-const orphanLook = time.Second
+// orphanReapInterval is the interval at which exited orphans are reaped while commands are running.
+const orphanReapInterval = time.Second
 
-// lookLater schedules the reaping of exited orphans, so that zombies do not pile up. Reaping repeats while commands are
+// scheduleReap schedules the reaping of exited orphans, so that zombies do not pile up. Reaping repeats while commands are
 // running, and once more afterwards.
-func (s *supervisor) lookLater() {
-	if s.looking.CompareAndSwap(false, true) {
-		time.AfterFunc(orphanLook, s.look)
+func (s *supervisor) scheduleReap() {
+	if s.reapScheduled.CompareAndSwap(false, true) {
+		time.AfterFunc(orphanReapInterval, s.reapAndReschedule)
 	}
 }
 
-func (s *supervisor) look() {
-	s.bury()
-	s.looking.Store(false)
+func (s *supervisor) reapAndReschedule() {
+	s.reapOrphans()
+	s.reapScheduled.Store(false)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.running) > 0 {
-		s.lookLater()
+		s.scheduleReap()
 	}
 }
 
-// bury reaps exited orphans. The kernel lets it peek at only one exited child at a time, so it stops at the first
+// reapOrphans reaps exited orphans. The kernel lets it peek at only one exited child at a time, so it stops at the first
 // command, which its spawner must reap, and leaves the rest for the next call.
-func (s *supervisor) bury() {
+func (s *supervisor) reapOrphans() {
 	for {
-		pid, err := firstZombie(unix.WNOHANG)
+		pid, err := peekZombie(unix.WNOHANG)
 		if err == unix.EINTR {
 			continue
 		}
@@ -57,9 +57,9 @@ func (s *supervisor) isCommand(pid int) bool {
 	return s.running[pid] != nil
 }
 
-// firstZombie returns the PID of an exited child without reaping it, so that the PID cannot be reused before the caller
+// peekZombie returns the PID of an exited child without reaping it, so that the PID cannot be reused before the caller
 // has identified the child.
-func firstZombie(flags int) (int, error) {
+func peekZombie(flags int) (int, error) {
 	var info unix.Siginfo
 	if err := unix.Waitid(unix.P_ALL, 0, &info, unix.WEXITED|unix.WNOWAIT|flags, nil); err != nil {
 		return 0, err
@@ -73,50 +73,50 @@ func siginfoPID(info *unix.Siginfo) int {
 	return int(*(*int32)(unsafe.Add(unsafe.Pointer(info), at)))
 }
 
-// end terminates all commands and their leftover processes, with SIGTERM and then SIGKILL. It returns when they are
+// terminateAll terminates all commands and their leftover processes, with SIGTERM and then SIGKILL. It returns when they are
 // gone, however long that takes. After LeaveBehind, it terminates only the running commands.
-func (s *supervisor) end() {
+func (s *supervisor) terminateAll() {
 	s.forking.Lock()   // no command starts any more: filch is gone
 	s.forking.Unlock() //lint:ignore SA2001 all that matters is that forks under way are over
-	defer s.removeGroups()
+	defer s.removeCgroups()
 	s.mu.Lock()
 	for _, r := range s.running {
-		for _, pid := range r.asleep { // kill without resuming: the task may be running elsewhere by now
+		for _, pid := range r.suspendedPIDs { // kill without resuming: the task may be running elsewhere by now
 			unix.Kill(pid, unix.SIGKILL)
 		}
-		r.holds.freeze(false)
+		r.freezer.freeze(false)
 	}
 	s.mu.Unlock()
-	if os.Getenv(leavesVariable) != "" {
-		s.endCommands()
+	if os.Getenv(leaveBehindVariable) != "" {
+		s.terminateCommands()
 		return
 	}
-	s.endStrays(func() {
-		if s.run.leave() {
-			s.run.kill() // all at once if possible; processes moved out of the cgroup are still descendants
+	s.terminateStrays(func() {
+		if s.runGroup.moveSelfOut() {
+			s.runGroup.kill() // all at once if possible; processes moved out of the cgroup are still descendants
 		}
 	})
 }
 
-// endStrays terminates all descendants of the supervisor, so it must not be called while a command should keep running.
+// terminateStrays terminates all descendants of the supervisor, so it must not be called while a command should keep running.
 // If SIGTERM is not enough, it calls atOnce, unless that is nil, and then kills processes one by one.
-func (s *supervisor) endStrays(atOnce func()) {
-	if !s.anyChild() {
+func (s *supervisor) terminateStrays(atOnce func()) {
+	if !s.hasChildren() {
 		return
 	}
-	for _, pid := range descendants(s.self, nil) {
+	for _, pid := range descendants(s.pid, nil) {
 		unix.Kill(pid, unix.SIGTERM)
 		unix.Kill(pid, unix.SIGCONT)
 	}
-	late := time.Now().Add(grace)
-	for look := groupLookFirst; s.anyChild() && time.Now().Before(late); look = min(2*look, groupLookMax) {
+	late := time.Now().Add(gracePeriod)
+	for look := minGroupPoll; s.hasChildren() && time.Now().Before(late); look = min(2*look, maxGroupPoll) {
 		time.Sleep(look)
 	}
-	if atOnce != nil && s.anyChild() {
+	if atOnce != nil && s.hasChildren() {
 		atOnce()
 	}
-	for look := groupLookFirst; s.anyChild(); look = min(2*look, groupLookMax) {
-		killAll(func() []int { return descendants(s.self, nil) })
+	for look := minGroupPoll; s.hasChildren(); look = min(2*look, maxGroupPoll) {
+		killAll(func() []int { return descendants(s.pid, nil) })
 		time.Sleep(look)
 	}
 }
@@ -125,12 +125,12 @@ func (s *supervisor) endStrays(atOnce func()) {
 // terminated its commands. It returns the cause of ctx if that is done first. On systems without a supervisor it
 // returns immediately.
 func AwaitCommands(ctx context.Context, filch int) error {
-	mark := []byte(filchVariable + "=" + strconv.Itoa(filch) + "\x00")
+	mark := []byte(filchPIDVariable + "=" + strconv.Itoa(filch) + "\x00")
 	left := func() (any bool) {
 		eachProcess(func(p processStat) bool {
 			dir := "/proc/" + strconv.Itoa(p.pid)
 			// If the supervisor's parent is filch, then a new process has reused that PID.
-			if line, _ := os.ReadFile(dir + "/cmdline"); p.parent != filch && bytes.HasPrefix(line, []byte(supervisorName)) {
+			if line, _ := os.ReadFile(dir + "/cmdline"); p.ppid != filch && bytes.HasPrefix(line, []byte(supervisorName)) {
 				env, _ := os.ReadFile(dir + "/environ")
 				any = bytes.Contains(env, mark)
 			}
@@ -138,7 +138,7 @@ func AwaitCommands(ctx context.Context, filch int) error {
 		})
 		return any
 	}
-	for look := groupLookFirst; left(); look = min(2*look, groupLookMax) {
+	for look := minGroupPoll; left(); look = min(2*look, maxGroupPoll) {
 		select {
 		case <-time.After(look):
 		case <-ctx.Done():
@@ -148,21 +148,21 @@ func AwaitCommands(ctx context.Context, filch int) error {
 	return nil
 }
 
-// removeGroups removes the cgroups that a dead filch can no longer remove. By now they contain only the supervisor.
-func (s *supervisor) removeGroups() {
-	s.groups.remove()
-	if s.run != nil && os.Getppid() != s.filch && s.run.leave() {
-		s.run.remove()
-		if s.run.unified {
-			moveBack(filepath.Dir(s.run.dir))
+// removeCgroups removes the cgroups that a dead filch can no longer remove. By now they contain only the supervisor.
+func (s *supervisor) removeCgroups() {
+	s.commandCgroups.remove()
+	if s.runGroup != nil && os.Getppid() != s.filchPID && s.runGroup.moveSelfOut() {
+		s.runGroup.remove()
+		if s.runGroup.unified {
+			moveBackFromLeaf(filepath.Dir(s.runGroup.dir))
 		}
 	}
 }
 
-// anyChild reaps orphans and reports whether any child is left. The supervisor adopts every orphan, so if it has no
+// hasChildren reaps orphans and reports whether any child is left. The supervisor adopts every orphan, so if it has no
 // children it has no descendants either.
-func (s *supervisor) anyChild() bool {
-	s.bury()
-	_, err := firstZombie(unix.WNOHANG)
+func (s *supervisor) hasChildren() bool {
+	s.reapOrphans()
+	_, err := peekZombie(unix.WNOHANG)
 	return err == nil || err == unix.EINTR
 }

@@ -25,19 +25,19 @@ type sink interface {
 	Capture() *Capture
 }
 
-// outlet returns the outlet that sends a command's stream to w, or captures it if w is nil. The caller closes gone
+// newOutlet returns the outlet that sends a command's stream to w, or captures it if w is nil. The caller closes gone
 // after it has stopped the command, which aborts any wait for w.
-func (r *Runner) outlet(w io.Writer, gone <-chan struct{}) (outlet, error) {
+func (r *Runner) newOutlet(w io.Writer, gone <-chan struct{}) (outlet, error) {
 	switch w := w.(type) {
 	case nil:
-		return outlet{to: kept{r.newSpool()}}, nil
+		return outlet{to: spoolSink{r.newSpool()}}, nil
 	case *os.File:
-		if w.Fd() == noFile {
+		if w.Fd() == closedFD {
 			return outlet{}, &Failure{Op: "cannot connect a command's output", Err: os.ErrClosed}
 		}
 		return outlet{file: w}, nil
 	}
-	return outlet{to: &live{w: w, gone: gone}}, nil
+	return outlet{to: &forwardSink{w: w, groupGone: gone}}, nil
 }
 
 // capture closes the outlet and returns the captured output, if any.
@@ -57,14 +57,14 @@ func (o *outlet) Err() error {
 }
 
 // A kept is a sink that writes to a Spool. If the disk is full, the command can still finish, unless it prints more
-// than maxLost further bytes.
-type kept struct{ *Spool }
+// than maxLostBytes further bytes.
+type spoolSink struct{ *Spool }
 
-// maxLost is how many bytes of a stream may be lost before the command gets SIGPIPE.
-const maxLost = 1 << 30
+// maxLostBytes is how many bytes of a stream may be lost before the command gets SIGPIPE.
+const maxLostBytes = 1 << 30
 
-func (k kept) Write(p []byte) (int, error) {
-	if k.lost >= maxLost {
+func (k spoolSink) Write(p []byte) (int, error) {
+	if k.lost >= maxLostBytes {
 		return 0, k.err
 	}
 	return k.Spool.Write(p)
@@ -73,31 +73,31 @@ func (k kept) Write(p []byte) (int, error) {
 // A live is a sink that forwards a stream to a Writer while the command runs. It calls the Writer on a separate
 // goroutine, so a blocked Writer blocks the command once its pipe is full, but does not block a caller that stops the
 // command.
-type live struct {
-	w    io.Writer
-	gone <-chan struct{}
+type forwardSink struct {
+	w         io.Writer
+	groupGone <-chan struct{}
 
-	handed  []byte      // buffer in use by w during Write, and possibly forever once gone is closed
-	work    chan []byte // nil before the first Write
-	written chan error
+	buf     []byte      // buffer in use by w during Write, and possibly forever once gone is closed
+	chunks  chan []byte // nil before the first Write
+	results chan error
 	err     error
 }
 
 // Write returns when w has taken p, or when the command was stopped.
-func (l *live) Write(p []byte) (int, error) {
+func (l *forwardSink) Write(p []byte) (int, error) {
 	if l.err != nil {
 		return 0, l.err
 	}
-	if l.work == nil {
-		l.work, l.written = make(chan []byte), make(chan error, 1)
-		go l.deliver(l.work)
+	if l.chunks == nil {
+		l.chunks, l.results = make(chan []byte), make(chan error, 1)
+		go l.deliver(l.chunks)
 	}
-	l.handed = append(l.handed[:0], p...)
-	l.work <- l.handed // the goroutine is idle
+	l.buf = append(l.buf[:0], p...)
+	l.chunks <- l.buf // the goroutine is idle
 	select {
-	case l.err = <-l.written:
-	case <-l.gone:
-		l.err = &stuckError{len(p)}
+	case l.err = <-l.results:
+	case <-l.groupGone:
+		l.err = &stuckWriterError{len(p)}
 	}
 	if l.err != nil {
 		return 0, l.err
@@ -105,34 +105,34 @@ func (l *live) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (l *live) deliver(work <-chan []byte) {
+func (l *forwardSink) deliver(work <-chan []byte) {
 	for p := range work {
 		n, err := l.w.Write(p)
 		if err == nil && n != len(p) {
 			err = io.ErrShortWrite
 		}
-		l.written <- err
+		l.results <- err
 	}
 }
 
-func (l *live) Err() error {
+func (l *forwardSink) Err() error {
 	if l.err == nil {
 		return nil
 	}
 	return &Failure{Op: "cannot forward a command's output", Err: l.err}
 }
 
-func (l *live) Capture() *Capture {
-	if l.work != nil {
-		close(l.work)
-		l.work = nil
+func (l *forwardSink) Capture() *Capture {
+	if l.chunks != nil {
+		close(l.chunks)
+		l.chunks = nil
 	}
 	return nil
 }
 
-// A stuckError is the error of a Writer that did not return in time.
-type stuckError struct{ bytes int }
+// A stuckWriterError is the error of a Writer that did not return in time.
+type stuckWriterError struct{ bytes int }
 
-func (e *stuckError) Error() string {
+func (e *stuckWriterError) Error() string {
 	return fmt.Sprintf("the reader did not accept the next %d bytes, even after the command was stopped", e.bytes)
 }

@@ -22,9 +22,9 @@ func Parse(line string) (Command, error) {
 	if strings.IndexByte(line, 0) >= 0 {
 		return Command{}, errNUL
 	}
-	if plainText(line) {
-		if argv := strings.FieldsFunc(line, isBlank); len(argv) > 0 && plainWords(argv) {
-			return Command{Argv: argv, line: line}, nil
+	if isPlainText(line) {
+		if argv := strings.FieldsFunc(line, isBlank); len(argv) > 0 && arePlainWords(argv) {
+			return Command{Argv: argv, commandLine: line}, nil
 		}
 	}
 	if line == "" {
@@ -35,10 +35,10 @@ func Parse(line string) (Command, error) {
 
 func isBlank(r rune) bool { return r == ' ' || r == '\t' }
 
-// plainText reports whether line contains only characters that every shell takes literally. Besides the obvious
+// isPlainText reports whether line contains only characters that every shell takes literally. Besides the obvious
 // metacharacters, it rejects "#" and "~" (special at the start of some words), "^" (a pipe in the Bourne shell), "!"
 // and "{" (reserved words), "]", "}", line breaks, invalid UTF-8, and anything that might count as white space.
-func plainText(line string) bool {
+func isPlainText(line string) bool {
 	for i := 0; i < len(line); {
 		if c := line[i]; c < utf8.RuneSelf {
 			if !plainASCII[c] {
@@ -68,8 +68,8 @@ var plainASCII = func() (t [utf8.RuneSelf]bool) {
 // Words is like Parse for a caller that built line by quoting the words argv. The Command executes argv directly if the
 // shell would do nothing else. It retains argv.
 func Words(argv []string, line string) Command {
-	if len(argv) > 0 && plainWords(argv) {
-		return Command{Argv: argv, line: line}
+	if len(argv) > 0 && arePlainWords(argv) {
+		return Command{Argv: argv, commandLine: line}
 	}
 	if line == "" {
 		line = ":"
@@ -77,15 +77,15 @@ func Words(argv []string, line string) Command {
 	return Command{Shell: line}
 }
 
-// plainWords reports whether a shell would simply start the program argv[0] with the words argv. In the first word, "="
+// arePlainWords reports whether a shell would simply start the program argv[0] with the words argv. In the first word, "="
 // makes an assignment, a leading "%" names a job, a trailing ":" is a label in old ksh, and a leading "-" or "+" may be
 // taken for an option. In zsh, a leading "=" in any word expands to the path of a command.
-func plainWords(argv []string) bool {
+func arePlainWords(argv []string) bool {
 	name := argv[0]
 	if name == "" || strings.ContainsAny(name, "=%:") || strings.ContainsAny(name[:1], "-+@") || strings.Trim(name, ".") == "" {
 		return false
 	}
-	twin := twinWords[name]
+	twin := programLikeBuiltins[name]
 	if shellWords[name] && !twin {
 		return false
 	}
@@ -124,10 +124,10 @@ var shellWords = wordSet(
 	"zparseopts zregexparse zstyle",
 )
 
-// twinWords are the built-ins that behave exactly like the program of the same name, as long as no argument begins with
+// programLikeBuiltins are the built-ins that behave exactly like the program of the same name, as long as no argument begins with
 // "-" or contains a backslash (dash's echo interprets escapes). Run checks that the program found in PATH is the
 // system's.
-var twinWords = wordSet("echo false true")
+var programLikeBuiltins = wordSet("echo false true")
 
 func wordSet(lines ...string) map[string]bool {
 	m := make(map[string]bool)

@@ -81,7 +81,7 @@ func TestShellWordsCoverTheShells(t *testing.T) {
 				t.Errorf("%s as %s: %q, %v", s.name, name, out, err)
 			}
 			for _, w := range strings.Fields(string(out)) {
-				if c := parse(t, w); c.Argv != nil && !twinWords[w] {
+				if c := parse(t, w); c.Argv != nil && !programLikeBuiltins[w] {
 					t.Errorf("%s as %s knows %q itself, and Parse overlooks it", s.name, name, w)
 				}
 			}
@@ -165,7 +165,7 @@ func FuzzParseAgainstShell(f *testing.F) {
 		}
 		defer p.install(c.Argv[0])()
 		c.Dir, c.Env = p.dir, p.env
-		if twinWords[c.Argv[0]] {
+		if programLikeBuiltins[c.Argv[0]] {
 			c.Env = []string{"PATH=/usr/bin:/bin", utf8Locale}
 		}
 		res := r.Run(context.Background(), c)

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-var started = time.Now()
+var processStart = time.Now()
 
 // Clock returns the time since this process started. On macOS and Windows it stops while the machine sleeps, so after
 // waking up a node considers its leases still valid until its first heartbeat is answered or refused. Under
@@ -19,9 +19,9 @@ var started = time.Now()
 func Clock() time.Duration {
 	now := time.Now()
 	if now == now.Round(0) {
-		return virtual(now)
+		return synctestClock(now)
 	}
-	return now.Sub(started)
+	return now.Sub(processStart)
 }
 
 // createSpill creates a file in dir and unlinks it, on systems that can unlink an open file (not Windows).
@@ -41,27 +41,27 @@ func closeSpill(f *os.File) error {
 	return err
 }
 
-// groupLives always returns true, because zombies cannot be recognized on this system.
-func groupLives(int) bool { return true }
+// groupIsAlive always returns true, because zombies cannot be recognized on this system.
+func groupIsAlive(int) bool { return true }
 
-// limits are not enforced on this system.
-type limits struct{}
+// cgroupManager are not enforced on this system.
+type cgroupManager struct{}
 
-func (*limits) tidy()  {}
-func (*limits) close() {}
+func (*cgroupManager) retryRemovals() {}
+func (*cgroupManager) close()         {}
 
 // A limited is empty, because memory is polled only on Linux.
-type limited struct{}
+type limitEnforcer struct{}
 
-func (*Runner) prepareLimits(*Command, *launch) (*limited, error) { return nil, nil }
+func (*Runner) prepareLimits(*Command, *launch) (*limitEnforcer, error) { return nil, nil }
 
-func (*limited) watch(process)         {}
-func (*limited) rest()                 {}
-func (*limited) report(*Result)        {}
-func (*limited) tooLittle() bool       { return false }
-func (*limited) drop(*Runner, *launch) {}
+func (*limitEnforcer) startPolling(process)            {}
+func (*limitEnforcer) stopPolling()                    {}
+func (*limitEnforcer) reportMemory(*Result)            {}
+func (*limitEnforcer) limitTooSmall() bool             { return false }
+func (*limitEnforcer) releaseCgroups(*Runner, *launch) {}
 
-func (*limited) leaveGroups(*Runner, *launch) bool { return false }
+func (*limitEnforcer) fallBackToPolling(*Runner, *launch) bool { return false }
 
 // MemoryWithoutCgroup and CoresWithoutCgroup describe how limits are enforced without a cgroup.
 const (
@@ -95,8 +95,8 @@ func MemoryLimit() int64 { return math.MaxInt64 }
 // machineMemory returns 0 (unknown) on this system.
 func machineMemory() int64 { return 0 }
 
-// keepMemory does nothing on this system.
-func keepMemory(context.Context, *Command) (free func(), ok bool, err error) {
+// reserveMemory does nothing on this system.
+func reserveMemory(context.Context, *Command) (free func(), ok bool, err error) {
 	return func() {}, true, nil
 }
 
@@ -118,8 +118,8 @@ type Pressure struct{}
 // Short returns false.
 func (*Pressure) Short(time.Duration) bool { return false }
 
-// startOf returns 0 (unknown) on this system.
-func startOf(int) uint64 { return 0 }
+// processStartTicks returns 0 (unknown) on this system.
+func processStartTicks(int) uint64 { return 0 }
 
 // MemoryOf returns zeros (unknown) on this system.
 func MemoryOf(all []Process) []int64 { return make([]int64, len(all)) }
@@ -138,24 +138,24 @@ func (*CPUMeter) SinceLast() (percent float64, ok bool) { return 0, false }
 
 // A processLimit is a limit on the number of processes. Such limits are not detected on this system.
 type processLimit struct {
-	free int64
-	what string
+	free        int64
+	description string
 }
 
-func leastProcessLimit() processLimit { return processLimit{free: math.MaxInt64} }
+func tightestProcessLimit() processLimit { return processLimit{free: math.MaxInt64} }
 
-func makeRoomFor(int, bool) int { return 0 }
+func reserveThreadsFor(int, bool) int { return 0 }
 
-func limitProcs(int) {}
+func lowerMaxProcs(int) {}
 
 func newStarter(int) starter { return portableStarter{} }
 
 func newChildStarter() starter { return portableStarter{} }
 
-// residents do not exist on this system: each WebAssembly program has a process of its own.
-type residents struct{ wanted atomic.Bool }
+// residentPool do not exist on this system: each WebAssembly program has a process of its own.
+type residentPool struct{ sawWebAssembly atomic.Bool }
 
-func (*residents) endAll() {}
+func (*residentPool) terminateAll() {}
 
 func (*Runner) runResident(context.Context, *Command, *launch, *Result) bool { return false }
 
@@ -172,7 +172,7 @@ func Supervise() {}
 // LeaveBehind does nothing, because without a supervisor background processes keep running anyway.
 func LeaveBehind() {}
 
-func leaveUnread() error { return nil }
+func startDrainProcess() error { return nil }
 
 // EndRest does nothing on this system.
 func (*Result) EndRest() {}

@@ -13,8 +13,8 @@ import (
 
 const sigCONT = syscall.SIGCONT
 
-// ownGroup makes a command the leader of a process group.
-func ownGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
+// newProcessGroupAttr makes a command the leader of a process group.
+func newProcessGroupAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 
 // signalGroup signals the group that p leads and reports whether anything is
 // left of it.
@@ -29,17 +29,17 @@ func signalOne(p *os.Process, sig syscall.Signal) bool {
 	return err == nil || errors.Is(err, syscall.EPERM)
 }
 
-// endedOf converts the results of wait4.
-func endedOf(ws syscall.WaitStatus, ru *syscall.Rusage) ended {
-	e := ended{
-		user:      time.Duration(ru.Utime.Nano()),
-		system:    time.Duration(ru.Stime.Nano()),
-		maxMemory: peakMemory(ru),
+// exitStatusOf converts the results of wait4.
+func exitStatusOf(ws syscall.WaitStatus, ru *syscall.Rusage) exitStatus {
+	e := exitStatus{
+		userTime:   time.Duration(ru.Utime.Nano()),
+		systemTime: time.Duration(ru.Stime.Nano()),
+		maxMemory:  peakMemory(ru),
 	}
 	if ws.Signaled() {
 		e.sig = ws.Signal()
 	} else {
-		e.exit = ws.ExitStatus()
+		e.code = ws.ExitStatus()
 	}
 	return e
 }
@@ -62,9 +62,9 @@ func maxrssUnit() int64 {
 	return 1 << 10
 }
 
-// openFiles returns this process's limit on file descriptors, or 0 if it is unknown. Go raises the soft limit to the
+// maxOpenFiles returns this process's limit on file descriptors, or 0 if it is unknown. Go raises the soft limit to the
 // hard limit at startup, and restores the original for commands.
-func openFiles() int64 {
+func maxOpenFiles() int64 {
 	var l syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &l) != nil || l.Cur > 1<<30 {
 		return 0
@@ -72,22 +72,22 @@ func openFiles() int64 {
 	return int64(l.Cur)
 }
 
-// processUmask guards the umask of the whole process. A fork that changes it holds the lock for writing, any other fork
+// umaskMu guards the umask of the whole process. A fork that changes it holds the lock for writing, any other fork
 // for reading.
-var processUmask sync.RWMutex
+var umaskMu sync.RWMutex
 
-// umaskTurn sets the process's umask to mask, unless mask is negative, until the returned function is called. Forks
+// setUmaskForFork sets the process's umask to mask, unless mask is negative, until the returned function is called. Forks
 // that set a umask exclude all other forks. It is for threads that cannot have their own umask, as under container
 // engines that forbid unshare with a seccomp filter.
-func umaskTurn(mask int) (end func()) {
+func setUmaskForFork(mask int) (end func()) {
 	if mask < 0 {
-		processUmask.RLock()
-		return processUmask.RUnlock
+		umaskMu.RLock()
+		return umaskMu.RUnlock
 	}
-	processUmask.Lock()
+	umaskMu.Lock()
 	before := syscall.Umask(mask)
 	return func() {
 		syscall.Umask(before)
-		processUmask.Unlock()
+		umaskMu.Unlock()
 	}
 }

@@ -13,16 +13,16 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// strayDelay is how long output is still read after a command has exited, if leftover processes hold its streams open.
+// strayOutputDelay is how long output is still read after a command has exited, if leftover processes hold its streams open.
 // Their writes cannot be distinguished from the command's, so after this delay the output counts as lost.
-const strayDelay = time.Second
+const strayOutputDelay = time.Second
 
-// drains is empty on Windows, where the goroutines of os/exec copy the output.
-type drains struct{}
+// outputCopiers is empty on Windows, where the goroutines of os/exec copy the output.
+type outputCopiers struct{}
 
-// attach connects the output streams of cmd.
-func attach(cmd *exec.Cmd, l *launch) (*drains, error) {
-	cmd.WaitDelay = strayDelay
+// attachOutput connects the output streams of cmd.
+func attachOutput(cmd *exec.Cmd, l *launch) (*outputCopiers, error) {
+	cmd.WaitDelay = strayOutputDelay
 	for _, s := range []struct {
 		outlet
 		is *io.Writer
@@ -34,12 +34,12 @@ func attach(cmd *exec.Cmd, l *launch) (*drains, error) {
 	return nil, nil
 }
 
-func (*drains) begin()   {}
-func (*drains) close()   {}
-func (*drains) release() {}
+func (*outputCopiers) begin()   {}
+func (*outputCopiers) close()   {}
+func (*outputCopiers) release() {}
 
-// rest returns an error if err, the result of Wait, shows that output may be missing.
-func (*drains) rest(err error) error {
+// finish returns an error if err, the result of Wait, shows that output may be missing.
+func (*outputCopiers) finish(err error) error {
 	if errors.Is(err, exec.ErrWaitDelay) {
 		return fmt.Errorf("the output may be incomplete, because a process that the command left running still has it open: %w", err)
 	}
@@ -48,7 +48,7 @@ func (*drains) rest(err error) error {
 
 const sigCONT = syscall.Signal(0)
 
-func ownGroup() *syscall.SysProcAttr { return nil }
+func newProcessGroupAttr() *syscall.SysProcAttr { return nil }
 
 // signalOne is equivalent to signalGroup, because Windows has no process groups.
 func signalOne(p *os.Process, sig syscall.Signal) bool { return signalGroup(p, sig) }
@@ -59,23 +59,23 @@ func signalGroup(p *os.Process, sig syscall.Signal) bool {
 	return sig == syscall.SIGKILL && p.Kill() == nil
 }
 
-func endedOf(ws syscall.WaitStatus, ru *syscall.Rusage) ended {
-	e := ended{exit: ws.ExitStatus()}
+func exitStatusOf(ws syscall.WaitStatus, ru *syscall.Rusage) exitStatus {
+	e := exitStatus{code: ws.ExitStatus()}
 	if ru != nil {
-		e.user = time.Duration(ru.UserTime.Nanoseconds())
-		e.system = time.Duration(ru.KernelTime.Nanoseconds())
+		e.userTime = time.Duration(ru.UserTime.Nanoseconds())
+		e.systemTime = time.Duration(ru.KernelTime.Nanoseconds())
 	}
 	return e
 }
 
-// find delegates to os/exec, which handles PATHEXT.
-func (e *environment) find(name, dir string) (string, error) { return exec.LookPath(name) }
+// lookPath delegates to os/exec, which handles PATHEXT.
+func (e *environment) lookPath(name, dir string) (string, error) { return exec.LookPath(name) }
 
-func isTwin(string) bool { return false }
+func isSystemProgram(string) bool { return false }
 
 func findShell() (string, error) { return exec.LookPath("sh") }
 
-func openFiles() int64 { return 0 }
+func maxOpenFiles() int64 { return 0 }
 
 // lockFile opens a file that no other process can open before this one has closed it.
 func lockFile(name string) (*os.File, error) {
@@ -85,7 +85,7 @@ func lockFile(name string) (*os.File, error) {
 	}
 	h, err := windows.CreateFile(path, windows.GENERIC_READ, 0, nil, windows.OPEN_ALWAYS, windows.FILE_ATTRIBUTE_NORMAL, 0)
 	if errors.Is(err, windows.ERROR_SHARING_VIOLATION) {
-		return nil, errTaken
+		return nil, errLocked
 	}
 	if err != nil {
 		return nil, err
@@ -93,5 +93,5 @@ func lockFile(name string) (*os.File, error) {
 	return os.NewFile(uintptr(h), name), nil
 }
 
-// umaskTurn does nothing: this system has no umask.
-func umaskTurn(int) (end func()) { return func() {} }
+// setUmaskForFork does nothing: this system has no umask.
+func setUmaskForFork(int) (end func()) { return func() {} }

@@ -12,7 +12,7 @@ type portableStarter struct{}
 
 type portableProcess struct {
 	cmd        *exec.Cmd
-	output     *drains
+	output     *outputCopiers
 	foreground bool
 }
 
@@ -25,13 +25,13 @@ func (portableStarter) start(l *launch) (process, error) {
 	}
 	cmd := &exec.Cmd{Path: l.path, Args: l.argv, Env: l.env, Dir: l.dir, Stdin: l.stdin}
 	if !l.foreground {
-		cmd.SysProcAttr = ownGroup()
+		cmd.SysProcAttr = newProcessGroupAttr()
 	}
-	output, err := attach(cmd, l)
+	output, err := attachOutput(cmd, l)
 	if err != nil {
 		return nil, err
 	}
-	end := umaskTurn(l.umask)
+	end := setUmaskForFork(l.umask)
 	err = cmd.Start()
 	if end(); err != nil {
 		output.close()
@@ -41,23 +41,23 @@ func (portableStarter) start(l *launch) (process, error) {
 	return portableProcess{cmd, output, l.foreground}, nil
 }
 
-func (p portableProcess) wait() (ended, error) {
+func (p portableProcess) wait() (exitStatus, error) {
 	err := p.cmd.Wait()
-	lost := p.output.rest(err)
+	lost := p.output.finish(err)
 	ps := p.cmd.ProcessState
 	if ps == nil {
-		return ended{}, &Failure{Op: "cannot wait for a command", Err: err}
+		return exitStatus{}, &Failure{Op: "cannot wait for a command", Err: err}
 	}
 	var exit *exec.ExitError
 	if lost == nil && err != nil && !errors.As(err, &exit) && !errors.Is(err, exec.ErrWaitDelay) {
 		lost = err
 	}
 	if lost != nil {
-		return ended{}, &Failure{Op: "cannot read a command's output", Err: lost}
+		return exitStatus{}, &Failure{Op: "cannot read a command's output", Err: lost}
 	}
 	ws := ps.Sys().(syscall.WaitStatus)
 	ru, _ := ps.SysUsage().(*syscall.Rusage) // present on every system
-	return endedOf(ws, ru), nil
+	return exitStatusOf(ws, ru), nil
 }
 
 func (p portableProcess) signal(sig syscall.Signal) bool {
@@ -67,8 +67,8 @@ func (p portableProcess) signal(sig syscall.Signal) bool {
 	return signalGroup(p.cmd.Process, sig)
 }
 
-func (p portableProcess) lives() bool {
-	return !p.foreground && p.signal(0) && groupLives(p.cmd.Process.Pid)
+func (p portableProcess) groupAlive() bool {
+	return !p.foreground && p.signal(0) && groupIsAlive(p.cmd.Process.Pid)
 }
 
 func (p portableProcess) pid() int { return p.cmd.Process.Pid }

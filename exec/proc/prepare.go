@@ -10,15 +10,15 @@ import (
 	"strings"
 )
 
-// noFile is the Fd of a closed os.File. Passing it to a starter would leave the command without standard input, and the
+// closedFD is the Fd of a closed os.File. Passing it to a starter would leave the command without standard input, and the
 // first file that the command opened would take its place.
-const noFile = ^uintptr(0)
+const closedFD = ^uintptr(0)
 
 // prepare resolves c into a launch, or returns the reason why c cannot be executed.
 func (r *Runner) prepare(c *Command) (*launch, error) {
 	env := environmentOf(c, r.env)
-	l := &launch{stdin: cmp.Or(c.Stdin, r.null), dir: c.Dir, env: env.list, umask: -1, nice: c.Nice, user: c.User, class: c.class(), foreground: c.Foreground, leash: c.Leash, watch: c.Watch, signals: c.Signals, gone: make(chan struct{})}
-	if c.Stdin != nil && c.Stdin.Fd() == noFile {
+	l := &launch{stdin: cmp.Or(c.Stdin, r.devNull), dir: c.Dir, env: env.list, umask: -1, nice: c.Nice, user: c.User, oomClass: c.oomClass(), foreground: c.Foreground, leash: c.Leash, watch: c.Watch, signals: c.Signals, groupGone: make(chan struct{})}
+	if c.Stdin != nil && c.Stdin.Fd() == closedFD {
 		return nil, &Failure{Op: "cannot pass standard input to a command", Err: os.ErrClosed}
 	}
 	if c.Umask != nil {
@@ -32,27 +32,27 @@ func (r *Runner) prepare(c *Command) (*launch, error) {
 	case c.Within != nil:
 		return l, l.confine(c)
 	case c.Watch != nil:
-		l.search(c, env)
+		l.setSearchPaths(c, env)
 		return l, nil
 	case c.Shell != "":
 		return l, r.prepareShell(l, c.Shell)
 	}
 	name := c.Argv[0]
-	path, err := env.find(name, c.Dir)
-	if c.line != "" && onlyShellKnows(env, name, path) {
-		return l, r.prepareShell(l, c.line)
+	path, err := env.lookPath(name, c.Dir)
+	if c.commandLine != "" && needsShellLookup(env, name, path) {
+		return l, r.prepareShell(l, c.commandLine)
 	}
 	if err != nil {
-		return nil, notFound(name, err)
+		return nil, notFoundError(name, err)
 	}
 	l.path, l.argv = path, c.Argv
 	return l, nil
 }
 
-// onlyShellKnows reports whether the environment or PATH would make a shell run something other than the program at
+// needsShellLookup reports whether the environment or PATH would make a shell run something other than the program at
 // path for the command name.
-func onlyShellKnows(e *environment, name, path string) bool {
-	return e.everything || e.shellOnly[name] || twinWords[name] && !isTwin(path)
+func needsShellLookup(e *environment, name, path string) bool {
+	return e.alwaysNeedsShell || e.shellOnly[name] || programLikeBuiltins[name] && !isSystemProgram(path)
 }
 
 // NeedsShell reports whether a plain command line that begins with name needs a shell in this process's environment. It
@@ -60,11 +60,11 @@ func onlyShellKnows(e *environment, name, path string) bool {
 // shell reads itself. dir is the command's working directory, or "" for the caller's.
 func NeedsShell(name, dir string) bool {
 	e := callersEnvironment()
-	path, err := e.find(name, dir)
-	if onlyShellKnows(e, name, path) {
+	path, err := e.lookPath(name, dir)
+	if needsShellLookup(e, name, path) {
 		return true
 	}
-	first, ok := firstLine(fromDir(dir, path))
+	first, ok := firstLine(resolveFromDir(dir, path))
 	return err == nil && ok && isScript(first) && !strings.HasPrefix(first, "#!")
 }
 
@@ -86,8 +86,8 @@ func shellArgs(script string) []string {
 	return []string{"sh", "-c", script}
 }
 
-// notFound returns the error for a name that find could not resolve.
-func notFound(name string, err error) *StartError {
+// notFoundError returns the error for a name that find could not resolve.
+func notFoundError(name string, err error) *StartError {
 	if errors.Is(err, fs.ErrPermission) {
 		return &StartError{Name: name, Exit: ExitNotExecutable, Err: err,
 			What: "found in PATH, but not executable: check its permissions"}
@@ -96,25 +96,25 @@ func notFound(name string, err error) *StartError {
 		What: "command not found: install it, or give its path"}
 }
 
-// fromDir resolves p relative to dir. It does not clean the path, because "link/../p" is not "p".
-func fromDir(dir, p string) string {
+// resolveFromDir resolves p relative to dir. It does not clean the path, because "link/../p" is not "p".
+func resolveFromDir(dir, p string) string {
 	if dir == "" || filepath.IsAbs(p) {
 		return p
 	}
 	return dir + "/" + p
 }
 
-// interpreted rewrites l to run through an interpreter after the kernel has rejected the file with ENOEXEC. A
+// useInterpreter rewrites l to run through an interpreter after the kernel has rejected the file with ENOEXEC. A
 // WebAssembly program is run by this program, and a script without a "#!" line by the shell, as in execvp(3). It
 // returns false if the file is neither.
-func (r *Runner) interpreted(l *launch) bool {
+func (r *Runner) useInterpreter(l *launch) bool {
 	if l.watch != nil {
 		return false // the child has already tried the interpreters
 	}
-	first, ok := firstLine(fromDir(l.dir, l.path))
+	first, ok := firstLine(resolveFromDir(l.dir, l.path))
 	if ok && isWebAssembly(first) && Interprets() {
-		l.interpret(nil)
-		r.meetWebAssembly()
+		l.runAsWebAssembly(nil)
+		r.noteWebAssembly()
 		return true
 	}
 	if r.shell == "" || !ok || !isScript(first) {

@@ -12,58 +12,58 @@ import (
 // commands can release some before the kernel kills a command or another program. The zero value is ready to use. It is
 // not safe for concurrent use. On systems other than Linux it detects nothing.
 type Pressure struct {
-	root string        // path prefix for tests, otherwise ""
-	at   time.Duration // time of the last sample
-	had  time.Duration // total stall time at the last sample
+	root          string        // path prefix for tests, otherwise ""
+	sampledAt     time.Duration // time of the last sample
+	lastStallTime time.Duration // total stall time at the last sample
 }
 
 const (
-	// mostStalled is the tolerated fraction of time in which all work is stalled on memory, the kernel's "full"
+	// maxStallFraction is the tolerated fraction of time in which all work is stalled on memory, the kernel's "full"
 	// pressure (Documentation/accounting/psi.rst). A machine with swap reaches it long before the OOM killer acts.
-	mostStalled = 0.1
+	maxStallFraction = 0.1
 
-	// leastAvailable is the fraction of memory plus swap, or of a cgroup's limit, that must remain available. A machine
+	// minAvailableFraction is the fraction of memory plus swap, or of a cgroup's limit, that must remain available. A machine
 	// without swap shows no pressure until it is too late.
-	leastAvailable = 1.0 / 32
+	minAvailableFraction = 1.0 / 32
 )
 
 // Short reports whether memory is short at the Clock time now. It should be called about once a second. The first call
 // considers only the available memory, not stalls.
 func (p *Pressure) Short(now time.Duration) bool {
-	had := p.stalled()
-	stalls := p.at > 0 && float64(had-p.had) > mostStalled*float64(now-p.at)
-	p.at, p.had = now, had
-	return stalls || p.scarce() || p.confined()
+	had := p.stallTime()
+	stalls := p.sampledAt > 0 && float64(had-p.lastStallTime) > maxStallFraction*float64(now-p.sampledAt)
+	p.sampledAt, p.lastStallTime = now, had
+	return stalls || p.machineNearLimit() || p.cgroupNearLimit()
 }
 
-// stalled returns the total time since boot in which all processes were stalled on memory, or 0 if the kernel does not
+// stallTime returns the total time since boot in which all processes were stalled on memory, or 0 if the kernel does not
 // track it.
-func (p *Pressure) stalled() time.Duration {
-	line, _ := field(p.root+"/proc/pressure/memory", "full ")
+func (p *Pressure) stallTime() time.Duration {
+	line, _ := readField(p.root+"/proc/pressure/memory", "full ")
 	_, total, _ := strings.Cut(line, "total=")
 	us, _ := strconv.ParseInt(total, 10, 64)
 	return time.Duration(us) * time.Microsecond
 }
 
-func (p *Pressure) scarce() bool {
-	has := func(name string) float64 { return float64(max(0, kibibytes(p.root, name))) }
+func (p *Pressure) machineNearLimit() bool {
+	has := func(name string) float64 { return float64(max(0, readMeminfo(p.root, name))) }
 	all := has("MemTotal:") + has("SwapTotal:")
-	return all > 0 && has("MemAvailable:")+has("SwapFree:") < leastAvailable*all
+	return all > 0 && has("MemAvailable:")+has("SwapFree:") < minAvailableFraction*all
 }
 
-// confined reports whether this process's cgroup or one of its ancestors is close to its memory limit.
-func (p *Pressure) confined() bool {
-	for left, most := range memoryLeft(p.root) {
-		if float64(left) < leastAvailable*float64(most) {
+// cgroupNearLimit reports whether this process's cgroup or one of its ancestors is close to its memory limit.
+func (p *Pressure) cgroupNearLimit() bool {
+	for left, most := range cgroupMemoryRoom(p.root) {
+		if float64(left) < minAvailableFraction*float64(most) {
 			return true
 		}
 	}
 	return false
 }
 
-// memoryLeft yields the remaining bytes and the memory limit of this process's cgroup and of each ancestor that has a
+// cgroupMemoryRoom yields the remaining bytes and the memory limit of this process's cgroup and of each ancestor that has a
 // limit. Inactive page cache counts as free.
-func memoryLeft(root string) iter.Seq2[int64, int64] {
+func cgroupMemoryRoom(root string) iter.Seq2[int64, int64] {
 	return func(yield func(left, most int64) bool) {
 		c, err := controllerOf(root, "memory")
 		if err != nil {
@@ -73,9 +73,9 @@ func memoryLeft(root string) iter.Seq2[int64, int64] {
 		if c.unified {
 			usage, files = "memory.current", "inactive_file "
 		}
-		for dir := range c.around {
-			most, now := numberIn(dir, c.limitFile()), numberIn(dir, usage)
-			kept, _ := field(filepath.Join(dir, "memory.stat"), files)
+		for dir := range c.selfAndAncestors {
+			most, now := readCgroupInt(dir, c.limitFile()), readCgroupInt(dir, usage)
+			kept, _ := readField(filepath.Join(dir, "memory.stat"), files)
 			n, _ := strconv.ParseInt(kept, 10, 64)
 			if most > 0 && now >= 0 && !yield(most-max(0, now-n), most) {
 				return

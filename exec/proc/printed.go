@@ -11,10 +11,10 @@ import (
 // use the spools that will become the captures. Without readers, it costs one uncontended lock per 64 KiB. The zero
 // value is ready to use for one Run.
 type Printed struct {
-	mu      sync.Mutex
-	streams [2]*Spool     // written under mu; nil if not captured or not started
-	over    bool          // End was called
-	news    chan struct{} // signals new output; nil unless Follow was called
+	mu        sync.Mutex
+	streams   [2]*Spool     // written under mu; nil if not captured or not started
+	ended     bool          // End was called
+	newOutput chan struct{} // signals new output; nil unless Follow was called
 }
 
 // End makes all further reads fail. Call it before closing or handing over the captures of the Result. Until then, the
@@ -22,7 +22,7 @@ type Printed struct {
 func (p *Printed) End() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.over = true
+	p.ended = true
 }
 
 // Streams returns readers for the standard output and standard error written so far. After End, reads fail and ok is
@@ -35,43 +35,43 @@ func (p *Printed) Streams() (stdout, stderr *io.SectionReader, ok bool) {
 		if s == nil {
 			s = new(Spool)
 		}
-		all[i] = io.NewSectionReader(spoolReader{p, s}, 0, s.kept)
+		all[i] = io.NewSectionReader(spoolReader{p, s}, 0, s.stored)
 	}
-	return all[0], all[1], !p.over
+	return all[0], all[1], !p.ended
 }
 
-// watch makes the output that passes through a command's outlets visible to readers.
-func (p *Printed) watch(outlets ...*outlet) {
+// attach makes the output that passes through a command's outlets visible to readers.
+func (p *Printed) attach(outlets ...*outlet) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i, o := range outlets {
-		if k, ok := o.to.(kept); ok {
-			p.streams[i], o.to = k.Spool, watched{k, p}
+		if k, ok := o.to.(spoolSink); ok {
+			p.streams[i], o.to = k.Spool, sharedSpoolSink{k, p}
 		}
 	}
 }
 
 // A watched is a kept sink that has concurrent readers.
-type watched struct {
-	kept
-	by *Printed
+type sharedSpoolSink struct {
+	spoolSink
+	printed *Printed
 }
 
-func (w watched) Write(b []byte) (int, error) {
-	w.by.mu.Lock()
-	defer w.by.mu.Unlock()
+func (w sharedSpoolSink) Write(b []byte) (int, error) {
+	w.printed.mu.Lock()
+	defer w.printed.mu.Unlock()
 	select {
-	case w.by.news <- struct{}{}:
+	case w.printed.newOutput <- struct{}{}:
 	default:
 	}
-	return w.kept.Write(b)
+	return w.spoolSink.Write(b)
 }
 
 const (
-	// followPart is the most that Follow passes on at once, in bytes.
-	followPart = 256 << 10
-	// followPause is how long Follow lets output accumulate.
-	followPause = 50 * time.Millisecond
+	// followChunkBytes is the most that Follow passes on at once, in bytes.
+	followChunkBytes = 256 << 10
+	// followInterval is how long Follow lets output accumulate.
+	followInterval = 50 * time.Millisecond
 )
 
 // Follow passes a command's output to pass as it is written, from the beginning of each stream, until ctx is done or
@@ -81,7 +81,7 @@ const (
 func (p *Printed) Follow(ctx context.Context, from [2]int64, pass func(stream int, at int64, text []byte) error) {
 	news := make(chan struct{}, 1)
 	p.mu.Lock()
-	p.news = news
+	p.newOutput = news
 	p.mu.Unlock()
 	var at [2]int64
 	var part []byte
@@ -96,9 +96,9 @@ func (p *Printed) Follow(ctx context.Context, from [2]int64, pass func(stream in
 				continue
 			}
 			if part == nil {
-				part = make([]byte, followPart)
+				part = make([]byte, followChunkBytes)
 			}
-			n, _ := s.ReadAt(part[:min(s.Size()-at[i], followPart)], at[i])
+			n, _ := s.ReadAt(part[:min(s.Size()-at[i], followChunkBytes)], at[i])
 			if n == 0 || pass(i, at[i], part[:n]) != nil {
 				return
 			}
@@ -114,7 +114,7 @@ func (p *Printed) Follow(ctx context.Context, from [2]int64, pass func(stream in
 			return
 		}
 		select {
-		case <-time.After(followPause):
+		case <-time.After(followInterval):
 		case <-ctx.Done():
 		}
 	}
@@ -130,7 +130,7 @@ func (r spoolReader) ReadAt(b []byte, at int64) (n int, err error) {
 	r.p.mu.Lock()
 	defer r.p.mu.Unlock()
 	switch {
-	case r.p.over:
+	case r.p.ended:
 		return 0, errCaptureClosed
 	case r.s.file != nil:
 		return r.s.file.ReadAt(b, r.s.base+at)

@@ -9,10 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// waitFor waits for a command to exit. A foreground command forms one shell job with filch, but the shell sees only
-// filch. So if the command alone stops, as a program does that reads the suspend key from the terminal itself, waitFor
+// waitWithJobControl waits for a command to exit. A foreground command forms one shell job with filch, but the shell sees only
+// filch. So if the command alone stops, as a program does that reads the suspend key from the terminal itself, waitWithJobControl
 // stops filch too, and resumes it when the command resumes. Terminal signals reach both without the supervisor's help.
-func (s *supervisor) waitFor(pid int, foreground bool, ws *syscall.WaitStatus, ru *syscall.Rusage) error {
+func (s *supervisor) waitWithJobControl(pid int, foreground bool, ws *syscall.WaitStatus, ru *syscall.Rusage) error {
 	options := 0
 	if foreground {
 		options = syscall.WUNTRACED | syscall.WCONTINUED
@@ -25,47 +25,47 @@ func (s *supervisor) waitFor(pid int, foreground bool, ws *syscall.WaitStatus, r
 			return err
 		case ws.Continued():
 			if stopped && !s.filchIsGone() {
-				unix.Kill(s.filch, unix.SIGCONT)
+				unix.Kill(s.filchPID, unix.SIGCONT)
 			}
 			stopped = false
-		case ws.Stopped() && isJobControl(ws.StopSignal()):
+		case ws.Stopped() && isJobControlSignal(ws.StopSignal()):
 			// If the command has already resumed, leave filch running.
 			if stopped = isStopped(pid); stopped && !s.filchIsGone() {
-				unix.Kill(s.filch, ws.StopSignal())
+				unix.Kill(s.filchPID, ws.StopSignal())
 			}
 		}
 	}
 }
 
-// isJobControl reports whether sig is a job-control stop signal. SIGSTOP does not count, because users send it to stop
+// isJobControlSignal reports whether sig is a job-control stop signal. SIGSTOP does not count, because users send it to stop
 // a single process.
-func isJobControl(sig syscall.Signal) bool {
+func isJobControlSignal(sig syscall.Signal) bool {
 	return sig == syscall.SIGTSTP || sig == syscall.SIGTTIN || sig == syscall.SIGTTOU
 }
 
 // A floor caches the supervisor's own peak memory, which every child inherits. A child's peak that does not exceed the
 // floor may be the supervisor's. getrusage cannot supply the floor, because its figure in turn includes filch's peak.
-type floor struct{ bytes atomic.Int64 }
+type rssFloor struct{ bytes atomic.Int64 }
 
-// under returns the floor for a child with the given peak. It refreshes the cached value only if that could matter.
-func (f *floor) under(peak int64) int64 {
+// forPeak returns the floor for a child with the given peak. It refreshes the cached value only if that could matter.
+func (f *rssFloor) forPeak(peak int64) int64 {
 	known := f.bytes.Load()
-	if peak > known && peak < floorExpected {
-		known = peakOfAddressSpace()
+	if peak > known && peak < maxSupervisorRSS {
+		known = ownPeakRSS()
 		f.bytes.Store(known)
 	}
 	return known
 }
 
-// floorExpected is more memory than a supervisor has ever been seen to use.
-const floorExpected = 64 << 20
+// maxSupervisorRSS is more memory than a supervisor has ever been seen to use.
+const maxSupervisorRSS = 64 << 20
 
-// peakOfAddressSpace returns this program's peak resident set size since its exec, in bytes. It delays a command's
+// ownPeakRSS returns this program's peak resident set size since its exec, in bytes. It delays a command's
 // report, so it avoids package os, which may switch threads.
-func peakOfAddressSpace() int64 {
+func ownPeakRSS() int64 {
 	fd, err := unix.Open("/proc/self/status", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return floorExpected // unknown, so assume the worst
+		return maxSupervisorRSS // unknown, so assume the worst
 	}
 	defer unix.Close(fd)
 	status := make([]byte, 4096) // more than twice the file's size
@@ -78,5 +78,5 @@ func peakOfAddressSpace() int64 {
 			}
 		}
 	}
-	return floorExpected
+	return maxSupervisorRSS
 }

@@ -18,44 +18,44 @@ import (
 )
 
 const (
-	// residentIdle is how long a resident waits for its next command, holding on to its memory and directory.
-	residentIdle = 3 * time.Second
+	// residentIdleTimeout is how long a resident waits for its next command, holding on to its memory and directory.
+	residentIdleTimeout = 3 * time.Second
 
 	// maxIdleResidents limits the idle residents of a Runner. They are also limited to two per CPU.
 	maxIdleResidents = 256
 
-	// stopPatience is how long the threads of a confined resident may take to stop. After that the resident is killed.
-	stopPatience = time.Second
+	// residentStopTimeout is how long the threads of a confined resident may take to stop. After that the resident is killed.
+	residentStopTimeout = time.Second
 
-	// maxLeftInMemory is how many bytes of tmpfs files a resident's commands may leave in its cgroup. These files count
+	// maxLeftoverTmpfs is how many bytes of tmpfs files a resident's commands may leave in its cgroup. These files count
 	// against the next command's limit.
-	maxLeftInMemory = 1 << 20
+	maxLeftoverTmpfs = 1 << 20
 )
 
 // A resident is a process that keeps one WebAssembly program loaded and runs its commands one at a time, each in a new
-// instance (turn_linux.go). The supervisor sees it as one long command, so signals, leashes and cgroups work as for any
+// instance (resident_command_linux.go). The supervisor sees it as one long command, so signals, leashes and cgroups work as for any
 // process. Once a resident has been signalled or its leash has taken effect, it runs no further commands.
 type resident struct {
 	key      string // the settings that its commands share; see residentKey
 	process  *supervisedProcess
 	launch   *launch
-	limits   *limited // its cgroups, or nil
-	socket   int      // for sending it commands
+	limits   *limitEnforcer // its cgroups, or nil
+	socket   int            // for sending it commands
 	confined bool
 
 	// Owned by the goroutine of its current command.
-	spent ended // total usage of its earlier commands
-	peak  int64 // peak memory of its last command, in bytes
-	dead  bool  // process.wait has returned
+	totalUsage exitStatus // total usage of its earlier commands
+	peakMemory int64      // peak memory of its last command, in bytes
+	dead       bool       // process.wait has returned
 
-	spoiled atomic.Bool // it must not get another command
-	idle    *time.Timer // terminates it when idle; guarded by residents.mu
+	retired   atomic.Bool // it must not get another command
+	idleTimer *time.Timer // terminates it when idle; guarded by residents.mu
 }
 
-// residents is a Runner's pool of idle residents. The zero value is ready to use, and safe for concurrent use.
-type residents struct {
-	wanted atomic.Bool    // a WebAssembly program has run, so the programs of later commands are inspected
-	alive  sync.WaitGroup // counts all residents, idle or not
+// residentPool is a Runner's pool of idle residents. The zero value is ready to use, and safe for concurrent use.
+type residentPool struct {
+	sawWebAssembly atomic.Bool    // a WebAssembly program has run, so the programs of later commands are inspected
+	alive          sync.WaitGroup // counts all residents, idle or not
 
 	mu   sync.Mutex
 	idle []*resident // the oldest first
@@ -68,7 +68,7 @@ func (r *Runner) runResident(ctx context.Context, c *Command, l *launch, res *Re
 	if key == "" {
 		return false
 	}
-	r.meetWebAssembly()
+	r.noteWebAssembly()
 	for {
 		h := r.residents.take(key)
 		fresh := h == nil
@@ -77,17 +77,17 @@ func (r *Runner) runResident(ctx context.Context, c *Command, l *launch, res *Re
 				return false
 			}
 		}
-		turn, w := *l, h.limits.forNext()
+		turn, w := *l, h.limits.cloneForNextCommand()
 		if c.Within == nil {
-			turn.interpret(nil)
+			turn.runAsWebAssembly(nil)
 		}
 		err := r.execute(ctx, h, &turn, w, res)
-		if w != nil && w.killed {
-			h.spoiled.Store(true)
-		} else if err == nil && !fresh && h.peak > 0 {
-			res.Usage.MaxMemory = h.peak // the cgroup's peak covers all of its commands
+		if w != nil && w.oomKilled {
+			h.retired.Store(true)
+		} else if err == nil && !fresh && h.peakMemory > 0 {
+			res.Usage.MaxMemory = h.peakMemory // the cgroup's peak covers all of its commands
 		}
-		r.rest(h)
+		r.releaseResident(h)
 		if err == nil || fresh {
 			return err == nil
 		}
@@ -98,19 +98,19 @@ func (r *Runner) runResident(ctx context.Context, c *Command, l *launch, res *Re
 // The key is "" if l needs its own process. The resident itself checks whether the program's contents have changed.
 func (r *Runner) residentKey(c *Command, l *launch) (key, program string) {
 	s, ok := r.starter.(*supervisedStarter)
-	if !ok || !Interprets() || c.Within == nil && !r.residents.wanted.Load() && (s.one || !strings.HasSuffix(l.path, ".wasm")) {
+	if !ok || !Interprets() || c.Within == nil && !r.residents.sawWebAssembly.Load() && (s.expectOne || !strings.HasSuffix(l.path, ".wasm")) {
 		return "", "" // inspecting every program would slow down all other commands
 	}
-	if r.reserved > 0 || l.watch != nil || l.foreground || len(l.locks) > 0 || c.Memory > 0 && c.Memory < leastMemory {
+	if r.reservedCommands > 0 || l.watch != nil || l.foreground || len(l.locks) > 0 || c.Memory > 0 && c.Memory < minCgroupMemory {
 		return "", ""
 	}
 	if program = l.path; c.Within != nil {
 		program = c.Argv[0]
-	} else if first, ok := firstLine(fromDir(l.dir, program)); !ok || !isWebAssembly(first) || unix.Access(fromDir(l.dir, program), unix.X_OK) != nil {
+	} else if first, ok := firstLine(resolveFromDir(l.dir, program)); !ok || !isWebAssembly(first) || unix.Access(resolveFromDir(l.dir, program), unix.X_OK) != nil {
 		return "", ""
 	}
 	key = fmt.Sprintf("%q %d %d %v %d %d %d %t %t", program, l.umask, l.nice, l.user, c.Memory, c.MemoryRequest, c.MilliCores, l.leash != nil, c.Within != nil)
-	for _, f := range append(slices.Clip(c.Within), Folder{Path: fromDir(l.dir, ".")}) {
+	for _, f := range append(slices.Clip(c.Within), Folder{Path: resolveFromDir(l.dir, ".")}) {
 		var is unix.Stat_t
 		if unix.Stat(f.Path, &is) != nil {
 			return "", ""
@@ -130,21 +130,21 @@ func (r *Runner) startResident(c *Command, like *launch, key, program string) *r
 	}
 	in := os.NewFile(uintptr(ends[1]), "resident")
 	defer in.Close()
-	nowhere := outlet{file: r.null} // until its first command
-	l := &launch{path: ownProgram(), argv: []string{WebAssemblyName, residentWord, program}, dir: like.dir, umask: like.umask, nice: like.nice, user: like.user, class: like.class,
+	nowhere := outlet{file: r.devNull} // until its first command
+	l := &launch{path: selfExecutable(), argv: []string{WebAssemblyName, residentArg, program}, dir: like.dir, umask: like.umask, nice: like.nice, user: like.user, oomClass: like.oomClass,
 		stdin: in, out: nowhere, err: nowhere}
 	if like.leash != nil {
 		l.leash = NewLeash(Forever) // so the supervisor watches its slot
 	}
 	h := &resident{key: key, launch: l, socket: ends[0], confined: c.Within != nil}
 	if h.limits, err = r.prepareLimits(c, l); err == nil {
-		h.process = &supervisedProcess{streams: newStreams(l), from: r.starter.(*supervisedStarter)}
-		if err = h.process.from.request(l, h.process); err != nil {
+		h.process = &supervisedProcess{commandStreams: newCommandStreams(l), starter: r.starter.(*supervisedStarter)}
+		if err = h.process.starter.sendRequest(l, h.process); err != nil {
 			h.process.release()
 		}
 	}
 	if err != nil {
-		h.limits.drop(r, l)
+		h.limits.releaseCgroups(r, l)
 		unix.Close(h.socket)
 		return nil
 	}
@@ -152,20 +152,20 @@ func (r *Runner) startResident(c *Command, like *launch, key, program string) *r
 	return h
 }
 
-// forNext returns a new limited with w's cgroups and limit, for the next command. w may be nil.
-func (w *limited) forNext() *limited {
+// cloneForNextCommand returns a new limited with w's cgroups and limit, for the next command. w may be nil.
+func (w *limitEnforcer) cloneForNextCommand() *limitEnforcer {
 	if w == nil {
 		return nil
 	}
-	return &limited{groups: w.groups, limit: w.limit}
+	return &limitEnforcer{cgroups: w.cgroups, memoryLimit: w.memoryLimit}
 }
 
 // take removes and returns the most recently used idle resident with the given key, or nil if there is none.
-func (s *residents) take(key string) *resident {
+func (s *residentPool) take(key string) *resident {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, h := range slices.Backward(s.idle) {
-		if h.key == key && h.idle.Stop() {
+		if h.key == key && h.idleTimer.Stop() {
 			s.idle = slices.Delete(s.idle, i, i+1)
 			return h
 		}
@@ -173,39 +173,39 @@ func (s *residents) take(key string) *resident {
 	return nil
 }
 
-// rest returns h to the idle pool, or terminates it if it cannot be reused.
-func (r *Runner) rest(h *resident) {
-	if h.dead || h.spoiled.Load() || h.leftInMemory() > maxLeftInMemory || h.confined && !h.stop() {
+// releaseResident returns h to the idle pool, or terminates it if it cannot be reused.
+func (r *Runner) releaseResident(h *resident) {
+	if h.dead || h.retired.Load() || h.tmpfsBytes() > maxLeftoverTmpfs || h.confined && !h.stopThreads() {
 		r.endResident(h)
 		return
 	}
 	s := &r.residents
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	h.idle = time.AfterFunc(residentIdle, func() {
+	h.idleTimer = time.AfterFunc(residentIdleTimeout, func() {
 		s.mu.Lock()
 		s.idle = slices.DeleteFunc(s.idle, func(o *resident) bool { return o == h })
 		s.mu.Unlock()
 		r.endResident(h)
 	})
 	s.idle = append(s.idle, h)
-	s.expire(len(s.idle) - min(maxIdleResidents, 2*runtime.NumCPU()))
+	s.expireOldest(len(s.idle) - min(maxIdleResidents, 2*runtime.NumCPU()))
 }
 
-// expire makes the n oldest idle residents terminate now. The caller must hold s.mu.
-func (s *residents) expire(n int) {
+// expireOldest makes the n oldest idle residents terminate now. The caller must hold s.mu.
+func (s *residentPool) expireOldest(n int) {
 	for ; n > 0; n-- {
-		if h := s.idle[0]; h.idle.Stop() {
-			h.idle.Reset(0)
+		if h := s.idle[0]; h.idleTimer.Stop() {
+			h.idleTimer.Reset(0)
 		}
 		s.idle = s.idle[1:]
 	}
 }
 
-// endAll terminates the idle residents and waits for them to exit. No Run may be in progress.
-func (s *residents) endAll() {
+// terminateAll terminates the idle residents and waits for them to exit. No Run may be in progress.
+func (s *residentPool) terminateAll() {
 	s.mu.Lock()
-	s.expire(len(s.idle))
+	s.expireOldest(len(s.idle))
 	s.mu.Unlock()
 	s.alive.Wait()
 }
@@ -215,31 +215,31 @@ func (r *Runner) endResident(h *resident) {
 	defer r.residents.alive.Done()
 	if !h.dead {
 		h.signal(unix.SIGKILL)
-		_, _ = h.await() // no command needs the exit status
+		_, _ = h.awaitExit() // no command needs the exit status
 	}
 	unix.Close(h.socket)
 	h.process.release()
-	h.limits.drop(r, h.launch)
+	h.limits.releaseCgroups(r, h.launch)
 }
 
-// await waits for the resident to exit. A resident starts no processes, so it leaves no strays.
-func (h *resident) await() (ended, error) {
+// awaitExit waits for the resident to exit. A resident starts no processes, so it leaves no strays.
+func (h *resident) awaitExit() (exitStatus, error) {
 	h.dead = true
-	var f finished
-	if err := h.process.read(&f); err != nil {
-		return ended{}, err
+	var f exitReport
+	if err := h.process.readReport(&f); err != nil {
+		return exitStatus{}, err
 	}
-	return f.ended(), f.notStarted()
+	return f.exitStatus(), f.startError()
 }
 
 // signal sends sig unless the process has exited, in which case its PID may have been reused.
 func (h *resident) signal(sig syscall.Signal) bool {
-	return !h.process.ended() && h.process.signal(sig)
+	return !h.process.exitReported() && h.process.signal(sig)
 }
 
-// stop stops all threads of h and reports whether it succeeded. This keeps a program that has escaped from its instance
+// stopThreads stops all threads of h and reports whether it succeeded. This keeps a program that has escaped from its instance
 // from changing its directories while this process, which may run as root, reads and fills them.
-func (h *resident) stop() bool {
+func (h *resident) stopThreads() bool {
 	if !h.signal(unix.SIGSTOP) {
 		return false
 	}
@@ -247,8 +247,8 @@ func (h *resident) stop() bool {
 		n, _ := strconv.Atoi(filepath.Base(thread))
 		return !isStopped(n)
 	}
-	for look, late := 50*time.Microsecond, time.Now().Add(stopPatience); time.Now().Before(late); look = min(2*look, groupLookMax) {
-		threads, _ := filepath.Glob(h.file("task/*"))
+	for look, late := 50*time.Microsecond, time.Now().Add(residentStopTimeout); time.Now().Before(late); look = min(2*look, maxGroupPoll) {
+		threads, _ := filepath.Glob(h.procPath("task/*"))
 		if !slices.ContainsFunc(threads, runs) {
 			return len(threads) > 0
 		}
@@ -257,21 +257,21 @@ func (h *resident) stop() bool {
 	return false
 }
 
-// file returns the path of a file in h's /proc directory.
-func (h *resident) file(name string) string {
+// procPath returns the path of a file in h's /proc directory.
+func (h *resident) procPath(name string) string {
 	return "/proc/" + strconv.Itoa(h.process.pid()) + "/" + name
 }
 
-// leftInMemory returns how many bytes of tmpfs files count against h's memory limit.
-func (h *resident) leftInMemory() int64 {
+// tmpfsBytes returns how many bytes of tmpfs files count against h's memory limit.
+func (h *resident) tmpfsBytes() int64 {
 	if h.limits == nil {
 		return 0
 	}
-	g, ok := h.limits.memoryGroup()
+	g, ok := h.limits.memoryCgroup()
 	if !ok {
 		return 0
 	}
-	text, _ := field(filepath.Join(g.dir, "memory.stat"), "shmem ")
+	text, _ := readField(filepath.Join(g.dir, "memory.stat"), "shmem ")
 	n, _ := strconv.ParseInt(strings.TrimSpace(text), 10, 64)
 	return n
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// notStarted records that the command could not be started.
-func (r *Result) notStarted(err error) {
+// setNotStarted records that the command could not be started.
+func (r *Result) setNotStarted(err error) {
 	r.State, r.Exit, r.Err = task.Failed, ExitFilchFailed, err
 	var s *StartError
 	if errors.As(err, &s) {
@@ -20,52 +20,52 @@ func (r *Result) notStarted(err error) {
 	r.Wall = time.Since(r.Start)
 }
 
-// ended records the command's exit status. err is set if filch failed to obtain it.
-func (r *Result) ended(e ended, err error) {
+// setExited records the command's exit status. err is set if filch failed to obtain it.
+func (r *Result) setExited(e exitStatus, err error) {
 	r.Wall = time.Since(r.Start)
-	r.Exit, r.Signal = e.exit, int(e.sig)
+	r.Exit, r.Signal = e.code, int(e.sig)
 	r.BytesRead, r.BytesWritten = e.bytesRead, e.bytesWritten
-	r.Usage = task.Usage{User: e.user, System: e.system, MaxMemory: e.maxMemory}
+	r.Usage = task.Usage{User: e.userTime, System: e.systemTime, MaxMemory: e.maxMemory}
 	switch {
 	case err != nil:
 		r.State, r.Exit, r.Err = task.Failed, ExitFilchFailed, err
-	case e.exit != 0 || e.sig != 0:
-		r.State, r.Err = task.Failed, &ExitError{Code: e.exit, Signal: e.sig}
+	case e.code != 0 || e.sig != 0:
+		r.State, r.Err = task.Failed, &ExitError{Code: e.code, Signal: e.sig}
 	default:
 		r.State = task.Done
 	}
 }
 
-// cancelled records that the context was cancelled first. If the command had started, Exit and Signal keep their
+// setCancelled records that the context was cancelled first. If the command had started, Exit and Signal keep their
 // values.
-func (r *Result) cancelled(ctx context.Context, what string) {
+func (r *Result) setCancelled(ctx context.Context, what string) {
 	r.State, r.Err = task.Cancelled, fmt.Errorf("%s: %w", what, context.Cause(ctx))
 	r.Wall = time.Since(r.Start)
 }
 
-// stopped records that filch stopped the command, because of a timeout or a cancellation.
-func (r *Result) stopped(ctx context.Context) {
+// setStopped records that filch stopped the command, because of a timeout or a cancellation.
+func (r *Result) setStopped(ctx context.Context) {
 	var late *TimeoutError
 	if !errors.As(context.Cause(ctx), &late) {
-		r.cancelled(ctx, "stopped")
+		r.setCancelled(ctx, "stopped")
 		return
 	}
 	r.State, r.Exit, r.Signal, r.Err = task.Failed, ExitTimeout, 0, late
 	r.Wall = time.Since(r.Start)
 }
 
-// outOfMemory records that the command ran out of memory. It overrides the exit status, because a command may even exit
+// setOutOfMemory records that the command ran out of memory. It overrides the exit status, because a command may even exit
 // successfully after one of its descendants was killed.
-func (r *Result) outOfMemory(err *MemoryError) {
+func (r *Result) setOutOfMemory(err *MemoryError) {
 	if r.State == task.Cancelled {
 		return
 	}
 	r.State, r.Exit, r.Signal, r.Err = task.Failed, 0, int(syscall.SIGKILL), err
 }
 
-// outputLost turns the result into a failure if either stream is incomplete. A cancelled command stays cancelled, but
+// setOutputLost turns the result into a failure if either stream is incomplete. A cancelled command stays cancelled, but
 // its capture still returns the error.
-func (r *Result) outputLost(errs ...error) {
+func (r *Result) setOutputLost(errs ...error) {
 	err := errors.Join(errs...)
 	if err == nil || r.State == task.Cancelled {
 		return

@@ -107,7 +107,7 @@ func TestStandardInputIsPassed(t *testing.T) {
 func TestBinaryOutputIsKept(t *testing.T) {
 	t.Parallel()
 	eachStarter(t, func(t *testing.T, r *Runner) {
-		for _, size := range []int{1, 4096, scratchSize - 1, scratchSize, scratchSize + 1, 3*scratchSize + 17} {
+		for _, size := range []int{1, 4096, copyBufferSize - 1, copyBufferSize, copyBufferSize + 1, 3*copyBufferSize + 17} {
 			data := make([]byte, size)
 			rand.Read(data)
 			path := filepath.Join(t.TempDir(), "data")
@@ -271,7 +271,7 @@ func TestLookupRemembersNothing(t *testing.T) {
 
 func TestFilchsOwnFailuresAreTold(t *testing.T) {
 	r := newRunner(t, Config{})
-	r.running.vain.Store(true) // an earlier command has waited for all of them
+	r.running.gaveUpWaiting.Store(true) // an earlier command has waited for all of them
 	for _, errno := range []syscall.Errno{syscall.EMFILE, syscall.EAGAIN, syscall.ENOMEM} {
 		r.starter = failingStarter{errno}
 		res := r.Run(context.Background(), Command{Argv: []string{"true"}})

@@ -30,15 +30,15 @@ type runGroup struct {
 	lock    *os.File // dir, open and locked
 }
 
-// runGroupKinds lists the hierarchies for a runGroup in order of preference: v2, with or without controllers, and then
+// runGroupHierarchies lists the hierarchies for a runGroup in order of preference: v2, with or without controllers, and then
 // the v1 hierarchies that filch does not use for limits.
-var runGroupKinds = []string{"unified", "freezer", "pids"}
+var runGroupHierarchies = []string{"unified", "freezer", "pids"}
 
-// runGroupName is the name format of a runGroup: PID, start time, sequence number.
-const runGroupName = "filch-run-%d-%d-%d"
+// runGroupNameFormat is the name format of a runGroup: PID, start time, sequence number.
+const runGroupNameFormat = "filch-run-%d-%d-%d"
 
-// runGroupNumber is the sequence number of this process's last runGroup.
-var runGroupNumber atomic.Uint64
+// runGroupSeq is the sequence number of this process's last runGroup.
+var runGroupSeq atomic.Uint64
 
 // newRunGroup cleans up stale runGroups and creates a new runGroup. It returns nil if it cannot create one.
 func newRunGroup() *runGroup {
@@ -47,12 +47,12 @@ func newRunGroup() *runGroup {
 	if err1 != nil || err2 != nil {
 		return nil
 	}
-	for _, kind := range runGroupKinds {
+	for _, kind := range runGroupHierarchies {
 		c, err := findController(kind, string(mounts), string(membership))
 		if err != nil || c.unified != (kind == "unified") {
 			continue
 		}
-		if endStaleRuns(c.dir) {
+		if killStaleRunGroups(c.dir) {
 			removeStaleLimits(string(mounts), string(membership))
 		}
 		if g, err := makeRunGroup(c.dir, c.unified); err == nil {
@@ -63,14 +63,14 @@ func newRunGroup() *runGroup {
 }
 
 func makeRunGroup(parent string, unified bool) (*runGroup, error) {
-	name := fmt.Sprintf(runGroupName, os.Getpid(), startOf(os.Getpid()), runGroupNumber.Add(1))
+	name := fmt.Sprintf(runGroupNameFormat, os.Getpid(), processStartTicks(os.Getpid()), runGroupSeq.Add(1))
 	g := &runGroup{dir: filepath.Join(parent, name), unified: unified}
 	if err := os.Mkdir(g.dir, 0o755); err != nil {
 		return nil, err
 	}
-	err := g.hold()
+	err := g.acquireLock()
 	if err == nil && unified {
-		err = os.Mkdir(g.home(), 0o755)
+		err = os.Mkdir(g.supervisorDir(), 0o755)
 	}
 	if err != nil {
 		g.remove()
@@ -79,16 +79,16 @@ func makeRunGroup(parent string, unified bool) (*runGroup, error) {
 	return g, nil
 }
 
-// hold takes the lock that marks the group as in use.
-func (g *runGroup) hold() (err error) {
+// acquireLock takes the lock that marks the group as in use.
+func (g *runGroup) acquireLock() (err error) {
 	if g.lock, err = os.Open(g.dir); err != nil {
 		return err
 	}
 	return unix.Flock(int(g.lock.Fd()), unix.LOCK_SH|unix.LOCK_NB)
 }
 
-// home returns the directory of the cgroup that contains the supervisor.
-func (g *runGroup) home() string {
+// supervisorDir returns the directory of the cgroup that contains the supervisor.
+func (g *runGroup) supervisorDir() string {
 	if g.unified {
 		return filepath.Join(g.dir, "all")
 	}
@@ -106,15 +106,15 @@ func adoptRunGroup() *runGroup {
 	}
 	_, err := os.Stat(filepath.Join(dir, "all"))
 	g := &runGroup{dir: dir, unified: err == nil}
-	if g.hold() != nil {
+	if g.acquireLock() != nil {
 		return nil
 	}
 	return g
 }
 
-// start calls fork to start the supervisor inside the group, and passes it the group in runGroupVariable. If that
+// startInside calls fork to start the supervisor inside the group, and passes it the group in runGroupVariable. If that
 // fails, the supervisor is started outside the group. g may be nil.
-func (g *runGroup) start(attr *syscall.ProcAttr, fork func(*syscall.ProcAttr) (int, error)) (int, error) {
+func (g *runGroup) startInside(attr *syscall.ProcAttr, fork func(*syscall.ProcAttr) (int, error)) (int, error) {
 	if g == nil {
 		return fork(attr)
 	}
@@ -127,7 +127,7 @@ func (g *runGroup) start(attr *syscall.ProcAttr, fork func(*syscall.ProcAttr) (i
 		}
 		return pid, err
 	}
-	if home, err := os.Open(g.home()); err == nil {
+	if home, err := os.Open(g.supervisorDir()); err == nil {
 		defer home.Close()
 		sys.UseCgroupFD, sys.CgroupFD = true, int(home.Fd())
 		inside.Sys = &sys
@@ -138,13 +138,13 @@ func (g *runGroup) start(attr *syscall.ProcAttr, fork func(*syscall.ProcAttr) (i
 	return fork(attr) // Linux before 5.7, or the cgroup cannot be entered
 }
 
-// leave moves the calling supervisor into filch's cgroup, and reports whether it succeeded.
-func (g *runGroup) leave() bool {
+// moveSelfOut moves the calling supervisor into filch's cgroup, and reports whether it succeeded.
+func (g *runGroup) moveSelfOut() bool {
 	if g == nil {
 		return false
 	}
 	parent := filepath.Dir(g.dir)
-	return g.unified && cgroup{dir: filepath.Join(parent, ownLeaf)}.write("cgroup.procs", "0") == nil ||
+	return g.unified && cgroup{dir: filepath.Join(parent, selfLeafName)}.write("cgroup.procs", "0") == nil ||
 		cgroup{dir: parent}.write("cgroup.procs", "0") == nil
 }
 
@@ -155,19 +155,19 @@ func (g *runGroup) kill() {
 	}
 	self := os.Getpid()
 	inside := false
-	for _, pid := range g.processes() {
+	for _, pid := range g.allPIDs() {
 		inside = inside || pid == self
 	}
 	if group := (cgroup{dir: g.dir}); !inside && group.write("cgroup.kill", "1") == nil {
 		return
 	}
-	killAll(g.processes)
+	killAll(g.allPIDs)
 	g.thaw()
 }
 
-// direct returns the PIDs in the group itself, without its child cgroups. A process that the caller cannot see appears
+// directPIDs returns the PIDs in the group itself, without its child cgroups. A process that the caller cannot see appears
 // as 0.
-func (g *runGroup) direct() (pids []int) {
+func (g *runGroup) directPIDs() (pids []int) {
 	text, _ := os.ReadFile(filepath.Join(g.dir, "cgroup.procs"))
 	for _, f := range strings.Fields(string(text)) {
 		if pid, err := strconv.Atoi(f); err == nil {
@@ -177,15 +177,15 @@ func (g *runGroup) direct() (pids []int) {
 	return pids
 }
 
-// processes returns the PIDs in the group and its child cgroups, except for the caller and processes that it cannot
+// allPIDs returns the PIDs in the group and its child cgroups, except for the caller and processes that it cannot
 // see.
-func (g *runGroup) processes() (pids []int) {
+func (g *runGroup) allPIDs() (pids []int) {
 	self := os.Getpid()
 	filepath.WalkDir(g.dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.IsDir() {
 			return nil
 		}
-		for _, pid := range (&runGroup{dir: path}).direct() {
+		for _, pid := range (&runGroup{dir: path}).directPIDs() {
 			if pid > 0 && pid != self {
 				pids = append(pids, pid)
 			}
@@ -203,7 +203,7 @@ func (g *runGroup) remove() {
 	if g.lock != nil {
 		defer g.lock.Close()
 	}
-	if unix.Rmdir(g.home()) == nil && (!g.unified || unix.Rmdir(g.dir) == nil) {
+	if unix.Rmdir(g.supervisorDir()) == nil && (!g.unified || unix.Rmdir(g.dir) == nil) {
 		return // the common case: it was empty
 	}
 	var dirs []string
@@ -220,21 +220,21 @@ func (g *runGroup) remove() {
 	}
 }
 
-// startOf returns the start time of a process in ticks after boot, or 0 if the process does not exist. Together with
+// processStartTicks returns the start time of a process in ticks after boot, or 0 if the process does not exist. Together with
 // the PID, it identifies a process uniquely.
-func startOf(pid int) uint64 {
+func processStartTicks(pid int) uint64 {
 	stat, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	p, _ := parseStat(stat)
-	return p.start
+	return p.startTicks
 }
 
-// isStale reports whether path is a runGroup that has lost both its filch and its supervisor. If so, it returns the
+// lockIfStale reports whether path is a runGroup that has lost both its filch and its supervisor. If so, it returns the
 // group, locked. PID and start time alone are not enough, because a filch in another PID or time namespace appears as a
 // different process or not at all.
-func isStale(path string) (g *runGroup, ok bool) {
+func lockIfStale(path string) (g *runGroup, ok bool) {
 	var pid int
 	var start, number uint64
-	if n, _ := fmt.Sscanf(filepath.Base(path), runGroupName, &pid, &start, &number); n != 3 || pid <= 0 || startOf(pid) == start {
+	if n, _ := fmt.Sscanf(filepath.Base(path), runGroupNameFormat, &pid, &start, &number); n != 3 || pid <= 0 || processStartTicks(pid) == start {
 		return nil, false
 	}
 	_, err := os.Stat(filepath.Join(path, "all"))
@@ -249,24 +249,24 @@ func isStale(path string) (g *runGroup, ok bool) {
 	return g, true
 }
 
-// staleRounds limits the attempts to empty a stale group. Any process that remains is stuck in the kernel, and the next
+// maxStaleKillRounds limits the attempts to empty a stale group. Any process that remains is stuck in the kernel, and the next
 // filch tries again.
-const staleRounds = 200
+const maxStaleKillRounds = 200
 
-// endStaleRuns kills the members of the stale groups in dir and removes the groups. It reports whether it found any.
-func endStaleRuns(dir string) (found bool) {
-	for _, path := range pathsIn(dir, "filch-run-*") {
-		g, ok := isStale(path)
+// killStaleRunGroups kills the members of the stale groups in dir and removes the groups. It reports whether it found any.
+func killStaleRunGroups(dir string) (found bool) {
+	for _, path := range globIn(dir, "filch-run-*") {
+		g, ok := lockIfStale(path)
 		if !ok {
 			continue
 		}
 		found = true
-		for range staleRounds {
-			if len(g.processes()) == 0 {
+		for range maxStaleKillRounds {
+			if len(g.allPIDs()) == 0 {
 				break
 			}
 			g.kill()
-			unix.Poll(nil, int(groupLookFirst.Milliseconds()))
+			unix.Poll(nil, int(minGroupPoll.Milliseconds()))
 		}
 		g.remove()
 	}

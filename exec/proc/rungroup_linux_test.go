@@ -21,7 +21,7 @@ const victimRunGroup = "FILCH_TEST_RUN_GROUP"
 
 func init() {
 	if kind := os.Getenv(victimRunGroup); kind != "" {
-		runGroupKinds = []string{kind}
+		runGroupHierarchies = []string{kind}
 	}
 }
 
@@ -58,9 +58,9 @@ func limitGroupsOf(pid int) (found []string) {
 func eachRunGroupKind(t *testing.T, f func(t *testing.T, kind string)) {
 	for _, kind := range []string{"unified", "freezer"} {
 		t.Run(kind, func(t *testing.T) {
-			before := runGroupKinds
-			defer func() { runGroupKinds = before }()
-			runGroupKinds = []string{kind}
+			before := runGroupHierarchies
+			defer func() { runGroupHierarchies = before }()
+			runGroupHierarchies = []string{kind}
 			if g := newRunGroup(); g == nil {
 				t.Skip("no right to make cgroups, or none of this kind")
 			} else {
@@ -117,28 +117,28 @@ func TestLockedGroupIsNotStale(t *testing.T) {
 		t.Fatal(err)
 	}
 	g.lock.Close() // so that the name alone tells
-	if _, ok := isStale(g.dir); ok {
+	if _, ok := lockIfStale(g.dir); ok {
 		t.Error("our own is stale")
 	}
-	if err := g.hold(); err != nil {
+	if err := g.acquireLock(); err != nil {
 		t.Fatal(err)
 	}
-	other := filepath.Join(dir, fmt.Sprintf(runGroupName, os.Getpid(), startOf(os.Getpid())+1, 1)) // of a process that is no more
+	other := filepath.Join(dir, fmt.Sprintf(runGroupNameFormat, os.Getpid(), processStartTicks(os.Getpid())+1, 1)) // of a process that is no more
 	if err := os.Rename(g.dir, other); err != nil {
 		t.Fatal(err)
 	}
-	if _, ok := isStale(other); ok {
+	if _, ok := lockIfStale(other); ok {
 		t.Error("one that is locked is stale")
 	}
 	g.lock.Close()
-	if stale, ok := isStale(other); !ok {
+	if stale, ok := lockIfStale(other); !ok {
 		t.Error("one that nobody holds is not stale")
 	} else {
 		stale.lock.Close()
 	}
 	for _, name := range []string{"filch-run-x", "filch-run-0-1-1", "filch-1-1", "other"} {
 		os.Mkdir(filepath.Join(dir, name), 0o700)
-		if _, ok := isStale(filepath.Join(dir, name)); ok {
+		if _, ok := lockIfStale(filepath.Join(dir, name)); ok {
 			t.Errorf("%s is stale", name)
 		}
 	}
@@ -149,7 +149,7 @@ func TestRunGroupHoldsEverything(t *testing.T) {
 	eachRunGroupKind(t, func(t *testing.T, kind string) {
 		v := startVictim(t, map[string]string{"a": escapes["plain"], "b": escapes["setsid, double fork, env -i"], "left": escapes["left behind, setsid"]})
 		dir := runGroupOf(t, kind, v.cmd.Process.Pid)
-		if n := len((&runGroup{dir: dir}).processes()); n < 1+len(v.escaped) {
+		if n := len((&runGroup{dir: dir}).allPIDs()); n < 1+len(v.escaped) {
 			t.Errorf("%d processes in %q", n, dir)
 		}
 		supervisor := openPidfd(t, v.supervisor)
@@ -177,11 +177,11 @@ func TestRunGroupHoldsEverything(t *testing.T) {
 // there is found and killed with the rest.
 func TestLimitedGroupsAreInTheRuns(t *testing.T) {
 	run := &runGroup{dir: t.TempDir(), unified: true}
-	beside := controller{name: "memory", dir: t.TempDir(), unified: true}
+	beside := cgroupController{name: "memory", dir: t.TempDir(), unified: true}
 	around := func() *runGroup { return run }
 	os.WriteFile(filepath.Join(run.dir, "cgroup.controllers"), []byte("cpu memory pids\n"), 0o600)
 	os.WriteFile(filepath.Join(run.dir, "cgroup.subtree_control"), nil, 0o600)
-	in := beside.inside(around)
+	in := beside.insideRunGroup(around)
 	control, _ := os.ReadFile(filepath.Join(run.dir, "cgroup.subtree_control"))
 	if in.dir != run.dir || in.name != "memory" || !in.unified || string(control) != "+memory" {
 		t.Errorf("%+v, %q", in, control)
@@ -191,11 +191,11 @@ func TestLimitedGroupsAreInTheRuns(t *testing.T) {
 		"a group of version 1":   func() *runGroup { return &runGroup{dir: run.dir} },
 		"a group without rights": func() *runGroup { return &runGroup{dir: filepath.Join(run.dir, "missing"), unified: true} },
 	} {
-		if got := beside.inside(around); got != beside {
+		if got := beside.insideRunGroup(around); got != beside {
 			t.Errorf("%s: %+v", why, got)
 		}
 	}
-	if old := (controller{name: "memory", dir: "/x"}); old.inside(around) != old {
+	if old := (cgroupController{name: "memory", dir: "/x"}); old.insideRunGroup(around) != old {
 		t.Error("one of version 1 is inside one of version 2")
 	}
 
@@ -210,7 +210,7 @@ func TestLimitedGroupsAreInTheRuns(t *testing.T) {
 		t.Skip(err)
 	}
 	defer g.remove()
-	limited := filepath.Join(g.dir, fmt.Sprintf(groupName, os.Getpid(), 77, 1))
+	limited := filepath.Join(g.dir, fmt.Sprintf(cgroupNameFormat, os.Getpid(), 77, 1))
 	if err := os.Mkdir(limited, 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -224,7 +224,7 @@ func TestLimitedGroupsAreInTheRuns(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	if found := g.processes(); len(found) != 1 || found[0] != cmd.Process.Pid {
+	if found := g.allPIDs(); len(found) != 1 || found[0] != cmd.Process.Pid {
 		t.Errorf("found %v, not %d", found, cmd.Process.Pid)
 	}
 	g.kill()
@@ -253,7 +253,7 @@ func TestKillInMountedCgroup2(t *testing.T) {
 	}
 	v := startVictim(t, map[string]string{"plain": escapes["plain"], "ignores TERM": escapes["ignores TERM"], "stopped": escapes["stopped"]})
 	for _, pid := range descendants(v.supervisor, nil) {
-		home := cgroup{dir: g.home()}
+		home := cgroup{dir: g.supervisorDir()}
 		if err := home.write("cgroup.procs", fmt.Sprint(pid)); err != nil {
 			t.Fatal(err)
 		}
@@ -263,7 +263,7 @@ func TestKillInMountedCgroup2(t *testing.T) {
 		t.Fatal(err)
 	}
 	v.expectGone()
-	if left := g.processes(); len(left) > 0 {
+	if left := g.allPIDs(); len(left) > 0 {
 		t.Errorf("left: %v", left)
 	}
 }

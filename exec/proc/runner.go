@@ -12,9 +12,9 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// memoryPerStream is the default for Config.MemoryPerStream. Most commands print less than a pipe holds, and for the
+// defaultMemoryPerStream is the default for Config.MemoryPerStream. Most commands print less than a pipe holds, and for the
 // rest the cost of a file is negligible.
-const memoryPerStream = scratchSize
+const defaultMemoryPerStream = copyBufferSize
 
 // Config configures a Runner. The zero value is valid.
 type Config struct {
@@ -38,22 +38,22 @@ type Config struct {
 // A Runner executes commands. It is safe for concurrent use. The caller decides how many commands run at once, up to
 // Capacity.
 type Runner struct {
-	memory    int64
-	spillDir  string
-	grace     time.Duration
-	ending    []Ask // nil means SIGTERM with grace
-	starter   starter
-	shell     string       // "" if there is no shell
-	env       *environment // the caller's, at the time of New
-	null      *os.File
-	limits    limits
-	room      chan struct{} // semaphore with one token per running command
-	reserved  int           // number of commands for which threads are created in advance
-	procs     int           // highest GOMAXPROCS for which these threads suffice; 0 means any
-	running   running
-	residents residents
-	notice    func(string)
-	forOthers bool
+	memoryPerStream  int64
+	spillDir         string
+	gracePeriod      time.Duration
+	stopSequence     []Ask // nil means SIGTERM with grace
+	starter          starter
+	shell            string       // "" if there is no shell
+	env              *environment // the caller's, at the time of New
+	devNull          *os.File
+	limits           cgroupManager
+	slots            chan struct{} // semaphore with one token per running command
+	reservedCommands int           // number of commands for which threads are created in advance
+	maxProcs         int           // highest GOMAXPROCS for which these threads suffice; 0 means any
+	running          processSet
+	residents        residentPool
+	notice           func(string)
+	forOthers        bool
 }
 
 // A Result holds a command's outcome and output. The caller must close both captures. A capture is nil if the command
@@ -72,7 +72,7 @@ type Result struct {
 	// served by the page cache and writes that are still in it, and are 0 if unknown.
 	BytesRead, BytesWritten int64
 
-	group int // the process group that the command led, or 0
+	pgid int // the process group that the command led, or 0
 }
 
 // New returns a Runner. It records the environment and the working directory, which must not change afterwards.
@@ -84,35 +84,35 @@ func New(c Config) (*Runner, error) {
 	if err != nil {
 		return nil, &Failure{Op: "cannot open the null device as standard input for commands", Err: err}
 	}
-	limit := leastProcessLimit()
-	if limit.free < leastProcesses {
+	limit := tightestProcessLimit()
+	if limit.free < minProcessLimit {
 		null.Close()
-		return nil, limit.tooLow()
+		return nil, limit.tooLowError()
 	}
-	most := roomFor(openFiles(), limit.free)
+	most := commandCapacity(maxOpenFiles(), limit.free)
 	r := &Runner{
-		memory:    c.MemoryPerStream,
-		spillDir:  c.SpillDir,
-		grace:     grace,
-		ending:    c.Ending,
-		env:       callersEnvironment(),
-		null:      null,
-		notice:    c.Notice,
-		forOthers: c.ForOthers,
-		room:      make(chan struct{}, most),
+		memoryPerStream: c.MemoryPerStream,
+		spillDir:        c.SpillDir,
+		gracePeriod:     gracePeriod,
+		stopSequence:    c.Ending,
+		env:             callersEnvironment(),
+		devNull:         null,
+		notice:          c.Notice,
+		forOthers:       c.ForOthers,
+		slots:           make(chan struct{}, most),
 	}
-	if limit.free < fewProcesses {
-		r.reserved = most
-		r.procs = makeRoomFor(most, limit.free >= supervisedProcesses)
+	if limit.free < lowProcessLimit {
+		r.reservedCommands = most
+		r.maxProcs = reserveThreadsFor(most, limit.free >= minProcessesForSupervisor)
 	}
-	if r.memory == 0 {
-		r.memory = memoryPerStream
+	if r.memoryPerStream == 0 {
+		r.memoryPerStream = defaultMemoryPerStream
 	}
 	if r.spillDir == "" {
 		r.spillDir = os.TempDir()
 	}
-	r.starter = newStarter(r.reserved)
-	if limit.free < supervisedProcesses {
+	r.starter = newStarter(r.reservedCommands)
+	if limit.free < minProcessesForSupervisor {
 		r.starter = newChildStarter()
 	}
 	r.shell, _ = findShell() // without a shell, only the commands that need one fail
@@ -129,22 +129,22 @@ func (r *Runner) WarmUp() {
 // EndStrays terminates the processes that commands have left behind, with SIGTERM and then SIGKILL, and waits for them
 // to exit. No Run may be in progress. Without a supervisor it does nothing.
 func (r *Runner) EndStrays() {
-	if s, ok := r.starter.(interface{ endStrays(first func()) }); ok {
-		s.endStrays(r.residents.endAll)
-		r.limits.tidy()
+	if s, ok := r.starter.(interface{ terminateStrays(first func()) }); ok {
+		s.terminateStrays(r.residents.terminateAll)
+		r.limits.retryRemovals()
 	}
 }
 
 // Close terminates the processes that commands have left behind, unless LeaveBehind was called, and releases the
 // Runner's resources. No Run may be in progress or follow. Captures remain valid.
 func (r *Runner) Close() error {
-	r.residents.endAll()
+	r.residents.terminateAll()
 	var err error
 	if s, ok := r.starter.(io.Closer); ok {
 		err = s.Close()
 	}
 	r.limits.close()
-	return errors.Join(err, leaveUnread(), r.null.Close())
+	return errors.Join(err, startDrainProcess(), r.devNull.Close())
 }
 
 // Run executes c, waits for it to exit, and returns the result.
@@ -154,7 +154,7 @@ func (r *Runner) Close() error {
 func (r *Runner) Run(ctx context.Context, c Command) Result {
 	for {
 		res := r.runOnce(ctx, c)
-		if !c.grows(&res) {
+		if !c.growForRetry(&res) {
 			return res
 		}
 		res.Stdout.Close()
@@ -163,69 +163,69 @@ func (r *Runner) Run(ctx context.Context, c Command) Result {
 }
 
 func (r *Runner) runOnce(ctx context.Context, c Command) Result {
-	room := ctx.Err() == nil && r.enter(ctx)
+	room := ctx.Err() == nil && r.acquireSlot(ctx)
 	res := Result{Start: time.Now()}
 	if !room {
-		res.cancelled(ctx, "not started")
+		res.setCancelled(ctx, "not started")
 		return res
 	}
-	defer r.leave()
-	if r.procs > 0 {
-		limitProcs(r.procs) // the caller may have raised it since New
+	defer r.releaseSlot()
+	if r.maxProcs > 0 {
+		lowerMaxProcs(r.maxProcs) // the caller may have raised it since New
 	}
 	if c.Leash != nil {
 		var cancel context.CancelFunc
-		ctx, cancel = c.Leash.bind(ctx)
+		ctx, cancel = c.Leash.cancelOnExpiry(ctx)
 		defer cancel()
 	}
 	if c.Waits == nil && r.notice != nil {
 		c.Waits = func(why string) {
 			if why != "" {
-				r.running.waits.Do(func() { r.notice("a command is waiting to start: " + why) })
+				r.running.waitNotice.Do(func() { r.notice("a command is waiting to start: " + why) })
 			}
 		}
 	}
-	locks, err := take(ctx, &c)
+	locks, err := lockDevices(ctx, &c)
 	if locks == nil && err == nil {
-		res.cancelled(ctx, "not started")
+		res.setCancelled(ctx, "not started")
 		return res
 	}
-	defer release(locks)
-	c.Used.has(c.Grants)
-	c.kept = namesOf(locks)
+	defer releaseLocks(locks)
+	c.Used.setDevices(c.Grants)
+	c.heldLocks = lockNames(locks)
 	if err != nil {
-		res.notStarted(err)
+		res.setNotStarted(err)
 		return res
 	}
-	free, ok, err := keepMemory(ctx, &c)
+	free, ok, err := reserveMemory(ctx, &c)
 	switch {
 	case err != nil:
-		res.notStarted(err)
+		res.setNotStarted(err)
 		return res
 	case !ok:
-		res.cancelled(ctx, "not started")
+		res.setCancelled(ctx, "not started")
 		return res
 	}
 	defer free()
 	l, err := r.prepare(&c)
 	if err != nil {
-		res.notStarted(err)
+		res.setNotStarted(err)
 		return res
 	}
-	l.locks, l.joined, l.used = locks, c.Joined, c.Used
-	if l.out, err = r.outlet(c.Stdout, l.gone); err == nil {
-		l.err, err = r.outlet(c.Stderr, l.gone)
+	l.locks, l.mergeStderr, l.used = locks, c.Joined, c.Used
+	if l.out, err = r.newOutlet(c.Stdout, l.groupGone); err == nil {
+		l.err, err = r.newOutlet(c.Stderr, l.groupGone)
 	}
 	if err != nil {
-		res.notStarted(err)
+		res.setNotStarted(err)
 		return res
 	}
 	if c.Printed != nil {
-		c.Printed.watch(&l.out, &l.err)
+		c.Printed.attach(&l.out, &l.err)
 	}
 	if c.Timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = c.Leash.limit(ctx, c.Timeout)
+		ctx, cancel = c.Leash.withTimeout(ctx, c.Timeout)
 		defer cancel()
 	}
 	if !r.runResident(ctx, &c, l, &res) {
@@ -238,20 +238,20 @@ func (r *Runner) runOnce(ctx context.Context, c Command) Result {
 func (r *Runner) runProcess(ctx context.Context, c *Command, l *launch, res *Result) {
 	w, err := r.prepareLimits(c, l)
 	if err != nil {
-		res.notStarted(err)
+		res.setNotStarted(err)
 		return
 	}
-	defer w.drop(r, l)
-	if w.tooLittle() {
-		res.outOfMemory(&MemoryError{Limit: c.Memory})
-	} else if err := r.attempt(ctx, l, w, res); err != nil {
-		res.notStarted(explain(l, err))
+	defer w.releaseCgroups(r, l)
+	if w.limitTooSmall() {
+		res.setOutOfMemory(&MemoryError{Limit: c.Memory})
+	} else if err := r.executeWithRetry(ctx, l, w, res); err != nil {
+		res.setNotStarted(explainStartError(l, err))
 	}
 }
 
 // execute starts l once, waits for it to exit, and records the result in res. It returns an error only if l could not
 // be started.
-func (r *Runner) execute(ctx context.Context, by starter, l *launch, w *limited, res *Result) error {
+func (r *Runner) execute(ctx context.Context, by starter, l *launch, w *limitEnforcer, res *Result) error {
 	started := Clock()
 	p, err := by.start(l)
 	if err != nil {
@@ -259,38 +259,38 @@ func (r *Runner) execute(ctx context.Context, by starter, l *launch, w *limited,
 	}
 	defer p.release()
 	defer r.running.add(p, l)()
-	l.used.runs(p)
-	defer l.used.runs(nil)
-	s := stopWith(ctx, p, l.leash, r.asks(), l.gone)
-	w.watch(p)
-	rest := passSignals(l.signals, p)
+	l.used.setProcess(p)
+	defer l.used.setProcess(nil)
+	s := stopOnCancel(ctx, p, l.leash, r.stopSignals(), l.groupGone)
+	w.startPolling(p)
+	rest := forwardSignals(l.signals, p)
 	e, err := p.wait()
 	rest()
-	w.rest()
-	if _, ok := err.(syscall.Errno); ok || errors.As(err, new(*insideError)) {
+	w.stopPolling()
+	if _, ok := err.(syscall.Errno); ok || errors.As(err, new(*watchedStartError)) {
 		if s.finish() {
-			res.stopped(ctx)
+			res.setStopped(ctx)
 			return nil
 		}
 		return err
 	}
-	res.ended(e, err)
+	res.setExited(e, err)
 	if !l.foreground {
-		res.group = p.pid()
+		res.pgid = p.pid()
 	}
-	w.report(res)
+	w.reportMemory(res)
 	res.Stdout, res.Stderr = l.out.capture(), l.err.capture()
 	if stopped := s.finish(); stopped {
-		res.stopped(ctx)
-	} else if e.leashed {
-		res.State, res.Err = task.Cancelled, fmt.Errorf("stopped: %w", l.leash.why())
-	} else if (res.Err == nil || errors.As(res.Err, new(*ExitError))) && r.shutDown(p, e, started) {
+		res.setStopped(ctx)
+	} else if e.leashExpired {
+		res.State, res.Err = task.Cancelled, fmt.Errorf("stopped: %w", l.leash.cause())
+	} else if (res.Err == nil || errors.As(res.Err, new(*ExitError))) && r.killedByShutdown(p, e, started) {
 		res.State, res.Err = task.Cancelled, fmt.Errorf("stopped: %w", ErrShutdown)
 	}
-	res.outputLost(l.out.Err(), l.err.Err())
+	res.setOutputLost(l.out.Err(), l.err.Err())
 	return nil
 }
 
 func (r *Runner) newSpool() *Spool {
-	return &Spool{limit: r.memory, create: func() (*os.File, error) { return createSpill(r.spillDir) }}
+	return &Spool{memoryLimit: r.memoryPerStream, createFile: func() (*os.File, error) { return createSpill(r.spillDir) }}
 }

@@ -16,21 +16,21 @@ const spillPattern = "filch-output-"
 //
 // A Spool is not safe for concurrent use.
 type Spool struct {
-	limit  int64                    // bytes to keep in memory
-	create func() (*os.File, error) // makes the spill file
-	shelf  *Shelf                   // the Shelf that owns the file; nil if the file is not shared
+	memoryLimit int64                    // bytes to keep in memory
+	createFile  func() (*os.File, error) // makes the spill file
+	shelf       *Shelf                   // the Shelf that owns the file; nil if the file is not shared
 
-	mem  []byte
-	file *os.File // if not nil, holds all data, and mem is nil
-	base int64    // offset of the data in file
-	kept int64
-	lost int64 // bytes discarded after err
-	err  error // the first error while storing data
+	mem    []byte
+	file   *os.File // if not nil, holds all data, and mem is nil
+	base   int64    // offset of the data in file
+	stored int64
+	lost   int64 // bytes discarded after err
+	err    error // the first error while storing data
 }
 
 // NewSpool returns a Spool that keeps up to memory bytes in memory and spills longer output to a file in os.TempDir.
 func NewSpool(memory int64) *Spool {
-	return &Spool{limit: memory, create: func() (*os.File, error) { return createSpill(os.TempDir()) }}
+	return &Spool{memoryLimit: memory, createFile: func() (*os.File, error) { return createSpill(os.TempDir()) }}
 }
 
 // Write keeps a copy of p. Its error is always nil.
@@ -38,9 +38,9 @@ func (s *Spool) Write(p []byte) (int, error) {
 	switch {
 	case s.err != nil:
 		s.lost += int64(len(p))
-	case s.file == nil && s.kept+int64(len(p)) <= s.limit:
+	case s.file == nil && s.stored+int64(len(p)) <= s.memoryLimit:
 		s.mem = append(s.mem, p...)
-		s.kept += int64(len(p))
+		s.stored += int64(len(p))
 	case s.file != nil || s.spill():
 		s.writeFile(p)
 	default:
@@ -51,7 +51,7 @@ func (s *Spool) Write(p []byte) (int, error) {
 
 // spill moves the data from memory to a file and reports whether it succeeded. On failure, the data stays in memory.
 func (s *Spool) spill() bool {
-	f, err := s.create()
+	f, err := s.createFile()
 	if err != nil {
 		s.err = err
 		return false
@@ -67,7 +67,7 @@ func (s *Spool) spill() bool {
 
 func (s *Spool) writeFile(p []byte) {
 	n, err := s.file.Write(p)
-	s.kept += int64(n)
+	s.stored += int64(n)
 	if err != nil {
 		s.err = err
 		s.lost += int64(len(p) - n)
@@ -76,11 +76,11 @@ func (s *Spool) writeFile(p []byte) {
 
 // Capture returns the stored output. The Spool must not be written to afterwards.
 func (s *Spool) Capture() *Capture {
-	return &Capture{mem: s.mem, file: s.file, base: s.base, shelf: s.shelf, size: s.kept, err: s.Err()}
+	return &Capture{mem: s.mem, file: s.file, base: s.base, shelf: s.shelf, size: s.stored, err: s.Err()}
 }
 
 // Len returns how many bytes were written, lost ones included.
-func (s *Spool) Len() int64 { return s.kept + s.lost }
+func (s *Spool) Len() int64 { return s.stored + s.lost }
 
 // Err returns a *Failure if the end of the stream was lost, and nil otherwise.
 func (s *Spool) Err() error {
@@ -97,36 +97,36 @@ func (s *Spool) Err() error {
 // Its spools must be filled one after another by a single goroutine. Their captures may be used by any goroutine, and
 // each file is closed with the last of its captures. The zero value is ready to use.
 type Shelf struct {
-	mu   sync.Mutex
-	uses map[*os.File]int // outputs in each file
-	last *os.File         // the file that takes the next output, or nil
+	mu      sync.Mutex
+	refs    map[*os.File]int // outputs in each file
+	current *os.File         // the file that takes the next output, or nil
 }
 
-// shelfFile is the size at which a Shelf starts a new file, so that the old file's disk space is eventually freed.
-const shelfFile = 64 << 20
+// maxShelfFileBytes is the size at which a Shelf starts a new file, so that the old file's disk space is eventually freed.
+const maxShelfFileBytes = 64 << 20
 
 // NewSpool is like the function NewSpool, but the Spool spills to a shared file.
 func (h *Shelf) NewSpool(memory int64) *Spool {
 	s := NewSpool(memory)
-	create := s.create
+	create := s.createFile
 	s.shelf = h
-	s.create = func() (f *os.File, err error) {
+	s.createFile = func() (f *os.File, err error) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		if h.last != nil {
-			if s.base, err = h.last.Seek(0, io.SeekEnd); err == nil && s.base < shelfFile {
-				h.uses[h.last]++
-				return h.last, nil
+		if h.current != nil {
+			if s.base, err = h.current.Seek(0, io.SeekEnd); err == nil && s.base < maxShelfFileBytes {
+				h.refs[h.current]++
+				return h.current, nil
 			}
 		}
 		s.base = 0
 		if f, err = create(); err != nil {
 			return nil, err
 		}
-		if h.uses == nil {
-			h.uses = make(map[*os.File]int)
+		if h.refs == nil {
+			h.refs = make(map[*os.File]int)
 		}
-		h.last, h.uses[f] = f, 1
+		h.current, h.refs[f] = f, 1
 		return f, nil
 	}
 	return s
@@ -139,19 +139,19 @@ func (h *Shelf) release(f *os.File) error {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.uses[f]--; h.uses[f] > 0 {
+	if h.refs[f]--; h.refs[f] > 0 {
 		return nil
 	}
-	delete(h.uses, f)
-	if h.last == f {
-		h.last = nil
+	delete(h.refs, f)
+	if h.current == f {
+		h.current = nil
 	}
 	return closeSpill(f)
 }
 
-// scratchSize is the default capacity of a Linux pipe, so one read can empty it.
-const scratchSize = 64 << 10
+// copyBufferSize is the default capacity of a Linux pipe, so one read can empty it.
+const copyBufferSize = 64 << 10
 
-// scratch is a pool of buffers for copying output. A buffer is taken per copy rather than per command, so a thousand
+// copyBuffers is a pool of buffers for copying output. A buffer is taken per copy rather than per command, so a thousand
 // quiet commands hold none.
-var scratch = sync.Pool{New: func() any { return new([scratchSize]byte) }}
+var copyBuffers = sync.Pool{New: func() any { return new([copyBufferSize]byte) }}

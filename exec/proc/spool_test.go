@@ -87,14 +87,14 @@ func TestLostOutputIsReported(t *testing.T) {
 		cause  error
 	}{"full": {full, syscall.ENOSPC}, "none": {none, syscall.EACCES}} {
 		t.Run(name, func(t *testing.T) {
-			s := &Spool{limit: 4, create: c.create}
+			s := &Spool{memoryLimit: 4, createFile: c.create}
 			for _, p := range []string{"abc", "def", "g"} {
 				if n, err := s.Write([]byte(p)); n != len(p) || err != nil {
 					t.Fatal(n, err)
 				}
 			}
-			if s.lost != 4 || s.kept != 3 {
-				t.Errorf("kept %d, lost %d", s.kept, s.lost)
+			if s.lost != 4 || s.stored != 3 {
+				t.Errorf("kept %d, lost %d", s.stored, s.lost)
 			}
 			capture := s.Capture()
 			b, err := io.ReadAll(capture.Reader())
@@ -108,8 +108,8 @@ func TestLostOutputIsReported(t *testing.T) {
 			}
 
 			var res Result
-			res.ended(ended{}, nil)
-			res.outputLost(s.Err())
+			res.setExited(exitStatus{}, nil)
+			res.setOutputLost(s.Err())
 			if res.Exit != 125 || res.State != task.Failed || !errors.As(res.Err, &own) {
 				t.Errorf("%+v", res.Outcome)
 			}
@@ -137,13 +137,13 @@ func TestFullDiskDoesNotStopTheCommand(t *testing.T) {
 // TestAFullDiskEndsACommandThatPrintsForEver, once so much is lost that it must be one.
 func TestAFullDiskEndsACommandThatPrintsForEver(t *testing.T) {
 	r := newRunner(t, Config{})
-	r.spillDir, r.memory = "/proc/no/such/directory", 0
-	o, err := r.outlet(nil, nil)
+	r.spillDir, r.memoryPerStream = "/proc/no/such/directory", 0
+	o, err := r.newOutlet(nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	megabyte := make([]byte, 1<<20)
-	for n := 0; n < maxLost; n += len(megabyte) {
+	for n := 0; n < maxLostBytes; n += len(megabyte) {
 		if _, err := o.to.Write(megabyte); err != nil {
 			t.Fatalf("after %d lost bytes: %v", n, err)
 		}
@@ -155,7 +155,7 @@ func TestAFullDiskEndsACommandThatPrintsForEver(t *testing.T) {
 
 func TestCaptureReads(t *testing.T) {
 	for _, limit := range []int64{1, 100} {
-		s := &Spool{limit: limit, create: func() (*os.File, error) { return createSpill(t.TempDir()) }}
+		s := &Spool{memoryLimit: limit, createFile: func() (*os.File, error) { return createSpill(t.TempDir()) }}
 		s.Write([]byte("some "))
 		s.Write([]byte("text"))
 		c := s.Capture()
@@ -182,7 +182,7 @@ func TestCaptureReads(t *testing.T) {
 
 func TestWriterErrorsComeBack(t *testing.T) {
 	for _, limit := range []int64{1, 100} {
-		s := &Spool{limit: limit, create: func() (*os.File, error) { return createSpill(t.TempDir()) }}
+		s := &Spool{memoryLimit: limit, createFile: func() (*os.File, error) { return createSpill(t.TempDir()) }}
 		s.Write([]byte("some text"))
 		c := s.Capture()
 		defer c.Close()
@@ -217,8 +217,8 @@ func TestAShelfKeepsManyOutputsInOneFile(t *testing.T) {
 			}
 			all = append(all, s.Capture())
 		}
-		if len(h.uses) != 1 {
-			t.Errorf("%d outputs are in %d files", n, len(h.uses))
+		if len(h.refs) != 1 {
+			t.Errorf("%d outputs are in %d files", n, len(h.refs))
 		}
 		for i, c := range all {
 			if got := text(t, c); got != strings.Repeat(fmt.Sprintf("%d.", i), i) {
@@ -228,8 +228,8 @@ func TestAShelfKeepsManyOutputsInOneFile(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		if len(h.uses) != 0 || h.last != nil {
-			t.Errorf("%d files are open without an output", len(h.uses))
+		if len(h.refs) != 0 || h.current != nil {
+			t.Errorf("%d files are open without an output", len(h.refs))
 		}
 	}
 }

@@ -13,11 +13,11 @@ func newStarter(reserved int) starter {
 	if reserved > 0 {
 		EndEarly()
 	}
-	if s := early.Swap(nil); s != nil {
+	if s := earlyStarter.Swap(nil); s != nil {
 		return s
 	}
 	if mayReexec.Load() {
-		return &supervisedStarter{reserved: reserved}
+		return &supervisedStarter{reservedCommands: reserved}
 	}
 	return newChildStarter()
 }
@@ -41,45 +41,45 @@ type pidfdStarter struct{}
 
 // A pidfdProcess is a direct child of this process, which holds both ends of the child's output pipes.
 type pidfdProcess struct {
-	streams        // streams.end is a pidfd
-	number     int // PID
-	foreground bool
-	watched    *watchedFork // nil without a Watch
+	commandStreams     // streams.end is a pidfd
+	childPID       int // PID
+	foreground     bool
+	watched        *watchedFork // nil without a Watch
 }
 
 func (pidfdStarter) start(l *launch) (process, error) {
-	p := &pidfdProcess{streams: newStreams(l), foreground: l.foreground}
+	p := &pidfdProcess{commandStreams: newCommandStreams(l), foreground: l.foreground}
 	if err := p.open(l.watch.owner(l.user)); err != nil {
 		p.release()
-		return nil, cannotPipe(err)
+		return nil, pipeFailure(err)
 	}
 	pid, err := p.fork(l)
 	runtime.KeepAlive(l)
 	if err != nil {
-		p.end = -1 // closed by ForkExec
+		p.exitFD = -1 // closed by ForkExec
 		p.release()
 		return nil, err
 	}
-	p.number = pid
-	if p.end < 0 {
-		return nil, p.abandon()
+	p.childPID = pid
+	if p.exitFD < 0 {
+		return nil, p.killUnwatchable()
 	}
 	return p, nil
 }
 
 // fork starts l and returns the child's PID.
 func (p *pidfdProcess) fork(l *launch) (pid int, err error) {
-	defer umaskTurn(l.umask)()
+	defer setUmaskForFork(l.umask)()
 	if l.watch != nil {
-		if p.watched, err = forkWatched(l, &p.streams); err != nil {
+		if p.watched, err = forkWatched(l, &p.commandStreams); err != nil {
 			return 0, err
 		}
-		if p.end, err = unix.PidfdOpen(p.watched.pid, 0); err != nil {
-			p.end = -1 // the caller checks for this
+		if p.exitFD, err = unix.PidfdOpen(p.watched.pid, 0); err != nil {
+			p.exitFD = -1 // the caller checks for this
 		}
 		return p.watched.pid, nil
 	}
-	files := []uintptr{l.stdin.Fd(), uintptr(p.out.passed()), uintptr(p.passedErr())}
+	files := []uintptr{l.stdin.Fd(), uintptr(p.out.childFD()), uintptr(p.childStderrFD())}
 	for _, f := range l.locks {
 		files = append(files, f.Fd())
 	}
@@ -87,45 +87,45 @@ func (p *pidfdProcess) fork(l *launch) (pid int, err error) {
 		Dir:   l.dir,
 		Env:   l.env,
 		Files: files,
-		Sys:   &syscall.SysProcAttr{Setpgid: !l.foreground, PidFD: &p.end, Credential: l.user.credential()},
+		Sys:   &syscall.SysProcAttr{Setpgid: !l.foreground, PidFD: &p.exitFD, Credential: l.user.credential()},
 	})
 }
 
-// abandon kills a child for which no pidfd was obtained. newStarter rules that case out, unless this process has been
+// killUnwatchable kills a child for which no pidfd was obtained. newStarter rules that case out, unless this process has been
 // sandboxed since.
-func (p *pidfdProcess) abandon() error {
-	unix.Kill(-p.number, unix.SIGKILL)
+func (p *pidfdProcess) killUnwatchable() error {
+	unix.Kill(-p.childPID, unix.SIGKILL)
 	p.reap()
 	p.release()
 	return &Failure{Op: "cannot watch a command", Err: unix.ENOSYS}
 }
 
-func (p *pidfdProcess) wait() (ended, error) {
-	if err := p.move(); err != nil {
+func (p *pidfdProcess) wait() (exitStatus, error) {
+	if err := p.copyUntilExit(); err != nil {
 		p.signal(syscall.SIGKILL)
 		p.reap()
-		return ended{}, cannotWait(err)
+		return exitStatus{}, waitFailure(err)
 	}
 	e, err := p.reap()
-	if f := p.watched.ended(); f.Errno != 0 {
-		return ended{}, f.notStarted()
+	if f := p.watched.collectReport(); f.Errno != 0 {
+		return exitStatus{}, f.startError()
 	}
 	return e, err
 }
 
 // reap waits for the process, which has exited or is about to.
-func (p *pidfdProcess) reap() (ended, error) {
+func (p *pidfdProcess) reap() (exitStatus, error) {
 	var ws syscall.WaitStatus
 	var ru syscall.Rusage
 	for {
-		_, err := syscall.Wait4(p.number, &ws, 0, &ru)
+		_, err := syscall.Wait4(p.childPID, &ws, 0, &ru)
 		if err == syscall.EINTR {
 			continue
 		}
 		if err != nil {
-			return ended{}, &Failure{Op: "cannot wait for a command (is other code in this process waiting for child processes?)", Err: err}
+			return exitStatus{}, &Failure{Op: "cannot wait for a command (is other code in this process waiting for child processes?)", Err: err}
 		}
-		return endedOf(ws, &ru), nil
+		return exitStatusOf(ws, &ru), nil
 	}
 }
 
@@ -134,18 +134,20 @@ const pidfdSignalGroup = 1 << 2
 
 // signal uses the pidfd, which cannot refer to another group even after the process has been reaped. On older kernels
 // it uses the group ID. That is safe because an ID is not reused while the group has a member, and an empty group is
-// noticed within groupLookMax, too soon for the kernel to cycle through all PIDs.
+// noticed within maxGroupPoll, too soon for the kernel to cycle through all PIDs.
 func (p *pidfdProcess) signal(sig syscall.Signal) bool {
 	if p.foreground {
-		return signalled(unix.PidfdSendSignal(p.end, sig, nil, 0))
+		return signalFoundProcess(unix.PidfdSendSignal(p.exitFD, sig, nil, 0))
 	}
-	err := unix.PidfdSendSignal(p.end, sig, nil, pidfdSignalGroup)
+	err := unix.PidfdSendSignal(p.exitFD, sig, nil, pidfdSignalGroup)
 	if err == unix.EINVAL {
-		err = unix.Kill(-p.number, sig)
+		err = unix.Kill(-p.childPID, sig)
 	}
-	return signalled(err)
+	return signalFoundProcess(err)
 }
 
-func (p *pidfdProcess) lives() bool { return !p.foreground && p.signal(0) && groupLives(p.number) }
+func (p *pidfdProcess) groupAlive() bool {
+	return !p.foreground && p.signal(0) && groupIsAlive(p.childPID)
+}
 
-func (p *pidfdProcess) pid() int { return p.number }
+func (p *pidfdProcess) pid() int { return p.childPID }

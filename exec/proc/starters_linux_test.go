@@ -13,7 +13,7 @@ import (
 func starters() []namedStarter {
 	return []namedStarter{
 		{"supervised", newStarter(0)},
-		{"forked", &supervisedStarter{one: true}},
+		{"forked", &supervisedStarter{expectOne: true}},
 		{"direct", pidfdStarter{}},
 		{"portable", portableStarter{}},
 	}

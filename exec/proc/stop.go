@@ -10,18 +10,18 @@ import (
 )
 
 const (
-	// grace is how long a command has between TERM and KILL. It is well below
+	// gracePeriod is how long a command has between TERM and KILL. It is well below
 	// the 3 s by which a holder's lease ends before its grantor's, so that a
 	// command which ignores TERM is dead before it can be started elsewhere.
-	grace = 2 * time.Second
+	gracePeriod = 2 * time.Second
 
-	// killSettle is how long to wait for a process group to disappear after SIGKILL. That takes a millisecond unless a
+	// killTimeout is how long to wait for a process group to disappear after SIGKILL. That takes a millisecond unless a
 	// process is stuck in the kernel.
-	killSettle = time.Second
+	killTimeout = time.Second
 
 	// No event signals that a process group has become empty, so it is polled with backoff between these intervals.
-	groupLookFirst = time.Millisecond
-	groupLookMax   = 50 * time.Millisecond
+	minGroupPoll = time.Millisecond
+	maxGroupPoll = 50 * time.Millisecond
 )
 
 // An Ask is a signal that asks a command to end, and how long the command has to do so.
@@ -30,39 +30,39 @@ type Ask struct {
 	Wait   time.Duration
 }
 
-// asks returns the sequence of signals that asks a command to exit.
-func (r *Runner) asks() []Ask {
-	if r.ending != nil {
-		return r.ending
+// stopSignals returns the sequence of signals that asks a command to exit.
+func (r *Runner) stopSignals() []Ask {
+	if r.stopSequence != nil {
+		return r.stopSequence
 	}
-	return []Ask{{syscall.SIGTERM, r.grace}}
+	return []Ask{{syscall.SIGTERM, r.gracePeriod}}
 }
 
 // A stopper terminates a command when its context is cancelled. It sends SIGTERM or the signals of Config.Ending to the
 // process group, and SIGKILL to any members left after the grace period, even if the command itself has already exited.
 // Its stop method runs on a goroutine of context.AfterFunc.
 type stopper struct {
-	p     process
-	leash *Leash
-	asks  []Ask
+	p        process
+	leash    *Leash
+	sequence []Ask
 
-	mu      sync.Mutex // orders started and over: exactly one of them is set first
-	started bool       // set by stop: a signal was or will be sent
-	over    bool       // set by finish: the command has exited
+	mu       sync.Mutex // orders started and over: exactly one of them is set first
+	stopping bool       // set by stop: a signal was or will be sent
+	exited   bool       // set by finish: the command has exited
 
-	ended chan struct{} // closed by finish: the command itself has ended
-	gone  chan struct{} // closed by stop: the group is gone, or the wait for it has timed out
-	quit  func() bool   // returned by context.AfterFunc
+	exitedCh   chan struct{} // closed by finish: the command itself has ended
+	groupGone  chan struct{} // closed by stop: the group is gone, or the wait for it has timed out
+	unregister func() bool   // returned by context.AfterFunc
 }
 
-// stopWith arranges for p to be stopped when ctx is cancelled, and for gone to be closed afterwards. The caller must
+// stopOnCancel arranges for p to be stopped when ctx is cancelled, and for gone to be closed afterwards. The caller must
 // call finish when p has exited.
-func stopWith(ctx context.Context, p process, leash *Leash, asks []Ask, gone chan struct{}) *stopper {
+func stopOnCancel(ctx context.Context, p process, leash *Leash, asks []Ask, gone chan struct{}) *stopper {
 	if ctx.Done() == nil {
 		return nil
 	}
-	s := &stopper{p: p, leash: leash, asks: asks, ended: make(chan struct{}), gone: gone}
-	s.quit = context.AfterFunc(ctx, s.stop)
+	s := &stopper{p: p, leash: leash, sequence: asks, exitedCh: make(chan struct{}), groupGone: gone}
+	s.unregister = context.AfterFunc(ctx, s.stop)
 	return s
 }
 
@@ -72,65 +72,65 @@ func (s *stopper) finish() bool {
 	if s == nil {
 		return false
 	}
-	s.quit()
+	s.unregister()
 	s.mu.Lock()
-	s.over = true
-	started := s.started
+	s.exited = true
+	started := s.stopping
 	s.mu.Unlock()
 	if started {
-		close(s.ended)
-		<-s.gone
+		close(s.exitedCh)
+		<-s.groupGone
 	}
 	return started
 }
 
 func (s *stopper) stop() {
 	s.mu.Lock()
-	if s.over {
+	if s.exited {
 		s.mu.Unlock()
 		return
 	}
-	s.started = true
+	s.stopping = true
 	s.mu.Unlock()
-	defer close(s.gone)
+	defer close(s.groupGone)
 
 	asleep := s.leash.Cut() // a suspended command is killed without being resumed
-	for i, ask := range s.asks {
+	for i, ask := range s.sequence {
 		if !asleep && !s.p.signal(ask.Signal) && i > 0 {
 			return
 		}
 		if !asleep {
 			s.p.signal(sigCONT) // a stopped process handles SIGTERM only after it resumes
 		}
-		s.emptyWithin(ask.Wait)
+		s.awaitEmptyGroup(ask.Wait)
 	}
 	if s.p.signal(syscall.SIGKILL) {
-		s.emptyWithin(killSettle)
+		s.awaitEmptyGroup(killTimeout)
 	}
 }
 
-// emptyWithin waits up to d until the command has exited and no process of its group is running.
-func (s *stopper) emptyWithin(d time.Duration) {
+// awaitEmptyGroup waits up to d until the command has exited and no process of its group is running.
+func (s *stopper) awaitEmptyGroup(d time.Duration) {
 	late := time.NewTimer(d)
 	defer late.Stop()
 	select {
-	case <-s.ended:
+	case <-s.exitedCh:
 	case <-late.C:
 		return
 	}
-	look := groupLookFirst
-	for s.p.lives() {
+	look := minGroupPoll
+	for s.p.groupAlive() {
 		select {
 		case <-time.After(look):
-			look = min(2*look, groupLookMax)
+			look = min(2*look, maxGroupPoll)
 		case <-late.C:
 			return
 		}
 	}
 }
 
-// passSignals forwards signals to p until rest is called, which must happen when p has exited.
-func passSignals(signals <-chan os.Signal, p process) (rest func()) {
+// forwardSignals forwards signals to p until rest is called, which must happen when p has exited.
+func forwardSignals(signals <-chan os.Signal, p process) (rest func()) {
 	if signals == nil {
 		return func() {}
 	}
@@ -142,7 +142,7 @@ func passSignals(signals <-chan os.Signal, p process) (rest func()) {
 			case <-over:
 				return
 			case s, ok := <-signals:
-				if !ok || !hasStarted(p, over) {
+				if !ok || !awaitStart(p, over) {
 					return
 				}
 				if sig, ok := s.(syscall.Signal); ok {
@@ -157,17 +157,17 @@ func passSignals(signals <-chan os.Signal, p process) (rest func()) {
 	}
 }
 
-// hasStarted waits until p has started and returns true, or returns false if over is closed first. Signalling p earlier
+// awaitStart waits until p has started and returns true, or returns false if over is closed first. Signalling p earlier
 // would prevent its start. It resumes the supervisor, which would never start p while it is stopped.
-func hasStarted(p process, over <-chan struct{}) bool {
-	if s, ok := p.(interface{ wake() }); ok && p.pid() <= 0 {
-		s.wake()
+func awaitStart(p process, over <-chan struct{}) bool {
+	if s, ok := p.(interface{ resumeSupervisor() }); ok && p.pid() <= 0 {
+		s.resumeSupervisor()
 	}
 	for p.pid() <= 0 {
 		select {
 		case <-over:
 			return false
-		case <-time.After(groupLookFirst):
+		case <-time.After(minGroupPoll):
 		}
 	}
 	return true
@@ -178,19 +178,19 @@ func hasStarted(p process, over <-chan struct{}) bool {
 var ErrShutdown = errors.New("the command was terminated together with filch, for example by a system shutdown")
 
 const (
-	// toldPatience is how long to wait for the signal that terminated a command to reach the supervisor too. It is
+	// shutdownWaitAfterSignal is how long to wait for the signal that terminated a command to reach the supervisor too. It is
 	// short, because it delays every command of another node that dies by such a signal.
-	toldPatience = 200 * time.Millisecond
+	shutdownWaitAfterSignal = 200 * time.Millisecond
 
-	// failedPatience replaces toldPatience for a command that failed with its own exit code, as it may after handling
+	// shutdownWaitAfterFailure replaces shutdownWaitAfterSignal for a command that failed with its own exit code, as it may after handling
 	// the signal. It is shorter, because most such commands have simply failed.
-	failedPatience = 20 * time.Millisecond
+	shutdownWaitAfterFailure = 20 * time.Millisecond
 
-	toldLook = 5 * time.Millisecond
+	shutdownPollInterval = 5 * time.Millisecond
 )
 
-// asksToEnd reports whether sig is commonly used to terminate a process.
-func asksToEnd(sig syscall.Signal) bool {
+// isTerminationSignal reports whether sig is commonly used to terminate a process.
+func isTerminationSignal(sig syscall.Signal) bool {
 	switch sig {
 	case syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGKILL:
 		return true
@@ -198,27 +198,27 @@ func asksToEnd(sig syscall.Signal) bool {
 	return false
 }
 
-// shutDown reports whether a command, started at the Clock time started, was terminated together with this program.
+// killedByShutdown reports whether a command, started at the Clock time started, was terminated together with this program.
 // filch never sends the supervisor a termination signal, so if the supervisor received one, all processes did.
 //
 // In that case even a successful exit is meaningless: in "sleep 60; echo done", the signal may kill only sleep.
-func (r *Runner) shutDown(p process, e ended, started time.Duration) bool {
-	s, ok := p.(interface{ told(time.Duration) bool })
+func (r *Runner) killedByShutdown(p process, e exitStatus, started time.Duration) bool {
+	s, ok := p.(interface{ signalledSince(time.Duration) bool })
 	if !r.forOthers || !ok {
 		return false
 	}
 	late := time.Now()
 	switch {
-	case asksToEnd(e.sig) || asksToEnd(syscall.Signal(e.exit-128)):
-		late = late.Add(toldPatience)
-	case e.exit != 0:
-		late = late.Add(failedPatience)
+	case isTerminationSignal(e.sig) || isTerminationSignal(syscall.Signal(e.code-128)):
+		late = late.Add(shutdownWaitAfterSignal)
+	case e.code != 0:
+		late = late.Add(shutdownWaitAfterFailure)
 	}
-	for !s.told(started) {
+	for !s.signalledSince(started) {
 		if !time.Now().Before(late) {
 			return false
 		}
-		time.Sleep(toldLook)
+		time.Sleep(shutdownPollInterval)
 	}
 	return true
 }

@@ -94,7 +94,7 @@ func isGone(t *testing.T, pid string) bool {
 func TestCancelTerminates(t *testing.T) {
 	t.Parallel()
 	eachStarter(t, func(t *testing.T, r *Runner) {
-		r.grace = time.Hour // TERM is enough
+		r.gracePeriod = time.Hour // TERM is enough
 		res, pid := runUntil(t, r, "echo before; echo $$ >$0; exec sleep 1000")
 		if res.Signal != int(syscall.SIGTERM) || !isGone(t, pid) {
 			t.Errorf("signal %d, gone %v", res.Signal, isGone(t, pid))
@@ -108,7 +108,7 @@ func TestCancelTerminates(t *testing.T) {
 func TestCancelLetsACommandTidyUp(t *testing.T) {
 	t.Parallel()
 	eachStarter(t, func(t *testing.T, r *Runner) {
-		r.grace = time.Hour
+		r.gracePeriod = time.Hour
 		res, _ := runUntil(t, r, `trap 'echo tidied; exit 5' TERM; echo >$0; while :; do sleep 0.01; done`)
 		if out := text(t, res.Stdout); res.Exit != 5 || out != "tidied\n" {
 			t.Errorf("exit %d, printed %q", res.Exit, out)
@@ -120,7 +120,7 @@ func TestCancelLetsACommandTidyUp(t *testing.T) {
 func TestCancelAsksAsTold(t *testing.T) {
 	t.Parallel()
 	eachStarter(t, func(t *testing.T, r *Runner) {
-		r.ending = []Ask{{syscall.SIGINT, 20 * time.Millisecond}, {syscall.SIGUSR1, time.Hour}}
+		r.stopSequence = []Ask{{syscall.SIGINT, 20 * time.Millisecond}, {syscall.SIGUSR1, time.Hour}}
 		res, _ := runUntil(t, r, `trap 'echo saved' INT; trap 'exit 5' USR1; trap 'echo told' TERM; echo >$0; while :; do sleep 0.01; done`)
 		if out := text(t, res.Stdout); res.Exit != 5 || out != "saved\n" {
 			t.Errorf("exit %d, printed %q", res.Exit, out)
@@ -131,9 +131,9 @@ func TestCancelAsksAsTold(t *testing.T) {
 func TestCancelKillsWhatIgnoresTERM(t *testing.T) {
 	t.Parallel()
 	eachStarter(t, func(t *testing.T, r *Runner) {
-		r.grace = 50 * time.Millisecond
+		r.gracePeriod = 50 * time.Millisecond
 		res, pid := runUntil(t, r, `trap '' TERM; echo $$ >$0; while :; do sleep 1000; done`)
-		if res.Signal != int(syscall.SIGKILL) || res.Wall < r.grace || !isGone(t, pid) {
+		if res.Signal != int(syscall.SIGKILL) || res.Wall < r.gracePeriod || !isGone(t, pid) {
 			t.Errorf("signal %d after %v, gone %v", res.Signal, res.Wall, isGone(t, pid))
 		}
 		text(t, res.Stdout)
@@ -144,7 +144,7 @@ func TestCancelKillsWhatIgnoresTERM(t *testing.T) {
 func TestCancelKillsTheRestOfTheGroup(t *testing.T) {
 	t.Parallel()
 	eachStarter(t, func(t *testing.T, r *Runner) {
-		r.grace = 50 * time.Millisecond
+		r.gracePeriod = 50 * time.Millisecond
 		res, pid := runUntil(t, r, `trap 'exit 0' TERM; sh -c 'trap "" TERM; echo $$ >$0; exec sleep 1000' $0 & wait`)
 		if !isGone(t, pid) {
 			t.Errorf("process %s is left (result %+v)", pid, res.Outcome)
@@ -157,7 +157,7 @@ func TestCancelKillsTheRestOfTheGroup(t *testing.T) {
 func TestTheRestOfTheGroupHasItsGrace(t *testing.T) {
 	t.Parallel()
 	eachStarter(t, func(t *testing.T, r *Runner) {
-		r.grace = time.Hour
+		r.gracePeriod = time.Hour
 		mark := filepath.Join(t.TempDir(), "tidied")
 		_, pid := runUntil(t, r, `sh -c 'trap "sleep 0.1; echo tidying; : >`+mark+`; exit" TERM; echo $$ >$0; while :; do sleep 0.01; done' $0 & wait`)
 		if _, err := os.Stat(mark); err != nil || !isGone(t, pid) {
@@ -168,7 +168,7 @@ func TestTheRestOfTheGroupHasItsGrace(t *testing.T) {
 
 func TestCancelReachesAStoppedCommand(t *testing.T) {
 	eachStarter(t, func(t *testing.T, r *Runner) {
-		r.grace = time.Hour
+		r.gracePeriod = time.Hour
 		// A subshell stops the shell before it reports. If the shell stopped itself afterwards, SIGCONT could come first.
 		res, pid := runUntil(t, r, `trap 'exit 6' TERM; (kill -STOP $$; echo $$ >$0) & while :; do sleep 0.01; done`)
 		if res.Exit != 6 || !isGone(t, pid) {
@@ -269,7 +269,9 @@ type toldProcess struct {
 	at time.Time // zero: never
 }
 
-func (p toldProcess) told(time.Duration) bool { return !p.at.IsZero() && !time.Now().Before(p.at) }
+func (p toldProcess) signalledSince(time.Duration) bool {
+	return !p.at.IsZero() && !time.Now().Before(p.at)
+}
 
 // A command was ended by a shutdown if its supervisor was told to end as well, and not otherwise.
 func TestShutdownIsNoFailure(t *testing.T) {
@@ -277,29 +279,29 @@ func TestShutdownIsNoFailure(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		told time.Duration // from now
-		e    ended
+		e    exitStatus
 		want bool
 	}{
-		{"TERM to all", 0, ended{sig: syscall.SIGTERM}, true},
-		{"TERM to all, the command first", late, ended{sig: syscall.SIGTERM}, true},
-		{"TERM to all, the command has a handler", 0, ended{exit: 1}, true},
-		{"TERM to all, the command first, with a handler", 15 * time.Millisecond, ended{exit: 1}, true},
-		{"TERM to all, a shell reports it", late, ended{exit: 143}, true},
-		{"TERM to all, and success all the same", 0, ended{}, true},
-		{"success", never, ended{}, false},
-		{"failure", never, ended{exit: 1}, false},
-		{"killed alone", never, ended{sig: syscall.SIGKILL}, false},
-		{"a crash", late, ended{sig: syscall.SIGSEGV}, false},
+		{"TERM to all", 0, exitStatus{sig: syscall.SIGTERM}, true},
+		{"TERM to all, the command first", late, exitStatus{sig: syscall.SIGTERM}, true},
+		{"TERM to all, the command has a handler", 0, exitStatus{code: 1}, true},
+		{"TERM to all, the command first, with a handler", 15 * time.Millisecond, exitStatus{code: 1}, true},
+		{"TERM to all, a shell reports it", late, exitStatus{code: 143}, true},
+		{"TERM to all, and success all the same", 0, exitStatus{}, true},
+		{"success", never, exitStatus{}, false},
+		{"failure", never, exitStatus{code: 1}, false},
+		{"killed alone", never, exitStatus{sig: syscall.SIGKILL}, false},
+		{"a crash", late, exitStatus{sig: syscall.SIGSEGV}, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p := toldProcess{}
 			if c.told < never {
 				p.at = time.Now().Add(c.told)
 			}
-			if got := (&Runner{forOthers: true}).shutDown(p, c.e, 0); got != c.want {
+			if got := (&Runner{forOthers: true}).killedByShutdown(p, c.e, 0); got != c.want {
 				t.Errorf("%s: %v", c.name, got)
 			}
-			if (&Runner{}).shutDown(p, c.e, 0) {
+			if (&Runner{}).killedByShutdown(p, c.e, 0) {
 				t.Errorf("%s: a program whose commands run nowhere else", c.name)
 			}
 		})

@@ -14,7 +14,7 @@ import (
 
 // In cgroup v2, a cgroup can either contain processes or enable controllers for its children. The kernel refuses to
 // enable the memory controller in a cgroup with processes. It does allow the cpu controller, but then admits no process
-// to any child ("domain invalid"). filch therefore moves itself into the child ownLeaf before it enables a controller:
+// to any child ("domain invalid"). filch therefore moves itself into the child selfLeafName before it enables a controller:
 //
 //	G                 where filch was started, for instance filch.service
 //	G/filch-self      filch
@@ -24,80 +24,80 @@ import (
 // without cgroups. Closing the last Runner moves filch back, and if filch dies its supervisor cleans up, so that G
 // accepts processes again.
 
-// ownLeaf is the name of the group that filch moves itself to.
-const ownLeaf = "filch-self"
+// selfLeafName is the name of the group that filch moves itself to.
+const selfLeafName = "filch-self"
 
-// moving is held while this process moves between cgroups or enables a controller.
-var moving struct {
+// cgroupClaims is held while this process moves between cgroups or enables a controller.
+var cgroupClaims struct {
 	sync.Mutex
 	users map[string]int // how many Runners need the controllers of a group
 }
 
-// claim registers a Runner that needs the controllers of dir, until it calls disclaim.
-func claim(dir string) {
-	moving.Lock()
-	defer moving.Unlock()
-	if moving.users == nil {
-		moving.users = make(map[string]int)
+// claimCgroup registers a Runner that needs the controllers of dir, until it calls disclaim.
+func claimCgroup(dir string) {
+	cgroupClaims.Lock()
+	defer cgroupClaims.Unlock()
+	if cgroupClaims.users == nil {
+		cgroupClaims.users = make(map[string]int)
 	}
-	moving.users[dir]++
+	cgroupClaims.users[dir]++
 }
 
-// disclaim undoes claim. The last call moves this process back into dir.
-func disclaim(dir string) {
-	moving.Lock()
-	defer moving.Unlock()
-	if moving.users[dir]--; moving.users[dir] == 0 {
-		delete(moving.users, dir)
-		moveBack(dir)
+// unclaimCgroup undoes claim. The last call moves this process back into dir.
+func unclaimCgroup(dir string) {
+	cgroupClaims.Lock()
+	defer cgroupClaims.Unlock()
+	if cgroupClaims.users[dir]--; cgroupClaims.users[dir] == 0 {
+		delete(cgroupClaims.users, dir)
+		moveBackFromLeaf(dir)
 	}
 }
 
 // subtreeOf returns the cgroup under which a process in dir creates its cgroups.
 func subtreeOf(dir string) string {
-	if filepath.Base(dir) == ownLeaf {
+	if filepath.Base(dir) == selfLeafName {
 		return filepath.Dir(dir)
 	}
 	return dir
 }
 
 // enable enables the controller for the children of c's cgroup.
-func (c controller) enable() error {
-	moving.Lock()
-	defer moving.Unlock()
-	if c.lists("cgroup.subtree_control") {
+func (c cgroupController) enable() error {
+	cgroupClaims.Lock()
+	defer cgroupClaims.Unlock()
+	if c.isListedIn("cgroup.subtree_control") {
 		return nil
 	}
-	if !c.lists("cgroup.controllers") {
+	if !c.isListedIn("cgroup.controllers") {
 		return fmt.Errorf("%s has no %s controller: the parent cgroup does not enable it", c.dir, c.name)
 	}
-	if err := vacate(c.dir); err != nil {
+	if err := moveToLeaf(c.dir); err != nil {
 		return err
 	}
 	return cgroup{dir: c.dir}.write("cgroup.subtree_control", "+"+c.name)
 }
 
-// lists reports whether a file of c's cgroup names the controller.
-func (c controller) lists(file string) bool {
+// isListedIn reports whether a file of c's cgroup names the controller.
+func (c cgroupController) isListedIn(file string) bool {
 	text, _ := os.ReadFile(filepath.Join(c.dir, file))
 	return slices.Contains(strings.Fields(string(text)), c.name)
 }
 
-// vacate moves this process out of dir, so that dir has no process. The caller holds moving.
-func vacate(dir string) error {
+// moveToLeaf moves this process out of dir, so that dir has no process. The caller holds moving.
+func moveToLeaf(dir string) error {
 	if _, err := os.Stat(filepath.Join(dir, "cgroup.type")); errors.Is(err, os.ErrNotExist) {
 		return nil // the root cgroup may have both processes and controllers
 	}
 	group := runGroup{dir: dir}
-	switch procs := group.direct(); {
+	switch procs := group.directPIDs(); {
 	case len(procs) == 0:
 		return nil
 	case !slices.Equal(procs, []int{os.Getpid()}):
 		return fmt.Errorf("%s contains other processes, so cgroup v2 cannot set limits under it: start filch in its own cgroup (systemd-run --scope -p Delegate=yes filch …)", dir)
-	case !delegated(dir):
+	case !isDelegated(dir):
 		return fmt.Errorf("the cgroup %s is managed by systemd: add Delegate=yes to the unit, so that filch can set limits", dir)
 	}
-	leaf := cgroup{dir: filepath.Join(dir, ownLeaf)}
+	leaf := cgroup{dir: filepath.Join(dir, selfLeafName)}
 	if err := os.Mkdir(leaf.dir, 0o755); err != nil && !errors.Is(err, os.ErrExist) {
 		return err
 	}
@@ -105,17 +105,17 @@ func vacate(dir string) error {
 		leaf.remove()
 		return err
 	}
-	if len(group.direct()) > 0 {
-		moveBack(dir)
+	if len(group.directPIDs()) > 0 {
+		moveBackFromLeaf(dir)
 		return fmt.Errorf("cannot set resource limits under the cgroup %s, because another process was added to it; filch needs a cgroup of its own", dir)
 	}
 	return nil
 }
 
-// moveBack undoes vacate, provided that this process is alone in the leaf and no child cgroup needs the controllers.
-func moveBack(dir string) {
-	leaf := runGroup{dir: filepath.Join(dir, ownLeaf)}
-	if !slices.Equal(leaf.direct(), []int{os.Getpid()}) {
+// moveBackFromLeaf undoes vacate, provided that this process is alone in the leaf and no child cgroup needs the controllers.
+func moveBackFromLeaf(dir string) {
+	leaf := runGroup{dir: filepath.Join(dir, selfLeafName)}
+	if !slices.Equal(leaf.directPIDs(), []int{os.Getpid()}) {
 		return
 	}
 	group := cgroup{dir: dir}
@@ -130,9 +130,9 @@ func moveBack(dir string) {
 	}
 }
 
-// delegated reports whether filch may make groups in dir. systemd manages the groups of its units itself, unless it has
+// isDelegated reports whether filch may make groups in dir. systemd manages the groups of its units itself, unless it has
 // marked them as delegated or given them to the unit's user.
-func delegated(dir string) bool {
+func isDelegated(dir string) bool {
 	if !slices.Contains([]string{".service", ".scope", ".slice"}, filepath.Ext(dir)) {
 		return true
 	}

@@ -14,18 +14,18 @@ import (
 // mover leaves the group dir, in which it was started, comes back, and prints where it was.
 func mover(dir string) int {
 	where := func() {
-		fmt.Println(len((&runGroup{dir: dir}).direct()), len((&runGroup{dir: filepath.Join(dir, ownLeaf)}).direct()))
+		fmt.Println(len((&runGroup{dir: dir}).directPIDs()), len((&runGroup{dir: filepath.Join(dir, selfLeafName)}).directPIDs()))
 	}
 	where()
-	claim(dir)
-	claim(dir)
-	moving.Lock()
-	err := vacate(dir)
-	moving.Unlock()
+	claimCgroup(dir)
+	claimCgroup(dir)
+	cgroupClaims.Lock()
+	err := moveToLeaf(dir)
+	cgroupClaims.Unlock()
 	where()
-	disclaim(dir)
+	unclaimCgroup(dir)
 	where()
-	disclaim(dir)
+	unclaimCgroup(dir)
 	where()
 	if err != nil {
 		fmt.Println(err)
@@ -59,7 +59,7 @@ func TestAProcessLeavesItsGroupAndComesBack(t *testing.T) {
 	if err != nil || string(out) != "1 0\n0 1\n0 1\n1 0\n" {
 		t.Errorf("processes in the group and in the leaf: %q, %v", out, err)
 	}
-	if _, err := os.Stat(filepath.Join(dir, ownLeaf)); err == nil {
+	if _, err := os.Stat(filepath.Join(dir, selfLeafName)); err == nil {
 		t.Error("the leaf is left")
 	}
 }
@@ -87,7 +87,7 @@ func TestControllersStayOutOfPopulatedGroups(t *testing.T) {
 				os.WriteFile(filepath.Join(dir, "cgroup."+file), []byte(text), 0o600)
 			}
 		}
-		err := controller{name: "cpu", dir: dir, unified: true}.enable()
+		err := cgroupController{name: "cpu", dir: dir, unified: true}.enable()
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v", c.name, err)
 		}
@@ -100,7 +100,7 @@ func TestControllersStayOutOfPopulatedGroups(t *testing.T) {
 
 // Filch looks for its own groups beside the leaf that it moved to, not in there.
 func TestGroupsAreMadeBesideTheLeaf(t *testing.T) {
-	c, err := findController("memory", mountinfoV2, "0::/system.slice/filch.service/"+ownLeaf+"\n")
+	c, err := findController("memory", mountinfoV2, "0::/system.slice/filch.service/"+selfLeafName+"\n")
 	if err != nil || c.dir != "/sys/fs/cgroup/system.slice/filch.service" {
 		t.Errorf("%+v, %v", c, err)
 	}

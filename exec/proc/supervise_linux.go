@@ -19,13 +19,13 @@ var mayReexec atomic.Bool
 func Supervise() {
 	if len(os.Args) == 2 && os.Args[0] == supervisorName {
 		if n, _ := strconv.Atoi(os.Getenv(spawnersVariable)); n > 0 {
-			reserveThreads(threadsBeside(n))
+			reserveThreads(threadsToReserve(n))
 		}
-		os.Exit(supervise())
+		os.Exit(runSupervisor())
 	}
-	if len(os.Args) == 2 && os.Args[0] == drainName {
+	if len(os.Args) == 2 && os.Args[0] == drainProcessName {
 		n, _ := strconv.Atoi(os.Args[1])
-		readUnread(n)
+		runDrainProcess(n)
 		os.Exit(0)
 	}
 	mayReexec.Store(true)

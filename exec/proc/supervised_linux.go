@@ -17,68 +17,68 @@ import (
 // supervisedStarter starts commands through a supervisor. It starts the supervisor for the first command, and replaces
 // it if it is killed. If the process limit is too low for a supervisor, it starts commands as children of this process.
 type supervisedStarter struct {
-	mu     sync.Mutex // guards the rest
-	line   *line      // nil before the first command
-	group  *runGroup  // nil before the first command, or if none can be created
-	closed bool
-	alone  bool // no supervisor could run, so no further attempt is made
+	mu           sync.Mutex      // guards the rest
+	conn         *supervisorConn // nil before the first command
+	group        *runGroup       // nil before the first command, or if none can be created
+	closed       bool
+	unsupervised bool // no supervisor could run, so no further attempt is made
 
-	reserved int         // number of commands for which the supervisor creates threads in advance
-	one      bool        // one command is expected; see ExpectOne
-	strays   atomic.Bool // commands may have left processes behind
+	reservedCommands int         // number of commands for which the supervisor creates threads in advance
+	expectOne        bool        // one command is expected; see ExpectOne
+	mayHaveStrays    atomic.Bool // commands may have left processes behind
 }
 
 // A supervisedProcess is a child of the supervisor, or is about to become one. This process holds its output pipes. Its
 // exit status or start error arrives as a finished on the pipe streams.end.
 type supervisedProcess struct {
-	streams
-	from       *supervisedStarter
-	line       *line
-	slot       int  // on the line's board
-	foreground bool // it leads no group
-	untie      func()
+	commandStreams
+	starter     *supervisedStarter
+	conn        *supervisorConn
+	slot        int  // on the line's board
+	foreground  bool // it leads no group
+	unsubscribe func()
 }
 
 func (s *supervisedStarter) start(l *launch) (process, error) {
-	p := &supervisedProcess{streams: newStreams(l), from: s, foreground: l.foreground}
+	p := &supervisedProcess{commandStreams: newCommandStreams(l), starter: s, foreground: l.foreground}
 	err := p.open(l.watch.owner(l.user))
 	if err != nil {
-		err = cannotPipe(err)
+		err = pipeFailure(err)
 	} else {
-		err = s.request(l, p)
+		err = s.sendRequest(l, p)
 	}
 	runtime.KeepAlive(l)
 	if err != nil {
 		p.release()
-		if err == errAlone {
-			return startAlone(l)
+		if err == errCannotSupervise {
+			return startUnsupervised(l)
 		}
 		return nil, err
 	}
 	return p, nil
 }
 
-// errAlone means that no supervisor can run, because the process limit is too low or the system has no subreapers.
-var errAlone = errors.New("the process limit is too low to start the process that supervises commands")
+// errCannotSupervise means that no supervisor can run, because the process limit is too low or the system has no subreapers.
+var errCannotSupervise = errors.New("the process limit is too low to start the process that supervises commands")
 
-// startAlone starts l as a child of this process, outside of cgroups, which only a supervisor can enter.
-func startAlone(l *launch) (process, error) {
-	if len(l.entrances) > 0 {
-		return nil, errCannotEnter
+// startUnsupervised starts l as a child of this process, outside of cgroups, which only a supervisor can enter.
+func startUnsupervised(l *launch) (process, error) {
+	if len(l.cgroupFiles) > 0 {
+		return nil, errCannotEnterCgroup
 	}
 	return newChildStarter().start(l)
 }
 
-// request sends l to the supervisor, and starts a new supervisor if the current one turns out to be dead.
-func (s *supervisedStarter) request(l *launch, p *supervisedProcess) error {
+// sendRequest sends l to the supervisor, and starts a new supervisor if the current one turns out to be dead.
+func (s *supervisedStarter) sendRequest(l *launch, p *supervisedProcess) error {
 	var report [2]int
 	if err := unix.Pipe2(report[:], unix.O_CLOEXEC); err != nil {
-		return cannotPipe(err)
+		return pipeFailure(err)
 	}
-	p.end = report[0]
+	p.exitFD = report[0]
 	defer unix.Close(report[1])
-	fds := []int{passedStdin: int(l.stdin.Fd()), passedStdout: p.out.passed(), passedStderr: p.passedErr(), passedReport: report[1]}
-	for _, f := range l.entrances {
+	fds := []int{passedStdin: int(l.stdin.Fd()), passedStdout: p.out.childFD(), passedStderr: p.childStderrFD(), passedReport: report[1]}
+	for _, f := range l.cgroupFiles {
 		fds = append(fds, int(f.Fd()))
 	}
 	fds = append(fds, l.watch.descriptors()...)
@@ -86,53 +86,53 @@ func (s *supervisedStarter) request(l *launch, p *supervisedProcess) error {
 		fds = append(fds, int(f.Fd()))
 	}
 	var first *forkedSupervisor
-	if s.one && mayFork(l) {
+	if s.expectOne && mayFork(l) {
 		first = newForkedSupervisor(l, fds)
 	}
 	for ; ; first = nil {
-		line, err := s.current(first)
-		if err == errAlone {
+		line, err := s.ensureConn(first)
+		if err == errCannotSupervise {
 			return err
 		}
 		if err != nil {
-			return &Failure{Op: "cannot start the process that supervises commands" + missingProc(err), Err: err}
+			return &Failure{Op: "cannot start the process that supervises commands" + missingProcHint(err), Err: err}
 		}
-		if first.begun() {
-			p.line, p.untie = line, func() {}
+		if first.hasStarted() {
+			p.conn, p.unsubscribe = line, func() {}
 			return nil
 		}
-		slot := line.board.take()
-		p.untie = l.leash.onBoard(line.board, slot)
-		err = line.ask(l, slot, fds)
+		slot := line.board.allocSlot()
+		p.unsubscribe = l.leash.mirrorToBoard(line.board, slot)
+		err = line.sendRequest(l, slot, fds)
 		if err == nil {
-			p.line, p.slot = line, slot
+			p.conn, p.slot = line, slot
 			if line.forked {
-				line.wake() // the signal interrupts a forkedSupervisor's wait for its first command
+				line.resumeSupervisor() // the signal interrupts a forkedSupervisor's wait for its first command
 			}
 			return nil
 		}
-		p.untie()
-		line.board.giveBack(slot)
+		p.unsubscribe()
+		line.board.releaseSlot(slot)
 		switch err {
 		case unix.EPIPE, unix.ECONNRESET, unix.ECONNREFUSED:
-			<-line.gone // the command was not started, so retry with a new supervisor
+			<-line.exited // the command was not started, so retry with a new supervisor
 		default:
-			return &Failure{Op: "cannot send a command to the supervisor process: " + exhaustedHint(err), Err: err}
+			return &Failure{Op: "cannot send a command to the supervisor process: " + exhaustionHint(err), Err: err}
 		}
 	}
 }
 
-// missingProc returns a hint if err suggests that /proc is not mounted, and "" otherwise.
-func missingProc(err error) string {
+// missingProcHint returns a hint if err suggests that /proc is not mounted, and "" otherwise.
+func missingProcHint(err error) string {
 	if err == unix.ENOENT {
 		return ": filch needs /proc/self/exe to start it (is /proc mounted?)"
 	}
 	return ""
 }
 
-// ask sends one request.
-func (l *line) ask(c *launch, slot int, fds []int) error {
-	packet, file, err := pack(c, slot)
+// sendRequest sends one request.
+func (l *supervisorConn) sendRequest(c *launch, slot int, fds []int) error {
+	packet, file, err := packRequest(c, slot)
 	if err != nil {
 		return err
 	}
@@ -143,13 +143,13 @@ func (l *line) ask(c *launch, slot int, fds []int) error {
 	return l.send(packet, fds)
 }
 
-// pack encodes the request for l. A request that is too long for a packet is written to file, which the caller must
+// packRequest encodes the request for l. A request that is too long for a packet is written to file, which the caller must
 // close. Otherwise file is -1.
-func pack(l *launch, slot int) (packet []byte, file int, err error) {
-	q := request{path: l.path, dir: l.dir, argv: l.argv, env: l.env, slot: slot, umask: l.umask, nice: l.nice, user: l.user, class: l.class, entering: len(l.entrances), unified: l.unified, locks: len(l.locks), paths: l.paths}
-	l.watch.ask(&q)
+func packRequest(l *launch, slot int) (packet []byte, file int, err error) {
+	q := startRequest{path: l.path, dir: l.dir, argv: l.argv, env: l.env, slot: slot, umask: l.umask, nice: l.nice, user: l.user, oomClass: l.oomClass, numCgroupFDs: len(l.cgroupFiles), cgroupV2: l.cgroupV2, numLockFDs: len(l.locks), searchPaths: l.searchPaths}
+	l.watch.fillRequest(&q)
 	if l.foreground {
-		q.group = unix.Getpgrp()
+		q.pgid = unix.Getpgrp()
 	}
 	size := len(l.path) + len(l.dir)
 	for _, list := range [][]string{l.argv, l.env} {
@@ -159,9 +159,9 @@ func pack(l *launch, slot int) (packet []byte, file int, err error) {
 	}
 	packet = q.append(make([]byte, 0, size+6*binary.MaxVarintLen64))
 	switch {
-	case len(packet) > requestMax:
+	case len(packet) > maxRequestBytes:
 		return nil, -1, unix.E2BIG
-	case len(packet) <= packetMax:
+	case len(packet) <= maxPacketBytes:
 		return packet, -1, nil
 	}
 	file, err = unix.MemfdCreate(supervisorName, unix.MFD_CLOEXEC)
@@ -173,49 +173,49 @@ func pack(l *launch, slot int) (packet []byte, file int, err error) {
 	if err != nil && file >= 0 {
 		unix.Close(file)
 	}
-	return []byte(oversize), file, err
+	return []byte(oversizeMarker), file, err
 }
 
-// current returns the line to a supervisor that is not known to be dead, starting a supervisor if necessary, or
-// errAlone. If first is not nil, a new supervisor begins as that fork.
-func (s *supervisedStarter) current(first *forkedSupervisor) (*line, error) {
+// ensureConn returns the line to a supervisor that is not known to be dead, starting a supervisor if necessary, or
+// errCannotSupervise. If first is not nil, a new supervisor begins as that fork.
+func (s *supervisedStarter) ensureConn(first *forkedSupervisor) (*supervisorConn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
 		return nil, errors.New("the Runner is closed")
 	}
-	if s.line != nil {
+	if s.conn != nil {
 		select {
-		case <-s.line.gone:
-			s.line.close()
+		case <-s.conn.exited:
+			s.conn.close()
 			s.group.remove() // after cgroup.kill, the kernel may also kill processes created in the cgroup later
-			s.alone = s.line.crashed
-			s.line, s.group = nil, nil
+			s.unsupervised = s.conn.crashed
+			s.conn, s.group = nil, nil
 		default:
-			return s.line, nil
+			return s.conn, nil
 		}
 	}
-	if s.alone {
-		return nil, errAlone
+	if s.unsupervised {
+		return nil, errCannotSupervise
 	}
 	var err error
-	if !leaves.Load() {
+	if !leaveBehind.Load() {
 		s.group = newRunGroup()
 	}
-	if s.line, err = newLine(s.group, s.reserved, first); err != nil {
+	if s.conn, err = newSupervisorConn(s.group, s.reservedCommands, first); err != nil {
 		s.group.remove()
-		s.line, s.group = nil, nil
-		if err == unix.EAGAIN || err == errAlone {
-			s.alone, err = true, errAlone
+		s.conn, s.group = nil, nil
+		if err == unix.EAGAIN || err == errCannotSupervise {
+			s.unsupervised, err = true, errCannotSupervise
 		}
 	}
-	return s.line, err
+	return s.conn, err
 }
 
 // runGroup returns the cgroup that contains the commands, or nil. It starts the supervisor if necessary, because the
 // cgroup is created and replaced together with it.
 func (s *supervisedStarter) runGroup() *runGroup {
-	if _, err := s.current(nil); err != nil {
+	if _, err := s.ensureConn(nil); err != nil {
 		return nil // start will report the error
 	}
 	s.mu.Lock()
@@ -226,30 +226,30 @@ func (s *supervisedStarter) runGroup() *runGroup {
 // warmUp starts the supervisor in the background. If that fails, the first command retries and reports the error. After
 // ExpectOne it does nothing, because the supervisor starts together with the command.
 func (s *supervisedStarter) warmUp() {
-	if !s.one {
-		go s.current(nil)
+	if !s.expectOne {
+		go s.ensureConn(nil)
 	}
 }
 
-// early holds the starter that was prepared for the next Runner, or nil.
-var early atomic.Pointer[supervisedStarter]
+// earlyStarter holds the starter that was prepared for the next Runner, or nil.
+var earlyStarter atomic.Pointer[supervisedStarter]
 
 // StartEarly starts the supervisor for the next Runner in the background, so that it starts while the program is still
 // initializing. Attributes that commands inherit, such as the nice value, must not change between StartEarly and New.
 // The program must call EndEarly before it exits.
 func StartEarly() {
 	s := new(supervisedStarter)
-	early.Store(s)
+	earlyStarter.Store(s)
 	go func() {
-		if leastProcessLimit().free >= fewProcesses { // else New decides
-			s.current(nil)
+		if tightestProcessLimit().free >= lowProcessLimit { // else New decides
+			s.ensureConn(nil)
 		}
 	}()
 }
 
 // EndEarly shuts down the supervisor started by StartEarly, unless a Runner has taken it.
 func EndEarly() {
-	if s := early.Swap(nil); s != nil {
+	if s := earlyStarter.Swap(nil); s != nil {
 		s.Close()
 	}
 }
@@ -259,69 +259,69 @@ func (s *supervisedStarter) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true
-	if s.line == nil {
+	if s.conn == nil {
 		return nil
 	}
-	err := s.line.close()
+	err := s.conn.close()
 	s.group.remove()
 	return err
 }
 
 // wait returns an Errno if the command did not start.
-func (p *supervisedProcess) wait() (ended, error) {
-	if err := p.move(); err != nil {
+func (p *supervisedProcess) wait() (exitStatus, error) {
+	if err := p.copyUntilExit(); err != nil {
 		p.signal(unix.SIGKILL)
-		return ended{}, cannotWait(err)
+		return exitStatus{}, waitFailure(err)
 	}
-	var f finished
-	if err := p.read(&f); err != nil {
-		return ended{}, err
+	var f exitReport
+	if err := p.readReport(&f); err != nil {
+		return exitStatus{}, err
 	}
-	if err := f.notStarted(); err != nil {
-		return ended{}, err
+	if err := f.startError(); err != nil {
+		return exitStatus{}, err
 	}
 	if f.Alone == 0 {
-		p.from.strays.Store(true)
+		p.starter.mayHaveStrays.Store(true)
 	}
-	return f.ended(), nil
+	return f.exitStatus(), nil
 }
 
-// told reports whether the supervisor has received a termination signal since the given Clock time.
-func (p *supervisedProcess) told(since time.Duration) bool {
-	return time.Duration(p.line.board.told.Load()) >= since
+// signalledSince reports whether the supervisor has received a termination signal since the given Clock time.
+func (p *supervisedProcess) signalledSince(since time.Duration) bool {
+	return time.Duration(p.conn.board.signalledAt.Load()) >= since
 }
 
-// endStrays asks the supervisor to terminate the processes that commands have left behind, and waits until it has. If
+// terminateStrays asks the supervisor to terminate the processes that commands have left behind, and waits until it has. If
 // there may be any, it calls first beforehand. No command may be running.
-func (s *supervisedStarter) endStrays(first func()) {
-	if !s.strays.Swap(false) {
+func (s *supervisedStarter) terminateStrays(first func()) {
+	if !s.mayHaveStrays.Swap(false) {
 		return
 	}
 	first()
 	s.mu.Lock()
-	line := s.line
+	line := s.conn
 	s.mu.Unlock()
 	var report [2]int
 	if line == nil || unix.Pipe2(report[:], unix.O_CLOEXEC) != nil {
 		return // they will be terminated when the supervisor exits
 	}
 	defer unix.Close(report[0])
-	packet := (&request{umask: -1}).append(nil)
+	packet := (&startRequest{umask: -1}).append(nil)
 	err := line.send(packet, []int{passedStdin: report[1], passedStdout: report[1], passedStderr: report[1], passedReport: report[1]})
 	unix.Close(report[1])
 	if err != nil {
 		return // the supervisor is dead, and filch kills its orphans
 	}
-	var f finished
-	_ = (&supervisedProcess{streams: streams{end: report[0]}, line: line}).read(&f)
+	var f exitReport
+	_ = (&supervisedProcess{commandStreams: commandStreams{exitFD: report[0]}, conn: line}).readReport(&f)
 }
 
-// read reads the command's report. If there is none, the supervisor has died, and read returns an error once the
+// readReport reads the command's report. If there is none, the supervisor has died, and read returns an error once the
 // commands are dead too.
-func (p *supervisedProcess) read(f *finished) error {
-	var buf [finishedSize]byte
+func (p *supervisedProcess) readReport(f *exitReport) error {
+	var buf [exitReportSize]byte
 	for {
-		n, err := unix.Read(p.end, buf[:])
+		n, err := unix.Read(p.exitFD, buf[:])
 		switch {
 		case err == unix.EINTR:
 			continue
@@ -333,20 +333,20 @@ func (p *supervisedProcess) read(f *finished) error {
 		case n != 0:
 			return &Failure{Op: "invalid message from the supervisor process", Err: fmt.Errorf("%w: received only %d bytes of %d", io.ErrUnexpectedEOF, n, len(buf))}
 		}
-		<-p.line.gone
-		if p.line.board.refuse(p.slot) {
-			return errNotBegun
+		<-p.conn.exited
+		if p.conn.board.cancelStart(p.slot) {
+			return errNotStarted
 		}
 		return &Failure{Op: "lost track of a command", Err: ErrSupervisorLost}
 	}
 }
 
-func (f *finished) ended() ended {
+func (f *exitReport) exitStatus() exitStatus {
 	ws := syscall.WaitStatus(f.Status)
-	e := ended{
-		user: time.Duration(f.User), system: time.Duration(f.System),
+	e := exitStatus{
+		userTime: time.Duration(f.User), systemTime: time.Duration(f.System),
 		bytesRead: f.BytesRead, bytesWritten: f.BytesWritten,
-		leashed: f.Leashed != 0,
+		leashExpired: f.Leashed != 0,
 	}
 	if f.MaxRSS > f.Floor {
 		e.maxMemory = f.MaxRSS
@@ -354,30 +354,30 @@ func (f *finished) ended() ended {
 	if ws.Signaled() {
 		e.sig = ws.Signal()
 	} else {
-		e.exit = ws.ExitStatus()
+		e.code = ws.ExitStatus()
 	}
 	return e
 }
 
-// forkPatience is how long signal waits for a fork in progress. The kernel may be loading the program from a slow disk.
-const forkPatience = time.Second
+// forkTimeout is how long signal waits for a fork in progress. The kernel may be loading the program from a slow disk.
+const forkTimeout = time.Second
 
 // signal uses the group ID. That is safe because an ID is not reused while the group has a member, and an empty group
-// is noticed within groupLookMax, too soon for the kernel to cycle through all PIDs. If the command has not started
+// is noticed within maxGroupPoll, too soon for the kernel to cycle through all PIDs. If the command has not started
 // yet, signal prevents its start. It also resumes the supervisor, which would not report the exit while it is stopped.
 func (p *supervisedProcess) signal(sig syscall.Signal) bool {
-	refused := p.line.board.refuse(p.slot)
-	p.line.wake()
+	refused := p.conn.board.cancelStart(p.slot)
+	p.conn.resumeSupervisor()
 	if refused {
 		return false
 	}
-	for late := time.Now().Add(forkPatience); ; time.Sleep(groupLookFirst) {
-		pid := p.line.board.state(p.slot)
+	for late := time.Now().Add(forkTimeout); ; time.Sleep(minGroupPoll) {
+		pid := p.conn.board.slotState(p.slot)
 		switch {
 		case pid > 0 && p.foreground:
-			return !p.ended() && signalled(unix.Kill(pid, sig))
+			return !p.exitReported() && signalFoundProcess(unix.Kill(pid, sig))
 		case pid > 0:
-			return signalled(unix.Kill(-pid, sig))
+			return signalFoundProcess(unix.Kill(-pid, sig))
 		case pid == slotRefused:
 			return false
 		case time.Now().After(late):
@@ -386,12 +386,12 @@ func (p *supervisedProcess) signal(sig syscall.Signal) bool {
 	}
 }
 
-// wake resumes the supervisor in case it is stopped.
-func (p *supervisedProcess) wake() { p.line.wake() }
+// resumeSupervisor resumes the supervisor in case it is stopped.
+func (p *supervisedProcess) resumeSupervisor() { p.conn.resumeSupervisor() }
 
-// ended reports whether the supervisor has reported the exit. From then on, the PID may be reused.
-func (p *supervisedProcess) ended() bool {
-	fds := []unix.PollFd{{Fd: int32(p.end), Events: unix.POLLIN}}
+// exitReported reports whether the supervisor has reported the exit. From then on, the PID may be reused.
+func (p *supervisedProcess) exitReported() bool {
+	fds := []unix.PollFd{{Fd: int32(p.exitFD), Events: unix.POLLIN}}
 	n, err := unix.Poll(fds, 0)
 	for err == unix.EINTR { // an interrupted poll has not checked the pipe
 		n, err = unix.Poll(fds, 0)
@@ -399,21 +399,21 @@ func (p *supervisedProcess) ended() bool {
 	return err != nil || n > 0
 }
 
-// signalled reports whether kill found a process.
-func signalled(err error) bool { return err == nil || err == unix.EPERM }
+// signalFoundProcess reports whether kill found a process.
+func signalFoundProcess(err error) bool { return err == nil || err == unix.EPERM }
 
-func (p *supervisedProcess) lives() bool {
-	return !p.foreground && p.signal(0) && groupLives(p.pid())
+func (p *supervisedProcess) groupAlive() bool {
+	return !p.foreground && p.signal(0) && groupIsAlive(p.pid())
 }
 
-func (p *supervisedProcess) pid() int { return p.line.board.state(p.slot) }
+func (p *supervisedProcess) pid() int { return p.conn.board.slotState(p.slot) }
 
 func (p *supervisedProcess) release() {
-	p.streams.release()
-	if p.line != nil {
-		p.untie()
-		if !p.line.forked || p.slot != firstSlot {
-			p.line.board.giveBack(p.slot)
+	p.commandStreams.release()
+	if p.conn != nil {
+		p.unsubscribe()
+		if !p.conn.forked || p.slot != firstSlot {
+			p.conn.board.releaseSlot(p.slot)
 		}
 	}
 }

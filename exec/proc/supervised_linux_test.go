@@ -8,7 +8,7 @@ import (
 // has its own.
 func TestTheRunnerTakesTheEarlySupervisor(t *testing.T) {
 	StartEarly()
-	line, err := early.Load().current(nil)
+	line, err := earlyStarter.Load().ensureConn(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -17,7 +17,7 @@ func TestTheRunnerTakesTheEarlySupervisor(t *testing.T) {
 		if got := r.Run(t.Context(), parse(t, "true")); got.Err != nil {
 			t.Fatal(got.Err)
 		}
-		if has := r.starter.(*supervisedStarter).line; (has == line) != isEarly {
+		if has := r.starter.(*supervisedStarter).conn; (has == line) != isEarly {
 			t.Errorf("the Runner has the early supervisor: %v; want %v", has == line, isEarly)
 		}
 	}
@@ -27,21 +27,21 @@ func TestTheRunnerTakesTheEarlySupervisor(t *testing.T) {
 func TestAnEarlySupervisorEndsUnused(t *testing.T) {
 	for _, started := range []bool{true, false} {
 		StartEarly()
-		s := early.Load()
+		s := earlyStarter.Load()
 		if started {
-			if _, err := s.current(nil); err != nil {
+			if _, err := s.ensureConn(nil); err != nil {
 				t.Fatal(err)
 			}
 		}
 		EndEarly()
-		if s.line != nil {
+		if s.conn != nil {
 			select {
-			case <-s.line.gone:
+			case <-s.conn.exited:
 			default:
 				t.Error("the supervisor runs on")
 			}
 		}
-		if _, err := s.current(nil); err == nil {
+		if _, err := s.ensureConn(nil); err == nil {
 			t.Error("another supervisor started")
 		}
 	}
@@ -57,7 +57,7 @@ func TestCommandsHaveSlotsOfTheirOwn(t *testing.T) {
 	defer b.close()
 	taken := make(map[int]bool)
 	take := func() {
-		slot := b.take()
+		slot := b.allocSlot()
 		if taken[slot] || slot < 0 || slot >= boardSlots {
 			t.Fatalf("slot %d of %d; taken: %v", slot, boardSlots, taken[slot])
 		}
@@ -68,7 +68,7 @@ func TestCommandsHaveSlotsOfTheirOwn(t *testing.T) {
 	}
 	for _, slot := range []int{7, 0, boardSlots - 1} {
 		delete(taken, slot)
-		b.giveBack(slot)
+		b.releaseSlot(slot)
 	}
 	for range 3 {
 		take()

@@ -20,12 +20,12 @@ const (
 	supervisorName = "filch-supervisor"
 
 	// The descriptors that the supervisor inherits from filch.
-	supervisorSocket = 3
-	supervisorBoard  = 4
+	supervisorSocketFD = 3
+	supervisorBoardFD  = 4
 
-	// idleSpawners is the most spawners that wait for requests. One is enough to take every request immediately, but
+	// maxIdleSpawners is the most spawners that wait for requests. One is enough to take every request immediately, but
 	// more avoid creating and destroying threads when commands finish in bursts.
-	idleSpawners = 8
+	maxIdleSpawners = 8
 
 	// spawnersVariable holds the number of commands for which the supervisor must create spawners in advance and keep
 	// them, because it may be unable to create threads later. Zero means that threads are not scarce.
@@ -35,23 +35,23 @@ const (
 // A supervisor is the state of the process that starts commands, and that outlives filch for as long as it takes to
 // terminate them. See doc.go.
 type supervisor struct {
-	socket int
-	self   int
-	filch  int    // filch's PID, which may be reused after filch dies
-	slack  uint64 // timer slack of commands, nanoseconds
-	board  *board
-	groups runnerGroups
-	floor  floor
-	scores *scores
-	run    *runGroup // the cgroup that contains the supervisor, or nil
+	socket         int
+	pid            int
+	filchPID       int    // filch's PID, which may be reused after filch dies
+	timerSlack     uint64 // timer slack of commands, nanoseconds
+	board          *sharedBoard
+	commandCgroups commandCgroups
+	rssFloor       rssFloor
+	oomScores      *oomScores
+	runGroup       *runGroup // the cgroup that contains the supervisor, or nil
 
-	keep     int32          // maximum number of idle spawners
-	idle     atomic.Int32   // spawners that wait for a request
-	spawning sync.WaitGroup // all spawners
-	endOnce  sync.Once      // for end
-	places   sync.Once      // for takePlaces
-	looking  atomic.Bool    // reaping of orphans is scheduled
-	leashing atomic.Bool    // a check of the leashes is scheduled
+	maxIdle             int32          // maximum number of idle spawners
+	idleSpawners        atomic.Int32   // spawners that wait for a request
+	spawners            sync.WaitGroup // all spawners
+	terminateOnce       sync.Once      // for end
+	raiseProcsOnce      sync.Once      // for raiseMaxProcs
+	reapScheduled       atomic.Bool    // reaping of orphans is scheduled
+	leashCheckScheduled atomic.Bool    // a check of the leashes is scheduled
 
 	// forking is held for reading from before a fork until the child has been added to running. A goroutine that holds
 	// it for writing can therefore distinguish commands from orphans.
@@ -67,25 +67,25 @@ type runningCommand struct {
 	foreground bool
 	watched    *watchedFork // nil without a Watch
 
-	asleep []int    // its suspended processes, parents first; nil while it runs
-	still  bool     // asleep includes its orphans
-	holds  *freezer // its freezer; nil if signals are used
+	suspendedPIDs    []int    // its suspended processes, parents first; nil while it runs
+	orphansSuspended bool     // asleep includes its orphans
+	freezer          *freezer // its freezer; nil if signals are used
 
-	told time.Duration // when its termination began, or 0
-	left []int         // its descendants at that time
+	terminatedAt time.Duration // when its termination began, or 0
+	leftoverPIDs []int         // its descendants at that time
 }
 
-// supervise is the main function of a supervisor. It returns the exit code.
-func supervise() int {
+// runSupervisor is the main function of a supervisor. It returns the exit code.
+func runSupervisor() int {
 	s := &supervisor{
-		socket:  supervisorSocket,
-		self:    os.Getpid(),
-		filch:   os.Getppid(),
-		running: make(map[int]*runningCommand),
+		socket:   supervisorSocketFD,
+		pid:      os.Getpid(),
+		filchPID: os.Getppid(),
+		running:  make(map[int]*runningCommand),
 	}
 	kind, err := unix.GetsockoptInt(s.socket, unix.SOL_SOCKET, unix.SO_TYPE)
 	if err == nil {
-		s.board, err = openBoard(supervisorBoard)
+		s.board, err = openBoard(supervisorBoardFD)
 	}
 	if err != nil || kind != unix.SOCK_SEQPACKET {
 		os.Stderr.WriteString(supervisorName + ": this is an internal helper process of filch; do not run it directly\n")
@@ -95,52 +95,52 @@ func supervise() int {
 	if unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) != nil {
 		return ExitFilchFailed
 	}
-	if s.slack, err = strconv.ParseUint(os.Args[1], 10, 0); err != nil {
+	if s.timerSlack, err = strconv.ParseUint(os.Args[1], 10, 0); err != nil {
 		return ExitFilchFailed
 	}
-	s.run = adoptRunGroup()
-	s.scores = newScores()
-	if n, _ := strconv.Atoi(os.Getenv(filchVariable)); n > 0 {
-		s.filch = n
+	s.runGroup = adoptRunGroup()
+	s.oomScores = newOOMScores()
+	if n, _ := strconv.Atoi(os.Getenv(filchPIDVariable)); n > 0 {
+		s.filchPID = n
 	}
 	group, adopts := os.LookupEnv(adoptVariable)
-	s.outliveSignals()
-	leaveSignals(adopts)
+	s.surviveSignals()
+	resetSignalHandlers(adopts)
 	if adopts {
-		s.adopt(group)
+		s.adoptCommand(group)
 	}
-	s.keep = idleSpawners
+	s.maxIdle = maxIdleSpawners
 	first := 1
 	if n, _ := strconv.Atoi(os.Getenv(spawnersVariable)); n > 0 {
 		first = n + 1 // one waits for requests while all commands run
-		s.keep = int32(first)
+		s.maxIdle = int32(first)
 	}
-	s.idle.Add(int32(first))
+	s.idleSpawners.Add(int32(first))
 	for range first {
-		s.spawning.Go(s.spawn)
+		s.spawners.Go(s.runSpawner)
 	}
-	s.spawning.Wait()
+	s.spawners.Wait()
 	return 0
 }
 
-// adopt takes over the command that a forkedSupervisor started in the first slot.
-func (s *supervisor) adopt(group string) {
-	unix.CloseOnExec(supervisorReport)
-	pid, foreground := s.board.state(firstSlot), group != "0"
+// adoptCommand takes over the command that a forkedSupervisor started in the first slot.
+func (s *supervisor) adoptCommand(group string) {
+	unix.CloseOnExec(supervisorReportFD)
+	pid, foreground := s.board.slotState(firstSlot), group != "0"
 	s.running[pid] = &runningCommand{foreground: foreground}
-	s.scores.give(pid, bestEffort)
-	s.spawning.Go(func() {
-		s.await(pid, foreground, supervisorReport, nil)
-		unix.Close(supervisorReport)
+	s.oomScores.applyToTree(pid, oomBestEffort)
+	s.spawners.Go(func() {
+		s.awaitAndReport(pid, foreground, supervisorReportFD, nil)
+		unix.Close(supervisorReportFD)
 	})
-	s.lookLater()
+	s.scheduleReap()
 }
 
-// outliveSignals makes the supervisor survive signals from the terminal or the end of a session; filch decides how they
+// surviveSignals makes the supervisor survive signals from the terminal or the end of a session; filch decides how they
 // affect commands. Signals that are already ignored stay ignored, so that commands inherit that. filch never sends the
 // supervisor a termination signal, so such a signal must have gone to all processes, including the commands. Its time
 // is recorded on the board.
-func (s *supervisor) outliveSignals() {
+func (s *supervisor) surviveSignals() {
 	var caught []os.Signal // caught rather than ignored, so that commands get the default disposition
 	for _, sig := range []os.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGPIPE,
 		unix.SIGTSTP, unix.SIGTTIN, unix.SIGTTOU, unix.SIGUSR1, unix.SIGUSR2, unix.SIGALRM} {
@@ -152,49 +152,49 @@ func (s *supervisor) outliveSignals() {
 	signal.Notify(signals, caught...)
 	go func() { // runs until the process exits
 		for sig := range signals {
-			if asksToEnd(sig.(syscall.Signal)) {
-				s.board.told.Store(int64(Clock()))
+			if isTerminationSignal(sig.(syscall.Signal)) {
+				s.board.signalledAt.Store(int64(Clock()))
 			}
 		}
 	}()
 }
 
-// spawn is the loop of a spawner: it reads a request, starts the command and waits for it to exit, until filch is gone.
+// runSpawner is the loop of a spawner: it reads a request, starts the command and waits for it to exit, until filch is gone.
 // The first spawner to notice that terminates all remaining processes. Each spawner has its own thread, and changes the
 // thread's umask and cgroups for the duration of a fork. Waiting for the command on that thread avoids all goroutine
 // switches.
-func (s *supervisor) spawn() {
-	runtime.LockOSThread()                                        // never unlocked, so its changes die with it
-	unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(s.slack), 0, 0, 0) // for the commands
+func (s *supervisor) runSpawner() {
+	runtime.LockOSThread()                                             // never unlocked, so its changes die with it
+	unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(s.timerSlack), 0, 0, 0) // for the commands
 	t := &spawner{ownUmask: unix.Unshare(unix.CLONE_FS) == nil}
 	// The buffer is too large for the stack, which would have to be cleared and copied.
-	in := inbox{socket: s.socket, buf: make([]byte, packetMax+1)}
+	in := requestReader{socket: s.socket, buf: make([]byte, maxPacketBytes+1)}
 	for {
 		q, fds, err := in.next()
-		if s.idle.Add(-1) == 0 && err == nil {
-			s.idle.Add(1)
-			s.spawning.Go(s.spawn)
+		if s.idleSpawners.Add(-1) == 0 && err == nil {
+			s.idleSpawners.Add(1)
+			s.spawners.Go(s.runSpawner)
 		}
 		if err != nil {
-			s.endOnce.Do(s.end)
+			s.terminateOnce.Do(s.terminateAll)
 			return
 		}
-		pid := s.start(t, q, fds)
-		locks := fds[q.locksFrom():][:q.locks]
+		pid := s.startCommand(t, q, fds)
+		locks := fds[q.firstLockIndex():][:q.numLockFDs]
 		for i, fd := range fds {
 			if i != passedReport && !slices.Contains(locks, fd) {
 				unix.Close(fd)
 			}
 		}
 		if pid > 0 {
-			s.await(pid, q.group != 0, fds[passedReport], locks)
+			s.awaitAndReport(pid, q.pgid != 0, fds[passedReport], locks)
 		}
 		unix.Close(fds[passedReport])
-		if t.stranded {
+		if t.tainted {
 			return
 		}
-		if s.idle.Add(1) > s.keep {
-			s.idle.Add(-1)
+		if s.idleSpawners.Add(1) > s.maxIdle {
+			s.idleSpawners.Add(-1)
 			return
 		}
 	}
@@ -203,20 +203,20 @@ func (s *supervisor) spawn() {
 // A spawner holds the state of a thread that starts commands.
 type spawner struct {
 	ownUmask bool // the thread has its own umask
-	stranded bool // it is stuck with a command's cgroup or nice value, and must start no other
+	tainted  bool // it is stuck with a command's cgroup or nice value, and must start no other
 
 	watched *watchedFork // its current command, if that has a Watch
 }
 
-// start starts one command and returns its PID. On failure it writes the error to the report pipe and returns 0. A
+// startCommand starts one command and returns its PID. On failure it writes the error to the report pipe and returns 0. A
 // request without a path terminates stray processes instead.
-func (s *supervisor) start(t *spawner, q *request, fds []int) int {
+func (s *supervisor) startCommand(t *spawner, q *startRequest, fds []int) int {
 	if q.path == "" {
-		s.endStrays(nil)
-		tell(fds[passedReport], finished{})
+		s.terminateStrays(nil)
+		writeReport(fds[passedReport], exitReport{})
 		return 0
 	}
-	s.groups.remember(q, fds)
+	s.commandCgroups.remember(q, fds)
 	s.forking.RLock()
 	defer s.forking.RUnlock()
 	if s.filchIsGone() {
@@ -224,7 +224,7 @@ func (s *supervisor) start(t *spawner, q *request, fds []int) int {
 	}
 	pid, err := 0, error(syscall.ECANCELED)
 	if s.board.beginFork(q.slot) {
-		end := s.scores.lend(q.class)
+		end := s.oomScores.setForFork(q.oomClass)
 		pid, err = t.fork(q, fds)
 		end()
 	}
@@ -233,35 +233,35 @@ func (s *supervisor) start(t *spawner, q *request, fds []int) int {
 		if !ok {
 			errno = syscall.EINVAL
 		}
-		tell(fds[passedReport], finished{Errno: uint32(errno)})
+		writeReport(fds[passedReport], exitReport{Errno: uint32(errno)})
 		return 0
 	}
 	s.mu.Lock()
-	s.running[pid] = &runningCommand{slot: q.slot, foreground: q.group != 0, watched: t.watched}
+	s.running[pid] = &runningCommand{slot: q.slot, foreground: q.pgid != 0, watched: t.watched}
 	t.watched = nil
 	several := len(s.running) > 1
 	s.mu.Unlock()
 	if several {
-		s.places.Do(s.takePlaces)
+		s.raiseProcsOnce.Do(s.raiseMaxProcs)
 	}
-	s.board.forked(q.slot, pid)
+	s.board.publishPID(q.slot, pid)
 	if s.board.leash(q.slot) != 0 {
-		s.keepLeashes()
+		s.scheduleLeashCheck()
 	}
-	s.lookLater()
+	s.scheduleReap()
 	return pid
 }
 
-// placesAtFirst is the supervisor's GOMAXPROCS while only one command runs: one processor for the thread that waits for
+// initialMaxProcs is the supervisor's GOMAXPROCS while only one command runs: one processor for the thread that waits for
 // the command, one for the thread that waits for requests, and one spare.
-const placesAtFirst = 3
+const initialMaxProcs = 3
 
-// takePlaces raises GOMAXPROCS once several commands run at the same time. All threads that block in the kernel within
+// raiseMaxProcs raises GOMAXPROCS once several commands run at the same time. All threads that block in the kernel within
 // supervisorTimerSlack can then keep their processors and continue as soon as they wake. Each processor costs memory,
 // so a supervisor with one command does without. If threads are scarce (spawnersVariable), GOMAXPROCS stays low.
-func (s *supervisor) takePlaces() {
-	if s.keep == idleSpawners {
-		runtime.GOMAXPROCS(max(placesAtFirst, 4*runtime.NumCPU()))
+func (s *supervisor) raiseMaxProcs() {
+	if s.maxIdle == maxIdleSpawners {
+		runtime.GOMAXPROCS(max(initialMaxProcs, 4*runtime.NumCPU()))
 	}
 }
 
@@ -273,45 +273,45 @@ func (s *supervisor) filchIsGone() bool {
 }
 
 // fork forks and executes q on this thread.
-func (t *spawner) fork(q *request, fds []int) (pid int, err error) {
+func (t *spawner) fork(q *startRequest, fds []int) (pid int, err error) {
 	attr := &syscall.ProcAttr{
 		Dir:   q.dir,
 		Env:   q.env,
 		Files: []uintptr{uintptr(fds[passedStdin]), uintptr(fds[passedStdout]), uintptr(fds[passedStderr])},
-		Sys:   &syscall.SysProcAttr{Setpgid: true, Pgid: q.group, Credential: q.user.credential()},
+		Sys:   &syscall.SysProcAttr{Setpgid: true, Pgid: q.pgid, Credential: q.user.credential()},
 	}
-	for _, fd := range fds[q.locksFrom():][:q.locks] {
+	for _, fd := range fds[q.firstLockIndex():][:q.numLockFDs] {
 		attr.Files = append(attr.Files, uintptr(fd))
 	}
 	if !t.ownUmask {
-		defer umaskTurn(q.umask)()
+		defer setUmaskForFork(q.umask)()
 	} else if q.umask >= 0 {
 		defer unix.Umask(unix.Umask(q.umask))
 	}
 	if q.nice != 0 {
-		defer t.beNice(q.nice)()
+		defer t.setNice(q.nice)()
 	}
-	doors := fds[passedFixed : passedFixed+q.entering]
-	if q.unified && len(doors) > 0 {
+	doors := fds[numFixedFDs : numFixedFDs+q.numCgroupFDs]
+	if q.cgroupV2 && len(doors) > 0 {
 		attr.Sys.UseCgroupFD, attr.Sys.CgroupFD = true, doors[0]
 		doors = nil
 	}
 	// In cgroup v1, a child starts in the cgroups of the thread that forks it.
 	for ; len(doors) > 0; doors = doors[2:] {
 		if _, err := unix.Write(doors[0], []byte("0")); err != nil {
-			return 0, errCannotEnter
+			return 0, errCannotEnterCgroup
 		}
-		defer t.leave(doors[1])
+		defer t.leaveCgroup(doors[1])
 	}
-	if q.watched == 0 {
+	if q.numWatchFDs == 0 {
 		return syscall.ForkExec(q.path, q.argv, attr)
 	}
-	w, err := newWatchedFork(q, fds, fds[passedFixed+q.entering:][:q.watched])
+	w, err := newWatchedFork(q, fds, fds[numFixedFDs+q.numCgroupFDs:][:q.numWatchFDs])
 	if err != nil {
 		return 0, err
 	}
 	if attr.Sys.UseCgroupFD {
-		w.into(attr.Sys.CgroupFD)
+		w.startInCgroup(attr.Sys.CgroupFD)
 	}
 	if err = w.start(); err == nil {
 		t.watched = w
@@ -319,9 +319,9 @@ func (t *spawner) fork(q *request, fds []int) (pid int, err error) {
 	return w.pid, err
 }
 
-// beNice sets this thread's nice value, which its next child inherits, until the returned function is called. If the
+// setNice sets this thread's nice value, which its next child inherits, until the returned function is called. If the
 // value may not be set, it stays unchanged. If it cannot be restored, the spawner is marked as stranded.
-func (t *spawner) beNice(n int) (end func()) {
+func (t *spawner) setNice(n int) (end func()) {
 	const kernel = 20 // getpriority(2) returns 20 minus the nice value
 	before, err := unix.Getpriority(unix.PRIO_PROCESS, 0)
 	if err != nil || unix.Setpriority(unix.PRIO_PROCESS, 0, n) != nil {
@@ -329,24 +329,24 @@ func (t *spawner) beNice(n int) (end func()) {
 	}
 	return func() {
 		if unix.Setpriority(unix.PRIO_PROCESS, 0, kernel-before) != nil {
-			t.stranded = true
+			t.tainted = true
 		}
 	}
 }
 
-// errCannotEnter means that a command could not be placed in its cgroup.
-const errCannotEnter = syscall.ENODEV
+// errCannotEnterCgroup means that a command could not be placed in its cgroup.
+const errCannotEnterCgroup = syscall.ENODEV
 
-// leave moves the thread back into the supervisor's own cgroup.
-func (t *spawner) leave(door int) {
+// leaveCgroup moves the thread back into the supervisor's own cgroup.
+func (t *spawner) leaveCgroup(door int) {
 	if _, err := unix.Write(door, []byte("0")); err != nil {
-		t.stranded = true
+		t.tainted = true
 	}
 }
 
-// tell writes a report, ignoring the case that the pipe has no reader. It cannot block, because a pipe gets only one
+// writeReport writes a report, ignoring the case that the pipe has no reader. It cannot block, because a pipe gets only one
 // report.
-func tell(report int, f finished) {
+func writeReport(report int, f exitReport) {
 	for {
 		if _, err := unix.Write(report, f.encode()); err != unix.EINTR {
 			return
@@ -354,51 +354,51 @@ func tell(report int, f finished) {
 	}
 }
 
-// await waits for a command to exit and reports its result. Before reporting, it terminates any process that still
+// awaitAndReport waits for a command to exit and reports its result. Before reporting, it terminates any process that still
 // holds the command's locks, and closes them.
-func (s *supervisor) await(pid int, foreground bool, report int, locks []int) {
+func (s *supervisor) awaitAndReport(pid int, foreground bool, report int, locks []int) {
 	var ws syscall.WaitStatus
 	var ru syscall.Rusage
-	err := s.waitFor(pid, foreground, &ws, &ru)
+	err := s.waitWithJobControl(pid, foreground, &ws, &ru)
 	s.mu.Lock()
 	r := s.running[pid]
 	delete(s.running, pid)
 	others := len(s.running) > 0
 	s.mu.Unlock()
-	r.holds.remove()
+	r.freezer.remove()
 	leashed := int64(0)
-	if r.told != 0 {
+	if r.terminatedAt != 0 {
 		leashed = 1
-		s.endRest(pid, r)
+		s.awaitLeftovers(pid, r)
 	}
-	s.unlock(pid, r, locks)
+	s.releaseLocks(pid, r, locks)
 	alone := int64(0)
 	if !others {
-		if _, none := firstZombie(unix.WNOHANG); none == unix.ECHILD {
+		if _, none := peekZombie(unix.WNOHANG); none == unix.ECHILD {
 			alone = 1
 		}
 	}
-	f := r.watched.ended()
+	f := r.watched.collectReport()
 	if err != nil {
 		f.Errno = uint32(syscall.ECHILD)
 	}
 	if f.Errno != 0 {
-		tell(report, f)
+		writeReport(report, f)
 		return
 	}
 	peak := int64(ru.Maxrss) * maxrssUnit()
-	tell(report, finished{
+	writeReport(report, exitReport{
 		Status:       uint32(ws),
 		User:         ru.Utime.Nano(),
 		System:       ru.Stime.Nano(),
 		MaxRSS:       peak,
-		Floor:        s.floor.under(peak),
-		BytesRead:    int64(ru.Inblock) * rusageBlock,
-		BytesWritten: int64(ru.Oublock) * rusageBlock,
+		Floor:        s.rssFloor.forPeak(peak),
+		BytesRead:    int64(ru.Inblock) * rusageBlockBytes,
+		BytesWritten: int64(ru.Oublock) * rusageBlockBytes,
 		Leashed:      leashed,
 		Alone:        alone,
 	})
 }
 
-// rusageBlock is the unit of Rusage.Inblock and Rusage.Oublock on Linux, in bytes.
-const rusageBlock = 512
+// rusageBlockBytes is the unit of Rusage.Inblock and Rusage.Oublock on Linux, in bytes.
+const rusageBlockBytes = 512

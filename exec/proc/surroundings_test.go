@@ -15,7 +15,7 @@ import (
 func TestTimeout(t *testing.T) {
 	t.Parallel()
 	eachStarter(t, func(t *testing.T, r *Runner) {
-		r.grace = 50 * time.Millisecond
+		r.gracePeriod = 50 * time.Millisecond
 		for _, script := range []string{
 			"echo before; exec sleep 1000",
 			"trap '' TERM; echo before; while :; do sleep 1000; done",

@@ -32,13 +32,13 @@ func (u *Used) Process() (p Process) {
 	defer u.mu.Unlock()
 	if u.process != nil {
 		p.Number = max(0, u.process.pid())
-		p.Start = startOf(p.Number)
+		p.Start = processStartTicks(p.Number)
 	}
 	return p
 }
 
-// runs records the command's process, or nil when it has exited. u may be nil.
-func (u *Used) runs(p process) {
+// setProcess records the command's process, or nil when it has exited. u may be nil.
+func (u *Used) setProcess(p process) {
 	if u == nil {
 		return
 	}
@@ -47,8 +47,8 @@ func (u *Used) runs(p process) {
 	u.process = p
 }
 
-// has records the devices of the command. u may be nil.
-func (u *Used) has(grants []Grant) {
+// setDevices records the devices of the command. u may be nil.
+func (u *Used) setDevices(grants []Grant) {
 	if u == nil {
 		return
 	}
@@ -62,7 +62,7 @@ func (u *Used) has(grants []Grant) {
 
 // devices returns the names of the devices assigned to the grant.
 func (g *Grant) devices() (all []string) {
-	for _, index := range g.has {
+	for _, index := range g.assigned {
 		all = append(all, DeviceName(g.Name, index))
 	}
 	return all

@@ -28,7 +28,7 @@ func MemoryOf(all []Process) []int64 {
 	})
 	of := make(map[int]int) // maps a PID to its command's index in all
 	for k, p := range all {
-		if is, ok := parents[p.Number]; ok && is.start == p.Start {
+		if is, ok := parents[p.Number]; ok && is.startTicks == p.Start {
 			of[p.Number] = k
 		}
 	}
@@ -36,13 +36,13 @@ func MemoryOf(all []Process) []int64 {
 		for at, depth := p, 0; depth < len(parents); depth++ { // a non-atomic snapshot may contain a cycle
 			k, ok := of[at.pid]
 			if !ok {
-				k, ok = of[at.group]
+				k, ok = of[at.pgid]
 			}
 			if ok {
-				used[k] += p.resident
+				used[k] += p.rss
 				break
 			}
-			if at, ok = parents[at.parent]; !ok {
+			if at, ok = parents[at.ppid]; !ok {
 				break
 			}
 		}
@@ -53,14 +53,14 @@ func MemoryOf(all []Process) []int64 {
 // MachineMemory returns the machine's total memory and the memory still available to commands, in bytes, or zeros if
 // they are unknown. If an enclosing cgroup has less room left than the machine, it returns the limit and the remaining
 // room of the tightest such cgroup.
-func MachineMemory() (all, free int64) { return memoryNow("") }
+func MachineMemory() (all, free int64) { return readMachineMemory("") }
 
-func memoryNow(root string) (all, free int64) {
-	all, free = max(0, kibibytes(root, "MemTotal:")), kibibytes(root, "MemAvailable:")
+func readMachineMemory(root string) (all, free int64) {
+	all, free = max(0, readMeminfo(root, "MemTotal:")), readMeminfo(root, "MemAvailable:")
 	if free < 0 {
 		return 0, 0
 	}
-	for left, most := range memoryLeft(root) {
+	for left, most := range cgroupMemoryRoom(root) {
 		if left < free {
 			all, free = most, max(0, left)
 		}
@@ -68,9 +68,9 @@ func memoryNow(root string) (all, free int64) {
 	return all, free
 }
 
-// kibibytes returns a field of /proc/meminfo converted to bytes, or -1 if it is missing.
-func kibibytes(root, name string) int64 {
-	value, _ := field(root+"/proc/meminfo", name)
+// readMeminfo returns a field of /proc/meminfo converted to bytes, or -1 if it is missing.
+func readMeminfo(root, name string) int64 {
+	value, _ := readField(root+"/proc/meminfo", name)
 	n, err := strconv.ParseInt(strings.TrimSuffix(value, " kB"), 10, 64)
 	if err != nil {
 		return -1
@@ -82,16 +82,16 @@ func kibibytes(root, name string) int64 {
 type CPUMeter struct {
 	root string // path prefix for tests, otherwise ""
 
-	mu        sync.Mutex // guards what follows
-	at        time.Time  // time of the last sample
-	busy, all uint64     // ticks at the last sample
-	last      *float64
+	mu                    sync.Mutex // guards what follows
+	sampledAt             time.Time  // time of the last sample
+	busyTicks, totalTicks uint64     // ticks at the last sample
+	lastPercent           *float64
 }
 
 const (
-	// leastMeasured and mostMeasured bound the interval over which Percent measures.
-	leastMeasured = 100 * time.Millisecond
-	mostMeasured  = 10 * time.Second
+	// minSampleInterval and maxSampleInterval bound the interval over which Percent measures.
+	minSampleInterval = 100 * time.Millisecond
+	maxSampleInterval = 10 * time.Second
 )
 
 // Percent returns the utilization of all CPUs since the last call, or nil if it is unknown. If the last call was long
@@ -99,18 +99,18 @@ const (
 func (m *CPUMeter) Percent(ctx context.Context) *float64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	switch ago := time.Since(m.at); {
-	case ago > mostMeasured:
-		m.busy, m.all = busyTime(m.root)
-		pause := time.NewTimer(leastMeasured)
+	switch ago := time.Since(m.sampledAt); {
+	case ago > maxSampleInterval:
+		m.busyTicks, m.totalTicks = readCPUTicks(m.root)
+		pause := time.NewTimer(minSampleInterval)
 		defer pause.Stop()
 		select {
 		case <-pause.C:
 		case <-ctx.Done():
-			return m.last
+			return m.lastPercent
 		}
-	case ago < leastMeasured:
-		return m.last
+	case ago < minSampleInterval:
+		return m.lastPercent
 	}
 	return m.measure()
 }
@@ -120,8 +120,8 @@ func (m *CPUMeter) Percent(ctx context.Context) *float64 {
 func (m *CPUMeter) SinceLast() (percent float64, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.all == 0 {
-		m.busy, m.all = busyTime(m.root)
+	if m.totalTicks == 0 {
+		m.busyTicks, m.totalTicks = readCPUTicks(m.root)
 	} else if last := m.measure(); last != nil {
 		return *last, true
 	}
@@ -130,17 +130,17 @@ func (m *CPUMeter) SinceLast() (percent float64, ok bool) {
 
 // measure returns the utilization since the last sample. The caller must hold m.mu.
 func (m *CPUMeter) measure() *float64 {
-	busy, all := busyTime(m.root)
-	if all <= m.all || busy < m.busy {
-		return m.last
+	busy, all := readCPUTicks(m.root)
+	if all <= m.totalTicks || busy < m.busyTicks {
+		return m.lastPercent
 	}
-	percent := math.Round(100 * float64(busy-m.busy) / float64(all-m.all))
-	m.at, m.busy, m.all, m.last = time.Now(), busy, all, &percent
-	return m.last
+	percent := math.Round(100 * float64(busy-m.busyTicks) / float64(all-m.totalTicks))
+	m.sampledAt, m.busyTicks, m.totalTicks, m.lastPercent = time.Now(), busy, all, &percent
+	return m.lastPercent
 }
 
-// busyTime returns the busy time and the total time of all CPUs since boot, in ticks.
-func busyTime(root string) (busy, all uint64) {
+// readCPUTicks returns the busy time and the total time of all CPUs since boot, in ticks.
+func readCPUTicks(root string) (busy, all uint64) {
 	text, _ := os.ReadFile(root + "/proc/stat")
 	line, _, _ := bytes.Cut(text, []byte("\n"))
 	const idle, wait, guest = 4, 5, 9 // field numbers after "cpu"; guest time is already included in user time

@@ -63,11 +63,11 @@ func TestMemoryThatIsLeft(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if all, free := memoryNow(root); all != 0 || free != 0 {
+	if all, free := readMachineMemory(root); all != 0 || free != 0 {
 		t.Errorf("without meminfo: %d of %d", free, all)
 	}
 	write("proc/meminfo", "MemTotal:       8000 kB\nMemFree:        100 kB\nMemAvailable:   3000 kB\n")
-	if all, free := memoryNow(root); all != 8000<<10 || free != 3000<<10 {
+	if all, free := readMachineMemory(root); all != 8000<<10 || free != 3000<<10 {
 		t.Errorf("%d of %d", free, all)
 	}
 	write("proc/self/mountinfo", "36 35 0:30 / /cg rw - cgroup2 cgroup2 rw\n")
@@ -76,11 +76,11 @@ func TestMemoryThatIsLeft(t *testing.T) {
 	write("cg/one/memory.max", "2000000\n")
 	write("cg/one/memory.current", "1500000\n")
 	write("cg/one/memory.stat", "inactive_file 100000\n")
-	if all, free := memoryNow(root); all != 2000000 || free != 600000 {
+	if all, free := readMachineMemory(root); all != 2000000 || free != 600000 {
 		t.Errorf("in a cgroup: %d of %d", free, all)
 	}
 	write("proc/stat", "cpu  10 20 30 400 5 6 7 8 9 10\ncpu0 1 2 3\n")
-	if busy, all := busyTime(root); busy != 10+20+30+6+7+8 || all != busy+405 {
+	if busy, all := readCPUTicks(root); busy != 10+20+30+6+7+8 || all != busy+405 {
 		t.Errorf("%d of %d ticks", busy, all)
 	}
 }

@@ -76,10 +76,10 @@ func (u *User) append(b []byte) []byte {
 }
 
 // user decodes the output of User.append, which omits the name.
-func (d *decoder) user() *User {
+func (d *requestDecoder) user() *User {
 	n := d.uvarint(maxGroups + 1)
 	if n == 0 || n > uint64(len(d.rest)) { // each takes a byte at least
-		d.bad = d.bad || n > 0
+		d.failed = d.failed || n > 0
 		return nil
 	}
 	u := &User{UID: uint32(d.uvarint(math.MaxUint32)), GID: uint32(d.uvarint(math.MaxUint32))}
@@ -98,7 +98,7 @@ func As(u *User, f func() error) error {
 	result := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread() // never unlocked: the thread exits with this goroutine, so its identity cannot leak
-		err := u.onThisThread()
+		err := u.applyToThread()
 		if err == nil {
 			err = f()
 		}
@@ -107,9 +107,9 @@ func As(u *User, f func() error) error {
 	return <-result
 }
 
-// onThisThread gives only the calling thread the file permissions of u. The kernel drops root's file capabilities when
+// applyToThread gives only the calling thread the file permissions of u. The kernel drops root's file capabilities when
 // the file-system UID changes.
-func (u *User) onThisThread() error {
+func (u *User) applyToThread() error {
 	call := uintptr(unix.SYS_SETGROUPS)
 	if runtime.GOARCH == "386" || runtime.GOARCH == "arm" {
 		const setgroups32 = 206 // plain setgroups takes 16-bit IDs

@@ -11,27 +11,27 @@ import (
 
 // A pipe carries one output stream to a sink. This process also keeps the write end open, so that closing the stream
 // causes no event and the command's exit causes one wake-up instead of three.
-type pipe struct {
+type outputPipe struct {
 	r, w int // -1 when closed, or if the command writes directly to a file
 	outlet
 }
 
-// streams holds a running command's output pipes and the descriptor that signals its exit.
-type streams struct {
-	end      int // a descriptor that is readable when the command has ended
-	paused   bool
-	joined   bool // standard error goes where standard output goes
-	out, err pipe
+// commandStreams holds a running command's output pipes and the descriptor that signals its exit.
+type commandStreams struct {
+	exitFD      int // a descriptor that is readable when the command has ended
+	hasPaused   bool
+	mergeStderr bool // standard error goes where standard output goes
+	out, err    outputPipe
 }
 
-func newStreams(l *launch) streams {
-	return streams{end: -1, joined: l.joined, out: pipe{-1, -1, l.out}, err: pipe{-1, -1, l.err}}
+func newCommandStreams(l *launch) commandStreams {
+	return commandStreams{exitFD: -1, mergeStderr: l.mergeStderr, out: outputPipe{-1, -1, l.out}, err: outputPipe{-1, -1, l.err}}
 }
 
 // open creates the pipes. If u is not nil, it becomes their owner, so that the command can open /dev/stdout and
 // /dev/stderr. After an error, the caller must still call release.
-func (s *streams) open(u *User) error {
-	for _, p := range []*pipe{&s.out, &s.err} {
+func (s *commandStreams) open(u *User) error {
+	for _, p := range []*outputPipe{&s.out, &s.err} {
 		if p.file != nil {
 			continue
 		}
@@ -49,66 +49,66 @@ func (s *streams) open(u *User) error {
 	return nil
 }
 
-// passed returns the descriptor to pass to the command.
-func (p *pipe) passed() int {
+// childFD returns the descriptor to pass to the command.
+func (p *outputPipe) childFD() int {
 	if p.file != nil {
 		return int(p.file.Fd())
 	}
 	return p.w
 }
 
-// passedErr returns the descriptor to pass to the command as its standard error.
-func (s *streams) passedErr() int {
-	if s.joined {
-		return s.out.passed()
+// childStderrFD returns the descriptor to pass to the command as its standard error.
+func (s *commandStreams) childStderrFD() int {
+	if s.mergeStderr {
+		return s.out.childFD()
 	}
-	return s.err.passed()
+	return s.err.childFD()
 }
 
-// shut closes the pipe, so that the command gets SIGPIPE if it keeps writing.
-func (p *pipe) shut() {
+// closeBothEnds closes the pipe, so that the command gets SIGPIPE if it keeps writing.
+func (p *outputPipe) closeBothEnds() {
 	unix.Close(p.r)
 	unix.Close(p.w)
 	p.r, p.w = -1, -1
 }
 
 // release closes everything.
-func (s *streams) release() {
-	if leaves.Load() {
-		s.out.leave()
-		s.err.leave()
+func (s *commandStreams) release() {
+	if leaveBehind.Load() {
+		s.out.discardInBackground()
+		s.err.discardInBackground()
 	}
-	for _, fd := range []int{s.end, s.out.r, s.out.w, s.err.r, s.err.w} {
+	for _, fd := range []int{s.exitFD, s.out.r, s.out.w, s.err.r, s.err.w} {
 		if fd >= 0 {
 			unix.Close(fd)
 		}
 	}
 }
 
-func cannotPipe(err error) error {
-	return &Failure{Op: "cannot open a pipe for a command: " + exhaustedHint(err), Err: err}
+func pipeFailure(err error) error {
+	return &Failure{Op: "cannot open a pipe for a command: " + exhaustionHint(err), Err: err}
 }
 
-func cannotWait(err error) error {
+func waitFailure(err error) error {
 	return &Failure{Op: "cannot wait for a command (it was killed)", Err: err}
 }
 
-// move copies the command's output to the sinks until the command has exited, sleeping in ppoll in between.
+// copyUntilExit copies the command's output to the sinks until the command has exited, sleeping in ppoll in between.
 //
 // After each read it pauses, watching only for the exit, so that output can accumulate. The pause adapts to how full
 // the pipes were. Without it, every line of a chatty command would wake this process and take the core from the
 // command.
-func (s *streams) move() error {
+func (s *commandStreams) copyUntilExit() error {
 	fds := [3]unix.PollFd{
-		{Fd: int32(s.end), Events: unix.POLLIN},
+		{Fd: int32(s.exitFD), Events: unix.POLLIN},
 		{Events: unix.POLLIN},
 		{Events: unix.POLLIN},
 	}
-	for pause := pauseFirst; ; {
+	for pause := firstReadPause; ; {
 		fds[1].Fd, fds[2].Fd = int32(s.out.r), int32(s.err.r)
 		err := s.pause(fds[:1], pause)
 		if err == nil && fds[0].Revents == 0 {
-			err = poll(fds[:], forever)
+			err = poll(fds[:], noTimeout)
 		}
 		if err != nil {
 			return err
@@ -118,55 +118,55 @@ func (s *streams) move() error {
 		}
 		most := 0
 		if fds[1].Revents != 0 {
-			most = s.out.move()
+			most = s.out.copyOnce()
 		}
 		if fds[2].Revents != 0 {
-			most = max(most, s.err.move())
+			most = max(most, s.err.copyOnce())
 		}
-		pause = nextPause(pause, most)
+		pause = nextReadPause(pause, most)
 	}
-	s.out.moveRest()
-	s.err.moveRest()
+	s.out.copyRemaining()
+	s.err.copyRemaining()
 	return nil
 }
 
 const (
-	// pauseFirst covers the whole life of a short command that shares its core with another.
-	pauseFirst = 3 * time.Millisecond
-	// pauseMax limits how long output waits in the pipe before it is read.
-	pauseMax = 4 * time.Millisecond
-	// pauseMin is the shortest pause for which sleeping is worth its overhead.
-	pauseMin = 50 * time.Microsecond
+	// firstReadPause covers the whole life of a short command that shares its core with another.
+	firstReadPause = 3 * time.Millisecond
+	// maxReadPause limits how long output waits in the pipe before it is read.
+	maxReadPause = 4 * time.Millisecond
+	// minReadPause is the shortest pause for which sleeping is worth its overhead.
+	minReadPause = 50 * time.Microsecond
 
-	forever = time.Duration(-1)
+	noTimeout = time.Duration(-1)
 )
 
-// pause waits up to d for the command's exit alone. The first pause uses pollInPlace.
-func (s *streams) pause(fds []unix.PollFd, d time.Duration) error {
-	if s.paused {
+// pause waits up to d for the command's exit alone. The first pause uses pollRaw.
+func (s *commandStreams) pause(fds []unix.PollFd, d time.Duration) error {
+	if s.hasPaused {
 		return poll(fds, d)
 	}
-	s.paused = true
-	return pollInPlace(fds, d)
+	s.hasPaused = true
+	return pollRaw(fds, d)
 }
 
-// nextPause returns the next pause after got bytes were read. It shrinks if the pipe was nearly full, because the
+// nextReadPause returns the next pause after got bytes were read. It shrinks if the pipe was nearly full, because the
 // command may have blocked, and grows if the pipe was nearly empty.
-func nextPause(pause time.Duration, got int) time.Duration {
+func nextReadPause(pause time.Duration, got int) time.Duration {
 	switch {
-	case got >= scratchSize*15/16:
+	case got >= copyBufferSize*15/16:
 		pause /= 4
-	case got < scratchSize/4:
-		pause = min(pauseMax, pause*2+pauseMin)
+	case got < copyBufferSize/4:
+		pause = min(maxReadPause, pause*2+minReadPause)
 	}
 	return pause
 }
 
-// poll waits for an event on fds, for at most d. Below pauseMin it returns at once.
+// poll waits for an event on fds, for at most d. Below minReadPause it returns at once.
 func poll(fds []unix.PollFd, d time.Duration) error {
 	var timeout *unix.Timespec
-	if d != forever {
-		if d < pauseMin {
+	if d != noTimeout {
+		if d < minReadPause {
 			return nil
 		}
 		ts := unix.NsecToTimespec(int64(d))
@@ -183,11 +183,11 @@ func poll(fds []unix.PollFd, d time.Duration) error {
 	}
 }
 
-// move copies up to scratchSize bytes from the pipe to the sink and returns their number. It does not block if poll has
+// copyOnce copies up to copyBufferSize bytes from the pipe to the sink and returns their number. It does not block if poll has
 // reported data.
-func (s *pipe) move() int {
-	buf := scratch.Get().(*[scratchSize]byte)
-	defer scratch.Put(buf)
+func (s *outputPipe) copyOnce() int {
+	buf := copyBuffers.Get().(*[copyBufferSize]byte)
+	defer copyBuffers.Put(buf)
 	for {
 		n, err := unix.Read(s.r, buf[:])
 		if err == unix.EINTR {
@@ -195,19 +195,19 @@ func (s *pipe) move() int {
 		}
 		if n > 0 {
 			if _, err := s.to.Write(buf[:n]); err != nil {
-				s.shut()
+				s.closeBothEnds()
 			}
 		}
 		return max(n, 0)
 	}
 }
 
-// moveRest copies the data that is in the pipe now. Anything that leftover processes write later is not part of the
+// copyRemaining copies the data that is in the pipe now. Anything that leftover processes write later is not part of the
 // command's output.
-func (s *pipe) moveRest() {
+func (s *outputPipe) copyRemaining() {
 	left, err := unix.IoctlGetInt(s.r, unix.TIOCINQ) // FIONREAD
 	for err == nil && left > 0 && s.r >= 0 {
-		n := s.move()
+		n := s.copyOnce()
 		if n == 0 {
 			return
 		}
@@ -215,19 +215,19 @@ func (s *pipe) moveRest() {
 	}
 }
 
-// inPlace is how many goroutines are in pollInPlace.
-var inPlace atomic.Int32
+// rawPollers is how many goroutines are in pollRaw.
+var rawPollers atomic.Int32
 
-// pollInPlace is like poll for short waits, but uses a raw system call, so the goroutine keeps its processor. It falls
+// pollRaw is like poll for short waits, but uses a raw system call, so the goroutine keeps its processor. It falls
 // back to poll if that would occupy more than half of the processors. With an ordinary system call, the runtime would
 // retake the processor of every command that runs for 10 ms, which keeps its sysmon thread awake and costs 28 µs of CPU
 // time per command.
 //
 // The garbage collector can still stop the goroutine. Its signal ends the wait like any other signal, which the callers
 // of poll tolerate, and it is sent again if it arrives just before the wait.
-func pollInPlace(fds []unix.PollFd, d time.Duration) error {
-	defer inPlace.Add(-1)
-	if int(inPlace.Add(1)) > runtime.GOMAXPROCS(0)/2 {
+func pollRaw(fds []unix.PollFd, d time.Duration) error {
+	defer rawPollers.Add(-1)
+	if int(rawPollers.Add(1)) > runtime.GOMAXPROCS(0)/2 {
 		return poll(fds, d)
 	}
 	timeout := unix.NsecToTimespec(int64(d))

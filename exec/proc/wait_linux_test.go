@@ -15,17 +15,17 @@ import (
 func TestNextPause(t *testing.T) {
 	steps := func(pause time.Duration, got int) time.Duration {
 		for range 10 {
-			pause = nextPause(pause, got)
+			pause = nextReadPause(pause, got)
 		}
 		return pause
 	}
-	if p := steps(0, 100); p != pauseMax {
+	if p := steps(0, 100); p != maxReadPause {
 		t.Errorf("after little output: %v", p)
 	}
-	if p := steps(pauseMax, scratchSize); p >= pauseMin {
+	if p := steps(maxReadPause, copyBufferSize); p >= minReadPause {
 		t.Errorf("after full pipes: %v", p)
 	}
-	if p := steps(pauseFirst, scratchSize/2); p != pauseFirst {
+	if p := steps(firstReadPause, copyBufferSize/2); p != firstReadPause {
 		t.Errorf("after half full pipes: %v", p)
 	}
 }
@@ -33,15 +33,15 @@ func TestNextPause(t *testing.T) {
 // A peak is told only if it is the command's: not our own, not filch's, and not none
 // because filch is large.
 func TestPeakOfAddressSpace(t *testing.T) {
-	if p := peakOfAddressSpace(); p < 1<<20 || p == floorExpected {
+	if p := ownPeakRSS(); p < 1<<20 || p == maxSupervisorRSS {
 		t.Errorf("ours is %d", p)
 	}
-	var f floor
+	var f rssFloor
 	f.bytes.Store(1 << 20)
-	if got := f.under(floorExpected); got != 1<<20 {
+	if got := f.forPeak(maxSupervisorRSS); got != 1<<20 {
 		t.Errorf("under a large peak: %d", got)
 	}
-	if got := f.under(3 << 19); got <= 3<<19 {
+	if got := f.forPeak(3 << 19); got <= 3<<19 {
 		t.Errorf("under a small peak: %d", got)
 	}
 }
@@ -60,7 +60,7 @@ func TestPollInPlaceLeavesRoom(t *testing.T) {
 		go func() {
 			fds := []unix.PollFd{{Fd: int32(ends[0]), Events: unix.POLLIN}}
 			for fds[0].Revents == 0 {
-				if err := pollInPlace(fds, tooLate); err != nil {
+				if err := pollRaw(fds, tooLate); err != nil {
 					done <- err
 					return
 				}
@@ -68,7 +68,7 @@ func TestPollInPlaceLeavesRoom(t *testing.T) {
 			done <- nil
 		}()
 	}
-	steady.Until(t, "all waiters are in place", func() bool { return inPlace.Load() >= waiters }, &inPlace)
+	steady.Until(t, "all waiters are in place", func() bool { return rawPollers.Load() >= waiters }, &rawPollers)
 	begin := time.Now()
 	for range 10 {
 		runtime.GC()
@@ -82,7 +82,7 @@ func TestPollInPlaceLeavesRoom(t *testing.T) {
 	if took := time.Since(begin); took >= tooLate {
 		t.Errorf("ten collections and the end of the wait took %v", took)
 	}
-	if n := inPlace.Load(); n != 0 {
+	if n := rawPollers.Load(); n != 0 {
 		t.Errorf("%d are still said to wait", n)
 	}
 }

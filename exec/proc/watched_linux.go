@@ -17,37 +17,37 @@ import (
 //
 // All functions that run in the child are marked go:nosplit, so the linker checks that they need no larger stack.
 type watchedFork struct {
-	image
-	group   uintptr
-	files   [watchedFiles]uintptr // indexed by their descriptor number in the child
-	spaces  [maxNamespaces]uintptr
-	entered int // number of entries used in spaces
-	limit   *unix.Rlimit
-	user    *User    // nil to inherit
-	groups  []uint32 // the user's groups, plus a dummy so that the slice is never empty
-	search  *search
+	execArgs
+	pgid          uintptr
+	files         [watchedNumFDs]uintptr // indexed by their descriptor number in the child
+	namespaceFDs  [maxNamespaces]uintptr
+	numNamespaces int // number of entries used in spaces
+	fileLimit     *unix.Rlimit
+	user          *User    // nil to inherit
+	groups        []uint32 // the user's groups, plus a dummy so that the slice is never empty
+	search        *programSearch
 
 	filter  unix.SockFprog
 	message unix.Msghdr // carries the listener
-	text    unix.Iovec
-	zero    byte
+	iovec   unix.Iovec
+	payload byte
 	rights  struct {
 		head unix.Cmsghdr
 		fd   int32
 		_    int32
 	}
 
-	clone        cloneArgs
-	signals, all uint64 // the thread's signal mask; the set of all signals
-	pid          int
-	page         []byte     // shared with the child
-	why          *[2]uint32 // in page: the errno and the failed step, if the child could not exec
+	clone                 cloneArgs
+	savedMask, allSignals uint64 // the thread's signal mask; the set of all signals
+	pid                   int
+	sharedPage            []byte     // shared with the child
+	failure               *[2]uint32 // in page: the errno and the failed step, if the child could not exec
 }
 
 // The child's descriptors after the standard streams.
 const (
-	watchedSocket = iota + 3
-	watchedFiles
+	watchedSocketFD = iota + 3
+	watchedNumFDs
 )
 
 // maxNamespaces allows for a user namespace and a mount namespace.
@@ -55,47 +55,47 @@ const maxNamespaces = 2
 
 // The steps at which the child can fail, reported in finished.Status. Zero stands for any other step, such as the exec.
 const (
-	cannotEnter = iota + 1
-	cannotFilter
-	cannotChangeDir
-	cannotLoad
+	stepEnterNamespaces = iota + 1
+	stepInstallFilter
+	stepChdir
+	stepLoadProgram
 )
 
 // newWatchedFork prepares the start of q. fds are ordered as in a request, and watched are the descriptors of its
 // Watch.
-func newWatchedFork(q *request, fds, watched []int) (*watchedFork, error) {
+func newWatchedFork(q *startRequest, fds, watched []int) (*watchedFork, error) {
 	w := &watchedFork{
-		group: uintptr(q.group),
-		files: [watchedFiles]uintptr{uintptr(fds[passedStdin]), uintptr(fds[passedStdout]), uintptr(fds[passedStderr]), uintptr(watched[0])},
-		all:   ^uint64(0),
-		clone: cloneArgs{flags: unix.CLONE_CLEAR_SIGHAND, exitSignal: uint64(unix.SIGCHLD)},
+		pgid:       uintptr(q.pgid),
+		files:      [watchedNumFDs]uintptr{uintptr(fds[passedStdin]), uintptr(fds[passedStdout]), uintptr(fds[passedStderr]), uintptr(watched[0])},
+		allSignals: ^uint64(0),
+		clone:      cloneArgs{flags: unix.CLONE_CLEAR_SIGHAND, exitSignal: uint64(unix.SIGCHLD)},
 	}
 	for i, fd := range watched[1:] {
-		w.spaces[i] = uintptr(fd)
-		w.entered++
+		w.namespaceFDs[i] = uintptr(fd)
+		w.numNamespaces++
 	}
 	var err error
-	if w.image, err = newImage(q.path, q.dir, q.argv, q.env); err != nil {
+	if w.execArgs, err = newExecArgs(q.path, q.dir, q.argv, q.env); err != nil {
 		return nil, err
 	}
-	if w.search, err = newSearch(q.paths, w.argv, q.wasm); err != nil {
+	if w.search, err = newProgramSearch(q.searchPaths, w.argv, q.runsWasm); err != nil {
 		return nil, err
 	}
 	if q.user != nil {
 		w.user, w.groups = q.user, append(slices.Clone(q.user.Groups), 0)
 	}
-	if q.files > 0 {
-		w.limit = new(unix.Rlimit)
-		if err := unix.Getrlimit(unix.RLIMIT_NOFILE, w.limit); err != nil {
+	if q.maxFiles > 0 {
+		w.fileLimit = new(unix.Rlimit)
+		if err := unix.Getrlimit(unix.RLIMIT_NOFILE, w.fileLimit); err != nil {
 			return nil, err
 		}
-		w.limit.Cur = min(q.files, w.limit.Max)
+		w.fileLimit.Cur = min(q.maxFiles, w.fileLimit.Max)
 	}
 	filter := []byte(q.filter)
 	w.filter = unix.SockFprog{Len: uint16(len(filter) / sockFilterSize), Filter: (*unix.SockFilter)(unsafe.Pointer(&filter[0]))}
-	w.text.Base = &w.zero
-	w.text.SetLen(1)
-	w.message.Iov = &w.text
+	w.iovec.Base = &w.payload
+	w.iovec.SetLen(1)
+	w.message.Iov = &w.iovec
 	w.message.SetIovlen(1)
 	w.message.Control = (*byte)(unsafe.Pointer(&w.rights))
 	w.message.SetControllen(unix.CmsgLen(4))
@@ -107,8 +107,8 @@ func newWatchedFork(q *request, fds, watched []int) (*watchedFork, error) {
 // sockFilterSize is the size of an instruction of a filter.
 const sockFilterSize = int(unsafe.Sizeof(unix.SockFilter{}))
 
-// into makes the child start in the given v2 cgroup.
-func (w *watchedFork) into(cgroup int) {
+// startInCgroup makes the child start in the given v2 cgroup.
+func (w *watchedFork) startInCgroup(cgroup int) {
 	w.clone.flags |= unix.CLONE_INTO_CGROUP
 	w.clone.cgroup = uint64(cgroup)
 }
@@ -116,39 +116,39 @@ func (w *watchedFork) into(cgroup int) {
 // start forks the child. The caller must call ended after the child has exited.
 func (w *watchedFork) start() error {
 	var err error
-	w.page, err = unix.Mmap(-1, 0, os.Getpagesize(), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_ANONYMOUS)
+	w.sharedPage, err = unix.Mmap(-1, 0, os.Getpagesize(), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_ANONYMOUS)
 	if err != nil {
 		return err
 	}
-	w.why = (*[2]uint32)(unsafe.Pointer(&w.page[0]))
+	w.failure = (*[2]uint32)(unsafe.Pointer(&w.sharedPage[0]))
 	syscall.ForkLock.Lock()
 	defer syscall.ForkLock.Unlock()
 	pid, errno := w.fork()
 	if errno != 0 {
-		w.ended()
+		w.collectReport()
 		return errno
 	}
 	w.pid = pid
 	return nil
 }
 
-// ended releases the shared page, and returns a finished with Errno set if the child could not exec. w may be nil.
-func (w *watchedFork) ended() (f finished) {
+// collectReport releases the shared page, and returns a finished with Errno set if the child could not exec. w may be nil.
+func (w *watchedFork) collectReport() (f exitReport) {
 	if w != nil {
-		f.Errno, f.Status = w.why[0], w.why[1]
-		_ = unix.Munmap(w.page)
+		f.Errno, f.Status = w.failure[0], w.failure[1]
+		_ = unix.Munmap(w.sharedPage)
 	}
 	return f
 }
 
 // forkWatched starts l as a child of this process.
-func forkWatched(l *launch, to *streams) (*watchedFork, error) {
-	q := &request{path: l.path, dir: l.dir, argv: l.argv, env: l.env, user: l.user, paths: l.paths}
-	l.watch.ask(q)
+func forkWatched(l *launch, to *commandStreams) (*watchedFork, error) {
+	q := &startRequest{path: l.path, dir: l.dir, argv: l.argv, env: l.env, user: l.user, searchPaths: l.searchPaths}
+	l.watch.fillRequest(q)
 	if l.foreground {
-		q.group = unix.Getpgrp()
+		q.pgid = unix.Getpgrp()
 	}
-	w, err := newWatchedFork(q, []int{int(l.stdin.Fd()), to.out.passed(), to.passedErr()}, l.watch.descriptors())
+	w, err := newWatchedFork(q, []int{int(l.stdin.Fd()), to.out.childFD(), to.childStderrFD()}, l.watch.descriptors())
 	if err == nil {
 		err = w.start()
 	}
@@ -159,17 +159,17 @@ func forkWatched(l *launch, to *streams) (*watchedFork, error) {
 // this process.
 func (w *Watch) Try() error {
 	const none = "/dev/null/none"
-	l := &launch{path: none, paths: []string{none}, argv: []string{none}, stdin: w.Listener, watch: w, umask: -1}
-	at := pipe{w: int(w.Listener.Fd())}
-	f, err := forkWatched(l, &streams{out: at, err: at})
+	l := &launch{path: none, searchPaths: []string{none}, argv: []string{none}, stdin: w.Listener, watch: w, umask: -1}
+	at := outputPipe{w: int(w.Listener.Fd())}
+	f, err := forkWatched(l, &commandStreams{out: at, err: at})
 	if err != nil {
 		return err
 	}
 	for err = unix.EINTR; err == unix.EINTR; {
 		_, err = unix.Wait4(f.pid, nil, 0, nil)
 	}
-	end := f.ended()
-	if why := end.notStarted(); why != unix.ENOENT {
+	end := f.collectReport()
+	if why := end.startError(); why != unix.ENOENT {
 		return errors.Join(why, err)
 	}
 	return nil
@@ -181,33 +181,33 @@ func (w *Watch) Try() error {
 //go:norace
 //go:nocheckptr
 func (w *watchedFork) fork() (int, syscall.Errno) {
-	syscall.RawSyscall6(unix.SYS_RT_SIGPROCMASK, unix.SIG_BLOCK, uintptr(unsafe.Pointer(&w.all)), uintptr(unsafe.Pointer(&w.signals)), signalSetSize, 0, 0)
+	syscall.RawSyscall6(unix.SYS_RT_SIGPROCMASK, unix.SIG_BLOCK, uintptr(unsafe.Pointer(&w.allSignals)), uintptr(unsafe.Pointer(&w.savedMask)), signalSetSize, 0, 0)
 	r, _, errno := syscall.RawSyscall(unix.SYS_CLONE3, uintptr(unsafe.Pointer(&w.clone)), unsafe.Sizeof(w.clone), 0)
 	if errno == 0 && r == 0 {
-		w.become()
+		w.runChild()
 	}
-	w.unblock()
+	w.restoreSignalMask()
 	return int(r), errno
 }
 
-// unblock restores the thread's signal mask.
+// restoreSignalMask restores the thread's signal mask.
 //
 //go:nosplit
 //go:norace
 //go:nocheckptr
-func (w *watchedFork) unblock() {
-	syscall.RawSyscall6(unix.SYS_RT_SIGPROCMASK, unix.SIG_SETMASK, uintptr(unsafe.Pointer(&w.signals)), 0, signalSetSize, 0, 0)
+func (w *watchedFork) restoreSignalMask() {
+	syscall.RawSyscall6(unix.SYS_RT_SIGPROCMASK, unix.SIG_SETMASK, uintptr(unsafe.Pointer(&w.savedMask)), 0, signalSetSize, 0, 0)
 }
 
-// become runs in the child between fork and exec.
+// runChild runs in the child between fork and exec.
 //
 //go:nosplit
 //go:norace
 //go:nocheckptr
-func (w *watchedFork) become() {
-	syscall.RawSyscall(unix.SYS_SETPGID, 0, w.group, 0)
-	what := uint32(cannotEnter)
-	errno := w.enter()
+func (w *watchedFork) runChild() {
+	syscall.RawSyscall(unix.SYS_SETPGID, 0, w.pgid, 0)
+	what := uint32(stepEnterNamespaces)
+	errno := w.enterNamespaces()
 	if errno == 0 {
 		what = 0
 	}
@@ -216,32 +216,32 @@ func (w *watchedFork) become() {
 	}
 	if errno == 0 && w.dir != nil {
 		if _, _, errno = syscall.RawSyscall(unix.SYS_CHDIR, uintptr(unsafe.Pointer(w.dir)), 0, 0); errno != 0 {
-			what = cannotChangeDir
+			what = stepChdir
 		}
 	}
 	if errno == 0 {
-		if errno = w.install(); errno != 0 {
-			what = cannotFilter
+		if errno = w.installFilter(); errno != 0 {
+			what = stepInstallFilter
 		}
 	}
 	if errno == 0 {
-		w.unblock()
-		errno, what = w.search.execute(&w.image)
+		w.restoreSignalMask()
+		errno, what = w.search.execute(&w.execArgs)
 	}
-	w.why[0], w.why[1] = uint32(errno), what
+	w.failure[0], w.failure[1] = uint32(errno), what
 	syscall.RawSyscall(unix.SYS_EXIT_GROUP, ExitFilchFailed, 0, 0)
 }
 
-// enter enters the namespaces and moves the descriptors into place. It closes all other descriptors now, because the
+// enterNamespaces enters the namespaces and moves the descriptors into place. It closes all other descriptors now, because the
 // exec may take a long time.
 //
 //go:nosplit
 //go:norace
 //go:nocheckptr
-func (w *watchedFork) enter() (errno syscall.Errno) {
-	for i := range w.spaces {
-		if i < w.entered && errno == 0 {
-			_, _, errno = syscall.RawSyscall(unix.SYS_SETNS, w.spaces[i], 0, 0)
+func (w *watchedFork) enterNamespaces() (errno syscall.Errno) {
+	for i := range w.namespaceFDs {
+		if i < w.numNamespaces && errno == 0 {
+			_, _, errno = syscall.RawSyscall(unix.SYS_SETNS, w.namespaceFDs[i], 0, 0)
 		}
 	}
 	// Entering a user namespace grants capabilities, which makes the process non-dumpable, so that its user could no
@@ -249,19 +249,19 @@ func (w *watchedFork) enter() (errno syscall.Errno) {
 	syscall.RawSyscall(unix.SYS_PRCTL, unix.PR_SET_DUMPABLE, 1, 0)
 	for i := range w.files {
 		if errno == 0 {
-			w.files[i], _, errno = syscall.RawSyscall(unix.SYS_FCNTL, w.files[i], unix.F_DUPFD_CLOEXEC, watchedFiles)
+			w.files[i], _, errno = syscall.RawSyscall(unix.SYS_FCNTL, w.files[i], unix.F_DUPFD_CLOEXEC, watchedNumFDs)
 		}
 	}
 	for i := range w.files {
 		flags := uintptr(0)
-		if i >= watchedSocket {
+		if i >= watchedSocketFD {
 			flags = unix.O_CLOEXEC
 		}
 		if errno == 0 {
 			_, _, errno = syscall.RawSyscall(unix.SYS_DUP3, w.files[i], uintptr(i), flags)
 		}
 	}
-	syscall.RawSyscall(unix.SYS_CLOSE_RANGE, watchedFiles, uintptr(^uint32(0)), 0)
+	syscall.RawSyscall(unix.SYS_CLOSE_RANGE, watchedNumFDs, uintptr(^uint32(0)), 0)
 	return errno
 }
 
@@ -281,14 +281,14 @@ func (w *watchedFork) changeUser() syscall.Errno {
 	return errno
 }
 
-// install sets the limit on open files, installs the seccomp filter and sends its listener.
+// installFilter sets the limit on open files, installs the seccomp filter and sends its listener.
 //
 //go:nosplit
 //go:norace
 //go:nocheckptr
-func (w *watchedFork) install() syscall.Errno {
-	if w.limit != nil {
-		syscall.RawSyscall6(unix.SYS_PRLIMIT64, 0, unix.RLIMIT_NOFILE, uintptr(unsafe.Pointer(w.limit)), 0, 0, 0)
+func (w *watchedFork) installFilter() syscall.Errno {
+	if w.fileLimit != nil {
+		syscall.RawSyscall6(unix.SYS_PRLIMIT64, 0, unix.RLIMIT_NOFILE, uintptr(unsafe.Pointer(w.fileLimit)), 0, 0, 0)
 	}
 	if _, _, errno := syscall.RawSyscall6(unix.SYS_PRCTL, unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0, 0); errno != 0 {
 		return errno
@@ -299,28 +299,28 @@ func (w *watchedFork) install() syscall.Errno {
 		return errno
 	}
 	w.rights.fd = int32(listener)
-	_, _, errno = syscall.RawSyscall(unix.SYS_SENDMSG, watchedSocket, uintptr(unsafe.Pointer(&w.message)), 0)
+	_, _, errno = syscall.RawSyscall(unix.SYS_SENDMSG, watchedSocketFD, uintptr(unsafe.Pointer(&w.message)), 0)
 	syscall.RawSyscall(unix.SYS_CLOSE, listener, 0, 0)
 	return errno
 }
 
-// notStarted returns why a command was not started, or nil.
-func (f *finished) notStarted() error {
+// startError returns why a command was not started, or nil.
+func (f *exitReport) startError() error {
 	errno := syscall.Errno(f.Errno)
 	switch {
 	case f.Errno == 0:
 		return nil
-	case f.Status == cannotEnter:
+	case f.Status == stepEnterNamespaces:
 		return &Failure{Op: "cannot set up the file system for a command", Err: errno}
-	case f.Status == cannotChangeDir || f.Status == cannotLoad:
-		return &insideError{dir: f.Status == cannotChangeDir, loader: f.Status == cannotLoad, errno: errno}
-	case f.Status == cannotFilter:
-		return &Failure{Op: "cannot intercept the system calls of a command: " + whyNoFilter(errno), Err: errno}
+	case f.Status == stepChdir || f.Status == stepLoadProgram:
+		return &watchedStartError{badDir: f.Status == stepChdir, noLoader: f.Status == stepLoadProgram, errno: errno}
+	case f.Status == stepInstallFilter:
+		return &Failure{Op: "cannot intercept the system calls of a command: " + explainFilterError(errno), Err: errno}
 	}
 	return errno
 }
 
-func whyNoFilter(errno syscall.Errno) string {
+func explainFilterError(errno syscall.Errno) string {
 	switch errno {
 	case unix.EINVAL, unix.ENOSYS:
 		return "this requires Linux 5.19 or newer, and does not work under gVisor"
@@ -344,10 +344,10 @@ func (w *Watch) descriptors() (fds []int) {
 	return fds
 }
 
-// ask fills in the fields of a request that describe w. w may be nil.
-func (w *Watch) ask(q *request) {
+// fillRequest fills in the fields of a request that describe w. w may be nil.
+func (w *Watch) fillRequest(q *startRequest) {
 	if w != nil {
-		q.watched, q.filter, q.files = 1+len(w.Namespaces), string(w.Filter), w.MaxFiles
-		q.wasm = Interprets()
+		q.numWatchFDs, q.filter, q.maxFiles = 1+len(w.Namespaces), string(w.Filter), w.MaxFiles
+		q.runsWasm = Interprets()
 	}
 }

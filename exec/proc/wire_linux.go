@@ -9,25 +9,25 @@ import (
 // A request asks the supervisor to start a command. It is sent as one packet, together with the descriptors listed
 // below, and the result comes back as a finished on the report pipe. A request without a path asks the supervisor to
 // terminate the processes that commands have left behind.
-type request struct {
-	path, dir string
-	argv, env []string
-	slot      int  // on the board
-	group     int  // process group to join; 0 means a new group
-	umask     int  // -1 to inherit the supervisor's
-	nice      int  // 0 to inherit the supervisor's
-	class     int  // OOM class; 0 to inherit the supervisor's score
-	entering  int  // number of cgroup descriptors after the fixed descriptors
-	unified   bool // the cgroup is v2
+type startRequest struct {
+	path, dir    string
+	argv, env    []string
+	slot         int  // on the board
+	pgid         int  // process group to join; 0 means a new group
+	umask        int  // -1 to inherit the supervisor's
+	nice         int  // 0 to inherit the supervisor's
+	oomClass     int  // OOM class; 0 to inherit the supervisor's score
+	numCgroupFDs int  // number of cgroup descriptors after the fixed descriptors
+	cgroupV2     bool // the cgroup is v2
 
 	// These fields describe the Watch, and are zero without one.
-	watched int      // number of its descriptors (listener socket, namespaces), which follow the cgroups'
-	filter  string   // the program of its filter
-	files   uint64   // soft limit on open files
-	paths   []string // candidate paths of the program
-	wasm    bool     // this program runs WebAssembly programs
+	numWatchFDs int      // number of its descriptors (listener socket, namespaces), which follow the cgroups'
+	filter      string   // the program of its filter
+	maxFiles    uint64   // soft limit on open files
+	searchPaths []string // candidate paths of the program
+	runsWasm    bool     // this program runs WebAssembly programs
 
-	locks int // number of lock descriptors, which follow the Watch's
+	numLockFDs int // number of lock descriptors, which follow the Watch's
 
 	user *User // nil to inherit the supervisor's
 }
@@ -39,57 +39,57 @@ const (
 	passedStdout
 	passedStderr
 	passedReport // the supervisor writes to it
-	passedFixed
+	numFixedFDs
 )
 
 const (
-	// packetMax is the largest request that is sent as a packet, which covers nearly all requests. Larger requests go
+	// maxPacketBytes is the largest request that is sent as a packet, which covers nearly all requests. Larger requests go
 	// through a file, because the kernel's limit on packets depends on the system's configuration.
-	packetMax = 64 << 10
+	maxPacketBytes = 64 << 10
 
-	// requestMax exceeds any request that could succeed: the kernel accepts at most 6 MiB of arguments and environment.
-	requestMax = 64 << 20
+	// maxRequestBytes exceeds any request that could succeed: the kernel accepts at most 6 MiB of arguments and environment.
+	maxRequestBytes = 64 << 20
 
-	// enteringMax allows for two cgroup v1 controllers, each with one descriptor to enter and one to leave.
-	enteringMax = 4
+	// maxCgroupFDs allows for two cgroup v1 controllers, each with one descriptor to enter and one to leave.
+	maxCgroupFDs = 4
 
-	// locksMax keeps a request below the kernel's limit on descriptors per message.
-	locksMax = 200
+	// maxLockFDs keeps a request below the kernel's limit on descriptors per message.
+	maxLockFDs = 200
 
-	passedMax = passedFixed + enteringMax + 1 + maxNamespaces + locksMax + 1
+	maxPassedFDs = numFixedFDs + maxCgroupFDs + 1 + maxNamespaces + maxLockFDs + 1
 )
 
-// oversize is the entire content of a packet when the request is in the last passed file.
-const oversize = "F"
+// oversizeMarker is the entire content of a packet when the request is in the last passed file.
+const oversizeMarker = "F"
 
-var errGarbled = errors.New("proc: malformed request to the supervisor process")
+var errMalformedRequest = errors.New("proc: malformed request to the supervisor process")
 
-// locksFrom returns the index of the first lock among the request's descriptors.
-func (q *request) locksFrom() int { return passedFixed + q.entering + q.watched }
+// firstLockIndex returns the index of the first lock among the request's descriptors.
+func (q *startRequest) firstLockIndex() int { return numFixedFDs + q.numCgroupFDs + q.numWatchFDs }
 
 // append encodes q.
-func (q *request) append(b []byte) []byte {
+func (q *startRequest) append(b []byte) []byte {
 	b = append(b, 'S')
 	b = appendText(b, q.path)
 	b = appendText(b, q.dir)
 	b = binary.AppendUvarint(b, uint64(q.slot))
-	b = binary.AppendUvarint(b, uint64(q.group))
+	b = binary.AppendUvarint(b, uint64(q.pgid))
 	b = binary.AppendVarint(b, int64(q.umask))
 	b = binary.AppendVarint(b, int64(q.nice))
-	b = binary.AppendUvarint(b, uint64(q.class))
-	b = binary.AppendUvarint(b, uint64(q.entering))
+	b = binary.AppendUvarint(b, uint64(q.oomClass))
+	b = binary.AppendUvarint(b, uint64(q.numCgroupFDs))
 	b = append(b, 0)
-	if q.unified {
+	if q.cgroupV2 {
 		b[len(b)-1] = 1
 	}
-	b = binary.AppendUvarint(b, uint64(q.watched))
-	b = binary.AppendUvarint(appendText(b, q.filter), q.files)
-	b = binary.AppendUvarint(b, uint64(q.locks))
+	b = binary.AppendUvarint(b, uint64(q.numWatchFDs))
+	b = binary.AppendUvarint(appendText(b, q.filter), q.maxFiles)
+	b = binary.AppendUvarint(b, uint64(q.numLockFDs))
 	b = q.user.append(b)
-	if b = append(b, 0); q.wasm {
+	if b = append(b, 0); q.runsWasm {
 		b[len(b)-1] = 1
 	}
-	for _, list := range [][]string{q.argv, q.env, q.paths} {
+	for _, list := range [][]string{q.argv, q.env, q.searchPaths} {
 		b = binary.AppendUvarint(b, uint64(len(list)))
 		for _, s := range list {
 			b = appendText(b, s)
@@ -103,36 +103,36 @@ func appendText(b []byte, s string) []byte {
 }
 
 // parseRequest decodes the output of request.append. The strings share one copy of b.
-func parseRequest(b []byte) (*request, error) {
-	d := decoder{rest: string(b)}
+func parseRequest(b []byte) (*startRequest, error) {
+	d := requestDecoder{rest: string(b)}
 	if d.byte() != 'S' {
-		return nil, errGarbled
+		return nil, errMalformedRequest
 	}
-	q := &request{path: d.text(), dir: d.text(), slot: int(d.uvarint(boardSlots - 1)), group: int(d.uvarint(math.MaxInt32)), umask: int(d.varint()), nice: int(d.varint()), class: int(d.uvarint(classes - 1)), entering: int(d.uvarint(enteringMax)), unified: d.uvarint(1) == 1,
-		watched: int(d.uvarint(1 + maxNamespaces)), filter: d.text(), files: d.uvarint(math.MaxUint64), locks: int(d.uvarint(locksMax))}
+	q := &startRequest{path: d.text(), dir: d.text(), slot: int(d.uvarint(boardSlots - 1)), pgid: int(d.uvarint(math.MaxInt32)), umask: int(d.varint()), nice: int(d.varint()), oomClass: int(d.uvarint(numOOMClasses - 1)), numCgroupFDs: int(d.uvarint(maxCgroupFDs)), cgroupV2: d.uvarint(1) == 1,
+		numWatchFDs: int(d.uvarint(1 + maxNamespaces)), filter: d.text(), maxFiles: d.uvarint(math.MaxUint64), numLockFDs: int(d.uvarint(maxLockFDs))}
 	q.user = d.user()
-	q.wasm = d.uvarint(1) == 1
+	q.runsWasm = d.uvarint(1) == 1
 	q.argv = d.list()
 	q.env = d.list()
 	if paths := d.list(); len(paths) > 0 {
-		q.paths = paths
+		q.searchPaths = paths
 	}
-	if d.bad || d.rest != "" || q.umask < -1 || q.umask > 0o777 || !q.unified && q.entering%2 != 0 || (q.watched > 0) != (q.filter != "") || len(q.filter)%sockFilterSize != 0 {
-		return nil, errGarbled
+	if d.failed || d.rest != "" || q.umask < -1 || q.umask > 0o777 || !q.cgroupV2 && q.numCgroupFDs%2 != 0 || (q.numWatchFDs > 0) != (q.filter != "") || len(q.filter)%sockFilterSize != 0 {
+		return nil, errMalformedRequest
 	}
 	return q, nil
 }
 
 // A decoder consumes values from the front of rest. It sets bad if a value is missing or out of range, and then returns
 // zero values.
-type decoder struct {
-	rest string
-	bad  bool
+type requestDecoder struct {
+	rest   string
+	failed bool
 }
 
-func (d *decoder) byte() byte {
+func (d *requestDecoder) byte() byte {
 	if d.rest == "" {
-		d.bad = true
+		d.failed = true
 		return 0
 	}
 	c := d.rest[0]
@@ -140,31 +140,31 @@ func (d *decoder) byte() byte {
 	return c
 }
 
-func (d *decoder) uvarint(most uint64) uint64 {
+func (d *requestDecoder) uvarint(most uint64) uint64 {
 	var v uint64
 	for shift := 0; shift < 64; shift += 7 {
 		c := d.byte()
 		v |= uint64(c&0x7f) << shift
 		if c < 0x80 {
-			if v > most || d.bad {
+			if v > most || d.failed {
 				break
 			}
 			return v
 		}
 	}
-	d.bad = true
+	d.failed = true
 	return 0
 }
 
-func (d *decoder) varint() int64 {
+func (d *requestDecoder) varint() int64 {
 	v := d.uvarint(math.MaxUint64)
 	return int64(v>>1) ^ -int64(v&1)
 }
 
-func (d *decoder) text() string {
+func (d *requestDecoder) text() string {
 	n := d.uvarint(uint64(len(d.rest)))
-	if d.bad || n > uint64(len(d.rest)) {
-		d.bad = true
+	if d.failed || n > uint64(len(d.rest)) {
+		d.failed = true
 		return ""
 	}
 	s := d.rest[:n]
@@ -173,9 +173,9 @@ func (d *decoder) text() string {
 }
 
 // list decodes a list of strings, each of which takes a byte at least.
-func (d *decoder) list() []string {
+func (d *requestDecoder) list() []string {
 	n := d.uvarint(uint64(len(d.rest)))
-	if d.bad {
+	if d.failed {
 		return nil
 	}
 	list := make([]string, 0, n)
@@ -187,7 +187,7 @@ func (d *decoder) list() []string {
 
 // A finished is the report of a command's exit, mostly the results of wait4. It is the only message on the report pipe,
 // and is small enough to be written atomically.
-type finished struct {
+type exitReport struct {
 	Errno                   uint32 // if not 0, the reason why the command did not start
 	Status                  uint32
 	User, System            int64 // nanoseconds
@@ -198,11 +198,11 @@ type finished struct {
 	Alone                   int64 // 1 if the supervisor had no children left after it exited
 }
 
-const finishedSize = 2*4 + 8*8
+const exitReportSize = 2*4 + 8*8
 
-func (f *finished) encode() []byte {
+func (f *exitReport) encode() []byte {
 	e := binary.NativeEndian
-	b := e.AppendUint32(make([]byte, 0, finishedSize), f.Errno)
+	b := e.AppendUint32(make([]byte, 0, exitReportSize), f.Errno)
 	b = e.AppendUint32(b, f.Status)
 	for _, v := range []int64{f.User, f.System, f.MaxRSS, f.Floor, f.BytesRead, f.BytesWritten, f.Leashed, f.Alone} {
 		b = e.AppendUint64(b, uint64(v))
@@ -210,8 +210,8 @@ func (f *finished) encode() []byte {
 	return b
 }
 
-// decode is the inverse of encode; b has finishedSize bytes.
-func (f *finished) decode(b []byte) {
+// decode is the inverse of encode; b has exitReportSize bytes.
+func (f *exitReport) decode(b []byte) {
 	e := binary.NativeEndian
 	f.Errno, f.Status = e.Uint32(b), e.Uint32(b[4:])
 	for i, v := range []*int64{&f.User, &f.System, &f.MaxRSS, &f.Floor, &f.BytesRead, &f.BytesWritten, &f.Leashed, &f.Alone} {

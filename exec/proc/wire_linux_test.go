@@ -6,11 +6,11 @@ import (
 	"testing"
 )
 
-func someRequests() []request {
-	return []request{
+func someRequests() []startRequest {
+	return []startRequest{
 		{umask: -1, argv: []string{}, env: []string{}},
-		{path: "/bin/echo", dir: "/tmp", argv: []string{"echo", "a b", ""}, env: []string{"A=1", "B=\xff"}, umask: 0o27, entering: 2, slot: 7, group: 1 << 22},
-		{path: "/bin/id", argv: []string{"id"}, env: []string{}, wasm: true, user: &User{UID: 1000, GID: 100, Groups: []uint32{4, 1 << 31}}},
+		{path: "/bin/echo", dir: "/tmp", argv: []string{"echo", "a b", ""}, env: []string{"A=1", "B=\xff"}, umask: 0o27, numCgroupFDs: 2, slot: 7, pgid: 1 << 22},
+		{path: "/bin/id", argv: []string{"id"}, env: []string{}, runsWasm: true, user: &User{UID: 1000, GID: 100, Groups: []uint32{4, 1 << 31}}},
 		{path: "x", argv: []string{strings.Repeat("y", 1<<17)}, env: []string{}, umask: 0},
 	}
 }
@@ -56,10 +56,10 @@ func FuzzParseRequest(f *testing.F) {
 }
 
 func TestFinishedArrivesAsItWas(t *testing.T) {
-	want := finished{1, 2, 3, 4, 5, 6, 7, -8, 1, 9}
+	want := exitReport{1, 2, 3, 4, 5, 6, 7, -8, 1, 9}
 	b := want.encode()
-	var got finished
-	if got.decode(b); got != want || len(b) != finishedSize {
+	var got exitReport
+	if got.decode(b); got != want || len(b) != exitReportSize {
 		t.Errorf("%+v came back as %+v in %d bytes", want, got, len(b))
 	}
 }

@@ -15,18 +15,18 @@ import (
 // number of runs.
 func classes(t *testing.T, o Options, program Program) (ends map[string]string, runs int) {
 	t.Helper()
-	exploring.Lock()
-	defer exploring.Unlock()
+	exploreMu.Lock()
+	defer exploreMu.Unlock()
 	x := &explorer{options: o, program: program}
 	x.options.MaxSteps = DefaultMaxSteps
-	defer x.dismiss()
-	if err := x.plan(); err != nil {
+	defer x.stopCoroutines()
+	if err := x.initSearch(); err != nil {
 		t.Fatal(err)
 	}
 	ends = make(map[string]string)
 	for {
-		x.do()
-		if x.finished {
+		x.runOnce()
+		if x.completed {
 			runs++
 			key := x.class()
 			if end, met := ends[key]; met && end != x.failure {
@@ -35,7 +35,7 @@ func classes(t *testing.T, o Options, program Program) (ends map[string]string, 
 			ends[key] = x.failure
 		}
 		x.failure = "" // continue after a failure
-		if !x.again() {
+		if !x.prepareNextRun() {
 			return ends, runs
 		}
 	}
@@ -46,9 +46,9 @@ func classes(t *testing.T, o Options, program Program) (ends map[string]string, 
 func (x *explorer) class() string {
 	var key []byte
 	for id := range x.threads {
-		for _, p := range x.path[:x.now] {
+		for _, p := range x.path[:x.depth] {
 			if p.chosen == id {
-				for _, n := range p.seen {
+				for _, n := range p.deps {
 					key = binary.LittleEndian.AppendUint16(key, n)
 				}
 			}

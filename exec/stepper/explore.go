@@ -67,28 +67,28 @@ func (s Stats) String() string {
 	return fmt.Sprintf("%d interleavings (and %d cut short), %d steps, at most %d in one", s.Runs, s.Cut, s.Steps, s.Depth)
 }
 
-// exploring serialises explorations, because they share the variable current.
-var exploring sync.Mutex
+// exploreMu serialises explorations, because they share the variable current.
+var exploreMu sync.Mutex
 
 // Explore runs the program in every interleaving until one fails. The error
 // is a *Failure, or an error if the schedule does not fit the program.
 func Explore(o Options, program Program) (Stats, error) {
-	exploring.Lock()
-	defer exploring.Unlock()
+	exploreMu.Lock()
+	defer exploreMu.Unlock()
 	x := &explorer{options: o, program: program}
-	defer x.dismiss()
+	defer x.stopCoroutines()
 	if o.MaxSteps <= 0 {
 		x.options.MaxSteps = DefaultMaxSteps
 	}
-	if err := x.plan(); err != nil {
+	if err := x.initSearch(); err != nil {
 		return Stats{}, err
 	}
 	for {
-		x.do()
+		x.runOnce()
 		if x.failure != "" {
-			return x.stats, x.explain()
+			return x.stats, x.buildFailure()
 		}
-		if !x.again() {
+		if !x.prepareNextRun() {
 			return x.stats, nil
 		}
 	}
@@ -103,20 +103,20 @@ type explorer struct {
 	coroutines []*coroutine
 
 	// The current run.
-	serie     uint64 // the run's number, counted from 1
-	threads   []*thread
-	finally   []func()
-	running   bool    // the threads have started
-	unwinding bool    // the remaining threads are being abandoned
-	turn      *thread // the thread that takes the next step; nil when the run is over
-	finished  bool    // the run completed rather than being cut short
-	failure   string
+	runID      uint64 // the run's number, counted from 1
+	threads    []*thread
+	finally    []func()
+	running    bool    // the threads have started
+	unwinding  bool    // the remaining threads are being abandoned
+	nextThread *thread // the thread that takes the next step; nil when the run is over
+	completed  bool    // the run completed rather than being cut short
+	failure    string
 
 	// For traces only.
-	tracing bool
-	trace   []string
-	unnamed int
-	known   []any // pointers seen so far; traces show their position in this list
+	tracing      bool
+	trace        []string
+	numUnnamed   int
+	seenPointers []any // pointers seen so far; traces show their position in this list
 }
 
 // add adds a thread to the run.
@@ -128,58 +128,58 @@ func (x *explorer) add(name string, run func(), daemon bool) {
 	if id == len(x.coroutines) {
 		x.coroutines = append(x.coroutines, newCoroutine())
 	}
-	t := &thread{x: x, id: id, name: name, run: run, daemon: daemon, at: x.coroutines[id]}
-	t.at.t = t
+	t := &thread{x: x, id: id, name: name, run: run, daemon: daemon, coroutine: x.coroutines[id]}
+	t.coroutine.t = t
 	x.threads = append(x.threads, t)
 }
 
 // enroll makes the variable part of the run.
 func (x *explorer) enroll(v *variable) {
-	if v.serie != x.serie {
-		v.serie, v.last, v.sync = x.serie, 0, clock{}
+	if v.runID != x.runID {
+		v.runID, v.lastStep, v.syncClock = x.runID, 0, vectorClock{}
 	}
 }
 
-// do performs one run.
-func (x *explorer) do() {
-	x.serie = nextSerie()
+// runOnce performs one run.
+func (x *explorer) runOnce() {
+	x.runID = nextRunID()
 	x.threads, x.finally = x.threads[:0], x.finally[:0]
-	x.failure, x.finished = "", false
-	x.trace, x.known, x.unnamed = nil, nil, 0
-	x.now = 0
+	x.failure, x.completed = "", false
+	x.trace, x.seenPointers, x.numUnnamed = nil, nil, 0
+	x.depth = 0
 	x.program(&Scene{x})
 	for _, t := range x.threads {
 		t.resume() // up to its first step
 	}
 	x.running = true
-	x.turn = x.choose()
-	for x.turn != nil {
-		t := x.turn
+	x.nextThread = x.choose()
+	for x.nextThread != nil {
+		t := x.nextThread
 		t.resume()
-		if t.over {
-			x.turn = x.choose()
+		if t.done {
+			x.nextThread = x.choose()
 		}
 	}
 	x.running = false
-	if x.finished && x.failure == "" {
-		x.conclude()
+	if x.completed && x.failure == "" {
+		x.runFinalChecks()
 	}
 	x.unwind()
-	x.stats.Steps += int64(x.now)
-	x.stats.Depth = max(x.stats.Depth, x.now)
-	if x.finished {
+	x.stats.Steps += int64(x.depth)
+	x.stats.Depth = max(x.stats.Depth, x.depth)
+	if x.completed {
 		x.stats.Runs++
 	} else {
 		x.stats.Cut++
 	}
 }
 
-// conclude calls the functions that Finally has added.
-func (x *explorer) conclude() {
+// runFinalChecks calls the functions that Finally has added.
+func (x *explorer) runFinalChecks() {
 	defer func() {
 		switch p := recover().(type) {
 		case nil:
-		case failed:
+		case failurePanic:
 			x.fail(string(p))
 		default:
 			x.fail(fmt.Sprintf("panic at the end: %v\n%s", p, debug.Stack()))
@@ -194,15 +194,15 @@ func (x *explorer) conclude() {
 func (x *explorer) unwind() {
 	x.unwinding = true
 	for _, t := range x.threads {
-		if !t.over {
+		if !t.done {
 			t.resume()
 		}
 	}
 	x.unwinding = false
 }
 
-// dismiss stops the coroutines.
-func (x *explorer) dismiss() {
+// stopCoroutines stops the coroutines.
+func (x *explorer) stopCoroutines() {
 	for _, c := range x.coroutines {
 		c.stop()
 	}
@@ -215,13 +215,13 @@ func (x *explorer) fail(reason string) {
 	}
 }
 
-// series counts runs in the whole process, so that a variable that outlives an exploration never seems to
+// lastRunID counts runs in the whole process, so that a variable that outlives an exploration never seems to
 // belong to a later one. Guarded by exploring.
-var series uint64
+var lastRunID uint64
 
-func nextSerie() uint64 {
-	series++
-	return series
+func nextRunID() uint64 {
+	lastRunID++
+	return lastRunID
 }
 
 // ScheduleVariable names the environment variable that makes Check repeat a single run.
@@ -244,7 +244,7 @@ func Check(t TB, o Options, program Program) Stats {
 	}
 	stats, err := Explore(o, program)
 	if err != nil {
-		t.Fatalf("%v\nTo repeat this run alone set %s to its schedule, with go test -run '%s'.", err, ScheduleVariable, onlyTest(t.Name()))
+		t.Fatalf("%v\nTo repeat this run alone set %s to its schedule, with go test -run '%s'.", err, ScheduleVariable, exactTestPattern(t.Name()))
 	}
 	if o.Schedule != "" {
 		t.Logf("the run of schedule %s does not fail", o.Schedule)
@@ -252,8 +252,8 @@ func Check(t TB, o Options, program Program) Stats {
 	return stats
 }
 
-// onlyTest returns the pattern that matches only the test of that name.
-func onlyTest(name string) string {
+// exactTestPattern returns the pattern that matches only the test of that name.
+func exactTestPattern(name string) string {
 	parts := strings.Split(name, "/")
 	for i, p := range parts {
 		parts[i] = "^" + regexp.QuoteMeta(p) + "$"

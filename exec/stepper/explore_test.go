@@ -282,7 +282,7 @@ func FuzzSchedule(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if len(steps) > maxScheduled+len(s) {
+		if len(steps) > maxScheduleSteps+len(s) {
 			t.Fatalf("%d steps", len(steps))
 		}
 		again, err := parseSchedule(formatSchedule(steps))

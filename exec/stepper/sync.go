@@ -19,22 +19,22 @@ type (
 
 // Load returns the value.
 func (x *integer[T]) Load() T {
-	t := x.begin(load)
+	t := x.beginOp(opLoad)
 	t.acquire(&x.variable)
 	v := T(x.value)
 	if t.tracing() {
-		t.note(&x.variable, "Load() = %v", v)
+		t.traceOp(&x.variable, "Load() = %v", v)
 	}
 	return v
 }
 
 // Await blocks until the value satisfies until, and returns it. It stands for a loop that loads the value repeatedly.
 func (x *integer[T]) Await(until func(T) bool) T {
-	if t := current; t != nil {
-		t.step(operation{kind: await, on: &x.variable, until: func(v uint64) bool { return until(T(v)) }})
+	if t := currentThread; t != nil {
+		t.step(operation{kind: opAwait, on: &x.variable, until: func(v uint64) bool { return until(T(v)) }})
 		t.acquire(&x.variable)
 		if t.tracing() {
-			t.note(&x.variable, "Await() = %v", T(x.value))
+			t.traceOp(&x.variable, "Await() = %v", T(x.value))
 		}
 	} else if !until(T(x.value)) {
 		panic(fmt.Sprintf("stepper: %s would wait forever outside of a thread", x.name))
@@ -44,11 +44,11 @@ func (x *integer[T]) Await(until func(T) bool) T {
 
 // Store sets the value.
 func (x *integer[T]) Store(v T) {
-	t := x.begin(store)
+	t := x.beginOp(opStore)
 	x.value = uint64(v)
 	t.release(&x.variable)
 	if t.tracing() {
-		t.note(&x.variable, "Store(%v)", v)
+		t.traceOp(&x.variable, "Store(%v)", v)
 	}
 }
 
@@ -64,54 +64,54 @@ func (x *integer[T]) modify(t *thread, f func(T) T) (old, new T) {
 
 // Swap sets the value and returns the old one.
 func (x *integer[T]) Swap(v T) (old T) {
-	t := x.begin(update)
+	t := x.beginOp(opUpdate)
 	old, _ = x.modify(t, func(T) T { return v })
 	if t.tracing() {
-		t.note(&x.variable, "Swap(%v) = %v", v, old)
+		t.traceOp(&x.variable, "Swap(%v) = %v", v, old)
 	}
 	return old
 }
 
 // Add adds delta and returns the new value.
 func (x *integer[T]) Add(delta T) (new T) {
-	t := x.begin(update)
+	t := x.beginOp(opUpdate)
 	_, new = x.modify(t, func(v T) T { return v + delta })
 	if t.tracing() {
-		t.note(&x.variable, "Add(%v) = %v", delta, new)
+		t.traceOp(&x.variable, "Add(%v) = %v", delta, new)
 	}
 	return new
 }
 
 // And clears the bits that are not in mask and returns the old value.
 func (x *integer[T]) And(mask T) (old T) {
-	t := x.begin(update)
+	t := x.beginOp(opUpdate)
 	old, _ = x.modify(t, func(v T) T { return v & mask })
 	if t.tracing() {
-		t.note(&x.variable, "And(%#x) = %#x", mask, old)
+		t.traceOp(&x.variable, "And(%#x) = %#x", mask, old)
 	}
 	return old
 }
 
 // Or sets the bits of mask and returns the old value.
 func (x *integer[T]) Or(mask T) (old T) {
-	t := x.begin(update)
+	t := x.beginOp(opUpdate)
 	old, _ = x.modify(t, func(v T) T { return v | mask })
 	if t.tracing() {
-		t.note(&x.variable, "Or(%#x) = %#x", mask, old)
+		t.traceOp(&x.variable, "Or(%#x) = %#x", mask, old)
 	}
 	return old
 }
 
 // CompareAndSwap sets the value to new if it is old.
 func (x *integer[T]) CompareAndSwap(old, new T) (swapped bool) {
-	t := x.begin(update)
+	t := x.beginOp(opUpdate)
 	t.acquire(&x.variable)
 	if swapped = T(x.value) == old; swapped {
 		x.value = uint64(new)
 		t.release(&x.variable)
 	}
 	if t.tracing() {
-		t.note(&x.variable, "CompareAndSwap(%v, %v) = %v", old, new, swapped)
+		t.traceOp(&x.variable, "CompareAndSwap(%v, %v) = %v", old, new, swapped)
 	}
 	return swapped
 }
@@ -124,46 +124,46 @@ type Pointer[T any] struct {
 
 // Load returns the value.
 func (x *Pointer[T]) Load() *T {
-	t := x.begin(load)
+	t := x.beginOp(opLoad)
 	t.acquire(&x.variable)
 	if t.tracing() {
-		t.note(&x.variable, "Load() = %s", t.x.pointer(x.p))
+		t.traceOp(&x.variable, "Load() = %s", t.x.formatPointer(x.p))
 	}
 	return x.p
 }
 
 // Store sets the value.
 func (x *Pointer[T]) Store(p *T) {
-	t := x.begin(store)
+	t := x.beginOp(opStore)
 	x.p = p
 	t.release(&x.variable)
 	if t.tracing() {
-		t.note(&x.variable, "Store(%s)", t.x.pointer(p))
+		t.traceOp(&x.variable, "Store(%s)", t.x.formatPointer(p))
 	}
 }
 
 // Swap sets the value and returns the old one.
 func (x *Pointer[T]) Swap(p *T) (old *T) {
-	t := x.begin(update)
+	t := x.beginOp(opUpdate)
 	old, x.p = x.p, p
 	t.acquire(&x.variable)
 	t.release(&x.variable)
 	if t.tracing() {
-		t.note(&x.variable, "Swap(%s) = %s", t.x.pointer(p), t.x.pointer(old))
+		t.traceOp(&x.variable, "Swap(%s) = %s", t.x.formatPointer(p), t.x.formatPointer(old))
 	}
 	return old
 }
 
 // CompareAndSwap sets the value to new if it is old.
 func (x *Pointer[T]) CompareAndSwap(old, new *T) (swapped bool) {
-	t := x.begin(update)
+	t := x.beginOp(opUpdate)
 	t.acquire(&x.variable)
 	if swapped = x.p == old; swapped {
 		x.p = new
 		t.release(&x.variable)
 	}
 	if t.tracing() {
-		t.note(&x.variable, "CompareAndSwap(%s, %s) = %v", t.x.pointer(old), t.x.pointer(new), swapped)
+		t.traceOp(&x.variable, "CompareAndSwap(%s, %s) = %v", t.x.formatPointer(old), t.x.formatPointer(new), swapped)
 	}
 	return swapped
 }
@@ -172,38 +172,38 @@ func (x *Pointer[T]) CompareAndSwap(old, new *T) (swapped bool) {
 // written by assignment. Plain accesses are not steps, and the run fails if they race.
 type Mixed[T any] struct {
 	variable
-	hazard
+	raceDetector
 	p *T
 }
 
 // Load returns the value, atomically.
 func (x *Mixed[T]) Load() *T {
-	t := x.begin(load)
+	t := x.beginOp(opLoad)
 	x.atomicRead(t, &x.variable)
 	t.acquire(&x.variable)
 	if t.tracing() {
-		t.note(&x.variable, "Load() = %s", t.x.pointer(x.p))
+		t.traceOp(&x.variable, "Load() = %s", t.x.formatPointer(x.p))
 	}
 	return x.p
 }
 
 // Store sets the value, atomically.
 func (x *Mixed[T]) Store(p *T) {
-	t := x.begin(store)
+	t := x.beginOp(opStore)
 	x.atomicWrite(t, &x.variable)
 	x.p = p
 	t.release(&x.variable)
 	if t.tracing() {
-		t.note(&x.variable, "Store(%s)", t.x.pointer(p))
+		t.traceOp(&x.variable, "Store(%s)", t.x.formatPointer(p))
 	}
 }
 
 // Read returns the value by a plain access.
 func (x *Mixed[T]) Read() *T {
-	if t := current; t != nil {
+	if t := currentThread; t != nil {
 		x.plainRead(t, &x.variable)
 		if t.tracing() {
-			t.note(&x.variable, "read %s", t.x.pointer(x.p))
+			t.traceOp(&x.variable, "read %s", t.x.formatPointer(x.p))
 		}
 	}
 	return x.p
@@ -211,10 +211,10 @@ func (x *Mixed[T]) Read() *T {
 
 // Write sets the value by a plain access.
 func (x *Mixed[T]) Write(p *T) {
-	if t := current; t != nil {
+	if t := currentThread; t != nil {
 		x.plainWrite(t, &x.variable)
 		if t.tracing() {
-			t.note(&x.variable, "write %s", t.x.pointer(p))
+			t.traceOp(&x.variable, "write %s", t.x.formatPointer(p))
 		}
 	}
 	x.p = p
@@ -224,16 +224,16 @@ func (x *Mixed[T]) Write(p *T) {
 // if they race.
 type Cell[T any] struct {
 	variable
-	hazard
+	raceDetector
 	v T
 }
 
 // Read returns the value.
 func (x *Cell[T]) Read() T {
-	if t := current; t != nil {
+	if t := currentThread; t != nil {
 		x.plainRead(t, &x.variable)
 		if t.tracing() {
-			t.note(&x.variable, "read %v", x.v)
+			t.traceOp(&x.variable, "read %v", x.v)
 		}
 	}
 	return x.v
@@ -241,10 +241,10 @@ func (x *Cell[T]) Read() T {
 
 // Write sets the value.
 func (x *Cell[T]) Write(v T) {
-	if t := current; t != nil {
+	if t := currentThread; t != nil {
 		x.plainWrite(t, &x.variable)
 		if t.tracing() {
-			t.note(&x.variable, "write %v", v)
+			t.traceOp(&x.variable, "write %v", v)
 		}
 	}
 	x.v = v
@@ -258,27 +258,27 @@ type Mutex struct{ variable }
 
 // Lock blocks until the mutex is free and takes it.
 func (m *Mutex) Lock() {
-	t := m.begin(lock)
+	t := m.beginOp(opLock)
 	if t == nil && m.value != 0 {
 		panic("stepper: a locked mutex is locked outside of a thread")
 	}
 	m.value = 1
 	t.acquire(&m.variable)
 	if t.tracing() {
-		t.note(&m.variable, "Lock()")
+		t.traceOp(&m.variable, "Lock()")
 	}
 }
 
 // Unlock frees the mutex. It is a failure to unlock a free one.
 func (m *Mutex) Unlock() {
-	t := m.begin(unlock)
+	t := m.beginOp(opUnlock)
 	if m.value == 0 && (t == nil || !t.x.unwinding) {
 		Failf("%s is unlocked, but was not locked", m.name)
 	}
 	m.value = 0
 	t.release(&m.variable)
 	if t.tracing() {
-		t.note(&m.variable, "Unlock()")
+		t.traceOp(&m.variable, "Unlock()")
 	}
 }
 
@@ -288,7 +288,7 @@ type Signal struct{ variable }
 
 // Send sets the signal. It blocks while the signal is set already.
 func (s *Signal) Send() {
-	t := s.begin(send)
+	t := s.beginOp(opSend)
 	if t == nil && s.value != 0 {
 		panic("stepper: a signal that is set is set outside of a thread")
 	}
@@ -296,13 +296,13 @@ func (s *Signal) Send() {
 	t.acquire(&s.variable)
 	t.release(&s.variable)
 	if t.tracing() {
-		t.note(&s.variable, "Send()")
+		t.traceOp(&s.variable, "Send()")
 	}
 }
 
 // Receive blocks until the signal is set and takes it.
 func (s *Signal) Receive() {
-	t := s.begin(receive)
+	t := s.beginOp(opReceive)
 	if t == nil && s.value == 0 {
 		panic("stepper: a signal that is not set is received outside of a thread")
 	}
@@ -310,7 +310,7 @@ func (s *Signal) Receive() {
 	t.acquire(&s.variable)
 	t.release(&s.variable)
 	if t.tracing() {
-		t.note(&s.variable, "Receive()")
+		t.traceOp(&s.variable, "Receive()")
 	}
 }
 
@@ -321,16 +321,16 @@ func (s *Signal) Receive() {
 type Order struct{ variable }
 
 // Enter records the start of a call, and returns a logical time that increases with each Enter and Leave.
-func (o *Order) Enter() (time int) { return o.tick(enter, "Enter() at %d") }
+func (o *Order) Enter() (time int) { return o.tick(opEnter, "Enter() at %d") }
 
 // Leave records the end of a call, and returns its time.
-func (o *Order) Leave() (time int) { return o.tick(leave, "Leave() at %d") }
+func (o *Order) Leave() (time int) { return o.tick(opLeave, "Leave() at %d") }
 
-func (o *Order) tick(k kind, format string) int {
-	t := o.begin(k)
+func (o *Order) tick(k opKind, format string) int {
+	t := o.beginOp(k)
 	o.value++
 	if t.tracing() {
-		t.note(&o.variable, format, o.value)
+		t.traceOp(&o.variable, format, o.value)
 	}
 	return int(o.value)
 }

@@ -10,16 +10,16 @@ import (
 // threads are too large to enumerate anyway.
 const MaxThreads = 8
 
-// threads is a set of threads by number.
-type threads uint8
+// threadSet is a set of threads by number.
+type threadSet uint8
 
-func only(id int) threads         { return 1 << id }
-func (s threads) has(id int) bool { return s&only(id) != 0 }
+func singleton(id int) threadSet    { return 1 << id }
+func (s threadSet) has(id int) bool { return s&singleton(id) != 0 }
 
-// current is the thread that runs now. It is nil while a program is set up,
+// currentThread is the thread that runs now. It is nil while a program is set up,
 // after its threads have ended, and outside of explorations. Only one exploration
 // runs at a time in a process, and in it one thread at a time.
-var current *thread
+var currentThread *thread
 
 // A thread is one thread of a program in one run.
 type thread struct {
@@ -28,12 +28,12 @@ type thread struct {
 	name   string
 	run    func()
 	daemon bool
-	over   bool
+	done   bool
 
-	next operation // its next operation
-	seen clock     // the steps that its last step depends on, and that step
-	sync clock     // the steps that it has synchronised with; own steps counted
-	at   *coroutine
+	next      operation   // its next operation
+	deps      vectorClock // the steps that its last step depends on, and that step
+	syncClock vectorClock // the steps that it has synchronised with; own steps counted
+	coroutine *coroutine
 }
 
 // step stops before an operation until it is the thread's turn. Afterwards the operation must take effect
@@ -46,12 +46,12 @@ func (t *thread) step(o operation) {
 	x.enroll(o.on)
 	t.next = o
 	if x.running {
-		x.turn = x.choose()
-		if x.turn == t {
+		x.nextThread = x.choose()
+		if x.nextThread == t {
 			return
 		}
 	}
-	t.at.yield(struct{}{})
+	t.coroutine.yield(struct{}{})
 	if x.unwinding {
 		panic(abandoned{})
 	}
@@ -63,10 +63,10 @@ type abandoned struct{}
 // main runs the thread to its end.
 func (t *thread) main() {
 	defer func() {
-		t.over = true
+		t.done = true
 		switch p := recover().(type) {
 		case nil, abandoned:
-		case failed:
+		case failurePanic:
 			t.x.fail(string(p))
 		default:
 			t.x.fail(fmt.Sprintf("%s panicked: %v\n%s", t.name, p, debug.Stack()))
@@ -75,11 +75,11 @@ func (t *thread) main() {
 	t.run()
 }
 
-// failed is the panic value of Failf.
-type failed string
+// failurePanic is the panic value of Failf.
+type failurePanic string
 
 // Failf ends the run as failed. It may be called by threads and by Finally.
-func Failf(format string, args ...any) { panic(failed(fmt.Sprintf(format, args...))) }
+func Failf(format string, args ...any) { panic(failurePanic(fmt.Sprintf(format, args...))) }
 
 // A coroutine runs threads of many runs, one after the other: creating one costs more than a short run.
 type coroutine struct {
@@ -102,7 +102,7 @@ func newCoroutine() *coroutine {
 
 // resume runs t until it finishes or pauses because another thread takes the next step.
 func (t *thread) resume() {
-	current = t
-	t.at.resume()
-	current = nil
+	currentThread = t
+	t.coroutine.resume()
+	currentThread = nil
 }

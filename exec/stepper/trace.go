@@ -18,19 +18,19 @@ func (f *Failure) Error() string {
 	return fmt.Sprintf("%s\nin interleaving %d, schedule %s:\n  %s", f.Reason, f.Stats.Runs, f.Schedule, strings.Join(f.Trace, "\n  "))
 }
 
-// explain makes the error for the run that has failed. It repeats the run to get the trace, so that the other
+// buildFailure makes the error for the run that has failed. It repeats the run to get the trace, so that the other
 // runs need not record one.
-func (x *explorer) explain() *Failure {
+func (x *explorer) buildFailure() *Failure {
 	f := &Failure{Stats: x.stats}
-	x.path = x.path[:x.now]
-	x.fixed = make([]int, len(x.path))
+	x.path = x.path[:x.depth]
+	x.schedule = make([]int, len(x.path))
 	for i, p := range x.path {
-		x.fixed[i] = p.chosen
+		x.schedule[i] = p.chosen
 	}
-	f.Schedule = formatSchedule(x.fixed)
+	f.Schedule = formatSchedule(x.schedule)
 	if !x.tracing {
 		x.tracing = true
-		x.do()
+		x.runOnce()
 	}
 	f.Reason, f.Trace = x.failure, x.trace // both from the traced run, so that variable names match
 	return f
@@ -39,27 +39,27 @@ func (x *explorer) explain() *Failure {
 // tracing reports whether t should call note.
 func (t *thread) tracing() bool { return t != nil && t.x.tracing }
 
-// note adds a line to the trace about an operation of t on v.
-func (t *thread) note(v *variable, format string, args ...any) {
+// traceOp adds a line to the trace about an operation of t on v.
+func (t *thread) traceOp(v *variable, format string, args ...any) {
 	x := t.x
 	if !x.tracing || x.unwinding {
 		return
 	}
-	x.trace = append(x.trace, fmt.Sprintf("%3d  %-10s %s.%s", x.now, t.name, x.nameOf(v), fmt.Sprintf(format, args...)))
+	x.trace = append(x.trace, fmt.Sprintf("%3d  %-10s %s.%s", x.depth, t.name, x.nameOf(v), fmt.Sprintf(format, args...)))
 }
 
 // nameOf returns the name of a variable, and gives it one if it has none.
 func (x *explorer) nameOf(v *variable) string {
 	if v.name == "" {
-		x.unnamed++
-		v.name = fmt.Sprintf("variable%d", x.unnamed)
+		x.numUnnamed++
+		v.name = fmt.Sprintf("variable%d", x.numUnnamed)
 	}
 	return v.name
 }
 
-// pointer returns the text for a pointer in traces: the result of its String method, or a number that stays the
+// formatPointer returns the text for a pointer in traces: the result of its String method, or a number that stays the
 // same within the trace.
-func (x *explorer) pointer(p any) string {
+func (x *explorer) formatPointer(p any) string {
 	if s, ok := p.(fmt.Stringer); ok {
 		if text := fmt.Sprint(s); text != "" {
 			return text
@@ -68,32 +68,32 @@ func (x *explorer) pointer(p any) string {
 	if fmt.Sprintf("%p", p) == "%!p(<nil>)" || fmt.Sprintf("%p", p) == "0x0" {
 		return "nil"
 	}
-	for i, q := range x.known {
+	for i, q := range x.seenPointers {
 		if p == q {
 			return "&" + strconv.Itoa(i+1)
 		}
 	}
-	x.known = append(x.known, p)
-	return "&" + strconv.Itoa(len(x.known))
+	x.seenPointers = append(x.seenPointers, p)
+	return "&" + strconv.Itoa(len(x.seenPointers))
 }
 
 // describe returns the operation as text, for threads that wait.
 func (x *explorer) describe(o *operation) string {
 	verb := "use"
 	switch o.kind {
-	case lock:
+	case opLock:
 		verb = "lock"
-	case send:
+	case opSend:
 		verb = "send"
-	case receive:
+	case opReceive:
 		verb = "receive"
-	case await:
+	case opAwait:
 		verb = "see a change of"
 	}
 	return verb + " " + x.nameOf(o.on)
 }
 
-func deadlock(stuck []string) string {
+func deadlockMessage(stuck []string) string {
 	return "deadlock, or a lost wake-up: " + strings.Join(stuck, ", ")
 }
 
@@ -128,8 +128,8 @@ func parseSchedule(s string) (steps []int, err error) {
 		}
 		n := 1
 		if end > i+1 {
-			if n, err = strconv.Atoi(s[i+1 : end]); err != nil || n > maxScheduled-len(steps) {
-				return nil, fmt.Errorf("stepper: schedule %q: %s is no number of steps; at most %d in all", s, s[i+1:end], maxScheduled)
+			if n, err = strconv.Atoi(s[i+1 : end]); err != nil || n > maxScheduleSteps-len(steps) {
+				return nil, fmt.Errorf("stepper: schedule %q: %s is no number of steps; at most %d in all", s, s[i+1:end], maxScheduleSteps)
 			}
 		}
 		for range n {
@@ -140,5 +140,5 @@ func parseSchedule(s string) (steps []int, err error) {
 	return steps, nil
 }
 
-// maxScheduled bounds the steps of a parsed schedule.
-const maxScheduled = 1 << 16
+// maxScheduleSteps bounds the steps of a parsed schedule.
+const maxScheduleSteps = 1 << 16

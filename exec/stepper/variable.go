@@ -3,27 +3,27 @@ package stepper
 import "fmt"
 
 // A kind is the effect of an operation on its variable.
-type kind uint8
+type opKind uint8
 
 const (
-	load    kind = iota // reads
-	await               // reads, once the value satisfies a condition
-	enter               // Order.Enter
-	leave               // Order.Leave
-	store               // writes without reading
-	update              // reads, and may write
-	lock                // waits until the mutex is free, takes it
-	unlock              // frees it
-	send                // waits until the signal is not set, sets it
-	receive             // waits until it is set, takes it
+	opLoad    opKind = iota // reads
+	opAwait                 // reads, once the value satisfies a condition
+	opEnter                 // Order.Enter
+	opLeave                 // Order.Leave
+	opStore                 // writes without reading
+	opUpdate                // reads, and may write
+	opLock                  // waits until the mutex is free, takes it
+	opUnlock                // frees it
+	opSend                  // waits until the signal is not set, sets it
+	opReceive               // waits until it is set, takes it
 )
 
 // conflicts reports whether two operations on one variable do not commute.
-func conflicts(a, b kind) bool {
+func conflicts(a, b opKind) bool {
 	switch {
-	case a <= await && b <= await:
+	case a <= opAwait && b <= opAwait:
 		return false
-	case a == enter && b == enter, a == leave && b == leave:
+	case a == opEnter && b == opEnter, a == opLeave && b == opLeave:
 		return false
 	}
 	return true
@@ -31,23 +31,23 @@ func conflicts(a, b kind) bool {
 
 // exclusive reports whether an operation conflicts with every other one on the
 // same variable, so that all earlier ones are ordered before all later ones.
-func (k kind) exclusive() bool { return k >= store }
+func (k opKind) exclusive() bool { return k >= opStore }
 
 // An operation is the next step of a thread.
 type operation struct {
-	kind  kind
+	kind  opKind
 	on    *variable
 	until func(value uint64) bool // for await
 }
 
-// possible reports whether the operation can proceed without waiting if the variable has this value.
-func (o *operation) possible(value uint64) bool {
+// isEnabled reports whether the operation can proceed without waiting if the variable has this value.
+func (o *operation) isEnabled(value uint64) bool {
 	switch o.kind {
-	case lock, send:
+	case opLock, opSend:
 		return value == 0
-	case receive:
+	case opReceive:
 		return value != 0
-	case await:
+	case opAwait:
 		return o.until(value)
 	}
 	return true
@@ -61,11 +61,11 @@ func (o *operation) conflictsWith(p *operation) bool {
 // variable is the common part of all types that threads synchronise with. It belongs to the run in which it was
 // used first.
 type variable struct {
-	value uint64 // integers and bits; unused for pointers
-	name  string
-	serie uint64 // number of the run in which the rest is valid
-	last  int    // number of the last step on it, from 1; 0: none
-	sync  clock  // the steps that happen before any read of the value
+	value     uint64 // integers and bits; unused for pointers
+	name      string
+	runID     uint64      // number of the run in which the rest is valid
+	lastStep  int         // number of the last step on it, from 1; 0: none
+	syncClock vectorClock // the steps that happen before any read of the value
 }
 
 // A Variable is any type of this package that threads synchronise with.
@@ -78,10 +78,10 @@ func Name(v Variable, format string, args ...any) {
 	v.self().name = fmt.Sprintf(format, args...)
 }
 
-// begin is called by each operation before it takes effect. It returns the thread that performs the step, or
+// beginOp is called by each operation before it takes effect. It returns the thread that performs the step, or
 // nil while the program is being set up or after the run; then the operation simply happens.
-func (v *variable) begin(k kind) *thread {
-	t := current
+func (v *variable) beginOp(k opKind) *thread {
+	t := currentThread
 	if t != nil {
 		t.step(operation{kind: k, on: v})
 	}
@@ -91,70 +91,70 @@ func (v *variable) begin(k kind) *thread {
 // acquire orders t after the thread that wrote the value.
 func (t *thread) acquire(v *variable) {
 	if t != nil {
-		t.sync.join(&v.sync)
+		t.syncClock.join(&v.syncClock)
 	}
 }
 
 // release orders t before the threads that read the value that t has written.
 func (t *thread) release(v *variable) {
 	if t != nil {
-		v.sync = t.sync
+		v.syncClock = t.syncClock
 	}
 }
 
 // A clock is a vector clock: for each thread, the number of its steps that happen before.
-type clock [MaxThreads]uint16
+type vectorClock [MaxThreads]uint16
 
-func (c *clock) join(d *clock) {
+func (c *vectorClock) join(d *vectorClock) {
 	for i, n := range d {
 		c[i] = max(c[i], n)
 	}
 }
 
-// hazard detects data races on a piece of memory. For each thread it records the last access of each kind, as the
+// raceDetector detects data races on a piece of memory. For each thread it records the last access of each kind, as the
 // number of the thread's next step at that time, or 0 for never. The access happens before all steps of any thread that
 // has synchronised with that step or a later one. Accesses during the program's setup happen before everything.
-type hazard struct {
-	plainReads, plainWrites   clock
-	atomicReads, atomicWrites clock
+type raceDetector struct {
+	plainReads, plainWrites   vectorClock
+	atomicReads, atomicWrites vectorClock
 }
 
-func (h *hazard) plainRead(t *thread, v *variable) {
+func (h *raceDetector) plainRead(t *thread, v *variable) {
 	t.mustFollow(&h.plainWrites, "read", "a write", v)
 	t.mustFollow(&h.atomicWrites, "read", "an atomic write", v)
-	h.plainReads[t.id] = t.sync[t.id] + 1
+	h.plainReads[t.id] = t.syncClock[t.id] + 1
 }
 
-func (h *hazard) plainWrite(t *thread, v *variable) {
+func (h *raceDetector) plainWrite(t *thread, v *variable) {
 	t.mustFollow(&h.plainReads, "write", "a read", v)
 	t.mustFollow(&h.plainWrites, "write", "a write", v)
 	t.mustFollow(&h.atomicReads, "write", "an atomic read", v)
 	t.mustFollow(&h.atomicWrites, "write", "an atomic write", v)
-	h.plainWrites[t.id] = t.sync[t.id] + 1
+	h.plainWrites[t.id] = t.syncClock[t.id] + 1
 }
 
 // Atomic accesses are steps themselves: they are ordered before the threads that have synchronised with that very step.
 
-func (h *hazard) atomicRead(t *thread, v *variable) {
+func (h *raceDetector) atomicRead(t *thread, v *variable) {
 	if t != nil {
 		t.mustFollow(&h.plainWrites, "atomic read", "a write", v)
-		h.atomicReads[t.id] = t.sync[t.id]
+		h.atomicReads[t.id] = t.syncClock[t.id]
 	}
 }
 
-func (h *hazard) atomicWrite(t *thread, v *variable) {
+func (h *raceDetector) atomicWrite(t *thread, v *variable) {
 	if t != nil {
 		t.mustFollow(&h.plainReads, "atomic write", "a read", v)
 		t.mustFollow(&h.plainWrites, "atomic write", "a write", v)
-		h.atomicWrites[t.id] = t.sync[t.id]
+		h.atomicWrites[t.id] = t.syncClock[t.id]
 	}
 }
 
 // mustFollow fails the run unless t is ordered after the accesses.
-func (t *thread) mustFollow(accesses *clock, mine, other string, v *variable) {
+func (t *thread) mustFollow(accesses *vectorClock, mine, other string, v *variable) {
 	for id, at := range accesses {
-		if at > t.sync[id] && id != t.id && !t.x.unwinding {
-			t.note(v, "%s", mine)
+		if at > t.syncClock[id] && id != t.id && !t.x.unwinding {
+			t.traceOp(v, "%s", mine)
 			Failf("data race on %s: the %s by %s is not ordered after %s by %s",
 				t.x.nameOf(v), mine, t.name, other, t.x.threads[id].name)
 		}

@@ -2,12 +2,12 @@ package task
 
 import "strings"
 
-// clusterWide is the prefix of resources that are shared by the whole cluster, such as cluster:licence. One node
+// clusterWidePrefix is the prefix of resources that are shared by the whole cluster, such as cluster:licence. One node
 // declares such a resource and accounts for its use on all nodes.
-const clusterWide = "cluster:"
+const clusterWidePrefix = "cluster:"
 
 // IsClusterWide reports whether a resource belongs to the whole cluster.
-func IsClusterWide(name string) bool { return strings.HasPrefix(name, clusterWide) }
+func IsClusterWide(name string) bool { return strings.HasPrefix(name, clusterWidePrefix) }
 
 // ClusterWide returns the needs of r that belong to the whole cluster.
 func (r *Resources) ClusterWide() (all []Need) {

@@ -41,8 +41,8 @@ const (
 	GPU    = "gpu"
 )
 
-// otherNames maps the aliases that other schedulers use to the built-in names.
-var otherNames = map[string]string{"cpu": Cores, "cpus": Cores, "core": Cores, "memory": Memory, "gpus": GPU}
+// resourceAliases maps the aliases that other schedulers use to the built-in names.
+var resourceAliases = map[string]string{"cpu": Cores, "cpus": Cores, "core": Cores, "memory": Memory, "gpus": GPU}
 
 // A Need is an amount of a named resource.
 type Need struct {
@@ -146,7 +146,7 @@ func (r *Resources) Set(text string) error {
 	if !ok {
 		return fmt.Errorf("%q is not NAME=AMOUNT, such as gpu=1", Clip(text, 64))
 	}
-	name, err := resourceName(name)
+	name, err := canonicalResourceName(name)
 	if err != nil {
 		return err
 	}
@@ -202,16 +202,16 @@ const (
 	maxNameBytes = 32
 )
 
-// resourceName validates a resource name and returns its canonical form.
-func resourceName(name string) (string, error) {
-	if bare, shared := strings.CutPrefix(name, clusterWide); shared {
-		usual, err := resourceName(bare)
+// canonicalResourceName validates a resource name and returns its canonical form.
+func canonicalResourceName(name string) (string, error) {
+	if bare, shared := strings.CutPrefix(name, clusterWidePrefix); shared {
+		usual, err := canonicalResourceName(bare)
 		if err == nil && (usual == Cores || usual == Memory || usual == GPU || IsClusterWide(usual)) {
 			err = fmt.Errorf("%q: %s is a per-machine resource and cannot be cluster-wide", Clip(name, 64), usual)
 		}
-		return clusterWide + usual, err
+		return clusterWidePrefix + usual, err
 	}
-	if usual := otherNames[name]; usual != "" {
+	if usual := resourceAliases[name]; usual != "" {
 		return usual, nil
 	}
 	if name == "" || len(name) > maxNameBytes || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-_.") != "" || name[0] < 'a' {

@@ -54,12 +54,12 @@ const (
 // Bar returns the reason why the tasks may not run on node s, or "" if they may. If a particular label or resource is
 // the cause, of names it.
 func (b *Bounds[ID]) Bar(s *Site[ID]) (why Bar, of string) {
-	why, of = b.excludes(s.ID, s.Labels)
+	why, of = b.checkIDAndLabels(s.ID, s.Labels)
 	switch {
 	case why == BarOn || why == BarAvoid:
 	case b.Local && !s.Home:
 		return BarLocal, ""
-	case !s.Home && !b.accepted(s.Kinds):
+	case !s.Home && !b.kindAccepted(s.Kinds):
 		return BarKind, ""
 	case why == BarLabel || b.Needs == nil:
 	case s.Memory > 0 && b.Needs.Memory > s.Memory:
@@ -74,8 +74,8 @@ func (b *Bounds[ID]) Bar(s *Site[ID]) (why Bar, of string) {
 	return why, of
 }
 
-// accepted reports whether a node that accepts the given kinds will run tasks with these bounds.
-func (b *Bounds[ID]) accepted(kinds []Kind) bool {
+// kindAccepted reports whether a node that accepts the given kinds will run tasks with these bounds.
+func (b *Bounds[ID]) kindAccepted(kinds []Kind) bool {
 	if !slices.Contains(b.Require, WebAssembly) {
 		return slices.Contains(kinds, b.Kind)
 	}
@@ -91,7 +91,7 @@ func (b *Bounds[ID]) Why(s *Site[ID]) string {
 	return string(why)
 }
 
-func (b *Bounds[ID]) excludes(id ID, labels []string) (why Bar, of string) {
+func (b *Bounds[ID]) checkIDAndLabels(id ID, labels []string) (why Bar, of string) {
 	if len(b.On) > 0 && !slices.Contains(b.On, id) {
 		return BarOn, ""
 	}
@@ -139,8 +139,8 @@ func CheckLabel(key, value string) error {
 // Unprintable reports whether r is a character that is not allowed in names and labels.
 func Unprintable(r rune) bool { return r < ' ' || r == 0x7f || r == '\u2028' || r == 0xfffd }
 
-// maxPause is the longest allowed interval between two starts. A rate below one per year is surely a mistake.
-const maxPause = 365 * 24 * time.Hour
+// maxStartInterval is the longest allowed interval between two starts. A rate below one per year is surely a mistake.
+const maxStartInterval = 365 * 24 * time.Hour
 
 // ParseRate reads a rate such as 5/s, 100/m or 10/h, and returns the time between two starts.
 func ParseRate(text string) (every time.Duration, err error) {
@@ -151,7 +151,7 @@ func ParseRate(text string) (every time.Duration, err error) {
 		return 0, fmt.Errorf("%q is not a rate: give a number per second, minute or hour, such as 5/s, 100/m or 10/h", Clip(text, 64))
 	}
 	pause := float64(in) / n
-	if pause < float64(time.Microsecond) || pause > float64(maxPause) {
+	if pause < float64(time.Microsecond) || pause > float64(maxStartInterval) {
 		return 0, fmt.Errorf("the rate %s must be between one per year and a million per second", Clip(text, 64))
 	}
 	return time.Duration(pause), nil

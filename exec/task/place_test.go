@@ -20,7 +20,7 @@ func FuzzParseRate(f *testing.F) {
 	f.Add("5/s")
 	f.Add("0.25/h")
 	f.Fuzz(func(t *testing.T, text string) {
-		if every, err := ParseRate(text); err == nil && (every < time.Microsecond || every > maxPause) {
+		if every, err := ParseRate(text); err == nil && (every < time.Microsecond || every > maxStartInterval) {
 			t.Errorf("%q: %v", text, every)
 		}
 	})

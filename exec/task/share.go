@@ -24,10 +24,10 @@ const (
 )
 
 const (
-	maxTenant = 128 // bytes
-	maxDepth  = 8   // names in a path
-	minWeight = 0.001
-	maxWeight = 1000
+	maxTenantBytes = 128 // bytes
+	maxTenantDepth = 8   // names in a path
+	minWeight      = 0.001
+	maxWeight      = 1000
 )
 
 // ParseShare parses TENANT=WEIGHT, followed by any number of ,min=RESOURCE:AMOUNT and ,max=RESOURCE:AMOUNT.
@@ -47,7 +47,7 @@ func ParseShare(text string) (s Share, err error) {
 	for more {
 		var part string
 		part, rest, more = strings.Cut(rest, ",")
-		if err := s.bound(part); err != nil {
+		if err := s.parseBound(part); err != nil {
 			return s, fmt.Errorf("%s: %w", path, err)
 		}
 	}
@@ -61,14 +61,14 @@ func ParseShare(text string) (s Share, err error) {
 	return s, nil
 }
 
-// bound parses min=RESOURCE:AMOUNT or max=RESOURCE:AMOUNT into s.
-func (s *Share) bound(text string) error {
+// parseBound parses min=RESOURCE:AMOUNT or max=RESOURCE:AMOUNT into s.
+func (s *Share) parseBound(text string) error {
 	which, what, _ := strings.Cut(text, "=")
 	name, value, ok := strings.Cut(what, ":")
 	if which != "min" && which != "max" || !ok {
 		return fmt.Errorf("%q is not min=RESOURCE:AMOUNT or max=RESOURCE:AMOUNT, such as max=cpu:8", Clip(text, 64))
 	}
-	name, err := resourceName(name)
+	name, err := canonicalResourceName(name)
 	if err != nil {
 		return err
 	}
@@ -118,7 +118,7 @@ func CheckTenant(path string) error {
 	bad := slices.ContainsFunc(names, func(name string) bool {
 		return name == "" || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r == '=' || r == ',' || r == 0x7f || r == 0xfffd })
 	})
-	if bad || len(path) > maxTenant || len(names) > maxDepth {
+	if bad || len(path) > maxTenantBytes || len(names) > maxTenantDepth {
 		return fmt.Errorf("%q is not a tenant name: use names separated by /, such as lab/vision, without spaces, = or commas", Clip(path, 64))
 	}
 	return nil
@@ -135,14 +135,14 @@ const (
 	YieldRequeue              // the task is killed and later restarted, possibly on another node
 )
 
-var yields = []string{"beside", "freeze", "requeue"}
+var yieldNames = []string{"beside", "freeze", "requeue"}
 
-func (y Yield) String() string { return yields[min(int(y), len(yields)-1)] }
+func (y Yield) String() string { return yieldNames[min(int(y), len(yieldNames)-1)] }
 
 // ParseYield reads beside, freeze or requeue.
 func ParseYield(text string) (Yield, error) {
-	if k := slices.Index(yields, text); k >= 0 {
+	if k := slices.Index(yieldNames, text); k >= 0 {
 		return Yield(k), nil
 	}
-	return 0, fmt.Errorf("%q is not one of %s", Clip(text, 64), strings.Join(yields, ", "))
+	return 0, fmt.Errorf("%q is not one of %s", Clip(text, 64), strings.Join(yieldNames, ", "))
 }

@@ -15,8 +15,8 @@ type Supply struct {
 	Indices []int  // device indices in ascending order; nil for a plain amount
 }
 
-// maxIndices is the maximum number of devices of one kind.
-const maxIndices = 1024
+// maxDevices is the maximum number of devices of one kind.
+const maxDevices = 1024
 
 // ParseSupply parses NAME=AMOUNT or NAME=INDICES. INDICES is a list that may contain ranges, such as 0,2-3; a single
 // device is written 2-2. A plain number n of GPUs means the first n devices.
@@ -25,7 +25,7 @@ func ParseSupply(text string) (s Supply, err error) {
 	if !ok {
 		return s, fmt.Errorf("%q is not NAME=AMOUNT or NAME=INDICES, such as licence=3 or gpu=0,1", Clip(text, 64))
 	}
-	if s.Name, err = resourceName(name); err != nil {
+	if s.Name, err = canonicalResourceName(name); err != nil {
 		return s, err
 	}
 	switch {
@@ -37,7 +37,7 @@ func ParseSupply(text string) (s Supply, err error) {
 		s.Indices, err = parseIndices(value)
 	default:
 		if s.Amount, err = ParseAmount(value); err == nil && s.Name == GPU {
-			if s.Amount%One != 0 || s.Amount > Count(maxIndices) {
+			if s.Amount%One != 0 || s.Amount > Count(maxDevices) {
 				err = fmt.Errorf("%v is not a valid number of devices", s.Amount)
 				break
 			}
@@ -75,14 +75,14 @@ func parseIndices(list string) (all []int, err error) {
 		}
 		lo, err1 := strconv.ParseUint(first, 10, 16)
 		hi, err2 := strconv.ParseUint(last, 10, 16)
-		if err1 != nil || err2 != nil || hi < lo || hi-lo >= maxIndices {
+		if err1 != nil || err2 != nil || hi < lo || hi-lo >= maxDevices {
 			return nil, fmt.Errorf("%q is not a list of device indices, such as 0,2-3", Clip(list, 64))
 		}
 		for i := lo; i <= hi; i++ {
 			all = append(all, int(i))
 		}
-		if len(all) > maxIndices {
-			return nil, fmt.Errorf("the list has more than %d devices, which is the limit", maxIndices)
+		if len(all) > maxDevices {
+			return nil, fmt.Errorf("the list has more than %d devices, which is the limit", maxDevices)
 		}
 	}
 	slices.Sort(all)

@@ -15,8 +15,8 @@ import (
 	"github.com/tetratelabs/wazero/imports/wasi_snapshot_preview1"
 )
 
-// maxCache is the disk space for compiled programs, in bytes. Beyond it, the programs compiled earliest are evicted.
-const maxCache = 512 << 20
+// maxCacheBytes is the disk space for compiled programs, in bytes. Beyond it, the programs compiled earliest are evicted.
+const maxCacheBytes = 512 << 20
 
 // cacheName is the name of the directory of compiled programs.
 const cacheName = "filch-wasm"
@@ -33,17 +33,17 @@ func cacheDir() string {
 		name := cacheName + "-" + strconv.Itoa(uid)
 		places = append(places, "/var/tmp/"+name, "/tmp/"+name)
 	}
-	return firstOwn(places)
+	return firstPrivateDir(places)
 }
 
-// firstOwn returns the first directory in places that only this user can write to, creating it if necessary, or "" if
+// firstPrivateDir returns the first directory in places that only this user can write to, creating it if necessary, or "" if
 // there is none. Code that another user could have written must never be executed.
-func firstOwn(places []string) string {
+func firstPrivateDir(places []string) string {
 	for _, dir := range places {
 		if os.MkdirAll(dir, 0o700) != nil {
 			continue
 		}
-		if is, err := os.Lstat(dir); err == nil && is.IsDir() && isOwn(dir, is) {
+		if is, err := os.Lstat(dir); err == nil && is.IsDir() && isPrivateDir(dir, is) {
 			return dir
 		}
 	}
@@ -59,13 +59,13 @@ func compile(ctx context.Context, program []byte, cache string) (wazero.Runtime,
 	began := time.Now()
 	if kept, err := wazero.NewCompilationCacheWithDir(cache); err == nil {
 		if r, compiled, err := compileWith(ctx, program, config.WithCompilationCache(kept)); err == nil {
-			tidy(cache, began)
+			trimCache(cache, began)
 			return r, compiled, nil
 		}
 	}
 	r, compiled, err := compileWith(ctx, program, config)
 	if err == nil {
-		empty(cache, 0)
+		evictOldest(cache, 0)
 	}
 	return r, compiled, err
 }
@@ -79,20 +79,20 @@ func compileWith(ctx context.Context, program []byte, config wazero.RuntimeConfi
 	return r, compiled, err
 }
 
-// tidy trims the cache to maxCache if anything has been added to it since the given time.
-func tidy(cache string, since time.Time) {
+// trimCache trims the cache to maxCacheBytes if anything has been added to it since the given time.
+func trimCache(cache string, since time.Time) {
 	folders, _ := os.ReadDir(cache) // one per release of the compiler
 	for _, f := range folders {
 		if is, err := f.Info(); err == nil && !is.ModTime().Before(since) {
-			empty(cache, maxCache)
+			evictOldest(cache, maxCacheBytes)
 			return
 		}
 	}
 }
 
-// empty removes the oldest files from the cache until the rest take at most most bytes. It ignores errors, since a
+// evictOldest removes the oldest files from the cache until the rest take at most most bytes. It ignores errors, since a
 // later call will try again.
-func empty(cache string, most int64) {
+func evictOldest(cache string, most int64) {
 	type file struct {
 		path string
 		fs.FileInfo

@@ -10,7 +10,7 @@ import (
 )
 
 // Unsaid lets the tests outside of this package act as on a processor without a compiler.
-var Unsaid = &unsaid
+var Unsaid = &slowWarningPending
 
 // tiny is a program that does nothing.
 const tiny = "\x00asm\x01\x00\x00\x00" + "\x01\x04\x01\x60\x00\x00" + "\x03\x02\x01\x00" + "\x07\x0a\x01\x06_start\x00\x00" + "\x0a\x04\x01\x02\x00\x0b"
@@ -21,8 +21,8 @@ func TestDamagedCacheIsReplaced(t *testing.T) {
 	dir := t.TempDir()
 	for round := range 3 {
 		r, m, err := compile(context.Background(), []byte(tiny), dir)
-		if err != nil || check(m) != nil {
-			t.Fatalf("start %d: %v, %v", round, err, check(m))
+		if err != nil || checkModule(m) != nil {
+			t.Fatalf("start %d: %v, %v", round, err, checkModule(m))
 		}
 		r.Close(context.Background())
 		files, _ := filepath.Glob(filepath.Join(dir, "*", "*"))
@@ -46,7 +46,7 @@ func TestCacheKeepsWhatCameLast(t *testing.T) {
 		at := time.Unix(int64([]int{20, 30, 10}[i]), 0)
 		os.Chtimes(path, at, at)
 	}
-	empty(dir, 25)
+	evictOldest(dir, 25)
 	left, _ := filepath.Glob(filepath.Join(dir, "*"))
 	if len(left) != 2 || filepath.Base(left[0]) != "new" || filepath.Base(left[1]) != "old" {
 		t.Errorf("%v are left", left)
@@ -64,7 +64,7 @@ func TestCacheIsNoFolderThatOthersCanChange(t *testing.T) {
 	os.Mkdir(open, 0o700)
 	os.Chmod(open, 0o777)
 	os.Symlink(t.TempDir(), link)
-	if got := firstOwn([]string{os.DevNull + "/home", open, link, own}); got != own {
+	if got := firstPrivateDir([]string{os.DevNull + "/home", open, link, own}); got != own {
 		t.Errorf("the cache is %q", got)
 	}
 }

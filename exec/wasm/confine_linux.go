@@ -13,20 +13,20 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 )
 
-// noReserve is the mmap flag that lets a mapping be larger than the available memory.
-const noReserve = unix.MAP_NORESERVE
+// mapNoReserve is the mmap flag that lets a mapping be larger than the available memory.
+const mapNoReserve = unix.MAP_NORESERVE
 
-// leastLandlock is the first Landlock version that can also prevent truncation of files (Linux 6.2).
-const leastLandlock = 3
+// minLandlockVersion is the first Landlock version that can also prevent truncation of files (Linux 6.2).
+const minLandlockVersion = 3
 
-// usable lists the operations that a confined process may perform within its directories. The remaining operations in
+// allowedAccess lists the operations that a confined process may perform within its directories. The remaining operations in
 // handled, such as executing files and creating devices, are denied everywhere. Outside its directories, all are
 // denied.
 const (
-	usable = unix.LANDLOCK_ACCESS_FS_READ_FILE | unix.LANDLOCK_ACCESS_FS_READ_DIR | unix.LANDLOCK_ACCESS_FS_WRITE_FILE | unix.LANDLOCK_ACCESS_FS_TRUNCATE |
+	allowedAccess = unix.LANDLOCK_ACCESS_FS_READ_FILE | unix.LANDLOCK_ACCESS_FS_READ_DIR | unix.LANDLOCK_ACCESS_FS_WRITE_FILE | unix.LANDLOCK_ACCESS_FS_TRUNCATE |
 		unix.LANDLOCK_ACCESS_FS_REMOVE_DIR | unix.LANDLOCK_ACCESS_FS_REMOVE_FILE | unix.LANDLOCK_ACCESS_FS_MAKE_DIR | unix.LANDLOCK_ACCESS_FS_MAKE_REG |
 		unix.LANDLOCK_ACCESS_FS_MAKE_SYM | unix.LANDLOCK_ACCESS_FS_REFER
-	handled = usable | unix.LANDLOCK_ACCESS_FS_EXECUTE | unix.LANDLOCK_ACCESS_FS_MAKE_CHAR | unix.LANDLOCK_ACCESS_FS_MAKE_BLOCK | unix.LANDLOCK_ACCESS_FS_MAKE_FIFO | unix.LANDLOCK_ACCESS_FS_MAKE_SOCK
+	handledAccess = allowedAccess | unix.LANDLOCK_ACCESS_FS_EXECUTE | unix.LANDLOCK_ACCESS_FS_MAKE_CHAR | unix.LANDLOCK_ACCESS_FS_MAKE_BLOCK | unix.LANDLOCK_ACCESS_FS_MAKE_FIFO | unix.LANDLOCK_ACCESS_FS_MAKE_SOCK
 )
 
 // Confines returns nil if this machine can confine a program, and the reason otherwise.
@@ -35,9 +35,9 @@ func Confines() error {
 	switch {
 	case errno != 0:
 		return fmt.Errorf("the kernel lacks Landlock or has it disabled (enable it with lsm=landlock,… on the kernel command line): %w", errno)
-	case version < leastLandlock:
+	case version < minLandlockVersion:
 		return errors.New("the sandbox requires Linux 6.2 or newer")
-	case len(callsOfSystem) == 0:
+	case len(archSyscalls) == 0:
 		return errors.New("the sandbox does not support the architecture " + runtime.GOARCH)
 	}
 	if _, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_GET_NO_NEW_PRIVS, 0, 0); errno != 0 {
@@ -51,14 +51,14 @@ func confine(to []proc.Folder) error {
 	if err := Confines(); err != nil {
 		return fmt.Errorf("cannot sandbox a program: %w", err)
 	}
-	rules := unix.LandlockRulesetAttr{Handled_access_fs: handled}
+	rules := unix.LandlockRulesetAttr{Handled_access_fs: handledAccess}
 	set, _, errno := unix.Syscall(unix.SYS_LANDLOCK_CREATE_RULESET, uintptr(unsafe.Pointer(&rules)), unsafe.Sizeof(rules.Handled_access_fs), 0)
 	if errno != 0 {
 		return os.NewSyscallError("landlock_create_ruleset", errno)
 	}
 	defer unix.Close(int(set))
 	for _, f := range to {
-		if err := allow(int(set), f.Path); err != nil {
+		if err := allowDir(int(set), f.Path); err != nil {
 			return fmt.Errorf("%s: %w", f.Path, err)
 		}
 	}
@@ -71,13 +71,13 @@ func confine(to []proc.Folder) error {
 	return nil
 }
 
-func allow(set int, path string) error {
+func allowDir(set int, path string) error {
 	folder, err := unix.Open(path, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(folder)
-	rule := unix.LandlockPathBeneathAttr{Allowed_access: usable, Parent_fd: int32(folder)}
+	rule := unix.LandlockPathBeneathAttr{Allowed_access: allowedAccess, Parent_fd: int32(folder)}
 	if _, _, errno := unix.Syscall6(unix.SYS_LANDLOCK_ADD_RULE, uintptr(set), unix.LANDLOCK_RULE_PATH_BENEATH, uintptr(unsafe.Pointer(&rule)), 0, 0, 0); errno != 0 {
 		return os.NewSyscallError("landlock_add_rule", errno)
 	}

@@ -28,7 +28,7 @@ func init() {
 	}
 	err := confine([]proc.Folder{{Path: dir}})
 	if err == nil {
-		err = filterCalls()
+		err = installSeccompFilter()
 	}
 	if err != nil {
 		fmt.Println(err)
@@ -89,7 +89,7 @@ func TestTheKernelConfinesTheProcess(t *testing.T) {
 // TestConfinedProgramEndsAtItsLimits: each step but the last is within the allowance.
 func TestConfinedProgramEndsAtItsLimits(t *testing.T) {
 	t.Parallel()
-	open := func(f *boundedFolder, name string) sys.File {
+	open := func(f *boundedDir, name string) sys.File {
 		file, errno := f.OpenFile(name, sys.O_CREAT|sys.O_RDWR, 0o666)
 		if errno != 0 {
 			t.Fatal(errno)
@@ -97,19 +97,19 @@ func TestConfinedProgramEndsAtItsLimits(t *testing.T) {
 		t.Cleanup(func() { file.Close() })
 		return file
 	}
-	for name, last := range map[string]func(*boundedFolder){
-		"file":     func(f *boundedFolder) { open(f, "e") },
-		"folder":   func(f *boundedFolder) { f.Mkdir("e", 0o777) },
-		"link":     func(f *boundedFolder) { f.Symlink("d", "e") },
-		"name":     func(f *boundedFolder) { f.Link("d", "e") },
-		"write":    func(f *boundedFolder) { open(f, "d").Write(make([]byte, 3)) },
-		"write at": func(f *boundedFolder) { open(f, "d").Pwrite([]byte{1}, 10) },
-		"seek":     func(f *boundedFolder) { d := open(f, "d"); d.Seek(10, 0); d.Write([]byte{1}) },
-		"extend":   func(f *boundedFolder) { open(f, "d").Truncate(11) },
-		"output":   func(*boundedFolder) { (&boundedWriter{io.Discard, 2}).Write(make([]byte, 3)) },
+	for name, last := range map[string]func(*boundedDir){
+		"file":     func(f *boundedDir) { open(f, "e") },
+		"folder":   func(f *boundedDir) { f.Mkdir("e", 0o777) },
+		"link":     func(f *boundedDir) { f.Symlink("d", "e") },
+		"name":     func(f *boundedDir) { f.Link("d", "e") },
+		"write":    func(f *boundedDir) { open(f, "d").Write(make([]byte, 3)) },
+		"write at": func(f *boundedDir) { open(f, "d").Pwrite([]byte{1}, 10) },
+		"seek":     func(f *boundedDir) { d := open(f, "d"); d.Seek(10, 0); d.Write([]byte{1}) },
+		"extend":   func(f *boundedDir) { open(f, "d").Truncate(11) },
+		"output":   func(*boundedDir) { (&boundedWriter{io.Discard, 2}).Write(make([]byte, 3)) },
 	} {
-		left := &allowance{files: 4, bytes: 10}
-		f, err := newBoundedFolder(t.TempDir(), left)
+		left := &quota{files: 4, bytes: 10}
+		f, err := newBoundedDir(t.TempDir(), left)
 		if err != nil {
 			t.Fatal(err)
 		}

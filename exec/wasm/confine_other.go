@@ -8,11 +8,11 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 )
 
-const noReserve = 0
+const mapNoReserve = 0
 
 // Confines returns nil if this machine can confine a program, and the reason otherwise.
 func Confines() error { return errors.New("the sandbox requires Linux") }
 
 func confine([]proc.Folder) error { return Confines() }
 
-func filterCalls() error { return Confines() }
+func installSeccompFilter() error { return Confines() }

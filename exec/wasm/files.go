@@ -14,14 +14,14 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 )
 
-// files returns the mounts and the working directory for a program that is not confined.
+// unconfinedMounts returns the mounts and the working directory for a program that is not confined.
 //
 // A Go program resolves relative paths itself, using PWD, so it sees the machine's file system unchanged. All other
 // programs use a C library that has no notion of a working directory: it treats "x" and "/x" alike, and looks for both
 // in the directory mounted as "/". For them the working directory is mounted as "/", and each top-level directory of
 // the machine is mounted under its own name. A top-level directory is skipped if the working directory has an entry of
 // that name, because "lib/x" must not resolve to /lib/x.
-func files(isGo bool) (all wazero.FSConfig, dir string) {
+func unconfinedMounts(isGo bool) (all wazero.FSConfig, dir string) {
 	here, err := syscall.Getwd() // free of symbolic links, because a Go program resolves ".." lexically
 	if err != nil {
 		here = "."
@@ -48,30 +48,30 @@ func files(isGo bool) (all wazero.FSConfig, dir string) {
 }
 
 func mount(all wazero.FSConfig, dir, as string) wazero.FSConfig {
-	return all.(sysfs.FSConfig).WithSysFSMount(folder{sysfs.DirFS(dir)}, as)
+	return all.(sysfs.FSConfig).WithSysFSMount(umaskFS{sysfs.DirFS(dir)}, as)
 }
 
 // A folder creates files with the permissions that the umask allows, as C and Go programs do. WASI has no permissions,
 // and wazero's default would deny access to all other users.
-type folder struct{ sys.FS }
+type umaskFS struct{ sys.FS }
 
 // OpenFile implements sys.FS.
-func (f folder) OpenFile(path string, flag sys.Oflag, _ fs.FileMode) (sys.File, sys.Errno) {
+func (f umaskFS) OpenFile(path string, flag sys.Oflag, _ fs.FileMode) (sys.File, sys.Errno) {
 	return f.FS.OpenFile(path, flag, 0o666)
 }
 
 // Mkdir implements sys.FS.
-func (f folder) Mkdir(path string, _ fs.FileMode) sys.Errno { return f.FS.Mkdir(path, 0o777) }
+func (f umaskFS) Mkdir(path string, _ fs.FileMode) sys.Errno { return f.FS.Mkdir(path, 0o777) }
 
-// boundedFiles is like files for a confined program, which sees only the directories that it was given.
-func (j *job) boundedFiles(left *allowance) (all wazero.FSConfig, dir string, err error) {
+// confinedMounts is like files for a confined program, which sees only the directories that it was given.
+func (j *invocation) confinedMounts(left *quota) (all wazero.FSConfig, dir string, err error) {
 	here, err := os.Getwd()
 	if err != nil {
 		return nil, "", err
 	}
 	all, dir = wazero.NewFSConfig(), "/"
 	add := func(at, as string) {
-		f, bad := newBoundedFolder(at, left)
+		f, bad := newBoundedDir(at, left)
 		if bad != nil {
 			err = bad
 			return
@@ -82,7 +82,7 @@ func (j *job) boundedFiles(left *allowance) (all wazero.FSConfig, dir string, er
 		all = all.(sysfs.FSConfig).WithSysFSMount(f, as)
 	}
 	add(here, "/")
-	for _, f := range j.within {
+	for _, f := range j.allowedDirs {
 		add(f.Path, f.As)
 		if below, bad := filepath.Rel(f.Path, here); bad == nil && filepath.IsLocal(below) {
 			dir = path.Join(f.As, filepath.ToSlash(below))

@@ -8,10 +8,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// calls lists the system calls that this process needs while a program runs, for the Go runtime and for the program's
+// allowedSyscalls lists the system calls that this process needs while a program runs, for the Go runtime and for the program's
 // files. Apart from the special cases in newFilter, every other call fails with EPERM. That includes the calls that
 // create connections, processes or keys, inspect other processes, or change owners, permissions or limits.
-var calls = append([]uint32{
+var allowedSyscalls = append([]uint32{
 	unix.SYS_READ, unix.SYS_WRITE, unix.SYS_READV, unix.SYS_WRITEV, unix.SYS_PREAD64, unix.SYS_PWRITE64, unix.SYS_OPENAT, unix.SYS_CLOSE,
 	unix.SYS_GETDENTS64, unix.SYS_FSYNC, unix.SYS_FDATASYNC, unix.SYS_FALLOCATE, unix.SYS_DUP, unix.SYS_STATX, unix.SYS_FACCESSAT,
 	unix.SYS_MKDIRAT, unix.SYS_UNLINKAT, unix.SYS_LINKAT, unix.SYS_SYMLINKAT, unix.SYS_READLINKAT, unix.SYS_UTIMENSAT, unix.SYS_GETCWD,
@@ -21,10 +21,10 @@ var calls = append([]uint32{
 	unix.SYS_NANOSLEEP, unix.SYS_CLOCK_GETTIME, unix.SYS_CLOCK_GETRES, unix.SYS_CLOCK_NANOSLEEP, unix.SYS_GETTIMEOFDAY,
 	unix.SYS_PPOLL, unix.SYS_PSELECT6, unix.SYS_EPOLL_CREATE1, unix.SYS_EPOLL_CTL, unix.SYS_EPOLL_PWAIT, unix.SYS_EVENTFD2, unix.SYS_PIPE2, unix.SYS_GETRANDOM,
 	unix.SYS_RECVMSG, unix.SYS_DUP3, unix.SYS_GETRUSAGE, // a resident receives commands and reports their usage
-}, callsOfSystem...)
+}, archSyscalls...)
 
-// filterCalls installs the seccomp filter on all threads of this process. It cannot be undone.
-func filterCalls() error {
+// installSeccompFilter installs the seccomp filter on all threads of this process. It cannot be undone.
+func installSeccompFilter() error {
 	filter := newFilter(uint32(os.Getpid()))
 	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
 	_, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_TSYNC, uintptr(unsafe.Pointer(&program)))
@@ -38,10 +38,10 @@ func filterCalls() error {
 // Offsets in struct seccomp_data, the input of a filter. On the supported processors, the low half of an argument comes
 // first.
 const (
-	dataCall  = 0
-	dataArch  = 4
-	dataFirst = 16
-	dataEach  = 8 // distance between arguments
+	seccompCallOffset = 0
+	seccompArchOffset = 4
+	seccompArgsOffset = 16
+	seccompArgSize    = 8 // distance between arguments
 )
 
 // newFilter returns the BPF program of the seccomp filter. Besides calls, it allows creating threads but not processes,
@@ -57,16 +57,16 @@ func newFilter(self uint32) []unix.SockFilter {
 	}
 	end := func(with uint32) unix.SockFilter { return unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: with} }
 	refuse, allow := end(unix.SECCOMP_RET_ERRNO|uint32(unix.EPERM)), end(unix.SECCOMP_RET_ALLOW)
-	f := []unix.SockFilter{load(dataArch), test(unix.BPF_JEQ, auditArch, 1, 0), end(unix.SECCOMP_RET_KILL_PROCESS), load(dataCall)}
+	f := []unix.SockFilter{load(seccompArchOffset), test(unix.BPF_JEQ, auditArch, 1, 0), end(unix.SECCOMP_RET_KILL_PROCESS), load(seccompCallOffset)}
 	// only allows a call if its checks fall through, and denies it if they jump one instruction past their end.
 	only := func(call uint32, checks ...unix.SockFilter) {
 		f = append(append(append(f, test(unix.BPF_JEQ, call, 0, uint8(len(checks)+2))), checks...), allow, refuse)
 	}
-	for _, call := range calls {
+	for _, call := range allowedSyscalls {
 		f = append(f, test(unix.BPF_JEQ, call, 0, 1), allow)
 	}
-	only(unix.SYS_CLONE, load(dataFirst), test(unix.BPF_JSET, unix.CLONE_THREAD, 0, 1))
-	only(unix.SYS_TGKILL, load(dataFirst), test(unix.BPF_JEQ, self, 0, 3), load(dataFirst+2*dataEach), test(unix.BPF_JEQ, uint32(unix.SIGCONT), 1, 0))
-	only(callFcntl, load(dataFirst+dataEach), test(unix.BPF_JEQ, unix.F_DUPFD_CLOEXEC, 1, 0), test(unix.BPF_JGT, unix.F_SETFL, 1, 0))
+	only(unix.SYS_CLONE, load(seccompArgsOffset), test(unix.BPF_JSET, unix.CLONE_THREAD, 0, 1))
+	only(unix.SYS_TGKILL, load(seccompArgsOffset), test(unix.BPF_JEQ, self, 0, 3), load(seccompArgsOffset+2*seccompArgSize), test(unix.BPF_JEQ, uint32(unix.SIGCONT), 1, 0))
+	only(sysFcntl, load(seccompArgsOffset+seccompArgSize), test(unix.BPF_JEQ, unix.F_DUPFD_CLOEXEC, 1, 0), test(unix.BPF_JGT, unix.F_SETFL, 1, 0))
 	return append(f, refuse)
 }

@@ -2,7 +2,7 @@
 
 package wasm
 
-const auditArch, callFcntl = 0, 0
+const auditArch, sysFcntl = 0, 0
 
-// callsOfSystem is empty on architectures where the necessary system calls have not been determined.
-var callsOfSystem []uint32
+// archSyscalls is empty on architectures where the necessary system calls have not been determined.
+var archSyscalls []uint32

@@ -1,10 +1,10 @@
 package wasm
 
 // A heap is a program's linear memory on the Go heap. Unlike a mapping, it is copied when it grows.
-type heap struct{ b []byte }
+type heapMemory struct{ b []byte }
 
 // Reallocate implements experimental.LinearMemory.
-func (h *heap) Reallocate(size uint64) []byte {
+func (h *heapMemory) Reallocate(size uint64) []byte {
 	if more := int(size) - len(h.b); more > 0 {
 		h.b = append(h.b, make([]byte, more)...)
 	}
@@ -12,4 +12,4 @@ func (h *heap) Reallocate(size uint64) []byte {
 }
 
 // Free implements experimental.LinearMemory.
-func (h *heap) Free() { h.b = nil }
+func (h *heapMemory) Free() { h.b = nil }

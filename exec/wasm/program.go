@@ -12,11 +12,11 @@ import (
 	"github.com/tetratelabs/wazero/imports/wasi_snapshot_preview1"
 )
 
-// maxProgram bounds the size of a program's file, in bytes.
-const maxProgram = 1 << 30
+// maxProgramBytes bounds the size of a program's file, in bytes.
+const maxProgramBytes = 1 << 30
 
-// start is the name of a program's entry point.
-const start = "_start"
+// entryPoint is the name of a program's entry point.
+const entryPoint = "_start"
 
 // readProgram returns the contents of a program's file.
 func readProgram(path string) ([]byte, error) {
@@ -29,8 +29,8 @@ func readProgram(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !is.Mode().IsRegular() || is.Size() > maxProgram {
-		return nil, fmt.Errorf("the program must be a regular file of at most %d MiB", maxProgram>>20)
+	if !is.Mode().IsRegular() || is.Size() > maxProgramBytes {
+		return nil, fmt.Errorf("the program must be a regular file of at most %d MiB", maxProgramBytes>>20)
 	}
 	if is.Mode()&0o111 == 0 { // for a confined program, the kernel has not checked this
 		return nil, errors.New("permission denied: make it executable (chmod +x)")
@@ -49,9 +49,9 @@ func readProgram(path string) ([]byte, error) {
 	return nil, errors.New("the file is not a WebAssembly program")
 }
 
-// isProgram reports whether the file at path is still executable and still contains program. It compares the contents,
+// fileHasProgram reports whether the file at path is still executable and still contains program. It compares the contents,
 // because size and timestamps are not proof.
-func isProgram(path string, program []byte) bool {
+func fileHasProgram(path string, program []byte) bool {
 	f, err := os.Open(path)
 	if err != nil {
 		return false
@@ -69,20 +69,20 @@ func isProgram(path string, program []byte) bool {
 	return true
 }
 
-// isGo reports whether a program was built by Go, which puts its build ID at the start.
-func isGo(program []byte) bool {
+// builtByGo reports whether a program was built by Go, which puts its build ID at the start.
+func builtByGo(program []byte) bool {
 	return bytes.Contains(program[:min(len(program), 64)], []byte("go:buildid"))
 }
 
-// check returns an error if m is not a WASI preview 1 program.
-func check(m wazero.CompiledModule) error {
+// checkModule returns an error if m is not a WASI preview 1 program.
+func checkModule(m wazero.CompiledModule) error {
 	for _, f := range m.ImportedFunctions() {
 		if module, name, _ := f.Import(); module != wasi_snapshot_preview1.ModuleName {
 			return fmt.Errorf("the program imports %s.%s, which is not part of WASI preview 1: build it for preview 1 (GOOS=wasip1, wasm32-wasip1)", module, name)
 		}
 	}
-	if m.ExportedFunctions()[start] == nil {
-		return fmt.Errorf("the WebAssembly module is a library (it has no entry point %s): build it as a program", start)
+	if m.ExportedFunctions()[entryPoint] == nil {
+		return fmt.Errorf("the WebAssembly module is a library (it has no entry point %s): build it as a program", entryPoint)
 	}
 	return nil
 }

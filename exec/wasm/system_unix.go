@@ -12,61 +12,61 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// isOwn reports whether this user, and no other, can write to dir.
-func isOwn(dir string, is fs.FileInfo) bool {
+// isPrivateDir reports whether this user, and no other, can write to dir.
+func isPrivateDir(dir string, is fs.FileInfo) bool {
 	st, ok := is.Sys().(*syscall.Stat_t)
 	return ok && int(st.Uid) == os.Geteuid() && is.Mode().Perm()&0o022 == 0 && unix.Access(dir, unix.W_OK) == nil
 }
 
-// keptMemory is how many bytes of a program's memory a resident keeps for the next instance. Clearing them takes a
+// maxRetainedMemory is how many bytes of a program's memory a resident keeps for the next instance. Clearing them takes a
 // tenth of the time needed to fault in new pages.
-const keptMemory = 8 << 20
+const maxRetainedMemory = 8 << 20
 
 // A mapping is a program's linear memory. It reserves address space for the maximum size, and the kernel backs only the
 // pages that are written, so it grows without being copied. Successive instances of a program reuse it. The zero value
 // is ready to use.
-type mapping struct {
-	all  []byte
-	size int // size reached by the last instance
+type mappedMemory struct {
+	reserved []byte
+	size     int // size reached by the last instance
 }
 
 // Allocate implements experimental.MemoryAllocator.
-func (m *mapping) Allocate(_, most uint64) experimental.LinearMemory {
+func (m *mappedMemory) Allocate(_, most uint64) experimental.LinearMemory {
 	if most == 0 || uint64(int(most)) != most {
-		return &heap{}
+		return &heapMemory{}
 	}
-	if m.all == nil {
+	if m.reserved == nil {
 		var err error
-		if m.all, err = unix.Mmap(-1, 0, int(most), readWrite, anonymous); err != nil {
+		if m.reserved, err = unix.Mmap(-1, 0, int(most), protReadWrite, mapAnonymous); err != nil {
 			// Address space is limited, as under ulimit -v.
-			return &heap{}
+			return &heapMemory{}
 		}
 	}
-	clear(m.all[:m.size])
+	clear(m.reserved[:m.size])
 	m.size = 0
 	return m
 }
 
 const (
-	readWrite = unix.PROT_READ | unix.PROT_WRITE
-	anonymous = unix.MAP_PRIVATE | unix.MAP_ANON | noReserve
+	protReadWrite = unix.PROT_READ | unix.PROT_WRITE
+	mapAnonymous  = unix.MAP_PRIVATE | unix.MAP_ANON | mapNoReserve
 )
 
 // Reallocate implements experimental.LinearMemory.
-func (m *mapping) Reallocate(size uint64) []byte {
+func (m *mappedMemory) Reallocate(size uint64) []byte {
 	m.size = max(m.size, int(size))
-	return m.all[:size:size]
+	return m.reserved[:size:size]
 }
 
-// Free implements experimental.LinearMemory. It replaces the pages beyond keptMemory with fresh pages.
-func (m *mapping) Free() {
-	if m.size <= keptMemory {
+// Free implements experimental.LinearMemory. It replaces the pages beyond maxRetainedMemory with fresh pages.
+func (m *mappedMemory) Free() {
+	if m.size <= maxRetainedMemory {
 		return
 	}
-	if _, err := unix.MmapPtr(-1, 0, unsafe.Pointer(&m.all[keptMemory]), uintptr(m.size-keptMemory), readWrite, anonymous|unix.MAP_FIXED); err != nil {
-		_ = unix.Munmap(m.all)
-		*m = mapping{}
+	if _, err := unix.MmapPtr(-1, 0, unsafe.Pointer(&m.reserved[maxRetainedMemory]), uintptr(m.size-maxRetainedMemory), protReadWrite, mapAnonymous|unix.MAP_FIXED); err != nil {
+		_ = unix.Munmap(m.reserved)
+		*m = mappedMemory{}
 		return
 	}
-	m.size = keptMemory
+	m.size = maxRetainedMemory
 }

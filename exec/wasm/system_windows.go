@@ -6,10 +6,10 @@ import (
 	"github.com/tetratelabs/wazero/experimental"
 )
 
-func isOwn(string, fs.FileInfo) bool { return true }
+func isPrivateDir(string, fs.FileInfo) bool { return true }
 
 // A mapping allocates a new heap for each instance on Windows.
-type mapping struct{}
+type mappedMemory struct{}
 
 // Allocate implements experimental.MemoryAllocator.
-func (*mapping) Allocate(uint64, uint64) experimental.LinearMemory { return &heap{} }
+func (*mappedMemory) Allocate(uint64, uint64) experimental.LinearMemory { return &heapMemory{} }

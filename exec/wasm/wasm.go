@@ -52,19 +52,19 @@ import (
 
 func init() {
 	if os.Args[0] == proc.WebAssemblyName {
-		os.Exit(interpret(os.Args[1:]))
+		os.Exit(hostMain(os.Args[1:]))
 	}
-	unsaid.Store(runtime.GOARCH != "amd64" && runtime.GOARCH != "arm64")
+	slowWarningPending.Store(runtime.GOARCH != "amd64" && runtime.GOARCH != "arm64")
 	proc.Interpret(proc.Interpreter{Confines: sync.OnceValue(Confines), Slow: Slow})
 }
 
-// unsaid is true if programs are interpreted on this machine and Slow has not yet returned its warning.
-var unsaid atomic.Bool
+// slowWarningPending is true if programs are interpreted on this machine and Slow has not yet returned its warning.
+var slowWarningPending atomic.Bool
 
 // Slow returns a warning for the user if programs are interpreted on this machine. It does so only once per process,
 // and otherwise returns "". It is safe for concurrent use.
 func Slow() string {
-	if !unsaid.Swap(false) {
+	if !slowWarningPending.Swap(false) {
 		return ""
 	}
 	return "WebAssembly programs are interpreted on this processor, and many times slower than on amd64 and arm64"

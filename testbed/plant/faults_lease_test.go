@@ -465,7 +465,7 @@ var whereFaults = []fault{
 	{
 		name: "a kind that the peer does not run is granted",
 		file: "exec/task/place.go",
-		old:  `case !s.Home && !b.accepted(s.Kinds):`,
+		old:  `case !s.Home && !b.kindAccepted(s.Kinds):`,
 		new:  `case false:`,
 		test: leaseWorlds,
 		says: "where:",

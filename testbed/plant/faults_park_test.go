@@ -170,7 +170,7 @@ var parkFaults = []fault{
 	{
 		name: "a place without a stack is cleared without a second look",
 		file: stackFile,
-		old:  "\tif v == nil {\n\t\tc.vacate(j, place)\n",
+		old:  "\tif v == nil {\n\t\tc.vacatePlace(j, place)\n",
 		new:  "\tif v == nil {\n\t\tj.present.Clear(place)\n",
 		test: parkMoves,
 		says: "stranded:",

@@ -9,7 +9,7 @@ var (
 var wasmFaults = []fault{
 	{
 		name: "links lead out of its folder",
-		file: "exec/wasm/bounded.go",
+		file: "exec/wasm/quota.go",
 		old:  `err != nil && !errors.As(err, new(syscall.Errno))`,
 		new:  `err == errors.ErrUnsupported && !errors.As(err, new(syscall.Errno))`,
 		test: wasmBounds,
@@ -34,7 +34,7 @@ var wasmFaults = []fault{
 	{
 		name: "a resident leaves its memory to the next command",
 		file: "exec/wasm/system_unix.go",
-		old:  `clear(m.all[:m.size])`,
+		old:  `clear(m.reserved[:m.size])`,
 		new:  ``,
 		test: check{folder: "exec/wasm", run: "TestResidentKeepsNothingOfACommand"},
 		says: "resident_linux_test.go",
@@ -50,7 +50,7 @@ var wasmFaults = []fault{
 	{
 		name: "a confined resident runs on between commands",
 		file: "exec/proc/resident_linux.go",
-		old:  `|| h.confined && !h.stop()`,
+		old:  `|| h.confined && !h.stopThreads()`,
 		new:  ``,
 		test: check{folder: "exec/wasm", run: "TestConfinedResidentStandsStillBetweenCommands"},
 		says: "its state",

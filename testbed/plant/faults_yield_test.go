@@ -18,9 +18,9 @@ var yieldFaults = []fault{
 	},
 	{
 		name: "a tenant is left with less than its share",
-		file: "exec/fair/back.go",
-		old:  `float64(b.holds(r)-x.need(r)) < b.entitled(r)`,
-		new:  `float64(b.holds(r)) < b.entitled(r)`,
+		file: "exec/fair/preempt.go",
+		old:  `float64(b.amountHeld(r)-x.need(r)) < b.entitlement(r)`,
+		new:  `float64(b.amountHeld(r)) < b.entitlement(r)`,
 		test: tenantWorlds,
 		says: "below: ",
 	},

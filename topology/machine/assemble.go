@@ -7,14 +7,14 @@ import (
 
 // A machine holds everything that was read, before it becomes a Topology.
 type machine struct {
-	census  cpuCensus
-	fam     *family
-	nodes   []*numaNode
-	mems    cpuSet // nodes that the cpuset grants; nil for all
-	usable  cpuSet
-	kinds   map[int]CoreKind
-	memory  int64
-	noCache bool // no cache is described at all
+	census      cpuCensus
+	regions     *regionFamily
+	nodes       []*numaNode
+	grantedMems cpuSet // nodes that the cpuset grants; nil for all
+	usable      cpuSet
+	kinds       map[int]CoreKind
+	memory      int64
+	noCache     bool // no cache is described at all
 }
 
 // assemble builds the Topology. It numbers the components that the usable CPUs share, and lists the packages, nodes and
@@ -22,8 +22,8 @@ type machine struct {
 func (m *machine) assemble() *Topology {
 	t := &Topology{Memory: m.memory}
 	all := m.census.described
-	nodes := m.keptNodes()
-	m.noCache = !slices.ContainsFunc(m.fam.regions, func(r *region) bool { return r.level() > 0 })
+	nodes := m.grantedNodes()
+	m.noCache = !slices.ContainsFunc(m.regions.regions, func(r *region) bool { return r.dataCacheLevel() > 0 })
 
 	cpus := m.usable.slice()
 	core, pkg, node := make([]int, len(cpus)), make([]int, len(cpus)), make([]int, len(cpus))
@@ -37,28 +37,28 @@ func (m *machine) assemble() *Topology {
 	for i, cpu := range cpus {
 		// A CPU that belongs to no core is its own core. CPUs that belong to no package form one undescribed package.
 		core[i] = -1 - cpu
-		if r := m.fam.outermost(cpu, isKind(regionCore)); r != nil {
+		if r := m.regions.outermost(cpu, isKind(regionCore)); r != nil {
 			core[i] = id(r)
 		}
 		pkg[i] = -1
-		if r := m.fam.outermost(cpu, isKind(regionPackage)); r != nil {
+		if r := m.regions.outermost(cpu, isKind(regionPackage)); r != nil {
 			pkg[i] = id(r)
 		}
 		node[i] = m.nodeOf(cpu)
 	}
-	pkg = refine(pkg, core)
-	numa := refine(refine(node, core), pkg)
-	llc := m.lastLevels(cpus, core, pkg, numa, id)
-	llc = refine(refine(llc, core), pkg)
-	numa = refine(numa, llc)
+	pkg = splitCrossing(pkg, core)
+	numa := splitCrossing(splitCrossing(node, core), pkg)
+	llc := m.labelByLLC(cpus, core, pkg, numa, id)
+	llc = splitCrossing(splitCrossing(llc, core), pkg)
+	numa = splitCrossing(numa, llc)
 
 	t.CPUs = make([]CPU, len(cpus))
 	for i, cpu := range cpus {
 		t.CPUs[i] = CPU{OS: cpu, Core: core[i], LLC: llc[i], NUMA: numa[i], Package: pkg[i], Node: node[i], Kind: m.kinds[cpu]}
 	}
-	densify(t.CPUs)
+	renumberDensely(t.CPUs)
 	t.buildIndex()
-	m.list(t, nodes, all)
+	m.listComponents(t, nodes, all)
 	return t
 }
 
@@ -66,16 +66,16 @@ func isKind(k regionKind) func(*region) bool {
 	return func(r *region) bool { return r.kind == k }
 }
 
-// keptNodes returns the nodes that the cpuset grants. A machine without NUMA is
+// grantedNodes returns the nodes that the cpuset grants. A machine without NUMA is
 // one node; a cpuset that grants no existing node is ignored as invalid.
-func (m *machine) keptNodes() []*numaNode {
+func (m *machine) grantedNodes() []*numaNode {
 	if len(m.nodes) == 0 {
-		m.nodes = []*numaNode{{own: m.census.described, local: m.census.described, memory: m.memory}}
+		m.nodes = []*numaNode{{ownCPUs: m.census.described, localCPUs: m.census.described, memory: m.memory}}
 	}
-	if m.mems == nil {
+	if m.grantedMems == nil {
 		return m.nodes
 	}
-	kept := slices.DeleteFunc(slices.Clone(m.nodes), func(n *numaNode) bool { return !m.mems.has(n.os) })
+	kept := slices.DeleteFunc(slices.Clone(m.nodes), func(n *numaNode) bool { return !m.grantedMems.has(n.os) })
 	if len(kept) == 0 {
 		return m.nodes
 	}
@@ -88,36 +88,36 @@ func (m *machine) nodeOf(cpu int) int {
 	best := -1
 	var set cpuSet
 	for _, n := range m.nodes {
-		if n.own.has(cpu) && (best < 0 || n.own.subsetOf(set)) {
-			best, set = n.os, n.own
+		if n.ownCPUs.has(cpu) && (best < 0 || n.ownCPUs.subsetOf(set)) {
+			best, set = n.os, n.ownCPUs
 		}
 	}
 	return best
 }
 
-// lastLevels labels CPUs by their last-level cache. Where no cache of the whole
+// labelByLLC labels CPUs by their last-level cache. Where no cache of the whole
 // machine is described, the smaller of node and package stands in, as in the
 // Linux scheduler (cpu_coregroup_mask); where only some CPUs lack one, they
 // share it with their core alone.
-func (m *machine) lastLevels(cpus, core, pkg, numa []int, id func(*region) int) []int {
+func (m *machine) labelByLLC(cpus, core, pkg, numa []int, id func(*region) int) []int {
 	llc := make([]int, len(cpus))
 	if m.noCache {
-		copy(llc, finer(pkg, numa))
+		copy(llc, finerLabels(pkg, numa))
 		return llc
 	}
 	for i, cpu := range cpus {
 		llc[i] = -1 - (core[i]+maxCPUs)*2 // unique per core, and distinct from every region's id
-		if r := m.fam.lastLevel(cpu); r != nil {
+		if r := m.regions.lastLevelCache(cpu); r != nil {
 			llc[i] = id(r)
 		}
 	}
 	return llc
 }
 
-// refine splits the classes of labels that cross a class of other (overlap it,
+// splitCrossing splits the classes of labels that cross a class of other (overlap it,
 // without one holding the other), and returns the new labels. Distances are an
 // ultrametric only if all classes nest; correct tables nest already.
-func refine(labels, other []int) []int {
+func splitCrossing(labels, other []int) []int {
 	type pair struct{ a, b int }
 	size, otherSize, joint := map[int]int{}, map[int]int{}, map[pair]int{}
 	for i, a := range labels {
@@ -140,8 +140,8 @@ func refine(labels, other []int) []int {
 	return out
 }
 
-// finer labels each position with whichever of its classes in a and b is smaller.
-func finer(a, b []int) []int {
+// finerLabels labels each position with whichever of its classes in a and b is smaller.
+func finerLabels(a, b []int) []int {
 	sizeA, sizeB := map[int]int{}, map[int]int{}
 	for i := range a {
 		sizeA[a[i]]++
@@ -166,9 +166,9 @@ func finer(a, b []int) []int {
 	return out
 }
 
-// densify renumbers the Core, LLC, NUMA and Package fields from 0, in order of first appearance, and numbers the
+// renumberDensely renumbers the Core, LLC, NUMA and Package fields from 0, in order of first appearance, and numbers the
 // threads of each core.
-func densify(cpus []CPU) {
+func renumberDensely(cpus []CPU) {
 	for _, field := range []func(*CPU) *int{
 		func(c *CPU) *int { return &c.Core },
 		func(c *CPU) *int { return &c.LLC },
@@ -191,24 +191,24 @@ func densify(cpus []CPU) {
 	}
 }
 
-// list fills in packages, nodes and caches.
-func (m *machine) list(t *Topology, nodes []*numaNode, all cpuSet) {
+// listComponents fills in packages, nodes and caches.
+func (m *machine) listComponents(t *Topology, nodes []*numaNode, all cpuSet) {
 	attached := make([]cpuSet, len(nodes))
 	for i, n := range nodes {
-		attached[i] = n.local
-		if n.local.empty() || m.fam.crosses(n.local) {
-			attached[i] = m.fam.cover(n.local, all)
+		attached[i] = n.localCPUs
+		if n.localCPUs.empty() || m.regions.crosses(n.localCPUs) {
+			attached[i] = m.regions.smallestCover(n.localCPUs, all)
 		}
-		t.Nodes = append(t.Nodes, Node{OS: n.os, CPUs: m.usableOf(n.local, attached[i]), Memory: n.memory})
+		t.Nodes = append(t.Nodes, Node{OS: n.os, CPUs: m.usableLocalCPUs(n.localCPUs, attached[i]), Memory: n.memory})
 	}
 	last := map[*region]bool{}
 	for cpu := range all.members {
-		if r := m.fam.lastLevel(cpu); r != nil {
+		if r := m.regions.lastLevelCache(cpu); r != nil {
 			last[r] = true
 		}
 	}
 	for _, r := range m.sortedRegions() {
-		if !m.keeps(r, attached) {
+		if !m.isVisible(r, attached) {
 			continue
 		}
 		cpus := r.set.and(m.usable).slice()
@@ -216,7 +216,7 @@ func (m *machine) list(t *Topology, nodes []*numaNode, all cpuSet) {
 			t.Packages = append(t.Packages, Package{OS: r.os, CPUs: cpus})
 		}
 		if level := r.cacheLevel(); level > 0 {
-			c := Cache{Level: level, Type: r.typ, Size: r.size, Line: r.line, CPUs: cpus}
+			c := Cache{Level: level, Type: r.typ, Size: r.size, Line: r.lineSize, CPUs: cpus}
 			t.Caches = append(t.Caches, c)
 			if last[r] {
 				t.LLCs = append(t.LLCs, c)
@@ -228,18 +228,18 @@ func (m *machine) list(t *Topology, nodes []*numaNode, all cpuSet) {
 	}
 }
 
-// usableOf returns the usable CPUs to which a node's memory is local. These are the CPUs that the node lists or, if
+// usableLocalCPUs returns the usable CPUs to which a node's memory is local. These are the CPUs that the node lists or, if
 // that list splits a package or cache, the CPUs of the smallest region that contains it.
-func (m *machine) usableOf(local, attached cpuSet) []int {
+func (m *machine) usableLocalCPUs(local, attached cpuSet) []int {
 	if local.empty() {
 		return []int{}
 	}
 	return attached.and(m.usable).slice()
 }
 
-// keeps reports whether a region is visible to this process, because it has a usable CPU or holds the memory of a
+// isVisible reports whether a region is visible to this process, because it has a usable CPU or holds the memory of a
 // granted node. If several regions have exactly the node's CPUs, the outermost of them holds the memory.
-func (m *machine) keeps(r *region, attached []cpuSet) bool {
+func (m *machine) isVisible(r *region, attached []cpuSet) bool {
 	if r.set.intersects(m.usable) {
 		return true
 	}
@@ -247,15 +247,15 @@ func (m *machine) keeps(r *region, attached []cpuSet) bool {
 		if !a.subsetOf(r.set) {
 			continue
 		}
-		if !r.set.subsetOf(a) || m.outermostOf(r) {
+		if !r.set.subsetOf(a) || m.isOutermost(r) {
 			return true
 		}
 	}
 	return false
 }
 
-func (m *machine) outermostOf(r *region) bool {
-	for _, other := range m.fam.of[r.set.first()] {
+func (m *machine) isOutermost(r *region) bool {
+	for _, other := range m.regions.byCPU[r.set.first()] {
 		if other.kind < r.kind && other.kind != regionGroup && other.set.equal(r.set) {
 			return false
 		}
@@ -265,7 +265,7 @@ func (m *machine) outermostOf(r *region) bool {
 
 // sortedRegions returns the regions sorted by first CPU, and then from outer to inner.
 func (m *machine) sortedRegions() []*region {
-	return slices.SortedStableFunc(slices.Values(m.fam.regions), func(a, b *region) int {
+	return slices.SortedStableFunc(slices.Values(m.regions.regions), func(a, b *region) int {
 		return cmp.Or(cmp.Compare(a.set.first(), b.set.first()), cmp.Compare(a.kind, b.kind))
 	})
 }

@@ -32,10 +32,10 @@ func laminar(a, b []int) bool {
 }
 
 func TestRefineMakesClassesNest(t *testing.T) {
-	if got := refine([]int{0, 0, 0, 0}, []int{1, 1, 2, 2}); !slices.Equal(got, []int{0, 0, 0, 0}) {
+	if got := splitCrossing([]int{0, 0, 0, 0}, []int{1, 1, 2, 2}); !slices.Equal(got, []int{0, 0, 0, 0}) {
 		t.Errorf("classes that nest were split: %v", got)
 	}
-	if got := refine([]int{0, 0, 0, 1}, []int{5, 5, 6, 6}); got[0] != got[1] || got[1] == got[2] || got[2] == got[3] {
+	if got := splitCrossing([]int{0, 0, 0, 1}, []int{5, 5, 6, 6}); got[0] != got[1] || got[1] == got[2] || got[2] == got[3] {
 		t.Errorf("a class that crosses was not split: %v", got)
 	}
 	const seed = 7
@@ -50,12 +50,12 @@ func TestRefineMakesClassesNest(t *testing.T) {
 	for range 2000 {
 		n := 1 + r.IntN(12)
 		a := labels(n, 1+r.IntN(5))
-		b := refine(labels(n, 1+r.IntN(5)), a)
-		c := refine(refine(labels(n, 1+r.IntN(5)), a), b)
+		b := splitCrossing(labels(n, 1+r.IntN(5)), a)
+		c := splitCrossing(splitCrossing(labels(n, 1+r.IntN(5)), a), b)
 		if !laminar(a, b) || !laminar(a, c) || !laminar(b, c) {
 			t.Fatalf("seed %d: %v %v %v", seed, a, b, c)
 		}
-		if d := finer(a, b); !laminar(a, d) || !laminar(b, d) {
+		if d := finerLabels(a, b); !laminar(a, d) || !laminar(b, d) {
 			t.Fatalf("seed %d: the finer of %v and %v is %v", seed, a, b, d)
 		}
 	}
@@ -65,7 +65,7 @@ func TestFamilyStaysLaminar(t *testing.T) {
 	const seed = 11
 	r := rand.New(rand.NewPCG(seed, 0))
 	for range 500 {
-		f := &family{}
+		f := &regionFamily{}
 		for range 12 {
 			var s cpuSet
 			for range 1 + r.IntN(6) {
@@ -84,7 +84,7 @@ func TestFamilyStaysLaminar(t *testing.T) {
 			}
 		}
 	}
-	f := &family{}
+	f := &regionFamily{}
 	if f.insert(&region{kind: regionCore}) {
 		t.Error("an empty region was accepted")
 	}
@@ -132,12 +132,12 @@ func TestReadThisMachine(t *testing.T) {
 func TestFlatMachine(t *testing.T) {
 	var cpus cpuSet
 	cpus.addRange(2, 7)
-	top := flat(cpus, 2)
+	top := flatTopology(cpus, 2)
 	checkInvariants(t, top)
 	if len(top.CPUs) != 6 || top.Cores() != 3 || len(top.Packages) != 1 || top.DistanceOS(2, 3) != LevelCore || top.DistanceOS(3, 4) != LevelLLC {
 		t.Errorf("%+v", top.CPUs)
 	}
-	if got := flat(setOf([]int{0, 1, 2}), 0).Cores(); got != 3 {
+	if got := flatTopology(setOf([]int{0, 1, 2}), 0).Cores(); got != 3 {
 		t.Errorf("%d cores of three CPUs", got)
 	}
 }
@@ -148,7 +148,7 @@ func TestDescribeFillsGapsOnly(t *testing.T) {
 	info.Cache.L1D, info.Cache.L1I, info.Cache.L2, info.Cache.L3 = 32<<10, -1, 1<<20, -1
 	top := mustRead(t, loadMachine(t, "vm-1cpu"))
 	brand, features := top.Brand, slices.Clone(top.Features)
-	describe(top, &info)
+	fillFromCPUID(top, &info)
 	if top.Brand != brand || !slices.Equal(top.Features, features) {
 		t.Errorf("overruled: %q %v", top.Brand, top.Features)
 	}
@@ -157,11 +157,11 @@ func TestDescribeFillsGapsOnly(t *testing.T) {
 	}
 	full := mustRead(t, loadMachine(t, "raspberry-pi-4"))
 	n := len(full.Caches)
-	if describe(full, &info); len(full.Caches) != n {
+	if fillFromCPUID(full, &info); len(full.Caches) != n {
 		t.Errorf("%d caches were added to %d", len(full.Caches)-n, n)
 	}
-	bare := flat(setOf([]int{0}), 1)
-	describe(bare, &info)
+	bare := flatTopology(setOf([]int{0}), 1)
+	fillFromCPUID(bare, &info)
 	if bare.Brand != "From the processor" {
 		t.Errorf("brand %q", bare.Brand)
 	}

@@ -14,23 +14,23 @@ const maxCgroupDepth = 64
 
 // A membership is the cgroup of the process, per hierarchy, from the
 // lines "number:controllers:path" of /proc/self/cgroup.
-type membership struct {
+type cgroupMembership struct {
 	unified string            // path in cgroup v2; "" if v2 is not in use
 	byName  map[string]string // paths in cgroup v1, by controller
 	cpuset  string            // /proc/self/cpuset
 }
 
-func (t tree) membership() membership {
-	text, _ := t.small("proc/self/cgroup")
+func (t machineFS) readMembership() cgroupMembership {
+	text, _ := t.readSmall("proc/self/cgroup")
 	m := parseMembership(text)
-	if line, ok := t.small("proc/self/cpuset"); ok {
+	if line, ok := t.readSmall("proc/self/cpuset"); ok {
 		m.cpuset, _, _ = strings.Cut(line, "\n")
 	}
 	return m
 }
 
-func parseMembership(text string) membership {
-	m := membership{byName: map[string]string{}}
+func parseMembership(text string) cgroupMembership {
+	m := cgroupMembership{byName: map[string]string{}}
 	for line := range strings.Lines(text) {
 		parts := strings.SplitN(strings.TrimRight(line, "\n"), ":", 3)
 		if len(parts) < 3 {
@@ -48,19 +48,19 @@ func parseMembership(text string) membership {
 }
 
 // path returns the process's cgroup for a controller in the hierarchy mounted at mount.
-func (m membership) path(mount cgroupMount, controller string) string {
+func (m cgroupMembership) path(mount cgroupMount, controller string) string {
 	if mount.version == 2 {
 		return m.unified
 	}
 	return m.byName[controller]
 }
 
-// ancestors lists the directories of a cgroup and its ancestors up to the root of the mount, innermost first.
+// cgroupAncestors lists the directories of a cgroup and its ancestors up to the root of the mount, innermost first.
 //
 // Inside a container, the cgroup's path may be relative to the host's hierarchy while the mount shows only the
 // container's subtree. The hidden prefix is then removed, and a cgroup outside the subtree is treated as the root of
 // the mount.
-func ancestors(mount cgroupMount, cgroup string) []string {
+func cgroupAncestors(mount cgroupMount, cgroup string) []string {
 	rel := path.Clean("/" + cgroup)
 	if mount.root != "/" {
 		rest, ok := strings.CutPrefix(rel, mount.root)
@@ -81,7 +81,7 @@ func ancestors(mount cgroupMount, cgroup string) []string {
 }
 
 // cpusetMount finds the hierarchy that holds cpusets. Like hwloc, it tries the usual locations before the mount table.
-func (t tree) cpusetMount(mounts []cgroupMount) (cgroupMount, bool) {
+func (t machineFS) cpusetMount(mounts []cgroupMount) (cgroupMount, bool) {
 	for _, usual := range []struct {
 		point, file string
 		version     int
@@ -104,7 +104,7 @@ func (t tree) cpusetMount(mounts []cgroupMount) (cgroupMount, bool) {
 			return m, true
 		}
 		if m.version == 2 {
-			controllers, _ := t.small(m.point, "cgroup.controllers")
+			controllers, _ := t.readSmall(m.point, "cgroup.controllers")
 			if slices.Contains(strings.Fields(controllers), "cpuset") {
 				return m, true
 			}
@@ -113,23 +113,23 @@ func (t tree) cpusetMount(mounts []cgroupMount) (cgroupMount, bool) {
 	return cgroupMount{}, false
 }
 
-// allowed is the set of CPUs and nodes that the process's cpuset grants. A nil set is no restriction.
-type allowed struct {
+// cpusetGrant is the set of CPUs and nodes that the process's cpuset grants. A nil set is no restriction.
+type cpusetGrant struct {
 	cpus, mems cpuSet
-	from       string // the file that cpus was read from
+	sourceFile string // the file that cpus was read from
 }
 
-func (t tree) allowed(mounts []cgroupMount, m membership) allowed {
+func (t machineFS) readCpuset(mounts []cgroupMount, m cgroupMembership) cpusetGrant {
 	mount, ok := t.cpusetMount(mounts)
 	if !ok {
-		return allowed{}
+		return cpusetGrant{}
 	}
 	cgroup := m.cpuset
 	if cgroup == "" {
 		cgroup = m.path(mount, "cpuset")
 	}
 	if cgroup == "" {
-		return allowed{}
+		return cpusetGrant{}
 	}
 	prefix, suffix := "cpuset.", ""
 	switch mount.version {
@@ -138,18 +138,18 @@ func (t tree) allowed(mounts []cgroupMount, m membership) allowed {
 	case 0:
 		prefix = ""
 	}
-	var a allowed
-	dirs := ancestors(mount, cgroup)
-	a.cpus, a.from = t.firstList(dirs, prefix+"cpus"+suffix)
-	a.mems, _ = t.firstList(dirs, prefix+"mems"+suffix)
+	var a cpusetGrant
+	dirs := cgroupAncestors(mount, cgroup)
+	a.cpus, a.sourceFile = t.innermostList(dirs, prefix+"cpus"+suffix)
+	a.mems, _ = t.innermostList(dirs, prefix+"mems"+suffix)
 	return a
 }
 
-// firstList reads the list of the innermost cgroup that has one: a cgroup
+// innermostList reads the list of the innermost cgroup that has one: a cgroup
 // without the controller is bound by the next one above.
-func (t tree) firstList(dirs []string, file string) (cpuSet, string) {
+func (t machineFS) innermostList(dirs []string, file string) (cpuSet, string) {
 	for _, dir := range dirs {
-		if s, ok := t.list(dir, file); ok && !s.empty() {
+		if s, ok := t.readList(dir, file); ok && !s.empty() {
 			return s, path.Join(dir, file)
 		}
 	}
@@ -158,16 +158,16 @@ func (t tree) firstList(dirs []string, file string) (cpuSet, string) {
 
 // quota returns the smallest CPU bandwidth limit, in CPUs, among the process's cgroups and their ancestors, and the
 // file that sets it. It returns 0 if there is no limit.
-func (t tree) quota(mounts []cgroupMount, m membership) (float64, string) {
+func (t machineFS) quota(mounts []cgroupMount, m cgroupMembership) (float64, string) {
 	if len(mounts) == 0 {
-		mounts = usualMounts
+		mounts = defaultCgroupMounts
 	}
 	least, from := 0.0, ""
 	for _, mount := range mounts {
 		if mount.version != 2 && !mount.has("cpu") {
 			continue
 		}
-		for _, dir := range ancestors(mount, m.path(mount, "cpu")) {
+		for _, dir := range cgroupAncestors(mount, m.path(mount, "cpu")) {
 			if q, file := t.groupQuota(dir, mount.version); q > 0 && (least == 0 || q < least) {
 				least, from = q, file
 			}
@@ -176,16 +176,16 @@ func (t tree) quota(mounts []cgroupMount, m membership) (float64, string) {
 	return least, from
 }
 
-// usualMounts are tried where no mount table can be read.
-var usualMounts = []cgroupMount{
+// defaultCgroupMounts are tried where no mount table can be read.
+var defaultCgroupMounts = []cgroupMount{
 	{point: "sys/fs/cgroup", root: "/", version: 2},
 	{point: "sys/fs/cgroup/cpu", root: "/", version: 1, controllers: []string{"cpu"}},
 	{point: "sys/fs/cgroup/cpu,cpuacct", root: "/", version: 1, controllers: []string{"cpu"}},
 }
 
-func (t tree) groupQuota(dir string, version int) (float64, string) {
+func (t machineFS) groupQuota(dir string, version int) (float64, string) {
 	if version == 2 {
-		text, ok := t.small(dir, "cpu.max")
+		text, ok := t.readSmall(dir, "cpu.max")
 		if !ok {
 			return 0, ""
 		}
@@ -195,8 +195,8 @@ func (t tree) groupQuota(dir string, version int) (float64, string) {
 		}
 		return q, path.Join(dir, "cpu.max")
 	}
-	quota, okQ := t.small(dir, "cpu.cfs_quota_us")
-	period, okP := t.small(dir, "cpu.cfs_period_us")
+	quota, okQ := t.readSmall(dir, "cpu.cfs_quota_us")
+	period, okP := t.readSmall(dir, "cpu.cfs_period_us")
 	if !okQ || !okP {
 		return 0, ""
 	}
@@ -235,7 +235,7 @@ func parseCPUMax(text string) (float64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("cpu.max %q has an invalid quota: %w", clip(text), err)
 	}
-	return bandwidth(quota, period)
+	return quotaInCPUs(quota, period)
 }
 
 // parseCFSQuota converts the quota and period of cgroup v1, both in microseconds, to CPUs. A negative quota means no
@@ -252,10 +252,10 @@ func parseCFSQuota(quota, period string) (float64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("cpu.cfs_period_us: %w", err)
 	}
-	return bandwidth(q, p)
+	return quotaInCPUs(q, p)
 }
 
-func bandwidth(quota, period int64) (float64, error) {
+func quotaInCPUs(quota, period int64) (float64, error) {
 	if quota <= 0 || quota > maxBandwidthMicros || period <= 0 || period > maxBandwidthMicros {
 		return 0, fmt.Errorf("the CPU quota of %d microseconds in a period of %d is out of range", quota, period)
 	}
@@ -286,14 +286,14 @@ func (m cgroupMount) has(controller string) bool {
 
 // cgroupMounts lists the mounted hierarchies. mountinfo is the better source,
 // because it contains the cgroup that a container sees as its root.
-func (t tree) cgroupMounts() []cgroupMount {
-	if text, ok := t.text(maxTextFile, "proc/self/mountinfo"); ok {
+func (t machineFS) cgroupMounts() []cgroupMount {
+	if text, ok := t.readText(maxTextFile, "proc/self/mountinfo"); ok {
 		if ms := parseMountInfo(text); len(ms) > 0 {
 			return ms
 		}
 	}
 	for _, name := range []string{"proc/self/mounts", "proc/mounts"} {
-		if text, ok := t.text(maxTextFile, name); ok {
+		if text, ok := t.readText(maxTextFile, name); ok {
 			return parseMounts(text)
 		}
 	}
@@ -341,7 +341,7 @@ func parseMounts(text string) []cgroupMount {
 }
 
 func newMount(point, fstype, options string) (cgroupMount, bool) {
-	m := cgroupMount{point: rooted(unescapeMount(point)), root: "/"}
+	m := cgroupMount{point: toFSPath(unescapeMount(point)), root: "/"}
 	switch fstype {
 	case "cgroup2":
 		m.version = 2
@@ -378,8 +378,8 @@ func unescapeMount(s string) string {
 	return b.String()
 }
 
-// rooted converts an absolute path to an fs.FS path that cannot escape from the root.
-func rooted(p string) string {
+// toFSPath converts an absolute path to an fs.FS path that cannot escape from the root.
+func toFSPath(p string) string {
 	p = strings.TrimPrefix(path.Clean("/"+p), "/")
 	if p == "" {
 		return "."

@@ -157,12 +157,12 @@ func TestAncestorsStayBelowTheMount(t *testing.T) {
 		{"sys/fs/cgroup", "/..", "/x", "sys/fs/cgroup"},
 		{".", "/", "/a", "a ."},
 	} {
-		got := ancestors(cgroupMount{point: c.point, root: c.root}, c.path)
+		got := cgroupAncestors(cgroupMount{point: c.point, root: c.root}, c.path)
 		if !slices.Equal(got, strings.Fields(c.want)) {
 			t.Errorf("ancestors of %q at %q (%q): %v", c.path, c.point, c.root, got)
 		}
 	}
-	if got := ancestors(cgroupMount{point: "p", root: "/"}, strings.Repeat("/d", 1000)); len(got) > maxCgroupDepth {
+	if got := cgroupAncestors(cgroupMount{point: "p", root: "/"}, strings.Repeat("/d", 1000)); len(got) > maxCgroupDepth {
 		t.Errorf("%d ancestors", len(got))
 	}
 }
@@ -187,7 +187,7 @@ func FuzzMounts(f *testing.F) {
 	f.Fuzz(func(t *testing.T, table, cgroup string) {
 		member := parseMembership(cgroup)
 		for _, m := range append(parseMountInfo(table), parseMounts(table)...) {
-			for _, dir := range ancestors(m, member.path(m, "cpu")) {
+			for _, dir := range cgroupAncestors(m, member.path(m, "cpu")) {
 				if dir != m.point && m.point != "." && !strings.HasPrefix(dir, m.point+"/") {
 					t.Fatalf("%q leaves the mount %q", dir, m.point)
 				}

@@ -23,8 +23,8 @@ type cpuinfo struct {
 // A processor is one entry of /proc/cpuinfo. Missing numbers are -1.
 type processor struct{ os, pkg, core int }
 
-func (t tree) cpuinfo() cpuinfo {
-	text, _ := t.text(maxTextFile, "proc/cpuinfo")
+func (t machineFS) cpuinfo() cpuinfo {
+	text, _ := t.readText(maxTextFile, "proc/cpuinfo")
 	return parseCPUInfo(text)
 }
 
@@ -36,7 +36,7 @@ func parseCPUInfo(text string) cpuinfo {
 		if !ok {
 			continue
 		}
-		info.field(strings.TrimSpace(key), strings.TrimSpace(value))
+		info.parseField(strings.TrimSpace(key), strings.TrimSpace(value))
 	}
 	if info.brand == "" {
 		info.brand = armName(info.implementer, info.part)
@@ -47,7 +47,7 @@ func parseCPUInfo(text string) cpuinfo {
 	return info
 }
 
-func (info *cpuinfo) field(key, value string) {
+func (info *cpuinfo) parseField(key, value string) {
 	if rest, ok := strings.CutPrefix(key, "processor "); ok && rest != "" {
 		// s390 writes "processor 3: version = ..."
 		key, value = "processor", rest
@@ -64,26 +64,26 @@ func (info *cpuinfo) field(key, value string) {
 			info.processors = append(info.processors, processor{os: n, pkg: -1, core: -1})
 		}
 	case "physical id":
-		info.last(func(p *processor) { p.pkg = number() })
+		info.updateLastProcessor(func(p *processor) { p.pkg = number() })
 	case "core id":
-		info.last(func(p *processor) { p.core = number() })
+		info.updateLastProcessor(func(p *processor) { p.core = number() })
 	case "flags", "Features", "features", "isa":
 		if info.flags == nil {
 			info.flags = strings.Fields(value)
 		}
 	default:
-		info.name(key, value)
+		info.parseNameField(key, value)
 	}
 }
 
-func (info *cpuinfo) last(set func(*processor)) {
+func (info *cpuinfo) updateLastProcessor(set func(*processor)) {
 	if n := len(info.processors); n > 0 {
 		set(&info.processors[n-1])
 	}
 }
 
-// name keeps the first value of the fields that name the processor.
-func (info *cpuinfo) name(key, value string) {
+// parseNameField keeps the first value of the fields that name the processor.
+func (info *cpuinfo) parseNameField(key, value string) {
 	keep := func(field *string) {
 		if *field == "" {
 			*field = value
@@ -111,11 +111,11 @@ func (info cpuinfo) hasComputeUnits() bool {
 }
 
 // isPower reports whether the machine is a POWER one.
-func (t tree) isPower(info cpuinfo) bool {
+func (t machineFS) isPower(info cpuinfo) bool {
 	if strings.HasPrefix(strings.ToUpper(info.brand), "POWER") {
 		return true
 	}
-	text, _ := t.small("proc/hwloc-nofile-info")
+	text, _ := t.readSmall("proc/hwloc-nofile-info")
 	return strings.Contains(text, "Architecture: ppc")
 }
 
@@ -136,7 +136,7 @@ func armName(implementer, part string) string {
 
 // regionsOf derives packages and cores from /proc/cpuinfo, for kernels
 // without them in sysfs.
-func (info cpuinfo) regionsOf(cpus cpuSet) *family {
+func (info cpuinfo) regionsOf(cpus cpuSet) *regionFamily {
 	type coreKey struct{ pkg, core int }
 	packages, cores := map[int]*region{}, map[coreKey]*region{}
 	var order []*region
@@ -158,7 +158,7 @@ func (info cpuinfo) regionsOf(cpus cpuSet) *family {
 			cores[key].set.add(p.os)
 		}
 	}
-	f := &family{}
+	f := &regionFamily{}
 	for _, r := range order {
 		f.insert(r)
 	}

@@ -70,7 +70,7 @@
 // # Files
 //
 // level.go defines distances, and topology.go the result and its JSON form. read.go is the entry point, and find.go
-// locates the machine's root in a copy. tree.go parses files into numbers and sets (cpuset.go). sysfs.go, numa.go,
+// locates the machine's root in a copy. machinefs.go parses files into numbers and sets (cpuset.go). sysfs.go, numa.go,
 // kinds.go and cpuinfo.go read the hardware, and cgroup.go reads the cgroups. family.go drops contradictory sets, and
 // assemble.go numbers the rest. draw.go and drawtree.go draw the result.
 package machine

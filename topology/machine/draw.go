@@ -45,12 +45,12 @@ func (d *drawing) line(format string, args ...any) {
 	if utf8.RuneCountInString(s) > d.width {
 		s = string([]rune(s)[:d.width-3]) + "..."
 	}
-	d.b.WriteString(strings.TrimRight(strings.ReplaceAll(s, joined, " "), " "))
+	d.b.WriteString(strings.TrimRight(strings.ReplaceAll(s, nbsp, " "), " "))
 	d.b.WriteByte('\n')
 }
 
-// joined is a non-breaking space.
-const joined = "\u00a0"
+// nbsp is a non-breaking space.
+const nbsp = "\u00a0"
 
 // field writes a labelled line and wraps it at spaces.
 func (d *drawing) field(label, text string) {
@@ -189,7 +189,7 @@ func cachesText(groups []CacheGroup) string {
 		if g.Size > 0 {
 			s += " " + bytesText(g.Size)
 		}
-		parts = append(parts, strings.ReplaceAll(s, " ", joined))
+		parts = append(parts, strings.ReplaceAll(s, " ", nbsp))
 	}
 	return strings.Join(parts, ", ")
 }

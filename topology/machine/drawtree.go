@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// fullTreeCPUs is the largest machine that is drawn core by core. On larger machines, one line lists all cores of a
+// maxFullTreeCPUs is the largest machine that is drawn core by core. On larger machines, one line lists all cores of a
 // last-level cache, and identical siblings are drawn once.
-const fullTreeCPUs = 32
+const maxFullTreeCPUs = 32
 
 // A branch is a line of the tree together with its children. Branches with equal shape differ only in their numbers and
 // sizes.
@@ -21,17 +21,17 @@ type branch struct {
 }
 
 func (d *drawing) tree() {
-	root := branch{children: d.split(d.t.CPUs, treeLevels)}
-	root.children = append(root.children, d.lenders()...)
+	root := branch{children: d.groupIntoBranches(d.t.CPUs, treeLevels)}
+	root.children = append(root.children, d.memoryOnlyNodes()...)
 	d.branches(root.children, 0)
 }
 
 // A treeLevel is a kind of component by which the tree groups CPUs.
 type treeLevel struct {
-	noun  string
-	nouns string
-	of    func(CPU) int
-	name  func(*Topology, CPU) string
+	noun       string
+	pluralNoun string
+	classOf    func(CPU) int
+	name       func(*Topology, CPU) string
 }
 
 var treeLevels = []treeLevel{
@@ -41,27 +41,27 @@ var treeLevels = []treeLevel{
 	{"core", "cores", func(c CPU) int { return c.Core }, coreName},
 }
 
-// split groups CPUs by the coarsest of the remaining levels. A NUMA node inside a cache thus appears below the cache,
+// groupIntoBranches groups CPUs by the coarsest of the remaining levels. A NUMA node inside a cache thus appears below the cache,
 // and a node that spans packages appears above them.
-func (d *drawing) split(cpus []CPU, levels []treeLevel) []branch {
+func (d *drawing) groupIntoBranches(cpus []CPU, levels []treeLevel) []branch {
 	if len(levels) == 0 {
 		return nil
 	}
 	best := 0
 	for i := range levels {
-		if len(classes(cpus, levels[i].of)) < len(classes(cpus, levels[best].of)) {
+		if len(groupCPUs(cpus, levels[i].classOf)) < len(groupCPUs(cpus, levels[best].classOf)) {
 			best = i
 		}
 	}
 	level := levels[best]
 	rest := slices.Delete(slices.Clone(levels), best, best+1)
-	if level.noun == "core" && len(d.t.CPUs) > fullTreeCPUs {
+	if level.noun == "core" && len(d.t.CPUs) > maxFullTreeCPUs {
 		return []branch{coresBranch(cpus)}
 	}
 	var out []branch
-	for _, class := range classes(cpus, level.of) {
-		b := branch{noun: level.noun, cpus: osNumbers(class), children: d.split(class, rest)}
-		b.label = fmt.Sprintf("%s %d", level.noun, level.of(class[0]))
+	for _, class := range groupCPUs(cpus, level.classOf) {
+		b := branch{noun: level.noun, cpus: osNumbers(class), children: d.groupIntoBranches(class, rest)}
+		b.label = fmt.Sprintf("%s %d", level.noun, level.classOf(class[0]))
 		if detail := level.name(d.t, class[0]); detail != "" {
 			b.label += "  " + detail
 		}
@@ -75,7 +75,7 @@ func (d *drawing) split(cpus []CPU, levels []treeLevel) []branch {
 	return out
 }
 
-func classes(cpus []CPU, of func(CPU) int) [][]CPU {
+func groupCPUs(cpus []CPU, of func(CPU) int) [][]CPU {
 	var out [][]CPU
 	at := map[int]int{}
 	for _, c := range cpus {
@@ -108,7 +108,7 @@ func shapes(bs []branch) string {
 
 // coresBranch lists the cores of a group in one line.
 func coresBranch(cpus []CPU) branch {
-	cores := classes(cpus, func(c CPU) int { return c.Core })
+	cores := groupCPUs(cpus, func(c CPU) int { return c.Core })
 	label := plural(len(cores), "core")
 	if per := len(cpus) / len(cores); per > 1 && per*len(cores) == len(cpus) {
 		label += fmt.Sprintf(" x %d threads", per)
@@ -158,8 +158,8 @@ func llcName(t *Topology, c CPU) string {
 	return name
 }
 
-// lenders returns a branch for each NUMA node that has no usable CPU and so contributes only memory.
-func (d *drawing) lenders() []branch {
+// memoryOnlyNodes returns a branch for each NUMA node that has no usable CPU and so contributes only memory.
+func (d *drawing) memoryOnlyNodes() []branch {
 	var out []branch
 	for _, n := range d.t.Nodes {
 		if slices.ContainsFunc(d.t.CPUs, func(c CPU) bool { return c.Node == n.OS }) {
@@ -184,7 +184,7 @@ func (d *drawing) branches(bs []branch, depth int) {
 			run++
 		}
 		drawn := run
-		if len(d.t.CPUs)+len(d.t.Nodes) > fullTreeCPUs && run >= runs {
+		if len(d.t.CPUs)+len(d.t.Nodes) > maxFullTreeCPUs && run >= runs {
 			drawn = 1
 		}
 		for _, b := range bs[i : i+drawn] {
@@ -206,9 +206,9 @@ func (d *drawing) branches(bs []branch, depth int) {
 	}
 }
 
-// maxMatrix is the maximum number of rows and columns in the matrix. At two characters per column, plus labels, it fits
+// maxMatrixSize is the maximum number of rows and columns in the matrix. At two characters per column, plus labels, it fits
 // in 80 columns.
-const maxMatrix = 24
+const maxMatrixSize = 24
 
 // levelLetters stand for the levels within a machine.
 var levelLetters = [...]byte{LevelSelf: '.', LevelCore: 'c', LevelLLC: 'l', LevelNUMA: 'n', LevelSocket: 's', LevelHost: 'h'}
@@ -217,16 +217,16 @@ var levelLetters = [...]byte{LevelSelf: '.', LevelCore: 'c', LevelLLC: 'l', Leve
 // machine, the smallest groups that are few enough.
 func (d *drawing) matrix() {
 	t := d.t
-	noun, nouns, groups := "CPU", "CPUs", classes(t.CPUs, func(c CPU) int { return c.OS })
-	for i := len(treeLevels) - 1; i >= 0 && len(groups) > maxMatrix; i-- {
-		if g := classes(t.CPUs, treeLevels[i].of); len(g) < len(groups) {
-			noun, nouns, groups = treeLevels[i].noun, treeLevels[i].nouns, g
+	noun, nouns, groups := "CPU", "CPUs", groupCPUs(t.CPUs, func(c CPU) int { return c.OS })
+	for i := len(treeLevels) - 1; i >= 0 && len(groups) > maxMatrixSize; i-- {
+		if g := groupCPUs(t.CPUs, treeLevels[i].classOf); len(g) < len(groups) {
+			noun, nouns, groups = treeLevels[i].noun, treeLevels[i].pluralNoun, g
 		}
 	}
 	left := 0
-	if len(groups) > maxMatrix {
-		left = len(groups) - maxMatrix
-		groups = groups[:maxMatrix]
+	if len(groups) > maxMatrixSize {
+		left = len(groups) - maxMatrixSize
+		groups = groups[:maxMatrixSize]
 	}
 	d.line("levels between %s: c core, l llc, n numa, s socket, h host", nouns)
 	names := make([]string, len(groups))

@@ -26,13 +26,13 @@ type region struct {
 	set  cpuSet
 	os   int // the component's number in sysfs, or -1
 
-	size int64 // caches only
-	line int
-	typ  CacheType
+	size     int64 // caches only
+	lineSize int
+	typ      CacheType
 }
 
-// level returns the level of a data or unified cache, and 0 for any other region.
-func (r *region) level() int {
+// dataCacheLevel returns the level of a data or unified cache, and 0 for any other region.
+func (r *region) dataCacheLevel() int {
 	if r.kind >= regionL5 && r.kind <= regionL1 {
 		return int(regionL1-r.kind) + 1
 	}
@@ -41,9 +41,9 @@ func (r *region) level() int {
 
 // A family is a laminar set of regions. It drops a region that contradicts an earlier region: a machine's tables come
 // from several sources, and one wrong mask must not produce inconsistent distances.
-type family struct {
+type regionFamily struct {
 	regions []*region
-	of      [][]*region // by CPU number: the regions that hold it
+	byCPU   [][]*region // by CPU number: the regions that hold it
 	checked map[*region]bool
 }
 
@@ -52,20 +52,20 @@ type family struct {
 //
 // Only regions that share a CPU with r can overlap it, so insert examines only these. Its cost is linear in the size of
 // r times the depth of nesting.
-func (f *family) insert(r *region) bool {
+func (f *regionFamily) insert(r *region) bool {
 	if r.set.empty() {
 		return false
 	}
 	clear(f.checked)
 	for cpu := range r.set.members {
-		if cpu >= len(f.of) {
+		if cpu >= len(f.byCPU) {
 			continue
 		}
-		for _, other := range f.of[cpu] {
+		for _, other := range f.byCPU[cpu] {
 			if f.checked[other] {
 				continue
 			}
-			f.mark(other)
+			f.markChecked(other)
 			inside, around := r.set.subsetOf(other.set), other.set.subsetOf(r.set)
 			if !inside && !around || inside && around && other.kind == r.kind {
 				return false
@@ -74,15 +74,15 @@ func (f *family) insert(r *region) bool {
 	}
 	f.regions = append(f.regions, r)
 	for cpu := range r.set.members {
-		for len(f.of) <= cpu {
-			f.of = append(f.of, nil)
+		for len(f.byCPU) <= cpu {
+			f.byCPU = append(f.byCPU, nil)
 		}
-		f.of[cpu] = append(f.of[cpu], r)
+		f.byCPU[cpu] = append(f.byCPU[cpu], r)
 	}
 	return true
 }
 
-func (f *family) mark(r *region) {
+func (f *regionFamily) markChecked(r *region) {
 	if f.checked == nil {
 		f.checked = map[*region]bool{}
 	}
@@ -91,12 +91,12 @@ func (f *family) mark(r *region) {
 
 // outermost returns the largest region that holds cpu and satisfies is, or nil. Incorrect tables may nest regions of
 // one kind, in which case all CPUs of the larger region are taken to share it.
-func (f *family) outermost(cpu int, is func(*region) bool) *region {
+func (f *regionFamily) outermost(cpu int, is func(*region) bool) *region {
 	var best *region
-	if cpu >= len(f.of) {
+	if cpu >= len(f.byCPU) {
 		return nil
 	}
-	for _, r := range f.of[cpu] {
+	for _, r := range f.byCPU[cpu] {
 		if is(r) && (best == nil || best.set.subsetOf(r.set)) {
 			best = r
 		}
@@ -104,26 +104,26 @@ func (f *family) outermost(cpu int, is func(*region) bool) *region {
 	return best
 }
 
-// lastLevel returns the highest-level data or unified cache of cpu, or nil.
-func (f *family) lastLevel(cpu int) *region {
-	if cpu >= len(f.of) {
+// lastLevelCache returns the highest-level data or unified cache of cpu, or nil.
+func (f *regionFamily) lastLevelCache(cpu int) *region {
+	if cpu >= len(f.byCPU) {
 		return nil
 	}
 	best := 0
-	for _, r := range f.of[cpu] {
-		best = max(best, r.level())
+	for _, r := range f.byCPU[cpu] {
+		best = max(best, r.dataCacheLevel())
 	}
 	if best == 0 {
 		return nil
 	}
-	return f.outermost(cpu, func(r *region) bool { return r.level() == best })
+	return f.outermost(cpu, func(r *region) bool { return r.dataCacheLevel() == best })
 }
 
-// cover returns the smallest set in the family that contains s, or all if there is none.
-func (f *family) cover(s, all cpuSet) cpuSet {
+// smallestCover returns the smallest set in the family that contains s, or all if there is none.
+func (f *regionFamily) smallestCover(s, all cpuSet) cpuSet {
 	best := all
-	if first := s.first(); first >= 0 && first < len(f.of) {
-		for _, r := range f.of[first] {
+	if first := s.first(); first >= 0 && first < len(f.byCPU) {
+		for _, r := range f.byCPU[first] {
 			if s.subsetOf(r.set) && r.set.subsetOf(best) {
 				best = r.set
 			}
@@ -133,12 +133,12 @@ func (f *family) cover(s, all cpuSet) cpuSet {
 }
 
 // crosses reports whether s partially overlaps a region, so that neither contains the other.
-func (f *family) crosses(s cpuSet) bool {
+func (f *regionFamily) crosses(s cpuSet) bool {
 	for cpu := range s.members {
-		if cpu >= len(f.of) {
+		if cpu >= len(f.byCPU) {
 			continue
 		}
-		for _, r := range f.of[cpu] {
+		for _, r := range f.byCPU[cpu] {
 			if !s.subsetOf(r.set) && !r.set.subsetOf(s) {
 				return true
 			}

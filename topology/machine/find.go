@@ -21,8 +21,8 @@ func Find(fsys fs.FS) (fs.FS, error) {
 				found = append(found, dir)
 				continue
 			}
-			for _, name := range (tree{fsys}).names(dir) {
-				if sub := path.Join(dir, name); name[0] != '.' && (tree{fsys}).isDir(sub) {
+			for _, name := range (machineFS{fsys}).listDir(dir) {
+				if sub := path.Join(dir, name); name[0] != '.' && (machineFS{fsys}).isDir(sub) {
 					next = append(next, sub)
 				}
 			}
@@ -45,11 +45,11 @@ func Find(fsys fs.FS) (fs.FS, error) {
 const maxCandidates = 256
 
 func isMachine(fsys fs.FS, dir string) bool {
-	t := tree{fsys}
+	t := machineFS{fsys}
 	return t.isDir(path.Join(dir, cpuDir)) || t.exists(dir, "proc/cpuinfo")
 }
 
-func (t tree) isDir(name string) bool {
+func (t machineFS) isDir(name string) bool {
 	info, err := fs.Stat(t.fsys, name)
 	return err == nil && info.IsDir()
 }

@@ -303,7 +303,7 @@ func TestContainerIsExplained(t *testing.T) {
 // The affinity mask of the live process decides; the cpuset only explains.
 func TestAffinityDecidesOnTheLiveSystem(t *testing.T) {
 	m := loadMachine(t, "container-v2")
-	top, err := tree{m}.read(setOf([]int{3, 4, 11}))
+	top, err := machineFS{m}.readTopology(setOf([]int{3, 4, 11}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -314,7 +314,7 @@ func TestAffinityDecidesOnTheLiveSystem(t *testing.T) {
 	if got := FormatList(top.Limits.Affinity); got != "2,10" {
 		t.Errorf("the mask withholds %s beyond the cpuset", got)
 	}
-	if _, err := (tree{m}).read(setOf([]int{99})); err == nil {
+	if _, err := (machineFS{m}).readTopology(setOf([]int{99})); err == nil {
 		t.Error("a mask without any described CPU was accepted")
 	}
 }

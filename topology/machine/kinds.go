@@ -6,14 +6,14 @@ import (
 	"slices"
 )
 
-// alikePercent is the minimum speed, as a percentage of the fastest core of a kind, at which a core still belongs to
+// sameKindPercent is the minimum speed, as a percentage of the fastest core of a kind, at which a core still belongs to
 // that kind. Favoured cores within one kind boost a few percent higher than the rest.
-const alikePercent = 85
+const sameKindPercent = 85
 
 // coreKinds classifies the cores, or returns nil if they are all alike. It uses the first of these sources that shows a
 // difference: the per-kind PMUs of Intel's hybrid processors, ARM's model register, ARM's capacities, base frequencies,
 // and maximum frequencies.
-func (t tree) coreKinds(cpus cpuSet) map[int]CoreKind {
+func (t machineFS) coreKinds(cpus cpuSet) map[int]CoreKind {
 	if kinds := t.kindsByPMU(cpus); kinds != nil {
 		return kinds
 	}
@@ -21,7 +21,7 @@ func (t tree) coreKinds(cpus cpuSet) map[int]CoreKind {
 		return kinds
 	}
 	for _, file := range []string{"cpu_capacity", "cpufreq/base_frequency", "cpufreq/cpuinfo_max_freq"} {
-		speeds, ok := t.speeds(cpus, file)
+		speeds, ok := t.readSpeeds(cpus, file)
 		if !ok {
 			continue
 		}
@@ -32,13 +32,13 @@ func (t tree) coreKinds(cpus cpuSet) map[int]CoreKind {
 	return nil
 }
 
-func (t tree) kindsByPMU(cpus cpuSet) map[int]CoreKind {
+func (t machineFS) kindsByPMU(cpus cpuSet) map[int]CoreKind {
 	kinds, seen := map[int]CoreKind{}, map[CoreKind]bool{}
 	for _, pmu := range []struct {
 		dir  string
 		kind CoreKind
 	}{{"cpu_core", KindPerformance}, {"cpu_atom", KindEfficiency}, {"cpu_lowpower", KindLowPower}} {
-		set, _ := t.list("sys/devices", pmu.dir, "cpus")
+		set, _ := t.readList("sys/devices", pmu.dir, "cpus")
 		for cpu := range set.and(cpus).members {
 			kinds[cpu] = pmu.kind
 			seen[pmu.kind] = true
@@ -52,18 +52,18 @@ func (t tree) kindsByPMU(cpus cpuSet) map[int]CoreKind {
 
 // kindsByModel groups the cores by ARM's MIDR register and ranks the groups by
 // the capacity of their slowest core, else by frequency.
-func (t tree) kindsByModel(cpus cpuSet) map[int]CoreKind {
+func (t machineFS) kindsByModel(cpus cpuSet) map[int]CoreKind {
 	models := map[int]string{}
 	for cpu := range cpus.members {
-		model, ok := t.small(cpuPath(cpu), "regs/identification/midr_el1")
+		model, ok := t.readSmall(cpuPath(cpu), "regs/identification/midr_el1")
 		if !ok {
 			return nil
 		}
 		models[cpu] = model
 	}
-	speeds, ok := t.speeds(cpus, "cpu_capacity")
+	speeds, ok := t.readSpeeds(cpus, "cpu_capacity")
 	if !ok {
-		if speeds, ok = t.speeds(cpus, "cpufreq/cpuinfo_max_freq"); !ok {
+		if speeds, ok = t.readSpeeds(cpus, "cpufreq/cpuinfo_max_freq"); !ok {
 			return nil
 		}
 	}
@@ -79,11 +79,11 @@ func (t tree) kindsByModel(cpus cpuSet) map[int]CoreKind {
 	return kindsBySpeed(speeds)
 }
 
-// speeds reads one number per CPU; all must have one.
-func (t tree) speeds(cpus cpuSet, file string) (map[int]int64, bool) {
+// readSpeeds reads one number per CPU; all must have one.
+func (t machineFS) readSpeeds(cpus cpuSet, file string) (map[int]int64, bool) {
 	speeds := map[int]int64{}
 	for cpu := range cpus.members {
-		n, ok := t.number(cpuPath(cpu), file)
+		n, ok := t.readNumber(cpuPath(cpu), file)
 		if !ok || n <= 0 || n > 1<<40 {
 			return nil, false
 		}
@@ -92,7 +92,7 @@ func (t tree) speeds(cpus cpuSet, file string) (map[int]int64, bool) {
 	return speeds, len(speeds) > 0
 }
 
-// kindsBySpeed groups the CPUs by speed, starting a new kind wherever the speed drops below alikePercent of the current
+// kindsBySpeed groups the CPUs by speed, starting a new kind wherever the speed drops below sameKindPercent of the current
 // kind's fastest. It returns nil if there is only one kind. The fastest kind is KindPerformance, and the slowest of
 // three or more is KindLowPower.
 func kindsBySpeed(speeds map[int]int64) map[int]CoreKind {
@@ -102,7 +102,7 @@ func kindsBySpeed(speeds map[int]int64) map[int]CoreKind {
 	steps := map[int]int{}
 	step, fastest := 0, speeds[cpus[0]]
 	for _, cpu := range cpus {
-		if speeds[cpu]*100 < fastest*alikePercent {
+		if speeds[cpu]*100 < fastest*sameKindPercent {
 			step++
 			fastest = speeds[cpu]
 		}

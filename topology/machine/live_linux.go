@@ -10,15 +10,15 @@ import (
 
 // readLive reads the files of the running kernel, and the affinity mask.
 func readLive() (*Topology, error) {
-	t := tree{os.DirFS("/")}
+	t := machineFS{os.DirFS("/")}
 	mask, err := affinity(os.Getpid())
 	if err != nil {
-		return t.read(nil)
+		return t.readTopology(nil)
 	}
-	top, err := t.read(mask)
+	top, err := t.readTopology(mask)
 	if err != nil {
 		// The mask is exact even where the files are missing.
-		return flat(mask, 1), err
+		return flatTopology(mask, 1), err
 	}
 	return top, nil
 }
@@ -51,8 +51,8 @@ func WorkersNow() int {
 		return 0
 	}
 	n := max(1, mask.count())
-	t := tree{os.DirFS("/")}
-	if q, _ := t.quota(t.cgroupMounts(), t.membership()); q > 0 && q < float64(n) {
+	t := machineFS{os.DirFS("/")}
+	if q, _ := t.quota(t.cgroupMounts(), t.readMembership()); q > 0 && q < float64(n) {
 		n = max(1, int(math.Ceil(q)))
 	}
 	return n

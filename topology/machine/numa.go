@@ -13,47 +13,47 @@ const maxDistanceNodes = 1024
 
 // A numaNode is a node while it is being read.
 type numaNode struct {
-	os     int
-	own    cpuSet // the described CPUs that the kernel assigns to it
-	local  cpuSet // the CPUs to which its memory is local
-	memory int64
+	os        int
+	ownCPUs   cpuSet // the described CPUs that the kernel assigns to it
+	localCPUs cpuSet // the CPUs to which its memory is local
+	memory    int64
 }
 
 // numaNodes reads the NUMA nodes in ascending order. The memory of a node without CPUs is made local to the nearest
 // CPUs according to the firmware's tables.
-func (t tree) numaNodes(c cpuCensus, info cpuinfo) []*numaNode {
-	numbers, ok := t.list(nodeDir, "online")
+func (t machineFS) numaNodes(c cpuCensus, info cpuinfo) []*numaNode {
+	numbers, ok := t.readList(nodeDir, "online")
 	if !ok || numbers.empty() {
-		numbers = t.numbered("node", nodeDir)
+		numbers = t.numberedEntries("node", nodeDir)
 	}
 	hidden := t.gpuNodes(info)
 	var nodes []*numaNode
 	for n := range numbers.members {
-		set, ok := t.mask(nodePath(n), "cpumap")
-		if !ok || hidden.has(n) || t.contradicts(nodes, set) {
+		set, ok := t.readMask(nodePath(n), "cpumap")
+		if !ok || hidden.has(n) || t.conflictsWithNodes(nodes, set) {
 			continue
 		}
-		nodes = append(nodes, &numaNode{os: n, own: set, local: set, memory: t.nodeMemory(n)})
+		nodes = append(nodes, &numaNode{os: n, ownCPUs: set, localCPUs: set, memory: t.nodeMemory(n)})
 	}
 	t.widenByInitiators(nodes)
 	t.widenByDistance(nodes, numbers.slice())
 	for _, n := range nodes {
-		n.own, n.local = n.own.and(c.described), n.local.and(c.described)
+		n.ownCPUs, n.localCPUs = n.ownCPUs.and(c.described), n.localCPUs.and(c.described)
 	}
 	return nodes
 }
 
-// contradicts reports whether a node's CPUs duplicate or partially overlap the CPUs of an earlier node. Some firmware
+// conflictsWithNodes reports whether a node's CPUs duplicate or partially overlap the CPUs of an earlier node. Some firmware
 // lists every CPU in every node. Duplicates are legitimate only if the kernel's command line enables NUMA emulation.
-func (t tree) contradicts(nodes []*numaNode, set cpuSet) bool {
+func (t machineFS) conflictsWithNodes(nodes []*numaNode, set cpuSet) bool {
 	for _, n := range nodes {
-		if !n.own.intersects(set) {
+		if !n.ownCPUs.intersects(set) {
 			continue
 		}
-		if n.own.equal(set) {
+		if n.ownCPUs.equal(set) {
 			return !t.emulatesNodes()
 		}
-		if !n.own.subsetOf(set) && !set.subsetOf(n.own) {
+		if !n.ownCPUs.subsetOf(set) && !set.subsetOf(n.ownCPUs) {
 			return true
 		}
 	}
@@ -61,8 +61,8 @@ func (t tree) contradicts(nodes []*numaNode, set cpuSet) bool {
 }
 
 // emulatesNodes recognises "numa=fake=<N>U", which splits each node in N.
-func (t tree) emulatesNodes() bool {
-	line, _ := t.small("proc/cmdline")
+func (t machineFS) emulatesNodes() bool {
+	line, _ := t.readSmall("proc/cmdline")
 	_, arg, ok := strings.Cut(line, "numa=fake=")
 	if !ok {
 		return false
@@ -71,8 +71,8 @@ func (t tree) emulatesNodes() bool {
 	return len(rest) < len(arg) && strings.HasPrefix(rest, "U")
 }
 
-func (t tree) nodeMemory(node int) int64 {
-	text, _ := t.small(nodePath(node), "meminfo")
+func (t machineFS) nodeMemory(node int) int64 {
+	text, _ := t.readSmall(nodePath(node), "meminfo")
 	return memTotal(text)
 }
 
@@ -91,14 +91,14 @@ func memTotal(text string) int64 {
 
 // gpuNodes returns the nodes that POWER machines make of GPU memory. Programs cannot
 // allocate from them.
-func (t tree) gpuNodes(info cpuinfo) cpuSet {
+func (t machineFS) gpuNodes(info cpuinfo) cpuSet {
 	var s cpuSet
 	if !t.isPower(info) {
 		return s
 	}
 	const dir = "proc/driver/nvidia/gpus"
-	for _, gpu := range t.names(dir) {
-		text, _ := t.small(dir, gpu, "numa_status")
+	for _, gpu := range t.listDir(dir) {
+		text, _ := t.readSmall(dir, gpu, "numa_status")
 		if _, rest, ok := strings.Cut(text, "Node:"); ok {
 			if n, ok := leadingNumber(rest); ok && n >= 0 && n < maxCPUs {
 				s.add(int(n))
@@ -110,16 +110,16 @@ func (t tree) gpuNodes(info cpuinfo) cpuSet {
 
 // widenByInitiators applies the kernel's HMAT tables, by which a node's memory is also local to the CPUs of its
 // initiators. It prefers access1, which omits initiators that are not CPUs.
-func (t tree) widenByInitiators(nodes []*numaNode) {
+func (t machineFS) widenByInitiators(nodes []*numaNode) {
 	for _, n := range slices.Concat(withCPUs(nodes), withoutCPUs(nodes)) {
 		for _, access := range []string{"access1", "access0"} {
 			dir := nodePath(n.os) + "/" + access + "/initiators"
 			if !t.exists(dir) {
 				continue
 			}
-			for i := range t.numbered("node", dir).members {
+			for i := range t.numberedEntries("node", dir).members {
 				if k := slices.IndexFunc(nodes, func(o *numaNode) bool { return o.os == i }); k >= 0 && i != n.os {
-					n.local = n.local.or(nodes[k].local)
+					n.localCPUs = n.localCPUs.or(nodes[k].localCPUs)
 				}
 			}
 			break
@@ -128,35 +128,35 @@ func (t tree) widenByInitiators(nodes []*numaNode) {
 }
 
 func withCPUs(nodes []*numaNode) []*numaNode {
-	return slices.DeleteFunc(slices.Clone(nodes), func(n *numaNode) bool { return n.own.empty() })
+	return slices.DeleteFunc(slices.Clone(nodes), func(n *numaNode) bool { return n.ownCPUs.empty() })
 }
 
 func withoutCPUs(nodes []*numaNode) []*numaNode {
-	return slices.DeleteFunc(slices.Clone(nodes), func(n *numaNode) bool { return !n.own.empty() })
+	return slices.DeleteFunc(slices.Clone(nodes), func(n *numaNode) bool { return !n.ownCPUs.empty() })
 }
 
 // widenByDistance makes memory that is not yet local to any CPU local to the nearest nodes in the distance table,
 // unless all nodes are equally far. The table has a column for every online node, including nodes that were dropped.
-func (t tree) widenByDistance(nodes []*numaNode, online []int) {
+func (t machineFS) widenByDistance(nodes []*numaNode, online []int) {
 	if len(online) > maxDistanceNodes || len(online) < 2 {
 		return
 	}
 	for _, n := range nodes {
-		if !n.local.empty() {
+		if !n.localCPUs.empty() {
 			continue
 		}
 		row := t.distanceRow(n.os)
 		if len(row) < len(online) {
 			continue
 		}
-		for _, near := range nearest(n.os, nodes, online, row) {
-			n.local = n.local.or(near.local)
+		for _, near := range nearestNodes(n.os, nodes, online, row) {
+			n.localCPUs = n.localCPUs.or(near.localCPUs)
 		}
 	}
 }
 
-func (t tree) distanceRow(node int) []int {
-	text, _ := t.small(nodePath(node), "distance")
+func (t machineFS) distanceRow(node int) []int {
+	text, _ := t.readSmall(nodePath(node), "distance")
 	var row []int
 	for _, f := range strings.Fields(text) {
 		d, err := strconv.Atoi(f)
@@ -168,7 +168,7 @@ func (t tree) distanceRow(node int) []int {
 	return row
 }
 
-func nearest(self int, nodes []*numaNode, online, row []int) []*numaNode {
+func nearestNodes(self int, nodes []*numaNode, online, row []int) []*numaNode {
 	var near []*numaNode
 	least := 0
 	for _, n := range nodes {

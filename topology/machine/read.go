@@ -20,17 +20,17 @@ var ErrNoCPU = errors.New("topology: no usable CPU")
 //
 // A CPU is usable if it is online, described, and allowed by the cpuset of the process in /proc/self.
 func ReadFS(fsys fs.FS) (*Topology, error) {
-	return tree{fsys}.read(nil)
+	return machineFS{fsys}.readTopology(nil)
 }
 
-// read builds a Topology from the tree. affinity, if not nil, is the live process's affinity mask. The mask already
+// readTopology builds a Topology from the tree. affinity, if not nil, is the live process's affinity mask. The mask already
 // reflects the cpuset, so it then decides which CPUs are usable, and the cpuset only explains why.
-func (t tree) read(affinity cpuSet) (*Topology, error) {
+func (t machineFS) readTopology(affinity cpuSet) (*Topology, error) {
 	info := t.cpuinfo()
 	census := t.census()
-	var fam *family
+	var fam *regionFamily
 	if census.described.empty() {
-		census = t.otherCensus(info)
+		census = t.fallbackCensus(info)
 	} else {
 		fam = t.regions(census, info)
 	}
@@ -40,16 +40,16 @@ func (t tree) read(affinity cpuSet) (*Topology, error) {
 	if fam == nil || len(fam.regions) == 0 {
 		fam = info.regionsOf(census.described)
 	}
-	mounts, member := t.cgroupMounts(), t.membership()
-	grant := t.allowed(mounts, member)
-	m := &machine{census: census, fam: fam, mems: grant.mems}
-	limits, err := m.restrict(grant, affinity)
+	mounts, member := t.cgroupMounts(), t.readMembership()
+	grant := t.readCpuset(mounts, member)
+	m := &machine{census: census, regions: fam, grantedMems: grant.mems}
+	limits, err := m.restrictCPUs(grant, affinity)
 	if err != nil {
 		return nil, err
 	}
 	m.nodes = t.numaNodes(census, info)
 	m.kinds = t.coreKinds(census.described)
-	meminfo, _ := t.small("proc/meminfo")
+	meminfo, _ := t.readSmall("proc/meminfo")
 	m.memory = memTotal(meminfo)
 
 	top := m.assemble()
@@ -59,12 +59,12 @@ func (t tree) read(affinity cpuSet) (*Topology, error) {
 	return top, nil
 }
 
-// otherCensus finds the CPUs when sysfs has no per-CPU directories, from the CPU lists in sysfs or else from
+// fallbackCensus finds the CPUs when sysfs has no per-CPU directories, from the CPU lists in sysfs or else from
 // /proc/cpuinfo.
-func (t tree) otherCensus(info cpuinfo) cpuCensus {
+func (t machineFS) fallbackCensus(info cpuinfo) cpuCensus {
 	var c cpuCensus
 	for _, name := range []string{"online", "present", "possible"} {
-		if s, ok := t.list(cpuDir, name); ok && !s.empty() {
+		if s, ok := t.readList(cpuDir, name); ok && !s.empty() {
 			c.all, c.described = s, s
 			return c
 		}
@@ -76,11 +76,11 @@ func (t tree) otherCensus(info cpuinfo) cpuCensus {
 	return c
 }
 
-// restrict decides which CPUs are usable, and records why the remaining CPUs are not.
-func (m *machine) restrict(grant allowed, affinity cpuSet) (Limits, error) {
+// restrictCPUs decides which CPUs are usable, and records why the remaining CPUs are not.
+func (m *machine) restrictCPUs(grant cpusetGrant, affinity cpuSet) (Limits, error) {
 	c := m.census
 	m.usable = c.described
-	l := Limits{Total: c.all.or(c.described).count(), Offline: c.all.without(c.described).slice(), CpusetFrom: grant.from}
+	l := Limits{Total: c.all.or(c.described).count(), Offline: c.all.without(c.described).slice(), CpusetFrom: grant.sourceFile}
 	var withheld cpuSet
 	if grant.cpus != nil {
 		withheld = m.usable.without(grant.cpus)
@@ -109,15 +109,15 @@ func Read() (*Topology, error) {
 	if t == nil {
 		var cpus cpuSet
 		cpus.addRange(0, runtime.NumCPU()-1)
-		t = flat(cpus, cpuid.CPU.ThreadsPerCore)
+		t = flatTopology(cpus, cpuid.CPU.ThreadsPerCore)
 	}
-	describe(t, &cpuid.CPU)
+	fillFromCPUID(t, &cpuid.CPU)
 	return t, err
 }
 
-// flat returns a Topology that has only the given CPUs, where each threadsPerCore consecutive CPUs share a core.
-func flat(cpus cpuSet, threadsPerCore int) *Topology {
-	f := &family{}
+// flatTopology returns a Topology that has only the given CPUs, where each threadsPerCore consecutive CPUs share a core.
+func flatTopology(cpus cpuSet, threadsPerCore int) *Topology {
+	f := &regionFamily{}
 	for n := range cpus.members {
 		if threadsPerCore > 1 && n%threadsPerCore == 0 {
 			core := &region{kind: regionCore, os: n / threadsPerCore}
@@ -125,14 +125,14 @@ func flat(cpus cpuSet, threadsPerCore int) *Topology {
 			f.insert(core)
 		}
 	}
-	m := &machine{census: cpuCensus{all: cpus, described: cpus}, fam: f, usable: cpus}
+	m := &machine{census: cpuCensus{all: cpus, described: cpus}, regions: f, usable: cpus}
 	t := m.assemble()
 	t.Limits.Total = cpus.count()
 	return t
 }
 
-// describe uses CPUID to fill in the brand, features and caches if the files lacked them.
-func describe(t *Topology, c *cpuid.CPUInfo) {
+// fillFromCPUID uses CPUID to fill in the brand, features and caches if the files lacked them.
+func fillFromCPUID(t *Topology, c *cpuid.CPUInfo) {
 	if t.Brand == "" {
 		t.Brand = c.BrandName
 	}

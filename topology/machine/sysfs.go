@@ -21,14 +21,14 @@ type cpuCensus struct {
 // census finds the CPUs. A CPU that is online but has no topology directory
 // counts as not described, unless no CPU has one: a kernel built for one
 // processor, or a sandbox, has none at all.
-func (t tree) census() cpuCensus {
+func (t machineFS) census() cpuCensus {
 	var c cpuCensus
-	c.all = t.numbered("cpu", cpuDir)
-	online, haveOnline := t.list(cpuDir, "online")
+	c.all = t.numberedEntries("cpu", cpuDir)
+	online, haveOnline := t.readList(cpuDir, "online")
 	haveOnline = haveOnline && !online.empty()
 	var on cpuSet
 	for cpu := range c.all.members {
-		if haveOnline && !online.has(cpu) || !haveOnline && t.switchedOff(cpu) {
+		if haveOnline && !online.has(cpu) || !haveOnline && t.isOffline(cpu) {
 			continue
 		}
 		on.add(cpu)
@@ -42,22 +42,22 @@ func (t tree) census() cpuCensus {
 	return c
 }
 
-func (t tree) switchedOff(cpu int) bool {
-	n, ok := t.number(cpuPath(cpu), "online")
+func (t machineFS) isOffline(cpu int) bool {
+	n, ok := t.readNumber(cpuPath(cpu), "online")
 	return ok && n == 0
 }
 
 // topologyMask reads a CPU's mask under its present name or the one from
 // before Linux 5.2.
-func (t tree) topologyMask(cpu int, name, oldName string) (cpuSet, bool) {
-	if s, ok := t.mask(cpuPath(cpu), "topology", name); ok {
+func (t machineFS) topologyMask(cpu int, name, oldName string) (cpuSet, bool) {
+	if s, ok := t.readMask(cpuPath(cpu), "topology", name); ok {
 		return s, true
 	}
-	return t.mask(cpuPath(cpu), "topology", oldName)
+	return t.readMask(cpuPath(cpu), "topology", oldName)
 }
 
-func (t tree) topologyID(cpu int, name string) int {
-	if n, ok := t.number(cpuPath(cpu), "topology", name); ok && n >= -1 && n < 1<<31 {
+func (t machineFS) topologyID(cpu int, name string) int {
+	if n, ok := t.readNumber(cpuPath(cpu), "topology", name); ok && n >= -1 && n < 1<<31 {
 		return int(n)
 	}
 	return -1
@@ -66,49 +66,49 @@ func (t tree) topologyID(cpu int, name string) int {
 // A sysfsReader collects the regions of the described CPUs. Only the first CPU of a region inserts it, so a region that
 // all its CPUs describe appears once, and CPUs that contradict the first are ignored.
 type sysfsReader struct {
-	tree
-	cpus cpuSet // the described CPUs; masks are intersected with them
-	fam  *family
+	machineFS
+	cpus   cpuSet // the described CPUs; masks are intersected with them
+	family *regionFamily
 	// computeUnits is set for processors that report the two cores of a compute
 	// unit as thread siblings: AMD's Bulldozer and its successors. Some kernels give
 	// such "threads" core numbers of their own; split records whether this one does,
 	// by the first pair of siblings.
-	computeUnits, splitKnown, split bool
+	computeUnits, splitKnown, siblingsAreCores bool
 }
 
-func (t tree) regions(c cpuCensus, info cpuinfo) *family {
-	r := &sysfsReader{tree: t, cpus: c.described, fam: &family{}, computeUnits: info.hasComputeUnits()}
+func (t machineFS) regions(c cpuCensus, info cpuinfo) *regionFamily {
+	r := &sysfsReader{machineFS: t, cpus: c.described, family: &regionFamily{}, computeUnits: info.hasComputeUnits()}
 	for cpu := range c.described.members {
-		r.cpu(cpu)
+		r.readCPU(cpu)
 	}
-	return r.fam
+	return r.family
 }
 
-func (r *sysfsReader) cpu(cpu int) {
-	firstOfCore := r.core(cpu)
+func (r *sysfsReader) readCPU(cpu int) {
+	firstOfCore := r.readCore(cpu)
 	firstOfDie := false
 	var cluster, die cpuSet
 	if firstOfCore {
 		var firstOfCluster bool
-		cluster, firstOfCluster = r.group(cpu, "cluster_cpus")
+		cluster, firstOfCluster = r.readGroup(cpu, "cluster_cpus")
 		firstOfDie = firstOfCluster
 		if firstOfCluster {
-			die, firstOfDie = r.group(cpu, "die_cpus")
+			die, firstOfDie = r.readGroup(cpu, "die_cpus")
 		}
 	}
 	if firstOfDie {
-		r.pkg(cpu)
+		r.readPackage(cpu)
 	}
-	r.fam.insert(&region{kind: regionGroup, set: cluster, os: -1})
-	r.fam.insert(&region{kind: regionDie, set: die, os: r.topologyID(cpu, "die_id")})
-	r.books(cpu)
+	r.family.insert(&region{kind: regionGroup, set: cluster, os: -1})
+	r.family.insert(&region{kind: regionDie, set: die, os: r.topologyID(cpu, "die_id")})
+	r.readBooks(cpu)
 	for i := range maxCacheIndexes {
-		r.cache(cpu, i)
+		r.readCache(cpu, i)
 	}
 }
 
-// core inserts the CPU's core and reports whether the CPU is the core's first.
-func (r *sysfsReader) core(cpu int) bool {
+// readCore inserts the CPU's core and reports whether the CPU is the core's first.
+func (r *sysfsReader) readCore(cpu int) bool {
 	set, ok := r.topologyMask(cpu, "core_cpus", "thread_siblings")
 	if !ok {
 		return true
@@ -116,16 +116,16 @@ func (r *sysfsReader) core(cpu int) bool {
 	set = set.and(r.cpus)
 	if r.computeUnits && !r.splitKnown && set.count() > 1 {
 		r.splitKnown = true
-		r.split = r.siblingsHaveOwnIDs(cpu, set)
+		r.siblingsAreCores = r.siblingsHaveOwnIDs(cpu, set)
 	}
 	first := set.first() == cpu
-	alone := r.computeUnits && (r.split || !r.splitKnown)
+	alone := r.computeUnits && (r.siblingsAreCores || !r.splitKnown)
 	if alone {
 		set = nil
 		set.add(cpu)
 	}
 	if first || alone {
-		r.fam.insert(&region{kind: regionCore, set: set, os: r.topologyID(cpu, "core_id")})
+		r.family.insert(&region{kind: regionCore, set: set, os: r.topologyID(cpu, "core_id")})
 	}
 	return first
 }
@@ -139,11 +139,11 @@ func (r *sysfsReader) siblingsHaveOwnIDs(cpu int, set cpuSet) bool {
 	return false
 }
 
-// group reads the CPU's cluster or die. The set is nil unless the CPU is the first of several in the group; on kernels
+// readGroup reads the CPU's cluster or die. The set is nil unless the CPU is the first of several in the group; on kernels
 // without support for dies, each CPU is alone. first reports whether the CPU may still be the first of the next larger
 // region.
-func (r *sysfsReader) group(cpu int, name string) (set cpuSet, first bool) {
-	set, ok := r.mask(cpuPath(cpu), "topology", name)
+func (r *sysfsReader) readGroup(cpu int, name string) (set cpuSet, first bool) {
+	set, ok := r.readMask(cpuPath(cpu), "topology", name)
 	if !ok {
 		return nil, true
 	}
@@ -158,33 +158,33 @@ func (r *sysfsReader) group(cpu int, name string) (set cpuSet, first bool) {
 	}
 }
 
-func (r *sysfsReader) pkg(cpu int) {
+func (r *sysfsReader) readPackage(cpu int) {
 	set, ok := r.topologyMask(cpu, "package_cpus", "core_siblings")
 	if !ok {
 		return
 	}
 	if set = set.and(r.cpus); set.first() == cpu {
-		r.fam.insert(&region{kind: regionPackage, set: set, os: r.topologyID(cpu, "physical_package_id")})
+		r.family.insert(&region{kind: regionPackage, set: set, os: r.topologyID(cpu, "physical_package_id")})
 	}
 }
 
-// books inserts the books and drawers into which mainframes (s390) group their packages.
-func (r *sysfsReader) books(cpu int) {
+// readBooks inserts the books and drawers into which mainframes (s390) group their packages.
+func (r *sysfsReader) readBooks(cpu int) {
 	for _, level := range []string{"book", "drawer"} {
-		set, ok := r.mask(cpuPath(cpu), "topology", level+"_siblings")
+		set, ok := r.readMask(cpuPath(cpu), "topology", level+"_siblings")
 		if !ok {
 			continue
 		}
 		if set = set.and(r.cpus); set.first() == cpu {
-			r.fam.insert(&region{kind: regionGroup, set: set, os: r.topologyID(cpu, level+"_id")})
+			r.family.insert(&region{kind: regionGroup, set: set, os: r.topologyID(cpu, level+"_id")})
 		}
 	}
 }
 
-// cache inserts the cache that the CPU's cache/indexN directory describes, if the CPU is the first to share it.
-func (r *sysfsReader) cache(cpu, index int) {
+// readCache inserts the cache that the CPU's cache/indexN directory describes, if the CPU is the first to share it.
+func (r *sysfsReader) readCache(cpu, index int) {
 	dir := fmt.Sprintf("%s/cache/index%d", cpuPath(cpu), index)
-	set, ok := r.mask(dir, "shared_cpu_map")
+	set, ok := r.readMask(dir, "shared_cpu_map")
 	if !ok {
 		return
 	}
@@ -197,21 +197,21 @@ func (r *sysfsReader) cache(cpu, index int) {
 	if set = set.and(r.cpus); set.first() != cpu {
 		return
 	}
-	level, ok := r.number(dir, "level")
+	level, ok := r.readNumber(dir, "level")
 	if !ok {
 		return
 	}
-	typeName, _ := r.small(dir, "type")
+	typeName, _ := r.readSmall(dir, "type")
 	typ := cacheType(typeName)
 	kind, ok := cacheKind(level, typ)
 	if !ok {
 		return
 	}
-	size, _ := r.small(dir, "size")
-	line, _ := r.number(dir, "coherency_line_size")
-	r.fam.insert(&region{
+	size, _ := r.readSmall(dir, "size")
+	line, _ := r.readNumber(dir, "coherency_line_size")
+	r.family.insert(&region{
 		kind: kind, set: set, os: -1,
-		size: parseSize(size), line: int(min(max(line, 0), 1<<16)), typ: typ,
+		size: parseSize(size), lineSize: int(min(max(line, 0), 1<<16)), typ: typ,
 	})
 }
 
@@ -244,5 +244,5 @@ func (r *region) cacheLevel() int {
 	if r.kind >= regionL3i && r.kind <= regionL1i {
 		return int(regionL1i-r.kind) + 1
 	}
-	return r.level()
+	return r.dataCacheLevel()
 }

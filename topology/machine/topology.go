@@ -298,11 +298,11 @@ func (t *Topology) CacheGroups() []CacheGroup {
 	return out
 }
 
-// document is the JSON form of a Topology. Scripts read it, so it is stable: fields may be added, but never change
+// topologyJSON is the JSON form of a Topology. Scripts read it, so it is stable: fields may be added, but never change
 // their meaning.
-type document struct {
-	CPUs      []cpuDocument `json:"cpus"`
-	Summary   summary       `json:"summary"`
+type topologyJSON struct {
+	CPUs      []cpuJSON     `json:"cpus"`
+	Summary   summaryJSON   `json:"summary"`
 	Brand     string        `json:"brand,omitempty"`
 	Memory    int64         `json:"memory_bytes,omitempty"`
 	Packages  []Package     `json:"packages"`
@@ -316,7 +316,7 @@ type document struct {
 	Features  []string      `json:"features"`
 }
 
-type cpuDocument struct {
+type cpuJSON struct {
 	CPU     int      `json:"cpu"`
 	Core    int      `json:"core"`
 	LLC     int      `json:"llc"`
@@ -327,7 +327,7 @@ type cpuDocument struct {
 	Kind    CoreKind `json:"kind"`
 }
 
-type summary struct {
+type summaryJSON struct {
 	CPUs     int `json:"cpus"`
 	Cores    int `json:"cores"`
 	LLCs     int `json:"llcs"`
@@ -340,9 +340,9 @@ type summary struct {
 // its OS number "cpu", and "core", "llc", "numa" and "package", each equal for
 // two CPUs exactly when they share it. "quota" is null where there is none.
 func (t *Topology) MarshalJSON() ([]byte, error) {
-	d := document{
-		CPUs: make([]cpuDocument, len(t.CPUs)),
-		Summary: summary{
+	d := topologyJSON{
+		CPUs: make([]cpuJSON, len(t.CPUs)),
+		Summary: summaryJSON{
 			CPUs: len(t.CPUs), Cores: t.Cores(), LLCs: len(t.LLCs),
 			Nodes: len(t.Nodes), Packages: len(t.Packages), Workers: t.Workers(),
 		},
@@ -352,7 +352,7 @@ func (t *Topology) MarshalJSON() ([]byte, error) {
 		QuotaFrom: t.QuotaFrom, Limits: t.Limits, Features: orEmpty(t.Features),
 	}
 	for i, c := range t.CPUs {
-		d.CPUs[i] = cpuDocument{CPU: c.OS, Core: c.Core, LLC: c.LLC, NUMA: c.NUMA, Package: c.Package, Thread: c.Thread, Kind: c.Kind}
+		d.CPUs[i] = cpuJSON{CPU: c.OS, Core: c.Core, LLC: c.LLC, NUMA: c.NUMA, Package: c.Package, Thread: c.Thread, Kind: c.Kind}
 		if c.Node >= 0 {
 			d.CPUs[i].Node = &t.CPUs[i].Node
 		}

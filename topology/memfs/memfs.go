@@ -34,7 +34,7 @@ func (m *FS) Put(name, content string) bool {
 		return false
 	}
 	if _, again := m.files[name]; !again {
-		m.link(name)
+		m.addToParent(name)
 	}
 	m.files[name] = content
 	return true
@@ -49,14 +49,14 @@ func (m *FS) Mkdir(name string) bool {
 		return false
 	}
 	m.dirs[name] = nil
-	m.link(name)
+	m.addToParent(name)
 	return true
 }
 
 // Link makes a symbolic link with a relative target.
 func (m *FS) Link(name, target string) { m.links[name] = target }
 
-func (m *FS) link(name string) {
+func (m *FS) addToParent(name string) {
 	dir := path.Dir(name)
 	m.dirs[dir] = append(m.dirs[dir], path.Base(name))
 }

@@ -1,0 +1,169 @@
+package proc
+
+import (
+	"io"
+	"maps"
+	"os"
+	"os/exec"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// leaveBehind is set by LeaveBehind.
+var leaveBehind atomic.Bool
+
+// LeaveBehind lets the background processes of finished commands keep running after the Runner is closed and after this
+// program exits, as a shell does. It must be called before a supervisor is started. Commands that are still running are
+// terminated with the program regardless, each with its process group.
+func LeaveBehind() { leaveBehind.Store(true) }
+
+// leaveBehindVariable is the environment variable that is set for a supervisor if LeaveBehind was called.
+const leaveBehindVariable = "FILCH_LEAVES"
+
+// terminateCommands terminates the running commands and their process groups, and spares all other processes.
+func (s *supervisor) terminateCommands() {
+	signal := func(sig syscall.Signal) (any bool) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		for pid, r := range s.running {
+			if !r.foreground {
+				pid = -pid
+			}
+			unix.Kill(pid, sig)
+		}
+		return len(s.running) > 0
+	}
+	signal(unix.SIGTERM)
+	signal(unix.SIGCONT)
+	late := time.Now().Add(gracePeriod)
+	for look := minGroupPoll; signal(0) && time.Now().Before(late); look = min(2*look, maxGroupPoll) {
+		time.Sleep(look)
+	}
+	for look := minGroupPoll; signal(unix.SIGKILL); look = min(2*look, maxGroupPoll) {
+		time.Sleep(look)
+	}
+}
+
+// EndRest terminates the processes that remain in the command's process group, with SIGTERM and then SIGKILL. Without a
+// supervisor it does nothing.
+func (r *Result) EndRest() {
+	rest := func() (pids []int) {
+		ours := descendants(os.Getpid(), nil) // the group may be gone, and its ID reused
+		eachProcess(func(p processStat) bool {
+			if p.pgid == r.pgid && !p.zombie && slices.Contains(ours, p.pid) {
+				pids = append(pids, p.pid)
+			}
+			return true
+		})
+		return pids
+	}
+	if r.pgid <= 0 {
+		return
+	}
+	for _, pid := range rest() {
+		unix.Kill(pid, unix.SIGTERM)
+		unix.Kill(pid, unix.SIGCONT)
+	}
+	late := time.Now().Add(gracePeriod)
+	for look := minGroupPoll; len(rest()) > 0 && time.Now().Before(late); look = min(2*look, maxGroupPoll) {
+		time.Sleep(look)
+	}
+	killAll(rest)
+}
+
+// lingeringPipes holds the output pipes of finished commands that background processes still have open. Their output is
+// discarded, but it must be read, because writing to a pipe without a reader kills the writer.
+var lingeringPipes struct {
+	sync.Mutex
+	files map[*os.File]bool
+}
+
+// discardInBackground closes the write end of a finished command's pipe. If another process still has the pipe open, leave keeps
+// draining it in the background.
+func (p *outputPipe) discardInBackground() {
+	if p.r < 0 {
+		return
+	}
+	unix.Close(p.w)
+	p.w = -1
+	if !hasWriter(p.r) || unix.SetNonblock(p.r, true) != nil {
+		return // release closes it
+	}
+	f := os.NewFile(uintptr(p.r), "output")
+	p.r = -1
+	lingeringPipes.Lock()
+	defer lingeringPipes.Unlock()
+	if lingeringPipes.files == nil {
+		lingeringPipes.files = make(map[*os.File]bool)
+	}
+	lingeringPipes.files[f] = true
+	go func() {
+		io.Copy(io.Discard, f)
+		lingeringPipes.Lock()
+		defer lingeringPipes.Unlock()
+		delete(lingeringPipes.files, f)
+		f.Close()
+	}()
+}
+
+// hasWriter reports whether a process can write to the pipe that fd reads from.
+func hasWriter(fd int) bool {
+	fds := []unix.PollFd{{Fd: int32(fd)}}
+	_, err := unix.Poll(fds, 0)
+	return err == nil && fds[0].Revents&unix.POLLHUP == 0
+}
+
+// drainProcessName is the name of the process that drains the unread pipes after this program has exited.
+const drainProcessName = "filch-drain"
+
+// startDrainProcess starts the drain process if any pipe is still in use. That process exits after the last writer has closed
+// its pipe.
+func startDrainProcess() error {
+	lingeringPipes.Lock()
+	defer lingeringPipes.Unlock()
+	files := slices.DeleteFunc(slices.Collect(maps.Keys(lingeringPipes.files)), func(f *os.File) bool { return !hasWriter(int(f.Fd())) })
+	if len(files) == 0 {
+		return nil
+	}
+	c := exec.Cmd{
+		Path: "/proc/self/exe", Args: []string{drainProcessName, strconv.Itoa(len(files))}, Dir: "/", Env: []string{"GOMAXPROCS=1"},
+		ExtraFiles: files, SysProcAttr: &syscall.SysProcAttr{Setsid: true},
+	}
+	if err := c.Start(); err != nil {
+		return &Failure{Op: "cannot keep reading the output of background processes, so they may be terminated", Err: err}
+	}
+	return nil
+}
+
+// runDrainProcess is the main function of the drain process, which has inherited n pipes.
+func runDrainProcess(n int) {
+	closeInherited(3 + n)
+	var all sync.WaitGroup
+	for fd := 3; fd < 3+n; fd++ {
+		unix.SetNonblock(fd, true)
+		all.Go(func() { io.Copy(io.Discard, os.NewFile(uintptr(fd), "output")) })
+	}
+	all.Wait()
+}
+
+// closeInherited closes the descriptors numbered from and above that were inherited from the program's caller, such as
+// locks or pipes, because other processes may be waiting for them to close. It leaves close-on-exec descriptors open,
+// since the Go runtime opened them.
+func closeInherited(from int) {
+	all, _ := os.ReadDir("/proc/self/fd")
+	for _, e := range all {
+		fd, err := strconv.Atoi(e.Name())
+		if err != nil || fd < from {
+			continue
+		}
+		if flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0); err == nil && flags&unix.FD_CLOEXEC == 0 {
+			unix.Close(fd)
+		}
+	}
+}

@@ -1,0 +1,238 @@
+package proc
+
+import (
+	"fmt"
+	"os"
+	"runtime"
+	"strconv"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// A line is filch's connection to one supervisor process, for that process's lifetime.
+type supervisorConn struct {
+	mu       sync.RWMutex // held for reading to use fd, for writing to close it
+	fd       int          // filch's end of the socket; -1 when closed
+	pid      int
+	board    *sharedBoard
+	runGroup *runGroup     // may be nil
+	exited   chan struct{} // closed when the supervisor and all its descendants have exited
+
+	forked  bool // the supervisor began as a fork with the first command
+	crashed bool // it died by itself, such as for lack of threads; valid once gone is closed
+}
+
+// ownChildren holds the PIDs of this process's supervisors and helpers, which killOrphans spares. The lock is held while one
+// of them is started and while orphans are killed, so that none is mistaken for an orphan.
+var ownChildren struct {
+	sync.Mutex
+	pids map[int]bool
+}
+
+// newSupervisorConn starts a supervisor without waiting until it is ready; requests queue in the socket. The supervisor creates
+// threads for reserved commands in advance. If first is not nil, its command gets the first slot, and the supervisor
+// begins as that fork if possible.
+func newSupervisorConn(group *runGroup, reserved int, first *forkedSupervisor) (*supervisorConn, error) {
+	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, err
+	}
+	theirs := os.NewFile(uintptr(ends[1]), "supervisor")
+	defer theirs.Close()
+	board, file, err := newBoard()
+	if err != nil {
+		unix.Close(ends[0])
+		return nil, err
+	}
+	defer file.Close()
+	if first != nil {
+		first.slot = &board.slots[board.allocSlot()]
+		first.slot.Store(slotForking)
+	}
+	ownChildren.Lock()
+	defer ownChildren.Unlock()
+	pid, err := startSupervisor(theirs, file, group, reserved, first)
+	if err != nil {
+		unix.Close(ends[0])
+		board.close()
+		return nil, err
+	}
+	if ownChildren.pids == nil {
+		ownChildren.pids = make(map[int]bool)
+	}
+	ownChildren.pids[pid] = true
+	l := &supervisorConn{fd: ends[0], pid: pid, board: board, runGroup: group, forked: first.hasStarted(), exited: make(chan struct{})}
+	go l.awaitExit()
+	return l, nil
+}
+
+// startSupervisor starts the supervisor and returns its PID. It avoids package os, which spends an extra half
+// millisecond probing the kernel's features when it starts its first process.
+func startSupervisor(socket, board *os.File, group *runGroup, reserved int, first *forkedSupervisor) (int, error) {
+	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err == unix.EINVAL {
+		return 0, errCannotSupervise // as under qemu-user
+	} else if err != nil {
+		return 0, err
+	}
+	null, err := unix.Open(os.DevNull, unix.O_RDWR|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return 0, err
+	}
+	defer unix.Close(null)
+	// The Go runtime's sysmon thread wakes every 20 µs while a program is busy, to look for threads blocked in the
+	// kernel. In the supervisor all threads are blocked and the check is not urgent, so a larger timer slack saves a
+	// tenth of the CPU time per command. Threads and programs inherit the slack, so it is set before the fork, and the
+	// supervisor restores the original value for commands.
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	slack, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0)
+	if err != nil {
+		return 0, err
+	}
+	if first != nil && first.start(int(socket.Fd()), int(board.Fd()), null, group, slack) {
+		return first.pid, nil
+	}
+	unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(supervisorTimerSlack), 0, 0, 0)
+	defer unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(slack), 0, 0, 0)
+	// A separate process group keeps terminal signals away from the supervisor.
+	pid, err := group.startInside(&syscall.ProcAttr{
+		Env:   supervisorEnv(reserved),
+		Files: []uintptr{uintptr(null), uintptr(null), uintptr(null), socket.Fd(), board.Fd()},
+		Sys:   &syscall.SysProcAttr{Setpgid: true},
+	}, func(attr *syscall.ProcAttr) (int, error) {
+		return syscall.ForkExec("/proc/self/exe", []string{supervisorName, strconv.Itoa(slack)}, attr)
+	})
+	runtime.KeepAlive(socket)
+	runtime.KeepAlive(board)
+	return pid, err
+}
+
+// supervisorEnv returns the supervisor's environment; each command's environment comes with its request. Passing the Go
+// runtime's settings this way saves changing them after the start.
+func supervisorEnv(reserved int) []string {
+	procs := initialMaxProcs
+	if reserved > 0 {
+		procs = reducedMaxProcs(reserved)
+	}
+	env := []string{
+		spawnersVariable + "=" + strconv.Itoa(reserved),
+		filchPIDVariable + "=" + strconv.Itoa(os.Getpid()),
+		// Low, because a command's peak memory can be measured only above the supervisor's, but high enough for a short
+		// run to finish before the first collection, which costs as much as starting the supervisor.
+		"GOGC=50",
+		// See resetSignalHandlers. No goroutine in the supervisor computes for long.
+		"GODEBUG=asyncpreemptoff=1",
+		"GOMAXPROCS=" + strconv.Itoa(procs), // see raiseMaxProcs
+		// Only for builds with the race detector, which by default sleeps for a second before exiting.
+		"GORACE=" + os.Getenv("GORACE"),
+	}
+	if leaveBehind.Load() {
+		env = append(env, leaveBehindVariable+"=1")
+	}
+	return env
+}
+
+// supervisorTimerSlack is how late timers in the supervisor may fire. None of them needs more precision.
+const supervisorTimerSlack = 2 * time.Millisecond
+
+// awaitExit waits for the supervisor to exit, and kills any processes that it left behind.
+func (l *supervisorConn) awaitExit() {
+	defer close(l.exited)
+	var status syscall.WaitStatus
+	_, err := syscall.Wait4(l.pid, &status, 0, nil)
+	for err == syscall.EINTR {
+		_, err = syscall.Wait4(l.pid, &status, 0, nil)
+	}
+	clean := err == nil && status.Exited() && status.ExitStatus() == 0 // it has cleaned up by itself
+	if !clean {
+		l.crashed = err == nil && status.Signal() != unix.SIGKILL
+		l.runGroup.kill() // before locking: the lock's holder may be waiting for these commands, which cannot die frozen
+	}
+	ownChildren.Lock()
+	defer ownChildren.Unlock()
+	if delete(ownChildren.pids, l.pid); !clean {
+		killOrphans()
+	}
+}
+
+// killOrphans kills and reaps the processes that this process inherited from a dead supervisor. There is no grace
+// period, because their results can no longer be reported. The caller must hold the lock of lines.
+func killOrphans() {
+	self, spare := os.Getpid(), ownChildren.pids
+	find := func() []int { return descendants(self, spare) }
+	look := minGroupPoll
+	for quiet := 0; quiet < 2; { // the process list is not atomic, so require two empty scans
+		killAll(find)
+		left := 0
+		eachProcess(func(p processStat) bool {
+			if p.ppid == self && !spare[p.pid] {
+				if _, err := syscall.Wait4(p.pid, nil, syscall.WNOHANG, nil); err == nil {
+					left++
+				}
+			}
+			return true
+		})
+		if quiet++; left > 0 || len(find()) > 0 {
+			quiet = 0
+			time.Sleep(look)
+			look = min(2*look, maxGroupPoll)
+		}
+	}
+}
+
+// send passes a packet and descriptors to the supervisor. EPIPE and ECONNRESET mean that the supervisor is gone and the
+// packet had no effect.
+func (l *supervisorConn) send(packet []byte, fds []int) error {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	if l.fd < 0 {
+		return unix.EPIPE
+	}
+	rights := unix.UnixRights(fds...)
+	for {
+		_, err := unix.SendmsgN(l.fd, packet, rights, nil, unix.MSG_NOSIGNAL)
+		if err != unix.EINTR {
+			return err
+		}
+	}
+}
+
+// resumeSupervisor resumes the supervisor in case it is stopped.
+func (l *supervisorConn) resumeSupervisor() {
+	select {
+	case <-l.exited:
+	default:
+		unix.Kill(l.pid, unix.SIGCONT)
+	}
+}
+
+// close shuts the supervisor down, and waits until it has terminated all leftover processes and exited.
+func (l *supervisorConn) close() error {
+	l.mu.Lock()
+	if l.fd >= 0 {
+		unix.Close(l.fd)
+		l.fd = -1
+	}
+	l.mu.Unlock()
+	l.resumeSupervisor()
+	late := time.NewTimer(gracePeriod + killTimeout + supervisorShutdownMargin)
+	defer late.Stop()
+	select {
+	case <-l.exited:
+		return nil
+	case <-late.C:
+	}
+	unix.Kill(l.pid, unix.SIGKILL)
+	select {
+	case <-l.exited:
+		return nil
+	case <-time.After(killTimeout):
+		return &Failure{Op: fmt.Sprintf("cannot stop the processes that commands left running (look for the descendants of process %d)", os.Getpid()), Err: os.ErrDeadlineExceeded}
+	}
+}
+
+// supervisorShutdownMargin is the time that the supervisor gets to shut down, in addition to the grace period of its commands.
+const supervisorShutdownMargin = 5 * time.Second

@@ -1,0 +1,252 @@
+package proc
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+var errNoSupervisor = errors.New("cgroup limits need filch's supervisor process (the helper that starts and stops commands), and this program runs without it")
+
+// A limited enforces the limits of one running command, with cgroups or with a goroutine that polls its memory.
+type limitEnforcer struct {
+	cgroups     []cgroup // the cgroups that the command starts in
+	memoryLimit int64
+	p           process
+	stopPoll    chan struct{} // closed by rest
+	pollDone    chan struct{} // closed by look; nil while not polling
+	peak        int64         // bytes; owned by look until gone is closed
+	oomKilled   bool          // the command ran out of memory; owned by look until gone is closed
+}
+
+// prepareLimits creates the cgroups for c and adds their entrances to l. It returns nil if c has no limits.
+func (r *Runner) prepareLimits(c *Command, l *launch) (*limitEnforcer, error) {
+	if !c.hasLimits() {
+		return nil, nil
+	}
+	w := &limitEnforcer{memoryLimit: c.Memory}
+	s, ok := r.starter.(*supervisedStarter)
+	if !ok {
+		return w, nil
+	}
+	w.cgroups = r.limits.createCgroups(c, s.runGroup)
+	for _, g := range w.cgroups {
+		files, err := g.openEntryFiles()
+		if err != nil {
+			w.releaseCgroups(r, l)
+			return nil, &Failure{Op: "cannot open the cgroup of a command: " + exhaustionHint(err), Err: err}
+		}
+		l.cgroupFiles = append(l.cgroupFiles, files...)
+		l.cgroupV2 = g.unified
+	}
+	return w, nil
+}
+
+// startPolling starts polling the memory of p, if it has a limit.
+func (w *limitEnforcer) startPolling(p process) {
+	if w == nil || w.memoryLimit <= 0 {
+		return
+	}
+	w.p, w.stopPoll, w.pollDone = p, make(chan struct{}), make(chan struct{})
+	go w.pollMemory(w.pollDone)
+}
+
+func (w *limitEnforcer) pollMemory(gone chan struct{}) {
+	defer close(gone)
+	tick := time.NewTicker(memoryPollInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-w.stopPoll:
+			return
+		case <-tick.C:
+		}
+		if w.isOutOfMemory() {
+			w.oomKilled = true
+			w.kill() // repeated at every tick until the command has exited
+		}
+	}
+}
+
+// isOutOfMemory reports whether the command has run out of memory.
+func (w *limitEnforcer) isOutOfMemory() bool {
+	if g, ok := w.memoryCgroup(); ok {
+		return g.outOfMemory() // the kernel killed one of its processes, and may have spared the rest
+	}
+	pid := w.p.pid()
+	if pid <= 0 {
+		return false
+	}
+	tree := processTree(pid)
+	used := sumOverPIDs(tree, readRSS) // counts shared pages once per process
+	if used > w.memoryLimit {
+		if exact := sumOverPIDs(tree, readPSS); exact > 0 {
+			used = exact
+		}
+	}
+	w.peak = max(w.peak, used)
+	return used > w.memoryLimit
+}
+
+func (w *limitEnforcer) memoryCgroup() (cgroup, bool) {
+	for _, g := range w.cgroups {
+		if g.name == "memory" {
+			return g, true
+		}
+	}
+	return cgroup{}, false
+}
+
+// kill kills the command's process group and all its descendants.
+func (w *limitEnforcer) kill() {
+	tree := processTree(w.p.pid())
+	w.p.signal(unix.SIGKILL)
+	for _, pid := range tree {
+		unix.Kill(pid, unix.SIGKILL)
+	}
+}
+
+// stopPolling stops polling. It is called after the command has exited.
+func (w *limitEnforcer) stopPolling() {
+	if w != nil && w.pollDone != nil {
+		close(w.stopPoll)
+		<-w.pollDone
+		w.pollDone = nil
+	}
+}
+
+// reportMemory records the peak memory and any out-of-memory kill in res. It must be called after rest.
+func (w *limitEnforcer) reportMemory(res *Result) {
+	if w == nil {
+		return
+	}
+	if g, ok := w.memoryCgroup(); ok {
+		w.oomKilled = w.oomKilled || g.outOfMemory()
+		if peak := g.peakMemory(); peak > 0 {
+			w.peak, res.Usage.MaxMemory = peak, 0 // the cgroup's figure is more accurate
+		}
+	}
+	res.Usage.MaxMemory = max(res.Usage.MaxMemory, w.peak)
+	if w.oomKilled {
+		g, ok := w.memoryCgroup()
+		res.setOutOfMemory(&MemoryError{Limit: w.memoryLimit, Peak: res.Usage.MaxMemory, Machine: ok && !g.reachedLimit()})
+	}
+}
+
+// minCgroupMemory is an upper bound on the memory that the kernel needs for a process before its exec.
+const minCgroupMemory = 1 << 20
+
+// limitTooSmall reports whether the command's cgroup is too small to hold any process. Such a start must not be attempted:
+// the supervisor's thread that enters the cgroup cannot allocate its own page tables, and repeats a page fault forever.
+func (w *limitEnforcer) limitTooSmall() bool {
+	if w == nil || w.memoryLimit <= 0 || w.memoryLimit >= minCgroupMemory {
+		return false
+	}
+	_, ok := w.memoryCgroup()
+	return ok
+}
+
+// releaseCgroups releases the cgroups and files created by prepareLimits. w may be nil.
+func (w *limitEnforcer) releaseCgroups(r *Runner, l *launch) {
+	if w == nil {
+		return
+	}
+	for _, f := range l.cgroupFiles {
+		f.Close()
+	}
+	l.cgroupFiles = nil
+	r.limits.removeCgroups(w.cgroups)
+}
+
+// fallBackToPolling drops l's cgroups so that it starts outside them, and reports whether it had any. Its memory is then
+// polled instead.
+func (w *limitEnforcer) fallBackToPolling(r *Runner, l *launch) bool {
+	if w == nil || len(w.cgroups) == 0 {
+		return false
+	}
+	w.releaseCgroups(r, l)
+	w.cgroups = nil
+	return true
+}
+
+// processTree returns pid, its descendants, and the other members of the process group that it leads.
+func processTree(pid int) []int {
+	tree := append(descendants(pid, nil), pid)
+	in := make(map[int]bool, len(tree))
+	for _, p := range tree {
+		in[p] = true
+	}
+	eachProcess(func(p processStat) bool {
+		if p.pgid == pid && !p.zombie && !in[p.pid] {
+			tree = append(tree, p.pid)
+		}
+		return true
+	})
+	return tree
+}
+
+func sumOverPIDs(pids []int, of func(pid int) int64) (n int64) {
+	for _, pid := range pids {
+		n += of(pid)
+	}
+	return n
+}
+
+// readRSS returns the resident set size of a process in bytes. statm holds "SIZE RESIDENT …" in pages.
+func readRSS(pid int) int64 {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid))
+	var size, resident int64
+	fmt.Sscan(string(text), &size, &resident)
+	return resident * int64(os.Getpagesize())
+}
+
+// readPSS returns the proportional set size (PSS) of a process in bytes, which divides shared pages among their
+// users. It returns 0 if the size is unknown.
+func readPSS(pid int) int64 {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/smaps_rollup", pid))
+	for line := range strings.Lines(string(text)) {
+		if rest, ok := strings.CutPrefix(line, "Pss:"); ok {
+			var kib int64
+			fmt.Sscan(rest, &kib)
+			return kib << 10
+		}
+	}
+	return 0
+}
+
+// MemoryWithoutCgroup and CoresWithoutCgroup describe how limits are enforced without a cgroup.
+const (
+	MemoryWithoutCgroup = "enforced by polling ten times a second"
+	CoresWithoutCgroup  = "passed to commands, but not enforced"
+)
+
+// NoCgroup returns the reasons why no cgroup enforces c's memory and core limits. Each error is nil if a cgroup
+// enforces the limit or c has no such limit. It is safe for concurrent use.
+func (r *Runner) NoCgroup(c Command) (memory, cores error) {
+	if !c.hasLimits() {
+		return nil, nil
+	}
+	memory, cores = errNoSupervisor, errNoSupervisor
+	if _, supervised := r.starter.(*supervisedStarter); supervised {
+		r.limits.findControllers()
+		memory, cores = r.limits.memoryErr, r.limits.cpuErr
+	}
+	if c.Memory <= 0 {
+		memory = nil
+	}
+	if c.MilliCores <= 0 {
+		cores = nil
+	}
+	return memory, cores
+}
+
+// Limits describes how Command.Memory and Command.MilliCores are enforced on this machine, including the reason if
+// cgroups are unavailable.
+func (r *Runner) Limits() string {
+	_, supervised := r.starter.(*supervisedStarter)
+	return r.limits.describe(supervised)
+}

@@ -1,0 +1,172 @@
+package proc
+
+import (
+	"bytes"
+	"os"
+	"slices"
+	"strconv"
+
+	"golang.org/x/sys/unix"
+)
+
+// groupIsAlive reports whether a process group that can still be signalled has a live process. Signalling alone cannot
+// show that, because it also succeeds for zombies, and an orphan stays a zombie until init reaps it, which in a
+// container may never happen.
+//
+// The scan can miss a process that is forked while it runs, so the caller sends SIGKILL to the group in any case.
+func groupIsAlive(group int) bool {
+	found := false
+	told := eachProcess(func(p processStat) bool {
+		found = p.pgid == group && !p.zombie
+		return !found
+	})
+	return found || !told
+}
+
+// isStopped reports whether a process has been stopped by a signal.
+func isStopped(pid int) bool {
+	stat, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
+	i := bytes.LastIndexByte(stat, ')')
+	return i >= 0 && bytes.HasPrefix(stat[i+1:], []byte(" T"))
+}
+
+// A processStat holds the relevant fields of /proc/PID/stat.
+type processStat struct {
+	pid, ppid, pgid int
+	zombie          bool
+	startTicks      uint64 // in ticks after boot
+	rss             int64  // bytes
+}
+
+// eachProcess calls f for every process until f returns false. It returns false
+// if the list cannot be read.
+func eachProcess(f func(processStat) bool) bool {
+	proc, err := os.Open("/proc")
+	if err != nil {
+		return false
+	}
+	defer proc.Close()
+	names, err := proc.Readdirnames(-1)
+	if err != nil {
+		return false
+	}
+	dir, buf := int(proc.Fd()), make([]byte, maxStatBytes)
+	for _, name := range names {
+		if name[0] < '0' || name[0] > '9' {
+			continue
+		}
+		if p, ok := parseStat(readProcFile(dir, name+"/stat", buf)); ok && !f(p) { // !ok: it has exited meanwhile
+			break
+		}
+	}
+	return true
+}
+
+// maxStatBytes is an upper bound on the size of /proc/PID/stat, which holds a name and 52 numbers.
+const maxStatBytes = 2048
+
+// readProcFile reads a small file in /proc into buf, with three system calls instead of the ten of os.ReadFile. It returns an
+// empty slice on failure.
+func readProcFile(dir int, name string, buf []byte) []byte {
+	for {
+		n := 0
+		fd, err := unix.Openat(dir, name, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+		if err == nil {
+			n, err = unix.Read(fd, buf)
+			unix.Close(fd)
+		}
+		if err != unix.EINTR {
+			return buf[:max(0, n)]
+		}
+	}
+}
+
+// parseStat parses /proc/PID/stat. The line is "PID (NAME) STATE PPID PGRP …", where NAME may contain any character.
+func parseStat(stat []byte) (p processStat, ok bool) {
+	i, j := bytes.IndexByte(stat, ' '), bytes.LastIndexByte(stat, ')')
+	if i < 0 || j < 0 {
+		return p, false
+	}
+	f := bytes.Fields(stat[j+1:])
+	if len(f) < 3 {
+		return p, false
+	}
+	p.zombie = f[0][0] == 'Z' || f[0][0] == 'X'
+	for _, n := range []struct {
+		text []byte
+		to   *int
+	}{{stat[:i], &p.pid}, {f[1], &p.ppid}, {f[2], &p.pgid}} {
+		var err error
+		if *n.to, err = strconv.Atoi(string(n.text)); err != nil {
+			return processStat{}, false
+		}
+	}
+	const start, resident = 22 - 3, 24 - 3 // fields 22 and 24 of proc(5); f begins at field 3
+	if len(f) > resident {
+		p.startTicks, _ = strconv.ParseUint(string(f[start]), 10, 64)
+		pages, _ := strconv.ParseInt(string(f[resident]), 10, 64)
+		p.rss = pages * int64(os.Getpagesize())
+	}
+	return p, true
+}
+
+// descendants returns the live descendants of root, parents before children. It omits the processes in spare and their
+// descendants.
+//
+// The process list is not an atomic snapshot, so a caller that needs all descendants must repeat the call until it
+// finds no more.
+func descendants(root int, spare map[int]bool) []int {
+	children := make(map[int][]processStat)
+	eachProcess(func(p processStat) bool {
+		children[p.ppid] = append(children[p.ppid], p)
+		return true
+	})
+	var found []int
+	todo := []int{root}
+	for len(todo) > 0 {
+		parent := todo[len(todo)-1]
+		todo = todo[:len(todo)-1]
+		for _, p := range children[parent] {
+			if spare[p.pid] {
+				continue
+			}
+			todo = append(todo, p.pid)
+			if !p.zombie {
+				found = append(found, p.pid)
+			}
+		}
+		delete(children, parent) // a non-atomic snapshot may contain a cycle
+	}
+	return found
+}
+
+// maxStopRounds limits how often stopAll scans for processes that it has not stopped yet. Each scan finds the processes
+// forked during the previous scan. A shell script takes two rounds, and a fork bomb a few.
+const maxStopRounds = 20
+
+// killAll kills the processes that find returns. It first stops them, rescanning until it finds no new process. Stopped
+// processes cannot fork, so even a fork bomb cannot outrun it.
+func killAll(find func() []int) {
+	for _, pid := range stopAll(nil, find, (*freezer)(nil).suspend) {
+		unix.Kill(pid, unix.SIGKILL)
+	}
+}
+
+// stopAll calls stop for each process that find returns and that is not yet in stopped, and rescans until it finds no
+// new process. It returns stopped with the new processes appended.
+func stopAll(stopped []int, find func() []int, stop func(pid int)) []int {
+	for range maxStopRounds {
+		fresh := false
+		for _, pid := range find() {
+			if !slices.Contains(stopped, pid) {
+				stop(pid)
+				stopped = append(stopped, pid)
+				fresh = true
+			}
+		}
+		if !fresh {
+			break
+		}
+	}
+	return stopped
+}
