@@ -21,9 +21,9 @@ type Bag[A any] struct {
 	fn    func(*Ctx, A)
 	cores int // see chunk.cores
 
-	// Guarded by j.in.mu.
+	// Guarded by j.inbox.mu.
 	openChunk  *argChunk[A] // the chunk that Submit fills
-	openLen    int64        // number of arguments in open
+	openLen    int64        // number of arguments in openChunk
 	freeChunks *argChunk[A]
 }
 
@@ -129,7 +129,7 @@ func (j *Job) submitPiece(ctx context.Context, p piece) error {
 	return nil
 }
 
-// newChunk makes a new or recycled chunk the one that Submit fills. The caller holds j.in.mu.
+// newChunk makes a new or recycled chunk the one that Submit fills. The caller holds j.inbox.mu.
 func (b *Bag[A]) newChunk() *argChunk[A] {
 	h := b.freeChunks
 	if h == nil {

@@ -41,8 +41,8 @@
 //
 // Spawn writes the argument into a preallocated, typed frame at the end of the stack's deque, and Join calls the
 // function with it. Both are inlined into the caller, and their fast path uses no atomic instruction, allocation, clock
-// or lock: thieves bear the cost of memory ordering (see package deque). Every Child begins with a record, regardless
-// of its type, so the deque need not be generic and no value is boxed.
+// or lock: thieves bear the cost of memory ordering (see package deque). Every Child begins with a childRecord,
+// regardless of its type, so the deque need not be generic and no value is boxed.
 //
 // If the child was stolen, Join suspends the stack. A joining stack runs only the child that it is joining, because any
 // other task might wait for the task beneath it on the stack and deadlock (rayon#592).

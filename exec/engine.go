@@ -65,11 +65,11 @@ type Engine struct {
 	workerSet
 	wideAdmission
 
-	// announcements counts announcements of work. It is written under mu. Workers poll it without mu while they spin before
-	// going to sleep.
+	// announcements counts announcements of work. It is written under mu. Workers poll it without mu while they spin
+	// before going to sleep.
 	announcements atomic.Uint64
-	// hungryWorkers counts the workers that are searching or asleep, so that a task can decide whether to split with a single
-	// load.
+	// hungryWorkers counts the workers that are searching or asleep, so that a task can decide whether to split with a
+	// single load.
 	hungryWorkers atomic.Int32
 	// idle holds the number of sleeping workers. It is written under mu and read without it.
 	idle struct {

@@ -56,20 +56,20 @@ type inbox struct {
 func (in *inbox) init(limit int) { in.maxQueued = int64(limit) }
 
 // markInbox marks the inbox in the job's presence after an item was added. It reports whether the caller must announce
-// the job after unlocking j.in.mu, which it holds.
+// the job after unlocking j.inbox.mu, which it holds.
 func (j *Job) markInbox() bool {
 	return j.inbox.hasWork() && !j.presence.Marked(inboxPlace) && j.presence.Mark(inboxPlace)
 }
 
-// unmarkInboxIfEmpty clears the inbox's presence bit if nothing remains to be taken. The caller holds j.in.mu.
+// unmarkInboxIfEmpty clears the inbox's presence bit if nothing remains to be taken. The caller holds j.inbox.mu.
 func (j *Job) unmarkInboxIfEmpty() {
 	if !j.inbox.hasWork() {
 		j.presence.Clear(inboxPlace)
 	}
 }
 
-// hasWork reports whether the inbox has an item that a worker can take. Ready stacks are offered even while the inbox is
-// stalled, because they may hold the cores that the pieces are waiting for.
+// hasWork reports whether the inbox has an item that a worker can take. Ready stacks are offered even while the inbox
+// is stalled, because they may hold the cores that the pieces are waiting for.
 func (in *inbox) hasWork() bool { return in.readyStacks.len() > 0 || in.hasPieces() }
 
 func (in *inbox) hasPieces() bool { return in.queued > 0 && !in.stalled }
@@ -176,8 +176,8 @@ func (in *inbox) wakeSubmitters() {
 	in.blockedSubmitters = nil
 }
 
-// waitForRoom waits until the inbox has room. On success it returns with j.in.mu held; on error the lock is not held. The
-// job's own tasks never wait, because they are the means by which the inbox empties.
+// waitForRoom waits until the inbox has room. On success it returns with j.inbox.mu held; on error the lock is not
+// held. The job's own tasks never wait, because they are the means by which the inbox empties.
 func (j *Job) waitForRoom(ctx context.Context) error {
 	in := &j.inbox
 	in.mu.Lock()

@@ -46,11 +46,11 @@ type Job struct {
 	presence park.Presence
 	inbox    inbox
 
-	// runningUnits counts the running units: pieces and calls taken from the inbox, and stolen children. The job cannot finish
-	// while a unit is running.
+	// runningUnits counts the running units: pieces and calls taken from the inbox, and stolen children. The job cannot
+	// finish while a unit is running.
 	runningUnits atomic.Int64
-	// avgTaskNanos is an exponentially weighted moving average of the task duration, in nanoseconds. Workers update it without
-	// a lock at the end of each batch, so some samples may be lost.
+	// avgTaskNanos is an exponentially weighted moving average of the task duration, in nanoseconds. Workers update it
+	// without a lock at the end of each batch, so some samples may be lost.
 	avgTaskNanos atomic.Int64
 
 	tasksRun atomic.Int64 // tasks that have run, excluding children

@@ -8,10 +8,10 @@ import (
 // This file lets a caller that has no worker remove children from the deques and run them outside the engine, for
 // example in another process. A stack that joins such a child treats it as stolen.
 
-// childNumberBits is the number of low bits in a child's number that come from the deque. The high bits hold the stack's
-// serial, because another stack may since have taken over the place. After hours of spawning, the deque's number can
-// overflow into the serial, so that another stack's child looks like one that the caller has seen before. TakeAt is
-// still exact in that case.
+// childNumberBits is the number of low bits in a child's number that come from the deque. The high bits hold the
+// stack's serial, because another stack may since have taken over the place. After hours of spawning, the deque's
+// number can overflow into the serial, so that another stack's child looks like one that the caller has seen before.
+// TakeAt is still exact in that case.
 const childNumberBits = 40
 
 // Oldest yields, for each stack that has children of j queued, the stack's place and a number that identifies its
@@ -32,8 +32,8 @@ func (j *Job) Oldest(yield func(place int, number uint64) bool) {
 	})
 }
 
-// visitStack returns the stack at place if it is working for j, and nil otherwise. The stack cannot switch to another job
-// until the caller decrements its visitors count.
+// visitStack returns the stack at place if it is working for j, and nil otherwise. The stack cannot switch to another
+// job until the caller decrements its visitingThieves.
 func (j *Job) visitStack(place int) *Ctx {
 	v := j.e.byPlace[place].Load()
 	if v == nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/filchsched/filch/exec/deque"
 )
 
-// inboxDivisor returns the divisor for a worker that takes tasks from the inbox. It is twice the number of workers, so pieces
-// shrink as the inbox empties (guided self-scheduling, Polychronopoulos and Kuck 1987).
+// inboxDivisor returns the divisor for a worker that takes tasks from the inbox. It is twice the number of workers, so
+// pieces shrink as the inbox empties (guided self-scheduling, Polychronopoulos and Kuck 1987).
 func (e *Engine) inboxDivisor() int64 { return 2 * e.numWorkers.Load() }
 
 // tasksPerSlice returns how many tasks of the job fit into one time slice, judging by their average duration.
@@ -136,10 +136,10 @@ func (c *Ctx) runOne(h *chunk, i int64) {
 	finished = true
 }
 
-// recordDuration counts n tasks that ran since start, and adds their duration to the job's moving average, which has a half-life
-// of about five samples. The average determines the advance charge for a turn and the size of batches. It measures how
-// long a task holds its worker with no opportunity to end the turn, so for a task that forks or blocks only the last
-// stretch counts.
+// recordDuration counts n tasks that ran since start, and adds their duration to the job's moving average, which has a
+// half-life of about five samples. The average determines the advance charge for a turn and the size of batches. It
+// measures how long a task holds its worker with no opportunity to end the turn, so for a task that forks or blocks
+// only the last stretch counts.
 func (c *Ctx) recordDuration(start, n int64) {
 	j := c.job.Load()
 	c.lastClock = c.e.now()
@@ -193,8 +193,8 @@ func (p *PanicError) Unwrap() error {
 // ErrGoexit is the PanicError.Value of a task that called runtime.Goexit, as testing.T.FailNow does.
 var ErrGoexit = errors.New("exec: task called runtime.Goexit")
 
-// newPanicError converts the result of recover, in a task that did not return normally, to a PanicError. A nil v means that
-// the task called runtime.Goexit.
+// newPanicError converts the result of recover, in a task that did not return normally, to a PanicError. A nil v means
+// that the task called runtime.Goexit.
 func newPanicError(v any) *PanicError {
 	if p, ok := v.(*PanicError); ok {
 		return p // rethrown by Join: keep the original stack trace
@@ -205,8 +205,8 @@ func newPanicError(v any) *PanicError {
 	return &PanicError{Value: v, Stack: debug.Stack()}
 }
 
-// onGoroutineExit runs when a stack's goroutine exits, either normally or because a task called runtime.Goexit. In the latter
-// case the stack still holds a worker and may have children to run, so it continues on a new goroutine.
+// onGoroutineExit runs when a stack's goroutine exits, either normally or because a task called runtime.Goexit. In the
+// latter case the stack still holds a worker and may have children to run, so it continues on a new goroutine.
 func (c *Ctx) onGoroutineExit() {
 	c.goroutine.Store(0)
 	if c.w != nil {

@@ -39,10 +39,11 @@ type region struct {
 	switchToCall      func() (struct{}, bool) // runs the call on the stack's goroutine
 	stop              func()                  // stops that goroutine while it is waiting for a call
 	placeholderWorker worker                  // placeholder until the stack has a real worker; flagged overdue once there is a job
-	// hungryWorkers replaces Engine.hungry until the region enlists. No worker wants its children before it has a job.
+	// hungryWorkers replaces Engine.hungryWorkers until the region enlists. No worker wants its children before it has
+	// a job.
 	hungryWorkers atomic.Int32
-	// state is regionRetired, regionReturning or a time from regionNow. A positive time is when the current call started. A
-	// negative value -t means that the stack has been idle since about t.
+	// state is regionRetired, regionReturning or a time from regionNow. A positive time is when the current call
+	// started. A negative value -t means that the stack has been idle since about t.
 	state atomic.Int64
 
 	// The current call. These fields are set before it starts.
@@ -50,7 +51,8 @@ type region struct {
 	openJob Enter // called at most once, when the region needs a job
 	start   int64 // from regionNow
 	task    *childRecord
-	// calledGoexit is set if the function called runtime.Goexit, and stuck if it left the goroutine locked to a thread.
+	// calledGoexit is set if the function called runtime.Goexit, and threadLocked if it left the goroutine locked to a
+	// thread.
 	calledGoexit, threadLocked bool
 	finishedAlone              bool // the function returned before the region had a job
 
@@ -71,13 +73,13 @@ const (
 	maxRunAlone = int64(500 * time.Microsecond)
 	// regionIdleTimeout is how long an idle stack waits for another call.
 	regionIdleTimeout = int64(2 * time.Millisecond)
-	// shortCallThreshold is the threshold for a call that ran on workers. If either its wall time or its slot time is lower, the
-	// next call starts alone. Slot time is considered because, next to a long call, the wait for a worker alone exceeds
-	// the threshold, so every short call would have to wait again.
+	// shortCallThreshold is the threshold for a call that ran on workers. If either its wall time or its slot time is
+	// lower, the next call starts alone. Slot time is considered because, next to a long call, the wait for a worker
+	// alone exceeds the threshold, so every short call would have to wait again.
 	shortCallThreshold = 4 * time.Duration(maxRunAlone)
 )
 
-// Values of Fn.last, which describes the function's previous call.
+// Values of Fn.lastCall, which describes the function's previous call.
 const (
 	lastCallUnknown int32 = iota // there was no call, or it was long
 	lastCallShort
@@ -275,8 +277,8 @@ func (r *region) end() {
 	r.leaveEngine()
 }
 
-// leaveEngine runs the children that were not joined, removes the stack from the engine, and calls r.leave, which waits
-// for the children that were stolen.
+// leaveEngine runs the children that were not joined, removes the stack from the engine, and calls r.closeJob, which
+// waits for the children that were stolen.
 func (r *region) leaveEngine() {
 	c, left := r.stack, false
 	defer func() {
@@ -349,14 +351,16 @@ func (c *Ctx) enlist() {
 	c.advertiseChildren() // children spawned before enlisting
 }
 
-// ensureEnlisted enlists the stack if it is a region running alone. Call it before anything that needs the job or the worker.
+// ensureEnlisted enlists the stack if it is a region running alone. Call it before anything that needs the job or the
+// worker.
 func (c *Ctx) ensureEnlisted() {
 	if c.region != nil {
 		c.enlist()
 	}
 }
 
-// enlistIfLong replaces refuel for a region that is running alone. It enlists the region once it has run for maxRunAlone.
+// enlistIfLong replaces refuelAndYield for a region that is running alone. It enlists the region once it has run for
+// maxRunAlone.
 func (c *Ctx) enlistIfLong() {
 	if c.w.overdue.Load() || regionNow()-c.region.start > maxRunAlone {
 		c.enlist()

@@ -10,8 +10,8 @@ import "slices"
 type wideAdmission struct {
 	collecting  *reservation
 	runningWide []*reservation // reservations with donors, of tasks that have started
-	// stalledJobs lists the jobs in which the next task is waiting behind resv. Their inboxes offer no pieces until a
-	// reservation completes, is dropped or releases its workers.
+	// stalledJobs lists the jobs in which the next task is waiting behind the collecting reservation. Their inboxes
+	// offer no pieces until a reservation completes, is dropped or releases its workers.
 	stalledJobs []*Job
 }
 
@@ -64,8 +64,8 @@ func (e *Engine) tryReserve(j *Job, p piece) admitResult {
 	return admitReserved
 }
 
-// stallInbox returns p to the inbox and stops the inbox from offering pieces until unstall is called. The job stays in the
-// fair queue for work that it has already started.
+// stallInbox returns p to the inbox and stops the inbox from offering pieces until unstallInbox is called. The job
+// stays in the fair queue for work that it has already started.
 func (j *Job) stallInbox(p piece) {
 	j.inbox.mu.Lock()
 	j.e.mu.Lock()
@@ -100,9 +100,9 @@ func (e *Engine) wideCores() (n int) {
 	return n
 }
 
-// donateWorker gives w to the pending reservation, if there is one. The last worker that the reservation needs takes a turn
-// and runs the task; earlier donors block in donate until they are released. It returns true if the caller should
-// re-examine the state of w, which may now have a turn. The caller holds e.mu.
+// donateWorker gives w to the pending reservation, if there is one. The last worker that the reservation needs takes a
+// turn and runs the task; earlier donors block in donateWorker until they are released. It returns true if the caller
+// should re-examine the state of w, which may now have a turn. The caller holds e.mu.
 func (e *Engine) donateWorker(w *worker) bool {
 	if !e.needsDonor() {
 		return false
@@ -187,8 +187,8 @@ func (r *reservation) releaseDonors(keep int) {
 	r.donors = r.donors[:keep]
 }
 
-// takeStalledJobs clears and returns the list of stalled jobs. The caller holds e.mu, and passes the jobs to unstall after
-// unlocking it.
+// takeStalledJobs clears and returns the list of stalled jobs. The caller holds e.mu, and passes the jobs to
+// unstallJobs after unlocking it.
 func (e *Engine) takeStalledJobs() []*Job {
 	stalled := e.stalledJobs
 	e.stalledJobs = nil

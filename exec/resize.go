@@ -28,8 +28,8 @@ func (e *Engine) Workers() int {
 	return e.targetWorkers
 }
 
-// setTargetWorkers sets the requested number of workers to n. It starts missing workers and wakes surplus workers so that they
-// retire. The caller holds e.mu.
+// setTargetWorkers sets the requested number of workers to n. It starts missing workers and wakes surplus workers so
+// that they retire. The caller holds e.mu.
 func (e *Engine) setTargetWorkers(n int) {
 	e.targetWorkers = n
 	e.parkingLot.SetLimit(n / 2)
@@ -93,8 +93,8 @@ func (e *Engine) retireWorker(w *worker) {
 // workers that are reserved for a task with several cores. It costs one atomic load.
 func (e *Engine) Idle() int { return int(e.idle.count.Load()) }
 
-// publishIdleCount publishes the number of sleeping workers and calls the Config.Idle hook if it has changed. The caller holds
-// e.mu, which ensures that the last call of the hook carries the current number.
+// publishIdleCount publishes the number of sleeping workers and calls the Config.Idle hook if it has changed. The
+// caller holds e.mu, which ensures that the last call of the hook carries the current number.
 func (e *Engine) publishIdleCount() {
 	n := e.parkingLot.Idle()
 	if int(e.idle.count.Load()) == n {

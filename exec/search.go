@@ -14,8 +14,8 @@ const maxStealRetries = 4
 // job's presence, nearest first and in random order within a level.
 //
 // It returns false if it found nothing. In that case it has cleared every empty place, so the next stack to push will
-// announce the job. It also returns false if an announcement interrupted the worker's backoff (see rest); the marked
-// places then keep the job in the fair queue.
+// announce the job. It also returns false if an announcement interrupted the worker's backoff (see awaitBackoff); the
+// marked places then keep the job in the fair queue.
 func (c *Ctx) steal() bool {
 	j := c.w.job
 	if !c.w.awaitBackoff(c.e) {
@@ -32,7 +32,7 @@ func (c *Ctx) steal() bool {
 		}
 		r, p := c.stealFrom(j, victim)
 		if r == nil && p.chunk == nil {
-			continue // rob has cleared the place or lost its races
+			continue // stealFrom has cleared the place or lost its races
 		}
 		c.foundWork()
 		c.w.directResumes = 0
@@ -62,8 +62,8 @@ const (
 	maxStealCredit     = int64(400 * time.Microsecond) // caps the credit from earlier profitable steals
 )
 
-// recordSteal records that stolen work ran for loot nanoseconds after a search of search nanoseconds, half of which counts as
-// the victim's cost. If the costs exceed the gains, it starts a backoff.
+// recordSteal records that stolen work ran for loot nanoseconds after a search of search nanoseconds, half of which
+// counts as the victim's cost. If the costs exceed the gains, it starts a backoff.
 func (w *worker) recordSteal(loot, search, now int64) {
 	if w.stealCredit = min(w.stealCredit+loot-search/2, maxStealCredit); w.stealCredit < 0 {
 		w.backoffUntil = now + min(-w.stealCredit*stealBackoffFactor, maxStealBackoff)
@@ -71,8 +71,8 @@ func (w *worker) recordSteal(loot, search, now int64) {
 	}
 }
 
-// awaitBackoff spins until the worker's backoff has expired or no place is marked. It returns false if work was announced in
-// the meantime, since that work may belong to another job.
+// awaitBackoff spins until the worker's backoff has expired or no place is marked. It returns false if work was
+// announced in the meantime, since that work may belong to another job.
 func (w *worker) awaitBackoff(e *Engine) bool {
 	c := w.stack.Load()
 	for seen := e.announcements.Load(); e.now() < w.backoffUntil && (c == nil || c.seesWork()); busyWait(spinPause) {
@@ -119,8 +119,8 @@ func (c *Ctx) nearestVictim(j *Job) int {
 	return victim
 }
 
-// stealFrom steals a child, or part of the span, from the stack at place. The stolen work counts as a running unit. If the
-// place is empty, rob clears its presence bit.
+// stealFrom steals a child, or part of the span, from the stack at place. The stolen work counts as a running unit. If
+// the place is empty, stealFrom clears its presence bit.
 func (c *Ctx) stealFrom(j *Job, place int) (r *childRecord, p piece) {
 	v := c.e.byPlace[place].Load()
 	if v == nil {
@@ -163,9 +163,9 @@ func (c *Ctx) vacatePlace(j *Job, place int) bool {
 	return vacated
 }
 
-// cpuDistances measures how far apart two stacks are running. Workers are not pinned to CPUs, so each stack records its current
-// CPU when a turn begins, when it resumes after a wait, every refuelInterval while it spawns, and when it looks for work. A
-// victim's record is at most one turn old, and the kernel rarely migrates a busy thread in that time.
+// cpuDistances measures how far apart two stacks are running. Workers are not pinned to CPUs, so each stack records its
+// current CPU when a turn begins, when it resumes after a wait, every refuelInterval while it spawns, and when it looks
+// for work. A victim's record is at most one turn old, and the kernel rarely migrates a busy thread in that time.
 type cpuDistances struct {
 	cpus       []machine.CPU    // indexed by the kernel's CPU number
 	currentCPU func(*Ctx) int32 // returns the caller's CPU, negative if unknown; nil if all CPUs are equidistant

@@ -22,22 +22,22 @@ var errBadJoin = errors.New("exec: a child task was joined twice, or by a task t
 // errInsideBlock is the panic value of a spawn or join inside Ctx.Block, where the stack has no worker.
 var errInsideBlock = errors.New("exec: a task must not spawn or join child tasks inside a function passed to Block")
 
-// States of a record. A child that is run by its owner's Join stays pending.
+// States of a childRecord. A child that is run by its owner's Join stays childPending.
 const (
 	childPending uint32 = iota
 	childAwaited        // not done, and the owner is suspended until it is
 	childDone
 )
 
-// A record is the type-independent header of a Child. It is the only part that the deque and thieves use.
+// A childRecord is the type-independent header of a Child. It is the only part that the deque and thieves use.
 type childRecord struct {
-	deque.Frame                              // must be first, so that a *deque.Frame can be converted to *record
+	deque.Frame                              // must be first, so that a *deque.Frame can be converted to *childRecord
 	fn          unsafe.Pointer               // the *Fn; nil in closedFrame only
 	run         func(c *Ctx, r *childRecord) // runFrame, instantiated for the child's types
 	pool        *framePool                   // free list to return the frame to when it leaves the deque
 	owner       *Ctx                         // the stack that spawned the child; only that stack may join it
-	next        *childRecord                 // next in the slab's free list
-	panicErr    *PanicError                  // written by the runner before state becomes done
+	next        *childRecord                 // next in the pool's free list
+	panicErr    *PanicError                  // written by the runner before state becomes childDone
 	state       atomic.Uint32
 }
 
@@ -48,13 +48,13 @@ var closedFrame childRecord
 type Fn[A, R any] struct {
 	fnHeader
 	body     func(*Ctx, A) R
-	lastCall atomic.Int32 // unknown, short or keeps; see Here
+	lastCall atomic.Int32 // one of the lastCall constants; see Here
 }
 
 // fnHeader is the type-independent header of a Fn. It must be the first field.
 type fnHeader struct {
-	id          int                                          // index into Ctx.slabs
-	allocFrames func(c *Ctx, f unsafe.Pointer, s *framePool) // allocates more frames for the slab
+	id          int                                          // index into Ctx.framePools
+	allocFrames func(c *Ctx, f unsafe.Pointer, s *framePool) // allocates more frames for the pool
 }
 
 // fnCount is the source of fnHeader.id.
@@ -68,22 +68,23 @@ func Define[A, R any](fn func(*Ctx, A) R) *Fn[A, R] {
 // A Child is a spawned task. Only the task that spawned it may join it, and
 // only once; its memory is reused afterwards.
 type Child[A, R any] struct {
-	childRecord // must be first, so that a *record can be converted to *Child[A, R]
+	childRecord // must be first, so that a *childRecord can be converted to *Child[A, R]
 	arg         A
 	body        func(*Ctx, A) R // copy of Fn.body
 	slowPath    func(*Ctx, A) R // joinSlow
 	res         R
 }
 
-// A slab is a stack's list of free frames for one function.
+// A framePool is a stack's list of free frames for one function.
 type framePool struct{ free *childRecord }
 
 // framesPerAlloc is the number of frames in one allocation.
 const framesPerAlloc = 32
 
 // Spawn and Join owe half of their speed to being inlined. The compiler's inlining budget is 80 nodes. It charges 57
-// for an ordinary call but only 17 for calling a parameter, which is why call1, call2 and callBody exist. Similarly,
-// (&c.dq).Next costs less than c.dq.Next. TestSpawnAndJoinAreInlined checks that both stay within the budget.
+// for an ordinary call but only 17 for calling a parameter, which is why cheapCall1, cheapCall2 and callBody exist.
+// Similarly, (&c.dq).Next costs less than c.dq.Next. TestSpawnAndJoinAreInlined checks that both stay within the
+// budget.
 
 func cheapCall1(f func(*Ctx), c *Ctx) { f(c) }
 
@@ -146,16 +147,16 @@ func (t *Child[A, R]) joinSlow(c *Ctx, a A) R {
 	return res
 }
 
-// claimChild resolves the join of r, for which the caller has already decremented Next. If mine is true, the caller must run
-// r, unless deep reports that tasks are nested too deeply. If mine is false, r has already run; claim waits for it if
-// necessary.
+// claimChild resolves the join of r, for which the caller has already decremented Next. If mine is true, the caller
+// must run r, unless deep reports that tasks are nested too deeply. If mine is false, r has already run; claimChild
+// waits for it if necessary.
 func (c *Ctx) claimChild(r *childRecord) (mine, deep bool) {
 	if r.owner != c || c.w == nil || c.dq.Fuel < 0 || c.w.overdue.Load() {
 		c.dq.Next++
 		if r.owner != c {
 			panic(errBadJoin)
 		}
-		c.advertiseChildren() // let thieves take the child if refuel parks the stack
+		c.advertiseChildren() // let thieves take the child if refuelAndYield parks the stack
 		c.refuelAndYield()
 		deep = c.tooDeep()
 		c.dq.Next--
@@ -175,8 +176,8 @@ func (c *Ctx) claimChild(r *childRecord) (mine, deep bool) {
 	return false, deep
 }
 
-// installFrame is the slow path of Spawn. It installs a frame for the function f at the next position, when that position is
-// closed or holds a frame for another function.
+// installFrame is the slow path of Spawn. It installs a frame for the function f at the next position, when that
+// position is closed or holds a frame for another function.
 func installFrame(c *Ctx, f unsafe.Pointer) {
 	if c.w == nil {
 		panic(errInsideBlock)
@@ -228,8 +229,8 @@ func runFrame[A, R any](c *Ctx, r *childRecord) {
 	t.res = t.body(c, t.arg)
 }
 
-// handleAlarm is called after a spawn that found the deque's alarm raised. It runs the child if the deque had no room for
-// it, advertises the deque to thieves, and checks whether the turn is over.
+// handleAlarm is called after a spawn that found the deque's alarm raised. It runs the child if the deque had no room
+// for it, advertises the deque to thieves, and checks whether the turn is over.
 //
 // It panics with ErrTooDeep if this task, or the child that it ran, is nested too deeply. The check is needed because
 // an infinite recursion may spawn at every level and never reach a join.
@@ -253,8 +254,8 @@ func handleAlarm(c *Ctx) {
 	}
 }
 
-// advertiseChildren sets the stack's presence bit if it is clear and the deque has children. If the deque is empty, it arranges
-// for the next spawn to set the bit.
+// advertiseChildren sets the stack's presence bit if it is clear and the deque has children. If the deque is empty, it
+// arranges for the next spawn to set the bit.
 func (c *Ctx) advertiseChildren() {
 	switch {
 	case c.presenceWord == nil || c.presenceWord.Load()&c.presenceMask != 0:

@@ -25,7 +25,7 @@ type Ctx struct {
 
 	// Owned by the stack.
 	presenceMask     uint64
-	presenceWord     *park.Word   // the word of the job's presence that holds this stack's bit (mask)
+	presenceWord     *park.Word   // the word of the job's presence that holds this stack's bit (presenceMask)
 	framePools       []*framePool // free frames, indexed by fnHeader.id
 	hungryWorkers    *atomic.Int32
 	checkedStackSize uintptr // size of the goroutine's stack when tooDeep last counted its frames
@@ -42,11 +42,11 @@ type Ctx struct {
 	reservation    *reservation // reservation of the current task; nil unless the task is wide
 
 	// job is the job of the stack's current or most recent task, and of every child in its deque. Only the stack writes
-	// it. Thieves check it after incrementing visitors.
+	// it. Thieves check it after incrementing visitingThieves.
 	job             atomic.Pointer[Job]
 	visitingThieves atomic.Int32
 	lastWorker      atomic.Int32 // id of the worker that the stack last ran on
-	cpu             atomic.Int32 // kernel's number of the CPU last recorded by locate; read by thieves
+	cpu             atomic.Int32 // kernel's number of the CPU last recorded by recordCPU; read by thieves
 	// goroutine identifies the stack's goroutine (package gid), 0 while it has none. That goroutine writes it;
 	// any caller of Current reads it.
 	goroutine atomic.Uintptr
@@ -193,7 +193,7 @@ func (e *Engine) stopSpareStacks() {
 	e.spare = nil
 }
 
-// attachToJob switches c to job j. The deque of c must be empty. attach waits for thieves of the old job to leave, so that
+// attachToJob switches c to job j. The deque of c must be empty. It waits for thieves of the old job to leave, so that
 // they cannot steal work of the new job.
 func (c *Ctx) attachToJob(j *Job) {
 	old := c.job.Load()

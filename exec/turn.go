@@ -6,15 +6,15 @@ import (
 )
 
 const (
-	// inboxCheckPeriod is the number of children that a stack runs from its own deque before it lets a piece from the inbox
-	// go first, so that an endless chain of children cannot starve the inbox. The Go runtime also uses 61: a prime is
-	// unlikely to coincide with a period of the program.
+	// inboxCheckPeriod is the number of children that a stack runs from its own deque before it lets a piece from the
+	// inbox go first, so that an endless chain of children cannot starve the inbox. The Go runtime also uses 61: a
+	// prime is unlikely to coincide with a period of the program.
 	inboxCheckPeriod = 61
-	// maxDirectResumes is how many stacks in a row a worker may resume directly after making them ready, before other work gets
-	// a chance (tokio#5712).
+	// maxDirectResumes is how many stacks in a row a worker may resume directly after making them ready, before other
+	// work gets a chance (tokio#5712).
 	maxDirectResumes = 3
-	// batchDuration is the target time between two readings of the clock while a worker runs tasks of a bag. The batch size
-	// follows from the job's average task duration.
+	// batchDuration is the target time between two readings of the clock while a worker runs tasks of a bag. The batch
+	// size follows from the job's average task duration.
 	batchDuration = int64(50 * time.Microsecond)
 	// maxBatch bounds the tasks between two readings of the clock.
 	maxBatch = 1024
@@ -77,8 +77,8 @@ func (c *Ctx) endTurn(found bool) {
 	}
 }
 
-// runNextItem runs one item of the job's work and reports whether it found any. No task is in progress on the stack, and its
-// deque is empty, because a unit always ends with an empty deque.
+// runNextItem runs one item of the job's work and reports whether it found any. No task is in progress on the stack,
+// and its deque is empty, because a unit always ends with an empty deque.
 func (c *Ctx) runNextItem() bool {
 	j := c.w.job
 	s, p := j.takeFromInbox(c.e.inboxDivisor(), j.tasksPerSlice())
@@ -126,8 +126,8 @@ func (c *Ctx) switchTo(s *Ctx) {
 	s.resume(w)
 }
 
-// makeReady schedules the suspended stack s to resume. If c is working for the same job and is about to finish its unit, s
-// runs next on the same worker. Otherwise s is queued in the inbox.
+// makeReady schedules the suspended stack s to resume. If c is working for the same job and is about to finish its
+// unit, s runs next on the same worker. Otherwise s is queued in the inbox.
 func (c *Ctx) makeReady(s *Ctx) {
 	w := c.w
 	j := s.job.Load()
@@ -152,17 +152,17 @@ func (c *Ctx) afterResume() {
 }
 
 // Fuel is the number of joins between two readings of the clock. It adapts to the rate of joins, so that the clock is
-// read about every refuelInterval and a long fork-join notices the end of its turn. maxFuel limits how far the goroutine's
-// stack can grow between checks: Go moves variables larger than 128 KB to the heap, and 2,048 frames of that size take
-// 256 MB (see tooDeep).
+// read about every refuelInterval and a long fork-join notices the end of its turn. maxFuel limits how far the
+// goroutine's stack can grow between checks: Go moves variables larger than 128 KB to the heap, and 2,048 frames of
+// that size take 256 MB (see tooDeep).
 const (
 	initialFuel    = 16
 	maxFuel        = 1 << 11
 	refuelInterval = int64(100 * time.Microsecond)
 )
 
-// refuelAndYield reads the clock and refills the fuel when it has run out. If the turn is over, the stack parks in its job's
-// inbox, where thieves can still steal from its deque, and its worker serves the next job.
+// refuelAndYield reads the clock and refills the fuel when it has run out. If the turn is over, the stack parks in its
+// job's inbox, where thieves can still steal from its deque, and its worker serves the next job.
 func (c *Ctx) refuelAndYield() {
 	if c.w == nil {
 		panic(errInsideBlock)

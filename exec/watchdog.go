@@ -18,7 +18,8 @@ type watchdog struct {
 	kick   chan struct{} // capacity 1; signals that a worker is busy again
 	stop   chan struct{}
 	asleep bool
-	// strandedAt is 1 plus the value of Engine.events when the last check found stranded work, or 0 if it found none.
+	// strandedAt is 1 plus the value of Engine.announcements when the last check found stranded work, or 0 if it found
+	// none.
 	strandedAt      uint64
 	violationLogged bool // a violated invariant has been logged
 }
@@ -124,9 +125,9 @@ type cpuSample struct {
 	cpu time.Duration
 }
 
-// adjustSubstitutes adjusts the number of substitute workers by comparing the CPU usage of the process with the number of busy
-// workers. If cores are idle while work is queued, tasks must be blocking outside Ctx.Block, so it adds substitutes. If
-// the cores are busy or no work is queued, substitutes retire as their turns end.
+// adjustSubstitutes adjusts the number of substitute workers by comparing the CPU usage of the process with the number
+// of busy workers. If cores are idle while work is queued, tasks must be blocking outside Ctx.Block, so it adds
+// substitutes. If the cores are busy or no work is queued, substitutes retire as their turns end.
 //
 // Low CPU usage alone proves nothing, because other processes may be occupying the cores. Runnable goroutines are
 // therefore counted too: a goroutine that is waiting for a core is not blocked.
@@ -160,8 +161,8 @@ func (e *Engine) setSubstitutes(n int) {
 	e.setTargetWorkers(e.targetWorkers)
 }
 
-// hasBacklog reports whether any queued job has work. Along the way it dequeues jobs that have none, which happens when a
-// worker took a job's last work and has not looked again. The caller holds e.mu.
+// hasBacklog reports whether any queued job has work. Along the way it dequeues jobs that have none, which happens when
+// a worker took a job's last work and has not looked again. The caller holds e.mu.
 func (e *Engine) hasBacklog() bool {
 	for j := e.queue.Least(); j != nil; j = e.queue.Least() {
 		if j.Owner.(*Job).presence.Any() {
@@ -196,8 +197,8 @@ func (e *Engine) checkInvariants() error {
 	return nil
 }
 
-// hasStrandedWork reports whether work is queued and workers are asleep, but no worker is searching. This is a bug only if it
-// persists, because a thread that has just marked a place may be about to announce it. The caller holds e.mu.
+// hasStrandedWork reports whether work is queued and workers are asleep, but no worker is searching. This is a bug only
+// if it persists, because a thread that has just marked a place may be about to announce it. The caller holds e.mu.
 func (e *Engine) hasStrandedWork() bool {
 	return e.parkingLot.Idle() > 0 && e.parkingLot.Searching() == 0 && e.collecting == nil && e.hasBacklog()
 }

@@ -32,7 +32,7 @@ type worker struct {
 	turnDeadline int64     // when the turn expires, engine time
 
 	// Guarded by Engine.mu.
-	searching bool // counted in the lot and in hungry
+	searching bool // counted in parkingLot and in hungryWorkers
 	asleep    bool // asleep, or a donor to a wide task
 
 	// overdue is set by the watchdog when the deadline has passed. The stack polls it between tasks.
@@ -52,8 +52,8 @@ type workerSet struct {
 	draining      bool // Close is no longer waiting for tasks; the remaining workers retire as their tasks return
 }
 
-// spinRounds is how many times an idle worker polls Engine.events before it sleeps, and spinPause is the number of
-// empty loop iterations between polls. Together they take a few microseconds, about the cost of a wake-up.
+// spinRounds is how many times an idle worker polls Engine.announcements before it sleeps, and spinPause is the number
+// of empty loop iterations between polls. Together they take a few microseconds, about the cost of a wake-up.
 const (
 	spinRounds = 48
 	spinPause  = 64
@@ -92,8 +92,8 @@ func (e *Engine) nextTurn(w *worker, found bool) bool {
 	}
 }
 
-// settleTurn ends the turn of w. If the worker found no work and no place is marked, it also takes the job out of the fair
-// queue. The caller holds e.mu.
+// settleTurn ends the turn of w. If the worker found no work and no place is marked, it also takes the job out of the
+// fair queue. The caller holds e.mu.
 func (e *Engine) settleTurn(w *worker, found bool) {
 	j := w.job
 	if j == nil {
@@ -137,8 +137,8 @@ func (e *Engine) beginTurn(w *worker, t fair.Turn) {
 	e.wakeWatchdog()
 }
 
-// renewTurn tries to extend the expired turn of w when its job has more work, and reports whether it did. If not, the turn
-// has been settled, and the caller must put back its remaining work and take a new turn.
+// renewTurn tries to extend the expired turn of w when its job has more work, and reports whether it did. If not, the
+// turn has been settled, and the caller must put back its remaining work and take a new turn.
 func (e *Engine) renewTurn(w *worker) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -38,7 +38,7 @@ type model struct {
 	buffer *storeBuffer // nil if every store is visible immediately
 }
 
-// A buffer simulates a processor's store buffer: stores that have not reached memory yet, in program order.
+// A storeBuffer simulates a processor's store buffer: stores that have not reached memory yet, in program order.
 type storeBuffer struct {
 	pending stepper.Int64
 	stores  []func()
@@ -105,7 +105,8 @@ func (d *Deque) barrier() {
 
 func (d *Deque) flush() { d.barrier() }
 
-// Spawn mirrors Fn.Spawn and fit. kind stands for the function. It reports whether the owner has to call Attend.
+// Spawn mirrors Fn.Spawn and installFrame. kind stands for the function. It reports whether the owner has to call
+// Attend.
 func (d *Deque) Spawn(child any, kind int) (alarmed bool) {
 	var f *Frame
 	for {

@@ -15,7 +15,7 @@ var barrierState struct {
 
 // barrier returns once every thread of the process has executed a full memory fence since the call began. If membarrier
 // is unavailable, it stops the world instead, which has that effect too but costs a hundred times as much. Owners then
-// see that unfenceable is true and switch to fenced mode.
+// see that membarrierUnavailable is true and switch to fenced mode.
 func barrier() {
 	barrierState.run(func() {
 		if !barrierState.failed.Load() && membarrier() == nil {
@@ -27,5 +27,6 @@ func barrier() {
 	})
 }
 
-// membarrierUnavailable reports whether membarrier is unavailable, so that the owner of a Deque must order its own accesses.
+// membarrierUnavailable reports whether membarrier is unavailable, so that the owner of a Deque must order its own
+// accesses.
 func membarrierUnavailable() bool { return !useMembarrier || barrierState.failed.Load() }

@@ -64,7 +64,7 @@
 //
 //   - Each child is run exactly once, by its owner or by one thief.
 //   - Positions below head hold stolen children, and positions from head up to Next hold queued children. head never
-//     exceeds shut, and no frame below shut appears in Open.
+//     exceeds closedBelow, and no frame below closedBelow appears in Open.
 //   - No thief takes a child that is open to the owner.
 //   - A number returned by Oldest identifies a single child, and StealAt takes either that child or nothing.
 //
@@ -116,14 +116,14 @@ type Deque struct {
 	Next  uint64               // the position of the next child
 	Alarm uint32               // if nonzero, the owner must call Attend after its next spawn
 	Fuel  int64                // joins left until the owner reads the clock; Alert makes it negative
-	Open  [numPositions]*Frame // the frame at each position if the owner may use it without mu, else closed
+	Open  [numPositions]*Frame // the frame at each position if the owner may use it without mu, else sentinel
 	model                      //lint:ignore U1000 of the tests that enumerate interleavings
 	_     [cacheLinePad]byte
 
 	mu          mutex
 	frames      [numPositions]*Frame // the frame at each position, or nil; written by the owner under mu
 	head        atomicInt64          // position of the oldest unstolen child; written under mu
-	closedBelow int64                // positions below shut are closed, so absent from Open; guarded by mu
+	closedBelow int64                // positions below closedBelow are closed, so absent from Open; guarded by mu
 	fenced      bool                 // fenced mode (see the package comment); guarded by mu
 	lastNumber  uint64               // the last number assigned by Oldest; guarded by mu
 	sentinel    *Frame               // sentinel for closed positions in Open; immutable
@@ -324,7 +324,7 @@ func (d *Deque) evictStolen() bool {
 	return true
 }
 
-// syncOpen updates Open[p] from home[p] and shut.
+// syncOpen updates Open[p] from frames[p] and closedBelow.
 func (d *Deque) syncOpen(p int64) {
 	f := d.frames[p]
 	if f == nil || p < d.closedBelow {
@@ -442,8 +442,8 @@ func (d *Deque) Idle() bool {
 	return d.head.Load() >= d.visibleEnd()
 }
 
-// A shared lets overlapping calls share one run of a function. It is used for barriers, which the kernel executes one
-// at a time.
+// A coalescer lets overlapping calls share one run of a function. It is used for barriers, which the kernel executes
+// one at a time.
 type coalescer struct {
 	mu          mutex
 	runsStarted atomicInt64 // number of runs started; written under mu

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// maxCreditSlices limits the credit that an entity keeps from a period in which it could not use its share. It is measured
-// in slices at the entity's own weight. Any positive limit keeps such an entity first in line for as much as it can
-// use, and a small limit stops it from monopolising the machine when it can suddenly use more.
+// maxCreditSlices limits the credit that an entity keeps from a period in which it could not use its share. It is
+// measured in slices at the entity's own weight. Any positive limit keeps such an entity first in line for as much as
+// it can use, and a small limit stops it from monopolising the machine when it can suddenly use more.
 const maxCreditSlices = 4
 
 // An entity is a job or a group: the unit of fairness at one level of the tree.
@@ -15,14 +15,14 @@ type entity struct {
 	q           *Queue
 	parent      *Group // nil for the root
 	weight      int64
-	vruntime    int64 // virtual runtime: nanoseconds × unit ÷ weight, compared by difference
+	vruntime    int64 // virtual runtime: nanoseconds × defaultWeight ÷ weight, compared by difference
 	heapIndex   int   // index in the parent's heap; -1 if not queued
 	turnsOut    int   // outstanding turns of the job, or of all jobs below the group
-	away        bool  // not queued and without outstanding turns; v keeps its last value
+	away        bool  // not queued and without outstanding turns; vruntime keeps its last value
 	wantsTurn   bool  // jobs only: has work for another turn
-	capped      bool  // jobs only: listed in some Group.capped
+	capped      bool  // jobs only: listed in some Group.cappedJobs
 	pausedTurns int32 // jobs only: number of paused turns; see Pause
-	savedLag    int64 // ≤ 0: how far v was below the floor when the entity went away
+	savedLag    int64 // ≤ 0: how far vruntime was below the floor when the entity went away
 	group       *Group
 	job         *Job
 }
@@ -38,8 +38,8 @@ func (e *entity) setup(q *Queue, parent *Group, weight int64) {
 	}
 }
 
-// toVruntime converts nanoseconds of service into virtual time, ns × unit ÷ weight. It works in two parts because the
-// plain product overflows for a turn of 104 days.
+// toVruntime converts nanoseconds of service into virtual time, ns × defaultWeight ÷ weight. It works in two parts
+// because the plain product overflows for a turn of 104 days.
 func (e *entity) toVruntime(ns int64) int64 {
 	return ns/e.weight*defaultWeight + ns%e.weight*defaultWeight/e.weight
 }
@@ -124,8 +124,8 @@ func (e *entity) addTurnsOut(n int) {
 // A Group is a set of jobs and groups that divide the group's share among themselves. Tenants are groups.
 type Group struct {
 	entity
-	heap         []*entity // binary min-heap by v
-	minVruntime  int64     // v of the child most recently chosen as the least; never decreases
+	heap         []*entity // binary min-heap by vruntime
+	minVruntime  int64     // the floor: vruntime of the child most recently chosen as the least; never decreases
 	activeWeight int64     // total weight of the children that are not away
 
 	name       string            // path from the root, if Child created the group
@@ -156,7 +156,7 @@ func (g *Group) init(q *Queue, parent *Group, weight int64) {
 	g.entity.group = g
 }
 
-// leastServedChild returns the queued child with the least v and raises the floor to it.
+// leastServedChild returns the queued child with the least vruntime and raises the floor to it.
 func (g *Group) leastServedChild() *entity {
 	e := g.heap[0]
 	g.raiseFloor(e.vruntime)
@@ -169,8 +169,8 @@ func (g *Group) raiseFloor(v int64) {
 	}
 }
 
-// confirmLeastServed reports whether no queued entity is further behind than e and the groups above it, and if so raises the
-// floors to them.
+// confirmLeastServed reports whether no queued entity is further behind than e and the groups above it, and if so
+// raises the floors to them.
 func (e *entity) confirmLeastServed() bool {
 	for x := e; x.parent != nil; x = &x.parent.entity {
 		if h := x.parent.heap; len(h) > 0 && h[0].vruntime-x.vruntime < 0 {
@@ -240,7 +240,7 @@ func (j *Job) SetUsual(d time.Duration) { j.usualTaskNanos = int64(d) }
 // TurnsOut returns the number of the job's outstanding turns.
 func (j *Job) TurnsOut() int { return j.turnsOut }
 
-// updateQueued queues or dequeues the job according to want, out and limit.
+// updateQueued queues or dequeues the job according to wantsTurn, turnsOut and maxTurns.
 func (j *Job) updateQueued() {
 	if j.wantsTurn && !j.capped && (j.maxTurns == 0 || j.turnsOut < j.maxTurns) {
 		j.enqueue()
@@ -271,7 +271,7 @@ func (g *Group) remove(i int) {
 	}
 }
 
-// fix restores the order after the v of element i has changed.
+// fix restores the order after the vruntime of element i has changed.
 func (g *Group) fix(i int) {
 	if !g.down(i) {
 		g.up(i)

@@ -133,8 +133,8 @@ func siblingAncestors(a, b *entity) (*entity, *entity) {
 	return a, a
 }
 
-// excessUpTo returns the product of held ÷ share for resource r over the job and its groups up to top, or 0 if any of them
-// is within its share.
+// excessUpTo returns the product of held ÷ share for resource r over the job and its groups up to top, or 0 if any of
+// them is within its share.
 func (j *Job) excessUpTo(r int, top *entity) float64 {
 	times := 1.0
 	for e := &j.entity; ; e = &e.parent.entity {
@@ -180,8 +180,8 @@ func (e *entity) clampShare(r int, n float64) float64 {
 	return max(n, float64(elementOr(e.group.scaledMin, r, 0)))
 }
 
-// amountPerWeight divides amount among the children of g that are not away, and returns the amount per unit of weight. It chooses
-// the value at which the children's shares, clamped to their minima and ceilings, add up to amount.
+// amountPerWeight divides amount among the children of g that are not away, and returns the amount per unit of weight.
+// It chooses the value at which the children's shares, clamped to their minima and ceilings, add up to amount.
 func (g *Group) amountPerWeight(r int, amount float64) float64 {
 	var special []*Group
 	free := g.activeWeight

@@ -19,8 +19,8 @@
 // The floor of a group is the virtual runtime of the child that was most recently chosen as its least. It never
 // decreases. Lag is measured against the floor:
 //
-//   - An entity that goes away remembers its virtual runtime and how far it was below the floor, up to maxCreditSlices. It
-//     returns at that distance below the current floor, or with its old virtual runtime if that is greater. Absence
+//   - An entity that goes away remembers its virtual runtime and how far it was below the floor, up to maxCreditSlices.
+//     It returns at that distance below the current floor, or with its old virtual runtime if that is greater. Absence
 //     therefore earns no credit, but does pay off debt.
 //   - An entity that could not use its share, because it ran out of work or reached its limit, is requeued at most
 //     maxCreditSlices below the floor. Any such bound keeps it first in line for as much as it can use. Clamping

@@ -216,8 +216,8 @@ func (g *Group) fractionOfMin(r int) float64 {
 	return float64(g.Held(r)) / float64(g.scaledMin[r])
 }
 
-// holdResources adds the resources of n turns of the job to the groups above it. If n is negative, it requeues the jobs that
-// their ceilings had blocked.
+// holdResources adds the resources of n turns of the job to the groups above it. If n is negative, it requeues the jobs
+// that their ceilings had blocked.
 func (j *Job) holdResources(n int64) {
 	for g := j.parent; g != nil; g = g.parent {
 		if len(g.held) < len(*j.needs) {
@@ -242,8 +242,9 @@ func (g *Group) requeueCapped() {
 	}
 }
 
-// applyBounds applies minima and ceilings. If a job has priority because a group above it is below its minimum, bound returns
-// that job. Otherwise it dequeues jobs that a ceiling blocks until the next job in line may run, and returns nil.
+// applyBounds applies minima and ceilings. If a job has priority because a group above it is below its minimum,
+// applyBounds returns that job. Otherwise it dequeues jobs that a ceiling blocks until the next job in line may run,
+// and returns nil.
 func (q *Queue) applyBounds() *Job {
 	if j := q.nextBelowMin(); j != nil {
 		return j
@@ -264,8 +265,8 @@ func (q *Queue) applyBounds() *Job {
 	return nil
 }
 
-// nextBelowMin returns the next job of the group that holds the smallest fraction of its minimum. It considers only groups
-// that are below their minimum and have a job that can use more, and returns nil if there are none.
+// nextBelowMin returns the next job of the group that holds the smallest fraction of its minimum. It considers only
+// groups that are below their minimum and have a job that can use more, and returns nil if there are none.
 func (q *Queue) nextBelowMin() (next *Job) {
 	least := 1.0
 	for _, g := range q.boundedGroups {
@@ -280,8 +281,8 @@ func (q *Queue) nextBelowMin() (next *Job) {
 	return next
 }
 
-// nextJobNeeding returns the least served queued job below the group that needs resource r and is not blocked by a ceiling, or
-// nil.
+// nextJobNeeding returns the least served queued job below the group that needs resource r and is not blocked by a
+// ceiling, or nil.
 func (g *Group) nextJobNeeding(r int) (next *Job) {
 	least := int64(math.MaxInt64)
 	for _, e := range g.heap {

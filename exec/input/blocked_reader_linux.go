@@ -10,15 +10,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The system calls in which a thread can wait for input. reads take the descriptor as their first argument, and awaits
-// wait on several descriptors.
+// The system calls in which a thread can wait for input. readSyscalls take the descriptor as their first argument, and
+// pollSyscalls wait on several descriptors.
 var (
 	readSyscalls = []int{unix.SYS_READ, unix.SYS_READV, unix.SYS_SPLICE, unix.SYS_TEE, unix.SYS_COPY_FILE_RANGE}
 	pollSyscalls = append([]int{unix.SYS_PPOLL, unix.SYS_PSELECT6, unix.SYS_EPOLL_PWAIT, unix.SYS_EPOLL_PWAIT2}, map[string][]int{"amd64": {7, 23, 232}}[runtime.GOARCH]...)
 )
 
-// hasBlockedReader reports whether another process is blocked waiting to read from the pipe. A process that waits on several
-// descriptors and has the pipe open is assumed to be waiting for it.
+// hasBlockedReader reports whether another process is blocked waiting to read from the pipe. A process that waits on
+// several descriptors and has the pipe open is assumed to be waiting for it.
 func (p *Pipe) hasBlockedReader() (bool, error) {
 	var st unix.Stat_t
 	if err := unix.Fstat(int(p.File.Fd()), &st); err != nil {

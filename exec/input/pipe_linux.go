@@ -27,7 +27,8 @@ const (
 	// firstPartSize is the size of the first request. It is small because most commands read nothing.
 	firstPartSize = 4 << 10
 
-	// minReaderPoll and maxReaderPoll are the initial and maximum pauses between checks for a process that waits for input.
+	// minReaderPoll and maxReaderPoll are the initial and maximum pauses between checks for a process that waits for
+	// input.
 	minReaderPoll, maxReaderPoll = 5 * time.Millisecond, 500 * time.Millisecond
 
 	// minDrainPause and maxDrainPause are the initial and maximum pauses between attempts to shrink the pipe.
@@ -90,9 +91,9 @@ func (p *Pipe) fill(ctx context.Context) error {
 	}
 }
 
-// waitUntilEmpty waits until the command has emptied the pipe. The kernel only signals that a pipe is writable, which for a
-// one-page pipe means that it is empty. So drain temporarily shrinks the pipe to one page, which the kernel refuses
-// while it holds more than that.
+// waitUntilEmpty waits until the command has emptied the pipe. The kernel only signals that a pipe is writable, which
+// for a one-page pipe means that it is empty. So waitUntilEmpty temporarily shrinks the pipe to one page, which the
+// kernel refuses while it holds more than that.
 func (p *Pipe) waitUntilEmpty(ctx context.Context) error {
 	pipe := p.File.Fd()
 	size, err := unix.FcntlInt(pipe, unix.F_GETPIPE_SZ, 0)

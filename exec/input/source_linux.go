@@ -19,8 +19,8 @@ type Source struct {
 	startOffset int64  // for a file, its offset when the Source was created
 
 	mu        sync.Mutex
-	consumed  int64    // bytes consumed from the input; for a file, the offset from start, or -1 if unknown
-	peeked    []byte   // bytes after taken that have been peeked at
+	consumed  int64    // bytes consumed from the input; for a file, the offset from startOffset, or -1 if unknown
+	peeked    []byte   // bytes after the consumed ones that have been peeked at
 	ended     bool     // the end of the input was reached
 	err       error    // sticky error that makes the input unusable
 	saved     []byte   // the consumed bytes, while they fit in maxSavedInMemory
@@ -297,7 +297,7 @@ func (s *Source) peek(most int) ([]byte, error) {
 	return buf, err
 }
 
-// A descriptor is an io.Reader for a raw file descriptor.
+// An fdReader is an io.Reader for a raw file descriptor.
 type fdReader int
 
 func (d fdReader) Read(p []byte) (int, error) { return unix.Read(int(d), p) }

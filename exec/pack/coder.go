@@ -167,8 +167,8 @@ func (c *Coder) U32(v *uint32) { codeUnsigned(c, v, math.MaxUint32) }
 // U8 writes or reads an unsigned number.
 func (c *Coder) U8(v *uint8) { codeUnsigned(c, v, math.MaxUint8) }
 
-// codeUnsigned writes or reads an unsigned number. Like all Coder functions, it does not store to *v when writing, because
-// other goroutines may be reading it.
+// codeUnsigned writes or reads an unsigned number. Like all Coder functions, it does not store to *v when writing,
+// because other goroutines may be reading it.
 func codeUnsigned[T uint8 | uint32 | uint64](c *Coder, v *T, most uint64) {
 	if !c.Reading {
 		c.B = AppendUint(c.B, uint64(*v))

@@ -68,8 +68,8 @@ func HeadOf(b []byte) Head {
 	}
 }
 
-// A form describes a format code. The code is followed by a length field of size bytes, and then by width bytes of
-// fixed payload.
+// A formatCode describes a format code. The code is followed by a length field of lengthBytes bytes, and then by
+// payloadBytes bytes of fixed payload.
 type formatCode struct {
 	kind         Kind
 	lengthBytes  int

@@ -9,7 +9,8 @@ import (
 	"github.com/filchsched/filch/exec/stepper"
 )
 
-// An account mirrors the fields by which a Job detects its end: inbox.queued, inbox.closed, inbox.jobFinished and Job.runningUnits.
+// An account mirrors the fields by which a Job detects its end: inbox.queued, inbox.closed, inbox.jobFinished and
+// Job.runningUnits.
 type account struct {
 	mu     stepper.Mutex // inbox.mu
 	units  stepper.Int64

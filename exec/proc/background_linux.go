@@ -84,8 +84,8 @@ var lingeringPipes struct {
 	files map[*os.File]bool
 }
 
-// discardInBackground closes the write end of a finished command's pipe. If another process still has the pipe open, leave keeps
-// draining it in the background.
+// discardInBackground closes the write end of a finished command's pipe. If another process still has the pipe open,
+// discardInBackground keeps draining it in the background.
 func (p *outputPipe) discardInBackground() {
 	if p.r < 0 {
 		return
@@ -119,11 +119,11 @@ func hasWriter(fd int) bool {
 	return err == nil && fds[0].Revents&unix.POLLHUP == 0
 }
 
-// drainProcessName is the name of the process that drains the unread pipes after this program has exited.
+// drainProcessName is the name of the process that drains the lingering pipes after this program has exited.
 const drainProcessName = "filch-drain"
 
-// startDrainProcess starts the drain process if any pipe is still in use. That process exits after the last writer has closed
-// its pipe.
+// startDrainProcess starts the drain process if any pipe is still in use. That process exits after the last writer has
+// closed its pipe.
 func startDrainProcess() error {
 	lingeringPipes.Lock()
 	defer lingeringPipes.Unlock()

@@ -9,16 +9,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A board is memory shared between filch and its supervisor. It has one slot per command, which records the progress of
-// the command's start. filch needs that information only to stop a command, which is rare, whereas a message for every
-// start would wake a thread each time.
+// A sharedBoard, or board for short, is memory shared between filch and its supervisor. It has one slot per command,
+// which records the progress of the command's start. filch needs that information only to stop a command, which is
+// rare, whereas a message for every start would wake a thread each time.
 //
 // Either the supervisor moves a slot from slotRequested to slotForking and then to the PID, or filch moves it from
 // slotRequested to slotRefused, in which case the command does not start. Both transitions out of slotRequested use
 // compare-and-swap, so exactly one of them happens.
 type sharedBoard struct {
 	memory      []byte
-	leashes     []atomic.Int64 // the mark of each slot
+	leashes     []atomic.Int64 // the leashMark of each slot
 	signalledAt *atomic.Int64  // when the supervisor last got a termination signal, in Clock nanoseconds
 	slots       []atomic.Int32
 
@@ -90,7 +90,7 @@ func (b *sharedBoard) allocSlot() int {
 	return slot
 }
 
-// releaseSlot releases a slot returned by take.
+// releaseSlot releases a slot returned by allocSlot.
 func (b *sharedBoard) releaseSlot(slot int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

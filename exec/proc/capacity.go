@@ -13,8 +13,8 @@ const (
 	// reservedFilesDivisor reserves one in this many descriptors for spill files, input and all other uses.
 	reservedFilesDivisor = 4
 
-	// maxRunningCommands limits the number of concurrent commands. Each needs an operating-system thread to wait for it, and Go
-	// aborts a process that reaches 10,000 threads.
+	// maxRunningCommands limits the number of concurrent commands. Each needs an operating-system thread to wait for
+	// it, and Go aborts a process that reaches 10,000 threads.
 	maxRunningCommands = 4000
 
 	// processesPerCommand is how much of a process limit one command uses: the command and one child, a waiting thread
@@ -27,15 +27,16 @@ const (
 	// lowProcessLimit is the process limit below which threads are created in advance (reserveThreads).
 	lowProcessLimit = 600
 
-	// minProcessesForSupervisor is the process limit below which filch starts commands itself, because a supervisor uses as
-	// much of the limit as three commands.
+	// minProcessesForSupervisor is the process limit below which filch starts commands itself, because a supervisor
+	// uses as much of the limit as three commands.
 	minProcessesForSupervisor = 30
 
-	// processesPerDirectCommand replaces processesPerCommand without a supervisor: the command, one child, and a waiting
-	// thread.
+	// processesPerDirectCommand replaces processesPerCommand without a supervisor: the command, one child, and a
+	// waiting thread.
 	processesPerDirectCommand = 3
 
-	// baseThreadsUnsupervised is the number of threads that filch may need without a supervisor, besides one per command.
+	// baseThreadsUnsupervised is the number of threads that filch may need without a supervisor, besides one per
+	// command.
 	baseThreadsUnsupervised = 5
 
 	// minProcessLimit is the lowest usable process limit. Below it, a command may be unable to start a child, although
@@ -43,8 +44,8 @@ const (
 	minProcessLimit = baseThreadsUnsupervised + processesPerDirectCommand
 )
 
-// commandCapacity returns how many commands can run at once, given the limit on open files (0 if unknown) and the number of
-// processes and threads that may still be created.
+// commandCapacity returns how many commands can run at once, given the limit on open files (0 if unknown) and the
+// number of processes and threads that may still be created.
 func commandCapacity(openFiles, processes int64) int {
 	n := (processes - baseThreads) / processesPerCommand
 	if processes < minProcessesForSupervisor {

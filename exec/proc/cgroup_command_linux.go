@@ -82,8 +82,8 @@ func (g cgroup) write(file, value string) error {
 	return errors.Join(err, f.Close())
 }
 
-// openEntryFiles opens the files that a thread needs to fork into the cgroup. For v2 that is the cgroup's directory. For v1
-// it is the cgroup's tasks file, and this process's own tasks file for the way back.
+// openEntryFiles opens the files that a thread needs to fork into the cgroup. For v2 that is the cgroup's directory.
+// For v1 it is the cgroup's tasks file, and this process's own tasks file for the way back.
 func (g cgroup) openEntryFiles() ([]*os.File, error) {
 	if g.unified {
 		f, err := os.Open(g.dir)
@@ -123,8 +123,8 @@ func (g cgroup) reachedLimit() bool {
 	return err == nil && limit-g.peakMemory() < limitTolerance
 }
 
-// limitTolerance is how many bytes short of its limit a full cgroup may stay: the next page may be a 2 MiB huge page, and
-// each CPU charges some pages in advance.
+// limitTolerance is how many bytes short of its limit a full cgroup may stay: the next page may be a 2 MiB huge page,
+// and each CPU charges some pages in advance.
 const limitTolerance = 4 << 20
 
 // readInt reads a cgroup file that contains a single integer.
@@ -158,8 +158,8 @@ func (g cgroup) peakMemory() int64 {
 }
 
 const (
-	// cgroupRemoveTimeout is how long remove keeps retrying. The kernel releases a process from its cgroup slightly after it
-	// has notified the parent of the exit.
+	// cgroupRemoveTimeout is how long remove keeps retrying. The kernel releases a process from its cgroup slightly
+	// after it has notified the parent of the exit.
 	cgroupRemoveTimeout  = 100 * time.Millisecond
 	cgroupRemoveInterval = 200 * time.Microsecond
 )

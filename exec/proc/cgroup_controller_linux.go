@@ -11,7 +11,7 @@ import (
 	"sync"
 )
 
-// A controller locates this process's cgroup for one resource.
+// A cgroupController locates this process's cgroup for one resource.
 type cgroupController struct {
 	name    string // "memory" or "cpu"
 	dir     string // this process's cgroup, the parent of the commands' cgroups; "" if there is none
@@ -67,8 +67,8 @@ func errIfMissing(c cgroupController, why string) error {
 	return nil
 }
 
-// cgroupMountPath returns the directory at which path of a cgroup hierarchy is mounted, or "" if it is not mounted. A line of
-// mountinfo has the form "ID PARENT DEVICE ROOT POINT OPTIONS … - TYPE SOURCE SUPEROPTIONS".
+// cgroupMountPath returns the directory at which path of a cgroup hierarchy is mounted, or "" if it is not mounted. A
+// line of mountinfo has the form "ID PARENT DEVICE ROOT POINT OPTIONS … - TYPE SOURCE SUPEROPTIONS".
 func cgroupMountPath(mountinfo, kind, option, path string) string {
 	for line := range strings.Lines(mountinfo) {
 		before, after, _ := strings.Cut(line, " - ")

@@ -43,8 +43,8 @@ type clockReading struct {
 
 var lastClockReading atomic.Pointer[clockReading]
 
-// clockTolerance is the tolerated difference between the wall clock and the monotonic clock, which arises because they are
-// read one after the other.
+// clockTolerance is the tolerated difference between the wall clock and the monotonic clock, which arises because they
+// are read one after the other.
 const clockTolerance = 20 * time.Microsecond
 
 // clocksAgree reports whether both clocks have advanced equally between the reading and t.

@@ -96,8 +96,8 @@ type Command struct {
 	Job     string
 	Attempt task.Attempt
 
-	// commandLine is the command line from which Parse made Argv. Run passes it to the shell if only the shell can resolve the
-	// first word.
+	// commandLine is the command line from which Parse made Argv. Run passes it to the shell if only the shell can
+	// resolve the first word.
 	commandLine string
 
 	heldLocks []string // names of the locks that the command holds; see nested.go

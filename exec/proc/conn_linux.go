@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A line is filch's connection to one supervisor process, for that process's lifetime.
+// A supervisorConn is filch's connection to one supervisor process, for that process's lifetime.
 type supervisorConn struct {
 	mu       sync.RWMutex // held for reading to use fd, for writing to close it
 	fd       int          // filch's end of the socket; -1 when closed
@@ -22,19 +22,19 @@ type supervisorConn struct {
 	exited   chan struct{} // closed when the supervisor and all its descendants have exited
 
 	forked  bool // the supervisor began as a fork with the first command
-	crashed bool // it died by itself, such as for lack of threads; valid once gone is closed
+	crashed bool // it died by itself, such as for lack of threads; valid once exited is closed
 }
 
-// ownChildren holds the PIDs of this process's supervisors and helpers, which killOrphans spares. The lock is held while one
-// of them is started and while orphans are killed, so that none is mistaken for an orphan.
+// ownChildren holds the PIDs of this process's supervisors and helpers, which killOrphans spares. The lock is held
+// while one of them is started and while orphans are killed, so that none is mistaken for an orphan.
 var ownChildren struct {
 	sync.Mutex
 	pids map[int]bool
 }
 
-// newSupervisorConn starts a supervisor without waiting until it is ready; requests queue in the socket. The supervisor creates
-// threads for reserved commands in advance. If first is not nil, its command gets the first slot, and the supervisor
-// begins as that fork if possible.
+// newSupervisorConn starts a supervisor without waiting until it is ready; requests queue in the socket. The supervisor
+// creates threads for reserved commands in advance. If first is not nil, its command gets the first slot, and the
+// supervisor begins as that fork if possible.
 func newSupervisorConn(group *runGroup, reserved int, first *forkedSupervisor) (*supervisorConn, error) {
 	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -159,7 +159,7 @@ func (l *supervisorConn) awaitExit() {
 }
 
 // killOrphans kills and reaps the processes that this process inherited from a dead supervisor. There is no grace
-// period, because their results can no longer be reported. The caller must hold the lock of lines.
+// period, because their results can no longer be reported. The caller must hold the lock of ownChildren.
 func killOrphans() {
 	self, spare := os.Getpid(), ownChildren.pids
 	find := func() []int { return descendants(self, spare) }
@@ -234,5 +234,6 @@ func (l *supervisorConn) close() error {
 	}
 }
 
-// supervisorShutdownMargin is the time that the supervisor gets to shut down, in addition to the grace period of its commands.
+// supervisorShutdownMargin is the time that the supervisor gets to shut down, in addition to the grace period of its
+// commands.
 const supervisorShutdownMargin = 5 * time.Second

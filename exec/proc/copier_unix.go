@@ -14,11 +14,11 @@ import (
 // outputCopiers copy the output of a command started by portableStarter into its sinks.
 type outputCopiers struct{ all []*outputCopier }
 
-// A drain copies one stream.
+// An outputCopier copies one stream.
 type outputCopier struct {
 	r, w *os.File
 	to   sink
-	done chan error // receives the result of move
+	done chan error // receives the result of copyLoop
 }
 
 // attachOutput connects the output streams of cmd. The caller must call begin if cmd starts, and close if it does not.
@@ -67,8 +67,8 @@ func (d *outputCopiers) release() {
 	}
 }
 
-// copyLoop passes the pipe's contents to the sink, until all writers have closed the pipe or rest interrupts it. When the
-// sink returns an error, move closes the pipe, and the command gets SIGPIPE.
+// copyLoop passes the pipe's contents to the sink, until all writers have closed the pipe or finish interrupts it. When
+// the sink returns an error, copyLoop closes the pipe, and the command gets SIGPIPE.
 func (s *outputCopier) copyLoop() {
 	buf := copyBuffers.Get().(*[copyBufferSize]byte)
 	defer copyBuffers.Put(buf)
@@ -117,8 +117,8 @@ func (s *outputCopier) finish() error {
 	return errors.Join(err, failed)
 }
 
-// maxPipeBytes is the most that a pipe can hold, unless root has raised the limit. Data beyond it must have been written by
-// a leftover process after the command exited.
+// maxPipeBytes is the most that a pipe can hold, unless root has raised the limit. Data beyond it must have been
+// written by a leftover process after the command exited.
 const maxPipeBytes = 1 << 20
 
 // readUntilEmpty reads until the pipe is empty.

@@ -26,8 +26,8 @@ type CoreUse struct {
 	demand int
 }
 
-// shareOfCores divides all cores among processes and returns the share of process self, which is at least one. Cores are
-// dealt round-robin until each process has as many as it wants, and the remainder is divided equally.
+// shareOfCores divides all cores among processes and returns the share of process self, which is at least one. Cores
+// are dealt round-robin until each process has as many as it wants, and the remainder is divided equally.
 func shareOfCores(all int, wants []int, self int) int {
 	parts := make([]int, len(wants))
 	deal := func(may func(k int) bool) {

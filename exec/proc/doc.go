@@ -43,8 +43,8 @@
 // subreaper, and the parent of all commands. filch sends it each start request (wire_linux.go) and the command's pipes
 // over a socket, so a command needs only one fork. The socket also ties the lifetimes of the two processes. When filch
 // closes it or dies for any reason, the supervisor sends SIGTERM to all its descendants, then SIGKILL after the grace
-// period, and repeats until it has no children (orphans_linux.go, proctree_linux.go). It relies on the kernel's ECHILD for
-// that, not on a process list that may be stale.
+// period, and repeats until it has no children (orphans_linux.go, proctree_linux.go). It relies on the kernel's ECHILD
+// for that, not on a process list that may be stale.
 //
 //	process killed            cleaned up by
 //	filch, even by SIGKILL    the supervisor
@@ -97,9 +97,9 @@
 //
 // Each command wakes another process twice, and that had to be made cheap. Starts are not acknowledged: only filch's
 // stopper needs the PID, and it reads the PID from shared memory (board_linux.go). A failed start is reported like an
-// exit. Each running command has a supervisor thread that sleeps in wait4; see spawn and startSupervisor for how the Go
-// runtime would behave otherwise. The Go runtime used to account for half of the cost, through its sysmon thread (see
-// startSupervisor, pollRaw, and the GOMAXPROCS of filch run), a SIGCHLD for every exit, and a system call per
+// exit. Each running command has a supervisor thread that sleeps in wait4; see runSpawner and startSupervisor for how
+// the Go runtime would behave otherwise. The Go runtime used to account for half of the cost, through its sysmon thread
+// (see startSupervisor, pollRaw, and the GOMAXPROCS of filch run), a SIGCHLD for every exit, and a system call per
 // signal in each child (resetSignalHandlers).
 //
 // About 400 µs of CPU time remain, on top of the 1,100 µs that GNU true takes. Under a profiler, fork and exec take 145
@@ -122,15 +122,15 @@
 // # Limits
 //
 // Command.Memory and Command.MilliCores are enforced by v1 or v2 cgroups if filch may create them and a supervisor
-// starts the command, which then begins life inside them (limits_linux.go, cgroup_controller_linux.go, cgroup_command_linux.go). In v2
-// this process must first leave its own cgroup (subtree_linux.go). Otherwise, or if a command cannot enter its cgroup,
-// memory is polled ten times a second (enforcer_linux.go) and the number of cores is only passed to the command.
-// Runner.Limits describes which method applies. A command that exceeds its memory limit is killed with its descendants,
-// and no other command is affected. When the machine itself runs out of memory, Command.MemoryRequest determines which
-// command the kernel kills first (oomscore_linux.go).
+// starts the command, which then begins life inside them (limits_linux.go, cgroup_controller_linux.go,
+// cgroup_command_linux.go). In v2 this process must first leave its own cgroup (subtree_linux.go). Otherwise, or if a
+// command cannot enter its cgroup, memory is polled ten times a second (enforcer_linux.go) and the number of cores is
+// only passed to the command. Runner.Limits describes which method applies. A command that exceeds its memory limit is
+// killed with its descendants, and no other command is affected. When the machine itself runs out of memory,
+// Command.MemoryRequest determines which command the kernel kills first (oomscore_linux.go).
 //
-// A limit on processes bounds how many commands run at once (capacity.go, proclimit_linux.go). The Go runtime aborts when
-// it cannot create a thread, so under a low limit filch and the supervisor create their threads before the first
+// A limit on processes bounds how many commands run at once (capacity.go, proclimit_linux.go). The Go runtime aborts
+// when it cannot create a thread, so under a low limit filch and the supervisor create their threads before the first
 // command. If that would leave too few processes for commands, or the supervisor could not create its threads, commands
 // become direct children of filch, without the supervisor's guarantees and without cgroup limits. That also happens
 // under qemu-user, which has no subreapers. A command that cannot get a process, a file descriptor or memory waits for
@@ -140,8 +140,8 @@
 //
 // This program runs WebAssembly programs by re-executing itself under another name (webassembly.go, package wasm).
 // Loading a program takes far longer than a short command, so under a supervisor the process stays alive for the next
-// command with the same program, directory, user and limits (resident_linux.go, resident_command_linux.go). A command that has a
-// Watch or devices, or runs in the foreground, gets its own process.
+// command with the same program, directory, user and limits (resident_linux.go, resident_command_linux.go). A command
+// that has a Watch or devices, or runs in the foreground, gets its own process.
 //
 // # Waiting and reading output
 //
@@ -159,8 +159,8 @@
 // unnoticed. A file is also truncated by any program that opens /dev/stdout or /dev/stderr for writing, as tee does,
 // and cannot be read line by line while it grows. Pipes have none of these problems, but a command that prints line by
 // line would wake its reader for every line, which takes 0.9 s for 200,000 lines of a shell loop. wait therefore pauses
-// between reads, watching only for the exit, and lets the pipe fill (nextReadPause). The loop then takes 0.4 s, as with a
-// file, and a short command causes a single wake-up.
+// between reads, watching only for the exit, and lets the pipe fill (nextReadPause). The loop then takes 0.4 s, as with
+// a file, and a short command causes a single wake-up.
 //
 // This process keeps the write ends of the pipes open while a command runs. That costs two descriptors and saves two
 // wake-ups; only the exit of the process matters, not end of file. One thread with an epoll set for all commands was

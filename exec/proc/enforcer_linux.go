@@ -12,15 +12,15 @@ import (
 
 var errNoSupervisor = errors.New("cgroup limits need filch's supervisor process (the helper that starts and stops commands), and this program runs without it")
 
-// A limited enforces the limits of one running command, with cgroups or with a goroutine that polls its memory.
+// A limitEnforcer enforces the limits of one running command, with cgroups or with a goroutine that polls its memory.
 type limitEnforcer struct {
 	cgroups     []cgroup // the cgroups that the command starts in
 	memoryLimit int64
 	p           process
-	stopPoll    chan struct{} // closed by rest
-	pollDone    chan struct{} // closed by look; nil while not polling
-	peak        int64         // bytes; owned by look until gone is closed
-	oomKilled   bool          // the command ran out of memory; owned by look until gone is closed
+	stopPoll    chan struct{} // closed by stopPolling
+	pollDone    chan struct{} // closed by pollMemory; nil while not polling
+	peak        int64         // bytes; owned by pollMemory until pollDone is closed
+	oomKilled   bool          // the command ran out of memory; owned by pollMemory until pollDone is closed
 }
 
 // prepareLimits creates the cgroups for c and adds their entrances to l. It returns nil if c has no limits.
@@ -119,7 +119,7 @@ func (w *limitEnforcer) stopPolling() {
 	}
 }
 
-// reportMemory records the peak memory and any out-of-memory kill in res. It must be called after rest.
+// reportMemory records the peak memory and any out-of-memory kill in res. It must be called after stopPolling.
 func (w *limitEnforcer) reportMemory(res *Result) {
 	if w == nil {
 		return
@@ -140,8 +140,9 @@ func (w *limitEnforcer) reportMemory(res *Result) {
 // minCgroupMemory is an upper bound on the memory that the kernel needs for a process before its exec.
 const minCgroupMemory = 1 << 20
 
-// limitTooSmall reports whether the command's cgroup is too small to hold any process. Such a start must not be attempted:
-// the supervisor's thread that enters the cgroup cannot allocate its own page tables, and repeats a page fault forever.
+// limitTooSmall reports whether the command's cgroup is too small to hold any process. Such a start must not be
+// attempted: the supervisor's thread that enters the cgroup cannot allocate its own page tables, and repeats a page
+// fault forever.
 func (w *limitEnforcer) limitTooSmall() bool {
 	if w == nil || w.memoryLimit <= 0 || w.memoryLimit >= minCgroupMemory {
 		return false
@@ -162,8 +163,8 @@ func (w *limitEnforcer) releaseCgroups(r *Runner, l *launch) {
 	r.limits.removeCgroups(w.cgroups)
 }
 
-// fallBackToPolling drops l's cgroups so that it starts outside them, and reports whether it had any. Its memory is then
-// polled instead.
+// fallBackToPolling drops l's cgroups so that it starts outside them, and reports whether it had any. Its memory is
+// then polled instead.
 func (w *limitEnforcer) fallBackToPolling(r *Runner, l *launch) bool {
 	if w == nil || len(w.cgroups) == 0 {
 		return false

@@ -16,7 +16,7 @@ type environment struct {
 	list []string // all variables, as "NAME=value"
 	path []string // the directories of PATH, in order; "" is the working directory
 	// shellOnly holds the command names that only the shell can resolve, namely functions exported by bash. If
-	// everything is set, all command lines must go to the shell.
+	// alwaysNeedsShell is set, all command lines must go to the shell.
 	shellOnly        map[string]bool
 	alwaysNeedsShell bool
 }

@@ -8,7 +8,7 @@ import (
 	"syscall"
 )
 
-// explainStartError turns the error from starting l into a helpful message. One errno can have several causes, so explain
+// explainStartError turns the error from starting l into a helpful message. One errno can have several causes, so it
 // inspects the file system to find the actual cause.
 func explainStartError(l *launch, err error) error {
 	var own *Failure
@@ -101,8 +101,8 @@ func isDir(path string) bool {
 	return err == nil && st.IsDir()
 }
 
-// maxArgumentBytes is the kernel's limit on the length of one argument, including its terminator (MAX_ARG_STRLEN, 32 pages
-// of 4 KiB). It cannot be queried at run time.
+// maxArgumentBytes is the kernel's limit on the length of one argument, including its terminator (MAX_ARG_STRLEN, 32
+// pages of 4 KiB). It cannot be queried at run time.
 const maxArgumentBytes = 128 << 10
 
 // explainTooLong explains E2BIG.

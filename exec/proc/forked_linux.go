@@ -24,7 +24,7 @@ func ExpectOne() { earlyStarter.Store(&supervisedStarter{expectOne: true}) }
 //   - It waits up to forkedExecDelay for that command to exit, and reports the exit.
 //   - It exits when filch closes the socket, if it has no descendants left.
 //   - In every other case it executes this program, which takes over its children, including the first command if that
-//     is still running (see adopt).
+//     is still running (see supervisor.adoptCommand).
 //
 // All functions that run in the fork are marked go:nosplit, so the linker checks that they need no larger stack.
 type forkedSupervisor struct {
@@ -36,7 +36,7 @@ type forkedSupervisor struct {
 
 	filchPID uintptr
 	nullFD   uintptr
-	lockFD   uintptr    // lock of the runGroup, or null if there is none
+	lockFD   uintptr    // lock of the runGroup, or nullFD if there is none
 	connFDs  [3]uintptr // socket, board and report
 	program  *byte
 	args     []*byte
@@ -66,7 +66,7 @@ const (
 	// supervisorReportFD is the descriptor of the report pipe of an adopted command.
 	supervisorReportFD = 5
 
-	// forkedNumFDs is the number of descriptors of a forkedSupervisor: standard streams, line and lock.
+	// forkedNumFDs is the number of descriptors of a forkedSupervisor: standard streams, connFDs and lockFD.
 	forkedNumFDs = supervisorReportFD + 2
 
 	// forkedRSSMargin is how far the memory of a command before its exec may exceed the forkedSupervisor's peak.
@@ -258,8 +258,8 @@ func (f *forkedSupervisor) arrangeFDs() bool {
 	return errno == 0
 }
 
-// awaitCommand waits for the command to exit and stores the result in f.end. It returns false if the command is still running
-// after forkedExecDelay, or if any other signal arrives first.
+// awaitCommand waits for the command to exit and stores the result in f.result. It returns false if the command is
+// still running after forkedExecDelay, or if any other signal arrives first.
 //
 //go:nosplit
 //go:norace
@@ -285,7 +285,7 @@ func (f *forkedSupervisor) awaitCommand(command uintptr) bool {
 	return true
 }
 
-// writeReport writes f.end to a descriptor. The memory layout of a finished equals its encoding.
+// writeReport writes f.result to a descriptor. The memory layout of an exitReport equals its encoding.
 //
 //go:nosplit
 //go:norace
@@ -294,8 +294,8 @@ func (f *forkedSupervisor) writeReport(to uintptr) {
 	syscall.RawSyscall(unix.SYS_WRITE, to, uintptr(unsafe.Pointer(&f.result)), exitReportSize)
 }
 
-// execSupervisor replaces the fork with an ordinary supervisor, which adopts the running command if adopt is set. Pending
-// signals are discarded, because they would kill the new supervisor before it is ready.
+// execSupervisor replaces the fork with an ordinary supervisor, which adopts the running command if adopt is set.
+// Pending signals are discarded, because they would kill the new supervisor before it is ready.
 //
 //go:nosplit
 //go:norace
@@ -315,7 +315,7 @@ func (f *forkedSupervisor) execSupervisor(adopt bool) {
 	syscall.RawSyscall(unix.SYS_EXIT_GROUP, ExitFilchFailed, 0, 0) // filch terminates the remaining processes
 }
 
-// An image holds the arguments of an exec. It is encoded before the fork, because the child cannot allocate.
+// An execArgs holds the arguments of an exec. It is encoded before the fork, because the child cannot allocate.
 type execArgs struct {
 	path, dir *byte // a nil dir means this process's directory
 	argv, env []*byte

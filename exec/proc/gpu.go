@@ -124,8 +124,8 @@ func gpusInMask(vendor string, all []gpu, mask string) gpuSet {
 	return g
 }
 
-// partitionIndex returns an index for a GPU partition, which has a name but no number. The index is above the indices of
-// whole GPUs, and every process computes the same value.
+// partitionIndex returns an index for a GPU partition, which has a name but no number. The index is above the indices
+// of whole GPUs, and every process computes the same value.
 func partitionIndex(name string) int {
 	const first, last = 1 << 10, 1<<16 - 1
 	h := fnv.New32a()
@@ -182,8 +182,8 @@ func amdGPUs(root string) (found []gpu) {
 	return found
 }
 
-// intelGPUs returns Intel's cards in order of PCI address; variables makes Intel's programs use that order too. A GPU
-// on the first bus is integrated.
+// intelGPUs returns Intel's cards in order of PCI address; visibilityEnv makes Intel's programs use that order too. A
+// GPU on the first bus is integrated.
 func intelGPUs(root string) (found []gpu) {
 	all, _ := filepath.Glob(root + "/sys/class/drm/card*/device/vendor")
 	var addresses []string

@@ -92,15 +92,16 @@ func (g *Grant) env() []string {
 }
 
 const (
-	// minLockBackoff and maxLockBackoff bound the backoff between attempts to get a resource that another program holds.
+	// minLockBackoff and maxLockBackoff bound the backoff between attempts to get a resource that another program
+	// holds.
 	minLockBackoff = 5 * time.Millisecond
 	maxLockBackoff = 200 * time.Millisecond
 	// waitNoticeDelay is how long a command waits before the wait is reported.
 	waitNoticeDelay = 300 * time.Millisecond
 )
 
-// retryUntilFree calls try with exponential backoff until it succeeds or returns an error. After waitNoticeDelay, it passes the reason
-// for the wait to c.Waits. It returns false if ctx is done first.
+// retryUntilFree calls try with exponential backoff until it succeeds or returns an error. After waitNoticeDelay, it
+// passes the reason for the wait to c.Waits. It returns false if ctx is done first.
 func (c *Command) retryUntilFree(ctx context.Context, why func() string, try func() (ok bool, err error)) (ok bool, err error) {
 	began, told := time.Now(), c.Waits == nil
 	if !told {
@@ -128,12 +129,12 @@ func (c *Command) retryUntilFree(ctx context.Context, why func() string, try fun
 	}
 }
 
-// deviceLockMu is held while this process locks indices, so that two commands never each hold a part of the devices that both
-// need.
+// deviceLockMu is held while this process locks indices, so that two commands never each hold a part of the devices
+// that both need.
 var deviceLockMu sync.Mutex
 
-// lockDevices assigns indices to c's grants and returns their locks, waiting until enough indices are free. It returns nil,
-// nil if ctx is done first, and an empty non-nil slice if c needs no indices.
+// lockDevices assigns indices to c's grants and returns their locks, waiting until enough indices are free. It returns
+// nil, nil if ctx is done first, and an empty non-nil slice if c needs no indices.
 func lockDevices(ctx context.Context, c *Command) (locks []*os.File, err error) {
 	if !slices.ContainsFunc(c.Grants, func(g Grant) bool { return g.Of != nil }) {
 		return []*os.File{}, nil

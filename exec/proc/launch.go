@@ -18,11 +18,11 @@ type launch struct {
 	umask       int    // -1 to inherit
 	nice        int    // 0 to inherit
 	user        *User  // nil to inherit
-	oomClass    int    // OOM class; see Command.class
+	oomClass    int    // OOM class; see Command.oomClass
 	stdin       *os.File
 
-	// cgroupFiles lead into the command's cgroups. If unified is set, it is the cgroup's directory. Otherwise it holds a
-	// pair per cgroup: its tasks file, and the tasks file of this process's own cgroup.
+	// cgroupFiles lead into the command's cgroups. If cgroupV2 is set, it is the cgroup's directory. Otherwise it holds
+	// a pair per cgroup: its tasks file, and the tasks file of this process's own cgroup.
 	cgroupFiles []*os.File
 	cgroupV2    bool
 	out, err    outlet
@@ -39,7 +39,7 @@ type launch struct {
 
 // A starter turns a launch into a running process, which leads its own process group unless it runs in the foreground.
 // Different ways of supervising, such as spawning through another process, are different starters. An error is either a
-// syscall.Errno, which explain turns into a message, or a *Failure if filch itself is at fault.
+// syscall.Errno, which explainStartError turns into a message, or a *Failure if filch itself is at fault.
 //
 // start must be safe for concurrent use.
 type starter interface {
@@ -69,7 +69,7 @@ type process interface {
 	release()
 }
 
-// An ended holds a command's exit status and resource usage.
+// An exitStatus holds a command's exit status and resource usage.
 type exitStatus struct {
 	code                 int
 	sig                  syscall.Signal // the signal that killed it, or 0

@@ -43,7 +43,7 @@ type Leash struct {
 	subscribers      map[*leashSubscriber]struct{}
 }
 
-// A tie is a subscription to the changes of a leash.
+// A leashSubscriber is a subscription to the changes of a leash.
 type leashSubscriber struct{ onMove func(until time.Duration) }
 
 // Forever is a Clock time that never arrives. It is for leashes that are used only to freeze or take back commands.
@@ -78,8 +78,8 @@ func (l *Leash) setDeadline(until time.Duration) {
 	}
 }
 
-// Freeze suspends the leash's commands and their descendants within one polling interval (leashPollInterval), until Thaw is
-// called. Commands that start in the meantime are suspended too. Without a supervisor, Freeze has no effect.
+// Freeze suspends the leash's commands and their descendants within one polling interval (leashPollInterval), until
+// Thaw is called. Commands that start in the meantime are suspended too. Without a supervisor, Freeze has no effect.
 func (l *Leash) Freeze() { l.setFrozen(true) }
 
 // Thaw resumes the commands that Freeze has suspended.
@@ -156,8 +156,8 @@ func (l *Leash) Slept() time.Duration {
 	return l.slept
 }
 
-// updateSlept adds the time since its last call to slept, as far as a supervisor kept commands suspended during it. It must
-// be called before every change, with l.mu held.
+// updateSlept adds the time since its last call to slept, as far as a supervisor kept commands suspended during it. It
+// must be called before every change, with l.mu held.
 func (l *Leash) updateSlept() {
 	now := Clock()
 	if from := max(l.sleptUpdatedAt, l.deadline); l.supervised > 0 && l.frozen {
@@ -168,7 +168,8 @@ func (l *Leash) updateSlept() {
 	l.sleptUpdatedAt = now
 }
 
-// subscribe calls moved with the deadline, immediately and after every change, until untie is called. moved must not block.
+// subscribe calls moved with the deadline, immediately and after every change, until untie is called. moved must not
+// block.
 func (l *Leash) subscribe(moved func(until time.Duration)) (untie func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -182,13 +183,13 @@ func (l *Leash) subscribe(moved func(until time.Duration)) (untie func()) {
 	}
 }
 
-// supervisorKillTimeout is how long this process leaves the termination of commands to the supervisor. If both acted, and this
-// process were stopped after sending SIGTERM, the supervisor would think that the command had exited by itself and
-// would spare its descendants.
+// supervisorKillTimeout is how long this process leaves the termination of commands to the supervisor. If both acted,
+// and this process were stopped after sending SIGTERM, the supervisor would think that the command had exited by itself
+// and would spare its descendants.
 const supervisorKillTimeout = leashPollInterval + gracePeriod + killTimeout
 
-// mustTerminateLocally reports whether this process must now terminate the commands of the expired leash. If not, it also returns
-// when to check again.
+// mustTerminateLocally reports whether this process must now terminate the commands of the expired leash. If not, it
+// also returns when to check again.
 func (l *Leash) mustTerminateLocally() (bool, time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -202,9 +203,9 @@ func (l *Leash) mustTerminateLocally() (bool, time.Duration) {
 	return false, time.Hour
 }
 
-// cancelOnExpiry returns a context that is cancelled after the leash expires, provided that this process gets to run. If a
-// supervisor has the command, the cancellation is delayed by supervisorKillTimeout, and a sleeping leash cancels only after
-// TakeBack.
+// cancelOnExpiry returns a context that is cancelled after the leash expires, provided that this process gets to run.
+// If a supervisor has the command, the cancellation is delayed by supervisorKillTimeout, and a sleeping leash cancels
+// only after TakeBack.
 func (l *Leash) cancelOnExpiry(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var timer *time.Timer
@@ -228,8 +229,8 @@ func (l *Leash) cancelOnExpiry(ctx context.Context) (context.Context, context.Ca
 	}
 }
 
-// withTimeout returns a context that is cancelled with a *TimeoutError when a command has run for d, not counting the time
-// for which it was suspended. l may be nil.
+// withTimeout returns a context that is cancelled with a *TimeoutError when a command has run for d, not counting the
+// time for which it was suspended. l may be nil.
 func (l *Leash) withTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	late := &TimeoutError{After: d}
 	if l == nil {
@@ -255,10 +256,11 @@ func (l *Leash) withTimeout(ctx context.Context, d time.Duration) (context.Conte
 // suspendedPollInterval is the minimum interval at which a timeout rechecks a suspended command.
 const suspendedPollInterval = 50 * time.Millisecond
 
-// leashPollInterval is the interval at which the supervisor polls leashes. Together with the grace period, it must fit into the
-// three seconds by which a holder's lease ends before its grantor's.
+// leashPollInterval is the interval at which the supervisor polls leashes. Together with the grace period, it must fit
+// into the three seconds by which a holder's lease ends before its grantor's.
 const leashPollInterval = 200 * time.Millisecond
 
-// synctestClock returns the Clock under testing/synctest, where times have no monotonic reading: the virtual time since 1970.
-// Leases and leashes thus follow the test's clock, and supervisors, which use the kernel's clock, never act earlier.
+// synctestClock returns the Clock under testing/synctest, where times have no monotonic reading: the virtual time since
+// 1970. Leases and leashes thus follow the test's clock, and supervisors, which use the kernel's clock, never act
+// earlier.
 func synctestClock(now time.Time) time.Duration { return time.Duration(now.UnixNano()) }

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A mark is a leash as the supervisor sees it: the deadline in Clock nanoseconds, with flags in the lowest bits. Zero
-// means that there is no leash.
+// A leashMark is a leash as the supervisor sees it: the deadline in Clock nanoseconds, with flags in the lowest bits.
+// Zero means that there is no leash.
 type leashMark int64
 
 const (
@@ -68,8 +68,8 @@ func (s *supervisor) checkLeashes() {
 	}
 }
 
-// terminateExpired sends SIGTERM to a command with an expired leash, and SIGKILL after the grace period. The caller must hold
-// s.mu.
+// terminateExpired sends SIGTERM to a command with an expired leash, and SIGKILL after the grace period. The caller
+// must hold s.mu.
 func (s *supervisor) terminateExpired(pid int, r *runningCommand, now time.Duration, m leashMark) {
 	first := r.terminatedAt == 0
 	if first {
@@ -130,8 +130,8 @@ func (s *supervisor) setSuspended(pid int, r *runningCommand, sleep bool) {
 	}
 }
 
-// otherCommandPIDs returns the commands other than pid, and the orphans in their process groups. An orphan that has left its
-// group cannot be attributed to a command. The caller must hold s.mu.
+// otherCommandPIDs returns the commands other than pid, and the orphans in their process groups. An orphan that has
+// left its group cannot be attributed to a command. The caller must hold s.mu.
 func (s *supervisor) otherCommandPIDs(pid int) map[int]bool {
 	all := make(map[int]bool)
 	eachProcess(func(p processStat) bool {
@@ -143,7 +143,7 @@ func (s *supervisor) otherCommandPIDs(pid int) map[int]bool {
 	return all
 }
 
-// signalCommand sends sig to a command's process group and to the processes in r.left.
+// signalCommand sends sig to a command's process group and to the processes in r.leftoverPIDs.
 func signalCommand(pid int, r *runningCommand, sig unix.Signal) {
 	if !r.foreground {
 		unix.Kill(-pid, sig)
@@ -153,8 +153,8 @@ func signalCommand(pid int, r *runningCommand, sig unix.Signal) {
 	}
 }
 
-// awaitLeftovers waits for the processes that outlive a terminated command. They share the command's grace period, are then
-// killed, and get killTimeout to disappear.
+// awaitLeftovers waits for the processes that outlive a terminated command. They share the command's grace period, are
+// then killed, and get killTimeout to disappear.
 func (s *supervisor) awaitLeftovers(pid int, r *runningCommand) {
 	for look := minGroupPoll; Clock()-r.terminatedAt < gracePeriod+killTimeout; look = min(2*look, maxGroupPoll) {
 		rest := slices.DeleteFunc(descendants(s.pid, nil), func(p int) bool {
@@ -171,8 +171,8 @@ func (s *supervisor) awaitLeftovers(pid int, r *runningCommand) {
 	}
 }
 
-// releaseLocks releases the locks of a command that has exited. It first terminates the leftover processes that still hold
-// the locks or are in the command's group.
+// releaseLocks releases the locks of a command that has exited. It first terminates the leftover processes that still
+// hold the locks or are in the command's group.
 func (s *supervisor) releaseLocks(pid int, r *runningCommand, locks []int) {
 	if len(locks) == 0 {
 		return
@@ -200,8 +200,8 @@ func hasAnyOpen(pid int, files []int) bool {
 	})
 }
 
-// mirrorToBoard mirrors the leash into a command's slot on the board until untie is called. It must be called before the
-// start request is sent. l may be nil.
+// mirrorToBoard mirrors the leash into a command's slot on the board until untie is called. It must be called before
+// the start request is sent. l may be nil.
 func (l *Leash) mirrorToBoard(b *sharedBoard, slot int) (untie func()) {
 	if l == nil {
 		return func() {}

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cgroupManager manages the cgroups that enforce the limits of a Runner's commands. If cgroups cannot be created, memory is
-// polled instead, and cores are not limited.
+// cgroupManager manages the cgroups that enforce the limits of a Runner's commands. If cgroups cannot be created,
+// memory is polled instead, and cores are not limited.
 type cgroupManager struct {
 	root string // path prefix for tests, otherwise ""
 
@@ -26,7 +26,7 @@ type cgroupManager struct {
 	seq atomic.Uint64 // sequence number of the last command's cgroups
 
 	mu             sync.Mutex // guards the rest
-	locks          []*os.File // see hold
+	locks          []*os.File // see lockDir
 	pendingRemoval []cgroup   // cgroups that could not be removed yet
 	claimedDirs    []string   // v2 cgroups that this Runner has claimed
 }
@@ -67,14 +67,14 @@ func (l *cgroupManager) useController(c cgroupController) error {
 }
 
 // cgroupNameFormat is the name format of a command's cgroups.
-const cgroupNameFormat = "filch-%d-%d-%d" // PID, mark of the Runner, sequence number
+const cgroupNameFormat = "filch-%d-%d-%d" // PID, runnerID, sequence number
 
 func (l *cgroupManager) nextName() string {
 	return fmt.Sprintf(cgroupNameFormat, os.Getpid(), l.runnerID, l.seq.Add(1))
 }
 
-// lockDir marks l's cgroups in dir as in use until close, by locking the byte of dir at offset l.mark. The PID alone is
-// not enough, because a filch in another PID namespace appears under a different PID or not at all.
+// lockDir marks l's cgroups in dir as in use until close, by locking the byte of dir at offset l.runnerID. The PID
+// alone is not enough, because a filch in another PID namespace appears under a different PID or not at all.
 func (l *cgroupManager) lockDir(dir string) {
 	f, err := os.Open(dir)
 	if err != nil {
@@ -87,7 +87,7 @@ func (l *cgroupManager) lockDir(dir string) {
 	l.locks = append(l.locks, f)
 }
 
-// runnerIsAlive reports whether the Runner with that mark holds dir.
+// runnerIsAlive reports whether the Runner with the ID mark holds its lock on dir.
 func runnerIsAlive(dir string, mark int32) bool {
 	f, err := os.Open(dir)
 	if err != nil {
@@ -108,13 +108,13 @@ func removeStaleLimits(mounts, membership string) {
 	}
 }
 
-// removeStaleCgroups removes the cgroups of a filch that was killed together with its supervisor. The kernel refuses to remove
-// a cgroup that still has processes.
+// removeStaleCgroups removes the cgroups of a filch that was killed together with its supervisor. The kernel refuses to
+// remove a cgroup that still has processes.
 func removeStaleCgroups(dir string) {
 	for _, g := range globIn(dir, "filch-*-*") {
 		var pid, number int
 		var mark int32
-		n, _ := fmt.Sscanf(filepath.Base(g), cgroupNameFormat, &pid, &mark, &number) // n is 2 for earlier releases (no mark)
+		n, _ := fmt.Sscanf(filepath.Base(g), cgroupNameFormat, &pid, &mark, &number) // n is 2 for earlier releases (no runnerID)
 		if n >= 2 && unix.Kill(pid, 0) == unix.ESRCH && !runnerIsAlive(dir, mark) {
 			cgroup{dir: g}.remove()
 		}
@@ -159,8 +159,8 @@ func (l *cgroupManager) createCgroups(c *Command, around func() *runGroup) (grou
 	return groups
 }
 
-// insideRunGroup returns a controller that creates its cgroups inside the runGroup, so that killing the runGroup kills them
-// too. In v1 it returns c, because the runGroup is in a separate hierarchy and a command belongs to both. If a v2
+// insideRunGroup returns a controller that creates its cgroups inside the runGroup, so that killing the runGroup kills
+// them too. In v1 it returns c, because the runGroup is in a separate hierarchy and a command belongs to both. If a v2
 // runGroup cannot enable the controller, the cgroups are created next to it, and their commands can be found only
 // through their ancestors.
 func (c cgroupController) insideRunGroup(around func() *runGroup) cgroupController {
@@ -181,7 +181,7 @@ func (c cgroupController) insideRunGroup(around func() *runGroup) cgroupControll
 	return in
 }
 
-// removeCgroups removes cgroups, and remembers for tidy any that it cannot remove yet.
+// removeCgroups removes cgroups, and remembers for retryRemovals any that it cannot remove yet.
 func (l *cgroupManager) removeCgroups(groups []cgroup) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -216,6 +216,6 @@ func (l *cgroupManager) close() {
 	}
 }
 
-// memoryPollInterval is the interval at which filch polls the memory of commands that the kernel does not limit. A command can
-// allocate a gigabyte between two polls without being stopped.
+// memoryPollInterval is the interval at which filch polls the memory of commands that the kernel does not limit. A
+// command can allocate a gigabyte between two polls without being stopped.
 const memoryPollInterval = 100 * time.Millisecond

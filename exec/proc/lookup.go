@@ -15,8 +15,8 @@ import (
 // shellPath is the shell of `sh -c`.
 const shellPath = "/bin/sh"
 
-// lookPath returns the path to execute for name, searching like execvp(3) and the shells for the first executable file in
-// PATH. It skips directories. The error is fs.ErrPermission if there are only non-executable matches, and
+// lookPath returns the path to execute for name, searching like execvp(3) and the shells for the first executable file
+// in PATH. It skips directories. The error is fs.ErrPermission if there are only non-executable matches, and
 // fs.ErrNotExist if there are none. Relative elements of PATH refer to dir, the command's working directory.
 //
 // Results are not cached. Searching four directories takes 4 µs of the 500 µs or more that a start takes, and a cache
@@ -41,8 +41,8 @@ func (e *environment) lookPath(name, dir string) (string, error) {
 	return "", err
 }
 
-// checkExecutable returns nil if path is a file that this process may execute, EACCES if it exists but is not executable,
-// and EISDIR if it is a directory.
+// checkExecutable returns nil if path is a file that this process may execute, EACCES if it exists but is not
+// executable, and EISDIR if it is a directory.
 func checkExecutable(path string) error {
 	var st syscall.Stat_t
 	if err := syscall.Stat(path, &st); err != nil {

@@ -27,8 +27,8 @@ import (
 // memoryLockSeq is the sequence number of this process's last reservation.
 var memoryLockSeq atomic.Uint64
 
-// reserveMemory waits until c's memory request can be reserved, and returns a function that releases the reservation. ok
-// is false if ctx is done first.
+// reserveMemory waits until c's memory request can be reserved, and returns a function that releases the reservation.
+// ok is false if ctx is done first.
 func reserveMemory(ctx context.Context, c *Command) (free func(), ok bool, err error) {
 	need, all := c.requestedMemory(), machineMemory()
 	if need <= 0 || need > all { // need > all: configured with more memory than the machine has
@@ -57,8 +57,8 @@ func reserveMemory(ctx context.Context, c *Command) (free func(), ok bool, err e
 	return free, ok, err
 }
 
-// tryReserveMemory reserves need bytes and returns the lock. It returns nil, nil if the memory is not available now, or if
-// another filch is making a reservation.
+// tryReserveMemory reserves need bytes and returns the lock. It returns nil, nil if the memory is not available now, or
+// if another filch is making a reservation.
 func tryReserveMemory(need, all int64, around []string) (kept *os.File, err error) {
 	deviceLockMu.Lock()
 	defer deviceLockMu.Unlock()
@@ -76,8 +76,8 @@ func tryReserveMemory(need, all int64, around []string) (kept *os.File, err erro
 	return lockFile(fmt.Sprintf(memoryLockFormat, os.Getpid(), need, memoryLockSeq.Add(1)))
 }
 
-// enclosingReservations sums the reservations of the enclosing commands. They are waiting for this process, so it may use all of
-// their memory.
+// enclosingReservations sums the reservations of the enclosing commands. They are waiting for this process, so it may
+// use all of their memory.
 func enclosingReservations(around []string) (all int64) {
 	for _, name := range around {
 		all += reservedBytes(name)
@@ -85,8 +85,8 @@ func enclosingReservations(around []string) (all int64) {
 	return all
 }
 
-// sumReservations sums the reservations of this process and of other processes, excluding the enclosing commands. The caller
-// must hold filch-mem.lock.
+// sumReservations sums the reservations of this process and of other processes, excluding the enclosing commands. The
+// caller must hold filch-mem.lock.
 func sumReservations(around []string) (own, others int64) {
 	for _, name := range heldLocksMatching("filch-mem-*-*.lock") {
 		switch bytes := reservedBytes(name); {
@@ -100,8 +100,8 @@ func sumReservations(around []string) (own, others int64) {
 	return own, others
 }
 
-// heldLocksMatching returns the sorted names of the held lock files that match pattern. It removes unlocked files, which a
-// killed filch has left behind.
+// heldLocksMatching returns the sorted names of the held lock files that match pattern. It removes unlocked files,
+// which a killed filch has left behind.
 func heldLocksMatching(pattern string) (names []string) {
 	for _, path := range globIn(lockDir(), pattern) {
 		f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)

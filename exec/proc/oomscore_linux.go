@@ -15,7 +15,7 @@ import (
 // lower class, unless that process uses an additional quarter of the memory. Any process may raise its oom_score_adj
 // and later restore it.
 
-// A scores sets the oom_score_adj of commands according to their class.
+// An oomScores sets the oom_score_adj of commands according to their class.
 type oomScores struct {
 	mu   sync.Mutex // held during a fork, because the child inherits the supervisor's current value
 	file int        // descriptor of the supervisor's oom_score_adj; negative if it cannot be changed

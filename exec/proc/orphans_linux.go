@@ -16,8 +16,8 @@ import (
 // orphanReapInterval is the interval at which exited orphans are reaped while commands are running.
 const orphanReapInterval = time.Second
 
-// scheduleReap schedules the reaping of exited orphans, so that zombies do not pile up. Reaping repeats while commands are
-// running, and once more afterwards.
+// scheduleReap schedules the reaping of exited orphans, so that zombies do not pile up. Reaping repeats while commands
+// are running, and once more afterwards.
 func (s *supervisor) scheduleReap() {
 	if s.reapScheduled.CompareAndSwap(false, true) {
 		time.AfterFunc(orphanReapInterval, s.reapAndReschedule)
@@ -34,8 +34,8 @@ func (s *supervisor) reapAndReschedule() {
 	}
 }
 
-// reapOrphans reaps exited orphans. The kernel lets it peek at only one exited child at a time, so it stops at the first
-// command, which its spawner must reap, and leaves the rest for the next call.
+// reapOrphans reaps exited orphans. The kernel lets it peek at only one exited child at a time, so it stops at the
+// first command, which its spawner must reap, and leaves the rest for the next call.
 func (s *supervisor) reapOrphans() {
 	for {
 		pid, err := peekZombie(unix.WNOHANG)
@@ -73,8 +73,8 @@ func siginfoPID(info *unix.Siginfo) int {
 	return int(*(*int32)(unsafe.Add(unsafe.Pointer(info), at)))
 }
 
-// terminateAll terminates all commands and their leftover processes, with SIGTERM and then SIGKILL. It returns when they are
-// gone, however long that takes. After LeaveBehind, it terminates only the running commands.
+// terminateAll terminates all commands and their leftover processes, with SIGTERM and then SIGKILL. It returns when
+// they are gone, however long that takes. After LeaveBehind, it terminates only the running commands.
 func (s *supervisor) terminateAll() {
 	s.forking.Lock()   // no command starts any more: filch is gone
 	s.forking.Unlock() //lint:ignore SA2001 all that matters is that forks under way are over
@@ -98,8 +98,8 @@ func (s *supervisor) terminateAll() {
 	})
 }
 
-// terminateStrays terminates all descendants of the supervisor, so it must not be called while a command should keep running.
-// If SIGTERM is not enough, it calls atOnce, unless that is nil, and then kills processes one by one.
+// terminateStrays terminates all descendants of the supervisor, so it must not be called while a command should keep
+// running. If SIGTERM is not enough, it calls atOnce, unless that is nil, and then kills processes one by one.
 func (s *supervisor) terminateStrays(atOnce func()) {
 	if !s.hasChildren() {
 		return

@@ -56,8 +56,8 @@ func (o *outlet) Err() error {
 	return o.to.Err()
 }
 
-// A kept is a sink that writes to a Spool. If the disk is full, the command can still finish, unless it prints more
-// than maxLostBytes further bytes.
+// A spoolSink is a sink that writes to a Spool. If the disk is full, the command can still finish, unless it prints
+// more than maxLostBytes further bytes.
 type spoolSink struct{ *Spool }
 
 // maxLostBytes is how many bytes of a stream may be lost before the command gets SIGPIPE.
@@ -70,14 +70,14 @@ func (k spoolSink) Write(p []byte) (int, error) {
 	return k.Spool.Write(p)
 }
 
-// A live is a sink that forwards a stream to a Writer while the command runs. It calls the Writer on a separate
+// A forwardSink is a sink that forwards a stream to a Writer while the command runs. It calls the Writer on a separate
 // goroutine, so a blocked Writer blocks the command once its pipe is full, but does not block a caller that stops the
 // command.
 type forwardSink struct {
 	w         io.Writer
 	groupGone <-chan struct{}
 
-	buf     []byte      // buffer in use by w during Write, and possibly forever once gone is closed
+	buf     []byte      // buffer in use by w during Write, and possibly forever once groupGone is closed
 	chunks  chan []byte // nil before the first Write
 	results chan error
 	err     error

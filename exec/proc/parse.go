@@ -77,9 +77,9 @@ func Words(argv []string, line string) Command {
 	return Command{Shell: line}
 }
 
-// arePlainWords reports whether a shell would simply start the program argv[0] with the words argv. In the first word, "="
-// makes an assignment, a leading "%" names a job, a trailing ":" is a label in old ksh, and a leading "-" or "+" may be
-// taken for an option. In zsh, a leading "=" in any word expands to the path of a command.
+// arePlainWords reports whether a shell would simply start the program argv[0] with the words argv. In the first word,
+// "=" makes an assignment, a leading "%" names a job, a trailing ":" is a label in old ksh, and a leading "-" or "+"
+// may be taken for an option. In zsh, a leading "=" in any word expands to the path of a command.
 func arePlainWords(argv []string) bool {
 	name := argv[0]
 	if name == "" || strings.ContainsAny(name, "=%:") || strings.ContainsAny(name[:1], "-+@") || strings.Trim(name, ".") == "" {
@@ -124,9 +124,9 @@ var shellWords = wordSet(
 	"zparseopts zregexparse zstyle",
 )
 
-// programLikeBuiltins are the built-ins that behave exactly like the program of the same name, as long as no argument begins with
-// "-" or contains a backslash (dash's echo interprets escapes). Run checks that the program found in PATH is the
-// system's.
+// programLikeBuiltins are the built-ins that behave exactly like the program of the same name, as long as no argument
+// begins with "-" or contains a backslash (dash's echo interprets escapes). Run checks that the program found in PATH
+// is the system's.
 var programLikeBuiltins = wordSet("echo false true")
 
 func wordSet(lines ...string) map[string]bool {

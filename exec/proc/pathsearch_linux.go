@@ -7,21 +7,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A search lets a watchedFork find its program, which may be visible only inside the child. Like execvp(3), it tries
-// each path and runs a script without a "#!" line with the shell; it runs a WebAssembly program with this program. Like
-// all data that the child uses, it is prepared before the fork.
+// A programSearch lets a watchedFork find its program, which may be visible only inside the child. Like execvp(3), it
+// tries each path and runs a script without a "#!" line with the shell; it runs a WebAssembly program with this
+// program. Like all data that the child uses, it is prepared before the fork.
 type programSearch struct {
 	paths                []*byte
 	shellPath, shellName *byte     // the shell's path and its argv[0]
 	scriptArgv           []uintptr // the shell's argv; element 1 is the path of the script
 	selfPath             *byte     // the path of this program; nil if it does not run WebAssembly programs
 	wasmArgv             []uintptr // its argv; element 2 is the path of the WebAssembly program
-	keepAlive            [2]*byte  // keeps the first two elements of wasm alive
+	keepAlive            [2]*byte  // keeps the first two elements of wasmArgv alive
 	fileHead             [512]byte // buffer for the beginning of a possible script
 }
 
-// newProgramSearch prepares a search for a program with the arguments argv. The caller must keep argv alive as long as the
-// search, which refers to it by uintptrs that the garbage collector does not see.
+// newProgramSearch prepares a search for a program with the arguments argv. The caller must keep argv alive as long as
+// the search, which refers to it by uintptrs that the garbage collector does not see.
 func newProgramSearch(paths []string, argv []*byte, wasm bool) (*programSearch, error) {
 	s := new(programSearch)
 	var err error
@@ -114,7 +114,7 @@ func (s *programSearch) isDir(path uintptr) bool {
 }
 
 // isScript is the version of the function isScript that runs in the child. It reads the beginning of the file into
-// s.head.
+// s.fileHead.
 //
 //go:nosplit
 //go:norace

@@ -44,13 +44,13 @@ func closeSpill(f *os.File) error {
 // groupIsAlive always returns true, because zombies cannot be recognized on this system.
 func groupIsAlive(int) bool { return true }
 
-// cgroupManager are not enforced on this system.
+// A cgroupManager is empty, because limits are not enforced on this system.
 type cgroupManager struct{}
 
 func (*cgroupManager) retryRemovals() {}
 func (*cgroupManager) close()         {}
 
-// A limited is empty, because memory is polled only on Linux.
+// A limitEnforcer is empty, because memory is polled only on Linux.
 type limitEnforcer struct{}
 
 func (*Runner) prepareLimits(*Command, *launch) (*limitEnforcer, error) { return nil, nil }
@@ -152,7 +152,7 @@ func newStarter(int) starter { return portableStarter{} }
 
 func newChildStarter() starter { return portableStarter{} }
 
-// residentPool do not exist on this system: each WebAssembly program has a process of its own.
+// A residentPool holds no residents on this system: each WebAssembly program has a process of its own.
 type residentPool struct{ sawWebAssembly atomic.Bool }
 
 func (*residentPool) terminateAll() {}

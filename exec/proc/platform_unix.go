@@ -76,9 +76,9 @@ func maxOpenFiles() int64 {
 // for reading.
 var umaskMu sync.RWMutex
 
-// setUmaskForFork sets the process's umask to mask, unless mask is negative, until the returned function is called. Forks
-// that set a umask exclude all other forks. It is for threads that cannot have their own umask, as under container
-// engines that forbid unshare with a seccomp filter.
+// setUmaskForFork sets the process's umask to mask, unless mask is negative, until the returned function is called.
+// Forks that set a umask exclude all other forks. It is for threads that cannot have their own umask, as under
+// container engines that forbid unshare with a seccomp filter.
 func setUmaskForFork(mask int) (end func()) {
 	if mask < 0 {
 		umaskMu.RLock()

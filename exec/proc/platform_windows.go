@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// strayOutputDelay is how long output is still read after a command has exited, if leftover processes hold its streams open.
-// Their writes cannot be distinguished from the command's, so after this delay the output counts as lost.
+// strayOutputDelay is how long output is still read after a command has exited, if leftover processes hold its streams
+// open. Their writes cannot be distinguished from the command's, so after this delay the output counts as lost.
 const strayOutputDelay = time.Second
 
 // outputCopiers is empty on Windows, where the goroutines of os/exec copy the output.

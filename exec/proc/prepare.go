@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// closedFD is the Fd of a closed os.File. Passing it to a starter would leave the command without standard input, and the
-// first file that the command opened would take its place.
+// closedFD is the Fd of a closed os.File. Passing it to a starter would leave the command without standard input, and
+// the first file that the command opened would take its place.
 const closedFD = ^uintptr(0)
 
 // prepare resolves c into a launch, or returns the reason why c cannot be executed.
@@ -86,7 +86,7 @@ func shellArgs(script string) []string {
 	return []string{"sh", "-c", script}
 }
 
-// notFoundError returns the error for a name that find could not resolve.
+// notFoundError returns the error for a name that lookPath could not resolve.
 func notFoundError(name string, err error) *StartError {
 	if errors.Is(err, fs.ErrPermission) {
 		return &StartError{Name: name, Exit: ExitNotExecutable, Err: err,

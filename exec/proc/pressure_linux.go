@@ -22,8 +22,8 @@ const (
 	// pressure (Documentation/accounting/psi.rst). A machine with swap reaches it long before the OOM killer acts.
 	maxStallFraction = 0.1
 
-	// minAvailableFraction is the fraction of memory plus swap, or of a cgroup's limit, that must remain available. A machine
-	// without swap shows no pressure until it is too late.
+	// minAvailableFraction is the fraction of memory plus swap, or of a cgroup's limit, that must remain available. A
+	// machine without swap shows no pressure until it is too late.
 	minAvailableFraction = 1.0 / 32
 )
 
@@ -36,8 +36,8 @@ func (p *Pressure) Short(now time.Duration) bool {
 	return stalls || p.machineNearLimit() || p.cgroupNearLimit()
 }
 
-// stallTime returns the total time since boot in which all processes were stalled on memory, or 0 if the kernel does not
-// track it.
+// stallTime returns the total time since boot in which all processes were stalled on memory, or 0 if the kernel does
+// not track it.
 func (p *Pressure) stallTime() time.Duration {
 	line, _ := readField(p.root+"/proc/pressure/memory", "full ")
 	_, total, _ := strings.Cut(line, "total=")
@@ -61,8 +61,8 @@ func (p *Pressure) cgroupNearLimit() bool {
 	return false
 }
 
-// cgroupMemoryRoom yields the remaining bytes and the memory limit of this process's cgroup and of each ancestor that has a
-// limit. Inactive page cache counts as free.
+// cgroupMemoryRoom yields the remaining bytes and the memory limit of this process's cgroup and of each ancestor that
+// has a limit. Inactive page cache counts as free.
 func cgroupMemoryRoom(root string) iter.Seq2[int64, int64] {
 	return func(yield func(left, most int64) bool) {
 		c, err := controllerOf(root, "memory")

@@ -51,7 +51,7 @@ func (p *Printed) attach(outlets ...*outlet) {
 	}
 }
 
-// A watched is a kept sink that has concurrent readers.
+// A sharedSpoolSink is a spoolSink that has concurrent readers.
 type sharedSpoolSink struct {
 	spoolSink
 	printed *Printed

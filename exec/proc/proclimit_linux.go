@@ -21,8 +21,8 @@ type processLimit struct {
 	description string // the limit's name and value, for messages
 }
 
-// tightestProcessLimit returns the tightest limit on this process: pids.max of an enclosing cgroup, or ulimit -u. If there
-// is no limit, free is math.MaxInt64.
+// tightestProcessLimit returns the tightest limit on this process: pids.max of an enclosing cgroup, or ulimit -u. If
+// there is no limit, free is math.MaxInt64.
 func tightestProcessLimit() processLimit {
 	least := processLimit{free: math.MaxInt64}
 	if c, err := controllerOf("", "pids"); err == nil {
@@ -66,8 +66,8 @@ func userProcessLimit(proc string) processLimit {
 	return processLimit{max(0, int64(l.Cur)-threads), fmt.Sprintf("ulimit -u is %d", l.Cur)}
 }
 
-// countUserThreads counts a user's threads. Counting delays the first command by milliseconds, so if the whole machine has few
-// threads compared with limit, it returns the machine's total instead.
+// countUserThreads counts a user's threads. Counting delays the first command by milliseconds, so if the whole machine
+// has few threads compared with limit, it returns the machine's total instead.
 func countUserThreads(uid int, proc string, limit int64) (threads int64) {
 	load, _ := os.ReadFile(proc + "/loadavg") // the total is the 80 in "0.20 0.18 0.12 1/80 11206"
 	_, load, _ = bytes.Cut(load, []byte("/"))
@@ -112,8 +112,8 @@ func reserveThreads(n int) {
 	ended.Wait()
 }
 
-// reserveThreadsFor lowers GOMAXPROCS and reserves the threads that this process needs to run room commands, which is fewer
-// without a supervisor. It returns the GOMAXPROCS for which these threads suffice.
+// reserveThreadsFor lowers GOMAXPROCS and reserves the threads that this process needs to run room commands, which is
+// fewer without a supervisor. It returns the GOMAXPROCS for which these threads suffice.
 func reserveThreadsFor(room int, supervised bool) (procs int) {
 	procs, threads := reducedMaxProcs(room), threadsToReserve(room)
 	if !supervised {
@@ -131,10 +131,10 @@ func lowerMaxProcs(procs int) {
 	}
 }
 
-// reducedMaxProcs returns the GOMAXPROCS that filch and the supervisor each use for the given number of commands under a low
-// process limit. The runtime may need a thread per processor, in addition to the threads blocked in the kernel.
+// reducedMaxProcs returns the GOMAXPROCS that filch and the supervisor each use for the given number of commands under
+// a low process limit. The runtime may need a thread per processor, in addition to the threads blocked in the kernel.
 func reducedMaxProcs(commands int) int { return min(max(2, commands), 4) }
 
-// threadsToReserve returns how many threads filch and the supervisor each reserve for the given number of commands: one to
-// wait for each command, and a few for signals, requests and I/O. The runtime adds one or two per processor.
+// threadsToReserve returns how many threads filch and the supervisor each reserve for the given number of commands: one
+// to wait for each command, and a few for signals, requests and I/O. The runtime adds one or two per processor.
 func threadsToReserve(commands int) int { return commands + baseThreads/2 }

@@ -65,8 +65,8 @@ func eachProcess(f func(processStat) bool) bool {
 // maxStatBytes is an upper bound on the size of /proc/PID/stat, which holds a name and 52 numbers.
 const maxStatBytes = 2048
 
-// readProcFile reads a small file in /proc into buf, with three system calls instead of the ten of os.ReadFile. It returns an
-// empty slice on failure.
+// readProcFile reads a small file in /proc into buf, with three system calls instead of the ten of os.ReadFile. It
+// returns an empty slice on failure.
 func readProcFile(dir int, name string, buf []byte) []byte {
 	for {
 		n := 0

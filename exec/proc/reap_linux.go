@@ -9,9 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// waitWithJobControl waits for a command to exit. A foreground command forms one shell job with filch, but the shell sees only
-// filch. So if the command alone stops, as a program does that reads the suspend key from the terminal itself, waitWithJobControl
-// stops filch too, and resumes it when the command resumes. Terminal signals reach both without the supervisor's help.
+// waitWithJobControl waits for a command to exit. A foreground command forms one shell job with filch, but the shell
+// sees only filch. So if the command alone stops, as a program does that reads the suspend key from the terminal
+// itself, waitWithJobControl stops filch too, and resumes it when the command resumes. Terminal signals reach both
+// without the supervisor's help.
 func (s *supervisor) waitWithJobControl(pid int, foreground bool, ws *syscall.WaitStatus, ru *syscall.Rusage) error {
 	options := 0
 	if foreground {
@@ -37,14 +38,15 @@ func (s *supervisor) waitWithJobControl(pid int, foreground bool, ws *syscall.Wa
 	}
 }
 
-// isJobControlSignal reports whether sig is a job-control stop signal. SIGSTOP does not count, because users send it to stop
-// a single process.
+// isJobControlSignal reports whether sig is a job-control stop signal. SIGSTOP does not count, because users send it to
+// stop a single process.
 func isJobControlSignal(sig syscall.Signal) bool {
 	return sig == syscall.SIGTSTP || sig == syscall.SIGTTIN || sig == syscall.SIGTTOU
 }
 
-// A floor caches the supervisor's own peak memory, which every child inherits. A child's peak that does not exceed the
-// floor may be the supervisor's. getrusage cannot supply the floor, because its figure in turn includes filch's peak.
+// An rssFloor caches the supervisor's own peak memory, which every child inherits. A child's peak that does not exceed
+// the floor may be the supervisor's. getrusage cannot supply the floor, because its figure in turn includes filch's
+// peak.
 type rssFloor struct{ bytes atomic.Int64 }
 
 // forPeak returns the floor for a child with the given peak. It refreshes the cached value only if that could matter.

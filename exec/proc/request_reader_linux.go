@@ -7,11 +7,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// errFilchGone is the error when the other end of the supervisor's line is closed.
+// errFilchGone is the error when the other end of the supervisor's socket is closed.
 var errFilchGone = errors.New("proc: the filch process has exited")
 
-// An inbox reads requests from the supervisor's socket. Each spawner has its own inbox, and the kernel delivers each
-// packet to one of them.
+// A requestReader reads requests from the supervisor's socket. Each spawner has its own requestReader, and the kernel
+// delivers each packet to one of them.
 type requestReader struct {
 	socket int
 	buf    []byte

@@ -15,12 +15,12 @@ const residentArg = "resident"
 // resetPeakRSS, written to /proc/PID/clear_refs, resets the peak memory of a process.
 const resetPeakRSS = "5"
 
-// A turn is one command running in a resident. The resident receives it as a request in the supervisor's format, writes
-// one byte to its socket when it begins, and reports a finished with its cumulative usage. If the resident exits
-// instead, its exit status is the command's, unless it never wrote the byte, in which case another process runs the
-// command.
+// A residentCommand is one command running in a resident. The resident receives it as a request in the supervisor's
+// format, writes one byte to its socket when it begins, and reports an exitReport with its cumulative usage. If the
+// resident exits instead, its exit status is the command's, unless it never wrote the byte, in which case another
+// process runs the command.
 type residentCommand struct {
-	commandStreams // streams.end is the report pipe
+	commandStreams // commandStreams.exitFD is the report pipe
 	resident       *resident
 	leash          *Leash
 	unsubscribe    func()

@@ -24,17 +24,19 @@ const (
 	// maxIdleResidents limits the idle residents of a Runner. They are also limited to two per CPU.
 	maxIdleResidents = 256
 
-	// residentStopTimeout is how long the threads of a confined resident may take to stop. After that the resident is killed.
+	// residentStopTimeout is how long the threads of a confined resident may take to stop. After that the resident is
+	// killed.
 	residentStopTimeout = time.Second
 
-	// maxLeftoverTmpfs is how many bytes of tmpfs files a resident's commands may leave in its cgroup. These files count
-	// against the next command's limit.
+	// maxLeftoverTmpfs is how many bytes of tmpfs files a resident's commands may leave in its cgroup. These files
+	// count against the next command's limit.
 	maxLeftoverTmpfs = 1 << 20
 )
 
 // A resident is a process that keeps one WebAssembly program loaded and runs its commands one at a time, each in a new
-// instance (resident_command_linux.go). The supervisor sees it as one long command, so signals, leashes and cgroups work as for any
-// process. Once a resident has been signalled or its leash has taken effect, it runs no further commands.
+// instance (resident_command_linux.go). The supervisor sees it as one long command, so signals, leashes and cgroups
+// work as for any process. Once a resident has been signalled or its leash has taken effect, it runs no further
+// commands.
 type resident struct {
 	key      string // the settings that its commands share; see residentKey
 	process  *supervisedProcess
@@ -49,7 +51,7 @@ type resident struct {
 	dead       bool       // process.wait has returned
 
 	retired   atomic.Bool // it must not get another command
-	idleTimer *time.Timer // terminates it when idle; guarded by residents.mu
+	idleTimer *time.Timer // terminates it when idle; guarded by residentPool.mu
 }
 
 // residentPool is a Runner's pool of idle residents. The zero value is ready to use, and safe for concurrent use.
@@ -152,7 +154,7 @@ func (r *Runner) startResident(c *Command, like *launch, key, program string) *r
 	return h
 }
 
-// cloneForNextCommand returns a new limited with w's cgroups and limit, for the next command. w may be nil.
+// cloneForNextCommand returns a new limitEnforcer with w's cgroups and limit, for the next command. w may be nil.
 func (w *limitEnforcer) cloneForNextCommand() *limitEnforcer {
 	if w == nil {
 		return nil
@@ -237,8 +239,8 @@ func (h *resident) signal(sig syscall.Signal) bool {
 	return !h.process.exitReported() && h.process.signal(sig)
 }
 
-// stopThreads stops all threads of h and reports whether it succeeded. This keeps a program that has escaped from its instance
-// from changing its directories while this process, which may run as root, reads and fills them.
+// stopThreads stops all threads of h and reports whether it succeeded. This keeps a program that has escaped from its
+// instance from changing its directories while this process, which may run as root, reads and fills them.
 func (h *resident) stopThreads() bool {
 	if !h.signal(unix.SIGSTOP) {
 		return false

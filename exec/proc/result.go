@@ -54,8 +54,8 @@ func (r *Result) setStopped(ctx context.Context) {
 	r.Wall = time.Since(r.Start)
 }
 
-// setOutOfMemory records that the command ran out of memory. It overrides the exit status, because a command may even exit
-// successfully after one of its descendants was killed.
+// setOutOfMemory records that the command ran out of memory. It overrides the exit status, because a command may even
+// exit successfully after one of its descendants was killed.
 func (r *Result) setOutOfMemory(err *MemoryError) {
 	if r.State == task.Cancelled {
 		return
@@ -63,8 +63,8 @@ func (r *Result) setOutOfMemory(err *MemoryError) {
 	r.State, r.Exit, r.Signal, r.Err = task.Failed, 0, int(syscall.SIGKILL), err
 }
 
-// setOutputLost turns the result into a failure if either stream is incomplete. A cancelled command stays cancelled, but
-// its capture still returns the error.
+// setOutputLost turns the result into a failure if either stream is incomplete. A cancelled command stays cancelled,
+// but its capture still returns the error.
 func (r *Result) setOutputLost(errs ...error) {
 	err := errors.Join(errs...)
 	if err == nil || r.State == task.Cancelled {

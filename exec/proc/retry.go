@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// exhaustionTimeout is how long a command waits for an exhausted system resource while no other command of the Runner
-	// is running that could release it.
+	// exhaustionTimeout is how long a command waits for an exhausted system resource while no other command of the
+	// Runner is running that could release it.
 	exhaustionTimeout = 20 * time.Second
 
 	// textBusyTimeout is how long a start is retried after ETXTBSY. The program's writer is probably about to close it.
@@ -24,10 +24,10 @@ const (
 	maxStartBackoff = time.Second
 )
 
-// executeWithRetry starts l, waits for it to exit, and records the result in res. It retries a failed start as long as that may
-// help: through an interpreter after ENOEXEC, outside the command's cgroups if they cannot be entered, and, like xargs,
-// whenever another command exits if the system is out of processes, file descriptors or memory. It returns an error
-// only if l could not be started.
+// executeWithRetry starts l, waits for it to exit, and records the result in res. It retries a failed start as long as
+// that may help: through an interpreter after ENOEXEC, outside the command's cgroups if they cannot be entered, and,
+// like xargs, whenever another command exits if the system is out of processes, file descriptors or memory. It returns
+// an error only if l could not be started.
 func (r *Runner) executeWithRetry(ctx context.Context, l *launch, w *limitEnforcer, res *Result) error {
 	var since time.Time // when l first had to wait
 	killed := 0         // supervisors that died before they started l

@@ -30,8 +30,8 @@ type runGroup struct {
 	lock    *os.File // dir, open and locked
 }
 
-// runGroupHierarchies lists the hierarchies for a runGroup in order of preference: v2, with or without controllers, and then
-// the v1 hierarchies that filch does not use for limits.
+// runGroupHierarchies lists the hierarchies for a runGroup in order of preference: v2, with or without controllers, and
+// then the v1 hierarchies that filch does not use for limits.
 var runGroupHierarchies = []string{"unified", "freezer", "pids"}
 
 // runGroupNameFormat is the name format of a runGroup: PID, start time, sequence number.
@@ -165,8 +165,8 @@ func (g *runGroup) kill() {
 	g.thaw()
 }
 
-// directPIDs returns the PIDs in the group itself, without its child cgroups. A process that the caller cannot see appears
-// as 0.
+// directPIDs returns the PIDs in the group itself, without its child cgroups. A process that the caller cannot see
+// appears as 0.
 func (g *runGroup) directPIDs() (pids []int) {
 	text, _ := os.ReadFile(filepath.Join(g.dir, "cgroup.procs"))
 	for _, f := range strings.Fields(string(text)) {
@@ -220,8 +220,8 @@ func (g *runGroup) remove() {
 	}
 }
 
-// processStartTicks returns the start time of a process in ticks after boot, or 0 if the process does not exist. Together with
-// the PID, it identifies a process uniquely.
+// processStartTicks returns the start time of a process in ticks after boot, or 0 if the process does not exist.
+// Together with the PID, it identifies a process uniquely.
 func processStartTicks(pid int) uint64 {
 	stat, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	p, _ := parseStat(stat)
@@ -249,11 +249,12 @@ func lockIfStale(path string) (g *runGroup, ok bool) {
 	return g, true
 }
 
-// maxStaleKillRounds limits the attempts to empty a stale group. Any process that remains is stuck in the kernel, and the next
-// filch tries again.
+// maxStaleKillRounds limits the attempts to empty a stale group. Any process that remains is stuck in the kernel, and
+// the next filch tries again.
 const maxStaleKillRounds = 200
 
-// killStaleRunGroups kills the members of the stale groups in dir and removes the groups. It reports whether it found any.
+// killStaleRunGroups kills the members of the stale groups in dir and removes the groups. It reports whether it found
+// any.
 func killStaleRunGroups(dir string) (found bool) {
 	for _, path := range globIn(dir, "filch-run-*") {
 		g, ok := lockIfStale(path)

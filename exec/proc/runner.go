@@ -12,8 +12,8 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// defaultMemoryPerStream is the default for Config.MemoryPerStream. Most commands print less than a pipe holds, and for the
-// rest the cost of a file is negligible.
+// defaultMemoryPerStream is the default for Config.MemoryPerStream. Most commands print less than a pipe holds, and for
+// the rest the cost of a file is negligible.
 const defaultMemoryPerStream = copyBufferSize
 
 // Config configures a Runner. The zero value is valid.
@@ -41,7 +41,7 @@ type Runner struct {
 	memoryPerStream  int64
 	spillDir         string
 	gracePeriod      time.Duration
-	stopSequence     []Ask // nil means SIGTERM with grace
+	stopSequence     []Ask // nil means SIGTERM with gracePeriod
 	starter          starter
 	shell            string       // "" if there is no shell
 	env              *environment // the caller's, at the time of New

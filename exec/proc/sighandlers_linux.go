@@ -8,11 +8,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// resetSignalHandlers removes the Go runtime's handlers for signals that the supervisor does not need: SIGCHLD, which would
-// interrupt a thread at every exit, the preemption signal, and some that are never sent. Every handled signal costs a
-// system call in each child, to reset it before exec. The signals get their default disposition instead of being
-// ignored, because commands inherit it. If parent is set, a child already exists and SIGCHLD is left alone: the kernel
-// would discard exit statuses while the signal is briefly ignored.
+// resetSignalHandlers removes the Go runtime's handlers for signals that the supervisor does not need: SIGCHLD, which
+// would interrupt a thread at every exit, the preemption signal, and some that are never sent. Every handled signal
+// costs a system call in each child, to reset it before exec. The signals get their default disposition instead of
+// being ignored, because commands inherit it. If parent is set, a child already exists and SIGCHLD is left alone: the
+// kernel would discard exit statuses while the signal is briefly ignored.
 func resetSignalHandlers(parent bool) {
 	for sig := syscall.Signal(1); sig <= maxSignal; sig++ {
 		switch {

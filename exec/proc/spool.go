@@ -102,7 +102,8 @@ type Shelf struct {
 	current *os.File         // the file that takes the next output, or nil
 }
 
-// maxShelfFileBytes is the size at which a Shelf starts a new file, so that the old file's disk space is eventually freed.
+// maxShelfFileBytes is the size at which a Shelf starts a new file, so that the old file's disk space is eventually
+// freed.
 const maxShelfFileBytes = 64 << 20
 
 // NewSpool is like the function NewSpool, but the Spool spills to a shared file.
@@ -152,6 +153,6 @@ func (h *Shelf) release(f *os.File) error {
 // copyBufferSize is the default capacity of a Linux pipe, so one read can empty it.
 const copyBufferSize = 64 << 10
 
-// copyBuffers is a pool of buffers for copying output. A buffer is taken per copy rather than per command, so a thousand
-// quiet commands hold none.
+// copyBuffers is a pool of buffers for copying output. A buffer is taken per copy rather than per command, so a
+// thousand quiet commands hold none.
 var copyBuffers = sync.Pool{New: func() any { return new([copyBufferSize]byte) }}

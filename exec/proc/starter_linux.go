@@ -41,7 +41,7 @@ type pidfdStarter struct{}
 
 // A pidfdProcess is a direct child of this process, which holds both ends of the child's output pipes.
 type pidfdProcess struct {
-	commandStreams     // streams.end is a pidfd
+	commandStreams     // commandStreams.exitFD is a pidfd
 	childPID       int // PID
 	foreground     bool
 	watched        *watchedFork // nil without a Watch
@@ -91,8 +91,8 @@ func (p *pidfdProcess) fork(l *launch) (pid int, err error) {
 	})
 }
 
-// killUnwatchable kills a child for which no pidfd was obtained. newStarter rules that case out, unless this process has been
-// sandboxed since.
+// killUnwatchable kills a child for which no pidfd was obtained. newStarter rules that case out, unless this process
+// has been sandboxed since.
 func (p *pidfdProcess) killUnwatchable() error {
 	unix.Kill(-p.childPID, unix.SIGKILL)
 	p.reap()

@@ -46,7 +46,7 @@ type stopper struct {
 	leash    *Leash
 	sequence []Ask
 
-	mu       sync.Mutex // orders started and over: exactly one of them is set first
+	mu       sync.Mutex // orders stopping and exited: exactly one of them is set first
 	stopping bool       // set by stop: a signal was or will be sent
 	exited   bool       // set by finish: the command has exited
 
@@ -55,8 +55,8 @@ type stopper struct {
 	unregister func() bool   // returned by context.AfterFunc
 }
 
-// stopOnCancel arranges for p to be stopped when ctx is cancelled, and for gone to be closed afterwards. The caller must
-// call finish when p has exited.
+// stopOnCancel arranges for p to be stopped when ctx is cancelled, and for gone to be closed afterwards. The caller
+// must call finish when p has exited.
 func stopOnCancel(ctx context.Context, p process, leash *Leash, asks []Ask, gone chan struct{}) *stopper {
 	if ctx.Done() == nil {
 		return nil
@@ -178,12 +178,12 @@ func awaitStart(p process, over <-chan struct{}) bool {
 var ErrShutdown = errors.New("the command was terminated together with filch, for example by a system shutdown")
 
 const (
-	// shutdownWaitAfterSignal is how long to wait for the signal that terminated a command to reach the supervisor too. It is
-	// short, because it delays every command of another node that dies by such a signal.
+	// shutdownWaitAfterSignal is how long to wait for the signal that terminated a command to reach the supervisor too.
+	// It is short, because it delays every command of another node that dies by such a signal.
 	shutdownWaitAfterSignal = 200 * time.Millisecond
 
-	// shutdownWaitAfterFailure replaces shutdownWaitAfterSignal for a command that failed with its own exit code, as it may after handling
-	// the signal. It is shorter, because most such commands have simply failed.
+	// shutdownWaitAfterFailure replaces shutdownWaitAfterSignal for a command that failed with its own exit code, as it
+	// may after handling the signal. It is shorter, because most such commands have simply failed.
 	shutdownWaitAfterFailure = 20 * time.Millisecond
 
 	shutdownPollInterval = 5 * time.Millisecond
@@ -198,8 +198,8 @@ func isTerminationSignal(sig syscall.Signal) bool {
 	return false
 }
 
-// killedByShutdown reports whether a command, started at the Clock time started, was terminated together with this program.
-// filch never sends the supervisor a termination signal, so if the supervisor received one, all processes did.
+// killedByShutdown reports whether a command, started at the Clock time started, was terminated together with this
+// program. filch never sends the supervisor a termination signal, so if the supervisor received one, all processes did.
 //
 // In that case even a successful exit is meaningless: in "sleep 60; echo done", the signal may kill only sleep.
 func (r *Runner) killedByShutdown(p process, e exitStatus, started time.Duration) bool {

@@ -14,7 +14,8 @@ import (
 
 // In cgroup v2, a cgroup can either contain processes or enable controllers for its children. The kernel refuses to
 // enable the memory controller in a cgroup with processes. It does allow the cpu controller, but then admits no process
-// to any child ("domain invalid"). filch therefore moves itself into the child selfLeafName before it enables a controller:
+// to any child ("domain invalid"). filch therefore moves itself into the child selfLeafName before it enables a
+// controller:
 //
 //	G                 where filch was started, for instance filch.service
 //	G/filch-self      filch
@@ -33,7 +34,7 @@ var cgroupClaims struct {
 	users map[string]int // how many Runners need the controllers of a group
 }
 
-// claimCgroup registers a Runner that needs the controllers of dir, until it calls disclaim.
+// claimCgroup registers a Runner that needs the controllers of dir, until it calls unclaimCgroup.
 func claimCgroup(dir string) {
 	cgroupClaims.Lock()
 	defer cgroupClaims.Unlock()
@@ -43,7 +44,7 @@ func claimCgroup(dir string) {
 	cgroupClaims.users[dir]++
 }
 
-// unclaimCgroup undoes claim. The last call moves this process back into dir.
+// unclaimCgroup undoes claimCgroup. The last call moves this process back into dir.
 func unclaimCgroup(dir string) {
 	cgroupClaims.Lock()
 	defer cgroupClaims.Unlock()
@@ -83,7 +84,7 @@ func (c cgroupController) isListedIn(file string) bool {
 	return slices.Contains(strings.Fields(string(text)), c.name)
 }
 
-// moveToLeaf moves this process out of dir, so that dir has no process. The caller holds moving.
+// moveToLeaf moves this process out of dir, so that dir has no process. The caller holds cgroupClaims.
 func moveToLeaf(dir string) error {
 	if _, err := os.Stat(filepath.Join(dir, "cgroup.type")); errors.Is(err, os.ErrNotExist) {
 		return nil // the root cgroup may have both processes and controllers
@@ -112,7 +113,8 @@ func moveToLeaf(dir string) error {
 	return nil
 }
 
-// moveBackFromLeaf undoes vacate, provided that this process is alone in the leaf and no child cgroup needs the controllers.
+// moveBackFromLeaf undoes moveToLeaf, provided that this process is alone in the leaf and no child cgroup needs the
+// controllers.
 func moveBackFromLeaf(dir string) {
 	leaf := runGroup{dir: filepath.Join(dir, selfLeafName)}
 	if !slices.Equal(leaf.directPIDs(), []int{os.Getpid()}) {
@@ -130,8 +132,8 @@ func moveBackFromLeaf(dir string) {
 	}
 }
 
-// isDelegated reports whether filch may make groups in dir. systemd manages the groups of its units itself, unless it has
-// marked them as delegated or given them to the unit's user.
+// isDelegated reports whether filch may make groups in dir. systemd manages the groups of its units itself, unless it
+// has marked them as delegated or given them to the unit's user.
 func isDelegated(dir string) bool {
 	if !slices.Contains([]string{".service", ".scope", ".slice"}, filepath.Ext(dir)) {
 		return true

@@ -29,12 +29,12 @@ type supervisedStarter struct {
 }
 
 // A supervisedProcess is a child of the supervisor, or is about to become one. This process holds its output pipes. Its
-// exit status or start error arrives as a finished on the pipe streams.end.
+// exit status or start error arrives as an exitReport on the pipe commandStreams.exitFD.
 type supervisedProcess struct {
 	commandStreams
 	starter     *supervisedStarter
 	conn        *supervisorConn
-	slot        int  // on the line's board
+	slot        int  // on the connection's board
 	foreground  bool // it leads no group
 	unsubscribe func()
 }
@@ -58,7 +58,8 @@ func (s *supervisedStarter) start(l *launch) (process, error) {
 	return p, nil
 }
 
-// errCannotSupervise means that no supervisor can run, because the process limit is too low or the system has no subreapers.
+// errCannotSupervise means that no supervisor can run, because the process limit is too low or the system has no
+// subreapers.
 var errCannotSupervise = errors.New("the process limit is too low to start the process that supervises commands")
 
 // startUnsupervised starts l as a child of this process, outside of cgroups, which only a supervisor can enter.
@@ -143,8 +144,8 @@ func (l *supervisorConn) sendRequest(c *launch, slot int, fds []int) error {
 	return l.send(packet, fds)
 }
 
-// packRequest encodes the request for l. A request that is too long for a packet is written to file, which the caller must
-// close. Otherwise file is -1.
+// packRequest encodes the request for l. A request that is too long for a packet is written to file, which the caller
+// must close. Otherwise file is -1.
 func packRequest(l *launch, slot int) (packet []byte, file int, err error) {
 	q := startRequest{path: l.path, dir: l.dir, argv: l.argv, env: l.env, slot: slot, umask: l.umask, nice: l.nice, user: l.user, oomClass: l.oomClass, numCgroupFDs: len(l.cgroupFiles), cgroupV2: l.cgroupV2, numLockFDs: len(l.locks), searchPaths: l.searchPaths}
 	l.watch.fillRequest(&q)
@@ -176,8 +177,8 @@ func packRequest(l *launch, slot int) (packet []byte, file int, err error) {
 	return []byte(oversizeMarker), file, err
 }
 
-// ensureConn returns the line to a supervisor that is not known to be dead, starting a supervisor if necessary, or
-// errCannotSupervise. If first is not nil, a new supervisor begins as that fork.
+// ensureConn returns the connection to a supervisor that is not known to be dead, starting a supervisor if necessary,
+// or errCannotSupervise. If first is not nil, a new supervisor begins as that fork.
 func (s *supervisedStarter) ensureConn(first *forkedSupervisor) (*supervisorConn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -291,8 +292,8 @@ func (p *supervisedProcess) signalledSince(since time.Duration) bool {
 	return time.Duration(p.conn.board.signalledAt.Load()) >= since
 }
 
-// terminateStrays asks the supervisor to terminate the processes that commands have left behind, and waits until it has. If
-// there may be any, it calls first beforehand. No command may be running.
+// terminateStrays asks the supervisor to terminate the processes that commands have left behind, and waits until it
+// has. If there may be any, it calls first beforehand. No command may be running.
 func (s *supervisedStarter) terminateStrays(first func()) {
 	if !s.mayHaveStrays.Swap(false) {
 		return
@@ -316,8 +317,8 @@ func (s *supervisedStarter) terminateStrays(first func()) {
 	_ = (&supervisedProcess{commandStreams: commandStreams{exitFD: report[0]}, conn: line}).readReport(&f)
 }
 
-// readReport reads the command's report. If there is none, the supervisor has died, and read returns an error once the
-// commands are dead too.
+// readReport reads the command's report. If there is none, the supervisor has died, and readReport returns an error
+// once the commands are dead too.
 func (p *supervisedProcess) readReport(f *exitReport) error {
 	var buf [exitReportSize]byte
 	for {

@@ -48,7 +48,7 @@ type supervisor struct {
 	maxIdle             int32          // maximum number of idle spawners
 	idleSpawners        atomic.Int32   // spawners that wait for a request
 	spawners            sync.WaitGroup // all spawners
-	terminateOnce       sync.Once      // for end
+	terminateOnce       sync.Once      // for terminateAll
 	raiseProcsOnce      sync.Once      // for raiseMaxProcs
 	reapScheduled       atomic.Bool    // reaping of orphans is scheduled
 	leashCheckScheduled atomic.Bool    // a check of the leashes is scheduled
@@ -68,7 +68,7 @@ type runningCommand struct {
 	watched    *watchedFork // nil without a Watch
 
 	suspendedPIDs    []int    // its suspended processes, parents first; nil while it runs
-	orphansSuspended bool     // asleep includes its orphans
+	orphansSuspended bool     // suspendedPIDs includes its orphans
 	freezer          *freezer // its freezer; nil if signals are used
 
 	terminatedAt time.Duration // when its termination began, or 0
@@ -159,10 +159,10 @@ func (s *supervisor) surviveSignals() {
 	}()
 }
 
-// runSpawner is the loop of a spawner: it reads a request, starts the command and waits for it to exit, until filch is gone.
-// The first spawner to notice that terminates all remaining processes. Each spawner has its own thread, and changes the
-// thread's umask and cgroups for the duration of a fork. Waiting for the command on that thread avoids all goroutine
-// switches.
+// runSpawner is the loop of a spawner: it reads a request, starts the command and waits for it to exit, until filch is
+// gone. The first spawner to notice that terminates all remaining processes. Each spawner has its own thread, and
+// changes the thread's umask and cgroups for the duration of a fork. Waiting for the command on that thread avoids all
+// goroutine switches.
 func (s *supervisor) runSpawner() {
 	runtime.LockOSThread()                                             // never unlocked, so its changes die with it
 	unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(s.timerSlack), 0, 0, 0) // for the commands
@@ -208,8 +208,8 @@ type spawner struct {
 	watched *watchedFork // its current command, if that has a Watch
 }
 
-// startCommand starts one command and returns its PID. On failure it writes the error to the report pipe and returns 0. A
-// request without a path terminates stray processes instead.
+// startCommand starts one command and returns its PID. On failure it writes the error to the report pipe and returns 0.
+// A request without a path terminates stray processes instead.
 func (s *supervisor) startCommand(t *spawner, q *startRequest, fds []int) int {
 	if q.path == "" {
 		s.terminateStrays(nil)
@@ -252,13 +252,14 @@ func (s *supervisor) startCommand(t *spawner, q *startRequest, fds []int) int {
 	return pid
 }
 
-// initialMaxProcs is the supervisor's GOMAXPROCS while only one command runs: one processor for the thread that waits for
-// the command, one for the thread that waits for requests, and one spare.
+// initialMaxProcs is the supervisor's GOMAXPROCS while only one command runs: one processor for the thread that waits
+// for the command, one for the thread that waits for requests, and one spare.
 const initialMaxProcs = 3
 
-// raiseMaxProcs raises GOMAXPROCS once several commands run at the same time. All threads that block in the kernel within
-// supervisorTimerSlack can then keep their processors and continue as soon as they wake. Each processor costs memory,
-// so a supervisor with one command does without. If threads are scarce (spawnersVariable), GOMAXPROCS stays low.
+// raiseMaxProcs raises GOMAXPROCS once several commands run at the same time. All threads that block in the kernel
+// within supervisorTimerSlack can then keep their processors and continue as soon as they wake. Each processor costs
+// memory, so a supervisor with one command does without. If threads are scarce (spawnersVariable), GOMAXPROCS stays
+// low.
 func (s *supervisor) raiseMaxProcs() {
 	if s.maxIdle == maxIdleSpawners {
 		runtime.GOMAXPROCS(max(initialMaxProcs, 4*runtime.NumCPU()))
@@ -320,7 +321,7 @@ func (t *spawner) fork(q *startRequest, fds []int) (pid int, err error) {
 }
 
 // setNice sets this thread's nice value, which its next child inherits, until the returned function is called. If the
-// value may not be set, it stays unchanged. If it cannot be restored, the spawner is marked as stranded.
+// value may not be set, it stays unchanged. If it cannot be restored, the spawner is marked as tainted.
 func (t *spawner) setNice(n int) (end func()) {
 	const kernel = 20 // getpriority(2) returns 20 minus the nice value
 	before, err := unix.Getpriority(unix.PRIO_PROCESS, 0)
@@ -344,8 +345,8 @@ func (t *spawner) leaveCgroup(door int) {
 	}
 }
 
-// writeReport writes a report, ignoring the case that the pipe has no reader. It cannot block, because a pipe gets only one
-// report.
+// writeReport writes a report, ignoring the case that the pipe has no reader. It cannot block, because a pipe gets only
+// one report.
 func writeReport(report int, f exitReport) {
 	for {
 		if _, err := unix.Write(report, f.encode()); err != unix.EINTR {
@@ -354,8 +355,8 @@ func writeReport(report int, f exitReport) {
 	}
 }
 
-// awaitAndReport waits for a command to exit and reports its result. Before reporting, it terminates any process that still
-// holds the command's locks, and closes them.
+// awaitAndReport waits for a command to exit and reports its result. Before reporting, it terminates any process that
+// still holds the command's locks, and closes them.
 func (s *supervisor) awaitAndReport(pid int, foreground bool, report int, locks []int) {
 	var ws syscall.WaitStatus
 	var ru syscall.Rusage

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A pipe carries one output stream to a sink. This process also keeps the write end open, so that closing the stream
-// causes no event and the command's exit causes one wake-up instead of three.
+// An outputPipe carries one output stream to a sink. This process also keeps the write end open, so that closing the
+// stream causes no event and the command's exit causes one wake-up instead of three.
 type outputPipe struct {
 	r, w int // -1 when closed, or if the command writes directly to a file
 	outlet
@@ -183,8 +183,8 @@ func poll(fds []unix.PollFd, d time.Duration) error {
 	}
 }
 
-// copyOnce copies up to copyBufferSize bytes from the pipe to the sink and returns their number. It does not block if poll has
-// reported data.
+// copyOnce copies up to copyBufferSize bytes from the pipe to the sink and returns their number. It does not block if
+// poll has reported data.
 func (s *outputPipe) copyOnce() int {
 	buf := copyBuffers.Get().(*[copyBufferSize]byte)
 	defer copyBuffers.Put(buf)
@@ -202,8 +202,8 @@ func (s *outputPipe) copyOnce() int {
 	}
 }
 
-// copyRemaining copies the data that is in the pipe now. Anything that leftover processes write later is not part of the
-// command's output.
+// copyRemaining copies the data that is in the pipe now. Anything that leftover processes write later is not part of
+// the command's output.
 func (s *outputPipe) copyRemaining() {
 	left, err := unix.IoctlGetInt(s.r, unix.TIOCINQ) // FIONREAD
 	for err == nil && left > 0 && s.r >= 0 {

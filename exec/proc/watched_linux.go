@@ -21,7 +21,7 @@ type watchedFork struct {
 	pgid          uintptr
 	files         [watchedNumFDs]uintptr // indexed by their descriptor number in the child
 	namespaceFDs  [maxNamespaces]uintptr
-	numNamespaces int // number of entries used in spaces
+	numNamespaces int // number of entries used in namespaceFDs
 	fileLimit     *unix.Rlimit
 	user          *User    // nil to inherit
 	groups        []uint32 // the user's groups, plus a dummy so that the slice is never empty
@@ -41,7 +41,7 @@ type watchedFork struct {
 	savedMask, allSignals uint64 // the thread's signal mask; the set of all signals
 	pid                   int
 	sharedPage            []byte     // shared with the child
-	failure               *[2]uint32 // in page: the errno and the failed step, if the child could not exec
+	failure               *[2]uint32 // in sharedPage: the errno and the failed step, if the child could not exec
 }
 
 // The child's descriptors after the standard streams.
@@ -53,7 +53,8 @@ const (
 // maxNamespaces allows for a user namespace and a mount namespace.
 const maxNamespaces = 2
 
-// The steps at which the child can fail, reported in finished.Status. Zero stands for any other step, such as the exec.
+// The steps at which the child can fail, reported in exitReport.Status. Zero stands for any other step, such as the
+// exec.
 const (
 	stepEnterNamespaces = iota + 1
 	stepInstallFilter
@@ -113,7 +114,7 @@ func (w *watchedFork) startInCgroup(cgroup int) {
 	w.clone.cgroup = uint64(cgroup)
 }
 
-// start forks the child. The caller must call ended after the child has exited.
+// start forks the child. The caller must call collectReport after the child has exited.
 func (w *watchedFork) start() error {
 	var err error
 	w.sharedPage, err = unix.Mmap(-1, 0, os.Getpagesize(), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_ANONYMOUS)
@@ -132,7 +133,8 @@ func (w *watchedFork) start() error {
 	return nil
 }
 
-// collectReport releases the shared page, and returns a finished with Errno set if the child could not exec. w may be nil.
+// collectReport releases the shared page, and returns an exitReport with Errno set if the child could not exec. w may
+// be nil.
 func (w *watchedFork) collectReport() (f exitReport) {
 	if w != nil {
 		f.Errno, f.Status = w.failure[0], w.failure[1]
@@ -232,8 +234,8 @@ func (w *watchedFork) runChild() {
 	syscall.RawSyscall(unix.SYS_EXIT_GROUP, ExitFilchFailed, 0, 0)
 }
 
-// enterNamespaces enters the namespaces and moves the descriptors into place. It closes all other descriptors now, because the
-// exec may take a long time.
+// enterNamespaces enters the namespaces and moves the descriptors into place. It closes all other descriptors now,
+// because the exec may take a long time.
 //
 //go:nosplit
 //go:norace

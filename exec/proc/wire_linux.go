@@ -6,8 +6,8 @@ import (
 	"math"
 )
 
-// A request asks the supervisor to start a command. It is sent as one packet, together with the descriptors listed
-// below, and the result comes back as a finished on the report pipe. A request without a path asks the supervisor to
+// A startRequest asks the supervisor to start a command. It is sent as one packet, together with the descriptors listed
+// below, and the result comes back as an exitReport on the report pipe. A request without a path asks the supervisor to
 // terminate the processes that commands have left behind.
 type startRequest struct {
 	path, dir    string
@@ -43,11 +43,12 @@ const (
 )
 
 const (
-	// maxPacketBytes is the largest request that is sent as a packet, which covers nearly all requests. Larger requests go
-	// through a file, because the kernel's limit on packets depends on the system's configuration.
+	// maxPacketBytes is the largest request that is sent as a packet, which covers nearly all requests. Larger requests
+	// go through a file, because the kernel's limit on packets depends on the system's configuration.
 	maxPacketBytes = 64 << 10
 
-	// maxRequestBytes exceeds any request that could succeed: the kernel accepts at most 6 MiB of arguments and environment.
+	// maxRequestBytes exceeds any request that could succeed: the kernel accepts at most 6 MiB of arguments and
+	// environment.
 	maxRequestBytes = 64 << 20
 
 	// maxCgroupFDs allows for two cgroup v1 controllers, each with one descriptor to enter and one to leave.
@@ -102,7 +103,7 @@ func appendText(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// parseRequest decodes the output of request.append. The strings share one copy of b.
+// parseRequest decodes the output of startRequest.append. The strings share one copy of b.
 func parseRequest(b []byte) (*startRequest, error) {
 	d := requestDecoder{rest: string(b)}
 	if d.byte() != 'S' {
@@ -123,8 +124,8 @@ func parseRequest(b []byte) (*startRequest, error) {
 	return q, nil
 }
 
-// A decoder consumes values from the front of rest. It sets bad if a value is missing or out of range, and then returns
-// zero values.
+// A requestDecoder consumes values from the front of rest. It sets failed if a value is missing or out of range, and
+// then returns zero values.
 type requestDecoder struct {
 	rest   string
 	failed bool
@@ -185,8 +186,8 @@ func (d *requestDecoder) list() []string {
 	return list
 }
 
-// A finished is the report of a command's exit, mostly the results of wait4. It is the only message on the report pipe,
-// and is small enough to be written atomically.
+// An exitReport is the report of a command's exit, mostly the results of wait4. It is the only message on the report
+// pipe, and is small enough to be written atomically.
 type exitReport struct {
 	Errno                   uint32 // if not 0, the reason why the command did not start
 	Status                  uint32

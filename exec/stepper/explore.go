@@ -67,7 +67,7 @@ func (s Stats) String() string {
 	return fmt.Sprintf("%d interleavings (and %d cut short), %d steps, at most %d in one", s.Runs, s.Cut, s.Steps, s.Depth)
 }
 
-// exploreMu serialises explorations, because they share the variable current.
+// exploreMu serialises explorations, because they share the variable currentThread.
 var exploreMu sync.Mutex
 
 // Explore runs the program in every interleaving until one fails. The error
@@ -216,7 +216,7 @@ func (x *explorer) fail(reason string) {
 }
 
 // lastRunID counts runs in the whole process, so that a variable that outlives an exploration never seems to
-// belong to a later one. Guarded by exploring.
+// belong to a later one. Guarded by exploreMu.
 var lastRunID uint64
 
 func nextRunID() uint64 {

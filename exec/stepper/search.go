@@ -15,7 +15,7 @@ type search struct {
 	schedule     []int // the schedule, if one is given
 }
 
-// A place is a node of the search tree: a state of the program, and the step chosen in that state.
+// A choicePoint is a node of the search tree: a state of the program, and the step chosen in that state.
 type choicePoint struct {
 	// The choice.
 	enabled   threadSet // threads that could take a step
@@ -106,8 +106,8 @@ func (x *explorer) enabledThreads() (able threadSet) {
 	return able
 }
 
-// extendPath appends a place to the path. It returns false if all enabled threads are asleep, or if the given schedule does
-// not fit.
+// extendPath appends a choicePoint to the path. It returns false if all enabled threads are asleep, or if the given
+// schedule does not fit.
 func (x *explorer) extendPath(able threadSet) bool {
 	p := choicePoint{enabled: able}
 	last := -1
@@ -144,7 +144,7 @@ func (x *explorer) randomThread(s threadSet) int {
 	return bits.TrailingZeros8(uint8(s))
 }
 
-// followSchedule adds the place that the given schedule names.
+// followSchedule adds the choicePoint that the given schedule names.
 func (x *explorer) followSchedule(p choicePoint) bool {
 	i := len(x.path)
 	if i >= len(x.schedule) || x.schedule[i] >= MaxThreads || !p.enabled.has(x.schedule[i]) {
@@ -248,8 +248,8 @@ func (x *explorer) findRaces(t *thread) {
 	}
 }
 
-// scheduleReversal schedules an alternative to step i that lets the next step of t come before it. Consider the later steps that
-// do not depend on step i, followed by the step of t. Any thread that can go first in that sequence will do.
+// scheduleReversal schedules an alternative to step i that lets the next step of t come before it. Consider the later
+// steps that do not depend on step i, followed by the step of t. Any thread that can go first in that sequence will do.
 func (x *explorer) scheduleReversal(i int, t *thread) {
 	e := &x.path[i]
 	var first [MaxThreads]uint16 // each thread's first such step, or 0

@@ -36,7 +36,7 @@ func (x *explorer) buildFailure() *Failure {
 	return f
 }
 
-// tracing reports whether t should call note.
+// tracing reports whether t should call traceOp.
 func (t *thread) tracing() bool { return t != nil && t.x.tracing }
 
 // traceOp adds a line to the trace about an operation of t on v.

@@ -2,7 +2,7 @@ package stepper
 
 import "fmt"
 
-// A kind is the effect of an operation on its variable.
+// An opKind is the effect of an operation on its variable.
 type opKind uint8
 
 const (
@@ -37,7 +37,7 @@ func (k opKind) exclusive() bool { return k >= opStore }
 type operation struct {
 	kind  opKind
 	on    *variable
-	until func(value uint64) bool // for await
+	until func(value uint64) bool // for opAwait
 }
 
 // isEnabled reports whether the operation can proceed without waiting if the variable has this value.
@@ -102,7 +102,7 @@ func (t *thread) release(v *variable) {
 	}
 }
 
-// A clock is a vector clock: for each thread, the number of its steps that happen before.
+// A vectorClock holds, for each thread, the number of its steps that happen before.
 type vectorClock [MaxThreads]uint16
 
 func (c *vectorClock) join(d *vectorClock) {

@@ -15,7 +15,8 @@ import (
 	"github.com/tetratelabs/wazero/imports/wasi_snapshot_preview1"
 )
 
-// maxCacheBytes is the disk space for compiled programs, in bytes. Beyond it, the programs compiled earliest are evicted.
+// maxCacheBytes is the disk space for compiled programs, in bytes. Beyond it, the programs compiled earliest are
+// evicted.
 const maxCacheBytes = 512 << 20
 
 // cacheName is the name of the directory of compiled programs.
@@ -36,8 +37,8 @@ func cacheDir() string {
 	return firstPrivateDir(places)
 }
 
-// firstPrivateDir returns the first directory in places that only this user can write to, creating it if necessary, or "" if
-// there is none. Code that another user could have written must never be executed.
+// firstPrivateDir returns the first directory in places that only this user can write to, creating it if necessary, or
+// "" if there is none. Code that another user could have written must never be executed.
 func firstPrivateDir(places []string) string {
 	for _, dir := range places {
 		if os.MkdirAll(dir, 0o700) != nil {
@@ -90,8 +91,8 @@ func trimCache(cache string, since time.Time) {
 	}
 }
 
-// evictOldest removes the oldest files from the cache until the rest take at most most bytes. It ignores errors, since a
-// later call will try again.
+// evictOldest removes the oldest files from the cache until the rest take at most most bytes. It ignores errors, since
+// a later call will try again.
 func evictOldest(cache string, most int64) {
 	type file struct {
 		path string

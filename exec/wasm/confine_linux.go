@@ -19,9 +19,9 @@ const mapNoReserve = unix.MAP_NORESERVE
 // minLandlockVersion is the first Landlock version that can also prevent truncation of files (Linux 6.2).
 const minLandlockVersion = 3
 
-// allowedAccess lists the operations that a confined process may perform within its directories. The remaining operations in
-// handled, such as executing files and creating devices, are denied everywhere. Outside its directories, all are
-// denied.
+// allowedAccess lists the operations that a confined process may perform within its directories. The remaining
+// operations in handledAccess, such as executing files and creating devices, are denied everywhere. Outside its
+// directories, all are denied.
 const (
 	allowedAccess = unix.LANDLOCK_ACCESS_FS_READ_FILE | unix.LANDLOCK_ACCESS_FS_READ_DIR | unix.LANDLOCK_ACCESS_FS_WRITE_FILE | unix.LANDLOCK_ACCESS_FS_TRUNCATE |
 		unix.LANDLOCK_ACCESS_FS_REMOVE_DIR | unix.LANDLOCK_ACCESS_FS_REMOVE_FILE | unix.LANDLOCK_ACCESS_FS_MAKE_DIR | unix.LANDLOCK_ACCESS_FS_MAKE_REG |

@@ -51,7 +51,7 @@ func mount(all wazero.FSConfig, dir, as string) wazero.FSConfig {
 	return all.(sysfs.FSConfig).WithSysFSMount(umaskFS{sysfs.DirFS(dir)}, as)
 }
 
-// A folder creates files with the permissions that the umask allows, as C and Go programs do. WASI has no permissions,
+// A umaskFS creates files with the permissions that the umask allows, as C and Go programs do. WASI has no permissions,
 // and wazero's default would deny access to all other users.
 type umaskFS struct{ sys.FS }
 
@@ -63,7 +63,7 @@ func (f umaskFS) OpenFile(path string, flag sys.Oflag, _ fs.FileMode) (sys.File,
 // Mkdir implements sys.FS.
 func (f umaskFS) Mkdir(path string, _ fs.FileMode) sys.Errno { return f.FS.Mkdir(path, 0o777) }
 
-// confinedMounts is like files for a confined program, which sees only the directories that it was given.
+// confinedMounts is like unconfinedMounts for a confined program, which sees only the directories that it was given.
 func (j *invocation) confinedMounts(left *quota) (all wazero.FSConfig, dir string, err error) {
 	here, err := os.Getwd()
 	if err != nil {

@@ -8,9 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// allowedSyscalls lists the system calls that this process needs while a program runs, for the Go runtime and for the program's
-// files. Apart from the special cases in newFilter, every other call fails with EPERM. That includes the calls that
-// create connections, processes or keys, inspect other processes, or change owners, permissions or limits.
+// allowedSyscalls lists the system calls that this process needs while a program runs, for the Go runtime and for the
+// program's files. Apart from the special cases in newFilter, every other call fails with EPERM. That includes the
+// calls that create connections, processes or keys, inspect other processes, or change owners, permissions or limits.
 var allowedSyscalls = append([]uint32{
 	unix.SYS_READ, unix.SYS_WRITE, unix.SYS_READV, unix.SYS_WRITEV, unix.SYS_PREAD64, unix.SYS_PWRITE64, unix.SYS_OPENAT, unix.SYS_CLOSE,
 	unix.SYS_GETDENTS64, unix.SYS_FSYNC, unix.SYS_FDATASYNC, unix.SYS_FALLOCATE, unix.SYS_DUP, unix.SYS_STATX, unix.SYS_FACCESSAT,
@@ -44,9 +44,9 @@ const (
 	seccompArgSize    = 8 // distance between arguments
 )
 
-// newFilter returns the BPF program of the seccomp filter. Besides calls, it allows creating threads but not processes,
-// and sending signals only to this process's own threads. A stopped resident must not be able to resume itself, so the
-// filter denies SIGCONT and signal-driven I/O (F_SETOWN, F_SETSIG).
+// newFilter returns the BPF program of the seccomp filter. Besides allowedSyscalls, it allows creating threads but not
+// processes, and sending signals only to this process's own threads. A stopped resident must not be able to resume
+// itself, so the filter denies SIGCONT and signal-driven I/O (F_SETOWN, F_SETSIG).
 func newFilter(self uint32) []unix.SockFilter {
 	load := func(at uint32) unix.SockFilter {
 		return unix.SockFilter{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: at}

@@ -1,6 +1,6 @@
 package wasm
 
-// A heap is a program's linear memory on the Go heap. Unlike a mapping, it is copied when it grows.
+// A heapMemory is a program's linear memory on the Go heap. Unlike a mappedMemory, it is copied when it grows.
 type heapMemory struct{ b []byte }
 
 // Reallocate implements experimental.LinearMemory.

@@ -23,7 +23,7 @@ import (
 // limit. Shells use this code for SIGABRT.
 const exitTrap = 128 + 6
 
-// A job is one run of a program.
+// An invocation is one run of a program.
 type invocation struct {
 	allowedDirs []proc.Folder // the directories of a confined program; nil if it is not confined
 	args        []string      // the program's file, followed by its arguments
@@ -43,10 +43,10 @@ func parseInvocation(args, env []string) (j invocation, ok bool) {
 	return j, true
 }
 
-// A host is the process that runs a program. A resident host runs many jobs in sequence, all with one set of
+// A host is the process that runs a program. A resident host runs many invocations in sequence, all with one set of
 // directories.
 type host struct {
-	program  []byte // nil before the first job
+	program  []byte // nil before the first invocation
 	runtime  wazero.Runtime
 	compiled wazero.CompiledModule
 	memory   mappedMemory
@@ -62,7 +62,8 @@ func hostMain(args []string) int {
 	return code
 }
 
-// run runs a job and returns its exit code. Unless the program exited by itself, the process must not run another job.
+// run runs an invocation and returns its exit code. Unless the program exited by itself, the process must not run
+// another.
 func (h *host) run(args, env []string) (int, proc.After) {
 	j, ok := parseInvocation(args, env)
 	if !ok {
@@ -165,9 +166,9 @@ func (j *invocation) moduleConfig(isGo bool) (c wazero.ModuleConfig, done func()
 	return c.WithFSConfig(all).WithEnv("PWD", dir).WithStdin(in).WithStdout(out).WithStderr(errs), left.close, err
 }
 
-// standardStreams returns the standard streams for a program. For a Go program it hides from wazero that they are files, unless
-// the input is a regular file. Otherwise the program would make them non-blocking for every process that shares them,
-// and would be unable to wait for room in a pipe.
+// standardStreams returns the standard streams for a program. For a Go program it hides from wazero that they are
+// files, unless the input is a regular file. Otherwise the program would make them non-blocking for every process that
+// shares them, and would be unable to wait for room in a pipe.
 func standardStreams(isGo bool) (in io.Reader, out, errs io.Writer) {
 	if !isGo {
 		return os.Stdin, os.Stdout, os.Stderr

@@ -49,8 +49,8 @@ func readProgram(path string) ([]byte, error) {
 	return nil, errors.New("the file is not a WebAssembly program")
 }
 
-// fileHasProgram reports whether the file at path is still executable and still contains program. It compares the contents,
-// because size and timestamps are not proof.
+// fileHasProgram reports whether the file at path is still executable and still contains program. It compares the
+// contents, because size and timestamps are not proof.
 func fileHasProgram(path string, program []byte) bool {
 	f, err := os.Open(path)
 	if err != nil {

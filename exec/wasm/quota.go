@@ -30,7 +30,7 @@ func (e limitError) Error() string {
 	return "stopped at this node's limit of " + string(e) + ": split the work into more commands"
 }
 
-// An allowance is the remaining quota of files and bytes for one run of a confined program. All of the program's
+// A quota is the remaining allowance of files and bytes for one run of a confined program. All of the program's
 // directories share it.
 type quota struct {
 	files int
@@ -41,7 +41,7 @@ type quota struct {
 	appended bool     // the program has opened a file for appending
 }
 
-// chargeBytes charges n bytes to the allowance, and terminates the program if that exceeds the limit.
+// chargeBytes charges n bytes to the quota, and terminates the program if that exceeds the limit.
 func (a *quota) chargeBytes(n int64) {
 	if n > a.bytes {
 		panic(limitError(fmt.Sprintf("%d GiB written to files", maxWrittenBytes>>30)))
@@ -79,8 +79,8 @@ func newBoundedDir(path string, left *quota) (*boundedDir, error) {
 	return &boundedDir{umaskFS{sysfs.DirFS(path)}, root, left}, nil
 }
 
-// checkPath returns EPERM if path escapes from the directory, and 0 otherwise. If follow is true, a symbolic link in the
-// last element is followed.
+// checkPath returns EPERM if path escapes from the directory, and 0 otherwise. If follow is true, a symbolic link in
+// the last element is followed.
 func (b *boundedDir) checkPath(path string, follow bool) sys.Errno {
 	look := b.root.Lstat
 	if follow {
@@ -92,8 +92,8 @@ func (b *boundedDir) checkPath(path string, follow bool) sys.Errno {
 	return 0
 }
 
-// chargeNewFile charges the allowance for a new file unless path exists, and terminates the program if that exceeds the limit.
-// Like refuses, it returns an error if path escapes.
+// chargeNewFile charges the quota for a new file unless path exists, and terminates the program if that exceeds the
+// limit. Like checkPath, it returns an error if path escapes.
 func (b *boundedDir) chargeNewFile(path string) sys.Errno {
 	if _, err := b.root.Lstat(path); err != nil {
 		if b.quota.files--; b.quota.files < 0 {
@@ -201,7 +201,7 @@ func (b *boundedDir) Unlink(path string) sys.Errno {
 	return b.FS.Unlink(path)
 }
 
-// A boundedFile charges a program's writes to its allowance. Holes count too, since not all file systems support sparse
+// A boundedFile charges a program's writes to its quota. Holes count too, since not all file systems support sparse
 // files.
 type boundedFile struct {
 	sys.File
@@ -237,7 +237,7 @@ func (f *boundedFile) Truncate(size int64) sys.Errno {
 	return f.File.Truncate(size)
 }
 
-// A boundedWriter terminates the program once it has written more than left bytes.
+// A boundedWriter terminates the program once its output exceeds the limit.
 type boundedWriter struct {
 	to        io.Writer
 	remaining int

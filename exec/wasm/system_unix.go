@@ -18,13 +18,13 @@ func isPrivateDir(dir string, is fs.FileInfo) bool {
 	return ok && int(st.Uid) == os.Geteuid() && is.Mode().Perm()&0o022 == 0 && unix.Access(dir, unix.W_OK) == nil
 }
 
-// maxRetainedMemory is how many bytes of a program's memory a resident keeps for the next instance. Clearing them takes a
-// tenth of the time needed to fault in new pages.
+// maxRetainedMemory is how many bytes of a program's memory a resident keeps for the next instance. Clearing them takes
+// a tenth of the time needed to fault in new pages.
 const maxRetainedMemory = 8 << 20
 
-// A mapping is a program's linear memory. It reserves address space for the maximum size, and the kernel backs only the
-// pages that are written, so it grows without being copied. Successive instances of a program reuse it. The zero value
-// is ready to use.
+// A mappedMemory is a program's linear memory. It reserves address space for the maximum size, and the kernel backs
+// only the pages that are written, so it grows without being copied. Successive instances of a program reuse it. The
+// zero value is ready to use.
 type mappedMemory struct {
 	reserved []byte
 	size     int // size reached by the last instance

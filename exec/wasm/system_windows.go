@@ -8,7 +8,7 @@ import (
 
 func isPrivateDir(string, fs.FileInfo) bool { return true }
 
-// A mapping allocates a new heap for each instance on Windows.
+// A mappedMemory allocates a new heap for each instance on Windows.
 type mappedMemory struct{}
 
 // Allocate implements experimental.MemoryAllocator.

@@ -166,8 +166,8 @@ func finerLabels(a, b []int) []int {
 	return out
 }
 
-// renumberDensely renumbers the Core, LLC, NUMA and Package fields from 0, in order of first appearance, and numbers the
-// threads of each core.
+// renumberDensely renumbers the Core, LLC, NUMA and Package fields from 0, in order of first appearance, and numbers
+// the threads of each core.
 func renumberDensely(cpus []CPU) {
 	for _, field := range []func(*CPU) *int{
 		func(c *CPU) *int { return &c.Core },
@@ -228,8 +228,8 @@ func (m *machine) listComponents(t *Topology, nodes []*numaNode, all cpuSet) {
 	}
 }
 
-// usableLocalCPUs returns the usable CPUs to which a node's memory is local. These are the CPUs that the node lists or, if
-// that list splits a package or cache, the CPUs of the smallest region that contains it.
+// usableLocalCPUs returns the usable CPUs to which a node's memory is local. These are the CPUs that the node lists or,
+// if that list splits a package or cache, the CPUs of the smallest region that contains it.
 func (m *machine) usableLocalCPUs(local, attached cpuSet) []int {
 	if local.empty() {
 		return []int{}

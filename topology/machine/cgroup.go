@@ -12,7 +12,7 @@ import (
 // Kubernetes together come to about ten.
 const maxCgroupDepth = 64
 
-// A membership is the cgroup of the process, per hierarchy, from the
+// A cgroupMembership is the cgroup of the process, per hierarchy, from the
 // lines "number:controllers:path" of /proc/self/cgroup.
 type cgroupMembership struct {
 	unified string            // path in cgroup v2; "" if v2 is not in use

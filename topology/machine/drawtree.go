@@ -41,8 +41,8 @@ var treeLevels = []treeLevel{
 	{"core", "cores", func(c CPU) int { return c.Core }, coreName},
 }
 
-// groupIntoBranches groups CPUs by the coarsest of the remaining levels. A NUMA node inside a cache thus appears below the cache,
-// and a node that spans packages appears above them.
+// groupIntoBranches groups CPUs by the coarsest of the remaining levels. A NUMA node inside a cache thus appears below
+// the cache, and a node that spans packages appears above them.
 func (d *drawing) groupIntoBranches(cpus []CPU, levels []treeLevel) []branch {
 	if len(levels) == 0 {
 		return nil
@@ -206,8 +206,8 @@ func (d *drawing) branches(bs []branch, depth int) {
 	}
 }
 
-// maxMatrixSize is the maximum number of rows and columns in the matrix. At two characters per column, plus labels, it fits
-// in 80 columns.
+// maxMatrixSize is the maximum number of rows and columns in the matrix. At two characters per column, plus labels, it
+// fits in 80 columns.
 const maxMatrixSize = 24
 
 // levelLetters stand for the levels within a machine.

@@ -19,7 +19,7 @@ const (
 	regionCore
 )
 
-// A region is a set of CPUs that share something. A family keeps its regions
+// A region is a set of CPUs that share something. A regionFamily keeps its regions
 // laminar: any two are disjoint or one holds the other.
 type region struct {
 	kind regionKind
@@ -39,8 +39,8 @@ func (r *region) dataCacheLevel() int {
 	return 0
 }
 
-// A family is a laminar set of regions. It drops a region that contradicts an earlier region: a machine's tables come
-// from several sources, and one wrong mask must not produce inconsistent distances.
+// A regionFamily is a laminar set of regions. It drops a region that contradicts an earlier region: a machine's tables
+// come from several sources, and one wrong mask must not produce inconsistent distances.
 type regionFamily struct {
 	regions []*region
 	byCPU   [][]*region // by CPU number: the regions that hold it

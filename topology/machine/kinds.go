@@ -92,9 +92,9 @@ func (t machineFS) readSpeeds(cpus cpuSet, file string) (map[int]int64, bool) {
 	return speeds, len(speeds) > 0
 }
 
-// kindsBySpeed groups the CPUs by speed, starting a new kind wherever the speed drops below sameKindPercent of the current
-// kind's fastest. It returns nil if there is only one kind. The fastest kind is KindPerformance, and the slowest of
-// three or more is KindLowPower.
+// kindsBySpeed groups the CPUs by speed, starting a new kind wherever the speed drops below sameKindPercent of the
+// current kind's fastest. It returns nil if there is only one kind. The fastest kind is KindPerformance, and the
+// slowest of three or more is KindLowPower.
 func kindsBySpeed(speeds map[int]int64) map[int]CoreKind {
 	cpus := slices.SortedFunc(maps.Keys(speeds), func(a, b int) int {
 		return cmp.Or(cmp.Compare(speeds[b], speeds[a]), a-b)

@@ -24,7 +24,7 @@ const (
 	nodeDir = "sys/devices/system/node"
 )
 
-// A tree reads the files of one machine: the live one or a copy. Every method
+// A machineFS reads the files of one machine: the live one or a copy. Every method
 // returns an empty value where a file is missing, unreadable or invalid,
 // because in any real tree some file is.
 type machineFS struct{ fsys fs.FS }

@@ -43,8 +43,9 @@ func (t machineFS) numaNodes(c cpuCensus, info cpuinfo) []*numaNode {
 	return nodes
 }
 
-// conflictsWithNodes reports whether a node's CPUs duplicate or partially overlap the CPUs of an earlier node. Some firmware
-// lists every CPU in every node. Duplicates are legitimate only if the kernel's command line enables NUMA emulation.
+// conflictsWithNodes reports whether a node's CPUs duplicate or partially overlap the CPUs of an earlier node. Some
+// firmware lists every CPU in every node. Duplicates are legitimate only if the kernel's command line enables NUMA
+// emulation.
 func (t machineFS) conflictsWithNodes(nodes []*numaNode, set cpuSet) bool {
 	for _, n := range nodes {
 		if !n.ownCPUs.intersects(set) {

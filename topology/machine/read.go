@@ -23,8 +23,8 @@ func ReadFS(fsys fs.FS) (*Topology, error) {
 	return machineFS{fsys}.readTopology(nil)
 }
 
-// readTopology builds a Topology from the tree. affinity, if not nil, is the live process's affinity mask. The mask already
-// reflects the cpuset, so it then decides which CPUs are usable, and the cpuset only explains why.
+// readTopology builds a Topology from the tree. affinity, if not nil, is the live process's affinity mask. The mask
+// already reflects the cpuset, so it then decides which CPUs are usable, and the cpuset only explains why.
 func (t machineFS) readTopology(affinity cpuSet) (*Topology, error) {
 	info := t.cpuinfo()
 	census := t.census()
@@ -115,7 +115,8 @@ func Read() (*Topology, error) {
 	return t, err
 }
 
-// flatTopology returns a Topology that has only the given CPUs, where each threadsPerCore consecutive CPUs share a core.
+// flatTopology returns a Topology that has only the given CPUs, where each threadsPerCore consecutive CPUs share a
+// core.
 func flatTopology(cpus cpuSet, threadsPerCore int) *Topology {
 	f := &regionFamily{}
 	for n := range cpus.members {

@@ -71,7 +71,7 @@ type sysfsReader struct {
 	family *regionFamily
 	// computeUnits is set for processors that report the two cores of a compute
 	// unit as thread siblings: AMD's Bulldozer and its successors. Some kernels give
-	// such "threads" core numbers of their own; split records whether this one does,
+	// such "threads" core numbers of their own; siblingsAreCores records whether this one does,
 	// by the first pair of siblings.
 	computeUnits, splitKnown, siblingsAreCores bool
 }
@@ -139,9 +139,9 @@ func (r *sysfsReader) siblingsHaveOwnIDs(cpu int, set cpuSet) bool {
 	return false
 }
 
-// readGroup reads the CPU's cluster or die. The set is nil unless the CPU is the first of several in the group; on kernels
-// without support for dies, each CPU is alone. first reports whether the CPU may still be the first of the next larger
-// region.
+// readGroup reads the CPU's cluster or die. The set is nil unless the CPU is the first of several in the group; on
+// kernels without support for dies, each CPU is alone. first reports whether the CPU may still be the first of the next
+// larger region.
 func (r *sysfsReader) readGroup(cpu int, name string) (set cpuSet, first bool) {
 	set, ok := r.readMask(cpuPath(cpu), "topology", name)
 	if !ok {
