@@ -24,8 +24,8 @@ type region struct {
 
 const (
 	regionRuns uint64 = iota
-	regionLeft
-	regionEnded
+	regionRetired
+	regionReturning
 )
 
 func (e *crew) newRegion(j *job, place int) *region {
@@ -91,7 +91,7 @@ func (r *region) ensureEnlisted() {
 	if c.w != nil {
 		return
 	}
-	r.state.Store(regionLeft)
+	r.state.Store(regionRetired)
 	r.ensureJob()
 	c.bit, c.mask = r.job.present.Word(c.place)
 	k := c.e.newTask(r.job, false)
@@ -116,7 +116,7 @@ func (r *region) ensureJob() {
 
 // exposeToThieves mirrors sweepRegions and region.exposeToThieves, for a region that is old.
 func (r *region) exposeToThieves() {
-	if !r.state.CompareAndSwap(regionRuns, regionLeft) {
+	if !r.state.CompareAndSwap(regionRuns, regionRetired) {
 		return
 	}
 	r.ensureJob()
@@ -141,7 +141,7 @@ func (r *region) end() {
 	if c.dq.any() {
 		r.ensureEnlisted()
 	}
-	if r.state.CompareAndSwap(regionRuns, regionEnded) {
+	if r.state.CompareAndSwap(regionRuns, regionReturning) {
 		r.alone = true
 		return
 	}

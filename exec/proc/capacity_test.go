@@ -15,12 +15,12 @@ import (
 func TestRoomFor(t *testing.T) {
 	for files, want := range map[int64]int{0: maxRunningCommands, -1: maxRunningCommands, 1: 1, 8: 1, 256: 38, 1024: 153, 20000: 3000, 1 << 20: maxRunningCommands} {
 		if got := commandCapacity(files, math.MaxInt64); got != want {
-			t.Errorf("roomFor(%d files) = %d, want %d", files, got, want)
+			t.Errorf("commandCapacity(%d files) = %d, want %d", files, got, want)
 		}
 	}
 	for processes, want := range map[int64]int{0: 1, 8: 1, 12: 2, 20: 3, 30: 3, 55: 7, 100: 14, 5000: 831, math.MaxInt64: maxRunningCommands} {
 		if got := commandCapacity(0, processes); got != want {
-			t.Errorf("roomFor(%d processes) = %d, want %d", processes, got, want)
+			t.Errorf("commandCapacity(%d processes) = %d, want %d", processes, got, want)
 		}
 	}
 }
