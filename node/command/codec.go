@@ -14,14 +14,14 @@ const (
 	tailFields   = 3 // the niceness of a header's commands, their submitter, and Header.Grow
 	// carryFields are between the first and the second of these, where commands carry their files. A header without has no
 	// more later ones than that.
-	carryFields  = 5
-	seenFields   = 2 // behind the tail, if there is a Carry: its Env and Show
-	streamFields = 5 // and behind these: its Input, Short, Joined and Shows
-	awayFields   = 1 // and its Away, as bytes of their own
-	checksFields = 1 // and its Checks, if that is set
-	bodyFields   = 4
-	usedFields   = 3 // behind these, of a command that runs
-	resultFields = 16
+	carryFields   = 5
+	viewFields    = 2 // behind the tail, if there is a Carry: its Env and Show
+	streamFields  = 5 // and behind these: its Input, Short, Joined and Shows
+	awayFields    = 1 // and its Away, as bytes of their own
+	checksFields  = 1 // and its Checks, if that is set
+	bodyFields    = 4
+	processFields = 3 // behind these, of a command that runs
+	resultFields  = 16
 )
 
 // Append appends the encoding of h to b.
@@ -30,16 +30,16 @@ func (h *Header) Append(b []byte) ([]byte, error) {
 	if h.Carry != nil && len(h.Carry.Choice.Send)+len(h.Carry.Choice.Fetch) > 0 {
 		what += ", including its list of files (use a pattern such as '*.png' instead of listing each input),"
 	}
-	return write(b, h, MaxHeader, what)
+	return marshal(b, h, MaxHeader, what)
 }
 
 // DecodeHeader reads a Header.
-func DecodeHeader(b []byte) (Header, error) { return read[Header](b, MaxHeader) }
+func DecodeHeader(b []byte) (Header, error) { return unmarshal[Header](b, MaxHeader) }
 
 func (h *Header) code(c *pack.Coder) {
 	later := tailFields
 	if h.Carry != nil {
-		later += carryFields + seenFields + streamFields + awayFields
+		later += carryFields + viewFields + streamFields + awayFields
 	}
 	if h.Carry != nil && h.Carry.Checks {
 		later += checksFields
@@ -47,7 +47,7 @@ func (h *Header) code(c *pack.Coder) {
 	later = c.OpenLater(headerFields, later)
 	c.Text(&h.Dir, maxPath)
 	c.Bool(&h.Anywhere)
-	pack.List(c, &h.Env, maxEnv, 1, text)
+	pack.List(c, &h.Env, maxEnv, 1, codeText)
 	pack.Between(c, &h.Umask, -1, 0o777)
 	pack.Between(c, &h.Timeout, 0, math.MaxInt64)
 	pack.Between(c, &h.Cores, 0, math.MaxInt32)
@@ -69,10 +69,10 @@ func (h *Header) code(c *pack.Coder) {
 	if later > 2 {
 		pack.Between(c, &h.Grow, 0, MaxGrow)
 	}
-	if later >= tailFields+seenFields && h.Carry != nil {
-		pack.List(c, &h.Carry.Env, maxEnv, 1, text)
-		pack.List(c, &h.Carry.Show, maxArgs, 1, text)
-		later -= seenFields
+	if later >= tailFields+viewFields && h.Carry != nil {
+		pack.List(c, &h.Carry.Env, maxEnv, 1, codeText)
+		pack.List(c, &h.Carry.Show, maxArgs, 1, codeText)
+		later -= viewFields
 	}
 	if later >= tailFields+streamFields && h.Carry != nil {
 		c.Bool(&h.Carry.Input)
@@ -104,7 +104,7 @@ func (f *Carry) codeAway(c *pack.Coder) {
 	if c.Bytes(&b, maxAway); !c.Reading || b == nil {
 		return
 	}
-	rest, ok := pack.Skip(b, maxNested)
+	rest, ok := pack.Skip(b, maxNestingDepth)
 	if !ok || len(rest) > 0 {
 		c.Failf("the snapshot description is malformed")
 		return
@@ -135,42 +135,42 @@ func (f *Carry) code(c *pack.Coder) {
 	}
 	c.Text(&f.Dir, maxPath)
 	c.Text(&f.Root, maxPath)
-	pack.List(c, &f.Choice.Send, maxArgs, 1, text)
-	pack.List(c, &f.Choice.Fetch, maxArgs, 1, text)
+	pack.List(c, &f.Choice.Send, maxArgs, 1, codeText)
+	pack.List(c, &f.Choice.Fetch, maxArgs, 1, codeText)
 }
 
 // Append appends the encoding of b to to.
-func (b *Body) Append(to []byte) ([]byte, error) { return write(to, b, MaxBody, "a command") }
+func (b *Body) Append(to []byte) ([]byte, error) { return marshal(to, b, MaxBody, "a command") }
 
 // DecodeBody reads a Body.
-func DecodeBody(b []byte) (Body, error) { return read[Body](b, MaxBody) }
+func DecodeBody(b []byte) (Body, error) { return unmarshal[Body](b, MaxBody) }
 
 func (b *Body) code(c *pack.Coder) {
 	later := 0
 	if b.Process.Number > 0 || len(b.Devices) > 0 {
-		later = usedFields
+		later = processFields
 	}
 	later = c.OpenLater(bodyFields, later)
-	pack.List(c, &b.Argv, maxArgs, 1, text)
+	pack.List(c, &b.Argv, maxArgs, 1, codeText)
 	c.Text(&b.Line, MaxBody)
 	c.U64(&b.Seq)
 	pack.Between(c, &b.Timeout, 0, math.MaxInt64)
-	if later >= usedFields {
+	if later >= processFields {
 		pack.Between(c, &b.Process.Number, 0, math.MaxInt32)
 		c.U64(&b.Process.Start)
-		pack.List(c, &b.Devices, maxDevices, 1, text)
-		later -= usedFields
+		pack.List(c, &b.Devices, maxDevices, 1, codeText)
+		later -= processFields
 	}
 	c.Close(later)
 }
 
 // Append appends the encoding of r to b.
 func (r *Result) Append(b []byte) ([]byte, error) {
-	return write(b, r, MaxResult, "the result of a command")
+	return marshal(b, r, MaxResult, "the result of a command")
 }
 
 // DecodeResult reads a Result.
-func DecodeResult(b []byte) (Result, error) { return read[Result](b, MaxResult) }
+func DecodeResult(b []byte) (Result, error) { return unmarshal[Result](b, MaxResult) }
 
 func (r *Result) code(c *pack.Coder) {
 	later := c.Open(resultFields)
@@ -200,16 +200,16 @@ func (r *Result) code(c *pack.Coder) {
 	c.Close(later)
 }
 
-// text is an argument, a variable or a name of a file: bytes to the kernel, UTF-8 or not.
-func text(c *pack.Coder, s *string) { c.Text(s, MaxBody) }
+// codeText is an argument, a variable or a name of a file: bytes to the kernel, UTF-8 or not.
+func codeText(c *pack.Coder, s *string) { c.Text(s, MaxBody) }
 
 // A coded value has one function that writes and reads it, and one that finds what no command can have.
-type coded interface {
+type message interface {
 	code(*pack.Coder)
 	check() error
 }
 
-func write(b []byte, v coded, most int, what string) ([]byte, error) {
+func marshal(b []byte, v message, most int, what string) ([]byte, error) {
 	var c pack.Coder
 	c.Write(b)
 	if c.Fail(v.check()); c.Err == nil {
@@ -224,11 +224,11 @@ func write(b []byte, v coded, most int, what string) ([]byte, error) {
 	return c.B, nil
 }
 
-func read[T any, P interface {
+func unmarshal[T any, P interface {
 	*T
-	coded
+	message
 }](b []byte, most int) (v T, err error) {
-	rest, ok := pack.Skip(b, maxNested)
+	rest, ok := pack.Skip(b, maxNestingDepth)
 	if !ok || len(rest) > 0 || len(b) > most {
 		return v, fmt.Errorf("cannot decode a %T: the data is malformed, or longer than %d bytes", v, most)
 	}
@@ -244,5 +244,5 @@ func read[T any, P interface {
 	return v, nil
 }
 
-// maxNested leaves room for what a later release adds.
-const maxNested = 16
+// maxNestingDepth leaves room for what a later release adds.
+const maxNestingDepth = 16

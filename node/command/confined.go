@@ -8,11 +8,11 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 )
 
-// guestRequest is how much memory the kernel leaves to a confined command while the owner's programs want more, in bytes.
-const guestRequest = 1 << 20
+// confinedMemoryRequest is how much memory the kernel leaves to a confined command while the owner's programs want more, in bytes.
+const confinedMemoryRequest = 1 << 20
 
-// guestTimeout ends a confined command whose job has no time-out, so that an endless loop does not keep a core for good.
-const guestTimeout = time.Hour
+// confinedTimeout ends a confined command whose job has no time-out, so that an endless loop does not keep a core for good.
+const confinedTimeout = time.Hour
 
 // A Confinement is for a node that takes only WebAssembly programs of others. These may use the files that they carry, an empty directory, and
 // nothing else of the machine.
@@ -25,9 +25,9 @@ func (f *Confinement) apply(h *Header, c *proc.Command) error {
 	if h.Carry == nil {
 		return errors.New("this node runs WebAssembly programs only if their files are sent with them: use --carry")
 	}
-	c.Within, c.Timeout = []proc.Folder{}, cmp.Or(c.Timeout, guestTimeout)
+	c.Within, c.Timeout = []proc.Folder{}, cmp.Or(c.Timeout, confinedTimeout)
 	if c.Memory == 0 {
-		c.Memory, c.MemoryRequest = f.Memory, guestRequest
+		c.Memory, c.MemoryRequest = f.Memory, confinedMemoryRequest
 	}
 	return nil
 }

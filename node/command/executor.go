@@ -15,7 +15,7 @@
 // has checked before that the directory is the same one on the peer
 // (core.Dir). With Header.Anywhere it runs in a scratch directory, made for it and
 // removed afterwards, with the variables that were declared for it, the executing node's
-// PATH, and HOME and PWD naming the directory (words.go).
+// PATH, and HOME and PWD naming the directory (message.go).
 //
 // # Ends
 //
@@ -77,18 +77,18 @@ type Executor struct {
 	log    *slog.Logger
 	clock  func() time.Duration
 
-	ctx   context.Context // ends with Close
-	end   context.CancelFunc
-	group sync.WaitGroup
+	ctx    context.Context // ends with Close
+	cancel context.CancelFunc
+	group  sync.WaitGroup
 
 	mu      sync.Mutex
 	closed  bool
-	runs    map[core.Piece]*running
-	leashes map[uint64]*leash
+	runs    map[core.Piece]*runningPiece
+	leashes map[uint64]*leashGroup
 }
 
-// running is a piece that has not ended.
-type running struct {
+// runningPiece is a piece that has not ended.
+type runningPiece struct {
 	leash  *proc.Leash
 	cancel context.CancelCauseFunc
 	begun  []*Begun // its tasks that have begun, in order; guarded by Executor.mu
@@ -101,12 +101,12 @@ type Begun struct {
 	Attempt core.Attempt
 	At      time.Time
 
-	waits atomic.Pointer[string]
+	waitReason atomic.Pointer[string]
 }
 
 // Waits returns for what a command that has not started yet waits here; "": it runs.
 func (b *Begun) Waits() string {
-	if why := b.waits.Load(); why != nil {
+	if why := b.waitReason.Load(); why != nil {
 		return *why
 	}
 	return ""
@@ -114,9 +114,9 @@ func (b *Begun) Waits() string {
 
 // A leash is the deadline that the driver sets under a number. One without a running command is forgotten
 // when it is over.
-type leash struct {
-	until time.Duration
-	of    map[core.Piece]*proc.Leash
+type leashGroup struct {
+	until   time.Duration
+	byPiece map[core.Piece]*proc.Leash
 }
 
 // ErrHalted is the cause of the end of a command that the driver halted.
@@ -128,9 +128,9 @@ func NewExecutor(runner *proc.Runner, log *slog.Logger) *Executor {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	x := &Executor{runner: runner, log: log, clock: proc.Clock, runs: make(map[core.Piece]*running), leashes: make(map[uint64]*leash)}
+	x := &Executor{runner: runner, log: log, clock: proc.Clock, runs: make(map[core.Piece]*runningPiece), leashes: make(map[uint64]*leashGroup)}
 	x.Host, _ = os.Hostname()
-	x.ctx, x.end = context.WithCancel(context.Background())
+	x.ctx, x.cancel = context.WithCancel(context.Background())
 	return x
 }
 
@@ -143,8 +143,8 @@ func (x *Executor) Start(r steal.Run, end func(steal.End)) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	ctx, cancel := context.WithCancelCause(x.ctx)
-	l := x.hold(&r)
-	piece := &running{cancel: cancel, leash: l}
+	l := x.attachLeash(&r)
+	piece := &runningPiece{cancel: cancel, leash: l}
 	x.runs[r.Piece] = piece
 	begun := !x.closed
 	if begun {
@@ -152,11 +152,11 @@ func (x *Executor) Start(r steal.Run, end func(steal.End)) {
 		return
 	}
 	delete(x.runs, r.Piece)
-	x.unhold(&r)
-	go end(endOf(r.Piece, nil, "")) // not on the driver's goroutine, which waits for this call
+	x.detachLeash(&r)
+	go end(pieceEnd(r.Piece, nil, "")) // not on the driver's goroutine, which waits for this call
 }
 
-func (x *Executor) run(ctx context.Context, r steal.Run, piece *running, l *proc.Leash, end func(steal.End)) {
+func (x *Executor) run(ctx context.Context, r steal.Run, piece *runningPiece, l *proc.Leash, end func(steal.End)) {
 	var results []proc.Result
 	var made []steal.Output
 	for i := r.Piece.Lo; i < r.Piece.Hi && ctx.Err() == nil; i++ {
@@ -176,13 +176,13 @@ func (x *Executor) run(ctx context.Context, r steal.Run, piece *running, l *proc
 	}
 	x.mu.Lock()
 	delete(x.runs, r.Piece)
-	x.unhold(&r)
+	x.detachLeash(&r)
 	x.mu.Unlock()
 	piece.cancel(nil)
 	for _, b := range piece.begun {
 		b.Printed.End() // the captures go away
 	}
-	e := endOf(r.Piece, results, x.Host)
+	e := pieceEnd(r.Piece, results, x.Host)
 	if e.State == task.Cancelled {
 		steal.CloseAll(made)
 	} else {
@@ -197,30 +197,30 @@ func (x *Executor) execute(
 ) (res proc.Result, files *proc.Capture) {
 	k := index - r.Piece.Lo
 	if k >= uint64(len(r.Bodies)) {
-		return unfit(fmt.Errorf("this node received %d tasks to run, but only %d command lines for them", r.Piece.Len(), len(r.Bodies))), nil
+		return notStartedResult(fmt.Errorf("this node received %d tasks to run, but only %d command lines for them", r.Piece.Len(), len(r.Bodies))), nil
 	}
 	h, err := DecodeHeader(r.Header)
 	if err != nil {
-		return unfit(err), nil
+		return notStartedResult(err), nil
 	}
 	b, err := DecodeBody(r.Bodies[k])
 	if err != nil {
-		return unfit(err), nil
+		return notStartedResult(err), nil
 	}
 	try := int(r.Fails) + 1
 	c := h.command(&b, try)
-	if c.User, err = x.Users.of(h.By, r.From == ""); err != nil {
-		return unfit(err), nil
+	if c.User, err = x.Users.userFor(h.By, r.From == ""); err != nil {
+		return notStartedResult(err), nil
 	}
 	c.Give(&r.Terms.Needs, x.Has)
-	c.Leash, c.Printed, c.Used, c.Waits = l, begun.Printed, begun.Used, func(why string) { begun.waits.Store(&why) }
+	c.Leash, c.Printed, c.Used, c.Waits = l, begun.Printed, begun.Used, func(why string) { begun.waitReason.Store(&why) }
 	if size := len(r.Hosts); size > 0 {
 		c.Also = append(c.Also, fmt.Sprintf("FILCH_GANG_RANK=%d", index%uint64(size)), fmt.Sprintf("FILCH_GANG_SIZE=%d", size), "FILCH_GANG_HOSTS="+strings.Join(x.Names(r.Hosts), ","))
 	}
 	c.Joined = h.Carry != nil && h.Carry.Joined
 	if x.Confined != nil && r.From != "" {
 		if err := x.Confined.apply(&h, &c); err != nil {
-			return unfit(err), nil
+			return notStartedResult(err), nil
 		}
 	}
 	x.log.Debug("starting a command", "home", r.Piece.Job.Home, "task", b.Seq, "try", try)
@@ -228,27 +228,27 @@ func (x *Executor) execute(
 		return h.Run(ctx, x.runner, c), nil
 	}
 	if r.From == "" && h.Carry.Away == nil {
-		return h.atHome().Run(ctx, x.runner, c), nil
+		return h.withLocalDir().Run(ctx, x.runner, c), nil
 	}
 	if x.Boxes == nil {
-		return unfit(errors.New("this node does not run commands that use --carry")), nil
+		return notStartedResult(errors.New("this node does not run commands that use --carry")), nil
 	}
-	leave, err := h.carried(&c)
+	leave, err := h.prepareCarried(&c)
 	if err != nil {
-		return unfit(err), nil
+		return notStartedResult(err), nil
 	}
 	defer leave()
 	res, files = x.Boxes.Run(ctx, x.runner, c, carry.Place{Home: string(r.Piece.Job.Home), Folder: h.Carry.Folder, Key: h.Carry.Key, Dir: h.Carry.Dir, Path: h.Carry.Root, Env: h.Carry.Env, Input: h.Carry.Input, Short: h.Carry.Short, Shows: h.Carry.Shows,
 		Task: index, Checks: h.Carry.Checks, WebAssembly: slices.Contains(r.Terms.Where.Require, task.WebAssembly)})
 	if h.Carry.Away != nil && r.From == "" && x.PassOn != nil && needsOrigin(&res) {
-		return x.passOn(ctx, &r.Terms, h.Carry.Away, Passed{Key: h.Carry.Away.Key, Body: r.Bodies[k], Try: try, Timeout: h.Timeout, Memory: h.Memory}, res)
+		return x.runAtOrigin(ctx, &r.Terms, h.Carry.Away, Passed{Key: h.Carry.Away.Key, Body: r.Bodies[k], Try: try, Timeout: h.Timeout, Memory: h.Memory}, res)
 	}
 	return res, files
 }
 
-// unfit returns the result of a command that was never started: a failure of filch,
+// notStartedResult returns the result of a command that was never started: a failure of filch,
 // not of the command.
-func unfit(err error) proc.Result {
+func notStartedResult(err error) proc.Result {
 	return proc.Result{Start: time.Now(), Outcome: task.Outcome{
 		State: task.Failed, Exit: proc.ExitFilchFailed, Err: &proc.Failure{Op: "cannot run a command for another node", Err: err},
 	}}
@@ -310,42 +310,42 @@ func (x *Executor) Leash(key uint64, until time.Duration) {
 	defer x.mu.Unlock()
 	if l := x.leashes[key]; l != nil {
 		l.until = until
-		for _, one := range l.of {
+		for _, one := range l.byPiece {
 			one.Move(until)
 		}
 		return
 	}
 	now := x.clock()
 	for k, l := range x.leashes { // as many as this node holds leases: few
-		if len(l.of) == 0 && l.until < now {
+		if len(l.byPiece) == 0 && l.until < now {
 			delete(x.leashes, k)
 		}
 	}
-	x.leashes[key] = &leash{until: until, of: make(map[core.Piece]*proc.Leash)}
+	x.leashes[key] = &leashGroup{until: until, byPiece: make(map[core.Piece]*proc.Leash)}
 }
 
-// hold returns the leash of a run that begins. The caller has the lock. A leash is over until the driver has
+// attachLeash returns the leash of a run that begins. The caller has the lock. A leash is over until the driver has
 // set its length; that of a run without a lease never is.
-func (x *Executor) hold(r *steal.Run) *proc.Leash {
+func (x *Executor) attachLeash(r *steal.Run) *proc.Leash {
 	if r.Leash == 0 {
 		return proc.NewLeash(proc.Forever)
 	}
 	l := x.leashes[r.Leash]
 	if l == nil {
-		l = &leash{until: x.clock(), of: make(map[core.Piece]*proc.Leash)}
+		l = &leashGroup{until: x.clock(), byPiece: make(map[core.Piece]*proc.Leash)}
 		x.leashes[r.Leash] = l
 	}
 	one := proc.NewLeash(l.until)
 	if r.Sleeps {
 		one = proc.NewSleep(l.until)
 	}
-	l.of[r.Piece] = one
+	l.byPiece[r.Piece] = one
 	return one
 }
 
-func (x *Executor) unhold(r *steal.Run) {
+func (x *Executor) detachLeash(r *steal.Run) {
 	if l := x.leashes[r.Leash]; l != nil {
-		delete(l.of, r.Piece)
+		delete(l.byPiece, r.Piece)
 	}
 }
 
@@ -354,7 +354,7 @@ func (x *Executor) Close() error {
 	x.mu.Lock()
 	x.closed = true
 	x.mu.Unlock()
-	x.end()
+	x.cancel()
 	x.group.Wait()
 	return nil
 }

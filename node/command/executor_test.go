@@ -405,13 +405,13 @@ func TestScratchOfKilledNodesIsRemoved(t *testing.T) {
 	os.Chmod(left+"/a/b", 0o500)
 	os.Chmod(left+"/a", 0o500)
 	SweepScratch()
-	if isThere(left) || !isThere(live) || !isThere(old) {
-		t.Errorf("left by a killed node: %v, in use: %v, of an earlier version: %v", isThere(left), isThere(live), isThere(old))
+	if exists(left) || !exists(live) || !exists(old) {
+		t.Errorf("left by a killed node: %v, in use: %v, of an earlier version: %v", exists(left), exists(live), exists(old))
 	}
 	os.MkdirAll(live+"/sealed/in", 0o700)
 	os.Chmod(live+"/sealed", 0o500)
 	remove()
-	if isThere(live) {
+	if exists(live) {
 		t.Error("it is there after its command")
 	}
 }
@@ -422,7 +422,7 @@ func asRoot(t *testing.T) *Executor {
 		t.Skip("only root may run commands as other users")
 	}
 	x := newTestExecutor(t)
-	x.Users = &Users{known: make(map[string]knownUser), find: func(name string) (*proc.User, error) {
+	x.Users = &Users{cache: make(map[string]cachedUser), find: func(name string) (*proc.User, error) {
 		if name != "alice" && name != "bob" {
 			return nil, user.UnknownUserError(name)
 		}
@@ -460,7 +460,7 @@ func TestACommandOfAUserWhoIsNotHereIsRefusedWithTheRemedy(t *testing.T) {
 
 func TestOneUserRunsTheCommandsOfAllOthers(t *testing.T) {
 	x := asRoot(t)
-	x.Users.fixed = &proc.User{Name: "worker", UID: 777, GID: 777}
+	x.Users.runAs = &proc.User{Name: "worker", UID: 777, GID: 777}
 	for _, by := range []string{"", "carol:1000"} {
 		if end, all := execute(t, x, Header{Dir: "/", Umask: -1, By: by}, Body{Line: "id -u"}); end.State != task.Done || string(all[0].Stdout) != "777\n" {
 			t.Errorf("submitted by %q: %v %s", by, end.State, end.Reason)

@@ -12,12 +12,12 @@ import (
 )
 
 const (
-	// lockedScratch names scratch directories, below the directory for temporary files. Those of earlier versions are
+	// scratchPattern names scratch directories, below the directory for temporary files. Those of earlier versions are
 	// called filch-task-NUMBER and have no lock.
-	lockedScratch = "filch-task-locked-*"
+	scratchPattern = "filch-task-locked-*"
 
-	// scratchTries is how many directories makeScratch makes at most, in case another node removes a new one before it is locked.
-	scratchTries = 10
+	// maxScratchTries is how many directories makeScratch makes at most, in case another node removes a new one before it is locked.
+	maxScratchTries = 10
 )
 
 // Scratch makes a directory for what commands need while they run, in os.TempDir. remove removes it with its contents.
@@ -29,12 +29,12 @@ func Scratch() (dir string, remove func(), err error) { return makeScratch(nil) 
 func makeScratch(u *proc.User) (dir string, remove func(), err error) {
 	sweepOnce.Do(SweepScratch)
 	_ = os.MkdirAll(os.TempDir(), 0o755) // a cleanup may have removed it; MkdirTemp reports any problem
-	for range scratchTries {
-		if dir, err = os.MkdirTemp("", lockedScratch); err != nil {
+	for range maxScratchTries {
+		if dir, err = os.MkdirTemp("", scratchPattern); err != nil {
 			return "", nil, err
 		}
 		var unlock func()
-		if unlock, err = lockScratch(dir, false); err == nil && isThere(dir) {
+		if unlock, err = lockScratch(dir, false); err == nil && exists(dir) {
 			remove = func() { removeScratch(dir); unlock() }
 			if u != nil {
 				if err = os.Lchown(dir, int(u.UID), int(u.GID)); err != nil {
@@ -52,7 +52,7 @@ var sweepOnce sync.Once
 
 // SweepScratch removes the scratch directories of this user's killed nodes, or as root those of all users.
 func SweepScratch() {
-	prefix, _, _ := strings.Cut(lockedScratch, "*")
+	prefix, _, _ := strings.Cut(scratchPattern, "*")
 	names, _ := fs.Glob(os.DirFS(os.TempDir()), prefix+"*")
 	for _, name := range names {
 		dir := filepath.Join(os.TempDir(), name)
@@ -78,7 +78,7 @@ func removeScratch(dir string) {
 	_ = os.RemoveAll(dir)
 }
 
-func isThere(dir string) bool {
+func exists(dir string) bool {
 	_, err := os.Stat(dir)
 	return err == nil
 }

@@ -22,17 +22,17 @@ var Submitter = sync.OnceValue(func() string {
 	if uid < 0 {
 		return ""
 	}
-	return submitter(uid, "id", "-un")
+	return formatSubmitter(uid, "id", "-un")
 })
 
 // SubmitterOf is Submitter for another user of this machine. One without a name is called by its number.
 func SubmitterOf(uid uint32) string {
 	number := strconv.FormatUint(uint64(uid), 10)
-	return submitter(int(uid), "id", "-un", "--", number)
+	return formatSubmitter(int(uid), "id", "-un", "--", number)
 }
 
-// submitter asks a program for the name of a user, if this one cannot tell.
-func submitter(uid int, program ...string) string {
+// formatSubmitter asks a program for the name of a user, if this one cannot tell.
+func formatSubmitter(uid int, program ...string) string {
 	number := strconv.Itoa(uid)
 	name := number
 	if u, err := user.LookupId(number); err == nil {
@@ -67,22 +67,22 @@ func splitSubmitter(s string) (name string, uid uint32, err error) {
 
 // Users decides which user runs each command of a node. A nil *Users has them all run as the node's user. It may be used concurrently.
 type Users struct {
-	fixed *proc.User // runs all commands of other members; nil: their submitters do
+	runAs *proc.User // runs all commands of other members; nil: their submitters do
 	find  func(name string) (*proc.User, error)
 
 	mu    sync.Mutex
-	known map[string]knownUser
+	cache map[string]cachedUser
 }
 
-// A knownUser is remembered for a while: looking one up takes as long as a command.
-type knownUser struct {
+// A cachedUser is remembered for a while: looking one up takes as long as a command.
+type cachedUser struct {
 	*proc.User
-	err   error
-	since time.Time
+	err      error
+	cachedAt time.Time
 }
 
-// rememberUser is how long changes of users and groups take to have an effect.
-const rememberUser = time.Minute
+// userCacheTTL is how long changes of users and groups take to have an effect.
+const userCacheTTL = time.Minute
 
 // NewUsers returns the users of a node. as is the name of the one that runs all commands of others; "" is their submitter, if this process may run
 // commands as other users, and else its own user.
@@ -93,10 +93,10 @@ func NewUsers(as string) (*Users, error) {
 		}
 		return nil, nil
 	}
-	u := &Users{find: findUser, known: make(map[string]knownUser)}
+	u := &Users{find: findUser, cache: make(map[string]cachedUser)}
 	if as != "" {
 		var err error
-		if u.fixed, err = findUser(as); err != nil {
+		if u.runAs, err = findUser(as); err != nil {
 			return nil, fmt.Errorf("run-as: %w", err)
 		}
 	}
@@ -108,19 +108,19 @@ func (u *Users) String() string {
 	switch {
 	case u == nil:
 		return cmp.Or(NameOf(Submitter()), "this user")
-	case u.fixed != nil:
-		return u.fixed.Name
+	case u.runAs != nil:
+		return u.runAs.Name
 	}
 	return "the users who submitted them"
 }
 
-// of returns the user that runs a command of the submitter by; nil: this process's user. own is set for a job of this node.
-func (u *Users) of(by string, own bool) (*proc.User, error) {
+// userFor returns the user that runs a command of the submitter by; nil: this process's user. own is set for a job of this node.
+func (u *Users) userFor(by string, own bool) (*proc.User, error) {
 	switch {
 	case u == nil || own && by == Submitter():
 		return nil, nil
-	case u.fixed != nil:
-		return other(u.fixed), nil
+	case u.runAs != nil:
+		return nilIfSelf(u.runAs), nil
 	case by == "": // an earlier release has submitted it
 		return nil, nil
 	}
@@ -140,17 +140,17 @@ func (u *Users) of(by string, own bool) (*proc.User, error) {
 	case is.UID != uid:
 		return nil, fmt.Errorf("the job was submitted by %s, whose UID is %d on the submitting machine but %d on this one: use the same UID on all machines, or run all commands as one user (filch up --run-as USER)", name, uid, is.UID)
 	}
-	return other(is), nil
+	return nilIfSelf(is), nil
 }
 
 // noGroup is the group of users without an entry: no file is of it.
 const noGroup = 65534
 
 // Of returns the user that runs commands of a submitter that has left them with this node; nil: this process's user.
-func (u *Users) Of(by string) (*proc.User, error) { return u.of(by, true) }
+func (u *Users) Of(by string) (*proc.User, error) { return u.userFor(by, true) }
 
-// other returns u if that is not this process's user.
-func other(u *proc.User) *proc.User {
+// nilIfSelf returns u if that is not this process's user.
+func nilIfSelf(u *proc.User) *proc.User {
 	if int(u.UID) == os.Geteuid() {
 		return nil
 	}
@@ -160,15 +160,15 @@ func other(u *proc.User) *proc.User {
 func (u *Users) lookUp(name string) (*proc.User, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if k, ok := u.known[name]; ok && time.Since(k.since) < rememberUser {
+	if k, ok := u.cache[name]; ok && time.Since(k.cachedAt) < userCacheTTL {
 		return k.User, k.err
 	}
 	const many = 1000
-	if len(u.known) > many {
-		clear(u.known)
+	if len(u.cache) > many {
+		clear(u.cache)
 	}
 	is, err := u.find(name)
-	u.known[name] = knownUser{is, err, time.Now()}
+	u.cache[name] = cachedUser{is, err, time.Now()}
 	return is, err
 }
 

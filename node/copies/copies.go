@@ -51,26 +51,26 @@ type Config struct {
 const (
 	// maxLogs is the maximum number of logs on a node, counting its own jobs and its replicas.
 	maxLogs = 2048
-	// keepFor is how long a replica is kept without any request for it, which means that its home is gone and no node
+	// replicaTTL is how long a replica is kept without any request for it, which means that its home is gone and no node
 	// has taken over the job. It is also how long a home remembers the successor of one of its jobs.
-	keepFor = 30 * 24 * time.Hour
-	// touchEvery is how often the time of the last request is saved.
-	touchEvery = 24 * time.Hour
+	replicaTTL = 30 * 24 * time.Hour
+	// touchInterval is how often the time of the last request is saved.
+	touchInterval = 24 * time.Hour
 )
 
 // Copies manages the logs on a node: the logs of its own replicated jobs, and the replicas that it stores for other
 // nodes. Its methods may be called concurrently.
 type Copies struct {
 	Config
-	ctx     context.Context // for the logs' goroutines, which Run waits for
-	stop    context.CancelFunc
-	wait    sync.WaitGroup
-	mu      sync.Mutex
-	files   map[string]*file // keyed by job ID; mu guards this and the fields below
-	logs    map[string]*Log  // the logs that this node writes as their home
-	touched map[string]time.Time
-	ballot  uint64
-	keys    uint64
+	ctx         context.Context // for the logs' goroutines, which Run waits for
+	stop        context.CancelFunc
+	goroutines  sync.WaitGroup
+	mu          sync.Mutex
+	files       map[string]*logFile // keyed by job ID; mu guards this and the fields below
+	logs        map[string]*Log     // the logs that this node writes as their home
+	lastTouched map[string]time.Time
+	lastBallot  uint64
+	lastKey     uint64
 }
 
 // Open loads the logs that earlier processes left in c.Dir.
@@ -82,7 +82,7 @@ func Open(c Config) (*Copies, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Copies{Config: c, files: make(map[string]*file), logs: make(map[string]*Log), touched: make(map[string]time.Time)}
+	s := &Copies{Config: c, files: make(map[string]*logFile), logs: make(map[string]*Log), lastTouched: make(map[string]time.Time)}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	for _, e := range all {
 		dir := filepath.Join(c.Dir, e.Name())
@@ -95,12 +95,12 @@ func Open(c Config) (*Copies, error) {
 			c.Log.Warn("cannot read the replica of a job", "dir", dir, "err", err)
 			continue
 		}
-		if f.copy.Damaged && f.head.Job == "" { // the other members know the rest of the lost head
+		if f.replica.Damaged && f.head.Job == "" { // the other members know the rest of the lost head
 			f.head.Job, f.head.Submitted = strings.Replace(e.Name(), "_", "/", 1), info.ModTime()
 		}
 		mine := HomeOf(f.head.Job) == c.Self
 		// Delete a log whose head was never written, or that has been unused for too long.
-		if s.path(f.head.Job) != dir || (!mine || f.copy.Decided) && time.Since(info.ModTime()) > keepFor {
+		if s.path(f.head.Job) != dir || (!mine || f.replica.Decided) && time.Since(info.ModTime()) > replicaTTL {
 			f.remove()
 			continue
 		}
@@ -116,7 +116,7 @@ func Open(c Config) (*Copies, error) {
 func (c *Copies) Run(ctx context.Context) error {
 	c.serve(ctx)
 	c.stop()
-	c.wait.Wait()
+	c.goroutines.Wait()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, f := range c.files {
@@ -131,25 +131,25 @@ func (c *Copies) Own() (all []*Log) {
 	for _, job := range slices.Collect(maps.Keys(c.files)) {
 		f := c.files[job]
 		switch {
-		case HomeOf(job) != c.Self || f.copy.Decided:
+		case HomeOf(job) != c.Self || f.replica.Decided:
 		// The process was killed during a takeover, before any member could vote for this successor.
-		case f.head.Of != "" && !f.whole && !f.copy.Damaged:
-			c.forget(job)
+		case f.head.Of != "" && !f.complete && !f.replica.Damaged:
+			c.deleteLog(job)
 		default:
-			all = append(all, c.follow(f))
+			all = append(all, c.startLog(f))
 		}
 	}
 	return all
 }
 
-func (c *Copies) file(job string) *file {
+func (c *Copies) fileOf(job string) *logFile {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.files[job]
 }
 
 // create creates a log, or returns the existing log of the job.
-func (c *Copies) create(head *Head) (*file, error) {
+func (c *Copies) create(head *Head) (*logFile, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if f := c.files[head.Job]; f != nil {
@@ -171,8 +171,8 @@ func (c *Copies) create(head *Head) (*file, error) {
 	return f, nil
 }
 
-// forget deletes a log on this node.
-func (c *Copies) forget(job string) {
+// deleteLog deletes a log on this node.
+func (c *Copies) deleteLog(job string) {
 	c.mu.Lock()
 	f := c.files[job]
 	delete(c.files, job)
@@ -183,28 +183,28 @@ func (c *Copies) forget(job string) {
 	}
 }
 
-// answer handles a request from another member or from this node.
-func (c *Copies) answer(from string, q *question) (a answer) {
+// handleRequest handles a request from another member or from this node.
+func (c *Copies) handleRequest(from string, q *request) (a response) {
 	if q.Title != "" {
-		return answer{Head: c.titled(q.Job, q.Title)}
+		return response{Head: c.findByTitle(q.Job, q.Title)}
 	}
-	refuse := func(err error) answer { a.Refused = err.Error(); return a }
+	refuse := func(err error) response { a.Refused = err.Error(); return a }
 	home := HomeOf(q.Job)
-	f := c.file(q.Job)
+	f := c.fileOf(q.Job)
 	switch {
 	case home == "":
 		return refuse(errors.New("the job ID is invalid"))
 	case f == nil && home == c.Self:
 		a.Home = true
 		return a
-	case f == nil && (q.Head == nil || q.Head.Job != q.Job || q.Kind == asksState || q.Kind == asksRead):
+	case f == nil && (q.Head == nil || q.Head.Job != q.Job || q.Kind == requestState || q.Kind == requestRead):
 		return a
 	case f == nil && !c.Accepts:
 		return refuse(errors.New("the node does not accept commands from other nodes, so it does not store replicas of their jobs"))
-	case q.Kind == asksAppend && from != home, q.Kind == asksForget && from != home, home == c.Self && q.Kind > asksAppend && q.Kind != asksRead && q.Kind != asksDecide:
+	case q.Kind == requestAppend && from != home, q.Kind == requestForget && from != home, home == c.Self && q.Kind > requestAppend && q.Kind != requestRead && q.Kind != requestDecide:
 		return refuse(errors.New("only the job's home node may make this change to the job's replica"))
-	case q.Kind == asksForget:
-		c.forget(q.Job)
+	case q.Kind == requestForget:
+		c.deleteLog(q.Job)
 		return a
 	case f == nil:
 		var err error
@@ -213,56 +213,56 @@ func (c *Copies) answer(from string, q *question) (a answer) {
 		}
 	}
 	c.touch(q.Job, f)
-	a.Stuck = home == c.Self && c.stuck(q.Job)
+	a.Stuck = home == c.Self && c.isStuck(q.Job)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	err := c.change(f, from, q, &a)
+	err := c.applyRequest(f, from, q, &a)
 	head := f.head
-	a.Head, a.Copy, a.Home = &head, f.copy, home == c.Self
+	a.Head, a.Copy, a.Home = &head, f.replica, home == c.Self
 	if err != nil {
 		return refuse(err)
 	}
 	return a
 }
 
-// change applies a request to f. f.mu must be held.
-func (c *Copies) change(f *file, from string, q *question, a *answer) (err error) {
+// applyRequest applies a request to f. f.mu must be held.
+func (c *Copies) applyRequest(f *logFile, from string, q *request, a *response) (err error) {
 	switch q.Kind {
-	case asksAppend:
-		next, skip, ok := f.copy.Append(q.First, uint64(len(q.Records)), q.All)
+	case requestAppend:
+		next, skip, ok := f.replica.Append(q.First, uint64(len(q.Records)), q.All)
 		if !ok {
 			return nil
 		}
-		if next != f.copy {
+		if next != f.replica {
 			if q.Head == nil || q.Head.Job != q.Job {
 				return errors.New("another node sent a malformed update for a job's replica: the job ID is missing or wrong")
 			}
-			if err := f.renew(q.Head, next); err != nil {
+			if err := f.reset(q.Head, next); err != nil {
 				return err
 			}
 		}
 		for _, r := range q.Records[skip:] {
-			if err := f.write(recordOfJob, r); err != nil {
+			if err := f.write(recordJobData, r); err != nil {
 				return err
 			}
-			f.copy = f.copy.Wrote(r)
+			f.replica = f.replica.Wrote(r)
 		}
-	case asksPromise:
-		return f.set(f.copy.Promise(q.Ballot))
-	case asksAccept:
-		return f.set(f.copy.Accept(q.Ballot, q.Next))
-	case asksDecide:
-		if err = f.set(f.copy.Decide(q.Next)); err == nil {
-			c.moved(f.head.Job)
+	case requestPromise:
+		return f.saveState(f.replica.Promise(q.Ballot))
+	case requestAccept:
+		return f.saveState(f.replica.Accept(q.Ballot, q.Next))
+	case requestDecide:
+		if err = f.saveState(f.replica.Decide(q.Next)); err == nil {
+			c.notifyMoved(f.head.Job)
 		}
-	case asksRead:
-		a.Records, err = f.read(from, q.First, f.copy.Records, c.Log.Warn)
+	case requestRead:
+		a.Records, err = f.read(from, q.First, f.replica.Records, c.Log.Warn)
 	}
 	return err
 }
 
-// stuck reports whether this node, as the job's home, can commit no more records and knows of no successor.
-func (c *Copies) stuck(job string) bool {
+// isStuck reports whether this node, as the job's home, can commit no more records and knows of no successor.
+func (c *Copies) isStuck(job string) bool {
 	c.mu.Lock()
 	l := c.logs[job]
 	c.mu.Unlock()
@@ -275,8 +275,8 @@ func (c *Copies) stuck(job string) bool {
 	return ended && next == ""
 }
 
-// moved wakes the goroutines of a job's Log, if this node is its home, so that they notice the successor.
-func (c *Copies) moved(job string) {
+// notifyMoved wakes the goroutines of a job's Log, if this node is its home, so that they notice the successor.
+func (c *Copies) notifyMoved(job string) {
 	c.mu.Lock()
 	l := c.logs[job]
 	c.mu.Unlock()
@@ -288,11 +288,11 @@ func (c *Copies) moved(job string) {
 }
 
 // touch records that a log is in use by updating its directory's modification time.
-func (c *Copies) touch(job string, f *file) {
+func (c *Copies) touch(job string, f *logFile) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if now := time.Now(); now.Sub(c.touched[job]) > touchEvery {
-		c.touched[job] = now
+	if now := time.Now(); now.Sub(c.lastTouched[job]) > touchInterval {
+		c.lastTouched[job] = now
 		_ = os.Chtimes(f.dir, now, now) // on failure, the replica may expire while still in use
 	}
 }
@@ -300,12 +300,12 @@ func (c *Copies) touch(job string, f *file) {
 // Next returns the latest successor of a job that this node knows of, or "" if there is none.
 func (c *Copies) Next(job string) (next string) {
 	for range maxLogs {
-		f := c.file(job)
+		f := c.fileOf(job)
 		if f == nil {
 			return next
 		}
 		f.mu.Lock()
-		decided, to := f.copy.Decided, f.copy.Next
+		decided, to := f.replica.Decided, f.replica.Next
 		f.mu.Unlock()
 		if !decided {
 			return next
@@ -342,7 +342,7 @@ func (c *Copies) HeadsOf(home string) (all []Head) {
 
 // Waits reports whether this node is the home of a job that has a log and no successor.
 func (c *Copies) Waits(job string) bool {
-	return HomeOf(job) == c.Self && c.file(job) != nil && c.Next(job) == ""
+	return HomeOf(job) == c.Self && c.fileOf(job) != nil && c.Next(job) == ""
 }
 
 // nextBallot returns a ballot, at least above, that this node has not used for any log. The members remember the
@@ -350,6 +350,6 @@ func (c *Copies) Waits(job string) bool {
 func (c *Copies) nextBallot(above uint64) quorum.Ballot {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.ballot = max(c.ballot+1, above, uint64(time.Now().UnixMicro()))
-	return quorum.Ballot{N: c.ballot, By: c.Self}
+	c.lastBallot = max(c.lastBallot+1, above, uint64(time.Now().UnixMicro()))
+	return quorum.Ballot{N: c.lastBallot, By: c.Self}
 }

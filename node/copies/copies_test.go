@@ -190,10 +190,10 @@ func TestATakerThatEndsFindsOutWhetherItsJobCounts(t *testing.T) {
 					cancel()
 					_, _ = taking.Propose(ctx, next)
 				case "has votes":
-					taker.answer("C", &question{Kind: asksAccept, Job: "A/1.1", Ballot: taking.take.Ballot, Next: "C/1.1"})
-					next.f.mu.Lock()
-					_ = next.f.write(recordWhole, struct{}{})
-					next.f.mu.Unlock()
+					taker.handleRequest("C", &request{Kind: requestAccept, Job: "A/1.1", Ballot: taking.attempt.Ballot, Next: "C/1.1"})
+					next.file.mu.Lock()
+					_ = next.file.write(recordComplete, struct{}{})
+					next.file.mu.Unlock()
 				case "counts":
 					if got, err := taking.Propose(ctx, next); got != "C/1.1" || err != nil {
 						t.Fatal(got, err)
@@ -252,13 +252,13 @@ func TestQuestionsAreChecked(t *testing.T) {
 		w := newCluster(t)
 		c, stop := w.boot("B")
 		defer stop()
-		for from, q := range map[string]question{
-			"A":  {Kind: asksAppend, Job: "../1.1", Head: &Head{Job: "../1.1"}},
-			"A1": {Kind: asksAppend, Job: "A/1.1", Head: &Head{Job: "A/1.1"}},
-			"A2": {Kind: asksForget, Job: "A/1.1", Head: &Head{Job: "A/1.1"}},
-			"A3": {Kind: asksAccept, Job: "B/1.1", Head: &Head{Job: "B/1.1"}},
+		for from, q := range map[string]request{
+			"A":  {Kind: requestAppend, Job: "../1.1", Head: &Head{Job: "../1.1"}},
+			"A1": {Kind: requestAppend, Job: "A/1.1", Head: &Head{Job: "A/1.1"}},
+			"A2": {Kind: requestForget, Job: "A/1.1", Head: &Head{Job: "A/1.1"}},
+			"A3": {Kind: requestAccept, Job: "B/1.1", Head: &Head{Job: "B/1.1"}},
 		} {
-			if a := c.answer(from, &q); a.Refused == "" && !a.Home {
+			if a := c.handleRequest(from, &q); a.Refused == "" && !a.Home {
 				t.Errorf("%s: %+v is not refused", from, q)
 			}
 		}
@@ -308,11 +308,11 @@ func TestOldCopiesAreDeleted(t *testing.T) {
 				t.Fatal(err)
 			}
 			if successor != "" {
-				if err := f.set(f.copy.Decide(successor)); err != nil {
+				if err := f.saveState(f.replica.Decide(successor)); err != nil {
 					t.Fatal(err)
 				}
 			}
-			old := time.Now().Add(-keepFor - time.Hour)
+			old := time.Now().Add(-replicaTTL - time.Hour)
 			if err := os.Chtimes(f.dir, old, old); err != nil {
 				t.Fatal(err)
 			}

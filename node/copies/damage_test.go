@@ -86,7 +86,7 @@ func TestAHomeThatHasLostRecordsStops(t *testing.T) {
 					takes := 0
 					go own[0].Watch(Hooks{
 						Ready: func() { t.Error("a damaged job is read") }, Run: func(bool) { t.Error("a damaged job runs") }, Moved: func(string) {},
-						Lost: func(context.Context) error { takes++; return errForgotten },
+						Lost: func(context.Context) error { takes++; return errDeleted },
 					})
 					time.Sleep(time.Minute)
 					synctest.Wait()
@@ -140,7 +140,7 @@ func TestAMemberThatHasLostRecordsGetsThemAgain(t *testing.T) {
 				w.cut("A", false)
 				time.Sleep(time.Minute)
 				all, err := b.readAll(t.Context(), "B", "A/1.1")
-				if f := b.file("A/1.1"); err != nil || len(all) != 5 || f.copy.Damaged || f.head.Title != "title" {
+				if f := b.fileOf("A/1.1"); err != nil || len(all) != 5 || f.replica.Damaged || f.head.Title != "title" {
 					t.Errorf("it has %q: %v", all, err)
 				}
 			})
@@ -177,7 +177,7 @@ func TestAHalfFilledCopyIsNotWhole(t *testing.T) {
 			w.cut("A", true)
 			member, stopMember := w.boot("B")
 			var again atomic.Bool
-			w.onlyWhile("B", "A", func() bool { return again.Load() || member.file("A/1.1").state().Records != 2 })
+			w.onlyWhile("B", "A", func() bool { return again.Load() || member.fileOf("A/1.1").state().Records != 2 })
 			w.cut("A", false)
 			time.Sleep(10 * time.Second)
 			stopHome()
@@ -186,7 +186,7 @@ func TestAHalfFilledCopyIsNotWhole(t *testing.T) {
 				member, stopMember = w.boot("B")
 			}
 			defer func() { stopMember() }()
-			if at := member.file("A/1.1").state(); at.Records != 2 || !at.Damaged {
+			if at := member.fileOf("A/1.1").state(); at.Records != 2 || !at.Damaged {
 				t.Fatalf("the copy is not half filled: %+v", at)
 			}
 			w.cut("C", false)
@@ -200,7 +200,7 @@ func TestAHalfFilledCopyIsNotWhole(t *testing.T) {
 			defer stopHome()
 			home.Own()
 			time.Sleep(10 * time.Second)
-			if at := member.file("A/1.1").state(); at.Records != records || at.Damaged {
+			if at := member.fileOf("A/1.1").state(); at.Records != records || at.Damaged {
 				t.Errorf("the home does not complete the copy: %+v", at)
 			}
 		})
@@ -208,10 +208,10 @@ func TestAHalfFilledCopyIsNotWhole(t *testing.T) {
 }
 
 // state returns the state of a copy.
-func (f *file) state() quorum.Copy {
+func (f *logFile) state() quorum.Copy {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.copy
+	return f.replica
 }
 
 // onlyWhile has a node answer another one only while that is wanted.
@@ -248,7 +248,7 @@ func TestAHomeWithoutRecordsAsksItsCopies(t *testing.T) {
 		go own[0].Watch(Hooks{
 			Ready: func() { t.Error("the log is read before a member has answered") },
 			Run:   func(bool) {}, Moved: func(string) {},
-			Lost: func(context.Context) error { lost <- true; return errForgotten },
+			Lost: func(context.Context) error { lost <- true; return errDeleted },
 		})
 		time.Sleep(10 * time.Second)
 		w.cut("B", false)
@@ -293,7 +293,7 @@ func TestAFullDiskAtAMemberStopsNothing(t *testing.T) {
 			Running: true, Ready: func() {}, Moved: func(string) {},
 			Run: func(on bool) { t.Errorf("the job may run: %v", on) },
 		})
-		if err := b.file("A/1.1").log.Close(); err != nil { // it refused all records, as a full disk does
+		if err := b.fileOf("A/1.1").log.Close(); err != nil { // it refused all records, as a full disk does
 			t.Fatal(err)
 		}
 		told := make(chan error, 1)
@@ -326,7 +326,7 @@ func TestTheFirstRecordAfterKeepWaits(t *testing.T) {
 		synctest.Wait()
 		w.cut("B", true)
 		l.Keep()
-		time.AfterFunc(2*acceptWithin, func() { w.cut("B", false) })
+		time.AfterFunc(2*acceptTimeout, func() { w.cut("B", false) })
 		if err := l.Append([]byte("outcome"), nil); err != nil {
 			t.Error(err)
 		}
@@ -344,7 +344,7 @@ func TestOneFullDiskOfThreeHoldsNothingUp(t *testing.T) {
 		_, stopC := w.boot("C")
 		defer stopC()
 		l := w.submitted(home, "B", "C")
-		if err := b.file("A/1.1").log.Close(); err != nil { // it refused all records, as a full disk does
+		if err := b.fileOf("A/1.1").log.Close(); err != nil { // it refused all records, as a full disk does
 			t.Fatal(err)
 		}
 		if err := l.Append([]byte("outcome"), nil); err != nil {
@@ -363,17 +363,17 @@ func TestALongLogIsReadOnce(t *testing.T) {
 		w := newCluster(t)
 		c, stop := w.boot("B")
 		defer stop()
-		q := question{Kind: asksAppend, Job: "A/1.1", Head: &Head{Job: "A/1.1"}}
+		q := request{Kind: requestAppend, Job: "A/1.1", Head: &Head{Job: "A/1.1"}}
 		for range 6 {
-			q.Records = append(q.Records, make([]byte, batch))
+			q.Records = append(q.Records, make([]byte, maxBatchBytes))
 		}
-		c.answer("A", &q)
+		c.handleRequest("A", &q)
 		var first *cursor
 		for i := range uint64(6) {
-			if a := c.answer("C", &question{Kind: asksRead, Job: "A/1.1", First: i}); len(a.Records) != 1 {
+			if a := c.handleRequest("C", &request{Kind: requestRead, Job: "A/1.1", First: i}); len(a.Records) != 1 {
 				t.Fatalf("message %d has %d records", i, len(a.Records))
 			}
-			switch now := c.file("A/1.1").reads["C"]; {
+			switch now := c.fileOf("A/1.1").cursors["C"]; {
 			case i == 0:
 				first = now
 			case i < 5 && now != first:

@@ -19,47 +19,47 @@ import (
 
 // A Log is a job's replicated log on its home node. It has the methods that package home requires of a journal.
 type Log struct {
-	c *Copies
-	f *file
+	copies *Copies
+	file   *logFile
 
-	key     uint64     // see Config.Until
-	writing sync.Mutex // held by Append
+	key      uint64     // see Config.Until
+	appendMu sync.Mutex // held by Append
 
-	mu      sync.Mutex
-	state   *quorum.Home // mu guards this and the fields below
-	recent  [][]byte     // the latest records
-	silent  []error      // for each member, the error of its last request
-	changed chan struct{}
-	found   uint64        // records that an earlier process wrote
-	kept    bool          // the found records are committed; see ready
-	begins  time.Duration // the job must not run before this time
-	until   time.Duration // the last time passed to Config.Until
-	resting bool          // the job has ended, so it no longer depends on the members
-	warned  bool          // damage has been logged
-	over    bool          // the log is closed, because the job was forgotten or has moved
+	mu             sync.Mutex
+	state          *quorum.Home // mu guards this and the fields below
+	recent         [][]byte     // the latest records
+	memberErrs     []error      // for each member, the error of its last request
+	changed        chan struct{}
+	initialRecords uint64        // records that an earlier process wrote
+	wasReady       bool          // the found records are committed; see ready
+	notBefore      time.Duration // the job must not run before this time
+	deadline       time.Duration // the last time passed to Config.Until
+	jobFinished    bool          // the job has ended, so it no longer depends on the members
+	damageLogged   bool          // damage has been logged
+	closed         bool          // the log is closed, because the job was forgotten or has moved
 }
 
 const (
-	// maxRecent is how many bytes of records are kept in memory for members that lag. Older records are read from disk.
-	maxRecent = 4 << 20
-	// acceptWithin is the timeout for replicating the records of a new job.
-	acceptWithin = 15 * time.Second
-	// endEarly is how long before its deadline a home starts to stop a job's commands, since that takes a moment.
-	endEarly = time.Second
-	// restPause is the interval at which the home of a finished job retries members that lag.
-	restPause = 30 * time.Second
-	// regainPause is the interval at which a damaged home retries taking over its own job.
-	regainPause = 5 * time.Second
-	// takerPatience is how long a home waits for a successor after a takeover has sealed its log. It then assumes that
+	// maxRecentBytes is how many bytes of records are kept in memory for members that lag. Older records are read from disk.
+	maxRecentBytes = 4 << 20
+	// acceptTimeout is the timeout for replicating the records of a new job.
+	acceptTimeout = 15 * time.Second
+	// stopMargin is how long before its deadline a home starts to stop a job's commands, since that takes a moment.
+	stopMargin = time.Second
+	// finishedRetryInterval is the interval at which the home of a finished job retries members that lag.
+	finishedRetryInterval = 30 * time.Second
+	// recoverInterval is the interval at which a damaged home retries taking over its own job.
+	recoverInterval = 5 * time.Second
+	// takeoverTimeout is how long a home waits for a successor after a takeover has sealed its log. It then assumes that
 	// the taker has failed or was refused, and takes over the job itself.
-	takerPatience = 10 * time.Second
+	takeoverTimeout = 10 * time.Second
 )
 
 // undecided is the value of Log.begins for a successor that has not yet won the vote.
 const undecided = time.Duration(math.MaxInt64)
 
-// errOver is the error for operations on a closed log.
-var errOver = errors.New("cannot record changes to the job, because this node has stopped managing it")
+// errLogClosed is the error for operations on a closed log.
+var errLogClosed = errors.New("cannot record changes to the job, because this node has stopped managing it")
 
 // Create creates the log for a new job with this node as its home.
 func (c *Copies) Create(head Head) (*Log, error) {
@@ -67,35 +67,35 @@ func (c *Copies) Create(head Head) (*Log, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := c.follow(f)
+	l := c.startLog(f)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.found = math.MaxUint64 // keeps the log from being ready until Keep is called
+	l.initialRecords = math.MaxUint64 // keeps the log from being ready until Keep is called
 	return l, nil
 }
 
-// follow returns the Log for f and starts replicating it to its members.
-func (c *Copies) follow(f *file) *Log {
-	l := &Log{c: c, f: f, found: f.copy.Records, state: quorum.NewHome(len(f.head.Members), f.sums, f.copy.Damaged), silent: make([]error, len(f.head.Members)), changed: make(chan struct{})}
+// startLog returns the Log for f and starts replicating it to its members.
+func (c *Copies) startLog(f *logFile) *Log {
+	l := &Log{copies: c, file: f, initialRecords: f.replica.Records, state: quorum.NewHome(len(f.head.Members), f.sums, f.replica.Damaged), memberErrs: make([]error, len(f.head.Members)), changed: make(chan struct{})}
 	f.sums = nil
 	c.mu.Lock()
 	c.logs[f.head.Job] = l
 	if len(f.head.Members) > 0 {
-		c.keys++
-		l.key = c.keys | 1<<63
+		c.lastKey++
+		l.key = c.lastKey | 1<<63
 	}
 	c.mu.Unlock()
 	for i := range f.head.Members {
-		c.wait.Go(func() { l.feed(c.ctx, i) })
+		c.goroutines.Go(func() { l.replicateTo(c.ctx, i) })
 	}
 	switch {
 	case f.head.Of == "":
-	case f.begun: // the takeover may have been recent, so wait again
-		l.begins = c.Clock() + quorum.Wait
+	case f.elected: // the takeover may have been recent, so wait again
+		l.notBefore = c.Clock() + quorum.Wait
 	default:
-		l.begins = undecided
-		if l.found > 0 {
-			c.wait.Go(l.conclude)
+		l.notBefore = undecided
+		if l.initialRecords > 0 {
+			c.goroutines.Go(l.resolveVote)
 		}
 	}
 	return l
@@ -106,7 +106,7 @@ func (c *Copies) follow(f *file) *Log {
 func (l *Log) Key() uint64 { return l.key }
 
 // Head returns the log's head, which every replica stores.
-func (l *Log) Head() Head { return l.f.head }
+func (l *Log) Head() Head { return l.file.head }
 
 // wake wakes all goroutines that wait for the state to change. l.mu must be held.
 func (l *Log) wake() {
@@ -117,35 +117,35 @@ func (l *Log) wake() {
 // Append appends a record, and returns once it is committed and apply, if not nil, has been called. After an error the
 // caller must not treat the record as committed, although it may still be in the log.
 func (l *Log) Append(record []byte, apply func()) error {
-	l.writing.Lock()
-	defer l.writing.Unlock()
+	l.appendMu.Lock()
+	defer l.appendMu.Unlock()
 	l.mu.Lock()
-	over := l.over || l.c.ctx.Err() != nil
+	over := l.closed || l.copies.ctx.Err() != nil
 	l.mu.Unlock()
 	if over {
-		return errOver
+		return errLogClosed
 	}
-	l.f.mu.Lock()
-	err := l.f.write(recordOfJob, record)
+	l.file.mu.Lock()
+	err := l.file.write(recordJobData, record)
 	if err == nil {
-		l.f.copy = l.f.copy.Wrote(record)
+		l.file.replica = l.file.replica.Wrote(record)
 	}
-	number, sum := l.f.copy.Records, l.f.copy.Sum
-	l.f.mu.Unlock()
+	number, sum := l.file.replica.Records, l.file.replica.Sum
+	l.file.mu.Unlock()
 	if err != nil {
 		return err
 	}
 	l.mu.Lock()
 	l.state.Wrote(sum)
 	l.recent = append(l.recent, bytes.Clone(record))
-	l.trim()
+	l.trimRecent()
 	l.wake()
-	kept := l.ready()
+	kept := l.isReady()
 	l.mu.Unlock()
-	ctx := l.c.ctx
+	ctx := l.copies.ctx
 	if !kept {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, acceptWithin)
+		ctx, cancel = context.WithTimeout(ctx, acceptTimeout)
 		defer cancel()
 	}
 	if err := l.await(ctx, func() bool { return l.state.Told() >= number }); err != nil {
@@ -162,13 +162,13 @@ func (l *Log) Append(record []byte, apply func()) error {
 func (l *Log) await(ctx context.Context, ready func() bool) error {
 	for {
 		l.mu.Lock()
-		ok, over, changed := ready(), l.over, l.changed
+		ok, over, changed := ready(), l.closed, l.changed
 		l.mu.Unlock()
 		switch {
 		case ok:
 			return nil
 		case over:
-			return errOver
+			return errLogClosed
 		}
 		select {
 		case <-changed:
@@ -183,9 +183,9 @@ func (l *Log) Missing() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var all []string
-	for i, err := range l.silent {
+	for i, err := range l.memberErrs {
 		if err != nil {
-			all = append(all, fmt.Sprintf("%s: %v", l.c.Name(l.f.head.Members[i]), err))
+			all = append(all, fmt.Sprintf("%s: %v", l.copies.Name(l.file.head.Members[i]), err))
 		}
 	}
 	return strings.Join(all, "; ")
@@ -201,8 +201,8 @@ func (c *Copies) Lacks(job string) string {
 		return ""
 	}
 	l.mu.Lock()
-	lost := len(l.silent) - len(slices.DeleteFunc(slices.Clone(l.silent), func(err error) bool { return err != nil }))
-	waits := !l.over && !l.resting && 2*lost > len(l.silent)
+	lost := len(l.memberErrs) - len(slices.DeleteFunc(slices.Clone(l.memberErrs), func(err error) bool { return err != nil }))
+	waits := !l.closed && !l.jobFinished && 2*lost > len(l.memberErrs)
 	l.mu.Unlock()
 	if !waits {
 		return ""
@@ -224,33 +224,33 @@ func (c *Copies) Waiting() string {
 		}
 	}
 	slices.Sort(all)
-	return strings.Join(all[:min(len(all), mostWaiting)], "; ")
+	return strings.Join(all[:min(len(all), maxWaitingListed)], "; ")
 }
 
-// mostWaiting is the maximum number of jobs that Waiting lists.
-const mostWaiting = 5
+// maxWaitingListed is the maximum number of jobs that Waiting lists.
+const maxWaitingListed = 5
 
 // Keep notes that the new job has been accepted under its ID. From then on, Append waits without a timeout.
 func (l *Log) Keep() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.found = 0
+	l.initialRecords = 0
 	l.wake()
 }
 
 // Read calls record for each of the job's records in the log. An error means that some records may be damaged, which
 // the node determines on its next start.
 func (l *Log) Read(record func([]byte), _ func(error)) (damaged error) {
-	l.f.mu.Lock()
-	defer l.f.mu.Unlock()
-	if l.f.log == nil {
-		return errForgotten
+	l.file.mu.Lock()
+	defer l.file.mu.Unlock()
+	if l.file.log == nil {
+		return errDeleted
 	}
-	for b, err := range journal.Read(l.f.dir, func(err error) { damaged = err }) {
+	for b, err := range journal.Read(l.file.dir, func(err error) { damaged = err }) {
 		if err != nil {
 			return err
 		}
-		if len(b) > 0 && b[0] == recordOfJob {
+		if len(b) > 0 && b[0] == recordJobData {
 			record(b[1:])
 		}
 	}
@@ -270,11 +270,11 @@ func (l *Log) Snapshot(func() iter.Seq[[]byte]) error { return nil }
 // Size returns 0, so that no snapshot is made.
 func (l *Log) Size() (int64, error) { return 0, nil }
 
-// trim drops old records from memory. l.mu must be held.
-func (l *Log) trim() {
+// trimRecent drops old records from memory. l.mu must be held.
+func (l *Log) trimRecent() {
 	size := 0
 	for i := len(l.recent) - 1; i >= 0; i-- {
-		if size += len(l.recent[i]); size > maxRecent && i < len(l.recent)-1 {
+		if size += len(l.recent[i]); size > maxRecentBytes && i < len(l.recent)-1 {
 			l.recent = append([][]byte(nil), l.recent[i+1:]...)
 			return
 		}
@@ -289,7 +289,7 @@ func (l *Log) records(member string, first, end uint64) (some [][]byte, err erro
 	if from := total - uint64(len(recent)); first >= from {
 		size := 0
 		for _, r := range recent[first-from : end-from] {
-			if size >= batch {
+			if size >= maxBatchBytes {
 				break
 			}
 			some = append(some, r)
@@ -297,31 +297,31 @@ func (l *Log) records(member string, first, end uint64) (some [][]byte, err erro
 		}
 		return some, nil
 	}
-	l.f.mu.Lock()
-	defer l.f.mu.Unlock()
-	some, err = l.f.read(member, first, end, l.c.Log.Warn)
-	if l.f.copy.Damaged {
+	l.file.mu.Lock()
+	defer l.file.mu.Unlock()
+	some, err = l.file.read(member, first, end, l.copies.Log.Warn)
+	if l.file.replica.Damaged {
 		return nil, errors.New("part of the job's saved state is damaged or missing on this node's disk")
 	}
 	return some, err
 }
 
-// feed sends member i the records that it lacks, and a heartbeat once a second, until the log is closed.
-func (l *Log) feed(ctx context.Context, i int) {
+// replicateTo sends member i the records that it lacks, and a heartbeat once a second, until the log is closed.
+func (l *Log) replicateTo(ctx context.Context, i int) {
 	for ctx.Err() == nil {
 		l.mu.Lock()
 		behind, pause := l.state.Behind(i), quorum.Beat
 		var first, end uint64
-		ask, asks := false, behind || !l.resting
+		ask, asks := false, behind || !l.jobFinished
 		if asks {
-			first, end, ask = l.state.Ask(i, l.c.Clock())
+			first, end, ask = l.state.Ask(i, l.copies.Clock())
 		}
-		if l.resting {
-			pause = restPause
+		if l.jobFinished {
+			pause = finishedRetryInterval
 		}
-		changed, over := l.changed, l.over
+		changed, over := l.changed, l.closed
 		l.mu.Unlock()
-		if over || ask && l.bring(ctx, i, first, end) {
+		if over || ask && l.sendAppend(ctx, i, first, end) {
 			if over {
 				return
 			}
@@ -339,62 +339,62 @@ func (l *Log) feed(ctx context.Context, i int) {
 	}
 }
 
-// bring sends one append request to member i, and reports whether the member still lacks records.
-func (l *Log) bring(ctx context.Context, i int, first, end uint64) (more bool) {
-	some, err := l.records(l.f.head.Members[i], first, end)
-	var a answer
+// sendAppend sends one append request to member i, and reports whether the member still lacks records.
+func (l *Log) sendAppend(ctx context.Context, i int, first, end uint64) (more bool) {
+	some, err := l.records(l.file.head.Members[i], first, end)
+	var a response
 	if err == nil {
-		head := l.f.head
-		q := question{Kind: asksAppend, Job: head.Job, Head: &head, First: first, Records: some, All: end}
-		a, err = l.c.ask(ctx, head.Members[i], q)
+		head := l.file.head
+		q := request{Kind: requestAppend, Job: head.Job, Head: &head, First: first, Records: some, All: end}
+		a, err = l.copies.send(ctx, head.Members[i], q)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	told, may := l.state.Told(), l.may()
-	if a.Refused != "" && (l.silent[i] == nil || l.silent[i].Error() != err.Error()) {
-		l.c.Log.Warn("another node is failing to store its replica of a job",
-			"node", l.c.Name(l.f.head.Members[i]), "job", l.f.head.Job, "err", err)
+	told, may := l.state.Told(), l.mayRun()
+	if a.Refused != "" && (l.memberErrs[i] == nil || l.memberErrs[i].Error() != err.Error()) {
+		l.copies.Log.Warn("another node is failing to store its replica of a job",
+			"node", l.copies.Name(l.file.head.Members[i]), "job", l.file.head.Job, "err", err)
 	}
-	l.silent[i] = err
+	l.memberErrs[i] = err
 	if err != nil && a.Head == nil {
 		l.state.Silent(i)
 	} else {
 		l.state.Answered(i, a.Copy) // even if its disk is full: it is reachable, and reveals any takeover
 	}
-	if l.state.Damaged() && !l.warned {
-		l.warned = true
-		l.c.Log.Warn("this node's disk has lost records of a job: the job resumes from its replicas when enough of them can be reached", "job", l.f.head.Job)
+	if l.state.Damaged() && !l.damageLogged {
+		l.damageLogged = true
+		l.copies.Log.Warn("this node's disk has lost records of a job: the job resumes from its replicas when enough of them can be reached", "job", l.file.head.Job)
 	}
-	if until := l.state.Until(); until > l.until {
-		l.until = until
-		l.c.Until(l.key, until)
+	if until := l.state.Until(); until > l.deadline {
+		l.deadline = until
+		l.copies.Until(l.key, until)
 	}
-	if _, ended := l.state.Ended(); ended || l.state.Told() != told || l.may() != may {
+	if _, ended := l.state.Ended(); ended || l.state.Told() != told || l.mayRun() != may {
 		l.wake()
 	}
 	return err == nil && l.state.Behind(i)
 }
 
-// may reports whether the home may run the job now. l.mu must be held.
-func (l *Log) may() bool {
-	now := l.c.Clock()
-	return l.ready() && now >= l.begins && now < l.state.Until()-endEarly
+// mayRun reports whether the home may run the job now. l.mu must be held.
+func (l *Log) mayRun() bool {
+	now := l.copies.Clock()
+	return l.isReady() && now >= l.notBefore && now < l.state.Until()-stopMargin
 }
 
-// ready reports whether all records from earlier processes are committed and, if the job is a successor, whether it has
+// isReady reports whether all records from earlier processes are committed and, if the job is a successor, whether it has
 // won the vote. l.mu must be held.
-func (l *Log) ready() bool {
-	if !l.kept && !l.state.Damaged() && l.state.Heard() && l.state.Told() >= l.found && l.begins != undecided {
-		l.kept = true
+func (l *Log) isReady() bool {
+	if !l.wasReady && !l.state.Damaged() && l.state.Heard() && l.state.Told() >= l.initialRecords && l.notBefore != undecided {
+		l.wasReady = true
 	}
-	return l.kept && !l.over
+	return l.wasReady && !l.closed
 }
 
 // Rest notes that the job has ended, so that its home no longer depends on the members.
 func (l *Log) Rest() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.resting = true
+	l.jobFinished = true
 	l.wake()
 }
 
@@ -402,8 +402,8 @@ func (l *Log) Rest() {
 func (l *Log) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.over {
-		l.over = true
+	if !l.closed {
+		l.closed = true
 		l.wake()
 	}
 }
@@ -411,10 +411,10 @@ func (l *Log) Close() {
 // Forget deletes the log on this node and on the reachable members.
 func (l *Log) Forget() {
 	l.Close()
-	head := l.f.head
-	l.c.wait.Go(func() {
-		l.c.forget(head.Job)
-		// Members that miss this request delete their replicas after keepFor.
-		l.c.askAll(l.c.ctx, head.Members, question{Kind: asksForget, Job: head.Job, Head: &head})
+	head := l.file.head
+	l.copies.goroutines.Go(func() {
+		l.copies.deleteLog(head.Job)
+		// Members that miss this request delete their replicas after replicaTTL.
+		l.copies.broadcast(l.copies.ctx, head.Members, request{Kind: requestForget, Job: head.Job, Head: &head})
 	})
 }

@@ -18,14 +18,14 @@ type Hooks struct {
 	Lost func(context.Context) error
 }
 
-// regain calls lost, which tries to take over the home's own job, and returns the time of the next attempt. The string
+// tryRecover calls lost, which tries to take over the home's own job, and returns the time of the next attempt. The string
 // holds the last error, so that repeated errors are logged only once.
-func (l *Log) regain(lost func(context.Context) error, said *string) time.Duration {
-	if err := lost(l.c.ctx); err != nil && err.Error() != *said {
+func (l *Log) tryRecover(lost func(context.Context) error, said *string) time.Duration {
+	if err := lost(l.copies.ctx); err != nil && err.Error() != *said {
 		*said = err.Error()
-		l.c.Log.Warn("this node lost part of a job's saved state: the job waits until that state is restored from replicas on other nodes", "job", l.f.head.Job, "err", err)
+		l.copies.Log.Warn("this node lost part of a job's saved state: the job waits until that state is restored from replicas on other nodes", "job", l.file.head.Job, "err", err)
 	}
-	return l.c.Clock() + regainPause
+	return l.copies.Clock() + recoverInterval
 }
 
 // Watch calls the hooks as the log's state changes, until the log is closed or the node shuts down.
@@ -34,18 +34,18 @@ func (l *Log) Watch(h Hooks) {
 	for {
 		l.mu.Lock()
 		next, ended := l.state.Ended()
-		ready, may, changed, over := l.ready(), l.may(), l.changed, l.over
-		again := l.begins // when the state can change merely because time passes
+		ready, may, changed, over := l.isReady(), l.mayRun(), l.changed, l.closed
+		again := l.notBefore // when the state can change merely because time passes
 		if may {
-			again = l.state.Until() - endEarly
+			again = l.state.Until() - stopMargin
 		}
-		if l.resting && there {
+		if l.jobFinished && there {
 			may = running
 		}
 		if ended && retry == 0 && !l.state.Damaged() {
-			retry = l.c.Clock() + takerPatience
+			retry = l.copies.Clock() + takeoverTimeout
 		}
-		lost := (ended || l.state.Damaged()) && l.begins != undecided
+		lost := (ended || l.state.Damaged()) && l.notBefore != undecided
 		if lost {
 			again = retry
 		}
@@ -69,18 +69,18 @@ func (l *Log) Watch(h Hooks) {
 			running = may
 			h.Run(may)
 		}
-		if lost && l.c.Clock() >= retry {
-			retry = l.regain(h.Lost, &said)
+		if lost && l.copies.Clock() >= retry {
+			retry = l.tryRecover(h.Lost, &said)
 			continue
 		}
 		var later <-chan time.Time
-		if may || again > l.c.Clock() {
-			later = time.After(max(again-l.c.Clock(), time.Millisecond))
+		if may || again > l.copies.Clock() {
+			later = time.After(max(again-l.copies.Clock(), time.Millisecond))
 		}
 		select {
 		case <-later:
 		case <-changed:
-		case <-l.c.ctx.Done():
+		case <-l.copies.ctx.Done():
 			return
 		}
 	}
@@ -88,16 +88,16 @@ func (l *Log) Watch(h Hooks) {
 
 // successor returns the job's successor, or "". If a member has reported one in the argument, it is saved to disk.
 func (l *Log) successor(said string) string {
-	l.f.mu.Lock()
-	defer l.f.mu.Unlock()
-	if said != "" && !l.f.copy.Decided {
-		if err := l.f.set(l.f.copy.Decide(said)); err != nil {
-			l.c.Log.Warn("cannot record that another node has taken over a job", "job", l.f.head.Job, "as", said, "err", err)
+	l.file.mu.Lock()
+	defer l.file.mu.Unlock()
+	if said != "" && !l.file.replica.Decided {
+		if err := l.file.saveState(l.file.replica.Decide(said)); err != nil {
+			l.copies.Log.Warn("cannot record that another node has taken over a job", "job", l.file.head.Job, "as", said, "err", err)
 			return said
 		}
 	}
-	if l.f.copy.Decided {
-		return l.f.copy.Next
+	if l.file.replica.Decided {
+		return l.file.replica.Next
 	}
 	return ""
 }

@@ -21,28 +21,28 @@ import (
 const Protocol = "/filch/copies/1"
 
 const (
-	maxMessage = 16 << 20         // bytes: a few records of up to journal.MaxRecord each
-	batch      = 256 << 10        // a message gets no more records once it has this many bytes
-	patience   = 5 * time.Second  // timeout for a response
-	maxServed  = 64               // requests served concurrently
-	serveTime  = 20 * time.Second // timeout for serving a request
+	maxMessageSize        = 16 << 20         // bytes: a few records of up to journal.MaxRecord each
+	maxBatchBytes         = 256 << 10        // a message gets no more records once it has this many bytes
+	requestTimeout        = 5 * time.Second  // timeout for a response
+	maxConcurrentRequests = 64               // requests served concurrently
+	serveTimeout          = 20 * time.Second // timeout for serving a request
 )
 
 // A kind is the type of a request.
-type kind uint8
+type requestKind uint8
 
 const (
-	asksState   kind = iota + 1
-	asksAppend       // appends records
-	asksPromise      // see quorum.Copy
-	asksAccept
-	asksDecide
-	asksRead // reads records
-	asksForget
+	requestState   requestKind = iota + 1
+	requestAppend              // appends records
+	requestPromise             // see quorum.Copy
+	requestAccept
+	requestDecide
+	requestRead // reads records
+	requestForget
 )
 
-type question struct {
-	Kind    kind          `msgpack:"k"`
+type request struct {
+	Kind    requestKind   `msgpack:"k"`
 	Job     string        `msgpack:"j"`
 	Head    *Head         `msgpack:"h,omitempty"` // for a member that does not have the log yet
 	First   uint64        `msgpack:"f,omitempty"`
@@ -54,7 +54,7 @@ type question struct {
 	Title string `msgpack:"t,omitempty"`
 }
 
-type answer struct {
+type response struct {
 	Head    *Head       `msgpack:"h,omitempty"` // nil if the node does not have the log
 	Home    bool        `msgpack:"o,omitempty"` // the responding node is the log's home
 	Stuck   bool        `msgpack:"s,omitempty"` // it is the home, cannot commit and knows no successor
@@ -78,30 +78,30 @@ type Head struct {
 	Files string `msgpack:"f,omitempty"`
 }
 
-var jobName = sync.OnceValue(func() *regexp.Regexp {
+var jobIDPattern = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^([1-9A-HJ-NP-Za-km-z]{1,128})/([0-9]{1,10}\.[0-9]{1,10})$`)
 })
 
 // HomeOf returns the home's ID from a job ID, or "" if job is not a valid ID.
 func HomeOf(job string) string {
-	if m := jobName().FindStringSubmatch(job); m != nil {
+	if m := jobIDPattern().FindStringSubmatch(job); m != nil {
 		return m[1]
 	}
 	return ""
 }
 
-// ask sends a request to a member. It returns an error if a remote member does not respond or refuses the request.
-func (c *Copies) ask(ctx context.Context, member string, q question) (a answer, err error) {
+// send sends a request to a member. It returns an error if a remote member does not respond or refuses the request.
+func (c *Copies) send(ctx context.Context, member string, q request) (a response, err error) {
 	if member == c.Self {
-		return c.answer(c.Self, &q), nil
+		return c.handleRequest(c.Self, &q), nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	err = steal.Ask(ctx, c.Network, core.PeerID(member), Protocol, func(s steal.Stream) error {
-		if err := errors.Join(write(s, &q), s.CloseWrite()); err != nil {
+		if err := errors.Join(writeMessage(s, &q), s.CloseWrite()); err != nil {
 			return err
 		}
-		return read(s, &a)
+		return readMessage(s, &a)
 	})
 	if err == nil && a.Refused != "" {
 		err = fmt.Errorf("it refused: %s", a.Refused)
@@ -111,20 +111,20 @@ func (c *Copies) ask(ctx context.Context, member string, q question) (a answer, 
 
 // serve handles requests from members until ctx is done.
 func (c *Copies) serve(ctx context.Context) {
-	steal.Serve(ctx, c.Network, Protocol, maxServed, serveTime, func(_ context.Context, from core.PeerID, s steal.Stream) error {
-		var q question
-		if err := read(s, &q); err != nil {
+	steal.Serve(ctx, c.Network, Protocol, maxConcurrentRequests, serveTimeout, func(_ context.Context, from core.PeerID, s steal.Stream) error {
+		var q request
+		if err := readMessage(s, &q); err != nil {
 			return err
 		}
-		return write(s, c.answer(string(from), &q))
+		return writeMessage(s, c.handleRequest(string(from), &q))
 	})
 }
 
-func read(r io.Reader, v any) error {
-	return msgpack.NewDecoder(io.LimitReader(r, maxMessage)).Decode(v)
+func readMessage(r io.Reader, v any) error {
+	return msgpack.NewDecoder(io.LimitReader(r, maxMessageSize)).Decode(v)
 }
 
-func write(to io.Writer, v any) error {
+func writeMessage(to io.Writer, v any) error {
 	w := bufio.NewWriter(to)
 	return errors.Join(msgpack.NewEncoder(w).Encode(v), w.Flush())
 }

@@ -33,10 +33,10 @@ type LostJob struct {
 }
 
 const (
-	// lostFor is how long a lost job is remembered.
-	lostFor = 30 * 24 * time.Hour
-	// minAcceptedWaste is how many lines the list may have beyond its jobs.
-	minAcceptedWaste = 10_000
+	// lostJobTTL is how long a lost job is remembered.
+	lostJobTTL = 30 * 24 * time.Hour
+	// maxAcceptedSlack is how many lines the list may have beyond its jobs.
+	maxAcceptedSlack = 10_000
 )
 
 // An acceptedList is the list on disk. The zero value has no file, and remembers nothing.
@@ -49,8 +49,8 @@ type acceptedList struct {
 	lines int
 }
 
-// openAccepted reads a list. Lines that are damaged name no job.
-func openAccepted(path string) (*acceptedList, error) {
+// openAcceptedList reads a list. Lines that are damaged name no job.
+func openAcceptedList(path string) (*acceptedList, error) {
 	a := &acceptedList{path: path, jobs: make(map[uint64]LostJob)}
 	text, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -59,13 +59,13 @@ func openAccepted(path string) (*acceptedList, error) {
 	for line := range bytes.Lines(text) {
 		var j LostJob
 		if json.Unmarshal(line, &j) == nil && j.Seq != 0 {
-			a.take(j)
+			a.apply(j)
 		}
 	}
 	return a, nil
 }
 
-func (a *acceptedList) take(j LostJob) {
+func (a *acceptedList) apply(j LostJob) {
 	if j.Forgotten {
 		delete(a.jobs, j.Seq)
 	} else {
@@ -74,15 +74,15 @@ func (a *acceptedList) take(j LostJob) {
 	a.lines++
 }
 
-// compare returns the jobs that are lost, the oldest first. here and forgotten say what the journal has, and what it
+// reconcile returns the jobs that are lost, the oldest first. here and forgotten say what the journal has, and what it
 // says of jobs that are not there any more. From now on the list has these jobs.
-func (a *acceptedList) compare(here map[uint64]LostJob, forgotten map[uint64]bool) ([]LostJob, error) {
+func (a *acceptedList) reconcile(here map[uint64]LostJob, forgotten map[uint64]bool) ([]LostJob, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	now := time.Now()
 	var lost []LostJob
 	for seq, j := range a.jobs {
-		if _, ok := here[seq]; ok || forgotten[seq] || !j.Lost.IsZero() && now.Sub(j.Lost) > lostFor {
+		if _, ok := here[seq]; ok || forgotten[seq] || !j.Lost.IsZero() && now.Sub(j.Lost) > lostJobTTL {
 			continue
 		}
 		if j.Lost.IsZero() {
@@ -95,11 +95,11 @@ func (a *acceptedList) compare(here map[uint64]LostJob, forgotten map[uint64]boo
 	for _, j := range lost {
 		a.jobs[j.Seq] = j
 	}
-	return lost, a.replace()
+	return lost, a.rewrite()
 }
 
-// replace writes the list anew. a.mu is held.
-func (a *acceptedList) replace() error {
+// rewrite writes the list anew. a.mu is held.
+func (a *acceptedList) rewrite() error {
 	var b bytes.Buffer
 	w := json.NewEncoder(&b)
 	for _, seq := range slices.Sorted(maps.Keys(a.jobs)) {
@@ -124,11 +124,11 @@ func (a *acceptedList) add(j LostJob) {
 	if a.file == nil {
 		return
 	}
-	a.take(j)
+	a.apply(j)
 	b, _ := json.Marshal(j) // it can be encoded
 	_, err := a.file.Write(append(b, '\n'))
-	if err != nil || a.lines > 2*len(a.jobs)+minAcceptedWaste {
-		_ = a.replace() // else the list ends here, and what is lost later has no name
+	if err != nil || a.lines > 2*len(a.jobs)+maxAcceptedSlack {
+		_ = a.rewrite() // else the list ends here, and what is lost later has no name
 	}
 }
 
@@ -150,16 +150,16 @@ func (a *acceptedList) close() {
 	}
 }
 
-// missing compares the list with the jobs that the log has, and returns those that are lost.
-func (s *store) missing(here map[uint64]LostJob, forgotten map[uint64]bool) []LostJob {
+// findLostJobs compares the list with the jobs that the log has, and returns those that are lost.
+func (s *jobStore) findLostJobs(here map[uint64]LostJob, forgotten map[uint64]bool) []LostJob {
 	if s.Accepted == "" {
 		return nil
 	}
-	list, err := openAccepted(s.Accepted)
-	s.list = list
+	list, err := openAcceptedList(s.Accepted)
+	s.accepted = list
 	var lost []LostJob
 	if err == nil {
-		lost, err = list.compare(here, forgotten)
+		lost, err = list.reconcile(here, forgotten)
 	}
 	if err != nil {
 		s.Warn("cannot read or write the list of accepted jobs: jobs still run, but if their journal is ever damaged, this node cannot report which jobs were lost", err)
@@ -171,8 +171,8 @@ func (s *store) missing(here map[uint64]LostJob, forgotten map[uint64]bool) []Lo
 	return lost
 }
 
-// acceptedAs is what the list has of a job.
-func (j *Job) acceptedAs() LostJob {
+// acceptedEntry is what the list has of a job.
+func (j *Job) acceptedEntry() LostJob {
 	return LostJob{Seq: j.ID.Seq, Title: j.Title, Runs: j.terms.Name, Tasks: j.N, Submitted: j.Submitted}
 }
 
@@ -181,5 +181,5 @@ func (j *Job) acceptedAs() LostJob {
 func (t *Table) Lost() []LostJob {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	return t.lost
+	return t.lostJobs
 }

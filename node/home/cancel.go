@@ -16,27 +16,27 @@ type Cancelled struct {
 	Unknown bool
 }
 
-// cancelling is the state of a job's cancel, under its mu.
-type cancelling struct {
-	now      Cancelled
+// cancelState is the state of a job's cancel, under its mu.
+type cancelState struct {
+	status   Cancelled
 	changed  chan struct{} // closed at the next change; nil while nobody waits
 	answered bool          // stopped, or unconfirmed
-	over     bool          // nothing more will be told
+	closed   bool          // nothing more will be told
 }
 
-func (c *cancelling) told(e core.Effect) {
+func (c *cancelState) handleEffect(e core.Effect) {
 	switch e := e.(type) {
 	case core.CancelAccepted:
-		c.now.Accepted = true
+		c.status.Accepted = true
 	case core.Stopped:
-		c.now.Accepted, c.now.Stopped, c.now.Unconfirmed, c.now.Unknown = true, true, nil, false
+		c.status.Accepted, c.status.Stopped, c.status.Unconfirmed, c.status.Unknown = true, true, nil, false
 		c.answered = true
 	case core.Unconfirmed:
-		c.now.Unconfirmed = nil
+		c.status.Unconfirmed = nil
 		for _, p := range e.Peers {
-			c.now.Unconfirmed = append(c.now.Unconfirmed, string(p))
+			c.status.Unconfirmed = append(c.status.Unconfirmed, string(p))
 		}
-		c.now.Unknown = len(e.Peers) == 0
+		c.status.Unknown = len(e.Peers) == 0
 		c.answered = true
 	default:
 		return
@@ -44,15 +44,15 @@ func (c *cancelling) told(e core.Effect) {
 	c.wake()
 }
 
-func (c *cancelling) wake() {
+func (c *cancelState) wake() {
 	if c.changed != nil {
 		close(c.changed)
 		c.changed = nil
 	}
 }
 
-func (c *cancelling) end() {
-	c.over = true
+func (c *cancelState) shutdown() {
+	c.closed = true
 	c.wake()
 }
 
@@ -62,7 +62,7 @@ func (c *cancelling) end() {
 // job that has ended, is harmless: outcomes that were committed stay.
 func (j *Job) Cancel(ctx context.Context) (Cancelled, error) {
 	if err := j.table.driver.Tell(core.CancelJob{Job: j.ID}); err != nil {
-		return Cancelled{}, ended(err)
+		return Cancelled{}, mapDriverError(err)
 	}
 	return j.awaitCancel(ctx)
 }
@@ -74,14 +74,14 @@ func (t *Table) CancelAll(ctx context.Context, jobs []*Job) ([]Cancelled, error)
 	// each time that one of them ends, so that waits as well.
 	hold := func(n int) {
 		t.mu.Lock()
-		t.cancels += n
+		t.activeCancels += n
 		t.mu.Unlock()
 		for _, j := range jobs {
 			j.Hold(n)
 		}
 	}
 	hold(1)
-	defer t.forgetOld(1)
+	defer t.forgetExcess(1)
 	defer hold(-1)
 
 	events := make([]core.Event, len(jobs))
@@ -89,7 +89,7 @@ func (t *Table) CancelAll(ctx context.Context, jobs []*Job) ([]Cancelled, error)
 		events[k] = core.CancelJob{Job: j.ID}
 	}
 	if err := t.driver.Tell(events...); err != nil {
-		return nil, ended(err)
+		return nil, mapDriverError(err)
 	}
 	all := make([]Cancelled, len(jobs))
 	for k, j := range jobs {
@@ -102,7 +102,7 @@ func (t *Table) CancelAll(ctx context.Context, jobs []*Job) ([]Cancelled, error)
 func (j *Job) awaitCancel(ctx context.Context) (Cancelled, error) {
 	for {
 		j.mu.Lock()
-		now, answered, over := j.cancel.now, j.cancel.answered, j.cancel.over
+		now, answered, over := j.cancel.status, j.cancel.answered, j.cancel.closed
 		if j.cancel.changed == nil {
 			j.cancel.changed = make(chan struct{})
 		}
@@ -131,18 +131,18 @@ func (j *Job) awaitCancel(ctx context.Context) (Cancelled, error) {
 func (j *Job) Hold(n int) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.held += n
+	j.pins += n
 }
 
-// forget says that the driver is about to forget the job, and so answers no cancel any more; false: the job has not ended, is held, or a caller waits for such an answer.
-func (j *Job) forget() bool {
+// tryForget says that the driver is about to forget the job, and so answers no cancel any more; false: the job has not ended, is held, or a caller waits for such an answer.
+func (j *Job) tryForget() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.ended.IsZero() || j.held > 0 || j.cancel.changed != nil && !j.cancel.answered {
+	if j.endedAt.IsZero() || j.pins > 0 || j.cancel.changed != nil && !j.cancel.answered {
 		return false
 	}
-	j.cancel.now.Accepted = true // every task has its outcome
-	j.cancel.end()
+	j.cancel.status.Accepted = true // every task has its outcome
+	j.cancel.shutdown()
 	j.files = nil
 	return true
 }
@@ -151,5 +151,5 @@ func (j *Job) forget() bool {
 func (j *Job) Cancellation() Cancelled {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.cancel.now
+	return j.cancel.status
 }

@@ -28,7 +28,7 @@ type TaskError struct {
 	Reason   string // what the function's error said, or why the task could not run
 	Stack    string // of a function that panicked
 
-	wraps error // what the function's error wraps; nil: nothing that is known here
+	wrapped error // what the function's error wraps; nil: nothing that is known here
 }
 
 // Kinds of failures of functions, for errors.Is.
@@ -70,7 +70,7 @@ func (e *TaskError) Is(target error) bool {
 }
 
 // Unwrap returns what is known of the function's error beside its text; nil: nothing.
-func (e *TaskError) Unwrap() error { return e.wraps }
+func (e *TaskError) Unwrap() error { return e.wrapped }
 
 // Wrapping returns a failure of a function that wraps the known errors, wherever it ran. Other errors are returned as they are.
 func Wrapping(err error, known []error) error {
@@ -79,7 +79,7 @@ func Wrapping(err error, known []error) error {
 		return err
 	}
 	with := *e
-	with.wraps = call.Joined(e.Reason, known)
+	with.wrapped = call.Joined(e.Reason, known)
 	return &with
 }
 
@@ -106,8 +106,8 @@ func (e *TaskError) Error() string {
 	return fmt.Sprintf("%s (attempt %d, on %s)", what, e.Attempt, e.Node)
 }
 
-// failure is what a call of a function that did not succeed returns.
-func failure(function string, c *core.Commit) error {
+// commitError is what a call of a function that did not succeed returns.
+func commitError(function string, c *core.Commit) error {
 	if c.State == task.Cancelled {
 		return ErrCancelled
 	}
@@ -120,7 +120,7 @@ func failure(function string, c *core.Commit) error {
 
 // Failed is the error of a call that failed, wherever it ran.
 func Failed(function string, node core.PeerID, attempt uint32, kind call.Failure, reason string) *TaskError {
-	e := &TaskError{Node: string(node), Function: strings.TrimSuffix(function, call.ExactMark), Attempt: attempt, Exit: int(kind), Reason: short(reason)}
+	e := &TaskError{Node: string(node), Function: strings.TrimSuffix(function, call.ExactMark), Attempt: attempt, Exit: int(kind), Reason: clipReason(reason)}
 	if kind == call.Panicked {
 		e.Reason, e.Stack, _ = strings.Cut(e.Reason, call.StackMark)
 	}

@@ -26,11 +26,11 @@ func triesOf(c *core.Commit) uint8 {
 }
 
 // noteFailure records tasks that have failed, before their outcomes are entered. j.mu is held.
-func (j *Job) noteFailure(e *ending) {
-	j.failedAt = max(j.failedAt, e.at)
-	for i := int(e.Lo); i < int(e.Hi) && len(j.failed) < FirstFailed; i++ {
+func (j *Job) noteFailure(e *spanOutcome) {
+	j.lastFailure = max(j.lastFailure, e.endedAfter)
+	for i := int(e.Lo); i < int(e.Hi) && len(j.firstFailed) < FirstFailed; i++ {
 		if j.outcomes.at(i).state == 0 {
-			j.failed = append(j.failed, i)
+			j.firstFailed = append(j.firstFailed, i)
 		}
 	}
 }
@@ -39,14 +39,14 @@ func (j *Job) noteFailure(e *ending) {
 func (j *Job) Failures() (first []Outcome, latest time.Time) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	for _, i := range j.failed {
+	for _, i := range j.firstFailed {
 		first = append(first, j.outcome(i, false))
 	}
-	return first, j.Submitted.Add(j.failedAt)
+	return first, j.Submitted.Add(j.lastFailure)
 }
 
-// note records an outcome for Left and Failures.
-func (s *Stream) note(c *core.Commit) {
+// recordStats records an outcome for Left and Failures.
+func (s *Stream) recordStats(c *core.Commit) {
 	if c.State == task.Cancelled || c.Piece.Len() == 0 {
 		return
 	}
@@ -57,10 +57,10 @@ func (s *Stream) note(c *core.Commit) {
 	if c.State != task.Failed {
 		return
 	}
-	s.failedAt = now
-	for i := c.Piece.Lo; i < c.Piece.Hi && len(s.failed) < FirstFailed; i++ {
-		s.failed = append(s.failed, Outcome{
-			Index: int(i), State: c.State, Exit: int(c.Exit), Reason: short(c.Reason), Host: string(c.Host), Attempt: c.Piece.Attempt.N, Tries: int(triesOf(c)), Ran: each, Ended: now,
+	s.lastFailure = now
+	for i := c.Piece.Lo; i < c.Piece.Hi && len(s.firstFailed) < FirstFailed; i++ {
+		s.firstFailed = append(s.firstFailed, Outcome{
+			Index: int(i), State: c.State, Exit: int(c.Exit), Reason: clipReason(c.Reason), Host: string(c.Host), Attempt: c.Piece.Attempt.N, Tries: int(triesOf(c)), Ran: each, Ended: now,
 		})
 	}
 }
@@ -69,5 +69,5 @@ func (s *Stream) note(c *core.Commit) {
 func (s *Stream) Failures() (first []Outcome, latest time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Clone(s.failed), s.failedAt
+	return slices.Clone(s.firstFailed), s.lastFailure
 }

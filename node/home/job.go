@@ -33,47 +33,47 @@ type Job struct {
 	Nice      int
 	Submitted time.Time
 
-	table  *Table
-	store  *store // nil: the job does not survive the node
-	halted atomic.Bool
-	at     atomic.Int64 // none of its tasks starts before, as atOf has it; Continue changes it
-	after  []Link
-	again  *Again                 // nil: it runs no tasks anew
-	linked atomic.Pointer[linked] // nil: no other job has to do with it
+	table     *Table
+	store     *jobStore // nil: the job does not survive the node
+	halted    atomic.Bool
+	notBefore atomic.Int64 // none of its tasks starts before, as toUnixNano has it; Continue changes it
+	dependsOn []Link
+	retryOf   *Again                  // nil: it runs no tasks anew
+	deps      atomic.Pointer[depNode] // nil: no other job has to do with it
 
-	finished bool // the job counts in Table.finished; guarded by Table.mu
+	countedFinished bool // the job counts in Table.finished; guarded by Table.mu
 
-	steering sync.Mutex // held while the driver is told whether tasks may start
-	terms    core.Terms
-	head     []byte
-	tasks    tasks
-	size     int64 // bytes of tasks, and of the records of files
-	show     func([]byte) string
-	open     func([]byte) (Printed, error)
+	pauseMu       sync.Mutex // held while the driver is told whether tasks may start
+	terms         core.Terms
+	encodedHeader []byte
+	tasks         taskBodies
+	size          int64 // bytes of tasks, and of the records of files
+	formatTask    func([]byte) string
+	parsePrinted  func([]byte) (Printed, error)
 
-	mu       sync.Mutex
-	outcomes outcomes
-	order    []uint32 // indices, as they ended
-	more     chan struct{}
-	hosts    []core.PeerID
-	outputs  map[uint32]*output
-	counts   JobCounts
-	pace     Pace
-	failed   []int         // the first tasks that failed, at most FirstFailed
-	failedAt time.Duration // the latest one, since the job was submitted
-	ended    time.Time
-	lost     bool                  // the node ended before the job did
-	logged   int64                 // bytes of outcomes in the journal, about; of a durable job, like what follows
-	files    []KeptFile            // nil when it is forgotten
-	notes    core.Spans[core.Note] // what went wrong with its tasks
-	ends     uint8                 // as the journal has it: see paused.go, like what follows
-	before   uint8                 // the same when the process began
-	paused   string                // why; empty: it is not
-	begun    bool                  // before its time
-	granted  core.Granted          // what peers may have of it
-	cancel   cancelling
-	held     int           // Hold
-	done     chan struct{} // closed when every task has its outcome, or the node has ended
+	mu           sync.Mutex
+	outcomes     outcomeTable
+	finishOrder  []uint32 // indices, as they ended
+	newOutcome   chan struct{}
+	hosts        []core.PeerID
+	outputs      map[uint32]*output
+	counts       JobCounts
+	pace         Pace
+	firstFailed  []int         // the first tasks that failed, at most FirstFailed
+	lastFailure  time.Duration // the latest one, since the job was submitted
+	endedAt      time.Time
+	interrupted  bool                  // the node ended before the job did
+	journalBytes int64                 // bytes of outcomes in the journal, about; of a durable job, like what follows
+	files        []KeptFile            // nil when it is forgotten
+	notes        core.Spans[core.Note] // what went wrong with its tasks
+	crashes      uint8                 // as the journal has it: see paused.go, like what follows
+	priorCrashes uint8                 // the same when the process began
+	pauseReason  string                // why; empty: it is not
+	startedEarly bool                  // before its time
+	granted      core.Granted          // what peers may have of it
+	cancel       cancelState
+	pins         int           // Hold
+	done         chan struct{} // closed when every task has its outcome, or the node has ended
 }
 
 // An Outcome is what a task ended in.
@@ -103,16 +103,16 @@ type JobCounts struct{ Done, Failed, Cancelled int }
 // Ended counts the tasks that have an outcome.
 func (c JobCounts) Ended() int { return c.Done + c.Failed + c.Cancelled }
 
-func (j *Job) header() ([]byte, error) { return j.head, nil }
+func (j *Job) header() ([]byte, error) { return j.encodedHeader, nil }
 
 // Header returns what the job's tasks have in common. The caller does not change it.
-func (j *Job) Header() []byte { return j.head }
+func (j *Job) Header() []byte { return j.encodedHeader }
 
 func (j *Job) body(b []byte, i uint64) ([]byte, error) {
 	if i >= uint64(j.N) {
 		return b, fmt.Errorf("job %v has no task %d", j.ID, i)
 	}
-	one, err := j.tasks.of(int(i))
+	one, err := j.tasks.body(int(i))
 	return append(b, one...), err
 }
 
@@ -121,14 +121,14 @@ func (j *Job) Body(index int) ([]byte, error) { return j.body(nil, uint64(index)
 
 // Show tells people what a task is; "" if there is nothing to tell.
 func (j *Job) Show(index int) string {
-	if j.show == nil || index < 0 || index >= j.N {
+	if j.formatTask == nil || index < 0 || index >= j.N {
 		return ""
 	}
-	body, err := j.tasks.of(index)
+	body, err := j.tasks.body(index)
 	if err != nil {
 		return ""
 	}
-	return j.show(body)
+	return j.formatTask(body)
 }
 
 // Has reports whether the job's tasks are these, as same says of each.
@@ -136,33 +136,33 @@ func (j *Job) Has(bodies [][]byte, same func(have, want []byte) bool) bool {
 	return slices.EqualFunc(j.tasks.all(), bodies, same)
 }
 
-// committed leaves everything to Run, since outputs may have to be read from a disk.
-func (j *Job) committed(c core.Commit, outputs []steal.Output) func() {
-	return func() { j.record(c, outputs) }
+// handleCommit leaves everything to Run, since outputs may have to be read from a disk.
+func (j *Job) handleCommit(c core.Commit, outputs []steal.Output) func() {
+	return func() { j.recordCommit(c, outputs) }
 }
 
-func (j *Job) record(c core.Commit, outputs []steal.Output) {
+func (j *Job) recordCommit(c core.Commit, outputs []steal.Output) {
 	ran := c.Ran / time.Duration(c.Piece.Len())
 	if j.terms.Durable {
 		ran = ran.Truncate(time.Microsecond) // as the journal has it
 	}
-	place := j.stage(&c, ran, outputs)
+	place := j.stageChanges(&c, ran, outputs)
 	if place == nil {
 		return
 	}
-	e := &ending{
-		Span: core.Span{Lo: c.Piece.Lo, Hi: min(c.Piece.Hi, uint64(j.N))}, host: c.Host, outputs: j.keep(c, outputs),
+	e := &spanOutcome{
+		Span: core.Span{Lo: c.Piece.Lo, Hi: min(c.Piece.Hi, uint64(j.N))}, host: c.Host, outputs: j.retainOutputs(c, outputs),
 		outcome: outcome{
-			state: c.State, tries: triesOf(&c), exit: c.Exit, attempt: c.Piece.Attempt.N, start: Mark(j.ID, c.Piece.Attempt.Incarnation), ran: ran, at: time.Since(j.Submitted), reason: short(c.Reason),
+			state: c.State, tries: triesOf(&c), exit: c.Exit, attempt: c.Piece.Attempt.N, startMark: Mark(j.ID, c.Piece.Attempt.Incarnation), ran: ran, endedAfter: time.Since(j.Submitted), reason: clipReason(c.Reason),
 		},
 	}
 	if j.terms.Durable {
-		e.at = e.at.Truncate(time.Millisecond) // likewise
-		j.store.put(change{job: j, end: e, then: func() { place(); j.settle(e) }})
+		e.endedAfter = e.endedAfter.Truncate(time.Millisecond) // likewise
+		j.store.enqueue(jobChange{job: j, outcome: e, onWritten: func() { place(); j.publishOutcome(e) }})
 		return
 	}
 	place()
-	j.settle(e)
+	j.publishOutcome(e)
 	if j.terms.Receipts {
 		_ = j.table.driver.Tell(core.Kept{Job: j.ID, Span: c.Piece.Span}) // an ended driver starts nothing
 	}
@@ -179,8 +179,8 @@ func (c *JobCounts) add(s task.State) {
 	}
 }
 
-// hostOf returns the number of a host; 0 is none.
-func (j *Job) hostOf(p core.PeerID) uint16 {
+// hostIndex returns the number of a host; 0 is none.
+func (j *Job) hostIndex(p core.PeerID) uint16 {
 	if p == "" {
 		return 0
 	}
@@ -192,24 +192,24 @@ func (j *Job) hostOf(p core.PeerID) uint16 {
 	return uint16(i + 1)
 }
 
-// end is the end of the node before that of the job.
-func (j *Job) end() {
+// shutdown is the end of the node before that of the job.
+func (j *Job) shutdown() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.lost || !j.ended.IsZero() {
+	if j.interrupted || !j.endedAt.IsZero() {
 		return
 	}
-	j.lost = true
-	close(j.more)
-	j.more = make(chan struct{})
+	j.interrupted = true
+	close(j.newOutcome)
+	j.newOutcome = make(chan struct{})
 	close(j.done)
-	j.cancel.end()
+	j.cancel.shutdown()
 }
 
-func (j *Job) over() bool {
+func (j *Job) isFinished() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return !j.ended.IsZero()
+	return !j.endedAt.IsZero()
 }
 
 // Counts tells how many tasks ended in what so far.
@@ -223,7 +223,7 @@ func (j *Job) Counts() JobCounts {
 func (j *Job) Ended() time.Time {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.ended
+	return j.endedAt
 }
 
 // Done is closed when every task has its outcome, or the node has ended.
@@ -260,13 +260,13 @@ func (j *Job) Wait(ctx context.Context) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	switch {
-	case j.lost:
+	case j.interrupted:
 		return ErrEnded
 	case j.counts.Done == j.N:
 		return nil
 	}
 	e := &JobError{Job: j.ID, Counts: j.counts}
-	for _, i := range j.order {
+	for _, i := range j.finishOrder {
 		if j.outcomes.at(int(i)).state != task.Done {
 			e.First = j.outcome(int(i), false)
 			break
@@ -284,12 +284,12 @@ func (j *Job) ResultsAfter(ctx context.Context, n int) iter.Seq[Outcome] {
 	return func(yield func(Outcome) bool) {
 		for next := max(0, n); ; {
 			j.mu.Lock()
-			over, more := !j.ended.IsZero() || j.lost, j.more
+			over, more := !j.endedAt.IsZero() || j.interrupted, j.newOutcome
 			var some []Outcome
-			for ; next < len(j.order) && len(some) < 256; next++ {
-				some = append(some, j.outcome(int(j.order[next]), true))
+			for ; next < len(j.finishOrder) && len(some) < 256; next++ {
+				some = append(some, j.outcome(int(j.finishOrder[next]), true))
 			}
-			over = over && next == len(j.order)
+			over = over && next == len(j.finishOrder)
 			j.mu.Unlock()
 			for _, o := range some {
 				if !yield(o) {
@@ -339,7 +339,7 @@ func (j *Job) outcome(i int, whole bool) Outcome {
 	if in.state == 0 {
 		return o
 	}
-	o.Ended = j.Submitted.Add(in.at)
+	o.Ended = j.Submitted.Add(in.endedAfter)
 	if in.host > 0 {
 		o.Host = string(j.hosts[in.host-1])
 	}
@@ -351,22 +351,22 @@ func (j *Job) outcome(i int, whole bool) Outcome {
 	o.StdoutMissing, o.StderrMissing = k.missing[0], k.missing[1]
 	o.OutputDropped, o.ResultDropped = k.dropped, k.dropped && j.Kind == task.KindFunc
 	if whole {
-		o.Result, o.Stdout, o.Stderr = k.result, k.text[0], k.text[1]
+		o.Result, o.Stdout, o.Stderr = k.result, k.streams[0], k.streams[1]
 	}
 	return o
 }
 
-// told is what else becomes of the job, behind the outcomes that came before it.
-func (j *Job) told(e core.Effect) {
+// handleEffect is what else becomes of the job, behind the outcomes that came before it.
+func (j *Job) handleEffect(e core.Effect) {
 	if j.terms.Durable {
-		j.store.tell(j, e)
+		j.store.handleEffect(j, e)
 		return
 	}
-	j.answer(e)
+	j.applyCancelEffect(e)
 }
 
-func (j *Job) answer(e core.Effect) {
+func (j *Job) applyCancelEffect(e core.Effect) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.cancel.told(e)
+	j.cancel.handleEffect(e)
 }

@@ -17,12 +17,12 @@ type KeptFile struct {
 // NameFiles has the journal of a durable job name files, before any outcome that is recorded after this call. It does not wait: done is closed when the journal has them.
 func (j *Job) NameFiles(files ...KeptFile) (done <-chan struct{}) {
 	named := make(chan struct{})
-	j.store.put(change{job: j, files: files, then: func() {
+	j.store.enqueue(jobChange{job: j, files: files, onWritten: func() {
 		j.mu.Lock()
 		defer j.mu.Unlock()
 		for _, f := range files {
-			j.logged += int64(len(f.Record))
-			j.store.live.Add(int64(len(f.Record)))
+			j.journalBytes += int64(len(f.Record))
+			j.store.liveBytes.Add(int64(len(f.Record)))
 		}
 		j.files = append(j.files, files...)
 		close(named)
@@ -35,7 +35,7 @@ func (j *Job) KeepFiles(ctx context.Context, files []KeptFile) error {
 	select {
 	case <-j.NameFiles(files...):
 		return nil
-	case <-j.store.ended:
+	case <-j.store.done:
 		return ErrEnded
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -55,7 +55,7 @@ func fileRecords(job uint64, files []KeptFile) iter.Seq[[]byte] {
 		some, size := tasksRecord{Job: job}, 0
 		for i, f := range files {
 			some.Files, size = append(some.Files, f.Record), size+len(f.Record)
-			if size < recordSize && i < len(files)-1 {
+			if size < targetRecordSize && i < len(files)-1 {
 				continue
 			}
 			if !yield(encodeRecord(recordTasks, some)) {

@@ -47,9 +47,9 @@ type Reply struct {
 	Ran     time.Duration // about; 0: not known
 }
 
-// encoded appends to b what encode does. That is code of the program's: what goes wrong in it, a panic too, is an error of
+// safeEncode appends to b what encode does. That is code of the program's: what goes wrong in it, a panic too, is an error of
 // the call, and leaves b as it was. It runs on goroutines of the driver, which go on.
-func encoded(b []byte, encode func([]byte) ([]byte, error)) (all []byte, err error) {
+func safeEncode(b []byte, encode func([]byte) ([]byte, error)) (all []byte, err error) {
 	defer func() {
 		if v := recover(); v != nil {
 			err = fmt.Errorf("panic: %v", v)
@@ -79,7 +79,7 @@ type LiveCalls struct{ calls *Calls }
 // LiveCalls returns the live calls of a function under terms, of which Name is the function's. Where they may run is
 // advice if there are other terms: those hold once no node is left that may run a call.
 func (t *Table) LiveCalls(ctx context.Context, terms core.Terms, otherwise *core.Terms) (LiveCalls, error) {
-	c, err := t.callsOf(ctx, terms, callsKind{live: true, otherwise: otherwise})
+	c, err := t.findOrCreateCalls(ctx, terms, callsVariant{live: true, fallback: otherwise})
 	return LiveCalls{c}, err
 }
 
@@ -89,29 +89,29 @@ func (l LiveCalls) Job() core.JobID { return l.calls.ID }
 // Go adds a call, and returns its place once it is counted in, which takes as long as MaxInFlight calls are under
 // way. An error of Go's own means that Settle is not called.
 func (l LiveCalls) Go(ctx context.Context, call Live) (Place, error) {
-	return l.calls.add(ctx, pending{value: call, live: true}, true)
+	return l.calls.add(ctx, pendingCall{value: call, inUse: true}, true)
 }
 
 // TryGo is Go, but returns ErrFull in place of waiting.
 func (l LiveCalls) TryGo(ctx context.Context, call Live) (Place, error) {
-	return l.calls.add(ctx, pending{value: call, live: true}, false)
+	return l.calls.add(ctx, pendingCall{value: call, inUse: true}, false)
 }
 
 // GoInside is Go for the calls of a task that runs here, which does not wait: back-pressure holds who submits from
 // outside, and a task that waits for room could be what makes it.
 func (l LiveCalls) GoInside(call Live) (Place, error) {
-	l.calls.table.flight.n.Add(1)
-	return l.calls.put(context.Background(), pending{value: call, live: true})
+	l.calls.table.flight.inFlight.Add(1)
+	return l.calls.enqueue(context.Background(), pendingCall{value: call, inUse: true})
 }
 
 // Cancel has a call end as cancelled, unless it has its outcome. It does not wait.
 func (p Place) Cancel() {
 	c, index := p.calls, p.index
 	c.mu.Lock()
-	untold := index >= c.known
+	untold := index >= c.announced
 	c.mu.Unlock()
 	if untold { // who made a call before it is about to tell the driver of both, which does not cancel what it has not heard of
-		_ = c.table.driver.ExtendBy(c.ID, c.more)
+		_ = c.table.driver.ExtendBy(c.ID, c.announceFunc)
 	}
 	_ = c.table.driver.Tell(core.CancelTasks{Job: c.ID, Span: core.Span{Lo: index, Hi: index + 1}})
 }
@@ -119,25 +119,25 @@ func (p Place) Cancel() {
 // Run implements function.Local.
 func (c *Calls) Run(ctx context.Context, t *function.Task) error {
 	c.mu.Lock()
-	p := c.at(t.Index)
+	p := c.lookup(t.Index)
 	var v Live
-	if p != nil && p.live {
+	if p != nil && p.inUse {
 		v = p.value
 	}
 	c.mu.Unlock()
 	if v == nil {
-		return errReturned // its outcome is there, from another attempt
+		return errCallerGone // its outcome is there, from another attempt
 	}
 	return v.Run(ctx, t)
 }
 
-var errReturned = errors.New("the function was not run, because its caller is no longer waiting for the result")
+var errCallerGone = errors.New("the function was not run, because its caller is no longer waiting for the result")
 
 // Local returns what runs pieces of a job of this table as Go values; nil if they need their encodings.
 func (t *Table) Local(id core.JobID) function.Local {
-	switch r := t.record(id).(type) {
+	switch r := t.entry(id).(type) {
 	case *Calls:
-		if r.kind.live {
+		if r.variant.live {
 			return r
 		}
 	case *Range:
@@ -148,15 +148,15 @@ func (t *Table) Local(id core.JobID) function.Local {
 
 // WaitingCall returns the Live or LiveRange that a task of this table is a call of; nil if it has its outcome, or is none.
 func (t *Table) WaitingCall(id core.JobID, index uint64) any {
-	switch r := t.record(id).(type) {
+	switch r := t.entry(id).(type) {
 	case *Calls:
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if p := r.at(index); p != nil && p.value != nil {
+		if p := r.lookup(index); p != nil && p.value != nil {
 			return p.value
 		}
 	case *Range:
-		return r.of
+		return r.calls
 	}
 	return nil
 }
@@ -174,22 +174,22 @@ type LiveRange interface {
 type Range struct {
 	ID core.JobID
 
-	table *Table
-	name  string
-	of    LiveRange
-	n     uint64
-	left  atomic.Int64
-	once  sync.Once
-	done  chan struct{} // closed when every call has its outcome, or the node has ended
-	ended atomic.Bool   // the latter
+	table       *Table
+	name        string
+	calls       LiveRange
+	n           uint64
+	remaining   atomic.Int64
+	closeOnce   sync.Once
+	done        chan struct{} // closed when every call has its outcome, or the node has ended
+	interrupted atomic.Bool   // the latter
 
-	terms     core.Terms
-	otherwise *core.Terms // as in callsKind
-	stranded  time.Time   // as in Calls
-	kept      keptHere
+	terms         core.Terms
+	fallbackTerms *core.Terms // as in callsVariant
+	strandedSince time.Time   // as in Calls
+	fallback      rangeFallback
 
-	encoding sync.RWMutex // held for reading while a call is encoded: whoever waits for done may change arguments then
-	over     bool         // guarded by encoding: no call is encoded any more
+	encodeMu sync.RWMutex // held for reading while a call is encoded: whoever waits for done may change arguments then
+	closed   bool         // guarded by encoding: no call is encoded any more
 }
 
 // LiveRange submits n live calls as one job under terms, or otherwise, as LiveCalls.
@@ -197,13 +197,13 @@ func (t *Table) LiveRange(
 	ctx context.Context, terms core.Terms, otherwise *core.Terms, n int, of LiveRange,
 ) (*Range, error) {
 	if n < 1 || n > MaxTasks {
-		return nil, tooMany("calls at once", n, MaxTasks)
+		return nil, limitError("calls at once", n, MaxTasks)
 	}
 	terms.Kind = task.KindFunc
 	r := &Range{
-		table: t, name: terms.Name, terms: terms, otherwise: otherwise, of: of, n: uint64(n), done: make(chan struct{}),
+		table: t, name: terms.Name, terms: terms, fallbackTerms: otherwise, calls: of, n: uint64(n), done: make(chan struct{}),
 	}
-	r.left.Store(int64(n))
+	r.remaining.Store(int64(n))
 	t.mu.RLock()
 	closed := t.closed
 	t.mu.RUnlock()
@@ -212,7 +212,7 @@ func (t *Table) LiveRange(
 	}
 	id, err := t.driver.Submit(ctx, terms, 0)
 	if err != nil {
-		return nil, ended(err)
+		return nil, mapDriverError(err)
 	}
 	r.ID = id
 	t.mu.Lock()
@@ -220,14 +220,14 @@ func (t *Table) LiveRange(
 		t.mu.Unlock()
 		return nil, ErrEnded
 	}
-	t.records[id] = r
+	t.entries[id] = r
 	t.mu.Unlock()
-	t.ranges.Add(int64(n))
+	t.rangeCalls.Add(int64(n))
 	if err := t.driver.Tell(core.Extend{Job: id, N: r.n}); err != nil {
-		r.end()
-		return nil, ended(err)
+		r.shutdown()
+		return nil, mapDriverError(err)
 	}
-	t.stir()
+	t.notifyLoad()
 	return r, nil
 }
 
@@ -235,16 +235,16 @@ func (t *Table) LiveRange(
 func (r *Range) Done() <-chan struct{} { return r.done }
 
 // Ended tells whether the node ended before the range did.
-func (r *Range) Ended() bool { return r.ended.Load() }
+func (r *Range) Ended() bool { return r.interrupted.Load() }
 
 // Cancel has every call without an outcome end as cancelled. It does not wait; Settle is told.
 func (r *Range) Cancel() {
 	_ = r.table.driver.Tell(core.CancelJob{Job: r.ID})
-	r.kept.cancel()
+	r.fallback.cancel()
 }
 
 // Run implements function.Local.
-func (r *Range) Run(ctx context.Context, t *function.Task) error { return r.of.Run(ctx, t) }
+func (r *Range) Run(ctx context.Context, t *function.Task) error { return r.calls.Run(ctx, t) }
 
 func (r *Range) header() ([]byte, error) { return []byte(r.name), nil }
 
@@ -252,19 +252,19 @@ func (r *Range) body(b []byte, i uint64) ([]byte, error) {
 	if i >= r.n {
 		return b, fmt.Errorf("job %v has no task %d", r.ID, i)
 	}
-	r.encoding.RLock()
-	defer r.encoding.RUnlock()
-	if r.over {
-		return b, errReturned
+	r.encodeMu.RLock()
+	defer r.encodeMu.RUnlock()
+	if r.closed {
+		return b, errCallerGone
 	}
-	all, err := encoded(b, func(b []byte) ([]byte, error) { return r.of.Encode(b, i) })
+	all, err := safeEncode(b, func(b []byte) ([]byte, error) { return r.calls.Encode(b, i) })
 	if err != nil {
-		r.table.later.put(func() { r.keepHere(i, err) })
+		r.table.deferred.push(func() { r.fallBackToLocal(i, err) })
 	}
 	return all, err
 }
 
-func (r *Range) committed(c core.Commit, outputs []steal.Output) func() {
+func (r *Range) handleCommit(c core.Commit, outputs []steal.Output) func() {
 	if len(outputs) > 0 {
 		return func() { // outputs may have to be read from a disk
 			r.settle(c, outputs)
@@ -278,7 +278,7 @@ func (r *Range) committed(c core.Commit, outputs []steal.Output) func() {
 func (r *Range) settle(c core.Commit, outputs []steal.Output) {
 	reply := Reply{Node: c.Host, Attempt: c.Piece.Attempt, Ran: c.Ran / time.Duration(max(1, c.Piece.Len()))}
 	if c.State != task.Done {
-		reply.Err = failure(r.name, &c)
+		reply.Err = commitError(r.name, &c)
 	}
 	n := int64(c.Piece.Len())
 	here := c.State == task.Done && c.Host == r.ID.Home
@@ -288,43 +288,43 @@ func (r *Range) settle(c core.Commit, outputs []steal.Output) {
 			one.Value = c.Values[i-c.Piece.Lo]
 		}
 		if len(outputs) > 0 && len(one.Value) == 0 {
-			value, err := resultFrom(r.name, &c, outputs, i)
+			value, err := readLongResult(r.name, &c, outputs, i)
 			one.Value, one.Err = value, cmp.Or(one.Err, err)
 		}
-		if why := r.goesOn(i, &c, one.Err); why != nil {
+		if why := r.fallbackReason(i, &c, one.Err); why != nil {
 			n--
-			r.table.soon(func() { r.runAlone(i, why) })
+			r.table.runLater(func() { r.runDetached(i, why) })
 			continue
 		}
 		if c.State == task.Cancelled {
-			one.Err = r.kept.whyCancelled(one.Err)
+			one.Err = r.fallback.cancelReason(one.Err)
 		}
-		r.of.Settle(i, one)
+		r.calls.Settle(i, one)
 	}
 	r.table.counts.add(task.KindFunc, c.State, uint64(n))
-	r.settled(n)
+	r.countSettled(n)
 }
 
-func (r *Range) told(core.Effect) {}
+func (r *Range) handleEffect(core.Effect) {}
 
 // close forgets the range.
 func (r *Range) close() {
-	r.once.Do(func() {
+	r.closeOnce.Do(func() {
 		r.table.mu.Lock()
-		delete(r.table.records, r.ID)
+		delete(r.table.entries, r.ID)
 		r.table.mu.Unlock()
 		_ = r.table.driver.Tell(core.Forget{Job: r.ID})
-		r.encoding.Lock()
-		r.over = true
-		r.encoding.Unlock()
+		r.encodeMu.Lock()
+		r.closed = true
+		r.encodeMu.Unlock()
 		close(r.done)
 	})
 }
 
-func (r *Range) end() {
-	if left := r.left.Load(); left > 0 {
-		r.ended.Store(true)
-		r.table.ranges.Add(-left)
+func (r *Range) shutdown() {
+	if left := r.remaining.Load(); left > 0 {
+		r.interrupted.Store(true)
+		r.table.rangeCalls.Add(-left)
 	}
 	r.close()
 }

@@ -33,8 +33,8 @@ type Stage interface {
 	Waits(j *Job) string
 }
 
-// behind is Stage.Waits.
-func (j *Job) behind() string {
+// stageWaitReason is Stage.Waits.
+func (j *Job) stageWaitReason() string {
 	if j.table.Stage == nil {
 		return ""
 	}
@@ -50,9 +50,9 @@ type Discarded struct{ Reason string }
 
 func (d *Discarded) Error() string { return d.Reason }
 
-// stage puts what a command has changed aside. place is called when its outcome is on the disk. If it is nil, the
+// stageChanges puts what a command has changed aside. place is called when its outcome is on the disk. If it is nil, the
 // outcome is not to be recorded now, and stage has taken over the outputs.
-func (j *Job) stage(c *core.Commit, ran time.Duration, outputs []steal.Output) (place func()) {
+func (j *Job) stageChanges(c *core.Commit, ran time.Duration, outputs []steal.Output) (place func()) {
 	var changes steal.Blob
 	if i := slices.IndexFunc(outputs, func(o steal.Output) bool { return o.Name == Files && o.Data != nil && o.Data.Len() > 0 }); i >= 0 {
 		changes = outputs[i].Data
@@ -80,8 +80,8 @@ func (j *Job) stage(c *core.Commit, ran time.Duration, outputs []steal.Output) (
 
 // recordLater tries again to record an outcome that waits for room. If the table ends before, the task runs again after the next start.
 func (j *Job) recordLater(c core.Commit, outputs []steal.Output) {
-	time.AfterFunc(retryEvery, func() {
-		if !j.table.later.put(func() { j.record(c, outputs) }) {
+	time.AfterFunc(diskRetryInterval, func() {
+		if !j.table.deferred.push(func() { j.recordCommit(c, outputs) }) {
 			steal.CloseAll(outputs)
 		}
 	})
@@ -92,22 +92,22 @@ const exitFilchFailed = 125
 
 // output is what is kept of what a task printed or returned.
 type output struct {
-	result  []byte
-	text    [2][]byte // standard output and error
-	length  [2]int64  // of all of it
-	missing [2]int64  // bytes in the middle of it that text leaves out
-	dropped bool      // there was no room for it, or it made room for another
-	signal  int       // 128 and the signal that ended a command; 0: none
-	reason  string
-	peak    int64 // Printed.Peak
+	result     []byte
+	streams    [2][]byte // standard output and error
+	length     [2]int64  // of all of it
+	missing    [2]int64  // bytes in the middle of it that text leaves out
+	dropped    bool      // there was no room for it, or it made room for another
+	signalExit int       // 128 and the signal that ended a command; 0: none
+	reason     string
+	peak       int64 // Printed.Peak
 }
 
 func (o *output) size() int64 {
-	return int64(len(o.result) + len(o.text[0]) + len(o.text[1]))
+	return int64(len(o.result) + len(o.streams[0]) + len(o.streams[1]))
 }
 
-// keep reads what is kept of the outputs of a commit, and closes them.
-func (j *Job) keep(c core.Commit, outputs []steal.Output) map[uint32]*output {
+// retainOutputs reads what is kept of the outputs of a commit, and closes them.
+func (j *Job) retainOutputs(c core.Commit, outputs []steal.Output) map[uint32]*output {
 	defer steal.CloseAll(outputs)
 	kept := make(map[uint32]*output)
 	of := func(index uint64) *output {
@@ -120,7 +120,7 @@ func (j *Job) keep(c core.Commit, outputs []steal.Output) map[uint32]*output {
 	}
 	for i, v := range c.Values {
 		if len(v) > 0 {
-			j.keepValue(of(c.Piece.Lo+uint64(i)), v)
+			j.retainValue(of(c.Piece.Lo+uint64(i)), v)
 		}
 	}
 	for _, o := range outputs {
@@ -130,7 +130,7 @@ func (j *Job) keep(c core.Commit, outputs []steal.Output) map[uint32]*output {
 		k := of(o.Index)
 		switch o.Name {
 		case Stdout, Stderr:
-			err := j.keepText(k, int(o.Name-1), o.Data.Reader(), o.Data.Len())
+			err := j.retainText(k, int(o.Name-1), o.Data.Reader(), o.Data.Len())
 			k.dropped = k.dropped || err != nil
 		case Result:
 			most := int64(MaxResult)
@@ -142,45 +142,45 @@ func (j *Job) keep(c core.Commit, outputs []steal.Output) map[uint32]*output {
 				k.dropped = true
 				continue
 			}
-			j.put(k, &k.result, b)
+			j.retainBytes(k, &k.result, b)
 		}
 	}
 	return kept
 }
 
-// keepValue keeps what came with the outcome itself.
-func (j *Job) keepValue(k *output, v []byte) {
-	if j.open == nil {
-		j.put(k, &k.result, v)
+// retainValue keeps what came with the outcome itself.
+func (j *Job) retainValue(k *output, v []byte) {
+	if j.parsePrinted == nil {
+		j.retainBytes(k, &k.result, v)
 		return
 	}
-	p, err := j.open(v)
+	p, err := j.parsePrinted(v)
 	if err != nil {
 		k.reason = err.Error()
 		return
 	}
 	k.peak = p.Peak
 	if k.reason = p.Reason; p.Signal > 0 {
-		k.signal = 128 + p.Signal
+		k.signalExit = 128 + p.Signal
 	}
 	for i, b := range [][]byte{p.Stdout, p.Stderr} {
-		_ = j.keepText(k, i, bytes.NewReader(b), int64(len(b))) // memory has no errors
+		_ = j.retainText(k, i, bytes.NewReader(b), int64(len(b))) // memory has no errors
 	}
 }
 
 // Needs are what each task of the job holds while it runs.
 func (j *Job) Needs() task.Resources { return j.terms.Needs }
 
-// keepText keeps a stream of size bytes, or its beginning and its end.
-func (j *Job) keepText(k *output, stream int, r io.Reader, size int64) error {
+// retainText keeps a stream of size bytes, or its beginning and its end.
+func (j *Job) retainText(k *output, stream int, r io.Reader, size int64) error {
 	b, missing, err := excerpt(r, size)
 	k.length[stream], k.missing[stream] = size, missing
-	j.put(k, &k.text[stream], b)
+	j.retainBytes(k, &k.streams[stream], b)
 	return err
 }
 
-// wholeLines is how much more than necessary excerpt leaves out, on each side, to cut between lines.
-const wholeLines = 4 << 10
+// lineSearchLen is how much more than necessary excerpt leaves out, on each side, to cut between lines.
+const lineSearchLen = 4 << 10
 
 // excerpt reads a text of size bytes. If that is more than MaxKept, the result is its beginning, a line that says
 // how many bytes are missing, and its end, where errors usually are.
@@ -194,17 +194,17 @@ func excerpt(r io.Reader, size int64) (text []byte, missing int64, err error) {
 	if err != nil {
 		return head[:n], 0, err
 	}
-	if err = skip(r, size-MaxKept); err != nil {
+	if err = skipBytes(r, size-MaxKept); err != nil {
 		return head, 0, err
 	}
 	tail, err := io.ReadAll(io.LimitReader(r, MaxKept/2))
-	if at := bytes.LastIndexByte(head[len(head)-wholeLines:], '\n'); at >= 0 {
-		head = head[:len(head)-wholeLines+at+1]
+	if at := bytes.LastIndexByte(head[len(head)-lineSearchLen:], '\n'); at >= 0 {
+		head = head[:len(head)-lineSearchLen+at+1]
 	}
-	if at := bytes.IndexByte(tail[:min(len(tail), wholeLines)], '\n'); at >= 0 {
+	if at := bytes.IndexByte(tail[:min(len(tail), lineSearchLen)], '\n'); at >= 0 {
 		tail = tail[at+1:]
 	}
-	head, tail = wholeRunes(head, tail)
+	head, tail = trimPartialRunes(head, tail)
 	missing = size - int64(len(head)+len(tail))
 	text = slices.Clip(head)
 	if text[len(text)-1] != '\n' {
@@ -215,18 +215,18 @@ func excerpt(r io.Reader, size int64) (text []byte, missing int64, err error) {
 
 func missingLine(n int64) string { return fmt.Sprintf("[filch: %d bytes are missing here]\n", n) }
 
-// maxBehind is how many bytes a reader of a running command may be behind without missing some.
-const maxBehind = 1 << 20
+// maxReaderLag is how many bytes a reader of a running command may be behind without missing some.
+const maxReaderLag = 1 << 20
 
 // Next reads what a running command has printed to a stream behind the first at bytes, for a reader that follows it, and returns how far the reader has come
-// then: at most MaxKept bytes further, and no byte is left out. If all is set, or the reader is more than maxBehind behind, it gets the beginning and the end
+// then: at most MaxKept bytes further, and no byte is left out. If all is set, or the reader is more than maxReaderLag behind, it gets the beginning and the end
 // of all that follows instead, with a line in between as in the output that is kept in the end.
 func Next(stream *io.SectionReader, at int64, all bool) (text []byte, to, missing int64, err error) {
 	to = stream.Size()
 	if at >= to {
 		return nil, at, 0, nil
 	}
-	if !all && to-at <= maxBehind {
+	if !all && to-at <= maxReaderLag {
 		to = min(to, at+MaxKept)
 	}
 	text, missing, err = excerpt(io.NewSectionReader(stream, at, to-at), to-at)
@@ -244,21 +244,21 @@ func (j *Job) Counted(index int, start, n uint32) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	o := j.outcomes.at(index)
-	return o.attempt == n && (o.start == start || o.start == 0)
+	return o.attempt == n && (o.startMark == start || o.startMark == 0)
 }
 
 // Without removes from what is kept of the output the first bytes of each stream, which a reader has had while the command ran.
 func (o *Outcome) Without(stdout, stderr int64) {
-	o.Stdout, o.StdoutMissing = behind(o.Stdout, o.StdoutLength, o.StdoutMissing, stdout)
-	o.Stderr, o.StderrMissing = behind(o.Stderr, o.StderrLength, o.StderrMissing, stderr)
+	o.Stdout, o.StdoutMissing = excerptAfter(o.Stdout, o.StdoutLength, o.StdoutMissing, stdout)
+	o.Stderr, o.StderrMissing = excerptAfter(o.Stderr, o.StderrLength, o.StderrMissing, stderr)
 }
 
-// behind returns what an excerpt has behind the first at bytes of its text, which had so many bytes in all.
-func behind(text []byte, length, missing, at int64) ([]byte, int64) {
+// excerptAfter returns what an excerpt has behind the first at bytes of its text, which had so many bytes in all.
+func excerptAfter(text []byte, length, missing, at int64) ([]byte, int64) {
 	if missing == 0 || at == 0 || len(text) == 0 {
 		return text[min(at, int64(len(text))):], missing
 	}
-	from := min(len(text), MaxKept/2-wholeLines-utf8.UTFMax) // the command may have printed such a line itself, too
+	from := min(len(text), MaxKept/2-lineSearchLen-utf8.UTFMax) // the command may have printed such a line itself, too
 	_, tail, found := bytes.Cut(text[from:], []byte(missingLine(missing)))
 	if !found {
 		return text, missing
@@ -273,8 +273,8 @@ func behind(text []byte, length, missing, at int64) ([]byte, int64) {
 	return tail[min(at-gap, int64(len(tail))):], 0
 }
 
-// wholeRunes removes the parts of characters between which the middle was left out.
-func wholeRunes(head, tail []byte) (h, t []byte) {
+// trimPartialRunes removes the parts of characters between which the middle was left out.
+func trimPartialRunes(head, tail []byte) (h, t []byte) {
 	for n := 1; n < utf8.UTFMax && n <= len(head); n++ {
 		if last := head[len(head)-n:]; utf8.RuneStart(last[0]) {
 			if !utf8.FullRune(last) {
@@ -289,8 +289,8 @@ func wholeRunes(head, tail []byte) (h, t []byte) {
 	return head, tail
 }
 
-// skip leaves n bytes out, without reading them where the reader can do that.
-func skip(r io.Reader, n int64) error {
+// skipBytes leaves n bytes out, without reading them where the reader can do that.
+func skipBytes(r io.Reader, n int64) error {
 	if s, ok := r.(io.Seeker); ok {
 		_, err := s.Seek(n, io.SeekCurrent)
 		return err
@@ -299,24 +299,24 @@ func skip(r io.Reader, n int64) error {
 	return err
 }
 
-// put keeps b as a part of an output, if there is room.
-func (j *Job) put(k *output, to *[]byte, b []byte) {
-	if !j.table.makeRoom(int64(len(b))) {
+// retainBytes keeps b as a part of an output, if there is room.
+func (j *Job) retainBytes(k *output, to *[]byte, b []byte) {
+	if !j.table.reserveOutput(int64(len(b))) {
 		k.dropped = true
 		return
 	}
 	*to = b
 }
 
-// dropKept lets go of all outputs and returns how many bytes that was. The table's mu is
+// dropOutputs lets go of all outputs and returns how many bytes that was. The table's mu is
 // held.
-func (j *Job) dropKept() (size int64) {
+func (j *Job) dropOutputs() (size int64) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for _, k := range j.outputs {
 		size += k.size()
 		k.dropped = k.dropped || k.size() > 0
-		k.result, k.text = nil, [2][]byte{}
+		k.result, k.streams = nil, [2][]byte{}
 	}
 	return size
 }
@@ -328,7 +328,7 @@ func readResult(outputs []steal.Output, index uint64) ([]byte, error) {
 			continue
 		}
 		if o.Data.Len() > MaxResult {
-			return nil, tooMany("bytes of a result", int(o.Data.Len()), MaxResult)
+			return nil, limitError("bytes of a result", int(o.Data.Len()), MaxResult)
 		}
 		return io.ReadAll(o.Data.Reader())
 	}

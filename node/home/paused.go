@@ -14,11 +14,11 @@ import (
 // The journal has how often the node ended without warning and without an outcome of the job in between. It is counted ahead: a process writes at its
 // beginning what holds if it is killed, and at an orderly end what held before. An outcome sets it to 0.
 
-// maxEnds is with how many such ends a job comes back paused.
-const maxEnds = 3
+// maxCrashes is with how many such ends a job comes back paused.
+const maxCrashes = 3
 
-// lostTask is the reason of a task that cannot run any more.
-const lostTask = "the task's definition was in a damaged part of the journal"
+// reasonLostTask is the reason of a task that cannot run any more.
+const reasonLostTask = "the task's definition was in a damaged part of the journal"
 
 // A pauseRecord is what a job comes back with.
 type pauseRecord struct {
@@ -29,19 +29,19 @@ type pauseRecord struct {
 	Why      string
 }
 
-// begins counts this process, and pauses jobs that should not go on.
-func (t *Table) begins() {
-	var some []change
+// recordStartup counts this process, and pauses jobs that should not go on.
+func (t *Table) recordStartup() {
+	var some []jobChange
 	for _, j := range t.Jobs() {
 		j.mu.Lock()
-		if j.ended.IsZero() {
-			if j.ends >= maxEnds && j.paused == "" {
-				j.paused = fmt.Sprintf("the node crashed or was killed %d times in a row before any task of the job finished", j.ends)
+		if j.endedAt.IsZero() {
+			if j.crashes >= maxCrashes && j.pauseReason == "" {
+				j.pauseReason = fmt.Sprintf("the node crashed or was killed %d times in a row before any task of the job finished", j.crashes)
 			}
-			if j.before = j.ends; j.paused == "" {
-				j.ends++
+			if j.priorCrashes = j.crashes; j.pauseReason == "" {
+				j.crashes++
 			}
-			some = append(some, change{job: j, pause: true})
+			some = append(some, jobChange{job: j, savePause: true})
 		}
 		j.mu.Unlock()
 	}
@@ -52,44 +52,44 @@ func (t *Table) begins() {
 		t.store.Warn("cannot record this node's restart in the journal of jobs", err)
 		for _, c := range some {
 			c.job.mu.Lock()
-			c.job.ends = c.job.before
+			c.job.crashes = c.job.priorCrashes
 			c.job.mu.Unlock()
 		}
 	}
 	if err := t.store.log.Reserve(0); err != nil {
-		t.store.hold(err)
+		t.store.pauseJobs(err)
 	}
 }
 
-// endsWell takes the count of begins back: the node ends in order.
-func (t *Table) endsWell() {
+// recordCleanShutdown takes the count of begins back: the node ends in order.
+func (t *Table) recordCleanShutdown() {
 	for _, j := range t.Jobs() {
 		j.mu.Lock()
-		if j.store == t.store && j.ended.IsZero() && j.ends != j.before {
-			j.ends = j.before
-			t.store.put(change{job: j, pause: true})
+		if j.store == t.store && j.endedAt.IsZero() && j.crashes != j.priorCrashes {
+			j.crashes = j.priorCrashes
+			t.store.enqueue(jobChange{job: j, savePause: true})
 		}
 		j.mu.Unlock()
 	}
 }
 
-// damaged pauses the jobs that are open where some of the journal is lost.
-func (r *reading) damaged(why error) {
-	r.damage = true
+// markDamaged pauses the jobs that are open where some of the journal is lost.
+func (r *replayer) markDamaged(why error) {
+	r.damaged = true
 	for _, j := range r.jobs {
 		if j.counts.Ended() < j.N {
 			j.damaged = true
-			j.paused = fmt.Sprintf("some of the job's records may be lost, including task outcomes or a cancellation: %v", why)
+			j.pauseReason = fmt.Sprintf("some of the job's records may be lost, including task outcomes or a cancellation: %v", why)
 		}
 	}
 }
 
-// failLost ends the tasks of which the journal has lost what they are.
-func (j *readJob) failLost() {
+// failLostTasks ends the tasks of which the journal has lost what they are.
+func (j *replayedJob) failLostTasks() {
 	for i, b := range j.tasks.all() {
 		if b == nil && j.outcomes.at(i).state == 0 {
 			at := uint64(i)
-			j.enter(&ending{Span: core.Span{Lo: at, Hi: at + 1}, outcome: outcome{state: task.Failed, reason: lostTask}})
+			j.storeOutcome(&spanOutcome{Span: core.Span{Lo: at, Hi: at + 1}, outcome: outcome{state: task.Failed, reason: reasonLostTask}})
 		}
 	}
 }
@@ -98,29 +98,29 @@ func (j *readJob) failLost() {
 func (j *Job) Paused() string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.paused
+	return j.pauseReason
 }
 
 // Continue has a job go on that is Paused, or start before its time. It returns when that is on disk, or with the cause of ctx; then the job goes on a little later.
 func (j *Job) Continue(ctx context.Context) error {
 	j.mu.Lock()
-	paused, early := j.paused != "", j.early() != ""
-	j.paused, j.ends, j.before = "", 1, 0
+	paused, early := j.pauseReason != "", j.notBeforeReason() != ""
+	j.pauseReason, j.crashes, j.priorCrashes = "", 1, 0
 	if early && !paused {
-		j.at.Store(0)
-		j.begun = true
+		j.notBefore.Store(0)
+		j.startedEarly = true
 	}
 	j.mu.Unlock()
 	if !paused && !early {
 		return nil
 	}
 	if j.store == nil {
-		j.steer()
+		j.syncPause()
 		return nil
 	}
 	done := make(chan struct{})
-	j.store.put(change{job: j, pause: true, then: func() {
-		j.steer()
+	j.store.enqueue(jobChange{job: j, savePause: true, onWritten: func() {
+		j.syncPause()
 		close(done)
 	}})
 	select {

@@ -16,7 +16,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file has the records of durable jobs in a node's journal. The first byte of a record is its kind, with the bit recordPacked if the rest is
+// This file has the records of durable jobs in a node's journal. The first byte of a record is its kind, with the bit compressedBit if the rest is
 // compressed. The rest is in msgpack: maps, and arrays for what there are millions of.
 //
 // Every later release reads them. So a map only gains keys, and an array elements at its end, of which the zero value means what older records mean; a
@@ -28,29 +28,29 @@ const (
 	recordTasks   = 2 // more of its tasks, or files that it keeps; the job is accepted when all tasks are there
 	recordChanges = 3 // what became of jobs
 
-	recordPacked = 0x80
+	compressedBit = 0x80
 )
 
 const (
-	// recordSize is about how many bytes a record gets before the next one is begun. A task, an outcome or a job's header may double it, which is less
+	// targetRecordSize is about how many bytes a record gets before the next one is begun. A task, an outcome or a job's header may double it, which is less
 	// than journal.MaxRecord together.
-	recordSize = 1 << 20
-	// worthPacking is from how many bytes on a record is compressed: a compressor costs a tenth of a millisecond to begin.
-	worthPacking = 8 << 10
-	// maxUnpacked bounds a record in memory.
-	maxUnpacked = 4 * recordSize
+	targetRecordSize = 1 << 20
+	// minCompressSize is from how many bytes on a record is compressed: a compressor costs a tenth of a millisecond to begin.
+	minCompressSize = 8 << 10
+	// maxInflatedSize bounds a record in memory.
+	maxInflatedSize = 4 * targetRecordSize
 )
 
 type jobRecord struct {
-	Home      string      `msgpack:"h"`
-	Job       uint64      `msgpack:"j"` // its core.JobID.Seq
-	Title     string      `msgpack:"t,omitempty"`
-	Submitted int64       `msgpack:"s"` // nanoseconds since 1970
-	Terms     termsRecord `msgpack:"c"`
-	Header    []byte      `msgpack:"e"`
-	N         int         `msgpack:"n"`
-	Tasks     bodies      `msgpack:"b"` // the first ones
-	At        int64       `msgpack:"a,omitempty"`
+	Home      string       `msgpack:"h"`
+	Job       uint64       `msgpack:"j"` // its core.JobID.Seq
+	Title     string       `msgpack:"t,omitempty"`
+	Submitted int64        `msgpack:"s"` // nanoseconds since 1970
+	Terms     termsRecord  `msgpack:"c"`
+	Header    []byte       `msgpack:"e"`
+	N         int          `msgpack:"n"`
+	Tasks     packedBodies `msgpack:"b"` // the first ones
+	At        int64        `msgpack:"a,omitempty"`
 	linkRecords
 }
 
@@ -84,11 +84,11 @@ type termsRecord struct {
 	Longest    time.Duration `msgpack:"B,omitempty"` // core.Terms.LongestRest
 }
 
-func recordTerms(t *core.Terms) termsRecord {
+func newTermsRecord(t *core.Terms) termsRecord {
 	r := termsRecord{
 		Name: t.Name, Kind: string(t.Kind), Idempotent: t.Idempotent, Keep: t.Keep, Retries: t.Retries, CrashLimit: t.CrashLimit, Estimate: t.Estimate,
 		Cores: t.Needs.Cores.Ceil(), Memory: t.Needs.MostMemory(), Nice: t.Nice,
-		Require: t.Where.Require, On: texts[string](t.Where.On), Avoid: texts[string](t.Where.Avoid), Local: t.Where.Local, MaxRunning: t.Where.MaxRunning, Sleep: t.Sleep,
+		Require: t.Where.Require, On: convertStrings[string](t.Where.On), Avoid: convertStrings[string](t.Where.Avoid), Local: t.Where.Local, MaxRunning: t.Where.MaxRunning, Sleep: t.Sleep,
 		As: t.As, Yield: uint8(t.Yield), Prefer: t.Prefer, Spread: t.Spread, Every: t.Every, Gang: t.Gang,
 		Rest: t.Rest, Longest: t.LongestRest,
 	}
@@ -106,7 +106,7 @@ func (r *termsRecord) terms() core.Terms {
 		Name: r.Name, Kind: task.Kind(r.Kind), Idempotent: r.Idempotent, Keep: r.Keep, Retries: r.Retries, CrashLimit: r.CrashLimit, Estimate: r.Estimate,
 		Needs: task.Resources{Cores: task.Count(r.Cores), Memory: r.Memory}, Nice: r.Nice, Durable: true, Receipts: true, Sleep: r.Sleep, As: r.As, Yield: task.Yield(r.Yield), Prefer: r.Prefer, Spread: r.Spread, Every: r.Every, Gang: r.Gang,
 		Rest: r.Rest, LongestRest: r.Longest,
-		Where: core.Where{Require: r.Require, On: texts[core.PeerID](r.On), Avoid: texts[core.PeerID](r.Avoid), Local: r.Local, MaxRunning: r.MaxRunning},
+		Where: core.Where{Require: r.Require, On: convertStrings[core.PeerID](r.On), Avoid: convertStrings[core.PeerID](r.Avoid), Local: r.Local, MaxRunning: r.MaxRunning},
 	}
 	if r.Dir != "" {
 		t.Where.Dir = &core.Dir{Path: r.Dir}
@@ -117,27 +117,27 @@ func (r *termsRecord) terms() core.Terms {
 	return t
 }
 
-func texts[T, F ~string](all []F) (as []T) {
+func convertStrings[T, F ~string](all []F) (as []T) {
 	for _, s := range all {
 		as = append(as, T(s))
 	}
 	return as
 }
 
-// changes is what became of jobs. Elements name jobs by their place in Jobs, and nodes by theirs in Hosts, from 1 on.
-type changes struct {
-	Jobs      []uint64      `msgpack:"j,omitempty"`
-	Hosts     []string      `msgpack:"h,omitempty"`
-	Ends      endRecords    `msgpack:"e,omitempty"`
-	Notes     []noteRecord  `msgpack:"n,omitempty"`
-	Marks     []markRecord  `msgpack:"m,omitempty"`
-	Pauses    []pauseRecord `msgpack:"p,omitempty"`
-	Begun     []int         `msgpack:"b,omitempty"` // jobs that have been told not to wait for their time
-	Forgotten []uint64      `msgpack:"f,omitempty"` // jobs that are not remembered any more, or were refused
+// changesRecord is what became of jobs. Elements name jobs by their place in Jobs, and nodes by theirs in Hosts, from 1 on.
+type changesRecord struct {
+	Jobs      []uint64       `msgpack:"j,omitempty"`
+	Hosts     []string       `msgpack:"h,omitempty"`
+	Ends      outcomeRecords `msgpack:"e,omitempty"`
+	Notes     []noteRecord   `msgpack:"n,omitempty"`
+	Marks     []grantRecord  `msgpack:"m,omitempty"`
+	Pauses    []pauseRecord  `msgpack:"p,omitempty"`
+	Begun     []int          `msgpack:"b,omitempty"` // jobs that have been told not to wait for their time
+	Forgotten []uint64       `msgpack:"f,omitempty"` // jobs that are not remembered any more, or were refused
 }
 
-// An endRecord is the outcome of N tasks from index First on.
-type endRecord struct {
+// An outcomeRecord is the outcome of N tasks from index First on.
+type outcomeRecord struct {
 	//lint:ignore U1000 msgpack reads it
 	_msgpack struct{} `msgpack:",as_array"`
 	Job      int
@@ -153,21 +153,21 @@ type endRecord struct {
 	Tries    uint8
 }
 
-// endRecords are decoded by hand: there may be a million.
-type endRecords []endRecord
+// outcomeRecords are decoded by hand: there may be a million.
+type outcomeRecords []outcomeRecord
 
 // DecodeMsgpack implements msgpack.CustomDecoder. It uses the room that the slice has.
-func (all *endRecords) DecodeMsgpack(d *msgpack.Decoder) error {
+func (all *outcomeRecords) DecodeMsgpack(d *msgpack.Decoder) error {
 	n, err := d.DecodeArrayLen()
 	*all = (*all)[:0]
 	for ; n > 0 && err == nil; n-- {
-		*all = append(*all, endRecord{})
+		*all = append(*all, outcomeRecord{})
 		err = (*all)[len(*all)-1].decode(d)
 	}
 	return err
 }
 
-func (r *endRecord) decode(d *msgpack.Decoder) error {
+func (r *outcomeRecord) decode(d *msgpack.Decoder) error {
 	n, err := d.DecodeArrayLen()
 	for i := 0; i < n && err == nil; i++ {
 		switch i {
@@ -226,8 +226,8 @@ type noteRecord struct {
 	Suspect               bool
 }
 
-// A markRecord is a core.Granted.
-type markRecord struct {
+// A grantRecord is a core.Granted.
+type grantRecord struct {
 	Job   int            `msgpack:"j"`
 	Below uint64         `msgpack:"b"`
 	Peers []holderRecord `msgpack:"p"`
@@ -241,8 +241,8 @@ type holderRecord struct {
 	Session     uint32
 }
 
-func recordOutput(k *output) *outputRecord {
-	r := &outputRecord{Stdout: k.text[0], Stderr: k.text[1], OutLength: k.length[0], ErrLength: k.length[1], OutMissed: k.missing[0], ErrMissed: k.missing[1], Dropped: k.dropped, Result: k.result, Peak: k.peak}
+func newOutputRecord(k *output) *outputRecord {
+	r := &outputRecord{Stdout: k.streams[0], Stderr: k.streams[1], OutLength: k.length[0], ErrLength: k.length[1], OutMissed: k.missing[0], ErrMissed: k.missing[1], Dropped: k.dropped, Result: k.result, Peak: k.peak}
 	if r.OutLength == int64(len(r.Stdout)) {
 		r.OutLength = 0
 	}
@@ -253,8 +253,8 @@ func recordOutput(k *output) *outputRecord {
 }
 
 func (r *outputRecord) output() *output {
-	k := &output{result: r.Result, text: [2][]byte{r.Stdout, r.Stderr}, length: [2]int64{r.OutLength, r.ErrLength}, missing: [2]int64{r.OutMissed, r.ErrMissed}, dropped: r.Dropped, peak: r.Peak}
-	for i, b := range k.text {
+	k := &output{result: r.Result, streams: [2][]byte{r.Stdout, r.Stderr}, length: [2]int64{r.OutLength, r.ErrLength}, missing: [2]int64{r.OutMissed, r.ErrMissed}, dropped: r.Dropped, peak: r.Peak}
+	for i, b := range k.streams {
 		if k.length[i] == 0 {
 			k.length[i] = int64(len(b))
 		}
@@ -268,10 +268,10 @@ func encodeRecord(kind byte, v any) []byte {
 	e := msgpack.NewEncoder(b)
 	e.UseCompactInts(true)
 	_ = e.Encode(v) // memory has no errors, and the types above can all be encoded
-	if b.Len() < worthPacking {
+	if b.Len() < minCompressSize {
 		return b.Bytes()
 	}
-	packed := bytes.NewBuffer([]byte{kind | recordPacked})
+	packed := bytes.NewBuffer([]byte{kind | compressedBit})
 	w, _ := flate.NewWriter(packed, flate.BestSpeed) // the level is valid
 	_, _ = w.Write(b.Bytes()[1:])
 	_ = w.Close()
@@ -289,22 +289,22 @@ func (f *inflater) open(b []byte) (kind byte, text io.Reader, err error) {
 	if len(b) == 0 {
 		return 0, nil, errors.New("empty record")
 	}
-	kind, text = b[0]&^recordPacked, bytes.NewReader(b[1:])
+	kind, text = b[0]&^compressedBit, bytes.NewReader(b[1:])
 	switch {
-	case b[0]&recordPacked == 0:
+	case b[0]&compressedBit == 0:
 		return kind, text, nil
 	case f.r == nil:
 		f.r = flate.NewReader(text)
 	default:
 		err = f.r.(flate.Resetter).Reset(text, nil) // as NewReader promises
 	}
-	return kind, io.LimitReader(f.r, maxUnpacked), err
+	return kind, io.LimitReader(f.r, maxInflatedSize), err
 }
 
 // decode returns a record's kind and the text that its value is to be read from, which is valid until the next call.
 func (f *inflater) decode(b []byte) (kind byte, text []byte, err error) {
 	kind, r, err := f.open(b)
-	if err != nil || b[0]&recordPacked == 0 {
+	if err != nil || b[0]&compressedBit == 0 {
 		return kind, b[min(1, len(b)):], err
 	}
 	f.text.Reset()
@@ -314,18 +314,18 @@ func (f *inflater) decode(b []byte) (kind byte, text []byte, err error) {
 	return kind, f.text.Bytes(), nil
 }
 
-// records yields what the journal has of a job's files and first n tasks, and how many of them each record has. No job is whole without its files: they come before
+// journalRecords yields what the journal has of a job's files and first n tasks, and how many of them each record has. No job is whole without its files: they come before
 // the tasks.
-func (j *Job) records(n int) iter.Seq2[[]byte, int] {
+func (j *Job) journalRecords(n int) iter.Seq2[[]byte, int] {
 	return func(yield func([]byte, int) bool) {
 		files := j.Files()
 		links := j.linkRecords()
-		first := bodies{}
+		first := packedBodies{}
 		if len(files) == 0 && links.Series == nil {
 			first = j.tasks.pack(0, n)
 		}
 		begin := jobRecord{
-			Home: string(j.ID.Home), Job: j.ID.Seq, Title: j.Title, Submitted: j.Submitted.UnixNano(), Terms: recordTerms(&j.terms), Header: j.head, N: j.N, Tasks: first, At: j.at.Load(), linkRecords: links,
+			Home: string(j.ID.Home), Job: j.ID.Seq, Title: j.Title, Submitted: j.Submitted.UnixNano(), Terms: newTermsRecord(&j.terms), Header: j.encodedHeader, N: j.N, Tasks: first, At: j.notBefore.Load(), linkRecords: links,
 		}
 		if links.Series != nil {
 			first.N = n
@@ -351,14 +351,14 @@ func (j *Job) records(n int) iter.Seq2[[]byte, int] {
 // A changesWriter gathers changes into records.
 type changesWriter struct {
 	write func(record []byte) error
-	all   changes
+	batch changesRecord
 	jobs  map[uint64]int // indices into all.Jobs
 	size  int
 }
 
-// job returns the place of a job.
-func (w *changesWriter) job(j *Job) int {
-	if n := len(w.all.Jobs); n > 0 && w.all.Jobs[n-1] == j.ID.Seq {
+// jobIndex returns the place of a job.
+func (w *changesWriter) jobIndex(j *Job) int {
+	if n := len(w.batch.Jobs); n > 0 && w.batch.Jobs[n-1] == j.ID.Seq {
 		return n - 1
 	}
 	k, ok := w.jobs[j.ID.Seq]
@@ -366,21 +366,21 @@ func (w *changesWriter) job(j *Job) int {
 		if w.jobs == nil {
 			w.jobs = make(map[uint64]int)
 		}
-		k, w.all.Jobs = len(w.all.Jobs), append(w.all.Jobs, j.ID.Seq)
+		k, w.batch.Jobs = len(w.batch.Jobs), append(w.batch.Jobs, j.ID.Seq)
 		w.jobs[j.ID.Seq] = k
 	}
 	return k
 }
 
-// host returns the place of a node from 1 on.
-func (w *changesWriter) host(p core.PeerID) int {
+// hostIndex returns the place of a node from 1 on.
+func (w *changesWriter) hostIndex(p core.PeerID) int {
 	if p == "" {
 		return 0
 	}
-	return place(&w.all.Hosts, string(p)) + 1
+	return indexOrAppend(&w.batch.Hosts, string(p)) + 1
 }
 
-func place[T comparable](all *[]T, one T) int {
+func indexOrAppend[T comparable](all *[]T, one T) int {
 	i := slices.Index(*all, one)
 	if i < 0 {
 		i = len(*all)
@@ -389,21 +389,21 @@ func place[T comparable](all *[]T, one T) int {
 	return i
 }
 
-// end adds the outcome of n tasks.
-func (w *changesWriter) end(j *Job, first, n uint64, o *outcome, host core.PeerID, k *output) error {
-	e := endRecord{
-		Job: w.job(j), First: first, N: n, State: uint8(o.state), Exit: o.exit, Host: w.host(host), Attempt: o.attempt,
-		Ran: o.ran.Microseconds(), At: o.at.Milliseconds(), Reason: o.reason, Tries: o.tries,
+// addOutcome adds the outcome of n tasks.
+func (w *changesWriter) addOutcome(j *Job, first, n uint64, o *outcome, host core.PeerID, k *output) error {
+	e := outcomeRecord{
+		Job: w.jobIndex(j), First: first, N: n, State: uint8(o.state), Exit: o.exit, Host: w.hostIndex(host), Attempt: o.attempt,
+		Ran: o.ran.Microseconds(), At: o.endedAfter.Milliseconds(), Reason: o.reason, Tries: o.tries,
 	}
 	if k != nil {
-		e.Output = recordOutput(k)
+		e.Output = newOutputRecord(k)
 	}
-	w.all.Ends = append(w.all.Ends, e)
-	return w.grown(endSize(o, k))
+	w.batch.Ends = append(w.batch.Ends, e)
+	return w.flushIfFull(outcomeSize(o, k))
 }
 
-// endSize is about how many bytes an outcome takes.
-func endSize(o *outcome, k *output) int {
+// outcomeSize is about how many bytes an outcome takes.
+func outcomeSize(o *outcome, k *output) int {
 	n := 24 + len(o.reason)
 	if k != nil {
 		n += 4 + int(k.size())
@@ -411,45 +411,45 @@ func endSize(o *outcome, k *output) int {
 	return n
 }
 
-func (w *changesWriter) note(j *Job, n core.Stretch[core.Note]) error {
+func (w *changesWriter) addNote(j *Job, n core.Stretch[core.Note]) error {
 	v := &n.Value
-	w.all.Notes = append(w.all.Notes, noteRecord{
-		Job: w.job(j), First: n.Lo, N: n.Len(), Fails: v.Fails, Losses: v.Losses, Smells: v.Smells, Incarnation: v.Failed.Incarnation, Attempt: v.Failed.N, Suspect: v.Suspect,
+	w.batch.Notes = append(w.batch.Notes, noteRecord{
+		Job: w.jobIndex(j), First: n.Lo, N: n.Len(), Fails: v.Fails, Losses: v.Losses, Smells: v.Smells, Incarnation: v.Failed.Incarnation, Attempt: v.Failed.N, Suspect: v.Suspect,
 	})
-	return w.grown(24)
+	return w.flushIfFull(24)
 }
 
-func (w *changesWriter) mark(j *Job, g *core.Granted) error {
-	m := markRecord{Job: w.job(j), Below: g.Below}
+func (w *changesWriter) addGrant(j *Job, g *core.Granted) error {
+	m := grantRecord{Job: w.jobIndex(j), Below: g.Below}
 	for _, h := range g.Peers {
-		m.Peers = append(m.Peers, holderRecord{Host: w.host(h.Peer), Incarnation: h.Incarnation, Session: h.Session})
+		m.Peers = append(m.Peers, holderRecord{Host: w.hostIndex(h.Peer), Incarnation: h.Incarnation, Session: h.Session})
 	}
-	w.all.Marks = append(w.all.Marks, m)
-	return w.grown(16 + 80*len(g.Peers))
+	w.batch.Marks = append(w.batch.Marks, m)
+	return w.flushIfFull(16 + 80*len(g.Peers))
 }
 
-func (w *changesWriter) pause(j *Job) error {
+func (w *changesWriter) addPause(j *Job) error {
 	j.mu.Lock()
-	w.all.Pauses = append(w.all.Pauses, pauseRecord{Job: w.job(j), Ends: j.ends, Why: j.paused})
-	if j.begun {
-		w.all.Begun = append(w.all.Begun, w.job(j))
+	w.batch.Pauses = append(w.batch.Pauses, pauseRecord{Job: w.jobIndex(j), Ends: j.crashes, Why: j.pauseReason})
+	if j.startedEarly {
+		w.batch.Begun = append(w.batch.Begun, w.jobIndex(j))
 	}
 	j.mu.Unlock()
-	return w.grown(8)
+	return w.flushIfFull(8)
 }
 
-func (w *changesWriter) grown(n int) error {
-	if w.size += n; w.size < recordSize {
+func (w *changesWriter) flushIfFull(n int) error {
+	if w.size += n; w.size < targetRecordSize {
 		return nil
 	}
 	return w.flush()
 }
 
 func (w *changesWriter) flush() error {
-	if w.size == 0 && len(w.all.Forgotten) == 0 {
+	if w.size == 0 && len(w.batch.Forgotten) == 0 {
 		return nil
 	}
-	err := w.write(encodeRecord(recordChanges, &w.all))
-	w.all, w.jobs, w.size = changes{}, nil, 0
+	err := w.write(encodeRecord(recordChanges, &w.batch))
+	w.batch, w.jobs, w.size = changesRecord{}, nil, 0
 	return err
 }

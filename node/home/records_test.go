@@ -69,7 +69,7 @@ func TestJournalsOfEachReleaseAreRead(t *testing.T) {
 		t.Fatalf("%d jobs", len(jobs))
 	}
 	j := jobs[0]
-	if !reflect.DeepEqual(j.terms, goldenTerms()) || j.Title != "golden" || string(j.head) != "header" || j.Submitted.Unix() != 1_800_000_000 || j.ID != (core.JobID{Home: "me", Seq: 1<<32 | 1}) {
+	if !reflect.DeepEqual(j.terms, goldenTerms()) || j.Title != "golden" || string(j.encodedHeader) != "header" || j.Submitted.Unix() != 1_800_000_000 || j.ID != (core.JobID{Home: "me", Seq: 1<<32 | 1}) {
 		t.Errorf("%+v", j)
 	}
 	want := []string{
@@ -117,16 +117,16 @@ func TestJournalsNameFiles(t *testing.T) {
 		t.Fatalf("%d jobs, %+v", len(jobs), jobs)
 	}
 	var again []string
-	for record := range table.store.state() {
+	for record := range table.store.snapshotRecords() {
 		again = append(again, string(record))
-		r := reading{table: New(nil), store: newStore(nil, Journal{Describe: func(*Submission) {}}), jobs: make(map[uint64]*readJob)}
+		r := replayer{table: New(nil), store: newStore(nil, Journal{Describe: func(*Submission) {}}), jobs: make(map[uint64]*replayedJob)}
 		for _, b := range again {
-			if err := r.record([]byte(b)); err != nil {
+			if err := r.applyRecord([]byte(b)); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if j := r.jobs[jobs[0].ID.Seq]; j.came > 0 && names(j.Job) != names(jobs[0]) {
-			t.Errorf("after %d records of a snapshot the job has %d tasks and the files %q", len(again), j.came, names(j.Job))
+		if j := r.jobs[jobs[0].ID.Seq]; j.tasksRead > 0 && names(j.Job) != names(jobs[0]) {
+			t.Errorf("after %d records of a snapshot the job has %d tasks and the files %q", len(again), j.tasksRead, names(j.Job))
 		}
 	}
 }
@@ -145,14 +145,14 @@ func TestTermsSurviveInTheJournal(t *testing.T) {
 			t.Errorf("core.Terms.%s: add it to termsRecord, or to others", name)
 		}
 	}
-	r := recordTerms(&terms)
+	r := newTermsRecord(&terms)
 	if back := r.terms(); !reflect.DeepEqual(back, terms) {
 		t.Errorf("%+v became %+v", terms, back)
 	}
 }
 
 // Snapshot replaces the journal's records by those of what is kept.
-func (t *Table) Snapshot() error { return t.store.log.Snapshot(t.store.state) }
+func (t *Table) Snapshot() error { return t.store.log.Snapshot(t.store.snapshotRecords) }
 
 // FuzzRecords reads a record behind that of a job, and then every task of it. Records that are cut or changed are errors, and nothing worse.
 func FuzzRecords(f *testing.F) {
@@ -161,32 +161,32 @@ func FuzzRecords(f *testing.F) {
 		long[i] = fmt.Appendf(nil, "%0300d", i)
 	}
 	id := core.JobID{Home: "me", Seq: 1}
-	more := encodeRecord(recordTasks, tasksRecord{Job: 1, First: 1, Tasks: (&tasks{bodies: long}).pack(0, len(long))})
-	ends := encodeRecord(recordChanges, &changes{Jobs: []uint64{1}, Hosts: []string{"a"}, Ends: []endRecord{{N: 3, State: 1, Host: 1, Reason: "x"}, {First: 5, N: 1, Output: &outputRecord{Stdout: []byte("y")}}}})
+	more := encodeRecord(recordTasks, tasksRecord{Job: 1, First: 1, Tasks: (&taskBodies{bodies: long}).pack(0, len(long))})
+	ends := encodeRecord(recordChanges, &changesRecord{Jobs: []uint64{1}, Hosts: []string{"a"}, Ends: []outcomeRecord{{N: 3, State: 1, Host: 1, Reason: "x"}, {First: 5, N: 1, Output: &outputRecord{Stdout: []byte("y")}}}})
 	f.Add(more)
 	f.Add(ends)
 	f.Fuzz(func(t *testing.T, record []byte) {
-		if len(record) > 0 && record[0]&^recordPacked == recordJob {
+		if len(record) > 0 && record[0]&^compressedBit == recordJob {
 			return // it may have a million tasks
 		}
 		table := New(nil)
-		r := reading{table: table, store: newStore(table, Journal{Describe: func(*Submission) {}}), jobs: make(map[uint64]*readJob)}
-		job := &Job{ID: id, N: 101, tasks: tasks{bodies: [][]byte{[]byte("first")}}}
-		for begin := range job.records(1) {
-			if err := r.record(begin); err != nil {
+		r := replayer{table: table, store: newStore(table, Journal{Describe: func(*Submission) {}}), jobs: make(map[uint64]*replayedJob)}
+		job := &Job{ID: id, N: 101, tasks: taskBodies{bodies: [][]byte{[]byte("first")}}}
+		for begin := range job.journalRecords(1) {
+			if err := r.applyRecord(begin); err != nil {
 				t.Fatal(err)
 			}
 		}
-		_ = r.record(record)
+		_ = r.applyRecord(record)
 		j := r.jobs[1]
 		if j == nil {
 			return // it is forgotten
 		}
-		if bytes.Equal(record, more) && len(j.tasks.packed) != 1 {
+		if bytes.Equal(record, more) && len(j.tasks.compressed) != 1 {
 			t.Error("a long record of tasks is unpacked at once")
 		}
 		for i := range j.N {
-			body, err := j.tasks.of(i)
+			body, err := j.tasks.body(i)
 			if bytes.Equal(record, more) && i > 0 && (err != nil || !bytes.Equal(body, long[i-1])) {
 				t.Errorf("task %d is %.20q, %v", i, body, err)
 			}

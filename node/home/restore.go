@@ -20,10 +20,10 @@ func (t *Table) Restore(from Journal) ([]*Job, error) {
 	t.mu.Lock()
 	t.store = s
 	t.mu.Unlock()
-	r := reading{table: t, store: s, jobs: make(map[uint64]*readJob), home: from.Home, forgotten: make(map[uint64]bool)}
+	r := replayer{table: t, store: s, jobs: make(map[uint64]*replayedJob), home: from.Home, forgotten: make(map[uint64]bool)}
 	lost := func(err error) {
 		s.Warn("part of the journal of jobs is lost", err)
-		r.damaged(err)
+		r.markDamaged(err)
 	}
 	if err := r.open(lost); err != nil {
 		return nil, err
@@ -32,49 +32,49 @@ func (t *Table) Restore(from Journal) ([]*Job, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.size.Store(size)
-	s.live.Store(0) // of what follows
+	s.logBytes.Store(size)
+	s.liveBytes.Store(0) // of what follows
 	t.mu.Lock()
 	here := make(map[uint64]LostJob)
 	for _, id := range slices.Sorted(maps.Keys(r.jobs)) {
 		j := r.jobs[id]
-		if j.came < j.N && j.damaged {
-			j.failLost()
+		if j.tasksRead < j.N && j.damaged {
+			j.failLostTasks()
 		}
-		if j.came == j.N || j.damaged { // else its submission was never acknowledged
-			s.jobs[id] = &stored{j.Job, j.N, j.size}
-			s.live.Add(j.size + j.logged)
-			t.take(j.Job)
-			here[id] = j.acceptedAs()
+		if j.tasksRead == j.N || j.damaged { // else its submission was never acknowledged
+			s.jobs[id] = &storedJob{j.Job, j.N, j.recordBytes}
+			s.liveBytes.Add(j.recordBytes + j.journalBytes)
+			t.addRestored(j.Job)
+			here[id] = j.acceptedEntry()
 		}
 	}
-	t.lost = s.missing(here, r.forgotten)
+	t.lostJobs = s.findLostJobs(here, r.forgotten)
 	t.mu.Unlock()
-	t.links.restore()
-	t.makeRoom(0)
-	if r.damage || r.renamed { // it is told once: the files are kept under another name
-		s.list.sync()
-		if err := s.log.Snapshot(s.state); err != nil {
+	t.deps.restore()
+	t.reserveOutput(0)
+	if r.damaged || r.renamed { // it is told once: the files are kept under another name
+		s.accepted.sync()
+		if err := s.log.Snapshot(s.snapshotRecords); err != nil {
 			s.Warn("cannot repair the damaged journal", err)
 		}
 	}
-	t.begins()
+	t.recordStartup()
 	return t.Jobs(), nil
 }
 
-// take lists a job that the journal has. t.mu is held.
-func (t *Table) take(j *Job) {
+// addRestored lists a job that the journal has. t.mu is held.
+func (t *Table) addRestored(j *Job) {
 	for _, k := range j.outputs {
-		t.kept += k.size()
+		t.outputBytes += k.size()
 	}
 	t.jobs = append(t.jobs, j)
-	t.records[j.ID] = j
-	t.tasks += j.N
-	t.bodies += j.size
+	t.entries[j.ID] = j
+	t.numTasks += j.N
+	t.bodyBytes += j.size
 	if j.counts.Ended() == j.N {
-		j.ended = j.Submitted.Add(j.outcomes.at(int(j.order[j.N-1])).at)
-		t.finished++
-		j.finished = true
+		j.endedAt = j.Submitted.Add(j.outcomes.at(int(j.finishOrder[j.N-1])).endedAfter)
+		t.numFinished++
+		j.countedFinished = true
 		close(j.done)
 	}
 }
@@ -83,9 +83,9 @@ func (t *Table) take(j *Job) {
 func (j *Job) Restored() core.Restored {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	r := core.Restored{Job: j.ID, Terms: j.terms, N: uint64(j.N), Cancelled: j.counts.Cancelled > 0, Granted: j.granted, Notes: j.openNotes(), Held: j.paused, Withheld: j.withheld()}
-	if j.store != nil && r.Held == "" && j.ended.IsZero() {
-		r.Held = cmp.Or(j.store.Full(), j.early(), j.behind())
+	r := core.Restored{Job: j.ID, Terms: j.terms, N: uint64(j.N), Cancelled: j.counts.Cancelled > 0, Granted: j.granted, Notes: j.unfinishedNotes(), Held: j.pauseReason, Withheld: j.blockedTasks()}
+	if j.store != nil && r.Held == "" && j.endedAt.IsZero() {
+		r.Held = cmp.Or(j.store.Full(), j.notBeforeReason(), j.stageWaitReason())
 	}
 	for i := range j.N {
 		at := uint64(i)
@@ -103,41 +103,41 @@ func (j *Job) Restored() core.Restored {
 // Durable tells whether the job survives its node.
 func (j *Job) Durable() bool { return j.terms.Durable }
 
-// A readJob is a job while the journal is read.
-type readJob struct {
+// A replayedJob is a job while the journal is read.
+type replayedJob struct {
 	*Job
-	came    int   // how many of its tasks have been read
-	size    int64 // of their records
-	damaged bool  // some of the journal behind its beginning is lost
+	tasksRead   int   // how many of its tasks have been read
+	recordBytes int64 // of their records
+	damaged     bool  // some of the journal behind its beginning is lost
 }
 
-// reading gathers the records of a journal.
-type reading struct {
+// replayer gathers the records of a journal.
+type replayer struct {
 	table     *Table
-	store     *store
-	jobs      map[uint64]*readJob
-	damage    bool            // some is lost
+	store     *jobStore
+	jobs      map[uint64]*replayedJob
+	damaged   bool            // some is lost
 	home      core.PeerID     // gives its name to all jobs, also if it had another one before; "": each keeps its home
 	renamed   bool            // there are such jobs
 	forgotten map[uint64]bool // jobs that the table has forgotten, as the journal says; nil if that is not asked
 
-	inflater inflater
-	ends     endRecords // room for those of a record
+	inflater   inflater
+	outcomeBuf outcomeRecords // room for those of a record
 }
 
 // open opens the log of the store.
-func (r *reading) open(lost func(error)) (err error) {
+func (r *replayer) open(lost func(error)) (err error) {
 	r.store.log, err = r.store.Open(func(record []byte) {
-		if err := r.record(record); err != nil {
+		if err := r.applyRecord(record); err != nil {
 			lost(err)
 		}
 	}, lost)
 	return err
 }
 
-// record takes in a record, which is valid until it returns.
-func (r *reading) record(b []byte) error {
-	if r.keep(b) {
+// applyRecord takes in a record, which is valid until it returns.
+func (r *replayer) applyRecord(b []byte) error {
+	if r.keepCompressed(b) {
 		return nil
 	}
 	kind, text, err := r.inflater.decode(b)
@@ -155,40 +155,40 @@ func (r *reading) record(b []byte) error {
 		}
 		former := begin.Home
 		begin.Home = cmp.Or(string(r.home), former)
-		j := &readJob{Job: r.table.restored(r.store, &begin)}
+		j := &replayedJob{Job: r.table.jobFromRecord(r.store, &begin)}
 		if former != begin.Home {
 			r.renamed = true
-			j.paused = fmt.Sprintf("this node had the identity %s when the job was submitted, so other nodes may still be running some of its tasks", former)
+			j.pauseReason = fmt.Sprintf("this node had the identity %s when the job was submitted, so other nodes may still be running some of its tasks", former)
 		}
 		if begin.Series != nil {
-			j.came = begin.N
+			j.tasksRead = begin.N
 		}
 		r.jobs[begin.Job] = j
-		return j.add(0, &begin.Tasks, len(b))
+		return j.addTasks(0, &begin.Tasks, len(b))
 	case recordTasks:
 		var more tasksRecord
 		if err = msgpack.Unmarshal(text, &more); err == nil && r.jobs[more.Job] != nil {
 			j := r.jobs[more.Job]
 			j.addFiles(more.Files)
-			err = j.add(more.First, &more.Tasks, len(b))
+			err = j.addTasks(more.First, &more.Tasks, len(b))
 		}
 	case recordChanges:
-		all := changes{Ends: r.ends}
+		all := changesRecord{Ends: r.outcomeBuf}
 		if err = msgpack.Unmarshal(text, &all); err == nil {
-			r.changes(&all)
+			r.applyChanges(&all)
 		}
 		clear(all.Ends)
-		r.ends = all.Ends[:0]
+		r.outcomeBuf = all.Ends[:0]
 	default:
 		err = fmt.Errorf("the journal contains the unknown record type %d, possibly from a newer release", kind)
 	}
 	return err
 }
 
-// restored makes the job that a journal has, without its tasks.
-func (t *Table) restored(s *store, r *jobRecord) *Job {
-	of := Submission{Title: r.Title, Terms: r.Terms.terms(), Header: r.Header, At: timeOf(r.At)}
-	r.links(&of, r.Home, r.N)
+// jobFromRecord makes the job that a journal has, without its tasks.
+func (t *Table) jobFromRecord(s *jobStore, r *jobRecord) *Job {
+	of := Submission{Title: r.Title, Terms: r.Terms.terms(), Header: r.Header, At: fromUnixNano(r.At)}
+	r.applyTo(&of, r.Home, r.N)
 	if of.Series == nil {
 		of.Bodies = make([][]byte, r.N)
 	}
@@ -198,17 +198,17 @@ func (t *Table) restored(s *store, r *jobRecord) *Job {
 	return j
 }
 
-// add takes in tasks from an index on.
-func (j *readJob) add(first int, more *bodies, size int) error {
-	j.came += more.N
+// addTasks takes in tasks from an index on.
+func (j *replayedJob) addTasks(first int, more *packedBodies, size int) error {
+	j.tasksRead += more.N
 	j.Job.size += int64(len(more.Text))
-	j.size += int64(size)
+	j.recordBytes += int64(size)
 	return j.tasks.add(first, more)
 }
 
-// keep takes in a record that has only tasks, and is long, without unpacking it; false: it is another one.
-func (r *reading) keep(b []byte) bool {
-	if len(b) == 0 || b[0] != recordTasks|recordPacked {
+// keepCompressed takes in a record that has only tasks, and is long, without unpacking it; false: it is another one.
+func (r *replayer) keepCompressed(b []byte) bool {
+	if len(b) == 0 || b[0] != recordTasks|compressedBit {
 		return false
 	}
 	_, text, err := r.inflater.open(b)
@@ -217,17 +217,17 @@ func (r *reading) keep(b []byte) bool {
 	}
 	id, p, size, ok := peekTasks(text)
 	j := r.jobs[id]
-	if !ok || j == nil || !j.tasks.keep(p, b) {
+	if !ok || j == nil || !j.tasks.keepCompressed(p, b) {
 		return false
 	}
-	j.came += p.n
+	j.tasksRead += p.n
 	j.Job.size += size
-	j.size += int64(len(b))
+	j.recordBytes += int64(len(b))
 	return true
 }
 
-// changes takes in what became of jobs.
-func (r *reading) changes(all *changes) {
+// applyChanges takes in what became of jobs.
+func (r *replayer) applyChanges(all *changesRecord) {
 	job := func(place int, first, n uint64) *Job {
 		if place < 0 || place >= len(all.Jobs) {
 			return nil
@@ -248,7 +248,7 @@ func (r *reading) changes(all *changes) {
 		e := &all.Ends[i]
 		if j := job(e.Job, e.First, e.N); j != nil {
 			end := e.ending(host(e.Host))
-			j.enter(&end)
+			j.storeOutcome(&end)
 		}
 	}
 	for _, n := range all.Notes {
@@ -268,12 +268,12 @@ func (r *reading) changes(all *changes) {
 	}
 	for _, p := range all.Pauses {
 		if j := job(p.Job, 0, 1); j != nil {
-			j.ends, j.paused = p.Ends, p.Why
+			j.crashes, j.pauseReason = p.Ends, p.Why
 		}
 	}
 	for _, place := range all.Begun {
 		if j := job(place, 0, 1); j != nil {
-			j.at.Store(0)
+			j.notBefore.Store(0)
 		}
 	}
 	for _, id := range all.Forgotten {
@@ -284,12 +284,12 @@ func (r *reading) changes(all *changes) {
 	}
 }
 
-func (r *endRecord) ending(host core.PeerID) ending {
-	e := ending{
+func (r *outcomeRecord) ending(host core.PeerID) spanOutcome {
+	e := spanOutcome{
 		Span: core.Span{Lo: r.First, Hi: r.First + r.N}, host: host,
 		outcome: outcome{
 			state: task.State(r.State), tries: r.Tries, exit: r.Exit, attempt: r.Attempt, reason: r.Reason,
-			ran: time.Duration(r.Ran) * time.Microsecond, at: time.Duration(r.At) * time.Millisecond,
+			ran: time.Duration(r.Ran) * time.Microsecond, endedAfter: time.Duration(r.At) * time.Millisecond,
 		},
 	}
 	if r.Output != nil {

@@ -19,7 +19,7 @@ func (t *Table) FailStranded(now time.Time, able func(core.Terms) error) {
 	t.mu.RLock()
 	var calls []*Calls
 	var ranges []*Range
-	for _, r := range t.records {
+	for _, r := range t.entries {
 		switch r := r.(type) {
 		case *Calls:
 			calls = append(calls, r)
@@ -30,25 +30,25 @@ func (t *Table) FailStranded(now time.Time, able func(core.Terms) error) {
 	t.mu.RUnlock()
 	for _, c := range calls {
 		c.mu.Lock()
-		waits := c.open > 0
+		waits := c.numPending > 0
 		c.mu.Unlock()
-		switch why := strandedFor(&c.stranded, now, &c.terms, waits, able); {
+		switch why := checkStranded(&c.strandedSince, now, &c.terms, waits, able); {
 		case why == nil:
-		case c.kind.otherwise != nil:
-			c.moveAll()
+		case c.variant.fallback != nil:
+			c.moveToFallback()
 		default:
 			c.failAll(why)
 		}
 	}
 	for _, r := range ranges {
-		if why := strandedFor(&r.stranded, now, &r.terms, true, able); why != nil {
+		if why := checkStranded(&r.strandedSince, now, &r.terms, true, able); why != nil {
 			r.failAll(why)
 		}
 	}
 }
 
-// strandedFor returns why calls have waited for too long, or nil.
-func strandedFor(since *time.Time, now time.Time, terms *core.Terms, waits bool, able func(core.Terms) error) error {
+// checkStranded returns why calls have waited for too long, or nil.
+func checkStranded(since *time.Time, now time.Time, terms *core.Terms, waits bool, able func(core.Terms) error) error {
 	w := &terms.Where
 	if !waits || len(w.On)+len(w.Require)+len(w.Avoid) == 0 || w.Local {
 		*since = time.Time{}
@@ -70,7 +70,7 @@ func strandedFor(since *time.Time, now time.Time, terms *core.Terms, waits bool,
 
 // failAll ends the calls that are there.
 func (c *Calls) failAll(why error) {
-	all := c.takeAll()
+	all := c.removeAll()
 	c.table.counts.add(task.KindFunc, task.Failed, uint64(len(all)))
 	c.table.flight.Leave(len(all))
 	for _, p := range all {
@@ -78,41 +78,41 @@ func (c *Calls) failAll(why error) {
 	}
 }
 
-// moveAll has the calls that are there go on under the terms that hold otherwise.
-func (c *Calls) moveAll() {
-	next, err := c.table.callsOf(context.Background(), *c.kind.otherwise, callsKind{live: c.kind.live})
+// moveToFallback has the calls that are there go on under the terms that hold otherwise.
+func (c *Calls) moveToFallback() {
+	next, err := c.table.findOrCreateCalls(context.Background(), *c.variant.fallback, callsVariant{live: c.variant.live})
 	if err != nil {
 		c.failAll(err)
 		return
 	}
-	for _, p := range c.takeAll() {
-		next.takeOver(p)
+	for _, p := range c.removeAll() {
+		next.adopt(p)
 	}
 }
 
-// takeAll takes out the calls that are there, and has the driver forget them.
-func (c *Calls) takeAll() []pending {
+// removeAll takes out the calls that are there, and has the driver forget them.
+func (c *Calls) removeAll() []pendingCall {
 	c.mu.Lock()
-	first, end := c.first*pageLen, c.next
-	var all []pending
+	first, end := c.firstPage*callsPerPage, c.nextIndex
+	var all []pendingCall
 	for i := first; i < end; i++ {
-		if p := c.take(i); p.live {
+		if p := c.remove(i); p.inUse {
 			all = append(all, p)
 		}
 	}
 	c.mu.Unlock()
-	c.table.stir()
-	_ = c.table.driver.ExtendBy(c.ID, c.more) // it cancels only what it was told of
+	c.table.notifyLoad()
+	_ = c.table.driver.ExtendBy(c.ID, c.announceFunc) // it cancels only what it was told of
 	_ = c.table.driver.Tell(core.CancelTasks{Job: c.ID, Span: core.Span{Lo: first, Hi: end}})
 	return all
 }
 
 // failAll cancels the calls, which then fail for why, or go on by themselves.
 func (r *Range) failAll(why error) {
-	r.kept.mu.Lock()
-	if r.kept.lost == nil {
-		r.kept.lost = why
+	r.fallback.mu.Lock()
+	if r.fallback.strandedErr == nil {
+		r.fallback.strandedErr = why
 	}
-	r.kept.mu.Unlock()
+	r.fallback.mu.Unlock()
 	_ = r.table.driver.Tell(core.CancelJob{Job: r.ID})
 }

@@ -49,18 +49,18 @@ func (Here) Told(core.Effect) {}
 
 // A Stream is a job that gets its tasks one by one. The table remembers nothing of a task. Its methods may be called concurrently.
 type Stream struct {
-	ID    core.JobID
-	owner Owner
-	head  []byte
-	table *Table
-	ended counts
+	ID            core.JobID
+	owner         Owner
+	encodedHeader []byte
+	table         *Table
+	counts        stateCounters
 
-	mu       sync.Mutex
-	pace     Pace
-	failed   []Outcome // the first ones, at most FirstFailed
-	failedAt time.Time // the latest one
-	stopped  bool      // nothing of the job runs any more, nor will
-	dropped  bool      // its story is not wanted
+	mu              sync.Mutex
+	pace            Pace
+	firstFailed     []Outcome // the first ones, at most FirstFailed
+	lastFailure     time.Time // the latest one
+	stopped         bool      // nothing of the job runs any more, nor will
+	forgetRequested bool      // its story is not wanted
 }
 
 // Stream makes a job without tasks. header is what its tasks have in common, encoded for peers. The error is ErrEnded when the table has ended, or the
@@ -68,15 +68,15 @@ type Stream struct {
 func (t *Table) Stream(ctx context.Context, terms core.Terms, header []byte, o Owner) (*Stream, error) {
 	id, err := t.driver.Submit(ctx, terms, 0)
 	if err != nil {
-		return nil, ended(err)
+		return nil, mapDriverError(err)
 	}
-	s := &Stream{ID: id, owner: o, head: header, table: t}
+	s := &Stream{ID: id, owner: o, encodedHeader: header, table: t}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closed {
 		return nil, ErrEnded
 	}
-	t.records[id] = s
+	t.entries[id] = s
 	return s, nil
 }
 
@@ -84,24 +84,24 @@ func (t *Table) Stream(ctx context.Context, terms core.Terms, header []byte, o O
 func (t *Table) Adopt(id core.JobID, terms core.Terms, tasks uint64, out []core.Span, o Owner) (*Stream, error) {
 	s := &Stream{ID: id, owner: o, table: t}
 	t.mu.Lock()
-	if t.records[id] != nil || t.closed {
+	if t.entries[id] != nil || t.closed {
 		t.mu.Unlock()
 		return nil, ErrUnknown
 	}
-	t.records[id] = s
+	t.entries[id] = s
 	t.mu.Unlock()
-	return s, ended(t.driver.Tell(core.Adopt{Job: id, Terms: terms, Tasks: tasks, Out: out}))
+	return s, mapDriverError(t.driver.Tell(core.Adopt{Job: id, Terms: terms, Tasks: tasks, Out: out}))
 }
 
 // StreamOf returns the Stream of a job; nil if the job is none.
 func (t *Table) StreamOf(id core.JobID) *Stream {
-	s, _ := t.record(id).(*Stream)
+	s, _ := t.entry(id).(*Stream)
 	return s
 }
 
 // Add adds n tasks, behind past ones that have their outcomes already and only take their numbers.
 func (s *Stream) Add(past, n uint64) error {
-	return ended(s.table.driver.Tell(core.Extend{Job: s.ID, Past: past, N: n}))
+	return mapDriverError(s.table.driver.Tell(core.Extend{Job: s.ID, Past: past, N: n}))
 }
 
 // Reads says what tasks read, so that they go where it is: see core.Inputs.
@@ -109,42 +109,46 @@ func (s *Stream) Reads(all []core.Files) error { return s.table.Reads(s.ID, all)
 
 // Reads is the same for any job.
 func (t *Table) Reads(id core.JobID, all []core.Files) error {
-	return ended(t.driver.Tell(core.Inputs{Job: id, Files: all}))
+	return mapDriverError(t.driver.Tell(core.Inputs{Job: id, Files: all}))
 }
 
 // Pause has no further task start. Those that run go on.
-func (s *Stream) Pause() error { return ended(s.table.driver.Tell(core.PauseJob{Job: s.ID, On: true})) }
+func (s *Stream) Pause() error {
+	return mapDriverError(s.table.driver.Tell(core.PauseJob{Job: s.ID, On: true}))
+}
 
 // Lend is Pause for an owner that does not answer: other jobs may use the cores of its tasks that run here, until Pause or Resume.
 func (s *Stream) Lend() error {
-	return ended(s.table.driver.Tell(core.PauseJob{Job: s.ID, On: true, Lend: true}))
+	return mapDriverError(s.table.driver.Tell(core.PauseJob{Job: s.ID, On: true, Lend: true}))
 }
 
 // Resume ends a pause.
-func (s *Stream) Resume() error { return ended(s.table.driver.Tell(core.PauseJob{Job: s.ID})) }
+func (s *Stream) Resume() error { return mapDriverError(s.table.driver.Tell(core.PauseJob{Job: s.ID})) }
 
 // Cancel has no further task start, and ends those that run at peers. Those that run here are the owner's to end; then the job is forgotten.
-func (s *Stream) Cancel() error { return ended(s.table.driver.Tell(core.CancelJob{Job: s.ID})) }
+func (s *Stream) Cancel() error {
+	return mapDriverError(s.table.driver.Tell(core.CancelJob{Job: s.ID}))
+}
 
 // Kept says that the owner has the outcome of a task that a peer has run.
 func (s *Stream) Kept(index uint64) error {
-	return ended(s.table.driver.Tell(core.Kept{Job: s.ID, Span: core.Span{Lo: index, Hi: index + 1}}))
+	return mapDriverError(s.table.driver.Tell(core.Kept{Job: s.ID, Span: core.Span{Lo: index, Hi: index + 1}}))
 }
 
 // Rerun is called instead of Kept to discard the outcome of a task, which then runs on this machine: see core.Rerun.
 func (s *Stream) Rerun(of core.Commit, reason string) error {
 	of.Piece.Job = s.ID
-	s.ended.add(task.KindProc, of.State, ^uint64(0)) // subtracts one
+	s.counts.add(task.KindProc, of.State, ^uint64(0)) // subtracts one
 	s.mu.Lock()
-	s.failed = slices.DeleteFunc(slices.Clone(s.failed), func(o Outcome) bool { return uint64(o.Index) == of.Piece.Lo })
+	s.firstFailed = slices.DeleteFunc(slices.Clone(s.firstFailed), func(o Outcome) bool { return uint64(o.Index) == of.Piece.Lo })
 	s.mu.Unlock()
-	return ended(s.table.driver.Tell(core.Rerun{Of: of, Reason: reason}))
+	return mapDriverError(s.table.driver.Tell(core.Rerun{Of: of, Reason: reason}))
 }
 
 // Counts returns how many tasks ended in what since this process has the job.
 func (s *Stream) Counts() JobCounts {
 	i := kindIndex(task.KindProc)
-	return JobCounts{int(s.ended.done[i].Load()), int(s.ended.failed[i].Load()), int(s.ended.cancelled[i].Load())}
+	return JobCounts{int(s.counts.done[i].Load()), int(s.counts.failed[i].Load()), int(s.counts.cancelled[i].Load())}
 }
 
 // Describe returns what a task is, for the user.
@@ -186,16 +190,16 @@ func (x Owners) Order(p core.Piece, o steal.Order) {
 	x.Executor.Order(p, o)
 }
 
-func (s *Stream) header() ([]byte, error) { return s.head, nil }
+func (s *Stream) header() ([]byte, error) { return s.encodedHeader, nil }
 
 // body has nothing at hand: peers ask for it.
 func (s *Stream) body(b []byte, _ uint64) ([]byte, error) { return b, ErrUnknown }
-func (s *Stream) end()                                    {}
+func (s *Stream) shutdown()                               {}
 
-func (s *Stream) committed(c core.Commit, outputs []steal.Output) func() {
+func (s *Stream) handleCommit(c core.Commit, outputs []steal.Output) func() {
 	s.table.counts.add(task.KindProc, c.State, c.Piece.Len())
-	s.note(&c)
-	s.ended.add(task.KindProc, c.State, c.Piece.Len())
+	s.recordStats(&c)
+	s.counts.add(task.KindProc, c.State, c.Piece.Len())
 	if c.Owner {
 		steal.CloseAll(outputs)
 	} else {
@@ -208,27 +212,27 @@ func (s *Stream) committed(c core.Commit, outputs []steal.Output) func() {
 func (s *Stream) Forget() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.dropped = true
-	s.drop()
+	s.forgetRequested = true
+	s.maybeForget()
 }
 
-// drop has the driver forget the job, if it can. The caller has mu.
-func (s *Stream) drop() {
-	if !s.stopped || !s.dropped {
+// maybeForget has the driver forget the job, if it can. The caller has mu.
+func (s *Stream) maybeForget() {
+	if !s.stopped || !s.forgetRequested {
 		return
 	}
 	s.table.mu.Lock()
-	delete(s.table.records, s.ID)
+	delete(s.table.entries, s.ID)
 	s.table.mu.Unlock()
 	_ = s.table.driver.Tell(core.Forget{Job: s.ID})
 }
 
-func (s *Stream) told(e core.Effect) {
+func (s *Stream) handleEffect(e core.Effect) {
 	switch e.(type) {
 	case core.Stopped:
 		s.mu.Lock()
 		s.stopped = true
-		s.drop()
+		s.maybeForget()
 		s.mu.Unlock()
 	case core.Unconfirmed:
 	default:

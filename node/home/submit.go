@@ -47,30 +47,30 @@ func (t *Table) Submit(ctx context.Context, s Submission) (*Job, error) {
 	case n == 0:
 		return nil, errors.New("a job needs at least one task")
 	case n > MaxTasks:
-		return nil, tooMany("tasks of one job", n, MaxTasks)
+		return nil, limitError("tasks of one job", n, MaxTasks)
 	case s.Terms.Name == "" || s.Terms.Kind == "":
 		return nil, errors.New("a job needs a name and a task kind (command or function)")
 	}
 	if s.Terms.Durable && t.store == nil && s.Apart == nil {
 		return nil, errors.New("a durable job needs a node with a data directory")
 	}
-	j := t.newJob(&s, monotone())
+	j := t.newJob(&s, wallClock())
 	for i, b := range s.Bodies {
 		if len(b) > MaxBody {
-			return nil, fmt.Errorf("task %d: %w", i, tooMany("bytes of arguments", len(b), MaxBody))
+			return nil, fmt.Errorf("task %d: %w", i, limitError("bytes of arguments", len(b), MaxBody))
 		}
 	}
-	if err := t.links.check(&s); err != nil {
+	if err := t.deps.check(&s); err != nil {
 		return nil, err
 	}
-	t.forgetOld(0)
+	t.forgetExcess(0)
 	if err := t.reserve(j); err != nil {
 		return nil, err
 	}
 	id, err := t.driver.Submit(ctx, j.terms, 0)
 	if err != nil {
 		t.release(j)
-		return nil, ended(err)
+		return nil, mapDriverError(err)
 	}
 	// Known before it has any task: the driver asks for tasks at once.
 	j.ID = id
@@ -80,10 +80,10 @@ func (t *Table) Submit(ctx context.Context, s Submission) (*Job, error) {
 		t.release(j)
 		return nil, ErrEnded
 	}
-	t.records[id] = j
+	t.entries[id] = j
 	t.mu.Unlock()
 	if j.terms.Durable {
-		if err := t.keep(j, s.Apart); err != nil {
+		if err := t.persistJob(j, s.Apart); err != nil {
 			t.withdraw(j)
 			return nil, err
 		}
@@ -99,25 +99,25 @@ func (t *Table) Submit(ctx context.Context, s Submission) (*Job, error) {
 
 // Start has the tasks of a job start that was submitted for later.
 func (t *Table) Start(j *Job) error {
-	j.awaitTime()
-	if j.behind() != "" {
-		j.steer()
+	j.scheduleStart()
+	if j.stageWaitReason() != "" {
+		j.syncPause()
 	}
-	if err := t.links.begin(j); err != nil {
-		j.end()
+	if err := t.deps.startJob(j); err != nil {
+		j.shutdown()
 		if !j.terms.Durable { // else it is on disk, and the next start of the node runs it
-			return ended(err)
+			return mapDriverError(err)
 		}
 	}
 	// Listed when it has its tasks: any caller that finds it may cancel it, and a cancelled job gets no more.
 	t.mu.Lock()
 	t.jobs = append(t.jobs, j)
-	t.unlisted--
+	t.numUnlisted--
 	t.mu.Unlock()
 	if j.Waits() != "" {
-		j.steer() // since a moment ago
+		j.syncPause() // since a moment ago
 	}
-	t.stir()
+	t.notifyLoad()
 	return nil
 }
 
@@ -127,17 +127,17 @@ func (t *Table) Withdraw(j *Job) {
 		j.store.forget(j)
 	}
 	t.withdraw(j)
-	j.end()
+	j.shutdown()
 }
 
 // newJob returns a job without a name.
 func (t *Table) newJob(s *Submission, at time.Time) *Job {
 	j := &Job{
 		Title: s.Title, Name: s.Terms.Name, Kind: s.Terms.Kind, N: s.Len(), Nice: int(s.Terms.Nice), Submitted: at,
-		table: t, terms: s.Terms, head: s.Header, tasks: tasks{bodies: s.Bodies, series: s.Series}, show: s.Show, open: s.Open, files: s.Files, after: s.After, again: s.Again,
-		outcomes: newOutcomes(s.Len()), more: make(chan struct{}), done: make(chan struct{}), ends: 1,
+		table: t, terms: s.Terms, encodedHeader: s.Header, tasks: taskBodies{bodies: s.Bodies, series: s.Series}, formatTask: s.Show, parsePrinted: s.Open, files: s.Files, dependsOn: s.After, retryOf: s.Again,
+		outcomes: newOutcomes(s.Len()), newOutcome: make(chan struct{}), done: make(chan struct{}), crashes: 1,
 	}
-	j.at.Store(atOf(s.At))
+	j.notBefore.Store(toUnixNano(s.At))
 	j.terms.Receipts = j.terms.Durable || j.terms.Carries
 	for _, b := range s.Bodies {
 		j.size += int64(len(b))
@@ -151,8 +151,8 @@ func (t *Table) newJob(s *Submission, at time.Time) *Job {
 	return j
 }
 
-// ended turns the driver's word for its end into ours.
-func ended(err error) error {
+// mapDriverError turns the driver's word for its end into ours.
+func mapDriverError(err error) error {
 	if errors.Is(err, steal.ErrEnded) {
 		return ErrEnded
 	}
@@ -169,8 +169,8 @@ func (t *Table) CheckRoom(n int) error {
 
 // checkRoom is CheckRoom with t.mu held.
 func (t *Table) checkRoom(n int) error {
-	if n += len(t.jobs) + t.unlisted - t.finished; n > MaxJobs {
-		return tooMany("unfinished jobs", n, MaxJobs)
+	if n += len(t.jobs) + t.numUnlisted - t.numFinished; n > MaxJobs {
+		return limitError("unfinished jobs", n, MaxJobs)
 	}
 	return nil
 }
@@ -184,21 +184,21 @@ func (t *Table) reserve(j *Job) error {
 		return ErrEnded
 	case t.checkRoom(1) != nil:
 		return t.checkRoom(1)
-	case t.tasks+j.N > MaxAllTasks:
-		return tooMany("tasks of all jobs", t.tasks+j.N, MaxAllTasks)
-	case t.bodies+j.size > MaxAllBodies:
-		return tooMany("bytes of all jobs' arguments", int(t.bodies+j.size), MaxAllBodies)
+	case t.numTasks+j.N > MaxAllTasks:
+		return limitError("tasks of all jobs", t.numTasks+j.N, MaxAllTasks)
+	case t.bodyBytes+j.size > MaxAllBodies:
+		return limitError("bytes of all jobs' arguments", int(t.bodyBytes+j.size), MaxAllBodies)
 	}
-	t.unlisted++
-	t.tasks += j.N
-	t.bodies += j.size
+	t.numUnlisted++
+	t.numTasks += j.N
+	t.bodyBytes += j.size
 	return nil
 }
 
 func (t *Table) release(j *Job) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.unlisted--
-	t.tasks -= j.N
-	t.bodies -= j.size
+	t.numUnlisted--
+	t.numTasks -= j.N
+	t.bodyBytes -= j.size
 }

@@ -20,53 +20,53 @@ type Driver interface {
 }
 
 // A record is a job of the protocol that the table answers for.
-type record interface {
+type tableEntry interface {
 	header() ([]byte, error)
 	body(b []byte, index uint64) ([]byte, error)
-	// committed is called by the driver, and later is what is left of it for Run; nil:
+	// handleCommit is called by the driver, and later is what is left of it for Run; nil:
 	// nothing.
-	committed(c core.Commit, outputs []steal.Output) (later func())
-	told(e core.Effect)
-	// end says that nothing more will be told.
-	end()
+	handleCommit(c core.Commit, outputs []steal.Output) (later func())
+	handleEffect(e core.Effect)
+	// shutdown says that nothing more will be told.
+	shutdown()
 }
 
 // A Table is the home of what is submitted to a node. Make one with New, connect it with
 // Begin, and Run it. All methods may be called concurrently.
 type Table struct {
-	driver Driver
-	stir   func() // something was submitted or committed
-	store  *store // of durable jobs; nil: there are none
+	driver     Driver
+	notifyLoad func()    // something was submitted or committed
+	store      *jobStore // of durable jobs; nil: there are none
 
-	mu       sync.RWMutex
-	records  map[core.JobID]record // guarded by mu, like what follows
-	jobs     []*Job                // the oldest first
-	finished int                   // of jobs
-	unlisted int                   // jobs that were reserved and are not in jobs yet
-	cancels  int                   // calls of CancelAll in progress
-	tasks    int                   // of jobs
-	bodies   int64                 // bytes of arguments of jobs' tasks without an outcome
-	kept     int64                 // bytes of output
-	calls    map[callsKey][]*Calls
-	closed   bool
-	lost     []LostJob       // written by Restore
-	life     context.Context // over when the table takes and tells nothing any more
-	die      context.CancelFunc
+	mu            sync.RWMutex
+	entries       map[core.JobID]tableEntry // guarded by mu, like what follows
+	jobs          []*Job                    // the oldest first
+	numFinished   int                       // of jobs
+	numUnlisted   int                       // jobs that were reserved and are not in jobs yet
+	activeCancels int                       // calls of CancelAll in progress
+	numTasks      int                       // of jobs
+	bodyBytes     int64                     // bytes of arguments of jobs' tasks without an outcome
+	outputBytes   int64                     // bytes of output
+	calls         map[callsKey][]*Calls
+	closed        bool
+	lostJobs      []LostJob       // written by Restore
+	life          context.Context // over when the table takes and tells nothing any more
+	endLife       context.CancelFunc
 
-	callsKnown     int // in calls
+	numCalls       int // in calls
 	newDescendants int // Calls with a root job that were made since idle ones were last forgotten
 
-	links  links
-	flight *Flight
-	ranges atomic.Int64 // calls of ranges without an outcome
-	later  queue
-	counts counts
+	deps       depGraph
+	flight     *Flight
+	rangeCalls atomic.Int64 // calls of ranges without an outcome
+	deferred   workQueue
+	counts     stateCounters
 
 	// Stage brings home what commands have changed in the folders of their jobs; nil: there are none. It is set before Restore.
 	Stage Stage
 	// Remember is how long ended jobs are remembered at most; 0: until a limit is reached. It is set before Begin.
 	Remember time.Duration
-	expiry   *time.Timer // calls forgetLate; nil: no ended job is remembered, or Remember is 0. Guarded by mu
+	expiry   *time.Timer // calls forgetExpired; nil: no ended job is remembered, or Remember is 0. Guarded by mu
 
 	// Wanted, if not nil, is told that offers of peers wait for work. It is set before Begin and must not block.
 	Wanted func()
@@ -81,11 +81,11 @@ func New(stir func()) *Table {
 	if stir == nil {
 		stir = func() {}
 	}
-	t := &Table{stir: stir, records: make(map[core.JobID]record), calls: make(map[callsKey][]*Calls)}
-	t.life, t.die = context.WithCancel(context.Background())
+	t := &Table{notifyLoad: stir, entries: make(map[core.JobID]tableEntry), calls: make(map[callsKey][]*Calls)}
+	t.life, t.endLife = context.WithCancel(context.Background())
 	t.flight = t.NewFlight(MaxInFlight)
-	t.links.table = t
-	t.later.wake = make(chan struct{}, 1)
+	t.deps.table = t
+	t.deferred.wake = make(chan struct{}, 1)
 	return t
 }
 
@@ -95,17 +95,17 @@ func (t *Table) Begin(d Driver) { t.driver = d }
 // Run does what the driver must not wait for, until ctx is done; then whoever waits for
 // a job or a call is told that the node has ended.
 func (t *Table) Run(ctx context.Context) error {
-	defer t.end()
+	defer t.shutdown()
 	if t.store != nil {
 		go t.store.run()
 	}
-	t.forgetLate()
+	t.forgetExpired()
 	for _, j := range t.Jobs() { // that have come back
-		j.awaitTime()
+		j.scheduleStart()
 	}
 	for {
 		for {
-			f, ok := t.later.take()
+			f, ok := t.deferred.pop()
 			if !ok {
 				break
 			}
@@ -114,42 +114,42 @@ func (t *Table) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-t.later.wake:
+		case <-t.deferred.wake:
 		}
 	}
 }
 
-// end tells everybody that nothing more will come.
-func (t *Table) end() {
+// shutdown tells everybody that nothing more will come.
+func (t *Table) shutdown() {
 	t.mu.Lock()
 	t.closed = true
 	if t.expiry != nil {
 		t.expiry.Stop()
 	}
-	all := make([]record, 0, len(t.records))
-	for _, r := range t.records {
+	all := make([]tableEntry, 0, len(t.entries))
+	for _, r := range t.entries {
 		all = append(all, r)
 	}
 	t.mu.Unlock()
 	for {
-		f, ok := t.later.take()
+		f, ok := t.deferred.pop()
 		if !ok {
 			break
 		}
 		f()
 	}
 	if t.store != nil {
-		t.endsWell()
+		t.recordCleanShutdown()
 		t.store.close()
 	}
-	t.closeApart()
+	t.closeJobJournals()
 	for _, r := range all {
-		r.end()
+		r.shutdown()
 	}
-	for _, f := range t.later.end() { // of what had its outcome meanwhile, and so was not told of the end
+	for _, f := range t.deferred.close() { // of what had its outcome meanwhile, and so was not told of the end
 		f()
 	}
-	t.die()
+	t.endLife()
 }
 
 // Life returns a context that ends with the table.
@@ -164,7 +164,7 @@ func (t *Table) Refuse() {
 
 // Header implements steal.Home.
 func (t *Table) Header(id core.JobID) ([]byte, error) {
-	r := t.record(id)
+	r := t.entry(id)
 	if r == nil {
 		return nil, ErrUnknown
 	}
@@ -173,7 +173,7 @@ func (t *Table) Header(id core.JobID) ([]byte, error) {
 
 // Body implements steal.Home.
 func (t *Table) Body(b []byte, id core.JobID, index uint64) ([]byte, error) {
-	r := t.record(id)
+	r := t.entry(id)
 	if r == nil {
 		return b, ErrUnknown
 	}
@@ -190,13 +190,13 @@ func (t *Table) Bodies(id core.JobID, s core.Span, most int) ([][]byte, error) {
 
 // Committed implements steal.Home.
 func (t *Table) Committed(c core.Commit, outputs []steal.Output) {
-	r := t.record(c.Piece.Job)
+	r := t.entry(c.Piece.Job)
 	if r == nil {
 		steal.CloseAll(outputs)
 		return
 	}
-	t.stir()
-	if f := r.committed(c, outputs); f != nil && !t.later.put(f) {
+	t.notifyLoad()
+	if f := r.handleCommit(c, outputs); f != nil && !t.deferred.push(f) {
 		f() // nobody else does any more
 	}
 }
@@ -225,29 +225,29 @@ func (t *Table) Told(e core.Effect) {
 	default:
 		return
 	}
-	r := t.record(id)
+	r := t.entry(id)
 	switch r := r.(type) {
 	case *Calls:
 		return // each call that returns and has no other beside it is told here as the end of the calls' job
 	case *Stream:
-		r.told(e)
+		r.handleEffect(e)
 		return
 	}
 	if r != nil {
-		t.later.put(func() { r.told(e) }) // behind the commits that came before it
+		t.deferred.push(func() { r.handleEffect(e) }) // behind the commits that came before it
 		return
 	}
 	switch e.(type) {
 	case core.Stopped, core.Unconfirmed:
 		// It was forgotten while something of it still ran, and the driver forgets nothing that does.
-		t.later.put(func() { _ = t.driver.Tell(core.Forget{Job: id}) })
+		t.deferred.push(func() { _ = t.driver.Tell(core.Forget{Job: id}) })
 	}
 }
 
-func (t *Table) record(id core.JobID) record {
+func (t *Table) entry(id core.JobID) tableEntry {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	return t.records[id]
+	return t.entries[id]
 }
 
 // Jobs returns the jobs that are remembered, the oldest first; calls are not among them.
@@ -259,13 +259,13 @@ func (t *Table) Jobs() []*Job {
 
 // Job returns a job, or nil.
 func (t *Table) Job(id core.JobID) *Job {
-	j, _ := t.record(id).(*Job)
+	j, _ := t.entry(id).(*Job)
 	return j
 }
 
 // Owns tells whether a job is remembered here, calls included, and what it runs.
 func (t *Table) Owns(id core.JobID) (name string, kind task.Kind, ok bool) {
-	switch r := t.record(id).(type) {
+	switch r := t.entry(id).(type) {
 	case *Job:
 		return r.Name, r.Kind, true
 	case *Calls:
@@ -276,44 +276,44 @@ func (t *Table) Owns(id core.JobID) (name string, kind task.Kind, ok bool) {
 	return "", "", false
 }
 
-// makeRoom accounts for n bytes of output, for which the oldest ended jobs make room, and tells
+// reserveOutput accounts for n bytes of output, for which the oldest ended jobs make room, and tells
 // whether there is any.
-func (t *Table) makeRoom(n int64) bool {
+func (t *Table) reserveOutput(n int64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, j := range t.jobs {
-		if t.kept+n <= MaxAllKept {
+		if t.outputBytes+n <= MaxAllKept {
 			break
 		}
-		if j.over() {
-			t.kept -= j.dropKept()
+		if j.isFinished() {
+			t.outputBytes -= j.dropOutputs()
 		}
 	}
-	if t.kept+n > MaxAllKept {
+	if t.outputBytes+n > MaxAllKept {
 		return false
 	}
-	t.kept += n
+	t.outputBytes += n
 	return true
 }
 
 // A queue is what is left for Run to do, in order. It is bounded by what may be submitted.
-type queue struct {
-	mu   sync.Mutex
-	todo []func()
-	head int
-	over bool
-	wake chan struct{}
+type workQueue struct {
+	mu     sync.Mutex
+	items  []func()
+	head   int
+	closed bool
+	wake   chan struct{}
 }
 
-// put adds f; false: the queue has ended.
-func (q *queue) put(f func()) bool {
+// push adds f; false: the queue has ended.
+func (q *workQueue) push(f func()) bool {
 	q.mu.Lock()
-	if q.over {
+	if q.closed {
 		q.mu.Unlock()
 		return false
 	}
-	q.todo = append(q.todo, f)
-	first := len(q.todo)-q.head == 1
+	q.items = append(q.items, f)
+	first := len(q.items)-q.head == 1
 	q.mu.Unlock()
 	if first {
 		select {
@@ -324,29 +324,29 @@ func (q *queue) put(f func()) bool {
 	return true
 }
 
-// end has the queue take nothing more, and returns what is left.
-func (q *queue) end() []func() {
+// close has the queue take nothing more, and returns what is left.
+func (q *workQueue) close() []func() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.over = true
-	return q.todo[q.head:]
+	q.closed = true
+	return q.items[q.head:]
 }
 
-func (q *queue) take() (func(), bool) {
+func (q *workQueue) pop() (func(), bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.head == len(q.todo) {
-		q.todo, q.head = q.todo[:0], 0
+	if q.head == len(q.items) {
+		q.items, q.head = q.items[:0], 0
 		return nil, false
 	}
-	f := q.todo[q.head]
-	q.todo[q.head] = nil
+	f := q.items[q.head]
+	q.items[q.head] = nil
 	q.head++
 	return f, true
 }
 
-// counts are for metrics.
-type counts struct{ done, failed, cancelled [2]atomic.Uint64 }
+// stateCounters are for metrics.
+type stateCounters struct{ done, failed, cancelled [2]atomic.Uint64 }
 
 func kindIndex(k task.Kind) int {
 	if k == task.KindProc {
@@ -355,7 +355,7 @@ func kindIndex(k task.Kind) int {
 	return 0
 }
 
-func (c *counts) add(k task.Kind, s task.State, n uint64) {
+func (c *stateCounters) add(k task.Kind, s task.State, n uint64) {
 	i := kindIndex(k)
 	switch s {
 	case task.Done:
@@ -384,14 +384,14 @@ func (t *Table) Counts() (all []Count) {
 
 // Waiting tells how many tasks of a kind have no outcome yet.
 func (t *Table) Waiting() map[task.Kind]int64 {
-	all := map[task.Kind]int64{task.KindFunc: t.flight.n.Load() + t.ranges.Load(), task.KindProc: 0}
+	all := map[task.Kind]int64{task.KindFunc: t.flight.inFlight.Load() + t.rangeCalls.Load(), task.KindProc: 0}
 	for _, j := range t.Jobs() {
-		if !j.over() {
+		if !j.isFinished() {
 			all[j.Kind] += int64(j.N) - int64(j.Counts().Ended())
 		}
 	}
 	return all
 }
 
-// monotone is when something happened, for people.
-func monotone() time.Time { return time.Now() }
+// wallClock is when something happened, for people.
+func wallClock() time.Time { return time.Now() }

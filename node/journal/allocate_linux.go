@@ -6,8 +6,8 @@ import (
 	"syscall"
 )
 
-// keepSize is FALLOC_FL_KEEP_SIZE.
-const keepSize = 1
+// fallocKeepSize is FALLOC_FL_KEEP_SIZE.
+const fallocKeepSize = 1
 
 // allocate preallocates size bytes for f without changing its length. The error may wrap errors.ErrUnsupported.
 func allocate(f *os.File, size int64) error {
@@ -19,7 +19,7 @@ func allocate(f *os.File, size int64) error {
 		return nil // otherwise xfs would require that much free space again
 	}
 	for {
-		if err = syscall.Fallocate(int(f.Fd()), keepSize, 0, size); !errors.Is(err, syscall.EINTR) {
+		if err = syscall.Fallocate(int(f.Fd()), fallocKeepSize, 0, size); !errors.Is(err, syscall.EINTR) {
 			return err
 		}
 	}

@@ -13,9 +13,9 @@ import (
 const MaxRecord = 4 << 20
 
 const (
-	headLen    = 28
-	maxPayload = MaxRecord + binary.MaxVarintLen32
-	format     = 1
+	headerLen     = 28
+	maxPayload    = MaxRecord + binary.MaxVarintLen32
+	formatVersion = 1
 )
 
 // magic starts each batch, so that a reader can find the next batch after damage.
@@ -35,54 +35,54 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 //
 // Later formats must keep the layout of bytes 0 to 27, so that this code can report their format number.
 type batch struct {
-	text    []byte // the header is filled in by seal
+	buf     []byte // the header is filled in by seal
 	records uint64
 }
 
-func newBatch() batch { return batch{text: make([]byte, headLen, 1<<10)} }
+func newBatch() batch { return batch{buf: make([]byte, headerLen, 1<<10)} }
 
 // fits reports whether the batch has room for record. Any record of up to MaxRecord bytes fits in an empty batch.
 func (b *batch) fits(record []byte) bool {
-	return len(b.text)+binary.MaxVarintLen32+len(record) <= headLen+maxPayload
+	return len(b.buf)+binary.MaxVarintLen32+len(record) <= headerLen+maxPayload
 }
 
 func (b *batch) add(record []byte) {
-	b.text = append(binary.AppendUvarint(b.text, uint64(len(record))), record...)
+	b.buf = append(binary.AppendUvarint(b.buf, uint64(len(record))), record...)
 	b.records++
 }
 
 // seal fills in the header, given the number of the first record, and returns the bytes to write.
 func (b *batch) seal(number uint64) []byte {
-	h := b.text[:headLen]
+	h := b.buf[:headerLen]
 	copy(h, magic)
-	binary.LittleEndian.PutUint32(h[4:], format)
+	binary.LittleEndian.PutUint32(h[4:], formatVersion)
 	binary.LittleEndian.PutUint64(h[8:], number)
-	binary.LittleEndian.PutUint32(h[16:], uint32(len(b.text)-headLen))
-	binary.LittleEndian.PutUint32(h[20:], crc32.Checksum(b.text[headLen:], castagnoli))
+	binary.LittleEndian.PutUint32(h[16:], uint32(len(b.buf)-headerLen))
+	binary.LittleEndian.PutUint32(h[20:], crc32.Checksum(b.buf[headerLen:], castagnoli))
 	binary.LittleEndian.PutUint32(h[24:], crc32.Checksum(h[:24], castagnoli))
-	return b.text
+	return b.buf
 }
 
 // A head is a batch header with a valid checksum.
-type head struct {
+type batchHeader struct {
 	format, length, sum uint32
 	number              uint64
 }
 
-// maxNumber bounds record numbers so that their sums cannot overflow. No real journal reaches it.
-const maxNumber = 1 << 62
+// maxRecordNumber bounds record numbers so that their sums cannot overflow. No real journal reaches it.
+const maxRecordNumber = 1 << 62
 
-func parseHead(b []byte) (h head, ok bool) {
+func parseBatchHeader(b []byte) (h batchHeader, ok bool) {
 	if !bytes.HasPrefix(b, magic) || crc32.Checksum(b[:24], castagnoli) != binary.LittleEndian.Uint32(b[24:]) {
 		return h, false
 	}
-	h = head{
+	h = batchHeader{
 		format: binary.LittleEndian.Uint32(b[4:]),
 		number: binary.LittleEndian.Uint64(b[8:]),
 		length: binary.LittleEndian.Uint32(b[16:]),
 		sum:    binary.LittleEndian.Uint32(b[20:]),
 	}
-	return h, h.format != format || h.length <= maxPayload && h.number < maxNumber
+	return h, h.format != formatVersion || h.length <= maxPayload && h.number < maxRecordNumber
 }
 
 // records yields the records of an intact payload.
@@ -104,43 +104,43 @@ func records(payload []byte) iter.Seq[[]byte] {
 
 // A scanner finds the batches in a file and skips any other data.
 type scanner struct {
-	r    *bufio.Reader // its buffer holds the longest batch of the file
-	took int           // size of the batch that next last returned
-	tail int64         // bytes since the last intact batch
+	r             *bufio.Reader // its buffer holds the longest batch of the file
+	lastBatchLen  int           // size of the batch that next last returned
+	trailingBytes int64         // bytes since the last intact batch
 }
 
 // next returns the next intact header and its payload, which is valid until the following call. The payload is nil if
 // it is damaged or truncated. ok is false at the end of the file.
-func (s *scanner) next() (h head, payload []byte, ok bool) {
-	s.skip(s.took)
+func (s *scanner) next() (h batchHeader, payload []byte, ok bool) {
+	s.skip(s.lastBatchLen)
 	for {
-		b, _ := s.r.Peek(headLen)
-		if len(b) < headLen {
-			s.tail += int64(len(b))
+		b, _ := s.r.Peek(headerLen)
+		if len(b) < headerLen {
+			s.trailingBytes += int64(len(b))
 			return h, nil, false
 		}
-		if h, ok = parseHead(b); ok && h.format != format {
+		if h, ok = parseBatchHeader(b); ok && h.format != formatVersion {
 			return h, nil, true // the length of a batch in another format is unknown
 		} else if ok {
 			break
 		}
-		b, _ = s.r.Peek(max(headLen, s.r.Buffered()))
+		b, _ = s.r.Peek(max(headerLen, s.r.Buffered()))
 		if i := bytes.Index(b[1:], magic); i >= 0 {
 			s.skip(1 + i)
 		} else {
 			s.skip(len(b) - len(magic) + 1)
 		}
 	}
-	s.took = headLen + int(h.length)
-	b, _ := s.r.Peek(s.took)
-	if len(b) < s.took || crc32.Checksum(b[headLen:], castagnoli) != h.sum {
+	s.lastBatchLen = headerLen + int(h.length)
+	b, _ := s.r.Peek(s.lastBatchLen)
+	if len(b) < s.lastBatchLen || crc32.Checksum(b[headerLen:], castagnoli) != h.sum {
 		return h, nil, true
 	}
-	s.tail = -int64(s.took)
-	return h, b[headLen:], true
+	s.trailingBytes = -int64(s.lastBatchLen)
+	return h, b[headerLen:], true
 }
 
 func (s *scanner) skip(n int) {
 	n, _ = s.r.Discard(n)
-	s.tail += int64(n)
+	s.trailingBytes += int64(n)
 }

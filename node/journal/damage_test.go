@@ -87,16 +87,16 @@ func TestDamageCostsOneBatchAndIsReported(t *testing.T) {
 			}
 			count := len(slices.Collect(records(payload)))
 			want := slices.Replace(slices.Clone(all), seen, seen+count, lostHere)
-			if end := at + headLen + len(payload); i == len(names)-1 && end == len(files[name]) {
+			if end := at + headerLen + len(payload); i == len(names)-1 && end == len(files[name]) {
 				want = all[:seen] // like a write that was cut off
 			}
-			for range headLen + len(payload) {
+			for range headerLen + len(payload) {
 				d := diskOf(files)
 				d.names[name].data[at] ^= 1 << (at % 8)
 				if got := replayed(t, d); !slices.Equal(got, want) {
 					t.Fatalf("%s, byte %d changed: have %q, want %q", name, at, got, want)
 				}
-				if kept := d.names[name+damaged] != nil; kept != slices.Contains(want, lostHere) {
+				if kept := d.names[name+damagedSuffix] != nil; kept != slices.Contains(want, lostHere) {
 					t.Fatalf("%s, byte %d changed: the damaged file is kept: %v", name, at, kept)
 				}
 				at++
@@ -143,7 +143,7 @@ func TestLostRecordsAreReportedToTheLast(t *testing.T) {
 	lose := func(what string, change func(*disk)) {
 		t.Helper()
 		d := diskOf(files)
-		d.mark(newMark(uint64(len(all))))
+		d.writeMark(newMark(uint64(len(all))))
 		change(d)
 		got := replayed(t, d)
 		if n := len(got) - 1; n < 0 || got[n] != lostHere || !slices.Equal(got[:n], all[:n]) {
@@ -164,7 +164,7 @@ func TestLostRecordsAreReportedToTheLast(t *testing.T) {
 	lose("the last file deleted", func(d *disk) { delete(d.names, last) })
 
 	d := diskOf(files) // a write that was cut off leaves more than what was acknowledged
-	d.mark(newMark(uint64(len(all))))
+	d.writeMark(newMark(uint64(len(all))))
 	d.names[last].data = append(d.names[last].data, "filj and more"...)
 	if got := replayed(t, d); !slices.Equal(got, all) {
 		t.Errorf("with a part of a batch behind it: have %q, want %q", got, all)
@@ -260,16 +260,16 @@ func TestDamagedFilesAreKeptForAWhile(t *testing.T) {
 		}
 		return names
 	}
-	for n := range 2 * maxDamaged {
+	for n := range 2 * maxDamagedFiles {
 		l, _, _ := reopen(t, d)
 		for range 2 {
 			if err := l.Append([]byte("record"), nil); err != nil {
 				t.Fatal(err)
 			}
 		}
-		d.names[fmt.Sprintf(logFile, 2*n)].data[headLen]++
+		d.names[fmt.Sprintf(logFile, 2*n)].data[headerLen]++
 		l, _, lost := reopen(t, d)
-		if len(lost) != 1 || len(kept()) != min(n, maxDamaged)+1 {
+		if len(lost) != 1 || len(kept()) != min(n, maxDamagedFiles)+1 {
 			t.Fatalf("damage %d: reported %q, kept %q", n, lost, kept())
 		}
 		if err := l.Snapshot(func() iter.Seq[[]byte] { return recordsOf(nil) }); err != nil {

@@ -164,7 +164,7 @@ func (d *disk) create(name string) (writer, error) {
 	return &handle{disk: d, inode: f}, nil
 }
 
-func (d *disk) reuse(name string) (writer, error) {
+func (d *disk) openEmpty(name string) (writer, error) {
 	if err := d.step("reuse"); err != nil {
 		return nil, err
 	}
@@ -227,13 +227,13 @@ func (d *disk) remove(name string) error {
 	return nil
 }
 
-func (d *disk) mark(text []byte) {
+func (d *disk) writeMark(text []byte) {
 	if d.crashAt == 0 || d.steps < d.crashAt {
 		d.marks = append(d.marks, text)
 	}
 }
 
-func (d *disk) marked() []byte {
+func (d *disk) readMark() []byte {
 	if len(d.marks) == 0 {
 		return nil
 	}

@@ -12,19 +12,19 @@ import (
 	"github.com/filchsched/filch/exec/durable"
 )
 
-// files abstracts the journal's directory. Tests use an implementation that loses unsynced data.
-type files interface {
+// fileSystem abstracts the journal's directory. Tests use an implementation that loses unsynced data.
+type fileSystem interface {
 	list() ([]fs.FileInfo, error) // sorted by name
 	open(name string) (reader, error)
 	create(name string) (writer, error)    // creates a file, replacing any file with that name
-	reuse(name string) (writer, error)     // opens an existing empty file
+	openEmpty(name string) (writer, error) // opens an existing empty file
 	reserve(name string, size int64) error // ensures an empty file with size bytes preallocated
 	rename(from, to string) error
 	link(from, to string) error
 	remove(name string) error
 	sync(name string) error // syncs a file, or the directory if name is "."
-	mark(text []byte)       // replaces the mark without syncing; see mark.go
-	marked() []byte         // returns the mark, or nothing if there is none
+	writeMark(text []byte)  // replaces the mark without syncing; see mark.go
+	readMark() []byte       // returns the mark, or nothing if there is none
 }
 
 type reader interface {
@@ -42,10 +42,10 @@ type writer interface {
 // it. The numbers have sixteen digits, so that names sort in numerical order. A snapshot's name also holds its record
 // count, which reveals truncation.
 const (
-	logFile      = "%016x.log"
-	snapshotFile = "%016x-%016x.snapshot"
-	unfinished   = "snapshot.new" // a snapshot's name until it is completely on disk
-	damaged      = ".damaged"     // suffix of a damaged file that is kept for inspection
+	logFile          = "%016x.log"
+	snapshotFile     = "%016x-%016x.snapshot"
+	tempSnapshotFile = "snapshot.new" // a snapshot's name until it is completely on disk
+	damagedSuffix    = ".damaged"     // suffix of a damaged file that is kept for inspection
 )
 
 // parseName returns the numbers in a file's name. ok reports whether the file is a log or a snapshot.
@@ -60,11 +60,11 @@ func parseName(name string) (number, records uint64, ok bool) {
 func isSnapshot(name string) bool { return strings.HasSuffix(name, ".snapshot") }
 
 // A folder is the path of a directory. It implements files.
-type folder string
+type osDir string
 
-func (d folder) path(name string) string { return filepath.Join(string(d), name) }
+func (d osDir) path(name string) string { return filepath.Join(string(d), name) }
 
-func (d folder) list() (all []fs.FileInfo, err error) {
+func (d osDir) list() (all []fs.FileInfo, err error) {
 	entries, err := os.ReadDir(string(d))
 	if err != nil {
 		return nil, err
@@ -77,7 +77,7 @@ func (d folder) list() (all []fs.FileInfo, err error) {
 	return all, nil
 }
 
-func (d folder) open(name string) (reader, error) {
+func (d osDir) open(name string) (reader, error) {
 	f, err := os.Open(d.path(name))
 	if err != nil {
 		return nil, err
@@ -85,7 +85,7 @@ func (d folder) open(name string) (reader, error) {
 	return f, nil
 }
 
-func (d folder) create(name string) (writer, error) {
+func (d osDir) create(name string) (writer, error) {
 	if err := d.remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
@@ -96,11 +96,11 @@ func (d folder) create(name string) (writer, error) {
 	return f, nil
 }
 
-func (d folder) rename(from, to string) error { return os.Rename(d.path(from), d.path(to)) }
-func (d folder) link(from, to string) error   { return os.Link(d.path(from), d.path(to)) }
-func (d folder) remove(name string) error     { return os.Remove(d.path(name)) }
+func (d osDir) rename(from, to string) error { return os.Rename(d.path(from), d.path(to)) }
+func (d osDir) link(from, to string) error   { return os.Link(d.path(from), d.path(to)) }
+func (d osDir) remove(name string) error     { return os.Remove(d.path(name)) }
 
-func (d folder) sync(name string) error {
+func (d osDir) sync(name string) error {
 	if name == "." {
 		return durable.SyncFolder(string(d))
 	}

@@ -57,7 +57,7 @@ func TestLaterFormatsAreRefused(t *testing.T) {
 	files, _ := recorded(t)
 	last := slices.Max(slices.Collect(maps.Keys(files)))
 	text := files[last]
-	binary.LittleEndian.PutUint32(text[4:], format+1)
+	binary.LittleEndian.PutUint32(text[4:], formatVersion+1)
 	binary.LittleEndian.PutUint32(text[24:], crc32.Checksum(text[:24], castagnoli))
 	_, err := open(diskOf(files), func([]byte) {}, func(error) {})
 	if err == nil || !strings.Contains(err.Error(), "format 2") {
@@ -75,7 +75,7 @@ func FuzzOpen(f *testing.F) {
 		return b.seal(number)
 	}
 	f.Add(sealed(0, "a", "", "b"), append(sealed(3, "c"), sealed(4, "d", "e")...))
-	f.Add(append(sealed(0, "a"), sealed(2, "b", "c")...), append(sealed(1, "a"), sealed(maxNumber-1, "d")...))
+	f.Add(append(sealed(0, "a"), sealed(2, "b", "c")...), append(sealed(1, "a"), sealed(maxRecordNumber-1, "d")...))
 	f.Fuzz(func(t *testing.T, first, second []byte) {
 		repair(first)
 		repair(second)
@@ -88,7 +88,7 @@ func FuzzOpen(f *testing.F) {
 			}
 			return
 		}
-		if l.next >= maxNumber/2 {
+		if l.nextRecord >= maxRecordNumber/2 {
 			return // no journal gets there
 		}
 		if err := l.Append([]byte("next"), nil); err != nil {
@@ -106,8 +106,8 @@ func FuzzOpen(f *testing.F) {
 
 // repair gives each header its checksums, which no fuzzer guesses.
 func repair(b []byte) {
-	for i := 0; i+headLen <= len(b); i++ {
-		h, payload := b[i:i+headLen], b[i+headLen:]
+	for i := 0; i+headerLen <= len(b); i++ {
+		h, payload := b[i:i+headerLen], b[i+headerLen:]
 		if !bytes.HasPrefix(h, magic) {
 			continue
 		}

@@ -28,27 +28,27 @@ var (
 
 // A Log is an open journal. Its methods may be called concurrently.
 type Log struct {
-	files files
+	files fileSystem
 	lock  io.Closer
 
-	mu   sync.Mutex
-	open *group // the group that accepts new records, or nil; guarded by mu
+	mu        sync.Mutex
+	openGroup *commitGroup // the group that accepts new records, or nil; guarded by mu
 
-	snapshot sync.Mutex // held while a snapshot is made
+	snapshotMu sync.Mutex // held while a snapshot is made
 
-	writing sync.Mutex // held while a group is written and applied; guards the fields below
-	file    writer     // the current log file; if nil, the next group starts one
-	size    int64      // valid bytes in file
-	next    uint64     // number of the next record
-	closed  bool
-	full    bool     // the disk is full, so new log files come from the reserve
-	spare   []string // unused reserve files
+	writeMu    sync.Mutex // held while a group is written and applied; guards the fields below
+	file       writer     // the current log file; if nil, the next group starts one
+	size       int64      // valid bytes in file
+	nextRecord uint64     // number of the next record
+	closed     bool
+	diskFull   bool     // the disk is full, so new log files come from the reserve
+	spareFiles []string // unused reserve files
 
-	reserved atomic.Bool // the reserve is complete, so Reserve(0) has nothing to do
+	reserveIntact atomic.Bool // the reserve is complete, so Reserve(0) has nothing to do
 }
 
 // A group is a batch together with the callers of Append that wait for it. The caller that starts a group writes it.
-type group struct {
+type commitGroup struct {
 	batch
 	apply       []func()      // one per record; an element may be nil
 	reserved    []bool        // for each record, whether it came from AppendReserved
@@ -65,7 +65,7 @@ func Open(dir string, record func([]byte), lost func(error)) (*Log, error) {
 		return nil, fmt.Errorf("journal: %w", err)
 	}
 	// Make the directory's own entry durable.
-	if err := folder(filepath.Dir(dir)).sync("."); err != nil && !errors.Is(err, fs.ErrPermission) {
+	if err := osDir(filepath.Dir(dir)).sync("."); err != nil && !errors.Is(err, fs.ErrPermission) {
 		return nil, fmt.Errorf("journal: %w", err)
 	}
 	lock, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
@@ -80,7 +80,7 @@ func Open(dir string, record func([]byte), lost func(error)) (*Log, error) {
 		return nil, fmt.Errorf("journal: cannot lock %s: %w", lock.Name(), err)
 	}
 	_ = control.WriteOwner(lock) // only for the message above, so it may fail on a full disk
-	l, err := open(folder(dir), record, lost)
+	l, err := open(osDir(dir), record, lost)
 	if err != nil {
 		lock.Close()
 		return nil, fmt.Errorf("journal: %s: %w", dir, err)
@@ -89,16 +89,16 @@ func Open(dir string, record func([]byte), lost func(error)) (*Log, error) {
 	return l, nil
 }
 
-func open(f files, record func([]byte), lost func(error)) (*Log, error) {
+func open(f fileSystem, record func([]byte), lost func(error)) (*Log, error) {
 	all, err := f.list()
 	if err != nil {
 		return nil, err
 	}
-	snapshot, logs, old := parts(all)
+	snapshot, logs, old := classifyFiles(all)
 	// A killed process may have left names and records that are only in the page cache. Sync them, so that the records
 	// replayed now cannot disappear later.
 	unsynced := f.sync(".")
-	spare, used := spares(all)
+	spare, used := findReserveFiles(all)
 	if unsynced == nil {
 		for _, name := range append(old, used...) {
 			_ = f.remove(name)
@@ -107,14 +107,14 @@ func open(f files, record func([]byte), lost func(error)) (*Log, error) {
 	if len(logs) > 0 {
 		unsynced = errors.Join(unsynced, f.sync(logs[len(logs)-1].name))
 	}
-	r := replay{files: f, record: record, lost: lost}
-	if err := r.all(snapshot, logs, parseMark(f.marked())); err != nil {
+	r := replayer{files: f, onRecord: record, onLost: lost}
+	if err := r.replayAll(snapshot, logs, parseMark(f.readMark())); err != nil {
 		return nil, err
 	}
 	if unsynced != nil {
 		lost(fmt.Errorf("journal: %w: %w", ErrUnsynced, unsynced))
 	}
-	return &Log{files: f, next: r.next, spare: spare}, nil
+	return &Log{files: f, nextRecord: r.nextRecord, spareFiles: spare}, nil
 }
 
 // Append writes a record, and returns once it is durable and apply, if not nil, has been called. An error means that
@@ -129,7 +129,7 @@ func (l *Log) append(record []byte, reserved bool, apply func()) error {
 	if len(record) > MaxRecord {
 		return fmt.Errorf("journal: a record is %d bytes long, and the limit is %d", len(record), MaxRecord)
 	}
-	g, first := l.join(record, reserved, apply)
+	g, first := l.joinGroup(record, reserved, apply)
 	if first {
 		l.commit(g)
 	}
@@ -140,38 +140,38 @@ func (l *Log) append(record []byte, reserved bool, apply func()) error {
 	return g.err
 }
 
-// join adds a record to the open group. If first is true, the caller has started the group and must commit it.
-func (l *Log) join(record []byte, reserved bool, apply func()) (g *group, first bool) {
+// joinGroup adds a record to the open group. If first is true, the caller has started the group and must commit it.
+func (l *Log) joinGroup(record []byte, reserved bool, apply func()) (g *commitGroup, first bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for l.open != nil && !l.open.fits(record) {
-		full := l.open
+	for l.openGroup != nil && !l.openGroup.fits(record) {
+		full := l.openGroup
 		l.mu.Unlock()
 		<-full.done
 		l.mu.Lock()
 	}
-	if first = l.open == nil; first {
-		l.open = &group{batch: newBatch(), done: make(chan struct{})}
+	if first = l.openGroup == nil; first {
+		l.openGroup = &commitGroup{batch: newBatch(), done: make(chan struct{})}
 	}
-	g = l.open
+	g = l.openGroup
 	g.add(record)
 	g.apply, g.reserved = append(g.apply, apply), append(g.reserved, reserved)
 	return g, first
 }
 
 // commit waits for the previous group to finish, and then writes and applies g.
-func (l *Log) commit(g *group) {
-	l.writing.Lock()
-	defer l.writing.Unlock()
+func (l *Log) commit(g *commitGroup) {
+	l.writeMu.Lock()
+	defer l.writeMu.Unlock()
 	l.mu.Lock()
-	l.open = nil
+	l.openGroup = nil
 	l.mu.Unlock()
-	if g.err = errFull; !l.full {
+	if g.err = errFull; !l.diskFull {
 		g.err = l.write(&g.batch)
 		g.reservedErr = g.err
 	}
 	if IsFull(g.err) {
-		l.spend(g)
+		l.writeToReserve(g)
 	}
 	if g.reservedErr == nil { // otherwise none of the group's records was written
 		for _, apply := range g.apply {
@@ -192,13 +192,13 @@ func (l *Log) write(b *batch) error {
 	}
 	begins := l.file == nil
 	if begins {
-		f, err := l.begin()
+		f, err := l.startFile()
 		if err != nil {
 			return fmt.Errorf("journal: %w", err)
 		}
 		l.file, l.size = f, 0
 	}
-	text := l.align(b.seal(l.next))
+	text := l.padToBlock(b.seal(l.nextRecord))
 	_, err := l.file.Write(text)
 	if err == nil {
 		err = l.file.Sync()
@@ -210,17 +210,17 @@ func (l *Log) write(b *batch) error {
 		if l.file.Truncate(l.size) != nil || l.file.Sync() != nil {
 			err = fmt.Errorf("%w: %w", ErrUncertain, err)
 		}
-		l.endFile()
+		l.closeFile()
 		return fmt.Errorf("journal: %w", err)
 	}
 	l.size += int64(len(text))
-	l.next += b.records
-	l.files.mark(newMark(l.next))
+	l.nextRecord += b.records
+	l.files.writeMark(newMark(l.nextRecord))
 	return nil
 }
 
-// endFile closes the log file, so that the next group starts a new one.
-func (l *Log) endFile() {
+// closeFile closes the log file, so that the next group starts a new one.
+func (l *Log) closeFile() {
 	if l.file != nil {
 		_ = l.file.Close() // all acknowledged data is already synced
 		l.file = nil
@@ -232,21 +232,21 @@ func (l *Log) endFile() {
 // returned sequence is read later, concurrently with further appends, so these must not change it. If Snapshot fails,
 // no records are lost.
 func (l *Log) Snapshot(state func() iter.Seq[[]byte]) error {
-	l.snapshot.Lock()
-	defer l.snapshot.Unlock()
-	l.writing.Lock()
+	l.snapshotMu.Lock()
+	defer l.snapshotMu.Unlock()
+	l.writeMu.Lock()
 	if l.closed {
-		l.writing.Unlock()
+		l.writeMu.Unlock()
 		return ErrClosed
 	}
-	if l.full {
-		l.writing.Unlock()
+	if l.diskFull {
+		l.writeMu.Unlock()
 		// Keep the current file, whose preallocated space a new file would not have.
 		return fmt.Errorf("journal: snapshot: %w", errFull)
 	}
-	l.endFile()
-	number, all := l.next, state()
-	l.writing.Unlock()
+	l.closeFile()
+	number, all := l.nextRecord, state()
+	l.writeMu.Unlock()
 
 	name, err := l.writeSnapshot(number, all)
 	if err != nil {
@@ -268,30 +268,30 @@ func (l *Log) Snapshot(state func() iter.Seq[[]byte]) error {
 	return nil
 }
 
-// snapshotBatch is the size at which a snapshot's batch is flushed.
-const snapshotBatch = 256 << 10
+// snapshotBatchSize is the size at which a snapshot's batch is flushed.
+const snapshotBatchSize = 256 << 10
 
 // writeSnapshot writes a snapshot that replaces the records before number. It returns the file's name once the file is
 // durable.
 func (l *Log) writeSnapshot(number uint64, all iter.Seq[[]byte]) (name string, err error) {
-	f, err := l.files.create(unfinished)
+	f, err := l.files.create(tempSnapshotFile)
 	if err != nil {
 		return "", err
 	}
-	defer l.files.remove(unfinished) // no effect after the rename
+	defer l.files.remove(tempSnapshotFile) // no effect after the rename
 	b, count := newBatch(), uint64(0)
 	flush := func() {
 		if err == nil && b.records > 0 {
 			_, err = f.Write(b.seal(count))
 			count += b.records
-			b = batch{text: b.text[:headLen]}
+			b = batch{buf: b.buf[:headerLen]}
 		}
 	}
 	for record := range all {
 		if len(record) > MaxRecord {
 			err = fmt.Errorf("a journal record is %d bytes long, and the limit is %d", len(record), MaxRecord)
 		}
-		if !b.fits(record) || len(b.text) >= snapshotBatch {
+		if !b.fits(record) || len(b.buf) >= snapshotBatchSize {
 			flush()
 		}
 		if err != nil {
@@ -307,7 +307,7 @@ func (l *Log) writeSnapshot(number uint64, all iter.Seq[[]byte]) (name string, e
 		return "", err
 	}
 	name = fmt.Sprintf(snapshotFile, number, count)
-	if err := l.files.rename(unfinished, name); err != nil {
+	if err := l.files.rename(tempSnapshotFile, name); err != nil {
 		return "", err
 	}
 	return name, l.files.sync(".")
@@ -326,15 +326,15 @@ func (l *Log) Size() (n int64, err error) {
 
 // Close waits for any write or snapshot in progress, and releases the journal for other processes.
 func (l *Log) Close() error {
-	l.snapshot.Lock()
-	defer l.snapshot.Unlock()
-	l.writing.Lock()
-	defer l.writing.Unlock()
+	l.snapshotMu.Lock()
+	defer l.snapshotMu.Unlock()
+	l.writeMu.Lock()
+	defer l.writeMu.Unlock()
 	if l.closed {
 		return ErrClosed
 	}
 	l.closed = true
-	l.endFile()
+	l.closeFile()
 	return l.lock.Close()
 }
 

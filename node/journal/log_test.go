@@ -24,7 +24,7 @@ import (
 func TestMain(m *testing.M) { steady.Tests(m).Run() }
 
 // reopen opens a journal on a disk, and returns its records and what it reports as lost.
-func reopen(t testing.TB, d files) (l *Log, all, lost []string) {
+func reopen(t testing.TB, d fileSystem) (l *Log, all, lost []string) {
 	t.Helper()
 	l, err := open(d, func(b []byte) { all = append(all, string(b)) }, func(err error) { lost = append(lost, err.Error()) })
 	if err != nil {
@@ -36,9 +36,9 @@ func reopen(t testing.TB, d files) (l *Log, all, lost []string) {
 
 // appendGroup appends records as callers do that come while the disk is busy. applied is called for each. Those that begin with keep are of AppendReserved.
 func appendGroup(l *Log, all []string, applied func(string)) (err, reservedErr error) {
-	var g *group
+	var g *commitGroup
 	for _, record := range all {
-		g, _ = l.join([]byte(record), strings.HasPrefix(record, keep), func() { applied(record) })
+		g, _ = l.joinGroup([]byte(record), strings.HasPrefix(record, keep), func() { applied(record) })
 	}
 	l.commit(g)
 	return g.err, g.reservedErr
@@ -266,7 +266,7 @@ func TestOneSyncForManyRecords(t *testing.T) {
 			t.Fatal(err)
 		}
 		before := d.synces
-		g, _ := l.join(nil, false, nil)
+		g, _ := l.joinGroup(nil, false, nil)
 		for range 50 {
 			go func() {
 				if err := l.Append(nil, nil); err != nil {
@@ -324,7 +324,7 @@ func TestBatchesAreBounded(t *testing.T) {
 		d := newDisk(1)
 		l, _, _ := reopen(t, d)
 		quarter := make([]byte, MaxRecord/4)
-		g, _ := l.join(quarter, false, nil)
+		g, _ := l.joinGroup(quarter, false, nil)
 		for range 9 {
 			go func() {
 				if err := l.Append(quarter, nil); err != nil {
@@ -338,7 +338,7 @@ func TestBatchesAreBounded(t *testing.T) {
 		if err := l.Append(make([]byte, MaxRecord), nil); err != nil {
 			t.Error(err)
 		}
-		if got := replayed(t, d); len(got) != 11 || d.longest > headLen+maxPayload {
+		if got := replayed(t, d); len(got) != 11 || d.longest > headerLen+maxPayload {
 			t.Errorf("%d records come back, want 11; the longest write has %d bytes", len(got), d.longest)
 		}
 		if err := l.Append(make([]byte, MaxRecord+1), nil); err == nil {
@@ -390,7 +390,7 @@ func TestOneProcessAtATime(t *testing.T) {
 	if err := l.Append(nil, nil); err != nil {
 		t.Fatal(err)
 	}
-	all, err := folder(dir).list()
+	all, err := osDir(dir).list()
 	if err != nil || len(all) != 4 {
 		t.Errorf("want a lock, a mark, a snapshot and a log, have %v (%v)", all, err)
 	}
@@ -426,12 +426,12 @@ func TestUnusableDirectoriesNameTheCause(t *testing.T) {
 
 // A syncCounter counts the syncs of the files that are created.
 type syncCounter struct {
-	files
+	fileSystem
 	syncs atomic.Int64
 }
 
 func (c *syncCounter) create(name string) (writer, error) {
-	f, err := c.files.create(name)
+	f, err := c.fileSystem.create(name)
 	return countedFile{f, &c.syncs}, err
 }
 
@@ -454,7 +454,7 @@ func BenchmarkAppend(b *testing.B) {
 				b.Fatal(err)
 			}
 			defer l.Close()
-			counted := &syncCounter{files: l.files}
+			counted := &syncCounter{fileSystem: l.files}
 			l.files = counted
 			record := make([]byte, 300)
 			var left atomic.Int64

@@ -27,13 +27,13 @@ func parseMark(b []byte) uint64 {
 	if len(b) != markLen || crc32.Checksum(b[:8], castagnoli) != binary.LittleEndian.Uint32(b[8:]) {
 		return 0
 	}
-	if next := binary.LittleEndian.Uint64(b); next < maxNumber {
+	if next := binary.LittleEndian.Uint64(b); next < maxRecordNumber {
 		return next
 	}
 	return 0
 }
 
-func (d folder) mark(text []byte) {
+func (d osDir) writeMark(text []byte) {
 	f, err := os.OpenFile(d.path(markFile), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return
@@ -42,7 +42,7 @@ func (d folder) mark(text []byte) {
 	_ = f.Close()
 }
 
-func (d folder) marked() []byte {
+func (d osDir) readMark() []byte {
 	b, _ := os.ReadFile(d.path(markFile))
 	return b[:min(len(b), markLen)]
 }

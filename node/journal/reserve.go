@@ -43,11 +43,11 @@ func IsFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is
 // bytes free. It returns an error if there is not enough space. Once the reserve is in use, Append rejects all records
 // until Reserve has refilled it. Reserve(0) is free while the reserve is intact.
 func (l *Log) Reserve(more int64) error {
-	if l.reserved.Load() && more == 0 {
+	if l.reserveIntact.Load() && more == 0 {
 		return nil
 	}
-	l.writing.Lock()
-	defer l.writing.Unlock()
+	l.writeMu.Lock()
+	defer l.writeMu.Unlock()
 	if l.closed {
 		return ErrClosed
 	}
@@ -69,15 +69,15 @@ func (l *Log) reserve() error {
 		if errors.Is(err, errors.ErrUnsupported) {
 			break
 		} else if err != nil {
-			l.spare = slices.DeleteFunc(l.spare, func(s string) bool { return s == name })
+			l.spareFiles = slices.DeleteFunc(l.spareFiles, func(s string) bool { return s == name })
 			return fmt.Errorf("journal: cannot reserve %d MiB of disk space for recording task outcomes and cancellations: %w", reserveFiles*reserveSize>>20, err)
 		}
-		if !slices.Contains(l.spare, name) {
-			l.spare = append(l.spare, name)
+		if !slices.Contains(l.spareFiles, name) {
+			l.spareFiles = append(l.spareFiles, name)
 		}
 	}
-	l.full = false
-	l.reserved.Store(true)
+	l.diskFull = false
+	l.reserveIntact.Store(true)
 	return nil
 }
 
@@ -85,17 +85,17 @@ func (l *Log) reserve() error {
 // long as the reserve lasts.
 func (l *Log) AppendReserved(record []byte, apply func()) error { return l.append(record, true, apply) }
 
-// spend writes a group on a full disk. Records from AppendReserved go to the reserve, and all other records are
+// writeToReserve writes a group on a full disk. Records from AppendReserved go to the reserve, and all other records are
 // rejected. l.writing must be held.
-func (l *Log) spend(g *group) {
-	g.keepReserved()
+func (l *Log) writeToReserve(g *commitGroup) {
+	g.dropUnreserved()
 	if g.records == 0 {
 		return
 	}
-	l.full = true
-	l.reserved.Store(false)
+	l.diskFull = true
+	l.reserveIntact.Store(false)
 	for {
-		left, before := len(l.spare), g.reservedErr
+		left, before := len(l.spareFiles), g.reservedErr
 		g.reservedErr = l.write(&g.batch)
 		if g.reservedErr != nil && errors.Is(before, ErrUncertain) && !errors.Is(g.reservedErr, ErrUncertain) {
 			g.reservedErr = fmt.Errorf("%w: %w", ErrUncertain, g.reservedErr)
@@ -106,11 +106,11 @@ func (l *Log) spend(g *group) {
 	}
 }
 
-// keepReserved drops all records from the group that did not come from AppendReserved.
-func (g *group) keepReserved() {
+// dropUnreserved drops all records from the group that did not come from AppendReserved.
+func (g *commitGroup) dropUnreserved() {
 	all, apply, i := g.batch, g.apply, 0
 	g.batch, g.apply = newBatch(), nil
-	for record := range records(all.text[headLen:]) {
+	for record := range records(all.buf[headerLen:]) {
 		if g.reserved[i] {
 			g.add(record)
 			g.apply = append(g.apply, apply[i])
@@ -119,14 +119,14 @@ func (g *group) keepReserved() {
 	}
 }
 
-// begin opens a new log file that starts at the next record. On a full disk it uses a reserve file.
-func (l *Log) begin() (writer, error) {
-	name := fmt.Sprintf(logFile, l.next)
-	for l.full && len(l.spare) > 0 {
-		spare := l.spare[0]
-		l.spare = l.spare[1:]
+// startFile opens a new log file that starts at the next record. On a full disk it uses a reserve file.
+func (l *Log) startFile() (writer, error) {
+	name := fmt.Sprintf(logFile, l.nextRecord)
+	for l.diskFull && len(l.spareFiles) > 0 {
+		spare := l.spareFiles[0]
+		l.spareFiles = l.spareFiles[1:]
 		if err := l.files.rename(spare, name); err == nil {
-			return l.files.reuse(name)
+			return l.files.openEmpty(name)
 		} else if !errors.Is(err, fs.ErrNotExist) { // GiveUp may have deleted the file
 			return nil, err
 		}
@@ -145,17 +145,17 @@ func GiveUp(dir string) bool {
 	return false
 }
 
-// align pads a batch to the end of its block while the reserve is in use.
-func (l *Log) align(text []byte) []byte {
-	if over := (l.size + int64(len(text))) % reserveBlock; l.full && over > 0 {
+// padToBlock pads a batch to the end of its block while the reserve is in use.
+func (l *Log) padToBlock(text []byte) []byte {
+	if over := (l.size + int64(len(text))) % reserveBlock; l.diskFull && over > 0 {
 		return append(text, make([]byte, reserveBlock-over)...)
 	}
 	return text
 }
 
-// spares returns the unused reserve files that an earlier process left, and the names of leftover files to delete: the
+// findReserveFiles returns the unused reserve files that an earlier process left, and the names of leftover files to delete: the
 // probe file and any reserve files that are not empty.
-func spares(all []fs.FileInfo) (spare, old []string) {
+func findReserveFiles(all []fs.FileInfo) (spare, old []string) {
 	for _, info := range all {
 		if info.Name() == probeFile {
 			old = append(old, probeFile)
@@ -173,7 +173,7 @@ func spares(all []fs.FileInfo) (spare, old []string) {
 	return spare, old
 }
 
-func (d folder) reuse(name string) (writer, error) {
+func (d osDir) openEmpty(name string) (writer, error) {
 	f, err := os.OpenFile(d.path(name), os.O_WRONLY, 0)
 	if err != nil {
 		return nil, err
@@ -181,7 +181,7 @@ func (d folder) reuse(name string) (writer, error) {
 	return f, nil
 }
 
-func (d folder) reserve(name string, size int64) error {
+func (d osDir) reserve(name string, size int64) error {
 	f, err := os.OpenFile(d.path(name), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return err

@@ -25,8 +25,8 @@ func TestAFullDiskTakesWhatHasRoom(t *testing.T) {
 	}
 	for add(l.Append, "before") == nil {
 	}
-	if left := d.left(); left > reserveBlock || len(l.spare) != reserveFiles {
-		t.Fatalf("%d bytes are left beside %d files of the reserve", left, len(l.spare))
+	if left := d.left(); left > reserveBlock || len(l.spareFiles) != reserveFiles {
+		t.Fatalf("%d bytes are left beside %d files of the reserve", left, len(l.spareFiles))
 	}
 	for life := range 3 {
 		for i := range 20 {

@@ -19,11 +19,11 @@ type Need struct {
 	Change bool
 }
 
-// maxSearched bounds the entries of a directory tree that are searched for secrets. Any further secrets are still withheld by their names.
-const maxSearched = 20_000
+// maxSecretSearch bounds the entries of a directory tree that are searched for secrets. Any further secrets are still withheld by their names.
+const maxSecretSearch = 20_000
 
-// sharedByTools are the directories below HOME in which unrelated programs keep their files.
-var sharedByTools = []string{".config", ".cache", ".local", ".local/share", ".local/state"}
+// sharedToolDirs are the directories below HOME in which unrelated programs keep their files.
+var sharedToolDirs = []string{".config", ".cache", ".local", ".local/share", ".local/state"}
 
 // An adviser computes one piece of advice.
 type adviser struct {
@@ -43,7 +43,7 @@ func (s *scope) advise(needs []Need) (show []string) {
 		all := []Need{n}
 		for _, other := range show {
 			up, both := commonAncestor(at, other), slices.Concat(all, covered[other])
-			if a.isSafe(up) && a.frees(up, both...) {
+			if a.isSafe(up) && a.satisfies(up, both...) {
 				at, all = up, both
 				delete(covered, other)
 			}
@@ -57,7 +57,7 @@ func (s *scope) advise(needs []Need) (show []string) {
 
 // choose returns the directory to show for a need, or else the path itself. It returns "" if neither is safe and sufficient.
 func (a *adviser) choose(n Need) string {
-	if !path.IsAbs(n.Path) || path.Clean(n.Path) != n.Path || a.isSecret(n.Path) || a.holdsSecret(n.Path) {
+	if !path.IsAbs(n.Path) || path.Clean(n.Path) != n.Path || a.isSecret(n.Path) || a.fileHasSecret(n.Path) {
 		return ""
 	}
 	candidates := []string{path.Dir(n.Path), n.Path}
@@ -65,22 +65,22 @@ func (a *adviser) choose(n Need) string {
 		candidates = candidates[1:]
 	}
 	for _, at := range candidates {
-		if a.isSafe(at) && a.frees(at, n) {
+		if a.isSafe(at) && a.satisfies(at, n) {
 			return at
 		}
 	}
 	return ""
 }
 
-// frees reports whether showing a path satisfies all of these needs.
-func (a *adviser) frees(shown string, needs ...Need) bool {
+// satisfies reports whether showing a path satisfies all of these needs.
+func (a *adviser) satisfies(shown string, needs ...Need) bool {
 	with := *a.rules
 	with.named = map[string]int{shown: 1}
 	return !slices.ContainsFunc(needs, func(n Need) bool {
 		if n.Change {
 			return !with.mayChange(n.Path, modeOf(n.Path))
 		}
-		return with.judge(n.Path, modeOf(n.Path))&read == 0
+		return with.accessTo(n.Path, modeOf(n.Path))&mayRead == 0
 	})
 }
 
@@ -88,21 +88,21 @@ func (a *adviser) frees(shown string, needs ...Need) bool {
 func (a *adviser) isSafe(at string) bool {
 	safe, known := a.safe[at]
 	if !known {
-		broad := a.isTooMuch(at) || slices.Contains(sharedByTools, strings.TrimPrefix(at, a.home+"/"))
-		safe = !broad && !a.isSecret(at) && !a.containsSecret(at)
+		broad := a.isTooBroad(at) || slices.Contains(sharedToolDirs, strings.TrimPrefix(at, a.home+"/"))
+		safe = !broad && !a.isSecret(at) && !a.treeHasSecret(at)
 		a.safe[at] = safe
 	}
 	return safe
 }
 
-// containsSecret searches a directory tree for secrets, breadth first.
-func (a *adviser) containsSecret(top string) bool {
-	left := maxSearched
+// treeHasSecret searches a directory tree for secrets, breadth first.
+func (a *adviser) treeHasSecret(top string) bool {
+	left := maxSecretSearch
 	for queue := []string{top}; len(queue) > 0 && left > 0; queue = queue[1:] {
-		for _, e := range readSome(queue[0], left) {
+		for _, e := range readDirLimit(queue[0], left) {
 			left--
 			at := path.Join(queue[0], e.Name())
-			if a.never[at] || secretAt(strings.Split(at[len(path.Dir(top)):], "/"), e.IsDir()) >= 0 || a.holdsSecret(at) {
+			if a.excluded[at] || secretIndex(strings.Split(at[len(path.Dir(top)):], "/"), e.IsDir()) >= 0 || a.fileHasSecret(at) {
 				return true
 			}
 			if e.IsDir() {
@@ -113,9 +113,9 @@ func (a *adviser) containsSecret(top string) bool {
 	return false
 }
 
-// holdsSecret reports whether a path is a settings file with a key or a password in it.
-func (a *adviser) holdsSecret(at string) bool {
-	if !a.looksInside(at) {
+// fileHasSecret reports whether a path is a settings file with a key or a password in it.
+func (a *adviser) fileHasSecret(at string) bool {
+	if !a.needsSecretScan(at) {
 		return false
 	}
 	if info, err := os.Lstat(at); err != nil || !info.Mode().IsRegular() {
@@ -126,15 +126,15 @@ func (a *adviser) holdsSecret(at string) bool {
 		return false
 	}
 	defer f.Close()
-	text, _ := io.ReadAll(io.LimitReader(f, maxSettings))
+	text, _ := io.ReadAll(io.LimitReader(f, maxSettingsSize))
 	return HasSecret(text)
 }
 
-// maxSettings bounds a file of settings or keys, in bytes. A longer one does not travel.
-const maxSettings = 4 << 20
+// maxSettingsSize bounds a file of settings or keys, in bytes. A longer one does not travel.
+const maxSettingsSize = 4 << 20
 
-// readSome returns up to n entries of a directory, and none if the path is not a readable directory.
-func readSome(dir string, n int) []os.DirEntry {
+// readDirLimit returns up to n entries of a directory, and none if the path is not a readable directory.
+func readDirLimit(dir string, n int) []os.DirEntry {
 	if modeOf(dir)&tree.TypeMask != tree.TypeFolder {
 		return nil
 	}
@@ -161,7 +161,7 @@ func modeOf(at string) uint32 {
 
 // commonAncestor returns the deepest path that is or contains both of two absolute paths.
 func commonAncestor(a, b string) string {
-	for !within(a, b) {
+	for !isWithin(a, b) {
 		a = path.Dir(a)
 	}
 	return a

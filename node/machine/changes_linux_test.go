@@ -137,7 +137,7 @@ func TestChangedAtRandom(t *testing.T) {
 				p := build(t, Project{})
 				switch way {
 				case "few watches":
-					p.budget = 6
+					p.maxWatches = 6
 				case "no events":
 					p.Close()
 				}
@@ -156,16 +156,16 @@ func changeAtRandom(p *place, r *rand.Rand, loses bool) {
 		if loses && r.IntN(3) == 0 {
 			p.mu.Lock()
 			b := make([]byte, 1<<16)
-			for n := 1; n > 0; n, _ = unix.Read(p.notify, b) {
+			for n := 1; n > 0; n, _ = unix.Read(p.inotifyFD, b) {
 			}
-			p.take(-1, unix.IN_Q_OVERFLOW, "")
+			p.handleEvent(-1, unix.IN_Q_OVERFLOW, "")
 			p.mu.Unlock()
 		}
 		a := askers[r.IntN(2)]
 		a.ask()
 		for _, dir := range slices.Sorted(maps.Keys(a.known)) {
 			var now tree.Folder
-			if fresh, err := (&Machine{scope: p.scope, folders: make(map[string]*folder), watcher: watcher{notify: -1, mounts: mounts{fd: -1}, polled: map[*folder]bool{}, linked: map[inode]bool{}}}).List(dir); err == nil {
+			if fresh, err := (&Machine{scope: p.scope, dirs: make(map[string]*dirState), watcher: watcher{inotifyFD: -1, mounts: mountTable{fd: -1}, polled: map[*dirState]bool{}, newlyLinked: map[inode]bool{}}}).List(dir); err == nil {
 				now = fresh
 			}
 			if !reflect.DeepEqual(a.known[dir], now) {

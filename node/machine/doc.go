@@ -19,7 +19,7 @@
 //
 //   - The path that is judged is that of the file that was opened. openat2 follows no link, so a member has one path for each file, and cannot swap a folder while it is looked up.
 //   - Settings such as .gitconfig travel if there is no token or password in them. The member gets the text that was judged.
-//   - The links of a project are read once, before the first result is taken, and those that results made are known later (made_linux.go): no result adds to
+//   - The links of a project are read once, before the first result is taken, and those that results made are known later (resultlinks_linux.go): no result adds to
 //     what members may read.
 //   - A setuid program, or one with capabilities, never travels: it would run without its rights.
 //   - The user's own permissions hold as well, as the system checks them.

@@ -16,7 +16,7 @@ func isInUse(fd int) bool {
 	}
 	_ = unix.Flock(fd, unix.LOCK_UN)
 	var fs unix.Statfs_t
-	if unix.Fstatfs(fd, &fs) != nil || !local[int64(fs.Type)] { // NFS refuses leases for reasons of its own
+	if unix.Fstatfs(fd, &fs) != nil || !localFSTypes[int64(fs.Type)] { // NFS refuses leases for reasons of its own
 		return false
 	}
 	// The kernel refuses a read lease while the file has a writer. A writer that arrives during the lease has this

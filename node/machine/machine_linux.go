@@ -19,20 +19,20 @@ import (
 
 // A Machine is what members may see of this one. Its methods may be called concurrently. The caller closes it.
 type Machine struct {
-	judging sync.RWMutex
-	scope   scope
-	links   sync.Once
-	reached []string // what the links of the project name; written once, with links
+	scopeMu     sync.RWMutex
+	scope       scope
+	linksOnce   sync.Once
+	linkTargets []string // what the links of the project name; written once, with links
 
-	asking  sync.Mutex // held while a question for changes is answered
-	mu      sync.Mutex
-	folders map[string]*folder // of which members have asked, and those around them
-	looked  int                // names in all of them for which members have asked
+	changesMu  sync.Mutex // held while a question for changes is answered
+	mu         sync.Mutex
+	dirs       map[string]*dirState // of which members have asked, and those around them
+	numLookups int                  // names in all of them for which members have asked
 	watcher
 
-	withReads []*folder     // the folders with files that members have cached; guarded by mu, and only appended to
-	checking  sync.Mutex    // held by CheckReads
-	checks    atomic.Uint64 // the number of checks that have begun
+	dirsWithReads []*dirState   // the folders with files that members have cached; guarded by mu, and only appended to
+	checkMu       sync.Mutex    // held by CheckReads
+	numChecks     atomic.Uint64 // the number of checks that have begun
 }
 
 // Open returns the machine as the commands of a project see it. The error wraps errors.ErrUnsupported if this system cannot protect its files.
@@ -44,7 +44,7 @@ func Open(p Project) (*Machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &Machine{scope: s, folders: make(map[string]*folder)}
+	m := &Machine{scope: s, dirs: make(map[string]*dirState)}
 	m.watcher.open()
 	m.Name(p.Args)
 	return m, nil
@@ -52,16 +52,16 @@ func Open(p Project) (*Machine, error) {
 
 // Name lets members read and change the paths that the words of a command line name, until drop.
 func (m *Machine) Name(args []string) (drop func()) {
-	m.judging.RLock()
-	all, venvs := m.scope.paths(args)
-	m.judging.RUnlock()
+	m.scopeMu.RLock()
+	all, venvs := m.scope.namedPaths(args)
+	m.scopeMu.RUnlock()
 	m.addVenvs(venvs)
 	if len(all) == 0 {
 		return func() {}
 	}
 	count := func(by int) {
-		m.judging.Lock()
-		defer m.judging.Unlock()
+		m.scopeMu.Lock()
+		defer m.scopeMu.Unlock()
 		for _, at := range all {
 			if m.scope.named[at] += by; m.scope.named[at] == 0 {
 				delete(m.scope.named, at)
@@ -72,16 +72,16 @@ func (m *Machine) Name(args []string) (drop func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, at := range all {
-		m.suspect(path.Dir(at), path.Base(at))
-		m.suspectBelow(at)
+		m.markStale(path.Dir(at), path.Base(at))
+		m.markTreeStale(at)
 	}
 	return sync.OnceFunc(func() { // lists may still say that other paths travel: Open and MayChange have the last word
 		count(-1)
 		for _, at := range all {
 			if m.IsPrivate(at) {
 				m.mu.Lock()
-				m.suspect(path.Dir(at), path.Base(at))
-				m.suspectBelow(at)
+				m.markStale(path.Dir(at), path.Base(at))
+				m.markTreeStale(at)
 				m.mu.Unlock()
 			}
 		}
@@ -91,13 +91,13 @@ func (m *Machine) Name(args []string) (drop func()) {
 // addVenvs lets members read Python virtual environments from now on.
 func (m *Machine) addVenvs(venvs []string) {
 	for _, venv := range venvs {
-		m.judging.Lock()
+		m.scopeMu.Lock()
 		added := m.scope.addVenv(venv)
-		m.judging.Unlock()
+		m.scopeMu.Unlock()
 		m.mu.Lock()
 		for _, at := range added {
-			m.suspect(path.Dir(at), path.Base(at))
-			m.suspectBelow(at)
+			m.markStale(path.Dir(at), path.Base(at))
+			m.markTreeStale(at)
 		}
 		m.mu.Unlock()
 	}
@@ -105,64 +105,64 @@ func (m *Machine) addVenvs(venvs []string) {
 
 // Advise returns the paths to pass to --show so that commands with these needs can run on other machines. It leaves out needs that are private.
 func (m *Machine) Advise(needs []Need) []string {
-	m.judging.RLock()
-	defer m.judging.RUnlock()
+	m.scopeMu.RLock()
+	defer m.scopeMu.RUnlock()
 	return m.scope.advise(needs)
 }
 
 // ID tells this Machine from all others of the home.
-func (m *Machine) ID() uint64 { return m.first }
+func (m *Machine) ID() uint64 { return m.firstSeq }
 
 // Project returns the folder that belongs to the commands: the work tree of git, or where they run. "" if that would be too much.
-func (m *Machine) Project() string { return m.scope.tree }
+func (m *Machine) Project() string { return m.scope.projectRoot }
 
-// judge returns what a member may do with a path.
-func (m *Machine) judge(at string, mode uint32) right {
-	m.judging.RLock()
-	defer m.judging.RUnlock()
-	return m.scope.judge(at, mode)
+// accessTo returns what a member may do with a path.
+func (m *Machine) accessTo(at string, mode uint32) access {
+	m.scopeMu.RLock()
+	defer m.scopeMu.RUnlock()
+	return m.scope.accessTo(at, mode)
 }
 
 // IsInstalled reports whether a path is of the system or of a program, rather than of the user's work: members may change it only where it is named.
 func (m *Machine) IsInstalled(at string) bool {
-	m.judging.RLock()
-	defer m.judging.RUnlock()
+	m.scopeMu.RLock()
+	defer m.scopeMu.RUnlock()
 	return m.scope.isInstalled(at)
 }
 
 // Kept returns what another machine needs to keep a snapshot of this one.
 func (m *Machine) Kept() *Kept {
-	m.findLinks()
-	m.judging.RLock()
-	defer m.judging.RUnlock()
-	return m.scope.keep(m.reached)
+	m.allowLinkTargets()
+	m.scopeMu.RLock()
+	defer m.scopeMu.RUnlock()
+	return m.scope.exportRules(m.linkTargets)
 }
 
 // IsPrivate reports whether a path is a secret, or a folder such as HOME: no one should be advised to give it out.
 func (m *Machine) IsPrivate(at string) bool {
-	m.judging.RLock()
-	defer m.judging.RUnlock()
-	return m.scope.isSecret(at) || m.scope.isTooMuch(at)
+	m.scopeMu.RLock()
+	defer m.scopeMu.RUnlock()
+	return m.scope.isSecret(at) || m.scope.isTooBroad(at)
 }
 
-// findLinks lets members read what the links of the project name. It comes before the first result: results do not add to what members may read.
-func (m *Machine) findLinks() {
-	m.links.Do(func() {
-		m.judging.RLock()
-		all := m.scope.findLinks(madeLinks())
-		m.judging.RUnlock()
-		m.judging.Lock()
-		defer m.judging.Unlock()
+// allowLinkTargets lets members read what the links of the project name. It comes before the first result: results do not add to what members may read.
+func (m *Machine) allowLinkTargets() {
+	m.linksOnce.Do(func() {
+		m.scopeMu.RLock()
+		all := m.scope.findLinks(loadResultLinks())
+		m.scopeMu.RUnlock()
+		m.scopeMu.Lock()
+		defer m.scopeMu.Unlock()
 		for _, at := range all {
-			m.scope.allow(at, list|read)
+			m.scope.allow(at, mayList|mayRead)
 		}
-		m.reached = all
+		m.linkTargets = all
 	})
 }
 
 // Names returns the hashes of all names in a folder that may not be listed. With them a snapshot can tell that a name is not there, as this Machine would.
 func (m *Machine) Names(dir string) (hashes []uint64, err error) {
-	if err := check(dir); err != nil {
+	if err := validatePath(dir); err != nil {
 		return nil, err
 	}
 	fd, err := openPath(dir, unix.O_RDONLY|unix.O_DIRECTORY)
@@ -173,7 +173,7 @@ func (m *Machine) Names(dir string) (hashes []uint64, err error) {
 	defer f.Close()
 	names, err := f.Readdirnames(-1)
 	for _, name := range names {
-		if !ours(name) {
+		if !isInternalName(name) {
 			hashes = append(hashes, HashName(name))
 		}
 	}
@@ -191,7 +191,7 @@ func (m *Machine) ForResult() func(at string, mode uint32) error {
 	return func(at string, mode uint32) error {
 		err := m.mayChange(at, mode)
 		if dir := path.Dir(at); err == nil && mode != 0 && !reached[dir] { // what cannot be reached need not be deleted
-			err = reach(dir, at)
+			err = checkReachable(dir, at)
 			reached[dir] = err == nil
 		}
 		if err == nil && mode&tree.TypeMask == tree.TypeFolder {
@@ -202,22 +202,22 @@ func (m *Machine) ForResult() func(at string, mode uint32) error {
 }
 
 func (m *Machine) mayChange(at string, mode uint32) error {
-	if err := check(at); err != nil {
+	if err := validatePath(at); err != nil {
 		return err
 	}
-	m.findLinks()
-	m.judging.RLock()
+	m.allowLinkTargets()
+	m.scopeMu.RLock()
 	ok := m.scope.mayChange(at, mode)
-	m.judging.RUnlock()
+	m.scopeMu.RUnlock()
 	if !ok {
 		return fmt.Errorf("%s: commands on other machines may not change this file: allow it with --show, or run the command on this machine", at)
 	}
 	return nil
 }
 
-// reach returns an error if the folder of a path cannot be reached without links.
-func reach(dir, at string) error {
-	for up := range above(dir) {
+// checkReachable returns an error if the folder of a path cannot be reached without links.
+func checkReachable(dir, at string) error {
+	for up := range ancestors(dir) {
 		fd, err := openPath(up, unix.O_PATH|unix.O_DIRECTORY)
 		if err == nil {
 			return unix.Close(fd)
@@ -232,7 +232,7 @@ func reach(dir, at string) error {
 // Parent opens the folder of a path that MayChange allows, to make, replace or delete the path in it. No part of the way is a link, even if another
 // result makes one after MayChange. The error wraps fs.ErrNotExist if there is no such folder yet. The caller closes the folder.
 func (m *Machine) Parent(at string) (*os.Root, error) {
-	if err := check(at); err != nil {
+	if err := validatePath(at); err != nil {
 		return nil, err
 	}
 	fd, err := openPath(path.Dir(at), unix.O_PATH|unix.O_DIRECTORY)
@@ -240,22 +240,22 @@ func (m *Machine) Parent(at string) (*os.Root, error) {
 		return nil, &fs.PathError{Op: "change", Path: at, Err: err}
 	}
 	defer unix.Close(fd)
-	return os.OpenRoot(self(fd))
+	return os.OpenRoot(procFDPath(fd))
 }
 
 // IsCache reports whether new files of a path stay on the node that made them, and never make a conflict.
 func (m *Machine) IsCache(at string) bool { return m.scope.isCache(at) }
 
-// check returns an error for a path that is not absolute, or not in its shortest form.
-func check(at string) error {
+// validatePath returns an error for a path that is not absolute, or not in its shortest form.
+func validatePath(at string) error {
 	if !path.IsAbs(at) || path.Clean(at) != at || strings.ContainsRune(at, 0) {
 		return &fs.PathError{Op: "find", Path: at, Err: syscall.EINVAL}
 	}
 	return nil
 }
 
-// errElsewhere says that a file was renamed while it was opened.
-var errElsewhere = errors.New("the file was renamed while it was being opened")
+// errRenamed says that a file was renamed while it was opened.
+var errRenamed = errors.New("the file was renamed while it was being opened")
 
 // openPath opens a path in which no part is a link. What it returns has exactly this path, so the rules for the path are those for the file.
 func openPath(at string, flags uint64) (int, error) {
@@ -268,9 +268,9 @@ func openPath(at string, flags uint64) (int, error) {
 		if err != nil {
 			return -1, err
 		}
-		got, err := os.Readlink(self(fd))
+		got, err := os.Readlink(procFDPath(fd))
 		if err == nil && got != at {
-			err = errElsewhere
+			err = errRenamed
 		}
 		if err != nil {
 			unix.Close(fd)
@@ -280,24 +280,24 @@ func openPath(at string, flags uint64) (int, error) {
 	}
 }
 
-// self is a path by which this process opens again what a descriptor is of.
-func self(fd int) string { return "/proc/self/fd/" + strconv.Itoa(fd) }
+// procFDPath is a path by which this process opens again what a descriptor is of.
+func procFDPath(fd int) string { return "/proc/self/fd/" + strconv.Itoa(fd) }
 
 // isGone reports whether openPath has not found what it should open.
 func isGone(err error) bool {
-	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) || errors.Is(err, syscall.ELOOP) || errors.Is(err, errElsewhere)
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) || errors.Is(err, syscall.ELOOP) || errors.Is(err, errRenamed)
 }
 
 // Open returns a file for reading if it is still the one that e describes; nil: as it is now, of which a result is to be a copy. The caller closes
 // it, and asks IsStill when it has read the contents. The error wraps ErrWithheld, ErrChanged, or that of the system.
 func (m *Machine) Open(at string, e *tree.Entry) (*os.File, error) {
-	if err := check(at); err != nil {
+	if err := validatePath(at); err != nil {
 		return nil, err
 	}
 	f, err := m.open(at, e)
 	if errors.Is(err, ErrChanged) {
 		m.mu.Lock()
-		m.suspect(path.Dir(at), "") // the list was wrong, though no event said so
+		m.markStale(path.Dir(at), "") // the list was wrong, though no event said so
 		m.mu.Unlock()
 	}
 	if err != nil {
@@ -319,59 +319,59 @@ func (m *Machine) open(at string, e *tree.Entry) (*os.File, error) {
 	if err := unix.Fstat(place, &st); err != nil {
 		return nil, err
 	}
-	if m.judge(at, st.Mode)&own != 0 {
-		return sealed(nil, at, &st)
+	if m.accessTo(at, st.Mode)&perMachine != 0 {
+		return sealedFile(nil, at, &st)
 	}
-	if !m.mayRead(at, &st) {
+	if !m.canSend(at, &st) {
 		return nil, ErrWithheld
 	}
-	if e != nil && !isSame(&st, e) {
+	if e != nil && !matchesEntry(&st, e) {
 		return nil, ErrChanged
 	}
-	fd, err := unix.Open(self(place), unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	fd, err := unix.Open(procFDPath(place), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
 	}
-	return m.inspect(os.NewFile(uintptr(fd), at), at, &st)
+	return m.screenFile(os.NewFile(uintptr(fd), at), at, &st)
 }
 
-// mayRead reports whether the contents of a path may travel.
-func (m *Machine) mayRead(at string, st *unix.Stat_t) bool {
+// canSend reports whether the contents of a path may travel.
+func (m *Machine) canSend(at string, st *unix.Stat_t) bool {
 	if st.Mode&tree.TypeMask != tree.TypeFile {
 		return false
 	}
-	rights := m.judge(at, st.Mode)
-	if rights&(read|settled) == 0 {
-		m.findLinks()
-		rights = m.judge(at, st.Mode)
+	rights := m.accessTo(at, st.Mode)
+	if rights&(mayRead|mayReadSettings) == 0 {
+		m.allowLinkTargets()
+		rights = m.accessTo(at, st.Mode)
 	}
-	return rights&(read|settled) != 0 && (rights&everyone == 0 || isOpen(path.Dir(at)))
+	return rights&(mayRead|mayReadSettings) != 0 && (rights&publicOnly == 0 || isWorldSearchable(path.Dir(at)))
 }
 
-// isOpen reports whether every user of this machine may find names in a folder.
-func isOpen(dir string) bool {
-	for up := range above(dir) {
+// isWorldSearchable reports whether every user of this machine may find names in a folder.
+func isWorldSearchable(dir string) bool {
+	for up := range ancestors(dir) {
 		var st unix.Stat_t
-		if unix.Lstat(up, &st) != nil || st.Mode&everyoneFind == 0 {
+		if unix.Lstat(up, &st) != nil || st.Mode&everyoneSearch == 0 {
 			return false
 		}
 	}
 	return true
 }
 
-// inspect closes a file and returns ErrWithheld if it holds a secret, or is a program with rights of its own. Of what it has looked at it returns a
+// screenFile closes a file and returns ErrWithheld if it holds a secret, or is a program with rights of its own. Of what it has looked at it returns a
 // copy that cannot change, with the same time.
-func (m *Machine) inspect(f *os.File, at string, st *unix.Stat_t) (*os.File, error) {
-	m.judging.RLock()
-	looks := m.scope.looksInside(at)
-	m.judging.RUnlock()
+func (m *Machine) screenFile(f *os.File, at string, st *unix.Stat_t) (*os.File, error) {
+	m.scopeMu.RLock()
+	looks := m.scope.needsSecretScan(at)
+	m.scopeMu.RUnlock()
 	n, err := unix.Fgetxattr(int(f.Fd()), "security.capability", nil)
 	hasRights := err == nil && n > 0
 	if !looks && !hasRights {
 		return f, nil
 	}
 	defer f.Close()
-	if hasRights || st.Size > maxSettings {
+	if hasRights || st.Size > maxSettingsSize {
 		return nil, ErrWithheld
 	}
 	text := make([]byte, st.Size+1)
@@ -381,26 +381,26 @@ func (m *Machine) inspect(f *os.File, at string, st *unix.Stat_t) (*os.File, err
 	if HasSecret(text[:n]) {
 		return nil, ErrWithheld
 	}
-	return sealed(text[:n], at, st)
+	return sealedFile(text[:n], at, st)
 }
 
-// sealed returns a file in memory that cannot change, with the time of another one.
-func sealed(text []byte, at string, st *unix.Stat_t) (*os.File, error) {
+// sealedFile returns a file in memory that cannot change, with the time of another one.
+func sealedFile(text []byte, at string, st *unix.Stat_t) (*os.File, error) {
 	fd, err := unix.MemfdCreate("settings", unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
 	if err != nil {
 		return nil, err
 	}
 	f := os.NewFile(uintptr(fd), at)
 	_, err = f.WriteAt(text, 0)
-	_, end := unix.FcntlInt(f.Fd(), unix.F_ADD_SEALS, seals)
-	if err = errors.Join(err, end, unix.UtimesNanoAt(unix.AT_FDCWD, self(fd), []unix.Timespec{st.Mtim, st.Mtim}, 0)); err != nil {
+	_, end := unix.FcntlInt(f.Fd(), unix.F_ADD_SEALS, allSeals)
+	if err = errors.Join(err, end, unix.UtimesNanoAt(unix.AT_FDCWD, procFDPath(fd), []unix.Timespec{st.Mtim, st.Mtim}, 0)); err != nil {
 		f.Close()
 		return nil, err
 	}
 	return f, nil
 }
 
-const seals = unix.F_SEAL_WRITE | unix.F_SEAL_GROW | unix.F_SEAL_SHRINK | unix.F_SEAL_SEAL
+const allSeals = unix.F_SEAL_WRITE | unix.F_SEAL_GROW | unix.F_SEAL_SHRINK | unix.F_SEAL_SEAL
 
 // IsStill is the function of this name.
 func (*Machine) IsStill(f *os.File, e *tree.Entry) bool { return IsStill(f, e) }
@@ -411,18 +411,18 @@ func IsStill(f *os.File, e *tree.Entry) bool {
 	if unix.Fstat(int(f.Fd()), &st) != nil {
 		return false
 	}
-	if isSame(&st, e) {
+	if matchesEntry(&st, e) {
 		return true
 	}
 	got, err := unix.FcntlInt(f.Fd(), unix.F_GET_SEALS, 0)
-	return err == nil && got == seals && st.Size == e.Size
+	return err == nil && got == allSeals && st.Size == e.Size
 }
 
-func isSame(st *unix.Stat_t, e *tree.Entry) bool {
+func matchesEntry(st *unix.Stat_t, e *tree.Entry) bool {
 	return st.Ino == e.Ino && st.Dev == e.Dev && st.Size == e.Size && st.Ctim.Nano() == e.CTime
 }
 
-func isMine(info fs.FileInfo) bool {
+func isOwnedByUser(info fs.FileInfo) bool {
 	st, ok := info.Sys().(*syscall.Stat_t)
 	return ok && int(st.Uid) == os.Geteuid()
 }

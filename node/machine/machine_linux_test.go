@@ -26,7 +26,7 @@ type place struct {
 // build makes files, each folder by a name that ends in a slash, and opens the machine as the commands of ~/p see it.
 func build(t testing.TB, p Project, files ...string) *place {
 	t.Helper()
-	home := real(t.TempDir())
+	home := realPath(t.TempDir())
 	at := &place{t: t, home: home, project: home + "/p"}
 	at.write(append(files, "p/")...)
 	if p.Dir == "" {

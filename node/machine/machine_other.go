@@ -12,34 +12,34 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-var errSystem = fmt.Errorf("only a Linux machine can share its whole file system with commands on other nodes: %w", errors.ErrUnsupported)
+var errUnsupportedOS = fmt.Errorf("only a Linux machine can share its whole file system with commands on other nodes: %w", errors.ErrUnsupported)
 
 // A Machine is what members see of this one. This system has none.
 type Machine struct{}
 
 // Open returns an error that wraps errors.ErrUnsupported.
-func Open(Project) (*Machine, error) { return nil, errSystem }
+func Open(Project) (*Machine, error) { return nil, errUnsupportedOS }
 
 // List returns an error.
-func (*Machine) List(string) (tree.Folder, error) { return tree.Folder{}, errSystem }
+func (*Machine) List(string) (tree.Folder, error) { return tree.Folder{}, errUnsupportedOS }
 
 // Look returns an error.
-func (*Machine) Look(string) (tree.Entry, error) { return tree.Entry{}, errSystem }
+func (*Machine) Look(string) (tree.Entry, error) { return tree.Entry{}, errUnsupportedOS }
 
 // Changed returns an error.
-func (*Machine) Changed(uint64) (Changes, error) { return Changes{}, errSystem }
+func (*Machine) Changed(uint64) (Changes, error) { return Changes{}, errUnsupportedOS }
 
 // Open returns an error.
-func (*Machine) Open(string, *tree.Entry) (*os.File, error) { return nil, errSystem }
+func (*Machine) Open(string, *tree.Entry) (*os.File, error) { return nil, errUnsupportedOS }
 
 // MayChange returns an error.
-func (*Machine) MayChange(string, uint32) error { return errSystem }
+func (*Machine) MayChange(string, uint32) error { return errUnsupportedOS }
 
 // ForResult returns MayChange.
 func (m *Machine) ForResult() func(string, uint32) error { return m.MayChange }
 
 // Parent returns an error.
-func (*Machine) Parent(string) (*os.Root, error) { return nil, errSystem }
+func (*Machine) Parent(string) (*os.Root, error) { return nil, errUnsupportedOS }
 
 // IsCache returns false.
 func (*Machine) IsCache(string) bool { return false }
@@ -51,7 +51,7 @@ func (*Machine) IsInstalled(string) bool { return false }
 func (*Machine) Kept() *Kept { return nil }
 
 // Names returns an error.
-func (*Machine) Names(string) ([]uint64, error) { return nil, errSystem }
+func (*Machine) Names(string) ([]uint64, error) { return nil, errUnsupportedOS }
 
 // MadeLink does nothing.
 func (*Machine) MadeLink(string, fs.FileInfo, string) error { return nil }
@@ -68,7 +68,7 @@ func (*Machine) IsStill(*os.File, *tree.Entry) bool { return false }
 // IsStill returns false.
 func IsStill(*os.File, *tree.Entry) bool { return false }
 
-func isMine(fs.FileInfo) bool { return true }
+func isOwnedByUser(fs.FileInfo) bool { return true }
 
 // Project returns "".
 func (*Machine) Project() string { return "" }
@@ -92,7 +92,9 @@ func (*Machine) WasRead(string) {}
 func (*Machine) CheckReads() {}
 
 // Edited returns an error.
-func (*Machine) Edited(uint64, time.Time) (map[string]tree.Entry, error) { return nil, errSystem }
+func (*Machine) Edited(uint64, time.Time) (map[string]tree.Entry, error) {
+	return nil, errUnsupportedOS
+}
 
 // InUse returns false, because this system does not tell.
 func InUse(*os.File) bool { return false }

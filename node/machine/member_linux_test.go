@@ -208,7 +208,7 @@ func TestForEveryone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.scope.areas[p.home+"/etc"] = areas["/etc"]
+	p.scope.areas[p.home+"/etc"] = systemAreas["/etc"]
 	if got := namesOf(p.list("etc")); !slices.Equal(got, []string{"passwd", "private!", "shadow!", "unlisted!"}) {
 		t.Error(got)
 	}

@@ -9,10 +9,10 @@ import (
 	"unicode"
 )
 
-// plain returns one form for all names that may be the same file on some system: without regard to case, to characters that are not seen, and to what
+// foldName returns one form for all names that may be the same file on some system: without regard to case, to characters that are not seen, and to what
 // Windows ignores at the end.
-func plain(name string) string {
-	if isPlain(name) {
+func foldName(name string) string {
+	if isFolded(name) {
 		return name
 	}
 	name, _, _ = strings.Cut(name, ":")
@@ -30,7 +30,7 @@ func plain(name string) string {
 	return strings.TrimRight(name, " .")
 }
 
-func isPlain(name string) bool {
+func isFolded(name string) bool {
 	for i := range len(name) {
 		if c := name[i]; c >= 0x80 || c == ':' || 'A' <= c && c <= 'Z' {
 			return false
@@ -39,13 +39,13 @@ func isPlain(name string) bool {
 	return name == "" || name[len(name)-1] != ' ' && name[len(name)-1] != '.'
 }
 
-// names are those of files or folders, some with that of the folder around them.
-type names struct {
+// nameSet are those of files or folders, some with that of the folder around them.
+type nameSet struct {
 	exact              map[[2]string]bool // with the name of the folder, or without
 	prefixes, suffixes []string           // from "name*" and "*.name"
 }
 
-func newNames(all string) (n names) {
+func newNameSet(all string) (n nameSet) {
 	n.exact = make(map[[2]string]bool)
 	for _, p := range strings.Fields(all) {
 		if prefix, ok := strings.CutSuffix(p, "*"); ok {
@@ -61,45 +61,45 @@ func newNames(all string) (n names) {
 }
 
 // has reports whether a name in a folder is one of them. Both are plain.
-func (n *names) has(folder, name string) bool {
+func (n *nameSet) has(folder, name string) bool {
 	return n.exact[[2]string{"", name}] || n.exact[[2]string{folder, name}] ||
 		slices.ContainsFunc(n.prefixes, func(p string) bool { return strings.HasPrefix(name, p) }) ||
 		slices.ContainsFunc(n.suffixes, func(p string) bool { return strings.HasSuffix(name, p) })
 }
 
 var (
-	// secretFolders hold keys, passwords and sessions, with all that is in them.
-	secretFolders = newNames(`.ssh .gnupg .aws .azure .kube .docker .oci .password-store .pki .mozilla .thunderbird .subversion/auth .terraform.d .minikube kwalletd
+	// secretDirs hold keys, passwords and sessions, with all that is in them.
+	secretDirs = newNameSet(`.ssh .gnupg .aws .azure .kube .docker .oci .password-store .pki .mozilla .thunderbird .subversion/auth .terraform.d .minikube kwalletd
 		.config/gcloud .config/gh .config/glab-cli .config/hub .config/op .config/rclone .config/sops .config/filch .config/doctl .config/configstore .config/heroku
 		.config/google-chrome .config/chromium .config/microsoft-edge .config/bravesoftware .config/vivaldi .config/opera .config/keepassxc .config/bitwarden
 		state/filch`)
 
-	secretFiles = newNames(`.netrc _netrc .git-credentials git/credentials .pypirc .pgpass .vault-token .htpasswd .dockercfg .dockerconfigjson .s3cfg .boto .terraformrc
+	secretFiles = newNameSet(`.netrc _netrc .git-credentials git/credentials .pypirc .pgpass .vault-token .htpasswd .dockercfg .dockerconfigjson .s3cfg .boto .terraformrc
 		credentials credentials.toml credentials.json credentials.yml credentials.yaml credentials.ini credentials.db credentials.csv credentials.xml credentials.tfrc.json
 		huggingface/token rclone.conf id_rsa id_dsa id_ecdsa id_ecdsa_sk id_ed25519 id_ed25519_sk krb5cc* *.key *.p12 *.pfx *.jks *.keystore *.keyring *.kdbx *.ppk
 		.credentials .secrets kubeconfig application_default_credentials.json hex.config`)
 
-	// settings may have a key or a password in them, and travel without: see HasSecret.
-	settings = newNames(`.gitconfig git/config .git/config .git/config.worktree .gitmodules .npmrc .yarnrc .yarnrc.yml pip.conf pip.ini .condarc .wgetrc .curlrc .my.cnf
+	// settingsFiles may have a key or a password in them, and travel without: see HasSecret.
+	settingsFiles = newNameSet(`.gitconfig git/config .git/config .git/config.worktree .gitmodules .npmrc .yarnrc .yarnrc.yml pip.conf pip.ini .condarc .wgetrc .curlrc .my.cnf
 		.bundle/config .m2/settings.xml .gradle/gradle.properties nuget.config .cargo/config .cargo/config.toml .cabal/config *.pem *.p8 *.pk8`)
 
-	// startFiles start programs at home without being asked to: those of shells, sessions, editors and debuggers.
-	startFiles = newNames(`.profile .bashrc .bash_profile .bash_login .bash_logout .bash_aliases .zshrc .zshenv .zprofile .zlogin .zlogout .kshrc .mkshrc .cshrc .tcshrc .login .logout
+	// autorunFiles start programs at home without being asked to: those of shells, sessions, editors and debuggers.
+	autorunFiles = newNameSet(`.profile .bashrc .bash_profile .bash_login .bash_logout .bash_aliases .zshrc .zshenv .zprofile .zlogin .zlogout .kshrc .mkshrc .cshrc .tcshrc .login .logout
 		.xprofile .xinitrc .xsession .xsessionrc .pam_environment .inputrc .vimrc .gvimrc .exrc .nvimrc .nvim.lua .emacs .gdbinit .lldbinit .pythonrc .pythonstartup .rprofile
 		.gitconfig .mailcap .forward .procmailrc .screenrc .tmux.conf .dir-locals.el .hg/hgrc usercustomize.py sitecustomize.py`)
-	startFolders = newNames(`.ssh .gnupg .vim .emacs.d .vscode .config/fish .config/autostart .config/systemd .config/environment.d .config/nvim .config/git .config/direnv .husky .githooks`)
+	autorunDirs = newNameSet(`.ssh .gnupg .vim .emacs.d .vscode .config/fish .config/autostart .config/systemd .config/environment.d .config/nvim .config/git .config/direnv .husky .githooks`)
 )
 
-// secretAt returns the first part of a path that holds a secret, -1: there is none. dir: the path is a folder.
-func secretAt(parts []string, dir bool) int {
+// secretIndex returns the first part of a path that holds a secret, -1: there is none. dir: the path is a folder.
+func secretIndex(parts []string, dir bool) int {
 	up := ""
 	for i, p := range parts {
-		p = plain(p)
+		p = foldName(p)
 		folder := dir || i < len(parts)-1
 		switch {
-		case folder && secretFolders.has(up, p), !folder && secretFiles.has(up, p):
+		case folder && secretDirs.has(up, p), !folder && secretFiles.has(up, p):
 			return i
-		case strings.HasPrefix(p, ".env") && !isSample(p) && !(i < len(parts)-1 && inVenv[plain(parts[i+1])]):
+		case strings.HasPrefix(p, ".env") && !isSample(p) && !(i < len(parts)-1 && venvEntries[foldName(parts[i+1])]):
 			return i
 		}
 		up = p
@@ -107,11 +107,11 @@ func secretAt(parts []string, dir bool) int {
 	return -1
 }
 
-// ours reports whether a name is that of a file of filch. Members are not told of those.
-func ours(name string) bool { return name == ".filch" || strings.HasPrefix(name, ".filch-") }
+// isInternalName reports whether a name is that of a file of filch. Members are not told of those.
+func isInternalName(name string) bool { return name == ".filch" || strings.HasPrefix(name, ".filch-") }
 
-// inVenv is what Python makes in a virtual environment, which some call .env.
-var inVenv = map[string]bool{"bin": true, "lib": true, "lib64": true, "include": true, "share": true, "pyvenv.cfg": true}
+// venvEntries is what Python makes in a virtual environment, which some call .env.
+var venvEntries = map[string]bool{"bin": true, "lib": true, "lib64": true, "include": true, "share": true, "pyvenv.cfg": true}
 
 func isSample(name string) bool {
 	switch path.Ext(name) {
@@ -121,14 +121,14 @@ func isSample(name string) bool {
 	return false
 }
 
-// startsAt returns the first part of a path by which a program starts at home without being asked to, -1: there is none. dir: the path is a folder.
-func startsAt(parts []string, dir bool) int {
+// autorunIndex returns the first part of a path by which a program starts at home without being asked to, -1: there is none. dir: the path is a folder.
+func autorunIndex(parts []string, dir bool) int {
 	up, git, within := "", -1, false // where the last repository begins, and whether this is in those of its modules
 	for i, p := range parts {
-		p = plain(p)
+		p = foldName(p)
 		folder := dir || i < len(parts)-1
 		switch {
-		case folder && startFolders.has(up, p), !folder && startFiles.has(up, p), strings.HasPrefix(p, ".envrc"):
+		case folder && autorunDirs.has(up, p), !folder && autorunFiles.has(up, p), strings.HasPrefix(p, ".envrc"):
 			return i
 		case git >= 0 && (within || i == git+1) && (p == "hooks" || p == "config" || p == "config.worktree" || p == "commondir"):
 			return i
@@ -144,7 +144,7 @@ func startsAt(parts []string, dir bool) int {
 	return -1
 }
 
-var secretText = sync.OnceValue(func() *regexp.Regexp {
+var secretPattern = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`(?im)-----BEGIN [A-Z ]*PRIVATE KEY|AGE-SECRET-KEY|extraheader\s*=|` +
 		`(token|passw(or)?d|secret|_auth|api_?key|access_?key)[a-z_]*["']?(\s*[=:]\s*|>)["']?[^\s"'$<]|` + // a name and its value
 		`https?://([^\s/"'@:]*:[^\s/"'@]+|[^\s/"'@:]{20,})@|` + // a user's name alone is mostly shorter than a token
@@ -152,4 +152,4 @@ var secretText = sync.OnceValue(func() *regexp.Regexp {
 })
 
 // HasSecret reports whether settings hold a key, a token or a password.
-func HasSecret(text []byte) bool { return secretText().Match(text) }
+func HasSecret(text []byte) bool { return secretPattern().Match(text) }

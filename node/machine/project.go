@@ -31,7 +31,7 @@ func (p *Project) Named() ([]string, error) {
 		return nil, err
 	}
 	all := slices.Clone(p.Show)
-	named, venvs := s.paths(p.Args)
+	named, venvs := s.namedPaths(p.Args)
 	all = append(all, named...)
 	for _, venv := range venvs {
 		all = append(all, venvPrefix+venv)
@@ -41,16 +41,16 @@ func (p *Project) Named() ([]string, error) {
 }
 
 const (
-	maxLinked = 1_000_000 // files of a project that are looked at to find its links
-	maxWords  = 100_000   // words of a command line that may be paths
+	maxLinkSearch = 1_000_000 // files of a project that are looked at to find its links
+	maxWords      = 100_000   // words of a command line that may be paths
 )
 
 // A scope is the rules of a project, and where it is.
 type scope struct {
 	*rules
-	home string // of the user; "" for none
-	dir  string // where the commands run
-	tree string // the project; "" for none
+	home        string // of the user; "" for none
+	dir         string // where the commands run
+	projectRoot string // the project; "" for none
 
 	venvs map[string]bool // the Python virtual environments that addVenv has added
 }
@@ -67,7 +67,7 @@ func (p *Project) scope() (s scope, err error) {
 		vars[name] = value
 	}
 	if filepath.IsAbs(vars["HOME"]) {
-		s.home = real(vars["HOME"])
+		s.home = realPath(vars["HOME"])
 	}
 	if s.dir, err = filepath.Abs(p.Dir); err == nil {
 		s.dir, err = filepath.EvalSymlinks(s.dir)
@@ -78,21 +78,21 @@ func (p *Project) scope() (s scope, err error) {
 	s.rules = newRules(s.home)
 	if u, err := user.LookupId(strconv.Itoa(os.Geteuid())); err == nil { // programs in Java look there when they start
 		at := "/tmp/hsperfdata_" + u.Username
-		s.areas[at], s.cache[at] = own|list, true
+		s.areas[at], s.cache[at] = perMachine|mayList, true
 	}
-	s.followAreas()
+	s.followAreaLinks()
 	for _, at := range p.Never {
-		s.never[real(at)] = true
+		s.excluded[realPath(at)] = true
 	}
-	s.addTree(real(p.Above))
+	s.addProjectRoot(realPath(p.Above))
 	for _, at := range filepath.SplitList(vars["PATH"]) {
 		if filepath.IsAbs(at) {
-			s.addPrograms(real(at), true)
+			s.addPrograms(realPath(at), true)
 		}
 	}
-	for _, name := range places {
+	for _, name := range programDirVars {
 		for _, at := range filepath.SplitList(vars[name]) {
-			if at = real(at); filepath.IsAbs(at) {
+			if at = realPath(at); filepath.IsAbs(at) {
 				s.addPrograms(at, false)
 			}
 		}
@@ -100,15 +100,15 @@ func (p *Project) scope() (s scope, err error) {
 	for _, show := range p.Show {
 		if venv, ok := strings.CutPrefix(show, venvPrefix+"/"); ok {
 			s.addVenv("/" + venv)
-		} else if s.all = s.all || show == "all"; show != "all" {
-			s.named[real(s.absolute(show))]++
+		} else if s.showAll = s.showAll || show == "all"; show != "all" {
+			s.named[realPath(s.absolute(show))]++
 		}
 	}
 	return s, nil
 }
 
-// places are the variables that name folders with programs or packages.
-var places = []string{"VIRTUAL_ENV", "CONDA_PREFIX", "PYENV_ROOT", "PYTHONPATH", "PYTHONHOME", "LD_LIBRARY_PATH", "PERL5LIB", "R_LIBS", "R_LIBS_USER", "GOROOT", "GOMODCACHE", "CARGO_HOME",
+// programDirVars are the variables that name folders with programs or packages.
+var programDirVars = []string{"VIRTUAL_ENV", "CONDA_PREFIX", "PYENV_ROOT", "PYTHONPATH", "PYTHONHOME", "LD_LIBRARY_PATH", "PERL5LIB", "R_LIBS", "R_LIBS_USER", "GOROOT", "GOMODCACHE", "CARGO_HOME",
 	"RUSTUP_HOME", "NVM_DIR", "NODE_PATH", "JAVA_HOME", "GEM_HOME", "GEM_PATH", "JULIA_DEPOT_PATH"}
 
 // absolute returns the path that a word is for the commands.
@@ -122,25 +122,25 @@ func (s *scope) absolute(word string) string {
 	return filepath.Join(s.dir, word)
 }
 
-// real returns a path without links, as far as it exists.
-func real(at string) string {
+// realPath returns a path without links, as far as it exists.
+func realPath(at string) string {
 	at = filepath.Clean(at)
 	if to, err := filepath.EvalSymlinks(at); err == nil {
 		return to
 	}
 	if up := filepath.Dir(at); up != at {
-		return filepath.Join(real(up), filepath.Base(at))
+		return filepath.Join(realPath(up), filepath.Base(at))
 	}
 	return at
 }
 
-// followAreas gives what is linked from HOME the rights that it has there: settings are often links to another folder.
-func (s *scope) followAreas() {
+// followAreaLinks gives what is linked from HOME the rights that it has there: settings are often links to another folder.
+func (s *scope) followAreaLinks() {
 	for _, at := range slices.Sorted(maps.Keys(s.areas)) {
-		if at == s.home || !within(s.home, at) {
+		if at == s.home || !isWithin(s.home, at) {
 			continue
 		}
-		if to, err := filepath.EvalSymlinks(at); err == nil && to != at && !s.isTooMuch(to) && !s.isSecret(to) {
+		if to, err := filepath.EvalSymlinks(at); err == nil && to != at && !s.isTooBroad(to) && !s.isSecret(to) {
 			rights := s.areas[at]
 			s.allow(to, rights)
 			s.cache[to] = s.cache[at]
@@ -151,47 +151,47 @@ func (s *scope) followAreas() {
 // isSecret reports whether a path is never read unless it is named.
 func (s *scope) isSecret(at string) bool {
 	top, _ := s.area(at)
-	return s.isNever(at) || s.isReserved(at, top, "", true, secretAt) || s.isReserved(at, top, "", false, secretAt)
+	return s.isExcluded(at) || s.isRestricted(at, top, "", true, secretIndex) || s.isRestricted(at, top, "", false, secretIndex)
 }
 
-// isTooMuch reports whether a folder has the user's home directory in it, or is one that all users share.
-func (s *scope) isTooMuch(at string) bool {
-	_, shared := areas[at]
-	return shared || within(at, s.home) || slices.Contains([]string{"/", "/home", "/root", "/var", "/run", "/mnt", "/media", "/srv"}, at)
+// isTooBroad reports whether a folder has the user's home directory in it, or is one that all users share.
+func (s *scope) isTooBroad(at string) bool {
+	_, shared := systemAreas[at]
+	return shared || isWithin(at, s.home) || slices.Contains([]string{"/", "/home", "/root", "/var", "/run", "/mnt", "/media", "/srv"}, at)
 }
 
-// addTree finds the project: the work tree of git around the folder of the commands, else that folder, and above if that is around it. A folder that
+// addProjectRoot finds the project: the work tree of git around the folder of the commands, else that folder, and above if that is around it. A folder that
 // is too much is none.
-func (s *scope) addTree(above string) {
-	for at := s.dir; !s.isTooMuch(at) && s.tree == ""; at = filepath.Dir(at) {
+func (s *scope) addProjectRoot(above string) {
+	for at := s.dir; !s.isTooBroad(at) && s.projectRoot == ""; at = filepath.Dir(at) {
 		info, err := os.Lstat(filepath.Join(at, ".git"))
-		if err != nil || !isMine(info) {
+		if err != nil || !isOwnedByUser(info) {
 			continue
 		}
-		s.tree = at
+		s.projectRoot = at
 		if info.IsDir() {
 			break
 		}
-		common := commonGit(at)
-		if super, _, ok := strings.Cut(common, "/.git/modules/"); ok && within(super, at) && !s.isTooMuch(super) {
-			s.tree = super // at is a submodule
-		} else if common != "" && !s.isTooMuch(common) && !s.isSecret(common) {
-			s.allow(common, list|read|change)
+		common := gitCommonDir(at)
+		if super, _, ok := strings.Cut(common, "/.git/modules/"); ok && isWithin(super, at) && !s.isTooBroad(super) {
+			s.projectRoot = super // at is a submodule
+		} else if common != "" && !s.isTooBroad(common) && !s.isSecret(common) {
+			s.allow(common, mayList|mayRead|mayWrite)
 		}
 	}
-	if s.tree == "" && !s.isTooMuch(s.dir) && !s.isSecret(s.dir) {
-		s.tree = s.dir
+	if s.projectRoot == "" && !s.isTooBroad(s.dir) && !s.isSecret(s.dir) {
+		s.projectRoot = s.dir
 	}
-	if s.tree != "" && filepath.IsAbs(above) && within(above, s.tree) && !s.isTooMuch(above) && !s.isSecret(above) {
-		s.tree = above
+	if s.projectRoot != "" && filepath.IsAbs(above) && isWithin(above, s.projectRoot) && !s.isTooBroad(above) && !s.isSecret(above) {
+		s.projectRoot = above
 	}
-	if s.tree != "" {
-		s.allow(s.tree, list|read|change)
+	if s.projectRoot != "" {
+		s.allow(s.projectRoot, mayList|mayRead|mayWrite)
 	}
 }
 
-// commonGit returns the repository of a work tree whose .git is a file, "" if there is none.
-func commonGit(tree string) string {
+// gitCommonDir returns the repository of a work tree whose .git is a file, "" if there is none.
+func gitCommonDir(tree string) string {
 	follow := func(dir, file, prefix string) string {
 		text, err := os.ReadFile(filepath.Join(dir, file))
 		to, ok := strings.CutPrefix(strings.TrimSpace(string(text)), prefix)
@@ -201,7 +201,7 @@ func commonGit(tree string) string {
 		if !filepath.IsAbs(to) {
 			to = filepath.Join(dir, to)
 		}
-		return real(to)
+		return realPath(to)
 	}
 	at := follow(tree, ".git", "gitdir: ")
 	if common := follow(at, "commondir", ""); common != "" {
@@ -217,15 +217,15 @@ func commonGit(tree string) string {
 
 // addPrograms lets members read a folder with programs or packages, and with one of PATH what is installed beside it. A folder in PATH they may not change.
 func (s *scope) addPrograms(at string, path bool) {
-	if s.isTooMuch(at) || within(at, s.tree) || s.isSecret(at) {
+	if s.isTooBroad(at) || isWithin(at, s.projectRoot) || s.isSecret(at) {
 		return
 	}
-	s.allow(at, list|read)
+	s.allow(at, mayList|mayRead)
 	if !path {
 		return
 	}
-	s.start[plainPath(at)] = true
-	s.addLinked(at)
+	s.pathDirs[foldPath(at)] = true
+	s.addLinkedPrograms(at)
 	up := filepath.Dir(at)
 	if name := filepath.Base(at); name != "bin" && name != "sbin" || up == filepath.Join(s.home, ".local") {
 		return
@@ -238,9 +238,9 @@ func (s *scope) addPrograms(at string, path bool) {
 	}
 }
 
-// addLinked lets members read the programs below HOME that the links in a folder of PATH name.
-func (s *scope) addLinked(dir string) {
-	if !within(s.home, dir) {
+// addLinkedPrograms lets members read the programs below HOME that the links in a folder of PATH name.
+func (s *scope) addLinkedPrograms(dir string) {
+	if !isWithin(s.home, dir) {
 		return
 	}
 	all, _ := os.ReadDir(dir)
@@ -249,19 +249,19 @@ func (s *scope) addLinked(dir string) {
 			continue
 		}
 		to, err := filepath.EvalSymlinks(filepath.Join(dir, d.Name()))
-		if err != nil || !within(s.home, to) || s.isTooMuch(to) || s.isSecret(to) {
+		if err != nil || !isWithin(s.home, to) || s.isTooBroad(to) || s.isSecret(to) {
 			continue
 		}
 		if info, err := os.Stat(to); err == nil && info.Mode().IsRegular() {
-			s.allow(to, list|read)
+			s.allow(to, mayList|mayRead)
 		}
 	}
 }
 
 // findLinks returns what the links of a project name outside of it, but for what is too much or secret, and for links that results have made.
 func (s *scope) findLinks(made func(link fs.DirEntry, to string) bool) (all []string) {
-	left := maxLinked
-	_ = filepath.WalkDir(s.tree, func(at string, d fs.DirEntry, err error) error {
+	left := maxLinkSearch
+	_ = filepath.WalkDir(s.projectRoot, func(at string, d fs.DirEntry, err error) error {
 		if left--; left < 0 {
 			return filepath.SkipAll
 		}
@@ -269,10 +269,10 @@ func (s *scope) findLinks(made func(link fs.DirEntry, to string) bool) (all []st
 			return nil
 		}
 		to, err := os.Readlink(at)
-		if err != nil || !filepath.IsAbs(to) && within(s.tree, filepath.Join(filepath.Dir(at), to)) || made(d, to) {
+		if err != nil || !filepath.IsAbs(to) && isWithin(s.projectRoot, filepath.Join(filepath.Dir(at), to)) || made(d, to) {
 			return nil
 		}
-		if to, err := filepath.EvalSymlinks(at); err == nil && !within(s.tree, to) && !s.isTooMuch(to) && !s.isSecret(to) {
+		if to, err := filepath.EvalSymlinks(at); err == nil && !isWithin(s.projectRoot, to) && !s.isTooBroad(to) && !s.isSecret(to) {
 			all = append(all, to)
 		}
 		return nil
@@ -280,9 +280,9 @@ func (s *scope) findLinks(made func(link fs.DirEntry, to string) bool) (all []st
 	return all
 }
 
-// paths returns what the words of a command line name, but for what members may read and change anyway. venvs are the Python virtual
+// namedPaths returns what the words of a command line name, but for what members may read and change anyway. venvs are the Python virtual
 // environments that they refer to, and that have not been added yet.
-func (s *scope) paths(args []string) (all, venvs []string) {
+func (s *scope) namedPaths(args []string) (all, venvs []string) {
 	seen, folders := make(map[string]bool), make(map[string]string)
 	unnamed := *s.rules // what one command line names may end before the next one
 	unnamed.named = nil
@@ -297,7 +297,7 @@ func (s *scope) paths(args []string) (all, venvs []string) {
 		at := s.absolute(word)
 		up := filepath.Dir(at)
 		if folders[up] == "" {
-			folders[up] = real(up)
+			folders[up] = realPath(up)
 		}
 		at = filepath.Join(folders[up], filepath.Base(at))
 		info, err := os.Lstat(at)
@@ -311,14 +311,14 @@ func (s *scope) paths(args []string) (all, venvs []string) {
 			}
 		}
 		if err == nil && info.Mode().Type() == fs.ModeSymlink {
-			at = real(at)
+			at = realPath(at)
 			info, err = os.Lstat(at)
 		}
 		mode := uint32(tree.TypeFile | 0o644)
 		if err == nil && info.IsDir() {
 			mode = tree.TypeFolder | 0o755
 		}
-		if !s.isTooMuch(at) && (unnamed.judge(at, mode)&(list|read) != list|read || !unnamed.mayChange(at, mode)) {
+		if !s.isTooBroad(at) && (unnamed.accessTo(at, mode)&(mayList|mayRead) != mayList|mayRead || !unnamed.mayChange(at, mode)) {
 			all = append(all, at)
 		}
 	}

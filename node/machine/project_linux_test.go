@@ -101,7 +101,7 @@ func TestProjectIsWorkTree(t *testing.T) {
 			t.Skipf("git %s: %v\n%s", strings.Join(args, " "), err, out)
 		}
 	}
-	home := real(t.TempDir())
+	home := realPath(t.TempDir())
 	for _, dir := range []string{"main/sub/deep", "module", "plain/sub"} {
 		if err := os.MkdirAll(filepath.Join(home, dir), 0o755); err != nil {
 			t.Fatal(err)

@@ -16,37 +16,37 @@ import (
 
 // WasRead notes that a member has the contents of a file.
 func (m *Machine) WasRead(at string) {
-	if check(at) != nil || m.IsCache(at) {
+	if validatePath(at) != nil || m.IsCache(at) {
 		return
 	}
-	f, err := m.folder(path.Dir(at))
+	f, err := m.trackDir(path.Dir(at))
 	if err != nil {
 		return
 	}
 	name := path.Base(at)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if _, known := f.read[name]; known || m.looked >= maxLooked {
+	if _, known := f.cachedFiles[name]; known || m.numLookups >= maxLookups {
 		return
 	}
 	m.trackReads(f)
-	f.read[name] = false
-	m.looked++
+	f.cachedFiles[name] = false
+	m.numLookups++
 }
 
 // trackReads includes a folder in CheckReads and Edited. The lock of the machine is held.
-func (m *Machine) trackReads(f *folder) {
-	if f.read == nil {
-		f.read, f.filled = make(map[string]bool), make(map[string]uint64)
-		m.withReads = append(m.withReads, f)
+func (m *Machine) trackReads(f *dirState) {
+	if f.cachedFiles == nil {
+		f.cachedFiles, f.formerlyEmpty = make(map[string]bool), make(map[string]uint64)
+		m.dirsWithReads = append(m.dirsWithReads, f)
 	}
 }
 
 // noteFilled records that a file that was empty has changed, with the number of that change. Members never ask for the
 // contents of an empty file, so any of their commands may have read it. The lock of the machine is held.
-func (m *Machine) noteFilled(f *folder, name string, when uint64) {
-	if m.trackReads(f); len(f.filled) < maxFilled {
-		f.filled[name] = when
+func (m *Machine) noteFilled(f *dirState, name string, when uint64) {
+	if m.trackReads(f); len(f.formerlyEmpty) < maxFilled {
+		f.formerlyEmpty[name] = when
 	}
 }
 
@@ -55,37 +55,37 @@ const maxFilled = 10_000
 
 // CheckReads has the next call of Changed report the cached files that have changed without an event.
 func (m *Machine) CheckReads() {
-	before := m.checks.Load()
-	m.checking.Lock()
-	defer m.checking.Unlock()
-	if m.checks.Load() != before {
+	before := m.numChecks.Load()
+	m.checkMu.Lock()
+	defer m.checkMu.Unlock()
+	if m.numChecks.Load() != before {
 		return // a check that began after this call has done the work
 	}
-	m.checks.Add(1)
+	m.numChecks.Add(1)
 	m.mu.Lock()
-	m.drain()
-	folders := m.withReads
+	m.drainEvents()
+	folders := m.dirsWithReads
 	m.mu.Unlock()
 	for _, f := range folders {
-		m.checkFolder(f)
+		m.checkDirReads(f)
 	}
 }
 
-func (m *Machine) checkFolder(f *folder) {
+func (m *Machine) checkDirReads(f *dirState) {
 	m.mu.Lock()
-	n := len(f.read)
+	n := len(f.cachedFiles)
 	m.mu.Unlock()
 	if n == 0 {
 		return
 	}
 	f.mu.Lock()
-	entries, known := f.now.Entries, f.known
+	entries, known := f.listing.Entries, f.loaded
 	f.mu.Unlock()
 	if !known { // the member has cached the files from an earlier Machine
-		list, _ := m.List(f.dir) // the member asks for the list too, and gets the error
+		list, _ := m.List(f.path) // the member asks for the list too, and gets the error
 		entries = list.Entries
 	}
-	dir, err := openPath(f.dir, unix.O_PATH|unix.O_DIRECTORY)
+	dir, err := openPath(f.path, unix.O_PATH|unix.O_DIRECTORY)
 	if err != nil {
 		return // an event reports that the directory is gone
 	}
@@ -93,10 +93,10 @@ func (m *Machine) checkFolder(f *folder) {
 	var fs unix.Statfs_t
 	inMemory := unix.Fstatfs(dir, &fs) == nil && fs.Type == unix.TMPFS_MAGIC
 	m.mu.Lock()
-	read := maps.Clone(f.read)
+	read := maps.Clone(f.cachedFiles)
 	for name, closed := range read {
 		if closed {
-			f.read[name] = false
+			f.cachedFiles[name] = false
 		}
 	}
 	m.mu.Unlock()
@@ -106,7 +106,7 @@ func (m *Machine) checkFolder(f *folder) {
 			continue
 		}
 		var st unix.Stat_t
-		same := unix.Fstatat(dir, name, &st, unix.AT_SYMLINK_NOFOLLOW) == nil && isSame(&st, &entries[i])
+		same := unix.Fstatat(dir, name, &st, unix.AT_SYMLINK_NOFOLLOW) == nil && matchesEntry(&st, &entries[i])
 		if same && inMemory && (closed || isInUseAt(dir, name)) {
 			// On tmpfs a write to a mapped page that was read first leaves the ctime alone. Setting the atime to its
 			// present value gives the file a new ctime, and so a version that no member has cached.
@@ -114,16 +114,16 @@ func (m *Machine) checkFolder(f *folder) {
 		}
 		if !same {
 			m.mu.Lock()
-			m.watcher.suspect(f, name)
+			m.watcher.markStale(f, name)
 			m.mu.Unlock()
 		}
 	}
 }
 
 // noteClosed records that a process has closed a file that it had open for writing. The lock of the machine is held.
-func (f *folder) noteClosed(name string) {
-	if _, cached := f.read[name]; cached {
-		f.read[name] = true
+func (f *dirState) noteClosed(name string) {
+	if _, cached := f.cachedFiles[name]; cached {
+		f.cachedFiles[name] = true
 	}
 }
 
@@ -137,19 +137,19 @@ func (m *Machine) Edited(since uint64, began time.Time) (map[string]tree.Entry, 
 		return nil, err
 	}
 	m.mu.Lock()
-	folders := m.withReads
+	folders := m.dirsWithReads
 	m.mu.Unlock()
 	edited := make(map[string]tree.Entry)
 	for _, f := range folders {
 		m.mu.Lock()
-		names, exact := f.newsSince(since)
+		names, exact := f.changesSince(since)
 		if exact = exact && !c.Lost; exact {
-			names = slices.DeleteFunc(names, func(name string) bool { _, cached := f.read[name]; return !cached })
-		} else if c.Lost || f.changed > since {
-			names = slices.Collect(maps.Keys(f.read))
+			names = slices.DeleteFunc(names, func(name string) bool { _, cached := f.cachedFiles[name]; return !cached })
+		} else if c.Lost || f.changedSeq > since {
+			names = slices.Collect(maps.Keys(f.cachedFiles))
 		}
-		for name, when := range f.filled {
-			if (c.Lost || when > since) && !m.IsCache(path.Join(f.dir, name)) {
+		for name, when := range f.formerlyEmpty {
+			if (c.Lost || when > since) && !m.IsCache(path.Join(f.path, name)) {
 				names = append(names, name)
 			}
 		}
@@ -157,22 +157,22 @@ func (m *Machine) Edited(since uint64, began time.Time) (map[string]tree.Entry, 
 		if len(names) == 0 {
 			continue
 		}
-		list, err := m.List(f.dir)
+		list, err := m.List(f.path)
 		if err != nil {
 			return nil, err
 		}
 		after := began
 		if exact { // the time only rules out entries that differ for other reasons, so it allows for coarse timestamps
-			after = began.Add(-coarsestTime)
+			after = began.Add(-maxTimeGranularity)
 		}
 		for _, name := range names {
 			if e := entryOf(list.Entries, name); e.Type() == tree.TypeFile && e.CTime > after.UnixNano() {
-				edited[path.Join(f.dir, name)] = e
+				edited[path.Join(f.path, name)] = e
 			}
 		}
 	}
 	return edited, nil
 }
 
-// coarsestTime is the largest step in which a file system counts time.
-const coarsestTime = 2 * time.Second
+// maxTimeGranularity is the largest step in which a file system counts time.
+const maxTimeGranularity = 2 * time.Second

@@ -18,8 +18,8 @@ type Root struct{ m *Machine }
 // Root returns the files of the machine.
 func (m *Machine) Root() *Root { return &Root{m} }
 
-// in calls f with the folder of a name.
-func (r *Root) in(name string, f func(dir *os.Root, base string) error) error {
+// inParent calls f with the folder of a name.
+func (r *Root) inParent(name string, f func(dir *os.Root, base string) error) error {
 	at := path.Join("/", name)
 	dir, err := r.m.Parent(at)
 	if err != nil {
@@ -34,13 +34,13 @@ func (r *Root) OpenRoot(name string) (*os.Root, error) { return r.m.Parent(path.
 
 // Lstat is os.Root.Lstat.
 func (r *Root) Lstat(name string) (info fs.FileInfo, err error) {
-	err = r.in(name, func(dir *os.Root, base string) (err error) { info, err = dir.Lstat(base); return err })
+	err = r.inParent(name, func(dir *os.Root, base string) (err error) { info, err = dir.Lstat(base); return err })
 	return info, err
 }
 
 // Readlink is os.Root.Readlink.
 func (r *Root) Readlink(name string) (to string, err error) {
-	err = r.in(name, func(dir *os.Root, base string) (err error) { to, err = dir.Readlink(base); return err })
+	err = r.inParent(name, func(dir *os.Root, base string) (err error) { to, err = dir.Readlink(base); return err })
 	return to, err
 }
 
@@ -49,7 +49,7 @@ func (r *Root) Open(name string) (*os.File, error) { return r.OpenFile(name, os.
 
 // OpenFile is os.Root.OpenFile.
 func (r *Root) OpenFile(name string, flag int, perm fs.FileMode) (f *os.File, err error) {
-	err = r.in(name, func(dir *os.Root, base string) (err error) {
+	err = r.inParent(name, func(dir *os.Root, base string) (err error) {
 		f, err = dir.OpenFile(base, flag|unix.O_NOFOLLOW, perm)
 		return err
 	})
@@ -58,7 +58,7 @@ func (r *Root) OpenFile(name string, flag int, perm fs.FileMode) (f *os.File, er
 
 // Mkdir is os.Root.Mkdir.
 func (r *Root) Mkdir(name string, perm fs.FileMode) error {
-	return r.in(name, func(dir *os.Root, base string) error { return dir.Mkdir(base, perm) })
+	return r.inParent(name, func(dir *os.Root, base string) error { return dir.Mkdir(base, perm) })
 }
 
 // MkdirAll is os.Root.MkdirAll.
@@ -82,43 +82,43 @@ func (r *Root) MkdirAll(name string, perm fs.FileMode) error {
 }
 
 // Remove is os.Root.Remove.
-func (r *Root) Remove(name string) error { return r.in(name, (*os.Root).Remove) }
+func (r *Root) Remove(name string) error { return r.inParent(name, (*os.Root).Remove) }
 
 // RemoveAll is os.Root.RemoveAll.
-func (r *Root) RemoveAll(name string) error { return r.in(name, (*os.Root).RemoveAll) }
+func (r *Root) RemoveAll(name string) error { return r.inParent(name, (*os.Root).RemoveAll) }
 
 // Chmod is os.Root.Chmod.
 func (r *Root) Chmod(name string, mode fs.FileMode) error {
-	return r.in(name, func(dir *os.Root, base string) error { return dir.Chmod(base, mode) })
+	return r.inParent(name, func(dir *os.Root, base string) error { return dir.Chmod(base, mode) })
 }
 
 // Chtimes is os.Root.Chtimes.
 func (r *Root) Chtimes(name string, atime, mtime time.Time) error {
-	return r.in(name, func(dir *os.Root, base string) error { return dir.Chtimes(base, atime, mtime) })
+	return r.inParent(name, func(dir *os.Root, base string) error { return dir.Chtimes(base, atime, mtime) })
 }
 
 // Lchown is os.Root.Lchown.
 func (r *Root) Lchown(name string, uid, gid int) error {
-	return r.in(name, func(dir *os.Root, base string) error { return dir.Lchown(base, uid, gid) })
+	return r.inParent(name, func(dir *os.Root, base string) error { return dir.Lchown(base, uid, gid) })
 }
 
 // Symlink is os.Root.Symlink.
 func (r *Root) Symlink(to, name string) error {
-	return r.in(name, func(dir *os.Root, base string) error { return dir.Symlink(to, base) })
+	return r.inParent(name, func(dir *os.Root, base string) error { return dir.Symlink(to, base) })
 }
 
 // Link is os.Root.Link.
 func (r *Root) Link(from, to string) error {
-	return r.between(from, to, func(a int, from string, b int, to string) error { return unix.Linkat(a, from, b, to, 0) })
+	return r.inParents(from, to, func(a int, from string, b int, to string) error { return unix.Linkat(a, from, b, to, 0) })
 }
 
 // Rename is os.Root.Rename.
-func (r *Root) Rename(from, to string) error { return r.between(from, to, unix.Renameat) }
+func (r *Root) Rename(from, to string) error { return r.inParents(from, to, unix.Renameat) }
 
-// between calls f with the folders of two names.
-func (r *Root) between(from, to string, f func(a int, from string, b int, to string) error) error {
+// inParents calls f with the folders of two names.
+func (r *Root) inParents(from, to string, f func(a int, from string, b int, to string) error) error {
 	from, to = path.Join("/", from), path.Join("/", to)
-	err := errors.Join(check(from), check(to))
+	err := errors.Join(validatePath(from), validatePath(to))
 	if err != nil {
 		return err
 	}

@@ -11,10 +11,10 @@ import (
 func TestRules(t *testing.T) {
 	const home, project = "/home/ann", "/home/ann/src/p"
 	r := newRules(home)
-	r.allow(project, list|read|change)
-	r.allow("/data/linked", list|read)
-	r.start[project+"/node_modules/.bin"] = true
-	r.never["/home/ann/src/p/state"] = true
+	r.allow(project, mayList|mayRead|mayWrite)
+	r.allow("/data/linked", mayList|mayRead)
+	r.pathDirs[project+"/node_modules/.bin"] = true
+	r.excluded["/home/ann/src/p/state"] = true
 	for _, at := range []string{"/home/ann/data", "/home/ann/.aws", "/home/ann/out/new", project + "/.env.local", project + "/sub/.git", project + "/vendor/.git/hooks", "/etc/shadow", "/home/ann/state"} {
 		r.named[at]++
 	}
@@ -62,11 +62,11 @@ func TestRules(t *testing.T) {
 		{"/tmp/x", file, "c"}, {"/tmp/x", setuid, ""}, {"/tmp", dir, "c"},
 	} {
 		got := ""
-		rights := r.judge(test.at, test.mode)
+		rights := r.accessTo(test.at, test.mode)
 		for _, one := range []struct {
-			right right
+			right access
 			name  string
-		}{{list, "l"}, {read, "r"}, {settled, "s"}} {
+		}{{mayList, "l"}, {mayRead, "r"}, {mayReadSettings, "s"}} {
 			if rights&one.right != 0 {
 				got += one.name
 			}
@@ -82,10 +82,10 @@ func TestRules(t *testing.T) {
 
 func TestRulesForAll(t *testing.T) {
 	r := newRules("/home/ann")
-	r.all = true
-	r.never["/home/ann/.local/state/filch"] = true
+	r.showAll = true
+	r.excluded["/home/ann/.local/state/filch"] = true
 	for at, want := range map[string]bool{"/home/ann/.ssh/id_rsa": true, "/srv/x": true, "/etc/shadow": true, "/home/ann/.local/state/filch/identity": false, "/srv/.filch-proof-x": false} {
-		if got := r.judge(at, tree.TypeFile|0o600)&read != 0; got != want {
+		if got := r.accessTo(at, tree.TypeFile|0o600)&mayRead != 0; got != want {
 			t.Errorf("%s: read %v", at, got)
 		}
 		if got := r.mayChange(at, tree.TypeFile|0o600); got != want {

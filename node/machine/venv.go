@@ -40,7 +40,7 @@ func (s *scope) addVenv(venv string) []string {
 		return nil
 	}
 	all := append(pythonOf(venv), venv)
-	for name := range inVenv { // the environment itself counts as a secret if it is called .env
+	for name := range venvEntries { // the environment itself counts as a secret if it is called .env
 		all = append(all, filepath.Join(venv, name))
 	}
 	for _, at := range all {
@@ -58,7 +58,7 @@ func pythonOf(venv string) []string {
 		if value = strings.TrimSpace(value); strings.TrimSpace(key) != "home" || !filepath.IsAbs(value) {
 			continue
 		}
-		bin := real(value)
+		bin := realPath(value)
 		prefix := filepath.Dir(bin)
 		if found, _ := fs.Glob(os.DirFS(prefix), "lib*/py*/os.py"); len(found) > 0 && filepath.Base(bin) == "bin" {
 			return []string{bin, filepath.Join(prefix, "lib"), filepath.Join(prefix, "lib64")}

@@ -14,26 +14,26 @@ import (
 // A Feed replicates the parts of a set to the members that store it, until it is closed. Its methods may be called
 // concurrently.
 type Feed struct {
-	store   *Store
-	set     string
-	members []string
-	ctx     context.Context // cancelled by Close, or when the Store stops
-	close   context.CancelCauseFunc
-	sent    atomic.Int64
+	store     *Store
+	set       string
+	members   []string
+	ctx       context.Context // cancelled by Close, or when the Store stops
+	cancel    context.CancelCauseFunc
+	sentBytes atomic.Int64
 
-	mu      sync.Mutex // guards the fields below
-	parts   []Part
-	added   map[Part]bool
-	has     []int   // for each member, the length of the prefix of parts that it has
-	failed  []error // for each member, the error of the last offer
-	changed chan struct{}
+	mu         sync.Mutex // guards the fields below
+	parts      []Part
+	added      map[Part]bool
+	numStored  []int   // for each member, the length of the prefix of parts that it has
+	memberErrs []error // for each member, the error of the last offer
+	changed    chan struct{}
 }
 
 const (
-	// againAfter is the delay before a failed offer is retried.
-	againAfter = time.Second
-	// checkEvery is how often a member that has all parts is asked for its count, in case its disk has lost some.
-	checkEvery = 30 * time.Second
+	// retryDelay is the delay before a failed offer is retried.
+	retryDelay = time.Second
+	// checkInterval is how often a member that has all parts is asked for its count, in case its disk has lost some.
+	checkInterval = 30 * time.Second
 )
 
 // errClosed is the cancellation cause of a closed Feed.
@@ -44,12 +44,12 @@ var errClosed = errors.New("the job's files are no longer being replicated")
 func (s *Store) Feed(set string, members []string, first []Part) *Feed {
 	f := &Feed{
 		store: s, set: set, members: members, added: make(map[Part]bool),
-		has: make([]int, len(members)), failed: make([]error, len(members)), changed: make(chan struct{}),
+		numStored: make([]int, len(members)), memberErrs: make([]error, len(members)), changed: make(chan struct{}),
 	}
-	f.ctx, f.close = context.WithCancelCause(s.ctx)
+	f.ctx, f.cancel = context.WithCancelCause(s.ctx)
 	f.Add(first...)
 	for i := range members {
-		s.begin(func() { f.feed(i) })
+		s.spawn(func() { f.replicateTo(i) })
 	}
 	return f
 }
@@ -73,7 +73,7 @@ func (f *Feed) wake() {
 }
 
 // Sent returns the total number of bytes sent to all members.
-func (f *Feed) Sent() int64 { return f.sent.Load() }
+func (f *Feed) Sent() int64 { return f.sentBytes.Load() }
 
 // Majority returns how many members must have a part so that, with the home, a majority of the job's nodes has it.
 func (f *Feed) Majority() int { return (len(f.members) + 1) / 2 }
@@ -96,7 +96,7 @@ func (f *Feed) await(ctx context.Context, members int, givesUp bool) error {
 	defer f.mu.Unlock()
 	for count := len(f.parts); ; {
 		have := 0
-		for _, has := range f.has {
+		for _, has := range f.numStored {
 			if has >= count {
 				have++
 			}
@@ -104,7 +104,7 @@ func (f *Feed) await(ctx context.Context, members int, givesUp bool) error {
 		if have >= members {
 			return nil
 		}
-		if why := f.lacks(members); why != "" && givesUp {
+		if why := f.describeFailures(members); why != "" && givesUp {
 			return errors.New(why)
 		}
 		changed := f.changed
@@ -129,13 +129,13 @@ func (f *Feed) Lacks() string {
 	if f.ctx.Err() != nil {
 		return ""
 	}
-	return f.lacks(f.Majority())
+	return f.describeFailures(f.Majority())
 }
 
-// lacks is like Lacks for any required number of members. f.mu must be held.
-func (f *Feed) lacks(members int) string {
+// describeFailures is like Lacks for any required number of members. f.mu must be held.
+func (f *Feed) describeFailures(members int) string {
 	var why []string
-	for i, err := range f.failed {
+	for i, err := range f.memberErrs {
 		if err != nil {
 			why = append(why, fmt.Sprintf("%s: %v", f.store.Name(f.members[i]), err))
 		}
@@ -149,30 +149,30 @@ func (f *Feed) lacks(members int) string {
 // Close stops the replication, and prompts the reachable members to check whether the set is still needed. Members keep
 // their parts for as long as Config.Needs reports the set.
 func (f *Feed) Close() {
-	f.close(errClosed)
+	f.cancel(errClosed)
 	f.store.Sweep()
 	for _, m := range f.members {
 		// Members that miss this request check by themselves when they return.
-		f.store.begin(func() { _, _ = f.store.askBriefly(f.store.ctx, m, question{Kind: asksSweep, Set: f.set}) })
+		f.store.spawn(func() { _, _ = f.store.query(f.store.ctx, m, request{Kind: requestSweep, Set: f.set}) })
 	}
 }
 
-// feed offers member i the parts that it lacks, until the Feed is closed.
-func (f *Feed) feed(i int) {
+// replicateTo offers member i the parts that it lacks, until the Feed is closed.
+func (f *Feed) replicateTo(i int) {
 	for f.ctx.Err() == nil {
 		f.mu.Lock()
-		first := f.has[i]
-		some := f.parts[first:min(len(f.parts), first+batch)]
+		first := f.numStored[i]
+		some := f.parts[first:min(len(f.parts), first+maxBatchParts)]
 		f.mu.Unlock()
 		count, err := f.offer(f.members[i], some)
 		f.mu.Lock()
 		if err == nil {
-			if f.has[i] += len(some); count < f.has[i] { // the member has lost parts, so start over
-				f.has[i] = 0
+			if f.numStored[i] += len(some); count < f.numStored[i] { // the member has lost parts, so start over
+				f.numStored[i] = 0
 			}
 		}
-		news := (err == nil) != (f.failed[i] == nil)
-		f.failed[i] = err
+		news := (err == nil) != (f.memberErrs[i] == nil)
+		f.memberErrs[i] = err
 		f.wake()
 		f.mu.Unlock()
 		if news && f.ctx.Err() == nil {
@@ -181,19 +181,19 @@ func (f *Feed) feed(i int) {
 			}
 			f.store.Changed()
 		}
-		f.rest(i, err != nil)
+		f.awaitNextOffer(i, err != nil)
 	}
 }
 
-// rest waits until the next offer to member i is due.
-func (f *Feed) rest(i int, failed bool) {
-	pause := checkEvery
+// awaitNextOffer waits until the next offer to member i is due.
+func (f *Feed) awaitNextOffer(i int, failed bool) {
+	pause := checkInterval
 	if failed {
-		pause = againAfter
+		pause = retryDelay
 	}
 	for late := time.After(pause); ; {
 		f.mu.Lock()
-		behind, changed := f.has[i] < len(f.parts), f.changed
+		behind, changed := f.numStored[i] < len(f.parts), f.changed
 		f.mu.Unlock()
 		if behind && !failed {
 			return
@@ -210,24 +210,24 @@ func (f *Feed) rest(i int, failed bool) {
 
 // offer sends a member the given parts that it lacks, and returns how many parts of the set it then has.
 func (f *Feed) offer(member string, some []Part) (count int, err error) {
-	err = f.store.ask(f.ctx, member, question{Kind: asksOffer, Set: f.set, Parts: some}, func(t *talk, a answer) error {
-		if err := f.store.sendAll(counting{t, &f.sent}, f.set, a.Lacks); err != nil {
+	err = f.store.exchange(f.ctx, member, request{Kind: requestOffer, Set: f.set, Parts: some}, func(t *timedStream, a response) error {
+		if err := f.store.sendAll(countingWriter{t, &f.sentBytes}, f.set, a.Lacks); err != nil {
 			return err
 		}
-		a, err := t.answer()
+		a, err := t.readResponse()
 		count = a.Count
 		return err
 	})
 	return count, err
 }
 
-// counting is a writer that counts the bytes written through it.
-type counting struct {
+// countingWriter is a writer that counts the bytes written through it.
+type countingWriter struct {
 	io.Writer
 	bytes *atomic.Int64
 }
 
-func (c counting) Write(b []byte) (int, error) {
+func (c countingWriter) Write(b []byte) (int, error) {
 	n, err := c.Writer.Write(b)
 	c.bytes.Add(int64(n))
 	return n, err

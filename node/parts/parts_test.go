@@ -149,7 +149,7 @@ func TestGatherTakesWholePartsOfAnyMember(t *testing.T) {
 		a, _ := c.start("a")
 		b, _ := c.start("b")
 		var texts []string
-		for i := range batch + 2 {
+		for i := range maxBatchParts + 2 {
 			texts = append(texts, fmt.Sprintf("%03d", i))
 		}
 		all := c.add(home, texts...)
@@ -230,15 +230,15 @@ func TestASetStaysWhileAHomeMayNeedIt(t *testing.T) {
 // FuzzQuestion: no question that counts as sound leads out of the store's folder.
 func FuzzQuestion(f *testing.F) {
 	for _, set := range []string{name, "../x", "", "A/B", "A.gone"} {
-		b, _ := msgpack.Marshal(question{Kind: asksOffer, Set: set, Parts: []Part{{Size: 1}}})
+		b, _ := msgpack.Marshal(request{Kind: requestOffer, Set: set, Parts: []Part{{Size: 1}}})
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		var q question
-		if decode(b, &q) != nil || !q.isSound() {
+		var q request
+		if decode(b, &q) != nil || !q.isValid() {
 			return
 		}
-		if s := (&Store{Config: Config{Dir: "dir"}}); filepath.Dir(s.folder(q.Set)) != s.folder("") || strings.Contains(q.Set, ".") {
+		if s := (&Store{Config: Config{Dir: "dir"}}); filepath.Dir(s.setDir(q.Set)) != s.setDir("") || strings.Contains(q.Set, ".") {
 			t.Errorf("%q is sound", q.Set)
 		}
 	})

@@ -74,75 +74,75 @@ type Config struct {
 // A Store holds the sets on a node, both for its own jobs and for other nodes. Its methods may be called concurrently.
 type Store struct {
 	Config
-	ctx  context.Context // for the feeds, which Run waits for
-	stop context.CancelFunc
-	wait sync.WaitGroup
-	look chan struct{} // signals Run that a set may no longer be needed
+	ctx        context.Context // for the feeds, which Run waits for
+	stop       context.CancelFunc
+	goroutines sync.WaitGroup
+	sweepNow   chan struct{} // signals Run that a set may no longer be needed
 
 	mu   sync.Mutex
-	sets map[string]*set // guarded by mu, as are the fields of each set
+	sets map[string]*partSet // guarded by mu, as are the fields of each set
 }
 
 // A set describes the parts of one job that are on disk.
-type set struct {
-	parts  map[Part]bool
-	size   int64
-	homes  map[string]time.Time // the homes that have offered it, with the time of their last offer
-	offers int                  // offers in progress
+type partSet struct {
+	parts           map[Part]bool
+	size            int64
+	lastOfferByHome map[string]time.Time // the homes that have offered it, with the time of their last offer
+	activeOffers    int                  // offers in progress
 }
 
 const (
-	formatDir  = "1" // subdirectory of Config.Dir
-	homePrefix = "for-"
+	formatDir      = "1" // subdirectory of Config.Dir
+	homeFilePrefix = "for-"
 
-	// askEvery is how often a member asks the homes of its sets whether they still need them.
-	askEvery = 10 * time.Second
+	// sweepInterval is how often a member asks the homes of its sets whether they still need them.
+	sweepInterval = 10 * time.Second
 	// maxSets is the maximum number of sets on a node. It equals the limit on logs in package copies.
 	maxSets = 2048
 )
 
 // Open returns a Store with the sets that earlier processes left in c.Dir.
 func Open(c Config) *Store {
-	s := &Store{Config: c, sets: make(map[string]*set), look: make(chan struct{}, 1)}
+	s := &Store{Config: c, sets: make(map[string]*partSet), sweepNow: make(chan struct{}, 1)}
 	s.ctx, s.stop = context.WithCancel(context.Background())
-	all, _ := os.ReadDir(s.folder(""))
+	all, _ := os.ReadDir(s.setDir(""))
 	for _, d := range all {
-		of := s.set(d.Name())
-		files, _ := os.ReadDir(s.folder(d.Name()))
+		of := s.getOrCreateSet(d.Name())
+		files, _ := os.ReadDir(s.setDir(d.Name()))
 		for _, f := range files {
 			info, err := f.Info()
 			if err != nil {
 				continue
 			}
 			sum, err := hex.DecodeString(f.Name())
-			if home, ok := strings.CutPrefix(f.Name(), homePrefix); ok {
-				of.homes[home] = info.ModTime()
+			if home, ok := strings.CutPrefix(f.Name(), homeFilePrefix); ok {
+				of.lastOfferByHome[home] = info.ModTime()
 			} else if err == nil && len(sum) == sha256.Size {
 				of.add(Part{[sha256.Size]byte(sum), info.Size()})
 			} else { // an incomplete transfer
-				_ = os.Remove(filepath.Join(s.folder(d.Name()), f.Name()))
+				_ = os.Remove(filepath.Join(s.setDir(d.Name()), f.Name()))
 			}
 		}
 	}
 	return s
 }
 
-func (s *Store) folder(set string) string { return filepath.Join(s.Dir, formatDir, set) }
+func (s *Store) setDir(set string) string { return filepath.Join(s.Dir, formatDir, set) }
 
 // Path returns the path of a part's file. The caller may read or link the file while Config.Needs reports the set.
 func (s *Store) Path(set string, p Part) string {
-	return filepath.Join(s.folder(set), hex.EncodeToString(p.Sum[:]))
+	return filepath.Join(s.setDir(set), hex.EncodeToString(p.Sum[:]))
 }
 
-// set returns the set with the given name, creating it if necessary. s.mu must be held.
-func (s *Store) set(name string) *set {
+// getOrCreateSet returns the set with the given name, creating it if necessary. s.mu must be held.
+func (s *Store) getOrCreateSet(name string) *partSet {
 	if s.sets[name] == nil {
-		s.sets[name] = &set{parts: make(map[Part]bool), homes: make(map[string]time.Time)}
+		s.sets[name] = &partSet{parts: make(map[Part]bool), lastOfferByHome: make(map[string]time.Time)}
 	}
 	return s.sets[name]
 }
 
-func (of *set) add(p Part) {
+func (of *partSet) add(p Part) {
 	if !of.parts[p] {
 		of.parts[p] = true
 		of.size += p.Size
@@ -162,8 +162,8 @@ func (s *Store) Size() (bytes int64) {
 	return bytes
 }
 
-// lacks returns the parts in all that are not stored locally, and their total size in bytes.
-func (s *Store) lacks(set string, all []Part) (lacked []Part, bytes int64) {
+// missingParts returns the parts in all that are not stored locally, and their total size in bytes.
+func (s *Store) missingParts(set string, all []Part) (lacked []Part, bytes int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range all {
@@ -188,10 +188,10 @@ var errDamaged = errors.New("a replica of some of the job's files is damaged")
 
 // write is like Add, but does not sync the directory. If want is not nil, it rejects content that does not match.
 func (s *Store) write(set string, want *Part, write func(io.Writer) error) (p Part, err error) {
-	if err := os.MkdirAll(s.folder(set), 0o700); err != nil {
+	if err := os.MkdirAll(s.setDir(set), 0o700); err != nil {
 		return p, err
 	}
-	f, err := os.CreateTemp(s.folder(set), durable.Unfinished)
+	f, err := os.CreateTemp(s.setDir(set), durable.Unfinished)
 	if err != nil {
 		return p, err
 	}
@@ -214,13 +214,13 @@ func (s *Store) write(set string, want *Part, write func(io.Writer) error) (p Pa
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.set(set).add(p)
+	s.getOrCreateSet(set).add(p)
 	return p, nil
 }
 
 // sync makes the directory entries of a set and its parts durable.
 func (s *Store) sync(set string) error {
-	return errors.Join(durable.SyncFolder(s.folder(set)), durable.SyncFolder(s.folder("")))
+	return errors.Join(durable.SyncFolder(s.setDir(set)), durable.SyncFolder(s.setDir("")))
 }
 
 // dropDamaged verifies the given parts, and deletes any whose content no longer matches.
@@ -246,39 +246,39 @@ func (s *Store) copyTo(w io.Writer, set string, p Part) error {
 		return err
 	}
 	defer f.Close()
-	_, err = io.CopyBuffer(w, io.LimitReader(f, p.Size), make([]byte, max(1, min(p.Size, copyAtOnce))))
+	_, err = io.CopyBuffer(w, io.LimitReader(f, p.Size), make([]byte, max(1, min(p.Size, copyBufferSize))))
 	if at, _ := f.Seek(0, io.SeekCurrent); err == nil && at < p.Size {
 		err = errDamaged
 	}
 	return err
 }
 
-// copyAtOnce is the size of the copy buffer in bytes.
-const copyAtOnce = 256 << 10
+// copyBufferSize is the size of the copy buffer in bytes.
+const copyBufferSize = 256 << 10
 
-// keepFor records that a home is offering a set. The set is kept until done is called, and afterwards for as long as
+// beginOffer records that a home is offering a set. The set is kept until done is called, and afterwards for as long as
 // that home needs it.
-func (s *Store) keepFor(name, home string) (done func(), err error) {
+func (s *Store) beginOffer(name, home string) (done func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.sets[name] == nil && len(s.sets) >= maxSets {
 		return nil, fmt.Errorf("the node already holds the files of %d jobs, which is the limit", len(s.sets))
 	}
-	of := s.set(name)
-	if _, known := of.homes[home]; !known {
-		if err := os.MkdirAll(s.folder(name), 0o700); err != nil {
+	of := s.getOrCreateSet(name)
+	if _, known := of.lastOfferByHome[home]; !known {
+		if err := os.MkdirAll(s.setDir(name), 0o700); err != nil {
 			return nil, err
 		}
-		if err := os.WriteFile(filepath.Join(s.folder(name), homePrefix+home), nil, 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(s.setDir(name), homeFilePrefix+home), nil, 0o600); err != nil {
 			return nil, err
 		}
 	}
-	of.homes[home] = time.Now()
-	of.offers++
+	of.lastOfferByHome[home] = time.Now()
+	of.activeOffers++
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		of.offers--
+		of.activeOffers--
 	}, nil
 }
 
@@ -286,7 +286,7 @@ func (s *Store) keepFor(name, home string) (done func(), err error) {
 // called once, after Config.Needs knows all jobs.
 func (s *Store) Run(ctx context.Context) error {
 	defer context.AfterFunc(ctx, s.stop)()
-	s.wait.Go(func() { s.serve(ctx) })
+	s.goroutines.Go(func() { s.serve(ctx) })
 	for ctx.Err() == nil {
 		s.mu.Lock()
 		names := slices.Collect(maps.Keys(s.sets))
@@ -296,24 +296,24 @@ func (s *Store) Run(ctx context.Context) error {
 			s.sweep(ctx, name, silent)
 		}
 		select {
-		case <-time.After(askEvery):
-		case <-s.look:
+		case <-time.After(sweepInterval):
+		case <-s.sweepNow:
 		case <-ctx.Done():
 		}
 	}
 	s.mu.Lock()
 	s.stop() // under s.mu, so that no feed starts afterwards
 	s.mu.Unlock()
-	s.wait.Wait()
+	s.goroutines.Wait()
 	return nil
 }
 
-// begin runs f in a goroutine that Run waits for, unless the Store has already stopped.
-func (s *Store) begin(f func()) {
+// spawn runs f in a goroutine that Run waits for, unless the Store has already stopped.
+func (s *Store) spawn(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ctx.Err() == nil {
-		s.wait.Go(f)
+		s.goroutines.Go(f)
 	}
 }
 
@@ -323,7 +323,7 @@ func (s *Store) Sweep() {
 		return
 	}
 	select {
-	case s.look <- struct{}{}:
+	case s.sweepNow <- struct{}{}:
 	default:
 	}
 }
@@ -333,11 +333,11 @@ func (s *Store) Sweep() {
 func (s *Store) sweep(ctx context.Context, name string, silent map[string]bool) {
 	s.mu.Lock()
 	of := s.sets[name]
-	over := maps.Clone(of.homes)
+	over := maps.Clone(of.lastOfferByHome)
 	s.mu.Unlock()
 	maps.DeleteFunc(over, func(home string, offered time.Time) bool {
 		if !silent[home] {
-			a, err := s.askBriefly(ctx, home, question{Kind: asksNeed, Set: name})
+			a, err := s.query(ctx, home, request{Kind: requestNeed, Set: name})
 			if silent[home] = err != nil; err == nil {
 				return a.Needs
 			}
@@ -347,18 +347,18 @@ func (s *Store) sweep(ctx context.Context, name string, silent map[string]bool) 
 	needed := s.Needs(name)
 	s.mu.Lock()
 	for home, offered := range over {
-		if of.homes[home] == offered && of.offers == 0 { // otherwise the home has offered the set again
-			delete(of.homes, home)
-			_ = os.Remove(filepath.Join(s.folder(name), homePrefix+home)) // on failure, the next process asks again
+		if of.lastOfferByHome[home] == offered && of.activeOffers == 0 { // otherwise the home has offered the set again
+			delete(of.lastOfferByHome, home)
+			_ = os.Remove(filepath.Join(s.setDir(name), homeFilePrefix+home)) // on failure, the next process asks again
 		}
 	}
-	if needed || len(of.homes) > 0 || ctx.Err() != nil {
+	if needed || len(of.lastOfferByHome) > 0 || ctx.Err() != nil {
 		s.mu.Unlock()
 		return
 	}
 	delete(s.sets, name)
-	gone := s.folder(name + ".gone") // after a crash, the next process deletes this as a set without a home
-	err := os.Rename(s.folder(name), gone)
+	gone := s.setDir(name + ".gone") // after a crash, the next process deletes this as a set without a home
+	err := os.Rename(s.setDir(name), gone)
 	s.mu.Unlock()
 	if err = errors.Join(err, os.RemoveAll(gone)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		s.Log.Warn("cannot delete replicas of job files that are no longer needed", "dir", gone, "err", err)

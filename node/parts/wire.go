@@ -26,56 +26,58 @@ import (
 const Protocol = "/filch/parts/1"
 
 const (
-	asksOffer = iota + 1
-	asksFetch
-	asksNeed
-	asksSweep
+	requestOffer = iota + 1
+	requestFetch
+	requestNeed
+	requestSweep
 )
 
 const (
-	batch     = 256      // parts per request
-	maxFrame  = 64 << 10 // bytes
-	maxServed = 64       // requests served concurrently
-	maxName   = 64       // bytes in a set's name
+	maxBatchParts         = 256      // parts per request
+	maxFrame              = 64 << 10 // bytes
+	maxConcurrentRequests = 64       // requests served concurrently
+	maxSetNameLen         = 64       // bytes in a set's name
 
-	patience  = 5 * time.Second // timeout for a request that transfers no content
-	maxStall  = 2 * time.Minute // idle timeout; long enough for a slow disk to sync a large part
-	serveTime = 48 * time.Hour  // timeout for serving a request, generous enough for slow links
+	requestTimeout = 5 * time.Second // timeout for a request that transfers no content
+	idleTimeout    = 2 * time.Minute // idle timeout; long enough for a slow disk to sync a large part
+	serveTimeout   = 48 * time.Hour  // timeout for serving a request, generous enough for slow links
 )
 
-type question struct {
+type request struct {
 	Kind  uint8  `msgpack:"k"`
 	Set   string `msgpack:"s"`
 	Parts []Part `msgpack:"p,omitempty"`
 }
 
-type answer struct {
+type response struct {
 	Lacks   []Part `msgpack:"l,omitempty"`
 	Count   int    `msgpack:"c,omitempty"` // how many parts of the set the member has
 	Needs   bool   `msgpack:"n,omitempty"`
 	Refused string `msgpack:"e,omitempty"`
 }
 
-// A talk is a stream that is reset when no byte has moved for maxStall.
-type talk struct {
+// A talk is a stream that is reset when no byte has moved for idleTimeout.
+type timedStream struct {
 	steal.Stream
-	stalled *time.Timer
+	idleTimer *time.Timer
 }
 
-// newTalk starts the idle timer for a stream. The caller must stop the timer in the field stalled.
-func newTalk(s steal.Stream) *talk { return &talk{s, time.AfterFunc(maxStall, func() { s.Reset() })} }
+// newTimedStream starts the idle timer for a stream. The caller must stop the timer in the field stalled.
+func newTimedStream(s steal.Stream) *timedStream {
+	return &timedStream{s, time.AfterFunc(idleTimeout, func() { s.Reset() })}
+}
 
-func (t *talk) Read(b []byte) (int, error) {
-	t.stalled.Reset(maxStall)
+func (t *timedStream) Read(b []byte) (int, error) {
+	t.idleTimer.Reset(idleTimeout)
 	return t.Stream.Read(b)
 }
 
-func (t *talk) Write(b []byte) (int, error) {
-	t.stalled.Reset(maxStall)
+func (t *timedStream) Write(b []byte) (int, error) {
+	t.idleTimer.Reset(idleTimeout)
 	return t.Stream.Write(b)
 }
 
-func (t *talk) send(v any) error {
+func (t *timedStream) send(v any) error {
 	b, err := msgpack.Marshal(v)
 	if err != nil {
 		return err
@@ -83,7 +85,7 @@ func (t *talk) send(v any) error {
 	return steal.WriteFrame(t, b)
 }
 
-func (t *talk) receive(v any) error {
+func (t *timedStream) receive(v any) error {
 	b, err := steal.ReadFrame(t, maxFrame)
 	if err != nil {
 		return err
@@ -99,23 +101,23 @@ func decode(b []byte, v any) error {
 	return msgpack.Unmarshal(b, v)
 }
 
-// answer reads a response. It returns a refusal as an error.
-func (t *talk) answer() (a answer, err error) {
+// readResponse reads a response. It returns a refusal as an error.
+func (t *timedStream) readResponse() (a response, err error) {
 	if err = t.receive(&a); err == nil && a.Refused != "" {
 		err = errors.New(a.Refused)
 	}
 	return a, err
 }
 
-// ask sends a request to a member, and calls then with the first response to continue the exchange.
-func (s *Store) ask(ctx context.Context, member string, q question, then func(*talk, answer) error) error {
+// exchange sends a request to a member, and calls then with the first response to continue the exchange.
+func (s *Store) exchange(ctx context.Context, member string, q request, then func(*timedStream, response) error) error {
 	err := steal.Ask(ctx, s.Network, core.PeerID(member), Protocol, func(stream steal.Stream) error {
-		t := newTalk(stream)
-		defer t.stalled.Stop()
+		t := newTimedStream(stream)
+		defer t.idleTimer.Stop()
 		if err := t.send(&q); err != nil {
 			return err
 		}
-		a, err := t.answer()
+		a, err := t.readResponse()
 		if err != nil {
 			return err
 		}
@@ -127,50 +129,50 @@ func (s *Store) ask(ctx context.Context, member string, q question, then func(*t
 	return err
 }
 
-// askBriefly is like ask, with a short timeout, for a request that transfers no content.
-func (s *Store) askBriefly(ctx context.Context, member string, q question) (a answer, err error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// query is like ask, with a short timeout, for a request that transfers no content.
+func (s *Store) query(ctx context.Context, member string, q request) (a response, err error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	err = s.ask(ctx, member, q, func(_ *talk, said answer) error { a = said; return nil })
+	err = s.exchange(ctx, member, q, func(_ *timedStream, said response) error { a = said; return nil })
 	return a, err
 }
 
 // serve handles requests from members until ctx is done.
 func (s *Store) serve(ctx context.Context) {
-	steal.Serve(ctx, s.Network, Protocol, maxServed, serveTime, func(_ context.Context, from core.PeerID, stream steal.Stream) error {
-		t := newTalk(stream)
-		defer t.stalled.Stop()
-		var q question
+	steal.Serve(ctx, s.Network, Protocol, maxConcurrentRequests, serveTimeout, func(_ context.Context, from core.PeerID, stream steal.Stream) error {
+		t := newTimedStream(stream)
+		defer t.idleTimer.Stop()
+		var q request
 		if err := t.receive(&q); err != nil {
 			return err
 		}
 		switch {
-		case !q.isSound():
-			return t.send(answer{Refused: "the request is malformed"})
-		case q.Kind == asksOffer:
-			a, err := s.takeOffer(t, string(from), &q)
+		case !q.isValid():
+			return t.send(response{Refused: "the request is malformed"})
+		case q.Kind == requestOffer:
+			a, err := s.handleOffer(t, string(from), &q)
 			if err != nil {
 				a.Refused = err.Error()
 			}
 			return t.send(a)
-		case q.Kind == asksFetch:
-			lacked, _ := s.lacks(q.Set, q.Parts)
-			if err := t.send(answer{Lacks: lacked}); err != nil {
+		case q.Kind == requestFetch:
+			lacked, _ := s.missingParts(q.Set, q.Parts)
+			if err := t.send(response{Lacks: lacked}); err != nil {
 				return err
 			}
 			return s.sendAll(t, q.Set, without(q.Parts, lacked))
-		case q.Kind == asksSweep:
+		case q.Kind == requestSweep:
 			s.Sweep()
 		}
-		return t.send(answer{Needs: s.Needs(q.Set)})
+		return t.send(response{Needs: s.Needs(q.Set)})
 	})
 }
 
-// isSound reports whether a request is within the limits. The set's name may contain only capital letters and digits,
+// isValid reports whether a request is within the limits. The set's name may contain only capital letters and digits,
 // so that it is safe as a directory name.
-func (q *question) isSound() bool {
+func (q *request) isValid() bool {
 	odd := func(r rune) bool { return (r < 'A' || r > 'Z') && (r < '0' || r > '9') }
-	return q.Set != "" && len(q.Set) <= maxName && !strings.ContainsFunc(q.Set, odd) && len(q.Parts) <= batch &&
+	return q.Set != "" && len(q.Set) <= maxSetNameLen && !strings.ContainsFunc(q.Set, odd) && len(q.Parts) <= maxBatchParts &&
 		!slices.ContainsFunc(q.Parts, func(p Part) bool { return p.Size < 0 || p.Size > 1<<50 })
 }
 
@@ -178,32 +180,32 @@ func without(all, some []Part) []Part {
 	return slices.DeleteFunc(slices.Clone(all), func(p Part) bool { return slices.Contains(some, p) })
 }
 
-// takeOffer stores the parts that a home offers, and returns the final response.
-func (s *Store) takeOffer(t *talk, home string, q *question) (a answer, err error) {
+// handleOffer stores the parts that a home offers, and returns the final response.
+func (s *Store) handleOffer(t *timedStream, home string, q *request) (a response, err error) {
 	if !s.Accepts {
 		return a, errors.New("the node does not accept commands from other nodes, so it does not store their files")
 	}
-	done, err := s.keepFor(q.Set, home)
+	done, err := s.beginOffer(q.Set, home)
 	if err != nil {
 		return a, err
 	}
 	defer done()
-	lacked, bytes := s.lacks(q.Set, q.Parts)
+	lacked, bytes := s.missingParts(q.Set, q.Parts)
 	if why := s.Full(bytes); bytes > 0 && why != "" {
 		return a, errors.New(why)
 	}
-	if err := t.send(answer{Lacks: lacked}); err != nil {
+	if err := t.send(response{Lacks: lacked}); err != nil {
 		return a, err
 	}
 	err = s.receiveAll(t, q.Set, lacked)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return answer{Count: len(s.set(q.Set).parts)}, err
+	return response{Count: len(s.getOrCreateSet(q.Set).parts)}, err
 }
 
 // sendAll writes the content of the parts back to back.
 func (s *Store) sendAll(to io.Writer, set string, all []Part) error {
-	w := bufio.NewWriterSize(to, copyAtOnce)
+	w := bufio.NewWriterSize(to, copyBufferSize)
 	for _, p := range all {
 		if err := s.copyTo(w, set, p); err != nil {
 			return err
@@ -222,7 +224,7 @@ func (s *Store) receiveAll(r io.Reader, set string, all []Part) (first error) {
 	for _, p := range all {
 		rest := &io.LimitedReader{R: r, N: p.Size}
 		_, err := s.write(set, &p, func(w io.Writer) error {
-			_, err := io.CopyBuffer(w, rest, make([]byte, max(1, min(p.Size, copyAtOnce))))
+			_, err := io.CopyBuffer(w, rest, make([]byte, max(1, min(p.Size, copyBufferSize))))
 			return err
 		})
 		if first == nil {
@@ -242,14 +244,14 @@ var ErrNone = errors.New("no reachable node has the job's files")
 // members. Config.Needs must report the set during the call.
 func (s *Store) Gather(ctx context.Context, set string, all []Part, members []string) error {
 	s.dropDamaged(set, all)
-	lacked, bytes := s.lacks(set, all)
+	lacked, bytes := s.missingParts(set, all)
 	if why := s.Full(bytes); bytes > 0 && why != "" {
 		return errors.New(why)
 	}
 	var why []string
 	for _, m := range members {
-		for some := range slices.Chunk(lacked, batch) {
-			err := s.ask(ctx, m, question{Kind: asksFetch, Set: set, Parts: some}, func(t *talk, a answer) error {
+		for some := range slices.Chunk(lacked, maxBatchParts) {
+			err := s.exchange(ctx, m, request{Kind: requestFetch, Set: set, Parts: some}, func(t *timedStream, a response) error {
 				return s.receiveAll(t, set, without(some, a.Lacks))
 			})
 			if err != nil {
@@ -259,7 +261,7 @@ func (s *Store) Gather(ctx context.Context, set string, all []Part, members []st
 				break
 			}
 		}
-		lacked, _ = s.lacks(set, lacked)
+		lacked, _ = s.missingParts(set, lacked)
 	}
 	if len(lacked) > 0 && len(lacked) == len(all) && len(why) == 0 {
 		return ErrNone

@@ -17,22 +17,22 @@ import (
 )
 
 const (
-	// dialPatience is the timeout for opening a stream to a member.
-	dialPatience = 10 * time.Second
+	// dialTimeout is the timeout for opening a stream to a member.
+	dialTimeout = 10 * time.Second
 
-	// stored is the number of pieces that may be in memory while they are received, verified and written. Each takes up
+	// maxBufferedPieces is the number of pieces that may be in memory while they are received, verified and written. Each takes up
 	// to PieceSize bytes.
-	stored = 3
+	maxBufferedPieces = 3
 
-	// idleRounds is the number of rounds over all members without progress after which a fetch fails.
-	idleRounds = 2
+	// maxIdleRounds is the number of rounds over all members without progress after which a fetch fails.
+	maxIdleRounds = 2
 )
 
 // A Member is a node that may have a file.
 type Member struct{ ID, Name string }
 
 // A flight is a fetch in progress, which several callers may wait for.
-type flight struct {
+type activeFetch struct {
 	key  Key
 	done chan struct{} // closed when the fetch ends
 	err  error         // set before done is closed
@@ -43,7 +43,7 @@ type flight struct {
 // *store.FullError if there is no room, the context's cause, or a list of the reasons why each member did not send the
 // file.
 func (x *Exchange) Fetch(ctx context.Context, key Key, f store.File, from func() []Member) (*store.Pin, error) {
-	s, err := x.store()
+	s, err := x.openStore()
 	if err != nil {
 		return nil, err
 	}
@@ -54,7 +54,7 @@ func (x *Exchange) Fetch(ctx context.Context, key Key, f store.File, from func()
 	x.shareFetched(key, f)
 	s.Inspect(f)
 	for len(s.Missing(f)) > 0 {
-		if err = x.together(ctx, key, f, func() error { return x.fetch(ctx, s, key, f, from()) }); err != nil {
+		if err = x.fetchOnce(ctx, key, f, func() error { return x.fetch(ctx, s, key, f, from()) }); err != nil {
 			pin.Release()
 			return nil, err
 		}
@@ -62,19 +62,19 @@ func (x *Exchange) Fetch(ctx context.Context, key Key, f store.File, from func()
 	return pin, nil
 }
 
-// together calls fetch, or waits for another caller that is already fetching f. A nil result does not guarantee that
+// fetchOnce calls fetch, or waits for another caller that is already fetching f. A nil result does not guarantee that
 // the file is complete, because that caller may have given up.
-func (x *Exchange) together(ctx context.Context, key Key, f store.File, fetch func() error) error {
+func (x *Exchange) fetchOnce(ctx context.Context, key Key, f store.File, fetch func() error) error {
 	all := sha256.New()
 	for _, h := range f.Pieces {
 		all.Write(h[:])
 	}
 	id := store.Hash(all.Sum(nil))
 	x.mu.Lock()
-	other := x.flights[id]
-	mine := &flight{key: key, done: make(chan struct{})}
+	other := x.activeFetches[id]
+	mine := &activeFetch{key: key, done: make(chan struct{})}
 	if other == nil {
-		x.flights[id] = mine
+		x.activeFetches[id] = mine
 	}
 	x.mu.Unlock()
 	if other != nil {
@@ -93,7 +93,7 @@ func (x *Exchange) together(ctx context.Context, key Key, f store.File, fetch fu
 		mine.err = err
 	}
 	x.mu.Lock()
-	delete(x.flights, id)
+	delete(x.activeFetches, id)
 	x.mu.Unlock()
 	close(mine.done)
 	return err
@@ -102,8 +102,8 @@ func (x *Exchange) together(ctx context.Context, key Key, f store.File, fetch fu
 // fetch asks the members in turn until nothing is missing.
 func (x *Exchange) fetch(ctx context.Context, s *store.Store, key Key, f store.File, from []Member) error {
 	why := make(map[Member]error)
-	missing := wanted(s, f)
-	for idle := 0; idle < idleRounds; idle++ {
+	missing := missingPieces(s, f)
+	for idle := 0; idle < maxIdleRounds; idle++ {
 		before := len(missing)
 		for _, member := range from {
 			if len(missing) == 0 {
@@ -112,7 +112,7 @@ func (x *Exchange) fetch(ctx context.Context, s *store.Store, key Key, f store.F
 			if errors.Is(why[member], store.ErrDamaged) {
 				continue
 			}
-			err := x.take(ctx, s, key, member.ID, missing)
+			err := x.fetchFrom(ctx, s, key, member.ID, missing)
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
@@ -120,7 +120,7 @@ func (x *Exchange) fetch(ctx context.Context, s *store.Store, key Key, f store.F
 				return local.error
 			}
 			why[member] = err
-			missing = wanted(s, f)
+			missing = missingPieces(s, f)
 		}
 		if len(missing) < before {
 			idle = -1
@@ -141,8 +141,8 @@ func (x *Exchange) fetch(ctx context.Context, s *store.Store, key Key, f store.F
 	return fmt.Errorf("no node could send the file: %s", strings.Join(all, "; "))
 }
 
-// wanted returns each missing piece once.
-func wanted(s *store.Store, f store.File) []store.Piece {
+// missingPieces returns each missing piece once.
+func missingPieces(s *store.Store, f store.File) []store.Piece {
 	seen := make(map[store.Hash]bool)
 	return slices.DeleteFunc(s.Missing(f), func(p store.Piece) bool {
 		defer func() { seen[p.Hash] = true }()
@@ -153,9 +153,9 @@ func wanted(s *store.Store, f store.File) []store.Piece {
 // A localError is a failure on this node, so trying the next member would not help.
 type localError struct{ error }
 
-// take fetches the given pieces from one member, as far as it has them. An error explains why a piece is still missing.
-func (x *Exchange) take(ctx context.Context, s *store.Store, key Key, member string, pieces []store.Piece) error {
-	dialled, cancel := context.WithTimeout(ctx, dialPatience)
+// fetchFrom fetches the given pieces from one member, as far as it has them. An error explains why a piece is still missing.
+func (x *Exchange) fetchFrom(ctx context.Context, s *store.Store, key Key, member string, pieces []store.Piece) error {
+	dialled, cancel := context.WithTimeout(ctx, dialTimeout)
 	stream, err := x.dial(dialled, member)
 	cancel()
 	if err != nil {
@@ -175,13 +175,13 @@ func (x *Exchange) take(ctx context.Context, s *store.Store, key Key, member str
 			_ = stream.CloseWrite()
 		}
 	})
-	return x.receive(s, &patient{stream: stream}, pieces)
+	return x.receive(s, &timedStream{stream: stream}, pieces)
 }
 
 // receive reads the member's responses, and stores each piece while the next pieces arrive.
 func (x *Exchange) receive(s *store.Store, r io.Reader, pieces []store.Piece) error {
-	free := make(chan []byte, stored)
-	for range stored {
+	free := make(chan []byte, maxBufferedPieces)
+	for range maxBufferedPieces {
 		free <- nil
 	}
 	var mu sync.Mutex
@@ -197,7 +197,7 @@ func (x *Exchange) receive(s *store.Store, r io.Reader, pieces []store.Piece) er
 		if result() != nil {
 			break
 		}
-		buf, err := read(r, buf, p.Size)
+		buf, err := readPiece(r, buf, p.Size)
 		if why := new(refusal); errors.As(err, &why) {
 			refused = err
 			free <- buf
@@ -227,42 +227,42 @@ func (x *Exchange) receive(s *store.Store, r io.Reader, pieces []store.Piece) er
 }
 
 // A refusal is a member's reason for not sending a piece.
-type refusal struct{ why string }
+type refusal struct{ reason string }
 
-func (r *refusal) Error() string { return r.why }
+func (r *refusal) Error() string { return r.reason }
 
-// read reads the response for one piece. It reuses buf if that is large enough.
-func read(r io.Reader, buf []byte, size int64) ([]byte, error) {
+// readPiece reads the response for one piece. It reuses buf if that is large enough.
+func readPiece(r io.Reader, buf []byte, size int64) ([]byte, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
-		return buf, ended(err)
+		return buf, describeStreamError(err)
 	}
 	if n := int64(binary.BigEndian.Uint32(head[:])); n == size {
 		if int64(cap(buf)) < size {
 			buf = make([]byte, size)
 		}
 		_, err := io.ReadFull(r, buf[:size])
-		return buf[:size], ended(err)
+		return buf[:size], describeStreamError(err)
 	} else if n != 0 {
 		return buf, store.ErrDamaged
 	}
 	if _, err := io.ReadFull(r, head[:2]); err != nil {
-		return buf, ended(err)
+		return buf, describeStreamError(err)
 	}
-	why := make([]byte, min(binary.BigEndian.Uint16(head[:2]), maxReason))
+	why := make([]byte, min(binary.BigEndian.Uint16(head[:2]), maxReasonLen))
 	if _, err := io.ReadFull(r, why); err != nil {
-		return buf, ended(err)
+		return buf, describeStreamError(err)
 	}
 	return buf, &refusal{string(why)}
 }
 
-// ended replaces the errors for a truncated or stalled stream with messages for users.
-func ended(err error) error {
+// describeStreamError replaces the errors for a truncated or stalled stream with messages for users.
+func describeStreamError(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return errors.New("the sending node aborted the transfer")
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		return fmt.Errorf("the other node sent nothing for %v", patience)
+		return fmt.Errorf("the other node sent nothing for %v", idleTimeout)
 	}
 	return err
 }

@@ -273,15 +273,15 @@ func TestFetchedKeysAreBounded(t *testing.T) {
 	x.Share(Key{}, f, nil)
 	x.shareFetched(Key{}, f)
 	key := func(i int) (k Key) { binary.BigEndian.PutUint32(k[4:], uint32(i+1)); return k }
-	for i := range mostFetched + 10 {
+	for i := range maxFetchedKeys + 10 {
 		x.shareFetched(key(i), f)
 		x.shareFetched(key(0), f)
 	}
-	if len(x.shares) != mostFetched+1 || x.shares[Key{}] == nil || x.shares[key(0)] == nil || x.shares[key(1)] != nil {
+	if len(x.shares) != maxFetchedKeys+1 || x.shares[Key{}] == nil || x.shares[key(0)] == nil || x.shares[key(1)] != nil {
 		t.Errorf("%d keys", len(x.shares))
 	}
 	x.Unshare(key(0))
-	if len(x.shares) != mostFetched || x.fetched.Len() != mostFetched-1 {
+	if len(x.shares) != maxFetchedKeys || x.fetchedKeys.Len() != maxFetchedKeys-1 {
 		t.Error("Unshare leaves something")
 	}
 }
@@ -327,7 +327,7 @@ func FuzzRead(f *testing.F) {
 		if size < 1 || size > store.PieceSize {
 			return
 		}
-		got, err := read(bytes.NewReader(b), nil, size)
+		got, err := readPiece(bytes.NewReader(b), nil, size)
 		if err == nil && int64(len(got)) != size || int64(cap(got)) > size {
 			t.Errorf("%d bytes for %d, %v", len(got), size, err)
 		}

@@ -24,13 +24,13 @@ type Source func(i int) (io.ReadCloser, error)
 // An Exchange serves pieces to other members and fetches pieces from them. Create it with New. Its methods may be
 // called concurrently.
 type Exchange struct {
-	store func() (*store.Store, error)
-	dial  func(ctx context.Context, member string) (gossip.Stream, error)
+	openStore func() (*store.Store, error)
+	dial      func(ctx context.Context, member string) (gossip.Stream, error)
 
-	mu      sync.Mutex // guards the maps and the list
-	shares  map[Key]*share
-	fetched list.List // keys that only Fetch has shared, least recently fetched first
-	flights map[store.Hash]*flight
+	mu            sync.Mutex // guards the maps and the list
+	shares        map[Key]*share
+	fetchedKeys   list.List // keys that only Fetch has shared, least recently fetched first
+	activeFetches map[store.Hash]*activeFetch
 
 	sent, received atomic.Uint64 // bytes of pieces
 }
@@ -38,30 +38,30 @@ type Exchange struct {
 // New returns an Exchange. open returns this process's store, and may open it on the first call. dial opens a stream
 // that the member passes to Serve.
 func New(open func() (*store.Store, error), dial func(ctx context.Context, member string) (gossip.Stream, error)) *Exchange {
-	return &Exchange{store: open, dial: dial, shares: make(map[Key]*share), flights: make(map[store.Hash]*flight)}
+	return &Exchange{openStore: open, dial: dial, shares: make(map[Key]*share), activeFetches: make(map[store.Hash]*activeFetch)}
 }
 
 // A share is the set of pieces that members may read with one key.
 type share struct {
-	pieces map[store.Hash]sharedPiece
-	place  *list.Element // its element in Exchange.fetched; nil if Share was called for the key
+	pieces  map[store.Hash]sharedPiece
+	lruElem *list.Element // its element in Exchange.fetched; nil if Share was called for the key
 }
 
 // A sharedPiece is read from its Source, or from the store if it has none.
 type sharedPiece struct {
 	store.Piece
-	from Source
+	source Source
 }
 
 const (
-	// mostFetched is the maximum number of keys that stay shared merely because this process has fetched with them.
-	mostFetched = 1000
+	// maxFetchedKeys is the maximum number of keys that stay shared merely because this process has fetched with them.
+	maxFetchedKeys = 1000
 
-	// patience is how long the other side of a stream may stall while sending or reading.
-	patience = 20 * time.Second
+	// idleTimeout is how long the other side of a stream may stall while sending or reading.
+	idleTimeout = 20 * time.Second
 
-	// maxReason is the maximum length in bytes of a member's reason for refusing a piece.
-	maxReason = 500
+	// maxReasonLen is the maximum length in bytes of a member's reason for refusing a piece.
+	maxReasonLen = 500
 )
 
 // Share lets members that know key read a file, until Unshare is called. The pieces are read from the given Source or,
@@ -70,14 +70,14 @@ func (x *Exchange) Share(key Key, f store.File, from Source) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	s := x.shareOf(key)
-	if s.place != nil {
-		x.fetched.Remove(s.place)
-		s.place = nil
+	if s.lruElem != nil {
+		x.fetchedKeys.Remove(s.lruElem)
+		s.lruElem = nil
 	}
 	s.add(f, from)
 }
 
-// shareFetched is like Share for a file that is being fetched. If there are more than mostFetched such keys, it drops
+// shareFetched is like Share for a file that is being fetched. If there are more than maxFetchedKeys such keys, it drops
 // the least recently used.
 func (x *Exchange) shareFetched(key Key, f store.File) {
 	x.mu.Lock()
@@ -87,12 +87,12 @@ func (x *Exchange) shareFetched(key Key, f store.File) {
 	s.add(f, nil)
 	switch {
 	case !known:
-		s.place = x.fetched.PushBack(key)
-	case s.place != nil:
-		x.fetched.MoveToBack(s.place)
+		s.lruElem = x.fetchedKeys.PushBack(key)
+	case s.lruElem != nil:
+		x.fetchedKeys.MoveToBack(s.lruElem)
 	}
-	if x.fetched.Len() > mostFetched {
-		delete(x.shares, x.fetched.Remove(x.fetched.Front()).(Key))
+	if x.fetchedKeys.Len() > maxFetchedKeys {
+		delete(x.shares, x.fetchedKeys.Remove(x.fetchedKeys.Front()).(Key))
 	}
 }
 
@@ -119,8 +119,8 @@ func (s *share) add(f store.File, from Source) {
 func (x *Exchange) Unshare(key Key) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if s := x.shares[key]; s != nil && s.place != nil {
-		x.fetched.Remove(s.place)
+	if s := x.shares[key]; s != nil && s.lruElem != nil {
+		x.fetchedKeys.Remove(s.lruElem)
 	}
 	delete(x.shares, key)
 }
@@ -139,11 +139,11 @@ func (x *Exchange) open(key Key, h store.Hash) (io.ReadCloser, int64, error) {
 	if !ok {
 		return nil, 0, errNotShared
 	}
-	if p.from != nil {
-		r, err := p.from(p.Number)
+	if p.source != nil {
+		r, err := p.source(p.Number)
 		return r, p.Size, err
 	}
-	s, err := x.store()
+	s, err := x.openStore()
 	if err != nil {
 		return nil, 0, err
 	}
@@ -165,7 +165,7 @@ func (x *Exchange) Serve(s gossip.Stream) {
 
 func (x *Exchange) serve(s gossip.Stream) error {
 	var key Key
-	in := &patient{stream: s}
+	in := &timedStream{stream: s}
 	if _, err := io.ReadFull(in, key[:]); err != nil {
 		return err
 	}
@@ -188,7 +188,7 @@ func (x *Exchange) send(to io.Writer, key Key, h store.Hash, buf []byte) error {
 	r, size, err := x.open(key, h)
 	if err != nil {
 		why := err.Error()
-		why = why[:min(len(why), maxReason)]
+		why = why[:min(len(why), maxReasonLen)]
 		b := binary.BigEndian.AppendUint16(make([]byte, 4), uint16(len(why)))
 		_, err = to.Write(append(b, why...))
 		return err
@@ -210,33 +210,33 @@ func (x *Exchange) Traffic() (sent, received uint64) { return x.sent.Load(), x.r
 
 // A patient wraps a stream with an idle timeout. Its methods fail with os.ErrDeadlineExceeded if the other side does
 // not send, or does not read, for about patience.
-type patient struct {
-	stream      gossip.Stream
-	read, write time.Time // deadlines
+type timedStream struct {
+	stream                      gossip.Stream
+	readDeadline, writeDeadline time.Time // deadlines
 }
 
 // Read implements io.Reader. One goroutine may read while another one writes.
-func (p *patient) Read(b []byte) (int, error) {
-	if late(&p.read) {
-		_ = p.stream.SetReadDeadline(p.read)
+func (p *timedStream) Read(b []byte) (int, error) {
+	if extendDeadline(&p.readDeadline) {
+		_ = p.stream.SetReadDeadline(p.readDeadline)
 	}
 	return p.stream.Read(b)
 }
 
 // Write implements io.Writer.
-func (p *patient) Write(b []byte) (int, error) {
-	if late(&p.write) {
-		_ = p.stream.SetWriteDeadline(p.write)
+func (p *timedStream) Write(b []byte) (int, error) {
+	if extendDeadline(&p.writeDeadline) {
+		_ = p.stream.SetWriteDeadline(p.writeDeadline)
 	}
 	return p.stream.Write(b)
 }
 
-// late extends a deadline to patience from now and reports true, unless the deadline was extended recently.
-func late(deadline *time.Time) bool {
+// extendDeadline extends a deadline to patience from now and reports true, unless the deadline was extended recently.
+func extendDeadline(deadline *time.Time) bool {
 	now := time.Now()
-	if deadline.Sub(now) > patience*3/4 {
+	if deadline.Sub(now) > idleTimeout*3/4 {
 		return false
 	}
-	*deadline = now.Add(patience)
+	*deadline = now.Add(idleTimeout)
 	return true
 }

@@ -19,12 +19,12 @@ import (
 )
 
 const (
-	// openWithin is how long a run may take to open its job: it is on the same machine.
-	openWithin = 5 * time.Second
-	// tellWithin is how long a run may take to describe tasks. A peer asks again.
-	tellWithin = time.Second
-	// lookEvery is how often the node looks whether peers still have tasks of a job that is paused.
-	lookEvery = 20 * time.Millisecond
+	// openTimeout is how long a run may take to open its job: it is on the same machine.
+	openTimeout = 5 * time.Second
+	// describeTimeout is how long a run may take to describe tasks. A peer asks again.
+	describeTimeout = time.Second
+	// idlePollInterval is how often the node looks whether peers still have tasks of a job that is paused.
+	idlePollInterval = 20 * time.Millisecond
 )
 
 // A Desk is where a node serves its runs.
@@ -46,17 +46,17 @@ type Desk struct {
 // Serve is the life of a run at its node, until the connection or ctx ends. It closes the connection. The error says why the run was sent
 // away; it is nil for one that has left.
 func (d *Desk) Serve(ctx context.Context, conn net.Conn) error {
-	v := &visitor{Desk: d, conn: conn, report: new(Report), heard: time.Now(), ends: make(map[uint64]started), asked: make(map[uint64]chan string)}
-	v.some.L = &v.mu
-	defer v.leave()
-	defer context.AfterFunc(ctx, v.leave)()
+	v := &runSession{Desk: d, conn: conn, report: new(Report), lastHeard: time.Now(), running: make(map[uint64]runningTask), pendingQueries: make(map[uint64]chan string)}
+	v.writeCond.L = &v.mu
+	defer v.close()
+	defer context.AfterFunc(ctx, v.close)()
 	r := bufio.NewReader(v)
-	if err := conn.SetReadDeadline(time.Now().Add(openWithin)); err != nil {
+	if err := conn.SetReadDeadline(time.Now().Add(openTimeout)); err != nil {
 		return err
 	}
 	f, err := readFrame(r)
 	if err != nil || f.kind != frameOpen {
-		return fmt.Errorf("a \"filch run\" process connected but did not start a job: %w", errors.Join(err, errFrame))
+		return fmt.Errorf("a \"filch run\" process connected but did not start a job: %w", errors.Join(err, errProtocol))
 	}
 	terms, err := f.terms()
 	if err != nil {
@@ -74,9 +74,9 @@ func (d *Desk) Serve(ctx context.Context, conn net.Conn) error {
 	defer parts.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer v.leave()
-	v.send(frame{kind: frameOpened, n: [5]uint64{s.ID.Seq}})
-	parts.Go(v.write)
+	defer v.close()
+	v.send(frame{kind: frameOpened, nums: [5]uint64{s.ID.Seq}})
+	parts.Go(v.writeLoop)
 	parts.Go(func() {
 		select {
 		case <-d.Leaving:
@@ -85,17 +85,17 @@ func (d *Desk) Serve(ctx context.Context, conn net.Conn) error {
 		case <-ctx.Done():
 		}
 	})
-	if d.Came == nil || f.n[2] != 0 {
+	if d.Came == nil || f.nums[2] != 0 {
 		s.Forget()
 	} else {
 		defer d.Came(s, About{core.PeerID(f.text[0]), f.text[1], f.text[2], terms.As, v.report})()
 	}
-	return v.read(ctx, r, s, &parts)
+	return v.readLoop(ctx, r, s, &parts)
 }
 
 // open makes the job that a frame asks for, or takes it up again.
-func (d *Desk) open(ctx context.Context, f *frame, terms core.Terms, v *visitor) (*home.Stream, error) {
-	past, err := f.past()
+func (d *Desk) open(ctx context.Context, f *frame, terms core.Terms, v *runSession) (*home.Stream, error) {
+	past, err := f.resumedJob()
 	if err != nil {
 		return nil, err
 	}
@@ -116,93 +116,93 @@ func (d *Desk) open(ctx context.Context, f *frame, terms core.Terms, v *visitor)
 }
 
 // A visitor is a run, as the node sees it. It is the home.Owner of the run's job.
-type visitor struct {
+type runSession struct {
 	*Desk
 	conn   net.Conn
 	report *Report
 	job    atomic.Pointer[home.Stream] // nil: it has not been opened
 
-	heard time.Time // when something came. The goroutine that reads has this and the next
-	doubt bool      // nothing has come for long
+	lastHeard  time.Time // when something came. The goroutine that reads has this and the next
+	graceGiven bool      // nothing has come for long
 
-	mu        sync.Mutex // guards what follows
-	some      sync.Cond  // there is something to write, or gone
-	out       []byte     // frames to write: at most a start for each core that the run has, and answers
-	outcomes  []outcome  // to write between frames: those with outputs
-	idle      bool       // to write when there are no outcomes either: no peer has a task
-	over      bool       // the run wants no more of its tasks
-	gone      bool
-	timed     bool                   // the connection has a deadline for the next frame: the run executes tasks
-	ends      map[uint64]started     // of what the run executes, by task
-	questions uint64                 // asked so far
-	asked     map[uint64]chan string // those without an answer
+	mu              sync.Mutex      // guards what follows
+	writeCond       sync.Cond       // there is something to write, or gone
+	sendBuf         []byte          // frames to write: at most a start for each core that the run has, and answers
+	outcomes        []remoteOutcome // to write between frames: those with outputs
+	idlePending     bool            // to write when there are no outcomes either: no peer has a task
+	cancelRequested bool            // the run wants no more of its tasks
+	closed          bool
+	hasDeadline     bool                   // the connection has a deadline for the next frame: the run executes tasks
+	running         map[uint64]runningTask // of what the run executes, by task
+	lastQueryID     uint64                 // asked so far
+	pendingQueries  map[uint64]chan string // those without an answer
 
-	pausing sync.Mutex // guards what follows, and the order in which the home is told; before mu
+	pauseMu sync.Mutex // guards what follows, and the order in which the home is told; before mu
 	paused  bool       // the run wants nothing more to start
 	silent  bool       // it may be stopped: see Read and Bodies
 }
 
-type started struct {
+type runningTask struct {
 	piece core.Piece
 	end   func(steal.End)
 }
 
 // An outcome is what a task ended in at a peer.
-type outcome struct {
+type remoteOutcome struct {
 	core.Commit
 	outputs []steal.Output
 }
 
-// read obeys the run until the connection ends.
-func (v *visitor) read(ctx context.Context, r *bufio.Reader, s *home.Stream, parts *sync.WaitGroup) error {
+// readLoop obeys the run until the connection ends.
+func (v *runSession) readLoop(ctx context.Context, r *bufio.Reader, s *home.Stream, parts *sync.WaitGroup) error {
 	for n := uint64(0); ; {
 		f, err := readFrame(r)
 		if err != nil {
-			if errors.Is(err, errFrame) && !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, net.ErrClosed) {
+			if errors.Is(err, errProtocol) && !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, net.ErrClosed) {
 				return err
 			}
 			return nil // it has left
 		}
-		if err := v.hears(s, f.kind == framePause); err != nil {
+		if err := v.noteActivity(s, f.kind == framePause); err != nil {
 			return err
 		}
 		switch f.kind {
 		case frameAdd:
-			if f.n[0] > maxTask || f.n[1] > maxTask || n+f.n[0]+f.n[1] > maxTask {
-				return fmt.Errorf("%w: the job has more than %d tasks", errFrame, uint64(maxTask))
+			if f.nums[0] > maxTasks || f.nums[1] > maxTasks || n+f.nums[0]+f.nums[1] > maxTasks {
+				return fmt.Errorf("%w: the job has more than %d tasks", errProtocol, uint64(maxTasks))
 			}
-			n += f.n[0] + f.n[1]
-			err = s.Add(f.n[0], f.n[1])
+			n += f.nums[0] + f.nums[1]
+			err = s.Add(f.nums[0], f.nums[1])
 		case frameEnded:
-			v.ended(&f)
-		case frameTold:
-			if f.n[0] == unasked {
+			v.handleEnded(&f)
+		case frameAnswer:
+			if f.nums[0] == failedCommandID {
 				v.report.add(f.text[0])
 			}
 			v.mu.Lock()
-			if answer := v.asked[f.n[0]]; answer != nil {
-				delete(v.asked, f.n[0])
+			if answer := v.pendingQueries[f.nums[0]]; answer != nil {
+				delete(v.pendingQueries, f.nums[0])
 				answer <- f.text[0]
 			}
 			v.mu.Unlock()
-		case frameKept:
-			err = s.Kept(min(f.n[0], maxTask))
+		case frameAck:
+			err = s.Kept(min(f.nums[0], maxTasks))
 		case frameRerun:
-			err = s.Rerun(f.discarded(), f.text[1])
-		case frameReads:
-			if f.n[0] > f.n[1] || f.n[1] > maxTask {
-				return fmt.Errorf("%w: a list of input files refers to the invalid task range %d to %d", errFrame, f.n[0], f.n[1])
+			err = s.Rerun(f.discardedCommit(), f.text[1])
+		case frameInputFiles:
+			if f.nums[0] > f.nums[1] || f.nums[1] > maxTasks {
+				return fmt.Errorf("%w: a list of input files refers to the invalid task range %d to %d", errProtocol, f.nums[0], f.nums[1])
 			}
-			err = s.Reads([]core.Files{{Span: core.Span{Lo: f.n[0], Hi: f.n[1]}, Bytes: int64(min(f.n[2], 1<<62)), At: splitPeers(f.text[0])}})
+			err = s.Reads([]core.Files{{Span: core.Span{Lo: f.nums[0], Hi: f.nums[1]}, Bytes: int64(min(f.nums[2], 1<<62)), At: splitPeers(f.text[0])}})
 		case framePause:
 			parts.Go(func() { v.awaitIdle(ctx, s.ID) })
 		case frameCancel:
-			v.giveUp()
+			v.markCancelled()
 			err = s.Cancel()
 		case framePing:
 			v.send(f)
 		default:
-			return fmt.Errorf("%w: the node did not expect a message of type %d", errFrame, f.kind)
+			return fmt.Errorf("%w: the node did not expect a message of type %d", errProtocol, f.kind)
 		}
 		if err != nil {
 			return err
@@ -211,8 +211,8 @@ func (v *visitor) read(ctx context.Context, r *bufio.Reader, s *home.Stream, par
 }
 
 // awaitIdle tells the run when no peer has any of its tasks.
-func (v *visitor) awaitIdle(ctx context.Context, id core.JobID) {
-	tick := time.NewTicker(lookEvery)
+func (v *runSession) awaitIdle(ctx context.Context, id core.JobID) {
+	tick := time.NewTicker(idlePollInterval)
 	defer tick.Stop()
 	for {
 		if v.Away == nil {
@@ -229,94 +229,94 @@ func (v *visitor) awaitIdle(ctx context.Context, id core.JobID) {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.idle = true
-	v.some.Signal()
+	v.idlePending = true
+	v.writeCond.Signal()
 }
 
-// ended tells the driver of the end of a task. One that the run does not execute is none.
-func (v *visitor) ended(f *frame) {
+// handleEnded tells the driver of the end of a task. One that the run does not execute is none.
+func (v *runSession) handleEnded(f *frame) {
 	v.mu.Lock()
-	x, ok := v.ends[f.n[0]]
-	delete(v.ends, f.n[0])
+	x, ok := v.running[f.nums[0]]
+	delete(v.running, f.nums[0])
 	v.mu.Unlock()
 	if ok {
 		x.end(steal.End{Finished: core.Finished{
-			Piece: x.piece, State: task.State(min(max(f.n[1], uint64(task.Done)), uint64(task.Cancelled))), Exit: int32(f.n[2]),
-			Ran: time.Duration(min(f.n[3], 1<<62)), Reason: f.text[0], Owner: true, Again: f.n[4] == again, Smell: f.n[4] == smell,
+			Piece: x.piece, State: task.State(min(max(f.nums[1], uint64(task.Done)), uint64(task.Cancelled))), Exit: int32(f.nums[2]),
+			Ran: time.Duration(min(f.nums[3], 1<<62)), Reason: f.text[0], Owner: true, Again: f.nums[4] == endRetry, Smell: f.nums[4] == endNotStarted,
 		}})
 	}
 }
 
 // What frameEnded says of a failure.
 const (
-	again = 1 // the task is to start again
-	smell = 2 // it could not start, and may elsewhere
+	endRetry      = 1 // the task is to start again
+	endNotStarted = 2 // it could not start, and may elsewhere
 )
 
 // Start implements home.Owner.
-func (v *visitor) Start(r core.Run, end func(steal.End)) {
+func (v *runSession) Start(r core.Run, end func(steal.End)) {
 	v.mu.Lock()
-	if v.gone {
+	if v.closed {
 		v.mu.Unlock()
-		end(cancelled(r.Piece)) // its job was cancelled meanwhile
+		end(cancelledEnd(r.Piece)) // its job was cancelled meanwhile
 		return
 	}
 	defer v.mu.Unlock()
-	v.ends[r.Piece.Lo] = started{r.Piece, end}
-	if !v.timed {
-		v.timed = true
-		_ = v.conn.SetReadDeadline(time.Now().Add(silence))
+	v.running[r.Piece.Lo] = runningTask{r.Piece, end}
+	if !v.hasDeadline {
+		v.hasDeadline = true
+		_ = v.conn.SetReadDeadline(time.Now().Add(silenceTimeout))
 	}
-	v.put(frame{kind: frameStart, n: [5]uint64{r.Piece.Lo, uint64(r.Fails)}})
+	v.sendLocked(frame{kind: frameStart, nums: [5]uint64{r.Piece.Lo, uint64(r.Fails)}})
 }
 
 // Order implements home.Owner. It does not pass on the halts that follow when the session cancels its own job, because
 // the run lets its commands finish even if it loses this node.
-func (v *visitor) Order(index uint64, o steal.Order) {
+func (v *runSession) Order(index uint64, o steal.Order) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if o == steal.Halt && v.over {
+	if o == steal.Halt && v.cancelRequested {
 		return
 	}
-	f := frame{kind: [...]kind{steal.Halt: frameHalt, steal.Freeze: frameFreeze, steal.Thaw: frameFreeze, steal.TakeBack: frameTake}[o]}
-	if f.n[0] = index; o == steal.Freeze {
-		f.n[1] = 1
+	f := frame{kind: [...]frameKind{steal.Halt: frameHalt, steal.Freeze: frameFreeze, steal.Thaw: frameFreeze, steal.TakeBack: frameTakeBack}[o]}
+	if f.nums[0] = index; o == steal.Freeze {
+		f.nums[1] = 1
 	}
-	v.put(f)
+	v.sendLocked(f)
 }
 
-var errSilent = errors.New("the \"filch run\" process did not send the task's command line to the node")
+var errNoDescription = errors.New("the \"filch run\" process did not send the task's command line to the node")
 
 // Bodies implements home.Owner: it asks the run.
-func (v *visitor) Bodies(s core.Span, most int) ([][]byte, error) {
+func (v *runSession) Bodies(s core.Span, most int) ([][]byte, error) {
 	answer := make(chan string, 1)
 	v.mu.Lock()
-	if v.gone {
+	if v.closed {
 		v.mu.Unlock()
-		return nil, errSilent
+		return nil, errNoDescription
 	}
-	v.questions++
-	q := v.questions
-	v.asked[q] = answer
-	v.put(frame{kind: frameAsk, n: [5]uint64{q, s.Lo, s.Hi, uint64(most)}})
+	v.lastQueryID++
+	q := v.lastQueryID
+	v.pendingQueries[q] = answer
+	v.sendLocked(frame{kind: frameDescribe, nums: [5]uint64{q, s.Lo, s.Hi, uint64(most)}})
 	v.mu.Unlock()
-	late := time.NewTimer(tellWithin)
+	late := time.NewTimer(describeTimeout)
 	defer late.Stop()
 	select {
 	case text := <-answer:
 		return splitBodies(text)
 	case <-late.C:
 	}
-	v.pausing.Lock()
-	defer v.pausing.Unlock()
+	v.pauseMu.Lock()
+	defer v.pauseMu.Unlock()
 	v.mu.Lock()
-	_, waits := v.asked[q]
-	delete(v.asked, q)
+	_, waits := v.pendingQueries[q]
+	delete(v.pendingQueries, q)
 	v.mu.Unlock()
 	if s := v.job.Load(); waits && s != nil {
-		_ = v.rests(s)
+		_ = v.pauseSilentRun(s)
 	}
-	return nil, errSilent
+	return nil, errNoDescription
 }
 
 // joinBodies puts descriptions into one text, each behind its length.
@@ -332,37 +332,37 @@ func splitBodies(text string) (all [][]byte, err error) {
 	for b := []byte(text); len(b) > 0; {
 		n, size := binary.Uvarint(b)
 		if size <= 0 || n > uint64(len(b)-size) {
-			return nil, fmt.Errorf("%w: a task description of %d bytes is truncated or malformed", errFrame, n)
+			return nil, fmt.Errorf("%w: a task description of %d bytes is truncated or malformed", errProtocol, n)
 		}
 		b = b[size:]
 		all = append(all, b[:n:n])
 		b = b[n:]
 	}
 	if len(all) == 0 {
-		return nil, errSilent
+		return nil, errNoDescription
 	}
 	return all, nil
 }
 
 // Ended implements home.Owner. What a cancel has ended the run knows.
-func (v *visitor) Ended(c core.Commit, outputs []steal.Output) {
+func (v *runSession) Ended(c core.Commit, outputs []steal.Output) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.gone || v.over && c.State == task.Cancelled {
+	if v.closed || v.cancelRequested && c.State == task.Cancelled {
 		steal.CloseAll(outputs)
 		return
 	}
-	o := outcome{c, outputs}
+	o := remoteOutcome{c, outputs}
 	if len(outputs) == 0 { // the run may want nothing more to start because of it
-		v.out = (&sending{outcome: o}).append(v.out)
+		v.sendBuf = (&outcomeSender{remoteOutcome: o}).append(v.sendBuf)
 	} else {
 		v.outcomes = append(v.outcomes, o)
 	}
-	v.some.Signal()
+	v.writeCond.Signal()
 }
 
 // Told implements home.Owner.
-func (v *visitor) Told(e core.Effect) {
+func (v *runSession) Told(e core.Effect) {
 	f := frame{kind: frameStopped}
 	if u, ok := e.(core.Unconfirmed); ok {
 		f.text[0] = joinPeers(u.Peers)
@@ -370,37 +370,37 @@ func (v *visitor) Told(e core.Effect) {
 	v.send(f)
 }
 
-func (v *visitor) send(f frame) {
+func (v *runSession) send(f frame) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.put(f)
+	v.sendLocked(f)
 }
 
-// put has the frame written. The caller has mu.
-func (v *visitor) put(f frame) {
-	v.out = f.append(v.out)
-	v.some.Signal()
+// sendLocked has the frame written. The caller has mu.
+func (v *runSession) sendLocked(f frame) {
+	v.sendBuf = f.append(v.sendBuf)
+	v.writeCond.Signal()
 }
 
-// write sends what is put, and between that the outcomes, until the run has left.
-func (v *visitor) write() {
+// writeLoop sends what is put, and between that the outcomes, until the run has left.
+func (v *runSession) writeLoop() {
 	var out []byte
-	var now sending
+	var now outcomeSender
 	defer now.close()
 	for {
 		v.mu.Lock()
-		for len(v.out) == 0 && len(v.outcomes) == 0 && !now.any() && !v.idle && !v.gone {
-			v.some.Wait()
+		for len(v.sendBuf) == 0 && len(v.outcomes) == 0 && !now.isActive() && !v.idlePending && !v.closed {
+			v.writeCond.Wait()
 		}
-		if v.idle && len(v.outcomes) == 0 && !now.any() {
-			v.idle = false
-			v.put(frame{kind: frameIdle})
+		if v.idlePending && len(v.outcomes) == 0 && !now.isActive() {
+			v.idlePending = false
+			v.sendLocked(frame{kind: frameIdle})
 		}
-		out, v.out = v.out, out[:0]
-		if !now.any() && len(v.outcomes) > 0 {
-			now.outcome, v.outcomes = v.outcomes[0], v.outcomes[1:]
+		out, v.sendBuf = v.sendBuf, out[:0]
+		if !now.isActive() && len(v.outcomes) > 0 {
+			now.remoteOutcome, v.outcomes = v.outcomes[0], v.outcomes[1:]
 		}
-		gone := v.gone
+		gone := v.closed
 		v.mu.Unlock()
 		if gone {
 			return
@@ -409,38 +409,38 @@ func (v *visitor) write() {
 			continue
 		}
 		if _, err := v.conn.Write(out); err != nil {
-			v.leave()
+			v.close()
 		}
 	}
 }
 
 // A sending is an outcome on its way to the run, part by part, so that starts do not wait behind a long output.
-type sending struct {
-	outcome
+type outcomeSender struct {
+	remoteOutcome
 	data io.Reader // of the first output; nil: it has not begun
 	buf  []byte
 }
 
-func (s *sending) any() bool { return s.State != 0 }
+func (s *outcomeSender) isActive() bool { return s.State != 0 }
 
-func (s *sending) close() { steal.CloseAll(s.outputs) }
+func (s *outcomeSender) close() { steal.CloseAll(s.outputs) }
 
-// partLen is how much of an output goes in one frame.
-const partLen = 64 << 10
+// outputChunkSize is how much of an output goes in one frame.
+const outputChunkSize = 64 << 10
 
 // append adds the next frames of the outcome to b, if there is any.
-func (s *sending) append(b []byte) []byte {
-	if !s.any() {
+func (s *outcomeSender) append(b []byte) []byte {
+	if !s.isActive() {
 		return b
 	}
 	if len(s.outputs) > 0 {
 		o := &s.outputs[0]
 		if s.data == nil {
 			s.data = o.Data.Reader()
-			s.buf = make([]byte, partLen)
+			s.buf = make([]byte, outputChunkSize)
 		}
 		n, err := io.ReadFull(s.data, s.buf)
-		f := frame{kind: frameOutput, n: [5]uint64{o.Index, uint64(o.Name)}, text: [6]string{string(s.buf[:n])}}
+		f := frame{kind: frameOutput, nums: [5]uint64{o.Index, uint64(o.Name)}, text: [6]string{string(s.buf[:n])}}
 		if err != nil { // the run finds out if that was not all: the value says how long it is
 			if !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
 				s.Reason = err.Error()
@@ -451,49 +451,49 @@ func (s *sending) append(b []byte) []byte {
 		return f.append(b)
 	}
 	for i := s.Piece.Lo; i < s.Piece.Hi; i++ {
-		f := frame{kind: frameOutcome, n: [5]uint64{i, uint64(s.State), uint64(uint32(s.Exit)), uint64(max(s.Ran, 0)), uint64(s.Fails)}}
+		f := frame{kind: frameOutcome, nums: [5]uint64{i, uint64(s.State), uint64(uint32(s.Exit)), uint64(max(s.Ran, 0)), uint64(s.Fails)}}
 		f.text[0], f.text[1] = string(s.Host), s.Reason
 		if s.MayRerun {
-			f.n[4] |= mayRerun
+			f.nums[4] |= mayRerunBit
 		}
 		if k := i - s.Piece.Lo; k < uint64(len(s.Values)) {
 			f.text[2] = string(s.Values[k])
 		}
 		b = f.append(b)
 	}
-	s.outcome, s.buf = outcome{}, nil
+	s.remoteOutcome, s.buf = remoteOutcome{}, nil
 	return b
 }
 
-// leave ends the connection, and what the run executes as far as the node is concerned. The connection ends after the job: see the
+// close ends the connection, and what the run executes as far as the node is concerned. The connection ends after the job: see the
 // package comment.
-func (v *visitor) leave() {
-	v.giveUp()
+func (v *runSession) close() {
+	v.markCancelled()
 	if s := v.job.Load(); s != nil {
 		_ = s.Cancel() // before its tasks end, or they would start again
 	}
 	v.conn.Close()
 	v.mu.Lock()
-	v.gone = true
-	left, outcomes := v.ends, v.outcomes
-	v.ends, v.outcomes = nil, nil
-	v.some.Signal()
+	v.closed = true
+	left, outcomes := v.running, v.outcomes
+	v.running, v.outcomes = nil, nil
+	v.writeCond.Signal()
 	v.mu.Unlock()
 	for _, x := range left {
-		x.end(cancelled(x.piece))
+		x.end(cancelledEnd(x.piece))
 	}
 	for _, o := range outcomes {
 		steal.CloseAll(o.outputs)
 	}
 }
 
-// giveUp says that the run does not need to hear which tasks a cancel ends.
-func (v *visitor) giveUp() {
+// markCancelled says that the run does not need to hear which tasks a cancel ends.
+func (v *runSession) markCancelled() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.over = true
+	v.cancelRequested = true
 }
 
-func cancelled(p core.Piece) steal.End {
+func cancelledEnd(p core.Piece) steal.End {
 	return steal.End{Finished: core.Finished{Piece: p, State: task.Cancelled, Owner: true}}
 }

@@ -12,10 +12,10 @@ import (
 
 const (
 	// maxFailedCommands is more than home.FirstFailed, since the run and its home may see failures in different orders.
-	maxFailedCommands = 16
-	maxFailedCommand  = 256 // bytes
-	// unasked is the question of a frameTold that carries a failed command. Nodes count questions from 1, so those of earlier releases ignore it.
-	unasked = 0
+	maxFailedCommands   = 16
+	maxFailedCommandLen = 256 // bytes
+	// failedCommandID is the question of a frameAnswer that carries a failed command. Nodes count questions from 1, so those of earlier releases ignore it.
+	failedCommandID = 0
 )
 
 // A Report is what a node has learned from one connection of a run. It is safe for concurrent use. A nil *Report is empty.
@@ -44,7 +44,7 @@ func (r *Report) add(text string) {
 	index, n := binary.Uvarint([]byte(text[:min(len(text), binary.MaxVarintLen64)]))
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if n <= 0 || len(text)-n > 2*maxFailedCommand || len(r.commands) >= maxFailedCommands {
+	if n <= 0 || len(text)-n > 2*maxFailedCommandLen || len(r.commands) >= maxFailedCommands {
 		return
 	}
 	if r.commands == nil {
@@ -58,6 +58,6 @@ func (j *Job) Failed(index uint64, command string) {
 	if j.failures.Add(1) > maxFailedCommands {
 		return
 	}
-	text := string(binary.AppendUvarint(nil, index)) + task.Clip(command, maxFailedCommand)
-	_ = j.send(frame{kind: frameTold, n: [5]uint64{unasked}, text: [6]string{text}}) // a node that is gone lists nothing
+	text := string(binary.AppendUvarint(nil, index)) + task.Clip(command, maxFailedCommandLen)
+	_ = j.send(frame{kind: frameAnswer, nums: [5]uint64{failedCommandID}, text: [6]string{text}}) // a node that is gone lists nothing
 }

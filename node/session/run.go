@@ -30,18 +30,18 @@ type Owner interface {
 
 // A Job is a job of this process. Its home is a node. Its methods may be called concurrently. They block while the node does not read.
 type Job struct {
-	conn   net.Conn
-	in     *bufio.Reader
-	owner  Owner
-	number atomic.Uint64 // of the job at the node; 0: not known yet
-	parts  sync.WaitGroup
-	over   chan struct{} // closed by Close
+	conn       net.Conn
+	reader     *bufio.Reader
+	owner      Owner
+	number     atomic.Uint64 // of the job at the node; 0: not known yet
+	goroutines sync.WaitGroup
+	closed     chan struct{} // closed by Close
 
 	executing atomic.Int64 // tasks that the node has started
 	failures  atomic.Int64 // calls of Failed
-	next      *time.Timer  // for a ping
+	pingTimer *time.Timer  // for a ping
 	shelf     proc.Shelf   // for outputs that the owner may keep for long
-	carries   bool         // the owner calls Kept
+	ownerAcks bool         // the owner calls Kept
 
 	replies []byte // frames to send before the next read from conn; used only by the goroutine that reads
 
@@ -50,14 +50,14 @@ type Job struct {
 }
 
 const (
-	// pingEvery is how often the run asks whether the node answers.
-	pingEvery = 2 * time.Second
-	// busyPingEvery is the same while the run executes tasks: the node lends the cores of a run that is silent.
-	busyPingEvery = silence * 2 / 5
-	// patience is how long the node may be silent, or not read. It counts twice, since this process may have been stopped itself.
-	patience = 5 * time.Second
-	// outputMemory is how much of each output from a peer stays in memory; a longer one goes into a file.
-	outputMemory = 64 << 10
+	// pingInterval is how often the run asks whether the node answers.
+	pingInterval = 2 * time.Second
+	// busyPingInterval is the same while the run executes tasks: the node lends the cores of a run that is silent.
+	busyPingInterval = silenceTimeout * 2 / 5
+	// nodeTimeout is how long the node may be silent, or not read. It counts twice, since this process may have been stopped itself.
+	nodeTimeout = 5 * time.Second
+	// maxOutputInMemory is how much of each output from a peer stays in memory; a longer one goes into a file.
+	maxOutputInMemory = 64 << 10
 )
 
 // Open makes the node at the other end of a connection the home of a job of commands. header is what peers need to know of all its tasks. The owner is
@@ -79,30 +79,30 @@ func open(conn net.Conn, t core.Terms, header []byte, a About, p *Past, o Owner)
 		return nil, err
 	}
 	if p != nil {
-		f.n[2], f.n[3], f.text[5] = p.Job, p.Tasks, p.spans()
+		f.nums[2], f.nums[3], f.text[5] = p.Job, p.Tasks, p.encodeSpans()
 	}
-	j := &Job{conn: conn, owner: o, over: make(chan struct{}), next: time.NewTimer(pingEvery), carries: t.Carries}
-	j.in = bufio.NewReaderSize(replyingReader{j}, partLen)
+	j := &Job{conn: conn, owner: o, closed: make(chan struct{}), pingTimer: time.NewTimer(pingInterval), ownerAcks: t.Carries}
+	j.reader = bufio.NewReaderSize(replyingReader{j}, outputChunkSize)
 	err = j.send(f) // if it fails, so does reading
 	if p != nil {
 		if err == nil {
-			err = conn.SetReadDeadline(time.Now().Add(patience))
+			err = conn.SetReadDeadline(time.Now().Add(nodeTimeout))
 		}
 		if err == nil {
-			f, err = readFrame(j.in)
+			f, err = readFrame(j.reader)
 		}
 		if err == nil && f.kind != frameOpened {
-			err = errFrame
+			err = errProtocol
 		}
 		if err != nil {
 			conn.Close()
 			return nil, err
 		}
-		j.number.Store(f.n[0])
+		j.number.Store(f.nums[0])
 	}
 	o.Opened(j)
-	j.parts.Go(j.read)
-	j.parts.Go(j.ping)
+	j.goroutines.Go(j.readLoop)
+	j.goroutines.Go(j.pingLoop)
 	return j, nil
 }
 
@@ -110,24 +110,26 @@ func open(conn net.Conn, t core.Terms, header []byte, a About, p *Past, o Owner)
 func (j *Job) Number() uint64 { return j.number.Load() }
 
 // Add adds n tasks, behind past ones that have their outcomes already and only take their numbers.
-func (j *Job) Add(past, n uint64) error { return j.send(frame{kind: frameAdd, n: [5]uint64{past, n}}) }
+func (j *Job) Add(past, n uint64) error {
+	return j.send(frame{kind: frameAdd, nums: [5]uint64{past, n}})
+}
 
 // Reads says what tasks read, so that they go where it is: see core.Inputs.
 func (j *Job) Reads(all []core.Files) error {
 	var out error
 	for _, f := range all {
-		out = errors.Join(out, j.send(frame{kind: frameReads, n: [5]uint64{f.Lo, f.Hi, uint64(max(0, f.Bytes))}, text: [6]string{joinPeers(f.At)}}))
+		out = errors.Join(out, j.send(frame{kind: frameInputFiles, nums: [5]uint64{f.Lo, f.Hi, uint64(max(0, f.Bytes))}, text: [6]string{joinPeers(f.At)}}))
 	}
 	return out
 }
 
 // Kept tells the node that the run has all of a task's outcome. The owner calls it for jobs on core.Terms with Carries, when the files are in their folder.
-func (j *Job) Kept(i uint64) { _ = j.send(frame{kind: frameKept, n: [5]uint64{i}}) } // a node that is gone does not need to know
+func (j *Job) Kept(i uint64) { _ = j.send(frame{kind: frameAck, nums: [5]uint64{i}}) } // a node that is gone does not need to know
 
 // Rerun is called instead of Kept to discard an outcome that has MayRerun set. The node then starts the task on this
 // machine. A node that is gone does not need to know.
 func (j *Job) Rerun(of *core.Commit, reason string) {
-	_ = j.send(frame{kind: frameRerun, n: [5]uint64{of.Piece.Lo, uint64(of.State), uint64(max(of.Ran, 0))}, text: [6]string{string(of.Host), reason}})
+	_ = j.send(frame{kind: frameRerun, nums: [5]uint64{of.Piece.Lo, uint64(of.State), uint64(max(of.Ran, 0))}, text: [6]string{string(of.Host), reason}})
 }
 
 // Pause has no further task start. What peers run comes to its end.
@@ -138,9 +140,9 @@ func (j *Job) Cancel() error { return j.send(frame{kind: frameCancel}) }
 
 // Close ends the job at the node. It may be called once, and not by the owner's methods.
 func (j *Job) Close() {
-	close(j.over)
+	close(j.closed)
 	j.conn.Close()
-	j.parts.Wait()
+	j.goroutines.Wait()
 }
 
 func (j *Job) send(f frame) error {
@@ -148,7 +150,7 @@ func (j *Job) send(f frame) error {
 	defer j.mu.Unlock()
 	j.buf = f.append(j.buf[:0])
 	err := j.write(j.buf)
-	if cap(j.buf) > partLen {
+	if cap(j.buf) > outputChunkSize {
 		j.buf = nil
 	}
 	return err
@@ -156,19 +158,19 @@ func (j *Job) send(f frame) error {
 
 // write sends encoded frames. The caller holds mu.
 func (j *Job) write(frames []byte) error {
-	if err := j.conn.SetWriteDeadline(time.Now().Add(patience)); err != nil {
+	if err := j.conn.SetWriteDeadline(time.Now().Add(nodeTimeout)); err != nil {
 		return err
 	}
 	_, err := j.conn.Write(frames)
 	if err != nil {
-		j.hangUp() // part of a frame may have left
+		j.closeWrite() // part of a frame may have left
 	}
 	return err
 }
 
-// reply queues an answer to a frame of the node. The answers to all frames that arrived together leave with one write,
+// queueReply queues an answer to a frame of the node. The answers to all frames that arrived together leave with one write,
 // so the node wakes up once for them.
-func (j *Job) reply(f frame) { j.replies = f.append(j.replies) }
+func (j *Job) queueReply(f frame) { j.replies = f.append(j.replies) }
 
 // A replyingReader reads from a job's connection, and sends the queued replies first.
 type replyingReader struct{ job *Job }
@@ -179,15 +181,15 @@ func (r replyingReader) Read(p []byte) (int, error) {
 		j.mu.Lock()
 		_ = j.write(j.replies) // a node that is gone does not need to know
 		j.mu.Unlock()
-		if j.replies = j.replies[:0]; cap(j.replies) > partLen {
+		if j.replies = j.replies[:0]; cap(j.replies) > outputChunkSize {
 			j.replies = nil
 		}
 	}
 	return j.conn.Read(p)
 }
 
-// hangUp ends this side of the connection. The node ends its own when it has cancelled the job.
-func (j *Job) hangUp() {
+// closeWrite ends this side of the connection. The node ends its own when it has cancelled the job.
+func (j *Job) closeWrite() {
 	if c, ok := j.conn.(interface{ CloseWrite() error }); ok {
 		_ = c.CloseWrite()
 	} else {
@@ -195,28 +197,28 @@ func (j *Job) hangUp() {
 	}
 }
 
-func (j *Job) ping() {
-	defer j.next.Stop()
+func (j *Job) pingLoop() {
+	defer j.pingTimer.Stop()
 	for {
 		select {
-		case <-j.over:
+		case <-j.closed:
 			return
-		case <-j.next.C:
+		case <-j.pingTimer.C:
 			if j.send(frame{kind: framePing}) != nil {
 				return
 			}
-			j.next.Reset(pingEvery) // before the look at what is executed: the next start may be now
+			j.pingTimer.Reset(pingInterval) // before the look at what is executed: the next start may be now
 			if j.executing.Load() > 0 {
-				j.next.Reset(busyPingEvery)
+				j.pingTimer.Reset(busyPingInterval)
 			}
 		}
 	}
 }
 
-// read does what the node says, until it closes the connection.
-func (j *Job) read() {
-	r := j.in
-	arriving := make(map[arrival]*proc.Spool)
+// readLoop does what the node says, until it closes the connection.
+func (j *Job) readLoop() {
+	r := j.reader
+	arriving := make(map[outputKey]*proc.Spool)
 	defer func() {
 		for _, s := range arriving {
 			s.Capture().Close()
@@ -227,10 +229,10 @@ func (j *Job) read() {
 		if err != nil {
 			break
 		}
-		j.obey(&f, arriving)
+		j.handleFrame(&f, arriving)
 	}
 	select {
-	case <-j.over:
+	case <-j.closed:
 		return
 	default:
 	}
@@ -239,49 +241,49 @@ func (j *Job) read() {
 }
 
 // An arrival is an output of a task that a peer has run.
-type arrival struct {
+type outputKey struct {
 	task uint64
 	name uint8
 }
 
-func (j *Job) obey(f *frame, arriving map[arrival]*proc.Spool) {
-	i := f.n[0]
+func (j *Job) handleFrame(f *frame, arriving map[outputKey]*proc.Spool) {
+	i := f.nums[0]
 	switch f.kind {
 	case frameOpened:
 		j.number.Store(i)
 	case frameStart:
 		if j.executing.Add(1) == 1 {
-			j.next.Reset(busyPingEvery)
+			j.pingTimer.Reset(busyPingInterval)
 		}
-		j.owner.Start(core.Run{Piece: core.Piece{Span: core.Span{Lo: i, Hi: i + 1}}, Fails: uint8(f.n[1])}, func(e steal.End) { j.ended(i, &e) })
+		j.owner.Start(core.Run{Piece: core.Piece{Span: core.Span{Lo: i, Hi: i + 1}}, Fails: uint8(f.nums[1])}, func(e steal.End) { j.reportEnd(i, &e) })
 	case frameHalt:
 		j.owner.Order(i, steal.Halt)
 	case frameFreeze:
 		order := steal.Thaw
-		if f.n[1] == 1 {
+		if f.nums[1] == 1 {
 			order = steal.Freeze
 		}
 		j.owner.Order(i, order)
-	case frameTake:
+	case frameTakeBack:
 		j.owner.Order(i, steal.TakeBack)
-	case frameAsk:
-		all, err := j.owner.Bodies(core.Span{Lo: f.n[1], Hi: f.n[2]}, int(f.n[3]))
+	case frameDescribe:
+		all, err := j.owner.Bodies(core.Span{Lo: f.nums[1], Hi: f.nums[2]}, int(f.nums[3]))
 		if err != nil {
 			all = nil
 		}
-		j.reply(frame{kind: frameTold, n: [5]uint64{i}, text: [6]string{joinBodies(all)}})
+		j.queueReply(frame{kind: frameAnswer, nums: [5]uint64{i}, text: [6]string{joinBodies(all)}})
 	case frameOutput:
-		k := arrival{i, uint8(f.n[1])}
+		k := outputKey{i, uint8(f.nums[1])}
 		s := arriving[k]
 		if s == nil {
-			s = j.shelf.NewSpool(outputMemory)
+			s = j.shelf.NewSpool(maxOutputInMemory)
 			arriving[k] = s
 		}
 		_, _ = s.Write([]byte(f.text[0])) // which never fails: the capture tells what is missing
 	case frameOutcome:
 		c := core.Commit{
-			Piece: core.Piece{Span: core.Span{Lo: i, Hi: i + 1}}, State: task.State(f.n[1]), Exit: int32(f.n[2]), Ran: time.Duration(f.n[3]), Fails: uint8(f.n[4]),
-			Host: core.PeerID(f.text[0]), Reason: f.text[1], MayRerun: f.n[4]&mayRerun != 0,
+			Piece: core.Piece{Span: core.Span{Lo: i, Hi: i + 1}}, State: task.State(f.nums[1]), Exit: int32(f.nums[2]), Ran: time.Duration(f.nums[3]), Fails: uint8(f.nums[4]),
+			Host: core.PeerID(f.text[0]), Reason: f.text[1], MayRerun: f.nums[4]&mayRerunBit != 0,
 		}
 		if f.text[2] != "" {
 			c.Values = [][]byte{[]byte(f.text[2])}
@@ -294,8 +296,8 @@ func (j *Job) obey(f *frame, arriving map[arrival]*proc.Spool) {
 			}
 		}
 		j.owner.Ended(c, outputs)
-		if !j.carries {
-			j.reply(frame{kind: frameKept, n: [5]uint64{i}})
+		if !j.ownerAcks {
+			j.queueReply(frame{kind: frameAck, nums: [5]uint64{i}})
 		}
 	case frameIdle:
 		j.owner.Idle()
@@ -316,11 +318,11 @@ func (j *Job) awaitFrame(r *bufio.Reader) bool {
 		return true
 	}
 	for silent := 0; ; silent++ {
-		if silent < 2 && j.conn.SetReadDeadline(time.Now().Add(patience)) != nil {
+		if silent < 2 && j.conn.SetReadDeadline(time.Now().Add(nodeTimeout)) != nil {
 			return false
 		}
 		if silent == 2 {
-			j.hangUp()
+			j.closeWrite()
 			j.owner.Left(false)
 			j.owner.Idle()
 			if j.conn.SetReadDeadline(time.Time{}) != nil {
@@ -334,16 +336,16 @@ func (j *Job) awaitFrame(r *bufio.Reader) bool {
 	}
 }
 
-// ended tells the node of the end of a task. A node that is gone does not need to know.
-func (j *Job) ended(i uint64, e *steal.End) {
+// reportEnd tells the node of the end of a task. A node that is gone does not need to know.
+func (j *Job) reportEnd(i uint64, e *steal.End) {
 	j.executing.Add(-1)
-	f := frame{kind: frameEnded, n: [5]uint64{i, uint64(e.State), uint64(uint32(e.Exit)), uint64(max(e.Ran, time.Duration(0)))}, text: [6]string{e.Reason}}
+	f := frame{kind: frameEnded, nums: [5]uint64{i, uint64(e.State), uint64(uint32(e.Exit)), uint64(max(e.Ran, time.Duration(0)))}, text: [6]string{e.Reason}}
 	switch {
 	case e.State != task.Failed:
 	case e.Smell:
-		f.n[4] = smell
+		f.nums[4] = endNotStarted
 	case e.Again:
-		f.n[4] = again
+		f.nums[4] = endRetry
 	}
 	_ = j.send(f)
 }

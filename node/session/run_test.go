@@ -36,10 +36,10 @@ func testBatchedAnswers(t *testing.T) {
 		j, _ := Open(conn, core.Terms{Kind: task.KindProc}, nil, About{}, solo{left: func(bool) {}})
 		job <- j
 	}()
-	expect := func(want kind, number uint64) {
+	expect := func(want frameKind, number uint64) {
 		t.Helper()
-		if f, err := readFrame(fromRun); err != nil || f.kind != want || f.n[0] != number {
-			t.Fatalf("got frame %d with number %d (error: %v), want frame %d with %d", f.kind, f.n[0], err, want, number)
+		if f, err := readFrame(fromRun); err != nil || f.kind != want || f.nums[0] != number {
+			t.Fatalf("got frame %d with number %d (error: %v), want frame %d with %d", f.kind, f.nums[0], err, want, number)
 		}
 	}
 	expect(frameOpen, 0)
@@ -47,16 +47,16 @@ func testBatchedAnswers(t *testing.T) {
 	defer j.Close()
 
 	var batch []byte
-	for _, f := range []frame{{kind: frameOutcome, n: [5]uint64{7}}, {kind: frameOutcome, n: [5]uint64{8}}, {kind: frameAsk, n: [5]uint64{1, 9, 10}}} {
+	for _, f := range []frame{{kind: frameOutcome, nums: [5]uint64{7}}, {kind: frameOutcome, nums: [5]uint64{8}}, {kind: frameDescribe, nums: [5]uint64{1, 9, 10}}} {
 		batch = f.append(batch)
 	}
 	before := conn.writes.Load()
 	if _, err := nodeEnd.Write(batch); err != nil {
 		t.Fatal(err)
 	}
-	expect(frameKept, 7)
-	expect(frameKept, 8)
-	expect(frameTold, 1)
+	expect(frameAck, 7)
+	expect(frameAck, 8)
+	expect(frameAnswer, 1)
 	if n := conn.writes.Load() - before; n != 1 {
 		t.Errorf("the answers took %d writes, want 1", n)
 	}

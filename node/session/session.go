@@ -9,7 +9,7 @@
 //	ended    run    task, state, exit code, time in nanoseconds, 1: it is to start again, 2: it could not start; why
 //	told     run    question; what the tasks are, or nothing. Question 0: a task that has failed, and its command
 //	kept     run    task: its outcome from a peer is safe here
-//	rerun    run    task, state, time; the node that ran it, why. In place of kept, after an outcome with mayRerun: it is discarded, and the task starts here
+//	rerun    run    task, state, time; the node that ran it, why. In place of kept, after an outcome with mayRerunBit: it is discarded, and the task starts here
 //	reads    run    span, bytes; peers: each of the tasks, which may be yet to come, reads files of so many bytes, and these peers have them
 //	pause    run    no further task is to start. The node answers with idle when no peer has any
 //	cancel   run    the same, and what peers run ends. The node answers with stopped, and the peers that have not confirmed that
@@ -20,7 +20,7 @@
 //	take     node   task: its memory or devices are needed. End it, as cancelled, so that it starts again
 //	ask      node   question, span, bytes: what are the first of these tasks? No bytes: a user asks, and no peer gets the answer
 //	output   node   task, stream; a part of what it printed at a peer
-//	outcome  node   task, state, exit code, time, failures before and mayRerun; the node that ran it, why it failed, its value. Cancelled: it has none, and is the run's again
+//	outcome  node   task, state, exit code, time, failures before and mayRerunBit; the node that ran it, why it failed, its value. Cancelled: it has none, and is the run's again
 //	leaving  node   the node is about to end: it starts nothing more, and waits for what peers run
 //	ping     both   the node sends it back
 //
@@ -57,72 +57,72 @@ import (
 )
 
 // A kind says what a frame is.
-type kind uint8
+type frameKind uint8
 
 const (
-	frameOpen kind = iota + 1
+	frameOpen frameKind = iota + 1
 	frameAdd
 	frameEnded
-	frameTold
-	frameKept
+	frameAnswer
+	frameAck
 	framePause
 	frameCancel
 	frameOpened
 	frameStart
 	frameHalt
-	frameAsk
+	frameDescribe
 	frameOutput
 	frameOutcome
 	frameLeaving
 	frameIdle
 	frameStopped
 	framePing
-	frameReads
+	frameInputFiles
 	frameFreeze
-	frameTake
+	frameTakeBack
 	frameRerun
-	kinds
+	numFrameKinds
 )
 
-// mayRerun is added to the number of failures in frameOutcome if the node accepts frameRerun for the task. Runs of
+// mayRerunBit is added to the number of failures in frameOutcome if the node accepts frameRerun for the task. Runs of
 // earlier releases read only the lowest byte.
-const mayRerun = 1 << 8
+const mayRerunBit = 1 << 8
 
 // A shape is how many numbers a frame of a kind has, and how long its texts may be.
-type shape struct {
-	numbers int
-	texts   []int
+type frameLayout struct {
+	numbers     int
+	maxTextLens []int
 }
 
 const (
-	maxText = 4096     // bytes; a longer one is cut
-	maxData = 32 << 20 // bytes: more than the descriptions that answer one question
-	maxTask = 1 << 48  // tasks of a job
+	maxText  = 4096     // bytes; a longer one is cut
+	maxData  = 32 << 20 // bytes: more than the descriptions that answer one question
+	maxTasks = 1 << 48  // tasks of a job
 )
 
-var shapes = [kinds]shape{
-	frameOpen:    {4, []int{maxText, maxText, maxText, maxData, maxData, maxData}},
-	frameOpened:  {1, nil},
-	frameAdd:     {2, nil},
-	frameEnded:   {5, []int{maxText}},
-	frameTold:    {1, []int{maxData}},
-	frameKept:    {1, nil},
-	frameRerun:   {3, []int{maxText, maxText}},
-	frameReads:   {3, []int{maxData}},
-	frameStart:   {2, nil},
-	frameHalt:    {1, nil},
-	frameFreeze:  {2, nil},
-	frameTake:    {1, nil},
-	frameAsk:     {4, nil},
-	frameOutput:  {2, []int{maxData}},
-	frameOutcome: {5, []int{maxText, maxText, maxData}},
-	frameStopped: {0, []int{maxData}},
+var frameLayouts = [numFrameKinds]frameLayout{
+	frameOpen:       {4, []int{maxText, maxText, maxText, maxData, maxData, maxData}},
+	frameOpened:     {1, nil},
+	frameAdd:        {2, nil},
+	frameEnded:      {5, []int{maxText}},
+	frameAnswer:     {1, []int{maxData}},
+	frameAck:        {1, nil},
+	frameRerun:      {3, []int{maxText, maxText}},
+	frameInputFiles: {3, []int{maxData}},
+	frameStart:      {2, nil},
+	frameHalt:       {1, nil},
+	frameFreeze:     {2, nil},
+	frameTakeBack:   {1, nil},
+	frameDescribe:   {4, nil},
+	frameOutput:     {2, []int{maxData}},
+	frameOutcome:    {5, []int{maxText, maxText, maxData}},
+	frameStopped:    {0, []int{maxData}},
 }
 
 // A frame is a message.
 type frame struct {
-	kind kind
-	n    [5]uint64
+	kind frameKind
+	nums [5]uint64
 	text [6]string
 }
 
@@ -139,11 +139,11 @@ type About struct {
 // append encodes a frame behind b.
 func (f *frame) append(b []byte) []byte {
 	b = append(b, byte(f.kind))
-	s := &shapes[f.kind]
-	for _, n := range f.n[:s.numbers] {
+	s := &frameLayouts[f.kind]
+	for _, n := range f.nums[:s.numbers] {
 		b = binary.AppendUvarint(b, n)
 	}
-	for k, most := range s.texts {
+	for k, most := range s.maxTextLens {
 		text := f.text[k]
 		if most == maxText {
 			text = strings.ToValidUTF8(text[:min(len(text), maxText)], "")
@@ -153,7 +153,7 @@ func (f *frame) append(b []byte) []byte {
 	return b
 }
 
-var errFrame = errors.New("protocol error between \"filch run\" and the node")
+var errProtocol = errors.New("protocol error between \"filch run\" and the node")
 
 // readFrame reads a frame. The error is io.EOF where the connection ends between frames.
 func readFrame(r *bufio.Reader) (f frame, err error) {
@@ -161,16 +161,16 @@ func readFrame(r *bufio.Reader) (f frame, err error) {
 	if err != nil {
 		return f, err
 	}
-	if f.kind = kind(k); f.kind == 0 || f.kind >= kinds {
-		return f, fmt.Errorf("%w: the message type %d is unknown", errFrame, k)
+	if f.kind = frameKind(k); f.kind == 0 || f.kind >= numFrameKinds {
+		return f, fmt.Errorf("%w: the message type %d is unknown", errProtocol, k)
 	}
-	s := &shapes[f.kind]
+	s := &frameLayouts[f.kind]
 	for i := range s.numbers {
-		if f.n[i], err = binary.ReadUvarint(r); err != nil {
-			return f, fmt.Errorf("%w: %w", errFrame, err)
+		if f.nums[i], err = binary.ReadUvarint(r); err != nil {
+			return f, fmt.Errorf("%w: %w", errProtocol, err)
 		}
 	}
-	for k, most := range s.texts {
+	for k, most := range s.maxTextLens {
 		if f.text[k], err = readText(r, most); err != nil {
 			return f, err
 		}
@@ -181,14 +181,14 @@ func readFrame(r *bufio.Reader) (f frame, err error) {
 func readText(r *bufio.Reader, most int) (string, error) {
 	n, err := binary.ReadUvarint(r)
 	if err != nil || n > uint64(most) {
-		return "", fmt.Errorf("%w: a string of %d bytes is too long or cannot be read: %w", errFrame, n, err)
+		return "", fmt.Errorf("%w: a string of %d bytes is too long or cannot be read: %w", errProtocol, n, err)
 	}
 	var text strings.Builder
 	if _, err := io.CopyN(&text, r, int64(n)); err != nil { // which takes memory for what comes, not for what was announced
-		return "", fmt.Errorf("%w: %w", errFrame, err)
+		return "", fmt.Errorf("%w: %w", errProtocol, err)
 	}
 	if most == maxText && !utf8.ValidString(text.String()) {
-		return "", fmt.Errorf("%w: a string is not valid UTF-8", errFrame)
+		return "", fmt.Errorf("%w: a string is not valid UTF-8", errProtocol)
 	}
 	return text.String(), nil
 }
@@ -216,7 +216,7 @@ type Past struct {
 	Out   []core.Span // that may be at peers
 }
 
-func (p *Past) spans() string {
+func (p *Past) encodeSpans() string {
 	var b []byte
 	for _, s := range p.Out {
 		b = binary.AppendUvarint(binary.AppendUvarint(b, s.Lo), s.Hi)
@@ -224,39 +224,39 @@ func (p *Past) spans() string {
 	return string(b)
 }
 
-// past is the job that a frame takes up again; nil: a new one.
-func (f *frame) past() (*Past, error) {
-	if f.n[2] == 0 {
+// resumedJob is the job that a frame takes up again; nil: a new one.
+func (f *frame) resumedJob() (*Past, error) {
+	if f.nums[2] == 0 {
 		return nil, nil
 	}
-	p := &Past{Job: f.n[2], Tasks: f.n[3]}
+	p := &Past{Job: f.nums[2], Tasks: f.nums[3]}
 	b := []byte(f.text[5])
 	for len(b) > 0 {
 		lo, n := binary.Uvarint(b)
 		hi, m := binary.Uvarint(b[max(n, 0):])
 		if n <= 0 || m <= 0 || lo >= hi || hi > p.Tasks {
-			return nil, fmt.Errorf("%w: the task range %d to %d is invalid for a job of %d tasks", errFrame, lo, hi, p.Tasks)
+			return nil, fmt.Errorf("%w: the task range %d to %d is invalid for a job of %d tasks", errProtocol, lo, hi, p.Tasks)
 		}
 		p.Out, b = append(p.Out, core.Span{Lo: lo, Hi: hi}), b[n+m:]
 	}
-	if p.Tasks > maxTask || len(p.Out) == 0 {
-		return nil, fmt.Errorf("%w: cannot resume the job: either it has too many tasks (%d), or all of them have finished", errFrame, p.Tasks)
+	if p.Tasks > maxTasks || len(p.Out) == 0 {
+		return nil, fmt.Errorf("%w: cannot resume the job: either it has too many tasks (%d), or all of them have finished", errProtocol, p.Tasks)
 	}
 	return p, nil
 }
 
-// discarded returns the outcome that a frameRerun discards, without its job.
-func (f *frame) discarded() core.Commit {
-	i := min(f.n[0], maxTask)
-	return core.Commit{Piece: core.Piece{Span: core.Span{Lo: i, Hi: i + 1}}, State: task.State(f.n[1]), Ran: time.Duration(min(f.n[2], 1<<62)), Host: core.PeerID(f.text[0])}
+// discardedCommit returns the outcome that a frameRerun discards, without its job.
+func (f *frame) discardedCommit() core.Commit {
+	i := min(f.nums[0], maxTasks)
+	return core.Commit{Piece: core.Piece{Span: core.Span{Lo: i, Hi: i + 1}}, State: task.State(f.nums[1]), Ran: time.Duration(min(f.nums[2], 1<<62)), Host: core.PeerID(f.text[0])}
 }
 
 // openFrame is what opens a job on these terms. header is what its tasks have in common, for peers.
 func openFrame(t *core.Terms, header []byte, a About) (frame, error) {
 	terms, err := wire.AppendTerms(nil, t)
-	f := frame{kind: frameOpen, text: [6]string{string(a.ID), a.Job, a.Runs, string(terms), string(header)}, n: [5]uint64{uint64(t.Here)}}
+	f := frame{kind: frameOpen, text: [6]string{string(a.ID), a.Job, a.Runs, string(terms), string(header)}, nums: [5]uint64{uint64(t.Here)}}
 	if t.Over {
-		f.n[1] = 1
+		f.nums[1] = 1
 	}
 	return f, err
 }
@@ -265,20 +265,20 @@ func openFrame(t *core.Terms, header []byte, a About) (frame, error) {
 func (f *frame) terms() (t core.Terms, err error) {
 	const most = 1 << 20 // cores and tasks at a time, far above what any machine has
 	if t, err = wire.ParseTerms([]byte(f.text[3])); err != nil {
-		return t, fmt.Errorf("%w: %w", errFrame, err)
+		return t, fmt.Errorf("%w: %w", errProtocol, err)
 	}
-	here, cores := f.n[0], t.Needs.Cores
-	if t.Kind != task.KindProc || cores < 0 || cores > task.Count(most) || t.Needs.Memory < 0 || t.Nice < -nices || t.Nice >= nices || here == 0 || here > most || f.n[1] > 1 {
-		return t, fmt.Errorf("%w: the job's settings are invalid (%v cores, %d bytes of memory, nice value %d, %d tasks at a time)", errFrame, cores, t.Needs.Memory, t.Nice, here)
+	here, cores := f.nums[0], t.Needs.Cores
+	if t.Kind != task.KindProc || cores < 0 || cores > task.Count(most) || t.Needs.Memory < 0 || t.Nice < -niceLimit || t.Nice >= niceLimit || here == 0 || here > most || f.nums[1] > 1 {
+		return t, fmt.Errorf("%w: the job's settings are invalid (%v cores, %d bytes of memory, nice value %d, %d tasks at a time)", errProtocol, cores, t.Needs.Memory, t.Nice, here)
 	}
-	t.Here, t.Over, t.Receipts = uint32(here), f.n[1] == 1, true
+	t.Here, t.Over, t.Receipts = uint32(here), f.nums[1] == 1, true
 	return t, nil
 }
 
-const nices = 20 // nice values are from -20 to 19
+const niceLimit = 20 // nice values are from -20 to 19
 
-// prefix begins the name of every run, and of nothing else: those of nodes are libp2p's.
-const prefix = "run-"
+// runIDPrefix begins the name of every run, and of nothing else: those of nodes are libp2p's.
+const runIDPrefix = "run-"
 
 const idBytes = 16
 
@@ -286,11 +286,11 @@ const idBytes = 16
 func NewID() core.PeerID {
 	var b [idBytes]byte
 	rand.Read(b[:]) // never fails
-	return core.PeerID(prefix + hex.EncodeToString(b[:]))
+	return core.PeerID(runIDPrefix + hex.EncodeToString(b[:]))
 }
 
 // IsRun tells whether a name is that of a run, of whatever node.
 func IsRun(p core.PeerID) bool {
-	rest, ok := strings.CutPrefix(string(p), prefix)
+	rest, ok := strings.CutPrefix(string(p), runIDPrefix)
 	return ok && len(rest) == 2*idBytes && strings.Trim(rest, "0123456789abcdef") == ""
 }

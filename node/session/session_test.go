@@ -207,7 +207,7 @@ func TestARunNoticesThatItsNodeDoesNotAnswer(t *testing.T) {
 		}}, func() { close(idle) }})
 		<-gone
 		<-idle
-		if took := time.Since(begun); took != 2*patience {
+		if took := time.Since(begun); took != 2*nodeTimeout {
 			t.Errorf("after %v", took)
 		}
 		j.Close()
@@ -252,7 +252,7 @@ func TestARunThatSaysNothingIsLeftInPeace(t *testing.T) {
 				}
 			}()
 			synctest.Wait()
-			if _, err := s.table.Bodies(core.JobID{Home: "node", Seq: 1<<32 | 1}, core.Span{Hi: 1}, 1); !errors.Is(err, errSilent) {
+			if _, err := s.table.Bodies(core.JobID{Home: "node", Seq: 1<<32 | 1}, core.Span{Hi: 1}, 1); !errors.Is(err, errNoDescription) {
 				t.Errorf("a run that is stopped has described a task: %v", err)
 			}
 			if err := s.table.StreamOf(core.JobID{Home: "node", Seq: 1<<32 | 1}).Add(0, 1); err != nil {
@@ -314,12 +314,12 @@ func TestARunThatIsStoppedHoldsNoCore(t *testing.T) {
 			t.Error("another run got the core of one that speaks")
 		}
 		stopped.now.Store(true)
-		time.Sleep(2 * silence)
+		time.Sleep(2 * silenceTimeout)
 		if waited := wait(); waited > 0 {
 			t.Errorf("another run waited %v for the core of one that is stopped", waited)
 		}
 		stopped.now.Store(false)
-		time.Sleep(pingEvery)
+		time.Sleep(pingInterval)
 		if wait() == 0 {
 			t.Error("another run got the core of one that goes on")
 		}
@@ -368,10 +368,10 @@ func TestOutputsThatWaitKeepFewFilesOpen(t *testing.T) {
 	go io.Copy(io.Discard, there)
 	waiting, before := make(chan []steal.Output, n), open()
 	j := opened(t, here, termsOf(1), collector{solo{}, func(o []steal.Output) { waiting <- o }})
-	part := strings.Repeat("x", outputMemory+1)
+	part := strings.Repeat("x", maxOutputInMemory+1)
 	for i := range uint64(n) {
-		b := (&frame{kind: frameOutput, n: [5]uint64{i, uint64(home.Stdout)}, text: [6]string{part}}).append(nil)
-		b = (&frame{kind: frameOutcome, n: [5]uint64{i, uint64(task.Done)}}).append(b)
+		b := (&frame{kind: frameOutput, nums: [5]uint64{i, uint64(home.Stdout)}, text: [6]string{part}}).append(nil)
+		b = (&frame{kind: frameOutcome, nums: [5]uint64{i, uint64(task.Done)}}).append(b)
 		if _, err := there.Write(b); err != nil {
 			t.Fatal(err)
 		}
@@ -404,17 +404,17 @@ func TestNonsenseEndsTheConnection(t *testing.T) {
 	for name, text := range map[string][]byte{
 		"not this protocol":  []byte("GET / HTTP/1.1\r\n\r\n"),
 		"no open":            (&frame{kind: frameAdd}).append(nil),
-		"none at a time":     opening(func(_ *core.Terms, f *frame) { f.n[0] = 0 }),
+		"none at a time":     opening(func(_ *core.Terms, f *frame) { f.nums[0] = 0 }),
 		"fewer than no core": opening(func(t *core.Terms, _ *frame) { t.Needs.Cores = -1 }),
 		"functions":          opening(func(t *core.Terms, _ *frame) { t.Kind = task.KindFunc }),
-		"no terms":           (&frame{kind: frameOpen, n: [5]uint64{1}}).append(nil),
+		"no terms":           (&frame{kind: frameOpen, nums: [5]uint64{1}}).append(nil),
 		"a start":            (&frame{kind: frameStart}).append(opening(nil)),
-		"files of no task":   (&frame{kind: frameReads, n: [5]uint64{2, 1}}).append(opening(nil)),
-		"too many tasks":     (&frame{kind: frameAdd, n: [5]uint64{maxTask, 1}}).append(opening(nil)),
+		"files of no task":   (&frame{kind: frameInputFiles, nums: [5]uint64{2, 1}}).append(opening(nil)),
+		"too many tasks":     (&frame{kind: frameAdd, nums: [5]uint64{maxTasks, 1}}).append(opening(nil)),
 	} {
 		here, there := net.Pipe()
 		go here.Write(text)
-		if err := (&Desk{Table: newServer(t, 1).table}).Serve(t.Context(), there); !errors.Is(err, errFrame) {
+		if err := (&Desk{Table: newServer(t, 1).table}).Serve(t.Context(), there); !errors.Is(err, errProtocol) {
 			t.Errorf("%s: %v", name, err)
 		}
 		here.Close()
@@ -433,8 +433,8 @@ func FuzzReadFrame(f *testing.F) {
 	terms := termsOf(7)
 	open := must(openFrame(&terms, []byte("header"), About{ID: "run-1", Job: "a job", Runs: "é"}))
 	f.Add(open.append(nil))
-	f.Add((&frame{kind: frameEnded, n: [5]uint64{1, 2, 3, 4, 1 << 63}, text: [6]string{"why"}}).append(nil))
-	f.Add((&frame{kind: frameTold, text: [6]string{joinBodies([][]byte{[]byte("a"), nil})}}).append(nil))
+	f.Add((&frame{kind: frameEnded, nums: [5]uint64{1, 2, 3, 4, 1 << 63}, text: [6]string{"why"}}).append(nil))
+	f.Add((&frame{kind: frameAnswer, text: [6]string{joinBodies([][]byte{[]byte("a"), nil})}}).append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		got, err := readFrame(bufio.NewReader(bytes.NewReader(b)))
 		if err != nil {
@@ -461,16 +461,16 @@ func FuzzReadFrame(f *testing.F) {
 // TestARunHearsOfAllOutcomesBeforeItsJobIsIdle, however long their outputs are: it waits for nothing more then.
 func TestARunHearsOfAllOutcomesBeforeItsJobIsIdle(t *testing.T) {
 	here, there := net.Pipe()
-	v := &visitor{Desk: &Desk{}, conn: there}
-	v.some.L = &v.mu
+	v := &runSession{Desk: &Desk{}, conn: there}
+	v.writeCond.L = &v.mu
 	const tasks, parts = 3, 4
 	for i := range uint64(tasks) {
 		v.Ended(core.Commit{Piece: core.Piece{Span: core.Span{Lo: i, Hi: i + 1}}, State: task.Done},
-			[]steal.Output{{Index: i, Name: home.Stdout, Data: steal.Memory(make([]byte, parts*partLen))}})
+			[]steal.Output{{Index: i, Name: home.Stdout, Data: steal.Memory(make([]byte, parts*outputChunkSize))}})
 	}
 	v.awaitIdle(t.Context(), core.JobID{})
 	var writing sync.WaitGroup
-	writing.Go(v.write)
+	writing.Go(v.writeLoop)
 	r, outcomes := bufio.NewReader(here), 0
 	for {
 		f, err := readFrame(r)
@@ -488,6 +488,6 @@ func TestARunHearsOfAllOutcomesBeforeItsJobIsIdle(t *testing.T) {
 		t.Errorf("idle after %d of %d outcomes", outcomes, tasks)
 	}
 	here.Close()
-	v.leave()
+	v.close()
 	writing.Wait()
 }

@@ -26,9 +26,9 @@ type About struct {
 }
 
 const (
-	aboutName = "about"
-	filesName = "files"
-	format    = 1 // of the whole folder
+	aboutFile     = "about"
+	filesDir      = "files"
+	formatVersion = 1 // of the whole folder
 
 	maxGroups, maxTrail, maxText = 1 << 16, 1_000_000, 4096
 )
@@ -52,23 +52,23 @@ func (a *About) Code(c *pack.Coder) {
 
 func (a *About) write(dir string) error {
 	var c pack.Coder
-	c.Write(binary.AppendUvarint(nil, format))
+	c.Write(binary.AppendUvarint(nil, formatVersion))
 	a.Code(&c)
 	if c.Err != nil {
 		return c.Err
 	}
-	return durable.Replace(filepath.Join(dir, aboutName), bytes.NewReader(c.B))
+	return durable.Replace(filepath.Join(dir, aboutFile), bytes.NewReader(c.B))
 }
 
 func readAbout(dir string) (a About, err error) {
-	name := filepath.Join(dir, aboutName)
+	name := filepath.Join(dir, aboutFile)
 	b, err := os.ReadFile(name)
 	if err != nil {
 		return a, err
 	}
 	is, n := binary.Uvarint(b)
-	if n <= 0 || is != format {
-		return a, fmt.Errorf("%s has format %d, but this version of filch reads only format %d: upgrade filch", name, is, format)
+	if n <= 0 || is != formatVersion {
+		return a, fmt.Errorf("%s has format %d, but this version of filch reads only format %d: upgrade filch", name, is, formatVersion)
 	}
 	var c pack.Coder
 	if rest, ok := pack.Skip(b[n:], pack.MaxDepth); !ok || len(rest) > 0 {

@@ -17,23 +17,23 @@ import (
 
 // A Maker makes a snapshot. It may be used by one goroutine at a time; With returns another one for the same snapshot.
 type Maker struct {
-	dir   string
-	files *os.Root
-	up    *os.Root // the folder at path its, which was used last; nil: none
-	its   string
-	grown *os.File // see note; nil: no path is recorded
+	dir           string
+	files         *os.Root
+	cachedDir     *os.Root // the folder at path its, which was used last; nil: none
+	cachedDirPath string
+	growthLog     *os.File // see note; nil: no path is recorded
 }
 
 // Maker returns one that adds to the snapshot what was not known. Files stay as nodes have been told of them.
-func (s *Snapshot) Maker() *Maker { return &Maker{files: s.files, grown: s.grown} }
+func (s *Snapshot) Maker() *Maker { return &Maker{files: s.files, growthLog: s.growthLog} }
 
 // Make begins a snapshot in a new folder.
 func Make(dir string) (*Maker, error) {
-	files := filepath.Join(dir, filesName)
+	files := filepath.Join(dir, filesDir)
 	if err := os.MkdirAll(files, 0o700); err != nil {
 		return nil, err
 	}
-	if err := os.WriteFile(filepath.Join(files, namesName), nil, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(files, nameHashesFile), nil, 0o600); err != nil {
 		return nil, err
 	}
 	root, err := os.OpenRoot(files)
@@ -45,48 +45,48 @@ func (m *Maker) With() *Maker { return &Maker{dir: m.dir, files: m.files} }
 
 // Close frees what the Maker holds.
 func (m *Maker) Close() {
-	if m.up != nil {
-		m.up.Close()
-		m.up = nil
+	if m.cachedDir != nil {
+		m.cachedDir.Close()
+		m.cachedDir = nil
 	}
 }
 
-// in returns the folder with a path, and the path's name there.
-func (m *Maker) in(at string) (dir *os.Root, name string, err error) {
+// openParent returns the folder with a path, and the path's name there.
+func (m *Maker) openParent(at string) (dir *os.Root, name string, err error) {
 	up, name := path.Split(at)
-	if m.up != nil && m.its == up {
-		return m.up, name, nil
+	if m.cachedDir != nil && m.cachedDirPath == up {
+		return m.cachedDir, name, nil
 	}
 	m.Close()
-	m.up, err = m.files.OpenRoot(local(up))
-	m.its = up
-	return m.up, name, err
+	m.cachedDir, err = m.files.OpenRoot(relPath(up))
+	m.cachedDirPath = up
+	return m.cachedDir, name, err
 }
 
 // Folder makes a folder, and those around it. Nothing is known of it until Listed.
 func (m *Maker) Folder(at string) error {
-	if info, err := m.files.Lstat(local(at)); err == nil && info.IsDir() {
+	if info, err := m.files.Lstat(relPath(at)); err == nil && info.IsDir() {
 		return nil
 	}
 	if up := path.Dir(at); up != at {
 		if err := m.Folder(up); err != nil {
 			return err
 		}
-		if err := errors.Join(m.note(at, path.Join(at, namesName)), m.files.Mkdir(local(at), 0o755)); err != nil {
+		if err := errors.Join(m.logGrowth(at, path.Join(at, nameHashesFile)), m.files.Mkdir(relPath(at), 0o755)); err != nil {
 			return err
 		}
 	}
-	return m.files.WriteFile(local(path.Join(at, namesName)), nil, 0o600)
+	return m.files.WriteFile(relPath(path.Join(at, nameHashesFile)), nil, 0o600)
 }
 
 // Listed notes that the names in a folder are known: all of those that are made, or, if it is private, those with these hashes. Without hashes other names may be there.
 func (m *Maker) Listed(at string, own *tree.Entry, private bool, hashes []uint64) error {
-	name := local(path.Join(at, namesName))
-	if err := m.note(at, name); err != nil {
+	name := relPath(path.Join(at, nameHashesFile))
+	if err := m.logGrowth(at, name); err != nil {
 		return err
 	}
 	if !private {
-		return errors.Join(m.files.Remove(name), m.files.Chmod(local(at), fs.FileMode(own.Mode&0o777)|0o700))
+		return errors.Join(m.files.Remove(name), m.files.Chmod(relPath(at), fs.FileMode(own.Mode&0o777)|0o700))
 	}
 	b := []byte{0}
 	if len(hashes) > 0 {
@@ -103,8 +103,8 @@ func (m *Maker) Entry(at string, e *tree.Entry) error {
 	if e.Type() == tree.TypeFolder {
 		return m.Folder(at)
 	}
-	dir, name, err := m.in(at)
-	if err = errors.Join(err, m.note(at)); err != nil {
+	dir, name, err := m.openParent(at)
+	if err = errors.Join(err, m.logGrowth(at)); err != nil {
 		return err
 	}
 	if e.Type() == tree.TypeLink {
@@ -124,7 +124,7 @@ func (m *Maker) Entry(at string, e *tree.Entry) error {
 
 // File makes a file with the contents that write writes.
 func (m *Maker) File(at string, e *tree.Entry, write func(*os.File) error) error {
-	dir, name, err := m.in(at)
+	dir, name, err := m.openParent(at)
 	if err != nil {
 		return err
 	}
@@ -145,16 +145,16 @@ func (m *Maker) File(at string, e *tree.Entry, write func(*os.File) error) error
 	if err != nil {
 		return err
 	}
-	return errors.Join(f.Chmod(fs.FileMode(e.Mode&0o777)|0o400), m.note(at)) // last: until then it counts as one without its contents
+	return errors.Join(f.Chmod(fs.FileMode(e.Mode&0o777)|0o400), m.logGrowth(at)) // last: until then it counts as one without its contents
 }
 
 // Name gives a file that is there another name.
-func (m *Maker) Name(at, first string) error { return m.files.Link(local(first), local(at)) }
+func (m *Maker) Name(at, first string) error { return m.files.Link(relPath(first), relPath(at)) }
 
 // End completes the snapshot: it survives a power failure when End returns nil.
 func (m *Maker) End(a *About) error {
 	m.Close()
-	if err := syncAll(filepath.Join(m.dir, filesName)); err != nil {
+	if err := syncFileSystem(filepath.Join(m.dir, filesDir)); err != nil {
 		return fmt.Errorf("cannot write the snapshot to disk: %w", err)
 	}
 	return errors.Join(a.write(m.dir), durable.SyncFolder(filepath.Dir(m.dir)), m.files.Close())

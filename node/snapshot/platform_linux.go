@@ -10,8 +10,8 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// stat returns what the system knows of a file.
-func stat(info fs.FileInfo) tree.Entry {
+// entryFromInfo returns what the system knows of a file.
+func entryFromInfo(info fs.FileInfo) tree.Entry {
 	st, _ := info.Sys().(*syscall.Stat_t)
 	if st == nil {
 		return tree.Entry{}
@@ -19,8 +19,8 @@ func stat(info fs.FileInfo) tree.Entry {
 	return tree.Entry{Mode: st.Mode, Nlink: uint32(st.Nlink), Size: st.Size, Blocks: st.Blocks, MTime: st.Mtim.Nano(), CTime: st.Ctim.Nano(), Ino: st.Ino, Dev: uint64(st.Dev)}
 }
 
-// syncAll has all that was written to the file system of a folder survive a power failure.
-func syncAll(dir string) error {
+// syncFileSystem has all that was written to the file system of a folder survive a power failure.
+func syncFileSystem(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
 		return err

@@ -10,10 +10,10 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// stat returns nothing: see syncAll.
-func stat(fs.FileInfo) tree.Entry { return tree.Entry{} }
+// entryFromInfo returns nothing: see syncFileSystem.
+func entryFromInfo(fs.FileInfo) tree.Entry { return tree.Entry{} }
 
-// syncAll returns an error: this system shows no files of other machines, and so no snapshots.
-func syncAll(string) error {
+// syncFileSystem returns an error: this system shows no files of other machines, and so no snapshots.
+func syncFileSystem(string) error {
 	return fmt.Errorf("only Linux nodes can store files for jobs from other machines: %w", errors.ErrUnsupported)
 }

@@ -10,7 +10,7 @@ import (
 // A Root makes and changes files of a snapshot, for results. It is an *os.Root that notes which folders have changed.
 type Root struct {
 	*os.Root
-	s *Snapshot
+	snapshot *Snapshot
 }
 
 // Root returns the files of the snapshot, by their paths without the first slash.
@@ -20,30 +20,30 @@ func (s *Snapshot) Root() *Root { return &Root{s.files, s} }
 func (r *Root) Close() error { return nil }
 
 // Changed records a change that was made through a directory from OpenRoot.
-func (r *Root) Changed(name string) { r.s.mark(name) }
+func (r *Root) Changed(name string) { r.snapshot.markChanged(name) }
 
 // Chmod is os.Root.Chmod.
 func (r *Root) Chmod(name string, mode fs.FileMode) error {
-	defer r.s.mark(name)
+	defer r.snapshot.markChanged(name)
 	return r.Root.Chmod(name, mode)
 }
 
 // Chtimes is os.Root.Chtimes.
 func (r *Root) Chtimes(name string, atime, mtime time.Time) error {
-	defer r.s.mark(name)
+	defer r.snapshot.markChanged(name)
 	return r.Root.Chtimes(name, atime, mtime)
 }
 
 // Link is os.Root.Link.
 func (r *Root) Link(from, to string) error {
-	defer r.s.mark(from)
-	defer r.s.mark(to)
+	defer r.snapshot.markChanged(from)
+	defer r.snapshot.markChanged(to)
 	return r.Root.Link(from, to)
 }
 
 // Mkdir is os.Root.Mkdir.
 func (r *Root) Mkdir(name string, perm fs.FileMode) error {
-	defer r.s.mark(name)
+	defer r.snapshot.markChanged(name)
 	return r.Root.Mkdir(name, perm)
 }
 
@@ -53,7 +53,7 @@ func (r *Root) MkdirAll(name string, perm fs.FileMode) error {
 		return nil
 	}
 	for up := name; up != "." && up != "/"; up = path.Dir(up) {
-		defer r.s.mark(up)
+		defer r.snapshot.markChanged(up)
 	}
 	return r.Root.MkdirAll(name, perm)
 }
@@ -61,32 +61,32 @@ func (r *Root) MkdirAll(name string, perm fs.FileMode) error {
 // OpenFile is os.Root.OpenFile. What is written later counts when something else in its folder is changed behind that.
 func (r *Root) OpenFile(name string, flag int, perm fs.FileMode) (*os.File, error) {
 	if flag != os.O_RDONLY {
-		defer r.s.mark(name)
+		defer r.snapshot.markChanged(name)
 	}
 	return r.Root.OpenFile(name, flag, perm)
 }
 
 // Remove is os.Root.Remove.
 func (r *Root) Remove(name string) error {
-	defer r.s.mark(name)
+	defer r.snapshot.markChanged(name)
 	return r.Root.Remove(name)
 }
 
 // RemoveAll is os.Root.RemoveAll.
 func (r *Root) RemoveAll(name string) error {
-	defer r.s.mark(name)
+	defer r.snapshot.markChanged(name)
 	return r.Root.RemoveAll(name)
 }
 
 // Rename is os.Root.Rename.
 func (r *Root) Rename(from, to string) error {
-	defer r.s.mark(from)
-	defer r.s.mark(to)
+	defer r.snapshot.markChanged(from)
+	defer r.snapshot.markChanged(to)
 	return r.Root.Rename(from, to)
 }
 
 // Symlink is os.Root.Symlink.
 func (r *Root) Symlink(to, name string) error {
-	defer r.s.mark(name)
+	defer r.snapshot.markChanged(name)
 	return r.Root.Symlink(to, name)
 }

@@ -21,22 +21,22 @@ import (
 // A Snapshot has the methods of a *machine.Machine. They may be called concurrently. The caller closes it.
 type Snapshot struct {
 	About
-	files *os.Root
-	first uint64 // the numbers of changes begin here
+	files    *os.Root
+	firstSeq uint64 // the numbers of changes begin here
 
-	grown   *os.File   // see grownName; nil: there is none
-	growing sync.Mutex // held by Grow and Grown
+	growthLog *os.File   // see growthLogFile; nil: there is none
+	growMu    sync.Mutex // held by Grow and Grown
 
-	mu      sync.Mutex // guards the rest
-	last    uint64     // the number of the last change
-	changed map[string]uint64
+	mu          sync.Mutex // guards the rest
+	lastSeq     uint64     // the number of the last change
+	changedDirs map[string]uint64
 }
 
 // ErrAway says that only the machine from which a snapshot comes has something.
 var ErrAway = errors.New(core.Away)
 
-// namesName is the file with the hashes of the names in a folder that may not be listed. An empty one is in a folder of which nothing is known.
-const namesName = ".filch-names"
+// nameHashesFile is the file with the hashes of the names in a folder that may not be listed. An empty one is in a folder of which nothing is known.
+const nameHashesFile = ".filch-names"
 
 // Open returns the snapshot in a folder.
 func Open(dir string) (*Snapshot, error) {
@@ -44,39 +44,39 @@ func Open(dir string) (*Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	files, err := os.OpenRoot(filepath.Join(dir, filesName))
+	files, err := os.OpenRoot(filepath.Join(dir, filesDir))
 	if err != nil {
 		return nil, err
 	}
-	grown, err := openGrown(dir)
+	grown, err := openGrowthLog(dir)
 	if err != nil {
 		return nil, errors.Join(err, files.Close())
 	}
-	s := &Snapshot{About: about, files: files, grown: grown, changed: make(map[string]uint64)}
-	s.first = rand.Uint64()>>2 | 1<<40 // so what nodes know of an earlier process is not taken for this one's
-	s.last = s.first
+	s := &Snapshot{About: about, files: files, growthLog: grown, changedDirs: make(map[string]uint64)}
+	s.firstSeq = rand.Uint64()>>2 | 1<<40 // so what nodes know of an earlier process is not taken for this one's
+	s.lastSeq = s.firstSeq
 	return s, nil
 }
 
 // Close frees what the snapshot holds. Its files stay.
 func (s *Snapshot) Close() error {
-	if s.grown != nil {
-		s.grown.Close()
+	if s.growthLog != nil {
+		s.growthLog.Close()
 	}
 	return s.files.Close()
 }
 
 // ID tells this Snapshot from all others.
-func (s *Snapshot) ID() uint64 { return s.first }
+func (s *Snapshot) ID() uint64 { return s.firstSeq }
 
-// local is the path of a file in files.
-func local(at string) string { return path.Join(".", strings.TrimPrefix(at, "/")) }
+// relPath is the path of a file in files.
+func relPath(at string) string { return path.Join(".", strings.TrimPrefix(at, "/")) }
 
 // List returns what was in a folder, with the results that came since. The error wraps ErrAway if that is not known.
 func (s *Snapshot) List(dir string) (f tree.Folder, err error) {
-	d, err := s.files.Open(local(dir))
+	d, err := s.files.Open(relPath(dir))
 	if err != nil {
-		if err = s.lacks(dir); errors.Is(err, fs.ErrNotExist) {
+		if err = s.missingError(dir); errors.Is(err, fs.ErrNotExist) {
 			return tree.Folder{Missing: true}, nil
 		}
 		return f, err
@@ -86,7 +86,7 @@ func (s *Snapshot) List(dir string) (f tree.Folder, err error) {
 	if err == nil && !info.IsDir() {
 		return tree.Folder{Missing: true}, nil
 	}
-	hashes, err := s.hidden(dir)
+	hashes, err := s.nameHashes(dir)
 	if err == nil && hashes != nil && len(hashes) == 0 {
 		err = ErrAway
 	}
@@ -96,7 +96,7 @@ func (s *Snapshot) List(dir string) (f tree.Folder, err error) {
 	f.Own, f.Partial = s.describe(dir, info), hashes != nil
 	found, err := d.ReadDir(-1)
 	for _, one := range found {
-		if info, err := one.Info(); err == nil && !ours(one.Name()) { // else a result has just replaced it
+		if info, err := one.Info(); err == nil && !isInternalName(one.Name()) { // else a result has just replaced it
 			f.Entries = append(f.Entries, s.describe(path.Join(dir, one.Name()), info))
 		}
 	}
@@ -104,33 +104,33 @@ func (s *Snapshot) List(dir string) (f tree.Folder, err error) {
 	return f, err
 }
 
-func ours(name string) bool { return strings.HasPrefix(name, ".filch") }
+func isInternalName(name string) bool { return strings.HasPrefix(name, ".filch") }
 
-// hidden returns the hashes of the names in a folder that may not be listed; nil: all names are there. It is empty and not nil for an unknown folder, and shorter than a hash if the
+// nameHashes returns the hashes of the names in a folder that may not be listed; nil: all names are there. It is empty and not nil for an unknown folder, and shorter than a hash if the
 // names are not known.
-func (s *Snapshot) hidden(dir string) ([]byte, error) {
-	b, err := s.files.ReadFile(local(path.Join(dir, namesName)))
+func (s *Snapshot) nameHashes(dir string) ([]byte, error) {
+	b, err := s.files.ReadFile(relPath(path.Join(dir, nameHashesFile)))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	return append([]byte{}, b...), err
 }
 
-// lacks returns why a path is not in the snapshot: it was not on the machine either, or nothing is known of it.
-func (s *Snapshot) lacks(at string) error {
+// missingError returns why a path is not in the snapshot: it was not on the machine either, or nothing is known of it.
+func (s *Snapshot) missingError(at string) error {
 	gone := &fs.PathError{Op: "find", Path: at, Err: fs.ErrNotExist}
 	up := path.Dir(at)
 	if up == at {
 		return gone
 	}
-	info, err := s.files.Lstat(local(up))
+	info, err := s.files.Lstat(relPath(up))
 	switch {
 	case err != nil:
-		return s.lacks(up)
+		return s.missingError(up)
 	case !info.IsDir():
 		return gone
 	}
-	hashes, err := s.hidden(up)
+	hashes, err := s.nameHashes(up)
 	if err != nil || hashes == nil {
 		return errors.Join(err, gone)
 	}
@@ -147,37 +147,37 @@ func (s *Snapshot) lacks(at string) error {
 
 // Look returns a path in a folder that may not be listed. The error wraps fs.ErrNotExist if there was none, and ErrAway if that is not known.
 func (s *Snapshot) Look(at string) (e tree.Entry, err error) {
-	info, err := s.files.Lstat(local(at))
+	info, err := s.files.Lstat(relPath(at))
 	if err != nil {
-		return e, s.lacks(at)
+		return e, s.missingError(at)
 	}
 	return s.describe(at, info), nil
 }
 
 // describe returns an entry as the machine had it. This machine's user has all files here.
 func (s *Snapshot) describe(at string, info fs.FileInfo) tree.Entry {
-	e := stat(info)
+	e := entryFromInfo(info)
 	e.Name, e.UID, e.GID, e.CTime = path.Base(at), s.UID, s.GID, e.MTime
 	if s.IsInstalled(at) {
 		e.UID, e.GID = 0, 0
 	}
 	switch info.Mode().Type() {
 	case fs.ModeSymlink:
-		e.Link, _ = s.files.Readlink(local(at)) // it has just gone, else
+		e.Link, _ = s.files.Readlink(relPath(at)) // it has just gone, else
 	case 0:
-		e.Mode &^= sticky
+		e.Mode &^= stickyBit
 	}
 	return e
 }
 
-// sticky is fs.ModeSticky in the mode of an entry.
-const sticky = 0o1000
+// stickyBit is fs.ModeSticky in the mode of an entry.
+const stickyBit = 0o1000
 
 // Open returns a file for reading if it is still the one that e describes; nil: as it is now. The caller closes it.
 func (s *Snapshot) Open(at string, e *tree.Entry) (*os.File, error) {
-	f, err := s.files.Open(local(at))
+	f, err := s.files.Open(relPath(at))
 	if err != nil {
-		if err = s.lacks(at); errors.Is(err, fs.ErrNotExist) {
+		if err = s.missingError(at); errors.Is(err, fs.ErrNotExist) {
 			err = &fs.PathError{Op: "read", Path: at, Err: machine.ErrChanged}
 		}
 		return nil, err
@@ -203,15 +203,15 @@ func (s *Snapshot) IsStill(f *os.File, e *tree.Entry) bool {
 	if err != nil {
 		return false
 	}
-	is := stat(info)
+	is := entryFromInfo(info)
 	return is.Ino == e.Ino && is.Size == e.Size && is.MTime == e.MTime // not the time of its last change: contents may have come later
 }
 
 // Changed returns the folders that results have changed since an earlier answer, of which since is the Next.
 func (s *Snapshot) Changed(since uint64) (c machine.Changes, err error) {
 	s.mu.Lock()
-	c.Next, c.Lost, c.Folders = s.last, since < s.first || since > s.last, make(map[string]tree.Folder)
-	for dir, when := range s.changed {
+	c.Next, c.Lost, c.Folders = s.lastSeq, since < s.firstSeq || since > s.lastSeq, make(map[string]tree.Folder)
+	for dir, when := range s.changedDirs {
 		if !c.Lost && when > since {
 			c.Folders[dir] = tree.Folder{}
 		}
@@ -227,14 +227,14 @@ func (s *Snapshot) Changed(since uint64) (c machine.Changes, err error) {
 	return c, nil
 }
 
-// mark notes that something at a path has changed: the folder that it is in, itself if it is a folder, and the time of the former.
-func (s *Snapshot) mark(name string) {
+// markChanged notes that something at a path has changed: the folder that it is in, itself if it is a folder, and the time of the former.
+func (s *Snapshot) markChanged(name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.last++
+	s.lastSeq++
 	at := path.Join("/", filepath.ToSlash(name))
 	for range 3 {
-		s.changed[at] = s.last
+		s.changedDirs[at] = s.lastSeq
 		at = path.Dir(at)
 	}
 }

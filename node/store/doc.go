@@ -19,7 +19,7 @@
 // # Invariants
 //
 //   - Data that is read has the requested hash. Each process verifies a piece once, and again whenever its file has
-//     changed (sound.go).
+//     changed (verify.go).
 //   - A piece that has its final name is complete, even after kill -9 or a power failure, because it is written under a
 //     temporary name and then renamed. Put syncs a piece before renaming it. Add does not, because the piece can be
 //     fetched again, and a sync takes longer than fetching a small file. A piece's permissions record whether it was

@@ -19,10 +19,10 @@ import (
 // PieceSize is the size in bytes of every piece of a file except the last.
 const PieceSize = 4 << 20
 
-// A piece's permissions are syncedMode if it is durable, and looseMode if a power failure could damage it.
+// A piece's permissions are syncedMode if it is durable, and unsyncedMode if a power failure could damage it.
 const (
-	syncedMode = 0o400
-	looseMode  = 0o600
+	syncedMode   = 0o400
+	unsyncedMode = 0o600
 )
 
 // A File identifies the content of a file. Files with equal content have equal Files.
@@ -47,12 +47,12 @@ func (f File) Check() error {
 
 // Describe reads r to its end and returns the File for its content. It stores nothing.
 func Describe(r io.Reader) (File, error) {
-	return cut(r, make([]byte, PieceSize), func(Hash, []byte) error { return nil })
+	return splitPieces(r, make([]byte, PieceSize), func(Hash, []byte) error { return nil })
 }
 
-// cut reads r to its end and calls take for each piece. The data is valid only until take returns. buf must have the
+// splitPieces reads r to its end and calls take for each piece. The data is valid only until take returns. buf must have the
 // size of a piece, or else be larger than all of r.
-func cut(r io.Reader, buf []byte, take func(Hash, []byte) error) (File, error) {
+func splitPieces(r io.Reader, buf []byte, take func(Hash, []byte) error) (File, error) {
 	var f File
 	for {
 		n, err := io.ReadFull(r, buf)
@@ -79,7 +79,7 @@ var ZeroPiece = sync.OnceValue(func() Hash { return sha256.Sum256(make([]byte, P
 // Holes returns how many bytes of a file may be holes, which is its size minus its allocated space. Compression also
 // causes such a difference. Only the content shows where the holes are, because file systems have reported data as
 // holes (SEEK_DATA on APFS, ZFS and virtiofs).
-func Holes(info fs.FileInfo) int64 { return max(0, info.Size()-allocated(info)) }
+func Holes(info fs.FileInfo) int64 { return max(0, info.Size()-allocatedSize(info)) }
 
 // HasHoles reports whether an open file may have holes.
 func HasHoles(f *os.File) bool {
@@ -106,13 +106,13 @@ func (s *Store) PutLoose(r io.Reader) (*Pin, error) { return s.put(r, false) }
 func (s *Store) put(r io.Reader, synced bool) (*Pin, error) {
 	pin := &Pin{store: s}
 	folders := make(map[byte]bool)
-	f, err := cut(r, make([]byte, PieceSize), func(h Hash, data []byte) error {
+	f, err := splitPieces(r, make([]byte, PieceSize), func(h Hash, data []byte) error {
 		if err := s.pinPieces([]Hash{h}, []int64{int64(len(data))}); err != nil {
 			return err
 		}
 		pin.pieces = append(pin.pieces, h)
 		folders[h[0]] = synced
-		return s.store(h, data, synced)
+		return s.storePiece(h, data, synced)
 	})
 	for b, written := range folders {
 		if written {
@@ -149,51 +149,51 @@ func (s *Store) add(h Hash, data []byte) error {
 	if err := s.tryPin([]Hash{h}, []int64{int64(len(data))}); err != nil {
 		return err
 	}
-	err := s.store(h, data, false)
+	err := s.storePiece(h, data, false)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.unpinLocked([]Hash{h}) // no need to call use, because the file was just written
 	return err
 }
 
-// store writes a pinned piece, unless it is already present, verified and, if requested, synced.
-func (s *Store) store(h Hash, data []byte, synced bool) error {
+// storePiece writes a pinned piece, unless it is already present, verified and, if requested, synced.
+func (s *Store) storePiece(h Hash, data []byte, synced bool) error {
 	s.mu.Lock()
 	p := s.pieces[h]
 	s.mu.Unlock()
-	p.writing.Lock()
-	defer p.writing.Unlock()
+	p.writeMu.Lock()
+	defer p.writeMu.Unlock()
 	s.mu.Lock()
-	done, sound := p.here && (p.synced || !synced), p.sound
+	done, sound := p.present && (p.synced || !synced), p.verified
 	s.mu.Unlock()
 	if done {
-		if is, err := stampAt(s.file(h)); err == nil && is == sound { // otherwise the stored piece may be damaged
+		if is, err := stampAt(s.piecePath(h)); err == nil && is == sound { // otherwise the stored piece may be damaged
 			return nil
 		}
 	}
-	is, err := s.write(s.file(h), data, synced || p.synced)
+	is, err := s.writeFile(s.piecePath(h), data, synced || p.synced)
 	if err != nil {
 		return err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p.sound = is
-	if !p.here {
+	p.verified = is
+	if !p.present {
 		p.length = int64(len(data))
-		s.alike.add(p.length, h)
-		s.expected -= p.size
-		size := onDisk(int64(len(data))) // the size that a File reserved may be wrong
-		s.taken += size - p.size
-		p.size = size
+		s.bySize.add(p.length, h)
+		s.reservedBytes -= p.diskSize
+		size := sizeOnDisk(int64(len(data))) // the size that a File reserved may be wrong
+		s.usedBytes += size - p.diskSize
+		p.diskSize = size
 	}
-	p.here, p.synced = true, p.synced || synced
+	p.present, p.synced = true, p.synced || synced
 	return nil
 }
 
-// write writes data to a temporary file and renames it to path. It returns the file's stamp, or the zero stamp if the
+// writeFile writes data to a temporary file and renames it to path. It returns the file's stamp, or the zero stamp if the
 // file may have changed since it was written.
-func (s *Store) write(path string, data []byte, synced bool) (is stamp, err error) {
-	f, err := create(filepath.Join(s.path(temporaryName), strconv.FormatInt(s.written.Add(1), 10)))
+func (s *Store) writeFile(path string, data []byte, synced bool) (is stamp, err error) {
+	f, err := create(filepath.Join(s.path(tempDirName), strconv.FormatInt(s.tempCounter.Add(1), 10)))
 	if err != nil {
 		return is, err
 	}
@@ -229,32 +229,32 @@ func (s *Store) OpenPiece(h Hash) (*os.File, error) {
 func (s *Store) openPiece(h Hash) (*os.File, stamp, error) {
 	s.mu.Lock()
 	p := s.pieces[h]
-	here := p != nil && p.here
-	if here && p.place != nil {
-		s.idle.MoveToBack(p.place)
+	here := p != nil && p.present
+	if here && p.idleElem != nil {
+		s.idle.MoveToBack(p.idleElem)
 	}
 	s.mu.Unlock()
 	if !here {
 		return nil, stamp{}, fmt.Errorf("piece %v: %w", h, fs.ErrNotExist)
 	}
-	return s.openSound(h, p)
+	return s.openVerified(h, p)
 }
 
-// lose records that a piece has disappeared from the disk without being evicted.
-func (s *Store) lose(h Hash) {
+// markMissing records that a piece has disappeared from the disk without being evicted.
+func (s *Store) markMissing(h Hash) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.pieces[h]
-	if p == nil || !p.here {
+	if p == nil || !p.present {
 		return
 	}
-	p.here, p.synced = false, false
-	s.alike.remove(p.length, h)
-	s.expected += p.size
-	if p.place != nil {
-		s.idle.Remove(p.place)
-		s.idleSize -= p.size
-		p.place, p.pins = nil, 1
+	p.present, p.synced = false, false
+	s.bySize.remove(p.length, h)
+	s.reservedBytes += p.diskSize
+	if p.idleElem != nil {
+		s.idle.Remove(p.idleElem)
+		s.idleBytes -= p.diskSize
+		p.idleElem, p.pins = nil, 1
 		s.unpinLocked([]Hash{h})
 	}
 }
@@ -270,7 +270,7 @@ func (s *Store) CopyTo(w io.Writer, f File) error {
 		}
 		if is.size != f.pieceSize(i) {
 			p.Close()
-			return wrongSize(f, i, is)
+			return wrongSizeError(f, i, is)
 		}
 		_, err = io.Copy(w, p)
 		after, bad := stampOf(p)
@@ -285,8 +285,8 @@ func (s *Store) CopyTo(w io.Writer, f File) error {
 	return nil
 }
 
-// wrongSize returns the error for a piece whose size on disk differs from the size that f implies.
-func wrongSize(f File, i int, is stamp) error {
+// wrongSizeError returns the error for a piece whose size on disk differs from the size that f implies.
+func wrongSizeError(f File, i int, is stamp) error {
 	return fmt.Errorf("file chunk %v has %d bytes, but should have %d: %w", f.Pieces[i], is.size, f.pieceSize(i), io.ErrUnexpectedEOF)
 }
 
@@ -340,20 +340,20 @@ func (s *Store) tryPin(pieces []Hash, sizes []int64) error {
 	for i, h := range pieces {
 		p := s.pieces[h]
 		if p == nil {
-			p = &piece{size: onDisk(sizes[i])}
+			p = &piece{diskSize: sizeOnDisk(sizes[i])}
 			s.pieces[h] = p
-			need += p.size
+			need += p.diskSize
 		}
-		if p.place != nil {
-			s.idle.Remove(p.place)
-			s.idleSize -= p.size
-			p.place = nil
+		if p.idleElem != nil {
+			s.idle.Remove(p.idleElem)
+			s.idleBytes -= p.diskSize
+			p.idleElem = nil
 		}
 		p.pins++
 	}
 	err := s.makeRoom(need)
-	s.taken += need
-	s.expected += need
+	s.usedBytes += need
+	s.reservedBytes += need
 	if err != nil {
 		s.unpinLocked(pieces)
 	}
@@ -366,7 +366,7 @@ func (s *Store) unpin(pieces []Hash) {
 	rested := s.unpinLocked(pieces)
 	s.mu.Unlock()
 	for _, h := range rested {
-		s.use(h)
+		s.touch(h)
 	}
 }
 
@@ -377,14 +377,14 @@ func (s *Store) unpinLocked(pieces []Hash) (rested []Hash) {
 		if p.pins--; p.pins > 0 {
 			continue
 		}
-		if p.here {
-			s.rest(h, p)
+		if p.present {
+			s.markIdle(h, p)
 			rested = append(rested, h)
 			continue
 		}
 		delete(s.pieces, h)
-		s.taken -= p.size
-		s.expected -= p.size
+		s.usedBytes -= p.diskSize
+		s.reservedBytes -= p.diskSize
 	}
 	return rested
 }
@@ -395,7 +395,7 @@ func (s *Store) Missing(f File) []Piece {
 	defer s.mu.Unlock()
 	var missing []Piece
 	for i, h := range f.Pieces {
-		if p := s.pieces[h]; p == nil || !p.here {
+		if p := s.pieces[h]; p == nil || !p.present {
 			missing = append(missing, f.Piece(i))
 		}
 	}

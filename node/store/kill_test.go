@@ -96,7 +96,7 @@ func TestKilledAtAnyMoment(t *testing.T) {
 		for h := range s.pieces {
 			mustBeWhole(t, s, h)
 		}
-		if left, err := os.ReadDir(filepath.Join(dir, temporaryName)); err != nil || len(left) > 0 {
+		if left, err := os.ReadDir(filepath.Join(dir, tempDirName)); err != nil || len(left) > 0 {
 			t.Errorf("left behind: %v (%v)", left, err)
 		}
 		for n, f := range stored {
@@ -119,7 +119,7 @@ func victimFile(t *testing.T, n int) File {
 // watchPieces reads the first piece of each file as soon as it has its name.
 func watchPieces(t *testing.T, s *Store, next int, ended <-chan struct{}) {
 	for h := victimFile(t, next).Pieces[0]; ; {
-		if _, err := os.Lstat(s.file(h)); err == nil {
+		if _, err := os.Lstat(s.piecePath(h)); err == nil {
 			mustBeWhole(t, s, h)
 			next++
 			h = victimFile(t, next).Pieces[0]
@@ -134,7 +134,7 @@ func watchPieces(t *testing.T, s *Store, next int, ended <-chan struct{}) {
 
 func mustBeWhole(t *testing.T, s *Store, h Hash) {
 	t.Helper()
-	if data, err := os.ReadFile(s.file(h)); err != nil || sha256.Sum256(data) != h {
+	if data, err := os.ReadFile(s.piecePath(h)); err != nil || sha256.Sum256(data) != h {
 		t.Errorf("piece %v has its name, but %d other bytes (%v)", h, len(data), err)
 	}
 }

@@ -15,13 +15,13 @@ import (
 // valid until its file changes, so a second job does not have to read the files again. The zero value is ready to use
 // and is safe for concurrent use.
 type Places struct {
-	mu    sync.Mutex               // guards the fields below
-	known map[string]*list.Element // by path; the values are *place
-	order list.List                // least recently used first
+	mu     sync.Mutex               // guards the fields below
+	byPath map[string]*list.Element // by path; the values are *place
+	lru    list.List                // least recently used first
 }
 
 // A place is a file with known hashes.
-type place struct {
+type cachedFile struct {
 	path  string
 	stamp stamp
 	file  File
@@ -40,8 +40,8 @@ func (s stamp) settledAt(moment time.Time) bool {
 }
 
 const (
-	// mostPlaces is the maximum number of entries in Places. An entry with one piece takes about 300 bytes.
-	mostPlaces = 200_000
+	// maxCachedFiles is the maximum number of entries in Places. An entry with one piece takes about 300 bytes.
+	maxCachedFiles = 200_000
 
 	// Settled is how old a change must be before a file's timestamp reliably distinguishes versions. File systems
 	// record time in steps of up to two seconds.
@@ -70,7 +70,7 @@ func (p *Places) DescribeOpen(f *os.File, found func(Hash) error) (File, error) 
 	if err != nil {
 		return File{}, err
 	}
-	if file, ok := p.recall(path, before); ok {
+	if file, ok := p.lookup(path, before); ok {
 		for _, h := range file.Pieces {
 			if err := found(h); err != nil {
 				return File{}, err
@@ -79,7 +79,7 @@ func (p *Places) DescribeOpen(f *os.File, found func(Hash) error) (File, error) 
 		return file, nil
 	}
 	began := time.Now()
-	file, err := cut(f, make([]byte, min(before.size+1, PieceSize)), func(h Hash, _ []byte) error { return found(h) })
+	file, err := splitPieces(f, make([]byte, min(before.size+1, PieceSize)), func(h Hash, _ []byte) error { return found(h) })
 	if err != nil {
 		return File{}, err
 	}
@@ -91,7 +91,7 @@ func (p *Places) DescribeOpen(f *os.File, found func(Hash) error) (File, error) 
 		return File{}, fmt.Errorf("%s: %w", path, ErrChanged)
 	}
 	if before.settledAt(began) {
-		p.remember(&place{path, before, file})
+		p.remember(&cachedFile{path, before, file})
 	}
 	return file, nil
 }
@@ -99,39 +99,39 @@ func (p *Places) DescribeOpen(f *os.File, found func(Hash) error) (File, error) 
 // Recall returns the File that was passed to Remember under name, if its size in bytes and its modification time in
 // Unix nanoseconds still match.
 func (p *Places) Recall(name string, size, modified int64) (File, bool) {
-	return p.recall(name, stamp{size: size, modified: modified})
+	return p.lookup(name, stamp{size: size, modified: modified})
 }
 
 // Remember caches the File for a name on another machine. The caller must know that any change to the content also
 // changes the size or the modification time.
 func (p *Places) Remember(name string, modified int64, f File) {
-	p.remember(&place{name, stamp{size: f.Size, modified: modified}, f})
+	p.remember(&cachedFile{name, stamp{size: f.Size, modified: modified}, f})
 }
 
-// recall returns the cached File for path, if its stamp still matches.
-func (p *Places) recall(path string, now stamp) (File, bool) {
+// lookup returns the cached File for path, if its stamp still matches.
+func (p *Places) lookup(path string, now stamp) (File, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	e := p.known[path]
-	if e == nil || e.Value.(*place).stamp != now {
+	e := p.byPath[path]
+	if e == nil || e.Value.(*cachedFile).stamp != now {
 		return File{}, false
 	}
-	p.order.MoveToBack(e)
-	return e.Value.(*place).file, true
+	p.lru.MoveToBack(e)
+	return e.Value.(*cachedFile).file, true
 }
 
-func (p *Places) remember(one *place) {
+func (p *Places) remember(one *cachedFile) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.known == nil {
-		p.known = make(map[string]*list.Element)
+	if p.byPath == nil {
+		p.byPath = make(map[string]*list.Element)
 	}
-	if e := p.known[one.path]; e != nil {
-		p.order.Remove(e)
+	if e := p.byPath[one.path]; e != nil {
+		p.lru.Remove(e)
 	}
-	p.known[one.path] = p.order.PushBack(one)
-	if len(p.known) > mostPlaces {
-		delete(p.known, p.order.Remove(p.order.Front()).(*place).path)
+	p.byPath[one.path] = p.lru.PushBack(one)
+	if len(p.byPath) > maxCachedFiles {
+		delete(p.byPath, p.lru.Remove(p.lru.Front()).(*cachedFile).path)
 	}
 }
 

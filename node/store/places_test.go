@@ -93,7 +93,7 @@ func TestYoungFilesAreReadAgain(t *testing.T) {
 			t.Fatal("a change was missed")
 		}
 	}
-	if len(places.known) != 0 {
+	if len(places.byPath) != 0 {
 		t.Error("the hashes of a young file are trusted")
 	}
 	changed := stamp{modified: 5e9, changed: 7e9}
@@ -123,7 +123,7 @@ func TestSettledFilesAreReadOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	marked := File{Size: 3, Pieces: []Hash{{1}}}
-	places.remember(&place{path, now, marked})
+	places.remember(&cachedFile{path, now, marked})
 	if got, err := places.Describe(path); err != nil || !reflect.DeepEqual(got, marked) {
 		t.Errorf("a known file was read again: %v, %v", got, err)
 	}

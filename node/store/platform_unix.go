@@ -61,15 +61,15 @@ func readStamp(s *unix.Stat_t, path string, err error) (stamp, error) {
 	return stamp{inode: uint64(s.Ino), size: s.Size, modified: s.Mtim.Nano(), changed: s.Ctim.Nano()}, nil
 }
 
-// usedAt returns the time when a file was last used.
-func usedAt(path string) time.Time {
+// lastUsed returns the time when a file was last used.
+func lastUsed(path string) time.Time {
 	var s unix.Stat_t
 	_ = unix.Stat(path, &s) // on failure, the piece looks oldest and is evicted first
 	return time.Unix(s.Atim.Unix())
 }
 
-// allocated returns the disk space that a file occupies, in bytes.
-func allocated(info fs.FileInfo) int64 {
+// allocatedSize returns the disk space that a file occupies, in bytes.
+func allocatedSize(info fs.FileInfo) int64 {
 	if s, ok := info.Sys().(*syscall.Stat_t); ok {
 		return int64(s.Blocks) * 512
 	}
@@ -104,8 +104,8 @@ func StampOf(path string) Stamp {
 	return Stamp{uint64(s.Ino), s.Ctim.Nano()}
 }
 
-// boot returns the machine's current boot ID, or "" if the system has none.
-func boot() string {
+// bootID returns the machine's current boot ID, or "" if the system has none.
+func bootID() string {
 	id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	return string(id)
 }

@@ -40,8 +40,8 @@ func readStamp(st fs.FileInfo, err error) (stamp, error) {
 	return stamp{size: st.Size(), modified: st.ModTime().UnixNano()}, nil
 }
 
-// usedAt returns a file's modification time, as an approximation of its last use.
-func usedAt(path string) time.Time {
+// lastUsed returns a file's modification time, as an approximation of its last use.
+func lastUsed(path string) time.Time {
 	st, err := os.Stat(path)
 	if err != nil {
 		return time.Time{}
@@ -49,8 +49,8 @@ func usedAt(path string) time.Time {
 	return st.ModTime()
 }
 
-// allocated returns the file's size, because its allocated space is not known on Windows.
-func allocated(info fs.FileInfo) int64 { return info.Size() }
+// allocatedSize returns the file's size, because its allocated space is not known on Windows.
+func allocatedSize(info fs.FileInfo) int64 { return info.Size() }
 
 // An Inode identifies a file independently of its names. It is empty on Windows.
 type Inode struct{}
@@ -64,5 +64,5 @@ type Stamp struct{}
 // StampOf returns the zero value.
 func StampOf(string) Stamp { return Stamp{} }
 
-// boot returns "", because no boot ID is available on Windows.
-func boot() string { return "" }
+// bootID returns "", because no boot ID is available on Windows.
+func bootID() string { return "" }

@@ -22,9 +22,9 @@ type Reader struct {
 // An openPiece is a reference-counted open piece. It is closed after its last use.
 type openPiece struct {
 	*os.File
-	is     stamp // the file's stamp when it was opened, for detecting changes
+	stamp  stamp // the file's stamp when it was opened, for detecting changes
 	number int
-	users  int // reads in progress, plus 1 while it is Reader.last; guarded by Reader.mu
+	refs   int // reads in progress, plus 1 while it is Reader.last; guarded by Reader.mu
 }
 
 // Open returns a Reader for f. The caller must close it.
@@ -40,17 +40,17 @@ func (r *Reader) ReadAt(b []byte, at int64) (n int, err error) {
 			return n, io.EOF
 		}
 		i, from := int(at/PieceSize), at%PieceSize
-		p, err := r.use(i)
+		p, err := r.acquire(i)
 		if err != nil {
 			return n, err
 		}
 		m, err := p.ReadAt(b[:min(int64(len(b)), r.file.pieceSize(i)-from)], from)
 		after, bad := stampOf(p.File)
-		r.done(p)
+		r.release(p)
 		if err == io.EOF && m > 0 {
 			err = nil
 		}
-		if err = errors.Join(err, bad); err == nil && !after.sameContents(p.is) {
+		if err = errors.Join(err, bad); err == nil && !after.sameContents(p.stamp) {
 			err = fmt.Errorf("piece %v: %w", r.file.Pieces[i], ErrChanged)
 		}
 		if err != nil {
@@ -61,12 +61,12 @@ func (r *Reader) ReadAt(b []byte, at int64) (n int, err error) {
 	return n, nil
 }
 
-// use opens piece i. The caller must release it with done.
-func (r *Reader) use(i int) (*openPiece, error) {
+// acquire opens piece i. The caller must release it with done.
+func (r *Reader) acquire(i int) (*openPiece, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.last != nil && r.last.number == i {
-		r.last.users++
+		r.last.refs++
 		return r.last, nil
 	}
 	f, is, err := r.store.openPiece(r.file.Pieces[i])
@@ -75,25 +75,25 @@ func (r *Reader) use(i int) (*openPiece, error) {
 	}
 	if is.size != r.file.pieceSize(i) {
 		f.Close()
-		return nil, wrongSize(r.file, i, is)
+		return nil, wrongSizeError(r.file, i, is)
 	}
-	r.drop(r.last)
+	r.releaseLocked(r.last)
 	r.last = &openPiece{f, is, i, 2}
 	return r.last, nil
 }
 
-func (r *Reader) done(p *openPiece) {
+func (r *Reader) release(p *openPiece) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.drop(p)
+	r.releaseLocked(p)
 }
 
-// drop releases one reference to p. r.mu must be held.
-func (r *Reader) drop(p *openPiece) {
+// releaseLocked releases one reference to p. r.mu must be held.
+func (r *Reader) releaseLocked(p *openPiece) {
 	if p == nil {
 		return
 	}
-	if p.users--; p.users == 0 {
+	if p.refs--; p.refs == 0 {
 		p.Close()
 	}
 }
@@ -102,7 +102,7 @@ func (r *Reader) drop(p *openPiece) {
 func (r *Reader) Close() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.drop(r.last)
+	r.releaseLocked(r.last)
 	r.last = nil
 	return nil
 }

@@ -43,7 +43,7 @@ func TestReaderReadsAnyPart(t *testing.T) {
 	if r.last != nil {
 		t.Error("a piece stays open")
 	}
-	if err := os.Truncate(s.file(pin.File.Pieces[0]), 10); err != nil {
+	if err := os.Truncate(s.piecePath(pin.File.Pieces[0]), 10); err != nil {
 		t.Fatal(err)
 	}
 	if n, err := s.Open(pin.File).ReadAt(make([]byte, 100), 0); n != 0 || !errors.Is(err, fs.ErrNotExist) {

@@ -17,11 +17,11 @@ import (
 )
 
 const (
-	// A store may use 1/diskShare of its disk.
-	diskShare = 10
+	// A store may use 1/diskShareDivisor of its disk.
+	diskShareDivisor = 10
 
-	// A store leaves 1/freeShare of its disk free for other uses.
-	freeShare = 20
+	// A store leaves 1/freeShareDivisor of its disk free for other uses.
+	freeShareDivisor = 20
 
 	// blockSize is the assumed unit of disk allocation in bytes.
 	blockSize = 4 << 10
@@ -29,8 +29,8 @@ const (
 
 // Names in a store's directory. Pieces are in subdirectories named after the first byte of their hash.
 const (
-	temporaryName = "tmp"
-	bootName      = "boot" // holds the ID of the boot during which the unsynced pieces were written
+	tempDirName = "tmp"
+	bootIDFile  = "boot" // holds the ID of the boot during which the unsynced pieces were written
 )
 
 // A Store holds pieces in a directory. It is safe for concurrent use. The caller must ensure that only one process uses
@@ -46,28 +46,28 @@ type Store struct {
 	// it before the store is used.
 	Relieve func()
 
-	written atomic.Int64 // counts written files, to number their temporary names
+	tempCounter atomic.Int64 // counts written files, to number their temporary names
 
-	mu       sync.Mutex // guards the fields below
-	pieces   map[Hash]*piece
-	idle     *list.List // hashes of the stored, unpinned pieces, least recently used first
-	idleSize int64      // bytes that the idle pieces occupy
-	taken    int64      // bytes that all pieces occupy, including expected pieces
-	expected int64      // bytes reserved for pinned pieces that have not arrived
-	alike    alike
+	mu            sync.Mutex // guards the fields below
+	pieces        map[Hash]*piece
+	idle          *list.List // hashes of the stored, unpinned pieces, least recently used first
+	idleBytes     int64      // bytes that the idle pieces occupy
+	usedBytes     int64      // bytes that all pieces occupy, including expected pieces
+	reservedBytes int64      // bytes reserved for pinned pieces that have not arrived
+	bySize        sizeIndex
 }
 
 // A piece is the state of a piece that is stored, expected, or being written.
 type piece struct {
-	size   int64 // bytes allocated on disk
-	length int64 // bytes of content, once it is stored
-	here   bool
-	synced bool
-	pins   int
-	sound  stamp         // the file's stamp when it was verified; zero if this process has not done so
-	place  *list.Element // its element in idle; nil if it is pinned or not stored
+	diskSize int64 // bytes allocated on disk
+	length   int64 // bytes of content, once it is stored
+	present  bool
+	synced   bool
+	pins     int
+	verified stamp         // the file's stamp when it was verified; zero if this process has not done so
+	idleElem *list.Element // its element in idle; nil if it is pinned or not stored
 
-	writing sync.Mutex // held while the file is written; acquired before Store.mu
+	writeMu sync.Mutex // held while the file is written; acquired before Store.mu
 }
 
 // A FullError reports that a store has too little room, even if it evicted all unpinned pieces.
@@ -83,31 +83,31 @@ func (e *FullError) Error() string {
 
 // Open opens the store in dir, creating it if necessary.
 func Open(dir string) (*Store, error) {
-	return open(dir, boot(), func() (int64, int64, error) { return DiskOf(dir) })
+	return open(dir, bootID(), func() (int64, int64, error) { return DiskOf(dir) })
 }
 
 func open(dir, boot string, disk func() (total, free int64, err error)) (*Store, error) {
-	s := &Store{dir: dir, Disk: disk, pieces: make(map[Hash]*piece), idle: list.New(), alike: make(alike)}
-	if err := os.RemoveAll(s.path(temporaryName)); err != nil {
+	s := &Store{dir: dir, Disk: disk, pieces: make(map[Hash]*piece), idle: list.New(), bySize: make(sizeIndex)}
+	if err := os.RemoveAll(s.path(tempDirName)); err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(s.path(temporaryName), 0o700); err != nil {
+	if err := os.MkdirAll(s.path(tempDirName), 0o700); err != nil {
 		return nil, err
 	}
-	last, err := os.ReadFile(s.path(bootName))
+	last, err := os.ReadFile(s.path(bootIDFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	if err := s.read(boot != "" && string(last) == boot); err != nil {
+	if err := s.scan(boot != "" && string(last) == boot); err != nil {
 		return nil, err
 	}
-	_, err = s.write(s.path(bootName), []byte(boot), false)
+	_, err = s.writeFile(s.path(bootIDFile), []byte(boot), false)
 	return s, err
 }
 
-// read scans the directory for pieces. It deletes unsynced pieces unless ranOn reports that the machine has not
+// scan scans the directory for pieces. It deletes unsynced pieces unless ranOn reports that the machine has not
 // rebooted since they were written.
-func (s *Store) read(ranOn bool) error {
+func (s *Store) scan(ranOn bool) error {
 	type one struct {
 		hash Hash
 		used time.Time
@@ -141,29 +141,29 @@ func (s *Store) read(ranOn bool) error {
 				}
 				continue
 			}
-			s.pieces[h] = &piece{size: onDisk(st.Size()), length: st.Size(), here: true, synced: synced}
-			all = append(all, one{h, usedAt(filepath.Join(folder, f.Name()))})
+			s.pieces[h] = &piece{diskSize: sizeOnDisk(st.Size()), length: st.Size(), present: true, synced: synced}
+			all = append(all, one{h, lastUsed(filepath.Join(folder, f.Name()))})
 		}
 	}
 	slices.SortFunc(all, func(a, b one) int { return a.used.Compare(b.used) })
 	for _, o := range all {
 		p := s.pieces[o.hash]
-		s.taken += p.size
-		s.rest(o.hash, p)
-		s.alike.add(p.length, o.hash)
+		s.usedBytes += p.diskSize
+		s.markIdle(o.hash, p)
+		s.bySize.add(p.length, o.hash)
 	}
 	return nil
 }
 
 func (s *Store) path(name string) string { return filepath.Join(s.dir, name) }
 
-// onDisk returns the disk space that a file of the given size occupies.
-func onDisk(size int64) int64 { return (size + blockSize - 1) / blockSize * blockSize }
+// sizeOnDisk returns the disk space that a file of the given size occupies.
+func sizeOnDisk(size int64) int64 { return (size + blockSize - 1) / blockSize * blockSize }
 
-// rest appends a stored, unpinned piece to the idle list, so that it is evicted last.
-func (s *Store) rest(h Hash, p *piece) {
-	p.place = s.idle.PushBack(h)
-	s.idleSize += p.size
+// markIdle appends a stored, unpinned piece to the idle list, so that it is evicted last.
+func (s *Store) markIdle(h Hash, p *piece) {
+	p.idleElem = s.idle.PushBack(h)
+	s.idleBytes += p.diskSize
 }
 
 // makeRoom evicts unpinned pieces until another need bytes are available. s.mu must be held.
@@ -175,30 +175,30 @@ func (s *Store) makeRoom(need int64) error {
 	if err != nil {
 		return fmt.Errorf("cannot determine the free space of the file store in %s: %w", s.dir, err)
 	}
-	have := s.have(total, free)
-	if have+s.idleSize < need {
-		return &FullError{s.dir, need, max(have+s.idleSize, 0)}
+	have := s.available(total, free)
+	if have+s.idleBytes < need {
+		return &FullError{s.dir, need, max(have+s.idleBytes, 0)}
 	}
 	for have < need {
 		oldest := s.idle.Front()
 		h := oldest.Value.(Hash)
 		p := s.pieces[h]
-		if err := os.Remove(s.file(h)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := os.Remove(s.piecePath(h)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 		s.idle.Remove(oldest)
 		delete(s.pieces, h)
-		s.alike.remove(p.length, h)
-		s.idleSize -= p.size
-		s.taken -= p.size
-		have += p.size
+		s.bySize.remove(p.length, h)
+		s.idleBytes -= p.diskSize
+		s.usedBytes -= p.diskSize
+		have += p.diskSize
 	}
 	return nil
 }
 
-// have returns how many more bytes the store may use without evicting anything. s.mu must be held.
-func (s *Store) have(total, free int64) int64 {
-	return min(total/diskShare-s.taken, free-total/freeShare-s.expected)
+// available returns how many more bytes the store may use without evicting anything. s.mu must be held.
+func (s *Store) available(total, free int64) int64 {
+	return min(total/diskShareDivisor-s.usedBytes, free-total/freeShareDivisor-s.reservedBytes)
 }
 
 // HasRoom reports whether the given number of bytes would fit now. Unlike Pin, it reserves nothing.
@@ -206,7 +206,7 @@ func (s *Store) HasRoom(bytes int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	total, free, err := s.Disk()
-	return err == nil && s.have(total, free)+s.idleSize >= bytes
+	return err == nil && s.available(total, free)+s.idleBytes >= bytes
 }
 
 // A Hash is the SHA-256 hash of a piece.
@@ -219,8 +219,8 @@ func parseHash(text string) (h Hash, ok bool) {
 	return h, err == nil && copy(h[:], b) == len(h) && len(b) == len(h) && text == strings.ToLower(text)
 }
 
-// file returns the path of a piece.
-func (s *Store) file(h Hash) string {
+// piecePath returns the path of a piece.
+func (s *Store) piecePath(h Hash) string {
 	name := h.String()
 	return filepath.Join(s.dir, name[:2], name[2:])
 }

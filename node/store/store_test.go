@@ -25,12 +25,12 @@ type disk struct{ total, others int64 }
 func sizeOf(t testing.TB, dir string) (size int64) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(p string, d fs.DirEntry, err error) error {
-		if err != nil || !d.Type().IsRegular() || d.Name() == bootName {
+		if err != nil || !d.Type().IsRegular() || d.Name() == bootIDFile {
 			return err
 		}
 		st, err := d.Info()
 		if err == nil {
-			size += onDisk(st.Size())
+			size += sizeOnDisk(st.Size())
 		}
 		return err
 	})
@@ -51,7 +51,7 @@ func (d *disk) reopen(t testing.TB, dir, boot string) *Store {
 }
 
 // roomFor is a disk on which a store may take so many pieces of one block.
-func roomFor(pieces int64) *disk { return &disk{total: pieces * blockSize * diskShare} }
+func roomFor(pieces int64) *disk { return &disk{total: pieces * blockSize * diskShareDivisor} }
 
 func put(t testing.TB, s *Store, text string) *Pin {
 	t.Helper()
@@ -156,7 +156,7 @@ func TestTheOldestGoesFirst(t *testing.T) {
 	if _, err := s.Pin(more); !errors.As(err, &full) || full.Need != 3*blockSize || full.Have != 2*blockSize || here(s) != "abde" {
 		t.Errorf("no room: %v; %s stay", err, here(s))
 	}
-	d.others = d.total - d.total/freeShare - 3*blockSize // others fill the disk, up to three pieces
+	d.others = d.total - d.total/freeShareDivisor - 3*blockSize // others fill the disk, up to three pieces
 	if _, err := s.Put(strings.NewReader("new")); err != nil || sizeOf(t, dir) > 3*blockSize {
 		t.Errorf("on a full disk: %v, the store takes %d bytes", err, sizeOf(t, dir))
 	}
@@ -184,8 +184,8 @@ func TestReservedRoomIsTaken(t *testing.T) {
 	if pin, err = s.Pin(wrong); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Add(wrong.Pieces[0], []byte(strings.Repeat("3", 2*blockSize))); err != nil || s.taken != 2*blockSize {
-		t.Errorf("a piece with another size than its file says: %v, %d bytes are counted", err, s.taken)
+	if err := s.Add(wrong.Pieces[0], []byte(strings.Repeat("3", 2*blockSize))); err != nil || s.usedBytes != 2*blockSize {
+		t.Errorf("a piece with another size than its file says: %v, %d bytes are counted", err, s.usedBytes)
 	}
 	pin.Release()
 	s.mustAddUp(t)
@@ -200,7 +200,7 @@ func TestAfterARestart(t *testing.T) {
 	if err := s.Add(fetched.Pieces[0], []byte("fetched")); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(dir, temporaryName, "half"), []byte("x"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, tempDirName, "half"), []byte("x"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	s = d.reopen(t, dir, "1")
@@ -232,7 +232,7 @@ func TestDeletedByHand(t *testing.T) {
 		if !pinned {
 			pin.Release()
 		}
-		os.Remove(s.file(pin.File.Pieces[0]))
+		os.Remove(s.piecePath(pin.File.Pieces[0]))
 		if err := s.CopyTo(new(bytes.Buffer), pin.File); !errors.Is(err, fs.ErrNotExist) || len(s.Missing(pin.File)) != 1 {
 			t.Errorf("%v, missing %v", err, s.Missing(pin.File))
 		}
@@ -251,19 +251,19 @@ func (s *Store) mustAddUp(t testing.TB) {
 	defer s.mu.Unlock()
 	var taken, expected, idle int64
 	for h, p := range s.pieces {
-		taken += p.size
-		if !p.here {
-			expected += p.size
+		taken += p.diskSize
+		if !p.present {
+			expected += p.diskSize
 		}
-		if p.place != nil {
-			idle += p.size
+		if p.idleElem != nil {
+			idle += p.diskSize
 		}
-		if (p.place != nil) != (p.here && p.pins == 0) || p.pins == 0 && !p.here {
+		if (p.idleElem != nil) != (p.present && p.pins == 0) || p.pins == 0 && !p.present {
 			t.Errorf("piece %v: %+v", h, p)
 		}
 	}
-	if taken != s.taken || expected != s.expected || idle != s.idleSize {
-		t.Errorf("taken %d, expected %d, idle %d; the pieces make %d, %d, %d", s.taken, s.expected, s.idleSize, taken, expected, idle)
+	if taken != s.usedBytes || expected != s.reservedBytes || idle != s.idleBytes {
+		t.Errorf("taken %d, expected %d, idle %d; the pieces make %d, %d, %d", s.usedBytes, s.reservedBytes, s.idleBytes, taken, expected, idle)
 	}
 }
 
@@ -307,8 +307,8 @@ func TestManyAtOnce(t *testing.T) {
 	}
 	all.Wait()
 	s.mustAddUp(t)
-	if size := sizeOf(t, dir); size != s.taken || size > 10*blockSize {
-		t.Errorf("%d bytes on the disk, %d counted", size, s.taken)
+	if size := sizeOf(t, dir); size != s.usedBytes || size > 10*blockSize {
+		t.Errorf("%d bytes on the disk, %d counted", size, s.usedBytes)
 	}
 	again := d.reopen(t, dir, "1")
 	again.mustAddUp(t)

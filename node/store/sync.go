@@ -12,8 +12,8 @@ import (
 	"github.com/filchsched/filch/exec/durable"
 )
 
-// syncsAtOnce is the number of files that Sync syncs concurrently, which takes little longer than syncing one.
-const syncsAtOnce = 32
+// maxConcurrentSyncs is the number of files that Sync syncs concurrently, which takes little longer than syncing one.
+const maxConcurrentSyncs = 32
 
 // Sync makes stored files durable, as if Put had stored them. The caller must have pinned them.
 func (s *Store) Sync(files ...File) error {
@@ -28,17 +28,17 @@ func (s *Store) Sync(files ...File) error {
 		}
 	}
 	s.mu.Unlock()
-	if err := together(loose, s.syncPiece); err != nil {
+	if err := forEachConcurrently(loose, s.syncPiece); err != nil {
 		return err
 	}
-	return together(folders, func(b byte) error { return durable.SyncFolder(s.path(Hash{b}.String()[:2])) })
+	return forEachConcurrently(folders, func(b byte) error { return durable.SyncFolder(s.path(Hash{b}.String()[:2])) })
 }
 
-// together calls do for each key, with up to syncsAtOnce concurrent calls, and returns all errors.
-func together[K comparable](keys map[K]bool, do func(K) error) error {
+// forEachConcurrently calls do for each key, with up to maxConcurrentSyncs concurrent calls, and returns all errors.
+func forEachConcurrently[K comparable](keys map[K]bool, do func(K) error) error {
 	all := slices.Collect(maps.Keys(keys))
 	errs := make([]error, len(all))
-	free := make(chan struct{}, syncsAtOnce)
+	free := make(chan struct{}, maxConcurrentSyncs)
 	var calls sync.WaitGroup
 	for i, one := range all {
 		free <- struct{}{}
@@ -59,15 +59,15 @@ func (s *Store) syncPiece(h Hash) error {
 	if p == nil {
 		return fmt.Errorf("piece %v: %w", h, fs.ErrNotExist)
 	}
-	p.writing.Lock()
-	defer p.writing.Unlock()
+	p.writeMu.Lock()
+	defer p.writeMu.Unlock()
 	s.mu.Lock()
 	done := p.synced
 	s.mu.Unlock()
 	if done {
 		return nil
 	}
-	f, err := os.OpenFile(s.file(h), os.O_RDWR, 0)
+	f, err := os.OpenFile(s.piecePath(h), os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}

@@ -45,7 +45,7 @@ var copiesFaults = []fault{
 	{
 		name: "a record is told when the home has it",
 		file: takenHome,
-		old:  `return all[len(all)-more(len(all))]`,
+		old:  `return all[len(all)-majority(len(all))]`,
 		new:  `return all[len(all)-1]`,
 		test: takenJobs,
 		says: "lost:",
@@ -85,7 +85,7 @@ var copiesFaults = []fault{
 	{
 		name: "a take goes on with a damaged copy",
 		file: "node/copies/disk.go",
-		old: `			f.damaged()
+		old: `			f.markDamaged()
 		}
 		lost(err)`,
 		new: `		}
@@ -112,7 +112,7 @@ var copiesFaults = []fault{
 	{
 		name: "each message reads a log from its beginning",
 		file: "node/copies/disk.go",
-		old:  `c == nil || c.at != first`,
+		old:  `c == nil || c.nextRecord != first`,
 		new:  `true`,
 		test: longLog,
 		says: "reads the log from its beginning",
@@ -120,7 +120,7 @@ var copiesFaults = []fault{
 	{
 		name: "half a job goes on",
 		file: copiesTaker,
-		old:  `f.head.Of != "" && !f.whole`,
+		old:  `f.head.Of != "" && !f.complete`,
 		new:  `false`,
 		test: takerEnds,
 		says: "half a job is kept",

@@ -21,8 +21,8 @@ var fileFaults = []fault{
 	{
 		name: "each caller fetches for itself",
 		file: "node/pieces/fetch.go",
-		old:  `other := x.flights[id]`,
-		new:  `other := x.flights[store.Hash{}]`,
+		old:  `other := x.activeFetches[id]`,
+		new:  `other := x.activeFetches[store.Hash{}]`,
 		test: check{folder: "node/pieces", run: "^TestOneFetchForManyCallers$"},
 		says: "bytes were sent for",
 	},
@@ -46,7 +46,7 @@ var fileFaults = []fault{
 	},
 	{
 		name: "a damaged piece is read",
-		file: "node/store/sound.go",
+		file: "node/store/verify.go",
 		old:  `Hash(hash.Sum(nil)) == h && after == is`,
 		new:  `after == is`,
 		test: check{folder: "node/store", run: "^TestDamageIsNeverRead$"},
@@ -54,9 +54,9 @@ var fileFaults = []fault{
 	},
 	{
 		name: "a piece that was right once is taken for right",
-		file: "node/store/sound.go",
-		old:  `if err == nil && s.soundAs(p) == is {`,
-		new:  `if err == nil && s.soundAs(p) != (stamp{}) {`,
+		file: "node/store/verify.go",
+		old:  `if err == nil && s.verifiedStamp(p) == is {`,
+		new:  `if err == nil && s.verifiedStamp(p) != (stamp{}) {`,
 		test: check{folder: "node/store", run: "^TestDamageIsNeverRead$"},
 		says: "CopyTo writes",
 	},

@@ -77,7 +77,7 @@ var followFaults = []fault{
 	{
 		name: "jobs of earlier starts are remembered for ever",
 		file: "node/home/table.go",
-		old:  "\tt.forgetLate()\n",
+		old:  "\tt.forgetExpired()\n",
 		new:  "",
 		test: check{folder: "node/home", run: "TestEndedJobsAreRememberedAsLongAsTheTableIsTold"},
 		says: "a start after 12 days",
@@ -85,7 +85,7 @@ var followFaults = []fault{
 	{
 		name: "the journal keeps the bytes of forgotten jobs",
 		file: "node/home/store.go",
-		old:  `s.live.Add(-there.size - there.job.logged)`,
+		old:  `s.liveBytes.Add(-there.size - there.job.journalBytes)`,
 		new:  ``,
 		test: check{folder: "node/home", run: "TestEndedJobsAreRememberedAsLongAsTheTableIsTold"},
 		says: "the journal still has",

@@ -57,8 +57,8 @@ var leftFaults = []fault{
 	{
 		name: "what a snapshot gets later is not recorded for its copies",
 		file: "node/snapshot/maker.go",
-		old:  `|0o400), m.note(at))`,
-		new:  `|0o400), m.note(path.Dir(at)))`,
+		old:  `|0o400), m.logGrowth(at))`,
+		new:  `|0o400), m.logGrowth(path.Dir(at)))`,
 		test: check{folder: "node/carry", run: "TestAPackedSnapshotIsTheSame"},
 		says: "tool/a",
 	},

@@ -133,7 +133,7 @@ var ownerFaults = []fault{
 	{
 		name: "peers ask a run that is stopped again and again",
 		file: "node/session/node.go",
-		old:  `_ = v.rests(s)`,
+		old:  `_ = v.pauseSilentRun(s)`,
 		new:  ``,
 		test: check{folder: "node/session", run: "^TestARunThatSaysNothingIsLeftInPeace$"},
 		says: "of a run that is stopped",

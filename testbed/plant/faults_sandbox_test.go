@@ -51,7 +51,7 @@ var sandboxFaults = []fault{
 	{
 		name: "a piece gets its name before it is whole",
 		file: "node/store/file.go",
-		old:  `f, err := create(filepath.Join(s.path(temporaryName), strconv.FormatInt(s.written.Add(1), 10)))`,
+		old:  `f, err := create(filepath.Join(s.path(tempDirName), strconv.FormatInt(s.tempCounter.Add(1), 10)))`,
 		new:  `f, err := os.Create(path)`,
 		test: storeTest("TestKilledAtAnyMoment"),
 		says: "other bytes",
@@ -67,8 +67,8 @@ var sandboxFaults = []fault{
 	{
 		name: "room that is reserved is given away",
 		file: "node/store/file.go",
-		old:  "\ts.taken += need\n",
-		new:  "\ts.taken += 0 * need\n",
+		old:  "\ts.usedBytes += need\n",
+		new:  "\ts.usedBytes += 0 * need\n",
 		test: storeTest("TestReservedRoomIsTaken"),
 		says: "both tasks may fetch half",
 	},

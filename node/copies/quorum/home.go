@@ -14,11 +14,11 @@ type Home struct {
 }
 
 type member struct {
-	copy    Copy
-	known   bool          // the member has responded, so copy is valid
-	asks    bool          // a request is in flight
-	sent    time.Duration // when the last request was sent
-	reached time.Duration // when the last request was sent that it answered with an open replica
+	replica       Copy
+	responded     bool          // the member has responded, so copy is valid
+	inFlight      bool          // a request is in flight
+	lastSent      time.Duration // when the last request was sent
+	lastConfirmed time.Duration // when the last request was sent that it answered with an open replica
 }
 
 const never = time.Duration(math.MinInt64 / 2) // halved so that arithmetic cannot overflow
@@ -28,7 +28,7 @@ const never = time.Duration(math.MinInt64 / 2) // halved so that arithmetic cann
 func NewHome(members int, sums []uint64, damaged bool) *Home {
 	h := &Home{sums: sums, damaged: damaged, members: make([]member, members)}
 	for i := range h.members {
-		h.members[i].sent, h.members[i].reached = never, never
+		h.members[i].lastSent, h.members[i].lastConfirmed = never, never
 	}
 	return h
 }
@@ -44,7 +44,7 @@ func (h *Home) Damaged() bool { return h.damaged }
 // records, because their numbers may be wrong.
 func (h *Home) Behind(i int) bool {
 	m := &h.members[i]
-	return !m.known || !h.damaged && m.copy.Open() && m.copy.Records < h.Records()
+	return !m.responded || !h.damaged && m.replica.Open() && m.replica.Records < h.Records()
 }
 
 // Wrote notes that the home has written one more record, with the given Sum, to its disk.
@@ -54,15 +54,15 @@ func (h *Home) Wrote(sum uint64) { h.sums = append(h.sums, sum) }
 // empty. Each request must be followed by one call to Answered or Silent.
 func (h *Home) Ask(i int, now time.Duration) (first, end uint64, ok bool) {
 	m := &h.members[i]
-	behind := m.known && h.Behind(i)
-	if m.asks || !behind && m.sent != never && now < m.sent+Beat {
+	behind := m.responded && h.Behind(i)
+	if m.inFlight || !behind && m.lastSent != never && now < m.lastSent+Beat {
 		return 0, 0, false
 	}
-	m.asks, m.sent = true, now
+	m.inFlight, m.lastSent = true, now
 	if !behind {
 		return h.Records(), h.Records(), true
 	}
-	return m.copy.Records, h.Records(), true
+	return m.replica.Records, h.Records(), true
 }
 
 // Answered records the response of member i. If its replica is not a prefix of the home's log, the home has lost
@@ -75,9 +75,9 @@ func (h *Home) Answered(i int, c Copy) {
 	case n > h.Records() || n > 0 && c.Sum != 0 && c.Sum != h.sums[n-1]: // a Sum of 0 means that the member sent none
 		h.damaged = true
 	}
-	m.copy, m.known, m.asks = c, true, false
+	m.replica, m.responded, m.inFlight = c, true, false
 	if c.Open() {
-		m.reached = m.sent
+		m.lastConfirmed = m.lastSent
 	}
 }
 
@@ -86,15 +86,15 @@ func (h *Home) Answered(i int, c Copy) {
 func (h *Home) Heard() bool {
 	n := 1
 	for _, m := range h.members {
-		if m.known {
+		if m.responded {
 			n++
 		}
 	}
-	return n >= more(len(h.members)+1)
+	return n >= majority(len(h.members)+1)
 }
 
 // Silent notes that member i did not respond to a request.
-func (h *Home) Silent(i int) { h.members[i].asks = false }
+func (h *Home) Silent(i int) { h.members[i].inFlight = false }
 
 // Told returns the number of committed records, which a majority of the group has stored.
 func (h *Home) Told() uint64 {
@@ -103,10 +103,10 @@ func (h *Home) Told() uint64 {
 	}
 	all := []uint64{h.Records()}
 	for _, m := range h.members {
-		all = append(all, m.copy.Records)
+		all = append(all, m.replica.Records)
 	}
 	slices.Sort(all)
-	return all[len(all)-more(len(all))]
+	return all[len(all)-majority(len(all))]
 }
 
 // Until returns the time by which the home must have stopped the job's commands, unless it reaches a majority of the
@@ -117,10 +117,10 @@ func (h *Home) Until() time.Duration {
 	}
 	all := []time.Duration{math.MaxInt64} // the home itself
 	for _, m := range h.members {
-		all = append(all, m.reached)
+		all = append(all, m.lastConfirmed)
 	}
 	slices.Sort(all)
-	at := all[len(all)-more(len(all))]
+	at := all[len(all)-majority(len(all))]
 	if at == never || len(h.members) == 0 {
 		return at
 	}
@@ -132,12 +132,12 @@ func (h *Home) Until() time.Duration {
 func (h *Home) Ended() (next string, ended bool) {
 	open := 1
 	for _, m := range h.members {
-		if m.copy.Decided {
-			return m.copy.Next, true
+		if m.replica.Decided {
+			return m.replica.Next, true
 		}
-		if m.copy.Open() {
+		if m.replica.Open() {
 			open++
 		}
 	}
-	return "", h.damaged || open < more(len(h.members)+1)
+	return "", h.damaged || open < majority(len(h.members)+1)
 }

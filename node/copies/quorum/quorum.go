@@ -99,12 +99,12 @@ type Copy struct {
 // Open reports whether the replica accepts records.
 func (c Copy) Open() bool { return c.Promised == Ballot{} && !c.Decided }
 
-var sums = crc64.MakeTable(crc64.ECMA)
+var crcTable = crc64.MakeTable(crc64.ECMA)
 
 // Sum returns the cumulative checksum of a record and all its predecessors. before is the Sum of the previous record,
 // or 0 for the first record.
 func Sum(before uint64, record []byte) uint64 {
-	return crc64.Update(crc64.Update(before, sums, []byte{1}), sums, record) // the extra byte separates records
+	return crc64.Update(crc64.Update(before, crcTable, []byte{1}), crcTable, record) // the extra byte separates records
 }
 
 // Append decides whether to accept n records starting at number first. all is the home's total number of records, or 0
@@ -156,33 +156,35 @@ func (c Copy) Decide(next string) Copy {
 	return c
 }
 
-// more returns the size of a majority in a group of the given size.
-func more(group int) int { return group/2 + 1 }
+// majority returns the size of a majority in a group of the given size.
+func majority(group int) int { return group/2 + 1 }
 
 // A Take is one attempt to seal a log and choose the job's successor. It is not safe for concurrent use.
 type Take struct {
-	Ballot   Ballot
-	promises map[int]Copy
-	votes    map[int]bool
-	group    int
-	forced   bool
-	highest  Ballot
+	Ballot        Ballot
+	promises      map[int]Copy
+	votes         map[int]bool
+	groupSize     int
+	forced        bool
+	highestBallot Ballot
 }
 
 // NewTake starts an attempt on a log that has the given number of members in addition to its home. b must be higher
 // than any ballot that the node has used for this log. A forced attempt needs only one response.
 func NewTake(members int, b Ballot, forced bool) *Take {
-	return &Take{Ballot: b, group: members + 1, forced: forced, highest: b, promises: make(map[int]Copy), votes: make(map[int]bool)}
+	return &Take{Ballot: b, groupSize: members + 1, forced: forced, highestBallot: b, promises: make(map[int]Copy), votes: make(map[int]bool)}
 }
 
-// enough reports whether n members suffice to leave the home and the remaining members without a majority. In a forced
+// isQuorum reports whether n members suffice to leave the home and the remaining members without a majority. In a forced
 // attempt, one member suffices.
-func (t *Take) enough(n int) bool { return n > t.group-more(t.group) || t.forced && n > 0 }
+func (t *Take) isQuorum(n int) bool {
+	return n > t.groupSize-majority(t.groupSize) || t.forced && n > 0
+}
 
 // Promised records the response of member i to Copy.Promise.
 func (t *Take) Promised(i int, c Copy) {
-	if c.Promised.Compare(t.highest) > 0 {
-		t.highest = c.Promised
+	if c.Promised.Compare(t.highestBallot) > 0 {
+		t.highestBallot = c.Promised
 	}
 	if c.Decided || c.Damaged && t.forced || !c.Damaged && c.Promised == t.Ballot {
 		t.promises[i] = c
@@ -211,13 +213,13 @@ func (t *Take) Won() (longest int, next string, ok bool) {
 			accepted, next = c.Accepted, c.Next
 		}
 	}
-	return longest, next, t.enough(len(t.promises))
+	return longest, next, t.isQuorum(len(t.promises))
 }
 
 // Voted records the response of member i to Copy.Accept.
 func (t *Take) Voted(i int, c Copy, next string) {
-	if c.Promised.Compare(t.highest) > 0 {
-		t.highest = c.Promised
+	if c.Promised.Compare(t.highestBallot) > 0 {
+		t.highestBallot = c.Promised
 	}
 	if c.Next == next && (c.Decided || c.Accepted == t.Ballot) || c.Damaged && t.forced {
 		t.votes[i] = true
@@ -225,7 +227,7 @@ func (t *Take) Voted(i int, c Copy, next string) {
 }
 
 // Decided reports whether enough members have voted for the proposed successor.
-func (t *Take) Decided() bool { return t.enough(len(t.votes)) }
+func (t *Take) Decided() bool { return t.isQuorum(len(t.votes)) }
 
 // Again returns a ballot that is higher than any seen so far.
-func (t *Take) Again() Ballot { return Ballot{t.highest.N + 1, t.Ballot.By} }
+func (t *Take) Again() Ballot { return Ballot{t.highestBallot.N + 1, t.Ballot.By} }

@@ -15,8 +15,8 @@ import (
 // This file keeps which links results have made. Members may read what the links of a project name, but a result must not add to that: neither for this run
 // nor for the next one.
 
-// madeFile has a line for each such link: its device, inode and target, quoted.
-func madeFile() (string, error) {
+// resultLinksFile has a line for each such link: its device, inode and target, quoted.
+func resultLinksFile() (string, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		return "", fmt.Errorf("a command on another node created a symbolic link that points outside the project, and filch cannot save the record that marks the link as untrusted: %w", err)
@@ -24,22 +24,22 @@ func madeFile() (string, error) {
 	return filepath.Join(cache, "filch", "links"), nil
 }
 
-// maxMade is from which size on, in bytes, the file of links begins with its latter half.
-const maxMade = 8 << 20
+// maxResultLinksSize is from which size on, in bytes, the file of links begins with its latter half.
+const maxResultLinksSize = 8 << 20
 
 // MadeLink records a link that a result brings, before it gets its name. Links that stay in the project are of no interest.
 func (m *Machine) MadeLink(at string, info fs.FileInfo, to string) error {
-	if !filepath.IsAbs(to) && within(m.scope.tree, filepath.Join(filepath.Dir(at), to)) {
+	if !filepath.IsAbs(to) && isWithin(m.scope.projectRoot, filepath.Join(filepath.Dir(at), to)) {
 		return nil
 	}
-	path, err := madeFile()
+	path, err := resultLinksFile()
 	if err == nil {
 		err = os.MkdirAll(filepath.Dir(path), 0o700)
 	}
 	if err != nil {
 		return err
 	}
-	if kept, err := os.Stat(path); err == nil && kept.Size() > maxMade {
+	if kept, err := os.Stat(path); err == nil && kept.Size() > maxResultLinksSize {
 		if old, err := os.ReadFile(path); err == nil {
 			half := old[len(old)/2:]
 			_ = os.WriteFile(path+".new", half[bytes.IndexByte(half, '\n')+1:], 0o600)
@@ -50,14 +50,14 @@ func (m *Machine) MadeLink(at string, info fs.FileInfo, to string) error {
 	if err != nil {
 		return err
 	}
-	_, err = f.WriteString(madeLine(info, to) + "\n")
+	_, err = f.WriteString(resultLinkLine(info, to) + "\n")
 	if bad := f.Close(); err == nil {
 		err = bad
 	}
 	return err
 }
 
-func madeLine(info fs.FileInfo, to string) string {
+func resultLinkLine(info fs.FileInfo, to string) string {
 	st, _ := info.Sys().(*syscall.Stat_t)
 	if st == nil {
 		return ""
@@ -65,10 +65,10 @@ func madeLine(info fs.FileInfo, to string) string {
 	return fmt.Sprintf("%x %x %s", st.Dev, st.Ino, strconv.Quote(to))
 }
 
-// madeLinks returns a function that reports whether a link was made by a result.
-func madeLinks() (made func(fs.DirEntry, string) bool) {
+// loadResultLinks returns a function that reports whether a link was made by a result.
+func loadResultLinks() (made func(fs.DirEntry, string) bool) {
 	all := make(map[string]bool)
-	if path, err := madeFile(); err == nil {
+	if path, err := resultLinksFile(); err == nil {
 		if text, err := os.ReadFile(path); err == nil {
 			lines := bufio.NewScanner(strings.NewReader(string(text)))
 			lines.Buffer(nil, 64<<10)
@@ -82,6 +82,6 @@ func madeLinks() (made func(fs.DirEntry, string) bool) {
 			return false
 		}
 		info, err := d.Info()
-		return err == nil && all[madeLine(info, to)]
+		return err == nil && all[resultLinkLine(info, to)]
 	}
 }

@@ -16,9 +16,9 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// endOf makes the end of a piece from the results of its commands, and takes over their captures. If one
+// pieceEnd makes the end of a piece from the results of its commands, and takes over their captures. If one
 // was stopped, or is to start elsewhere or later, the piece has no outcome.
-func endOf(p core.Piece, results []proc.Result, host string) steal.End {
+func pieceEnd(p core.Piece, results []proc.Result, host string) steal.End {
 	end := steal.End{Finished: core.Finished{Piece: p, State: task.Done}}
 	back := ""
 	for k := range results {
@@ -33,7 +33,7 @@ func endOf(p core.Piece, results []proc.Result, host string) steal.End {
 		end.Ran += r.Wall
 		index := p.Lo + uint64(k)
 		why := Why(r) // before its output is taken
-		value, outputs := encode(r, host, index)
+		value, outputs := encodeResult(r, host, index)
 		end.Values = append(end.Values, value)
 		end.Outputs = append(end.Outputs, outputs...)
 		if r.State == task.Failed {
@@ -59,11 +59,11 @@ func endOf(p core.Piece, results []proc.Result, host string) steal.End {
 	return end
 }
 
-// encode makes a Result of what a command ended in. What it printed is in there if that is
+// encodeResult makes a Result of what a command ended in. What it printed is in there if that is
 // little, else in the outputs.
-func encode(r *proc.Result, host string, index uint64) ([]byte, []steal.Output) {
+func encodeResult(r *proc.Result, host string, index uint64) ([]byte, []steal.Output) {
 	v := Result{
-		State: r.State, Exit: r.Exit, Signal: r.Signal, Reason: reason(r), Host: host, Start: r.Start, Wall: r.Wall, Usage: r.Usage,
+		State: r.State, Exit: r.Exit, Signal: r.Signal, Reason: failureReason(r), Host: host, Start: r.Start, Wall: r.Wall, Usage: r.Usage,
 		OutLen: r.Stdout.Len(), ErrLen: r.Stderr.Len(),
 	}
 	switch {
@@ -72,7 +72,7 @@ func encode(r *proc.Result, host string, index uint64) ([]byte, []steal.Output) 
 	case errors.As(r.Err, new(*proc.MemoryError)):
 		v.Detail = OutOfMemory
 	}
-	if v.OutLen+v.ErrLen <= inlined {
+	if v.OutLen+v.ErrLen <= inlineThreshold {
 		out, err1 := io.ReadAll(r.Stdout.Reader())
 		errs, err2 := io.ReadAll(r.Stderr.Reader())
 		if err1 == nil && err2 == nil || v.State == task.Failed {
@@ -115,23 +115,23 @@ func MayStartElsewhere(r *proc.Result, own bool) bool {
 // Why returns why a command failed, for its story, which has no other place for a signal.
 func Why(r *proc.Result) string {
 	var ran *proc.ExitError
-	switch why := reason(r); {
+	switch why := failureReason(r); {
 	case why != "" || !errors.As(r.Err, &ran):
 		return why
 	case ran.Signal != 0:
 		return ran.Error()
 	case ran.Code == proc.ExitNotExecutable || ran.Code == proc.ExitNotFound:
-		return missedByShell(r.Stderr)
+		return shellStartError(r.Stderr)
 	}
 	return ""
 }
 
-// shellSays are the ends of what shells print when they cannot start a program.
-var shellSays = []string{"not found", "No such file or directory", "Permission denied", "cannot execute", "annot execute binary file", "bad interpreter"}
+// shellStartErrors are the ends of what shells print when they cannot start a program.
+var shellStartErrors = []string{"not found", "No such file or directory", "Permission denied", "cannot execute", "annot execute binary file", "bad interpreter"}
 
-// missedByShell returns the last line of a command's errors if there a shell reports that it could not start a program. Home keeps
+// shellStartError returns the last line of a command's errors if there a shell reports that it could not start a program. Home keeps
 // other tasks that need this program away from this node. An exit code 127 without such a line may be the command's own.
-func missedByShell(errs *proc.Capture) string {
+func shellStartError(errs *proc.Capture) string {
 	const most = 1 << 10
 	if errs == nil {
 		return ""
@@ -146,14 +146,14 @@ func missedByShell(errs *proc.Capture) string {
 	}
 	lines := strings.Split(strings.TrimRight(string(text), "\n"), "\n")
 	last := lines[len(lines)-1]
-	if !slices.ContainsFunc(shellSays, func(s string) bool { return strings.Contains(last, s) }) {
+	if !slices.ContainsFunc(shellStartErrors, func(s string) bool { return strings.Contains(last, s) }) {
 		return ""
 	}
 	return strings.ToValidUTF8(last, "?")
 }
 
-// reason is why a command failed: nothing if it ran, for then it has spoken for itself.
-func reason(r *proc.Result) string {
+// failureReason is why a command failed: nothing if it ran, for then it has spoken for itself.
+func failureReason(r *proc.Result) string {
 	var ran *proc.ExitError
 	if r.Err == nil || errors.As(r.Err, &ran) && !errors.As(r.Err, new(*proc.Failure)) {
 		return ""

@@ -2,22 +2,22 @@ package store
 
 import "slices"
 
-// mostAlike is the maximum number of pieces that are indexed for each size.
-const mostAlike = 64
+// maxIndexedPerSize is the maximum number of pieces that are indexed for each size.
+const maxIndexedPerSize = 64
 
-// alike indexes the stored pieces by their size in bytes. It holds the latest mostAlike pieces of each size, newest
+// sizeIndex indexes the stored pieces by their size in bytes. It holds the latest maxIndexedPerSize pieces of each size, newest
 // last.
-type alike map[int64][]Hash
+type sizeIndex map[int64][]Hash
 
-func (a alike) add(size int64, h Hash) {
+func (a sizeIndex) add(size int64, h Hash) {
 	all := a[size]
-	if len(all) >= mostAlike {
+	if len(all) >= maxIndexedPerSize {
 		all = slices.Delete(all, 0, 1)
 	}
 	a[size] = append(all, h)
 }
 
-func (a alike) remove(size int64, h Hash) {
+func (a sizeIndex) remove(size int64, h Hash) {
 	all := slices.DeleteFunc(a[size], func(other Hash) bool { return other == h })
 	if a[size] = all; len(all) == 0 {
 		delete(a, size)
@@ -29,7 +29,7 @@ func (a alike) remove(size int64, h Hash) {
 func (s *Store) OfSize(size int64, limit int) []Hash {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	all := s.alike[size]
+	all := s.bySize[size]
 	all = slices.Clone(all[max(0, len(all)-limit):])
 	slices.Reverse(all)
 	return all

@@ -26,99 +26,99 @@ func HashName(name string) uint64 {
 
 // These are the kinds of paths in rules, in the order of Kept.Code.
 const (
-	keptArea = iota
-	keptNamed
-	keptNever
-	keptStart
-	keptCache
-	keptToCache
+	ruleArea = iota
+	ruleNamed
+	ruleNever
+	rulePathDir
+	ruleCache
+	ruleCacheParent
 )
 
 // A ruled path is one of which rules say something.
-type ruled struct {
-	at          string
-	kind, right uint8
+type pathRule struct {
+	path         string
+	kind, rights uint8
 }
 
-// maxKept bounds the paths in a Kept, and maxKeptPath the length of each, in bytes.
-const maxKept, maxKeptPath = 1_000_000, 4096
+// maxRules bounds the paths in a Kept, and maxRulePathLen the length of each, in bytes.
+const maxRules, maxRulePathLen = 1_000_000, 4096
 
 // Code writes or reads k.
 func (k *Kept) Code(c *pack.Coder) {
 	extra := c.Open(4)
 	if k.rules == nil {
 		k.rules = &rules{
-			areas: make(map[string]right), named: make(map[string]int), never: make(map[string]bool), start: make(map[string]bool), cache: make(map[string]bool), toCache: make(map[string]bool),
+			areas: make(map[string]access), named: make(map[string]int), excluded: make(map[string]bool), pathDirs: make(map[string]bool), cache: make(map[string]bool), cacheParents: make(map[string]bool),
 		}
 	}
-	c.Text(&k.Tree, maxKeptPath)
-	pack.List(c, &k.Whole, maxKept, 1, func(c *pack.Coder, at *string) { c.Text(at, maxKeptPath) })
-	c.Bool(&k.rules.all)
-	all := k.rules.list()
-	pack.List(c, &all, maxKept, 4, func(c *pack.Coder, r *ruled) {
+	c.Text(&k.Tree, maxRulePathLen)
+	pack.List(c, &k.Whole, maxRules, 1, func(c *pack.Coder, at *string) { c.Text(at, maxRulePathLen) })
+	c.Bool(&k.rules.showAll)
+	all := k.rules.flatten()
+	pack.List(c, &all, maxRules, 4, func(c *pack.Coder, r *pathRule) {
 		extra := c.Open(3)
-		c.Text(&r.at, maxKeptPath)
+		c.Text(&r.path, maxRulePathLen)
 		c.U8(&r.kind)
-		c.U8(&r.right)
+		c.U8(&r.rights)
 		c.Close(extra)
 	})
 	if c.Reading {
-		k.rules.add(all)
+		k.rules.addAll(all)
 	}
 	c.Close(extra)
 }
 
-// list returns all paths of which the rules say something.
-func (r *rules) list() (all []ruled) {
+// flatten returns all paths of which the rules say something.
+func (r *rules) flatten() (all []pathRule) {
 	for at, rights := range r.areas {
-		all = append(all, ruled{at, keptArea, uint8(rights)})
+		all = append(all, pathRule{at, ruleArea, uint8(rights)})
 	}
 	for at := range r.named {
-		all = append(all, ruled{at, keptNamed, 0})
+		all = append(all, pathRule{at, ruleNamed, 0})
 	}
-	for kind, of := range map[uint8]map[string]bool{keptNever: r.never, keptStart: r.start, keptCache: r.cache, keptToCache: r.toCache} {
+	for kind, of := range map[uint8]map[string]bool{ruleNever: r.excluded, rulePathDir: r.pathDirs, ruleCache: r.cache, ruleCacheParent: r.cacheParents} {
 		for at, is := range of {
 			if is {
-				all = append(all, ruled{at, kind, 0})
+				all = append(all, pathRule{at, kind, 0})
 			}
 		}
 	}
 	return all
 }
 
-// add is the reverse of list.
-func (r *rules) add(all []ruled) {
+// addAll is the reverse of list.
+func (r *rules) addAll(all []pathRule) {
 	for _, one := range all {
 		switch one.kind {
-		case keptArea:
-			r.areas[one.at] = right(one.right)
-		case keptNamed:
-			r.named[one.at] = 1
-		case keptNever:
-			r.never[one.at] = true
-		case keptStart:
-			r.start[one.at] = true
-		case keptCache:
-			r.cache[one.at] = true
-		case keptToCache:
-			r.toCache[one.at] = true
+		case ruleArea:
+			r.areas[one.path] = access(one.rights)
+		case ruleNamed:
+			r.named[one.path] = 1
+		case ruleNever:
+			r.excluded[one.path] = true
+		case rulePathDir:
+			r.pathDirs[one.path] = true
+		case ruleCache:
+			r.cache[one.path] = true
+		case ruleCacheParent:
+			r.cacheParents[one.path] = true
 		}
 	}
 }
 
-// keep returns the Kept of a scope with the links of its project.
-func (s *scope) keep(linked []string) *Kept {
+// exportRules returns the Kept of a scope with the links of its project.
+func (s *scope) exportRules(linked []string) *Kept {
 	of := *s.rules
 	of.areas, of.named = maps.Clone(of.areas), maps.Clone(of.named)
-	k := &Kept{Tree: s.tree, rules: &of, Whole: slices.Concat(slices.Collect(maps.Keys(of.named)), linked)}
-	if s.tree != "" {
-		k.Whole = append(k.Whole, s.tree)
+	k := &Kept{Tree: s.projectRoot, rules: &of, Whole: slices.Concat(slices.Collect(maps.Keys(of.named)), linked)}
+	if s.projectRoot != "" {
+		k.Whole = append(k.Whole, s.projectRoot)
 	}
 	slices.Sort(k.Whole)
 	all := slices.Compact(k.Whole)
 	k.Whole = nil
 	for _, at := range all { // sorted, a folder comes before what is in it
-		if !slices.ContainsFunc(k.Whole, func(in string) bool { return within(in, at) }) {
+		if !slices.ContainsFunc(k.Whole, func(in string) bool { return isWithin(in, at) }) {
 			k.Whole = append(k.Whole, at)
 		}
 	}
@@ -140,9 +140,9 @@ func (k *Kept) IsInstalled(at string) bool { return k.rules.isInstalled(at) }
 func (k *Kept) Known() (folders, files []string) {
 	for at, rights := range k.rules.areas {
 		switch {
-		case rights&(list|own) == list:
+		case rights&(mayList|perMachine) == mayList:
 			folders = append(folders, at)
-		case rights&settled != 0:
+		case rights&mayReadSettings != 0:
 			files = append(files, at)
 		}
 	}
@@ -152,11 +152,11 @@ func (k *Kept) Known() (folders, files []string) {
 // IsOwn reports whether each machine has its own contents of a path, as of /proc.
 func (k *Kept) IsOwn(at string) bool {
 	_, rights := k.rules.area(at)
-	return rights&own != 0
+	return rights&perMachine != 0
 }
 
 // isInstalled is Machine.IsInstalled.
 func (r *rules) isInstalled(at string) bool {
 	_, rights := r.area(at)
-	return rights&change == 0 && rights&(list|read) != 0
+	return rights&mayWrite == 0 && rights&(mayList|mayRead) != 0
 }

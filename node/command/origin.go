@@ -44,29 +44,29 @@ type KeptAway struct{ Why string }
 func (k *KeptAway) Error() string { return k.Why }
 
 const (
-	maxPassed   = 17 << 20 // bytes: the longest body, and the rest
-	spoolMemory = 64 << 10
+	maxPassedSize  = 17 << 20 // bytes: the longest body, and the rest
+	maxSpoolMemory = 64 << 10
 )
 
 // needsOrigin reports whether a command was ended because it needs what the origin does not give out.
 func needsOrigin(r *proc.Result) bool {
-	why := reason(r)
+	why := failureReason(r)
 	return strings.HasPrefix(why, core.AtHome) && !strings.Contains(why, core.Away)
 }
 
-// passOn has the origin run a command, in place of what it has ended in here. If the origin does not answer, the task waits for it.
-func (x *Executor) passOn(ctx context.Context, t *core.Terms, to *Away, p Passed, here proc.Result) (res proc.Result, files *proc.Capture) {
+// runAtOrigin has the origin run a command, in place of what it has ended in here. If the origin does not answer, the task waits for it.
+func (x *Executor) runAtOrigin(ctx context.Context, t *core.Terms, to *Away, p Passed, here proc.Result) (res proc.Result, files *proc.Capture) {
 	err := x.PassOn(ctx, t, to, func(s steal.Stream) error {
 		b, err := msgpack.Marshal(&p)
 		if err == nil {
 			err = steal.WriteFrame(s, b)
 		}
 		if err == nil {
-			res, files, err = readRan(s)
+			res, files, err = readOriginResult(s)
 		}
 		return err
 	})
-	needs := strings.TrimPrefix(reason(&here), core.AtHome+": ")
+	needs := strings.TrimPrefix(failureReason(&here), core.AtHome+": ")
 	switch {
 	case err == nil:
 		return res, files
@@ -81,8 +81,8 @@ func (x *Executor) passOn(ctx context.Context, t *core.Terms, to *Away, p Passed
 	return here, nil
 }
 
-// readRan reads the answer of an origin. files is nil if the command has changed nothing.
-func readRan(from io.Reader) (res proc.Result, files *proc.Capture, err error) {
+// readOriginResult reads the answer of an origin. files is nil if the command has changed nothing.
+func readOriginResult(from io.Reader) (res proc.Result, files *proc.Capture, err error) {
 	b, err := steal.ReadFrame(from, MaxResult)
 	if err != nil {
 		return res, nil, err
@@ -102,7 +102,7 @@ func readRan(from io.Reader) (res proc.Result, files *proc.Capture, err error) {
 		if err = binary.Read(from, binary.BigEndian, &size); err != nil {
 			break
 		}
-		spool := proc.NewSpool(spoolMemory)
+		spool := proc.NewSpool(maxSpoolMemory)
 		_, err = io.CopyN(spool, from, size)
 		if *to = spool.Capture(); err != nil {
 			break
@@ -126,7 +126,7 @@ func readRan(from io.Reader) (res proc.Result, files *proc.Capture, err error) {
 // the end of the task. The context of run ends with the stream.
 func AnswerPassed(ctx context.Context, s steal.Stream, run func(ctx context.Context, p *Passed, changes io.Writer) (proc.Result, error)) error {
 	var p Passed
-	b, err := steal.ReadFrame(s, maxPassed)
+	b, err := steal.ReadFrame(s, maxPassedSize)
 	if err == nil {
 		err = msgpack.Unmarshal(b, &p)
 	}
@@ -141,7 +141,7 @@ func AnswerPassed(ctx context.Context, s steal.Stream, run func(ctx context.Cont
 		cancel()
 	}()
 	defer func() { s.Reset(); <-over }()
-	spool := proc.NewSpool(spoolMemory)
+	spool := proc.NewSpool(maxSpoolMemory)
 	res, err := run(ctx, &p, spool)
 	changes := spool.Capture()
 	defer func() { res.Stdout.Close(); res.Stderr.Close(); changes.Close() }()
@@ -152,7 +152,7 @@ func AnswerPassed(ctx context.Context, s steal.Stream, run func(ctx context.Cont
 	if err = errors.Join(err, changes.Err()); err != nil {
 		res.State, res.Exit, res.Err, sent[2] = task.Failed, proc.ExitFilchFailed, err, nil
 	}
-	v := Result{State: res.State, Exit: res.Exit, Signal: res.Signal, Reason: reason(&res), Start: res.Start, Wall: res.Wall, Usage: res.Usage}
+	v := Result{State: res.State, Exit: res.Exit, Signal: res.Signal, Reason: failureReason(&res), Start: res.Start, Wall: res.Wall, Usage: res.Usage}
 	if b, err = v.Append(nil); err == nil {
 		err = steal.WriteFrame(s, b)
 	}
@@ -173,5 +173,5 @@ func AnswerPassed(ctx context.Context, s steal.Stream, run func(ctx context.Cont
 // RunPassed runs a command in the folder that h carries, which is on this machine, with the environment of that.
 func (h Header) RunPassed(ctx context.Context, runner *proc.Runner, p *Passed, b *Body) proc.Result {
 	h.Env, h.Timeout, h.Memory = h.Carry.Env, p.Timeout, p.Memory
-	return h.atHome().Run(ctx, runner, h.command(b, p.Try))
+	return h.withLocalDir().Run(ctx, runner, h.command(b, p.Try))
 }

@@ -13,32 +13,32 @@ import (
 // jobEnded counts a job out.
 func (t *Table) jobEnded(j *Job) {
 	t.mu.Lock()
-	t.finished++
-	j.finished = true
-	postponed := t.cancels > 0
+	t.numFinished++
+	j.countedFinished = true
+	postponed := t.activeCancels > 0
 	if t.expiry == nil {
-		t.expireIn(t.Remember) // jobs that end later are due later
+		t.scheduleExpiry(t.Remember) // jobs that end later are due later
 	}
 	t.mu.Unlock()
 	if !postponed {
-		t.forgetOld(1)
+		t.forgetExcess(1)
 	}
 }
 
-// expireIn has forgetLate be called. t.mu is held.
-func (t *Table) expireIn(d time.Duration) {
+// scheduleExpiry has forgetExpired be called. t.mu is held.
+func (t *Table) scheduleExpiry(d time.Duration) {
 	if t.Remember > 0 && !t.closed {
-		t.expiry = time.AfterFunc(d, func() { t.later.put(t.forgetLate) })
+		t.expiry = time.AfterFunc(d, func() { t.deferred.push(t.forgetExpired) })
 	}
 }
 
-// forgetLate lets go of the jobs that ended longer ago than Remember.
-func (t *Table) forgetLate() {
+// forgetExpired lets go of the jobs that ended longer ago than Remember.
+func (t *Table) forgetExpired() {
 	if t.Remember == 0 {
 		return
 	}
 	now := time.Now()
-	t.forget(func(j *Job) (due, enough bool) {
+	t.forgetJobs(func(j *Job) (due, enough bool) {
 		at := j.Ended()
 		return !at.IsZero() && now.Sub(at) >= t.Remember, false
 	})
@@ -52,19 +52,19 @@ func (t *Table) forgetLate() {
 		}
 	}
 	if next < math.MaxInt64 {
-		t.expireIn(next)
+		t.scheduleExpiry(next)
 	}
 }
 
-// forgetOld lets go of the oldest ended jobs beyond the limits. So many stay however large they are: until a new one needs their room.
-func (t *Table) forgetOld(stay int) {
-	t.forget(func(*Job) (due, enough bool) {
-		return true, t.finished <= MaxFinished && (t.finished <= stay || t.tasks <= MaxAllTasks/2 && t.bodies <= MaxAllBodies/2)
+// forgetExcess lets go of the oldest ended jobs beyond the limits. So many stay however large they are: until a new one needs their room.
+func (t *Table) forgetExcess(stay int) {
+	t.forgetJobs(func(*Job) (due, enough bool) {
+		return true, t.numFinished <= MaxFinished && (t.numFinished <= stay || t.numTasks <= MaxAllTasks/2 && t.bodyBytes <= MaxAllBodies/2)
 	})
 }
 
-// forget lets go of jobs that have ended and are due, from the oldest on, until which says that it is enough.
-func (t *Table) forget(which func(*Job) (due, enough bool)) {
+// forgetJobs lets go of jobs that have ended and are due, from the oldest on, until which says that it is enough.
+func (t *Table) forgetJobs(which func(*Job) (due, enough bool)) {
 	t.mu.Lock()
 	var forgotten []core.Event
 	for i := 0; i < len(t.jobs); {
@@ -73,19 +73,19 @@ func (t *Table) forget(which func(*Job) (due, enough bool)) {
 		if enough {
 			break
 		}
-		if !due || !j.finished || !j.forget() {
+		if !due || !j.countedFinished || !j.tryForget() {
 			i++
 			continue
 		}
 		t.jobs = slices.Delete(t.jobs, i, i+1)
-		delete(t.records, j.ID)
-		if x := j.linked.Load(); x != nil {
+		delete(t.entries, j.ID)
+		if x := j.deps.Load(); x != nil {
 			x.job.Store(nil)
 		}
-		t.finished--
-		t.tasks -= j.N
-		t.bodies -= j.size
-		t.kept -= j.dropKept()
+		t.numFinished--
+		t.numTasks -= j.N
+		t.bodyBytes -= j.size
+		t.outputBytes -= j.dropOutputs()
 		forgotten = append(forgotten, core.Forget{Job: j.ID})
 		if j.terms.Durable {
 			j.store.forget(j) // which makes the journal shorter, if much of it is not needed any more

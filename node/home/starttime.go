@@ -8,51 +8,51 @@ import (
 
 // This file holds jobs back whose time has not come (Submission.At). The driver has them paused until then, and keeps room for them.
 
-// atPatience bounds how long a job sleeps before it looks at the clock again, which may have been set, or stood still with the machine.
-const atPatience = 10 * time.Second
+// clockCheckInterval bounds how long a job sleeps before it looks at the clock again, which may have been set, or stood still with the machine.
+const clockCheckInterval = 10 * time.Second
 
 // Begins is before which time no task of the job starts; zero: it has come, or there is none.
 func (j *Job) Begins() time.Time {
-	if at := timeOf(j.at.Load()); time.Now().Before(at) {
+	if at := fromUnixNano(j.notBefore.Load()); time.Now().Before(at) {
 		return at
 	}
 	return time.Time{}
 }
 
-// early returns why no task of the job starts before its time; empty: it has come.
-func (j *Job) early() string {
+// notBeforeReason returns why no task of the job starts before its time; empty: it has come.
+func (j *Job) notBeforeReason() string {
 	if at := j.Begins(); !at.IsZero() {
 		return "its tasks start at " + at.Format("2006-01-02 15:04:05") + " or later"
 	}
 	return ""
 }
 
-// awaitTime has the job go on when its time has come. Until then the driver learns how long that takes: it keeps room.
-func (j *Job) awaitTime() {
+// scheduleStart has the job go on when its time has come. Until then the driver learns how long that takes: it keeps room.
+func (j *Job) scheduleStart() {
 	select {
 	case <-j.done:
 		return
 	default:
 	}
-	if j.at.Load() == 0 {
+	if j.notBefore.Load() == 0 {
 		return
 	}
-	j.steer()
+	j.syncPause()
 	if at := j.Begins(); !at.IsZero() {
-		time.AfterFunc(min(max(time.Until(at), time.Millisecond), atPatience), j.awaitTime)
+		time.AfterFunc(min(max(time.Until(at), time.Millisecond), clockCheckInterval), j.scheduleStart)
 	}
 }
 
-// atOf is a time as the journal has it; 0: none.
-func atOf(at time.Time) int64 {
+// toUnixNano is a time as the journal has it; 0: none.
+func toUnixNano(at time.Time) int64 {
 	if at.IsZero() {
 		return 0
 	}
 	return at.UnixNano()
 }
 
-// timeOf is the other half.
-func timeOf(at int64) time.Time {
+// fromUnixNano is the other half.
+func fromUnixNano(at int64) time.Time {
 	if at == 0 {
 		return time.Time{}
 	}
@@ -62,7 +62,7 @@ func timeOf(at int64) time.Time {
 // withdraw forgets a job that could not be accepted and has no tasks yet.
 func (t *Table) withdraw(j *Job) {
 	t.mu.Lock()
-	delete(t.records, j.ID)
+	delete(t.entries, j.ID)
 	t.mu.Unlock()
 	t.release(j)
 	_ = t.driver.Tell(core.Forget{Job: j.ID}) // an ended driver has forgotten everything

@@ -10,34 +10,34 @@ import (
 // This file is about durable jobs that have a journal of their own, which other nodes keep copies of: see package copies. Such a job may have to stop while
 // its home lives, and go on at another node with what the journal has.
 
-// keep returns when the journal has a new job.
-func (t *Table) keep(j *Job, apart func(core.JobID) Journal) (err error) {
+// persistJob returns when the journal has a new job.
+func (t *Table) persistJob(j *Job, apart func(core.JobID) Journal) (err error) {
 	if apart == nil {
 		j.store = t.store
-		return j.store.accept(j)
+		return j.store.saveJob(j)
 	}
 	j.store = newStore(t, apart(j.ID))
 	if j.store.log, err = j.store.Open(nil, nil); err != nil {
-		return notKept(err)
+		return saveError(err)
 	}
-	if err = j.store.accept(j); err == nil {
+	if err = j.store.saveJob(j); err == nil {
 		go j.store.run()
 	}
 	return err
 }
 
 // forget has the journal forget a job.
-func (s *store) forget(j *Job) {
+func (s *jobStore) forget(j *Job) {
 	if s.Forget == nil {
-		s.put(change{forget: j.ID.Seq})
+		s.enqueue(jobChange{forgetSeq: j.ID.Seq})
 		return
 	}
-	s.end()
+	s.beginClose()
 	s.Forget()
 }
 
-// closeApart ends the journals of single jobs.
-func (t *Table) closeApart() {
+// closeJobJournals ends the journals of single jobs.
+func (t *Table) closeJobJournals() {
 	for _, j := range t.Jobs() {
 		if j.store != nil && j.store != t.store {
 			j.store.close()
@@ -48,19 +48,19 @@ func (t *Table) closeApart() {
 // ErrNoJob is the error for a journal that has only a part of a job: its submission was never acknowledged.
 var ErrNoJob = errors.New("the job's journal is incomplete, because its submission never finished")
 
-// read returns the job that a journal has for itself.
-func (t *Table) read(s *store) (*Job, error) {
-	r := reading{table: t, store: s, jobs: make(map[uint64]*readJob)}
-	if err := r.open(r.damaged); err != nil {
+// readJobJournal returns the job that a journal has for itself.
+func (t *Table) readJobJournal(s *jobStore) (*Job, error) {
+	r := replayer{table: t, store: s, jobs: make(map[uint64]*replayedJob)}
+	if err := r.open(r.markDamaged); err != nil {
 		return nil, err
 	}
 	for id, j := range r.jobs {
-		if len(r.jobs) == 1 && j.came == j.N {
-			s.jobs[id] = &stored{j.Job, j.N, j.size}
+		if len(r.jobs) == 1 && j.tasksRead == j.N {
+			s.jobs[id] = &storedJob{j.Job, j.N, j.recordBytes}
 			return j.Job, nil
 		}
 	}
-	if r.damage {
+	if r.damaged {
 		return nil, errDamaged
 	}
 	return nil, ErrNoJob
@@ -70,25 +70,25 @@ func (t *Table) read(s *store) (*Job, error) {
 var errDamaged = errors.New("the job's journal is damaged")
 
 // RestoreApart reads a job that an earlier process of this home has left in a journal of its own. Go on with Enlist.
-func (t *Table) RestoreApart(from Journal) (*Job, error) { return t.read(newStore(t, from)) }
+func (t *Table) RestoreApart(from Journal) (*Job, error) { return t.readJobJournal(newStore(t, from)) }
 
 // Succeed makes a job of this home that goes on with one of another. It returns when all of it is in the journal that apart names. Go on with Enlist, or
 // Abandon.
 func (t *Table) Succeed(ctx context.Context, from Journal, apart func(core.JobID) Journal) (*Job, error) {
 	s := newStore(t, from)
-	j, err := t.read(s)
+	j, err := t.readJobJournal(s)
 	if err != nil {
 		return nil, err
 	}
 	id, err := t.driver.Submit(ctx, j.terms, 0) // for a name that no other job gets
 	if err != nil {
-		return nil, ended(err)
+		return nil, mapDriverError(err)
 	}
 	_ = t.driver.Tell(core.Forget{Job: id})
-	s.jobs = map[uint64]*stored{id.Seq: s.jobs[j.ID.Seq]}
+	s.jobs = map[uint64]*storedJob{id.Seq: s.jobs[j.ID.Seq]}
 	j.ID, j.granted = id, core.Granted{}
 	var notes core.Spans[core.Note]
-	for _, n := range j.openNotes() {
+	for _, n := range j.unfinishedNotes() {
 		n.Value.Failed = core.Attempt{} // attempts of another home say nothing here
 		notes.Set(n.Span, n.Value)
 	}
@@ -97,7 +97,7 @@ func (t *Table) Succeed(ctx context.Context, from Journal, apart func(core.JobID
 	if s.log, err = s.Open(nil, nil); err != nil {
 		return nil, err
 	}
-	for record := range s.state() {
+	for record := range s.snapshotRecords() {
 		if err := s.append(record, nil); err != nil {
 			s.Forget()
 			return nil, err
@@ -116,7 +116,7 @@ func (t *Table) Enlist(j *Job, terms core.Terms) error {
 	t.mu.Lock()
 	closed := t.closed
 	if !closed {
-		t.take(j)
+		t.addRestored(j)
 	}
 	t.mu.Unlock()
 	if closed {
@@ -126,13 +126,13 @@ func (t *Table) Enlist(j *Job, terms core.Terms) error {
 	j.halted.Store(true)
 	r := j.Restored()
 	r.Terms = terms
-	return ended(t.driver.Tell(core.Restore{Restored: r, Paused: true}))
+	return mapDriverError(t.driver.Tell(core.Restore{Restored: r, Paused: true}))
 }
 
 // Halt ends what runs of a job, and starts nothing more of it, until it is called with false.
 func (j *Job) Halt(on bool) {
 	j.halted.Store(on)
-	j.steer()
+	j.syncPause()
 }
 
 // Halted reports whether the job has to wait for other nodes.
@@ -141,26 +141,26 @@ func (j *Job) Halted() bool { return j.halted.Load() }
 // Part ends a job here that goes on at another node. Callers of Wait get ErrEnded.
 func (t *Table) Part(j *Job) {
 	t.mu.Lock()
-	if t.records[j.ID] != record(j) {
+	if t.entries[j.ID] != tableEntry(j) {
 		t.mu.Unlock()
 		return
 	}
-	delete(t.records, j.ID)
+	delete(t.entries, j.ID)
 	for i, o := range t.jobs {
 		if o == j {
 			t.jobs = append(t.jobs[:i:i], t.jobs[i+1:]...)
 			break
 		}
 	}
-	if j.over() {
-		t.finished--
+	if j.isFinished() {
+		t.numFinished--
 	}
-	t.tasks -= j.N
-	t.bodies -= j.size
-	t.kept -= j.dropKept()
+	t.numTasks -= j.N
+	t.bodyBytes -= j.size
+	t.outputBytes -= j.dropOutputs()
 	t.mu.Unlock()
-	j.store.end()
-	j.end()
+	j.store.beginClose()
+	j.shutdown()
 	_ = t.driver.Tell(core.CancelJob{Job: j.ID}) // Told forgets it when nothing of it runs
 }
 

@@ -26,8 +26,8 @@ const (
 	MaxResult = MaxInline + 16<<10
 	// MaxInline is the largest output, both streams together, that a Result contains itself.
 	MaxInline = 32 << 10
-	// inlined is how much of them this release puts in: what is longer would not fit into a report, and travels beside it.
-	inlined = steal.MaxValues - maxReason
+	// inlineThreshold is how much of them this release puts in: what is longer would not fit into a report, and travels beside it.
+	inlineThreshold = steal.MaxValues - maxReason
 
 	maxEnv  = 1 << 16 // variables
 	maxArgs = 1 << 20
@@ -216,9 +216,9 @@ func (r *Result) check() error {
 
 // Run executes c in the directory and environment of the header, whatever those of c are.
 func (h *Header) Run(ctx context.Context, runner *proc.Runner, c proc.Command) proc.Result {
-	dir, env, leave, err := h.place(c.User)
+	dir, env, leave, err := h.prepareDir(c.User)
 	if err != nil {
-		return unfit(err)
+		return notStartedResult(err)
 	}
 	defer leave()
 	c.Dir, c.Env, c.Nice = dir, env, h.Nice
@@ -229,9 +229,9 @@ func (h *Header) Run(ctx context.Context, runner *proc.Runner, c proc.Command) p
 	return runner.Run(ctx, c)
 }
 
-// carried sets c up for a folder that it carries. HOME and TMPDIR are a directory of its own, so that what a program keeps there is no
+// prepareCarried sets c up for a folder that it carries. HOME and TMPDIR are a directory of its own, so that what a program keeps there is no
 // result; leave removes it.
-func (h *Header) carried(c *proc.Command) (leave func(), err error) {
+func (h *Header) prepareCarried(c *proc.Command) (leave func(), err error) {
 	dir, leave := proc.ConfinedHome, func() {} // its sandbox has that
 	if c.Within == nil {
 		if dir, leave, err = makeScratch(c.User); err != nil {
@@ -240,7 +240,7 @@ func (h *Header) carried(c *proc.Command) (leave func(), err error) {
 	}
 	away := *h
 	away.Env = Travelling(h.Env)
-	c.Env, c.Nice = away.declared(dir), h.Nice
+	c.Env, c.Nice = away.scratchEnv(dir), h.Nice
 	if h.Umask >= 0 {
 		umask := h.Umask
 		c.Umask = &umask
@@ -248,8 +248,8 @@ func (h *Header) carried(c *proc.Command) (leave func(), err error) {
 	return leave, nil
 }
 
-// atHome is the header for a command that starts where its files are.
-func (h *Header) atHome() *Header {
+// withLocalDir is the header for a command that starts where its files are.
+func (h *Header) withLocalDir() *Header {
 	here := *h
 	here.Dir, here.Carry = filepath.Join(h.Carry.Root, h.Carry.Dir), nil
 	return &here
@@ -264,21 +264,21 @@ func Travelling(env []string) []string {
 	})
 }
 
-// place returns the directory of the job's commands, and their whole environment. leave removes a directory
+// prepareDir returns the directory of the job's commands, and their whole environment. leave removes a directory
 // that was made for them.
-func (h *Header) place(u *proc.User) (dir string, env []string, leave func(), err error) {
+func (h *Header) prepareDir(u *proc.User) (dir string, env []string, leave func(), err error) {
 	if !h.Anywhere {
 		return h.Dir, h.Env, func() {}, nil
 	}
 	if dir, leave, err = makeScratch(u); err != nil {
 		return "", nil, nil, fmt.Errorf("cannot create a scratch directory for a command: %w", err)
 	}
-	return dir, h.declared(dir), leave, nil
+	return dir, h.scratchEnv(dir), leave, nil
 }
 
-// declared returns the environment of a command that runs anywhere: the declared variables, and of
+// scratchEnv returns the environment of a command that runs anywhere: the declared variables, and of
 // the node's only those that every command needs.
-func (h *Header) declared(dir string) []string {
+func (h *Header) scratchEnv(dir string) []string {
 	env := []string{"PWD=" + dir}
 	for _, kv := range []string{"PATH=" + os.Getenv("PATH"), "HOME=" + dir, "TMPDIR=" + dir} {
 		name, _, _ := strings.Cut(kv, "=")

@@ -18,12 +18,12 @@ import (
 // file systems record time in steps, a change could leave the stamp unchanged. The store therefore first seals the file
 // by backdating its modification time, so that any later write produces a different time.
 
-// sealedFor is how far seal backdates a file. It is at least two time steps of any file system.
-const sealedFor = 2 * Settled
+// sealBackdate is how far seal backdates a file. It is at least two time steps of any file system.
+const sealBackdate = 2 * Settled
 
 // seal backdates a file's modification time to a value that no later write can produce.
 func seal(path string) (at time.Time, err error) {
-	at = time.Now().Truncate(Settled).Add(-sealedFor)
+	at = time.Now().Truncate(Settled).Add(-sealBackdate)
 	return at, os.Chtimes(path, time.Time{}, at)
 }
 
@@ -34,38 +34,38 @@ func (s stamp) sameContents(other stamp) bool {
 	return s == other && s != stamp{}
 }
 
-// openSound opens a stored piece, and verifies it if necessary.
-func (s *Store) openSound(h Hash, p *piece) (*os.File, stamp, error) {
-	f, is, err := openStamped(s.file(h))
-	if err == nil && s.soundAs(p) == is {
+// openVerified opens a stored piece, and verifies it if necessary.
+func (s *Store) openVerified(h Hash, p *piece) (*os.File, stamp, error) {
+	f, is, err := openStamped(s.piecePath(h))
+	if err == nil && s.verifiedStamp(p) == is {
 		return f, is, nil
 	}
 	if err == nil {
 		f.Close()
-		f, is, err = s.inspect(h, p)
+		f, is, err = s.verify(h, p)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		s.lose(h)
+		s.markMissing(h)
 	}
 	return f, is, err
 }
 
-// soundAs returns the stamp at which a piece was last verified, or the zero stamp if it has not been verified.
-func (s *Store) soundAs(p *piece) stamp {
+// verifiedStamp returns the stamp at which a piece was last verified, or the zero stamp if it has not been verified.
+func (s *Store) verifiedStamp(p *piece) stamp {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return p.sound
+	return p.verified
 }
 
-// inspect opens and verifies a piece, and deletes it if it is damaged.
-func (s *Store) inspect(h Hash, p *piece) (*os.File, stamp, error) {
-	p.writing.Lock()
-	defer p.writing.Unlock()
-	f, is, err := openStamped(s.file(h))
-	if err != nil || is == s.soundAs(p) { // another caller has just verified it
+// verify opens and verifies a piece, and deletes it if it is damaged.
+func (s *Store) verify(h Hash, p *piece) (*os.File, stamp, error) {
+	p.writeMu.Lock()
+	defer p.writeMu.Unlock()
+	f, is, err := openStamped(s.piecePath(h))
+	if err != nil || is == s.verifiedStamp(p) { // another caller has just verified it
 		return f, is, err
 	}
-	if !is.sameContents(s.soundAs(p)) { // otherwise it is still sealed
+	if !is.sameContents(s.verifiedStamp(p)) { // otherwise it is still sealed
 		_, err = seal(f.Name())
 	}
 	hash := sha256.New()
@@ -80,7 +80,7 @@ func (s *Store) inspect(h Hash, p *piece) (*os.File, stamp, error) {
 	}
 	after, bad := stampOf(f)
 	if err = errors.Join(err, bad); err == nil && Hash(hash.Sum(nil)) == h && after == is {
-		s.setSound(p, is)
+		s.setVerified(p, is)
 		return f, is, nil
 	}
 	f.Close()
@@ -93,11 +93,11 @@ func (s *Store) inspect(h Hash, p *piece) (*os.File, stamp, error) {
 	return nil, is, err
 }
 
-// setSound records the stamp of a piece that has been verified.
-func (s *Store) setSound(p *piece, is stamp) {
+// setVerified records the stamp of a piece that has been verified.
+func (s *Store) setVerified(p *piece, is stamp) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p.sound = is
+	p.verified = is
 }
 
 // Inspect deletes any pieces of f that are damaged on disk, so that Missing reports them.
@@ -106,11 +106,11 @@ func (s *Store) Inspect(f File) {
 	for _, h := range f.Pieces {
 		s.mu.Lock()
 		p := s.pieces[h]
-		here := p != nil && p.here
+		here := p != nil && p.present
 		s.mu.Unlock()
 		if here {
-			is, err := stampAt(s.file(h))
-			doubtful[h] = err != nil || is != s.soundAs(p)
+			is, err := stampAt(s.piecePath(h))
+			doubtful[h] = err != nil || is != s.verifiedStamp(p)
 		}
 	}
 	for h, is := range doubtful {
@@ -118,7 +118,7 @@ func (s *Store) Inspect(f File) {
 			delete(doubtful, h)
 		}
 	}
-	_ = together(doubtful, func(h Hash) error {
+	_ = forEachConcurrently(doubtful, func(h Hash) error {
 		piece, err := s.OpenPiece(h)
 		if err == nil {
 			piece.Close()
@@ -132,22 +132,22 @@ func (s *Store) Inspect(f File) {
 func (s *Store) restamp(p *piece, before, after stamp) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if p.sound == before && after.sameContents(before) {
-		p.sound = after
+	if p.verified == before && after.sameContents(before) {
+		p.verified = after
 	}
 }
 
-// use sets a piece's access time to now, so that later processes know when it was last used.
-func (s *Store) use(h Hash) {
+// touch sets a piece's access time to now, so that later processes know when it was last used.
+func (s *Store) touch(h Hash) {
 	s.mu.Lock()
 	p := s.pieces[h]
 	s.mu.Unlock()
 	if p == nil {
 		return
 	}
-	p.writing.Lock()
-	defer p.writing.Unlock()
-	path := s.file(h)
+	p.writeMu.Lock()
+	defer p.writeMu.Unlock()
+	path := s.piecePath(h)
 	before, err := stampAt(path)
 	if err == nil {
 		err = os.Chtimes(path, time.Now(), time.Time{})

@@ -61,7 +61,7 @@ func TestDamageIsNeverRead(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := harm(s.file(pin.File.Pieces[0]), s.file(put(t, s, "not "+what).File.Pieces[0])); err != nil {
+			if err := harm(s.piecePath(pin.File.Pieces[0]), s.piecePath(put(t, s, "not "+what).File.Pieces[0])); err != nil {
 				t.Fatal(err)
 			}
 			files[what] = pin.File
@@ -106,7 +106,7 @@ func TestInspectFindsDamage(t *testing.T) {
 	if s.Inspect(f); len(s.Missing(f)) != 0 {
 		t.Error("a whole piece is missing")
 	}
-	if err := harms["a bit"](s.file(f.Pieces[0]), ""); err != nil {
+	if err := harms["a bit"](s.piecePath(f.Pieces[0]), ""); err != nil {
 		t.Fatal(err)
 	}
 	if s.Inspect(f); len(s.Missing(f)) != 1 {
@@ -119,7 +119,7 @@ func TestStoredAgainOverDamage(t *testing.T) {
 	s := roomFor(9).reopen(t, t.TempDir(), "1")
 	for _, synced := range []bool{false, true} {
 		first := put(t, s, "text")
-		if err := harms["a bit"](s.file(first.File.Pieces[0]), ""); err != nil {
+		if err := harms["a bit"](s.piecePath(first.File.Pieces[0]), ""); err != nil {
 			t.Fatal(err)
 		}
 		pin, err := s.put(bytes.NewReader([]byte("text")), synced)
@@ -142,7 +142,7 @@ func TestDamageWhileAFileIsRead(t *testing.T) {
 	if n, err := r.ReadAt(buf, 0); n != 4 || err != nil {
 		t.Fatal(n, err)
 	}
-	if err := harms["a bit"](s.file(pin.File.Pieces[0]), ""); err != nil {
+	if err := harms["a bit"](s.piecePath(pin.File.Pieces[0]), ""); err != nil {
 		t.Fatal(err)
 	}
 	if n, err := r.ReadAt(buf, 0); n != 0 || !errors.Is(err, ErrChanged) {
@@ -158,8 +158,8 @@ func TestAPieceIsCheckedOnce(t *testing.T) {
 	h := pin.File.Pieces[0]
 	checked := func(when string) {
 		t.Helper()
-		if is, err := stampAt(s.file(h)); err != nil || is != s.pieces[h].sound {
-			t.Errorf("%s: the piece has to be read again: %v, %v (%v)", when, is, s.pieces[h].sound, err)
+		if is, err := stampAt(s.piecePath(h)); err != nil || is != s.pieces[h].verified {
+			t.Errorf("%s: the piece has to be read again: %v, %v (%v)", when, is, s.pieces[h].verified, err)
 		}
 	}
 	checked("stored")
@@ -198,7 +198,7 @@ func BenchmarkCopyTo(b *testing.B) {
 			for b.Loop() {
 				if !again {
 					for _, h := range pin.File.Pieces {
-						s.pieces[h].sound = stamp{}
+						s.pieces[h].verified = stamp{}
 					}
 				}
 				if err := s.CopyTo(struct{ io.Writer }{io.Discard}, pin.File); err != nil {

@@ -31,15 +31,15 @@ var ErrHomeAnswers = errors.New("the job's home node is still reachable")
 var ErrUnknown = errors.New("no reachable node has a replica of the job")
 
 const (
-	moreAsks = 2               // retries when too few nodes of a group respond
-	maxTries = 8               // ballots per takeover, when other nodes compete for the job
-	maxPause = 2 * time.Second // longest random pause between attempts
-	maxAsked = 256             // members queried in a search for a log
+	maxProbeRetries   = 2               // retries when too few nodes of a group respond
+	maxBallots        = 8               // ballots per takeover, when other nodes compete for the job
+	maxBackoff        = 2 * time.Second // longest random pause between attempts
+	maxMembersQueried = 256             // members queried in a search for a log
 )
 
 // Find returns the head of a job's log. It queries members if this node has no usable replica.
 func (c *Copies) Find(ctx context.Context, job string, members []string) (Head, error) {
-	if f := c.file(job); f != nil {
+	if f := c.fileOf(job); f != nil {
 		f.mu.Lock()
 		head := f.head
 		f.mu.Unlock()
@@ -47,8 +47,8 @@ func (c *Copies) Find(ctx context.Context, job string, members []string) (Head, 
 			return head, nil
 		}
 	}
-	members = members[:min(len(members), maxAsked)]
-	for _, a := range c.askAll(ctx, members, question{Kind: asksState, Job: job}) {
+	members = members[:min(len(members), maxMembersQueried)]
+	for _, a := range c.broadcast(ctx, members, request{Kind: requestState, Job: job}) {
 		if a != nil && a.Head != nil && a.Head.Job == job && len(a.Head.Members) > 0 {
 			return *a.Head, nil
 		}
@@ -59,9 +59,9 @@ func (c *Copies) Find(ctx context.Context, job string, members []string) (Head, 
 // Titled returns the ID of home's newest replicated job with the given title, as far as this node and members know. It
 // returns "" if there is none.
 func (c *Copies) Titled(ctx context.Context, home, title string, members []string) (job string) {
-	asked := append([]string{c.Self}, members[:min(len(members), maxAsked)]...)
+	asked := append([]string{c.Self}, members[:min(len(members), maxMembersQueried)]...)
 	var newest time.Time
-	for _, a := range c.askAll(ctx, asked, question{Kind: asksState, Job: home, Title: title}) {
+	for _, a := range c.broadcast(ctx, asked, request{Kind: requestState, Job: home, Title: title}) {
 		if a != nil && a.Head != nil && HomeOf(a.Head.Job) == home && a.Head.Title == title && (job == "" || a.Head.Submitted.After(newest)) {
 			job, newest = a.Head.Job, a.Head.Submitted
 		}
@@ -69,8 +69,8 @@ func (c *Copies) Titled(ctx context.Context, home, title string, members []strin
 	return job
 }
 
-// titled is like Titled, but searches only this node's logs and returns the head.
-func (c *Copies) titled(home, title string) (newest *Head) {
+// findByTitle is like Titled, but searches only this node's logs and returns the head.
+func (c *Copies) findByTitle(home, title string) (newest *Head) {
 	c.mu.Lock()
 	files := slices.Collect(maps.Values(c.files))
 	c.mu.Unlock()
@@ -85,13 +85,13 @@ func (c *Copies) titled(home, title string) (newest *Head) {
 	return newest
 }
 
-// askAll sends q to all members concurrently. The result is nil for a member that does not respond or refuses.
-func (c *Copies) askAll(ctx context.Context, members []string, q question) []*answer {
-	all := make([]*answer, len(members))
+// broadcast sends q to all members concurrently. The result is nil for a member that does not respond or refuses.
+func (c *Copies) broadcast(ctx context.Context, members []string, q request) []*response {
+	all := make([]*response, len(members))
 	var wait sync.WaitGroup
 	for i, m := range members {
 		wait.Go(func() {
-			if a, err := c.ask(ctx, m, q); err == nil {
+			if a, err := c.send(ctx, m, q); err == nil {
 				all[i] = &a
 			}
 		})
@@ -107,29 +107,29 @@ type Taking struct {
 	Next    string   // an existing successor; if set, the caller need not create one
 	Silent  []string // the nodes of the group that did not respond
 
-	c      *Copies
-	take   *quorum.Take
-	since  time.Duration
-	forced bool
+	copies     *Copies
+	attempt    *quorum.Take
+	promisedAt time.Duration
+	forced     bool
 }
 
 // Take seals a job's log on its members and returns its records. It returns ErrHomeAnswers if the home is still
 // working, and a *MissingError if too few nodes respond. If forced is true, it proceeds in both cases as long as any
 // member responds.
 func (c *Copies) Take(ctx context.Context, head Head, forced bool) (*Taking, error) {
-	t := &Taking{Head: head, c: c, forced: forced}
+	t := &Taking{Head: head, copies: c, forced: forced}
 	home := HomeOf(head.Job)
-	if home == c.Self && head.Of != "" && c.doubtful(head.Job) {
+	if home == c.Self && head.Of != "" && c.mayHaveLostVote(head.Job) {
 		return nil, fmt.Errorf("this node is taking over job %s as job %s, but the nodes that hold the job's replicas have not yet confirmed the takeover", head.Of, head.Job)
 	}
 	group := append(slices.Clone(head.Members), home)
-	ask := question{Kind: asksState, Job: head.Job} // this request changes nothing
-	alive := c.askAll(ctx, group, ask)
-	for range moreAsks { // a live member may be slow or briefly unreachable
-		if forced || 2*answered(alive) > len(group) || pauseFor(ctx) != nil {
+	ask := request{Kind: requestState, Job: head.Job} // this request changes nothing
+	alive := c.broadcast(ctx, group, ask)
+	for range maxProbeRetries { // a live member may be slow or briefly unreachable
+		if forced || 2*countResponses(alive) > len(group) || randomBackoff(ctx) != nil {
 			break
 		}
-		for i, a := range c.askAll(ctx, group, ask) {
+		for i, a := range c.broadcast(ctx, group, ask) {
 			if a != nil {
 				alive[i] = a
 			}
@@ -150,10 +150,10 @@ func (c *Copies) Take(ctx context.Context, head Head, forced bool) (*Taking, err
 	if have := len(group) - len(t.Silent); 2*have <= len(group) && !forced || have == 0 {
 		return nil, &MissingError{head, t.Silent}
 	}
-	return t, t.again(ctx)
+	return t, t.gatherPromises(ctx)
 }
 
-func answered(all []*answer) (n int) {
+func countResponses(all []*response) (n int) {
 	for _, a := range all {
 		if a != nil {
 			n++
@@ -162,31 +162,31 @@ func answered(all []*answer) (n int) {
 	return n
 }
 
-// doubtful reports whether a successor's log is damaged and may have lost the record that it won the vote.
-func (c *Copies) doubtful(job string) bool {
-	f := c.file(job)
+// mayHaveLostVote reports whether a successor's log is damaged and may have lost the record that it won the vote.
+func (c *Copies) mayHaveLostVote(job string) bool {
+	f := c.fileOf(job)
 	if f == nil {
 		return false
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.copy.Damaged && !f.begun
+	return f.replica.Damaged && !f.elected
 }
 
-// again requests promises until it has enough. It then adopts a successor that members have already voted for, or else
+// gatherPromises requests promises until it has enough. It then adopts a successor that members have already voted for, or else
 // reads the records of the longest replica.
-func (t *Taking) again(ctx context.Context) error {
+func (t *Taking) gatherPromises(ctx context.Context) error {
 	above := uint64(0)
-	for range maxTries {
-		t.take = quorum.NewTake(len(t.Head.Members), t.c.nextBallot(above), t.forced)
-		answers := t.c.askAll(ctx, t.Head.Members, question{Kind: asksPromise, Job: t.Head.Job, Head: &t.Head, Ballot: t.take.Ballot})
+	for range maxBallots {
+		t.attempt = quorum.NewTake(len(t.Head.Members), t.copies.nextBallot(above), t.forced)
+		answers := t.copies.broadcast(ctx, t.Head.Members, request{Kind: requestPromise, Job: t.Head.Job, Head: &t.Head, Ballot: t.attempt.Ballot})
 		for i, a := range answers {
 			if a != nil {
-				t.take.Promised(i, a.Copy)
+				t.attempt.Promised(i, a.Copy)
 			}
 		}
-		longest, next, ok := t.take.Won()
-		t.since = t.c.Clock()
+		longest, next, ok := t.attempt.Won()
+		t.promisedAt = t.copies.Clock()
 		switch {
 		case ok && next != "":
 			t.Next = next
@@ -194,23 +194,23 @@ func (t *Taking) again(ctx context.Context) error {
 		case ok && t.Records != nil:
 			return nil
 		case ok:
-			records, err := t.c.readAll(ctx, t.Head.Members[longest], t.Head.Job)
-			if err == nil && len(records) > 0 && (t.forced || whole(records, &answers[longest].Copy)) {
+			records, err := t.copies.readAll(ctx, t.Head.Members[longest], t.Head.Job)
+			if err == nil && len(records) > 0 && (t.forced || matchesChecksum(records, &answers[longest].Copy)) {
 				t.Records = records
 				return nil
 			}
 		}
-		above = t.take.Again().N
-		if err := pauseFor(ctx); err != nil {
+		above = t.attempt.Again().N
+		if err := randomBackoff(ctx); err != nil {
 			return err
 		}
 	}
 	return fmt.Errorf("cannot take over job %s: either another node is also taking it over, or too many of the job's replicas are unreachable or damaged", t.Head.Job)
 }
 
-// whole reports whether records match the checksum that a replica had when it promised. The member's disk may have lost
+// matchesChecksum reports whether records match the checksum that a replica had when it promised. The member's disk may have lost
 // records since then.
-func whole(records [][]byte, of *quorum.Copy) bool {
+func matchesChecksum(records [][]byte, of *quorum.Copy) bool {
 	var c quorum.Copy
 	for _, r := range records {
 		c = c.Wrote(r)
@@ -218,9 +218,9 @@ func whole(records [][]byte, of *quorum.Copy) bool {
 	return c.Sum == of.Sum || of.Sum == 0
 }
 
-func pauseFor(ctx context.Context) error {
+func randomBackoff(ctx context.Context) error {
 	select {
-	case <-time.After(rand.N(maxPause)):
+	case <-time.After(rand.N(maxBackoff)):
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -230,7 +230,7 @@ func pauseFor(ctx context.Context) error {
 // readAll returns all records of a member's sealed replica.
 func (c *Copies) readAll(ctx context.Context, member, job string) (all [][]byte, err error) {
 	for {
-		a, err := c.ask(ctx, member, question{Kind: asksRead, Job: job, First: uint64(len(all))})
+		a, err := c.send(ctx, member, request{Kind: requestRead, Job: job, First: uint64(len(all))})
 		if err != nil {
 			return nil, err
 		}
@@ -245,13 +245,13 @@ func (c *Copies) readAll(ctx context.Context, member, job string) (all [][]byte,
 // must already contain the whole job. It may be nil if t.Next is set. After an error it is unknown whether l has won;
 // see Conclude.
 func (t *Taking) Propose(ctx context.Context, l *Log) (next string, err error) {
-	if t.take == nil {
+	if t.attempt == nil {
 		return t.Next, nil // the successor was already decided
 	}
 	if l != nil {
-		l.f.mu.Lock()
-		err = l.f.write(recordWhole, struct{}{})
-		l.f.mu.Unlock()
+		l.file.mu.Lock()
+		err = l.file.write(recordComplete, struct{}{})
+		l.file.mu.Unlock()
 		if err != nil {
 			return "", err
 		}
@@ -259,39 +259,39 @@ func (t *Taking) Propose(ctx context.Context, l *Log) (next string, err error) {
 	for {
 		next = t.Next
 		if next == "" {
-			next = l.f.head.Job
+			next = l.file.head.Job
 		}
-		for i, a := range t.c.askAll(ctx, t.Head.Members, question{Kind: asksAccept, Job: t.Head.Job, Head: &t.Head, Ballot: t.take.Ballot, Next: next}) {
+		for i, a := range t.copies.broadcast(ctx, t.Head.Members, request{Kind: requestAccept, Job: t.Head.Job, Head: &t.Head, Ballot: t.attempt.Ballot, Next: next}) {
 			if a != nil {
-				t.take.Voted(i, a.Copy, next)
+				t.attempt.Voted(i, a.Copy, next)
 			}
 		}
-		if t.take.Decided() {
+		if t.attempt.Decided() {
 			break
 		}
-		if err := pauseFor(ctx); err != nil {
+		if err := randomBackoff(ctx); err != nil {
 			return "", err
 		}
-		if err := t.again(ctx); err != nil {
+		if err := t.gatherPromises(ctx); err != nil {
 			return "", err
 		}
 	}
 	group := append(slices.Clone(t.Head.Members), HomeOf(t.Head.Job))
 	// Nodes that miss the decision learn it from their own later requests.
-	t.c.askAll(ctx, group, question{Kind: asksDecide, Job: t.Head.Job, Head: &t.Head, Next: next})
-	if l != nil && l.f.head.Job == next {
-		return next, l.begin(t.since + quorum.Wait)
+	t.copies.broadcast(ctx, group, request{Kind: requestDecide, Job: t.Head.Job, Head: &t.Head, Next: next})
+	if l != nil && l.file.head.Job == next {
+		return next, l.markElected(t.promisedAt + quorum.Wait)
 	}
 	return next, nil
 }
 
-// conclude determines whether a successor that this node created has won the vote, after an earlier process or request
+// resolveVote determines whether a successor that this node created has won the vote, after an earlier process or request
 // ended without knowing. It deletes the log if the successor has lost.
-func (l *Log) conclude() {
-	of := l.f.head
-	t := &Taking{Head: Head{Job: of.Of, Members: of.OfMembers}, Records: [][]byte{}, c: l.c}
-	for l.c.ctx.Err() == nil {
-		if t.again(l.c.ctx) != nil {
+func (l *Log) resolveVote() {
+	of := l.file.head
+	t := &Taking{Head: Head{Job: of.Of, Members: of.OfMembers}, Records: [][]byte{}, copies: l.copies}
+	for l.copies.ctx.Err() == nil {
+		if t.gatherPromises(l.copies.ctx) != nil {
 			continue
 		}
 		l.mu.Lock()
@@ -301,7 +301,7 @@ func (l *Log) conclude() {
 			l.Forget()
 			return
 		}
-		next, err := t.Propose(l.c.ctx, l)
+		next, err := t.Propose(l.copies.ctx, l)
 		if err != nil {
 			continue
 		}
@@ -313,17 +313,17 @@ func (l *Log) conclude() {
 }
 
 // Conclude determines in the background whether the successor has won the vote. Call it after Propose has failed.
-func (l *Log) Conclude() { l.c.wait.Go(l.conclude) }
+func (l *Log) Conclude() { l.copies.goroutines.Go(l.resolveVote) }
 
-// begin records that the job has won the vote and may run from time at.
-func (l *Log) begin(at time.Duration) error {
-	l.f.mu.Lock()
-	err := l.f.write(recordBegun, struct{}{})
-	l.f.begun = err == nil
-	l.f.mu.Unlock()
+// markElected records that the job has won the vote and may run from time at.
+func (l *Log) markElected(at time.Duration) error {
+	l.file.mu.Lock()
+	err := l.file.write(recordElected, struct{}{})
+	l.file.elected = err == nil
+	l.file.mu.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.begins = at
+	l.notBefore = at
 	l.wake()
 	return err
 }
@@ -331,8 +331,8 @@ func (l *Log) begin(at time.Duration) error {
 // Successor returns a job's successor as far as this node and members know, or "" if there is none. group lists the
 // nodes that store the job, or is nil if none of them responded.
 func (c *Copies) Successor(ctx context.Context, job string, members []string) (next string, group []string) {
-	asked := append([]string{c.Self}, members[:min(len(members), maxAsked)]...)
-	for _, a := range c.askAll(ctx, asked, question{Kind: asksState, Job: job}) {
+	asked := append([]string{c.Self}, members[:min(len(members), maxMembersQueried)]...)
+	for _, a := range c.broadcast(ctx, asked, request{Kind: requestState, Job: job}) {
 		if a != nil && a.Head != nil && a.Head.Job == job {
 			if group = append(slices.Clone(a.Head.Members), HomeOf(job)); a.Copy.Decided {
 				return a.Copy.Next, group
