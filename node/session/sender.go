@@ -1,0 +1,59 @@
+package session
+
+import (
+	"errors"
+	"io"
+
+	"github.com/filchsched/filch/steal"
+)
+
+// A sending is an outcome on its way to the run, part by part, so that starts do not wait behind a long output.
+type outcomeSender struct {
+	remoteOutcome
+	data io.Reader // of the first output; nil: it has not begun
+	buf  []byte
+}
+
+func (s *outcomeSender) isActive() bool { return s.State != 0 }
+
+func (s *outcomeSender) close() { steal.CloseAll(s.outputs) }
+
+// outputChunkSize is how much of an output goes in one frame.
+const outputChunkSize = 64 << 10
+
+// append adds the next frames of the outcome to b, if there is any.
+func (s *outcomeSender) append(b []byte) []byte {
+	if !s.isActive() {
+		return b
+	}
+	if len(s.outputs) > 0 {
+		o := &s.outputs[0]
+		if s.data == nil {
+			s.data = o.Data.Reader()
+			s.buf = make([]byte, outputChunkSize)
+		}
+		n, err := io.ReadFull(s.data, s.buf)
+		f := frame{kind: frameOutput, nums: [5]uint64{o.Index, uint64(o.Name)}, text: [6]string{string(s.buf[:n])}}
+		if err != nil { // the run finds out if that was not all: the value says how long it is
+			if !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
+				s.Reason = err.Error()
+			}
+			o.Data.Close()
+			s.outputs, s.data = s.outputs[1:], nil
+		}
+		return f.append(b)
+	}
+	for i := s.Piece.Lo; i < s.Piece.Hi; i++ {
+		f := frame{kind: frameOutcome, nums: [5]uint64{i, uint64(s.State), uint64(uint32(s.Exit)), uint64(max(s.Ran, 0)), uint64(s.Fails)}}
+		f.text[0], f.text[1] = string(s.Host), s.Reason
+		if s.MayRerun {
+			f.nums[4] |= mayRerunBit
+		}
+		if k := i - s.Piece.Lo; k < uint64(len(s.Values)) {
+			f.text[2] = string(s.Values[k])
+		}
+		b = f.append(b)
+	}
+	s.remoteOutcome, s.buf = remoteOutcome{}, nil
+	return b
+}
