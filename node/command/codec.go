@@ -8,19 +8,20 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 )
 
-// Each encoding is an array of fields. The first release wrote so many; later ones may follow.
+// Each encoding is a MessagePack array. headerFields, bodyFields and resultFields are the numbers of fields that the
+// first release wrote. The other constants count the optional fields that later releases appended.
 const (
 	headerFields = 8
-	tailFields   = 3 // the niceness of a header's commands, their submitter, and Header.Grow
-	// carryFields are between the first and the second of these, where commands carry their files. A header without has no
-	// more later ones than that.
+	tailFields   = 3 // Header.Nice, By and Grow
+	// carryFields come between Nice and By if the header has a Carry. A header without a Carry never has more than
+	// carryFields optional fields, which is how a decoder tells the two apart.
 	carryFields   = 5
-	viewFields    = 2 // behind the tail, if there is a Carry: its Env and Show
-	streamFields  = 5 // and behind these: its Input, Short, Joined and Shows
-	awayFields    = 1 // and its Away, as bytes of their own
-	checksFields  = 1 // and its Checks, if that is set
+	viewFields    = 2 // Carry.Env and Show, after the tail
+	streamFields  = 5 // then Carry.Input, Short, Joined and Shows
+	awayFields    = 1 // then Carry.Away, as a nested byte string
+	checksFields  = 1 // then Carry.Checks, only if it is set
 	bodyFields    = 4
-	processFields = 3 // behind these, of a command that runs
+	processFields = 3 // Body.Process and Devices, for a running command
 	resultFields  = 16
 )
 
@@ -93,7 +94,7 @@ func (h *Header) code(c *pack.Coder) {
 	c.Close(later - tailFields)
 }
 
-// codeAway writes or reads f.Away: nothing, or its encoding.
+// codeAway encodes or decodes f.Away as a byte string, which is nil if there is no Away.
 func (f *Carry) codeAway(c *pack.Coder) {
 	var in pack.Coder
 	if f.Away != nil {
@@ -115,7 +116,7 @@ func (f *Carry) codeAway(c *pack.Coder) {
 	c.Fail(in.Err)
 }
 
-// maxAway bounds the encoding of an Away, bytes.
+// maxAway is the maximum size of an encoded Away in bytes.
 const maxAway = 4 * maxName
 
 func (a *Away) code(c *pack.Coder) {
@@ -193,17 +194,17 @@ func (r *Result) code(c *pack.Coder) {
 	c.Bool(&r.Inline)
 	for _, out := range []*[]byte{&r.Stdout, &r.Stderr} {
 		if !c.Reading && *out == nil {
-			out = &[]byte{} // the first release reads no nil here
+			out = &[]byte{} // the first release cannot decode nil in this field
 		}
 		c.Bytes(out, MaxInline)
 	}
 	c.Close(later)
 }
 
-// codeText is an argument, a variable or a name of a file: bytes to the kernel, UTF-8 or not.
+// codeText encodes or decodes an argument, an environment variable or a file name. These need not be valid UTF-8.
 func codeText(c *pack.Coder, s *string) { c.Text(s, MaxBody) }
 
-// A coded value has one function that writes and reads it, and one that finds what no command can have.
+// A message is a Header, Body or Result. Its code method both encodes and decodes it, and check validates it.
 type message interface {
 	code(*pack.Coder)
 	check() error
@@ -244,5 +245,5 @@ func unmarshal[T any, P interface {
 	return v, nil
 }
 
-// maxNestingDepth leaves room for what a later release adds.
+// maxNestingDepth bounds the nesting of an encoding. It leaves room for fields that later releases may add.
 const maxNestingDepth = 16

@@ -8,19 +8,21 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 )
 
-// confinedMemoryRequest is how much memory the kernel leaves to a confined command while the owner's programs want more, in bytes.
+// confinedMemoryRequest is how many bytes of memory the kernel guarantees to a confined command when the programs of
+// the machine's owner need more.
 const confinedMemoryRequest = 1 << 20
 
-// confinedTimeout ends a confined command whose job has no time-out, so that an endless loop does not keep a core for good.
+// confinedTimeout is the timeout for a confined command if its job has none, so that an endless loop cannot occupy a
+// core forever.
 const confinedTimeout = time.Hour
 
-// A Confinement is for a node that takes only WebAssembly programs of others. These may use the files that they carry, an empty directory, and
-// nothing else of the machine.
+// A Confinement configures a node that accepts only WebAssembly programs from other nodes. Such a program can access
+// its carried files and an empty directory, and nothing else on the machine.
 type Confinement struct {
-	Memory int64 // bytes that each command may have if its job does not say; 0: no limit
+	Memory int64 // default memory limit of a command in bytes, or 0 for none
 }
 
-// apply confines a command of another node. The folders come when they have been made.
+// apply confines a command from another node. Its permitted directories are added later, once they exist.
 func (f *Confinement) apply(h *Header, c *proc.Command) error {
 	if h.Carry == nil {
 		return errors.New("this node runs WebAssembly programs only if their files are sent with them: use --carry")

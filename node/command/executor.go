@@ -1,35 +1,34 @@
-// Package command runs operating-system commands for other nodes: it encodes a command, executes
-// it, and encodes its result.
+// Package command runs operating-system commands for other nodes: it encodes a command, executes it, and encodes its
+// result.
 //
-// # Words
+// # Messages
 //
-// A Header holds what all commands of a job share, a Body the single command, a
-// Result its exit code or failure. All three are msgpack arrays with fixed places for their fields; a
-// newer filch may append fields (codec.go). Every decoder first walks over the bytes
-// without decoding them, so that no length in them can be too large, and limits the
-// counts; every decoder is fuzzed.
+// A Header holds the settings that all commands of a job share, a Body holds one command, and a Result holds its exit
+// code or failure. All three are MessagePack arrays with fields at fixed positions, to which a later release may append
+// (codec.go). Each decoder first scans the bytes without decoding them, so that a bogus length cannot cause a large
+// allocation, and it limits the length of lists. All decoders are fuzzed.
 //
-// # Where a command runs
+// # Directory and environment
 //
-// A command runs in the directory and with the environment of the header, and no other variables. The home
-// has checked before that the directory is the same one on the peer
-// (core.Dir). With Header.Anywhere it runs in a scratch directory, made for it and
-// removed afterwards, with the variables that were declared for it, the executing node's
-// PATH, and HOME and PWD naming the directory (message.go).
+// A command runs in the header's directory, with exactly the header's environment. The home node has already verified
+// that the peer sees the same directory (core.Dir). With Header.Anywhere, the command runs in a scratch directory that
+// is removed afterwards. It then gets the declared variables, the executing node's PATH, and HOME and PWD set to that
+// directory (message.go).
 //
-// # Ends
+// # Results
 //
-// A command that ran has a Result, failed or not, and its output: within the Result up
-// to 12 KiB together, else as the outputs Stdout and Stderr of package steal. Some failures
-// count against the node (MayStartElsewhere): its directory or program is missing there, or filch itself failed.
-// Home then tries the command on another node.
+// Every command that ran has a Result, whether or not it failed. Output of up to 12 KiB in total is included in the
+// Result. Longer output is sent as the steal outputs Stdout and Stderr. Some failures are the fault of the node
+// (MayStartElsewhere): the directory or the program is missing, or filch itself failed. The home node then tries the
+// command on another node.
 //
 // # Deadlines
 //
-// A command's leash is a proc.Leash: where there is a supervisor, which is on Linux, that
-// process keeps the deadline, and a node that is frozen does not prolong the lives of its
-// commands. Elsewhere the node's own timers do. A run that Sleeps is stopped at the end of its leash, and
-// goes on when that is moved. Halt ends it in its sleep: its task may run elsewhere. The same leash freezes a command, and takes back what it uses.
+// Each command has a proc.Leash, a deadline that the driver extends while the lease is valid. On Linux the supervisor
+// process enforces the deadline, so commands stop on time even if the node is frozen. On other systems the node's own
+// timers enforce it. If steal.Run.Sleeps is set, the command is suspended at its deadline and resumes when the deadline
+// is extended. A Halt order kills it even while it is suspended, because its task may be running on another node. The
+// leash is also used to freeze a command and to take back its resources.
 package command
 
 import (
@@ -52,32 +51,33 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// An Executor runs commands for a driver. It implements steal.Executor for tasks of kind
-// task.KindProc. All methods may be called concurrently.
+// An Executor runs commands for a driver. It implements steal.Executor for tasks of kind task.KindProc. Its exported
+// fields must be set before the first call of Start. All methods may be called concurrently.
 type Executor struct {
-	// Host is the name of this machine in results. It is set before the
-	// first Start; NewExecutor sets the system's host name.
+	// Host is the name of this machine in results. NewExecutor sets it to the system's host name.
 	Host string
-	// Has is what this node has for tasks beside cores and memory. It is set like Host.
+	// Has lists the resources, other than cores and memory, that this node offers to tasks.
 	Has []task.Supply
-	// Users chooses the user that runs each command; nil: this process's user. It is set like Host.
+	// Users chooses the user that runs each command. If it is nil, commands run as this process's user.
 	Users *Users
-	// Peaks get the memory that commands have used; nil: it is not recorded. It is set like Host.
+	// Peaks, if not nil, records the peak memory use of commands.
 	Peaks *peaks.Peaks
-	// Confined are all commands of other nodes; nil: they may do what their users may. It is set like Host.
+	// Confined, if not nil, restricts all commands from other nodes. Otherwise they have the full rights of their
+	// users.
 	Confined *Confinement
-	// Boxes are where commands run that carry their files; nil: they cannot start here. It is set like Host.
+	// Boxes provides the sandboxes for carried commands. If it is nil, such commands cannot start on this node.
 	Boxes *carry.Sandboxes
-	// Names returns the names of nodes, which a command in a gang learns. It is set like Host.
+	// Names returns the names of nodes, for the FILCH_GANG_HOSTS variable of a command in a gang.
 	Names func([]core.PeerID) []string
-	// PassOn is for commands of this node's jobs that need more than their snapshot; nil: they fail. It is set like Host.
+	// PassOn forwards a command of this node's own jobs that needs files outside its snapshot. If it is nil, such a
+	// command fails.
 	PassOn PassOn
 
 	runner *proc.Runner
 	log    *slog.Logger
 	clock  func() time.Duration
 
-	ctx    context.Context // ends with Close
+	ctx    context.Context // cancelled by Close
 	cancel context.CancelFunc
 	group  sync.WaitGroup
 
@@ -87,24 +87,24 @@ type Executor struct {
 	leashes map[uint64]*leashGroup
 }
 
-// runningPiece is a piece that has not ended.
+// A runningPiece is a piece that has started and has not ended.
 type runningPiece struct {
 	leash  *proc.Leash
 	cancel context.CancelCauseFunc
-	begun  []*Begun // its tasks that have begun, in order; guarded by Executor.mu
+	begun  []*Begun // the tasks that have started, in order; guarded by Executor.mu
 }
 
-// Begun is a command that runs here.
+// Begun describes a command that has been started on this node.
 type Begun struct {
-	Printed *proc.Printed // what it has printed so far
-	Used    *proc.Used    // what it uses
+	Printed *proc.Printed // its output so far
+	Used    *proc.Used    // its resource usage
 	Attempt core.Attempt
 	At      time.Time
 
 	waitReason atomic.Pointer[string]
 }
 
-// Waits returns for what a command that has not started yet waits here; "": it runs.
+// Waits returns the reason why the command is still waiting to start, or "" if it is running.
 func (b *Begun) Waits() string {
 	if why := b.waitReason.Load(); why != nil {
 		return *why
@@ -112,18 +112,18 @@ func (b *Begun) Waits() string {
 	return ""
 }
 
-// A leash is the deadline that the driver sets under a number. One without a running command is forgotten
-// when it is over.
+// A leashGroup is the deadline that the driver has set for one key, with the leashes of the pieces that it applies to.
+// A group without pieces is dropped once its deadline has passed.
 type leashGroup struct {
 	until   time.Duration
 	byPiece map[core.Piece]*proc.Leash
 }
 
-// ErrHalted is the cause of the end of a command that the driver halted.
+// ErrHalted is the cancellation cause of a command that the driver halted.
 var ErrHalted = errors.New("the job's home node stopped the command")
 
-// NewExecutor returns an executor for encoded tasks of other homes. A nil log discards. The
-// driver's clock has to be proc.Clock.
+// NewExecutor returns an executor for encoded commands. If log is nil, messages are discarded. The driver must use
+// proc.Clock as its clock.
 func NewExecutor(runner *proc.Runner, log *slog.Logger) *Executor {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
@@ -168,7 +168,7 @@ func (x *Executor) run(ctx context.Context, r steal.Run, piece *runningPiece, l 
 		piece.begun = append(piece.begun, b)
 		x.mu.Unlock()
 		res, files := x.execute(ctx, r, i, l, b)
-		x.Peaks.Add(strings.TrimPrefix(r.Terms.Name, "exec "), res.Usage.MaxMemory) // the name that a run gives its terms
+		x.Peaks.Add(strings.TrimPrefix(r.Terms.Name, "exec "), res.Usage.MaxMemory) // a run names its terms "exec PROGRAM"
 		results = append(results, res)
 		if files != nil {
 			made = append(made, steal.Output{Index: i, Name: Files, Data: files})
@@ -180,7 +180,7 @@ func (x *Executor) run(ctx context.Context, r steal.Run, piece *runningPiece, l 
 	x.mu.Unlock()
 	piece.cancel(nil)
 	for _, b := range piece.begun {
-		b.Printed.End() // the captures go away
+		b.Printed.End() // the captures are about to be handed over
 	}
 	e := pieceEnd(r.Piece, results, x.Host)
 	if e.State == task.Cancelled {
@@ -191,7 +191,7 @@ func (x *Executor) run(ctx context.Context, r steal.Run, piece *runningPiece, l 
 	end(e)
 }
 
-// execute runs one command of a piece. files is what it changed in the folder that it carries; nil: nothing.
+// execute runs one command of a piece. files has the changes that a carried command made, and is nil if there are none.
 func (x *Executor) execute(
 	ctx context.Context, r steal.Run, index uint64, l *proc.Leash, begun *Begun,
 ) (res proc.Result, files *proc.Capture) {
@@ -246,8 +246,8 @@ func (x *Executor) execute(
 	return res, files
 }
 
-// notStartedResult returns the result of a command that was never started: a failure of filch,
-// not of the command.
+// notStartedResult returns the result for a command that filch could not start. It counts as a failure of filch, not of
+// the command.
 func notStartedResult(err error) proc.Result {
 	return proc.Result{Start: time.Now(), Outcome: task.Outcome{
 		State: task.Failed, Exit: proc.ExitFilchFailed, Err: &proc.Failure{Op: "cannot run a command for another node", Err: err},
@@ -264,7 +264,7 @@ func (x *Executor) Order(p core.Piece, o steal.Order) {
 	}
 	switch o {
 	case steal.Halt:
-		r.leash.Cut() // before the leash is moved, for the other runs on it
+		r.leash.Cut() // so that extending the group's deadline cannot resume this piece
 		r.cancel(ErrHalted)
 	case steal.Freeze:
 		r.leash.Freeze()
@@ -275,8 +275,8 @@ func (x *Executor) Order(p core.Piece, o steal.Order) {
 	}
 }
 
-// Begun returns the command of a task; nil: it does not run here. Of a piece with several tasks it also returns those that have ended, until the piece has: their
-// outcomes leave together.
+// Begun returns the command of a task, or nil if the task is not running on this node. A finished task is still
+// returned until its whole piece has ended, because the outcomes of a piece are reported together.
 func (x *Executor) Begun(job core.JobID, index uint64) *Begun {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -288,8 +288,8 @@ func (x *Executor) Begun(job core.JobID, index uint64) *Begun {
 	return nil
 }
 
-// Waiting returns how many commands of a job wait here for what other programs of this machine have, and for what the
-// last one does.
+// Waiting returns how many commands of a job are waiting for resources that other programs on this machine use, and the
+// reason for one of them.
 func (x *Executor) Waiting(job core.JobID) (n int, why string) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -316,7 +316,7 @@ func (x *Executor) Leash(key uint64, until time.Duration) {
 		return
 	}
 	now := x.clock()
-	for k, l := range x.leashes { // as many as this node holds leases: few
+	for k, l := range x.leashes { // short: one group for each lease that this node holds
 		if len(l.byPiece) == 0 && l.until < now {
 			delete(x.leashes, k)
 		}
@@ -324,8 +324,8 @@ func (x *Executor) Leash(key uint64, until time.Duration) {
 	x.leashes[key] = &leashGroup{until: until, byPiece: make(map[core.Piece]*proc.Leash)}
 }
 
-// attachLeash returns the leash of a run that begins. The caller has the lock. A leash is over until the driver has
-// set its length; that of a run without a lease never is.
+// attachLeash returns a new leash for a piece that is starting. The deadline of a key counts as expired until the
+// driver has set it. A piece without a lease has no deadline. x.mu must be held.
 func (x *Executor) attachLeash(r *steal.Run) *proc.Leash {
 	if r.Leash == 0 {
 		return proc.NewLeash(proc.Forever)
@@ -349,7 +349,7 @@ func (x *Executor) detachLeash(r *steal.Run) {
 	}
 }
 
-// Close ends the running commands and returns when they have ended. Later starts end at once.
+// Close stops the running commands and waits for them to end. Pieces that are started afterwards are cancelled at once.
 func (x *Executor) Close() error {
 	x.mu.Lock()
 	x.closed = true

@@ -16,41 +16,42 @@ import (
 	"github.com/filchsched/filch/steal"
 )
 
-// Limits of the encodings. The kernel's own are lower in most cases: 128 KiB for an argument, 6 MiB
-// for all of them and the environment.
+// These are the limits of the encodings. The kernel's own limits are usually lower: 128 KiB for an argument, and 6 MiB
+// for all arguments and the environment.
 const (
 	// MaxHeader and MaxBody are the longest encodings, in bytes.
 	MaxHeader = 1 << 20
 	MaxBody   = 8 << 20
 	// MaxResult is the longest encoding of a Result.
 	MaxResult = MaxInline + 16<<10
-	// MaxInline is the largest output, both streams together, that a Result contains itself.
+	// MaxInline is the most output, of both streams together, that a Result may contain.
 	MaxInline = 32 << 10
-	// inlineThreshold is how much of them this release puts in: what is longer would not fit into a report, and travels beside it.
+	// inlineThreshold is the most output that this release puts into a Result. Longer output would not fit into a
+	// report, and is sent separately.
 	inlineThreshold = steal.MaxValues - maxReason
 
-	maxEnv  = 1 << 16 // variables
+	maxEnv  = 1 << 16 // environment variables
 	maxArgs = 1 << 20
 	maxPath = 4096
-	// MaxGrow is how often a command starts again with twice its memory at most.
+	// MaxGrow is the maximum number of times that a command restarts with twice its memory.
 	MaxGrow = 10
 
-	maxDevices = 1024 // of a command
+	maxDevices = 1024 // per command
 
-	maxName   = 1024 // of a job, or host
-	maxReason = 4096 // longer ones are cut
+	maxName   = 1024 // bytes of a job or host name
+	maxReason = 4096 // bytes; longer reasons are truncated
 
 	minNice, maxNice = -20, 19
 )
 
-// The names of a command's outputs in package steal.
+// These are the values of steal.Output.Name for a command.
 const (
 	Stdout = 1
 	Stderr = 2
-	Files  = 3 // what it changed in the folder that it carries
+	Files  = 3 // the changes that a carried command made to its files
 )
 
-// Values of Result.State, as users and programs see them.
+// These are the values of Result.Detail. Users and programs see them as the task's state.
 const (
 	Timeout     = "timeout"
 	OutOfMemory = "out_of_memory"
@@ -58,63 +59,65 @@ const (
 
 // A Header is the common part of a job's commands.
 type Header struct {
-	Dir      string        // absolute; "" with Anywhere
-	Anywhere bool          // in a scratch directory
-	Env      []string      // "NAME=value": the whole environment, or with Anywhere the additions to a minimal one
-	Umask    int           // negative: that of the node
-	Timeout  time.Duration // 0: none
-	Cores    int           // 0: not declared
-	Memory   int64         // bytes; 0: not declared
-	Job      string        // its name, for FILCH_JOB_ID; may be ""
-	Nice     int           // nice value, -20 to 19; 0: that of the node
-	By       string        // the job's submitter, as Submitter returns it; "": not known
-	Grow     int           // how often a command starts again with twice its memory: see proc.Command
-	Carry    *Carry        // nil: none. Else Dir is NoDir, and Env is as with Anywhere
+	Dir      string        // an absolute path; "" if Anywhere is set
+	Anywhere bool          // run in a scratch directory
+	Env      []string      // "NAME=value"; the whole environment, or additions if Anywhere is set
+	Umask    int           // if negative, the node's umask applies
+	Timeout  time.Duration // 0 means no timeout
+	Cores    int           // 0 if not declared
+	Memory   int64         // bytes; 0 if not declared
+	Job      string        // the job's name, for FILCH_JOB_ID; may be empty
+	Nice     int           // -20 to 19; if 0, the node's nice value applies
+	By       string        // the submitter as NAME:UID, or "" if unknown
+	Grow     int           // the number of restarts with twice the memory; see proc.Command
+	Carry    *Carry        // if set, Dir is NoDir and Env has only additions
 }
 
-// Carry says where a command finds the files of its home: see package carry.
+// Carry tells a carried command where to find the files of its home machine. See package carry.
 type Carry struct {
 	Folder, Key carry.Key
-	Root        string       // the folder, at its home; absolute
-	Dir         string       // the working directory, relative to the folder; "": the folder
-	Choice      carry.Choice // for the home of a submitted job
-	Env         []string     // the whole environment, for nodes that show commands their home's machine; nil: the home does not give that out
-	Show        []string     // what a submitted job names outside of its folder, and may see
-	Input       bool         // the home has a standard input for its command
-	Short       bool         // that is a short file
-	Joined      bool         // its standard output and error are one
-	Shows       [2]int64     // from how many bytes on the home shows the standard output and error of its command while that runs; 0: it does not
-	Away        *Away        // nil: the home has the files itself
-	Checks      bool         // as carry.Place.Checks
+	Root        string       // absolute path of the carried directory on the home machine
+	Dir         string       // the working directory relative to Root; "" means Root
+	Choice      carry.Choice // the files to send and fetch, for the home node of a submitted job
+	Env         []string     // the whole environment, for commands with a view; nil if not shared
+	Show        []string     // paths outside Root that a submitted job names and may see
+	Input       bool         // the home node supplies standard input
+	Short       bool         // the standard input is a short file
+	Joined      bool         // standard output and standard error are one stream
+	Shows       [2]int64     // for each stream, the size from which the home shows it live; 0 for never
+	Away        *Away        // set if the home node has only a snapshot of the files
+	Checks      bool         // see carry.Place.Checks
 }
 
-// Away says that the home of a command has a snapshot of its files, and where these come from.
+// Away describes the snapshot from which a home node serves a command's files, and the origin of that snapshot.
 type Away struct {
-	Snapshot string    // its name at the home
-	Node     string    // the ID of the node on the machine that has the files
-	Name     string    // and its name
-	Key      carry.Key // under which that node gives them out
+	Snapshot string    // the snapshot's name on the home node
+	Node     string    // the ID of the node on the machine with the original files
+	Name     string    // the name of that node
+	Key      carry.Key // the key under which that node shares the files
 }
 
-// NoDir is the directory of commands that carry their files. A node of a release that does not know how to cannot start them there.
+// NoDir is the Header.Dir of carried commands. It cannot exist, so a node of a release without carried commands fails
+// to start them.
 const NoDir = "/dev/null/carried"
 
 // A Body is one command.
 type Body struct {
-	// Argv is executed directly. If Line is there, too, the shell gets that instead where the
-	// two would have different effects: see proc.Words.
+	// Argv is executed directly. If Line is also set, the shell runs Line instead wherever the two would behave
+	// differently; see proc.Words.
 	Argv    []string
-	Line    string        // for the shell, if Argv is empty
-	Seq     uint64        // number of the task, from 1; for FILCH_TASK_ID
-	Timeout time.Duration // 0: the header's
+	Line    string        // a shell command line, used if Argv is empty
+	Seq     uint64        // the task's number, counted from 1, for FILCH_TASK_ID
+	Timeout time.Duration // if 0, Header.Timeout applies
 
-	// Of a command that runs, for the node of its run: its first process, and the devices that it has.
+	// Process and Devices describe a running command to the node of its run: they are its first process and the devices
+	// that it uses.
 	Process proc.Process
 	Devices []string
 }
 
-// A Result is how a command ended. Stdout and Stderr are there if both are short; else
-// OutLen and ErrLen are the lengths of the outputs that travel beside it.
+// A Result describes how a command ended. If Inline is set, Stdout and Stderr hold its output. Otherwise the output is
+// sent separately. OutLen and ErrLen give its length in both cases.
 type Result struct {
 	State  task.State // Done or Failed
 	Detail string     // Timeout, OutOfMemory, or ""
@@ -214,7 +217,7 @@ func (r *Result) check() error {
 	return nil
 }
 
-// Run executes c in the directory and environment of the header, whatever those of c are.
+// Run executes c in the header's directory and environment, which override those of c.
 func (h *Header) Run(ctx context.Context, runner *proc.Runner, c proc.Command) proc.Result {
 	dir, env, leave, err := h.prepareDir(c.User)
 	if err != nil {
@@ -229,10 +232,10 @@ func (h *Header) Run(ctx context.Context, runner *proc.Runner, c proc.Command) p
 	return runner.Run(ctx, c)
 }
 
-// prepareCarried sets c up for a folder that it carries. HOME and TMPDIR are a directory of its own, so that what a program keeps there is no
-// result; leave removes it.
+// prepareCarried sets the environment, nice value and umask of a carried command. HOME and TMPDIR point to a scratch
+// directory, so that files that a program stores there do not become results. leave removes that directory.
 func (h *Header) prepareCarried(c *proc.Command) (leave func(), err error) {
-	dir, leave := proc.ConfinedHome, func() {} // its sandbox has that
+	dir, leave := proc.ConfinedHome, func() {} // a confined command's sandbox provides it
 	if c.Within == nil {
 		if dir, leave, err = makeScratch(c.User); err != nil {
 			return nil, fmt.Errorf("cannot create a scratch directory for a command: %w", err)
@@ -248,14 +251,16 @@ func (h *Header) prepareCarried(c *proc.Command) (leave func(), err error) {
 	return leave, nil
 }
 
-// withLocalDir is the header for a command that starts where its files are.
+// withLocalDir returns the header for a carried command that runs on the machine with its files, in their real
+// directory.
 func (h *Header) withLocalDir() *Header {
 	here := *h
 	here.Dir, here.Carry = filepath.Join(h.Carry.Root, h.Carry.Dir), nil
 	return &here
 }
 
-// Travelling is an environment for another machine: without what names places or people of this one.
+// Travelling returns a copy of env for use on another machine, without the variables that name this machine's paths,
+// users and sessions.
 func Travelling(env []string) []string {
 	stays := []string{"HOME", "PATH", "PWD", "OLDPWD", "TMPDIR", "SHELL", "USER", "LOGNAME", "MAIL", "DISPLAY", "XAUTHORITY", "HOSTNAME", "_"}
 	return slices.DeleteFunc(slices.Clone(env), func(kv string) bool {
@@ -264,8 +269,8 @@ func Travelling(env []string) []string {
 	})
 }
 
-// prepareDir returns the directory of the job's commands, and their whole environment. leave removes a directory
-// that was made for them.
+// prepareDir returns the working directory and the whole environment for a command. leave removes the directory if it
+// was created for the command.
 func (h *Header) prepareDir(u *proc.User) (dir string, env []string, leave func(), err error) {
 	if !h.Anywhere {
 		return h.Dir, h.Env, func() {}, nil
@@ -276,8 +281,8 @@ func (h *Header) prepareDir(u *proc.User) (dir string, env []string, leave func(
 	return dir, h.scratchEnv(dir), leave, nil
 }
 
-// scratchEnv returns the environment of a command that runs anywhere: the declared variables, and of
-// the node's only those that every command needs.
+// scratchEnv returns the environment for a command with the scratch directory dir: the declared variables, PWD, and
+// defaults for PATH, HOME and TMPDIR.
 func (h *Header) scratchEnv(dir string) []string {
 	env := []string{"PWD=" + dir}
 	for _, kv := range []string{"PATH=" + os.Getenv("PATH"), "HOME=" + dir, "TMPDIR=" + dir} {

@@ -19,42 +19,45 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file is about commands of a job with a snapshot that need what may not leave the machine with the files, its origin. The job's home passes them on to that machine:
-//
-//	home     a frame with a Passed, in MessagePack
-//	origin   a frame with a Result; then the standard output, the standard error and what the command has changed, each behind its length in eight bytes
-//
-// The command ends if the stream does.
+// This file handles commands of a job with a snapshot that need files which may not leave their original machine,
+// called the origin. The job's home node forwards such a command to the origin over a stream:
+//	home     sends a frame with a Passed, in MessagePack
+//	origin   sends a frame with a Result, followed by the standard output, the standard error and the file changes,
+//	         each preceded by its length in eight bytes
+// The origin stops the command if the stream ends.
 
-// A Passed is such a command. The origin runs it only if it has submitted it.
+// A Passed is a command that a home node forwards to the origin. The origin runs it only if it submitted that command
+// itself.
 type Passed struct {
-	Key     carry.Key     `msgpack:"k"` // as Away.Key
+	Key     carry.Key     `msgpack:"k"` // see Away.Key
 	Body    []byte        `msgpack:"b"`
-	Try     int           `msgpack:"t"` // from 1
+	Try     int           `msgpack:"t"` // counted from 1
 	Timeout time.Duration `msgpack:"o,omitempty"`
 	Memory  int64         `msgpack:"m,omitempty"` // bytes
 }
 
-// A PassOn calls talk with a stream to the origin of a job. The error is a *KeptAway, or says that the origin does not answer.
+// A PassOn opens a stream to the origin of a job and calls talk with it. The error is a *KeptAway if the job's terms
+// exclude the origin. Any other error means that the origin is unreachable.
 type PassOn func(ctx context.Context, t *core.Terms, to *Away, talk func(steal.Stream) error) error
 
-// A KeptAway says why the terms of a job keep its commands from its origin.
+// A KeptAway is the error for a job with terms that forbid running its commands on its origin.
 type KeptAway struct{ Why string }
 
 func (k *KeptAway) Error() string { return k.Why }
 
 const (
-	maxPassedSize  = 17 << 20 // bytes: the longest body, and the rest
+	maxPassedSize  = 17 << 20 // bytes: the longest body plus the other fields
 	maxSpoolMemory = 64 << 10
 )
 
-// needsOrigin reports whether a command was ended because it needs what the origin does not give out.
+// needsOrigin reports whether a command was stopped because it needs a file that the origin does not share.
 func needsOrigin(r *proc.Result) bool {
 	why := failureReason(r)
 	return strings.HasPrefix(why, core.AtHome) && !strings.Contains(why, core.Away)
 }
 
-// runAtOrigin has the origin run a command, in place of what it has ended in here. If the origin does not answer, the task waits for it.
+// runAtOrigin forwards a command to the origin and returns its result, which replaces the local result here. If the
+// origin is unreachable, it returns a failure that makes the task wait for the origin.
 func (x *Executor) runAtOrigin(ctx context.Context, t *core.Terms, to *Away, p Passed, here proc.Result) (res proc.Result, files *proc.Capture) {
 	err := x.PassOn(ctx, t, to, func(s steal.Stream) error {
 		b, err := msgpack.Marshal(&p)
@@ -81,7 +84,7 @@ func (x *Executor) runAtOrigin(ctx context.Context, t *core.Terms, to *Away, p P
 	return here, nil
 }
 
-// readOriginResult reads the answer of an origin. files is nil if the command has changed nothing.
+// readOriginResult reads the origin's response. files is nil if the command changed no files.
 func readOriginResult(from io.Reader) (res proc.Result, files *proc.Capture, err error) {
 	b, err := steal.ReadFrame(from, MaxResult)
 	if err != nil {
@@ -107,7 +110,7 @@ func readOriginResult(from io.Reader) (res proc.Result, files *proc.Capture, err
 		if *to = spool.Capture(); err != nil {
 			break
 		}
-		if bad := (*to).Err(); bad != nil { // the command has run, so it does not wait to run again
+		if bad := (*to).Err(); bad != nil { // the command has run, so fail it instead of retrying
 			res.State, res.Exit, res.Err = task.Failed, proc.ExitFilchFailed, fmt.Errorf("cannot save the command's result files: %w", bad)
 		}
 	}
@@ -122,8 +125,9 @@ func readOriginResult(from io.Reader) (res proc.Result, files *proc.Capture, err
 	return res, files, err
 }
 
-// AnswerPassed reads a command that a home passes on, and answers with what run returns for it: the command's end, and what run has written to changes. An error of run is
-// the end of the task. The context of run ends with the stream.
+// AnswerPassed is the origin's side of the protocol. It reads a forwarded command from s, calls run, and responds with
+// the result and the data that run wrote to changes. An error from run fails the task. The context of run is cancelled
+// when the stream ends.
 func AnswerPassed(ctx context.Context, s steal.Stream, run func(ctx context.Context, p *Passed, changes io.Writer) (proc.Result, error)) error {
 	var p Passed
 	b, err := steal.ReadFrame(s, maxPassedSize)
@@ -135,7 +139,7 @@ func AnswerPassed(ctx context.Context, s steal.Stream, run func(ctx context.Cont
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	over := make(chan struct{})
-	go func() { // the home says nothing more, so all that can come is its end
+	go func() { // the home node sends nothing more, so Read returns only when the stream ends
 		defer close(over)
 		_, _ = s.Read(make([]byte, 1))
 		cancel()
@@ -165,12 +169,12 @@ func AnswerPassed(ctx context.Context, s steal.Stream, run func(ctx context.Cont
 		}
 	}
 	if err == nil {
-		<-over // the home ends the stream when it has read all
+		<-over // the home node ends the stream when it has read everything
 	}
 	return err
 }
 
-// RunPassed runs a command in the folder that h carries, which is on this machine, with the environment of that.
+// RunPassed runs a forwarded command on the origin, in the original directory and environment that h.Carry describes.
 func (h Header) RunPassed(ctx context.Context, runner *proc.Runner, p *Passed, b *Body) proc.Result {
 	h.Env, h.Timeout, h.Memory = h.Carry.Env, p.Timeout, p.Memory
 	return h.withLocalDir().Run(ctx, runner, h.command(b, p.Try))

@@ -16,8 +16,8 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// pieceEnd makes the end of a piece from the results of its commands, and takes over their captures. If one
-// was stopped, or is to start elsewhere or later, the piece has no outcome.
+// pieceEnd combines the results of a piece's commands into its end, and takes ownership of their captured output. If
+// any command was stopped, or has to start later or on another node, the whole piece is reported as cancelled.
 func pieceEnd(p core.Piece, results []proc.Result, host string) steal.End {
 	end := steal.End{Finished: core.Finished{Piece: p, State: task.Done}}
 	back := ""
@@ -32,7 +32,7 @@ func pieceEnd(p core.Piece, results []proc.Result, host string) steal.End {
 		}
 		end.Ran += r.Wall
 		index := p.Lo + uint64(k)
-		why := Why(r) // before its output is taken
+		why := Why(r) // before encodeResult consumes the output
 		value, outputs := encodeResult(r, host, index)
 		end.Values = append(end.Values, value)
 		end.Outputs = append(end.Outputs, outputs...)
@@ -59,8 +59,8 @@ func pieceEnd(p core.Piece, results []proc.Result, host string) steal.End {
 	return end
 }
 
-// encodeResult makes a Result of what a command ended in. What it printed is in there if that is
-// little, else in the outputs.
+// encodeResult encodes the result of a command as a Result. Short output is included in the Result, and longer output
+// is returned as separate outputs.
 func encodeResult(r *proc.Result, host string, index uint64) ([]byte, []steal.Output) {
 	v := Result{
 		State: r.State, Exit: r.Exit, Signal: r.Signal, Reason: failureReason(r), Host: host, Start: r.Start, Wall: r.Wall, Usage: r.Usage,
@@ -84,7 +84,7 @@ func encodeResult(r *proc.Result, host string, index uint64) ([]byte, []steal.Ou
 		}
 	}
 	value, err := v.Append(nil)
-	if err != nil { // cannot be: the limits are ours
+	if err != nil { // not expected, because this package enforces the limits
 		v = Result{State: task.Failed, Exit: proc.ExitFilchFailed, Reason: err.Error(), Host: host, Start: r.Start, Inline: true}
 		value, _ = v.Append(nil)
 	}
@@ -97,22 +97,25 @@ func encodeResult(r *proc.Result, host string, index uint64) ([]byte, []steal.Ou
 	}
 }
 
-// MayStartElsewhere reports whether a failure counts against this machine: exit code 126 or 127, a missing directory, or a
-// failure of filch's own. The home of the command may then start it on another node, and the failure is not its outcome.
+// MayStartElsewhere reports whether a failure is the fault of this machine: exit code 126 or 127, a missing directory,
+// or a failure in filch itself. The home node may then start the command on another node instead of recording the
+// failure.
 //
-// own is set for the commands that a run executes itself. Once such a command has started, a failure of filch's is its outcome: the
-// command may have had effects, and an output for which the run has no room has none when it comes from another node either.
+// own is set for the commands that a run executes itself. Once such a command has started, a failure in filch is its
+// outcome. The command may have had side effects, and if the run has no room for its output, running it on another node
+// would not help.
 func MayStartElsewhere(r *proc.Result, own bool) bool {
 	if errors.As(r.Err, new(*proc.StartError)) {
 		return true
 	}
 	if errors.As(r.Err, new(*proc.Failure)) {
-		return !own || r.Stdout == nil && r.Stderr == nil // the streams of a command that has not started
+		return !own || r.Stdout == nil && r.Stderr == nil // nil streams mean that it never started
 	}
 	return r.Exit == proc.ExitNotExecutable || r.Exit == proc.ExitNotFound || errors.Is(r.Err, syscall.ENOENT)
 }
 
-// Why returns why a command failed, for its story, which has no other place for a signal.
+// Why returns the reason why a command failed, for the task's history. It includes the signal, for which the history
+// has no separate field.
 func Why(r *proc.Result) string {
 	var ran *proc.ExitError
 	switch why := failureReason(r); {
@@ -126,11 +129,12 @@ func Why(r *proc.Result) string {
 	return ""
 }
 
-// shellStartErrors are the ends of what shells print when they cannot start a program.
+// shellStartErrors are phrases that shells print when they cannot start a program.
 var shellStartErrors = []string{"not found", "No such file or directory", "Permission denied", "cannot execute", "annot execute binary file", "bad interpreter"}
 
-// shellStartError returns the last line of a command's errors if there a shell reports that it could not start a program. Home keeps
-// other tasks that need this program away from this node. An exit code 127 without such a line may be the command's own.
+// shellStartError returns the last line of a command's standard error if it is a shell's report that a program could
+// not start. The home node then sends this node no more tasks that need the program. Without such a line, exit code 127
+// may come from the command itself.
 func shellStartError(errs *proc.Capture) string {
 	const most = 1 << 10
 	if errs == nil {
@@ -152,7 +156,8 @@ func shellStartError(errs *proc.Capture) string {
 	return strings.ToValidUTF8(last, "?")
 }
 
-// failureReason is why a command failed: nothing if it ran, for then it has spoken for itself.
+// failureReason returns the text of a command's error. It returns "" if the command ran and merely exited with a
+// failure, because its own output explains that.
 func failureReason(r *proc.Result) string {
 	var ran *proc.ExitError
 	if r.Err == nil || errors.As(r.Err, &ran) && !errors.As(r.Err, new(*proc.Failure)) {
@@ -161,13 +166,14 @@ func failureReason(r *proc.Result) string {
 	return strings.TrimPrefix(r.Err.Error(), "filch: ")
 }
 
-// NotStartedAt returns why another node could not start a command, from the reason that it gave. If the program is on
-// this machine it says so, and names the node. here is what users call this machine: "here", or "on" with its name.
+// NotStartedAt explains why another node could not start a command, given the reason that the node reported. If the
+// program is installed on this machine, the message says so and names the node. here is the phrase for this machine in
+// the message, such as "here" or "on NAME".
 func NotStartedAt(node, reason, here string) string {
 	reason = strings.TrimPrefix(reason, "filch: ")
 	parts := strings.Split(reason, ": ")
 	if parts[0][:min(1, len(parts[0]))] != `"` {
-		parts = parts[1:] // it is the shell that says so
+		parts = parts[1:] // skip the name of the shell that reported the error
 	}
 	for _, part := range parts {
 		program := strings.Trim(part, `"`)

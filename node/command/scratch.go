@@ -12,20 +12,23 @@ import (
 )
 
 const (
-	// scratchPattern names scratch directories, below the directory for temporary files. Those of earlier versions are
-	// called filch-task-NUMBER and have no lock.
+	// scratchPattern is the name pattern of scratch directories in os.TempDir. Earlier releases named theirs
+	// filch-task-NUMBER and did not lock them.
 	scratchPattern = "filch-task-locked-*"
 
-	// maxScratchTries is how many directories makeScratch makes at most, in case another node removes a new one before it is locked.
+	// maxScratchTries bounds the attempts of makeScratch. An attempt fails if another node removes the new directory
+	// before it is locked.
 	maxScratchTries = 10
 )
 
-// Scratch makes a directory for what commands need while they run, in os.TempDir. remove removes it with its contents.
+// Scratch creates a temporary directory for files that running commands need. remove deletes it with its contents.
 func Scratch() (dir string, remove func(), err error) { return makeScratch(nil) }
 
-// makeScratch makes a directory for a command that runs anywhere, as that user; nil is this process's. remove removes it with its contents.
+// makeScratch creates a scratch directory that belongs to u, or to this process's user if u is nil. remove deletes it
+// with its contents.
 //
-// The lock on the directory marks it as in use. SweepScratch removes directories without a lock, which killed nodes left.
+// A lock on the directory marks it as in use. SweepScratch removes unlocked directories, which killed nodes left
+// behind.
 func makeScratch(u *proc.User) (dir string, remove func(), err error) {
 	sweepOnce.Do(SweepScratch)
 	_ = os.MkdirAll(os.TempDir(), 0o755) // a cleanup may have removed it; MkdirTemp reports any problem
@@ -50,7 +53,8 @@ func makeScratch(u *proc.User) (dir string, remove func(), err error) {
 
 var sweepOnce sync.Once
 
-// SweepScratch removes the scratch directories of this user's killed nodes, or as root those of all users.
+// SweepScratch removes the scratch directories that this user's killed nodes left behind. As root it does so for all
+// users.
 func SweepScratch() {
 	prefix, _, _ := strings.Cut(scratchPattern, "*")
 	names, _ := fs.Glob(os.DirFS(os.TempDir()), prefix+"*")
@@ -66,7 +70,8 @@ func SweepScratch() {
 // removeScratch removes a directory, including read-only directories that commands have made in it, such as Go's
 // module cache.
 func removeScratch(dir string) {
-	if os.RemoveAll(dir) == nil || os.Geteuid() == 0 { // root needs no permissions, and follows no path that another user may change
+	if os.RemoveAll(dir) == nil || os.Geteuid() == 0 {
+		// Root needs no permissions, and must not follow paths that another user can change.
 		return
 	}
 	_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {

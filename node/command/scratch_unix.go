@@ -8,7 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lockScratch locks a directory of this user, or as root any, for its owner or, alone, to remove it.
+// lockScratch locks a directory without blocking. The lock is shared for a directory that is in use, and exclusive
+// (alone) for its removal. The directory must belong to this user, unless this user is root.
 func lockScratch(dir string, alone bool) (unlock func(), err error) {
 	fd, err := unix.Open(dir, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {

@@ -2,7 +2,7 @@ package command
 
 import "errors"
 
-// lockScratch locks nothing here: a scratch directory of a killed node stays.
+// lockScratch takes no lock on Windows, so the scratch directories of a killed node are never removed.
 func lockScratch(_ string, alone bool) (unlock func(), err error) {
 	if alone {
 		return nil, errors.ErrUnsupported

@@ -16,7 +16,8 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 )
 
-// Submitter returns the user of this process as the submitter of commands, NAME:NUMBER. "" where users have no numbers, as on Windows.
+// Submitter returns this process's user in the form NAME:UID, which identifies the submitter of commands. It returns ""
+// on systems without numeric user IDs, such as Windows.
 var Submitter = sync.OnceValue(func() string {
 	uid := os.Geteuid()
 	if uid < 0 {
@@ -25,37 +26,38 @@ var Submitter = sync.OnceValue(func() string {
 	return formatSubmitter(uid, "id", "-un")
 })
 
-// SubmitterOf is Submitter for another user of this machine. One without a name is called by its number.
+// SubmitterOf is like Submitter for another user of this machine. If the user has no name, the UID takes its place.
 func SubmitterOf(uid uint32) string {
 	number := strconv.FormatUint(uint64(uid), 10)
 	return formatSubmitter(int(uid), "id", "-un", "--", number)
 }
 
-// formatSubmitter asks a program for the name of a user, if this one cannot tell.
+// formatSubmitter returns NAME:UID for a user. If package os/user cannot find the name, it runs program to get it.
 func formatSubmitter(uid int, program ...string) string {
 	number := strconv.Itoa(uid)
 	name := number
 	if u, err := user.LookupId(number); err == nil {
 		name = u.Username
-	} else if known, err := exec.Command(program[0], program[1:]...).Output(); err == nil { // of a directory service, which this program cannot ask
+	} else if known, err := exec.Command(program[0], program[1:]...).Output(); err == nil {
+		// The user comes from a directory service, which os/user cannot query without cgo.
 		name = cmp.Or(strings.TrimSpace(string(known)), name)
 	}
 	return name + ":" + number
 }
 
-// IsSubmitter reports whether a text is one that Submitter may return, but for "".
+// IsSubmitter reports whether s has the form NAME:UID.
 func IsSubmitter(s string) bool {
 	_, _, err := splitSubmitter(s)
 	return err == nil
 }
 
-// NameOf returns the name in what Submitter returns; "" if there is none.
+// NameOf returns the name in a NAME:UID string, or "" if the string is empty.
 func NameOf(submitter string) string {
 	name, _, _ := strings.Cut(submitter, ":")
 	return name
 }
 
-// splitSubmitter takes apart what Submitter returns.
+// splitSubmitter parses a NAME:UID string.
 func splitSubmitter(s string) (name string, uid uint32, err error) {
 	name, number, ok := strings.Cut(s, ":")
 	n, err := strconv.ParseUint(number, 10, 32)
@@ -65,27 +67,29 @@ func splitSubmitter(s string) (name string, uid uint32, err error) {
 	return name, uint32(n), nil
 }
 
-// Users decides which user runs each command of a node. A nil *Users has them all run as the node's user. It may be used concurrently.
+// Users decides which user runs each command on a node. With a nil *Users, all commands run as the node's user. It is
+// safe for concurrent use.
 type Users struct {
-	runAs *proc.User // runs all commands of other members; nil: their submitters do
+	runAs *proc.User // if set, runs the commands of other users and nodes
 	find  func(name string) (*proc.User, error)
 
 	mu    sync.Mutex
 	cache map[string]cachedUser
 }
 
-// A cachedUser is remembered for a while: looking one up takes as long as a command.
+// A cachedUser is the cached result of a user lookup, which takes as long as starting a command.
 type cachedUser struct {
 	*proc.User
 	err      error
 	cachedAt time.Time
 }
 
-// userCacheTTL is how long changes of users and groups take to have an effect.
+// userCacheTTL is how long a lookup is cached, and so how long changes to users and groups can take to have an effect.
 const userCacheTTL = time.Minute
 
-// NewUsers returns the users of a node. as is the name of the one that runs all commands of others; "" is their submitter, if this process may run
-// commands as other users, and else its own user.
+// NewUsers returns the user policy of a node. as names the user that runs all commands from other nodes. If as is
+// empty, each command runs as its submitter, provided that this process may switch users, and otherwise as this
+// process's user.
 func NewUsers(as string) (*Users, error) {
 	if !proc.MayChangeUser() {
 		if as != "" && as != NameOf(Submitter()) {
@@ -114,14 +118,15 @@ func (u *Users) String() string {
 	return "the users who submitted them"
 }
 
-// userFor returns the user that runs a command of the submitter by; nil: this process's user. own is set for a job of this node.
+// userFor returns the user that runs a command from the submitter by, or nil for this process's user. own is set if
+// this node is the job's home.
 func (u *Users) userFor(by string, own bool) (*proc.User, error) {
 	switch {
 	case u == nil || own && by == Submitter():
 		return nil, nil
 	case u.runAs != nil:
 		return nilIfSelf(u.runAs), nil
-	case by == "": // an earlier release has submitted it
+	case by == "": // submitted by an earlier release
 		return nil, nil
 	}
 	name, uid, err := splitSubmitter(by)
@@ -129,7 +134,8 @@ func (u *Users) userFor(by string, own bool) (*proc.User, error) {
 		return nil, err
 	}
 	is, err := u.lookUp(name)
-	if own && errors.As(err, new(user.UnknownUserError)) && name == strconv.FormatUint(uint64(uid), 10) { // the kernel has told its number
+	if own && errors.As(err, new(user.UnknownUserError)) && name == strconv.FormatUint(uint64(uid), 10) {
+		// The local submitter has no account, but the kernel has vouched for its UID.
 		return &proc.User{Name: name, UID: uid, GID: noGroup}, nil
 	}
 	switch {
@@ -143,13 +149,13 @@ func (u *Users) userFor(by string, own bool) (*proc.User, error) {
 	return nilIfSelf(is), nil
 }
 
-// noGroup is the group of users without an entry: no file is of it.
+// noGroup is the group ID for users without an account. No file should belong to it.
 const noGroup = 65534
 
-// Of returns the user that runs commands of a submitter that has left them with this node; nil: this process's user.
+// Of returns the user that runs the commands of a job that by submitted to this node, or nil for this process's user.
 func (u *Users) Of(by string) (*proc.User, error) { return u.userFor(by, true) }
 
-// nilIfSelf returns u if that is not this process's user.
+// nilIfSelf returns nil if u is this process's user, and otherwise u.
 func nilIfSelf(u *proc.User) *proc.User {
 	if int(u.UID) == os.Geteuid() {
 		return nil
@@ -172,7 +178,8 @@ func (u *Users) lookUp(name string) (*proc.User, error) {
 	return is, err
 }
 
-// findUser returns a user of this machine with all groups. The program id asks directory services, too, which package os/user does not without cgo.
+// findUser looks up a user of this machine with all groups. It prefers the id program, because that also queries
+// directory services, which package os/user cannot do without cgo.
 func findUser(name string) (*proc.User, error) {
 	ids, err := exec.Command("id", "-u", "--", name).Output()
 	if errors.As(err, new(*exec.ExitError)) {
@@ -183,13 +190,13 @@ func findUser(name string) (*proc.User, error) {
 		groups, err = exec.Command("id", "-G", "--", name).Output()
 	}
 	all := append(strings.Fields(string(ids)), strings.Fields(string(groups))...)
-	if err != nil { // there is no such program
+	if err != nil { // id is not installed
 		known, err := user.Lookup(name)
 		if err != nil {
 			return nil, err
 		}
 		others, err := known.GroupIds()
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // without /etc/group there are no others
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // without /etc/group there are no other groups
 			return nil, err
 		}
 		all = append([]string{known.Uid, known.Gid}, others...)

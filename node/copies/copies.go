@@ -51,8 +51,8 @@ type Config struct {
 const (
 	// maxLogs is the maximum number of logs on a node, counting its own jobs and its replicas.
 	maxLogs = 2048
-	// replicaTTL is how long a replica is kept without any request for it, which means that its home is gone and no node
-	// has taken over the job. It is also how long a home remembers the successor of one of its jobs.
+	// replicaTTL is how long a replica is kept without any request for it, which means that its home is gone and no
+	// node has taken over the job. It is also how long a home remembers the successor of one of its jobs.
 	replicaTTL = 30 * 24 * time.Hour
 	// touchInterval is how often the time of the last request is saved.
 	touchInterval = 24 * time.Hour

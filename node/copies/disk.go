@@ -27,7 +27,7 @@ const (
 	recordElected  = 5 // on a successor's home: it has won the vote
 )
 
-// A file is a log on this node's disk.
+// A logFile is a log on this node's disk.
 type logFile struct {
 	dir string
 
@@ -156,7 +156,7 @@ func (f *logFile) saveState(next quorum.Copy) error {
 	return nil
 }
 
-// read returns the job's records in [first, end) for a member. It stops early after about batch bytes. f.mu must be
+// read returns the job's records in [first, end) for a member. It stops early after about maxBatchBytes. f.mu must be
 // held.
 func (f *logFile) read(member string, first, end uint64, warn func(string, ...any)) (some [][]byte, err error) {
 	c := f.cursors[member]
@@ -184,8 +184,8 @@ func (f *logFile) read(member string, first, end uint64, warn func(string, ...an
 	return some, nil
 }
 
-// newCursor returns a new cursor for a member at the start of the log, evicting other cursors if necessary. f.mu must be
-// held.
+// newCursor returns a new cursor for a member at the start of the log, evicting other cursors if necessary. f.mu must
+// be held.
 func (f *logFile) newCursor(member string, warn func(string, ...any)) *cursor {
 	f.closeCursor(member)
 	for other := range f.cursors {

@@ -31,7 +31,7 @@ type Log struct {
 	memberErrs     []error      // for each member, the error of its last request
 	changed        chan struct{}
 	initialRecords uint64        // records that an earlier process wrote
-	wasReady       bool          // the found records are committed; see ready
+	wasReady       bool          // the initial records are committed; see isReady
 	notBefore      time.Duration // the job must not run before this time
 	deadline       time.Duration // the last time passed to Config.Until
 	jobFinished    bool          // the job has ended, so it no longer depends on the members
@@ -40,7 +40,8 @@ type Log struct {
 }
 
 const (
-	// maxRecentBytes is how many bytes of records are kept in memory for members that lag. Older records are read from disk.
+	// maxRecentBytes is how many bytes of records are kept in memory for members that lag. Older records are read from
+	// disk.
 	maxRecentBytes = 4 << 20
 	// acceptTimeout is the timeout for replicating the records of a new job.
 	acceptTimeout = 15 * time.Second
@@ -50,12 +51,12 @@ const (
 	finishedRetryInterval = 30 * time.Second
 	// recoverInterval is the interval at which a damaged home retries taking over its own job.
 	recoverInterval = 5 * time.Second
-	// takeoverTimeout is how long a home waits for a successor after a takeover has sealed its log. It then assumes that
-	// the taker has failed or was refused, and takes over the job itself.
+	// takeoverTimeout is how long a home waits for a successor after a takeover has sealed its log. It then assumes
+	// that the taker has failed or was refused, and takes over the job itself.
 	takeoverTimeout = 10 * time.Second
 )
 
-// undecided is the value of Log.begins for a successor that has not yet won the vote.
+// undecided is the value of Log.notBefore for a successor that has not yet won the vote.
 const undecided = time.Duration(math.MaxInt64)
 
 // errLogClosed is the error for operations on a closed log.
@@ -281,7 +282,7 @@ func (l *Log) trimRecent() {
 	}
 }
 
-// records returns records in [first, end), up to about batch bytes, from memory if possible.
+// records returns records in [first, end), up to about maxBatchBytes, from memory if possible.
 func (l *Log) records(member string, first, end uint64) (some [][]byte, err error) {
 	l.mu.Lock()
 	recent, total := l.recent, l.state.Records()
@@ -381,8 +382,8 @@ func (l *Log) mayRun() bool {
 	return l.isReady() && now >= l.notBefore && now < l.state.Until()-stopMargin
 }
 
-// isReady reports whether all records from earlier processes are committed and, if the job is a successor, whether it has
-// won the vote. l.mu must be held.
+// isReady reports whether all records from earlier processes are committed and, if the job is a successor, whether it
+// has won the vote. l.mu must be held.
 func (l *Log) isReady() bool {
 	if !l.wasReady && !l.state.Damaged() && l.state.Heard() && l.state.Told() >= l.initialRecords && l.notBefore != undecided {
 		l.wasReady = true

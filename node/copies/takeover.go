@@ -173,8 +173,8 @@ func (c *Copies) mayHaveLostVote(job string) bool {
 	return f.replica.Damaged && !f.elected
 }
 
-// gatherPromises requests promises until it has enough. It then adopts a successor that members have already voted for, or else
-// reads the records of the longest replica.
+// gatherPromises requests promises until it has enough. It then adopts a successor that members have already voted for,
+// or else reads the records of the longest replica.
 func (t *Taking) gatherPromises(ctx context.Context) error {
 	above := uint64(0)
 	for range maxBallots {
@@ -208,8 +208,8 @@ func (t *Taking) gatherPromises(ctx context.Context) error {
 	return fmt.Errorf("cannot take over job %s: either another node is also taking it over, or too many of the job's replicas are unreachable or damaged", t.Head.Job)
 }
 
-// matchesChecksum reports whether records match the checksum that a replica had when it promised. The member's disk may have lost
-// records since then.
+// matchesChecksum reports whether records match the checksum that a replica had when it promised. The member's disk may
+// have lost records since then.
 func matchesChecksum(records [][]byte, of *quorum.Copy) bool {
 	var c quorum.Copy
 	for _, r := range records {
@@ -285,8 +285,8 @@ func (t *Taking) Propose(ctx context.Context, l *Log) (next string, err error) {
 	return next, nil
 }
 
-// resolveVote determines whether a successor that this node created has won the vote, after an earlier process or request
-// ended without knowing. It deletes the log if the successor has lost.
+// resolveVote determines whether a successor that this node created has won the vote, after an earlier process or
+// request ended without knowing. It deletes the log if the successor has lost.
 func (l *Log) resolveVote() {
 	of := l.file.head
 	t := &Taking{Head: Head{Job: of.Of, Members: of.OfMembers}, Records: [][]byte{}, copies: l.copies}

@@ -18,8 +18,8 @@ type Hooks struct {
 	Lost func(context.Context) error
 }
 
-// tryRecover calls lost, which tries to take over the home's own job, and returns the time of the next attempt. The string
-// holds the last error, so that repeated errors are logged only once.
+// tryRecover calls lost, which tries to take over the home's own job, and returns the time of the next attempt. The
+// string holds the last error, so that repeated errors are logged only once.
 func (l *Log) tryRecover(lost func(context.Context) error, said *string) time.Duration {
 	if err := lost(l.copies.ctx); err != nil && err.Error() != *said {
 		*said = err.Error()

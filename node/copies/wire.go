@@ -28,7 +28,7 @@ const (
 	serveTimeout          = 20 * time.Second // timeout for serving a request
 )
 
-// A kind is the type of a request.
+// A requestKind is the type of a request.
 type requestKind uint8
 
 const (

@@ -17,39 +17,41 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file names the jobs that a journal has lost. A list beside the journal has each job that was accepted, until the
-// job is forgotten. It is written after the journal, and synced only before a snapshot, so that a submission costs no
-// second sync: a process that is killed leaves it complete, and a power failure some seconds short.
+// This file detects jobs that were lost from a damaged journal. A separate list records each accepted job until the
+// table forgets it. The list is written after the journal and synced only before a snapshot, so a submission does not
+// cost a second sync. It is complete after the process is killed, but may lack the last few seconds after a power
+// failure.
 
-// A LostJob was accepted, and is not in the journal any more.
+// A LostJob describes a job that was accepted but is no longer in the journal.
 type LostJob struct {
-	Seq       uint64    `json:"job"` // of its core.JobID
+	Seq       uint64    `json:"job"` // the sequence number of its core.JobID
 	Title     string    `json:"title,omitempty"`
 	Runs      string    `json:"runs,omitempty"`
 	Tasks     int       `json:"tasks,omitempty"`
 	Submitted time.Time `json:"submitted,omitzero"`
-	Lost      time.Time `json:"lost,omitzero"`      // when that was noticed
-	Forgotten bool      `json:"forgotten,omitzero"` // the table has forgotten the job, as it does with old ones
+	Lost      time.Time `json:"lost,omitzero"`      // when the loss was noticed
+	Forgotten bool      `json:"forgotten,omitzero"` // the table dropped the job on purpose
 }
 
 const (
 	// lostJobTTL is how long a lost job is remembered.
 	lostJobTTL = 30 * 24 * time.Hour
-	// maxAcceptedSlack is how many lines the list may have beyond its jobs.
+	// maxAcceptedSlack is how many lines the list may have, beyond two for each job, before it is rewritten.
 	maxAcceptedSlack = 10_000
 )
 
-// An acceptedList is the list on disk. The zero value has no file, and remembers nothing.
+// An acceptedList is the file that lists accepted jobs, one JSON object per line. The zero value has no file and
+// records nothing.
 type acceptedList struct {
 	path string
 
 	mu    sync.Mutex
-	jobs  map[uint64]LostJob // guarded by mu, like what follows
-	file  *os.File           // nil: the list cannot be written
+	jobs  map[uint64]LostJob // guarded by mu, like the fields below
+	file  *os.File           // nil if the list cannot be written
 	lines int
 }
 
-// openAcceptedList reads a list. Lines that are damaged name no job.
+// openAcceptedList reads the list at path. It skips damaged lines.
 func openAcceptedList(path string) (*acceptedList, error) {
 	a := &acceptedList{path: path, jobs: make(map[uint64]LostJob)}
 	text, err := os.ReadFile(path)
@@ -74,8 +76,9 @@ func (a *acceptedList) apply(j LostJob) {
 	a.lines++
 }
 
-// reconcile returns the jobs that are lost, the oldest first. here and forgotten say what the journal has, and what it
-// says of jobs that are not there any more. From now on the list has these jobs.
+// reconcile compares the list with the journal and returns the lost jobs, oldest first. here has the jobs that are in
+// the journal, and forgotten has the jobs that the journal records as deliberately dropped. reconcile then rewrites the
+// list to contain the present and the lost jobs.
 func (a *acceptedList) reconcile(here map[uint64]LostJob, forgotten map[uint64]bool) ([]LostJob, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -98,12 +101,12 @@ func (a *acceptedList) reconcile(here map[uint64]LostJob, forgotten map[uint64]b
 	return lost, a.rewrite()
 }
 
-// rewrite writes the list anew. a.mu is held.
+// rewrite replaces the file with one line for each job. a.mu must be held.
 func (a *acceptedList) rewrite() error {
 	var b bytes.Buffer
 	w := json.NewEncoder(&b)
 	for _, seq := range slices.Sorted(maps.Keys(a.jobs)) {
-		_ = w.Encode(a.jobs[seq]) // memory has no errors
+		_ = w.Encode(a.jobs[seq]) // writing to memory cannot fail
 	}
 	if a.file != nil {
 		_ = a.file.Close()
@@ -117,7 +120,7 @@ func (a *acceptedList) rewrite() error {
 	return err
 }
 
-// add notes that a job was accepted, or forgotten.
+// add records that a job was accepted or forgotten.
 func (a *acceptedList) add(j LostJob) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -125,19 +128,19 @@ func (a *acceptedList) add(j LostJob) {
 		return
 	}
 	a.apply(j)
-	b, _ := json.Marshal(j) // it can be encoded
+	b, _ := json.Marshal(j) // a LostJob can always be encoded
 	_, err := a.file.Write(append(b, '\n'))
 	if err != nil || a.lines > 2*len(a.jobs)+maxAcceptedSlack {
-		_ = a.rewrite() // else the list ends here, and what is lost later has no name
+		_ = a.rewrite() // if this fails, the list stops and later losses go unreported
 	}
 }
 
-// sync has the list survive a power failure.
+// sync flushes the list to disk, so that it survives a power failure.
 func (a *acceptedList) sync() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.file != nil {
-		_ = a.file.Sync() // else a job that was forgotten may be taken for a lost one
+		_ = a.file.Sync() // on failure, a forgotten job may later be reported as lost
 	}
 }
 
@@ -150,7 +153,7 @@ func (a *acceptedList) close() {
 	}
 }
 
-// findLostJobs compares the list with the jobs that the log has, and returns those that are lost.
+// findLostJobs compares the accepted list with the jobs in the journal. It warns of each lost job and returns them all.
 func (s *jobStore) findLostJobs(here map[uint64]LostJob, forgotten map[uint64]bool) []LostJob {
 	if s.Accepted == "" {
 		return nil
@@ -171,12 +174,12 @@ func (s *jobStore) findLostJobs(here map[uint64]LostJob, forgotten map[uint64]bo
 	return lost
 }
 
-// acceptedEntry is what the list has of a job.
+// acceptedEntry returns the job's entry for the accepted list.
 func (j *Job) acceptedEntry() LostJob {
 	return LostJob{Seq: j.ID.Seq, Title: j.Title, Runs: j.terms.Name, Tasks: j.N, Submitted: j.Submitted}
 }
 
-// Lost returns the jobs that this home has accepted, and that its journal has lost, the oldest first. They are
+// Lost returns the jobs that this node accepted but that are missing from its journal, oldest first. They are
 // remembered for a month.
 func (t *Table) Lost() []LostJob {
 	t.mu.RLock()

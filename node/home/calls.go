@@ -15,8 +15,8 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Calls are the calls of one function under one set of terms. Make them with Table.Calls.
-// Its methods may be called concurrently.
+// Calls is the set of calls of one function under one set of terms. It is a single job that keeps growing. Create it
+// with Table.Calls. Its methods may be called concurrently.
 type Calls struct {
 	ID      core.JobID
 	name    string
@@ -25,52 +25,54 @@ type Calls struct {
 	variant callsVariant
 
 	mu             sync.Mutex
-	pages          []*callPage // of calls without an outcome; pages[0] is number first
+	pages          []*callPage // calls without an outcome; pages[0] has the number firstPage
 	firstPage      uint64
 	nextIndex      uint64        // index of the next call
-	announced      uint64        // calls that the driver was told of
-	announceQueued bool          // the driver is going to ask for more
-	announceFunc   func() uint64 // untold, made once
-	closed         bool          // the node has ended
-	numPending     int           // calls without an outcome
-	recentlyUsed   bool          // since forgetIdleCalls looked last
-	retired        bool          // forgotten: another Calls of these terms takes its calls
+	announced      uint64        // number of calls that the driver knows of
+	announceQueued bool          // the driver is going to call announceFunc
+	announceFunc   func() uint64 // the method value of announceNew, allocated once
+	closed         bool          // the node has shut down
+	numPending     int           // number of calls without an outcome
+	recentlyUsed   bool          // a call was added since the last sweep
+	retired        bool          // the table forgot this Calls; new calls go to a replacement
 
-	strandedSince time.Time // since when no node is known that may run them; zero: one is. FailStranded's
+	// strandedSince is the time since which no known node may run the calls, or zero if one may. Only FailStranded uses
+	// it.
+	strandedSince time.Time
 }
 
-// A page is a stretch of calls, so that what has returned leaves nothing behind.
+// A callPage stores consecutive calls. It is freed when all of them have returned, so finished calls use no memory.
 type callPage struct {
 	calls     [callsPerPage]pendingCall
-	remaining int // calls that have not returned, or are still to come
+	remaining int // calls that have not returned or have not been added yet
 }
 
 const callsPerPage = 256
 
-// maxIdleCalls is how many functions, or sets of terms, are remembered while nothing of them is under way. Those that have a call are
-// bounded by MaxInFlight.
+// maxIdleCalls is the number of Calls at which the table begins to forget idle ones. The number of Calls with a pending
+// call is bounded by MaxInFlight.
 const maxIdleCalls = 1024
 
-// sweepDescendantsEvery is after how many new Calls with a root job the unused ones are forgotten. Each root job has its
-// own, and most are never used again after it has ended.
+// sweepDescendantsEvery is the number of new Calls with a root job after which the idle ones are forgotten. Each root
+// job has its own Calls, and most are never used again after that job has ended.
 const sweepDescendantsEvery = 16
 
-// A callsVariant is what tells Calls of equal terms apart.
+// A callsVariant distinguishes Calls that have equal terms.
 type callsVariant struct {
-	live bool // the calls are Go values
-	// fallback are the terms that hold once no node can run a call under the others, which were advice; nil: such a
-	// call fails.
+	live bool // arguments and results are Go values, not encoded bytes
+	// fallback is set if the placement in the main terms is only a preference. It holds the terms that apply once no
+	// node can run a call under the main terms. If it is nil, such a call fails.
 	fallback *core.Terms
 }
 
-// A callsKey finds the Calls that may be of some terms: few share one.
+// A callsKey is a comparable summary of terms, used to look up Calls. Few Calls share a key.
 type callsKey struct {
 	live  bool
 	name  string
 	nice  int8
 	root  core.JobID
-	on    core.PeerID // the first
-	label string      // the first that is required
+	on    core.PeerID // the first node of Where.On
+	label string      // the first label of Where.Require
 }
 
 func callsKeyOf(terms *core.Terms, live bool) callsKey {
@@ -83,7 +85,7 @@ func callsKeyOf(terms *core.Terms, live bool) callsKey {
 	return k
 }
 
-// findCalls returns the Calls of exactly these terms, or nil. t.mu is held.
+// findCalls returns the Calls with exactly these terms, or nil. t.mu must be held.
 func (t *Table) findCalls(terms *core.Terms, kind callsVariant) *Calls {
 	for _, c := range t.calls[callsKeyOf(terms, kind.live)] {
 		if reflect.DeepEqual(&c.terms, terms) && reflect.DeepEqual(c.variant, kind) {
@@ -93,12 +95,12 @@ func (t *Table) findCalls(terms *core.Terms, kind callsVariant) *Calls {
 	return nil
 }
 
-// A pending call has args until it returns, and somebody to return to.
+// A pendingCall is a call without an outcome. It holds the arguments and the receiver of the result.
 type pendingCall struct {
 	args     []byte
-	value    Live                // instead of args, and told instead of to and done
-	replyCh  chan<- reply        // who waits; has room for it
-	callback func([]byte, error) // or who is called back
+	value    Live                // if set, replaces args, replyCh and callback
+	replyCh  chan<- reply        // buffered channel of a waiting caller
+	callback func([]byte, error) // receives the result if replyCh is nil
 	inUse    bool
 }
 
@@ -107,8 +109,7 @@ type reply struct {
 	err   error
 }
 
-// Calls returns the calls of a function under terms of which Name is the function's.
-// Equal terms have the same Calls.
+// Calls returns the Calls of the function terms.Name under the given terms. Equal terms yield the same Calls.
 func (t *Table) Calls(ctx context.Context, terms core.Terms) (*Calls, error) {
 	return t.findOrCreateCalls(ctx, terms, callsVariant{})
 }
@@ -134,13 +135,13 @@ func (t *Table) findOrCreateCalls(ctx context.Context, terms core.Terms, kind ca
 	var forgotten []core.Event
 	defer func() {
 		if len(forgotten) > 0 {
-			_ = t.driver.Tell(forgotten...) // without t.mu; an ended driver has forgotten everything
+			_ = t.driver.Tell(forgotten...) // t.mu is released by now; a stopped driver has no jobs to forget
 		}
 	}()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if c = t.findCalls(&terms, kind); c != nil || t.closed {
-		// Another caller was faster. This job has no task and never will have one.
+		// Another caller was faster, or the table closed. The job that was just submitted will never have a task.
 		forgotten = appendForgetEvents(forgotten, id)
 		if c == nil {
 			return nil, ErrEnded
@@ -161,14 +162,16 @@ func (t *Table) findOrCreateCalls(ctx context.Context, terms core.Terms, kind ca
 	return c, nil
 }
 
-// appendForgetEvents has the driver forget a job of calls. It is cancelled first, so that the driver tells when a second attempt of it has ended,
-// before which nothing is forgotten.
+// appendForgetEvents appends the events that make the driver forget a job of calls. The driver forgets no job while a
+// duplicate attempt of it is running, so the job is cancelled first: the driver then reports when that attempt has
+// stopped.
 func appendForgetEvents(events []core.Event, id core.JobID) []core.Event {
 	return append(events, core.CancelJob{Job: id}, core.Forget{Job: id})
 }
 
-// forgetIdleCalls makes room for another Calls: those go of which nothing is under way, first those that were not used since
-// the last time. Callers may keep them; the next call finds another. t.mu is held.
+// forgetIdleCalls makes room for another Calls by forgetting those without pending calls, starting with those that were
+// not used since the last sweep. Callers may go on using a forgotten Calls, which forwards to a replacement. t.mu must
+// be held.
 func (t *Table) forgetIdleCalls() (forgotten []core.Event) {
 	for _, sparing := range []bool{true, false} {
 		if t.numCalls < maxIdleCalls {
@@ -179,8 +182,8 @@ func (t *Table) forgetIdleCalls() (forgotten []core.Event) {
 	return forgotten
 }
 
-// sweepCalls forgets the idle Calls whose key matches, and appends the events for the driver to forgotten. If sparing is
-// set, it keeps the Calls that were used since the last sweep. t.mu is held.
+// sweepCalls forgets the idle Calls with a matching key, and appends the events for the driver to forgotten. If sparing
+// is set, it skips the Calls that were used since the last sweep. t.mu must be held.
 func (t *Table) sweepCalls(forgotten []core.Event, sparing bool, match func(callsKey) bool) []core.Event {
 	for k, all := range t.calls {
 		if !match(k) {
@@ -202,7 +205,8 @@ func (t *Table) sweepCalls(forgotten []core.Event, sparing bool, match func(call
 	return forgotten
 }
 
-// retireIfIdle has the Calls take no more calls if it has none; those that were used a while ago are spared if sparing.
+// retireIfIdle retires c if it has no pending calls, and reports whether it did. If sparing is set, it does not retire
+// a Calls that was used since the last sweep.
 func (c *Calls) retireIfIdle(sparing bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -212,20 +216,19 @@ func (c *Calls) retireIfIdle(sparing bool) bool {
 	return c.retired
 }
 
-// Go calls the function with args, which must not be changed before it has returned, and
-// returns once the call is counted in, which takes as long as MaxInFlight calls are under
-// way. done is then called once, on a goroutine that all callbacks share: it must not
-// block for long. An error of Go's own means that done is not called.
+// Go calls the function asynchronously. The caller must not change args until the function has returned. Go blocks
+// while MaxInFlight calls are pending, and returns once the call is admitted. done is then called exactly once, on a
+// goroutine that all callbacks share, so it must not block for long. If Go returns an error, done is not called.
 func (c *Calls) Go(ctx context.Context, args []byte, done func(result []byte, err error)) error {
 	_, err := c.add(ctx, pendingCall{args: args, callback: done, inUse: true}, true)
 	return err
 }
 
-// Call calls the function with args, which must not be changed before the function has
-// returned, and returns what it returns: an error of the function's is a *TaskError. When ctx
-// is done, Call returns its cause; the call itself goes on, and nobody hears of it.
+// Call calls the function and returns its result. The caller must not change args until the function has returned. An
+// error of the function is a *TaskError. If ctx is done first, Call returns its cause; the function continues, and its
+// result is discarded.
 func (c *Calls) Call(ctx context.Context, args []byte) ([]byte, error) {
-	to := make(chan reply, 1) // of its own: testing/synctest does not let others use those that were made there
+	to := make(chan reply, 1) // not pooled: a channel cannot leave the testing/synctest bubble that made it
 	if _, err := c.add(ctx, pendingCall{args: args, replyCh: to, inUse: true}, true); err != nil {
 		return nil, err
 	}
@@ -247,7 +250,7 @@ func (c *Calls) add(ctx context.Context, p pendingCall, wait bool) (Place, error
 	return c.enqueue(ctx, p)
 }
 
-// enqueue adds a call that is counted in.
+// enqueue adds a call that already counts against the table's in-flight limit.
 func (c *Calls) enqueue(ctx context.Context, p pendingCall) (Place, error) {
 	c.mu.Lock()
 	for c.retired {
@@ -278,13 +281,13 @@ func (c *Calls) enqueue(ctx context.Context, p pendingCall) (Place, error) {
 	c.mu.Unlock()
 	if first {
 		c.table.notifyLoad()
-		// An ended driver is noticed by who runs the table, which then ends all calls.
+		// If the driver has stopped, the table's owner notices and ends all calls.
 		_ = c.table.driver.ExtendBy(c.ID, c.announceFunc)
 	}
 	return Place{c, at}, nil
 }
 
-// announceNew is how many calls came since the driver was told last.
+// announceNew returns the number of calls that were added since the driver last asked, and marks them as announced.
 func (c *Calls) announceNew() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -293,7 +296,7 @@ func (c *Calls) announceNew() uint64 {
 	return n
 }
 
-// lookup returns the call of an index, or nil. c.mu is held.
+// lookup returns the slot of the call with index i, or nil if its page is gone. c.mu must be held.
 func (c *Calls) lookup(i uint64) *pendingCall {
 	n := i/callsPerPage - c.firstPage
 	if i/callsPerPage < c.firstPage || n >= uint64(len(c.pages)) || c.pages[n] == nil {
@@ -314,14 +317,15 @@ func (c *Calls) body(b []byte, i uint64) ([]byte, error) {
 	if p.value != nil {
 		all, err := safeEncode(b, p.value.Encode)
 		if err != nil {
-			c.table.deferred.push(func() { c.fallBackToLocal(i, err) }) // c.mu is held; after the end no caller waits for it
+			// The fallback is deferred because c.mu is held. After shutdown no caller waits for it.
+			c.table.deferred.push(func() { c.fallBackToLocal(i, err) })
 		}
 		return all, err
 	}
 	return append(b, p.args...), nil
 }
 
-// remove takes a call out that has its outcome. c.mu is held.
+// remove removes and returns call i. It returns the zero value if the call is not pending. c.mu must be held.
 func (c *Calls) remove(i uint64) pendingCall {
 	p := c.lookup(i)
 	if p == nil || !p.inUse {
@@ -342,7 +346,7 @@ func (c *Calls) remove(i uint64) pendingCall {
 	return was
 }
 
-// dueCallback is a call with what it is to be called back with.
+// A dueCallback pairs the callback of a finished call with the result to pass to it.
 type dueCallback struct {
 	done func([]byte, error)
 	reply
@@ -360,7 +364,8 @@ func (c *Calls) handleCommit(m core.Commit, outputs []steal.Output) func() {
 	return c.settle(m, nil)
 }
 
-// settle answers who waits, and returns what calls back the others.
+// settle delivers the outcomes of a commit to waiting callers and live calls. It returns a function that runs the
+// callbacks of the remaining calls, or nil if there are none.
 func (c *Calls) settle(m core.Commit, outputs []steal.Output) func() {
 	var back []dueCallback
 	var settled []settledCall
@@ -377,7 +382,7 @@ func (c *Calls) settle(m core.Commit, outputs []steal.Output) func() {
 		if m.State != task.Done {
 			r.err = commitError(c.name, &m)
 		}
-		if m.Values != nil { // of a failure, what its error wraps
+		if m.Values != nil { // for a failure, the value encodes the wrapped errors
 			r.value = m.Values[i-m.Piece.Lo]
 		}
 		if len(outputs) > 0 && len(r.value) == 0 {
@@ -406,7 +411,7 @@ func (c *Calls) settle(m core.Commit, outputs []steal.Output) func() {
 	}
 	c.table.counts.add(task.KindFunc, m.State, uint64(taken))
 	c.table.flight.Leave(taken - len(back))
-	for i := range settled { // without the lock: who is told may call
+	for i := range settled { // outside the lock, because Settle may make new calls
 		settled[i].call.Settle(settled[i].reply)
 	}
 	if len(back) == 0 {
@@ -420,10 +425,10 @@ func (c *Calls) settle(m core.Commit, outputs []steal.Output) func() {
 	}
 }
 
-// handleEffect has nothing to do: the calls' job is never over.
+// handleEffect does nothing, because the job of a Calls never finishes.
 func (c *Calls) handleEffect(core.Effect) {}
 
-// shutdown tells who waits that the node has ended.
+// shutdown fails all pending calls with ErrEnded.
 func (c *Calls) shutdown() {
 	c.mu.Lock()
 	c.closed = true
@@ -446,7 +451,7 @@ func (c *Calls) shutdown() {
 	c.table.flight.Leave(len(all))
 }
 
-// fail answers a call with an error.
+// fail completes the call with an error.
 func (p *pendingCall) fail(err error) {
 	switch {
 	case p.value != nil:

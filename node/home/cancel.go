@@ -6,22 +6,24 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A Cancelled is what is known about a cancel. Stopped is certain; Unconfirmed are those
-// who vanished with tasks of the job and might still run them.
+// Cancelled describes the progress of a job's cancellation.
 type Cancelled struct {
-	Accepted    bool // nothing of the job starts any more that had not, and nothing commits but cancelled
-	Stopped     bool // nothing of it runs anywhere
+	// Accepted reports that no further task starts, and that every new outcome is "cancelled".
+	Accepted bool
+	// Stopped reports that no task of the job is running on any node. Until then, Unconfirmed lists the peers that
+	// disappeared with tasks of the job and may still be running them.
+	Stopped     bool
 	Unconfirmed []string
-	// Unknown says that somebody might run something, and nobody knows who.
+	// Unknown reports that a task may still be running on an unidentified node.
 	Unknown bool
 }
 
-// cancelState is the state of a job's cancel, under its mu.
+// cancelState tracks the cancellation of a job. It is guarded by Job.mu.
 type cancelState struct {
 	status   Cancelled
-	changed  chan struct{} // closed at the next change; nil while nobody waits
-	answered bool          // stopped, or unconfirmed
-	closed   bool          // nothing more will be told
+	changed  chan struct{} // closed at the next change; nil while no caller waits
+	answered bool          // the driver has reported Stopped or Unconfirmed
+	closed   bool          // the driver will report nothing more
 }
 
 func (c *cancelState) handleEffect(e core.Effect) {
@@ -56,10 +58,11 @@ func (c *cancelState) shutdown() {
 	c.wake()
 }
 
-// Cancel cancels what has no outcome yet, and returns when it is known that nothing of
-// the job runs any more, or who might; or, with what is known by then, when ctx is done
-// after the cancel was accepted. The error says that it was not. Cancelling twice, or a
-// job that has ended, is harmless: outcomes that were committed stay.
+// Cancel cancels the tasks that have no outcome yet. It returns when it knows that no task of the job is running, or
+// which peers may still be running some. If ctx is done after the cancellation was accepted, Cancel returns the state
+// so far. An error means that the cancellation was not accepted.
+//
+// Cancelling twice, or cancelling a finished job, is harmless: recorded outcomes do not change.
 func (j *Job) Cancel(ctx context.Context) (Cancelled, error) {
 	if err := j.table.driver.Tell(core.CancelJob{Job: j.ID}); err != nil {
 		return Cancelled{}, mapDriverError(err)
@@ -70,8 +73,8 @@ func (j *Job) Cancel(ctx context.Context) (Cancelled, error) {
 // CancelAll cancels several jobs at once, so that none of them starts on a core that another has just freed. It waits
 // like Job.Cancel and returns the state of each job. Accepted is false where Job.Cancel would have returned an error.
 func (t *Table) CancelAll(ctx context.Context, jobs []*Job) ([]Cancelled, error) {
-	// No job may be forgotten before its answer is read. Looking for others to forget would visit all of these jobs
-	// each time that one of them ends, so that waits as well.
+	// No job may be forgotten before its answer is read. The search for other jobs to forget is postponed too, because
+	// it would visit all of these jobs each time that one of them ends.
 	hold := func(n int) {
 		t.mu.Lock()
 		t.activeCancels += n
@@ -98,7 +101,7 @@ func (t *Table) CancelAll(ctx context.Context, jobs []*Job) ([]Cancelled, error)
 	return all, nil
 }
 
-// awaitCancel waits for the answer to a cancel that the driver was told, as Cancel describes.
+// awaitCancel waits for the driver's answer to a cancellation, as Cancel describes.
 func (j *Job) awaitCancel(ctx context.Context) (Cancelled, error) {
 	for {
 		j.mu.Lock()
@@ -119,7 +122,7 @@ func (j *Job) awaitCancel(ctx context.Context) (Cancelled, error) {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			if now = j.Cancellation(); now.Accepted { // it may have come at the same time
+			if now = j.Cancellation(); now.Accepted { // the acceptance may have raced with ctx
 				return now, nil
 			}
 			return now, context.Cause(ctx)
@@ -127,14 +130,15 @@ func (j *Job) awaitCancel(ctx context.Context) (Cancelled, error) {
 	}
 }
 
-// Hold adds n to how many reasons there are to remember the job, whatever the limits.
+// Hold adds n to the job's pin count. While the count is positive, the table retains the job regardless of its limits.
 func (j *Job) Hold(n int) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.pins += n
 }
 
-// tryForget says that the driver is about to forget the job, and so answers no cancel any more; false: the job has not ended, is held, or a caller waits for such an answer.
+// tryForget prepares the job for removal from the driver, which will then answer no more cancellations. It returns
+// false if the job is unfinished or pinned, or if a caller is waiting for the answer to a cancellation.
 func (j *Job) tryForget() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -147,7 +151,7 @@ func (j *Job) tryForget() bool {
 	return true
 }
 
-// Cancellation is what is known about a cancel now.
+// Cancellation returns the current state of the job's cancellation.
 func (j *Job) Cancellation() Cancelled {
 	j.mu.Lock()
 	defer j.mu.Unlock()

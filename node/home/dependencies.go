@@ -11,26 +11,28 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file has jobs whose tasks wait for those of others, and jobs that run tasks of others anew. The driver withholds what waits (core.Withhold).
+// This file implements dependencies between jobs, and jobs that retry tasks of other jobs. The driver withholds a task
+// until its dependencies are done (core.Withhold).
 //
-// A task counts as done when it is, or when a job that runs it anew has done it. So what waits for a task that failed is not ended: it waits until the task is
-// retried, or until a user cancels it, and a caller of Await learns why.
+// A task counts as done if it or a retry of it has succeeded. So a task that depends on a failed task does not fail. It
+// waits for a retry or a cancellation, and Await returns so that its caller can report why.
 //
-// What has ended is not kept twice: a restart reads from the outcomes which tasks are free. For that, jobs are remembered as long as others wait for them.
+// The graph is not stored: after a restart it is rebuilt from the outcomes. The table therefore remembers a job for as
+// long as other jobs depend on it.
 
-// A Link is what tasks of a job wait for.
+// A Link is a dependency of a job's tasks on another job.
 type Link struct {
-	Job   core.JobID // of the same table
-	Along bool       // each waits for the task with its index there; else all wait for all
+	Job   core.JobID // a job in the same table
+	Along bool       // each task waits only for the task with the same index, not for all
 }
 
-// Again is which tasks of an older job a job runs anew.
+// Again identifies the tasks of an older job that a new job retries.
 type Again struct {
 	Job   core.JobID
-	Tasks []core.Span // in order, together as many as the new job has
+	Tasks []core.Span // in order; their total length is the size of the new job
 }
 
-// originalSpans returns the old indices of new tasks.
+// originalSpans maps a span of the new job's tasks to the corresponding spans of the older job.
 func (a *Again) originalSpans(s core.Span) (old []core.Span) {
 	at := uint64(0)
 	for _, t := range a.Tasks {
@@ -45,28 +47,28 @@ func (a *Again) originalSpans(s core.Span) (old []core.Span) {
 	return old
 }
 
-// depGraph are those of a table. mu is locked before the table or a job, never after them.
+// depGraph is the dependency graph of a table's jobs. Its mu is locked before that of the table or a job, never after.
 type depGraph struct {
 	table   *Table
-	mu      sync.Mutex    // guards what follows, and all linked
-	changed chan struct{} // closed at the next change; nil: no caller waits
+	mu      sync.Mutex    // guards changed and every depNode
+	changed chan struct{} // closed at the next change; nil while no caller waits
 }
 
-// A linked job waits for another one, or another one has to do with it.
+// A depNode is a job in the dependency graph.
 type depNode struct {
-	job        atomic.Pointer[Job] // nil: it is forgotten
-	name       string              // for people
-	id         string              // that hints name, since they are read at other nodes, too
-	numTasks   uint64              // tasks
-	results    core.Spans[bool]    // those that have ended, here or anew, and not run again: whether they are done
-	numDone    uint64              // of marks
-	released   core.Spans[bool]    // those that wait for nothing more
-	dependsOn  []depEdge           // what its tasks wait for
-	dependents []depEdge           // what waits for it
-	retryOf    *Again              // of origin; nil: none
+	job        atomic.Pointer[Job] // nil once the job is forgotten
+	name       string              // the name in messages
+	id         string              // the full ID, for hints that are also read on other nodes
+	numTasks   uint64
+	results    core.Spans[bool] // whether each ended task or its retry succeeded; unset during a retry
+	numDone    uint64           // number of successes in results
+	released   core.Spans[bool] // tasks that wait for no more dependencies
+	dependsOn  []depEdge
+	dependents []depEdge
+	retryOf    *Again // the tasks of origin that this job retries, or nil
 	origin     *depNode
-	retries    []*depNode // run tasks of it
-	pins       int        // jobs that wait for it
+	retries    []*depNode // jobs that retry tasks of this job
+	pins       int        // number of unfinished jobs that depend on this job
 	finished   bool
 }
 
@@ -92,7 +94,7 @@ func (x *depNode) clearResult(s core.Span) {
 	x.results.Clear(s)
 }
 
-// reopen forgets how tasks have ended that run again, also in the job that they were retried from.
+// reopen clears the results of tasks that are being retried, including in the job that this job retries.
 func (x *depNode) reopen(s core.Span) {
 	x.clearResult(s)
 	if x.origin != nil {
@@ -102,7 +104,7 @@ func (x *depNode) reopen(s core.Span) {
 	}
 }
 
-// pin has a job be remembered for n more that wait for it, and what runs its tasks anew.
+// pin adds n to the pin count of the job and its retries, so that the table remembers them for their dependents.
 func (x *depNode) pin(n int) {
 	if j := x.job.Load(); j != nil {
 		j.Hold(n)
@@ -113,7 +115,7 @@ func (x *depNode) pin(n int) {
 	}
 }
 
-// spansWithValue returns the parts of s that have a value.
+// spansWithValue returns the parts of s that are set to value.
 func spansWithValue(in *core.Spans[bool], s core.Span, value bool) (parts []core.Span) {
 	for _, r := range in.In(s) {
 		if r.Value == value {
@@ -123,7 +125,7 @@ func spansWithValue(in *core.Spans[bool], s core.Span, value bool) (parts []core
 	return parts
 }
 
-// unsetSpans returns the parts of s that have none.
+// unsetSpans returns the parts of s that have no value.
 func unsetSpans(in *core.Spans[bool], s core.Span) (parts []core.Span) {
 	for _, r := range in.In(s) {
 		if s.Lo < r.Lo {
@@ -137,7 +139,7 @@ func unsetSpans(in *core.Spans[bool], s core.Span) (parts []core.Span) {
 	return parts
 }
 
-// check returns what is wrong with the links of a new job.
+// check returns an error if the dependencies of a new job are invalid.
 func (l *depGraph) check(s *Submission) error {
 	for _, a := range s.After {
 		switch j := l.table.Job(a.Job); {
@@ -150,7 +152,7 @@ func (l *depGraph) check(s *Submission) error {
 	return nil
 }
 
-// nodeOf returns the record of a job. mu is held.
+// nodeOf returns the graph node of a job, and creates it if necessary. l.mu must be held.
 func (l *depGraph) nodeOf(j *Job) *depNode {
 	if x := j.deps.Load(); x != nil {
 		return x
@@ -160,7 +162,7 @@ func (l *depGraph) nodeOf(j *Job) *depNode {
 		x.name = fmt.Sprintf("%s (%s)", j.Title, x.name)
 	}
 	x.job.Store(j)
-	j.deps.Store(x) // first: what ends from now on comes to ended, too
+	j.deps.Store(x) // first, so that tasksEnded sees every later outcome
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for p, page := range j.outcomes.pages {
@@ -173,10 +175,10 @@ func (l *depGraph) nodeOf(j *Job) *depNode {
 	return x
 }
 
-// shortJobID is what a job is called at its own node.
+// shortJobID returns a job's ID as its home node shows it, without the node's name.
 func shortJobID(id core.JobID) string { return fmt.Sprintf("%d.%d", id.Seq>>32, uint32(id.Seq)) }
 
-// startJob gives a new job its tasks.
+// startJob hands a new job's tasks to the driver, which withholds those with unmet dependencies.
 func (l *depGraph) startJob(j *Job) error {
 	if len(j.dependsOn) == 0 && j.retryOf == nil {
 		return l.table.driver.Tell(core.Extend{Job: j.ID, N: uint64(j.N)})
@@ -194,7 +196,7 @@ func (l *depGraph) startJob(j *Job) error {
 	return l.table.driver.Tell(all...)
 }
 
-// connect links a job, and returns which of its tasks are free. mu is held.
+// connect adds a job's edges to the graph and returns the tasks that may start. l.mu must be held.
 func (l *depGraph) connect(j *Job) []core.Span {
 	x := l.nodeOf(j)
 	for _, a := range j.dependsOn {
@@ -226,7 +228,7 @@ func (l *depGraph) connect(j *Job) []core.Span {
 	return l.releaseReady(x, core.Span{Hi: x.numTasks})
 }
 
-// tasksEnded takes in what tasks of a job have ended in.
+// tasksEnded records that a span of a job's tasks has ended, successfully if done is set.
 func (l *depGraph) tasksEnded(j *Job, s core.Span, done bool) {
 	x := j.deps.Load()
 	if x == nil {
@@ -272,13 +274,13 @@ func (l *depGraph) propagate(x *depNode, s core.Span, done bool) {
 				all = append(all, core.Release{Job: j.ID, Span: free})
 			}
 		}
-		if len(all) > 0 && l.table.driver != nil { // else Restored tells it
-			_ = l.table.driver.Tell(all...) // an ended driver starts nothing
+		if len(all) > 0 && l.table.driver != nil { // without a driver, Restored reports this later
+			_ = l.table.driver.Tell(all...) // a stopped driver starts nothing
 		}
 	}
 }
 
-// releaseReady returns the tasks of a span that wait for nothing more, and were not free before.
+// releaseReady marks and returns the tasks in s that have met their dependencies and were not released before.
 func (l *depGraph) releaseReady(x *depNode, s core.Span) []core.Span {
 	free := unsetSpans(&x.released, s)
 	for _, e := range x.dependsOn {
@@ -299,12 +301,12 @@ func (l *depGraph) releaseReady(x *depNode, s core.Span) []core.Span {
 	return free
 }
 
-// linkRecords are the keys of a jobRecord for what this file has, and for a Series.
+// linkRecords has the fields of a jobRecord that store dependencies, retries and a Series.
 type linkRecords struct {
 	Series []byte       `msgpack:"r,omitempty"`
 	After  []linkRecord `msgpack:"w,omitempty"`
-	Again  uint64       `msgpack:"g,omitempty"` // the job; 0: none
-	Tasks  []uint64     `msgpack:"i,omitempty"` // Again.Tasks: where each span begins and ends
+	Again  uint64       `msgpack:"g,omitempty"` // the retried job, or 0
+	Tasks  []uint64     `msgpack:"i,omitempty"` // Again.Tasks, as pairs of start and end
 }
 
 type linkRecord struct {
@@ -328,7 +330,7 @@ func (j *Job) linkRecords() (r linkRecords) {
 	return r
 }
 
-// applyTo is the other half, for a job of n tasks.
+// applyTo copies the stored fields into the submission of a job with n tasks. It is the inverse of Job.linkRecords.
 func (r *linkRecords) applyTo(s *Submission, home string, n int) {
 	if r.Series != nil {
 		s.Series = &Series{N: n, Record: r.Series}
@@ -344,7 +346,7 @@ func (r *linkRecords) applyTo(s *Submission, home string, n int) {
 	}
 }
 
-// restore links the jobs of earlier processes, the oldest first.
+// restore rebuilds the graph for the jobs that were read from the journal, oldest first.
 func (l *depGraph) restore() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -355,7 +357,7 @@ func (l *depGraph) restore() {
 	}
 }
 
-// blockedTasks returns the tasks of a restored job that wait for others.
+// blockedTasks returns the tasks of a restored job that are waiting for dependencies.
 func (j *Job) blockedTasks() (all []core.Span) {
 	x := j.deps.Load()
 	if x == nil || len(x.dependsOn) == 0 {
@@ -367,10 +369,11 @@ func (j *Job) blockedTasks() (all []core.Span) {
 	return all
 }
 
-// stuckReason returns why no task of a job can start any more as things are; "": one may, or all have ended. links.mu is held.
+// stuckReason returns why no task of the job can start until a user intervenes. It returns "" if a task may still
+// start, or if all have ended. depGraph.mu must be held.
 func (x *depNode) stuckReason() string { return x.stuckReasonMemo(make(map[*depNode]string)) }
 
-// stuckReasonMemo is stuck with what is known of others.
+// stuckReasonMemo is stuckReason with a cache of the results for other jobs.
 func (x *depNode) stuckReasonMemo(known map[*depNode]string) (why string) {
 	if x.released.Len() > x.results.Len() || x.results.Len() == x.numTasks || len(x.dependsOn) == 0 {
 		return ""
@@ -406,10 +409,11 @@ func (x *depNode) stuckReasonMemo(known map[*depNode]string) (why string) {
 	return why
 }
 
-// Follows reports whether tasks of the job wait for those of others, or have.
+// Follows reports whether the job was submitted with dependencies on other jobs.
 func (j *Job) Follows() bool { return len(j.dependsOn) > 0 }
 
-// Links returns what the tasks of a job wait for in other jobs; "": one of them may start, or has. stuck: that does not end by itself.
+// Links describes the dependency that the job is waiting for. It returns "" if a task may start or has started. stuck
+// reports that the wait will not end unless a user intervenes.
 func (j *Job) Links() (waits string, stuck bool) {
 	x := j.deps.Load()
 	if x == nil || len(x.dependsOn) == 0 {
@@ -432,7 +436,7 @@ func (j *Job) Links() (waits string, stuck bool) {
 	return "", false
 }
 
-// Await is Wait that also returns, with nil, when the job is stuck.
+// Await is like Wait, but also returns nil when the job is stuck on a failed dependency.
 func (j *Job) Await(ctx context.Context) error {
 	l := &j.table.deps
 	for {
@@ -456,7 +460,8 @@ func (j *Job) Await(ctx context.Context) error {
 	}
 }
 
-// Anew reports whether a task that has ended runs again in another job, or was done there: in a retry of this one, or of the job that this one retries.
+// Anew reports whether an ended task is running again or has succeeded in another job. That job is a retry either of
+// this job or of the job that this one retries.
 func (j *Job) Anew(index int) bool {
 	x := j.deps.Load()
 	if x == nil {

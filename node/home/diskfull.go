@@ -12,23 +12,28 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file is about a journal that cannot be written, mostly because the disk is full. Until it can be, new jobs are refused and no task of its jobs starts, here or
-// at a peer. What runs goes on. The log has room set aside for what becomes of accepted jobs meanwhile:
+// This file handles a journal that cannot be written, usually because the disk is full. Until it is writable again, new
+// jobs are refused and no task of its jobs starts on any node. Running tasks continue. The log has reserved space for
+// the changes to accepted jobs in the meantime:
 //
-//   - cancels, and outcomes without output, up to the end of the reserve,
-//   - outcomes with output, and what names the files of results, up to maxReservedOutput. Further ones wait in memory, and those of peers at the peer as well. They are neither
-//     shown nor acknowledged, so after a crash these tasks run again, and no output is lost.
+//   - Cancellations and outcomes without output may use the whole reserve.
+//   - Outcomes with output, and the records of result files, may use up to maxReservedOutput. Further ones wait in
+//     memory, and also on the peer that produced them. They are neither visible nor acknowledged, so after a crash
+//     these tasks run again and no output is lost.
 //
-// So the reserve does not grow with the jobs: only what has started by then gets an outcome, and a cancel is a few spans.
+// The reserve need not grow with the number of jobs, because only tasks that have already started get an outcome, and a
+// cancellation takes only a few spans.
 
 const (
-	// maxReservedOutput is how many bytes of the log's reserve outcomes with output may take; the log has about twice as much.
+	// maxReservedOutput is how many bytes of the log's reserve may go to outcomes with output. The reserve is about
+	// twice as large.
 	maxReservedOutput = 8 << 20
-	// minReserveSize is from how many bytes on a new job needs room for itself: part of a job on a full disk would keep that full.
+	// minReserveSize is the size in bytes from which a new job reserves its disk space in advance. Otherwise a partly
+	// written job could keep the disk full.
 	minReserveSize = 1 << 20
 )
 
-// saveError is the error for a job that is not accepted.
+// saveError returns the error for a job that was refused because it could not be written to the journal.
 func saveError(err error) error {
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		return fmt.Errorf("cannot save the job: %w: free up space on its home node's disk", err)
@@ -36,7 +41,7 @@ func saveError(err error) error {
 	return fmt.Errorf("cannot save the job: %w", err)
 }
 
-// appendReserved is append for what becomes of accepted jobs.
+// appendReserved is like append, but may use the log's reserve. It is for changes to accepted jobs.
 func (s *jobStore) appendReserved(record []byte, apply func()) error {
 	s.logBytes.Add(int64(len(record)))
 	err := s.log.AppendReserved(record, apply)
@@ -47,7 +52,8 @@ func (s *jobStore) appendReserved(record []byte, apply func()) error {
 	return err
 }
 
-// checkSpace holds the jobs back as long as the log's reserve is in use. The last record was written.
+// checkSpace pauses the jobs while the log's reserve is in use, and resumes them once it is replenished. Call it only
+// if the last write succeeded.
 func (s *jobStore) checkSpace() {
 	if err := s.log.Reserve(0); err != nil {
 		s.pauseJobs(err)
@@ -64,7 +70,7 @@ func (s *jobStore) checkSpace() {
 	s.table.Steer()
 }
 
-// pauseJobs has no task start until look finds room.
+// pauseJobs prevents tasks from starting until checkSpace finds free space.
 func (s *jobStore) pauseJobs(why error) {
 	if s.Full() != "" {
 		return
@@ -76,14 +82,15 @@ func (s *jobStore) pauseJobs(why error) {
 	s.table.Steer()
 }
 
-// Full returns why no task starts; empty: tasks do.
+// Full returns why the journal prevents tasks from starting, or "" if it does not.
 func (s *jobStore) Full() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.fullReason
 }
 
-// Steer tells the driver which jobs wait. Before there is one, Restored does.
+// Steer tells the driver for each unfinished job whether its tasks may start. Before Begin it does nothing, because
+// Job.Restored carries that state.
 func (t *Table) Steer() {
 	if t.driver == nil {
 		return
@@ -95,7 +102,7 @@ func (t *Table) Steer() {
 	}
 }
 
-// deferIfFull reports whether a change has to wait for room, and keeps it if so.
+// deferIfFull reports whether a change has to wait for disk space. If so, it adds the change to s.deferred.
 func (s *jobStore) deferIfFull(c *jobChange) bool {
 	if len(c.files) == 0 && (c.outcome == nil || len(c.outcome.outputs) == 0) || s.reserveUsed < maxReservedOutput || s.Full() == "" {
 		return false
@@ -104,8 +111,9 @@ func (s *jobStore) deferIfFull(c *jobChange) bool {
 	return true
 }
 
-// cancelDeferred has a cancel end the tasks whose outcomes wait for room, if all others have an outcome. Else the journal would not have the cancel, and these tasks
-// would run again after a crash. before is what is recorded with the cancel.
+// cancelDeferred handles the cancellation c of a job in which every task has either a recorded or a deferred outcome.
+// It turns the deferred outcomes into cancellations. Otherwise the journal would have no trace of the cancellation, and
+// these tasks would run again after a crash. before has the changes that precede c in its batch.
 func (s *jobStore) cancelDeferred(c *jobChange, before []jobChange) {
 	if len(s.deferred) == 0 || c.job.Counts().Cancelled > 0 || slices.ContainsFunc(before, func(o jobChange) bool { return o.job == c.job && o.outcome != nil && o.outcome.state == task.Cancelled }) {
 		return
@@ -127,7 +135,7 @@ func (s *jobStore) cancelDeferred(c *jobChange, before []jobChange) {
 	s.table.mu.Unlock()
 }
 
-// recheckTimer returns when to look again; nil: there is no need.
+// recheckTimer returns a channel that fires when checkSpace should run again, or nil if the disk is not full.
 func (s *jobStore) recheckTimer() <-chan time.Time {
 	if s.Full() == "" {
 		return nil
@@ -146,10 +154,11 @@ func (j *Job) syncPause() {
 		}
 	}
 	p.On = p.Halt || p.Why != ""
-	_ = j.table.driver.Tell(p) // an ended driver starts nothing
+	_ = j.table.driver.Tell(p) // a stopped driver starts nothing
 }
 
-// Waits returns why no task of the job starts for now, although it is not Paused; empty: tasks do.
+// Waits returns why no task of the job can start at present, apart from the reason that Paused gives. It returns "" if
+// tasks can start.
 func (j *Job) Waits() string {
 	if j.isFinished() {
 		return ""
@@ -160,7 +169,7 @@ func (j *Job) Waits() string {
 	return j.store.Full()
 }
 
-// Full returns why no task of the durable jobs starts; empty: tasks do.
+// Full returns why the table's journal prevents the tasks of durable jobs from starting, or "" if it does not.
 func (t *Table) Full() string {
 	if t.store == nil {
 		return ""

@@ -14,24 +14,26 @@ import (
 // ErrCancelled is the error of a task that was cancelled before it had an outcome.
 var ErrCancelled = errors.New("the job was cancelled")
 
-// reasonCrashLimit is how a home ends a task that took its holders with it too often.
+// reasonCrashLimit is the failure reason of a task that was lost together with its holder too many times.
 const reasonCrashLimit = "crash-limit"
 
-// A TaskError is how a task failed, with all its retries. errors.Is finds its kind. errors.Is and errors.As also find what the function's error was
-// or wrapped: the usual variables of Go's library, and what the function is defined with (node.Types). Of other errors there is the text.
+// A TaskError describes how a task failed after all its retries. errors.Is matches its kind, such as ErrPanic.
+// errors.Is and errors.As also match the errors that the function returned or wrapped, if these are well-known
+// variables of the standard library or were registered with the function (node.Types). Of other errors only the text is
+// available.
 type TaskError struct {
 	Node     string // peer ID of the node that ran the last attempt; "" if none did
 	Function string // name and version of the function that was called; "" for a command
-	Attempt  uint32 // the number of that attempt, counted per job
-	Exit     int    // of a command; the kind of the failure of a function, a call.Failure
-	Signal   int    // that ended a command; 0: none
-	Reason   string // what the function's error said, or why the task could not run
-	Stack    string // of a function that panicked
+	Attempt  uint32 // the number of the last attempt, counted per job
+	Exit     int    // the exit code of a command, or the call.Failure of a function
+	Signal   int    // the signal that ended a command, or 0
+	Reason   string // the text of the function's error, or why the task could not run
+	Stack    string // the stack trace, if the function panicked
 
-	wrapped error // what the function's error wraps; nil: nothing that is known here
+	wrapped error // the known errors that the function's error wraps, or nil
 }
 
-// Kinds of failures of functions, for errors.Is.
+// These errors are the kinds of function failure. Test for them with errors.Is.
 var (
 	ErrPanic           = errors.New("the function panicked")
 	ErrArgument        = errors.New("the argument cannot be decoded")
@@ -43,7 +45,7 @@ var (
 	ErrTimedOut        = fmt.Errorf("the deadline of the call has passed: %w", context.DeadlineExceeded)
 )
 
-// Is tells whether a failure is of a kind.
+// Is reports whether the failure is of the kind target.
 func (e *TaskError) Is(target error) bool {
 	if e.Function == "" {
 		return false
@@ -69,10 +71,10 @@ func (e *TaskError) Is(target error) bool {
 	return false
 }
 
-// Unwrap returns what is known of the function's error beside its text; nil: nothing.
+// Unwrap returns the known errors that the function's error wraps, or nil.
 func (e *TaskError) Unwrap() error { return e.wrapped }
 
-// Wrapping returns a failure of a function that wraps the known errors, wherever it ran. Other errors are returned as they are.
+// Wrapping returns a copy of a *TaskError that wraps the known errors. It returns any other error unchanged.
 func Wrapping(err error, known []error) error {
 	e, ok := err.(*TaskError)
 	if !ok || len(known) == 0 {
@@ -83,7 +85,8 @@ func Wrapping(err error, known []error) error {
 	return &with
 }
 
-// FailureKind is the kind of the failure of a function that has called another one and passes its failure on.
+// FailureKind returns the kind of failure to report for a function that called another function and returned this
+// error.
 func (e *TaskError) FailureKind() call.Failure {
 	if e.Function == "" {
 		return call.Failed
@@ -91,7 +94,7 @@ func (e *TaskError) FailureKind() call.Failure {
 	return call.Failure(e.Exit)
 }
 
-// Error tells the reason, and who ran it.
+// Error returns the reason for the failure, with the attempt and the node that ran it.
 func (e *TaskError) Error() string {
 	what := e.Reason
 	if what == "" {
@@ -106,7 +109,7 @@ func (e *TaskError) Error() string {
 	return fmt.Sprintf("%s (attempt %d, on %s)", what, e.Attempt, e.Node)
 }
 
-// commitError is what a call of a function that did not succeed returns.
+// commitError returns the error for a call that was committed as failed or cancelled.
 func commitError(function string, c *core.Commit) error {
 	if c.State == task.Cancelled {
 		return ErrCancelled
@@ -118,7 +121,7 @@ func commitError(function string, c *core.Commit) error {
 	return Failed(function, c.Host, c.Piece.Attempt.N, kind, c.Reason)
 }
 
-// Failed is the error of a call that failed, wherever it ran.
+// Failed returns the error for a call that failed on the given node.
 func Failed(function string, node core.PeerID, attempt uint32, kind call.Failure, reason string) *TaskError {
 	e := &TaskError{Node: string(node), Function: strings.TrimSuffix(function, call.ExactMark), Attempt: attempt, Exit: int(kind), Reason: clipReason(reason)}
 	if kind == call.Panicked {

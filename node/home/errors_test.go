@@ -10,7 +10,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// TestAFailureTellsItsKind, and who is to blame.
+// TestAFailureTellsItsKind checks that errors.Is matches the kind of a failure.
 func TestAFailureTellsItsKind(t *testing.T) {
 	for kind, want := range map[call.Failure]error{
 		call.Panicked: ErrPanic, call.BadArgument: ErrArgument, call.BadResult: ErrResult, call.TooDeep: ErrTooDeep,

@@ -9,15 +9,16 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file keeps the first failures of each job at hand, so that a view of what failed does not search a million outcomes.
+// This file caches the first failures of each job, so that listing them does not require a search through a million
+// outcomes.
 
-// FirstFailed is how many failed tasks Failures returns at most.
+// FirstFailed is the largest number of failed tasks that Failures returns.
 const FirstFailed = 3
 
-// triesOf returns Outcome.Tries of a commit.
+// triesOf computes Outcome.Tries from a commit.
 func triesOf(c *core.Commit) uint8 {
 	switch {
-	case c.State == task.Done, c.State == task.Failed && c.Owner: // Fails lacks the last failure at a run
+	case c.State == task.Done, c.State == task.Failed && c.Owner: // an owner's Fails omits the last failure
 		return min(c.Fails, math.MaxUint8-1) + 1
 	case c.State == task.Failed:
 		return c.Fails
@@ -25,7 +26,7 @@ func triesOf(c *core.Commit) uint8 {
 	return 0
 }
 
-// noteFailure records tasks that have failed, before their outcomes are entered. j.mu is held.
+// noteFailure records failed tasks. It must be called before their outcomes are stored, with j.mu held.
 func (j *Job) noteFailure(e *spanOutcome) {
 	j.lastFailure = max(j.lastFailure, e.endedAfter)
 	for i := int(e.Lo); i < int(e.Hi) && len(j.firstFailed) < FirstFailed; i++ {
@@ -35,7 +36,8 @@ func (j *Job) noteFailure(e *spanOutcome) {
 	}
 }
 
-// Failures returns the tasks that failed first, without their outputs, and when the latest one did; none: no task has failed.
+// Failures returns the tasks that failed first, without their outputs, and the time of the latest failure. first is
+// empty if no task has failed.
 func (j *Job) Failures() (first []Outcome, latest time.Time) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -45,7 +47,7 @@ func (j *Job) Failures() (first []Outcome, latest time.Time) {
 	return first, j.Submitted.Add(j.lastFailure)
 }
 
-// recordStats records an outcome for Left and Failures.
+// recordStats records an outcome for the methods Left and Failures.
 func (s *Stream) recordStats(c *core.Commit) {
 	if c.State == task.Cancelled || c.Piece.Len() == 0 {
 		return
@@ -65,7 +67,7 @@ func (s *Stream) recordStats(c *core.Commit) {
 	}
 }
 
-// Failures is Job.Failures for a stream, since this process has it.
+// Failures is like Job.Failures. It covers only the failures that this process of the node has seen.
 func (s *Stream) Failures() (first []Outcome, latest time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -14,11 +14,12 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file is about calls whose argument or result cannot travel: it is too large, or means something in its process only. Here
-// such a call runs without being encoded. So it stays, or comes back, and has the same outcome as if no peer had ever asked for
-// work. Where it must not run here, by its terms, it fails.
+// This file handles calls with an argument or result that cannot be sent to a peer, because it is too large or only
+// meaningful in its own process. On the home node such a call runs without being encoded. So the call stays on the home
+// node, or returns to it, and has the same outcome as if no peer had asked for work. If its terms exclude the home
+// node, the call fails.
 
-// isEncodingFailure tells whether a call failed on the way, and not in its function.
+// isEncodingFailure reports whether a call failed in the transfer of its argument or result, and not in its function.
 func isEncodingFailure(err error) bool {
 	var e *TaskError
 	if !errors.As(err, &e) || e.Function == "" {
@@ -28,7 +29,7 @@ func isEncodingFailure(err error) bool {
 	return kind == call.BadArgument || kind == call.BadResult
 }
 
-// readLongResult reads a result that travelled by itself. One that is too long is a failure of its way.
+// readLongResult reads a result that was sent as a separate output. An oversized result counts as an encoding failure.
 func readLongResult(function string, c *core.Commit, outputs []steal.Output, index uint64) ([]byte, error) {
 	b, err := readResult(outputs, index)
 	if errors.Is(err, ErrTooMany) {
@@ -37,26 +38,26 @@ func readLongResult(function string, c *core.Commit, outputs []steal.Output, ind
 	return b, err
 }
 
-// runLater does what the driver must not wait for; after the end of Run at once.
+// runLater queues f for Run, so that the driver does not wait for it. If Run has returned, it calls f at once.
 func (t *Table) runLater(f func()) {
 	if !t.deferred.push(f) {
 		f()
 	}
 }
 
-// fallBackToLocal runs a call on this node because its argument cannot be encoded.
+// fallBackToLocal runs call i on this node because its argument cannot be encoded.
 func (c *Calls) fallBackToLocal(i uint64, why error) {
 	c.mu.Lock()
 	p := c.remove(i)
 	c.mu.Unlock()
 	if !p.inUse {
-		return // it has its outcome, or was kept already
+		return // the call has an outcome, or has fallen back already
 	}
 	_ = c.table.driver.Tell(core.CancelTasks{Job: c.ID, Span: core.Span{Lo: i, Hi: i + 1}})
 	c.runLocally(p, Failed(c.name, "", 0, call.BadArgument, why.Error()))
 }
 
-// runLocally has a call that was taken out run on this node, or fail with why.
+// runLocally runs a call that was removed from c on this node. If the terms forbid that, it fails the call with why.
 func (c *Calls) runLocally(p pendingCall, why error) {
 	here, err := c.table.localCalls(cmp.Or(c.variant.fallback, &c.terms), c.variant.live, c.ID.Home, why)
 	if err != nil {
@@ -68,7 +69,7 @@ func (c *Calls) runLocally(p pendingCall, why error) {
 	here.adopt(p)
 }
 
-// adopt goes on with a call that was taken out of other Calls.
+// adopt adds a call that was removed from another Calls.
 func (c *Calls) adopt(p pendingCall) {
 	place, err := c.enqueue(context.Background(), p)
 	if err != nil {
@@ -80,16 +81,17 @@ func (c *Calls) adopt(p pendingCall) {
 	}
 }
 
-// A Keeper is the node's part in this.
+// A Keeper has the node's hooks for calls that fall back to running locally.
 type Keeper struct {
-	Able func(*core.Terms) bool           // whether the node has what a call of these terms requires
-	Kept func(function string, why error) // is told of each call that stays
+	Able func(*core.Terms) bool           // reports whether this node meets the terms
+	Kept func(function string, why error) // is called for each call that falls back
 }
 
-// KeepBy sets the table's Keeper. Without one the node has no labels.
+// KeepBy sets the table's Keeper. Without one, the node is assumed to have no labels.
 func (t *Table) KeepBy(k Keeper) { t.keeper.Store(&k) }
 
-// localCalls returns the Calls under the same terms that do not leave this node. The error is why if they may not run here.
+// localCalls returns the Calls that has the given terms but is restricted to this node. It returns the error why if the
+// terms exclude this node.
 func (t *Table) localCalls(terms *core.Terms, live bool, home core.PeerID, why error) (*Calls, error) {
 	w := &terms.Where
 	if w.Local || len(w.On) > 0 && !slices.Contains(w.On, home) || slices.Contains(w.Avoid, home) {
@@ -107,13 +109,13 @@ func (t *Table) localCalls(terms *core.Terms, live bool, home core.PeerID, why e
 	return t.findOrCreateCalls(context.Background(), local, callsVariant{live: live})
 }
 
-// rangeFallback is which calls of a Range go on by themselves.
+// rangeFallback tracks the calls of a Range that are detached from it to run as single calls. mu guards all fields.
 type rangeFallback struct {
 	mu          sync.Mutex
-	encodeErrs  map[uint64]error // calls that are to stay here as soon as no peer has them; guarded by mu, as all below
-	detached    []Place          // of those that go on by themselves
+	encodeErrs  map[uint64]error // calls to run locally once no peer holds them
+	detached    []Place          // the calls that were detached
 	cancelled   bool
-	strandedErr error // why all others were cancelled: no node may run them; nil: something else
+	strandedErr error // set if the range was cancelled because no node may run it
 }
 
 func (k *rangeFallback) cancelReason(err error) error {
@@ -132,7 +134,8 @@ func (k *rangeFallback) cancel() {
 	}
 }
 
-// fallBackToLocal takes a call back whose argument cannot be encoded. The driver says whether it has no outcome yet.
+// fallBackToLocal cancels call i in the driver because its argument cannot be encoded. If the call had no outcome yet,
+// the driver commits it as cancelled, and settle then runs it locally.
 func (r *Range) fallBackToLocal(i uint64, why error) {
 	k := &r.fallback
 	k.mu.Lock()
@@ -149,7 +152,8 @@ func (r *Range) fallBackToLocal(i uint64, why error) {
 	}
 }
 
-// fallbackReason tells why the outcome of a call is none: it is to go on by itself.
+// fallbackReason returns why call i should be detached and run again instead of ending with this commit. It returns nil
+// if the commit is the call's outcome.
 func (r *Range) fallbackReason(i uint64, c *core.Commit, err error) (why error) {
 	if c.State != task.Cancelled {
 		if c.Host != r.ID.Home && isEncodingFailure(err) {
@@ -168,7 +172,7 @@ func (r *Range) fallbackReason(i uint64, c *core.Commit, err error) (why error) 
 	return r.fallback.encodeErrs[i]
 }
 
-// fallbackCalls returns the Calls that a call goes on in, or why it fails.
+// fallbackCalls returns the Calls in which a detached call continues, or the error with which that call fails.
 func (r *Range) fallbackCalls(why error) (*Calls, error) {
 	r.fallback.mu.Lock()
 	lost := r.fallback.strandedErr
@@ -179,7 +183,7 @@ func (r *Range) fallbackCalls(why error) (*Calls, error) {
 	return r.table.localCalls(cmp.Or(r.fallbackTerms, &r.terms), true, r.ID.Home, why)
 }
 
-// runDetached has a call without an outcome go on by itself, or fail with why.
+// runDetached runs call i as a single call outside the range. If that is not allowed, it fails the call with why.
 func (r *Range) runDetached(i uint64, why error) {
 	calls, err := r.fallbackCalls(why)
 	if err != nil {
@@ -205,7 +209,7 @@ func (r *Range) settleOne(i uint64, reply Reply) {
 	r.countSettled(1)
 }
 
-// countSettled counts calls that have their outcome.
+// countSettled records that n calls have an outcome, and closes the range after the last one.
 func (r *Range) countSettled(n int64) {
 	r.table.rangeCalls.Add(-n)
 	if r.remaining.Add(-n) == 0 {
@@ -213,7 +217,7 @@ func (r *Range) countSettled(n int64) {
 	}
 }
 
-// A rangeCall is one call of a Range, by itself.
+// A rangeCall is a call that was detached from a Range. It implements Live.
 type rangeCall struct {
 	parent *Range
 	index  uint64

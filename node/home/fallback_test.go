@@ -111,7 +111,7 @@ func TestAResultThatCannotTravelIsMadeHere(t *testing.T) {
 	}
 }
 
-// TestAnArgumentThatCannotTravelKeepsItsCall here, after one try, and the driver is told to give nobody else any of it.
+// TestAnArgumentThatCannotTravelKeepsItsCall local after one try, and withholds it from all peers.
 func TestAnArgumentThatCannotTravelKeepsItsCall(t *testing.T) {
 	for _, able := range []bool{true, false} {
 		table, s := scriptedTable(t, able)
@@ -161,7 +161,7 @@ func (r oddRange) Encode(b []byte, i uint64) ([]byte, error) {
 	return b, nil
 }
 
-// TestOneOfManyStays: of a range of calls those run here whose argument or result cannot travel; the others have their outcomes.
+// TestOneOfManyStays checks that only the calls of a range that cannot be encoded fall back to this node.
 func TestOneOfManyStays(t *testing.T) {
 	table, s := scriptedTable(t, true)
 	of := oddRange{make(chan uint64, 4), make(chan error, 4)}

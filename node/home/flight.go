@@ -6,28 +6,30 @@ import (
 	"sync/atomic"
 )
 
-// ErrFull says that there is no room for a call that does not wait.
+// ErrFull is returned if a call would exceed the in-flight limit and the caller chose not to wait.
 var ErrFull = errors.New("too many calls are in flight")
 
-// A Flight counts calls that have not returned, and has more than most of them wait. Make it with Table.NewFlight. Its methods may be called concurrently.
+// A Flight is a semaphore that limits the number of calls that have not returned. Create it with Table.NewFlight. Its
+// methods may be called concurrently.
 type Flight struct {
 	limit     int64
 	inFlight  atomic.Int64
-	slotFreed chan struct{}   // holds a token when a waiting caller may look again
-	tableDone <-chan struct{} // closed with the table
+	slotFreed chan struct{}   // holds a token when a waiting caller should try again
+	tableDone <-chan struct{} // closed when the table shuts down
 }
 
-// NewFlight returns a Flight for some of the table's calls. They count for the table, too.
+// NewFlight returns a Flight that admits at most the given number of calls. The calls also count against the table's
+// own limit.
 func (t *Table) NewFlight(most int) *Flight {
 	return &Flight{limit: int64(most), slotFreed: make(chan struct{}, 1), tableDone: t.life.Done()}
 }
 
-// Enter counts a call in, and waits for room; or returns ErrFull if it is not to wait.
+// Enter takes a slot for one call. If none is free, it blocks if wait is set, and otherwise returns ErrFull.
 func (f *Flight) Enter(ctx context.Context, wait bool) error {
 	for f.inFlight.Add(1) > f.limit {
 		f.inFlight.Add(-1)
 		if f.inFlight.Load() < f.limit {
-			continue // a caller left in between, and may not have seen this one
+			continue // a call left meanwhile, and may not have seen this one
 		}
 		if !wait {
 			return ErrFull
@@ -40,14 +42,14 @@ func (f *Flight) Enter(ctx context.Context, wait bool) error {
 			return context.Cause(ctx)
 		}
 	}
-	// One token wakes one; the caller that got in passes it on if there is room for another.
+	// A token wakes only one waiter, so an admitted caller passes it on if another slot is free.
 	if f.inFlight.Load() < f.limit {
 		f.wake()
 	}
 	return nil
 }
 
-// Leave counts n calls out.
+// Leave releases the slots of n calls.
 func (f *Flight) Leave(n int) {
 	if n == 0 {
 		return

@@ -129,7 +129,7 @@ func TestCancelAnswersTwice(t *testing.T) {
 	}
 }
 
-// TestCallsReturnExactlyOnce, in whatever order, through callbacks and to those who wait.
+// TestCallsReturnExactlyOnce, in whatever order, through callbacks and to waiting callers.
 func TestCallsReturnExactlyOnce(t *testing.T) {
 	table := newTable(t, func(_ core.JobID, name, args []byte) ([]byte, error) {
 		n := binary.LittleEndian.Uint64(args)
@@ -185,7 +185,7 @@ func TestCallsReturnExactlyOnce(t *testing.T) {
 	}
 }
 
-// TestEndTellsWhoWaits: nobody waits for ever for a node that has ended.
+// TestEndTellsWhoWaits checks that no caller waits forever for a node that has shut down.
 func TestEndTellsWhoWaits(t *testing.T) {
 	release := make(chan struct{})
 	table := home.New(nil)

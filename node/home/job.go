@@ -14,12 +14,12 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Printed is what the value of a command's outcome has in it.
+// Printed is the decoded value of a command's outcome.
 type Printed struct {
 	Stdout, Stderr []byte
-	Signal         int    // that ended it; 0: none
-	Peak           int64  // of its memory, bytes; 0: not known
-	Reason         string // why it failed, if it could not say so itself
+	Signal         int    // the signal that ended the command, or 0
+	Peak           int64  // peak memory use in bytes, or 0 if unknown
+	Reason         string // why it failed, if the exit code does not explain it
 }
 
 // A Job is a set of tasks that was submitted to this node. Its methods may be called
@@ -27,77 +27,77 @@ type Printed struct {
 type Job struct {
 	ID        core.JobID
 	Title     string
-	Name      string // what its tasks run: a function, or a program
+	Name      string // the function or program that its tasks run
 	Kind      task.Kind
 	N         int
 	Nice      int
 	Submitted time.Time
 
 	table     *Table
-	store     *jobStore // nil: the job does not survive the node
+	store     *jobStore // nil if the job is not durable
 	halted    atomic.Bool
-	notBefore atomic.Int64 // none of its tasks starts before, as toUnixNano has it; Continue changes it
+	notBefore atomic.Int64 // the start time in Unix nanoseconds, or 0; Continue clears it
 	dependsOn []Link
-	retryOf   *Again                  // nil: it runs no tasks anew
-	deps      atomic.Pointer[depNode] // nil: no other job has to do with it
+	retryOf   *Again                  // nil unless the job retries tasks of another job
+	deps      atomic.Pointer[depNode] // nil unless the job takes part in a dependency or a retry
 
-	countedFinished bool // the job counts in Table.finished; guarded by Table.mu
+	countedFinished bool // the job counts in Table.numFinished; guarded by Table.mu
 
-	pauseMu       sync.Mutex // held while the driver is told whether tasks may start
+	pauseMu       sync.Mutex // held while syncPause tells the driver whether tasks may start
 	terms         core.Terms
 	encodedHeader []byte
 	tasks         taskBodies
-	size          int64 // bytes of tasks, and of the records of files
+	size          int64 // bytes of the tasks and of the file records
 	formatTask    func([]byte) string
 	parsePrinted  func([]byte) (Printed, error)
 
 	mu           sync.Mutex
 	outcomes     outcomeTable
-	finishOrder  []uint32 // indices, as they ended
+	finishOrder  []uint32 // task indices, in the order in which the tasks ended
 	newOutcome   chan struct{}
 	hosts        []core.PeerID
 	outputs      map[uint32]*output
 	counts       JobCounts
 	pace         Pace
-	firstFailed  []int         // the first tasks that failed, at most FirstFailed
-	lastFailure  time.Duration // the latest one, since the job was submitted
+	firstFailed  []int         // indices of the first failed tasks, at most FirstFailed
+	lastFailure  time.Duration // time of the latest failure, relative to Submitted
 	endedAt      time.Time
-	interrupted  bool                  // the node ended before the job did
-	journalBytes int64                 // bytes of outcomes in the journal, about; of a durable job, like what follows
-	files        []KeptFile            // nil when it is forgotten
-	notes        core.Spans[core.Note] // what went wrong with its tasks
-	crashes      uint8                 // as the journal has it: see paused.go, like what follows
-	priorCrashes uint8                 // the same when the process began
-	pauseReason  string                // why; empty: it is not
-	startedEarly bool                  // before its time
-	granted      core.Granted          // what peers may have of it
+	interrupted  bool                  // the node shut down before the job finished
+	journalBytes int64                 // approximate bytes of outcomes and file records in the journal
+	files        []KeptFile            // files of a durable job; nil once the job is forgotten
+	notes        core.Spans[core.Note] // failed and lost attempts of a durable job's tasks
+	crashes      uint8                 // consecutive crashes, as stored in the journal; see paused.go
+	priorCrashes uint8                 // the value of crashes when this process started
+	pauseReason  string                // why the job was paused at a restart, or ""
+	startedEarly bool                  // Continue started the job before its start time
+	granted      core.Granted          // the tasks that peers may hold, as stored in the journal
 	cancel       cancelState
-	pins         int           // Hold
-	done         chan struct{} // closed when every task has its outcome, or the node has ended
+	pins         int           // see Hold
+	done         chan struct{} // closed when every task has an outcome, or at shutdown
 }
 
-// An Outcome is what a task ended in.
+// An Outcome describes how a task ended.
 type Outcome struct {
 	Index   int
-	State   task.State // 0: none yet
-	Exit    int        // of a command; 128 and more: a signal ended it
-	Reason  string     // why it failed, or was cancelled
+	State   task.State // 0 if the task has not ended
+	Exit    int        // a command's exit code; 128 or more means that a signal ended it
+	Reason  string     // why the task failed or was cancelled
 	Host    string     // peer ID of the node that ran it; "" if none did
-	Attempt uint32     // the number of the attempt that counted, counted per job
-	Tries   int        // how often the task was started, by its failures and losses; 0: not known, or it was cancelled
+	Attempt uint32     // the number of the attempt that produced the outcome, counted per job
+	Tries   int        // how often the task was started; 0 if unknown or cancelled
 	Ran     time.Duration
 	Ended   time.Time
-	// Result is what a function returned, Stdout and Stderr are what a command printed. The lengths are of all
-	// that it printed. Of a stream beyond MaxKept the beginning and the end are kept, with a line
-	// in between that says how many bytes are missing there; so do StdoutMissing and StderrMissing.
+	// Result is the return value of a function. Stdout and Stderr are the output of a command, and the Length fields
+	// give the full size of that output. Of a stream longer than MaxKept only the beginning and the end are retained. A
+	// line between them states how many bytes are missing, as do StdoutMissing and StderrMissing.
 	Result, Stdout, Stderr       []byte
 	StdoutLength, StderrLength   int64
 	StdoutMissing, StderrMissing int64
 	OutputDropped, ResultDropped bool
-	Peak                         int64 // of a command's memory, bytes; 0: not known
+	Peak                         int64 // a command's peak memory in bytes, or 0 if unknown
 }
 
-// JobCounts is how many tasks of a job are in which state.
+// JobCounts counts the tasks of a job by their outcome.
 type JobCounts struct{ Done, Failed, Cancelled int }
 
 // Ended counts the tasks that have an outcome.
@@ -105,7 +105,7 @@ func (c JobCounts) Ended() int { return c.Done + c.Failed + c.Cancelled }
 
 func (j *Job) header() ([]byte, error) { return j.encodedHeader, nil }
 
-// Header returns what the job's tasks have in common. The caller does not change it.
+// Header returns the encoded data that all tasks of the job share. The caller must not change it.
 func (j *Job) Header() []byte { return j.encodedHeader }
 
 func (j *Job) body(b []byte, i uint64) ([]byte, error) {
@@ -116,10 +116,10 @@ func (j *Job) body(b []byte, i uint64) ([]byte, error) {
 	return append(b, one...), err
 }
 
-// Body returns what a task is, encoded. The caller does not change it.
+// Body returns the encoded definition of a task. The caller must not change it.
 func (j *Job) Body(index int) ([]byte, error) { return j.body(nil, uint64(index)) }
 
-// Show tells people what a task is; "" if there is nothing to tell.
+// Show returns a human-readable description of a task, or "" if there is none.
 func (j *Job) Show(index int) string {
 	if j.formatTask == nil || index < 0 || index >= j.N {
 		return ""
@@ -131,12 +131,12 @@ func (j *Job) Show(index int) string {
 	return j.formatTask(body)
 }
 
-// Has reports whether the job's tasks are these, as same says of each.
+// Has reports whether the job's task bodies equal bodies, using same to compare each pair.
 func (j *Job) Has(bodies [][]byte, same func(have, want []byte) bool) bool {
 	return slices.EqualFunc(j.tasks.all(), bodies, same)
 }
 
-// handleCommit leaves everything to Run, since outputs may have to be read from a disk.
+// handleCommit defers all work to Table.Run, because outputs may have to be read from disk.
 func (j *Job) handleCommit(c core.Commit, outputs []steal.Output) func() {
 	return func() { j.recordCommit(c, outputs) }
 }
@@ -144,7 +144,7 @@ func (j *Job) handleCommit(c core.Commit, outputs []steal.Output) func() {
 func (j *Job) recordCommit(c core.Commit, outputs []steal.Output) {
 	ran := c.Ran / time.Duration(c.Piece.Len())
 	if j.terms.Durable {
-		ran = ran.Truncate(time.Microsecond) // as the journal has it
+		ran = ran.Truncate(time.Microsecond) // the journal's precision
 	}
 	place := j.stageChanges(&c, ran, outputs)
 	if place == nil {
@@ -157,14 +157,14 @@ func (j *Job) recordCommit(c core.Commit, outputs []steal.Output) {
 		},
 	}
 	if j.terms.Durable {
-		e.endedAfter = e.endedAfter.Truncate(time.Millisecond) // likewise
+		e.endedAfter = e.endedAfter.Truncate(time.Millisecond) // the journal's precision
 		j.store.enqueue(jobChange{job: j, outcome: e, onWritten: func() { place(); j.publishOutcome(e) }})
 		return
 	}
 	place()
 	j.publishOutcome(e)
 	if j.terms.Receipts {
-		_ = j.table.driver.Tell(core.Kept{Job: j.ID, Span: c.Piece.Span}) // an ended driver starts nothing
+		_ = j.table.driver.Tell(core.Kept{Job: j.ID, Span: c.Piece.Span}) // a stopped driver needs no receipt
 	}
 }
 
@@ -179,7 +179,7 @@ func (c *JobCounts) add(s task.State) {
 	}
 }
 
-// hostIndex returns the number of a host; 0 is none.
+// hostIndex returns the position of p in j.hosts, counted from 1, and adds p if necessary. It returns 0 for no host.
 func (j *Job) hostIndex(p core.PeerID) uint16 {
 	if p == "" {
 		return 0
@@ -192,7 +192,7 @@ func (j *Job) hostIndex(p core.PeerID) uint16 {
 	return uint16(i + 1)
 }
 
-// shutdown is the end of the node before that of the job.
+// shutdown marks an unfinished job as interrupted and wakes all callers that wait for it.
 func (j *Job) shutdown() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -212,31 +212,31 @@ func (j *Job) isFinished() bool {
 	return !j.endedAt.IsZero()
 }
 
-// Counts tells how many tasks ended in what so far.
+// Counts returns how many tasks have ended in each state so far.
 func (j *Job) Counts() JobCounts {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.counts
 }
 
-// Ended is when the last task got its outcome; zero before that.
+// Ended returns the time at which the last task got its outcome, or zero if the job is unfinished.
 func (j *Job) Ended() time.Time {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.endedAt
 }
 
-// Done is closed when every task has its outcome, or the node has ended.
+// Done returns a channel that is closed when every task has an outcome or the node has shut down.
 func (j *Job) Done() <-chan struct{} { return j.done }
 
-// A JobError says that a job has ended and not all of its tasks are done.
+// A JobError reports that a job has finished, but that not all of its tasks succeeded.
 type JobError struct {
 	Job    core.JobID
 	Counts JobCounts
-	First  Outcome // the first that failed, or was cancelled
+	First  Outcome // the first task that failed or was cancelled
 }
 
-// Error tells how many, and the first of them.
+// Error returns the number of unsuccessful tasks and describes the first one.
 func (e *JobError) Error() string {
 	what := fmt.Sprintf("%d of %d tasks failed", e.Counts.Failed, e.Counts.Ended())
 	if e.Counts.Cancelled > 0 {
@@ -249,8 +249,8 @@ func (e *JobError) Error() string {
 	return fmt.Sprintf("%s; the first failure was task %d: %s", what, e.First.Index, why)
 }
 
-// Wait returns when every task has its outcome: nil if all are done, else a *JobError; or
-// ErrEnded if the node ended before; or the cause of ctx, if that is done before.
+// Wait blocks until every task has an outcome. It returns nil if all tasks succeeded, and otherwise a *JobError. It
+// returns ErrEnded if the node shuts down first, and the cause of ctx if ctx is done first.
 func (j *Job) Wait(ctx context.Context) error {
 	select {
 	case <-j.done:
@@ -275,11 +275,12 @@ func (j *Job) Wait(ctx context.Context) error {
 	return e
 }
 
-// Results yields the outcome of each task once, in the order in which they ended, until
-// all have or ctx is done.
+// Results yields the outcome of each task once, in the order in which the tasks ended. It stops when all tasks have
+// ended or ctx is done.
 func (j *Job) Results(ctx context.Context) iter.Seq[Outcome] { return j.ResultsAfter(ctx, 0) }
 
-// ResultsAfter is Results without the first n outcomes. A later start of the node has the outcomes of a durable job in the same order.
+// ResultsAfter is like Results, but skips the first n outcomes. The outcomes of a durable job keep their order across
+// restarts of the node.
 func (j *Job) ResultsAfter(ctx context.Context, n int) iter.Seq[Outcome] {
 	return func(yield func(Outcome) bool) {
 		for next := max(0, n); ; {
@@ -311,7 +312,7 @@ func (j *Job) ResultsAfter(ctx context.Context, n int) iter.Seq[Outcome] {
 	}
 }
 
-// Outcome returns what a task ended in, or its index alone if it has not ended.
+// Outcome returns the outcome of a task. If the task has not ended, only Index is set.
 func (j *Job) Outcome(index int) (Outcome, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -321,7 +322,7 @@ func (j *Job) Outcome(index int) (Outcome, error) {
 	return j.outcome(index, true), nil
 }
 
-// Outcomes returns those of a page of tasks, by index, without their outputs.
+// Outcomes returns the outcomes of up to most tasks, starting at index from, without their outputs.
 func (j *Job) Outcomes(from, most int) []Outcome {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -332,7 +333,7 @@ func (j *Job) Outcomes(from, most int) []Outcome {
 	return all
 }
 
-// outcome is one for the outside. j.mu is held.
+// outcome converts the stored outcome of task i to an Outcome, with its output if whole is set. j.mu must be held.
 func (j *Job) outcome(i int, whole bool) Outcome {
 	in := j.outcomes.at(i)
 	o := Outcome{Index: i, State: in.state, Exit: int(in.exit), Reason: in.reason, Attempt: in.attempt, Tries: int(in.tries), Ran: in.ran}
@@ -356,7 +357,8 @@ func (j *Job) outcome(i int, whole bool) Outcome {
 	return o
 }
 
-// handleEffect is what else becomes of the job, behind the outcomes that came before it.
+// handleEffect applies an effect from the driver. For a durable job the effect goes through the journal, so that it
+// stays behind the outcomes that preceded it.
 func (j *Job) handleEffect(e core.Effect) {
 	if j.terms.Durable {
 		j.store.handleEffect(j, e)

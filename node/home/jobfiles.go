@@ -5,16 +5,18 @@ import (
 	"iter"
 )
 
-// This file is about files that the node keeps for a durable job, since arguments or results of its calls refer to them, or since its commands do and it has copies. The journal names them until the job is
-// forgotten, so that the next process keeps them, too.
+// This file tracks the files that the node retains for a durable job. Either the arguments or results of the job's
+// calls refer to them, or the job has replicas and its commands refer to them. The journal lists the files until the
+// job is forgotten, so that the node also retains them after a restart.
 
-// A KeptFile is one of them.
+// A KeptFile is a file that the node retains for a durable job.
 type KeptFile struct {
-	Record []byte // has what the next process needs to keep it
-	Ref    any    // this process keeps the file for as long as Ref is reachable
+	Record []byte // the data that the node needs to retain the file after a restart
+	Ref    any    // this process retains the file for as long as Ref is reachable
 }
 
-// NameFiles has the journal of a durable job name files, before any outcome that is recorded after this call. It does not wait: done is closed when the journal has them.
+// NameFiles records files in the journal of a durable job, ahead of any outcome that is recorded after this call. It
+// does not block. done is closed when the record is on disk.
 func (j *Job) NameFiles(files ...KeptFile) (done <-chan struct{}) {
 	named := make(chan struct{})
 	j.store.enqueue(jobChange{job: j, files: files, onWritten: func() {
@@ -30,7 +32,7 @@ func (j *Job) NameFiles(files ...KeptFile) (done <-chan struct{}) {
 	return named
 }
 
-// KeepFiles has a durable job keep files, and returns when the journal names them. Outcomes that refer to them come later.
+// KeepFiles is like NameFiles, but waits until the record is on disk.
 func (j *Job) KeepFiles(ctx context.Context, files []KeptFile) error {
 	select {
 	case <-j.NameFiles(files...):
@@ -42,14 +44,14 @@ func (j *Job) KeepFiles(ctx context.Context, files []KeptFile) error {
 	}
 }
 
-// Files returns the files of a restored job. Before Begin the caller sets the Ref of each.
+// Files returns the job's retained files. For a restored job, the caller must set the Ref of each before Table.Begin.
 func (j *Job) Files() []KeptFile {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.files
 }
 
-// fileRecords yields records that name files of a job.
+// fileRecords yields the journal records that list the given files of a job.
 func fileRecords(job uint64, files []KeptFile) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		some, size := tasksRecord{Job: job}, 0
@@ -66,7 +68,7 @@ func fileRecords(job uint64, files []KeptFile) iter.Seq[[]byte] {
 	}
 }
 
-// addFiles takes in files that a record names.
+// addFiles adds the files that a journal record lists.
 func (j *Job) addFiles(records [][]byte) {
 	for _, b := range records {
 		j.files = append(j.files, KeptFile{Record: b})

@@ -7,10 +7,12 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file is about durable jobs that have a journal of their own, which other nodes keep copies of: see package copies. Such a job may have to stop while
-// its home lives, and go on at another node with what the journal has.
+// This file handles durable jobs that have a journal of their own, which is replicated to other nodes (see package
+// copies). Such a job may have to stop while its home node is still running, and continue on another node from the
+// replicated journal.
 
-// persistJob returns when the journal has a new job.
+// persistJob writes a new job to the journal that apart returns, or to the table's journal if apart is nil. It returns
+// when the job is on disk.
 func (t *Table) persistJob(j *Job, apart func(core.JobID) Journal) (err error) {
 	if apart == nil {
 		j.store = t.store
@@ -26,7 +28,7 @@ func (t *Table) persistJob(j *Job, apart func(core.JobID) Journal) (err error) {
 	return err
 }
 
-// forget has the journal forget a job.
+// forget removes a job from the journal. If the job has a journal of its own, forget deletes that journal.
 func (s *jobStore) forget(j *Job) {
 	if s.Forget == nil {
 		s.enqueue(jobChange{forgetSeq: j.ID.Seq})
@@ -36,7 +38,7 @@ func (s *jobStore) forget(j *Job) {
 	s.Forget()
 }
 
-// closeJobJournals ends the journals of single jobs.
+// closeJobJournals closes the journals that belong to single jobs.
 func (t *Table) closeJobJournals() {
 	for _, j := range t.Jobs() {
 		if j.store != nil && j.store != t.store {
@@ -45,10 +47,10 @@ func (t *Table) closeJobJournals() {
 	}
 }
 
-// ErrNoJob is the error for a journal that has only a part of a job: its submission was never acknowledged.
+// ErrNoJob is returned for a journal that contains only part of a job. The job's submission was never acknowledged.
 var ErrNoJob = errors.New("the job's journal is incomplete, because its submission never finished")
 
-// readJobJournal returns the job that a journal has for itself.
+// readJobJournal replays the journal of a single job and returns that job.
 func (t *Table) readJobJournal(s *jobStore) (*Job, error) {
 	r := replayer{table: t, store: s, jobs: make(map[uint64]*replayedJob)}
 	if err := r.open(r.markDamaged); err != nil {
@@ -66,21 +68,21 @@ func (t *Table) readJobJournal(s *jobStore) (*Job, error) {
 	return nil, ErrNoJob
 }
 
-// errDamaged is the error for a job that may have been acknowledged.
+// errDamaged is returned for a damaged journal. Unlike with ErrNoJob, the submission may have been acknowledged.
 var errDamaged = errors.New("the job's journal is damaged")
 
-// RestoreApart reads a job that an earlier process of this home has left in a journal of its own. Go on with Enlist.
+// RestoreApart reads a job from its own journal, which an earlier process of this node wrote. Call Enlist next.
 func (t *Table) RestoreApart(from Journal) (*Job, error) { return t.readJobJournal(newStore(t, from)) }
 
-// Succeed makes a job of this home that goes on with one of another. It returns when all of it is in the journal that apart names. Go on with Enlist, or
-// Abandon.
+// Succeed takes over a job from another home node. It reads the job from the journal from, gives it a new ID, and
+// returns when the whole job is in the new journal that apart returns. Call Enlist or Abandon next.
 func (t *Table) Succeed(ctx context.Context, from Journal, apart func(core.JobID) Journal) (*Job, error) {
 	s := newStore(t, from)
 	j, err := t.readJobJournal(s)
 	if err != nil {
 		return nil, err
 	}
-	id, err := t.driver.Submit(ctx, j.terms, 0) // for a name that no other job gets
+	id, err := t.driver.Submit(ctx, j.terms, 0) // only to allocate a unique job ID
 	if err != nil {
 		return nil, mapDriverError(err)
 	}
@@ -89,7 +91,7 @@ func (t *Table) Succeed(ctx context.Context, from Journal, apart func(core.JobID
 	j.ID, j.granted = id, core.Granted{}
 	var notes core.Spans[core.Note]
 	for _, n := range j.unfinishedNotes() {
-		n.Value.Failed = core.Attempt{} // attempts of another home say nothing here
+		n.Value.Failed = core.Attempt{} // attempt numbers of another home node mean nothing on this one
 		notes.Set(n.Span, n.Value)
 	}
 	j.notes = notes
@@ -106,11 +108,11 @@ func (t *Table) Succeed(ctx context.Context, from Journal, apart func(core.JobID
 	return j, nil
 }
 
-// Abandon forgets a job that Succeed has made and that does not count.
+// Abandon discards a job that Succeed returned, and deletes its new journal.
 func (j *Job) Abandon() { j.store.Forget() }
 
-// Enlist takes a job up that RestoreApart or Succeed has returned. Nothing of it starts before Halt(false). terms are those of the job, with what the
-// journal does not have.
+// Enlist adds a job that RestoreApart or Succeed returned to the table. No task starts until Halt(false) is called.
+// terms are the job's terms, completed with the fields that the journal does not store.
 func (t *Table) Enlist(j *Job, terms core.Terms) error {
 	go j.store.run()
 	t.mu.Lock()
@@ -129,16 +131,16 @@ func (t *Table) Enlist(j *Job, terms core.Terms) error {
 	return mapDriverError(t.driver.Tell(core.Restore{Restored: r, Paused: true}))
 }
 
-// Halt ends what runs of a job, and starts nothing more of it, until it is called with false.
+// Halt(true) stops the job's running tasks and prevents further ones from starting, until Halt(false) is called.
 func (j *Job) Halt(on bool) {
 	j.halted.Store(on)
 	j.syncPause()
 }
 
-// Halted reports whether the job has to wait for other nodes.
+// Halted reports whether the job is halted, which means that it has to wait for other nodes.
 func (j *Job) Halted() bool { return j.halted.Load() }
 
-// Part ends a job here that goes on at another node. Callers of Wait get ErrEnded.
+// Part removes a job from this table because it continues on another node. Callers of Wait get ErrEnded.
 func (t *Table) Part(j *Job) {
 	t.mu.Lock()
 	if t.entries[j.ID] != tableEntry(j) {
@@ -161,8 +163,8 @@ func (t *Table) Part(j *Job) {
 	t.mu.Unlock()
 	j.store.beginClose()
 	j.shutdown()
-	_ = t.driver.Tell(core.CancelJob{Job: j.ID}) // Told forgets it when nothing of it runs
+	_ = t.driver.Tell(core.CancelJob{Job: j.ID}) // Told forgets the job once its tasks have stopped
 }
 
-// Terms returns what the job leases its tasks by.
+// Terms returns the terms under which the job's tasks are scheduled and leased.
 func (j *Job) Terms() core.Terms { return j.terms }

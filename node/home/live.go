@@ -15,40 +15,41 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file is about calls whose arguments and results are Go values for as long as they stay in this
-// process. Such a call is encoded when it leaves, and decoded by nobody if it does not.
+// This file implements live calls. Their arguments and results remain Go values while they stay in this process, and
+// are encoded only if a peer takes the call.
 
-// A Live is one of them.
+// A Live is a call that keeps its argument and result as Go values.
 type Live interface {
 	function.Local
-	// Encode appends the call, as it travels, to b. It is called from any goroutine, perhaps several times, and
-	// perhaps while the call runs here.
+	// Encode appends the call's wire encoding to b. It may be called from any goroutine, several times, and while the
+	// call is running locally.
 	Encode(b []byte) ([]byte, error)
-	// Settle is told the one outcome, once. It is called by the driver and must not block.
+	// Settle receives the call's outcome, exactly once. The driver calls it, so it must not block.
 	Settle(r Reply)
-	// Moved is told where the call is from now on, if other terms hold for it: its values cannot travel, or no node is
-	// left where it was to run.
+	// Moved receives the call's new Place when the call is resubmitted under other terms. That happens if its values
+	// cannot be encoded, or if none of its preferred nodes remains.
 	Moved(to Place)
 }
 
-// A Place is where the table has a call, until it has its outcome.
+// A Place identifies a pending call in the table.
 type Place struct {
 	calls *Calls
 	index uint64
 }
 
-// A Reply is what a live call ended in. Value is what came from another process: a result, or what the error of the function wraps (call.Wrapping). A run
-// of this process keeps these itself.
+// A Reply is the outcome of a live call. Value is set only if another process ran the call, and encodes either the
+// result or the errors that the function's error wraps (call.Wrapping). A local execution stores these in the Live
+// itself.
 type Reply struct {
 	Value   []byte
 	Err     error // a *TaskError, ErrCancelled or ErrEnded
 	Node    core.PeerID
 	Attempt core.Attempt
-	Ran     time.Duration // about; 0: not known
+	Ran     time.Duration // approximate run time, or 0 if unknown
 }
 
-// safeEncode appends to b what encode does. That is code of the program's: what goes wrong in it, a panic too, is an error of
-// the call, and leaves b as it was. It runs on goroutines of the driver, which go on.
+// safeEncode calls encode to append to b. Since encode is user code that runs on the driver's goroutines, safeEncode
+// turns a panic or invalid output into an error of the call, and then returns b unchanged.
 func safeEncode(b []byte, encode func([]byte) ([]byte, error)) (all []byte, err error) {
 	defer func() {
 		if v := recover(); v != nil {
@@ -76,41 +77,42 @@ type settledCall struct {
 // concurrently.
 type LiveCalls struct{ calls *Calls }
 
-// LiveCalls returns the live calls of a function under terms, of which Name is the function's. Where they may run is
-// advice if there are other terms: those hold once no node is left that may run a call.
+// LiveCalls returns the live calls of the function terms.Name under the given terms. If otherwise is not nil, the
+// placement in terms is only a preference, and otherwise applies once no remaining node may run a call.
 func (t *Table) LiveCalls(ctx context.Context, terms core.Terms, otherwise *core.Terms) (LiveCalls, error) {
 	c, err := t.findOrCreateCalls(ctx, terms, callsVariant{live: true, fallback: otherwise})
 	return LiveCalls{c}, err
 }
 
-// Job is the protocol's name for them.
+// Job returns the ID of the job that contains the calls.
 func (l LiveCalls) Job() core.JobID { return l.calls.ID }
 
-// Go adds a call, and returns its place once it is counted in, which takes as long as MaxInFlight calls are under
-// way. An error of Go's own means that Settle is not called.
+// Go adds a call and returns its Place. It blocks while MaxInFlight calls are pending. If Go returns an error, Settle
+// is not called.
 func (l LiveCalls) Go(ctx context.Context, call Live) (Place, error) {
 	return l.calls.add(ctx, pendingCall{value: call, inUse: true}, true)
 }
 
-// TryGo is Go, but returns ErrFull in place of waiting.
+// TryGo is like Go, but returns ErrFull instead of blocking.
 func (l LiveCalls) TryGo(ctx context.Context, call Live) (Place, error) {
 	return l.calls.add(ctx, pendingCall{value: call, inUse: true}, false)
 }
 
-// GoInside is Go for the calls of a task that runs here, which does not wait: back-pressure holds who submits from
-// outside, and a task that waits for room could be what makes it.
+// GoInside is like Go for a call that a running task makes, and never blocks. Back-pressure applies only to outside
+// callers, because a task that waited for a slot might be the task that has to free it.
 func (l LiveCalls) GoInside(call Live) (Place, error) {
 	l.calls.table.flight.inFlight.Add(1)
 	return l.calls.enqueue(context.Background(), pendingCall{value: call, inUse: true})
 }
 
-// Cancel has a call end as cancelled, unless it has its outcome. It does not wait.
+// Cancel cancels the call unless it has an outcome. It does not wait.
 func (p Place) Cancel() {
 	c, index := p.calls, p.index
 	c.mu.Lock()
 	untold := index >= c.announced
 	c.mu.Unlock()
-	if untold { // who made a call before it is about to tell the driver of both, which does not cancel what it has not heard of
+	if untold {
+		// The driver cannot cancel a call that it does not know, and another caller may not have announced it yet.
 		_ = c.table.driver.ExtendBy(c.ID, c.announceFunc)
 	}
 	_ = c.table.driver.Tell(core.CancelTasks{Job: c.ID, Span: core.Span{Lo: index, Hi: index + 1}})
@@ -126,14 +128,15 @@ func (c *Calls) Run(ctx context.Context, t *function.Task) error {
 	}
 	c.mu.Unlock()
 	if v == nil {
-		return errCallerGone // its outcome is there, from another attempt
+		return errCallerGone // another attempt has produced the outcome
 	}
 	return v.Run(ctx, t)
 }
 
 var errCallerGone = errors.New("the function was not run, because its caller is no longer waiting for the result")
 
-// Local returns what runs pieces of a job of this table as Go values; nil if they need their encodings.
+// Local returns the runner that executes a job's tasks directly on Go values. It returns nil if the tasks have to be
+// decoded.
 func (t *Table) Local(id core.JobID) function.Local {
 	switch r := t.entry(id).(type) {
 	case *Calls:
@@ -146,7 +149,8 @@ func (t *Table) Local(id core.JobID) function.Local {
 	return nil
 }
 
-// WaitingCall returns the Live or LiveRange that a task of this table is a call of; nil if it has its outcome, or is none.
+// WaitingCall returns the Live or LiveRange that a task belongs to. It returns nil if the task has an outcome or is not
+// a live call.
 func (t *Table) WaitingCall(id core.JobID, index uint64) any {
 	switch r := t.entry(id).(type) {
 	case *Calls:
@@ -166,11 +170,11 @@ func (t *Table) WaitingCall(id core.JobID, index uint64) any {
 type LiveRange interface {
 	function.Local
 	Encode(b []byte, index uint64) ([]byte, error)
-	// Settle is told of each index once, but for those that this process has run with success.
+	// Settle is called once for each index, except for the calls that succeeded in this process.
 	Settle(index uint64, r Reply)
 }
 
-// A Range is a job of live calls. However many they are, the protocol keeps some hundred records.
+// A Range is a job of live calls. The protocol needs only a few hundred records for it, however many calls it has.
 type Range struct {
 	ID core.JobID
 
@@ -180,19 +184,19 @@ type Range struct {
 	n           uint64
 	remaining   atomic.Int64
 	closeOnce   sync.Once
-	done        chan struct{} // closed when every call has its outcome, or the node has ended
-	interrupted atomic.Bool   // the latter
+	done        chan struct{} // closed when every call has an outcome, or at shutdown
+	interrupted atomic.Bool   // done was closed by a shutdown
 
 	terms         core.Terms
-	fallbackTerms *core.Terms // as in callsVariant
-	strandedSince time.Time   // as in Calls
+	fallbackTerms *core.Terms // see callsVariant.fallback
+	strandedSince time.Time   // see Calls.strandedSince
 	fallback      rangeFallback
 
-	encodeMu sync.RWMutex // held for reading while a call is encoded: whoever waits for done may change arguments then
-	closed   bool         // guarded by encoding: no call is encoded any more
+	encodeMu sync.RWMutex // read-locked during encoding, so that no call is being encoded once done is closed
+	closed   bool         // no further call may be encoded; guarded by encodeMu
 }
 
-// LiveRange submits n live calls as one job under terms, or otherwise, as LiveCalls.
+// LiveRange submits n live calls as one job. terms and otherwise are as for LiveCalls.
 func (t *Table) LiveRange(
 	ctx context.Context, terms core.Terms, otherwise *core.Terms, n int, of LiveRange,
 ) (*Range, error) {
@@ -216,7 +220,7 @@ func (t *Table) LiveRange(
 	}
 	r.ID = id
 	t.mu.Lock()
-	if t.closed { // meanwhile
+	if t.closed { // the table closed during Submit
 		t.mu.Unlock()
 		return nil, ErrEnded
 	}
@@ -231,13 +235,14 @@ func (t *Table) LiveRange(
 	return r, nil
 }
 
-// Done is closed when every call has its outcome, or the node has ended; Ended tells which.
+// Done returns a channel that is closed when every call has an outcome or the node has shut down. Ended distinguishes
+// the two cases.
 func (r *Range) Done() <-chan struct{} { return r.done }
 
-// Ended tells whether the node ended before the range did.
+// Ended reports whether the node shut down before the range finished.
 func (r *Range) Ended() bool { return r.interrupted.Load() }
 
-// Cancel has every call without an outcome end as cancelled. It does not wait; Settle is told.
+// Cancel cancels every call that has no outcome. It does not wait; the outcomes arrive through Settle.
 func (r *Range) Cancel() {
 	_ = r.table.driver.Tell(core.CancelJob{Job: r.ID})
 	r.fallback.cancel()
@@ -307,7 +312,7 @@ func (r *Range) settle(c core.Commit, outputs []steal.Output) {
 
 func (r *Range) handleEffect(core.Effect) {}
 
-// close forgets the range.
+// close removes the range from the table and the driver, and closes done.
 func (r *Range) close() {
 	r.closeOnce.Do(func() {
 		r.table.mu.Lock()

@@ -100,7 +100,7 @@ func (l *local) ExtendBy(job core.JobID, more func() uint64) error {
 	return l.Tell(core.Extend{Job: job, N: more()})
 }
 
-// newTable starts a table whose tasks run is called for.
+// newTable starts a table that calls run for each task.
 func newTable(t *testing.T, run func(job core.JobID, header, body []byte) ([]byte, error)) *home.Table {
 	t.Helper()
 	table := home.New(nil)

@@ -14,7 +14,7 @@ import (
 	"github.com/filchsched/filch/testbed/steady"
 )
 
-// A slow driver has somebody delayed at a moment of the test's choice: before it is told of the first calls, or after it has named
+// A slow driver delays a caller at a moment of the test's choice: before it is told of the first calls, or after it has named
 // a job.
 type slow struct {
 	*local
@@ -84,7 +84,7 @@ func (liveCall) Encode(b []byte) ([]byte, error)           { return b, nil }
 func (c liveCall) Settle(r home.Reply)                     { c <- r.Err }
 func (liveCall) Moved(home.Place)                          {}
 
-// TestACallIsCancelledOfWhichTheDriverHasNotHeard: whoever makes the first of several calls tells the driver of all, and may be
+// TestACallIsCancelledOfWhichTheDriverHasNotHeard: the caller that makes the first of several calls tells the driver of all, and may be
 // slow about it.
 func TestACallIsCancelledOfWhichTheDriverHasNotHeard(t *testing.T) {
 	s := &slow{cores: 2, telling: make(chan struct{}), tell: make(chan struct{})}
@@ -125,7 +125,7 @@ func (liveRange) Run(context.Context, *function.Task) error { return nil }
 func (liveRange) Encode(b []byte, _ uint64) ([]byte, error) { return b, nil }
 func (liveRange) Settle(uint64, home.Reply)                 {}
 
-// TestNothingIsTakenInBehindTheEnd: a job that gets its name while the table ends is refused. Nobody would tell who waits for it.
+// TestNothingIsTakenInBehindTheEnd: a job that gets its name while the table ends is refused. Its waiters would never wake.
 func TestNothingIsTakenInBehindTheEnd(t *testing.T) {
 	for name, submit := range map[string]func(*home.Table) error{
 		"a job": func(table *home.Table) error { _, err := table.Submit(t.Context(), command("a")); return err },
@@ -144,7 +144,7 @@ func TestNothingIsTakenInBehindTheEnd(t *testing.T) {
 	}
 }
 
-// TestAJobIsCancelledAtOnce by somebody who lists jobs, before the driver has heard of its tasks: it ends all the same.
+// TestAJobIsCancelledAtOnce by a caller that lists jobs, before the driver has heard of its tasks: it ends all the same.
 func TestAJobIsCancelledAtOnce(t *testing.T) {
 	s := &slow{cores: 2}
 	table, _ := slowTable(t, s)
@@ -166,7 +166,7 @@ func TestAJobIsCancelledAtOnce(t *testing.T) {
 	}
 }
 
-// TestAForgottenJobCanBeCancelled as any other that has ended: nobody waits for an answer of the driver, which has forgotten it, too.
+// TestAForgottenJobCanBeCancelled as any other that has ended: Cancel does not wait for an answer of the driver, which has forgotten it, too.
 func TestAForgottenJobCanBeCancelled(t *testing.T) {
 	table := newTable(t, func(core.JobID, []byte, []byte) ([]byte, error) { return nil, nil })
 	var first *home.Job
@@ -205,7 +205,7 @@ func (w watchedHome) Committed(c core.Commit, outputs []steal.Output) {
 
 // TestACallThatReturnsWhileTheTableEnds calls back once, as any other.
 func TestACallThatReturnsWhileTheTableEnds(t *testing.T) {
-	for range 20 { // whose calls are told of the end first is chance
+	for range 20 { // the table shuts its entries down in random order
 		s := &slow{cores: 2}
 		table, end := slowTable(t, s)
 		started, release, hold, took := make(chan struct{}), make(chan struct{}), make(chan struct{}), make(chan struct{}, 2)

@@ -9,33 +9,34 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// outcome is Outcome, as small as can be: there may be millions.
+// outcome is the compact form of Outcome. A table may store millions of them.
 type outcome struct {
 	state      task.State
-	tries      uint8 // as Outcome.Tries
+	tries      uint8 // see Outcome.Tries
 	host       uint16
 	exit       int32
 	attempt    uint32
-	startMark  uint32 // Mark of the home's start that began the attempt; 0: not known, since the journal does not have it
+	startMark  uint32 // Mark of the node start that began the attempt; 0 if read from the journal
 	ran        time.Duration
-	endedAfter time.Duration // since the job was submitted
+	endedAfter time.Duration // relative to Job.Submitted
 	reason     string
 }
 
-// outcomeTable are those of a job's tasks, by index. They take memory from when tasks of about the same index have ended: a million that wait take none.
+// An outcomeTable stores the outcomes of a job's tasks by index. Its pages are allocated when their first task ends, so
+// a million waiting tasks take no memory.
 type outcomeTable struct {
 	pages [][]outcome
 	tasks int
 }
 
-// outcomesPerPage is how many outcomes share a page. The last page of a job is only as long as needed.
+// outcomesPerPage is the length of a page. The last page of a job is only as long as needed.
 const outcomesPerPage = 1 << 10
 
 func newOutcomes(n int) outcomeTable {
 	return outcomeTable{make([][]outcome, (n+outcomesPerPage-1)/outcomesPerPage), n}
 }
 
-// at returns the outcome of a task, which is not changed; its state is 0 if there is none yet.
+// at returns the outcome of task i, which the caller must not change. Its state is 0 if the task has not ended.
 func (all *outcomeTable) at(i int) *outcome {
 	if page := all.pages[i/outcomesPerPage]; page != nil {
 		return &page[i%outcomesPerPage]
@@ -53,26 +54,26 @@ func (all *outcomeTable) set(i int, o outcome) {
 	(*page)[i%outcomesPerPage] = o
 }
 
-// An ending is the outcome of a span of tasks, with what is kept of their outputs.
+// A spanOutcome is the common outcome of a span of tasks, with their retained outputs.
 type spanOutcome struct {
 	core.Span
-	outcome    // of each; host is not set
+	outcome    // applies to each task; its host is not set
 	host       core.PeerID
 	outputs    map[uint32]*output
 	sharedPage []outcome // see storeOutcomePage
 }
 
-// taskOutcome returns what one task ended in.
+// taskOutcome returns the outcome and the output of task i.
 func (e *spanOutcome) taskOutcome(i uint64) (o outcome, k *output) {
 	o, k = e.outcome, e.outputs[uint32(i)]
 	if k != nil {
-		o.exit += int32(k.signalExit) // as a shell would say it
+		o.exit += int32(k.signalExit) // a shell also reports a signal as 128+n
 		o.reason = cmp.Or(o.reason, clipReason(k.reason))
 	}
 	return o, k
 }
 
-// publishOutcome makes an outcome visible.
+// publishOutcome stores an outcome, updates the counters and dependencies, and wakes waiting callers.
 func (j *Job) publishOutcome(e *spanOutcome) {
 	j.mu.Lock()
 	j.storeOutcome(e)
@@ -94,7 +95,7 @@ func (j *Job) publishOutcome(e *spanOutcome) {
 	}
 }
 
-// storeOutcome writes an outcome down. j.mu is held.
+// storeOutcome stores the outcome of each task in the span. j.mu must be held.
 func (j *Job) storeOutcome(e *spanOutcome) {
 	host := j.hostIndex(e.host)
 	j.crashes, j.priorCrashes = 0, 0
@@ -107,7 +108,7 @@ func (j *Job) storeOutcome(e *spanOutcome) {
 			continue
 		}
 		if j.outcomes.at(int(i)).state != 0 {
-			continue // home commits once; core's own assertions find a second time
+			continue // a task is committed only once, which core asserts
 		}
 		o, k := e.taskOutcome(i)
 		o.host = host
@@ -127,7 +128,8 @@ func (j *Job) storeOutcome(e *spanOutcome) {
 	}
 }
 
-// storeOutcomePage is enter for a whole page from index i on, which all such pages of an ending share; 0: it has to be entered one by one. j.mu is held.
+// storeOutcomePage stores a whole page of outcomes from index i on, and returns their number. All such pages of e share
+// their memory. It returns 0 if the outcomes have to be stored one by one. j.mu must be held.
 func (j *Job) storeOutcomePage(e *spanOutcome, i uint64, host uint16) (n uint64) {
 	if i%outcomesPerPage != 0 || e.Hi-i < outcomesPerPage || len(e.outputs) > 0 || j.outcomes.pages[i/outcomesPerPage] != nil {
 		return 0
@@ -137,7 +139,7 @@ func (j *Job) storeOutcomePage(e *spanOutcome, i uint64, host uint16) (n uint64)
 		o.host = host
 		e.sharedPage = slices.Repeat([]outcome{o}, outcomesPerPage)
 	}
-	j.outcomes.pages[i/outcomesPerPage] = e.sharedPage // an outcome does not change
+	j.outcomes.pages[i/outcomesPerPage] = e.sharedPage // safe to share, because outcomes never change
 	if j.terms.Durable {
 		size := outcomesPerPage * int64(outcomeSize(&e.outcome, nil))
 		j.journalBytes += size

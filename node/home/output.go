@@ -15,25 +15,29 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// The names of a task's outputs, as steal.Output has them.
+// These are the values of steal.Output.Name.
 const (
-	Result uint8 = steal.LongValue // what a function returned, if it is long
+	Result uint8 = steal.LongValue // the result of a function, if it is long
 	Stdout uint8 = 1
 	Stderr uint8 = 2
-	Files  uint8 = 3 // what a command has changed in the folder that it carries
+	Files  uint8 = 3 // the changes that a carried command made to its files
 )
 
-// A Stage brings home what commands have changed in folders that they carry.
+// A Stage applies the file changes of carried commands on their home machine.
 type Stage interface {
-	// Stage puts the changes of a task on the disk, before its outcome is recorded; o has Index, State, Attempt and Ran of that. place brings them to their folder, when the outcome
-	// is on the disk. An error is the task's outcome, but for ErrNoRoom. For a job with Files it is also called if nothing has changed: then changes is nil.
-	// With mayRerun the error may be a *Discarded.
+	// Stage saves the file changes of a task to disk before its outcome is recorded. o has the Index, State, Attempt
+	// and Ran of that outcome. The returned function place applies the changes to their directory, and is called once
+	// the outcome is on disk.
+	//
+	// Any error other than ErrNoRoom fails the task. If mayRerun is set, Stage may return a *Discarded instead. For a
+	// job with Files, Stage is also called if nothing has changed, with nil changes.
 	Stage(j *Job, o Outcome, changes steal.Blob, mayRerun bool) (place func(), err error)
-	// Waits returns why no task of a job may start: changes that others have made cannot come to its folder for now. Empty: tasks may. What it says changes with Table.Steer.
+	// Waits returns why no task of a job may start, which is the case while the changes of earlier tasks cannot be
+	// applied. It returns "" if tasks may start. Call Table.Steer when the answer changes.
 	Waits(j *Job) string
 }
 
-// stageWaitReason is Stage.Waits.
+// stageWaitReason returns the result of Stage.Waits, or "" if the table has no Stage.
 func (j *Job) stageWaitReason() string {
 	if j.table.Stage == nil {
 		return ""
@@ -41,7 +45,8 @@ func (j *Job) stageWaitReason() string {
 	return j.table.Stage.Waits(j)
 }
 
-// ErrNoRoom is returned by Stage for changes that have to wait: the outcome is neither recorded nor acknowledged until a later call takes them.
+// ErrNoRoom is returned by Stage if the changes have to wait for disk space. The outcome is neither recorded nor
+// acknowledged until a later call accepts them.
 var ErrNoRoom = errors.New("there is no disk space for the command's result files")
 
 // Discarded is returned by Stage for changes that conflict with the files at home. The outcome is not recorded, and
@@ -50,8 +55,8 @@ type Discarded struct{ Reason string }
 
 func (d *Discarded) Error() string { return d.Reason }
 
-// stageChanges puts what a command has changed aside. place is called when its outcome is on the disk. If it is nil, the
-// outcome is not to be recorded now, and stage has taken over the outputs.
+// stageChanges saves the file changes of a command, and returns the function to call once the outcome is on disk. If
+// place is nil, the outcome must not be recorded now, and stageChanges has taken ownership of the outputs.
 func (j *Job) stageChanges(c *core.Commit, ran time.Duration, outputs []steal.Output) (place func()) {
 	var changes steal.Blob
 	if i := slices.IndexFunc(outputs, func(o steal.Output) bool { return o.Name == Files && o.Data != nil && o.Data.Len() > 0 }); i >= 0 {
@@ -65,7 +70,8 @@ func (j *Job) stageChanges(c *core.Commit, ran time.Duration, outputs []steal.Ou
 	switch waits := errors.Is(err, ErrNoRoom); {
 	case errors.As(err, &discarded):
 		steal.CloseAll(outputs)
-		_ = j.table.driver.Tell(core.Rerun{Of: *c, Reason: discarded.Reason}) // after a restart a task without an outcome runs again anyway
+		// If the driver has stopped, the task has no outcome and so runs again after a restart.
+		_ = j.table.driver.Tell(core.Rerun{Of: *c, Reason: discarded.Reason})
 		return nil
 	case waits && !j.Cancellation().Accepted:
 		j.recordLater(*c, outputs)
@@ -78,7 +84,8 @@ func (j *Job) stageChanges(c *core.Commit, ran time.Duration, outputs []steal.Ou
 	return place
 }
 
-// recordLater tries again to record an outcome that waits for room. If the table ends before, the task runs again after the next start.
+// recordLater retries an outcome that is waiting for disk space. If the table shuts down first, the task runs again
+// after the next start.
 func (j *Job) recordLater(c core.Commit, outputs []steal.Output) {
 	time.AfterFunc(diskRetryInterval, func() {
 		if !j.table.deferred.push(func() { j.recordCommit(c, outputs) }) {
@@ -87,26 +94,26 @@ func (j *Job) recordLater(c core.Commit, outputs []steal.Output) {
 	})
 }
 
-// exitFilchFailed is proc.ExitFilchFailed.
+// exitFilchFailed has the value of proc.ExitFilchFailed.
 const exitFilchFailed = 125
 
-// output is what is kept of what a task printed or returned.
+// output is the retained part of a task's result or printed output.
 type output struct {
 	result     []byte
 	streams    [2][]byte // standard output and error
-	length     [2]int64  // of all of it
-	missing    [2]int64  // bytes in the middle of it that text leaves out
-	dropped    bool      // there was no room for it, or it made room for another
-	signalExit int       // 128 and the signal that ended a command; 0: none
+	length     [2]int64  // the full length of each stream
+	missing    [2]int64  // bytes omitted from the middle of each stream
+	dropped    bool      // the output did not fit, or was evicted
+	signalExit int       // 128 plus the signal that ended a command, or 0
 	reason     string
-	peak       int64 // Printed.Peak
+	peak       int64 // see Printed.Peak
 }
 
 func (o *output) size() int64 {
 	return int64(len(o.result) + len(o.streams[0]) + len(o.streams[1]))
 }
 
-// retainOutputs reads what is kept of the outputs of a commit, and closes them.
+// retainOutputs reads the outputs of a commit, closes them, and returns the retained parts by task index.
 func (j *Job) retainOutputs(c core.Commit, outputs []steal.Output) map[uint32]*output {
 	defer steal.CloseAll(outputs)
 	kept := make(map[uint32]*output)
@@ -148,7 +155,7 @@ func (j *Job) retainOutputs(c core.Commit, outputs []steal.Output) map[uint32]*o
 	return kept
 }
 
-// retainValue keeps what came with the outcome itself.
+// retainValue stores the value that arrived inline with an outcome in k.
 func (j *Job) retainValue(k *output, v []byte) {
 	if j.parsePrinted == nil {
 		j.retainBytes(k, &k.result, v)
@@ -164,14 +171,14 @@ func (j *Job) retainValue(k *output, v []byte) {
 		k.signalExit = 128 + p.Signal
 	}
 	for i, b := range [][]byte{p.Stdout, p.Stderr} {
-		_ = j.retainText(k, i, bytes.NewReader(b), int64(len(b))) // memory has no errors
+		_ = j.retainText(k, i, bytes.NewReader(b), int64(len(b))) // reading from memory cannot fail
 	}
 }
 
-// Needs are what each task of the job holds while it runs.
+// Needs returns the resources that each task of the job uses while it runs.
 func (j *Job) Needs() task.Resources { return j.terms.Needs }
 
-// retainText keeps a stream of size bytes, or its beginning and its end.
+// retainText stores a stream of size bytes in k. Of a long stream it stores only the beginning and the end.
 func (j *Job) retainText(k *output, stream int, r io.Reader, size int64) error {
 	b, missing, err := excerpt(r, size)
 	k.length[stream], k.missing[stream] = size, missing
@@ -179,7 +186,7 @@ func (j *Job) retainText(k *output, stream int, r io.Reader, size int64) error {
 	return err
 }
 
-// lineSearchLen is how much more than necessary excerpt leaves out, on each side, to cut between lines.
+// lineSearchLen is how many extra bytes excerpt may omit on each side in order to cut at a line boundary.
 const lineSearchLen = 4 << 10
 
 // excerpt reads a text of size bytes. If that is more than MaxKept, the result is its beginning, a line that says
@@ -215,12 +222,12 @@ func excerpt(r io.Reader, size int64) (text []byte, missing int64, err error) {
 
 func missingLine(n int64) string { return fmt.Sprintf("[filch: %d bytes are missing here]\n", n) }
 
-// maxReaderLag is how many bytes a reader of a running command may be behind without missing some.
+// maxReaderLag is how many bytes a reader that follows a running command may fall behind before it misses output.
 const maxReaderLag = 1 << 20
 
-// Next reads what a running command has printed to a stream behind the first at bytes, for a reader that follows it, and returns how far the reader has come
-// then: at most MaxKept bytes further, and no byte is left out. If all is set, or the reader is more than maxReaderLag behind, it gets the beginning and the end
-// of all that follows instead, with a line in between as in the output that is kept in the end.
+// Next returns the output of a running command from offset at on, and the offset to continue from. It normally returns
+// up to MaxKept bytes without gaps. If all is set, or the reader is more than maxReaderLag bytes behind, Next consumes
+// all remaining output and returns an excerpt of it, in the same form as for a finished task.
 func Next(stream *io.SectionReader, at int64, all bool) (text []byte, to, missing int64, err error) {
 	to = stream.Size()
 	if at >= to {
@@ -233,13 +240,14 @@ func Next(stream *io.SectionReader, at int64, all bool) (text []byte, to, missin
 	return text, to, missing, err
 }
 
-// Mark returns a number for a start of a job's home, which counts attempts anew. Of a job that goes on at another node it is another one.
+// Mark returns a number that identifies one start of a job's home node. It is needed because each start counts attempts
+// from the beginning. A job that moves to another node gets a different mark.
 func Mark(job core.JobID, start uint64) uint32 {
 	return crc32.ChecksumIEEE([]byte(job.Home)) + uint32(start)
 }
 
-// Counted reports whether the outcome of a task is that of the attempt n, which began since the home's start with a Mark. After a later start n alone decides,
-// since the journal does not have the other one.
+// Counted reports whether the outcome of a task came from attempt n of the node start with the given Mark. For an
+// outcome that was read from the journal only n is compared, because the journal does not store marks.
 func (j *Job) Counted(index int, start, n uint32) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -247,18 +255,21 @@ func (j *Job) Counted(index int, start, n uint32) bool {
 	return o.attempt == n && (o.startMark == start || o.startMark == 0)
 }
 
-// Without removes from what is kept of the output the first bytes of each stream, which a reader has had while the command ran.
+// Without removes the given numbers of bytes from the beginning of each stream. It is for a reader that received them
+// while the command ran.
 func (o *Outcome) Without(stdout, stderr int64) {
 	o.Stdout, o.StdoutMissing = excerptAfter(o.Stdout, o.StdoutLength, o.StdoutMissing, stdout)
 	o.Stderr, o.StderrMissing = excerptAfter(o.Stderr, o.StderrLength, o.StderrMissing, stderr)
 }
 
-// excerptAfter returns what an excerpt has behind the first at bytes of its text, which had so many bytes in all.
+// excerptAfter returns the part of an excerpt that follows offset at of the original text, and the number of bytes that
+// are missing from that part. length is the size of the original text.
 func excerptAfter(text []byte, length, missing, at int64) ([]byte, int64) {
 	if missing == 0 || at == 0 || len(text) == 0 {
 		return text[min(at, int64(len(text))):], missing
 	}
-	from := min(len(text), MaxKept/2-lineSearchLen-utf8.UTFMax) // the command may have printed such a line itself, too
+	// Search only near the cut, because the command may have printed such a line itself.
+	from := min(len(text), MaxKept/2-lineSearchLen-utf8.UTFMax)
 	_, tail, found := bytes.Cut(text[from:], []byte(missingLine(missing)))
 	if !found {
 		return text, missing
@@ -273,7 +284,7 @@ func excerptAfter(text []byte, length, missing, at int64) ([]byte, int64) {
 	return tail[min(at-gap, int64(len(tail))):], 0
 }
 
-// trimPartialRunes removes the parts of characters between which the middle was left out.
+// trimPartialRunes removes incomplete UTF-8 sequences from the end of head and the beginning of tail.
 func trimPartialRunes(head, tail []byte) (h, t []byte) {
 	for n := 1; n < utf8.UTFMax && n <= len(head); n++ {
 		if last := head[len(head)-n:]; utf8.RuneStart(last[0]) {
@@ -289,7 +300,7 @@ func trimPartialRunes(head, tail []byte) (h, t []byte) {
 	return head, tail
 }
 
-// skipBytes leaves n bytes out, without reading them where the reader can do that.
+// skipBytes advances r by n bytes, by seeking if r supports it.
 func skipBytes(r io.Reader, n int64) error {
 	if s, ok := r.(io.Seeker); ok {
 		_, err := s.Seek(n, io.SeekCurrent)
@@ -299,7 +310,7 @@ func skipBytes(r io.Reader, n int64) error {
 	return err
 }
 
-// retainBytes keeps b as a part of an output, if there is room.
+// retainBytes stores b in *to if the table's output budget allows it. Otherwise it marks k as dropped.
 func (j *Job) retainBytes(k *output, to *[]byte, b []byte) {
 	if !j.table.reserveOutput(int64(len(b))) {
 		k.dropped = true
@@ -308,8 +319,7 @@ func (j *Job) retainBytes(k *output, to *[]byte, b []byte) {
 	*to = b
 }
 
-// dropOutputs lets go of all outputs and returns how many bytes that was. The table's mu is
-// held.
+// dropOutputs discards all of the job's retained outputs and returns their size in bytes. Table.mu must be held.
 func (j *Job) dropOutputs() (size int64) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -321,7 +331,7 @@ func (j *Job) dropOutputs() (size int64) {
 	return size
 }
 
-// readResult reads what a function returned from an output that travelled by itself.
+// readResult reads the result of a function that was sent as a separate output. It returns nil if there is none.
 func readResult(outputs []steal.Output, index uint64) ([]byte, error) {
 	for _, o := range outputs {
 		if o.Index != index || o.Name != Result || o.Data == nil {

@@ -6,29 +6,33 @@ import (
 	"time"
 )
 
-// This file estimates how long a job still takes. One number misleads where long and short tasks mix, so the result is a range, or nothing.
+// This file estimates a job's remaining time. A single number misleads when long and short tasks are mixed, so the
+// estimate is a range, or is withheld.
 
 const (
 	paceBins    = 64
-	paceWindows = 4 // parts of the time so far, of which the slowest and the fastest give the range
-	// So many tasks have to have ended, or a tenth of all: the first few say little of thousands.
+	paceWindows = 4 // the elapsed time is split into windows; the slowest and fastest give the range
+	// An estimate requires minPaceSamples finished tasks, or a tenth of all tasks. The first few say little about
+	// thousands.
 	minPaceSamples = 30
-	// maxPaceRatio is by which factor the paces at the ends of a range may differ. A wider range helps no reader.
+	// maxPaceRatio bounds the ratio of the fastest to the slowest rate. A wider range is of no use to the reader.
 	maxPaceRatio = 8
-	// A pace that falls in each window, to less than this share, gives no estimate: long tasks take one core after the other, and none has ended.
+	// There is no estimate if the rate falls in every window and ends below slowdownRatio times the first rate. That
+	// happens when long tasks occupy one core after another and none of them has ended.
 	slowdownRatio = 0.8
 )
 
-// A Pace records when the tasks of a job ended, and how long they ran. The zero value is ready. Its owner locks it.
+// A Pace records when the tasks of a job ended and how long they ran. The zero value is ready to use. It is not safe
+// for concurrent use.
 type Pace struct {
-	start    time.Time     // of the first task that ended
-	binWidth time.Duration // of a bin; it doubles when the bins are full
+	start    time.Time     // when the first finished task started
+	binWidth time.Duration // doubles whenever the bins are full
 	bins     [paceBins]float64
 
-	n, sum, sumSquares, longest float64 // of run times, in seconds
+	n, sum, sumSquares, longest float64 // statistics of the run times, in seconds
 }
 
-// Add records that n tasks have ended that ran for each.
+// Add records that n tasks ended at now, each after running for the given duration.
 func (p *Pace) Add(now time.Time, n uint64, each time.Duration) {
 	if p.binWidth == 0 {
 		p.start, p.binWidth = now.Add(-each), 10*time.Millisecond
@@ -45,7 +49,7 @@ func (p *Pace) Add(now time.Time, n uint64, each time.Duration) {
 	p.n, p.sum, p.sumSquares, p.longest = p.n+float64(n), p.sum+float64(n)*s, p.sumSquares+float64(n)*s*s, max(p.longest, s)
 }
 
-// endedBy returns how many tasks had ended so many seconds after the start, when now have passed.
+// endedBy returns how many tasks had ended at the time at. Both at and now are seconds since p.start.
 func (p *Pace) endedBy(at, now float64) (n float64) {
 	width := p.binWidth.Seconds()
 	for k, count := range p.bins {
@@ -59,23 +63,24 @@ func (p *Pace) endedBy(at, now float64) (n float64) {
 	return n
 }
 
-// A Left is how long a job still takes, in seconds.
+// Left is an estimate of a job's remaining time, in seconds.
 type Left struct {
-	Likely      float64 // at the mean pace so far
+	Likely      float64 // assuming the mean rate so far
 	Least, Most float64
 }
 
-// Left estimates the time for the tasks without an outcome, of which some run. ok is false if there is too little to go by.
+// Left estimates the time for open unfinished tasks, of which running have started. ok is false if the data does not
+// allow an estimate.
 func (p *Pace) Left(now time.Time, open, running int) (l Left, ok bool) {
 	elapsed, rest := now.Sub(p.start).Seconds(), float64(open)
 	if p.n == 0 || open <= 0 || elapsed < 1 || p.n < min(minPaceSamples, (p.n+rest)/10) {
 		return l, false
 	}
 	mean, begun := p.sum/p.n, float64(min(max(running, 0), open))
-	slow, fast := p.n/elapsed, (p.n+begun)/elapsed // those that run may be about to end
-	// Tasks of one length end in waves: a window has to have two of them.
+	slow, fast := p.n/elapsed, (p.n+begun)/elapsed // running tasks may be about to end
+	// Tasks of equal length end in waves, so a window has to span two waves.
 	windows := math.Floor(min(max(elapsed/(2*mean), 1), paceWindows))
-	var paces []float64 // the latest first
+	var paces []float64 // tasks per second in each window, latest first
 	for k, width := windows, elapsed/windows; k > 0; k-- {
 		paces = append(paces, (p.endedBy(k*width, elapsed)-p.endedBy((k-1)*width, elapsed))/width)
 	}
@@ -83,7 +88,7 @@ func (p *Pace) Left(now time.Time, open, running int) (l Left, ok bool) {
 		return l, false
 	}
 	slow, fast = min(slow, slices.Min(paces)), max(fast, slices.Max(paces))
-	doubt := 1.0 // two standard errors of the mean of what has ended, and of what has not
+	doubt := 1.0 // covers two standard errors of the mean, for finished and remaining tasks
 	if mean > 0 {
 		doubt += 2 * math.Sqrt(max(0, p.sumSquares/p.n-mean*mean)*(1/p.n+1/rest)) / mean
 	}
@@ -95,15 +100,15 @@ func (p *Pace) Left(now time.Time, open, running int) (l Left, ok bool) {
 	return l, true
 }
 
-// Left estimates how long the job still takes, while so many of its tasks run. ok is false if too few have ended since the node started, or their
-// pace is too uneven.
+// Left estimates the job's remaining time, given the number of running tasks. ok is false if too few tasks have ended
+// since the node started, or if their rate is too uneven.
 func (j *Job) Left(running int) (l Left, ok bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.pace.Left(time.Now(), j.N-j.counts.Ended(), running)
 }
 
-// Left is Job.Left for a stream with so many tasks without an outcome.
+// Left is like Job.Left for a stream with open unfinished tasks.
 func (s *Stream) Left(open, running int) (l Left, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -8,19 +8,20 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file holds jobs back that come back from the journal and may do harm: those with which the node ends again and again, and those of which the
-// journal has lost something, which may have been an outcome or a cancel.
+// This file pauses restored jobs that could do harm if they continued. One kind is a job during which the node crashes
+// repeatedly. The other is a job that has lost journal records, which may have included an outcome or a cancellation.
 //
-// The journal has how often the node ended without warning and without an outcome of the job in between. It is counted ahead: a process writes at its
-// beginning what holds if it is killed, and at an orderly end what held before. An outcome sets it to 0.
+// For each job the journal stores how many times in a row the node has crashed without recording an outcome of the job.
+// Crashes are counted in advance: a process increments the count at startup, and restores it at a clean shutdown. An
+// outcome resets the count to 0.
 
-// maxCrashes is with how many such ends a job comes back paused.
+// maxCrashes is the number of consecutive crashes after which a job is restored as paused.
 const maxCrashes = 3
 
-// reasonLostTask is the reason of a task that cannot run any more.
+// reasonLostTask is the failure reason of a task that lost its definition with a damaged part of the journal.
 const reasonLostTask = "the task's definition was in a damaged part of the journal"
 
-// A pauseRecord is what a job comes back with.
+// A pauseRecord stores a job's crash count and the reason why it is paused.
 type pauseRecord struct {
 	//lint:ignore U1000 msgpack reads it
 	_msgpack struct{} `msgpack:",as_array"`
@@ -29,7 +30,7 @@ type pauseRecord struct {
 	Why      string
 }
 
-// recordStartup counts this process, and pauses jobs that should not go on.
+// recordStartup increments the crash count of each unfinished job, and pauses the jobs that have reached maxCrashes.
 func (t *Table) recordStartup() {
 	var some []jobChange
 	for _, j := range t.Jobs() {
@@ -61,7 +62,7 @@ func (t *Table) recordStartup() {
 	}
 }
 
-// recordCleanShutdown takes the count of begins back: the node ends in order.
+// recordCleanShutdown undoes the increments of recordStartup.
 func (t *Table) recordCleanShutdown() {
 	for _, j := range t.Jobs() {
 		j.mu.Lock()
@@ -73,7 +74,7 @@ func (t *Table) recordCleanShutdown() {
 	}
 }
 
-// markDamaged pauses the jobs that are open where some of the journal is lost.
+// markDamaged is called at a damaged part of the journal. It pauses the jobs that are unfinished at that point.
 func (r *replayer) markDamaged(why error) {
 	r.damaged = true
 	for _, j := range r.jobs {
@@ -84,7 +85,7 @@ func (r *replayer) markDamaged(why error) {
 	}
 }
 
-// failLostTasks ends the tasks of which the journal has lost what they are.
+// failLostTasks fails the unfinished tasks that have no definition in the journal.
 func (j *replayedJob) failLostTasks() {
 	for i, b := range j.tasks.all() {
 		if b == nil && j.outcomes.at(i).state == 0 {
@@ -94,14 +95,15 @@ func (j *replayedJob) failLostTasks() {
 	}
 }
 
-// Paused returns why the job was paused when its node came back; empty: it goes on.
+// Paused returns why the job was paused when the node restarted, or "" if it is not paused.
 func (j *Job) Paused() string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.pauseReason
 }
 
-// Continue has a job go on that is Paused, or start before its time. It returns when that is on disk, or with the cause of ctx; then the job goes on a little later.
+// Continue resumes a paused job, or starts a delayed job before its start time. It returns when the change is on disk.
+// If ctx is done first, Continue returns its cause, and the job still resumes a little later.
 func (j *Job) Continue(ctx context.Context) error {
 	j.mu.Lock()
 	paused, early := j.pauseReason != "", j.notBeforeReason() != ""

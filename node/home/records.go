@@ -16,45 +16,48 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file has the records of durable jobs in a node's journal. The first byte of a record is its kind, with the bit compressedBit if the rest is
-// compressed. The rest is in msgpack: maps, and arrays for what there are millions of.
+// This file defines the journal records of durable jobs. The first byte of a record is its kind, with compressedBit set
+// if the rest is compressed. The rest is MessagePack, using maps in general and arrays for the values of which there
+// are millions.
 //
-// Every later release reads them. So a map only gains keys, and an array elements at its end, of which the zero value means what older records mean; a
-// record that changes in another way is another kind. Files in testdata have the records of each release.
+// Every later release must be able to read these records. A map may therefore only gain keys, and an array may only
+// gain elements at its end. The zero value of a new field must preserve the meaning of older records. Any other change
+// needs a new kind of record. The files in testdata contain the records of each release.
 
 // The kinds of records.
 const (
-	recordJob     = 1 // the beginning of a job, with its first tasks
-	recordTasks   = 2 // more of its tasks, or files that it keeps; the job is accepted when all tasks are there
-	recordChanges = 3 // what became of jobs
+	recordJob     = 1 // a new job, with its first tasks
+	recordTasks   = 2 // more tasks or files of a job; the job is accepted once all its tasks are stored
+	recordChanges = 3 // outcomes and other changes to jobs
 
 	compressedBit = 0x80
 )
 
 const (
-	// targetRecordSize is about how many bytes a record gets before the next one is begun. A task, an outcome or a job's header may double it, which is less
-	// than journal.MaxRecord together.
+	// targetRecordSize is the size in bytes at which a new record is begun. One more task, outcome or job header may
+	// double a record's size, which is still less than journal.MaxRecord.
 	targetRecordSize = 1 << 20
-	// minCompressSize is from how many bytes on a record is compressed: a compressor costs a tenth of a millisecond to begin.
+	// minCompressSize is the size in bytes from which a record is compressed. Setting up a compressor takes a tenth of
+	// a millisecond.
 	minCompressSize = 8 << 10
-	// maxInflatedSize bounds a record in memory.
+	// maxInflatedSize bounds the size of a record after decompression.
 	maxInflatedSize = 4 * targetRecordSize
 )
 
 type jobRecord struct {
 	Home      string       `msgpack:"h"`
-	Job       uint64       `msgpack:"j"` // its core.JobID.Seq
+	Job       uint64       `msgpack:"j"` // core.JobID.Seq
 	Title     string       `msgpack:"t,omitempty"`
 	Submitted int64        `msgpack:"s"` // nanoseconds since 1970
 	Terms     termsRecord  `msgpack:"c"`
 	Header    []byte       `msgpack:"e"`
 	N         int          `msgpack:"n"`
-	Tasks     packedBodies `msgpack:"b"` // the first ones
+	Tasks     packedBodies `msgpack:"b"` // the first tasks
 	At        int64        `msgpack:"a,omitempty"`
 	linkRecords
 }
 
-// A termsRecord has what a submission says in core.Terms.
+// A termsRecord stores the fields of core.Terms that a submission sets.
 type termsRecord struct {
 	Name       string        `msgpack:"n"`
 	Kind       string        `msgpack:"k"`
@@ -72,10 +75,10 @@ type termsRecord struct {
 	Local      bool          `msgpack:"h,omitempty"`
 	MaxRunning uint32        `msgpack:"x,omitempty"`
 	Sleep      bool          `msgpack:"z,omitempty"`
-	Dir        string        `msgpack:"d,omitempty"` // that peers have to prove; the proof is made anew
+	Dir        string        `msgpack:"d,omitempty"` // the directory that peers must share; the proof is not stored
 	As         string        `msgpack:"A,omitempty"`
 	Yield      uint8         `msgpack:"Y,omitempty"`
-	Needs      []string      `msgpack:"N,omitempty"` // all of them, where Cores and Memory do not say everything
+	Needs      []string      `msgpack:"N,omitempty"` // all resources, if Cores and Memory cannot express them
 	Prefer     []string      `msgpack:"P,omitempty"`
 	Spread     string        `msgpack:"S,omitempty"`
 	Every      time.Duration `msgpack:"R,omitempty"`
@@ -124,7 +127,8 @@ func convertStrings[T, F ~string](all []F) (as []T) {
 	return as
 }
 
-// changesRecord is what became of jobs. Elements name jobs by their place in Jobs, and nodes by theirs in Hosts, from 1 on.
+// A changesRecord is a batch of changes to jobs. Its elements refer to jobs by their index in Jobs, and to nodes by
+// their position in Hosts, counted from 1.
 type changesRecord struct {
 	Jobs      []uint64       `msgpack:"j,omitempty"`
 	Hosts     []string       `msgpack:"h,omitempty"`
@@ -132,11 +136,11 @@ type changesRecord struct {
 	Notes     []noteRecord   `msgpack:"n,omitempty"`
 	Marks     []grantRecord  `msgpack:"m,omitempty"`
 	Pauses    []pauseRecord  `msgpack:"p,omitempty"`
-	Begun     []int          `msgpack:"b,omitempty"` // jobs that have been told not to wait for their time
-	Forgotten []uint64       `msgpack:"f,omitempty"` // jobs that are not remembered any more, or were refused
+	Begun     []int          `msgpack:"b,omitempty"` // jobs that were started before their start time
+	Forgotten []uint64       `msgpack:"f,omitempty"` // jobs that were forgotten or refused
 }
 
-// An outcomeRecord is the outcome of N tasks from index First on.
+// An outcomeRecord stores the common outcome of N tasks, starting at index First.
 type outcomeRecord struct {
 	//lint:ignore U1000 msgpack reads it
 	_msgpack struct{} `msgpack:",as_array"`
@@ -144,19 +148,19 @@ type outcomeRecord struct {
 	First, N uint64
 	State    uint8
 	Exit     int32
-	Host     int // 0: no node has run them
+	Host     int // 0 if no node ran the tasks
 	Attempt  uint32
-	Ran      int64 // microseconds, of each
+	Ran      int64 // microseconds per task
 	At       int64 // milliseconds since the job was submitted
 	Reason   string
-	Output   *outputRecord // of one task
+	Output   *outputRecord // set only if N is 1
 	Tries    uint8
 }
 
-// outcomeRecords are decoded by hand: there may be a million.
+// outcomeRecords has a hand-written decoder for speed, because a job may have a million of them.
 type outcomeRecords []outcomeRecord
 
-// DecodeMsgpack implements msgpack.CustomDecoder. It uses the room that the slice has.
+// DecodeMsgpack implements msgpack.CustomDecoder. It reuses the slice's capacity.
 func (all *outcomeRecords) DecodeMsgpack(d *msgpack.Decoder) error {
 	n, err := d.DecodeArrayLen()
 	*all = (*all)[:0]
@@ -195,7 +199,7 @@ func (r *outcomeRecord) decode(d *msgpack.Decoder) error {
 			err = d.Decode(&r.Output)
 		case 11:
 			r.Tries, err = d.DecodeUint8()
-		default: // of a later release
+		default: // a field of a later release
 			err = d.Skip()
 		}
 	}
@@ -205,28 +209,28 @@ func (r *outcomeRecord) decode(d *msgpack.Decoder) error {
 type outputRecord struct {
 	Stdout    []byte `msgpack:"o,omitempty"`
 	Stderr    []byte `msgpack:"e,omitempty"`
-	OutLength int64  `msgpack:"l,omitempty"` // of all that was printed, if it is not what is kept
+	OutLength int64  `msgpack:"l,omitempty"` // the full length, if it differs from len(Stdout)
 	ErrLength int64  `msgpack:"m,omitempty"`
-	OutMissed int64  `msgpack:"p,omitempty"` // bytes in the middle that are not kept
+	OutMissed int64  `msgpack:"p,omitempty"` // bytes omitted from the middle
 	ErrMissed int64  `msgpack:"q,omitempty"`
 	Dropped   bool   `msgpack:"d,omitempty"`
 	Result    []byte `msgpack:"r,omitempty"`
 	Peak      int64  `msgpack:"k,omitempty"`
 }
 
-// A noteRecord is a core.Note of N tasks from index First on.
+// A noteRecord stores the core.Note of N tasks, starting at index First.
 type noteRecord struct {
 	//lint:ignore U1000 msgpack reads it
 	_msgpack              struct{} `msgpack:",as_array"`
 	Job                   int
 	First, N              uint64
 	Fails, Losses, Smells uint8
-	Incarnation           uint64 // of the attempt that failed last
+	Incarnation           uint64 // with Attempt, identifies the latest failed attempt
 	Attempt               uint32
 	Suspect               bool
 }
 
-// A grantRecord is a core.Granted.
+// A grantRecord stores a core.Granted, which tells a restarted node which tasks peers may hold.
 type grantRecord struct {
 	Job   int            `msgpack:"j"`
 	Below uint64         `msgpack:"b"`
@@ -262,29 +266,29 @@ func (r *outputRecord) output() *output {
 	return k
 }
 
-// encodeRecord returns a record of a kind.
+// encodeRecord encodes v as a journal record of the given kind, and compresses it if it is large.
 func encodeRecord(kind byte, v any) []byte {
 	b := bytes.NewBuffer([]byte{kind})
 	e := msgpack.NewEncoder(b)
 	e.UseCompactInts(true)
-	_ = e.Encode(v) // memory has no errors, and the types above can all be encoded
+	_ = e.Encode(v) // cannot fail: it writes to memory, and all record types can be encoded
 	if b.Len() < minCompressSize {
 		return b.Bytes()
 	}
 	packed := bytes.NewBuffer([]byte{kind | compressedBit})
-	w, _ := flate.NewWriter(packed, flate.BestSpeed) // the level is valid
+	w, _ := flate.NewWriter(packed, flate.BestSpeed) // fails only for an invalid level
 	_, _ = w.Write(b.Bytes()[1:])
 	_ = w.Close()
 	return packed.Bytes()
 }
 
-// An inflater is the other half. It may be used for one record after the other.
+// An inflater decompresses journal records. It can be reused for one record after another.
 type inflater struct {
 	r    io.Reader
 	text bytes.Buffer
 }
 
-// open returns a record's kind and what follows it.
+// open returns a record's kind and a reader for its uncompressed payload.
 func (f *inflater) open(b []byte) (kind byte, text io.Reader, err error) {
 	if len(b) == 0 {
 		return 0, nil, errors.New("empty record")
@@ -296,12 +300,12 @@ func (f *inflater) open(b []byte) (kind byte, text io.Reader, err error) {
 	case f.r == nil:
 		f.r = flate.NewReader(text)
 	default:
-		err = f.r.(flate.Resetter).Reset(text, nil) // as NewReader promises
+		err = f.r.(flate.Resetter).Reset(text, nil) // flate.NewReader guarantees a Resetter
 	}
 	return kind, io.LimitReader(f.r, maxInflatedSize), err
 }
 
-// decode returns a record's kind and the text that its value is to be read from, which is valid until the next call.
+// decode returns a record's kind and its uncompressed payload, which is valid until the next call.
 func (f *inflater) decode(b []byte) (kind byte, text []byte, err error) {
 	kind, r, err := f.open(b)
 	if err != nil || b[0]&compressedBit == 0 {
@@ -314,8 +318,8 @@ func (f *inflater) decode(b []byte) (kind byte, text []byte, err error) {
 	return kind, f.text.Bytes(), nil
 }
 
-// journalRecords yields what the journal has of a job's files and first n tasks, and how many of them each record has. No job is whole without its files: they come before
-// the tasks.
+// journalRecords yields the records that store the job, its files and its first n tasks, each with the number of tasks
+// in it. The files precede the tasks, so that a job with all its tasks also has all its files.
 func (j *Job) journalRecords(n int) iter.Seq2[[]byte, int] {
 	return func(yield func([]byte, int) bool) {
 		files := j.Files()
@@ -348,15 +352,15 @@ func (j *Job) journalRecords(n int) iter.Seq2[[]byte, int] {
 	}
 }
 
-// A changesWriter gathers changes into records.
+// A changesWriter batches changes into journal records.
 type changesWriter struct {
 	write func(record []byte) error
 	batch changesRecord
-	jobs  map[uint64]int // indices into all.Jobs
+	jobs  map[uint64]int // index in batch.Jobs, by core.JobID.Seq
 	size  int
 }
 
-// jobIndex returns the place of a job.
+// jobIndex returns the index of a job in the current batch, and adds the job if necessary.
 func (w *changesWriter) jobIndex(j *Job) int {
 	if n := len(w.batch.Jobs); n > 0 && w.batch.Jobs[n-1] == j.ID.Seq {
 		return n - 1
@@ -372,7 +376,7 @@ func (w *changesWriter) jobIndex(j *Job) int {
 	return k
 }
 
-// hostIndex returns the place of a node from 1 on.
+// hostIndex returns the position of a node in the current batch, counted from 1, or 0 for no node.
 func (w *changesWriter) hostIndex(p core.PeerID) int {
 	if p == "" {
 		return 0
@@ -389,7 +393,7 @@ func indexOrAppend[T comparable](all *[]T, one T) int {
 	return i
 }
 
-// addOutcome adds the outcome of n tasks.
+// addOutcome adds the common outcome of n tasks, starting at index first.
 func (w *changesWriter) addOutcome(j *Job, first, n uint64, o *outcome, host core.PeerID, k *output) error {
 	e := outcomeRecord{
 		Job: w.jobIndex(j), First: first, N: n, State: uint8(o.state), Exit: o.exit, Host: w.hostIndex(host), Attempt: o.attempt,
@@ -402,7 +406,7 @@ func (w *changesWriter) addOutcome(j *Job, first, n uint64, o *outcome, host cor
 	return w.flushIfFull(outcomeSize(o, k))
 }
 
-// outcomeSize is about how many bytes an outcome takes.
+// outcomeSize estimates the bytes that an outcome takes in the journal.
 func outcomeSize(o *outcome, k *output) int {
 	n := 24 + len(o.reason)
 	if k != nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Restore takes up the jobs that earlier processes of this home have left in its journal. From then on the table takes durable jobs. It is
-// called before Begin.
+// Restore loads the jobs that earlier processes of this node wrote to the journal. From then on the table accepts
+// durable jobs. It must be called before Begin.
 func (t *Table) Restore(from Journal) ([]*Job, error) {
 	s := newStore(t, from)
 	t.mu.Lock()
@@ -33,7 +33,7 @@ func (t *Table) Restore(from Journal) ([]*Job, error) {
 		return nil, err
 	}
 	s.logBytes.Store(size)
-	s.liveBytes.Store(0) // of what follows
+	s.liveBytes.Store(0) // recomputed below
 	t.mu.Lock()
 	here := make(map[uint64]LostJob)
 	for _, id := range slices.Sorted(maps.Keys(r.jobs)) {
@@ -41,7 +41,7 @@ func (t *Table) Restore(from Journal) ([]*Job, error) {
 		if j.tasksRead < j.N && j.damaged {
 			j.failLostTasks()
 		}
-		if j.tasksRead == j.N || j.damaged { // else its submission was never acknowledged
+		if j.tasksRead == j.N || j.damaged { // otherwise the submission was never acknowledged
 			s.jobs[id] = &storedJob{j.Job, j.N, j.recordBytes}
 			s.liveBytes.Add(j.recordBytes + j.journalBytes)
 			t.addRestored(j.Job)
@@ -52,7 +52,8 @@ func (t *Table) Restore(from Journal) ([]*Job, error) {
 	t.mu.Unlock()
 	t.deps.restore()
 	t.reserveOutput(0)
-	if r.damaged || r.renamed { // it is told once: the files are kept under another name
+	if r.damaged || r.renamed {
+		// Rewrite the journal, so that the problem is reported only once. Damaged files stay under another name.
 		s.accepted.sync()
 		if err := s.log.Snapshot(s.snapshotRecords); err != nil {
 			s.Warn("cannot repair the damaged journal", err)
@@ -62,7 +63,7 @@ func (t *Table) Restore(from Journal) ([]*Job, error) {
 	return t.Jobs(), nil
 }
 
-// addRestored lists a job that the journal has. t.mu is held.
+// addRestored adds a job that was read from a journal to the table. t.mu must be held.
 func (t *Table) addRestored(j *Job) {
 	for _, k := range j.outputs {
 		t.outputBytes += k.size()
@@ -79,7 +80,7 @@ func (t *Table) addRestored(j *Job) {
 	}
 }
 
-// Restored is what the driver has to know of a job that Restore has returned.
+// Restored returns the state that the driver needs to resume a job that Restore returned.
 func (j *Job) Restored() core.Restored {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -100,32 +101,32 @@ func (j *Job) Restored() core.Restored {
 	return r
 }
 
-// Durable tells whether the job survives its node.
+// Durable reports whether the job survives a restart of its node.
 func (j *Job) Durable() bool { return j.terms.Durable }
 
-// A replayedJob is a job while the journal is read.
+// A replayedJob is a job that is being read from the journal.
 type replayedJob struct {
 	*Job
-	tasksRead   int   // how many of its tasks have been read
-	recordBytes int64 // of their records
-	damaged     bool  // some of the journal behind its beginning is lost
+	tasksRead   int
+	recordBytes int64 // size of the records that contained the tasks
+	damaged     bool  // the journal is damaged somewhere after the job's first record
 }
 
-// replayer gathers the records of a journal.
+// A replayer rebuilds jobs from the records of a journal.
 type replayer struct {
 	table     *Table
 	store     *jobStore
 	jobs      map[uint64]*replayedJob
-	damaged   bool            // some is lost
-	home      core.PeerID     // gives its name to all jobs, also if it had another one before; "": each keeps its home
-	renamed   bool            // there are such jobs
-	forgotten map[uint64]bool // jobs that the table has forgotten, as the journal says; nil if that is not asked
+	damaged   bool            // some records are lost
+	home      core.PeerID     // if set, replaces the home node in the ID of every job
+	renamed   bool            // a job was stored under another home node
+	forgotten map[uint64]bool // jobs that the journal records as forgotten; nil if not needed
 
 	inflater   inflater
-	outcomeBuf outcomeRecords // room for those of a record
+	outcomeBuf outcomeRecords // reused for each record
 }
 
-// open opens the log of the store.
+// open opens the store's log and replays its records. It calls lost for each damaged part.
 func (r *replayer) open(lost func(error)) (err error) {
 	r.store.log, err = r.store.Open(func(record []byte) {
 		if err := r.applyRecord(record); err != nil {
@@ -135,7 +136,7 @@ func (r *replayer) open(lost func(error)) (err error) {
 	return err
 }
 
-// applyRecord takes in a record, which is valid until it returns.
+// applyRecord replays one record. b is valid only until applyRecord returns.
 func (r *replayer) applyRecord(b []byte) error {
 	if r.keepCompressed(b) {
 		return nil
@@ -185,7 +186,7 @@ func (r *replayer) applyRecord(b []byte) error {
 	return err
 }
 
-// jobFromRecord makes the job that a journal has, without its tasks.
+// jobFromRecord creates the job that a record describes, without its tasks.
 func (t *Table) jobFromRecord(s *jobStore, r *jobRecord) *Job {
 	of := Submission{Title: r.Title, Terms: r.Terms.terms(), Header: r.Header, At: fromUnixNano(r.At)}
 	r.applyTo(&of, r.Home, r.N)
@@ -198,7 +199,7 @@ func (t *Table) jobFromRecord(s *jobStore, r *jobRecord) *Job {
 	return j
 }
 
-// addTasks takes in tasks from an index on.
+// addTasks stores tasks, starting at index first. size is the size of the record that contained them.
 func (j *replayedJob) addTasks(first int, more *packedBodies, size int) error {
 	j.tasksRead += more.N
 	j.Job.size += int64(len(more.Text))
@@ -206,7 +207,8 @@ func (j *replayedJob) addTasks(first int, more *packedBodies, size int) error {
 	return j.tasks.add(first, more)
 }
 
-// keepCompressed takes in a record that has only tasks, and is long, without unpacking it; false: it is another one.
+// keepCompressed stores a compressed record of tasks as it is, to be decompressed on demand. It returns false for any
+// other record, which the caller then has to decode.
 func (r *replayer) keepCompressed(b []byte) bool {
 	if len(b) == 0 || b[0] != recordTasks|compressedBit {
 		return false
@@ -226,7 +228,7 @@ func (r *replayer) keepCompressed(b []byte) bool {
 	return true
 }
 
-// applyChanges takes in what became of jobs.
+// applyChanges replays a batch of changes to jobs.
 func (r *replayer) applyChanges(all *changesRecord) {
 	job := func(place int, first, n uint64) *Job {
 		if place < 0 || place >= len(all.Jobs) {

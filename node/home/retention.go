@@ -8,16 +8,16 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file has what a table remembers of jobs that have ended: all, until one of the limits is reached, or for as long as Table.Remember says.
+// This file decides when the table forgets finished jobs: when a limit is reached, or when Table.Remember has passed.
 
-// jobEnded counts a job out.
+// jobEnded counts a job as finished, and forgets older jobs if the table is over its limits.
 func (t *Table) jobEnded(j *Job) {
 	t.mu.Lock()
 	t.numFinished++
 	j.countedFinished = true
 	postponed := t.activeCancels > 0
 	if t.expiry == nil {
-		t.scheduleExpiry(t.Remember) // jobs that end later are due later
+		t.scheduleExpiry(t.Remember) // jobs that end later also expire later
 	}
 	t.mu.Unlock()
 	if !postponed {
@@ -25,14 +25,14 @@ func (t *Table) jobEnded(j *Job) {
 	}
 }
 
-// scheduleExpiry has forgetExpired be called. t.mu is held.
+// scheduleExpiry arranges for forgetExpired to run after d. t.mu must be held.
 func (t *Table) scheduleExpiry(d time.Duration) {
 	if t.Remember > 0 && !t.closed {
 		t.expiry = time.AfterFunc(d, func() { t.deferred.push(t.forgetExpired) })
 	}
 }
 
-// forgetExpired lets go of the jobs that ended longer ago than Remember.
+// forgetExpired forgets the jobs that ended at least Remember ago, and schedules its next run.
 func (t *Table) forgetExpired() {
 	if t.Remember == 0 {
 		return
@@ -56,14 +56,16 @@ func (t *Table) forgetExpired() {
 	}
 }
 
-// forgetExcess lets go of the oldest ended jobs beyond the limits. So many stay however large they are: until a new one needs their room.
+// forgetExcess forgets the oldest finished jobs until the table is within its limits. It retains stay finished jobs
+// however large they are; these are dropped only when a new job needs the room.
 func (t *Table) forgetExcess(stay int) {
 	t.forgetJobs(func(*Job) (due, enough bool) {
 		return true, t.numFinished <= MaxFinished && (t.numFinished <= stay || t.numTasks <= MaxAllTasks/2 && t.bodyBytes <= MaxAllBodies/2)
 	})
 }
 
-// forgetJobs lets go of jobs that have ended and are due, from the oldest on, until which says that it is enough.
+// forgetJobs visits the jobs from the oldest on, and forgets each finished job that which reports as due. It stops when
+// which reports enough.
 func (t *Table) forgetJobs(which func(*Job) (due, enough bool)) {
 	t.mu.Lock()
 	var forgotten []core.Event
@@ -88,11 +90,11 @@ func (t *Table) forgetJobs(which func(*Job) (due, enough bool)) {
 		t.outputBytes -= j.dropOutputs()
 		forgotten = append(forgotten, core.Forget{Job: j.ID})
 		if j.terms.Durable {
-			j.store.forget(j) // which makes the journal shorter, if much of it is not needed any more
+			j.store.forget(j) // may trigger a compaction of the journal
 		}
 	}
 	t.mu.Unlock()
 	if len(forgotten) > 0 {
-		_ = t.driver.Tell(forgotten...) // an ended driver has forgotten everything
+		_ = t.driver.Tell(forgotten...) // a stopped driver has no jobs to forget
 	}
 }

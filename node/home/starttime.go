@@ -6,12 +6,15 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file holds jobs back whose time has not come (Submission.At). The driver has them paused until then, and keeps room for them.
+// This file delays jobs that have a start time (Submission.At). The driver keeps such a job paused until then, and
+// reserves capacity for it.
 
-// clockCheckInterval bounds how long a job sleeps before it looks at the clock again, which may have been set, or stood still with the machine.
+// clockCheckInterval is the longest that a delayed job sleeps before it reads the clock again. The clock may have been
+// set, or the machine suspended.
 const clockCheckInterval = 10 * time.Second
 
-// Begins is before which time no task of the job starts; zero: it has come, or there is none.
+// Begins returns the time before which no task of the job starts. It returns zero if that time has passed or was never
+// set.
 func (j *Job) Begins() time.Time {
 	if at := fromUnixNano(j.notBefore.Load()); time.Now().Before(at) {
 		return at
@@ -19,7 +22,7 @@ func (j *Job) Begins() time.Time {
 	return time.Time{}
 }
 
-// notBeforeReason returns why no task of the job starts before its time; empty: it has come.
+// notBeforeReason returns a message that the job is waiting for its start time, or "" if it is not.
 func (j *Job) notBeforeReason() string {
 	if at := j.Begins(); !at.IsZero() {
 		return "its tasks start at " + at.Format("2006-01-02 15:04:05") + " or later"
@@ -27,7 +30,8 @@ func (j *Job) notBeforeReason() string {
 	return ""
 }
 
-// scheduleStart has the job go on when its time has come. Until then the driver learns how long that takes: it keeps room.
+// scheduleStart resumes the job at its start time. Until then it regularly tells the driver the remaining time, so that
+// the driver can reserve capacity.
 func (j *Job) scheduleStart() {
 	select {
 	case <-j.done:
@@ -43,7 +47,7 @@ func (j *Job) scheduleStart() {
 	}
 }
 
-// toUnixNano is a time as the journal has it; 0: none.
+// toUnixNano converts a time to the journal's representation, in which 0 stands for the zero time.
 func toUnixNano(at time.Time) int64 {
 	if at.IsZero() {
 		return 0
@@ -51,7 +55,7 @@ func toUnixNano(at time.Time) int64 {
 	return at.UnixNano()
 }
 
-// fromUnixNano is the other half.
+// fromUnixNano is the inverse of toUnixNano.
 func fromUnixNano(at int64) time.Time {
 	if at == 0 {
 		return time.Time{}
@@ -59,11 +63,11 @@ func fromUnixNano(at int64) time.Time {
 	return time.Unix(0, at)
 }
 
-// withdraw forgets a job that could not be accepted and has no tasks yet.
+// withdraw forgets a job that could not be accepted. The driver has none of its tasks yet.
 func (t *Table) withdraw(j *Job) {
 	t.mu.Lock()
 	delete(t.entries, j.ID)
 	t.mu.Unlock()
 	t.release(j)
-	_ = t.driver.Tell(core.Forget{Job: j.ID}) // an ended driver has forgotten everything
+	_ = t.driver.Tell(core.Forget{Job: j.ID}) // a stopped driver has no jobs to forget
 }

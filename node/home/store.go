@@ -13,10 +13,11 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file keeps durable jobs in a journal. Submit returns when all of a job is there. An outcome is seen by others, and acknowledged to the peer that
-// has it, when it is there; so is what is told after it, like the answer to a cancel. For a full disk see diskfull.go.
+// This file writes durable jobs to a journal. Submit returns when the whole job is on disk. An outcome becomes visible,
+// and is acknowledged to the peer that reported it, only when it is on disk. Effects that follow an outcome, such as
+// the answer to a cancellation, wait for it too. See diskfull.go for the handling of a full disk.
 
-// A Log is what a Table needs of a journal.Log.
+// A Log has the methods of journal.Log that a Table uses.
 type Log interface {
 	Append(record []byte, apply func()) error
 	AppendReserved(record []byte, apply func()) error
@@ -25,49 +26,52 @@ type Log interface {
 	Size() (int64, error)
 }
 
-// A Journal is where a Table keeps its durable jobs.
+// A Journal describes where a Table stores durable jobs.
 type Journal struct {
-	Home core.PeerID // the home's own name: jobs of others are left out
+	Home core.PeerID // the ID of this node; Restore assigns all jobs to it
 	// Open opens the log, as journal.Open does.
 	Open func(record func([]byte), lost func(error)) (Log, error)
-	// Describe sets Show and Open of the submission that a job was.
+	// Describe sets Show and Open in the Submission of a restored job.
 	Describe func(*Submission)
-	// Warn is told what people should know.
+	// Warn receives problems that the user should know about.
 	Warn func(what string, err error)
-	// Forget deletes the journal of a single job, which it has for itself; nil: the journal is the table's.
+	// Forget deletes the journal of a single job. It is nil for the journal that all other jobs of the table share.
 	Forget func()
-	// Accepted is a file for the list of accepted jobs, which names those that the log has lost; "": there is none.
+	// Accepted is the path of the list of accepted jobs, which is used to detect lost jobs. If it is empty, there is no
+	// list.
 	Accepted string
-	// Leash is the number under which the node's commands have a deadline that the journal moves: see steal.Executor; nil: none.
+	// Leash, if not nil, returns the key of the deadline that the journal extends for the job's commands on this node.
+	// See steal.Executor.
 	Leash func() uint64
 }
 
 const (
-	diskRetryInterval = time.Second // while the disk takes nothing
-	minCompactGarbage = 8 << 20     // bytes that a journal may have beyond what is kept
+	diskRetryInterval = time.Second // between attempts to write to a full disk
+	minCompactGarbage = 8 << 20     // bytes of obsolete records from which the journal is compacted
 
-	compactRetryDelay = time.Minute // after a snapshot that had no room: it fills the disk for a moment
+	compactRetryDelay = time.Minute // after a failed snapshot, because each attempt briefly fills the disk
 )
 
 type jobStore struct {
 	Journal
-	table     *Table
-	log       Log
-	jobs      map[uint64]*storedJob // what the log has, by core.JobID.Seq. Only functions that the log calls one at a time use it
+	table *Table
+	log   Log
+	// jobs has the jobs in the log, by core.JobID.Seq. Only the log's callbacks use it, and they run one at a time.
+	jobs      map[uint64]*storedJob
 	accepted  *acceptedList
-	logBytes  atomic.Int64 // of the log, about
-	liveBytes atomic.Int64 // of what a snapshot would have, about
+	logBytes  atomic.Int64 // approximate size of the log
+	liveBytes atomic.Int64 // approximate size of a snapshot
 
-	reserveUsed int64       // bytes written since the jobs are held; run uses it, like what follows
-	deferred    []jobChange // for room
-	nextCompact time.Time   // not before
+	reserveUsed int64       // bytes written since the jobs were paused; run owns these three fields
+	deferred    []jobChange // changes that wait for disk space
+	nextCompact time.Time   // the earliest time for a compaction
 
 	mu         sync.Mutex
-	pending    []jobChange // guarded by mu, like what follows
+	pending    []jobChange // guarded by mu, like closed and fullReason
 	closed     bool
-	fullReason string // why no task starts; empty: tasks do
+	fullReason string // why no task may start, or ""
 	wake       chan struct{}
-	closing    chan struct{} // closed by close
+	closing    chan struct{} // closed by beginClose
 	done       chan struct{} // closed when run has returned
 }
 
@@ -80,32 +84,33 @@ func newStore(t *Table, of Journal) *jobStore {
 
 type storedJob struct {
 	job      *Job
-	numTasks int   // how many of its tasks are in the log
-	size     int64 // of their records
+	numTasks int   // how many of the job's tasks are in the log
+	size     int64 // bytes of the records with these tasks
 }
 
-// A change is what becomes of a durable job. What is not nil is recorded, and then follows.
+// A jobChange is a change to a durable job that is queued for the journal. The fields that are set are written, and
+// then onWritten is called.
 type jobChange struct {
 	job       *Job
 	outcome   *spanOutcome
 	files     []KeptFile
 	notes     *core.Stretch[core.Note]
 	granted   *core.Granted
-	savePause bool        // job.ends and job.paused are to be recorded
-	isCancel  bool        // it answers a cancel
-	cancelled []jobChange // that the cancel ends: see cancelDeferred
-	forgetSeq uint64      // core.JobID.Seq of a job; 0: none
+	savePause bool        // write job.crashes and job.pauseReason
+	isCancel  bool        // the change acknowledges a cancellation
+	cancelled []jobChange // outcomes that the cancellation replaced; see cancelDeferred
+	forgetSeq uint64      // the core.JobID.Seq of a job to forget, or 0
 	onWritten func()
 }
 
-// saveJob returns when a job is on the disk.
+// saveJob writes a new job to the journal and returns when it is on disk.
 func (s *jobStore) saveJob(j *Job) error {
 	there := &storedJob{job: j}
 	for record, n := range j.journalRecords(j.N) {
 		var err error
 		if there.size == 0 {
 			more := j.size
-			if n > 0 { // the first tasks show how well they can be packed
+			if n > 0 { // extrapolate from how well the first tasks compressed
 				more = int64(len(record)) * int64(j.N) / int64(n)
 			}
 			if more < minReserveSize {
@@ -123,7 +128,7 @@ func (s *jobStore) saveJob(j *Job) error {
 			s.liveBytes.Add(int64(len(record)))
 		})
 		if err != nil {
-			s.forget(j) // in case some of it is there
+			s.forget(j) // part of the job may have been written
 			return saveError(err)
 		}
 	}
@@ -136,12 +141,12 @@ func (s *jobStore) append(record []byte, apply func()) error {
 	return s.log.Append(record, apply)
 }
 
-// enqueue adds a change. It does not wait.
+// enqueue queues a change for run to write. It does not block.
 func (s *jobStore) enqueue(c jobChange) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
-		return // what is not on the disk happens again after the next start
+		return // unrecorded work is repeated after the next start
 	}
 	s.pending = append(s.pending, c)
 	select {
@@ -150,7 +155,7 @@ func (s *jobStore) enqueue(c jobChange) {
 	}
 }
 
-// handleEffect takes what the driver tells about a job.
+// handleEffect queues an effect that the driver reports for a durable job.
 func (s *jobStore) handleEffect(j *Job, e core.Effect) {
 	switch e := e.(type) {
 	case core.Noted:
@@ -164,7 +169,7 @@ func (s *jobStore) handleEffect(j *Job, e core.Effect) {
 			j.mu.Lock()
 			j.granted = e.Granted
 			j.mu.Unlock()
-			_ = j.table.driver.Tell(core.Marked{Job: j.ID}) // an ended driver grants nothing
+			_ = j.table.driver.Tell(core.Marked{Job: j.ID}) // a stopped driver grants nothing
 		}})
 	default:
 		_, cancel := e.(core.CancelAccepted)
@@ -172,13 +177,13 @@ func (s *jobStore) handleEffect(j *Job, e core.Effect) {
 	}
 }
 
-// close returns when all changes are on the disk, or cannot be written.
+// close shuts the store down. It returns when all changes are on disk or have proved impossible to write.
 func (s *jobStore) close() {
 	s.beginClose()
 	<-s.done
 }
 
-// beginClose has the store take no more changes.
+// beginClose makes the store refuse further changes. It does not wait for the queued ones.
 func (s *jobStore) beginClose() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -188,7 +193,7 @@ func (s *jobStore) beginClose() {
 	}
 }
 
-// run writes changes, all that wait at once, until close is called.
+// run writes the queued changes in batches until the store is closed.
 func (s *jobStore) run() {
 	defer close(s.done)
 	defer s.accepted.close()
@@ -220,7 +225,8 @@ func (s *jobStore) run() {
 	}
 }
 
-// writeWithRetry writes changes until the disk takes them; false: the table ends before.
+// writeWithRetry retries a batch of changes until it is on disk. It returns false if the store is closed and a last
+// attempt fails.
 func (s *jobStore) writeWithRetry(some []jobChange) bool {
 	for {
 		err := s.write(some, s.appendReserved)
@@ -230,7 +236,7 @@ func (s *jobStore) writeWithRetry(some []jobChange) bool {
 		}
 		s.pauseJobs(err)
 		if s.log.Reserve(0) != nil {
-			s.reserveUsed = maxReservedOutput // so that what is short gets through
+			s.reserveUsed = maxReservedOutput // defer large outcomes, so that small changes get through
 		}
 		select {
 		case <-time.After(diskRetryInterval):
@@ -240,7 +246,7 @@ func (s *jobStore) writeWithRetry(some []jobChange) bool {
 	}
 }
 
-// write records changes. Those that have to wait are emptied.
+// write encodes changes and passes the records to add. It zeroes the elements of some that were deferred.
 func (s *jobStore) write(some []jobChange, add func([]byte, func()) error) error {
 	w := changesWriter{}
 	w.write = func(record []byte) error {
@@ -283,7 +289,7 @@ func (s *jobStore) write(some []jobChange, add func([]byte, func()) error) error
 	return w.flush()
 }
 
-// dropJob forgets a job that the log does not have any more. The log calls it.
+// dropJob removes a job from the store's accounting once the log has recorded it as forgotten. The log calls it.
 func (s *jobStore) dropJob(id uint64) {
 	there := s.jobs[id]
 	if there == nil {
@@ -296,7 +302,8 @@ func (s *jobStore) dropJob(id uint64) {
 	s.liveBytes.Add(-there.size - there.job.journalBytes)
 }
 
-// write adds the outcomes of a span. Tasks with outputs are written one by one, since many outputs are more than a record.
+// write adds the outcomes of the span to w. Tasks with outputs are added one by one, because their outputs together may
+// exceed a record.
 func (e *spanOutcome) write(w *changesWriter, j *Job) error {
 	if len(e.outputs) == 0 {
 		return w.addOutcome(j, e.Lo, e.Len(), &e.outcome, e.host, nil)
@@ -310,7 +317,7 @@ func (e *spanOutcome) write(w *changesWriter, j *Job) error {
 	return nil
 }
 
-// afterWrite does what follows on changes that are on the disk.
+// afterWrite runs the callbacks of changes that are on disk, and acknowledges their outcomes to the driver.
 func (s *jobStore) afterWrite(some []jobChange) {
 	var kept []core.Event
 	var driver Driver
@@ -330,11 +337,11 @@ func (s *jobStore) afterWrite(some []jobChange) {
 		follow(&some[i])
 	}
 	if len(kept) > 0 {
-		_ = driver.Tell(kept...) // after its end the peers report again
+		_ = driver.Tell(kept...) // if the driver has stopped, the peers report again after a restart
 	}
 }
 
-// maybeCompact makes a snapshot when much of the log is not needed any more.
+// maybeCompact replaces the log with a snapshot if a large part of it is obsolete.
 func (s *jobStore) maybeCompact() {
 	live := s.liveBytes.Load()
 	if s.logBytes.Load()-live < max(minCompactGarbage, live/4) || s.Full() != "" || time.Now().Before(s.nextCompact) {
@@ -350,7 +357,7 @@ func (s *jobStore) maybeCompact() {
 	s.liveBytes.Store(min(live, size))
 }
 
-// snapshotRecords returns the records of what the log has.
+// snapshotRecords returns records that reproduce the current state of all jobs in the log.
 func (s *jobStore) snapshotRecords() iter.Seq[[]byte] {
 	type part struct {
 		storedJob
@@ -400,7 +407,7 @@ func (s *jobStore) snapshotRecords() iter.Seq[[]byte] {
 
 var errStopped = errors.New("reading the journal was stopped early, because no more records are needed")
 
-// writeOutcome adds the outcome that came as number at.
+// writeOutcome adds the outcome at position at of j.finishOrder to w.
 func (j *Job) writeOutcome(w *changesWriter, at int) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -413,7 +420,7 @@ func (j *Job) writeOutcome(w *changesWriter, at int) error {
 	return w.addOutcome(j, uint64(i), 1, o, host, j.outputs[i])
 }
 
-// unfinishedNotes returns the notes of tasks without an outcome. j.mu is held.
+// unfinishedNotes returns the notes of the tasks that have no outcome. j.mu must be held.
 func (j *Job) unfinishedNotes() (open []core.Stretch[core.Note]) {
 	for r := range j.notes.Runs() {
 		for i := r.Lo; i < r.Hi; i++ {

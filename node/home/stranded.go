@@ -8,13 +8,13 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// StrandedAfter is how long a call that requires labels waits for a node that has them, once none is left. A program or
-// a machine that restarts is back by then. Calls that name their nodes do not wait.
+// StrandedAfter is how long a call that requires labels waits after the last node with these labels has gone. That is
+// enough for a program or a machine to restart. Calls that name specific nodes do not wait.
 const StrandedAfter = 30 * time.Second
 
-// FailStranded ends the calls that no node may run any more; those whose nodes were advice go on under their other
-// terms. able returns why no node may run a call of these terms, or nil. It is called by one goroutine, now and then,
-// and when a member is gone.
+// FailStranded fails the calls that no remaining node may run. Calls with fallback terms continue under these instead.
+// able returns an error if no node may run a call with the given terms. A single goroutine calls FailStranded,
+// periodically and whenever a member departs.
 func (t *Table) FailStranded(now time.Time, able func(core.Terms) error) {
 	t.mu.RLock()
 	var calls []*Calls
@@ -47,12 +47,13 @@ func (t *Table) FailStranded(now time.Time, able func(core.Terms) error) {
 	}
 }
 
-// checkStranded returns why calls have waited for too long, or nil.
+// checkStranded updates *since, the time at which calls became stranded. It returns an error once they should stop
+// waiting for a suitable node.
 func checkStranded(since *time.Time, now time.Time, terms *core.Terms, waits bool, able func(core.Terms) error) error {
 	w := &terms.Where
 	if !waits || len(w.On)+len(w.Require)+len(w.Avoid) == 0 || w.Local {
 		*since = time.Time{}
-		return nil // this node may run them
+		return nil // no call is waiting, or this node may run the calls
 	}
 	why := able(*terms)
 	switch {
@@ -68,7 +69,7 @@ func checkStranded(since *time.Time, now time.Time, terms *core.Terms, waits boo
 	return nil
 }
 
-// failAll ends the calls that are there.
+// failAll fails all pending calls with why.
 func (c *Calls) failAll(why error) {
 	all := c.removeAll()
 	c.table.counts.add(task.KindFunc, task.Failed, uint64(len(all)))
@@ -78,7 +79,7 @@ func (c *Calls) failAll(why error) {
 	}
 }
 
-// moveToFallback has the calls that are there go on under the terms that hold otherwise.
+// moveToFallback resubmits all pending calls under the fallback terms.
 func (c *Calls) moveToFallback() {
 	next, err := c.table.findOrCreateCalls(context.Background(), *c.variant.fallback, callsVariant{live: c.variant.live})
 	if err != nil {
@@ -90,7 +91,7 @@ func (c *Calls) moveToFallback() {
 	}
 }
 
-// removeAll takes out the calls that are there, and has the driver forget them.
+// removeAll removes and returns all pending calls, and cancels them in the driver.
 func (c *Calls) removeAll() []pendingCall {
 	c.mu.Lock()
 	first, end := c.firstPage*callsPerPage, c.nextIndex
@@ -102,12 +103,12 @@ func (c *Calls) removeAll() []pendingCall {
 	}
 	c.mu.Unlock()
 	c.table.notifyLoad()
-	_ = c.table.driver.ExtendBy(c.ID, c.announceFunc) // it cancels only what it was told of
+	_ = c.table.driver.ExtendBy(c.ID, c.announceFunc) // the driver can only cancel calls that it knows
 	_ = c.table.driver.Tell(core.CancelTasks{Job: c.ID, Span: core.Span{Lo: first, Hi: end}})
 	return all
 }
 
-// failAll cancels the calls, which then fail for why, or go on by themselves.
+// failAll cancels the range. Its calls then fail with why, or continue as single calls under the fallback terms.
 func (r *Range) failAll(why error) {
 	r.fallback.mu.Lock()
 	if r.fallback.strandedErr == nil {

@@ -11,25 +11,26 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// An Owner has the tasks of a Stream. It executes those that start at their home, describes those that leave it, and keeps the outcomes of
-// all. The driver calls Start, Order, Ended and Told, which must not block.
+// An Owner supplies the tasks of a Stream. It executes the tasks that start on the home node, describes the tasks that
+// peers take, and stores all outcomes. The driver calls Start, Order, Ended and Told, which must not block.
 type Owner interface {
-	// Start is called when there is a core for a task. The owner calls end once, from any goroutine, with Finished.Owner set.
+	// Start is called when a core is free for a task. The owner must call end once, from any goroutine, with
+	// Finished.Owner set.
 	Start(r core.Run, end func(steal.End))
-	// Order changes how a task goes on that was started: see steal.Order. It is halted when its outcome came from elsewhere, and frozen or
-	// taken back only if the terms allow it (Terms.Yield).
+	// Order halts, freezes, thaws or takes back a started task; see steal.Order. A task is halted if another node has
+	// produced its outcome. It is frozen or taken back only if Terms.Yield allows that.
 	Order(index uint64, o steal.Order)
-	// Bodies returns what the first tasks of a span are, encoded for peers: as many as make about most bytes, one at least. If most is 0, no
-	// peer gets the answer. It is called by goroutines that may wait for a moment.
+	// Bodies returns the encoded definitions of the first tasks of a span: at least one, and as many as fit in about
+	// most bytes. If most is 0, the answer is not sent to a peer. Bodies may block briefly.
 	Bodies(s core.Span, most int) ([][]byte, error)
-	// Ended gets the outcome of a task that the owner has not reported itself. The outputs belong to the owner, which closes them, and calls Stream.Kept
-	// when it has all.
+	// Ended receives the outcome of a task that the owner did not report itself. The owner must close the outputs, and
+	// call Stream.Kept once it has stored everything.
 	Ended(c core.Commit, outputs []steal.Output)
-	// Told gets Stopped and Unconfirmed, after Stream.Cancel.
+	// Told receives core.Stopped and core.Unconfirmed after Stream.Cancel.
 	Told(core.Effect)
 }
 
-// Here is an Owner of tasks that run nowhere else: it starts one.
+// Here adapts a start function to an Owner, for tasks that never leave this node.
 type Here func(r core.Run, end func(steal.End))
 
 // Start implements Owner.
@@ -47,7 +48,8 @@ func (Here) Ended(_ core.Commit, outputs []steal.Output) { steal.CloseAll(output
 // Told implements Owner.
 func (Here) Told(core.Effect) {}
 
-// A Stream is a job that gets its tasks one by one. The table remembers nothing of a task. Its methods may be called concurrently.
+// A Stream is a job that receives its tasks one by one. The table stores neither the tasks nor their outcomes. Its
+// methods may be called concurrently.
 type Stream struct {
 	ID            core.JobID
 	owner         Owner
@@ -57,14 +59,14 @@ type Stream struct {
 
 	mu              sync.Mutex
 	pace            Pace
-	firstFailed     []Outcome // the first ones, at most FirstFailed
-	lastFailure     time.Time // the latest one
-	stopped         bool      // nothing of the job runs any more, nor will
-	forgetRequested bool      // its story is not wanted
+	firstFailed     []Outcome // at most FirstFailed
+	lastFailure     time.Time
+	stopped         bool // no task is running, and none will start
+	forgetRequested bool // Forget was called
 }
 
-// Stream makes a job without tasks. header is what its tasks have in common, encoded for peers. The error is ErrEnded when the table has ended, or the
-// cause of ctx.
+// Stream creates a job without tasks. header is the encoded data that its tasks share. The error is ErrEnded if the
+// table has shut down, or the cause of ctx.
 func (t *Table) Stream(ctx context.Context, terms core.Terms, header []byte, o Owner) (*Stream, error) {
 	id, err := t.driver.Submit(ctx, terms, 0)
 	if err != nil {
@@ -80,7 +82,8 @@ func (t *Table) Stream(ctx context.Context, terms core.Terms, header []byte, o O
 	return s, nil
 }
 
-// Adopt takes up a job of an earlier process of this home for its owner: see core.Adopt. out are the tasks without an outcome.
+// Adopt resumes, for its owner, a job that an earlier process of this node had; see core.Adopt. out lists the tasks
+// without an outcome.
 func (t *Table) Adopt(id core.JobID, terms core.Terms, tasks uint64, out []core.Span, o Owner) (*Stream, error) {
 	s := &Stream{ID: id, owner: o, table: t}
 	t.mu.Lock()
@@ -93,31 +96,32 @@ func (t *Table) Adopt(id core.JobID, terms core.Terms, tasks uint64, out []core.
 	return s, mapDriverError(t.driver.Tell(core.Adopt{Job: id, Terms: terms, Tasks: tasks, Out: out}))
 }
 
-// StreamOf returns the Stream of a job; nil if the job is none.
+// StreamOf returns the Stream with the given ID, or nil if there is none.
 func (t *Table) StreamOf(id core.JobID) *Stream {
 	s, _ := t.entry(id).(*Stream)
 	return s
 }
 
-// Add adds n tasks, behind past ones that have their outcomes already and only take their numbers.
+// Add adds n tasks. It first skips past task numbers, for tasks that already have an outcome.
 func (s *Stream) Add(past, n uint64) error {
 	return mapDriverError(s.table.driver.Tell(core.Extend{Job: s.ID, Past: past, N: n}))
 }
 
-// Reads says what tasks read, so that they go where it is: see core.Inputs.
+// Reads declares the files that tasks read, so that the tasks prefer the nodes that have these files. See core.Inputs.
 func (s *Stream) Reads(all []core.Files) error { return s.table.Reads(s.ID, all) }
 
-// Reads is the same for any job.
+// Reads is like Stream.Reads for any job.
 func (t *Table) Reads(id core.JobID, all []core.Files) error {
 	return mapDriverError(t.driver.Tell(core.Inputs{Job: id, Files: all}))
 }
 
-// Pause has no further task start. Those that run go on.
+// Pause prevents further tasks from starting. Running tasks continue.
 func (s *Stream) Pause() error {
 	return mapDriverError(s.table.driver.Tell(core.PauseJob{Job: s.ID, On: true}))
 }
 
-// Lend is Pause for an owner that does not answer: other jobs may use the cores of its tasks that run here, until Pause or Resume.
+// Lend is like Pause, for an owner that is not responding. Other jobs may also use the cores of the job's local tasks,
+// until Pause or Resume is called.
 func (s *Stream) Lend() error {
 	return mapDriverError(s.table.driver.Tell(core.PauseJob{Job: s.ID, On: true, Lend: true}))
 }
@@ -125,12 +129,13 @@ func (s *Stream) Lend() error {
 // Resume ends a pause.
 func (s *Stream) Resume() error { return mapDriverError(s.table.driver.Tell(core.PauseJob{Job: s.ID})) }
 
-// Cancel has no further task start, and ends those that run at peers. Those that run here are the owner's to end; then the job is forgotten.
+// Cancel prevents further tasks from starting and stops the tasks on peers. The owner has to stop the local tasks,
+// after which the job can be forgotten.
 func (s *Stream) Cancel() error {
 	return mapDriverError(s.table.driver.Tell(core.CancelJob{Job: s.ID}))
 }
 
-// Kept says that the owner has the outcome of a task that a peer has run.
+// Kept acknowledges that the owner has stored the outcome of a task that a peer ran.
 func (s *Stream) Kept(index uint64) error {
 	return mapDriverError(s.table.driver.Tell(core.Kept{Job: s.ID, Span: core.Span{Lo: index, Hi: index + 1}}))
 }
@@ -145,13 +150,13 @@ func (s *Stream) Rerun(of core.Commit, reason string) error {
 	return mapDriverError(s.table.driver.Tell(core.Rerun{Of: of, Reason: reason}))
 }
 
-// Counts returns how many tasks ended in what since this process has the job.
+// Counts returns how many tasks have ended in each state since this process got the job.
 func (s *Stream) Counts() JobCounts {
 	i := kindIndex(task.KindProc)
 	return JobCounts{int(s.counts.done[i].Load()), int(s.counts.failed[i].Load()), int(s.counts.cancelled[i].Load())}
 }
 
-// Describe returns what a task is, for the user.
+// Describe returns the encoded definition of a task, for display to the user.
 func (s *Stream) Describe(index uint64) ([]byte, error) {
 	bodies, err := s.owner.Bodies(core.Span{Lo: index, Hi: index + 1}, 0)
 	if err != nil {
@@ -160,10 +165,11 @@ func (s *Stream) Describe(index uint64) ([]byte, error) {
 	return bodies[0], nil
 }
 
-// Owners executes tasks: those of a Stream by its owner, all others by the Executor that is embedded.
+// Owners is a steal.Executor that passes the tasks of a Stream to its owner, and all other tasks to the embedded
+// Executor.
 type Owners struct {
 	*Table
-	steal.Executor // nil: there are no others
+	steal.Executor // may be nil if the table has only streams
 }
 
 // Wants implements steal.Executor.
@@ -192,7 +198,7 @@ func (x Owners) Order(p core.Piece, o steal.Order) {
 
 func (s *Stream) header() ([]byte, error) { return s.encodedHeader, nil }
 
-// body has nothing at hand: peers ask for it.
+// body returns ErrUnknown, because a stream stores no bodies. Peers request them through Table.Bodies.
 func (s *Stream) body(b []byte, _ uint64) ([]byte, error) { return b, ErrUnknown }
 func (s *Stream) shutdown()                               {}
 
@@ -208,7 +214,7 @@ func (s *Stream) handleCommit(c core.Commit, outputs []steal.Output) func() {
 	return nil
 }
 
-// Forget drops the job's story, once nothing of the job runs any more.
+// Forget drops the job and its history as soon as none of its tasks is running.
 func (s *Stream) Forget() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -216,7 +222,7 @@ func (s *Stream) Forget() {
 	s.maybeForget()
 }
 
-// maybeForget has the driver forget the job, if it can. The caller has mu.
+// maybeForget removes the job from the table and the driver if it has stopped and Forget was called. s.mu must be held.
 func (s *Stream) maybeForget() {
 	if !s.stopped || !s.forgetRequested {
 		return

@@ -10,24 +10,24 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A Submission is what a job is made of. What it points to belongs to the table afterwards.
+// A Submission describes a new job. Submit takes ownership of the data that it refers to.
 type Submission struct {
-	Title  string     // for people
+	Title  string     // a human-readable name
 	Terms  core.Terms // Name and Kind are required
-	Header []byte     // what all tasks have in common, encoded
-	Bodies [][]byte   // what each task is, encoded; at least one
-	Series *Series    // in place of Bodies: tasks that are made when they are wanted
-	Files  []KeptFile // to which the tasks of a durable job refer
-	At     time.Time  // no task starts before; zero: at once
-	After  []Link     // what its tasks wait for
-	Again  *Again     // tasks of another job that it runs anew; nil: none
-	Later  bool       // nothing of it starts before Start
-	// Show tells people what a body is; nil: nothing.
+	Header []byte     // the encoded data that all tasks share
+	Bodies [][]byte   // the encoded tasks; at least one
+	Series *Series    // replaces Bodies with tasks that are generated on demand
+	Files  []KeptFile // the files that the tasks of a durable job refer to
+	At     time.Time  // the earliest start time, or zero
+	After  []Link     // the jobs that the tasks depend on
+	Again  *Again     // the tasks of another job that this job retries, or nil
+	Later  bool       // no task starts until Table.Start is called
+	// Show, if not nil, returns a human-readable description of a body.
 	Show func(body []byte) string
-	// Open takes the value of a task apart, for commands, whose output may be in it; nil: it
-	// is what a function returned.
+	// Open decodes the value of a command's outcome, which may contain its output. If Open is nil, the value is the
+	// result of a function.
 	Open func(value []byte) (Printed, error)
-	// Apart returns the journal that a durable job has for itself; nil: it is in the table's.
+	// Apart returns a separate journal for a durable job. If Apart is nil, the job goes into the table's journal.
 	Apart func(core.JobID) Journal
 }
 
@@ -39,8 +39,8 @@ func (s *Submission) Len() int {
 	return len(s.Bodies)
 }
 
-// Submit makes a job. The error says what is wrong with it, wraps ErrTooMany if it is
-// beyond a bound, or ErrEnded if the node ends.
+// Submit validates a submission and creates its job. The error wraps ErrTooMany if a limit is exceeded, and is ErrEnded
+// if the node is shutting down.
 func (t *Table) Submit(ctx context.Context, s Submission) (*Job, error) {
 	n := s.Len()
 	switch {
@@ -72,10 +72,10 @@ func (t *Table) Submit(ctx context.Context, s Submission) (*Job, error) {
 		t.release(j)
 		return nil, mapDriverError(err)
 	}
-	// Known before it has any task: the driver asks for tasks at once.
+	// Register the job before it has any task, because the driver asks for task bodies at once.
 	j.ID = id
 	t.mu.Lock()
-	if t.closed { // meanwhile: the waiting callers may have been notified already
+	if t.closed { // shutdown began meanwhile, and may have missed this job
 		t.mu.Unlock()
 		t.release(j)
 		return nil, ErrEnded
@@ -97,7 +97,7 @@ func (t *Table) Submit(ctx context.Context, s Submission) (*Job, error) {
 	return j, nil
 }
 
-// Start has the tasks of a job start that was submitted for later.
+// Start starts a job that was submitted with Later set.
 func (t *Table) Start(j *Job) error {
 	j.scheduleStart()
 	if j.stageWaitReason() != "" {
@@ -105,23 +105,24 @@ func (t *Table) Start(j *Job) error {
 	}
 	if err := t.deps.startJob(j); err != nil {
 		j.shutdown()
-		if !j.terms.Durable { // else it is on disk, and the next start of the node runs it
+		if !j.terms.Durable { // a durable job is on disk and runs after the next start
 			return mapDriverError(err)
 		}
 	}
-	// Listed when it has its tasks: any caller that finds it may cancel it, and a cancelled job gets no more.
+	// List the job only now that it has its tasks. Any caller that finds it may cancel it, and a cancelled job accepts
+	// no more tasks.
 	t.mu.Lock()
 	t.jobs = append(t.jobs, j)
 	t.numUnlisted--
 	t.mu.Unlock()
 	if j.Waits() != "" {
-		j.syncPause() // since a moment ago
+		j.syncPause() // Steer skipped the job while it was unlisted
 	}
 	t.notifyLoad()
 	return nil
 }
 
-// Withdraw forgets a job that was submitted for later and has not started.
+// Withdraw forgets a job that was submitted with Later set and has not been started.
 func (t *Table) Withdraw(j *Job) {
 	if j.terms.Durable {
 		j.store.forget(j)
@@ -130,7 +131,7 @@ func (t *Table) Withdraw(j *Job) {
 	j.shutdown()
 }
 
-// newJob returns a job without a name.
+// newJob creates a job that has no ID yet.
 func (t *Table) newJob(s *Submission, at time.Time) *Job {
 	j := &Job{
 		Title: s.Title, Name: s.Terms.Name, Kind: s.Terms.Kind, N: s.Len(), Nice: int(s.Terms.Nice), Submitted: at,
@@ -151,7 +152,7 @@ func (t *Table) newJob(s *Submission, at time.Time) *Job {
 	return j
 }
 
-// mapDriverError turns the driver's word for its end into ours.
+// mapDriverError translates steal.ErrEnded to ErrEnded, and returns other errors unchanged.
 func mapDriverError(err error) error {
 	if errors.Is(err, steal.ErrEnded) {
 		return ErrEnded
@@ -175,7 +176,7 @@ func (t *Table) checkRoom(n int) error {
 	return nil
 }
 
-// reserve counts a job in, before it has a name.
+// reserve counts a new job against the table's limits, or returns an error if it does not fit.
 func (t *Table) reserve(j *Job) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

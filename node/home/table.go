@@ -12,71 +12,72 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A Driver is what a Table needs of a steal.Driver.
+// A Driver has the methods of steal.Driver that a Table uses.
 type Driver interface {
 	Submit(ctx context.Context, t core.Terms, n uint64) (core.JobID, error)
 	Tell(events ...core.Event) error
 	ExtendBy(job core.JobID, more func() uint64) error
 }
 
-// A record is a job of the protocol that the table answers for.
+// A tableEntry is a job that the table is home to: a *Job, *Stream, *Calls or *Range.
 type tableEntry interface {
 	header() ([]byte, error)
 	body(b []byte, index uint64) ([]byte, error)
-	// handleCommit is called by the driver, and later is what is left of it for Run; nil:
-	// nothing.
+	// handleCommit is called on the driver's goroutine. It returns the remaining work for Table.Run, or nil.
 	handleCommit(c core.Commit, outputs []steal.Output) (later func())
 	handleEffect(e core.Effect)
-	// shutdown says that nothing more will be told.
+	// shutdown tells the entry that no more commits or effects will arrive.
 	shutdown()
 }
 
-// A Table is the home of what is submitted to a node. Make one with New, connect it with
-// Begin, and Run it. All methods may be called concurrently.
+// A Table stores the jobs and calls that are submitted to a node. Create it with New, connect it to a driver with
+// Begin, and then call Run. All methods may be called concurrently.
 type Table struct {
 	driver     Driver
-	notifyLoad func()    // something was submitted or committed
-	store      *jobStore // of durable jobs; nil: there are none
+	notifyLoad func()    // called when work is submitted or committed
+	store      *jobStore // the journal of durable jobs, or nil
 
 	mu            sync.RWMutex
-	entries       map[core.JobID]tableEntry // guarded by mu, like what follows
+	entries       map[core.JobID]tableEntry // guarded by mu, like the fields below
 	jobs          []*Job                    // the oldest first
-	numFinished   int                       // of jobs
+	numFinished   int                       // finished jobs in jobs
 	numUnlisted   int                       // jobs that were reserved and are not in jobs yet
 	activeCancels int                       // calls of CancelAll in progress
-	numTasks      int                       // of jobs
-	bodyBytes     int64                     // bytes of arguments of jobs' tasks without an outcome
-	outputBytes   int64                     // bytes of output
+	numTasks      int                       // tasks of all remembered jobs
+	bodyBytes     int64                     // sum of Job.size over all remembered jobs
+	outputBytes   int64                     // bytes of retained output
 	calls         map[callsKey][]*Calls
 	closed        bool
 	lostJobs      []LostJob       // written by Restore
-	life          context.Context // over when the table takes and tells nothing any more
+	life          context.Context // cancelled when the table has shut down
 	endLife       context.CancelFunc
 
-	numCalls       int // in calls
+	numCalls       int // number of Calls in calls
 	newDescendants int // Calls with a root job that were made since idle ones were last forgotten
 
 	deps       depGraph
 	flight     *Flight
-	rangeCalls atomic.Int64 // calls of ranges without an outcome
+	rangeCalls atomic.Int64 // calls without an outcome in all Ranges
 	deferred   workQueue
 	counts     stateCounters
 
-	// Stage brings home what commands have changed in the folders of their jobs; nil: there are none. It is set before Restore.
+	// Stage, if not nil, applies the file changes of carried commands. It must be set before Restore.
 	Stage Stage
-	// Remember is how long ended jobs are remembered at most; 0: until a limit is reached. It is set before Begin.
+	// Remember is the longest time for which finished jobs are remembered. If it is 0, they stay until a limit is
+	// reached. It must be set before Begin.
 	Remember time.Duration
-	expiry   *time.Timer // calls forgetExpired; nil: no ended job is remembered, or Remember is 0. Guarded by mu
+	expiry   *time.Timer // runs forgetExpired; nil if no job can expire; guarded by mu
 
-	// Wanted, if not nil, is told that offers of peers wait for work. It is set before Begin and must not block.
+	// Wanted, if not nil, is called when offers of peers are waiting for work. It must be set before Begin and must not
+	// block.
 	Wanted func()
-	keeper atomic.Pointer[Keeper] // nil: none
+	keeper atomic.Pointer[Keeper] // set by KeepBy
 }
 
 var _ steal.Home = (*Table)(nil)
 
-// New returns an empty table. stir, if not nil, is called whenever there is something
-// more or less to do; it must not block.
+// New returns an empty table. stir, if not nil, is called whenever the amount of pending work changes. It must not
+// block.
 func New(stir func()) *Table {
 	if stir == nil {
 		stir = func() {}
@@ -92,15 +93,15 @@ func New(stir func()) *Table {
 // Begin connects the table with its driver, before anything is submitted.
 func (t *Table) Begin(d Driver) { t.driver = d }
 
-// Run does what the driver must not wait for, until ctx is done; then whoever waits for
-// a job or a call is told that the node has ended.
+// Run does the work that must not block the driver, until ctx is done. It then tells all callers that wait for a job or
+// a call that the node has shut down.
 func (t *Table) Run(ctx context.Context) error {
 	defer t.shutdown()
 	if t.store != nil {
 		go t.store.run()
 	}
 	t.forgetExpired()
-	for _, j := range t.Jobs() { // that have come back
+	for _, j := range t.Jobs() { // the jobs that were restored
 		j.scheduleStart()
 	}
 	for {
@@ -119,7 +120,7 @@ func (t *Table) Run(ctx context.Context) error {
 	}
 }
 
-// shutdown tells everybody that nothing more will come.
+// shutdown closes the table. It finishes the queued work, closes the journals and wakes all waiting callers.
 func (t *Table) shutdown() {
 	t.mu.Lock()
 	t.closed = true
@@ -146,16 +147,16 @@ func (t *Table) shutdown() {
 	for _, r := range all {
 		r.shutdown()
 	}
-	for _, f := range t.deferred.close() { // of what had its outcome meanwhile, and so was not told of the end
+	for _, f := range t.deferred.close() { // outcomes that arrived during the shutdown
 		f()
 	}
 	t.endLife()
 }
 
-// Life returns a context that ends with the table.
+// Life returns a context that is cancelled when the table has shut down.
 func (t *Table) Life() context.Context { return t.life }
 
-// Refuse has the table take nothing more: the node is about to end.
+// Refuse makes the table reject new work, because the node is about to shut down.
 func (t *Table) Refuse() {
 	t.mu.Lock()
 	t.closed = true
@@ -197,7 +198,7 @@ func (t *Table) Committed(c core.Commit, outputs []steal.Output) {
 	}
 	t.notifyLoad()
 	if f := r.handleCommit(c, outputs); f != nil && !t.deferred.push(f) {
-		f() // nobody else does any more
+		f() // Run has returned
 	}
 }
 
@@ -228,18 +229,18 @@ func (t *Table) Told(e core.Effect) {
 	r := t.entry(id)
 	switch r := r.(type) {
 	case *Calls:
-		return // each call that returns and has no other beside it is told here as the end of the calls' job
+		return // a Calls is reported as done whenever its last pending call returns
 	case *Stream:
 		r.handleEffect(e)
 		return
 	}
 	if r != nil {
-		t.deferred.push(func() { r.handleEffect(e) }) // behind the commits that came before it
+		t.deferred.push(func() { r.handleEffect(e) }) // queued behind the earlier commits
 		return
 	}
 	switch e.(type) {
 	case core.Stopped, core.Unconfirmed:
-		// It was forgotten while something of it still ran, and the driver forgets nothing that does.
+		// The table forgot the job while a task was still running, so the driver ignored the first Forget.
 		t.deferred.push(func() { _ = t.driver.Tell(core.Forget{Job: id}) })
 	}
 }
@@ -250,20 +251,21 @@ func (t *Table) entry(id core.JobID) tableEntry {
 	return t.entries[id]
 }
 
-// Jobs returns the jobs that are remembered, the oldest first; calls are not among them.
+// Jobs returns the remembered jobs, oldest first. Streams and calls are not included.
 func (t *Table) Jobs() []*Job {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return slices.Clone(t.jobs)
 }
 
-// Job returns a job, or nil.
+// Job returns the job with the given ID, or nil.
 func (t *Table) Job(id core.JobID) *Job {
 	j, _ := t.entry(id).(*Job)
 	return j
 }
 
-// Owns tells whether a job is remembered here, calls included, and what it runs.
+// Owns reports whether the table has a Job, Calls or Range with the given ID, and returns the name and kind of its
+// tasks.
 func (t *Table) Owns(id core.JobID) (name string, kind task.Kind, ok bool) {
 	switch r := t.entry(id).(type) {
 	case *Job:
@@ -276,8 +278,8 @@ func (t *Table) Owns(id core.JobID) (name string, kind task.Kind, ok bool) {
 	return "", "", false
 }
 
-// reserveOutput accounts for n bytes of output, for which the oldest ended jobs make room, and tells
-// whether there is any.
+// reserveOutput reserves n bytes of the output budget and reports whether it succeeded. If necessary, it evicts the
+// outputs of the oldest finished jobs.
 func (t *Table) reserveOutput(n int64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -296,7 +298,7 @@ func (t *Table) reserveOutput(n int64) bool {
 	return true
 }
 
-// A queue is what is left for Run to do, in order. It is bounded by what may be submitted.
+// A workQueue is the FIFO queue of functions for Table.Run to call. The limits on submissions bound its length.
 type workQueue struct {
 	mu     sync.Mutex
 	items  []func()
@@ -305,7 +307,7 @@ type workQueue struct {
 	wake   chan struct{}
 }
 
-// push adds f; false: the queue has ended.
+// push adds f. It returns false if the queue is closed.
 func (q *workQueue) push(f func()) bool {
 	q.mu.Lock()
 	if q.closed {
@@ -324,7 +326,7 @@ func (q *workQueue) push(f func()) bool {
 	return true
 }
 
-// close has the queue take nothing more, and returns what is left.
+// close makes the queue refuse further functions and returns the remaining ones.
 func (q *workQueue) close() []func() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -345,7 +347,7 @@ func (q *workQueue) pop() (func(), bool) {
 	return f, true
 }
 
-// stateCounters are for metrics.
+// stateCounters counts ended tasks by state, for metrics. The arrays are indexed by kindIndex.
 type stateCounters struct{ done, failed, cancelled [2]atomic.Uint64 }
 
 func kindIndex(k task.Kind) int {
@@ -367,14 +369,14 @@ func (c *stateCounters) add(k task.Kind, s task.State, n uint64) {
 	}
 }
 
-// A Count is how many tasks of a kind ended in a state.
+// A Count is the number of tasks of one kind that ended in one state.
 type Count struct {
 	Kind  task.Kind
 	State task.State
 	N     uint64
 }
 
-// Counts tells how many tasks of this home ended in what, since it began.
+// Counts returns how many of the table's tasks have ended since it was created, by kind and state.
 func (t *Table) Counts() (all []Count) {
 	for i, k := range []task.Kind{task.KindFunc, task.KindProc} {
 		all = append(all, Count{k, task.Done, t.counts.done[i].Load()}, Count{k, task.Failed, t.counts.failed[i].Load()}, Count{k, task.Cancelled, t.counts.cancelled[i].Load()})
@@ -382,7 +384,7 @@ func (t *Table) Counts() (all []Count) {
 	return all
 }
 
-// Waiting tells how many tasks of a kind have no outcome yet.
+// Waiting returns the number of tasks without an outcome, by kind.
 func (t *Table) Waiting() map[task.Kind]int64 {
 	all := map[task.Kind]int64{task.KindFunc: t.flight.inFlight.Load() + t.rangeCalls.Load(), task.KindProc: 0}
 	for _, j := range t.Jobs() {
@@ -393,5 +395,5 @@ func (t *Table) Waiting() map[task.Kind]int64 {
 	return all
 }
 
-// wallClock is when something happened, for people.
+// wallClock returns the current time, for timestamps that users see.
 func wallClock() time.Time { return time.Now() }

@@ -11,34 +11,35 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// errUnreadableTasks is the error for tasks that the journal has and that cannot be read.
+// errUnreadableTasks is returned for tasks in the journal that cannot be decoded.
 var errUnreadableTasks = errors.New("cannot read the tasks of a job")
 
-// taskBodies are what the tasks of a job are. Those of a job that comes back from the journal are unpacked when one of them is wanted, some thousands at once: a million
-// take a tenth of the memory until then, and a restart does not wait for them. Its methods may be called concurrently, but for add and keep.
+// taskBodies stores the encoded tasks of a job. The tasks of a restored job are decompressed on demand, a few thousand
+// at a time. Until then they take a tenth of the memory, and a restart does not wait for them. The methods other than
+// add and keepCompressed may be called concurrently.
 type taskBodies struct {
 	bodies     [][]byte
-	compressed []*compressedTasks // by first
-	series     *Series            // in place of both
+	compressed []*compressedTasks // sorted by first
+	series     *Series            // if set, replaces bodies and compressed
 }
 
-// A Series is tasks that are made when they are wanted: a million cost as much as one.
+// A Series generates tasks on demand, so that a million tasks take as much memory as one.
 type Series struct {
 	N      int
-	Record []byte                      // has what Make needs, for the next process; if it is nil, the journal stores every task
+	Record []byte                      // recreates Make after a restart; if nil, the journal stores every task
 	Size   int64                       // bytes of all tasks if Record is nil, and otherwise 0
-	Make   func(i int) ([]byte, error) // returns what a task is, encoded; it may be called concurrently
+	Make   func(i int) ([]byte, error) // returns the encoded task i; may be called concurrently
 }
 
-// compressedTasks are the n tasks from index first on, as a record of the journal.
+// compressedTasks is a compressed journal record with n tasks, starting at index first.
 type compressedTasks struct {
 	first, n int
 	once     sync.Once
-	record   []byte // nil: they are in tasks.bodies
+	record   []byte // nil once the tasks are in taskBodies.bodies
 	err      error
 }
 
-// add takes in tasks from an index on.
+// add stores tasks, starting at index first.
 func (t *taskBodies) add(first int, more *packedBodies) error {
 	if first < 0 || first > len(t.bodies) {
 		return errUnreadableTasks
@@ -46,7 +47,8 @@ func (t *taskBodies) add(first int, more *packedBodies) error {
 	return more.unpackInto(t.bodies[first:])
 }
 
-// keepCompressed takes in a record with tasks that follow those before; false: it has to be unpacked.
+// keepCompressed stores a copy of a compressed record. It returns false if the record's tasks are out of order or out
+// of range, in which case the caller has to decode it.
 func (t *taskBodies) keepCompressed(p *compressedTasks, record []byte) bool {
 	after := 0
 	if n := len(t.compressed); n > 0 {
@@ -60,7 +62,7 @@ func (t *taskBodies) keepCompressed(p *compressedTasks, record []byte) bool {
 	return true
 }
 
-// body returns what a task is.
+// body returns the encoded task i.
 func (t *taskBodies) body(i int) ([]byte, error) {
 	if t.series != nil {
 		return t.series.Make(i)
@@ -93,7 +95,7 @@ func (t *taskBodies) decompress(p *compressedTasks) error {
 	return p.err
 }
 
-// all returns what each task is. Tasks that cannot be read are nil; of a series there is none.
+// all returns all encoded tasks. Unreadable tasks are nil. For a series the result is empty.
 func (t *taskBodies) all() [][]byte {
 	for _, p := range t.compressed {
 		_ = t.decompress(p)
@@ -101,7 +103,8 @@ func (t *taskBodies) all() [][]byte {
 	return t.bodies
 }
 
-// peekTasks reads the beginning of a tasksRecord. ok is false if it is not as tasksRecord writes it.
+// peekTasks decodes only the beginning of a tasksRecord, and returns the job, the range of tasks and their size in
+// bytes. ok is false if the record does not have the expected layout.
 func peekTasks(text io.Reader) (job uint64, p *compressedTasks, size int64, ok bool) {
 	d, p := msgpack.NewDecoder(text), new(compressedTasks)
 	n, err := d.DecodeMapLen()
@@ -134,12 +137,12 @@ func peekTasks(text io.Reader) (job uint64, p *compressedTasks, size int64, ok b
 
 type tasksRecord struct {
 	Job   uint64       `msgpack:"j"`
-	First int          `msgpack:"f"` // index
+	First int          `msgpack:"f"` // index of the first task
 	Tasks packedBodies `msgpack:"b"`
-	Files [][]byte     `msgpack:"x,omitempty"` // KeptFile.Record of each, in a record without tasks
+	Files [][]byte     `msgpack:"x,omitempty"` // each KeptFile.Record; such a record has no tasks
 }
 
-// packedBodies are tasks as Submission.Bodies has them: for each its length as uvarint, and its bytes.
+// packedBodies is a sequence of N task bodies in one byte slice. Each body is preceded by its length as a uvarint.
 type packedBodies struct {
 	N    int    `msgpack:"n"`
 	Text []byte `msgpack:"t"`
@@ -156,7 +159,7 @@ func (t *taskBodies) pack(first, end int) (b packedBodies) {
 	return b
 }
 
-// unpackInto puts the tasks into room, which has to be large enough.
+// unpackInto stores the bodies in room. It returns an error if room is too short or the data is malformed.
 func (b *packedBodies) unpackInto(room [][]byte) error {
 	if b.N < 0 || b.N > len(room) {
 		return errUnreadableTasks

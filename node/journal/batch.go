@@ -63,7 +63,7 @@ func (b *batch) seal(number uint64) []byte {
 	return b.buf
 }
 
-// A head is a batch header with a valid checksum.
+// A batchHeader is a header with a valid checksum.
 type batchHeader struct {
 	format, length, sum uint32
 	number              uint64

@@ -59,7 +59,7 @@ func parseName(name string) (number, records uint64, ok bool) {
 
 func isSnapshot(name string) bool { return strings.HasSuffix(name, ".snapshot") }
 
-// A folder is the path of a directory. It implements files.
+// An osDir is the path of a directory. It implements fileSystem.
 type osDir string
 
 func (d osDir) path(name string) string { return filepath.Join(string(d), name) }

@@ -47,7 +47,8 @@ type Log struct {
 	reserveIntact atomic.Bool // the reserve is complete, so Reserve(0) has nothing to do
 }
 
-// A group is a batch together with the callers of Append that wait for it. The caller that starts a group writes it.
+// A commitGroup is a batch together with the callers of Append that wait for it. The caller that starts a group writes
+// it.
 type commitGroup struct {
 	batch
 	apply       []func()      // one per record; an element may be nil

@@ -12,7 +12,7 @@ import (
 	"syscall"
 )
 
-// A part is one of the journal's log or snapshot files.
+// A segment is one of the journal's log or snapshot files.
 type segment struct {
 	name   string
 	size   int64
@@ -52,14 +52,14 @@ func classifyFiles(all []fs.FileInfo) (snapshot *segment, logs []segment, old []
 	return snapshot, logs, append(old, broken[:max(0, len(broken)-maxDamagedFiles)]...)
 }
 
-// A replay reads the parts in order.
+// A replayer reads the segments in order.
 type replayer struct {
 	files          fileSystem
 	onRecord       func([]byte)
 	onLost         func(error)
 	nextRecord     uint64 // number of the next record
 	currentFile    string // the file that is being read, or was read last
-	damageReported bool   // last has been reported as damaged and kept for inspection
+	damageReported bool   // currentFile has been reported as damaged and kept for inspection
 	stopped        bool   // the consumer has stopped reading
 }
 
@@ -155,7 +155,7 @@ func (r *replayer) replaySegment(p segment, end uint64) error {
 	return nil
 }
 
-// reportGap reports the records from r.next up to number as lost, if there are any, and skips them.
+// reportGap reports the records from r.nextRecord up to number as lost, if there are any, and skips them.
 func (r *replayer) reportGap(number uint64) {
 	switch n := number - r.nextRecord; {
 	case r.nextRecord >= number:
@@ -168,8 +168,8 @@ func (r *replayer) reportGap(number uint64) {
 	r.nextRecord = number
 }
 
-// reportDamage reports damage in the current file, and preserves the file under another name. The file is not preserved if
-// the disk is full or does not support hard links.
+// reportDamage reports damage in the current file, and preserves the file under another name. The file is not preserved
+// if the disk is full or does not support hard links.
 func (r *replayer) reportDamage(what string) {
 	if r.currentFile == "" {
 		r.onLost(fmt.Errorf("journal: %s", what))
@@ -182,7 +182,7 @@ func (r *replayer) reportDamage(what string) {
 	r.onLost(fmt.Errorf("journal: %s: %s", r.currentFile, what))
 }
 
-// A survivor reads a file to its end despite read errors. It returns zeros for unreadable blocks.
+// A tolerantReader reads a file to its end despite read errors. It returns zeros for unreadable blocks.
 type tolerantReader struct {
 	f            io.ReaderAt
 	offset, size int64

@@ -61,7 +61,7 @@ func (l *Log) Reserve(more int64) error {
 	return nil
 }
 
-// reserve creates any missing reserve files. l.writing must be held.
+// reserve creates any missing reserve files. l.writeMu must be held.
 func (l *Log) reserve() error {
 	for i := range reserveFiles {
 		name := fmt.Sprintf(reserveFile, i)
@@ -85,8 +85,8 @@ func (l *Log) reserve() error {
 // long as the reserve lasts.
 func (l *Log) AppendReserved(record []byte, apply func()) error { return l.append(record, true, apply) }
 
-// writeToReserve writes a group on a full disk. Records from AppendReserved go to the reserve, and all other records are
-// rejected. l.writing must be held.
+// writeToReserve writes a group on a full disk. Records from AppendReserved go to the reserve, and all other records
+// are rejected. l.writeMu must be held.
 func (l *Log) writeToReserve(g *commitGroup) {
 	g.dropUnreserved()
 	if g.records == 0 {
@@ -153,8 +153,8 @@ func (l *Log) padToBlock(text []byte) []byte {
 	return text
 }
 
-// findReserveFiles returns the unused reserve files that an earlier process left, and the names of leftover files to delete: the
-// probe file and any reserve files that are not empty.
+// findReserveFiles returns the unused reserve files that an earlier process left, and the names of leftover files to
+// delete: the probe file and any reserve files that are not empty.
 func findReserveFiles(all []fs.FileInfo) (spare, old []string) {
 	for _, info := range all {
 		if info.Name() == probeFile {

@@ -10,8 +10,9 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// This file chooses the paths that the user is advised to pass to --show. A command is stopped at the first file that it may not read, and only
-// some commands of a run are tried on other nodes. So the advice names directories, which also hold the files that nobody has asked for yet.
+// This file chooses the paths that the user is advised to pass to --show. A command is stopped at the first file that
+// it may not read, and only some commands of a run are tried on other nodes. The advice therefore names directories,
+// which also cover the files that no command has requested yet.
 
 // A Need is a path that a command was not allowed to read, or to change.
 type Need struct {
@@ -19,19 +20,21 @@ type Need struct {
 	Change bool
 }
 
-// maxSecretSearch bounds the entries of a directory tree that are searched for secrets. Any further secrets are still withheld by their names.
+// maxSecretSearch bounds the entries of a directory tree that are searched for secrets. Any further secrets are still
+// withheld because of their names.
 const maxSecretSearch = 20_000
 
 // sharedToolDirs are the directories below HOME in which unrelated programs keep their files.
 var sharedToolDirs = []string{".config", ".cache", ".local", ".local/share", ".local/state"}
 
-// An adviser computes one piece of advice.
+// An adviser holds the state of one call of advise.
 type adviser struct {
 	*scope
-	safe map[string]bool // results of isSafe
+	safe map[string]bool // cached results of isSafe
 }
 
-// advise returns the paths to show for these needs, sorted. Needs that share a safe ancestor are covered by that ancestor.
+// advise returns the paths to show for these needs, sorted. Needs that share a safe ancestor are covered by that
+// ancestor.
 func (s *scope) advise(needs []Need) (show []string) {
 	a := adviser{s, make(map[string]bool)}
 	covered := make(map[string][]Need)
@@ -55,7 +58,8 @@ func (s *scope) advise(needs []Need) (show []string) {
 	return slices.Compact(show)
 }
 
-// choose returns the directory to show for a need, or else the path itself. It returns "" if neither is safe and sufficient.
+// choose returns the directory to show for a need, or else the path itself. It returns "" if neither is safe and
+// sufficient.
 func (a *adviser) choose(n Need) string {
 	if !path.IsAbs(n.Path) || path.Clean(n.Path) != n.Path || a.isSecret(n.Path) || a.fileHasSecret(n.Path) {
 		return ""
@@ -84,7 +88,8 @@ func (a *adviser) satisfies(shown string, needs ...Need) bool {
 	})
 }
 
-// isSafe reports whether a path may be advised: it is neither HOME nor a similarly broad directory, and has no secrets in it.
+// isSafe reports whether a path may be advised: it is neither HOME nor a similarly broad directory, and has no secrets
+// in it.
 func (a *adviser) isSafe(at string) bool {
 	safe, known := a.safe[at]
 	if !known {
@@ -130,7 +135,7 @@ func (a *adviser) fileHasSecret(at string) bool {
 	return HasSecret(text)
 }
 
-// maxSettingsSize bounds a file of settings or keys, in bytes. A longer one does not travel.
+// maxSettingsSize is the maximum size of a settings or key file in bytes. A longer file is withheld.
 const maxSettingsSize = 4 << 20
 
 // readDirLimit returns up to n entries of a directory, and none if the path is not a readable directory.

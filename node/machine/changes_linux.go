@@ -15,35 +15,35 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// A watcher has the kernel report what changes in folders. It is under the lock of the machine.
+// A watcher uses inotify to find out which directories have changed. It is guarded by Machine.mu.
 type watcher struct {
-	inotifyFD   int                     // inotify; -1: there is none
-	targets     map[int32][]watchTarget // what a watch is for
-	maxWatches  int                     // how many watches there may be
+	inotifyFD   int                     // -1 if inotify is unavailable
+	targets     map[int32][]watchTarget // by watch descriptor
+	maxWatches  int
 	buffer      []byte
-	stale       map[*dirState]bool // those with names that may have changed
-	polled      map[*dirState]bool // those with names of which no event tells
+	stale       map[*dirState]bool // directories with names that may have changed
+	polled      map[*dirState]bool // directories with names that have no watch
 	mounts      mountTable
-	newlyLinked map[inode]bool // files that have several names: the lists with others of them may be from before
+	newlyLinked map[inode]bool // files with a new hard link; entries for their other names may be stale
 
-	firstSeq, lastSeq uint64 // the numbers of changes begin here; that of the last one
+	firstSeq, lastSeq uint64 // sequence numbers: the initial value, and that of the latest change
 }
 
 type inode struct{ dev, number uint64 }
 
-// A mark is a folder, or an entry of one.
+// A watchTarget is the directory, or the entry of a directory, that a watch reports on.
 type watchTarget struct {
 	dir  *dirState
-	name string // "": the folder
+	name string // "" for the directory itself
 }
 
-// linkEvents tells that a file gets another name. All else is in the events of its folder.
+// linkEvents reports that a file gets another hard link. The watch on its directory reports all other changes.
 const linkEvents = unix.IN_ATTRIB
 
 const allEvents = unix.IN_ATTRIB | unix.IN_CREATE | unix.IN_DELETE | unix.IN_MODIFY | unix.IN_CLOSE_WRITE | unix.IN_MOVE | unix.IN_DELETE_SELF | unix.IN_MOVE_SELF
 
 func (w *watcher) open() {
-	w.firstSeq = rand.Uint64()>>2 | 1<<40 // so what members know of another Machine is not taken for this one's
+	w.firstSeq = rand.Uint64()>>2 | 1<<40 // random, so that numbers from another Machine are not valid
 	w.lastSeq = w.firstSeq
 	w.targets, w.buffer = make(map[int32][]watchTarget), make([]byte, 1<<16)
 	w.stale, w.polled, w.newlyLinked = make(map[*dirState]bool), make(map[*dirState]bool), make(map[inode]bool)
@@ -54,10 +54,10 @@ func (w *watcher) open() {
 	w.mounts.open()
 	text, _ := os.ReadFile("/proc/sys/fs/inotify/max_user_watches")
 	most, _ := strconv.Atoi(strings.TrimSpace(string(text)))
-	w.maxWatches = most / 2 // the user's editors need some, too
+	w.maxWatches = most / 2 // leave the rest for the user's editors
 }
 
-// Close frees what the machine holds. Its other methods go on working, slowly.
+// Close releases the machine's file descriptors. Its other methods still work afterwards, but more slowly.
 func (m *Machine) Close() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -70,14 +70,15 @@ func (m *Machine) Close() error {
 	return unix.Close(fd)
 }
 
-// watch has changes of a folder (name ""), or of an entry that is at a path, reported from now on. It reports whether they were not before.
+// watch starts watching a directory (if name is "") or one of its entries, which is reachable at the path at. If no
+// watch is available, it falls back to polling. It reports whether the watch is new.
 func (w *watcher) watch(f *dirState, name, at string, what uint32) (isNew bool) {
 	id, budget := -1, w.maxWatches
-	if name != "" { // else at is a link to the folder
+	if name != "" { // for a directory, at may be a link in /proc/self/fd
 		what |= unix.IN_DONT_FOLLOW
 	}
 	if what&unix.IN_MODIFY == 0 {
-		budget /= 2 // a folder without a watch costs more than a file
+		budget /= 2 // save watches for directories, which cost more to poll than files
 	}
 	if w.inotifyFD >= 0 && (name != "" || isLocalFS(at)) {
 		var err error
@@ -105,7 +106,7 @@ func (w *watcher) watch(f *dirState, name, at string, what uint32) (isNew bool) 
 	return true
 }
 
-// unwatch ends what watch began.
+// unwatch undoes watch.
 func (w *watcher) unwatch(f *dirState, name string) {
 	id, had := f.watches[name]
 	delete(f.watches, name)
@@ -121,7 +122,7 @@ func (w *watcher) unwatch(f *dirState, name string) {
 	}
 }
 
-// localFSTypes are the file systems that report every change, by their type: only this machine writes them.
+// localFSTypes has the types of the file systems that report every change, because only this machine writes to them.
 var localFSTypes = map[int64]bool{unix.EXT4_SUPER_MAGIC: true, unix.XFS_SUPER_MAGIC: true, unix.BTRFS_SUPER_MAGIC: true, unix.TMPFS_MAGIC: true, unix.RAMFS_MAGIC: true, unix.F2FS_SUPER_MAGIC: true,
 	unix.OVERLAYFS_SUPER_MAGIC: true, unix.SQUASHFS_MAGIC: true, unix.EROFS_SUPER_MAGIC_V1: true, unix.ISOFS_SUPER_MAGIC: true, unix.MSDOS_SUPER_MAGIC: true, unix.EXFAT_SUPER_MAGIC: true,
 	unix.ECRYPTFS_SUPER_MAGIC: true, unix.NILFS_SUPER_MAGIC: true, unix.REISERFS_SUPER_MAGIC: true, 0x2fc12fc1: true /* ZFS */, 0xca451a4e: true /* bcachefs */, 0x7366746e: true /* NTFS3 */}
@@ -131,7 +132,7 @@ func isLocalFS(at string) bool {
 	return unix.Statfs(at, &st) == nil && localFSTypes[int64(st.Type)]
 }
 
-// markStale notes that a name in a folder may have changed; "": all names.
+// markStale records that a name in a directory may have changed. The name "" stands for all names.
 func (m *Machine) markStale(dir, name string) {
 	if f := m.dirs[dir]; f != nil {
 		m.watcher.markStale(f, name)
@@ -146,9 +147,9 @@ func (w *watcher) markStale(f *dirState, name string) {
 	w.stale[f] = true
 }
 
-// markTreeStale notes that a folder, and all that is in it, may have changed.
+// markTreeStale records that a directory and everything below it may have changed.
 func (m *Machine) markTreeStale(dir string) {
-	if m.dirs[dir] == nil { // members have asked for nothing in it
+	if m.dirs[dir] == nil { // members have requested nothing below it
 		return
 	}
 	for at, f := range m.dirs {
@@ -158,7 +159,7 @@ func (m *Machine) markTreeStale(dir string) {
 	}
 }
 
-// drainEvents takes all events that there are, with the lock held.
+// drainEvents handles all pending mount and inotify events. m.mu must be held.
 func (m *Machine) drainEvents() {
 	for _, at := range m.mounts.changed() {
 		m.markStale(path.Dir(at), path.Base(at))
@@ -181,9 +182,9 @@ func (m *Machine) drainEvents() {
 	}
 }
 
-// handleEvent notes what an event says.
+// handleEvent marks the names that an inotify event affects as stale.
 func (m *Machine) handleEvent(id int32, mask uint32, name string) {
-	if mask&unix.IN_Q_OVERFLOW != 0 { // some events are lost
+	if mask&unix.IN_Q_OVERFLOW != 0 { // events were lost
 		m.markTreeStale("/")
 	}
 	for _, k := range m.targets[id] {
@@ -208,7 +209,8 @@ func (m *Machine) handleEvent(id int32, mask uint32, name string) {
 	}
 }
 
-// takeStaleNames returns the names to read again, by folder; "": all of them. At first those are among them that events tell of, or never do.
+// takeStaleNames returns the names to read again, by directory, and clears their stale marks. The name "" stands for
+// all names. If first is set, it also drains pending events and includes the polled names.
 func (m *Machine) takeStaleNames(first bool) map[*dirState]map[string]bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -230,19 +232,20 @@ func (m *Machine) takeStaleNames(first bool) map[*dirState]map[string]bool {
 	return all
 }
 
-// staleNamesOf returns the names of a folder to read again. They stay doubts: a question for changes that comes meanwhile finds them.
+// staleNamesOf returns the names in one directory that have to be read again. They stay marked, so that a concurrent
+// call of Changed finds them too.
 func (m *Machine) staleNamesOf(f *dirState) map[string]bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.drainEvents()
 	all := f.staleNames()
-	if _, watched := f.watches[""]; !watched { // it was missing, or is new
+	if _, watched := f.watches[""]; !watched { // the directory is new, or was missing
 		all[""] = true
 	}
 	return all
 }
 
-// staleNames returns the names that may have changed, and those of which no event tells.
+// staleNames returns the names that may have changed, including all names that have no watch.
 func (f *dirState) staleNames() map[string]bool {
 	all := make(map[string]bool, len(f.stale))
 	maps.Copy(all, f.stale)
@@ -254,12 +257,14 @@ func (f *dirState) staleNames() map[string]bool {
 	return all
 }
 
-// Changed returns the folders that have changed since an earlier answer, of which since is the Next. An asker begins with 0, before it lists anything.
-// Every change that was made before the question is in the answer. A lost answer does no harm: the asker repeats the question.
+// Changed returns the directories that have changed. since is the Next of the previous answer; a client first calls
+// Changed(0), before it lists anything. The answer includes every change that was made before the call. If an answer is
+// lost, the client can safely repeat the call.
 func (m *Machine) Changed(since uint64) (Changes, error) {
-	m.changesMu.Lock() // a question that comes meanwhile waits for what this one has found
+	m.changesMu.Lock() // a concurrent call waits for the changes that this one finds
 	defer m.changesMu.Unlock()
-	for doubts := m.takeStaleNames(true); len(doubts) > 0; doubts = m.takeStaleNames(false) { // what is read again may cast doubt on others
+	for doubts := m.takeStaleNames(true); len(doubts) > 0; doubts = m.takeStaleNames(false) {
+		// Rereading a directory can make other names stale, hence the loop.
 		if err := m.reread(doubts); err != nil {
 			return Changes{}, err
 		}
@@ -290,7 +295,7 @@ func (m *Machine) Changed(since uint64) (Changes, error) {
 	return c, nil
 }
 
-// reread reads names of folders again.
+// reread reads the given names of each directory again.
 func (m *Machine) reread(doubts map[*dirState]map[string]bool) (err error) {
 	for f, names := range doubts {
 		f.mu.Lock()
@@ -302,7 +307,7 @@ func (m *Machine) reread(doubts map[*dirState]map[string]bool) (err error) {
 			break
 		}
 	}
-	if err != nil { // the next question finds all of them again
+	if err != nil { // mark the names again, so that the next call retries them
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		for f, names := range doubts {
@@ -314,8 +319,8 @@ func (m *Machine) reread(doubts map[*dirState]map[string]bool) (err error) {
 	return err
 }
 
-// markHardLinksStale suspects the entries of files that have got another name since their folder was read. The kernel reports that in the folder of
-// the new name only.
+// markHardLinksStale marks the entries of files that have gained a hard link since their directory was read. The kernel
+// reports a new link only in the directory of the new name.
 func (m *Machine) markHardLinksStale() {
 	m.mu.Lock()
 	linked, folders := m.newlyLinked, m.dirs
@@ -339,7 +344,8 @@ func (m *Machine) markHardLinksStale() {
 	}
 }
 
-// trackDir returns what is known of a folder. Those around it are watched as well: one of them may be renamed.
+// trackDir returns the state of a directory, and creates it if necessary. It also watches the directory's ancestors,
+// because any of them may be renamed.
 func (m *Machine) trackDir(dir string) (*dirState, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

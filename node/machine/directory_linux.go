@@ -14,32 +14,34 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// A folder is one of which members have asked, or one around it.
+// A dirState is the cached state of a directory that members have requested, or of an ancestor of one.
 type dirState struct {
 	path string
 
-	mu       sync.Mutex      // held while the folder is read
-	loaded   bool            // now was read
-	listing  tree.Folder     // its entries are never written again: members have them
-	lookedUp map[string]bool // the names for which members have asked: the entries, if the folder may not be listed
-	listed   bool            // members know the list
+	mu       sync.Mutex      // held while the directory is read; guards the next four fields
+	loaded   bool            // listing has been read
+	listing  tree.Folder     // its Entries are shared with callers and never modified
+	lookedUp map[string]bool // names requested with Look; the only entries if it may not be listed
+	listed   bool            // a member has requested the listing
 
-	// Under the lock of the machine:
-	changedSeq    uint64            // when the list was last another one, as a number of the watcher
-	changedNames  map[string]uint64 // names that have changed, and when last; all of those since newest
+	// The remaining fields are guarded by Machine.mu.
+	changedSeq    uint64            // the sequence number of the listing's latest change
+	changedNames  map[string]uint64 // the latest change of each name; complete since namesSinceSeq
 	namesSinceSeq uint64
-	watches       map[string]int32  // of the folder (""), and of entries that can change without an event of the folder; -1: by stat only
-	stale         map[string]bool   // names that may have changed; "": all of them
-	cachedFiles   map[string]bool   // names of files that members have cached; true: a writer has closed it since the last check
-	formerlyEmpty map[string]uint64 // names of files that were empty, and when they last stopped being so
+	watches       map[string]int32  // watch descriptors by name ("" is the directory); -1 means polled
+	stale         map[string]bool   // names that may have changed; "" stands for all
+	cachedFiles   map[string]bool   // files that members have cached; true if closed by a writer since the last check
+	formerlyEmpty map[string]uint64 // files that were empty, with the change that filled them
 }
 
-// maxLookups bounds the folders for which members can ask, and the names in those that they may not list. Each takes some hundred bytes here.
+// maxLookups bounds the directories that members can request, and the names that they can look up in unlisted
+// directories. Each takes a few hundred bytes of memory.
 const maxLookups = 1_000_000
 
 var errTooManyLookups = fmt.Errorf("commands on other machines have looked up more than %d file names, which is the limit: run the command on this machine", maxLookups)
 
-// List returns what is in a folder. If it may not be listed, that are the names for which members have asked. The caller does not write to the entries.
+// List returns the entries of a directory. If the directory may not be listed, it returns only the names that members
+// have looked up. The caller must not modify the entries.
 func (m *Machine) List(dir string) (tree.Folder, error) {
 	if err := validatePath(dir); err != nil {
 		return tree.Folder{}, err
@@ -57,7 +59,8 @@ func (m *Machine) List(dir string) (tree.Folder, error) {
 	return f.listing, err
 }
 
-// Look returns a path in a folder that may not be listed. The error wraps fs.ErrNotExist if there is none.
+// Look returns the entry for a path in a directory that may not be listed. The error wraps fs.ErrNotExist if the path
+// does not exist.
 func (m *Machine) Look(at string) (e tree.Entry, err error) {
 	if err := validatePath(at); err != nil {
 		return e, err
@@ -106,8 +109,8 @@ func (m *Machine) recordLookup(f *dirState, name string) error {
 	return nil
 }
 
-// update reads names of a folder again ("": all of them), with its lock held. It notes if the list is another one then, but for a name that is asked
-// for the first time.
+// update reads the given names of a directory again, or all names if they include "". It records any difference as a
+// change, except for the appearance of first, a name that is looked up for the first time. f.mu must be held.
 func (m *Machine) update(f *dirState, names map[string]bool, first string) error {
 	d, err := m.openDir(f)
 	if err != nil {
@@ -146,10 +149,10 @@ func (m *Machine) update(f *dirState, names map[string]bool, first string) error
 			}
 		}
 		if a.Type() == tree.TypeFolder && (a.Ino != b.Ino || a.Dev != b.Dev) {
-			m.markTreeStale(path.Join(f.path, name)) // another folder has its path
+			m.markTreeStale(path.Join(f.path, name)) // another directory has replaced it
 		}
 	}
-	if now.Partial != was.Partial || now.Missing != was.Missing { // members do not have the names in it, or others
+	if now.Partial != was.Partial || now.Missing != was.Missing { // the list of changed names would be incomplete
 		f.namesSinceSeq = next
 	}
 	if other {
@@ -158,10 +161,11 @@ func (m *Machine) update(f *dirState, names map[string]bool, first string) error
 	return nil
 }
 
-// maxChangedNames is how many names are noted of a folder. If more have changed, its whole list is the answer.
+// maxChangedNames is how many changed names are tracked for each directory. If more have changed, Changed reports only
+// the whole listing.
 const maxChangedNames = 1000
 
-// noteChange records that a name has changed, with the lock of the machine held.
+// noteChange records that a name has changed. Machine.mu must be held.
 func (f *dirState) noteChange(name string, when uint64) {
 	if f.changedNames == nil || len(f.changedNames) >= maxChangedNames {
 		if f.changedNames != nil {
@@ -172,7 +176,8 @@ func (f *dirState) noteChange(name string, when uint64) {
 	f.changedNames[name] = when
 }
 
-// changesSince returns the names that have changed since; false: that is not known. The lock of the machine is held.
+// changesSince returns the names that have changed after the given sequence number. ok is false if they are not known.
+// Machine.mu must be held.
 func (f *dirState) changesSince(since uint64) (names []string, ok bool) {
 	if since < f.namesSinceSeq {
 		return nil, false
@@ -185,7 +190,7 @@ func (f *dirState) changesSince(since uint64) (names []string, ok bool) {
 	return names, true
 }
 
-// entryOf returns the entry of a name, which has none if it is not there.
+// entryOf returns the entry with the given name, or the zero Entry if there is none.
 func entryOf(all []tree.Entry, name string) (e tree.Entry) {
 	if i, ok := tree.Find(all, name); ok {
 		e = all[i]
@@ -193,15 +198,15 @@ func entryOf(all []tree.Entry, name string) (e tree.Entry) {
 	return e
 }
 
-// A dir is a folder that is read.
+// A dirReader reads the entries of one open directory.
 type dirReader struct {
 	machine          *Machine
 	state            *dirState
-	fd               int // -1: nothing is in it
+	fd               int // -1 if the directory is missing or is shown as empty
 	self             tree.Entry
 	missing, partial bool
-	private          bool // other users of this machine may not find names in it
-	writable         bool // it is of the user's work
+	private          bool // its area is publicOnly, and other users may not search it
+	writable         bool // members may change its files
 	buffer           []byte
 }
 
@@ -211,7 +216,7 @@ func (d *dirReader) close() {
 	}
 }
 
-// openDir opens a folder. It is watched from then on, so no change is between reading and watching.
+// openDir opens a directory for reading. It adds the watch first, so that no change falls between reading and watching.
 func (m *Machine) openDir(f *dirState) (*dirReader, error) {
 	d := &dirReader{machine: m, state: f, fd: -1}
 	if m.accessTo(f.path, tree.TypeFolder)&perMachine != 0 {
@@ -273,7 +278,7 @@ func (d *dirReader) readAll() (all []tree.Entry, err error) {
 	return all, nil
 }
 
-// refresh returns entries with some of them read again.
+// refresh returns the entries in was, with the given names read again. It does not modify was.
 func (d *dirReader) refresh(was []tree.Entry, names map[string]bool) []tree.Entry {
 	all := was
 	for name := range names {
@@ -300,18 +305,19 @@ func (d *dirReader) refresh(was []tree.Entry, names map[string]bool) []tree.Entr
 	return all
 }
 
-// entry returns a name in the folder; false: it is not there.
+// entry reads the entry for a name, and watches it if necessary. ok is false if the name does not exist.
 func (d *dirReader) entry(name string) (e tree.Entry, ok bool) {
 	var st unix.Stat_t
 	if d.fd < 0 || isInternalName(name) {
 		return e, false
 	}
-	if err := unix.Fstatat(d.fd, name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil { // if it is there, it may be a lost file system
+	if err := unix.Fstatat(d.fd, name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
+		// An error other than ENOENT may come from a disconnected file system, so the name is listed as withheld.
 		return tree.Entry{Name: name, Mode: tree.TypeFile, Nlink: 1, Withheld: true}, err != unix.ENOENT
 	}
 	what, kind := uint32(0), st.Mode&tree.TypeMask
 	switch {
-	case kind == tree.TypeFolder || st.Nlink > 1: // it changes with what is in it, or by another name
+	case kind == tree.TypeFolder || st.Nlink > 1: // these can change without an event in this directory
 		what = allEvents
 	case kind == tree.TypeFile && d.writable:
 		what = linkEvents
@@ -337,7 +343,7 @@ func entryFromStat(name string, st *unix.Stat_t) tree.Entry {
 		MTime: st.Mtim.Nano(), CTime: st.Ctim.Nano(), Ino: st.Ino, Dev: st.Dev, Rdev: st.Rdev}
 }
 
-// visibleEntry returns a name in the folder as members see it.
+// visibleEntry returns the entry for a name as members may see it.
 func (d *dirReader) visibleEntry(name string, st *unix.Stat_t) (e tree.Entry, ok bool) {
 	rights := d.machine.accessTo(strings.TrimSuffix(d.state.path, "/")+"/"+name, st.Mode)
 	if rights&perMachine != 0 && st.Mode&tree.TypeMask != tree.TypeFolder {

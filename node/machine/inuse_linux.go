@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// InUse reports whether a process has a regular file open or mapped for writing, or holds an exclusive lock on it. The
-// caller has opened the file for reading. Of another user's file, and on a network file system, only locks are seen.
+// InUse reports whether any process has a regular file open or mapped for writing, or holds an exclusive lock on it. f
+// must be open for reading. For another user's file, and on a network file system, only locks are detected.
 func InUse(f *os.File) bool { return isInUse(int(f.Fd())) }
 
 func isInUse(fd int) bool {
@@ -16,11 +16,11 @@ func isInUse(fd int) bool {
 	}
 	_ = unix.Flock(fd, unix.LOCK_UN)
 	var fs unix.Statfs_t
-	if unix.Fstatfs(fd, &fs) != nil || !localFSTypes[int64(fs.Type)] { // NFS refuses leases for reasons of its own
+	if unix.Fstatfs(fd, &fs) != nil || !localFSTypes[int64(fs.Type)] { // NFS refuses leases for other reasons too
 		return false
 	}
-	// The kernel refuses a read lease while the file has a writer. A writer that arrives during the lease has this
-	// process signalled, and SIGURG is harmless.
+	// The kernel refuses a read lease while the file has a writer. A writer that arrives during the lease causes a
+	// signal to this process, so choose the harmless SIGURG.
 	_, _ = unix.FcntlInt(uintptr(fd), unix.F_SETSIG, int(unix.SIGURG))
 	_, err := unix.FcntlInt(uintptr(fd), unix.F_SETLEASE, unix.F_RDLCK)
 	if err == nil {
@@ -39,17 +39,17 @@ func isInUseAt(dir int, name string) bool {
 	return isInUse(fd)
 }
 
-// isLocked reports whether a record lock on any part of a file rules out one of this type.
+// isLocked reports whether a record lock on any part of a file conflicts with a lock of the given kind.
 func isLocked(fd int, kind int16) bool {
 	lock := unix.Flock_t{Type: kind}
 	return unix.FcntlFlock(uintptr(fd), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK
 }
 
 // TryLock takes a lock without waiting, on behalf of a command on another node. It returns false if another process
-// holds a lock that rules this one out. The lock ends when the caller closes the file, which it has opened for reading.
+// holds a conflicting lock. f must be open for reading, and closing it releases the lock.
 //
-// A record lock (fcntl) covers the whole file. If it is exclusive it requires that there is no other lock, but then
-// keeps out only other exclusive ones, because the file is not open for writing.
+// A record lock (fcntl) covers the whole file. An exclusive record lock requires that there is no other lock, but then
+// blocks only other exclusive locks, because the file is not open for writing.
 func TryLock(f *os.File, record, exclusive bool) bool {
 	fd := int(f.Fd())
 	if !record {

@@ -17,25 +17,27 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// A Machine is what members may see of this one. Its methods may be called concurrently. The caller closes it.
+// A Machine is the view of this machine's files that members get. Its methods may be called concurrently. The caller
+// must close it.
 type Machine struct {
 	scopeMu     sync.RWMutex
 	scope       scope
 	linksOnce   sync.Once
-	linkTargets []string // what the links of the project name; written once, with links
+	linkTargets []string // targets of the project's symbolic links; written once, under linksOnce
 
-	changesMu  sync.Mutex // held while a question for changes is answered
+	changesMu  sync.Mutex // held by Changed
 	mu         sync.Mutex
-	dirs       map[string]*dirState // of which members have asked, and those around them
-	numLookups int                  // names in all of them for which members have asked
+	dirs       map[string]*dirState // the requested directories and their ancestors
+	numLookups int                  // names that members have looked up or cached, in all directories
 	watcher
 
-	dirsWithReads []*dirState   // the folders with files that members have cached; guarded by mu, and only appended to
+	dirsWithReads []*dirState   // directories with files that members have cached; append-only, guarded by mu
 	checkMu       sync.Mutex    // held by CheckReads
 	numChecks     atomic.Uint64 // the number of checks that have begun
 }
 
-// Open returns the machine as the commands of a project see it. The error wraps errors.ErrUnsupported if this system cannot protect its files.
+// Open returns the view of this machine for the commands of a project. The error wraps errors.ErrUnsupported if this
+// system lacks the features that are needed to protect its files.
 func Open(p Project) (*Machine, error) {
 	if _, err := openPath("/", unix.O_PATH); err != nil {
 		return nil, fmt.Errorf("sharing this machine's files with other machines requires Linux 5.6 and /proc: %w (%w)", errors.ErrUnsupported, err)
@@ -50,7 +52,7 @@ func Open(p Project) (*Machine, error) {
 	return m, nil
 }
 
-// Name lets members read and change the paths that the words of a command line name, until drop.
+// Name lets members read and change the paths that appear in a command line, until drop is called.
 func (m *Machine) Name(args []string) (drop func()) {
 	m.scopeMu.RLock()
 	all, venvs := m.scope.namedPaths(args)
@@ -75,7 +77,7 @@ func (m *Machine) Name(args []string) (drop func()) {
 		m.markStale(path.Dir(at), path.Base(at))
 		m.markTreeStale(at)
 	}
-	return sync.OnceFunc(func() { // lists may still say that other paths travel: Open and MayChange have the last word
+	return sync.OnceFunc(func() { // cached listings may still offer these paths, but Open and MayChange decide
 		count(-1)
 		for _, at := range all {
 			if m.IsPrivate(at) {
@@ -103,34 +105,37 @@ func (m *Machine) addVenvs(venvs []string) {
 	}
 }
 
-// Advise returns the paths to pass to --show so that commands with these needs can run on other machines. It leaves out needs that are private.
+// Advise returns the paths to pass to --show so that commands with these needs can run on other machines. It leaves out
+// needs that are private.
 func (m *Machine) Advise(needs []Need) []string {
 	m.scopeMu.RLock()
 	defer m.scopeMu.RUnlock()
 	return m.scope.advise(needs)
 }
 
-// ID tells this Machine from all others of the home.
+// ID returns a number that distinguishes this Machine from all others on the home node.
 func (m *Machine) ID() uint64 { return m.firstSeq }
 
-// Project returns the folder that belongs to the commands: the work tree of git, or where they run. "" if that would be too much.
+// Project returns the project's root: the git work tree, or else the commands' working directory. It returns "" if that
+// directory is too broad to share, such as HOME.
 func (m *Machine) Project() string { return m.scope.projectRoot }
 
-// accessTo returns what a member may do with a path.
+// accessTo returns the rights that members have to a path with the given mode.
 func (m *Machine) accessTo(at string, mode uint32) access {
 	m.scopeMu.RLock()
 	defer m.scopeMu.RUnlock()
 	return m.scope.accessTo(at, mode)
 }
 
-// IsInstalled reports whether a path is of the system or of a program, rather than of the user's work: members may change it only where it is named.
+// IsInstalled reports whether a path belongs to the system or to an installed program, rather than to the user's work.
+// Members may change such a path only if the user has named it.
 func (m *Machine) IsInstalled(at string) bool {
 	m.scopeMu.RLock()
 	defer m.scopeMu.RUnlock()
 	return m.scope.isInstalled(at)
 }
 
-// Kept returns what another machine needs to keep a snapshot of this one.
+// Kept returns the rules that another machine needs in order to serve a snapshot of this one.
 func (m *Machine) Kept() *Kept {
 	m.allowLinkTargets()
 	m.scopeMu.RLock()
@@ -138,14 +143,16 @@ func (m *Machine) Kept() *Kept {
 	return m.scope.exportRules(m.linkTargets)
 }
 
-// IsPrivate reports whether a path is a secret, or a folder such as HOME: no one should be advised to give it out.
+// IsPrivate reports whether a path is a secret or a broad directory such as HOME. The user should never be advised to
+// share such a path.
 func (m *Machine) IsPrivate(at string) bool {
 	m.scopeMu.RLock()
 	defer m.scopeMu.RUnlock()
 	return m.scope.isSecret(at) || m.scope.isTooBroad(at)
 }
 
-// allowLinkTargets lets members read what the links of the project name. It comes before the first result: results do not add to what members may read.
+// allowLinkTargets lets members read the targets of the project's symbolic links. It does its work once, and must be
+// called before the first result is applied, so that results cannot extend the readable files.
 func (m *Machine) allowLinkTargets() {
 	m.linksOnce.Do(func() {
 		m.scopeMu.RLock()
@@ -160,7 +167,8 @@ func (m *Machine) allowLinkTargets() {
 	})
 }
 
-// Names returns the hashes of all names in a folder that may not be listed. With them a snapshot can tell that a name is not there, as this Machine would.
+// Names returns the hashes of all names in a directory that may not be listed. With them a snapshot can tell that a
+// name does not exist, as this Machine would.
 func (m *Machine) Names(dir string) (hashes []uint64, err error) {
 	if err := validatePath(dir); err != nil {
 		return nil, err
@@ -180,17 +188,18 @@ func (m *Machine) Names(dir string) (hashes []uint64, err error) {
 	return hashes, err
 }
 
-// MayChange returns an error if a result may not take the place of a path, or be made there. mode is that of the result, as stat(2) has it, and 0 if
-// the path is deleted. The caller asks for each path in a folder that is deleted or moved.
+// MayChange returns an error if a result may not create, replace or delete a path. mode is the stat(2) mode of the new
+// file, or 0 for a deletion. For a directory that is deleted or moved, the caller must check each path in it.
 func (m *Machine) MayChange(at string, mode uint32) error { return m.ForResult()(at, mode) }
 
-// ForResult returns MayChange for the paths of one result, folders before their contents. A folder may take the place of a file or link, which is still there when the
-// caller asks for what is in the folder. Each folder is looked at once, and not for each file in it.
+// ForResult returns a function like MayChange for the paths of one result. Directories must be checked before their
+// contents. A new directory may replace a file or link, which still exists when its contents are checked. The function
+// examines each directory on disk only once.
 func (m *Machine) ForResult() func(at string, mode uint32) error {
 	reached := make(map[string]bool)
 	return func(at string, mode uint32) error {
 		err := m.mayChange(at, mode)
-		if dir := path.Dir(at); err == nil && mode != 0 && !reached[dir] { // what cannot be reached need not be deleted
+		if dir := path.Dir(at); err == nil && mode != 0 && !reached[dir] { // an unreachable path needs no deletion
 			err = checkReachable(dir, at)
 			reached[dir] = err == nil
 		}
@@ -215,22 +224,23 @@ func (m *Machine) mayChange(at string, mode uint32) error {
 	return nil
 }
 
-// checkReachable returns an error if the folder of a path cannot be reached without links.
+// checkReachable returns an error if dir, the parent of at, cannot be reached without following a symbolic link.
 func checkReachable(dir, at string) error {
 	for up := range ancestors(dir) {
 		fd, err := openPath(up, unix.O_PATH|unix.O_DIRECTORY)
 		if err == nil {
 			return unix.Close(fd)
 		}
-		if !errors.Is(err, fs.ErrNotExist) { // else another result makes this folder
+		if !errors.Is(err, fs.ErrNotExist) { // a missing directory is created by another result
 			return &fs.PathError{Op: "change", Path: at, Err: fmt.Errorf("%s is a symbolic link or not a directory: %w", up, err)}
 		}
 	}
 	return nil
 }
 
-// Parent opens the folder of a path that MayChange allows, to make, replace or delete the path in it. No part of the way is a link, even if another
-// result makes one after MayChange. The error wraps fs.ErrNotExist if there is no such folder yet. The caller closes the folder.
+// Parent opens the parent directory of a path that MayChange allows, so that the caller can create, replace or delete
+// the path. It follows no symbolic link, even one that another result has created since MayChange. The error wraps
+// fs.ErrNotExist if the directory does not exist yet. The caller must close the directory.
 func (m *Machine) Parent(at string) (*os.Root, error) {
 	if err := validatePath(at); err != nil {
 		return nil, err
@@ -243,10 +253,11 @@ func (m *Machine) Parent(at string) (*os.Root, error) {
 	return os.OpenRoot(procFDPath(fd))
 }
 
-// IsCache reports whether new files of a path stay on the node that made them, and never make a conflict.
+// IsCache reports whether a path is in a cache. New files in a cache stay on the node that created them, and never
+// cause a conflict.
 func (m *Machine) IsCache(at string) bool { return m.scope.isCache(at) }
 
-// validatePath returns an error for a path that is not absolute, or not in its shortest form.
+// validatePath returns an error unless a path is absolute, clean and free of NUL bytes.
 func validatePath(at string) error {
 	if !path.IsAbs(at) || path.Clean(at) != at || strings.ContainsRune(at, 0) {
 		return &fs.PathError{Op: "find", Path: at, Err: syscall.EINVAL}
@@ -254,15 +265,16 @@ func validatePath(at string) error {
 	return nil
 }
 
-// errRenamed says that a file was renamed while it was opened.
+// errRenamed reports that a file was renamed while it was being opened.
 var errRenamed = errors.New("the file was renamed while it was being opened")
 
-// openPath opens a path in which no part is a link. What it returns has exactly this path, so the rules for the path are those for the file.
+// openPath opens a path without following any symbolic link. It verifies that the opened file has exactly this path, so
+// the rules for the path apply to the file.
 func openPath(at string, flags uint64) (int, error) {
 	how := unix.OpenHow{Flags: flags | unix.O_CLOEXEC | unix.O_NOFOLLOW, Resolve: unix.RESOLVE_NO_SYMLINKS | unix.RESOLVE_NO_MAGICLINKS}
 	for {
 		fd, err := unix.Openat2(unix.AT_FDCWD, at, &how)
-		if err == unix.EINTR || err == unix.EAGAIN { // something was renamed meanwhile
+		if err == unix.EINTR || err == unix.EAGAIN { // a signal or a concurrent rename
 			continue
 		}
 		if err != nil {
@@ -280,16 +292,17 @@ func openPath(at string, flags uint64) (int, error) {
 	}
 }
 
-// procFDPath is a path by which this process opens again what a descriptor is of.
+// procFDPath returns the path through which this process can reopen the file behind a descriptor.
 func procFDPath(fd int) string { return "/proc/self/fd/" + strconv.Itoa(fd) }
 
-// isGone reports whether openPath has not found what it should open.
+// isGone reports whether an error from openPath means that the expected file is not at its path.
 func isGone(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) || errors.Is(err, syscall.ELOOP) || errors.Is(err, errRenamed)
 }
 
-// Open returns a file for reading if it is still the one that e describes; nil: as it is now, of which a result is to be a copy. The caller closes
-// it, and asks IsStill when it has read the contents. The error wraps ErrWithheld, ErrChanged, or that of the system.
+// Open opens a file for reading if it still matches e. If e is nil, it opens the current version, which is for results
+// that copy the file. After reading, the caller must call IsStill and close the file. The error wraps ErrWithheld,
+// ErrChanged or a system error.
 func (m *Machine) Open(at string, e *tree.Entry) (*os.File, error) {
 	if err := validatePath(at); err != nil {
 		return nil, err
@@ -297,7 +310,7 @@ func (m *Machine) Open(at string, e *tree.Entry) (*os.File, error) {
 	f, err := m.open(at, e)
 	if errors.Is(err, ErrChanged) {
 		m.mu.Lock()
-		m.markStale(path.Dir(at), "") // the list was wrong, though no event said so
+		m.markStale(path.Dir(at), "") // the listing is stale, although no event reported that
 		m.mu.Unlock()
 	}
 	if err != nil {
@@ -307,7 +320,7 @@ func (m *Machine) Open(at string, e *tree.Entry) (*os.File, error) {
 }
 
 func (m *Machine) open(at string, e *tree.Entry) (*os.File, error) {
-	place, err := openPath(at, unix.O_PATH) // which neither waits for a pipe nor wakes a device
+	place, err := openPath(at, unix.O_PATH) // O_PATH neither blocks on a pipe nor activates a device
 	if isGone(err) {
 		return nil, ErrChanged
 	}
@@ -335,7 +348,7 @@ func (m *Machine) open(at string, e *tree.Entry) (*os.File, error) {
 	return m.screenFile(os.NewFile(uintptr(fd), at), at, &st)
 }
 
-// canSend reports whether the contents of a path may travel.
+// canSend reports whether the rules allow sending a file's contents to members.
 func (m *Machine) canSend(at string, st *unix.Stat_t) bool {
 	if st.Mode&tree.TypeMask != tree.TypeFile {
 		return false
@@ -348,7 +361,7 @@ func (m *Machine) canSend(at string, st *unix.Stat_t) bool {
 	return rights&(mayRead|mayReadSettings) != 0 && (rights&publicOnly == 0 || isWorldSearchable(path.Dir(at)))
 }
 
-// isWorldSearchable reports whether every user of this machine may find names in a folder.
+// isWorldSearchable reports whether every user of this machine may search a directory and its ancestors.
 func isWorldSearchable(dir string) bool {
 	for up := range ancestors(dir) {
 		var st unix.Stat_t
@@ -359,8 +372,9 @@ func isWorldSearchable(dir string) bool {
 	return true
 }
 
-// screenFile closes a file and returns ErrWithheld if it holds a secret, or is a program with rights of its own. Of what it has looked at it returns a
-// copy that cannot change, with the same time.
+// screenFile returns ErrWithheld if a file contains a secret or is a program with capabilities. If it had to scan the
+// contents, it returns an immutable copy of the scanned text, with the same modification time. It closes f unless it
+// returns f.
 func (m *Machine) screenFile(f *os.File, at string, st *unix.Stat_t) (*os.File, error) {
 	m.scopeMu.RLock()
 	looks := m.scope.needsSecretScan(at)
@@ -376,7 +390,7 @@ func (m *Machine) screenFile(f *os.File, at string, st *unix.Stat_t) (*os.File, 
 	}
 	text := make([]byte, st.Size+1)
 	if n, err = f.ReadAt(text, 0); err == nil {
-		return nil, ErrChanged // it grows
+		return nil, ErrChanged // the file has grown
 	}
 	if HasSecret(text[:n]) {
 		return nil, ErrWithheld
@@ -384,7 +398,7 @@ func (m *Machine) screenFile(f *os.File, at string, st *unix.Stat_t) (*os.File, 
 	return sealedFile(text[:n], at, st)
 }
 
-// sealedFile returns a file in memory that cannot change, with the time of another one.
+// sealedFile returns an immutable in-memory file with the given contents and the modification time in st.
 func sealedFile(text []byte, at string, st *unix.Stat_t) (*os.File, error) {
 	fd, err := unix.MemfdCreate("settings", unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
 	if err != nil {
@@ -402,10 +416,11 @@ func sealedFile(text []byte, at string, st *unix.Stat_t) (*os.File, error) {
 
 const allSeals = unix.F_SEAL_WRITE | unix.F_SEAL_GROW | unix.F_SEAL_SHRINK | unix.F_SEAL_SEAL
 
-// IsStill is the function of this name.
+// IsStill calls the package-level function IsStill.
 func (*Machine) IsStill(f *os.File, e *tree.Entry) bool { return IsStill(f, e) }
 
-// IsStill reports whether a file that Open has returned still has the contents of e. Without that the caller drops what it has read.
+// IsStill reports whether a file that Open returned still has the contents of e. If not, the caller must discard the
+// data that it has read.
 func IsStill(f *os.File, e *tree.Entry) bool {
 	var st unix.Stat_t
 	if unix.Fstat(int(f.Fd()), &st) != nil {

@@ -14,7 +14,7 @@ import (
 
 var errUnsupportedOS = fmt.Errorf("only a Linux machine can share its whole file system with commands on other nodes: %w", errors.ErrUnsupported)
 
-// A Machine is what members see of this one. This system has none.
+// A Machine is the view of this machine's files that members get. It is not supported on this system.
 type Machine struct{}
 
 // Open returns an error that wraps errors.ErrUnsupported.
@@ -76,7 +76,7 @@ func (*Machine) Project() string { return "" }
 // ID returns 0.
 func (*Machine) ID() uint64 { return 0 }
 
-// A Root is the files of the machine.
+// A Root applies results to the machine's files. It is not supported on this system.
 type Root struct{ *os.Root }
 
 // Root returns nil.
@@ -96,7 +96,7 @@ func (*Machine) Edited(uint64, time.Time) (map[string]tree.Entry, error) {
 	return nil, errUnsupportedOS
 }
 
-// InUse returns false, because this system does not tell.
+// InUse returns false, because this system cannot detect writers.
 func InUse(*os.File) bool { return false }
 
 // TryLock returns true without taking a lock.

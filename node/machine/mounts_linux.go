@@ -8,10 +8,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// mountTable are the file systems of this machine. No folder reports that another one is mounted over it.
+// A mountTable tracks this machine's mounts, because inotify does not report that a file system is mounted over a
+// directory.
 type mountTable struct {
-	fd           int               // no os.File: Go would wait for its events, too, and take them away; -1: not known
-	byMountPoint map[string]string // what is mounted, by place
+	// fd is the open mountinfo file, or -1. It is not an os.File, because Go's poller would consume its events.
+	fd           int
+	byMountPoint map[string]string // the lines of mountinfo
 }
 
 const mountInfoPath = "/proc/self/mountinfo"
@@ -31,9 +33,9 @@ func (m *mountTable) close() {
 	}
 }
 
-// changed returns the places where something else is mounted than before.
+// changed returns the mount points that have changed since the previous call.
 func (m *mountTable) changed() (places []string) {
-	ask := []unix.PollFd{{Fd: int32(m.fd), Events: unix.POLLPRI}} // a negative one is not asked
+	ask := []unix.PollFd{{Fd: int32(m.fd), Events: unix.POLLPRI}} // poll ignores a negative descriptor
 	if n, err := unix.Poll(ask, 0); n <= 0 || err != nil || ask[0].Revents&unix.POLLPRI == 0 {
 		return nil
 	}
@@ -57,12 +59,12 @@ func (m *mountTable) read() {
 	text, _ := os.ReadFile(mountInfoPath)
 	for line := range strings.Lines(string(text)) {
 		if fields := strings.Fields(line); len(fields) > 4 {
-			m.byMountPoint[unescapeMountPath(fields[4])] += line // several may be on top of each other
+			m.byMountPoint[unescapeMountPath(fields[4])] += line // mounts may be stacked
 		}
 	}
 }
 
-// unescapeMountPath returns a path in which the kernel has written spaces and the like as \040.
+// unescapeMountPath decodes the octal escapes, such as \040 for a space, in a path from mountinfo.
 func unescapeMountPath(at string) string {
 	var b strings.Builder
 	for len(at) > 0 {

@@ -9,8 +9,8 @@ import (
 	"unicode"
 )
 
-// foldName returns one form for all names that may be the same file on some system: without regard to case, to characters that are not seen, and to what
-// Windows ignores at the end.
+// foldName returns a canonical form for all names that may refer to the same file on some system. It ignores case,
+// invisible characters, and the suffixes that Windows ignores.
 func foldName(name string) string {
 	if isFolded(name) {
 		return name
@@ -21,7 +21,7 @@ func foldName(name string) string {
 			return -1
 		}
 		for other := unicode.SimpleFold(r); other != r; other = unicode.SimpleFold(other) {
-			if 'a' <= other && other <= 'z' { // of several, as for a long s
+			if 'a' <= other && other <= 'z' { // prefer the ASCII letter, as for a long s
 				return other
 			}
 		}
@@ -39,9 +39,9 @@ func isFolded(name string) bool {
 	return name == "" || name[len(name)-1] != ' ' && name[len(name)-1] != '.'
 }
 
-// nameSet are those of files or folders, some with that of the folder around them.
+// A nameSet is a set of file or directory name patterns. A pattern may include the name of the parent directory.
 type nameSet struct {
-	exact              map[[2]string]bool // with the name of the folder, or without
+	exact              map[[2]string]bool // keyed by parent (or "" for any) and name
 	prefixes, suffixes []string           // from "name*" and "*.name"
 }
 
@@ -60,7 +60,7 @@ func newNameSet(all string) (n nameSet) {
 	return n
 }
 
-// has reports whether a name in a folder is one of them. Both are plain.
+// has reports whether a name in the given parent directory is in the set. Both must be folded with foldName.
 func (n *nameSet) has(folder, name string) bool {
 	return n.exact[[2]string{"", name}] || n.exact[[2]string{folder, name}] ||
 		slices.ContainsFunc(n.prefixes, func(p string) bool { return strings.HasPrefix(name, p) }) ||
@@ -68,7 +68,7 @@ func (n *nameSet) has(folder, name string) bool {
 }
 
 var (
-	// secretDirs hold keys, passwords and sessions, with all that is in them.
+	// secretDirs are directories with keys, passwords and sessions. Everything in them is secret.
 	secretDirs = newNameSet(`.ssh .gnupg .aws .azure .kube .docker .oci .password-store .pki .mozilla .thunderbird .subversion/auth .terraform.d .minikube kwalletd
 		.config/gcloud .config/gh .config/glab-cli .config/hub .config/op .config/rclone .config/sops .config/filch .config/doctl .config/configstore .config/heroku
 		.config/google-chrome .config/chromium .config/microsoft-edge .config/bravesoftware .config/vivaldi .config/opera .config/keepassxc .config/bitwarden
@@ -79,18 +79,19 @@ var (
 		huggingface/token rclone.conf id_rsa id_dsa id_ecdsa id_ecdsa_sk id_ed25519 id_ed25519_sk krb5cc* *.key *.p12 *.pfx *.jks *.keystore *.keyring *.kdbx *.ppk
 		.credentials .secrets kubeconfig application_default_credentials.json hex.config`)
 
-	// settingsFiles may have a key or a password in them, and travel without: see HasSecret.
+	// settingsFiles may contain a key or a password, and are shared only if they do not. See HasSecret.
 	settingsFiles = newNameSet(`.gitconfig git/config .git/config .git/config.worktree .gitmodules .npmrc .yarnrc .yarnrc.yml pip.conf pip.ini .condarc .wgetrc .curlrc .my.cnf
 		.bundle/config .m2/settings.xml .gradle/gradle.properties nuget.config .cargo/config .cargo/config.toml .cabal/config *.pem *.p8 *.pk8`)
 
-	// autorunFiles start programs at home without being asked to: those of shells, sessions, editors and debuggers.
+	// autorunFiles make shells, sessions, editors and debuggers start programs automatically on the home machine.
 	autorunFiles = newNameSet(`.profile .bashrc .bash_profile .bash_login .bash_logout .bash_aliases .zshrc .zshenv .zprofile .zlogin .zlogout .kshrc .mkshrc .cshrc .tcshrc .login .logout
 		.xprofile .xinitrc .xsession .xsessionrc .pam_environment .inputrc .vimrc .gvimrc .exrc .nvimrc .nvim.lua .emacs .gdbinit .lldbinit .pythonrc .pythonstartup .rprofile
 		.gitconfig .mailcap .forward .procmailrc .screenrc .tmux.conf .dir-locals.el .hg/hgrc usercustomize.py sitecustomize.py`)
 	autorunDirs = newNameSet(`.ssh .gnupg .vim .emacs.d .vscode .config/fish .config/autostart .config/systemd .config/environment.d .config/nvim .config/git .config/direnv .husky .githooks`)
 )
 
-// secretIndex returns the first part of a path that holds a secret, -1: there is none. dir: the path is a folder.
+// secretIndex returns the index of the first path element that marks a secret, or -1 if there is none. dir reports that
+// the path is a directory.
 func secretIndex(parts []string, dir bool) int {
 	up := ""
 	for i, p := range parts {
@@ -107,10 +108,11 @@ func secretIndex(parts []string, dir bool) int {
 	return -1
 }
 
-// isInternalName reports whether a name is that of a file of filch. Members are not told of those.
+// isInternalName reports whether a name belongs to one of filch's own files, which are hidden from members.
 func isInternalName(name string) bool { return name == ".filch" || strings.HasPrefix(name, ".filch-") }
 
-// venvEntries is what Python makes in a virtual environment, which some call .env.
+// venvEntries are the top-level names in a Python virtual environment. They distinguish an environment named .env from
+// a secret.
 var venvEntries = map[string]bool{"bin": true, "lib": true, "lib64": true, "include": true, "share": true, "pyvenv.cfg": true}
 
 func isSample(name string) bool {
@@ -121,9 +123,11 @@ func isSample(name string) bool {
 	return false
 }
 
-// autorunIndex returns the first part of a path by which a program starts at home without being asked to, -1: there is none. dir: the path is a folder.
+// autorunIndex returns the index of the first path element through which a program could start automatically on the
+// home machine, or -1 if there is none. dir reports that the path is a directory.
 func autorunIndex(parts []string, dir bool) int {
-	up, git, within := "", -1, false // where the last repository begins, and whether this is in those of its modules
+	// git is the index of the latest git directory, and within reports that the path is in its modules or worktrees.
+	up, git, within := "", -1, false
 	for i, p := range parts {
 		p = foldName(p)
 		folder := dir || i < len(parts)-1
@@ -132,7 +136,8 @@ func autorunIndex(parts []string, dir bool) int {
 			return i
 		case git >= 0 && (within || i == git+1) && (p == "hooks" || p == "config" || p == "config.worktree" || p == "commondir"):
 			return i
-		case !folder && (p == ".git" || p == "git~1" || p == "head" && git < 0): // it names another repository, or makes one of the folder: with hooks
+		case !folder && (p == ".git" || p == "git~1" || p == "head" && git < 0):
+			// Such a file points to another repository, or turns its directory into one, which can have hooks.
 			return i
 		case strings.HasSuffix(p, ".git"), p == "git~1":
 			git, within = i, false
@@ -147,9 +152,9 @@ func autorunIndex(parts []string, dir bool) int {
 var secretPattern = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`(?im)-----BEGIN [A-Z ]*PRIVATE KEY|AGE-SECRET-KEY|extraheader\s*=|` +
 		`(token|passw(or)?d|secret|_auth|api_?key|access_?key)[a-z_]*["']?(\s*[=:]\s*|>)["']?[^\s"'$<]|` + // a name and its value
-		`https?://([^\s/"'@:]*:[^\s/"'@]+|[^\s/"'@:]{20,})@|` + // a user's name alone is mostly shorter than a token
+		`https?://([^\s/"'@:]*:[^\s/"'@]+|[^\s/"'@:]{20,})@|` + // a user name alone is usually shorter than a token
 		`^\s*((proxy-)?user\s*[=: ]|BUNDLE_\w+:)\s*"?[^\s:/"]+:[^\s/]`)
 })
 
-// HasSecret reports whether settings hold a key, a token or a password.
+// HasSecret reports whether the text of a settings file contains a key, a token or a password.
 func HasSecret(text []byte) bool { return secretPattern().Match(text) }

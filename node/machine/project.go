@@ -14,17 +14,18 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// A Project is what the user has said about the files of a run.
+// A Project holds the user's settings that determine which files a run shares.
 type Project struct {
-	Dir   string   // where the commands run
-	Above string   // a folder around Dir that belongs to the project, as that in which make was started; "": there is none
-	Env   []string // theirs; nil: that of this process. HOME, PATH and variables such as VIRTUAL_ENV name programs
-	Args  []string // of the command line: other machines may read and change the paths in them
-	Show  []string // further paths, likewise; "all" is everything
-	Never []string // what does not travel even so, as the node's data directory
+	Dir   string   // the commands' working directory
+	Above string   // an ancestor of Dir in the project, such as where make was started; may be ""
+	Env   []string // the commands' environment, or nil for this process's; used to locate programs
+	Args  []string // the command line; other machines may read and change the paths in it
+	Show  []string // more paths to read and change; "all" means everything
+	Never []string // paths that are never shared, such as the node's data directory
 }
 
-// Named returns the paths that Args name and that members may not read and change anyway, and Show: for a Project that is opened again when Args are not at hand.
+// Named returns Show, plus the paths in Args that members could not otherwise read and change. Use the result as Show
+// to reopen the Project when Args is no longer available.
 func (p *Project) Named() ([]string, error) {
 	s, err := p.scope()
 	if err != nil {
@@ -41,21 +42,22 @@ func (p *Project) Named() ([]string, error) {
 }
 
 const (
-	maxLinkSearch = 1_000_000 // files of a project that are looked at to find its links
-	maxWords      = 100_000   // words of a command line that may be paths
+	maxLinkSearch = 1_000_000 // files of a project that are searched for symbolic links
+	maxWords      = 100_000   // words of a command line that are examined as paths
 )
 
-// A scope is the rules of a project, and where it is.
+// A scope combines the rules for a project with its location.
 type scope struct {
 	*rules
-	home        string // of the user; "" for none
-	dir         string // where the commands run
-	projectRoot string // the project; "" for none
+	home        string // the user's home directory, or ""
+	dir         string // the commands' working directory
+	projectRoot string // "" if there is no project
 
 	venvs map[string]bool // the Python virtual environments that addVenv has added
 }
 
-// scope reads from disk what other machines may see and change. The links of the project are still to be added.
+// scope examines the disk to compute the paths that other machines may read and change. It does not add the targets of
+// the project's symbolic links.
 func (p *Project) scope() (s scope, err error) {
 	env := p.Env
 	if env == nil {
@@ -76,7 +78,7 @@ func (p *Project) scope() (s scope, err error) {
 		return s, fmt.Errorf("cannot resolve the commands' working directory: %w", err)
 	}
 	s.rules = newRules(s.home)
-	if u, err := user.LookupId(strconv.Itoa(os.Geteuid())); err == nil { // programs in Java look there when they start
+	if u, err := user.LookupId(strconv.Itoa(os.Geteuid())); err == nil { // Java accesses this directory at startup
 		at := "/tmp/hsperfdata_" + u.Username
 		s.areas[at], s.cache[at] = perMachine|mayList, true
 	}
@@ -107,11 +109,11 @@ func (p *Project) scope() (s scope, err error) {
 	return s, nil
 }
 
-// programDirVars are the variables that name folders with programs or packages.
+// programDirVars are the environment variables that name directories with programs or packages.
 var programDirVars = []string{"VIRTUAL_ENV", "CONDA_PREFIX", "PYENV_ROOT", "PYTHONPATH", "PYTHONHOME", "LD_LIBRARY_PATH", "PERL5LIB", "R_LIBS", "R_LIBS_USER", "GOROOT", "GOMODCACHE", "CARGO_HOME",
 	"RUSTUP_HOME", "NVM_DIR", "NODE_PATH", "JAVA_HOME", "GEM_HOME", "GEM_PATH", "JULIA_DEPOT_PATH"}
 
-// absolute returns the path that a word is for the commands.
+// absolute resolves a word of a command line to an absolute path, as the commands would.
 func (s *scope) absolute(word string) string {
 	if rest, ok := strings.CutPrefix(word, "~/"); ok {
 		return filepath.Join(s.home, rest)
@@ -122,7 +124,7 @@ func (s *scope) absolute(word string) string {
 	return filepath.Join(s.dir, word)
 }
 
-// realPath returns a path without links, as far as it exists.
+// realPath resolves the symbolic links in the part of a path that exists.
 func realPath(at string) string {
 	at = filepath.Clean(at)
 	if to, err := filepath.EvalSymlinks(at); err == nil {
@@ -134,7 +136,8 @@ func realPath(at string) string {
 	return at
 }
 
-// followAreaLinks gives what is linked from HOME the rights that it has there: settings are often links to another folder.
+// followAreaLinks gives the target of each symbolic link among the areas below HOME the rights of that area. Settings
+// are often links into another directory.
 func (s *scope) followAreaLinks() {
 	for _, at := range slices.Sorted(maps.Keys(s.areas)) {
 		if at == s.home || !isWithin(s.home, at) {
@@ -148,20 +151,21 @@ func (s *scope) followAreaLinks() {
 	}
 }
 
-// isSecret reports whether a path is never read unless it is named.
+// isSecret reports whether a path is withheld unless the user names it.
 func (s *scope) isSecret(at string) bool {
 	top, _ := s.area(at)
 	return s.isExcluded(at) || s.isRestricted(at, top, "", true, secretIndex) || s.isRestricted(at, top, "", false, secretIndex)
 }
 
-// isTooBroad reports whether a folder has the user's home directory in it, or is one that all users share.
+// isTooBroad reports whether a directory contains the user's home directory, or is shared by all users.
 func (s *scope) isTooBroad(at string) bool {
 	_, shared := systemAreas[at]
 	return shared || isWithin(at, s.home) || slices.Contains([]string{"/", "/home", "/root", "/var", "/run", "/mnt", "/media", "/srv"}, at)
 }
 
-// addProjectRoot finds the project: the work tree of git around the folder of the commands, else that folder, and above if that is around it. A folder that
-// is too much is none.
+// addProjectRoot finds the project's root and shares it. The root is the git work tree that contains the working
+// directory, or else the working directory itself. If above contains that root, it takes its place. A directory that is
+// too broad is never the root.
 func (s *scope) addProjectRoot(above string) {
 	for at := s.dir; !s.isTooBroad(at) && s.projectRoot == ""; at = filepath.Dir(at) {
 		info, err := os.Lstat(filepath.Join(at, ".git"))
@@ -190,7 +194,7 @@ func (s *scope) addProjectRoot(above string) {
 	}
 }
 
-// gitCommonDir returns the repository of a work tree whose .git is a file, "" if there is none.
+// gitCommonDir returns the repository of a work tree in which .git is a file, or "" if there is none.
 func gitCommonDir(tree string) string {
 	follow := func(dir, file, prefix string) string {
 		text, err := os.ReadFile(filepath.Join(dir, file))
@@ -215,7 +219,8 @@ func gitCommonDir(tree string) string {
 	return at
 }
 
-// addPrograms lets members read a folder with programs or packages, and with one of PATH what is installed beside it. A folder in PATH they may not change.
+// addPrograms lets members read a directory with programs or packages. If path is set, the directory is in PATH:
+// members may then also read the installation that it belongs to, and may not change the directory.
 func (s *scope) addPrograms(at string, path bool) {
 	if s.isTooBroad(at) || isWithin(at, s.projectRoot) || s.isSecret(at) {
 		return
@@ -238,7 +243,7 @@ func (s *scope) addPrograms(at string, path bool) {
 	}
 }
 
-// addLinkedPrograms lets members read the programs below HOME that the links in a folder of PATH name.
+// addLinkedPrograms lets members read the programs below HOME that the symbolic links in a PATH directory point to.
 func (s *scope) addLinkedPrograms(dir string) {
 	if !isWithin(s.home, dir) {
 		return
@@ -258,7 +263,8 @@ func (s *scope) addLinkedPrograms(dir string) {
 	}
 }
 
-// findLinks returns what the links of a project name outside of it, but for what is too much or secret, and for links that results have made.
+// findLinks returns the targets of the project's symbolic links that lie outside the project. It omits targets that are
+// secret or too broad, and links that results have created.
 func (s *scope) findLinks(made func(link fs.DirEntry, to string) bool) (all []string) {
 	left := maxLinkSearch
 	_ = filepath.WalkDir(s.projectRoot, func(at string, d fs.DirEntry, err error) error {
@@ -280,11 +286,11 @@ func (s *scope) findLinks(made func(link fs.DirEntry, to string) bool) (all []st
 	return all
 }
 
-// namedPaths returns what the words of a command line name, but for what members may read and change anyway. venvs are the Python virtual
-// environments that they refer to, and that have not been added yet.
+// namedPaths returns the paths that appear in a command line, other than those that members may read and change anyway.
+// venvs are the Python virtual environments that the line refers to and that have not been added yet.
 func (s *scope) namedPaths(args []string) (all, venvs []string) {
 	seen, folders := make(map[string]bool), make(map[string]string)
-	unnamed := *s.rules // what one command line names may end before the next one
+	unnamed := *s.rules // ignore paths of other command lines, which may be dropped sooner
 	unnamed.named = nil
 	add := func(word string) {
 		if i := strings.IndexAny(word, "*?["); i >= 0 {
@@ -330,7 +336,7 @@ func (s *scope) namedPaths(args []string) (all, venvs []string) {
 		for _, word := range slices.Concat([]string{arg}, strings.FieldsFunc(arg, quotes), strings.FieldsFunc(arg, stops)) {
 			add(word)
 			if len(word) > 2 && word[0] == '-' {
-				add(word[2:]) // -I../inc
+				add(word[2:]) // an option with an attached path, as in -I../inc
 			}
 		}
 	}

@@ -14,7 +14,7 @@ import (
 // This file tracks the files whose contents members have cached. No event reports a write through a memory mapping, so
 // each of these files is compared with its listed entry before a command starts.
 
-// WasRead notes that a member has the contents of a file.
+// WasRead records that a member has cached the contents of a file.
 func (m *Machine) WasRead(at string) {
 	if validatePath(at) != nil || m.IsCache(at) {
 		return
@@ -34,7 +34,7 @@ func (m *Machine) WasRead(at string) {
 	m.numLookups++
 }
 
-// trackReads includes a folder in CheckReads and Edited. The lock of the machine is held.
+// trackReads includes a directory in CheckReads and Edited. m.mu must be held.
 func (m *Machine) trackReads(f *dirState) {
 	if f.cachedFiles == nil {
 		f.cachedFiles, f.formerlyEmpty = make(map[string]bool), make(map[string]uint64)
@@ -42,18 +42,18 @@ func (m *Machine) trackReads(f *dirState) {
 	}
 }
 
-// noteFilled records that a file that was empty has changed, with the number of that change. Members never ask for the
-// contents of an empty file, so any of their commands may have read it. The lock of the machine is held.
+// noteFilled records that a formerly empty file has changed, with the sequence number of that change. Members never
+// request the contents of an empty file, so any of their commands may have read it. m.mu must be held.
 func (m *Machine) noteFilled(f *dirState, name string, when uint64) {
 	if m.trackReads(f); len(f.formerlyEmpty) < maxFilled {
 		f.formerlyEmpty[name] = when
 	}
 }
 
-// maxFilled bounds the formerly empty files that are remembered for each folder.
+// maxFilled bounds the formerly empty files that are remembered for each directory.
 const maxFilled = 10_000
 
-// CheckReads has the next call of Changed report the cached files that have changed without an event.
+// CheckReads finds cached files that have changed without an event, so that the next call of Changed reports them.
 func (m *Machine) CheckReads() {
 	before := m.numChecks.Load()
 	m.checkMu.Lock()
@@ -120,7 +120,7 @@ func (m *Machine) checkDirReads(f *dirState) {
 	}
 }
 
-// noteClosed records that a process has closed a file that it had open for writing. The lock of the machine is held.
+// noteClosed records that a process has closed a file that it had open for writing. Machine.mu must be held.
 func (f *dirState) noteClosed(name string) {
 	if _, cached := f.cachedFiles[name]; cached {
 		f.cachedFiles[name] = true
@@ -162,7 +162,8 @@ func (m *Machine) Edited(since uint64, began time.Time) (map[string]tree.Entry, 
 			return nil, err
 		}
 		after := began
-		if exact { // the time only rules out entries that differ for other reasons, so it allows for coarse timestamps
+		if exact {
+			// The time only rules out entries that differ for other reasons, so allow for coarse timestamps.
 			after = began.Add(-maxTimeGranularity)
 		}
 		for _, name := range names {
@@ -174,5 +175,5 @@ func (m *Machine) Edited(since uint64, began time.Time) (map[string]tree.Entry, 
 	return edited, nil
 }
 
-// maxTimeGranularity is the largest step in which a file system counts time.
+// maxTimeGranularity is the coarsest resolution of timestamps in any file system.
 const maxTimeGranularity = 2 * time.Second

@@ -12,10 +12,11 @@ import (
 	"syscall"
 )
 
-// This file keeps which links results have made. Members may read what the links of a project name, but a result must not add to that: neither for this run
-// nor for the next one.
+// This file records the symbolic links that results have created. Members may read the targets of a project's links,
+// but a result must not extend these rights, in this run or in a later one.
 
-// resultLinksFile has a line for each such link: its device, inode and target, quoted.
+// resultLinksFile returns the path of the file that lists these links. Each line has a device, an inode and a quoted
+// target.
 func resultLinksFile() (string, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -24,10 +25,11 @@ func resultLinksFile() (string, error) {
 	return filepath.Join(cache, "filch", "links"), nil
 }
 
-// maxResultLinksSize is from which size on, in bytes, the file of links begins with its latter half.
+// maxResultLinksSize is the size in bytes above which the older half of the file is dropped.
 const maxResultLinksSize = 8 << 20
 
-// MadeLink records a link that a result brings, before it gets its name. Links that stay in the project are of no interest.
+// MadeLink records a symbolic link from a result. Call it before the link gets its final name. It ignores relative
+// links that stay within the project.
 func (m *Machine) MadeLink(at string, info fs.FileInfo, to string) error {
 	if !filepath.IsAbs(to) && isWithin(m.scope.projectRoot, filepath.Join(filepath.Dir(at), to)) {
 		return nil
@@ -65,7 +67,7 @@ func resultLinkLine(info fs.FileInfo, to string) string {
 	return fmt.Sprintf("%x %x %s", st.Dev, st.Ino, strconv.Quote(to))
 }
 
-// loadResultLinks returns a function that reports whether a link was made by a result.
+// loadResultLinks reads the recorded links, and returns a function that reports whether a result created a given link.
 func loadResultLinks() (made func(fs.DirEntry, string) bool) {
 	all := make(map[string]bool)
 	if path, err := resultLinksFile(); err == nil {

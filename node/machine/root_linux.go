@@ -10,15 +10,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Root makes and changes files of the machine, for results that MayChange allows. It has the methods of os.Root, with paths from the root of the
-// file system and without their first slash. Unlike that it follows no link at all, since another result could make one. Its methods may be called
-// concurrently.
+// A Root applies the results that MayChange allows to the machine's files. It has the methods of os.Root, which take
+// absolute paths without the leading slash. Unlike os.Root it follows no symbolic link at all, because another result
+// could have created one. Its methods may be called concurrently.
 type Root struct{ m *Machine }
 
-// Root returns the files of the machine.
+// Root returns a Root for the machine's files.
 func (m *Machine) Root() *Root { return &Root{m} }
 
-// inParent calls f with the folder of a name.
+// inParent calls f with the open parent directory of name and the last element of name.
 func (r *Root) inParent(name string, f func(dir *os.Root, base string) error) error {
 	at := path.Join("/", name)
 	dir, err := r.m.Parent(at)
@@ -29,7 +29,7 @@ func (r *Root) inParent(name string, f func(dir *os.Root, base string) error) er
 	return f(dir, path.Base(at))
 }
 
-// OpenRoot is os.Root.OpenRoot. What is opened in it may follow links, but none leads out of it.
+// OpenRoot is os.Root.OpenRoot. The returned os.Root follows symbolic links, but only within its directory.
 func (r *Root) OpenRoot(name string) (*os.Root, error) { return r.m.Parent(path.Join("/", name, "x")) }
 
 // Lstat is os.Root.Lstat.
@@ -115,7 +115,7 @@ func (r *Root) Link(from, to string) error {
 // Rename is os.Root.Rename.
 func (r *Root) Rename(from, to string) error { return r.inParents(from, to, unix.Renameat) }
 
-// inParents calls f with the folders of two names.
+// inParents calls f with the open parent directories and the last elements of two names.
 func (r *Root) inParents(from, to string, f func(a int, from string, b int, to string) error) error {
 	from, to = path.Join("/", from), path.Join("/", to)
 	err := errors.Join(validatePath(from), validatePath(to))
@@ -140,5 +140,5 @@ func (r *Root) inParents(from, to string, f func(a int, from string, b int, to s
 	return nil
 }
 
-// Close does nothing: the Machine is closed by itself.
+// Close does nothing, because a Root holds no resources.
 func (r *Root) Close() error { return nil }

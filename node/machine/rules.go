@@ -8,22 +8,23 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// A right is what a member may do with a path.
+// An access is a set of rights that members have to a path, with flags that qualify them.
 type access uint8
 
 const (
-	mayList         access = 1 << iota // see the names in a folder. Without it a member can only ask for one name
-	mayRead                            // get the contents of a file
-	mayWrite                           // make, replace and delete
-	publicOnly                         // list and read only what every user of this machine may
-	mayReadSettings                    // read settings, unless a secret is in them
-	perMachine                         // each machine has its own: the path is there, and empty
+	mayList         access = 1 << iota // list a directory; without it, members can only look up single names
+	mayRead                            // read a file's contents
+	mayWrite                           // create, replace and delete
+	publicOnly                         // limits listing and reading to files that all local users may read
+	mayReadSettings                    // read a settings file unless it contains a secret
+	perMachine                         // each machine has its own version, so the path is shown as empty
 )
 
-// Permissions in a mode, as stat(2) has it.
+// These are permission bits in a stat(2) mode.
 const setID, anyExecute, everyoneRead, everyoneSearch = 0o6000, 0o111, 0o004, 0o001
 
-// systemAreas are the folders and files of every machine that have rights of their own. Anywhere else members can ask for names, and get no contents.
+// systemAreas gives the rights to the system's directories and files. Outside of all areas, members can look up names
+// but get no contents.
 var systemAreas = map[string]access{
 	"/proc": perMachine | mayList, "/sys": perMachine | mayList, "/dev": perMachine | mayList,
 	"/etc/hosts": perMachine, "/etc/resolv.conf": perMachine, "/etc/hostname": perMachine,
@@ -34,30 +35,32 @@ var systemAreas = map[string]access{
 	"/tmp": mayWrite, "/var/tmp": mayWrite,
 }
 
-// homeProgramDirs are the folders below HOME in which tools keep programs and packages.
+// homeProgramDirs are the directories below HOME in which tools install programs and packages.
 const homeProgramDirs = `.cache/filch-wasm .pyenv .conda .mamba micromamba miniconda3 anaconda3 miniforge3 mambaforge .virtualenvs .local/bin .local/lib .local/pipx .local/share/pipx .local/share/uv .local/share/mise
 	.local/share/virtualenvs .local/share/fonts .local/share/pnpm .local/share/man .cargo .rustup go/bin go/pkg sdk .nvm .fnm .volta .npm-global .npm-packages node_modules .yarn .bun .deno
 	.asdf .sdkman .jenv .rbenv .rvm .gem .gems .m2/repository .m2/wrapper .gradle/caches .gradle/wrapper .ivy2 .sbt .cache/coursier .cabal .ghcup .stack .opam .juliaup .julia R perl5
 	.composer/vendor .config/composer/vendor .dotnet .nuget/packages .nix-profile .guix-profile .linuxbrew .luarocks .mix .hex texmf .fonts .terminfo`
 
-// homeSettings are settings below HOME that programs read when they start. HasSecret judges their contents, too.
+// homeSettings are the settings files below HOME that programs read at startup. They are shared only if HasSecret finds
+// no secret in them.
 const homeSettings = `.gitconfig .gitignore .gitignore_global .gitattributes .config/git/config .config/git/ignore .config/git/attributes .npmrc .yarnrc .yarnrc.yml .condarc .mambarc
 	.pip/pip.conf .config/pip/pip.conf .pydistutils.cfg .config/go/env .config/uv/uv.toml .config/matplotlib/matplotlibrc .config/fontconfig/fonts.conf .config/ripgrep/config
 	.profile .bashrc .bash_profile .bash_aliases .zshenv .zshrc .zprofile .inputrc .dircolors .wgetrc .curlrc .Rprofile .perltidyrc .perlcriticrc
 	.clang-format .clang-tidy .editorconfig .latexmkrc .sqliterc .gemrc .tool-versions .python-version .node-version .nvmrc .ruby-version .hgrc .parallel/config .quiltrc`
 
-// homeCaches are folders and files below HOME that tools keep for themselves. What is new in them stays on the node that made it. A member gets a file
-// there if it has the name, which is mostly a hash.
+// homeCaches are the cache directories and files of tools below HOME. New files in them stay on the node that created
+// them. A member can read a cached file if it knows the name, which is usually a hash.
 const homeCaches = `.cache/filch-wasm .cache/go-build .cache/pip .cache/uv .cache/ccache .ccache .cache/sccache .cache/fontconfig .cache/mesa_shader_cache .cache/mesa_shader_cache_db .cache/matplotlib .cache/node
 	.cache/yarn .cache/typescript .cache/pylint .cache/black .cache/golangci-lint .cache/staticcheck .cache/gopls .cache/goimports .cache/zig .cache/deno .cache/node-gyp .cache/R .cache/clang
 	.cache/gstreamer-1.0 .cache/ImageMagick .cache/babl .cache/nvidia .nv/ComputeCache .texlive2021 .texlive2022 .texlive2023 .texlive2024 .texlive2025 .texlive2026
 	go/pkg/mod go/pkg/sumdb .cargo/registry .cargo/git .cargo/.package-cache .cargo/.package-cache-mutate .cargo/.global-cache .rustup/tmp .rustup/downloads
 	.npm .bun/install/cache .nuget/packages .gradle/caches .gradle/native .gradle/notifications .gradle/workers .gradle/.tmp .julia/compiled .julia/logs`
 
-// volatileCaches are caches that tools write all the time. Each machine has its own: a member that had a part of one would find it changed.
+// volatileCaches are caches that tools write constantly. Each machine uses its own, because a member that had fetched
+// part of one would find it changed.
 const volatileCaches = `.config/go/telemetry .npm/_logs .npm/_update-notifier-last-checked .wget-hsts .gradle/daemon`
 
-// cacheNames are caches in any folder.
+// cacheNames are the names of directories that are caches wherever they are.
 var cacheNames = map[string]bool{"__pycache__": true, ".pytest_cache": true, ".mypy_cache": true, ".ruff_cache": true}
 
 // HasCacheName reports whether a slash-separated path is in a directory that is a cache wherever it is.
@@ -70,19 +73,20 @@ func HasCacheName(at string) bool {
 	return false
 }
 
-// rules say what a member may see and change of this machine. They go by paths and modes, and open no file. All paths are absolute and free of links.
+// rules decide which files of this machine a member may read and change. They use only paths and modes, and open no
+// files. All paths are absolute and free of symbolic links.
 type rules struct {
 	areas    map[string]access
-	named    map[string]int  // how often the user has named a path
-	showAll  bool            // the user has named everything
-	excluded map[string]bool // these paths do not travel, even if they are named
-	pathDirs map[string]bool // folders in PATH, plain
+	named    map[string]int  // reference counts of the paths that the user has named
+	showAll  bool            // the user passed --show all
+	excluded map[string]bool // paths that are never shared, even if they are named
+	pathDirs map[string]bool // the directories in PATH, folded with foldPath
 	cache    map[string]bool
 
-	cacheParents map[string]bool // folders around caches: tools make them on the way
+	cacheParents map[string]bool // ancestors of caches, which tools create along with them
 }
 
-// newRules returns the rules for the user with a home directory, "" for none. They are without a project.
+// newRules returns the rules, without a project, for a user with the given home directory. home may be "".
 func newRules(home string) *rules {
 	r := &rules{areas: maps.Clone(systemAreas), cache: make(map[string]bool), cacheParents: make(map[string]bool), named: make(map[string]int), excluded: make(map[string]bool), pathDirs: make(map[string]bool)}
 	if home == "" || home == "/" {
@@ -108,12 +112,12 @@ func newRules(home string) *rules {
 	return r
 }
 
-// isWithin reports whether a path is a folder or in it.
+// isWithin reports whether the path at is dir or lies below dir.
 func isWithin(dir, at string) bool {
 	return dir != "" && (at == dir || dir == "/" || strings.HasPrefix(at, dir) && at[len(dir)] == '/')
 }
 
-// ancestors yields a path and the folders that it is in, up to the root.
+// ancestors yields a path and then each of its parent directories, up to the root.
 func ancestors(at string) func(func(string) bool) {
 	return func(yield func(string) bool) {
 		for yield(at) && at != "/" {
@@ -122,7 +126,7 @@ func ancestors(at string) func(func(string) bool) {
 	}
 }
 
-// allow gives rights to a path, and to all that is in it, in addition to those that they have.
+// allow adds rights to a path and to everything below it.
 func (r *rules) allow(at string, rights access) {
 	_, has := r.area(at)
 	r.areas[at] = has
@@ -133,7 +137,7 @@ func (r *rules) allow(at string, rights access) {
 	}
 }
 
-// area returns the rights of a path by where it is, and the folder from which it has them.
+// area returns the deepest area that contains a path, and the rights of that area.
 func (r *rules) area(at string) (top string, rights access) {
 	for top = range ancestors(at) {
 		if rights, ok := r.areas[top]; ok {
@@ -143,7 +147,8 @@ func (r *rules) area(at string) (top string, rights access) {
 	return "/", 0
 }
 
-// namedAncestor returns the deepest path around this one that the user has named, "" for none.
+// namedAncestor returns the deepest path that the user has named and that is or contains at. It returns "" if there is
+// none.
 func (r *rules) namedAncestor(at string) string {
 	if len(r.named) > 0 {
 		for up := range ancestors(at) {
@@ -155,7 +160,7 @@ func (r *rules) namedAncestor(at string) string {
 	return ""
 }
 
-// isExcluded reports whether a path does not travel, whatever the user has named.
+// isExcluded reports whether a path is never shared, even if the user names it.
 func (r *rules) isExcluded(at string) bool {
 	if len(r.excluded) > 0 || strings.Contains(at, "/.filch") {
 		for up := range ancestors(at) {
@@ -167,12 +172,13 @@ func (r *rules) isExcluded(at string) bool {
 	return false
 }
 
-// isRestricted reports whether a path has a part that find forbids. named frees what is in it, if that part is in named. The folder top is free.
+// isRestricted reports whether find flags an element of the path below its area top. The restriction does not apply if
+// that element is part of named, the path that the user has named.
 func (r *rules) isRestricted(at, top, named string, folder bool, find func(parts []string, folder bool) int) bool {
 	if r.showAll || at == top {
 		return false
 	}
-	start := max(strings.LastIndexByte(top, '/'), 0) + 1 // with the name of top: it may be .git
+	start := max(strings.LastIndexByte(top, '/'), 0) + 1 // include the last element of top, which may be .git
 	parts := strings.Split(at[start:], "/")
 	n := find(parts, folder)
 	if n == 0 && top != "/" {
@@ -190,7 +196,7 @@ func (r *rules) isRestricted(at, top, named string, folder bool, find func(parts
 	return len(named) < end
 }
 
-// accessTo returns what a member may do with a path that has a mode.
+// accessTo returns the rights that members have to a path with the given mode.
 func (r *rules) accessTo(at string, mode uint32) access {
 	top, rights := r.area(at)
 	if rights&perMachine != 0 {
@@ -207,7 +213,7 @@ func (r *rules) accessTo(at string, mode uint32) access {
 	if r.isRestricted(at, top, named, folder, secretIndex) || rights&publicOnly != 0 && mode&everyoneRead == 0 {
 		rights &^= mayList | mayRead | mayReadSettings
 	}
-	if !folder && mode&setID != 0 && mode&anyExecute != 0 { // a node would run it without its rights
+	if !folder && mode&setID != 0 && mode&anyExecute != 0 { // another node would run it without its privileges
 		rights &^= mayRead | mayReadSettings
 	}
 	if at == "/" {
@@ -216,14 +222,14 @@ func (r *rules) accessTo(at string, mode uint32) access {
 	return rights
 }
 
-// needsSecretScan reports whether the contents of a file decide whether it travels.
+// needsSecretScan reports whether a file's contents must be scanned for secrets before it is shared.
 func (r *rules) needsSecretScan(at string) bool {
 	_, rights := r.area(at)
 	up, name := path.Split(at)
 	return !r.showAll && r.named[at] == 0 && (rights&mayReadSettings != 0 || settingsFiles.has(foldName(path.Base(up)), foldName(name)))
 }
 
-// mayChange reports whether a result with a mode may take the place of a path, or be made there.
+// mayChange reports whether a result with the given mode may create or replace a path.
 func (r *rules) mayChange(at string, mode uint32) bool {
 	top, rights := r.area(at)
 	if rights&perMachine != 0 || r.isExcluded(at) || mode&tree.TypeMask == tree.TypeFile && mode&setID != 0 {
@@ -254,7 +260,7 @@ func foldPath(at string) string {
 	return strings.Join(parts, "/")
 }
 
-// isCache reports whether new files of a path stay on the node that made them.
+// isCache reports whether a path is in a cache, where new files stay on the node that created them.
 func (r *rules) isCache(at string) bool {
 	for up := range ancestors(at) {
 		if r.cache[up] || cacheNames[path.Base(up)] {

@@ -10,21 +10,21 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 )
 
-// Kept is what another machine keeps of a Machine that is off: which paths commands may change, and which a snapshot has with all that is in them.
-// Its methods may be called concurrently.
+// Kept is the part of a Machine that is stored with a snapshot on another machine. It says which paths commands may
+// change, and which paths the snapshot contains completely. Its methods may be called concurrently.
 type Kept struct {
-	Tree  string   // the project; "" for none
-	Whole []string // the project, what the user has named, and what the links of the project name
+	Tree  string   // the project's root, or "" if there is none
+	Whole []string // the project, the paths that the user named, and the targets of the project's links
 	rules *rules
 }
 
-// HashName returns by what a snapshot knows a name in a folder that may not be listed.
+// HashName returns the hash under which a snapshot records a name in a directory that may not be listed.
 func HashName(name string) uint64 {
 	sum := sha256.Sum256([]byte(name))
 	return binary.LittleEndian.Uint64(sum[:])
 }
 
-// These are the kinds of paths in rules, in the order of Kept.Code.
+// These are the kinds of pathRule, one for each map in rules. Their values are part of the encoding.
 const (
 	ruleArea = iota
 	ruleNamed
@@ -34,16 +34,16 @@ const (
 	ruleCacheParent
 )
 
-// A ruled path is one of which rules say something.
+// A pathRule is one entry of a map in rules, in the form in which it is encoded.
 type pathRule struct {
 	path         string
 	kind, rights uint8
 }
 
-// maxRules bounds the paths in a Kept, and maxRulePathLen the length of each, in bytes.
+// maxRules bounds the number of paths in a Kept, and maxRulePathLen the length of each in bytes.
 const maxRules, maxRulePathLen = 1_000_000, 4096
 
-// Code writes or reads k.
+// Code encodes or decodes k.
 func (k *Kept) Code(c *pack.Coder) {
 	extra := c.Open(4)
 	if k.rules == nil {
@@ -68,7 +68,7 @@ func (k *Kept) Code(c *pack.Coder) {
 	c.Close(extra)
 }
 
-// flatten returns all paths of which the rules say something.
+// flatten returns the entries of all maps in r as one list.
 func (r *rules) flatten() (all []pathRule) {
 	for at, rights := range r.areas {
 		all = append(all, pathRule{at, ruleArea, uint8(rights)})
@@ -86,7 +86,7 @@ func (r *rules) flatten() (all []pathRule) {
 	return all
 }
 
-// addAll is the reverse of list.
+// addAll is the inverse of flatten.
 func (r *rules) addAll(all []pathRule) {
 	for _, one := range all {
 		switch one.kind {
@@ -106,7 +106,7 @@ func (r *rules) addAll(all []pathRule) {
 	}
 }
 
-// exportRules returns the Kept of a scope with the links of its project.
+// exportRules returns a Kept with the scope's rules. linked has the targets of the project's symbolic links.
 func (s *scope) exportRules(linked []string) *Kept {
 	of := *s.rules
 	of.areas, of.named = maps.Clone(of.areas), maps.Clone(of.named)
@@ -117,7 +117,7 @@ func (s *scope) exportRules(linked []string) *Kept {
 	slices.Sort(k.Whole)
 	all := slices.Compact(k.Whole)
 	k.Whole = nil
-	for _, at := range all { // sorted, a folder comes before what is in it
+	for _, at := range all { // after sorting, a directory precedes its contents
 		if !slices.ContainsFunc(k.Whole, func(in string) bool { return isWithin(in, at) }) {
 			k.Whole = append(k.Whole, at)
 		}
@@ -125,7 +125,7 @@ func (s *scope) exportRules(linked []string) *Kept {
 	return k
 }
 
-// MayChange is Machine.MayChange without a look at the disk.
+// MayChange is like Machine.MayChange, but does not access the disk.
 func (k *Kept) MayChange(at string, mode uint32) bool {
 	return path.IsAbs(at) && path.Clean(at) == at && k.rules.mayChange(at, mode)
 }
@@ -136,7 +136,8 @@ func (k *Kept) IsCache(at string) bool { return k.rules.isCache(at) }
 // IsInstalled is Machine.IsInstalled.
 func (k *Kept) IsInstalled(at string) bool { return k.rules.isInstalled(at) }
 
-// Known returns what programs look into when they start, if it is there: folders with programs and packages, and settings.
+// Known returns the paths that programs read at startup if they exist: directories with programs and packages, and
+// settings files.
 func (k *Kept) Known() (folders, files []string) {
 	for at, rights := range k.rules.areas {
 		switch {
@@ -149,13 +150,13 @@ func (k *Kept) Known() (folders, files []string) {
 	return folders, files
 }
 
-// IsOwn reports whether each machine has its own contents of a path, as of /proc.
+// IsOwn reports whether each machine supplies its own contents for a path, as for /proc.
 func (k *Kept) IsOwn(at string) bool {
 	_, rights := k.rules.area(at)
 	return rights&perMachine != 0
 }
 
-// isInstalled is Machine.IsInstalled.
+// isInstalled implements Machine.IsInstalled.
 func (r *rules) isInstalled(at string) bool {
 	_, rights := r.area(at)
 	return rights&mayWrite == 0 && rights&(mayList|mayRead) != 0

@@ -13,8 +13,8 @@ const venvPrefix = "venv:"
 // maxVenvConfig bounds the size of pyvenv.cfg, in bytes.
 const maxVenvConfig = 64 << 10
 
-// venvOf returns the Python virtual environment that a path refers to: the path is the environment, its bin directory or a file in that directory.
-// It returns "" if there is none.
+// venvOf returns the Python virtual environment that a path refers to: the path is the environment, its bin directory
+// or a file in that directory. It returns "" if there is none.
 func venvOf(at string, isDir bool) string {
 	switch up := filepath.Dir(at); {
 	case filepath.Base(up) == "bin":
@@ -30,7 +30,8 @@ func venvOf(at string, isDir bool) string {
 	return at
 }
 
-// addVenv lets members read a virtual environment and the Python installation that it is based on. It returns the paths whose rights may have changed.
+// addVenv lets members read a virtual environment and the Python installation that it is based on. It returns the paths
+// whose rights may have changed.
 func (s *scope) addVenv(venv string) []string {
 	if s.venvs == nil {
 		s.venvs = make(map[string]bool)
@@ -49,8 +50,8 @@ func (s *scope) addVenv(venv string) []string {
 	return all
 }
 
-// pythonOf returns the directories with the interpreter and the standard library of a virtual environment. A command may have written
-// pyvenv.cfg, so the file is believed only if it names a Python installation.
+// pythonOf returns the directories with the interpreter and the standard library of a virtual environment. A command
+// may have written pyvenv.cfg, so the file is trusted only if it names a Python installation.
 func pythonOf(venv string) []string {
 	config, _ := os.ReadFile(filepath.Join(venv, "pyvenv.cfg"))
 	for line := range strings.Lines(string(config)) {

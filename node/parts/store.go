@@ -83,7 +83,7 @@ type Store struct {
 	sets map[string]*partSet // guarded by mu, as are the fields of each set
 }
 
-// A set describes the parts of one job that are on disk.
+// A partSet describes the parts of one job that are on disk.
 type partSet struct {
 	parts           map[Part]bool
 	size            int64

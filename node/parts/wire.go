@@ -56,13 +56,13 @@ type response struct {
 	Refused string `msgpack:"e,omitempty"`
 }
 
-// A talk is a stream that is reset when no byte has moved for idleTimeout.
+// A timedStream is a stream that is reset when no byte has moved for idleTimeout.
 type timedStream struct {
 	steal.Stream
 	idleTimer *time.Timer
 }
 
-// newTimedStream starts the idle timer for a stream. The caller must stop the timer in the field stalled.
+// newTimedStream starts the idle timer for a stream. The caller must stop idleTimer.
 func newTimedStream(s steal.Stream) *timedStream {
 	return &timedStream{s, time.AfterFunc(idleTimeout, func() { s.Reset() })}
 }
@@ -129,7 +129,7 @@ func (s *Store) exchange(ctx context.Context, member string, q request, then fun
 	return err
 }
 
-// query is like ask, with a short timeout, for a request that transfers no content.
+// query is like exchange, with a short timeout, for a request that transfers no content.
 func (s *Store) query(ctx context.Context, member string, q request) (a response, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

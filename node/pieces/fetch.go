@@ -20,8 +20,8 @@ const (
 	// dialTimeout is the timeout for opening a stream to a member.
 	dialTimeout = 10 * time.Second
 
-	// maxBufferedPieces is the number of pieces that may be in memory while they are received, verified and written. Each takes up
-	// to PieceSize bytes.
+	// maxBufferedPieces is the number of pieces that may be in memory while they are received, verified and written.
+	// Each takes up to PieceSize bytes.
 	maxBufferedPieces = 3
 
 	// maxIdleRounds is the number of rounds over all members without progress after which a fetch fails.
@@ -31,7 +31,7 @@ const (
 // A Member is a node that may have a file.
 type Member struct{ ID, Name string }
 
-// A flight is a fetch in progress, which several callers may wait for.
+// An activeFetch is a fetch in progress, which several callers may wait for.
 type activeFetch struct {
 	key  Key
 	done chan struct{} // closed when the fetch ends
@@ -153,7 +153,8 @@ func missingPieces(s *store.Store, f store.File) []store.Piece {
 // A localError is a failure on this node, so trying the next member would not help.
 type localError struct{ error }
 
-// fetchFrom fetches the given pieces from one member, as far as it has them. An error explains why a piece is still missing.
+// fetchFrom fetches the given pieces from one member, as far as it has them. An error explains why a piece is still
+// missing.
 func (x *Exchange) fetchFrom(ctx context.Context, s *store.Store, key Key, member string, pieces []store.Piece) error {
 	dialled, cancel := context.WithTimeout(ctx, dialTimeout)
 	stream, err := x.dial(dialled, member)

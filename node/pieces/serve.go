@@ -44,7 +44,7 @@ func New(open func() (*store.Store, error), dial func(ctx context.Context, membe
 // A share is the set of pieces that members may read with one key.
 type share struct {
 	pieces  map[store.Hash]sharedPiece
-	lruElem *list.Element // its element in Exchange.fetched; nil if Share was called for the key
+	lruElem *list.Element // its element in Exchange.fetchedKeys; nil if Share was called for the key
 }
 
 // A sharedPiece is read from its Source, or from the store if it has none.
@@ -77,8 +77,8 @@ func (x *Exchange) Share(key Key, f store.File, from Source) {
 	s.add(f, from)
 }
 
-// shareFetched is like Share for a file that is being fetched. If there are more than maxFetchedKeys such keys, it drops
-// the least recently used.
+// shareFetched is like Share for a file that is being fetched. If there are more than maxFetchedKeys such keys, it
+// drops the least recently used.
 func (x *Exchange) shareFetched(key Key, f store.File) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -208,8 +208,8 @@ func (x *Exchange) send(to io.Writer, key Key, h store.Hash, buf []byte) error {
 // Traffic returns the number of bytes of pieces that this process has sent and received.
 func (x *Exchange) Traffic() (sent, received uint64) { return x.sent.Load(), x.received.Load() }
 
-// A patient wraps a stream with an idle timeout. Its methods fail with os.ErrDeadlineExceeded if the other side does
-// not send, or does not read, for about patience.
+// A timedStream wraps a stream with an idle timeout. Its methods fail with os.ErrDeadlineExceeded if the other side
+// does not send, or does not read, for about idleTimeout.
 type timedStream struct {
 	stream                      gossip.Stream
 	readDeadline, writeDeadline time.Time // deadlines
@@ -231,7 +231,8 @@ func (p *timedStream) Write(b []byte) (int, error) {
 	return p.stream.Write(b)
 }
 
-// extendDeadline extends a deadline to patience from now and reports true, unless the deadline was extended recently.
+// extendDeadline extends a deadline to idleTimeout from now and reports true, unless the deadline was extended
+// recently.
 func extendDeadline(deadline *time.Time) bool {
 	now := time.Now()
 	if deadline.Sub(now) > idleTimeout*3/4 {

@@ -19,32 +19,34 @@ import (
 )
 
 const (
-	// openTimeout is how long a run may take to open its job: it is on the same machine.
+	// openTimeout is how long a run may take to open its job. It is short because the run is on the same machine.
 	openTimeout = 5 * time.Second
-	// describeTimeout is how long a run may take to describe tasks. A peer asks again.
+	// describeTimeout is how long a run may take to describe tasks. After a timeout the peer asks again.
 	describeTimeout = time.Second
-	// idlePollInterval is how often the node looks whether peers still have tasks of a job that is paused.
+	// idlePollInterval is how often the node checks whether peers still hold tasks of a paused job.
 	idlePollInterval = 20 * time.Millisecond
 )
 
-// A Desk is where a node serves its runs.
+// A Desk is the node's side of all sessions: it serves the connections of `filch run` processes.
 type Desk struct {
 	Table *home.Table
-	// Came is called when a run has opened its job, and the function that it returns when the run has left. It sees to it that the job is forgotten
-	// some time. It may be nil.
+	// Came, if not nil, is called when a run has opened its job. The function that it returns is called when the run
+	// disconnects. Came is responsible for eventually calling Stream.Forget.
 	Came func(*home.Stream, About) (left func())
-	// Away returns how many tasks of a job are at peers; nil: there are no peers.
+	// Away returns how many tasks of a job are held by peers. It is nil if the node has no peers.
 	Away func(context.Context, core.JobID) (uint64, error)
-	// Past returns the name of a job of an earlier process of the node, by its number; false: it was none. It may be nil.
+	// Past, if not nil, returns the ID of the job with the given number from an earlier process of this node. It
+	// returns false if there was no such job.
 	Past func(number uint64) (core.JobID, bool)
-	// Check returns why a job cannot have its home here, and may change its terms. header is what its tasks have in common. It may be nil.
+	// Check, if not nil, returns an error if this node cannot be the home of a job. It may change the job's terms.
+	// header is the encoded data that the job's tasks share.
 	Check func(t *core.Terms, header []byte) error
-	// Leaving is closed when the node is about to end; nil: never.
+	// Leaving, if not nil, is closed when the node begins to shut down.
 	Leaving <-chan struct{}
 }
 
-// Serve is the life of a run at its node, until the connection or ctx ends. It closes the connection. The error says why the run was sent
-// away; it is nil for one that has left.
+// Serve serves one run until the connection ends or ctx is done, and then closes the connection. It returns nil if the
+// run disconnected, and otherwise the reason why the node ended the session.
 func (d *Desk) Serve(ctx context.Context, conn net.Conn) error {
 	v := &runSession{Desk: d, conn: conn, report: new(Report), lastHeard: time.Now(), running: make(map[uint64]runningTask), pendingQueries: make(map[uint64]chan string)}
 	v.writeCond.L = &v.mu
@@ -93,7 +95,7 @@ func (d *Desk) Serve(ctx context.Context, conn net.Conn) error {
 	return v.readLoop(ctx, r, s, &parts)
 }
 
-// open makes the job that a frame asks for, or takes it up again.
+// open creates the job that a frameOpen requests, or resumes the earlier job that it names.
 func (d *Desk) open(ctx context.Context, f *frame, terms core.Terms, v *runSession) (*home.Stream, error) {
 	past, err := f.resumedJob()
 	if err != nil {
@@ -115,31 +117,31 @@ func (d *Desk) open(ctx context.Context, f *frame, terms core.Terms, v *runSessi
 	return nil, fmt.Errorf("a \"filch run\" process reconnected to resume job %d.%d, but this node has no record of that job", past.Job>>32, uint32(past.Job))
 }
 
-// A visitor is a run, as the node sees it. It is the home.Owner of the run's job.
+// A runSession is the node's state for one connected run. It is the home.Owner of the run's job.
 type runSession struct {
 	*Desk
 	conn   net.Conn
 	report *Report
-	job    atomic.Pointer[home.Stream] // nil: it has not been opened
+	job    atomic.Pointer[home.Stream] // nil until the job is opened
 
-	lastHeard  time.Time // when something came. The goroutine that reads has this and the next
-	graceGiven bool      // nothing has come for long
+	lastHeard  time.Time // when data last arrived; only readLoop uses this and graceGiven
+	graceGiven bool      // the silence timeout was extended once; see Read
 
-	mu              sync.Mutex      // guards what follows
-	writeCond       sync.Cond       // there is something to write, or gone
-	sendBuf         []byte          // frames to write: at most a start for each core that the run has, and answers
-	outcomes        []remoteOutcome // to write between frames: those with outputs
-	idlePending     bool            // to write when there are no outcomes either: no peer has a task
+	mu              sync.Mutex      // guards the fields below
+	writeCond       sync.Cond       // signalled when there is data to write or closed is set
+	sendBuf         []byte          // encoded frames: at most a start for each core of the run, and answers
+	outcomes        []remoteOutcome // outcomes with outputs, which are sent in chunks between other frames
+	idlePending     bool            // send frameIdle once all outcomes are sent
 	cancelRequested bool            // the run wants no more of its tasks
 	closed          bool
-	hasDeadline     bool                   // the connection has a deadline for the next frame: the run executes tasks
-	running         map[uint64]runningTask // of what the run executes, by task
-	lastQueryID     uint64                 // asked so far
-	pendingQueries  map[uint64]chan string // those without an answer
+	hasDeadline     bool                   // a read deadline is set, because the run is executing tasks
+	running         map[uint64]runningTask // the tasks that the run is executing, by index
+	lastQueryID     uint64
+	pendingQueries  map[uint64]chan string // unanswered frameDescribe requests, by ID
 
-	pauseMu sync.Mutex // guards what follows, and the order in which the home is told; before mu
-	paused  bool       // the run wants nothing more to start
-	silent  bool       // it may be stopped: see Read and Bodies
+	pauseMu sync.Mutex // guards paused and silent, and orders the calls to the Stream; locked before mu
+	paused  bool       // the run has asked that no more tasks start
+	silent  bool       // the run seems to be suspended; see Read and Bodies
 }
 
 type runningTask struct {
@@ -147,13 +149,13 @@ type runningTask struct {
 	end   func(steal.End)
 }
 
-// An outcome is what a task ended in at a peer.
+// A remoteOutcome is the outcome of a task that ran on a peer.
 type remoteOutcome struct {
 	core.Commit
 	outputs []steal.Output
 }
 
-// readLoop obeys the run until the connection ends.
+// readLoop handles the run's frames until the connection ends.
 func (v *runSession) readLoop(ctx context.Context, r *bufio.Reader, s *home.Stream, parts *sync.WaitGroup) error {
 	for n := uint64(0); ; {
 		f, err := readFrame(r)
@@ -161,7 +163,7 @@ func (v *runSession) readLoop(ctx context.Context, r *bufio.Reader, s *home.Stre
 			if errors.Is(err, errProtocol) && !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, net.ErrClosed) {
 				return err
 			}
-			return nil // it has left
+			return nil // the run disconnected
 		}
 		if err := v.noteActivity(s, f.kind == framePause); err != nil {
 			return err
@@ -210,7 +212,7 @@ func (v *runSession) readLoop(ctx context.Context, r *bufio.Reader, s *home.Stre
 	}
 }
 
-// awaitIdle tells the run when no peer has any of its tasks.
+// awaitIdle waits until no peer holds a task of the job, and then has frameIdle sent to the run.
 func (v *runSession) awaitIdle(ctx context.Context, id core.JobID) {
 	tick := time.NewTicker(idlePollInterval)
 	defer tick.Stop()
@@ -233,7 +235,7 @@ func (v *runSession) awaitIdle(ctx context.Context, id core.JobID) {
 	v.writeCond.Signal()
 }
 
-// handleEnded tells the driver of the end of a task. One that the run does not execute is none.
+// handleEnded reports the end of a task to the driver. It ignores a task that the run is not executing.
 func (v *runSession) handleEnded(f *frame) {
 	v.mu.Lock()
 	x, ok := v.running[f.nums[0]]
@@ -247,10 +249,10 @@ func (v *runSession) handleEnded(f *frame) {
 	}
 }
 
-// What frameEnded says of a failure.
+// These values qualify a failure in frameEnded.
 const (
-	endRetry      = 1 // the task is to start again
-	endNotStarted = 2 // it could not start, and may elsewhere
+	endRetry      = 1 // the task should start again
+	endNotStarted = 2 // the task could not start, and may start on another node
 )
 
 // Start implements home.Owner.
@@ -258,7 +260,7 @@ func (v *runSession) Start(r core.Run, end func(steal.End)) {
 	v.mu.Lock()
 	if v.closed {
 		v.mu.Unlock()
-		end(cancelledEnd(r.Piece)) // its job was cancelled meanwhile
+		end(cancelledEnd(r.Piece)) // the job was cancelled meanwhile
 		return
 	}
 	defer v.mu.Unlock()
@@ -287,7 +289,7 @@ func (v *runSession) Order(index uint64, o steal.Order) {
 
 var errNoDescription = errors.New("the \"filch run\" process did not send the task's command line to the node")
 
-// Bodies implements home.Owner: it asks the run.
+// Bodies implements home.Owner by asking the run. If the run does not answer in time, its job is paused.
 func (v *runSession) Bodies(s core.Span, most int) ([][]byte, error) {
 	answer := make(chan string, 1)
 	v.mu.Lock()
@@ -319,7 +321,7 @@ func (v *runSession) Bodies(s core.Span, most int) ([][]byte, error) {
 	return nil, errNoDescription
 }
 
-// joinBodies puts descriptions into one text, each behind its length.
+// joinBodies concatenates task bodies, each preceded by its length as a uvarint.
 func joinBodies(all [][]byte) string {
 	var b []byte
 	for _, body := range all {
@@ -344,7 +346,7 @@ func splitBodies(text string) (all [][]byte, err error) {
 	return all, nil
 }
 
-// Ended implements home.Owner. What a cancel has ended the run knows.
+// Ended implements home.Owner. It does not report cancelled tasks to a run that has cancelled its job.
 func (v *runSession) Ended(c core.Commit, outputs []steal.Output) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -353,7 +355,7 @@ func (v *runSession) Ended(c core.Commit, outputs []steal.Output) {
 		return
 	}
 	o := remoteOutcome{c, outputs}
-	if len(outputs) == 0 { // the run may want nothing more to start because of it
+	if len(outputs) == 0 { // send it ahead of later starts, because the run may halt on a failure
 		v.sendBuf = (&outcomeSender{remoteOutcome: o}).append(v.sendBuf)
 	} else {
 		v.outcomes = append(v.outcomes, o)
@@ -376,13 +378,13 @@ func (v *runSession) send(f frame) {
 	v.sendLocked(f)
 }
 
-// sendLocked has the frame written. The caller has mu.
+// sendLocked queues a frame for writeLoop. v.mu must be held.
 func (v *runSession) sendLocked(f frame) {
 	v.sendBuf = f.append(v.sendBuf)
 	v.writeCond.Signal()
 }
 
-// writeLoop sends what is put, and between that the outcomes, until the run has left.
+// writeLoop sends the queued frames, interleaved with chunks of outcomes, until the session is closed.
 func (v *runSession) writeLoop() {
 	var out []byte
 	var now outcomeSender
@@ -414,8 +416,8 @@ func (v *runSession) writeLoop() {
 	}
 }
 
-// close ends the connection, and what the run executes as far as the node is concerned. The connection ends after the job: see the
-// package comment.
+// close cancels the job, closes the connection, and reports the tasks that the run was executing as cancelled. The job
+// must be cancelled before the connection is closed; see the package comment.
 func (v *runSession) close() {
 	v.markCancelled()
 	if s := v.job.Load(); s != nil {
@@ -436,7 +438,7 @@ func (v *runSession) close() {
 	}
 }
 
-// markCancelled says that the run does not need to hear which tasks a cancel ends.
+// markCancelled records that the job is being cancelled, so the run need not hear about each cancelled task.
 func (v *runSession) markCancelled() {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -8,25 +8,28 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// This file has what a node keeps of a connection for its list of failures. The home itself stores no commands of a run.
+// This file collects the commands of a run's failed tasks, for the node's list of failures. The home table itself
+// stores no commands of a run.
 
 const (
 	// maxFailedCommands is more than home.FirstFailed, since the run and its home may see failures in different orders.
 	maxFailedCommands   = 16
 	maxFailedCommandLen = 256 // bytes
-	// failedCommandID is the question of a frameAnswer that carries a failed command. Nodes count questions from 1, so those of earlier releases ignore it.
+	// failedCommandID is the query ID of a frameAnswer that carries a failed command. Real queries are numbered from 1,
+	// so nodes of earlier releases ignore such a frame.
 	failedCommandID = 0
 )
 
-// A Report is what a node has learned from one connection of a run. It is safe for concurrent use. A nil *Report is empty.
+// A Report is what a node has learned from one connection of a run. It is safe for concurrent use. A nil *Report is
+// empty.
 type Report struct {
 	abandoned atomic.Bool
 
 	mu       sync.Mutex
-	commands map[uint64]string // by task
+	commands map[uint64]string // by task index
 }
 
-// Command returns the command of a task that is among the first to fail; "" if the run has not sent it.
+// Command returns the command of a task that was among the first to fail, or "" if the run has not sent it.
 func (r *Report) Command(index uint64) string {
 	if r == nil {
 		return ""
@@ -36,10 +39,10 @@ func (r *Report) Command(index uint64) string {
 	return r.commands[index]
 }
 
-// Abandoned reports whether the node began to end while the run was connected.
+// Abandoned reports whether the node began to shut down while the run was connected.
 func (r *Report) Abandoned() bool { return r != nil && r.abandoned.Load() }
 
-// add records what Job.Failed has sent.
+// add decodes and stores a command that Job.Failed sent.
 func (r *Report) add(text string) {
 	index, n := binary.Uvarint([]byte(text[:min(len(text), binary.MaxVarintLen64)]))
 	r.mu.Lock()
@@ -59,5 +62,5 @@ func (j *Job) Failed(index uint64, command string) {
 		return
 	}
 	text := string(binary.AppendUvarint(nil, index)) + task.Clip(command, maxFailedCommandLen)
-	_ = j.send(frame{kind: frameAnswer, nums: [5]uint64{failedCommandID}, text: [6]string{text}}) // a node that is gone lists nothing
+	_ = j.send(frame{kind: frameAnswer, nums: [5]uint64{failedCommandID}, text: [6]string{text}}) // best effort
 }

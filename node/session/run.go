@@ -16,58 +16,64 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// An Owner is a run that has its home at a node.
+// An Owner is the run's handler for a job that has a node as its home.
 type Owner interface {
 	home.Owner
-	// Opened is called first, when the node may have the job, and before Open or Resume returns it.
+	// Opened is the first method to be called, before Open or Resume returns. From then on the node may have the job.
 	Opened(*Job)
-	// Idle is called after Job.Pause, when no peer has a task of the job, and when a node has been silent for so long that no outcome will come from a peer.
+	// Idle is called after Job.Pause, once no peer holds a task of the job. It is also called when the node has been
+	// silent for so long that no more outcomes of peers are expected.
 	Idle()
-	// Left is called once when the node starts nothing more of the job. Closed: nor will it say anything more, since it has ended the connection. Else
-	// outcomes from peers may still come, and perhaps Left again, with closed.
+	// Left is called when the node will start no more tasks of the job. If closed is true, the node has closed the
+	// connection and will send nothing more. Otherwise outcomes from peers may still arrive, and Left may be called
+	// again with closed set.
 	Left(closed bool)
 }
 
-// A Job is a job of this process. Its home is a node. Its methods may be called concurrently. They block while the node does not read.
+// A Job is the run's side of a session: a job of this process that has a node as its home. Its methods may be called
+// concurrently. They block while the node is not reading.
 type Job struct {
 	conn       net.Conn
 	reader     *bufio.Reader
 	owner      Owner
-	number     atomic.Uint64 // of the job at the node; 0: not known yet
+	number     atomic.Uint64 // the job's number on the node, or 0 if not known yet
 	goroutines sync.WaitGroup
 	closed     chan struct{} // closed by Close
 
-	executing atomic.Int64 // tasks that the node has started
+	executing atomic.Int64 // tasks that the node has started and that have not ended
 	failures  atomic.Int64 // calls of Failed
-	pingTimer *time.Timer  // for a ping
-	shelf     proc.Shelf   // for outputs that the owner may keep for long
-	ownerAcks bool         // the owner calls Kept
+	pingTimer *time.Timer
+	shelf     proc.Shelf // stores outputs, which the owner may retain for a long time
+	ownerAcks bool       // the owner acknowledges outcomes itself, by calling Kept
 
-	replies []byte // frames to send before the next read from conn; used only by the goroutine that reads
+	replies []byte // frames to send before the next read from conn; only readLoop uses it
 
-	mu  sync.Mutex // guards buf, and writes
+	mu  sync.Mutex // guards buf and serializes writes to conn
 	buf []byte
 }
 
 const (
-	// pingInterval is how often the run asks whether the node answers.
+	// pingInterval is how often the run checks that the node responds.
 	pingInterval = 2 * time.Second
-	// busyPingInterval is the same while the run executes tasks: the node lends the cores of a run that is silent.
+	// busyPingInterval replaces pingInterval while the run is executing tasks, because the node lends the cores of a
+	// silent run to other jobs.
 	busyPingInterval = silenceTimeout * 2 / 5
-	// nodeTimeout is how long the node may be silent, or not read. It counts twice, since this process may have been stopped itself.
+	// nodeTimeout is the timeout for reads from and writes to the node. A read has to time out twice before the run
+	// gives up, because this process may have been suspended itself.
 	nodeTimeout = 5 * time.Second
-	// maxOutputInMemory is how much of each output from a peer stays in memory; a longer one goes into a file.
+	// maxOutputInMemory is how many bytes of each output from a peer stay in memory. A longer output goes to a file.
 	maxOutputInMemory = 64 << 10
 )
 
-// Open makes the node at the other end of a connection the home of a job of commands. header is what peers need to know of all its tasks. The owner is
-// called from one goroutine.
+// Open creates a job of commands on the node at the other end of conn. header is the encoded data that all tasks share,
+// for peers. The owner's methods are called from one goroutine.
 func Open(conn net.Conn, t core.Terms, header []byte, a About, o Owner) (*Job, error) {
 	return open(conn, t, header, a, nil, o)
 }
 
-// Resume is Open for a run that returns to its node, and waits until the node has taken the job. p is a job that the run had at an earlier process of the
-// node: it is opened once more for the tasks that peers may have, and each of them gets its outcome, or Cancelled. The zero Past is a new job.
+// Resume is like Open for a run that reconnects to its node, and waits until the node has accepted the job. p describes
+// the job that the run had with an earlier process of the node. That job is reopened for the tasks that peers may still
+// hold, and each of these gets its outcome or is reported as cancelled. If p is zero, Resume opens a new job.
 func Resume(conn net.Conn, t core.Terms, header []byte, a About, p Past, o Owner) (*Job, error) {
 	return open(conn, t, header, a, &p, o)
 }
@@ -83,7 +89,7 @@ func open(conn net.Conn, t core.Terms, header []byte, a About, p *Past, o Owner)
 	}
 	j := &Job{conn: conn, owner: o, closed: make(chan struct{}), pingTimer: time.NewTimer(pingInterval), ownerAcks: t.Carries}
 	j.reader = bufio.NewReaderSize(replyingReader{j}, outputChunkSize)
-	err = j.send(f) // if it fails, so does reading
+	err = j.send(f) // if this fails, the next read fails too
 	if p != nil {
 		if err == nil {
 			err = conn.SetReadDeadline(time.Now().Add(nodeTimeout))
@@ -106,15 +112,15 @@ func open(conn net.Conn, t core.Terms, header []byte, a About, p *Past, o Owner)
 	return j, nil
 }
 
-// Number is what the node calls the job; 0: it has not said so yet.
+// Number returns the job's number on the node, or 0 if the node has not sent it yet.
 func (j *Job) Number() uint64 { return j.number.Load() }
 
-// Add adds n tasks, behind past ones that have their outcomes already and only take their numbers.
+// Add adds n tasks. It first skips past task numbers, for tasks that already have an outcome.
 func (j *Job) Add(past, n uint64) error {
 	return j.send(frame{kind: frameAdd, nums: [5]uint64{past, n}})
 }
 
-// Reads says what tasks read, so that they go where it is: see core.Inputs.
+// Reads declares the files that tasks read, so that the tasks prefer the nodes that have these files. See core.Inputs.
 func (j *Job) Reads(all []core.Files) error {
 	var out error
 	for _, f := range all {
@@ -123,8 +129,10 @@ func (j *Job) Reads(all []core.Files) error {
 	return out
 }
 
-// Kept tells the node that the run has all of a task's outcome. The owner calls it for jobs on core.Terms with Carries, when the files are in their folder.
-func (j *Job) Kept(i uint64) { _ = j.send(frame{kind: frameAck, nums: [5]uint64{i}}) } // a node that is gone does not need to know
+// Kept acknowledges to the node that the run has stored the whole outcome of a task. The owner calls it only if the
+// job's terms have Carries set, once the task's result files are in place. Write errors are ignored, because a node
+// that is gone needs no acknowledgement.
+func (j *Job) Kept(i uint64) { _ = j.send(frame{kind: frameAck, nums: [5]uint64{i}}) }
 
 // Rerun is called instead of Kept to discard an outcome that has MayRerun set. The node then starts the task on this
 // machine. A node that is gone does not need to know.
@@ -132,13 +140,15 @@ func (j *Job) Rerun(of *core.Commit, reason string) {
 	_ = j.send(frame{kind: frameRerun, nums: [5]uint64{of.Piece.Lo, uint64(of.State), uint64(max(of.Ran, 0))}, text: [6]string{string(of.Host), reason}})
 }
 
-// Pause has no further task start. What peers run comes to its end.
+// Pause prevents further tasks from starting. Tasks on peers run to completion.
 func (j *Job) Pause() error { return j.send(frame{kind: framePause}) }
 
-// Cancel has no further task start, and ends what peers run. Stopped or Unconfirmed follows.
+// Cancel prevents further tasks from starting and stops the tasks on peers. The owner then receives core.Stopped or
+// core.Unconfirmed.
 func (j *Job) Cancel() error { return j.send(frame{kind: frameCancel}) }
 
-// Close ends the job at the node. It may be called once, and not by the owner's methods.
+// Close ends the session, and with it the job on the node. It must be called only once, and not from the owner's
+// methods.
 func (j *Job) Close() {
 	close(j.closed)
 	j.conn.Close()
@@ -156,20 +166,20 @@ func (j *Job) send(f frame) error {
 	return err
 }
 
-// write sends encoded frames. The caller holds mu.
+// write sends encoded frames. j.mu must be held.
 func (j *Job) write(frames []byte) error {
 	if err := j.conn.SetWriteDeadline(time.Now().Add(nodeTimeout)); err != nil {
 		return err
 	}
 	_, err := j.conn.Write(frames)
 	if err != nil {
-		j.closeWrite() // part of a frame may have left
+		j.closeWrite() // part of a frame may have been sent
 	}
 	return err
 }
 
-// queueReply queues an answer to a frame of the node. The answers to all frames that arrived together leave with one write,
-// so the node wakes up once for them.
+// queueReply queues an answer to a frame from the node. The answers to all frames that arrived together are sent in one
+// write, so the node wakes up only once for them.
 func (j *Job) queueReply(f frame) { j.replies = f.append(j.replies) }
 
 // A replyingReader reads from a job's connection, and sends the queued replies first.
@@ -179,7 +189,7 @@ func (r replyingReader) Read(p []byte) (int, error) {
 	j := r.job
 	if len(j.replies) > 0 {
 		j.mu.Lock()
-		_ = j.write(j.replies) // a node that is gone does not need to know
+		_ = j.write(j.replies) // a node that is gone needs no replies
 		j.mu.Unlock()
 		if j.replies = j.replies[:0]; cap(j.replies) > outputChunkSize {
 			j.replies = nil
@@ -188,7 +198,7 @@ func (r replyingReader) Read(p []byte) (int, error) {
 	return j.conn.Read(p)
 }
 
-// closeWrite ends this side of the connection. The node ends its own when it has cancelled the job.
+// closeWrite closes the sending side of the connection. The node closes its side once it has cancelled the job.
 func (j *Job) closeWrite() {
 	if c, ok := j.conn.(interface{ CloseWrite() error }); ok {
 		_ = c.CloseWrite()
@@ -207,7 +217,7 @@ func (j *Job) pingLoop() {
 			if j.send(frame{kind: framePing}) != nil {
 				return
 			}
-			j.pingTimer.Reset(pingInterval) // before the look at what is executed: the next start may be now
+			j.pingTimer.Reset(pingInterval) // reset before reading executing, because a task may start now
 			if j.executing.Load() > 0 {
 				j.pingTimer.Reset(busyPingInterval)
 			}
@@ -215,7 +225,7 @@ func (j *Job) pingLoop() {
 	}
 }
 
-// readLoop does what the node says, until it closes the connection.
+// readLoop handles the node's frames until the connection is closed.
 func (j *Job) readLoop() {
 	r := j.reader
 	arriving := make(map[outputKey]*proc.Spool)
@@ -240,7 +250,7 @@ func (j *Job) readLoop() {
 	j.owner.Left(true)
 }
 
-// An arrival is an output of a task that a peer has run.
+// An outputKey identifies one output of a task that ran on a peer.
 type outputKey struct {
 	task uint64
 	name uint8
@@ -279,7 +289,7 @@ func (j *Job) handleFrame(f *frame, arriving map[outputKey]*proc.Spool) {
 			s = j.shelf.NewSpool(maxOutputInMemory)
 			arriving[k] = s
 		}
-		_, _ = s.Write([]byte(f.text[0])) // which never fails: the capture tells what is missing
+		_, _ = s.Write([]byte(f.text[0])) // never fails; the capture reports any lost data
 	case frameOutcome:
 		c := core.Commit{
 			Piece: core.Piece{Span: core.Span{Lo: i, Hi: i + 1}}, State: task.State(f.nums[1]), Exit: int32(f.nums[2]), Ran: time.Duration(f.nums[3]), Fails: uint8(f.nums[4]),
@@ -312,7 +322,8 @@ func (j *Job) handleFrame(f *frame, arriving map[outputKey]*proc.Spool) {
 	}
 }
 
-// awaitFrame waits until a frame begins; false: none comes. A node that is silent for long is left: Left(false).
+// awaitFrame waits for the first byte of a frame, and returns false if the connection ends. If the node stays silent
+// for too long, awaitFrame abandons it and calls the owner's Left(false) and Idle.
 func (j *Job) awaitFrame(r *bufio.Reader) bool {
 	if r.Buffered() > 0 {
 		return true
@@ -336,7 +347,7 @@ func (j *Job) awaitFrame(r *bufio.Reader) bool {
 	}
 }
 
-// reportEnd tells the node of the end of a task. A node that is gone does not need to know.
+// reportEnd tells the node that a task has ended. It ignores write errors, which mean that the node is gone.
 func (j *Job) reportEnd(i uint64, e *steal.End) {
 	j.executing.Add(-1)
 	f := frame{kind: frameEnded, nums: [5]uint64{i, uint64(e.State), uint64(uint32(e.Exit)), uint64(max(e.Ran, time.Duration(0)))}, text: [6]string{e.Reason}}

@@ -7,10 +7,10 @@ import (
 	"github.com/filchsched/filch/steal"
 )
 
-// A sending is an outcome on its way to the run, part by part, so that starts do not wait behind a long output.
+// An outcomeSender sends an outcome to the run in chunks, so that starts do not wait behind a long output.
 type outcomeSender struct {
 	remoteOutcome
-	data io.Reader // of the first output; nil: it has not begun
+	data io.Reader // reads outputs[0]; nil before its first chunk
 	buf  []byte
 }
 
@@ -18,10 +18,10 @@ func (s *outcomeSender) isActive() bool { return s.State != 0 }
 
 func (s *outcomeSender) close() { steal.CloseAll(s.outputs) }
 
-// outputChunkSize is how much of an output goes in one frame.
+// outputChunkSize is the number of bytes of output in one frame.
 const outputChunkSize = 64 << 10
 
-// append adds the next frames of the outcome to b, if there is any.
+// append appends the next frames of the outcome to b. It does nothing if no outcome is being sent.
 func (s *outcomeSender) append(b []byte) []byte {
 	if !s.isActive() {
 		return b
@@ -34,7 +34,7 @@ func (s *outcomeSender) append(b []byte) []byte {
 		}
 		n, err := io.ReadFull(s.data, s.buf)
 		f := frame{kind: frameOutput, nums: [5]uint64{o.Index, uint64(o.Name)}, text: [6]string{string(s.buf[:n])}}
-		if err != nil { // the run finds out if that was not all: the value says how long it is
+		if err != nil { // the run detects truncation from the length in the outcome's value
 			if !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
 				s.Reason = err.Error()
 			}

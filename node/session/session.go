@@ -1,42 +1,61 @@
-// Package session connects a `filch run` with the node of its machine, when the node is the home of the run's job.
+// Package session connects a `filch run` process to the node on its machine, which is the home of the run's job.
 //
-// The run owns the job: it adds tasks, executes those that the node starts, and keeps all outcomes (home.Owner). What a task is and
-// what it prints travels only if a peer runs it. On the connection, a Unix socket, each side sends frames: a kind, numbers, and texts or data.
+// The run owns the job (see home.Owner): it adds tasks, executes the tasks that the node starts, and stores all
+// outcomes. A task's command and output cross the connection only if a peer runs the task.
 //
-//	open     run    most tasks at a time here, 1: also on fewer cores; the run's name for the node, what its user calls it, what it runs, terms, header.
-//	                Of a job that the run had at the node's earlier process: its number, its tasks; which of them have no outcome
-//	add      run    tasks that have their outcomes already, new tasks behind them
-//	ended    run    task, state, exit code, time in nanoseconds, 1: it is to start again, 2: it could not start; why
-//	told     run    question; what the tasks are, or nothing. Question 0: a task that has failed, and its command
-//	kept     run    task: its outcome from a peer is safe here
-//	rerun    run    task, state, time; the node that ran it, why. In place of kept, after an outcome with mayRerunBit: it is discarded, and the task starts here
-//	reads    run    span, bytes; peers: each of the tasks, which may be yet to come, reads files of so many bytes, and these peers have them
-//	pause    run    no further task is to start. The node answers with idle when no peer has any
-//	cancel   run    the same, and what peers run ends. The node answers with stopped, and the peers that have not confirmed that
-//	opened   node   the job's number
-//	start    node   there is a core for a task; how often it has failed
-//	halt     node   a task has its outcome from elsewhere: end it
-//	freeze   node   task; 1: stop it for a while, 0: it goes on. Only for jobs whose terms allow it, as the next
-//	take     node   task: its memory or devices are needed. End it, as cancelled, so that it starts again
-//	ask      node   question, span, bytes: what are the first of these tasks? No bytes: a user asks, and no peer gets the answer
-//	output   node   task, stream; a part of what it printed at a peer
-//	outcome  node   task, state, exit code, time, failures before and mayRerunBit; the node that ran it, why it failed, its value. Cancelled: it has none, and is the run's again
-//	leaving  node   the node is about to end: it starts nothing more, and waits for what peers run
-//	ping     both   the node sends it back
+// # Frames
 //
-// The connection is the job's life. When it ends, the node cancels the job and counts what the run executes as ended. The run goes on: what runs
-// comes to its end, and another home gets the rest (cmd/filch/client.go).
+// The connection is a Unix socket. Each frame has a kind, some numbers and some strings. The run sends these frames:
 //
-// # What a peer may have
+//	Open        opens the job: the limit on local tasks, whether they may start with too few cores, the run's ID,
+//	            its name and command line, the terms and the header. To resume a job of the node's earlier
+//	            process, it also has the job's number, its number of tasks, and the tasks without an outcome
+//	Add         skips some task numbers that already have an outcome, and adds new tasks
+//	Ended       reports a task's state, exit code, run time in nanoseconds, endRetry or endNotStarted, and reason
+//	Answer      answers Describe with task bodies, or with nothing. Query ID 0 carries the command of a failed task
+//	Ack         acknowledges that the run has stored an outcome from a peer
+//	Rerun       replaces Ack after an Outcome with mayRerunBit. It discards the outcome (state, run time, node),
+//	            gives a reason, and has the task start on this machine
+//	InputFiles  declares that each task of a span, which may not exist yet, reads some bytes that given peers have
+//	Pause       prevents further starts. The node answers with Idle once no peer holds a task
+//	Cancel      also stops the tasks on peers. The node answers with Stopped, listing peers that did not confirm
 //
-// A peer cannot start a task before the node has asked the run what the task is. So the run knows which of its tasks may run
-// elsewhere: those that it has described. All others can start at another home at once, also while the node is only stopped. The described
-// ones can when a lease has passed since the node closed the connection: it closes its end only after it has cancelled the job, or by dying. If the
-// node is back before that, the run opens the old job once more for these tasks alone: peers that run them go on, and report to the node's new process.
+// The node sends these frames:
 //
-// Rejected: to send descriptions ahead. Each grant would have to wait until the run has heard of it, and most tasks start here, where nothing
-// needs to be described. An answer to open: a node that cannot take the job closes the connection, which the run has to bear at any time.
-// Credit for outputs: the run reads at once, and keeps what it cannot print yet.
+//	Opened      gives the job's number
+//	Start       starts a task for which a core is free, and tells how often the task has failed
+//	Halt        stops a task for which another node has produced the outcome
+//	Freeze      suspends (1) or resumes (0) a task, if the job's terms allow it
+//	TakeBack    stops a task to free its memory or devices, if the terms allow it. The run reports the task as
+//	            cancelled, and it starts again later
+//	Describe    requests the bodies of the first tasks of a span, up to a number of bytes, under a query ID.
+//	            A limit of 0 means that the answer is for a user and does not go to a peer
+//	Output      carries a chunk of one output stream of a task that ran on a peer
+//	Outcome     gives a task's state, exit code, run time, earlier failures with mayRerunBit, node, reason and
+//	            value. The state Cancelled means that the task has no outcome and returns to the run
+//	Leaving     announces a shutdown: the node starts no more tasks and waits for the tasks on peers
+//
+// The run also sends Ping, which the node echoes.
+//
+// The job lasts as long as the connection. When the connection ends, the node cancels the job and counts the tasks that
+// the run is executing as ended. The run itself continues: its running commands finish, and another home gets the
+// remaining tasks (cmd/filch/client.go).
+//
+// # Tasks that peers may hold
+//
+// A peer cannot start a task before the node has asked the run to describe it. The run therefore knows that only
+// described tasks may be running on other nodes. All other tasks can start under another home at once, even if the node
+// is merely suspended. The described tasks can start one lease period after the node closed the connection, because the
+// node closes it only after cancelling the job, or by dying. If the node restarts sooner, the run reopens the old job
+// for these tasks alone. The peers then continue them and report to the node's new process.
+//
+// # Rejected alternatives
+//
+//   - Sending task bodies in advance: each grant would have to wait until the run has heard of it, and most tasks start
+//     locally, where they need no description.
+//   - Waiting for an answer to Open: a node that cannot accept the job closes the connection, which the run has to
+//     handle at any time anyway.
+//   - Flow control for outputs: the run reads them at once, and stores any that it cannot print yet.
 package session
 
 import (
@@ -56,7 +75,7 @@ import (
 	"github.com/filchsched/filch/steal/wire"
 )
 
-// A kind says what a frame is.
+// A frameKind is the type of a frame. The package comment describes each.
 type frameKind uint8
 
 const (
@@ -88,15 +107,15 @@ const (
 // earlier releases read only the lowest byte.
 const mayRerunBit = 1 << 8
 
-// A shape is how many numbers a frame of a kind has, and how long its texts may be.
+// A frameLayout gives the count of numbers in a kind of frame, and the maximum length of each of its strings.
 type frameLayout struct {
 	numbers     int
 	maxTextLens []int
 }
 
 const (
-	maxText  = 4096     // bytes; a longer one is cut
-	maxData  = 32 << 20 // bytes: more than the descriptions that answer one question
+	maxText  = 4096     // bytes of a UTF-8 string; longer ones are truncated
+	maxData  = 32 << 20 // bytes of binary data; more than any answer to frameDescribe
 	maxTasks = 1 << 48  // tasks of a job
 )
 
@@ -119,24 +138,24 @@ var frameLayouts = [numFrameKinds]frameLayout{
 	frameStopped:    {0, []int{maxData}},
 }
 
-// A frame is a message.
+// A frame is one message. Its kind determines which of the numbers and strings are sent; see frameLayouts.
 type frame struct {
 	kind frameKind
 	nums [5]uint64
 	text [6]string
 }
 
-// About is what a run says of itself.
+// About describes a run to its node.
 type About struct {
-	ID   core.PeerID // its name for the node: see NewID
-	Job  string      // its name for people
-	Runs string      // its command line
+	ID   core.PeerID // the run's unique ID; see NewID
+	Job  string      // the job's human-readable name
+	Runs string      // the run's command line
 
-	Tenant string  // that its terms name
+	Tenant string  // the tenant in the job's terms
 	Report *Report // set by the node, and filled while the run is connected
 }
 
-// append encodes a frame behind b.
+// append appends the encoded frame to b.
 func (f *frame) append(b []byte) []byte {
 	b = append(b, byte(f.kind))
 	s := &frameLayouts[f.kind]
@@ -155,7 +174,7 @@ func (f *frame) append(b []byte) []byte {
 
 var errProtocol = errors.New("protocol error between \"filch run\" and the node")
 
-// readFrame reads a frame. The error is io.EOF where the connection ends between frames.
+// readFrame reads a frame. It returns io.EOF if the connection ends between frames.
 func readFrame(r *bufio.Reader) (f frame, err error) {
 	k, err := r.ReadByte()
 	if err != nil {
@@ -184,7 +203,7 @@ func readText(r *bufio.Reader, most int) (string, error) {
 		return "", fmt.Errorf("%w: a string of %d bytes is too long or cannot be read: %w", errProtocol, n, err)
 	}
 	var text strings.Builder
-	if _, err := io.CopyN(&text, r, int64(n)); err != nil { // which takes memory for what comes, not for what was announced
+	if _, err := io.CopyN(&text, r, int64(n)); err != nil { // allocates for the bytes that arrive, not for n
 		return "", fmt.Errorf("%w: %w", errProtocol, err)
 	}
 	if most == maxText && !utf8.ValidString(text.String()) {
@@ -193,7 +212,7 @@ func readText(r *bufio.Reader, most int) (string, error) {
 	return text.String(), nil
 }
 
-// joinPeers and splitPeers are for lists of peers, the names of which have no spaces.
+// joinPeers encodes a list of peer IDs, which contain no spaces. splitPeers is its inverse.
 func joinPeers(all []core.PeerID) string {
 	var text strings.Builder
 	for k, p := range all {
@@ -209,11 +228,11 @@ func splitPeers(text string) (all []core.PeerID) {
 	return all
 }
 
-// A Past is a job that a run had at an earlier process of its node.
+// A Past describes a job that a run had with an earlier process of its node.
 type Past struct {
-	Job   uint64      // its number: Job.Number
-	Tasks uint64      // that it had
-	Out   []core.Span // that may be at peers
+	Job   uint64      // see Job.Number
+	Tasks uint64      // the number of tasks that were added
+	Out   []core.Span // the tasks that peers may hold
 }
 
 func (p *Past) encodeSpans() string {
@@ -224,7 +243,7 @@ func (p *Past) encodeSpans() string {
 	return string(b)
 }
 
-// resumedJob is the job that a frame takes up again; nil: a new one.
+// resumedJob returns the job that a frameOpen resumes, or nil if it opens a new job.
 func (f *frame) resumedJob() (*Past, error) {
 	if f.nums[2] == 0 {
 		return nil, nil
@@ -245,13 +264,13 @@ func (f *frame) resumedJob() (*Past, error) {
 	return p, nil
 }
 
-// discardedCommit returns the outcome that a frameRerun discards, without its job.
+// discardedCommit returns the outcome that a frameRerun discards. Its job ID is not set.
 func (f *frame) discardedCommit() core.Commit {
 	i := min(f.nums[0], maxTasks)
 	return core.Commit{Piece: core.Piece{Span: core.Span{Lo: i, Hi: i + 1}}, State: task.State(f.nums[1]), Ran: time.Duration(min(f.nums[2], 1<<62)), Host: core.PeerID(f.text[0])}
 }
 
-// openFrame is what opens a job on these terms. header is what its tasks have in common, for peers.
+// openFrame returns the frame that opens a job with the given terms and encoded header.
 func openFrame(t *core.Terms, header []byte, a About) (frame, error) {
 	terms, err := wire.AppendTerms(nil, t)
 	f := frame{kind: frameOpen, text: [6]string{string(a.ID), a.Job, a.Runs, string(terms), string(header)}, nums: [5]uint64{uint64(t.Here)}}
@@ -261,7 +280,7 @@ func openFrame(t *core.Terms, header []byte, a About) (frame, error) {
 	return f, err
 }
 
-// terms are those that a frame opens a job on.
+// terms decodes and validates the terms in a frameOpen.
 func (f *frame) terms() (t core.Terms, err error) {
 	const most = 1 << 20 // cores and tasks at a time, far above what any machine has
 	if t, err = wire.ParseTerms([]byte(f.text[3])); err != nil {
@@ -277,19 +296,19 @@ func (f *frame) terms() (t core.Terms, err error) {
 
 const niceLimit = 20 // nice values are from -20 to 19
 
-// runIDPrefix begins the name of every run, and of nothing else: those of nodes are libp2p's.
+// runIDPrefix begins the ID of every run. It cannot begin the ID of a node, which is a libp2p peer ID.
 const runIDPrefix = "run-"
 
 const idBytes = 16
 
-// NewID returns a name for a run that none has had before.
+// NewID returns a new random ID for a run.
 func NewID() core.PeerID {
 	var b [idBytes]byte
 	rand.Read(b[:]) // never fails
 	return core.PeerID(runIDPrefix + hex.EncodeToString(b[:]))
 }
 
-// IsRun tells whether a name is that of a run, of whatever node.
+// IsRun reports whether p is the ID of a run, as opposed to a node.
 func IsRun(p core.PeerID) bool {
 	rest, ok := strings.CutPrefix(string(p), runIDPrefix)
 	return ok && len(rest) == 2*idBytes && strings.Trim(rest, "0123456789abcdef") == ""

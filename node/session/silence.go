@@ -8,13 +8,14 @@ import (
 	"github.com/filchsched/filch/node/home"
 )
 
-// This file deals with runs that are stopped, as by Ctrl-Z. Such a run starts nothing and describes no task, so its job is paused until it says
-// something. Others get the cores of what it executes.
+// This file handles runs that are suspended, for example by Ctrl-Z. Such a run neither starts nor describes tasks, so
+// its job is paused until it sends a frame again. Meanwhile other jobs may use the cores of its running tasks.
 
-// silenceTimeout is how long a run that executes tasks may say nothing until it counts as stopped. It sends a ping more often.
+// silenceTimeout is how long a run that is executing tasks may be silent before it counts as suspended. A live run
+// sends pings more often than that.
 const silenceTimeout = time.Second
 
-// Read implements io.Reader for what the run sends, and notices when nothing comes.
+// Read implements io.Reader for the run's connection. It pauses the job if the run is silent for silenceTimeout.
 func (v *runSession) Read(p []byte) (int, error) {
 	for {
 		n, err := v.conn.Read(p)
@@ -25,7 +26,8 @@ func (v *runSession) Read(p []byte) (int, error) {
 		}
 		left := silenceTimeout - time.Since(v.lastHeard)
 		if left <= 0 && !v.graceGiven {
-			v.graceGiven, left = true, silenceTimeout/4 // this process may have been stopped itself, and not have read what came
+			// Read once more, because this process may have been suspended itself while data arrived.
+			v.graceGiven, left = true, silenceTimeout/4
 		}
 		if v.armReadDeadline(left) && left <= 0 {
 			v.pauseMu.Lock()
@@ -38,7 +40,8 @@ func (v *runSession) Read(p []byte) (int, error) {
 	}
 }
 
-// armReadDeadline bounds the next read if the run executes tasks, which it reports, and if there is time left.
+// armReadDeadline reports whether the run is executing tasks. If so, and if left is positive, it sets the read deadline
+// to left from now. Otherwise it clears the deadline.
 func (v *runSession) armReadDeadline(left time.Duration) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -46,17 +49,18 @@ func (v *runSession) armReadDeadline(left time.Duration) bool {
 	if v.hasDeadline = executes && left > 0; v.hasDeadline {
 		until = time.Now().Add(left)
 	}
-	_ = v.conn.SetReadDeadline(until) // if it fails, so does reading
+	_ = v.conn.SetReadDeadline(until) // if this fails, the next read fails too
 	return executes
 }
 
-// pauseSilentRun pauses the job of a run that says nothing. The caller has pausing.
+// pauseSilentRun pauses the job of a silent run and lends its cores to other jobs. v.pauseMu must be held.
 func (v *runSession) pauseSilentRun(s *home.Stream) error {
 	v.silent = true
 	return s.Lend()
 }
 
-// noteActivity takes note of a sign of life. pause: the run wants nothing more to start.
+// noteActivity is called for each frame from the run, and undoes pauseSilentRun. pause reports that the frame asks to
+// pause the job.
 func (v *runSession) noteActivity(s *home.Stream, pause bool) (err error) {
 	v.pauseMu.Lock()
 	defer v.pauseMu.Unlock()

@@ -14,26 +14,26 @@ import (
 	"github.com/filchsched/filch/node/machine"
 )
 
-// An About is what is known of the machine in a snapshot, beside its files.
+// About is the metadata of a snapshot: it describes the machine that the files come from.
 type About struct {
-	UID, GID uint32 // of the user that has submitted the job
+	UID, GID uint32 // the user that submitted the job
 	Groups   []uint32
-	System   string        // and processor, for which programs are made
-	Ahead    time.Duration // of the machine's clock before the one of this machine
+	System   string        // the operating system and architecture of its programs
+	Ahead    time.Duration // how far that machine's clock is ahead of this machine's
 	Kept     *machine.Kept
-	Programs []string // that the job starts, as their trails are called
-	Trail    []string // what programs have looked into: folders, which end in a slash, and files
+	Programs []string // the programs that the job starts, by the names of their trails
+	Trail    []string // the files and directories (with a final slash) that programs have accessed
 }
 
 const (
 	aboutFile     = "about"
 	filesDir      = "files"
-	formatVersion = 1 // of the whole folder
+	formatVersion = 1 // covers the whole snapshot directory
 
 	maxGroups, maxTrail, maxText = 1 << 16, 1_000_000, 4096
 )
 
-// Code writes or reads a.
+// Code encodes or decodes a.
 func (a *About) Code(c *pack.Coder) {
 	extra := c.Open(8)
 	c.U32(&a.UID)

@@ -1,36 +1,45 @@
-// Package snapshot keeps what commands see of a machine that may be off: the home of their files. A job that is submitted with its files to another node, which is its home from
-// then on, leaves a snapshot there:
+// Package snapshot stores the files that commands need from a machine that may be switched off. When a job is submitted
+// with its files to another node, that node becomes the job's home and stores a snapshot:
+//  1. The new home requests the files from the submitter, like any node that runs commands
+//     (carry.Sandboxes.Snapshot).
+//  2. It stores them as a plain directory tree. Later edits on the submitter's machine do not affect that tree.
+//  3. Other nodes request files from the new home and send results to it, as for any job. They do not know that
+//     it serves a snapshot.
+//  4. The home applies each result to the snapshot, for later commands. It also stores the results unchanged and
+//     in order, until the submitter fetches them.
 //
-//	submitter        is asked by the new home for its files, as by any node that runs commands (carry.Sandboxes.Snapshot)
-//	snapshot         is a plain folder tree on the disk of the new home. Later edits on the submitter's machine do not reach it
-//	nodes            ask the new home for files, and send results to it, as for every job: they do not know that it is a snapshot
-//	results          are laid over the snapshot for later commands, and wait as they came, in order, until the submitter fetches them
+// Files therefore reach commands in one way, results return in one way, and there is one rule for conflicts: the
+// submitter's machine later applies the same packed changes that the snapshot received. A node that takes over a
+// replicated job does the same (node/copiedfiles.go).
 //
-// So there is one way for files to commands, one for results, and one rule for conflicts: the submitter's machine applies the same packed changes that the snapshot got, later.
-// A node that takes a job with copies does so, too (node/copiedfiles.go).
+// # Contents
 //
-// # What is in it
+// A snapshot contains the whole project, the paths that the user named, and the targets of the project's symbolic
+// links. Of programs, libraries and settings it contains the files that earlier runs opened (node/carry/trail.go). It
+// never contains a file that the machine refuses to share (node/machine).
 //
-// The project, what the user has named, and what the links of the project name: all of that. Of programs, libraries and settings the snapshot has what earlier runs have opened
-// (node/carry/trail.go). It has only what the machine gives out (node/machine).
+// A file that is not in the snapshot is never reported as nonexistent, and never replaced by a file of another machine.
+// A command that needs it gets no answer, and its task waits for the submitter's machine. A snapshot therefore has
+// three kinds of directories:
 //
-// What is not in it is never taken for missing, nor replaced by a file of another machine: the command that needs it gets no answer, and its task waits for the submitter's machine.
-// So a snapshot knows three kinds of folders:
-//
-//	listed     all names are there. A file with the sticky bit stands for one without its contents
-//	private    it may not be listed. The file .filch-names has the hashes of its names, so that a name without a hash is known not to exist
-//	unknown    nobody has looked into it: .filch-names is empty
+//	listed     All names are present. A file with the sticky bit is a placeholder without contents.
+//	private    The directory may not be listed. The file .filch-names has the hashes of its names, so a name
+//	           without a hash is known not to exist.
+//	unknown    The directory was never read, and .filch-names is empty.
 //
 // # On disk
 //
-//	about      the format's number, the user and clock of the machine, and what results may change there. It is written last: a folder without it is no snapshot
-//	files/     the tree, by the paths that the files have on their machine
-//	grown      of a job with copies: the paths that have come after its start
+//	about      the format version, the machine's user and clock, and the paths that results may change. It is
+//	           written last, so a directory without it is not a snapshot
+//	files/     the tree, with each file under the path that it has on its machine
+//	grown      for a replicated job, the paths that were added after the job started
 //
-// Times are those of the machine that the files come from, as its clock has them: results compare files by their times when they get there.
+// File times are those of the original machine's clock, because that machine compares them when it applies the results.
 //
-// # Rejected
+// # Rejected alternatives
 //
-//   - A list of files, with their contents in the store: results would have to be merged into that list by rules of their own, in place of carry.Folder.Take.
-//   - Hard links into the store, or into an earlier snapshot: results that are appended to a file would change the other one.
+//   - A list of files with their contents in the store: merging results into that list would need separate rules,
+//     instead of carry.Folder.Take.
+//   - Hard links into the store or into an earlier snapshot: a result that appends to a file would also change the
+//     other file.
 package snapshot

@@ -11,12 +11,14 @@ import (
 	"path/filepath"
 )
 
-// This file records what a snapshot with copies gets from its machine after the job has begun, so that the copies get it, too.
+// This file logs the paths that are added to the snapshot of a replicated job after the job has started, so that the
+// replicas can receive them too.
 
-// growthLogFile is the file with the paths of that, each behind the other with a NUL at its end. Only snapshots with copies have one.
+// growthLogFile lists the added paths, each terminated by a NUL byte. Only snapshots with replicas have this file.
 const growthLogFile = "grown"
 
-// Track has the snapshot in a folder record how it grows, from its next Open on, and makes what is in the folder survive a power failure. from is where Grown begins.
+// Track makes the snapshot in dir log added paths from its next Open on, and syncs the snapshot to disk. from is the
+// offset at which Grown begins.
 func Track(dir string, from int64) error {
 	f, err := os.OpenFile(filepath.Join(dir, growthLogFile), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -25,7 +27,7 @@ func Track(dir string, from int64) error {
 	return errors.Join(f.Truncate(from), f.Close(), syncFileSystem(dir))
 }
 
-// openGrowthLog opens that file; nil: the snapshot has none.
+// openGrowthLog opens the growth log of the snapshot in dir. It returns nil if the snapshot has none.
 func openGrowthLog(dir string) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(dir, growthLogFile), os.O_RDWR|os.O_APPEND, 0)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -34,7 +36,7 @@ func openGrowthLog(dir string) (*os.File, error) {
 	return f, err
 }
 
-// logGrowth records paths that the Maker changes.
+// logGrowth appends paths that the Maker changes to the growth log, if there is one.
 func (m *Maker) logGrowth(paths ...string) error {
 	if m.growthLog == nil {
 		return nil
@@ -47,15 +49,17 @@ func (m *Maker) logGrowth(paths ...string) error {
 	return err
 }
 
-// Grow calls add, which adds names with a Maker. Grown sees all of them or none: a folder with half of its names would have the others count as missing.
+// Grow calls add, which adds names with a Maker. Grown sees either all of these names or none, because a directory with
+// only some of its names would report the rest as nonexistent.
 func (s *Snapshot) Grow(add func() error) error {
 	s.growMu.Lock()
 	defer s.growMu.Unlock()
 	return add()
 }
 
-// Grown calls use with the paths that have changed since an earlier call returned from, unless there are none. They are relative to the snapshot's folder, and each folder
-// comes before what is in it. No name is added while use runs.
+// Grown calls use with the paths that have changed since the offset from, if there are any, and returns the offset for
+// the next call. The paths are relative to the snapshot's directory, and each directory precedes its contents. No name
+// is added while use runs.
 func (s *Snapshot) Grown(from int64, use func(paths []string) error) (to int64, err error) {
 	if s.growthLog == nil {
 		return from, nil
@@ -80,7 +84,8 @@ func (s *Snapshot) Grown(from int64, use func(paths []string) error) (to int64, 
 	return from + int64(len(b)), nil
 }
 
-// All returns the paths of all that the snapshot in a folder has, as Grown does. No result has been laid over it yet.
+// All returns all paths of the snapshot in dir, in the same form as Grown. It must be called before any result is
+// applied to the snapshot.
 func All(dir string) (paths []string, err error) {
 	err = filepath.WalkDir(filepath.Join(dir, filesDir), func(at string, _ fs.DirEntry, err error) error {
 		if err == nil {
@@ -91,5 +96,5 @@ func All(dir string) (paths []string, err error) {
 	return append(paths, aboutFile), err
 }
 
-// Hollow is the mode bit of a file that stands for one without its contents.
+// Hollow is the mode bit that marks a placeholder, a file without its contents.
 const Hollow = fs.ModeSticky

@@ -15,19 +15,20 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// A Maker makes a snapshot. It may be used by one goroutine at a time; With returns another one for the same snapshot.
+// A Maker writes a snapshot. It is not safe for concurrent use; With returns another Maker for the same snapshot.
 type Maker struct {
 	dir           string
 	files         *os.Root
-	cachedDir     *os.Root // the folder at path its, which was used last; nil: none
+	cachedDir     *os.Root // the most recently used directory, or nil
 	cachedDirPath string
-	growthLog     *os.File // see note; nil: no path is recorded
+	growthLog     *os.File // nil if paths are not logged
 }
 
-// Maker returns one that adds to the snapshot what was not known. Files stay as nodes have been told of them.
+// Maker returns a Maker that adds previously unknown paths to the snapshot. Existing files must stay as nodes have seen
+// them.
 func (s *Snapshot) Maker() *Maker { return &Maker{files: s.files, growthLog: s.growthLog} }
 
-// Make begins a snapshot in a new folder.
+// Make begins a snapshot in a new directory.
 func Make(dir string) (*Maker, error) {
 	files := filepath.Join(dir, filesDir)
 	if err := os.MkdirAll(files, 0o700); err != nil {
@@ -40,10 +41,10 @@ func Make(dir string) (*Maker, error) {
 	return &Maker{dir: dir, files: root}, err
 }
 
-// With returns another Maker for the same snapshot. The caller closes each.
+// With returns another Maker for the same snapshot. The caller must close each Maker.
 func (m *Maker) With() *Maker { return &Maker{dir: m.dir, files: m.files} }
 
-// Close frees what the Maker holds.
+// Close releases the Maker's cached directory.
 func (m *Maker) Close() {
 	if m.cachedDir != nil {
 		m.cachedDir.Close()
@@ -51,7 +52,7 @@ func (m *Maker) Close() {
 	}
 }
 
-// openParent returns the folder with a path, and the path's name there.
+// openParent returns the parent directory of a path, and the path's last element. The Maker owns the directory.
 func (m *Maker) openParent(at string) (dir *os.Root, name string, err error) {
 	up, name := path.Split(at)
 	if m.cachedDir != nil && m.cachedDirPath == up {
@@ -63,7 +64,7 @@ func (m *Maker) openParent(at string) (dir *os.Root, name string, err error) {
 	return m.cachedDir, name, err
 }
 
-// Folder makes a folder, and those around it. Nothing is known of it until Listed.
+// Folder creates a directory and its parents. Its contents count as unknown until Listed is called.
 func (m *Maker) Folder(at string) error {
 	if info, err := m.files.Lstat(relPath(at)); err == nil && info.IsDir() {
 		return nil
@@ -79,7 +80,9 @@ func (m *Maker) Folder(at string) error {
 	return m.files.WriteFile(relPath(path.Join(at, nameHashesFile)), nil, 0o600)
 }
 
-// Listed notes that the names in a folder are known: all of those that are made, or, if it is private, those with these hashes. Without hashes other names may be there.
+// Listed records that the names in a directory are known. For an ordinary directory these are the entries that the
+// Maker has created. For a private directory they are the names with the given hashes; if there are no hashes, any name
+// may exist.
 func (m *Maker) Listed(at string, own *tree.Entry, private bool, hashes []uint64) error {
 	name := relPath(path.Join(at, nameHashesFile))
 	if err := m.logGrowth(at, name); err != nil {
@@ -98,7 +101,7 @@ func (m *Maker) Listed(at string, own *tree.Entry, private bool, hashes []uint64
 	return m.files.WriteFile(name, b, 0o600)
 }
 
-// Entry makes a link, or a file without its contents, in a folder that is there.
+// Entry creates a directory, a symbolic link or a placeholder file. The parent of a link or file must exist.
 func (m *Maker) Entry(at string, e *tree.Entry) error {
 	if e.Type() == tree.TypeFolder {
 		return m.Folder(at)
@@ -122,14 +125,14 @@ func (m *Maker) Entry(at string, e *tree.Entry) error {
 	return errors.Join(err, dir.Chtimes(name, time.Time{}, time.Unix(0, e.MTime)))
 }
 
-// File makes a file with the contents that write writes.
+// File creates a file and calls write to fill it.
 func (m *Maker) File(at string, e *tree.Entry, write func(*os.File) error) error {
 	dir, name, err := m.openParent(at)
 	if err != nil {
 		return err
 	}
 	f, err := dir.OpenFile(name, os.O_WRONLY|os.O_CREATE, 0o600)
-	if errors.Is(err, fs.ErrPermission) && dir.Chmod(name, 0o600|Hollow) == nil { // it was made without its contents
+	if errors.Is(err, fs.ErrPermission) && dir.Chmod(name, 0o600|Hollow) == nil { // a read-only placeholder exists
 		f, err = dir.OpenFile(name, os.O_WRONLY, 0)
 	}
 	if err != nil {
@@ -137,7 +140,7 @@ func (m *Maker) File(at string, e *tree.Entry, write func(*os.File) error) error
 	}
 	defer f.Close()
 	if err = write(f); err == nil && e.Size >= store.PieceSize {
-		err = f.Truncate(e.Size) // there may be a hole at its end
+		err = f.Truncate(e.Size) // the file may end in a hole
 	}
 	if err == nil {
 		err = dir.Chtimes(name, time.Time{}, time.Unix(0, e.MTime))
@@ -145,13 +148,14 @@ func (m *Maker) File(at string, e *tree.Entry, write func(*os.File) error) error
 	if err != nil {
 		return err
 	}
-	return errors.Join(f.Chmod(fs.FileMode(e.Mode&0o777)|0o400), m.logGrowth(at)) // last: until then it counts as one without its contents
+	// Set the mode last. Until then a placeholder still counts as one.
+	return errors.Join(f.Chmod(fs.FileMode(e.Mode&0o777)|0o400), m.logGrowth(at))
 }
 
-// Name gives a file that is there another name.
+// Name creates the hard link at to the existing file first.
 func (m *Maker) Name(at, first string) error { return m.files.Link(relPath(first), relPath(at)) }
 
-// End completes the snapshot: it survives a power failure when End returns nil.
+// End completes the snapshot. If it returns nil, the snapshot survives a power failure.
 func (m *Maker) End(a *About) error {
 	m.Close()
 	if err := syncFileSystem(filepath.Join(m.dir, filesDir)); err != nil {

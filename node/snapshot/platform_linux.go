@@ -10,7 +10,7 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// entryFromInfo returns what the system knows of a file.
+// entryFromInfo converts the stat data of a file to a tree.Entry.
 func entryFromInfo(info fs.FileInfo) tree.Entry {
 	st, _ := info.Sys().(*syscall.Stat_t)
 	if st == nil {
@@ -19,7 +19,7 @@ func entryFromInfo(info fs.FileInfo) tree.Entry {
 	return tree.Entry{Mode: st.Mode, Nlink: uint32(st.Nlink), Size: st.Size, Blocks: st.Blocks, MTime: st.Mtim.Nano(), CTime: st.Ctim.Nano(), Ino: st.Ino, Dev: uint64(st.Dev)}
 }
 
-// syncFileSystem has all that was written to the file system of a folder survive a power failure.
+// syncFileSystem flushes the whole file system that contains dir to disk.
 func syncFileSystem(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {

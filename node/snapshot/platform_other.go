@@ -10,10 +10,11 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// entryFromInfo returns nothing: see syncFileSystem.
+// entryFromInfo returns the zero Entry, because snapshots exist only on Linux.
 func entryFromInfo(fs.FileInfo) tree.Entry { return tree.Entry{} }
 
-// syncFileSystem returns an error: this system shows no files of other machines, and so no snapshots.
+// syncFileSystem returns an error. Only Linux can show commands the files of other machines, so only Linux stores
+// snapshots.
 func syncFileSystem(string) error {
 	return fmt.Errorf("only Linux nodes can store files for jobs from other machines: %w", errors.ErrUnsupported)
 }

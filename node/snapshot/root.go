@@ -7,16 +7,17 @@ import (
 	"time"
 )
 
-// A Root makes and changes files of a snapshot, for results. It is an *os.Root that notes which folders have changed.
+// A Root applies results to the files of a snapshot. It is an *os.Root that also records which directories have
+// changed.
 type Root struct {
 	*os.Root
 	snapshot *Snapshot
 }
 
-// Root returns the files of the snapshot, by their paths without the first slash.
+// Root returns a Root for the snapshot's files. Its methods take absolute paths without the leading slash.
 func (s *Snapshot) Root() *Root { return &Root{s.files, s} }
 
-// Close does nothing: the Snapshot is closed by itself.
+// Close does nothing, because the Snapshot owns the underlying os.Root.
 func (r *Root) Close() error { return nil }
 
 // Changed records a change that was made through a directory from OpenRoot.
@@ -58,7 +59,8 @@ func (r *Root) MkdirAll(name string, perm fs.FileMode) error {
 	return r.Root.MkdirAll(name, perm)
 }
 
-// OpenFile is os.Root.OpenFile. What is written later counts when something else in its folder is changed behind that.
+// OpenFile is os.Root.OpenFile. Data that is written to the file afterwards is reported with the next change in its
+// directory.
 func (r *Root) OpenFile(name string, flag int, perm fs.FileMode) (*os.File, error) {
 	if flag != os.O_RDONLY {
 		defer r.snapshot.markChanged(name)

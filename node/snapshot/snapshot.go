@@ -18,27 +18,29 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A Snapshot has the methods of a *machine.Machine. They may be called concurrently. The caller closes it.
+// A Snapshot serves stored files through the same methods as a *machine.Machine. They may be called concurrently. The
+// caller must close it.
 type Snapshot struct {
 	About
 	files    *os.Root
-	firstSeq uint64 // the numbers of changes begin here
+	firstSeq uint64 // the sequence number from which changes are counted
 
-	growthLog *os.File   // see growthLogFile; nil: there is none
+	growthLog *os.File   // see growthLogFile; nil if there is none
 	growMu    sync.Mutex // held by Grow and Grown
 
-	mu          sync.Mutex // guards the rest
-	lastSeq     uint64     // the number of the last change
+	mu          sync.Mutex // guards the fields below
+	lastSeq     uint64     // the sequence number of the latest change
 	changedDirs map[string]uint64
 }
 
-// ErrAway says that only the machine from which a snapshot comes has something.
+// ErrAway reports that a path or its contents are not in the snapshot, so only the original machine can answer.
 var ErrAway = errors.New(core.Away)
 
-// nameHashesFile is the file with the hashes of the names in a folder that may not be listed. An empty one is in a folder of which nothing is known.
+// nameHashesFile holds the hashes of the names in a directory that may not be listed. If it is empty, the directory's
+// contents are unknown.
 const nameHashesFile = ".filch-names"
 
-// Open returns the snapshot in a folder.
+// Open opens the snapshot in dir.
 func Open(dir string) (*Snapshot, error) {
 	about, err := readAbout(dir)
 	if err != nil {
@@ -53,12 +55,12 @@ func Open(dir string) (*Snapshot, error) {
 		return nil, errors.Join(err, files.Close())
 	}
 	s := &Snapshot{About: about, files: files, growthLog: grown, changedDirs: make(map[string]uint64)}
-	s.firstSeq = rand.Uint64()>>2 | 1<<40 // so what nodes know of an earlier process is not taken for this one's
+	s.firstSeq = rand.Uint64()>>2 | 1<<40 // random, so that numbers from an earlier process are not valid
 	s.lastSeq = s.firstSeq
 	return s, nil
 }
 
-// Close frees what the snapshot holds. Its files stay.
+// Close closes the snapshot's open files. It deletes nothing.
 func (s *Snapshot) Close() error {
 	if s.growthLog != nil {
 		s.growthLog.Close()
@@ -66,13 +68,14 @@ func (s *Snapshot) Close() error {
 	return s.files.Close()
 }
 
-// ID tells this Snapshot from all others.
+// ID returns a number that distinguishes this Snapshot from all others.
 func (s *Snapshot) ID() uint64 { return s.firstSeq }
 
-// relPath is the path of a file in files.
+// relPath converts an absolute path to a path relative to Snapshot.files.
 func relPath(at string) string { return path.Join(".", strings.TrimPrefix(at, "/")) }
 
-// List returns what was in a folder, with the results that came since. The error wraps ErrAway if that is not known.
+// List returns the entries of a directory, including the results that were applied to it. The error wraps ErrAway if
+// its contents are unknown.
 func (s *Snapshot) List(dir string) (f tree.Folder, err error) {
 	d, err := s.files.Open(relPath(dir))
 	if err != nil {
@@ -96,7 +99,7 @@ func (s *Snapshot) List(dir string) (f tree.Folder, err error) {
 	f.Own, f.Partial = s.describe(dir, info), hashes != nil
 	found, err := d.ReadDir(-1)
 	for _, one := range found {
-		if info, err := one.Info(); err == nil && !isInternalName(one.Name()) { // else a result has just replaced it
+		if info, err := one.Info(); err == nil && !isInternalName(one.Name()) { // an error means that a result just replaced it
 			f.Entries = append(f.Entries, s.describe(path.Join(dir, one.Name()), info))
 		}
 	}
@@ -106,8 +109,9 @@ func (s *Snapshot) List(dir string) (f tree.Folder, err error) {
 
 func isInternalName(name string) bool { return strings.HasPrefix(name, ".filch") }
 
-// nameHashes returns the hashes of the names in a folder that may not be listed; nil: all names are there. It is empty and not nil for an unknown folder, and shorter than a hash if the
-// names are not known.
+// nameHashes returns the hashes of the names in a directory that may not be listed. It returns nil for a listed
+// directory, and an empty slice for an unknown one. The result is shorter than one hash for a private directory with
+// unknown names.
 func (s *Snapshot) nameHashes(dir string) ([]byte, error) {
 	b, err := s.files.ReadFile(relPath(path.Join(dir, nameHashesFile)))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -116,7 +120,8 @@ func (s *Snapshot) nameHashes(dir string) ([]byte, error) {
 	return append([]byte{}, b...), err
 }
 
-// missingError returns why a path is not in the snapshot: it was not on the machine either, or nothing is known of it.
+// missingError returns the error for a path that is not in the snapshot. It wraps fs.ErrNotExist if the path did not
+// exist on the original machine either, and is ErrAway if that is unknown.
 func (s *Snapshot) missingError(at string) error {
 	gone := &fs.PathError{Op: "find", Path: at, Err: fs.ErrNotExist}
 	up := path.Dir(at)
@@ -145,7 +150,8 @@ func (s *Snapshot) missingError(at string) error {
 	return gone
 }
 
-// Look returns a path in a folder that may not be listed. The error wraps fs.ErrNotExist if there was none, and ErrAway if that is not known.
+// Look returns the entry for a path in a directory that may not be listed. The error wraps fs.ErrNotExist if the path
+// did not exist, and ErrAway if that is unknown.
 func (s *Snapshot) Look(at string) (e tree.Entry, err error) {
 	info, err := s.files.Lstat(relPath(at))
 	if err != nil {
@@ -154,7 +160,8 @@ func (s *Snapshot) Look(at string) (e tree.Entry, err error) {
 	return s.describe(at, info), nil
 }
 
-// describe returns an entry as the machine had it. This machine's user has all files here.
+// describe returns the entry for a file as it was on the original machine. It restores the owner, because all files of
+// a snapshot belong to this node's user.
 func (s *Snapshot) describe(at string, info fs.FileInfo) tree.Entry {
 	e := entryFromInfo(info)
 	e.Name, e.UID, e.GID, e.CTime = path.Base(at), s.UID, s.GID, e.MTime
@@ -163,17 +170,18 @@ func (s *Snapshot) describe(at string, info fs.FileInfo) tree.Entry {
 	}
 	switch info.Mode().Type() {
 	case fs.ModeSymlink:
-		e.Link, _ = s.files.Readlink(relPath(at)) // it has just gone, else
+		e.Link, _ = s.files.Readlink(relPath(at)) // fails only if the link was just removed
 	case 0:
 		e.Mode &^= stickyBit
 	}
 	return e
 }
 
-// stickyBit is fs.ModeSticky in the mode of an entry.
+// stickyBit is fs.ModeSticky as it appears in tree.Entry.Mode.
 const stickyBit = 0o1000
 
-// Open returns a file for reading if it is still the one that e describes; nil: as it is now. The caller closes it.
+// Open opens a file for reading if it still matches e. If e is nil, it opens the current version. The caller must close
+// the file.
 func (s *Snapshot) Open(at string, e *tree.Entry) (*os.File, error) {
 	f, err := s.files.Open(relPath(at))
 	if err != nil {
@@ -204,10 +212,10 @@ func (s *Snapshot) IsStill(f *os.File, e *tree.Entry) bool {
 		return false
 	}
 	is := entryFromInfo(info)
-	return is.Ino == e.Ino && is.Size == e.Size && is.MTime == e.MTime // not the time of its last change: contents may have come later
+	return is.Ino == e.Ino && is.Size == e.Size && is.MTime == e.MTime // ignore the ctime, because a placeholder may be filled later
 }
 
-// Changed returns the folders that results have changed since an earlier answer, of which since is the Next.
+// Changed returns the directories that results have changed. since is the Next of the previous answer.
 func (s *Snapshot) Changed(since uint64) (c machine.Changes, err error) {
 	s.mu.Lock()
 	c.Next, c.Lost, c.Folders = s.lastSeq, since < s.firstSeq || since > s.lastSeq, make(map[string]tree.Folder)
@@ -218,7 +226,7 @@ func (s *Snapshot) Changed(since uint64) (c machine.Changes, err error) {
 	}
 	s.mu.Unlock()
 	for dir := range c.Folders {
-		if c.Folders[dir], err = s.List(dir); errors.Is(err, ErrAway) { // no node can have asked for it
+		if c.Folders[dir], err = s.List(dir); errors.Is(err, ErrAway) { // no node can have listed it
 			delete(c.Folders, dir)
 		} else if err != nil {
 			return c, err
@@ -227,7 +235,8 @@ func (s *Snapshot) Changed(since uint64) (c machine.Changes, err error) {
 	return c, nil
 }
 
-// markChanged notes that something at a path has changed: the folder that it is in, itself if it is a folder, and the time of the former.
+// markChanged records a change to a path. It marks the path itself, which may be a directory, its parent, and its
+// grandparent, which lists the parent's modification time.
 func (s *Snapshot) markChanged(name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -242,7 +251,8 @@ func (s *Snapshot) markChanged(name string) {
 // ForResult returns MayChange.
 func (s *Snapshot) ForResult() func(at string, mode uint32) error { return s.MayChange }
 
-// MayChange returns an error if a result may not take the place of a path: the machine would refuse it later.
+// MayChange returns an error if a result may not replace a path, because the original machine would later refuse that
+// change.
 func (s *Snapshot) MayChange(at string, mode uint32) error {
 	if s.Kept.MayChange(at, mode) {
 		return nil
@@ -250,11 +260,11 @@ func (s *Snapshot) MayChange(at string, mode uint32) error {
 	return fmt.Errorf("%s: commands on other machines may not change this file: allow it with --show", at)
 }
 
-// IsCache reports whether new files of a path stay on the node that made them.
+// IsCache reports whether a path is in a cache, where new files stay on the node that created them.
 func (s *Snapshot) IsCache(at string) bool { return s.Kept.IsCache(at) }
 
-// IsInstalled reports whether a path is of the system or of a program.
+// IsInstalled reports whether a path belongs to the system or to an installed program.
 func (s *Snapshot) IsInstalled(at string) bool { return s.Kept.IsInstalled(at) }
 
-// MadeLink does nothing: the machine records the links of results when it gets them.
+// MadeLink does nothing. The original machine records the links in results when it receives them.
 func (s *Snapshot) MadeLink(string, fs.FileInfo, string) error { return nil }

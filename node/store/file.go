@@ -50,8 +50,8 @@ func Describe(r io.Reader) (File, error) {
 	return splitPieces(r, make([]byte, PieceSize), func(Hash, []byte) error { return nil })
 }
 
-// splitPieces reads r to its end and calls take for each piece. The data is valid only until take returns. buf must have the
-// size of a piece, or else be larger than all of r.
+// splitPieces reads r to its end and calls take for each piece. The data is valid only until take returns. buf must
+// have the size of a piece, or else be larger than all of r.
 func splitPieces(r io.Reader, buf []byte, take func(Hash, []byte) error) (File, error) {
 	var f File
 	for {
@@ -152,7 +152,7 @@ func (s *Store) add(h Hash, data []byte) error {
 	err := s.storePiece(h, data, false)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.unpinLocked([]Hash{h}) // no need to call use, because the file was just written
+	s.unpinLocked([]Hash{h}) // no need to call touch, because the file was just written
 	return err
 }
 
@@ -190,8 +190,8 @@ func (s *Store) storePiece(h Hash, data []byte, synced bool) error {
 	return nil
 }
 
-// writeFile writes data to a temporary file and renames it to path. It returns the file's stamp, or the zero stamp if the
-// file may have changed since it was written.
+// writeFile writes data to a temporary file and renames it to path. It returns the file's stamp, or the zero stamp if
+// the file may have changed since it was written.
 func (s *Store) writeFile(path string, data []byte, synced bool) (is stamp, err error) {
 	f, err := create(filepath.Join(s.path(tempDirName), strconv.FormatInt(s.tempCounter.Add(1), 10)))
 	if err != nil {

@@ -16,11 +16,11 @@ import (
 // and is safe for concurrent use.
 type Places struct {
 	mu     sync.Mutex               // guards the fields below
-	byPath map[string]*list.Element // by path; the values are *place
+	byPath map[string]*list.Element // by path; the values are *cachedFile
 	lru    list.List                // least recently used first
 }
 
-// A place is a file with known hashes.
+// A cachedFile is a file with known hashes.
 type cachedFile struct {
 	path  string
 	stamp stamp

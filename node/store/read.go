@@ -61,7 +61,7 @@ func (r *Reader) ReadAt(b []byte, at int64) (n int, err error) {
 	return n, nil
 }
 
-// acquire opens piece i. The caller must release it with done.
+// acquire opens piece i. The caller must call release afterwards.
 func (r *Reader) acquire(i int) (*openPiece, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

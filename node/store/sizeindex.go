@@ -5,8 +5,8 @@ import "slices"
 // maxIndexedPerSize is the maximum number of pieces that are indexed for each size.
 const maxIndexedPerSize = 64
 
-// sizeIndex indexes the stored pieces by their size in bytes. It holds the latest maxIndexedPerSize pieces of each size, newest
-// last.
+// sizeIndex indexes the stored pieces by their size in bytes. It holds the latest maxIndexedPerSize pieces of each
+// size, newest last.
 type sizeIndex map[int64][]Hash
 
 func (a sizeIndex) add(size int64, h Hash) {

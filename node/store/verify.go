@@ -128,7 +128,7 @@ func (s *Store) Inspect(f File) {
 }
 
 // restamp updates a piece's verified stamp after the store itself has changed the file's permissions or times, but not
-// its content. p.writing must be held.
+// its content. p.writeMu must be held.
 func (s *Store) restamp(p *piece, before, after stamp) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

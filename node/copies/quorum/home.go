@@ -15,7 +15,7 @@ type Home struct {
 
 type member struct {
 	replica       Copy
-	responded     bool          // the member has responded, so copy is valid
+	responded     bool          // the member has responded, so replica is valid
 	inFlight      bool          // a request is in flight
 	lastSent      time.Duration // when the last request was sent
 	lastConfirmed time.Duration // when the last request was sent that it answered with an open replica

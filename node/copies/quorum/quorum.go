@@ -175,8 +175,8 @@ func NewTake(members int, b Ballot, forced bool) *Take {
 	return &Take{Ballot: b, groupSize: members + 1, forced: forced, highestBallot: b, promises: make(map[int]Copy), votes: make(map[int]bool)}
 }
 
-// isQuorum reports whether n members suffice to leave the home and the remaining members without a majority. In a forced
-// attempt, one member suffices.
+// isQuorum reports whether n members suffice to leave the home and the remaining members without a majority. In a
+// forced attempt, one member suffices.
 func (t *Take) isQuorum(n int) bool {
 	return n > t.groupSize-majority(t.groupSize) || t.forced && n > 0
 }
