@@ -27,7 +27,6 @@ const (
 
 // vaguePackages lists the packages that still exceed mostVague, with the number of lines that they may have. Numbers only fall.
 var vaguePackages = map[string]int{
-	"node/home":     50,
 	"testbed/plant": 6,
 }
 
