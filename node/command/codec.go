@@ -8,20 +8,21 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 )
 
-// Each encoding is an array of fields. The first release wrote so many; later ones may follow.
+// Each encoding is a MessagePack array. headerFields, bodyFields and resultFields are the numbers of fields that the
+// first release wrote. The other constants count the optional fields that later releases appended.
 const (
 	headerFields = 8
-	tailFields   = 3 // the niceness of a header's commands, their submitter, and Header.Grow
-	// carryFields are between the first and the second of these, where commands carry their files. A header without has no
-	// more later ones than that.
-	carryFields  = 5
-	seenFields   = 2 // behind the tail, if there is a Carry: its Env and Show
-	streamFields = 5 // and behind these: its Input, Short, Joined and Shows
-	awayFields   = 1 // and its Away, as bytes of their own
-	checksFields = 1 // and its Checks, if that is set
-	bodyFields   = 4
-	usedFields   = 3 // behind these, of a command that runs
-	resultFields = 16
+	tailFields   = 3 // Header.Nice, By and Grow
+	// carryFields come between Nice and By if the header has a Carry. A header without a Carry never has more than
+	// carryFields optional fields, which is how a decoder tells the two apart.
+	carryFields   = 5
+	viewFields    = 2 // Carry.Env and Show, after the tail
+	streamFields  = 5 // then Carry.Input, Short, Joined and Shows
+	awayFields    = 1 // then Carry.Away, as a nested byte string
+	checksFields  = 1 // then Carry.Checks, only if it is set
+	bodyFields    = 4
+	processFields = 3 // Body.Process and Devices, for a running command
+	resultFields  = 16
 )
 
 // Append appends the encoding of h to b.
@@ -30,16 +31,16 @@ func (h *Header) Append(b []byte) ([]byte, error) {
 	if h.Carry != nil && len(h.Carry.Choice.Send)+len(h.Carry.Choice.Fetch) > 0 {
 		what += ", including its list of files (use a pattern such as '*.png' instead of listing each input),"
 	}
-	return write(b, h, MaxHeader, what)
+	return marshal(b, h, MaxHeader, what)
 }
 
 // DecodeHeader reads a Header.
-func DecodeHeader(b []byte) (Header, error) { return read[Header](b, MaxHeader) }
+func DecodeHeader(b []byte) (Header, error) { return unmarshal[Header](b, MaxHeader) }
 
 func (h *Header) code(c *pack.Coder) {
 	later := tailFields
 	if h.Carry != nil {
-		later += carryFields + seenFields + streamFields + awayFields
+		later += carryFields + viewFields + streamFields + awayFields
 	}
 	if h.Carry != nil && h.Carry.Checks {
 		later += checksFields
@@ -47,7 +48,7 @@ func (h *Header) code(c *pack.Coder) {
 	later = c.OpenLater(headerFields, later)
 	c.Text(&h.Dir, maxPath)
 	c.Bool(&h.Anywhere)
-	pack.List(c, &h.Env, maxEnv, 1, text)
+	pack.List(c, &h.Env, maxEnv, 1, codeText)
 	pack.Between(c, &h.Umask, -1, 0o777)
 	pack.Between(c, &h.Timeout, 0, math.MaxInt64)
 	pack.Between(c, &h.Cores, 0, math.MaxInt32)
@@ -69,10 +70,10 @@ func (h *Header) code(c *pack.Coder) {
 	if later > 2 {
 		pack.Between(c, &h.Grow, 0, MaxGrow)
 	}
-	if later >= tailFields+seenFields && h.Carry != nil {
-		pack.List(c, &h.Carry.Env, maxEnv, 1, text)
-		pack.List(c, &h.Carry.Show, maxArgs, 1, text)
-		later -= seenFields
+	if later >= tailFields+viewFields && h.Carry != nil {
+		pack.List(c, &h.Carry.Env, maxEnv, 1, codeText)
+		pack.List(c, &h.Carry.Show, maxArgs, 1, codeText)
+		later -= viewFields
 	}
 	if later >= tailFields+streamFields && h.Carry != nil {
 		c.Bool(&h.Carry.Input)
@@ -93,7 +94,7 @@ func (h *Header) code(c *pack.Coder) {
 	c.Close(later - tailFields)
 }
 
-// codeAway writes or reads f.Away: nothing, or its encoding.
+// codeAway encodes or decodes f.Away as a byte string, which is nil if there is no Away.
 func (f *Carry) codeAway(c *pack.Coder) {
 	var in pack.Coder
 	if f.Away != nil {
@@ -104,7 +105,7 @@ func (f *Carry) codeAway(c *pack.Coder) {
 	if c.Bytes(&b, maxAway); !c.Reading || b == nil {
 		return
 	}
-	rest, ok := pack.Skip(b, maxNested)
+	rest, ok := pack.Skip(b, maxNestingDepth)
 	if !ok || len(rest) > 0 {
 		c.Failf("the snapshot description is malformed")
 		return
@@ -115,7 +116,7 @@ func (f *Carry) codeAway(c *pack.Coder) {
 	c.Fail(in.Err)
 }
 
-// maxAway bounds the encoding of an Away, bytes.
+// maxAway is the maximum size of an encoded Away in bytes.
 const maxAway = 4 * maxName
 
 func (a *Away) code(c *pack.Coder) {
@@ -135,42 +136,42 @@ func (f *Carry) code(c *pack.Coder) {
 	}
 	c.Text(&f.Dir, maxPath)
 	c.Text(&f.Root, maxPath)
-	pack.List(c, &f.Choice.Send, maxArgs, 1, text)
-	pack.List(c, &f.Choice.Fetch, maxArgs, 1, text)
+	pack.List(c, &f.Choice.Send, maxArgs, 1, codeText)
+	pack.List(c, &f.Choice.Fetch, maxArgs, 1, codeText)
 }
 
 // Append appends the encoding of b to to.
-func (b *Body) Append(to []byte) ([]byte, error) { return write(to, b, MaxBody, "a command") }
+func (b *Body) Append(to []byte) ([]byte, error) { return marshal(to, b, MaxBody, "a command") }
 
 // DecodeBody reads a Body.
-func DecodeBody(b []byte) (Body, error) { return read[Body](b, MaxBody) }
+func DecodeBody(b []byte) (Body, error) { return unmarshal[Body](b, MaxBody) }
 
 func (b *Body) code(c *pack.Coder) {
 	later := 0
 	if b.Process.Number > 0 || len(b.Devices) > 0 {
-		later = usedFields
+		later = processFields
 	}
 	later = c.OpenLater(bodyFields, later)
-	pack.List(c, &b.Argv, maxArgs, 1, text)
+	pack.List(c, &b.Argv, maxArgs, 1, codeText)
 	c.Text(&b.Line, MaxBody)
 	c.U64(&b.Seq)
 	pack.Between(c, &b.Timeout, 0, math.MaxInt64)
-	if later >= usedFields {
+	if later >= processFields {
 		pack.Between(c, &b.Process.Number, 0, math.MaxInt32)
 		c.U64(&b.Process.Start)
-		pack.List(c, &b.Devices, maxDevices, 1, text)
-		later -= usedFields
+		pack.List(c, &b.Devices, maxDevices, 1, codeText)
+		later -= processFields
 	}
 	c.Close(later)
 }
 
 // Append appends the encoding of r to b.
 func (r *Result) Append(b []byte) ([]byte, error) {
-	return write(b, r, MaxResult, "the result of a command")
+	return marshal(b, r, MaxResult, "the result of a command")
 }
 
 // DecodeResult reads a Result.
-func DecodeResult(b []byte) (Result, error) { return read[Result](b, MaxResult) }
+func DecodeResult(b []byte) (Result, error) { return unmarshal[Result](b, MaxResult) }
 
 func (r *Result) code(c *pack.Coder) {
 	later := c.Open(resultFields)
@@ -193,23 +194,23 @@ func (r *Result) code(c *pack.Coder) {
 	c.Bool(&r.Inline)
 	for _, out := range []*[]byte{&r.Stdout, &r.Stderr} {
 		if !c.Reading && *out == nil {
-			out = &[]byte{} // the first release reads no nil here
+			out = &[]byte{} // the first release cannot decode nil in this field
 		}
 		c.Bytes(out, MaxInline)
 	}
 	c.Close(later)
 }
 
-// text is an argument, a variable or a name of a file: bytes to the kernel, UTF-8 or not.
-func text(c *pack.Coder, s *string) { c.Text(s, MaxBody) }
+// codeText encodes or decodes an argument, an environment variable or a file name. These need not be valid UTF-8.
+func codeText(c *pack.Coder, s *string) { c.Text(s, MaxBody) }
 
-// A coded value has one function that writes and reads it, and one that finds what no command can have.
-type coded interface {
+// A message is a Header, Body or Result. Its code method both encodes and decodes it, and check validates it.
+type message interface {
 	code(*pack.Coder)
 	check() error
 }
 
-func write(b []byte, v coded, most int, what string) ([]byte, error) {
+func marshal(b []byte, v message, most int, what string) ([]byte, error) {
 	var c pack.Coder
 	c.Write(b)
 	if c.Fail(v.check()); c.Err == nil {
@@ -224,11 +225,11 @@ func write(b []byte, v coded, most int, what string) ([]byte, error) {
 	return c.B, nil
 }
 
-func read[T any, P interface {
+func unmarshal[T any, P interface {
 	*T
-	coded
+	message
 }](b []byte, most int) (v T, err error) {
-	rest, ok := pack.Skip(b, maxNested)
+	rest, ok := pack.Skip(b, maxNestingDepth)
 	if !ok || len(rest) > 0 || len(b) > most {
 		return v, fmt.Errorf("cannot decode a %T: the data is malformed, or longer than %d bytes", v, most)
 	}
@@ -244,5 +245,5 @@ func read[T any, P interface {
 	return v, nil
 }
 
-// maxNested leaves room for what a later release adds.
-const maxNested = 16
+// maxNestingDepth bounds the nesting of an encoding. It leaves room for fields that later releases may add.
+const maxNestingDepth = 16

@@ -6,37 +6,39 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A Cancelled is what is known about a cancel. Stopped is certain; Unconfirmed are those
-// who vanished with tasks of the job and might still run them.
+// Cancelled describes the progress of a job's cancellation.
 type Cancelled struct {
-	Accepted    bool // nothing of the job starts any more that had not, and nothing commits but cancelled
-	Stopped     bool // nothing of it runs anywhere
+	// Accepted reports that no further task starts, and that every new outcome is "cancelled".
+	Accepted bool
+	// Stopped reports that no task of the job is running on any node. Until then, Unconfirmed lists the peers that
+	// disappeared with tasks of the job and may still be running them.
+	Stopped     bool
 	Unconfirmed []string
-	// Unknown says that somebody might run something, and nobody knows who.
+	// Unknown reports that a task may still be running on an unidentified node.
 	Unknown bool
 }
 
-// cancelling is the state of a job's cancel, under its mu.
-type cancelling struct {
-	now      Cancelled
-	changed  chan struct{} // closed at the next change; nil while nobody waits
-	answered bool          // stopped, or unconfirmed
-	over     bool          // nothing more will be told
+// cancelState tracks the cancellation of a job. It is guarded by Job.mu.
+type cancelState struct {
+	status   Cancelled
+	changed  chan struct{} // closed at the next change; nil while no caller waits
+	answered bool          // the driver has reported Stopped or Unconfirmed
+	closed   bool          // the driver will report nothing more
 }
 
-func (c *cancelling) told(e core.Effect) {
+func (c *cancelState) handleEffect(e core.Effect) {
 	switch e := e.(type) {
 	case core.CancelAccepted:
-		c.now.Accepted = true
+		c.status.Accepted = true
 	case core.Stopped:
-		c.now.Accepted, c.now.Stopped, c.now.Unconfirmed, c.now.Unknown = true, true, nil, false
+		c.status.Accepted, c.status.Stopped, c.status.Unconfirmed, c.status.Unknown = true, true, nil, false
 		c.answered = true
 	case core.Unconfirmed:
-		c.now.Unconfirmed = nil
+		c.status.Unconfirmed = nil
 		for _, p := range e.Peers {
-			c.now.Unconfirmed = append(c.now.Unconfirmed, string(p))
+			c.status.Unconfirmed = append(c.status.Unconfirmed, string(p))
 		}
-		c.now.Unknown = len(e.Peers) == 0
+		c.status.Unknown = len(e.Peers) == 0
 		c.answered = true
 	default:
 		return
@@ -44,25 +46,26 @@ func (c *cancelling) told(e core.Effect) {
 	c.wake()
 }
 
-func (c *cancelling) wake() {
+func (c *cancelState) wake() {
 	if c.changed != nil {
 		close(c.changed)
 		c.changed = nil
 	}
 }
 
-func (c *cancelling) end() {
-	c.over = true
+func (c *cancelState) shutdown() {
+	c.closed = true
 	c.wake()
 }
 
-// Cancel cancels what has no outcome yet, and returns when it is known that nothing of
-// the job runs any more, or who might; or, with what is known by then, when ctx is done
-// after the cancel was accepted. The error says that it was not. Cancelling twice, or a
-// job that has ended, is harmless: outcomes that were committed stay.
+// Cancel cancels the tasks that have no outcome yet. It returns when it knows that no task of the job is running, or
+// which peers may still be running some. If ctx is done after the cancellation was accepted, Cancel returns the state
+// so far. An error means that the cancellation was not accepted.
+//
+// Cancelling twice, or cancelling a finished job, is harmless: recorded outcomes do not change.
 func (j *Job) Cancel(ctx context.Context) (Cancelled, error) {
 	if err := j.table.driver.Tell(core.CancelJob{Job: j.ID}); err != nil {
-		return Cancelled{}, ended(err)
+		return Cancelled{}, mapDriverError(err)
 	}
 	return j.awaitCancel(ctx)
 }
@@ -70,18 +73,18 @@ func (j *Job) Cancel(ctx context.Context) (Cancelled, error) {
 // CancelAll cancels several jobs at once, so that none of them starts on a core that another has just freed. It waits
 // like Job.Cancel and returns the state of each job. Accepted is false where Job.Cancel would have returned an error.
 func (t *Table) CancelAll(ctx context.Context, jobs []*Job) ([]Cancelled, error) {
-	// No job may be forgotten before its answer is read. Looking for others to forget would visit all of these jobs
-	// each time that one of them ends, so that waits as well.
+	// No job may be forgotten before its answer is read. The search for other jobs to forget is postponed too, because
+	// it would visit all of these jobs each time that one of them ends.
 	hold := func(n int) {
 		t.mu.Lock()
-		t.cancels += n
+		t.activeCancels += n
 		t.mu.Unlock()
 		for _, j := range jobs {
 			j.Hold(n)
 		}
 	}
 	hold(1)
-	defer t.forgetOld(1)
+	defer t.forgetExcess(1)
 	defer hold(-1)
 
 	events := make([]core.Event, len(jobs))
@@ -89,7 +92,7 @@ func (t *Table) CancelAll(ctx context.Context, jobs []*Job) ([]Cancelled, error)
 		events[k] = core.CancelJob{Job: j.ID}
 	}
 	if err := t.driver.Tell(events...); err != nil {
-		return nil, ended(err)
+		return nil, mapDriverError(err)
 	}
 	all := make([]Cancelled, len(jobs))
 	for k, j := range jobs {
@@ -98,11 +101,11 @@ func (t *Table) CancelAll(ctx context.Context, jobs []*Job) ([]Cancelled, error)
 	return all, nil
 }
 
-// awaitCancel waits for the answer to a cancel that the driver was told, as Cancel describes.
+// awaitCancel waits for the driver's answer to a cancellation, as Cancel describes.
 func (j *Job) awaitCancel(ctx context.Context) (Cancelled, error) {
 	for {
 		j.mu.Lock()
-		now, answered, over := j.cancel.now, j.cancel.answered, j.cancel.over
+		now, answered, over := j.cancel.status, j.cancel.answered, j.cancel.closed
 		if j.cancel.changed == nil {
 			j.cancel.changed = make(chan struct{})
 		}
@@ -119,7 +122,7 @@ func (j *Job) awaitCancel(ctx context.Context) (Cancelled, error) {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			if now = j.Cancellation(); now.Accepted { // it may have come at the same time
+			if now = j.Cancellation(); now.Accepted { // the acceptance may have raced with ctx
 				return now, nil
 			}
 			return now, context.Cause(ctx)
@@ -127,29 +130,30 @@ func (j *Job) awaitCancel(ctx context.Context) (Cancelled, error) {
 	}
 }
 
-// Hold adds n to how many reasons there are to remember the job, whatever the limits.
+// Hold adds n to the job's pin count. While the count is positive, the table retains the job regardless of its limits.
 func (j *Job) Hold(n int) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.held += n
+	j.pins += n
 }
 
-// forget says that the driver is about to forget the job, and so answers no cancel any more; false: the job has not ended, is held, or a caller waits for such an answer.
-func (j *Job) forget() bool {
+// tryForget prepares the job for removal from the driver, which will then answer no more cancellations. It returns
+// false if the job is unfinished or pinned, or if a caller is waiting for the answer to a cancellation.
+func (j *Job) tryForget() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.ended.IsZero() || j.held > 0 || j.cancel.changed != nil && !j.cancel.answered {
+	if j.endedAt.IsZero() || j.pins > 0 || j.cancel.changed != nil && !j.cancel.answered {
 		return false
 	}
-	j.cancel.now.Accepted = true // every task has its outcome
-	j.cancel.end()
+	j.cancel.status.Accepted = true // every task has its outcome
+	j.cancel.shutdown()
 	j.files = nil
 	return true
 }
 
-// Cancellation is what is known about a cancel now.
+// Cancellation returns the current state of the job's cancellation.
 func (j *Job) Cancellation() Cancelled {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.cancel.now
+	return j.cancel.status
 }

@@ -6,59 +6,61 @@ import (
 	"sync/atomic"
 )
 
-// ErrFull says that there is no room for a call that does not wait.
+// ErrFull is returned if a call would exceed the in-flight limit and the caller chose not to wait.
 var ErrFull = errors.New("too many calls are in flight")
 
-// A Flight counts calls that have not returned, and has more than most of them wait. Make it with Table.NewFlight. Its methods may be called concurrently.
+// A Flight is a semaphore that limits the number of calls that have not returned. Create it with Table.NewFlight. Its
+// methods may be called concurrently.
 type Flight struct {
-	most  int64
-	n     atomic.Int64
-	room  chan struct{}   // holds a token when a waiting caller may look again
-	ended <-chan struct{} // closed with the table
+	limit     int64
+	inFlight  atomic.Int64
+	slotFreed chan struct{}   // holds a token when a waiting caller should try again
+	tableDone <-chan struct{} // closed when the table shuts down
 }
 
-// NewFlight returns a Flight for some of the table's calls. They count for the table, too.
+// NewFlight returns a Flight that admits at most the given number of calls. The calls also count against the table's
+// own limit.
 func (t *Table) NewFlight(most int) *Flight {
-	return &Flight{most: int64(most), room: make(chan struct{}, 1), ended: t.life.Done()}
+	return &Flight{limit: int64(most), slotFreed: make(chan struct{}, 1), tableDone: t.life.Done()}
 }
 
-// Enter counts a call in, and waits for room; or returns ErrFull if it is not to wait.
+// Enter takes a slot for one call. If none is free, it blocks if wait is set, and otherwise returns ErrFull.
 func (f *Flight) Enter(ctx context.Context, wait bool) error {
-	for f.n.Add(1) > f.most {
-		f.n.Add(-1)
-		if f.n.Load() < f.most {
-			continue // a caller left in between, and may not have seen this one
+	for f.inFlight.Add(1) > f.limit {
+		f.inFlight.Add(-1)
+		if f.inFlight.Load() < f.limit {
+			continue // a call left meanwhile, and may not have seen this one
 		}
 		if !wait {
 			return ErrFull
 		}
 		select {
-		case <-f.room:
-		case <-f.ended:
+		case <-f.slotFreed:
+		case <-f.tableDone:
 			return ErrEnded
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 	}
-	// One token wakes one; the caller that got in passes it on if there is room for another.
-	if f.n.Load() < f.most {
+	// A token wakes only one waiter, so an admitted caller passes it on if another slot is free.
+	if f.inFlight.Load() < f.limit {
 		f.wake()
 	}
 	return nil
 }
 
-// Leave counts n calls out.
+// Leave releases the slots of n calls.
 func (f *Flight) Leave(n int) {
 	if n == 0 {
 		return
 	}
-	f.n.Add(int64(-n))
+	f.inFlight.Add(int64(-n))
 	f.wake()
 }
 
 func (f *Flight) wake() {
 	select {
-	case f.room <- struct{}{}:
+	case f.slotFreed <- struct{}{}:
 	default:
 	}
 }

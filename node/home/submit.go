@@ -10,24 +10,24 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A Submission is what a job is made of. What it points to belongs to the table afterwards.
+// A Submission describes a new job. Submit takes ownership of the data that it refers to.
 type Submission struct {
-	Title  string     // for people
+	Title  string     // a human-readable name
 	Terms  core.Terms // Name and Kind are required
-	Header []byte     // what all tasks have in common, encoded
-	Bodies [][]byte   // what each task is, encoded; at least one
-	Series *Series    // in place of Bodies: tasks that are made when they are wanted
-	Files  []KeptFile // to which the tasks of a durable job refer
-	At     time.Time  // no task starts before; zero: at once
-	After  []Link     // what its tasks wait for
-	Again  *Again     // tasks of another job that it runs anew; nil: none
-	Later  bool       // nothing of it starts before Start
-	// Show tells people what a body is; nil: nothing.
+	Header []byte     // the encoded data that all tasks share
+	Bodies [][]byte   // the encoded tasks; at least one
+	Series *Series    // replaces Bodies with tasks that are generated on demand
+	Files  []KeptFile // the files that the tasks of a durable job refer to
+	At     time.Time  // the earliest start time, or zero
+	After  []Link     // the jobs that the tasks depend on
+	Again  *Again     // the tasks of another job that this job retries, or nil
+	Later  bool       // no task starts until Table.Start is called
+	// Show, if not nil, returns a human-readable description of a body.
 	Show func(body []byte) string
-	// Open takes the value of a task apart, for commands, whose output may be in it; nil: it
-	// is what a function returned.
+	// Open decodes the value of a command's outcome, which may contain its output. If Open is nil, the value is the
+	// result of a function.
 	Open func(value []byte) (Printed, error)
-	// Apart returns the journal that a durable job has for itself; nil: it is in the table's.
+	// Apart returns a separate journal for a durable job. If Apart is nil, the job goes into the table's journal.
 	Apart func(core.JobID) Journal
 }
 
@@ -39,51 +39,51 @@ func (s *Submission) Len() int {
 	return len(s.Bodies)
 }
 
-// Submit makes a job. The error says what is wrong with it, wraps ErrTooMany if it is
-// beyond a bound, or ErrEnded if the node ends.
+// Submit validates a submission and creates its job. The error wraps ErrTooMany if a limit is exceeded, and is ErrEnded
+// if the node is shutting down.
 func (t *Table) Submit(ctx context.Context, s Submission) (*Job, error) {
 	n := s.Len()
 	switch {
 	case n == 0:
 		return nil, errors.New("a job needs at least one task")
 	case n > MaxTasks:
-		return nil, tooMany("tasks of one job", n, MaxTasks)
+		return nil, limitError("tasks of one job", n, MaxTasks)
 	case s.Terms.Name == "" || s.Terms.Kind == "":
 		return nil, errors.New("a job needs a name and a task kind (command or function)")
 	}
 	if s.Terms.Durable && t.store == nil && s.Apart == nil {
 		return nil, errors.New("a durable job needs a node with a data directory")
 	}
-	j := t.newJob(&s, monotone())
+	j := t.newJob(&s, wallClock())
 	for i, b := range s.Bodies {
 		if len(b) > MaxBody {
-			return nil, fmt.Errorf("task %d: %w", i, tooMany("bytes of arguments", len(b), MaxBody))
+			return nil, fmt.Errorf("task %d: %w", i, limitError("bytes of arguments", len(b), MaxBody))
 		}
 	}
-	if err := t.links.check(&s); err != nil {
+	if err := t.deps.check(&s); err != nil {
 		return nil, err
 	}
-	t.forgetOld(0)
+	t.forgetExcess(0)
 	if err := t.reserve(j); err != nil {
 		return nil, err
 	}
 	id, err := t.driver.Submit(ctx, j.terms, 0)
 	if err != nil {
 		t.release(j)
-		return nil, ended(err)
+		return nil, mapDriverError(err)
 	}
-	// Known before it has any task: the driver asks for tasks at once.
+	// Register the job before it has any task, because the driver asks for task bodies at once.
 	j.ID = id
 	t.mu.Lock()
-	if t.closed { // meanwhile: the waiting callers may have been notified already
+	if t.closed { // shutdown began meanwhile, and may have missed this job
 		t.mu.Unlock()
 		t.release(j)
 		return nil, ErrEnded
 	}
-	t.records[id] = j
+	t.entries[id] = j
 	t.mu.Unlock()
 	if j.terms.Durable {
-		if err := t.keep(j, s.Apart); err != nil {
+		if err := t.persistJob(j, s.Apart); err != nil {
 			t.withdraw(j)
 			return nil, err
 		}
@@ -97,47 +97,48 @@ func (t *Table) Submit(ctx context.Context, s Submission) (*Job, error) {
 	return j, nil
 }
 
-// Start has the tasks of a job start that was submitted for later.
+// Start starts a job that was submitted with Later set.
 func (t *Table) Start(j *Job) error {
-	j.awaitTime()
-	if j.behind() != "" {
-		j.steer()
+	j.scheduleStart()
+	if j.stageWaitReason() != "" {
+		j.syncPause()
 	}
-	if err := t.links.begin(j); err != nil {
-		j.end()
-		if !j.terms.Durable { // else it is on disk, and the next start of the node runs it
-			return ended(err)
+	if err := t.deps.startJob(j); err != nil {
+		j.shutdown()
+		if !j.terms.Durable { // a durable job is on disk and runs after the next start
+			return mapDriverError(err)
 		}
 	}
-	// Listed when it has its tasks: any caller that finds it may cancel it, and a cancelled job gets no more.
+	// List the job only now that it has its tasks. Any caller that finds it may cancel it, and a cancelled job accepts
+	// no more tasks.
 	t.mu.Lock()
 	t.jobs = append(t.jobs, j)
-	t.unlisted--
+	t.numUnlisted--
 	t.mu.Unlock()
 	if j.Waits() != "" {
-		j.steer() // since a moment ago
+		j.syncPause() // Steer skipped the job while it was unlisted
 	}
-	t.stir()
+	t.notifyLoad()
 	return nil
 }
 
-// Withdraw forgets a job that was submitted for later and has not started.
+// Withdraw forgets a job that was submitted with Later set and has not been started.
 func (t *Table) Withdraw(j *Job) {
 	if j.terms.Durable {
 		j.store.forget(j)
 	}
 	t.withdraw(j)
-	j.end()
+	j.shutdown()
 }
 
-// newJob returns a job without a name.
+// newJob creates a job that has no ID yet.
 func (t *Table) newJob(s *Submission, at time.Time) *Job {
 	j := &Job{
 		Title: s.Title, Name: s.Terms.Name, Kind: s.Terms.Kind, N: s.Len(), Nice: int(s.Terms.Nice), Submitted: at,
-		table: t, terms: s.Terms, head: s.Header, tasks: tasks{bodies: s.Bodies, series: s.Series}, show: s.Show, open: s.Open, files: s.Files, after: s.After, again: s.Again,
-		outcomes: newOutcomes(s.Len()), more: make(chan struct{}), done: make(chan struct{}), ends: 1,
+		table: t, terms: s.Terms, encodedHeader: s.Header, tasks: taskBodies{bodies: s.Bodies, series: s.Series}, formatTask: s.Show, parsePrinted: s.Open, files: s.Files, dependsOn: s.After, retryOf: s.Again,
+		outcomes: newOutcomes(s.Len()), newOutcome: make(chan struct{}), done: make(chan struct{}), crashes: 1,
 	}
-	j.at.Store(atOf(s.At))
+	j.notBefore.Store(toUnixNano(s.At))
 	j.terms.Receipts = j.terms.Durable || j.terms.Carries
 	for _, b := range s.Bodies {
 		j.size += int64(len(b))
@@ -151,8 +152,8 @@ func (t *Table) newJob(s *Submission, at time.Time) *Job {
 	return j
 }
 
-// ended turns the driver's word for its end into ours.
-func ended(err error) error {
+// mapDriverError translates steal.ErrEnded to ErrEnded, and returns other errors unchanged.
+func mapDriverError(err error) error {
 	if errors.Is(err, steal.ErrEnded) {
 		return ErrEnded
 	}
@@ -169,13 +170,13 @@ func (t *Table) CheckRoom(n int) error {
 
 // checkRoom is CheckRoom with t.mu held.
 func (t *Table) checkRoom(n int) error {
-	if n += len(t.jobs) + t.unlisted - t.finished; n > MaxJobs {
-		return tooMany("unfinished jobs", n, MaxJobs)
+	if n += len(t.jobs) + t.numUnlisted - t.numFinished; n > MaxJobs {
+		return limitError("unfinished jobs", n, MaxJobs)
 	}
 	return nil
 }
 
-// reserve counts a job in, before it has a name.
+// reserve counts a new job against the table's limits, or returns an error if it does not fit.
 func (t *Table) reserve(j *Job) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -184,21 +185,21 @@ func (t *Table) reserve(j *Job) error {
 		return ErrEnded
 	case t.checkRoom(1) != nil:
 		return t.checkRoom(1)
-	case t.tasks+j.N > MaxAllTasks:
-		return tooMany("tasks of all jobs", t.tasks+j.N, MaxAllTasks)
-	case t.bodies+j.size > MaxAllBodies:
-		return tooMany("bytes of all jobs' arguments", int(t.bodies+j.size), MaxAllBodies)
+	case t.numTasks+j.N > MaxAllTasks:
+		return limitError("tasks of all jobs", t.numTasks+j.N, MaxAllTasks)
+	case t.bodyBytes+j.size > MaxAllBodies:
+		return limitError("bytes of all jobs' arguments", int(t.bodyBytes+j.size), MaxAllBodies)
 	}
-	t.unlisted++
-	t.tasks += j.N
-	t.bodies += j.size
+	t.numUnlisted++
+	t.numTasks += j.N
+	t.bodyBytes += j.size
 	return nil
 }
 
 func (t *Table) release(j *Job) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.unlisted--
-	t.tasks -= j.N
-	t.bodies -= j.size
+	t.numUnlisted--
+	t.numTasks -= j.N
+	t.bodyBytes -= j.size
 }

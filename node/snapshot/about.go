@@ -14,26 +14,26 @@ import (
 	"github.com/filchsched/filch/node/machine"
 )
 
-// An About is what is known of the machine in a snapshot, beside its files.
+// About is the metadata of a snapshot: it describes the machine that the files come from.
 type About struct {
-	UID, GID uint32 // of the user that has submitted the job
+	UID, GID uint32 // the user that submitted the job
 	Groups   []uint32
-	System   string        // and processor, for which programs are made
-	Ahead    time.Duration // of the machine's clock before the one of this machine
+	System   string        // the operating system and architecture of its programs
+	Ahead    time.Duration // how far that machine's clock is ahead of this machine's
 	Kept     *machine.Kept
-	Programs []string // that the job starts, as their trails are called
-	Trail    []string // what programs have looked into: folders, which end in a slash, and files
+	Programs []string // the programs that the job starts, by the names of their trails
+	Trail    []string // the files and directories (with a final slash) that programs have accessed
 }
 
 const (
-	aboutName = "about"
-	filesName = "files"
-	format    = 1 // of the whole folder
+	aboutFile     = "about"
+	filesDir      = "files"
+	formatVersion = 1 // covers the whole snapshot directory
 
 	maxGroups, maxTrail, maxText = 1 << 16, 1_000_000, 4096
 )
 
-// Code writes or reads a.
+// Code encodes or decodes a.
 func (a *About) Code(c *pack.Coder) {
 	extra := c.Open(8)
 	c.U32(&a.UID)
@@ -52,23 +52,23 @@ func (a *About) Code(c *pack.Coder) {
 
 func (a *About) write(dir string) error {
 	var c pack.Coder
-	c.Write(binary.AppendUvarint(nil, format))
+	c.Write(binary.AppendUvarint(nil, formatVersion))
 	a.Code(&c)
 	if c.Err != nil {
 		return c.Err
 	}
-	return durable.Replace(filepath.Join(dir, aboutName), bytes.NewReader(c.B))
+	return durable.Replace(filepath.Join(dir, aboutFile), bytes.NewReader(c.B))
 }
 
 func readAbout(dir string) (a About, err error) {
-	name := filepath.Join(dir, aboutName)
+	name := filepath.Join(dir, aboutFile)
 	b, err := os.ReadFile(name)
 	if err != nil {
 		return a, err
 	}
 	is, n := binary.Uvarint(b)
-	if n <= 0 || is != format {
-		return a, fmt.Errorf("%s has format %d, but this version of filch reads only format %d: upgrade filch", name, is, format)
+	if n <= 0 || is != formatVersion {
+		return a, fmt.Errorf("%s has format %d, but this version of filch reads only format %d: upgrade filch", name, is, formatVersion)
 	}
 	var c pack.Coder
 	if rest, ok := pack.Skip(b[n:], pack.MaxDepth); !ok || len(rest) > 0 {

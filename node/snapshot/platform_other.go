@@ -10,10 +10,11 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// stat returns nothing: see syncAll.
-func stat(fs.FileInfo) tree.Entry { return tree.Entry{} }
+// entryFromInfo returns the zero Entry, because snapshots exist only on Linux.
+func entryFromInfo(fs.FileInfo) tree.Entry { return tree.Entry{} }
 
-// syncAll returns an error: this system shows no files of other machines, and so no snapshots.
-func syncAll(string) error {
+// syncFileSystem returns an error. Only Linux can show commands the files of other machines, so only Linux stores
+// snapshots.
+func syncFileSystem(string) error {
 	return fmt.Errorf("only Linux nodes can store files for jobs from other machines: %w", errors.ErrUnsupported)
 }

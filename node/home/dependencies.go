@@ -1,0 +1,486 @@
+package home
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// This file implements dependencies between jobs, and jobs that retry tasks of other jobs. The driver withholds a task
+// until its dependencies are done (core.Withhold).
+//
+// A task counts as done if it or a retry of it has succeeded. So a task that depends on a failed task does not fail. It
+// waits for a retry or a cancellation, and Await returns so that its caller can report why.
+//
+// The graph is not stored: after a restart it is rebuilt from the outcomes. The table therefore remembers a job for as
+// long as other jobs depend on it.
+
+// A Link is a dependency of a job's tasks on another job.
+type Link struct {
+	Job   core.JobID // a job in the same table
+	Along bool       // each task waits only for the task with the same index, not for all
+}
+
+// Again identifies the tasks of an older job that a new job retries.
+type Again struct {
+	Job   core.JobID
+	Tasks []core.Span // in order; their total length is the size of the new job
+}
+
+// originalSpans maps a span of the new job's tasks to the corresponding spans of the older job.
+func (a *Again) originalSpans(s core.Span) (old []core.Span) {
+	at := uint64(0)
+	for _, t := range a.Tasks {
+		lo, hi := max(at, s.Lo), min(at+t.Len(), s.Hi)
+		if lo < hi {
+			old = append(old, core.Span{Lo: t.Lo + lo - at, Hi: t.Lo + hi - at})
+		}
+		if at += t.Len(); at >= s.Hi {
+			break
+		}
+	}
+	return old
+}
+
+// depGraph is the dependency graph of a table's jobs. Its mu is locked before that of the table or a job, never after.
+type depGraph struct {
+	table   *Table
+	mu      sync.Mutex    // guards changed and every depNode
+	changed chan struct{} // closed at the next change; nil while no caller waits
+}
+
+// A depNode is a job in the dependency graph.
+type depNode struct {
+	job        atomic.Pointer[Job] // nil once the job is forgotten
+	name       string              // the name in messages
+	id         string              // the full ID, for hints that are also read on other nodes
+	numTasks   uint64
+	results    core.Spans[bool] // whether each ended task or its retry succeeded; unset during a retry
+	numDone    uint64           // number of successes in results
+	released   core.Spans[bool] // tasks that wait for no more dependencies
+	dependsOn  []depEdge
+	dependents []depEdge
+	retryOf    *Again // the tasks of origin that this job retries, or nil
+	origin     *depNode
+	retries    []*depNode // jobs that retry tasks of this job
+	pins       int        // number of unfinished jobs that depend on this job
+	finished   bool
+}
+
+type depEdge struct {
+	to       *depNode
+	oneToOne bool
+}
+
+func (x *depNode) numFailed() uint64 { return x.results.Len() - x.numDone }
+
+func (x *depNode) setResult(s core.Span, done bool) {
+	x.clearResult(s)
+	x.results.Set(s, done)
+	if done {
+		x.numDone += s.Len()
+	}
+}
+
+func (x *depNode) clearResult(s core.Span) {
+	for _, r := range spansWithValue(&x.results, s, true) {
+		x.numDone -= r.Len()
+	}
+	x.results.Clear(s)
+}
+
+// reopen clears the results of tasks that are being retried, including in the job that this job retries.
+func (x *depNode) reopen(s core.Span) {
+	x.clearResult(s)
+	if x.origin != nil {
+		for _, old := range x.retryOf.originalSpans(s) {
+			x.origin.reopen(old)
+		}
+	}
+}
+
+// pin adds n to the pin count of the job and its retries, so that the table remembers them for their dependents.
+func (x *depNode) pin(n int) {
+	if j := x.job.Load(); j != nil {
+		j.Hold(n)
+	}
+	x.pins += n
+	for _, a := range x.retries {
+		a.pin(n)
+	}
+}
+
+// spansWithValue returns the parts of s that are set to value.
+func spansWithValue(in *core.Spans[bool], s core.Span, value bool) (parts []core.Span) {
+	for _, r := range in.In(s) {
+		if r.Value == value {
+			parts = append(parts, r.Span)
+		}
+	}
+	return parts
+}
+
+// unsetSpans returns the parts of s that have no value.
+func unsetSpans(in *core.Spans[bool], s core.Span) (parts []core.Span) {
+	for _, r := range in.In(s) {
+		if s.Lo < r.Lo {
+			parts = append(parts, core.Span{Lo: s.Lo, Hi: r.Lo})
+		}
+		s.Lo = r.Hi
+	}
+	if s.Lo < s.Hi {
+		parts = append(parts, s)
+	}
+	return parts
+}
+
+// check returns an error if the dependencies of a new job are invalid.
+func (l *depGraph) check(s *Submission) error {
+	for _, a := range s.After {
+		switch j := l.table.Job(a.Job); {
+		case j == nil:
+			return fmt.Errorf("cannot depend on job %v, which this node does not know", a.Job)
+		case a.Along && j.N != s.Len():
+			return fmt.Errorf("%d tasks cannot depend one-to-one on the %d tasks of job %v: the jobs must have the same number of tasks", s.Len(), j.N, a.Job)
+		}
+	}
+	return nil
+}
+
+// nodeOf returns the graph node of a job, and creates it if necessary. l.mu must be held.
+func (l *depGraph) nodeOf(j *Job) *depNode {
+	if x := j.deps.Load(); x != nil {
+		return x
+	}
+	x := &depNode{numTasks: uint64(j.N), id: j.ID.String(), name: shortJobID(j.ID)}
+	if j.Title != "" {
+		x.name = fmt.Sprintf("%s (%s)", j.Title, x.name)
+	}
+	x.job.Store(j)
+	j.deps.Store(x) // first, so that tasksEnded sees every later outcome
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for p, page := range j.outcomes.pages {
+		for i := range page {
+			if at := uint64(p*outcomesPerPage + i); page[i].state != 0 {
+				x.setResult(core.Span{Lo: at, Hi: at + 1}, page[i].state == task.Done)
+			}
+		}
+	}
+	return x
+}
+
+// shortJobID returns a job's ID as its home node shows it, without the node's name.
+func shortJobID(id core.JobID) string { return fmt.Sprintf("%d.%d", id.Seq>>32, uint32(id.Seq)) }
+
+// startJob hands a new job's tasks to the driver, which withholds those with unmet dependencies.
+func (l *depGraph) startJob(j *Job) error {
+	if len(j.dependsOn) == 0 && j.retryOf == nil {
+		return l.table.driver.Tell(core.Extend{Job: j.ID, N: uint64(j.N)})
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	free := l.connect(j)
+	if len(j.dependsOn) == 0 {
+		return l.table.driver.Tell(core.Extend{Job: j.ID, N: uint64(j.N)})
+	}
+	all := []core.Event{core.Withhold{Job: j.ID, N: uint64(j.N)}}
+	for _, s := range free {
+		all = append(all, core.Release{Job: j.ID, Span: s})
+	}
+	return l.table.driver.Tell(all...)
+}
+
+// connect adds a job's edges to the graph and returns the tasks that may start. l.mu must be held.
+func (l *depGraph) connect(j *Job) []core.Span {
+	x := l.nodeOf(j)
+	for _, a := range j.dependsOn {
+		p := &depNode{name: "job " + shortJobID(a.Job) + ", which this node no longer knows", id: a.Job.String(), numTasks: x.numTasks}
+		if of := l.table.Job(a.Job); of != nil {
+			p = l.nodeOf(of)
+		} else {
+			p.setResult(core.Span{Hi: p.numTasks}, false)
+		}
+		x.dependsOn = append(x.dependsOn, depEdge{p, a.Along})
+		p.dependents = append(p.dependents, depEdge{x, a.Along})
+		if x.finished = j.isFinished(); !x.finished {
+			p.pin(1)
+		}
+	}
+	if j.retryOf != nil {
+		if of := l.table.Job(j.retryOf.Job); of != nil {
+			x.retryOf, x.origin = j.retryOf, l.nodeOf(of)
+			x.origin.retries = append(x.origin.retries, x)
+			x.pin(x.origin.pins)
+			for _, s := range x.retryOf.Tasks {
+				x.origin.reopen(s)
+			}
+			for _, r := range x.results.In(core.Span{Hi: x.numTasks}) {
+				l.propagate(x, r.Span, r.Value)
+			}
+		}
+	}
+	return l.releaseReady(x, core.Span{Hi: x.numTasks})
+}
+
+// tasksEnded records that a span of a job's tasks has ended, successfully if done is set.
+func (l *depGraph) tasksEnded(j *Job, s core.Span, done bool) {
+	x := j.deps.Load()
+	if x == nil {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.propagate(x, s, done)
+	if !x.finished && j.isFinished() {
+		x.finished = true
+		for _, e := range x.dependsOn {
+			e.to.pin(-1)
+		}
+	}
+	if l.changed != nil {
+		close(l.changed)
+		l.changed = nil
+	}
+}
+
+func (l *depGraph) propagate(x *depNode, s core.Span, done bool) {
+	x.setResult(s, done)
+	if x.origin != nil {
+		for _, old := range x.retryOf.originalSpans(s) {
+			l.propagate(x.origin, old, done)
+		}
+	}
+	if !done {
+		return
+	}
+	for _, e := range x.dependents {
+		some := s
+		if !e.oneToOne {
+			if x.numDone < x.numTasks {
+				continue
+			}
+			some = core.Span{Hi: e.to.numTasks}
+		}
+		var all []core.Event
+		j := e.to.job.Load()
+		for _, free := range l.releaseReady(e.to, some) {
+			if j != nil {
+				all = append(all, core.Release{Job: j.ID, Span: free})
+			}
+		}
+		if len(all) > 0 && l.table.driver != nil { // without a driver, Restored reports this later
+			_ = l.table.driver.Tell(all...) // a stopped driver starts nothing
+		}
+	}
+}
+
+// releaseReady marks and returns the tasks in s that have met their dependencies and were not released before.
+func (l *depGraph) releaseReady(x *depNode, s core.Span) []core.Span {
+	free := unsetSpans(&x.released, s)
+	for _, e := range x.dependsOn {
+		if !e.oneToOne && e.to.numDone < e.to.numTasks {
+			return nil
+		}
+		if e.oneToOne {
+			var both []core.Span
+			for _, f := range free {
+				both = append(both, spansWithValue(&e.to.results, f, true)...)
+			}
+			free = both
+		}
+	}
+	for _, f := range free {
+		x.released.Set(f, true)
+	}
+	return free
+}
+
+// linkRecords has the fields of a jobRecord that store dependencies, retries and a Series.
+type linkRecords struct {
+	Series []byte       `msgpack:"r,omitempty"`
+	After  []linkRecord `msgpack:"w,omitempty"`
+	Again  uint64       `msgpack:"g,omitempty"` // the retried job, or 0
+	Tasks  []uint64     `msgpack:"i,omitempty"` // Again.Tasks, as pairs of start and end
+}
+
+type linkRecord struct {
+	Job   uint64 `msgpack:"j"`
+	Along bool   `msgpack:"a,omitempty"`
+}
+
+func (j *Job) linkRecords() (r linkRecords) {
+	if j.tasks.series != nil {
+		r.Series = j.tasks.series.Record
+	}
+	for _, a := range j.dependsOn {
+		r.After = append(r.After, linkRecord{a.Job.Seq, a.Along})
+	}
+	if j.retryOf != nil {
+		r.Again = j.retryOf.Job.Seq
+		for _, s := range j.retryOf.Tasks {
+			r.Tasks = append(r.Tasks, s.Lo, s.Hi)
+		}
+	}
+	return r
+}
+
+// applyTo copies the stored fields into the submission of a job with n tasks. It is the inverse of Job.linkRecords.
+func (r *linkRecords) applyTo(s *Submission, home string, n int) {
+	if r.Series != nil {
+		s.Series = &Series{N: n, Record: r.Series}
+	}
+	for _, a := range r.After {
+		s.After = append(s.After, Link{core.JobID{Home: core.PeerID(home), Seq: a.Job}, a.Along})
+	}
+	if r.Again != 0 {
+		s.Again = &Again{Job: core.JobID{Home: core.PeerID(home), Seq: r.Again}}
+		for i := 0; i+1 < len(r.Tasks); i += 2 {
+			s.Again.Tasks = append(s.Again.Tasks, core.Span{Lo: r.Tasks[i], Hi: r.Tasks[i+1]})
+		}
+	}
+}
+
+// restore rebuilds the graph for the jobs that were read from the journal, oldest first.
+func (l *depGraph) restore() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, j := range l.table.Jobs() {
+		if len(j.dependsOn) > 0 || j.retryOf != nil {
+			l.connect(j)
+		}
+	}
+}
+
+// blockedTasks returns the tasks of a restored job that are waiting for dependencies.
+func (j *Job) blockedTasks() (all []core.Span) {
+	x := j.deps.Load()
+	if x == nil || len(x.dependsOn) == 0 {
+		return nil
+	}
+	for _, s := range unsetSpans(&x.released, core.Span{Hi: x.numTasks}) {
+		all = append(all, unsetSpans(&x.results, s)...)
+	}
+	return all
+}
+
+// stuckReason returns why no task of the job can start until a user intervenes. It returns "" if a task may still
+// start, or if all have ended. depGraph.mu must be held.
+func (x *depNode) stuckReason() string { return x.stuckReasonMemo(make(map[*depNode]string)) }
+
+// stuckReasonMemo is stuckReason with a cache of the results for other jobs.
+func (x *depNode) stuckReasonMemo(known map[*depNode]string) (why string) {
+	if x.released.Len() > x.results.Len() || x.results.Len() == x.numTasks || len(x.dependsOn) == 0 {
+		return ""
+	}
+	if why, ok := known[x]; ok {
+		return why
+	}
+	defer func() { known[x] = why }()
+	var never core.Spans[bool]
+	for _, e := range x.dependsOn {
+		p := e.to
+		before := p.stuckReasonMemo(known)
+		if before != "" && e.oneToOne {
+			never.Set(core.Span{Hi: x.numTasks}, true)
+		}
+		if failed := p.numFailed(); failed > 0 && before == "" {
+			before = fmt.Sprintf("%d of %d tasks of %s did not succeed: run \"filch retry %s\" to rerun them, and this "+
+				"job will continue", failed, p.numTasks, p.name, p.id)
+		}
+		if before != "" && !e.oneToOne {
+			return before
+		}
+		for _, s := range spansWithValue(&p.results, core.Span{Hi: x.numTasks}, false) {
+			never.Set(s, true)
+		}
+		why = cmp.Or(why, before)
+	}
+	for _, s := range unsetSpans(&never, core.Span{Hi: x.numTasks}) {
+		if len(unsetSpans(&x.released, s)) > 0 {
+			return ""
+		}
+	}
+	return why
+}
+
+// Follows reports whether the job was submitted with dependencies on other jobs.
+func (j *Job) Follows() bool { return len(j.dependsOn) > 0 }
+
+// Links describes the dependency that the job is waiting for. It returns "" if a task may start or has started. stuck
+// reports that the wait will not end unless a user intervenes.
+func (j *Job) Links() (waits string, stuck bool) {
+	x := j.deps.Load()
+	if x == nil || len(x.dependsOn) == 0 {
+		return "", false
+	}
+	l := &j.table.deps
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if why := x.stuckReason(); why != "" {
+		return why, true
+	}
+	if x.released.Len() > x.results.Len() || x.results.Len() == x.numTasks {
+		return "", false
+	}
+	for _, e := range x.dependsOn {
+		if e.to.numDone < e.to.numTasks {
+			return fmt.Sprintf("it depends on %s, which has %d of %d tasks done", e.to.name, e.to.numDone, e.to.numTasks), false
+		}
+	}
+	return "", false
+}
+
+// Await is like Wait, but also returns nil when the job is stuck on a failed dependency.
+func (j *Job) Await(ctx context.Context) error {
+	l := &j.table.deps
+	for {
+		l.mu.Lock()
+		if l.changed == nil {
+			l.changed = make(chan struct{})
+		}
+		changed, x := l.changed, j.deps.Load()
+		stuck := x != nil && x.stuckReason() != ""
+		l.mu.Unlock()
+		if stuck {
+			return nil
+		}
+		select {
+		case <-j.done:
+			return j.Wait(ctx)
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-changed:
+		}
+	}
+}
+
+// Anew reports whether an ended task is running again or has succeeded in another job. That job is a retry either of
+// this job or of the job that this one retries.
+func (j *Job) Anew(index int) bool {
+	x := j.deps.Load()
+	if x == nil {
+		return false
+	}
+	l := &j.table.deps
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for at := uint64(index); ; {
+		if done, ended := x.results.Get(at); done || !ended {
+			return true
+		}
+		if x.origin == nil {
+			return false
+		}
+		old := x.retryOf.originalSpans(core.Span{Lo: at, Hi: at + 1})
+		if len(old) == 0 {
+			return false
+		}
+		at, x = old[0].Lo, x.origin
+	}
+}

@@ -1,0 +1,178 @@
+package home
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// This file handles a journal that cannot be written, usually because the disk is full. Until it is writable again, new
+// jobs are refused and no task of its jobs starts on any node. Running tasks continue. The log has reserved space for
+// the changes to accepted jobs in the meantime:
+//
+//   - Cancellations and outcomes without output may use the whole reserve.
+//   - Outcomes with output, and the records of result files, may use up to maxReservedOutput. Further ones wait in
+//     memory, and also on the peer that produced them. They are neither visible nor acknowledged, so after a crash
+//     these tasks run again and no output is lost.
+//
+// The reserve need not grow with the number of jobs, because only tasks that have already started get an outcome, and a
+// cancellation takes only a few spans.
+
+const (
+	// maxReservedOutput is how many bytes of the log's reserve may go to outcomes with output. The reserve is about
+	// twice as large.
+	maxReservedOutput = 8 << 20
+	// minReserveSize is the size in bytes from which a new job reserves its disk space in advance. Otherwise a partly
+	// written job could keep the disk full.
+	minReserveSize = 1 << 20
+)
+
+// saveError returns the error for a job that was refused because it could not be written to the journal.
+func saveError(err error) error {
+	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+		return fmt.Errorf("cannot save the job: %w: free up space on its home node's disk", err)
+	}
+	return fmt.Errorf("cannot save the job: %w", err)
+}
+
+// appendReserved is like append, but may use the log's reserve. It is for changes to accepted jobs.
+func (s *jobStore) appendReserved(record []byte, apply func()) error {
+	s.logBytes.Add(int64(len(record)))
+	err := s.log.AppendReserved(record, apply)
+	if err == nil {
+		s.checkSpace()
+		s.reserveUsed += int64(len(record))
+	}
+	return err
+}
+
+// checkSpace pauses the jobs while the log's reserve is in use, and resumes them once it is replenished. Call it only
+// if the last write succeeded.
+func (s *jobStore) checkSpace() {
+	if err := s.log.Reserve(0); err != nil {
+		s.pauseJobs(err)
+		return
+	}
+	if s.Full() == "" {
+		return
+	}
+	s.mu.Lock()
+	s.fullReason = ""
+	s.pending, s.deferred = append(s.deferred, s.pending...), nil
+	s.mu.Unlock()
+	s.Warn("the journal of jobs can be written again, so jobs resume", nil)
+	s.table.Steer()
+}
+
+// pauseJobs prevents tasks from starting until checkSpace finds free space.
+func (s *jobStore) pauseJobs(why error) {
+	if s.Full() != "" {
+		return
+	}
+	s.mu.Lock()
+	s.fullReason, s.reserveUsed = "the journal of jobs cannot be written: "+why.Error(), 0
+	s.mu.Unlock()
+	s.Warn("the journal of jobs cannot be written: until disk space is freed, this node refuses new jobs and starts no more tasks of the jobs submitted to it", why)
+	s.table.Steer()
+}
+
+// Full returns why the journal prevents tasks from starting, or "" if it does not.
+func (s *jobStore) Full() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.fullReason
+}
+
+// Steer tells the driver for each unfinished job whether its tasks may start. Before Begin it does nothing, because
+// Job.Restored carries that state.
+func (t *Table) Steer() {
+	if t.driver == nil {
+		return
+	}
+	for _, j := range t.Jobs() {
+		if !j.isFinished() {
+			j.syncPause()
+		}
+	}
+}
+
+// deferIfFull reports whether a change has to wait for disk space. If so, it adds the change to s.deferred.
+func (s *jobStore) deferIfFull(c *jobChange) bool {
+	if len(c.files) == 0 && (c.outcome == nil || len(c.outcome.outputs) == 0) || s.reserveUsed < maxReservedOutput || s.Full() == "" {
+		return false
+	}
+	s.deferred = append(s.deferred, *c)
+	return true
+}
+
+// cancelDeferred handles the cancellation c of a job in which every task has either a recorded or a deferred outcome.
+// It turns the deferred outcomes into cancellations. Otherwise the journal would have no trace of the cancellation, and
+// these tasks would run again after a crash. before has the changes that precede c in its batch.
+func (s *jobStore) cancelDeferred(c *jobChange, before []jobChange) {
+	if len(s.deferred) == 0 || c.job.Counts().Cancelled > 0 || slices.ContainsFunc(before, func(o jobChange) bool { return o.job == c.job && o.outcome != nil && o.outcome.state == task.Cancelled }) {
+		return
+	}
+	size := int64(0)
+	s.deferred = slices.DeleteFunc(s.deferred, func(o jobChange) bool {
+		if o.job != c.job || o.outcome == nil {
+			return false
+		}
+		for _, k := range o.outcome.outputs {
+			size += k.size()
+		}
+		o.outcome.outputs, o.outcome.outcome = nil, outcome{state: task.Cancelled, attempt: o.outcome.attempt, ran: o.outcome.ran, endedAfter: o.outcome.endedAfter, reason: "cancelled"}
+		c.cancelled = append(c.cancelled, o)
+		return true
+	})
+	s.table.mu.Lock()
+	s.table.outputBytes -= size
+	s.table.mu.Unlock()
+}
+
+// recheckTimer returns a channel that fires when checkSpace should run again, or nil if the disk is not full.
+func (s *jobStore) recheckTimer() <-chan time.Time {
+	if s.Full() == "" {
+		return nil
+	}
+	return time.After(diskRetryInterval)
+}
+
+// syncPause tells the driver whether tasks of the job may start.
+func (j *Job) syncPause() {
+	j.pauseMu.Lock()
+	defer j.pauseMu.Unlock()
+	p := core.PauseJob{Job: j.ID, Halt: j.halted.Load(), Why: j.Paused()}
+	if p.Why == "" {
+		if p.Why = j.Waits(); p.Why != "" && !p.Halt && p.Why == j.notBeforeReason() {
+			p.In = max(time.Until(j.Begins()), 1)
+		}
+	}
+	p.On = p.Halt || p.Why != ""
+	_ = j.table.driver.Tell(p) // a stopped driver starts nothing
+}
+
+// Waits returns why no task of the job can start at present, apart from the reason that Paused gives. It returns "" if
+// tasks can start.
+func (j *Job) Waits() string {
+	if j.isFinished() {
+		return ""
+	}
+	if why := cmp.Or(j.notBeforeReason(), j.stageWaitReason()); why != "" || j.store == nil {
+		return why
+	}
+	return j.store.Full()
+}
+
+// Full returns why the table's journal prevents the tasks of durable jobs from starting, or "" if it does not.
+func (t *Table) Full() string {
+	if t.store == nil {
+		return ""
+	}
+	return t.store.Full()
+}

@@ -1,0 +1,100 @@
+package home
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/steal/core"
+)
+
+// This file decides when the table forgets finished jobs: when a limit is reached, or when Table.Remember has passed.
+
+// jobEnded counts a job as finished, and forgets older jobs if the table is over its limits.
+func (t *Table) jobEnded(j *Job) {
+	t.mu.Lock()
+	t.numFinished++
+	j.countedFinished = true
+	postponed := t.activeCancels > 0
+	if t.expiry == nil {
+		t.scheduleExpiry(t.Remember) // jobs that end later also expire later
+	}
+	t.mu.Unlock()
+	if !postponed {
+		t.forgetExcess(1)
+	}
+}
+
+// scheduleExpiry arranges for forgetExpired to run after d. t.mu must be held.
+func (t *Table) scheduleExpiry(d time.Duration) {
+	if t.Remember > 0 && !t.closed {
+		t.expiry = time.AfterFunc(d, func() { t.deferred.push(t.forgetExpired) })
+	}
+}
+
+// forgetExpired forgets the jobs that ended at least Remember ago, and schedules its next run.
+func (t *Table) forgetExpired() {
+	if t.Remember == 0 {
+		return
+	}
+	now := time.Now()
+	t.forgetJobs(func(j *Job) (due, enough bool) {
+		at := j.Ended()
+		return !at.IsZero() && now.Sub(at) >= t.Remember, false
+	})
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.expiry = nil
+	next := time.Duration(math.MaxInt64)
+	for _, j := range t.jobs {
+		if at := j.Ended(); !at.IsZero() {
+			next = min(next, max(time.Second, t.Remember-now.Sub(at)))
+		}
+	}
+	if next < math.MaxInt64 {
+		t.scheduleExpiry(next)
+	}
+}
+
+// forgetExcess forgets the oldest finished jobs until the table is within its limits. It retains stay finished jobs
+// however large they are; these are dropped only when a new job needs the room.
+func (t *Table) forgetExcess(stay int) {
+	t.forgetJobs(func(*Job) (due, enough bool) {
+		return true, t.numFinished <= MaxFinished && (t.numFinished <= stay || t.numTasks <= MaxAllTasks/2 && t.bodyBytes <= MaxAllBodies/2)
+	})
+}
+
+// forgetJobs visits the jobs from the oldest on, and forgets each finished job that which reports as due. It stops when
+// which reports enough.
+func (t *Table) forgetJobs(which func(*Job) (due, enough bool)) {
+	t.mu.Lock()
+	var forgotten []core.Event
+	for i := 0; i < len(t.jobs); {
+		j := t.jobs[i]
+		due, enough := which(j)
+		if enough {
+			break
+		}
+		if !due || !j.countedFinished || !j.tryForget() {
+			i++
+			continue
+		}
+		t.jobs = slices.Delete(t.jobs, i, i+1)
+		delete(t.entries, j.ID)
+		if x := j.deps.Load(); x != nil {
+			x.job.Store(nil)
+		}
+		t.numFinished--
+		t.numTasks -= j.N
+		t.bodyBytes -= j.size
+		t.outputBytes -= j.dropOutputs()
+		forgotten = append(forgotten, core.Forget{Job: j.ID})
+		if j.terms.Durable {
+			j.store.forget(j) // may trigger a compaction of the journal
+		}
+	}
+	t.mu.Unlock()
+	if len(forgotten) > 0 {
+		_ = t.driver.Tell(forgotten...) // a stopped driver has no jobs to forget
+	}
+}

@@ -1,0 +1,163 @@
+package machine
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"maps"
+	"path"
+	"slices"
+
+	"github.com/filchsched/filch/exec/pack"
+)
+
+// Kept is the part of a Machine that is stored with a snapshot on another machine. It says which paths commands may
+// change, and which paths the snapshot contains completely. Its methods may be called concurrently.
+type Kept struct {
+	Tree  string   // the project's root, or "" if there is none
+	Whole []string // the project, the paths that the user named, and the targets of the project's links
+	rules *rules
+}
+
+// HashName returns the hash under which a snapshot records a name in a directory that may not be listed.
+func HashName(name string) uint64 {
+	sum := sha256.Sum256([]byte(name))
+	return binary.LittleEndian.Uint64(sum[:])
+}
+
+// These are the kinds of pathRule, one for each map in rules. Their values are part of the encoding.
+const (
+	ruleArea = iota
+	ruleNamed
+	ruleNever
+	rulePathDir
+	ruleCache
+	ruleCacheParent
+)
+
+// A pathRule is one entry of a map in rules, in the form in which it is encoded.
+type pathRule struct {
+	path         string
+	kind, rights uint8
+}
+
+// maxRules bounds the number of paths in a Kept, and maxRulePathLen the length of each in bytes.
+const maxRules, maxRulePathLen = 1_000_000, 4096
+
+// Code encodes or decodes k.
+func (k *Kept) Code(c *pack.Coder) {
+	extra := c.Open(4)
+	if k.rules == nil {
+		k.rules = &rules{
+			areas: make(map[string]access), named: make(map[string]int), excluded: make(map[string]bool), pathDirs: make(map[string]bool), cache: make(map[string]bool), cacheParents: make(map[string]bool),
+		}
+	}
+	c.Text(&k.Tree, maxRulePathLen)
+	pack.List(c, &k.Whole, maxRules, 1, func(c *pack.Coder, at *string) { c.Text(at, maxRulePathLen) })
+	c.Bool(&k.rules.showAll)
+	all := k.rules.flatten()
+	pack.List(c, &all, maxRules, 4, func(c *pack.Coder, r *pathRule) {
+		extra := c.Open(3)
+		c.Text(&r.path, maxRulePathLen)
+		c.U8(&r.kind)
+		c.U8(&r.rights)
+		c.Close(extra)
+	})
+	if c.Reading {
+		k.rules.addAll(all)
+	}
+	c.Close(extra)
+}
+
+// flatten returns the entries of all maps in r as one list.
+func (r *rules) flatten() (all []pathRule) {
+	for at, rights := range r.areas {
+		all = append(all, pathRule{at, ruleArea, uint8(rights)})
+	}
+	for at := range r.named {
+		all = append(all, pathRule{at, ruleNamed, 0})
+	}
+	for kind, of := range map[uint8]map[string]bool{ruleNever: r.excluded, rulePathDir: r.pathDirs, ruleCache: r.cache, ruleCacheParent: r.cacheParents} {
+		for at, is := range of {
+			if is {
+				all = append(all, pathRule{at, kind, 0})
+			}
+		}
+	}
+	return all
+}
+
+// addAll is the inverse of flatten.
+func (r *rules) addAll(all []pathRule) {
+	for _, one := range all {
+		switch one.kind {
+		case ruleArea:
+			r.areas[one.path] = access(one.rights)
+		case ruleNamed:
+			r.named[one.path] = 1
+		case ruleNever:
+			r.excluded[one.path] = true
+		case rulePathDir:
+			r.pathDirs[one.path] = true
+		case ruleCache:
+			r.cache[one.path] = true
+		case ruleCacheParent:
+			r.cacheParents[one.path] = true
+		}
+	}
+}
+
+// exportRules returns a Kept with the scope's rules. linked has the targets of the project's symbolic links.
+func (s *scope) exportRules(linked []string) *Kept {
+	of := *s.rules
+	of.areas, of.named = maps.Clone(of.areas), maps.Clone(of.named)
+	k := &Kept{Tree: s.projectRoot, rules: &of, Whole: slices.Concat(slices.Collect(maps.Keys(of.named)), linked)}
+	if s.projectRoot != "" {
+		k.Whole = append(k.Whole, s.projectRoot)
+	}
+	slices.Sort(k.Whole)
+	all := slices.Compact(k.Whole)
+	k.Whole = nil
+	for _, at := range all { // after sorting, a directory precedes its contents
+		if !slices.ContainsFunc(k.Whole, func(in string) bool { return isWithin(in, at) }) {
+			k.Whole = append(k.Whole, at)
+		}
+	}
+	return k
+}
+
+// MayChange is like Machine.MayChange, but does not access the disk.
+func (k *Kept) MayChange(at string, mode uint32) bool {
+	return path.IsAbs(at) && path.Clean(at) == at && k.rules.mayChange(at, mode)
+}
+
+// IsCache is Machine.IsCache.
+func (k *Kept) IsCache(at string) bool { return k.rules.isCache(at) }
+
+// IsInstalled is Machine.IsInstalled.
+func (k *Kept) IsInstalled(at string) bool { return k.rules.isInstalled(at) }
+
+// Known returns the paths that programs read at startup if they exist: directories with programs and packages, and
+// settings files.
+func (k *Kept) Known() (folders, files []string) {
+	for at, rights := range k.rules.areas {
+		switch {
+		case rights&(mayList|perMachine) == mayList:
+			folders = append(folders, at)
+		case rights&mayReadSettings != 0:
+			files = append(files, at)
+		}
+	}
+	return folders, files
+}
+
+// IsOwn reports whether each machine supplies its own contents for a path, as for /proc.
+func (k *Kept) IsOwn(at string) bool {
+	_, rights := k.rules.area(at)
+	return rights&perMachine != 0
+}
+
+// isInstalled implements Machine.IsInstalled.
+func (r *rules) isInstalled(at string) bool {
+	_, rights := r.area(at)
+	return rights&mayWrite == 0 && rights&(mayList|mayRead) != 0
+}

@@ -1,0 +1,100 @@
+package snapshot
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"io/fs"
+	"math"
+	"os"
+	"path"
+	"path/filepath"
+)
+
+// This file logs the paths that are added to the snapshot of a replicated job after the job has started, so that the
+// replicas can receive them too.
+
+// growthLogFile lists the added paths, each terminated by a NUL byte. Only snapshots with replicas have this file.
+const growthLogFile = "grown"
+
+// Track makes the snapshot in dir log added paths from its next Open on, and syncs the snapshot to disk. from is the
+// offset at which Grown begins.
+func Track(dir string, from int64) error {
+	f, err := os.OpenFile(filepath.Join(dir, growthLogFile), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Truncate(from), f.Close(), syncFileSystem(dir))
+}
+
+// openGrowthLog opens the growth log of the snapshot in dir. It returns nil if the snapshot has none.
+func openGrowthLog(dir string) (*os.File, error) {
+	f, err := os.OpenFile(filepath.Join(dir, growthLogFile), os.O_RDWR|os.O_APPEND, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return f, err
+}
+
+// logGrowth appends paths that the Maker changes to the growth log, if there is one.
+func (m *Maker) logGrowth(paths ...string) error {
+	if m.growthLog == nil {
+		return nil
+	}
+	var b []byte
+	for _, at := range paths {
+		b = append(append(b, path.Join(filesDir, at)...), 0)
+	}
+	_, err := m.growthLog.Write(b)
+	return err
+}
+
+// Grow calls add, which adds names with a Maker. Grown sees either all of these names or none, because a directory with
+// only some of its names would report the rest as nonexistent.
+func (s *Snapshot) Grow(add func() error) error {
+	s.growMu.Lock()
+	defer s.growMu.Unlock()
+	return add()
+}
+
+// Grown calls use with the paths that have changed since the offset from, if there are any, and returns the offset for
+// the next call. The paths are relative to the snapshot's directory, and each directory precedes its contents. No name
+// is added while use runs.
+func (s *Snapshot) Grown(from int64, use func(paths []string) error) (to int64, err error) {
+	if s.growthLog == nil {
+		return from, nil
+	}
+	s.growMu.Lock()
+	defer s.growMu.Unlock()
+	b, err := io.ReadAll(io.NewSectionReader(s.growthLog, from, math.MaxInt64-from))
+	b = b[:bytes.LastIndexByte(b, 0)+1]
+	var paths []string
+	seen := map[string]bool{"": true}
+	for at := range bytes.SplitSeq(b, []byte{0}) {
+		if !seen[string(at)] {
+			seen[string(at)], paths = true, append(paths, string(at))
+		}
+	}
+	if err == nil && len(paths) > 0 {
+		err = use(paths)
+	}
+	if err != nil {
+		return from, err
+	}
+	return from + int64(len(b)), nil
+}
+
+// All returns all paths of the snapshot in dir, in the same form as Grown. It must be called before any result is
+// applied to the snapshot.
+func All(dir string) (paths []string, err error) {
+	err = filepath.WalkDir(filepath.Join(dir, filesDir), func(at string, _ fs.DirEntry, err error) error {
+		if err == nil {
+			paths = append(paths, filepath.ToSlash(at[len(dir)+1:]))
+		}
+		return err
+	})
+	return append(paths, aboutFile), err
+}
+
+// Hollow is the mode bit that marks a placeholder, a file without its contents.
+const Hollow = fs.ModeSticky
