@@ -25,20 +25,20 @@ import (
 
 // An account sums the service of one top-level tenant's jobs at this home node. Jobs without a tenant share the
 // account with the empty name.
-type account struct {
-	*moment
-	name     string
-	weight   float64 // from Config.Shares, or 0
-	jobs     int     // number of jobs that refer to the account, including finished jobs
-	holding  []*job  // jobs that hold cores or did recently; jobs that only wait are never visited
-	heaviest *job    // the active job with the highest weight, or nil; see home.weightOf
+type tenantAccount struct {
+	*stepContext
+	name          string
+	weight        float64 // from Config.Shares, or 0
+	jobCount      int     // number of jobs that refer to the account, including finished jobs
+	jobsWithCores []*job  // jobs that hold cores or did recently; jobs that only wait are never visited
+	heaviestJob   *job    // the active job with the highest weight, or nil; see home.accountWeight
 
-	key       uint32      // names a declared tenant in load news; 0 if the tenant is not declared
-	elsewhere []homeCores // the cores that other home nodes hold for a declared tenant
+	gossipKey   uint32      // names a declared tenant in load news; 0 if the tenant is not declared
+	remoteCores []homeCores // the cores that other home nodes hold for a declared tenant
 
-	held   float64       // cached result of coresHeld
-	heldAt time.Duration // when held was computed
-	stale  bool          // a lease has begun or ended since then
+	cachedCores float64       // cached result of coresHeld
+	cachedAt    time.Duration // when held was computed
+	cacheStale  bool          // a lease has begun or ended since then
 }
 
 // A homeCores is the number of cores that another home node holds for a tenant.
@@ -54,11 +54,11 @@ func (c *home) declareAccounts() {
 		if name == task.OwnTenant || name == task.PeersTenant {
 			continue
 		}
-		a := c.account(name)
-		if a.key == 0 {
+		a := c.accountFor(name)
+		if a.gossipKey == 0 {
 			h := fnv.New32a()
 			h.Write([]byte(name + "\x00")) // like the key of a ceiling, without a resource
-			a.key, c.declared = max(1, h.Sum32()), append(c.declared, a)
+			a.gossipKey, c.declaredAccounts = max(1, h.Sum32()), append(c.declaredAccounts, a)
 		}
 		if !nested {
 			a.weight = s.Weight
@@ -66,10 +66,10 @@ func (c *home) declareAccounts() {
 	}
 }
 
-// account returns the account of a top-level tenant, and opens it if there is none.
-func (c *home) account(name string) *account {
+// accountFor returns the account of a top-level tenant, and opens it if there is none.
+func (c *home) accountFor(name string) *tenantAccount {
 	if c.accounts[name] == nil {
-		c.accounts[name] = &account{moment: c.moment, name: name}
+		c.accounts[name] = &tenantAccount{stepContext: c.stepContext, name: name}
 	}
 	return c.accounts[name]
 }
@@ -77,121 +77,121 @@ func (c *home) account(name string) *account {
 // openAccount attaches a new job to the account of its tenant.
 func (c *home) openAccount(j *job) {
 	name, _, _ := strings.Cut(j.terms.As, "/")
-	a := c.account(name)
-	a.jobs++
+	a := c.accountFor(name)
+	a.jobCount++
 	j.usage.account = a
 }
 
 // closeAccount detaches a job that the home node forgets.
 func (c *home) closeAccount(j *job) {
 	a := j.usage.account
-	if a.jobs--; a.jobs == 0 && a.key == 0 {
+	if a.jobCount--; a.jobCount == 0 && a.gossipKey == 0 {
 		delete(c.accounts, a.name)
 	}
-	if j.usage.listed {
-		a.holding, a.stale = slices.DeleteFunc(a.holding, func(o *job) bool { return o == j }), true
+	if j.usage.inAccountList {
+		a.jobsWithCores, a.cacheStale = slices.DeleteFunc(a.jobsWithCores, func(o *job) bool { return o == j }), true
 	}
 }
 
 // leasesChanged notifies the job's account that the number of its leased tasks has changed.
 func (j *job) leasesChanged() {
 	a := j.usage.account
-	a.stale = true
-	if !j.usage.listed && j.competes() {
-		j.usage.listed, a.holding = true, append(a.holding, j)
+	a.cacheStale = true
+	if !j.usage.inAccountList && j.competesForShare() {
+		j.usage.inAccountList, a.jobsWithCores = true, append(a.jobsWithCores, j)
 	}
 }
 
-// activate notifies the job's account that the job has tasks to run.
-func (j *job) activate() {
-	if a := j.usage.account; a.heaviest != nil && j.competes() && j.terms.Nice < a.heaviest.terms.Nice {
-		a.heaviest = j
+// markActive notifies the job's account that the job has tasks to run.
+func (j *job) markActive() {
+	if a := j.usage.account; a.heaviestJob != nil && j.competesForShare() && j.terms.Nice < a.heaviestJob.terms.Nice {
+		a.heaviestJob = j
 	}
 }
 
 // coresHeld returns the cores that the account's active jobs hold in the cluster.
-func (a *account) coresHeld() float64 {
-	if !a.stale && a.heldAt == a.now {
-		return a.held
+func (a *tenantAccount) coresHeld() float64 {
+	if !a.cacheStale && a.cachedAt == a.now {
+		return a.cachedCores
 	}
-	a.held, a.heldAt, a.stale = 0, a.now, false
-	a.holding = slices.DeleteFunc(a.holding, func(j *job) bool {
+	a.cachedCores, a.cachedAt, a.cacheStale = 0, a.now, false
+	a.jobsWithCores = slices.DeleteFunc(a.jobsWithCores, func(j *job) bool {
 		n := 0.0
-		if j.active() {
+		if j.isActive() {
 			n = j.coresHeld()
 		}
-		a.held += n
-		j.usage.listed = j.out > 0 || n > 0.001
-		return !j.usage.listed
+		a.cachedCores += n
+		j.usage.inAccountList = j.outstanding > 0 || n > 0.001
+		return !j.usage.inAccountList
 	})
-	return a.held
+	return a.cachedCores
 }
 
-// weightOf returns the weight of an account. A tenant has its declared weight, or 1. Jobs without a tenant together
+// accountWeight returns the weight of an account. A tenant has its declared weight, or 1. Jobs without a tenant together
 // weigh as much as the heaviest of them, but at most 1, so a nice value can yield cores to other home nodes and never
 // takes any from them.
-func (c *home) weightOf(a *account) float64 {
+func (c *home) accountWeight(a *tenantAccount) float64 {
 	if a.name != "" {
 		return cmp.Or(a.weight, 1)
 	}
-	if a.heaviest == nil || !a.heaviest.active() {
-		a.heaviest = nil
-		for _, list := range [][]*job{a.holding, c.distinct} {
+	if a.heaviestJob == nil || !a.heaviestJob.isActive() {
+		a.heaviestJob = nil
+		for _, list := range [][]*job{a.jobsWithCores, c.representatives} {
 			for _, j := range list {
-				if a.heaviest != nil && a.heaviest.terms.Nice <= 0 {
+				if a.heaviestJob != nil && a.heaviestJob.terms.Nice <= 0 {
 					break
 				}
-				if j.usage.account == a && j.competes() && j.active() && (a.heaviest == nil || j.terms.Nice < a.heaviest.terms.Nice) {
-					a.heaviest = j
+				if j.usage.account == a && j.competesForShare() && j.isActive() && (a.heaviestJob == nil || j.terms.Nice < a.heaviestJob.terms.Nice) {
+					a.heaviestJob = j
 				}
 			}
 		}
 	}
-	if a.heaviest == nil {
+	if a.heaviestJob == nil {
 		return 1
 	}
-	return min(1, a.heaviest.weight())
+	return min(1, a.heaviestJob.weight())
 }
 
-// counted returns the cores that count for the tenant when its jobs at this home node hold own cores.
-func (a *account) counted(own float64) float64 {
+// effectiveCores returns the cores that count for the tenant when its jobs at this home node hold own cores.
+func (a *tenantAccount) effectiveCores(own float64) float64 {
 	sum := own
-	for _, o := range a.elsewhere {
+	for _, o := range a.remoteCores {
 		sum += min(own, o.cores)
 	}
 	return sum
 }
 
-// tenantUses appends the cores that this home node holds for declared tenants, up to a length of MaxUses. They are
+// appendTenantUses appends the cores that this home node holds for declared tenants, up to a length of MaxUses. They are
 // rounded, so that load news does not change with every task.
-func (c *home) tenantUses(all []Use) []Use {
-	for _, a := range c.declared {
-		if held := math.Round(a.coresHeld() * float64(task.One) / useStep); held > 0 && len(all) < MaxUses {
-			all = append(all, Use{Ceiling: a.key, Held: task.Amount(held * useStep)})
+func (c *home) appendTenantUses(all []Use) []Use {
+	for _, a := range c.declaredAccounts {
+		if held := math.Round(a.coresHeld() * float64(task.One) / tenantUseGranularity); held > 0 && len(all) < MaxUses {
+			all = append(all, Use{Ceiling: a.gossipKey, Held: task.Amount(held * tenantUseGranularity)})
 		}
 	}
 	return all
 }
 
-// useStep is the unit to which tenantUses rounds.
-const useStep = float64(task.One) / 2
+// tenantUseGranularity is the unit to which appendTenantUses rounds.
+const tenantUseGranularity = float64(task.One) / 2
 
-// tenantsElsewhere replaces the record of the cores that other home nodes hold for declared tenants.
-func (c *home) tenantsElsewhere(list []HomeUse) {
-	for _, a := range c.declared {
-		a.elsewhere = a.elsewhere[:0]
+// setRemoteTenantUse replaces the record of the cores that other home nodes hold for declared tenants.
+func (c *home) setRemoteTenantUse(list []HomeUse) {
+	for _, a := range c.declaredAccounts {
+		a.remoteCores = a.remoteCores[:0]
 		for _, u := range list {
-			if u.Ceiling == a.key && u.Home != c.cfg.ID && u.Held > 0 {
-				a.elsewhere = append(a.elsewhere, homeCores{u.Home, float64(u.Held) / float64(task.One)})
+			if u.Ceiling == a.gossipKey && u.Home != c.cfg.ID && u.Held > 0 {
+				a.remoteCores = append(a.remoteCores, homeCores{u.Home, float64(u.Held) / float64(task.One)})
 			}
 		}
 	}
 }
 
 // localWeight returns the part of an account's weight that falls to this home node.
-func (c *home) localWeight(a *account) float64 {
+func (c *home) localWeight(a *tenantAccount) float64 {
 	own := max(1, a.coresHeld())
-	return c.weightOf(a) * own / a.counted(own)
+	return c.accountWeight(a) * own / a.effectiveCores(own)
 }
 
 // totalWeight returns the sum of the local weights of the accounts that hold cores.
@@ -211,45 +211,45 @@ func (c *home) totalWeight() Weight {
 // tenantService returns the service of the job's account.
 func (c *home) tenantService(j *job) Service {
 	a := j.usage.account
-	return serviceOf(a.counted(a.coresHeld()) / c.weightOf(a))
+	return encodeService(a.effectiveCores(a.coresHeld()) / c.accountWeight(a))
 }
 
-// nextService returns the service of the job's account halfway to its next core. It is compared with the limit of a
+// marginalService returns the service of the job's account halfway to its next core. It is compared with the limit of a
 // conditional offer, so that two home nodes with almost equal service do not trade a core back and forth.
-func (c *home) nextService(j *job) Service {
+func (c *home) marginalService(j *job) Service {
 	a := j.usage.account
 	held := a.coresHeld()
-	return serviceOf(j.discount() * a.counted(held+min(held, 0.5)) / c.weightOf(a))
+	return encodeService(j.serviceDiscount() * a.effectiveCores(held+min(held, 0.5)) / c.accountWeight(a))
 }
 
-// claimedService returns the service with which a job competes for thieves.
-func (c *home) claimedService(j *job) Service {
+// competingService returns the service with which a job competes for thieves.
+func (c *home) competingService(j *job) Service {
 	a := j.usage.account
-	return serviceOf(j.discount() * a.counted(a.coresHeld()) / c.weightOf(a))
+	return encodeService(j.serviceDiscount() * a.effectiveCores(a.coresHeld()) / c.accountWeight(a))
 }
 
-// discount returns the factor by which a confined job lowers the service of its account when it competes for thieves.
+// serviceDiscount returns the factor by which a confined job lowers the service of its account when it competes for thieves.
 // It leaves out the cores that make the account's other jobs better served than this job will be halfway to its next
 // core. Without the discount, the other jobs would take the account's whole share on machines that this job cannot use,
 // and its own machines would never see a reason to work for this home node. The other jobs compete with the full
 // service, so they give up as many cores as this job gains. If they cannot, this job still gains no more than its own
 // part of the account's share.
-func (j *job) discount() float64 {
+func (j *job) serviceDiscount() float64 {
 	a := j.usage.account
-	if !j.confined() || a.coresHeld() == 0 {
+	if !j.isConfined() || a.coresHeld() == 0 {
 		return 1
 	}
 	level, counted := (j.coresHeld()+j.taskCores()/2)/j.weight(), 0.0
-	for _, other := range a.holding {
-		if other.active() {
+	for _, other := range a.jobsWithCores {
+		if other.isActive() {
 			counted += min(other.coresHeld(), level*other.weight())
 		}
 	}
-	return counted / a.held
+	return counted / a.cachedCores
 }
 
-// confined reports whether the job's placement or its need for devices may keep it from some machines.
-func (j *job) confined() bool {
+// isConfined reports whether the job's placement or its need for devices may keep it from some machines.
+func (j *job) isConfined() bool {
 	w := &j.terms.Where
 	return len(w.On)+len(w.Require)+len(w.Avoid)+len(j.terms.Needs.Named) > 0
 }

@@ -22,7 +22,7 @@ func outlive(t *testing.T, more func(*Terms)) *outlived {
 	for _, r := range w.runs["peer"] {
 		w.out = append(w.out, r.Piece)
 	}
-	j := w.nodes["home"].jobOrder[0]
+	j := w.nodes["home"].allJobs[0]
 	w.job, w.terms = j.id, j.terms
 	w.step("peer", Drain{}) // it hands back what it has not started, and takes nothing more
 	w.settle()
@@ -155,7 +155,7 @@ func TestARestartedHomeAnswersOthersAtOnce(t *testing.T) {
 		t.Error("nothing runs elsewhere")
 	}
 	w.adopt()
-	id := w.nodes["home"].jobOrder[0].id
+	id := w.nodes["home"].allJobs[0].id
 	w.step("home", CancelJob{id})
 	w.settle()
 	for peer := range w.runs {

@@ -21,87 +21,87 @@ import (
 // Reserving capacity on other nodes was rejected, because the tasks would have to be granted before their start time.
 
 const (
-	// unmeasured is the assumed run time of a task if no similar task has finished yet.
-	unmeasured = 10 * time.Minute
+	// unknownRunTime is the assumed run time of a task if no similar task has finished yet.
+	unknownRunTime = 10 * time.Minute
 
-	reasonAhead = "resources are reserved for a job that starts soon"
+	reasonScheduledStart = "resources are reserved for a job that starts soon"
 )
 
-// later is a tenant's state for a scheduled start.
-type later struct {
-	begins   time.Duration // when the paused job is expected to resume; 0 if it is not paused or the time is unknown
-	promised uint64        // number of its tasks that start ahead of all other tasks
+// scheduledStart is a tenant's state for a scheduled start.
+type scheduledStart struct {
+	startsAt      time.Duration // when the paused job is expected to resume; 0 if it is not paused or the time is unknown
+	priorityTasks uint64        // number of its tasks that start ahead of all other tasks
 }
 
-// setLater records that a tenant's job is paused and expected to resume after in (0 if unknown), or that it resumes
+// setScheduledStart records that a tenant's job is paused and expected to resume after in (0 if unknown), or that it resumes
 // now.
-func (c *machine) setLater(x *tenant, paused bool, in time.Duration) {
-	if x.begins > 0 {
-		c.coming = slices.DeleteFunc(c.coming, func(o *tenant) bool { return o == x })
+func (c *machine) setScheduledStart(x *tenant, paused bool, in time.Duration) {
+	if x.startsAt > 0 {
+		c.scheduledTenants = slices.DeleteFunc(c.scheduledTenants, func(o *tenant) bool { return o == x })
 	}
 	switch {
 	case paused && in > 0:
-		x.later = later{begins: c.now + in}
-		k, _ := slices.BinarySearchFunc(c.coming, x.begins, func(o *tenant, at time.Duration) int { return cmp.Or(cmp.Compare(o.begins, at), -1) })
-		c.coming = slices.Insert(c.coming, k, x)
-	case !paused && x.begins > 0:
-		x.later = later{promised: c.promises(x)}
-		c.begun = append(c.begun, x)
+		x.scheduledStart = scheduledStart{startsAt: c.now + in}
+		k, _ := slices.BinarySearchFunc(c.scheduledTenants, x.startsAt, func(o *tenant, at time.Duration) int { return cmp.Or(cmp.Compare(o.startsAt, at), -1) })
+		c.scheduledTenants = slices.Insert(c.scheduledTenants, k, x)
+	case !paused && x.startsAt > 0:
+		x.scheduledStart = scheduledStart{priorityTasks: c.scheduledTaskCount(x)}
+		c.dueTenants = append(c.dueTenants, x)
 	case paused:
-		x.later = later{}
+		x.scheduledStart = scheduledStart{}
 	}
-	c.stir()
+	c.recheckEntitlement()
 }
 
-// promises returns the number of a tenant's tasks for which capacity is reserved: as many as are queued and can run on
+// scheduledTaskCount returns the number of a tenant's tasks for which capacity is reserved: as many as are queued and can run on
 // this machine at once.
-func (c *machine) promises(x *tenant) uint64 {
-	n := x.most()
-	for k := c.last(x.terms); k >= ofCores && n > 0; k-- {
-		if need := c.need(x.terms, k); need > 0 {
-			n = min(n, uint64(max(0, c.stock[k].has)/need))
+func (c *machine) scheduledTaskCount(x *tenant) uint64 {
+	n := x.maxConcurrent()
+	for k := c.lastResourceIndex(x.terms); k >= resCores && n > 0; k-- {
+		if need := c.resourceNeed(x.terms, k); need > 0 {
+			n = min(n, uint64(max(0, c.resources[k].capacity)/need))
 		}
 	}
 	return n
 }
 
-// lasts returns a pessimistic estimate of a task's run time: the 90th percentile, if it is known.
-func (c *machine) lasts(t *Terms) time.Duration {
-	switch s := c.est.find(t.Name); {
+// pessimisticRunTime returns a pessimistic estimate of a task's run time: the 90th percentile, if it is known.
+func (c *machine) pessimisticRunTime(t *Terms) time.Duration {
+	switch s := c.estimator.find(t.Name); {
 	case s != nil && s.samples > 0:
 		return s.p90
-	case t.Estimate > 0 && t.Estimate != guess: // measured by the home node
+	case t.Estimate > 0 && t.Estimate != defaultRunTime: // measured by the home node
 		return min(t.Estimate, maxEstimate)
 	}
-	return unmeasured
+	return unknownRunTime
 }
 
 // endsAfter reports whether the run is expected to continue past at. An overdue run is expected to need as much time
 // again as it has already taken.
-func (r *running) endsAfter(at, now time.Duration) bool {
-	end := r.since + r.lasts
+func (r *activeRun) endsAfter(at, now time.Duration) bool {
+	end := r.startedAt + r.expectedRunTime
 	if end < now {
-		end = now + now - r.since
+		end = now + now - r.startedAt
 	}
-	return end > at && !r.halted && !r.taken
+	return end > at && !r.halted && !r.preempted
 }
 
-// besideTimed returns how much of resource k a task that starts now may use, given the reservations of scheduled jobs
+// roomBesideScheduled returns how much of resource k a task that starts now may use, given the reservations of scheduled jobs
 // that start before the task ends. It also returns the first of these jobs. left may be negative. Because there may be
 // thousands of scheduled jobs, the search stops as soon as nothing is left.
-func (c *machine) besideTimed(t *Terms, k int) (left task.Amount, first *tenant) {
-	left = unlimited
-	for _, x := range c.coming {
-		if left <= 0 || x.begins >= c.now+c.lasts(t) {
+func (c *machine) roomBesideScheduled(t *Terms, k int) (left task.Amount, first *tenant) {
+	left = unlimitedAmount
+	for _, x := range c.scheduledTenants {
+		if left <= 0 || x.startsAt >= c.now+c.pessimisticRunTime(t) {
 			break
 		}
-		need := c.need(x.terms, k)
+		need := c.resourceNeed(x.terms, k)
 		if need == 0 {
 			continue
 		}
-		if n := c.promises(x); n > 0 {
+		if n := c.scheduledTaskCount(x); n > 0 {
 			if first == nil {
-				left, first = c.freeAt(k, x.begins), x
+				left, first = c.expectedFreeAt(k, x.startsAt), x
 			}
 			left -= need * task.Amount(n)
 		}
@@ -109,18 +109,18 @@ func (c *machine) besideTimed(t *Terms, k int) (left task.Amount, first *tenant)
 	return left, first
 }
 
-// freeAt returns how much of resource k is expected to be free at the given time, counting only the current runs.
-func (c *machine) freeAt(k int, at time.Duration) task.Amount {
-	left := c.stock[k].has
+// expectedFreeAt returns how much of resource k is expected to be free at the given time, counting only the current runs.
+func (c *machine) expectedFreeAt(k int, at time.Duration) task.Amount {
+	left := c.resources[k].capacity
 	for _, r := range c.runs {
 		if !r.endsAfter(at, c.now) {
 			continue
 		}
-		if k == ofCores && !r.lent {
+		if k == resCores && !r.coresLent {
 			left -= r.cores
 		}
-		for _, h := range r.holds {
-			if h.of == k {
+		for _, h := range r.resources {
+			if h.resourceIndex == k {
 				left -= h.amount
 			}
 		}
@@ -128,11 +128,11 @@ func (c *machine) freeAt(k int, at time.Duration) task.Amount {
 	return left
 }
 
-// waitsForTimed returns the tenant of the scheduled job that has reserved the room that a task needs, or nil.
-func (c *machine) waitsForTimed(t *Terms) *tenant {
-	for k := c.last(t); k >= ofCores && len(c.coming) > 0 && !t.Child; k-- {
-		if need := c.need(t, k); need > 0 {
-			if left, first := c.besideTimed(t, k); need > left {
+// blockingScheduledTenant returns the tenant of the scheduled job that has reserved the room that a task needs, or nil.
+func (c *machine) blockingScheduledTenant(t *Terms) *tenant {
+	for k := c.lastResourceIndex(t); k >= resCores && len(c.scheduledTenants) > 0 && !t.Child; k-- {
+		if need := c.resourceNeed(t, k); need > 0 {
+			if left, first := c.roomBesideScheduled(t, k); need > left {
 				return first
 			}
 		}
@@ -140,21 +140,21 @@ func (c *machine) waitsForTimed(t *Terms) *tenant {
 	return nil
 }
 
-// startTimed starts the tasks of scheduled jobs that are now due. Resources that they still lack are reserved for them,
+// startScheduled starts the tasks of scheduled jobs that are now due. Resources that they still lack are reserved for them,
 // in the order of the jobs.
-func (c *machine) startTimed() {
-	c.begun = slices.DeleteFunc(c.begun, func(x *tenant) bool { return x.promised == 0 || !x.pending() })
+func (c *machine) startScheduled() {
+	c.dueTenants = slices.DeleteFunc(c.dueTenants, func(x *tenant) bool { return x.priorityTasks == 0 || !x.hasPendingTasks() })
 	var first []*tenant
-	for _, x := range c.begun {
-		if !c.wantsRoom(x) {
+	for _, x := range c.dueTenants {
+		if !c.hasStartableTask(x) {
 			continue
 		}
 		x.leaf.SetWant(true)
-		for started := true; started && x.promised > 0 && x.pending(); {
-			started, _ = c.startOf(x)
+		for started := true; started && x.priorityTasks > 0 && x.hasPendingTasks(); {
+			started, _ = c.startNextTask(x)
 		}
-		if x.promised == 0 || !c.wantsRoom(x) {
-			c.release(x)
+		if x.priorityTasks == 0 || !c.hasStartableTask(x) {
+			c.releaseReservations(x)
 			continue
 		}
 		c.reserve(x, append(first, x)...)
@@ -162,27 +162,27 @@ func (c *machine) startTimed() {
 	}
 }
 
-// returnTimed hands back tasks of other home nodes that cannot start because of a scheduled job's reservation.
-func (c *Core) returnTimed() {
-	for _, u := range c.upOrder {
-		for _, h := range u.order {
-			if h.unstarted == 0 || c.waitsForTimed(&h.terms) == nil {
+// returnBlockedBySchedule hands back tasks of other home nodes that cannot start because of a scheduled job's reservation.
+func (c *Core) returnBlockedBySchedule() {
+	for _, u := range c.activeUplinks {
+		for _, h := range u.jobList {
+			if h.unstartedCount == 0 || c.blockingScheduledTenant(&h.terms) == nil {
 				continue
 			}
 			var back []Piece
-			for _, q := range h.waiting() {
-				back = append(back, h.piece(q))
+			for _, q := range h.unstartedSlots() {
+				back = append(back, h.pieceOf(q))
 			}
-			u.handBack(h, back, reasonAhead)
+			u.handBack(h, back, reasonScheduledStart)
 		}
-		u.tidy()
+		u.pruneEmptyJobs()
 	}
 }
 
-// sayTimed describes the reservation for a tenant's scheduled start, or returns "" if it has none.
-func (c *machine) sayTimed(x *tenant) string {
-	if x == nil || x.begins == 0 || c.promises(x) == 0 {
+// describeScheduled describes the reservation for a tenant's scheduled start, or returns "" if it has none.
+func (c *machine) describeScheduled(x *tenant) string {
+	if x == nil || x.startsAt == 0 || c.scheduledTaskCount(x) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("; this node reserves room for %d of them by then", c.promises(x))
+	return fmt.Sprintf("; this node reserves room for %d of them by then", c.scheduledTaskCount(x))
 }

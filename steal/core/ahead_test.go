@@ -12,7 +12,7 @@ import (
 func (w *concert) later(id PeerID, n uint64, t Terms, in time.Duration) (j JobID, begin func()) {
 	c := w.nodes[id]
 	w.submit(id, 0, t)
-	j = c.jobOrder[len(c.jobOrder)-1].id
+	j = c.allJobs[len(c.allJobs)-1].id
 	w.step(id, PauseJob{Job: j, On: true, Why: "later", In: in})
 	w.step(id, Extend{Job: j, N: n})
 	return j, func() { w.step(id, PauseJob{Job: j}); w.settle() }
@@ -44,7 +44,7 @@ func TestRoomIsKeptForAJobThatStartsLater(t *testing.T) {
 	w.measured("node", "short", time.Second)
 	timed, begin := w.later("node", 5, Terms{Name: "timed", Kind: task.KindProc, Needs: task.Resources{Cores: 2 * task.One}}, 10*time.Second)
 	w.submit("node", 100, Terms{Name: "long", Kind: task.KindProc})
-	long := w.nodes["node"].jobOrder[len(w.nodes["node"].jobOrder)-1].id
+	long := w.nodes["node"].allJobs[len(w.nodes["node"].allJobs)-1].id
 	w.submit("node", 100, Terms{Name: "short", Kind: task.KindProc})
 	for k := range 9 {
 		if n, short := w.runningOf("node", "long"), w.runningOf("node", "short"); n != 1 || short != 2 {
@@ -98,8 +98,8 @@ func TestTasksOfPeersDoNotWaitForKeptRoom(t *testing.T) {
 		w.later("node", 1, Terms{Name: "timed", Kind: task.KindProc}, time.Minute)
 		w.submit("home", 1, Terms{Name: "unknown", Kind: task.KindProc})
 		w.pass(10 * time.Second)
-		text := strings.Join(w.nodes["home"].Explain(w.nodes["home"].jobOrder[0].id, 0), "\n")
-		if w.runningOf("other", "unknown") != cores["other"] || cores["other"] == 0 && !strings.Contains(text, "ended at node (0) returned: "+reasonAhead) {
+		text := strings.Join(w.nodes["home"].Explain(w.nodes["home"].allJobs[0].id, 0), "\n")
+		if w.runningOf("other", "unknown") != cores["other"] || cores["other"] == 0 && !strings.Contains(text, "ended at node (0) returned: "+reasonScheduledStart) {
 			t.Errorf("of %v the node keeps its room, and the task goes this way:\n%s", cores, text)
 		}
 	}

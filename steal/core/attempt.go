@@ -10,89 +10,89 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// takeOutcome records an outcome that a holder reports.
-func (c *Core) takeOutcome(d *downlink, o *Outcome) {
-	if d.holdsCores() {
-		c.serveSoon() // the next task takes its place
+// handleOutcome records an outcome that a holder reports.
+func (c *Core) handleOutcome(d *downlink, o *Outcome) {
+	if d.hasBusyOffer() {
+		c.serveOffersSoon() // the next task takes its place
 	}
-	if d.covers(o.Piece) { // not a late or repeated outcome
-		c.given.count(c.near.level(d.peer), d.peer, o)
+	if d.holdsPiece(o.Piece) { // not a late or repeated outcome
+		c.outcomes.record(c.cluster.levelOf(d.peer), d.peer, o)
 	}
 	if o.Job.Home == c.cfg.ID {
-		c.learnOf(d, o)
-		c.homeOutcome(d, o)
-		c.acknowledge(d, o.Piece)
+		c.learnFromOutcome(d, o)
+		c.handleOutcomeAtHome(d, o)
+		c.ackOutcome(d, o.Piece)
 	} else {
-		c.middleOutcome(d, o)
+		c.handleOutcomeAtMiddle(d, o)
 	}
 }
 
-// homeOutcome commits an outcome. Success counts from any attempt that was ever granted,
+// handleOutcomeAtHome commits an outcome. Success counts from any attempt that was ever granted,
 // which the warrant proves; a failure counts only from a live one.
-func (c *Core) homeOutcome(d *downlink, o *Outcome) {
+func (c *Core) handleOutcomeAtHome(d *downlink, o *Outcome) {
 	j := c.jobs[o.Job]
-	if j == nil || o.Hi > j.n {
+	if j == nil || o.Hi > j.taskCount {
 		return
 	}
 	j.leaveCohort() // after a restart, an outcome can arrive for a job that seems never to have started
-	onEdge := d.covers(o.Piece)
-	if !onEdge && !c.genuine(o.Piece, &o.Warrant) {
+	onEdge := d.holdsPiece(o.Piece)
+	if !onEdge && !c.verifyWarrant(o.Piece, &o.Warrant) {
 		c.stats.ForgedOutcomes++
 		return
 	}
-	c.confirm(o.Piece)
-	if !o.unstarted() {
-		j.ranAt(o)
+	c.confirmAttemptEnded(o.Piece)
+	if !o.noneStarted() {
+		j.recordSuccessfulStart(o)
 	}
-	ignored := j.disbanded(o.Lo)
-	live := append(c.endHolds(j, d, o.Piece, onEdge), c.unseen(j, o.Piece)...)
+	ignored := j.isGangDisbanded(o.Lo)
+	live := append(c.endAttemptHolds(j, d, o.Piece, onEdge), c.unclaimedGraceSpans(j, o.Piece)...)
 	if ignored || j.terms.Gang > 0 && len(live) == 0 { // its gang starts anew
-		c.settle(j, o.Span)
-		c.stoppedDue(j)
+		c.settleUnheld(j, o.Span)
+		c.checkStopped(j)
 		return
 	}
-	failed := slices.Grow(j.repeats(o), len(o.Exceptions))
+	failed := slices.Grow(j.discardedSpans(o), len(o.Exceptions))
 	for _, x := range o.Exceptions {
 		one := Span{x.Index, x.Index + 1}
 		if x.State != task.Done && o.Lo <= x.Index && x.Index < o.Hi && !slices.Contains(failed, one) {
 			failed = append(failed, one)
-			c.failed(j, d, o, &x, slices.ContainsFunc(live, func(s Span) bool { return s.Lo <= x.Index && x.Index < s.Hi }))
+			c.handleTaskFailure(j, d, o, &x, slices.ContainsFunc(live, func(s Span) bool { return s.Lo <= x.Index && x.Index < s.Hi }))
 		}
 	}
 	slices.SortFunc(failed, func(a, b Span) int { return int(a.Lo) - int(b.Lo) })
 	j.recordUsage(o.Ran, o.Len())
-	for _, ok := range o.Span.minus(failed) {
-		c.succeeded(j, o, ok)
+	for _, ok := range o.Span.subtract(failed) {
+		c.commitSuccess(j, o, ok)
 	}
-	c.settle(j, o.Span)
-	c.stoppedDue(j)
+	c.settleUnheld(j, o.Span)
+	c.checkStopped(j)
 }
 
-// endHolds ends all holds of the attempt, on any channel.
-func (c *Core) endHolds(j *job, d *downlink, p Piece, onEdge bool) (live []Span) {
+// endAttemptHolds ends all holds of the attempt, on any channel.
+func (c *Core) endAttemptHolds(j *job, d *downlink, p Piece, onEdge bool) (live []Span) {
 	take := func(d *downlink) {
-		for _, part := range d.takeOut(j.id, p.Span, func(h *hold) bool { return h.attempt == p.Attempt }) {
-			c.uncount(j, part.Span)
+		for _, part := range d.removeHolds(j.id, p.Span, func(h *hold) bool { return h.attempt == p.Attempt }) {
+			c.uncountHold(j, part.Span)
 			live = append(live, part.Span)
 		}
 	}
 	take(d)
 	if !onEdge {
-		for _, other := range c.downList {
+		for _, other := range c.activeDownlinks {
 			take(other)
 		}
 	}
 	return live
 }
 
-// withoutOutcome ends a piece that this process has not run to its end.
-func (c *Core) withoutOutcome(j *job, p Piece) {
-	c.endHolds(j, c.local, p, true)
-	c.settle(j, p.Span)
-	c.stoppedDue(j)
+// requeueLocalPiece ends a piece that this process has not run to its end.
+func (c *Core) requeueLocalPiece(j *job, p Piece) {
+	c.endAttemptHolds(j, c.localHolds, p, true)
+	c.settleUnheld(j, p.Span)
+	c.checkStopped(j)
 }
 
-func (c *Core) succeeded(j *job, o *Outcome, s Span) {
+func (c *Core) commitSuccess(j *job, o *Outcome, s Span) {
 	for _, r := range j.state.In(s) {
 		if r.Value == taskCommitted {
 			c.stats.DuplicateOutcomes += r.Len()
@@ -106,30 +106,30 @@ func (c *Core) succeeded(j *job, o *Outcome, s Span) {
 	}
 }
 
-// failed decides what one failure means: nothing, another try, or the task's outcome.
-func (c *Core) failed(j *job, d *downlink, o *Outcome, x *Exception, live bool) {
+// handleTaskFailure decides what one failure means: nothing, another try, or the task's outcome.
+func (c *Core) handleTaskFailure(j *job, d *downlink, o *Outcome, x *Exception, live bool) {
 	one := Span{x.Index, x.Index + 1}
 	st, _ := j.state.Get(x.Index)
-	others := c.live(j, x.Index)
+	others := c.liveAttempts(j, x.Index)
 	if live && others == 0 && st != taskCommitted {
-		j.charge(x.Index, func(n *Note) bool { n.Failed = o.Attempt; return false })
+		j.updateNote(x.Index, func(n *Note) bool { n.Failed = o.Attempt; return false })
 	}
 	switch {
 	case st == taskCommitted:
 		c.stats.DuplicateOutcomes++
 	case !live || others > 0: // another attempt may still succeed
-		j.tell(entry{Kind: storyFailed, Span: one, Attempt: o.Attempt, Peer: o.Host, Why: "this failure is ignored, because another attempt replaces it: " + x.ended()})
-	case j.terms.Gang > 0 && undescribed(x.Reason): // its gang starts anew
-	case x.Smell && j.terms.Gang == 0 && c.elsewhere(j, o, x):
-		j.charge(x.Index, func(n *Note) bool { n.Smells++; return false })
-		j.tell(entry{Kind: storyRefused, Span: one, Attempt: o.Attempt, Peer: o.Host, Why: reasonSmell + ": " + x.ended()})
+		j.logEvent(logEntry{Kind: logFailed, Span: one, Attempt: o.Attempt, Peer: o.Host, Why: "this failure is ignored, because another attempt replaces it: " + x.resultText()})
+	case j.terms.Gang > 0 && isFetchFailure(x.Reason): // its gang starts anew
+	case x.Smell && j.terms.Gang == 0 && c.retryOnOtherNode(j, o, x):
+		j.updateNote(x.Index, func(n *Note) bool { n.Smells++; return false })
+		j.logEvent(logEntry{Kind: logRefused, Span: one, Attempt: o.Attempt, Peer: o.Host, Why: reasonStartFailed + ": " + x.resultText()})
 	default:
-		c.countFailure(j, o.failure(j.id, x))
+		c.countFailure(j, o.failureCommit(j.id, x))
 	}
 }
 
-// failure returns the failure of one task of an outcome as a commit, for the case that it counts.
-func (o *Outcome) failure(id JobID, x *Exception) Commit {
+// failureCommit returns the failure of one task of an outcome as a commit, for the case that it counts.
+func (o *Outcome) failureCommit(id JobID, x *Exception) Commit {
 	end := Commit{Piece: Piece{id, Span{x.Index, x.Index + 1}, o.Attempt}, State: task.Failed, Exit: x.Exit, Reason: x.Reason, Host: o.Host, Ran: o.Ran}
 	if len(o.Values) == int(o.Len()) { // a command that fails has printed something, too
 		end.Values = o.Values[x.Index-o.Lo : x.Index-o.Lo+1]
@@ -140,46 +140,46 @@ func (o *Outcome) failure(id JobID, x *Exception) Commit {
 // countFailure counts a failure against the retries. The last one is the task's outcome, and so is one that a function calls permanent.
 func (c *Core) countFailure(j *job, end Commit) {
 	permanent := j.terms.Kind == task.KindFunc && end.Exit == task.ExitPermanent
-	if j.charge(end.Piece.Lo, func(n *Note) bool { return n.fail(j.terms.Retries) || permanent }) {
+	if j.updateNote(end.Piece.Lo, func(n *Note) bool { return n.countFailure(j.terms.Retries) || permanent }) {
 		c.commit(j, end)
 		return
 	}
 	when := "it will be retried"
-	if rest := c.rest(j, end.Piece.Lo); rest > 0 {
+	if rest := c.startRetryDelay(j, end.Piece.Lo); rest > 0 {
 		when += " after " + rest.Round(time.Millisecond).String()
 	}
-	j.tell(entry{Kind: storyFailed, Span: end.Piece.Span, Attempt: end.Piece.Attempt, Peer: end.Host, Why: when + ": " + end.ended()})
+	j.logEvent(logEntry{Kind: logFailed, Span: end.Piece.Span, Attempt: end.Piece.Attempt, Peer: end.Host, Why: when + ": " + end.resultText()})
 }
 
-// homeEnded handles the end of a hold without an outcome.
-func (c *Core) homeEnded(d *downlink, p Piece, h hold, how EndKind, refused string) {
+// handleEndAtHome handles the end of a hold without an outcome.
+func (c *Core) handleEndAtHome(d *downlink, p Piece, h hold, how EndKind, refused string) {
 	j := c.jobs[p.Job]
 	if j == nil {
 		return
 	}
-	c.uncount(j, p.Span)
+	c.uncountHold(j, p.Span)
 	why := how.String()
 	if how == EndLost {
-		c.lost(j, d, p, h)
+		c.handleLostAttempt(j, d, p, h)
 		why += ": the node stopped answering or was restarted"
 	} else if refused != "" {
 		why += ": " + refused
 	}
 	if refused != "" {
-		j.story.refusals.count(d.peer, refused, p.Len(), c.now)
+		j.log.refusals.record(d.peer, refused, p.Len(), c.now)
 	}
 	switch refused {
-	case reasonTaken, reasonScarce:
-		j.tookBack(p, d.peer, c.now-h.since, refused)
-	case reasonBusyHere:
-		c.runsBelow(p, d.peer)
-	case reasonLacks: // the peer may have given a former incarnation of ours the reason
-		j.missing.insists = j.missing.insists || j.missing.able[d.peer]
-		j.blame(d.peer, reasonLacks, p.Lo)
+	case reasonPreempted, reasonLowMemory:
+		j.recordPreemption(p, d.peer, c.now-h.grantedAt, refused)
+	case reasonOtherAttempt:
+		c.recordSubHolder(p, d.peer)
+	case reasonCannotStartJob: // the peer may have given a former incarnation of ours the reason
+		j.failures.forceStart = j.failures.forceStart || j.failures.capableNodes[d.peer]
+		j.recordStartFailure(d.peer, reasonCannotStartJob, p.Lo)
 	}
-	c.settle(j, p.Span)
-	j.tell(entry{Kind: storyEnded, Span: p.Span, Attempt: p.Attempt, Peer: d.peer, Why: why})
-	c.stoppedDue(j)
+	c.settleUnheld(j, p.Span)
+	j.logEvent(logEntry{Kind: logEnded, Span: p.Span, Attempt: p.Attempt, Peer: d.peer, Why: why})
+	c.checkStopped(j)
 }
 
 // issueWarrant signs that home granted attempt a of span s to holder. The key is
@@ -187,21 +187,21 @@ func (c *Core) homeEnded(d *downlink, p Piece, h hold, how EndKind, refused stri
 // a restarted home tells its own grants from forged ones.
 func (c *home) issueWarrant(job JobID, s Span, a Attempt, holder PeerID) Warrant {
 	w := Warrant{Span: s, Holder: holder}
-	w.MAC = c.sign(job, a, &w)
+	w.MAC = c.warrantMAC(job, a, &w)
 	return w
 }
 
-// genuine reports whether a warrant proves that home once granted p.
-func (c *home) genuine(p Piece, w *Warrant) bool {
-	want := c.sign(p.Job, p.Attempt, w)
-	return p.Span.within(w.Span) && hmac.Equal(want[:], w.MAC[:])
+// verifyWarrant reports whether a warrant proves that home once granted p.
+func (c *home) verifyWarrant(p Piece, w *Warrant) bool {
+	want := c.warrantMAC(p.Job, p.Attempt, w)
+	return p.Span.isWithin(w.Span) && hmac.Equal(want[:], w.MAC[:])
 }
 
-func (c *home) sign(job JobID, a Attempt, w *Warrant) (mac [16]byte) {
-	if c.mac == nil {
-		c.mac = hmac.New(sha256.New, c.cfg.Key[:])
+func (c *home) warrantMAC(job JobID, a Attempt, w *Warrant) (mac [16]byte) {
+	if c.warrantHMAC == nil {
+		c.warrantHMAC = hmac.New(sha256.New, c.cfg.Key[:])
 	}
-	h := c.mac
+	h := c.warrantHMAC
 	h.Reset()
 	var b [5 * 8]byte
 	for k, v := range [...]uint64{job.Seq, a.Incarnation, uint64(a.N), w.Lo, w.Hi} {

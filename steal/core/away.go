@@ -4,43 +4,43 @@ package core
 // except for tasks of durable jobs that have already started. The outcomes of these tasks are kept for the grantor's
 // return.
 
-// giveUpDue abandons a grantor once it has been silent for so long (Config.GiveUp) that no home node can still want its
+// checkSilentGrantor abandons a grantor once it has been silent for so long (Config.GiveUp) that no home node can still want its
 // tasks. If the grantor comes back, it may see this node as a new incarnation; see abandon.
-func (c *Core) giveUpDue(u *uplink) {
-	if u.empty() {
+func (c *Core) checkSilentGrantor(u *uplink) {
+	if u.holdsNothing() {
 		return
 	}
 	for _, l := range u.laneList {
-		if l.mayRun(c.now) {
+		if l.isValidAt(c.now) {
 			return
 		}
 	}
-	at := u.heard + c.cfg.GiveUp
-	if u.away {
-		at = u.ackedAt + keepOutcomes
-		if tired := u.ackedAt + sleepAtMost; c.now >= tired {
-			u.endAsleep()
+	at := u.lastAckAt + c.cfg.GiveUp
+	if u.abandoned {
+		at = u.ackedBeatSentAt + outcomeRetention
+		if tired := u.ackedBeatSentAt + maxSuspendTime; c.now >= tired {
+			u.killSuspended()
 		} else {
-			c.alarm(tired)
+			c.wakeAt(tired)
 		}
 	}
 	if c.now < at {
-		c.alarm(at)
+		c.wakeAt(at)
 		return
 	}
-	c.abandon(u)
+	c.abandonGrantor(u)
 }
 
-// abandon stops the tasks of a silent grantor. Started tasks of the grantor's durable jobs are kept, because it has
+// abandonGrantor stops the tasks of a silent grantor. Started tasks of the grantor's durable jobs are kept, because it has
 // these jobs on disk and wants the outcomes when it comes back. Their sub-granted tasks are kept too, if the commands
 // may outlive the home node.
 //
 // If abandon forgets a task that may still be running, it starts a new session. The grantor then treats this node as a
 // new incarnation, and waits for the old lease to expire before it grants the task again.
-func (c *Core) abandon(u *uplink) {
-	c.note("%s is silent for too long: its work is stopped", u.peer)
-	over, forgets := u.away && c.now >= u.ackedAt+keepOutcomes, false
-	for _, h := range u.order {
+func (c *Core) abandonGrantor(u *uplink) {
+	c.logf("%s is silent for too long: its work is stopped", u.peer)
+	over, forgets := u.abandoned && c.now >= u.ackedBeatSentAt+outcomeRetention, false
+	for _, h := range u.jobList {
 		keep := h.slots[:0]
 		for k := range h.slots {
 			q := h.slots[k]
@@ -48,14 +48,14 @@ func (c *Core) abandon(u *uplink) {
 			case h.terms.Durable && h.id.Home == u.peer && !over && (q.state == ClaimRunning || q.state == ClaimEnded || q.state == ClaimKilled):
 				keep = append(keep, q)
 				continue
-			case q.state == ClaimSub && u.sleeps(h) && !over:
-				c.recallBelow(h.piece(&q), &q)
+			case q.state == ClaimSub && u.suspendsOnExpiry(h) && !over:
+				c.forwardRecall(h.pieceOf(&q), &q)
 				keep = append(keep, q)
 				continue
 			case q.state == ClaimRunning:
-				c.halt(h.piece(&q))
+				c.haltRun(h.pieceOf(&q))
 			case q.state == ClaimSub:
-				c.cutBelow(h.piece(&q), &q)
+				c.abandonSubGrant(h.pieceOf(&q), &q)
 			}
 			forgets = forgets || q.state != ClaimUnstarted
 		}
@@ -63,12 +63,12 @@ func (c *Core) abandon(u *uplink) {
 		h.slots = keep
 		h.recount()
 	}
-	u.tidy()
-	u.away = !u.empty()
+	u.pruneEmptyJobs()
+	u.abandoned = !u.holdsNothing()
 	for _, l := range u.laneList {
 		// The sleep lane lasts until it expires or the home node is back, because a home node that has left is no
 		// longer running.
-		if l != u.lanes[sleepLane] {
+		if l != u.lanes[suspendLane] {
 			u.endLane(l)
 		}
 	}
@@ -76,17 +76,17 @@ func (c *Core) abandon(u *uplink) {
 	if forgets {
 		u.session++
 	}
-	u.heard = c.now
+	u.lastAckAt = c.now
 }
 
-// left handles a peer that has left the cluster permanently, and stops the tasks held from it.
-func (c *Core) left(p PeerID) {
-	if u := c.ups[p]; u != nil {
-		c.abandon(u)
+// handlePeerLeft handles a peer that has left the cluster permanently, and stops the tasks held from it.
+func (c *Core) handlePeerLeft(p PeerID) {
+	if u := c.uplinks[p]; u != nil {
+		c.abandonGrantor(u)
 	}
-	if d := c.downs[p]; d != nil {
-		d.offers, d.cut = nil, true
+	if d := c.downlinks[p]; d != nil {
+		d.offers, d.disconnected = nil, true
 	}
-	c.thief.forget(p)
-	c.lookElsewhere()
+	c.thief.forgetPeer(p)
+	c.recheckPlacement()
 }

@@ -39,7 +39,7 @@ func BenchmarkCallThroughBothCores(b *testing.B) {
 	step("home", Members{list})
 	step("thief", Members{list})
 	step("home", Submit{Ref: 1, Terms: Terms{Name: "f", Kind: task.KindFunc, Estimate: time.Microsecond}, N: 1})
-	job := home.jobOrder[0].id
+	job := home.allJobs[0].id
 	b.ReportAllocs()
 	b.ResetTimer()
 	submitted := 1
@@ -97,12 +97,12 @@ func BenchmarkSurplus(b *testing.B) {
 			b.Run(wait+"/"+strconv.Itoa(int(n)), func(b *testing.B) {
 				c := New(Config{ID: "home", Incarnation: 1}, time.Hour)
 				c.Step(time.Hour, Submit{Ref: 1, Terms: Terms{Name: "exec p", Kind: task.KindProc}, N: 2 * n})
-				j := c.jobOrder[0]
-				j.missing.tried = make(map[uint64]*tried)
+				j := c.allJobs[0]
+				j.failures.triedTasks = make(map[uint64]*triedTask)
 				for i := uint64(0); i < 2*n; i += 2 {
-					if j.put(Span{i, i + 1}, taskHeld); wait == "astray" {
-						j.put(Span{i, i + 2}, taskAstray)
-						j.missing.tried[i], j.missing.tried[i+1] = &tried{}, &tried{}
+					if j.setState(Span{i, i + 1}, taskHeld); wait == "astray" {
+						j.setState(Span{i, i + 2}, taskNeedsOtherNode)
+						j.failures.triedTasks[i], j.failures.triedTasks[i+1] = &triedTask{}, &triedTask{}
 					}
 				}
 				b.ReportAllocs()

@@ -16,7 +16,7 @@ func TestCancelOfASpan(t *testing.T) {
 	w.submit("home", 10, Terms{Estimate: time.Second, Kind: task.KindProc})
 	w.settle()
 	home := w.nodes["home"]
-	j := home.jobOrder[0]
+	j := home.allJobs[0]
 	if len(w.runs["home"]) != 1 || len(w.runs["thief"]) == 0 {
 		t.Fatal("not spread")
 	}
@@ -35,8 +35,8 @@ func TestCancelOfASpan(t *testing.T) {
 			cancelled.Set(c.Piece.Span, true)
 		}
 	}
-	if cancelled.Len() != 5 || j.committed != 5 || j.cancelled {
-		t.Fatalf("%d tasks were cancelled, %d are committed", cancelled.Len(), j.committed)
+	if cancelled.Len() != 5 || j.committedCount != 5 || j.cancelled {
+		t.Fatalf("%d tasks were cancelled, %d are committed", cancelled.Len(), j.committedCount)
 	}
 	if !slices.ContainsFunc(w.did["thief"], func(e Effect) bool { h, ok := e.(Halt); return ok && h.Piece == late }) {
 		t.Error("the thief does not stop unwanted runs")
@@ -50,7 +50,7 @@ func TestCancelOfASpan(t *testing.T) {
 	if home.Stats().DuplicateOutcomes == 0 {
 		t.Error("a late outcome was not counted")
 	}
-	for n := 0; j.committed < 10 && n < 100; n++ {
+	for n := 0; j.committedCount < 10 && n < 100; n++ {
 		for _, id := range []PeerID{"home", "thief"} {
 			runs := w.runs[id]
 			w.runs[id] = nil
@@ -65,8 +65,8 @@ func TestCancelOfASpan(t *testing.T) {
 		}
 		w.pass(time.Second)
 	}
-	if j.committed != 10 || !j.done {
-		t.Errorf("%d of 10 are committed", j.committed)
+	if j.committedCount != 10 || !j.done {
+		t.Errorf("%d of 10 are committed", j.committedCount)
 	}
 	for _, f := range w.sent[sent:] {
 		if g, ok := f.frame.Msg.(Grant); ok {
@@ -83,17 +83,17 @@ func TestCancelOfASpan(t *testing.T) {
 func TestCancelOfNothing(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"home": 0})
 	w.submit("home", 3, Terms{})
-	j := w.nodes["home"].jobOrder[0]
+	j := w.nodes["home"].allJobs[0]
 	w.did["home"] = nil
 	w.step("home", CancelTasks{JobID{"home", 99}, Span{0, 3}})
 	w.step("home", CancelTasks{j.id, Span{3, 9}})
 	w.step("home", CancelTasks{j.id, Span{2, 1}})
 	w.step("home", CancelTasks{j.id, Span{1, 1}})
-	if j.committed != 0 {
-		t.Errorf("%d were cancelled", j.committed)
+	if j.committedCount != 0 {
+		t.Errorf("%d were cancelled", j.committedCount)
 	}
 	w.step("home", CancelTasks{j.id, Span{2, 1 << 63}})
-	if j.committed != 1 || j.n != 3 {
-		t.Errorf("%d of %d are committed, want 1 of 3", j.committed, j.n)
+	if j.committedCount != 1 || j.taskCount != 3 {
+		t.Errorf("%d of %d are committed, want 1 of 3", j.committedCount, j.taskCount)
 	}
 }

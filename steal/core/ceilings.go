@@ -30,9 +30,9 @@ import (
 // part would often be smaller than a task.
 
 const (
-	// wantsFor is how long a home node counts as waiting after a ceiling last blocked one of its tasks. If it has room
+	// ceilingDemandTTL is how long a home node counts as waiting after a ceiling last blocked one of its tasks. If it has room
 	// and leaves it unused for this long, it is waiting for something else.
-	wantsFor = 3 * time.Second
+	ceilingDemandTTL = 3 * time.Second
 	// MaxUses limits the number of Use entries that a home node announces at a time.
 	MaxUses = 8
 	// MaxUse limits the amounts that other home nodes report, so that sums cannot overflow.
@@ -56,20 +56,20 @@ type HomeUse struct {
 
 // A ceiling is the cluster-wide limit on one resource for one tenant.
 type ceiling struct {
-	share   *task.Share
-	of      task.Need // the resource and its limit
-	key     uint32
-	held    task.Amount
-	started time.Duration // when a task last started
-	kept    time.Duration // when the ceiling last blocked a task; initially wantsFor in the past
-	others  []otherUse
+	share         *task.Share
+	limit         task.Need // the resource and its limit
+	gossipKey     uint32
+	heldAmount    task.Amount
+	lastStartAt   time.Duration // when a task last started
+	lastBlockedAt time.Duration // when the ceiling last blocked a task; initially ceilingDemandTTL in the past
+	remoteUses    []remoteCeilingUse
 }
 
-// An otherUse is another home node's Use, converted to the local clock.
-type otherUse struct {
-	home       PeerID
-	held, next task.Amount
-	started    time.Duration
+// An remoteCeilingUse is another home node's Use, converted to the local clock.
+type remoteCeilingUse struct {
+	home                 PeerID
+	heldAmount, nextNeed task.Amount
+	lastStartAt          time.Duration
 }
 
 // initCeilings builds the list of cluster-wide ceilings. It skips task.OwnTenant and task.PeersTenant, which mean
@@ -83,7 +83,7 @@ func (c *home) initCeilings() {
 		for _, most := range s.Max {
 			h := fnv.New32a()
 			h.Write([]byte(s.Tenant + "\x00" + most.Name))
-			c.ceilings = append(c.ceilings, &ceiling{share: s, of: most, key: h.Sum32(), started: c.now, kept: c.now - wantsFor})
+			c.ceilings = append(c.ceilings, &ceiling{share: s, limit: most, gossipKey: h.Sum32(), lastStartAt: c.now, lastBlockedAt: c.now - ceilingDemandTTL})
 		}
 	}
 }
@@ -92,86 +92,86 @@ func (c *home) initCeilings() {
 // their waiting parents; these are counted already.
 func (c *home) ceilingsFor(t *Terms) (all []*ceiling) {
 	for _, x := range c.ceilings {
-		if !t.Child && (t.As == x.share.Tenant || strings.HasPrefix(t.As, x.share.Tenant+"/")) && x.need(t) > 0 {
+		if !t.Child && (t.As == x.share.Tenant || strings.HasPrefix(t.As, x.share.Tenant+"/")) && x.taskNeed(t) > 0 {
 			all = append(all, x)
 		}
 	}
 	return all
 }
 
-// need returns how much of the ceiling's resource one task holds.
-func (x *ceiling) need(t *Terms) task.Amount {
-	switch x.of.Name {
+// taskNeed returns how much of the ceiling's resource one task holds.
+func (x *ceiling) taskNeed(t *Terms) task.Amount {
+	switch x.limit.Name {
 	case task.Cores:
-		return t.cores()
+		return t.taskCores()
 	case task.Memory:
 		return task.Amount(max(0, t.Needs.Memory))
 	}
-	return t.Needs.Of(x.of.Name)
+	return t.Needs.Of(x.limit.Name)
 }
 
-// unit returns how much of the ceiling's resource is acquired at once: the need of one task, or of a whole gang.
-func (x *ceiling) unit(t *Terms) task.Amount {
+// acquisitionUnit returns how much of the ceiling's resource is acquired at once: the need of one task, or of a whole gang.
+func (x *ceiling) acquisitionUnit(t *Terms) task.Amount {
 	n := task.Amount(max(1, t.Gang))
-	return min(x.need(t), MaxUse/n) * n
+	return min(x.taskNeed(t), MaxUse/n) * n
 }
 
-// used returns how much the local jobs hold under a ceiling, including the still queued members of the gathering gang.
-func (c *home) used(x *ceiling) task.Amount {
-	if j := c.gathering; j != nil && slices.Contains(j.ceilings, x) {
-		return x.held + x.need(&j.terms)*task.Amount(j.queuedIn(j.gangSpan(j.gangs.number)))
+// localCeilingUse returns how much the local jobs hold under a ceiling, including the still queued members of the gathering gang.
+func (c *home) localCeilingUse(x *ceiling) task.Amount {
+	if j := c.gatheringJob; j != nil && slices.Contains(j.ceilings, x) {
+		return x.heldAmount + x.taskNeed(&j.terms)*task.Amount(j.countQueued(j.gangSpan(j.gang.gatheringIndex)))
 	}
-	return x.held
+	return x.heldAmount
 }
 
-// countOut adds n, which may be negative, to the job's outstanding holds and updates its ceilings.
-func (j *job) countOut(n int64) {
-	j.out += uint64(n)
+// addOutstanding adds n, which may be negative, to the job's outstanding holds and updates its ceilings.
+func (j *job) addOutstanding(n int64) {
+	j.outstanding += uint64(n)
 	j.leasesChanged()
 	for _, x := range j.ceilings {
-		x.held += x.need(&j.terms) * task.Amount(n)
+		x.heldAmount += x.taskNeed(&j.terms) * task.Amount(n)
 		if n > 0 {
-			x.started = j.now
+			x.lastStartAt = j.now
 		}
 	}
 }
 
-// ceilingSpare returns how many more tasks of a local job its ceilings allow.
-func (c *home) ceilingSpare(j *job) uint64 {
+// allowedByCeilings returns how many more tasks of a local job its ceilings allow.
+func (c *home) allowedByCeilings(j *job) uint64 {
 	n := uint64(1<<64 - 1)
-	if j.gangs.gathers {
+	if j.gang.isGathering {
 		return n // the whole gang is counted already
 	}
 	for _, x := range j.ceilings {
-		n = min(n, c.below(x, x.unit(&j.terms))*uint64(max(1, j.terms.Gang)))
+		n = min(n, c.roomUnderCeiling(x, x.acquisitionUnit(&j.terms))*uint64(max(1, j.terms.Gang)))
 	}
 	return n
 }
 
-// below returns how many more tasks or gangs, each of which requires need, this home node may start under a ceiling.
-func (c *home) below(x *ceiling, need task.Amount) uint64 {
-	self, held := c.cfg.ID, c.used(x)
-	left := x.of.Amount - held
-	for _, o := range x.others {
-		left -= o.held
+// roomUnderCeiling returns how many more tasks or gangs, each of which requires need, this home node may start under a ceiling.
+func (c *home) roomUnderCeiling(x *ceiling, need task.Amount) uint64 {
+	self, held := c.cfg.ID, c.localCeilingUse(x)
+	left := x.limit.Amount - held
+	for _, o := range x.remoteUses {
+		left -= o.heldAmount
 	}
 	return uint64(sort.Search(int(max(0, left)/need), func(k int) bool {
 		has := held + need*task.Amount(k)
-		return x.before(self, has)+need*task.Amount(k+1) > left
+		return x.amountDueToOthers(self, has)+need*task.Amount(k+1) > left
 	}))
 }
 
-// before returns the total amount that other home nodes are due ahead of the home node self, if self holds has.
-func (x *ceiling) before(self PeerID, has task.Amount) (sum task.Amount) {
-	for _, o := range x.others {
-		if o.next == 0 || o.held > has {
+// amountDueToOthers returns the total amount that other home nodes are due ahead of the home node self, if self holds has.
+func (x *ceiling) amountDueToOthers(self PeerID, has task.Amount) (sum task.Amount) {
+	for _, o := range x.remoteUses {
+		if o.nextNeed == 0 || o.heldAmount > has {
 			continue
 		}
-		tasks := (has - o.held + o.next - 1) / o.next
-		if o.held+tasks*o.next == has && o.precedes(x, self, has) {
+		tasks := (has - o.heldAmount + o.nextNeed - 1) / o.nextNeed
+		if o.heldAmount+tasks*o.nextNeed == has && o.precedes(x, self, has) {
 			tasks++
 		}
-		sum += tasks * o.next
+		sum += tasks * o.nextNeed
 	}
 	return sum
 }
@@ -179,9 +179,9 @@ func (x *ceiling) before(self PeerID, has task.Amount) (sum task.Amount) {
 // precedes reports whether the other home node goes before self when both hold has. If both hold nothing, the node that
 // has waited longer goes first. Otherwise the order is fixed by name: with short tasks, the news of a node's last start
 // is always stale, and each node would yield to the other.
-func (o *otherUse) precedes(x *ceiling, self PeerID, has task.Amount) bool {
-	if has == 0 && o.started != x.started {
-		return o.started < x.started
+func (o *remoteCeilingUse) precedes(x *ceiling, self PeerID, has task.Amount) bool {
+	if has == 0 && o.lastStartAt != x.lastStartAt {
+		return o.lastStartAt < x.lastStartAt
 	}
 	return o.home < self
 }
@@ -191,70 +191,70 @@ func (o *otherUse) precedes(x *ceiling, self PeerID, has task.Amount) bool {
 // neither held nor wanted.
 func (c *home) Uses() (all []Use) {
 	if len(c.ceilings) == 0 {
-		return c.tenantUses(nil)
+		return c.appendTenantUses(nil)
 	}
 	next := make(map[*ceiling]task.Amount)
-	for j := range c.distinctJobs() {
+	for j := range c.representativeJobs() {
 		for _, x := range j.ceilings {
-			need := x.unit(&j.terms)
-			if j.paused || j.gangs.gathers || next[x] > 0 || need > x.of.Amount {
+			need := x.acquisitionUnit(&j.terms)
+			if j.paused || j.gang.isGathering || next[x] > 0 || need > x.limit.Amount {
 				continue
 			}
-			if c.below(x, need) == 0 {
-				x.kept = c.now
+			if c.roomUnderCeiling(x, need) == 0 {
+				x.lastBlockedAt = c.now
 			}
-			if c.now-x.kept < wantsFor {
+			if c.now-x.lastBlockedAt < ceilingDemandTTL {
 				next[x] = need
 			}
 		}
 	}
 	for _, x := range c.ceilings {
-		if held := c.used(x); held+next[x] > 0 && len(all) < MaxUses {
-			all = append(all, Use{Ceiling: x.key, Held: held, Next: next[x], Idle: c.now - x.started})
+		if held := c.localCeilingUse(x); held+next[x] > 0 && len(all) < MaxUses {
+			all = append(all, Use{Ceiling: x.gossipKey, Held: held, Next: next[x], Idle: c.now - x.lastStartAt})
 		}
 	}
-	return c.tenantUses(all)
+	return c.appendTenantUses(all)
 }
 
-// usedElsewhere replaces the recorded usage of other home nodes.
-func (c *home) usedElsewhere(list []HomeUse) {
-	if c.tenantsElsewhere(list); len(c.ceilings) == 0 {
+// setRemoteUse replaces the recorded usage of other home nodes.
+func (c *home) setRemoteUse(list []HomeUse) {
+	if c.setRemoteTenantUse(list); len(c.ceilings) == 0 {
 		return
 	}
 	for _, x := range c.ceilings {
-		x.others = x.others[:0]
+		x.remoteUses = x.remoteUses[:0]
 		for _, u := range list {
-			if u.Ceiling == x.key && u.Home != c.cfg.ID {
-				x.others = append(x.others, otherUse{u.Home, min(max(0, u.Held), MaxUse), min(max(0, u.Next), MaxUse), c.now - u.Idle})
+			if u.Ceiling == x.gossipKey && u.Home != c.cfg.ID {
+				x.remoteUses = append(x.remoteUses, remoteCeilingUse{u.Home, min(max(0, u.Held), MaxUse), min(max(0, u.Next), MaxUse), c.now - u.Idle})
 			}
 		}
 	}
-	c.serveSoon()
-	c.stir()
+	c.serveOffersSoon()
+	c.recheckEntitlement()
 }
 
-// waitsForCeiling describes the ceiling that blocks the next task of a local job, or returns "" if none does.
-func (c *home) waitsForCeiling(j *job) string {
+// ceilingWaitReason describes the ceiling that blocks the next task of a local job, or returns "" if none does.
+func (c *home) ceilingWaitReason(j *job) string {
 	for _, x := range j.ceilings {
-		need := x.unit(&j.terms)
-		if j.gangs.gathers || c.below(x, need) > 0 {
+		need := x.acquisitionUnit(&j.terms)
+		if j.gang.isGathering || c.roomUnderCeiling(x, need) > 0 {
 			continue
 		}
-		name, most := x.of.Name, amountText(x.of.Name, x.of.Amount)
-		if need > x.of.Amount && j.terms.Gang > 1 {
-			return fmt.Sprintf("%s: a gang of %d tasks needs %s, but the ceiling of tenant %s is %s, so it can never start (see filch up --share)", name, j.terms.Gang, amountText(name, need), x.share.Tenant, most)
+		name, most := x.limit.Name, formatAmount(x.limit.Name, x.limit.Amount)
+		if need > x.limit.Amount && j.terms.Gang > 1 {
+			return fmt.Sprintf("%s: a gang of %d tasks needs %s, but the ceiling of tenant %s is %s, so it can never start (see filch up --share)", name, j.terms.Gang, formatAmount(name, need), x.share.Tenant, most)
 		}
-		if need > x.of.Amount {
-			return fmt.Sprintf("%s: the task needs %s, but the ceiling of tenant %s is %s, so it can never start (see filch up --share)", name, amountText(name, need), x.share.Tenant, most)
+		if need > x.limit.Amount {
+			return fmt.Sprintf("%s: the task needs %s, but the ceiling of tenant %s is %s, so it can never start (see filch up --share)", name, formatAmount(name, need), x.share.Tenant, most)
 		}
-		held := c.used(x)
-		for _, o := range x.others {
-			held += o.held
+		held := c.localCeilingUse(x)
+		for _, o := range x.remoteUses {
+			held += o.heldAmount
 		}
-		if held+need <= x.of.Amount {
-			return fmt.Sprintf("%s: tenant %s is using %s of %s in the cluster, and the rest goes to its jobs on another node first", name, x.share.Tenant, amountText(name, held), most)
+		if held+need <= x.limit.Amount {
+			return fmt.Sprintf("%s: tenant %s is using %s of %s in the cluster, and the rest goes to its jobs on another node first", name, x.share.Tenant, formatAmount(name, held), most)
 		}
-		return fmt.Sprintf("%s: tenant %s is using %s in the cluster, and its ceiling is %s", name, x.share.Tenant, amountText(name, held), most)
+		return fmt.Sprintf("%s: tenant %s is using %s in the cluster, and its ceiling is %s", name, x.share.Tenant, formatAmount(name, held), most)
 	}
 	return ""
 }

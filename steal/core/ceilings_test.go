@@ -68,7 +68,7 @@ func TestOneHomeHasTheWholeCeiling(t *testing.T) {
 		}
 		if k == 10 {
 			home := w.nodes["home"]
-			if why := strings.Join(home.Explain(home.jobOrder[0].id, 39), "\n"); !strings.Contains(why, "cores: tenant lab is using 5 in the cluster, and its ceiling is 5") {
+			if why := strings.Join(home.Explain(home.allJobs[0].id, 39), "\n"); !strings.Contains(why, "cores: tenant lab is using 5 in the cluster, and its ceiling is 5") {
 				t.Errorf("it waits, and the reason is\n%s", why)
 			}
 		}
@@ -147,7 +147,7 @@ func TestGangsOfSeveralHomesShareACeiling(t *testing.T) {
 	}
 	w.submit("a", 8, Terms{Kind: task.KindProc, As: "lab", Gang: 8})
 	a := w.nodes["a"]
-	if why := strings.Join(a.Explain(a.jobOrder[1].id, 0), "\n"); !strings.Contains(why, "a gang of 8 tasks needs 8, but the ceiling of tenant lab is 4, so it can never start") {
+	if why := strings.Join(a.Explain(a.allJobs[1].id, 0), "\n"); !strings.Contains(why, "a gang of 8 tasks needs 8, but the ceiling of tenant lab is 4, so it can never start") {
 		t.Errorf("a gang is above the ceiling, and the reason is\n%s", why)
 	}
 }

@@ -5,34 +5,34 @@ import "github.com/filchsched/filch/exec/task"
 // This file presents waiting work, both local jobs and tasks held for other home nodes, to the machine. See claimant
 // and board.
 
-// ownWork is the claimant for a local job.
-type ownWork struct {
+// localWork is the claimant for a local job.
+type localWork struct {
 	tenant tenant
-	c      *Core
-	j      *job
+	core   *Core
+	job    *job
 }
 
-func (w *ownWork) pending() bool { return w.j.queued() && !w.j.paused }
-func (w *ownWork) ready() bool {
-	return w.j.queued() && w.c.spareHere(w.j) > 0 && w.c.barredJob(w.j) == ""
+func (w *localWork) hasPendingTasks() bool { return w.job.hasQueuedTasks() && !w.job.paused }
+func (w *localWork) isReadyToStart() bool {
+	return w.job.hasQueuedTasks() && w.core.allowedLocally(w.job) > 0 && w.core.jobExclusionReason(w.job) == ""
 }
-func (w *ownWork) start() bool {
-	w.j.leaveCohort() // the job may be set aside if it does not start
-	return w.c.startOwn(w.j)
+func (w *localWork) startNext() bool {
+	w.job.leaveCohort() // the job may be set aside if it does not start
+	return w.core.startLocalTask(w.job)
 }
-func (w *ownWork) blocked() bool {
-	return w.pending() && !w.j.missing.away && !w.c.keptOut(&w.j.terms) && w.c.barredBy(&w.j.terms) == ""
+func (w *localWork) isBlockedOnRoom() bool {
+	return w.hasPendingTasks() && !w.job.failures.avoidsLocalNode && !w.core.isCordonedFor(&w.job.terms) && w.core.localExclusionReason(&w.job.terms) == ""
 }
 
-// most returns the number of queued tasks, limited by the job's terms, its ceilings and the resources in Config.Has.
-func (w *ownWork) most() uint64 {
-	c, j, t := w.c, w.j, &w.j.terms
+// maxConcurrent returns the number of queued tasks, limited by the job's terms, its ceilings and the resources in Config.Has.
+func (w *localWork) maxConcurrent() uint64 {
+	c, j, t := w.core, w.job, &w.job.terms
 	n := j.queue.Len()
-	if n == 0 || c.keptOut(t) || j.missing.away || c.barredBy(t) != "" {
+	if n == 0 || c.isCordonedFor(t) || j.failures.avoidsLocalNode || c.localExclusionReason(t) != "" {
 		return 0
 	}
 	for _, x := range j.ceilings {
-		n = min(n, uint64(x.of.Amount/x.need(t)))
+		n = min(n, uint64(x.limit.Amount/x.taskNeed(t)))
 	}
 	for _, s := range c.cfg.Has {
 		if need := t.Needs.Of(s.Name); need > 0 {
@@ -47,44 +47,44 @@ func (w *ownWork) most() uint64 {
 	return n
 }
 
-func (w *ownWork) asked() int     { return 0 }
-func (w *ownWork) answered() bool { return false }
-func (w *ownWork) reserved()      { w.j.leaveCohort() }
+func (w *localWork) pendingStartAsks() int   { return 0 }
+func (w *localWork) hasAllowedSuspect() bool { return false }
+func (w *localWork) onReserve()              { w.job.leaveCohort() }
 
 // heldWork is the claimant for the tasks of one job that are held from one grantor.
 type heldWork struct {
 	tenant tenant
-	c      *Core
-	u      *uplink
-	h      *heldJob
+	core   *Core
+	uplink *uplink
+	held   *heldJob
 }
 
-func (w *heldWork) pending() bool  { return w.h.hasUnstarted() }
-func (w *heldWork) most() uint64   { return 0 }
-func (w *heldWork) start() bool    { return w.c.startHeld(w.u, w.h) }
-func (w *heldWork) blocked() bool  { return w.h.hasUnstarted() }
-func (w *heldWork) reserved()      {}
-func (w *heldWork) asked() int     { return w.h.asked }
-func (w *heldWork) answered() bool { return w.h.allowed() }
+func (w *heldWork) hasPendingTasks() bool   { return w.held.hasUnstarted() }
+func (w *heldWork) maxConcurrent() uint64   { return 0 }
+func (w *heldWork) startNext() bool         { return w.core.startHeld(w.uplink, w.held) }
+func (w *heldWork) isBlockedOnRoom() bool   { return w.held.hasUnstarted() }
+func (w *heldWork) onReserve()              {}
+func (w *heldWork) pendingStartAsks() int   { return w.held.pendingStartAsks }
+func (w *heldWork) hasAllowedSuspect() bool { return w.held.hasAllowedSuspect() }
 
-// ready reports whether a waiting task has a valid lease. A suspect counts while its home node is being asked, because
+// isReadyToStart reports whether a waiting task has a valid lease. A suspect counts while its home node is being asked, because
 // the home node charges the start when it answers. If it does not answer, the channel is closed or the held tasks are
 // dropped.
-func (w *heldWork) ready() bool {
-	for _, q := range w.h.waiting() {
-		if w.c.leased(w.h, q) && (!q.suspect || q.flags&slotAllowed != 0 || w.u.state == linkOpen) {
+func (w *heldWork) isReadyToStart() bool {
+	for _, q := range w.held.unstartedSlots() {
+		if w.core.hasLeaseToStart(w.held, q) && (!q.suspect || q.flags&slotStartAllowed != 0 || w.uplink.state == linkOpen) {
 			return true
 		}
 	}
 	return false
 }
 
-// heldClaims returns the tenants of other home nodes' jobs that have tasks waiting on this node.
-func (c *holder) heldClaims() (all []*tenant) {
-	for _, u := range c.upOrder {
-		for _, h := range u.order {
+// waitingHeldTenants returns the tenants of other home nodes' jobs that have tasks waiting on this node.
+func (c *holder) waitingHeldTenants() (all []*tenant) {
+	for _, u := range c.activeUplinks {
+		for _, h := range u.jobList {
 			if !h.hasUnstarted() {
-				h.tenant.count()
+				h.tenant.updateDemand()
 			} else if h.tenant != nil {
 				all = append(all, h.tenant)
 			}
@@ -93,24 +93,24 @@ func (c *holder) heldClaims() (all []*tenant) {
 	return all
 }
 
-// callOverdue is how long a held call waits before it may start out of turn. Calls that were fetched ahead normally
+// callOverdueDelay is how long a held call waits before it may start out of turn. Calls that were fetched ahead normally
 // start sooner.
-const callOverdue = 3 * takeAhead
+const callOverdueDelay = 3 * prefetchHorizon
 
-// startOwedCall starts a call of another home node out of turn, if it has waited for callOverdue and its job is owed a
+// startOwedCall starts a call of another home node out of turn, if it has waited for callOverdueDelay and its job is owed a
 // core. The tenant tree charges a long task when it ends, even for time in which no other tenant wanted the core, so a
 // tenant can be far in debt. A command would then oversubscribe the cores (entitled.go), but a call needs a free
 // worker. Its home node cannot help either, because it counts the waiting call as served.
 func (c *Core) startOwedCall() bool {
-	for _, u := range c.upOrder {
-		for _, h := range u.order {
+	for _, u := range c.activeUplinks {
+		for _, h := range u.jobList {
 			overdue := false
-			for _, next := range h.waiting() {
-				overdue = c.now-next.born >= callOverdue
+			for _, next := range h.unstartedSlots() {
+				overdue = c.now-next.receivedAt >= callOverdueDelay
 				break
 			}
-			if overdue && h.terms.Kind == task.KindFunc && c.owed(h.tenant) {
-				if started, _ := c.startOf(h.tenant); started {
+			if overdue && h.terms.Kind == task.KindFunc && c.isOwedRun(h.tenant) {
+				if started, _ := c.startNextTask(h.tenant); started {
 					return true
 				}
 			}
@@ -121,39 +121,39 @@ func (c *Core) startOwedCall() bool {
 
 // wakeJob notifies the machine and waiting peers that a local job has queued tasks.
 func (c *Core) wakeJob(j *job) {
-	if !j.listed {
+	if !j.inQueueList {
 		j.reclaim.beginWait(c.now)
 		c.enqueue(j)
-		j.uninvited, c.inviter.fresh, c.inviter.newest = true, true, j
+		j.needsInviteRound, c.inviter.hasNewJobs, c.inviter.newestJob = true, true, j
 	}
-	j.activate()
-	c.claimOf(j).want()
-	c.stir()
-	c.serveSoon()
+	j.markActive()
+	c.tenantForJob(j).markWantsCore()
+	c.recheckEntitlement()
+	c.serveOffersSoon()
 }
 
-// claimOf returns the tenant of a local job, creating it if necessary.
-func (c *Core) claimOf(j *job) *tenant {
+// tenantForJob returns the tenant of a local job, creating it if necessary.
+func (c *Core) tenantForJob(j *job) *tenant {
 	if j.tenant == nil {
-		w := &ownWork{c: c, j: j}
+		w := &localWork{core: c, job: j}
 		j.tenant = c.newTenant(&w.tenant, w, j.id, &j.terms)
 	}
 	return j.tenant
 }
 
-// wakeHeld notifies the machine and waiting peers that a held job has unstarted tasks.
-func (c *Core) wakeHeld(u *uplink, h *heldJob) {
+// wakeHeldJob notifies the machine and waiting peers that a held job has unstarted tasks.
+func (c *Core) wakeHeldJob(u *uplink, h *heldJob) {
 	if h.tenant == nil {
-		w := &heldWork{c: c, u: u, h: h}
+		w := &heldWork{core: c, uplink: u, held: h}
 		h.tenant = c.newTenant(&w.tenant, w, h.id, &h.terms)
 	}
-	h.tenant.want()
-	c.stir()
-	c.serveSoon()
+	h.tenant.markWantsCore()
+	c.recheckEntitlement()
+	c.serveOffersSoon()
 }
 
-// queued reports whether the job has queued tasks.
-func (j *job) queued() bool { return j.queue.Len() > 0 }
+// hasQueuedTasks reports whether the job has queued tasks.
+func (j *job) hasQueuedTasks() bool { return j.queue.Len() > 0 }
 
 // hasUnstarted reports whether any held task has yet to start.
-func (h *heldJob) hasUnstarted() bool { return h.unstarted > 0 }
+func (h *heldJob) hasUnstarted() bool { return h.unstartedCount > 0 }

@@ -21,51 +21,51 @@ const (
 	reasonEvicted  = "the task was stopped because its node was drained by force"
 )
 
-// takesNone returns the reason why this node accepts no work from peers, or "" if it accepts work.
-func (c *machine) takesNone() string {
+// noWorkReason returns the reason why this node accepts no work from peers, or "" if it accepts work.
+func (c *machine) noWorkReason() string {
 	switch {
 	case c.draining:
 		return reasonDraining
 	case c.cordoned:
 		return reasonCordoned
-	case c.backlog:
+	case c.outputBacklog:
 		return reasonBacklog
-	case c.scarce():
-		return reasonScarce
+	case c.isMemoryLow():
+		return reasonLowMemory
 	}
 	return ""
 }
 
 // returnUnstarted withdraws this node's offers and hands back all held tasks that have not started.
 func (c *Core) returnUnstarted(why string) {
-	c.thief.withdraw(c)
-	for _, u := range c.upOrder {
-		if u.offer.tasks > 0 {
-			u.takeUp()
+	c.thief.withdrawLifelineOffers(c)
+	for _, u := range c.activeUplinks {
+		if u.offer.busyTaskLimit > 0 {
+			u.withdrawBusyOffer()
 		}
-		for _, h := range u.order {
+		for _, h := range u.jobList {
 			var back []Piece
-			for _, q := range h.waiting() {
-				back = append(back, h.piece(q))
+			for _, q := range h.unstartedSlots() {
+				back = append(back, h.pieceOf(q))
 			}
 			u.handBack(h, back, why)
 		}
-		u.tidy()
+		u.pruneEmptyJobs()
 	}
 }
 
 func (c *Core) setBacklog(on bool) {
-	if c.backlog == on {
+	if c.outputBacklog == on {
 		return
 	}
-	if c.backlog = on; !on {
-		c.thief.nextAsk = c.now
+	if c.outputBacklog = on; !on {
+		c.thief.nextStealAt = c.now
 		return
 	}
 	c.returnUnstarted(reasonBacklog)
 }
 
-func (c *Core) cordon(on bool) {
+func (c *Core) setCordon(on bool) {
 	if c.cordoned == on {
 		return
 	}
@@ -73,27 +73,27 @@ func (c *Core) cordon(on bool) {
 		c.returnUnstarted(reasonCordoned)
 		return
 	}
-	c.thief.nextAsk = c.now
+	c.thief.nextStealAt = c.now
 	for _, j := range c.queuedJobs() {
 		c.wakeJob(j)
 	}
 }
 
-// keptOut reports whether the cordon keeps a task from starting on this node.
-func (c *machine) keptOut(t *Terms) bool { return c.cordoned && !t.Child }
+// isCordonedFor reports whether the cordon keeps a task from starting on this node.
+func (c *machine) isCordonedFor(t *Terms) bool { return c.cordoned && !t.Child }
 
-// evict stops all running commands. Their tasks restart elsewhere without being charged. Functions keep running.
-func (c *machine) evict() {
-	for _, p := range c.running() {
-		if r := c.runs[p]; !r.function && !r.halted && !r.taken {
-			c.endFor(p, reasonEvicted)
+// evictCommands stops all running commands. Their tasks restart elsewhere without being charged. Functions keep running.
+func (c *machine) evictCommands() {
+	for _, p := range c.runningPieces() {
+		if r := c.runs[p]; !r.isFunction && !r.halted && !r.preempted {
+			c.preemptRun(p, reasonEvicted)
 		}
 	}
 }
 
-// running returns the pieces that run on this node, oldest first.
-func (c *machine) running() []Piece {
-	return slices.SortedFunc(maps.Keys(c.runs), func(a, b Piece) int { return c.younger(b, a) })
+// runningPieces returns the pieces that run on this node, oldest first.
+func (c *machine) runningPieces() []Piece {
+	return slices.SortedFunc(maps.Keys(c.runs), func(a, b Piece) int { return c.compareYoungestFirst(b, a) })
 }
 
 // A Busy describes a piece that is running on this node.
@@ -105,7 +105,7 @@ type Busy struct {
 
 // Busy returns up to most of the pieces that run on this node, oldest first.
 func (c *Core) Busy(most int) (list []Busy) {
-	for _, p := range c.running() {
+	for _, p := range c.runningPieces() {
 		if len(list) == most {
 			break
 		}
@@ -113,8 +113,8 @@ func (c *Core) Busy(most int) (list []Busy) {
 		if j := c.jobs[p.Job]; j != nil {
 			b.Name = j.terms.Name
 		}
-		for _, u := range c.upOrder {
-			if h := u.held(p.Job); h != nil {
+		for _, u := range c.activeUplinks {
+			if h := u.findJob(p.Job); h != nil {
 				b.Name = h.terms.Name
 			}
 		}

@@ -106,7 +106,7 @@ func (f *flood) act() (effects map[PeerID][]Effect, alarms []time.Duration) {
 	f.settle()
 	effects, f.did = f.did, make(map[PeerID][]Effect)
 	for _, id := range f.order {
-		alarms = append(alarms, f.nodes[id].due)
+		alarms = append(alarms, f.nodes[id].nextTickAt)
 		f.answer(id, effects[id])
 	}
 	return effects, alarms
@@ -158,7 +158,7 @@ func TestCohortsChangeNoDecision(t *testing.T) {
 	for seed := range uint64(steady.Rounds(6, 150)) {
 		with, without := newFlood(t, seed), newFlood(t, seed)
 		for _, c := range without.nodes {
-			c.ungrouped, c.cfg.Check = true, false
+			c.cohortsDisabled, c.cfg.Check = true, false
 		}
 		for k := range floodActions {
 			got, gotAlarms := with.act()
@@ -176,7 +176,7 @@ func TestCohortsChangeNoDecision(t *testing.T) {
 				t.Errorf("seed %d: the share %v is %v if it is asked for alone", seed, share, alone)
 			}
 		}
-		examined, examinedWithout = examined+with.nodes["a"].examined, examinedWithout+without.nodes["a"].examined
+		examined, examinedWithout = examined+with.nodes["a"].examinedCount, examinedWithout+without.nodes["a"].examinedCount
 	}
 	if examined > examinedWithout*3/4 {
 		t.Errorf("the scripts hardly form cohorts: %d looks at jobs with them, %d without", examined, examinedWithout)
@@ -211,10 +211,10 @@ func TestStepsDoNotVisitAllWaitingJobs(t *testing.T) {
 					w.submit("home", 1, terms)
 					w.pass(10 * time.Millisecond)
 				}
-				if len(home.queued) < jobs/2 {
-					t.Fatalf("only %d of %d jobs wait", len(home.queued), jobs)
+				if len(home.waitingJobs) < jobs/2 {
+					t.Fatalf("only %d of %d jobs wait", len(home.waitingJobs), jobs)
 				}
-				for _, j := range slices.Clone(home.queued) {
+				for _, j := range slices.Clone(home.waitingJobs) {
 					if test.runs {
 						w.done("home", time.Second)
 						w.done("peer", time.Second)
@@ -223,10 +223,10 @@ func TestStepsDoNotVisitAllWaitingJobs(t *testing.T) {
 					}
 					w.pass(10 * time.Millisecond)
 				}
-				if len(home.queued) > 0 {
-					t.Fatalf("%d of %d jobs still wait", len(home.queued), jobs)
+				if len(home.waitingJobs) > 0 {
+					t.Fatalf("%d of %d jobs still wait", len(home.waitingJobs), jobs)
 				}
-				return home.examined
+				return home.examinedCount
 			}
 			if few, many := looks(200), looks(1000); many > 6*few {
 				t.Errorf("%d looks at 200 jobs, and %d at 1000", few, many)
@@ -244,7 +244,7 @@ func TestASkippedJobShowsWhyPeersWereRefused(t *testing.T) {
 	w.members()
 	w.pass(2 * time.Second)
 	home := w.nodes["home"]
-	if got := home.ExplainTask(home.jobOrder[5].id, 0).Refusals; len(got) != 1 || got[0].Peer != "peer" {
+	if got := home.ExplainTask(home.allJobs[5].id, 0).Refusals; len(got) != 1 || got[0].Peer != "peer" {
 		t.Errorf("the refusals of a job in the middle are %+v", got)
 	}
 }

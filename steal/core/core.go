@@ -51,90 +51,90 @@ type Restored struct {
 // calls Step with what happened and carries the effects out. It is not safe
 // for concurrent use.
 type Core struct {
-	*moment // the step, the settings, and what has been learnt of run times
-	machine // what this process has for tasks, and who may use it
-	home    // the jobs of this process, and how many of their tasks may be out
-	holder  // what is held of other homes
-	grantor // what peers hold from here, and which of them offer room
-	scout   // which peers there are, and whom to ask for work
-	counts  // what is only told: metrics, and stories of other homes' jobs
+	*stepContext // the step, the settings, and what has been learnt of run times
+	machine      // what this process has for tasks, and who may use it
+	home         // the jobs of this process, and how many of their tasks may be out
+	holder       // what is held of other homes
+	grantor      // what peers hold from here, and which of them offer room
+	peerSelector // which peers there are, and whom to ask for work
+	peerMetrics  // what is only told: metrics, and stories of other homes' jobs
 
-	reclaimer reclaimer // gets cores for jobs that are far below their share
-	families  families  // the cores that descendants of calls hold
+	reclaimer   reclaimer         // gets cores for jobs that are far below their share
+	descendants descendantTracker // the cores that descendants of calls hold
 
-	hedgeAt    time.Duration // when tasks that take long are looked for; never
-	receiptsAt time.Duration // when an acknowledgement has waited for its job's owner for too long; never
-	wanted     bool          // the owner knows that peers wait for work
-	appetiteAt time.Duration // when that is looked at next
+	hedgeCheckAt        time.Duration // when tasks that take long are looked for; never
+	deferredAckDeadline time.Duration // when an acknowledgement has waited for its job's owner for too long; never
+	wantedEmitted       bool          // the owner knows that peers wait for work
+	appetiteCheckAt     time.Duration // when that is looked at next
 }
 
 // A home has the jobs of this process.
 type home struct {
-	*moment
-	mac hash.Hash // of sign: keyed once
+	*stepContext
+	warrantHMAC hash.Hash // of sign: keyed once
 
 	jobLists
-	jobs     map[JobID]*job
-	jobCount uint64
-	local    *downlink     // what was granted to the process's own cores
-	grace    *downlink     // what earlier incarnations may have granted, to any peer
-	graces   bool          // there are jobs of which it has something
-	began    time.Duration // this process; later by the time that it was frozen
+	jobs          map[JobID]*job
+	jobCount      uint64
+	localHolds    *downlink     // what was granted to the process's own cores
+	graceHolds    *downlink     // what earlier incarnations may have granted, to any peer
+	inGracePeriod bool          // there are jobs of which it has something
+	startTime     time.Duration // this process; later by the time that it was frozen
 
-	accounts       map[string]*account // by top-level tenant
-	contestedUntil time.Duration       // until then its jobs count as competing with others for thieves
-	declared       []*account          // of the tenants in Config.Shares
+	accounts         map[string]*tenantAccount // by top-level tenant
+	competingUntil   time.Duration             // until then its jobs count as competing with others for thieves
+	declaredAccounts []*tenantAccount          // of the tenants in Config.Shares
 
-	children  []*job        // that runs may wait for
-	ganged    []*job        // whose tasks start in gangs
-	gathering *job          // that has a gang waiting for its members; nil: none
-	gangRest  time.Duration // before, no gang gathers
-	ceilings  []*ceiling    // of tenants over the whole cluster
-	rests     rests         // of tasks that have failed
+	childJobs    []*job        // that runs may wait for
+	gangJobs     []*job        // whose tasks start in gangs
+	gatheringJob *job          // that has a gang waiting for its members; nil: none
+	nextGatherAt time.Duration // before, no gang gathers
+	ceilings     []*ceiling    // of tenants over the whole cluster
+	retryDelays  retryHeap     // of tasks that have failed
 }
 
 // A holder has what was granted to this process, by channels.
 type holder struct {
-	*moment
-	ups        map[PeerID]*uplink
-	upOrder    []*uplink // those that are not asleep
-	touchedUps []*uplink // that have something to send at the end of the step
-	above      stamp     // of what was forgotten of uplinks: new ones begin above
-	leashes    uint64
-	gangsAt    time.Duration // when members of other homes' gangs have waited for too long here; never
-	startables []startable   // jobs of others, the latest last
+	*stepContext
+	uplinks       map[PeerID]*uplink
+	activeUplinks []*uplink  // those that are not asleep
+	dirtyUplinks  []*uplink  // that have something to send at the end of the step
+	minNewStamp   epochStamp // of what was forgotten of uplinks: new ones begin above
+	lastLeashKey  uint64
+	gangCheckAt   time.Duration // when members of other homes' gangs have waited for too long here; never
+	startRecords  []startRecord // jobs of others, the latest last
 }
 
 // A grantor has what peers hold from this process, by channels.
 type grantor struct {
-	*moment
-	downs               map[PeerID]*downlink
-	downList            []*downlink   // those that are not asleep
-	touchedDowns        []*downlink   // that have something to send at the end of the step
-	offering            []*downlink   // that have offers here
-	expireAt, limboEnds time.Duration // before then no lease of a holder and no limbo ends
-	levelAt             time.Duration // when tasks that wait elsewhere are looked for; never
-	forgetAt            time.Duration // when links, of both kinds, are looked at for those to forget
-	lanes               uint32
-	events              uint64 // News sent
+	*stepContext
+	downlinks                   map[PeerID]*downlink
+	activeDownlinks             []*downlink   // those that are not asleep
+	dirtyDownlinks              []*downlink   // that have something to send at the end of the step
+	offeringPeers               []*downlink   // that have offers here
+	expiryCheckAt, limboCheckAt time.Duration // before then no lease of a holder and no limbo ends
+	rebalanceAt                 time.Duration // when tasks that wait elsewhere are looked for; never
+	pruneLinksAt                time.Duration // when links, of both kinds, are looked at for those to forget
+	lastLaneNumber              uint32
+	newsCount                   uint64 // News sent
 }
 
 // A scout knows the members, and chooses whom to ask.
-type scout struct {
-	*moment
-	near    near
+type peerSelector struct {
+	*stepContext
+	cluster memberIndex
 	thief   thief
 	inviter inviter
 }
 
 // Counts are what this process tells of its dealings with others.
-type counts struct {
-	*moment
-	steals  steals
-	given   given
-	passing passing
-	asks    map[uint8]Histogram // by level
-	handed  map[uint8]uint64    // tasks, by level
+type peerMetrics struct {
+	*stepContext
+	steals         stealCounts
+	outcomes       outcomeCounts
+	transit        transitLogs
+	stealLatencies map[uint8]Histogram // by level
+	grantedByLevel map[uint8]uint64    // tasks, by level
 }
 
 // Stats counts what happened, for metrics. The names are those of the metrics.
@@ -144,7 +144,7 @@ type Stats struct {
 }
 
 // Stats returns the counts so far.
-func (c *moment) Stats() Stats { return c.stats }
+func (c *stepContext) Stats() Stats { return c.stats }
 
 // never is a time that does not come.
 const never = time.Duration(1<<63 - 1)
@@ -152,241 +152,241 @@ const never = time.Duration(1<<63 - 1)
 // New makes a Core. Its first step should be a Tick.
 func New(cfg Config, now time.Duration) *Core {
 	if cfg.GiveUp == 0 {
-		cfg.GiveUp = giveUpAfter
+		cfg.GiveUp = defaultGiveUpTimeout
 	}
-	m := newMoment(cfg, now)
+	m := newStepContext(cfg, now)
 	c := &Core{
-		moment:  m,
-		home:    home{moment: m, jobs: make(map[JobID]*job), accounts: make(map[string]*account), local: newDownlink(cfg.ID), grace: newDownlink(""), began: now},
-		holder:  holder{moment: m, ups: make(map[PeerID]*uplink), gangsAt: never},
-		grantor: grantor{moment: m, downs: make(map[PeerID]*downlink), expireAt: never, limboEnds: never, levelAt: never},
-		scout:   scout{moment: m},
-		counts:  counts{moment: m, asks: make(map[uint8]Histogram), handed: make(map[uint8]uint64)},
-		hedgeAt: never, receiptsAt: never,
+		stepContext:  m,
+		home:         home{stepContext: m, jobs: make(map[JobID]*job), accounts: make(map[string]*tenantAccount), localHolds: newDownlink(cfg.ID), graceHolds: newDownlink(""), startTime: now},
+		holder:       holder{stepContext: m, uplinks: make(map[PeerID]*uplink), gangCheckAt: never},
+		grantor:      grantor{stepContext: m, downlinks: make(map[PeerID]*downlink), expiryCheckAt: never, limboCheckAt: never, rebalanceAt: never},
+		peerSelector: peerSelector{stepContext: m},
+		peerMetrics:  peerMetrics{stepContext: m, stealLatencies: make(map[uint8]Histogram), grantedByLevel: make(map[uint8]uint64)},
+		hedgeCheckAt: never, deferredAckDeadline: never,
 	}
 	c.cohorts = make(map[cohortKey][]*cohort)
 	c.machine = newMachine(m, c)
-	c.reclaimer.c, c.families.c = c, c
+	c.reclaimer.core, c.descendants.core = c, c
 	c.thief.init()
 	c.initCeilings()
 	c.declareAccounts()
-	c.restore(cfg.Restored)
+	c.restoreJobs(cfg.Restored)
 	return c
 }
 
 // Next is when Step wants a Tick, at the latest; ok is false when it waits for nothing.
-func (c *moment) Next() (at time.Duration, ok bool) { return c.due, c.due != never }
+func (c *stepContext) Next() (at time.Duration, ok bool) { return c.nextTickAt, c.nextTickAt != never }
 
 // Step takes in one event and returns what is to be done about it, in order. The
 // slice is good until the next Step. now must not go backwards; it counts while
 // the machine is suspended.
 func (c *Core) Step(now time.Duration, ev Event) []Effect {
-	c.out = c.out[:0]
-	c.awake(now)
+	c.effects = c.effects[:0]
+	c.advanceClock(now)
 	switch ev := ev.(type) {
 	case Tick:
-		c.tick(c.beatIsDue())
+		c.tick(c.isHeartbeatDue())
 	case Received:
-		c.receive(ev)
-		c.tickWithBeats(ev.Frame.Msg)
+		c.handleFrame(ev)
+		c.coalesceHeartbeats(ev.Frame.Msg)
 	case Broken:
-		c.broken(ev)
+		c.handleBrokenLink(ev)
 	case Finished:
-		c.finished(ev)
+		c.handleFinished(ev)
 	case Curtailed:
-		c.curtailed(ev)
+		c.handleCurtailed(ev)
 	case Submit:
-		c.submit(ev)
+		c.submitJob(ev)
 	case Extend:
-		c.extend(ev)
+		c.extendJob(ev)
 	case Withhold:
-		c.withhold(ev)
+		c.handleWithhold(ev)
 	case Release:
-		c.letStart(ev)
+		c.releaseWithheld(ev)
 	case Adopt:
-		c.inherit(ev)
+		c.inheritJob(ev)
 	case CancelJob:
-		c.cancel(ev.Job)
+		c.cancelJob(ev.Job)
 	case CancelTasks:
 		c.cancelTasks(ev)
 	case Slack:
-		c.setSlack(ev.Cores)
+		c.setBlockedCores(ev.Cores)
 	case Spawning:
-		c.families.measured(ev)
+		c.descendants.handleSpawning(ev)
 	case RecallJob:
-		c.recall(ev.Job, ev.Span)
+		c.recallSpan(ev.Job, ev.Span)
 	case HedgeTask:
-		c.hedge(ev)
+		c.handleHedgeTask(ev)
 	case Inputs:
-		c.inputs(ev)
+		c.handleInputs(ev)
 	case Kept:
-		c.ownerHas(ev)
+		c.handleOwnerReceipt(ev)
 	case Rerun:
-		c.rerun(ev)
+		c.handleRerun(ev)
 	case Marked:
-		c.marked(ev.Job)
+		c.handleGrantMarkWritten(ev.Job)
 	case Forget:
-		c.forget(ev.Job)
+		c.forgetJob(ev.Job)
 	case Candidates:
-		c.thief.believe(c.now, ev.List)
+		c.thief.updateVictims(c.now, ev.List)
 	case UsedElsewhere:
-		c.usedElsewhere(ev.List)
+		c.setRemoteUse(ev.List)
 	case Members:
-		c.meet(ev.List)
-		c.lookElsewhere()
+		c.setMembers(ev.List)
+		c.recheckPlacement()
 	case SettlingMembers:
-		c.meetSettling(ev.List)
-		c.lookElsewhere()
+		c.setSettlingMembers(ev.List)
+		c.recheckPlacement()
 	case Resize:
 		c.resize(ev.Cores)
-		c.lookElsewhere()
+		c.recheckPlacement()
 	case Drain:
 		c.drain()
 	case Backlog:
 		c.setBacklog(ev.On)
 	case Scarce:
-		c.memoryShort()
+		c.handleLowMemory()
 	case Cordon:
-		c.cordon(ev.On)
+		c.setCordon(ev.On)
 	case Evict:
-		c.evict()
+		c.evictCommands()
 	case Left:
-		c.left(ev.Peer)
+		c.handlePeerLeft(ev.Peer)
 	case Unkept:
-		if d := c.downs[ev.Peer]; d != nil && ev.Piece.Job.Home != c.cfg.ID {
-			d.sendUp(ev.Piece)
+		if d := c.downlinks[ev.Peer]; d != nil && ev.Piece.Job.Home != c.cfg.ID {
+			d.redirectOutcomeToHome(ev.Piece)
 		}
 	case Down:
-		c.down(ev)
+		c.handleHomeDown(ev)
 	case PauseJob:
-		c.pause(ev)
+		c.handlePause(ev)
 	case Restore:
-		c.restoreLate(ev)
+		c.handleRestore(ev)
 	case Functions:
-		c.learnFunctions(ev.Hashes)
+		c.setFunctions(ev.Hashes)
 	case Proved:
-		c.proved(ev)
+		c.handleProved(ev)
 	case Moved:
-		c.moved(ev)
+		c.recordTransfer(ev)
 	case Supply:
-		c.supply(ev.Job)
+		c.handleOriginReachable(ev.Job)
 	}
-	c.endShut()
-	c.steerGangs()
-	c.reconsider()
+	c.finishAbortedRuns()
+	c.checkGangs()
+	c.recheckStartFailures()
 	c.dispatch()
 	c.formCohorts()
-	c.serve()
-	for c.endReservation() { // a peer has it, or it cannot start since the last dispatch
+	c.serveOffers()
+	for c.releaseStaleReservations() { // a peer has it, or it cannot start since the last dispatch
 		c.dispatch()
 	}
-	c.reclaimer.step()
-	c.want()
-	c.hunt()
-	c.flush()
+	c.reclaimer.runRoundIfDue()
+	c.signalPeerDemand()
+	c.seekWork()
+	c.flushLinks()
 	if c.cfg.Check {
-		c.mustHold()
+		c.assertInvariants()
 	}
-	return c.out
+	return c.effects
 }
 
-// tick does what time brings. Each part sets its own next alarm. beats: this node is awake for a heartbeat; see tickWithBeats.
+// tick does what time brings. Each part sets its own next alarm. beats: this node is awake for a heartbeat; see coalesceHeartbeats.
 func (c *Core) tick(beats bool) {
-	c.due = never
-	if c.now >= c.offers.at { // what keeps a task from peers may keep it from this machine, too
-		c.stir()
+	c.nextTickAt = never
+	if c.now >= c.offerRecheck.dueAt { // what keeps a task from peers may keep it from this machine, too
+		c.recheckEntitlement()
 	}
 	c.expireHolders()
-	c.endLimbo()
-	c.endGrace()
-	c.answerHellos()
-	for _, u := range slices.Clone(c.upOrder) {
-		c.lapseDue(u)
-		c.giveUpDue(u)
-		c.linkDue(u, beats)
-		u.probeDue()
+	c.expireLimboHolds()
+	c.checkGracePeriod()
+	c.resumeDeferredSets()
+	for _, u := range slices.Clone(c.activeUplinks) {
+		c.checkLeaseExpiry(u)
+		c.checkSilentGrantor(u)
+		c.maintainLink(u, beats)
+		u.probeHomeIfDue()
 		u.returnReclaimed()
 	}
-	c.upOrder = slices.DeleteFunc(c.upOrder, func(u *uplink) bool { u.listed = !u.asleep(); return !u.listed })
-	c.thiefDue()
-	c.inviteDue()
-	c.families.due()
-	c.hedgeDue()
-	c.curtailDue()
-	c.returnGangs()
-	c.returnTimed()
-	c.levelDue()
-	c.returnUnlent()
-	c.receiptsDue()
-	c.calmDue()
-	c.endRests()
-	for _, j := range slices.Clone(c.stopping) {
-		if c.stoppedDue(j); j.stopped {
-			c.stopping.remove(j)
+	c.activeUplinks = slices.DeleteFunc(c.activeUplinks, func(u *uplink) bool { u.inActiveList = !u.isIdle(); return !u.inActiveList })
+	c.checkStealTimeout()
+	c.checkInvitations()
+	c.descendants.checkExpiry()
+	c.checkStragglers()
+	c.checkOverdueBatches()
+	c.returnLateGangMembers()
+	c.returnBlockedBySchedule()
+	c.checkRebalance()
+	c.returnUntakenTasks()
+	c.checkDeferredAcks()
+	c.schedulePressureEnd()
+	c.releaseDueRetries()
+	for _, j := range slices.Clone(c.stoppingJobs) {
+		if c.checkStopped(j); j.stopConfirmed {
+			c.stoppingJobs.remove(j)
 		}
 	}
 }
 
-func (c *Core) receive(ev Received) {
+func (c *Core) handleFrame(ev Received) {
 	if m, ok := ev.Frame.Msg.(Invite); ok && m.Reclaim != nil {
-		c.reclaimer.invited(ev.From, m.Reclaim)
+		c.reclaimer.handleInvite(ev.From, m.Reclaim)
 		return
 	} else if ok && m.Service > 0 {
-		c.invitedToCatchUp(ev.From, m)
+		c.handleCatchUpInvite(ev.From, m)
 		return
 	} else if ok {
-		c.invited(ev.From, m.Surplus)
+		c.handleInvite(ev.From, m.Surplus)
 		return
 	}
 	if ev.Up {
-		c.grantorGets(ev.From, &ev.Frame)
+		c.handleHolderFrame(ev.From, &ev.Frame)
 	} else {
-		c.holderGets(ev.From, &ev.Frame)
+		c.handleGrantorFrame(ev.From, &ev.Frame)
 	}
 }
 
-// running is a piece that the engine has.
-type running struct {
-	cores     task.Amount
-	holds     []holding // of other resources
-	price     float64   // of a second, in cores
-	function  bool
-	halted    bool
-	lent      bool // its cores count as free
-	place     place
-	turn      fair.Turn     // paid ahead; of no job when dispatch did not start it, or while it is frozen or ends for others
-	tenant    *tenant       // of that turn; nil: dispatch did not start it
-	paid      time.Duration // run time that former turns were settled for
-	yield     task.Yield
-	frozen    time.Duration // since when; 0: it runs
-	frozenFor *tenant       // that has its cores then
-	slept     time.Duration // it was frozen
-	class     class         // of its memory
-	taken     bool          // it ends, and its task starts anew
-	why       string        // that is so
-	safe      time.Duration // it runs before it may be taken back
-	gate      *Run          // it waits for the others of its gang, and the engine does not have it; nil: it does
-	gang      bool
-	since     time.Duration
-	lasts     time.Duration // as it was expected to
-	times     *KindTimes    // of its kind
-	curtailAt time.Duration // when those of several that have not begun are asked for; 0: not
+// activeRun is a piece that the engine has.
+type activeRun struct {
+	cores           task.Amount
+	resources       []resourceUse // of other resources
+	costPerSecond   float64       // of a second, in cores
+	isFunction      bool
+	halted          bool
+	coresLent       bool // its cores count as free
+	mode            startMode
+	fairTurn        fair.Turn     // paid ahead; of no job when dispatch did not start it, or while it is frozen or ends for others
+	tenant          *tenant       // of that turn; nil: dispatch did not start it
+	chargedTime     time.Duration // run time that former turns were settled for
+	yieldPolicy     task.Yield
+	frozenAt        time.Duration // since when; 0: it runs
+	frozenFor       *tenant       // that has its cores then
+	frozenTime      time.Duration // it was frozen
+	memClass        memoryClass   // of its memory
+	preempted       bool          // it ends, and its task starts anew
+	preemptReason   string        // that is so
+	protectedTime   time.Duration // it runs before it may be taken back
+	gatedRun        *Run          // it waits for the others of its gang, and the engine does not have it; nil: it does
+	isGangMember    bool
+	startedAt       time.Duration
+	expectedRunTime time.Duration // as it was expected to
+	histograms      *KindTimes    // of its kind
+	splitAt         time.Duration // when those of several that have not begun are asked for; 0: not
 }
 
-// run starts a piece that came at a time.
-func (c *Core) run(e Run, came time.Duration) {
-	gated := c.occupy(e, came)
+// startRun starts a piece that came at a time.
+func (c *Core) startRun(e Run, came time.Duration) {
+	gated := c.allocateRun(e, came)
 	if gated {
-		c.gate(e)
+		c.reportGangMemberReady(e)
 		return
 	}
 	c.emit(e)
 }
 
-// use counts cores that a run takes, or those that it returns.
-func (c *machine) use(r *running, cores task.Amount) {
-	c.stock[ofCores].used += cores
-	c.entitled.extra[r.place] += cores
+// addCoreUse counts cores that a run takes, or those that it returns.
+func (c *machine) addCoreUse(r *activeRun, cores task.Amount) {
+	c.resources[resCores].used += cores
+	c.oversub.coresByMode[r.mode] += cores
 }
 
 // endRun takes a run away; false when it is over already, since the engine may tell twice. stopped: it did
@@ -397,48 +397,48 @@ func (c *machine) endRun(p Piece, ran time.Duration, stopped bool) bool {
 		return false
 	}
 	delete(c.runs, p)
-	c.stir() // others may be entitled to more now
-	if !r.lent {
-		c.use(r, -r.cores)
+	c.recheckEntitlement() // others may be entitled to more now
+	if !r.coresLent {
+		c.addCoreUse(r, -r.cores)
 	}
-	if r.function {
+	if r.isFunction {
 		c.functionCores -= r.cores
 	}
-	c.unhold(r)
-	c.limitSlack()
+	c.releaseResources(r)
+	c.clampBlockedCores()
 	if ran <= 0 {
-		ran = c.now - r.since
+		ran = c.now - r.startedAt
 	}
 	if !stopped {
-		r.times.Runs.observe(ran/time.Duration(p.Len()), p.Len())
+		r.histograms.Runs.observe(ran/time.Duration(p.Len()), p.Len())
 	}
-	c.endTurn(r, ran)
-	c.quit(p, r)
-	if r.yield > task.YieldBeside {
-		c.yielding.runs--
+	c.settleCharge(r, ran)
+	c.forgetFrozenRun(p, r)
+	if r.yieldPolicy > task.YieldBeside {
+		c.preemption.preemptibleRuns--
 	}
 	return true
 }
 
-func (c *machine) halt(p Piece) {
+func (c *machine) haltRun(p Piece) {
 	if r := c.runs[p]; r != nil && !r.halted {
 		r.halted = true
-		if r.gate != nil {
-			c.shut(p)
+		if r.gatedRun != nil {
+			c.abortGatedRun(p)
 			return
 		}
 		c.emit(Halt{p})
 	}
 }
 
-// finished passes the end of a run from the engine to the holder of the piece.
-func (c *Core) finished(ev Finished) {
+// handleFinished passes the end of a run from the engine to the holder of the piece.
+func (c *Core) handleFinished(ev Finished) {
 	r := c.runOf(ev.Piece)
 	if r != nil && ev.Ran > 0 {
-		ev.Ran = max(1, ev.Ran-r.asleep(c.now))
+		ev.Ran = max(1, ev.Ran-r.totalFrozenTime(c.now))
 	}
 	if ev.Owner {
-		c.ranByOwner(ev)
+		c.finishOwnerRun(ev)
 		return
 	}
 	if !c.endRun(ev.Piece, ev.Ran, ev.State == task.Cancelled) {
@@ -453,27 +453,27 @@ func (c *Core) finished(ev Finished) {
 		}
 	}
 	if ev.Piece.Job.Home == c.cfg.ID {
-		c.ranAtHome(ev, o, r)
+		c.finishLocalRun(ev, o, r)
 	} else {
-		c.ranHere(ev, o, r)
+		c.finishHeldRun(ev, o, r)
 	}
 }
 
-// flush sends what was collected during the step.
-func (c *Core) flush() {
-	for _, d := range c.touchedDowns {
-		d.touched = false
+// flushLinks sends what was collected during the step.
+func (c *Core) flushLinks() {
+	for _, d := range c.dirtyDownlinks {
+		d.dirty = false
 		d.flush()
 	}
-	c.touchedDowns = c.touchedDowns[:0]
-	gathering := c.touchedUps[:0]
-	for _, u := range c.touchedUps {
-		if u.gathers() {
+	c.dirtyDownlinks = c.dirtyDownlinks[:0]
+	gathering := c.dirtyUplinks[:0]
+	for _, u := range c.dirtyUplinks {
+		if u.shouldDelayReport() {
 			gathering = append(gathering, u)
 			continue
 		}
-		u.touched = false
+		u.dirty = false
 		u.flush()
 	}
-	c.touchedUps = gathering
+	c.dirtyUplinks = gathering
 }

@@ -10,11 +10,11 @@ import (
 // startedTogether is a thief that runs several of a home's 20 functions as one, which has just been asked to be curtailed.
 func startedTogether(t *testing.T) (w *concert, p Piece) {
 	w = newConcert(t, map[PeerID]int{"home": 0, "thief": 1})
-	w.nodes["thief"].uplinkTo("home").window = 100
+	w.nodes["thief"].uplinkTo("home").stealWindow = 100
 	w.members()
 	w.submit("home", 20, Terms{Kind: task.KindFunc, Estimate: 20 * time.Microsecond})
 	w.know("thief", "home", 0, time.Minute)
-	w.pass(5*time.Millisecond + curtailAfter)
+	w.pass(5*time.Millisecond + batchSplitDelay)
 	if len(w.runs["thief"]) != 1 || !did[Curtail](w, "thief") {
 		t.Fatalf("the engine is not asked for what has not begun: %+v", w.runs)
 	}
@@ -59,7 +59,7 @@ func TestWhatIsCurtailedMayBeUnwantedInPart(t *testing.T) {
 		w.settle()
 		for len(w.runs["thief"]) > 0 {
 			for _, r := range w.runs["thief"] {
-				if _, ok := r.Piece.meet(gone); ok {
+				if _, ok := r.Piece.intersect(gone); ok {
 					t.Errorf("%v begins, and %v is cancelled", r.Piece, gone)
 				}
 			}
@@ -71,13 +71,13 @@ func TestWhatIsCurtailedMayBeUnwantedInPart(t *testing.T) {
 // TestWhatIsCurtailedIsFoundAfterANewEpoch: its holder has shown all of it as running.
 func TestWhatIsCurtailedIsFoundAfterANewEpoch(t *testing.T) {
 	w, p := startedTogether(t)
-	w.step("thief", Broken{Peer: "home", Up: true, Epoch: w.nodes["thief"].ups["home"].epoch})
+	w.step("thief", Broken{Peer: "home", Up: true, Epoch: w.nodes["thief"].uplinks["home"].epoch})
 	w.pass(2 * time.Second)
 	w.step("thief", Curtailed{Piece: p, Left: p.Len() - 1})
 	w.settle()
 	w.step("home", Resize{Cores: 30})
 	w.pass(time.Minute)
-	if n := w.nodes["thief"].ups["home"].unstarted(); n > 0 {
+	if n := w.nodes["thief"].uplinks["home"].unstartedTasks(); n > 0 {
 		t.Errorf("%d tasks wait beside idle cores", n)
 	}
 }

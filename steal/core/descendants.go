@@ -16,8 +16,8 @@ import (
 // home node counts already, and adds the reports of its holders. It sends the sum upstream with its heartbeats.
 // Nothing is counted per call or per child, and a job that spawns nothing causes no reports.
 
-// reportLasts is how long a holder's report counts. A holder that holds nothing any more sends no further heartbeat.
-const reportLasts = BeatEvery * 3 / 2
+// coresReportTTL is how long a holder's report counts. A holder that holds nothing any more sends no further heartbeat.
+const coresReportTTL = BeatEvery * 3 / 2
 
 // callsPerWorker is how many runs a job may have for each core while it shares the workers with another job's children.
 // With only one, none of its calls would be queued when a worker becomes free, and the other job would get that worker.
@@ -44,131 +44,131 @@ type JobCores struct {
 	Cores task.Amount
 }
 
-// families has the root jobs that this node has measurements or reports of.
-type families struct {
-	c          *Core
-	byRoot     map[JobID]*family
-	order      []*family
-	reportedAt time.Duration // when the engine last reported
-	expireAt   time.Duration // when old reports are dropped next
+// descendantTracker has the root jobs that this node has measurements or reports of.
+type descendantTracker struct {
+	core             *Core
+	byRoot           map[JobID]*descendantUsage
+	list             []*descendantUsage
+	engineReportedAt time.Duration // when the engine last reported
+	expireAt         time.Duration // when old reports are dropped next
 }
 
 // A family holds the measurements and reports about the descendants of one root job.
-type family struct {
-	root    JobID
-	here    bool        // the engine's last report lists the job
-	spawns  bool        // as in WorkerUse
-	waiting bool        // as in WorkerUse
-	cores   task.Amount // as in WorkerUse
-	extra   task.Amount // cores, less the cores of the root's own calls
-	reports map[PeerID]coresReport
-	reclaim reclaimState
+type descendantUsage struct {
+	root               JobID
+	runsLocally        bool        // the engine's last report lists the job
+	spawnsChildren     bool        // as in WorkerUse
+	hasWaitingChildren bool        // as in WorkerUse
+	workerCores        task.Amount // as in WorkerUse
+	extraCores         task.Amount // cores, less the cores of the root's own calls
+	holderReports      map[PeerID]coresReport
+	reclaim            reclaimState
 }
 
 type coresReport struct {
-	cores task.Amount
-	at    time.Duration
+	cores      task.Amount
+	receivedAt time.Duration
 }
 
-// of returns the family of a root job, and creates it if necessary.
-func (fs *families) of(root JobID) *family {
+// ensureRoot returns the family of a root job, and creates it if necessary.
+func (fs *descendantTracker) ensureRoot(root JobID) *descendantUsage {
 	f := fs.byRoot[root]
 	if f == nil {
 		if fs.byRoot == nil {
-			fs.byRoot = make(map[JobID]*family)
+			fs.byRoot = make(map[JobID]*descendantUsage)
 		}
-		f = &family{root: root, reports: make(map[PeerID]coresReport), reclaim: reclaimState{since: fs.c.now}}
-		fs.byRoot[root], fs.order = f, append(fs.order, f)
+		f = &descendantUsage{root: root, holderReports: make(map[PeerID]coresReport), reclaim: reclaimState{waitingSince: fs.core.now}}
+		fs.byRoot[root], fs.list = f, append(fs.list, f)
 	}
 	return f
 }
 
-// sum returns the cores that the root job holds beyond its leases, on this node and downstream.
-func (f *family) sum() task.Amount {
-	n := f.extra
-	for _, r := range f.reports {
+// totalExtraCores returns the cores that the root job holds beyond its leases, on this node and downstream.
+func (f *descendantUsage) totalExtraCores() task.Amount {
+	n := f.extraCores
+	for _, r := range f.holderReports {
 		n += r.cores
 	}
 	return n
 }
 
-// measured takes in a report of the engine.
-func (fs *families) measured(ev Spawning) {
-	c := fs.c
-	fs.reportedAt = c.now
-	for _, f := range fs.order {
-		f.here, f.spawns, f.waiting, f.cores, f.extra = false, false, false, 0, 0
+// handleSpawning takes in a report of the engine.
+func (fs *descendantTracker) handleSpawning(ev Spawning) {
+	c := fs.core
+	fs.engineReportedAt = c.now
+	for _, f := range fs.list {
+		f.runsLocally, f.spawnsChildren, f.hasWaitingChildren, f.workerCores, f.extraCores = false, false, false, 0, 0
 	}
 	for _, use := range ev.Jobs {
-		f := fs.of(use.Root)
-		f.here, f.spawns, f.waiting, f.cores = true, use.Spawns, use.Waiting, use.Cores
-		f.extra = use.Cores - c.coresOfJob(use.Root)
+		f := fs.ensureRoot(use.Root)
+		f.runsLocally, f.spawnsChildren, f.hasWaitingChildren, f.workerCores = true, use.Spawns, use.Waiting, use.Cores
+		f.extraCores = use.Cores - c.coresOfJob(use.Root)
 	}
-	c.stir()
-	fs.update()
+	c.recheckEntitlement()
+	fs.pruneAndCharge()
 }
 
-// engineDivides reports whether calls of a job would share the engine's workers with children of another job. Children
+// sharesWorkers reports whether calls of a job would share the engine's workers with children of another job. Children
 // can use every worker, however few runs their job has, so the calls are owed callsPerWorker runs for each core and
 // need not wait for them. The engine then divides the workers by weight, and the machine is not oversubscribed.
-func (c *Core) engineDivides(id JobID, t *Terms) bool {
+func (c *Core) sharesWorkers(id JobID, t *Terms) bool {
 	return t.Kind == task.KindFunc &&
-		slices.ContainsFunc(c.families.order, func(f *family) bool { return f.waiting && f.root != id && f.root != t.Root })
+		slices.ContainsFunc(c.descendants.list, func(f *descendantUsage) bool { return f.hasWaitingChildren && f.root != id && f.root != t.Root })
 }
 
-// reported takes in the reports of a holder's heartbeat, which replace its earlier ones.
-func (fs *families) reported(from PeerID, all []JobCores) {
-	if len(all) == 0 && len(fs.order) == 0 {
+// recordReports takes in the reports of a holder's heartbeat, which replace its earlier ones.
+func (fs *descendantTracker) recordReports(from PeerID, all []JobCores) {
+	if len(all) == 0 && len(fs.list) == 0 {
 		return
 	}
-	for _, f := range fs.order {
-		delete(f.reports, from)
+	for _, f := range fs.list {
+		delete(f.holderReports, from)
 	}
-	const most = demandMost * task.One
+	const most = maxDemand * task.One
 	for _, r := range all[:min(len(all), maxJobReports)] {
-		fs.of(r.Job).reports[from] = coresReport{min(max(r.Cores, -most), most), fs.c.now}
+		fs.ensureRoot(r.Job).holderReports[from] = coresReport{min(max(r.Cores, -most), most), fs.core.now}
 	}
-	fs.update()
+	fs.pruneAndCharge()
 }
 
-// due drops old reports from time to time.
-func (fs *families) due() {
-	if len(fs.order) > 0 && fs.c.comes(&fs.expireAt) {
-		fs.update()
+// checkExpiry drops old reports from time to time.
+func (fs *descendantTracker) checkExpiry() {
+	if len(fs.list) > 0 && fs.core.consumeDeadline(&fs.expireAt) {
+		fs.pruneAndCharge()
 	}
 }
 
-// update drops old reports, and charges the root jobs of this home node.
-func (fs *families) update() {
-	c := fs.c
-	fs.order = slices.DeleteFunc(fs.order, func(f *family) bool {
-		maps.DeleteFunc(f.reports, func(_ PeerID, r coresReport) bool { return c.now-r.at >= reportLasts })
+// pruneAndCharge drops old reports, and charges the root jobs of this home node.
+func (fs *descendantTracker) pruneAndCharge() {
+	c := fs.core
+	fs.list = slices.DeleteFunc(fs.list, func(f *descendantUsage) bool {
+		maps.DeleteFunc(f.holderReports, func(_ PeerID, r coresReport) bool { return c.now-r.receivedAt >= coresReportTTL })
 		if j := c.jobs[f.root]; j != nil {
-			j.chargeDescendants(f.sum(), f.spawns || !f.here && f.sum() > 0)
+			j.chargeDescendants(f.totalExtraCores(), f.spawnsChildren || !f.runsLocally && f.totalExtraCores() > 0)
 		}
-		if f.here || len(f.reports) > 0 {
+		if f.runsLocally || len(f.holderReports) > 0 {
 			return false
 		}
 		delete(fs.byRoot, f.root)
 		return true
 	})
-	if len(fs.order) > 0 {
-		fs.expireAt = c.now + reportLasts/3
-		c.alarm(fs.expireAt)
+	if len(fs.list) > 0 {
+		fs.expireAt = c.now + coresReportTTL/3
+		c.wakeAt(fs.expireAt)
 	}
 }
 
 // chargeDescendants sets the cores that the job holds beyond its leases.
 func (j *job) chargeDescendants(cores task.Amount, spawns bool) {
 	j.leaveCohort()
-	j.usage.descendants, j.usage.spawns = float64(cores)/float64(task.One), j.usage.spawns || spawns
+	j.usage.descendantCores, j.usage.spawnsChildren = float64(cores)/float64(task.One), j.usage.spawnsChildren || spawns
 	j.leasesChanged()
 }
 
 // reportsFor returns the reports for a heartbeat, which cover the root jobs for which this grantor is upstream.
-func (fs *families) reportsFor(u *uplink) (all []JobCores) {
-	for _, f := range fs.order {
-		if n := f.sum(); n != 0 && len(all) < maxJobReports && f.root.Home != u.cfg.ID && fs.c.upstream(f.root) == u {
+func (fs *descendantTracker) reportsFor(u *uplink) (all []JobCores) {
+	for _, f := range fs.list {
+		if n := f.totalExtraCores(); n != 0 && len(all) < maxJobReports && f.root.Home != u.cfg.ID && fs.core.uplinkTowardHome(f.root) == u {
 			all = append(all, JobCores{f.root, n})
 		}
 	}
@@ -178,8 +178,8 @@ func (fs *families) reportsFor(u *uplink) (all []JobCores) {
 // ChildrenWanted returns how many children of each root job the driver should take out of the engine's deques, because
 // peers offer cores that much better served jobs occupy. Appetite includes these children.
 func (c *Core) ChildrenWanted() (wanted map[JobID]int) {
-	for _, f := range c.families.order {
-		if n := c.families.wanted(f); n > 0 {
+	for _, f := range c.descendants.list {
+		if n := c.descendants.childrenWanted(f); n > 0 {
 			if wanted == nil {
 				wanted = make(map[JobID]int)
 			}
@@ -189,19 +189,19 @@ func (c *Core) ChildrenWanted() (wanted map[JobID]int) {
 	return wanted
 }
 
-// appetite returns the sum of ChildrenWanted.
-func (fs *families) appetite() (n int) {
-	for _, f := range fs.order {
-		n += fs.wanted(f)
+// totalChildrenWanted returns the sum of ChildrenWanted.
+func (fs *descendantTracker) totalChildrenWanted() (n int) {
+	for _, f := range fs.list {
+		n += fs.childrenWanted(f)
 	}
 	return n
 }
 
-// wanted returns how many peers would take a child of a family for their occupied cores, less the children that are
+// childrenWanted returns how many peers would take a child of a family for their occupied cores, less the children that are
 // queued already.
-func (fs *families) wanted(f *family) (n int) {
-	c := fs.c
-	if !f.waiting || c.draining {
+func (fs *descendantTracker) childrenWanted(f *descendantUsage) (n int) {
+	c := fs.core
+	if !f.hasWaitingChildren || c.draining {
 		return 0
 	}
 	s, ok := c.jobService(f.root)
@@ -209,12 +209,12 @@ func (fs *families) wanted(f *family) (n int) {
 		return 0
 	}
 	s.Spawns = true
-	for _, d := range c.offering {
-		if d.open && !d.cut && d.holdsCores() && s.coresForChildren(&d.offers[0].Offer) > 0 {
+	for _, d := range c.offeringPeers {
+		if d.epochOpen && !d.disconnected && d.hasBusyOffer() && s.coresForChildren(&d.offers[0].Offer) > 0 {
 			n++
 		}
 	}
-	for _, j := range c.children {
+	for _, j := range c.childJobs {
 		if n > 0 && j.terms.Root == f.root {
 			n -= int(min(j.queue.Len(), uint64(n)))
 		}

@@ -37,7 +37,7 @@ func TestDescendantsAreCountedOnceInACycleOfNodes(t *testing.T) {
 		}
 	}
 	expect(map[PeerID]int{"home": 4, "a": 3, "b": 2}, 9)
-	if s, ok := w.nodes["b"].jobService(root); !ok || s.Service != serviceOf(9) || !s.Spawns {
+	if s, ok := w.nodes["b"].jobService(root); !ok || s.Service != encodeService(9) || !s.Spawns {
 		t.Errorf("b knows the root job's service as %+v, want 9 cores", s)
 	}
 	expect(map[PeerID]int{"home": 0, "a": 0, "b": 4}, 4) // the root's own call waits for its child and uses no core
@@ -47,7 +47,7 @@ func TestDescendantsAreCountedOnceInACycleOfNodes(t *testing.T) {
 
 	expect(nil, 1)
 	for id, c := range w.nodes {
-		if n := len(c.families.order); n > 0 {
+		if n := len(c.descendants.list); n > 0 {
 			t.Errorf("%s remembers %d families after the last report", id, n)
 		}
 	}

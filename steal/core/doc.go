@@ -78,39 +78,39 @@
 // The protocol was model-checked before it was implemented, and the model has a counterexample for the omission of each
 // rule. The table gives each rule's name, its meaning, and the code that implements it.
 //
-//	nest        An Ack grants no more time than is left of the grantor's own lease: laneLeft (lease.go).
+//	nest        An Ack grants no more time than is left of the grantor's own lease: remainingLease (lease.go).
 //	guard       Every start and sub-grant checks the deadline itself: startHeld (holder.go), share.unfit (victim.go).
 //	limbo       Commands of a holder's dead incarnation are not reassigned until its old lease has expired. Middles
-//	            follow this rule too: reconcile (grantor.go), endLimbo (expire.go).
+//	            follow this rule too: reconcile (grantor.go), expireLimboHolds (expire.go).
 //	doneheld    A finished piece stays in the set until it is acknowledged: claims (epoch.go).
-//	lostup      A middle reports a lost sub-grant and never runs that attempt again: middleEnded (middle.go).
-//	killed      A killed piece stays in the set until its end is acknowledged: ranHere (holder.go).
+//	lostup      A middle reports a lost sub-grant and never runs that attempt again: handleEndAtMiddle (middle.go).
+//	killed      A killed piece stays in the set until its end is acknowledged: finishHeldRun (holder.go).
 //	orphmark    A piece that has moved to the root home stays in the set for the middle, marked as gone up. If the
 //	            home node is reachable only through the middle, the piece waits for the middle: orphan (orphan.go).
-//	applied     A set is reconciled only up to the last grant that the holder has applied: inFlight (grantor.go).
+//	applied     A set is reconciled only up to the last grant that the holder has applied: isGrantInFlight (grantor.go).
 //	journal     A cancellation's commits precede CancelAccepted, and effects run in order: cancel (cancel.go).
 //	inc         The driver counts incarnations (Config), and attempts and frames carry them.
-//	grace       A restarted home node waits one lease period before it grants tasks that may be held: holdBack,
-//	            endGrace (adopt.go). For a command it waits even if a holder returns with the task, because that
+//	grace       A restarted home node waits one lease period before it grants tasks that may be held: beginJobGrace,
+//	            checkGracePeriod (adopt.go). For a command it waits even if a holder returns with the task, because that
 //	            attempt may be an old one: adopt (home.go).
-//	unacc       Stopped waits for pieces lost without a confirmed end: lost (budget.go), stoppedDue (cancel.go).
-//	dropsub     A middle confirms a drop only after its own holder has: dropHeld (cancel.go), middleEnded.
-//	oldepoch    Frames of an older epoch are ignored: holderGets (epoch.go), grantorGets (grantor.go).
+//	unacc       Stopped waits for pieces lost without a confirmed end: lost (budget.go), checkStopped (cancel.go).
+//	dropsub     A middle confirms a drop only after its own holder has: dropHeld (cancel.go), handleEndAtMiddle.
+//	oldepoch    Frames of an older epoch are ignored: handleGrantorFrame (epoch.go), handleHolderFrame (grantor.go).
 //	byattempt   Ends, drops and acknowledgements name the attempt: Piece (words.go).
 //	livefail    A failure counts only if its attempt is live and no other attempt is: failed (attempt.go).
 //	suspleaf    A suspect is never sub-granted: share.unfit (victim.go).
-//	susprec     A loss is charged only after a recorded start: lostSpan (budget.go).
-//	lapse       After a lease has expired, a new epoch must begin first: lapseDue (lease.go).
+//	susprec     A loss is charged only after a recorded start: chargeLoss (budget.go).
+//	lapse       After a lease has expired, a new epoch must begin first: checkLeaseExpiry (lease.go).
 //	oldinc      A restarted home node accepts outcomes and claims for durable jobs of its earlier incarnations:
-//	            adopt (home.go), homeOutcome (attempt.go).
+//	            adopt (home.go), handleOutcomeAtHome (attempt.go).
 //	owner       A restarted home node neither stops nor records pieces that may belong to a `filch run` which has
-//	            yet to reconnect: awaitsOwner (adopt.go).
-//	giveup      Tasks are stopped after their home node has been silent for a long time: giveUpDue (away.go).
-//	gone        A middle answers an unknown claim with Gone, not Drop: middleClaim (middle.go).
-//	freshinc    A grantor's new incarnation does not extend the old one's sub-grants: newGrantor (orphan.go).
-//	moved       An end counts only if it comes from the channel that holds the attempt: takeEnd (grantor.go).
+//	            yet to reconnect: mustAwaitOwner (adopt.go).
+//	giveup      Tasks are stopped after their home node has been silent for a long time: checkSilentGrantor (away.go).
+//	gone        A middle answers an unknown claim with Gone, not Drop: handleClaimAtMiddle (middle.go).
+//	freshinc    A grantor's new incarnation does not extend the old one's sub-grants: updateGrantorIncarnation (orphan.go).
+//	moved       An end counts only if it comes from the channel that holds the attempt: handleEnd (grantor.go).
 //	keepend     A drop does not erase an unacknowledged outcome or end: dropHeld (cancel.go).
-//	noend       The answer to a recall that came too late is not acknowledged: takeEnd (grantor.go).
+//	noend       The answer to a recall that came too late is not acknowledged: handleEnd (grantor.go).
 //	acklast     An Ack follows the drops that the holder's set has caused: prolong (grantor.go).
 //	supervisor  A command's deadline is enforced outside this process: the Leash effect.
 //	amnesia     A holder that has given up on a grantor reconnects as a new incarnation: Frame.Session, abandon
@@ -122,7 +122,7 @@
 //   - Heartbeats carry a digest instead of the full set while both sides agree.
 //   - A holder resends an outcome or end that has been unacknowledged for a heartbeat interval, because peers can lose
 //     messages even though streams do not. A missing frame ends the epoch.
-//   - A claim that an outcome has overtaken on the data stream does not revive its attempt (hasFailed in home.go).
+//   - A claim that an outcome has overtaken on the data stream does not revive its attempt (hasCountedFailure in home.go).
 //     Without this, the simulator found a failure that was counted twice.
 //   - A grantor that finds more than a third of its holders silent waits for one more lease period.
 //   - A late step postpones the deadlines that the node keeps as a grantor.

@@ -9,7 +9,7 @@ import (
 )
 
 // This file shares cores that are held by long-running tasks. Commands are not normally preempted, so even the next job
-// in line could wait hours for a core. A tenant that is entitled to a core and has had none for entitledAfter therefore
+// in line could wait hours for a core. A tenant that is entitled to a core and has had none for oversubscribeDelay therefore
 // starts its share of tasks "beside" the running tasks: it oversubscribes the cores, and the kernel divides the CPU
 // time.
 //
@@ -28,146 +28,146 @@ import (
 // that is far below its share of the cluster reaches this node in the same way (reclaim.go).
 
 const (
-	// entitledAfter is how long a tenant waits for a core before its tasks oversubscribe the cores.
-	entitledAfter = time.Second
-	// entitledEvery is the interval between checks for such tenants while all cores are in use.
-	entitledEvery = 100 * time.Millisecond
-	// maxBeside limits the cores used by oversubscribing tasks, as a multiple of the machine's cores.
-	maxBeside = 3
-	// heldFor is how long all cores must have been busy before peers get a coresHeld offer. Short tasks end sooner.
-	heldFor = 250 * time.Millisecond
-	// invitationLasts is how long a coresHeld offer stays at a peer that grants no tasks.
-	invitationLasts = 10 * time.Second
-	// coresHeld is the value of Offer.Cores when long-running tasks hold all of the thief's cores.
-	coresHeld = -1
+	// oversubscribeDelay is how long a tenant waits for a core before its tasks oversubscribe the cores.
+	oversubscribeDelay = time.Second
+	// oversubscribeInterval is the interval between checks for such tenants while all cores are in use.
+	oversubscribeInterval = 100 * time.Millisecond
+	// maxOversubscription limits the cores used by oversubscribing tasks, as a multiple of the machine's cores.
+	maxOversubscription = 3
+	// busyOfferDelay is how long all cores must have been busy before peers get a coresHeld offer. Short tasks end sooner.
+	busyOfferDelay = 250 * time.Millisecond
+	// invitationTTL is how long a coresHeld offer stays at a peer that grants no tasks.
+	invitationTTL = 10 * time.Second
+	// allCoresBusy is the value of Offer.Cores when long-running tasks hold all of the thief's cores.
+	allCoresBusy = -1
 )
 
-// entitled is the machine's state for oversubscription.
-type entitled struct {
-	lookAt time.Duration       // earliest time of the next check for entitled tenants
-	beside bool                // the task now being started may oversubscribe the cores
-	over   task.Amount         // during startBeyond, the cores that may be in use, if more than the machine has
-	since  time.Duration       // when a task last started on a free core
-	passes time.Duration       // until then, the next task may replace a finished oversubscribing task at once
-	extra  [places]task.Amount // cores used by runs, by place
+// oversubscription is the machine's state for oversubscription.
+type oversubscription struct {
+	nextCheckAt     time.Duration              // earliest time of the next check for entitled tenants
+	active          bool                       // the task now being started may oversubscribe the cores
+	raisedCoreLimit task.Amount                // during startUpToCores, the cores that may be in use, if more than the machine has
+	lastFreeStartAt time.Duration              // when a task last started on a free core
+	replaceUntil    time.Duration              // until then, the next task may replace a finished oversubscribing task at once
+	coresByMode     [numStartModes]task.Amount // cores used by runs, by place
 }
 
 // A place is the reason why a task was allowed to start.
-type place uint8
+type startMode uint8
 
 const (
-	placeFree   place = iota // a core was free
-	placeBeside              // its tenant was entitled to a core
-	placeOver                // its job may use more cores than the machine has; see startOver
-	places
+	startOnFreeCore     startMode = iota // a core was free
+	startOversubscribed                  // its tenant was entitled to a core
+	startOverLimit                       // its job may use more cores than the machine has; see startBeyondCores
+	numStartModes
 )
 
-// placeFor returns the place of a task that starts now and needs n cores.
-func (c *machine) placeFor(n task.Amount) place {
-	switch e := &c.entitled; {
-	case c.inUse()+n <= c.stock[ofCores].has:
-		e.since = c.now
-		return placeFree
-	case e.beside:
-		return placeBeside
-	case e.over > 0:
-		return placeOver
+// startModeFor returns the place of a task that starts now and needs n cores.
+func (c *machine) startModeFor(n task.Amount) startMode {
+	switch e := &c.oversub; {
+	case c.coresInUse()+n <= c.resources[resCores].capacity:
+		e.lastFreeStartAt = c.now
+		return startOnFreeCore
+	case e.active:
+		return startOversubscribed
+	case e.raisedCoreLimit > 0:
+		return startOverLimit
 	}
-	return placeFree
+	return startOnFreeCore
 }
 
-// most returns how many cores may be in use once the current task has started.
-func (c *machine) most() task.Amount {
-	if c.entitled.beside {
-		return task.Count(c.cores*(1+maxBeside)) + c.entitled.extra[placeOver]
+// coreLimit returns how many cores may be in use once the current task has started.
+func (c *machine) coreLimit() task.Amount {
+	if c.oversub.active {
+		return task.Count(c.cores*(1+maxOversubscription)) + c.oversub.coresByMode[startOverLimit]
 	}
-	return max(c.stock[ofCores].has, c.entitled.over)
+	return max(c.resources[resCores].capacity, c.oversub.raisedCoreLimit)
 }
 
 // startEntitled oversubscribes the cores with tasks of tenants that have waited long enough for their share.
 func (c *machine) startEntitled() {
-	e := &c.entitled
-	if !c.full() || c.cores == 0 || c.settled {
+	e := &c.oversub
+	if !c.isFull() || c.cores == 0 || c.entitlementChecked {
 		return
 	}
-	if c.now < e.lookAt {
-		c.alarm(e.lookAt)
+	if c.now < e.nextCheckAt {
+		c.wakeAt(e.nextCheckAt)
 		return
 	}
-	e.lookAt, c.settled = c.now+entitledEvery, true
+	e.nextCheckAt, c.entitlementChecked = c.now+oversubscribeInterval, true
 	c.visitWaiting(func(x *tenant) (tried bool) {
-		x.came = cmp.Or(x.came, c.now)
-		may := c.hasTurn
-		if c.owed(x) {
-			may = c.owed
-			x.waits = cmp.Or(x.waits, c.now)
+		x.waitingSince = cmp.Or(x.waitingSince, c.now)
+		may := c.mayOversubscribeOnce
+		if c.isOwedRun(x) {
+			may = c.isOwedRun
+			x.entitledSince = cmp.Or(x.entitledSince, c.now)
 		} else {
-			x.waits = 0
+			x.entitledSince = 0
 		}
 		if !may(x) {
 			return false
 		}
-		c.stir()
-		c.alarm(e.lookAt)
-		held := c.now-e.since >= entitledAfter && (c.now < e.passes || c.now-x.came >= entitledAfter)
-		if held || x.waits > 0 && (c.board.engineDivides(x.id, x.terms) || c.now < x.beside || c.now-x.waits >= entitledAfter) {
-			c.startBeside(x, may)
+		c.recheckEntitlement()
+		c.wakeAt(e.nextCheckAt)
+		held := c.now-e.lastFreeStartAt >= oversubscribeDelay && (c.now < e.replaceUntil || c.now-x.waitingSince >= oversubscribeDelay)
+		if held || x.entitledSince > 0 && (c.provider.sharesWorkers(x.jobID, x.terms) || c.now < x.oversubscribeUntil || c.now-x.entitledSince >= oversubscribeDelay) {
+			c.oversubscribe(x, may)
 			return true
 		}
 		return false
 	})
 }
 
-// hasTurn reports whether a tenant that is entitled to less than one run may start one anyway. It may if its job has no
+// mayOversubscribeOnce reports whether a tenant that is entitled to less than one run may start one anyway. It may if its job has no
 // run and no other task is oversubscribing the cores.
-func (c *machine) hasTurn(x *tenant) bool {
-	return c.entitled.extra[placeBeside] == 0 && x.leaf.TurnsOut() == 0 && c.runsOf(x.id) == 0
+func (c *machine) mayOversubscribeOnce(x *tenant) bool {
+	return c.oversub.coresByMode[startOversubscribed] == 0 && x.leaf.TurnsOut() == 0 && c.runCountOfJob(x.jobID) == 0
 }
 
-// startBeside oversubscribes the cores with tasks of x for as long as may(x) holds.
-func (c *machine) startBeside(x *tenant, may func(*tenant) bool) {
-	x.beside = never
-	c.entitled.beside = true
-	defer func() { c.entitled.beside = false }()
+// oversubscribe oversubscribes the cores with tasks of x for as long as may(x) holds.
+func (c *machine) oversubscribe(x *tenant, may func(*tenant) bool) {
+	x.oversubscribeUntil = never
+	c.oversub.active = true
+	defer func() { c.oversub.active = false }()
 	for first := true; may(x) && c.hasWorker(x) && (first || x.hasTasks()); first = false {
 		c.freezeFor(x)
-		if started, _ := c.startOf(x); !started {
+		if started, _ := c.startNextTask(x); !started {
 			if first { // x may need a resource of a command that was just frozen for it
-				c.thawFor(x)
+				c.thawBlockerOf(x)
 			}
 			return
 		}
-		if x.asked() == 0 {
-			c.release(x)
+		if x.pendingStartAsks() == 0 {
+			c.releaseReservations(x)
 		}
 	}
 }
 
-// visitWaiting calls visit for the tenants that wait for room, as board.visitClaims does. While cores are reserved for
+// visitWaiting calls visit for the tenants that wait for room, as board.visitWaitingTenants does. While cores are reserved for
 // a tenant, it visits only that tenant.
 func (c *machine) visitWaiting(visit func(*tenant) (tried bool)) {
-	if x := c.stock[ofCores].kept; x == nil || c.keptOf(ofCores) <= 0 {
-		c.board.visitClaims(visit)
+	if x := c.resources[resCores].reservedFor; x == nil || c.reservedAmount(resCores) <= 0 {
+		c.provider.visitWaitingTenants(visit)
 	} else if c.waitsForRoom(x) {
 		visit(x)
 	}
 }
 
 // waitsForRoom reports whether a tenant has a task that could start if there were room.
-func (c *machine) waitsForRoom(x *tenant) bool { return c.hasWorker(x) && c.wantsRoom(x) }
+func (c *machine) waitsForRoom(x *tenant) bool { return c.hasWorker(x) && c.hasStartableTask(x) }
 
 // hasWorker reports whether the engine has a worker for a task of the tenant. Commands need no worker.
 func (c *machine) hasWorker(x *tenant) bool {
-	return x.terms.Kind != task.KindFunc || c.functionCores < c.stock[ofCores].has || c.board.engineDivides(x.id, x.terms)
+	return x.terms.Kind != task.KindFunc || c.functionCores < c.resources[resCores].capacity || c.provider.sharesWorkers(x.jobID, x.terms)
 }
 
-// startsBeside reports whether the task that is starting now is entitled to its core and has not found a free one.
-func (c *machine) startsBeside() bool { return c.entitled.beside }
+// isOversubscribing reports whether the task that is starting now is entitled to its core and has not found a free one.
+func (c *machine) isOversubscribing() bool { return c.oversub.active }
 
-// skipWait lets a tenant oversubscribe the cores at once, because its job has already waited on another node.
-func (c *machine) skipWait(x *tenant) {
-	x.waits, c.entitled.lookAt = max(1, c.now-entitledAfter), 0
-	c.stir()
+// skipOversubscribeDelay lets a tenant oversubscribe the cores at once, because its job has already waited on another node.
+func (c *machine) skipOversubscribeDelay(x *tenant) {
+	x.entitledSince, c.oversub.nextCheckAt = max(1, c.now-oversubscribeDelay), 0
+	c.recheckEntitlement()
 }
 
 // coresOfJob returns the cores that a job's runs hold on this machine.
@@ -180,30 +180,30 @@ func (c *machine) coresOfJob(id JobID) (n task.Amount) {
 	return n
 }
 
-// owed reports whether a tenant is entitled to another run. It is if the tenant, or a group that contains it, is at
+// isOwedRun reports whether a tenant is entitled to another run. It is if the tenant, or a group that contains it, is at
 // least half a run below its weighted share relative to its siblings, or holds less than its guaranteed minimum. A gang
 // may need more than its share in order to start at all, so one gang at a time is owed all that it needs, and the
 // kernel divides the CPU time. No job is entitled to more cores than the machine has.
-func (c *machine) owed(x *tenant) bool {
+func (c *machine) isOwedRun(x *tenant) bool {
 	x.leaf.SetWant(true) // the tenant may have been set aside, but must count when shares are computed
-	wide, same := float64(c.coresOf(x.terms))/float64(task.One), c.runsOf(x.id)
-	if c.board.engineDivides(x.id, x.terms) {
+	wide, same := float64(c.coresOf(x.terms))/float64(task.One), c.runCountOfJob(x.jobID)
+	if c.provider.sharesWorkers(x.jobID, x.terms) {
 		return float64(same+1)*wide <= float64(callsPerWorker*c.cores)
 	}
 	if float64(same+1)*wide > float64(c.cores) {
 		return false
 	}
 	gang := x.terms.Gang > 0
-	if x.leaf.Lacks() != nil || gang && !c.gangBeside(x.id) {
+	if x.leaf.Lacks() != nil || gang && !c.otherGangOversubscribes(x.jobID) {
 		return true
 	}
-	inner := x.grouped
+	inner := x.inJobGroup
 	// A tenant may match other tenants' runs beyond its share of the real cores only if one of their runs has outlasted
 	// its own last run. Otherwise two jobs that once ran beside each other would keep the machine oversubscribed
 	// forever.
 	outlasted := x.lastRunStart == 0
 	for p, r := range c.runs {
-		outlasted = outlasted || p.Job != x.id && r.since < x.lastRunStart
+		outlasted = outlasted || p.Job != x.jobID && r.startedAt < x.lastRunStart
 	}
 	for share, out := range x.leaf.Levels() {
 		if inner {
@@ -224,18 +224,18 @@ func (c *machine) owed(x *tenant) bool {
 	return false
 }
 
-// gangBeside reports whether gang members of a job other than id are oversubscribing the cores.
-func (c *machine) gangBeside(id JobID) bool {
+// otherGangOversubscribes reports whether gang members of a job other than id are oversubscribing the cores.
+func (c *machine) otherGangOversubscribes(id JobID) bool {
 	for p, r := range c.runs {
-		if r.gang && r.place == placeBeside && p.Job != id {
+		if r.isGangMember && r.mode == startOversubscribed && p.Job != id {
 			return true
 		}
 	}
 	return false
 }
 
-// runsOf returns the number of a job's runs on this machine.
-func (c *machine) runsOf(id JobID) (n int) {
+// runCountOfJob returns the number of a job's runs on this machine.
+func (c *machine) runCountOfJob(id JobID) (n int) {
 	for p := range c.runs {
 		if p.Job == id {
 			n++
@@ -244,94 +244,94 @@ func (c *machine) runsOf(id JobID) (n int) {
 	return n
 }
 
-// endBeside lets the next task of a tenant replace a finished task at once, if the tenant has already waited for its
+// allowReplacementRun lets the next task of a tenant replace a finished task at once, if the tenant has already waited for its
 // share.
-func (c *machine) endBeside(x *tenant) {
-	if x.beside == 0 {
+func (c *machine) allowReplacementRun(x *tenant) {
+	if x.oversubscribeUntil == 0 {
 		return
 	}
 	if x.leaf.TurnsOut() == 0 {
-		x.beside = c.now + entitledEvery
+		x.oversubscribeUntil = c.now + oversubscribeInterval
 	}
-	c.entitled.lookAt, c.entitled.passes = 0, c.now+entitledEvery
-	c.stir()
+	c.oversub.nextCheckAt, c.oversub.replaceUntil = 0, c.now+oversubscribeInterval
+	c.recheckEntitlement()
 }
 
-// offerBeside leaves a coresHeld offer at a peer that has invited this node, once all cores have been busy for heldFor.
+// updateBusyOffer leaves a coresHeld offer at a peer that has invited this node, once all cores have been busy for busyOfferDelay.
 // It withdraws the offer when a core is free, or when the invitation has expired and no tasks are held from the peer.
-func (c *Core) offerBeside(u *uplink) {
-	if u.offerOccupied(); u.invited == 0 {
+func (c *Core) updateBusyOffer(u *uplink) {
+	if u.updateReclaimOffer(); u.invitedAt == 0 {
 		return
 	}
-	full, at := c.cores > 0 && c.full(), c.heldSince()+heldFor
-	over := c.now-u.invited >= invitationLasts && u.empty()
+	full, at := c.cores > 0 && c.isFull(), c.lastFreeCoreStart()+busyOfferDelay
+	over := c.now-u.invitedAt >= invitationTTL && u.holdsNothing()
 	switch {
 	case !full || over:
-		if u.offer.tasks > 0 {
-			u.takeUp()
+		if u.offer.busyTaskLimit > 0 {
+			u.withdrawBusyOffer()
 		}
 		if over {
-			u.invited = 0
+			u.invitedAt = 0
 		}
-	case u.offer.n != 0 || u.unstarted() >= maxUnasked: // peers of the first release grant more than requested
+	case u.offer.number != 0 || u.unstartedTasks() >= maxUnsolicitedTasks: // peers of the first release grant more than requested
 	case c.now < at:
-		c.alarm(at)
-	case len(c.kindsBeside()) > 0:
-		c.layAt(u, uint32(2*c.cores)) // one task to run on each core, and one to wait
+		c.wakeAt(at)
+	case len(c.oversubscribableKinds()) > 0:
+		c.placeBusyOffer(u, uint32(2*c.cores)) // one task to run on each core, and one to wait
 	}
 }
 
-// layAt leaves a standing coresHeld offer for the given number of tasks at one peer.
-func (c *Core) layAt(u *uplink, tasks uint32) {
-	c.thief.offers++
-	u.offer = ask{n: c.thief.offers, standing: true, tasks: tasks}
+// placeBusyOffer leaves a standing coresHeld offer for the given number of tasks at one peer.
+func (c *Core) placeBusyOffer(u *uplink, tasks uint32) {
+	c.thief.lastOfferNumber++
+	u.offer = ownOffer{number: c.thief.lastOfferNumber, standing: true, busyTaskLimit: tasks}
 	if u.state == linkOpen {
 		c.sendOffer(u)
 	} else {
-		c.alarm(max(c.now, u.redialAt))
+		c.wakeAt(max(c.now, u.redialAt))
 	}
 }
 
-// laidOffer returns the Offer message for an offer made by layAt.
-func (c *Core) laidOffer(u *uplink) Offer {
-	kinds := c.kindsBeside()
+// buildBusyOffer returns the Offer message for an offer made by placeBusyOffer.
+func (c *Core) buildBusyOffer(u *uplink) Offer {
+	kinds := c.oversubscribableKinds()
 	if len(u.reclaim.occupants) > 0 && u.reclaim.job.Spawns {
 		kinds = c.cfg.Kinds // a child may also wait for a brief call to end
 	}
-	return Offer{N: u.offer.n, Standing: true, Cores: coresHeld, Tasks: u.offer.tasks, Time: maxOfferTime, Occupants: u.reclaim.occupants,
-		Memory: c.cfg.Memory, Kinds: kinds, Labels: c.cfg.Labels, Functions: c.functions, Free: c.freeForGangs(u.peer)}
+	return Offer{N: u.offer.number, Standing: true, Cores: allCoresBusy, Tasks: u.offer.busyTaskLimit, Time: maxOfferTime, Occupants: u.reclaim.occupants,
+		Memory: c.cfg.Memory, Kinds: kinds, Labels: c.cfg.Labels, Functions: c.functionHashes, Free: c.offeredResources(u.peer)}
 }
 
 // maxOfferTime is an Offer.Time that means no limit, but is small enough not to overflow in sums.
 const maxOfferTime = 1 << 60 * time.Nanosecond
 
-// kindsBeside returns the kinds of tasks that could start by oversubscribing the cores.
-func (c *machine) kindsBeside() []task.Kind {
-	if c.functionCores < c.stock[ofCores].has || c.board.engineDivides(JobID{}, &Terms{Kind: task.KindFunc}) {
+// oversubscribableKinds returns the kinds of tasks that could start by oversubscribing the cores.
+func (c *machine) oversubscribableKinds() []task.Kind {
+	if c.functionCores < c.resources[resCores].capacity || c.provider.sharesWorkers(JobID{}, &Terms{Kind: task.KindFunc}) {
 		return c.cfg.Kinds
 	}
 	return slices.DeleteFunc(slices.Clone(c.cfg.Kinds), func(k task.Kind) bool { return k == task.KindFunc })
 }
 
-// takeUp withdraws the offer that layAt has left. If that offer had replaced the standing offer at a lifeline, takeUp
+// withdrawBusyOffer withdraws the offer that placeBusyOffer has left. If that offer had replaced the standing offer at a lifeline, withdrawBusyOffer
 // restores the standing offer.
-func (u *uplink) takeUp() {
+func (u *uplink) withdrawBusyOffer() {
 	if u.offer.sent {
-		u.send(Withdraw{u.offer.n})
+		u.send(Withdraw{u.offer.number})
 	}
-	u.offer = ask{}
-	u.core.thief.layAgain(u.core, u)
+	u.offer = ownOffer{}
+	u.core.thief.restoreLifelineOffer(u.core, u)
 }
 
-// holdsCores reports whether the peer's pending offer is a coresHeld offer.
-func (d *downlink) holdsCores() bool { return len(d.offers) > 0 && d.offers[0].Cores == coresHeld }
+// hasBusyOffer reports whether the peer's pending offer is a coresHeld offer.
+func (d *downlink) hasBusyOffer() bool { return len(d.offers) > 0 && d.offers[0].Cores == allCoresBusy }
 
-// beside returns how many tasks of a source to grant to a peer that has no free core. Tasks qualify if their job is far
+// tasksForBusyPeer returns how many tasks of a source to grant to a peer that has no free core. Tasks qualify if their job is far
 // below its share, or if they wait for this peer alone. Peers with free cores first get a little over two round trips
 // to take them.
-func (s *share) beside(src *source) uint64 {
-	c, id, out, has := s.c, src.id(), uint64(0), uint64(0)
-	for _, h := range s.d.held(id) {
+func (s *grantBuilder) tasksForBusyPeer(src *taskSource) uint64 {
+	c, id, out, has := s.core, src.jobID(), uint64(0), uint64(0)
+	for _, h := range s.link.holdsOf(id) {
 		has += h.Len()
 	}
 	for k := range s.parts {
@@ -339,12 +339,12 @@ func (s *share) beside(src *source) uint64 {
 			has += s.parts[k].Len()
 		}
 	}
-	if n := s.reclaimed(src, has); n > 0 || src.stays && c.cores > 0 {
+	if n := s.reclaimGrantSize(src, has); n > 0 || src.canRunLocally && c.cores > 0 {
 		return n
 	}
-	since := src.since
+	since := src.waitingSince
 	if src.job != nil {
-		out, since = src.job.out, src.job.grew
+		out, since = src.job.outstanding, src.job.lastGrownAt
 	} else {
 		for k := range src.held.slots {
 			if q := &src.held.slots[k]; q.state == ClaimRunning || q.state == ClaimSub {
@@ -357,12 +357,12 @@ func (s *share) beside(src *source) uint64 {
 	}
 	// A task that failed to start somewhere may move even if other tasks of its job are running elsewhere.
 	elsewhere := out > has && src.tried == nil
-	if elsewhere || has >= uint64(s.o.Tasks) {
+	if elsewhere || has >= uint64(s.offer.Tasks) {
 		return 0
 	}
-	if at := since + 2*c.rtt(s.d.peer) + waitSlack; c.now < at {
-		c.serveAgain(at)
+	if at := since + 2*c.rttTo(s.link.peer) + stealGraceDelay; c.now < at {
+		c.serveOffersAt(at)
 		return 0
 	}
-	return uint64(s.o.Tasks) - has
+	return uint64(s.offer.Tasks) - has
 }

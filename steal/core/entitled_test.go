@@ -70,13 +70,13 @@ func TestAJobStartsItsShareBesideLongCommands(t *testing.T) {
 			c.short.Name, c.short.Estimate = "short", time.Second
 			w.submit(c.then, 100, c.short)
 			w.settle()
-			w.pass(entitledAfter - entitledEvery)
+			w.pass(oversubscribeDelay - oversubscribeInterval)
 			if n := w.runsOf("node", "short"); n > 0 {
 				t.Errorf("%d start before they have waited for their share", n)
 			}
-			w.pass(2 * entitledEvery)
+			w.pass(2 * oversubscribeInterval)
 			if c.then != "node" {
-				w.pass(entitledEvery) // it has to come here
+				w.pass(oversubscribeInterval) // it has to come here
 			}
 			if n := w.runsOf("node", "short"); n != c.want {
 				t.Errorf("%d start beside %d, want %d", n, w.runsOf("node", "long"), c.want)
@@ -123,11 +123,11 @@ func TestAllWhoWaitBesideALongCommandHaveTheirTurn(t *testing.T) {
 			return longest
 		}
 		for k := range 20 {
-			if d := wait(1); d > entitledAfter+2*entitledEvery {
+			if d := wait(1); d > oversubscribeDelay+2*oversubscribeInterval {
 				t.Errorf("%d cores: number %d of a row waits for %v", cores, k, d)
 			}
 		}
-		if d := wait(7); d > entitledAfter+7*entitledEvery {
+		if d := wait(7); d > oversubscribeDelay+7*oversubscribeInterval {
 			t.Errorf("%d cores: the last of seven waits for %v", cores, d)
 		}
 	}
@@ -179,7 +179,7 @@ func TestCallsStartBesideCommandsOnly(t *testing.T) {
 // TestMemoryBoundsWhatStartsBeside as anything else.
 func TestMemoryBoundsWhatStartsBeside(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"node": 2})
-	w.nodes["node"].stock[ofMemory].has = 100
+	w.nodes["node"].resources[resMemory].capacity = 100
 	w.hold("node", Terms{Needs: task.Resources{Memory: 40}})
 	w.submit("node", 100, Terms{Name: "large", Kind: task.KindProc, Needs: task.Resources{Memory: 30}})
 	w.submit("node", 100, Terms{Name: "small", Kind: task.KindProc, Needs: task.Resources{Memory: 10}})
@@ -194,15 +194,15 @@ func TestAPeersTaskThatIsHereStartsBesideTheOwners(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"node": 1, "peer": 0})
 	w.members()
 	w.pass(3 * time.Second)
-	w.nodes["node"].uplinkTo("peer").window = 3
+	w.nodes["node"].uplinkTo("peer").stealWindow = 3
 	w.submit("peer", 3, Terms{Name: "theirs", Kind: task.KindProc, Estimate: 100 * time.Millisecond})
 	w.pass(time.Second)
 	w.submit("node", 10, Terms{Name: "long", Kind: task.KindProc})
 	w.done("node", 100*time.Millisecond)
-	if w.runsOf("node", "long") != 1 || w.nodes["node"].ups["peer"].unstarted() == 0 {
-		t.Fatalf("%d run, and %d wait", w.runsOf("node", "long"), w.nodes["node"].ups["peer"].unstarted())
+	if w.runsOf("node", "long") != 1 || w.nodes["node"].uplinks["peer"].unstartedTasks() == 0 {
+		t.Fatalf("%d run, and %d wait", w.runsOf("node", "long"), w.nodes["node"].uplinks["peer"].unstartedTasks())
 	}
-	w.pass(entitledAfter + 2*entitledEvery)
+	w.pass(oversubscribeDelay + 2*oversubscribeInterval)
 	if n := w.runsOf("node", "theirs"); n != 1 {
 		t.Errorf("%d of the peer's start beside the owner's, want 1", n)
 	}
@@ -212,10 +212,10 @@ func TestAPeersTaskThatIsHereStartsBesideTheOwners(t *testing.T) {
 func TestAJobDoesNotStartBesideItself(t *testing.T) {
 	w, _ := lentOn(t, task.KindProc)
 	w.step("home", Extend{Job: w.runs["thief"][0].Piece.Job, N: 20})
-	w.nodes["thief"].uplinkTo("home").window = 3
+	w.nodes["thief"].uplinkTo("home").stealWindow = 3
 	w.know("thief", "home", 0, time.Minute)
 	w.pass(5 * time.Second)
-	if u := w.nodes["thief"].ups["home"]; u.unstarted() == 0 {
+	if u := w.nodes["thief"].uplinks["home"]; u.unstartedTasks() == 0 {
 		t.Fatalf("nothing of it waits from its home\n%v", w)
 	}
 	if n := len(w.runs["thief"]); n != 1 {
@@ -236,20 +236,20 @@ func TestAJobThatWaitsForAHeldNodeStartsThereBesideOthers(t *testing.T) {
 		w.pass(20 * time.Second)
 		w.submit("home", 1, Terms{Name: "one", Kind: task.KindProc, Where: there})
 		w.settle()
-		w.pass(entitledAfter + 4*entitledEvery)
+		w.pass(oversubscribeDelay + 4*oversubscribeInterval)
 		if n := w.runsOf("node", "one"); n != 1 {
 			t.Errorf("beside a job of %s's %d start, want 1", first, n)
 		}
 		w.submit("home", 100, Terms{Name: "more", Kind: task.KindProc, Where: there, Nice: -5})
 		w.pass(time.Minute)
-		if n, held := w.runsOf("node", "more"), w.nodes["node"].ups["home"].unstarted(); n != 2 || held > 4 {
+		if n, held := w.runsOf("node", "more"), w.nodes["node"].uplinks["home"].unstartedTasks(); n != 2 || held > 4 {
 			t.Errorf("beside a job of %s's %d start, want 2; %d more wait there", first, n, held)
 		}
 		for range 20 { // each is replaced by the next
 			w.end("node", "more", time.Second)
-			w.pass(entitledEvery)
+			w.pass(oversubscribeInterval)
 		}
-		if n := w.nodes["home"].jobOrder[len(w.nodes["home"].jobOrder)-1].committed; n < 38 {
+		if n := w.nodes["home"].allJobs[len(w.nodes["home"].allJobs)-1].committedCount; n < 38 {
 			t.Errorf("beside a job of %s's %d have ended, want 40", first, n)
 		}
 	}
@@ -283,7 +283,7 @@ func TestOversubscriptionEndsWithTheLongCommands(t *testing.T) {
 	for w.now-began < end {
 		w.pass(step)
 		for _, r := range slices.Clone(w.runs["node"]) {
-			if run := node.runs[r.Piece]; run != nil && w.now-run.since >= r.Terms.Estimate {
+			if run := node.runs[r.Piece]; run != nil && w.now-run.startedAt >= r.Terms.Estimate {
 				w.step("node", Finished{Piece: r.Piece, State: task.Done, Ran: r.Terms.Estimate})
 			}
 		}

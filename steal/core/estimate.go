@@ -2,43 +2,43 @@ package core
 
 import "time"
 
-// estimates holds run time statistics for each function or program: an exponentially weighted mean and the 90th
+// runTimeEstimator holds run time statistics for each function or program: an exponentially weighted mean and the 90th
 // percentile. The percentile is found by stochastic approximation: it rises by 9 steps for each sample above it and
 // falls by 1 step for each sample below it, where a step is a fraction of the mean.
-type estimates struct {
-	by  map[string]*estimate // functions with a recent sample
-	old map[string]*estimate // the previous generation; when by is full, it replaces old
+type runTimeEstimator struct {
+	current  map[string]*runTimeEstimate // functions with a recent sample
+	previous map[string]*runTimeEstimate // the previous generation; when by is full, it replaces old
 }
 
-type estimate struct {
-	mean, p90 time.Duration
-	samples   uint64
-	out       int64 // size of one task's result in bytes
+type runTimeEstimate struct {
+	mean, p90   time.Duration
+	samples     uint64
+	resultBytes int64 // size of one task's result in bytes
 }
 
 const (
-	estimateWeight = 8  // a new sample has a weight of 1/8
-	p90Step        = 50 // a step is 1/50 of the mean
-	guess          = 100 * time.Millisecond
-	maxEstimate    = 7 * 24 * time.Hour // cap on samples, so that sums over all cores cannot overflow
-	maxFunctions   = 4096               // size of one generation, so up to twice as many names are remembered
+	estimateSmoothing = 8  // a new sample has a weight of 1/8
+	p90StepDivisor    = 50 // a step is 1/50 of the mean
+	defaultRunTime    = 100 * time.Millisecond
+	maxEstimate       = 7 * 24 * time.Hour // cap on samples, so that sums over all cores cannot overflow
+	maxEstimatedNames = 4096               // size of one generation, so up to twice as many names are remembered
 )
 
-func (e *estimates) init() { e.by = make(map[string]*estimate) }
+func (e *runTimeEstimator) init() { e.current = make(map[string]*runTimeEstimate) }
 
-// learn records that n tasks of a function took a total time of ran.
-func (e *estimates) learn(name string, ran time.Duration, n uint64) {
+// recordRunTime records that n tasks of a function took a total time of ran.
+func (e *runTimeEstimator) recordRunTime(name string, ran time.Duration, n uint64) {
 	if n == 0 {
 		return
 	}
 	each := min(max(ran/time.Duration(min(n, 1<<32)), 0), maxEstimate) // clamped, because a peer may report any value
-	s := e.renew(name)
+	s := e.ensureCurrent(name)
 	if s.samples++; s.samples == 1 {
 		s.mean, s.p90 = each, each
 		return
 	}
-	s.mean += (each - s.mean) / estimateWeight
-	step := max(s.mean/p90Step, 1)
+	s.mean += (each - s.mean) / estimateSmoothing
+	step := max(s.mean/p90StepDivisor, 1)
 	if each > s.p90 {
 		s.p90 += 9 * step
 	} else {
@@ -46,109 +46,109 @@ func (e *estimates) learn(name string, ran time.Duration, n uint64) {
 	}
 }
 
-// raise records that a batch of n supposedly short tasks has run for ran without finishing. The estimate is evidently
+// raiseForSlowBatch records that a batch of n supposedly short tasks has run for ran without finishing. The estimate is evidently
 // wrong, and the mean would adapt only slowly, so raise increases it at once. It goes no higher than the guess for an
 // unknown function, because the machine may just have been suspended.
-func (e *estimates) raise(name string, ran time.Duration, n uint64) {
-	if s, each := e.find(name), min(ran/time.Duration(max(1, n)), guess); s != nil {
+func (e *runTimeEstimator) raiseForSlowBatch(name string, ran time.Duration, n uint64) {
+	if s, each := e.find(name), min(ran/time.Duration(max(1, n)), defaultRunTime); s != nil {
 		s.mean, s.p90 = max(s.mean, each), max(s.p90, each)
 	}
 }
 
 // find returns the estimate for a function, or nil if there is none.
-func (e *estimates) find(name string) *estimate {
-	if s := e.by[name]; s != nil {
+func (e *runTimeEstimator) find(name string) *runTimeEstimate {
+	if s := e.current[name]; s != nil {
 		return s
 	}
-	return e.old[name]
+	return e.previous[name]
 }
 
-// renew returns the estimate for a function, creating it if necessary, and moves it into the current generation.
-func (e *estimates) renew(name string) *estimate {
-	if s := e.by[name]; s != nil {
+// ensureCurrent returns the estimate for a function, creating it if necessary, and moves it into the current generation.
+func (e *runTimeEstimator) ensureCurrent(name string) *runTimeEstimate {
+	if s := e.current[name]; s != nil {
 		return s
 	}
-	s := e.old[name]
+	s := e.previous[name]
 	if s == nil {
-		s = new(estimate)
+		s = new(runTimeEstimate)
 	}
-	if len(e.by) >= maxFunctions {
-		e.old, e.by = e.by, make(map[string]*estimate)
+	if len(e.current) >= maxEstimatedNames {
+		e.previous, e.current = e.current, make(map[string]*runTimeEstimate)
 	}
-	e.by[name] = s
+	e.current[name] = s
 	return s
 }
 
-// of returns the estimated run time of one task. It uses local samples, else the home node's estimate, else a guess.
-func (e *estimates) of(t *Terms) time.Duration {
+// meanRunTime returns the estimated run time of one task. It uses local samples, else the home node's estimate, else a guess.
+func (e *runTimeEstimator) meanRunTime(t *Terms) time.Duration {
 	switch s := e.find(t.Name); {
 	case s != nil:
 		return max(s.mean, time.Microsecond)
 	case t.Estimate > 0:
 		return min(t.Estimate, maxEstimate)
 	}
-	return guess
+	return defaultRunTime
 }
 
-// known returns the number of samples for a function.
-func (e *estimates) known(name string) uint64 {
+// sampleCount returns the number of samples for a function.
+func (e *runTimeEstimator) sampleCount(name string) uint64 {
 	if s := e.find(name); s != nil {
 		return s.samples
 	}
 	return 0
 }
 
-// work returns the estimated total run time of n tasks, at most maxWork.
-func (e *estimates) work(t *Terms, n uint64) time.Duration {
-	each := e.of(t)
-	return each * time.Duration(min(n, uint64(maxWork/each)))
+// totalRunTime returns the estimated total run time of n tasks, at most maxWorkEstimate.
+func (e *runTimeEstimator) totalRunTime(t *Terms, n uint64) time.Duration {
+	each := e.meanRunTime(t)
+	return each * time.Duration(min(n, uint64(maxWorkEstimate/each)))
 }
 
-// maxWork is the cap on any sum of estimates.
-const maxWork = 1 << 60 * time.Nanosecond
+// maxWorkEstimate is the cap on any sum of estimates.
+const maxWorkEstimate = 1 << 60 * time.Nanosecond
 
 // p90 returns the 90th percentile of a function's run time, or 0 if it is unknown.
-func (e *estimates) p90(name string) time.Duration {
+func (e *runTimeEstimator) p90(name string) time.Duration {
 	if s := e.find(name); s != nil {
 		return s.p90
 	}
 	return 0
 }
 
-// learnBytes records the total size of the results of n tasks.
-func (e *estimates) learnBytes(name string, bytes int64, n uint64) {
+// recordResultSize records the total size of the results of n tasks.
+func (e *runTimeEstimator) recordResultSize(name string, bytes int64, n uint64) {
 	if s := e.find(name); s != nil && n > 0 {
-		s.out += (bytes/int64(n) - s.out) / estimateWeight
+		s.resultBytes += (bytes/int64(n) - s.resultBytes) / estimateSmoothing
 	}
 }
 
-// outBytes returns the estimated size of one task's result.
-func (e *estimates) outBytes(t *Terms) int64 {
+// resultBytes returns the estimated size of one task's result.
+func (e *runTimeEstimator) resultBytes(t *Terms) int64 {
 	out := int64(t.OutBytes)
 	if s := e.find(t.Name); s != nil {
-		out = max(out, s.out)
+		out = max(out, s.resultBytes)
 	}
 	return out
 }
 
-// learnOf updates the home node's estimates from an outcome that a peer reports. It ignores outcomes of pieces that the
+// learnFromOutcome updates the home node's estimates from an outcome that a peer reports. It ignores outcomes of pieces that the
 // peer no longer holds, because late and duplicate outcomes are biased towards slow tasks.
-func (c *Core) learnOf(d *downlink, o *Outcome) {
+func (c *Core) learnFromOutcome(d *downlink, o *Outcome) {
 	j := c.jobs[o.Job]
-	if j == nil || o.Len() == 0 || o.Ran <= 0 || o.Host == c.cfg.ID || o.unstarted() || !d.covers(o.Piece) {
+	if j == nil || o.Len() == 0 || o.Ran <= 0 || o.Host == c.cfg.ID || o.noneStarted() || !d.holdsPiece(o.Piece) {
 		return
 	}
-	c.est.learn(j.terms.Name, o.Ran, o.Len())
+	c.estimator.recordRunTime(j.terms.Name, o.Ran, o.Len())
 	bytes := int64(0)
 	for _, v := range o.Values {
 		bytes += int64(len(v))
 	}
-	c.est.learnBytes(j.terms.Name, bytes, o.Len())
+	c.estimator.recordResultSize(j.terms.Name, bytes, o.Len())
 }
 
-// learnRun records the run time of an outcome's tasks, unless they failed to start.
-func (c *counts) learnRun(t *Terms, o *Outcome) {
-	if !o.unstarted() {
-		c.est.learn(t.Name, o.Ran, o.Len())
+// learnRunTime records the run time of an outcome's tasks, unless they failed to start.
+func (c *peerMetrics) learnRunTime(t *Terms, o *Outcome) {
+	if !o.noneStarted() {
+		c.estimator.recordRunTime(t.Name, o.Ran, o.Len())
 	}
 }

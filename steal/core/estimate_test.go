@@ -22,10 +22,10 @@ func TestEstimatesAreBounded(t *testing.T) {
 		w.pass(time.Second)
 		w.done("thief", 1<<62)
 	}
-	if n := len(w.nodes["home"].jobOrder); n != 16 {
+	if n := len(w.nodes["home"].allJobs); n != 16 {
 		t.Fatalf("%d jobs", n)
 	}
-	for _, j := range w.nodes["home"].jobOrder {
+	for _, j := range w.nodes["home"].allJobs {
 		if !j.done {
 			t.Errorf("%v is not done", j.id)
 		}
@@ -39,7 +39,7 @@ func TestABagOfAnySizeIsSurplus(t *testing.T) {
 		c.Step(0, Submit{Ref: 1, Terms: Terms{Name: "f", Kind: task.KindProc, Estimate: each}, N: 1 << 50})
 		c.Step(0, Submit{Ref: 2, Terms: Terms{Name: "f", Kind: task.KindProc, Estimate: each}, N: 1 << 50})
 		_, sum, stays := c.surplus()
-		if sum < each/2 && sum < time.Hour || sum > maxWork || stays < 0 || stays > sum {
+		if sum < each/2 && sum < time.Hour || sum > maxWorkEstimate || stays < 0 || stays > sum {
 			t.Errorf("tasks of %v: a surplus of %v, of which %v may start here", each, sum, stays)
 		}
 		c.Step(0, Submit{Ref: 2, Terms: Terms{Name: "f", Kind: task.KindProc, Estimate: each}, N: 3})
@@ -79,7 +79,7 @@ func TestPaceIsMeasured(t *testing.T) {
 	if !near("b", 100<<20) {
 		t.Errorf("%d B/s to another peer", home.Bandwidth("b"))
 	}
-	if took := home.transfer("a", &Terms{Name: "f", InBytes: 10 << 20}); took < 8*time.Second || took > 12*time.Second {
+	if took := home.transferDelay("a", &Terms{Name: "f", InBytes: 10 << 20}); took < 8*time.Second || took > 12*time.Second {
 		t.Errorf("a task of 10 MiB is %v away", took)
 	}
 	move(200, 500<<20)

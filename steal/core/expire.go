@@ -10,109 +10,109 @@ import (
 
 // expireHolders takes tasks back from holders that have sent no heartbeat for LeaseTTL.
 func (c *Core) expireHolders() {
-	c.watchItself()
-	if c.now < c.expireAt {
-		c.alarm(c.expireAt)
+	c.scheduleFreezeCheck()
+	if c.now < c.expiryCheckAt {
+		c.wakeAt(c.expiryCheckAt)
 		return
 	}
-	c.expireAt = never
-	defer c.putToSleep()
-	doubt := c.doubtsItself()
-	for _, d := range c.downList {
-		if !d.open && d.empty() {
+	c.expiryCheckAt = never
+	defer c.unlistIdleDownlinks()
+	doubt := c.suspectsOwnNetwork()
+	for _, d := range c.activeDownlinks {
+		if !d.epochOpen && d.holdsNothing() {
 			continue
 		}
-		if c.now < d.expires {
-			c.expiry(d.expires)
+		if c.now < d.expiresAt {
+			c.scheduleExpiryCheck(d.expiresAt)
 			continue
 		}
-		if doubt && !d.spared {
-			d.spared = true
-			d.expires = c.now + LeaseTTL
-			c.expiry(d.expires)
+		if doubt && !d.leaseExtendedOnce {
+			d.leaseExtendedOnce = true
+			d.expiresAt = c.now + LeaseTTL
+			c.scheduleExpiryCheck(d.expiresAt)
 			c.stats.SuspectedSelf++
 			continue
 		}
-		c.expire(d)
+		c.expireHolder(d)
 	}
 }
 
-// watchItself requests a step every second while any peer holds tasks, so that a freeze of this process can be measured
+// scheduleFreezeCheck requests a step every second while any peer holds tasks, so that a freeze of this process can be measured
 // to within a second.
-func (c *grantor) watchItself() {
-	if slices.ContainsFunc(c.downList, func(d *downlink) bool { return !d.empty() }) {
-		c.alarm(c.now + BeatEvery)
+func (c *grantor) scheduleFreezeCheck() {
+	if slices.ContainsFunc(c.activeDownlinks, func(d *downlink) bool { return !d.holdsNothing() }) {
+		c.wakeAt(c.now + BeatEvery)
 	}
 }
 
-// expiry schedules a check of the leases no later than at.
-func (c *grantor) expiry(at time.Duration) {
-	c.expireAt = min(c.expireAt, at)
-	c.alarm(c.expireAt)
+// scheduleExpiryCheck schedules a check of the leases no later than at.
+func (c *grantor) scheduleExpiryCheck(at time.Duration) {
+	c.expiryCheckAt = min(c.expiryCheckAt, at)
+	c.wakeAt(c.expiryCheckAt)
 }
 
-func (c *grantor) putToSleep() {
-	c.downList = slices.DeleteFunc(c.downList, func(d *downlink) bool { d.listed = !d.asleep(); return !d.listed })
+func (c *grantor) unlistIdleDownlinks() {
+	c.activeDownlinks = slices.DeleteFunc(c.activeDownlinks, func(d *downlink) bool { d.inActiveList = !d.isIdle(); return !d.inActiveList })
 }
 
-// doubtsItself reports whether so many holders are silent that this node is probably at fault: more than a third of
+// suspectsOwnNetwork reports whether so many holders are silent that this node is probably at fault: more than a third of
 // them, and more than one.
-func (c *grantor) doubtsItself() bool {
+func (c *grantor) suspectsOwnNetwork() bool {
 	silent, all := 0, 0
-	for _, d := range c.downList {
-		if d.empty() {
+	for _, d := range c.activeDownlinks {
+		if d.holdsNothing() {
 			continue
 		}
 		all++
-		if c.now-d.heard > LeaseTTL/2 {
+		if c.now-d.lastHeardAt > LeaseTTL/2 {
 			silent++
 		}
 	}
 	return silent > 1 && silent*3 > all
 }
 
-// expire ends a peer's leases. Later frames of its epoch are refused.
-func (c *Core) expire(d *downlink) {
-	if !d.empty() {
+// expireHolder ends a peer's leases. Later frames of its epoch are refused.
+func (c *Core) expireHolder(d *downlink) {
+	if !d.holdsNothing() {
 		c.stats.LeasesExpired++
-		c.note("lease of %s is over", d.peer)
+		c.logf("lease of %s is over", d.peer)
 	}
-	d.open = false
+	d.epochOpen = false
 	d.offers = nil
-	c.lookElsewhere()
-	for _, id := range slices.Clone(d.order) {
-		for _, h := range slices.Clone(d.jobs[id]) {
-			for _, part := range d.takeOut(id, h.Span, func(o *hold) bool { return o.attempt == h.attempt && o.limbo == 0 }) {
-				c.holdEnded(d, Piece{id, part.Span, part.attempt}, part, EndLost, "")
+	c.recheckPlacement()
+	for _, id := range slices.Clone(d.jobIDs) {
+		for _, h := range slices.Clone(d.holdsByJob[id]) {
+			for _, part := range d.removeHolds(id, h.Span, func(o *hold) bool { return o.attempt == h.attempt && o.limboUntil == 0 }) {
+				c.handleHoldEnded(d, Piece{id, part.Span, part.attempt}, part, EndLost, "")
 			}
 		}
 	}
 }
 
-// inLimbo schedules a check of the holds in limbo no later than until.
-func (c *grantor) inLimbo(until time.Duration) {
-	c.limboEnds = min(c.limboEnds, until)
-	c.alarm(c.limboEnds)
+// scheduleLimboCheck schedules a check of the holds in limbo no later than until.
+func (c *grantor) scheduleLimboCheck(until time.Duration) {
+	c.limboCheckAt = min(c.limboCheckAt, until)
+	c.wakeAt(c.limboCheckAt)
 }
 
-// endLimbo ends the holds that have reached the end of their limbo, because the commands of the holder's old
+// expireLimboHolds ends the holds that have reached the end of their limbo, because the commands of the holder's old
 // incarnation must be dead by now.
-func (c *Core) endLimbo() {
-	if c.now < c.limboEnds {
-		c.alarm(c.limboEnds)
+func (c *Core) expireLimboHolds() {
+	if c.now < c.limboCheckAt {
+		c.wakeAt(c.limboCheckAt)
 		return
 	}
-	c.limboEnds = never
-	for _, d := range c.downList {
-		for _, id := range slices.Clone(d.order) {
-			for _, h := range slices.Clone(d.jobs[id]) {
+	c.limboCheckAt = never
+	for _, d := range c.activeDownlinks {
+		for _, id := range slices.Clone(d.jobIDs) {
+			for _, h := range slices.Clone(d.holdsByJob[id]) {
 				switch {
-				case h.limbo == 0:
-				case c.now < h.limbo:
-					c.inLimbo(h.limbo)
+				case h.limboUntil == 0:
+				case c.now < h.limboUntil:
+					c.scheduleLimboCheck(h.limboUntil)
 				default:
-					for _, part := range d.takeOut(id, h.Span, func(o *hold) bool { return o.attempt == h.attempt && o.limbo != 0 }) {
-						c.holdEnded(d, Piece{id, part.Span, part.attempt}, part, EndLost, "")
+					for _, part := range d.removeHolds(id, h.Span, func(o *hold) bool { return o.attempt == h.attempt && o.limboUntil != 0 }) {
+						c.handleHoldEnded(d, Piece{id, part.Span, part.attempt}, part, EndLost, "")
 					}
 				}
 			}
@@ -120,43 +120,43 @@ func (c *Core) endLimbo() {
 	}
 }
 
-// shift postpones all deadlines that this node keeps as a grantor by gap, the duration of a freeze.
-func (c *Core) shift(gap time.Duration) {
-	for _, d := range c.downList {
-		d.expires += gap
-		d.heard += gap
-		for _, id := range d.order {
-			for k := range d.jobs[id] {
-				if h := &d.jobs[id][k]; h.limbo != 0 {
-					h.limbo += gap
+// postponeDeadlines postpones all deadlines that this node keeps as a grantor by gap, the duration of a freeze.
+func (c *Core) postponeDeadlines(gap time.Duration) {
+	for _, d := range c.activeDownlinks {
+		d.expiresAt += gap
+		d.lastHeardAt += gap
+		for _, id := range d.jobIDs {
+			for k := range d.holdsByJob[id] {
+				if h := &d.holdsByJob[id][k]; h.limboUntil != 0 {
+					h.limboUntil += gap
 				}
 			}
 		}
 	}
-	c.began += gap
+	c.startTime += gap
 }
 
-// linkMemory is how long an unused link is remembered. It is several times longer than any lease or protocol timeout.
-const linkMemory = time.Minute
+// idleLinkTTL is how long an unused link is remembered. It is several times longer than any lease or protocol timeout.
+const idleLinkTTL = time.Minute
 
-// forgetLinks deletes the links to peers that are gone, since a node may meet any number of peers during its life. A
+// pruneIdleLinks deletes the links to peers that are gone, since a node may meet any number of peers during its life. A
 // link must be remembered, to order its Hello messages, until none of its frames can still be in flight.
 //
-// forgetLinks is called whenever a link is created, and scans all links at most once per linkMemory. The number of
+// pruneIdleLinks is called whenever a link is created, and scans all links at most once per idleLinkTTL. The number of
 // links is therefore limited to the current peers and the peers seen within two minutes.
-func (c *Core) forgetLinks() {
-	if c.now < c.forgetAt {
+func (c *Core) pruneIdleLinks() {
+	if c.now < c.pruneLinksAt {
 		return
 	}
-	c.forgetAt = c.now + linkMemory
-	for _, u := range c.ups {
-		if !u.listed && u.asleep() && c.now-u.usedAt >= linkMemory {
+	c.pruneLinksAt = c.now + idleLinkTTL
+	for _, u := range c.uplinks {
+		if !u.inActiveList && u.isIdle() && c.now-u.lastUsedAt >= idleLinkTTL {
 			c.forgetUplink(u)
 		}
 	}
-	for p, d := range c.downs {
-		if !d.listed && d.asleep() && !d.offering && c.now-d.heard >= linkMemory {
-			delete(c.downs, p)
+	for p, d := range c.downlinks {
+		if !d.inActiveList && d.isIdle() && !d.inOfferingList && c.now-d.lastHeardAt >= idleLinkTTL {
+			delete(c.downlinks, p)
 		}
 	}
 }
@@ -164,7 +164,7 @@ func (c *Core) forgetLinks() {
 // forgetUplink deletes an uplink, but records its session and epoch as the minimum for all future uplinks. A grantor
 // that remembers the link for longer would ignore a Hello with older numbers.
 func (c *holder) forgetUplink(u *uplink) {
-	c.above.session = max(c.above.session, u.session)
-	c.above.epoch = max(c.above.epoch, u.epoch)
-	delete(c.ups, u.peer)
+	c.minNewStamp.session = max(c.minNewStamp.session, u.session)
+	c.minNewStamp.epoch = max(c.minNewStamp.epoch, u.epoch)
+	delete(c.uplinks, u.peer)
 }

@@ -14,10 +14,10 @@ func aThiefWithSuspects(t *testing.T, n uint64) (w *concert, home *Core, job *jo
 	w = newConcert(t, map[PeerID]int{"home": 0, "thief": 1})
 	w.members()
 	w.pass(3 * time.Second)
-	w.nodes["thief"].uplinkTo("home").window = maxWindow
+	w.nodes["thief"].uplinkTo("home").stealWindow = maxStealWindow
 	w.submit("home", n, Terms{Estimate: 100 * time.Microsecond})
 	home = w.nodes["home"]
-	job = home.jobOrder[0]
+	job = home.allJobs[0]
 	job.notes.Set(Span{0, n}, Note{Suspect: true})
 	w.settle()
 	return w, home, job
@@ -31,9 +31,9 @@ func TestOnlyWhatBeginsIsRecorded(t *testing.T) {
 	most := 0
 	for range n {
 		recorded := 0
-		held := home.downs["thief"].held(job.id)
+		held := home.downlinks["thief"].holdsOf(job.id)
 		for _, h := range held {
-			if h.recorded {
+			if h.startRecorded {
 				recorded++
 			}
 		}
@@ -53,7 +53,7 @@ func TestOnlyWhatBeganIsCharged(t *testing.T) {
 	const n = 20
 	w, home, job := aThiefWithSuspects(t, n)
 	w.done("thief", 100*time.Microsecond)
-	began, had := w.runs["thief"][0].Piece.Lo, len(home.downs["thief"].held(job.id))
+	began, had := w.runs["thief"][0].Piece.Lo, len(home.downlinks["thief"].holdsOf(job.id))
 	cfg := w.nodes["thief"].cfg
 	cfg.Incarnation++
 	w.nodes["thief"] = New(cfg, w.now)
@@ -72,19 +72,19 @@ func TestASuspectKeepsOneCoreOnly(t *testing.T) {
 	w.members()
 	w.pass(3 * time.Second)
 	w.submit("far", 0, Terms{Name: "frail", Estimate: time.Second})
-	job := w.nodes["far"].jobOrder[0]
+	job := w.nodes["far"].allJobs[0]
 	job.notes.Set(Span{0, 1}, Note{Suspect: true})
 	w.deaf["far"] = true
 	w.step("far", Extend{Job: job.id, N: 1})
 	w.settle()
 	w.submit("node", 1000, Terms{Name: "narrow", Estimate: time.Second, Needs: task.Resources{Memory: 1}})
 	node := w.nodes["node"]
-	if node.ups["far"].unstarted() != 1 || len(w.runs["node"]) != 3 || node.free() != 0 {
-		t.Fatalf("%d wait for their home, %d run on 4 cores, %d are free", node.ups["far"].unstarted(), len(w.runs["node"]), node.free())
+	if node.uplinks["far"].unstartedTasks() != 1 || len(w.runs["node"]) != 3 || node.freeCores() != 0 {
+		t.Fatalf("%d wait for their home, %d run on 4 cores, %d are free", node.uplinks["far"].unstartedTasks(), len(w.runs["node"]), node.freeCores())
 	}
 	w.submit("node", 1, Terms{Name: "wide", Needs: task.Resources{Cores: 2 * task.One}})
 	w.turns("node", 100*time.Millisecond, 5, func(r Run) bool {
-		if n := node.inUse(); n > task.Count(3) {
+		if n := node.coresInUse(); n > task.Count(3) {
 			t.Errorf("%d of 4 cores are in use", n)
 		}
 		return false
@@ -102,19 +102,19 @@ func TestNoMoreAreRecordedThanCanStart(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"home": 0, "node": 4})
 	w.members()
 	w.pass(2 * time.Second)
-	w.nodes["node"].stock[ofMemory].has = 100
-	w.nodes["node"].uplinkTo("home").window = maxWindow
+	w.nodes["node"].resources[resMemory].capacity = 100
+	w.nodes["node"].uplinkTo("home").stealWindow = maxStealWindow
 	w.submit("home", 0, Terms{Estimate: 100 * time.Microsecond, Needs: task.Resources{Memory: 60}})
-	job := w.nodes["home"].jobOrder[0]
+	job := w.nodes["home"].allJobs[0]
 	job.notes.Set(Span{0, n}, Note{Suspect: true})
 	w.step("home", Extend{Job: job.id, N: n})
 	w.settle()
 	most := 0
 	for range 2 * n {
-		held := w.nodes["home"].downs["node"].held(job.id)
+		held := w.nodes["home"].downlinks["node"].holdsOf(job.id)
 		recorded := 0
 		for _, h := range held {
-			if h.recorded {
+			if h.startRecorded {
 				recorded++
 			}
 		}
@@ -132,17 +132,17 @@ func TestNoMoreAreRecordedThanCanStart(t *testing.T) {
 // TestASuspectDoesNotWaitForAnothersMemory, which may take hours: no core is reserved for a task that waits for memory.
 func TestASuspectDoesNotWaitForAnothersMemory(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"far": 0, "node": 4})
-	w.nodes["node"].stock[ofMemory].has = 100
+	w.nodes["node"].resources[resMemory].capacity = 100
 	w.members()
 	w.pass(3 * time.Second)
 	w.submit("node", 2, Terms{Name: "much", Estimate: time.Hour, Needs: task.Resources{Memory: 60}})
 	w.submit("far", 0, Terms{Name: "frail", Estimate: time.Second})
-	job := w.nodes["far"].jobOrder[0]
+	job := w.nodes["far"].allJobs[0]
 	job.notes.Set(Span{0, 1}, Note{Suspect: true})
 	w.step("far", Extend{Job: job.id, N: 1})
 	w.pass(time.Minute)
 	node := w.nodes["node"]
-	if node.stock[ofMemory].kept == nil || node.ups["far"].unstarted()+uint64(len(w.runs["node"])) != 2 {
+	if node.resources[resMemory].reservedFor == nil || node.uplinks["far"].unstartedTasks()+uint64(len(w.runs["node"])) != 2 {
 		t.Fatalf("%d run, and no task waits for memory", len(w.runs["node"]))
 	}
 	if !slices.ContainsFunc(w.runs["node"], named("frail")) {
@@ -157,9 +157,9 @@ func TestSuspectsDoNotBlockOtherTasks(t *testing.T) {
 		w := newConcert(t, map[PeerID]int{"far": 0, "node": 4})
 		w.members()
 		w.pass(3 * time.Second)
-		w.nodes["node"].uplinkTo("far").window = maxWindow
+		w.nodes["node"].uplinkTo("far").stealWindow = maxStealWindow
 		w.submit("far", 0, Terms{Name: "frail", Estimate: 100 * time.Microsecond})
-		job := w.nodes["far"].jobOrder[0]
+		job := w.nodes["far"].allJobs[0]
 		job.notes.Set(Span{0, 100}, Note{Suspect: true})
 		w.step("far", Extend{Job: job.id, N: 100})
 		w.settle()
@@ -205,10 +205,10 @@ func TestLinksAreForgotten(t *testing.T) {
 		w.pass(10 * time.Second)
 		w.wire, w.sent = nil, nil
 	}
-	if most := int(2*linkMemory/(10*time.Second)) + 4; len(c.downs) > most || len(c.ups) > most {
-		t.Errorf("%d and %d links are remembered, and at most %d peers can matter", len(c.downs), len(c.ups), most)
+	if most := int(2*idleLinkTTL/(10*time.Second)) + 4; len(c.downlinks) > most || len(c.uplinks) > most {
+		t.Errorf("%d and %d links are remembered, and at most %d peers can matter", len(c.downlinks), len(c.uplinks), most)
 	}
-	if c.downs["stays"] == nil || c.ups["stays"] == nil {
+	if c.downlinks["stays"] == nil || c.uplinks["stays"] == nil {
 		t.Error("the one that is there was forgotten")
 	}
 }
@@ -226,12 +226,12 @@ func TestForgottenLinkBeginsAbove(t *testing.T) {
 		}
 	}
 	take()
-	w.nodes["thief"].abandon(w.nodes["thief"].ups["home"]) // raises the epoch
+	w.nodes["thief"].abandonGrantor(w.nodes["thief"].uplinks["home"]) // raises the epoch
 	take()
-	w.pass(2 * linkMemory)
+	w.pass(2 * idleLinkTTL)
 	w.step("thief", Tick{})
 	w.nodes["thief"].uplinkTo("other")
-	if w.nodes["thief"].ups["home"] != nil || w.nodes["home"].downs["thief"] == nil {
+	if w.nodes["thief"].uplinks["home"] != nil || w.nodes["home"].downlinks["thief"] == nil {
 		t.Fatal("the thief has not forgotten, or home has")
 	}
 	take()
@@ -239,17 +239,17 @@ func TestForgottenLinkBeginsAbove(t *testing.T) {
 
 // TestEstimatesOfManyFunctions: functions with recent samples are known, however many there are.
 func TestEstimatesOfManyFunctions(t *testing.T) {
-	var e estimates
+	var e runTimeEstimator
 	e.init()
-	for k := range 5 * maxFunctions {
-		e.learn(fmt.Sprint("f", k), time.Second, 1)
-		e.learn("often", time.Minute, 1)
+	for k := range 5 * maxEstimatedNames {
+		e.recordRunTime(fmt.Sprint("f", k), time.Second, 1)
+		e.recordRunTime("often", time.Minute, 1)
 	}
-	last := fmt.Sprint("f", 5*maxFunctions-1)
-	if e.known("often") != 5*maxFunctions || e.known(last) != 1 || e.of(&Terms{Name: last}) != time.Second || e.known("f0") != 0 {
-		t.Errorf("often %d, last %d, first %d samples", e.known("often"), e.known(last), e.known("f0"))
+	last := fmt.Sprint("f", 5*maxEstimatedNames-1)
+	if e.sampleCount("often") != 5*maxEstimatedNames || e.sampleCount(last) != 1 || e.meanRunTime(&Terms{Name: last}) != time.Second || e.sampleCount("f0") != 0 {
+		t.Errorf("often %d, last %d, first %d samples", e.sampleCount("often"), e.sampleCount(last), e.sampleCount("f0"))
 	}
-	if n := len(e.by) + len(e.old); n > 2*maxFunctions {
+	if n := len(e.current) + len(e.previous); n > 2*maxEstimatedNames {
 		t.Errorf("%d are remembered", n)
 	}
 }

@@ -92,19 +92,19 @@ func (c *Core) ExplainTask(id JobID, index uint64) Story {
 	if j == nil {
 		return s
 	}
-	s.Home, s.Older = true, j.story.forgotten
+	s.Home, s.Older = true, j.log.droppedCount
 	st, _ := j.state.Get(index)
 	s.State = [...]string{"unknown", "queued", "held", "committed", "queued", "queued"}[st]
-	s.Lines = append(s.Lines, j.story.of(index)...)
+	s.Lines = append(s.Lines, j.log.linesForTask(index)...)
 	n := j.noteAt(index)
 	s.Failures, s.Losses, s.Blamed, s.Suspect = int(n.Fails), int(n.Losses), int(n.Smells), n.Suspect
-	for _, d := range slices.Concat([]*downlink{c.local, c.grace}, c.downList) {
-		for _, h := range d.held(id) {
+	for _, d := range slices.Concat([]*downlink{c.localHolds, c.graceHolds}, c.activeDownlinks) {
+		for _, h := range d.holdsOf(id) {
 			if h.Lo <= index && index < h.Hi {
 				l := Live{Peer: d.peer, Attempt: h.attempt, State: "granted"}
-				if j.waitsForOthers(index) {
-					s.Waits = []string{c.waitsForGang(j)}
-				} else if h.known || h.recorded {
+				if j.isWaitingForGang(index) {
+					s.Waits = []string{c.gangWaitReason(j)}
+				} else if h.knownStarted || h.startRecorded {
 					l.State = "started"
 				}
 				s.Attempts = append(s.Attempts, l)
@@ -114,13 +114,13 @@ func (c *Core) ExplainTask(id JobID, index uint64) Story {
 	s.Refusals = append(s.Refusals, j.refusalCounts()...)
 	switch st {
 	case taskQueued:
-		s.Waits = c.waits(j)
+		s.Waits = c.jobWaitReasons(j)
 	case taskWithheld:
-		if why := j.missing.apart[index]; why != "" {
+		if why := j.failures.originWaits[index]; why != "" {
 			s.Waits = []string{why}
 		}
-	case taskAstray:
-		s.Waits = []string{"the task could not start on this node and needs another one", c.waitsThere(id)}
+	case taskNeedsOtherNode:
+		s.Waits = []string{"the task could not start on this node and needs another one", c.remoteWaitReason(id)}
 	}
 	return s
 }
@@ -128,7 +128,7 @@ func (c *Core) ExplainTask(id JobID, index uint64) Story {
 // Tasks returns the number of tasks in a local job, or 0 for any other job.
 func (c *home) Tasks(id JobID) uint64 {
 	if j := c.jobs[id]; j != nil {
-		return j.n
+		return j.taskCount
 	}
 	return 0
 }
@@ -140,76 +140,76 @@ func (c *Core) explainHeld(s *Story) {
 			s.Waits = append(s.Waits, reasonFrozen(f.For))
 		}
 	}
-	if p := c.passing.by[s.Job]; p != nil {
-		s.Lines, s.Older = append(s.Lines, p.of(s.Index)...), p.forgotten
-		s.Refusals = append(s.Refusals, p.refusals.list()...)
+	if p := c.transit.byJob[s.Job]; p != nil {
+		s.Lines, s.Older = append(s.Lines, p.linesForTask(s.Index)...), p.droppedCount
+		s.Refusals = append(s.Refusals, p.refusals.sorted()...)
 	}
-	for _, u := range c.upOrder {
-		h := u.held(s.Job)
+	for _, u := range c.activeUplinks {
+		h := u.findJob(s.Job)
 		if h == nil {
 			continue
 		}
-		if k := h.find(s.Index); k < len(h.slots) && h.slots[k].Lo <= s.Index {
+		if k := h.searchSlot(s.Index); k < len(h.slots) && h.slots[k].Lo <= s.Index {
 			q := &h.slots[k]
-			s.Attempts = append(s.Attempts, Live{Peer: c.cfg.ID, Attempt: q.attempt, State: q.state.String(), To: q.to})
-			if c.waitsAtGate(h.piece(q)) {
+			s.Attempts = append(s.Attempts, Live{Peer: c.cfg.ID, Attempt: q.attempt, State: q.state.String(), To: q.subHolder})
+			if c.isWaitingForGang(h.pieceOf(q)) {
 				s.Attempts[len(s.Attempts)-1].State = "ready, and waits for the others of its gang"
 			}
 			if q.state == ClaimUnstarted {
-				s.Waits = append(s.Waits, c.heldWaits(h, q)...)
+				s.Waits = append(s.Waits, c.heldWaitReasons(h, q)...)
 			}
 		}
 	}
 }
 
-// heldWaits returns the reasons why a task held for another home node has not started.
-func (c *Core) heldWaits(h *heldJob, q *slot) (why []string) {
+// heldWaitReasons returns the reasons why a task held for another home node has not started.
+func (c *Core) heldWaitReasons(h *heldJob, q *slot) (why []string) {
 	switch {
-	case !q.lane.mayRun(c.now):
+	case !q.lane.isValidAt(c.now):
 		why = append(why, "this node has no valid lease from the task's home node")
-	case q.suspect && q.flags&slotAllowed == 0:
+	case q.suspect && q.flags&slotStartAllowed == 0:
 		why = append(why, "a node was lost while it had this task, so the home node must first record the new start")
 	default:
-		why = append(why, c.waitsHere(&h.terms, h.tenant)...)
+		why = append(why, c.localWaitReasons(&h.terms, h.tenant)...)
 	}
-	return append(why, c.waitsThere(h.id))
+	return append(why, c.remoteWaitReason(h.id))
 }
 
-// waits returns the reasons why a queued task of a local job has not started.
-func (c *Core) waits(j *job) (why []string) {
-	if reason := c.heldBack(j); reason != "" {
+// jobWaitReasons returns the reasons why a queued task of a local job has not started.
+func (c *Core) jobWaitReasons(j *job) (why []string) {
+	if reason := c.jobLimitReason(j); reason != "" {
 		return []string{reason}
 	}
-	if t := c.narrowed(j); t != &j.terms && c.barred(t) != "" {
-		wish := "a node with " + strings.Join(t.Where.wishes, ", ")
-		if len(t.Where.wishes) == 0 {
+	if t := c.effectiveTerms(j); t != &j.terms && c.exclusionReason(t) != "" {
+		wish := "a node with " + strings.Join(t.Where.preferredLabels, ", ")
+		if len(t.Where.preferredLabels) == 0 {
 			wish = "the node that has its argument"
 		}
-		why = append(why, fmt.Sprintf("the job waits up to %v for a preferred node: %s", preferFor, wish))
+		why = append(why, fmt.Sprintf("the job waits up to %v for a preferred node: %s", preferenceTimeout, wish))
 	}
-	if j.missing.away {
-		return []string{"this node cannot run it: " + reasonLacks, c.waitsThere(j.id)}
+	if j.failures.avoidsLocalNode {
+		return []string{"this node cannot run it: " + reasonCannotStartJob, c.remoteWaitReason(j.id)}
 	}
-	return append(append(why, c.waitsHere(&j.terms, j.tenant)...), c.waitsThere(j.id))
+	return append(append(why, c.localWaitReasons(&j.terms, j.tenant)...), c.remoteWaitReason(j.id))
 }
 
-// heldBack returns why a job's next task could not start even on a free core, or "" if it could.
-func (c *Core) heldBack(j *job) string {
+// jobLimitReason returns why a job's next task could not start even on a free core, or "" if it could.
+func (c *Core) jobLimitReason(j *job) string {
 	switch {
-	case j.paused && j.held != "":
-		return reasonPaused + ": " + j.held + c.sayTimed(j.tenant)
+	case j.paused && j.pauseReason != "":
+		return reasonPaused + ": " + j.pauseReason + c.describeScheduled(j.tenant)
 	case j.paused:
 		return reasonPaused
-	case j.turns() == 0:
+	case j.allowedByRate() == 0:
 		return fmt.Sprintf("the job's --rate allows one task start every %v", j.terms.Every)
-	case c.waitsForPool(&j.terms) != "":
-		return c.waitsForPool(&j.terms)
-	case c.waitsForCeiling(j) != "":
-		return c.waitsForCeiling(j)
+	case c.clusterResourceWaitReason(&j.terms) != "":
+		return c.clusterResourceWaitReason(&j.terms)
+	case c.ceilingWaitReason(j) != "":
+		return c.ceilingWaitReason(j)
 	case j.terms.Gang > 0:
-		return c.waitsForGang(j)
-	case c.spare(j) == 0:
-		return reasonFull
+		return c.gangWaitReason(j)
+	case c.allowedTasks(j) == 0:
+		return reasonMaxRunning
 	}
 	return ""
 }
@@ -217,85 +217,85 @@ func (c *Core) heldBack(j *job) string {
 // WaitsForCores reports whether a job of this home node has queued tasks that none of the job's own limits holds back.
 func (c *Core) WaitsForCores(id JobID) bool {
 	j := c.jobs[id]
-	return j != nil && j.queued() && c.heldBack(j) == ""
+	return j != nil && j.hasQueuedTasks() && c.jobLimitReason(j) == ""
 }
 
-// waitsHere returns the reasons why a task does not start on this node. x is nil if the job has no tenant yet.
-func (c *Core) waitsHere(t *Terms, x *tenant) []string {
-	switch bar := c.barred(t); {
-	case c.keptOut(t):
+// localWaitReasons returns the reasons why a task does not start on this node. x is nil if the job has no tenant yet.
+func (c *Core) localWaitReasons(t *Terms, x *tenant) []string {
+	switch bar := c.exclusionReason(t); {
+	case c.isCordonedFor(t):
 		return []string{"this node cannot run it: " + reasonCordoned}
 	case bar != "":
 		return []string{"this node cannot run it: " + bar}
 	}
-	return c.why(t, x)
+	return c.noRoomReasons(t, x)
 }
 
-// why returns the reasons why this machine has no room for a task, or nil if it has room. x may be nil.
-func (c *machine) why(t *Terms, x *tenant) []string {
+// noRoomReasons returns the reasons why this machine has no room for a task, or nil if it has room. x may be nil.
+func (c *machine) noRoomReasons(t *Terms, x *tenant) []string {
 	switch {
 	case c.cores == 0:
 		return []string{"this process has no cores for tasks"}
-	case c.overlent() && !t.Child:
-		return []string{fmt.Sprintf("tasks on this node are blocked on other tasks, and %v extra cores are already in use in their place", -c.unheld())}
+	case c.tooManyBlockedRuns() && !t.Child:
+		return []string{fmt.Sprintf("tasks on this node are blocked on other tasks, and %v extra cores are already in use in their place", -c.unallocatedCores())}
 	case c.waitsForMemory(t):
-		return []string{reasonScarce}
-	case c.waitsForTimed(t) != nil:
-		x := c.waitsForTimed(t)
-		return []string{fmt.Sprintf("this node is reserving room for job %v, which starts in %v, and this task may take up to %v", x.id, max(0, x.begins-c.now).Round(time.Second), c.lasts(t).Round(time.Second))}
-	case x != nil && x.capped() != nil:
-		return []string{c.cappedBy(x.capped(), x)}
-	case c.reservedBy(t) != nil:
-		r := c.reservedBy(t)
-		return []string{fmt.Sprintf("this node is reserving freed resources for a task of job %v, which needs %v", r.id, r.terms.Needs)}
+		return []string{reasonLowMemory}
+	case c.blockingScheduledTenant(t) != nil:
+		x := c.blockingScheduledTenant(t)
+		return []string{fmt.Sprintf("this node is reserving room for job %v, which starts in %v, and this task may take up to %v", x.jobID, max(0, x.startsAt-c.now).Round(time.Second), c.pessimisticRunTime(t).Round(time.Second))}
+	case x != nil && x.cappingGroup() != nil:
+		return []string{c.describeCeiling(x.cappingGroup(), x)}
+	case c.blockingReserver(t) != nil:
+		r := c.blockingReserver(t)
+		return []string{fmt.Sprintf("this node is reserving freed resources for a task of job %v, which needs %v", r.jobID, r.terms.Needs)}
 	case !c.fits(t):
-		return []string{c.inUseBy(c.short(t, 1, ofCores))}
+		return []string{c.describeResourceUse(c.lackingResource(t, 1, resCores))}
 	}
 	return nil
 }
 
-// cappedBy describes the ceiling of group g that blocks the next task of tenant x.
-func (c *machine) cappedBy(g *fair.Group, x *tenant) string {
+// describeCeiling describes the ceiling of group g that blocks the next task of tenant x.
+func (c *machine) describeCeiling(g *fair.Group, x *tenant) string {
 	for k, need := range x.needs {
 		most := g.Ceiling(k)
 		if need == 0 || most < 0 || g.Held(k)+need <= most {
 			continue
 		}
-		name := c.stock[k].name
-		has := amountText(name, task.Amount(most))
+		name := c.resources[k].name
+		has := formatAmount(name, task.Amount(most))
 		if need > most {
-			return fmt.Sprintf("%s: the task needs %s, but the ceiling of tenant %s on this node is %s, so it can never start there (see filch up --share)", name, amountText(name, task.Amount(need)), g.Name(), has)
+			return fmt.Sprintf("%s: the task needs %s, but the ceiling of tenant %s on this node is %s, so it can never start there (see filch up --share)", name, formatAmount(name, task.Amount(need)), g.Name(), has)
 		}
-		return fmt.Sprintf("%s: tenant %s is using %s, and its ceiling on this node is %s", name, g.Name(), amountText(name, task.Amount(g.Held(k))), has)
+		return fmt.Sprintf("%s: tenant %s is using %s, and its ceiling on this node is %s", name, g.Name(), formatAmount(name, task.Amount(g.Held(k))), has)
 	}
 	return fmt.Sprintf("tenant %s has reached its ceiling on this node", g.Name())
 }
 
-// amountText formats an amount of a resource.
-func amountText(name string, n task.Amount) string {
+// formatAmount formats an amount of a resource.
+func formatAmount(name string, n task.Amount) string {
 	if name == task.Memory {
 		return fmt.Sprintf("%d MiB", int64(n)>>20)
 	}
 	return n.String()
 }
 
-// inUseBy describes how much of resource k is in use on this node, and which job holds most of it.
-func (c *machine) inUseBy(k int) string {
-	r := &c.stock[k]
-	used, has := r.used.String(), r.has.String()
+// describeResourceUse describes how much of resource k is in use on this node, and which job holds most of it.
+func (c *machine) describeResourceUse(k int) string {
+	r := &c.resources[k]
+	used, has := r.used.String(), r.capacity.String()
 	switch k {
-	case ofCores:
-		used = c.inUse().String()
-	case ofMemory:
-		used, has = fmt.Sprint(int64(r.used)>>20), fmt.Sprintf("%d MiB", int64(r.has)>>20)
+	case resCores:
+		used = c.coresInUse().String()
+	case resMemory:
+		used, has = fmt.Sprint(int64(r.used)>>20), fmt.Sprintf("%d MiB", int64(r.capacity)>>20)
 	}
 	by := make(map[JobID]task.Amount)
 	for p, run := range c.runs {
-		if k == ofCores {
+		if k == resCores {
 			by[p.Job] += run.cores
 		}
-		for _, h := range run.holds {
-			if h.of == k {
+		for _, h := range run.resources {
+			if h.resourceIndex == k {
 				by[p.Job] += h.amount
 			}
 		}
@@ -306,7 +306,7 @@ func (c *machine) inUseBy(k int) string {
 	text := fmt.Sprintf("%s: %s of %s on this node in use", r.name, used, has)
 	if len(most) > 0 && by[most[0]] > 0 {
 		text += " by "
-		if as := c.tenantOf(most[0]); as != "" {
+		if as := c.tenantPathOf(most[0]); as != "" {
 			text += as + ", "
 		}
 		text += most[0].String()
@@ -317,8 +317,8 @@ func (c *machine) inUseBy(k int) string {
 	return text
 }
 
-// tenantOf returns Terms.As of a job that has running tasks, or "".
-func (c *machine) tenantOf(id JobID) string {
+// tenantPathOf returns Terms.As of a job that has running tasks, or "".
+func (c *machine) tenantPathOf(id JobID) string {
 	for p, r := range c.runs {
 		if p.Job == id && r.tenant != nil {
 			return r.tenant.terms.As
@@ -331,18 +331,18 @@ func (c *machine) tenantOf(id JobID) string {
 // job is finished or unknown.
 func (c *Core) WaitsFor(id JobID) []string {
 	j := c.jobs[id]
-	if why := cmp.Or(c.allFrozen(j), j.waitsForOrigin()); why != "" {
+	if why := cmp.Or(c.frozenWaitReason(j), j.originWaitReason()); why != "" {
 		return []string{why}
 	}
-	if j == nil || j.out > 0 && !(j.gangs.gathers && len(j.gangs.started) == 0) || !j.queued() && !j.gangs.gathers {
+	if j == nil || j.outstanding > 0 && !(j.gang.isGathering && len(j.gang.runningGangs) == 0) || !j.hasQueuedTasks() && !j.gang.isGathering {
 		return nil
 	}
-	return c.waits(j)
+	return c.jobWaitReasons(j)
 }
 
 // WaitsToBegin returns the reason why no task of a local job has started yet, or "" if one has or the job is unknown.
 func (c *Core) WaitsToBegin(id JobID) string {
-	if j := c.jobs[id]; j == nil || j.committed > 0 {
+	if j := c.jobs[id]; j == nil || j.committedCount > 0 {
 		return ""
 	}
 	why := c.WaitsFor(id)
@@ -352,14 +352,14 @@ func (c *Core) WaitsToBegin(id JobID) string {
 	return strings.Join(why, "; ")
 }
 
-// waitsThere returns the reason why no other node has taken a task of the job.
-func (c *grantor) waitsThere(id JobID) string {
+// remoteWaitReason returns the reason why no other node has taken a task of the job.
+func (c *grantor) remoteWaitReason(id JobID) string {
 	room, asked := 0, 0
-	for _, d := range c.downList {
-		if d.waits() {
+	for _, d := range c.activeDownlinks {
+		if d.isWaitingForWork() {
 			room++
 		}
-		if d.proves(id) {
+		if d.isProofPending(id) {
 			asked++
 		}
 	}
@@ -418,7 +418,7 @@ func (c *home) Counts(id JobID) (queued, held, committed uint64) {
 	if j == nil {
 		return 0, 0, 0
 	}
-	return j.state.Count(taskQueued) + j.state.Count(taskAstray) + j.state.Count(taskWithheld), j.state.Count(taskHeld), j.state.Count(taskCommitted)
+	return j.state.Count(taskQueued) + j.state.Count(taskNeedsOtherNode) + j.state.Count(taskWithheld), j.state.Count(taskHeld), j.state.Count(taskCommitted)
 }
 
 // Terms returns the terms of a local job.
@@ -445,8 +445,8 @@ type Lack struct {
 	Reason string // such as "permission denied"
 }
 
-// reasonProvingMany is the prefix of a peer's refusal when it is already checking too many directories.
-const reasonProvingMany = "too many directories"
+// reasonTooManyProofs is the prefix of a peer's refusal when it is already checking too many directories.
+const reasonTooManyProofs = "too many directories"
 
 // Lacking returns the terms of a local or held job, and the peers that lack its directory. Peers that did not answer or
 // were too busy to check are omitted, because they may have the directory.
@@ -454,22 +454,22 @@ func (c *Core) Lacking(id JobID) (t Terms, lacks []Lack, ok bool) {
 	if j := c.jobs[id]; j != nil {
 		t, ok = j.terms, true
 	}
-	for _, u := range c.upOrder {
-		if h := u.held(id); h != nil && !ok {
+	for _, u := range c.activeUplinks {
+		if h := u.findJob(id); h != nil && !ok {
 			t, ok = h.terms, true
 		}
 	}
 	if !ok || t.Where.Dir == nil {
 		return t, nil, ok
 	}
-	for _, d := range c.downList {
-		k := slices.IndexFunc(d.proofs, func(p dirProof) bool {
-			return p.times > 0 && p.state != proofGood && (p.job == id || p.job.Home == id.Home && p.dir.Path == t.Where.Dir.Path)
+	for _, d := range c.activeDownlinks {
+		k := slices.IndexFunc(d.dirProofs, func(p dirProof) bool {
+			return p.refusalCount > 0 && p.state != proofVerified && (p.job == id || p.job.Home == id.Home && p.dir.Path == t.Where.Dir.Path)
 		})
 		if k < 0 {
 			continue
 		}
-		if why := d.proofs[k].reason; why != reasonSilent && !strings.HasPrefix(why, reasonProvingMany) {
+		if why := d.dirProofs[k].reason; why != reasonNoAnswer && !strings.HasPrefix(why, reasonTooManyProofs) {
 			lacks = append(lacks, Lack{d.peer, why})
 		}
 	}

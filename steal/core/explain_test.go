@@ -21,7 +21,7 @@ func TestExplainTaskNamesPeersAndReasons(t *testing.T) {
 	w.submit("home", 4, Terms{Where: Where{Avoid: []PeerID{"b"}}, Estimate: time.Second})
 	w.pass(time.Second)
 	home := w.nodes["home"]
-	id := home.jobOrder[0].id
+	id := home.allJobs[0].id
 	first := home.ExplainTask(id, 0)
 	if first.State != "held" || len(first.Attempts) != 1 || first.Attempts[0].Peer != "a" {
 		t.Errorf("of the first: %+v", first)
@@ -51,7 +51,7 @@ func TestExplainTaskNamesPeersAndReasons(t *testing.T) {
 // TestAHolderExplainsWhyATaskWaits: for a core there, and for peers.
 func TestAHolderExplainsWhyATaskWaits(t *testing.T) {
 	w, _ := lentOn(t, task.KindFunc)
-	id := w.nodes["home"].jobOrder[0].id
+	id := w.nodes["home"].allJobs[0].id
 	s := w.nodes["middle"].ExplainTask(id, 2)
 	if !slices.Equal(s.Waits, []string{"cores: 1 of 1 on this node in use by " + id.String(), "no other node is asking for work"}) {
 		s = w.nodes["thief"].ExplainTask(id, 2)
@@ -68,7 +68,7 @@ func TestAHolderExplainsWhyATaskWaits(t *testing.T) {
 // ended; and it counts how much each peer took for which home.
 func TestANodeRemembersWhatItLentOn(t *testing.T) {
 	w, _ := lentOn(t, task.KindProc)
-	id := w.nodes["home"].jobOrder[0].id
+	id := w.nodes["home"].allJobs[0].id
 	for !did[JobDone](w, "home") {
 		w.done("middle", time.Second)
 		w.done("thief", time.Second)
@@ -97,18 +97,18 @@ func TestANodeRemembersWhatItLentOn(t *testing.T) {
 
 // TestPassingIsBounded: the jobs that were here longest ago are forgotten, before those that are here still.
 func TestPassingIsBounded(t *testing.T) {
-	var p passing
-	var g given
+	var p transitLogs
+	var g outcomeCounts
 	for k := range uint64(3000) {
-		p.of(JobID{Seq: k}, func(id JobID) bool { return id.Seq == 7 }).tell(0, entry{})
-		g.count(1, "peer", &Outcome{Piece: Piece{Job: JobID{Home: PeerID(fmt.Sprint("run", k))}, Span: Span{0, 2}}})
+		p.ensureLog(JobID{Seq: k}, func(id JobID) bool { return id.Seq == 7 }).record(0, logEntry{})
+		g.record(1, "peer", &Outcome{Piece: Piece{Job: JobID{Home: PeerID(fmt.Sprint("run", k))}, Span: Span{0, 2}}})
 	}
 	sum := uint64(0)
-	for _, n := range g.by {
+	for _, n := range g.byKey {
 		sum += n.Tasks
 	}
-	if len(p.by) != maxPassing || len(p.order) != maxPassing || p.by[JobID{Seq: 2999}] == nil || p.by[JobID{Seq: 7}] == nil || len(g.by) > maxGiven+1 || sum != 6000 || g.by[givenKey{"peer", "run2999"}] == nil {
-		t.Errorf("%d stories, %d counts of %d tasks", len(p.by), len(g.by), sum)
+	if len(p.byJob) != maxTransitLogs || len(p.oldestFirst) != maxTransitLogs || p.byJob[JobID{Seq: 2999}] == nil || p.byJob[JobID{Seq: 7}] == nil || len(g.byKey) > maxOutcomeCounts+1 || sum != 6000 || g.byKey[outcomeCountKey{"peer", "run2999"}] == nil {
+		t.Errorf("%d stories, %d counts of %d tasks", len(p.byJob), len(g.byKey), sum)
 	}
 }
 
@@ -129,31 +129,31 @@ func TestStealsAreCountedByVictim(t *testing.T) {
 
 // TestCountsAreBounded: reasons and names are text from peers.
 func TestCountsAreBounded(t *testing.T) {
-	var r refusals
-	var s steals
+	var r refusalCounter
+	var s stealCounts
 	for k := range 5000 {
 		p, reason := PeerID(fmt.Sprint("p", k)), fmt.Sprint("reason ", k)
-		r.count(p, reason, 1, time.Duration(k/2)) // two at a time
-		s.failed(p, 0, reason)
-		s.failed("p0", 0, reason)
+		r.record(p, reason, 1, time.Duration(k/2)) // two at a time
+		s.recordFailure(p, 0, reason)
+		s.recordFailure("p0", 0, reason)
 	}
 	sum, others := uint64(0), uint64(0)
-	for _, n := range r.list() {
+	for _, n := range r.sorted() {
 		sum += n.Tasks
 		others = max(others, n.Times)
 	}
-	if len(r.by) > 2*maxRefusalKeys+1 || sum != 5000 || others != (5000-2*maxRefusalKeys)/2 {
-		t.Errorf("%d tasks in %d counts, %d refusals for other reasons", sum, len(r.by), others)
+	if len(r.byKey) > 2*maxRefusalKeys+1 || sum != 5000 || others != (5000-2*maxRefusalKeys)/2 {
+		t.Errorf("%d tasks in %d counts, %d refusals for other reasons", sum, len(r.byKey), others)
 	}
-	if len(s.by) > maxStealPeers+1 || len(s.by["p0"].Failed) > maxFailReasons+1 || len(s.by[""].Failed) > maxFailReasons+1 {
-		t.Errorf("%d peers, %d reasons", len(s.by), len(s.by["p0"].Failed))
+	if len(s.byPeer) > maxStealPeers+1 || len(s.byPeer["p0"].Failed) > maxFailReasons+1 || len(s.byPeer[""].Failed) > maxFailReasons+1 {
+		t.Errorf("%d peers, %d reasons", len(s.byPeer), len(s.byPeer["p0"].Failed))
 	}
 }
 
 // TestLacking: a peer lacks a directory after it has refused a proof, until it proves the directory; a peer that did not answer may have it.
 func TestLacking(t *testing.T) {
 	w := inDir(t)
-	id := w.nodes["home"].jobOrder[0].id
+	id := w.nodes["home"].allJobs[0].id
 	lacks := func() string {
 		terms, all, ok := w.nodes["home"].Lacking(id)
 		if !ok || terms.Where.Dir == nil {
@@ -188,7 +188,7 @@ func TestWhereabouts(t *testing.T) {
 	w.pass(5 * time.Second)
 	w.submit("home", 6, Terms{Estimate: time.Minute})
 	w.pass(time.Second)
-	id := w.nodes["home"].jobOrder[0].id
+	id := w.nodes["home"].allJobs[0].id
 	all := Span{0, 6}
 	if got := fmt.Sprint(w.nodes["home"].Whereabouts(id, all)); got != "[{0 home true } {1 a false }]" {
 		t.Errorf("at home: %v", got)
@@ -208,7 +208,7 @@ func TestWhereabouts(t *testing.T) {
 // TestWhereaboutsOfWhatWasLentOn: a node that holds tasks for others lists the peers that it lent them to.
 func TestWhereaboutsOfWhatWasLentOn(t *testing.T) {
 	w, _ := lentOn(t, task.KindFunc)
-	all := w.nodes["middle"].Whereabouts(w.nodes["home"].jobOrder[0].id, Span{0, 3})
+	all := w.nodes["middle"].Whereabouts(w.nodes["home"].allJobs[0].id, Span{0, 3})
 	if got := fmt.Sprint(all); got != "[{0 middle true } {1 thief false } {2 middle false }]" {
 		t.Errorf("%v", got)
 	}
@@ -235,11 +235,11 @@ func TestAJobSaysWhatItWaitsFor(t *testing.T) {
 	b.submit("node", 1, Terms{Name: "elsewhere", Kind: task.KindProc, Where: Where{On: []PeerID{"another"}}})
 	b.pass(time.Second)
 	node := b.nodes["node"]
-	for _, j := range node.jobOrder {
+	for _, j := range node.allJobs {
 		want := map[string]string{
 			"another":   "gpu: tenant lab is using 2 in the cluster, and its ceiling is 2",
 			"too many":  "gpu: the task needs 3, but the ceiling of tenant lab is 2, so it can never start (see filch up --share)",
-			"own":       "gpu: 3 of 3 on this node in use by lab/vision, " + node.jobOrder[0].id.String() + " and 1 more",
+			"own":       "gpu: 3 of 3 on this node in use by lab/vision, " + node.allJobs[0].id.String() + " and 1 more",
 			"elsewhere": "this node cannot run it: the node is not listed in --on; no other node is asking for work",
 		}[j.terms.Name]
 		got := node.WaitsFor(j.id)
@@ -268,7 +268,7 @@ func TestOnlyJobsThatCouldStartWaitForCores(t *testing.T) {
 		w.submit("home", c.tasks, c.terms)
 		w.pass(time.Second)
 		home := w.nodes["home"]
-		if got := home.WaitsForCores(home.jobOrder[0].id); got != c.want {
+		if got := home.WaitsForCores(home.allJobs[0].id); got != c.want {
 			t.Errorf("%s: WaitsForCores = %v, want %v", name, got, c.want)
 		}
 	}

@@ -22,8 +22,8 @@ type JobShare struct {
 // JobShares returns the shares of this home node's jobs that hold cores or wait for some, oldest job first. Children
 // and jobs that must stay on this machine are left out. If only is not empty, so are all jobs that it does not list.
 func (c *Core) JobShares(only ...JobID) (all []JobShare) {
-	jobs := c.competitors()
-	for i, share := range c.sharesOf(jobs) {
+	jobs := c.competingJobs()
+	for i, share := range c.estimateShares(jobs) {
 		switch first := jobs[i]; {
 		case len(only) > 0:
 			for _, id := range only {
@@ -41,33 +41,33 @@ func (c *Core) JobShares(only ...JobID) (all []JobShare) {
 			all = append(all, share)
 		}
 	}
-	slices.SortFunc(all, func(a, b JobShare) int { return cmp.Compare(c.jobs[a.Job].ordinal, c.jobs[b.Job].ordinal) })
+	slices.SortFunc(all, func(a, b JobShare) int { return cmp.Compare(c.jobs[a.Job].creationOrder, c.jobs[b.Job].creationOrder) })
 	return all
 }
 
-// competitors returns the jobs that share the cluster now, with only the first member of each cohort.
-func (c *home) competitors() (jobs jobSet) {
+// competingJobs returns the jobs that share the cluster now, with only the first member of each cohort.
+func (c *home) competingJobs() (jobs jobSet) {
 	add := func(list []*job) {
 		for _, j := range list {
-			if j.competes() && j.active() && (j.cohort == nil || j.cohort.members[0] == j) {
+			if j.competesForShare() && j.isActive() && (j.cohort == nil || j.cohort.members[0] == j) {
 				jobs.add(j)
 			}
 		}
 	}
-	add(c.distinct)
+	add(c.representatives)
 	for _, a := range c.accounts {
-		add(a.holding)
+		add(a.jobsWithCores)
 	}
 	return jobs
 }
 
-// sharesOf returns the share of each competitor.
-func (c *Core) sharesOf(jobs []*job) []JobShare {
+// estimateShares returns the share of each competitor.
+func (c *Core) estimateShares(jobs []*job) []JobShare {
 	if len(jobs) == 0 {
 		return nil
 	}
-	var accounts []*account
-	members := make(map[*account][]int) // indices into jobs
+	var accounts []*tenantAccount
+	members := make(map[*tenantAccount][]int) // indices into jobs
 	for i, j := range jobs {
 		a := j.usage.account
 		if members[a] == nil {
@@ -80,33 +80,33 @@ func (c *Core) sharesOf(jobs []*job) []JobShare {
 	total, held := c.clusterCores(), 0.0
 	var siblings []homeCores // other home nodes with jobs of the same declared tenants
 	var siblingWeight float64
-	tenants, wants := make([]portion, len(accounts)), make([]portion, len(jobs))
+	tenants, wants := make([]shareDemand, len(accounts)), make([]shareDemand, len(jobs))
 	for k, a := range accounts {
 		tenants[k].weight = c.localWeight(a)
-		siblingWeight += c.weightOf(a) - tenants[k].weight
-		siblings = append(siblings, a.elsewhere...)
+		siblingWeight += c.accountWeight(a) - tenants[k].weight
+		siblings = append(siblings, a.remoteCores...)
 		held += a.coresHeld()
 		for _, i := range members[a] {
-			j, n := jobs[i], float64(jobs[i].represents())
-			wants[i] = portion{weight: n * j.weight(), demand: n * float64(j.out+min(j.queue.Len(), c.spare(j))) * j.taskCores()}
+			j, n := jobs[i], float64(jobs[i].representedJobs())
+			wants[i] = shareDemand{weight: n * j.weight(), demand: n * float64(j.outstanding+min(j.queue.Len(), c.allowedTasks(j))) * j.taskCores()}
 			tenants[k].demand += wants[i].demand
 		}
 	}
-	rivals, strongest := c.rivalPortions(total, siblings)
-	tenants = append(append(tenants, rivals...), portion{weight: siblingWeight, demand: total})
-	divide(total, tenants)
+	rivals, strongest := c.rivalDemands(total, siblings)
+	tenants = append(append(tenants, rivals...), shareDemand{weight: siblingWeight, demand: total})
+	divideFairly(total, tenants)
 
 	shares, fair := make([]JobShare, len(jobs)), 0.0
 	for k, a := range accounts {
-		var parts []portion
+		var parts []shareDemand
 		for _, i := range members[a] {
 			parts = append(parts, wants[i])
 		}
-		divide(tenants[k].cores, parts)
+		divideFairly(tenants[k].fairCores, parts)
 		for n, i := range members[a] {
-			shares[i] = JobShare{Job: jobs[i].id, Held: jobs[i].coresHeld(), Fair: parts[n].cores / float64(jobs[i].represents())}
+			shares[i] = JobShare{Job: jobs[i].id, Held: jobs[i].coresHeld(), Fair: parts[n].fairCores / float64(jobs[i].representedJobs())}
 		}
-		fair += tenants[k].cores
+		fair += tenants[k].fairCores
 	}
 
 	// A waiting job is behind the party that is furthest above its own share: a local job, or the other home nodes.
@@ -117,7 +117,7 @@ func (c *Core) sharesOf(jobs []*job) []JobShare {
 			ahead = byExcess[1]
 		}
 		switch excess := ahead.Held - ahead.Fair; {
-		case !j.queued() || c.spare(j) == 0:
+		case !j.hasQueuedTasks() || c.allowedTasks(j) == 0:
 		case ahead.Job != j.id && ahead.Held > 0 && (strongest == "" || excess > max(0.5, fair-held)):
 			shares[i].BehindJob = ahead.Job
 		default:
@@ -130,25 +130,25 @@ func (c *Core) sharesOf(jobs []*job) []JobShare {
 // clusterCores returns the cores of all members, this node included.
 func (c *Core) clusterCores() float64 {
 	total := float64(c.cores)
-	for k := range c.near.members {
-		if m := &c.near.members[k]; m.Peer != c.cfg.ID {
+	for k := range c.cluster.members {
+		if m := &c.cluster.members[k]; m.Peer != c.cfg.ID {
 			total += float64(m.Cores)
 		}
 	}
 	return total
 }
 
-// rivalPortions returns the claims of the other home nodes, and the one that holds the most cores. A home node with
+// rivalDemands returns the claims of the other home nodes, and the one that holds the most cores. A home node with
 // waiting tasks is assumed to want all of the cluster's cores, and any other only its current cores. A node that has
 // not reported its weight counts as 1. Siblings get no portion, because they share the weight of a tenant with this
 // node.
-func (c *scout) rivalPortions(total float64, siblings []homeCores) (rivals []portion, strongest PeerID) {
-	var best *belief
-	held := func(b *belief) float64 { return b.service.cores() * b.weight.value() }
-	for k := range c.thief.beliefs {
-		b := &c.thief.beliefs[k]
-		waits := b.Surplus > 0 && c.now-b.at <= beliefLasts
-		if !b.isHome || b.Peer == c.cfg.ID || !waits && (b.service == 0 || c.now-b.reportedAt >= beliefLasts) {
+func (c *peerSelector) rivalDemands(total float64, siblings []homeCores) (rivals []shareDemand, strongest PeerID) {
+	var best *victimInfo
+	held := func(b *victimInfo) float64 { return b.service.cores() * b.weight.value() }
+	for k := range c.thief.victims {
+		b := &c.thief.victims[k]
+		waits := b.Surplus > 0 && c.now-b.updatedAt <= victimInfoTTL
+		if !b.isHome || b.Peer == c.cfg.ID || !waits && (b.service == 0 || c.now-b.reportedAt >= victimInfoTTL) {
 			continue
 		}
 		if best == nil || cmp.Or(cmp.Compare(held(b), held(best)), cmp.Compare(b.Surplus, best.Surplus)) > 0 {
@@ -157,17 +157,17 @@ func (c *scout) rivalPortions(total float64, siblings []homeCores) (rivals []por
 		switch {
 		case slices.ContainsFunc(siblings, func(s homeCores) bool { return s.home == b.Peer }):
 		case waits:
-			rivals = append(rivals, portion{weight: b.weight.value(), demand: total})
+			rivals = append(rivals, shareDemand{weight: b.weight.value(), demand: total})
 		default:
-			rivals = append(rivals, portion{weight: b.weight.value(), demand: held(b)})
+			rivals = append(rivals, shareDemand{weight: b.weight.value(), demand: held(b)})
 		}
 	}
 	return rivals, strongest
 }
 
 // rivalWeight returns the total weight of the other home nodes that hold or want cores, without the siblings.
-func (c *scout) rivalWeight(siblings []homeCores) (sum float64) {
-	rivals, _ := c.rivalPortions(0, siblings)
+func (c *peerSelector) rivalWeight(siblings []homeCores) (sum float64) {
+	rivals, _ := c.rivalDemands(0, siblings)
 	for _, r := range rivals {
 		sum += r.weight
 	}
@@ -175,24 +175,24 @@ func (c *scout) rivalWeight(siblings []homeCores) (sum float64) {
 }
 
 // A portion is one party's claim on cores that are divided by weight.
-type portion struct {
+type shareDemand struct {
 	weight, demand float64
-	cores          float64 // the result of divide
+	fairCores      float64 // the result of divide
 }
 
-// divide gives each party its weighted max-min fair part of total: a party that wants less than its share gets its
+// divideFairly gives each party its weighted max-min fair part of total: a party that wants less than its share gets its
 // demand, and the remaining parties divide the rest.
-func divide(total float64, parties []portion) {
-	var order []*portion
+func divideFairly(total float64, parties []shareDemand) {
+	var order []*shareDemand
 	weights := 0.0
 	for k := range parties {
 		if p := &parties[k]; p.weight > 0 {
 			order, weights = append(order, p), weights+p.weight
 		}
 	}
-	slices.SortStableFunc(order, func(a, b *portion) int { return cmp.Compare(a.demand/a.weight, b.demand/b.weight) })
+	slices.SortStableFunc(order, func(a, b *shareDemand) int { return cmp.Compare(a.demand/a.weight, b.demand/b.weight) })
 	for _, p := range order {
-		p.cores = min(p.demand, total*p.weight/max(weights, p.weight))
-		total, weights = total-p.cores, weights-p.weight
+		p.fairCores = min(p.demand, total*p.weight/max(weights, p.weight))
+		total, weights = total-p.fairCores, weights-p.weight
 	}
 }

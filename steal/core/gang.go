@@ -31,98 +31,98 @@ import (
 // devices, and ends like any other run.
 
 const (
-	// gangPatience is how long the first members of a new gang wait for the rest. Long tasks may hold the cores, so the
-	// timeout grows up to maxGangPatience. gangPause is the delay before a disbanded gang gathers again.
-	gangPatience    = 3 * time.Second
-	maxGangPatience = 5 * time.Minute
-	gangPause       = time.Second
-	// gangLate is how long a member may wait at its holder, for offered cores or for its turn to oversubscribe.
-	gangLate = 2 * entitledAfter
+	// minGatherTimeout is how long the first members of a new gang wait for the rest. Long tasks may hold the cores, so the
+	// timeout grows up to maxGatherTimeout. gangRetryDelay is the delay before a disbanded gang gathers again.
+	minGatherTimeout = 3 * time.Second
+	maxGatherTimeout = 5 * time.Minute
+	gangRetryDelay   = time.Second
+	// gangMemberTimeout is how long a member may wait at its holder, for offered cores or for its turn to oversubscribe.
+	gangMemberTimeout = 2 * oversubscribeDelay
 )
 
-// gangsKnown is a pseudo-resource in Offer.Free that marks a node which runs commands and supports gangs. Its amount is
+// gangCoresResource is a pseudo-resource in Offer.Free that marks a node which runs commands and supports gangs. Its amount is
 // the node's own free cores plus one thousandth. Offer.Cores cannot serve for this, because it may include other
 // thieves' cores and members are never sub-granted. An amount of 0 comes from an earlier release and means unknown.
-const gangsKnown = "+gang"
+const gangCoresResource = "+gang"
 
-// freeForGangs returns freeNamed plus the cores available to gang members from the given home node. These are the free
+// offeredResources returns freeNamedResources plus the cores available to gang members from the given home node. These are the free
 // cores, if there are any. Otherwise members oversubscribe, and may use all cores except the cores of that home node's
 // other members. No cores are offered then while members from another home node wait, since their gang may give up.
-func (c *machine) freeForGangs(home PeerID) []task.Need {
-	free := c.freeNamed()
+func (c *machine) offeredResources(home PeerID) []task.Need {
+	free := c.freeNamedResources()
 	if !slices.Contains(c.cfg.Kinds, task.KindProc) {
 		return free
 	}
-	cores := c.stock[ofCores].has - c.inUse() - c.keptOf(ofCores)
+	cores := c.resources[resCores].capacity - c.coresInUse() - c.reservedAmount(resCores)
 	if cores <= 0 {
-		cores = c.stock[ofCores].has
+		cores = c.resources[resCores].capacity
 		for p, r := range c.runs {
 			switch {
-			case r.gang && p.Job.Home == home:
+			case r.isGangMember && p.Job.Home == home:
 				cores -= r.cores
-			case r.gate != nil:
+			case r.gatedRun != nil:
 				cores = 0
 			}
 		}
 	}
-	return append(free, task.Need{Name: gangsKnown, Amount: 1 + max(0, cores)})
+	return append(free, task.Need{Name: gangCoresResource, Amount: 1 + max(0, cores)})
 }
 
-// takesOfGang returns how many gang members fit on the offering node. For other tasks there is no limit.
-func (o *Offer) takesOfGang(t *Terms) uint64 {
+// gangCapacity returns how many gang members fit on the offering node. For other tasks there is no limit.
+func (o *Offer) gangCapacity(t *Terms) uint64 {
 	for _, f := range o.Free {
-		if f.Name == gangsKnown && f.Amount > 0 && t.Gang > 0 {
+		if f.Name == gangCoresResource && f.Amount > 0 && t.Gang > 0 {
 			return uint64((f.Amount - 1) / t.Needs.CoresOrOne())
 		}
 	}
 	return 1<<64 - 1
 }
 
-// fillWithGang subtracts the cores of n gang members from the offer.
-func (o *Offer) fillWithGang(t *Terms, n uint64) {
+// subtractGangCores subtracts the cores of n gang members from the offer.
+func (o *Offer) subtractGangCores(t *Terms, n uint64) {
 	for k := range o.Free {
-		if f := &o.Free[k]; f.Name == gangsKnown && f.Amount > 0 {
+		if f := &o.Free[k]; f.Name == gangCoresResource && f.Amount > 0 {
 			f.Amount -= t.Needs.CoresOrOne() * task.Amount(n)
 		}
 	}
 }
 
-// gangs is the gang scheduling state of a job.
-type gangs struct {
-	gathers bool   // a gang is gathering; at most one per home node, see Core.gathering
-	number  uint64 // index of the gathering gang
-	ready   map[uint64]member
-	until   time.Duration // when the gathering times out
-	pause   time.Duration // no gang gathers before then
-	tries   int           // consecutive timeouts
-	since   time.Duration // when the next gang began to wait: at submission, or when its predecessor started
-	started []uint64      // gangs that have started and not finished
+// gangState is the gang scheduling state of a job.
+type gangState struct {
+	isGathering    bool   // a gang is gathering; at most one per home node, see Core.gathering
+	gatheringIndex uint64 // index of the gathering gang
+	readyMembers   map[uint64]gangMember
+	gatherDeadline time.Duration // when the gathering times out
+	nextGatherAt   time.Duration // no gang gathers before then
+	timeoutCount   int           // consecutive timeouts
+	waitingSince   time.Duration // when the next gang began to wait: at submission, or when its predecessor started
+	runningGangs   []uint64      // gangs that have started and not finished
 }
 
 // A member is a task of the gathering gang that has acquired its cores.
-type member struct {
+type gangMember struct {
 	attempt Attempt
-	at      PeerID
+	node    PeerID
 }
 
-// patience returns how long the first members wait for the rest: a quarter of the time that the gang has waited so far.
+// gatherTimeout returns how long the first members wait for the rest: a quarter of the time that the gang has waited so far.
 // If two gangs each hold part of the capacity, the older gang thus keeps its part longer and starts first. Jitter
 // breaks ties between gangs of equal age.
-func (c *home) patience(g *gangs) time.Duration {
-	d := min(max(gangPatience, (c.now-g.since)/4), maxGangPatience)
+func (c *home) gatherTimeout(g *gangState) time.Duration {
+	d := min(max(minGatherTimeout, (c.now-g.waitingSince)/4), maxGatherTimeout)
 	return d*9/10 + time.Duration(c.rng.Int64N(int64(d/5)))
 }
 
 // gangSpan returns the tasks of a gang.
 func (j *job) gangSpan(number uint64) Span {
 	n := uint64(j.terms.Gang)
-	return Span{number * n, min(j.n, number*n+n)}
+	return Span{number * n, min(j.taskCount, number*n+n)}
 }
 
 // nextGang returns the tasks of the gang that is next to leave the queue, even if it may not leave yet.
 func (j *job) nextGang() (s Span, ok bool) {
-	if j.gangs.gathers {
-		return j.gangSpan(j.gangs.number), true
+	if j.gang.isGathering {
+		return j.gangSpan(j.gang.gatheringIndex), true
 	}
 	for r := range j.queue.Runs() {
 		return j.gangSpan(r.Lo / uint64(j.terms.Gang)), true
@@ -130,37 +130,37 @@ func (j *job) nextGang() (s Span, ok bool) {
 	return Span{}, false
 }
 
-// queuedIn returns the number of queued tasks in s.
-func (j *job) queuedIn(s Span) (n uint64) {
+// countQueued returns the number of queued tasks in s.
+func (j *job) countQueued(s Span) (n uint64) {
 	for _, r := range j.queue.In(s) {
 		n += r.Len()
 	}
 	return n
 }
 
-// gangSpare returns how many of a job's tasks the gang rules allow to leave the queue now.
-func (c *home) gangSpare(j *job) uint64 {
+// allowedByGang returns how many of a job's tasks the gang rules allow to leave the queue now.
+func (c *home) allowedByGang(j *job) uint64 {
 	if j.terms.Gang == 0 {
 		return 1<<64 - 1
 	}
-	g := &j.gangs
+	g := &j.gang
 	s, ok := j.nextGang()
 	switch {
-	case !ok, j.grace, c.gathering != nil && !g.gathers:
+	case !ok, j.inGrace, c.gatheringJob != nil && !g.isGathering:
 		return 0
-	case !g.gathers && c.now < max(g.pause, c.gangRest):
-		c.serveAgain(max(g.pause, c.gangRest))
+	case !g.isGathering && c.now < max(g.nextGatherAt, c.nextGatherAt):
+		c.serveOffersAt(max(g.nextGatherAt, c.nextGatherAt))
 		return 0
 	}
-	if n := j.queuedIn(s); g.gathers || n == s.Len() {
+	if n := j.countQueued(s); g.isGathering || n == s.Len() {
 		return n
 	}
 	return 0
 }
 
-// wholeGang returns n, or 0 if n tasks are too few for the whole of a gang that has yet to begin gathering.
-func (j *job) wholeGang(n uint64) uint64 {
-	if n == 0 || j.terms.Gang == 0 || j.gangs.gathers {
+// wholeGangOrZero returns n, or 0 if n tasks are too few for the whole of a gang that has yet to begin gathering.
+func (j *job) wholeGangOrZero(n uint64) uint64 {
+	if n == 0 || j.terms.Gang == 0 || j.gang.isGathering {
 		return n
 	}
 	if s, _ := j.nextGang(); n < s.Len() {
@@ -169,134 +169,134 @@ func (j *job) wholeGang(n uint64) uint64 {
 	return n
 }
 
-// gather records that task i has left the queue. The first member of a gang starts the gathering and its timeout.
-func (c *home) gather(j *job, i uint64) {
-	g := &j.gangs
-	if j.terms.Gang == 0 || g.gathers {
+// beginGathering records that task i has left the queue. The first member of a gang starts the gathering and its timeout.
+func (c *home) beginGathering(j *job, i uint64) {
+	g := &j.gang
+	if j.terms.Gang == 0 || g.isGathering {
 		return
 	}
-	c.gathering = j
-	g.gathers, g.number, g.ready = true, i/uint64(j.terms.Gang), make(map[uint64]member)
-	g.until = c.now + c.patience(g)
-	c.alarm(g.until)
+	c.gatheringJob = j
+	g.isGathering, g.gatheringIndex, g.readyMembers = true, i/uint64(j.terms.Gang), make(map[uint64]gangMember)
+	g.gatherDeadline = c.now + c.gatherTimeout(g)
+	c.wakeAt(g.gatherDeadline)
 }
 
 // endGathering lets another gang gather.
 func (c *home) endGathering(j *job) {
-	j.gangs.gathers, j.gangs.ready = false, nil
-	c.gathering = nil
-	c.serveSoon()
-	c.stir()
+	j.gang.isGathering, j.gang.readyMembers = false, nil
+	c.gatheringJob = nil
+	c.serveOffersSoon()
+	c.recheckEntitlement()
 }
 
-// fullOfGang reports whether node m already holds as many members of a gang as it has cores for.
-func (c *grantor) fullOfGang(m *Member, s *source) bool {
-	d := c.downs[m.Peer]
+// isFullOfGangMembers reports whether node m already holds as many members of a gang as it has cores for.
+func (c *grantor) isFullOfGangMembers(m *Member, s *taskSource) bool {
+	d := c.downlinks[m.Peer]
 	if s.terms.Gang == 0 || d == nil || m.Cores == 0 { // 0 means that the node has not announced its cores
 		return false
 	}
 	n := uint64(0)
-	for _, h := range d.held(s.id()) {
+	for _, h := range d.holdsOf(s.jobID()) {
 		n += h.Len()
 	}
 	return n > 0 && task.Amount(n+1)*s.terms.Needs.CoresOrOne() > task.Count(int(m.Cores))
 }
 
-// gate reports to the home node that a gang member has its cores. The run waits until the whole gang is ready.
-func (c *Core) gate(e Run) {
+// reportGangMemberReady reports to the home node that a gang member has its cores. The run waits until the whole gang is ready.
+func (c *Core) reportGangMemberReady(e Run) {
 	if j := c.jobs[e.Piece.Job]; e.From == "" && j != nil {
-		c.memberReady(j, e.Piece, c.cfg.ID)
-	} else if u := c.ups[e.From]; u != nil && u.state == linkOpen {
+		c.handleGangMemberReady(j, e.Piece, c.cfg.ID)
+	} else if u := c.uplinks[e.From]; u != nil && u.state == linkOpen {
 		u.send(StartAsk{e.Piece})
 	}
 }
 
-// askForGangs resends StartAsk for all waiting gang members, in case a request or its answer was lost.
-func (u *uplink) askForGangs() {
-	for _, h := range u.order {
+// resendGangStartAsks resends StartAsk for all waiting gang members, in case a request or its answer was lost.
+func (u *uplink) resendGangStartAsks() {
+	for _, h := range u.jobList {
 		if h.terms.Gang == 0 {
 			continue
 		}
 		for k := range h.slots {
-			if u.core.waitsAtGate(h.piece(&h.slots[k])) && !u.core.halted(h.piece(&h.slots[k])) {
-				u.send(StartAsk{h.piece(&h.slots[k])})
+			if u.core.isWaitingForGang(h.pieceOf(&h.slots[k])) && !u.core.isHalted(h.pieceOf(&h.slots[k])) {
+				u.send(StartAsk{h.pieceOf(&h.slots[k])})
 			}
 		}
 	}
 }
 
-// memberReady records that a gang member has acquired its cores, and starts the gang if it was the last.
-func (c *Core) memberReady(j *job, p Piece, at PeerID) {
-	g, number := &j.gangs, p.Lo/uint64(j.terms.Gang)
+// handleGangMemberReady records that a gang member has acquired its cores, and starts the gang if it was the last.
+func (c *Core) handleGangMemberReady(j *job, p Piece, at PeerID) {
+	g, number := &j.gang, p.Lo/uint64(j.terms.Gang)
 	s := j.gangSpan(number)
-	if !g.gathers || g.number != number {
-		if slices.Contains(g.started, number) { // the answer was lost
-			c.start(p, at, c.hostsOf(j, s))
+	if !g.isGathering || g.gatheringIndex != number {
+		if slices.Contains(g.runningGangs, number) { // the answer was lost
+			c.startGangMember(p, at, c.gangHosts(j, s))
 		}
 		return
 	}
-	g.ready[p.Lo] = member{p.Attempt, at}
+	g.readyMembers[p.Lo] = gangMember{p.Attempt, at}
 	for i := s.Lo; i < s.Hi; i++ {
-		if m, ok := g.ready[i]; !ok || !c.holds(m.at, Piece{j.id, Span{i, i + 1}, m.attempt}) {
+		if m, ok := g.readyMembers[i]; !ok || !c.nodeHoldsPiece(m.node, Piece{j.id, Span{i, i + 1}, m.attempt}) {
 			return
 		}
 	}
-	ready := g.ready
-	g.started, g.tries, g.since = append(g.started, number), 0, c.now
+	ready := g.readyMembers
+	g.runningGangs, g.timeoutCount, g.waitingSince = append(g.runningGangs, number), 0, c.now
 	c.endGathering(j)
-	hosts := c.hostsOf(j, s)
+	hosts := c.gangHosts(j, s)
 	for i := s.Lo; i < s.Hi; i++ {
-		c.start(Piece{j.id, Span{i, i + 1}, ready[i].attempt}, ready[i].at, hosts)
+		c.startGangMember(Piece{j.id, Span{i, i + 1}, ready[i].attempt}, ready[i].node, hosts)
 	}
 }
 
-// start tells the node at to start a gang member.
-func (c *Core) start(p Piece, at PeerID, hosts []PeerID) {
+// startGangMember tells the node at to start a gang member.
+func (c *Core) startGangMember(p Piece, at PeerID, hosts []PeerID) {
 	if at == c.cfg.ID {
-		c.openGate(p, hosts)
-	} else if d := c.downs[at]; d != nil && d.open && !d.cut {
+		c.releaseGangRun(p, hosts)
+	} else if d := c.downlinks[at]; d != nil && d.epochOpen && !d.disconnected {
 		d.send(StartOK{Piece: p, Hosts: hosts})
 	}
 }
 
-// openHeld starts a gang member held for another home node. It checks the lease first, because the StartOK may have
+// startHeldGangMember starts a gang member held for another home node. It checks the lease first, because the StartOK may have
 // been delayed.
-func (c *Core) openHeld(u *uplink, m *StartOK) {
-	h := u.held(m.Piece.Job)
+func (c *Core) startHeldGangMember(u *uplink, m *StartOK) {
+	h := u.findJob(m.Piece.Job)
 	if h == nil || h.terms.Gang == 0 {
 		return
 	}
-	if k := h.find(m.Piece.Lo); k < len(h.slots) && h.slots[k].attempt == m.Piece.Attempt && c.leased(h, &h.slots[k]) {
-		c.openGate(m.Piece, m.Hosts)
+	if k := h.searchSlot(m.Piece.Lo); k < len(h.slots) && h.slots[k].attempt == m.Piece.Attempt && c.hasLeaseToStart(h, &h.slots[k]) {
+		c.releaseGangRun(m.Piece, m.Hosts)
 	}
 }
 
-// openGate passes a gang member's run to the engine.
-func (c *machine) openGate(p Piece, hosts []PeerID) {
+// releaseGangRun passes a gang member's run to the engine.
+func (c *machine) releaseGangRun(p Piece, hosts []PeerID) {
 	r := c.runs[p]
-	if r == nil || r.gate == nil || r.halted || r.taken {
+	if r == nil || r.gatedRun == nil || r.halted || r.preempted {
 		return
 	}
-	e := *r.gate
-	e.Hosts, r.gate, r.since = hosts, nil, c.now
+	e := *r.gatedRun
+	e.Hosts, r.gatedRun, r.startedAt = hosts, nil, c.now
 	c.emit(e)
 }
 
-// holds reports whether a node, which may be this node, holds a piece of a local job.
-func (c *Core) holds(at PeerID, p Piece) bool {
-	d := c.downs[at]
+// nodeHoldsPiece reports whether a node, which may be this node, holds a piece of a local job.
+func (c *Core) nodeHoldsPiece(at PeerID, p Piece) bool {
+	d := c.downlinks[at]
 	if at == c.cfg.ID {
-		d = c.local
+		d = c.localHolds
 	}
-	return d != nil && d.covers(p)
+	return d != nil && d.holdsPiece(p)
 }
 
-// hostsOf returns the nodes that hold a gang, in the order of its tasks.
-func (c *Core) hostsOf(j *job, s Span) []PeerID {
+// gangHosts returns the nodes that hold a gang, in the order of its tasks.
+func (c *Core) gangHosts(j *job, s Span) []PeerID {
 	hosts := make([]PeerID, s.Len())
-	for _, d := range append([]*downlink{c.local}, c.downList...) {
-		for _, h := range d.held(j.id) {
-			if both, ok := h.meet(s); ok {
+	for _, d := range append([]*downlink{c.localHolds}, c.activeDownlinks...) {
+		for _, h := range d.holdsOf(j.id) {
+			if both, ok := h.intersect(s); ok {
 				for i := both.Lo; i < both.Hi; i++ {
 					hosts[i-s.Lo] = d.peer
 				}
@@ -306,68 +306,68 @@ func (c *Core) hostsOf(j *job, s Span) []PeerID {
 	return hosts
 }
 
-// disbanded reports whether task i belongs to a gang that is neither started nor gathering. Holders that claim such a
+// isGangDisbanded reports whether task i belongs to a gang that is neither started nor gathering. Holders that claim such a
 // task are told to drop it.
-func (j *job) disbanded(i uint64) bool {
+func (j *job) isGangDisbanded(i uint64) bool {
 	if j.terms.Gang == 0 {
 		return false
 	}
 	number := i / uint64(j.terms.Gang)
-	return !slices.Contains(j.gangs.started, number) && !(j.gangs.gathers && j.gangs.number == number)
+	return !slices.Contains(j.gang.runningGangs, number) && !(j.gang.isGathering && j.gang.gatheringIndex == number)
 }
 
-// steerGangs disbands gangs that have lost a member or timed out.
-func (c *Core) steerGangs() {
-	if len(c.ganged) == 0 {
+// checkGangs disbands gangs that have lost a member or timed out.
+func (c *Core) checkGangs() {
+	if len(c.gangJobs) == 0 {
 		return
 	}
-	c.ganged = slices.DeleteFunc(c.ganged, func(j *job) bool { return c.jobs[j.id] != j })
-	if j := c.gathering; j != nil && (j.done || c.jobs[j.id] != j) {
+	c.gangJobs = slices.DeleteFunc(c.gangJobs, func(j *job) bool { return c.jobs[j.id] != j })
+	if j := c.gatheringJob; j != nil && (j.done || c.jobs[j.id] != j) {
 		c.endGathering(j)
 	}
-	for _, j := range c.ganged {
-		if !j.done && !j.past && !j.grace {
-			c.steerGangsOf(j)
+	for _, j := range c.gangJobs {
+		if !j.done && !j.inherited && !j.inGrace {
+			c.checkJobGangs(j)
 		}
 	}
 }
 
-func (c *Core) steerGangsOf(j *job) {
-	g := &j.gangs
-	for _, number := range slices.Clone(g.started) {
+func (c *Core) checkJobGangs(j *job) {
+	g := &j.gang
+	for _, number := range slices.Clone(g.runningGangs) {
 		s := j.gangSpan(number)
-		broken := j.queuedIn(s) > 0
-		if !broken && j.committedIn(s) < s.Len() {
+		broken := j.countQueued(s) > 0
+		if !broken && j.countCommitted(s) < s.Len() {
 			continue
 		}
-		g.started = slices.DeleteFunc(g.started, func(o uint64) bool { return o == number })
+		g.runningGangs = slices.DeleteFunc(g.runningGangs, func(o uint64) bool { return o == number })
 		if broken {
-			c.disband(j, s)
+			c.disbandGang(j, s)
 		}
 	}
-	if g.gathers && c.now >= g.until {
-		c.gangRest = c.now + c.patience(g)
-		g.tries++
-		c.breakUp(j)
-		g.pause = c.gangRest + c.jitter(gangPause)
-	} else if g.gathers {
-		c.alarm(g.until)
+	if g.isGathering && c.now >= g.gatherDeadline {
+		c.nextGatherAt = c.now + c.gatherTimeout(g)
+		g.timeoutCount++
+		c.abortGathering(j)
+		g.nextGatherAt = c.nextGatherAt + c.jitter(gangRetryDelay)
+	} else if g.isGathering {
+		c.wakeAt(g.gatherDeadline)
 	}
-	if s, ok := j.nextGang(); ok && !g.gathers && j.committedIn(s) > 0 && j.queuedIn(s)+j.committedIn(s) == s.Len() {
-		c.disband(j, s) // the gang was started by an earlier incarnation
+	if s, ok := j.nextGang(); ok && !g.isGathering && j.countCommitted(s) > 0 && j.countQueued(s)+j.countCommitted(s) == s.Len() {
+		c.disbandGang(j, s) // the gang was started by an earlier incarnation
 	}
 }
 
-// breakUp disbands the job's gathering gang, if there is one.
-func (c *Core) breakUp(j *job) {
-	if j.gangs.gathers {
+// abortGathering disbands the job's gathering gang, if there is one.
+func (c *Core) abortGathering(j *job) {
+	if j.gang.isGathering {
 		c.endGathering(j)
-		c.disband(j, j.gangSpan(j.gangs.number))
+		c.disbandGang(j, j.gangSpan(j.gang.gatheringIndex))
 	}
 }
 
-// committedIn returns the number of committed tasks in s.
-func (j *job) committedIn(s Span) (n uint64) {
+// countCommitted returns the number of committed tasks in s.
+func (j *job) countCommitted(s Span) (n uint64) {
 	for _, r := range j.state.In(s) {
 		if r.Value == taskCommitted {
 			n += r.Len()
@@ -376,13 +376,13 @@ func (j *job) committedIn(s Span) (n uint64) {
 	return n
 }
 
-// disband stops the remaining members of a gang, which restarts once all of them are back in the queue. If a member
+// disbandGang stops the remaining members of a gang, which restarts once all of them are back in the queue. If a member
 // already has an outcome, the remaining members fail instead.
-func (c *Core) disband(j *job, s Span) {
-	j.gangs.pause = c.now + c.jitter(gangPause)
-	c.serveAgain(j.gangs.pause)
-	if j.committedIn(s) == 0 {
-		j.tell(entry{Kind: storyEnded, Span: s, Peer: c.cfg.ID, Why: "not all tasks of its gang could start, so the whole gang starts again"})
+func (c *Core) disbandGang(j *job, s Span) {
+	j.gang.nextGatherAt = c.now + c.jitter(gangRetryDelay)
+	c.serveOffersAt(j.gang.nextGatherAt)
+	if j.countCommitted(s) == 0 {
+		j.logEvent(logEntry{Kind: logEnded, Span: s, Peer: c.cfg.ID, Why: "not all tasks of its gang could start, so the whole gang starts again"})
 		c.dropHolds(j.id, s)
 		return
 	}
@@ -394,74 +394,74 @@ func (c *Core) disband(j *job, s Span) {
 }
 
 const (
-	reasonGangBroken = "a task of its gang was lost after another had finished, so the gang cannot be restarted"
-	reasonGang       = "only the home node can assign the tasks of a gang"
-	reasonGangLate   = "the node has no room for a task of the gang"
+	reasonGangBroken   = "a task of its gang was lost after another had finished, so the gang cannot be restarted"
+	reasonGangHomeOnly = "only the home node can assign the tasks of a gang"
+	reasonGangNoRoom   = "the node has no room for a task of the gang"
 )
 
-// waitsForOthers reports whether a task that has left the queue belongs to a gang that has not started.
-func (j *job) waitsForOthers(i uint64) bool {
-	return j.terms.Gang > 0 && !slices.Contains(j.gangs.started, i/uint64(j.terms.Gang))
+// isWaitingForGang reports whether a task that has left the queue belongs to a gang that has not started.
+func (j *job) isWaitingForGang(i uint64) bool {
+	return j.terms.Gang > 0 && !slices.Contains(j.gang.runningGangs, i/uint64(j.terms.Gang))
 }
 
-// waitsAtGate reports whether a run holds its resources and is waiting for the rest of its gang.
-func (c *machine) waitsAtGate(p Piece) bool {
+// isWaitingForGang reports whether a run holds its resources and is waiting for the rest of its gang.
+func (c *machine) isWaitingForGang(p Piece) bool {
 	r := c.runs[p]
-	return r != nil && r.gate != nil
+	return r != nil && r.gatedRun != nil
 }
 
-// waitsForGang describes why a job's next gang has not started.
-func (c *home) waitsForGang(j *job) string {
+// gangWaitReason describes why a job's next gang has not started.
+func (c *home) gangWaitReason(j *job) string {
 	text := fmt.Sprintf("the gang needs room for all %d tasks at once", j.terms.Gang)
-	switch g := &j.gangs; {
-	case g.gathers:
-		text += fmt.Sprintf("; %d have room so far", len(g.ready))
-	case c.gathering != nil:
+	switch g := &j.gang; {
+	case g.isGathering:
+		text += fmt.Sprintf("; %d have room so far", len(g.readyMembers))
+	case c.gatheringJob != nil:
 		text += "; another gang is ahead of it"
-	case g.tries > 0:
-		text += fmt.Sprintf("; attempts so far: %d", g.tries)
+	case g.timeoutCount > 0:
+		text += fmt.Sprintf("; attempts so far: %d", g.timeoutCount)
 	}
 	return text
 }
 
-// returnGangs hands back gang members that did not find room promptly, because the rest of their gang is waiting.
-func (c *Core) returnGangs() {
-	if !c.comes(&c.gangsAt) {
+// returnLateGangMembers hands back gang members that did not find room promptly, because the rest of their gang is waiting.
+func (c *Core) returnLateGangMembers() {
+	if !c.consumeDeadline(&c.gangCheckAt) {
 		return
 	}
-	holders := c.gated()
-	for _, u := range c.upOrder {
-		for _, h := range u.order {
-			if h.terms.Gang == 0 || h.unstarted == 0 {
+	holders := c.jobsWaitingForGang()
+	for _, u := range c.activeUplinks {
+		for _, h := range u.jobList {
+			if h.terms.Gang == 0 || h.unstartedCount == 0 {
 				continue
 			}
 			var back []Piece
 			held := slices.ContainsFunc(holders, func(id JobID) bool { return id != h.id })
-			for _, q := range h.waiting() {
-				if c.now >= q.born+gangLate || held && !c.fits(&h.terms) {
-					back = append(back, h.piece(q))
+			for _, q := range h.unstartedSlots() {
+				if c.now >= q.receivedAt+gangMemberTimeout || held && !c.fits(&h.terms) {
+					back = append(back, h.pieceOf(q))
 				} else {
-					c.gangsAt = min(c.gangsAt, q.born+gangLate)
+					c.gangCheckAt = min(c.gangCheckAt, q.receivedAt+gangMemberTimeout)
 				}
 			}
-			u.handBack(h, back, reasonGangLate)
+			u.handBack(h, back, reasonGangNoRoom)
 		}
-		u.tidy()
+		u.pruneEmptyJobs()
 	}
-	if c.gangsAt != never {
-		c.alarm(c.gangsAt)
+	if c.gangCheckAt != never {
+		c.wakeAt(c.gangCheckAt)
 	}
 }
 
-// shut ends a run that was never passed to the engine. endShut reports the end later.
-func (c *machine) shut(p Piece) {
-	c.shuts = append(c.shuts, p)
-	c.alarm(c.now)
+// abortGatedRun ends a run that was never passed to the engine. finishAbortedRuns reports the end later.
+func (c *machine) abortGatedRun(p Piece) {
+	c.abortedRuns = append(c.abortedRuns, p)
+	c.wakeAt(c.now)
 }
 
-// endShut reports the runs that shut has ended as cancelled.
-func (c *Core) endShut() {
-	for p, ok := c.nextShut(); ok; p, ok = c.nextShut() {
-		c.finished(Finished{Piece: p, State: task.Cancelled})
+// finishAbortedRuns reports the runs that shut has ended as cancelled.
+func (c *Core) finishAbortedRuns() {
+	for p, ok := c.popAbortedRun(); ok; p, ok = c.popAbortedRun() {
+		c.handleFinished(Finished{Piece: p, State: task.Cancelled})
 	}
 }

@@ -139,10 +139,10 @@ func TestAWaitingGangDoesNotRun(t *testing.T) {
 	w.members()
 	w.submit("home", 3, aGang(3))
 	home := w.nodes["home"]
-	id, cores := home.jobOrder[0].id, func(PeerID) int { return 1 }
+	id, cores := home.allJobs[0].id, func(PeerID) int { return 1 }
 	w.pass(time.Second)
-	if home.jobOrder[0].out != 2 {
-		t.Fatalf("%d members hold cores, want 2", home.jobOrder[0].out)
+	if home.allJobs[0].outstanding != 2 {
+		t.Fatalf("%d members hold cores, want 2", home.allJobs[0].outstanding)
 	}
 	if n := home.Running(id, cores); n != 0 {
 		t.Errorf("%d are said to run", n)

@@ -26,108 +26,112 @@ type Holder struct {
 }
 
 const (
-	// markAhead makes a new mark lie 1/markAhead beyond the requested index, so that a million tasks need about sixty
+	// grantMarkHeadroom makes a new mark lie 1/grantMarkHeadroom beyond the requested index, so that a million tasks need about sixty
 	// writes.
-	markAhead = 4
-	// markPatience is how long an offer waits for a journal write before it is refused.
-	markPatience = 2 * time.Second
+	grantMarkHeadroom = 4
+	// journalWriteTimeout is how long an offer waits for a journal write before it is refused.
+	journalWriteTimeout = 2 * time.Second
 )
 
-const reasonJournal = "the home node cannot write its journal"
+const reasonJournalStalled = "the home node cannot write its journal"
 
-func (d *downlink) holder() Holder { return Holder{d.peer, d.at.inc, d.at.session} }
+func (d *downlink) holder() Holder {
+	return Holder{d.peer, d.helloStamp.incarnation, d.helloStamp.session}
+}
 
-// grantable returns the prefix of s that the journal already allows to be granted to a peer. It starts a journal write
+// journaledPrefix returns the prefix of s that the journal already allows to be granted to a peer. It starts a journal write
 // for the remainder.
-func (c *Core) grantable(j *job, d *downlink, s Span) Span {
+func (c *Core) journaledPrefix(j *job, d *downlink, s Span) Span {
 	if !j.terms.Durable {
 		return s
 	}
-	known := slices.Contains(j.granted.Peers, d.holder()) && !c.namesLost(j)
-	if !known || s.Hi > j.granted.Below {
-		c.mark(j, d.holder(), s.Hi)
+	known := slices.Contains(j.grantMark.Peers, d.holder()) && !c.journalListsLostHolder(j)
+	if !known || s.Hi > j.grantMark.Below {
+		c.writeGrantMark(j, d.holder(), s.Hi)
 	}
 	if !known {
 		return Span{s.Lo, s.Lo}
 	}
-	return Span{s.Lo, max(s.Lo, min(s.Hi, j.granted.Below))}
+	return Span{s.Lo, max(s.Lo, min(s.Hi, j.grantMark.Below))}
 }
 
-// namesLost reports whether the journal still lists a holder that this home node has given up on, but that may come
+// journalListsLostHolder reports whether the journal still lists a holder that this home node has given up on, but that may come
 // back with suspended commands. Once their tasks have gone to other peers, these commands must not be mistaken for the
 // current attempts after a restart.
-func (c *Core) namesLost(j *job) bool {
-	return j.terms.Sleep && slices.ContainsFunc(j.granted.Peers, func(h Holder) bool { return !c.mayHold(h) })
+func (c *Core) journalListsLostHolder(j *job) bool {
+	return j.terms.Sleep && slices.ContainsFunc(j.grantMark.Peers, func(h Holder) bool { return !c.mayStillHold(h) })
 }
 
-// outdated reports whether a peer returns with commands that the previous incarnation of this home node had given up
+// isOutdatedHolder reports whether a peer returns with commands that the previous incarnation of this home node had given up
 // on. The current attempts at these tasks may be on other nodes.
-func (j *job) outdated(d *downlink) bool {
-	return j.terms.Sleep && j.grace && !slices.ContainsFunc(j.granted.Peers, d.was)
+func (j *job) isOutdatedHolder(d *downlink) bool {
+	return j.terms.Sleep && j.inGrace && !slices.ContainsFunc(j.grantMark.Peers, d.isSameProcess)
 }
 
-// was reports whether the peer is the same process as h, regardless of its session.
-func (d *downlink) was(h Holder) bool { return h.Peer == d.peer && h.Incarnation == d.at.inc }
+// isSameProcess reports whether the peer is the same process as h, regardless of its session.
+func (d *downlink) isSameProcess(h Holder) bool {
+	return h.Peer == d.peer && h.Incarnation == d.helloStamp.incarnation
+}
 
-// mark starts a journal write that allows the holder to be granted tasks with an index less than below. Only one write
+// writeGrantMark starts a journal write that allows the holder to be granted tasks with an index less than below. Only one write
 // is in progress at a time; a grant that needs another write asks again afterwards.
-func (c *Core) mark(j *job, to Holder, below uint64) {
-	if j.marking != nil {
+func (c *Core) writeGrantMark(j *job, to Holder, below uint64) {
+	if j.pendingGrantMark != nil {
 		return
 	}
-	next := &Granted{Below: max(j.granted.Below, min(j.n, below+below/markAhead))}
-	for _, h := range j.granted.Peers {
-		if h != to && c.mayHold(h) {
+	next := &Granted{Below: max(j.grantMark.Below, min(j.taskCount, below+below/grantMarkHeadroom))}
+	for _, h := range j.grantMark.Peers {
+		if h != to && c.mayStillHold(h) {
 			next.Peers = append(next.Peers, h)
 		}
 	}
 	next.Peers = append(next.Peers, to)
-	j.marking, j.markedAt = next, c.now
+	j.pendingGrantMark, j.markWriteAt = next, c.now
 	c.emit(Mark{Job: j.id, Granted: *next})
 }
 
-// marked completes a journal write and resumes the grants that were waiting for it.
-func (c *Core) marked(id JobID) {
-	if j := c.jobs[id]; j != nil && j.marking != nil {
-		j.granted, j.marking = *j.marking, nil
-		c.serveSoon()
+// handleGrantMarkWritten completes a journal write and resumes the grants that were waiting for it.
+func (c *Core) handleGrantMarkWritten(id JobID) {
+	if j := c.jobs[id]; j != nil && j.pendingGrantMark != nil {
+		j.grantMark, j.pendingGrantMark = *j.pendingGrantMark, nil
+		c.serveOffersSoon()
 	}
 }
 
-// unmarked returns the reason for denying a peer tasks while a journal write is pending.
-func (j *job) unmarked() string {
-	if end := j.markedAt + markPatience; j.now < end {
-		j.serveAgain(end)
-		return reasonProving
+// journalWaitReason returns the reason for denying a peer tasks while a journal write is pending.
+func (j *job) journalWaitReason() string {
+	if end := j.markWriteAt + journalWriteTimeout; j.now < end {
+		j.serveOffersAt(end)
+		return reasonProofPending
 	}
-	return reasonJournal
+	return reasonJournalStalled
 }
 
-// mayHold reports whether h may still hold tasks that this home node granted.
-func (c *Core) mayHold(h Holder) bool {
-	d := c.downs[h.Peer]
+// mayStillHold reports whether h may still hold tasks that this home node granted.
+func (c *Core) mayStillHold(h Holder) bool {
+	d := c.downlinks[h.Peer]
 	switch {
-	case d == nil || !d.known: // it was a holder of the previous incarnation
-		return c.now < c.began+LeaseTTL
-	case d.was(h): // in any session, because a holder that gives up keeps its started tasks
-		return d.open || !d.empty()
+	case d == nil || !d.hasSentHello: // it was a holder of the previous incarnation
+		return c.now < c.startTime+LeaseTTL
+	case d.isSameProcess(h): // in any session, because a holder that gives up keeps its started tasks
+		return d.epochOpen || !d.holdsNothing()
 	}
-	return c.now < d.oldExpires
+	return c.now < d.oldLeaseExpiresAt
 }
 
-// greeted records that a peer has reported its full set during the grace period. When no awaited peer is left, the
+// noteHolderReconnected records that a peer has reported its full set during the grace period. When no awaited peer is left, the
 // grace period ends and unclaimed tasks are requeued. A peer that had given up on this home node is still awaited,
 // because tasks that it sub-granted may yet finish elsewhere.
-func (c *Core) greeted(d *downlink) {
-	for _, j := range c.jobOrder {
-		if !j.grace || j.past || !slices.Contains(j.awaited, d.holder()) {
+func (c *Core) noteHolderReconnected(d *downlink) {
+	for _, j := range c.allJobs {
+		if !j.inGrace || j.inherited || !slices.Contains(j.awaitedHolders, d.holder()) {
 			continue
 		}
-		j.awaited = slices.DeleteFunc(j.awaited, func(h Holder) bool { return h == d.holder() })
-		if len(j.awaited) == 0 {
-			c.endGraceOf(j)
-			c.settle(j, Span{0, j.n})
-			c.stoppedDue(j)
+		j.awaitedHolders = slices.DeleteFunc(j.awaitedHolders, func(h Holder) bool { return h == d.holder() })
+		if len(j.awaitedHolders) == 0 {
+			c.endJobGrace(j)
+			c.settleUnheld(j, Span{0, j.taskCount})
+			c.checkStopped(j)
 		}
 	}
 }

@@ -13,13 +13,13 @@ func TestNothingIsGrantedAboveTheMarkOnDisk(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"home": 0, "peer": 4})
 	w.busy = true
 	w.submit("home", 100, Terms{Name: "c", Kind: task.KindProc, Durable: true, Estimate: time.Second})
-	id := w.nodes["home"].jobOrder[0].id
+	id := w.nodes["home"].allJobs[0].id
 	w.know("peer", "home", 0, time.Minute)
 	w.pass(time.Second)
 	if n := len(messages[Grant](w, "home", "peer")); n > 0 {
 		t.Fatalf("%d grants, and the disk has nothing", n)
 	}
-	w.busy, w.disk[id] = false, *w.nodes["home"].jobs[id].marking
+	w.busy, w.disk[id] = false, *w.nodes["home"].jobs[id].pendingGrantMark
 	w.step("home", Marked{id})
 	for range 10 {
 		w.pass(time.Second) // checkMark looks at each grant
@@ -46,7 +46,7 @@ func restartsWhilePeersHave(t *testing.T, back, leaves bool) {
 	w.submit("home", 100, terms)
 	w.know("peer", "home", 0, time.Minute)
 	w.pass(time.Second)
-	id := w.nodes["home"].jobOrder[0].id
+	id := w.nodes["home"].allJobs[0].id
 	below := w.disk[id].Below
 	if len(w.runs["peer"]) != 2 || below > 10 {
 		t.Fatalf("%d run at the peer, and the mark is %d", len(w.runs["peer"]), below)
@@ -83,7 +83,7 @@ func restartsWhilePeersHave(t *testing.T, back, leaves bool) {
 func TestWhatIsLentOnOutlivesAHomeThatLeaves(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"home": 0, "middle": 1, "thief": 1, "other": 2})
 	terms := Terms{Name: "c", Kind: task.KindProc, Durable: true, Sleep: true, Estimate: 100 * time.Millisecond}
-	w.nodes["middle"].uplinkTo("home").window = 3
+	w.nodes["middle"].uplinkTo("home").stealWindow = 3
 	w.submit("home", 3, terms)
 	w.know("middle", "home", 0, time.Minute)
 	w.pass(time.Second)

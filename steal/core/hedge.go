@@ -11,53 +11,53 @@ import (
 // twice are hedged: functions, and commands that are declared idempotent.
 
 const (
-	hedgeEvery = 500 * time.Millisecond // interval between checks while a peer waits for work
-	hedgeMin   = 2 * time.Second        // a task is slow only after this time,
-	hedgeP90s  = 3                      // and after this multiple of the 90th percentile
-	hedgePart  = 20                     // at most one in this many tasks of a job has two attempts at once
-	hedgeKnown = 5                      // samples needed before a task can count as slow
+	hedgeInterval   = 500 * time.Millisecond // interval between checks while a peer waits for work
+	minHedgeDelay   = 2 * time.Second        // a task is slow only after this time,
+	hedgeP90Factor  = 3                      // and after this multiple of the 90th percentile
+	tasksPerHedge   = 20                     // at most one in this many tasks of a job has two attempts at once
+	minHedgeSamples = 5                      // samples needed before a task can count as slow
 )
 
-// hedgeSoon schedules a check for slow tasks. It is called while peers wait for work.
-func (c *Core) hedgeSoon() {
-	if c.hedgeAt == never {
-		c.hedgeAt = c.now + hedgeEvery
+// scheduleHedgeCheck schedules a check for slow tasks. It is called while peers wait for work.
+func (c *Core) scheduleHedgeCheck() {
+	if c.hedgeCheckAt == never {
+		c.hedgeCheckAt = c.now + hedgeInterval
 	}
-	c.alarm(c.hedgeAt)
+	c.wakeAt(c.hedgeCheckAt)
 }
 
-func (c *Core) hedgeDue() {
-	if !c.comes(&c.hedgeAt) {
+func (c *Core) checkStragglers() {
+	if !c.consumeDeadline(&c.hedgeCheckAt) {
 		return
 	}
 	may := false
-	for _, j := range c.jobOrder {
+	for _, j := range c.allJobs {
 		if j.mayHedge() {
 			may = true
 			c.hedgeJob(j)
 		}
 	}
 	if may {
-		c.hedgeSoon()
+		c.scheduleHedgeCheck()
 	}
 }
 
 // mayHedge reports whether a job is waiting only for tasks that are out, and these may be hedged.
 func (j *job) mayHedge() bool {
-	return !j.done && !j.paused && j.committed < j.n && !j.queued() && !j.terms.single() && !j.terms.Where.Local && j.est.known(j.terms.Name) >= hedgeKnown
+	return !j.done && !j.paused && j.committedCount < j.taskCount && !j.hasQueuedTasks() && !j.terms.forbidsDuplicates() && !j.terms.Where.Local && j.estimator.sampleCount(j.terms.Name) >= minHedgeSamples
 }
 
 // hedgeJob grants second attempts at a job's slow tasks to waiting peers.
 func (c *Core) hedgeJob(j *job) {
-	slow := max(hedgeP90s*c.est.p90(j.terms.Name), hedgeMin)
-	left := int(max(1, j.n/hedgePart)) - j.doubled()
-	for _, holder := range c.downList {
-		for _, h := range holder.held(j.id) {
-			if h.limbo != 0 || c.now-h.since < slow {
+	slow := max(hedgeP90Factor*c.estimator.p90(j.terms.Name), minHedgeDelay)
+	left := int(max(1, j.taskCount/tasksPerHedge)) - j.hedgedTaskCount()
+	for _, holder := range c.activeDownlinks {
+		for _, h := range holder.holdsOf(j.id) {
+			if h.limboUntil != 0 || c.now-h.grantedAt < slow {
 				continue
 			}
 			for i := h.Lo; i < h.Hi && left > 0; i++ {
-				if st, _ := j.state.Get(i); st == taskHeld && c.hedgeOne(j, i, holder, h.below) {
+				if st, _ := j.state.Get(i); st == taskHeld && c.hedgeTask(j, i, holder, h.subHolders) {
 					left--
 				}
 			}
@@ -65,16 +65,16 @@ func (c *Core) hedgeJob(j *job) {
 	}
 }
 
-// hedgeOne grants a second attempt at task i to the nearest suitable waiting peer, and reports whether it found one.
+// hedgeTask grants a second attempt at task i to the nearest suitable waiting peer, and reports whether it found one.
 // holder and the peers in below already have the first attempt.
-func (c *Core) hedgeOne(j *job, i uint64, holder *downlink, below []PeerID) bool {
+func (c *Core) hedgeTask(j *job, i uint64, holder *downlink, below []PeerID) bool {
 	var best *downlink
-	for _, d := range c.offering { // includes every waiting peer
-		if d != holder && d.waits() && !slices.Contains(below, d.peer) && (best == nil || d.level < best.level) && c.mayHedgeAt(j, i, d) {
+	for _, d := range c.offeringPeers { // includes every waiting peer
+		if d != holder && d.isWaitingForWork() && !slices.Contains(below, d.peer) && (best == nil || d.level < best.level) && c.mayHedgeAt(j, i, d) {
 			best = d
 		}
 	}
-	if best == nil || c.grantable(j, best, Span{i, i + 1}).Len() == 0 {
+	if best == nil || c.journaledPrefix(j, best, Span{i, i + 1}).Len() == 0 {
 		return false
 	}
 	offer := best.offers[0].N
@@ -83,9 +83,9 @@ func (c *Core) hedgeOne(j *job, i uint64, holder *downlink, below []PeerID) bool
 	return true
 }
 
-// doubled returns the number of tasks that have more than one attempt out.
-func (j *job) doubled() (n int) {
-	for _, r := range j.holds.In(Span{0, j.n}) {
+// hedgedTaskCount returns the number of tasks that have more than one attempt out.
+func (j *job) hedgedTaskCount() (n int) {
+	for _, r := range j.holdCounts.In(Span{0, j.taskCount}) {
 		if r.Value > 1 {
 			n += int(r.Len())
 		}
@@ -93,9 +93,9 @@ func (j *job) doubled() (n int) {
 	return n
 }
 
-// hedge grants a second attempt at the driver's request.
-func (c *Core) hedge(ev HedgeTask) {
-	if j, d := c.jobs[ev.Job], c.downs[ev.Peer]; j != nil && d != nil && d.open && !d.cut && c.mayHedgeAt(j, ev.Index, d) && c.grantable(j, d, Span{ev.Index, ev.Index + 1}).Len() > 0 {
+// handleHedgeTask grants a second attempt at the driver's request.
+func (c *Core) handleHedgeTask(ev HedgeTask) {
+	if j, d := c.jobs[ev.Job], c.downlinks[ev.Peer]; j != nil && d != nil && d.epochOpen && !d.disconnected && c.mayHedgeAt(j, ev.Index, d) && c.journaledPrefix(j, d, Span{ev.Index, ev.Index + 1}).Len() > 0 {
 		c.grantHedge(j, ev.Index, d, 0)
 	}
 }
@@ -104,35 +104,35 @@ func (c *Core) hedge(ev HedgeTask) {
 func (c *Core) mayHedgeAt(j *job, i uint64, d *downlink) bool {
 	one := Span{i, i + 1}
 	st, _ := j.state.Get(i)
-	out, _ := j.holds.Get(i)
-	if st != taskHeld || out != 1 || j.terms.single() || j.paused || j.past || c.spare(j) == 0 || j.noteAt(i).Suspect || len(c.grace.held(j.id)) > 0 || d.refused(c.now, j.id, one) || slices.Contains(j.missing.off, d.peer) {
+	out, _ := j.holdCounts.Get(i)
+	if st != taskHeld || out != 1 || j.terms.forbidsDuplicates() || j.paused || j.inherited || c.allowedTasks(j) == 0 || j.noteAt(i).Suspect || len(c.graceHolds.holdsOf(j.id)) > 0 || d.recentlyRefused(c.now, j.id, one) || slices.Contains(j.failures.avoidedNodes, d.peer) {
 		return false
 	}
-	if slices.ContainsFunc(d.held(j.id), func(h hold) bool { _, ok := h.meet(one); return ok }) {
+	if slices.ContainsFunc(d.holdsOf(j.id), func(h hold) bool { _, ok := h.intersect(one); return ok }) {
 		return false
 	}
-	return d.last.unable(d.peer, &j.terms) == "" && d.dirOf(j.id, &j.terms) == ""
+	return d.lastOffer.cannotRunReason(d.peer, &j.terms) == "" && d.checkDirProof(j.id, &j.terms) == ""
 }
 
 func (c *Core) grantHedge(j *job, i uint64, d *downlink, offer uint64) {
 	one := Span{i, i + 1}
-	a := j.issue(1)
-	p := Part{Piece: Piece{j.id, one, a}, Terms: j.terms.forHolders(), Warrant: c.issueWarrant(j.id, one, a, d.peer), Depth: 1, Fails: j.noteAt(i).Fails}
+	a := j.issueAttempt(1)
+	p := Part{Piece: Piece{j.id, one, a}, Terms: j.terms.withoutHomeFields(), Warrant: c.issueWarrant(j.id, one, a, d.peer), Depth: 1, Fails: j.noteAt(i).Fails}
 	c.countHold(j, one)
-	j.tell(entry{Kind: storyGranted, Span: one, Attempt: a, Peer: d.peer, Why: "the first attempt was slow, so a second one runs in parallel"})
-	c.grant(d, offer, []Part{p}, []hold{{Span: one, attempt: a, fences: j.terms.fences()}}, 0)
+	j.logEvent(logEntry{Kind: logGranted, Span: one, Attempt: a, Peer: d.peer, Why: "the first attempt was slow, so a second one runs in parallel"})
+	c.sendGrant(d, offer, []Part{p}, []hold{{Span: one, attempt: a, fenced: j.terms.needsFencing()}}, 0)
 }
 
-// runsBelow records that a peer already has a piece through another holder's sub-grant. While that attempt is live, the
+// recordSubHolder records that a peer already has a piece through another holder's sub-grant. While that attempt is live, the
 // peer is not offered a second attempt.
-func (c *grantor) runsBelow(p Piece, peer PeerID) {
-	for _, d := range c.downList {
-		if d.peer == peer || !slices.ContainsFunc(d.held(p.Job), func(h hold) bool { _, ok := h.meet(p.Span); return ok }) {
+func (c *grantor) recordSubHolder(p Piece, peer PeerID) {
+	for _, d := range c.activeDownlinks {
+		if d.peer == peer || !slices.ContainsFunc(d.holdsOf(p.Job), func(h hold) bool { _, ok := h.intersect(p.Span); return ok }) {
 			continue
 		}
-		for _, part := range d.takeOut(p.Job, p.Span, func(*hold) bool { return true }) {
-			part.below = append(slices.Clip(part.below), peer)
-			d.add(p.Job, part)
+		for _, part := range d.removeHolds(p.Job, p.Span, func(*hold) bool { return true }) {
+			part.subHolders = append(slices.Clip(part.subHolders), peer)
+			d.addHold(p.Job, part)
 		}
 	}
 }

@@ -17,16 +17,16 @@ func slowLast(t *testing.T, terms Terms) (w *concert, hangs PeerID) {
 	w.submit("home", 21, terms) // an odd number: the last one is not lent on
 	for range 40 {
 		w.pass(100 * time.Millisecond)
-		if w.nodes["home"].jobOrder[0].committed == 20 {
+		if w.nodes["home"].allJobs[0].committedCount == 20 {
 			break
 		}
 		w.done("a", 100*time.Millisecond)
-		if w.nodes["home"].jobOrder[0].committed < 20 {
+		if w.nodes["home"].allJobs[0].committedCount < 20 {
 			w.done("b", 100*time.Millisecond)
 		}
 	}
-	if w.nodes["home"].jobOrder[0].committed != 20 {
-		t.Fatalf("%d are committed", w.nodes["home"].jobOrder[0].committed)
+	if w.nodes["home"].allJobs[0].committedCount != 20 {
+		t.Fatalf("%d are committed", w.nodes["home"].allJobs[0].committedCount)
 	}
 	w.sent = nil
 	hangs = "a"
@@ -62,10 +62,10 @@ func TestCommandsAreNotHedged(t *testing.T) {
 // TestHedgeIsNotAskedTwice: a peer that already runs the task by way of another reports that once.
 func TestHedgeIsNotAskedTwice(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"home": 0, "a": 1, "b": 2})
-	for range hedgeKnown {
-		w.nodes["home"].est.learn("f", 100*time.Millisecond, 1)
+	for range minHedgeSamples {
+		w.nodes["home"].estimator.recordRunTime("f", 100*time.Millisecond, 1)
 	}
-	w.nodes["a"].uplinkTo("home").window = 2
+	w.nodes["a"].uplinkTo("home").stealWindow = 2
 	w.submit("home", 2, Terms{Estimate: time.Second})
 	w.know("a", "home", 0, time.Minute)
 	w.pass(100 * time.Millisecond)
@@ -87,11 +87,11 @@ func TestHedgeIsNotAskedTwice(t *testing.T) {
 func TestAChunkIsStoppedWhenNothingOfItIsWanted(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"home": 0, "a": 1, "b": 1})
 	for _, n := range w.nodes {
-		for range hedgeKnown {
-			n.est.learn("f", 10*time.Microsecond, 1)
+		for range minHedgeSamples {
+			n.estimator.recordRunTime("f", 10*time.Microsecond, 1)
 		}
 	}
-	w.nodes["a"].uplinkTo("home").window = 64
+	w.nodes["a"].uplinkTo("home").stealWindow = 64
 	w.step("home", Tick{})
 	w.submit("home", 64, Terms{})
 	w.know("a", "home", 0, time.Minute)
@@ -105,7 +105,7 @@ func TestAChunkIsStoppedWhenNothingOfItIsWanted(t *testing.T) {
 	if did[Halt](w, "a") {
 		t.Fatal("63 tasks are stopped that are wanted")
 	}
-	w.step("home", CancelJob{w.nodes["home"].jobOrder[0].id})
+	w.step("home", CancelJob{w.nodes["home"].allJobs[0].id})
 	w.settle()
 	if !did[Halt](w, "a") {
 		t.Error("the job is cancelled, and runs on")

@@ -9,12 +9,12 @@ import (
 // This file looks up and updates a peer's holds by task index, without scanning them all. A middle may hold thousands
 // of pieces that end in any order.
 
-func (d *downlink) held(id JobID) []hold { return d.jobs[id] }
+func (d *downlink) holdsOf(id JobID) []hold { return d.holdsByJob[id] }
 
-func (d *downlink) add(id JobID, h hold) {
-	l, ok := d.jobs[id]
+func (d *downlink) addHold(id JobID, h hold) {
+	l, ok := d.holdsByJob[id]
 	if !ok {
-		d.order = append(d.order, id)
+		d.jobIDs = append(d.jobIDs, id)
 	}
 	k, _ := slices.BinarySearchFunc(l, h.Lo, func(o hold, lo uint64) int {
 		if o.Lo <= lo {
@@ -22,18 +22,18 @@ func (d *downlink) add(id JobID, h hold) {
 		}
 		return 1
 	})
-	d.tangled = d.tangled || k > 0 && l[k-1].Hi > h.Lo || k < len(l) && l[k].Lo < h.Hi
-	d.jobs[id] = slices.Insert(l, k, h)
+	d.holdsOverlap = d.holdsOverlap || k > 0 && l[k-1].Hi > h.Lo || k < len(l) && l[k].Lo < h.Hi
+	d.holdsByJob[id] = slices.Insert(l, k, h)
 }
 
-// takeOut removes and returns the parts within s of all holds for which match returns true.
-func (d *downlink) takeOut(id JobID, s Span, match func(*hold) bool) (out []hold) {
-	l, ok := d.jobs[id]
+// removeHolds removes and returns the parts within s of all holds for which match returns true.
+func (d *downlink) removeHolds(id JobID, s Span, match func(*hold) bool) (out []hold) {
+	l, ok := d.holdsByJob[id]
 	if !ok {
 		return nil
 	}
 	from, to := 0, len(l)
-	if !d.tangled {
+	if !d.holdsOverlap {
 		from = sort.Search(len(l), func(k int) bool { return l[k].Hi > s.Lo })
 		to = from + sort.Search(len(l)-from, func(k int) bool { return l[from+k].Lo >= s.Hi })
 	}
@@ -41,7 +41,7 @@ func (d *downlink) takeOut(id JobID, s Span, match func(*hold) bool) (out []hold
 	left := store[:0]
 	for k := from; k < to; k++ {
 		h := l[k]
-		both, meets := h.meet(s)
+		both, meets := h.intersect(s)
 		if !meets || !match(&h) {
 			left = append(left, h)
 			continue
@@ -62,35 +62,35 @@ func (d *downlink) takeOut(id JobID, s Span, match func(*hold) bool) (out []hold
 	if len(out) == 0 {
 		return nil
 	}
-	if d.tangled {
+	if d.holdsOverlap {
 		slices.SortStableFunc(left, func(a, b hold) int { return cmp.Compare(a.Lo, b.Lo) })
 	}
 	if l = slices.Replace(l, from, to, left...); len(l) > 0 {
-		d.jobs[id] = l
+		d.holdsByJob[id] = l
 		return out
 	}
-	delete(d.jobs, id)
-	d.order = slices.DeleteFunc(d.order, func(o JobID) bool { return o == id })
-	d.tangled = d.tangled && !d.empty()
+	delete(d.holdsByJob, id)
+	d.jobIDs = slices.DeleteFunc(d.jobIDs, func(o JobID) bool { return o == id })
+	d.holdsOverlap = d.holdsOverlap && !d.holdsNothing()
 	return out
 }
 
-func (d *downlink) empty() bool { return len(d.jobs) == 0 }
+func (d *downlink) holdsNothing() bool { return len(d.holdsByJob) == 0 }
 
-// covers reports whether the peer holds all of a piece.
-func (d *downlink) covers(p Piece) bool {
-	l := d.held(p.Job)
-	if !d.tangled {
+// holdsPiece reports whether the peer holds all of a piece.
+func (d *downlink) holdsPiece(p Piece) bool {
+	l := d.holdsOf(p.Job)
+	if !d.holdsOverlap {
 		k := sort.Search(len(l), func(k int) bool { return l[k].Hi > p.Lo })
-		if l = l[k:]; len(l) > 0 && l[0].attempt == p.Attempt && p.Span.within(l[0].Span) {
+		if l = l[k:]; len(l) > 0 && l[0].attempt == p.Attempt && p.Span.isWithin(l[0].Span) {
 			return true // the usual case
 		}
 	}
 	var mine []Span
 	for _, h := range l {
-		if both, ok := h.meet(p.Span); ok && h.attempt == p.Attempt {
+		if both, ok := h.intersect(p.Span); ok && h.attempt == p.Attempt {
 			mine = append(mine, both)
 		}
 	}
-	return len(p.Span.minus(mine)) == 0
+	return len(p.Span.subtract(mine)) == 0
 }

@@ -15,115 +15,115 @@ const (
 	taskQueued taskState = iota + 1
 	taskHeld             // at least one hold is out, or may be after a restart
 	taskCommitted
-	taskAstray // it could not start here, and waits for another node
+	taskNeedsOtherNode // it could not start here, and waits for another node
 )
 
 // A job is home's record of a set of tasks.
 type job struct {
-	*moment
-	listing
-	id    JobID
-	terms Terms
-	n     uint64
+	*stepContext
+	listPosition
+	id        JobID
+	terms     Terms
+	taskCount uint64
 
-	state  Spans[taskState]
-	queue  Spans[bool]  // what of state is queued
-	astray Spans[bool]  // and what is astray
-	holds  Spans[uint8] // how many holds are out
-	notes  Spans[Note]  // what went wrong so far; no run where nothing did
+	state          Spans[taskState]
+	queue          Spans[bool]  // what of state is queued
+	needsOtherNode Spans[bool]  // and what is astray
+	holdCounts     Spans[uint8] // how many holds are out
+	notes          Spans[Note]  // what went wrong so far; no run where nothing did
 
-	attempts  uint32 // issued in this incarnation
-	committed uint64
-	out       uint64        // holds that are out, in tasks
-	since     time.Duration // submitted, or restored
-	grew      time.Duration // its last task came
-	arrivals  arrivals
-	nextTurn  time.Duration // when the next task may start by Terms.Every
+	attemptCount   uint32 // issued in this incarnation
+	committedCount uint64
+	outstanding    uint64        // holds that are out, in tasks
+	submittedAt    time.Duration // submitted, or restored
+	lastGrownAt    time.Duration // its last task came
+	arrivals       arrivalTimes
+	nextStartAt    time.Duration // when the next task may start by Terms.Every
 
-	cancelled, stopped, unconfirmedSent, done, paused bool
-	listed, uninvited                                 bool          // it is in core.queued; and no round of invitations has seen it there
-	held                                              string        // why, if it came back so after a restart
-	halted                                            bool          // and holders have to stop what they show of it
-	untold                                            time.Duration // until then a task may be without a description since the pause
-	cancelledAt                                       time.Duration
-	cutCancel                                         bool // the home ended while the journal took its cancel, and has only a part: see stoppedDue
-	unconfirmed                                       []vanished
-	unknown                                           bool     // an earlier incarnation may have granted tasks without a confirmed end
-	grace                                             bool     // and holders may still have them
-	awaited                                           []Holder // those, of a durable job
-	past                                              bool     // it is of an earlier incarnation, and nothing of it is granted or started: see inherit
+	cancelled, stopConfirmed, unconfirmedSent, done, paused bool
+	inQueueList, needsInviteRound                           bool          // it is in core.queued; and no round of invitations has seen it there
+	pauseReason                                             string        // why, if it came back so after a restart
+	halted                                                  bool          // and holders have to stop what they show of it
+	fetchGraceUntil                                         time.Duration // until then a task may be without a description since the pause
+	cancelledAt                                             time.Duration
+	cancelInterrupted                                       bool // the home ended while the journal took its cancel, and has only a part: see checkStopped
+	lostPieces                                              []lostPiece
+	hasUnknownHolders                                       bool     // an earlier incarnation may have granted tasks without a confirmed end
+	inGrace                                                 bool     // and holders may still have them
+	awaitedHolders                                          []Holder // those, of a durable job
+	inherited                                               bool     // it is of an earlier incarnation, and nothing of it is granted or started: see inherit
 
-	granted  Granted       // of a durable job: on disk
-	marking  *Granted      // is being written; nil: nothing is
-	markedAt time.Duration // since when
-	inputs   *inputs       // nil: nothing is known
-	unkept   Spans[bool]   // outcomes that the owner does not have yet, if the terms ask for receipts
-	owed     []owed
+	grantMark        Granted       // of a durable job: on disk
+	pendingGrantMark *Granted      // is being written; nil: nothing is
+	markWriteAt      time.Duration // since when
+	inputs           *inputFiles   // nil: nothing is known
+	awaitingOwner    Spans[bool]   // outcomes that the owner does not have yet, if the terms ask for receipts
+	deferredAcks     []deferredAck
 
-	losses   Spans[loss] // of tasks that were taken back
-	gangs    gangs
-	wishes   wishes
-	missing  missing
-	story    story
-	usage    usage
-	reclaim  reclaimState
-	tenant   *tenant    // nil: nothing of it was to be started yet
-	ceilings []*ceiling // that it is under
+	preemptions Spans[preemptionLoss] // of tasks that were taken back
+	gang        gangState
+	preferences preferenceCache
+	failures    startFailures
+	log         eventLog
+	usage       jobUsage
+	reclaim     reclaimState
+	tenant      *tenant    // nil: nothing of it was to be started yet
+	ceilings    []*ceiling // that it is under
 }
 
 // A vanished piece was lost with its holder, which may still be running it.
-type vanished struct {
+type lostPiece struct {
 	Span
-	attempt Attempt
-	peer    PeerID
+	attempt    Attempt
+	lostHolder PeerID
 }
 
 func (c *home) addJob(id JobID, t Terms) *job {
-	j := &job{moment: c.moment, id: id, terms: t, since: c.now, story: story{most: c.cfg.Story}, ceilings: c.ceilingsFor(&t)}
+	j := &job{stepContext: c.stepContext, id: id, terms: t, submittedAt: c.now, log: eventLog{maxEntries: c.cfg.Story}, ceilings: c.ceilingsFor(&t)}
 	c.jobs[id] = j
-	c.enlist(j)
+	c.registerJob(j)
 	c.openAccount(j)
-	c.addChildren(j)
-	if j.gangs.since = c.now; t.Gang > 0 {
-		c.ganged = append(c.ganged, j)
+	c.trackChildJob(j)
+	if j.gang.waitingSince = c.now; t.Gang > 0 {
+		c.gangJobs = append(c.gangJobs, j)
 	}
 	return j
 }
 
-func (c *Core) submit(ev Submit) {
+func (c *Core) submitJob(ev Submit) {
 	c.jobCount++
 	j := c.addJob(JobID{c.cfg.ID, c.cfg.Incarnation<<32 | c.jobCount}, ev.Terms)
-	j.learnFiles(ev.Files)
-	c.grow(j, ev.N)
+	j.recordInputFiles(ev.Files)
+	c.appendTasks(j, ev.N)
 	c.emit(Submitted{Ref: ev.Ref, Job: j.id, N: ev.N})
 }
 
-func (c *Core) extend(ev Extend) {
-	if j := c.jobs[ev.Job]; j != nil && !j.cancelled && !j.past && ev.N > 0 {
+func (c *Core) extendJob(ev Extend) {
+	if j := c.jobs[ev.Job]; j != nil && !j.cancelled && !j.inherited && ev.N > 0 {
 		j.reopen()
 		if ev.Past > 0 {
-			j.put(Span{j.n, j.n + ev.Past}, taskCommitted)
-			j.n, j.committed = j.n+ev.Past, j.committed+ev.Past
+			j.setState(Span{j.taskCount, j.taskCount + ev.Past}, taskCommitted)
+			j.taskCount, j.committedCount = j.taskCount+ev.Past, j.committedCount+ev.Past
 		}
-		c.grow(j, ev.N)
+		c.appendTasks(j, ev.N)
 	}
 }
 
-func (c *Core) grow(j *job, n uint64) {
-	oldest := j.n
+func (c *Core) appendTasks(j *job, n uint64) {
+	oldest := j.taskCount
 	for r := range j.queue.Runs() {
 		oldest = r.Lo
 		break
 	}
-	j.arrivals.add(c.now, j.n, oldest)
-	j.put(Span{j.n, j.n + n}, taskQueued)
-	j.n += n
-	j.grew = c.now
+	j.arrivals.add(c.now, j.taskCount, oldest)
+	j.setState(Span{j.taskCount, j.taskCount + n}, taskQueued)
+	j.taskCount += n
+	j.lastGrownAt = c.now
 	c.wakeJob(j)
 }
 
-// put moves tasks into a state.
-func (j *job) put(s Span, to taskState) {
+// setState moves tasks into a state.
+func (j *job) setState(s Span, to taskState) {
 	j.leaveCohort()
 	j.state.Set(s, to)
 	if to == taskQueued {
@@ -131,56 +131,56 @@ func (j *job) put(s Span, to taskState) {
 	} else {
 		j.queue.Clear(s)
 	}
-	if to == taskAstray {
-		j.astray.Set(s, true)
-		j.lists.straying.add(j)
-	} else if j.astray.Len() > 0 {
-		j.astray.Clear(s)
+	if to == taskNeedsOtherNode {
+		j.needsOtherNode.Set(s, true)
+		j.lists.jobsNeedingOtherNodes.add(j)
+	} else if j.needsOtherNode.Len() > 0 {
+		j.needsOtherNode.Clear(s)
 	}
 }
 
-// issue makes the next attempt at n tasks of a job.
-func (j *job) issue(n uint64) Attempt {
-	j.takeTurns(n)
-	j.attempts++
-	return Attempt{Incarnation: j.cfg.Incarnation, N: j.attempts}
+// issueAttempt makes the next attempt at n tasks of a job.
+func (j *job) issueAttempt(n uint64) Attempt {
+	j.consumeRateTokens(n)
+	j.attemptCount++
+	return Attempt{Incarnation: j.cfg.Incarnation, N: j.attemptCount}
 }
 
-// putHold records that a piece is out.
-func (c *home) putHold(j *job, d *downlink, h hold) {
-	d.add(j.id, h)
+// addHold records that a piece is out.
+func (c *home) addHold(j *job, d *downlink, h hold) {
+	d.addHold(j.id, h)
 	c.countHold(j, h.Span)
 }
 
 func (c *home) countHold(j *job, s Span) {
-	j.holds.update(s, func(n uint8) uint8 { return n + 1 })
-	j.countOut(int64(s.Len()))
+	j.holdCounts.update(s, func(n uint8) uint8 { return n + 1 })
+	j.addOutstanding(int64(s.Len()))
 	for _, r := range j.state.In(s) {
-		if r.Value == taskQueued || r.Value == taskAstray {
-			j.put(r.Span, taskHeld)
+		if r.Value == taskQueued || r.Value == taskNeedsOtherNode {
+			j.setState(r.Span, taskHeld)
 		}
 	}
 }
 
-// uncount is the other half: the hold is out of its downlink.
-func (c *home) uncount(j *job, s Span) {
-	j.holds.update(s, func(n uint8) uint8 { return n - 1 })
-	if j.countOut(-int64(s.Len())); j.terms.Where.MaxRunning > 0 || len(j.terms.Needs.Named)+len(j.ceilings) > 0 || j.reclaim.grantedAt > 0 {
-		c.serveSoon()
-		c.stir()
+// uncountHold is the other half: the hold is out of its downlink.
+func (c *home) uncountHold(j *job, s Span) {
+	j.holdCounts.update(s, func(n uint8) uint8 { return n - 1 })
+	if j.addOutstanding(-int64(s.Len())); j.terms.Where.MaxRunning > 0 || len(j.terms.Needs.Named)+len(j.ceilings) > 0 || j.reclaim.grantedAt > 0 {
+		c.serveOffersSoon()
+		c.recheckEntitlement()
 	}
-	for _, r := range j.holds.In(s) {
+	for _, r := range j.holdCounts.In(s) {
 		if r.Value == 0 {
-			j.holds.Clear(r.Span)
+			j.holdCounts.Clear(r.Span)
 		}
 	}
 }
 
-// settle decides about tasks that have neither a holder nor an outcome: they are queued again.
-func (c *Core) settle(j *job, s Span) {
+// settleUnheld decides about tasks that have neither a holder nor an outcome: they are queued again.
+func (c *Core) settleUnheld(j *job, s Span) {
 	c.requeue(j, s)
-	if j.past {
-		c.settlePast(j, s)
+	if j.inherited {
+		c.cancelUnheldTasks(j, s)
 	}
 }
 
@@ -190,12 +190,12 @@ func (c *Core) requeue(j *job, s Span) {
 			continue
 		}
 		var out []Span
-		for _, h := range j.holds.In(r.Span) {
+		for _, h := range j.holdCounts.In(r.Span) {
 			out = append(out, h.Span)
 		}
-		for _, free := range r.Span.minus(out) {
-			j.put(free, taskQueued)
-			j.stray(free)
+		for _, free := range r.Span.subtract(out) {
+			j.setState(free, taskQueued)
+			j.setAsideForOtherNodes(free)
 			c.wakeJob(j)
 		}
 	}
@@ -203,13 +203,13 @@ func (c *Core) requeue(j *job, s Span) {
 
 // commit records the outcome of a span of which nothing is committed, and stops the attempts that are still out.
 func (c *Core) commit(j *job, o Commit) {
-	c.record(j, o)
-	if len(j.holds.In(o.Piece.Span)) > 0 {
+	c.recordOutcome(j, o)
+	if len(j.holdCounts.In(o.Piece.Span)) > 0 {
 		c.dropHolds(j.id, o.Piece.Span)
 	}
 }
 
-func (c *Core) record(j *job, o Commit) {
+func (c *Core) recordOutcome(j *job, o Commit) {
 	for _, r := range j.state.In(o.Piece.Span) {
 		if r.Value == taskCommitted {
 			panic("core: " + o.Piece.String() + " is committed twice")
@@ -218,17 +218,17 @@ func (c *Core) record(j *job, o Commit) {
 	if n, ok := j.notes.Get(o.Piece.Lo); ok {
 		o.Fails = n.Fails + min(n.Losses, math.MaxUint8-n.Fails)
 	}
-	j.put(o.Piece.Span, taskCommitted)
+	j.setState(o.Piece.Span, taskCommitted)
 	j.inputs.forget(o.Piece.Span)
-	j.endTried(o.Piece)
-	j.committed += o.Piece.Len()
-	c.endedAt(j, o.Host, o.Piece.Len())
+	j.forgetTried(o.Piece)
+	j.committedCount += o.Piece.Len()
+	c.countSpreadOutcome(j, o.Host, o.Piece.Len())
 	if j.terms.Receipts && o.State != task.Cancelled && !o.Owner && (o.Host != c.cfg.ID || j.terms.Origin) { // here, too, files come into a snapshot later
-		j.unkept.Set(o.Piece.Span, true)
+		j.awaitingOwner.Set(o.Piece.Span, true)
 	}
 	c.emit(c.offerRerun(j, o))
-	j.tell(entry{Kind: storyCommitted, Span: o.Piece.Span, Attempt: o.Piece.Attempt, Peer: o.Host, Why: o.ended(), Ended: o.State})
-	if j.committed == j.n && !j.done {
+	j.logEvent(logEntry{Kind: logCommitted, Span: o.Piece.Span, Attempt: o.Piece.Attempt, Peer: o.Host, Why: o.resultText(), Ended: o.State})
+	if j.committedCount == j.taskCount && !j.done {
 		j.done = true
 		c.emit(JobDone{j.id})
 	}
@@ -236,144 +236,144 @@ func (c *Core) record(j *job, o Commit) {
 
 // dropHolds has all holders of a span stop and forget their parts.
 func (c *Core) dropHolds(id JobID, s Span) {
-	for _, h := range c.local.held(id) {
-		if _, ok := h.meet(s); ok {
-			c.halt(Piece{id, h.Span, h.attempt})
+	for _, h := range c.localHolds.holdsOf(id) {
+		if _, ok := h.intersect(s); ok {
+			c.haltRun(Piece{id, h.Span, h.attempt})
 		}
 	}
-	for _, d := range c.downList {
-		for _, h := range d.held(id) {
-			if both, ok := h.meet(s); ok && h.limbo == 0 {
-				d.collect(&d.drops, Piece{id, both, h.attempt})
+	for _, d := range c.activeDownlinks {
+		for _, h := range d.holdsOf(id) {
+			if both, ok := h.intersect(s); ok && h.limboUntil == 0 {
+				d.queuePiece(&d.pendingDrops, Piece{id, both, h.attempt})
 			}
 		}
 	}
 }
 
-// startOwn starts the next task of a job of our own on our own cores.
-func (c *Core) startOwn(j *job) bool {
-	spare := c.spareHere(j)
-	if j.committed == j.n || spare == 0 || !c.fits(&j.terms) || c.barredJob(j) != "" {
+// startLocalTask starts the next task of a job of our own on our own cores.
+func (c *Core) startLocalTask(j *job) bool {
+	spare := c.allowedLocally(j)
+	if j.committedCount == j.taskCount || spare == 0 || !c.fits(&j.terms) || c.jobExclusionReason(j) != "" {
 		return false
 	}
-	for r := range j.queuedFor("") {
+	for r := range j.queuedSpansFor("") {
 		s := Span{r.Lo, r.Lo + 1}
 		n := j.noteAt(r.Lo)
 		susp := n.Suspect
 		if !susp {
-			s.Hi = r.Lo + c.chunkOf(&j.terms, min(spare, j.alike(r.Span).Len()), ownChunk)
+			s.Hi = r.Lo + c.batchSizeUpTo(&j.terms, min(spare, j.uniformPrefix(r.Span).Len()), maxLocalBatchSize)
 		}
-		c.gather(j, s.Lo)
-		a := j.issue(s.Len())
-		c.putHold(j, c.local, hold{Span: s, attempt: a, suspect: susp, recorded: susp, known: true})
+		c.beginGathering(j, s.Lo)
+		a := j.issueAttempt(s.Len())
+		c.addHold(j, c.localHolds, hold{Span: s, attempt: a, suspect: susp, startRecorded: susp, knownStarted: true})
 		p := Piece{j.id, s, a}
-		j.tell(entry{Kind: storyStarted, Span: s, Attempt: a, Peer: c.cfg.ID, Why: "the home node had a free core", Choice: Choice{Task: c.est.of(&j.terms)}})
-		c.run(Run{Piece: p, Terms: j.terms, Suspect: susp, Fails: n.Fails, Safe: j.safe(r.Lo)}, j.arrived(r.Lo))
+		j.logEvent(logEntry{Kind: logStarted, Span: s, Attempt: a, Peer: c.cfg.ID, Why: "the home node had a free core", Choice: Choice{Task: c.estimator.meanRunTime(&j.terms)}})
+		c.startRun(Run{Piece: p, Terms: j.terms, Suspect: susp, Fails: n.Fails, Safe: j.protectedRunTime(r.Lo)}, j.arrivalTime(r.Lo))
 		return true
 	}
 	return false
 }
 
-// ranAtHome is the end of a run on our own cores of our own task.
-func (c *Core) ranAtHome(ev Finished, o Outcome, r *running) {
+// finishLocalRun is the end of a run on our own cores of our own task.
+func (c *Core) finishLocalRun(ev Finished, o Outcome, r *activeRun) {
 	j := c.jobs[ev.Piece.Job]
 	if j == nil {
 		return
 	}
 	if ev.State == task.Cancelled {
-		if r.takenFor() != "" {
-			j.tookBack(ev.Piece, c.cfg.ID, ev.Ran, r.takenFor())
+		if r.preemptionReason() != "" {
+			j.recordPreemption(ev.Piece, c.cfg.ID, ev.Ran, r.preemptionReason())
 		}
-		c.withoutOutcome(j, ev.Piece)
+		c.requeueLocalPiece(j, ev.Piece)
 		return
 	}
-	c.learnRun(&j.terms, &o)
-	c.homeOutcome(c.local, &o)
+	c.learnRunTime(&j.terms, &o)
+	c.handleOutcomeAtHome(c.localHolds, &o)
 }
 
-// homeClaim answers "I hold this", when home holds it to be otherwise or not.
-func (c *Core) homeClaim(d *downlink, q *Claim) {
+// handleClaimAtHome answers "I hold this", when home holds it to be otherwise or not.
+func (c *Core) handleClaimAtHome(d *downlink, q *Claim) {
 	j := c.jobs[q.Job]
 	if j == nil { // gone: forgotten, or of an incarnation that had no journal
 		switch q.State {
 		case ClaimUnstarted, ClaimRunning, ClaimSub:
-			d.collect(&d.drops, q.Piece)
+			d.queuePiece(&d.pendingDrops, q.Piece)
 		default:
-			d.collect(&d.recordeds, q.Piece)
+			d.queuePiece(&d.pendingRecorded, q.Piece)
 		}
 		return
 	}
 	switch q.State {
 	case ClaimEnded: // its outcome follows, and may take long
-		if !d.covers(q.Piece) && len(j.holds.In(q.Span)) > 0 {
+		if !d.holdsPiece(q.Piece) && len(j.holdCounts.In(q.Span)) > 0 {
 			c.moveHolds(j, d, q, q.Span)
 		}
 		return
 	case ClaimKilled, ClaimGoneUp:
-		c.takeEnd(d, &End{Piece: q.Piece, Kind: EndKilled, Warrant: q.Warrant})
+		c.handleEnd(d, &End{Piece: q.Piece, Kind: EndKilled, Warrant: q.Warrant})
 		return
 	case ClaimLost:
-		c.takeEnd(d, &End{Piece: q.Piece, Kind: EndLost, Warrant: q.Warrant})
+		c.handleEnd(d, &End{Piece: q.Piece, Kind: EndLost, Warrant: q.Warrant})
 		return
 	}
 	var mine []Span
-	for _, h := range d.held(j.id) {
-		if both, ok := h.meet(q.Span); ok && h.attempt == q.Attempt {
+	for _, h := range d.holdsOf(j.id) {
+		if both, ok := h.intersect(q.Span); ok && h.attempt == q.Attempt {
 			mine = append(mine, both)
 		}
 	}
 	for _, s := range mine {
-		for _, part := range d.takeOut(j.id, s, func(h *hold) bool { return h.attempt == q.Attempt }) {
-			part.limbo = 0
-			d.add(j.id, part)
+		for _, part := range d.removeHolds(j.id, s, func(h *hold) bool { return h.attempt == q.Attempt }) {
+			part.limboUntil = 0
+			d.addHold(j.id, part)
 		}
 		c.dropCommitted(j, d, Piece{j.id, s, q.Attempt})
 	}
-	for _, s := range q.Span.minus(mine) {
-		c.claimElsewhere(j, d, q, s)
+	for _, s := range q.Span.subtract(mine) {
+		c.handleUnrecordedClaim(j, d, q, s)
 	}
 }
 
 // dropCommitted tells a holder to drop what of its piece has an outcome, or all of it if the job is halted.
 func (c *Core) dropCommitted(j *job, d *downlink, p Piece) {
 	for _, r := range j.state.In(p.Span) {
-		if r.Value == taskCommitted || j.halted || j.disbanded(r.Lo) {
-			d.collect(&d.drops, Piece{j.id, r.Span, p.Attempt})
+		if r.Value == taskCommitted || j.halted || j.isGangDisbanded(r.Lo) {
+			d.queuePiece(&d.pendingDrops, Piece{j.id, r.Span, p.Attempt})
 		}
 	}
 }
 
-// claimElsewhere decides about part s of a claim that home has no record of on
+// handleUnrecordedClaim decides about part s of a claim that home has no record of on
 // this channel: an orphan, or a holder from before a restart.
-func (c *Core) claimElsewhere(j *job, d *downlink, q *Claim, s Span) {
+func (c *Core) handleUnrecordedClaim(j *job, d *downlink, q *Claim, s Span) {
 	moved := c.moveHolds(j, d, q, s)
 	slices.SortFunc(moved, func(a, b Span) int { return int(a.Lo) - int(b.Lo) })
-	for _, rest := range s.minus(moved) {
-		c.adopt(j, d, q, rest)
+	for _, rest := range s.subtract(moved) {
+		c.adoptClaim(j, d, q, rest)
 	}
 }
 
 // moveHolds has a peer that runs or has run part s of a claim be its holder, in the place of the one that it came from. It returns what other channels
 // hold of it.
 func (c *Core) moveHolds(j *job, d *downlink, q *Claim, s Span) (moved []Span) {
-	for _, o := range c.downList {
+	for _, o := range c.activeDownlinks {
 		if o == d {
 			continue
 		}
-		for _, h := range slices.Clone(o.held(j.id)) {
-			both, ok := h.meet(s)
+		for _, h := range slices.Clone(o.holdsOf(j.id)) {
+			both, ok := h.intersect(s)
 			if !ok || h.attempt != q.Attempt {
 				continue
 			}
 			moved = append(moved, both)
 			if q.State != ClaimRunning && q.State != ClaimEnded {
-				d.collect(&d.drops, Piece{j.id, both, q.Attempt})
+				d.queuePiece(&d.pendingDrops, Piece{j.id, both, q.Attempt})
 				continue
 			}
-			for _, part := range o.takeOut(j.id, both, func(x *hold) bool { return x.attempt == q.Attempt }) {
-				o.collect(&o.drops, Piece{j.id, part.Span, q.Attempt})
-				part.epoch, part.n, part.limbo, part.known = d.epoch, 0, 0, true
-				d.add(j.id, part)
+			for _, part := range o.removeHolds(j.id, both, func(x *hold) bool { return x.attempt == q.Attempt }) {
+				o.queuePiece(&o.pendingDrops, Piece{j.id, part.Span, q.Attempt})
+				part.epoch, part.grantNumber, part.limboUntil, part.knownStarted = d.epoch, 0, 0, true
+				d.addHold(j.id, part)
 				c.dropCommitted(j, d, Piece{j.id, part.Span, q.Attempt})
 			}
 		}
@@ -381,74 +381,74 @@ func (c *Core) moveHolds(j *job, d *downlink, q *Claim, s Span) (moved []Span) {
 	return moved
 }
 
-// adopt records the claiming peer as the holder of a piece that is queued, or may be held since before a
+// adoptClaim records the claiming peer as the holder of a piece that is queued, or may be held since before a
 // restart. A piece that another peer holds under another
 // attempt is dropped: it is not wanted twice.
-func (c *Core) adopt(j *job, d *downlink, q *Claim, s Span) {
-	forged := !c.genuine(q.Piece, &q.Warrant)
+func (c *Core) adoptClaim(j *job, d *downlink, q *Claim, s Span) {
+	forged := !c.verifyWarrant(q.Piece, &q.Warrant)
 	if forged {
 		c.stats.ForgedOutcomes++
 	}
-	if forged || j.outdated(d) {
-		d.collect(&d.drops, Piece{j.id, s, q.Attempt})
+	if forged || j.isOutdatedHolder(d) {
+		d.queuePiece(&d.pendingDrops, Piece{j.id, s, q.Attempt})
 		return
 	}
-	before := c.grace.takeOut(j.id, s, func(*hold) bool { return true })
+	before := c.graceHolds.removeHolds(j.id, s, func(*hold) bool { return true })
 	for _, g := range before {
-		c.uncount(j, g.Span)
+		c.uncountHold(j, g.Span)
 		c.requeue(j, g.Span)
 	}
 	for _, r := range j.state.In(s) {
 		p := Piece{j.id, r.Span, q.Attempt}
-		if r.Value == taskHeld || j.hasFailed(p) {
-			d.collect(&d.drops, p)
+		if r.Value == taskHeld || j.hasCountedFailure(p) {
+			d.queuePiece(&d.pendingDrops, p)
 			continue
 		}
-		c.putHold(j, d, hold{Span: r.Span, attempt: q.Attempt, epoch: d.epoch, known: q.State != ClaimUnstarted, fences: j.terms.fences()})
-		c.confirm(p)
-		j.tell(entry{Kind: storyAdopted, Span: r.Span, Attempt: q.Attempt, Peer: d.peer, Why: "the node reconnected and still had the task"})
+		c.addHold(j, d, hold{Span: r.Span, attempt: q.Attempt, epoch: d.epoch, knownStarted: q.State != ClaimUnstarted, fenced: j.terms.needsFencing()})
+		c.confirmAttemptEnded(p)
+		j.logEvent(logEntry{Kind: logAdopted, Span: r.Span, Attempt: q.Attempt, Peer: d.peer, Why: "the node reconnected and still had the task"})
 		if r.Value == taskCommitted || j.halted || j.terms.Gang > 0 {
-			d.collect(&d.drops, p)
+			d.queuePiece(&d.pendingDrops, p)
 		}
 	}
-	if j.terms.single() { // a holder of an old attempt may hand it back at once, while a newer one runs elsewhere
+	if j.terms.forbidsDuplicates() { // a holder of an old attempt may hand it back at once, while a newer one runs elsewhere
 		for _, g := range before {
-			c.putHold(j, c.grace, g)
+			c.addHold(j, c.graceHolds, g)
 		}
 	}
-	c.settle(j, s)
+	c.settleUnheld(j, s)
 }
 
-// hasFailed tells whether a failure of part of a piece was counted already, of this attempt or a later one: its
+// hasCountedFailure tells whether a failure of part of a piece was counted already, of this attempt or a later one: its
 // outcome has overtaken, on the data stream, the set that still shows it. No earlier one was live when it counted.
-func (j *job) hasFailed(p Piece) bool {
+func (j *job) hasCountedFailure(p Piece) bool {
 	return slices.ContainsFunc(j.notes.In(p.Span), func(r Stretch[Note]) bool { return !r.Value.Failed.Before(p.Attempt) })
 }
 
-// confirm forgets that the end of an attempt was not known.
-func (c *Core) confirm(p Piece) {
+// confirmAttemptEnded forgets that the end of an attempt was not known.
+func (c *Core) confirmAttemptEnded(p Piece) {
 	j := c.jobs[p.Job]
-	if j == nil || len(j.unconfirmed) == 0 {
+	if j == nil || len(j.lostPieces) == 0 {
 		return
 	}
-	var left []vanished
-	for _, v := range j.unconfirmed {
-		both, ok := v.meet(p.Span)
+	var left []lostPiece
+	for _, v := range j.lostPieces {
+		both, ok := v.intersect(p.Span)
 		if !ok || v.attempt != p.Attempt {
 			left = append(left, v)
 			continue
 		}
-		for _, rest := range v.Span.minus([]Span{both}) {
+		for _, rest := range v.Span.subtract([]Span{both}) {
 			v.Span = rest
 			left = append(left, v)
 		}
 	}
-	j.unconfirmed = left
-	c.stoppedDue(j)
+	j.lostPieces = left
+	c.checkStopped(j)
 }
 
-// startAsked records the start of a suspect and permits it.
-func (c *Core) startAsked(d *downlink, p Piece) {
+// handleStartAsk records the start of a suspect and permits it.
+func (c *Core) handleStartAsk(d *downlink, p Piece) {
 	j := c.jobs[p.Job]
 	if j == nil {
 		return
@@ -457,30 +457,30 @@ func (c *Core) startAsked(d *downlink, p Piece) {
 		return
 	}
 	if j.terms.Gang > 0 {
-		if d.covers(p) {
-			c.memberReady(j, p, d.peer)
+		if d.holdsPiece(p) {
+			c.handleGangMemberReady(j, p, d.peer)
 		}
 		return
 	}
-	for _, part := range d.takeOut(j.id, p.Span, func(h *hold) bool { return h.attempt == p.Attempt && h.limbo == 0 }) {
-		part.recorded = true
-		d.add(j.id, part)
-		j.tell(entry{Kind: storyStarted, Span: part.Span, Attempt: p.Attempt, Peer: d.peer, Why: "the home node had recorded the start, as it does for a task that may have crashed a node"})
+	for _, part := range d.removeHolds(j.id, p.Span, func(h *hold) bool { return h.attempt == p.Attempt && h.limboUntil == 0 }) {
+		part.startRecorded = true
+		d.addHold(j.id, part)
+		j.logEvent(logEntry{Kind: logStarted, Span: part.Span, Attempt: p.Attempt, Peer: d.peer, Why: "the home node had recorded the start, as it does for a task that may have crashed a node"})
 		d.send(StartOK{Piece: p})
 	}
 }
 
-// forget deletes a job that is done, or never had a task, and has no holder.
-func (c *Core) forget(id JobID) {
+// forgetJob deletes a job that is done, or never had a task, and has no holder.
+func (c *Core) forgetJob(id JobID) {
 	j := c.jobs[id]
-	if j != nil && j.done && j.past && !j.cancelled {
-		c.endGraceOf(j) // nothing of it starts any more
+	if j != nil && j.done && j.inherited && !j.cancelled {
+		c.endJobGrace(j) // nothing of it starts any more
 	}
-	if j != nil && (j.done || j.n == 0) && !c.stillHeld(id) {
-		c.setLater(c.claimOf(j), true, 0)
+	if j != nil && (j.done || j.taskCount == 0) && !c.hasHolders(id) {
+		c.setScheduledStart(c.tenantForJob(j), true, 0)
 		delete(c.jobs, id)
-		c.delist(j)
+		c.unregisterJob(j)
 		c.closeAccount(j)
-		c.children = slices.DeleteFunc(c.children, func(o *job) bool { return o == j })
+		c.childJobs = slices.DeleteFunc(c.childJobs, func(o *job) bool { return o == j })
 	}
 }

@@ -24,7 +24,7 @@ func TestIdleNodesStayAsleep(t *testing.T) {
 		wakes++
 	}
 	beats := len(messages[Beat](w, "a", "b"))
-	if beats == 0 || beats > int(time.Minute/idleBeatEvery)+1 || len(w.sent) != 2*beats+2*len(messages[Beat](w, "b", "a")) {
+	if beats == 0 || beats > int(time.Minute/idleHeartbeatInterval)+1 || len(w.sent) != 2*beats+2*len(messages[Beat](w, "b", "a")) {
 		t.Errorf("%d heartbeats, %d frames in all", beats, len(w.sent))
 	}
 	if wakes > 4*beats {
@@ -35,7 +35,7 @@ func TestIdleNodesStayAsleep(t *testing.T) {
 // TestIdleChannelHasALeaseReady: at whatever point between two heartbeats work appears, it starts when the
 // grant arrives, and the next heartbeat goes out at once. So a holder that falls silent afterwards has had a whole lease.
 func TestIdleChannelHasALeaseReady(t *testing.T) {
-	for phase := time.Duration(0); phase < idleBeatEvery; phase += idleBeatEvery / 8 {
+	for phase := time.Duration(0); phase < idleHeartbeatInterval; phase += idleHeartbeatInterval / 8 {
 		w := newConcert(t, map[PeerID]int{"home": 0, "thief": 1})
 		w.members()
 		w.pass(10*time.Second + phase)
@@ -70,9 +70,9 @@ func TestNoCommandStartsAtTheEndOfALease(t *testing.T) {
 		w := newConcert(t, map[PeerID]int{"home": 0, "thief": 1})
 		w.members()
 		w.pass(10 * time.Second)
-		u := w.nodes["thief"].ups["home"]
+		u := w.nodes["thief"].uplinks["home"]
 		w.deaf["home"] = true
-		w.pass(u.ackedAt + HolderTTL - startLeft/2 - w.now)
+		w.pass(u.ackedBeatSentAt + HolderTTL - minLeaseToStart/2 - w.now)
 		if u.state != linkOpen {
 			t.Fatal("the thief has given up already")
 		}
@@ -120,7 +120,7 @@ func TestIdleNodesShareWakeUps(t *testing.T) {
 		w.pass(370 * time.Millisecond)
 	}
 	w.pass(20 * time.Second)
-	wakes, most := make(map[PeerID]int), 2*int(time.Minute/idleBeatEvery+1)
+	wakes, most := make(map[PeerID]int), 2*int(time.Minute/idleHeartbeatInterval+1)
 	for end := w.now + time.Minute; w.now < end; {
 		next, awake := end, make(map[PeerID]bool)
 		for _, n := range w.nodes {

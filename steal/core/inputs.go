@@ -15,18 +15,18 @@ import (
 // finish at the same time would otherwise swap tasks. A peer gets no more tasks than it has free cores if it has not
 // yet reported its files, or if another peer has the tasks' files.
 
-// inputs records the input files of a job's tasks. A task's entry is kept until the task has an outcome.
-type inputs struct {
-	size    Spans[uint8] // bit length of the total size of a task's files
-	at      []located    // one per peer, in order of first mention
-	located Spans[bool]  // tasks for which some peer has the files
+// inputFiles records the input files of a job's tasks. A task's entry is kept until the task has an outcome.
+type inputFiles struct {
+	sizeBits   Spans[uint8] // bit length of the total size of a task's files
+	byPeer     []peerInputs // one per peer, in order of first mention
+	atSomePeer Spans[bool]  // tasks for which some peer has the files
 }
 
 // A located set holds the tasks for which a peer has all files.
-type located struct {
-	peer PeerID
-	has  Spans[bool]
-	said bool // the peer's report is complete
+type peerInputs struct {
+	peer           PeerID
+	tasksWithFiles Spans[bool]
+	reportComplete bool // the peer's report is complete
 }
 
 // Files describes the files that each task of a span reads, in addition to its arguments. The Core does not modify its
@@ -39,27 +39,27 @@ type Files struct {
 	At []PeerID
 }
 
-func (c *Core) inputs(ev Inputs) {
+func (c *Core) handleInputs(ev Inputs) {
 	if j := c.jobs[ev.Job]; j != nil {
-		j.learnFiles(ev.Files)
-		c.serveSoon() // for peers that had not finished reporting
+		j.recordInputFiles(ev.Files)
+		c.serveOffersSoon() // for peers that had not finished reporting
 	}
 }
 
-func (j *job) learnFiles(all []Files) {
+func (j *job) recordInputFiles(all []Files) {
 	if j.inputs == nil && len(all) > 0 {
 		j.leaveCohort()
-		j.inputs = new(inputs)
+		j.inputs = new(inputFiles)
 	}
 	in := j.inputs
 	for _, f := range all {
 		in.forget(f.Span)
-		in.size.Set(f.Span, uint8(bits.Len64(uint64(max(0, f.Bytes)))))
+		in.sizeBits.Set(f.Span, uint8(bits.Len64(uint64(max(0, f.Bytes)))))
 		for _, p := range f.At {
-			l := in.of(p)
-			l.has.Set(f.Span, true)
-			l.said = l.said || f.Len() == 0
-			in.located.Set(f.Span, true)
+			l := in.ensurePeer(p)
+			l.tasksWithFiles.Set(f.Span, true)
+			l.reportComplete = l.reportComplete || f.Len() == 0
+			in.atSomePeer.Set(f.Span, true)
 		}
 		for _, r := range j.state.In(f.Span) {
 			if r.Value == taskCommitted {
@@ -69,74 +69,74 @@ func (j *job) learnFiles(all []Files) {
 	}
 }
 
-// find returns the set of a peer, or nil if the peer has reported nothing. in may be nil.
-func (in *inputs) find(p PeerID) *located {
+// findPeer returns the set of a peer, or nil if the peer has reported nothing. in may be nil.
+func (in *inputFiles) findPeer(p PeerID) *peerInputs {
 	if in != nil {
-		for k := range in.at {
-			if in.at[k].peer == p {
-				return &in.at[k]
+		for k := range in.byPeer {
+			if in.byPeer[k].peer == p {
+				return &in.byPeer[k]
 			}
 		}
 	}
 	return nil
 }
 
-// of returns the set of a peer, creating it if necessary.
-func (in *inputs) of(p PeerID) *located {
-	if l := in.find(p); l != nil {
+// ensurePeer returns the set of a peer, creating it if necessary.
+func (in *inputFiles) ensurePeer(p PeerID) *peerInputs {
+	if l := in.findPeer(p); l != nil {
 		return l
 	}
-	in.at = append(in.at, located{peer: p})
-	return &in.at[len(in.at)-1]
+	in.byPeer = append(in.byPeer, peerInputs{peer: p})
+	return &in.byPeer[len(in.byPeer)-1]
 }
 
-// knows reports whether the peer has reported which files it has. It returns true if in is nil, since no report is
+// hasPeerReported reports whether the peer has reported which files it has. It returns true if in is nil, since no report is
 // needed then.
-func (in *inputs) knows(p PeerID) bool {
+func (in *inputFiles) hasPeerReported(p PeerID) bool {
 	if in == nil {
 		return true
 	}
-	l := in.find(p)
-	return l != nil && l.said
+	l := in.findPeer(p)
+	return l != nil && l.reportComplete
 }
 
-// isAt reports whether a peer has the files of task i. in may be nil.
-func (in *inputs) isAt(p PeerID, i uint64) bool {
-	l := in.find(p)
+// peerHasFiles reports whether a peer has the files of task i. in may be nil.
+func (in *inputFiles) peerHasFiles(p PeerID, i uint64) bool {
+	l := in.findPeer(p)
 	if l == nil {
 		return false
 	}
-	has, _ := l.has.Get(i)
+	has, _ := l.tasksWithFiles.Get(i)
 	return has
 }
 
 // forget deletes the entries for the tasks in s. in may be nil.
-func (in *inputs) forget(s Span) {
+func (in *inputFiles) forget(s Span) {
 	if in == nil {
 		return
 	}
-	in.size.Clear(s)
-	in.located.Clear(s)
-	for k := range in.at {
-		in.at[k].has.Clear(s)
+	in.sizeBits.Clear(s)
+	in.atSomePeer.Clear(s)
+	for k := range in.byPeer {
+		in.byPeer[k].tasksWithFiles.Clear(s)
 	}
 }
 
 // A lacking is a span of queued tasks, with the number of bytes per task that a peer lacks.
-type lacking struct {
+type queuedSpan struct {
 	Span
-	bytes     int64
-	elsewhere bool // another peer has the files
+	missingBytes   int64
+	filesElsewhere bool // another peer has the files
 }
 
-// queuedFor yields a job's queued tasks: first the tasks that suit peer p best, and otherwise in index order. An empty
+// queuedSpansFor yields a job's queued tasks: first the tasks that suit peer p best, and otherwise in index order. An empty
 // p means this home node.
-func (j *job) queuedFor(p PeerID) iter.Seq[lacking] {
-	return func(yield func(lacking) bool) {
+func (j *job) queuedSpansFor(p PeerID) iter.Seq[queuedSpan] {
+	return func(yield func(queuedSpan) bool) {
 		if j.terms.Gang > 0 {
 			s, _ := j.nextGang()
 			for _, r := range j.queue.In(s) {
-				if !yield(lacking{Span: r.Span}) {
+				if !yield(queuedSpan{Span: r.Span}) {
 					break
 				}
 			}
@@ -145,18 +145,18 @@ func (j *job) queuedFor(p PeerID) iter.Seq[lacking] {
 		in := j.inputs
 		if in == nil {
 			for r := range j.queue.Runs() {
-				if !yield(lacking{Span: r.Span}) {
+				if !yield(queuedSpan{Span: r.Span}) {
 					return
 				}
 			}
 			return
 		}
 		var has *Spans[bool]
-		if l := in.find(p); l != nil {
-			has = &l.has
+		if l := in.findPeer(p); l != nil {
+			has = &l.tasksWithFiles
 			for r := range has.Runs() {
-				for s := range j.queue.within(r.Span) {
-					if !yield(lacking{Span: s.Span}) {
+				for s := range j.queue.stretchesIn(r.Span) {
+					if !yield(queuedSpan{Span: s.Span}) {
 						return
 					}
 				}
@@ -164,11 +164,11 @@ func (j *job) queuedFor(p PeerID) iter.Seq[lacking] {
 		}
 		for _, elsewhere := range []bool{false, true} {
 			for r := range j.queue.Runs() {
-				for s := range in.located.parts(r.Span) {
+				for s := range in.atSomePeer.stretchesWithGaps(r.Span) {
 					if s.Value != elsewhere {
 						continue
 					}
-					if !in.lacked(s, has, yield) {
+					if !in.yieldMissing(s, has, yield) {
 						return
 					}
 				}
@@ -177,15 +177,15 @@ func (j *job) queuedFor(p PeerID) iter.Seq[lacking] {
 	}
 }
 
-// lacked yields the tasks of s, a stretch of in.located, that are not in has, split by file size. It returns false if
+// yieldMissing yields the tasks of s, a stretch of in.located, that are not in has, split by file size. It returns false if
 // yield does.
-func (in *inputs) lacked(s Stretch[bool], has *Spans[bool], yield func(lacking) bool) bool {
-	for r := range has.parts(s.Span) {
+func (in *inputFiles) yieldMissing(s Stretch[bool], has *Spans[bool], yield func(queuedSpan) bool) bool {
+	for r := range has.stretchesWithGaps(s.Span) {
 		if r.Value {
 			continue
 		}
-		for size := range in.size.parts(r.Span) {
-			if !yield(lacking{size.Span, 3 << size.Value >> 2, s.Value}) {
+		for size := range in.sizeBits.stretchesWithGaps(r.Span) {
+			if !yield(queuedSpan{size.Span, 3 << size.Value >> 2, s.Value}) {
 				return false
 			}
 		}
@@ -193,11 +193,11 @@ func (in *inputs) lacked(s Stretch[bool], has *Spans[bool], yield func(lacking) 
 	return true
 }
 
-// within yields the stretches that overlap s, clipped to s. m must not be modified during the iteration.
-func (m *Spans[V]) within(s Span) iter.Seq[Stretch[V]] {
+// stretchesIn yields the stretches that overlap s, clipped to s. m must not be modified during the iteration.
+func (m *Spans[V]) stretchesIn(s Span) iter.Seq[Stretch[V]] {
 	return func(yield func(Stretch[V]) bool) {
-		for r := range m.runsFrom(s.Lo) {
-			both, ok := r.meet(s)
+		for r := range m.stretchesFrom(s.Lo) {
+			both, ok := r.intersect(s)
 			if !ok || !yield(Stretch[V]{both, r.Value}) {
 				return
 			}
@@ -205,12 +205,12 @@ func (m *Spans[V]) within(s Span) iter.Seq[Stretch[V]] {
 	}
 }
 
-// parts yields stretches that cover all of s, with the zero value for indices that have none. A nil m counts as empty.
-func (m *Spans[V]) parts(s Span) iter.Seq[Stretch[V]] {
+// stretchesWithGaps yields stretches that cover all of s, with the zero value for indices that have none. A nil m counts as empty.
+func (m *Spans[V]) stretchesWithGaps(s Span) iter.Seq[Stretch[V]] {
 	return func(yield func(Stretch[V]) bool) {
 		var none V
 		if m != nil {
-			for r := range m.within(s) {
+			for r := range m.stretchesIn(s) {
 				if s.Lo < r.Lo && !yield(Stretch[V]{Span{s.Lo, r.Lo}, none}) || !yield(r) {
 					return
 				}

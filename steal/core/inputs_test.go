@@ -53,10 +53,10 @@ func TestAPeerGetsLittleUntilItHasSaidWhatItHas(t *testing.T) {
 			t.Errorf("a peer that has yet to say what it has got %d tasks\n%v", got, w)
 		}
 		if says {
-			w.step("home", Inputs{Job: w.nodes["home"].jobOrder[0].id, Files: []Files{{At: []PeerID{"a"}}}})
+			w.step("home", Inputs{Job: w.nodes["home"].allJobs[0].id, Files: []Files{{At: []PeerID{"a"}}}})
 			w.pass(time.Millisecond)
 		} else {
-			w.pass(keepFor)
+			w.pass(offerDeferTimeout)
 		}
 		if got := tasksFor(w, "a"); got < 2 {
 			t.Errorf("a peer has said what it has: %v, and got %d tasks\n%v", says, got, w)
@@ -93,14 +93,14 @@ func TestFilesThatTravelLongerThanTheQueueStayHome(t *testing.T) {
 	}
 }
 
-// TestEveryQueuedTaskIsOfferedOnce: whatever is known of inputs, queuedFor yields the queue, each task once, and with the bytes that the peer lacks.
+// TestEveryQueuedTaskIsOfferedOnce: whatever is known of inputs, queuedSpansFor yields the queue, each task once, and with the bytes that the peer lacks.
 func TestEveryQueuedTaskIsOfferedOnce(t *testing.T) {
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		const n = 60
 		c := New(Config{ID: "home", Incarnation: 1}, 0)
 		j := c.addJob(JobID{"home", 1}, Terms{})
-		c.grow(j, n)
+		c.appendTasks(j, n)
 		peers := []PeerID{"a", "b", "c"}
 		var size [n]int64
 		var has [n]map[PeerID]bool
@@ -109,7 +109,7 @@ func TestEveryQueuedTaskIsOfferedOnce(t *testing.T) {
 			s := Span{lo, lo + rng.Uint64N(12)}
 			switch rng.IntN(4) {
 			case 0:
-				j.put(Span{s.Lo, min(s.Hi, n)}, taskHeld)
+				j.setState(Span{s.Lo, min(s.Hi, n)}, taskHeld)
 			default:
 				ev := Files{Span: s, Bytes: 1 << rng.IntN(30)}
 				for _, p := range peers {
@@ -117,7 +117,7 @@ func TestEveryQueuedTaskIsOfferedOnce(t *testing.T) {
 						ev.At = append(ev.At, p)
 					}
 				}
-				j.learnFiles([]Files{ev})
+				j.recordInputFiles([]Files{ev})
 				for i := s.Lo; i < min(s.Hi, n); i++ {
 					size[i], has[i] = ev.Bytes, map[PeerID]bool{}
 					for _, p := range ev.At {
@@ -129,12 +129,12 @@ func TestEveryQueuedTaskIsOfferedOnce(t *testing.T) {
 		for _, p := range append(peers, "stranger", "") {
 			seen := make(map[uint64]int64)
 			rank := 0
-			for r := range j.queuedFor(p) {
+			for r := range j.queuedSpansFor(p) {
 				for i := r.Lo; i < r.Hi; i++ {
 					if _, twice := seen[i]; twice {
 						t.Fatalf("seed %d: %d is offered to %q twice", seed, i, p)
 					}
-					seen[i] = r.bytes
+					seen[i] = r.missingBytes
 					now := 1
 					switch {
 					case has[i][p]:

@@ -12,68 +12,70 @@ import (
 
 // An inviter records when to invite next, and which members were invited.
 type inviter struct {
-	at        time.Duration // earliest time of the next round over all jobs
-	again     bool          // another round is needed
-	backoff   time.Duration
-	last      time.Duration // time of the last round
-	fresh     bool          // some job may not have had a round yet, and need not wait for at
-	next      int           // index of the source at which the next round over all jobs begins
-	asked     []invitation  // recently invited members
-	newest    *job          // the job that received tasks last, until inviteToCatchUp has seen it
-	catchUpAt time.Duration // inviteToCatchUp does nothing before this time
+	nextFullRoundAt time.Duration // earliest time of the next round over all jobs
+	needsRound      bool          // another round is needed
+	backoff         time.Duration
+	lastRoundAt     time.Duration // time of the last round
+	hasNewJobs      bool          // some job may not have had a round yet, and need not wait for at
+	nextSource      int           // index of the source at which the next round over all jobs begins
+	recent          []invitation  // recently invited members
+	newestJob       *job          // the job that received tasks last, until inviteToCatchUp has seen it
+	catchUpAt       time.Duration // inviteToCatchUp does nothing before this time
 }
 
 // An invitation records that a peer was invited. It is not repeated before until, except for a new job.
 type invitation struct {
-	peer      PeerID
-	at, until time.Duration
+	peer              PeerID
+	sentAt, expiresAt time.Duration
 }
 
 const (
-	inviteEvery   = 250 * time.Millisecond // initial and minimum interval between rounds
-	inviteMax     = 8 * time.Second        // maximum interval, reached while no member responds
-	invitesEach   = 2                      // invitations per job and round
-	jobsServed    = 4                      // jobs per round for which members are invited
-	membersLooked = 32 << 10               // members examined per round over all jobs; takes about a millisecond
-	maxInvited    = 64                     // invitations that are remembered
+	minInviteInterval    = 250 * time.Millisecond // initial and minimum interval between rounds
+	maxInviteInterval    = 8 * time.Second        // maximum interval, reached while no member responds
+	invitesPerJob        = 2                      // invitations per job and round
+	maxJobsPerRound      = 4                      // jobs per round for which members are invited
+	maxMembersPerRound   = 32 << 10               // members examined per round over all jobs; takes about a millisecond
+	maxRecentInvitations = 64                     // invitations that are remembered
 )
 
-// due returns the time of the next round.
-func (v *inviter) due() time.Duration {
-	if v.fresh {
-		return min(v.at, v.last+inviteEvery)
+// nextRoundAt returns the time of the next round.
+func (v *inviter) nextRoundAt() time.Duration {
+	if v.hasNewJobs {
+		return min(v.nextFullRoundAt, v.lastRoundAt+minInviteInterval)
 	}
-	return v.at
+	return v.nextFullRoundAt
 }
 
-func (c *Core) inviteDue() {
+func (c *Core) checkInvitations() {
 	switch v := &c.inviter; {
-	case !v.again:
-	case c.now < v.due():
-		c.alarm(v.due())
+	case !v.needsRound:
+	case c.now < v.nextRoundAt():
+		c.wakeAt(v.nextRoundAt())
 	default:
-		c.invite() // calling serve instead would make waiting peers pass work back and forth
+		c.sendInvitations() // calling serve instead would make waiting peers pass work back and forth
 	}
 }
 
 // A round is one search for members to invite.
-type round struct {
-	surplus time.Duration // estimated work that is waiting and cannot start on this node
-	looks   int           // how many more jobs may search the member list
-	last    JobID         // the job that searched last; the sources of a job are adjacent
-	served  []JobID       // jobs for which members were invited
-	needed  bool          // some job needs members
+type inviteRound struct {
+	surplus           time.Duration // estimated work that is waiting and cannot start on this node
+	remainingSearches int           // how many more jobs may search the member list
+	lastJob           JobID         // the job that searched last; the sources of a job are adjacent
+	invitedJobs       []JobID       // jobs for which members were invited
+	needsMembers      bool          // some job needs members
 }
 
-func (r *round) over() bool { return r.looks <= 0 || len(r.served) >= jobsServed }
+func (r *inviteRound) isExhausted() bool {
+	return r.remainingSearches <= 0 || len(r.invitedJobs) >= maxJobsPerRound
+}
 
-// invite sends invitations for waiting work that has no matching offer. Jobs that have had no round yet come first,
+// sendInvitations sends invitations for waiting work that has no matching offer. Jobs that have had no round yet come first,
 // newest first. Then all jobs take turns, so that a job that waits for absent members cannot starve the rest.
-func (c *Core) invite() {
+func (c *Core) sendInvitations() {
 	v := &c.inviter
-	if c.now < v.due() {
-		v.again = true // the next round picks up any work that has arrived meanwhile
-		c.alarm(v.due())
+	if c.now < v.nextRoundAt() {
+		v.needsRound = true // the next round picks up any work that has arrived meanwhile
+		c.wakeAt(v.nextRoundAt())
 		return
 	}
 	sources, sum, stays := c.surplus()
@@ -83,95 +85,95 @@ func (c *Core) invite() {
 	if sum == stays {
 		sources = nil
 	}
-	sources = withFollowers(sources, "")
-	looks := max(jobsServed, membersLooked/max(1, len(c.near.members)))
-	r := round{surplus: sum - stays, looks: looks}
-	for k := len(sources) - 1; k >= 0 && v.fresh && !r.over(); k-- {
-		if j := sources[k].job; j != nil && j.uninvited {
-			j.uninvited = false
-			c.inviteFor(&r, &sources[k], true)
+	sources = expandCohorts(sources, "")
+	looks := max(maxJobsPerRound, maxMembersPerRound/max(1, len(c.cluster.members)))
+	r := inviteRound{surplus: sum - stays, remainingSearches: looks}
+	for k := len(sources) - 1; k >= 0 && v.hasNewJobs && !r.isExhausted(); k-- {
+		if j := sources[k].job; j != nil && j.needsInviteRound {
+			j.needsInviteRound = false
+			c.inviteForSource(&r, &sources[k], true)
 		}
 	}
-	v.last, v.fresh = c.now, r.over()
-	if c.now >= v.at {
+	v.lastRoundAt, v.hasNewJobs = c.now, r.isExhausted()
+	if c.now >= v.nextFullRoundAt {
 		// Keep one slot for the older jobs, even under a steady stream of new jobs.
-		r.looks, r.served = looks, r.served[:min(len(r.served), jobsServed-1)]
-		c.inviteInTurn(&r, sources)
+		r.remainingSearches, r.invitedJobs = looks, r.invitedJobs[:min(len(r.invitedJobs), maxJobsPerRound-1)]
+		c.inviteRoundRobin(&r, sources)
 	}
-	if v.again {
-		c.alarm(v.due())
+	if v.needsRound {
+		c.wakeAt(v.nextRoundAt())
 	}
 }
 
-// inviteInTurn runs the round over all jobs, and schedules the next one.
-func (c *Core) inviteInTurn(r *round, sources []source) {
+// inviteRoundRobin runs the round over all jobs, and schedules the next one.
+func (c *Core) inviteRoundRobin(r *inviteRound, sources []taskSource) {
 	v := &c.inviter
 	for range sources {
-		if r.over() {
+		if r.isExhausted() {
 			break
 		}
-		v.next = v.next%len(sources) + 1
-		c.inviteFor(r, &sources[v.next-1], false)
+		v.nextSource = v.nextSource%len(sources) + 1
+		c.inviteForSource(r, &sources[v.nextSource-1], false)
 	}
-	if !r.needed {
-		v.again, v.backoff = false, 0
-		v.at = c.now + inviteEvery
+	if !r.needsMembers {
+		v.needsRound, v.backoff = false, 0
+		v.nextFullRoundAt = c.now + minInviteInterval
 		return
 	}
-	v.backoff = min(max(2*v.backoff, inviteEvery), inviteMax)
-	v.at, v.again = c.now+c.jitter(v.backoff), true
+	v.backoff = min(max(2*v.backoff, minInviteInterval), maxInviteInterval)
+	v.nextFullRoundAt, v.needsRound = c.now+c.jitter(v.backoff), true
 }
 
-// inviteFor invites members for a source if it needs them. first is set in the job's first round.
-func (c *Core) inviteFor(r *round, s *source, first bool) {
-	if c.cores > 0 && s.stays || s.terms.Where.Local || s.tried == nil && s.id() == r.last || slices.Contains(r.served, s.id()) || c.awaited(s) {
+// inviteForSource invites members for a source if it needs them. first is set in the job's first round.
+func (c *Core) inviteForSource(r *inviteRound, s *taskSource, first bool) {
+	if c.cores > 0 && s.canRunLocally || s.terms.Where.Local || s.tried == nil && s.jobID() == r.lastJob || slices.Contains(r.invitedJobs, s.jobID()) || c.hasMatchingOffer(s) {
 		return
 	}
-	r.needed, r.last, r.looks = true, s.id(), r.looks-1
+	r.needsMembers, r.lastJob, r.remainingSearches = true, s.jobID(), r.remainingSearches-1
 	missing := 0 // cores for the rest of a gang, which must all find room at once
 	if j := s.job; j != nil && j.terms.Gang > 0 {
-		missing = int(c.spare(j)) * c.coresOf(&j.terms).Ceil()
+		missing = int(c.allowedTasks(j)) * c.coresOf(&j.terms).Ceil()
 	}
-	for n := 0; n < invitesEach || missing > 0 && n < maxInvited; n++ {
-		p, ok := c.invitee(s, first)
+	for n := 0; n < invitesPerJob || missing > 0 && n < maxRecentInvitations; n++ {
+		p, ok := c.pickInvitee(s, first)
 		if !ok {
 			break
 		}
 		if n == 0 {
-			r.served = append(r.served, s.id())
+			r.invitedJobs = append(r.invitedJobs, s.jobID())
 		}
-		m, _ := c.near.find(p)
+		m, _ := c.cluster.find(p)
 		missing -= max(1, int(m.Cores))
 		c.emit(Send{To: p, Frame: Frame{Inc: c.cfg.Incarnation, Seq: 1, Msg: Invite{Surplus: r.surplus}}})
 	}
 }
 
-// awaited reports whether a peer that could run the source's tasks already has a pending offer.
-func (c *Core) awaited(s *source) bool {
-	id := s.id()
-	return slices.ContainsFunc(c.offering, func(d *downlink) bool {
-		if !d.waits() || s.keepsFrom(d.peer) || d.offers[0].unable(d.peer, s.terms) != "" {
+// hasMatchingOffer reports whether a peer that could run the source's tasks already has a pending offer.
+func (c *Core) hasMatchingOffer(s *taskSource) bool {
+	id := s.jobID()
+	return slices.ContainsFunc(c.offeringPeers, func(d *downlink) bool {
+		if !d.isWaitingForWork() || s.excludesPeer(d.peer) || d.offers[0].cannotRunReason(d.peer, s.terms) != "" {
 			return false
 		}
-		why := d.dirOf(id, s.terms)
-		return why == "" || why == reasonProving
+		why := d.checkDirProof(id, s.terms)
+		return why == "" || why == reasonProofPending
 	})
 }
 
-// invitee picks two random members that may be able to run the source's tasks. It returns the nearer member, or at
+// pickInvitee picks two random members that may be able to run the source's tasks. It returns the nearer member, or at
 // equal distance the member with more cores.
-func (c *Core) invitee(s *source, uninvited bool) (PeerID, bool) {
+func (c *Core) pickInvitee(s *taskSource, uninvited bool) (PeerID, bool) {
 	v := &c.inviter
-	v.forgetOld(c.now)
+	v.pruneExpired(c.now)
 	asked := func(p PeerID) bool {
-		return slices.ContainsFunc(v.asked, func(i invitation) bool { return i.peer == p && (!uninvited || c.now < i.at+4*inviteEvery) })
+		return slices.ContainsFunc(v.recent, func(i invitation) bool { return i.peer == p && (!uninvited || c.now < i.sentAt+4*minInviteInterval) })
 	}
 	var best *Member
-	n := len(c.near.members)
+	n := len(c.cluster.members)
 	first := c.rng.IntN(max(1, n)) // names are independent of location, so list neighbours are a fair sample
 	for found, k := 0, 0; found < 2 && k < n; k++ {
-		m := &c.near.members[(first+k)%n]
-		if m.Peer == c.cfg.ID || !s.job.mayRunAt(m, s.terms) || s.keepsFrom(m.Peer) || c.fullOfGang(m, s) || asked(m.Peer) {
+		m := &c.cluster.members[(first+k)%n]
+		if m.Peer == c.cfg.ID || !s.job.mayRunAt(m, s.terms) || s.excludesPeer(m.Peer) || c.isFullOfGangMembers(m, s) || asked(m.Peer) {
 			continue
 		}
 		found++
@@ -182,32 +184,32 @@ func (c *Core) invitee(s *source, uninvited bool) (PeerID, bool) {
 	if best == nil {
 		return "", false
 	}
-	v.remember(c.moment, best.Peer)
+	v.recordInvitation(c.stepContext, best.Peer)
 	return best.Peer, true
 }
 
-// remember records an invitation, so that it is not repeated at once.
-func (v *inviter) remember(c *moment, p PeerID) {
-	if len(v.asked) == maxInvited {
-		v.asked = slices.Delete(v.asked, 0, 1)
+// recordInvitation records an invitation, so that it is not repeated at once.
+func (v *inviter) recordInvitation(c *stepContext, p PeerID) {
+	if len(v.recent) == maxRecentInvitations {
+		v.recent = slices.Delete(v.recent, 0, 1)
 	}
-	v.asked = append(v.asked, invitation{peer: p, at: c.now, until: c.now + c.jitter(4*max(v.backoff, inviteEvery))})
+	v.recent = append(v.recent, invitation{peer: p, sentAt: c.now, expiresAt: c.now + c.jitter(4*max(v.backoff, minInviteInterval))})
 }
 
-// forgetOld forgets the invitations that may be repeated.
-func (v *inviter) forgetOld(now time.Duration) {
-	v.asked = slices.DeleteFunc(v.asked, func(i invitation) bool { return now >= i.until })
+// pruneExpired forgets the invitations that may be repeated.
+func (v *inviter) pruneExpired(now time.Duration) {
+	v.recent = slices.DeleteFunc(v.recent, func(i invitation) bool { return now >= i.expiresAt })
 }
 
-// invitedLately reports whether a peer was invited within the last second.
-func (v *inviter) invitedLately(now time.Duration, p PeerID) bool {
-	return slices.ContainsFunc(v.asked, func(i invitation) bool { return i.peer == p && now < i.at+4*inviteEvery })
+// recentlyInvited reports whether a peer was invited within the last second.
+func (v *inviter) recentlyInvited(now time.Duration, p PeerID) bool {
+	return slices.ContainsFunc(v.recent, func(i invitation) bool { return i.peer == p && now < i.sentAt+4*minInviteInterval })
 }
 
-// came forgets that a peer was invited once it has been granted work, so that it can be invited for the next work too.
-func (v *inviter) came(p PeerID) {
-	if len(v.asked) > 0 {
-		v.asked = slices.DeleteFunc(v.asked, func(i invitation) bool { return i.peer == p })
+// forgetPeer forgets that a peer was invited once it has been granted work, so that it can be invited for the next work too.
+func (v *inviter) forgetPeer(p PeerID) {
+	if len(v.recent) > 0 {
+		v.recent = slices.DeleteFunc(v.recent, func(i invitation) bool { return i.peer == p })
 		v.backoff = 0
 	}
 }
@@ -222,22 +224,22 @@ func (m *Member) mayRun(t *Terms) bool {
 	if m.Kinds == nil {
 		s.Kinds = []task.Kind{t.Kind}
 	}
-	return t.bars(&s, needs) == ""
+	return t.exclusionReason(&s, needs) == ""
 }
 
-// invited makes the inviting peer the thief's next candidate. Invitations from unknown peers are ignored.
-func (c *Core) invited(from PeerID, surplus time.Duration) {
-	if _, ok := c.near.find(from); !ok || surplus <= 0 {
+// handleInvite makes the inviting peer the thief's next candidate. Invitations from unknown peers are ignored.
+func (c *Core) handleInvite(from PeerID, surplus time.Duration) {
+	if _, ok := c.cluster.find(from); !ok || surplus <= 0 {
 		return
 	}
-	if c.cores > 0 && c.full() {
-		c.uplinkTo(from).invited = c.now
+	if c.cores > 0 && c.isFull() {
+		c.uplinkTo(from).invitedAt = c.now
 	}
 	t := &c.thief
-	t.invitedBy(c.now, Candidate{Peer: from, Level: c.near.level(from), Surplus: min(surplus, time.Hour)})
-	t.belief(from).confined = true
-	t.nextAsk = min(t.nextAsk, c.now+c.jitter(time.Millisecond))
-	c.alarm(t.nextAsk)
+	t.recordInvitation(c.now, Candidate{Peer: from, Level: c.cluster.levelOf(from), Surplus: min(surplus, time.Hour)})
+	t.findVictim(from).isConfined = true
+	t.nextStealAt = min(t.nextStealAt, c.now+c.jitter(time.Millisecond))
+	c.wakeAt(t.nextStealAt)
 }
 
 // The rest of this file fetches work that the Core cannot see: tasks spawned by running functions wait in the engine's
@@ -245,22 +247,22 @@ func (c *Core) invited(from PeerID, surplus time.Duration) {
 // them, the driver is notified once (Wanted). It then looks for spawned tasks and calls Appetite to learn how many to
 // submit.
 
-// appetiteEvery is the minimum interval between checks of the appetite while it is 0.
-const appetiteEvery = time.Millisecond
+// appetiteInterval is the minimum interval between checks of the appetite while it is 0.
+const appetiteInterval = time.Millisecond
 
 // Appetite returns how many tasks the waiting peers with free cores could take now, minus the queued tasks that may
 // move to them. After it returns 0, Wanted is emitted again as soon as the result changes. A driver that stores Wanted
 // as a flag should therefore clear the flag before calling Appetite, and set it again if the result is positive.
 func (c *Core) Appetite() int {
-	n := c.appetite() + c.families.appetite()
-	c.wanted = n > 0
+	n := c.unmetPeerDemand() + c.descendants.totalChildrenWanted()
+	c.wantedEmitted = n > 0
 	return n
 }
 
-func (c *Core) appetite() (n int) {
-	for _, d := range c.offering {
-		if d.waits() {
-			if o := &d.offers[0]; o.unable(d.peer, &Terms{Kind: task.KindFunc}) != string(task.BarKind) {
+func (c *Core) unmetPeerDemand() (n int) {
+	for _, d := range c.offeringPeers {
+		if d.isWaitingForWork() {
+			if o := &d.offers[0]; o.cannotRunReason(d.peer, &Terms{Kind: task.KindFunc}) != string(task.BarKind) {
 				n += int(min(int64(o.Tasks), max(0, int64(o.Cores))))
 			}
 		}
@@ -269,35 +271,35 @@ func (c *Core) appetite() (n int) {
 		return 0
 	}
 	left := uint64(n)
-	for _, j := range c.distinct {
+	for _, j := range c.representatives {
 		if !j.terms.Where.Local {
-			left -= min(left, min(j.queue.Len(), c.spare(j))*j.represents())
+			left -= min(left, min(j.queue.Len(), c.allowedTasks(j))*j.representedJobs())
 		}
 	}
-	for _, j := range c.paced {
+	for _, j := range c.timeLimitedJobs {
 		if !j.terms.Where.Local {
-			c.spare(j) // sets an alarm for the job's next turn
+			c.allowedTasks(j) // sets an alarm for the job's next turn
 		}
 	}
-	for _, u := range c.upOrder {
-		left -= min(left, u.unstarted())
+	for _, u := range c.activeUplinks {
+		left -= min(left, u.unstartedTasks())
 	}
 	return int(left)
 }
 
-// want emits Wanted if peers are waiting for work. It does not emit it again until Appetite has returned 0 or no peer
+// signalPeerDemand emits Wanted if peers are waiting for work. It does not emit it again until Appetite has returned 0 or no peer
 // is waiting.
-func (c *Core) want() {
+func (c *Core) signalPeerDemand() {
 	switch {
-	case len(c.offering) == 0:
-		c.wanted = false
-	case c.wanted:
-	case c.now < c.appetiteAt:
-		c.alarm(c.appetiteAt)
-	case c.appetite()+c.families.appetite() > 0:
-		c.wanted = true
+	case len(c.offeringPeers) == 0:
+		c.wantedEmitted = false
+	case c.wantedEmitted:
+	case c.now < c.appetiteCheckAt:
+		c.wakeAt(c.appetiteCheckAt)
+	case c.unmetPeerDemand()+c.descendants.totalChildrenWanted() > 0:
+		c.wantedEmitted = true
 		c.emit(Wanted{})
 	default:
-		c.appetiteAt = c.now + appetiteEvery
+		c.appetiteCheckAt = c.now + appetiteInterval
 	}
 }

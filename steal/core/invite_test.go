@@ -16,7 +16,7 @@ func TestSuitableMembersAreInvited(t *testing.T) {
 	list := []Member{{Peer: "home"}, {Peer: "far", Kinds: []task.Kind{task.KindFunc}, Cores: 2}, {Peer: "wrong", Kinds: []task.Kind{task.KindProc}, Cores: 2}}
 	for _, id := range w.order {
 		w.step(id, Members{list})
-		w.nodes[id].thief.withdraw(w.nodes[id])
+		w.nodes[id].thief.withdrawLifelineOffers(w.nodes[id])
 		w.nodes[id].thief.lifelines = nil // no offer waits anywhere
 	}
 	w.deaf["far"] = true
@@ -83,13 +83,13 @@ func TestTheOneSuitableMemberIsInvited(t *testing.T) {
 			w.step(id, Members{list})
 		}
 		it := w.nodes["it"]
-		it.thief.withdraw(it)
+		it.thief.withdrawLifelineOffers(it)
 		it.thief.lifelines = []PeerID{"n00"}
 		w.pass(5 * time.Second)
 		w.submit("home", 1, Terms{Where: where})
-		w.pass(inviteEvery)
+		w.pass(minInviteInterval)
 		if len(w.runs["it"]) != 1 {
-			t.Errorf("%+v: it does not run where it can after %v", where, inviteEvery)
+			t.Errorf("%+v: it does not run where it can after %v", where, minInviteInterval)
 		}
 	}
 }
@@ -101,7 +101,7 @@ func TestJobsThatWaitInVainHoldNoInvitationUp(t *testing.T) {
 		w.members()
 		w.deaf["deaf1"], w.deaf["deaf2"], w.deaf["deaf3"] = true, true, true
 		it := w.nodes["it"]
-		it.thief.withdraw(it)
+		it.thief.withdrawLifelineOffers(it)
 		it.thief.lifelines = nil
 		w.submit("it", 1, Terms{Kind: task.KindProc}) // holds its core, so it asks only if it is invited
 		w.submit("home", 1, Terms{Where: Where{On: vain}})
@@ -130,7 +130,7 @@ func TestANewJobIsInvitedForAtOnce(t *testing.T) {
 	w.lost = func(f flight) bool { return slices.Contains(deaf, f.to) }
 	w.nodes["home"].cfg.Check = false // it looks at all jobs in each step
 	it := w.nodes["it"]
-	it.thief.withdraw(it)
+	it.thief.withdrawLifelineOffers(it)
 	it.thief.lifelines = nil
 	w.submit("it", 1, Terms{Kind: task.KindProc})
 	for range 2000 {
@@ -146,7 +146,7 @@ func TestANewJobIsInvitedForAtOnce(t *testing.T) {
 	for _, p := range deaf {
 		n += len(messages[Invite](w, "home", p))
 	}
-	if most := 30*invitesEach + 6*jobsServed*invitesEach; n > most {
+	if most := 30*invitesPerJob + 6*maxJobsPerRound*invitesPerJob; n > most {
 		t.Errorf("%d invitations for 30 jobs in 30 s, want at most %d", n, most)
 	}
 	w.submit("home", 1, Terms{Kind: task.KindProc, Where: Where{On: []PeerID{"it"}}})
@@ -161,7 +161,7 @@ func TestAMemberWithTheDirectoryIsInvited(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"home": 0, "has": 1, "lacks": 1})
 	w.members()
 	it := w.nodes["has"]
-	it.thief.withdraw(it)
+	it.thief.withdrawLifelineOffers(it)
 	it.thief.lifelines = []PeerID{"lacks"}
 	w.pass(10 * time.Second)
 	dir := &Dir{Path: "/d", File: "f"}
@@ -188,17 +188,17 @@ func TestAVictimWithoutWorkNamesOthers(t *testing.T) {
 	poor := New(Config{ID: "poor", Incarnation: 1}, 0)
 	poor.Step(0, Candidates{[]Candidate{{Peer: "far", Level: 5, Surplus: time.Hour}, {Peer: "rich", Level: 1, Surplus: time.Second},
 		{Peer: "thief", Surplus: time.Hour}, {Peer: "old", Surplus: time.Hour, Age: 9 * time.Second}, {Peer: "none"}}})
-	names := poor.others("thief")
+	names := poor.suggestVictims("thief")
 	if len(names) != 2 || names[0] != "rich" || names[1] != "far" {
 		t.Fatalf("names %v", names)
 	}
 	thief := New(Config{ID: "thief", Incarnation: 1, Cores: 1}, 0)
 	thief.Step(0, Members{[]Member{{Peer: "thief"}, {Peer: "rich"}}})
 	u := thief.uplinkTo("poor")
-	u.offer = ask{n: 7}
-	thief.thief.refused(thief, u, &NoWork{Offer: 7, Ask: names})
-	if b, ok := thief.thief.pick(&thief.scout); !ok || b.Peer != "rich" || len(thief.thief.beliefs) != 1 {
-		t.Errorf("picks %q of %+v", b.Peer, thief.thief.beliefs)
+	u.offer = ownOffer{number: 7}
+	thief.thief.handleNoWork(thief, u, &NoWork{Offer: 7, Ask: names})
+	if b, ok := thief.thief.pickVictim(&thief.peerSelector); !ok || b.Peer != "rich" || len(thief.thief.victims) != 1 {
+		t.Errorf("picks %q of %+v", b.Peer, thief.thief.victims)
 	}
 }
 

@@ -11,70 +11,70 @@ import (
 
 // jobLists are the lists of one home node.
 type jobLists struct {
-	jobOrder jobSet // all jobs
-	straying jobSet // jobs with tasks that wait for another node, or that had some recently
-	stopping jobSet // cancelled jobs that may not have stopped yet
-	paced    jobSet // jobs whose terms can hold tasks back until a certain time
+	allJobs               jobSet // all jobs
+	jobsNeedingOtherNodes jobSet // jobs with tasks that wait for another node, or that had some recently
+	stoppingJobs          jobSet // cancelled jobs that may not have stopped yet
+	timeLimitedJobs       jobSet // jobs whose terms can hold tasks back until a certain time
 
-	queued   jobQueue // jobs that have tasks in their queue and are not paused, or that were in this state recently
-	distinct jobQueue // queued, but with only the first member of each cohort (cohort.go)
-	cohorts  map[cohortKey][]*cohort
+	waitingJobs     jobQueue // jobs that have tasks in their queue and are not paused, or that were in this state recently
+	representatives jobQueue // queued, but with only the first member of each cohort (cohort.go)
+	cohorts         map[cohortKey][]*cohort
 
-	lastNumber uint64 // the most recent job.ordinal or job.place
-	examined   uint64 // counts calls of spare, which begins every look at a waiting job; tests read it
-	ungrouped  bool   // tests set it to compare the decisions with and without cohorts
+	lastSerial      uint64 // the most recent job.ordinal or job.place
+	examinedCount   uint64 // counts calls of spare, which begins every look at a waiting job; tests read it
+	cohortsDisabled bool   // tests set it to compare the decisions with and without cohorts
 }
 
 // A listing is a job's position in the lists.
-type listing struct {
-	lists    *jobLists
-	ordinal  uint64  // orders a jobSet
-	place    uint64  // orders a jobQueue
-	cohort   *cohort // nil unless the job is a member of one
-	owedCore bool    // the job is counted in cohort.owed
-	termsKey string  // caches cohortKey.terms
+type listPosition struct {
+	lists         *jobLists
+	creationOrder uint64  // orders a jobSet
+	queuePos      uint64  // orders a jobQueue
+	cohort        *cohort // nil unless the job is a member of one
+	isOwedCore    bool    // the job is counted in cohort.owed
+	termsKey      string  // caches cohortKey.terms
 }
 
-// nextNumber returns a number that is greater than all earlier ones, and than 0.
-func (l *jobLists) nextNumber() uint64 {
-	l.lastNumber++
-	return l.lastNumber
+// nextSerial returns a number that is greater than all earlier ones, and than 0.
+func (l *jobLists) nextSerial() uint64 {
+	l.lastSerial++
+	return l.lastSerial
 }
 
-// enlist adds a new job to the lists.
-func (l *jobLists) enlist(j *job) {
-	j.lists, j.ordinal = l, l.nextNumber()
-	l.jobOrder.add(j)
+// registerJob adds a new job to the lists.
+func (l *jobLists) registerJob(j *job) {
+	j.lists, j.creationOrder = l, l.nextSerial()
+	l.allJobs.add(j)
 	if j.terms.Every > 0 || len(j.terms.Needs.ClusterWide()) > 0 {
-		l.paced.add(j)
+		l.timeLimitedJobs.add(j)
 	}
 }
 
-// delist removes a job that the home node forgets. It leaves the queue by itself, because it has no tasks there.
-func (l *jobLists) delist(j *job) {
-	for _, set := range []*jobSet{&l.jobOrder, &l.straying, &l.stopping, &l.paced} {
+// unregisterJob removes a job that the home node forgets. It leaves the queue by itself, because it has no tasks there.
+func (l *jobLists) unregisterJob(j *job) {
+	for _, set := range []*jobSet{&l.allJobs, &l.jobsNeedingOtherNodes, &l.stoppingJobs, &l.timeLimitedJobs} {
 		set.remove(j)
 	}
 }
 
 // enqueue puts a job at the end of the queue.
 func (l *jobLists) enqueue(j *job) {
-	j.listed, j.place = true, l.nextNumber()
-	l.queued, l.distinct = append(l.queued, j), append(l.distinct, j)
+	j.inQueueList, j.queuePos = true, l.nextSerial()
+	l.waitingJobs, l.representatives = append(l.waitingJobs, j), append(l.representatives, j)
 }
 
-// distinctJobs yields the jobs that have tasks in their queue and are not paused, in the order in which they began to
+// representativeJobs yields the jobs that have tasks in their queue and are not paused, in the order in which they began to
 // wait. The first member of a cohort stands for all of them: see job.represents. Jobs that no longer wait are removed
 // from the queue on the way.
-func (l *jobLists) distinctJobs() iter.Seq[*job] {
+func (l *jobLists) representativeJobs() iter.Seq[*job] {
 	return func(yield func(*job) bool) {
-		for k := 0; k < len(l.distinct); {
-			j := l.distinct[k]
-			if !j.queued() || j.paused {
-				j.listed = false
-				l.distinct = slices.Delete(l.distinct, k, k+1)
-				l.queued.remove(j)
-				j.tenant.count()
+		for k := 0; k < len(l.representatives); {
+			j := l.representatives[k]
+			if !j.hasQueuedTasks() || j.paused {
+				j.inQueueList = false
+				l.representatives = slices.Delete(l.representatives, k, k+1)
+				l.waitingJobs.remove(j)
+				j.tenant.updateDemand()
 				continue
 			}
 			if !yield(j) {
@@ -85,19 +85,19 @@ func (l *jobLists) distinctJobs() iter.Seq[*job] {
 	}
 }
 
-// queuedJobs returns every job that distinctJobs stands for. There may be thousands, so it is not meant for every step.
+// queuedJobs returns every job that representativeJobs stands for. There may be thousands, so it is not meant for every step.
 // The caller must not change the list.
 func (l *jobLists) queuedJobs() []*job {
-	for range l.distinctJobs() {
+	for range l.representativeJobs() {
 	}
-	return l.queued
+	return l.waitingJobs
 }
 
 // A jobSet holds jobs in the order in which the home node learned of them.
 type jobSet []*job
 
 func (s jobSet) find(j *job) (int, bool) {
-	return slices.BinarySearchFunc(s, j.ordinal, func(o *job, n uint64) int { return cmp.Compare(o.ordinal, n) })
+	return slices.BinarySearchFunc(s, j.creationOrder, func(o *job, n uint64) int { return cmp.Compare(o.creationOrder, n) })
 }
 
 func (s *jobSet) add(j *job) {
@@ -115,17 +115,17 @@ func (s *jobSet) remove(j *job) {
 // A jobQueue holds waiting jobs in the order in which they began to wait.
 type jobQueue []*job
 
-// from returns the index of the first job whose place is at least the given one.
-func (q jobQueue) from(place uint64) int {
-	k, _ := slices.BinarySearchFunc(q, place, func(o *job, n uint64) int { return cmp.Compare(o.place, n) })
+// searchPos returns the index of the first job whose place is at least the given one.
+func (q jobQueue) searchPos(place uint64) int {
+	k, _ := slices.BinarySearchFunc(q, place, func(o *job, n uint64) int { return cmp.Compare(o.queuePos, n) })
 	return k
 }
 
 // insert adds a job that is not in q.
-func (q *jobQueue) insert(j *job) { *q = slices.Insert(*q, q.from(j.place), j) }
+func (q *jobQueue) insert(j *job) { *q = slices.Insert(*q, q.searchPos(j.queuePos), j) }
 
 // remove takes out a job that is in q.
 func (q *jobQueue) remove(j *job) {
-	k := q.from(j.place)
+	k := q.searchPos(j.queuePos)
 	*q = slices.Delete(*q, k, k+1)
 }

@@ -32,35 +32,35 @@ func (a *JobService) sharesTenant(b *JobService) bool {
 	return a.Tenant == b.Tenant && (a.Tenant != "" || a.Job.Home == b.Job.Home)
 }
 
-// root returns the job that is charged for a task of job id with these terms.
-func (t *Terms) root(id JobID) JobID { return cmp.Or(t.Root, id) }
+// rootJob returns the job that is charged for a task of job id with these terms.
+func (t *Terms) rootJob(id JobID) JobID { return cmp.Or(t.Root, id) }
 
-// descends reports whether the tasks were spawned by a call of another job.
-func (t *Terms) descends() bool { return t.Root != JobID{} }
+// isDescendant reports whether the tasks were spawned by a call of another job.
+func (t *Terms) isDescendant() bool { return t.Root != JobID{} }
 
-// runTime returns how long the job's tasks have recently taken. The estimate for the program does not serve, because
+// recentRunTime returns how long the job's tasks have recently taken. The estimate for the program does not serve, because
 // the program may be a shell.
-func (j *job) runTime() (each time.Duration, known bool) {
-	if u := &j.usage; u.tasks > 0 {
-		return max(1, time.Duration(u.seconds/u.tasks*float64(time.Second)), j.now-u.lastEnd), true
+func (j *job) recentRunTime() (each time.Duration, known bool) {
+	if u := &j.usage; u.endedTasks > 0 {
+		return max(1, time.Duration(u.runSeconds/u.endedTasks*float64(time.Second)), j.now-u.lastEndAt), true
 	}
-	return max(1, j.est.of(&j.terms)), !j.runTimeUnknown()
+	return max(1, j.estimator.meanRunTime(&j.terms)), !j.runTimeUnknown()
 }
 
 // coresLeased returns the cores that the job holds or is about to hold. Unlike coresHeld it follows new grants at once,
 // except for short tasks, most of which wait at their holders.
 func (j *job) coresLeased() float64 {
-	if each, known := j.runTime(); known && each < heldFor {
+	if each, known := j.recentRunTime(); known && each < busyOfferDelay {
 		return j.coresHeld()
 	}
-	return max(0, float64(j.out)*j.taskCores()+j.usage.descendants)
+	return max(0, float64(j.outstanding)*j.taskCores()+j.usage.descendantCores)
 }
 
-// ownService returns the service of a job of this home node.
-func (c *home) ownService(j *job) JobService {
+// localJobService returns the service of a job of this home node.
+func (c *home) localJobService(j *job) JobService {
 	return JobService{
-		Job: j.id, Tenant: j.usage.account.name, TenantService: c.tenantService(j), Service: serviceOf(j.coresHeld() / j.weight()),
-		Nice: j.terms.Nice, Calls: j.terms.Kind == task.KindFunc, Spawns: j.usage.spawns,
+		Job: j.id, Tenant: j.usage.account.name, TenantService: c.tenantService(j), Service: encodeService(j.coresHeld() / j.weight()),
+		Nice: j.terms.Nice, Calls: j.terms.Kind == task.KindFunc, Spawns: j.usage.spawnsChildren,
 	}
 }
 
@@ -68,18 +68,18 @@ func (c *home) ownService(j *job) JobService {
 // to the home node has reported it. ok is false if it is not known, or if the job does not compete for the cluster.
 func (c *Core) jobService(root JobID) (s JobService, ok bool) {
 	if root.Home == c.cfg.ID {
-		if j := c.jobs[root]; j.competes() {
-			return c.ownService(j), true
+		if j := c.jobs[root]; j.competesForShare() {
+			return c.localJobService(j), true
 		}
 		return s, false
 	}
 	nearest := uint32(math.MaxUint32)
-	for _, u := range c.upOrder {
+	for _, u := range c.activeUplinks {
 		k := slices.IndexFunc(u.services, func(s JobService) bool { return s.Job == root })
-		if k < 0 || c.now-u.ackedAt > HolderTTL {
+		if k < 0 || c.now-u.ackedBeatSentAt > HolderTTL {
 			continue
 		}
-		if hops, _, holds := u.hops(root); holds && hops <= nearest {
+		if hops, _, holds := u.hopRange(root); holds && hops <= nearest {
 			s, ok, nearest = u.services[k], true, hops
 		}
 	}
@@ -89,11 +89,11 @@ func (c *Core) jobService(root JobID) (s JobService, ok bool) {
 // rootOf returns the root of a job that this node has granted tasks of.
 func (d *downlink) rootOf(id JobID) JobID {
 	if j := d.core.jobs[id]; j != nil {
-		return j.terms.root(id)
+		return j.terms.rootJob(id)
 	}
-	for _, u := range d.core.upOrder {
-		if h := u.held(id); h != nil {
-			return h.terms.root(id)
+	for _, u := range d.core.activeUplinks {
+		if h := u.findJob(id); h != nil {
+			return h.terms.rootJob(id)
 		}
 	}
 	return id
@@ -103,7 +103,7 @@ func (d *downlink) rootOf(id JobID) JobID {
 // bytes, jobs of this home node are sent without its name.
 func (d *downlink) jobServices() (all []JobService) {
 	var seen []JobID
-	for _, id := range d.order[:min(len(d.order), 4*maxJobReports)] {
+	for _, id := range d.jobIDs[:min(len(d.jobIDs), 4*maxJobReports)] {
 		root := d.rootOf(id)
 		if len(all) == maxJobReports || slices.Contains(seen, root) {
 			continue
@@ -128,31 +128,31 @@ func (u *uplink) recordServices(all []JobService) {
 	}
 }
 
-// hops returns the lowest and the highest distance from the root's home node among the tasks of a root job that are
+// hopRange returns the lowest and the highest distance from the root's home node among the tasks of a root job that are
 // held from this grantor and have not ended. ok is false if there are none.
-func (u *uplink) hops(root JobID) (lowest, highest uint32, ok bool) {
+func (u *uplink) hopRange(root JobID) (lowest, highest uint32, ok bool) {
 	lowest = math.MaxUint32
-	for _, h := range u.order {
-		if h.terms.root(h.id) != root {
+	for _, h := range u.jobList {
+		if h.terms.rootJob(h.id) != root {
 			continue
 		}
 		for k := range h.slots {
-			if q := &h.slots[k]; q.live() {
-				lowest, highest, ok = min(lowest, q.hops), max(highest, q.hops), true
+			if q := &h.slots[k]; q.isLive() {
+				lowest, highest, ok = min(lowest, q.hopsFromHome), max(highest, q.hopsFromHome), true
 			}
 		}
 	}
 	return lowest, highest, ok
 }
 
-// upstream returns the grantor that is nearest to the home node of a root job, or nil if this node holds no task of the
+// uplinkTowardHome returns the grantor that is nearest to the home node of a root job, or nil if this node holds no task of the
 // job. Children travel in all directions, but a task always has more hops than its parent and than the lease that it
 // was sub-granted under. Following upstream from node to node therefore ends at the root's home node, and never in a
 // cycle.
-func (c *holder) upstream(root JobID) (best *uplink) {
+func (c *holder) uplinkTowardHome(root JobID) (best *uplink) {
 	nearest := uint32(math.MaxUint32)
-	for _, u := range c.upOrder {
-		if hops, _, ok := u.hops(root); ok && (best == nil || hops < nearest) {
+	for _, u := range c.activeUplinks {
+		if hops, _, ok := u.hopRange(root); ok && (best == nil || hops < nearest) {
 			best, nearest = u, hops
 		}
 	}
@@ -161,8 +161,8 @@ func (c *holder) upstream(root JobID) (best *uplink) {
 
 // nextHops returns Terms.Hops for a descendant of a root job that this node grants now.
 func (c *holder) nextHops(root JobID) (hops uint32) {
-	for _, u := range c.upOrder {
-		_, highest, _ := u.hops(root)
+	for _, u := range c.activeUplinks {
+		_, highest, _ := u.hopRange(root)
 		hops = max(hops, highest)
 	}
 	return min(hops, math.MaxUint32-1) + 1

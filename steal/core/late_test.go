@@ -25,8 +25,8 @@ func TestAnOldSetDoesNotReviveAFailure(t *testing.T) {
 		w.step(id, Finished{Piece: p, State: task.Failed, Exit: 1, Ran: time.Second})
 	}
 	stalled := func(f flight) bool { return f.from == first && !f.frame.Data }
-	u := w.nodes[first].ups["home"]
-	w.deaf["home"], u.full, u.nextBeat = true, true, w.now
+	u := w.nodes[first].uplinks["home"]
+	w.deaf["home"], u.sendFullSet, u.nextHeartbeatAt = true, true, w.now
 	w.step(first, Tick{}) // shows that it runs
 	set := slices.Clone(w.wire)
 	w.wire = nil
@@ -50,7 +50,7 @@ func TestAnOldSetDoesNotReviveAFailure(t *testing.T) {
 	w.wire = append(w.wire, outcome)
 	w.settle()
 	home := w.nodes["home"]
-	if n := home.Failures(home.jobOrder[0].id, 0); n != 2 {
+	if n := home.Failures(home.allJobs[0].id, 0); n != 2 {
 		t.Errorf("%d failures of 2 are counted", n)
 	}
 }
@@ -73,15 +73,15 @@ func TestAGrantOfAnOlderEpochStartsNothing(t *testing.T) {
 	w.settle()
 	w.lost = nil
 	holder := late.to
-	u := w.nodes[holder].ups["home"]
-	w.pass(idleBeatEvery + 2*time.Second)
+	u := w.nodes[holder].uplinks["home"]
+	w.pass(idleHeartbeatInterval + 2*time.Second)
 	if u.state != linkOpen || u.epoch == late.frame.Epoch {
 		t.Fatalf("%s goes on in an epoch of which it lacks a frame\n%v", holder, w)
 	}
 	if len(w.runs["a"])+len(w.runs["b"]) != 1 || len(w.runs[holder]) > 0 {
 		t.Fatalf("the task does not run at the other peer than %s\n%v", holder, w)
 	}
-	late.frame.Seq = u.seen + 1 // its epoch alone shows that it is late
+	late.frame.Seq = u.lastReceivedSeq + 1 // its epoch alone shows that it is late
 	w.wire = append(w.wire, late)
 	w.settle()
 	if len(w.runs[holder]) > 0 {
@@ -99,7 +99,7 @@ func TestAnOutcomeFailsATaskOnce(t *testing.T) {
 	w.step("thief", Finished{Piece: w.runs["thief"][0].Piece, State: task.Done, Exceptions: []Exception{x, x, x}, Ran: time.Second})
 	w.settle()
 	home := w.nodes["home"]
-	if n := home.Failures(home.jobOrder[0].id, 0); n != 1 || did[Commit](w, "home") {
+	if n := home.Failures(home.allJobs[0].id, 0); n != 1 || did[Commit](w, "home") {
 		t.Errorf("%d failures of 1 are counted", n)
 	}
 }
@@ -112,8 +112,8 @@ func TestAnOutcomeSpeaksOfItsOwnTasks(t *testing.T) {
 	w.pass(time.Second)
 	w.step("thief", Finished{Piece: w.runs["thief"][0].Piece, State: task.Done, Exceptions: []Exception{{Index: 1<<64 - 1, State: task.Failed}}, Ran: time.Second})
 	w.settle()
-	for e := range w.nodes["home"].jobOrder[0].story.all() {
-		if l := e.line(); l.Span != (Span{0, 1}) {
+	for e := range w.nodes["home"].allJobs[0].log.allEntries() {
+		if l := e.toLine(); l.Span != (Span{0, 1}) {
 			t.Errorf("of a job of one task it is told what became of %+v: %s %s", l.Span, l.What, l.Why)
 		}
 	}
@@ -126,7 +126,7 @@ func TestEndsThatWaitForADeadMiddleDoNotBlockTheTask(t *testing.T) {
 		w.members()
 		w.pass(2 * time.Second)
 		w.lost = between("home", "thief")
-		w.nodes["middle"].uplinkTo("home").window = 8
+		w.nodes["middle"].uplinkTo("home").stealWindow = 8
 		w.submit("home", 40, Terms{Kind: task.KindProc, Estimate: 10 * time.Millisecond, Where: Where{On: []PeerID{"middle", "thief"}}})
 		for range 8 {
 			w.pass(50 * time.Millisecond)
@@ -151,7 +151,7 @@ func TestEndsThatWaitForADeadMiddleDoNotBlockTheTask(t *testing.T) {
 			w.done("thief", 10*time.Millisecond)
 		}
 		if !did[JobDone](w, "home") {
-			t.Errorf("ended %v: after two minutes the thief holds %v", ended, w.nodes["thief"].ups["middle"].claims())
+			t.Errorf("ended %v: after two minutes the thief holds %v", ended, w.nodes["thief"].uplinks["middle"].claims())
 		}
 	}
 }
@@ -170,8 +170,8 @@ func TestAnOutcomeWaitsForItsHome(t *testing.T) {
 	w.pass(LeaseTTL + time.Second)
 	next.Piece.Attempt.N++
 	u := w.nodes["thief"].uplinkTo("middle")
-	w.step("thief", Received{From: "middle", Frame: Frame{Inc: 1, Session: u.session, Epoch: u.epoch, Seq: u.seen + 1,
-		Msg: Grant{N: u.applied + 1, Parts: []Part{{Piece: next.Piece, Terms: next.Terms}}, Lanes: []LaneLeft{{0, HolderTTL}}}}})
+	w.step("thief", Received{From: "middle", Frame: Frame{Inc: 1, Session: u.session, Epoch: u.epoch, Seq: u.lastReceivedSeq + 1,
+		Msg: Grant{N: u.lastAppliedGrant + 1, Parts: []Part{{Piece: next.Piece, Terms: next.Terms}}, Lanes: []LaneLeft{{0, HolderTTL}}}}})
 	if len(w.runs["thief"]) != 1 {
 		t.Fatal("the next attempt does not start")
 	}
@@ -199,8 +199,8 @@ func TestAnOutcomeGoesUpPastWhatWasStoppedBefore(t *testing.T) {
 	ticket := w.nodes["home"].issueWarrant(next.Piece.Job, next.Piece.Span, next.Piece.Attempt, "middle")
 	u := w.nodes["thief"].uplinkTo("middle")
 	w.lost = func(f flight) bool { return f.from == "thief" || f.to == "thief" }
-	w.step("thief", Received{From: "middle", Frame: Frame{Inc: 1, Session: u.session, Epoch: u.epoch, Seq: u.seen + 1,
-		Msg: Grant{N: u.applied + 1, Parts: []Part{{Piece: next.Piece, Terms: next.Terms, Warrant: ticket}}, Lanes: []LaneLeft{{0, HolderTTL}}}}})
+	w.step("thief", Received{From: "middle", Frame: Frame{Inc: 1, Session: u.session, Epoch: u.epoch, Seq: u.lastReceivedSeq + 1,
+		Msg: Grant{N: u.lastAppliedGrant + 1, Parts: []Part{{Piece: next.Piece, Terms: next.Terms, Warrant: ticket}}, Lanes: []LaneLeft{{0, HolderTTL}}}}})
 	if w.done("thief", time.Second) != 1 {
 		t.Fatal("the next attempt does not start")
 	}
@@ -215,7 +215,7 @@ func TestAnOutcomeGoesUpPastWhatWasStoppedBefore(t *testing.T) {
 // TestANodeWithoutCoresKeepsNothing for long: it has tasks only for peers that wait there, and if none takes them another node may.
 func TestANodeWithoutCoresKeepsNothing(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"home": 0, "a": 1})
-	w.nodes["a"].uplinkTo("home").window = 3
+	w.nodes["a"].uplinkTo("home").stealWindow = 3
 	w.submit("home", 3, Terms{Estimate: 100 * time.Millisecond})
 	w.know("a", "home", 0, time.Minute)
 	w.pass(time.Second)
@@ -224,7 +224,7 @@ func TestANodeWithoutCoresKeepsNothing(t *testing.T) {
 		t.Fatalf("it has %d", a.Held())
 	}
 	w.step("a", Resize{0})
-	w.pass(refusalLasts)
+	w.pass(refusalTTL)
 	if n := a.Held(); n != 1 {
 		t.Errorf("it has %d, want the one that runs", n)
 	}

@@ -14,11 +14,11 @@ func TestMain(m *testing.M) { steady.Tests(m).Run() }
 func TestDigestDoesNotDependOnSplits(t *testing.T) {
 	j := JobID{"home", 1 << 32}
 	a := Attempt{Incarnation: 1, N: 7}
-	whole := digest(Piece{j, Span{0, 10}, a})
-	if parts := digest(Piece{j, Span{3, 10}, a}) + digest(Piece{j, Span{0, 1}, a}) + digest(Piece{j, Span{1, 3}, a}); parts != whole {
+	whole := pieceDigest(Piece{j, Span{0, 10}, a})
+	if parts := pieceDigest(Piece{j, Span{3, 10}, a}) + pieceDigest(Piece{j, Span{0, 1}, a}) + pieceDigest(Piece{j, Span{1, 3}, a}); parts != whole {
 		t.Error("the parts make another sum than the whole")
 	}
-	if digest(Piece{j, Span{0, 10}, Attempt{Incarnation: 1, N: 8}}) == whole || digest(Piece{j, Span{0, 9}, a}) == whole {
+	if pieceDigest(Piece{j, Span{0, 10}, Attempt{Incarnation: 1, N: 8}}) == whole || pieceDigest(Piece{j, Span{0, 9}, a}) == whole {
 		t.Error("another attempt or span has the same digest")
 	}
 }
@@ -27,18 +27,18 @@ func TestWarrantsAreOfOneIntervalAttemptAndHolder(t *testing.T) {
 	c := New(Config{ID: "home", Incarnation: 1, Key: [32]byte{1}}, 0)
 	j, a := JobID{"home", 1 << 32}, Attempt{Incarnation: 1, N: 1}
 	w := c.issueWarrant(j, Span{10, 20}, a, "thief")
-	if !c.genuine(Piece{j, Span{12, 13}, a}, &w) {
+	if !c.verifyWarrant(Piece{j, Span{12, 13}, a}, &w) {
 		t.Error("a part of what was granted is refused")
 	}
 	for what, p := range map[string]Piece{"outside": {j, Span{9, 11}, a}, "another attempt": {j, Span{12, 13}, Attempt{Incarnation: 1, N: 2}}, "another job": {JobID{"home", 2 << 32}, Span{12, 13}, a}} {
-		if c.genuine(p, &w) {
+		if c.verifyWarrant(p, &w) {
 			t.Errorf("%s is taken", what)
 		}
 	}
 	for what, change := range map[string]func(*Warrant){"a wider interval": func(w *Warrant) { w.Hi = 30 }, "another holder": func(w *Warrant) { w.Holder = "x" }} {
 		forged := w
 		change(&forged)
-		if c.genuine(Piece{j, Span{12, 13}, a}, &forged) {
+		if c.verifyWarrant(Piece{j, Span{12, 13}, a}, &forged) {
 			t.Errorf("%s is taken", what)
 		}
 	}
@@ -63,7 +63,7 @@ func TestCommandStopsAtItsDeadline(t *testing.T) {
 		if halted == 0 && did[Halt](w, "thief") {
 			halted = w.now - cut
 		}
-		if st, _ := w.nodes["home"].jobOrder[0].state.Get(0); st == taskQueued && queued == 0 {
+		if st, _ := w.nodes["home"].allJobs[0].state.Get(0); st == taskQueued && queued == 0 {
 			queued = w.now - cut
 		}
 	}
@@ -84,7 +84,7 @@ func TestAFrozenGrantorBlamesItself(t *testing.T) {
 	w.pass(time.Second)
 	w.now += 30 * time.Second
 	w.step("home", Tick{})
-	if st, _ := w.nodes["home"].jobOrder[0].state.Get(0); st != taskHeld {
+	if st, _ := w.nodes["home"].allJobs[0].state.Get(0); st != taskHeld {
 		t.Errorf("it takes back what its thief still runs: %v", st)
 	}
 	if w.nodes["home"].Stats().FrozenSteps != 1 {
@@ -120,14 +120,14 @@ func TestALargeSetGoesInPages(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"home": 0, "thief": 32})
 	w.members()
 	w.pass(5 * time.Second)
-	w.nodes["thief"].uplinkTo("home").window = 4000
+	w.nodes["thief"].uplinkTo("home").stealWindow = 4000
 	w.submit("home", 3000, Terms{Estimate: 10 * time.Microsecond})
 	w.settle()
 	home, thief := w.nodes["home"], w.nodes["thief"]
-	u := thief.ups["home"]
-	h := u.order[0]
+	u := thief.uplinks["home"]
+	h := u.jobList[0]
 	for i := range uint64(3000) {
-		h.cut(i)
+		h.splitSlotAt(i)
 	}
 	held := thief.Held()
 	w.sent = nil
@@ -154,7 +154,7 @@ func TestCancelHasTwoAnswers(t *testing.T) {
 	w.submit("home", 3, Terms{})
 	w.settle()
 	w.did["home"] = nil
-	w.step("home", CancelJob{w.nodes["home"].jobOrder[0].id})
+	w.step("home", CancelJob{w.nodes["home"].allJobs[0].id})
 	w.settle()
 	if !did[CancelAccepted](w, "home") || did[Stopped](w, "home") {
 		t.Fatalf("after the cancel: %+v", w.did["home"])
@@ -174,8 +174,8 @@ func TestACancelOfWhatHasEndedTellsNothing(t *testing.T) {
 	w.submit("home", 1, Terms{})
 	w.done("home", time.Second)
 	home := w.nodes["home"]
-	w.step("home", CancelJob{home.jobOrder[0].id})
-	if text := strings.Join(home.Explain(home.jobOrder[0].id, 0), "\n"); strings.Contains(text, "cancelled") || !did[Stopped](w, "home") {
+	w.step("home", CancelJob{home.allJobs[0].id})
+	if text := strings.Join(home.Explain(home.allJobs[0].id, 0), "\n"); strings.Contains(text, "cancelled") || !did[Stopped](w, "home") {
 		t.Errorf("of a job that had ended:\n%s", text)
 	}
 }
@@ -188,7 +188,7 @@ func TestUnconfirmedCancelNamesTheNode(t *testing.T) {
 	w.submit("home", 1, Terms{})
 	w.settle()
 	w.deaf["home"], w.deaf["thief"] = true, true
-	w.step("home", CancelJob{w.nodes["home"].jobOrder[0].id})
+	w.step("home", CancelJob{w.nodes["home"].allJobs[0].id})
 	w.pass(LeaseTTL + 2*time.Second)
 	for _, e := range w.did["home"] {
 		if u, ok := e.(Unconfirmed); ok && len(u.Peers) == 1 && u.Peers[0] == "thief" {
@@ -207,12 +207,12 @@ func TestExplainTellsWhy(t *testing.T) {
 	w.submit("home", 1, Terms{})
 	w.settle()
 	home := w.nodes["home"]
-	first := strings.Join(home.Explain(home.jobOrder[0].id, 0), "\n")
+	first := strings.Join(home.Explain(home.allJobs[0].id, 0), "\n")
 	if !strings.Contains(first, "now queued") || !strings.Contains(first, string(task.BarLabel)) {
 		t.Errorf("of what waits:\n%s", first)
 	}
 	w.done("thief", time.Second)
-	second := strings.Join(home.Explain(home.jobOrder[1].id, 0), "\n")
+	second := strings.Join(home.Explain(home.allJobs[1].id, 0), "\n")
 	if !strings.Contains(second, "granted to thief") || !strings.Contains(second, "committed from thief") {
 		t.Errorf("of what is done:\n%s", second)
 	}
@@ -233,13 +233,13 @@ func TestALeaseCountsFromItsHeartbeat(t *testing.T) {
 	w.members()
 	w.submit("home", 1, Terms{Kind: task.KindProc})
 	w.pass(5 * time.Second)
-	u := w.nodes["thief"].ups["home"]
+	u := w.nodes["thief"].uplinks["home"]
 	w.deaf["thief"] = true
 	w.pass(BeatEvery * 5 / 2)
-	sent := u.unanswered[len(u.unanswered)-1].at
+	sent := u.unackedHeartbeats[len(u.unackedHeartbeats)-1].sentAt
 	w.deaf["thief"] = false
 	w.settle()
-	if got := u.lanes[0].until - sent; sent == w.now || got != HolderTTL {
+	if got := u.lanes[0].expiresAt - sent; sent == w.now || got != HolderTTL {
 		t.Errorf("the lease ends %v after the heartbeat was sent that was acknowledged", got)
 	}
 }
@@ -250,25 +250,25 @@ func TestASetHasABeginningAndAnEnd(t *testing.T) {
 	w.members()
 	w.submit("home", 1, Terms{})
 	w.pass(2 * time.Second)
-	home, u := w.nodes["home"], w.nodes["thief"].ups["home"]
-	claims := make([]Claim, maxClaims)
+	home, u := w.nodes["home"], w.nodes["thief"].uplinks["home"]
+	claims := make([]Claim, maxClaimsPerFrame)
 	for k := range claims {
 		claims[k] = Claim{Piece: Piece{JobID{"x", 1}, Span{0, 1}, Attempt{Incarnation: 1, N: 1}}, State: ClaimUnstarted}
 	}
 	say := func(m Message) {
-		u.seq++
-		w.step("home", Received{From: "thief", Up: true, Frame: Frame{Inc: 1, Epoch: u.epoch, Seq: u.seq, Msg: m}})
+		u.controlSeq++
+		w.step("home", Received{From: "thief", Up: true, Frame: Frame{Inc: 1, Epoch: u.epoch, Seq: u.controlSeq, Msg: m}})
 	}
 	w.deaf["thief"] = true
 	say(Page{}) // as if nothing were held
-	if home.Out(home.jobOrder[0].id, 0) != 1 || len(messages[Refused](w, "home", "thief")) != 1 {
+	if home.Out(home.allJobs[0].id, 0) != 1 || len(messages[Refused](w, "home", "thief")) != 1 {
 		t.Error("a page that belongs to nothing is taken for a set")
 	}
 	say(Beat{N: 1000, Full: true, More: true})
-	for range 2 * maxSet / maxClaims {
+	for range 2 * maxClaimsPerSet / maxClaimsPerFrame {
 		say(Page{Claims: claims, More: true})
 	}
-	if n := len(home.downs["thief"].set); n > maxSet {
+	if n := len(home.downlinks["thief"].receivedClaims); n > maxClaimsPerSet {
 		t.Errorf("%d claims of a set without an end are kept", n)
 	}
 }
@@ -281,8 +281,8 @@ func TestAnAckFollowsTheDropsOfItsSet(t *testing.T) {
 	w.submit("home", 1, Terms{})
 	w.settle()
 	w.deaf["thief"] = true
-	w.step("home", CancelJob{w.nodes["home"].jobOrder[0].id})
-	u := w.nodes["thief"].ups["home"]
+	w.step("home", CancelJob{w.nodes["home"].allJobs[0].id})
+	u := w.nodes["thief"].uplinks["home"]
 	w.step("thief", Broken{Peer: "home", Up: true, Epoch: u.epoch})
 	w.sent = nil
 	w.pass(time.Second)

@@ -22,11 +22,11 @@ func TestWhatWaitsElsewhereIsAskedFor(t *testing.T) {
 	}
 	w.submit("home", 5, work)
 	w.settle()
-	if here, there := w.nodes["home"].jobOrder[1].queue.Len(), w.nodes["busy"].ups["home"].unstarted(); here != 0 || there < 2 {
+	if here, there := w.nodes["home"].allJobs[1].queue.Len(), w.nodes["busy"].uplinks["home"].unstartedTasks(); here != 0 || there < 2 {
 		t.Fatalf("%d tasks wait at home, %d at the peer", here, there)
 	}
 	w.step("idle", Resize{Cores: 1})
-	w.pass(3 * levelEvery)
+	w.pass(3 * rebalanceInterval)
 	if len(w.runs["idle"]) != 1 {
 		t.Errorf("a core is idle beside tasks that wait\n%v", w)
 	}
@@ -56,7 +56,7 @@ func TestOneCoreAsksForOneTask(t *testing.T) {
 	w := newConcert(t, nodes)
 	w.submit("home", 60, Terms{Kind: task.KindProc, Estimate: 10 * time.Millisecond})
 	for _, id := range w.order[1:] {
-		w.nodes[id].uplinkTo("home").window = 6
+		w.nodes[id].uplinkTo("home").stealWindow = 6
 		w.know(id, "home", 0, time.Minute)
 	}
 	w.pass(2 * time.Second)
@@ -79,7 +79,7 @@ func TestOneCoreAsksForOneTask(t *testing.T) {
 func TestNothingIsAskedBackForAPeerThatCannotRunIt(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"home": 0, "has": 1, "lacks": 1})
 	w.members()
-	w.nodes["has"].uplinkTo("home").window = 50
+	w.nodes["has"].uplinkTo("home").stealWindow = 50
 	w.pass(10 * time.Second)
 	dir := &Dir{Path: "/d", File: "f"}
 	w.submit("home", 6, Terms{Kind: task.KindProc, Estimate: time.Millisecond, Where: Where{Dir: dir}})

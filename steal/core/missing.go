@@ -18,75 +18,75 @@ import (
 //
 // Each grant names the nodes that are not to start its tasks (Part.Not). What holders do about it is in handback.go.
 
-// missing is what a home knows about where tasks of a job could not start.
-type missing struct {
-	able   map[PeerID]bool   // nodes that have run tasks of the job
-	lacks  map[string][]lack // by the node's reason; empty: the command has ended with 126 or 127 and nothing says that it was not found
-	since  time.Duration     // the first of them
-	tried  map[uint64]*tried
-	lookAt time.Duration // before then many tried tasks are not checked again
-	look   uint64        // where strays continues
+// startFailures is what a home knows about where tasks of a job could not start.
+type startFailures struct {
+	capableNodes   map[PeerID]bool               // nodes that have run tasks of the job
+	byReason       map[string][]nodeStartFailure // by the node's reason; empty: the command has ended with 126 or 127 and nothing says that it was not found
+	firstFailureAt time.Duration                 // the first of them
+	triedTasks     map[uint64]*triedTask
+	nextCheckAt    time.Duration // before then many tried tasks are not checked again
+	scanCursor     uint64        // where strays continues
 
-	codes   bool     // commands of the job end with 126 or 127 by themselves
-	insists bool     // a node that has run some has forgotten that, and hands tasks back: grants tell it to start them
-	away    bool     // tasks do not start on this machine, and may on another
-	off     []PeerID // nodes that tasks keep away from which have not been tried
-	nowhere bool     // no node is left for tasks that have not been tried: they start anywhere
+	usesStartExitCodes bool     // commands of the job end with 126 or 127 by themselves
+	forceStart         bool     // a node that has run some has forgotten that, and hands tasks back: grants tell it to start them
+	avoidsLocalNode    bool     // tasks do not start on this machine, and may on another
+	avoidedNodes       []PeerID // nodes that tasks keep away from which have not been tried
+	allNodesFailed     bool     // no node is left for tasks that have not been tried: they start anywhere
 
-	apart map[uint64]string // what tasks need that only the machine has from which their files come (origin.go)
+	originWaits map[uint64]string // what tasks need that only the machine has from which their files come (origin.go)
 
-	needHome  int           // tasks that needed their home at other nodes, since one has run there
-	stayUntil time.Duration // others of the job probably need it, too: before then none leaves
+	returnedHomeCount int           // tasks that needed their home at other nodes, since one has run there
+	stayHomeUntil     time.Duration // others of the job probably need it, too: before then none leaves
 }
 
 // A lack is a node that could not start tasks.
-type lack struct {
-	at   PeerID
-	task uint64 // the first of them
-	more bool   // there was another
+type nodeStartFailure struct {
+	node         PeerID
+	firstTask    uint64 // the first of them
+	hasMoreTasks bool   // there was another
 }
 
-// tried is a task that could not start somewhere, and has no outcome yet.
-type tried struct {
-	at    []PeerID // where it was tried
-	why   string   // the last node's reason
-	again int      // how often it came back to one of them, by way of a middle that does not have this list
-	end   Commit   // its last failure
+// triedTask is a task that could not start somewhere, and has no outcome yet.
+type triedTask struct {
+	failedNodes []PeerID // where it was tried
+	lastReason  string   // the last node's reason
+	repeatCount int      // how often it came back to one of them, by way of a middle that does not have this list
+	lastFailure Commit   // its last failure
 
-	discarded bool // it has had an outcome, which its owner has discarded (rerun.go)
+	outcomeDiscarded bool // it has had an outcome, which its owner has discarded (rerun.go)
 }
 
 const (
-	// elsewhereWithin bounds how long tasks wait for busy nodes that may be able to run them, while none has run any of the job. So a
+	// otherNodeTimeout bounds how long tasks wait for busy nodes that may be able to run them, while none has run any of the job. So a
 	// misspelt program fails soon.
-	elsewhereWithin = 10 * time.Second
-	maxAgain        = 3
-	// manyTried tasks are checked every triedEvery, not whenever one more could not start.
-	manyTried  = 64
-	busyEvery  = time.Second // tasks that wait for devices of other nodes are checked so often
-	triedEvery = 100 * time.Millisecond
+	otherNodeTimeout = 10 * time.Second
+	maxRepeatedTries = 3
+	// maxTriedCheckedAtOnce tasks are checked every triedRecheckInterval, not whenever one more could not start.
+	maxTriedCheckedAtOnce   = 64
+	busyPeerRecheckInterval = time.Second // tasks that wait for devices of other nodes are checked so often
+	triedRecheckInterval    = 100 * time.Millisecond
 )
 
-// unstarted reports whether none of the tasks could start.
-func (o *Outcome) unstarted() bool {
+// noneStarted reports whether none of the tasks could start.
+func (o *Outcome) noneStarted() bool {
 	return uint64(len(o.Exceptions)) == o.Len() && !slices.ContainsFunc(o.Exceptions, func(x Exception) bool { return !x.Smell })
 }
 
-// ranAt records that tasks of a job have run on a node.
-func (j *job) ranAt(o *Outcome) {
-	m, at := &j.missing, j.placeOf(o)
-	if at != j.cfg.ID && !(j.terms.Carries && j.terms.Receipts) { // otherwise the outcome may still be discarded: see ownerHas
-		m.spreadAgain()
+// recordSuccessfulStart records that tasks of a job have run on a node.
+func (j *job) recordSuccessfulStart(o *Outcome) {
+	m, at := &j.failures, j.hostOf(o)
+	if at != j.cfg.ID && !(j.terms.Carries && j.terms.Receipts) { // otherwise the outcome may still be discarded: see handleOwnerReceipt
+		m.endStayHome()
 	}
-	if m.able[at] {
+	if m.capableNodes[at] {
 		return
 	}
-	if m.able == nil {
-		m.able = make(map[PeerID]bool)
+	if m.capableNodes == nil {
+		m.capableNodes = make(map[PeerID]bool)
 	}
-	m.able[at] = true
-	if len(m.lacks) > 0 {
-		j.lookElsewhere()
+	m.capableNodes[at] = true
+	if len(m.byReason) > 0 {
+		j.recheckPlacement()
 	}
 }
 
@@ -100,106 +100,106 @@ const NoRoom = "no room for the files of the task"
 // AtHome begins the reason of a task that has to run on its home's machine, since it needs something that stays there. It has done nothing elsewhere.
 const AtHome = "it needs what only its home has"
 
-func undescribed(why string) bool { return strings.HasPrefix(why, Undescribed) }
+func isFetchFailure(why string) bool { return strings.HasPrefix(why, Undescribed) }
 
-// aboutTask reports whether a task did not start for a reason that does not keep others away from the node.
-func aboutTask(why string) bool {
-	return undescribed(why) || strings.HasPrefix(why, NoRoom) || strings.HasPrefix(why, AtHome)
+// isTaskSpecific reports whether a task did not start for a reason that does not keep others away from the node.
+func isTaskSpecific(why string) bool {
+	return isFetchFailure(why) || strings.HasPrefix(why, NoRoom) || strings.HasPrefix(why, AtHome)
 }
 
-// aboutTasks reports whether none of the tasks could start for such a reason.
-func (o *Outcome) aboutTasks() bool {
-	return o.unstarted() && !slices.ContainsFunc(o.Exceptions, func(x Exception) bool { return !aboutTask(x.Reason) })
+// failedForTaskReasons reports whether none of the tasks could start for such a reason.
+func (o *Outcome) failedForTaskReasons() bool {
+	return o.noneStarted() && !slices.ContainsFunc(o.Exceptions, func(x Exception) bool { return !isTaskSpecific(x.Reason) })
 }
 
-// placeOf returns the node that ran something.
-func (c *moment) placeOf(o *Outcome) PeerID {
+// hostOf returns the node that ran something.
+func (c *stepContext) hostOf(o *Outcome) PeerID {
 	return cmp.Or(o.Host, c.cfg.ID)
 }
 
-// elsewhere records that a task could not start where it was tried, and reports whether it may on another node.
-func (c *Core) elsewhere(j *job, o *Outcome, x *Exception) bool {
-	m, at := &j.missing, c.placeOf(o)
+// retryOnOtherNode records that a task could not start where it was tried, and reports whether it may on another node.
+func (c *Core) retryOnOtherNode(j *job, o *Outcome, x *Exception) bool {
+	m, at := &j.failures, c.hostOf(o)
 	if j.terms.Origin && strings.HasPrefix(x.Reason, AtHome) { // the home passes it on to the machine that has the files, or it waits for that
-		if waits := j.awaitsOrigin(x); waits || at == c.cfg.ID {
+		if waits := j.withholdForOrigin(x); waits || at == c.cfg.ID {
 			return waits
 		}
 	}
-	if undescribed(x.Reason) && (j.paused || c.now < j.untold) {
+	if isFetchFailure(x.Reason) && (j.paused || c.now < j.fetchGraceUntil) {
 		return true
 	}
-	if x.Reason == "" && (m.codes || m.able[at]) { // the command's own exit code: it would be the same on other nodes
-		m.codes = true
-		delete(m.lacks, "")
-		if t := m.tried[x.Index]; t != nil {
-			c.dropTry(t)
-			delete(m.tried, x.Index)
+	if x.Reason == "" && (m.usesStartExitCodes || m.capableNodes[at]) { // the command's own exit code: it would be the same on other nodes
+		m.usesStartExitCodes = true
+		delete(m.byReason, "")
+		if t := m.triedTasks[x.Index]; t != nil {
+			c.releaseRetainedOutput(t)
+			delete(m.triedTasks, x.Index)
 		}
-		c.lookElsewhere()
+		c.recheckPlacement()
 		return false
 	}
-	j.blame(at, x.Reason, x.Index)
-	t := m.tried[x.Index]
+	j.recordStartFailure(at, x.Reason, x.Index)
+	t := m.triedTasks[x.Index]
 	if t == nil {
-		if m.tried == nil {
-			m.tried = make(map[uint64]*tried)
+		if m.triedTasks == nil {
+			m.triedTasks = make(map[uint64]*triedTask)
 		}
-		t = &tried{}
-		m.tried[x.Index] = t
+		t = &triedTask{}
+		m.triedTasks[x.Index] = t
 	}
-	if slices.Contains(t.at, at) {
-		t.again++
+	if slices.Contains(t.failedNodes, at) {
+		t.repeatCount++
 	} else {
-		t.at = append(t.at, at)
+		t.failedNodes = append(t.failedNodes, at)
 	}
-	c.dropTry(t)
-	t.why, t.end = x.Reason, o.failure(j.id, x)
-	if t.needsHome() && at != c.cfg.ID && c.startsHere(&j.terms) {
-		c.serveAgain(j.stayHome(o.Ran))
+	c.releaseRetainedOutput(t)
+	t.lastReason, t.lastFailure = x.Reason, o.failureCommit(j.id, x)
+	if t.needsHome() && at != c.cfg.ID && c.canRunLocally(&j.terms) {
+		c.serveOffersAt(j.extendStayHome(o.Ran))
 	}
-	if t.again > maxAgain || !c.startsSomewhere(j, t) {
-		delete(m.tried, x.Index)
+	if t.repeatCount > maxRepeatedTries || !c.mayStartSomewhere(j, t) {
+		delete(m.triedTasks, x.Index)
 		return false
 	}
-	c.emit(Retain{Piece: t.end.Piece})
+	c.emit(Retain{Piece: t.lastFailure.Piece})
 	return true
 }
 
-// dropTry releases what a task printed where it was tried last.
-func (c *moment) dropTry(t *tried) {
-	if t.end.Piece.Len() > 0 {
-		c.emit(Retain{Piece: t.end.Piece, Over: true})
+// releaseRetainedOutput releases what a task printed where it was tried last.
+func (c *stepContext) releaseRetainedOutput(t *triedTask) {
+	if t.lastFailure.Piece.Len() > 0 {
+		c.emit(Retain{Piece: t.lastFailure.Piece, Over: true})
 	}
 }
 
 const (
-	maxLacks = 4096 // reasons are remembered: for others each task is tried on each node
-	maxNot   = 256  // nodes are named in a grant
+	maxFailureReasons = 4096 // reasons are remembered: for others each task is tried on each node
+	maxExcludedNodes  = 256  // nodes are named in a grant
 )
 
-// blame records that a node could not start a task.
-func (j *job) blame(at PeerID, why string, i uint64) {
-	m := &j.missing
-	if len(m.lacks) == 0 {
-		m.since, m.lacks = j.now, make(map[string][]lack)
+// recordStartFailure records that a node could not start a task.
+func (j *job) recordStartFailure(at PeerID, why string, i uint64) {
+	m := &j.failures
+	if len(m.byReason) == 0 {
+		m.firstFailureAt, m.byReason = j.now, make(map[string][]nodeStartFailure)
 	}
-	alike := m.lacks[why]
-	k := slices.IndexFunc(alike, func(l lack) bool { return l.at == at })
+	alike := m.byReason[why]
+	k := slices.IndexFunc(alike, func(l nodeStartFailure) bool { return l.node == at })
 	switch {
 	case k >= 0:
-		alike[k].more = alike[k].more || alike[k].task != i
-	case len(alike) > 0 || len(m.lacks) < maxLacks:
-		m.lacks[why] = append(alike, lack{at: at, task: i})
+		alike[k].hasMoreTasks = alike[k].hasMoreTasks || alike[k].firstTask != i
+	case len(alike) > 0 || len(m.byReason) < maxFailureReasons:
+		m.byReason[why] = append(alike, nodeStartFailure{node: at, firstTask: i})
 	}
-	j.lookElsewhere()
+	j.recheckPlacement()
 }
 
-// unable lists the nodes that could not start a task, and have run none.
-func (m *missing) unable() (nodes []PeerID) {
-	for why, alike := range m.lacks {
+// incapableNodes lists the nodes that could not start a task, and have run none.
+func (m *startFailures) incapableNodes() (nodes []PeerID) {
+	for why, alike := range m.byReason {
 		for _, l := range alike {
-			if !aboutTask(why) && !m.able[l.at] && !slices.Contains(nodes, l.at) {
-				nodes = append(nodes, l.at)
+			if !isTaskSpecific(why) && !m.capableNodes[l.node] && !slices.Contains(nodes, l.node) {
+				nodes = append(nodes, l.node)
 			}
 		}
 	}
@@ -207,104 +207,104 @@ func (m *missing) unable() (nodes []PeerID) {
 	return nodes
 }
 
-// not lists the nodes that a tried task keeps away from: where it was tried, and where others could not start for the same
+// excludedForTried lists the nodes that a tried task keeps away from: where it was tried, and where others could not start for the same
 // reason. Without a reason one other is not enough: it may have been that task's own exit code.
-func (m *missing) not(t *tried) []PeerID {
-	nodes := slices.Clone(t.at)
-	for _, l := range m.lacks[t.why] {
-		if (t.why != "" || l.more) && !aboutTask(t.why) && !slices.Contains(nodes, l.at) {
-			nodes = append(nodes, l.at)
+func (m *startFailures) excludedForTried(t *triedTask) []PeerID {
+	nodes := slices.Clone(t.failedNodes)
+	for _, l := range m.byReason[t.lastReason] {
+		if (t.lastReason != "" || l.hasMoreTasks) && !isTaskSpecific(t.lastReason) && !slices.Contains(nodes, l.node) {
+			nodes = append(nodes, l.node)
 		}
 	}
 	return nodes
 }
 
-// notFor lists the nodes that a task keeps away from. anyway: other nodes start it whatever they could not start before.
-func (m *missing) notFor(i uint64) (nodes []PeerID, anyway bool) {
-	if t := m.tried[i]; t != nil {
-		nodes = m.not(t)
-		return nodes[:min(len(nodes), maxNot)], true
+// excludedForTask lists the nodes that a task keeps away from. anyway: other nodes start it whatever they could not start before.
+func (m *startFailures) excludedForTask(i uint64) (nodes []PeerID, anyway bool) {
+	if t := m.triedTasks[i]; t != nil {
+		nodes = m.excludedForTried(t)
+		return nodes[:min(len(nodes), maxExcludedNodes)], true
 	}
-	return m.off[:min(len(m.off), maxNot)], m.nowhere || m.codes || m.insists
+	return m.avoidedNodes[:min(len(m.avoidedNodes), maxExcludedNodes)], m.allNodesFailed || m.usesStartExitCodes || m.forceStart
 }
 
-// startsSomewhere reports whether a tried task may start on a node that it does not keep away from.
-func (c *Core) startsSomewhere(j *job, t *tried) bool {
+// mayStartSomewhere reports whether a tried task may start on a node that it does not keep away from.
+func (c *Core) mayStartSomewhere(j *job, t *triedTask) bool {
 	if t.needsHome() {
-		return c.startsHere(&j.terms)
+		return c.canRunLocally(&j.terms)
 	}
-	return c.another(j, j.missing.not(t))
+	return c.mayStartExcluding(j, j.failures.excludedForTried(t))
 }
 
 // needsHome reports whether a task may start only on its home's machine.
-func (t *tried) needsHome() bool { return strings.HasPrefix(t.why, AtHome) }
+func (t *triedTask) needsHome() bool { return strings.HasPrefix(t.lastReason, AtHome) }
 
-// avoids reports whether a tried task keeps away from a peer.
-func (m *missing) avoids(t *tried, p PeerID) bool {
-	return t.needsHome() || slices.Contains(m.not(t), p)
+// excludesPeer reports whether a tried task keeps away from a peer.
+func (m *startFailures) excludesPeer(t *triedTask, p PeerID) bool {
+	return t.needsHome() || slices.Contains(m.excludedForTried(t), p)
 }
 
-// another reports whether a task may start on a node that is not among these.
-func (c *Core) another(j *job, not []PeerID) bool {
+// mayStartExcluding reports whether a task may start on a node that is not among these.
+func (c *Core) mayStartExcluding(j *job, not []PeerID) bool {
 	t := &j.terms
-	if !slices.Contains(not, c.cfg.ID) && c.startsHere(t) {
+	if !slices.Contains(not, c.cfg.ID) && c.canRunLocally(t) {
 		return true
 	}
-	may, until := c.otherNode(j, not, (*downlink).lacksDir)
+	may, until := c.hasCapablePeer(j, not, (*downlink).lacksDir)
 	if may && until > 0 {
-		c.lookElsewhereAt(until)
+		c.recheckPlacementAt(until)
 	}
 	return may
 }
 
-// startsHere reports whether a task may start on this machine at all.
-func (c *machine) startsHere(t *Terms) bool {
-	return c.cores > 0 && c.barred(t) == "" && knows(c.functions, t)
+// canRunLocally reports whether a task may start on this machine at all.
+func (c *machine) canRunLocally(t *Terms) bool {
+	return c.cores > 0 && c.exclusionReason(t) == "" && hasFunction(c.functionHashes, t)
 }
 
-// otherNode reports whether another node that is not among these may be able to run a job's tasks. A node that has run some counts for as long as it is
-// a member, and one whose devices are in use until they are free; any other for elsewhereWithin after since; until is when to ask again, or 0.
-func (c *Core) otherNode(j *job, not []PeerID, lacksDir func(*downlink, JobID, *Terms) bool) (yes bool, until time.Duration) {
+// hasCapablePeer reports whether another node that is not among these may be able to run a job's tasks. A node that has run some counts for as long as it is
+// a member, and one whose devices are in use until they are free; any other for otherNodeTimeout after since; until is when to ask again, or 0.
+func (c *Core) hasCapablePeer(j *job, not []PeerID, lacksDir func(*downlink, JobID, *Terms) bool) (yes bool, until time.Duration) {
 	t := &j.terms
 	if t.Where.Local {
 		return false, 0
 	}
 	unknown, busy := false, false
 	may := func(p PeerID) bool {
-		d := c.downs[p]
+		d := c.downlinks[p]
 		switch {
 		case p == c.cfg.ID, slices.Contains(not, p):
 			return false
-		case t.Kind == task.KindFunc && (d == nil || len(d.last.Functions) == 0 || !knows(d.last.Functions, t)):
+		case t.Kind == task.KindFunc && (d == nil || len(d.lastOffer.Functions) == 0 || !hasFunction(d.lastOffer.Functions, t)):
 			return false
 		case t.Where.Dir != nil && d != nil && lacksDir(d, j.id, t):
 			return false
 		}
 		unknown = true
-		busy = busy || d != nil && (d.busy(t) || d.waits() && c.now-d.offers[0].came < triedEvery) // it has just become free
-		return j.missing.able[p]
+		busy = busy || d != nil && (d.hasDevicesInUse(t) || d.isWaitingForWork() && c.now-d.offers[0].receivedAt < triedRecheckInterval) // it has just become free
+		return j.failures.capableNodes[p]
 	}
-	for k := range c.near.members {
-		if m := &c.near.members[k]; j.mayRunAt(m, t) && may(m.Peer) {
+	for k := range c.cluster.members {
+		if m := &c.cluster.members[k]; j.mayRunAt(m, t) && may(m.Peer) {
 			return true, 0
 		}
 	}
-	for _, d := range c.downList { // it may not have been announced yet
-		if (d.open && !d.cut && d.last.N > 0 && d.last.unable(d.peer, t) == "" || d.busy(t)) && may(d.peer) {
+	for _, d := range c.activeDownlinks { // it may not have been announced yet
+		if (d.epochOpen && !d.disconnected && d.lastOffer.N > 0 && d.lastOffer.cannotRunReason(d.peer, t) == "" || d.hasDevicesInUse(t)) && may(d.peer) {
 			return true, 0
 		}
 	}
-	if at := j.missing.since + elsewhereWithin; unknown && c.now < at {
+	if at := j.failures.firstFailureAt + otherNodeTimeout; unknown && c.now < at {
 		return true, at
 	}
-	return busy, c.now + busyEvery
+	return busy, c.now + busyPeerRecheckInterval
 }
 
 // mayRunAt reports whether a member may run tasks of a job, which is nil if its home is another node. A member with
 // fewer cores than a task asks for is not sought out, but it runs such a task if it gets one. Once it has done so, it
 // counts like any other member that has the program.
 func (j *job) mayRunAt(m *Member, t *Terms) bool {
-	if j != nil && len(j.missing.lacks) > 0 && j.missing.able[m.Peer] {
+	if j != nil && len(j.failures.byReason) > 0 && j.failures.capableNodes[m.Peer] {
 		anySize := *m
 		anySize.Cores = 0
 		return anySize.mayRun(t)
@@ -312,66 +312,66 @@ func (j *job) mayRunAt(m *Member, t *Terms) bool {
 	return m.mayRun(t)
 }
 
-// busy reports whether only other tasks keep a peer from running one: they hold the devices that it has.
-func (d *downlink) busy(t *Terms) bool {
-	if !d.open || d.cut || d.last.N == 0 {
+// hasDevicesInUse reports whether only other tasks keep a peer from running one: they hold the devices that it has.
+func (d *downlink) hasDevicesInUse(t *Terms) bool {
+	if !d.epochOpen || d.disconnected || d.lastOffer.N == 0 {
 		return false
 	}
-	_, short := d.last.takes(t)
-	has := slices.ContainsFunc(d.last.Free, func(f task.Need) bool { return f.Name == short })
-	return has && d.last.unable(d.peer, t) == notEnough(short)+" free"
+	_, short := d.lastOffer.capacityFor(t)
+	has := slices.ContainsFunc(d.lastOffer.Free, func(f task.Need) bool { return f.Name == short })
+	return has && d.lastOffer.cannotRunReason(d.peer, t) == reasonNotEnough(short)+" free"
 }
 
 // reopen marks a job as unfinished again. Its list of nodes to avoid was not kept up to date while it was done, and could
 // otherwise bar its new tasks from every node for ever.
 func (j *job) reopen() {
-	if j.done && len(j.missing.lacks) > 0 {
-		j.lookElsewhere()
+	if j.done && len(j.failures.byReason) > 0 {
+		j.recheckPlacement()
 	}
 	j.done = false
 }
 
-// reconsider checks again what waits for another node, when something has changed.
-func (c *Core) reconsider() {
-	if !c.looks(&c.waitElsewhere) {
+// recheckStartFailures checks again what waits for another node, when something has changed.
+func (c *Core) recheckStartFailures() {
+	if !c.consumeRecheck(&c.placementRecheck) {
 		return
 	}
-	c.waitElsewhere.at = never // each job sets it anew
-	for _, j := range c.jobOrder {
-		if len(j.missing.lacks) > 0 && !j.done {
-			c.reconsiderJob(j)
+	c.placementRecheck.dueAt = never // each job sets it anew
+	for _, j := range c.allJobs {
+		if len(j.failures.byReason) > 0 && !j.done {
+			c.recheckJobStartFailures(j)
 		}
 	}
 }
 
-func (c *Core) reconsiderJob(j *job) {
-	m := &j.missing
-	if len(m.tried) > manyTried && c.now < m.lookAt {
-		c.lookElsewhereAt(m.lookAt)
+func (c *Core) recheckJobStartFailures(j *job) {
+	m := &j.failures
+	if len(m.triedTasks) > maxTriedCheckedAtOnce && c.now < m.nextCheckAt {
+		c.recheckPlacementAt(m.nextCheckAt)
 	} else {
-		m.lookAt = c.now + triedEvery
-		for _, i := range slices.Sorted(maps.Keys(m.tried)) {
-			if t := m.tried[i]; c.live(j, i) == 0 && (m.codes && t.why == "" || !c.startsSomewhere(j, t)) {
-				c.giveUp(j, i, t)
+		m.nextCheckAt = c.now + triedRecheckInterval
+		for _, i := range slices.Sorted(maps.Keys(m.triedTasks)) {
+			if t := m.triedTasks[i]; c.liveAttempts(j, i) == 0 && (m.usesStartExitCodes && t.lastReason == "" || !c.mayStartSomewhere(j, t)) {
+				c.failUnstartableTask(j, i, t)
 			}
 		}
 	}
 	if j.terms.Kind != task.KindFunc { // nodes say which functions they know: if one cannot start a call, that passes
-		m.off = m.unable()
+		m.avoidedNodes = m.incapableNodes()
 	}
-	if m.nowhere = len(m.off) > 0 && !c.another(j, m.off); m.nowhere {
-		m.off = nil
+	if m.allNodesFailed = len(m.avoidedNodes) > 0 && !c.mayStartExcluding(j, m.avoidedNodes); m.allNodesFailed {
+		m.avoidedNodes = nil
 	}
-	was := m.away
-	m.away = slices.Contains(m.off, c.cfg.ID) && !j.triesHere()
-	if was != m.away && j.queued() {
+	was := m.avoidsLocalNode
+	m.avoidsLocalNode = slices.Contains(m.avoidedNodes, c.cfg.ID) && !j.hasTriedTaskQueued()
+	if was != m.avoidsLocalNode && j.hasQueuedTasks() {
 		c.wakeJob(j)
 	}
 }
 
-// triesHere reports whether a task that could not start elsewhere is to be tried here, whatever others of its job lacked here.
-func (j *job) triesHere() bool {
-	for i := range j.missing.tried {
+// hasTriedTaskQueued reports whether a task that could not start elsewhere is to be tried here, whatever others of its job lacked here.
+func (j *job) hasTriedTaskQueued() bool {
+	for i := range j.failures.triedTasks {
 		if at, _ := j.state.Get(i); at == taskQueued {
 			return true
 		}
@@ -379,89 +379,89 @@ func (j *job) triesHere() bool {
 	return false
 }
 
-// giveUp counts the last failure of a task that no other node can start.
-func (c *Core) giveUp(j *job, i uint64, t *tried) {
-	delete(j.missing.tried, i)
-	c.countFailure(j, t.end)
+// failUnstartableTask counts the last failure of a task that no other node can start.
+func (c *Core) failUnstartableTask(j *job, i uint64, t *triedTask) {
+	delete(j.failures.triedTasks, i)
+	c.countFailure(j, t.lastFailure)
 	st, _ := j.state.Get(i)
 	if st == taskCommitted {
 		return
 	}
-	c.dropTry(t)
+	c.releaseRetainedOutput(t)
 	if st == taskWithheld {
 		return // it rests
 	}
-	j.put(Span{i, i + 1}, taskQueued)
+	j.setState(Span{i, i + 1}, taskQueued)
 	c.wakeJob(j)
 }
 
-// stray takes those tasks of a span out of the queue that were tried here: the queue is for what may start here.
-func (j *job) stray(s Span) {
-	for _, i := range j.missing.triedOf(s) {
-		j.lookElsewhere() // the last other node may have been left out while it was away
-		if t := j.missing.tried[i]; !t.needsHome() && slices.Contains(j.missing.not(t), j.cfg.ID) {
-			j.put(Span{i, i + 1}, taskAstray)
+// setAsideForOtherNodes takes those tasks of a span out of the queue that were tried here: the queue is for what may start here.
+func (j *job) setAsideForOtherNodes(s Span) {
+	for _, i := range j.failures.triedTasksIn(s) {
+		j.recheckPlacement() // the last other node may have been left out while it was away
+		if t := j.failures.triedTasks[i]; !t.needsHome() && slices.Contains(j.failures.excludedForTried(t), j.cfg.ID) {
+			j.setState(Span{i, i + 1}, taskNeedsOtherNode)
 		}
 	}
 }
 
-// strays returns tasks of a job that wait for another node and may leave now: maxParts at most, and the next ones at the next call.
-func (c *Core) strays(j *job) (all []uint64) {
-	m, n := &j.missing, min(j.astray.Len(), c.spare(j), maxParts)
+// tasksForOtherNodes returns tasks of a job that wait for another node and may leave now: maxPartsPerGrant at most, and the next ones at the next call.
+func (c *Core) tasksForOtherNodes(j *job) (all []uint64) {
+	m, n := &j.failures, min(j.needsOtherNode.Len(), c.allowedTasks(j), maxPartsPerGrant)
 	if n == 0 {
 		return nil
 	}
-	if n == j.astray.Len() {
-		m.look = 0
-	} else if len(c.offering) > 0 {
-		c.serveAgain(c.now + triedEvery)
+	if n == j.needsOtherNode.Len() {
+		m.scanCursor = 0
+	} else if len(c.offeringPeers) > 0 {
+		c.serveOffersAt(c.now + triedRecheckInterval)
 	}
 	for {
-		for r := range j.astray.runsFrom(m.look) {
-			for i := max(r.Lo, m.look); i < r.Hi; i++ {
+		for r := range j.needsOtherNode.stretchesFrom(m.scanCursor) {
+			for i := max(r.Lo, m.scanCursor); i < r.Hi; i++ {
 				if uint64(len(all)) == n {
-					m.look = i
+					m.scanCursor = i
 					return all
 				}
 				all = append(all, i)
 			}
 		}
-		if m.look = 0; uint64(len(all)) == n {
+		if m.scanCursor = 0; uint64(len(all)) == n {
 			return all
 		}
 	}
 }
 
-// untried returns the first part of a span that has been tried nowhere, or its first task.
-func (m *missing) untried(s Span) Span {
-	if m.tried[s.Lo] != nil {
+// untriedPrefix returns the first part of a span that has been tried nowhere, or its first task.
+func (m *startFailures) untriedPrefix(s Span) Span {
+	if m.triedTasks[s.Lo] != nil {
 		return Span{s.Lo, s.Lo + 1}
 	}
-	if all := m.triedOf(s); len(all) > 0 {
+	if all := m.triedTasksIn(s); len(all) > 0 {
 		s.Hi = all[0]
 	}
 	return s
 }
 
-// endTried forgets where tasks were tried that have their outcome now.
-func (j *job) endTried(p Piece) {
-	for _, i := range j.missing.triedOf(p.Span) {
-		j.dropTry(j.missing.tried[i])
-		delete(j.missing.tried, i)
+// forgetTried forgets where tasks were tried that have their outcome now.
+func (j *job) forgetTried(p Piece) {
+	for _, i := range j.failures.triedTasksIn(p.Span) {
+		j.releaseRetainedOutput(j.failures.triedTasks[i])
+		delete(j.failures.triedTasks, i)
 	}
 }
 
-// triedOf lists the tasks of a span that were tried, in order.
-func (m *missing) triedOf(s Span) (all []uint64) {
-	if s.Len() <= uint64(len(m.tried)) {
+// triedTasksIn lists the tasks of a span that were tried, in order.
+func (m *startFailures) triedTasksIn(s Span) (all []uint64) {
+	if s.Len() <= uint64(len(m.triedTasks)) {
 		for i := s.Lo; i < s.Hi; i++ {
-			if m.tried[i] != nil {
+			if m.triedTasks[i] != nil {
 				all = append(all, i)
 			}
 		}
 		return all
 	}
-	for i := range m.tried {
+	for i := range m.triedTasks {
 		if s.Lo <= i && i < s.Hi {
 			all = append(all, i)
 		}
@@ -470,26 +470,26 @@ func (m *missing) triedOf(s Span) (all []uint64) {
 	return all
 }
 
-// excludedFor lists the nodes that a granted task is not to start on, since it could not; none for most tasks.
-func (c *Core) excludedFor(id JobID, i uint64) []PeerID {
+// excludedNodes lists the nodes that a granted task is not to start on, since it could not; none for most tasks.
+func (c *Core) excludedNodes(id JobID, i uint64) []PeerID {
 	if j := c.jobs[id]; j != nil {
-		if t := j.missing.tried[i]; t != nil {
-			return j.missing.not(t)
+		if t := j.failures.triedTasks[i]; t != nil {
+			return j.failures.excludedForTried(t)
 		}
 		return nil
 	}
-	for _, u := range c.upOrder {
-		if h := u.held(id); h != nil {
-			if k := h.find(i); k < len(h.slots) && h.slots[k].Lo <= i {
-				return h.slots[k].not
+	for _, u := range c.activeUplinks {
+		if h := u.findJob(id); h != nil {
+			if k := h.searchSlot(i); k < len(h.slots) && h.slots[k].Lo <= i {
+				return h.slots[k].excludedNodes
 			}
 		}
 	}
 	return nil
 }
 
-// triedAt reports whether a task is not to go to a peer any more, where it could not start.
-func (m *missing) triedAt(i uint64, p PeerID) bool {
-	t := m.tried[i]
-	return t != nil && m.avoids(t, p)
+// taskExcludesPeer reports whether a task is not to go to a peer any more, where it could not start.
+func (m *startFailures) taskExcludesPeer(i uint64, p PeerID) bool {
+	t := m.triedTasks[i]
+	return t != nil && m.excludesPeer(t, p)
 }

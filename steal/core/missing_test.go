@@ -248,7 +248,7 @@ func TestATaskWithoutRoomForNowGoesBack(t *testing.T) {
 	}
 	p := w.runs["a"][0].Piece
 	w.step("a", Finished{Piece: p, State: task.Cancelled, Reason: NoRoom})
-	w.pass(refusalLasts / 2)
+	w.pass(refusalTTL / 2)
 	if s := w.nodes["home"].ExplainTask(p.Job, 0); s.State != "queued" || s.Losses+s.Failures+s.Blamed > 0 || len(s.Refusals) != 1 || s.Refusals[0].Reason != NoRoom {
 		t.Errorf("%+v", s)
 	}
@@ -263,12 +263,12 @@ func TestATaskWithoutRoomForNowGoesBack(t *testing.T) {
 func TestABacklogOfOutputsStopsNewWork(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"home": 0, "a": 1})
 	w.members()
-	w.nodes["a"].uplinkTo("home").window = 3
+	w.nodes["a"].uplinkTo("home").stealWindow = 3
 	w.submit("home", 10, Terms{Kind: task.KindProc, Estimate: time.Millisecond})
 	w.know("a", "home", 0, time.Minute)
 	w.pass(time.Second)
-	if len(w.runs["a"]) != 1 || w.nodes["a"].ups["home"].unstarted() == 0 {
-		t.Fatalf("%v run, and %d wait", w.runs["a"], w.nodes["a"].ups["home"].unstarted())
+	if len(w.runs["a"]) != 1 || w.nodes["a"].uplinks["home"].unstartedTasks() == 0 {
+		t.Fatalf("%v run, and %d wait", w.runs["a"], w.nodes["a"].uplinks["home"].unstartedTasks())
 	}
 	job := w.runs["a"][0].Piece.Job
 	w.step("a", Backlog{On: true})
@@ -350,7 +350,7 @@ func TestAPauseIsNoReasonToAvoidANode(t *testing.T) {
 		w.pass(2 * time.Second)
 		w.submit("home", 1, Terms{Kind: task.KindProc})
 		w.pass(time.Second)
-		job := w.nodes["home"].jobOrder[0]
+		job := w.nodes["home"].allJobs[0]
 		w.step("home", PauseJob{Job: job.id, On: true})
 		w.settle()
 		if resumed {
@@ -391,17 +391,17 @@ func TestATaskThatCouldNotStartIsTriedAtABusyNodeSoon(t *testing.T) {
 		s.busy = "a"
 		w.pass(5 * time.Second)
 		w.did["node"] = slices.DeleteFunc(w.did["node"], func(e Effect) bool { _, ok := e.(JobDone); return ok })
-		w.step("node", Extend{Job: w.nodes["node"].jobOrder[0].id, N: 1})
+		w.step("node", Extend{Job: w.nodes["node"].allJobs[0].id, N: 1})
 		s.play("node", 400*time.Millisecond)
-		there := w.nodes["node"].downs["a"]
-		if len(there.order) != 1 {
-			t.Fatalf("the busy node has not fetched it\n%v", w.nodes["node"].Explain(w.nodes["node"].jobOrder[0].id, 2))
+		there := w.nodes["node"].downlinks["a"]
+		if len(there.jobIDs) != 1 {
+			t.Fatalf("the busy node has not fetched it\n%v", w.nodes["node"].Explain(w.nodes["node"].allJobs[0].id, 2))
 		}
-		if a := w.nodes["a"]; a.handBack(a.ups["node"], new(Offer), 1, 0) > 0 {
+		if a := w.nodes["a"]; a.returnToGrantor(a.uplinks["node"], new(Offer), 1, 0) > 0 {
 			t.Error("the busy node hands it back to where it cannot start")
 		}
-		there.jobs[there.order[0]][0].since -= levelEvery
-		if w.nodes["node"].level(); len(there.recalls) > 0 {
+		there.holdsByJob[there.jobIDs[0]][0].grantedAt -= rebalanceInterval
+		if w.nodes["node"].rebalance(); len(there.pendingRecalls) > 0 {
 			t.Error("the busy node is asked for it before it can start there")
 		}
 		if done, failed := s.play("node", 1600*time.Millisecond); done != c.done || failed != c.failed {
@@ -426,8 +426,8 @@ func TestTasksWaitForDevicesInUse(t *testing.T) {
 		{"it runs no functions", []task.Need{{Name: "gpu"}}, Terms{Kind: task.KindFunc, Needs: needs}, false},
 	} {
 		d := newDownlink("peer")
-		d.open, d.last = true, Offer{N: 1, Kinds: []task.Kind{task.KindProc}, Free: c.free}
-		if got := d.busy(&c.terms); got != c.want {
+		d.epochOpen, d.lastOffer = true, Offer{N: 1, Kinds: []task.Kind{task.KindProc}, Free: c.free}
+		if got := d.hasDevicesInUse(&c.terms); got != c.want {
 			t.Errorf("%s: busy is %v", c.what, got)
 		}
 	}

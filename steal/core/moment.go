@@ -8,87 +8,89 @@ import (
 
 // A moment is the state that all parts of a Core share: the configuration, the time and effects of the current step,
 // and the checks that are pending.
-type moment struct {
-	cfg   Config
-	now   time.Duration
-	due   time.Duration // deadline for the next Tick, or never
-	rng   *rand.Rand
-	out   []Effect
-	stats Stats
-	est   estimates // run time estimates
-	lag   lagMeter
+type stepContext struct {
+	cfg        Config
+	now        time.Duration
+	nextTickAt time.Duration // deadline for the next Tick, or never
+	rng        *rand.Rand
+	effects    []Effect
+	stats      Stats
+	estimator  runTimeEstimator // run time estimates
+	lag        lagMeter
 
-	offers        again // when to answer the pending offers; see serve
-	waitElsewhere again // when to recheck tasks that wait for another node; see reconsider
-	settled       bool  // startEntitled found no waiting tenant, and no task has arrived, started or ended since
+	offerRecheck       recheck // when to answer the pending offers; see serve
+	placementRecheck   recheck // when to recheck tasks that wait for another node; see reconsider
+	entitlementChecked bool    // startEntitled found no waiting tenant, and no task has arrived, started or ended since
 }
 
-func newMoment(cfg Config, now time.Duration) *moment {
-	m := &moment{cfg: cfg, now: now, due: now, rng: rand.New(rand.NewPCG(cfg.Seed, cfg.Incarnation))}
-	m.est.init()
-	m.offers.at, m.waitElsewhere.at = never, never
+func newStepContext(cfg Config, now time.Duration) *stepContext {
+	m := &stepContext{cfg: cfg, now: now, nextTickAt: now, rng: rand.New(rand.NewPCG(cfg.Seed, cfg.Incarnation))}
+	m.estimator.init()
+	m.offerRecheck.dueAt, m.placementRecheck.dueAt = never, never
 	return m
 }
 
 // An again schedules a recheck of something that is waiting. Checks cost time and find nothing unless the state has
 // changed, so they run only on request.
-type again struct {
-	soon bool          // check in this step
-	at   time.Duration // time of the next check, or never
+type recheck struct {
+	inThisStep bool          // check in this step
+	dueAt      time.Duration // time of the next check, or never
 }
 
-// serveSoon schedules the pending offers to be answered in this step, because there may be work for them now.
-func (c *moment) serveSoon() { c.offers.soon = true }
+// serveOffersSoon schedules the pending offers to be answered in this step, because there may be work for them now.
+func (c *stepContext) serveOffersSoon() { c.offerRecheck.inThisStep = true }
 
-// serveAgain schedules the pending offers to be answered at the given time, when some obstacle to a grant expires.
-func (c *moment) serveAgain(at time.Duration) { c.again(&c.offers, at) }
+// serveOffersAt schedules the pending offers to be answered at the given time, when some obstacle to a grant expires.
+func (c *stepContext) serveOffersAt(at time.Duration) { c.scheduleRecheck(&c.offerRecheck, at) }
 
-// lookElsewhere schedules a check, in this step, of the tasks that wait for another node. It is called when a suitable
+// recheckPlacement schedules a check, in this step, of the tasks that wait for another node. It is called when a suitable
 // node may have appeared or disappeared.
-func (c *moment) lookElsewhere() { c.waitElsewhere.soon = true }
+func (c *stepContext) recheckPlacement() { c.placementRecheck.inThisStep = true }
 
-// lookElsewhereAt is like lookElsewhere, but schedules the check for the given time.
-func (c *moment) lookElsewhereAt(at time.Duration) { c.again(&c.waitElsewhere, at) }
-
-func (c *moment) again(a *again, at time.Duration) {
-	a.at = min(a.at, at)
-	c.alarm(at)
+// recheckPlacementAt is like recheckPlacement, but schedules the check for the given time.
+func (c *stepContext) recheckPlacementAt(at time.Duration) {
+	c.scheduleRecheck(&c.placementRecheck, at)
 }
 
-// stir makes the machine check again for tenants that wait for their share. It is called when a task arrives, becomes
+func (c *stepContext) scheduleRecheck(a *recheck, at time.Duration) {
+	a.dueAt = min(a.dueAt, at)
+	c.wakeAt(at)
+}
+
+// recheckEntitlement makes the machine check again for tenants that wait for their share. It is called when a task arrives, becomes
 // able to start, or ends.
-func (c *moment) stir() { c.settled = false }
+func (c *stepContext) recheckEntitlement() { c.entitlementChecked = false }
 
-// looks reports whether the check a is due in this step, and clears the request if so.
-func (c *moment) looks(a *again) bool {
-	now := a.soon
-	a.soon = false
-	return c.comes(&a.at) || now
+// consumeRecheck reports whether the check a is due in this step, and clears the request if so.
+func (c *stepContext) consumeRecheck(a *recheck) bool {
+	now := a.inThisStep
+	a.inThisStep = false
+	return c.consumeDeadline(&a.dueAt) || now
 }
 
-// alarm requests a Tick no later than t. A time in the past counts as now, because it would otherwise make the next
+// wakeAt requests a Tick no later than t. A time in the past counts as now, because it would otherwise make the next
 // step look late.
-func (c *moment) alarm(t time.Duration) { c.due = min(c.due, max(t, c.now)) }
+func (c *stepContext) wakeAt(t time.Duration) { c.nextTickAt = min(c.nextTickAt, max(t, c.now)) }
 
-// comes reports whether the time *at has arrived, and if so resets it to never. Otherwise it sets an alarm for *at.
-func (c *moment) comes(at *time.Duration) bool {
+// consumeDeadline reports whether the time *at has arrived, and if so resets it to never. Otherwise it sets an alarm for *at.
+func (c *stepContext) consumeDeadline(at *time.Duration) bool {
 	if c.now < *at {
-		c.alarm(*at)
+		c.wakeAt(*at)
 		return false
 	}
 	*at = never
 	return true
 }
 
-func (c *moment) emit(e Effect) { c.out = append(c.out, e) }
+func (c *stepContext) emit(e Effect) { c.effects = append(c.effects, e) }
 
 // jitter returns d changed at random by up to 25% in either direction.
-func (c *moment) jitter(d time.Duration) time.Duration {
+func (c *stepContext) jitter(d time.Duration) time.Duration {
 	return d*3/4 + time.Duration(c.rng.Int64N(int64(d/2)+1))
 }
 
-// note logs an event that concerns the node rather than a single job.
-func (c *moment) note(format string, args ...any) {
+// logf logs an event that concerns the node rather than a single job.
+func (c *stepContext) logf(format string, args ...any) {
 	if c.cfg.Log != nil {
 		c.cfg.Log(c.now, fmt.Sprintf(format, args...))
 	}

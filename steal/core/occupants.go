@@ -23,91 +23,91 @@ type Occupant struct {
 
 // A reclaimLink is the state of a channel to a home node that reclaims cores of this node.
 type reclaimLink struct {
-	job        JobService    // from the last invitation
-	until      time.Duration // the offer is withdrawn at this time; 0 if there is no invitation
-	lookAt     time.Duration // the occupants are not listed again before this time
-	occupants  []Occupant    // for the current offer
-	replaced   uint64        // the offer that the current one has replaced; a grant for it may be under way
-	freeStarts []freeStart   // starts within the last entitledAfter, with or without an invitation
+	job           JobService      // from the last invitation
+	expiresAt     time.Duration   // the offer is withdrawn at this time; 0 if there is no invitation
+	nextCheckAt   time.Duration   // the occupants are not listed again before this time
+	occupants     []Occupant      // for the current offer
+	replacedOffer uint64          // the offer that the current one has replaced; a grant for it may be under way
+	freeStarts    []freeCoreStart // starts within the last oversubscribeDelay, with or without an invitation
 }
 
-// A freeStart records when a task of a job last started on a free core.
-type freeStart struct {
-	job JobID
-	at  time.Duration
+// A freeCoreStart records when a task of a job last started on a free core.
+type freeCoreStart struct {
+	job       JobID
+	startedAt time.Duration
 }
 
 // A presence sums up the runs of one root job on this machine.
-type presence struct {
-	root      JobID
-	terms     *Terms
-	all       task.Amount // cores of all runs
-	recent    task.Amount // cores of runs that started after the engine's last report
-	brief     task.Amount // cores of runs that are expected to end soon
-	beside    task.Amount // cores of long commands that other tasks may start beside
-	freezable task.Amount // cores of long commands that are or may be frozen
+type jobFootprint struct {
+	root             JobID
+	terms            *Terms
+	totalCores       task.Amount // cores of all runs
+	recentCores      task.Amount // cores of runs that started after the engine's last report
+	briefCores       task.Amount // cores of runs that are expected to end soon
+	longCommandCores task.Amount // cores of long commands that other tasks may start beside
+	freezableCores   task.Amount // cores of long commands that are or may be frozen
 }
 
-// presences returns the root jobs that run on this machine, largest first.
-func (c *machine) presences(reportedAt time.Duration) (all []presence) {
+// jobFootprints returns the root jobs that run on this machine, largest first.
+func (c *machine) jobFootprints(reportedAt time.Duration) (all []jobFootprint) {
 	index := make(map[JobID]int)
 	for piece, r := range c.runs {
-		if r.tenant == nil || r.halted || r.taken {
+		if r.tenant == nil || r.halted || r.preempted {
 			continue
 		}
-		root := r.tenant.terms.root(piece.Job)
+		root := r.tenant.terms.rootJob(piece.Job)
 		k, ok := index[root]
 		if !ok {
-			k, index[root], all = len(all), len(all), append(all, presence{root: root, terms: r.tenant.terms})
+			k, index[root], all = len(all), len(all), append(all, jobFootprint{root: root, terms: r.tenant.terms})
 		}
-		p, age := &all[k], c.now-r.since
-		if p.all += r.cores; r.since >= reportedAt {
-			p.recent += r.cores
+		p, age := &all[k], c.now-r.startedAt
+		if p.totalCores += r.cores; r.startedAt >= reportedAt {
+			p.recentCores += r.cores
 		}
 		if r.tenant.terms.Nice < p.terms.Nice {
 			p.terms = r.tenant.terms
 		}
 		switch {
-		case r.function:
-			if max(age, r.lasts) <= refusalLasts {
-				p.brief += r.cores
+		case r.isFunction:
+			if max(age, r.expectedRunTime) <= refusalTTL {
+				p.briefCores += r.cores
 			}
-		case age < entitledAfter:
-			p.brief += r.cores
-		case r.yield >= task.YieldFreeze && !r.gang:
-			p.freezable += r.cores
+		case age < oversubscribeDelay:
+			p.briefCores += r.cores
+		case r.yieldPolicy >= task.YieldFreeze && !r.isGangMember:
+			p.freezableCores += r.cores
 		default:
-			p.beside += r.cores
+			p.longCommandCores += r.cores
 		}
 	}
-	slices.SortFunc(all, func(a, b presence) int {
-		return cmp.Or(cmp.Compare(b.all, a.all), cmp.Compare(a.root.Home, b.root.Home), cmp.Compare(a.root.Seq, b.root.Seq))
+	slices.SortFunc(all, func(a, b jobFootprint) int {
+		return cmp.Or(cmp.Compare(b.totalCores, a.totalCores), cmp.Compare(a.root.Home, b.root.Home), cmp.Compare(a.root.Seq, b.root.Seq))
 	})
 	return all
 }
 
-// occupants lists the running jobs, and how many cores each yields to the job that has sent an invitation. Long
+// listOccupants lists the running jobs, and how many cores each yields to the job that has sent an invitation. Long
 // commands yield as on one machine. Calls yield if they spawn children, since the engine switches between jobs at each
 // join. Brief tasks end by themselves, so they yield only to children, which cannot wait in a queue for a thief.
-func (r *reclaimer) occupants(to *JobService) (all []Occupant) {
-	c := r.c
-	list := c.presences(c.families.reportedAt)
+func (r *reclaimer) listOccupants(to *JobService) (all []Occupant) {
+	c := r.core
+	list := c.jobFootprints(c.descendants.engineReportedAt)
 	for _, p := range list[:min(len(list), maxJobReports)] {
-		o := Occupant{Uses: p.all, Yields: p.beside + task.Count((p.freezable / 2).Ceil())}
-		f := c.families.byRoot[p.root]
+		o := Occupant{Uses: p.totalCores, Yields: p.longCommandCores + task.Count((p.freezableCores / 2).Ceil())}
+		f := c.descendants.byRoot[p.root]
 		if to.Spawns {
-			o.Yields += p.brief
+			o.Yields += p.briefCores
 		}
 		switch o.Yields = min(o.Yields, task.Count(c.cores)); {
-		case f != nil && f.waiting:
+		case f != nil && f.hasWaitingChildren:
 			o.Uses, o.Yields = task.Count(callsPerWorker*c.cores), task.Count(callsPerWorker*c.cores)
 		case f != nil: // calls that wait for children elsewhere use no core
-			o.Uses = min(p.all, f.cores+p.recent)
+			o.Uses = min(p.totalCores, f.workerCores+p.recentCores)
 		}
 		var known bool
 		if o.JobService, known = c.jobService(p.root); !known {
 			// The job holds at least the cores of its local runs. A job that must stay on this machine keeps them.
-			least := serviceOf(float64(p.all) / float64(task.One))
+			least := encodeService(float64(p.totalCores) / float64(task.One))
 			o.JobService = JobService{Job: p.root, TenantService: least, Service: least, Nice: p.terms.Nice}
 			if p.root.Home == c.cfg.ID {
 				o.Yields = 0
@@ -118,83 +118,83 @@ func (r *reclaimer) occupants(to *JobService) (all []Occupant) {
 	return all
 }
 
-// invited handles an invitation to reclaim cores. The node stays silent unless the job may reclaim some of its own.
-func (r *reclaimer) invited(from PeerID, job *JobService) {
-	c := r.c
-	if _, member := c.near.find(from); !member || c.cores == 0 || !c.full() || c.takesNone() != "" {
+// handleInvite handles an invitation to reclaim cores. The node stays silent unless the job may reclaim some of its own.
+func (r *reclaimer) handleInvite(from PeerID, job *JobService) {
+	c := r.core
+	if _, member := c.cluster.find(from); !member || c.cores == 0 || !c.isFull() || c.noWorkReason() != "" {
 		return
 	}
-	if job.Calls && !job.Spawns && !slices.Contains(c.kindsBeside(), task.KindFunc) {
+	if job.Calls && !job.Spawns && !slices.Contains(c.oversubscribableKinds(), task.KindFunc) {
 		return
 	}
-	if _, occupant := job.reclaimable(r.occupants(job)); occupant != nil {
+	if _, occupant := job.reclaimableCores(r.listOccupants(job)); occupant != nil {
 		u := c.uplinkTo(from)
 		l := &u.reclaim
-		if l.until == 0 {
-			l.lookAt = 0
+		if l.expiresAt == 0 {
+			l.nextCheckAt = 0
 		}
-		l.job, l.until = *job, c.now+invitationLasts
-		if h := u.held(job.Job); h != nil && h.hasUnstarted() {
-			u.cameToReclaim(h, false)
+		l.job, l.expiresAt = *job, c.now+invitationTTL
+		if h := u.findJob(job.Job); h != nil && h.hasUnstarted() {
+			u.expediteReclaimed(h, false)
 		}
 	}
 }
 
-// offerOccupied keeps an offer with the current occupants at a home node that reclaims cores, until that node has had
-// no use for it for invitationLasts.
-func (u *uplink) offerOccupied() {
+// updateReclaimOffer keeps an offer with the current occupants at a home node that reclaims cores, until that node has had
+// no use for it for invitationTTL.
+func (u *uplink) updateReclaimOffer() {
 	c, l := u.core, &u.reclaim
-	if l.until == 0 {
+	if l.expiresAt == 0 {
 		return
 	}
-	if c.now >= l.until {
-		l.until = 0
-		u.withdrawOccupied()
+	if c.now >= l.expiresAt {
+		l.expiresAt = 0
+		u.withdrawReclaimOffer()
 		return
 	}
-	c.alarm(l.until)
-	if len(l.occupants) > 0 && u.offer.tasks == 0 { // the offer was answered, or an ordinary one has replaced it
-		l.occupants, l.lookAt = nil, 0
+	c.wakeAt(l.expiresAt)
+	if len(l.occupants) > 0 && u.offer.busyTaskLimit == 0 { // the offer was answered, or an ordinary one has replaced it
+		l.occupants, l.nextCheckAt = nil, 0
 	}
-	if !c.full() {
-		if c.thief.laid != 0 { // the node has run out of work, and a lifeline needs its ordinary offer
-			u.withdrawOccupied()
+	if !c.isFull() {
+		if c.thief.lifelineOffer != 0 { // the node has run out of work, and a lifeline needs its ordinary offer
+			u.withdrawReclaimOffer()
 		}
 		return
 	}
-	if u.offer.n != 0 && !u.offer.standing {
+	if u.offer.number != 0 && !u.offer.standing {
 		return // an ordinary offer is waiting for its answer
 	}
-	if c.now < l.lookAt {
-		c.alarm(l.lookAt)
+	if c.now < l.nextCheckAt {
+		c.wakeAt(l.nextCheckAt)
 		return
 	}
-	if u.unstarted() >= maxUnasked || l.job.Spawns && u.holdsWaitingChild(l.job.Job) {
+	if u.unstartedTasks() >= maxUnsolicitedTasks || l.job.Spawns && u.holdsWaitingChild(l.job.Job) {
 		return
 	}
-	occupants := c.reclaimer.occupants(&l.job)
-	l.lookAt = c.now + BeatEvery
-	c.alarm(l.lookAt)
+	occupants := c.reclaimer.listOccupants(&l.job)
+	l.nextCheckAt = c.now + BeatEvery
+	c.wakeAt(l.nextCheckAt)
 	if !slices.ContainsFunc(occupants, func(o Occupant) bool { return o.Yields > 0 }) {
-		u.withdrawOccupied()
+		u.withdrawReclaimOffer()
 		return
 	}
 	if len(l.occupants) > 0 {
-		l.replaced = u.offer.n
+		l.replacedOffer = u.offer.number
 	}
 	l.occupants = occupants
 	tasks := uint32(2 * c.cores)
 	if l.job.Calls {
-		tasks = max(tasks, u.window)
+		tasks = max(tasks, u.stealWindow)
 	}
-	c.layAt(u, tasks)
+	c.placeBusyOffer(u, tasks)
 }
 
-// withdrawOccupied withdraws the offer that lists occupants, if there is one, and restores the ordinary offer if the
+// withdrawReclaimOffer withdraws the offer that lists occupants, if there is one, and restores the ordinary offer if the
 // peer is a lifeline.
-func (u *uplink) withdrawOccupied() {
-	if len(u.reclaim.occupants) > 0 && u.offer.tasks > 0 {
-		u.takeUp()
+func (u *uplink) withdrawReclaimOffer() {
+	if len(u.reclaim.occupants) > 0 && u.offer.busyTaskLimit > 0 {
+		u.withdrawBusyOffer()
 	}
 	u.reclaim.occupants = nil
 }
@@ -202,72 +202,72 @@ func (u *uplink) withdrawOccupied() {
 // holdsWaitingChild reports whether a descendant of a root job was granted over this channel and has not started. A
 // descendant of another job does not count, because it may wait for as long as that job occupies the cores.
 func (u *uplink) holdsWaitingChild(root JobID) bool {
-	return slices.ContainsFunc(u.order, func(h *heldJob) bool { return h.terms.Root == root && h.unstarted > 0 })
+	return slices.ContainsFunc(u.jobList, func(h *heldJob) bool { return h.terms.Root == root && h.unstartedCount > 0 })
 }
 
-// answersOccupants reports whether a grant for offer n is meant for occupied cores.
-func (u *uplink) answersOccupants(n uint64) bool {
-	return n != 0 && (u.offer.n == n || u.reclaim.replaced == n) && u.offer.tasks > 0 && len(u.reclaim.occupants) > 0
+// isReclaimOffer reports whether a grant for offer n is meant for occupied cores.
+func (u *uplink) isReclaimOffer(n uint64) bool {
+	return n != 0 && (u.offer.number == n || u.reclaim.replacedOffer == n) && u.offer.busyTaskLimit > 0 && len(u.reclaim.occupants) > 0
 }
 
-// cameToReclaim handles waiting tasks that were granted for occupied cores, or were fetched ahead for the job that has
+// expediteReclaimed handles waiting tasks that were granted for occupied cores, or were fetched ahead for the job that has
 // sent the invitation. The job has waited at its home node already, so they start at once, unless the job has just had
 // a free core on this machine and may soon get the next.
-func (u *uplink) cameToReclaim(h *heldJob, forOccupied bool) {
+func (u *uplink) expediteReclaimed(h *heldJob, forOccupied bool) {
 	if forOccupied {
-		u.reclaim.renew(u.now)
-		u.alarm(u.now + refusalLasts)
-	} else if u.reclaim.until == 0 || u.reclaim.job.Job != h.id {
+		u.reclaim.extendInvitation(u.now)
+		u.wakeAt(u.now + refusalTTL)
+	} else if u.reclaim.expiresAt == 0 || u.reclaim.job.Job != h.id {
 		return
 	}
-	recent := func(s freeStart) bool { return s.job == h.id && u.now-s.at < entitledAfter }
+	recent := func(s freeCoreStart) bool { return s.job == h.id && u.now-s.startedAt < oversubscribeDelay }
 	if !slices.ContainsFunc(u.reclaim.freeStarts, recent) {
-		u.core.skipWait(h.tenant)
+		u.core.skipOversubscribeDelay(h.tenant)
 	}
 }
 
-// renew extends the invitation, because a reclaimed task has come or ended. A standing offer remains valid, unless it
+// extendInvitation extends the invitation, because a reclaimed task has come or ended. A standing offer remains valid, unless it
 // is for children: only the offer tells the grantor how many cores they use on this machine.
-func (l *reclaimLink) renew(now time.Duration) {
-	if l.until = now + invitationLasts; len(l.occupants) == 0 || l.job.Spawns {
-		l.lookAt = 0
+func (l *reclaimLink) extendInvitation(now time.Duration) {
+	if l.expiresAt = now + invitationTTL; len(l.occupants) == 0 || l.job.Spawns {
+		l.nextCheckAt = 0
 	}
 }
 
-// startedFree records that a task of a job has started on a free core.
-func (l *reclaimLink) startedFree(now time.Duration, id JobID) {
+// recordFreeStart records that a task of a job has started on a free core.
+func (l *reclaimLink) recordFreeStart(now time.Duration, id JobID) {
 	for k := range l.freeStarts {
 		if s := &l.freeStarts[k]; s.job == id {
-			s.at = now
+			s.startedAt = now
 			return
 		}
 	}
-	l.freeStarts = slices.DeleteFunc(l.freeStarts, func(s freeStart) bool { return now-s.at >= entitledAfter })
-	l.freeStarts = append(l.freeStarts, freeStart{id, now})
+	l.freeStarts = slices.DeleteFunc(l.freeStarts, func(s freeCoreStart) bool { return now-s.startedAt >= oversubscribeDelay })
+	l.freeStarts = append(l.freeStarts, freeCoreStart{id, now})
 }
 
 // returnReclaimed hands back tasks that came for occupied cores and have not started in time, because the weights or
 // the memory of this machine allow the job less than its home node assumed. The node then makes no offer until another
 // reclaimed task ends or the invitation runs out.
 func (u *uplink) returnReclaimed() {
-	if u.reclaim.until == 0 {
+	if u.reclaim.expiresAt == 0 {
 		return
 	}
-	for _, h := range u.order {
+	for _, h := range u.jobList {
 		var back []Piece
-		for _, q := range h.waiting() {
-			if at := q.born + refusalLasts; q.reclaimed && u.now < at {
-				u.alarm(at)
-			} else if q.reclaimed {
-				back = append(back, h.piece(q))
+		for _, q := range h.unstartedSlots() {
+			if at := q.receivedAt + refusalTTL; q.forOccupiedCores && u.now < at {
+				u.wakeAt(at)
+			} else if q.forOccupiedCores {
+				back = append(back, h.pieceOf(q))
 			}
 		}
 		if len(back) == 0 {
 			continue
 		}
-		u.withdrawOccupied()
-		u.reclaim.lookAt = u.reclaim.until
+		u.withdrawReclaimOffer()
+		u.reclaim.nextCheckAt = u.reclaim.expiresAt
 		u.handBack(h, back, reasonNotEntitled)
 	}
-	u.tidy()
+	u.pruneEmptyJobs()
 }

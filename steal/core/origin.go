@@ -18,43 +18,43 @@ type Supply struct{ Job JobID }
 
 func (Supply) event() {}
 
-// awaitsOrigin withholds a task that failed because it needs the submitting machine, and reports whether it did.
-func (j *job) awaitsOrigin(x *Exception) bool {
+// withholdForOrigin withholds a task that failed because it needs the submitting machine, and reports whether it did.
+func (j *job) withholdForOrigin(x *Exception) bool {
 	if !strings.Contains(x.Reason, Away) {
 		return false
 	}
-	if j.missing.apart == nil {
-		j.missing.apart = make(map[uint64]string)
+	if j.failures.originWaits == nil {
+		j.failures.originWaits = make(map[uint64]string)
 	}
 	why := strings.TrimPrefix(strings.TrimPrefix(x.Reason, AtHome), ": ")
 	if path, rest, _ := strings.Cut(why, ": "); strings.HasPrefix(rest, path+": ") {
 		why = rest
 	}
-	j.missing.apart[x.Index] = why
-	j.put(Span{x.Index, x.Index + 1}, taskWithheld)
+	j.failures.originWaits[x.Index] = why
+	j.setState(Span{x.Index, x.Index + 1}, taskWithheld)
 	return true
 }
 
-func (c *Core) supply(id JobID) {
+func (c *Core) handleOriginReachable(id JobID) {
 	j := c.jobs[id]
-	if j == nil || len(j.missing.apart) == 0 {
+	if j == nil || len(j.failures.originWaits) == 0 {
 		return
 	}
-	for i := range j.missing.apart {
+	for i := range j.failures.originWaits {
 		if st, _ := j.state.Get(i); st == taskWithheld {
-			j.put(Span{i, i + 1}, taskQueued)
+			j.setState(Span{i, i + 1}, taskQueued)
 		}
 	}
-	j.missing.apart = nil
+	j.failures.originWaits = nil
 	c.wakeJob(j)
 }
 
-// waitsForOrigin returns why the remaining tasks of a job are waiting for the submitting machine, or "" if they are
+// originWaitReason returns why the remaining tasks of a job are waiting for the submitting machine, or "" if they are
 // not. j may be nil.
-func (j *job) waitsForOrigin() string {
-	if j == nil || j.out > 0 || j.queued() || len(j.missing.apart) == 0 {
+func (j *job) originWaitReason() string {
+	if j == nil || j.outstanding > 0 || j.hasQueuedTasks() || len(j.failures.originWaits) == 0 {
 		return ""
 	}
-	first := slices.Min(slices.Collect(maps.Keys(j.missing.apart)))
-	return j.missing.apart[first]
+	first := slices.Min(slices.Collect(maps.Keys(j.failures.originWaits)))
+	return j.failures.originWaits[first]
 }

@@ -16,12 +16,12 @@ import (
 
 // owners lists fields that only the methods of some types touch, the first of which has them. Others call these methods.
 var owners = []struct{ by, fields string }{
-	{"machine running tenant", "runs shuts times stock freed curtailAt slack functionCores tenants paying entitled yielding board"},
-	{"home", "mac ceilings"},
-	{"counts", "asks handed"},
-	{"thief scout", "beliefs shuns feeder feedFor fedAt fedDepth"},
-	{"uplink", "seq dataSeq beats prompt probeAt repeatAt repeatAfter core"},
-	{"job", "losses nextTurn"},
+	{"machine activeRun tenant", "runs abortedRuns timesByKind resources namedResourceFreed batchCheckAt blockedCores functionCores tenants chargedTenant oversub preemption provider"},
+	{"home", "warrantHMAC ceilings"},
+	{"peerMetrics", "stealLatencies grantedByLevel"},
+	{"thief peerSelector", "victims backoffs lastVictim lastStealSource lastStealAt lastStealDepth"},
+	{"uplink", "controlSeq dataSeq heartbeatCount reportUrgent probeAt nextResendAt resendBackoff core"},
+	{"job", "preemptions nextStartAt"},
 }
 
 // These keep the parts of Core apart: what it has beside them, and what has to be read to see why a task does not start on this machine.
@@ -59,13 +59,13 @@ func stateHasOwners(t *testing.T, p readPkg) {
 }
 
 // visitAllJobs lists the functions that may use the lists of all jobs, or of all waiting jobs. They loop over
-// them only for a rare event, on a timer or for a rare kind of job. Other functions use distinctJobs or a jobSet.
-const visitAllJobs = "enlist delist mustHold allWaiting cordon endGrace greeted hedgeDue pool receiptsDue reconsider tickWithBeats"
+// them only for a rare event, on a timer or for a rare kind of job. Other functions use representativeJobs or a jobSet.
+const visitAllJobs = "registerJob unregisterJob assertInvariants waitingTenants setCordon checkGracePeriod noteHolderReconnected checkStragglers clusterResourceUse checkDeferredAcks recheckStartFailures coalesceHeartbeats"
 
 func fewFunctionsVisitAllJobs(t *testing.T, p readPkg) {
 	for fn, uses := range p.uses {
 		for _, o := range uses {
-			if o != nil && (o.Name() == "jobOrder" || o.Name() == "queuedJobs") && !slices.Contains(strings.Fields(visitAllJobs), fn.Name()) {
+			if o != nil && (o.Name() == "allJobs" || o.Name() == "queuedJobs") && !slices.Contains(strings.Fields(visitAllJobs), fn.Name()) {
 				t.Errorf("%s uses %s, which may hold thousands of jobs: see joblists.go", fn.FullName(), o.Name())
 			}
 		}

@@ -7,30 +7,30 @@ import "time"
 // once, so a task starts at a peer at about the time of its turn. If the task has to wait anyway, it starts later,
 // never earlier, so the number of starts never exceeds the number of turns so far.
 //
-// The limiter is a token bucket, stored as the time of the next turn (GCRA: ITU-T I.371). Its burst size is paceSlack
+// The limiter is a token bucket, stored as the time of the next turn (GCRA: ITU-T I.371). Its burst size is rateLimitBurst
 // rather than a second or a minute, so that a service that allows five calls per second does not get ten at once after
 // a pause.
 
-// paceSlack is how late a turn may still be used, so that a late step does not lower the rate.
-const paceSlack = 20 * time.Millisecond
+// rateLimitBurst is how late a turn may still be used, so that a late step does not lower the rate.
+const rateLimitBurst = 20 * time.Millisecond
 
-// turns returns how many tasks the job's rate limit allows to start now. If it allows none, turns sets an alarm for the
+// allowedByRate returns how many tasks the job's rate limit allows to start now. If it allows none, turns sets an alarm for the
 // next turn.
-func (j *job) turns() uint64 {
+func (j *job) allowedByRate() uint64 {
 	switch every := j.terms.Every; {
 	case every <= 0:
 		return 1<<64 - 1
-	case j.now < j.nextTurn:
-		j.serveAgain(j.nextTurn)
+	case j.now < j.nextStartAt:
+		j.serveOffersAt(j.nextStartAt)
 		return 0
 	default:
-		return uint64((j.now-max(j.nextTurn, j.now-paceSlack))/every) + 1
+		return uint64((j.now-max(j.nextStartAt, j.now-rateLimitBurst))/every) + 1
 	}
 }
 
-// takeTurns uses up the turns of n tasks.
-func (j *job) takeTurns(n uint64) {
+// consumeRateTokens uses up the turns of n tasks.
+func (j *job) consumeRateTokens(n uint64) {
 	if every := j.terms.Every; every > 0 {
-		j.nextTurn = max(j.nextTurn, j.now-paceSlack) + every*time.Duration(n)
+		j.nextStartAt = max(j.nextStartAt, j.now-rateLimitBurst) + every*time.Duration(n)
 	}
 }

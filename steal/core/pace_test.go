@@ -29,7 +29,7 @@ func TestARateBoundsStartsOverAllNodes(t *testing.T) {
 					started += len(w.runs[id])
 					w.done(id, test.every/2)
 				}
-				if turns := 1 + int((w.now-began+paceSlack)/test.every); started > turns {
+				if turns := 1 + int((w.now-began+rateLimitBurst)/test.every); started > turns {
 					t.Fatalf("%d have started after %v, want at most %d", started, w.now-began, turns)
 				}
 			}

@@ -18,51 +18,53 @@ import (
 // Letting other home nodes lease licences for their own jobs was rejected. A licence would depend on two nested leases,
 // of which the outer must outlast the inner, and idle licences would have to be recalled.
 
-// poolSpare returns how many more tasks with these terms the cluster-wide resources allow.
-func (c *home) poolSpare(t *Terms) uint64 {
+// allowedByClusterResources returns how many more tasks with these terms the cluster-wide resources allow.
+func (c *home) allowedByClusterResources(t *Terms) uint64 {
 	n := uint64(1<<64 - 1)
 	for _, need := range t.Needs.Named {
 		if !task.IsClusterWide(need.Name) {
 			continue
 		}
-		if at := c.began + LeaseTTL; c.now < at {
-			c.serveAgain(at)
+		if at := c.startTime + LeaseTTL; c.now < at {
+			c.serveOffersAt(at)
 			return 0
 		}
-		has, used := c.pool(need.Name)
+		has, used := c.clusterResourceUse(need.Name)
 		n = min(n, uint64(max(0, has-used)/max(1, need.Amount)))
 	}
 	return n
 }
 
-// countedSpare returns how many more tasks of a local job the cluster-wide resources and ceilings allow.
-func (c *home) countedSpare(j *job) uint64 { return min(c.poolSpare(&j.terms), c.ceilingSpare(j)) }
+// allowedByClusterLimits returns how many more tasks of a local job the cluster-wide resources and ceilings allow.
+func (c *home) allowedByClusterLimits(j *job) uint64 {
+	return min(c.allowedByClusterResources(&j.terms), c.allowedByCeilings(j))
+}
 
-// pool returns the supply of a cluster-wide resource, and how much of it tasks on any node may be using.
-func (c *home) pool(name string) (has, used task.Amount) {
+// clusterResourceUse returns the supply of a cluster-wide resource, and how much of it tasks on any node may be using.
+func (c *home) clusterResourceUse(name string) (has, used task.Amount) {
 	for _, s := range c.cfg.Has {
 		if s.Name == name {
 			has = s.Amount
 		}
 	}
-	for _, j := range c.jobOrder {
-		if n := j.places(); len(j.terms.Needs.Named) > 0 && n > 0 {
+	for _, j := range c.allJobs {
+		if n := j.concurrentTasks(); len(j.terms.Needs.Named) > 0 && n > 0 {
 			used += j.terms.Needs.Of(name) * task.Amount(n)
 		}
 	}
 	return has, used
 }
 
-// waitsForPool describes the cluster-wide resource that a job is waiting for, or returns "" if there is none.
-func (c *home) waitsForPool(t *Terms) string {
-	if c.poolSpare(t) > 0 {
+// clusterResourceWaitReason describes the cluster-wide resource that a job is waiting for, or returns "" if there is none.
+func (c *home) clusterResourceWaitReason(t *Terms) string {
+	if c.allowedByClusterResources(t) > 0 {
 		return ""
 	}
-	if c.now < c.began+LeaseTTL {
+	if c.now < c.startTime+LeaseTTL {
 		return fmt.Sprintf("this node has just started, and resources that it assigned earlier may stay in use for %v", LeaseTTL)
 	}
 	for _, need := range t.Needs.ClusterWide() {
-		if has, used := c.pool(need.Name); has-used < need.Amount {
+		if has, used := c.clusterResourceUse(need.Name); has-used < need.Amount {
 			return fmt.Sprintf("%s: %v of %v in use", need.Name, used, has)
 		}
 	}

@@ -25,7 +25,7 @@ func TestLicencesOfTheClusterAreNeverExceeded(t *testing.T) {
 	}
 	w.pass(5 * time.Second)
 	home := w.nodes["home"]
-	if why := strings.Join(home.Explain(home.jobOrder[1].id, 9), "\n"); running() != 3 || !strings.Contains(why, name+": 3 of 3 in use") {
+	if why := strings.Join(home.Explain(home.allJobs[1].id, 9), "\n"); running() != 3 || !strings.Contains(why, name+": 3 of 3 in use") {
 		t.Errorf("%d run, want 3\n%s", running(), why)
 	}
 	ended := 0
@@ -59,8 +59,8 @@ func TestACancelReturnsLicences(t *testing.T) {
 	if w.pass(5 * time.Second); len(w.runs["a"]) > 0 {
 		t.Error("a task has the licence before the files are home")
 	}
-	w.step("home", CancelJob{Job: w.nodes["home"].jobOrder[0].id})
+	w.step("home", CancelJob{Job: w.nodes["home"].allJobs[0].id})
 	if w.pass(5 * time.Second); len(w.runs["a"]) != 1 {
-		t.Errorf("%d run after the cancel, want 1\n%s", len(w.runs["a"]), strings.Join(w.nodes["home"].Explain(w.nodes["home"].jobOrder[1].id, 0), "\n"))
+		t.Errorf("%d run after the cancel, want 1\n%s", len(w.runs["a"]), strings.Join(w.nodes["home"].Explain(w.nodes["home"].allJobs[1].id, 0), "\n"))
 	}
 }

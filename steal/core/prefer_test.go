@@ -49,9 +49,9 @@ func TestAPreferredNodeComesFirst(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			w := labelledConcert(t)
 			w.submit("home", test.n, Terms{Kind: task.KindProc, Prefer: []string{test.prefer}})
-			w.pass(preferFor * 9 / 10)
+			w.pass(preferenceTimeout * 9 / 10)
 			if got := w.ran(); got != test.soon {
-				t.Errorf("after %v: %v, want %v\n%s", preferFor*9/10, got, test.soon, strings.Join(w.nodes["home"].Explain(w.nodes["home"].jobOrder[0].id, test.n-1), "\n"))
+				t.Errorf("after %v: %v, want %v\n%s", preferenceTimeout*9/10, got, test.soon, strings.Join(w.nodes["home"].Explain(w.nodes["home"].allJobs[0].id, test.n-1), "\n"))
 			}
 			w.pass(5 * time.Second)
 			if got := w.ran(); got != test.late {
@@ -69,8 +69,8 @@ func TestTasksAreSpreadOverTheValuesOfALabel(t *testing.T) {
 		t.Errorf("three tasks over three racks: %v", got)
 	}
 	w.done("home", time.Second) // and what has ended counts
-	w.step("home", Extend{Job: w.nodes["home"].jobOrder[0].id, N: 2})
-	w.pass(preferFor / 2)
+	w.step("home", Extend{Job: w.nodes["home"].allJobs[0].id, N: 2})
+	w.pass(preferenceTimeout / 2)
 	if got := w.ran(); got[1] != 2 && got[2] != 2 {
 		t.Errorf("two more: %v", got)
 	}
@@ -96,7 +96,7 @@ func TestANodeKeepsOutJobsThatDoNotRequireItsLabel(t *testing.T) {
 			if got := w.ran(); got != test.want {
 				t.Errorf("%v, want %v", got, test.want)
 			}
-			if why := strings.Join(w.nodes["home"].Explain(w.nodes["home"].jobOrder[0].id, 5), "\n"); test.require == nil && !strings.Contains(why, "the node is reserved for jobs that require gpu=yes") {
+			if why := strings.Join(w.nodes["home"].Explain(w.nodes["home"].allJobs[0].id, 5), "\n"); test.require == nil && !strings.Contains(why, "the node is reserved for jobs that require gpu=yes") {
 				t.Errorf("the reason is missing:\n%s", why)
 			}
 		})

@@ -12,92 +12,94 @@ import (
 // then commands that may use more than they requested, then the rest. This is the order in which the kernel would kill
 // them (exec/proc). Ties are broken as when resources are reclaimed for a tenant below its share (yield.go).
 //
-// Until the shortage has been over for calmAfter, no such command starts on this node, and the node accepts no work
+// Until the shortage has been over for memoryPressureTTL, no such command starts on this node, and the node accepts no work
 // from peers.
 //
 // A command that has been stopped twice is then protected for as much run time as it has lost. A command that always
 // needs more memory than the machine has is thus eventually killed by the kernel, instead of restarting forever.
 
 const (
-	// calmAfter is how long after the last report of a shortage requeueable commands may start again.
-	calmAfter = 10 * time.Second
+	// memoryPressureTTL is how long after the last report of a shortage requeueable commands may start again.
+	memoryPressureTTL = 10 * time.Second
 
-	reasonScarce = "memory is short on that machine"
+	reasonLowMemory = "memory is short on that machine"
 )
 
-// scarce reports whether memory has been short within the last calmAfter.
-func (c *machine) scarce() bool { return c.now < c.yielding.calmAt }
+// isMemoryLow reports whether memory has been short within the last memoryPressureTTL.
+func (c *machine) isMemoryLow() bool { return c.now < c.preemption.lowMemoryUntil }
 
-// memoryShort handles the Scarce event.
-func (c *Core) memoryShort() {
-	if c.becomesScarce() {
-		c.returnUnstarted(reasonScarce)
+// handleLowMemory handles the Scarce event.
+func (c *Core) handleLowMemory() {
+	if c.beginMemoryPressure() {
+		c.returnUnstarted(reasonLowMemory)
 	}
-	c.setScarce()
+	c.relieveMemoryPressure()
 }
 
-// becomesScarce records the beginning of a memory shortage. It returns false if a shortage is already in progress.
-func (c *machine) becomesScarce() bool {
-	if c.scarce() {
+// beginMemoryPressure records the beginning of a memory shortage. It returns false if a shortage is already in progress.
+func (c *machine) beginMemoryPressure() bool {
+	if c.isMemoryLow() {
 		return false
 	}
-	c.note("memory is short: no work of others is taken")
-	c.yielding.calmAt = c.now + calmAfter
+	c.logf("memory is short: no work of others is taken")
+	c.preemption.lowMemoryUntil = c.now + memoryPressureTTL
 	return true
 }
 
-// setScarce extends the memory shortage and stops one command to free memory.
-func (c *machine) setScarce() {
-	c.yielding.calmAt = c.now + calmAfter
-	c.alarm(c.yielding.calmAt)
+// relieveMemoryPressure extends the memory shortage and stops one command to free memory.
+func (c *machine) relieveMemoryPressure() {
+	c.preemption.lowMemoryUntil = c.now + memoryPressureTTL
+	c.wakeAt(c.preemption.lowMemoryUntil)
 	first, found := Piece{}, false
 	for p, r := range c.runs {
-		if r.taken {
+		if r.preempted {
 			return // a run is already being stopped
 		}
-		if r.yields(c.now, ofMemory) && (!found || c.before(p, first)) {
+		if r.isPreemptible(c.now, resMemory) && (!found || c.stopsBefore(p, first)) {
 			first, found = p, true
 		}
 	}
 	if found {
-		c.endFor(first, reasonScarce)
+		c.preemptRun(first, reasonLowMemory)
 	}
 }
 
-// before reports whether run a should be stopped before run b when memory is short.
-func (c *machine) before(a, b Piece) bool {
+// stopsBefore reports whether run a should be stopped before run b when memory is short.
+func (c *machine) stopsBefore(a, b Piece) bool {
 	x, y := c.runs[a], c.runs[b]
-	return cmp.Or(cmp.Compare(x.class, y.class), cmp.Compare(y.excess(), x.excess()), c.younger(a, b)) < 0
+	return cmp.Or(cmp.Compare(x.memClass, y.memClass), cmp.Compare(y.excessShare(), x.excessShare()), c.compareYoungestFirst(a, b)) < 0
 }
 
-// excess returns how far the run's tenant is above its share of memory, or above its share of cores if the run
+// excessShare returns how far the run's tenant is above its share of memory, or above its share of cores if the run
 // requested no memory.
-func (r *running) excess() float64 {
-	if r.class == promisedNone {
-		return r.tenant.leaf.Excess(ofCores)
+func (r *activeRun) excessShare() float64 {
+	if r.memClass == memoryBestEffort {
+		return r.tenant.leaf.Excess(resCores)
 	}
-	return r.tenant.leaf.Excess(ofMemory)
+	return r.tenant.leaf.Excess(resMemory)
 }
 
 // A class describes how firmly memory was promised to a run.
-type class uint8
+type memoryClass uint8
 
 const (
-	promisedNone class = iota // it requested no memory
-	promisedSome              // it may use more than it requested
-	promisedAll
+	memoryBestEffort memoryClass = iota // it requested no memory
+	memoryBurstable                     // it may use more than it requested
+	memoryGuaranteed
 )
 
-func classOf(n *task.Resources) class {
+func memoryClassOf(n *task.Resources) memoryClass {
 	switch {
 	case n.Memory <= 0:
-		return promisedNone
+		return memoryBestEffort
 	case n.MemoryLimit > n.Memory:
-		return promisedSome
+		return memoryBurstable
 	}
-	return promisedAll
+	return memoryGuaranteed
 }
 
 // waitsForMemory reports whether a task must wait for the end of a memory shortage, because it would be the first to be
 // stopped.
-func (c *machine) waitsForMemory(t *Terms) bool { return t.Yield == task.YieldRequeue && c.scarce() }
+func (c *machine) waitsForMemory(t *Terms) bool {
+	return t.Yield == task.YieldRequeue && c.isMemoryLow()
+}

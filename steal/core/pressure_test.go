@@ -20,7 +20,7 @@ func (b *bench) takenOf(jobs map[JobID]string) (names []string) {
 // jobsOf names the jobs of a home by their terms.
 func (b *bench) jobsOf(home PeerID) map[JobID]string {
 	all := map[JobID]string{}
-	for _, j := range b.nodes[home].jobOrder {
+	for _, j := range b.nodes[home].allJobs {
 		all[j.id] = j.terms.Name
 	}
 	return all
@@ -49,10 +49,10 @@ func TestShortMemoryEndsOneCommandAtATime(t *testing.T) {
 	if got, want := fmt.Sprint(b.takenOf(b.jobsOf("node"))), "[none none, old some hog all]"; got != want {
 		t.Errorf("ended: %s, want %s", got, want)
 	}
-	if b.pass(calmAfter - 2*time.Second); len(b.runs["node"]) != 1 {
+	if b.pass(memoryPressureTTL - 2*time.Second); len(b.runs["node"]) != 1 {
 		t.Errorf("%d commands run before memory has been enough for a while, want the one that may not be requeued", len(b.runs["node"]))
 	}
-	if got := b.nodes["node"].ExplainTask(b.nodes["node"].jobOrder[1].id, 0); !slices.Contains(got.Waits, reasonScarce) {
+	if got := b.nodes["node"].ExplainTask(b.nodes["node"].allJobs[1].id, 0); !slices.Contains(got.Waits, reasonLowMemory) {
 		t.Errorf("it waits since %q", got.Waits)
 	}
 	if b.pass(3 * time.Second); len(b.runs["node"]) != 6 {
@@ -88,10 +88,10 @@ func TestShortMemorySendsWorkBack(t *testing.T) {
 	if n := b.nodes["node"].Held(); n != 0 || len(b.taken) != 2 {
 		t.Errorf("%d tasks of others are still held, %d were taken back", n, len(b.taken))
 	}
-	if b.pass(calmAfter + 5*time.Second); len(b.runs["node"]) != 2 {
+	if b.pass(memoryPressureTTL + 5*time.Second); len(b.runs["node"]) != 2 {
 		t.Errorf("%d run when memory is enough, want 2", len(b.runs["node"]))
 	}
-	if j := b.nodes["peer"].jobOrder[0]; j.committed != 0 || j.noteAt(0).Fails != 0 {
+	if j := b.nodes["peer"].allJobs[0]; j.committedCount != 0 || j.noteAt(0).Fails != 0 {
 		t.Error("what was taken back counts as a failure")
 	}
 }

@@ -14,78 +14,78 @@ import (
 
 // A dirProof is the state of a challenge to a peer about a job's directory. It is valid for one epoch.
 type dirProof struct {
-	job    JobID
-	dir    *Dir
-	state  proofState
-	until  time.Duration // when the challenge times out, or the refusal expires
-	used   time.Duration // when a good proof was last used
-	times  uint          // consecutive refusals
-	reason string        // reason for the refusal
+	job          JobID
+	dir          *Dir
+	state        proofState
+	deadline     time.Duration // when the challenge times out, or the refusal expires
+	lastUsedAt   time.Duration // when a good proof was last used
+	refusalCount uint          // consecutive refusals
+	reason       string        // reason for the refusal
 }
 
 type proofState uint8
 
 const (
-	proofAsked proofState = iota + 1
-	proofGood
+	proofPending proofState = iota + 1
+	proofVerified
 	proofRefused
 )
 
 const (
-	maxProofs      = 64              // jobs per peer; further jobs wait until a proof becomes idle
-	maxProving     = 16              // outstanding challenges per peer; further challenges are refused
-	proofPatience  = 5 * time.Second // timeout for an answer
-	proofAgain     = time.Second     // delay after a refusal, doubled each time
-	maxProofAgain  = 6               // limit on these doublings
-	maxProofReason = 200             // bytes of a peer's reason that are kept
+	maxProofsPerPeer     = 64              // jobs per peer; further jobs wait until a proof becomes idle
+	maxPendingChallenges = 16              // outstanding challenges per peer; further challenges are refused
+	proofTimeout         = 5 * time.Second // timeout for an answer
+	proofRetryDelay      = time.Second     // delay after a refusal, doubled each time
+	maxProofBackoffShift = 6               // limit on these doublings
+	maxProofReasonLen    = 200             // bytes of a peer's reason that are kept
 )
 
-// dirOf returns the reason why the job's directory prevents a grant to the peer, or "" if it does not. It sends a
+// checkDirProof returns the reason why the job's directory prevents a grant to the peer, or "" if it does not. It sends a
 // challenge if one is due.
-func (d *downlink) dirOf(id JobID, t *Terms) string {
+func (d *downlink) checkDirProof(id JobID, t *Terms) string {
 	dir := t.Where.Dir
 	if dir == nil {
 		return ""
 	}
-	p, asked := d.proofOf(d.now, id, dir)
+	p, asked := d.ensureProof(d.now, id, dir)
 	if p == nil {
-		d.serveAgain(d.now + proofAgain)
-		return reasonProving
+		d.serveOffersAt(d.now + proofRetryDelay)
+		return reasonProofPending
 	}
 	switch {
-	case p.state == proofGood:
-		p.used = d.now
+	case p.state == proofVerified:
+		p.lastUsedAt = d.now
 		return ""
-	case p.state == proofRefused && d.now < p.until:
-		d.serveAgain(p.until)
+	case p.state == proofRefused && d.now < p.deadline:
+		d.serveOffersAt(p.deadline)
 		return reasonNoDir + ": " + p.reason
-	case p.state == proofAsked && d.now < p.until:
-		d.serveAgain(p.until)
-		return reasonProving
-	case p.state == proofAsked:
-		p.refuse(d.moment, reasonSilent)
+	case p.state == proofPending && d.now < p.deadline:
+		d.serveOffersAt(p.deadline)
+		return reasonProofPending
+	case p.state == proofPending:
+		p.markRefused(d.stepContext, reasonNoAnswer)
 		return reasonNoDir + ": " + p.reason
-	case asked >= maxProving:
-		d.serveAgain(d.now + proofAgain) // or as soon as a challenge is answered
-		return reasonProving
+	case asked >= maxPendingChallenges:
+		d.serveOffersAt(d.now + proofRetryDelay) // or as soon as a challenge is answered
+		return reasonProofPending
 	}
-	p.state, p.until = proofAsked, d.now+proofPatience
+	p.state, p.deadline = proofPending, d.now+proofTimeout
 	d.send(Challenge{Job: id, Path: dir.Path, File: dir.File})
-	d.serveAgain(p.until)
-	return reasonProving
+	d.serveOffersAt(p.deadline)
+	return reasonProofPending
 }
 
-// proofOf returns the peer's dirProof for a job, adding one if necessary, and the number of outstanding challenges. A
+// ensureProof returns the peer's dirProof for a job, adding one if necessary, and the number of outstanding challenges. A
 // pending or recently refused challenge for another job with the same home node and directory counts for this job too.
 //
 // p is nil if there is no room for another proof. Proofs that are pending, recently refused or in use are never
-// evicted; otherwise a home node with more than maxProofs jobs would cycle through challenges forever.
-func (d *downlink) proofOf(now time.Duration, id JobID, dir *Dir) (p *dirProof, asked int) {
+// evicted; otherwise a home node with more than maxProofsPerPeer jobs would cycle through challenges forever.
+func (d *downlink) ensureProof(now time.Duration, id JobID, dir *Dir) (p *dirProof, asked int) {
 	mine, alike, idle := -1, -1, -1
-	for k := range d.proofs {
-		o := &d.proofs[k]
-		waits := now < o.until && o.state != proofGood
-		if waits && o.state == proofAsked {
+	for k := range d.dirProofs {
+		o := &d.dirProofs[k]
+		waits := now < o.deadline && o.state != proofVerified
+		if waits && o.state == proofPending {
 			asked++
 		}
 		switch {
@@ -93,79 +93,79 @@ func (d *downlink) proofOf(now time.Duration, id JobID, dir *Dir) (p *dirProof, 
 			mine = k
 		case waits && o.job.Home == id.Home && o.dir.Path == dir.Path:
 			alike = k
-		case idle < 0 && o.idle(now):
+		case idle < 0 && o.isEvictable(now):
 			idle = k
 		}
 	}
 	switch {
 	case mine >= 0:
-		return &d.proofs[mine], asked
+		return &d.dirProofs[mine], asked
 	case alike >= 0:
-		return &d.proofs[alike], asked
-	case asked >= maxProving || len(d.proofs) >= maxProofs && idle < 0:
+		return &d.dirProofs[alike], asked
+	case asked >= maxPendingChallenges || len(d.dirProofs) >= maxProofsPerPeer && idle < 0:
 		return nil, asked
-	case len(d.proofs) >= maxProofs:
-		d.proofs = slices.Delete(d.proofs, idle, idle+1)
+	case len(d.dirProofs) >= maxProofsPerPeer:
+		d.dirProofs = slices.Delete(d.dirProofs, idle, idle+1)
 	}
-	d.proofs = append(d.proofs, dirProof{job: id, dir: dir})
-	return &d.proofs[len(d.proofs)-1], asked
+	d.dirProofs = append(d.dirProofs, dirProof{job: id, dir: dir})
+	return &d.dirProofs[len(d.dirProofs)-1], asked
 }
 
-// idle reports whether the proof may be evicted in favour of another job's proof.
-func (p *dirProof) idle(now time.Duration) bool {
-	if p.state == proofGood {
-		return now >= p.used+proofPatience
+// isEvictable reports whether the proof may be evicted in favour of another job's proof.
+func (p *dirProof) isEvictable(now time.Duration) bool {
+	if p.state == proofVerified {
+		return now >= p.lastUsedAt+proofTimeout
 	}
-	return now >= p.until
+	return now >= p.deadline
 }
 
-func (p *dirProof) refuse(c *moment, reason string) {
-	p.state, p.reason = proofRefused, reason[:min(len(reason), maxProofReason)]
-	p.until = c.now + c.jitter(proofAgain<<min(p.times, maxProofAgain))
-	p.times++
-	c.serveAgain(p.until)
-	c.lookElsewhere() // a task may be waiting for this peer alone
+func (p *dirProof) markRefused(c *stepContext, reason string) {
+	p.state, p.reason = proofRefused, reason[:min(len(reason), maxProofReasonLen)]
+	p.deadline = c.now + c.jitter(proofRetryDelay<<min(p.refusalCount, maxProofBackoffShift))
+	p.refusalCount++
+	c.serveOffersAt(p.deadline)
+	c.recheckPlacement() // a task may be waiting for this peer alone
 }
 
-// takeProof verifies a peer's answer to a challenge. Unsolicited answers are ignored.
-func (d *downlink) takeProof(m *Proof) {
-	k := slices.IndexFunc(d.proofs, func(p dirProof) bool { return p.job == m.Job && p.state == proofAsked })
+// handleProof verifies a peer's answer to a challenge. Unsolicited answers are ignored.
+func (d *downlink) handleProof(m *Proof) {
+	k := slices.IndexFunc(d.dirProofs, func(p dirProof) bool { return p.job == m.Job && p.state == proofPending })
 	if k < 0 {
 		return
 	}
-	p := &d.proofs[k]
-	d.serveSoon()
+	p := &d.dirProofs[k]
+	d.serveOffersSoon()
 	want := ProveDir(p.dir.Nonce[:], m.Job, d.peer)
 	switch {
 	case m.Refused != "":
-		p.refuse(d.moment, m.Refused)
+		p.markRefused(d.stepContext, m.Refused)
 	case !hmac.Equal(want[:], m.MAC[:]):
-		p.refuse(d.moment, "the node has a different directory at the same path as the job's directory, so it does not share the job's files")
+		p.markRefused(d.stepContext, "the node has a different directory at the same path as the job's directory, so it does not share the job's files")
 	default:
-		p.state, p.times, p.used = proofGood, 0, d.now
+		p.state, p.refusalCount, p.lastUsedAt = proofVerified, 0, d.now
 	}
 }
 
-// challenged asks the driver to read the file that a grantor's challenge names.
-func (u *uplink) challenged(m *Challenge) {
-	if len(u.proving) >= maxProving {
+// handleChallenge asks the driver to read the file that a grantor's challenge names.
+func (u *uplink) handleChallenge(m *Challenge) {
+	if len(u.pendingProofs) >= maxPendingChallenges {
 		u.send(Proof{Job: m.Job, Refused: "too many directories are being checked at once"})
 		return
 	}
-	if !slices.Contains(u.proving, m.Job) {
-		u.proving = append(u.proving, m.Job)
+	if !slices.Contains(u.pendingProofs, m.Job) {
+		u.pendingProofs = append(u.pendingProofs, m.Job)
 		u.emit(Prove{Peer: u.peer, Job: m.Job, Path: m.Path, File: m.File})
 	}
 }
 
-// proved sends the driver's answer to the grantor, unless the epoch of the challenge has ended.
-func (c *Core) proved(ev Proved) {
-	u := c.ups[ev.Peer]
+// handleProved sends the driver's answer to the grantor, unless the epoch of the challenge has ended.
+func (c *Core) handleProved(ev Proved) {
+	u := c.uplinks[ev.Peer]
 	if u == nil {
 		return
 	}
-	if k := slices.Index(u.proving, ev.Job); k >= 0 {
-		u.proving = slices.Delete(u.proving, k, k+1)
+	if k := slices.Index(u.pendingProofs, ev.Job); k >= 0 {
+		u.pendingProofs = slices.Delete(u.pendingProofs, k, k+1)
 		u.send(Proof{Job: ev.Job, MAC: ev.MAC, Refused: ev.Refused})
 	}
 }
@@ -184,45 +184,45 @@ func ProveDir(content []byte, job JobID, prover PeerID) (mac [16]byte) {
 	return mac
 }
 
-// silentTimes is how many challenges must time out before a peer's silence counts as a refusal.
-const silentTimes = 3
+// maxProofTimeouts is how many challenges must time out before a peer's silence counts as a refusal.
+const maxProofTimeouts = 3
 
 // lacksDir reports whether the peer has answered that it lacks a job's directory. If the channel is open, it also sends
 // a challenge when one is due.
 func (d *downlink) lacksDir(id JobID, t *Terms) bool {
-	proving := d.open && !d.cut && d.dirOf(id, t) == reasonProving
-	for _, p := range d.proofs {
-		if p.state == proofAsked && p.job != id && p.concerns(id, t) && d.now < p.until {
-			d.lookElsewhereAt(p.until) // another job's unanswered challenge then stops counting for this job
+	proving := d.epochOpen && !d.disconnected && d.checkDirProof(id, t) == reasonProofPending
+	for _, p := range d.dirProofs {
+		if p.state == proofPending && p.job != id && p.appliesTo(id, t) && d.now < p.deadline {
+			d.recheckPlacementAt(p.deadline) // another job's unanswered challenge then stops counting for this job
 		}
 	}
-	return !proving && d.saidNoDir(id, t)
+	return !proving && d.reportedNoDir(id, t)
 }
 
-// concerns reports whether the proof is about this job, or about another job with the same home node and directory.
-func (p *dirProof) concerns(id JobID, t *Terms) bool {
+// appliesTo reports whether the proof is about this job, or about another job with the same home node and directory.
+func (p *dirProof) appliesTo(id JobID, t *Terms) bool {
 	return p.job == id || p.job.Home == id.Home && p.dir.Path == t.Where.Dir.Path
 }
 
-// proves reports whether a peer has yet to answer whether it has a job's directory.
-func (d *downlink) proves(id JobID) bool {
-	return slices.ContainsFunc(d.proofs, func(p dirProof) bool { return p.job == id && p.state == proofAsked })
+// isProofPending reports whether a peer has yet to answer whether it has a job's directory.
+func (d *downlink) isProofPending(id JobID) bool {
+	return slices.ContainsFunc(d.dirProofs, func(p dirProof) bool { return p.job == id && p.state == proofPending })
 }
 
 // hasProof reports whether the peer has a dirProof for this particular job.
 func (d *downlink) hasProof(id JobID) bool {
-	return slices.ContainsFunc(d.proofs, func(p dirProof) bool { return p.job == id })
+	return slices.ContainsFunc(d.dirProofs, func(p dirProof) bool { return p.job == id })
 }
 
-// saidNoDir reports whether the peer has answered that it lacks the directory, and is not being challenged again. As in
-// proofOf, challenges for another job with the same home node and directory count too.
-func (d *downlink) saidNoDir(id JobID, t *Terms) (refused bool) {
-	for _, p := range d.proofs {
+// reportedNoDir reports whether the peer has answered that it lacks the directory, and is not being challenged again. As in
+// ensureProof, challenges for another job with the same home node and directory count too.
+func (d *downlink) reportedNoDir(id JobID, t *Terms) (refused bool) {
+	for _, p := range d.dirProofs {
 		switch {
-		case !p.concerns(id, t):
-		case p.state == proofAsked && (p.job == id || d.now < p.until):
+		case !p.appliesTo(id, t):
+		case p.state == proofPending && (p.job == id || d.now < p.deadline):
 			return false
-		case p.state == proofRefused && (p.reason != reasonSilent || p.times >= silentTimes):
+		case p.state == proofRefused && (p.reason != reasonNoAnswer || p.refusalCount >= maxProofTimeouts):
 			refused = true
 		}
 	}

@@ -54,7 +54,7 @@ func TestADirectoryIsProvenBeforeAnyGrant(t *testing.T) {
 		t.Fatalf("runs %+v", w.runs)
 	}
 	home := w.nodes["home"]
-	if s := strings.Join(home.Explain(home.jobOrder[0].id, 19), "\n"); !strings.Contains(s, reasonNoDir+": no such directory") {
+	if s := strings.Join(home.Explain(home.allJobs[0].id, 19), "\n"); !strings.Contains(s, reasonNoDir+": no such directory") {
 		t.Errorf("not told:\n%s", s)
 	}
 	for range 5 {
@@ -92,10 +92,10 @@ func TestARefusedProofIsAskedForAgain(t *testing.T) {
 func TestAWrongProofIsNone(t *testing.T) {
 	w := inDir(t)
 	w.explore("a", []byte("another file"))
-	job := w.nodes["home"].jobOrder[0].id
-	u := w.nodes["b"].ups["home"]
+	job := w.nodes["home"].allJobs[0].id
+	u := w.nodes["b"].uplinks["home"]
 	u.send(Proof{Job: job, MAC: ProveDir(nonce[:], job, "a")}) // another peer's proof
-	f := w.nodes["b"].out[len(w.nodes["b"].out)-1].(Send)
+	f := w.nodes["b"].effects[len(w.nodes["b"].effects)-1].(Send)
 	w.step("home", Received{From: "b", Up: true, Frame: f.Frame})
 	w.settle()
 	if len(w.runs["a"])+len(w.runs["b"]) > 0 {
@@ -108,9 +108,9 @@ func TestAnUnaskedProofIsNothing(t *testing.T) {
 	w := inDir(t)
 	home := w.nodes["home"]
 	for k := range uint64(1000) {
-		home.downs["a"].takeProof(&Proof{Job: JobID{"home", k}, MAC: ProveDir(nonce[:], JobID{"home", k}, "a")})
+		home.downlinks["a"].handleProof(&Proof{Job: JobID{"home", k}, MAC: ProveDir(nonce[:], JobID{"home", k}, "a")})
 	}
-	if n := len(home.downs["a"].proofs); n != 1 {
+	if n := len(home.downlinks["a"].dirProofs); n != 1 {
 		t.Errorf("%d proofs are kept", n)
 	}
 }
@@ -119,19 +119,19 @@ func TestAnUnaskedProofIsNothing(t *testing.T) {
 func TestTooManyChallengesAreRefused(t *testing.T) {
 	w := inDir(t)
 	a := w.nodes["a"]
-	u := a.ups["home"]
-	a.out = nil
+	u := a.uplinks["home"]
+	a.effects = nil
 	for k := range uint64(1000) {
-		u.challenged(&Challenge{Job: JobID{"home", k}, Path: "/", File: "x"})
+		u.handleChallenge(&Challenge{Job: JobID{"home", k}, Path: "/", File: "x"})
 	}
 	asks := 0
-	for _, e := range a.out {
+	for _, e := range a.effects {
 		if _, ok := e.(Prove); ok {
 			asks++
 		}
 	}
-	if asks >= maxProving+1 || len(u.proving) > maxProving {
-		t.Errorf("%d looks, %d are remembered", asks, len(u.proving))
+	if asks >= maxPendingChallenges+1 || len(u.pendingProofs) > maxPendingChallenges {
+		t.Errorf("%d looks, %d are remembered", asks, len(u.pendingProofs))
 	}
 }
 
@@ -140,7 +140,7 @@ func TestAReconnectAsksAgain(t *testing.T) {
 	w := inDir(t)
 	w.explore("a", nonce[:])
 	w.done("a", time.Second)
-	w.step("a", Broken{Peer: "home", Up: true, Epoch: w.nodes["a"].ups["home"].epoch})
+	w.step("a", Broken{Peer: "home", Up: true, Epoch: w.nodes["a"].uplinks["home"].epoch})
 	w.done("a", time.Second)
 	w.pass(5 * time.Second)
 	w.explore("a", nonce[:])
@@ -157,7 +157,7 @@ func TestManyDirectoriesAreProvenInTurn(t *testing.T) {
 	w.members()
 	w.pass(5 * time.Second)
 	w.did = make(map[PeerID][]Effect)
-	const jobs = 2 * maxProofs
+	const jobs = 2 * maxProofsPerPeer
 	for k := range jobs {
 		w.submit("home", 1, Terms{Estimate: time.Second, Where: Where{Dir: &Dir{Path: fmt.Sprint("/work", k/20), File: "proof", Nonce: nonce}}})
 	}
@@ -181,9 +181,9 @@ func TestARefusalIsOfTheDirectory(t *testing.T) {
 	w.members()
 	w.pass(5 * time.Second)
 	w.did = make(map[PeerID][]Effect)
-	for k := range 2 * maxProofs {
+	for k := range 2 * maxProofsPerPeer {
 		dir := &Dir{Path: "/missing", File: "proof", Nonce: nonce}
-		if k >= maxProofs {
+		if k >= maxProofsPerPeer {
 			dir = &Dir{Path: "/work", File: "proof", Nonce: nonce}
 		}
 		w.submit("home", 1, Terms{Estimate: time.Second, Where: Where{Dir: dir}})
@@ -232,6 +232,6 @@ func TestSilenceAboutADirectoryIsAnAnswerInTheEnd(t *testing.T) {
 		}
 	}
 	if !did[JobDone](w, "home") {
-		t.Errorf("the job waits for ever:\n%s", strings.Join(w.nodes["home"].Explain(w.nodes["home"].jobOrder[0].id, 3), "\n"))
+		t.Errorf("the job waits for ever:\n%s", strings.Join(w.nodes["home"].Explain(w.nodes["home"].allJobs[0].id, 3), "\n"))
 	}
 }

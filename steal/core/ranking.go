@@ -8,86 +8,86 @@ import (
 
 // This file orders the tenants that wait for room on this machine: by fewest runs first, and then by longest wait.
 
-// A rankedClaim is a waiting tenant with the rank that it had when it was listed.
-type rankedClaim struct {
-	tenant *tenant
-	job    *job    // nil if the tenant belongs to another home node
-	cohort *cohort // whose later members the claim also stands for, or nil
-	turns  int
-	came   time.Duration
-	place  uint64
+// A rankedTenant is a waiting tenant with the rank that it had when it was listed.
+type rankedTenant struct {
+	tenant       *tenant
+	job          *job    // nil if the tenant belongs to another home node
+	cohort       *cohort // whose later members the claim also stands for, or nil
+	runCount     int
+	waitingSince time.Duration
+	queuePos     uint64
 }
 
-func rankTenant(x *tenant) rankedClaim {
-	return rankedClaim{tenant: x, turns: x.leaf.TurnsOut(), came: cmp.Or(x.came, never), place: heldPlace}
+func rankTenant(x *tenant) rankedTenant {
+	return rankedTenant{tenant: x, runCount: x.leaf.TurnsOut(), waitingSince: cmp.Or(x.waitingSince, never), queuePos: heldQueuePos}
 }
 
-func rankJob(j *job, g *cohort) rankedClaim {
+func rankJob(j *job, g *cohort) rankedTenant {
 	r := rankTenant(j.tenant)
-	r.job, r.cohort, r.place = j, g, j.place
+	r.job, r.cohort, r.queuePos = j, g, j.queuePos
 	return r
 }
 
-func compareClaims(a, b *rankedClaim) int {
-	return cmp.Or(cmp.Compare(a.turns, b.turns), cmp.Compare(a.came, b.came), cmp.Compare(a.place, b.place))
+func compareRanks(a, b *rankedTenant) int {
+	return cmp.Or(cmp.Compare(a.runCount, b.runCount), cmp.Compare(a.waitingSince, b.waitingSince), cmp.Compare(a.queuePos, b.queuePos))
 }
 
-// rankClaims adds the work that is held for other home nodes to the claims of this node's jobs. It returns the claims
+// rankWaiting adds the work that is held for other home nodes to the claims of this node's jobs. It returns the claims
 // that wait for room, in order.
-func (c *Core) rankClaims(all []rankedClaim) []rankedClaim {
-	for _, x := range c.heldClaims() {
+func (c *Core) rankWaiting(all []rankedTenant) []rankedTenant {
+	for _, x := range c.waitingHeldTenants() {
 		all = append(all, rankTenant(x))
 	}
-	all = slices.DeleteFunc(all, func(r rankedClaim) bool { return !c.waitsForRoom(r.tenant) })
-	slices.SortStableFunc(all, func(a, b rankedClaim) int { return compareClaims(&a, &b) })
+	all = slices.DeleteFunc(all, func(r rankedTenant) bool { return !c.waitsForRoom(r.tenant) })
+	slices.SortStableFunc(all, func(a, b rankedTenant) int { return compareRanks(&a, &b) })
 	return all
 }
 
-// allWaiting returns all tenants that wait for room, in order.
-func (c *Core) allWaiting() (all []*tenant) {
-	var own []rankedClaim
+// waitingTenants returns all tenants that wait for room, in order.
+func (c *Core) waitingTenants() (all []*tenant) {
+	var own []rankedTenant
 	for _, j := range c.queuedJobs() {
 		own = append(own, rankJob(j, nil))
 	}
-	for _, r := range c.rankClaims(own) {
+	for _, r := range c.rankWaiting(own) {
 		all = append(all, r.tenant)
 	}
 	return all
 }
 
-// visitClaims calls visit for the tenants of allWaiting. visit reports whether it has tried to start a task. Members
+// visitWaitingTenants calls visit for the tenants of waitingTenants. visit reports whether it has tried to start a task. Members
 // of a cohort are skipped when the visit would do nothing for them.
-func (c *Core) visitClaims(visit func(*tenant) (tried bool)) {
-	var own []rankedClaim
-	for j := range c.distinctJobs() {
-		own = append(own, rankJob(j, j.followers()))
+func (c *Core) visitWaitingTenants(visit func(*tenant) (tried bool)) {
+	var own []rankedTenant
+	for j := range c.representativeJobs() {
+		own = append(own, rankJob(j, j.sharedCohort()))
 	}
-	walk(c.rankClaims(own), claimWalker(visit))
+	walkCohorts(c.rankWaiting(own), tenantWalker(visit))
 }
 
-// A claimWalker walks the waiting tenants for visitClaims.
-type claimWalker func(*tenant) (tried bool)
+// A tenantWalker walks the waiting tenants for visitWaitingTenants.
+type tenantWalker func(*tenant) (tried bool)
 
-func (claimWalker) position(r *rankedClaim) (*cohort, uint64)     { return r.cohort, r.place }
-func (claimWalker) itemFor(j *job, like *rankedClaim) rankedClaim { return rankJob(j, like.cohort) }
-func (claimWalker) compare(a, b *rankedClaim) int                 { return compareClaims(a, b) }
+func (tenantWalker) position(r *rankedTenant) (*cohort, uint64)      { return r.cohort, r.queuePos }
+func (tenantWalker) itemFor(j *job, like *rankedTenant) rankedTenant { return rankJob(j, like.cohort) }
+func (tenantWalker) compare(a, b *rankedTenant) int                  { return compareRanks(a, b) }
 
-func (w claimWalker) visit(r *rankedClaim) visitResult {
+func (w tenantWalker) visit(r *rankedTenant) visitResult {
 	wanted := r.tenant.leaf.Want()
 	tried := w(r.tenant)
 	if j := r.job; j != nil && j.cohort != nil {
-		j.setOwed(r.tenant.waits > 0)
+		j.setOwedCore(r.tenant.entitledSince > 0)
 	}
 	switch {
 	case tried || !wanted: // a tenant that wants a core again reduces the shares of the others
 		return visitChanged
-	case r.cohort != nil && r.cohort.owed == 0:
-		return visitRepeats
+	case r.cohort != nil && r.cohort.owedCoreCount == 0:
+		return visitSkipCohort
 	}
 	return visitUnchanged // each member has its own time since which it has been owed a core
 }
 
-// resume stops at the members that no walk has seen yet, because their wait begins with the first visit.
-func (claimWalker) resume(g *cohort, k int) int {
-	return g.first(k, func(j *job) bool { return j.tenant.came == 0 })
+// nextToVisit stops at the members that no walk has seen yet, because their wait begins with the first visit.
+func (tenantWalker) nextToVisit(g *cohort, k int) int {
+	return g.searchFrom(k, func(j *job) bool { return j.tenant.waitingSince == 0 })
 }

@@ -11,194 +11,194 @@ import (
 // do not come free by themselves. It only brings the job's tasks to the right machines. The rules of a single machine
 // then apply unchanged: the tasks oversubscribe the cores, or the running commands are frozen (entitled.go, yield.go).
 //
-//  1. A job that has waited for entitledAfter, is below its estimated share and is not catching up invites members.
+//  1. A job that has waited for oversubscribeDelay, is below its estimated share and is not catching up invites members.
 //  2. A member answers only if a much better served job occupies its cores. It leaves a standing offer that lists the
 //     occupants (occupants.go). Idle members and earlier releases ignore the invitation.
 //  3. The home node compares its jobs with the occupants, using their current service, and grants tasks.
 //
 // Oversubscription has two bounds. On each machine, a job starts no more commands than there are cores, and all jobs
-// together use at most 1+maxBeside times the cores. In the cluster, a job reclaims cores only up to reclaimUpTo of the
+// together use at most 1+maxOversubscription times the cores. In the cluster, a job reclaims cores only up to maxReclaimRatio of the
 // occupant's service. That bound counts leases, so prefetched tasks count for both jobs. A job with a positive nice
 // value reclaims nothing where a less nice job runs.
 
 const (
-	// reclaimUpTo is the fraction of an occupant's service up to which a job reclaims cores. It is low enough that the
+	// maxReclaimRatio is the fraction of an occupant's service up to which a job reclaims cores. It is low enough that the
 	// usual fluctuation of service oversubscribes nothing, and high enough that a job which runs beside another job
 	// gets 6/7 of its share of the CPU.
-	reclaimUpTo = 0.75
-	// reclaimCallsUpTo replaces reclaimUpTo if one of the jobs spawns children. Children share the engine's workers, so
+	maxReclaimRatio = 0.75
+	// maxReclaimRatioForCalls replaces maxReclaimRatio if one of the jobs spawns children. Children share the engine's workers, so
 	// nothing is oversubscribed, and reclaiming is the only way in which they compete with queued tasks.
-	reclaimCallsUpTo = 0.9
-	// catchingUpFor is how long a job counts as catching up after its cores have grown by a quarter.
-	catchingUpFor = 2 * heldFor
-	// reclaimInvitations is how many members a job invites at first, and again while that brings cores.
-	reclaimInvitations = 16
-	// reclaimProbes is how many members a job invites after a round that brought no cores.
-	reclaimProbes = 2
-	// reclaimJobs is how many of the newest waiting jobs a round examines, and how many of the others in turn.
-	reclaimJobs = 4
+	maxReclaimRatioForCalls = 0.9
+	// catchUpWindow is how long a job counts as catching up after its cores have grown by a quarter.
+	catchUpWindow = 2 * busyOfferDelay
+	// reclaimInvitesPerRound is how many members a job invites at first, and again while that brings cores.
+	reclaimInvitesPerRound = 16
+	// reclaimProbeInvites is how many members a job invites after a round that brought no cores.
+	reclaimProbeInvites = 2
+	// reclaimJobsPerRound is how many of the newest waiting jobs a round examines, and how many of the others in turn.
+	reclaimJobsPerRound = 4
 )
 
 // A reclaimer sends the invitations of this node.
 type reclaimer struct {
-	c          *Core
-	roundAt    time.Duration // no round starts before this time
-	nextJob    int           // position in Core.queued
-	nextMember uint64        // position in the list of members, counted from a place that depends on this node's name
+	core        *Core
+	nextRoundAt time.Duration // no round starts before this time
+	nextJob     int           // position in Core.queued
+	nextMember  uint64        // position in the list of members, counted from a place that depends on this node's name
 }
 
 // A reclaimState records one job's attempts to reclaim cores.
 type reclaimState struct {
-	since     time.Duration // when the job began to wait
-	remote    float64       // its cores on other machines at grewAt, or fewer if it has lost some
-	grewAt    time.Duration // when remote last grew by a quarter
-	invitedAt time.Duration // when it last invited members, or 0
-	pause     time.Duration // between invitedAt and the next invitations
-	grantedAt time.Duration // when a member last got tasks for occupied cores, or 0
+	waitingSince  time.Duration // when the job began to wait
+	remoteCores   float64       // its cores on other machines at lastGrownAt, or fewer if it has lost some
+	lastGrownAt   time.Duration // when remote last grew by a quarter
+	invitedAt     time.Duration // when it last invited members, or 0
+	inviteBackoff time.Duration // between invitedAt and the next invitations
+	grantedAt     time.Duration // when a member last got tasks for occupied cores, or 0
 }
 
 // beginWait records that the job has waiting tasks again. A job that is reclaiming cores does not wait anew.
 func (r *reclaimState) beginWait(now time.Duration) {
-	if !r.succeeds(now) {
-		*r = reclaimState{since: now}
+	if !r.reclaimedRecently(now) {
+		*r = reclaimState{waitingSince: now}
 	}
 }
 
-// succeeds reports whether the job has reclaimed a core recently.
-func (r *reclaimState) succeeds(now time.Duration) bool {
-	return r.grantedAt > 0 && now-r.grantedAt < invitationLasts
+// reclaimedRecently reports whether the job has reclaimed a core recently.
+func (r *reclaimState) reclaimedRecently(now time.Duration) bool {
+	return r.grantedAt > 0 && now-r.grantedAt < invitationTTL
 }
 
-// invitations returns how many members to invite now for a job with a fair share of fair cores. cores is the total that
+// nextInviteCount returns how many members to invite now for a job with a fair share of fair cores. cores is the total that
 // the job holds, and remote is the part on other machines. Rounds that bring nothing become smaller and rarer.
-func (r *reclaimState) invitations(now time.Duration, cores, remote, fair float64) int {
-	if remote > 1.25*r.remote {
-		r.remote, r.grewAt = remote, now
+func (r *reclaimState) nextInviteCount(now time.Duration, cores, remote, fair float64) int {
+	if remote > 1.25*r.remoteCores {
+		r.remoteCores, r.lastGrownAt = remote, now
 	}
-	r.remote = max(0, min(r.remote, remote))
+	r.remoteCores = max(0, min(r.remoteCores, remote))
 	fruitful := r.invitedAt > 0 && r.grantedAt >= r.invitedAt
 	switch {
-	case now-r.since < entitledAfter, cores >= fair:
+	case now-r.waitingSince < oversubscribeDelay, cores >= fair:
 		return 0
-	case !fruitful && (cores >= reclaimUpTo*fair || now-r.grewAt < catchingUpFor || now < r.invitedAt+r.pause):
+	case !fruitful && (cores >= maxReclaimRatio*fair || now-r.lastGrownAt < catchUpWindow || now < r.invitedAt+r.inviteBackoff):
 		return 0
 	}
-	n := reclaimProbes
+	n := reclaimProbeInvites
 	if fruitful || r.invitedAt == 0 {
-		n, r.pause = reclaimInvitations, 0
+		n, r.inviteBackoff = reclaimInvitesPerRound, 0
 	}
-	r.invitedAt, r.pause = now, min(max(2*r.pause, inviteEvery), inviteMax)
+	r.invitedAt, r.inviteBackoff = now, min(max(2*r.inviteBackoff, minInviteInterval), maxInviteInterval)
 	return n
 }
 
-// step runs a round of invitations if one is due. A round examines a bounded number of jobs.
-func (r *reclaimer) step() {
-	c := r.c
-	if len(c.queued) == 0 && len(c.families.order) == 0 || len(c.near.members) < 2 {
+// runRoundIfDue runs a round of invitations if one is due. A round examines a bounded number of jobs.
+func (r *reclaimer) runRoundIfDue() {
+	c := r.core
+	if len(c.waitingJobs) == 0 && len(c.descendants.list) == 0 || len(c.cluster.members) < 2 {
 		return
 	}
-	if c.now >= r.roundAt {
-		r.roundAt = c.now + inviteEvery
-		older := max(0, len(c.queued)-reclaimJobs)
-		for _, j := range c.queued[older:] {
+	if c.now >= r.nextRoundAt {
+		r.nextRoundAt = c.now + minInviteInterval
+		older := max(0, len(c.waitingJobs)-reclaimJobsPerRound)
+		for _, j := range c.waitingJobs[older:] {
 			r.inviteForJob(j)
 		}
-		for range min(older, reclaimJobs) {
+		for range min(older, reclaimJobsPerRound) {
 			r.nextJob = (r.nextJob + 1) % older
-			r.inviteForJob(c.queued[r.nextJob])
+			r.inviteForJob(c.waitingJobs[r.nextJob])
 		}
-		for _, f := range c.families.order {
+		for _, f := range c.descendants.list {
 			r.inviteForChildren(f)
 		}
 	}
-	c.alarm(r.roundAt)
+	c.wakeAt(r.nextRoundAt)
 }
 
 // inviteForJob invites members for the queued tasks of a job, if the job is far below its share.
 func (r *reclaimer) inviteForJob(j *job) {
-	c := r.c
+	c := r.core
 	if j.paused || j.terms.Gang > 0 || j.terms.Where.Local {
 		return
 	}
-	waiting := min(j.queue.Len(), c.spare(j))
+	waiting := min(j.queue.Len(), c.allowedTasks(j))
 	if waiting == 0 {
 		return
 	}
-	if j.out == 0 && (c.cores == 0 || c.barredJob(j) != "") {
+	if j.outstanding == 0 && (c.cores == 0 || c.jobExclusionReason(j) != "") {
 		return // ordinary invitations find the first machine for a job that cannot run locally (invite.go)
 	}
-	if s, ok := c.jobService(j.terms.root(j.id)); ok {
-		cores, fair := r.estimate(&s)
-		n := uint64(j.reclaim.invitations(c.now, cores, cores-float64(c.coresOfJob(j.id))/float64(task.One), fair))
-		r.invite(&source{terms: &j.terms, job: j}, s, int(min(n, 2*waiting)), j.reclaim.succeeds(c.now))
+	if s, ok := c.jobService(j.terms.rootJob(j.id)); ok {
+		cores, fair := r.estimateShare(&s)
+		n := uint64(j.reclaim.nextInviteCount(c.now, cores, cores-float64(c.coresOfJob(j.id))/float64(task.One), fair))
+		r.inviteMembers(&taskSource{terms: &j.terms, job: j}, s, int(min(n, 2*waiting)), j.reclaim.reclaimedRecently(c.now))
 	}
 }
 
 // inviteForChildren invites members for children that wait in the engine's deques. Every node that runs a part of the
 // job may do so, so each invites only a few.
-func (r *reclaimer) inviteForChildren(f *family) {
-	if !f.waiting {
+func (r *reclaimer) inviteForChildren(f *descendantUsage) {
+	if !f.hasWaitingChildren {
 		return
 	}
-	if s, ok := r.c.jobService(f.root); ok {
+	if s, ok := r.core.jobService(f.root); ok {
 		s.Spawns = true
-		cores, fair := r.estimate(&s)
-		n := f.reclaim.invitations(r.c.now, cores, cores, fair/reclaimUpTo*reclaimCallsUpTo)
-		r.invite(&source{terms: &Terms{Kind: task.KindFunc}}, s, min(n, reclaimInvitations/4), f.reclaim.succeeds(r.c.now))
+		cores, fair := r.estimateShare(&s)
+		n := f.reclaim.nextInviteCount(r.core.now, cores, cores, fair/maxReclaimRatio*maxReclaimRatioForCalls)
+		r.inviteMembers(&taskSource{terms: &Terms{Kind: task.KindFunc}}, s, min(n, reclaimInvitesPerRound/4), f.reclaim.reclaimedRecently(r.core.now))
 	}
 }
 
-// estimate returns the cores that a job holds and a rough estimate of its share, without visiting the waiting jobs. The
+// estimateShare returns the cores that a job holds and a rough estimate of its share, without visiting the waiting jobs. The
 // estimate only decides whether members are invited, so it is the highest of three: an equal share among the home nodes
 // that want cores, a share of the cores that another job of the tenant holds, and the service of a job that runs on
 // this node.
-func (r *reclaimer) estimate(s *JobService) (cores, fair float64) {
-	c := r.c
+func (r *reclaimer) estimateShare(s *JobService) (cores, fair float64) {
+	c := r.core
 	total, j := c.clusterCores(), c.jobs[s.Job]
 	if j == nil { // another node is its home, so the figures are per unit of weight
 		return s.Service.cores(), total / max(1, c.rivalWeight(nil))
 	}
 	a := j.usage.account
-	cores, held, weight := j.coresLeased(), a.coresHeld(), c.weightOf(a)
-	fair = total*weight/(weight+c.rivalWeight(a.elsewhere)) - (held - j.coresHeld())
-	for _, other := range a.holding {
+	cores, held, weight := j.coresLeased(), a.coresHeld(), c.accountWeight(a)
+	fair = total*weight/(weight+c.rivalWeight(a.remoteCores)) - (held - j.coresHeld())
+	for _, other := range a.jobsWithCores {
 		if other != j {
 			fair = max(fair, (other.coresHeld()+cores)*j.weight()/(other.weight()+j.weight()))
 		}
 	}
-	for _, u := range c.upOrder {
+	for _, u := range c.activeUplinks {
 		for k := range u.services {
-			if b := &u.services[k]; c.now-u.ackedAt < HolderTTL && !s.sharesTenant(b) {
+			if b := &u.services[k]; c.now-u.ackedBeatSentAt < HolderTTL && !s.sharesTenant(b) {
 				fair = max(fair, min(b.TenantService.cores()*weight, total)-(held-j.coresHeld()))
 			}
 		}
 	}
-	if fair < j.taskCores() && !j.usage.spawns {
+	if fair < j.taskCores() && !j.usage.spawnsChildren {
 		return cores, 0
 	}
 	return cores, fair
 }
 
-// invite sends an invitation to the next n members that may run the tasks and have no pending offer. Unless the job is
+// inviteMembers sends an invitation to the next n members that may run the tasks and have no pending offer. Unless the job is
 // succeeding in reclaiming cores, distant members are invited only as often as strangers are tried (rivals.go).
-func (r *reclaimer) invite(src *source, s JobService, n int, succeeds bool) {
-	c, members := r.c, r.c.near.members
-	mayGoFar := n > 0 && (succeeds || c.thief.mayMeetStranger(c.now))
+func (r *reclaimer) inviteMembers(src *taskSource, s JobService, n int, succeeds bool) {
+	c, members := r.core, r.core.cluster.members
+	mayGoFar := n > 0 && (succeeds || c.thief.mayTryStranger(c.now))
 	for k := 0; n > 0 && k < len(members); k++ {
 		r.nextMember++
-		m := &members[(nameHash(c.cfg.ID)+r.nextMember)%uint64(len(members))]
-		if m.Peer == c.cfg.ID || !m.mayRun(src.terms) || src.job != nil && src.keepsFrom(m.Peer) {
+		m := &members[(hashPeerID(c.cfg.ID)+r.nextMember)%uint64(len(members))]
+		if m.Peer == c.cfg.ID || !m.mayRun(src.terms) || src.job != nil && src.excludesPeer(m.Peer) {
 			continue
 		}
-		if d := c.downs[m.Peer]; d != nil && d.hasOfferFor(src) {
+		if d := c.downlinks[m.Peer]; d != nil && d.hasOfferFor(src) {
 			continue
 		}
-		if c.distant(m.Level) {
+		if c.isDistant(m.Level) {
 			if !mayGoFar {
 				continue
 			}
 			if !succeeds {
-				mayGoFar, c.thief.strangerAt = false, c.now
+				mayGoFar, c.thief.lastStrangerOfferAt = false, c.now
 			}
 		}
 		c.emit(Send{To: m.Peer, Frame: Frame{Inc: c.cfg.Incarnation, Seq: 1, Msg: Invite{Reclaim: &s}}})
@@ -208,19 +208,19 @@ func (r *reclaimer) invite(src *source, s JobService, n int, succeeds bool) {
 
 // hasOfferFor reports whether the peer has a pending offer that makes an invitation for the source unnecessary. A busy
 // peer's offer to prefetch tasks does not serve children, which leave the engine only for free or occupied cores.
-func (d *downlink) hasOfferFor(src *source) bool {
-	if d.waits() {
+func (d *downlink) hasOfferFor(src *taskSource) bool {
+	if d.isWaitingForWork() {
 		return src.job != nil || d.offers[0].Cores > 0
 	}
-	return d.holdsCores() && len(d.offers[0].Occupants) > 0
+	return d.hasBusyOffer() && len(d.offers[0].Occupants) > 0
 }
 
-// limitBeside returns the service up to which job a may reclaim cores from job b, and a's own service on that scale.
+// reclaimLimit returns the service up to which job a may reclaim cores from job b, and a's own service on that scale.
 // Jobs of one tenant are compared with each other, and otherwise their tenants are.
-func (a *JobService) limitBeside(b *JobService) (limit, service float64) {
-	part := reclaimUpTo
+func (a *JobService) reclaimLimit(b *JobService) (limit, service float64) {
+	part := maxReclaimRatio
 	if a.Spawns || b.Spawns {
-		part = reclaimCallsUpTo
+		part = maxReclaimRatioForCalls
 	}
 	if a.sharesTenant(b) {
 		return part * b.Service.cores(), a.Service.cores()
@@ -228,9 +228,9 @@ func (a *JobService) limitBeside(b *JobService) (limit, service float64) {
 	return part * b.TenantService.cores(), a.TenantService.cores()
 }
 
-// reclaimable returns how many cores a job may have on a machine with these occupants, and the best-served occupant
+// reclaimableCores returns how many cores a job may have on a machine with these occupants, and the best-served occupant
 // that it would take them from. It returns nil if the job may reclaim nothing there.
-func (a *JobService) reclaimable(occupants []Occupant) (cores task.Amount, from *JobService) {
+func (a *JobService) reclaimableCores(occupants []Occupant) (cores task.Amount, from *JobService) {
 	most := 0.0
 	for k := range occupants {
 		o := &occupants[k]
@@ -240,7 +240,7 @@ func (a *JobService) reclaimable(occupants []Occupant) (cores task.Amount, from 
 		if a.Nice > max(0, o.Nice) {
 			return 0, nil
 		}
-		if limit, service := a.limitBeside(&o.JobService); o.Yields > 0 && service < limit {
+		if limit, service := a.reclaimLimit(&o.JobService); o.Yields > 0 && service < limit {
 			if cores = max(cores, o.Yields); limit-service > most {
 				most, from = limit-service, &o.JobService
 			}
@@ -252,37 +252,37 @@ func (a *JobService) reclaimable(occupants []Occupant) (cores task.Amount, from 
 // coresForChildren returns how many more cores the descendants of a root job may have on the machine that made an
 // offer.
 func (a *JobService) coresForChildren(o *Offer) task.Amount {
-	cores, _ := a.reclaimable(o.Occupants)
+	cores, _ := a.reclaimableCores(o.Occupants)
 	if k := slices.IndexFunc(o.Occupants, func(x Occupant) bool { return x.Job == a.Job }); k >= 0 {
 		cores -= o.Occupants[k].Uses
 	}
 	return max(0, cores)
 }
 
-// reclaimed returns how many tasks of a source to grant to a peer with occupied cores, and records the grant in the
+// reclaimGrantSize returns how many tasks of a source to grant to a peer with occupied cores, and records the grant in the
 // job's reclaimState. has is the number of the job's tasks that the peer already holds.
-func (s *share) reclaimed(src *source, has uint64) (n uint64) {
-	c, j := s.c, src.job
-	if j == nil || len(s.o.Occupants) == 0 || j.terms.Gang > 0 {
+func (s *grantBuilder) reclaimGrantSize(src *taskSource, has uint64) (n uint64) {
+	c, j := s.core, src.job
+	if j == nil || len(s.offer.Occupants) == 0 || j.terms.Gang > 0 {
 		return 0
 	}
-	service, ok := c.jobService(j.terms.root(j.id))
+	service, ok := c.jobService(j.terms.rootJob(j.id))
 	if !ok {
 		return 0
 	}
 	state := &j.reclaim
-	if j.terms.descends() {
+	if j.terms.isDescendant() {
 		service.Spawns = true
-		if f := c.families.byRoot[service.Job]; f != nil && j.terms.Child {
+		if f := c.descendants.byRoot[service.Job]; f != nil && j.terms.Child {
 			state = &f.reclaim
 		}
-		if len(s.parts) == 0 && service.coresForChildren(s.o) > 0 {
+		if len(s.parts) == 0 && service.coresForChildren(s.offer) > 0 {
 			n = 1 // a child may spread over all cores of the machine
 		}
-	} else if at := state.since + entitledAfter; c.now < at {
-		c.serveAgain(at)
+	} else if at := state.waitingSince + oversubscribeDelay; c.now < at {
+		c.serveOffersAt(at)
 	} else {
-		n = s.reclaimedTasks(j, &service, has)
+		n = s.reclaimLimit(j, &service, has)
 	}
 	if n > 0 {
 		state.grantedAt = c.now
@@ -290,18 +290,18 @@ func (s *share) reclaimed(src *source, has uint64) (n uint64) {
 	return n
 }
 
-// reclaimedTasks returns how many more tasks of a job fit within both bounds: the cores that the occupants yield on
+// reclaimLimit returns how many more tasks of a job fit within both bounds: the cores that the occupants yield on
 // that machine, and the part of their service that the job may reach in the cluster.
-func (s *share) reclaimedTasks(j *job, service *JobService, has uint64) uint64 {
+func (s *grantBuilder) reclaimLimit(j *job, service *JobService, has uint64) uint64 {
 	account, leased := j.usage.account, j.coresLeased()
-	tenantWeight := s.c.weightOf(account)
-	service.Service = serviceOf(leased / j.weight())
-	service.TenantService = serviceOf(account.counted(max(0, account.coresHeld()-j.coresHeld()+leased)) / tenantWeight)
-	cores, from := service.reclaimable(s.o.Occupants)
+	tenantWeight := s.core.accountWeight(account)
+	service.Service = encodeService(leased / j.weight())
+	service.TenantService = encodeService(account.effectiveCores(max(0, account.coresHeld()-j.coresHeld()+leased)) / tenantWeight)
+	cores, from := service.reclaimableCores(s.offer.Occupants)
 	if from == nil {
 		return 0
 	}
-	limit, current := service.limitBeside(from)
+	limit, current := service.reclaimLimit(from)
 	weight := tenantWeight
 	if service.sharesTenant(from) {
 		weight = j.weight()
@@ -310,9 +310,9 @@ func (s *share) reclaimedTasks(j *job, service *JobService, has uint64) uint64 {
 
 	// Short tasks are sent ahead, because a core would otherwise be idle for a round trip after each of them.
 	perCore := uint64(1)
-	if each, known := j.runTime(); known {
-		perCore = uint64(min(max(heldFor/each, 1), maxAhead))
+	if each, known := j.recentRunTime(); known {
+		perCore = uint64(min(max(busyOfferDelay/each, 1), maxPrefetchPerCore))
 	}
-	onMachine := perCore * uint64(max(1, cores/j.terms.cores()))
+	onMachine := perCore * uint64(max(1, cores/j.terms.taskCores()))
 	return min(perCore*inCluster, onMachine-min(onMachine, has))
 }

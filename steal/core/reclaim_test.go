@@ -57,7 +57,7 @@ func (w *workload) occupy(home PeerID, n uint64, t Terms) {
 	}
 }
 
-func (w *workload) frozen(at PeerID, p Piece) bool { return w.nodes[at].runs[p].frozen > 0 }
+func (w *workload) frozen(at PeerID, p Piece) bool { return w.nodes[at].runs[p].frozenAt > 0 }
 
 // running counts the tasks of a job that run anywhere and are not frozen.
 func (w *workload) running(name string) (n int) {
@@ -146,7 +146,7 @@ func TestAShortJobReclaimsItsShareOfTheCluster(t *testing.T) {
 			w := newWorkload(t, sixteenCores)
 			w.occupy("h1", longTasks, Terms{Yield: yield})
 			w.start(home, "short", 20, time.Second, Terms{})
-			if w.run(entitledAfter - entitledEvery); w.peak["short"] > 0 {
+			if w.run(oversubscribeDelay - oversubscribeInterval); w.peak["short"] > 0 {
 				t.Errorf("%d tasks start before the job has waited for a second", w.peak["short"])
 			}
 			if w.run(time.Second); w.peak["short"] < 7 {
@@ -310,7 +310,7 @@ func TestOnlyOccupiedNodesAnswerAReclaimingJob(t *testing.T) {
 func TestAJobReclaimsCoresThatAMiddleHasLentOn(t *testing.T) {
 	w := newWorkload(t, map[PeerID]int{"h1": 8, "h2": 2, "middle": 2, "leaf": 2})
 	w.lost = func(f flight) bool { return f.from == "leaf" && f.to == "h1" || f.from == "h1" && f.to == "leaf" }
-	w.nodes["middle"].uplinkTo("h1").window = 16
+	w.nodes["middle"].uplinkTo("h1").stealWindow = 16
 	w.start("h1", "long", 100, 0, Terms{Estimate: 100 * time.Millisecond})
 	w.run(8 * time.Second)
 	if w.runsOf("leaf", "long") != 2 {
@@ -325,7 +325,7 @@ func TestAJobReclaimsCoresThatAMiddleHasLentOn(t *testing.T) {
 // TestTasksThatCannotReclaimACoreAreHandedBack checks a machine whose memory is full: its tasks go to other machines.
 func TestTasksThatCannotReclaimACoreAreHandedBack(t *testing.T) {
 	w := newWorkload(t, map[PeerID]int{"h1": 4, "h2": 1, "full": 4, "other": 4})
-	w.nodes["full"].stock[ofMemory].has = 40
+	w.nodes["full"].resources[resMemory].capacity = 40
 	w.occupy("h1", 100, Terms{Needs: task.Resources{Memory: 10}})
 	w.start("h2", "second", 8, 0, Terms{Needs: task.Resources{Memory: 10}})
 	if w.run(5 * time.Second); w.running("second") != 8 || w.nodes["full"].stats.HandedBack == 0 {

@@ -19,12 +19,12 @@ type Rerun struct {
 func (Rerun) event() {}
 
 const (
-	// stayFirst is how long the rest of a job stays at home after a task had to return there. The time doubles with
-	// each further task, up to stayLongest.
-	stayFirst, stayLongest = time.Second, time.Minute
-	// After stayPatience tasks in a row have returned, the job stays for at least as long as the last one ran in vain.
-	// That doubles too, at most stayDoublings times, so that long commands do not each run twice either.
-	stayPatience, stayDoublings = 2, 4
+	// minStayHomeTime is how long the rest of a job stays at home after a task had to return there. The time doubles with
+	// each further task, up to maxStayHomeTime.
+	minStayHomeTime, maxStayHomeTime = time.Second, time.Minute
+	// After returnsBeforeLongStay tasks in a row have returned, the job stays for at least as long as the last one ran in vain.
+	// That doubles too, at most maxStayHomeDoublings times, so that long commands do not each run twice either.
+	returnsBeforeLongStay, maxStayHomeDoublings = 2, 4
 	// exitDiscarded is the exit code of a task whose outcome was discarded and that cannot run at home after all.
 	exitDiscarded = 125
 )
@@ -32,13 +32,13 @@ const (
 // offerRerun returns an outcome with MayRerun set if it comes from another node and can be discarded.
 func (c *machine) offerRerun(j *job, o Commit) Commit {
 	t := &j.terms
-	o.MayRerun = t.Carries && t.Receipts && !t.Origin && t.Gang == 0 && !j.cancelled && o.State != task.Cancelled && c.placeIsPeer(o.Host) && c.startsHere(t)
+	o.MayRerun = t.Carries && t.Receipts && !t.Origin && t.Gang == 0 && !j.cancelled && o.State != task.Cancelled && c.isRemoteHost(o.Host) && c.canRunLocally(t)
 	return o
 }
 
-func (c *moment) placeIsPeer(host PeerID) bool { return host != "" && host != c.cfg.ID }
+func (c *stepContext) isRemoteHost(host PeerID) bool { return host != "" && host != c.cfg.ID }
 
-func (c *Core) rerun(ev Rerun) {
+func (c *Core) handleRerun(ev Rerun) {
 	j, one := c.jobs[ev.Of.Piece.Job], ev.Of.Piece.Span
 	if j == nil || one.Len() != 1 {
 		return
@@ -46,63 +46,63 @@ func (c *Core) rerun(ev Rerun) {
 	if st, _ := j.state.Get(one.Lo); st != taskCommitted {
 		return
 	}
-	j.unkept.Clear(one)
-	c.payReceipts(j)
-	j.committed--
+	j.awaitingOwner.Clear(one)
+	c.sendDeferredAcks(j)
+	j.committedCount--
 	j.reopen()
-	j.put(one, taskHeld)
-	j.tell(entry{Kind: storyRefused, Span: one, Attempt: ev.Of.Piece.Attempt, Peer: ev.Of.Host, Why: "its results were discarded, and it runs again on its home node: " + ev.Reason})
+	j.setState(one, taskHeld)
+	j.logEvent(logEntry{Kind: logRefused, Span: one, Attempt: ev.Of.Piece.Attempt, Peer: ev.Of.Host, Why: "its results were discarded, and it runs again on its home node: " + ev.Reason})
 	if j.cancelled {
 		c.commit(j, Commit{Piece: Piece{Job: j.id, Span: one}, State: task.Cancelled, Reason: "cancelled"})
 		return
 	}
 	if ev.Of.State == task.Failed {
-		j.charge(one.Lo, func(n *Note) bool { n.Fails = max(n.Fails, 1) - 1; return false })
+		j.updateNote(one.Lo, func(n *Note) bool { n.Fails = max(n.Fails, 1) - 1; return false })
 	}
 	why := AtHome + ": " + ev.Reason
-	if j.missing.tried == nil {
-		j.missing.tried = make(map[uint64]*tried)
+	if j.failures.triedTasks == nil {
+		j.failures.triedTasks = make(map[uint64]*triedTask)
 	}
-	j.missing.tried[one.Lo] = &tried{
-		at: []PeerID{ev.Of.Host}, why: why, discarded: true,
-		end: Commit{Piece: ev.Of.Piece, State: task.Failed, Exit: exitDiscarded, Reason: why, Host: ev.Of.Host, Ran: ev.Of.Ran},
+	j.failures.triedTasks[one.Lo] = &triedTask{
+		failedNodes: []PeerID{ev.Of.Host}, lastReason: why, outcomeDiscarded: true,
+		lastFailure: Commit{Piece: ev.Of.Piece, State: task.Failed, Exit: exitDiscarded, Reason: why, Host: ev.Of.Host, Ran: ev.Of.Ran},
 	}
-	j.blame(ev.Of.Host, AtHome, one.Lo) // so that reconsider fails the task if the home stops running commands
-	c.serveAgain(j.stayHome(ev.Of.Ran))
-	c.settle(j, one)
-	c.serveSoon()
+	j.recordStartFailure(ev.Of.Host, AtHome, one.Lo) // so that reconsider fails the task if the home stops running commands
+	c.serveOffersAt(j.extendStayHome(ev.Of.Ran))
+	c.settleUnheld(j, one)
+	c.serveOffersSoon()
 }
 
-// stayHome keeps the rest of a job at home for a while, because a task has returned after it ran elsewhere for the
+// extendStayHome keeps the rest of a job at home for a while, because a task has returned after it ran elsewhere for the
 // given time. It returns when tasks may leave again.
-func (j *job) stayHome(ran time.Duration) (until time.Duration) {
-	m := &j.missing
-	m.stayUntil = max(m.stayUntil, j.now+StayAtHome(m.needHome, ran))
-	m.needHome++
-	return m.stayUntil
+func (j *job) extendStayHome(ran time.Duration) (until time.Duration) {
+	m := &j.failures
+	m.stayHomeUntil = max(m.stayHomeUntil, j.now+StayAtHome(m.returnedHomeCount, ran))
+	m.returnedHomeCount++
+	return m.stayHomeUntil
 }
 
 // StayAtHome returns how long tasks stay at home after one of their kind has returned there. before is how many had
 // returned in a row before it, and ran is how long it ran elsewhere.
 func StayAtHome(before int, ran time.Duration) time.Duration {
-	stay := min(stayFirst<<min(before, 10), stayLongest)
-	if before >= stayPatience {
-		stay = max(stay, min(ran, 24*time.Hour)<<min(before-stayPatience, stayDoublings))
+	stay := min(minStayHomeTime<<min(before, 10), maxStayHomeTime)
+	if before >= returnsBeforeLongStay {
+		stay = max(stay, min(ran, 24*time.Hour)<<min(before-returnsBeforeLongStay, maxStayHomeDoublings))
 	}
 	return stay
 }
 
-// spreadAgain ends the stay at home, because a task has run on another node and its outcome counts.
-func (m *missing) spreadAgain() { m.needHome, m.stayUntil = 0, 0 }
+// endStayHome ends the stay at home, because a task has run on another node and its outcome counts.
+func (m *startFailures) endStayHome() { m.returnedHomeCount, m.stayHomeUntil = 0, 0 }
 
-// repeats returns the tasks of an outcome from another node whose outcomes were discarded before. A holder sends an
+// discardedSpans returns the tasks of an outcome from another node whose outcomes were discarded before. A holder sends an
 // outcome again until it is acknowledged.
-func (j *job) repeats(o *Outcome) (all []Span) {
-	if len(j.missing.tried) == 0 || !j.placeIsPeer(o.Host) {
+func (j *job) discardedSpans(o *Outcome) (all []Span) {
+	if len(j.failures.triedTasks) == 0 || !j.isRemoteHost(o.Host) {
 		return nil
 	}
-	for _, i := range j.missing.triedOf(o.Span) {
-		if j.missing.tried[i].discarded {
+	for _, i := range j.failures.triedTasksIn(o.Span) {
+		if j.failures.triedTasks[i].outcomeDiscarded {
 			all = append(all, Span{i, i + 1})
 		}
 	}

@@ -39,7 +39,7 @@ func TestADiscardedOutcomeRunsAgainAtHome(t *testing.T) {
 		}
 		w.step("home", Rerun{Of: first[0], Reason: "a conflict"})
 		home := w.nodes["home"]
-		home.homeOutcome(home.downs["peer"], &Outcome{Piece: remote, Host: "peer", Warrant: home.issueWarrant(remote.Job, remote.Span, remote.Attempt, "peer")})
+		home.handleOutcomeAtHome(home.downlinks["peer"], &Outcome{Piece: remote, Host: "peer", Warrant: home.issueWarrant(remote.Job, remote.Span, remote.Attempt, "peer")})
 		w.pass(time.Minute)
 		if st, _ := home.jobs[remote.Job].state.Get(remote.Lo); st != taskQueued || len(w.runs["peer"]) > 0 {
 			t.Fatalf("while the home is busy the task has the state %d, and the peer runs %+v", st, w.runs["peer"])

@@ -29,60 +29,60 @@ import (
 // little is free, or at a resource that another tenant has reserved. If first is not empty, only the reservations of
 // the tenants in first are respected, and any other reservation is taken over.
 func (c *machine) reserve(x *tenant, first ...*tenant) {
-	if !c.wantsRoom(x) {
+	if !c.hasStartableTask(x) {
 		return
 	}
-	c.release(x)
-	x.reserved()
+	c.releaseReservations(x)
+	x.onReserve()
 	t := x.terms
-	for k := c.last(t); k >= ofCores; k-- {
-		if c.need(t, k) == 0 {
+	for k := c.lastResourceIndex(t); k >= resCores; k-- {
+		if c.resourceNeed(t, k) == 0 {
 			continue
 		}
-		if kept := c.stock[k].kept; kept != nil && (first == nil || slices.Contains(first, kept)) {
+		if kept := c.resources[k].reservedFor; kept != nil && (first == nil || slices.Contains(first, kept)) {
 			return
 		}
-		c.stock[k].kept = x
-		if c.short(t, max(1, x.asked()), k) == k && !t.Child {
+		c.resources[k].reservedFor = x
+		if c.lackingResource(t, max(1, x.pendingStartAsks()), k) == k && !t.Child {
 			return
 		}
 	}
 }
 
-// give gives a tenant either all the reservations that its task needs or none, and reports whether it has them.
-func (c *machine) give(x *tenant) bool {
+// tryReserveAll gives a tenant either all the reservations that its task needs or none, and reports whether it has them.
+func (c *machine) tryReserveAll(x *tenant) bool {
 	t := x.terms
-	for k := c.last(t); k >= ofCores; k-- {
-		if kept := c.stock[k].kept; kept != nil && kept != x && c.need(t, k) > 0 {
+	for k := c.lastResourceIndex(t); k >= resCores; k-- {
+		if kept := c.resources[k].reservedFor; kept != nil && kept != x && c.resourceNeed(t, k) > 0 {
 			return false
 		}
 	}
-	for k := c.last(t); k >= ofCores; k-- {
-		if c.need(t, k) > 0 {
-			c.stock[k].kept = x
+	for k := c.lastResourceIndex(t); k >= resCores; k-- {
+		if c.resourceNeed(t, k) > 0 {
+			c.resources[k].reservedFor = x
 		}
 	}
 	return true
 }
 
-// release ends the reservations of a tenant.
-func (c *machine) release(x *tenant) {
-	for k := range c.stock {
-		if c.stock[k].kept == x {
-			c.stock[k].kept = nil
+// releaseReservations ends the reservations of a tenant.
+func (c *machine) releaseReservations(x *tenant) {
+	for k := range c.resources {
+		if c.resources[k].reservedFor == x {
+			c.resources[k].reservedFor = nil
 		}
 	}
 }
 
-// reserves reports whether a tenant has a reservation.
-func (c *machine) reserves(x *tenant) bool {
-	return slices.ContainsFunc(c.stock, func(r resource) bool { return r.kept == x })
+// hasReservation reports whether a tenant has a reservation.
+func (c *machine) hasReservation(x *tenant) bool {
+	return slices.ContainsFunc(c.resources, func(r resource) bool { return r.reservedFor == x })
 }
 
-// reservers returns the tenants that have reservations, beginning with the tenant that has reserved cores.
-func (c *machine) reservers() (all []*tenant) {
-	for k := range c.stock {
-		if x := c.stock[k].kept; x != nil && !slices.Contains(all, x) {
+// reservingTenants returns the tenants that have reservations, beginning with the tenant that has reserved cores.
+func (c *machine) reservingTenants() (all []*tenant) {
+	for k := range c.resources {
+		if x := c.resources[k].reservedFor; x != nil && !slices.Contains(all, x) {
 			all = append(all, x)
 		}
 	}
@@ -91,94 +91,94 @@ func (c *machine) reservers() (all []*tenant) {
 
 // startReserved starts the tasks that have reservations, if enough resources are free now.
 func (c *machine) startReserved() {
-	for _, x := range c.reservers() {
-		for c.inUse() < c.stock[ofCores].has && c.childFirst(x) {
+	for _, x := range c.reservingTenants() {
+		for c.coresInUse() < c.resources[resCores].capacity && c.startChildFirst(x) {
 		}
 		x.leaf.SetWant(true)
-		if x.asked() > 0 && !x.answered() {
+		if x.pendingStartAsks() > 0 && !x.hasAllowedSuspect() {
 			continue // the reservation is for the suspects; the job's other tasks wait for their normal turn
 		}
-		if started, _ := c.startOf(x); !started {
+		if started, _ := c.startNextTask(x); !started {
 			c.reserve(x) // it may have enough of one resource now, and can move on to the next
-		} else if x.asked() == 0 {
-			c.release(x)
+		} else if x.pendingStartAsks() == 0 {
+			c.releaseReservations(x)
 		}
 	}
 }
 
-// endReservation releases the reservations of tenants that have no task to start any more, and the cores that are
+// releaseStaleReservations releases the reservations of tenants that have no task to start any more, and the cores that are
 // reserved for a task which lacks another resource again. It reports whether it released anything.
-func (c *machine) endReservation() (ended bool) {
-	for _, x := range c.reservers() {
-		if !c.wantsRoom(x) {
-			c.release(x)
+func (c *machine) releaseStaleReservations() (ended bool) {
+	for _, x := range c.reservingTenants() {
+		if !c.hasStartableTask(x) {
+			c.releaseReservations(x)
 			ended = true
 		}
 	}
 	// Children may take resources that are reserved for other tenants, so a task can lack memory or a device again
 	// after its reservation has reached the cores. A child itself keeps the cores while it waits for a resource that
 	// its parent holds.
-	if x := c.stock[ofCores].kept; x != nil && !x.terms.Child && c.short(x.terms, max(1, x.asked()), ofCores+1) != enough {
+	if x := c.resources[resCores].reservedFor; x != nil && !x.terms.Child && c.lackingResource(x.terms, max(1, x.pendingStartAsks()), resCores+1) != noShortage {
 		c.reserve(x) // stops at the lacking resource, before it reaches the cores
 		ended = true
 	}
 	return ended
 }
 
-// keptOf returns how much of resource k is reserved, whether or not that amount is free yet.
-func (c *machine) keptOf(k int) task.Amount {
-	x := c.stock[k].kept
+// reservedAmount returns how much of resource k is reserved, whether or not that amount is free yet.
+func (c *machine) reservedAmount(k int) task.Amount {
+	x := c.resources[k].reservedFor
 	if x == nil {
 		return 0
 	}
-	t, n := x.terms, max(1, x.asked())
-	if k == ofCores && t.Child && c.short(t, n, ofCores+1) != enough {
-		return c.stock[k].has // the child's parent may hold the resource that it lacks
+	t, n := x.terms, max(1, x.pendingStartAsks())
+	if k == resCores && t.Child && c.lackingResource(t, n, resCores+1) != noShortage {
+		return c.resources[k].capacity // the child's parent may hold the resource that it lacks
 	}
-	return c.need(t, k) * task.Amount(n)
+	return c.resourceNeed(t, k) * task.Amount(n)
 }
 
-// keep reserves the resources for one more suspect of a job, and reports whether they are available. The suspect must
+// reserveForSuspect reserves the resources for one more suspect of a job, and reports whether they are available. The suspect must
 // be able to start as soon as its home node has recorded the start, because the home node charges every recorded
 // suspect if this node is lost.
-func (c *machine) keep(x *tenant) bool {
-	if !c.besideAsked(x) {
+func (c *machine) reserveForSuspect(x *tenant) bool {
+	if !c.hasRoomBesideSuspects(x) {
 		return false
 	}
-	if x.asked() > 0 && slices.ContainsFunc(c.tenants.aside, func(o *tenant) bool { return !c.fits(o.terms) && c.wantsRoom(o) }) {
+	if x.pendingStartAsks() > 0 && slices.ContainsFunc(c.tenants.setAside, func(o *tenant) bool { return !c.fits(o.terms) && c.hasStartableTask(o) }) {
 		return false // an earlier tenant needs more, and reserves it once the pending suspects have started
 	}
-	return c.give(x)
+	return c.tryReserveAll(x)
 }
 
-// besideAsked reports whether there is room for one more task of a job in addition to its suspects that await StartOK.
-func (c *machine) besideAsked(x *tenant) bool {
-	return x.asked() == 0 || c.short(x.terms, x.asked()+1, ofCores) == enough
+// hasRoomBesideSuspects reports whether there is room for one more task of a job in addition to its suspects that await StartOK.
+func (c *machine) hasRoomBesideSuspects(x *tenant) bool {
+	return x.pendingStartAsks() == 0 || c.lackingResource(x.terms, x.pendingStartAsks()+1, resCores) == noShortage
 }
 
-// collects reports whether every core that is or becomes free is reserved.
-func (c *machine) collects() bool {
-	n := c.keptOf(ofCores)
-	return n > 0 && c.inUse()+n >= c.stock[ofCores].has
+// allFreeCoresReserved reports whether every core that is or becomes free is reserved.
+func (c *machine) allFreeCoresReserved() bool {
+	n := c.reservedAmount(resCores)
+	return n > 0 && c.coresInUse()+n >= c.resources[resCores].capacity
 }
 
-// reservedBy returns the tenant that has reserved a resource that the task lacks. It returns nil if there is none, or
+// blockingReserver returns the tenant that has reserved a resource that the task lacks. It returns nil if there is none, or
 // if the task would not fit even without the reservation.
-func (c *machine) reservedBy(t *Terms) *tenant {
-	k := c.short(t, 1, ofCores)
-	if k == enough {
+func (c *machine) blockingReserver(t *Terms) *tenant {
+	k := c.lackingResource(t, 1, resCores)
+	if k == noShortage {
 		return nil
 	}
-	x := c.stock[k].kept
-	if x == nil || x.terms == t || c.need(t, k) > c.spareOf(t, k)+c.keptOf(k) {
+	x := c.resources[k].reservedFor
+	if x == nil || x.terms == t || c.resourceNeed(t, k) > c.availableAmount(t, k)+c.reservedAmount(k) {
 		return nil
 	}
 	return x
 }
 
-// wantsRoom reports whether a tenant has a task that could start if there were room. For suspects, see heldWork.ready.
-func (c *machine) wantsRoom(x *tenant) bool {
-	if x.leaf.Capped() != nil || c.waitsForMemory(x.terms) || !x.ready() || c.waitsForTimed(x.terms) != nil {
+// hasStartableTask reports whether a tenant has a task that could start if there were room. For suspects, see heldWork.ready.
+func (c *machine) hasStartableTask(x *tenant) bool {
+	if x.leaf.Capped() != nil || c.waitsForMemory(x.terms) || !x.isReadyToStart() || c.blockingScheduledTenant(x.terms) != nil {
 		return false
 	}
 	return true

@@ -59,7 +59,7 @@ func TestAPeersWideTaskStartsBesideNarrowOnes(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"far": 0, "node": 2})
 	w.members()
 	w.pass(3 * time.Second)
-	w.nodes["node"].uplinkTo("far").window = maxWindow
+	w.nodes["node"].uplinkTo("far").stealWindow = maxStealWindow
 	w.submit("far", 5, Terms{Name: "wide", Kind: task.KindProc, Estimate: 100 * time.Microsecond, Needs: task.Resources{Cores: 2 * task.One}})
 	w.pass(time.Second)
 	w.submit("node", 1000, Terms{Name: "narrow", Estimate: 100 * time.Millisecond})
@@ -67,7 +67,7 @@ func TestAPeersWideTaskStartsBesideNarrowOnes(t *testing.T) {
 	if n := w.turns("node", 300*time.Millisecond, 100, named("narrow")); n > 1 {
 		t.Fatalf("%d end before a narrow one starts", n)
 	}
-	if w.nodes["node"].ups["far"].unstarted() == 0 {
+	if w.nodes["node"].uplinks["far"].unstartedTasks() == 0 {
 		t.Fatal("the node holds no other wide task")
 	}
 	if n := w.turns("node", 300*time.Millisecond, 100, named("wide")); n > 8 {
@@ -82,15 +82,15 @@ func TestReservedCoresAreNotOffered(t *testing.T) {
 	w.submit("node", 1, Terms{Name: "wide", Needs: task.Resources{Cores: 3 * task.One}})
 	w.turns("node", 300*time.Millisecond, 2, named("wide"))
 	node := w.nodes["node"]
-	if node.inUse() != task.Count(2) || node.free() != 0 || node.room() != 0 {
-		t.Errorf("%v of 4 are in use, %d are free, and there is room for %d", node.inUse(), node.free(), node.room())
+	if node.coresInUse() != task.Count(2) || node.freeCores() != 0 || node.roomForTasks() != 0 {
+		t.Errorf("%v of 4 are in use, %d are free, and there is room for %d", node.coresInUse(), node.freeCores(), node.roomForTasks())
 	}
 	w.submit("node", 1, Terms{Name: "late"})
-	late := node.jobOrder[2].id
+	late := node.allJobs[2].id
 	if text := strings.Join(node.Explain(late, 0), "\n"); !strings.Contains(text, "reserving freed resources for a task of") || !strings.Contains(text, "3 cores") {
 		t.Errorf("explain does not tell why it waits:\n%s", text)
 	}
-	if text := strings.Join(node.Explain(node.jobOrder[1].id, 0), "\n"); !strings.Contains(text, "cores: 2 of 4 on this node in use by ") {
+	if text := strings.Join(node.Explain(node.allJobs[1].id, 0), "\n"); !strings.Contains(text, "cores: 2 of 4 on this node in use by ") {
 		t.Errorf("explain does not tell what it waits for:\n%s", text)
 	}
 }
@@ -110,11 +110,11 @@ func TestAReservationEndsWithWhatItIsFor(t *testing.T) {
 		w.submit("node", 1, Terms{Name: "wide", Needs: task.Resources{Cores: 2 * task.One}, Estimate: time.Second})
 		node := w.nodes["node"]
 		w.turns("node", 300*time.Millisecond, 1, named("wide"))
-		if node.stock[ofCores].kept == nil || len(w.runs["node"]) != 1 {
+		if node.resources[resCores].reservedFor == nil || len(w.runs["node"]) != 1 {
 			t.Fatalf("%s: %d run, and nothing is reserved", what, len(w.runs["node"]))
 		}
-		end(w, node.jobOrder[1].id)
-		if len(w.runs["node"]) != 2 || node.free() != 0 {
+		end(w, node.allJobs[1].id)
+		if len(w.runs["node"]) != 2 || node.freeCores() != 0 {
 			t.Errorf("%s: %d run", what, len(w.runs["node"]))
 		}
 		if what == "taken" && len(w.runs["peer"]) != 1 {
@@ -128,20 +128,20 @@ func TestAReservationEndsWithItsLease(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"far": 0, "node": 2})
 	w.members()
 	w.pass(3 * time.Second)
-	w.nodes["node"].uplinkTo("far").window = maxWindow
+	w.nodes["node"].uplinkTo("far").stealWindow = maxStealWindow
 	w.submit("far", 5, Terms{Name: "wide", Kind: task.KindProc, Estimate: 100 * time.Microsecond, Needs: task.Resources{Cores: 2 * task.One}})
 	w.pass(time.Second)
 	w.submit("node", 1000, Terms{Name: "narrow", Estimate: 100 * time.Millisecond})
 	w.pass(time.Second)
 	node := w.nodes["node"]
-	for node.stock[ofCores].kept == nil {
+	for node.resources[resCores].reservedFor == nil {
 		w.turns("node", 300*time.Millisecond, 1, named("none"))
 	}
 	w.deaf["node"] = true
-	w.pass(node.ups["far"].lanes[0].until - startLeft/2 - w.now)
+	w.pass(node.uplinks["far"].lanes[0].expiresAt - minLeaseToStart/2 - w.now)
 	w.step("node", Tick{})
-	if node.stock[ofCores].kept != nil || node.inUse() != task.Count(2) {
-		t.Errorf("%v of 2 cores are in use, the reservation is of %+v", node.inUse(), node.stock[ofCores].kept)
+	if node.resources[resCores].reservedFor != nil || node.coresInUse() != task.Count(2) {
+		t.Errorf("%v of 2 cores are in use, the reservation is of %+v", node.coresInUse(), node.resources[resCores].reservedFor)
 	}
 }
 
@@ -175,25 +175,25 @@ func TestMemoryOfRunningTasksIsSummed(t *testing.T) {
 	if started > 8 {
 		t.Errorf("much starts after %d others", started)
 	}
-	text := strings.Join(node.Explain(node.jobOrder[0].id, 99), "\n")
+	text := strings.Join(node.Explain(node.allJobs[0].id, 99), "\n")
 	if !strings.Contains(text, "MiB on this node in use") && !strings.Contains(text, "is reserving") {
 		t.Errorf("explain does not tell why it waits:\n%s", text)
 	}
-	for k := range node.jobOrder {
-		w.step("node", CancelJob{node.jobOrder[k].id})
+	for k := range node.allJobs {
+		w.step("node", CancelJob{node.allJobs[k].id})
 	}
 	for len(w.runs["node"]) > 0 {
 		w.done("node", time.Second)
 	}
-	if node.stock[ofMemory].used != 0 || node.busy() != 0 {
-		t.Errorf("%d bytes and %v cores are held without a run", node.stock[ofMemory].used, node.busy())
+	if node.resources[resMemory].used != 0 || node.allocatedCores() != 0 {
+		t.Errorf("%d bytes and %v cores are held without a run", node.resources[resMemory].used, node.allocatedCores())
 	}
 }
 
 // TestAWideTaskDoesNotWaitForAnothersMemory, which may take hours; and no other task takes that memory meanwhile.
 func TestAWideTaskDoesNotWaitForAnothersMemory(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"node": 4})
-	w.nodes["node"].stock[ofMemory].has = 100
+	w.nodes["node"].resources[resMemory].capacity = 100
 	w.submit("node", 1, Terms{Name: "long", Estimate: time.Hour, Needs: task.Resources{Memory: 60}})
 	long := w.runs["node"][0]
 	w.runs["node"] = nil
@@ -222,7 +222,7 @@ func TestAChildPassesReservations(t *testing.T) {
 	w.submit("node", 2, Terms{Name: "parent", Estimate: time.Second, Needs: task.Resources{Memory: 50}})
 	w.submit("node", 1, Terms{Name: "wide", Needs: task.Resources{Cores: 2 * task.One}})
 	w.step("node", Slack{1})
-	if node := w.nodes["node"]; len(w.runs["node"]) != 2 || !node.collects() {
+	if node := w.nodes["node"]; len(w.runs["node"]) != 2 || !node.allFreeCoresReserved() {
 		t.Fatal("nothing is reserved")
 	}
 	w.submit("node", 1, Terms{Name: "child", Child: true})
@@ -280,7 +280,7 @@ func TestNoCoresAreReservedAfterAChildTookTheMemory(t *testing.T) {
 			}
 			w.submit("far", 1, Terms{Name: "suspect", Estimate: time.Second, Needs: needs})
 			w.settle()
-			if w.nodes["node"].stock[ofCores].kept == nil {
+			if w.nodes["node"].resources[resCores].reservedFor == nil {
 				t.Fatalf("no core is reserved for the suspect:\n%s", w)
 			}
 
@@ -301,7 +301,7 @@ func TestASuspectStartsWhenItsStartIsRecorded(t *testing.T) {
 	w.pass(3 * time.Second)
 	w.submit("far", 4, Terms{Name: "frail", Estimate: 100 * time.Microsecond})
 	far := w.nodes["far"]
-	far.jobOrder[0].notes.Set(Span{0, 4}, Note{Suspect: true})
+	far.allJobs[0].notes.Set(Span{0, 4}, Note{Suspect: true})
 	w.settle()
 	w.pass(time.Second)
 	w.submit("node", 1000, Terms{Name: "narrow", Estimate: 100 * time.Millisecond})
@@ -310,8 +310,8 @@ func TestASuspectStartsWhenItsStartIsRecorded(t *testing.T) {
 		if r.Terms.Name == "frail" {
 			frail++
 		}
-		for _, h := range far.downs["node"].held(far.jobOrder[0].id) {
-			if h.recorded && !slices.ContainsFunc(w.runs["node"], func(r Run) bool { return r.Terms.Name == "frail" }) {
+		for _, h := range far.downlinks["node"].holdsOf(far.allJobs[0].id) {
+			if h.startRecorded && !slices.ContainsFunc(w.runs["node"], func(r Run) bool { return r.Terms.Name == "frail" }) {
 				t.Fatalf("the start of %v is recorded, and it waits", h.Span)
 			}
 		}

@@ -11,28 +11,28 @@ import (
 // ends all delays.
 
 // A rest is the retry delay of one task.
-type rest struct {
-	until time.Duration
-	job   JobID
-	index uint64
+type retryDelay struct {
+	retryAt   time.Duration
+	job       JobID
+	taskIndex uint64
 }
 
-// rests is a min-heap ordered by the end of the delay.
-type rests []rest
+// retryHeap is a min-heap ordered by the end of the delay.
+type retryHeap []retryDelay
 
-func (r rests) Len() int           { return len(r) }
-func (r rests) Less(i, j int) bool { return r[i].until < r[j].until }
-func (r rests) Swap(i, j int)      { r[i], r[j] = r[j], r[i] }
-func (r *rests) Push(x any)        { *r = append(*r, x.(rest)) }
-func (r *rests) Pop() any {
+func (r retryHeap) Len() int           { return len(r) }
+func (r retryHeap) Less(i, j int) bool { return r[i].retryAt < r[j].retryAt }
+func (r retryHeap) Swap(i, j int)      { r[i], r[j] = r[j], r[i] }
+func (r *retryHeap) Push(x any)        { *r = append(*r, x.(retryDelay)) }
+func (r *retryHeap) Pop() any {
 	last := (*r)[len(*r)-1]
 	*r = (*r)[:len(*r)-1]
 	return last
 }
 
-// rest starts the retry delay of a failed task that no node holds any more. It returns the delay, or 0 if the job has
+// startRetryDelay starts the retry delay of a failed task that no node holds any more. It returns the delay, or 0 if the job has
 // no backoff.
-func (c *home) rest(j *job, i uint64) time.Duration {
+func (c *home) startRetryDelay(j *job, i uint64) time.Duration {
 	t := &j.terms
 	if t.Rest <= 0 {
 		return 0
@@ -42,19 +42,19 @@ func (c *home) rest(j *job, i uint64) time.Duration {
 		long *= 2
 	}
 	long = c.jitter(min(long, max(t.Rest, t.LongestRest)))
-	j.put(Span{i, i + 1}, taskWithheld)
-	heap.Push(&c.rests, rest{c.now + long, j.id, i})
-	c.alarm(c.now + long)
+	j.setState(Span{i, i + 1}, taskWithheld)
+	heap.Push(&c.retryDelays, retryDelay{c.now + long, j.id, i})
+	c.wakeAt(c.now + long)
 	return long
 }
 
-// endRests requeues the tasks that have waited out their retry delay.
-func (c *Core) endRests() {
-	for len(c.rests) > 0 && c.rests[0].until <= c.now {
-		r := heap.Pop(&c.rests).(rest)
-		c.letStart(Release{r.job, Span{r.index, r.index + 1}})
+// releaseDueRetries requeues the tasks that have waited out their retry delay.
+func (c *Core) releaseDueRetries() {
+	for len(c.retryDelays) > 0 && c.retryDelays[0].retryAt <= c.now {
+		r := heap.Pop(&c.retryDelays).(retryDelay)
+		c.releaseWithheld(Release{r.job, Span{r.taskIndex, r.taskIndex + 1}})
 	}
-	if len(c.rests) > 0 {
-		c.alarm(c.rests[0].until)
+	if len(c.retryDelays) > 0 {
+		c.wakeAt(c.retryDelays[0].retryAt)
 	}
 }

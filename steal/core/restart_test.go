@@ -28,8 +28,8 @@ func TestARestartedHomeWaitsForWhatItDoesNotKnow(t *testing.T) {
 	p := w.runs[first][0].Piece
 	home := w.nodes["home"]
 	j := home.jobs[p.Job]
-	j.granted.Peers = append(j.granted.Peers, home.downs[second].holder()) // it has had another task
-	w.disk[p.Job] = j.granted
+	j.grantMark.Peers = append(j.grantMark.Peers, home.downlinks[second].holder()) // it has had another task
+	w.disk[p.Job] = j.grantMark
 	w.deaf[first] = true // it fails there, and the acknowledgement does not arrive
 	w.step(first, Finished{Piece: p, State: task.Failed, Exit: 1, Ran: time.Second})
 	w.settle()
@@ -51,26 +51,26 @@ func TestWhatAMiddleLentOnEndsWithItsLease(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"home": 0, "middle": 1, "thief": 1, "other": 2})
 	terms := Terms{Name: "c", Kind: task.KindProc, Durable: true, Estimate: 100 * time.Millisecond}
 	middle, thief := w.nodes["middle"], w.nodes["thief"]
-	middle.uplinkTo("home").window = 2
+	middle.uplinkTo("home").stealWindow = 2
 	w.know("thief", "middle", 0, time.Minute) // it has nothing yet
 	w.pass(time.Second)
 	w.submit("home", 2, terms)
 	w.know("middle", "home", 0, time.Minute)
 	w.pass(time.Second)
-	id := w.nodes["home"].jobOrder[0].id
-	up := middle.ups["home"]
-	if up.unstarted() != 1 || len(w.runs["middle"]) != 1 {
-		t.Fatalf("%d wait at the middle, %d run", up.unstarted(), len(w.runs["middle"]))
+	id := w.nodes["home"].allJobs[0].id
+	up := middle.uplinks["home"]
+	if up.unstartedTasks() != 1 || len(w.runs["middle"]) != 1 {
+		t.Fatalf("%d wait at the middle, %d run", up.unstartedTasks(), len(w.runs["middle"]))
 	}
 	w.lost = between("home", "middle")
-	w.pass(up.lanes[0].until - w.now - minLeft - 500*time.Millisecond)
+	w.pass(up.lanes[0].expiresAt - w.now - minLeaseToSubGrant - 500*time.Millisecond)
 	w.deaf["thief"] = true
 	w.know("thief", "middle", 0, time.Minute)
 	w.pass(400 * time.Millisecond)
-	if up.unstarted() != 0 {
+	if up.unstartedTasks() != 0 {
 		t.Fatalf("the middle lends nothing on: %v", w)
 	}
-	w.pass(up.lanes[0].until - w.now + 10*time.Millisecond)
+	w.pass(up.lanes[0].expiresAt - w.now + 10*time.Millisecond)
 	w.deaf["thief"] = false
 	w.settle()
 	w.pass(LeaseTTL - HolderTTL + time.Second)
@@ -85,7 +85,7 @@ func TestWhatAMiddleLentOnEndsWithItsLease(t *testing.T) {
 	w.know("thief", "home", 0, time.Minute)
 	w.pass(3 * time.Second)
 	if n := len(w.runs["thief"]) + len(w.runs["middle"]); n > 1 { // the middle's first was stopped
-		t.Errorf("%d run that run elsewhere: %v", n, thief.ups["middle"].claims())
+		t.Errorf("%d run that run elsewhere: %v", n, thief.uplinks["middle"].claims())
 	}
 }
 
@@ -94,7 +94,7 @@ func TestWhatAMiddleLentOnEndsWithItsLease(t *testing.T) {
 func TestARestartedHomeKeepsWaitingForWhatItAdopts(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"home": 0, "middle": 1, "thief": 1, "other": 3, "another": 3})
 	terms := Terms{Name: "c", Kind: task.KindProc, Durable: true, Estimate: 100 * time.Millisecond}
-	w.nodes["middle"].uplinkTo("home").window = 3
+	w.nodes["middle"].uplinkTo("home").stealWindow = 3
 	w.submit("home", 3, terms)
 	w.know("middle", "home", 0, time.Minute)
 	w.pass(time.Second)
@@ -121,10 +121,10 @@ func TestARestartedHomeKeepsWaitingForWhatItAdopts(t *testing.T) {
 		t.Fatalf("%d run elsewhere", len(w.runs["other"]))
 	}
 	home := w.nodes["home"]
-	w.restart(terms, home.jobOrder[0].id, 3)
+	w.restart(terms, home.allJobs[0].id, 3)
 	cuts = []func(flight) bool{between("home", "other"), between("middle", "thief")}
 	w.pass(2 * time.Second)
-	if len(w.nodes["middle"].ups["home"].claims()) == 0 {
+	if len(w.nodes["middle"].uplinks["home"].claims()) == 0 {
 		t.Fatal("the middle has nothing any more")
 	}
 	w.pass(2 * time.Second)
@@ -155,11 +155,11 @@ func TestOutcomesOfDurableJobsWaitForTheirHome(t *testing.T) {
 			if leaves {
 				w.step("peer", Left{Peer: "home"})
 			}
-			if terms.fences() {
+			if terms.needsFencing() {
 				w.done("peer", time.Second)
 			}
 			w.pass(time.Hour)
-			if !terms.fences() {
+			if !terms.needsFencing() {
 				w.done("peer", time.Hour)
 			}
 			w.pass(3 * 24 * time.Hour)
@@ -182,7 +182,7 @@ func TestARestartedHomeCompletesACancel(t *testing.T) {
 	terms := Terms{Name: "c", Kind: task.KindProc, Durable: true}
 	w.submit("home", 4, terms)
 	w.pass(time.Second)
-	w.reboot(Restored{Job: w.nodes["home"].jobOrder[0].id, Terms: terms, N: 4, Committed: []Span{{0, 2}}, Cancelled: true})
+	w.reboot(Restored{Job: w.nodes["home"].allJobs[0].id, Terms: terms, N: 4, Committed: []Span{{0, 2}}, Cancelled: true})
 	w.pass(time.Minute)
 	for i := uint64(2); i < 4; i++ {
 		if all := commitsOf(w, "home", i); len(all) != 1 || all[0].State != task.Cancelled {

@@ -18,45 +18,45 @@ import (
 // behind sends invitations (catchup.go), which lift both limits.
 
 const (
-	// nearAdvantage is how much more service a nearer home node may have than a farther one.
-	nearAdvantage = 1.25
-	// ownAdvantage is the same factor for a node's own jobs, when it considers giving up cores that they could use.
-	ownAdvantage = 1.1
-	// declinePause is how many round trips a thief waits, on average, before it tries a home node that has declined.
-	declinePause = 32
-	// noReportPause is added to that pause if the home node reported no service.
-	noReportPause = time.Second
-	// maxMisses is how many more home nodes a thief tries for one free core after finding one without suitable work.
-	maxMisses = 2
+	// nearServiceFactor is how much more service a nearer home node may have than a farther one.
+	nearServiceFactor = 1.25
+	// localServiceFactor is the same factor for a node's own jobs, when it considers giving up cores that they could use.
+	localServiceFactor = 1.1
+	// declineBackoffRTTs is how many round trips a thief waits, on average, before it tries a home node that has declined.
+	declineBackoffRTTs = 32
+	// noReportBackoff is added to that pause if the home node reported no service.
+	noReportBackoff = time.Second
+	// maxConditionalMisses is how many more home nodes a thief tries for one free core after finding one without suitable work.
+	maxConditionalMisses = 2
 
 	// minNeighbours is the size of the smallest group of members that counts as a neighbourhood.
 	minNeighbours = 8
-	// strangerPause is the time between two conditional offers to strangers, for each home node that the thief knows.
-	strangerPause = 2 * time.Second
-	// distantPause is added to the pause for a distant home node. It doubles each time that the node declines, up to
-	// maxDistantDoubling times.
-	distantPause       = 500 * time.Millisecond
-	maxDistantDoubling = 5
+	// strangerOfferInterval is the time between two conditional offers to strangers, for each home node that the thief knows.
+	strangerOfferInterval = 2 * time.Second
+	// distantDeclineBackoff is added to the pause for a distant home node. It doubles each time that the node declines, up to
+	// maxDistantBackoffShift times.
+	distantDeclineBackoff  = 500 * time.Millisecond
+	maxDistantBackoffShift = 5
 )
 
 // A rival is a thief's knowledge about the service of a peer.
-type rival struct {
-	isHome     bool          // the peer has jobs of its own
-	behind     bool          // its last invitation said that it is below its share
-	confined   bool          // it has invited this node for work that it cannot run itself
-	service    Service       // its last report, or 0
-	weight     Weight        // of all its jobs, as last reported
-	reportedAt time.Duration // when that report arrived
-	declines   uint8         // conditional offers that a distant peer has declined since its last grant
-	retryAt    time.Duration // it gets no conditional offer before this time
-	unreported PeerID        // the home node of the job in its last grant, if that grant reported no service
+type serviceReport struct {
+	isHome         bool          // the peer has jobs of its own
+	isBelowShare   bool          // its last invitation said that it is below its share
+	isConfined     bool          // it has invited this node for work that it cannot run itself
+	service        Service       // its last report, or 0
+	weight         Weight        // of all its jobs, as last reported
+	reportedAt     time.Duration // when that report arrived
+	declineCount   uint8         // conditional offers that a distant peer has declined since its last grant
+	retryAt        time.Duration // it gets no conditional offer before this time
+	unreportedHome PeerID        // the home node of the job in its last grant, if that grant reported no service
 }
 
-// belief returns the thief's belief about a peer, or nil.
-func (t *thief) belief(p PeerID) *belief {
-	for k := range t.beliefs {
-		if t.beliefs[k].Peer == p {
-			return &t.beliefs[k]
+// findVictim returns the thief's belief about a peer, or nil.
+func (t *thief) findVictim(p PeerID) *victimInfo {
+	for k := range t.victims {
+		if t.victims[k].Peer == p {
+			return &t.victims[k]
 		}
 	}
 	return nil
@@ -67,14 +67,14 @@ func (t *thief) recordService(now time.Duration, p PeerID, s Service) {
 	if s == 0 {
 		return
 	}
-	if b := t.belief(p); b != nil {
+	if b := t.findVictim(p); b != nil {
 		b.isHome, b.service, b.reportedAt = true, s, now
 	}
 }
 
 // recordWeight records the weight that a peer has reported.
 func (t *thief) recordWeight(p PeerID, w Weight) {
-	if b := t.belief(p); b != nil {
+	if b := t.findVictim(p); b != nil {
 		b.weight = w
 	}
 }
@@ -84,104 +84,104 @@ func (t *thief) recordWeight(p PeerID, w Weight) {
 func (t *thief) recordGrant(now time.Duration, p PeerID, s Service, conditional bool) {
 	if s > 0 {
 		t.recordService(now, p, s)
-		if b := t.belief(p); b != nil {
-			b.declines = 0
+		if b := t.findVictim(p); b != nil {
+			b.declineCount = 0
 		}
-		if t.worksFor != "" && t.worksFor != p {
-			t.rivalsUntil = now + beliefLasts
+		if t.currentHome != "" && t.currentHome != p {
+			t.switchedHomeUntil = now + victimInfoTTL
 		}
-		if t.worksFor = p; conditional {
-			t.makeRoomAt = now
+		if t.currentHome = p; conditional {
+			t.nextUnderservedOfferAt = now
 		}
-	} else if b := t.belief(p); b != nil {
-		b.service, b.retryAt = 0, max(b.retryAt, now+noReportPause)
+	} else if b := t.findVictim(p); b != nil {
+		b.service, b.retryAt = 0, max(b.retryAt, now+noReportBackoff)
 		if conditional {
-			b.retryAt = now + beliefLasts
+			b.retryAt = now + victimInfoTTL
 		}
 	}
 }
 
 // recordUnreported records whose job a grant belongs to if the grant reports no service, as in earlier releases.
 func (t *thief) recordUnreported(p PeerID, g *Grant) {
-	if b := t.belief(p); b != nil {
-		b.unreported = ""
+	if b := t.findVictim(p); b != nil {
+		b.unreportedHome = ""
 		if g.Service == 0 && len(g.Parts) > 0 && !g.Parts[0].Terms.Child {
-			b.unreported = g.Parts[0].Job.Home
+			b.unreportedHome = g.Parts[0].Job.Home
 		}
 	}
 }
 
-// competesBlindly reports whether two peers grant the jobs of different home nodes and report no service. A thief then
+// competesUnreported reports whether two peers grant the jobs of different home nodes and report no service. A thief then
 // chooses between them at random, because preferring the one with more work would starve the smaller job.
-func (r *rival) competesBlindly(other *rival) bool {
-	return r.unreported != "" && other.unreported != "" && r.unreported != other.unreported
+func (r *serviceReport) competesUnreported(other *serviceReport) bool {
+	return r.unreportedHome != "" && other.unreportedHome != "" && r.unreportedHome != other.unreportedHome
 }
 
-// declined records that a conditional offer has brought nothing. It does not count as a failed try.
-func (t *thief) declined(c *scout, p PeerID, s Service) {
-	if b := t.belief(p); b != nil {
-		pause, from, distant := declinePause*(c.now-t.askedAt), c.now, c.distant(b.Level)
+// handleDeclined records that a conditional offer has brought nothing. It does not count as a failed try.
+func (t *thief) handleDeclined(c *peerSelector, p PeerID, s Service) {
+	if b := t.findVictim(p); b != nil {
+		pause, from, distant := declineBackoffRTTs*(c.now-t.requestSentAt), c.now, c.isDistant(b.Level)
 		if s == 0 {
-			pause += noReportPause
+			pause += noReportBackoff
 		} else if !distant {
 			// A thief can save up one try for each core. Cores that come free together would otherwise all go to the
 			// home node that got the first of them, and one with long tasks would keep that gain for long.
 			from = max(b.retryAt, c.now-pause*time.Duration(max(0, c.cfg.Cores-1)))
 		}
 		if b.retryAt = from + pause; distant {
-			b.retryAt += c.jitter(distantPause << b.declines)
-			b.declines = min(b.declines+1, maxDistantDoubling)
+			b.retryAt += c.jitter(distantDeclineBackoff << b.declineCount)
+			b.declineCount = min(b.declineCount+1, maxDistantBackoffShift)
 		}
 	}
 	t.recordService(c.now, p, s)
-	t.asking, t.nextAsk = "", c.now
-	c.alarm(c.now)
+	t.currentVictim, t.nextStealAt = "", c.now
+	c.wakeAt(c.now)
 }
 
-// missed records that a conditional offer has failed for another reason than service. Usually the home node has
+// handleMissed records that a conditional offer has failed for another reason than service. Usually the home node has
 // granted its last task since the thief heard of it, so the thief tries the next one that seems behind. After silence
 // the core has been idle for too long already.
-func (t *thief) missed(c *scout, p PeerID, reason string) {
-	t.declined(c, p, 0)
-	if t.misses++; t.misses <= maxMisses && reason != reasonSilent {
-		t.limit = 0
+func (t *thief) handleMissed(c *peerSelector, p PeerID, reason string) {
+	t.handleDeclined(c, p, 0)
+	if t.conditionalMisses++; t.conditionalMisses <= maxConditionalMisses && reason != reasonNoAnswer {
+		t.serviceLimit = 0
 	}
 }
 
-// competing reports whether b describes a home node that has work and may be asked. b may be nil.
-func (t *thief) competing(now time.Duration, b *belief) bool {
-	return b != nil && b.isHome && b.Surplus > 0 && !t.shunned(now, b.Peer)
+// isCompetingHome reports whether b describes a home node that has work and may be asked. b may be nil.
+func (t *thief) isCompetingHome(now time.Duration, b *victimInfo) bool {
+	return b != nil && b.isHome && b.Surplus > 0 && !t.isBackingOff(now, b.Peer)
 }
 
 // fairVictim returns the peer to ask in place of the usual victim, and the limit if the offer is to be conditional.
 // After a declined offer the thief returns to the home node that it works for.
-func (t *thief) fairVictim(c *scout, usual PeerID) (PeerID, Service) {
-	u, current := t.belief(usual), t.belief(t.worksFor)
-	if !t.competing(c.now, u) || u.invited && !u.behind || u.service == 0 && c.now < u.retryAt {
+func (t *thief) fairVictim(c *peerSelector, usual PeerID) (PeerID, Service) {
+	u, current := t.findVictim(usual), t.findVictim(t.currentHome)
+	if !t.isCompetingHome(c.now, u) || u.hasInvited && !u.isBelowShare || u.service == 0 && c.now < u.retryAt {
 		return usual, 0
 	}
-	if !t.competing(c.now, current) || current.service == 0 {
+	if !t.isCompetingHome(c.now, current) || current.service == 0 {
 		current = u
 	}
-	if t.limit > 0 || current.service == 0 {
+	if t.serviceLimit > 0 || current.service == 0 {
 		return current.Peer, 0
 	}
 	return t.furthestBehind(c, current.Candidate, current.service)
 }
 
-// fallback returns the home node with the most work for the last try of a thief that has recently moved between home
+// lastTryVictim returns the home node with the most work for the last try of a thief that has recently moved between home
 // nodes in a large cluster, and otherwise nil. Small jobs end sooner than the beliefs in them do, so a thief that has
 // left a large job for small ones could spend all of its tries on nearer nodes that have no work any more.
-func (t *thief) fallback(c *scout) (largest *belief) {
-	if !c.crowded() || t.tries < triesBeforeQuiet-1 || c.now >= t.rivalsUntil {
+func (t *thief) lastTryVictim(c *peerSelector) (largest *victimInfo) {
+	if !c.isLargeCluster() || t.failedTries < maxStealTries-1 || c.now >= t.switchedHomeUntil {
 		return nil
 	}
-	for k := range t.beliefs {
-		if b := &t.beliefs[k]; b.Peer != c.cfg.ID && t.competing(c.now, b) && (largest == nil || b.Surplus > largest.Surplus) {
+	for k := range t.victims {
+		if b := &t.victims[k]; b.Peer != c.cfg.ID && t.isCompetingHome(c.now, b) && (largest == nil || b.Surplus > largest.Surplus) {
 			largest = b
 		}
 	}
-	if largest != nil && largest.Surplus < muchFrom {
+	if largest != nil && largest.Surplus < minLargeSurplus {
 		return nil
 	}
 	return largest
@@ -191,98 +191,98 @@ func (t *thief) fallback(c *scout) (largest *belief) {
 // the offer. If there is none, it returns the current one and 0. Ties are broken at random, in favour of near nodes.
 // A node gives up cores that its own jobs could use only to a home node that is behind even with all of its own
 // cores, if it can use them.
-func (t *thief) furthestBehind(c *scout, current Candidate, service Service) (best PeerID, limit Service) {
-	best, lowest, mayMeet := current.Peer, 1.0, c.crowded() && t.mayMeetStranger(c.now)
-	for k := range t.beliefs {
-		b := &t.beliefs[k]
-		if b.Peer == current.Peer || b.Peer == c.cfg.ID || c.now < b.retryAt || !t.competing(c.now, b) {
+func (t *thief) furthestBehind(c *peerSelector, current Candidate, service Service) (best PeerID, limit Service) {
+	best, lowest, mayMeet := current.Peer, 1.0, c.isLargeCluster() && t.mayTryStranger(c.now)
+	for k := range t.victims {
+		b := &t.victims[k]
+		if b.Peer == current.Peer || b.Peer == c.cfg.ID || c.now < b.retryAt || !t.isCompetingHome(c.now, b) {
 			continue
 		}
-		if !mayMeet && c.stranger(b) {
+		if !mayMeet && c.isStranger(b) {
 			continue
 		}
-		guess := float64(b.service)*decay(c.now-b.reportedAt) + c.rng.Float64()*float64(1+b.Level)
-		below := float64(service) * math.Pow(nearAdvantage, float64(cmp.Compare(current.Level, b.Level)))
+		guess := float64(b.service)*decayFactor(c.now-b.reportedAt) + c.rng.Float64()*float64(1+b.Level)
+		below := float64(service) * math.Pow(nearServiceFactor, float64(cmp.Compare(current.Level, b.Level)))
 		if current.Peer == c.cfg.ID {
-			below = float64(service) / ownAdvantage
-			if m, _ := c.near.find(b.Peer); !b.confined {
-				guess = max(guess, float64(serviceOf(float64(m.Cores)/b.weight.value())))
+			below = float64(service) / localServiceFactor
+			if m, _ := c.cluster.find(b.Peer); !b.isConfined {
+				guess = max(guess, float64(encodeService(float64(m.Cores)/b.weight.value())))
 			}
 		} else if b.Level < current.Level {
-			// The home node adds half a core to its service (nextService). With shares of a few cores, that would
+			// The home node adds half a core to its service (marginalService). With shares of a few cores, that would
 			// cancel its advantage, and two thieves could keep working for each other's racks.
-			below += float64(serviceOf(0.5 / b.weight.value()))
+			below += float64(encodeService(0.5 / b.weight.value()))
 		}
 		if guess/below < lowest {
 			best, limit, lowest = b.Peer, Service(min(below, math.MaxUint32)), guess/below
 		}
 	}
-	if limit > 0 && c.stranger(t.belief(best)) {
-		t.strangerAt = c.now
+	if limit > 0 && c.isStranger(t.findVictim(best)) {
+		t.lastStrangerOfferAt = c.now
 	}
 	return best, limit
 }
 
-// distant reports whether a peer lies outside this node's neighbourhood in a large cluster. The neighbourhood is the
+// isDistant reports whether a peer lies outside this node's neighbourhood in a large cluster. The neighbourhood is the
 // nearest group with at least minNeighbours members, which is usually the rack.
-func (c *scout) distant(level uint8) bool {
-	k := slices.IndexFunc(c.near.groups, func(g group) bool { return g.size(c) >= minNeighbours })
-	return c.crowded() && k >= 0 && level > c.near.groups[k].level
+func (c *peerSelector) isDistant(level uint8) bool {
+	k := slices.IndexFunc(c.cluster.groups, func(g distanceGroup) bool { return g.size(c) >= minNeighbours })
+	return c.isLargeCluster() && k >= 0 && level > c.cluster.groups[k].level
 }
 
-// mayMeetStranger reports whether a stranger may get a conditional offer now. The more home nodes there are, the fewer
+// mayTryStranger reports whether a stranger may get a conditional offer now. The more home nodes there are, the fewer
 // thieves each of them needs, and the longer a thief waits.
-func (t *thief) mayMeetStranger(now time.Duration) bool {
+func (t *thief) mayTryStranger(now time.Duration) bool {
 	pause := time.Duration(0)
-	for k := range t.beliefs {
-		if t.beliefs[k].isHome {
-			pause += strangerPause
+	for k := range t.victims {
+		if t.victims[k].isHome {
+			pause += strangerOfferInterval
 		}
 	}
-	return t.strangerAt == 0 || now-t.strangerAt >= pause
+	return t.lastStrangerOfferAt == 0 || now-t.lastStrangerOfferAt >= pause
 }
 
-// stranger reports whether b describes a distant home node that has never reported its service. An offer to it
+// isStranger reports whether b describes a distant home node that has never reported its service. An offer to it
 // probably needs a new connection.
-func (c *scout) stranger(b *belief) bool { return b.service == 0 && c.distant(b.Level) }
+func (c *peerSelector) isStranger(b *victimInfo) bool { return b.service == 0 && c.isDistant(b.Level) }
 
 // highestService returns the highest service that another home node with waiting tasks has reported recently.
 func (t *thief) highestService(now time.Duration) (highest Service) {
-	for k := range t.beliefs {
-		if b := &t.beliefs[k]; b.Surplus > 0 && now-b.reportedAt < beliefLasts {
+	for k := range t.victims {
+		if b := &t.victims[k]; b.Surplus > 0 && now-b.reportedAt < victimInfoTTL {
 			highest = max(highest, b.service)
 		}
 	}
 	return highest
 }
 
-// makeRoom makes a conditional offer to a home node that is far behind, although this node's own jobs could use all of
+// offerToUnderserved makes a conditional offer to a home node that is far behind, although this node's own jobs could use all of
 // its cores. The tree of tenants then divides the cores between them (tenants.go).
-func (c *Core) makeRoom() {
+func (c *Core) offerToUnderserved() {
 	t := &c.thief
-	if len(c.queued) == 0 || t.asking != "" || c.now < t.makeRoomAt || !t.believes() {
+	if len(c.waitingJobs) == 0 || t.currentVictim != "" || c.now < t.nextUnderservedOfferAt || !t.knowsVictims() {
 		return
 	}
-	t.makeRoomAt = c.now + entitledEvery
-	holdsUnstarted := slices.ContainsFunc(c.upOrder, func(u *uplink) bool { return u.unstarted() > 0 })
-	if holdsUnstarted || c.takesNone() != "" || c.overlent() || c.belowCeilings() <= 0 {
+	t.nextUnderservedOfferAt = c.now + oversubscribeInterval
+	holdsUnstarted := slices.ContainsFunc(c.activeUplinks, func(u *uplink) bool { return u.unstartedTasks() > 0 })
+	if holdsUnstarted || c.noWorkReason() != "" || c.tooManyBlockedRuns() || c.coresAllowedForPeers() <= 0 {
 		return
 	}
 	own := Service(math.MaxUint32)
-	for j := range c.distinctJobs() {
-		if !j.competes() {
+	for j := range c.representativeJobs() {
+		if !j.competesForShare() {
 			return
 		}
-		if c.spare(j) > 0 && c.barredJob(j) == "" {
+		if c.allowedTasks(j) > 0 && c.jobExclusionReason(j) == "" {
 			own = min(own, c.tenantService(j))
 		}
 	}
 	if own == math.MaxUint32 {
 		return
 	}
-	if p, limit := t.furthestBehind(&c.scout, Candidate{Peer: c.cfg.ID}, own); limit > 0 {
-		t.source, t.asking, t.askedAt, t.limit, t.makeRoomAt = p, p, c.now, limit, c.now+noReportPause
+	if p, limit := t.furthestBehind(&c.peerSelector, Candidate{Peer: c.cfg.ID}, own); limit > 0 {
+		t.workSource, t.currentVictim, t.requestSentAt, t.serviceLimit, t.nextUnderservedOfferAt = p, p, c.now, limit, c.now+noReportBackoff
 		c.offerTo(p, false)
-		c.alarm(c.now + askPatience)
+		c.wakeAt(c.now + stealTimeout)
 	}
 }

@@ -14,13 +14,13 @@ import (
 // heldByThief is a home and a thief, and the thief runs one of its two tasks.
 func heldByThief(t *testing.T, kind task.Kind) (w *concert, u *uplink) {
 	w = newConcert(t, map[PeerID]int{"home": 0, "thief": 1})
-	w.nodes["thief"].uplinkTo("home").window = 3
+	w.nodes["thief"].uplinkTo("home").stealWindow = 3
 	w.submit("home", 2, Terms{Kind: kind, Estimate: 100 * time.Millisecond})
 	w.know("thief", "home", 0, time.Minute)
 	w.pass(2 * time.Second)
-	u = w.nodes["thief"].ups["home"]
-	if len(w.runs["thief"]) != 1 || u.unstarted() != 1 {
-		t.Fatalf("%d run, %d wait", len(w.runs["thief"]), u.unstarted())
+	u = w.nodes["thief"].uplinks["home"]
+	if len(w.runs["thief"]) != 1 || u.unstartedTasks() != 1 {
+		t.Fatalf("%d run, %d wait", len(w.runs["thief"]), u.unstartedTasks())
 	}
 	return w, u
 }
@@ -32,7 +32,7 @@ func lentOn(t *testing.T, kind task.Kind) (w *concert, u *uplink) {
 
 func lentOnOf(t *testing.T, home PeerID, kind task.Kind) (w *concert, u *uplink) {
 	w = newConcert(t, map[PeerID]int{home: 0, "middle": 1, "thief": 1})
-	w.nodes["middle"].uplinkTo(home).window = 3
+	w.nodes["middle"].uplinkTo(home).stealWindow = 3
 	w.submit(home, 3, Terms{Kind: kind, Estimate: 100 * time.Millisecond})
 	w.know("middle", home, 0, time.Minute)
 	w.pass(time.Second)
@@ -41,7 +41,7 @@ func lentOnOf(t *testing.T, home PeerID, kind task.Kind) (w *concert, u *uplink)
 	if len(w.runs["middle"]) != 1 || len(w.runs["thief"]) != 1 {
 		t.Fatalf("%+v", w.runs)
 	}
-	return w, w.nodes["thief"].ups["middle"]
+	return w, w.nodes["thief"].uplinks["middle"]
 }
 
 // shown is the state that a peer's last hello shows of a piece.
@@ -83,10 +83,10 @@ func TestALapsedHolderBeginsANewEpoch(t *testing.T) {
 	w, u := heldByThief(t, task.KindFunc)
 	epoch := u.epoch
 	w.deaf["thief"] = true
-	for last := u.beats; u.beats == last; {
+	for last := u.heartbeatCount; u.heartbeatCount == last; {
 		w.pass(100 * time.Millisecond)
 	}
-	w.now = u.lanes[0].until + time.Second // the process was frozen; the acknowledgement is what it reads first
+	w.now = u.lanes[0].expiresAt + time.Second // the process was frozen; the acknowledgement is what it reads first
 	w.sent = nil
 	w.deaf["thief"] = false
 	w.settle()
@@ -121,7 +121,7 @@ func TestWhatWasKilledIsShownUntilItIsRecorded(t *testing.T) {
 	}
 	w.wire, w.deaf["home"] = nil, false
 	w.pass(4 * time.Second)
-	if slices.ContainsFunc(u.order, func(h *heldJob) bool {
+	if slices.ContainsFunc(u.jobList, func(h *heldJob) bool {
 		return slices.ContainsFunc(h.slots, func(q slot) bool { return q.state == ClaimKilled })
 	}) {
 		t.Error("its end is never recorded")
@@ -148,7 +148,7 @@ func TestADropKeepsWhatIsNotRecorded(t *testing.T) {
 		w.step("thief", Finished{Piece: r.Piece, State: task.Cancelled})
 	}
 	w.pass(4 * time.Second)
-	if !did[Stopped](w, "home") || !u.empty() {
+	if !did[Stopped](w, "home") || !u.holdsNothing() {
 		t.Errorf("home does not hear that nothing runs: %+v", w.did["home"])
 	}
 }
@@ -167,7 +167,7 @@ func (w *concert) reboot(jobs ...Restored) {
 	w.did["home"], w.runs["home"], w.wire = nil, nil, nil
 	w.step("home", Tick{})
 	for _, id := range w.order {
-		if u := w.nodes[id].ups["home"]; u != nil {
+		if u := w.nodes[id].uplinks["home"]; u != nil {
 			w.step(id, Broken{Peer: "home", Up: true, Epoch: u.epoch})
 		}
 	}
@@ -216,7 +216,7 @@ func TestAMiddleThatForgotSendsItsThiefToTheHome(t *testing.T) {
 	if did[Halt](w, "thief") || len(messages[Drop](w, "middle", "thief")) > 0 {
 		t.Fatal("the middle has stopped what it does not know")
 	}
-	if w.nodes["thief"].ups["home"].held(p.Job) == nil {
+	if w.nodes["thief"].uplinks["home"].findJob(p.Job) == nil {
 		t.Fatal("the thief does not turn to the root home")
 	}
 	w.done("thief", time.Second)
@@ -259,11 +259,11 @@ func TestAMiddleWithoutRoomSendsItsThiefToTheHome(t *testing.T) {
 // TestAMiddleWithoutRoomForOneOutputOfMany: the outcome of functions that ran together goes to the home as a whole.
 func TestAMiddleWithoutRoomForOneOutputOfMany(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"home": 0, "middle": 1, "thief": 1})
-	w.nodes["middle"].uplinkTo("home").window = 200
+	w.nodes["middle"].uplinkTo("home").stealWindow = 200
 	w.submit("home", 200, Terms{Kind: task.KindFunc, Estimate: 100 * time.Microsecond})
 	w.know("middle", "home", 0, time.Minute)
 	w.pass(time.Second)
-	w.nodes["thief"].uplinkTo("middle").window = 64
+	w.nodes["thief"].uplinkTo("middle").stealWindow = 64
 	w.know("thief", "middle", 0, time.Minute)
 	w.pass(2 * time.Second)
 	if len(w.runs["thief"]) != 1 || w.runs["thief"][0].Piece.Len() < 3 {
@@ -318,8 +318,8 @@ func TestALongOutcomeOfAnOrphanIsAwaited(t *testing.T) {
 // freshinc: a middle's new incarnation numbers its lanes anew; it does not extend what the old one lent on.
 func TestANewMiddleDoesNotExtendWhatTheOldLent(t *testing.T) {
 	w, u := lentOn(t, task.KindProc)
-	old := u.order[0].slots[0].lane
-	until := old.until
+	old := u.jobList[0].slots[0].lane
+	until := old.expiresAt
 	w.deaf["middle"], w.wire = true, nil
 	w.pass(200 * time.Millisecond)
 	w.wire = nil
@@ -338,8 +338,8 @@ func TestANewMiddleDoesNotExtendWhatTheOldLent(t *testing.T) {
 	if u.state != linkOpen {
 		t.Fatal("the acknowledgement is not taken")
 	}
-	if old.until > until {
-		t.Errorf("the lease of what the old incarnation lent on is extended by %v", old.until-until)
+	if old.expiresAt > until {
+		t.Errorf("the lease of what the old incarnation lent on is extended by %v", old.expiresAt-until)
 	}
 	if !did[Halt](w, "thief") {
 		t.Error("the command of a middle that does not know it is not stopped")
@@ -353,13 +353,13 @@ func TestTheLateEndOfAnOldConnectionIsOvercome(t *testing.T) {
 	epoch := u.epoch
 	w.step("home", Broken{Peer: "thief", Epoch: epoch})
 	w.done("thief", time.Second)
-	w.pass(2*BeatEvery + ackPatience)
+	w.pass(2*BeatEvery + ackTimeout)
 	if u.epoch == epoch {
 		t.Fatal("the holder goes on in an epoch in which nothing is answered")
 	}
 	w.done("thief", time.Second)
 	w.pass(2 * BeatEvery)
-	if !u.empty() {
+	if !u.holdsNothing() {
 		t.Errorf("its outcomes are never recorded: %v", u.claims())
 	}
 }
@@ -371,18 +371,18 @@ func TestALeaseIsLentOnWhole(t *testing.T) {
 	w.step("middle", Members{[]Member{{Peer: "home"}, {Peer: "middle"}}})
 	w.step("thief", Members{[]Member{{Peer: "middle"}, {Peer: "thief"}}})
 	w.pass(10 * time.Second)
-	u := w.nodes["thief"].ups["middle"]
-	for w.now-u.ackedAt < idleBeatEvery*9/10 {
+	u := w.nodes["thief"].uplinks["middle"]
+	for w.now-u.ackedBeatSentAt < idleHeartbeatInterval*9/10 {
 		w.pass(100 * time.Millisecond)
 	}
-	w.nodes["middle"].uplinkTo("home").window = 3
+	w.nodes["middle"].uplinkTo("home").stealWindow = 3
 	w.submit("home", 3, Terms{Estimate: 100 * time.Millisecond})
 	w.settle()
-	if u.empty() {
+	if u.holdsNothing() {
 		t.Fatal("the thief has nothing")
 	}
-	theirs := w.nodes["middle"].ups["home"].lanes[0].until
-	if got := u.order[0].slots[0].lane.until; got != theirs {
+	theirs := w.nodes["middle"].uplinks["home"].lanes[0].expiresAt
+	if got := u.jobList[0].slots[0].lane.expiresAt; got != theirs {
 		t.Errorf("the middle's lease ends in %v, and what hangs on it in %v", theirs-w.now, got-w.now)
 	}
 }

@@ -17,15 +17,15 @@ import (
 // usageWindow is the time in which past use of cores, and reports of service, decay to 1/e of their value.
 const usageWindow = 4 * time.Second
 
-// reasonService is a home node's answer to a conditional offer if its service is not below the limit.
-const reasonService = "another home node is further below its share"
+// reasonServiceAboveLimit is a home node's answer to a conditional offer if its service is not below the limit.
+const reasonServiceAboveLimit = "another home node is further below its share"
 
 // Service is the number of cores that jobs hold, divided by their weight. A job of nice 0 has weight 1. The value is
 // in thousandths of a core, plus one, so that zero can mean that the sender reports no service.
 type Service uint32
 
-// serviceOf encodes a number of cores per unit of weight.
-func serviceOf(cores float64) Service { return Service(min(1000*cores, math.MaxUint32-1)) + 1 }
+// encodeService encodes a number of cores per unit of weight.
+func encodeService(cores float64) Service { return Service(min(1000*cores, math.MaxUint32-1)) + 1 }
 
 // cores returns the cores per unit of weight that s encodes.
 func (s Service) cores() float64 { return float64(max(s, 1)-1) / 1000 }
@@ -36,30 +36,30 @@ type Weight uint32
 // value returns the weight that w encodes.
 func (w Weight) value() float64 { return float64(cmp.Or(w, 1000)) / 1000 }
 
-// decay returns the factor by which a measurement has decayed after d.
-func decay(d time.Duration) float64 { return math.Exp(-float64(d) / float64(usageWindow)) }
+// decayFactor returns the factor by which a measurement has decayed after d.
+func decayFactor(d time.Duration) float64 { return math.Exp(-float64(d) / float64(usageWindow)) }
 
 // A usage records the recent run time of a job's tasks. All three sums decay over usageWindow.
-type usage struct {
-	seconds   float64       // run time of the tasks that have ended
-	tasks     float64       // number of those tasks
-	elapsed   float64       // seconds since the first of them ended
-	decayedAt time.Duration // when the sums were last decayed
-	lastEnd   time.Duration // when a task last ended
+type jobUsage struct {
+	runSeconds     float64       // run time of the tasks that have ended
+	endedTasks     float64       // number of those tasks
+	elapsedSeconds float64       // seconds since the first of them ended
+	decayedAt      time.Duration // when the sums were last decayed
+	lastEndAt      time.Duration // when a task last ended
 
-	descendants float64 // cores that the job holds beyond its leases (descendants.go)
-	spawns      bool    // its calls have spawned children
+	descendantCores float64 // cores that the job holds beyond its leases (descendants.go)
+	spawnsChildren  bool    // its calls have spawned children
 
-	account   *account // of the job's top-level tenant
-	listed    bool     // the job is in account.holding
-	invitedAt Service  // the highest service at which the job has invited thieves
+	account          *tenantAccount // of the job's top-level tenant
+	inAccountList    bool           // the job is in account.holding
+	invitedAtService Service        // the highest service at which the job has invited thieves
 }
 
-func (u *usage) decayTo(now time.Duration) {
+func (u *jobUsage) decayTo(now time.Duration) {
 	if d := now - u.decayedAt; d > usageWindow/64 {
-		f := decay(d)
-		u.seconds, u.tasks, u.decayedAt = u.seconds*f, u.tasks*f, now
-		u.elapsed = u.elapsed*f + (1-f)*usageWindow.Seconds()
+		f := decayFactor(d)
+		u.runSeconds, u.endedTasks, u.decayedAt = u.runSeconds*f, u.endedTasks*f, now
+		u.elapsedSeconds = u.elapsedSeconds*f + (1-f)*usageWindow.Seconds()
 	}
 }
 
@@ -69,66 +69,70 @@ func (j *job) recordUsage(ran time.Duration, n uint64) {
 		return
 	}
 	u := &j.usage
-	if u.tasks == 0 {
-		u.elapsed, u.decayedAt = 0, j.now
+	if u.endedTasks == 0 {
+		u.elapsedSeconds, u.decayedAt = 0, j.now
 	}
 	u.decayTo(j.now)
-	u.seconds, u.tasks, u.lastEnd = u.seconds+min(ran, maxEstimate).Seconds(), u.tasks+float64(n), j.now
-	u.account.stale = true
+	u.runSeconds, u.endedTasks, u.lastEndAt = u.runSeconds+min(ran, maxEstimate).Seconds(), u.endedTasks+float64(n), j.now
+	u.account.cacheStale = true
 }
 
 // coresHeld estimates how many cores the job holds in the cluster. Long tasks count by their leases. Thieves fetch
 // short tasks ahead of time, so most leased ones are waiting; they count by their recent run time instead.
 func (j *job) coresHeld() float64 {
-	u, n := &j.usage, float64(j.out)
-	if u.tasks > 0 {
+	u, n := &j.usage, float64(j.outstanding)
+	if u.endedTasks > 0 {
 		u.decayTo(j.now)
-		each := max(u.seconds/max(u.tasks, 1e-300), (j.now - u.lastEnd).Seconds())
-		n = (n*each + u.seconds) / (each + u.elapsed)
+		each := max(u.runSeconds/max(u.endedTasks, 1e-300), (j.now - u.lastEndAt).Seconds())
+		n = (n*each + u.runSeconds) / (each + u.elapsedSeconds)
 	}
-	return max(0, n*j.taskCores()+u.descendants)
+	return max(0, n*j.taskCores()+u.descendantCores)
 }
 
 // taskCores returns the cores that one task of the job needs.
-func (j *job) taskCores() float64 { return float64(j.terms.cores()) / float64(task.One) }
+func (j *job) taskCores() float64 { return float64(j.terms.taskCores()) / float64(task.One) }
 
 // weight returns the job's weight relative to nice 0.
-func (j *job) weight() float64 { return float64(weight(int(j.terms.Nice))) / float64(weight(0)) }
+func (j *job) weight() float64 {
+	return float64(weightOfNice(int(j.terms.Nice))) / float64(weightOfNice(0))
+}
 
 // service returns the figure by which the jobs of one account are ordered. A new job starts with half a core that
 // decays, because a stream of new jobs would otherwise starve the old ones.
-func (j *job) service() float64 { return (j.coresHeld() + decay(j.now-j.since)/2) / j.weight() }
+func (j *job) service() float64 {
+	return (j.coresHeld() + decayFactor(j.now-j.submittedAt)/2) / j.weight()
+}
 
 // runTimeUnknown reports whether nothing is known about the run time of the job's tasks. Earlier runs of the same
 // program do not count, since the program may be a shell.
 func (j *job) runTimeUnknown() bool {
-	return j.usage.tasks == 0 && (j.terms.Kind != task.KindFunc || j.est.known(j.terms.Name) == 0)
+	return j.usage.endedTasks == 0 && (j.terms.Kind != task.KindFunc || j.estimator.sampleCount(j.terms.Name) == 0)
 }
 
-// competes reports whether j is a job of this home node that shares the cluster by weight. Descendants do not,
+// competesForShare reports whether j is a job of this home node that shares the cluster by weight. Descendants do not,
 // because their root job is charged for them. A local job does once its calls spawn children. j may be nil.
-func (j *job) competes() bool {
-	return j != nil && !j.terms.Child && !j.terms.descends() && (!j.terms.Where.Local || j.usage.spawns)
+func (j *job) competesForShare() bool {
+	return j != nil && !j.terms.Child && !j.terms.isDescendant() && (!j.terms.Where.Local || j.usage.spawnsChildren)
 }
 
-// active reports whether the job holds cores or waits for some.
-func (j *job) active() bool { return j.out > 0 || j.queued() && !j.paused }
+// isActive reports whether the job holds cores or waits for some.
+func (j *job) isActive() bool { return j.outstanding > 0 || j.hasQueuedTasks() && !j.paused }
 
-// serviceAt returns the lowest service among the jobs of which a peer holds tasks, or 0 if it holds none.
-func (c *home) serviceAt(d *downlink) (least Service) {
-	for _, id := range d.order {
-		if j := c.jobs[id]; j.competes() {
-			least = min(cmp.Or(least, math.MaxUint32), c.claimedService(j))
+// lowestServiceHeldBy returns the lowest service among the jobs of which a peer holds tasks, or 0 if it holds none.
+func (c *home) lowestServiceHeldBy(d *downlink) (least Service) {
+	for _, id := range d.jobIDs {
+		if j := c.jobs[id]; j.competesForShare() {
+			least = min(cmp.Or(least, math.MaxUint32), c.competingService(j))
 		}
 	}
 	return least
 }
 
-// severalCompete reports whether the sources belong to more than one competing job.
-func severalCompete(sources []source) bool {
+// hasCompetingJobs reports whether the sources belong to more than one competing job.
+func hasCompetingJobs(sources []taskSource) bool {
 	var first *job
 	for k := range sources {
-		if j := sources[k].job; j.competes() {
+		if j := sources[k].job; j.competesForShare() {
 			if first = cmp.Or(first, j); j != first || sources[k].cohort != nil {
 				return true
 			}
@@ -139,17 +143,17 @@ func severalCompete(sources []source) bool {
 
 // leastServedFirst returns the sources of competing jobs, ordered by the service of their tenants and then by their
 // own.
-func (c *home) leastServedFirst(sources []source) []source {
-	var all []*source
+func (c *home) leastServedFirst(sources []taskSource) []taskSource {
+	var all []*taskSource
 	for k := range sources {
-		if s := &sources[k]; s.job.competes() {
-			s.tenant, s.service, all = c.claimedService(s.job), s.job.service(), append(all, s)
+		if s := &sources[k]; s.job.competesForShare() {
+			s.tenantService, s.jobService, all = c.competingService(s.job), s.job.service(), append(all, s)
 		}
 	}
-	slices.SortStableFunc(all, func(a, b *source) int {
-		return cmp.Or(cmp.Compare(a.tenant, b.tenant), cmp.Compare(a.service, b.service))
+	slices.SortStableFunc(all, func(a, b *taskSource) int {
+		return cmp.Or(cmp.Compare(a.tenantService, b.tenantService), cmp.Compare(a.jobService, b.jobService))
 	})
-	sorted := make([]source, len(all))
+	sorted := make([]taskSource, len(all))
 	for k, s := range all {
 		sorted[k] = *s
 	}
@@ -157,20 +161,20 @@ func (c *home) leastServedFirst(sources []source) []source {
 }
 
 // sortByService reorders the sources of competing jobs in place, least served first. Other sources keep their places.
-func (c *home) sortByService(sources []source) {
+func (c *home) sortByService(sources []taskSource) {
 	sorted := c.leastServedFirst(sources)
 	for k := range sources {
-		if sources[k].job.competes() {
+		if sources[k].job.competesForShare() {
 			sources[k], sorted = sorted[0], sorted[1:]
 		}
 	}
 }
 
-// servedBelow returns the sources that a conditional offer may have, least served first, and the lowest service among
+// sourcesBelowService returns the sources that a conditional offer may have, least served first, and the lowest service among
 // the jobs that are not below the limit.
-func (c *home) servedBelow(sources []source, limit Service) (below []source, lowest Service) {
-	below = slices.DeleteFunc(c.leastServedFirst(sources), func(s source) bool {
-		service := c.nextService(s.job)
+func (c *home) sourcesBelowService(sources []taskSource, limit Service) (below []taskSource, lowest Service) {
+	below = slices.DeleteFunc(c.leastServedFirst(sources), func(s taskSource) bool {
+		service := c.marginalService(s.job)
 		if service >= limit {
 			lowest = cmp.Or(lowest, service)
 		}
@@ -179,28 +183,28 @@ func (c *home) servedBelow(sources []source, limit Service) (below []source, low
 	return below, lowest
 }
 
-// orderFor puts the sources in the order in which an offer gets them. If the offer has a limit, it returns only the
+// orderSources puts the sources in the order in which an offer gets them. If the offer has a limit, it returns only the
 // sources that are below the limit, and the lowest service among the remaining sources.
-func (c *home) orderFor(sources []source, limit Service) (_ []source, lowest Service) {
+func (c *home) orderSources(sources []taskSource, limit Service) (_ []taskSource, lowest Service) {
 	switch {
 	case limit > 0:
-		c.noteContest()
-		return c.servedBelow(sources, limit)
-	case severalCompete(sources):
-		c.noteContest()
+		c.noteCompetition()
+		return c.sourcesBelowService(sources, limit)
+	case hasCompetingJobs(sources):
+		c.noteCompetition()
 		c.sortByService(sources)
 	}
 	return sources, 0
 }
 
-// noteContest records that this home node's jobs compete for thieves, with each other or with other home nodes.
-func (c *home) noteContest() { c.contestedUntil = c.now + beliefLasts }
+// noteCompetition records that this home node's jobs compete for thieves, with each other or with other home nodes.
+func (c *home) noteCompetition() { c.competingUntil = c.now + victimInfoTTL }
 
-// noPrefetch reports whether the thief gets only as many of a job's tasks as it can start at once. While jobs compete,
+// forbidsPrefetch reports whether the thief gets only as many of a job's tasks as it can start at once. While jobs compete,
 // that holds for tasks of unknown run time and for tasks that are long compared with a round trip. Prefetched tasks
 // would take the thief's next free cores whichever job is behind by then, and would wait at the thief while other nodes
-// could start them. A thief without a free core is making room (makeRoom), and needs a few tasks to divide its cores.
-func (s *share) noPrefetch(j *job, each time.Duration) bool {
-	c := s.c
-	return c.now < c.contestedUntil && (j.runTimeUnknown() || s.o.Cores > 0 && each > aheadWorth*(c.rtt(s.d.peer)+askSlack))
+// could start them. A thief without a free core is making room (offerToUnderserved), and needs a few tasks to divide its cores.
+func (s *grantBuilder) forbidsPrefetch(j *job, each time.Duration) bool {
+	c := s.core
+	return c.now < c.competingUntil && (j.runTimeUnknown() || s.offer.Cores > 0 && each > maxPrefetchTaskRTTs*(c.rttTo(s.link.peer)+prefetchMargin))
 }

@@ -12,7 +12,7 @@ import (
 
 // lastJob returns the job that was last submitted at a node.
 func (w *concert) lastJob(home PeerID) *job {
-	return w.nodes[home].jobOrder[len(w.nodes[home].jobOrder)-1]
+	return w.nodes[home].allJobs[len(w.nodes[home].allJobs)-1]
 }
 
 // runsByJob counts the runs of each job on some nodes.
@@ -50,8 +50,8 @@ func runningOn(t *testing.T, cores int, terms Terms, shares ...task.Share) (*con
 	w.submit("home", 1000, terms)
 	w.know("thief", "home", 0, time.Hour)
 	w.pass(time.Second)
-	if j := w.lastJob("home"); j.out != uint64(cores) {
-		t.Fatalf("the job holds %d of %d cores", j.out, cores)
+	if j := w.lastJob("home"); j.outstanding != uint64(cores) {
+		t.Fatalf("the job holds %d of %d cores", j.outstanding, cores)
 	}
 	return w, w.lastJob("home")
 }
@@ -85,8 +85,8 @@ func TestAConditionalOfferIsCheckedAgainstTheCurrentService(t *testing.T) {
 		granted bool
 	}{{3, false}, {4, false}, {4.5, false}, {5, true}} {
 		sources, _, _ := c.surplus()
-		below, lowest := c.orderFor(sources, serviceOf(test.limit))
-		if len(below) > 0 != test.granted || !test.granted && lowest != serviceOf(4.5) {
+		below, lowest := c.orderSources(sources, encodeService(test.limit))
+		if len(below) > 0 != test.granted || !test.granted && lowest != encodeService(4.5) {
 			t.Errorf("with 4 cores and a limit of %v: %d sources, and the refusal reports %v", test.limit, len(below), lowest.cores())
 		}
 	}
@@ -128,7 +128,7 @@ func TestADeclaredTenantCountsItsCoresAtOtherHomeNodes(t *testing.T) {
 		{"this node's own news and other tenants do not count", []HomeUse{at("home", 4), {"a", Use{Ceiling: 1, Held: task.One}}}, 4},
 	} {
 		w.step("home", UsedElsewhere{test.others})
-		if got := c.tenantService(j); got != serviceOf(test.cores/2) {
+		if got := c.tenantService(j); got != encodeService(test.cores/2) {
 			t.Errorf("%s: the service is %v, want %v", test.name, got.cores(), test.cores/2)
 		}
 	}
@@ -151,7 +151,7 @@ func TestLongTasksAreNotPrefetchedWhileJobsCompete(t *testing.T) {
 			w.runs["thief"] = w.runs["thief"][1:]
 			w.step("thief", Finished{Piece: r.Piece, State: task.Done, Ran: time.Second})
 			w.settle()
-			prefetched = max(prefetched, w.nodes["thief"].ups["home"].unstarted())
+			prefetched = max(prefetched, w.nodes["thief"].uplinks["home"].unstartedTasks())
 		}
 		if prefetched > 0 != wantPrefetch {
 			t.Errorf("with %d jobs, up to %d tasks wait at the thief", jobs, prefetched)
@@ -165,7 +165,7 @@ func TestServiceIgnoresJobsThatOnlyWait(t *testing.T) {
 		w.submit("home", 1, Terms{Estimate: time.Minute, Where: Where{On: []PeerID{"absent"}}})
 	}
 	w.pass(2 * time.Second)
-	if n := len(j.usage.account.holding); n != 1 {
+	if n := len(j.usage.account.jobsWithCores); n != 1 {
 		t.Errorf("each acknowledgement visits %d jobs, and only one holds cores", n)
 	}
 }
@@ -221,13 +221,13 @@ func TestDistantHomeNodesAreTriedRarely(t *testing.T) {
 	for k := range 29 {
 		homes = append(homes, Candidate{Peer: PeerID(fmt.Sprint("n", 50+k)), Level: 2, Surplus: time.Hour, Home: true})
 	}
-	c.thief.believe(c.now, homes)
+	c.thief.updateVictims(c.now, homes)
 	tried := make(map[PeerID]int)
 	for end := c.now + 100*time.Second; c.now < end; c.now += 10 * time.Millisecond {
-		if p, limit := c.thief.furthestBehind(&c.scout, homes[0], serviceOf(8)); limit > 0 {
+		if p, limit := c.thief.furthestBehind(&c.peerSelector, homes[0], encodeService(8)); limit > 0 {
 			tried[p]++
-			c.thief.askedAt = c.now
-			c.thief.declined(&c.scout, p, serviceOf(8))
+			c.thief.requestSentAt = c.now
+			c.thief.handleDeclined(&c.peerSelector, p, encodeService(8))
 		}
 	}
 	if len(tried) != 2 {
@@ -241,12 +241,12 @@ func TestDistantHomeNodesAreTriedRarely(t *testing.T) {
 }
 
 func TestOnlyLargeJobsInviteAcrossRacks(t *testing.T) {
-	for tasks, want := range map[uint64][2]int{30: {19, 0}, 100000: {1, catchUpInvitations - 19}} {
+	for tasks, want := range map[uint64][2]int{30: {19, 0}, 100000: {1, maxCatchUpInvitations - 19}} {
 		c := inRacks(t)
 		j := c.addJob(JobID{c.cfg.ID, 1}, Terms{Kind: task.KindFunc})
-		c.grow(j, tasks)
+		c.appendTasks(j, tasks)
 		near, far := 0, 0
-		for _, p := range c.catchUpInvitees(j, catchUpInvitations, c.reach(j)) {
+		for _, p := range c.catchUpInvitees(j, maxCatchUpInvitations, c.inviteSpread(j)) {
 			if p < "n20" {
 				near++
 			} else {
@@ -262,13 +262,13 @@ func TestOnlyLargeJobsInviteAcrossRacks(t *testing.T) {
 func TestFairSharesFollowWeightsAndDemands(t *testing.T) {
 	c := inRacks(t) // 400 cores
 	add := func(seq, tasks uint64, nice int8) {
-		c.grow(c.addJob(JobID{c.cfg.ID, seq}, Terms{Kind: task.KindFunc, Nice: nice}), tasks)
+		c.appendTasks(c.addJob(JobID{c.cfg.ID, seq}, Terms{Kind: task.KindFunc, Nice: nice}), tasks)
 	}
 	add(1, 1000, 0)
 	add(2, 10, 0)
 	rival := func(p PeerID, surplus time.Duration, cores float64, weight Weight) {
-		c.thief.believe(c.now, []Candidate{{Peer: p, Surplus: surplus, Home: true}})
-		c.thief.recordService(c.now, p, serviceOf(cores/weight.value()))
+		c.thief.updateVictims(c.now, []Candidate{{Peer: p, Surplus: surplus, Home: true}})
+		c.thief.recordService(c.now, p, encodeService(cores/weight.value()))
 		c.thief.recordWeight(p, weight)
 	}
 	rival("n01", time.Hour, 500, 3000) // more cores than there are, since commands run beside others
@@ -307,7 +307,7 @@ func TestAThiefDividesItsRequestsBetweenEarlierReleases(t *testing.T) {
 		}
 		small := 0
 		for range 100 {
-			if b, _ := thief.thief.pick(&thief.scout); b.Peer == "small" {
+			if b, _ := thief.thief.pickVictim(&thief.peerSelector); b.Peer == "small" {
 				small++
 			}
 		}

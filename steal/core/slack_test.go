@@ -42,14 +42,14 @@ func TestSlackIsNoMoreThanWhatIsBusy(t *testing.T) {
 	}
 	w.step("home", Slack{-3})
 	w.step("home", Slack{1 << 40})
-	if n := len(w.runs["home"]); n != 4 || home.free() != 0 {
-		t.Fatalf("%d run, %d cores are free, where both that ran wait", n, home.free())
+	if n := len(w.runs["home"]); n != 4 || home.freeCores() != 0 {
+		t.Fatalf("%d run, %d cores are free, where both that ran wait", n, home.freeCores())
 	}
 	for len(w.runs["home"]) > 0 {
 		w.done("home", time.Second)
 	}
-	if home.busy() != 0 || home.slack != 0 || home.free() != 2 {
-		t.Errorf("busy %v, slack %v, free %d at the end", home.busy(), home.slack, home.free())
+	if home.allocatedCores() != 0 || home.blockedCores != 0 || home.freeCores() != 2 {
+		t.Errorf("busy %v, slack %v, free %d at the end", home.allocatedCores(), home.blockedCores, home.freeCores())
 	}
 }
 
@@ -63,8 +63,8 @@ func TestOnlyFunctionsLeaveSlack(t *testing.T) {
 		t.Fatalf("%d tasks run on 3 cores, want the waiting function and 3 commands", n)
 	}
 	w.step("home", Finished{Piece: w.runs["home"][0].Piece, State: task.Done, Ran: time.Second})
-	if home := w.nodes["home"]; home.busy() != task.Count(3) || home.slack != 0 {
-		t.Errorf("after the function has ended, commands hold %v cores and the slack is %v", home.busy(), home.slack)
+	if home := w.nodes["home"]; home.allocatedCores() != task.Count(3) || home.blockedCores != 0 {
+		t.Errorf("after the function has ended, commands hold %v cores and the slack is %v", home.allocatedCores(), home.blockedCores)
 	}
 }
 
@@ -74,14 +74,14 @@ func TestOnlyChildrenStartBeyondTheBound(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"home": 1})
 	home := w.nodes["home"]
 	w.submit("home", 1000, Terms{Estimate: time.Second})
-	for range 5 * maxLent {
+	for range 5 * maxBlockedRunsPerCore {
 		w.step("home", Slack{len(w.runs["home"])}) // all of them wait
 	}
-	if n := len(w.runs["home"]); n != 1+maxLent {
-		t.Fatalf("%d runs that wait were started, want %d", n, 1+maxLent)
+	if n := len(w.runs["home"]); n != 1+maxBlockedRunsPerCore {
+		t.Fatalf("%d runs that wait were started, want %d", n, 1+maxBlockedRunsPerCore)
 	}
-	if home.free() != 0 || home.room() != 0 {
-		t.Errorf("peers are told of %d free cores and %d tasks of room", home.free(), home.room())
+	if home.freeCores() != 0 || home.roomForTasks() != 0 {
+		t.Errorf("peers are told of %d free cores and %d tasks of room", home.freeCores(), home.roomForTasks())
 	}
 	before := len(w.runs["home"])
 	w.step("home", Submit{Ref: 2, Terms: Terms{Name: "child", Kind: task.KindFunc, Estimate: time.Second, Child: true}, N: 3})
@@ -130,24 +130,24 @@ func TestHeldChildrenStartBeyondTheBound(t *testing.T) {
 	thief := w.nodes["thief"]
 	w.done("thief", time.Second)
 	w.step("thief", Submit{Ref: 1, Terms: Terms{Name: "f", Kind: task.KindFunc, Estimate: time.Second, Where: Where{Local: true}}, N: 1000})
-	for range 5 * maxLent {
+	for range 5 * maxBlockedRunsPerCore {
 		w.step("thief", Slack{len(w.runs["thief"])})
 	}
-	if !thief.overlent() {
+	if !thief.tooManyBlockedRuns() {
 		t.Fatal("not at the bound")
 	}
-	u, before := thief.ups["home"], len(w.runs["thief"])
+	u, before := thief.uplinks["home"], len(w.runs["thief"])
 	home := w.nodes["home"]
-	j := home.jobOrder[0]
+	j := home.allJobs[0]
 	w.step("home", Extend{Job: j.id, N: 1})
-	d := home.downs["thief"]
+	d := home.downlinks["thief"]
 	span := Span{2, 3}
-	a := j.issue(1)
-	home.out = nil
+	a := j.issueAttempt(1)
+	home.effects = nil
 	home.countHold(j, span)
-	home.grant(d, 0, []Part{{Piece: Piece{j.id, span, a}, Terms: j.terms, Warrant: home.issueWarrant(j.id, span, a, "thief"), Depth: 1}}, []hold{{Span: span, attempt: a}}, 0)
-	home.flush()
-	for _, e := range home.out {
+	home.sendGrant(d, 0, []Part{{Piece: Piece{j.id, span, a}, Terms: j.terms, Warrant: home.issueWarrant(j.id, span, a, "thief"), Depth: 1}}, []hold{{Span: span, attempt: a}}, 0)
+	home.flushLinks()
+	for _, e := range home.effects {
 		if s, ok := e.(Send); ok {
 			w.wire = append(w.wire, flight{"home", s.To, s.Up, s.Frame})
 		}
@@ -155,7 +155,7 @@ func TestHeldChildrenStartBeyondTheBound(t *testing.T) {
 	w.settle()
 	w.pass(BeatEvery)
 	if n := len(w.runs["thief"]) - before; n != 1 || !w.runs["thief"][before].Terms.Child {
-		t.Errorf("%d children of a peer were started beyond the bound; %d wait", n, u.unstarted())
+		t.Errorf("%d children of a peer were started beyond the bound; %d wait", n, u.unstartedTasks())
 	}
 }
 
@@ -167,7 +167,7 @@ func TestAChildGoesToAWaitingPeerAtOnce(t *testing.T) {
 		w.pass(10 * time.Second)
 		w.submit("home", 1, Terms{Name: "parent", Estimate: time.Second, Where: Where{Local: true}})
 		w.settle()
-		w.nodes["home"].ups["thief"].rtt = 10 * time.Millisecond
+		w.nodes["home"].uplinks["thief"].rtt = 10 * time.Millisecond
 		w.step("home", Submit{Ref: 2, Terms: Terms{Name: "child", Kind: task.KindFunc, Estimate: 100 * time.Microsecond, Child: child}, N: 1})
 		w.settle()
 		if n := len(w.runs["thief"]); (n == 1) != child {

@@ -28,90 +28,90 @@ import (
 // copies to run.
 
 const (
-	// sleepAtMost is how long a suspended command waits for its home node, keeping all its memory. It is long enough
+	// maxSuspendTime is how long a suspended command waits for its home node, keeping all its memory. It is long enough
 	// for a home node that is switched off overnight.
-	sleepAtMost = 24 * time.Hour
-	// probeEvery is the interval between probes of a silent home node. Several probes fit into one lease.
-	probeEvery = 2 * time.Second
-	// sleepLane is the lane for commands that can be suspended. It expires no earlier than lane 0. No grantor uses this
+	maxSuspendTime = 24 * time.Hour
+	// probeInterval is the interval between probes of a silent home node. Several probes fit into one lease.
+	probeInterval = 2 * time.Second
+	// suspendLane is the lane for commands that can be suspended. It expires no earlier than lane 0. No grantor uses this
 	// number.
-	sleepLane = math.MaxUint32
+	suspendLane = math.MaxUint32
 )
 
-// sleeps reports whether the commands of a job held from u are suspended instead of killed when their lease expires.
-func (u *uplink) sleeps(h *heldJob) bool {
-	return h.terms.Sleep && h.terms.fences() && h.id.Home == u.peer
+// suspendsOnExpiry reports whether the commands of a job held from u are suspended instead of killed when their lease expires.
+func (u *uplink) suspendsOnExpiry(h *heldJob) bool {
+	return h.terms.Sleep && h.terms.needsFencing() && h.id.Home == u.peer
 }
 
-// laneOf returns the number of the lane to which a granted part belongs.
-func (u *uplink) laneOf(p *Part) uint32 {
-	if p.Lane == 0 && p.Terms.Sleep && p.Terms.fences() && p.Job.Home == u.peer {
-		return sleepLane
+// laneNumberOf returns the number of the lane to which a granted part belongs.
+func (u *uplink) laneNumberOf(p *Part) uint32 {
+	if p.Lane == 0 && p.Terms.Sleep && p.Terms.needsFencing() && p.Job.Home == u.peer {
+		return suspendLane
 	}
 	return p.Lane
 }
 
-// probeDue probes an unresponsive home node while the sleep lane is valid and has live tasks.
-func (u *uplink) probeDue() {
-	l := u.lanes[sleepLane]
-	if l == nil || u.state == linkOpen || !l.mayRun(u.now) || !u.works(l) {
+// probeHomeIfDue probes an unresponsive home node while the sleep lane is valid and has live tasks.
+func (u *uplink) probeHomeIfDue() {
+	l := u.lanes[suspendLane]
+	if l == nil || u.state == linkOpen || !l.isValidAt(u.now) || !u.hasLiveSlotsOnLane(l) {
 		return
 	}
 	if u.now >= u.probeAt {
-		u.probeAt = u.now + probeEvery
+		u.probeAt = u.now + probeInterval
 		u.emit(Probe{u.peer})
 	}
-	u.alarm(u.probeAt)
+	u.wakeAt(u.probeAt)
 }
 
-// works reports whether any live slot depends on the lease l.
-func (u *uplink) works(l *lane) bool {
-	return slices.ContainsFunc(u.order, func(h *heldJob) bool {
-		return slices.ContainsFunc(h.slots, func(q slot) bool { return q.lane == l && q.live() })
+// hasLiveSlotsOnLane reports whether any live slot depends on the lease l.
+func (u *uplink) hasLiveSlotsOnLane(l *leaseLane) bool {
+	return slices.ContainsFunc(u.jobList, func(h *heldJob) bool {
+		return slices.ContainsFunc(h.slots, func(q slot) bool { return q.lane == l && q.isLive() })
 	})
 }
 
-// down extends the sleep lane of a home node that a probe has found not to be running.
-func (c *Core) down(ev Down) {
-	if u := c.ups[ev.Peer]; u != nil {
-		if l := u.lanes[sleepLane]; l != nil && ev.Since < l.until {
+// handleHomeDown extends the sleep lane of a home node that a probe has found not to be running.
+func (c *Core) handleHomeDown(ev Down) {
+	if u := c.uplinks[ev.Peer]; u != nil {
+		if l := u.lanes[suspendLane]; l != nil && ev.Since < l.expiresAt {
 			u.extendLane(l, ev.Since+HolderTTL)
 		}
 	}
 }
 
 // endLane ends a lease immediately. The cores of commands that are suspended as a result count as free.
-func (u *uplink) endLane(l *lane) {
-	if l.key != 0 && u.now < l.until {
-		u.emit(Leash{l.key, u.now})
+func (u *uplink) endLane(l *leaseLane) {
+	if l.leashKey != 0 && u.now < l.expiresAt {
+		u.emit(Leash{l.leashKey, u.now})
 	}
-	l.until = 0
-	u.lendAsleep(l, true)
+	l.expiresAt = 0
+	u.lendSuspendedCores(l, true)
 }
 
-// lendAsleep makes the cores of the sleep lane's commands count as free if on is set, and as used otherwise. It ignores
+// lendSuspendedCores makes the cores of the sleep lane's commands count as free if on is set, and as used otherwise. It ignores
 // other lanes.
-func (u *uplink) lendAsleep(l *lane, on bool) {
-	if l.key == 0 || l != u.lanes[sleepLane] {
+func (u *uplink) lendSuspendedCores(l *leaseLane, on bool) {
+	if l.leashKey == 0 || l != u.lanes[suspendLane] {
 		return
 	}
-	for _, h := range u.order {
+	for _, h := range u.jobList {
 		for k := range h.slots {
 			if q := &h.slots[k]; q.lane == l && q.state == ClaimRunning {
-				if on || !u.core.halted(h.piece(q)) { // a halted command does not resume
-					u.core.lendPiece(h.piece(q), on)
+				if on || !u.core.isHalted(h.pieceOf(q)) { // a halted command does not resume
+					u.core.lendPieceCores(h.pieceOf(q), on)
 				}
 			}
 		}
 	}
 }
 
-// endAsleep kills the suspended commands held from u, because they have waited too long or this node is leaving.
-func (u *uplink) endAsleep() {
-	for _, h := range u.order {
+// killSuspended kills the suspended commands held from u, because they have waited too long or this node is leaving.
+func (u *uplink) killSuspended() {
+	for _, h := range u.jobList {
 		for k := range h.slots {
-			if q := &h.slots[k]; q.state == ClaimRunning && u.sleeps(h) && !q.lane.mayRun(u.now) {
-				u.core.halt(h.piece(q))
+			if q := &h.slots[k]; q.state == ClaimRunning && u.suspendsOnExpiry(h) && !q.lane.isValidAt(u.now) {
+				u.core.haltRun(h.pieceOf(q))
 			}
 		}
 	}

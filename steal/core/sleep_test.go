@@ -43,13 +43,13 @@ func TestCommandsSleepWhileTheirHomeIsAway(t *testing.T) {
 	if did[Halt](w, "thief") || w.until(r) > w.now {
 		t.Errorf("halted: %v, its lease ends at %v, and it is %v", did[Halt](w, "thief"), w.until(r), w.now)
 	}
-	if thief.busy() != 0 {
-		t.Errorf("%v cores are busy", thief.busy())
+	if thief.allocatedCores() != 0 {
+		t.Errorf("%v cores are busy", thief.allocatedCores())
 	}
 	w.cut(false)
 	w.pass(3 * time.Second)
-	if w.until(r) <= w.now || thief.busy() != task.One {
-		t.Errorf("its lease ends at %v, and it is %v; %v cores are busy", w.until(r), w.now, thief.busy())
+	if w.until(r) <= w.now || thief.allocatedCores() != task.One {
+		t.Errorf("its lease ends at %v, and it is %v; %v cores are busy", w.until(r), w.now, thief.allocatedCores())
 	}
 }
 
@@ -109,7 +109,7 @@ func TestNoCommandSleepsForEver(t *testing.T) {
 	w, _ := sleeper(t)
 	w.cut(true)
 	w.pass(time.Hour) // it has given up by now
-	w.nodes["thief"].ups["home"].ackedAt -= sleepAtMost - time.Hour - time.Minute
+	w.nodes["thief"].uplinks["home"].ackedBeatSentAt -= maxSuspendTime - time.Hour - time.Minute
 	w.pass(30 * time.Second)
 	if did[Halt](w, "thief") {
 		t.Error("it is ended too soon")
@@ -160,18 +160,18 @@ func TestARestartedHomeTakesNoOutdatedCommand(t *testing.T) {
 func TestTheJournalNamesAPeerThatHadGivenUpItsHome(t *testing.T) {
 	w, r := sleeper(t)
 	w.cut(true)
-	w.pass(giveUpAfter + time.Minute)
-	w.nodes["thief"].ups["home"].session++ // it had something else, too, and has forgotten that
+	w.pass(defaultGiveUpTimeout + time.Minute)
+	w.nodes["thief"].uplinks["home"].session++ // it had something else, too, and has forgotten that
 	w.restart(r.Terms, r.Piece.Job, 1)
 	w.cut(false)
 	w.pass(LeaseTTL + time.Second)
 	home := w.nodes["home"]
-	j, d := home.jobs[r.Piece.Job], home.downs["thief"]
-	if d.empty() || d.at.session == 0 {
-		t.Fatalf("it has not come back, or had not given up: session %d", d.at.session)
+	j, d := home.jobs[r.Piece.Job], home.downlinks["thief"]
+	if d.holdsNothing() || d.helloStamp.session == 0 {
+		t.Fatalf("it has not come back, or had not given up: session %d", d.helloStamp.session)
 	}
-	home.mark(j, Holder{Peer: "other", Incarnation: 1}, 1)
-	if j.marking == nil || len(j.marking.Peers) != 2 {
-		t.Errorf("the journal gets %+v", j.marking)
+	home.writeGrantMark(j, Holder{Peer: "other", Incarnation: 1}, 1)
+	if j.pendingGrantMark == nil || len(j.pendingGrantMark.Peers) != 2 {
+		t.Errorf("the journal gets %+v", j.pendingGrantMark)
 	}
 }

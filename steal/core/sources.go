@@ -8,25 +8,25 @@ import (
 
 // This file iterates over a victim's sources when some of them stand for whole cohorts (cohort.go).
 
-// heldPlace is the place of work that is held for another home node. It comes after all jobs of this node.
-const heldPlace = math.MaxUint64
+// heldQueuePos is the place of work that is held for another home node. It comes after all jobs of this node.
+const heldQueuePos = math.MaxUint64
 
 // forMember returns the source for another member of s's cohort, with the tasks as they suit a peer.
-func (s source) forMember(j *job, p PeerID) source {
-	s.job, s.terms, s.since, s.place = j, &j.terms, j.since, j.place
-	if s.tenant > 0 {
-		s.service = j.service()
+func (s taskSource) forMember(j *job, p PeerID) taskSource {
+	s.job, s.terms, s.waitingSince, s.queuePos = j, &j.terms, j.submittedAt, j.queuePos
+	if s.tenantService > 0 {
+		s.jobService = j.service()
 	}
 	if j.inputs != nil {
-		for r := range j.queuedFor(p) { // the job has only one task
-			s.lacks, s.near = r.bytes, r.elsewhere
+		for r := range j.queuedSpansFor(p) { // the job has only one task
+			s.missingBytes, s.filesElsewhere = r.missingBytes, r.filesElsewhere
 		}
 	}
 	return s
 }
 
-// withFollowers returns a list from surplusFor with a source for every member of each cohort.
-func withFollowers(list []source, p PeerID) []source {
+// expandCohorts returns a list from surplusFor with a source for every member of each cohort.
+func expandCohorts(list []taskSource, p PeerID) []taskSource {
 	n := len(list)
 	for k := range n {
 		if g := list[k].cohort; g != nil {
@@ -38,56 +38,58 @@ func withFollowers(list []source, p PeerID) []source {
 		}
 	}
 	if len(list) > n {
-		slices.SortStableFunc(list, func(a, b source) int { return cmp.Compare(a.place, b.place) })
+		slices.SortStableFunc(list, func(a, b taskSource) int { return cmp.Compare(a.queuePos, b.queuePos) })
 	}
 	return list
 }
 
-// A sourceWalker fills a share from the sources, in the order that orderFor has given them.
-type sourceWalker struct{ *share }
+// A sourceWalker fills a share from the sources, in the order that orderSources has given them.
+type sourceWalker struct{ *grantBuilder }
 
-func (w sourceWalker) position(s *source) (*cohort, uint64) { return s.cohort, s.place }
-func (w sourceWalker) itemFor(j *job, like *source) source  { return like.forMember(j, w.d.peer) }
-
-func (w sourceWalker) compare(a, b *source) int {
-	return cmp.Or(cmp.Compare(a.tenant, b.tenant), cmp.Compare(a.service, b.service), cmp.Compare(a.since, b.since), cmp.Compare(a.place, b.place))
+func (w sourceWalker) position(s *taskSource) (*cohort, uint64) { return s.cohort, s.queuePos }
+func (w sourceWalker) itemFor(j *job, like *taskSource) taskSource {
+	return like.forMember(j, w.link.peer)
 }
 
-func (w sourceWalker) visit(s *source) visitResult {
-	if w.full() {
-		return visitLast
+func (w sourceWalker) compare(a, b *taskSource) int {
+	return cmp.Or(cmp.Compare(a.tenantService, b.tenantService), cmp.Compare(a.jobService, b.jobService), cmp.Compare(a.waitingSince, b.waitingSince), cmp.Compare(a.queuePos, b.queuePos))
+}
+
+func (w sourceWalker) visit(s *taskSource) visitResult {
+	if w.isFull() {
+		return visitStop
 	}
-	w.reached = checkedTerms
-	w.take(s)
+	w.lastStage = checkedTerms
+	w.addFromSource(s)
 	switch {
-	case w.reached == checkedTasks || s.terms.Where.Dir != nil && w.d.hasProof(s.id()):
+	case w.lastStage == checkedTasks || s.terms.Where.Dir != nil && w.link.hasProof(s.jobID()):
 		return visitChanged
-	case w.reached == checkedRoom && s.job != nil && s.job.inputs != nil:
+	case w.lastStage == checkedRoom && s.job != nil && s.job.inputs != nil:
 		return visitUnchanged // the peer may have the files of the next job
 	}
-	return visitRepeats
+	return visitSkipCohort
 }
 
-// resume stops at members that have their own proof of the directory, at the first one that is too young to reclaim
+// nextToVisit stops at members that have their own proof of the directory, at the first one that is too young to reclaim
 // cores, which sets an alarm, and at the last one, which may determine the reason that the peer is told.
-func (w sourceWalker) resume(g *cohort, k int) int {
+func (w sourceWalker) nextToVisit(g *cohort, k int) int {
 	next := len(g.members) - 1
-	if young := func(j *job) bool { return w.c.now < j.reclaim.since+entitledAfter }; k > 0 && !young(g.members[k-1]) {
-		next = min(next, g.first(k, young))
+	if young := func(j *job) bool { return w.core.now < j.reclaim.waitingSince+oversubscribeDelay }; k > 0 && !young(g.members[k-1]) {
+		next = min(next, g.searchFrom(k, young))
 	}
-	for i := range w.d.proofs {
-		if j := w.c.jobs[w.d.proofs[i].job]; j != nil && j.cohort == g && j.place >= g.members[k].place {
-			next = min(next, g.members.from(j.place))
+	for i := range w.link.dirProofs {
+		if j := w.core.jobs[w.link.dirProofs[i].job]; j != nil && j.cohort == g && j.queuePos >= g.members[k].queuePos {
+			next = min(next, g.members.searchPos(j.queuePos))
 		}
 	}
 	return next
 }
 
-// A takeStage records how far share.take has got with a source.
-type takeStage uint8
+// A grantStage records how far share.take has got with a source.
+type grantStage uint8
 
 const (
-	checkedTerms takeStage = iota // whether the peer can run such tasks at all
-	checkedRoom                   // whether the offer has room for them, and whether they should move
-	checkedTasks                  // which tasks of the job may go
+	checkedTerms grantStage = iota // whether the peer can run such tasks at all
+	checkedRoom                    // whether the offer has room for them, and whether they should move
+	checkedTasks                   // which tasks of the job may go
 )

@@ -23,25 +23,25 @@ type Spans[V comparable] struct {
 	size   uint64         // number of indices that have a value
 }
 
-// maxBlock is the most stretches in a block. A larger block is split.
-const maxBlock = 128
+// maxStretchesPerBlock is the most stretches in a block. A larger block is split.
+const maxStretchesPerBlock = 128
 
-// block returns the position of the first block that ends after i.
-func (m *Spans[V]) block(i uint64) int {
-	return sort.Search(len(m.blocks), func(k int) bool { return last(m.blocks[k]).Hi > i })
+// searchBlock returns the position of the first block that ends after i.
+func (m *Spans[V]) searchBlock(i uint64) int {
+	return sort.Search(len(m.blocks), func(k int) bool { return lastStretch(m.blocks[k]).Hi > i })
 }
 
-func last[V comparable](b []Stretch[V]) *Stretch[V] { return &b[len(b)-1] }
+func lastStretch[V comparable](b []Stretch[V]) *Stretch[V] { return &b[len(b)-1] }
 
-// first returns the position of the first stretch in b that ends after i.
-func first[V comparable](b []Stretch[V], i uint64) int {
+// searchStretch returns the position of the first stretch in b that ends after i.
+func searchStretch[V comparable](b []Stretch[V], i uint64) int {
 	return sort.Search(len(b), func(k int) bool { return b[k].Hi > i })
 }
 
 // Get returns the value at index i, and whether there is one.
 func (m *Spans[V]) Get(i uint64) (v V, ok bool) {
-	if k := m.block(i); k < len(m.blocks) {
-		if r := &m.blocks[k][first(m.blocks[k], i)]; r.Lo <= i {
+	if k := m.searchBlock(i); k < len(m.blocks) {
+		if r := &m.blocks[k][searchStretch(m.blocks[k], i)]; r.Lo <= i {
 			return r.Value, true
 		}
 	}
@@ -63,7 +63,7 @@ func (m *Spans[V]) replace(s Span, with ...Stretch[V]) {
 		return
 	}
 	// Find the blocks that s touches. A stretch that ends where s begins counts, because it may be merged.
-	from := sort.Search(len(m.blocks), func(k int) bool { return last(m.blocks[k]).Hi >= s.Lo })
+	from := sort.Search(len(m.blocks), func(k int) bool { return lastStretch(m.blocks[k]).Hi >= s.Lo })
 	to := from
 	for to < len(m.blocks) && m.blocks[to][0].Lo <= s.Hi {
 		to++
@@ -77,25 +77,25 @@ func (m *Spans[V]) replace(s Span, with ...Stretch[V]) {
 	case to == from && from == len(m.blocks):
 		m.blocks = append(m.blocks, nil)
 	}
-	b, grown := replaced(m.blocks[from], s, with)
+	b, grown := replaceInBlock(m.blocks[from], s, with)
 	m.size += grown
 	if len(b) == 0 {
 		m.blocks = slices.Delete(m.blocks, from, from+1)
 		return
 	}
 	m.blocks[from] = b
-	for ; len(m.blocks[from]) > maxBlock; from++ {
+	for ; len(m.blocks[from]) > maxStretchesPerBlock; from++ {
 		b := m.blocks[from]
-		half := min(maxBlock, len(b)/2)
+		half := min(maxStretchesPerBlock, len(b)/2)
 		m.blocks = slices.Insert(m.blocks, from+1, slices.Clone(b[half:]))
 		m.blocks[from] = b[:half:half]
 	}
 }
 
-// replaced replaces the contents of s in block b with at most one stretch. It returns the new block and the change in
+// replaceInBlock replaces the contents of s in block b with at most one stretch. It returns the new block and the change in
 // its number of indices, which wraps around modulo 2^64 if the block has shrunk.
-func replaced[V comparable](b []Stretch[V], s Span, with []Stretch[V]) (_ []Stretch[V], grown uint64) {
-	from := first(b, s.Lo)
+func replaceInBlock[V comparable](b []Stretch[V], s Span, with []Stretch[V]) (_ []Stretch[V], grown uint64) {
+	from := searchStretch(b, s.Lo)
 	to := from
 	var fresh [5]Stretch[V]
 	n := 0
@@ -134,10 +134,10 @@ func replaced[V comparable](b []Stretch[V], s Span, with []Stretch[V]) (_ []Stre
 // In returns a copy of the stretches that overlap s, clipped to s. The caller may modify m while it iterates over the
 // result.
 func (m *Spans[V]) In(s Span) (in []Stretch[V]) {
-	for k := m.block(s.Lo); k < len(m.blocks); k++ {
+	for k := m.searchBlock(s.Lo); k < len(m.blocks); k++ {
 		b := m.blocks[k]
-		for i := first(b, s.Lo); i < len(b); i++ {
-			both, ok := b[i].meet(s)
+		for i := searchStretch(b, s.Lo); i < len(b); i++ {
+			both, ok := b[i].intersect(s)
 			if !ok {
 				return in
 			}
@@ -148,13 +148,13 @@ func (m *Spans[V]) In(s Span) (in []Stretch[V]) {
 }
 
 // Runs yields all stretches in order. m must not be modified during the iteration.
-func (m *Spans[V]) Runs() iter.Seq[Stretch[V]] { return m.runsFrom(0) }
+func (m *Spans[V]) Runs() iter.Seq[Stretch[V]] { return m.stretchesFrom(0) }
 
-// runsFrom yields the stretches that end after i.
-func (m *Spans[V]) runsFrom(i uint64) iter.Seq[Stretch[V]] {
+// stretchesFrom yields the stretches that end after i.
+func (m *Spans[V]) stretchesFrom(i uint64) iter.Seq[Stretch[V]] {
 	return func(yield func(Stretch[V]) bool) {
-		for k := m.block(i); k < len(m.blocks); k++ {
-			for _, r := range m.blocks[k][first(m.blocks[k], i):] {
+		for k := m.searchBlock(i); k < len(m.blocks); k++ {
+			for _, r := range m.blocks[k][searchStretch(m.blocks[k], i):] {
 				if !yield(r) {
 					return
 				}
@@ -189,10 +189,10 @@ func (m *Spans[V]) update(s Span, f func(V) V) {
 	}
 }
 
-// minus returns the subspans of s that parts does not cover. parts must be sorted.
-func (s Span) minus(parts []Span) (left []Span) {
+// subtract returns the subspans of s that parts does not cover. parts must be sorted.
+func (s Span) subtract(parts []Span) (left []Span) {
 	for _, p := range parts {
-		both, ok := s.meet(p)
+		both, ok := s.intersect(p)
 		if !ok {
 			continue
 		}

@@ -61,7 +61,7 @@ func wholesome(t *testing.T, m *Spans[int]) {
 		}
 	}
 	for _, b := range m.blocks {
-		if len(b) == 0 || len(b) > maxBlock {
+		if len(b) == 0 || len(b) > maxStretchesPerBlock {
 			t.Fatalf("a block of %d", len(b))
 		}
 	}

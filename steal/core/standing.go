@@ -9,11 +9,11 @@ import (
 )
 
 // A standing is an offer of a peer that waits here, or is to be answered now.
-type standing struct {
+type pendingOffer struct {
 	Offer
-	came    time.Duration
-	kept    bool    // it waits until our own offer is answered
-	service Service // the lowest among the jobs that were not below its limit
+	receivedAt           time.Duration
+	deferred             bool    // it waits until our own offer is answered
+	lowestRefusedService Service // the lowest among the jobs that were not below its limit
 }
 
 type newsKey struct {
@@ -23,16 +23,16 @@ type newsKey struct {
 
 const (
 	maxLifelines = 6
-	newsHops     = 4
-	maxNews      = 64 // remembered, so as not to pass anything on twice
+	maxNewsHops  = 4
+	maxSeenNews  = 64 // remembered, so as not to pass anything on twice
 )
 
-// meet chooses the lifelines: members in the order of where they sit, strides
+// setMembers chooses the lifelines: members in the order of where they sit, strides
 // that grow by a constant factor from our own place. Stride 1 is a neighbour, the
 // largest reaches across; the graph's diameter is about lifelines × factor
 // (the cyclic hypercube of Saraswat et al., PPoPP 2011).
-func (c *Core) meet(list []Member) {
-	c.near.meet(c.cfg.ID, list)
+func (c *Core) setMembers(list []Member) {
+	c.cluster.setMembers(c.cfg.ID, list)
 	byPlace := func(a, b Member) int {
 		if d := strings.Compare(a.Place, b.Place); d != 0 {
 			return d
@@ -55,11 +55,11 @@ func (c *Core) meet(list []Member) {
 	c.thief.setLifelines(c, lines)
 }
 
-// meetSettling takes a list of members without choosing new lifelines. It drops those that are gone.
-func (c *Core) meetSettling(list []Member) {
-	c.near.meet(c.cfg.ID, list)
+// setSettlingMembers takes a list of members without choosing new lifelines. It drops those that are gone.
+func (c *Core) setSettlingMembers(list []Member) {
+	c.cluster.setMembers(c.cfg.ID, list)
 	c.thief.setLifelines(c, slices.DeleteFunc(slices.Clone(c.thief.lifelines), func(p PeerID) bool {
-		_, member := c.near.find(p)
+		_, member := c.cluster.find(p)
 		return !member
 	}))
 }
@@ -68,134 +68,134 @@ func (t *thief) setLifelines(c *Core, lines []PeerID) {
 	if slices.Equal(lines, t.lifelines) {
 		return
 	}
-	t.withdraw(c)
+	t.withdrawLifelineOffers(c)
 	t.lifelines = lines
-	t.nextAsk = c.now
+	t.nextStealAt = c.now
 }
 
-// lay leaves an offer at every lifeline.
-func (c *Core) lay() {
+// placeLifelineOffers leaves an offer at every lifeline.
+func (c *Core) placeLifelineOffers() {
 	if len(c.thief.lifelines) == 0 {
 		return
 	}
-	c.thief.offers++
-	c.thief.laid = c.thief.offers
-	c.thief.laidBusy = c.free() == 0
+	c.thief.lastOfferNumber++
+	c.thief.lifelineOffer = c.thief.lastOfferNumber
+	c.thief.lifelineOfferBusy = c.freeCores() == 0
 	for _, p := range c.thief.lifelines {
 		c.offerTo(p, true)
 	}
 }
 
-// withdraw takes the standing offer back from wherever it lies.
-func (t *thief) withdraw(c *Core) {
-	if t.laid == 0 {
+// withdrawLifelineOffers takes the standing offer back from wherever it lies.
+func (t *thief) withdrawLifelineOffers(c *Core) {
+	if t.lifelineOffer == 0 {
 		return
 	}
 	for _, p := range t.lifelines {
-		if u := c.ups[p]; u != nil && u.offer.standing && u.offer.n == t.laid {
+		if u := c.uplinks[p]; u != nil && u.offer.standing && u.offer.number == t.lifelineOffer {
 			if u.offer.sent {
-				u.send(Withdraw{t.laid})
+				u.send(Withdraw{t.lifelineOffer})
 			}
-			u.offer = ask{}
+			u.offer = ownOffer{}
 		}
 	}
-	t.laid = 0
+	t.lifelineOffer = 0
 }
 
-// offered records an offer; serve answers it at the end of the step.
-func (c *Core) offered(d *downlink, m *Offer) {
-	d.offers = append(d.offers[:0], standing{Offer: *m, came: c.now}) // a thief has one at a time at a peer
-	if !d.offering {
-		d.offering = true
-		c.offering = append(c.offering, d)
+// handleOffer records an offer; serve answers it at the end of the step.
+func (c *Core) handleOffer(d *downlink, m *Offer) {
+	d.offers = append(d.offers[:0], pendingOffer{Offer: *m, receivedAt: c.now}) // a thief has one at a time at a peer
+	if !d.inOfferingList {
+		d.inOfferingList = true
+		c.offeringPeers = append(c.offeringPeers, d)
 	}
-	if m.Cores != coresHeld {
-		d.last = *m
+	if m.Cores != allCoresBusy {
+		d.lastOffer = *m
 	}
-	c.serveSoon()
+	c.serveOffersSoon()
 }
 
-// serve answers offers, the nearest first: plain ones at once, standing ones when there
+// serveOffers answers offers, the nearest first: plain ones at once, standing ones when there
 // is something.
-func (c *Core) serve() {
-	if !c.looks(&c.offers) {
+func (c *Core) serveOffers() {
+	if !c.consumeRecheck(&c.offerRecheck) {
 		return
 	}
-	slices.SortStableFunc(c.offering, func(a, b *downlink) int { return cmp.Compare(a.place(), b.place()) })
-	left, waiting := c.offering[:0], false
-	for _, d := range c.offering {
-		for len(d.offers) > 0 && d.open && !d.cut && !d.looked {
-			c.answer(d)
+	slices.SortStableFunc(c.offeringPeers, func(a, b *downlink) int { return cmp.Compare(a.offerRank(), b.offerRank()) })
+	left, waiting := c.offeringPeers[:0], false
+	for _, d := range c.offeringPeers {
+		for len(d.offers) > 0 && d.epochOpen && !d.disconnected && !d.offerExamined {
+			c.answerOffer(d)
 		}
-		d.looked = false
-		waiting = waiting || d.waits()
-		if d.offering = len(d.offers) > 0; d.offering {
+		d.offerExamined = false
+		waiting = waiting || d.isWaitingForWork()
+		if d.inOfferingList = len(d.offers) > 0; d.inOfferingList {
 			left = append(left, d)
 		}
 	}
-	clear(c.offering[len(left):])
-	c.offering = left
+	clear(c.offeringPeers[len(left):])
+	c.offeringPeers = left
 	if waiting {
-		c.hedgeSoon()
-		c.levelSoon()
+		c.scheduleHedgeCheck()
+		c.scheduleRebalance()
 	}
-	c.invite()
+	c.sendInvitations()
 	c.inviteToCatchUp()
 }
 
-// place returns the rank of the peer's offer among those that wait here: a peer that holds its cores comes after all that have room.
-func (d *downlink) place() int {
-	if d.holdsCores() {
+// offerRank returns the rank of the peer's offer among those that wait here: a peer that holds its cores comes after all that have room.
+func (d *downlink) offerRank() int {
+	if d.hasBusyOffer() {
 		return 256 + int(d.level)
 	}
 	return int(d.level)
 }
 
-// waits reports whether the peer waits here for work that it has room for.
-func (d *downlink) waits() bool {
-	return len(d.offers) > 0 && d.open && !d.cut && !d.holdsCores()
+// isWaitingForWork reports whether the peer waits here for work that it has room for.
+func (d *downlink) isWaitingForWork() bool {
+	return len(d.offers) > 0 && d.epochOpen && !d.disconnected && !d.hasBusyOffer()
 }
 
-// answer deals with the oldest offer of a peer.
-func (c *Core) answer(d *downlink) {
+// answerOffer deals with the oldest offer of a peer.
+func (c *Core) answerOffer(d *downlink) {
 	o := d.offers[0]
-	why, rest, ok := c.handOver(d, &o)
+	why, rest, ok := c.grantForOffer(d, &o)
 	switch {
 	case ok:
 		d.offers = slices.Delete(d.offers, 0, 1)
-		c.inviter.came(d.peer)
+		c.inviter.forgetPeer(d.peer)
 		if hops := c.newsHops(rest); o.Standing && rest > 0 && hops > 0 {
-			c.events++
-			d.send(News{Source: c.cfg.ID, Event: c.events, Hops: hops, Rest: rest})
+			c.newsCount++
+			d.send(News{Source: c.cfg.ID, Event: c.newsCount, Hops: hops, Rest: rest})
 		}
-	case o.Standing || why == reasonProving || why == reasonUnsaid:
-		d.looked = true
-	case o.Below == 0 && c.keepsOffer(d, &o):
-		d.looked, d.offers[0].kept = true, true
+	case o.Standing || why == reasonProofPending || why == reasonFilesUnreported:
+		d.offerExamined = true
+	case o.Below == 0 && c.shouldDeferOffer(d, &o):
+		d.offerExamined, d.offers[0].deferred = true, true
 	default:
 		d.offers = slices.Delete(d.offers, 0, 1)
-		d.send(NoWork{Offer: o.N, Reason: why, Ask: c.others(d.peer), Service: o.service, Weight: c.totalWeight()})
+		d.send(NoWork{Offer: o.N, Reason: why, Ask: c.suggestVictims(d.peer), Service: o.lowestRefusedService, Weight: c.totalWeight()})
 	}
 }
 
-// heardNews makes the source a candidate and passes the news on to the peers that wait here.
-func (c *Core) heardNews(_ *uplink, m *News) {
+// handleNews makes the source a candidate and passes the news on to the peers that wait here.
+func (c *Core) handleNews(_ *uplink, m *News) {
 	t := &c.thief
 	k := newsKey{m.Source, m.Event}
-	if m.Source == c.cfg.ID || slices.Contains(t.heard, k) {
+	if m.Source == c.cfg.ID || slices.Contains(t.seenNews, k) {
 		return
 	}
-	if len(t.heard) == maxNews {
-		t.heard = slices.Delete(t.heard, 0, 1)
+	if len(t.seenNews) == maxSeenNews {
+		t.seenNews = slices.Delete(t.seenNews, 0, 1)
 	}
-	t.heard = append(t.heard, k)
-	t.believe(c.now, []Candidate{{Peer: m.Source, Level: c.near.level(m.Source), Surplus: m.Rest}})
-	t.nextAsk = min(t.nextAsk, c.now+c.jitter(time.Millisecond))
+	t.seenNews = append(t.seenNews, k)
+	t.updateVictims(c.now, []Candidate{{Peer: m.Source, Level: c.cluster.levelOf(m.Source), Surplus: m.Rest}})
+	t.nextStealAt = min(t.nextStealAt, c.now+c.jitter(time.Millisecond))
 	if m.Hops == 0 {
 		return
 	}
-	for _, d := range c.offering {
-		if d.open && !d.cut && slices.ContainsFunc(d.offers, func(s standing) bool { return s.Standing }) && d.peer != m.Source {
+	for _, d := range c.offeringPeers {
+		if d.epochOpen && !d.disconnected && slices.ContainsFunc(d.offers, func(s pendingOffer) bool { return s.Standing }) && d.peer != m.Source {
 			d.send(News{Source: m.Source, Event: m.Event, Hops: m.Hops - 1, Rest: m.Rest})
 		}
 	}

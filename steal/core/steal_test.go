@@ -179,8 +179,8 @@ func TestLifelinesReachAllMembers(t *testing.T) {
 func TestNearestLevelFirst(t *testing.T) {
 	for seed := range uint64(50) {
 		c := New(Config{ID: "me", Incarnation: 1, Cores: 1, Seed: seed}, 0)
-		c.thief.believe(0, []Candidate{{Peer: "far", Level: 5, Surplus: time.Hour}, {Peer: "near", Level: 2, Surplus: time.Second}, {Peer: "none", Level: 0}})
-		if b, ok := c.thief.pick(&c.scout); !ok || b.Peer != "near" {
+		c.thief.updateVictims(0, []Candidate{{Peer: "far", Level: 5, Surplus: time.Hour}, {Peer: "near", Level: 2, Surplus: time.Second}, {Peer: "none", Level: 0}})
+		if b, ok := c.thief.pickVictim(&c.peerSelector); !ok || b.Peer != "near" {
 			t.Fatalf("seed %d: picks %q", seed, b.Peer)
 		}
 	}
@@ -191,13 +191,13 @@ func TestBrokenPeerIsShunned(t *testing.T) {
 	c := New(Config{ID: "me", Incarnation: 1, Cores: 1}, 0)
 	var last time.Duration
 	for range 12 {
-		c.thief.avoid(c, "p", reasonSilent)
-		last = c.thief.shuns[0].until - c.now
-		if !c.thief.shunned(c.now, "p") {
+		c.thief.backOff(c, "p", reasonNoAnswer)
+		last = c.thief.backoffs[0].retryAt - c.now
+		if !c.thief.isBackingOff(c.now, "p") {
 			t.Fatal("not shunned")
 		}
 		c.now += last
-		if c.thief.shunned(c.now, "p") {
+		if c.thief.isBackingOff(c.now, "p") {
 			t.Fatal("shunned for ever")
 		}
 	}
@@ -212,7 +212,7 @@ func TestWorkGoesBackToItsLender(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"home": 0, "thief": 1})
 	w.members()
 	w.pass(5 * time.Second)
-	w.nodes["thief"].uplinkTo("home").window = 100
+	w.nodes["thief"].uplinkTo("home").stealWindow = 100
 	w.submit("home", 40, Terms{Estimate: time.Millisecond})
 	w.settle()
 	before := w.nodes["thief"].Held()
@@ -225,19 +225,19 @@ func TestWorkGoesBackToItsLender(t *testing.T) {
 }
 
 func TestEstimatesFindMeanAndP90(t *testing.T) {
-	var e estimates
+	var e runTimeEstimator
 	e.init()
 	for k := range 20000 {
-		e.learn("f", time.Duration(k*7919%1000)*time.Millisecond, 1)
+		e.recordRunTime("f", time.Duration(k*7919%1000)*time.Millisecond, 1)
 	}
-	s := e.by["f"]
+	s := e.current["f"]
 	if s.mean < 300*time.Millisecond || s.mean > 700*time.Millisecond {
 		t.Errorf("mean %v of times evenly between 0 and 1 s", s.mean)
 	}
 	if s.p90 < 750*time.Millisecond || s.p90 > time.Second+100*time.Millisecond {
 		t.Errorf("p90 %v of times evenly between 0 and 1 s", s.p90)
 	}
-	if d := e.of(&Terms{Name: "g", Estimate: time.Minute}); d != time.Minute {
+	if d := e.meanRunTime(&Terms{Name: "g", Estimate: time.Minute}); d != time.Minute {
 		t.Errorf("home's estimate is not taken: %v", d)
 	}
 }
@@ -262,8 +262,8 @@ func TestRangeIsFewRecords(t *testing.T) {
 		if round%20 == 0 {
 			w.pass(100 * time.Millisecond)
 		}
-		j := w.nodes["home"].jobOrder[0]
-		most = max(most, len(slices.Collect(j.state.Runs()))+len(slices.Collect(j.holds.Runs())))
+		j := w.nodes["home"].allJobs[0]
+		most = max(most, len(slices.Collect(j.state.Runs()))+len(slices.Collect(j.holdCounts.Runs())))
 	}
 	if ended < 50000 {
 		t.Errorf("only %d tasks ended in 400 rounds", ended)

@@ -19,38 +19,38 @@ type StealCount struct {
 	Failed map[string]uint64
 }
 
-// steals holds a StealCount for each peer. Peers beyond maxStealPeers share one entry with an empty name.
-type steals struct{ by map[PeerID]*StealCount }
+// stealCounts holds a StealCount for each peer. Peers beyond maxStealPeers share one entry with an empty name.
+type stealCounts struct{ byPeer map[PeerID]*StealCount }
 
 const (
 	maxStealPeers  = 1024
 	maxFailReasons = 32 // limited because reasons are arbitrary text from peers
 )
 
-func (s *steals) of(p PeerID, level uint8) *StealCount {
-	if s.by == nil {
-		s.by = make(map[PeerID]*StealCount)
+func (s *stealCounts) ensurePeer(p PeerID, level uint8) *StealCount {
+	if s.byPeer == nil {
+		s.byPeer = make(map[PeerID]*StealCount)
 	}
-	if _, old := s.by[p]; !old && len(s.by) >= maxStealPeers {
+	if _, old := s.byPeer[p]; !old && len(s.byPeer) >= maxStealPeers {
 		p = ""
 	}
-	n := s.by[p]
+	n := s.byPeer[p]
 	if n == nil {
 		n = &StealCount{From: p}
-		s.by[p] = n
+		s.byPeer[p] = n
 	}
 	n.Level = level
 	return n
 }
 
-func (s *steals) took(p PeerID, level uint8, tasks uint64) {
-	n := s.of(p, level)
+func (s *stealCounts) recordSuccess(p PeerID, level uint8, tasks uint64) {
+	n := s.ensurePeer(p, level)
 	n.Tasks += tasks
 	n.Grants++
 }
 
-func (s *steals) failed(p PeerID, level uint8, reason string) {
-	n := s.of(p, level)
+func (s *stealCounts) recordFailure(p PeerID, level uint8, reason string) {
+	n := s.ensurePeer(p, level)
 	if n.Failed == nil {
 		n.Failed = make(map[string]uint64)
 	}
@@ -61,9 +61,9 @@ func (s *steals) failed(p PeerID, level uint8, reason string) {
 }
 
 // Steals returns a copy of this node's steal counts, nearest peers first.
-func (c *counts) Steals() []StealCount {
+func (c *peerMetrics) Steals() []StealCount {
 	var all []StealCount
-	for _, n := range c.steals.by {
+	for _, n := range c.steals.byPeer {
 		s := *n
 		s.To, s.Failed = c.cfg.ID, maps.Clone(n.Failed)
 		all = append(all, s)
@@ -83,37 +83,37 @@ type GivenCount struct {
 	Ran           time.Duration
 }
 
-// given holds a GivenCount for each pair of peer and home node. Beyond maxGiven, the least recently updated entries are
+// outcomeCounts holds a GivenCount for each pair of peer and home node. Beyond maxOutcomeCounts, the least recently updated entries are
 // merged into one.
-type given struct {
-	by    map[givenKey]*givenCount
-	turns uint64
+type outcomeCounts struct {
+	byKey       map[outcomeCountKey]*outcomeCount
+	updateCount uint64
 }
 
-type givenKey struct{ to, home PeerID }
+type outcomeCountKey struct{ peer, home PeerID }
 
-type givenCount struct {
+type outcomeCount struct {
 	GivenCount
-	last uint64 // value of given.turns at the last update
+	lastUpdate uint64 // value of given.turns at the last update
 }
 
-const maxGiven = 1024
+const maxOutcomeCounts = 1024
 
-func (g *given) count(level uint8, to PeerID, o *Outcome) {
-	if g.by == nil {
-		g.by = make(map[givenKey]*givenCount)
+func (g *outcomeCounts) record(level uint8, to PeerID, o *Outcome) {
+	if g.byKey == nil {
+		g.byKey = make(map[outcomeCountKey]*outcomeCount)
 	}
-	k := givenKey{to, o.Job.Home}
-	n := g.by[k]
+	k := outcomeCountKey{to, o.Job.Home}
+	n := g.byKey[k]
 	if n == nil {
-		if len(g.by) >= maxGiven {
-			g.sumUpOldest()
+		if len(g.byKey) >= maxOutcomeCounts {
+			g.mergeOldest()
 		}
-		n = &givenCount{GivenCount: GivenCount{To: to, Home: k.home}}
-		g.by[k] = n
+		n = &outcomeCount{GivenCount: GivenCount{To: to, Home: k.home}}
+		g.byKey[k] = n
 	}
-	g.turns++
-	n.last, n.Level, n.Job = g.turns, level, o.Job
+	g.updateCount++
+	n.lastUpdate, n.Level, n.Job = g.updateCount, level, o.Job
 	n.Tasks += o.Len()
 	n.Ran += o.Ran
 	for _, x := range o.Exceptions {
@@ -123,29 +123,29 @@ func (g *given) count(level uint8, to PeerID, o *Outcome) {
 	}
 }
 
-func (g *given) sumUpOldest() {
-	var oldest *givenCount
-	for k, n := range g.by {
-		if k != (givenKey{}) && (oldest == nil || n.last < oldest.last) {
+func (g *outcomeCounts) mergeOldest() {
+	var oldest *outcomeCount
+	for k, n := range g.byKey {
+		if k != (outcomeCountKey{}) && (oldest == nil || n.lastUpdate < oldest.lastUpdate) {
 			oldest = n
 		}
 	}
-	sum := g.by[givenKey{}]
+	sum := g.byKey[outcomeCountKey{}]
 	if sum == nil {
-		sum = new(givenCount)
-		g.by[givenKey{}] = sum
+		sum = new(outcomeCount)
+		g.byKey[outcomeCountKey{}] = sum
 	}
 	sum.Tasks += oldest.Tasks
 	sum.Failed += oldest.Failed
 	sum.Ran += oldest.Ran
 	sum.Level = max(sum.Level, oldest.Level)
-	delete(g.by, givenKey{oldest.To, oldest.Home})
+	delete(g.byKey, outcomeCountKey{oldest.To, oldest.Home})
 }
 
 // Given returns a copy of the counts of tasks that peers have taken from this node, nearest peers first.
-func (c *counts) Given() []GivenCount {
+func (c *peerMetrics) Given() []GivenCount {
 	var all []GivenCount
-	for _, n := range c.given.by {
+	for _, n := range c.outcomes.byKey {
 		all = append(all, n.GivenCount)
 	}
 	slices.SortFunc(all, func(a, b GivenCount) int {

@@ -42,16 +42,16 @@ func TestATaskThatWaitsForADeviceKeepsNoCoreIdle(t *testing.T) {
 		t.Fatalf("%d run with 2 devices", n)
 	}
 	node := w.nodes["node"]
-	if text := strings.Join(node.Explain(node.jobOrder[0].id, 4), "\n"); !strings.Contains(text, "gpu: 2 of 2 on this node in use by node/1.1") {
+	if text := strings.Join(node.Explain(node.allJobs[0].id, 4), "\n"); !strings.Contains(text, "gpu: 2 of 2 on this node in use by node/1.1") {
 		t.Errorf("explain does not tell what it waits for:\n%s", text)
 	}
 	first := w.runs["node"][0]
 	w.runs["node"] = w.runs["node"][1:]
 	w.step("node", Finished{Piece: first.Piece, State: task.Done, Ran: time.Hour})
-	if n := w.runsOf("node", "gpu"); n != 2 || node.inUse() != task.Count(4) {
-		t.Errorf("after the first: %d, and %v of 4 cores are in use", n, node.inUse())
+	if n := w.runsOf("node", "gpu"); n != 2 || node.coresInUse() != task.Count(4) {
+		t.Errorf("after the first: %d, and %v of 4 cores are in use", n, node.coresInUse())
 	}
-	w.step("node", CancelJob{node.jobOrder[0].id})
+	w.step("node", CancelJob{node.allJobs[0].id})
 	for k := 0; k < len(w.runs["node"]); k++ {
 		if r := w.runs["node"][k]; r.Terms.Name == "gpu" {
 			w.runs["node"] = slices.Delete(w.runs["node"], k, k+1)
@@ -62,7 +62,7 @@ func TestATaskThatWaitsForADeviceKeepsNoCoreIdle(t *testing.T) {
 	if n := len(w.runs["node"]); n != 8 {
 		t.Errorf("%d tasks of half a core run on 4", n)
 	}
-	if free := node.freeNamed(); len(free) != 1 || free[0].Amount != task.Count(2) {
+	if free := node.freeNamedResources(); len(free) != 1 || free[0].Amount != task.Count(2) {
 		t.Errorf("free: %v", free)
 	}
 }

@@ -7,10 +7,10 @@ import "time"
 // steps come, and while they do, it waits longer for an answer, pauses after a failure, leaves no standing offers, and
 // neither announces nor chases the few tasks that thieves have taken ahead.
 const (
-	// strainAbove is the number of members up to which a thief ignores its lag. It is soon connected with all of them.
-	strainAbove = 32
-	// harmlessLag is the delay of a step that a healthy machine may show.
-	harmlessLag = 30 * time.Millisecond
+	// maxMembersIgnoringLag is the number of members up to which a thief ignores its lag. It is soon connected with all of them.
+	maxMembersIgnoringLag = 32
+	// maxHarmlessLag is the delay of a step that a healthy machine may show.
+	maxHarmlessLag = 30 * time.Millisecond
 	// maxLag bounds one observation, because a machine that wakes from sleep finds its step hours late.
 	maxLag = time.Second
 	// lagHalfLife is how quickly an observation fades.
@@ -20,49 +20,49 @@ const (
 )
 
 // A lagMeter remembers the longest recent delay of a step. The zero value is a healthy node.
-type lagMeter struct{ peak, at time.Duration }
+type lagMeter struct{ peak, peakAt time.Duration }
 
 // observe records a step that came late by the given time.
 func (m *lagMeter) observe(now, late time.Duration) {
-	if late = min(late, maxLag); late >= harmlessLag && late > m.value(now) {
-		m.peak, m.at = late, now
+	if late = min(late, maxLag); late >= maxHarmlessLag && late > m.currentLag(now) {
+		m.peak, m.peakAt = late, now
 	}
 }
 
-// value returns what is left of the peak, or zero if that is harmless.
-func (m *lagMeter) value(now time.Duration) time.Duration {
-	if lag := m.peak >> min(max(now-m.at, 0)/lagHalfLife, 63); lag >= harmlessLag {
+// currentLag returns what is left of the peak, or zero if that is harmless.
+func (m *lagMeter) currentLag(now time.Duration) time.Duration {
+	if lag := m.peak >> min(max(now-m.peakAt, 0)/lagHalfLife, 63); lag >= maxHarmlessLag {
 		return lag
 	}
 	return 0
 }
 
-// strain returns how much longer than usual an answer may take. It is zero on a healthy node and in a small cluster.
-func (c *scout) strain() time.Duration {
-	if len(c.near.members) <= strainAbove {
+// lagAllowance returns how much longer than usual an answer may take. It is zero on a healthy node and in a small cluster.
+func (c *peerSelector) lagAllowance() time.Duration {
+	if len(c.cluster.members) <= maxMembersIgnoringLag {
 		return 0
 	}
-	return lagsPerAnswer * c.lag.value(c.now)
+	return lagsPerAnswer * c.lag.currentLag(c.now)
 }
 
-// awake advances the clock and notices if the step comes late, because the process was frozen, suspended or starved.
+// advanceClock advances the clock and notices if the step comes late, because the process was frozen, suspended or starved.
 // Its holders may have been sending heartbeats all the time, so the leases that it has granted are extended by the gap.
 // The leases that it holds are not, because the clocks of its grantors went on.
-func (c *Core) awake(now time.Duration) {
+func (c *Core) advanceClock(now time.Duration) {
 	late := time.Duration(0)
-	if c.due != never {
-		late = now - c.due
+	if c.nextTickAt != never {
+		late = now - c.nextTickAt
 	}
 	c.lag.observe(now, late)
-	if late > lateAfter/5 { // a few short gaps within one lease would use up the holders' margin like one long gap
-		c.shift(late)
+	if late > freezeThreshold/5 { // a few short gaps within one lease would use up the holders' margin like one long gap
+		c.postponeDeadlines(late)
 	}
-	if late > lateAfter {
+	if late > freezeThreshold {
 		c.stats.FrozenSteps++
-		c.note("frozen: lease deadlines of holders moved by %v", late.Round(time.Millisecond))
+		c.logf("frozen: lease deadlines of holders moved by %v", late.Round(time.Millisecond))
 	}
 	c.now = max(c.now, now)
-	if c.due < c.now {
-		c.due = c.now // until the tick
+	if c.nextTickAt < c.now {
+		c.nextTickAt = c.now // until the tick
 	}
 }

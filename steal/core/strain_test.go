@@ -20,10 +20,10 @@ func TestALaggingThiefDialsFewPeers(t *testing.T) {
 		c.Step(late, SettlingMembers{List: list})
 		c.Step(late, Candidates{List: candidates})
 		c.Step(late, Members{List: list})
-		for c.due < 10*time.Second {
-			c.Step(c.due+late, Tick{})
+		for c.nextTickAt < 10*time.Second {
+			c.Step(c.nextTickAt+late, Tick{})
 		}
-		return len(c.ups)
+		return len(c.uplinks)
 	}
 	const late = 300 * time.Millisecond
 	if n := peersTried(40, late); n != 1 {
@@ -32,7 +32,7 @@ func TestALaggingThiefDialsFewPeers(t *testing.T) {
 	if n := peersTried(40, 0); n < 3 {
 		t.Errorf("a healthy thief tries only %d peers", n)
 	}
-	if n := peersTried(strainAbove, late); n < 3 {
+	if n := peersTried(maxMembersIgnoringLag, late); n < 3 {
 		t.Errorf("a lagging thief in a small cluster tries only %d peers", n)
 	}
 }

@@ -20,60 +20,60 @@ import (
 
 // A tenant is a leaf of the fair-share tree: a local job, or the tasks of a job that are held from one grantor.
 type tenant struct {
-	claimant
-	later
-	leaf  *fair.Job
-	id    JobID
-	terms *Terms
-	own   bool    // the job is local
-	needs []int64 // needs of one task, by resource
+	tenantWork
+	scheduledStart
+	leaf    *fair.Job
+	jobID   JobID
+	terms   *Terms
+	isLocal bool    // the job is local
+	needs   []int64 // needs of one task, by resource
 
-	// grouped is set if the leaf stands in a group for its job. Commands of another home node's job may come from
+	// inJobGroup is set if the leaf stands in a group for its job. Commands of another home node's job may come from
 	// several grantors, and each part has a tenant. The group keeps the job from getting a share for each of them.
-	grouped bool
+	inJobGroup bool
 
-	came   time.Duration // since when it has waited for any core; 0 if unknown
-	waits  time.Duration // since when it has waited for a core to which it is entitled; 0 if it is not waiting
-	lacks  time.Duration // since when it has lacked memory or a device that it may reclaim; otherwise 0
-	frozen []Piece       // its frozen runs, in the order in which they were frozen
-	beside time.Duration // it may oversubscribe at once until then; set to never while it has such runs
+	waitingSince       time.Duration // since when it has waited for any core; 0 if unknown
+	entitledSince      time.Duration // since when it has waited for a core to which it is entitled; 0 if it is not waiting
+	lackingSince       time.Duration // since when it has lacked memory or a device that it may reclaim; otherwise 0
+	frozenRuns         []Piece       // its frozen runs, in the order in which they were frozen
+	oversubscribeUntil time.Duration // it may oversubscribe at once until then; set to never while it has such runs
 
 	lastRunStart time.Duration // when its most recently ended run had started; 0 if none has ended
 	lastRunTime  time.Duration // how long that run took
 }
 
-// tenants is the fair-share tree. A tenant that wants a core but cannot use one now, because its lease has expired or
+// tenantTree is the fair-share tree. A tenant that wants a core but cannot use one now, because its lease has expired or
 // its task needs too many cores, is set aside until the next step.
-type tenants struct {
-	queue *fair.Queue
-	own   *fair.Group
-	peers *fair.Group
-	aside []*tenant
+type tenantTree struct {
+	queue      *fair.Queue
+	localGroup *fair.Group
+	peersGroup *fair.Group
+	setAside   []*tenant
 }
 
 const (
-	turnSlice = chunkTime // the minimum charge for a start
+	minTurnCharge = batchRunTime // the minimum charge for a start
 )
 
 func (c *machine) initTenants() {
 	t := &c.tenants
-	t.queue = fair.NewQueue(turnSlice)
-	t.own, t.peers = t.queue.Root().Child(task.OwnTenant), t.queue.Root().Child(task.PeersTenant)
-	t.own.SetShare(fair.Share{Weight: weight(0)})
-	t.peers.SetShare(fair.Share{Weight: weight(c.cfg.PeersNice)})
+	t.queue = fair.NewQueue(minTurnCharge)
+	t.localGroup, t.peersGroup = t.queue.Root().Child(task.OwnTenant), t.queue.Root().Child(task.PeersTenant)
+	t.localGroup.SetShare(fair.Share{Weight: weightOfNice(0)})
+	t.peersGroup.SetShare(fair.Share{Weight: weightOfNice(c.cfg.PeersNice)})
 	for _, s := range c.cfg.Shares {
-		t.queue.Root().At(s.Tenant).SetShare(fair.Share{Weight: int64(s.Weight * float64(weight(0))), Min: c.amounts(s.Min, 0), Max: c.amounts(s.Max, -1)})
+		t.queue.Root().At(s.Tenant).SetShare(fair.Share{Weight: int64(s.Weight * float64(weightOfNice(0))), Min: c.amountsByResource(s.Min, 0), Max: c.amountsByResource(s.Max, -1)})
 	}
-	c.setCapacity()
+	c.updateTreeCapacity()
 }
 
-// amounts converts needs to a list indexed by resource, using other for resources that needs does not mention. It
+// amountsByResource converts needs to a list indexed by resource, using other for resources that needs does not mention. It
 // ignores needs for resources that this node does not have.
-func (c *machine) amounts(needs []task.Need, other int64) (all []int64) {
-	for k := range c.stock {
+func (c *machine) amountsByResource(needs []task.Need, other int64) (all []int64) {
+	for k := range c.resources {
 		n := other
 		for _, need := range needs {
-			if need.Name == c.stock[k].name {
+			if need.Name == c.resources[k].name {
 				n = int64(need.Amount)
 			}
 		}
@@ -82,38 +82,38 @@ func (c *machine) amounts(needs []task.Need, other int64) (all []int64) {
 	return all
 }
 
-// setCapacity passes the machine's capacity to the tenant tree, and warns once if the tenants' minimums exceed it.
-func (c *machine) setCapacity() {
+// updateTreeCapacity passes the machine's capacity to the tenant tree, and warns once if the tenants' minimums exceed it.
+func (c *machine) updateTreeCapacity() {
 	var has []int64
-	for k := range c.stock {
-		has = append(has, int64(c.stock[k].has))
+	for k := range c.resources {
+		has = append(has, int64(c.resources[k].capacity))
 	}
 	if c.cfg.Memory <= 0 {
-		has[ofMemory] = 0 // unknown
+		has[resMemory] = 0 // unknown
 	}
 	for _, over := range c.tenants.queue.SetCapacity(has) {
-		r := &c.stock[over.Resource]
-		if c.cfg.Warn != nil && !r.scaled {
+		r := &c.resources[over.Resource]
+		if c.cfg.Warn != nil && !r.warnedOverCommit {
 			c.cfg.Warn(fmt.Sprintf("shares: %s: the tenants' minimums add up to %s, but this node has only %s, so all minimums are scaled down proportionally (see --share)", r.name,
-				amountText(r.name, task.Amount(over.Guaranteed)), amountText(r.name, task.Amount(over.Has))))
+				formatAmount(r.name, task.Amount(over.Guaranteed)), formatAmount(r.name, task.Amount(over.Has))))
 		}
-		r.scaled = true
+		r.warnedOverCommit = true
 	}
 }
 
 // newTenant initializes x as the tenant of a job and returns it. x is a field of its claimant, so that both take one
 // allocation.
-func (c *machine) newTenant(x *tenant, by claimant, id JobID, t *Terms) *tenant {
-	*x = tenant{claimant: by, id: id, terms: t, own: id.Home == c.cfg.ID}
-	group, w := c.groupOf(id.Home, t), weight(int(t.Nice))
-	if x.grouped = !x.own && t.Kind == task.KindProc && t.Gang == 0; x.grouped {
+func (c *machine) newTenant(x *tenant, by tenantWork, id JobID, t *Terms) *tenant {
+	*x = tenant{tenantWork: by, jobID: id, terms: t, isLocal: id.Home == c.cfg.ID}
+	group, w := c.tenantGroup(id.Home, t), weightOfNice(int(t.Nice))
+	if x.inJobGroup = !x.isLocal && t.Kind == task.KindProc && t.Gang == 0; x.inJobGroup {
 		group = group.Child(id.String())
 		group.SetWeight(w)
 	}
 	x.leaf = group.NewJob(w, 0)
 	x.leaf.Owner = x
-	for k := range c.last(t) + 1 {
-		x.needs = append(x.needs, int64(c.need(t, k)))
+	for k := range c.lastResourceIndex(t) + 1 {
+		x.needs = append(x.needs, int64(c.resourceNeed(t, k)))
 	}
 	if !t.Child { // a child may use its waiting parent's resources, which are counted already
 		x.leaf.SetNeeds(x.needs)
@@ -121,26 +121,26 @@ func (c *machine) newTenant(x *tenant, by claimant, id JobID, t *Terms) *tenant 
 	return x
 }
 
-// groupOf returns the group of a job in the tenant tree. In a peer's job, task.OwnTenant is an ordinary tenant name and
+// tenantGroup returns the group of a job in the tenant tree. In a peer's job, task.OwnTenant is an ordinary tenant name and
 // does not mean this node's own work.
-func (c *machine) groupOf(home PeerID, t *Terms) *fair.Group {
+func (c *machine) tenantGroup(home PeerID, t *Terms) *fair.Group {
 	all := &c.tenants
 	top, _, _ := strings.Cut(t.As, "/")
 	switch own := home == c.cfg.ID; {
 	case t.As == "" && own:
-		return all.own
+		return all.localGroup
 	case t.As == "":
-		return all.peers.Child(string(home))
+		return all.peersGroup.Child(string(home))
 	case own:
-		return all.queue.Tenant(t.As, all.own)
+		return all.queue.Tenant(t.As, all.localGroup)
 	case top == task.OwnTenant:
-		return all.peers.At(t.As)
+		return all.peersGroup.At(t.As)
 	}
-	return all.queue.Tenant(t.As, all.peers)
+	return all.queue.Tenant(t.As, all.peersGroup)
 }
 
-// weight returns the weight of a nice value, which is first clamped to the valid range.
-func weight(nice int) int64 {
+// weightOfNice returns the weight of a nice value, which is first clamped to the valid range.
+func weightOfNice(nice int) int64 {
 	w, err := fair.WeightOf(min(max(nice, fair.NiceMin), fair.NiceMax))
 	if err != nil {
 		panic(err) // unreachable, because nice was clamped
@@ -151,119 +151,119 @@ func weight(nice int) int64 {
 // dispatch starts every task that may start: on free cores in the order of the tenant tree, and by oversubscription or
 // preemption if long tasks hold the resources.
 func (c *machine) dispatch() {
-	c.startFree()
-	c.thawIdle()
-	c.board.startOver()
+	c.startOnFreeCores()
+	c.thawOnIdleCores()
+	c.provider.startBeyondCores()
 	c.startEntitled()
-	c.startTaking()
+	c.preemptForResources()
 }
 
-// startFree starts tasks on free cores.
-func (c *machine) startFree() {
+// startOnFreeCores starts tasks on free cores.
+func (c *machine) startOnFreeCores() {
 	t := &c.tenants
-	for c.overlent() && c.inUse() < c.stock[ofCores].has {
-		if !c.board.startChild() && !c.board.startHeldChild() {
+	for c.tooManyBlockedRuns() && c.coresInUse() < c.resources[resCores].capacity {
+		if !c.provider.startChild() && !c.provider.startHeldChild() {
 			return
 		}
 	}
-	c.endReservation()
-	if c.inUse() >= c.stock[ofCores].has {
+	c.releaseStaleReservations()
+	if c.coresInUse() >= c.resources[resCores].capacity {
 		return
 	}
-	c.startTimed()
+	c.startScheduled()
 	c.startReserved()
-	if c.collects() {
+	if c.allFreeCoresReserved() {
 		return
 	}
-	for _, x := range t.aside {
+	for _, x := range t.setAside {
 		x.leaf.SetWant(x.hasTasks())
 	}
-	t.aside = t.aside[:0]
-	for owedCalls := true; c.inUse() < c.stock[ofCores].has && !c.collects(); {
+	t.setAside = t.setAside[:0]
+	for owedCalls := true; c.coresInUse() < c.resources[resCores].capacity && !c.allFreeCoresReserved(); {
 		leaf := t.queue.Least()
 		if leaf == nil {
 			return
 		}
 		x := leaf.Owner.(*tenant)
-		if c.childFirst(x) {
+		if c.startChildFirst(x) {
 			continue
 		}
 		// The search for owed calls makes their tenants want a core again, so it must end before any is set aside.
-		if owedCalls = owedCalls && !x.terms.Child && leaf.Lacks() == nil && c.board.startOwedCall(); owedCalls {
+		if owedCalls = owedCalls && !x.terms.Child && leaf.Lacks() == nil && c.provider.startOwedCall(); owedCalls {
 			continue
 		}
-		started, waiting := c.startOf(x)
-		if started || waiting && c.thawFor(x) {
+		started, waiting := c.startNextTask(x)
+		if started || waiting && c.thawBlockerOf(x) {
 			continue
 		}
 		leaf.SetWant(false)
 		if waiting {
-			t.aside = append(t.aside, x)
+			t.setAside = append(t.setAside, x)
 			c.reserve(x)
 		}
 	}
 }
 
-// startOf starts or thaws the next task of a tenant. waiting reports that it has a task which cannot start now.
-func (c *machine) startOf(x *tenant) (started, waiting bool) {
-	if len(x.frozen) > 0 {
-		started = c.thaw(x, false)
+// startNextTask starts or thaws the next task of a tenant. waiting reports that it has a task which cannot start now.
+func (c *machine) startNextTask(x *tenant) (started, waiting bool) {
+	if len(x.frozenRuns) > 0 {
+		started = c.thawOldest(x, false)
 		return started, !started
 	}
 	if x.leaf.Capped() != nil {
 		return false, false
 	}
-	c.paying = x
-	started = x.start()
-	c.paying = nil
-	return started, !started && x.blocked()
+	c.chargedTenant = x
+	started = x.startNext()
+	c.chargedTenant = nil
+	return started, !started && x.isBlockedOnRoom()
 }
 
-// pay charges a new run's estimated cost to the tenant that dispatch is starting. Each second costs the machine's cores
+// chargeRun charges a new run's estimated cost to the tenant that dispatch is starting. Each second costs the machine's cores
 // multiplied by the task's largest share of any resource. Tenants with different needs thus get equal shares of the
 // resource that each needs most (dominant resource fairness: Ghodsi et al., NSDI 2011).
-func (c *machine) pay(r *running, p Piece, t *Terms) {
-	if c.paying == nil {
+func (c *machine) chargeRun(r *activeRun, p Piece, t *Terms) {
+	if c.chargedTenant == nil {
 		return
 	}
-	r.price = float64(c.cores) * c.tenants.queue.Part(c.paying.needs)
-	expected := c.est.of(t) * time.Duration(p.Len())
+	r.costPerSecond = float64(c.cores) * c.tenants.queue.Part(c.chargedTenant.needs)
+	expected := c.estimator.meanRunTime(t) * time.Duration(p.Len())
 	if t.Kind == task.KindProc && p.Len() == 1 { // estimates are kept by program, and other jobs may run the same one
-		expected = max(expected, c.paying.lastRunTime)
+		expected = max(expected, c.chargedTenant.lastRunTime)
 	}
-	cost := time.Duration(float64(expected) * r.price)
-	c.paying.leaf.SetUsual(cost)
-	c.paying.started(c)
-	c.paying.promised -= min(c.paying.promised, p.Len())
-	r.tenant = c.paying
-	r.turn = c.tenants.queue.TakeFor(c.paying.leaf) // usually the least served leaf, but a child may go early
+	cost := time.Duration(float64(expected) * r.costPerSecond)
+	c.chargedTenant.leaf.SetUsual(cost)
+	c.chargedTenant.resetWaitTimes(c)
+	c.chargedTenant.priorityTasks -= min(c.chargedTenant.priorityTasks, p.Len())
+	r.tenant = c.chargedTenant
+	r.fairTurn = c.tenants.queue.TakeFor(c.chargedTenant.leaf) // usually the least served leaf, but a child may go early
 }
 
-// started resets the tenant's waiting times when one of its runs starts.
-func (x *tenant) started(c *machine) {
-	if x.came, x.waits = 0, 0; !c.entitled.beside {
-		x.beside = 0
-	}
-}
-
-// endTurn replaces a run's estimated charge with its actual cost. ran is the run time over all of its turns.
-func (c *machine) endTurn(r *running, ran time.Duration) {
-	if r.turn.Job != nil {
-		c.tenants.queue.Settle(r.turn, r.cost(ran))
-		r.turn, r.paid = fair.Turn{}, ran
-		r.tenant.lastRunStart, r.tenant.lastRunTime = r.since, ran
-		c.endBeside(r.tenant)
+// resetWaitTimes resets the tenant's waiting times when one of its runs starts.
+func (x *tenant) resetWaitTimes(c *machine) {
+	if x.waitingSince, x.entitledSince = 0, 0; !c.oversub.active {
+		x.oversubscribeUntil = 0
 	}
 }
 
-// cost returns the charge for the run's current turn, given the run time over all of its turns.
-func (r *running) cost(ran time.Duration) time.Duration {
-	return time.Duration(float64(max(0, ran-r.paid)) * r.price)
+// settleCharge replaces a run's estimated charge with its actual cost. ran is the run time over all of its turns.
+func (c *machine) settleCharge(r *activeRun, ran time.Duration) {
+	if r.fairTurn.Job != nil {
+		c.tenants.queue.Settle(r.fairTurn, r.turnCost(ran))
+		r.fairTurn, r.chargedTime = fair.Turn{}, ran
+		r.tenant.lastRunStart, r.tenant.lastRunTime = r.startedAt, ran
+		c.allowReplacementRun(r.tenant)
+	}
 }
 
-// count stops a tenant from competing for a share once it has no waiting tasks, because it would otherwise reduce the
+// turnCost returns the charge for the run's current turn, given the run time over all of its turns.
+func (r *activeRun) turnCost(ran time.Duration) time.Duration {
+	return time.Duration(float64(max(0, ran-r.chargedTime)) * r.costPerSecond)
+}
+
+// updateDemand stops a tenant from competing for a share once it has no waiting tasks, because it would otherwise reduce the
 // shares of other tenants. x may be nil.
-func (x *tenant) count() {
+func (x *tenant) updateDemand() {
 	if x != nil && x.leaf.Want() && !x.hasTasks() {
 		x.leaf.SetWant(false)
 	}
@@ -271,5 +271,5 @@ func (x *tenant) count() {
 
 // hasTasks reports whether the tenant has waiting or frozen tasks.
 func (x *tenant) hasTasks() bool {
-	return len(x.frozen) > 0 || x.pending()
+	return len(x.frozenRuns) > 0 || x.hasPendingTasks()
 }

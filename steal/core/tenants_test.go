@@ -34,19 +34,19 @@ func TestOneTaskDoesNotWaitBehindAThousand(t *testing.T) {
 	w.members()
 	w.pass(3 * time.Second)
 	peer := w.nodes["peer"]
-	peer.uplinkTo("many").window, peer.uplinkTo("one").window = maxWindow, maxWindow
+	peer.uplinkTo("many").stealWindow, peer.uplinkTo("one").stealWindow = maxStealWindow, maxStealWindow
 	// The peer holds all of one home's before the other comes.
 	w.submit("many", 1000, Terms{Name: "f", Kind: task.KindProc, Estimate: 100 * time.Microsecond})
 	w.pass(time.Second)
 	held := peer.Held()
-	peer.est.by["f"] = &estimate{mean: takes, p90: takes, samples: 1}
+	peer.estimator.current["f"] = &runTimeEstimate{mean: takes, p90: takes, samples: 1}
 	u := peer.uplinkTo("one")
-	peer.thief.offers++
-	u.offer = ask{n: peer.thief.offers, standing: true}
+	peer.thief.lastOfferNumber++
+	u.offer = ownOffer{number: peer.thief.lastOfferNumber, standing: true}
 	w.pass(time.Second)
-	o := Offer{N: u.offer.n, Standing: true, Cores: 1, Tasks: 1, Time: time.Second, Kinds: peer.cfg.Kinds}
+	o := Offer{N: u.offer.number, Standing: true, Cores: 1, Tasks: 1, Time: time.Second, Kinds: peer.cfg.Kinds}
 	u.send(o)
-	w.step("one", Received{From: "peer", Up: true, Frame: Frame{Inc: 1, Epoch: u.epoch, Seq: u.seq, Msg: o}})
+	w.step("one", Received{From: "peer", Up: true, Frame: Frame{Inc: 1, Epoch: u.epoch, Seq: u.controlSeq, Msg: o}})
 	w.submit("one", 1, Terms{Name: "f"})
 	w.settle()
 	begin, before, waited := w.now, 0, time.Duration(-1)
@@ -78,10 +78,10 @@ func TestOwnWorkBesidePeers(t *testing.T) {
 		w.members()
 		w.pass(3 * time.Second)
 		node := w.nodes["node"]
-		node.uplinkTo("far").window = maxWindow
+		node.uplinkTo("far").stealWindow = maxStealWindow
 		w.submit("far", 1000, Terms{Name: "f", Kind: task.KindProc, Estimate: 100 * time.Microsecond})
 		w.pass(time.Second)
-		node.est.by["f"] = &estimate{mean: takes, p90: takes, samples: 1}
+		node.estimator.current["f"] = &runTimeEstimate{mean: takes, p90: takes, samples: 1}
 		w.submit("node", 1000, Terms{Name: "f"})
 		begin, own, others := w.now, 0, 0
 		var firstOwn, firstOther time.Duration
@@ -127,11 +127,11 @@ func TestWideTasksPayForTheirCores(t *testing.T) {
 	w.step("node", Tick{})
 	w.submit("node", 1, Terms{Estimate: time.Second, Needs: task.Resources{Cores: 3 * task.One}})
 	node := w.nodes["node"]
-	if paid := node.runs[w.runs["node"][0].Piece].turn.Paid(); paid != 3*time.Second {
+	if paid := node.runs[w.runs["node"][0].Piece].fairTurn.Paid(); paid != 3*time.Second {
 		t.Errorf("three cores for a second cost %v in advance", paid)
 	}
 	w.done("node", 100*time.Millisecond)
-	if s := node.jobOrder[0].tenant.leaf.Service(); s != 300*time.Millisecond {
+	if s := node.allJobs[0].tenant.leaf.Service(); s != 300*time.Millisecond {
 		t.Errorf("three cores for 100 ms cost %v", s)
 	}
 }
@@ -149,7 +149,7 @@ func TestATenantWithoutTasksLeavesItsShareToOthers(t *testing.T) {
 	}
 	w.end("node", "short", time.Second)
 	w.pass(10 * time.Second)
-	for part := range w.nodes["node"].jobOrder[0].tenant.leaf.Levels() {
+	for part := range w.nodes["node"].allJobs[0].tenant.leaf.Levels() {
 		if part != 1 {
 			t.Errorf("the only tenant is entitled to %.2f", part)
 		}

@@ -14,13 +14,13 @@ import (
 
 // A Histogram counts durations in buckets. The zero value is empty.
 type Histogram struct {
-	Counts [len(bounds) + 1]uint64 // Counts[i] covers (bounds[i-1], bounds[i]]; the last bucket has no upper bound
+	Counts [len(histogramBounds) + 1]uint64 // Counts[i] covers (bounds[i-1], bounds[i]]; the last bucket has no upper bound
 	Sum    time.Duration
 }
 
-// bounds ranges from the duration of a function call to that of a long command. It has three buckets per decade at the
+// histogramBounds ranges from the duration of a function call to that of a long command. It has three buckets per decade at the
 // low end, where most samples fall.
-var bounds = [...]time.Duration{
+var histogramBounds = [...]time.Duration{
 	100 * time.Microsecond, 200 * time.Microsecond, 500 * time.Microsecond,
 	time.Millisecond, 2 * time.Millisecond, 5 * time.Millisecond,
 	10 * time.Millisecond, 20 * time.Millisecond, 50 * time.Millisecond,
@@ -30,11 +30,11 @@ var bounds = [...]time.Duration{
 }
 
 // Bounds returns the upper bounds of all but the last bucket of Histogram.Counts.
-func Bounds() []time.Duration { return bounds[:] }
+func Bounds() []time.Duration { return histogramBounds[:] }
 
 func (h *Histogram) observe(d time.Duration, n uint64) {
 	d = max(d, 0)
-	k, _ := slices.BinarySearch(bounds[:], d)
+	k, _ := slices.BinarySearch(histogramBounds[:], d)
 	h.Counts[k] += n
 	h.Sum += d * time.Duration(n)
 }
@@ -65,24 +65,24 @@ type KindTimes struct {
 const maxKindTimes = 16
 
 func (c *machine) timesOf(k task.Kind) *KindTimes {
-	if t := c.times[k]; t != nil {
+	if t := c.timesByKind[k]; t != nil {
 		return t
 	}
-	if len(c.times) >= maxKindTimes {
+	if len(c.timesByKind) >= maxKindTimes {
 		k = "other"
 	}
-	t := c.times[k]
+	t := c.timesByKind[k]
 	if t == nil {
 		t = new(KindTimes)
-		c.times[k] = t
+		c.timesByKind[k] = t
 	}
 	return t
 }
 
 // Times returns how long tasks waited and ran, by kind. The result is a copy.
 func (c *machine) Times() map[task.Kind]KindTimes {
-	all := make(map[task.Kind]KindTimes, len(c.times))
-	for k, t := range c.times {
+	all := make(map[task.Kind]KindTimes, len(c.timesByKind))
+	for k, t := range c.timesByKind {
 		all[k] = *t
 	}
 	return all
@@ -90,59 +90,59 @@ func (c *machine) Times() map[task.Kind]KindTimes {
 
 // Asks returns how long peers took to answer steal requests with a grant or a refusal, by distance level. The times
 // include connecting. Requests that got no answer are not counted.
-func (c *counts) Asks() map[uint8]Histogram { return maps.Clone(c.asks) }
+func (c *peerMetrics) Asks() map[uint8]Histogram { return maps.Clone(c.stealLatencies) }
 
 // Handed returns how many tasks were granted to peers, by distance level. The result is a copy.
-func (c *counts) Handed() map[uint8]uint64 { return maps.Clone(c.handed) }
+func (c *peerMetrics) Handed() map[uint8]uint64 { return maps.Clone(c.grantedByLevel) }
 
-// asked records how long a peer took to answer a steal request.
-func (c *counts) asked(level uint8, took time.Duration) {
-	h := c.asks[level]
+// observeStealLatency records how long a peer took to answer a steal request.
+func (c *peerMetrics) observeStealLatency(level uint8, took time.Duration) {
+	h := c.stealLatencies[level]
 	h.observe(took, 1)
-	c.asks[level] = h
+	c.stealLatencies[level] = h
 }
 
-// hand counts n tasks granted to a peer.
-func (c *counts) hand(level uint8, n uint64) { c.handed[level] += n }
+// countGranted counts n tasks granted to a peer.
+func (c *peerMetrics) countGranted(level uint8, n uint64) { c.grantedByLevel[level] += n }
 
-// arrivals records when a job's tasks arrived. Tasks may arrive singly or by the million, so they are grouped into
+// arrivalTimes records when a job's tasks arrived. Tasks may arrive singly or by the million, so they are grouped into
 // batches. A task joins the latest batch if that batch is younger than a millisecond, or than a hundredth of the age of
 // the oldest batch. This keeps the batches to a few thousand, however long the queue is.
-type arrivals struct{ batches []batch }
+type arrivalTimes struct{ batches []arrivalBatch }
 
-type batch struct {
-	lo uint64
-	at time.Duration
+type arrivalBatch struct {
+	firstTask uint64
+	arrivedAt time.Duration
 }
 
 const (
-	sameBatch   = time.Millisecond
-	batchShare  = 100
-	manyBatches = 64 // with this many batches, obsolete batches are removed
+	minArrivalInterval    = time.Millisecond
+	arrivalAgeDivisor     = 100
+	arrivalPruneThreshold = 64 // with this many batches, obsolete batches are removed
 )
 
 // add records that the tasks from index lo on have arrived. oldest is the first task that has not started.
-func (a *arrivals) add(now time.Duration, lo, oldest uint64) {
+func (a *arrivalTimes) add(now time.Duration, lo, oldest uint64) {
 	if n := len(a.batches); n > 0 {
-		if now-a.batches[n-1].at < max(sameBatch, (now-a.batches[0].at)/batchShare) {
+		if now-a.batches[n-1].arrivedAt < max(minArrivalInterval, (now-a.batches[0].arrivedAt)/arrivalAgeDivisor) {
 			return
 		}
-		if n >= manyBatches {
-			a.batches = slices.Delete(a.batches, 0, max(0, a.find(oldest)))
+		if n >= arrivalPruneThreshold {
+			a.batches = slices.Delete(a.batches, 0, max(0, a.searchBatch(oldest)))
 		}
 	}
-	a.batches = append(a.batches, batch{lo, now})
+	a.batches = append(a.batches, arrivalBatch{lo, now})
 }
 
-// find returns the index of the batch that contains task i, or -1 if the task precedes all batches.
-func (a *arrivals) find(i uint64) int {
-	return sort.Search(len(a.batches), func(k int) bool { return a.batches[k].lo > i }) - 1
+// searchBatch returns the index of the batch that contains task i, or -1 if the task precedes all batches.
+func (a *arrivalTimes) searchBatch(i uint64) int {
+	return sort.Search(len(a.batches), func(k int) bool { return a.batches[k].firstTask > i }) - 1
 }
 
-// arrived returns when task i arrived, or a slightly earlier time.
-func (j *job) arrived(i uint64) time.Duration {
-	if k := j.arrivals.find(i); k >= 0 {
-		return j.arrivals.batches[k].at
+// arrivalTime returns when task i arrived, or a slightly earlier time.
+func (j *job) arrivalTime(i uint64) time.Duration {
+	if k := j.arrivals.searchBatch(i); k >= 0 {
+		return j.arrivals.batches[k].arrivedAt
 	}
-	return j.since
+	return j.submittedAt
 }

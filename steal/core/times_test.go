@@ -21,18 +21,18 @@ func TestTimesAreCounted(t *testing.T) {
 	if got.Waits.Count() != 3 || got.Waits.Counts[0] != 1 || got.Waits.Sum < 6*time.Second || got.Runs.Count() != 1 || got.Runs.Sum != 3*time.Second {
 		t.Errorf("%+v", got)
 	}
-	w.step("home", CancelJob{w.nodes["home"].jobOrder[0].id})
+	w.step("home", CancelJob{w.nodes["home"].allJobs[0].id})
 	w.members()
 	w.know("thief", "home", 3, time.Second)
 	w.deaf["thief"] = true
-	for w.nodes["thief"].thief.asking == "" {
+	for w.nodes["thief"].thief.currentVictim == "" {
 		w.pass(10 * time.Millisecond)
 	}
 	w.pass(20 * time.Millisecond)
 	w.deaf["thief"] = false
 	w.settle()
 	asks := w.nodes["thief"].Asks()
-	if h := asks[w.nodes["thief"].near.level("home")]; h.Count() != 1 || h.Sum < 20*time.Millisecond || h.Sum > 30*time.Millisecond {
+	if h := asks[w.nodes["thief"].cluster.levelOf("home")]; h.Count() != 1 || h.Sum < 20*time.Millisecond || h.Sum > 30*time.Millisecond {
 		t.Errorf("%+v", asks)
 	}
 }
@@ -41,7 +41,7 @@ func TestTimesAreCounted(t *testing.T) {
 func TestArrivalsAreFewAndNearlyRight(t *testing.T) {
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 1))
-		var a arrivals
+		var a arrivalTimes
 		var came []time.Duration
 		now, oldest, most := time.Hour, uint64(0), 0
 		pace := time.Duration(1 + rng.Int64N(int64(time.Duration(1)<<rng.IntN(35))))
@@ -55,11 +55,11 @@ func TestArrivalsAreFewAndNearlyRight(t *testing.T) {
 			most = max(most, len(a.batches))
 		}
 		for i := oldest; i < uint64(len(came)); i += 1 + rng.Uint64N(50) {
-			k := a.find(i)
+			k := a.searchBatch(i)
 			if k < 0 {
 				t.Fatalf("seed %d: task %d is forgotten, and %d waits", seed, i, oldest)
 			}
-			if off, whole := came[i]-a.batches[k].at, now-came[0]; off < 0 || off > max(sameBatch, whole/batchShare) {
+			if off, whole := came[i]-a.batches[k].arrivedAt, now-came[0]; off < 0 || off > max(minArrivalInterval, whole/arrivalAgeDivisor) {
 				t.Fatalf("seed %d: task %d is off by %v of %v", seed, i, off, whole)
 			}
 		}

@@ -8,58 +8,58 @@ import (
 
 // A source is something that a victim may hand over: queued tasks of a job of
 // ours, or unstarted ones that we hold.
-type source struct {
-	since time.Duration
-	terms *Terms
-	job   *job     // of ours
-	up    *uplink  // or held from
-	stays bool     // it may start here
-	held  *heldJob // there
-	span  Span
-	lot   *lot
-	tried *tried // it could not start where it was tried
-	lacks int64  // bytes of files that each task needs and the peer that asks does not have
-	near  bool   // its files are here, or at another peer
+type taskSource struct {
+	waitingSince   time.Duration
+	terms          *Terms
+	job            *job     // of ours
+	uplink         *uplink  // or held from
+	canRunLocally  bool     // it may start here
+	held           *heldJob // there
+	span           Span
+	grant          *grantInfo
+	tried          *triedTask // it could not start where it was tried
+	missingBytes   int64      // bytes of files that each task needs and the peer that asks does not have
+	filesElsewhere bool       // its files are here, or at another peer
 
-	place   uint64  // job.place of a queued job, 0 for a task that waits for another node, or heldPlace
-	cohort  *cohort // whose later members the source also stands for, or nil
-	tenant  Service // of the job's tenant, if the sources are ordered by service
-	service float64 // of the job, likewise
+	queuePos      uint64  // job.place of a queued job, 0 for a task that waits for another node, or heldQueuePos
+	cohort        *cohort // whose later members the source also stands for, or nil
+	tenantService Service // of the job's tenant, if the sources are ordered by service
+	jobService    float64 // of the job, likewise
 }
 
-// id is the job's.
-func (s *source) id() JobID {
+// jobID is the job's.
+func (s *taskSource) jobID() JobID {
 	if s.job != nil {
 		return s.job.id
 	}
 	return s.held.id
 }
 
-// keepsFrom reports whether a peer is not to get the source, since it could not start it, or other tasks of its job.
-func (s *source) keepsFrom(p PeerID) bool {
+// excludesPeer reports whether a peer is not to get the source, since it could not start it, or other tasks of its job.
+func (s *taskSource) excludesPeer(p PeerID) bool {
 	switch {
 	case s.job == nil:
-		return s.held.keepsFrom(p, s.lot)
+		return s.held.excludesPeer(p, s.grant)
 	case s.tried != nil:
-		return s.job.missing.avoids(s.tried, p)
+		return s.job.failures.excludesPeer(s.tried, p)
 	}
-	return s.job.now < s.job.missing.stayUntil || slices.Contains(s.job.missing.off, p)
+	return s.job.now < s.job.failures.stayHomeUntil || slices.Contains(s.job.failures.avoidedNodes, p)
 }
 
-// handOver grants a share of the surplus to a peer that offers room: at most half in
+// grantForOffer grants a share of the surplus to a peer that offers room: at most half in
 // estimated time, rounded up to a task, least-served job first (service.go), otherwise oldest first;
 // not more than the offer asks for.
-func (c *Core) handOver(d *downlink, o *standing) (why string, rest time.Duration, ok bool) {
-	if back := c.returnToLender(d.peer, o); back != "" {
+func (c *Core) grantForOffer(d *downlink, o *pendingOffer) (why string, rest time.Duration, ok bool) {
+	if back := c.returnSurplusToGrantor(d.peer, o); back != "" {
 		return back, 0, false
 	}
 	sources, surplus, stays := c.surplusFor(d.peer)
-	if o.Below == 0 && severalCompete(sources) && slices.ContainsFunc(sources, func(s source) bool { return !s.job.competes() }) {
-		sources = withFollowers(sources, d.peer) // the position of a source that does not compete depends on all others
+	if o.Below == 0 && hasCompetingJobs(sources) && slices.ContainsFunc(sources, func(s taskSource) bool { return !s.job.competesForShare() }) {
+		sources = expandCohorts(sources, d.peer) // the position of a source that does not compete depends on all others
 	}
-	slices.SortStableFunc(sources, func(a, b source) int { return cmp.Compare(a.since, b.since) })
-	if sources, o.service = c.orderFor(sources, o.Below); len(sources) == 0 && o.service > 0 {
-		return reasonService, surplus, false
+	slices.SortStableFunc(sources, func(a, b taskSource) int { return cmp.Compare(a.waitingSince, b.waitingSince) })
+	if sources, o.lowestRefusedService = c.orderSources(sources, o.Below); len(sources) == 0 && o.lowestRefusedService > 0 {
+		return reasonServiceAboveLimit, surplus, false
 	}
 	half := surplus - stays/2 // of what cannot run here, all
 	if c.cores == 0 {
@@ -67,74 +67,74 @@ func (c *Core) handOver(d *downlink, o *standing) (why string, rest time.Duratio
 	}
 	offer := o.Offer
 	offer.Free = slices.Clone(o.Free)
-	s := share{c: c, d: d, o: &offer, came: o.came, here: surplus / time.Duration(max(1, c.cores)), stays: stays, time: max(0, min(half, o.Time)), tasks: uint64(o.Tasks), why: reasonNoSurplus}
-	walk(sources, sourceWalker{&s})
-	if len(s.parts) == 0 && o.service > 0 && s.why != reasonProving && s.why != reasonUnsaid {
-		return reasonService, surplus, false // the peer cannot run the jobs below its limit, and may run the others later
+	s := grantBuilder{core: c, link: d, offer: &offer, offeredAt: o.receivedAt, localQueueDelay: surplus / time.Duration(max(1, c.cores)), localWork: stays, workBudget: max(0, min(half, o.Time)), remainingTasks: uint64(o.Tasks), refusalReason: reasonNoSurplus}
+	walkCohorts(sources, sourceWalker{&s})
+	if len(s.parts) == 0 && o.lowestRefusedService > 0 && s.refusalReason != reasonProofPending && s.refusalReason != reasonFilesUnreported {
+		return reasonServiceAboveLimit, surplus, false // the peer cannot run the jobs below its limit, and may run the others later
 	} else if len(s.parts) == 0 {
-		return s.why, surplus, false
+		return s.refusalReason, surplus, false
 	}
-	rest = surplus - s.given
-	c.grant(d, o.N, s.parts, s.holds, rest)
+	rest = surplus - s.grantedWork
+	c.sendGrant(d, o.N, s.parts, s.holds, rest)
 	return "", rest, true
 }
 
 // surplus returns what waits here and may leave, how long it would take one core, and how
 // much of that could start here. The list has only the first member of each cohort.
-func (c *Core) surplus() (list []source, sum, stays time.Duration) { return c.surplusFor("") }
+func (c *Core) surplus() (list []taskSource, sum, stays time.Duration) { return c.surplusFor("") }
 
 // surplusFor is surplus with the tasks of each job in the order in which a peer should get them.
-func (c *Core) surplusFor(p PeerID) (list []source, sum, stays time.Duration) {
-	count := func(s *source, n uint64) {
+func (c *Core) surplusFor(p PeerID) (list []taskSource, sum, stays time.Duration) {
+	count := func(s *taskSource, n uint64) {
 		if s.terms.Where.Local {
 			return // listed, so that the refusal is counted
 		}
-		work := c.est.work(s.terms, n)
+		work := c.estimator.totalRunTime(s.terms, n)
 		if s.cohort != nil {
 			jobs := time.Duration(len(s.cohort.members))
-			work = min(work, maxWork/jobs+1) * jobs
+			work = min(work, maxWorkEstimate/jobs+1) * jobs
 		}
-		sum = min(sum+work, maxWork)
-		if s.stays {
-			stays = min(stays+work, maxWork)
+		sum = min(sum+work, maxWorkEstimate)
+		if s.canRunLocally {
+			stays = min(stays+work, maxWorkEstimate)
 		}
 	}
-	c.straying = slices.DeleteFunc(c.straying, func(j *job) bool { return j.astray.Len() == 0 })
-	for _, j := range c.straying {
-		s := source{since: j.since, terms: &j.terms, job: j}
-		count(&s, min(j.astray.Len(), c.spare(j)))
-		for _, i := range c.strays(j) {
-			s.span, s.tried = Span{i, i + 1}, j.missing.tried[i]
+	c.jobsNeedingOtherNodes = slices.DeleteFunc(c.jobsNeedingOtherNodes, func(j *job) bool { return j.needsOtherNode.Len() == 0 })
+	for _, j := range c.jobsNeedingOtherNodes {
+		s := taskSource{waitingSince: j.submittedAt, terms: &j.terms, job: j}
+		count(&s, min(j.needsOtherNode.Len(), c.allowedTasks(j)))
+		for _, i := range c.tasksForOtherNodes(j) {
+			s.span, s.tried = Span{i, i + 1}, j.failures.triedTasks[i]
 			list = append(list, s)
 		}
 	}
-	for j := range c.distinctJobs() {
-		spare := c.spare(j)
-		if spare -= min(spare, j.astray.Len()); spare == 0 {
+	for j := range c.representativeJobs() {
+		spare := c.allowedTasks(j)
+		if spare -= min(spare, j.needsOtherNode.Len()); spare == 0 {
 			continue
 		}
-		t := c.narrowed(j)
-		if t == &j.wishes.terms {
-			spare = min(spare, j.wishes.batch)
+		t := c.effectiveTerms(j)
+		if t == &j.preferences.terms {
+			spare = min(spare, j.preferences.maxGrantTasks)
 		}
-		s := source{since: j.since, terms: t, job: j, place: j.place, cohort: j.followers(), stays: t.Gang == 0 && c.barredJob(j) == "" && c.equipped(&j.terms)}
+		s := taskSource{waitingSince: j.submittedAt, terms: t, job: j, queuePos: j.queuePos, cohort: j.sharedCohort(), canRunLocally: t.Gang == 0 && c.jobExclusionReason(j) == "" && c.needsOnlyCores(&j.terms)}
 		count(&s, min(j.queue.Len(), spare))
-		most := len(list) + maxParts
-		for r := range j.queuedFor(p) {
-			s.span, s.lacks, s.near = Span{r.Lo, r.Lo + min(r.Len(), spare)}, r.bytes, r.elsewhere
+		most := len(list) + maxPartsPerGrant
+		for r := range j.queuedSpansFor(p) {
+			s.span, s.missingBytes, s.filesElsewhere = Span{r.Lo, r.Lo + min(r.Len(), spare)}, r.missingBytes, r.filesElsewhere
 			spare -= s.span.Len()
 			if list = append(list, s); spare == 0 || len(list) == most {
 				break
 			}
 		}
 	}
-	for _, u := range c.upOrder {
-		for _, h := range u.order {
-			s := source{terms: &h.terms, up: u, held: h, place: heldPlace, stays: c.equipped(&h.terms)}
-			count(&s, h.unstarted)
-			most := len(list) + maxParts
-			for _, q := range h.waiting() {
-				s.since, s.span, s.lot, s.near = q.born, q.Span, q.lot, q.here
+	for _, u := range c.activeUplinks {
+		for _, h := range u.jobList {
+			s := taskSource{terms: &h.terms, uplink: u, held: h, queuePos: heldQueuePos, canRunLocally: c.needsOnlyCores(&h.terms)}
+			count(&s, h.unstartedCount)
+			most := len(list) + maxPartsPerGrant
+			for _, q := range h.unstartedSlots() {
+				s.waitingSince, s.span, s.grant, s.filesElsewhere = q.receivedAt, q.Span, q.grantInfo, q.hasInputFiles
 				if list = append(list, s); len(list) == most {
 					break
 				}
@@ -144,150 +144,150 @@ func (c *Core) surplusFor(p PeerID) (list []source, sum, stays time.Duration) {
 	return list, sum, stays
 }
 
-// returnToLender hands work back when the asking peer has lent it, or is its home: what our free
+// returnSurplusToGrantor hands work back when the asking peer has lent it, or is its home: what our free
 // cores do not take. That peer may have no free core either. So
 // a little work that has just come stays here; otherwise it would go to and fro.
-func (c *Core) returnToLender(p PeerID, o *standing) (why string) {
-	u := c.ups[p]
+func (c *Core) returnSurplusToGrantor(p PeerID, o *pendingOffer) (why string) {
+	u := c.uplinks[p]
 	if u == nil || u.state != linkOpen {
 		return ""
 	}
 	n := uint64(0)
-	for _, h := range u.order {
-		if h.terms.Where.excludes(p, o.Labels) == "" {
-			n += h.unstarted
+	for _, h := range u.jobList {
+		if h.terms.Where.exclusionReason(p, o.Labels) == "" {
+			n += h.unstartedCount
 		}
 	}
-	free := uint64(c.free())
+	free := uint64(c.freeCores())
 	if n <= free {
 		return ""
 	}
 	n -= free
-	since := o.came // work that came after the offer stays: its lender had it, and gave it away
+	since := o.receivedAt // work that came after the offer stays: its lender had it, and gave it away
 	if n <= uint64(c.cores) || o.Cores <= 0 {
 		since = 0
 	}
-	if c.handBack(u, &o.Offer, min((n+1)/2, uint64(o.Tasks)), since) > 0 {
-		return reasonOwn
+	if c.returnToGrantor(u, &o.Offer, min((n+1)/2, uint64(o.Tasks)), since) > 0 {
+		return reasonPeerIsUpstream
 	}
 	return ""
 }
 
 // A share is what one offer gets.
-type share struct {
-	c     *Core
-	d     *downlink
-	o     *Offer
-	time  time.Duration
-	given time.Duration
-	tasks uint64
-	here  time.Duration // until what waits here has started here
-	came  time.Duration // when the offer did
-	stays time.Duration // work that could start here and is not given away
-	blind uint64        // tasks given of jobs with files, though the thief has yet to say what it has, or another peer has these
-	alone bool          // a suspect was taken: nothing else goes with it
-	parts []Part
-	holds []hold
-	why   string
+type grantBuilder struct {
+	core             *Core
+	link             *downlink
+	offer            *Offer
+	workBudget       time.Duration
+	grantedWork      time.Duration
+	remainingTasks   uint64
+	localQueueDelay  time.Duration // until what waits here has started here
+	offeredAt        time.Duration // when the offer did
+	localWork        time.Duration // work that could start here and is not given away
+	coreLimitedTasks uint64        // tasks given of jobs with files, though the thief has yet to say what it has, or another peer has these
+	hasSuspect       bool          // a suspect was taken: nothing else goes with it
+	parts            []Part
+	holds            []hold
+	refusalReason    string
 
-	reached takeStage // by the last call of take
+	lastStage grantStage // by the last call of take
 }
 
-func (s *share) full() bool {
-	return s.alone || s.tasks == 0 || len(s.parts) == maxParts || len(s.parts) > 0 && s.given >= s.time
+func (s *grantBuilder) isFull() bool {
+	return s.hasSuspect || s.remainingTasks == 0 || len(s.parts) == maxPartsPerGrant || len(s.parts) > 0 && s.grantedWork >= s.workBudget
 }
 
-// unfit returns why a source cannot go to this thief.
-func (s *share) unfit(src *source) string {
+// ineligibleReason returns why a source cannot go to this thief.
+func (s *grantBuilder) ineligibleReason(src *taskSource) string {
 	t := src.terms
 	if src.job != nil {
-		if src.keepsFrom(s.d.peer) {
-			return reasonLacks
+		if src.excludesPeer(s.link.peer) {
+			return reasonCannotStartJob
 		}
-		if t.Every > 0 && s.o.Cores <= 0 {
-			return reasonLater
+		if t.Every > 0 && s.offer.Cores <= 0 {
+			return reasonRateNoFreeCore
 		}
-		if why := s.o.unable(s.d.peer, t); why != "" {
+		if why := s.offer.cannotRunReason(s.link.peer, t); why != "" {
 			return why
 		}
-		return s.d.dirOf(src.job.id, t)
+		return s.link.checkDirProof(src.job.id, t)
 	}
-	if why := s.o.unable(s.d.peer, t); why != "" {
+	if why := s.offer.cannotRunReason(s.link.peer, t); why != "" {
 		return why
 	}
 	switch {
-	case src.keepsFrom(s.d.peer):
-		return reasonLacks
-	case src.up.chain(src.held.id, s.d.peer) || src.lot.warrant.Holder == s.d.peer:
-		return reasonOwn
-	case src.lot.depth >= maxDepth:
-		return reasonDepth
-	case src.lot.suspect:
+	case src.excludesPeer(s.link.peer):
+		return reasonCannotStartJob
+	case src.uplink.isUpstreamPeer(src.held.id, s.link.peer) || src.grant.warrant.Holder == s.link.peer:
+		return reasonPeerIsUpstream
+	case src.grant.leaseDepth >= maxLeaseDepth:
+		return reasonMaxDepth
+	case src.grant.suspect:
 		return reasonSuspect
 	case t.Gang > 0:
-		return reasonGang
-	case src.lot.lane.until-s.c.now < minLeft:
-		return reasonLease
+		return reasonGangHomeOnly
+	case src.grant.lane.expiresAt-s.core.now < minLeaseToSubGrant:
+		return reasonLeaseExpiring
 	}
-	return s.d.dirOf(src.held.id, t)
+	return s.link.checkDirProof(src.held.id, t)
 }
 
-// take moves as much of a source as the offer has room for.
-func (s *share) take(src *source) {
-	id := src.id()
-	why := s.unfit(src)
+// addFromSource moves as much of a source as the offer has room for.
+func (s *grantBuilder) addFromSource(src *taskSource) {
+	id := src.jobID()
+	why := s.ineligibleReason(src)
 	if why != "" {
-		s.refuse(src, why)
+		s.recordRefusal(src, why)
 		return
 	}
-	s.reached = checkedRoom
-	e := s.c.est.of(src.terms)
-	unknown := src.job != nil && !src.job.inputs.knows(s.d.peer)
-	near := src.job != nil && src.near
+	s.lastStage = checkedRoom
+	e := s.core.estimator.meanRunTime(src.terms)
+	unknown := src.job != nil && !src.job.inputs.hasPeerReported(s.link.peer)
+	near := src.job != nil && src.filesElsewhere
 	switch {
-	case unknown && s.o.Cores <= 0 && s.c.now < s.came+keepFor:
-		s.c.serveAgain(s.came + keepFor)
-		s.refuse(src, reasonUnsaid)
+	case unknown && s.offer.Cores <= 0 && s.core.now < s.offeredAt+offerDeferTimeout:
+		s.core.serveOffersAt(s.offeredAt + offerDeferTimeout)
+		s.recordRefusal(src, reasonFilesUnreported)
 		return
-	case near && (s.o.Cores <= 0 || len(s.parts) > 0): // it asks again when nothing else is left
-		s.refuse(src, reasonSooner)
+	case near && (s.offer.Cores <= 0 || len(s.parts) > 0): // it asks again when nothing else is left
+		s.recordRefusal(src, reasonSoonerLocally)
 		return
 	}
-	blind := unknown || near || src.job != nil && (s.noPrefetch(src.job, e) || src.terms.Every > 0 || src.terms.Gang > 0 && !s.joins(src.terms))
-	for at := src.span.Lo; at < src.span.Hi && !s.full(); {
-		n := max(1, min(uint64((s.time-s.given)/e), s.tasks))
+	blind := unknown || near || src.job != nil && (s.forbidsPrefetch(src.job, e) || src.terms.Every > 0 || src.terms.Gang > 0 && !s.gangOversubscribes(src.terms))
+	for at := src.span.Lo; at < src.span.Hi && !s.isFull(); {
+		n := max(1, min(uint64((s.workBudget-s.grantedWork)/e), s.remainingTasks))
 		if blind {
-			if s.blind >= uint64(max(1, s.o.Cores)) {
+			if s.coreLimitedTasks >= uint64(max(1, s.offer.Cores)) {
 				return
 			}
-			n = min(n, uint64(max(1, s.o.Cores))-s.blind)
+			n = min(n, uint64(max(1, s.offer.Cores))-s.coreLimitedTasks)
 		}
 		if src.job != nil {
-			if n = min(n, s.c.countedSpare(src.job)); n == 0 {
+			if n = min(n, s.core.allowedByClusterLimits(src.job)); n == 0 {
 				return // another job in this grant has got the last ones
 			}
 		}
-		if takes, short := s.o.takes(src.terms); short == "" {
+		if takes, short := s.offer.capacityFor(src.terms); short == "" {
 			n = min(n, takes)
 		} else {
 			return
 		}
-		if s.o.Cores == coresHeld || s.joins(src.terms) {
-			if n = min(n, s.beside(src)); n == 0 {
+		if s.offer.Cores == allCoresBusy || s.gangOversubscribes(src.terms) {
+			if n = min(n, s.tasksForBusyPeer(src)); n == 0 {
 				return // a peer that waits for nothing else has not been refused
 			}
-		} else if src.stays {
-			if n = min(n, s.sooner(src, e)); n == 0 {
-				s.refuse(src, reasonSooner)
+		} else if src.canRunLocally {
+			if n = min(n, s.tasksSoonerAtThief(src, e)); n == 0 {
+				s.recordRefusal(src, reasonSoonerLocally)
 				return
 			}
 		}
-		s.reached = checkedTasks
+		s.lastStage = checkedTasks
 		part := Span{at, min(src.span.Hi, at+n)}
 		at = part.Hi
 		suspect := false
 		if src.job != nil {
-			clean := src.job.alike(part)
+			clean := src.job.uniformPrefix(part)
 			if suspect = clean.Len() == 0; suspect {
 				if at = part.Lo + 1; len(s.parts) > 0 {
 					continue
@@ -297,91 +297,91 @@ func (s *share) take(src *source) {
 				part, at = clean, clean.Hi
 			}
 		}
-		if src.job != nil && src.job.missing.triedAt(part.Lo, s.d.peer) {
-			s.refuse(src, reasonLacks)
+		if src.job != nil && src.job.failures.taskExcludesPeer(part.Lo, s.link.peer) {
+			s.recordRefusal(src, reasonCannotStartJob)
 			continue
 		}
-		if s.d.refused(s.c.now, id, part) {
-			s.refuse(src, reasonRefused)
-			s.c.serveAgain(s.c.now + refusalLasts)
+		if s.link.recentlyRefused(s.core.now, id, part) {
+			s.recordRefusal(src, reasonRecentlyRefused)
+			s.core.serveOffersAt(s.core.now + refusalTTL)
 			part.Hi = part.Lo + 1 // look at them one by one
-			if at = part.Hi; s.d.refused(s.c.now, id, part) {
+			if at = part.Hi; s.link.recentlyRefused(s.core.now, id, part) {
 				continue
 			}
 		}
 		if j := src.job; j != nil {
-			if part = s.c.grantable(j, s.d, part); part.Len() == 0 {
-				s.refuse(src, j.unmarked())
+			if part = s.core.journaledPrefix(j, s.link, part); part.Len() == 0 {
+				s.recordRefusal(src, j.journalWaitReason())
 				return
 			}
 			at = part.Hi
 		}
-		s.alone = suspect
-		s.add(src, part, suspect)
-		s.given += e * time.Duration(part.Len())
-		if src.stays {
-			s.stays -= e * time.Duration(part.Len())
+		s.hasSuspect = suspect
+		s.addPart(src, part, suspect)
+		s.grantedWork += e * time.Duration(part.Len())
+		if src.canRunLocally {
+			s.localWork -= e * time.Duration(part.Len())
 		}
-		s.tasks -= min(s.tasks, part.Len())
-		s.o.fill(src.terms, part.Len())
+		s.remainingTasks -= min(s.remainingTasks, part.Len())
+		s.offer.subtractResources(src.terms, part.Len())
 		if blind {
-			s.blind += part.Len()
+			s.coreLimitedTasks += part.Len()
 		}
 	}
 }
 
-// joins tells whether tasks are members of gangs that would start there beside what runs.
-func (s *share) joins(t *Terms) bool { return t.Gang > 0 && s.o.Cores <= 0 }
+// gangOversubscribes tells whether tasks are members of gangs that would start there beside what runs.
+func (s *grantBuilder) gangOversubscribes(t *Terms) bool { return t.Gang > 0 && s.offer.Cores <= 0 }
 
-func (s *share) refuse(src *source, why string) {
-	s.why = why
-	if why == reasonProving || why == reasonUnsaid {
+func (s *grantBuilder) recordRefusal(src *taskSource, why string) {
+	s.refusalReason = why
+	if why == reasonProofPending || why == reasonFilesUnreported {
 		return // an answer is outstanding: nothing was refused
 	}
 	if src.cohort != nil {
-		src.cohort.recordRefusal(s.d.peer, why, s.c.now)
+		src.cohort.recordRefusal(s.link.peer, why, s.core.now)
 	}
 	if src.job != nil {
-		src.job.story.refusals.count(s.d.peer, why, src.span.Len(), s.c.now)
+		src.job.log.refusals.record(s.link.peer, why, src.span.Len(), s.core.now)
 	} else {
-		s.c.passes(src.held.id).refusals.count(s.d.peer, why, src.span.Len(), s.c.now)
+		s.core.transitLog(src.held.id).refusals.record(s.link.peer, why, src.span.Len(), s.core.now)
 	}
 }
 
-// add appends a part and its hold, and records the grant.
-func (s *share) add(src *source, span Span, suspect bool) {
-	c, t := s.c, src.terms
-	h := hold{Span: span, fences: t.fences(), suspect: suspect}
+// addPart appends a part and its hold, and records the grant.
+func (s *grantBuilder) addPart(src *taskSource, span Span, suspect bool) {
+	c, t := s.core, src.terms
+	h := hold{Span: span, fenced: t.needsFencing(), suspect: suspect}
 	p := Part{Terms: *t, Suspect: suspect}
 	if j := src.job; j != nil {
-		c.gather(j, span.Lo)
-		p.Terms, p.Fails = j.terms.forHolders(), j.noteAt(span.Lo).Fails
-		h.attempt = j.issue(span.Len())
-		p.Warrant = c.issueWarrant(j.id, span, h.attempt, s.d.peer)
+		c.beginGathering(j, span.Lo)
+		p.Terms, p.Fails = j.terms.withoutHomeFields(), j.noteAt(span.Lo).Fails
+		h.attempt = j.issueAttempt(span.Len())
+		p.Warrant = c.issueWarrant(j.id, span, h.attempt, s.link.peer)
 		p.Depth = 1
 		p.Piece = Piece{j.id, span, h.attempt}
-		p.Not, p.Anyway = j.missing.notFor(span.Lo)
-		p.Here = j.inputs.isAt(s.d.peer, span.Lo)
-		p.Safe = j.safe(span.Lo)
+		p.Not, p.Anyway = j.failures.excludedForTask(span.Lo)
+		p.Here = j.inputs.peerHasFiles(s.link.peer, span.Lo)
+		p.Safe = j.protectedRunTime(span.Lo)
 		c.countHold(j, span)
-		j.tell(entry{Kind: storyGranted, Span: span, Attempt: h.attempt, Peer: s.d.peer, Why: offeredRoom, Choice: s.choice(src)})
+		j.logEvent(logEntry{Kind: logGranted, Span: span, Attempt: h.attempt, Peer: s.link.peer, Why: reasonSpareCapacity, Choice: s.placementEstimates(src)})
 	} else {
-		h.attempt, h.lane = src.lot.attempt, src.lot.lane
-		p.Warrant, p.Depth, p.Fails = src.lot.warrant, src.lot.depth+1, src.lot.fails
-		p.Not, p.Anyway, p.Safe = src.lot.not, src.lot.anyway, src.lot.safe
+		h.attempt, h.lane = src.grant.attempt, src.grant.lane
+		p.Warrant, p.Depth, p.Fails = src.grant.warrant, src.grant.leaseDepth+1, src.grant.failureCount
+		p.Not, p.Anyway, p.Safe = src.grant.excludedNodes, src.grant.ignoreStartFailures, src.grant.protectedTime
 		p.Piece = Piece{src.held.id, span, h.attempt}
-		src.held.each(span, h.attempt, func(q *slot) bool {
-			q.state, q.to = ClaimSub, s.d.peer
+		src.held.updateSlots(span, h.attempt, func(q *slot) bool {
+			q.state, q.subHolder = ClaimSub, s.link.peer
 			return true
 		})
-		c.pass(p.Piece, storyLent, s.d.peer, offeredRoom, s.choice(src))
+		c.logTransitEvent(p.Piece, logSubGranted, s.link.peer, reasonSpareCapacity, s.placementEstimates(src))
 	}
-	if p.Terms.Estimate = c.est.of(t); t.descends() {
+	if p.Terms.Estimate = c.estimator.meanRunTime(t); t.isDescendant() {
 		p.Terms.Hops = c.nextHops(t.Root)
 	}
 	s.parts = append(s.parts, p)
 	s.holds = append(s.holds, h)
 }
 
-// offeredRoom is why a share goes to a peer, for the story.
-const offeredRoom = "it had spare capacity"
+// reasonSpareCapacity is why a share goes to a peer, for the story.
+const reasonSpareCapacity = "it had spare capacity"

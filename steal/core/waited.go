@@ -14,21 +14,21 @@ import (
 // Functions inherit priority too: a child has the weight of the call that waits for it, and starts in its place
 // (slack.go).
 
-// lacksFrom reports whether a tenant's next task lacks a resource, other than cores, that run r holds.
-func (c *machine) lacksFrom(x *tenant, r *running) bool {
-	k := c.short(x.terms, 1, ofCores+1)
-	return k != enough && slices.ContainsFunc(r.holds, func(h holding) bool { return h.of == k })
+// isBlockedByRun reports whether a tenant's next task lacks a resource, other than cores, that run r holds.
+func (c *machine) isBlockedByRun(x *tenant, r *activeRun) bool {
+	k := c.lackingResource(x.terms, 1, resCores+1)
+	return k != noShortage && slices.ContainsFunc(r.resources, func(h resourceUse) bool { return h.resourceIndex == k })
 }
 
-// thawFor thaws a command that holds a resource which the tenant's next task lacks, in place of starting that task. It
+// thawBlockerOf thaws a command that holds a resource which the tenant's next task lacks, in place of starting that task. It
 // reports whether it found such a command and a core for it.
-func (c *machine) thawFor(x *tenant) bool {
-	if c.yielding.runs == 0 || !c.owed(x) { // unless x is owed a core, the command would be frozen again a second later
+func (c *machine) thawBlockerOf(x *tenant) bool {
+	if c.preemption.preemptibleRuns == 0 || !c.isOwedRun(x) { // unless x is owed a core, the command would be frozen again a second later
 		return false
 	}
 	var frozen []Piece
 	for p, r := range c.runs {
-		if r.frozen > 0 && !r.taken && c.lacksFrom(x, r) {
+		if r.frozenAt > 0 && !r.preempted && c.isBlockedByRun(x, r) {
 			frozen = append(frozen, p)
 		}
 	}
@@ -36,15 +36,15 @@ func (c *machine) thawFor(x *tenant) bool {
 		return false
 	}
 	p := slices.MinFunc(frozen, func(a, b Piece) int {
-		return cmp.Or(cmp.Compare(c.runs[a].frozen, c.runs[b].frozen), c.younger(b, a))
+		return cmp.Or(cmp.Compare(c.runs[a].frozenAt, c.runs[b].frozenAt), c.compareYoungestFirst(b, a))
 	})
-	return c.goOn(p)
+	return c.thawRun(p)
 }
 
-// waitedFor returns the tenants that are entitled to a core but lack another resource for their next task.
-func (c *machine) waitedFor() (all []*tenant) {
-	for _, x := range c.board.allWaiting() {
-		if c.short(x.terms, 1, ofCores+1) != enough && c.owed(x) {
+// resourceBlockedTenants returns the tenants that are entitled to a core but lack another resource for their next task.
+func (c *machine) resourceBlockedTenants() (all []*tenant) {
+	for _, x := range c.provider.waitingTenants() {
+		if c.lackingResource(x.terms, 1, resCores+1) != noShortage && c.isOwedRun(x) {
 			all = append(all, x)
 		}
 	}

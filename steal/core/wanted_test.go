@@ -36,7 +36,7 @@ func TestWantedOnce(t *testing.T) {
 	if n := home.Appetite(); n != 0 {
 		t.Errorf("appetite %d beside a backlog", n)
 	}
-	for home.jobOrder[0].committed < 100 {
+	for home.allJobs[0].committedCount < 100 {
 		w.done("home", time.Second)
 		w.done("thief", time.Second)
 		w.pass(10 * time.Millisecond)
@@ -58,7 +58,7 @@ func TestAppetiteLessWhatIsQueued(t *testing.T) {
 	w.submit("home", 3, Terms{Estimate: 10 * time.Microsecond})
 	w.settle()
 	home := w.nodes["home"]
-	queued := int(home.jobOrder[0].queue.Len())
+	queued := int(home.allJobs[0].queue.Len())
 	if n := home.Appetite(); n != max(0, 3-queued) {
 		t.Errorf("appetite %d, while %d tasks wait here", n, queued)
 	}
@@ -71,17 +71,17 @@ func TestWantedAgainAfterABacklog(t *testing.T) {
 	w.members()
 	w.pass(10 * time.Second)
 	home := w.nodes["home"]
-	home.ups["thief"].rtt = 100 * time.Millisecond // so that short tasks stay
+	home.uplinks["thief"].rtt = 100 * time.Millisecond // so that short tasks stay
 	w.submit("home", 5, Terms{Estimate: 2 * time.Millisecond})
 	w.settle()
-	if n := home.Appetite(); n != 0 || len(home.offering) != 1 || len(w.runs["thief"]) > 0 {
-		t.Fatalf("appetite %d, %d offers", n, len(home.offering))
+	if n := home.Appetite(); n != 0 || len(home.offeringPeers) != 1 || len(w.runs["thief"]) > 0 {
+		t.Fatalf("appetite %d, %d offers", n, len(home.offeringPeers))
 	}
 	before := w.wanted("home")
-	for home.jobOrder[0].committed < 4 {
+	for home.allJobs[0].committedCount < 4 {
 		w.done("home", 2*time.Millisecond) // all in the same moment
 	}
-	w.pass(2 * appetiteEvery)
+	w.pass(2 * appetiteInterval)
 	if n := w.wanted("home") - before; n != 1 {
 		t.Errorf("notified %d times after the backlog", n)
 	}

@@ -18,7 +18,7 @@ func TestTheWayLeadsToTheSource(t *testing.T) {
 		{"racks only", 2000, 40, 0, 2, 39 + 49},
 		{"nothing known", 3000, 0, 0, 3, 120},
 		{"large racks", 2000, 500, 0, 3, 120},
-		{"small", crowdFrom - 1, 8, 0, 1, crowdFrom},
+		{"small", minLargeClusterSize - 1, 8, 0, 1, minLargeClusterSize},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			level := func(a, b int) uint8 {
@@ -31,7 +31,7 @@ func TestTheWayLeadsToTheSource(t *testing.T) {
 				return 8
 			}
 			name := func(k int) PeerID { return PeerID(fmt.Sprintf("p%05d", k)) }
-			nears := make(map[int]*near) // of each rack: its members have the same view
+			nears := make(map[int]*memberIndex) // of each rack: its members have the same view
 			asked := make(map[PeerID]int)
 			source := test.nodes / 3
 			next := func(k int) PeerID {
@@ -41,16 +41,16 @@ func TestTheWayLeadsToTheSource(t *testing.T) {
 					rack = 0
 				}
 				if nears[rack] == nil {
-					nears[rack] = new(near)
+					nears[rack] = new(memberIndex)
 					var list []Member
 					for o := range test.nodes {
 						list = append(list, Member{Peer: name(o), Level: level(k, o)})
 					}
-					nears[rack].meet(name(k), list)
+					nears[rack].setMembers(name(k), list)
 				}
-				c.near = *nears[rack]
-				c.thief.believe(0, []Candidate{{Peer: name(source), Level: level(k, source), Surplus: time.Hour}})
-				p, _, ok := c.chooseVictim(c.lends)
+				c.cluster = *nears[rack]
+				c.thief.updateVictims(0, []Candidate{{Peer: name(source), Level: level(k, source), Surplus: time.Hour}})
+				p, _, ok := c.chooseVictim(c.hasGrantedTo)
 				if !ok {
 					t.Fatalf("%d does not ask", k)
 				}
@@ -97,12 +97,12 @@ func aRack(t *testing.T, thieves int) (w *concert, speaker PeerID, others []Peer
 			}
 			list = append(list, m)
 		}
-		w.nodes[id].near.meet(id, list) // no lifelines: no thief has an offer out
+		w.nodes[id].cluster.setMembers(id, list) // no lifelines: no thief has an offer out
 	}
-	w.nodes["home"].inviter = inviter{at: w.now + time.Hour, last: w.now + time.Hour} // and it invites no peer
+	w.nodes["home"].inviter = inviter{nextFullRoundAt: w.now + time.Hour, lastRoundAt: w.now + time.Hour} // and it invites no peer
 	for _, id := range w.order[1:] {
-		w.nodes[id].thief.believe(w.now, []Candidate{{Peer: "home", Level: 8, Surplus: time.Hour}})
-		if p, _, _ := w.nodes[id].chooseVictim(w.nodes[id].lends); p == "home" {
+		w.nodes[id].thief.updateVictims(w.now, []Candidate{{Peer: "home", Level: 8, Surplus: time.Hour}})
+		if p, _, _ := w.nodes[id].chooseVictim(w.nodes[id].hasGrantedTo); p == "home" {
 			speaker = id
 		} else {
 			others = append(others, id)
@@ -151,9 +151,9 @@ func TestAMiddleGathersOutcomes(t *testing.T) {
 			t.Fatalf("%d reports after %d peers have ended something", n, k+1)
 		}
 	}
-	w.pass(gatherFor)
+	w.pass(reportBatchDelay)
 	if n, tasks := reports(); n != 2 || tasks != 2*len(others) {
-		t.Errorf("%d reports of %d tasks after %v", n, tasks, gatherFor)
+		t.Errorf("%d reports of %d tasks after %v", n, tasks, reportBatchDelay)
 	}
 	w.done(others[0], time.Second)
 	w.done(speaker, time.Second)
@@ -176,7 +176,7 @@ func TestAKeptOfferIsAnswered(t *testing.T) {
 			}
 			w.pass(10 * time.Millisecond)
 		}
-		if silent && w.now < begun+keepFor/2 {
+		if silent && w.now < begun+offerDeferTimeout/2 {
 			t.Errorf("given up after %v", w.now-begun)
 		}
 	}
@@ -191,8 +191,8 @@ func TestWaitingMembersFormNoCycle(t *testing.T) {
 	w.pass(10 * time.Millisecond)
 	w.step(speaker, Candidates{})
 	u := w.nodes[speaker].uplinkTo(others[0])
-	u.offer = ask{n: 99}
-	w.nodes[speaker].alarm(w.now)
+	u.offer = ownOffer{number: 99}
+	w.nodes[speaker].wakeAt(w.now)
 	w.pass(10 * time.Millisecond)
 	if got := messages[NoWork](w, others[0], speaker); len(got) != 1 {
 		t.Errorf("a member that waits for the speaker keeps the speaker's offer\n%v", w)
@@ -203,9 +203,9 @@ func TestWaitingMembersFormNoCycle(t *testing.T) {
 func TestAnInvitingPeerIsAskedDirectly(t *testing.T) {
 	w, speaker, others := aRack(t, 3)
 	c := w.nodes[others[0]]
-	c.thief.feeder, c.thief.feedFor, c.thief.fedAt = speaker, speaker, w.now
-	c.invited("home", time.Second)
-	if p, source, ok := c.chooseVictim(c.lends); !ok || p != "home" || source != "home" {
+	c.thief.lastVictim, c.thief.lastStealSource, c.thief.lastStealAt = speaker, speaker, w.now
+	c.handleInvite("home", time.Second)
+	if p, source, ok := c.chooseVictim(c.hasGrantedTo); !ok || p != "home" || source != "home" {
 		t.Errorf("asks %s for the work of %s", p, source)
 	}
 }
@@ -214,14 +214,14 @@ func TestAnInvitingPeerIsAskedDirectly(t *testing.T) {
 func TestTheLastFeederIsAskedAgain(t *testing.T) {
 	w, speaker, others := aRack(t, 4)
 	c, near := w.nodes[others[0]], others[1]
-	c.thief.feeder, c.thief.feedFor, c.thief.fedAt = "home", "home", w.now
+	c.thief.lastVictim, c.thief.lastStealSource, c.thief.lastStealAt = "home", "home", w.now
 	for _, test := range []struct {
 		surplus, later time.Duration
 		want           PeerID
-	}{{time.Second, 0, "home"}, {muchFrom, 0, near}, {time.Second, feedsFor, near}, {0, feedsFor, speaker}} {
+	}{{time.Second, 0, "home"}, {minLargeSurplus, 0, near}, {time.Second, lastVictimTTL, near}, {0, lastVictimTTL, speaker}} {
 		c.now = w.now + test.later
-		c.thief.believe(c.now, []Candidate{{Peer: near, Level: 6, Surplus: test.surplus}})
-		if p, _, ok := c.chooseVictim(c.lends); !ok || p != test.want {
+		c.thief.updateVictims(c.now, []Candidate{{Peer: near, Level: 6, Surplus: test.surplus}})
+		if p, _, ok := c.chooseVictim(c.hasGrantedTo); !ok || p != test.want {
 			t.Errorf("%s has %v, %v after the last grant: asks %s, want %s", near, test.surplus, test.later, p, test.want)
 		}
 	}
@@ -232,10 +232,10 @@ func TestNoMiddleAsksForWhatCannotBeLentOn(t *testing.T) {
 	w, speaker, others := aRack(t, 3)
 	c := w.nodes[speaker]
 	d := c.downlinkTo(others[0])
-	c.thief.feeder, c.thief.feedFor, c.thief.fedAt = "home", "home", c.now
-	for depth := uint8(1); depth <= maxDepth; depth++ {
-		c.thief.fedDepth = depth
-		if c.keepsOffer(d, &standing{came: c.now}) != (depth < maxDepth) {
+	c.thief.lastVictim, c.thief.lastStealSource, c.thief.lastStealAt = "home", "home", c.now
+	for depth := uint8(1); depth <= maxLeaseDepth; depth++ {
+		c.thief.lastStealDepth = depth
+		if c.shouldDeferOffer(d, &pendingOffer{receivedAt: c.now}) != (depth < maxLeaseDepth) {
 			t.Errorf("fed at depth %d", depth)
 		}
 	}
@@ -246,9 +246,9 @@ func TestNothingIsKeptAfterATryInVain(t *testing.T) {
 	w, speaker, others := aRack(t, 3)
 	c := w.nodes[speaker]
 	d := c.downlinkTo(others[0])
-	for tries := range triesBeforeQuiet {
-		c.thief.tries = tries
-		if c.keepsOffer(d, &standing{came: c.now}) != (tries == 0) {
+	for tries := range maxStealTries {
+		c.thief.failedTries = tries
+		if c.shouldDeferOffer(d, &pendingOffer{receivedAt: c.now}) != (tries == 0) {
 			t.Errorf("after %d tries in vain", tries)
 		}
 	}
@@ -256,20 +256,20 @@ func TestNothingIsKeptAfterATryInVain(t *testing.T) {
 
 // TestDemandsStayInBounds, whatever peers report.
 func TestDemandsStayInBounds(t *testing.T) {
-	var n demand
+	var n combinedDemand
 	for range 5 {
 		n.add(&Offer{Cores: 1<<31 - 1, Tasks: 1<<32 - 1, Time: 1<<63 - 1})
 		n.add(&Offer{Cores: -1 << 31, Time: -1 << 63})
 	}
-	if n != (demand{demandMost, demandMost, demandMost * takeAhead}) {
+	if n != (combinedDemand{maxDemand, maxDemand, maxDemand * prefetchHorizon}) {
 		t.Errorf("%+v", n)
 	}
 }
 
 // TestNoMemberIsAGroupOfItsOwn: a member that sees itself nearer than all others is in no nearer group.
 func TestNoMemberIsAGroupOfItsOwn(t *testing.T) {
-	var n near
-	n.meet("b", []Member{{Peer: "a", Level: 8}, {Peer: "b"}, {Peer: "c", Level: 6}})
+	var n memberIndex
+	n.setMembers("b", []Member{{Peer: "a", Level: 8}, {Peer: "b"}, {Peer: "c", Level: 6}})
 	if len(n.groups) != 2 || n.groups[0].level != 6 || len(n.groups[0].members) != 2 || n.groups[1].members != nil {
 		t.Errorf("%+v", n.groups)
 	}

@@ -25,7 +25,7 @@ func bounded(t *testing.T, where Where, change func(*concert)) (ran map[PeerID]i
 		ran[id] = len(runs)
 	}
 	home := w.nodes["home"]
-	return ran, strings.Join(home.Explain(home.jobOrder[0].id, 9), "\n")
+	return ran, strings.Join(home.Explain(home.allJobs[0].id, 9), "\n")
 }
 
 func TestWhereBoundsWhereTasksRun(t *testing.T) {
@@ -72,12 +72,12 @@ func TestMaxRunningHoldsOverTime(t *testing.T) {
 	w.members()
 	w.pass(5 * time.Second)
 	w.submit("home", 30, Terms{Retries: 1, Where: Where{MaxRunning: 3}})
-	job := w.nodes["home"].jobOrder[0]
+	job := w.nodes["home"].allJobs[0]
 	ended := 0
 	for range 60 {
 		w.pass(100 * time.Millisecond)
-		if job.out > 3 {
-			t.Fatalf("%d are out", job.out)
+		if job.outstanding > 3 {
+			t.Fatalf("%d are out", job.outstanding)
 		}
 		w.step("home", HedgeTask{Job: job.id, Index: 0, Peer: "a"})
 		for _, id := range w.order {
@@ -148,7 +148,7 @@ func TestFunctionsMustBeKnown(t *testing.T) {
 		t.Errorf("runs %+v", w.runs)
 	}
 	home := w.nodes["home"]
-	if s := strings.Join(home.Explain(home.jobOrder[0].id, 4), "\n"); !strings.Contains(s, reasonFunction) {
+	if s := strings.Join(home.Explain(home.allJobs[0].id, 4), "\n"); !strings.Contains(s, reasonUnknownFunction) {
 		t.Errorf("not told:\n%s", s)
 	}
 	w.step("b", Functions{[]uint32{FunctionHash("f")}})
@@ -162,10 +162,10 @@ func TestFunctionsMustBeKnown(t *testing.T) {
 func TestFunctionsAreLookedAtByTheThief(t *testing.T) {
 	c := New(Config{ID: "me", Incarnation: 1, Cores: 1, Kinds: []task.Kind{task.KindFunc}}, 0)
 	c.Step(0, Functions{[]uint32{FunctionHash("g")}})
-	if why := c.declines(&uplink{}, &Part{Terms: Terms{Name: "f", Kind: task.KindFunc}}); why != reasonFunction {
+	if why := c.refusalReason(&uplink{}, &Part{Terms: Terms{Name: "f", Kind: task.KindFunc}}); why != reasonUnknownFunction {
 		t.Errorf("declines: %q", why)
 	}
-	if why := c.declines(&uplink{}, &Part{Terms: Terms{Name: "g", Kind: task.KindFunc}}); why != "" {
+	if why := c.refusalReason(&uplink{}, &Part{Terms: Terms{Name: "g", Kind: task.KindFunc}}); why != "" {
 		t.Errorf("declines: %q", why)
 	}
 }
@@ -174,10 +174,10 @@ func TestPauseHoldsBackAndResumes(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"home": 1, "thief": 1})
 	w.members()
 	w.pass(5 * time.Second)
-	w.nodes["thief"].uplinkTo("home").window = 100
+	w.nodes["thief"].uplinkTo("home").stealWindow = 100
 	w.submit("home", 20, Terms{Estimate: time.Millisecond})
 	w.pass(100 * time.Millisecond)
-	job := w.nodes["home"].jobOrder[0]
+	job := w.nodes["home"].allJobs[0]
 	w.step("home", PauseJob{Job: job.id, On: true})
 	w.settle()
 	if n := w.nodes["thief"].Held(); n != uint64(len(w.runs["thief"])) {
@@ -205,7 +205,7 @@ func TestAPausedJobTakesNoRoom(t *testing.T) {
 	w.pass(time.Second)
 	w.submit("home", 20, Terms{})
 	w.done("home", time.Second)
-	job := w.nodes["home"].jobOrder[0].id
+	job := w.nodes["home"].allJobs[0].id
 	w.step("home", PauseJob{Job: job, On: true})
 	w.done("home", time.Second)
 	w.runs["home"] = nil

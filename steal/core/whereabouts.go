@@ -16,15 +16,15 @@ func (c *Core) Running(id JobID, cores func(PeerID) int) (n uint64) {
 	if j == nil {
 		return 0
 	}
-	for _, h := range c.local.held(id) {
-		if !j.waitsForOthers(h.Lo) {
+	for _, h := range c.localHolds.holdsOf(id) {
+		if !j.isWaitingForGang(h.Lo) {
 			n += h.Len()
 		}
 	}
-	for _, d := range c.downList {
+	for _, d := range c.activeDownlinks {
 		there := uint64(0)
-		for _, h := range d.held(id) {
-			if !j.waitsForOthers(h.Lo) {
+		for _, h := range d.holdsOf(id) {
+			if !j.isWaitingForGang(h.Lo) {
 				there += h.Len()
 			}
 		}
@@ -46,29 +46,29 @@ type Whereabout struct {
 // Whereabouts returns the locations of the tasks in s, in index order. It omits tasks that are queued at their home
 // node or unknown to this node. The cost is linear in the number of pieces in s.
 func (c *Core) Whereabouts(id JobID, s Span) (all []Whereabout) {
-	for _, d := range slices.Concat([]*downlink{c.local}, c.downList) {
+	for _, d := range slices.Concat([]*downlink{c.localHolds}, c.activeDownlinks) {
 		if c.jobs[id] == nil {
 			break // sub-granted tasks of other home nodes are found in the slots below
 		}
-		for _, h := range d.held(id) {
-			if both, ok := h.meet(s); ok {
-				all = append(all, Whereabout{Tasks: both, Peer: d.peer, Running: (h.known || h.recorded) && !c.jobs[id].waitsForOthers(h.Lo)})
+		for _, h := range d.holdsOf(id) {
+			if both, ok := h.intersect(s); ok {
+				all = append(all, Whereabout{Tasks: both, Peer: d.peer, Running: (h.knownStarted || h.startRecorded) && !c.jobs[id].isWaitingForGang(h.Lo)})
 			}
 		}
 	}
-	for _, u := range c.upOrder {
-		h := u.held(id)
+	for _, u := range c.activeUplinks {
+		h := u.findJob(id)
 		if h == nil {
 			continue
 		}
-		for k := h.find(s.Lo); k < len(h.slots) && h.slots[k].Lo < s.Hi; k++ {
+		for k := h.searchSlot(s.Lo); k < len(h.slots) && h.slots[k].Lo < s.Hi; k++ {
 			q := &h.slots[k]
-			both, _ := q.meet(s)
+			both, _ := q.intersect(s)
 			switch q.state {
 			case ClaimUnstarted, ClaimRunning:
-				all = append(all, Whereabout{Tasks: both, Peer: c.cfg.ID, Running: q.state == ClaimRunning && !c.waitsAtGate(h.piece(q))})
+				all = append(all, Whereabout{Tasks: both, Peer: c.cfg.ID, Running: q.state == ClaimRunning && !c.isWaitingForGang(h.pieceOf(q))})
 			case ClaimSub:
-				all = append(all, Whereabout{Tasks: both, Peer: q.to})
+				all = append(all, Whereabout{Tasks: both, Peer: q.subHolder})
 			}
 		}
 	}
@@ -92,8 +92,8 @@ type FrozenPiece struct {
 // Frozen returns the pieces that are frozen on this node, in no particular order.
 func (c *machine) Frozen() (all []FrozenPiece) {
 	for p, r := range c.runs {
-		if r.frozen > 0 {
-			all = append(all, FrozenPiece{p, cmp.Or(r.frozenFor.terms.As, r.frozenFor.id.String())})
+		if r.frozenAt > 0 {
+			all = append(all, FrozenPiece{p, cmp.Or(r.frozenFor.terms.As, r.frozenFor.jobID.String())})
 		}
 	}
 	return all

@@ -4,7 +4,7 @@ package core
 // no queue, so a million of them cost one interval of memory and no time in a step.
 
 // taskWithheld is the state of a task that waits for a Release.
-const taskWithheld = taskAstray + 1
+const taskWithheld = taskNeedsOtherNode + 1
 
 type (
 	// Withhold adds N tasks to a job that do not start until they are released. Cancelling the job cancels them too.
@@ -22,24 +22,24 @@ type (
 func (Withhold) event() {}
 func (Release) event()  {}
 
-func (c *home) withhold(ev Withhold) {
+func (c *home) handleWithhold(ev Withhold) {
 	j := c.jobs[ev.Job]
-	if j == nil || j.cancelled || j.past || ev.N == 0 {
+	if j == nil || j.cancelled || j.inherited || ev.N == 0 {
 		return
 	}
 	j.reopen()
-	j.put(Span{j.n, j.n + ev.N}, taskWithheld)
-	j.n += ev.N
+	j.setState(Span{j.taskCount, j.taskCount + ev.N}, taskWithheld)
+	j.taskCount += ev.N
 }
 
-func (c *Core) letStart(ev Release) {
+func (c *Core) releaseWithheld(ev Release) {
 	j := c.jobs[ev.Job]
 	if j == nil {
 		return
 	}
 	for _, r := range j.state.In(ev.Span) {
 		if r.Value == taskWithheld {
-			j.put(r.Span, taskQueued)
+			j.setState(r.Span, taskQueued)
 			c.wakeJob(j)
 		}
 	}

@@ -7,7 +7,7 @@ func TestWithheldTasksStartWhenTheyAreReleased(t *testing.T) {
 	w := newConcert(t, map[PeerID]int{"home": 4})
 	w.submit("home", 0, Terms{})
 	w.settle()
-	id := w.nodes["home"].jobOrder[0].id
+	id := w.nodes["home"].allJobs[0].id
 	w.step("home", Withhold{id, 1_000_000})
 	w.settle()
 	if n := len(w.runs["home"]); n > 0 {
@@ -27,7 +27,7 @@ func TestWithheldTasksStartWhenTheyAreReleased(t *testing.T) {
 	}
 	w.step("home", CancelJob{id})
 	w.settle()
-	if j := w.nodes["home"].jobs[id]; j.committed != j.n {
-		t.Errorf("after a cancel %d of %d tasks have an outcome", j.committed, j.n)
+	if j := w.nodes["home"].jobs[id]; j.committedCount != j.taskCount {
+		t.Errorf("after a cancel %d of %d tasks have an outcome", j.committedCount, j.taskCount)
 	}
 }

@@ -33,14 +33,14 @@ func (s Span) String() string {
 	return fmt.Sprintf("%d-%d", s.Lo, s.Hi-1)
 }
 
-// meet returns the intersection of s and o. ok is false if it is empty.
-func (s Span) meet(o Span) (both Span, ok bool) {
+// intersect returns the intersection of s and o. ok is false if it is empty.
+func (s Span) intersect(o Span) (both Span, ok bool) {
 	both = Span{max(s.Lo, o.Lo), min(s.Hi, o.Hi)}
 	return both, both.Lo < both.Hi
 }
 
-// within reports whether s lies inside o.
-func (s Span) within(o Span) bool { return o.Lo <= s.Lo && s.Hi <= o.Hi }
+// isWithin reports whether s lies inside o.
+func (s Span) isWithin(o Span) bool { return o.Lo <= s.Lo && s.Hi <= o.Hi }
 
 // An Attempt is the fencing token for one try at running a span of tasks. Attempts are numbered per job and per
 // incarnation of the home node, and are never issued twice.
@@ -90,7 +90,7 @@ type Terms struct {
 	Root JobID
 	Hops uint32
 
-	// Only the home node acts on the remaining fields; see forHolders.
+	// Only the home node acts on the remaining fields; see withoutHomeFields.
 	Prefer []string      // "key=value" labels of the nodes that get tasks first (prefer.go)
 	Spread string        // a label key; tasks are spread evenly over its values
 	Near   PeerID        // a node that gets tasks first, as with Prefer; empty means none
@@ -104,13 +104,13 @@ type Terms struct {
 // Where restricts the nodes on which a job's tasks may run. The zero value allows all nodes. The slices are shared and
 // must not be modified.
 type Where struct {
-	Require    []string // "key=value" labels, all of which a node must have
-	On         []PeerID // the only nodes that may run the tasks; empty means any
-	Avoid      []PeerID
-	Local      bool     // run only on the home node
-	MaxRunning uint32   // limit on tasks running at once in the whole cluster; 0 means no limit
-	wishes     []string // preferred labels that are temporarily treated like Require (prefer.go)
-	Dir        *Dir     // working directory to which a peer must prove access before it gets a task, or nil
+	Require         []string // "key=value" labels, all of which a node must have
+	On              []PeerID // the only nodes that may run the tasks; empty means any
+	Avoid           []PeerID
+	Local           bool     // run only on the home node
+	MaxRunning      uint32   // limit on tasks running at once in the whole cluster; 0 means no limit
+	preferredLabels []string // preferred labels that are temporarily treated like Require (prefer.go)
+	Dir             *Dir     // working directory to which a peer must prove access before it gets a task, or nil
 }
 
 // A Dir is a job's working directory. A peer proves that it sees the same directory by reading a secret, Nonce, from a
@@ -124,17 +124,17 @@ type Dir struct {
 // String returns only the path, so that the secret is never printed.
 func (d *Dir) String() string { return d.Path }
 
-// fences reports whether a second running copy of a task could do harm. If so, a holder that is cut off stops the task,
+// needsFencing reports whether a second running copy of a task could do harm. If so, a holder that is cut off stops the task,
 // and its grantor waits for the lease to expire before granting it again.
 //
 // An idempotent command of a durable job is not fenced: its home node may be down, and accepts the outcome when it
 // comes back.
-func (t *Terms) fences() bool {
+func (t *Terms) needsFencing() bool {
 	return t.Kind == task.KindProc && !t.Keep && !(t.Durable && t.Idempotent)
 }
 
-// single reports whether two copies of a task must never run at the same time.
-func (t *Terms) single() bool { return t.fences() && !t.Idempotent }
+// forbidsDuplicates reports whether two copies of a task must never run at the same time.
+func (t *Terms) forbidsDuplicates() bool { return t.needsFencing() && !t.Idempotent }
 
 // defaultCrashLimit is the same as HyperQueue's default.
 const defaultCrashLimit = 5
@@ -156,36 +156,36 @@ const (
 	HolderTTL = 7 * time.Second
 	// BeatEvery is the heartbeat interval of a holder that holds tasks.
 	BeatEvery = time.Second
-	// idleBeatEvery is the heartbeat interval on a channel that has only a standing offer. It is just short enough to
+	// idleHeartbeatInterval is the heartbeat interval on a channel that has only a standing offer. It is just short enough to
 	// keep the lease valid, so that granted tasks can start without another round trip. Failure detection does not
 	// depend on it: the connection and gossip reveal a lost peer sooner.
-	idleBeatEvery = 4 * time.Second
-	// ackPatience is how long a holder waits for a heartbeat's acknowledgement before it reconnects. After three
+	idleHeartbeatInterval = 4 * time.Second
+	// ackTimeout is how long a holder waits for a heartbeat's acknowledgement before it reconnects. After three
 	// seconds, four seconds of the lease remain for a second try.
-	ackPatience = 3 * time.Second
-	// redialMin and redialMax bound the backoff between reconnects.
-	redialMin = 50 * time.Millisecond
-	redialMax = 2 * time.Second
-	// repeatMax is the longest interval between retransmissions of an unacknowledged outcome.
-	repeatMax = 30 * time.Second
-	// giveUpAfter is the default for Config.GiveUp: how long a holder keeps the tasks of a silent home node.
-	giveUpAfter = 10 * time.Minute
-	// keepOutcomes is how long a holder keeps outcomes of durable jobs for an unreachable home node. Their number is
+	ackTimeout = 3 * time.Second
+	// minRedialDelay and maxRedialDelay bound the backoff between reconnects.
+	minRedialDelay = 50 * time.Millisecond
+	maxRedialDelay = 2 * time.Second
+	// maxResendInterval is the longest interval between retransmissions of an unacknowledged outcome.
+	maxResendInterval = 30 * time.Second
+	// defaultGiveUpTimeout is the default for Config.GiveUp: how long a holder keeps the tasks of a silent home node.
+	defaultGiveUpTimeout = 10 * time.Minute
+	// outcomeRetention is how long a holder keeps outcomes of durable jobs for an unreachable home node. Their number is
 	// limited to the tasks that the home node had granted at one time.
-	keepOutcomes = 7 * 24 * time.Hour
-	// lateAfter is how late a step may be before the node assumes that it was frozen.
-	lateAfter = LeaseTTL / 4
-	// maxDepth limits the depth of the tree of leases.
-	maxDepth = 4
-	// maxClaims limits the claims in one frame. At about 100 bytes each, they stay below 64 KiB.
-	maxClaims = 500
-	// maxParts limits the parts in one grant, also to stay below 64 KiB.
-	maxParts = 256
-	// maxReport limits the outcomes or ends in one frame.
-	maxReport = 256
-	// minLeft is how much of its own lease a middle must have left in order to sub-grant tasks.
-	minLeft = 2 * time.Second
-	// startLeft is how much of a lease must be left in order to start a command that the lease's expiry would stop.
+	outcomeRetention = 7 * 24 * time.Hour
+	// freezeThreshold is how late a step may be before the node assumes that it was frozen.
+	freezeThreshold = LeaseTTL / 4
+	// maxLeaseDepth limits the depth of the tree of leases.
+	maxLeaseDepth = 4
+	// maxClaimsPerFrame limits the claims in one frame. At about 100 bytes each, they stay below 64 KiB.
+	maxClaimsPerFrame = 500
+	// maxPartsPerGrant limits the parts in one grant, also to stay below 64 KiB.
+	maxPartsPerGrant = 256
+	// maxReportEntries limits the outcomes or ends in one frame.
+	maxReportEntries = 256
+	// minLeaseToSubGrant is how much of its own lease a middle must have left in order to sub-grant tasks.
+	minLeaseToSubGrant = 2 * time.Second
+	// minLeaseToStart is how much of a lease must be left in order to start a command that the lease's expiry would stop.
 	// With less, the holder waits for the next acknowledgement, which should be on its way.
-	startLeft = BeatEvery
+	minLeaseToStart = BeatEvery
 )

@@ -47,7 +47,7 @@ func (b *bench) obey() {
 			if b.races {
 				state = task.Done
 			}
-			b.step("node", Finished{Piece: e.Piece, State: state, Ran: b.now - b.nodes["node"].runs[e.Piece].since})
+			b.step("node", Finished{Piece: e.Piece, State: state, Ran: b.now - b.nodes["node"].runs[e.Piece].startedAt})
 		}
 	}
 }
@@ -67,11 +67,11 @@ func TestCommandsFreezeForTheShareOfAnother(t *testing.T) {
 	b.submit("peer", 4, Terms{Name: "long", Kind: task.KindProc, Estimate: time.Second, Yield: task.YieldFreeze})
 	b.pass(5 * time.Second)
 	b.submit("node", 20, Terms{Name: "short", Kind: task.KindProc, Estimate: time.Second})
-	b.pass(entitledAfter - entitledEvery)
+	b.pass(oversubscribeDelay - oversubscribeInterval)
 	if len(b.frozen) > 0 {
 		t.Error("they freeze before the other has waited for its share")
 	}
-	b.pass(2 * entitledEvery)
+	b.pass(2 * oversubscribeInterval)
 	for _, p := range b.frozen {
 		if why := b.nodes["node"].ExplainTask(p.Job, p.Lo).Waits; !slices.Contains(why, reasonFrozen("node/1.1")) {
 			t.Errorf("%v is frozen, and the reason is %q", p, why)
@@ -91,8 +91,8 @@ func TestCommandsFreezeForTheShareOfAnother(t *testing.T) {
 	}
 	b.end("node", "long", 9*time.Second)
 	b.pass(time.Second)
-	if r := b.nodes["peer"].jobOrder[0]; r.committed != 4 {
-		t.Errorf("%d of 4 have an outcome", r.committed)
+	if r := b.nodes["peer"].allJobs[0]; r.committedCount != 4 {
+		t.Errorf("%d of 4 have an outcome", r.committedCount)
 	}
 }
 
@@ -108,11 +108,11 @@ func TestAReservationYieldsToATenantBelowItsShare(t *testing.T) {
 	b.submit("node", 1, Terms{Name: "wide", Kind: task.KindProc, Needs: gpus(2), As: "a"})
 	b.pass(time.Second)
 	b.submit("node", 2, Terms{Name: "other", Kind: task.KindProc, Needs: gpus(1), As: "b"})
-	b.pass(takeAfter - takeEvery)
+	b.pass(preemptDelay - preemptInterval)
 	if b.awake("other") > 0 {
 		t.Error("it does not wait for a second")
 	}
-	if b.pass(3 * takeEvery); b.awake("other") != 1 {
+	if b.pass(3 * preemptInterval); b.awake("other") != 1 {
 		t.Errorf("%d of the other tenant run, want one: its share is one of two devices", b.awake("other"))
 	}
 	b.end("node", "one", time.Minute)
@@ -131,11 +131,11 @@ func TestMemoryComesBackFromTheYoungest(t *testing.T) {
 			b.pass(time.Second)
 		}
 		b.submit("node", 1, Terms{Name: "new", Kind: task.KindProc, Needs: task.Resources{Memory: 50}, As: "b"})
-		b.pass(takeAfter - takeEvery)
+		b.pass(preemptDelay - preemptInterval)
 		if len(b.taken) > 0 {
 			t.Error("they end before the other has waited for its share")
 		}
-		b.pass(2 * takeEvery)
+		b.pass(2 * preemptInterval)
 		if n := b.awake("new"); n != 1 || len(b.taken) != 2 || b.taken[0].Job.Seq&3 != 0 || b.taken[1].Job.Seq&3 != 3 {
 			t.Errorf("%d start, %v have given their memory back", n, b.taken)
 		}
@@ -150,9 +150,9 @@ func TestMemoryComesBackFromTheYoungest(t *testing.T) {
 			t.Errorf("races %v: %d run in the end, want %d", races, n, want)
 		}
 		b.end("node", "old", time.Minute)
-		for _, j := range b.nodes["node"].jobOrder {
-			if j.committed != 1 || len(j.notes.In(Span{0, 1})) > 0 {
-				t.Errorf("%v has %d outcomes and is charged %v", j.id, j.committed, j.notes.In(Span{0, 1}))
+		for _, j := range b.nodes["node"].allJobs {
+			if j.committedCount != 1 || len(j.notes.In(Span{0, 1})) > 0 {
+				t.Errorf("%v has %d outcomes and is charged %v", j.id, j.committedCount, j.notes.In(Span{0, 1}))
 			}
 		}
 	}
@@ -165,7 +165,7 @@ func TestAPeersTaskIsTakenBack(t *testing.T) {
 	b.submit("peer", 2, Terms{Name: "peer", Kind: task.KindProc, Needs: gpu, Yield: task.YieldRequeue})
 	b.pass(5 * time.Second)
 	b.submit("node", 1, Terms{Name: "own", Kind: task.KindProc, Needs: gpu})
-	b.pass(takeAfter + takeEvery)
+	b.pass(preemptDelay + preemptInterval)
 	if len(b.taken) != 1 || b.awake("own") != 1 || b.awake("peer") != 1 {
 		t.Fatalf("%v were taken back; %d own and %d of the peer's run", b.taken, b.awake("own"), b.awake("peer"))
 	}
@@ -174,8 +174,8 @@ func TestAPeersTaskIsTakenBack(t *testing.T) {
 	b.end("node", "peer", time.Minute)
 	b.pass(time.Minute)
 	b.end("node", "peer", time.Minute)
-	if j := b.nodes["peer"].jobOrder[0]; j.committed != 2 || len(j.notes.In(Span{0, 2})) > 0 {
-		t.Errorf("%d of 2 have an outcome, charged %v", j.committed, j.notes.In(Span{0, 2}))
+	if j := b.nodes["peer"].allJobs[0]; j.committedCount != 2 || len(j.notes.In(Span{0, 2})) > 0 {
+		t.Errorf("%d of 2 have an outcome, charged %v", j.committedCount, j.notes.In(Span{0, 2}))
 	}
 }
 
@@ -189,7 +189,7 @@ func TestAnOnlyDeviceComesBackToItsOwner(t *testing.T) {
 		b.submit("peer", 1, Terms{Name: "peer", Kind: task.KindProc, Needs: gpus(test.needs), Yield: task.YieldRequeue})
 		b.pass(5 * time.Second)
 		b.submit("node", 1, Terms{Name: "own", Kind: task.KindProc, Needs: gpus(1), Yield: task.YieldRequeue})
-		b.pass(takeAfter + 2*takeEvery)
+		b.pass(preemptDelay + 2*preemptInterval)
 		if len(b.taken) != test.taken || b.awake("own") != test.taken {
 			t.Errorf("%+v: %v were taken back, and %d of the owner's run", test, b.taken, b.awake("own"))
 		}
@@ -235,7 +235,7 @@ func TestATenantKeepsItsCeilingAndHasItsMinimum(t *testing.T) {
 		t.Errorf("%d run on the other 3 cores", n)
 	}
 	b.submit("node", 10, Terms{Name: "home", Kind: task.KindProc, As: "home"})
-	b.pass(entitledAfter + 2*entitledEvery)
+	b.pass(oversubscribeDelay + 2*oversubscribeInterval)
 	if n := b.awake("home"); n != 2 {
 		t.Errorf("after a second %d run of a tenant that has 2 cores guaranteed", n)
 	}
@@ -276,7 +276,7 @@ func TestAFrozenCommandGoesOnForTheTenantThatWaitsForIt(t *testing.T) {
 		t.Fatal("none is frozen for the share of another tenant")
 	}
 	b.submit("node", 1, Terms{Name: "waits", Kind: task.KindProc, Needs: gpu, As: "c"})
-	if b.pass(entitledAfter + 2*entitledEvery); len(b.frozen) > 0 {
+	if b.pass(oversubscribeDelay + 2*oversubscribeInterval); len(b.frozen) > 0 {
 		t.Fatal("it stays frozen, and another tenant waits for its device")
 	}
 	b.end("node", "other", time.Minute)
@@ -292,7 +292,7 @@ func TestAFrozenCommandGoesOnForTheTenantThatWaitsForIt(t *testing.T) {
 		t.Errorf("it is frozen again, %d times, and another tenant waits for its device", froze-1)
 	}
 	b.end("node", "holds", time.Minute)
-	if b.pass(entitledAfter + 2*entitledEvery); b.awake("waits") != 1 {
+	if b.pass(oversubscribeDelay + 2*oversubscribeInterval); b.awake("waits") != 1 {
 		t.Error("the device is free, and its task does not start")
 	}
 }

@@ -2,7 +2,7 @@ package wire
 
 import "errors"
 
-var errMalformed = &badRecord{errors.New("malformed record")}
+var errMalformed = &decodeError{errors.New("malformed record")}
 
 // Garbage is the error for data that no correct peer of this protocol version would send. The driver closes the stream
 // and counts the error.
@@ -13,16 +13,16 @@ func (g Garbage) Error() string { return "wire: " + string(g) }
 // IsGarbage reports whether an error is the peer's fault: its record is malformed, too long, or out of place.
 func IsGarbage(err error) bool {
 	var g Garbage
-	var bad *badRecord
+	var bad *decodeError
 	var long *TooLong
 	return errors.As(err, &g) || errors.As(err, &bad) || errors.As(err, &long)
 }
 
-// A badRecord is the error for a record that cannot be decoded.
-type badRecord struct{ err error }
+// A decodeError is the error for a record that cannot be decoded.
+type decodeError struct{ err error }
 
-func (b *badRecord) Error() string { return "wire: " + b.err.Error() }
-func (b *badRecord) Unwrap() error { return b.err }
+func (b *decodeError) Error() string { return "wire: " + b.err.Error() }
+func (b *decodeError) Unwrap() error { return b.err }
 
 // Limits of records, for readers and writers.
 const (
@@ -35,19 +35,19 @@ const (
 	// stream do not wait long.
 	MaxChunk = 256 << 10
 
-	maxDepth   = 16
-	maxName    = 256  // bytes in the name of a peer, label, kind or function
-	maxText    = 1024 // bytes in a reason; the writer truncates longer text
-	maxPath    = 4096
-	maxClaims  = 4096 // per frame; core sends at most 500
-	maxParts   = 1024 // per grant; core sends at most 256
-	maxReports = 1024 // outcomes or ends per report; core sends at most 256
-	maxLanes   = 4096
-	maxValues  = 4096 // per outcome; core starts at most 64 tasks together
-	maxLabels  = 256
-	maxPeers   = 1024 // peers that one job names
-	maxHashes  = 8192 // function hashes in an offer
-	maxBodies  = 8192
-	maxBack    = 16   // recent peers that a writer searches for a back reference
-	maxNames   = 4096 // names that a reader keeps interned
+	maxNestingDepth   = 16
+	maxNameLen        = 256  // bytes in the name of a peer, label, kind or function
+	maxTextLen        = 1024 // bytes in a reason; the writer truncates longer text
+	maxPathLen        = 4096
+	maxClaims         = 4096 // per frame; core sends at most 500
+	maxParts          = 1024 // per grant; core sends at most 256
+	maxReports        = 1024 // outcomes or ends per report; core sends at most 256
+	maxLanes          = 4096
+	maxValues         = 4096 // per outcome; core starts at most 64 tasks together
+	maxLabels         = 256
+	maxPeers          = 1024 // peers that one job names
+	maxFunctionHashes = 8192 // function hashes in an offer
+	maxBodies         = 8192
+	maxPeerBackRefs   = 16   // recent peers that a writer searches for a back reference
+	maxInternedNames  = 4096 // names that a reader keeps interned
 )

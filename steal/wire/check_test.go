@@ -84,7 +84,7 @@ func FuzzDecode(f *testing.F) {
 		if err != nil {
 			t.Fatalf("%+v cannot be written: %v", r, err)
 		}
-		back, err := d.Decode(again[lengthSize:])
+		back, err := d.Decode(again[lengthPrefixSize:])
 		if err != nil {
 			t.Fatalf("%+v cannot be read again: %v", r, err)
 		}

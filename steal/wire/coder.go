@@ -11,65 +11,65 @@ import (
 // A coder writes or reads one record at a time. It is not safe for concurrent use.
 type coder struct {
 	pack.Coder
-	peers []core.PeerID     // peers in the current record, in order of appearance
-	names map[string]string // interned names; names are short and have few distinct values
+	seenPeers     []core.PeerID     // peers in the current record, in order of appearance
+	internedNames map[string]string // interned names; names are short and have few distinct values
 
-	fields int // number of fields after the tag in the record being read
+	recordFieldCount int // number of fields after the tag in the record being read
 }
 
-// name codes a short string. Unlike Text, it fails instead of truncating.
-func (c *coder) name(s *string) {
+// codeName codes a short string. Unlike Text, it fails instead of truncating.
+func (c *coder) codeName(s *string) {
 	if c.Reading {
-		*s = c.interned(c.Raw(maxName))
+		*s = c.intern(c.Raw(maxNameLen))
 		return
 	}
-	if len(*s) > maxName {
-		c.Failf("a name is %d bytes long, and the limit is %d", len(*s), maxName)
+	if len(*s) > maxNameLen {
+		c.Failf("a name is %d bytes long, and the limit is %d", len(*s), maxNameLen)
 	}
-	c.Text(s, maxName)
+	c.Text(s, maxNameLen)
 }
 
-func (c *coder) interned(b []byte) string {
-	if s, ok := c.names[string(b)]; ok {
+func (c *coder) intern(b []byte) string {
+	if s, ok := c.internedNames[string(b)]; ok {
 		return s
 	}
-	if len(c.names) >= maxNames || c.names == nil {
-		c.names = make(map[string]string)
+	if len(c.internedNames) >= maxInternedNames || c.internedNames == nil {
+		c.internedNames = make(map[string]string)
 	}
 	s := string(b)
-	c.names[s] = s
+	c.internedNames[s] = s
 	return s
 }
 
-func (c *coder) taskKind(k *task.Kind) { c.name((*string)(k)) }
+func (c *coder) codeTaskKind(k *task.Kind) { c.codeName((*string)(k)) }
 
-// peer codes a peer ID. The ID is written in full the first time, and as an index into c.peers if it recurs within the
-// last maxBack entries.
-func (c *coder) peer(p *core.PeerID) {
+// codePeer codes a peer ID. The ID is written in full the first time, and as an index into c.peers if it recurs within the
+// last maxPeerBackRefs entries.
+func (c *coder) codePeer(p *core.PeerID) {
 	if !c.Reading {
-		for k := len(c.peers) - 1; k >= max(0, len(c.peers)-maxBack); k-- {
-			if c.peers[k] == *p {
+		for k := len(c.seenPeers) - 1; k >= max(0, len(c.seenPeers)-maxPeerBackRefs); k-- {
+			if c.seenPeers[k] == *p {
 				c.B = pack.AppendUint(c.B, uint64(k))
 				return
 			}
 		}
 	} else if pack.HeadOf(c.B).Kind == pack.Uint {
 		k := uint32(math.MaxUint32)
-		if c.U32(&k); int64(k) < int64(len(c.peers)) {
-			*p = c.peers[k]
+		if c.U32(&k); int64(k) < int64(len(c.seenPeers)) {
+			*p = c.seenPeers[k]
 		} else {
-			c.Failf("a message refers to peer %d, but lists only %d peers", k, len(c.peers))
+			c.Failf("a message refers to peer %d, but lists only %d peers", k, len(c.seenPeers))
 		}
 		return
 	}
-	c.name((*string)(p))
-	c.peers = append(c.peers, *p)
+	c.codeName((*string)(p))
+	c.seenPeers = append(c.seenPeers, *p)
 }
 
-// value codes a byte string as an element of a list.
-func (c *coder) value(b *[]byte) { c.Bytes(b, MaxData) }
+// codeBytes codes a byte string as an element of a list.
+func (c *coder) codeBytes(b *[]byte) { c.Bytes(b, MaxData) }
 
-// list codes a slice of at most most elements, each of which takes at least each bytes on the wire.
-func list[T any](c *coder, s *[]T, most, each int, element func(*coder, *T)) {
+// codeList codes a slice of at most most elements, each of which takes at least each bytes on the wire.
+func codeList[T any](c *coder, s *[]T, most, each int, element func(*coder, *T)) {
 	pack.List(c, s, most, each, element)
 }

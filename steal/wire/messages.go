@@ -40,7 +40,7 @@ const (
 )
 
 // A kind is how messages or records of one type are written and read.
-type kind struct {
+type recordCodec struct {
 	tag  uint64
 	typ  reflect.Type
 	code func(c *coder, v any) any // writes v, or reads and returns a value
@@ -48,36 +48,36 @@ type kind struct {
 
 // A later is an optional field that was added to T after the first release. says reports whether the field is set;
 // trailing fields that are not set are omitted.
-type later[T any] struct {
-	says func(*T) bool
-	code func(*coder, *T)
+type optionalField[T any] struct {
+	isSet func(*T) bool
+	code  func(*coder, *T)
 }
 
-// service returns the later field that carries a core.Service.
-func service[T any](of func(*T) *core.Service) later[T] {
-	return later[T]{func(m *T) bool { return *of(m) > 0 }, func(c *coder, m *T) { c.U32((*uint32)(of(m))) }}
+// serviceField returns the later field that carries a core.Service.
+func serviceField[T any](of func(*T) *core.Service) optionalField[T] {
+	return optionalField[T]{func(m *T) bool { return *of(m) > 0 }, func(c *coder, m *T) { c.U32((*uint32)(of(m))) }}
 }
 
-// weight returns the later field that carries a core.Weight.
-func weight[T any](of func(*T) *core.Weight) later[T] {
-	return later[T]{func(m *T) bool { return *of(m) > 0 }, func(c *coder, m *T) { c.U32((*uint32)(of(m))) }}
+// weightField returns the later field that carries a core.Weight.
+func weightField[T any](of func(*T) *core.Weight) optionalField[T] {
+	return optionalField[T]{func(m *T) bool { return *of(m) > 0 }, func(c *coder, m *T) { c.U32((*uint32)(of(m))) }}
 }
 
-// kindOf returns the kind for T. code handles the given number of required fields, and more lists the optional fields
+// newRecordCodec returns the kind for T. code handles the given number of required fields, and more lists the optional fields
 // that follow them.
-func kindOf[T any](tag uint64, fields int, code func(*coder, *T), more ...later[T]) kind {
-	return kind{tag, reflect.TypeFor[T](), func(c *coder, v any) any {
+func newRecordCodec[T any](tag uint64, fields int, code func(*coder, *T), more ...optionalField[T]) recordCodec {
+	return recordCodec{tag, reflect.TypeFor[T](), func(c *coder, v any) any {
 		var m T
 		later := 0
 		if !c.Reading {
 			m = v.(T)
 			for k, f := range more {
-				if f.says(&m) {
+				if f.isSet(&m) {
 					later = k + 1
 				}
 			}
 		}
-		later = c.begin(tag, fields, later)
+		later = c.beginFields(tag, fields, later)
 		code(c, &m)
 		for _, f := range more[:min(later, len(more))] {
 			f.code(c, &m)
@@ -90,126 +90,126 @@ func kindOf[T any](tag uint64, fields int, code func(*coder, *T), more ...later[
 	}}
 }
 
-// byTag and byType find the kinds of all messages and records.
+// codecByTag and codecByType find the kinds of all messages and records.
 var (
-	byTag  = make(map[uint64]*kind)
-	byType = make(map[reflect.Type]*kind)
+	codecByTag  = make(map[uint64]*recordCodec)
+	codecByType = make(map[reflect.Type]*recordCodec)
 )
 
 func init() {
-	claims := func(c *coder, claims *[]core.Claim, more *bool) { c.claims(claims); c.Bool(more) }
-	for _, k := range []kind{
-		kindOf(tagHello, 2, func(c *coder, m *core.Hello) { claims(c, &m.Claims, &m.More) }),
-		kindOf(tagBeat, 6, (*coder).beat, beatDescendants),
-		kindOf(tagPage, 2, func(c *coder, m *core.Page) { claims(c, &m.Claims, &m.More) }),
-		kindOf(tagReport, 2, (*coder).report),
-		kindOf(tagStartAsk, 1, func(c *coder, m *core.StartAsk) { c.piece(&m.Piece) }),
-		kindOf(tagOffer, 10, (*coder).offer, later[core.Offer]{
+	claims := func(c *coder, claims *[]core.Claim, more *bool) { c.codeClaims(claims); c.Bool(more) }
+	for _, k := range []recordCodec{
+		newRecordCodec(tagHello, 2, func(c *coder, m *core.Hello) { claims(c, &m.Claims, &m.More) }),
+		newRecordCodec(tagBeat, 6, (*coder).codeBeat, beatDescendantsField),
+		newRecordCodec(tagPage, 2, func(c *coder, m *core.Page) { claims(c, &m.Claims, &m.More) }),
+		newRecordCodec(tagReport, 2, (*coder).codeReport),
+		newRecordCodec(tagStartAsk, 1, func(c *coder, m *core.StartAsk) { c.codePiece(&m.Piece) }),
+		newRecordCodec(tagOffer, 10, (*coder).codeOffer, optionalField[core.Offer]{
 			func(m *core.Offer) bool { return len(m.Free) > 0 || m.Below > 0 },
-			func(c *coder, m *core.Offer) { list(c, &m.Free, task.MaxNamed+1, 3, (*coder).need) },
-		}, service(func(m *core.Offer) *core.Service { return &m.Below }), offerOccupants),
-		kindOf(tagWithdraw, 1, func(c *coder, m *core.Withdraw) { c.U64(&m.N) }),
-		kindOf(tagProof, 4, (*coder).proof),
-		kindOf(tagAck, 3, (*coder).ack, service(func(m *core.Ack) *core.Service { return &m.Service }), ackJobs),
-		kindOf(tagGrant, 6, (*coder).grant, service(func(m *core.Grant) *core.Service { return &m.Service }),
-			weight(func(m *core.Grant) *core.Weight { return &m.Weight })),
-		kindOf(tagDrop, 1, func(c *coder, m *core.Drop) { c.pieces(&m.Pieces) }),
-		kindOf(tagGone, 1, func(c *coder, m *core.Gone) { c.pieces(&m.Pieces) }),
-		kindOf(tagRecorded, 1, func(c *coder, m *core.Recorded) { c.pieces(&m.Pieces) }),
-		kindOf(tagStartOK, 1, func(c *coder, m *core.StartOK) { c.piece(&m.Piece) }, later[core.StartOK]{
+			func(c *coder, m *core.Offer) { codeList(c, &m.Free, task.MaxNamed+1, 3, (*coder).codeNeed) },
+		}, serviceField(func(m *core.Offer) *core.Service { return &m.Below }), offerOccupantsField),
+		newRecordCodec(tagWithdraw, 1, func(c *coder, m *core.Withdraw) { c.U64(&m.N) }),
+		newRecordCodec(tagProof, 4, (*coder).codeProof),
+		newRecordCodec(tagAck, 3, (*coder).codeAck, serviceField(func(m *core.Ack) *core.Service { return &m.Service }), ackJobsField),
+		newRecordCodec(tagGrant, 6, (*coder).codeGrant, serviceField(func(m *core.Grant) *core.Service { return &m.Service }),
+			weightField(func(m *core.Grant) *core.Weight { return &m.Weight })),
+		newRecordCodec(tagDrop, 1, func(c *coder, m *core.Drop) { c.codePieces(&m.Pieces) }),
+		newRecordCodec(tagGone, 1, func(c *coder, m *core.Gone) { c.codePieces(&m.Pieces) }),
+		newRecordCodec(tagRecorded, 1, func(c *coder, m *core.Recorded) { c.codePieces(&m.Pieces) }),
+		newRecordCodec(tagStartOK, 1, func(c *coder, m *core.StartOK) { c.codePiece(&m.Piece) }, optionalField[core.StartOK]{
 			func(m *core.StartOK) bool { return len(m.Hosts) > 0 }, // the nodes of a gang
-			func(c *coder, m *core.StartOK) { list(c, &m.Hosts, maxGang, 1, (*coder).peer) },
+			func(c *coder, m *core.StartOK) { codeList(c, &m.Hosts, maxGangHosts, 1, (*coder).codePeer) },
 		}),
-		kindOf(tagRecall, 1, func(c *coder, m *core.Recall) { c.pieces(&m.Pieces) }),
-		kindOf(tagRefused, 0, func(*coder, *core.Refused) {}),
-		kindOf(tagNoWork, 3, (*coder).noWork, service(func(m *core.NoWork) *core.Service { return &m.Service }),
-			weight(func(m *core.NoWork) *core.Weight { return &m.Weight })),
-		kindOf(tagNews, 4, (*coder).news),
-		kindOf(tagChallenge, 4, (*coder).challenge),
-		kindOf(tagInvite, 1, func(c *coder, m *core.Invite) { c.Duration(&m.Surplus) }, service(func(m *core.Invite) *core.Service { return &m.Service }), inviteReclaim),
+		newRecordCodec(tagRecall, 1, func(c *coder, m *core.Recall) { c.codePieces(&m.Pieces) }),
+		newRecordCodec(tagRefused, 0, func(*coder, *core.Refused) {}),
+		newRecordCodec(tagNoWork, 3, (*coder).codeNoWork, serviceField(func(m *core.NoWork) *core.Service { return &m.Service }),
+			weightField(func(m *core.NoWork) *core.Weight { return &m.Weight })),
+		newRecordCodec(tagNews, 4, (*coder).codeNews),
+		newRecordCodec(tagChallenge, 4, (*coder).codeChallenge),
+		newRecordCodec(tagInvite, 1, func(c *coder, m *core.Invite) { c.Duration(&m.Surplus) }, serviceField(func(m *core.Invite) *core.Service { return &m.Service }), inviteReclaimField),
 
-		kindOf(tagHeader, 3, (*coder).header),
-		kindOf(tagBodies, 4, (*coder).bodies),
-		kindOf(tagFetch, 6, (*coder).fetch),
-		kindOf(tagMissing, 4, (*coder).missing),
-		kindOf(tagChunk, 9, (*coder).chunk),
+		newRecordCodec(tagHeader, 3, (*coder).codeHeader),
+		newRecordCodec(tagBodies, 4, (*coder).codeBodies),
+		newRecordCodec(tagFetch, 6, (*coder).codeFetch),
+		newRecordCodec(tagMissing, 4, (*coder).codeMissing),
+		newRecordCodec(tagChunk, 9, (*coder).codeChunk),
 	} {
-		byTag[k.tag], byType[k.typ] = &k, &k
+		codecByTag[k.tag], codecByType[k.typ] = &k, &k
 	}
 }
 
-func (c *coder) beat(m *core.Beat) {
+func (c *coder) codeBeat(m *core.Beat) {
 	c.U64(&m.N)
 	c.U64(&m.Applied)
 	c.U64(&m.Digest)
 	c.Bool(&m.Full)
-	c.claims(&m.Claims)
+	c.codeClaims(&m.Claims)
 	c.Bool(&m.More)
 }
 
-func (c *coder) report(m *core.Report) {
-	list(c, &m.Outcomes, maxReports, leastOutcome, (*coder).outcome)
-	list(c, &m.Ends, maxReports, leastEnd, (*coder).end)
+func (c *coder) codeReport(m *core.Report) {
+	codeList(c, &m.Outcomes, maxReports, minOutcomeSize, (*coder).codeOutcome)
+	codeList(c, &m.Ends, maxReports, minEndSize, (*coder).codeEnd)
 }
 
-func (c *coder) offer(m *core.Offer) {
+func (c *coder) codeOffer(m *core.Offer) {
 	c.U64(&m.N)
 	c.Bool(&m.Standing)
 	c.I32(&m.Cores)
 	c.U32(&m.Tasks)
 	c.Duration(&m.Time)
 	c.I64(&m.Memory)
-	list(c, &m.Kinds, maxLabels, 1, (*coder).taskKind)
-	list(c, &m.Labels, maxLabels, 1, (*coder).name)
-	list(c, &m.Functions, maxHashes, 1, (*coder).U32)
+	codeList(c, &m.Kinds, maxLabels, 1, (*coder).codeTaskKind)
+	codeList(c, &m.Labels, maxLabels, 1, (*coder).codeName)
+	codeList(c, &m.Functions, maxFunctionHashes, 1, (*coder).U32)
 	c.Duration(&m.Waiting)
 }
 
-// maxGang bounds the nodes in a StartOK.
-const maxGang = 1024
+// maxGangHosts bounds the nodes in a StartOK.
+const maxGangHosts = 1024
 
-func (c *coder) need(n *task.Need) {
+func (c *coder) codeNeed(n *task.Need) {
 	x := c.Open(2)
-	c.name(&n.Name)
+	c.codeName(&n.Name)
 	c.I64((*int64)(&n.Amount))
 	c.Close(x)
 }
 
-func (c *coder) proof(m *core.Proof) {
-	c.job(&m.Job)
+func (c *coder) codeProof(m *core.Proof) {
+	c.codeJob(&m.Job)
 	c.Fixed(m.MAC[:])
-	c.Text(&m.Refused, maxText)
+	c.Text(&m.Refused, maxTextLen)
 }
 
-func (c *coder) ack(m *core.Ack) {
+func (c *coder) codeAck(m *core.Ack) {
 	c.U64(&m.Beat)
-	c.lanes(&m.Lanes)
+	c.codeLanes(&m.Lanes)
 	c.Bool(&m.Sync)
 }
 
-func (c *coder) grant(m *core.Grant) {
+func (c *coder) codeGrant(m *core.Grant) {
 	c.U64(&m.N)
 	c.U64(&m.Offer)
-	c.parts(&m.Parts) // two fields: jobs and parts
-	c.lanes(&m.Lanes)
+	c.codeParts(&m.Parts) // two fields: jobs and parts
+	c.codeLanes(&m.Lanes)
 	c.Duration(&m.Rest)
 }
 
-func (c *coder) noWork(m *core.NoWork) {
+func (c *coder) codeNoWork(m *core.NoWork) {
 	c.U64(&m.Offer)
-	c.Text(&m.Reason, maxText)
-	list(c, &m.Ask, maxPeers, 1, (*coder).peer)
+	c.Text(&m.Reason, maxTextLen)
+	codeList(c, &m.Ask, maxPeers, 1, (*coder).codePeer)
 }
 
-func (c *coder) news(m *core.News) {
-	c.peer(&m.Source)
+func (c *coder) codeNews(m *core.News) {
+	c.codePeer(&m.Source)
 	c.U64(&m.Event)
 	c.U8(&m.Hops)
 	c.Duration(&m.Rest)
 }
 
-func (c *coder) challenge(m *core.Challenge) {
-	c.job(&m.Job)
-	c.path(&m.Path)
-	c.name(&m.File)
+func (c *coder) codeChallenge(m *core.Challenge) {
+	c.codeJob(&m.Job)
+	c.codePath(&m.Path)
+	c.codeName(&m.File)
 }

@@ -39,10 +39,10 @@ func (v Versions) String() string {
 	return fmt.Sprintf("versions %d to %d", v.Oldest, v.Newest)
 }
 
-const magic = "filch\x00\x00"
+const prefaceMagic = "filch\x00\x00"
 
 // prefaceSize is the size of the magic string, version, incarnation and epoch. It is equal in all versions.
-const prefaceSize = len(magic) + 1 + 8 + 8
+const prefaceSize = len(prefaceMagic) + 1 + 8 + 8
 
 // A Preface begins each direction of a stream. The peer that opens the stream chooses the version, and the other peer
 // answers with that version. If it does not support the version, it answers with its newest and closes the stream.
@@ -53,7 +53,7 @@ type Preface struct {
 
 // AppendIn appends the preface of a stream in the given version.
 func (p Preface) AppendIn(b []byte, version uint8) []byte {
-	b = append(b, magic...)
+	b = append(b, prefaceMagic...)
 	b = append(b, version)
 	b = binary.BigEndian.AppendUint64(b, p.Inc)
 	return binary.BigEndian.AppendUint64(b, p.Epoch)
@@ -70,14 +70,14 @@ func (v *VersionError) Error() string {
 // does not include that version.
 func ReadPrefaceIn(r io.Reader, spoken Versions) (p Preface, version uint8, err error) {
 	var b [prefaceSize]byte
-	if _, err := io.ReadFull(r, b[:len(magic)+1]); err != nil {
+	if _, err := io.ReadFull(r, b[:len(prefaceMagic)+1]); err != nil {
 		return p, 0, fmt.Errorf("wire: cannot read the protocol header from the peer: %w", err)
 	}
-	if string(b[:len(magic)]) != magic {
+	if string(b[:len(prefaceMagic)]) != prefaceMagic {
 		return p, 0, Garbage("the stream does not begin with filch's protocol header")
 	}
-	version = b[len(magic)]
-	rest := b[len(magic)+1:]
+	version = b[len(prefaceMagic)]
+	rest := b[len(prefaceMagic)+1:]
 	if !spoken.Has(version) {
 		return p, version, &VersionError{Theirs: Versions{version, version}, Ours: spoken}
 	}

@@ -79,34 +79,34 @@ func (Fetch) record()   {}
 func (Missing) record() {}
 func (Chunk) record()   {}
 
-func (c *coder) header(r *Header) {
-	c.job(&r.Job)
+func (c *coder) codeHeader(r *Header) {
+	c.codeJob(&r.Job)
 	c.Bytes(&r.Data, MaxData)
 }
 
-func (c *coder) bodies(r *Bodies) {
-	c.job(&r.Job)
+func (c *coder) codeBodies(r *Bodies) {
+	c.codeJob(&r.Job)
 	c.U64(&r.Lo)
-	list(c, &r.Data, maxBodies, 1, (*coder).value)
+	codeList(c, &r.Data, maxBodies, 1, (*coder).codeBytes)
 }
 
-func (c *coder) fetch(r *Fetch) {
+func (c *coder) codeFetch(r *Fetch) {
 	c.U64(&r.N)
-	c.job(&r.Job)
-	c.span(&r.Span)
+	c.codeJob(&r.Job)
+	c.codeSpan(&r.Span)
 	c.Bool(&r.Header)
 }
 
-func (c *coder) missing(r *Missing) {
+func (c *coder) codeMissing(r *Missing) {
 	c.U64(&r.N)
-	c.job(&r.Job)
-	c.Text(&r.Why, maxText)
+	c.codeJob(&r.Job)
+	c.Text(&r.Why, maxTextLen)
 }
 
-func (c *coder) chunk(r *Chunk) {
-	c.job(&r.Job)
+func (c *coder) codeChunk(r *Chunk) {
+	c.codeJob(&r.Job)
 	c.U64(&r.Index)
-	c.attempt(&r.Attempt)
+	c.codeAttempt(&r.Attempt)
 	c.U8(&r.Name)
 	c.I64(&r.Offset)
 	if r.Offset < 0 {
@@ -116,10 +116,10 @@ func (c *coder) chunk(r *Chunk) {
 	c.Bytes(&r.Data, MaxChunk)
 }
 
-// frameFields is the length of a frame's array: [tag, incarnation, session, epoch, seq, data, more, outputs, message].
-const frameFields = 9
+// frameFieldCount is the length of a frame's array: [tag, incarnation, session, epoch, seq, data, more, outputs, message].
+const frameFieldCount = 9
 
-func (c *coder) frame(f *Frame) {
+func (c *coder) codeFrame(f *Frame) {
 	c.U64(&f.Inc)
 	c.U32(&f.Session)
 	c.U64(&f.Epoch)
@@ -129,27 +129,27 @@ func (c *coder) frame(f *Frame) {
 	c.U32(&f.Outputs)
 }
 
-// begin starts coding the fields of a message, or the fields that follow a record's tag. Like OpenLater, it returns the
+// beginFields starts coding the fields of a message, or the fields that follow a record's tag. Like OpenLater, it returns the
 // number of fields beyond the required fields.
-func (c *coder) begin(tag uint64, fields, later int) int {
+func (c *coder) beginFields(tag uint64, fields, later int) int {
 	switch {
 	case tag < tagHeader:
 		return c.OpenLater(fields, later)
 	case !c.Reading:
 		c.Open(1 + fields)
 		c.U64(&tag)
-	case c.fields < fields:
+	case c.recordFieldCount < fields:
 		c.Failf("a record of kind %d is too short", tag)
 	default:
-		return c.fields - fields
+		return c.recordFieldCount - fields
 	}
 	return 0
 }
 
 // An Encoder writes records. It is not safe for concurrent use.
 type Encoder struct {
-	c     coder
-	probe []byte // buffer in which split measures lengths
+	coder   coder
+	scratch []byte // buffer in which split measures lengths
 }
 
 // NewEncoder returns an encoder.
@@ -158,38 +158,38 @@ func NewEncoder() *Encoder { return new(Encoder) }
 // Append appends the record r, preceded by its length, to b and returns the result. If r cannot be encoded or is longer
 // than most bytes, Append returns b unchanged and an error.
 func (e *Encoder) Append(b []byte, r Record, most int) ([]byte, error) {
-	c := &e.c
+	c := &e.coder
 	at := len(b)
 	c.Write(append(b, 0, 0, 0, 0))
-	c.peers = c.peers[:0]
-	c.record(r)
+	c.seenPeers = c.seenPeers[:0]
+	c.writeRecord(r)
 	b, c.B = c.B, nil
-	size := len(b) - at - lengthSize
+	size := len(b) - at - lengthPrefixSize
 	if c.Err != nil {
 		return b[:at], fmt.Errorf("wire: %w", c.Err)
 	}
 	if size > most {
 		return b[:at], &TooLong{Size: size, Most: most}
 	}
-	putLength(b[at:], size)
+	putLengthPrefix(b[at:], size)
 	return b, nil
 }
 
-func (c *coder) record(r Record) {
+func (c *coder) writeRecord(r Record) {
 	f, framed := r.(Frame)
 	v := any(r)
 	if framed {
 		v = f.Msg
 	}
-	k := byType[reflect.TypeOf(v)]
+	k := codecByType[reflect.TypeOf(v)]
 	if k == nil {
 		c.Failf("no encoding for %T", v)
 		return
 	}
 	if framed {
-		c.Open(frameFields)
+		c.Open(frameFieldCount)
 		c.U64(&k.tag)
-		c.frame(&f)
+		c.codeFrame(&f)
 	}
 	k.code(c, v)
 }
@@ -203,7 +203,7 @@ func (t *TooLong) Error() string {
 
 // A Decoder reads records. It interns names, so that they are not
 // allocated again. It is not safe for concurrent use.
-type Decoder struct{ c coder }
+type Decoder struct{ coder coder }
 
 // NewDecoder returns a decoder.
 func NewDecoder() *Decoder { return new(Decoder) }
@@ -211,33 +211,33 @@ func NewDecoder() *Decoder { return new(Decoder) }
 // Decode validates and decodes a record, given without its length prefix. The result does not refer to b. An unknown
 // kind of record is an error, because a new kind requires a new protocol version.
 func (d *Decoder) Decode(b []byte) (Record, error) {
-	c := &d.c
-	if err := c.open(b); err != nil {
+	c := &d.coder
+	if err := c.beginRead(b); err != nil {
 		return nil, err
 	}
-	r := c.next()
+	r := c.readRecord()
 	if c.B = nil; c.Err != nil {
-		return nil, &badRecord{c.Err}
+		return nil, &decodeError{c.Err}
 	}
 	return r, nil
 }
 
-// open validates the structure of b and prepares c to read it.
-func (c *coder) open(b []byte) error {
-	if rest, ok := pack.Skip(b, maxDepth); !ok || len(rest) > 0 {
+// beginRead validates the structure of b and prepares c to read it.
+func (c *coder) beginRead(b []byte) error {
+	if rest, ok := pack.Skip(b, maxNestingDepth); !ok || len(rest) > 0 {
 		return errMalformed
 	}
 	c.Read(b)
-	c.peers = c.peers[:0]
+	c.seenPeers = c.seenPeers[:0]
 	return nil
 }
 
-// next reads a record.
-func (c *coder) next() Record {
-	c.fields = 1 + c.Open(2)
+// readRecord reads a record.
+func (c *coder) readRecord() Record {
+	c.recordFieldCount = 1 + c.Open(2)
 	var tag uint64
 	c.U64(&tag)
-	k := byTag[tag]
+	k := codecByTag[tag]
 	if k == nil {
 		c.Failf("a record of unknown kind %d", tag)
 		return nil
@@ -246,27 +246,27 @@ func (c *coder) next() Record {
 		r, _ := k.code(c, nil).(Record)
 		return r
 	}
-	extra := c.fields - (frameFields - 1)
+	extra := c.recordFieldCount - (frameFieldCount - 1)
 	if extra < 0 {
 		c.Failf("a frame is too short")
 	}
 	var f Frame
-	c.frame(&f)
+	c.codeFrame(&f)
 	f.Msg, _ = k.code(c, nil).(core.Message)
 	c.Close(extra)
 	return f
 }
 
-// lengthSize is the size of the length before each record.
-const lengthSize = 4
+// lengthPrefixSize is the size of the length before each record.
+const lengthPrefixSize = 4
 
-func putLength(b []byte, n int) { binary.BigEndian.PutUint32(b, uint32(n)) }
+func putLengthPrefix(b []byte, n int) { binary.BigEndian.PutUint32(b, uint32(n)) }
 
 // ReadRecord reads a record of at most most bytes into b, which grows if needed, and
 // returns it without its length. It returns io.EOF for a stream that ends between two records.
 func ReadRecord(r io.Reader, b []byte, most int) ([]byte, error) {
 	b = append(b[:0], 0, 0, 0, 0)
-	if _, err := io.ReadFull(r, b[:lengthSize]); err != nil {
+	if _, err := io.ReadFull(r, b[:lengthPrefixSize]); err != nil {
 		return b, err
 	}
 	n := binary.BigEndian.Uint32(b)

@@ -10,31 +10,31 @@ import (
 // descendants hold, and the cores that it occupies on one machine.
 
 const (
-	maxJobReports   = 256 // in one message; core sends 16
-	leastJobService = 1 + 2 + 6
-	leastJobCores   = 1 + 2 + 1
-	leastOccupant   = 1 + leastJobService + 2
+	maxJobReports     = 256 // in one message; core sends 16
+	minJobServiceSize = 1 + 2 + 6
+	minJobCoresSize   = 1 + 2 + 1
+	minOccupantSize   = 1 + minJobServiceSize + 2
 )
 
-// jobReports returns the later field that carries a list of reports.
-func jobReports[M, T any](of func(*M) *[]T, least int, code func(*coder, *T)) later[M] {
-	return later[M]{
+// jobReportsField returns the later field that carries a list of reports.
+func jobReportsField[M, T any](of func(*M) *[]T, least int, code func(*coder, *T)) optionalField[M] {
+	return optionalField[M]{
 		func(m *M) bool { return len(*of(m)) > 0 },
-		func(c *coder, m *M) { list(c, of(m), maxJobReports, least, code) },
+		func(c *coder, m *M) { codeList(c, of(m), maxJobReports, least, code) },
 	}
 }
 
 var (
-	beatDescendants = jobReports(func(m *core.Beat) *[]core.JobCores { return &m.Descendants }, leastJobCores, (*coder).jobCores)
-	offerOccupants  = jobReports(func(m *core.Offer) *[]core.Occupant { return &m.Occupants }, leastOccupant, (*coder).occupant)
-	ackJobs         = jobReports(func(m *core.Ack) *[]core.JobService { return &m.Jobs }, leastJobService, (*coder).jobService)
-	inviteReclaim   = later[core.Invite]{func(m *core.Invite) bool { return m.Reclaim != nil }, (*coder).reclaim}
+	beatDescendantsField = jobReportsField(func(m *core.Beat) *[]core.JobCores { return &m.Descendants }, minJobCoresSize, (*coder).codeJobCores)
+	offerOccupantsField  = jobReportsField(func(m *core.Offer) *[]core.Occupant { return &m.Occupants }, minOccupantSize, (*coder).codeOccupant)
+	ackJobsField         = jobReportsField(func(m *core.Ack) *[]core.JobService { return &m.Jobs }, minJobServiceSize, (*coder).codeJobService)
+	inviteReclaimField   = optionalField[core.Invite]{func(m *core.Invite) bool { return m.Reclaim != nil }, (*coder).codeReclaim}
 )
 
-func (c *coder) jobService(s *core.JobService) {
+func (c *coder) codeJobService(s *core.JobService) {
 	x := c.Open(8)
-	c.job(&s.Job)
-	c.name(&s.Tenant)
+	c.codeJob(&s.Job)
+	c.codeName(&s.Tenant)
 	c.U32((*uint32)(&s.TenantService))
 	c.U32((*uint32)(&s.Service))
 	c.I8(&s.Nice)
@@ -43,16 +43,16 @@ func (c *coder) jobService(s *core.JobService) {
 	c.Close(x)
 }
 
-func (c *coder) jobCores(r *core.JobCores) {
+func (c *coder) codeJobCores(r *core.JobCores) {
 	x := c.Open(3)
-	c.job(&r.Job)
+	c.codeJob(&r.Job)
 	c.I64((*int64)(&r.Cores))
 	c.Close(x)
 }
 
-func (c *coder) occupant(o *core.Occupant) {
+func (c *coder) codeOccupant(o *core.Occupant) {
 	x := c.Open(3)
-	c.jobService(&o.JobService)
+	c.codeJobService(&o.JobService)
 	for _, cores := range []*task.Amount{&o.Yields, &o.Uses} {
 		if c.I64((*int64)(cores)); c.Reading && *cores < 0 {
 			c.Failf("a job is reported to use a negative amount of CPU (%d thousandths of a core)", *cores)
@@ -61,8 +61,8 @@ func (c *coder) occupant(o *core.Occupant) {
 	c.Close(x)
 }
 
-// reclaim codes Invite.Reclaim, which is nil on the wire if only later fields are set.
-func (c *coder) reclaim(m *core.Invite) {
+// codeReclaim codes Invite.Reclaim, which is nil on the wire if only later fields are set.
+func (c *coder) codeReclaim(m *core.Invite) {
 	switch {
 	case c.Reading && c.Null():
 		return
@@ -72,5 +72,5 @@ func (c *coder) reclaim(m *core.Invite) {
 		c.B = pack.AppendNil(c.B)
 		return
 	}
-	c.jobService(m.Reclaim)
+	c.codeJobService(m.Reclaim)
 }

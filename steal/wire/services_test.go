@@ -50,8 +50,8 @@ func TestTheRootJobFollowsTheTermsThatOlderReleasesRead(t *testing.T) {
 func TestTheRootJobDoesNotNumberAPeer(t *testing.T) {
 	var c coder
 	c.Write(nil)
-	c.terms(&core.Terms{Name: "f", Child: true, Root: core.JobID{Home: "root", Seq: 7}})
-	if c.Err != nil || len(c.peers) != 0 {
-		t.Errorf("the terms number the peers %q; error: %v", c.peers, c.Err)
+	c.codeTerms(&core.Terms{Name: "f", Child: true, Root: core.JobID{Home: "root", Seq: 7}})
+	if c.Err != nil || len(c.seenPeers) != 0 {
+		t.Errorf("the terms number the peers %q; error: %v", c.seenPeers, c.Err)
 	}
 }

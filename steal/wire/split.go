@@ -19,7 +19,7 @@ func (e *Encoder) AppendSplit(b []byte, f core.Frame, next func() uint64) ([]byt
 		return b, err
 	}
 	var records []Frame
-	if err := e.split(Frame{Frame: f}, &records); err != nil {
+	if err := e.splitFrame(Frame{Frame: f}, &records); err != nil {
 		return b, err
 	}
 	for k, r := range records {
@@ -36,11 +36,11 @@ func (e *Encoder) AppendSplit(b []byte, f core.Frame, next func() uint64) ([]byt
 	return b, nil
 }
 
-// split halves a frame recursively until the parts fit, and appends them to out. It leaves a margin below the limit,
+// splitFrame halves a frame recursively until the parts fit, and appends them to out. It leaves a margin below the limit,
 // because the final sequence number may take more bytes.
-func (e *Encoder) split(f Frame, out *[]Frame) error {
+func (e *Encoder) splitFrame(f Frame, out *[]Frame) error {
 	var err error
-	e.probe, err = e.Append(e.probe[:0], f, MaxControl-8)
+	e.scratch, err = e.Append(e.scratch[:0], f, MaxControl-8)
 	if err == nil {
 		*out = append(*out, f)
 		return nil
@@ -48,7 +48,7 @@ func (e *Encoder) split(f Frame, out *[]Frame) error {
 	if long := (*TooLong)(nil); !errors.As(err, &long) {
 		return err
 	}
-	first, second := halve(f.Msg)
+	first, second := halveMessage(f.Msg)
 	if first == nil {
 		return err
 	}
@@ -57,14 +57,14 @@ func (e *Encoder) split(f Frame, out *[]Frame) error {
 	if _, grant := first.(core.Grant); grant {
 		low.More = true
 	}
-	if err := e.split(low, out); err != nil {
+	if err := e.splitFrame(low, out); err != nil {
 		return err
 	}
-	return e.split(high, out)
+	return e.splitFrame(high, out)
 }
 
-// halve splits a message in two. It returns nil, nil if the message cannot be split.
-func halve(m core.Message) (first, second core.Message) {
+// halveMessage splits a message in two. It returns nil, nil if the message cannot be split.
+func halveMessage(m core.Message) (first, second core.Message) {
 	switch m := m.(type) {
 	case core.Hello:
 		if n := len(m.Claims) / 2; n > 0 {

@@ -60,7 +60,7 @@ func fill(v reflect.Value, n *uint64) {
 			if v.Type() == reflect.TypeFor[core.Terms]() && v.Type().Field(k).Name == "Hops" {
 				continue // TestReportsOnJobsTravel covers it
 			}
-			if slices.Contains([]string{"As", "Yield", "Safe", "Prefer", "Spread", "Every", "Gang", "Hosts", "wishes", "Service", "Below",
+			if slices.Contains([]string{"As", "Yield", "Safe", "Prefer", "Spread", "Every", "Gang", "Hosts", "preferredLabels", "Service", "Below",
 				"Weight", "Root", "Descendants", "Occupants", "Jobs", "Reclaim"}, v.Type().Field(k).Name) {
 				continue // TestTenantsTravelBehindWhatOlderReleasesRead has these
 			}
@@ -134,7 +134,7 @@ func encoded(t testing.TB, r Record) []byte {
 	if err != nil {
 		t.Fatalf("%T: %v", r, err)
 	}
-	return b[lengthSize:]
+	return b[lengthPrefixSize:]
 }
 
 func TestEveryFieldOfEveryRecordComesBack(t *testing.T) {
@@ -357,12 +357,12 @@ func TestTermsAreWrittenOncePerJob(t *testing.T) {
 }
 
 func TestLongReasonsAreCut(t *testing.T) {
-	r := Missing{Why: strings.Repeat("ä", maxText)}
+	r := Missing{Why: strings.Repeat("ä", maxTextLen)}
 	back, err := NewDecoder().Decode(encoded(t, r))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if why := back.(Missing).Why; len(why) > maxText || len(why) < maxText-4 || !strings.HasPrefix(r.Why, why) || strings.Contains(why, "\ufffd") {
+	if why := back.(Missing).Why; len(why) > maxTextLen || len(why) < maxTextLen-4 || !strings.HasPrefix(r.Why, why) || strings.Contains(why, "\ufffd") {
 		t.Errorf("%d bytes", len(why))
 	}
 }
@@ -373,7 +373,7 @@ func TestPreface(t *testing.T) {
 	if got, _, err := ReadPrefaceIn(bytes.NewReader(b), Spoken); err != nil || got != p {
 		t.Errorf("%+v, %v", got, err)
 	}
-	b[len(magic)] = 77
+	b[len(prefaceMagic)] = 77
 	_, _, err := ReadPrefaceIn(bytes.NewReader(b), Spoken)
 	var v *VersionError
 	if !errors.As(err, &v) || !strings.Contains(err.Error(), "version 77") || !strings.Contains(err.Error(), fmt.Sprint("version ", Version)) {
@@ -407,11 +407,11 @@ func BenchmarkGrantOf64WithBodies(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		buf, _ = e.Append(buf[:0], bodies, MaxControl)
-		if _, err := d.Decode(buf[lengthSize:]); err != nil {
+		if _, err := d.Decode(buf[lengthPrefixSize:]); err != nil {
 			b.Fatal(err)
 		}
 		buf, _ = e.Append(buf[:0], g, MaxControl)
-		if _, err := d.Decode(buf[lengthSize:]); err != nil {
+		if _, err := d.Decode(buf[lengthPrefixSize:]); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -429,7 +429,7 @@ func BenchmarkReportOf64Values(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		buf, _ = e.Append(buf[:0], g, MaxControl)
-		if _, err := d.Decode(buf[lengthSize:]); err != nil {
+		if _, err := d.Decode(buf[lengthPrefixSize:]); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -439,19 +439,19 @@ func BenchmarkReportOf64Values(b *testing.B) {
 func TestTermsOfOlderNodesAreRead(t *testing.T) {
 	e := NewEncoder()
 	terms := core.Terms{Name: "f", Nice: 3}
-	e.c.terms(&terms)
-	b := slices.Clone(e.c.B)
-	if len(b) < 4 || !bytes.Equal(b[:3], []byte{0xdc, 0, termsFields + 2}) || !bytes.HasSuffix(b, []byte{0xc2, 0xc2}) {
+	e.coder.codeTerms(&terms)
+	b := slices.Clone(e.coder.B)
+	if len(b) < 4 || !bytes.Equal(b[:3], []byte{0xdc, 0, requiredTermsFields + 2}) || !bytes.HasSuffix(b, []byte{0xc2, 0xc2}) {
 		t.Fatalf("not what this test takes apart: %x", b)
 	}
 	for range 2 {
 		b = b[:len(b)-1]
 		b[2]--
 		d := NewDecoder()
-		d.c.Read(b)
+		d.coder.Read(b)
 		back := core.Terms{}
-		if d.c.terms(&back); d.c.Err != nil || back.Name != "f" || back.Nice != 3 || back.Child || back.Sleep {
-			t.Errorf("%+v, %v", back, d.c.Err)
+		if d.coder.codeTerms(&back); d.coder.Err != nil || back.Name != "f" || back.Nice != 3 || back.Child || back.Sleep {
+			t.Errorf("%+v, %v", back, d.coder.Err)
 		}
 	}
 }
@@ -463,19 +463,19 @@ func TestPartsOfTheFirstReleaseStartAnyway(t *testing.T) {
 		anyway bool
 		here   bool
 		fields byte
-	}{{nil, true, false, partFields}, {nil, false, false, partFields + 2}, {[]core.PeerID{"a", "b"}, false, false, partFields + 2}, {[]core.PeerID{"a"}, true, false, partFields + 2}, {nil, true, true, partFields + 3}} {
+	}{{nil, true, false, requiredPartFields}, {nil, false, false, requiredPartFields + 2}, {[]core.PeerID{"a", "b"}, false, false, requiredPartFields + 2}, {[]core.PeerID{"a"}, true, false, requiredPartFields + 2}, {nil, true, true, requiredPartFields + 3}} {
 		e, d := NewEncoder(), NewDecoder()
 		parts := []core.Part{{Piece: core.Piece{Job: core.JobID{Home: "h", Seq: 1}, Span: core.Span{Lo: 0, Hi: 5}}, Fails: 3, Not: c.not, Anyway: c.anyway, Here: c.here}}
-		if e.c.parts(&parts); e.c.Err != nil {
-			t.Fatal(e.c.Err)
+		if e.coder.codeParts(&parts); e.coder.Err != nil {
+			t.Fatal(e.coder.Err)
 		}
-		if !bytes.Contains(e.c.B, []byte{0x91, 0x90 | c.fields, 0, 0, 5}) {
-			t.Errorf("%+v: the part is written differently: %x", c, e.c.B)
+		if !bytes.Contains(e.coder.B, []byte{0x91, 0x90 | c.fields, 0, 0, 5}) {
+			t.Errorf("%+v: the part is written differently: %x", c, e.coder.B)
 		}
-		d.c.Read(e.c.B)
+		d.coder.Read(e.coder.B)
 		var back []core.Part
-		if d.c.parts(&back); d.c.Err != nil || len(back) != 1 || back[0].Fails != 3 || !slices.Equal(back[0].Not, c.not) || back[0].Anyway != c.anyway || back[0].Here != c.here {
-			t.Errorf("%+v: %+v, %v", c, back, d.c.Err)
+		if d.coder.codeParts(&back); d.coder.Err != nil || len(back) != 1 || back[0].Fails != 3 || !slices.Equal(back[0].Not, c.not) || back[0].Anyway != c.anyway || back[0].Here != c.here {
+			t.Errorf("%+v: %+v, %v", c, back, d.coder.Err)
 		}
 	}
 }

@@ -10,23 +10,23 @@ import (
 
 // Minimum encoded sizes of the structs in this file, in bytes.
 const (
-	leastPiece   = 7
-	leastClaim   = 1 + leastPiece + 1 + leastWarrant
-	leastWarrant = 1 + 3 + 18
-	leastLane    = 3
-	leastPart    = 1 + leastPiece + 1 + leastWarrant + 4
-	leastJob     = 1 + 2 + 16
-	leastEnd     = 1 + leastPiece + 2 + leastWarrant
-	leastExcept  = 6
-	leastOutcome = 1 + leastPiece + leastWarrant + 4
+	minPieceSize     = 7
+	minClaimSize     = 1 + minPieceSize + 1 + minWarrantSize
+	minWarrantSize   = 1 + 3 + 18
+	minLaneSize      = 3
+	minPartSize      = 1 + minPieceSize + 1 + minWarrantSize + 4
+	minJobTermsSize  = 1 + 2 + 16
+	minEndSize       = 1 + minPieceSize + 2 + minWarrantSize
+	minExceptionSize = 6
+	minOutcomeSize   = 1 + minPieceSize + minWarrantSize + 4
 )
 
-func (c *coder) job(j *core.JobID) {
-	c.peer(&j.Home)
+func (c *coder) codeJob(j *core.JobID) {
+	c.codePeer(&j.Home)
 	c.U64(&j.Seq)
 }
 
-func (c *coder) span(s *core.Span) {
+func (c *coder) codeSpan(s *core.Span) {
 	c.U64(&s.Lo)
 	c.U64(&s.Hi)
 	if c.Reading && c.Err == nil && s.Hi <= s.Lo {
@@ -34,103 +34,109 @@ func (c *coder) span(s *core.Span) {
 	}
 }
 
-func (c *coder) attempt(a *core.Attempt) {
+func (c *coder) codeAttempt(a *core.Attempt) {
 	c.U64(&a.Incarnation)
 	c.U32(&a.N)
 }
 
-func (c *coder) piece(p *core.Piece) {
+func (c *coder) codePiece(p *core.Piece) {
 	x := c.Open(6)
-	c.job(&p.Job)
-	c.span(&p.Span)
-	c.attempt(&p.Attempt)
+	c.codeJob(&p.Job)
+	c.codeSpan(&p.Span)
+	c.codeAttempt(&p.Attempt)
 	c.Close(x)
 }
 
-func (c *coder) pieces(p *[]core.Piece) { list(c, p, maxClaims, leastPiece, (*coder).piece) }
+func (c *coder) codePieces(p *[]core.Piece) {
+	codeList(c, p, maxClaims, minPieceSize, (*coder).codePiece)
+}
 
-// warrant codes a Warrant. Unlike a span, its range may be empty: Lo and Hi are 0 when a middle reports on tasks that
+// codeWarrant codes a Warrant. Unlike a span, its range may be empty: Lo and Hi are 0 when a middle reports on tasks that
 // it never received.
-func (c *coder) warrant(w *core.Warrant) {
+func (c *coder) codeWarrant(w *core.Warrant) {
 	x := c.Open(4)
 	c.U64(&w.Lo)
 	c.U64(&w.Hi)
-	c.peer(&w.Holder)
+	c.codePeer(&w.Holder)
 	c.Fixed(w.MAC[:])
 	c.Close(x)
 }
 
-func (c *coder) claim(q *core.Claim) {
+func (c *coder) codeClaim(q *core.Claim) {
 	x := c.Open(3)
-	c.piece(&q.Piece)
+	c.codePiece(&q.Piece)
 	if c.U8((*uint8)(&q.State)); c.Reading && (q.State < core.ClaimUnstarted || q.State > core.ClaimGoneUp) {
 		c.Failf("a task is reported in the unknown state %d", q.State)
 	}
-	c.warrant(&q.Warrant)
+	c.codeWarrant(&q.Warrant)
 	c.Close(x)
 }
 
-func (c *coder) claims(q *[]core.Claim) { list(c, q, maxClaims, leastClaim, (*coder).claim) }
+func (c *coder) codeClaims(q *[]core.Claim) {
+	codeList(c, q, maxClaims, minClaimSize, (*coder).codeClaim)
+}
 
-func (c *coder) lane(l *core.LaneLeft) {
+func (c *coder) codeLane(l *core.LaneLeft) {
 	x := c.Open(2)
 	c.U32(&l.Lane)
 	c.Duration(&l.Left)
 	c.Close(x)
 }
 
-func (c *coder) lanes(l *[]core.LaneLeft) { list(c, l, maxLanes, leastLane, (*coder).lane) }
+func (c *coder) codeLanes(l *[]core.LaneLeft) {
+	codeList(c, l, maxLanes, minLaneSize, (*coder).codeLane)
+}
 
-// termsFields and partFields are the numbers of required fields.
+// requiredTermsFields and requiredPartFields are the numbers of required fields.
 const (
-	termsFields = 14
-	partFields  = 10
+	requiredTermsFields = 14
+	requiredPartFields  = 10
 )
 
-func (c *coder) terms(t *core.Terms) {
-	x := c.OpenLater(termsFields, 2+laterFields(t))
-	c.name(&t.Name)
-	c.taskKind(&t.Kind)
+func (c *coder) codeTerms(t *core.Terms) {
+	x := c.OpenLater(requiredTermsFields, 2+optionalTermsFields(t))
+	c.codeName(&t.Name)
+	c.codeTaskKind(&t.Kind)
 	c.Bool(&t.Idempotent)
 	c.Bool(&t.Keep)
 	c.Bool(&t.Durable)
 	c.U8(&t.Retries)
 	c.U8(&t.CrashLimit)
 	c.Duration(&t.Estimate)
-	c.needs(&t.Needs)
+	c.codeLegacyNeeds(&t.Needs)
 	c.I8(&t.Nice)
 	c.U32(&t.InBytes)
 	c.U32(&t.OutBytes)
-	c.where(&t.Where)
+	c.codeWhere(&t.Where)
 	for _, more := range []*bool{&t.Child, &t.Sleep} {
 		if x > 0 {
 			c.Bool(more)
 			x--
 		}
 	}
-	if x >= needFields {
-		c.exactNeeds(&t.Needs)
+	if x >= fieldsThroughNeeds {
+		c.codeExactNeeds(&t.Needs)
 	}
-	if x >= tenantFields {
-		c.name(&t.As)
+	if x >= fieldsThroughTenant {
+		c.codeName(&t.As)
 		c.U8((*uint8)(&t.Yield))
 	}
-	if x >= placeFields {
-		list(c, &t.Prefer, maxLabels, 1, (*coder).name)
-		c.name(&t.Spread)
+	if x >= fieldsThroughPlacement {
+		codeList(c, &t.Prefer, maxLabels, 1, (*coder).codeName)
+		c.codeName(&t.Spread)
 		c.Duration(&t.Every)
 	}
-	if x >= gangFields {
+	if x >= fieldsThroughGang {
 		c.U32(&t.Gang)
 	}
-	if x >= rootFields {
+	if x >= fieldsThroughRoot {
 		// The home node is written as a plain name. Earlier releases skip this field, so it must not get an index in
 		// c.peers.
-		c.name((*string)(&t.Root.Home))
+		c.codeName((*string)(&t.Root.Home))
 		c.U64(&t.Root.Seq)
 		c.U32(&t.Hops)
 	}
-	for _, known := range []int{rootFields, gangFields, placeFields, tenantFields, needFields} {
+	for _, known := range []int{fieldsThroughRoot, fieldsThroughGang, fieldsThroughPlacement, fieldsThroughTenant, fieldsThroughNeeds} {
 		if x >= known {
 			c.Close(x - known)
 			return
@@ -142,32 +148,32 @@ func (c *coder) terms(t *core.Terms) {
 // release since the second writes. The groups are the exact needs, the tenant, the placement options that only the home
 // node uses, the gang size and the root job.
 const (
-	needFields   = 1
-	tenantFields = needFields + 2
-	placeFields  = tenantFields + 3
-	gangFields   = placeFields + 1
-	rootFields   = gangFields + 3
+	fieldsThroughNeeds     = 1
+	fieldsThroughTenant    = fieldsThroughNeeds + 2
+	fieldsThroughPlacement = fieldsThroughTenant + 3
+	fieldsThroughGang      = fieldsThroughPlacement + 1
+	fieldsThroughRoot      = fieldsThroughGang + 3
 )
 
-// laterFields returns the number of optional fields needed to encode t. Trailing groups that are not set are omitted.
-func laterFields(t *core.Terms) int {
+// optionalTermsFields returns the number of optional fields needed to encode t. Trailing groups that are not set are omitted.
+func optionalTermsFields(t *core.Terms) int {
 	switch {
 	case t.Root != core.JobID{}:
-		return rootFields
+		return fieldsThroughRoot
 	case t.Gang > 0:
-		return gangFields
+		return fieldsThroughGang
 	case len(t.Prefer) > 0 || t.Spread != "" || t.Every != 0:
-		return placeFields
+		return fieldsThroughPlacement
 	case t.As != "" || t.Yield != 0:
-		return tenantFields
+		return fieldsThroughTenant
 	case !t.Needs.Whole():
-		return needFields
+		return fieldsThroughNeeds
 	}
 	return 0
 }
 
-// needs codes resources in the format of the first release: whole cores, and the most memory that the task may use.
-func (c *coder) needs(r *task.Resources) {
+// codeLegacyNeeds codes resources in the format of the first release: whole cores, and the most memory that the task may use.
+func (c *coder) codeLegacyNeeds(r *task.Resources) {
 	cores, memory := int32(r.Cores.Ceil()), r.MostMemory()
 	c.I32(&cores)
 	c.I64(&memory)
@@ -176,11 +182,11 @@ func (c *coder) needs(r *task.Resources) {
 	}
 }
 
-// exactNeeds codes resources in full, in the notation of package task. The first release skips this field. That is safe
+// codeExactNeeds codes resources in full, in the notation of package task. The first release skips this field. That is safe
 // because its offers list no named resources, so it is never granted a task that needs any.
-func (c *coder) exactNeeds(r *task.Resources) {
+func (c *coder) codeExactNeeds(r *task.Resources) {
 	all := r.List()
-	list(c, &all, task.MaxNamed+2, 1, (*coder).name)
+	codeList(c, &all, task.MaxNamed+2, 1, (*coder).codeName)
 	if c.Reading && c.Err == nil {
 		exact, err := task.ParseResources(all)
 		c.Fail(err)
@@ -188,18 +194,18 @@ func (c *coder) exactNeeds(r *task.Resources) {
 	}
 }
 
-func (c *coder) where(w *core.Where) {
+func (c *coder) codeWhere(w *core.Where) {
 	x := c.Open(6)
-	list(c, &w.Require, maxLabels, 1, (*coder).name)
-	list(c, &w.On, maxPeers, 1, (*coder).peer)
-	list(c, &w.Avoid, maxPeers, 1, (*coder).peer)
+	codeList(c, &w.Require, maxLabels, 1, (*coder).codeName)
+	codeList(c, &w.On, maxPeers, 1, (*coder).codePeer)
+	codeList(c, &w.Avoid, maxPeers, 1, (*coder).codePeer)
 	c.Bool(&w.Local)
 	c.U32(&w.MaxRunning)
-	c.dir(&w.Dir)
+	c.codeDir(&w.Dir)
 	c.Close(x)
 }
 
-func (c *coder) dir(d **core.Dir) {
+func (c *coder) codeDir(d **core.Dir) {
 	switch {
 	case c.Reading && c.Null():
 		return
@@ -210,18 +216,18 @@ func (c *coder) dir(d **core.Dir) {
 		return
 	}
 	x := c.Open(3)
-	c.path(&(*d).Path)
-	c.name(&(*d).File)
+	c.codePath(&(*d).Path)
+	c.codeName(&(*d).File)
 	c.Fixed((*d).Nonce[:])
 	c.Close(x)
 }
 
-// path codes a file path. Unlike Text, it fails instead of truncating.
-func (c *coder) path(s *string) {
-	if !c.Reading && len(*s) > maxPath {
-		c.Failf("a path is %d bytes long, and the limit is %d", len(*s), maxPath)
+// codePath codes a file path. Unlike Text, it fails instead of truncating.
+func (c *coder) codePath(s *string) {
+	if !c.Reading && len(*s) > maxPathLen {
+		c.Failf("a path is %d bytes long, and the limit is %d", len(*s), maxPathLen)
 	}
-	c.Text(s, maxPath)
+	c.Text(s, maxPathLen)
 }
 
 // A jobTerms is the common part of a grant's parts that belong to one job.
@@ -230,14 +236,16 @@ type jobTerms struct {
 	terms core.Terms
 }
 
-func (c *coder) jobTerms(j *jobTerms) {
+func (c *coder) codeJobTerms(j *jobTerms) {
 	x := c.Open(3)
-	c.job(&j.job)
-	c.terms(&j.terms)
+	c.codeJob(&j.job)
+	c.codeTerms(&j.terms)
 	c.Close(x)
 }
 
-func (j *jobTerms) covers(p *core.Part) bool { return j.job == p.Job && equalTerms(&j.terms, &p.Terms) }
+func (j *jobTerms) matchesPart(p *core.Part) bool {
+	return j.job == p.Job && equalTerms(&j.terms, &p.Terms)
+}
 
 func equalTerms(a, b *core.Terms) bool {
 	v, w := &a.Where, &b.Where
@@ -249,23 +257,23 @@ func equalTerms(a, b *core.Terms) bool {
 
 func equalDirs(a, b *core.Dir) bool { return a == b || a != nil && b != nil && *a == *b }
 
-// parts codes the parts of a grant as two lists: the jobs with their terms, and the parts, which refer to their job by
+// codeParts codes the parts of a grant as two lists: the jobs with their terms, and the parts, which refer to their job by
 // index. Terms are thus written once per job.
-func (c *coder) parts(parts *[]core.Part) {
+func (c *coder) codeParts(parts *[]core.Part) {
 	var jobs []jobTerms
 	if !c.Reading {
 		for k := range *parts {
 			p := &(*parts)[k]
-			if !slices.ContainsFunc(jobs, func(j jobTerms) bool { return j.covers(p) }) {
+			if !slices.ContainsFunc(jobs, func(j jobTerms) bool { return j.matchesPart(p) }) {
 				jobs = append(jobs, jobTerms{p.Job, p.Terms})
 			}
 		}
 	}
-	list(c, &jobs, maxParts, leastJob, (*coder).jobTerms)
-	list(c, parts, maxParts, leastPart-leastPiece, func(c *coder, p *core.Part) {
+	codeList(c, &jobs, maxParts, minJobTermsSize, (*coder).codeJobTerms)
+	codeList(c, parts, maxParts, minPartSize-minPieceSize, func(c *coder, p *core.Part) {
 		n := uint32(0)
 		if !c.Reading {
-			n = uint32(slices.IndexFunc(jobs, func(j jobTerms) bool { return j.covers(p) }))
+			n = uint32(slices.IndexFunc(jobs, func(j jobTerms) bool { return j.matchesPart(p) }))
 		}
 		// A part without Not and Anyway comes from a home node or middle of the first release. Such a home node decides
 		// by itself after a report of each task that could not start, so the holder tries to start them all.
@@ -278,7 +286,7 @@ func (c *coder) parts(parts *[]core.Part) {
 		case len(p.Not) > 0 || !p.Anyway:
 			later = 2
 		}
-		x := c.OpenLater(partFields, later)
+		x := c.OpenLater(requiredPartFields, later)
 		c.U32(&n)
 		if c.Reading && c.Err == nil {
 			if int(n) >= len(jobs) {
@@ -287,15 +295,15 @@ func (c *coder) parts(parts *[]core.Part) {
 			}
 			p.Job, p.Terms = jobs[n].job, jobs[n].terms
 		}
-		c.span(&p.Span)
-		c.attempt(&p.Attempt)
-		c.warrant(&p.Warrant)
+		c.codeSpan(&p.Span)
+		c.codeAttempt(&p.Attempt)
+		c.codeWarrant(&p.Warrant)
 		c.U32(&p.Lane)
 		c.U8(&p.Depth)
 		c.Bool(&p.Suspect)
 		c.U8(&p.Fails)
 		if x > 1 {
-			list(c, &p.Not, maxPeers, 1, (*coder).peer)
+			codeList(c, &p.Not, maxPeers, 1, (*coder).codePeer)
 			c.Bool(&p.Anyway)
 			x -= 2
 		} else if c.Reading {
@@ -313,38 +321,38 @@ func (c *coder) parts(parts *[]core.Part) {
 	})
 }
 
-func (c *coder) end(e *core.End) {
+func (c *coder) codeEnd(e *core.End) {
 	x := c.Open(4)
-	c.piece(&e.Piece)
+	c.codePiece(&e.Piece)
 	if c.U8((*uint8)(&e.Kind)); c.Reading && (e.Kind < core.EndReturned || e.Kind > core.EndStarted) {
 		c.Failf("a task report has the unknown kind %d", e.Kind)
 	}
-	c.Text(&e.Refused, maxText)
-	c.warrant(&e.Warrant)
+	c.Text(&e.Refused, maxTextLen)
+	c.codeWarrant(&e.Warrant)
 	c.Close(x)
 }
 
-func (c *coder) exception(e *core.Exception) {
+func (c *coder) codeException(e *core.Exception) {
 	x := c.Open(5)
 	c.U64(&e.Index)
 	c.U8((*uint8)(&e.State))
 	c.I32(&e.Exit)
 	c.Bool(&e.Smell)
-	c.Text(&e.Reason, maxText)
+	c.Text(&e.Reason, maxTextLen)
 	c.Close(x)
 }
 
-func (c *coder) outcome(o *core.Outcome) {
+func (c *coder) codeOutcome(o *core.Outcome) {
 	x := c.Open(6)
-	c.piece(&o.Piece)
-	c.warrant(&o.Warrant)
-	list(c, &o.Values, maxValues, 1, (*coder).value)
+	c.codePiece(&o.Piece)
+	c.codeWarrant(&o.Warrant)
+	codeList(c, &o.Values, maxValues, 1, (*coder).codeBytes)
 	if c.Reading && c.Err == nil && len(o.Values) > 0 && uint64(len(o.Values)) != o.Len() {
 		c.Failf("a message has %d results for %d tasks", len(o.Values), o.Len())
 	}
-	list(c, &o.Exceptions, maxValues, leastExcept, (*coder).exception)
+	codeList(c, &o.Exceptions, maxValues, minExceptionSize, (*coder).codeException)
 	c.Duration(&o.Ran)
-	c.peer(&o.Host)
+	c.codePeer(&o.Host)
 	c.Close(x)
 }
 
@@ -353,18 +361,18 @@ func (c *coder) outcome(o *core.Outcome) {
 func AppendTerms(b []byte, t *core.Terms) ([]byte, error) {
 	var c coder
 	c.Write(b)
-	c.terms(t)
+	c.codeTerms(t)
 	return c.B, c.Err
 }
 
 // ParseTerms decodes the output of AppendTerms. Trailing bytes are an error.
 func ParseTerms(b []byte) (t core.Terms, err error) {
 	var c coder
-	if err := c.open(b); err != nil {
+	if err := c.beginRead(b); err != nil {
 		return t, err
 	}
-	if c.terms(&t); c.Err != nil {
-		return t, &badRecord{c.Err}
+	if c.codeTerms(&t); c.Err != nil {
+		return t, &decodeError{c.Err}
 	}
 	return t, nil
 }

@@ -119,8 +119,8 @@ var carryFaults = []fault{
 	{
 		name: "a node with a backlog of outputs goes on taking work",
 		file: "steal/core/thief.go",
-		old:  `c.takesNone() != "" || c.overlent()`,
-		new:  `c.draining || c.overlent()`,
+		old:  `c.noWorkReason() != "" || c.tooManyBlockedRuns()`,
+		new:  `c.draining || c.tooManyBlockedRuns()`,
 		test: coreTest("TestABacklogOfOutputsStopsNewWork"),
 		says: "the home explains it by",
 	},
@@ -135,7 +135,7 @@ var carryFaults = []fault{
 	{
 		name: "a middle without room keeps the outcomes of others for ever",
 		file: "steal/core/core.go",
-		old:  `d.sendUp(ev.Piece)`,
+		old:  `d.redirectOutcomeToHome(ev.Piece)`,
 		new:  `_ = d`,
 		test: coreTest("TestAMiddleWithoutRoomSendsItsThiefToTheHome"),
 		says: "committed: false",
@@ -151,8 +151,8 @@ var carryFaults = []fault{
 	{
 		name: "a node without room for one task gets none of its job",
 		file: "steal/core/missing.go",
-		old:  `undescribed(why) || strings.HasPrefix(why, NoRoom)`,
-		new:  `undescribed(why)`,
+		old:  `isFetchFailure(why) || strings.HasPrefix(why, NoRoom)`,
+		new:  `isFetchFailure(why)`,
 		test: coreTest("TestNoRoomForATaskIsRoomForOthers"),
 		says: "after one task without room",
 	},

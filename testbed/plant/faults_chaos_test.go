@@ -5,8 +5,8 @@ var chaosFaults = []fault{
 	{
 		name: "a node that is lost keeps its tasks",
 		file: "steal/core/expire.go",
-		old:  "\t\tc.expire(d)\n",
-		new:  "\t\td.open = false\n",
+		old:  "\t\tc.expireHolder(d)\n",
+		new:  "\t\td.epochOpen = false\n",
 		test: chaosLeases("2"),
 		says: "a job hangs",
 	},

@@ -128,7 +128,7 @@ var copiesFaults = []fault{
 	{
 		name: "what peers have of a halted job runs on",
 		file: "steal/core/where.go",
-		old:  `c.dropHolds(j.id, Span{0, j.n})`,
+		old:  `c.dropHolds(j.id, Span{0, j.taskCount})`,
 		new:  ``,
 		test: haltedJob,
 		says: "commands were ended",
@@ -136,10 +136,10 @@ var copiesFaults = []fault{
 	{
 		name: "a peer that comes back goes on with a halted job",
 		file: "steal/core/home.go",
-		old: `if r.Value == taskCommitted || j.halted || j.disbanded(r.Lo) {
-			d.collect(&d.drops, Piece{j.id, r.Span, p.Attempt})`,
+		old: `if r.Value == taskCommitted || j.halted || j.isGangDisbanded(r.Lo) {
+			d.queuePiece(&d.pendingDrops, Piece{j.id, r.Span, p.Attempt})`,
 		new: `if r.Value == taskCommitted {
-			d.collect(&d.drops, Piece{j.id, r.Span, p.Attempt})`,
+			d.queuePiece(&d.pendingDrops, Piece{j.id, r.Span, p.Attempt})`,
 		test: haltedJob,
 		says: "commands were ended",
 	},

@@ -5,7 +5,7 @@ var entitledFaults = []fault{
 	{
 		name: "commands hold all cores until they end",
 		file: "steal/core/entitled.go",
-		old:  "\t\t\tc.startBeside(x, may)\n",
+		old:  "\t\t\tc.oversubscribe(x, may)\n",
 		new:  "",
 		test: coreTest("TestAJobStartsItsShareBesideLongCommands"),
 		says: "0 start beside 4, want 4",
@@ -13,7 +13,7 @@ var entitledFaults = []fault{
 	{
 		name: "a job starts beside others without waiting",
 		file: "steal/core/entitled.go",
-		old:  `c.now-x.waits >= entitledAfter`,
+		old:  `c.now-x.entitledSince >= oversubscribeDelay`,
 		new:  `true`,
 		test: coreTest("TestAJobStartsItsShareBesideLongCommands"),
 		says: "start before they have waited",
@@ -21,7 +21,7 @@ var entitledFaults = []fault{
 	{
 		name: "a job that came from two peers starts beside itself",
 		file: "steal/core/entitled.go",
-		old:  ` && c.runsOf(x.id) == 0`,
+		old:  ` && c.runCountOfJob(x.jobID) == 0`,
 		new:  ``,
 		test: coreTest("TestAJobDoesNotStartBesideItself"),
 		says: "2 run on one core",
@@ -29,7 +29,7 @@ var entitledFaults = []fault{
 	{
 		name: "of several that wait beside a long command none starts",
 		file: "steal/core/entitled.go",
-		old:  `c.entitled.extra[placeBeside] == 0 &&`,
+		old:  `c.oversub.coresByMode[startOversubscribed] == 0 &&`,
 		new:  `false &&`,
 		test: coreTest("TestAllWhoWaitBesideALongCommandHaveTheirTurn"),
 		says: "have not started after a minute",
@@ -37,7 +37,7 @@ var entitledFaults = []fault{
 	{
 		name: "a run with more commands than cores keeps all others waiting",
 		file: "steal/core/entitled.go",
-		old:  ` + c.entitled.extra[placeOver]`,
+		old:  ` + c.oversub.coresByMode[startOverLimit]`,
 		new:  ``,
 		test: coreTest("TestAJobWithMoreTasksThanCoresLeavesRoomForOthers"),
 		says: "waits for its end",
@@ -53,7 +53,7 @@ var entitledFaults = []fault{
 	{
 		name: "a node whose cores are held fetches nothing that waits for it",
 		file: "steal/core/entitled.go",
-		old:  `c.layAt(u, uint32(2*c.cores))`,
+		old:  `c.placeBusyOffer(u, uint32(2*c.cores))`,
 		new:  ``,
 		test: coreTest("TestAJobThatWaitsForAHeldNodeStartsThereBesideOthers"),
 		says: "0 start, want 1",

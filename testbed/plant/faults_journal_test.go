@@ -31,7 +31,7 @@ var journalFaults = []fault{
 	{
 		name: "a task is granted that the journal does not know as granted",
 		file: "steal/core/granted.go",
-		old:  `min(s.Hi, j.granted.Below)`,
+		old:  `min(s.Hi, j.grantMark.Below)`,
 		new:  `s.Hi`,
 		test: coreTest("TestNothingIsGrantedAboveTheMarkOnDisk"),
 		says: "is granted, and the mark is",
@@ -39,7 +39,7 @@ var journalFaults = []fault{
 	{
 		name: "a restarted home does not wait for peers that may have tasks",
 		file: "steal/core/granted.go",
-		old:  `if len(j.awaited) == 0 {`,
+		old:  `if len(j.awaitedHolders) == 0 {`,
 		new:  `{`,
 		test: coreTest("TestARestartedHomeWaitsForWhatItDoesNotKnow"),
 		says: "it is started at",
@@ -47,8 +47,8 @@ var journalFaults = []fault{
 	{
 		name: "a restarted home starts at once what peers may have",
 		file: "steal/core/adopt.go",
-		old:  `c.holdBack(j, r.Granted.Below)`,
-		new:  `c.holdBack(j, 0)`,
+		old:  `c.beginJobGrace(j, r.Granted.Below)`,
+		new:  `c.beginJobGrace(j, 0)`,
 		test: coreTest("TestARestartedHomeWaitsOnlyForWhatPeersMayHave"),
 		says: "start at once, and the mark is",
 	},
@@ -71,7 +71,7 @@ var journalFaults = []fault{
 	{
 		name: "an outcome of a durable job is acknowledged at once",
 		file: "steal/core/owner.go",
-		old:  `if j == nil || len(j.unkept.In(p.Span)) == 0 {`,
+		old:  `if j == nil || len(j.awaitingOwner.In(p.Span)) == 0 {`,
 		new:  `if true {`,
 		test: leaseTheme("journals"),
 		says: "synced:",
@@ -79,7 +79,7 @@ var journalFaults = []fault{
 	{
 		name: "a task is granted above the mark of a journal that loses writes",
 		file: "steal/core/granted.go",
-		old:  `min(s.Hi, j.granted.Below)`,
+		old:  `min(s.Hi, j.grantMark.Below)`,
 		new:  `s.Hi`,
 		test: leaseTheme("journals"),
 		says: "mark:",
@@ -87,7 +87,7 @@ var journalFaults = []fault{
 	{
 		name: "a restarted home forgets a cancel that was cut off",
 		file: "steal/core/adopt.go",
-		old:  `j.cutCancel = r.Cancelled && !j.cancelled`,
+		old:  `j.cancelInterrupted = r.Cancelled && !j.cancelled`,
 		new:  `j.cancelled = r.Cancelled`,
 		test: leaseTheme("journals"),
 		says: "cancel:",
@@ -95,11 +95,11 @@ var journalFaults = []fault{
 	{
 		name: "a restarted home forgets outcomes",
 		file: "steal/core/adopt.go",
-		old: `j.put(s, taskCommitted)
+		old: `j.setState(s, taskCommitted)
 		}
 		for _, n := range r.Notes {`,
 		new: `if s.Len() > 1 {
-				j.put(s, taskCommitted)
+				j.setState(s, taskCommitted)
 			}
 		}
 		for _, n := range r.Notes {`,

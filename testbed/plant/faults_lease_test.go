@@ -16,8 +16,8 @@ var leaseFaults = []fault{
 	{
 		name: "a thief believes that its offer stands where a question has taken its place",
 		file: "steal/core/thief.go",
-		old:  "\t\tu.offer = ask{}\n\t\tt.withdraw(c)\n",
-		new:  "\t\tu.offer = ask{}\n",
+		old:  "\t\tu.offer = ownOffer{}\n\t\tt.withdrawLifelineOffers(c)\n",
+		new:  "\t\tu.offer = ownOffer{}\n",
 		test: coreTest("TestAnAnsweredQuestionLeavesTheThiefAwake"),
 		says: "does not lie at home",
 	},
@@ -32,16 +32,16 @@ var leaseFaults = []fault{
 	{
 		name: "what waits where nobody may get it is not asked for",
 		file: "steal/core/level.go",
-		old:  `l.collect(&l.recalls,`,
-		new:  `_ = append(l.recalls,`,
+		old:  `l.queuePiece(&l.pendingRecalls,`,
+		new:  `_ = append(l.pendingRecalls,`,
 		test: coreTest("TestWhatWaitsElsewhereIsAskedFor"),
 		says: "idle beside",
 	},
 	{
 		name: "nobody is invited while others offer room",
 		file: "steal/core/standing.go",
-		old:  "\t}\n\tc.invite()\n",
-		new:  "\t} else {\n\t\tc.invite()\n\t}\n",
+		old:  "\t}\n\tc.sendInvitations()\n",
+		new:  "\t} else {\n\t\tc.sendInvitations()\n\t}\n",
 		test: coreTest("TestTheOneSuitableMemberIsInvited"),
 		says: "does not run where it can",
 	},
@@ -49,7 +49,7 @@ var leaseFaults = []fault{
 		name: "the answer to a recall is taken for an end",
 		file: "steal/core/grantor.go",
 		old:  "\t\tc.markStarted(d, e.Piece)\n",
-		new:  "\t\tc.markStarted(d, e.Piece)\n\t\td.collect(&d.recordeds, e.Piece)\n",
+		new:  "\t\tc.markStarted(d, e.Piece)\n\t\td.queuePiece(&d.pendingRecorded, e.Piece)\n",
 		test: coreTest("TestAnOutcomeOutlivesTheAnswerToARecall"),
 		says: "has forgotten the outcome",
 	},
@@ -57,14 +57,14 @@ var leaseFaults = []fault{
 		name: "an offer that waits for a channel is forgotten",
 		file: "steal/core/epoch.go",
 		old:  "return // an offer that waits for the next epoch still does\n",
-		new:  "u.offer = ask{}\n\t\treturn\n",
+		new:  "u.offer = ownOffer{}\n\t\treturn\n",
 		test: leaseWorlds,
 		says: "does not lie at",
 	},
 	{
 		name: "a channel that is thought to be cut is acknowledged",
 		file: "steal/core/grantor.go",
-		old:  "\tif d.cut {\n",
+		old:  "\tif d.disconnected {\n",
 		new:  "\tif false {\n",
 		test: coreTest("TestTheLateEndOfAnOldConnectionIsOvercome"),
 		says: "nothing is answered",
@@ -72,7 +72,7 @@ var leaseFaults = []fault{
 	{
 		name: "an outcome commits without its ticket",
 		file: "steal/core/attempt.go",
-		old:  `if !onEdge && !c.genuine(o.Piece, &o.Warrant) {`,
+		old:  `if !onEdge && !c.verifyWarrant(o.Piece, &o.Warrant) {`,
 		new:  `if false {`,
 		test: leaseTheme("lies"), // seed 1
 		says: "forged:",
@@ -96,23 +96,23 @@ var leaseFaults = []fault{
 	{
 		name: "a silent lease is forgotten",
 		file: "steal/core/expire.go",
-		old:  "\t\tc.expire(d)\n",
-		new:  "\t\td.open = false\n",
+		old:  "\t\tc.expireHolder(d)\n",
+		new:  "\t\td.epochOpen = false\n",
 		test: leaseWorlds, // seed 1
 		says: "expiry:",
 	},
 	{
 		name: "a task is queued again while somebody has it",
 		file: "steal/core/home.go",
-		old:  `range r.Span.minus(out) {`,
-		new:  `range r.Span.minus(out[:0]) {`,
+		old:  `range r.Span.subtract(out) {`,
+		new:  `range r.Span.subtract(out[:0]) {`,
 		test: leaseWorlds, // seed 38
 		says: "queued:",
 	},
 	{
 		name: "a late step does not shift the leases of others",
 		file: "steal/core/strain.go",
-		old:  "\t\tc.shift(late)\n",
+		old:  "\t\tc.postponeDeadlines(late)\n",
 		new:  "",
 		test: coreTest("TestAFrozenGrantorBlamesItself"),
 		says: "it takes back what its thief still runs",
@@ -120,7 +120,7 @@ var leaseFaults = []fault{
 	{
 		name: "a set is read as if no grant were in flight",
 		file: "steal/core/grantor.go",
-		old:  "\tif d.inFlight(&h, d.applied) {\n\t\treturn\n",
+		old:  "\tif d.isGrantInFlight(&h, d.lastAppliedGrant) {\n\t\treturn\n",
 		new:  "\tif false {\n\t\treturn\n",
 		test: leaseTheme("frames"), // seed 15
 		says: "taken:",
@@ -128,7 +128,7 @@ var leaseFaults = []fault{
 	{
 		name: "a suspect is sub-granted",
 		file: "steal/core/victim.go",
-		old:  `case src.lot.suspect:`,
+		old:  `case src.grant.suspect:`,
 		new:  `case false:`,
 		test: leaseWorlds, // seed 14
 		says: "which is not its home",
@@ -136,7 +136,7 @@ var leaseFaults = []fault{
 	{
 		name: "no look at the deadline before a start",
 		file: "steal/core/holder.go",
-		old:  `return q.lane.mayRun(c.now + left)`,
+		old:  `return q.lane.isValidAt(c.now + left)`,
 		new:  `return left >= 0`,
 		test: coreTest("TestNothingStartsAfterItsLease"),
 		says: "another starts after the lease",
@@ -144,15 +144,15 @@ var leaseFaults = []fault{
 	{
 		name: "a restarted home grants at once what may be held",
 		file: "steal/core/adopt.go",
-		old:  `if end := c.began + LeaseTTL; c.now < end {`,
-		new:  `if end := c.began; c.now < end {`,
+		old:  `if end := c.startTime + LeaseTTL; c.now < end {`,
+		new:  `if end := c.startTime; c.now < end {`,
 		test: coreTest("TestARestartedHomeWaitsForWhatItDoesNotKnow"),
 		says: "it is started at",
 	},
 	{
 		name: "a restarted home takes an old attempt for the only one",
 		file: "steal/core/home.go",
-		old:  `if j.terms.single() { // a holder of`,
+		old:  `if j.terms.forbidsDuplicates() { // a holder of`,
 		new:  `if false { // a holder of`,
 		test: coreTest("TestARestartedHomeKeepsWaitingForWhatItAdopts"),
 		says: "run elsewhere",
@@ -168,15 +168,15 @@ var leaseFaults = []fault{
 	{
 		name: "a middle counts what is left of its lease from the grant",
 		file: "steal/core/lease.go",
-		old:  `l.until-d.acked) }`,
-		new:  `l.until-d.core.now) }`,
+		old:  `l.expiresAt-d.ackedBeatAt)`,
+		new:  `l.expiresAt-d.core.now)`,
 		test: coreTest("TestALeaseIsLentOnWhole"),
 		says: "the middle's lease ends in",
 	},
 	{
 		name: "commands of a dead incarnation are granted at once",
 		file: "steal/core/grantor.go",
-		old:  `if h.fences { // its commands`,
+		old:  `if h.fenced { // its commands`,
 		new:  `if false { // its commands`,
 		test: leaseTheme("restarts"), // seed 20
 		says: "copies:",
@@ -184,8 +184,8 @@ var leaseFaults = []fault{
 	{
 		name: "a middle runs again what its thief lost",
 		file: "steal/core/middle.go",
-		old:  "\t\t\tq.state = ClaimLost\n\t\t\tu.end(end)\n\t\t\treturn true\n",
-		new:  "\t\t\tq.state, q.to, q.flags = ClaimUnstarted, \"\", 0\n\t\t\treturn true\n",
+		old:  "\t\t\tq.state = ClaimLost\n\t\t\tu.queueEnd(end)\n\t\t\treturn true\n",
+		new:  "\t\t\tq.state, q.subHolder, q.flags = ClaimUnstarted, \"\", 0\n\t\t\treturn true\n",
 		test: leaseWorlds, // seed 14
 		says: "attempt:",
 	},
@@ -200,23 +200,23 @@ var leaseFaults = []fault{
 	{
 		name: "deadlines do not nest",
 		file: "steal/core/lease.go",
-		old:  `return min(HolderTTL, l.until-d.acked) }`,
-		new:  `return HolderTTL }`,
+		old:  `return min(HolderTTL, l.expiresAt-d.ackedBeatAt)`,
+		new:  `return HolderTTL`,
 		test: coreTest("TestDeadlinesNest"),
 		says: "outlives the middle's",
 	},
 	{
 		name: "a cancelled job's queue stays grantable",
 		file: "steal/core/cancel.go",
-		old:  "if r.Value != taskCommitted {\n\t\t\t\tc.record",
-		new:  "if r.Value == taskHeld {\n\t\t\t\tc.record",
+		old:  "if r.Value != taskCommitted {\n\t\t\t\tc.recordOutcome",
+		new:  "if r.Value == taskHeld {\n\t\t\t\tc.recordOutcome",
 		test: leaseWorlds, // seed 3
 		says: "cancel:",
 	},
 	{
 		name: "Stopped is said while somebody still holds",
 		file: "steal/core/cancel.go",
-		old:  "if c.stillHeld(j.id) {\n\t\treturn",
+		old:  "if c.hasHolders(j.id) {\n\t\treturn",
 		new:  "if false {\n\t\treturn",
 		test: leaseWorlds, // seed 3
 		says: "stopped:",
@@ -224,7 +224,7 @@ var leaseFaults = []fault{
 	{
 		name: "Stopped forgets those who vanished",
 		file: "steal/core/budget.go",
-		old:  `if !j.terms.fences() && (!h.suspect || h.recorded) {`,
+		old:  `if !j.terms.needsFencing() && (!h.suspect || h.startRecorded) {`,
 		new:  `if false {`,
 		test: coreTest("TestUnconfirmedCancelNamesTheNode"),
 		says: "no peer is named",
@@ -232,7 +232,7 @@ var leaseFaults = []fault{
 	{
 		name: "a loss is charged that was never started",
 		file: "steal/core/budget.go",
-		old:  `if !h.recorded {`,
+		old:  `if !h.startRecorded {`,
 		new:  `if false {`,
 		test: coreTest("TestOnlyWhatBeganIsCharged"),
 		says: "is charged 1 losses",
@@ -240,7 +240,7 @@ var leaseFaults = []fault{
 	{
 		name: "what waits for a dead middle keeps others from the task",
 		file: "steal/core/holder.go",
-		old:  `u.state == linkOpen || q.live()`,
+		old:  `u.state == linkOpen || q.isLive()`,
 		new:  `true`,
 		test: coreTest("TestEndsThatWaitForADeadMiddleDoNotBlockTheTask"),
 		says: "after two minutes the thief holds",
@@ -248,7 +248,7 @@ var leaseFaults = []fault{
 	{
 		name: "a suspect starts unasked",
 		file: "steal/core/holder.go",
-		old:  `if q.suspect && q.flags&slotAllowed == 0 {`,
+		old:  `if q.suspect && q.flags&slotStartAllowed == 0 {`,
 		new:  `if false {`,
 		test: leaseWorlds, // seed 11
 		says: "without a record",
@@ -256,7 +256,7 @@ var leaseFaults = []fault{
 	{
 		name: "a suspect is granted with others",
 		file: "steal/core/victim.go",
-		old:  "\t\ts.alone = suspect\n",
+		old:  "\t\ts.hasSuspect = suspect\n",
 		new:  "",
 		test: leaseWorlds, // seed 16
 		says: "is not granted alone",
@@ -264,7 +264,7 @@ var leaseFaults = []fault{
 	{
 		name: "leashes are not extended",
 		file: "steal/core/lease.go",
-		old:  "\tif l.key != 0 {\n\t\tu.emit(",
+		old:  "\tif l.leashKey != 0 {\n\t\tu.emit(",
 		new:  "\tif false {\n\t\tu.emit(",
 		test: coreTest("TestCommandsRunOnWhenTheirHomeHasEnded"),
 		says: "half a minute later its lease ends at",
@@ -288,32 +288,32 @@ var leaseFaults = []fault{
 	{
 		name: "a middle confirms a drop before its thief does",
 		file: "steal/core/cancel.go",
-		old:  "\t\t\t\tc.dropBelow(h.piece(q), q)\n\t\t\t}\n\t\t}\n\t\treturn true",
-		new:  "\t\t\t\tc.cutBelow(h.piece(q), q)\n\t\t\t\tu.end(End{Piece: h.piece(q), Kind: EndDropped, Warrant: q.warrant})\n\t\t\t\treturn false\n\t\t\t}\n\t\t}\n\t\treturn true",
+		old:  "\t\t\t\tc.forwardDrop(h.pieceOf(q), q)\n\t\t\t}\n\t\t}\n\t\treturn true",
+		new:  "\t\t\t\tc.abandonSubGrant(h.pieceOf(q), q)\n\t\t\t\tu.queueEnd(End{Piece: h.pieceOf(q), Kind: EndDropped, Warrant: q.warrant})\n\t\t\t\treturn false\n\t\t\t}\n\t\t}\n\t\treturn true",
 		test: keptSeeds,
 		says: "stopped:",
 	},
 	{
 		name: "a middle is not shown what went up",
 		file: "steal/core/lease.go",
-		old:  `c.orphan(u, l, true)`,
-		new:  `c.orphan(u, l, false)`,
+		old:  `c.redirectLaneToHome(u, l, true)`,
+		new:  `c.redirectLaneToHome(u, l, false)`,
 		test: keptSeeds,
 		says: "attempt:",
 	},
 	{
 		name: "an end counts from whoever tells it",
 		file: "steal/core/grantor.go",
-		old:  "\tparts := d.takeOut(e.Job, e.Span, func(h *hold) bool { return h.attempt == e.Attempt && h.limbo == 0 })\n",
-		new:  "\tvar parts []hold\n\tfor _, d := range c.downList {\n\t\tparts = append(parts, d.takeOut(e.Job, e.Span, func(h *hold) bool { return h.attempt == e.Attempt && h.limbo == 0 })...)\n\t}\n",
+		old:  "\tparts := d.removeHolds(e.Job, e.Span, func(h *hold) bool { return h.attempt == e.Attempt && h.limboUntil == 0 })\n",
+		new:  "\tvar parts []hold\n\tfor _, d := range c.activeDownlinks {\n\t\tparts = append(parts, d.removeHolds(e.Job, e.Span, func(h *hold) bool { return h.attempt == e.Attempt && h.limboUntil == 0 })...)\n\t}\n",
 		test: keptSeeds,
 		says: "copies:",
 	},
 	{
 		name: "ends do not name the attempt",
 		file: "steal/core/grantor.go",
-		old:  "\tparts := d.takeOut(e.Job, e.Span, func(h *hold) bool { return h.attempt == e.Attempt && h.limbo == 0 })\n",
-		new:  "\tparts := d.takeOut(e.Job, e.Span, func(h *hold) bool { return h.limbo == 0 })\n",
+		old:  "\tparts := d.removeHolds(e.Job, e.Span, func(h *hold) bool { return h.attempt == e.Attempt && h.limboUntil == 0 })\n",
+		new:  "\tparts := d.removeHolds(e.Job, e.Span, func(h *hold) bool { return h.limboUntil == 0 })\n",
 		test: leaseTheme("lies"), // seed 1
 		says: "copies:",
 	},
@@ -328,7 +328,7 @@ var leaseFaults = []fault{
 	{
 		name: "the holder does not notice that a frame is missing",
 		file: "steal/core/epoch.go",
-		old:  `f.Seq != u.seen+1 && !over {`,
+		old:  `f.Seq != u.lastReceivedSeq+1 && !over {`,
 		new:  `false && !over {`,
 		test: coreTest("TestAGrantOfAnOlderEpochStartsNothing"),
 		says: "goes on in an epoch of which it lacks a frame",
@@ -344,8 +344,8 @@ var leaseFaults = []fault{
 	{
 		name: "work outlives its home for ever",
 		file: "steal/core/away.go",
-		old:  "\tc.abandon(u)\n}\n\n// abandon stops",
-		new:  "}\n\n// abandon stops",
+		old:  "\tc.abandonGrantor(u)\n}\n\n// abandonGrantor stops",
+		new:  "}\n\n// abandonGrantor stops",
 		test: leaseWorlds, // seed 13
 		says: "clean:",
 	},
@@ -384,24 +384,24 @@ var leaseFaults = []fault{
 	{
 		name: "oldinc: claims of an earlier incarnation are dropped",
 		file: "steal/core/home.go",
-		old:  `forged := !c.genuine(q.Piece, &q.Warrant)`,
-		new:  `forged := q.Attempt.Incarnation != c.cfg.Incarnation || !c.genuine(q.Piece, &q.Warrant)`,
+		old:  `forged := !c.verifyWarrant(q.Piece, &q.Warrant)`,
+		new:  `forged := q.Attempt.Incarnation != c.cfg.Incarnation || !c.verifyWarrant(q.Piece, &q.Warrant)`,
 		test: coreTest("TestARestartedHomeTakesWhatItGrantedBefore"),
 		says: "what runs is not adopted",
 	},
 	{
 		name: "oldinc: outcomes of an earlier incarnation do not count",
 		file: "steal/core/attempt.go",
-		old:  `if !onEdge && !c.genuine(o.Piece, &o.Warrant) {`,
-		new:  `if !onEdge && (o.Attempt.Incarnation != c.cfg.Incarnation || !c.genuine(o.Piece, &o.Warrant)) {`,
+		old:  `if !onEdge && !c.verifyWarrant(o.Piece, &o.Warrant) {`,
+		new:  `if !onEdge && (o.Attempt.Incarnation != c.cfg.Incarnation || !c.verifyWarrant(o.Piece, &o.Warrant)) {`,
 		test: coreTest("TestARestartedHomeTakesWhatItGrantedBefore"),
 		says: "ended before the restart true",
 	},
 	{
 		name: "gone: a middle stops what it does not know",
 		file: "steal/core/middle.go",
-		old:  `d.collect(&d.gones, Piece{q.Job, rest, q.Attempt})`,
-		new:  `d.collect(&d.drops, Piece{q.Job, rest, q.Attempt})`,
+		old:  `d.queuePiece(&d.pendingGones, Piece{q.Job, rest, q.Attempt})`,
+		new:  `d.queuePiece(&d.pendingDrops, Piece{q.Job, rest, q.Attempt})`,
 		test: coreTest("TestAMiddleThatForgotSendsItsThiefToTheHome"),
 		says: "has stopped what it does not know",
 	},
@@ -457,7 +457,7 @@ var whereFaults = []fault{
 	{
 		name: "an unknown function is granted",
 		file: "steal/core/where.go",
-		old:  `case !knows(o.Functions, t):`,
+		old:  `case !hasFunction(o.Functions, t):`,
 		new:  `case false:`,
 		test: leaseWorlds,
 		says: "where:",
@@ -473,7 +473,7 @@ var whereFaults = []fault{
 	{
 		name: "more run than the job allows",
 		file: "steal/core/where.go",
-		old:  `n = min(n, most-min(most, j.places()))`,
+		old:  `n = min(n, most-min(most, j.concurrentTasks()))`,
 		new:  `n = min(n, most)`,
 		test: leaseWorlds,
 		says: "most:",
@@ -489,7 +489,7 @@ var whereFaults = []fault{
 	{
 		name: "a directory is not asked for",
 		file: "steal/core/victim.go",
-		old:  `return s.d.dirOf(src.job.id, t)`,
+		old:  `return s.link.checkDirProof(src.job.id, t)`,
 		new:  `return ""`,
 		test: leaseWorlds,
 		says: "directory",
@@ -497,7 +497,7 @@ var whereFaults = []fault{
 	{
 		name: "a middle does not ask for a directory",
 		file: "steal/core/victim.go",
-		old:  `return s.d.dirOf(src.held.id, t)`,
+		old:  `return s.link.checkDirProof(src.held.id, t)`,
 		new:  `return ""`,
 		test: leaseWorlds,
 		says: "directory",
@@ -513,7 +513,7 @@ var whereFaults = []fault{
 	{
 		name: "a proof outlives its epoch",
 		file: "steal/core/grantor.go",
-		old:  `d.offers, d.refusals, d.proofs = nil, nil, nil`,
+		old:  `d.offers, d.refusals, d.dirProofs = nil, nil, nil`,
 		new:  `d.offers, d.refusals = nil, nil`,
 		test: leaseWorlds,
 		says: "has not proven",
@@ -533,8 +533,8 @@ var fairFaults = []fault{
 	{
 		name: "a task pays for one core, however many it has",
 		file: "steal/core/tenants.go",
-		old:  `time.Duration(float64(max(0, ran-r.paid)) * r.price)`,
-		new:  `max(0, ran-r.paid)`,
+		old:  `time.Duration(float64(max(0, ran-r.chargedTime)) * r.costPerSecond)`,
+		new:  `max(0, ran-r.chargedTime)`,
 		test: coreTest("TestWideTasksPayForTheirCores"),
 		says: "three cores for 100 ms",
 	},
@@ -545,8 +545,8 @@ var thiefFaults = []fault{
 	{
 		name: "who invites is outbid by who has more",
 		file: "steal/core/thief.go",
-		old:  "b.invited, b.behind = true, false",
-		new:  "b.behind = false",
+		old:  "b.hasInvited, b.isBelowShare = true, false",
+		new:  "b.isBelowShare = false",
 		test: coreTest("TestInvitationIsNotOutbid"),
 		says: "of the other home",
 	},
@@ -569,7 +569,7 @@ var thiefFaults = []fault{
 	{
 		name: "a task moves although it starts sooner where it is",
 		file: "steal/core/victim.go",
-		old:  `if n = min(n, s.sooner(src, e)); n == 0 {`,
+		old:  `if n = min(n, s.tasksSoonerAtThief(src, e)); n == 0 {`,
 		new:  `if n == 0 {`,
 		test: coreTest("TestATaskStaysWhereItStartsSooner"),
 		says: "round trip 400ms",
@@ -577,7 +577,7 @@ var thiefFaults = []fault{
 	{
 		name: "whom a peer without work names is not asked",
 		file: "steal/core/thief.go",
-		old:  "\tt.recommended(c, m.Ask)\n",
+		old:  "\tt.addSuggestedVictims(c, m.Ask)\n",
 		new:  "",
 		test: coreTest("TestAVictimWithoutWorkNamesOthers"),
 		says: "picks",
@@ -585,7 +585,7 @@ var thiefFaults = []fault{
 	{
 		name: "nothing is asked ahead",
 		file: "steal/core/thief.go",
-		old:  `ahead = max(ahead, c.aheadOf(u, c.est.of(&h.terms)))`,
+		old:  `ahead = max(ahead, c.prefetchCount(u, c.estimator.meanRunTime(&h.terms)))`,
 		new:  `_ = ahead`,
 		test: coreTest("TestWorkGoesBackToItsLender"),
 		says: "the thief held",
@@ -593,15 +593,15 @@ var thiefFaults = []fault{
 	{
 		name: "a standing offer goes on to say that no core is free",
 		file: "steal/core/thief.go",
-		old:  `t.laid != 0 && (t.laidBusy && c.free() > 0 || `,
-		new:  `t.laid != 0 && (`,
+		old:  `t.lifelineOffer != 0 && (t.lifelineOfferBusy && c.freeCores() > 0 || `,
+		new:  `t.lifelineOffer != 0 && (`,
 		test: check{folder: "steal/core", run: "TestStandingOfferSaysThatACoreIsFree"},
 		says: "its last offer is",
 	},
 	{
 		name: "hedges may be of what must not run twice",
 		file: "steal/core/hedge.go",
-		old:  `out != 1 || j.terms.single() || j.paused`,
+		old:  `out != 1 || j.terms.forbidsDuplicates() || j.paused`,
 		new:  `out != 1 || j.paused`,
 		test: leaseWorlds,
 		says: "hedge:",
@@ -617,8 +617,8 @@ var thiefFaults = []fault{
 	{
 		name: "an invitation is not backed off",
 		file: "steal/core/invite.go",
-		old:  `v.backoff = min(max(2*v.backoff, inviteEvery), inviteMax)`,
-		new:  `v.backoff = inviteEvery`,
+		old:  `v.backoff = min(max(2*v.backoff, minInviteInterval), maxInviteInterval)`,
+		new:  `v.backoff = minInviteInterval`,
 		test: coreTest("TestSuitableMembersAreInvited"),
 		says: "invitations in a minute",
 	},
@@ -633,7 +633,7 @@ var thiefFaults = []fault{
 	{
 		name: "what nobody asked for is held without a bound",
 		file: "steal/core/unasked.go",
-		old:  `return unasked && u.unasked()+p.Len() > maxUnasked`,
+		old:  `return unasked && u.unsolicitedTasks()+p.Len() > maxUnsolicitedTasks`,
 		new:  `return false`,
 		test: coreTest("TestUnaskedGrantsAreBounded"),
 		says: "of a thousand unasked tasks 1000 are held",

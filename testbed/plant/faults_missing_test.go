@@ -5,7 +5,7 @@ var missingFaults = []fault{
 	{
 		name: "a command that could not start here is tried nowhere else",
 		file: "steal/core/missing.go",
-		old:  `return c.another(j, j.missing.not(t))`,
+		old:  `return c.mayStartExcluding(j, j.failures.excludedForTried(t))`,
 		new:  `return false`,
 		test: coreTest("TestANodeWithoutTheProgramLosesNothing"),
 		says: "have failed, want 40 and 0",
@@ -13,15 +13,15 @@ var missingFaults = []fault{
 	{
 		name: "a job does not keep away from a node that lacks its program",
 		file: "steal/core/missing.go",
-		old:  `m.off = m.unable()`,
-		new:  `m.off = nil`,
+		old:  `m.avoidedNodes = m.incapableNodes()`,
+		new:  `m.avoidedNodes = nil`,
 		test: coreTest("TestANodeWithoutTheProgramLosesNothing"),
 		says: "which lacks the program, want",
 	},
 	{
 		name: "a task that could not start elsewhere is not tried at home",
 		file: "steal/core/missing.go",
-		old:  ` && !j.triesHere()`,
+		old:  ` && !j.hasTriedTaskQueued()`,
 		new:  ``,
 		test: coreTest("TestANodeWithoutTheProgramLosesNothing"),
 		says: "39 are done and",
@@ -45,7 +45,7 @@ var missingFaults = []fault{
 	{
 		name: "a busy node hands back what could not start where it goes",
 		file: "steal/core/recall.go",
-		old:  ` || slices.Contains(q.not, u.peer)`,
+		old:  ` || slices.Contains(q.excludedNodes, u.peer)`,
 		new:  ``,
 		test: coreTest("TestATaskThatCouldNotStartIsTriedAtABusyNodeSoon"),
 		says: "hands it back to where it cannot start",
@@ -53,7 +53,7 @@ var missingFaults = []fault{
 	{
 		name: "what could not start here is asked back before it starts at a busy node",
 		file: "steal/core/level.go",
-		old:  `c.now-h.since >= elsewhereWithin`,
+		old:  `c.now-h.grantedAt >= otherNodeTimeout`,
 		new:  `true`,
 		test: coreTest("TestATaskThatCouldNotStartIsTriedAtABusyNodeSoon"),
 		says: "is asked for it before it can start there",

@@ -5,7 +5,7 @@ var reclaimFaults = []fault{
 	{
 		name: "a job behind long commands gets only its own machine",
 		file: "steal/core/core.go",
-		old:  "\tc.reclaimer.step()\n",
+		old:  "\tc.reclaimer.runRoundIfDue()\n",
 		new:  "",
 		test: coreTest("TestAShortJobReclaimsItsShareOfTheCluster"),
 		says: "want at least 7",
@@ -13,8 +13,8 @@ var reclaimFaults = []fault{
 	{
 		name: "a job reclaims cores without a bound in the cluster",
 		file: "steal/core/reclaim.go",
-		old:  `reclaimUpTo = 0.75`,
-		new:  `reclaimUpTo = 75.0`,
+		old:  `maxReclaimRatio = 0.75`,
+		new:  `maxReclaimRatio = 75.0`,
 		test: coreTest("TestReclaimingIsBounded"),
 		says: "the second job ran up to 16 tasks",
 	},
@@ -29,15 +29,15 @@ var reclaimFaults = []fault{
 	{
 		name: "commands of one job from several grantors get a share each",
 		file: "steal/core/tenants.go",
-		old:  `x.grouped = !x.own &&`,
-		new:  `x.grouped = false &&`,
+		old:  `x.inJobGroup = !x.isLocal &&`,
+		new:  `x.inJobGroup = false &&`,
 		test: coreTest("TestReclaimingGoesOnWithoutAStoppedPeer"),
 		says: "want half of the 12 cores",
 	},
 	{
 		name: "descendants are reported to every grantor",
 		file: "steal/core/descendants.go",
-		old:  ` && fs.c.upstream(f.root) == u`,
+		old:  ` && fs.core.uplinkTowardHome(f.root) == u`,
 		new:  ``,
 		test: coreTest("TestDescendantsAreCountedOnceInACycleOfNodes"),
 		says: "want one job with 9 cores",

@@ -18,7 +18,7 @@ var serviceFaults = []fault{
 	{
 		name: "a thief prefers the victim with the most work",
 		file: "steal/core/thief.go",
-		old:  "\t\tp, t.limit = t.fairVictim(&c.scout, p)\n",
+		old:  "\t\tp, t.serviceLimit = t.fairVictim(&c.peerSelector, p)\n",
 		new:  "",
 		test: contestTest("200-nodes"),
 		says: "share: job 0 holds", // invitations to catch up still prevent starvation
@@ -26,7 +26,7 @@ var serviceFaults = []fault{
 	{
 		name: "a confined job competes with the full service of its home node",
 		file: "steal/core/accounts.go",
-		old:  "if !j.confined() || a.coresHeld() == 0 {",
+		old:  "if !j.isConfined() || a.coresHeld() == 0 {",
 		new:  "if true {",
 		test: contestTest("confined-to-busy-homes"),
 		says: "starvation:",
@@ -42,15 +42,15 @@ var serviceFaults = []fault{
 	{
 		name: "a negative nice value takes cores from other home nodes",
 		file: "steal/core/accounts.go",
-		old:  "return min(1, a.heaviest.weight())",
-		new:  "return a.heaviest.weight()",
+		old:  "return min(1, a.heaviestJob.weight())",
+		new:  "return a.heaviestJob.weight()",
 		test: coreTest("TestAHomeNodeWeighsAsMuchAsItsHeaviestJob"),
 		says: "beside a waiting job of nice -10",
 	},
 	{
 		name: "every thief tries every distant home node",
 		file: "steal/core/rivals.go",
-		old:  "return t.strangerAt == 0 || now-t.strangerAt >= pause",
+		old:  "return t.lastStrangerOfferAt == 0 || now-t.lastStrangerOfferAt >= pause",
 		new:  "return pause >= 0",
 		test: check{folder: "testbed/sim", run: "^TestSmallHomeNodesStayInTheirRacks$"},
 		says: "traffic:",
@@ -58,8 +58,8 @@ var serviceFaults = []fault{
 	{
 		name: "long tasks are prefetched while jobs compete",
 		file: "steal/core/service.go",
-		old:  "c.contestedUntil = c.now + beliefLasts",
-		new:  "c.contestedUntil = 0",
+		old:  "c.competingUntil = c.now + victimInfoTTL",
+		new:  "c.competingUntil = 0",
 		test: coreTest("TestLongTasksAreNotPrefetchedWhileJobsCompete"),
 		says: "with 2 jobs",
 	},

@@ -5,7 +5,7 @@ var sleepFaults = []fault{
 	{
 		name: "a lease that has ended goes on when the home has ended, too",
 		file: "steal/core/sleep.go",
-		old:  `l != nil && ev.Since < l.until`,
+		old:  `l != nil && ev.Since < l.expiresAt`,
 		new:  `l != nil`,
 		test: coreTest("TestCommandsRunOnWhenTheirHomeHasEnded"),
 		says: "without an acknowledgement",
@@ -13,7 +13,7 @@ var sleepFaults = []fault{
 	{
 		name: "the journal names peers that the home has given up",
 		file: "steal/core/granted.go",
-		old:  `d.holder()) && !c.namesLost(j)`,
+		old:  `d.holder()) && !c.journalListsLostHolder(j)`,
 		new:  `d.holder())`,
 		test: coreTest("TestARestartedHomeTakesNoOutdatedCommand"),
 		says: "the outdated command goes on",
@@ -21,7 +21,7 @@ var sleepFaults = []fault{
 	{
 		name: "a restarted home takes what another peer has got since",
 		file: "steal/core/home.go",
-		old:  `forged || j.outdated(d)`,
+		old:  `forged || j.isOutdatedHolder(d)`,
 		new:  `forged`,
 		test: coreTest("TestARestartedHomeTakesNoOutdatedCommand"),
 		says: "the outdated command goes on",
@@ -29,8 +29,8 @@ var sleepFaults = []fault{
 	{
 		name: "commands that sleep keep their cores",
 		file: "steal/core/sleep.go",
-		old:  `u.lendAsleep(l, true)`,
-		new:  `u.lendAsleep(l, false)`,
+		old:  `u.lendSuspendedCores(l, true)`,
+		new:  `u.lendSuspendedCores(l, false)`,
 		test: coreTest("TestCommandsSleepWhileTheirHomeIsAway"),
 		says: "cores are busy",
 	},
