@@ -9,7 +9,7 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// This file reports that the node takes no work of others, since too many outputs of their tasks wait here (steal/core/closed.go).
+// This file reports that the node takes no work of others, since too many outputs of their tasks wait here (steal/core/cordon.go).
 
 // spareRoom is how many bytes are free where outputs wait that do not fit into memory.
 func spareRoom() int64 {

@@ -16,7 +16,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file lets an operator empty a machine: what steal/core/closed.go says of a cordon. It outlives the node's process, since a restart is what it is often for.
+// This file lets an operator empty a machine: what steal/core/cordon.go says of a cordon. It outlives the node's process, since a restart is what it is often for.
 
 // maxBusy is how much of what runs is named.
 const maxBusy = 100

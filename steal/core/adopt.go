@@ -13,7 +13,7 @@ import (
 // Holders may keep tasks from an earlier incarnation for one lease period after this process starts. During this grace
 // period the tasks are recorded as held by the pseudo-downlink home.grace. A holder that connects in time reports its
 // tasks and keeps them. For a durable job, the journal lists the peers that were granted tasks, and the grace period
-// ends as soon as all of them have connected (granted.go).
+// ends as soon as all of them have connected (grantmark.go).
 
 // ownerReconnectTimeout is how long after its start a home node waits for the owners of unknown jobs that holders claim. It is
 // shorter than a holder's wait for an acknowledgement (ackTimeout), and leaves half of the holder's lease.

@@ -82,7 +82,7 @@
 //	guard       Every start and sub-grant checks the deadline itself: startHeld (holder.go), share.unfit (victim.go).
 //	limbo       Commands of a holder's dead incarnation are not reassigned until its old lease has expired. Middles
 //	            follow this rule too: reconcile (grantor.go), expireLimboHolds (expire.go).
-//	doneheld    A finished piece stays in the set until it is acknowledged: claims (epoch.go).
+//	doneheld    A finished piece stays in the set until it is acknowledged: claims (uplink.go).
 //	lostup      A middle reports a lost sub-grant and never runs that attempt again: handleEndAtMiddle (middle.go).
 //	killed      A killed piece stays in the set until its end is acknowledged: finishHeldRun (holder.go).
 //	orphmark    A piece that has moved to the root home stays in the set for the middle, marked as gone up. If the
@@ -93,19 +93,19 @@
 //	grace       A restarted home node waits one lease period before it grants tasks that may be held: beginJobGrace,
 //	            checkGracePeriod (adopt.go). For a command it waits even if a holder returns with the task, because that
 //	            attempt may be an old one: adopt (home.go).
-//	unacc       Stopped waits for pieces lost without a confirmed end: lost (budget.go), checkStopped (cancel.go).
+//	unacc       Stopped waits for pieces lost without a confirmed end: lost (retrybudget.go), checkStopped (cancel.go).
 //	dropsub     A middle confirms a drop only after its own holder has: dropHeld (cancel.go), handleEndAtMiddle.
-//	oldepoch    Frames of an older epoch are ignored: handleGrantorFrame (epoch.go), handleHolderFrame (grantor.go).
-//	byattempt   Ends, drops and acknowledgements name the attempt: Piece (words.go).
+//	oldepoch    Frames of an older epoch are ignored: handleGrantorFrame (uplink.go), handleHolderFrame (grantor.go).
+//	byattempt   Ends, drops and acknowledgements name the attempt: Piece (types.go).
 //	livefail    A failure counts only if its attempt is live and no other attempt is: failed (attempt.go).
 //	suspleaf    A suspect is never sub-granted: share.unfit (victim.go).
-//	susprec     A loss is charged only after a recorded start: chargeLoss (budget.go).
+//	susprec     A loss is charged only after a recorded start: chargeLoss (retrybudget.go).
 //	lapse       After a lease has expired, a new epoch must begin first: checkLeaseExpiry (lease.go).
 //	oldinc      A restarted home node accepts outcomes and claims for durable jobs of its earlier incarnations:
 //	            adopt (home.go), handleOutcomeAtHome (attempt.go).
 //	owner       A restarted home node neither stops nor records pieces that may belong to a `filch run` which has
 //	            yet to reconnect: mustAwaitOwner (adopt.go).
-//	giveup      Tasks are stopped after their home node has been silent for a long time: checkSilentGrantor (away.go).
+//	giveup      Tasks are stopped after their home node has been silent for a long time: checkSilentGrantor (abandon.go).
 //	gone        A middle answers an unknown claim with Gone, not Drop: handleClaimAtMiddle (middle.go).
 //	freshinc    A grantor's new incarnation does not extend the old one's sub-grants: updateGrantorIncarnation (orphan.go).
 //	moved       An end counts only if it comes from the channel that holds the attempt: handleEnd (grantor.go).
@@ -114,7 +114,7 @@
 //	acklast     An Ack follows the drops that the holder's set has caused: prolong (grantor.go).
 //	supervisor  A command's deadline is enforced outside this process: the Leash effect.
 //	amnesia     A holder that has given up on a grantor reconnects as a new incarnation: Frame.Session, abandon
-//	            (away.go).
+//	            (abandon.go).
 //
 // The implementation adds the following to the model:
 //
@@ -153,18 +153,18 @@
 // granted up their own chain of leases.
 //
 // In a large cluster, a thief asks a member that is nearer than the source of the work, and that member asks on behalf
-// of all thieves that wait for it (way.go). A home node with a million tasks is thus dialled by dozens of nodes instead
+// of all thieves that wait for it (relay.go). A home node with a million tasks is thus dialled by dozens of nodes instead
 // of thousands.
 //
 // A task moves if it would start sooner at the thief than at the victim (cost.go). A task that has waited for two round
 // trips plus 50 ms moves to a free core in any case. Offers are answered nearest first, and a victim without work
 // suggests other candidates. A home node that cannot run its own tasks invites members to steal them (invite.go). An
 // invited member asks that node next, even if other peers have more work, and even if commands hold all its cores
-// (entitled.go). A job with no queued tasks grants second attempts at its slowest tasks, if they may run twice
+// (oversubscribe.go). A job with no queued tasks grants second attempts at its slowest tasks, if they may run twice
 // (hedge.go).
 //
 // A node on which too many outputs are waiting for delivery accepts no more work of any kind, because these outputs are
-// never deleted and every task may add another (closed.go). A cordoned node does not start its own tasks either.
+// never deleted and every task may add another (cordon.go). A cordoned node does not start its own tasks either.
 //
 // # Wrong estimates
 //
@@ -172,12 +172,12 @@
 // bandwidth from earlier transfers (100 MiB/s until the first). These estimates may be wrong by any factor, and two
 // rules correct the consequences. A batch of short calls is split if it is still running after 10 ms (curtail.go). A
 // grantor that has had an idle core for a second, or has offers from peers with idle cores, recalls some of the granted
-// tasks that have not started (level.go).
+// tasks that have not started (rebalance.go).
 //
 // # Where tasks run
 //
 // A job specifies the nodes on which it may run (Where). Every grantor checks this before it grants a task, and the
-// node that runs the task checks it again. A node that lacks the program or the directory is excluded (missing.go,
+// node that runs the task checks it again. A node that lacks the program or the directory is excluded (startfailure.go,
 // handback.go). A peer must prove that it has the job's directory before the first grant over each channel (prove.go).
 //
 // A free core goes to the tenant that is furthest below its weighted share (tenants.go). If its task needs more cores
@@ -185,11 +185,11 @@
 // `filch run`, the owner executes the tasks that start on the home node (owner.go).
 //
 // A job can prefer some of the nodes that may run it (prefer.go), and can limit the rate at which its tasks start
-// (pace.go). A cluster-wide resource is counted by the home node that has it (pool.go). Home nodes jointly enforce the
+// (ratelimit.go). A cluster-wide resource is counted by the home node that has it (clusterresources.go). Home nodes jointly enforce the
 // ceilings of tenants (ceilings.go). Tasks can be required to start together (gang.go), and capacity can be reserved
-// for jobs that start later (ahead.go).
+// for jobs that start later (scheduled.go).
 //
-// A function that waits for children on other nodes frees its core for other tasks (slack.go). Children in the engine's
+// A function that waits for children on other nodes frees its core for other tasks (blocked.go). Children in the engine's
 // own deques are fetched when peers are waiting for work (invite.go).
 //
 // # Shares of the cluster
@@ -210,7 +210,7 @@
 //
 // # Explaining
 //
-// The home node keeps an event log, the story, of each job (story.go). Other nodes keep a story of the tasks that they
+// The home node keeps an event log, the story, of each job (eventlog.go). Other nodes keep a story of the tasks that they
 // have sub-granted. To explain a task, a client follows the tree of leases and asks each node (explain.go). Waiting and
 // run times are measured on the node where they occur (times.go).
 //

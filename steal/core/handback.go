@@ -7,7 +7,7 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// This file is the holder's side of handling nodes that lack a job's program or directory (missing.go). A holder that
+// This file is the holder's side of handling nodes that lack a job's program or directory (startfailure.go). A holder that
 // fails to start a command hands back the job's other waiting commands. A middle stops sub-granting a job to a peer
 // that failed to start one of its commands.
 

@@ -34,7 +34,7 @@ type machine struct {
 	chargedTenant    *tenant // the tenant to charge for the task that is being started
 	oversub          oversubscription
 	preemption       preemptionState
-	scheduledTenants []*tenant // tenants of jobs with a scheduled start (ahead.go), earliest first
+	scheduledTenants []*tenant // tenants of jobs with a scheduled start (scheduled.go), earliest first
 	dueTenants       []*tenant // tenants that have reached their scheduled start
 }
 

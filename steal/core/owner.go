@@ -48,7 +48,7 @@ func (c *Core) finishOwnerRun(ev Finished) {
 }
 
 // lendJobCores has the cores of what runs of a job count as free, or takes them back. If others run there by then, all share the cores until some have
-// ended, as with tasks that start beside others (entitled.go).
+// ended, as with tasks that start beside others (oversubscribe.go).
 func (c *machine) lendJobCores(id JobID, on bool) {
 	for p, r := range c.runs {
 		if p.Job == id {

@@ -9,7 +9,7 @@ import (
 
 // This file is the home node's part in reclaiming cores for a job that is far below its share of the cluster, when they
 // do not come free by themselves. It only brings the job's tasks to the right machines. The rules of a single machine
-// then apply unchanged: the tasks oversubscribe the cores, or the running commands are frozen (entitled.go, yield.go).
+// then apply unchanged: the tasks oversubscribe the cores, or the running commands are frozen (oversubscribe.go, preempt.go).
 //
 //  1. A job that has waited for oversubscribeDelay, is below its estimated share and is not catching up invites members.
 //  2. A member answers only if a much better served job occupies its cores. It leaves a standing offer that lists the

@@ -10,7 +10,7 @@ import (
 // tasks would starve a two-core task.
 //
 // Each resource has at most one reservation, held by the tenant that found too little of the resource free on its turn.
-// A tenant acquires reservations in a fixed order, from the last resource in the list to the first (stock.go): named
+// A tenant acquires reservations in a fixed order, from the last resource in the list to the first (resources.go): named
 // resources, memory, cores. It reserves the free amount of each, and moves on to the next only when it has enough. Two
 // tasks therefore cannot deadlock, and a task that waits for a device or memory, perhaps for hours, keeps no core idle.
 // A reservation of cores lasts no longer than the tasks that are already running, because tasks that start meanwhile
@@ -19,7 +19,7 @@ import (
 // A suspect that has found room must wait for its home node to record the start. Its resources are reserved meanwhile,
 // and other tasks may use the rest.
 //
-// A task that needs more cores than the machine has reserves all of them. Children of local jobs (slack.go) start
+// A task that needs more cores than the machine has reserves all of them. Children of local jobs (blocked.go) start
 // before all other local work, even work with a reservation. A reservation ends when its tenant has no task that could
 // start, because the task was stolen, cancelled or paused, or its lease has expired.
 //

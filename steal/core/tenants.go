@@ -14,7 +14,7 @@ import (
 // an undeclared tenant (Terms.As) is placed under that name within the first or second group. Among the remaining work
 // for peers, all home nodes have equal weight. Nice values apply only within a tenant.
 //
-// A run costs its run time multiplied by its largest share of any resource (stock.go). The estimated cost is charged
+// A run costs its run time multiplied by its largest share of any resource (resources.go). The estimated cost is charged
 // when the run starts, and corrected when it ends. One home node's single task therefore does not wait behind a
 // thousand tasks of another.
 

@@ -102,7 +102,7 @@ var carryFaults = []fault{
 	},
 	{
 		name: "a cordoned node starts its own tasks",
-		file: "steal/core/closed.go",
+		file: "steal/core/cordon.go",
 		old:  `return c.cordoned && !t.Child`,
 		new:  `return false`,
 		test: coreTest("TestNothingStartsOnACordonedNode"),
@@ -110,7 +110,7 @@ var carryFaults = []fault{
 	},
 	{
 		name: "a node that is opened again does not look at what waits",
-		file: "steal/core/closed.go",
+		file: "steal/core/cordon.go",
 		old:  "\t\tc.wakeJob(j)\n",
 		new:  "\t\t_ = j\n",
 		test: coreTest("TestAJobGetsItsShareAfterACordon"),
@@ -150,7 +150,7 @@ var carryFaults = []fault{
 	},
 	{
 		name: "a node without room for one task gets none of its job",
-		file: "steal/core/missing.go",
+		file: "steal/core/startfailure.go",
 		old:  `isFetchFailure(why) || strings.HasPrefix(why, NoRoom)`,
 		new:  `isFetchFailure(why)`,
 		test: coreTest("TestNoRoomForATaskIsRoomForOthers"),

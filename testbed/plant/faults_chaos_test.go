@@ -12,7 +12,7 @@ var chaosFaults = []fault{
 	},
 	{
 		name: "a holder takes its lease for longer than it is",
-		file: "steal/core/words.go",
+		file: "steal/core/types.go",
 		old:  `HolderTTL = 7 * time.Second`,
 		new:  `HolderTTL = 70 * time.Second`,
 		test: chaosLeases("1"),

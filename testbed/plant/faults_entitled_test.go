@@ -4,7 +4,7 @@ package plant
 var entitledFaults = []fault{
 	{
 		name: "commands hold all cores until they end",
-		file: "steal/core/entitled.go",
+		file: "steal/core/oversubscribe.go",
 		old:  "\t\t\tc.oversubscribe(x, may)\n",
 		new:  "",
 		test: coreTest("TestAJobStartsItsShareBesideLongCommands"),
@@ -12,7 +12,7 @@ var entitledFaults = []fault{
 	},
 	{
 		name: "a job starts beside others without waiting",
-		file: "steal/core/entitled.go",
+		file: "steal/core/oversubscribe.go",
 		old:  `c.now-x.entitledSince >= oversubscribeDelay`,
 		new:  `true`,
 		test: coreTest("TestAJobStartsItsShareBesideLongCommands"),
@@ -20,7 +20,7 @@ var entitledFaults = []fault{
 	},
 	{
 		name: "a job that came from two peers starts beside itself",
-		file: "steal/core/entitled.go",
+		file: "steal/core/oversubscribe.go",
 		old:  ` && c.runCountOfJob(x.jobID) == 0`,
 		new:  ``,
 		test: coreTest("TestAJobDoesNotStartBesideItself"),
@@ -28,7 +28,7 @@ var entitledFaults = []fault{
 	},
 	{
 		name: "of several that wait beside a long command none starts",
-		file: "steal/core/entitled.go",
+		file: "steal/core/oversubscribe.go",
 		old:  `c.oversub.coresByMode[startOversubscribed] == 0 &&`,
 		new:  `false &&`,
 		test: coreTest("TestAllWhoWaitBesideALongCommandHaveTheirTurn"),
@@ -36,7 +36,7 @@ var entitledFaults = []fault{
 	},
 	{
 		name: "a run with more commands than cores keeps all others waiting",
-		file: "steal/core/entitled.go",
+		file: "steal/core/oversubscribe.go",
 		old:  ` + c.oversub.coresByMode[startOverLimit]`,
 		new:  ``,
 		test: coreTest("TestAJobWithMoreTasksThanCoresLeavesRoomForOthers"),
@@ -44,7 +44,7 @@ var entitledFaults = []fault{
 	},
 	{
 		name: "every small job starts at once",
-		file: "steal/core/entitled.go",
+		file: "steal/core/oversubscribe.go",
 		old:  `*wide+0.5 <= share`,
 		new:  `*wide < share`,
 		test: coreTest("TestManySmallJobsDoNotStartAllAtOnce"),
@@ -52,7 +52,7 @@ var entitledFaults = []fault{
 	},
 	{
 		name: "a node whose cores are held fetches nothing that waits for it",
-		file: "steal/core/entitled.go",
+		file: "steal/core/oversubscribe.go",
 		old:  `c.placeBusyOffer(u, uint32(2*c.cores))`,
 		new:  ``,
 		test: coreTest("TestAJobThatWaitsForAHeldNodeStartsThereBesideOthers"),
@@ -60,7 +60,7 @@ var entitledFaults = []fault{
 	},
 	{
 		name: "a node whose cores are held gets what others have room for",
-		file: "steal/core/entitled.go",
+		file: "steal/core/oversubscribe.go",
 		old:  `out > has && src.tried == nil`,
 		new:  `out > has && false`,
 		test: coreTest("TestAPeerWithRoomIsServedBeforeOneWhoseCoresAreHeld"),
@@ -68,7 +68,7 @@ var entitledFaults = []fault{
 	},
 	{
 		name: "two jobs keep a machine oversubscribed after the long commands have ended",
-		file: "steal/core/entitled.go",
+		file: "steal/core/oversubscribe.go",
 		old:  `outlasted := x.lastRunStart == 0`,
 		new:  `outlasted := true`,
 		test: coreTest("TestOversubscriptionEndsWithTheLongCommands"),

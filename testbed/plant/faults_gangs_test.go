@@ -52,7 +52,7 @@ var gangsFaults = []fault{
 	},
 	{
 		name: "a gang gets no more than its share of each node",
-		file: "steal/core/entitled.go",
+		file: "steal/core/oversubscribe.go",
 		old:  ` || gang && !c.otherGangOversubscribes(x.jobID) {`,
 		new:  ` {`,
 		test: coreTest("TestAGangStartsBesideWhatRuns"),
@@ -60,7 +60,7 @@ var gangsFaults = []fault{
 	},
 	{
 		name: "every gang gets more than its share of a node at once",
-		file: "steal/core/entitled.go",
+		file: "steal/core/oversubscribe.go",
 		old:  `if r.isGangMember && r.mode == startOversubscribed`,
 		new:  `if false && r.mode == startOversubscribed`,
 		test: coreTest("TestGangsBesideOthersDoNotPileUp"),

@@ -30,7 +30,7 @@ var journalFaults = []fault{
 	},
 	{
 		name: "a task is granted that the journal does not know as granted",
-		file: "steal/core/granted.go",
+		file: "steal/core/grantmark.go",
 		old:  `min(s.Hi, j.grantMark.Below)`,
 		new:  `s.Hi`,
 		test: coreTest("TestNothingIsGrantedAboveTheMarkOnDisk"),
@@ -38,7 +38,7 @@ var journalFaults = []fault{
 	},
 	{
 		name: "a restarted home does not wait for peers that may have tasks",
-		file: "steal/core/granted.go",
+		file: "steal/core/grantmark.go",
 		old:  `if len(j.awaitedHolders) == 0 {`,
 		new:  `{`,
 		test: coreTest("TestARestartedHomeWaitsForWhatItDoesNotKnow"),
@@ -54,7 +54,7 @@ var journalFaults = []fault{
 	},
 	{
 		name: "a peer forgets the outcomes of a home that is away",
-		file: "steal/core/away.go",
+		file: "steal/core/abandon.go",
 		old:  `case h.terms.Durable && h.id.Home == u.peer && !over &&`,
 		new:  `case over &&`,
 		test: coreTest("TestOutcomesOfDurableJobsWaitForTheirHome"),
@@ -78,7 +78,7 @@ var journalFaults = []fault{
 	},
 	{
 		name: "a task is granted above the mark of a journal that loses writes",
-		file: "steal/core/granted.go",
+		file: "steal/core/grantmark.go",
 		old:  `min(s.Hi, j.grantMark.Below)`,
 		new:  `s.Hi`,
 		test: leaseTheme("journals"),

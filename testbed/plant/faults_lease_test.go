@@ -31,7 +31,7 @@ var leaseFaults = []fault{
 	},
 	{
 		name: "what waits where nobody may get it is not asked for",
-		file: "steal/core/level.go",
+		file: "steal/core/rebalance.go",
 		old:  `l.queuePiece(&l.pendingRecalls,`,
 		new:  `_ = append(l.pendingRecalls,`,
 		test: coreTest("TestWhatWaitsElsewhereIsAskedFor"),
@@ -39,7 +39,7 @@ var leaseFaults = []fault{
 	},
 	{
 		name: "nobody is invited while others offer room",
-		file: "steal/core/standing.go",
+		file: "steal/core/offers.go",
 		old:  "\t}\n\tc.sendInvitations()\n",
 		new:  "\t} else {\n\t\tc.sendInvitations()\n\t}\n",
 		test: coreTest("TestTheOneSuitableMemberIsInvited"),
@@ -55,7 +55,7 @@ var leaseFaults = []fault{
 	},
 	{
 		name: "an offer that waits for a channel is forgotten",
-		file: "steal/core/epoch.go",
+		file: "steal/core/uplink.go",
 		old:  "return // an offer that waits for the next epoch still does\n",
 		new:  "u.offer = ownOffer{}\n\t\treturn\n",
 		test: leaseWorlds,
@@ -111,7 +111,7 @@ var leaseFaults = []fault{
 	},
 	{
 		name: "a late step does not shift the leases of others",
-		file: "steal/core/strain.go",
+		file: "steal/core/lag.go",
 		old:  "\t\tc.postponeDeadlines(late)\n",
 		new:  "",
 		test: coreTest("TestAFrozenGrantorBlamesItself"),
@@ -191,7 +191,7 @@ var leaseFaults = []fault{
 	},
 	{
 		name: "what has ended is not in the set",
-		file: "steal/core/epoch.go",
+		file: "steal/core/uplink.go",
 		old:  "\t\t\tq := &h.slots[k]\n\t\t\tall = append(",
 		new:  "\t\t\tq := &h.slots[k]\n\t\t\tif q.state == ClaimEnded {\n\t\t\t\tcontinue\n\t\t\t}\n\t\t\tall = append(",
 		test: leaseWorlds, // seed 16
@@ -223,7 +223,7 @@ var leaseFaults = []fault{
 	},
 	{
 		name: "Stopped forgets those who vanished",
-		file: "steal/core/budget.go",
+		file: "steal/core/retrybudget.go",
 		old:  `if !j.terms.needsFencing() && (!h.suspect || h.startRecorded) {`,
 		new:  `if false {`,
 		test: coreTest("TestUnconfirmedCancelNamesTheNode"),
@@ -231,7 +231,7 @@ var leaseFaults = []fault{
 	},
 	{
 		name: "a loss is charged that was never started",
-		file: "steal/core/budget.go",
+		file: "steal/core/retrybudget.go",
 		old:  `if !h.startRecorded {`,
 		new:  `if false {`,
 		test: coreTest("TestOnlyWhatBeganIsCharged"),
@@ -271,7 +271,7 @@ var leaseFaults = []fault{
 	},
 	{
 		name: "who gave up comes back as if nothing had been",
-		file: "steal/core/away.go",
+		file: "steal/core/abandon.go",
 		old:  "\tu.session++\n",
 		new:  "",
 		test: coreTest("TestAHolderThatGaveUpComesBackAsNew"),
@@ -319,7 +319,7 @@ var leaseFaults = []fault{
 	},
 	{
 		name: "the holder reads older epochs",
-		file: "steal/core/epoch.go",
+		file: "steal/core/uplink.go",
 		old:  ` || f.Epoch != u.epoch {`,
 		new:  ` {`,
 		test: coreTest("TestAGrantOfAnOlderEpochStartsNothing"),
@@ -327,7 +327,7 @@ var leaseFaults = []fault{
 	},
 	{
 		name: "the holder does not notice that a frame is missing",
-		file: "steal/core/epoch.go",
+		file: "steal/core/uplink.go",
 		old:  `f.Seq != u.lastReceivedSeq+1 && !over {`,
 		new:  `false && !over {`,
 		test: coreTest("TestAGrantOfAnOlderEpochStartsNothing"),
@@ -343,7 +343,7 @@ var leaseFaults = []fault{
 	},
 	{
 		name: "work outlives its home for ever",
-		file: "steal/core/away.go",
+		file: "steal/core/abandon.go",
 		old:  "\tc.abandonGrantor(u)\n}\n\n// abandonGrantor stops",
 		new:  "}\n\n// abandonGrantor stops",
 		test: leaseWorlds, // seed 13
@@ -632,7 +632,7 @@ var thiefFaults = []fault{
 	},
 	{
 		name: "what nobody asked for is held without a bound",
-		file: "steal/core/unasked.go",
+		file: "steal/core/unsolicited.go",
 		old:  `return unasked && u.unsolicitedTasks()+p.Len() > maxUnsolicitedTasks`,
 		new:  `return false`,
 		test: coreTest("TestUnaskedGrantsAreBounded"),

@@ -4,7 +4,7 @@ package plant
 var missingFaults = []fault{
 	{
 		name: "a command that could not start here is tried nowhere else",
-		file: "steal/core/missing.go",
+		file: "steal/core/startfailure.go",
 		old:  `return c.mayStartExcluding(j, j.failures.excludedForTried(t))`,
 		new:  `return false`,
 		test: coreTest("TestANodeWithoutTheProgramLosesNothing"),
@@ -12,7 +12,7 @@ var missingFaults = []fault{
 	},
 	{
 		name: "a job does not keep away from a node that lacks its program",
-		file: "steal/core/missing.go",
+		file: "steal/core/startfailure.go",
 		old:  `m.avoidedNodes = m.incapableNodes()`,
 		new:  `m.avoidedNodes = nil`,
 		test: coreTest("TestANodeWithoutTheProgramLosesNothing"),
@@ -20,7 +20,7 @@ var missingFaults = []fault{
 	},
 	{
 		name: "a task that could not start elsewhere is not tried at home",
-		file: "steal/core/missing.go",
+		file: "steal/core/startfailure.go",
 		old:  ` && !j.hasTriedTaskQueued()`,
 		new:  ``,
 		test: coreTest("TestANodeWithoutTheProgramLosesNothing"),
@@ -36,7 +36,7 @@ var missingFaults = []fault{
 	},
 	{
 		name: "a peer that could not fetch a task counts as one without its program",
-		file: "steal/core/missing.go",
+		file: "steal/core/startfailure.go",
 		old:  `return strings.HasPrefix(why, Undescribed)`,
 		new:  `return strings.HasPrefix(why, "-")`,
 		test: coreTest("TestAPeerThatCouldNotFetchATaskGetsOthers"),
@@ -52,7 +52,7 @@ var missingFaults = []fault{
 	},
 	{
 		name: "what could not start here is asked back before it starts at a busy node",
-		file: "steal/core/level.go",
+		file: "steal/core/rebalance.go",
 		old:  `c.now-h.grantedAt >= otherNodeTimeout`,
 		new:  `true`,
 		test: coreTest("TestATaskThatCouldNotStartIsTriedAtABusyNodeSoon"),

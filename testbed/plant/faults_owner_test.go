@@ -116,7 +116,7 @@ var ownerFaults = []fault{
 	},
 	{
 		name: "a stopped run keeps all cores",
-		file: "steal/core/entitled.go",
+		file: "steal/core/oversubscribe.go",
 		old:  `oversubscribeDelay = time.Second`,
 		new:  `oversubscribeDelay = time.Hour`,
 		test: check{folder: "testbed/sim", run: "^TestAStoppedRunHoldsUpNoOther$"},
@@ -124,7 +124,7 @@ var ownerFaults = []fault{
 	},
 	{
 		name: "a task of a run that was stopped has been tried at a peer",
-		file: "steal/core/missing.go",
+		file: "steal/core/startfailure.go",
 		old:  `isFetchFailure(x.Reason) && (j.paused || c.now < j.fetchGraceUntil)`,
 		new:  `isFetchFailure(x.Reason) && j.paused`,
 		test: check{folder: "steal/core", run: "^TestAPauseIsNoReasonToAvoidANode$"},

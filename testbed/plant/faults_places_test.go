@@ -15,7 +15,7 @@ var placesFaults = []fault{
 	},
 	{
 		name: "a pause saves up turns",
-		file: "steal/core/pace.go",
+		file: "steal/core/ratelimit.go",
 		old:  `j.nextStartAt = max(j.nextStartAt, j.now-rateLimitBurst) +`,
 		new:  `j.nextStartAt +=`,
 		test: coreTest("TestARateBoundsStartsOverAllNodes"),
@@ -55,7 +55,7 @@ var placesFaults = []fault{
 	},
 	{
 		name: "a node lends licences that an earlier process of it may have lent",
-		file: "steal/core/pool.go",
+		file: "steal/core/clusterresources.go",
 		old:  `if at := c.startTime + LeaseTTL; c.now < at {`,
 		new:  `if at := c.startTime + LeaseTTL; false {`,
 		test: coreTest("TestLicencesOfTheClusterAreNeverExceeded"),
@@ -63,7 +63,7 @@ var placesFaults = []fault{
 	},
 	{
 		name: "licences that jobs have at peers do not count",
-		file: "steal/core/pool.go",
+		file: "steal/core/clusterresources.go",
 		old:  `* task.Amount(n)`,
 		new:  `* task.Amount(n/2)`,
 		test: placeWorlds,

@@ -12,7 +12,7 @@ var reserveFaults = []fault{
 	},
 	{
 		name: "no room is kept for a job that starts later",
-		file: "steal/core/stock.go",
+		file: "steal/core/resources.go",
 		old:  `left = min(left, beside)`,
 		new:  `left = min(left, max(beside, unlimitedAmount))`,
 		test: coreTest("TestRoomIsKeptForAJobThatStartsLater"),
@@ -20,7 +20,7 @@ var reserveFaults = []fault{
 	},
 	{
 		name: "cores are idle long before a job that starts later",
-		file: "steal/core/ahead.go",
+		file: "steal/core/scheduled.go",
 		old:  "return s.p90",
 		new:  "return 2 * s.p90",
 		test: check{folder: "testbed/sim", run: "^TestTimedJobsStartAtTheirTime$"},
@@ -44,7 +44,7 @@ var reserveFaults = []fault{
 	},
 	{
 		name: "a peer's task does not reserve",
-		file: "steal/core/claims.go",
+		file: "steal/core/tenantwork.go",
 		old:  `for _, q := range w.held.unstartedSlots() {`,
 		new:  `for _, q := range []*slot(nil) {`,
 		test: coreTest("TestAPeersWideTaskStartsBesideNarrowOnes"),
@@ -52,7 +52,7 @@ var reserveFaults = []fault{
 	},
 	{
 		name: "what is reserved is offered to peers",
-		file: "steal/core/slack.go",
+		file: "steal/core/blocked.go",
 		old:  `-c.coresInUse()-c.reservedAmount(resCores))`,
 		new:  `-c.coresInUse())`,
 		test: coreTest("TestReservedCoresAreNotOffered"),
@@ -84,7 +84,7 @@ var reserveFaults = []fault{
 	},
 	{
 		name: "cores are kept beyond a lease",
-		file: "steal/core/claims.go",
+		file: "steal/core/tenantwork.go",
 		old:  `if w.core.hasLeaseToStart(w.held, q) && (`,
 		new:  `if (`,
 		test: coreTest("TestAReservationEndsWithItsLease"),
@@ -92,7 +92,7 @@ var reserveFaults = []fault{
 	},
 	{
 		name: "memory is not summed",
-		file: "steal/core/stock.go",
+		file: "steal/core/resources.go",
 		old:  "\t\t\tc.resources[k].used += need\n",
 		new:  "",
 		test: coreTest("TestMemoryOfRunningTasksIsSummed"),
@@ -100,7 +100,7 @@ var reserveFaults = []fault{
 	},
 	{
 		name: "the memory of what has ended is held for ever",
-		file: "steal/core/stock.go",
+		file: "steal/core/resources.go",
 		old:  "\t\tc.resources[h.resourceIndex].used -= h.amount\n",
 		new:  "",
 		test: leaseWorlds, // seed 5
@@ -108,7 +108,7 @@ var reserveFaults = []fault{
 	},
 	{
 		name: "a core is free, and so is memory",
-		file: "steal/core/stock.go",
+		file: "steal/core/resources.go",
 		old:  `if need := c.resourceNeed(t, k); need > 0 && need*`,
 		new:  `if need := c.resourceNeed(t, k); need > 0 && k != resMemory && need*`,
 		test: leaseWorlds, // seed 5
@@ -116,7 +116,7 @@ var reserveFaults = []fault{
 	},
 	{
 		name: "memory is not kept for who waits for it",
-		file: "steal/core/stock.go",
+		file: "steal/core/resources.go",
 		old:  `if r.reservedFor != nil && r.reservedFor`,
 		new:  `if k == resCores && r.reservedFor != nil && r.reservedFor`,
 		test: coreTest("TestMemoryOfRunningTasksIsSummed"),
@@ -172,7 +172,7 @@ var reserveFaults = []fault{
 	},
 	{
 		name: "a child waits for what its parent holds",
-		file: "steal/core/stock.go",
+		file: "steal/core/resources.go",
 		old:  `if t.Child && c.coresInUse() == 0 {`,
 		new:  `if false {`,
 		test: coreTest("TestAChildPassesReservations"),
@@ -188,7 +188,7 @@ var reserveFaults = []fault{
 	},
 	{
 		name: "a device is with several tasks",
-		file: "steal/core/stock.go",
+		file: "steal/core/resources.go",
 		old:  `if need := c.resourceNeed(t, k); need > 0 && need*`,
 		new:  `if need := c.resourceNeed(t, k); need > 0 && k < resFirstNamed && need*`,
 		test: leaseWorlds, // seed 10

@@ -20,7 +20,7 @@ var slackFaults = []fault{
 	},
 	{
 		name: "slack counts twice",
-		file: "steal/core/slack.go",
+		file: "steal/core/blocked.go",
 		old:  `return c.allocatedCores() - c.blockedCores }`,
 		new:  `return c.allocatedCores() - 2*c.blockedCores }`,
 		test: leaseWorlds,
@@ -28,7 +28,7 @@ var slackFaults = []fault{
 	},
 	{
 		name: "slack is added to what was told before",
-		file: "steal/core/slack.go",
+		file: "steal/core/blocked.go",
 		old:  `c.blockedCores = task.Count(max(0, cores))`,
 		new:  `c.blockedCores += task.Count(max(0, cores))`,
 		test: leaseWorlds,
@@ -44,7 +44,7 @@ var slackFaults = []fault{
 	},
 	{
 		name: "runs that wait pile up",
-		file: "steal/core/slack.go",
+		file: "steal/core/blocked.go",
 		old:  `return c.blockedCores > 0 && c.allocatedCores() >= task.Count((1+maxBlockedRunsPerCore)*c.cores)`,
 		new:  `return false`,
 		test: coreTest("TestOnlyChildrenStartBeyondTheBound"),
@@ -76,7 +76,7 @@ var slackFaults = []fault{
 	},
 	{
 		name: "a wide child waits for its parent",
-		file: "steal/core/slack.go",
+		file: "steal/core/blocked.go",
 		old:  `return c.allocatedCores() - c.blockedCores }`,
 		new:  `return c.allocatedCores() }`,
 		test: coreTest("TestAWideChildStartsWhereAllElseWaits"),

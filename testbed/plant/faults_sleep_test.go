@@ -1,10 +1,10 @@
 package plant
 
-// sleepFaults are about commands that outlive their home (steal/core/sleep.go).
+// sleepFaults are about commands that outlive their home (steal/core/suspend.go).
 var sleepFaults = []fault{
 	{
 		name: "a lease that has ended goes on when the home has ended, too",
-		file: "steal/core/sleep.go",
+		file: "steal/core/suspend.go",
 		old:  `l != nil && ev.Since < l.expiresAt`,
 		new:  `l != nil`,
 		test: coreTest("TestCommandsRunOnWhenTheirHomeHasEnded"),
@@ -12,7 +12,7 @@ var sleepFaults = []fault{
 	},
 	{
 		name: "the journal names peers that the home has given up",
-		file: "steal/core/granted.go",
+		file: "steal/core/grantmark.go",
 		old:  `d.holder()) && !c.journalListsLostHolder(j)`,
 		new:  `d.holder())`,
 		test: coreTest("TestARestartedHomeTakesNoOutdatedCommand"),
@@ -28,7 +28,7 @@ var sleepFaults = []fault{
 	},
 	{
 		name: "commands that sleep keep their cores",
-		file: "steal/core/sleep.go",
+		file: "steal/core/suspend.go",
 		old:  `u.lendSuspendedCores(l, true)`,
 		new:  `u.lendSuspendedCores(l, false)`,
 		test: coreTest("TestCommandsSleepWhileTheirHomeIsAway"),

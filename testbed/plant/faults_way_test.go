@@ -4,7 +4,7 @@ package plant
 var wayFaults = []fault{
 	{
 		name: "everybody asks the source itself",
-		file: "steal/core/way.go",
+		file: "steal/core/relay.go",
 		old:  `if t.failedTries >= maxStealTries-1 && c.rng.IntN(len(c.cluster.members)) < 2*relayFanout {`,
 		new:  `if t.failedTries >= 0 {`,
 		test: coreTest("TestTheWayLeadsToTheSource"),
@@ -28,7 +28,7 @@ var wayFaults = []fault{
 	},
 	{
 		name: "an offer is kept for ever",
-		file: "steal/core/way.go",
+		file: "steal/core/relay.go",
 		old:  `offerDeferTimeout   = 500 * time.Millisecond`,
 		new:  `offerDeferTimeout    = 500 * time.Second`,
 		test: coreTest("TestAKeptOfferIsAnswered"),
@@ -36,7 +36,7 @@ var wayFaults = []fault{
 	},
 	{
 		name: "an offer is kept when its middle has asked in vain",
-		file: "steal/core/way.go",
+		file: "steal/core/relay.go",
 		old:  `|| t.failedTries > 0 ||`,
 		new:  `||`,
 		test: coreTest("TestNothingIsKeptAfterATryInVain"),
@@ -44,7 +44,7 @@ var wayFaults = []fault{
 	},
 	{
 		name: "those who wait for each other are a circle",
-		file: "steal/core/way.go",
+		file: "steal/core/relay.go",
 		old:  `if ask == d.peer || !precedesInRelayOrder(source, c.cfg.ID, d.peer) {`,
 		new:  `if source == "" {`,
 		test: coreTest("TestWaitingMembersFormNoCycle"),
@@ -52,7 +52,7 @@ var wayFaults = []fault{
 	},
 	{
 		name: "who invites is asked by way of others",
-		file: "steal/core/way.go",
+		file: "steal/core/relay.go",
 		old:  `case !c.isLargeCluster(), ok && best.hasInvited:`,
 		new:  `case !c.isLargeCluster():`,
 		test: coreTest("TestAnInvitingPeerIsAskedDirectly"),
@@ -60,7 +60,7 @@ var wayFaults = []fault{
 	},
 	{
 		name: "a leaf of the tree of leases asks for others",
-		file: "steal/core/way.go",
+		file: "steal/core/relay.go",
 		old:  `if t.grantsAtMaxDepth(ask) {`,
 		new:  `if false {`,
 		test: coreTest("TestNoMiddleAsksForWhatCannotBeLentOn"),

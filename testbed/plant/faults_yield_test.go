@@ -10,7 +10,7 @@ var shortMemory = check{folder: "steal/core", run: "^TestShortMemory"}
 var yieldFaults = []fault{
 	{
 		name: "what is taken back counts as free before it is",
-		file: "steal/core/yield.go",
+		file: "steal/core/preempt.go",
 		old:  "\tr.preempted, r.preemptReason = true, why\n",
 		new:  "\tr.preempted, r.preemptReason = true, why\n\tc.releaseResources(r)\n\tr.resources = nil\n",
 		test: tenantWorlds,
@@ -26,7 +26,7 @@ var yieldFaults = []fault{
 	},
 	{
 		name: "what was taken back counts as a failure",
-		file: "steal/core/yield.go",
+		file: "steal/core/preempt.go",
 		old:  "	if at == j.cfg.ID {\n",
 		new:  "\tj.updateNote(p.Lo, func(n *Note) bool { return n.countFailure(255) })\n\tif at == j.cfg.ID {\n",
 		test: tenantWorlds,
@@ -50,7 +50,7 @@ var yieldFaults = []fault{
 	},
 	{
 		name: "a core is kept for the next task of a tenant whose commands are frozen",
-		file: "steal/core/yield.go",
+		file: "steal/core/preempt.go",
 		old:  `if len(x.frozenRuns) > 0 && x.pendingStartAsks() == 0 {`,
 		new:  `if false {`,
 		test: keptSeeds,
@@ -58,7 +58,7 @@ var yieldFaults = []fault{
 	},
 	{
 		name: "a job takes from itself",
-		file: "steal/core/yield.go",
+		file: "steal/core/preempt.go",
 		old:  `if p.Job != x.jobID && r.isPreemptible`,
 		new:  `if r.isPreemptible`,
 		test: tenantWorlds,
@@ -66,7 +66,7 @@ var yieldFaults = []fault{
 	},
 	{
 		name: "commands that may not be ended are",
-		file: "steal/core/yield.go",
+		file: "steal/core/preempt.go",
 		old:  `return r.yieldPolicy == task.YieldRequeue && `,
 		new:  `return `,
 		test: tenantWorlds,
@@ -74,7 +74,7 @@ var yieldFaults = []fault{
 	},
 	{
 		name: "a tenant waits ten times as long for its share",
-		file: "steal/core/yield.go",
+		file: "steal/core/preempt.go",
 		old:  `c.now-x.lackingSince < preemptDelay`,
 		new:  `c.now-x.lackingSince < 10*preemptDelay`,
 		test: check{folder: "testbed/sim", run: "^TestATenantBelowItsShareStartsSoon$"},
@@ -82,7 +82,7 @@ var yieldFaults = []fault{
 	},
 	{
 		name: "a reservation keeps a device from a tenant below its share",
-		file: "steal/core/yield.go",
+		file: "steal/core/preempt.go",
 		old:  `!x.leaf.Precedes(k, keeper.leaf)`,
 		new:  `true`,
 		test: coreTest("TestAReservationYieldsToATenantBelowItsShare"),
@@ -122,7 +122,7 @@ var yieldFaults = []fault{
 	},
 	{
 		name: "a node fetches work while its memory is short",
-		file: "steal/core/closed.go",
+		file: "steal/core/cordon.go",
 		old:  `case c.isMemoryLow():`,
 		new:  `case false:`,
 		test: shortMemory,
@@ -130,7 +130,7 @@ var yieldFaults = []fault{
 	},
 	{
 		name: "a frozen command stays so while others wait for what it holds",
-		file: "steal/core/waited.go",
+		file: "steal/core/inheritance.go",
 		old:  `return c.thawRun(p)`,
 		new:  `return p.Lo > p.Hi`,
 		test: coreTest("TestAFrozenCommandGoesOnForTheTenantThatWaitsForIt"),
@@ -138,7 +138,7 @@ var yieldFaults = []fault{
 	},
 	{
 		name: "a command is frozen while others wait for what it holds",
-		file: "steal/core/waited.go",
+		file: "steal/core/inheritance.go",
 		old:  `!= noShortage && c.isOwedRun(x)`,
 		new:  `!= noShortage && false`,
 		test: coreTest("TestAFrozenCommandGoesOnForTheTenantThatWaitsForIt"),

@@ -62,7 +62,7 @@
 // the bag of 1 s come after its last task has begun. The tree of 1 s has half of the cores busy after 5.3 s, since its work has
 // to grow first, 99 % until 10.6 s, half until 37.5 s. The tree of 50 ms is over before its work reaches most of the cores.
 //
-// Rejected ways to spare the home the dials (steal/core/way.go has the one that is used):
+// Rejected ways to spare the home the dials (steal/core/relay.go has the one that is used):
 //
 //   - Every thief dials the home: 1 ms of its time each, 0.585 of the bound for the bag of 1 s at 10,000 nodes.
 //   - A redirect by the home: it comes after the dial that it should save.

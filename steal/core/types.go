@@ -77,10 +77,10 @@ type Terms struct {
 	Over       bool       // start up to Here tasks on the home node even if it has fewer cores
 	Receipts   bool       // acknowledge an outcome only once the job's owner has it; see Kept
 	Carries    bool       // with Receipts: outcomes include files, and Kept means they are in place; see job.places
-	Sleep      bool       // suspend commands when their lease expires, until the home node is back (sleep.go)
-	Child      bool       // running tasks may be waiting for these tasks, so they start first (slack.go)
+	Sleep      bool       // suspend commands when their lease expires, until the home node is back (suspend.go)
+	Child      bool       // running tasks may be waiting for these tasks, so they start first (blocked.go)
 	As         string     // path of the tenant; empty means the default tenant of the job's home node
-	Yield      task.Yield // how a running task may be preempted for a tenant below its share (yield.go)
+	Yield      task.Yield // how a running task may be preempted for a tenant below its share (preempt.go)
 
 	Gang uint32 // number of consecutive tasks that must start together (gang.go); 0 means no gangs
 
@@ -94,9 +94,9 @@ type Terms struct {
 	Prefer []string      // "key=value" labels of the nodes that get tasks first (prefer.go)
 	Spread string        // a label key; tasks are spread evenly over its values
 	Near   PeerID        // a node that gets tasks first, as with Prefer; empty means none
-	Every  time.Duration // average interval between task starts; 0 means no limit (pace.go)
+	Every  time.Duration // average interval between task starts; 0 means no limit (ratelimit.go)
 	Origin bool          // tasks read a snapshot on the home node, as the submitter may be offline (origin.go)
-	Rest   time.Duration // delay before the first retry, doubled for each further one; 0 means none (rest.go)
+	Rest   time.Duration // delay before the first retry, doubled for each further one; 0 means none (retry.go)
 
 	LongestRest time.Duration
 }

@@ -15,7 +15,7 @@ import (
 //
 // A command is preempted only in the ways that its job allows (Terms.Yield). To free a core, a command is frozen. It
 // keeps its memory and devices, counts as using no core, and is thawed on its tenant's next turn, before any other task
-// of that tenant. If no command may be frozen, the waiting task oversubscribes the cores (entitled.go). To free memory
+// of that tenant. If no command may be frozen, the waiting task oversubscribes the cores (oversubscribe.go). To free memory
 // or devices, a command is stopped. Its task is requeued without being charged, and any later result of that run is
 // discarded.
 //

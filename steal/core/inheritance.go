@@ -12,7 +12,7 @@ import (
 //   - it is not frozen while that tenant is entitled to a core.
 //
 // Functions inherit priority too: a child has the weight of the call that waits for it, and starts in its place
-// (slack.go).
+// (blocked.go).
 
 // isBlockedByRun reports whether a tenant's next task lacks a resource, other than cores, that run r holds.
 func (c *machine) isBlockedByRun(x *tenant, r *activeRun) bool {

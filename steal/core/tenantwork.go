@@ -99,7 +99,7 @@ const callOverdueDelay = 3 * prefetchHorizon
 
 // startOwedCall starts a call of another home node out of turn, if it has waited for callOverdueDelay and its job is owed a
 // core. The tenant tree charges a long task when it ends, even for time in which no other tenant wanted the core, so a
-// tenant can be far in debt. A command would then oversubscribe the cores (entitled.go), but a call needs a free
+// tenant can be far in debt. A command would then oversubscribe the cores (oversubscribe.go), but a call needs a free
 // worker. Its home node cannot help either, because it counts the waiting call as served.
 func (c *Core) startOwedCall() bool {
 	for _, u := range c.activeUplinks {

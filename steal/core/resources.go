@@ -15,7 +15,7 @@ import (
 // indices when it starts, through locks that all processes on the machine share (proc.Grant). Choosing indices in this
 // package was rejected, because another node on the machine, or a command that is slow to exit, may have the index.
 //
-// A child (slack.go) may use the resources of its waiting parent: when all runs are blocked, it starts regardless of
+// A child (blocked.go) may use the resources of its waiting parent: when all runs are blocked, it starts regardless of
 // the resources that they hold.
 
 // A resource is the capacity and usage of one resource on this node.
@@ -49,7 +49,7 @@ func (c *machine) initResources() {
 	c.cores, c.resources[resCores].capacity = c.cfg.Cores, task.Count(c.cfg.Cores)
 	for _, s := range c.cfg.Has {
 		if task.IsClusterWide(s.Name) {
-			continue // counted in pool.go
+			continue // counted in clusterresources.go
 		}
 		c.resources = append(c.resources, resource{name: s.Name, capacity: s.Amount, indivisible: s.Indices != nil})
 	}

@@ -198,7 +198,7 @@ func (c *holder) Held() (n uint64) {
 func (c *Core) Surplus() time.Duration {
 	_, sum, _ := c.surplus()
 	if sum < minLargeSurplus && len(c.jobs) == 0 && c.lagAllowance() > 0 {
-		return 0 // see strain.go
+		return 0 // see lag.go
 	}
 	return sum
 }
