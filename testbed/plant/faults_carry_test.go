@@ -142,7 +142,7 @@ var carryFaults = []fault{
 	},
 	{
 		name: "a task runs again while its long outcome comes from a peer that has lost its grantor",
-		file: "steal/core/home.go",
+		file: "steal/core/homeclaims.go",
 		old:  `c.moveHolds(j, d, q, q.Span)`,
 		new:  `_ = 0`,
 		test: coreTest("TestALongOutcomeOfAnOrphanIsAwaited"),

@@ -135,7 +135,7 @@ var copiesFaults = []fault{
 	},
 	{
 		name: "a peer that comes back goes on with a halted job",
-		file: "steal/core/home.go",
+		file: "steal/core/homeclaims.go",
 		old: `if r.Value == taskCommitted || j.halted || j.isGangDisbanded(r.Lo) {
 			d.queuePiece(&d.pendingDrops, Piece{j.id, r.Span, p.Attempt})`,
 		new: `if r.Value == taskCommitted {

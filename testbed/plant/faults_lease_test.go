@@ -151,7 +151,7 @@ var leaseFaults = []fault{
 	},
 	{
 		name: "a restarted home takes an old attempt for the only one",
-		file: "steal/core/home.go",
+		file: "steal/core/homeclaims.go",
 		old:  `if j.terms.forbidsDuplicates() { // a holder of`,
 		new:  `if false { // a holder of`,
 		test: coreTest("TestARestartedHomeKeepsWaitingForWhatItAdopts"),
@@ -383,7 +383,7 @@ var leaseFaults = []fault{
 	},
 	{
 		name: "oldinc: claims of an earlier incarnation are dropped",
-		file: "steal/core/home.go",
+		file: "steal/core/homeclaims.go",
 		old:  `forged := !c.verifyWarrant(q.Piece, &q.Warrant)`,
 		new:  `forged := q.Attempt.Incarnation != c.cfg.Incarnation || !c.verifyWarrant(q.Piece, &q.Warrant)`,
 		test: coreTest("TestARestartedHomeTakesWhatItGrantedBefore"),
@@ -544,7 +544,7 @@ var fairFaults = []fault{
 var thiefFaults = []fault{
 	{
 		name: "who invites is outbid by who has more",
-		file: "steal/core/thief.go",
+		file: "steal/core/candidates.go",
 		old:  "b.hasInvited, b.isBelowShare = true, false",
 		new:  "b.isBelowShare = false",
 		test: coreTest("TestInvitationIsNotOutbid"),

@@ -4,7 +4,7 @@ package plant
 var missingFaults = []fault{
 	{
 		name: "a command that could not start here is tried nowhere else",
-		file: "steal/core/startfailure.go",
+		file: "steal/core/othernodes.go",
 		old:  `return c.mayStartExcluding(j, j.failures.excludedForTried(t))`,
 		new:  `return false`,
 		test: coreTest("TestANodeWithoutTheProgramLosesNothing"),
@@ -12,7 +12,7 @@ var missingFaults = []fault{
 	},
 	{
 		name: "a job does not keep away from a node that lacks its program",
-		file: "steal/core/startfailure.go",
+		file: "steal/core/othernodes.go",
 		old:  `m.avoidedNodes = m.incapableNodes()`,
 		new:  `m.avoidedNodes = nil`,
 		test: coreTest("TestANodeWithoutTheProgramLosesNothing"),
@@ -20,7 +20,7 @@ var missingFaults = []fault{
 	},
 	{
 		name: "a task that could not start elsewhere is not tried at home",
-		file: "steal/core/startfailure.go",
+		file: "steal/core/othernodes.go",
 		old:  ` && !j.hasTriedTaskQueued()`,
 		new:  ``,
 		test: coreTest("TestANodeWithoutTheProgramLosesNothing"),

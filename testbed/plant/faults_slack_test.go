@@ -36,7 +36,7 @@ var slackFaults = []fault{
 	},
 	{
 		name: "slack outlives what was busy",
-		file: "steal/core/core.go",
+		file: "steal/core/run.go",
 		old:  "\tc.clampBlockedCores()\n",
 		new:  "",
 		test: coreTest("TestSlackIsNoMoreThanWhatIsBusy"),

@@ -20,7 +20,7 @@ var sleepFaults = []fault{
 	},
 	{
 		name: "a restarted home takes what another peer has got since",
-		file: "steal/core/home.go",
+		file: "steal/core/homeclaims.go",
 		old:  `forged || j.isOutdatedHolder(d)`,
 		new:  `forged`,
 		test: coreTest("TestARestartedHomeTakesNoOutdatedCommand"),

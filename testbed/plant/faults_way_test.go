@@ -12,7 +12,7 @@ var wayFaults = []fault{
 	},
 	{
 		name: "thieves chase the leftovers of their neighbours",
-		file: "steal/core/thief.go",
+		file: "steal/core/candidates.go",
 		old:  ` || plenty && b.hasOnlyPrefetched()`,
 		new:  ` || plenty && false`,
 		test: check{folder: "testbed/sim", run: "^TestThievesDoNotChaseLeftovers$"},
