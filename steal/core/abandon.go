@@ -4,8 +4,8 @@ package core
 // except for tasks of durable jobs that have already started. The outcomes of these tasks are kept for the grantor's
 // return.
 
-// checkSilentGrantor abandons a grantor once it has been silent for so long (Config.GiveUp) that no home node can still want its
-// tasks. If the grantor comes back, it may see this node as a new incarnation; see abandon.
+// checkSilentGrantor abandons a grantor once it has been silent for so long (Config.GiveUp) that no home node can still
+// want its tasks. If the grantor comes back, it may see this node as a new incarnation; see abandonGrantor.
 func (c *Core) checkSilentGrantor(u *uplink) {
 	if u.holdsNothing() {
 		return
@@ -31,12 +31,12 @@ func (c *Core) checkSilentGrantor(u *uplink) {
 	c.abandonGrantor(u)
 }
 
-// abandonGrantor stops the tasks of a silent grantor. Started tasks of the grantor's durable jobs are kept, because it has
-// these jobs on disk and wants the outcomes when it comes back. Their sub-granted tasks are kept too, if the commands
-// may outlive the home node.
+// abandonGrantor stops the tasks of a silent grantor. Started tasks of the grantor's durable jobs are kept, because it
+// has these jobs on disk and wants the outcomes when it comes back. Their sub-granted tasks are kept too, if the
+// commands may outlive the home node.
 //
-// If abandon forgets a task that may still be running, it starts a new session. The grantor then treats this node as a
-// new incarnation, and waits for the old lease to expire before it grants the task again.
+// If abandonGrantor forgets a task that may still be running, it starts a new session. The grantor then treats this
+// node as a new incarnation, and waits for the old lease to expire before it grants the task again.
 func (c *Core) abandonGrantor(u *uplink) {
 	c.logf("%s is silent for too long: its work is stopped", u.peer)
 	over, forgets := u.abandoned && c.now >= u.ackedBeatSentAt+outcomeRetention, false

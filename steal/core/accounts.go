@@ -23,7 +23,7 @@ import (
 // them, and old news would make them overshoot in turn. If each took an equal part of the weight, the tenant would lose
 // the part of a home node that has little to do.
 
-// An account sums the service of one top-level tenant's jobs at this home node. Jobs without a tenant share the
+// A tenantAccount sums the service of one top-level tenant's jobs at this home node. Jobs without a tenant share the
 // account with the empty name.
 type tenantAccount struct {
 	*stepContext
@@ -37,7 +37,7 @@ type tenantAccount struct {
 	remoteCores []homeCores // the cores that other home nodes hold for a declared tenant
 
 	cachedCores float64       // cached result of coresHeld
-	cachedAt    time.Duration // when held was computed
+	cachedAt    time.Duration // when cachedCores was computed
 	cacheStale  bool          // a lease has begun or ended since then
 }
 
@@ -127,9 +127,9 @@ func (a *tenantAccount) coresHeld() float64 {
 	return a.cachedCores
 }
 
-// accountWeight returns the weight of an account. A tenant has its declared weight, or 1. Jobs without a tenant together
-// weigh as much as the heaviest of them, but at most 1, so a nice value can yield cores to other home nodes and never
-// takes any from them.
+// accountWeight returns the weight of an account. A tenant has its declared weight, or 1. Jobs without a tenant
+// together weigh as much as the heaviest of them, but at most 1, so a nice value can yield cores to other home nodes
+// and never takes any from them.
 func (c *home) accountWeight(a *tenantAccount) float64 {
 	if a.name != "" {
 		return cmp.Or(a.weight, 1)
@@ -162,8 +162,8 @@ func (a *tenantAccount) effectiveCores(own float64) float64 {
 	return sum
 }
 
-// appendTenantUses appends the cores that this home node holds for declared tenants, up to a length of MaxUses. They are
-// rounded, so that load news does not change with every task.
+// appendTenantUses appends the cores that this home node holds for declared tenants, up to a length of MaxUses. They
+// are rounded, so that load news does not change with every task.
 func (c *home) appendTenantUses(all []Use) []Use {
 	for _, a := range c.declaredAccounts {
 		if held := math.Round(a.coresHeld() * float64(task.One) / tenantUseGranularity); held > 0 && len(all) < MaxUses {
@@ -228,12 +228,12 @@ func (c *home) competingService(j *job) Service {
 	return encodeService(j.serviceDiscount() * a.effectiveCores(a.coresHeld()) / c.accountWeight(a))
 }
 
-// serviceDiscount returns the factor by which a confined job lowers the service of its account when it competes for thieves.
-// It leaves out the cores that make the account's other jobs better served than this job will be halfway to its next
-// core. Without the discount, the other jobs would take the account's whole share on machines that this job cannot use,
-// and its own machines would never see a reason to work for this home node. The other jobs compete with the full
-// service, so they give up as many cores as this job gains. If they cannot, this job still gains no more than its own
-// part of the account's share.
+// serviceDiscount returns the factor by which a confined job lowers the service of its account when it competes for
+// thieves. It leaves out the cores that make the account's other jobs better served than this job will be halfway to
+// its next core. Without the discount, the other jobs would take the account's whole share on machines that this job
+// cannot use, and its own machines would never see a reason to work for this home node. The other jobs compete with the
+// full service, so they give up as many cores as this job gains. If they cannot, this job still gains no more than its
+// own part of the account's share.
 func (j *job) serviceDiscount() float64 {
 	a := j.usage.account
 	if !j.isConfined() || a.coresHeld() == 0 {

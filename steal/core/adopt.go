@@ -7,16 +7,17 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// This file takes over jobs from earlier incarnations of this home node. Durable jobs come from the journal (restore).
-// For other jobs an owner, a `filch run` that has outlived its node, knows which tasks still lack an outcome (inherit).
+// This file takes over jobs from earlier incarnations of this home node. Durable jobs come from the journal
+// (restoreJobs). For other jobs an owner, a `filch run` that has outlived its node, knows which tasks still lack an
+// outcome (inheritJob).
 //
 // Holders may keep tasks from an earlier incarnation for one lease period after this process starts. During this grace
-// period the tasks are recorded as held by the pseudo-downlink home.grace. A holder that connects in time reports its
-// tasks and keeps them. For a durable job, the journal lists the peers that were granted tasks, and the grace period
-// ends as soon as all of them have connected (grantmark.go).
+// period the tasks are recorded as held by the pseudo-downlink home.graceHolds. A holder that connects in time reports
+// its tasks and keeps them. For a durable job, the journal lists the peers that were granted tasks, and the grace
+// period ends as soon as all of them have connected (grantmark.go).
 
-// ownerReconnectTimeout is how long after its start a home node waits for the owners of unknown jobs that holders claim. It is
-// shorter than a holder's wait for an acknowledgement (ackTimeout), and leaves half of the holder's lease.
+// ownerReconnectTimeout is how long after its start a home node waits for the owners of unknown jobs that holders
+// claim. It is shorter than a holder's wait for an acknowledgement (ackTimeout), and leaves half of the holder's lease.
 const ownerReconnectTimeout = 2500 * time.Millisecond
 
 // restoreJobs rebuilds durable jobs from the journal.
@@ -50,8 +51,8 @@ func (c *Core) restoreJobs(jobs []Restored) {
 	}
 }
 
-// handleRestore restores a durable job after startup, because its records came from other nodes or had to be confirmed by
-// them.
+// handleRestore restores a durable job after startup, because its records came from other nodes or had to be confirmed
+// by them.
 func (c *Core) handleRestore(ev Restore) {
 	if c.jobs[ev.Job] != nil || ev.Job.Home != c.cfg.ID {
 		return
@@ -62,9 +63,9 @@ func (c *Core) handleRestore(ev Restore) {
 	c.serveOffersSoon()
 }
 
-// inheritJob takes over a job from an earlier incarnation on behalf of its owner. The owner resubmits, as a new job, every
-// task that gets no outcome in the inherited job. No task of that job is therefore granted or started any more, and a
-// task without a holder is committed as cancelled.
+// inheritJob takes over a job from an earlier incarnation on behalf of its owner. The owner resubmits, as a new job,
+// every task that gets no outcome in the inherited job. No task of that job is therefore granted or started any more,
+// and a task without a holder is committed as cancelled.
 func (c *Core) inheritJob(ev Adopt) {
 	if c.jobs[ev.Job] != nil || !c.isFromEarlierIncarnation(ev.Job) {
 		return
@@ -91,7 +92,8 @@ func (c *home) isFromEarlierIncarnation(id JobID) bool {
 	return id.Home == c.cfg.ID && id.Seq>>32 < c.cfg.Incarnation
 }
 
-// beginJobGrace starts a job's grace period: it records the queued tasks with an index less than below as held by c.grace.
+// beginJobGrace starts a job's grace period: it records the queued tasks with an index less than below as held by
+// c.graceHolds.
 func (c *Core) beginJobGrace(j *job, below uint64) {
 	j.committedCount = j.state.Count(taskCommitted)
 	j.done = j.committedCount == j.taskCount
@@ -117,8 +119,8 @@ func (c *home) liveAttempts(j *job, i uint64) int {
 	return int(n)
 }
 
-// unclaimedGraceSpans returns the parts of p that an earlier incarnation granted and that no holder has claimed since. A failure in
-// these parts counts, because no later attempt is known and ignoring it would only run the task again.
+// unclaimedGraceSpans returns the parts of p that an earlier incarnation granted and that no holder has claimed since.
+// A failure in these parts counts, because no later attempt is known and ignoring it would only run the task again.
 func (c *home) unclaimedGraceSpans(j *job, p Piece) (parts []Span) {
 	if j.hasCountedFailure(p) {
 		return nil
@@ -178,7 +180,8 @@ func (c *Core) mustAwaitOwner(d *downlink) bool {
 	return slices.ContainsFunc(d.receivedClaims, func(q Claim) bool { return c.jobs[q.Job] == nil && c.isFromEarlierIncarnation(q.Job) })
 }
 
-// resumeDeferredSets processes the sets that were waiting for owners, if the owners have reconnected or the wait is over.
+// resumeDeferredSets processes the sets that were waiting for owners, if the owners have reconnected or the wait is
+// over.
 func (c *Core) resumeDeferredSets() {
 	for _, d := range c.activeDownlinks {
 		if d.awaitsOwner {

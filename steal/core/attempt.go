@@ -13,9 +13,9 @@ import (
 // handleOutcome records an outcome that a holder reports.
 func (c *Core) handleOutcome(d *downlink, o *Outcome) {
 	if d.hasBusyOffer() {
-		c.serveOffersSoon() // the next task takes its place
+		c.serveOffersSoon() // the peer's next task can replace the finished one
 	}
-	if d.holdsPiece(o.Piece) { // not a late or repeated outcome
+	if d.holdsPiece(o.Piece) { // do not count late or duplicate outcomes
 		c.outcomes.record(c.cluster.levelOf(d.peer), d.peer, o)
 	}
 	if o.Job.Home == c.cfg.ID {
@@ -27,8 +27,8 @@ func (c *Core) handleOutcome(d *downlink, o *Outcome) {
 	}
 }
 
-// handleOutcomeAtHome commits an outcome. Success counts from any attempt that was ever granted,
-// which the warrant proves; a failure counts only from a live one.
+// handleOutcomeAtHome processes an outcome of a local job. A success counts from any attempt that was ever granted, as
+// proved by its warrant. A failure counts only if its attempt is still live.
 func (c *Core) handleOutcomeAtHome(d *downlink, o *Outcome) {
 	j := c.jobs[o.Job]
 	if j == nil || o.Hi > j.taskCount {
@@ -46,7 +46,7 @@ func (c *Core) handleOutcomeAtHome(d *downlink, o *Outcome) {
 	}
 	ignored := j.isGangDisbanded(o.Lo)
 	live := append(c.endAttemptHolds(j, d, o.Piece, onEdge), c.unclaimedGraceSpans(j, o.Piece)...)
-	if ignored || j.terms.Gang > 0 && len(live) == 0 { // its gang starts anew
+	if ignored || j.terms.Gang > 0 && len(live) == 0 { // the whole gang restarts
 		c.settleUnheld(j, o.Span)
 		c.checkStopped(j)
 		return
@@ -68,7 +68,8 @@ func (c *Core) handleOutcomeAtHome(d *downlink, o *Outcome) {
 	c.checkStopped(j)
 }
 
-// endAttemptHolds ends all holds of the attempt, on any channel.
+// endAttemptHolds removes the holds of p's attempt, and returns the spans that they covered. If onEdge is set, d is
+// known to hold all of p. Otherwise all other channels are searched too.
 func (c *Core) endAttemptHolds(j *job, d *downlink, p Piece, onEdge bool) (live []Span) {
 	take := func(d *downlink) {
 		for _, part := range d.removeHolds(j.id, p.Span, func(h *hold) bool { return h.attempt == p.Attempt }) {
@@ -85,13 +86,14 @@ func (c *Core) endAttemptHolds(j *job, d *downlink, p Piece, onEdge bool) (live 
 	return live
 }
 
-// requeueLocalPiece ends a piece that this process has not run to its end.
+// requeueLocalPiece requeues a piece that ended on this node without an outcome.
 func (c *Core) requeueLocalPiece(j *job, p Piece) {
 	c.endAttemptHolds(j, c.localHolds, p, true)
 	c.settleUnheld(j, p.Span)
 	c.checkStopped(j)
 }
 
+// commitSuccess commits the tasks in s as done. Tasks that already have an outcome are counted as duplicates.
 func (c *Core) commitSuccess(j *job, o *Outcome, s Span) {
 	for _, r := range j.state.In(s) {
 		if r.Value == taskCommitted {
@@ -106,7 +108,8 @@ func (c *Core) commitSuccess(j *job, o *Outcome, s Span) {
 	}
 }
 
-// handleTaskFailure decides what one failure means: nothing, another try, or the task's outcome.
+// handleTaskFailure decides whether one task's failure is ignored, leads to a retry, or becomes the task's outcome.
+// live reports whether the failed attempt still had a hold.
 func (c *Core) handleTaskFailure(j *job, d *downlink, o *Outcome, x *Exception, live bool) {
 	one := Span{x.Index, x.Index + 1}
 	st, _ := j.state.Get(x.Index)
@@ -119,7 +122,7 @@ func (c *Core) handleTaskFailure(j *job, d *downlink, o *Outcome, x *Exception, 
 		c.stats.DuplicateOutcomes++
 	case !live || others > 0: // another attempt may still succeed
 		j.logEvent(logEntry{Kind: logFailed, Span: one, Attempt: o.Attempt, Peer: o.Host, Why: "this failure is ignored, because another attempt replaces it: " + x.resultText()})
-	case j.terms.Gang > 0 && isFetchFailure(x.Reason): // its gang starts anew
+	case j.terms.Gang > 0 && isFetchFailure(x.Reason): // the whole gang restarts
 	case x.Smell && j.terms.Gang == 0 && c.retryOnOtherNode(j, o, x):
 		j.updateNote(x.Index, func(n *Note) bool { n.Smells++; return false })
 		j.logEvent(logEntry{Kind: logRefused, Span: one, Attempt: o.Attempt, Peer: o.Host, Why: reasonStartFailed + ": " + x.resultText()})
@@ -128,16 +131,17 @@ func (c *Core) handleTaskFailure(j *job, d *downlink, o *Outcome, x *Exception, 
 	}
 }
 
-// failureCommit returns the failure of one task of an outcome as a commit, for the case that it counts.
+// failureCommit returns the Commit to record if the failure x of one task becomes that task's outcome.
 func (o *Outcome) failureCommit(id JobID, x *Exception) Commit {
 	end := Commit{Piece: Piece{id, Span{x.Index, x.Index + 1}, o.Attempt}, State: task.Failed, Exit: x.Exit, Reason: x.Reason, Host: o.Host, Ran: o.Ran}
-	if len(o.Values) == int(o.Len()) { // a command that fails has printed something, too
+	if len(o.Values) == int(o.Len()) { // a failed command has output too
 		end.Values = o.Values[x.Index-o.Lo : x.Index-o.Lo+1]
 	}
 	return end
 }
 
-// countFailure counts a failure against the retries. The last one is the task's outcome, and so is one that a function calls permanent.
+// countFailure charges a failure to the task's retries. It commits the failure if the retries are used up, or if a
+// function has declared the failure permanent. Otherwise it starts the retry delay, if there is one.
 func (c *Core) countFailure(j *job, end Commit) {
 	permanent := j.terms.Kind == task.KindFunc && end.Exit == task.ExitPermanent
 	if j.updateNote(end.Piece.Lo, func(n *Note) bool { return n.countFailure(j.terms.Retries) || permanent }) {
@@ -151,7 +155,8 @@ func (c *Core) countFailure(j *job, end Commit) {
 	j.logEvent(logEntry{Kind: logFailed, Span: end.Piece.Span, Attempt: end.Piece.Attempt, Peer: end.Host, Why: when + ": " + end.resultText()})
 }
 
-// handleEndAtHome handles the end of a hold without an outcome.
+// handleEndAtHome handles a hold on a local job that has ended without an outcome. refused is the holder's reason for
+// handing the piece back, if it gave one.
 func (c *Core) handleEndAtHome(d *downlink, p Piece, h hold, how EndKind, refused string) {
 	j := c.jobs[p.Job]
 	if j == nil {
@@ -173,7 +178,7 @@ func (c *Core) handleEndAtHome(d *downlink, p Piece, h hold, how EndKind, refuse
 		j.recordPreemption(p, d.peer, c.now-h.grantedAt, refused)
 	case reasonOtherAttempt:
 		c.recordSubHolder(p, d.peer)
-	case reasonCannotStartJob: // the peer may have given a former incarnation of ours the reason
+	case reasonCannotStartJob: // the peer may have reported the actual failure to an earlier incarnation
 		j.failures.forceStart = j.failures.forceStart || j.failures.capableNodes[d.peer]
 		j.recordStartFailure(d.peer, reasonCannotStartJob, p.Lo)
 	}
@@ -182,21 +187,21 @@ func (c *Core) handleEndAtHome(d *downlink, p Piece, h hold, how EndKind, refuse
 	c.checkStopped(j)
 }
 
-// issueWarrant signs that home granted attempt a of span s to holder. The key is
-// home's own and is the same for all incarnations of a home with a disk, so that
-// a restarted home tells its own grants from forged ones.
+// issueWarrant returns a signed statement that this home node granted attempt a at span s to holder. A node with a data
+// directory keeps its key across restarts, so it can still distinguish its own earlier grants from forged ones.
 func (c *home) issueWarrant(job JobID, s Span, a Attempt, holder PeerID) Warrant {
 	w := Warrant{Span: s, Holder: holder}
 	w.MAC = c.warrantMAC(job, a, &w)
 	return w
 }
 
-// verifyWarrant reports whether a warrant proves that home once granted p.
+// verifyWarrant reports whether w proves that this home node once granted p.
 func (c *home) verifyWarrant(p Piece, w *Warrant) bool {
 	want := c.warrantMAC(p.Job, p.Attempt, w)
 	return p.Span.isWithin(w.Span) && hmac.Equal(want[:], w.MAC[:])
 }
 
+// warrantMAC returns the signature over a job, an attempt, and the span and holder in w.
 func (c *home) warrantMAC(job JobID, a Attempt, w *Warrant) (mac [16]byte) {
 	if c.warrantHMAC == nil {
 		c.warrantHMAC = hmac.New(sha256.New, c.cfg.Key[:])
@@ -209,7 +214,7 @@ func (c *home) warrantMAC(job JobID, a Attempt, w *Warrant) (mac [16]byte) {
 	}
 	h.Write(b[:])
 	h.Write([]byte(job.Home))
-	h.Write([]byte{0}) // between two names of any length
+	h.Write([]byte{0}) // separates the two variable-length names
 	h.Write([]byte(w.Holder))
 	var sum [sha256.Size]byte
 	copy(mac[:], h.Sum(sum[:0]))

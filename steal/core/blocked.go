@@ -8,9 +8,9 @@ import "github.com/filchsched/filch/exec/task"
 // busy at once, and more tasks start only if more slack is reported.
 //
 // Every blocked run keeps a goroutine and its stack, and its replacement may block too. Runs may therefore hold at most
-// maxBlockedRunsPerCore extra cores per real core. Children (Terms.Child), the tasks that local runs may be waiting for, are exempt
-// from this limit and start before other local jobs. An awaited task can thus always run, and the number of blocked
-// runs falls again.
+// maxBlockedRunsPerCore extra cores per real core. Children (Terms.Child), the tasks that local runs may be waiting
+// for, are exempt from this limit and start before other local jobs. An awaited task can thus always run, and the
+// number of blocked runs falls again.
 
 // maxBlockedRunsPerCore limits the extra cores that runs may hold, as a multiple of the machine's cores.
 const maxBlockedRunsPerCore = 16
@@ -21,8 +21,8 @@ func (c *machine) setBlockedCores(cores int) {
 	c.clampBlockedCores()
 }
 
-// clampBlockedCores limits the slack to the cores that functions hold. A command never leaves slack: its core would count as
-// free twice when the command is frozen or put to sleep.
+// clampBlockedCores limits the slack to the cores that functions hold. A command never leaves slack: its core would
+// count as free twice when the command is frozen or put to sleep.
 func (c *machine) clampBlockedCores() {
 	c.blockedCores = min(c.blockedCores, c.functionCores, c.allocatedCores())
 }
@@ -36,7 +36,8 @@ func (c *machine) coresInUse() task.Amount { return c.allocatedCores() - c.block
 // isFull reports whether less than a core is free.
 func (c *machine) isFull() bool { return c.coresInUse() > task.Count(c.cores-1) }
 
-// tooManyBlockedRuns reports whether so many tasks have started in place of blocked runs that only children may start now.
+// tooManyBlockedRuns reports whether so many tasks have started in place of blocked runs that only children may start
+// now.
 func (c *machine) tooManyBlockedRuns() bool {
 	return c.blockedCores > 0 && c.allocatedCores() >= task.Count((1+maxBlockedRunsPerCore)*c.cores)
 }
@@ -76,13 +77,13 @@ func (c *Core) startHeldChild() bool {
 	return false
 }
 
-// startChildFirst starts a child in place of x if x is other local work, and reports whether it did. Peers' work keeps its
-// turn.
+// startChildFirst starts a child in place of x if x is other local work, and reports whether it did. Peers' work keeps
+// its turn.
 func (c *machine) startChildFirst(x *tenant) bool {
 	return x.isLocal && !x.terms.Child && c.provider.startChild()
 }
 
-// trackChildJob adds j to c.children if it is a job of child tasks.
+// trackChildJob adds j to c.childJobs if it is a job of child tasks.
 func (c *home) trackChildJob(j *job) {
 	if j.terms.Child {
 		c.childJobs = append(c.childJobs, j)

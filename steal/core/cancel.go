@@ -6,8 +6,8 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// cancelJob commits every task that has no outcome as cancelled. Effects are carried out in order, so the journal has the
-// cancellation before CancelAccepted is delivered.
+// cancelJob commits every task that has no outcome as cancelled. Effects are carried out in order, so the journal has
+// the cancellation before CancelAccepted is delivered.
 func (c *Core) cancelJob(id JobID) {
 	j := c.jobs[id]
 	if j == nil {
@@ -37,8 +37,8 @@ func (c *Core) cancelJob(id JobID) {
 	}
 }
 
-// checkStopped emits the second answer to a cancellation: Stopped if no task runs any more, or Unconfirmed if some peers
-// have not confirmed that. It first completes a cancellation that a restart has interrupted.
+// checkStopped emits the second answer to a cancellation: Stopped if no task runs any more, or Unconfirmed if some
+// peers have not confirmed that. It first completes a cancellation that a restart has interrupted.
 func (c *Core) checkStopped(j *job) {
 	if j.cancelInterrupted {
 		j.cancelInterrupted = false
@@ -62,8 +62,8 @@ func (c *Core) checkStopped(j *job) {
 	}
 }
 
-// hasHolders reports whether a task of the job may still be held by a peer, by the local cores, or under a grant from an
-// earlier incarnation.
+// hasHolders reports whether a task of the job may still be held by a peer, by the local cores, or under a grant from
+// an earlier incarnation.
 func (c *home) hasHolders(id JobID) bool {
 	j := c.jobs[id]
 	return j.outstanding > 0 || j.inGrace
@@ -101,8 +101,8 @@ func (c *Core) dropHeld(u *uplink, p Piece) {
 	})
 }
 
-// haltDroppedRuns halts the runs in which every task has been dropped. A batch of tasks can only be halted as a whole, so a
-// single task that is dropped, because another attempt was faster, keeps running with the rest of its batch.
+// haltDroppedRuns halts the runs in which every task has been dropped. A batch of tasks can only be halted as a whole,
+// so a single task that is dropped, because another attempt was faster, keeps running with the rest of its batch.
 func (c *Core) haltDroppedRuns(h *heldJob, p Piece) {
 	for k := h.searchSlot(p.Lo); k < len(h.slots) && h.slots[k].Lo < p.Hi; k++ {
 		q := &h.slots[k]
@@ -125,8 +125,8 @@ func (c *Core) haltDroppedRuns(h *heldJob, p Piece) {
 	}
 }
 
-// forwardDrop forwards a drop to the peer that holds a sub-granted piece. This node confirms the drop once that peer has
-// confirmed it or is lost.
+// forwardDrop forwards a drop to the peer that holds a sub-granted piece. This node confirms the drop once that peer
+// has confirmed it or is lost.
 func (c *grantor) forwardDrop(p Piece, q *slot) {
 	q.flags |= slotDropPending
 	if d := c.downlinks[q.subHolder]; d != nil {
@@ -134,7 +134,8 @@ func (c *grantor) forwardDrop(p Piece, q *slot) {
 	}
 }
 
-// abandonSubGrant drops a sub-granted piece without waiting for confirmation, because no grantor is waiting for it any more.
+// abandonSubGrant drops a sub-granted piece without waiting for confirmation, because no grantor is waiting for it any
+// more.
 func (c *grantor) abandonSubGrant(p Piece, q *slot) {
 	c.forwardDrop(p, q)
 	if d := c.downlinks[q.subHolder]; d != nil {

@@ -6,14 +6,15 @@ import (
 	"time"
 )
 
+// A victimInfo is the thief's latest information about a peer that may have surplus work.
 type victimInfo struct {
 	Candidate
 	serviceReport
 	updatedAt  time.Duration
-	hasInvited bool // it has invited us since we asked it last
+	hasInvited bool // the peer has sent an invitation since it was last asked
 }
 
-// A shun keeps a peer from being asked for a while.
+// A peerBackoff keeps the thief from asking a peer for work until retryAt.
 type peerBackoff struct {
 	peer         PeerID
 	retryAt      time.Duration
@@ -21,6 +22,8 @@ type peerBackoff struct {
 	reason       string
 }
 
+// updateVictims records news of the peers' surplus. Beyond maxKnownVictims, it forgets the least recently updated
+// peers.
 func (t *thief) updateVictims(now time.Duration, list []Candidate) {
 	for _, c := range list {
 		var was victimInfo
@@ -36,7 +39,8 @@ func (t *thief) updateVictims(now time.Duration, list []Candidate) {
 	}
 }
 
-// renewVictim keeps the belief in a peer's surplus while we run its tasks: these may take longer than a belief lasts.
+// renewVictim keeps the information about a peer's surplus from expiring while this node runs the peer's tasks, which
+// may take longer than victimInfoTTL.
 func (t *thief) renewVictim(now time.Duration, u *uplink) {
 	if now-u.victimInfoRenewedAt < victimInfoTTL/8 {
 		return
@@ -47,15 +51,16 @@ func (t *thief) renewVictim(now time.Duration, u *uplink) {
 	}
 }
 
-// recordInvitation makes a peer that has work the next candidate.
+// recordInvitation makes a peer that has invited this node the preferred next victim.
 func (t *thief) recordInvitation(now time.Duration, c Candidate) {
-	t.backoffs = slices.DeleteFunc(t.backoffs, func(s peerBackoff) bool { return s.peer == c.Peer && s.reason != reasonNoAnswer }) // it had nothing, and has
+	// End a backoff that was due to a lack of work, because the peer has work now.
+	t.backoffs = slices.DeleteFunc(t.backoffs, func(s peerBackoff) bool { return s.peer == c.Peer && s.reason != reasonNoAnswer })
 	t.updateVictims(now, []Candidate{c})
 	b := &t.victims[len(t.victims)-1]
 	b.hasInvited, b.isBelowShare = true, false
 }
 
-// knowsVictims reports whether any peer is believed to have work, or was lately.
+// knowsVictims reports whether any peer is believed to have work, or recently was.
 func (t *thief) knowsVictims() bool { return len(t.victims) > 0 }
 
 func (t *thief) forgetPeer(p PeerID) {
@@ -65,10 +70,9 @@ func (t *thief) forgetPeer(p PeerID) {
 	}
 }
 
-// pickVictim returns the better of two random candidates of the nearest level that is
-// believed to have surplus (Mitzenmacher's power of two choices). A peer that has invited us
-// comes first, once for each invitation: its work starts nowhere else, and beside a peer
-// with more work it would never be the better one.
+// pickVictim picks two random peers from the nearest level that is believed to have surplus work, and returns the peer
+// with more work (Mitzenmacher's power of two choices). A peer that has invited this node comes first, once per
+// invitation. Its tasks can start nowhere else, and it would never win against a peer with more work.
 func (t *thief) pickVictim(c *peerSelector) (victimInfo, bool) {
 	t.backoffs = slices.DeleteFunc(t.backoffs, func(s peerBackoff) bool { return c.now >= s.retryAt+minStealBackoff<<maxStealBackoffShift })
 	t.victims = slices.DeleteFunc(t.victims, func(b victimInfo) bool { return c.now-b.updatedAt > victimInfoTTL })
@@ -101,7 +105,7 @@ func (t *thief) pickVictim(c *peerSelector) (victimInfo, bool) {
 	return near[a], true
 }
 
-// consumeInvitation uses an invitation up.
+// consumeInvitation ends the priority that an invitation gave to a peer.
 func (t *thief) consumeInvitation(p PeerID) {
 	if k := slices.IndexFunc(t.victims, func(b victimInfo) bool { return b.Peer == p }); k >= 0 {
 		t.victims[k].hasInvited = false
@@ -112,7 +116,7 @@ func (t *thief) isBackingOff(now time.Duration, p PeerID) bool {
 	return slices.ContainsFunc(t.backoffs, func(s peerBackoff) bool { return s.peer == p && now < s.retryAt })
 }
 
-// backOff keeps us from asking a peer for a while, longer each time in a row.
+// backOff keeps the thief from asking a peer for a while. The delay doubles with each consecutive failure.
 func (t *thief) backOff(c *Core, p PeerID, reason string) {
 	k := slices.IndexFunc(t.backoffs, func(s peerBackoff) bool { return s.peer == p })
 	if k < 0 {
@@ -125,8 +129,8 @@ func (t *thief) backOff(c *Core, p PeerID, reason string) {
 	s.reason = reason
 }
 
-// addSuggestedVictims adds the peers named in NoWork, with low confidence: beliefs from the peers themselves
-// stand.
+// addSuggestedVictims adds the peers that a NoWork message suggests as candidates, with low confidence. It does not
+// overwrite existing information about a peer.
 func (t *thief) addSuggestedVictims(c *Core, peers []PeerID) {
 	for _, p := range peers[:min(len(peers), maxSuggestedPeers)] {
 		_, member := c.cluster.find(p)
@@ -136,7 +140,7 @@ func (t *thief) addSuggestedVictims(c *Core, peers []PeerID) {
 	}
 }
 
-// suggestVictims returns the nearest peers that we believe to have surplus, for a thief to ask next.
+// suggestVictims returns the nearest peers that are believed to have surplus work, for a refused thief to ask next.
 func (c *peerSelector) suggestVictims(thief PeerID) (names []PeerID) {
 	var all []victimInfo
 	for _, b := range c.thief.victims {

@@ -50,8 +50,8 @@ func (c *Core) inviteToCatchUp() {
 	}
 }
 
-// inviteSpread returns among how many members a job's invitations are scattered: enough to have twice the cores that it can
-// expect. A job whose share is larger than its neighbourhood has to become known in other racks, too.
+// inviteSpread returns among how many members a job's invitations are scattered: enough to have twice the cores that it
+// can expect. A job whose share is larger than its neighbourhood has to become known in other racks, too.
 func (c *Core) inviteSpread(j *job) int {
 	total, weight := max(1, c.clusterCores()), c.accountWeight(j.usage.account)
 	share := total * weight / (weight + c.rivalWeight(j.usage.account.remoteCores))
@@ -87,8 +87,8 @@ func (c *peerSelector) catchUpInvitees(j *job, n, reach int) (list []PeerID) {
 	return list
 }
 
-// handleCatchUpInvite makes a member that is below its share a candidate. The thief compares it with other home nodes when
-// a core is free.
+// handleCatchUpInvite makes a member that is below its share a candidate. The thief compares it with other home nodes
+// when a core is free.
 func (c *peerSelector) handleCatchUpInvite(from PeerID, m Invite) {
 	t := &c.thief
 	if _, ok := c.cluster.find(from); !ok || m.Surplus <= 0 {

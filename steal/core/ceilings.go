@@ -30,8 +30,8 @@ import (
 // part would often be smaller than a task.
 
 const (
-	// ceilingDemandTTL is how long a home node counts as waiting after a ceiling last blocked one of its tasks. If it has room
-	// and leaves it unused for this long, it is waiting for something else.
+	// ceilingDemandTTL is how long a home node counts as waiting after a ceiling last blocked one of its tasks. If it
+	// has room and leaves it unused for this long, it is waiting for something else.
 	ceilingDemandTTL = 3 * time.Second
 	// MaxUses limits the number of Use entries that a home node announces at a time.
 	MaxUses = 8
@@ -110,13 +110,15 @@ func (x *ceiling) taskNeed(t *Terms) task.Amount {
 	return t.Needs.Of(x.limit.Name)
 }
 
-// acquisitionUnit returns how much of the ceiling's resource is acquired at once: the need of one task, or of a whole gang.
+// acquisitionUnit returns how much of the ceiling's resource is acquired at once: the need of one task, or of a whole
+// gang.
 func (x *ceiling) acquisitionUnit(t *Terms) task.Amount {
 	n := task.Amount(max(1, t.Gang))
 	return min(x.taskNeed(t), MaxUse/n) * n
 }
 
-// localCeilingUse returns how much the local jobs hold under a ceiling, including the still queued members of the gathering gang.
+// localCeilingUse returns how much the local jobs hold under a ceiling, including the still queued members of the
+// gathering gang.
 func (c *home) localCeilingUse(x *ceiling) task.Amount {
 	if j := c.gatheringJob; j != nil && slices.Contains(j.ceilings, x) {
 		return x.heldAmount + x.taskNeed(&j.terms)*task.Amount(j.countQueued(j.gangSpan(j.gang.gatheringIndex)))
@@ -148,7 +150,8 @@ func (c *home) allowedByCeilings(j *job) uint64 {
 	return n
 }
 
-// roomUnderCeiling returns how many more tasks or gangs, each of which requires need, this home node may start under a ceiling.
+// roomUnderCeiling returns how many more tasks or gangs, each of which requires need, this home node may start under a
+// ceiling.
 func (c *home) roomUnderCeiling(x *ceiling, need task.Amount) uint64 {
 	self, held := c.cfg.ID, c.localCeilingUse(x)
 	left := x.limit.Amount - held
@@ -161,7 +164,8 @@ func (c *home) roomUnderCeiling(x *ceiling, need task.Amount) uint64 {
 	}))
 }
 
-// amountDueToOthers returns the total amount that other home nodes are due ahead of the home node self, if self holds has.
+// amountDueToOthers returns the total amount that other home nodes are due ahead of the home node self, if self holds
+// has.
 func (x *ceiling) amountDueToOthers(self PeerID, has task.Amount) (sum task.Amount) {
 	for _, o := range x.remoteUses {
 		if o.nextNeed == 0 || o.heldAmount > has {

@@ -55,7 +55,8 @@ func (c *home) clusterResourceUse(name string) (has, used task.Amount) {
 	return has, used
 }
 
-// clusterResourceWaitReason describes the cluster-wide resource that a job is waiting for, or returns "" if there is none.
+// clusterResourceWaitReason describes the cluster-wide resource that a job is waiting for, or returns "" if there is
+// none.
 func (c *home) clusterResourceWaitReason(t *Terms) string {
 	if c.allowedByClusterResources(t) > 0 {
 		return ""

@@ -14,7 +14,7 @@ import (
 // fit, how long they take, why a peer cannot have them. A job leaves its cohort as soon as anything happens to it.
 //
 // Cohorts change no decision. A sum counts the first member once for each member. A loop in which each job may change
-// what the next one gets uses walk, which skips only members that would be treated like the member before them.
+// what the next one gets uses walkCohorts, which skips only members that would be treated like the member before them.
 //
 // Two simpler designs were rejected. Looking only at the oldest few jobs would let a thousand jobs that cannot start
 // hide the one that can. Running totals would have to be recomputed whenever a resource, an estimate or a ceiling
@@ -24,10 +24,10 @@ import (
 type cohort struct {
 	key cohortKey
 
-	// members is never empty. It is also sorted by every time that the scheduler orders jobs by: see precedes.
+	// members is never empty. It is also sorted by every time that the scheduler orders jobs by: see precedesInCohort.
 	members jobQueue
 
-	owedCoreCount int                          // members that wait for a core to which they are entitled (tenant.waits)
+	owedCoreCount int                          // members that wait for a core to which they are entitled (tenant.entitledSince)
 	lastRefusedAt map[refusalKey]time.Duration // when a peer was last refused a member for a reason
 }
 
@@ -160,13 +160,13 @@ func (j *job) leaveCohort() {
 	}
 }
 
-// searchFrom returns the index of the first member from index k on that satisfies a condition, or the number of members if
-// there is none. The condition must also hold for all later members.
+// searchFrom returns the index of the first member from index k on that satisfies a condition, or the number of members
+// if there is none. The condition must also hold for all later members.
 func (g *cohort) searchFrom(k int, condition func(*job) bool) int {
 	return k + sort.Search(len(g.members)-k, func(i int) bool { return condition(g.members[k+i]) })
 }
 
-// recordRefusal records that a peer was refused a member, and therefore the members that walk skips after it.
+// recordRefusal records that a peer was refused a member, and therefore the members that walkCohorts skips after it.
 func (g *cohort) recordRefusal(p PeerID, reason string, now time.Duration) {
 	if g.lastRefusedAt == nil || len(g.lastRefusedAt) >= maxRefusalKeys {
 		g.lastRefusedAt = make(map[refusalKey]time.Duration)
@@ -191,19 +191,19 @@ func (j *job) refusalCounts() []RefusalCount {
 	return all.sorted()
 }
 
-// A visitResult tells walk how a visit affects the visits that follow.
+// A visitResult tells walkCohorts how a visit affects the visits that follow.
 type visitResult uint8
 
 const (
 	visitChanged    visitResult = iota // later visits may turn out differently than they would have before
-	visitUnchanged                     // it has no effect on them
-	visitSkipCohort                    // likewise, and visits to the next members of the cohort would do nothing new
+	visitUnchanged                     // the visit has no effect on later visits
+	visitSkipCohort                    // like visitUnchanged, and visits to the next members of the cohort would do nothing new
 	visitStop                          // no more visits are needed
 )
 
-// A walker visits items of type T, each of which describes a job or other waiting work.
+// A cohortWalker visits items of type T, each of which describes a job or other waiting work.
 type cohortWalker[T any] interface {
-	// position returns the cohort that an item's job was in when the walk began, or nil, and the job's place.
+	// position returns the cohort that an item's job was in when the walk began, or nil, and the job's queue position.
 	position(item *T) (*cohort, uint64)
 	// itemFor returns the item for job j, given the item of another member of its cohort.
 	itemFor(j *job, like *T) T
@@ -214,10 +214,10 @@ type cohortWalker[T any] interface {
 	nextToVisit(g *cohort, k int) int
 }
 
-// walkCohorts visits a sorted list that has only the first member of each cohort as if it had all members. After visitSkipCohort
-// it skips the cohort's members until some visit returns visitChanged. It overwrites the list.
+// walkCohorts visits a sorted list that has only the first member of each cohort as if it had all members. After
+// visitSkipCohort it skips the cohort's members until some visit returns visitChanged. It overwrites the list.
 func walkCohorts[T any](list []T, w cohortWalker[T]) {
-	var visited map[*cohort]uint64 // the place of the member that was visited last
+	var visited map[*cohort]uint64 // the queue position of the member that was visited last
 	var skipping []T               // an item of each cohort that is being skipped
 	schedule := func(g *cohort, k int, like *T) {
 		if k < len(g.members) {
@@ -264,7 +264,7 @@ func walkCohorts[T any](list []T, w cohortWalker[T]) {
 	}
 }
 
-// assertCohorts asserts that every waiting job is either distinct or in the cohort of a distinct job, and that all
+// assertCohorts asserts that every waiting job is either a representative or in the cohort of one, and that all
 // members belong in their cohorts.
 func (c *Core) assertCohorts() {
 	jobs := uint64(0)

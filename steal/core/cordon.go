@@ -82,7 +82,8 @@ func (c *Core) setCordon(on bool) {
 // isCordonedFor reports whether the cordon keeps a task from starting on this node.
 func (c *machine) isCordonedFor(t *Terms) bool { return c.cordoned && !t.Child }
 
-// evictCommands stops all running commands. Their tasks restart elsewhere without being charged. Functions keep running.
+// evictCommands stops all running commands. Their tasks restart elsewhere without being charged. Functions keep
+// running.
 func (c *machine) evictCommands() {
 	for _, p := range c.runningPieces() {
 		if r := c.runs[p]; !r.isFunction && !r.halted && !r.preempted {

@@ -8,117 +8,118 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// Config is what a Core is told at its start and never changes.
+// Config holds the settings of a Core. They are fixed when the Core is created.
 type Config struct {
 	ID          PeerID
-	Incarnation uint64   // counted by the driver, on disk before a port is open; from 1
-	Key         [32]byte // signs warrants; kept on disk with the identity
-	Seed        uint64   // of everything random
+	Incarnation uint64   // counts from 1; the driver stores it on disk before it opens a port
+	Key         [32]byte // signs warrants; stored on disk with the node's identity
+	Seed        uint64   // seeds all random decisions
 	Cores       int
-	Guests      func(PeerID) bool // tells homes that are reached by way of their node alone, by their names: runs beside nodes of the first release; nil: there are none
-	Kinds       []task.Kind       // that this process runs for others
-	PeersNice   int               // −20..19: of all work for peers together, beside the owner's own
-	Shares      []task.Share      // of tenants here; one of task.PeersTenant replaces PeersNice
-	Labels      []string
-	Memory      int64                               // bytes for tasks; 0 means unlimited
-	Has         []task.Supply                       // other resources for tasks, each name once
-	Crowd       int                                 // members from which on thieves ask by way of near ones; 0 means 64
-	GiveUp      time.Duration                       // how long work outlives a silent home; 0 means 10 min
-	Restored    []Restored                          // durable jobs, from the journal
-	Story       int                                 // lines remembered of a job of ours, if more than a thousand
-	Loose       bool                                // outcomes go on the data stream
-	Check       bool                                // assert all invariants after every step: costs time in the number of spans
-	Log         func(at time.Duration, line string) // for people; may be nil
-	Warn        func(line string)                   // is told once of each setting that this process cannot keep; may be nil
+	// Guests reports whether a home can be reached only through its node, as is the case for a `filch run` attached to
+	// a node of the first release. It may be nil if there are no such homes.
+	Guests    func(PeerID) bool
+	Kinds     []task.Kind  // kinds of tasks that this node runs for peers
+	PeersNice int          // nice value (−20..19) of all peers' work together, relative to local jobs
+	Shares    []task.Share // tenant shares; an entry for task.PeersTenant overrides PeersNice
+	Labels    []string
+	Memory    int64                               // bytes available to tasks; 0 means unlimited
+	Has       []task.Supply                       // named resources available to tasks; names must be unique
+	Crowd     int                                 // cluster size from which thieves ask through relays; 0 means 64
+	GiveUp    time.Duration                       // how long tasks keep running for a silent home node; 0 means 10 min
+	Restored  []Restored                          // durable jobs recovered from the journal
+	Story     int                                 // events to retain per local job; values below 1024 mean 1024
+	Loose     bool                                // send outcomes on the data stream instead of the control stream
+	Check     bool                                // assert all invariants after every step; slow with many spans
+	Log       func(at time.Duration, line string) // receives log messages; may be nil
+	Warn      func(line string)                   // called once for each setting that cannot be honoured; may be nil
 }
 
-// Restored is a durable job as the journal knows it after a restart.
+// Restored describes a durable job that was recovered from the journal after a restart.
 type Restored struct {
 	Job       JobID
 	Terms     Terms
 	N         uint64
 	Committed []Span
-	Withheld  []Span          // that wait for a Release
-	Cancelled bool            // by a user; if tasks are open, the home ended while it wrote the cancel, which is completed
-	Granted   Granted         // as the last Mark said
-	Notes     []Stretch[Note] // as the last Noted of each task said
-	Held      string          // why it comes back paused, until a PauseJob; empty: it does not
+	Withheld  []Span          // tasks that wait for a Release
+	Cancelled bool            // a user cancelled the job; if a crash interrupted that, the Core completes it
+	Granted   Granted         // the value of the last Mark
+	Notes     []Stretch[Note] // the value of the last Noted for each task
+	Held      string          // if not empty, the job is restored paused for this reason, until a PauseJob
 }
 
-// Core is the part of a node that decides about tasks between nodes: as home, as
-// grantor, as holder, as thief and as victim. It is a state machine: its owner
-// calls Step with what happened and carries the effects out. It is not safe
-// for concurrent use.
+// Core is the state machine that moves tasks between nodes. It acts as home node, grantor, holder, thief and victim.
+// The driver passes each event to Step and carries out the effects that Step returns. A Core is not safe for concurrent
+// use.
 type Core struct {
-	*stepContext // the step, the settings, and what has been learnt of run times
-	machine      // what this process has for tasks, and who may use it
-	home         // the jobs of this process, and how many of their tasks may be out
-	holder       // what is held of other homes
-	grantor      // what peers hold from here, and which of them offer room
-	peerSelector // which peers there are, and whom to ask for work
-	peerMetrics  // what is only told: metrics, and stories of other homes' jobs
+	*stepContext // the current step, the configuration and the run time estimates
+	machine      // the local resources, and which tenants may use them
+	home         // the local jobs, and how many of their tasks may be out
+	holder       // the tasks that this node holds for other home nodes
+	grantor      // the tasks that peers hold from this node, and the peers' offers
+	peerSelector // the members of the cluster, and which of them to ask for work
+	peerMetrics  // metrics, and the event logs of other home nodes' jobs
 
 	reclaimer   reclaimer         // gets cores for jobs that are far below their share
-	descendants descendantTracker // the cores that descendants of calls hold
+	descendants descendantTracker // tracks the cores that descendants of calls hold
 
-	hedgeCheckAt        time.Duration // when tasks that take long are looked for; never
-	deferredAckDeadline time.Duration // when an acknowledgement has waited for its job's owner for too long; never
-	wantedEmitted       bool          // the owner knows that peers wait for work
-	appetiteCheckAt     time.Duration // when that is looked at next
+	hedgeCheckAt        time.Duration // when to check for slow tasks to hedge, or never
+	deferredAckDeadline time.Duration // when the next deferred acknowledgement times out, or never
+	wantedEmitted       bool          // Wanted was emitted, so the driver knows that peers wait for work
+	appetiteCheckAt     time.Duration // earliest time of the next check for waiting peers
 }
 
-// A home has the jobs of this process.
+// A home holds the state of the local jobs, for which this process is the home node.
 type home struct {
 	*stepContext
-	warrantHMAC hash.Hash // of sign: keyed once
+	warrantHMAC hash.Hash // reused by warrantMAC, so that the key is set up only once
 
 	jobLists
 	jobs          map[JobID]*job
 	jobCount      uint64
-	localHolds    *downlink     // what was granted to the process's own cores
-	graceHolds    *downlink     // what earlier incarnations may have granted, to any peer
-	inGracePeriod bool          // there are jobs of which it has something
-	startTime     time.Duration // this process; later by the time that it was frozen
+	localHolds    *downlink     // the tasks that were started on this node's own cores
+	graceHolds    *downlink     // the tasks that earlier incarnations may have granted to any peer
+	inGracePeriod bool          // some jobs are still in their grace period (adopt.go)
+	startTime     time.Duration // when this process started, plus the time for which it was frozen
 
 	accounts         map[string]*tenantAccount // by top-level tenant
-	competingUntil   time.Duration             // until then its jobs count as competing with others for thieves
-	declaredAccounts []*tenantAccount          // of the tenants in Config.Shares
+	competingUntil   time.Duration             // until then, local jobs count as competing for thieves
+	declaredAccounts []*tenantAccount          // accounts of the tenants in Config.Shares
 
-	childJobs    []*job        // that runs may wait for
-	gangJobs     []*job        // whose tasks start in gangs
-	gatheringJob *job          // that has a gang waiting for its members; nil: none
-	nextGatherAt time.Duration // before, no gang gathers
-	ceilings     []*ceiling    // of tenants over the whole cluster
-	retryDelays  retryHeap     // of tasks that have failed
+	childJobs    []*job        // jobs of child tasks, for which running functions may be waiting
+	gangJobs     []*job        // jobs that start their tasks in gangs
+	gatheringJob *job          // the job with a gang that is waiting for its members, or nil
+	nextGatherAt time.Duration // no gang begins to gather before this time
+	ceilings     []*ceiling    // cluster-wide ceilings of tenants
+	retryDelays  retryHeap     // failed tasks that are waiting to be retried
 }
 
-// A holder has what was granted to this process, by channels.
+// A holder holds the state of the tasks that peers have granted to this node, with one uplink per grantor.
 type holder struct {
 	*stepContext
 	uplinks       map[PeerID]*uplink
-	activeUplinks []*uplink  // those that are not asleep
-	dirtyUplinks  []*uplink  // that have something to send at the end of the step
-	minNewStamp   epochStamp // of what was forgotten of uplinks: new ones begin above
+	activeUplinks []*uplink  // uplinks that are not idle
+	dirtyUplinks  []*uplink  // uplinks with a report to send at the end of the step
+	minNewStamp   epochStamp // highest session and epoch of deleted uplinks; new uplinks continue from it
 	lastLeashKey  uint64
-	gangCheckAt   time.Duration // when members of other homes' gangs have waited for too long here; never
-	startRecords  []startRecord // jobs of others, the latest last
+	gangCheckAt   time.Duration // when to check for gang members that have waited too long, or never
+	startRecords  []startRecord // whether other home nodes' commands could start on this node, newest last
 }
 
-// A grantor has what peers hold from this process, by channels.
+// A grantor holds the state of the tasks that this node has granted to peers, with one downlink per holder.
 type grantor struct {
 	*stepContext
 	downlinks                   map[PeerID]*downlink
-	activeDownlinks             []*downlink   // those that are not asleep
-	dirtyDownlinks              []*downlink   // that have something to send at the end of the step
-	offeringPeers               []*downlink   // that have offers here
-	expiryCheckAt, limboCheckAt time.Duration // before then no lease of a holder and no limbo ends
-	rebalanceAt                 time.Duration // when tasks that wait elsewhere are looked for; never
-	pruneLinksAt                time.Duration // when links, of both kinds, are looked at for those to forget
+	activeDownlinks             []*downlink   // downlinks that are not idle
+	dirtyDownlinks              []*downlink   // downlinks with pieces to send at the end of the step
+	offeringPeers               []*downlink   // downlinks with a pending offer
+	expiryCheckAt, limboCheckAt time.Duration // no lease and no limbo, respectively, ends before this time
+	rebalanceAt                 time.Duration // when to check for tasks that wait at peers, or never
+	pruneLinksAt                time.Duration // earliest time of the next scan for idle links to delete
 	lastLaneNumber              uint32
-	newsCount                   uint64 // News sent
+	newsCount                   uint64 // number of News messages that this node has originated
 }
 
-// A scout knows the members, and chooses whom to ask.
+// A peerSelector tracks the members of the cluster, and chooses which of them to ask for work or to invite.
 type peerSelector struct {
 	*stepContext
 	cluster memberIndex
@@ -126,29 +127,29 @@ type peerSelector struct {
 	inviter inviter
 }
 
-// Counts are what this process tells of its dealings with others.
+// peerMetrics records this node's exchanges with peers for metrics and explanations. No decision depends on it.
 type peerMetrics struct {
 	*stepContext
 	steals         stealCounts
 	outcomes       outcomeCounts
 	transit        transitLogs
-	stealLatencies map[uint8]Histogram // by level
-	grantedByLevel map[uint8]uint64    // tasks, by level
+	stealLatencies map[uint8]Histogram // time to answer steal requests, by distance level
+	grantedByLevel map[uint8]uint64    // tasks granted to peers, by distance level
 }
 
-// Stats counts what happened, for metrics. The names are those of the metrics.
+// Stats holds event counters for metrics. Each field is named after its metric.
 type Stats struct {
 	DuplicateOutcomes, ForgedOutcomes, LeasesExpired, FrozenSteps, SuspectedSelf uint64
 	Granted, Stolen, HandedBack                                                  uint64
 }
 
-// Stats returns the counts so far.
+// Stats returns the current values of the counters.
 func (c *stepContext) Stats() Stats { return c.stats }
 
-// never is a time that does not come.
+// never is the value of a deadline that is not set. It is later than any real time.
 const never = time.Duration(1<<63 - 1)
 
-// New makes a Core. Its first step should be a Tick.
+// New returns a new Core. The first event passed to it should be a Tick.
 func New(cfg Config, now time.Duration) *Core {
 	if cfg.GiveUp == 0 {
 		cfg.GiveUp = defaultGiveUpTimeout
@@ -173,12 +174,11 @@ func New(cfg Config, now time.Duration) *Core {
 	return c
 }
 
-// Next is when Step wants a Tick, at the latest; ok is false when it waits for nothing.
+// Next returns the time by which the driver must deliver a Tick. ok is false if no timer is pending.
 func (c *stepContext) Next() (at time.Duration, ok bool) { return c.nextTickAt, c.nextTickAt != never }
 
-// Step takes in one event and returns what is to be done about it, in order. The
-// slice is good until the next Step. now must not go backwards; it counts while
-// the machine is suspended.
+// Step processes one event and returns the effects that the driver must carry out, in order. The slice is valid until
+// the next call. now must not go backwards, and must keep counting while the machine is suspended.
 func (c *Core) Step(now time.Duration, ev Event) []Effect {
 	c.effects = c.effects[:0]
 	c.advanceClock(now)
@@ -276,7 +276,7 @@ func (c *Core) Step(now time.Duration, ev Event) []Effect {
 	c.dispatch()
 	c.formCohorts()
 	c.serveOffers()
-	for c.releaseStaleReservations() { // a peer has it, or it cannot start since the last dispatch
+	for c.releaseStaleReservations() { // the reserving task was stolen, or can no longer start
 		c.dispatch()
 	}
 	c.reclaimer.runRoundIfDue()
@@ -289,10 +289,11 @@ func (c *Core) Step(now time.Duration, ev Event) []Effect {
 	return c.effects
 }
 
-// tick does what time brings. Each part sets its own next alarm. beats: this node is awake for a heartbeat; see coalesceHeartbeats.
+// tick runs the timers that are due. Each part of the Core schedules its own next wake-up. If beats is set, this node
+// has woken up for a heartbeat, and idle channels send theirs early; see coalesceHeartbeats.
 func (c *Core) tick(beats bool) {
 	c.nextTickAt = never
-	if c.now >= c.offerRecheck.dueAt { // what keeps a task from peers may keep it from this machine, too
+	if c.now >= c.offerRecheck.dueAt { // an expired obstacle to a grant may have blocked local starts too
 		c.recheckEntitlement()
 	}
 	c.expireHolders()
@@ -326,6 +327,7 @@ func (c *Core) tick(beats bool) {
 	}
 }
 
+// handleFrame dispatches a peer's frame. Invitations are handled first, because they belong to no channel.
 func (c *Core) handleFrame(ev Received) {
 	if m, ok := ev.Frame.Msg.(Invite); ok && m.Reclaim != nil {
 		c.reclaimer.handleInvite(ev.From, m.Reclaim)
@@ -344,7 +346,7 @@ func (c *Core) handleFrame(ev Received) {
 	}
 }
 
-// flushLinks sends what was collected during the step.
+// flushLinks sends the reports and piece lists that were collected during the step.
 func (c *Core) flushLinks() {
 	for _, d := range c.dirtyDownlinks {
 		d.dirty = false

@@ -8,8 +8,8 @@ import (
 
 // This file estimates the cost of moving a task to a peer. It uses the formulas of package cost, as Decide does.
 
-// placementEstimates returns the estimates behind the decision to grant a task. It records the full return time of the outcome,
-// although the decision counts only the time to transfer its bytes.
+// placementEstimates returns the estimates behind the decision to grant a task. It records the full return time of the
+// outcome, although the decision counts only the time to transfer its bytes.
 func (s *grantBuilder) placementEstimates(src *taskSource) Choice {
 	c, t := s.core, src.terms
 	each, way, out := c.estimator.meanRunTime(t), c.linkEstimate(s.link.peer), c.estimator.resultBytes(t)
@@ -19,8 +19,8 @@ func (s *grantBuilder) placementEstimates(src *taskSource) Choice {
 	}
 }
 
-// thiefQueueDelay estimates from the offer how long a granted task will wait for a core at the thief. A thief without a free core
-// is prefetching, and is assumed to have one after half a task's run time.
+// thiefQueueDelay estimates from the offer how long a granted task will wait for a core at the thief. A thief without a
+// free core is prefetching, and is assumed to have one after half a task's run time.
 func (s *grantBuilder) thiefQueueDelay(each time.Duration) time.Duration {
 	if s.offer.Cores <= 0 {
 		return cost.Ahead(each)
@@ -28,8 +28,8 @@ func (s *grantBuilder) thiefQueueDelay(each time.Duration) time.Duration {
 	return 0
 }
 
-// transferDelay estimates the delay caused by moving a task to peer p: half a round trip for the grant, plus the time to
-// transfer the task's arguments and result.
+// transferDelay estimates the delay caused by moving a task to peer p: half a round trip for the grant, plus the time
+// to transfer the task's arguments and result.
 func (c *Core) transferDelay(p PeerID, t *Terms) time.Duration {
 	way := c.linkEstimate(p)
 	return way.To(int64(t.InBytes)) + way.Pace.Of(c.estimator.resultBytes(t))
@@ -56,13 +56,13 @@ func (u *uplink) recordRTT(rtt time.Duration) {
 	u.rtt += (rtt - u.rtt) / estimateSmoothing
 }
 
-// tasksSoonerAtThief returns how many of a source's tasks would start sooner at the thief. That is so while the last task in the
-// local queue would wait longer than the transfer plus the wait at the thief. A thief without a free core is
-// prefetching, and a task is assumed to wait half a run time on either node. This keeps two almost idle nodes from
+// tasksSoonerAtThief returns how many of a source's tasks would start sooner at the thief. That is so while the last
+// task in the local queue would wait longer than the transfer plus the wait at the thief. A thief without a free core
+// is prefetching, and a task is assumed to wait half a run time on either node. This keeps two almost idle nodes from
 // stealing the same tasks back and forth forever.
 //
-// A thief with a free core always gets a task that has waited for two round trips, stealGraceDelay and the transfer time of
-// its files. It gets a child at once if no local core is free.
+// A thief with a free core always gets a task that has waited for two round trips, stealGraceDelay and the transfer
+// time of its files. It gets a child at once if no local core is free.
 func (s *grantBuilder) tasksSoonerAtThief(src *taskSource, each time.Duration) uint64 {
 	c := s.core
 	if c.cores == 0 {

@@ -22,8 +22,8 @@ func (c *machine) watchBatch(p Piece, r *activeRun) {
 	}
 }
 
-// checkOverdueBatches asks the engine to give up the unstarted tasks of overdue batches. It repeats the request with exponential
-// backoff.
+// checkOverdueBatches asks the engine to give up the unstarted tasks of overdue batches. It repeats the request with
+// exponential backoff.
 func (c *machine) checkOverdueBatches() {
 	if !c.consumeDeadline(&c.batchCheckAt) {
 		return

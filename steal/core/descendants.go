@@ -44,7 +44,7 @@ type JobCores struct {
 	Cores task.Amount
 }
 
-// descendantTracker has the root jobs that this node has measurements or reports of.
+// descendantTracker tracks the root jobs for which this node has measurements or reports.
 type descendantTracker struct {
 	core             *Core
 	byRoot           map[JobID]*descendantUsage
@@ -53,14 +53,14 @@ type descendantTracker struct {
 	expireAt         time.Duration // when old reports are dropped next
 }
 
-// A family holds the measurements and reports about the descendants of one root job.
+// A descendantUsage holds the measurements and reports about the descendants of one root job.
 type descendantUsage struct {
 	root               JobID
 	runsLocally        bool        // the engine's last report lists the job
 	spawnsChildren     bool        // as in WorkerUse
 	hasWaitingChildren bool        // as in WorkerUse
 	workerCores        task.Amount // as in WorkerUse
-	extraCores         task.Amount // cores, less the cores of the root's own calls
+	extraCores         task.Amount // workerCores, less the cores of the root's own calls
 	holderReports      map[PeerID]coresReport
 	reclaim            reclaimState
 }
@@ -70,7 +70,7 @@ type coresReport struct {
 	receivedAt time.Duration
 }
 
-// ensureRoot returns the family of a root job, and creates it if necessary.
+// ensureRoot returns the record of a root job, and creates it if necessary.
 func (fs *descendantTracker) ensureRoot(root JobID) *descendantUsage {
 	f := fs.byRoot[root]
 	if f == nil {
@@ -92,7 +92,7 @@ func (f *descendantUsage) totalExtraCores() task.Amount {
 	return n
 }
 
-// handleSpawning takes in a report of the engine.
+// handleSpawning records the engine's report of its workers.
 func (fs *descendantTracker) handleSpawning(ev Spawning) {
 	c := fs.core
 	fs.engineReportedAt = c.now
@@ -116,7 +116,7 @@ func (c *Core) sharesWorkers(id JobID, t *Terms) bool {
 		slices.ContainsFunc(c.descendants.list, func(f *descendantUsage) bool { return f.hasWaitingChildren && f.root != id && f.root != t.Root })
 }
 
-// recordReports takes in the reports of a holder's heartbeat, which replace its earlier ones.
+// recordReports records the reports in a holder's heartbeat, which replace its earlier ones.
 func (fs *descendantTracker) recordReports(from PeerID, all []JobCores) {
 	if len(all) == 0 && len(fs.list) == 0 {
 		return
@@ -197,8 +197,8 @@ func (fs *descendantTracker) totalChildrenWanted() (n int) {
 	return n
 }
 
-// childrenWanted returns how many peers would take a child of a family for their occupied cores, less the children that are
-// queued already.
+// childrenWanted returns how many peers would take a child of a root job for their occupied cores, less the children
+// that are queued already.
 func (fs *descendantTracker) childrenWanted(f *descendantUsage) (n int) {
 	c := fs.core
 	if !f.hasWaitingChildren || c.draining {

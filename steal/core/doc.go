@@ -26,6 +26,13 @@
 //	suspect      a task that was lost with its holder, and so may be crashing nodes
 //	child        a task that a running function has spawned and may be waiting for
 //	load news    the load figures that nodes announce by gossip
+//	driver       the code that calls Step and carries out its effects (package steal, or the simulator)
+//	run          a piece that has started on this node: one task, or a batch of short calls
+//	lane         one of the leases on a channel, each with its own deadline; see Lanes
+//	lifeline     one of a few fixed peers at which an idle thief leaves a standing offer
+//	relay        a member that asks for work on behalf of nearby thieves in a large cluster
+//	service      the cores that a job holds in the whole cluster, divided by its weight
+//	tried task   a task that failed to start on some node and has no outcome yet
 //
 // # Guarantees
 //
@@ -79,41 +86,46 @@
 // rule. The table gives each rule's name, its meaning, and the code that implements it.
 //
 //	nest        An Ack grants no more time than is left of the grantor's own lease: remainingLease (lease.go).
-//	guard       Every start and sub-grant checks the deadline itself: startHeld (holder.go), share.unfit (victim.go).
+//	guard       Every start and sub-grant checks the deadline itself: startHeld (holder.go),
+//	            grantBuilder.ineligibleReason (victim.go).
 //	limbo       Commands of a holder's dead incarnation are not reassigned until its old lease has expired. Middles
-//	            follow this rule too: reconcile (grantor.go), expireLimboHolds (expire.go).
+//	            follow this rule too: reconcileHold (grantor.go), expireLimboHolds (expire.go).
 //	doneheld    A finished piece stays in the set until it is acknowledged: claims (uplink.go).
 //	lostup      A middle reports a lost sub-grant and never runs that attempt again: handleEndAtMiddle (middle.go).
 //	killed      A killed piece stays in the set until its end is acknowledged: finishHeldRun (holder.go).
 //	orphmark    A piece that has moved to the root home stays in the set for the middle, marked as gone up. If the
-//	            home node is reachable only through the middle, the piece waits for the middle: orphan (orphan.go).
+//	            home node is reachable only through the middle, the piece waits for the middle: redirectLaneToHome
+//	            (orphan.go).
 //	applied     A set is reconciled only up to the last grant that the holder has applied: isGrantInFlight (grantor.go).
-//	journal     A cancellation's commits precede CancelAccepted, and effects run in order: cancel (cancel.go).
+//	journal     A cancellation's commits precede CancelAccepted, and effects run in order: cancelJob (cancel.go).
 //	inc         The driver counts incarnations (Config), and attempts and frames carry them.
 //	grace       A restarted home node waits one lease period before it grants tasks that may be held: beginJobGrace,
 //	            checkGracePeriod (adopt.go). For a command it waits even if a holder returns with the task, because that
-//	            attempt may be an old one: adopt (home.go).
-//	unacc       Stopped waits for pieces lost without a confirmed end: lost (retrybudget.go), checkStopped (cancel.go).
+//	            attempt may be an old one: adoptClaim (homeclaims.go).
+//	unacc       Stopped waits for pieces lost without a confirmed end: handleLostAttempt (retrybudget.go), checkStopped
+//	            (cancel.go).
 //	dropsub     A middle confirms a drop only after its own holder has: dropHeld (cancel.go), handleEndAtMiddle.
 //	oldepoch    Frames of an older epoch are ignored: handleGrantorFrame (uplink.go), handleHolderFrame (grantor.go).
 //	byattempt   Ends, drops and acknowledgements name the attempt: Piece (types.go).
-//	livefail    A failure counts only if its attempt is live and no other attempt is: failed (attempt.go).
-//	suspleaf    A suspect is never sub-granted: share.unfit (victim.go).
+//	livefail    A failure counts only if its attempt is live and no other attempt is: handleTaskFailure (attempt.go).
+//	suspleaf    A suspect is never sub-granted: grantBuilder.ineligibleReason (victim.go).
 //	susprec     A loss is charged only after a recorded start: chargeLoss (retrybudget.go).
 //	lapse       After a lease has expired, a new epoch must begin first: checkLeaseExpiry (lease.go).
 //	oldinc      A restarted home node accepts outcomes and claims for durable jobs of its earlier incarnations:
-//	            adopt (home.go), handleOutcomeAtHome (attempt.go).
+//	            adoptClaim (homeclaims.go), handleOutcomeAtHome (attempt.go).
 //	owner       A restarted home node neither stops nor records pieces that may belong to a `filch run` which has
 //	            yet to reconnect: mustAwaitOwner (adopt.go).
-//	giveup      Tasks are stopped after their home node has been silent for a long time: checkSilentGrantor (abandon.go).
+//	giveup      Tasks are stopped after their home node has been silent for a long time: checkSilentGrantor
+//	            (abandon.go).
 //	gone        A middle answers an unknown claim with Gone, not Drop: handleClaimAtMiddle (middle.go).
-//	freshinc    A grantor's new incarnation does not extend the old one's sub-grants: updateGrantorIncarnation (orphan.go).
+//	freshinc    A grantor's new incarnation does not extend the old one's sub-grants: updateGrantorIncarnation
+//	            (orphan.go).
 //	moved       An end counts only if it comes from the channel that holds the attempt: handleEnd (grantor.go).
 //	keepend     A drop does not erase an unacknowledged outcome or end: dropHeld (cancel.go).
 //	noend       The answer to a recall that came too late is not acknowledged: handleEnd (grantor.go).
-//	acklast     An Ack follows the drops that the holder's set has caused: prolong (grantor.go).
+//	acklast     An Ack follows the drops that the holder's set has caused: renewLease (grantor.go).
 //	supervisor  A command's deadline is enforced outside this process: the Leash effect.
-//	amnesia     A holder that has given up on a grantor reconnects as a new incarnation: Frame.Session, abandon
+//	amnesia     A holder that has given up on a grantor reconnects as a new incarnation: Frame.Session, abandonGrantor
 //	            (abandon.go).
 //
 // The implementation adds the following to the model:
@@ -122,8 +134,8 @@
 //   - Heartbeats carry a digest instead of the full set while both sides agree.
 //   - A holder resends an outcome or end that has been unacknowledged for a heartbeat interval, because peers can lose
 //     messages even though streams do not. A missing frame ends the epoch.
-//   - A claim that an outcome has overtaken on the data stream does not revive its attempt (hasCountedFailure in home.go).
-//     Without this, the simulator found a failure that was counted twice.
+//   - A claim that an outcome has overtaken on the data stream does not revive its attempt (hasCountedFailure in
+//     homeclaims.go). Without this, the simulator found a failure that was counted twice.
 //   - A grantor that finds more than a third of its holders silent waits for one more lease period.
 //   - A late step postpones the deadlines that the node keeps as a grantor.
 //
@@ -153,8 +165,8 @@
 // granted up their own chain of leases.
 //
 // In a large cluster, a thief asks a member that is nearer than the source of the work, and that member asks on behalf
-// of all thieves that wait for it (relay.go). A home node with a million tasks is thus dialled by dozens of nodes instead
-// of thousands.
+// of all thieves that wait for it (relay.go). A home node with a million tasks is thus dialled by dozens of nodes
+// instead of thousands.
 //
 // A task moves if it would start sooner at the thief than at the victim (cost.go). A task that has waited for two round
 // trips plus 50 ms moves to a free core in any case. Offers are answered nearest first, and a victim without work
@@ -185,12 +197,12 @@
 // `filch run`, the owner executes the tasks that start on the home node (owner.go).
 //
 // A job can prefer some of the nodes that may run it (prefer.go), and can limit the rate at which its tasks start
-// (ratelimit.go). A cluster-wide resource is counted by the home node that has it (clusterresources.go). Home nodes jointly enforce the
-// ceilings of tenants (ceilings.go). Tasks can be required to start together (gang.go), and capacity can be reserved
-// for jobs that start later (scheduled.go).
+// (ratelimit.go). A cluster-wide resource is counted by the home node that has it (clusterresources.go). Home nodes
+// jointly enforce the ceilings of tenants (ceilings.go). Tasks can be required to start together (gang.go), and
+// capacity can be reserved for jobs that start later (scheduled.go).
 //
-// A function that waits for children on other nodes frees its core for other tasks (blocked.go). Children in the engine's
-// own deques are fetched when peers are waiting for work (invite.go).
+// A function that waits for children on other nodes frees its core for other tasks (blocked.go). Children in the
+// engine's own deques are fetched when peers are waiting for work (invite.go).
 //
 // # Shares of the cluster
 //
@@ -210,8 +222,8 @@
 //
 // # Explaining
 //
-// The home node keeps an event log, the story, of each job (eventlog.go). Other nodes keep a story of the tasks that they
-// have sub-granted. To explain a task, a client follows the tree of leases and asks each node (explain.go). Waiting and
+// The home node keeps an event log of each job (eventlog.go). Other nodes keep a log of the tasks that they have
+// sub-granted. To explain a task, a client follows the tree of leases and asks each node (explain.go). Waiting and
 // run times are measured on the node where they occur (times.go).
 //
 // # Parts
@@ -219,13 +231,14 @@
 // Core consists of several types. Each has its own state, which the rest of Core changes only through methods
 // (owners_test.go):
 //
-//	machine            the local resources and who may use them; it sees waiting work through claimant and board
+//	machine            the local resources and who may use them; it sees waiting work through tenantWork and
+//	                   workProvider
 //	home, job          the local jobs, and how many of their tasks may be out
-//	scout              the members of the cluster, and which of them to ask for work
+//	peerSelector       the members of the cluster, and which of them to ask for work
 //	holder, uplink     the tasks that this node holds for other home nodes
 //	grantor, downlink  the tasks that peers hold from this node
-//	counts             metrics and stories, which are only reported
-//	moment             the time and effects of the current step, and the pending checks
+//	peerMetrics        metrics and event logs, which are only reported
+//	stepContext        the time and effects of the current step, and the pending checks
 //
 // # Invariants
 //
@@ -256,7 +269,8 @@
 //   - Asking for more tasks than the waiting peers want, on the grounds that they will ask again. The demand of two
 //     nodes that ask each other would grow without limit.
 //   - Announcing service in load news. It would arrive seconds late, and send all thieves to the same home node.
-//   - Letting thieves choose by their own beliefs, without a condition in the offer. Traffic across racks tripled.
+//   - Letting thieves choose by their own, possibly stale, information, without a condition in the offer. Traffic
+//     across racks tripled.
 //   - Counting only leases as service. Short tasks are prefetched and mostly wait, so their jobs got almost no cores.
 //     Some history helps even for long tasks: without it, the job with the longest tasks keeps every chance gain.
 //   - Consensus among grantors. Only the home node commits, so there is nothing to agree on.

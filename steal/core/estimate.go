@@ -7,7 +7,7 @@ import "time"
 // falls by 1 step for each sample below it, where a step is a fraction of the mean.
 type runTimeEstimator struct {
 	current  map[string]*runTimeEstimate // functions with a recent sample
-	previous map[string]*runTimeEstimate // the previous generation; when by is full, it replaces old
+	previous map[string]*runTimeEstimate // the previous generation; when current is full, it takes this place
 }
 
 type runTimeEstimate struct {
@@ -46,9 +46,9 @@ func (e *runTimeEstimator) recordRunTime(name string, ran time.Duration, n uint6
 	}
 }
 
-// raiseForSlowBatch records that a batch of n supposedly short tasks has run for ran without finishing. The estimate is evidently
-// wrong, and the mean would adapt only slowly, so raise increases it at once. It goes no higher than the guess for an
-// unknown function, because the machine may just have been suspended.
+// raiseForSlowBatch records that a batch of n supposedly short tasks has run for ran without finishing. The estimate is
+// evidently wrong, and the mean would adapt only slowly, so this function increases it at once. It goes no higher than
+// the guess for an unknown function, because the machine may just have been suspended.
 func (e *runTimeEstimator) raiseForSlowBatch(name string, ran time.Duration, n uint64) {
 	if s, each := e.find(name), min(ran/time.Duration(max(1, n)), defaultRunTime); s != nil {
 		s.mean, s.p90 = max(s.mean, each), max(s.p90, each)
@@ -63,7 +63,8 @@ func (e *runTimeEstimator) find(name string) *runTimeEstimate {
 	return e.previous[name]
 }
 
-// ensureCurrent returns the estimate for a function, creating it if necessary, and moves it into the current generation.
+// ensureCurrent returns the estimate for a function, creating it if necessary, and moves it into the current
+// generation.
 func (e *runTimeEstimator) ensureCurrent(name string) *runTimeEstimate {
 	if s := e.current[name]; s != nil {
 		return s
@@ -79,7 +80,8 @@ func (e *runTimeEstimator) ensureCurrent(name string) *runTimeEstimate {
 	return s
 }
 
-// meanRunTime returns the estimated run time of one task. It uses local samples, else the home node's estimate, else a guess.
+// meanRunTime returns the estimated run time of one task. It uses local samples, else the home node's estimate, else a
+// guess.
 func (e *runTimeEstimator) meanRunTime(t *Terms) time.Duration {
 	switch s := e.find(t.Name); {
 	case s != nil:
@@ -131,8 +133,8 @@ func (e *runTimeEstimator) resultBytes(t *Terms) int64 {
 	return out
 }
 
-// learnFromOutcome updates the home node's estimates from an outcome that a peer reports. It ignores outcomes of pieces that the
-// peer no longer holds, because late and duplicate outcomes are biased towards slow tasks.
+// learnFromOutcome updates the home node's estimates from an outcome that a peer reports. It ignores outcomes of pieces
+// that the peer no longer holds, because late and duplicate outcomes are biased towards slow tasks.
 func (c *Core) learnFromOutcome(d *downlink, o *Outcome) {
 	j := c.jobs[o.Job]
 	if j == nil || o.Len() == 0 || o.Ran <= 0 || o.Host == c.cfg.ID || o.noneStarted() || !d.holdsPiece(o.Piece) {

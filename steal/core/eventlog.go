@@ -32,8 +32,8 @@ func (k logKind) String() string {
 	return [...]string{"-", "granted to", "started at", "ended at", "failed at", "refused by", "adopted from", "committed from", "cancelled", "paused", "resumed", "lent on to"}[k]
 }
 
-// An entry is one event in a story. It covers a span, so that a story grows with the number of events and not with the
-// number of tasks.
+// A logEntry is one event in an eventLog. It covers a span, so that a log grows with the number of events and not with
+// the number of tasks.
 type logEntry struct {
 	Span
 	At      time.Duration
@@ -45,12 +45,12 @@ type logEntry struct {
 	Ended   task.State // state of the outcome, for a commit
 }
 
-// maxLogEntries is the default limit on the entries of one story. The oldest are discarded first.
+// maxLogEntries is the default limit on the entries of one eventLog. The oldest are discarded first.
 const maxLogEntries = 1024
 
-// A story is the event log of a job, which is kept for ExplainTask.
+// An eventLog records what has happened to a job's tasks, for ExplainTask.
 type eventLog struct {
-	maxEntries   int        // limit on lines, if greater than maxLogEntries
+	maxEntries   int        // limit on entries, if greater than maxLogEntries
 	entries      []logEntry // a ring buffer once it is full
 	nextIndex    int
 	droppedCount uint64
@@ -99,19 +99,19 @@ func (e *logEntry) toLine() Line {
 	return Line{e.At, what, e.Span, e.Attempt, e.Peer, e.Why, e.Choice, e.Ended}
 }
 
-// transitLogs holds the stories of other home nodes' jobs that passed through this node: where their pieces were
+// transitLogs holds the event logs of other home nodes' jobs that passed through this node: where their pieces were
 // sub-granted, how these ended, and which peers were refused. Runs on this node are recorded by the job's home node.
 type transitLogs struct {
 	byJob       map[JobID]*eventLog
-	oldestFirst []JobID // oldest story first
+	oldestFirst []JobID // the jobs in the order in which their logs were created
 }
 
-// maxTransitLogs limits the stories in passing, which take up to 170 KB each. Most jobs pass through quickly and have few
-// entries.
+// maxTransitLogs limits the logs in transitLogs, which take up to 170 KB each. Most jobs pass through quickly and have
+// few entries.
 const maxTransitLogs = 64
 
-// ensureLog returns the story of a job, creating it if necessary. At the limit it evicts the oldest story, preferring jobs
-// that this node no longer holds according to the here function.
+// ensureLog returns the event log of a job, creating it if necessary. At the limit it evicts the oldest log, preferring
+// jobs that this node no longer holds according to the here function.
 func (p *transitLogs) ensureLog(id JobID, here func(JobID) bool) *eventLog {
 	if s := p.byJob[id]; s != nil {
 		return s
@@ -130,7 +130,7 @@ func (p *transitLogs) ensureLog(id JobID, here func(JobID) bool) *eventLog {
 	return s
 }
 
-// transitLog returns the story of another home node's job.
+// transitLog returns the event log of another home node's job.
 func (c *Core) transitLog(id JobID) *eventLog { return c.transit.ensureLog(id, c.holdsTasksOf) }
 
 // holdsTasksOf reports whether this node holds any task of a job.

@@ -6,82 +6,89 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// An Event is something that happened: one of the structs below.
+// An Event is an input to Core.Step. It is one of the structs below.
 type Event interface{ event() }
 
 type (
-	// Tick is the alarm at Next. Frames that have arrived are handed in before it.
+	// Tick reports that the time returned by Next has come. The driver delivers all frames that have arrived before it
+	// delivers a Tick.
 	Tick struct{}
-	// Received is a frame of a peer. Up: the peer is the holder and we the grantor.
+	// Received delivers a frame from a peer. If Up is set, the peer is the holder and this node is the grantor.
 	Received struct {
 		From  PeerID
 		Up    bool
 		Frame Frame
 	}
-	// Broken is the end of a connection: a hint to dial anew, nothing more.
+	// Broken reports that a connection has ended. The holder may reconnect; no lease ends because of it.
 	Broken struct {
 		Peer  PeerID
-		Up    bool // the channel on which we are the holder
+		Up    bool // this node is the holder on the channel
 		Epoch uint64
 	}
-	// Submit makes a job of N tasks. The answer is Submitted with the same Ref.
+	// Submit creates a job of N tasks. The Core answers with a Submitted that has the same Ref.
 	Submit struct {
 		Ref   uint64
 		Terms Terms
 		N     uint64
-		Files []Files // that the tasks read, as far as that is known
+		Files []Files // the tasks' input files, as far as they are known
 	}
-	// Extend adds tasks to a job, and before them Past ones that have their outcomes from elsewhere: they
-	// only take their numbers.
+	// Extend adds N tasks to a job. It first skips Past indices, which stand for tasks that got their outcomes outside
+	// this job.
 	Extend struct {
 		Job     JobID
 		Past, N uint64
 	}
-	// Adopt takes over a job of an earlier incarnation of this home for its owner, which has the outcomes of all tasks but those of Out. Holders that
-	// show them go on. Nothing of the job is granted or started any more: what no holder shows within a lease from the start of this process, what is
-	// handed back or lost later, and what has failed and has retries left, is committed as Cancelled; the owner starts it anew, as another job,
-	// and with all its retries. A job of another home, or one that is known, is left as it is.
+	// Adopt takes over a job from an earlier incarnation of this home node on behalf of its owner, which has the
+	// outcomes of all tasks except those in Out. Holders that claim these tasks keep running them.
+	//
+	// No task of the job is granted or started any more. A task is committed as cancelled if no holder claims it within
+	// one lease period after this process started, if it is later handed back or lost, or if it fails and has retries
+	// left. The owner then resubmits it in a new job, with all its retries.
+	//
+	// Adopt has no effect on a job that is already known or belongs to another home node.
 	Adopt struct {
 		Job   JobID
 		Terms Terms
 		Tasks uint64
 		Out   []Span
 	}
-	// CancelJob cancels what is not committed of a job.
+	// CancelJob cancels all tasks of a job that have no outcome yet.
 	CancelJob struct{ Job JobID }
-	// CancelTasks cancels what is not committed of a span of a job; the rest goes on.
-	// After this step nothing of the span is granted or started any more.
+	// CancelTasks cancels the tasks of a span that have no outcome yet. None of them is granted or started after this
+	// step. The rest of the job continues.
 	CancelTasks struct {
 		Job  JobID
 		Span Span
 	}
-	// RecallJob asks holders for what they have not started of a span.
+	// RecallJob asks the holders of a span to hand back the tasks that have not started.
 	RecallJob struct {
 		Job  JobID
 		Span Span
 	}
-	// HedgeTask lets a second attempt of a running task be granted to Peer.
+	// HedgeTask requests that a second attempt at a running task be granted to Peer.
 	HedgeTask struct {
 		Job   JobID
 		Index uint64
 		Peer  PeerID
 	}
-	// Inputs says what tasks of a job read. It replaces what was known of them. They may be tasks that an Extend adds later.
+	// Inputs reports the input files of some tasks of a job, and replaces earlier reports about these tasks. It may
+	// describe tasks that a later Extend adds.
 	Inputs struct {
 		Job   JobID
 		Files []Files
 	}
-	// Kept says that the owner of a job has the outcomes of a span. It is for jobs with Terms.Receipts.
+	// Kept reports that a job's owner has received the outcomes of a span. It applies to jobs with Terms.Receipts.
 	Kept struct {
 		Job  JobID
 		Span Span
 	}
-	// Marked answers Mark.
+	// Marked reports that the journal has stored a job's last Mark.
 	Marked struct{ Job JobID }
-	// Forget ends home's memory of a job that is done.
+	// Forget deletes the home node's record of a finished job.
 	Forget struct{ Job JobID }
-	// Finished says that a Run has ended here. State Cancelled: it was stopped by
-	// Halt or by its leash and has no outcome; everything it started is dead. With a Reason it has not begun, and may soon here, or elsewhere.
+	// Finished reports that a Run has ended on this node. If State is Cancelled, the run was stopped by Halt or by its
+	// leash, it has no outcome, and all its processes are dead. Cancelled with a Reason means that the run did not
+	// begin, and may be tried again soon on this node or another.
 	Finished struct {
 		Piece      Piece
 		State      task.State
@@ -89,83 +96,91 @@ type (
 		Smell      bool
 		Reason     string
 		Values     [][]byte
-		Exceptions []Exception // of a run of several; State then speaks about the others
+		Exceptions []Exception // for a batch, the tasks that differ; State applies to the remaining tasks
 		Ran        time.Duration
-		Owner      bool // the owner of the job has executed the task, and has its outcome (owner.go)
-		Again      bool // but wants it to start again
+		Owner      bool // the job's owner has executed the task and has its outcome (owner.go)
+		Again      bool // with Owner: the owner wants the task to be retried
 	}
-	// Curtailed answers Curtail: the last Left tasks of the piece have not begun and do not any more. The run goes
-	// on as one of the others, and ends as that.
+	// Curtailed answers Curtail. The last Left tasks of the piece have not begun, and the engine has given them up. The
+	// run continues with the remaining tasks, and its Finished names only these.
 	Curtailed struct {
 		Piece Piece
 		Left  uint64
 	}
-	// Candidates is what is believed about peers, the freshest last heard first.
+	// Candidates lists the peers that have surplus work according to gossip, most recent news first.
 	Candidates struct{ List []Candidate }
-	// UsedElsewhere lists what other homes hold below ceilings of shares, as far as it is known.
+	// UsedElsewhere reports the resources that other home nodes are known to hold under tenants' ceilings.
 	UsedElsewhere struct{ List []HomeUse }
-	// Members lists the cluster's members and their places ("zone/rack/host"). The
-	// Core keeps List, which must not be changed any more.
+	// Members lists the cluster's members and their locations ("zone/rack/host"). The Core retains List, so the driver
+	// must not modify it afterwards.
 	Members struct{ List []Member }
 	// SettlingMembers is like Members, for a list that is likely to change again soon. The Core takes no new lifelines
 	// from it, because each one costs a connection. A Members event must follow.
 	SettlingMembers struct{ List []Member }
-	// Functions is which functions this process knows, as FunctionHash; nil: any.
+	// Functions lists the FunctionHash of each function that this process can run. A nil list means any function.
 	Functions struct{ Hashes []uint32 }
-	// Resize changes the number of cores that tasks may use here.
+	// Resize changes the number of cores that tasks may use on this node.
 	Resize struct{ Cores int }
-	// Slack is how many of the cores that functions hold are idle because those functions wait.
-	// The cores of commands must not be included. It should have lasted for a moment, longer than a run takes
-	// from its effect to its start.
+	// Slack reports how many cores are idle because the functions that hold them are blocked. It must not include the
+	// cores of commands. The driver should report a core only after it has been idle for longer than the engine takes
+	// to start a Run.
 	Slack struct{ Cores int }
-	// Drain hands back what has not started and takes nothing more.
+	// Drain makes this node hand back all unstarted tasks of other home nodes and accept no more.
 	Drain struct{}
-	// Down answers Probe: at some moment after Since no process of the peer ran.
+	// Down answers Probe. It reports that at some moment after Since, the peer had no running process.
 	Down struct {
 		Peer  PeerID
 		Since time.Duration
 	}
-	// Unkept says that this process, a middle, has no room for the outputs of a piece that a peer has ended. The peer takes them to the home.
+	// Unkept reports that this node, as a middle, has no room for the outputs of a piece that Peer has finished. The
+	// peer is told to deliver them directly to the home node.
 	Unkept struct {
 		Peer  PeerID
 		Piece Piece
 	}
-	// Backlog says whether so many outputs wait here for other homes that this process takes no more of their tasks.
+	// Backlog reports whether too many outputs are waiting for delivery to other home nodes. While On is set, this node
+	// accepts no tasks from peers.
 	Backlog struct{ On bool }
-	// Scarce says that the machine is about to run out of memory. The driver repeats it about once a second for as long as that is so.
+	// Scarce reports that the machine is about to run out of memory. The driver repeats it about once a second while
+	// the shortage lasts.
 	Scarce struct{}
-	// Cordon says whether nothing may start here, of any home. What runs goes on, and peers may take what waits here.
+	// Cordon stops (On) or resumes the starting of tasks on this node, for all home nodes. Running tasks continue, and
+	// peers may still steal queued tasks.
 	Cordon struct{ On bool }
-	// Evict ends the commands that run here. Their tasks start again, at no charge.
+	// Evict stops the commands that are running on this node. Their tasks restart without using up a retry.
 	Evict struct{}
-	// Left says that a peer has left for good.
+	// Left reports that a peer has left the cluster permanently.
 	Left struct{ Peer PeerID }
-	// PauseJob stops starting and granting tasks of a job, or goes on with it. What
-	// others have not started is recalled. Halt ends what runs of it, too, here and at
-	// peers; those tasks start anew when the job goes on.
-	// A task that had no description meanwhile has not been tried. Lend has the cores of what runs here count as free until the job goes on.
+	// PauseJob pauses (On) or resumes a job. No task of a paused job is started or granted, and unstarted tasks are
+	// recalled from their holders. A task that fails because its description cannot be fetched during the pause does
+	// not count as tried.
+	//
+	// If Halt is set, running tasks are stopped on all nodes, and restart when the job resumes. If Lend is set, the
+	// cores of the job's runs on this node count as free until the job resumes.
 	PauseJob struct {
 		Job  JobID
 		On   bool
 		Halt bool
 		Lend bool
-		Why  string // for explanations
-		// In is after how long the job is expected to go on, with On. Room is kept for its tasks by then; 0: not known, and none is.
+		Why  string // the reason to show in explanations
+		// In is the expected duration of the pause, if On is set. This node reserves room for the job's tasks at that
+		// time. 0 means that the duration is unknown, and nothing is reserved.
 		In time.Duration
 	}
-	// Restore takes up a durable job of this home while the process runs. Paused: none of its tasks starts before a PauseJob. A job that is known is left
-	// as it is.
+	// Restore restores a durable job of this home node after startup. If Paused is set, no task starts until a PauseJob
+	// resumes the job. Restore has no effect on a job that is already known.
 	Restore struct {
 		Restored
 		Paused bool
 	}
-	// Moved says how long so many bytes of arguments or outputs took to arrive from a peer.
+	// Moved reports how long a transfer of arguments or outputs from a peer took. The Core estimates the link's
+	// bandwidth from it.
 	Moved struct {
 		Peer  PeerID
 		Bytes int64
 		Took  time.Duration
 	}
-	// Proved answers Prove. An empty Refused is success.
+	// Proved answers Prove. Refused is the reason why there is no proof, or empty on success.
 	Proved struct {
 		Peer    PeerID
 		Job     JobID
@@ -174,26 +189,26 @@ type (
 	}
 )
 
-// A Candidate is a peer that may have work, as gossip believes.
+// A Candidate is a peer that may have surplus work, according to gossip.
 type Candidate struct {
 	Peer    PeerID
-	Level   uint8         // how far: smaller is nearer
-	Surplus time.Duration // estimated work it could give away
-	Age     time.Duration // of that belief
+	Level   uint8         // distance from this node; smaller is nearer
+	Surplus time.Duration // estimated run time of the tasks that it could give away
+	Age     time.Duration // age of this information
 	RTT     time.Duration
-	Home    bool // it has jobs of its own
+	Home    bool // the peer has jobs of its own
 }
 
-// A Member is a peer and where it sits.
+// A Member describes a node of the cluster: its location and its capabilities.
 type Member struct {
 	Peer   PeerID
-	Place  string        // "zone/rack/host", for the order of lifelines
-	Level  uint8         // how far it is from here: smaller is nearer
-	RTT    time.Duration // 0: not known
-	Kinds  []task.Kind   // that it runs for others; nil: not known
-	Cores  int32         // that it has; 0: not known
-	Labels []string      // "key=value", as Config.Labels
-	Has    []task.Supply // as Config.Has
+	Place  string        // "zone/rack/host"; determines the choice of lifelines
+	Level  uint8         // distance from this node; smaller is nearer
+	RTT    time.Duration // 0 if unknown
+	Kinds  []task.Kind   // kinds of tasks that it runs for peers; nil if unknown
+	Cores  int32         // total number of cores; 0 if unknown
+	Labels []string      // "key=value", as in Config.Labels
+	Has    []task.Supply // named resources, as in Config.Has
 }
 
 func (Tick) event()          {}
@@ -233,72 +248,72 @@ func (Restore) event()         {}
 func (Proved) event()          {}
 func (Moved) event()           {}
 
-// An Effect is something for the driver to do: one of the structs below. Effects
-// are carried out in order. Those of a durable job that the journal needs
-// (Submitted, Commit, CancelAccepted) are on disk before a later effect of the
-// same step leaves the process.
+// An Effect is an action that the driver must carry out. It is one of the structs below. Effects are carried out in
+// order. For a durable job, the effects that the journal needs (Submitted, Commit, CancelAccepted) must be on disk
+// before any later effect of the same step becomes visible outside the process.
 type Effect interface{ effect() }
 
 type (
-	// Open dials a peer for a new epoch, on which we are the holder.
+	// Open dials a peer for a new epoch, in which this node is the holder.
 	Open struct {
 		Peer  PeerID
 		Epoch uint64
 	}
-	// Close gives a channel up. What was sent on it may or may not arrive.
+	// Close closes a channel. Frames that were already sent on it may or may not arrive.
 	Close struct {
 		Peer  PeerID
 		Epoch uint64
 	}
-	// Send sends a frame. Up: we are the holder and the peer the grantor. Else Holder is
-	// the incarnation that opened the channel: a peer that restarts counts its epochs
-	// anew, so that a late answer to a dead process would fit the channel of the next.
+	// Send sends a frame. If Up is set, this node is the holder and the peer is the grantor. Otherwise Holder is the
+	// incarnation of the peer that opened the channel. The driver needs it because a restarted peer numbers its epochs
+	// from the beginning, so a late answer to the old process could be mistaken for a frame to the new one.
 	Send struct {
 		To     PeerID
 		Up     bool
-		Holder uint64 // 0 if Up, or without an epoch
+		Holder uint64 // 0 if Up is set, or if the frame belongs to no epoch
 		Frame  Frame
 	}
-	// Run starts the tasks of a piece, in rising order. Leash names the lease that
-	// it runs under; 0 is none, for tasks that no deadline stops.
+	// Run starts the tasks of a piece, in index order. Leash is the key of the lease deadline that stops them, or 0 if
+	// no deadline applies.
 	Run struct {
 		Piece   Piece
 		Terms   Terms
 		Leash   uint64
-		Sleeps  bool // at the end of its leash it is stopped, and goes on when the leash is moved; a Halt ends it in its sleep
+		Sleeps  bool // suspend the command when its leash expires, until a Leash extends it; Halt still kills it
 		Suspect bool
-		Fails   uint8         // how often each of its tasks has failed before
-		Safe    time.Duration // it runs before it may be taken back: its tasks were twice already
-		From    PeerID        // that lent it to us; empty: it is of this home
-		Depth   uint8         // of that: 1 if it is the task's home
-		Hosts   []PeerID      // the nodes that run the members of its gang, in order; nil: it has none
+		Fails   uint8         // how many times each of the tasks has failed before
+		Safe    time.Duration // how long it may run before it can be preempted; set after two preemptions
+		From    PeerID        // the grantor; empty for a local job
+		Depth   uint8         // depth in the tree of leases; 1 if the grantor is the home node
+		Hosts   []PeerID      // the node of each gang member, in task order; nil without a gang
 	}
-	// Halt stops a run as fast as can be; Finished follows in any case.
+	// Halt stops a run as soon as possible. The driver must always answer with Finished.
 	Halt struct{ Piece Piece }
-	// Freeze stops the command of a run, and all that it has started, until Thaw. Its lease goes on, and a Halt or TakeBack ends it all the same. Time
-	// in which it is frozen does not count against its own limit; Finished.Ran includes it.
+	// Freeze suspends a run's command and all its child processes until Thaw. The lease continues, and Halt or TakeBack
+	// still ends the command. Time spent frozen does not count against the command's timeout, but Finished.Ran includes
+	// it.
 	Freeze struct{ Piece Piece }
-	// Thaw has a frozen command go on.
+	// Thaw resumes a frozen command.
 	Thaw struct{ Piece Piece }
-	// TakeBack ends a run as Halt does, but its task starts anew: Finished follows, with what the command ended in if that was before, and
-	// else with Cancelled.
+	// TakeBack stops a run like Halt, so that its task can be requeued. The driver answers with Finished, which has the
+	// command's own result if it had already exited, and the state Cancelled otherwise.
 	TakeBack struct{ Piece Piece }
-	// Curtail asks for the tasks of a run that have not begun, since it takes too long: Curtailed follows at once,
-	// or nothing, if there are none.
+	// Curtail asks the engine to give up the unstarted tasks of a batch that is taking too long. The driver answers
+	// with Curtailed at once, or not at all if every task has begun.
 	Curtail struct{ Piece Piece }
-	// Leash moves a deadline. What runs under it must be dead by then, or asleep, even if this
-	// process is frozen: the supervisor of commands keeps it.
+	// Leash sets the lease deadline with the given key. Commands that run under it must be dead or suspended by Until.
+	// The supervisor enforces that even if this process is frozen.
 	Leash struct {
 		Key   uint64
 		Until time.Duration
 	}
-	// Submitted answers Submit.
+	// Submitted answers Submit with the ID of the new job.
 	Submitted struct {
 		Ref uint64
 		Job JobID
 		N   uint64
 	}
-	// Commit is the one outcome of each of its tasks.
+	// Commit reports the final outcome of the tasks of a piece.
 	Commit struct {
 		Piece  Piece
 		State  task.State
@@ -307,52 +322,55 @@ type (
 		Values [][]byte
 		Host   PeerID
 		Ran    time.Duration
-		Fails  uint8 // failures and losses of the task, this one among them
-		Owner  bool  // the job's owner has reported it
+		Fails  uint8 // failures and charged losses of the task, including this failure
+		Owner  bool  // the outcome was reported by the job's owner
 
 		MayRerun bool // the owner may discard the outcome with Rerun
 	}
-	// Retain has what a task has printed kept, since the outcome may be committed later. Over: it is not.
+	// Retain tells the driver to keep the output of a failed attempt, because that failure may later be committed as
+	// the task's outcome. If Over is set, the output is no longer needed.
 	Retain struct {
 		Piece Piece
 		Over  bool
 	}
-	// Noted has the journal keep what went wrong with tasks of a durable job so far.
+	// Noted tells the driver to journal the failure counts of some tasks of a durable job.
 	Noted struct {
 		Job   JobID
 		Notes Stretch[Note]
 	}
-	// Mark has the journal keep what peers may get of a durable job from now on. Marked answers when it is on disk. Until then they get no more.
+	// Mark tells the driver to journal a new bound on the grants of a durable job. The driver answers with Marked once
+	// it is on disk. Until then, grants stay within the previous bound.
 	Mark struct {
 		Job     JobID
 		Granted Granted
 	}
-	// CancelAccepted answers CancelJob: nothing of the job is granted any more, and
-	// nothing commits but cancelled.
+	// CancelAccepted answers CancelJob. From now on no task of the job is granted, and no outcome other than cancelled
+	// is committed.
 	CancelAccepted struct{ Job JobID }
-	// Stopped says that nothing of a cancelled job runs anywhere.
+	// Stopped reports that no task of a cancelled job is running on any node.
 	Stopped struct{ Job JobID }
-	// Unconfirmed lists the peers that might still run something of a cancelled job.
+	// Unconfirmed lists the peers that may still be running tasks of a cancelled job.
 	Unconfirmed struct {
 		Job   JobID
 		Peers []PeerID
 	}
-	// JobDone says that every task of a job has its outcome.
+	// JobDone reports that every task of a job has an outcome.
 	JobDone struct{ Job JobID }
-	// Wanted says that peers wait here for work that they could start at once, and there is
-	// none: see Appetite.
+	// Wanted reports that peers with free cores are waiting for work, and this node has none queued for them. See
+	// Appetite.
 	Wanted struct{}
-	// Prove asks for the proof that a directory is the one that a peer means: read the
-	// file and answer with Proved. It must not block the caller of Step.
+	// Prove asks the driver to prove that this node sees the same directory as a peer. The driver reads the file and
+	// answers with Proved. It must not block the caller of Step while it reads.
 	Prove struct {
 		Peer       PeerID
 		Job        JobID
 		Path, File string
 	}
-	// Probe asks whether the process of a peer has ended: see Down. There may be no answer.
+	// Probe asks the driver to check whether a peer's process has ended. If it has, the driver answers with Down.
+	// Otherwise, or if the driver cannot tell, there is no answer.
 	Probe struct{ Peer PeerID }
-	// Took reports that a grantor took something back because its holder's set did not
-	// show it; a simulator can judge whether that was right.
+	// Took reports that this node took a piece back because its holder's set did not include it. The simulator uses it
+	// to check that the holder really did not have the piece.
 	Took struct {
 		Peer  PeerID
 		Piece Piece

@@ -37,8 +37,8 @@ func (c *Core) expireHolders() {
 	}
 }
 
-// scheduleFreezeCheck requests a step every second while any peer holds tasks, so that a freeze of this process can be measured
-// to within a second.
+// scheduleFreezeCheck requests a step every second while any peer holds tasks, so that a freeze of this process can be
+// measured to within a second.
 func (c *grantor) scheduleFreezeCheck() {
 	if slices.ContainsFunc(c.activeDownlinks, func(d *downlink) bool { return !d.holdsNothing() }) {
 		c.wakeAt(c.now + BeatEvery)
@@ -55,8 +55,8 @@ func (c *grantor) unlistIdleDownlinks() {
 	c.activeDownlinks = slices.DeleteFunc(c.activeDownlinks, func(d *downlink) bool { d.inActiveList = !d.isIdle(); return !d.inActiveList })
 }
 
-// suspectsOwnNetwork reports whether so many holders are silent that this node is probably at fault: more than a third of
-// them, and more than one.
+// suspectsOwnNetwork reports whether so many holders are silent that this node is probably at fault: more than a third
+// of them, and more than one.
 func (c *grantor) suspectsOwnNetwork() bool {
 	silent, all := 0, 0
 	for _, d := range c.activeDownlinks {

@@ -84,7 +84,7 @@ type RefusalCount struct {
 	Times  uint64 // number of refusals
 }
 
-// ExplainTask returns this node's knowledge about a task. Its cost is linear in the length of the job's story.
+// ExplainTask returns this node's knowledge about a task. Its cost is linear in the length of the job's event log.
 func (c *Core) ExplainTask(id JobID, index uint64) Story {
 	s := Story{Job: id, Index: index, State: "unknown"}
 	c.explainHeld(&s)

@@ -140,7 +140,7 @@ func (c *Core) clusterCores() float64 {
 
 // rivalDemands returns the claims of the other home nodes, and the one that holds the most cores. A home node with
 // waiting tasks is assumed to want all of the cluster's cores, and any other only its current cores. A node that has
-// not reported its weight counts as 1. Siblings get no portion, because they share the weight of a tenant with this
+// not reported its weight counts as 1. Siblings get no entry, because they share the weight of a tenant with this
 // node.
 func (c *peerSelector) rivalDemands(total float64, siblings []homeCores) (rivals []shareDemand, strongest PeerID) {
 	var best *victimInfo
@@ -174,14 +174,14 @@ func (c *peerSelector) rivalWeight(siblings []homeCores) (sum float64) {
 	return sum
 }
 
-// A portion is one party's claim on cores that are divided by weight.
+// A shareDemand is one party's claim on cores that are divided by weight.
 type shareDemand struct {
 	weight, demand float64
-	fairCores      float64 // the result of divide
+	fairCores      float64 // the result of divideFairly
 }
 
-// divideFairly gives each party its weighted max-min fair part of total: a party that wants less than its share gets its
-// demand, and the remaining parties divide the rest.
+// divideFairly gives each party its weighted max-min fair part of total: a party that wants less than its share gets
+// its demand, and the remaining parties divide the rest.
 func divideFairly(total float64, parties []shareDemand) {
 	var order []*shareDemand
 	weights := 0.0

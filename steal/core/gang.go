@@ -12,12 +12,12 @@ import (
 // and either all members of a gang start or none does.
 //
 // A member acquires its cores and other resources like any task and counts as a run, but is not yet passed to the
-// engine (running.gate). Its holder sends StartAsk to the home node. While the home node collects these requests, the
-// gang is "gathering". Once all members have asked, it sends StartOK to each, so they start within one message delay of
-// each other. If some members have not asked in time (patience), the home node drops them all and gathers no gang for
-// about as long again, so that other tasks and other home nodes' gangs get the cores. The timeout grows with the gang's
-// age and is slightly random, and a home node gathers only one gang at a time. Two gangs therefore cannot deadlock on
-// each other's resources, and the older gang starts first.
+// engine (activeRun.gatedRun). Its holder sends StartAsk to the home node. While the home node collects these requests,
+// the gang is "gathering". Once all members have asked, it sends StartOK to each, so they start within one message
+// delay of each other. If some members have not asked in time (gatherTimeout), the home node drops them all and gathers
+// no gang for about as long again, so that other tasks and other home nodes' gangs get the cores. The timeout grows
+// with the gang's age and is slightly random, and a home node gathers only one gang at a time. Two gangs therefore
+// cannot deadlock on each other's resources, and the older gang starts first.
 //
 // A thief may ask on behalf of other thieves, but gang members are never sub-granted. Offers therefore state how many
 // members fit, and the home node invites as many nodes at once as it needs (invite.go).
@@ -25,29 +25,32 @@ import (
 // Only members of the gathering gang may leave the queue. If a member of a started gang returns to the queue for any
 // reason, the home node drops the other members, ignores their outcomes, and restarts the gang without charging it. If
 // a member already has an outcome, the gang cannot restart as a whole, and the remaining members fail. Members started
-// by an earlier incarnation of the home node are dropped too (disbanded).
+// by an earlier incarnation of the home node are dropped too (isGangDisbanded).
 //
 // A second kind of grant that only reserves cores was rejected. A gated run already holds its cores, memory and
 // devices, and ends like any other run.
 
 const (
-	// minGatherTimeout is how long the first members of a new gang wait for the rest. Long tasks may hold the cores, so the
-	// timeout grows up to maxGatherTimeout. gangRetryDelay is the delay before a disbanded gang gathers again.
+	// minGatherTimeout is how long the first members of a new gang wait for the rest. Long tasks may hold the cores, so
+	// the timeout grows up to maxGatherTimeout. gangRetryDelay is the delay before a disbanded gang gathers again.
 	minGatherTimeout = 3 * time.Second
 	maxGatherTimeout = 5 * time.Minute
 	gangRetryDelay   = time.Second
-	// gangMemberTimeout is how long a member may wait at its holder, for offered cores or for its turn to oversubscribe.
+	// gangMemberTimeout is how long a member may wait at its holder, for offered cores or for its turn to
+	// oversubscribe.
 	gangMemberTimeout = 2 * oversubscribeDelay
 )
 
-// gangCoresResource is a pseudo-resource in Offer.Free that marks a node which runs commands and supports gangs. Its amount is
-// the node's own free cores plus one thousandth. Offer.Cores cannot serve for this, because it may include other
-// thieves' cores and members are never sub-granted. An amount of 0 comes from an earlier release and means unknown.
+// gangCoresResource is a pseudo-resource in Offer.Free that marks a node which runs commands and supports gangs. Its
+// amount is the node's own free cores plus one thousandth. Offer.Cores cannot serve for this, because it may include
+// other thieves' cores and members are never sub-granted. An amount of 0 comes from an earlier release and means
+// unknown.
 const gangCoresResource = "+gang"
 
-// offeredResources returns freeNamedResources plus the cores available to gang members from the given home node. These are the free
-// cores, if there are any. Otherwise members oversubscribe, and may use all cores except the cores of that home node's
-// other members. No cores are offered then while members from another home node wait, since their gang may give up.
+// offeredResources returns freeNamedResources plus the cores available to gang members from the given home node. These
+// are the free cores, if there are any. Otherwise members oversubscribe, and may use all cores except the cores of that
+// home node's other members. No cores are offered then while members from another home node wait, since their gang may
+// give up.
 func (c *machine) offeredResources(home PeerID) []task.Need {
 	free := c.freeNamedResources()
 	if !slices.Contains(c.cfg.Kinds, task.KindProc) {
@@ -89,7 +92,7 @@ func (o *Offer) subtractGangCores(t *Terms, n uint64) {
 
 // gangState is the gang scheduling state of a job.
 type gangState struct {
-	isGathering    bool   // a gang is gathering; at most one per home node, see Core.gathering
+	isGathering    bool   // a gang is gathering; at most one per home node, see Core.gatheringJob
 	gatheringIndex uint64 // index of the gathering gang
 	readyMembers   map[uint64]gangMember
 	gatherDeadline time.Duration // when the gathering times out
@@ -99,14 +102,14 @@ type gangState struct {
 	runningGangs   []uint64      // gangs that have started and not finished
 }
 
-// A member is a task of the gathering gang that has acquired its cores.
+// A gangMember is a task of the gathering gang that has acquired its cores.
 type gangMember struct {
 	attempt Attempt
 	node    PeerID
 }
 
-// gatherTimeout returns how long the first members wait for the rest: a quarter of the time that the gang has waited so far.
-// If two gangs each hold part of the capacity, the older gang thus keeps its part longer and starts first. Jitter
+// gatherTimeout returns how long the first members wait for the rest: a quarter of the time that the gang has waited so
+// far. If two gangs each hold part of the capacity, the older gang thus keeps its part longer and starts first. Jitter
 // breaks ties between gangs of equal age.
 func (c *home) gatherTimeout(g *gangState) time.Duration {
 	d := min(max(minGatherTimeout, (c.now-g.waitingSince)/4), maxGatherTimeout)
@@ -169,7 +172,8 @@ func (j *job) wholeGangOrZero(n uint64) uint64 {
 	return n
 }
 
-// beginGathering records that task i has left the queue. The first member of a gang starts the gathering and its timeout.
+// beginGathering records that task i has left the queue. The first member of a gang starts the gathering and its
+// timeout.
 func (c *home) beginGathering(j *job, i uint64) {
 	g := &j.gang
 	if j.terms.Gang == 0 || g.isGathering {
@@ -202,7 +206,8 @@ func (c *grantor) isFullOfGangMembers(m *Member, s *taskSource) bool {
 	return n > 0 && task.Amount(n+1)*s.terms.Needs.CoresOrOne() > task.Count(int(m.Cores))
 }
 
-// reportGangMemberReady reports to the home node that a gang member has its cores. The run waits until the whole gang is ready.
+// reportGangMemberReady reports to the home node that a gang member has its cores. The run waits until the whole gang
+// is ready.
 func (c *Core) reportGangMemberReady(e Run) {
 	if j := c.jobs[e.Piece.Job]; e.From == "" && j != nil {
 		c.handleGangMemberReady(j, e.Piece, c.cfg.ID)
@@ -259,8 +264,8 @@ func (c *Core) startGangMember(p Piece, at PeerID, hosts []PeerID) {
 	}
 }
 
-// startHeldGangMember starts a gang member held for another home node. It checks the lease first, because the StartOK may have
-// been delayed.
+// startHeldGangMember starts a gang member held for another home node. It checks the lease first, because the StartOK
+// may have been delayed.
 func (c *Core) startHeldGangMember(u *uplink, m *StartOK) {
 	h := u.findJob(m.Piece.Job)
 	if h == nil || h.terms.Gang == 0 {
@@ -306,8 +311,8 @@ func (c *Core) gangHosts(j *job, s Span) []PeerID {
 	return hosts
 }
 
-// isGangDisbanded reports whether task i belongs to a gang that is neither started nor gathering. Holders that claim such a
-// task are told to drop it.
+// isGangDisbanded reports whether task i belongs to a gang that is neither started nor gathering. Holders that claim
+// such a task are told to drop it.
 func (j *job) isGangDisbanded(i uint64) bool {
 	if j.terms.Gang == 0 {
 		return false
@@ -424,7 +429,8 @@ func (c *home) gangWaitReason(j *job) string {
 	return text
 }
 
-// returnLateGangMembers hands back gang members that did not find room promptly, because the rest of their gang is waiting.
+// returnLateGangMembers hands back gang members that did not find room promptly, because the rest of their gang is
+// waiting.
 func (c *Core) returnLateGangMembers() {
 	if !c.consumeDeadline(&c.gangCheckAt) {
 		return
@@ -459,7 +465,7 @@ func (c *machine) abortGatedRun(p Piece) {
 	c.wakeAt(c.now)
 }
 
-// finishAbortedRuns reports the runs that shut has ended as cancelled.
+// finishAbortedRuns reports the runs that abortGatedRun has ended as cancelled.
 func (c *Core) finishAbortedRuns() {
 	for p, ok := c.popAbortedRun(); ok; p, ok = c.popAbortedRun() {
 		c.handleFinished(Finished{Piece: p, State: task.Cancelled})

@@ -26,8 +26,8 @@ type Holder struct {
 }
 
 const (
-	// grantMarkHeadroom makes a new mark lie 1/grantMarkHeadroom beyond the requested index, so that a million tasks need about sixty
-	// writes.
+	// grantMarkHeadroom makes a new mark lie 1/grantMarkHeadroom beyond the requested index, so that a million tasks
+	// need about sixty writes.
 	grantMarkHeadroom = 4
 	// journalWriteTimeout is how long an offer waits for a journal write before it is refused.
 	journalWriteTimeout = 2 * time.Second
@@ -39,8 +39,8 @@ func (d *downlink) holder() Holder {
 	return Holder{d.peer, d.helloStamp.incarnation, d.helloStamp.session}
 }
 
-// journaledPrefix returns the prefix of s that the journal already allows to be granted to a peer. It starts a journal write
-// for the remainder.
+// journaledPrefix returns the prefix of s that the journal already allows to be granted to a peer. It starts a journal
+// write for the remainder.
 func (c *Core) journaledPrefix(j *job, d *downlink, s Span) Span {
 	if !j.terms.Durable {
 		return s
@@ -55,15 +55,15 @@ func (c *Core) journaledPrefix(j *job, d *downlink, s Span) Span {
 	return Span{s.Lo, max(s.Lo, min(s.Hi, j.grantMark.Below))}
 }
 
-// journalListsLostHolder reports whether the journal still lists a holder that this home node has given up on, but that may come
-// back with suspended commands. Once their tasks have gone to other peers, these commands must not be mistaken for the
-// current attempts after a restart.
+// journalListsLostHolder reports whether the journal still lists a holder that this home node has given up on, but that
+// may come back with suspended commands. Once their tasks have gone to other peers, these commands must not be mistaken
+// for the current attempts after a restart.
 func (c *Core) journalListsLostHolder(j *job) bool {
 	return j.terms.Sleep && slices.ContainsFunc(j.grantMark.Peers, func(h Holder) bool { return !c.mayStillHold(h) })
 }
 
-// isOutdatedHolder reports whether a peer returns with commands that the previous incarnation of this home node had given up
-// on. The current attempts at these tasks may be on other nodes.
+// isOutdatedHolder reports whether a peer returns with commands that the previous incarnation of this home node had
+// given up on. The current attempts at these tasks may be on other nodes.
 func (j *job) isOutdatedHolder(d *downlink) bool {
 	return j.terms.Sleep && j.inGrace && !slices.ContainsFunc(j.grantMark.Peers, d.isSameProcess)
 }
@@ -73,8 +73,8 @@ func (d *downlink) isSameProcess(h Holder) bool {
 	return h.Peer == d.peer && h.Incarnation == d.helloStamp.incarnation
 }
 
-// writeGrantMark starts a journal write that allows the holder to be granted tasks with an index less than below. Only one write
-// is in progress at a time; a grant that needs another write asks again afterwards.
+// writeGrantMark starts a journal write that allows the holder to be granted tasks with an index less than below. Only
+// one write is in progress at a time; a grant that needs another write asks again afterwards.
 func (c *Core) writeGrantMark(j *job, to Holder, below uint64) {
 	if j.pendingGrantMark != nil {
 		return
@@ -119,9 +119,9 @@ func (c *Core) mayStillHold(h Holder) bool {
 	return c.now < d.oldLeaseExpiresAt
 }
 
-// noteHolderReconnected records that a peer has reported its full set during the grace period. When no awaited peer is left, the
-// grace period ends and unclaimed tasks are requeued. A peer that had given up on this home node is still awaited,
-// because tasks that it sub-granted may yet finish elsewhere.
+// noteHolderReconnected records that a peer has reported its full set during the grace period. When no awaited peer is
+// left, the grace period ends and unclaimed tasks are requeued. A peer that had given up on this home node is still
+// awaited, because tasks that it sub-granted may yet finish elsewhere.
 func (c *Core) noteHolderReconnected(d *downlink) {
 	for _, j := range c.allJobs {
 		if !j.inGrace || j.inherited || !slices.Contains(j.awaitedHolders, d.holder()) {

@@ -58,19 +58,19 @@ type downlink struct {
 	lastOffer      Offer          // the last offer, which shows the peer's capabilities
 	refusals       []pieceRefusal
 	dirProofs      []dirProof
-	offerExamined  bool      // serve has left its offer pending in this step
-	inOfferingList bool      // it is in core.offering
+	offerExamined  bool      // serveOffers has left its offer pending in this step
+	inOfferingList bool      // it is in core.offeringPeers
 	level          uint8     // distance of the peer
 	transferRate   cost.Pace // measured transfer rate
 
 	pendingDrops, pendingGones, pendingRecorded, pendingRecalls []Piece // collected in this step
 
-	core         *Core // nil for home.local and home.grace, which are not peers and get no frames
+	core         *Core // nil for home.localHolds and home.graceHolds, which are not peers and get no frames
 	dirty        bool  // it has pieces to send, and is in core.dirtyDownlinks
 	inActiveList bool  // it is in core.activeDownlinks
 }
 
-// A refusal keeps a piece from being granted to a peer for a while.
+// A pieceRefusal keeps a piece from being granted to a peer for a while.
 type pieceRefusal struct {
 	Piece
 	expiresAt time.Duration
@@ -273,7 +273,8 @@ func (c *Core) renewLease(d *downlink, beat uint64, sync bool) {
 	d.expiresAt = c.now + LeaseTTL
 	c.scheduleExpiryCheck(d.expiresAt)
 	c.scheduleFreezeCheck() // the Hello may have claimed tasks
-	// The cut may come from a late close of an old incarnation's connection. Without an Ack, the holder reconnects.
+	// The disconnect may come from a late close of an old incarnation's connection. Without an Ack, the holder
+	// reconnects.
 	if d.disconnected {
 		return
 	}
@@ -305,8 +306,8 @@ func (d *downlink) appendLane(lefts []LaneLeft, l *leaseLane) []LaneLeft {
 	return append(lefts, LaneLeft{l.subGrantNumber, d.remainingLease(l)})
 }
 
-// reconcileClaims reconciles the records with a holder's full set. A recorded piece that is missing from the set is taken back
-// at once, unless its grant may be in flight. A claimed piece that is not wanted is dropped.
+// reconcileClaims reconciles the records with a holder's full set. A recorded piece that is missing from the set is
+// taken back at once, unless its grant may be in flight. A claimed piece that is not wanted is dropped.
 func (c *Core) reconcileClaims(d *downlink) {
 	waited := d.awaitsOwner
 	if d.awaitsOwner = c.mustAwaitOwner(d); d.awaitsOwner {
@@ -401,8 +402,8 @@ func (c *Core) reconcileHold(d *downlink, id JobID, h hold, claims []Claim, hell
 	}
 }
 
-// handleHoldEnded reports the end of a hold to the piece's origin: the local job, or the sub-granted slot. The caller has
-// already removed the hold from d.
+// handleHoldEnded reports the end of a hold to the piece's origin: the local job, or the sub-granted slot. The caller
+// has already removed the hold from d.
 func (c *Core) handleHoldEnded(d *downlink, p Piece, h hold, how EndKind, refused string) {
 	if p.Job.Home == c.cfg.ID {
 		c.handleEndAtHome(d, p, h, how, refused)

@@ -7,12 +7,12 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// This file is the holder's side of handling nodes that lack a job's program or directory (startfailure.go). A holder that
-// fails to start a command hands back the job's other waiting commands. A middle stops sub-granting a job to a peer
-// that failed to start one of its commands.
+// This file is the holder's side of handling nodes that lack a job's program or directory (startfailure.go). A holder
+// that fails to start a command hands back the job's other waiting commands. A middle stops sub-granting a job to a
+// peer that failed to start one of its commands.
 
-// returnUntakenTasks runs on a node without cores. It hands back tasks that the node took on behalf of peers, if no peer has
-// taken them within refusalTTL.
+// returnUntakenTasks runs on a node without cores. It hands back tasks that the node took on behalf of peers, if no
+// peer has taken them within refusalTTL.
 func (c *Core) returnUntakenTasks() {
 	if c.cores > 0 {
 		return
@@ -44,7 +44,7 @@ func (u *uplink) handBack(h *heldJob, pieces []Piece, why string) {
 	}
 }
 
-// A startable records whether any command of another home node's job has started on this node.
+// A startRecord records whether any command of another home node's job has started on this node.
 type startRecord struct {
 	job        JobID
 	anyStarted bool
@@ -53,8 +53,8 @@ type startRecord struct {
 // maxStartRecords limits the number of startable records.
 const maxStartRecords = 64
 
-// recordStartResult records whether a held command was able to start on this node. If no command of the job has started so
-// far, its remaining waiting tasks are handed back.
+// recordStartResult records whether a held command was able to start on this node. If no command of the job has started
+// so far, its remaining waiting tasks are handed back.
 func (c *Core) recordStartResult(u *uplink, h *heldJob, of *grantInfo, o *Outcome) {
 	if h.terms.Kind != task.KindProc || o.failedForTaskReasons() {
 		return
@@ -85,8 +85,8 @@ func (c *holder) cannotStart(id JobID) bool {
 	return slices.ContainsFunc(c.startRecords, func(s startRecord) bool { return s.job == id && !s.anyStarted })
 }
 
-// recordPeerStartResult records whether the peer that produced an outcome was able to start the job's commands. This affects only tasks
-// that are already held, because later grants list the nodes to avoid.
+// recordPeerStartResult records whether the peer that produced an outcome was able to start the job's commands. This
+// affects only tasks that are already held, because later grants list the nodes to avoid.
 func (h *heldJob) recordPeerStartResult(c *Core, o *Outcome) {
 	switch {
 	case h.terms.Kind != task.KindProc, o.failedForTaskReasons():
@@ -104,7 +104,8 @@ func (h *heldJob) recordPeerStartResult(c *Core, o *Outcome) {
 	}
 }
 
-// excludesPeer reports whether a lot must not be sub-granted to p, because p failed to start it or other tasks of the job.
+// excludesPeer reports whether the tasks of l must not be sub-granted to p, because p failed to start them or other
+// tasks of the job.
 func (h *heldJob) excludesPeer(p PeerID, l *grantInfo) bool {
 	at, lacks := h.startFailedAt[p]
 	return slices.Contains(l.excludedNodes, p) || lacks && !h.capablePeers[p] && !l.ignoreStartFailures && l.receivedAt <= at

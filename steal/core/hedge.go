@@ -123,8 +123,8 @@ func (c *Core) grantHedge(j *job, i uint64, d *downlink, offer uint64) {
 	c.sendGrant(d, offer, []Part{p}, []hold{{Span: one, attempt: a, fenced: j.terms.needsFencing()}}, 0)
 }
 
-// recordSubHolder records that a peer already has a piece through another holder's sub-grant. While that attempt is live, the
-// peer is not offered a second attempt.
+// recordSubHolder records that a peer already has a piece through another holder's sub-grant. While that attempt is
+// live, the peer is not offered a second attempt.
 func (c *grantor) recordSubHolder(p Piece, peer PeerID) {
 	for _, d := range c.activeDownlinks {
 		if d.peer == peer || !slices.ContainsFunc(d.holdsOf(p.Job), func(h hold) bool { _, ok := h.intersect(p.Span); return ok }) {

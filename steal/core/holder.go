@@ -21,7 +21,7 @@ const (
 	slotAckOverdue                // it has ended, and was already unacknowledged at the last heartbeat
 )
 
-// A lot holds the properties that all slots of one granted Part share, however the part is split.
+// A grantInfo holds the properties that all slots of one granted Part share, however the part is split.
 type grantInfo struct {
 	attempt             Attempt
 	warrant             Warrant
@@ -89,8 +89,8 @@ func (h *heldJob) splitSlotAt(i uint64) {
 	h.slots = slices.Insert(h.slots, k, low)
 }
 
-// updateSlots calls f for every slot of attempt a that lies within s. f may change the slot's state, and returns false to
-// remove the slot.
+// updateSlots calls f for every slot of attempt a that lies within s. f may change the slot's state, and returns false
+// to remove the slot.
 func (h *heldJob) updateSlots(s Span, a Attempt, f func(*slot) bool) {
 	h.splitSlotAt(s.Lo)
 	h.splitSlotAt(s.Hi)
@@ -111,7 +111,8 @@ func (h *heldJob) updateSlots(s Span, a Attempt, f func(*slot) bool) {
 	h.slots = slices.Delete(h.slots, at, to)
 }
 
-// adjustCounts updates unstarted, asked and lowest for a slot that is added (comes is true) or removed.
+// adjustCounts updates unstartedCount, pendingStartAsks and lowestUnstarted for a slot that is added (comes is true) or
+// removed.
 func (h *heldJob) adjustCounts(q *slot, comes bool) {
 	asked := int(q.flags & slotStartAsked)
 	switch {
@@ -126,7 +127,7 @@ func (h *heldJob) adjustCounts(q *slot, comes bool) {
 	}
 }
 
-// recount recomputes the counts after a change that bypassed each.
+// recount recomputes the counts after a change that bypassed updateSlots.
 func (h *heldJob) recount() {
 	h.unstartedCount, h.pendingStartAsks, h.lowestUnstarted = 0, 0, 0
 	for k := range h.slots {
@@ -203,9 +204,9 @@ func (u *uplink) unstartedTasks() (n uint64) {
 	return n
 }
 
-// alreadyHolds reports whether this node already holds any task of p, from any grantor. Unacknowledged ends of a command's
-// older attempts do not count while their grantor is unreachable: a command has one attempt at a time, so its home node
-// has given up on them, and no other node may be left to run it.
+// alreadyHolds reports whether this node already holds any task of p, from any grantor. Unacknowledged ends of a
+// command's older attempts do not count while their grantor is unreachable: a command has one attempt at a time, so its
+// home node has given up on them, and no other node may be left to run it.
 func (c *holder) alreadyHolds(p *Part) bool {
 	for _, u := range c.activeUplinks {
 		h := u.findJob(p.Job)
@@ -371,8 +372,8 @@ func (c *Core) startHeld(u *uplink, h *heldJob) bool {
 	return false
 }
 
-// hasLeaseToStart reports whether the slot's lease allows it to start. It checks the deadline itself instead of relying on the
-// timer, because the process may just have woken from a freeze.
+// hasLeaseToStart reports whether the slot's lease allows it to start. It checks the deadline itself instead of relying
+// on the timer, because the process may just have woken from a freeze.
 func (c *Core) hasLeaseToStart(h *heldJob, q *slot) bool {
 	left := time.Duration(0)
 	if h.terms.needsFencing() {
@@ -381,8 +382,8 @@ func (c *Core) hasLeaseToStart(h *heldJob, q *slot) bool {
 	return q.lane.isValidAt(c.now + left)
 }
 
-// batchSize returns how many of n tasks to pass to the engine as one batch. Short functions are batched so that a million
-// calls do not cost a step each.
+// batchSize returns how many of n tasks to pass to the engine as one batch. Short functions are batched so that a
+// million calls do not cost a step each.
 func (c *machine) batchSize(t *Terms, n uint64) uint64 {
 	return c.batchSizeUpTo(t, n, maxBatchSize)
 }

@@ -8,17 +8,17 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// taskState is where home has a task. Every index of a job is in exactly one state.
+// A taskState is the state of a task at its home node. Every task of a job is in exactly one state.
 type taskState uint8
 
 const (
 	taskQueued taskState = iota + 1
-	taskHeld             // at least one hold is out, or may be after a restart
+	taskHeld             // a node holds the task, or may still hold it from before a restart
 	taskCommitted
-	taskNeedsOtherNode // it could not start here, and waits for another node
+	taskNeedsOtherNode // the task failed to start on this node, and waits for another node
 )
 
-// A job is home's record of a set of tasks.
+// A job is the home node's record of a set of tasks that were submitted together.
 type job struct {
 	*stepContext
 	listPosition
@@ -27,57 +27,60 @@ type job struct {
 	taskCount uint64
 
 	state          Spans[taskState]
-	queue          Spans[bool]  // what of state is queued
-	needsOtherNode Spans[bool]  // and what is astray
-	holdCounts     Spans[uint8] // how many holds are out
-	notes          Spans[Note]  // what went wrong so far; no run where nothing did
+	queue          Spans[bool]  // the tasks in state taskQueued
+	needsOtherNode Spans[bool]  // the tasks in state taskNeedsOtherNode
+	holdCounts     Spans[uint8] // number of holds that cover each task
+	notes          Spans[Note]  // failures so far; tasks without any have no entry
 
-	attemptCount   uint32 // issued in this incarnation
+	attemptCount   uint32 // attempts issued in this incarnation
 	committedCount uint64
-	outstanding    uint64        // holds that are out, in tasks
-	submittedAt    time.Duration // submitted, or restored
-	lastGrownAt    time.Duration // its last task came
+	outstanding    uint64        // total number of tasks in all holds
+	submittedAt    time.Duration // when the job was submitted or restored
+	lastGrownAt    time.Duration // when tasks were last added
 	arrivals       arrivalTimes
-	nextStartAt    time.Duration // when the next task may start by Terms.Every
+	nextStartAt    time.Duration // when Terms.Every allows the next task to start
 
 	cancelled, stopConfirmed, unconfirmedSent, done, paused bool
-	inQueueList, needsInviteRound                           bool          // it is in core.queued; and no round of invitations has seen it there
-	pauseReason                                             string        // why, if it came back so after a restart
-	halted                                                  bool          // and holders have to stop what they show of it
-	fetchGraceUntil                                         time.Duration // until then a task may be without a description since the pause
-	cancelledAt                                             time.Duration
-	cancelInterrupted                                       bool // the home ended while the journal took its cancel, and has only a part: see checkStopped
-	lostPieces                                              []lostPiece
-	hasUnknownHolders                                       bool     // an earlier incarnation may have granted tasks without a confirmed end
-	inGrace                                                 bool     // and holders may still have them
-	awaitedHolders                                          []Holder // those, of a durable job
-	inherited                                               bool     // it is of an earlier incarnation, and nothing of it is granted or started: see inherit
+	// inQueueList is set while the job is in jobLists.waitingJobs, and needsInviteRound until a round of invitations
+	// has seen it there.
+	inQueueList, needsInviteRound bool
+	pauseReason                   string        // why the job is paused, for explanations
+	halted                        bool          // it is paused, and holders must stop its tasks
+	fetchGraceUntil               time.Duration // until then, failed fetches are blamed on a pause
+	cancelledAt                   time.Duration
+	cancelInterrupted             bool // a crash interrupted a cancel; see checkStopped
+	lostPieces                    []lostPiece
+	hasUnknownHolders             bool     // tasks may still be running on unidentified nodes
+	inGrace                       bool     // holders from before a restart may still have tasks
+	awaitedHolders                []Holder // for a durable job, those yet to reconnect
+	inherited                     bool     // none of its tasks may start; see inheritJob
 
-	grantMark        Granted       // of a durable job: on disk
-	pendingGrantMark *Granted      // is being written; nil: nothing is
-	markWriteAt      time.Duration // since when
-	inputs           *inputFiles   // nil: nothing is known
-	awaitingOwner    Spans[bool]   // outcomes that the owner does not have yet, if the terms ask for receipts
+	grantMark        Granted       // for a durable job, the bound on grants that is on disk
+	pendingGrantMark *Granted      // the bound that is being written, or nil
+	markWriteAt      time.Duration // when that write began
+	inputs           *inputFiles   // nil if no input files are known
+	awaitingOwner    Spans[bool]   // with Terms.Receipts, outcomes that the owner does not have yet
 	deferredAcks     []deferredAck
 
-	preemptions Spans[preemptionLoss] // of tasks that were taken back
+	preemptions Spans[preemptionLoss] // run time lost by tasks that were stopped and requeued
 	gang        gangState
 	preferences preferenceCache
 	failures    startFailures
 	log         eventLog
 	usage       jobUsage
 	reclaim     reclaimState
-	tenant      *tenant    // nil: nothing of it was to be started yet
-	ceilings    []*ceiling // that it is under
+	tenant      *tenant    // nil until the job first has a task to start
+	ceilings    []*ceiling // the cluster-wide ceilings that apply to the job
 }
 
-// A vanished piece was lost with its holder, which may still be running it.
+// A lostPiece is a piece that was lost together with its holder, which may still be running it.
 type lostPiece struct {
 	Span
 	attempt    Attempt
 	lostHolder PeerID
 }
 
+// addJob creates a local job without tasks.
 func (c *home) addJob(id JobID, t Terms) *job {
 	j := &job{stepContext: c.stepContext, id: id, terms: t, submittedAt: c.now, log: eventLog{maxEntries: c.cfg.Story}, ceilings: c.ceilingsFor(&t)}
 	c.jobs[id] = j
@@ -109,6 +112,7 @@ func (c *Core) extendJob(ev Extend) {
 	}
 }
 
+// appendTasks adds n queued tasks to the end of a job.
 func (c *Core) appendTasks(j *job, n uint64) {
 	oldest := j.taskCount
 	for r := range j.queue.Runs() {
@@ -122,7 +126,7 @@ func (c *Core) appendTasks(j *job, n uint64) {
 	c.wakeJob(j)
 }
 
-// setState moves tasks into a state.
+// setState moves the tasks in s into a state, and updates the job's queues to match.
 func (j *job) setState(s Span, to taskState) {
 	j.leaveCohort()
 	j.state.Set(s, to)
@@ -139,19 +143,20 @@ func (j *job) setState(s Span, to taskState) {
 	}
 }
 
-// issueAttempt makes the next attempt at n tasks of a job.
+// issueAttempt returns a new attempt for n tasks of the job, and charges them to the job's rate limit.
 func (j *job) issueAttempt(n uint64) Attempt {
 	j.consumeRateTokens(n)
 	j.attemptCount++
 	return Attempt{Incarnation: j.cfg.Incarnation, N: j.attemptCount}
 }
 
-// addHold records that a piece is out.
+// addHold records that d holds a piece of a local job.
 func (c *home) addHold(j *job, d *downlink, h hold) {
 	d.addHold(j.id, h)
 	c.countHold(j, h.Span)
 }
 
+// countHold counts a new hold on the tasks in s, and takes them out of the queue.
 func (c *home) countHold(j *job, s Span) {
 	j.holdCounts.update(s, func(n uint8) uint8 { return n + 1 })
 	j.addOutstanding(int64(s.Len()))
@@ -162,7 +167,8 @@ func (c *home) countHold(j *job, s Span) {
 	}
 }
 
-// uncountHold is the other half: the hold is out of its downlink.
+// uncountHold reverses the counting of countHold, after the hold has been removed from its downlink. It does not
+// requeue the tasks; see settleUnheld.
 func (c *home) uncountHold(j *job, s Span) {
 	j.holdCounts.update(s, func(n uint8) uint8 { return n - 1 })
 	if j.addOutstanding(-int64(s.Len())); j.terms.Where.MaxRunning > 0 || len(j.terms.Needs.Named)+len(j.ceilings) > 0 || j.reclaim.grantedAt > 0 {
@@ -176,7 +182,8 @@ func (c *home) uncountHold(j *job, s Span) {
 	}
 }
 
-// settleUnheld decides about tasks that have neither a holder nor an outcome: they are queued again.
+// settleUnheld requeues the tasks in s that have neither a holder nor an outcome. In an inherited job it cancels them
+// instead.
 func (c *Core) settleUnheld(j *job, s Span) {
 	c.requeue(j, s)
 	if j.inherited {
@@ -184,6 +191,7 @@ func (c *Core) settleUnheld(j *job, s Span) {
 	}
 }
 
+// requeue returns the held tasks in s to the queue if no hold covers them any more.
 func (c *Core) requeue(j *job, s Span) {
 	for _, r := range j.state.In(s) {
 		if r.Value != taskHeld {
@@ -201,7 +209,8 @@ func (c *Core) requeue(j *job, s Span) {
 	}
 }
 
-// commit records the outcome of a span of which nothing is committed, and stops the attempts that are still out.
+// commit records the outcome of a span, and stops the attempts at it that are still out. No task of the span may have
+// an outcome yet.
 func (c *Core) commit(j *job, o Commit) {
 	c.recordOutcome(j, o)
 	if len(j.holdCounts.In(o.Piece.Span)) > 0 {
@@ -209,6 +218,7 @@ func (c *Core) commit(j *job, o Commit) {
 	}
 }
 
+// recordOutcome marks the tasks of o as committed and emits the Commit. It panics if a task already has an outcome.
 func (c *Core) recordOutcome(j *job, o Commit) {
 	for _, r := range j.state.In(o.Piece.Span) {
 		if r.Value == taskCommitted {
@@ -223,7 +233,9 @@ func (c *Core) recordOutcome(j *job, o Commit) {
 	j.forgetTried(o.Piece)
 	j.committedCount += o.Piece.Len()
 	c.countSpreadOutcome(j, o.Host, o.Piece.Len())
-	if j.terms.Receipts && o.State != task.Cancelled && !o.Owner && (o.Host != c.cfg.ID || j.terms.Origin) { // here, too, files come into a snapshot later
+	// The owner must confirm outcomes from peers. With Terms.Origin it must confirm local outcomes too, because their
+	// files reach the snapshot later.
+	if j.terms.Receipts && o.State != task.Cancelled && !o.Owner && (o.Host != c.cfg.ID || j.terms.Origin) {
 		j.awaitingOwner.Set(o.Piece.Span, true)
 	}
 	c.emit(c.offerRerun(j, o))
@@ -234,7 +246,7 @@ func (c *Core) recordOutcome(j *job, o Commit) {
 	}
 }
 
-// dropHolds has all holders of a span stop and forget their parts.
+// dropHolds tells all holders of a span, including this node, to stop and forget their parts of it.
 func (c *Core) dropHolds(id JobID, s Span) {
 	for _, h := range c.localHolds.holdsOf(id) {
 		if _, ok := h.intersect(s); ok {
@@ -250,7 +262,7 @@ func (c *Core) dropHolds(id JobID, s Span) {
 	}
 }
 
-// startLocalTask starts the next task of a job of our own on our own cores.
+// startLocalTask starts the next task or batch of a local job on this node's cores, and reports whether it did.
 func (c *Core) startLocalTask(j *job) bool {
 	spare := c.allowedLocally(j)
 	if j.committedCount == j.taskCount || spare == 0 || !c.fits(&j.terms) || c.jobExclusionReason(j) != "" {
@@ -274,7 +286,7 @@ func (c *Core) startLocalTask(j *job) bool {
 	return false
 }
 
-// finishLocalRun is the end of a run on our own cores of our own task.
+// finishLocalRun records the end of a run of a local job on this node's cores.
 func (c *Core) finishLocalRun(ev Finished, o Outcome, r *activeRun) {
 	j := c.jobs[ev.Piece.Job]
 	if j == nil {
@@ -291,7 +303,7 @@ func (c *Core) finishLocalRun(ev Finished, o Outcome, r *activeRun) {
 	c.handleOutcomeAtHome(c.localHolds, &o)
 }
 
-// confirmAttemptEnded forgets that the end of an attempt was not known.
+// confirmAttemptEnded removes p from the job's lost pieces, because its fate is now known.
 func (c *Core) confirmAttemptEnded(p Piece) {
 	j := c.jobs[p.Job]
 	if j == nil || len(j.lostPieces) == 0 {
@@ -313,7 +325,8 @@ func (c *Core) confirmAttemptEnded(p Piece) {
 	c.checkStopped(j)
 }
 
-// handleStartAsk records the start of a suspect and permits it.
+// handleStartAsk handles a holder's request to start a suspect or a gang member. For a suspect, it records the start
+// and then permits it.
 func (c *Core) handleStartAsk(d *downlink, p Piece) {
 	j := c.jobs[p.Job]
 	if j == nil {
@@ -336,11 +349,11 @@ func (c *Core) handleStartAsk(d *downlink, p Piece) {
 	}
 }
 
-// forgetJob deletes a job that is done, or never had a task, and has no holder.
+// forgetJob deletes a job if it is done or empty, and no node holds any of its tasks.
 func (c *Core) forgetJob(id JobID) {
 	j := c.jobs[id]
 	if j != nil && j.done && j.inherited && !j.cancelled {
-		c.endJobGrace(j) // nothing of it starts any more
+		c.endJobGrace(j) // no task of an inherited job starts, so the grace period protects nothing
 	}
 	if j != nil && (j.done || j.taskCount == 0) && !c.hasHolders(id) {
 		c.setScheduledStart(c.tenantForJob(j), true, 0)

@@ -2,10 +2,11 @@ package core
 
 import "slices"
 
-// handleClaimAtHome answers "I hold this", when home holds it to be otherwise or not.
+// handleClaimAtHome compares a holder's claim on tasks of a local job with the home node's records. It keeps or adopts
+// the pieces that are still wanted, and tells the holder to drop the rest.
 func (c *Core) handleClaimAtHome(d *downlink, q *Claim) {
 	j := c.jobs[q.Job]
-	if j == nil { // gone: forgotten, or of an incarnation that had no journal
+	if j == nil { // the job was forgotten, or was not durable and is lost since a restart
 		switch q.State {
 		case ClaimUnstarted, ClaimRunning, ClaimSub:
 			d.queuePiece(&d.pendingDrops, q.Piece)
@@ -15,7 +16,7 @@ func (c *Core) handleClaimAtHome(d *downlink, q *Claim) {
 		return
 	}
 	switch q.State {
-	case ClaimEnded: // its outcome follows, and may take long
+	case ClaimEnded: // the outcome follows in a Report, which may take long
 		if !d.holdsPiece(q.Piece) && len(j.holdCounts.In(q.Span)) > 0 {
 			c.moveHolds(j, d, q, q.Span)
 		}
@@ -45,7 +46,8 @@ func (c *Core) handleClaimAtHome(d *downlink, q *Claim) {
 	}
 }
 
-// dropCommitted tells a holder to drop what of its piece has an outcome, or all of it if the job is halted.
+// dropCommitted tells a holder to drop the tasks of p that already have an outcome or belong to a disbanded gang. If
+// the job is halted, the holder must drop all of p.
 func (c *Core) dropCommitted(j *job, d *downlink, p Piece) {
 	for _, r := range j.state.In(p.Span) {
 		if r.Value == taskCommitted || j.halted || j.isGangDisbanded(r.Lo) {
@@ -54,8 +56,8 @@ func (c *Core) dropCommitted(j *job, d *downlink, p Piece) {
 	}
 }
 
-// handleUnrecordedClaim decides about part s of a claim that home has no record of on
-// this channel: an orphan, or a holder from before a restart.
+// handleUnrecordedClaim handles part s of a claim for which the home node has no hold on this channel. The claim comes
+// from an orphan, or from a holder that got the piece before the home node restarted.
 func (c *Core) handleUnrecordedClaim(j *job, d *downlink, q *Claim, s Span) {
 	moved := c.moveHolds(j, d, q, s)
 	slices.SortFunc(moved, func(a, b Span) int { return int(a.Lo) - int(b.Lo) })
@@ -64,8 +66,9 @@ func (c *Core) handleUnrecordedClaim(j *job, d *downlink, q *Claim, s Span) {
 	}
 }
 
-// moveHolds has a peer that runs or has run part s of a claim be its holder, in the place of the one that it came from. It returns what other channels
-// hold of it.
+// moveHolds makes d the direct holder of part s of a claim, in place of the middle that sub-granted it, if d is running
+// or has finished the tasks. Otherwise it tells d to drop them. It returns the spans for which it found the attempt on
+// other channels.
 func (c *Core) moveHolds(j *job, d *downlink, q *Claim, s Span) (moved []Span) {
 	for _, o := range c.activeDownlinks {
 		if o == d {
@@ -92,9 +95,8 @@ func (c *Core) moveHolds(j *job, d *downlink, q *Claim, s Span) (moved []Span) {
 	return moved
 }
 
-// adoptClaim records the claiming peer as the holder of a piece that is queued, or may be held since before a
-// restart. A piece that another peer holds under another
-// attempt is dropped: it is not wanted twice.
+// adoptClaim records the claiming peer as the holder of tasks that are queued, or that an earlier incarnation may have
+// granted. If another peer holds the tasks under another attempt, the claiming peer is told to drop them.
 func (c *Core) adoptClaim(j *job, d *downlink, q *Claim, s Span) {
 	forged := !c.verifyWarrant(q.Piece, &q.Warrant)
 	if forged {
@@ -122,7 +124,9 @@ func (c *Core) adoptClaim(j *job, d *downlink, q *Claim, s Span) {
 			d.queuePiece(&d.pendingDrops, p)
 		}
 	}
-	if j.terms.forbidsDuplicates() { // a holder of an old attempt may hand it back at once, while a newer one runs elsewhere
+	// Keep the grace period. The holder of an old attempt may hand it back at once, while a newer attempt is still
+	// running on another node.
+	if j.terms.forbidsDuplicates() {
 		for _, g := range before {
 			c.addHold(j, c.graceHolds, g)
 		}
@@ -130,8 +134,9 @@ func (c *Core) adoptClaim(j *job, d *downlink, q *Claim, s Span) {
 	c.settleUnheld(j, s)
 }
 
-// hasCountedFailure tells whether a failure of part of a piece was counted already, of this attempt or a later one: its
-// outcome has overtaken, on the data stream, the set that still shows it. No earlier one was live when it counted.
+// hasCountedFailure reports whether a failure has already been counted for any task of p, under the same attempt or a
+// later one. That happens when an outcome on the data stream overtakes a set that still claims the piece. A failure
+// counts only when no earlier attempt is live, so p cannot be live either.
 func (j *job) hasCountedFailure(p Piece) bool {
 	return slices.ContainsFunc(j.notes.In(p.Span), func(r Stretch[Note]) bool { return !r.Value.Failed.Before(p.Attempt) })
 }

@@ -20,8 +20,8 @@ func (c *machine) isBlockedByRun(x *tenant, r *activeRun) bool {
 	return k != noShortage && slices.ContainsFunc(r.resources, func(h resourceUse) bool { return h.resourceIndex == k })
 }
 
-// thawBlockerOf thaws a command that holds a resource which the tenant's next task lacks, in place of starting that task. It
-// reports whether it found such a command and a core for it.
+// thawBlockerOf thaws a command that holds a resource which the tenant's next task lacks, in place of starting that
+// task. It reports whether it found such a command and a core for it.
 func (c *machine) thawBlockerOf(x *tenant) bool {
 	if c.preemption.preemptibleRuns == 0 || !c.isOwedRun(x) { // unless x is owed a core, the command would be frozen again a second later
 		return false

@@ -8,7 +8,8 @@ import (
 // This file implements data locality. The driver reports which files a job's tasks read and which peers have them (the
 // Inputs event). A thief first gets the tasks for which it has all files, then the tasks for which no peer has the
 // files, and last the tasks that another peer could start at once. The home node has all files, so it begins with the
-// tasks for which no peer has them. Missing files must be transferred before a task can start; see share.sooner.
+// tasks for which no peer has them. Missing files must be transferred before a task can start; see
+// grantBuilder.tasksSoonerAtThief.
 //
 // Locality affects only order and cost: a task that the best peer does not take can go to any other peer. A peer that
 // has the files (Part.Here) does not sub-grant the task until it has waited for one task's run time, because nodes that
@@ -22,7 +23,7 @@ type inputFiles struct {
 	atSomePeer Spans[bool]  // tasks for which some peer has the files
 }
 
-// A located set holds the tasks for which a peer has all files.
+// A peerInputs set holds the tasks for which a peer has all files.
 type peerInputs struct {
 	peer           PeerID
 	tasksWithFiles Spans[bool]
@@ -90,8 +91,8 @@ func (in *inputFiles) ensurePeer(p PeerID) *peerInputs {
 	return &in.byPeer[len(in.byPeer)-1]
 }
 
-// hasPeerReported reports whether the peer has reported which files it has. It returns true if in is nil, since no report is
-// needed then.
+// hasPeerReported reports whether the peer has reported which files it has. It returns true if in is nil, since no
+// report is needed then.
 func (in *inputFiles) hasPeerReported(p PeerID) bool {
 	if in == nil {
 		return true
@@ -122,15 +123,15 @@ func (in *inputFiles) forget(s Span) {
 	}
 }
 
-// A lacking is a span of queued tasks, with the number of bytes per task that a peer lacks.
+// A queuedSpan is a span of queued tasks, with the number of bytes per task that a peer lacks.
 type queuedSpan struct {
 	Span
 	missingBytes   int64
 	filesElsewhere bool // another peer has the files
 }
 
-// queuedSpansFor yields a job's queued tasks: first the tasks that suit peer p best, and otherwise in index order. An empty
-// p means this home node.
+// queuedSpansFor yields a job's queued tasks: first the tasks that suit peer p best, and otherwise in index order. An
+// empty p means this home node.
 func (j *job) queuedSpansFor(p PeerID) iter.Seq[queuedSpan] {
 	return func(yield func(queuedSpan) bool) {
 		if j.terms.Gang > 0 {
@@ -177,8 +178,8 @@ func (j *job) queuedSpansFor(p PeerID) iter.Seq[queuedSpan] {
 	}
 }
 
-// yieldMissing yields the tasks of s, a stretch of in.located, that are not in has, split by file size. It returns false if
-// yield does.
+// yieldMissing yields the tasks of s, a stretch of in.atSomePeer, that are not in has, split by file size. It returns
+// false if yield does.
 func (in *inputFiles) yieldMissing(s Stretch[bool], has *Spans[bool], yield func(queuedSpan) bool) bool {
 	for r := range has.stretchesWithGaps(s.Span) {
 		if r.Value {
@@ -205,7 +206,8 @@ func (m *Spans[V]) stretchesIn(s Span) iter.Seq[Stretch[V]] {
 	}
 }
 
-// stretchesWithGaps yields stretches that cover all of s, with the zero value for indices that have none. A nil m counts as empty.
+// stretchesWithGaps yields stretches that cover all of s, with the zero value for indices that have none. A nil m
+// counts as empty.
 func (m *Spans[V]) stretchesWithGaps(s Span) iter.Seq[Stretch[V]] {
 	return func(yield func(Stretch[V]) bool) {
 		var none V

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// assertInvariants asserts the invariants that hold between any two steps. It panics on a violation, because continuing would
-// do more harm than crashing.
+// assertInvariants asserts the invariants that hold between any two steps. It panics on a violation, because continuing
+// would do more harm than crashing.
 func (c *Core) assertInvariants() {
 	c.assertLinkLists()
 	c.assertOffers()
@@ -51,8 +51,8 @@ func (c *Core) assertLinkLists() {
 	}
 }
 
-// assertOffers asserts that every lifeline has a standing or ordinary offer while the thief believes so. A thief that is
-// wrong about this never asks again.
+// assertOffers asserts that every lifeline has a standing or ordinary offer while the thief believes so. A thief that
+// is wrong about this never asks again.
 func (c *Core) assertOffers() {
 	if c.thief.lifelineOffer == 0 {
 		return
@@ -108,8 +108,8 @@ func (c *Core) assertJob(j *job) {
 	assertf(slices.Equal(counted, there), "holds: %v: %v is counted, %v is there", j.id, counted, there)
 }
 
-// assertTriedTasks asserts that a task which failed to start somewhere waits only while another node may be able to start it.
-// If a state change is not followed by recheckPlacement, such a task waits forever.
+// assertTriedTasks asserts that a task which failed to start somewhere waits only while another node may be able to
+// start it. If a state change is not followed by recheckPlacement, such a task waits forever.
 func (c *Core) assertTriedTasks(j *job) {
 	if len(j.failures.triedTasks) > maxTriedCheckedAtOnce || c.placementRecheck.inThisStep {
 		return // they are checked later
@@ -125,8 +125,8 @@ func (c *Core) assertTriedTasks(j *job) {
 	}
 }
 
-// assertSlots asserts that slots are sorted and disjoint, that every running slot has a run, and that a sub-granted slot
-// is held by exactly the peer that it names.
+// assertSlots asserts that slots are sorted and disjoint, that every running slot has a run, and that a sub-granted
+// slot is held by exactly the peer that it names.
 func (c *Core) assertSlots(u *uplink, h *heldJob) {
 	at, unstarted, asked := uint64(0), uint64(0), 0
 	defer func() {
@@ -177,8 +177,8 @@ func (c *Core) assertSubGrant(d *downlink, id JobID, h hold) {
 	assertf(h.limboUntil != 0 || n == h.Len(), "sub-granted: %s holds %v of %v for us, and %d of it are lent to it", d.peer, h.Span, id, n)
 }
 
-// assertReservations asserts that resources are reserved only for tasks that could start, and that no core is kept idle for a
-// task that waits for another resource.
+// assertReservations asserts that resources are reserved only for tasks that could start, and that no core is kept idle
+// for a task that waits for another resource.
 func (c *machine) assertReservations() {
 	for k := range c.resources {
 		r := &c.resources[k]

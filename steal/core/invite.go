@@ -16,14 +16,14 @@ type inviter struct {
 	needsRound      bool          // another round is needed
 	backoff         time.Duration
 	lastRoundAt     time.Duration // time of the last round
-	hasNewJobs      bool          // some job may not have had a round yet, and need not wait for at
+	hasNewJobs      bool          // some job may not have had a round yet, and need not wait for nextFullRoundAt
 	nextSource      int           // index of the source at which the next round over all jobs begins
 	recent          []invitation  // recently invited members
 	newestJob       *job          // the job that received tasks last, until inviteToCatchUp has seen it
 	catchUpAt       time.Duration // inviteToCatchUp does nothing before this time
 }
 
-// An invitation records that a peer was invited. It is not repeated before until, except for a new job.
+// An invitation records that a peer was invited. It is not repeated before expiresAt, except for a new job.
 type invitation struct {
 	peer              PeerID
 	sentAt, expiresAt time.Duration
@@ -52,11 +52,11 @@ func (c *Core) checkInvitations() {
 	case c.now < v.nextRoundAt():
 		c.wakeAt(v.nextRoundAt())
 	default:
-		c.sendInvitations() // calling serve instead would make waiting peers pass work back and forth
+		c.sendInvitations() // calling serveOffers instead would make waiting peers pass work back and forth
 	}
 }
 
-// A round is one search for members to invite.
+// An inviteRound is one search for members to invite.
 type inviteRound struct {
 	surplus           time.Duration // estimated work that is waiting and cannot start on this node
 	remainingSearches int           // how many more jobs may search the member list
@@ -69,8 +69,8 @@ func (r *inviteRound) isExhausted() bool {
 	return r.remainingSearches <= 0 || len(r.invitedJobs) >= maxJobsPerRound
 }
 
-// sendInvitations sends invitations for waiting work that has no matching offer. Jobs that have had no round yet come first,
-// newest first. Then all jobs take turns, so that a job that waits for absent members cannot starve the rest.
+// sendInvitations sends invitations for waiting work that has no matching offer. Jobs that have had no round yet come
+// first, newest first. Then all jobs take turns, so that a job that waits for absent members cannot starve the rest.
 func (c *Core) sendInvitations() {
 	v := &c.inviter
 	if c.now < v.nextRoundAt() {
@@ -206,7 +206,8 @@ func (v *inviter) recentlyInvited(now time.Duration, p PeerID) bool {
 	return slices.ContainsFunc(v.recent, func(i invitation) bool { return i.peer == p && now < i.sentAt+4*minInviteInterval })
 }
 
-// forgetPeer forgets that a peer was invited once it has been granted work, so that it can be invited for the next work too.
+// forgetPeer forgets that a peer was invited once it has been granted work, so that it can be invited for the next work
+// too.
 func (v *inviter) forgetPeer(p PeerID) {
 	if len(v.recent) > 0 {
 		v.recent = slices.DeleteFunc(v.recent, func(i invitation) bool { return i.peer == p })
@@ -287,8 +288,8 @@ func (c *Core) unmetPeerDemand() (n int) {
 	return int(left)
 }
 
-// signalPeerDemand emits Wanted if peers are waiting for work. It does not emit it again until Appetite has returned 0 or no peer
-// is waiting.
+// signalPeerDemand emits Wanted if peers are waiting for work. It does not emit it again until Appetite has returned 0
+// or no peer is waiting.
 func (c *Core) signalPeerDemand() {
 	switch {
 	case len(c.offeringPeers) == 0:

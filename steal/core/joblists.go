@@ -17,22 +17,22 @@ type jobLists struct {
 	timeLimitedJobs       jobSet // jobs whose terms can hold tasks back until a certain time
 
 	waitingJobs     jobQueue // jobs that have tasks in their queue and are not paused, or that were in this state recently
-	representatives jobQueue // queued, but with only the first member of each cohort (cohort.go)
+	representatives jobQueue // waitingJobs, but with only the first member of each cohort (cohort.go)
 	cohorts         map[cohortKey][]*cohort
 
-	lastSerial      uint64 // the most recent job.ordinal or job.place
-	examinedCount   uint64 // counts calls of spare, which begins every look at a waiting job; tests read it
+	lastSerial      uint64 // the most recent job.creationOrder or job.queuePos
+	examinedCount   uint64 // counts calls of allowedTasks, which begins every look at a waiting job; tests read it
 	cohortsDisabled bool   // tests set it to compare the decisions with and without cohorts
 }
 
-// A listing is a job's position in the lists.
+// A listPosition is a job's position in the lists.
 type listPosition struct {
 	lists         *jobLists
 	creationOrder uint64  // orders a jobSet
 	queuePos      uint64  // orders a jobQueue
 	cohort        *cohort // nil unless the job is a member of one
-	isOwedCore    bool    // the job is counted in cohort.owed
-	termsKey      string  // caches cohortKey.terms
+	isOwedCore    bool    // the job is counted in cohort.owedCoreCount
+	termsKey      string  // caches cohortKey.termsText
 }
 
 // nextSerial returns a number that is greater than all earlier ones, and than 0.
@@ -63,9 +63,9 @@ func (l *jobLists) enqueue(j *job) {
 	l.waitingJobs, l.representatives = append(l.waitingJobs, j), append(l.representatives, j)
 }
 
-// representativeJobs yields the jobs that have tasks in their queue and are not paused, in the order in which they began to
-// wait. The first member of a cohort stands for all of them: see job.represents. Jobs that no longer wait are removed
-// from the queue on the way.
+// representativeJobs yields the jobs that have tasks in their queue and are not paused, in the order in which they
+// began to wait. The first member of a cohort stands for all of them: see job.representedJobs. Jobs that no longer wait
+// are removed from the queue on the way.
 func (l *jobLists) representativeJobs() iter.Seq[*job] {
 	return func(yield func(*job) bool) {
 		for k := 0; k < len(l.representatives); {
@@ -85,8 +85,8 @@ func (l *jobLists) representativeJobs() iter.Seq[*job] {
 	}
 }
 
-// queuedJobs returns every job that representativeJobs stands for. There may be thousands, so it is not meant for every step.
-// The caller must not change the list.
+// queuedJobs returns every job that representativeJobs stands for. There may be thousands, so it is not meant for every
+// step. The caller must not change the list.
 func (l *jobLists) queuedJobs() []*job {
 	for range l.representativeJobs() {
 	}
@@ -115,7 +115,7 @@ func (s *jobSet) remove(j *job) {
 // A jobQueue holds waiting jobs in the order in which they began to wait.
 type jobQueue []*job
 
-// searchPos returns the index of the first job whose place is at least the given one.
+// searchPos returns the index of the first job whose queue position is at least the given one.
 func (q jobQueue) searchPos(place uint64) int {
 	k, _ := slices.BinarySearchFunc(q, place, func(o *job, n uint64) int { return cmp.Compare(o.queuePos, n) })
 	return k

@@ -38,8 +38,8 @@ func (t *Terms) rootJob(id JobID) JobID { return cmp.Or(t.Root, id) }
 // isDescendant reports whether the tasks were spawned by a call of another job.
 func (t *Terms) isDescendant() bool { return t.Root != JobID{} }
 
-// recentRunTime returns how long the job's tasks have recently taken. The estimate for the program does not serve, because
-// the program may be a shell.
+// recentRunTime returns how long the job's tasks have recently taken. The estimate for the program does not serve,
+// because the program may be a shell.
 func (j *job) recentRunTime() (each time.Duration, known bool) {
 	if u := &j.usage; u.endedTasks > 0 {
 		return max(1, time.Duration(u.runSeconds/u.endedTasks*float64(time.Second)), j.now-u.lastEndAt), true
@@ -145,10 +145,10 @@ func (u *uplink) hopRange(root JobID) (lowest, highest uint32, ok bool) {
 	return lowest, highest, ok
 }
 
-// uplinkTowardHome returns the grantor that is nearest to the home node of a root job, or nil if this node holds no task of the
-// job. Children travel in all directions, but a task always has more hops than its parent and than the lease that it
-// was sub-granted under. Following upstream from node to node therefore ends at the root's home node, and never in a
-// cycle.
+// uplinkTowardHome returns the grantor that is nearest to the home node of a root job, or nil if this node holds no
+// task of the job. Children travel in all directions, but a task always has more hops than its parent and than the
+// lease that it was sub-granted under. Following upstream from node to node therefore ends at the root's home node, and
+// never in a cycle.
 func (c *holder) uplinkTowardHome(root JobID) (best *uplink) {
 	nearest := uint32(math.MaxUint32)
 	for _, u := range c.activeUplinks {

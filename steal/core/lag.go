@@ -7,7 +7,8 @@ import "time"
 // steps come, and while they do, it waits longer for an answer, pauses after a failure, leaves no standing offers, and
 // neither announces nor chases the few tasks that thieves have taken ahead.
 const (
-	// maxMembersIgnoringLag is the number of members up to which a thief ignores its lag. It is soon connected with all of them.
+	// maxMembersIgnoringLag is the number of members up to which a thief ignores its lag. It is soon connected with all
+	// of them.
 	maxMembersIgnoringLag = 32
 	// maxHarmlessLag is the delay of a step that a healthy machine may show.
 	maxHarmlessLag = 30 * time.Millisecond
@@ -37,7 +38,8 @@ func (m *lagMeter) currentLag(now time.Duration) time.Duration {
 	return 0
 }
 
-// lagAllowance returns how much longer than usual an answer may take. It is zero on a healthy node and in a small cluster.
+// lagAllowance returns how much longer than usual an answer may take. It is zero on a healthy node and in a small
+// cluster.
 func (c *peerSelector) lagAllowance() time.Duration {
 	if len(c.cluster.members) <= maxMembersIgnoringLag {
 		return 0
@@ -45,9 +47,9 @@ func (c *peerSelector) lagAllowance() time.Duration {
 	return lagsPerAnswer * c.lag.currentLag(c.now)
 }
 
-// advanceClock advances the clock and notices if the step comes late, because the process was frozen, suspended or starved.
-// Its holders may have been sending heartbeats all the time, so the leases that it has granted are extended by the gap.
-// The leases that it holds are not, because the clocks of its grantors went on.
+// advanceClock advances the clock and notices if the step comes late, because the process was frozen, suspended or
+// starved. Its holders may have been sending heartbeats all the time, so the leases that it has granted are extended by
+// the gap. The leases that it holds are not, because the clocks of its grantors went on.
 func (c *Core) advanceClock(now time.Duration) {
 	late := time.Duration(0)
 	if c.nextTickAt != never {

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// A lane is one lease on an uplink. Lane 0 covers the grantor's own jobs. Each other lane corresponds to a lease that
-// the grantor itself holds, so that deadlines nest. A lane from an earlier incarnation of the grantor is removed from
-// its uplink and can never be extended again, although slots may still point to it.
+// A leaseLane is one lease on an uplink. Lane 0 covers the grantor's own jobs. Each other lane corresponds to a lease
+// that the grantor itself holds, so that deadlines nest. A lane from an earlier incarnation of the grantor is removed
+// from its uplink and can never be extended again, although slots may still point to it.
 type leaseLane struct {
 	expiresAt      time.Duration // its tasks may start before this time; 0 if there is no lease
 	leashKey       uint64        // key of its Leash; 0 until one is needed
@@ -105,9 +105,10 @@ func (u *uplink) extendLane(l *leaseLane, until time.Duration) {
 	}
 }
 
-// checkLeaseExpiry handles expired leases, and reports whether any of them covered tasks. Unstarted tasks are dropped, commands
-// are stopped, functions keep running, and tasks from a middle turn to their home node. The channel is then closed: the
-// set has changed without the grantor's knowledge, so a new epoch must begin before this node counts as a holder again.
+// checkLeaseExpiry handles expired leases, and reports whether any of them covered tasks. Unstarted tasks are dropped,
+// commands are stopped, functions keep running, and tasks from a middle turn to their home node. The channel is then
+// closed: the set has changed without the grantor's knowledge, so a new epoch must begin before this node counts as a
+// holder again.
 func (c *Core) checkLeaseExpiry(u *uplink) bool {
 	if c.now < u.expiryCheckAt {
 		if u.expiryCheckAt != never {
@@ -188,8 +189,8 @@ func (c *Core) expireLane(u *uplink, l *leaseLane) {
 	u.pruneEmptyJobs()
 }
 
-// remainingLease returns how long a peer may run tasks sub-granted under l, which is limited by this node's own deadline.
-// Like the peer, it counts from the last acknowledged heartbeat, even for a Grant that is sent seconds later.
+// remainingLease returns how long a peer may run tasks sub-granted under l, which is limited by this node's own
+// deadline. Like the peer, it counts from the last acknowledged heartbeat, even for a Grant that is sent seconds later.
 func (d *downlink) remainingLease(l *leaseLane) time.Duration {
 	return min(HolderTTL, l.expiresAt-d.ackedBeatAt)
 }

@@ -9,7 +9,7 @@ import (
 
 // A machine is the local scheduler. It tracks this node's resources and runs, decides which tenant is next, and
 // reserves or reclaims resources for it. It knows nothing about jobs, leases or peers: it sees waiting work through
-// claimant, and the rest of the Core through board.
+// tenantWork, and the rest of the Core through workProvider.
 type machine struct {
 	*stepContext
 	provider workProvider // the rest of Core
@@ -25,7 +25,7 @@ type machine struct {
 
 	resources          []resource // capacity and usage of each resource
 	cores              int
-	namedResourceFreed bool          // a run has released a named resource since the last call of returned
+	namedResourceFreed bool          // a run has released a named resource since the last call of takeFreedFlag
 	batchCheckAt       time.Duration // when to check for overdue batches, or never
 	blockedCores       task.Amount   // cores that functions hold but leave idle
 	functionCores      task.Amount   // cores that functions hold
@@ -38,19 +38,19 @@ type machine struct {
 	dueTenants       []*tenant // tenants that have reached their scheduled start
 }
 
-// A claimant is the waiting work behind a tenant: a local job, or the held tasks of another home node's job.
+// A tenantWork is the waiting work behind a tenant: a local job, or the held tasks of another home node's job.
 type tenantWork interface {
 	hasPendingTasks() bool   // reports whether it has waiting tasks
 	isReadyToStart() bool    // reports whether a task could start if there were room
 	maxConcurrent() uint64   // returns how many tasks may run locally at once, ignoring room; 0 unless the job is local
 	startNext() bool         // starts the next task if there is room
-	isBlockedOnRoom() bool   // reports, after start has failed, whether it is waiting for room
+	isBlockedOnRoom() bool   // reports, after startNext has failed, whether it is waiting for room
 	pendingStartAsks() int   // returns the number of suspects for which StartAsk was sent
 	hasAllowedSuspect() bool // reports whether one of these suspects may start
 	onReserve()              // notifies it that it is about to get a reservation
 }
 
-// A board gives the machine access to the waiting work in the rest of the Core.
+// A workProvider gives the machine access to the waiting work in the rest of the Core.
 type workProvider interface {
 	waitingTenants() []*tenant // returns the tenants that wait for room, least served first
 	startChild() bool          // starts a child task of a local job
@@ -117,8 +117,8 @@ func (c *machine) shrinkRun(p, part Piece) (since time.Duration) {
 // preemptionReason returns the reason why the run was stopped in order to requeue its task, or "" if it was not.
 func (r *activeRun) preemptionReason() string { return r.preemptReason }
 
-// jobsWaitingForGang returns the jobs of the gang members that hold resources on this machine while they wait, perhaps for a long
-// time, for the rest of their gang.
+// jobsWaitingForGang returns the jobs of the gang members that hold resources on this machine while they wait, perhaps
+// for a long time, for the rest of their gang.
 func (c *machine) jobsWaitingForGang() (jobs []JobID) {
 	for p, r := range c.runs {
 		if r.gatedRun != nil {
@@ -153,7 +153,8 @@ func (c *machine) startUpToCores(x *tenant, over task.Amount) {
 	c.oversub.raisedCoreLimit = 0
 }
 
-// idleCores returns the cores that no run is using. unheld returns the cores that no run holds, which excludes slack.
+// idleCores returns the cores that no run is using. unallocatedCores returns the cores that no run holds, which
+// excludes slack.
 func (c *machine) idleCores() task.Amount { return c.resources[resCores].capacity - c.coresInUse() }
 func (c *machine) unallocatedCores() task.Amount {
 	return c.resources[resCores].capacity - c.allocatedCores()

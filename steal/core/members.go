@@ -12,8 +12,8 @@ type memberIndex struct {
 	groups   []distanceGroup // nearest first; the last group contains all members
 }
 
-// setMembers replaces the member list. The caller must not modify list afterwards. self identifies this node, regardless of
-// the level in its entry.
+// setMembers replaces the member list. The caller must not modify list afterwards. self identifies this node,
+// regardless of the level in its entry.
 func (n *memberIndex) setMembers(self PeerID, list []Member) {
 	byPeer := func(a, b Member) int { return strings.Compare(string(a.Peer), string(b.Peer)) }
 	n.members = list
@@ -27,10 +27,10 @@ func (n *memberIndex) setMembers(self PeerID, list []Member) {
 	n.rebuildGroups(self)
 }
 
-// A group is the set of members at or below a given distance level.
+// A distanceGroup is the set of members at or below a given distance level.
 type distanceGroup struct {
 	level   uint8
-	members []int32 // indices into near.members; nil means all members
+	members []int32 // indices into memberIndex.members; nil means all members
 }
 
 func (g *distanceGroup) size(c *peerSelector) int {

@@ -161,7 +161,7 @@ type (
 	Offer struct {
 		N        uint64 // increasing number that identifies the offer in the answer
 		Standing bool   // the victim keeps the offer until it has work
-		Cores    int32  // free cores, or -1 (coresHeld) if long tasks hold them all; see updateBusyOffer
+		Cores    int32  // free cores, or -1 (allCoresBusy) if long tasks hold them all; see updateBusyOffer
 		Tasks    uint32 // the most tasks to grant, limited by slow start
 		Time     time.Duration
 		Memory   int64

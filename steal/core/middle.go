@@ -8,7 +8,8 @@ import (
 // This file implements the middle, a holder that sub-grants tasks to other peers. It tracks the sub-grants and forwards
 // their ends and outcomes upstream.
 
-// forEachSubGrant calls f for every slot within p that is sub-granted to the given peer. f returns false to remove the slot.
+// forEachSubGrant calls f for every slot within p that is sub-granted to the given peer. f returns false to remove the
+// slot.
 func (c *holder) forEachSubGrant(p Piece, to PeerID, f func(u *uplink, h *heldJob, q *slot) bool) {
 	for _, u := range c.activeUplinks {
 		h := u.findJob(p.Job)
@@ -24,7 +25,8 @@ func (c *holder) forEachSubGrant(p Piece, to PeerID, f func(u *uplink, h *heldJo
 	}
 }
 
-// handleClaimAtMiddle answers a claim on a piece of another home node, which this node has either sub-granted or does not know.
+// handleClaimAtMiddle answers a claim on a piece of another home node, which this node has either sub-granted or does
+// not know.
 func (c *Core) handleClaimAtMiddle(d *downlink, q *Claim) {
 	switch q.State {
 	case ClaimEnded: // its outcome follows in a Report
@@ -52,8 +54,8 @@ func (c *Core) handleClaimAtMiddle(d *downlink, q *Claim) {
 	}
 }
 
-// handleEndAtMiddle handles a sub-granted piece that ended without an outcome. A piece that may have started is never run
-// again under the same attempt.
+// handleEndAtMiddle handles a sub-granted piece that ended without an outcome. A piece that may have started is never
+// run again under the same attempt.
 func (c *Core) handleEndAtMiddle(d *downlink, p Piece, how EndKind) {
 	told := false
 	c.forEachSubGrant(p, d.peer, func(u *uplink, h *heldJob, q *slot) bool {
@@ -88,8 +90,8 @@ func (c *Core) handleEndAtMiddle(d *downlink, p Piece, how EndKind) {
 	})
 }
 
-// handleOutcomeAtMiddle forwards an outcome upstream. If the middle does not know the whole piece, it redirects the holder to
-// the root home node.
+// handleOutcomeAtMiddle forwards an outcome upstream. If the middle does not know the whole piece, it redirects the
+// holder to the root home node.
 func (c *Core) handleOutcomeAtMiddle(d *downlink, o *Outcome) {
 	for _, u := range c.activeUplinks {
 		h := u.findJob(o.Job)
@@ -119,9 +121,9 @@ func (c *Core) handleOutcomeAtMiddle(d *downlink, o *Outcome) {
 	d.queuePiece(&d.pendingGones, o.Piece)
 }
 
-// redirectOutcomeToHome tells a holder to deliver an outcome directly to the root home node, because this node has no room for it. The
-// hold stays until the holder no longer claims the piece; otherwise the home node would rerun the task before the
-// outcome arrives. The outcome may cover other tasks of the attempt, so all holds of the attempt are marked.
+// redirectOutcomeToHome tells a holder to deliver an outcome directly to the root home node, because this node has no
+// room for it. The hold stays until the holder no longer claims the piece; otherwise the home node would rerun the task
+// before the outcome arrives. The outcome may cover other tasks of the attempt, so all holds of the attempt are marked.
 func (d *downlink) redirectOutcomeToHome(p Piece) {
 	for k := range d.holdsByJob[p.Job] {
 		if h := &d.holdsByJob[p.Job][k]; h.attempt == p.Attempt {
@@ -154,9 +156,9 @@ func (u *uplink) queueForwardedOutcome(o Outcome) {
 	u.markDirty()
 }
 
-// shouldDelayReport reports whether the report should be delayed to batch more outcomes. Without batching, a middle that feeds
-// many peers would send its grantor one frame per task. Outcomes of local runs are never delayed, nor is the first
-// outcome after a pause.
+// shouldDelayReport reports whether the report should be delayed to batch more outcomes. Without batching, a middle
+// that feeds many peers would send its grantor one frame per task. Outcomes of local runs are never delayed, nor is the
+// first outcome after a pause.
 func (u *uplink) shouldDelayReport() bool {
 	at := u.outcomesSentAt + reportBatchDelay
 	if u.reportUrgent || !u.core.isLargeCluster() || u.now >= at || len(u.pendingReport.Outcomes) >= maxBatchedOutcomes || u.state != linkOpen {
@@ -171,7 +173,8 @@ const (
 	maxBatchedOutcomes = maxReportEntries / 4
 )
 
-// isUpstreamPeer reports whether p is known to be upstream of a job held from u: it is the grantor or the job's home node.
+// isUpstreamPeer reports whether p is known to be upstream of a job held from u: it is the grantor or the job's home
+// node.
 func (u *uplink) isUpstreamPeer(id JobID, p PeerID) bool {
 	return slices.Contains([]PeerID{u.peer, id.Home}, p)
 }

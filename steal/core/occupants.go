@@ -37,7 +37,7 @@ type freeCoreStart struct {
 	startedAt time.Duration
 }
 
-// A presence sums up the runs of one root job on this machine.
+// A jobFootprint sums up the runs of one root job on this machine.
 type jobFootprint struct {
 	root             JobID
 	terms            *Terms
@@ -118,7 +118,8 @@ func (r *reclaimer) listOccupants(to *JobService) (all []Occupant) {
 	return all
 }
 
-// handleInvite handles an invitation to reclaim cores. The node stays silent unless the job may reclaim some of its own.
+// handleInvite handles an invitation to reclaim cores. The node stays silent unless the job may reclaim some of its
+// own.
 func (r *reclaimer) handleInvite(from PeerID, job *JobService) {
 	c := r.core
 	if _, member := c.cluster.find(from); !member || c.cores == 0 || !c.isFull() || c.noWorkReason() != "" {
@@ -140,8 +141,8 @@ func (r *reclaimer) handleInvite(from PeerID, job *JobService) {
 	}
 }
 
-// updateReclaimOffer keeps an offer with the current occupants at a home node that reclaims cores, until that node has had
-// no use for it for invitationTTL.
+// updateReclaimOffer keeps an offer with the current occupants at a home node that reclaims cores, until that node has
+// had no use for it for invitationTTL.
 func (u *uplink) updateReclaimOffer() {
 	c, l := u.core, &u.reclaim
 	if l.expiresAt == 0 {
@@ -190,8 +191,8 @@ func (u *uplink) updateReclaimOffer() {
 	c.placeBusyOffer(u, tasks)
 }
 
-// withdrawReclaimOffer withdraws the offer that lists occupants, if there is one, and restores the ordinary offer if the
-// peer is a lifeline.
+// withdrawReclaimOffer withdraws the offer that lists occupants, if there is one, and restores the ordinary offer if
+// the peer is a lifeline.
 func (u *uplink) withdrawReclaimOffer() {
 	if len(u.reclaim.occupants) > 0 && u.offer.busyTaskLimit > 0 {
 		u.withdrawBusyOffer()
@@ -210,9 +211,9 @@ func (u *uplink) isReclaimOffer(n uint64) bool {
 	return n != 0 && (u.offer.number == n || u.reclaim.replacedOffer == n) && u.offer.busyTaskLimit > 0 && len(u.reclaim.occupants) > 0
 }
 
-// expediteReclaimed handles waiting tasks that were granted for occupied cores, or were fetched ahead for the job that has
-// sent the invitation. The job has waited at its home node already, so they start at once, unless the job has just had
-// a free core on this machine and may soon get the next.
+// expediteReclaimed handles waiting tasks that were granted for occupied cores, or were fetched ahead for the job that
+// has sent the invitation. The job has waited at its home node already, so they start at once, unless the job has just
+// had a free core on this machine and may soon get the next.
 func (u *uplink) expediteReclaimed(h *heldJob, forOccupied bool) {
 	if forOccupied {
 		u.reclaim.extendInvitation(u.now)
@@ -226,8 +227,8 @@ func (u *uplink) expediteReclaimed(h *heldJob, forOccupied bool) {
 	}
 }
 
-// extendInvitation extends the invitation, because a reclaimed task has come or ended. A standing offer remains valid, unless it
-// is for children: only the offer tells the grantor how many cores they use on this machine.
+// extendInvitation extends the invitation, because a reclaimed task has come or ended. A standing offer remains valid,
+// unless it is for children: only the offer tells the grantor how many cores they use on this machine.
 func (l *reclaimLink) extendInvitation(now time.Duration) {
 	if l.expiresAt = now + invitationTTL; len(l.occupants) == 0 || l.job.Spawns {
 		l.nextCheckAt = 0

@@ -8,14 +8,15 @@ import (
 	"time"
 )
 
-// A standing is an offer of a peer that waits here, or is to be answered now.
+// A pendingOffer is a peer's offer that this node has not answered yet.
 type pendingOffer struct {
 	Offer
 	receivedAt           time.Duration
-	deferred             bool    // it waits until our own offer is answered
-	lowestRefusedService Service // the lowest among the jobs that were not below its limit
+	deferred             bool    // it waits until this node's own steal request is answered
+	lowestRefusedService Service // lowest service among the jobs that were not below Offer.Below
 }
 
+// A newsKey identifies a News message, so that duplicates can be ignored.
 type newsKey struct {
 	source PeerID
 	event  uint64
@@ -24,13 +25,13 @@ type newsKey struct {
 const (
 	maxLifelines = 6
 	maxNewsHops  = 4
-	maxSeenNews  = 64 // remembered, so as not to pass anything on twice
+	maxSeenNews  = 64 // News messages that are remembered, so that none is forwarded twice
 )
 
-// setMembers chooses the lifelines: members in the order of where they sit, strides
-// that grow by a constant factor from our own place. Stride 1 is a neighbour, the
-// largest reaches across; the graph's diameter is about lifelines × factor
-// (the cyclic hypercube of Saraswat et al., PPoPP 2011).
+// setMembers replaces the member list and chooses the lifelines. It sorts the members by location, and picks those at
+// exponentially growing strides from this node. Stride 1 is a neighbour, and the largest stride reaches across the
+// cluster. The diameter of the resulting graph is about the number of lifelines times the growth factor (the cyclic
+// hypercube of Saraswat et al., PPoPP 2011).
 func (c *Core) setMembers(list []Member) {
 	c.cluster.setMembers(c.cfg.ID, list)
 	byPlace := func(a, b Member) int {
@@ -55,7 +56,8 @@ func (c *Core) setMembers(list []Member) {
 	c.thief.setLifelines(c, lines)
 }
 
-// setSettlingMembers takes a list of members without choosing new lifelines. It drops those that are gone.
+// setSettlingMembers replaces the member list without choosing new lifelines. It only drops the lifelines that are no
+// longer members.
 func (c *Core) setSettlingMembers(list []Member) {
 	c.cluster.setMembers(c.cfg.ID, list)
 	c.thief.setLifelines(c, slices.DeleteFunc(slices.Clone(c.thief.lifelines), func(p PeerID) bool {
@@ -73,7 +75,7 @@ func (t *thief) setLifelines(c *Core, lines []PeerID) {
 	t.nextStealAt = c.now
 }
 
-// placeLifelineOffers leaves an offer at every lifeline.
+// placeLifelineOffers leaves a standing offer at every lifeline.
 func (c *Core) placeLifelineOffers() {
 	if len(c.thief.lifelines) == 0 {
 		return
@@ -86,7 +88,7 @@ func (c *Core) placeLifelineOffers() {
 	}
 }
 
-// withdrawLifelineOffers takes the standing offer back from wherever it lies.
+// withdrawLifelineOffers withdraws the standing offer from all lifelines that have it.
 func (t *thief) withdrawLifelineOffers(c *Core) {
 	if t.lifelineOffer == 0 {
 		return
@@ -102,9 +104,9 @@ func (t *thief) withdrawLifelineOffers(c *Core) {
 	t.lifelineOffer = 0
 }
 
-// handleOffer records an offer; serve answers it at the end of the step.
+// handleOffer records a peer's offer. serveOffers answers it at the end of the step.
 func (c *Core) handleOffer(d *downlink, m *Offer) {
-	d.offers = append(d.offers[:0], pendingOffer{Offer: *m, receivedAt: c.now}) // a thief has one at a time at a peer
+	d.offers = append(d.offers[:0], pendingOffer{Offer: *m, receivedAt: c.now}) // a thief has one offer per peer
 	if !d.inOfferingList {
 		d.inOfferingList = true
 		c.offeringPeers = append(c.offeringPeers, d)
@@ -115,8 +117,8 @@ func (c *Core) handleOffer(d *downlink, m *Offer) {
 	c.serveOffersSoon()
 }
 
-// serveOffers answers offers, the nearest first: plain ones at once, standing ones when there
-// is something.
+// serveOffers answers the pending offers, nearest peer first. An ordinary offer is normally answered at once, and a
+// standing offer only when there is work for it.
 func (c *Core) serveOffers() {
 	if !c.consumeRecheck(&c.offerRecheck) {
 		return
@@ -143,7 +145,8 @@ func (c *Core) serveOffers() {
 	c.inviteToCatchUp()
 }
 
-// offerRank returns the rank of the peer's offer among those that wait here: a peer that holds its cores comes after all that have room.
+// offerRank returns the position of the peer's offer in the order of answering. Nearer peers come first, and a peer
+// with no free core comes after all peers that have room.
 func (d *downlink) offerRank() int {
 	if d.hasBusyOffer() {
 		return 256 + int(d.level)
@@ -151,12 +154,12 @@ func (d *downlink) offerRank() int {
 	return int(d.level)
 }
 
-// isWaitingForWork reports whether the peer waits here for work that it has room for.
+// isWaitingForWork reports whether the peer has a pending offer and room for the tasks that it asks for.
 func (d *downlink) isWaitingForWork() bool {
 	return len(d.offers) > 0 && d.epochOpen && !d.disconnected && !d.hasBusyOffer()
 }
 
-// answerOffer deals with the oldest offer of a peer.
+// answerOffer answers a peer's oldest offer with a grant or a refusal, or leaves it pending.
 func (c *Core) answerOffer(d *downlink) {
 	o := d.offers[0]
 	why, rest, ok := c.grantForOffer(d, &o)
@@ -178,7 +181,8 @@ func (c *Core) answerOffer(d *downlink) {
 	}
 }
 
-// handleNews makes the source a candidate and passes the news on to the peers that wait here.
+// handleNews makes the source of the news a candidate victim, and forwards the news to the peers that have standing
+// offers at this node.
 func (c *Core) handleNews(_ *uplink, m *News) {
 	t := &c.thief
 	k := newsKey{m.Source, m.Event}

@@ -2,10 +2,10 @@ package core
 
 import "slices"
 
-// redirectLaneToHome moves the started pieces of a lane to the channel with their root home node, because the middle has vanished,
-// does not know them, or cannot extend the lease. If mark is set, they stay in the middle's set as ClaimGoneUp, so that
-// the middle stops waiting for them. If a piece's home node is reachable only through this middle, the piece stays and
-// waits for the middle.
+// redirectLaneToHome moves the started pieces of a lane to the channel with their root home node, because the middle
+// has vanished, does not know them, or cannot extend the lease. If mark is set, they stay in the middle's set as
+// ClaimGoneUp, so that the middle stops waiting for them. If a piece's home node is reachable only through this middle,
+// the piece stays and waits for the middle.
 func (c *Core) redirectLaneToHome(u *uplink, l *leaseLane, mark bool) {
 	for _, h := range slices.Clone(u.jobList) {
 		if h.id.Home == u.peer || c.isUndialable(h.id.Home) {
@@ -31,16 +31,16 @@ func (c *Core) redirectLaneToHome(u *uplink, l *leaseLane, mark bool) {
 	u.pruneEmptyJobs()
 }
 
-// isUndialable reports whether a home can be reached only through its node. That is the case for a `filch run` attached to
-// a node of the first release.
+// isUndialable reports whether a home can be reached only through its node. That is the case for a `filch run` attached
+// to a node of the first release.
 func (c *holder) isUndialable(home PeerID) bool { return c.cfg.Guests != nil && c.cfg.Guests(home) }
 
-// claimFromHome claims one started piece directly from its root home node. It is never called for a running fenced command,
-// which its lease deadline has stopped or is about to stop.
+// claimFromHome claims one started piece directly from its root home node. It is never called for a running fenced
+// command, which its lease deadline has stopped or is about to stop.
 func (c *Core) claimFromHome(u *uplink, h *heldJob, q slot) {
 	root := c.uplinkTo(h.id.Home)
 	rh := root.ensureJob(h.id, &h.terms)
-	// Remove the ends of earlier attempts, which the root has given up on; see occupied.
+	// Remove the ends of earlier attempts, which the root has given up on; see alreadyHolds.
 	rh.slots = slices.DeleteFunc(rh.slots, func(o slot) bool {
 		_, ok := o.intersect(q.Span)
 		return ok && !o.isLive() && o.state != ClaimEnded && h.terms.forbidsDuplicates() && o.attempt.Before(q.attempt)
@@ -62,8 +62,8 @@ func (c *Core) claimFromHome(u *uplink, h *heldJob, q slot) {
 	c.wakeAt(c.now)
 }
 
-// handleGone handles a grantor's answer that it does not know some pieces. A piece that has started moves to the root home
-// node. A piece that has not started, or cannot move, is dropped.
+// handleGone handles a grantor's answer that it does not know some pieces. A piece that has started moves to the root
+// home node. A piece that has not started, or cannot move, is dropped.
 func (c *Core) handleGone(u *uplink, pieces []Piece) {
 	for _, p := range pieces {
 		h := u.findJob(p.Job)
@@ -97,9 +97,9 @@ func (c *Core) handleGone(u *uplink, pieces []Piece) {
 	u.pruneEmptyJobs()
 }
 
-// updateGrantorIncarnation records the incarnation of u's peer and handles a restart. The new incarnation does not know the
-// sub-grants of its predecessor, so these leases end and their tasks turn to their home nodes. Leases for the peer's
-// own jobs continue, because it may adopt the tasks if the job is durable.
+// updateGrantorIncarnation records the incarnation of u's peer and handles a restart. The new incarnation does not know
+// the sub-grants of its predecessor, so these leases end and their tasks turn to their home nodes. Leases for the
+// peer's own jobs continue, because it may adopt the tasks if the job is durable.
 func (c *Core) updateGrantorIncarnation(u *uplink, inc uint64) {
 	was := u.peerIncarnation
 	u.peerIncarnation = inc

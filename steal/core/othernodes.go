@@ -8,7 +8,7 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// mayStartSomewhere reports whether a tried task may start on a node that it does not keep away from.
+// mayStartSomewhere reports whether any node that a tried task does not avoid may be able to start it.
 func (c *Core) mayStartSomewhere(j *job, t *triedTask) bool {
 	if t.needsHome() {
 		return c.canRunLocally(&j.terms)
@@ -16,7 +16,8 @@ func (c *Core) mayStartSomewhere(j *job, t *triedTask) bool {
 	return c.mayStartExcluding(j, j.failures.excludedForTried(t))
 }
 
-// mayStartExcluding reports whether a task may start on a node that is not among these.
+// mayStartExcluding reports whether any node outside the list not, including this node, may be able to start a task of
+// the job.
 func (c *Core) mayStartExcluding(j *job, not []PeerID) bool {
 	t := &j.terms
 	if !slices.Contains(not, c.cfg.ID) && c.canRunLocally(t) {
@@ -29,13 +30,15 @@ func (c *Core) mayStartExcluding(j *job, not []PeerID) bool {
 	return may
 }
 
-// canRunLocally reports whether a task may start on this machine at all.
+// canRunLocally reports whether this node could run a task with these terms if it had room.
 func (c *machine) canRunLocally(t *Terms) bool {
 	return c.cores > 0 && c.exclusionReason(t) == "" && hasFunction(c.functionHashes, t)
 }
 
-// hasCapablePeer reports whether another node that is not among these may be able to run a job's tasks. A node that has run some counts for as long as it is
-// a member, and one whose devices are in use until they are free; any other for otherNodeTimeout after since; until is when to ask again, or 0.
+// hasCapablePeer reports whether a peer outside the list not may be able to run the job's tasks. A peer that has run
+// some of them counts for as long as it is a member. A peer with the needed devices in use counts until they are free.
+// Any other peer counts until otherNodeTimeout after the job's first failed start. until is the time at which to check
+// again, or 0.
 func (c *Core) hasCapablePeer(j *job, not []PeerID, lacksDir func(*downlink, JobID, *Terms) bool) (yes bool, until time.Duration) {
 	t := &j.terms
 	if t.Where.Local {
@@ -53,7 +56,8 @@ func (c *Core) hasCapablePeer(j *job, not []PeerID, lacksDir func(*downlink, Job
 			return false
 		}
 		unknown = true
-		busy = busy || d != nil && (d.hasDevicesInUse(t) || d.isWaitingForWork() && c.now-d.offers[0].receivedAt < triedRecheckInterval) // it has just become free
+		// A peer with a very recent offer counts as busy too, because its devices have only just become free.
+		busy = busy || d != nil && (d.hasDevicesInUse(t) || d.isWaitingForWork() && c.now-d.offers[0].receivedAt < triedRecheckInterval)
 		return j.failures.capableNodes[p]
 	}
 	for k := range c.cluster.members {
@@ -61,7 +65,7 @@ func (c *Core) hasCapablePeer(j *job, not []PeerID, lacksDir func(*downlink, Job
 			return true, 0
 		}
 	}
-	for _, d := range c.activeDownlinks { // it may not have been announced yet
+	for _, d := range c.activeDownlinks { // gossip may not have announced these peers yet
 		if (d.epochOpen && !d.disconnected && d.lastOffer.N > 0 && d.lastOffer.cannotRunReason(d.peer, t) == "" || d.hasDevicesInUse(t)) && may(d.peer) {
 			return true, 0
 		}
@@ -84,7 +88,8 @@ func (j *job) mayRunAt(m *Member, t *Terms) bool {
 	return m.mayRun(t)
 }
 
-// hasDevicesInUse reports whether only other tasks keep a peer from running one: they hold the devices that it has.
+// hasDevicesInUse reports whether a peer has the named resources that a task needs, and is unable to run the task only
+// because other tasks are using them.
 func (d *downlink) hasDevicesInUse(t *Terms) bool {
 	if !d.epochOpen || d.disconnected || d.lastOffer.N == 0 {
 		return false
@@ -94,12 +99,12 @@ func (d *downlink) hasDevicesInUse(t *Terms) bool {
 	return has && d.lastOffer.cannotRunReason(d.peer, t) == reasonNotEnough(short)+" free"
 }
 
-// recheckStartFailures checks again what waits for another node, when something has changed.
+// recheckStartFailures rechecks the jobs with failed starts, if such a check has been requested or is due.
 func (c *Core) recheckStartFailures() {
 	if !c.consumeRecheck(&c.placementRecheck) {
 		return
 	}
-	c.placementRecheck.dueAt = never // each job sets it anew
+	c.placementRecheck.dueAt = never // each job schedules its next check
 	for _, j := range c.allJobs {
 		if len(j.failures.byReason) > 0 && !j.done {
 			c.recheckJobStartFailures(j)
@@ -107,6 +112,8 @@ func (c *Core) recheckStartFailures() {
 	}
 }
 
+// recheckJobStartFailures fails the tried tasks for which no node is left, and recomputes the nodes that the rest of
+// the job avoids.
 func (c *Core) recheckJobStartFailures(j *job) {
 	m := &j.failures
 	if len(m.triedTasks) > maxTriedCheckedAtOnce && c.now < m.nextCheckAt {
@@ -119,7 +126,7 @@ func (c *Core) recheckJobStartFailures(j *job) {
 			}
 		}
 	}
-	if j.terms.Kind != task.KindFunc { // nodes say which functions they know: if one cannot start a call, that passes
+	if j.terms.Kind != task.KindFunc { // nodes announce their functions, so a call that cannot start is a transient failure
 		m.avoidedNodes = m.incapableNodes()
 	}
 	if m.allNodesFailed = len(m.avoidedNodes) > 0 && !c.mayStartExcluding(j, m.avoidedNodes); m.allNodesFailed {
@@ -132,7 +139,8 @@ func (c *Core) recheckJobStartFailures(j *job) {
 	}
 }
 
-// hasTriedTaskQueued reports whether a task that could not start elsewhere is to be tried here, whatever others of its job lacked here.
+// hasTriedTaskQueued reports whether a task that failed to start on another node is queued for this node. It is tried
+// even if other tasks of its job failed to start on this node.
 func (j *job) hasTriedTaskQueued() bool {
 	for i := range j.failures.triedTasks {
 		if at, _ := j.state.Get(i); at == taskQueued {
@@ -142,7 +150,8 @@ func (j *job) hasTriedTaskQueued() bool {
 	return false
 }
 
-// failUnstartableTask counts the last failure of a task that no other node can start.
+// failUnstartableTask counts the last failure of a task that no remaining node can start. The task is requeued if it
+// has retries left.
 func (c *Core) failUnstartableTask(j *job, i uint64, t *triedTask) {
 	delete(j.failures.triedTasks, i)
 	c.countFailure(j, t.lastFailure)
@@ -152,23 +161,25 @@ func (c *Core) failUnstartableTask(j *job, i uint64, t *triedTask) {
 	}
 	c.releaseRetainedOutput(t)
 	if st == taskWithheld {
-		return // it rests
+		return // the task is waiting for its retry delay
 	}
 	j.setState(Span{i, i + 1}, taskQueued)
 	c.wakeJob(j)
 }
 
-// setAsideForOtherNodes takes those tasks of a span out of the queue that were tried here: the queue is for what may start here.
+// setAsideForOtherNodes takes the tasks in s that must avoid this node out of the queue, which holds only tasks that
+// may start locally.
 func (j *job) setAsideForOtherNodes(s Span) {
 	for _, i := range j.failures.triedTasksIn(s) {
-		j.recheckPlacement() // the last other node may have been left out while it was away
+		j.recheckPlacement() // the last suitable node may have been ruled out while the task was held
 		if t := j.failures.triedTasks[i]; !t.needsHome() && slices.Contains(j.failures.excludedForTried(t), j.cfg.ID) {
 			j.setState(Span{i, i + 1}, taskNeedsOtherNode)
 		}
 	}
 }
 
-// tasksForOtherNodes returns tasks of a job that wait for another node and may leave now: maxPartsPerGrant at most, and the next ones at the next call.
+// tasksForOtherNodes returns the tasks of a job that wait for another node and may be granted now. It returns at most
+// maxPartsPerGrant tasks, and continues with the following tasks at the next call.
 func (c *Core) tasksForOtherNodes(j *job) (all []uint64) {
 	m, n := &j.failures, min(j.needsOtherNode.Len(), c.allowedTasks(j), maxPartsPerGrant)
 	if n == 0 {

@@ -9,9 +9,9 @@ import (
 )
 
 // This file shares cores that are held by long-running tasks. Commands are not normally preempted, so even the next job
-// in line could wait hours for a core. A tenant that is entitled to a core and has had none for oversubscribeDelay therefore
-// starts its share of tasks "beside" the running tasks: it oversubscribes the cores, and the kernel divides the CPU
-// time.
+// in line could wait hours for a core. A tenant that is entitled to a core and has had none for oversubscribeDelay
+// therefore starts its share of tasks "beside" the running tasks: it oversubscribes the cores, and the kernel divides
+// the CPU time.
 //
 // A tenant's entitlement follows from the weights at each level of the tenant tree (tenants.go): local work against
 // peers' work, peers' home nodes against each other, and the jobs of one home node. It is rounded, so that a hundred
@@ -24,8 +24,8 @@ import (
 //
 // These rules apply to tasks that are already on this node. A job may also be waiting elsewhere for this particular
 // node, for example because of Where.On. Its grantor then invites this node (invite.go), which responds with a standing
-// offer marked coresHeld. The grantor answers with a few tasks of each job that has no tasks out on other nodes. A job
-// that is far below its share of the cluster reaches this node in the same way (reclaim.go).
+// offer marked allCoresBusy. The grantor answers with a few tasks of each job that has no tasks out on other nodes. A
+// job that is far below its share of the cluster reaches this node in the same way (reclaim.go).
 
 const (
 	// oversubscribeDelay is how long a tenant waits for a core before its tasks oversubscribe the cores.
@@ -34,9 +34,10 @@ const (
 	oversubscribeInterval = 100 * time.Millisecond
 	// maxOversubscription limits the cores used by oversubscribing tasks, as a multiple of the machine's cores.
 	maxOversubscription = 3
-	// busyOfferDelay is how long all cores must have been busy before peers get a coresHeld offer. Short tasks end sooner.
+	// busyOfferDelay is how long all cores must have been busy before peers get an allCoresBusy offer. Short tasks end
+	// sooner.
 	busyOfferDelay = 250 * time.Millisecond
-	// invitationTTL is how long a coresHeld offer stays at a peer that grants no tasks.
+	// invitationTTL is how long an allCoresBusy offer stays at a peer that grants no tasks.
 	invitationTTL = 10 * time.Second
 	// allCoresBusy is the value of Offer.Cores when long-running tasks hold all of the thief's cores.
 	allCoresBusy = -1
@@ -49,10 +50,10 @@ type oversubscription struct {
 	raisedCoreLimit task.Amount                // during startUpToCores, the cores that may be in use, if more than the machine has
 	lastFreeStartAt time.Duration              // when a task last started on a free core
 	replaceUntil    time.Duration              // until then, the next task may replace a finished oversubscribing task at once
-	coresByMode     [numStartModes]task.Amount // cores used by runs, by place
+	coresByMode     [numStartModes]task.Amount // cores used by runs, by start mode
 }
 
-// A place is the reason why a task was allowed to start.
+// A startMode is the reason why a task was allowed to start.
 type startMode uint8
 
 const (
@@ -62,7 +63,7 @@ const (
 	numStartModes
 )
 
-// startModeFor returns the place of a task that starts now and needs n cores.
+// startModeFor returns the start mode of a task that starts now and needs n cores.
 func (c *machine) startModeFor(n task.Amount) startMode {
 	switch e := &c.oversub; {
 	case c.coresInUse()+n <= c.resources[resCores].capacity:
@@ -118,8 +119,8 @@ func (c *machine) startEntitled() {
 	})
 }
 
-// mayOversubscribeOnce reports whether a tenant that is entitled to less than one run may start one anyway. It may if its job has no
-// run and no other task is oversubscribing the cores.
+// mayOversubscribeOnce reports whether a tenant that is entitled to less than one run may start one anyway. It may if
+// its job has no run and no other task is oversubscribing the cores.
 func (c *machine) mayOversubscribeOnce(x *tenant) bool {
 	return c.oversub.coresByMode[startOversubscribed] == 0 && x.leaf.TurnsOut() == 0 && c.runCountOfJob(x.jobID) == 0
 }
@@ -143,8 +144,8 @@ func (c *machine) oversubscribe(x *tenant, may func(*tenant) bool) {
 	}
 }
 
-// visitWaiting calls visit for the tenants that wait for room, as board.visitWaitingTenants does. While cores are reserved for
-// a tenant, it visits only that tenant.
+// visitWaiting calls visit for the tenants that wait for room, as workProvider.visitWaitingTenants does. While cores
+// are reserved for a tenant, it visits only that tenant.
 func (c *machine) visitWaiting(visit func(*tenant) (tried bool)) {
 	if x := c.resources[resCores].reservedFor; x == nil || c.reservedAmount(resCores) <= 0 {
 		c.provider.visitWaitingTenants(visit)
@@ -164,7 +165,8 @@ func (c *machine) hasWorker(x *tenant) bool {
 // isOversubscribing reports whether the task that is starting now is entitled to its core and has not found a free one.
 func (c *machine) isOversubscribing() bool { return c.oversub.active }
 
-// skipOversubscribeDelay lets a tenant oversubscribe the cores at once, because its job has already waited on another node.
+// skipOversubscribeDelay lets a tenant oversubscribe the cores at once, because its job has already waited on another
+// node.
 func (c *machine) skipOversubscribeDelay(x *tenant) {
 	x.entitledSince, c.oversub.nextCheckAt = max(1, c.now-oversubscribeDelay), 0
 	c.recheckEntitlement()
@@ -180,9 +182,9 @@ func (c *machine) coresOfJob(id JobID) (n task.Amount) {
 	return n
 }
 
-// isOwedRun reports whether a tenant is entitled to another run. It is if the tenant, or a group that contains it, is at
-// least half a run below its weighted share relative to its siblings, or holds less than its guaranteed minimum. A gang
-// may need more than its share in order to start at all, so one gang at a time is owed all that it needs, and the
+// isOwedRun reports whether a tenant is entitled to another run. It is if the tenant, or a group that contains it, is
+// at least half a run below its weighted share relative to its siblings, or holds less than its guaranteed minimum. A
+// gang may need more than its share in order to start at all, so one gang at a time is owed all that it needs, and the
 // kernel divides the CPU time. No job is entitled to more cores than the machine has.
 func (c *machine) isOwedRun(x *tenant) bool {
 	x.leaf.SetWant(true) // the tenant may have been set aside, but must count when shares are computed
@@ -244,8 +246,8 @@ func (c *machine) runCountOfJob(id JobID) (n int) {
 	return n
 }
 
-// allowReplacementRun lets the next task of a tenant replace a finished task at once, if the tenant has already waited for its
-// share.
+// allowReplacementRun lets the next task of a tenant replace a finished task at once, if the tenant has already waited
+// for its share.
 func (c *machine) allowReplacementRun(x *tenant) {
 	if x.oversubscribeUntil == 0 {
 		return
@@ -257,8 +259,9 @@ func (c *machine) allowReplacementRun(x *tenant) {
 	c.recheckEntitlement()
 }
 
-// updateBusyOffer leaves a coresHeld offer at a peer that has invited this node, once all cores have been busy for busyOfferDelay.
-// It withdraws the offer when a core is free, or when the invitation has expired and no tasks are held from the peer.
+// updateBusyOffer leaves an allCoresBusy offer at a peer that has invited this node, once all cores have been busy for
+// busyOfferDelay. It withdraws the offer when a core is free, or when the invitation has expired and no tasks are held
+// from the peer.
 func (c *Core) updateBusyOffer(u *uplink) {
 	if u.updateReclaimOffer(); u.invitedAt == 0 {
 		return
@@ -281,7 +284,7 @@ func (c *Core) updateBusyOffer(u *uplink) {
 	}
 }
 
-// placeBusyOffer leaves a standing coresHeld offer for the given number of tasks at one peer.
+// placeBusyOffer leaves a standing allCoresBusy offer for the given number of tasks at one peer.
 func (c *Core) placeBusyOffer(u *uplink, tasks uint32) {
 	c.thief.lastOfferNumber++
 	u.offer = ownOffer{number: c.thief.lastOfferNumber, standing: true, busyTaskLimit: tasks}
@@ -313,8 +316,8 @@ func (c *machine) oversubscribableKinds() []task.Kind {
 	return slices.DeleteFunc(slices.Clone(c.cfg.Kinds), func(k task.Kind) bool { return k == task.KindFunc })
 }
 
-// withdrawBusyOffer withdraws the offer that placeBusyOffer has left. If that offer had replaced the standing offer at a lifeline, withdrawBusyOffer
-// restores the standing offer.
+// withdrawBusyOffer withdraws the offer that placeBusyOffer has left. If that offer had replaced the standing offer at
+// a lifeline, withdrawBusyOffer restores the standing offer.
 func (u *uplink) withdrawBusyOffer() {
 	if u.offer.sent {
 		u.send(Withdraw{u.offer.number})
@@ -323,12 +326,12 @@ func (u *uplink) withdrawBusyOffer() {
 	u.core.thief.restoreLifelineOffer(u.core, u)
 }
 
-// hasBusyOffer reports whether the peer's pending offer is a coresHeld offer.
+// hasBusyOffer reports whether the peer's pending offer is an allCoresBusy offer.
 func (d *downlink) hasBusyOffer() bool { return len(d.offers) > 0 && d.offers[0].Cores == allCoresBusy }
 
-// tasksForBusyPeer returns how many tasks of a source to grant to a peer that has no free core. Tasks qualify if their job is far
-// below its share, or if they wait for this peer alone. Peers with free cores first get a little over two round trips
-// to take them.
+// tasksForBusyPeer returns how many tasks of a source to grant to a peer that has no free core. Tasks qualify if their
+// job is far below its share, or if they wait for this peer alone. Peers with free cores first get a little over two
+// round trips to take them.
 func (s *grantBuilder) tasksForBusyPeer(src *taskSource) uint64 {
 	c, id, out, has := s.core, src.jobID(), uint64(0), uint64(0)
 	for _, h := range s.link.holdsOf(id) {

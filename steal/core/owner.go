@@ -8,12 +8,14 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// This file handles jobs of an owner that executes the tasks that start at their home: a `filch run`. The home decides
-// when there is a core for a task. The owner runs it with its own user, directory and environment, writes its output, and decides
-// whether it has its outcome; so the home only records what the owner reports.
+// This file handles jobs that have an owner, a `filch run` that executes the tasks which start on the home node. The
+// home node decides when there is a core for a task. The owner runs the task with its own user, directory and
+// environment, writes its output, and decides whether the result is final. The home node only records the owner's
+// report.
 
-// finishOwnerRun records the outcome of a task that its job's owner has executed, or queues the task again. If the task could not start, home looks for
-// another node first, as for all jobs, and the owner gets the outcome as a Commit.
+// finishOwnerRun records the outcome of a task that the job's owner has executed, or requeues the task. If the task
+// failed to start, the home node first looks for another node, as for any job, and the owner later gets the outcome as
+// a Commit.
 func (c *Core) finishOwnerRun(ev Finished) {
 	j := c.jobs[ev.Piece.Job]
 	r := c.runOf(ev.Piece)
@@ -34,7 +36,7 @@ func (c *Core) finishOwnerRun(ev Finished) {
 	c.endAttemptHolds(j, c.localHolds, ev.Piece, true)
 	end := Commit{Piece: ev.Piece, State: ev.State, Exit: ev.Exit, Host: c.cfg.ID, Ran: ev.Ran, Owner: true}
 	switch at, _ := j.state.Get(ev.Piece.Lo); {
-	case at == taskCommitted: // the job was cancelled meanwhile
+	case at == taskCommitted: // the job was cancelled in the meantime
 	case r.preemptionReason() != "" && ev.State == task.Cancelled:
 		j.recordPreemption(ev.Piece, c.cfg.ID, ev.Ran, r.preemptionReason())
 	case ev.Again:
@@ -47,8 +49,8 @@ func (c *Core) finishOwnerRun(ev Finished) {
 	c.checkStopped(j)
 }
 
-// lendJobCores has the cores of what runs of a job count as free, or takes them back. If others run there by then, all share the cores until some have
-// ended, as with tasks that start beside others (oversubscribe.go).
+// lendJobCores makes the cores of a job's runs count as free if on is set, and as used again otherwise. If other tasks
+// have taken the cores by then, the machine is oversubscribed until some of them finish (as in oversubscribe.go).
 func (c *machine) lendJobCores(id JobID, on bool) {
 	for p, r := range c.runs {
 		if p.Job == id {
@@ -57,6 +59,7 @@ func (c *machine) lendJobCores(id JobID, on bool) {
 	}
 }
 
+// lendRunCores is like lendJobCores for a single run. It has no effect on a frozen run.
 func (c *machine) lendRunCores(r *activeRun, on bool) {
 	switch {
 	case r.coresLent == on || r.frozenAt > 0:
@@ -70,8 +73,8 @@ func (c *machine) lendRunCores(r *activeRun, on bool) {
 	c.blockedCores = min(c.blockedCores, c.allocatedCores())
 }
 
-// startBeyondCores starts tasks of jobs that may use more cores than there are: the user of -j asks for as many commands at a
-// time, because they mostly wait.
+// startBeyondCores starts tasks of jobs that may use more cores than the machine has (Terms.Over). Users request that
+// with -j for commands that spend most of their time waiting.
 func (c *Core) startBeyondCores() {
 	for j := range c.representativeJobs() {
 		if !j.terms.Over || j.tenant == nil {
@@ -81,7 +84,7 @@ func (c *Core) startBeyondCores() {
 	}
 }
 
-// allowedLocally returns how many more tasks of a job may start on this process's cores now.
+// allowedLocally returns how many more tasks of a job its limits allow to start on this node now.
 func (c *home) allowedLocally(j *job) uint64 {
 	spare, here := c.allowedTasks(j), uint64(j.terms.Here)
 	if here == 0 || spare == 0 {
@@ -93,19 +96,21 @@ func (c *home) allowedLocally(j *job) uint64 {
 	return min(spare, here)
 }
 
-// ownerReceiptTimeout is how long an outcome waits for its owner before its holder is told all the same that it is recorded: the holder would
-// send it again. If home's process ends before the owner has it, the task runs once more. A durable job has no such limit: its outcomes are
-// acknowledged when they are on disk.
+// ownerReceiptTimeout is how long an acknowledgement waits for the job's owner to receive the outcome. After that it is
+// sent anyway, because the holder would otherwise resend the outcome. If the home node then dies before the owner has
+// the outcome, the task runs again. Durable jobs have no such timeout: their outcomes are acknowledged only once they
+// are on disk.
 const ownerReceiptTimeout = BeatEvery * 9 / 10
 
-// An owed acknowledgement of an outcome waits until the owner of the job has that outcome.
+// A deferredAck is an acknowledgement of an outcome that is held back until the job's owner has received the outcome.
 type deferredAck struct {
 	peer     PeerID
 	piece    Piece
 	deadline time.Duration
 }
 
-// ackOutcome tells a holder that its outcome is recorded, once the job's owner has it.
+// ackOutcome tells a holder that its outcome is recorded. If the job's owner does not have the outcome yet, the
+// acknowledgement is deferred.
 func (c *Core) ackOutcome(d *downlink, p Piece) {
 	j := c.jobs[p.Job]
 	if j == nil || len(j.awaitingOwner.In(p.Span)) == 0 {
@@ -123,7 +128,8 @@ func (c *Core) ackOutcome(d *downlink, p Piece) {
 	}
 }
 
-// handleOwnerReceipt records that the owner of a job has the outcomes of a span.
+// handleOwnerReceipt records that a job's owner has received the outcomes of a span, and acknowledges them to their
+// holders.
 func (c *Core) handleOwnerReceipt(ev Kept) {
 	if j := c.jobs[ev.Job]; j != nil {
 		if j.terms.Carries && len(j.awaitingOwner.In(ev.Span)) > 0 {
@@ -137,7 +143,7 @@ func (c *Core) handleOwnerReceipt(ev Kept) {
 	}
 }
 
-// sendDeferredAcks sends the acknowledgements of a job that are due.
+// sendDeferredAcks sends a job's deferred acknowledgements that the owner has confirmed or that have timed out.
 func (c *Core) sendDeferredAcks(j *job) {
 	j.deferredAcks = slices.DeleteFunc(j.deferredAcks, func(o deferredAck) bool {
 		if c.now < o.deadline && len(j.awaitingOwner.In(o.piece.Span)) > 0 {
@@ -151,7 +157,7 @@ func (c *Core) sendDeferredAcks(j *job) {
 	})
 }
 
-// checkDeferredAcks sends acknowledgements that have waited for too long.
+// checkDeferredAcks sends the deferred acknowledgements that have timed out.
 func (c *Core) checkDeferredAcks() {
 	if !c.consumeDeadline(&c.deferredAckDeadline) {
 		return
@@ -164,7 +170,7 @@ func (c *Core) checkDeferredAcks() {
 	}
 }
 
-// Away returns how many tasks of a job of this home are at peers. One that two peers have counts twice.
+// Away returns how many tasks of a local job are held by peers. A task that two peers hold counts twice.
 func (c *grantor) Away(id JobID) (n uint64) {
 	for _, d := range c.activeDownlinks {
 		for _, h := range d.holdsOf(id) {

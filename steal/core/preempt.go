@@ -10,14 +10,14 @@ import (
 )
 
 // This file preempts the commands of tenants that hold more than their share, in favour of a tenant that has been below
-// its share for preemptDelay. Package fair decides which tenants give up how much; none falls below its share. A tenant's
-// youngest command goes first.
+// its share for preemptDelay. Package fair decides which tenants give up how much; none falls below its share. A
+// tenant's youngest command goes first.
 //
 // A command is preempted only in the ways that its job allows (Terms.Yield). To free a core, a command is frozen. It
 // keeps its memory and devices, counts as using no core, and is thawed on its tenant's next turn, before any other task
-// of that tenant. If no command may be frozen, the waiting task oversubscribes the cores (oversubscribe.go). To free memory
-// or devices, a command is stopped. Its task is requeued without being charged, and any later result of that run is
-// discarded.
+// of that tenant. If no command may be frozen, the waiting task oversubscribes the cores (oversubscribe.go). To free
+// memory or devices, a command is stopped. Its task is requeued without being charged, and any later result of that run
+// is discarded.
 //
 // A task that has been stopped twice is protected until it has run for as long as it has lost. Otherwise a long task
 // might never finish.
@@ -38,7 +38,7 @@ type preemptionState struct {
 	lowMemoryUntil  time.Duration // memory counts as short until then (pressure.go)
 }
 
-// A loss records how often a task was stopped and requeued, and how much run time it lost.
+// A preemptionLoss records how often a task was stopped and requeued, and how much run time it lost.
 type preemptionLoss struct {
 	count       uint8
 	lostRunTime time.Duration
@@ -55,8 +55,8 @@ func (r *activeRun) isPreemptible(now time.Duration, k int) bool {
 	return r.yieldPolicy == task.YieldRequeue && now-r.startedAt >= r.protectedTime
 }
 
-// selectRunsToPreempt selects the runs to preempt so that a tenant's next task gets the lacking amount of resource k. It returns
-// no runs if they could not free enough.
+// selectRunsToPreempt selects the runs to preempt so that a tenant's next task gets the lacking amount of resource k.
+// It returns no runs if they could not free enough.
 func (c *machine) selectRunsToPreempt(x *tenant, k int, lacks task.Amount) []Piece {
 	var pieces []Piece
 	var others []*tenant
@@ -107,8 +107,8 @@ func (c *machine) freezeFor(x *tenant) {
 	}
 }
 
-// thawOldest resumes the tenant's longest-frozen command if there are cores for it. Unless the cores would otherwise be idle,
-// the tenant must be below its share, or the command would be frozen again a second later.
+// thawOldest resumes the tenant's longest-frozen command if there are cores for it. Unless the cores would otherwise be
+// idle, the tenant must be below its share, or the command would be frozen again a second later.
 func (c *machine) thawOldest(x *tenant, idle bool) bool {
 	return (idle || x.leaf.Below(resCores)) && c.thawRun(x.frozenRuns[0])
 }
@@ -161,8 +161,8 @@ func (c *machine) forgetFrozenRun(p Piece, r *activeRun) {
 	}
 }
 
-// preemptForResources reclaims memory and devices for tenants that are entitled to them and have lacked them for preemptDelay. It
-// stops runs, and cancels the reservations of tenants that would exceed their share.
+// preemptForResources reclaims memory and devices for tenants that are entitled to them and have lacked them for
+// preemptDelay. It stops runs, and cancels the reservations of tenants that would exceed their share.
 func (c *machine) preemptForResources() {
 	y := &c.preemption
 	if y.preemptibleRuns == 0 && !slices.ContainsFunc(c.resources[resMemory:], func(r resource) bool { return r.reservedFor != nil }) {
@@ -267,7 +267,8 @@ func reasonFrozen(by string) string {
 	return "frozen: " + by + " is below its fair share and is using the core until this task's next turn"
 }
 
-// frozenWaitReason returns the reason if all outstanding tasks of a local job are frozen, and "" otherwise. j may be nil.
+// frozenWaitReason returns the reason if all outstanding tasks of a local job are frozen, and "" otherwise. j may be
+// nil.
 func (c *Core) frozenWaitReason(j *job) string {
 	n, by := uint64(0), ""
 	for _, f := range c.Frozen() {

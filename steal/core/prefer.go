@@ -8,9 +8,9 @@ import (
 
 // This file implements placement preferences among the nodes that may run a task. A job may prefer nodes with certain
 // labels (Terms.Prefer), spread its tasks over the values of a label (Terms.Spread), or prefer the node that has its
-// data (Terms.Near). For preferenceTimeout after a task arrives, the home node treats these preferences as requirements: it
-// invites the preferred nodes and grants the task only to them. After that, any node that the job allows may take the
-// task. (Delay scheduling: Zaharia et al., EuroSys 2010.)
+// data (Terms.Near). For preferenceTimeout after a task arrives, the home node treats these preferences as
+// requirements: it invites the preferred nodes and grants the task only to them. After that, any node that the job
+// allows may take the task. (Delay scheduling: Zaharia et al., EuroSys 2010.)
 //
 // Spreading picks the label value that has received the fewest of the job's tasks so far, including finished tasks. A
 // preference that no known member can satisfy causes no delay. Holders do not learn the preferences, so they sub-grant
@@ -18,8 +18,8 @@ import (
 //
 // Scoring nodes was rejected, because the home node does not choose a node; it only answers the nodes that ask.
 
-// preferenceTimeout is how long a task waits for a preferred node. It is long enough to invite an idle node, let it connect,
-// and check its directory.
+// preferenceTimeout is how long a task waits for a preferred node. It is long enough to invite an idle node, let it
+// connect, and check its directory.
 const preferenceTimeout = time.Second
 
 // preferenceCache caches a job's terms with its preferences turned into requirements.
@@ -29,18 +29,18 @@ type preferenceCache struct {
 	maxGrantTasks uint64
 	computedAt    time.Duration // when they were computed
 
-	attemptCount    uint32            // job.attempts at that time
+	attemptCount    uint32            // job.attemptCount at that time
 	finishedByLabel map[string]uint64 // finished tasks, by value of the Terms.Spread label
 }
 
-// preferenceCacheTTL is how long wishes stay cached, since the members may change.
+// preferenceCacheTTL is how long a preferenceCache stays valid, since the members may change.
 const preferenceCacheTTL = 100 * time.Millisecond
 
 // hasPreferences reports whether the job has placement preferences.
 func (t *Terms) hasPreferences() bool { return len(t.Prefer) > 0 || t.Spread != "" || t.Near != "" }
 
-// effectiveTerms returns the terms that currently apply to the job's next queued task. They include the job's preferences as
-// requirements until the task has waited for preferenceTimeout.
+// effectiveTerms returns the terms that currently apply to the job's next queued task. They include the job's
+// preferences as requirements until the task has waited for preferenceTimeout.
 func (c *Core) effectiveTerms(j *job) *Terms {
 	if t := &j.terms; !t.hasPreferences() {
 		return t
@@ -62,7 +62,7 @@ func (c *Core) effectiveTerms(j *job) *Terms {
 	return &j.terms
 }
 
-// updatePreferences recomputes j.wishes.
+// updatePreferences recomputes j.preferences.
 func (c *Core) updatePreferences(j *job) {
 	w := &j.preferences
 	w.computedAt, w.attemptCount, w.maxGrantTasks, w.terms = max(c.now, 1), j.attemptCount, 1<<64-1, j.terms
@@ -155,8 +155,8 @@ func (c *Core) countSpreadOutcome(j *job, host PeerID, n uint64) {
 	}
 }
 
-// withoutHomeFields returns a copy of the terms without the preferences, rate limit and retry delays, which only the home node
-// uses.
+// withoutHomeFields returns a copy of the terms without the preferences, rate limit and retry delays, which only the
+// home node uses.
 func (t *Terms) withoutHomeFields() Terms {
 	less := *t
 	less.Prefer, less.Near, less.Spread, less.Every, less.Rest, less.LongestRest = nil, "", "", 0, 0, 0

@@ -12,8 +12,8 @@ import (
 // then commands that may use more than they requested, then the rest. This is the order in which the kernel would kill
 // them (exec/proc). Ties are broken as when resources are reclaimed for a tenant below its share (preempt.go).
 //
-// Until the shortage has been over for memoryPressureTTL, no such command starts on this node, and the node accepts no work
-// from peers.
+// Until the shortage has been over for memoryPressureTTL, no such command starts on this node, and the node accepts no
+// work from peers.
 //
 // A command that has been stopped twice is then protected for as much run time as it has lost. A command that always
 // needs more memory than the machine has is thus eventually killed by the kernel, instead of restarting forever.
@@ -36,7 +36,8 @@ func (c *Core) handleLowMemory() {
 	c.relieveMemoryPressure()
 }
 
-// beginMemoryPressure records the beginning of a memory shortage. It returns false if a shortage is already in progress.
+// beginMemoryPressure records the beginning of a memory shortage. It returns false if a shortage is already in
+// progress.
 func (c *machine) beginMemoryPressure() bool {
 	if c.isMemoryLow() {
 		return false
@@ -79,7 +80,7 @@ func (r *activeRun) excessShare() float64 {
 	return r.tenant.leaf.Excess(resMemory)
 }
 
-// A class describes how firmly memory was promised to a run.
+// A memoryClass describes how firmly memory was promised to a run.
 type memoryClass uint8
 
 const (

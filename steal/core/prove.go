@@ -40,8 +40,8 @@ const (
 	maxProofReasonLen    = 200             // bytes of a peer's reason that are kept
 )
 
-// checkDirProof returns the reason why the job's directory prevents a grant to the peer, or "" if it does not. It sends a
-// challenge if one is due.
+// checkDirProof returns the reason why the job's directory prevents a grant to the peer, or "" if it does not. It sends
+// a challenge if one is due.
 func (d *downlink) checkDirProof(id JobID, t *Terms) string {
 	dir := t.Where.Dir
 	if dir == nil {
@@ -75,8 +75,9 @@ func (d *downlink) checkDirProof(id JobID, t *Terms) string {
 	return reasonProofPending
 }
 
-// ensureProof returns the peer's dirProof for a job, adding one if necessary, and the number of outstanding challenges. A
-// pending or recently refused challenge for another job with the same home node and directory counts for this job too.
+// ensureProof returns the peer's dirProof for a job, adding one if necessary, and the number of outstanding challenges.
+// A pending or recently refused challenge for another job with the same home node and directory counts for this job
+// too.
 //
 // p is nil if there is no room for another proof. Proofs that are pending, recently refused or in use are never
 // evicted; otherwise a home node with more than maxProofsPerPeer jobs would cycle through challenges forever.
@@ -214,8 +215,8 @@ func (d *downlink) hasProof(id JobID) bool {
 	return slices.ContainsFunc(d.dirProofs, func(p dirProof) bool { return p.job == id })
 }
 
-// reportedNoDir reports whether the peer has answered that it lacks the directory, and is not being challenged again. As in
-// ensureProof, challenges for another job with the same home node and directory count too.
+// reportedNoDir reports whether the peer has answered that it lacks the directory, and is not being challenged again.
+// As in ensureProof, challenges for another job with the same home node and directory count too.
 func (d *downlink) reportedNoDir(id JobID, t *Terms) (refused bool) {
 	for _, p := range d.dirProofs {
 		switch {

@@ -55,8 +55,8 @@ func (c *Core) waitingTenants() (all []*tenant) {
 	return all
 }
 
-// visitWaitingTenants calls visit for the tenants of waitingTenants. visit reports whether it has tried to start a task. Members
-// of a cohort are skipped when the visit would do nothing for them.
+// visitWaitingTenants calls visit for the tenants of waitingTenants. visit reports whether it has tried to start a
+// task. Members of a cohort are skipped when the visit would do nothing for them.
 func (c *Core) visitWaitingTenants(visit func(*tenant) (tried bool)) {
 	var own []rankedTenant
 	for j := range c.representativeJobs() {

@@ -7,15 +7,15 @@ import "time"
 // once, so a task starts at a peer at about the time of its turn. If the task has to wait anyway, it starts later,
 // never earlier, so the number of starts never exceeds the number of turns so far.
 //
-// The limiter is a token bucket, stored as the time of the next turn (GCRA: ITU-T I.371). Its burst size is rateLimitBurst
-// rather than a second or a minute, so that a service that allows five calls per second does not get ten at once after
-// a pause.
+// The limiter is a token bucket, stored as the time of the next turn (GCRA: ITU-T I.371). Its burst size is
+// rateLimitBurst rather than a second or a minute, so that a service that allows five calls per second does not get ten
+// at once after a pause.
 
 // rateLimitBurst is how late a turn may still be used, so that a late step does not lower the rate.
 const rateLimitBurst = 20 * time.Millisecond
 
-// allowedByRate returns how many tasks the job's rate limit allows to start now. If it allows none, turns sets an alarm for the
-// next turn.
+// allowedByRate returns how many tasks the job's rate limit allows to start now. If it allows none, it sets an alarm
+// for the next turn.
 func (j *job) allowedByRate() uint64 {
 	switch every := j.terms.Every; {
 	case every <= 0:

@@ -30,15 +30,15 @@ func (c *Core) checkRebalance() {
 	}
 }
 
-// A lender is a peer that holds possibly unstarted tasks of one job from this node.
+// A recallCandidate is a peer that holds possibly unstarted tasks of one job from this node.
 type recallCandidate struct {
 	*downlink
 	job            JobID
 	maybeUnstarted uint64
 }
 
-// rebalance recalls as many tasks as there are idle cores. It begins with the holders that may have the most waiting tasks,
-// and takes at most half from each. It reports whether any holder may have waiting tasks.
+// rebalance recalls as many tasks as there are idle cores. It begins with the holders that may have the most waiting
+// tasks, and takes at most half from each. It reports whether any holder may have waiting tasks.
 func (c *Core) rebalance() (any bool) {
 	var all []recallCandidate
 	for _, d := range c.activeDownlinks {
@@ -71,7 +71,8 @@ func (c *Core) rebalance() (any bool) {
 	return len(all) > 0
 }
 
-// mayBeUnstarted reports whether the hold was granted at least rebalanceInterval ago and its holder has not reported a start.
+// mayBeUnstarted reports whether the hold was granted at least rebalanceInterval ago and its holder has not reported a
+// start.
 func (h *hold) mayBeUnstarted(now time.Duration) bool {
 	return !h.knownStarted && !h.suspect && h.limboUntil == 0 && now-h.grantedAt >= rebalanceInterval
 }
@@ -88,8 +89,8 @@ func (c *Core) mayRecall(d *downlink, id JobID, h *hold) bool {
 	})
 }
 
-// idleCapacityFor returns how many of the job's tasks held by d could start on idle cores, locally or at peers with pending
-// offers.
+// idleCapacityFor returns how many of the job's tasks held by d could start on idle cores, locally or at peers with
+// pending offers.
 func (c *Core) idleCapacityFor(d *downlink, id JobID) (n uint64) {
 	var t *Terms
 	if j := c.jobs[id]; j != nil {

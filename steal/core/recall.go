@@ -27,7 +27,7 @@ func (c *Core) recallHeld(u *uplink, p Piece) {
 	if h == nil {
 		return
 	}
-	// Running slots are never split, so h.each would skip a slot that p covers only in part.
+	// Running slots are never split, so h.updateSlots would skip a slot that p covers only in part.
 	for k := h.searchSlot(p.Lo); k < len(h.slots) && h.slots[k].Lo < p.Hi; k++ {
 		if q := &h.slots[k]; q.state == ClaimRunning && q.attempt == p.Attempt {
 			q.flags |= slotRecallPending // unstarted tasks of a batch may still come back
@@ -56,9 +56,9 @@ func (c *grantor) forwardRecall(p Piece, q *slot) {
 	}
 }
 
-// returnToGrantor returns up to n unstarted tasks to their grantor, which has made offer o and so has room itself. Tasks that
-// arrived after since stay until they have waited for two round trips and stealGraceDelay. It returns the number of tasks
-// handed back.
+// returnToGrantor returns up to n unstarted tasks to their grantor, which has made offer o and so has room itself.
+// Tasks that arrived after since stay until they have waited for two round trips and stealGraceDelay. It returns the
+// number of tasks handed back.
 func (c *Core) returnToGrantor(u *uplink, o *Offer, n uint64, since time.Duration) (given uint64) {
 	settled := c.now - 2*c.rttTo(u.peer) - stealGraceDelay
 	for _, h := range slices.Clone(u.jobList) {

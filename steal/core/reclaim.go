@@ -9,25 +9,27 @@ import (
 
 // This file is the home node's part in reclaiming cores for a job that is far below its share of the cluster, when they
 // do not come free by themselves. It only brings the job's tasks to the right machines. The rules of a single machine
-// then apply unchanged: the tasks oversubscribe the cores, or the running commands are frozen (oversubscribe.go, preempt.go).
+// then apply unchanged: the tasks oversubscribe the cores, or the running commands are frozen (oversubscribe.go,
+// preempt.go).
 //
-//  1. A job that has waited for oversubscribeDelay, is below its estimated share and is not catching up invites members.
+//  1. A job that has waited for oversubscribeDelay, is below its estimated share and is not catching up invites
+//     members.
 //  2. A member answers only if a much better served job occupies its cores. It leaves a standing offer that lists the
 //     occupants (occupants.go). Idle members and earlier releases ignore the invitation.
 //  3. The home node compares its jobs with the occupants, using their current service, and grants tasks.
 //
 // Oversubscription has two bounds. On each machine, a job starts no more commands than there are cores, and all jobs
-// together use at most 1+maxOversubscription times the cores. In the cluster, a job reclaims cores only up to maxReclaimRatio of the
-// occupant's service. That bound counts leases, so prefetched tasks count for both jobs. A job with a positive nice
-// value reclaims nothing where a less nice job runs.
+// together use at most 1+maxOversubscription times the cores. In the cluster, a job reclaims cores only up to
+// maxReclaimRatio of the occupant's service. That bound counts leases, so prefetched tasks count for both jobs. A job
+// with a positive nice value reclaims nothing where a less nice job runs.
 
 const (
-	// maxReclaimRatio is the fraction of an occupant's service up to which a job reclaims cores. It is low enough that the
-	// usual fluctuation of service oversubscribes nothing, and high enough that a job which runs beside another job
+	// maxReclaimRatio is the fraction of an occupant's service up to which a job reclaims cores. It is low enough that
+	// the usual fluctuation of service oversubscribes nothing, and high enough that a job which runs beside another job
 	// gets 6/7 of its share of the CPU.
 	maxReclaimRatio = 0.75
-	// maxReclaimRatioForCalls replaces maxReclaimRatio if one of the jobs spawns children. Children share the engine's workers, so
-	// nothing is oversubscribed, and reclaiming is the only way in which they compete with queued tasks.
+	// maxReclaimRatioForCalls replaces maxReclaimRatio if one of the jobs spawns children. Children share the engine's
+	// workers, so nothing is oversubscribed, and reclaiming is the only way in which they compete with queued tasks.
 	maxReclaimRatioForCalls = 0.9
 	// catchUpWindow is how long a job counts as catching up after its cores have grown by a quarter.
 	catchUpWindow = 2 * busyOfferDelay
@@ -43,15 +45,15 @@ const (
 type reclaimer struct {
 	core        *Core
 	nextRoundAt time.Duration // no round starts before this time
-	nextJob     int           // position in Core.queued
+	nextJob     int           // position in Core.waitingJobs
 	nextMember  uint64        // position in the list of members, counted from a place that depends on this node's name
 }
 
 // A reclaimState records one job's attempts to reclaim cores.
 type reclaimState struct {
 	waitingSince  time.Duration // when the job began to wait
-	remoteCores   float64       // its cores on other machines at lastGrownAt, or fewer if it has lost some
-	lastGrownAt   time.Duration // when remote last grew by a quarter
+	remoteCores   float64       // the job's cores on other machines at lastGrownAt, or fewer if it has lost some
+	lastGrownAt   time.Duration // when remoteCores last grew by a quarter
 	invitedAt     time.Duration // when it last invited members, or 0
 	inviteBackoff time.Duration // between invitedAt and the next invitations
 	grantedAt     time.Duration // when a member last got tasks for occupied cores, or 0
@@ -69,8 +71,8 @@ func (r *reclaimState) reclaimedRecently(now time.Duration) bool {
 	return r.grantedAt > 0 && now-r.grantedAt < invitationTTL
 }
 
-// nextInviteCount returns how many members to invite now for a job with a fair share of fair cores. cores is the total that
-// the job holds, and remote is the part on other machines. Rounds that bring nothing become smaller and rarer.
+// nextInviteCount returns how many members to invite now for a job with a fair share of fair cores. cores is the total
+// that the job holds, and remote is the part on other machines. Rounds that bring nothing become smaller and rarer.
 func (r *reclaimState) nextInviteCount(now time.Duration, cores, remote, fair float64) int {
 	if remote > 1.25*r.remoteCores {
 		r.remoteCores, r.lastGrownAt = remote, now
@@ -148,10 +150,10 @@ func (r *reclaimer) inviteForChildren(f *descendantUsage) {
 	}
 }
 
-// estimateShare returns the cores that a job holds and a rough estimate of its share, without visiting the waiting jobs. The
-// estimate only decides whether members are invited, so it is the highest of three: an equal share among the home nodes
-// that want cores, a share of the cores that another job of the tenant holds, and the service of a job that runs on
-// this node.
+// estimateShare returns the cores that a job holds and a rough estimate of its share, without visiting the waiting
+// jobs. The estimate only decides whether members are invited, so it is the highest of three: an equal share among the
+// home nodes that want cores, a share of the cores that another job of the tenant holds, and the service of a job that
+// runs on this node.
 func (r *reclaimer) estimateShare(s *JobService) (cores, fair float64) {
 	c := r.core
 	total, j := c.clusterCores(), c.jobs[s.Job]
@@ -179,8 +181,8 @@ func (r *reclaimer) estimateShare(s *JobService) (cores, fair float64) {
 	return cores, fair
 }
 
-// inviteMembers sends an invitation to the next n members that may run the tasks and have no pending offer. Unless the job is
-// succeeding in reclaiming cores, distant members are invited only as often as strangers are tried (rivals.go).
+// inviteMembers sends an invitation to the next n members that may run the tasks and have no pending offer. Unless the
+// job is succeeding in reclaiming cores, distant members are invited only as often as strangers are tried (rivals.go).
 func (r *reclaimer) inviteMembers(src *taskSource, s JobService, n int, succeeds bool) {
 	c, members := r.core, r.core.cluster.members
 	mayGoFar := n > 0 && (succeeds || c.thief.mayTryStranger(c.now))
@@ -228,8 +230,8 @@ func (a *JobService) reclaimLimit(b *JobService) (limit, service float64) {
 	return part * b.TenantService.cores(), a.TenantService.cores()
 }
 
-// reclaimableCores returns how many cores a job may have on a machine with these occupants, and the best-served occupant
-// that it would take them from. It returns nil if the job may reclaim nothing there.
+// reclaimableCores returns how many cores a job may have on a machine with these occupants, and the best-served
+// occupant that it would take them from. It returns nil if the job may reclaim nothing there.
 func (a *JobService) reclaimableCores(occupants []Occupant) (cores task.Amount, from *JobService) {
 	most := 0.0
 	for k := range occupants {
@@ -259,8 +261,8 @@ func (a *JobService) coresForChildren(o *Offer) task.Amount {
 	return max(0, cores)
 }
 
-// reclaimGrantSize returns how many tasks of a source to grant to a peer with occupied cores, and records the grant in the
-// job's reclaimState. has is the number of the job's tasks that the peer already holds.
+// reclaimGrantSize returns how many tasks of a source to grant to a peer with occupied cores, and records the grant in
+// the job's reclaimState. has is the number of the job's tasks that the peer already holds.
 func (s *grantBuilder) reclaimGrantSize(src *taskSource, has uint64) (n uint64) {
 	c, j := s.core, src.job
 	if j == nil || len(s.offer.Occupants) == 0 || j.terms.Gang > 0 {

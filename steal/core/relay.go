@@ -7,29 +7,29 @@ import (
 	"time"
 )
 
-// This file chooses the way to a source of work that many thieves believe in. If all of a large cluster
-// asked the home of a million tasks, the dials alone would keep that home busy for seconds. So a
-// thief asks a nearer member: in each group of members that are nearer than the source, one speaker
-// asks for the whole group. The speaker follows from the names of source and members (highest random
-// weight: Thaler and Ravishankar, 1998), without election or messages: a rack's speaker asks the
-// zone's, and that one the source. A member that is asked meanwhile keeps the offers
-// until its own is answered (combining: Goodman, Vernon and Woest, ASPLOS 1989). That makes it
-// a middle, with the usual leases.
+// This file routes steal requests through relays when many thieves want work from the same source. If a whole large
+// cluster asked the home node of a million tasks, the new connections alone would keep that node busy for seconds. A
+// thief therefore asks a nearer member. In each group of members that are nearer to each other than to the source, one
+// relay asks on behalf of the whole group: a rack's relay asks the zone's relay, which asks the source.
 //
-// A speaker that does not answer, or has nothing, is not asked for a while, like any
-// peer. Of the thieves that try for the last time, some dozens ask the source itself. The member that a thief
-// asks precedes it in the source's order, so waiting members never form a cycle.
+// Every member computes the relay from the names of the source and the members, without an election or any messages
+// (highest random weight: Thaler and Ravishankar, 1998). A relay defers the offers that it receives until its own offer
+// is answered (combining: Goodman, Vernon and Woest, ASPLOS 1989). It then acts as a middle, with the usual leases.
+//
+// Thieves back off from a relay that does not answer or has no work, as from any other peer. On their last try, a few
+// dozen thieves ask the source directly. A thief always asks a member that precedes it in the source's relay order, so
+// waiting members never form a cycle.
 
 const (
-	minLargeClusterSize = 64                            // members from which on the way matters
-	relayFanout         = 32                            // thieves that ask the same member, in a group without parts
-	offerDeferTimeout   = 500 * time.Millisecond        // an offer waits for another answer: a quarter of a thief's patience
-	minLargeSurplus     = relayFanout * prefetchHorizon // what a fan of thieves would take
-	maxDemand           = 1 << 20                       // cores or tasks: bounds sums, whatever peers report
-	lastVictimTTL       = 3 * time.Second               // a peer that gave us work is asked again before a farther one
+	minLargeClusterSize = 64                            // default for Config.Crowd
+	relayFanout         = 32                            // thieves per relay, in a group without subgroups
+	offerDeferTimeout   = 500 * time.Millisecond        // how long a relay defers an offer; a quarter of stealTimeout
+	minLargeSurplus     = relayFanout * prefetchHorizon // enough work for all the thieves of one relay
+	maxDemand           = 1 << 20                       // cap on the cores or tasks that peers report, to bound sums
+	lastVictimTTL       = 3 * time.Second               // how long the last victim is preferred to farther peers
 )
 
-// isLargeCluster reports whether the cluster is so large that thieves ask by way of others.
+// isLargeCluster reports whether the cluster is so large that thieves ask through relays.
 func (c *peerSelector) isLargeCluster() bool {
 	from := c.cfg.Crowd
 	if from == 0 {
@@ -38,9 +38,12 @@ func (c *peerSelector) isLargeCluster() bool {
 	return len(c.cluster.members) >= from
 }
 
-// chooseVictim returns the next peer to ask, and the source whose work is wanted. It prefers a peer that has invited us; then the
-// one that gave us work a moment ago, unless a nearer one has much; else the next on the way to the source that is believed to have work.
-// The last try may go to a large job instead (fallback). lends reports whether a peer holds something from here.
+// chooseVictim returns the next peer to ask for work, and the peer that is believed to have that work. They differ if
+// the request goes through a relay. lends reports whether a peer holds tasks from this node.
+//
+// A peer that has invited this node comes first. In a large cluster, the peer that granted tasks a moment ago comes
+// next, unless a nearer peer has a lot of work. Otherwise the request goes to the next hop towards the source. The last
+// try may go to the largest job instead; see lastTryVictim.
 func (c *peerSelector) chooseVictim(lends func(PeerID) bool) (peer, source PeerID, ok bool) {
 	t := &c.thief
 	best, ok := t.pickVictim(c)
@@ -58,44 +61,45 @@ func (c *peerSelector) chooseVictim(lends func(PeerID) bool) (peer, source PeerI
 	return c.nextHopTo(best.Peer), best.Peer, true
 }
 
-// knowsLargeSurplus reports whether a thief in a small cluster believes that a peer it may ask has a lot of work. After one
-// failed try, the thief then ignores peers that have only leftovers, even if they are nearer. In a large cluster,
-// chooseVictim gets a similar effect by returning to the peer that gave work last.
+// knowsLargeSurplus reports whether a thief in a small cluster believes that a peer it may ask has a lot of work. After
+// one failed try, the thief then ignores peers that have only prefetched tasks, even if they are nearer. In a large
+// cluster, chooseVictim gets a similar effect by returning to the peer that granted tasks last.
 func (c *peerSelector) knowsLargeSurplus() bool {
 	return !c.isLargeCluster() && slices.ContainsFunc(c.thief.victims, func(b victimInfo) bool {
 		return b.Surplus >= minLargeSurplus && b.Peer != c.cfg.ID && !c.thief.isBackingOff(c.now, b.Peer)
 	})
 }
 
-// hasOnlyPrefetched reports whether a peer's surplus is just the few tasks that it has taken ahead for itself. These have
-// usually started by the time the news arrives, so a thief that asks for them wastes its tries.
+// hasOnlyPrefetched reports whether a peer's surplus is just the few tasks that it has prefetched for itself. These
+// have usually started by the time the news arrives, so a thief that asks for them wastes its tries.
 func (b *victimInfo) hasOnlyPrefetched() bool {
 	return b.Surplus < minLargeSurplus && !b.isHome && !b.hasInvited
 }
 
-// hasGrantedTo reports whether a peer holds something from us.
+// hasGrantedTo reports whether a peer holds any tasks from this node.
 func (c *grantor) hasGrantedTo(p PeerID) bool {
 	d := c.downlinks[p]
 	return d != nil && !d.holdsNothing()
 }
 
-// recordLastVictim remembers the peer that gave us work when we asked.
+// recordLastVictim remembers p if its grant answers the current steal request.
 func (t *thief) recordLastVictim(p PeerID, now time.Duration, parts []Part) {
 	if t.currentVictim == p && len(parts) > 0 {
 		t.lastVictim, t.lastStealSource, t.lastStealAt, t.lastStealDepth = p, t.workSource, now, parts[0].Depth
 	}
 }
 
-// grantsAtMaxDepth reports whether what a peer gives us can be lent on no more.
+// grantsAtMaxDepth reports whether p is the last victim and its tasks were too deep in the tree of leases to be
+// sub-granted again.
 func (t *thief) grantsAtMaxDepth(p PeerID) bool {
 	return p == t.lastVictim && t.lastStealDepth >= maxLeaseDepth
 }
 
-// nextHopTo returns the peer to ask for a source's work: the source itself, or a member on the way to it.
+// nextHopTo returns the peer to ask for a source's work, which is either the source itself or a relay.
 func (c *peerSelector) nextHopTo(source PeerID) PeerID {
 	t := &c.thief
 	if t.failedTries >= maxStealTries-1 && c.rng.IntN(len(c.cluster.members)) < 2*relayFanout {
-		return source // some of us, since the others of us may have failed alike
+		return source // all relays may have failed in the same way, so a few thieves bypass them
 	}
 	far := c.cluster.levelOf(source)
 	s := hashPeerID(source)
@@ -116,8 +120,9 @@ func (c *peerSelector) nextHopTo(source PeerID) PeerID {
 	return source
 }
 
-// groupRelay returns the member that asks for a group, or the one between us and that member; empty: we ask for the group.
-// apart: the group has parts, and we ask for one of them.
+// groupRelay returns the next member to ask within a group, for the source with hash s. That is the group's relay, or
+// an intermediate relay in a large group. The result is empty if this node is the group's relay itself. apart means
+// that the group has subgroups, and this node is the relay of one of them.
 func (c *peerSelector) groupRelay(s uint64, g distanceGroup, apart bool) (p PeerID) {
 	if !apart {
 		if p, first := c.relayParent(s, g); !first {
@@ -134,9 +139,10 @@ func (c *peerSelector) groupRelay(s uint64, g distanceGroup, apart bool) (p Peer
 	return p
 }
 
-// relayParent returns the member between us and the speaker of a group without parts. A large group forms a heap
-// with relayFanout children each; the member is the one above us there. Places in the order are estimated from the weights, which are
-// spread evenly. first: there is no such member.
+// relayParent returns the intermediate relay between this node and the relay of a group without subgroups. The members
+// of a large group form a heap with relayFanout children per member, and the result is a member on a level above this
+// node. Positions in the heap are estimated from the members' ranks, which are evenly distributed. first is true if
+// there is no such member.
 func (c *peerSelector) relayParent(s uint64, g distanceGroup) (p PeerID, first bool) {
 	n := g.size(c)
 	place := func(p PeerID) int {
@@ -150,7 +156,7 @@ func (c *peerSelector) relayParent(s uint64, g distanceGroup) (p PeerID, first b
 	for below*relayFanout <= mine {
 		below *= relayFanout
 	}
-	at := int(relayRank(s+1, c.cfg.ID) % uint64(n)) // so that there are about as many below each
+	at := int(relayRank(s+1, c.cfg.ID) % uint64(n)) // a pseudo-random start spreads the children evenly
 	for range 4 * n / below {
 		if m := g.member(c, at).Peer; place(m) < below && m != c.cfg.ID && !c.thief.isBackingOff(c.now, m) {
 			return m, false
@@ -160,7 +166,8 @@ func (c *peerSelector) relayParent(s uint64, g distanceGroup) (p PeerID, first b
 	return "", true
 }
 
-// shouldDeferOffer reports whether an offer that cannot be met now waits until our own offer is answered.
+// shouldDeferOffer reports whether an offer that this node cannot satisfy now should wait until this node's own steal
+// request is answered.
 func (c *Core) shouldDeferOffer(d *downlink, o *pendingOffer) bool {
 	t, until := &c.thief, o.receivedAt+offerDeferTimeout+c.lagAllowance()/2
 	if !c.isLargeCluster() || c.noWorkReason() != "" || t.failedTries > 0 || c.now >= until || c.now < t.nextStealAt && t.currentVictim == "" {
@@ -174,7 +181,7 @@ func (c *Core) shouldDeferOffer(d *downlink, o *pendingOffer) bool {
 		}
 	}
 	if t.grantsAtMaxDepth(ask) {
-		return false // what comes from there cannot be lent on
+		return false // tasks from that peer cannot be sub-granted
 	}
 	if ask == d.peer || !precedesInRelayOrder(source, c.cfg.ID, d.peer) {
 		return false
@@ -183,20 +190,21 @@ func (c *Core) shouldDeferOffer(d *downlink, o *pendingOffer) bool {
 	return true
 }
 
-// precedesInRelayOrder reports whether a comes before b in a source's order.
+// precedesInRelayOrder reports whether a is closer to the source than b in the source's relay order.
 func precedesInRelayOrder(source, a, b PeerID) bool {
 	s := hashPeerID(source)
 	return b != source && (a == source || relayRank(s, a) < relayRank(s, b))
 }
 
-// A demand is the sum of what waiting thieves ask for.
+// A combinedDemand is the sum of the offers of the thieves that wait for this relay.
 type combinedDemand struct {
 	cores int32
 	tasks uint32
 	work  time.Duration
 }
 
-// newsHops returns how far news of a surplus travels: to about as many members as the surplus can feed.
+// newsHops returns how many hops news of a surplus should travel. In a large cluster, it reaches about as many members
+// as the surplus can keep busy.
 func (c *peerSelector) newsHops(rest time.Duration) uint8 {
 	if !c.isLargeCluster() {
 		return maxNewsHops
@@ -208,7 +216,7 @@ func (c *peerSelector) newsHops(rest time.Duration) uint8 {
 	return hops
 }
 
-// deferredDemand returns the sum of the offers that wait for our own answer.
+// deferredDemand returns the sum of the offers that are deferred until this node's own steal request is answered.
 func (c *Core) deferredDemand() (n combinedDemand) {
 	if !c.isLargeCluster() {
 		return combinedDemand{}
@@ -227,7 +235,7 @@ func (n *combinedDemand) add(o *Offer) {
 	n.work = min(n.work+min(max(o.Time, 0), maxDemand*prefetchHorizon), maxDemand*prefetchHorizon)
 }
 
-// hashPeerID is FNV-1a of a name, mixed.
+// hashPeerID returns a well-mixed FNV-1a hash of a peer's ID.
 func hashPeerID(p PeerID) uint64 {
 	h := uint64(14695981039346656037)
 	for k := range len(p) {
@@ -236,5 +244,5 @@ func hashPeerID(p PeerID) uint64 {
 	return mixHash(h)
 }
 
-// relayRank returns a member's place in the order of a source.
+// relayRank returns a member's rank in the relay order of the source with the given hash. The lowest rank comes first.
 func relayRank(source uint64, p PeerID) uint64 { return mixHash(source ^ hashPeerID(p)) }

@@ -19,11 +19,12 @@ type Rerun struct {
 func (Rerun) event() {}
 
 const (
-	// minStayHomeTime is how long the rest of a job stays at home after a task had to return there. The time doubles with
-	// each further task, up to maxStayHomeTime.
+	// minStayHomeTime is how long the rest of a job stays at home after a task had to return there. The time doubles
+	// with each further task, up to maxStayHomeTime.
 	minStayHomeTime, maxStayHomeTime = time.Second, time.Minute
-	// After returnsBeforeLongStay tasks in a row have returned, the job stays for at least as long as the last one ran in vain.
-	// That doubles too, at most maxStayHomeDoublings times, so that long commands do not each run twice either.
+	// After returnsBeforeLongStay tasks in a row have returned, the job stays for at least as long as the last one ran
+	// in vain. That doubles too, at most maxStayHomeDoublings times, so that long commands do not each run twice
+	// either.
 	returnsBeforeLongStay, maxStayHomeDoublings = 2, 4
 	// exitDiscarded is the exit code of a task whose outcome was discarded and that cannot run at home after all.
 	exitDiscarded = 125
@@ -67,14 +68,14 @@ func (c *Core) handleRerun(ev Rerun) {
 		failedNodes: []PeerID{ev.Of.Host}, lastReason: why, outcomeDiscarded: true,
 		lastFailure: Commit{Piece: ev.Of.Piece, State: task.Failed, Exit: exitDiscarded, Reason: why, Host: ev.Of.Host, Ran: ev.Of.Ran},
 	}
-	j.recordStartFailure(ev.Of.Host, AtHome, one.Lo) // so that reconsider fails the task if the home stops running commands
+	j.recordStartFailure(ev.Of.Host, AtHome, one.Lo) // so that recheckStartFailures fails the task if the home stops running commands
 	c.serveOffersAt(j.extendStayHome(ev.Of.Ran))
 	c.settleUnheld(j, one)
 	c.serveOffersSoon()
 }
 
-// extendStayHome keeps the rest of a job at home for a while, because a task has returned after it ran elsewhere for the
-// given time. It returns when tasks may leave again.
+// extendStayHome keeps the rest of a job at home for a while, because a task has returned after it ran elsewhere for
+// the given time. It returns when tasks may leave again.
 func (j *job) extendStayHome(ran time.Duration) (until time.Duration) {
 	m := &j.failures
 	m.stayHomeUntil = max(m.stayHomeUntil, j.now+StayAtHome(m.returnedHomeCount, ran))
@@ -95,8 +96,8 @@ func StayAtHome(before int, ran time.Duration) time.Duration {
 // endStayHome ends the stay at home, because a task has run on another node and its outcome counts.
 func (m *startFailures) endStayHome() { m.returnedHomeCount, m.stayHomeUntil = 0, 0 }
 
-// discardedSpans returns the tasks of an outcome from another node whose outcomes were discarded before. A holder sends an
-// outcome again until it is acknowledged.
+// discardedSpans returns the tasks of an outcome from another node whose outcomes were discarded before. A holder sends
+// an outcome again until it is acknowledged.
 func (j *job) discardedSpans(o *Outcome) (all []Span) {
 	if len(j.failures.triedTasks) == 0 || !j.isRemoteHost(o.Host) {
 		return nil

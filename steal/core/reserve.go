@@ -10,11 +10,11 @@ import (
 // tasks would starve a two-core task.
 //
 // Each resource has at most one reservation, held by the tenant that found too little of the resource free on its turn.
-// A tenant acquires reservations in a fixed order, from the last resource in the list to the first (resources.go): named
-// resources, memory, cores. It reserves the free amount of each, and moves on to the next only when it has enough. Two
-// tasks therefore cannot deadlock, and a task that waits for a device or memory, perhaps for hours, keeps no core idle.
-// A reservation of cores lasts no longer than the tasks that are already running, because tasks that start meanwhile
-// cannot use reserved cores. There is no backfilling based on run time estimates.
+// A tenant acquires reservations in a fixed order, from the last resource in the list to the first (resources.go):
+// named resources, memory, cores. It reserves the free amount of each, and moves on to the next only when it has
+// enough. Two tasks therefore cannot deadlock, and a task that waits for a device or memory, perhaps for hours, keeps
+// no core idle. A reservation of cores lasts no longer than the tasks that are already running, because tasks that
+// start meanwhile cannot use reserved cores. There is no backfilling based on run time estimates.
 //
 // A suspect that has found room must wait for its home node to record the start. Its resources are reserved meanwhile,
 // and other tasks may use the rest.
@@ -49,7 +49,8 @@ func (c *machine) reserve(x *tenant, first ...*tenant) {
 	}
 }
 
-// tryReserveAll gives a tenant either all the reservations that its task needs or none, and reports whether it has them.
+// tryReserveAll gives a tenant either all the reservations that its task needs or none, and reports whether it has
+// them.
 func (c *machine) tryReserveAll(x *tenant) bool {
 	t := x.terms
 	for k := c.lastResourceIndex(t); k >= resCores; k-- {
@@ -106,8 +107,8 @@ func (c *machine) startReserved() {
 	}
 }
 
-// releaseStaleReservations releases the reservations of tenants that have no task to start any more, and the cores that are
-// reserved for a task which lacks another resource again. It reports whether it released anything.
+// releaseStaleReservations releases the reservations of tenants that have no task to start any more, and the cores that
+// are reserved for a task which lacks another resource again. It reports whether it released anything.
 func (c *machine) releaseStaleReservations() (ended bool) {
 	for _, x := range c.reservingTenants() {
 		if !c.hasStartableTask(x) {
@@ -138,9 +139,9 @@ func (c *machine) reservedAmount(k int) task.Amount {
 	return c.resourceNeed(t, k) * task.Amount(n)
 }
 
-// reserveForSuspect reserves the resources for one more suspect of a job, and reports whether they are available. The suspect must
-// be able to start as soon as its home node has recorded the start, because the home node charges every recorded
-// suspect if this node is lost.
+// reserveForSuspect reserves the resources for one more suspect of a job, and reports whether they are available. The
+// suspect must be able to start as soon as its home node has recorded the start, because the home node charges every
+// recorded suspect if this node is lost.
 func (c *machine) reserveForSuspect(x *tenant) bool {
 	if !c.hasRoomBesideSuspects(x) {
 		return false
@@ -151,7 +152,8 @@ func (c *machine) reserveForSuspect(x *tenant) bool {
 	return c.tryReserveAll(x)
 }
 
-// hasRoomBesideSuspects reports whether there is room for one more task of a job in addition to its suspects that await StartOK.
+// hasRoomBesideSuspects reports whether there is room for one more task of a job in addition to its suspects that await
+// StartOK.
 func (c *machine) hasRoomBesideSuspects(x *tenant) bool {
 	return x.pendingStartAsks() == 0 || c.lackingResource(x.terms, x.pendingStartAsks()+1, resCores) == noShortage
 }
@@ -162,8 +164,8 @@ func (c *machine) allFreeCoresReserved() bool {
 	return n > 0 && c.coresInUse()+n >= c.resources[resCores].capacity
 }
 
-// blockingReserver returns the tenant that has reserved a resource that the task lacks. It returns nil if there is none, or
-// if the task would not fit even without the reservation.
+// blockingReserver returns the tenant that has reserved a resource that the task lacks. It returns nil if there is
+// none, or if the task would not fit even without the reservation.
 func (c *machine) blockingReserver(t *Terms) *tenant {
 	k := c.lackingResource(t, 1, resCores)
 	if k == noShortage {
@@ -176,7 +178,8 @@ func (c *machine) blockingReserver(t *Terms) *tenant {
 	return x
 }
 
-// hasStartableTask reports whether a tenant has a task that could start if there were room. For suspects, see heldWork.ready.
+// hasStartableTask reports whether a tenant has a task that could start if there were room. For suspects, see
+// heldWork.ready.
 func (c *machine) hasStartableTask(x *tenant) bool {
 	if x.leaf.Capped() != nil || c.waitsForMemory(x.terms) || !x.isReadyToStart() || c.blockingScheduledTenant(x.terms) != nil {
 		return false

@@ -29,7 +29,7 @@ type resource struct {
 	warnedOverCommit bool // the warning that the tenants' minimums exceed it has been given
 }
 
-// Indices into machine.stock. Named resources begin at resFirstNamed. Reservations are acquired from last to first.
+// Indices into machine.resources. Named resources begin at resFirstNamed. Reservations are acquired from last to first.
 const (
 	resCores = iota
 	resMemory
@@ -62,8 +62,8 @@ func (c *machine) resize(cores int) {
 	c.updateTreeCapacity()
 }
 
-// resourceNeed returns how much of resource k a task holds on this machine. A task that needs more cores than the machine has
-// gets all of them. Functions use whole cores, because the engine's workers do.
+// resourceNeed returns how much of resource k a task holds on this machine. A task that needs more cores than the
+// machine has gets all of them. Functions use whole cores, because the engine's workers do.
 func (c *machine) resourceNeed(t *Terms, k int) task.Amount {
 	switch k {
 	case resCores:
@@ -100,7 +100,8 @@ func (c *machine) lastResourceIndex(t *Terms) int {
 	return len(c.resources) - 1
 }
 
-// availableAmount returns how much of resource k a task may take now: the free amount, minus reservations for other tenants.
+// availableAmount returns how much of resource k a task may take now: the free amount, minus reservations for other
+// tenants.
 func (c *machine) availableAmount(t *Terms, k int) task.Amount {
 	r := &c.resources[k]
 	left := r.capacity - r.used
@@ -117,11 +118,11 @@ func (c *machine) availableAmount(t *Terms, k int) task.Amount {
 	return left
 }
 
-// noShortage is the result of short when no resource is lacking.
+// noShortage is the result of lackingResource when no resource is lacking.
 const noShortage = -1
 
-// lackingResource returns the first resource that is insufficient for n tasks with these terms, or enough. It checks in
-// reservation order, from the last resource down to downTo.
+// lackingResource returns the first resource that is insufficient for n tasks with these terms, or noShortage. It
+// checks in reservation order, from the last resource down to downTo.
 func (c *machine) lackingResource(t *Terms, n, downTo int) int {
 	if t.Child && c.coresInUse() == 0 {
 		return noShortage
@@ -139,14 +140,14 @@ func (c *machine) fits(t *Terms) bool {
 	return (!c.tooManyBlockedRuns() || t.Child) && !c.waitsForMemory(t) && c.lackingResource(t, 1, resCores) == noShortage
 }
 
-// needsOnlyCores reports whether a task needs only cores to start: its named resources are free, memory is not short, and no
-// scheduled job has reserved its room. Otherwise the task would not take a core that becomes free.
+// needsOnlyCores reports whether a task needs only cores to start: its named resources are free, memory is not short,
+// and no scheduled job has reserved its room. Otherwise the task would not take a core that becomes free.
 func (c *machine) needsOnlyCores(t *Terms) bool {
 	return !c.waitsForMemory(t) && c.blockingScheduledTenant(t) == nil && (len(t.Needs.Named) == 0 || c.lackingResource(t, 1, resFirstNamed) == noShortage)
 }
 
-// capacityShortfall returns the reason why a task needs more than this machine has in total, or "" if it does not. The number of
-// cores is never an obstacle.
+// capacityShortfall returns the reason why a task needs more than this machine has in total, or "" if it does not. The
+// number of cores is never an obstacle.
 func (c *machine) capacityShortfall(t *Terms) string {
 	if c.resourceNeed(t, resMemory) > c.resources[resMemory].capacity {
 		return reasonTooLittleMemory
@@ -172,13 +173,13 @@ func (c *machine) allocateResources(r *activeRun, t *Terms) {
 	}
 }
 
-// A holding is the amount of one resource, other than cores, that a run holds.
+// A resourceUse is the amount of one resource, other than cores, that a run holds.
 type resourceUse struct {
 	resourceIndex int
 	amount        task.Amount
 }
 
-// releaseResources releases the resources that hold has allocated.
+// releaseResources releases the resources that allocateResources has allocated.
 func (c *machine) releaseResources(r *activeRun) {
 	for _, h := range r.resources {
 		c.resources[h.resourceIndex].used -= h.amount

@@ -10,7 +10,7 @@ import (
 // together are not retried together. A waiting task is in the withheld state (withheld.go). A restart of the home node
 // ends all delays.
 
-// A rest is the retry delay of one task.
+// A retryDelay is the retry delay of one task.
 type retryDelay struct {
 	retryAt   time.Duration
 	job       JobID
@@ -30,8 +30,8 @@ func (r *retryHeap) Pop() any {
 	return last
 }
 
-// startRetryDelay starts the retry delay of a failed task that no node holds any more. It returns the delay, or 0 if the job has
-// no backoff.
+// startRetryDelay starts the retry delay of a failed task that no node holds any more. It returns the delay, or 0 if
+// the job has no backoff.
 func (c *home) startRetryDelay(j *job, i uint64) time.Duration {
 	t := &j.terms
 	if t.Rest <= 0 {

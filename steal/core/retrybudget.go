@@ -30,8 +30,8 @@ func (j *job) noteAt(i uint64) Note {
 	return n
 }
 
-// uniformPrefix returns the longest prefix of s that can be granted or started as one piece: it contains no suspect, and all
-// its tasks have failed equally often. A task that failed to start on some node is returned alone.
+// uniformPrefix returns the longest prefix of s that can be granted or started as one piece: it contains no suspect,
+// and all its tasks have failed equally often. A task that failed to start on some node is returned alone.
 func (j *job) uniformPrefix(s Span) Span {
 	if len(j.failures.triedTasks) > 0 {
 		s = j.failures.untriedPrefix(s)
@@ -74,8 +74,8 @@ func (j *job) updateNotes(s Span, f func(Note) Note) {
 // markSuspect marks tasks that were lost with their holder.
 func markSuspect(n Note) Note { n.Suspect = true; return n }
 
-// handleLostAttempt handles an attempt after its holder has vanished. Whether the attempt had started is known only for a suspect,
-// because the home node records its start.
+// handleLostAttempt handles an attempt after its holder has vanished. Whether the attempt had started is known only for
+// a suspect, because the home node records its start.
 func (c *Core) handleLostAttempt(j *job, d *downlink, p Piece, h hold) {
 	if j.terms.Gang > 0 {
 		return // the whole gang restarts, and the loss is not charged

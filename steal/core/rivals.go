@@ -20,26 +20,30 @@ import (
 const (
 	// nearServiceFactor is how much more service a nearer home node may have than a farther one.
 	nearServiceFactor = 1.25
-	// localServiceFactor is the same factor for a node's own jobs, when it considers giving up cores that they could use.
+	// localServiceFactor is the same factor for a node's own jobs, when it considers giving up cores that they could
+	// use.
 	localServiceFactor = 1.1
-	// declineBackoffRTTs is how many round trips a thief waits, on average, before it tries a home node that has declined.
+	// declineBackoffRTTs is how many round trips a thief waits, on average, before it tries a home node that has
+	// declined.
 	declineBackoffRTTs = 32
-	// noReportBackoff is added to that pause if the home node reported no service.
+	// noReportBackoff is added to that backoff if the home node reported no service.
 	noReportBackoff = time.Second
-	// maxConditionalMisses is how many more home nodes a thief tries for one free core after finding one without suitable work.
+	// maxConditionalMisses is how many more home nodes a thief tries for one free core after finding one without
+	// suitable work.
 	maxConditionalMisses = 2
 
 	// minNeighbours is the size of the smallest group of members that counts as a neighbourhood.
 	minNeighbours = 8
-	// strangerOfferInterval is the time between two conditional offers to strangers, for each home node that the thief knows.
+	// strangerOfferInterval is the time between two conditional offers to strangers, for each home node that the thief
+	// knows.
 	strangerOfferInterval = 2 * time.Second
-	// distantDeclineBackoff is added to the pause for a distant home node. It doubles each time that the node declines, up to
-	// maxDistantBackoffShift times.
+	// distantDeclineBackoff is added to the backoff for a distant home node. It doubles each time that the node
+	// declines, up to maxDistantBackoffShift times.
 	distantDeclineBackoff  = 500 * time.Millisecond
 	maxDistantBackoffShift = 5
 )
 
-// A rival is a thief's knowledge about the service of a peer.
+// A serviceReport is a thief's knowledge about the service of a peer.
 type serviceReport struct {
 	isHome         bool          // the peer has jobs of its own
 	isBelowShare   bool          // its last invitation said that it is below its share
@@ -52,7 +56,7 @@ type serviceReport struct {
 	unreportedHome PeerID        // the home node of the job in its last grant, if that grant reported no service
 }
 
-// findVictim returns the thief's belief about a peer, or nil.
+// findVictim returns the thief's information about a peer, or nil.
 func (t *thief) findVictim(p PeerID) *victimInfo {
 	for k := range t.victims {
 		if t.victims[k].Peer == p {
@@ -111,8 +115,8 @@ func (t *thief) recordUnreported(p PeerID, g *Grant) {
 	}
 }
 
-// competesUnreported reports whether two peers grant the jobs of different home nodes and report no service. A thief then
-// chooses between them at random, because preferring the one with more work would starve the smaller job.
+// competesUnreported reports whether two peers grant the jobs of different home nodes and report no service. A thief
+// then chooses between them at random, because preferring the one with more work would starve the smaller job.
 func (r *serviceReport) competesUnreported(other *serviceReport) bool {
 	return r.unreportedHome != "" && other.unreportedHome != "" && r.unreportedHome != other.unreportedHome
 }
@@ -169,9 +173,9 @@ func (t *thief) fairVictim(c *peerSelector, usual PeerID) (PeerID, Service) {
 	return t.furthestBehind(c, current.Candidate, current.service)
 }
 
-// lastTryVictim returns the home node with the most work for the last try of a thief that has recently moved between home
-// nodes in a large cluster, and otherwise nil. Small jobs end sooner than the beliefs in them do, so a thief that has
-// left a large job for small ones could spend all of its tries on nearer nodes that have no work any more.
+// lastTryVictim returns the home node with the most work for the last try of a thief that has recently moved between
+// home nodes in a large cluster, and otherwise nil. Small jobs end sooner than the news of them expires, so a thief
+// that has left a large job for small ones could spend all of its tries on nearer nodes that have no work any more.
 func (t *thief) lastTryVictim(c *peerSelector) (largest *victimInfo) {
 	if !c.isLargeCluster() || t.failedTries < maxStealTries-1 || c.now >= t.switchedHomeUntil {
 		return nil
@@ -256,8 +260,8 @@ func (t *thief) highestService(now time.Duration) (highest Service) {
 	return highest
 }
 
-// offerToUnderserved makes a conditional offer to a home node that is far behind, although this node's own jobs could use all of
-// its cores. The tree of tenants then divides the cores between them (tenants.go).
+// offerToUnderserved makes a conditional offer to a home node that is far behind, although this node's own jobs could
+// use all of its cores. The tree of tenants then divides the cores between them (tenants.go).
 func (c *Core) offerToUnderserved() {
 	t := &c.thief
 	if len(c.waitingJobs) == 0 || t.currentVictim != "" || c.now < t.nextUnderservedOfferAt || !t.knowsVictims() {

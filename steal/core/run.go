@@ -8,35 +8,36 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// activeRun is a piece that the engine has.
+// An activeRun is a piece that has started on this machine and not yet ended.
 type activeRun struct {
 	cores           task.Amount
-	resources       []resourceUse // of other resources
-	costPerSecond   float64       // of a second, in cores
+	resources       []resourceUse // resources that it holds, other than cores
+	costPerSecond   float64       // cores that its tenant is charged for each second of run time
 	isFunction      bool
 	halted          bool
-	coresLent       bool // its cores count as free
+	coresLent       bool // its cores count as free, for example while it is frozen
 	mode            startMode
-	fairTurn        fair.Turn     // paid ahead; of no job when dispatch did not start it, or while it is frozen or ends for others
-	tenant          *tenant       // of that turn; nil: dispatch did not start it
-	chargedTime     time.Duration // run time that former turns were settled for
+	fairTurn        fair.Turn     // the charge paid in advance; zero without a tenant, or while frozen or preempted
+	tenant          *tenant       // the tenant that is charged; nil if dispatch did not start the run
+	chargedTime     time.Duration // run time that was already charged in earlier turns
 	yieldPolicy     task.Yield
-	frozenAt        time.Duration // since when; 0: it runs
-	frozenFor       *tenant       // that has its cores then
-	frozenTime      time.Duration // it was frozen
-	memClass        memoryClass   // of its memory
-	preempted       bool          // it ends, and its task starts anew
-	preemptReason   string        // that is so
-	protectedTime   time.Duration // it runs before it may be taken back
-	gatedRun        *Run          // it waits for the others of its gang, and the engine does not have it; nil: it does
+	frozenAt        time.Duration // when it was frozen; 0 if it is not frozen
+	frozenFor       *tenant       // the tenant that uses its cores while it is frozen
+	frozenTime      time.Duration // total duration of its earlier freezes
+	memClass        memoryClass   // how firmly memory was promised to it
+	preempted       bool          // it is being stopped, and its task will be requeued
+	preemptReason   string        // why it was preempted
+	protectedTime   time.Duration // how long it may run before it can be stopped and requeued
+	gatedRun        *Run          // the Run to emit once its whole gang is ready; nil if the engine has it
 	isGangMember    bool
 	startedAt       time.Duration
-	expectedRunTime time.Duration // as it was expected to
-	histograms      *KindTimes    // of its kind
-	splitAt         time.Duration // when those of several that have not begun are asked for; 0: not
+	expectedRunTime time.Duration // pessimistic estimate, made when it started
+	histograms      *KindTimes    // wait and run time histograms for its kind of task
+	splitAt         time.Duration // when to take the unstarted tasks out of this batch; 0 means never
 }
 
-// startRun starts a piece that came at a time.
+// startRun allocates resources for a piece and passes it to the engine. A gang member first waits for the rest of its
+// gang. came is the time at which the piece arrived on this node.
 func (c *Core) startRun(e Run, came time.Duration) {
 	gated := c.allocateRun(e, came)
 	if gated {
@@ -46,21 +47,21 @@ func (c *Core) startRun(e Run, came time.Duration) {
 	c.emit(e)
 }
 
-// addCoreUse counts cores that a run takes, or those that it returns.
+// addCoreUse adds to the number of cores that runs hold. cores is negative when r releases them.
 func (c *machine) addCoreUse(r *activeRun, cores task.Amount) {
 	c.resources[resCores].used += cores
 	c.oversub.coresByMode[r.mode] += cores
 }
 
-// endRun takes a run away; false when it is over already, since the engine may tell twice. stopped: it did
-// not come to its end.
+// endRun removes a run and releases its resources. stopped means that the run was interrupted, so its run time is not
+// recorded. endRun returns false if the run has already ended, because the engine may report an end twice.
 func (c *machine) endRun(p Piece, ran time.Duration, stopped bool) bool {
 	r := c.runs[p]
 	if r == nil {
 		return false
 	}
 	delete(c.runs, p)
-	c.recheckEntitlement() // others may be entitled to more now
+	c.recheckEntitlement() // other tenants may be entitled to more now
 	if !r.coresLent {
 		c.addCoreUse(r, -r.cores)
 	}
@@ -83,6 +84,7 @@ func (c *machine) endRun(p Piece, ran time.Duration, stopped bool) bool {
 	return true
 }
 
+// haltRun stops a run, unless it has already ended or been halted.
 func (c *machine) haltRun(p Piece) {
 	if r := c.runs[p]; r != nil && !r.halted {
 		r.halted = true
@@ -94,7 +96,8 @@ func (c *machine) haltRun(p Piece) {
 	}
 }
 
-// handleFinished passes the end of a run from the engine to the holder of the piece.
+// handleFinished handles the end of a run. It passes the result to the local job, or to the uplink over which the piece
+// was granted.
 func (c *Core) handleFinished(ev Finished) {
 	r := c.runOf(ev.Piece)
 	if r != nil && ev.Ran > 0 {

@@ -33,8 +33,8 @@ type scheduledStart struct {
 	priorityTasks uint64        // number of its tasks that start ahead of all other tasks
 }
 
-// setScheduledStart records that a tenant's job is paused and expected to resume after in (0 if unknown), or that it resumes
-// now.
+// setScheduledStart records that a tenant's job is paused and expected to resume after in (0 if unknown), or that it
+// resumes now.
 func (c *machine) setScheduledStart(x *tenant, paused bool, in time.Duration) {
 	if x.startsAt > 0 {
 		c.scheduledTenants = slices.DeleteFunc(c.scheduledTenants, func(o *tenant) bool { return o == x })
@@ -53,8 +53,8 @@ func (c *machine) setScheduledStart(x *tenant, paused bool, in time.Duration) {
 	c.recheckEntitlement()
 }
 
-// scheduledTaskCount returns the number of a tenant's tasks for which capacity is reserved: as many as are queued and can run on
-// this machine at once.
+// scheduledTaskCount returns the number of a tenant's tasks for which capacity is reserved: as many as are queued and
+// can run on this machine at once.
 func (c *machine) scheduledTaskCount(x *tenant) uint64 {
 	n := x.maxConcurrent()
 	for k := c.lastResourceIndex(x.terms); k >= resCores && n > 0; k-- {
@@ -86,9 +86,9 @@ func (r *activeRun) endsAfter(at, now time.Duration) bool {
 	return end > at && !r.halted && !r.preempted
 }
 
-// roomBesideScheduled returns how much of resource k a task that starts now may use, given the reservations of scheduled jobs
-// that start before the task ends. It also returns the first of these jobs. left may be negative. Because there may be
-// thousands of scheduled jobs, the search stops as soon as nothing is left.
+// roomBesideScheduled returns how much of resource k a task that starts now may use, given the reservations of
+// scheduled jobs that start before the task ends. It also returns the first of these jobs. left may be negative.
+// Because there may be thousands of scheduled jobs, the search stops as soon as nothing is left.
 func (c *machine) roomBesideScheduled(t *Terms, k int) (left task.Amount, first *tenant) {
 	left = unlimitedAmount
 	for _, x := range c.scheduledTenants {
@@ -109,7 +109,8 @@ func (c *machine) roomBesideScheduled(t *Terms, k int) (left task.Amount, first 
 	return left, first
 }
 
-// expectedFreeAt returns how much of resource k is expected to be free at the given time, counting only the current runs.
+// expectedFreeAt returns how much of resource k is expected to be free at the given time, counting only the current
+// runs.
 func (c *machine) expectedFreeAt(k int, at time.Duration) task.Amount {
 	left := c.resources[k].capacity
 	for _, r := range c.runs {
@@ -140,8 +141,8 @@ func (c *machine) blockingScheduledTenant(t *Terms) *tenant {
 	return nil
 }
 
-// startScheduled starts the tasks of scheduled jobs that are now due. Resources that they still lack are reserved for them,
-// in the order of the jobs.
+// startScheduled starts the tasks of scheduled jobs that are now due. Resources that they still lack are reserved for
+// them, in the order of the jobs.
 func (c *machine) startScheduled() {
 	c.dueTenants = slices.DeleteFunc(c.dueTenants, func(x *tenant) bool { return x.priorityTasks == 0 || !x.hasPendingTasks() })
 	var first []*tenant
@@ -162,7 +163,8 @@ func (c *machine) startScheduled() {
 	}
 }
 
-// returnBlockedBySchedule hands back tasks of other home nodes that cannot start because of a scheduled job's reservation.
+// returnBlockedBySchedule hands back tasks of other home nodes that cannot start because of a scheduled job's
+// reservation.
 func (c *Core) returnBlockedBySchedule() {
 	for _, u := range c.activeUplinks {
 		for _, h := range u.jobList {

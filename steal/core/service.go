@@ -39,7 +39,7 @@ func (w Weight) value() float64 { return float64(cmp.Or(w, 1000)) / 1000 }
 // decayFactor returns the factor by which a measurement has decayed after d.
 func decayFactor(d time.Duration) float64 { return math.Exp(-float64(d) / float64(usageWindow)) }
 
-// A usage records the recent run time of a job's tasks. All three sums decay over usageWindow.
+// A jobUsage records the recent run time of a job's tasks. All three sums decay over usageWindow.
 type jobUsage struct {
 	runSeconds     float64       // run time of the tasks that have ended
 	endedTasks     float64       // number of those tasks
@@ -51,7 +51,7 @@ type jobUsage struct {
 	spawnsChildren  bool    // its calls have spawned children
 
 	account          *tenantAccount // of the job's top-level tenant
-	inAccountList    bool           // the job is in account.holding
+	inAccountList    bool           // the job is in tenantAccount.jobsWithCores
 	invitedAtService Service        // the highest service at which the job has invited thieves
 }
 
@@ -170,8 +170,8 @@ func (c *home) sortByService(sources []taskSource) {
 	}
 }
 
-// sourcesBelowService returns the sources that a conditional offer may have, least served first, and the lowest service among
-// the jobs that are not below the limit.
+// sourcesBelowService returns the sources that a conditional offer may have, least served first, and the lowest service
+// among the jobs that are not below the limit.
 func (c *home) sourcesBelowService(sources []taskSource, limit Service) (below []taskSource, lowest Service) {
 	below = slices.DeleteFunc(c.leastServedFirst(sources), func(s taskSource) bool {
 		service := c.marginalService(s.job)
@@ -200,10 +200,11 @@ func (c *home) orderSources(sources []taskSource, limit Service) (_ []taskSource
 // noteCompetition records that this home node's jobs compete for thieves, with each other or with other home nodes.
 func (c *home) noteCompetition() { c.competingUntil = c.now + victimInfoTTL }
 
-// forbidsPrefetch reports whether the thief gets only as many of a job's tasks as it can start at once. While jobs compete,
-// that holds for tasks of unknown run time and for tasks that are long compared with a round trip. Prefetched tasks
-// would take the thief's next free cores whichever job is behind by then, and would wait at the thief while other nodes
-// could start them. A thief without a free core is making room (offerToUnderserved), and needs a few tasks to divide its cores.
+// forbidsPrefetch reports whether the thief gets only as many of a job's tasks as it can start at once. While jobs
+// compete, that holds for tasks of unknown run time and for tasks that are long compared with a round trip. Prefetched
+// tasks would take the thief's next free cores whichever job is behind by then, and would wait at the thief while other
+// nodes could start them. A thief without a free core is making room (offerToUnderserved), and needs a few tasks to
+// divide its cores.
 func (s *grantBuilder) forbidsPrefetch(j *job, each time.Duration) bool {
 	c := s.core
 	return c.now < c.competingUntil && (j.runTimeUnknown() || s.offer.Cores > 0 && each > maxPrefetchTaskRTTs*(c.rttTo(s.link.peer)+prefetchMargin))

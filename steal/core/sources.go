@@ -8,7 +8,7 @@ import (
 
 // This file iterates over a victim's sources when some of them stand for whole cohorts (cohort.go).
 
-// heldQueuePos is the place of work that is held for another home node. It comes after all jobs of this node.
+// heldQueuePos is the queue position of work that is held for another home node. It comes after all jobs of this node.
 const heldQueuePos = math.MaxUint64
 
 // forMember returns the source for another member of s's cohort, with the tasks as they suit a peer.
@@ -43,7 +43,7 @@ func expandCohorts(list []taskSource, p PeerID) []taskSource {
 	return list
 }
 
-// A sourceWalker fills a share from the sources, in the order that orderSources has given them.
+// A sourceWalker fills a grantBuilder from the sources, in the order that orderSources has given them.
 type sourceWalker struct{ *grantBuilder }
 
 func (w sourceWalker) position(s *taskSource) (*cohort, uint64) { return s.cohort, s.queuePos }
@@ -70,8 +70,8 @@ func (w sourceWalker) visit(s *taskSource) visitResult {
 	return visitSkipCohort
 }
 
-// nextToVisit stops at members that have their own proof of the directory, at the first one that is too young to reclaim
-// cores, which sets an alarm, and at the last one, which may determine the reason that the peer is told.
+// nextToVisit stops at members that have their own proof of the directory, at the first one that is too young to
+// reclaim cores, which sets an alarm, and at the last one, which may determine the reason that the peer is told.
 func (w sourceWalker) nextToVisit(g *cohort, k int) int {
 	next := len(g.members) - 1
 	if young := func(j *job) bool { return w.core.now < j.reclaim.waitingSince+oversubscribeDelay }; k > 0 && !young(g.members[k-1]) {
@@ -85,11 +85,11 @@ func (w sourceWalker) nextToVisit(g *cohort, k int) int {
 	return next
 }
 
-// A grantStage records how far share.take has got with a source.
+// A grantStage records how far grantBuilder.addFromSource has got with a source.
 type grantStage uint8
 
 const (
-	checkedTerms grantStage = iota // whether the peer can run such tasks at all
-	checkedRoom                    // whether the offer has room for them, and whether they should move
-	checkedTasks                   // which tasks of the job may go
+	checkedTerms grantStage = iota // it checked whether the peer can run such tasks at all
+	checkedRoom                    // it checked whether the offer has room for them, and whether they should move
+	checkedTasks                   // it checked which tasks of the job may go
 )

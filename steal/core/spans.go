@@ -92,8 +92,8 @@ func (m *Spans[V]) replace(s Span, with ...Stretch[V]) {
 	}
 }
 
-// replaceInBlock replaces the contents of s in block b with at most one stretch. It returns the new block and the change in
-// its number of indices, which wraps around modulo 2^64 if the block has shrunk.
+// replaceInBlock replaces the contents of s in block b with at most one stretch. It returns the new block and the
+// change in its number of indices, which wraps around modulo 2^64 if the block has shrunk.
 func replaceInBlock[V comparable](b []Stretch[V], s Span, with []Stretch[V]) (_ []Stretch[V], grown uint64) {
 	from := searchStretch(b, s.Lo)
 	to := from

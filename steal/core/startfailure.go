@@ -7,69 +7,74 @@ import (
 	"time"
 )
 
-// This file is the home's part in dealing with nodes that lack what a job's tasks need: the program, or the directory. A task that
-// could not start (Exception.Smell) has done nothing. Home tries it on other nodes, on each once, and keeps the rest of the job away
-// from the node that could not start it. When no other node is left, the task's last failure is its outcome.
+// This file is the home node's side of handling nodes that lack a job's program or directory. A task that failed to
+// start (Exception.Smell) has had no effects. The home node tries it once on each other node, and keeps the rest of the
+// job away from the node that failed. When no node is left, the last failure becomes the task's outcome.
 //
-// A node that has run other commands of the job has the program. An exit code of 126 or 127 without a reason is the command's own there.
+// A node that has run other commands of the job evidently has the program. On such a node, an exit code of 126 or 127
+// without a reason is treated as the command's own result.
 //
-// Each grant names the nodes that are not to start its tasks (Part.Not). What holders do about it is in handback.go.
+// Each grant lists the nodes that must not start its tasks (Part.Not). The holder's side is in handback.go, and the
+// search for another node in othernodes.go.
 
-// startFailures is what a home knows about where tasks of a job could not start.
+// startFailures records the nodes on which tasks of a job failed to start, and the resulting restrictions.
 type startFailures struct {
-	capableNodes   map[PeerID]bool               // nodes that have run tasks of the job
-	byReason       map[string][]nodeStartFailure // by the node's reason; empty: the command has ended with 126 or 127 and nothing says that it was not found
-	firstFailureAt time.Duration                 // the first of them
+	capableNodes map[PeerID]bool // nodes that have run tasks of the job
+	// byReason groups the failures by the node's reason. An empty reason means that the command exited with 126 or 127,
+	// and nothing indicates that it was not found.
+	byReason       map[string][]nodeStartFailure
+	firstFailureAt time.Duration // when the first failure was recorded
 	triedTasks     map[uint64]*triedTask
-	nextCheckAt    time.Duration // before then many tried tasks are not checked again
-	scanCursor     uint64        // where strays continues
+	nextCheckAt    time.Duration // limits the rate of rechecks if there are many tried tasks
+	scanCursor     uint64        // the task index at which tasksForOtherNodes continues
 
-	usesStartExitCodes bool     // commands of the job end with 126 or 127 by themselves
-	forceStart         bool     // a node that has run some has forgotten that, and hands tasks back: grants tell it to start them
-	avoidsLocalNode    bool     // tasks do not start on this machine, and may on another
-	avoidedNodes       []PeerID // nodes that tasks keep away from which have not been tried
-	allNodesFailed     bool     // no node is left for tasks that have not been tried: they start anywhere
+	usesStartExitCodes bool     // the job's commands themselves exit with 126 or 127
+	forceStart         bool     // a capable node has handed tasks back as unstartable, so grants set Part.Anyway
+	avoidsLocalNode    bool     // tasks failed to start on this node, and may succeed on another
+	avoidedNodes       []PeerID // nodes to which untried tasks are not granted
+	allNodesFailed     bool     // no suitable node is left, so untried tasks may start on any node
 
-	originWaits map[uint64]string // what tasks need that only the machine has from which their files come (origin.go)
+	originWaits map[uint64]string // reasons of the tasks that wait for the submitting machine (origin.go)
 
-	returnedHomeCount int           // tasks that needed their home at other nodes, since one has run there
-	stayHomeUntil     time.Duration // others of the job probably need it, too: before then none leaves
+	returnedHomeCount int           // tasks that had to return to the home node since one last succeeded on a peer
+	stayHomeUntil     time.Duration // no task is granted before then, because it would probably return too
 }
 
-// A lack is a node that could not start tasks.
+// A nodeStartFailure records that a node failed to start tasks of a job.
 type nodeStartFailure struct {
 	node         PeerID
-	firstTask    uint64 // the first of them
-	hasMoreTasks bool   // there was another
+	firstTask    uint64 // index of the first task that failed
+	hasMoreTasks bool   // another task failed too
 }
 
-// triedTask is a task that could not start somewhere, and has no outcome yet.
+// A triedTask is a task that failed to start on some node and has no outcome yet.
 type triedTask struct {
-	failedNodes []PeerID // where it was tried
-	lastReason  string   // the last node's reason
-	repeatCount int      // how often it came back to one of them, by way of a middle that does not have this list
-	lastFailure Commit   // its last failure
+	failedNodes []PeerID // the nodes on which it failed
+	lastReason  string   // the reason that the last node gave
+	repeatCount int      // repeated failures on these nodes, caused by middles that lack the list
+	lastFailure Commit   // committed if no other node can start the task
 
-	outcomeDiscarded bool // it has had an outcome, which its owner has discarded (rerun.go)
+	outcomeDiscarded bool // the owner has discarded an outcome of the task (rerun.go)
 }
 
 const (
-	// otherNodeTimeout bounds how long tasks wait for busy nodes that may be able to run them, while none has run any of the job. So a
-	// misspelt program fails soon.
+	// otherNodeTimeout limits how long tasks wait for busy nodes that may be able to run them, as long as none of these
+	// nodes has run a task of the job. A misspelt program name therefore fails soon.
 	otherNodeTimeout = 10 * time.Second
 	maxRepeatedTries = 3
-	// maxTriedCheckedAtOnce tasks are checked every triedRecheckInterval, not whenever one more could not start.
+	// maxTriedCheckedAtOnce is the most tried tasks that are rechecked after every new failure. If a job has more, they
+	// are rechecked only every triedRecheckInterval.
 	maxTriedCheckedAtOnce   = 64
-	busyPeerRecheckInterval = time.Second // tasks that wait for devices of other nodes are checked so often
+	busyPeerRecheckInterval = time.Second // for tasks that wait for devices on other nodes
 	triedRecheckInterval    = 100 * time.Millisecond
 )
 
-// noneStarted reports whether none of the tasks could start.
+// noneStarted reports whether all tasks of the outcome failed to start.
 func (o *Outcome) noneStarted() bool {
 	return uint64(len(o.Exceptions)) == o.Len() && !slices.ContainsFunc(o.Exceptions, func(x Exception) bool { return !x.Smell })
 }
 
-// recordSuccessfulStart records that tasks of a job have run on a node.
+// recordSuccessfulStart records that the node which produced an outcome is able to run the job's tasks.
 func (j *job) recordSuccessfulStart(o *Outcome) {
 	m, at := &j.failures, j.hostOf(o)
 	if at != j.cfg.ID && !(j.terms.Carries && j.terms.Receipts) { // otherwise the outcome may still be discarded: see handleOwnerReceipt
@@ -87,37 +92,44 @@ func (j *job) recordSuccessfulStart(o *Outcome) {
 	}
 }
 
-// Undescribed begins the reason of a task that did not start since its description could not be fetched. That does not depend on the
-// node's programs: only this task keeps away from the node.
+// Undescribed is the prefix of the failure reason if a task did not start because its description could not be fetched.
+// That says nothing about the node's programs, so only this task avoids the node afterwards.
 const Undescribed = "what the task is cannot be had"
 
-// NoRoom begins the reason of a task that did not start since a node has no room for its files. It may have room for those of others.
+// NoRoom is the prefix of the failure reason if a task did not start because the node has no room for its files. The
+// node may still have room for the files of other tasks.
 const NoRoom = "no room for the files of the task"
 
-// AtHome begins the reason of a task that has to run on its home's machine, since it needs something that stays there. It has done nothing elsewhere.
+// AtHome is the prefix of the failure reason if a task must run on its home node's machine, because it needs something
+// that cannot be moved. The failed attempt has had no effects.
 const AtHome = "it needs what only its home has"
 
+// isFetchFailure reports whether a failure reason says that the task's description could not be fetched.
 func isFetchFailure(why string) bool { return strings.HasPrefix(why, Undescribed) }
 
-// isTaskSpecific reports whether a task did not start for a reason that does not keep others away from the node.
+// isTaskSpecific reports whether a reason for a failed start concerns only that task, so that the job's other tasks
+// need not avoid the node.
 func isTaskSpecific(why string) bool {
 	return isFetchFailure(why) || strings.HasPrefix(why, NoRoom) || strings.HasPrefix(why, AtHome)
 }
 
-// failedForTaskReasons reports whether none of the tasks could start for such a reason.
+// failedForTaskReasons reports whether all tasks of the outcome failed to start for task-specific reasons.
 func (o *Outcome) failedForTaskReasons() bool {
 	return o.noneStarted() && !slices.ContainsFunc(o.Exceptions, func(x Exception) bool { return !isTaskSpecific(x.Reason) })
 }
 
-// hostOf returns the node that ran something.
+// hostOf returns the node that produced an outcome. An empty Host means this node.
 func (c *stepContext) hostOf(o *Outcome) PeerID {
 	return cmp.Or(o.Host, c.cfg.ID)
 }
 
-// retryOnOtherNode records that a task could not start where it was tried, and reports whether it may on another node.
+// retryOnOtherNode records that a task failed to start, and reports whether it will be tried on another node. If it
+// returns false, the caller counts the failure as usual.
 func (c *Core) retryOnOtherNode(j *job, o *Outcome, x *Exception) bool {
 	m, at := &j.failures, c.hostOf(o)
-	if j.terms.Origin && strings.HasPrefix(x.Reason, AtHome) { // the home passes it on to the machine that has the files, or it waits for that
+	// The task needs the submitting machine. The home node runs it through that machine, or withholds it until that
+	// machine is reachable.
+	if j.terms.Origin && strings.HasPrefix(x.Reason, AtHome) {
 		if waits := j.withholdForOrigin(x); waits || at == c.cfg.ID {
 			return waits
 		}
@@ -162,7 +174,7 @@ func (c *Core) retryOnOtherNode(j *job, o *Outcome, x *Exception) bool {
 	return true
 }
 
-// releaseRetainedOutput releases what a task printed where it was tried last.
+// releaseRetainedOutput tells the driver to discard the output of the task's last failed start.
 func (c *stepContext) releaseRetainedOutput(t *triedTask) {
 	if t.lastFailure.Piece.Len() > 0 {
 		c.emit(Retain{Piece: t.lastFailure.Piece, Over: true})
@@ -170,11 +182,11 @@ func (c *stepContext) releaseRetainedOutput(t *triedTask) {
 }
 
 const (
-	maxFailureReasons = 4096 // reasons are remembered: for others each task is tried on each node
-	maxExcludedNodes  = 256  // nodes are named in a grant
+	maxFailureReasons = 4096 // distinct reasons per job; beyond the limit, each task is tried on each node
+	maxExcludedNodes  = 256  // excluded nodes that a grant lists
 )
 
-// recordStartFailure records that a node could not start a task.
+// recordStartFailure records that the node at failed to start task i, for the given reason.
 func (j *job) recordStartFailure(at PeerID, why string, i uint64) {
 	m := &j.failures
 	if len(m.byReason) == 0 {
@@ -191,7 +203,8 @@ func (j *job) recordStartFailure(at PeerID, why string, i uint64) {
 	j.recheckPlacement()
 }
 
-// incapableNodes lists the nodes that could not start a task, and have run none.
+// incapableNodes returns the nodes that have failed to start a task of the job and have never run one. Failures for
+// task-specific reasons do not count.
 func (m *startFailures) incapableNodes() (nodes []PeerID) {
 	for why, alike := range m.byReason {
 		for _, l := range alike {
@@ -204,8 +217,9 @@ func (m *startFailures) incapableNodes() (nodes []PeerID) {
 	return nodes
 }
 
-// excludedForTried lists the nodes that a tried task keeps away from: where it was tried, and where others could not start for the same
-// reason. Without a reason one other is not enough: it may have been that task's own exit code.
+// excludedForTried returns the nodes that a tried task avoids: those on which it failed, and those on which other tasks
+// failed for the same reason. If there is no reason, more than one task must have failed on such a node, because a
+// single exit code may have been that command's own.
 func (m *startFailures) excludedForTried(t *triedTask) []PeerID {
 	nodes := slices.Clone(t.failedNodes)
 	for _, l := range m.byReason[t.lastReason] {
@@ -216,7 +230,8 @@ func (m *startFailures) excludedForTried(t *triedTask) []PeerID {
 	return nodes
 }
 
-// excludedForTask lists the nodes that a task keeps away from. anyway: other nodes start it whatever they could not start before.
+// excludedForTask returns the nodes that task i avoids. If anyway is set, all other nodes must try to start it, even if
+// they failed to start earlier tasks of the job.
 func (m *startFailures) excludedForTask(i uint64) (nodes []PeerID, anyway bool) {
 	if t := m.triedTasks[i]; t != nil {
 		nodes = m.excludedForTried(t)
@@ -225,16 +240,16 @@ func (m *startFailures) excludedForTask(i uint64) (nodes []PeerID, anyway bool) 
 	return m.avoidedNodes[:min(len(m.avoidedNodes), maxExcludedNodes)], m.allNodesFailed || m.usesStartExitCodes || m.forceStart
 }
 
-// needsHome reports whether a task may start only on its home's machine.
+// needsHome reports whether the task can run only on its home node's machine.
 func (t *triedTask) needsHome() bool { return strings.HasPrefix(t.lastReason, AtHome) }
 
-// excludesPeer reports whether a tried task keeps away from a peer.
+// excludesPeer reports whether a tried task must not be granted to p.
 func (m *startFailures) excludesPeer(t *triedTask, p PeerID) bool {
 	return t.needsHome() || slices.Contains(m.excludedForTried(t), p)
 }
 
-// reopen marks a job as unfinished again. Its list of nodes to avoid was not kept up to date while it was done, and could
-// otherwise bar its new tasks from every node for ever.
+// reopen marks a job as unfinished again. Its list of nodes to avoid was not kept up to date while it was done, and
+// could otherwise bar its new tasks from every node for ever.
 func (j *job) reopen() {
 	if j.done && len(j.failures.byReason) > 0 {
 		j.recheckPlacement()
@@ -242,7 +257,8 @@ func (j *job) reopen() {
 	j.done = false
 }
 
-// untriedPrefix returns the first part of a span that has been tried nowhere, or its first task.
+// untriedPrefix returns the longest prefix of s that contains no tried task. If the first task of s is a tried task, it
+// returns that task alone.
 func (m *startFailures) untriedPrefix(s Span) Span {
 	if m.triedTasks[s.Lo] != nil {
 		return Span{s.Lo, s.Lo + 1}
@@ -253,7 +269,7 @@ func (m *startFailures) untriedPrefix(s Span) Span {
 	return s
 }
 
-// forgetTried forgets where tasks were tried that have their outcome now.
+// forgetTried deletes the records of failed starts for the tasks of p, which now have an outcome.
 func (j *job) forgetTried(p Piece) {
 	for _, i := range j.failures.triedTasksIn(p.Span) {
 		j.releaseRetainedOutput(j.failures.triedTasks[i])
@@ -261,7 +277,7 @@ func (j *job) forgetTried(p Piece) {
 	}
 }
 
-// triedTasksIn lists the tasks of a span that were tried, in order.
+// triedTasksIn returns the indices of the tried tasks in s, in ascending order.
 func (m *startFailures) triedTasksIn(s Span) (all []uint64) {
 	if s.Len() <= uint64(len(m.triedTasks)) {
 		for i := s.Lo; i < s.Hi; i++ {
@@ -280,7 +296,8 @@ func (m *startFailures) triedTasksIn(s Span) (all []uint64) {
 	return all
 }
 
-// excludedNodes lists the nodes that a granted task is not to start on, since it could not; none for most tasks.
+// excludedNodes returns the nodes that a local or held task avoids because of failed starts. For most tasks the list is
+// empty.
 func (c *Core) excludedNodes(id JobID, i uint64) []PeerID {
 	if j := c.jobs[id]; j != nil {
 		if t := j.failures.triedTasks[i]; t != nil {
@@ -298,7 +315,7 @@ func (c *Core) excludedNodes(id JobID, i uint64) []PeerID {
 	return nil
 }
 
-// taskExcludesPeer reports whether a task is not to go to a peer any more, where it could not start.
+// taskExcludesPeer reports whether task i has failed to start and must not be granted to p.
 func (m *startFailures) taskExcludesPeer(i uint64, p PeerID) bool {
 	t := m.triedTasks[i]
 	return t != nil && m.excludesPeer(t, p)

@@ -83,8 +83,8 @@ type GivenCount struct {
 	Ran           time.Duration
 }
 
-// outcomeCounts holds a GivenCount for each pair of peer and home node. Beyond maxOutcomeCounts, the least recently updated entries are
-// merged into one.
+// outcomeCounts holds a GivenCount for each pair of peer and home node. Beyond maxOutcomeCounts, the least recently
+// updated entries are merged into one.
 type outcomeCounts struct {
 	byKey       map[outcomeCountKey]*outcomeCount
 	updateCount uint64
@@ -94,7 +94,7 @@ type outcomeCountKey struct{ peer, home PeerID }
 
 type outcomeCount struct {
 	GivenCount
-	lastUpdate uint64 // value of given.turns at the last update
+	lastUpdate uint64 // value of outcomeCounts.updateCount at the last update
 }
 
 const maxOutcomeCounts = 1024

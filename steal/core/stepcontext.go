@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A moment is the state that all parts of a Core share: the configuration, the time and effects of the current step,
-// and the checks that are pending.
+// A stepContext is the state that all parts of a Core share: the configuration, the time and effects of the current
+// step, and the checks that are pending.
 type stepContext struct {
 	cfg        Config
 	now        time.Duration
@@ -18,8 +18,8 @@ type stepContext struct {
 	estimator  runTimeEstimator // run time estimates
 	lag        lagMeter
 
-	offerRecheck       recheck // when to answer the pending offers; see serve
-	placementRecheck   recheck // when to recheck tasks that wait for another node; see reconsider
+	offerRecheck       recheck // when to answer the pending offers; see serveOffers
+	placementRecheck   recheck // when to recheck tasks that wait for another node; see recheckStartFailures
 	entitlementChecked bool    // startEntitled found no waiting tenant, and no task has arrived, started or ended since
 }
 
@@ -30,7 +30,7 @@ func newStepContext(cfg Config, now time.Duration) *stepContext {
 	return m
 }
 
-// An again schedules a recheck of something that is waiting. Checks cost time and find nothing unless the state has
+// A recheck schedules a recheck of something that is waiting. Checks cost time and find nothing unless the state has
 // changed, so they run only on request.
 type recheck struct {
 	inThisStep bool          // check in this step
@@ -43,8 +43,8 @@ func (c *stepContext) serveOffersSoon() { c.offerRecheck.inThisStep = true }
 // serveOffersAt schedules the pending offers to be answered at the given time, when some obstacle to a grant expires.
 func (c *stepContext) serveOffersAt(at time.Duration) { c.scheduleRecheck(&c.offerRecheck, at) }
 
-// recheckPlacement schedules a check, in this step, of the tasks that wait for another node. It is called when a suitable
-// node may have appeared or disappeared.
+// recheckPlacement schedules a check, in this step, of the tasks that wait for another node. It is called when a
+// suitable node may have appeared or disappeared.
 func (c *stepContext) recheckPlacement() { c.placementRecheck.inThisStep = true }
 
 // recheckPlacementAt is like recheckPlacement, but schedules the check for the given time.
@@ -57,8 +57,8 @@ func (c *stepContext) scheduleRecheck(a *recheck, at time.Duration) {
 	c.wakeAt(at)
 }
 
-// recheckEntitlement makes the machine check again for tenants that wait for their share. It is called when a task arrives, becomes
-// able to start, or ends.
+// recheckEntitlement makes the machine check again for tenants that wait for their share. It is called when a task
+// arrives, becomes able to start, or ends.
 func (c *stepContext) recheckEntitlement() { c.entitlementChecked = false }
 
 // consumeRecheck reports whether the check a is due in this step, and clears the request if so.
@@ -72,7 +72,8 @@ func (c *stepContext) consumeRecheck(a *recheck) bool {
 // step look late.
 func (c *stepContext) wakeAt(t time.Duration) { c.nextTickAt = min(c.nextTickAt, max(t, c.now)) }
 
-// consumeDeadline reports whether the time *at has arrived, and if so resets it to never. Otherwise it sets an alarm for *at.
+// consumeDeadline reports whether the time *at has arrived, and if so resets it to never. Otherwise it sets an alarm
+// for *at.
 func (c *stepContext) consumeDeadline(at *time.Duration) bool {
 	if c.now < *at {
 		c.wakeAt(*at)

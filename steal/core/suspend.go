@@ -33,12 +33,13 @@ const (
 	maxSuspendTime = 24 * time.Hour
 	// probeInterval is the interval between probes of a silent home node. Several probes fit into one lease.
 	probeInterval = 2 * time.Second
-	// suspendLane is the lane for commands that can be suspended. It expires no earlier than lane 0. No grantor uses this
-	// number.
+	// suspendLane is the lane for commands that can be suspended. It expires no earlier than lane 0. No grantor uses
+	// this number.
 	suspendLane = math.MaxUint32
 )
 
-// suspendsOnExpiry reports whether the commands of a job held from u are suspended instead of killed when their lease expires.
+// suspendsOnExpiry reports whether the commands of a job held from u are suspended instead of killed when their lease
+// expires.
 func (u *uplink) suspendsOnExpiry(h *heldJob) bool {
 	return h.terms.Sleep && h.terms.needsFencing() && h.id.Home == u.peer
 }
@@ -89,8 +90,8 @@ func (u *uplink) endLane(l *leaseLane) {
 	u.lendSuspendedCores(l, true)
 }
 
-// lendSuspendedCores makes the cores of the sleep lane's commands count as free if on is set, and as used otherwise. It ignores
-// other lanes.
+// lendSuspendedCores makes the cores of the sleep lane's commands count as free if on is set, and as used otherwise. It
+// ignores other lanes.
 func (u *uplink) lendSuspendedCores(l *leaseLane, on bool) {
 	if l.leashKey == 0 || l != u.lanes[suspendLane] {
 		return

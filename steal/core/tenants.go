@@ -14,8 +14,8 @@ import (
 // an undeclared tenant (Terms.As) is placed under that name within the first or second group. Among the remaining work
 // for peers, all home nodes have equal weight. Nice values apply only within a tenant.
 //
-// A run costs its run time multiplied by its largest share of any resource (resources.go). The estimated cost is charged
-// when the run starts, and corrected when it ends. One home node's single task therefore does not wait behind a
+// A run costs its run time multiplied by its largest share of any resource (resources.go). The estimated cost is
+// charged when the run starts, and corrected when it ends. One home node's single task therefore does not wait behind a
 // thousand tasks of another.
 
 // A tenant is a leaf of the fair-share tree: a local job, or the tasks of a job that are held from one grantor.
@@ -42,8 +42,8 @@ type tenant struct {
 	lastRunTime  time.Duration // how long that run took
 }
 
-// tenantTree is the fair-share tree. A tenant that wants a core but cannot use one now, because its lease has expired or
-// its task needs too many cores, is set aside until the next step.
+// tenantTree is the fair-share tree. A tenant that wants a core but cannot use one now, because its lease has expired
+// or its task needs too many cores, is set aside until the next step.
 type tenantTree struct {
 	queue      *fair.Queue
 	localGroup *fair.Group
@@ -67,8 +67,8 @@ func (c *machine) initTenants() {
 	c.updateTreeCapacity()
 }
 
-// amountsByResource converts needs to a list indexed by resource, using other for resources that needs does not mention. It
-// ignores needs for resources that this node does not have.
+// amountsByResource converts needs to a list indexed by resource, using other for resources that needs does not
+// mention. It ignores needs for resources that this node does not have.
 func (c *machine) amountsByResource(needs []task.Need, other int64) (all []int64) {
 	for k := range c.resources {
 		n := other
@@ -82,7 +82,8 @@ func (c *machine) amountsByResource(needs []task.Need, other int64) (all []int64
 	return all
 }
 
-// updateTreeCapacity passes the machine's capacity to the tenant tree, and warns once if the tenants' minimums exceed it.
+// updateTreeCapacity passes the machine's capacity to the tenant tree, and warns once if the tenants' minimums exceed
+// it.
 func (c *machine) updateTreeCapacity() {
 	var has []int64
 	for k := range c.resources {
@@ -101,7 +102,7 @@ func (c *machine) updateTreeCapacity() {
 	}
 }
 
-// newTenant initializes x as the tenant of a job and returns it. x is a field of its claimant, so that both take one
+// newTenant initializes x as the tenant of a job and returns it. x is a field of its tenantWork, so that both take one
 // allocation.
 func (c *machine) newTenant(x *tenant, by tenantWork, id JobID, t *Terms) *tenant {
 	*x = tenant{tenantWork: by, jobID: id, terms: t, isLocal: id.Home == c.cfg.ID}
@@ -121,8 +122,8 @@ func (c *machine) newTenant(x *tenant, by tenantWork, id JobID, t *Terms) *tenan
 	return x
 }
 
-// tenantGroup returns the group of a job in the tenant tree. In a peer's job, task.OwnTenant is an ordinary tenant name and
-// does not mean this node's own work.
+// tenantGroup returns the group of a job in the tenant tree. In a peer's job, task.OwnTenant is an ordinary tenant name
+// and does not mean this node's own work.
 func (c *machine) tenantGroup(home PeerID, t *Terms) *fair.Group {
 	all := &c.tenants
 	top, _, _ := strings.Cut(t.As, "/")
@@ -219,9 +220,9 @@ func (c *machine) startNextTask(x *tenant) (started, waiting bool) {
 	return started, !started && x.isBlockedOnRoom()
 }
 
-// chargeRun charges a new run's estimated cost to the tenant that dispatch is starting. Each second costs the machine's cores
-// multiplied by the task's largest share of any resource. Tenants with different needs thus get equal shares of the
-// resource that each needs most (dominant resource fairness: Ghodsi et al., NSDI 2011).
+// chargeRun charges a new run's estimated cost to the tenant that dispatch is starting. Each second costs the machine's
+// cores multiplied by the task's largest share of any resource. Tenants with different needs thus get equal shares of
+// the resource that each needs most (dominant resource fairness: Ghodsi et al., NSDI 2011).
 func (c *machine) chargeRun(r *activeRun, p Piece, t *Terms) {
 	if c.chargedTenant == nil {
 		return
@@ -261,8 +262,8 @@ func (r *activeRun) turnCost(ran time.Duration) time.Duration {
 	return time.Duration(float64(max(0, ran-r.chargedTime)) * r.costPerSecond)
 }
 
-// updateDemand stops a tenant from competing for a share once it has no waiting tasks, because it would otherwise reduce the
-// shares of other tenants. x may be nil.
+// updateDemand stops a tenant from competing for a share once it has no waiting tasks, because it would otherwise
+// reduce the shares of other tenants. x may be nil.
 func (x *tenant) updateDemand() {
 	if x != nil && x.leaf.Want() && !x.hasTasks() {
 		x.leaf.SetWant(false)

@@ -2,10 +2,10 @@ package core
 
 import "github.com/filchsched/filch/exec/task"
 
-// This file presents waiting work, both local jobs and tasks held for other home nodes, to the machine. See claimant
-// and board.
+// This file presents waiting work, both local jobs and tasks held for other home nodes, to the machine. See tenantWork
+// and workProvider.
 
-// localWork is the claimant for a local job.
+// localWork is the tenantWork of a local job.
 type localWork struct {
 	tenant tenant
 	core   *Core
@@ -24,7 +24,8 @@ func (w *localWork) isBlockedOnRoom() bool {
 	return w.hasPendingTasks() && !w.job.failures.avoidsLocalNode && !w.core.isCordonedFor(&w.job.terms) && w.core.localExclusionReason(&w.job.terms) == ""
 }
 
-// maxConcurrent returns the number of queued tasks, limited by the job's terms, its ceilings and the resources in Config.Has.
+// maxConcurrent returns the number of queued tasks, limited by the job's terms, its ceilings and the resources in
+// Config.Has.
 func (w *localWork) maxConcurrent() uint64 {
 	c, j, t := w.core, w.job, &w.job.terms
 	n := j.queue.Len()
@@ -51,7 +52,7 @@ func (w *localWork) pendingStartAsks() int   { return 0 }
 func (w *localWork) hasAllowedSuspect() bool { return false }
 func (w *localWork) onReserve()              { w.job.leaveCohort() }
 
-// heldWork is the claimant for the tasks of one job that are held from one grantor.
+// heldWork is the tenantWork of the tasks of one job that are held from one grantor.
 type heldWork struct {
 	tenant tenant
 	core   *Core
@@ -67,9 +68,9 @@ func (w *heldWork) onReserve()              {}
 func (w *heldWork) pendingStartAsks() int   { return w.held.pendingStartAsks }
 func (w *heldWork) hasAllowedSuspect() bool { return w.held.hasAllowedSuspect() }
 
-// isReadyToStart reports whether a waiting task has a valid lease. A suspect counts while its home node is being asked, because
-// the home node charges the start when it answers. If it does not answer, the channel is closed or the held tasks are
-// dropped.
+// isReadyToStart reports whether a waiting task has a valid lease. A suspect counts while its home node is being asked,
+// because the home node charges the start when it answers. If it does not answer, the channel is closed or the held
+// tasks are dropped.
 func (w *heldWork) isReadyToStart() bool {
 	for _, q := range w.held.unstartedSlots() {
 		if w.core.hasLeaseToStart(w.held, q) && (!q.suspect || q.flags&slotStartAllowed != 0 || w.uplink.state == linkOpen) {
@@ -93,14 +94,14 @@ func (c *holder) waitingHeldTenants() (all []*tenant) {
 	return all
 }
 
-// callOverdueDelay is how long a held call waits before it may start out of turn. Calls that were fetched ahead normally
-// start sooner.
+// callOverdueDelay is how long a held call waits before it may start out of turn. Calls that were fetched ahead
+// normally start sooner.
 const callOverdueDelay = 3 * prefetchHorizon
 
-// startOwedCall starts a call of another home node out of turn, if it has waited for callOverdueDelay and its job is owed a
-// core. The tenant tree charges a long task when it ends, even for time in which no other tenant wanted the core, so a
-// tenant can be far in debt. A command would then oversubscribe the cores (oversubscribe.go), but a call needs a free
-// worker. Its home node cannot help either, because it counts the waiting call as served.
+// startOwedCall starts a call of another home node out of turn, if it has waited for callOverdueDelay and its job is
+// owed a core. The tenant tree charges a long task when it ends, even for time in which no other tenant wanted the
+// core, so a tenant can be far in debt. A command would then oversubscribe the cores (oversubscribe.go), but a call
+// needs a free worker. Its home node cannot help either, because it counts the waiting call as served.
 func (c *Core) startOwedCall() bool {
 	for _, u := range c.activeUplinks {
 		for _, h := range u.jobList {

@@ -8,62 +8,62 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// A thief looks for work at other nodes.
+// A thief holds the state of this node's search for work on other nodes.
 type thief struct {
-	lifelineOfferBusy bool // no core was free when the standing offer was laid
+	lifelineOfferBusy bool // no core was free when the standing offer was placed
 	victims           []victimInfo
 	backoffs          []peerBackoff
 
-	lastOfferNumber        uint64 // sent
-	currentVictim          PeerID
-	workSource             PeerID // the peer whose work is wanted
-	lastVictim             PeerID // the peer that gave us work last, of what lastStealSource has, at lastStealAt
-	lastStealSource        PeerID
-	lastStealDepth         uint8
-	lastStealAt            time.Duration
+	lastOfferNumber        uint64        // number of the most recent offer
+	currentVictim          PeerID        // the peer that is being asked now, or empty
+	workSource             PeerID        // the peer that has the wanted work; currentVictim may be a relay to it
+	lastVictim             PeerID        // the peer that last granted a steal request
+	lastStealSource        PeerID        // workSource of that request
+	lastStealDepth         uint8         // lease depth of the tasks that it brought
+	lastStealAt            time.Duration // when that grant arrived
 	currentHome            PeerID        // the home node that granted tasks last
-	serviceLimit           Service       // of the conditional offer that is out or has just been declined
+	serviceLimit           Service       // limit of the conditional offer that is pending or was just declined
 	nextUnderservedOfferAt time.Duration // offerToUnderserved does nothing before this time
 	lastStrangerOfferAt    time.Duration // when a stranger last got a conditional offer; 0 if none did
-	conditionalMisses      int           // conditional offers in a row that found no work
-	switchedHomeUntil      time.Duration // until then it counts as having moved between home nodes recently
+	conditionalMisses      int           // consecutive conditional offers that found no work
+	switchedHomeUntil      time.Duration // until then, the thief counts as having switched home nodes recently
 	requestSentAt          time.Duration
 	nextStealAt            time.Duration
 	failedTries            int
-	hasRoomSince           time.Duration // since when there is room; never when there is none
+	hasRoomSince           time.Duration // since when this node has had room for tasks; never if it has none
 
 	lifelines     []PeerID
-	lifelineOffer uint64 // the standing offer that is out; 0: none
+	lifelineOffer uint64 // number of the standing offer at the lifelines; 0 if there is none
 	seenNews      []newsKey
 }
 
-// An ask is an offer of ours that lies at a peer.
+// An ownOffer is this node's pending offer at a peer.
 type ownOffer struct {
 	number        uint64
 	standing      bool
 	sent          bool
-	busyTaskLimit uint32 // at most, beside what runs (updateBusyOffer); 0: what slow start allows
+	busyTaskLimit uint32 // for an offer made while all cores are busy, the most tasks to grant; otherwise 0
 }
 
 const (
-	maxStealTries        = 3                // failed tries after which an offer is left at the lifelines
-	stealTimeout         = 2 * time.Second  // for an answer, with the dial
-	victimInfoTTL        = 10 * time.Second // older news of surplus is no reason to ask
+	maxStealTries        = 3                // failed tries before the thief leaves an offer at its lifelines
+	stealTimeout         = 2 * time.Second  // how long to wait for an answer, including the dial
+	victimInfoTTL        = 10 * time.Second // older news of a surplus is no reason to ask a peer
 	minStealBackoff      = 50 * time.Millisecond
 	maxStealBackoffShift = 6
 	maxKnownVictims      = 256
 	maxStealWindow       = 4096
-	prefetchHorizon      = time.Second          // a thief takes what it runs within about this
-	maxSuggestedPeers    = 3                    // peers that a victim without work names
-	prefetchMargin       = 5 * time.Millisecond // it asks while it has still a round trip and this of work,
-	maxPrefetchTaskRTTs  = 64                   // unless a task is so many times longer
-	maxPrefetchPerCore   = 1024                 // tasks per core that are asked for ahead
+	prefetchHorizon      = time.Second          // a thief takes about as much work as it can run in this time
+	maxSuggestedPeers    = 3                    // other peers that a victim without work suggests
+	prefetchMargin       = 5 * time.Millisecond // a thief asks for more when a round trip plus this much work remains
+	maxPrefetchTaskRTTs  = 64                   // tasks that take longer than this many such trips are not prefetched
+	maxPrefetchPerCore   = 1024                 // limit on prefetched tasks per core
 )
 
 func (t *thief) init() { t.hasRoomSince = never }
 
-// roomForTasks returns how many tasks this node could use: free cores, and a little ahead when
-// tasks are short against a round trip.
+// roomForTasks returns how many more tasks this node could use: one for each free core, plus some to prefetch if tasks
+// are short compared with a round trip.
 func (c *Core) roomForTasks() int {
 	if c.noWorkReason() != "" || c.tooManyBlockedRuns() {
 		return 0
@@ -75,7 +75,7 @@ func (c *Core) roomForTasks() int {
 	for j := range c.representativeJobs() {
 		spare := c.allowedTasks(j)
 		if spare == 0 || c.jobExclusionReason(j) != "" || !c.needsOnlyCores(&j.terms) {
-			continue // it takes no core of ours
+			continue // the job will not use a local core now
 		}
 		tasks := min(j.queue.Len(), spare, 1<<30)
 		if room -= int(tasks); room < -c.cores*maxPrefetchPerCore {
@@ -96,8 +96,8 @@ func (c *Core) roomForTasks() int {
 	return max(0, room+ahead)
 }
 
-// coresAllowedForPeers returns how many more cores the ceilings of shares leave to work of other homes: to that without a tenant of its own here, and to each tenant
-// that is declared here.
+// coresAllowedForPeers returns how many more cores the tenants' ceilings allow other home nodes' tasks to use. It sums
+// the allowance of peers' work in general and of each top-level tenant that this node declares.
 func (c *machine) coresAllowedForPeers() task.Amount {
 	if len(c.cfg.Shares) == 0 {
 		return c.resources[resCores].capacity
@@ -112,9 +112,9 @@ func (c *machine) coresAllowedForPeers() task.Amount {
 	return task.Amount(min(left, all))
 }
 
-// prefetchCount returns how many tasks to ask for beyond those that free cores can take: what
-// the cores run in a round trip, and at least one where that would be missed. The window of slow
-// start bounds it, too: many small grants would bring as much, and cost more.
+// prefetchCount returns how many tasks with a run time of each to request beyond the free cores. That is as many as the
+// cores finish in a round trip, plus one, or none if the round trip is negligible next to a task. The slow-start window
+// limits the count too, because many small grants would bring the same tasks at a higher cost.
 func (c *Core) prefetchCount(u *uplink, each time.Duration) int {
 	trip := min(u.rtt, prefetchHorizon/2) + prefetchMargin
 	if each > maxPrefetchTaskRTTs*trip {
@@ -124,8 +124,8 @@ func (c *Core) prefetchCount(u *uplink, each time.Duration) int {
 	return min(c.cores*maxPrefetchPerCore, window, int(time.Duration(c.cores)*trip/each)+1)
 }
 
-// seekWork asks the next victim while there is room, and leaves standing offers after
-// several refusals.
+// seekWork sends a steal request to the next victim while this node has room for tasks. After several failed tries it
+// leaves standing offers at the lifelines instead.
 func (c *Core) seekWork() {
 	if c.noWorkReason() == "" {
 		for _, u := range c.activeUplinks {
@@ -145,7 +145,9 @@ func (c *Core) seekWork() {
 		t.hasRoomSince = c.now
 	}
 	if freed := c.takeFreedFlag(); t.lifelineOffer != 0 && (t.lifelineOfferBusy && c.freeCores() > 0 || freed) {
-		t.withdrawLifelineOffers(c) // it says that no core is free, or no device: a victim with little would keep it
+		// Renew the offer. It still says that no core or device is free, so a victim with little work would not answer
+		// it.
+		t.withdrawLifelineOffers(c)
 		c.placeLifelineOffers()
 	}
 	if t.currentVictim != "" {
@@ -169,7 +171,7 @@ func (c *Core) seekWork() {
 		c.wakeAt(t.nextStealAt)
 	}
 	if kept.tasks > 0 {
-		c.serveOffersSoon() // the waiting peers are answered that there is nothing
+		c.serveOffersSoon() // tell the peers with deferred offers that there is no work
 		c.wakeAt(c.now)
 	}
 	if t.lifelineOffer == 0 && room > 0 && c.lagAllowance() == 0 {
@@ -180,7 +182,7 @@ func (c *Core) seekWork() {
 	}
 }
 
-// offerTo puts an offer at a peer: at once on an open channel, else when it opens.
+// offerTo makes an offer to a peer. It is sent at once if the channel is open, and otherwise when the channel opens.
 func (c *Core) offerTo(p PeerID, standing bool) {
 	u := c.uplinkTo(p)
 	n := c.thief.lifelineOffer
@@ -197,6 +199,7 @@ func (c *Core) offerTo(p PeerID, standing bool) {
 	}
 }
 
+// sendOffer sends the pending offer on an open channel, unless it was already sent or there is no room any more.
 func (c *Core) sendOffer(u *uplink) {
 	if u.offer.busyTaskLimit > 0 && !u.offer.sent {
 		u.offer.sent = true
@@ -218,7 +221,7 @@ func (c *Core) sendOffer(u *uplink) {
 	u.offer.sent = true
 	w := max(u.stealWindow, uint32(max(1, c.freeCores())))
 	if room <= 0 {
-		w = 0 // it is for others
+		w = 0 // the offer is only on behalf of other thieves
 	}
 	o := Offer{N: u.offer.number, Standing: u.offer.standing, Cores: int32(min(c.freeCores(), c.coresAllowedForPeers().Ceil())) + more.cores, Tasks: min(w, uint32(room+c.cores*maxPrefetchPerCore)) + more.tasks,
 		Time: time.Duration(c.cores)*prefetchHorizon + more.work, Memory: c.cfg.Memory, Kinds: c.cfg.Kinds, Labels: c.cfg.Labels, Functions: c.functionHashes, Free: c.offeredResources(u.peer), Below: below}
@@ -228,23 +231,23 @@ func (c *Core) sendOffer(u *uplink) {
 	u.send(o)
 }
 
-// needsLink reports whether the thief needs a channel.
+// needsLink reports whether the channel must stay open because an offer is pending on it.
 func (t *thief) needsLink(u *uplink) bool { return u.offer.number != 0 }
 
-// handleLinkOpened sends the offer that waited for the channel.
+// handleLinkOpened sends an offer that was waiting for the channel to open.
 func (t *thief) handleLinkOpened(c *Core, u *uplink) {
 	if u.offer.number != 0 {
 		c.sendOffer(u)
 	}
 }
 
-// handleLinkClosed handles the end of a channel, and of the offer that lay there: an offer lasts one epoch.
+// handleLinkClosed handles the end of a channel. An offer lasts for one epoch, so the pending offer ends with it.
 func (t *thief) handleLinkClosed(c *Core, u *uplink) {
 	if t.currentVictim == u.peer {
 		t.recordFailedSteal(c, u.peer, reasonNoAnswer)
 	}
 	if t.lifelineOffer != 0 && slices.Contains(t.lifelines, u.peer) {
-		u.offer = ownOffer{number: t.lifelineOffer, standing: true} // laid anew with the next epoch
+		u.offer = ownOffer{number: t.lifelineOffer, standing: true} // sent again in the next epoch
 	}
 }
 
@@ -252,6 +255,7 @@ func (t *thief) handleSilentPeer(c *Core, u *uplink) {
 	t.backOff(c, u.peer, reasonNoAnswer)
 }
 
+// recordFailedSteal records that a request to p brought no tasks, backs off from p, and schedules the next request.
 func (t *thief) recordFailedSteal(c *Core, p PeerID, reason string) {
 	c.steals.recordFailure(p, c.cluster.levelOf(p), reason)
 	t.backOff(c, p, reason)
@@ -262,7 +266,7 @@ func (t *thief) recordFailedSteal(c *Core, p PeerID, reason string) {
 	t.currentVictim = ""
 	t.failedTries++
 	if c.isLargeCluster() {
-		c.serveOffersSoon() // peers that wait for what we would have got are answered
+		c.serveOffersSoon() // answer the offers that were deferred for this request
 	}
 	if t.nextStealAt = c.now; c.lagAllowance() > 0 {
 		t.nextStealAt += c.jitter(c.lagAllowance() / 2)
@@ -270,14 +274,17 @@ func (t *thief) recordFailedSteal(c *Core, p PeerID, reason string) {
 	c.wakeAt(t.nextStealAt)
 }
 
-// handleOfferGranted takes a grant in answer to an offer. stale: the offer was withdrawn.
+// handleOfferGranted updates the thief's state after a grant that answers offer n. It reports whether the offer had
+// already been withdrawn or replaced.
 func (t *thief) handleOfferGranted(c *Core, u *uplink, n uint64, parts []Part, rest time.Duration) (stale bool) {
 	c.serveOffersSoon()
 	if n == 0 {
 		return false
 	}
 	stale = u.offer.number != n
-	if !stale { // the first answer consumes the standing offer wherever it lies; here a question may have taken its place
+	// The first grant consumes the standing offer at all lifelines. That also applies if a steal request had replaced
+	// the standing offer at this peer.
+	if !stale {
 		u.offer = ownOffer{}
 		t.withdrawLifelineOffers(c)
 	}
@@ -292,6 +299,7 @@ func (t *thief) handleOfferGranted(c *Core, u *uplink, n uint64, parts []Part, r
 	return stale
 }
 
+// handleNoWork handles a victim's refusal of a steal request.
 func (t *thief) handleNoWork(c *Core, u *uplink, m *NoWork) {
 	if u.offer.number != m.Offer || u.offer.standing {
 		return
@@ -315,18 +323,19 @@ func (t *thief) handleNoWork(c *Core, u *uplink, m *NoWork) {
 	}
 }
 
-// restoreLifelineOffer restores the standing offer at a lifeline after a question has replaced it.
+// restoreLifelineOffer restores the standing offer at a lifeline after another offer has temporarily replaced it.
 func (t *thief) restoreLifelineOffer(c *Core, u *uplink) {
 	if t.lifelineOffer != 0 && u.offer.number == 0 && slices.Contains(t.lifelines, u.peer) {
 		c.offerTo(u.peer, true)
 	}
 }
 
-// growStealWindow opens the window: as many tasks more may be asked for as have ended.
+// growStealWindow implements slow start: after n tasks have finished, the thief may request n more at a time.
 func (u *uplink) growStealWindow(n uint64) {
 	u.stealWindow = min(maxStealWindow, u.stealWindow+uint32(min(n, maxStealWindow)))
 }
 
+// checkStealTimeout withdraws a steal request that has not been answered in time, and counts it as failed.
 func (c *Core) checkStealTimeout() {
 	t := &c.thief
 	if t.currentVictim == "" {

@@ -18,8 +18,8 @@ type Histogram struct {
 	Sum    time.Duration
 }
 
-// histogramBounds ranges from the duration of a function call to that of a long command. It has three buckets per decade at the
-// low end, where most samples fall.
+// histogramBounds ranges from the duration of a function call to that of a long command. It has three buckets per
+// decade at the low end, where most samples fall.
 var histogramBounds = [...]time.Duration{
 	100 * time.Microsecond, 200 * time.Microsecond, 500 * time.Microsecond,
 	time.Millisecond, 2 * time.Millisecond, 5 * time.Millisecond,

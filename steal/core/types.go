@@ -76,7 +76,7 @@ type Terms struct {
 	Here       uint32     // limit on tasks running at once on the home node; 0 means no limit
 	Over       bool       // start up to Here tasks on the home node even if it has fewer cores
 	Receipts   bool       // acknowledge an outcome only once the job's owner has it; see Kept
-	Carries    bool       // with Receipts: outcomes include files, and Kept means they are in place; see job.places
+	Carries    bool       // with Receipts: outcomes include files, and Kept means they are in place; see job.concurrentTasks
 	Sleep      bool       // suspend commands when their lease expires, until the home node is back (suspend.go)
 	Child      bool       // running tasks may be waiting for these tasks, so they start first (blocked.go)
 	As         string     // path of the tenant; empty means the default tenant of the job's home node
@@ -124,8 +124,8 @@ type Dir struct {
 // String returns only the path, so that the secret is never printed.
 func (d *Dir) String() string { return d.Path }
 
-// needsFencing reports whether a second running copy of a task could do harm. If so, a holder that is cut off stops the task,
-// and its grantor waits for the lease to expire before granting it again.
+// needsFencing reports whether a second running copy of a task could do harm. If so, a holder that is cut off stops the
+// task, and its grantor waits for the lease to expire before granting it again.
 //
 // An idempotent command of a durable job is not fenced: its home node may be down, and accepts the outcome when it
 // comes back.
@@ -156,9 +156,9 @@ const (
 	HolderTTL = 7 * time.Second
 	// BeatEvery is the heartbeat interval of a holder that holds tasks.
 	BeatEvery = time.Second
-	// idleHeartbeatInterval is the heartbeat interval on a channel that has only a standing offer. It is just short enough to
-	// keep the lease valid, so that granted tasks can start without another round trip. Failure detection does not
-	// depend on it: the connection and gossip reveal a lost peer sooner.
+	// idleHeartbeatInterval is the heartbeat interval on a channel that has only a standing offer. It is just short
+	// enough to keep the lease valid, so that granted tasks can start without another round trip. Failure detection
+	// does not depend on it: the connection and gossip reveal a lost peer sooner.
 	idleHeartbeatInterval = 4 * time.Second
 	// ackTimeout is how long a holder waits for a heartbeat's acknowledgement before it reconnects. After three
 	// seconds, four seconds of the lease remain for a second try.
@@ -170,8 +170,8 @@ const (
 	maxResendInterval = 30 * time.Second
 	// defaultGiveUpTimeout is the default for Config.GiveUp: how long a holder keeps the tasks of a silent home node.
 	defaultGiveUpTimeout = 10 * time.Minute
-	// outcomeRetention is how long a holder keeps outcomes of durable jobs for an unreachable home node. Their number is
-	// limited to the tasks that the home node had granted at one time.
+	// outcomeRetention is how long a holder keeps outcomes of durable jobs for an unreachable home node. Their number
+	// is limited to the tasks that the home node had granted at one time.
 	outcomeRetention = 7 * 24 * time.Hour
 	// freezeThreshold is how late a step may be before the node assumes that it was frozen.
 	freezeThreshold = LeaseTTL / 4
@@ -185,7 +185,7 @@ const (
 	maxReportEntries = 256
 	// minLeaseToSubGrant is how much of its own lease a middle must have left in order to sub-grant tasks.
 	minLeaseToSubGrant = 2 * time.Second
-	// minLeaseToStart is how much of a lease must be left in order to start a command that the lease's expiry would stop.
-	// With less, the holder waits for the next acknowledgement, which should be on its way.
+	// minLeaseToStart is how much of a lease must be left in order to start a command that the lease's expiry would
+	// stop. With less, the holder waits for the next acknowledgement, which should be on its way.
 	minLeaseToStart = BeatEvery
 )

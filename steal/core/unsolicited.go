@@ -3,8 +3,8 @@ package core
 // Limits on unsolicited grants. A home node may send a second attempt to any peer (hedge.go), so grants that answer no
 // offer are accepted, but a grantor must not be able to fill this node's memory with them.
 const (
-	// maxUnsolicitedTasks limits the unsolicited tasks from one grantor that may wait on this node. Hedges are single tasks for
-	// peers that have nothing else to do.
+	// maxUnsolicitedTasks limits the unsolicited tasks from one grantor that may wait on this node. Hedges are single
+	// tasks for peers that have nothing else to do.
 	maxUnsolicitedTasks = 64
 )
 

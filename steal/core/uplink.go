@@ -48,14 +48,14 @@ type uplink struct {
 	expiryCheckAt       time.Duration // no lease expires before then
 	jobs                map[JobID]*heldJob
 	jobList             []*heldJob
-	pendingReport       Report        // collected during this step, or a little longer; see gathers
+	pendingReport       Report        // collected during this step, or a little longer; see shouldDelayReport
 	reportUrgent        bool          // the report has more than forwarded outcomes, so it must not be delayed
 	outcomesSentAt      time.Duration // when outcomes were last sent
 	offer               ownOffer      // this node's pending offer at the peer
 	invitedAt           time.Duration // when the peer last invited this node while no core was free; 0 if not recently
 	transferRate        cost.Pace     // measured transfer rate
 	stealWindow         uint32        // the most tasks to request (slow start)
-	victimInfoRenewedAt time.Duration // when the belief in the peer's surplus was last renewed
+	victimInfoRenewedAt time.Duration // when the information about the peer's surplus was last renewed
 	pendingProofs       []JobID       // jobs with a directory challenge in progress
 
 	services []JobService // service of the held root jobs, from the last Ack
@@ -176,8 +176,8 @@ func (c *Core) handleBrokenLink(ev Broken) {
 	}
 }
 
-// coalesceHeartbeats coalesces the wake-ups of idle channels. When an idle node receives a heartbeat, it also sends its own
-// heartbeats that are due soon, as it does when one of them is due. The heartbeats of all idle nodes thus come to
+// coalesceHeartbeats coalesces the wake-ups of idle channels. When an idle node receives a heartbeat, it also sends its
+// own heartbeats that are due soon, as it does when one of them is due. The heartbeats of all idle nodes thus come to
 // coincide, and a node wakes up no more often with many standing offers than with one. Every heartbeat and Ack moves
 // lease deadlines, so their alarms are recomputed to avoid a wake-up at an outdated deadline.
 func (c *Core) coalesceHeartbeats(received Message) {
@@ -275,8 +275,8 @@ func (u *uplink) advanceHeartbeat() {
 	u.nextHeartbeatAt = min(u.nextHeartbeatAt, last+BeatEvery)
 }
 
-// shouldResend reports whether this heartbeat should resend outcomes and ends. They are first resent after a whole heartbeat
-// interval without acknowledgement, and then with exponential backoff.
+// shouldResend reports whether this heartbeat should resend outcomes and ends. They are first resent after a whole
+// heartbeat interval without acknowledgement, and then with exponential backoff.
 func (u *uplink) shouldResend() bool {
 	if !u.checkOverdueAcks() || u.now < u.nextResendAt {
 		return false
@@ -286,8 +286,8 @@ func (u *uplink) shouldResend() bool {
 	return true
 }
 
-// checkOverdueAcks reports whether an outcome or end has been unacknowledged since the previous call, and marks all current ones
-// for the next call. Streams lose nothing, but peers may.
+// checkOverdueAcks reports whether an outcome or end has been unacknowledged since the previous call, and marks all
+// current ones for the next call. Streams lose nothing, but peers may.
 func (u *uplink) checkOverdueAcks() (late bool) {
 	for _, h := range u.jobList {
 		for k := range h.slots {
@@ -465,7 +465,7 @@ func (c *Core) handleGrantorFrame(from PeerID, f *Frame) {
 	}
 }
 
-// A stamp orders the Hello messages of one peer.
+// An epochStamp orders the Hello messages of one peer.
 type epochStamp struct {
 	incarnation uint64
 	session     uint32

@@ -6,28 +6,28 @@ import (
 	"time"
 )
 
-// A source is something that a victim may hand over: queued tasks of a job of
-// ours, or unstarted ones that we hold.
+// A taskSource is a span of tasks that this node could grant to a thief: queued tasks of a local job, or unstarted
+// tasks that it holds for another home node.
 type taskSource struct {
 	waitingSince   time.Duration
 	terms          *Terms
-	job            *job     // of ours
-	uplink         *uplink  // or held from
-	canRunLocally  bool     // it may start here
-	held           *heldJob // there
+	job            *job     // the local job, or nil
+	uplink         *uplink  // for held tasks, the channel over which they were granted
+	canRunLocally  bool     // the tasks could also start on this node
+	held           *heldJob // for held tasks, their job
 	span           Span
 	grant          *grantInfo
-	tried          *triedTask // it could not start where it was tried
-	missingBytes   int64      // bytes of files that each task needs and the peer that asks does not have
-	filesElsewhere bool       // its files are here, or at another peer
+	tried          *triedTask // set for a task that failed to start on some node
+	missingBytes   int64      // bytes of input files per task that the thief lacks
+	filesElsewhere bool       // a peer other than the thief has the files; for held tasks, this node does
 
-	queuePos      uint64  // job.place of a queued job, 0 for a task that waits for another node, or heldQueuePos
-	cohort        *cohort // whose later members the source also stands for, or nil
-	tenantService Service // of the job's tenant, if the sources are ordered by service
-	jobService    float64 // of the job, likewise
+	queuePos      uint64  // job.queuePos, 0 for a task that waits for another node, or heldQueuePos
+	cohort        *cohort // if not nil, the source also stands for the cohort's later members
+	tenantService Service // service of the job's tenant, if the sources are ordered by service
+	jobService    float64 // service of the job, in the same case
 }
 
-// jobID is the job's.
+// jobID returns the ID of the job to which the tasks belong.
 func (s *taskSource) jobID() JobID {
 	if s.job != nil {
 		return s.job.id
@@ -35,7 +35,8 @@ func (s *taskSource) jobID() JobID {
 	return s.held.id
 }
 
-// excludesPeer reports whether a peer is not to get the source, since it could not start it, or other tasks of its job.
+// excludesPeer reports whether the tasks must not go to a peer, because it failed to start them or other tasks of their
+// job, or because the job is staying on its home node for now.
 func (s *taskSource) excludesPeer(p PeerID) bool {
 	switch {
 	case s.job == nil:
@@ -46,9 +47,9 @@ func (s *taskSource) excludesPeer(p PeerID) bool {
 	return s.job.now < s.job.failures.stayHomeUntil || slices.Contains(s.job.failures.avoidedNodes, p)
 }
 
-// grantForOffer grants a share of the surplus to a peer that offers room: at most half in
-// estimated time, rounded up to a task, least-served job first (service.go), otherwise oldest first;
-// not more than the offer asks for.
+// grantForOffer grants part of this node's surplus to a peer that has made an offer. It grants at most half of the
+// estimated run time, rounded up to a whole task, and no more than the offer asks for. The least-served job goes first
+// (service.go), and otherwise the oldest. It returns the reason if it grants nothing, and the remaining surplus.
 func (c *Core) grantForOffer(d *downlink, o *pendingOffer) (why string, rest time.Duration, ok bool) {
 	if back := c.returnSurplusToGrantor(d.peer, o); back != "" {
 		return back, 0, false
@@ -61,7 +62,7 @@ func (c *Core) grantForOffer(d *downlink, o *pendingOffer) (why string, rest tim
 	if sources, o.lowestRefusedService = c.orderSources(sources, o.Below); len(sources) == 0 && o.lowestRefusedService > 0 {
 		return reasonServiceAboveLimit, surplus, false
 	}
-	half := surplus - stays/2 // of what cannot run here, all
+	half := surplus - stays/2 // all of the work that cannot run locally, and half of the rest
 	if c.cores == 0 {
 		half = surplus
 	}
@@ -79,15 +80,15 @@ func (c *Core) grantForOffer(d *downlink, o *pendingOffer) (why string, rest tim
 	return "", rest, true
 }
 
-// surplus returns what waits here and may leave, how long it would take one core, and how
-// much of that could start here. The list has only the first member of each cohort.
+// surplus returns the waiting tasks that peers may steal, their estimated total run time, and the part of that time
+// which could also run on this node. The list has only the first member of each cohort.
 func (c *Core) surplus() (list []taskSource, sum, stays time.Duration) { return c.surplusFor("") }
 
-// surplusFor is surplus with the tasks of each job in the order in which a peer should get them.
+// surplusFor is like surplus, but lists the tasks of each job in the order in which peer p should get them.
 func (c *Core) surplusFor(p PeerID) (list []taskSource, sum, stays time.Duration) {
 	count := func(s *taskSource, n uint64) {
 		if s.terms.Where.Local {
-			return // listed, so that the refusal is counted
+			return // not surplus; the source is listed only so that its refusal is counted
 		}
 		work := c.estimator.totalRunTime(s.terms, n)
 		if s.cohort != nil {
@@ -144,9 +145,10 @@ func (c *Core) surplusFor(p PeerID) (list []taskSource, sum, stays time.Duration
 	return list, sum, stays
 }
 
-// returnSurplusToGrantor hands work back when the asking peer has lent it, or is its home: what our free
-// cores do not take. That peer may have no free core either. So
-// a little work that has just come stays here; otherwise it would go to and fro.
+// returnSurplusToGrantor handles an offer from a peer that has itself granted tasks to this node. It hands back up to
+// half of the unstarted tasks that the free local cores cannot take, and then returns the reason for refusing the
+// offer. The peer may have no free core either, so a few tasks that have just arrived stay on this node. Otherwise they
+// would bounce between the two nodes.
 func (c *Core) returnSurplusToGrantor(p PeerID, o *pendingOffer) (why string) {
 	u := c.uplinks[p]
 	if u == nil || u.state != linkOpen {
@@ -163,7 +165,7 @@ func (c *Core) returnSurplusToGrantor(p PeerID, o *pendingOffer) (why string) {
 		return ""
 	}
 	n -= free
-	since := o.receivedAt // work that came after the offer stays: its lender had it, and gave it away
+	since := o.receivedAt // keep tasks that arrived after the offer, since the peer chose to give them away
 	if n <= uint64(c.cores) || o.Cores <= 0 {
 		since = 0
 	}
@@ -173,7 +175,7 @@ func (c *Core) returnSurplusToGrantor(p PeerID, o *pendingOffer) (why string) {
 	return ""
 }
 
-// A share is what one offer gets.
+// A grantBuilder collects the parts of the grant that answers one offer.
 type grantBuilder struct {
 	core             *Core
 	link             *downlink
@@ -181,23 +183,24 @@ type grantBuilder struct {
 	workBudget       time.Duration
 	grantedWork      time.Duration
 	remainingTasks   uint64
-	localQueueDelay  time.Duration // until what waits here has started here
-	offeredAt        time.Duration // when the offer did
-	localWork        time.Duration // work that could start here and is not given away
-	coreLimitedTasks uint64        // tasks given of jobs with files, though the thief has yet to say what it has, or another peer has these
-	hasSuspect       bool          // a suspect was taken: nothing else goes with it
+	localQueueDelay  time.Duration // time until all waiting tasks would have started locally
+	offeredAt        time.Duration // when the offer arrived
+	localWork        time.Duration // work that could start locally and has not been granted
+	coreLimitedTasks uint64        // granted tasks of jobs for which the thief gets only one task per free core
+	hasSuspect       bool          // the grant has a suspect, which must be granted alone
 	parts            []Part
 	holds            []hold
 	refusalReason    string
 
-	lastStage grantStage // by the last call of take
+	lastStage grantStage // how far the last call of addFromSource got
 }
 
+// isFull reports whether the grant has reached any of its limits.
 func (s *grantBuilder) isFull() bool {
 	return s.hasSuspect || s.remainingTasks == 0 || len(s.parts) == maxPartsPerGrant || len(s.parts) > 0 && s.grantedWork >= s.workBudget
 }
 
-// ineligibleReason returns why a source cannot go to this thief.
+// ineligibleReason returns the reason why a source's tasks cannot go to this thief, or "" if they can.
 func (s *grantBuilder) ineligibleReason(src *taskSource) string {
 	t := src.terms
 	if src.job != nil {
@@ -232,7 +235,7 @@ func (s *grantBuilder) ineligibleReason(src *taskSource) string {
 	return s.link.checkDirProof(src.held.id, t)
 }
 
-// addFromSource moves as much of a source as the offer has room for.
+// addFromSource adds as many tasks of a source to the grant as the offer has room for.
 func (s *grantBuilder) addFromSource(src *taskSource) {
 	id := src.jobID()
 	why := s.ineligibleReason(src)
@@ -249,7 +252,7 @@ func (s *grantBuilder) addFromSource(src *taskSource) {
 		s.core.serveOffersAt(s.offeredAt + offerDeferTimeout)
 		s.recordRefusal(src, reasonFilesUnreported)
 		return
-	case near && (s.offer.Cores <= 0 || len(s.parts) > 0): // it asks again when nothing else is left
+	case near && (s.offer.Cores <= 0 || len(s.parts) > 0): // the thief asks again when it has no other work
 		s.recordRefusal(src, reasonSoonerLocally)
 		return
 	}
@@ -264,7 +267,7 @@ func (s *grantBuilder) addFromSource(src *taskSource) {
 		}
 		if src.job != nil {
 			if n = min(n, s.core.allowedByClusterLimits(src.job)); n == 0 {
-				return // another job in this grant has got the last ones
+				return // another job in this grant has used up the cluster-wide limit
 			}
 		}
 		if takes, short := s.offer.capacityFor(src.terms); short == "" {
@@ -274,7 +277,7 @@ func (s *grantBuilder) addFromSource(src *taskSource) {
 		}
 		if s.offer.Cores == allCoresBusy || s.gangOversubscribes(src.terms) {
 			if n = min(n, s.tasksForBusyPeer(src)); n == 0 {
-				return // a peer that waits for nothing else has not been refused
+				return // not counted as a refusal, because the peer has no free core
 			}
 		} else if src.canRunLocally {
 			if n = min(n, s.tasksSoonerAtThief(src, e)); n == 0 {
@@ -304,7 +307,7 @@ func (s *grantBuilder) addFromSource(src *taskSource) {
 		if s.link.recentlyRefused(s.core.now, id, part) {
 			s.recordRefusal(src, reasonRecentlyRefused)
 			s.core.serveOffersAt(s.core.now + refusalTTL)
-			part.Hi = part.Lo + 1 // look at them one by one
+			part.Hi = part.Lo + 1 // check the tasks one at a time
 			if at = part.Hi; s.link.recentlyRefused(s.core.now, id, part) {
 				continue
 			}
@@ -330,13 +333,14 @@ func (s *grantBuilder) addFromSource(src *taskSource) {
 	}
 }
 
-// gangOversubscribes tells whether tasks are members of gangs that would start there beside what runs.
+// gangOversubscribes reports whether the tasks are gang members that would oversubscribe the thief's cores.
 func (s *grantBuilder) gangOversubscribes(t *Terms) bool { return t.Gang > 0 && s.offer.Cores <= 0 }
 
+// recordRefusal records why the thief does not get a source's tasks, for the answer and for explanations.
 func (s *grantBuilder) recordRefusal(src *taskSource, why string) {
 	s.refusalReason = why
 	if why == reasonProofPending || why == reasonFilesUnreported {
-		return // an answer is outstanding: nothing was refused
+		return // the peer has yet to answer, so this is not a refusal
 	}
 	if src.cohort != nil {
 		src.cohort.recordRefusal(s.link.peer, why, s.core.now)
@@ -348,7 +352,7 @@ func (s *grantBuilder) recordRefusal(src *taskSource, why string) {
 	}
 }
 
-// addPart appends a part and its hold, and records the grant.
+// addPart adds a span of a source's tasks to the grant, records them as held by the thief, and logs the event.
 func (s *grantBuilder) addPart(src *taskSource, span Span, suspect bool) {
 	c, t := s.core, src.terms
 	h := hold{Span: span, fenced: t.needsFencing(), suspect: suspect}
@@ -383,5 +387,5 @@ func (s *grantBuilder) addPart(src *taskSource, span Span, suspect bool) {
 	s.holds = append(s.holds, h)
 }
 
-// reasonSpareCapacity is why a share goes to a peer, for the story.
+// reasonSpareCapacity is the reason that the event log gives for an ordinary grant.
 const reasonSpareCapacity = "it had spare capacity"

@@ -35,16 +35,16 @@ func (w *Where) toBounds(needs *task.Resources) task.Bounds[PeerID] {
 	return task.Bounds[PeerID]{Needs: needs, Require: w.Require, Prefer: w.preferredLabels, On: w.On, Avoid: w.Avoid, Shares: w.Dir != nil, Local: w.Local}
 }
 
-// exclusionReason returns the reason why a node other than the home node cannot run the tasks, or "" if it can. If needs is nil,
-// resources are not checked.
+// exclusionReason returns the reason why a node other than the home node cannot run the tasks, or "" if it can. If
+// needs is nil, resources are not checked.
 func (t *Terms) exclusionReason(s *task.Site[PeerID], needs *task.Resources) string {
 	b := t.Where.toBounds(needs)
 	b.Kind = t.Kind
 	return b.Why(s)
 }
 
-// exclusionReason returns the reason why the job's placement or resource needs exclude this node, or "". It does not check the
-// kind of task.
+// exclusionReason returns the reason why the job's placement or resource needs exclude this node, or "". It does not
+// check the kind of task.
 func (c *machine) exclusionReason(t *Terms) string {
 	if why := t.Where.exclusionReason(c.cfg.ID, c.cfg.Labels); why != "" {
 		return why
@@ -52,8 +52,8 @@ func (c *machine) exclusionReason(t *Terms) string {
 	return c.capacityShortfall(t)
 }
 
-// jobExclusionReason is like barred for a local job, but also considers the cordon and the job's preferences. If its tasks
-// failed to start on this node, the job waits for other nodes.
+// jobExclusionReason is like barred for a local job, but also considers the cordon and the job's preferences. If its
+// tasks failed to start on this node, the job waits for other nodes.
 func (c *Core) jobExclusionReason(j *job) string {
 	switch {
 	case c.isCordonedFor(&j.terms):
@@ -103,8 +103,8 @@ func (o *Offer) cannotRunReason(p PeerID, t *Terms) string {
 	return ""
 }
 
-// capacityFor returns how many tasks with these terms fit into the offer's free named resources and gang cores. If none fits,
-// short names the lacking resource. Offers from earlier releases list no resources.
+// capacityFor returns how many tasks with these terms fit into the offer's free named resources and gang cores. If none
+// fits, short names the lacking resource. Offers from earlier releases list no resources.
 func (o *Offer) capacityFor(t *Terms) (n uint64, short string) {
 	if n = o.gangCapacity(t); n == 0 {
 		return 0, task.Cores
@@ -151,8 +151,8 @@ func (c *home) allowedTasks(j *job) uint64 {
 	return j.wholeGangOrZero(n)
 }
 
-// concurrentTasks returns how many of a job's tasks count against concurrency limits. A task that returns files counts until
-// they have been delivered, because the next task may start as soon as it ends and may need them.
+// concurrentTasks returns how many of a job's tasks count against concurrency limits. A task that returns files counts
+// until they have been delivered, because the next task may start as soon as it ends and may need them.
 func (j *job) concurrentTasks() uint64 {
 	if j.terms.Carries {
 		return j.outstanding + j.awaitingOwner.Len()
@@ -201,8 +201,8 @@ func FunctionHash(name string) uint32 {
 	return h
 }
 
-// hasFunction reports whether a node with these functions can run a job. An empty list stands for a node that does not list
-// its functions.
+// hasFunction reports whether a node with these functions can run a job. An empty list stands for a node that does not
+// list its functions.
 func hasFunction(functions []uint32, t *Terms) bool {
 	return len(functions) == 0 || t.Kind != task.KindFunc || slices.Contains(functions, FunctionHash(t.Name))
 }

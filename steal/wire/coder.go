@@ -43,8 +43,8 @@ func (c *coder) intern(b []byte) string {
 
 func (c *coder) codeTaskKind(k *task.Kind) { c.codeName((*string)(k)) }
 
-// codePeer codes a peer ID. The ID is written in full the first time, and as an index into c.peers if it recurs within the
-// last maxPeerBackRefs entries.
+// codePeer codes a peer ID. The ID is written in full the first time, and as an index into c.seenPeers if it recurs
+// within the last maxPeerBackRefs entries.
 func (c *coder) codePeer(p *core.PeerID) {
 	if !c.Reading {
 		for k := len(c.seenPeers) - 1; k >= max(0, len(c.seenPeers)-maxPeerBackRefs); k-- {

@@ -39,32 +39,32 @@ const (
 	tagChunk
 )
 
-// A kind is how messages or records of one type are written and read.
+// A recordCodec encodes and decodes the messages or records of one type.
 type recordCodec struct {
 	tag  uint64
 	typ  reflect.Type
 	code func(c *coder, v any) any // writes v, or reads and returns a value
 }
 
-// A later is an optional field that was added to T after the first release. says reports whether the field is set;
+// An optionalField is a field that was added to T after the first release. isSet reports whether the field is set;
 // trailing fields that are not set are omitted.
 type optionalField[T any] struct {
 	isSet func(*T) bool
 	code  func(*coder, *T)
 }
 
-// serviceField returns the later field that carries a core.Service.
+// serviceField returns the optional field that carries a core.Service.
 func serviceField[T any](of func(*T) *core.Service) optionalField[T] {
 	return optionalField[T]{func(m *T) bool { return *of(m) > 0 }, func(c *coder, m *T) { c.U32((*uint32)(of(m))) }}
 }
 
-// weightField returns the later field that carries a core.Weight.
+// weightField returns the optional field that carries a core.Weight.
 func weightField[T any](of func(*T) *core.Weight) optionalField[T] {
 	return optionalField[T]{func(m *T) bool { return *of(m) > 0 }, func(c *coder, m *T) { c.U32((*uint32)(of(m))) }}
 }
 
-// newRecordCodec returns the kind for T. code handles the given number of required fields, and more lists the optional fields
-// that follow them.
+// newRecordCodec returns the codec for T. code handles the given number of required fields, and more lists the optional
+// fields that follow them.
 func newRecordCodec[T any](tag uint64, fields int, code func(*coder, *T), more ...optionalField[T]) recordCodec {
 	return recordCodec{tag, reflect.TypeFor[T](), func(c *coder, v any) any {
 		var m T
@@ -90,7 +90,7 @@ func newRecordCodec[T any](tag uint64, fields int, code func(*coder, *T), more .
 	}}
 }
 
-// codecByTag and codecByType find the kinds of all messages and records.
+// codecByTag and codecByType hold the codecs of all messages and records.
 var (
 	codecByTag  = make(map[uint64]*recordCodec)
 	codecByType = make(map[reflect.Type]*recordCodec)

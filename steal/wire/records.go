@@ -116,7 +116,8 @@ func (c *coder) codeChunk(r *Chunk) {
 	c.Bytes(&r.Data, MaxChunk)
 }
 
-// frameFieldCount is the length of a frame's array: [tag, incarnation, session, epoch, seq, data, more, outputs, message].
+// frameFieldCount is the length of a frame's array: [tag, incarnation, session, epoch, seq, data, more, outputs,
+// message].
 const frameFieldCount = 9
 
 func (c *coder) codeFrame(f *Frame) {
@@ -129,8 +130,8 @@ func (c *coder) codeFrame(f *Frame) {
 	c.U32(&f.Outputs)
 }
 
-// beginFields starts coding the fields of a message, or the fields that follow a record's tag. Like OpenLater, it returns the
-// number of fields beyond the required fields.
+// beginFields starts coding the fields of a message, or the fields that follow a record's tag. Like OpenLater, it
+// returns the number of fields beyond the required fields.
 func (c *coder) beginFields(tag uint64, fields, later int) int {
 	switch {
 	case tag < tagHeader:
@@ -149,7 +150,7 @@ func (c *coder) beginFields(tag uint64, fields, later int) int {
 // An Encoder writes records. It is not safe for concurrent use.
 type Encoder struct {
 	coder   coder
-	scratch []byte // buffer in which split measures lengths
+	scratch []byte // buffer in which splitFrame measures lengths
 }
 
 // NewEncoder returns an encoder.

@@ -16,7 +16,7 @@ const (
 	minOccupantSize   = 1 + minJobServiceSize + 2
 )
 
-// jobReportsField returns the later field that carries a list of reports.
+// jobReportsField returns the optional field that carries a list of reports.
 func jobReportsField[M, T any](of func(*M) *[]T, least int, code func(*coder, *T)) optionalField[M] {
 	return optionalField[M]{
 		func(m *M) bool { return len(*of(m)) > 0 },

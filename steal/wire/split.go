@@ -36,8 +36,8 @@ func (e *Encoder) AppendSplit(b []byte, f core.Frame, next func() uint64) ([]byt
 	return b, nil
 }
 
-// splitFrame halves a frame recursively until the parts fit, and appends them to out. It leaves a margin below the limit,
-// because the final sequence number may take more bytes.
+// splitFrame halves a frame recursively until the parts fit, and appends them to out. It leaves a margin below the
+// limit, because the final sequence number may take more bytes.
 func (e *Encoder) splitFrame(f Frame, out *[]Frame) error {
 	var err error
 	e.scratch, err = e.Append(e.scratch[:0], f, MaxControl-8)

@@ -51,8 +51,8 @@ func (c *coder) codePieces(p *[]core.Piece) {
 	codeList(c, p, maxClaims, minPieceSize, (*coder).codePiece)
 }
 
-// codeWarrant codes a Warrant. Unlike a span, its range may be empty: Lo and Hi are 0 when a middle reports on tasks that
-// it never received.
+// codeWarrant codes a Warrant. Unlike a span, its range may be empty: Lo and Hi are 0 when a middle reports on tasks
+// that it never received.
 func (c *coder) codeWarrant(w *core.Warrant) {
 	x := c.Open(4)
 	c.U64(&w.Lo)
@@ -131,7 +131,7 @@ func (c *coder) codeTerms(t *core.Terms) {
 	}
 	if x >= fieldsThroughRoot {
 		// The home node is written as a plain name. Earlier releases skip this field, so it must not get an index in
-		// c.peers.
+		// c.seenPeers.
 		c.codeName((*string)(&t.Root.Home))
 		c.U64(&t.Root.Seq)
 		c.U32(&t.Hops)
@@ -155,7 +155,8 @@ const (
 	fieldsThroughRoot      = fieldsThroughGang + 3
 )
 
-// optionalTermsFields returns the number of optional fields needed to encode t. Trailing groups that are not set are omitted.
+// optionalTermsFields returns the number of optional fields needed to encode t. Trailing groups that are not set are
+// omitted.
 func optionalTermsFields(t *core.Terms) int {
 	switch {
 	case t.Root != core.JobID{}:
@@ -172,7 +173,8 @@ func optionalTermsFields(t *core.Terms) int {
 	return 0
 }
 
-// codeLegacyNeeds codes resources in the format of the first release: whole cores, and the most memory that the task may use.
+// codeLegacyNeeds codes resources in the format of the first release: whole cores, and the most memory that the task
+// may use.
 func (c *coder) codeLegacyNeeds(r *task.Resources) {
 	cores, memory := int32(r.Cores.Ceil()), r.MostMemory()
 	c.I32(&cores)
@@ -182,8 +184,8 @@ func (c *coder) codeLegacyNeeds(r *task.Resources) {
 	}
 }
 
-// codeExactNeeds codes resources in full, in the notation of package task. The first release skips this field. That is safe
-// because its offers list no named resources, so it is never granted a task that needs any.
+// codeExactNeeds codes resources in full, in the notation of package task. The first release skips this field. That is
+// safe because its offers list no named resources, so it is never granted a task that needs any.
 func (c *coder) codeExactNeeds(r *task.Resources) {
 	all := r.List()
 	codeList(c, &all, task.MaxNamed+2, 1, (*coder).codeName)
@@ -257,8 +259,8 @@ func equalTerms(a, b *core.Terms) bool {
 
 func equalDirs(a, b *core.Dir) bool { return a == b || a != nil && b != nil && *a == *b }
 
-// codeParts codes the parts of a grant as two lists: the jobs with their terms, and the parts, which refer to their job by
-// index. Terms are thus written once per job.
+// codeParts codes the parts of a grant as two lists: the jobs with their terms, and the parts, which refer to their job
+// by index. Terms are thus written once per job.
 func (c *coder) codeParts(parts *[]core.Part) {
 	var jobs []jobTerms
 	if !c.Reading {

@@ -152,8 +152,8 @@ var leaseFaults = []fault{
 	{
 		name: "a restarted home takes an old attempt for the only one",
 		file: "steal/core/homeclaims.go",
-		old:  `if j.terms.forbidsDuplicates() { // a holder of`,
-		new:  `if false { // a holder of`,
+		old:  `if j.terms.forbidsDuplicates() {`,
+		new:  `if false {`,
 		test: coreTest("TestARestartedHomeKeepsWaitingForWhatItAdopts"),
 		says: "run elsewhere",
 	},

@@ -77,8 +77,8 @@ var reserveFaults = []fault{
 	{
 		name: "cores are kept for what a peer has taken",
 		file: "steal/core/core.go",
-		old:  `for c.releaseStaleReservations() { // a peer has it, or`,
-		new:  `for false { // a peer has it, or`,
+		old:  `for c.releaseStaleReservations() { // the reserving task`,
+		new:  `for false { // the reserving task`,
 		test: coreTest("TestAReservationEndsWithWhatItIsFor"),
 		says: "reserved: cores is kept",
 	},
