@@ -65,7 +65,7 @@ func TestAClusterRestartsNodeByNode(t *testing.T) {
 	text, _ := os.ReadFile(filepath.Join(dir, "ran"))
 	ran := strings.Fields(string(text))
 	slices.Sort(ran)
-	// What a holder had lent on to a third node ends when the home leaves, and runs again: see sleep.go of steal/core.
+	// What a holder had lent on to a third node ends when the home leaves, and runs again: see suspend.go of steal/core.
 	if each := slices.Compact(slices.Clone(ran)); !slices.Equal(each, slices.Sorted(slices.Values(rows))) || len(ran) > len(each)+len(nodes) {
 		t.Errorf("these ran: %q", ran)
 	}
