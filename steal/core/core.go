@@ -5,475 +5,362 @@ import (
 	"slices"
 	"time"
 
-	"github.com/filchsched/filch/exec/fair"
 	"github.com/filchsched/filch/exec/task"
 )
 
-// Config is what a Core is told at its start and never changes.
+// Config holds the settings of a Core. They are fixed when the Core is created.
 type Config struct {
 	ID          PeerID
-	Incarnation uint64   // counted by the driver, on disk before a port is open; from 1
-	Key         [32]byte // signs warrants; kept on disk with the identity
-	Seed        uint64   // of everything random
+	Incarnation uint64   // counts from 1; the driver stores it on disk before it opens a port
+	Key         [32]byte // signs warrants; stored on disk with the node's identity
+	Seed        uint64   // seeds all random decisions
 	Cores       int
-	Guests      func(PeerID) bool // tells homes that are reached by way of their node alone, by their names: runs beside nodes of the first release; nil: there are none
-	Kinds       []task.Kind       // that this process runs for others
-	PeersNice   int               // −20..19: of all work for peers together, beside the owner's own
-	Shares      []task.Share      // of tenants here; one of task.PeersTenant replaces PeersNice
-	Labels      []string
-	Memory      int64                               // bytes for tasks; 0 means unlimited
-	Has         []task.Supply                       // other resources for tasks, each name once
-	Crowd       int                                 // members from which on thieves ask by way of near ones; 0 means 64
-	GiveUp      time.Duration                       // how long work outlives a silent home; 0 means 10 min
-	Restored    []Restored                          // durable jobs, from the journal
-	Story       int                                 // lines remembered of a job of ours, if more than a thousand
-	Loose       bool                                // outcomes go on the data stream
-	Check       bool                                // assert all invariants after every step: costs time in the number of spans
-	Log         func(at time.Duration, line string) // for people; may be nil
-	Warn        func(line string)                   // is told once of each setting that this process cannot keep; may be nil
+	// Guests reports whether a home can be reached only through its node, as is the case for a `filch run` attached to
+	// a node of the first release. It may be nil if there are no such homes.
+	Guests    func(PeerID) bool
+	Kinds     []task.Kind  // kinds of tasks that this node runs for peers
+	PeersNice int          // nice value (−20..19) of all peers' work together, relative to local jobs
+	Shares    []task.Share // tenant shares; an entry for task.PeersTenant overrides PeersNice
+	Labels    []string
+	Memory    int64                               // bytes available to tasks; 0 means unlimited
+	Has       []task.Supply                       // named resources available to tasks; names must be unique
+	Crowd     int                                 // cluster size from which thieves ask through relays; 0 means 64
+	GiveUp    time.Duration                       // how long tasks keep running for a silent home node; 0 means 10 min
+	Restored  []Restored                          // durable jobs recovered from the journal
+	Story     int                                 // events to retain per local job; values below 1024 mean 1024
+	Loose     bool                                // send outcomes on the data stream instead of the control stream
+	Check     bool                                // assert all invariants after every step; slow with many spans
+	Log       func(at time.Duration, line string) // receives log messages; may be nil
+	Warn      func(line string)                   // called once for each setting that cannot be honoured; may be nil
 }
 
-// Restored is a durable job as the journal knows it after a restart.
+// Restored describes a durable job that was recovered from the journal after a restart.
 type Restored struct {
 	Job       JobID
 	Terms     Terms
 	N         uint64
 	Committed []Span
-	Withheld  []Span          // that wait for a Release
-	Cancelled bool            // by a user; if tasks are open, the home ended while it wrote the cancel, which is completed
-	Granted   Granted         // as the last Mark said
-	Notes     []Stretch[Note] // as the last Noted of each task said
-	Held      string          // why it comes back paused, until a PauseJob; empty: it does not
+	Withheld  []Span          // tasks that wait for a Release
+	Cancelled bool            // a user cancelled the job; if a crash interrupted that, the Core completes it
+	Granted   Granted         // the value of the last Mark
+	Notes     []Stretch[Note] // the value of the last Noted for each task
+	Held      string          // if not empty, the job is restored paused for this reason, until a PauseJob
 }
 
-// Core is the part of a node that decides about tasks between nodes: as home, as
-// grantor, as holder, as thief and as victim. It is a state machine: its owner
-// calls Step with what happened and carries the effects out. It is not safe
-// for concurrent use.
+// Core is the state machine that moves tasks between nodes. It acts as home node, grantor, holder, thief and victim.
+// The driver passes each event to Step and carries out the effects that Step returns. A Core is not safe for concurrent
+// use.
 type Core struct {
-	*moment // the step, the settings, and what has been learnt of run times
-	machine // what this process has for tasks, and who may use it
-	home    // the jobs of this process, and how many of their tasks may be out
-	holder  // what is held of other homes
-	grantor // what peers hold from here, and which of them offer room
-	scout   // which peers there are, and whom to ask for work
-	counts  // what is only told: metrics, and stories of other homes' jobs
+	*stepContext // the current step, the configuration and the run time estimates
+	machine      // the local resources, and which tenants may use them
+	home         // the local jobs, and how many of their tasks may be out
+	holder       // the tasks that this node holds for other home nodes
+	grantor      // the tasks that peers hold from this node, and the peers' offers
+	peerSelector // the members of the cluster, and which of them to ask for work
+	peerMetrics  // metrics, and the event logs of other home nodes' jobs
 
-	reclaimer reclaimer // gets cores for jobs that are far below their share
-	families  families  // the cores that descendants of calls hold
+	reclaimer   reclaimer         // gets cores for jobs that are far below their share
+	descendants descendantTracker // tracks the cores that descendants of calls hold
 
-	hedgeAt    time.Duration // when tasks that take long are looked for; never
-	receiptsAt time.Duration // when an acknowledgement has waited for its job's owner for too long; never
-	wanted     bool          // the owner knows that peers wait for work
-	appetiteAt time.Duration // when that is looked at next
+	hedgeCheckAt        time.Duration // when to check for slow tasks to hedge, or never
+	deferredAckDeadline time.Duration // when the next deferred acknowledgement times out, or never
+	wantedEmitted       bool          // Wanted was emitted, so the driver knows that peers wait for work
+	appetiteCheckAt     time.Duration // earliest time of the next check for waiting peers
 }
 
-// A home has the jobs of this process.
+// A home holds the state of the local jobs, for which this process is the home node.
 type home struct {
-	*moment
-	mac hash.Hash // of sign: keyed once
+	*stepContext
+	warrantHMAC hash.Hash // reused by warrantMAC, so that the key is set up only once
 
 	jobLists
-	jobs     map[JobID]*job
-	jobCount uint64
-	local    *downlink     // what was granted to the process's own cores
-	grace    *downlink     // what earlier incarnations may have granted, to any peer
-	graces   bool          // there are jobs of which it has something
-	began    time.Duration // this process; later by the time that it was frozen
+	jobs          map[JobID]*job
+	jobCount      uint64
+	localHolds    *downlink     // the tasks that were started on this node's own cores
+	graceHolds    *downlink     // the tasks that earlier incarnations may have granted to any peer
+	inGracePeriod bool          // some jobs are still in their grace period (adopt.go)
+	startTime     time.Duration // when this process started, plus the time for which it was frozen
 
-	accounts       map[string]*account // by top-level tenant
-	contestedUntil time.Duration       // until then its jobs count as competing with others for thieves
-	declared       []*account          // of the tenants in Config.Shares
+	accounts         map[string]*tenantAccount // by top-level tenant
+	competingUntil   time.Duration             // until then, local jobs count as competing for thieves
+	declaredAccounts []*tenantAccount          // accounts of the tenants in Config.Shares
 
-	children  []*job        // that runs may wait for
-	ganged    []*job        // whose tasks start in gangs
-	gathering *job          // that has a gang waiting for its members; nil: none
-	gangRest  time.Duration // before, no gang gathers
-	ceilings  []*ceiling    // of tenants over the whole cluster
-	rests     rests         // of tasks that have failed
+	childJobs    []*job        // jobs of child tasks, for which running functions may be waiting
+	gangJobs     []*job        // jobs that start their tasks in gangs
+	gatheringJob *job          // the job with a gang that is waiting for its members, or nil
+	nextGatherAt time.Duration // no gang begins to gather before this time
+	ceilings     []*ceiling    // cluster-wide ceilings of tenants
+	retryDelays  retryHeap     // failed tasks that are waiting to be retried
 }
 
-// A holder has what was granted to this process, by channels.
+// A holder holds the state of the tasks that peers have granted to this node, with one uplink per grantor.
 type holder struct {
-	*moment
-	ups        map[PeerID]*uplink
-	upOrder    []*uplink // those that are not asleep
-	touchedUps []*uplink // that have something to send at the end of the step
-	above      stamp     // of what was forgotten of uplinks: new ones begin above
-	leashes    uint64
-	gangsAt    time.Duration // when members of other homes' gangs have waited for too long here; never
-	startables []startable   // jobs of others, the latest last
+	*stepContext
+	uplinks       map[PeerID]*uplink
+	activeUplinks []*uplink  // uplinks that are not idle
+	dirtyUplinks  []*uplink  // uplinks with a report to send at the end of the step
+	minNewStamp   epochStamp // highest session and epoch of deleted uplinks; new uplinks continue from it
+	lastLeashKey  uint64
+	gangCheckAt   time.Duration // when to check for gang members that have waited too long, or never
+	startRecords  []startRecord // whether other home nodes' commands could start on this node, newest last
 }
 
-// A grantor has what peers hold from this process, by channels.
+// A grantor holds the state of the tasks that this node has granted to peers, with one downlink per holder.
 type grantor struct {
-	*moment
-	downs               map[PeerID]*downlink
-	downList            []*downlink   // those that are not asleep
-	touchedDowns        []*downlink   // that have something to send at the end of the step
-	offering            []*downlink   // that have offers here
-	expireAt, limboEnds time.Duration // before then no lease of a holder and no limbo ends
-	levelAt             time.Duration // when tasks that wait elsewhere are looked for; never
-	forgetAt            time.Duration // when links, of both kinds, are looked at for those to forget
-	lanes               uint32
-	events              uint64 // News sent
+	*stepContext
+	downlinks                   map[PeerID]*downlink
+	activeDownlinks             []*downlink   // downlinks that are not idle
+	dirtyDownlinks              []*downlink   // downlinks with pieces to send at the end of the step
+	offeringPeers               []*downlink   // downlinks with a pending offer
+	expiryCheckAt, limboCheckAt time.Duration // no lease and no limbo, respectively, ends before this time
+	rebalanceAt                 time.Duration // when to check for tasks that wait at peers, or never
+	pruneLinksAt                time.Duration // earliest time of the next scan for idle links to delete
+	lastLaneNumber              uint32
+	newsCount                   uint64 // number of News messages that this node has originated
 }
 
-// A scout knows the members, and chooses whom to ask.
-type scout struct {
-	*moment
-	near    near
+// A peerSelector tracks the members of the cluster, and chooses which of them to ask for work or to invite.
+type peerSelector struct {
+	*stepContext
+	cluster memberIndex
 	thief   thief
 	inviter inviter
 }
 
-// Counts are what this process tells of its dealings with others.
-type counts struct {
-	*moment
-	steals  steals
-	given   given
-	passing passing
-	asks    map[uint8]Histogram // by level
-	handed  map[uint8]uint64    // tasks, by level
+// peerMetrics records this node's exchanges with peers for metrics and explanations. No decision depends on it.
+type peerMetrics struct {
+	*stepContext
+	steals         stealCounts
+	outcomes       outcomeCounts
+	transit        transitLogs
+	stealLatencies map[uint8]Histogram // time to answer steal requests, by distance level
+	grantedByLevel map[uint8]uint64    // tasks granted to peers, by distance level
 }
 
-// Stats counts what happened, for metrics. The names are those of the metrics.
+// Stats holds event counters for metrics. Each field is named after its metric.
 type Stats struct {
 	DuplicateOutcomes, ForgedOutcomes, LeasesExpired, FrozenSteps, SuspectedSelf uint64
 	Granted, Stolen, HandedBack                                                  uint64
 }
 
-// Stats returns the counts so far.
-func (c *moment) Stats() Stats { return c.stats }
+// Stats returns the current values of the counters.
+func (c *stepContext) Stats() Stats { return c.stats }
 
-// never is a time that does not come.
+// never is the value of a deadline that is not set. It is later than any real time.
 const never = time.Duration(1<<63 - 1)
 
-// New makes a Core. Its first step should be a Tick.
+// New returns a new Core. The first event passed to it should be a Tick.
 func New(cfg Config, now time.Duration) *Core {
 	if cfg.GiveUp == 0 {
-		cfg.GiveUp = giveUpAfter
+		cfg.GiveUp = defaultGiveUpTimeout
 	}
-	m := newMoment(cfg, now)
+	m := newStepContext(cfg, now)
 	c := &Core{
-		moment:  m,
-		home:    home{moment: m, jobs: make(map[JobID]*job), accounts: make(map[string]*account), local: newDownlink(cfg.ID), grace: newDownlink(""), began: now},
-		holder:  holder{moment: m, ups: make(map[PeerID]*uplink), gangsAt: never},
-		grantor: grantor{moment: m, downs: make(map[PeerID]*downlink), expireAt: never, limboEnds: never, levelAt: never},
-		scout:   scout{moment: m},
-		counts:  counts{moment: m, asks: make(map[uint8]Histogram), handed: make(map[uint8]uint64)},
-		hedgeAt: never, receiptsAt: never,
+		stepContext:  m,
+		home:         home{stepContext: m, jobs: make(map[JobID]*job), accounts: make(map[string]*tenantAccount), localHolds: newDownlink(cfg.ID), graceHolds: newDownlink(""), startTime: now},
+		holder:       holder{stepContext: m, uplinks: make(map[PeerID]*uplink), gangCheckAt: never},
+		grantor:      grantor{stepContext: m, downlinks: make(map[PeerID]*downlink), expiryCheckAt: never, limboCheckAt: never, rebalanceAt: never},
+		peerSelector: peerSelector{stepContext: m},
+		peerMetrics:  peerMetrics{stepContext: m, stealLatencies: make(map[uint8]Histogram), grantedByLevel: make(map[uint8]uint64)},
+		hedgeCheckAt: never, deferredAckDeadline: never,
 	}
 	c.cohorts = make(map[cohortKey][]*cohort)
 	c.machine = newMachine(m, c)
-	c.reclaimer.c, c.families.c = c, c
+	c.reclaimer.core, c.descendants.core = c, c
 	c.thief.init()
 	c.initCeilings()
 	c.declareAccounts()
-	c.restore(cfg.Restored)
+	c.restoreJobs(cfg.Restored)
 	return c
 }
 
-// Next is when Step wants a Tick, at the latest; ok is false when it waits for nothing.
-func (c *moment) Next() (at time.Duration, ok bool) { return c.due, c.due != never }
+// Next returns the time by which the driver must deliver a Tick. ok is false if no timer is pending.
+func (c *stepContext) Next() (at time.Duration, ok bool) { return c.nextTickAt, c.nextTickAt != never }
 
-// Step takes in one event and returns what is to be done about it, in order. The
-// slice is good until the next Step. now must not go backwards; it counts while
-// the machine is suspended.
+// Step processes one event and returns the effects that the driver must carry out, in order. The slice is valid until
+// the next call. now must not go backwards, and must keep counting while the machine is suspended.
 func (c *Core) Step(now time.Duration, ev Event) []Effect {
-	c.out = c.out[:0]
-	c.awake(now)
+	c.effects = c.effects[:0]
+	c.advanceClock(now)
 	switch ev := ev.(type) {
 	case Tick:
-		c.tick(c.beatIsDue())
+		c.tick(c.isHeartbeatDue())
 	case Received:
-		c.receive(ev)
-		c.tickWithBeats(ev.Frame.Msg)
+		c.handleFrame(ev)
+		c.coalesceHeartbeats(ev.Frame.Msg)
 	case Broken:
-		c.broken(ev)
+		c.handleBrokenLink(ev)
 	case Finished:
-		c.finished(ev)
+		c.handleFinished(ev)
 	case Curtailed:
-		c.curtailed(ev)
+		c.handleCurtailed(ev)
 	case Submit:
-		c.submit(ev)
+		c.submitJob(ev)
 	case Extend:
-		c.extend(ev)
+		c.extendJob(ev)
 	case Withhold:
-		c.withhold(ev)
+		c.handleWithhold(ev)
 	case Release:
-		c.letStart(ev)
+		c.releaseWithheld(ev)
 	case Adopt:
-		c.inherit(ev)
+		c.inheritJob(ev)
 	case CancelJob:
-		c.cancel(ev.Job)
+		c.cancelJob(ev.Job)
 	case CancelTasks:
 		c.cancelTasks(ev)
 	case Slack:
-		c.setSlack(ev.Cores)
+		c.setBlockedCores(ev.Cores)
 	case Spawning:
-		c.families.measured(ev)
+		c.descendants.handleSpawning(ev)
 	case RecallJob:
-		c.recall(ev.Job, ev.Span)
+		c.recallSpan(ev.Job, ev.Span)
 	case HedgeTask:
-		c.hedge(ev)
+		c.handleHedgeTask(ev)
 	case Inputs:
-		c.inputs(ev)
+		c.handleInputs(ev)
 	case Kept:
-		c.ownerHas(ev)
+		c.handleOwnerReceipt(ev)
 	case Rerun:
-		c.rerun(ev)
+		c.handleRerun(ev)
 	case Marked:
-		c.marked(ev.Job)
+		c.handleGrantMarkWritten(ev.Job)
 	case Forget:
-		c.forget(ev.Job)
+		c.forgetJob(ev.Job)
 	case Candidates:
-		c.thief.believe(c.now, ev.List)
+		c.thief.updateVictims(c.now, ev.List)
 	case UsedElsewhere:
-		c.usedElsewhere(ev.List)
+		c.setRemoteUse(ev.List)
 	case Members:
-		c.meet(ev.List)
-		c.lookElsewhere()
+		c.setMembers(ev.List)
+		c.recheckPlacement()
 	case SettlingMembers:
-		c.meetSettling(ev.List)
-		c.lookElsewhere()
+		c.setSettlingMembers(ev.List)
+		c.recheckPlacement()
 	case Resize:
 		c.resize(ev.Cores)
-		c.lookElsewhere()
+		c.recheckPlacement()
 	case Drain:
 		c.drain()
 	case Backlog:
 		c.setBacklog(ev.On)
 	case Scarce:
-		c.memoryShort()
+		c.handleLowMemory()
 	case Cordon:
-		c.cordon(ev.On)
+		c.setCordon(ev.On)
 	case Evict:
-		c.evict()
+		c.evictCommands()
 	case Left:
-		c.left(ev.Peer)
+		c.handlePeerLeft(ev.Peer)
 	case Unkept:
-		if d := c.downs[ev.Peer]; d != nil && ev.Piece.Job.Home != c.cfg.ID {
-			d.sendUp(ev.Piece)
+		if d := c.downlinks[ev.Peer]; d != nil && ev.Piece.Job.Home != c.cfg.ID {
+			d.redirectOutcomeToHome(ev.Piece)
 		}
 	case Down:
-		c.down(ev)
+		c.handleHomeDown(ev)
 	case PauseJob:
-		c.pause(ev)
+		c.handlePause(ev)
 	case Restore:
-		c.restoreLate(ev)
+		c.handleRestore(ev)
 	case Functions:
-		c.learnFunctions(ev.Hashes)
+		c.setFunctions(ev.Hashes)
 	case Proved:
-		c.proved(ev)
+		c.handleProved(ev)
 	case Moved:
-		c.moved(ev)
+		c.recordTransfer(ev)
 	case Supply:
-		c.supply(ev.Job)
+		c.handleOriginReachable(ev.Job)
 	}
-	c.endShut()
-	c.steerGangs()
-	c.reconsider()
+	c.finishAbortedRuns()
+	c.checkGangs()
+	c.recheckStartFailures()
 	c.dispatch()
 	c.formCohorts()
-	c.serve()
-	for c.endReservation() { // a peer has it, or it cannot start since the last dispatch
+	c.serveOffers()
+	for c.releaseStaleReservations() { // the reserving task was stolen, or can no longer start
 		c.dispatch()
 	}
-	c.reclaimer.step()
-	c.want()
-	c.hunt()
-	c.flush()
+	c.reclaimer.runRoundIfDue()
+	c.signalPeerDemand()
+	c.seekWork()
+	c.flushLinks()
 	if c.cfg.Check {
-		c.mustHold()
+		c.assertInvariants()
 	}
-	return c.out
+	return c.effects
 }
 
-// tick does what time brings. Each part sets its own next alarm. beats: this node is awake for a heartbeat; see tickWithBeats.
+// tick runs the timers that are due. Each part of the Core schedules its own next wake-up. If beats is set, this node
+// has woken up for a heartbeat, and idle channels send theirs early; see coalesceHeartbeats.
 func (c *Core) tick(beats bool) {
-	c.due = never
-	if c.now >= c.offers.at { // what keeps a task from peers may keep it from this machine, too
-		c.stir()
+	c.nextTickAt = never
+	if c.now >= c.offerRecheck.dueAt { // an expired obstacle to a grant may have blocked local starts too
+		c.recheckEntitlement()
 	}
 	c.expireHolders()
-	c.endLimbo()
-	c.endGrace()
-	c.answerHellos()
-	for _, u := range slices.Clone(c.upOrder) {
-		c.lapseDue(u)
-		c.giveUpDue(u)
-		c.linkDue(u, beats)
-		u.probeDue()
+	c.expireLimboHolds()
+	c.checkGracePeriod()
+	c.resumeDeferredSets()
+	for _, u := range slices.Clone(c.activeUplinks) {
+		c.checkLeaseExpiry(u)
+		c.checkSilentGrantor(u)
+		c.maintainLink(u, beats)
+		u.probeHomeIfDue()
 		u.returnReclaimed()
 	}
-	c.upOrder = slices.DeleteFunc(c.upOrder, func(u *uplink) bool { u.listed = !u.asleep(); return !u.listed })
-	c.thiefDue()
-	c.inviteDue()
-	c.families.due()
-	c.hedgeDue()
-	c.curtailDue()
-	c.returnGangs()
-	c.returnTimed()
-	c.levelDue()
-	c.returnUnlent()
-	c.receiptsDue()
-	c.calmDue()
-	c.endRests()
-	for _, j := range slices.Clone(c.stopping) {
-		if c.stoppedDue(j); j.stopped {
-			c.stopping.remove(j)
+	c.activeUplinks = slices.DeleteFunc(c.activeUplinks, func(u *uplink) bool { u.inActiveList = !u.isIdle(); return !u.inActiveList })
+	c.checkStealTimeout()
+	c.checkInvitations()
+	c.descendants.checkExpiry()
+	c.checkStragglers()
+	c.checkOverdueBatches()
+	c.returnLateGangMembers()
+	c.returnBlockedBySchedule()
+	c.checkRebalance()
+	c.returnUntakenTasks()
+	c.checkDeferredAcks()
+	c.schedulePressureEnd()
+	c.releaseDueRetries()
+	for _, j := range slices.Clone(c.stoppingJobs) {
+		if c.checkStopped(j); j.stopConfirmed {
+			c.stoppingJobs.remove(j)
 		}
 	}
 }
 
-func (c *Core) receive(ev Received) {
+// handleFrame dispatches a peer's frame. Invitations are handled first, because they belong to no channel.
+func (c *Core) handleFrame(ev Received) {
 	if m, ok := ev.Frame.Msg.(Invite); ok && m.Reclaim != nil {
-		c.reclaimer.invited(ev.From, m.Reclaim)
+		c.reclaimer.handleInvite(ev.From, m.Reclaim)
 		return
 	} else if ok && m.Service > 0 {
-		c.invitedToCatchUp(ev.From, m)
+		c.handleCatchUpInvite(ev.From, m)
 		return
 	} else if ok {
-		c.invited(ev.From, m.Surplus)
+		c.handleInvite(ev.From, m.Surplus)
 		return
 	}
 	if ev.Up {
-		c.grantorGets(ev.From, &ev.Frame)
+		c.handleHolderFrame(ev.From, &ev.Frame)
 	} else {
-		c.holderGets(ev.From, &ev.Frame)
+		c.handleGrantorFrame(ev.From, &ev.Frame)
 	}
 }
 
-// running is a piece that the engine has.
-type running struct {
-	cores     task.Amount
-	holds     []holding // of other resources
-	price     float64   // of a second, in cores
-	function  bool
-	halted    bool
-	lent      bool // its cores count as free
-	place     place
-	turn      fair.Turn     // paid ahead; of no job when dispatch did not start it, or while it is frozen or ends for others
-	tenant    *tenant       // of that turn; nil: dispatch did not start it
-	paid      time.Duration // run time that former turns were settled for
-	yield     task.Yield
-	frozen    time.Duration // since when; 0: it runs
-	frozenFor *tenant       // that has its cores then
-	slept     time.Duration // it was frozen
-	class     class         // of its memory
-	taken     bool          // it ends, and its task starts anew
-	why       string        // that is so
-	safe      time.Duration // it runs before it may be taken back
-	gate      *Run          // it waits for the others of its gang, and the engine does not have it; nil: it does
-	gang      bool
-	since     time.Duration
-	lasts     time.Duration // as it was expected to
-	times     *KindTimes    // of its kind
-	curtailAt time.Duration // when those of several that have not begun are asked for; 0: not
-}
-
-// run starts a piece that came at a time.
-func (c *Core) run(e Run, came time.Duration) {
-	gated := c.occupy(e, came)
-	if gated {
-		c.gate(e)
-		return
-	}
-	c.emit(e)
-}
-
-// use counts cores that a run takes, or those that it returns.
-func (c *machine) use(r *running, cores task.Amount) {
-	c.stock[ofCores].used += cores
-	c.entitled.extra[r.place] += cores
-}
-
-// endRun takes a run away; false when it is over already, since the engine may tell twice. stopped: it did
-// not come to its end.
-func (c *machine) endRun(p Piece, ran time.Duration, stopped bool) bool {
-	r := c.runs[p]
-	if r == nil {
-		return false
-	}
-	delete(c.runs, p)
-	c.stir() // others may be entitled to more now
-	if !r.lent {
-		c.use(r, -r.cores)
-	}
-	if r.function {
-		c.functionCores -= r.cores
-	}
-	c.unhold(r)
-	c.limitSlack()
-	if ran <= 0 {
-		ran = c.now - r.since
-	}
-	if !stopped {
-		r.times.Runs.observe(ran/time.Duration(p.Len()), p.Len())
-	}
-	c.endTurn(r, ran)
-	c.quit(p, r)
-	if r.yield > task.YieldBeside {
-		c.yielding.runs--
-	}
-	return true
-}
-
-func (c *machine) halt(p Piece) {
-	if r := c.runs[p]; r != nil && !r.halted {
-		r.halted = true
-		if r.gate != nil {
-			c.shut(p)
-			return
-		}
-		c.emit(Halt{p})
-	}
-}
-
-// finished passes the end of a run from the engine to the holder of the piece.
-func (c *Core) finished(ev Finished) {
-	r := c.runOf(ev.Piece)
-	if r != nil && ev.Ran > 0 {
-		ev.Ran = max(1, ev.Ran-r.asleep(c.now))
-	}
-	if ev.Owner {
-		c.ranByOwner(ev)
-		return
-	}
-	if !c.endRun(ev.Piece, ev.Ran, ev.State == task.Cancelled) {
-		return
-	}
-	o := Outcome{Piece: ev.Piece, Values: ev.Values, Exceptions: ev.Exceptions, Ran: ev.Ran, Host: c.cfg.ID}
-	if ev.State == task.Failed {
-		for i := ev.Piece.Lo; i < ev.Piece.Hi; i++ {
-			if !slices.ContainsFunc(ev.Exceptions, func(x Exception) bool { return x.Index == i }) {
-				o.Exceptions = append(o.Exceptions, Exception{Index: i, State: task.Failed, Exit: ev.Exit, Smell: ev.Smell, Reason: ev.Reason})
-			}
-		}
-	}
-	if ev.Piece.Job.Home == c.cfg.ID {
-		c.ranAtHome(ev, o, r)
-	} else {
-		c.ranHere(ev, o, r)
-	}
-}
-
-// flush sends what was collected during the step.
-func (c *Core) flush() {
-	for _, d := range c.touchedDowns {
-		d.touched = false
+// flushLinks sends the reports and piece lists that were collected during the step.
+func (c *Core) flushLinks() {
+	for _, d := range c.dirtyDownlinks {
+		d.dirty = false
 		d.flush()
 	}
-	c.touchedDowns = c.touchedDowns[:0]
-	gathering := c.touchedUps[:0]
-	for _, u := range c.touchedUps {
-		if u.gathers() {
+	c.dirtyDownlinks = c.dirtyDownlinks[:0]
+	gathering := c.dirtyUplinks[:0]
+	for _, u := range c.dirtyUplinks {
+		if u.shouldDelayReport() {
 			gathering = append(gathering, u)
 			continue
 		}
-		u.touched = false
+		u.dirty = false
 		u.flush()
 	}
-	c.touchedUps = gathering
+	c.dirtyUplinks = gathering
 }

@@ -102,7 +102,7 @@ var carryFaults = []fault{
 	},
 	{
 		name: "a cordoned node starts its own tasks",
-		file: "steal/core/closed.go",
+		file: "steal/core/cordon.go",
 		old:  `return c.cordoned && !t.Child`,
 		new:  `return false`,
 		test: coreTest("TestNothingStartsOnACordonedNode"),
@@ -110,7 +110,7 @@ var carryFaults = []fault{
 	},
 	{
 		name: "a node that is opened again does not look at what waits",
-		file: "steal/core/closed.go",
+		file: "steal/core/cordon.go",
 		old:  "\t\tc.wakeJob(j)\n",
 		new:  "\t\t_ = j\n",
 		test: coreTest("TestAJobGetsItsShareAfterACordon"),
@@ -119,8 +119,8 @@ var carryFaults = []fault{
 	{
 		name: "a node with a backlog of outputs goes on taking work",
 		file: "steal/core/thief.go",
-		old:  `c.takesNone() != "" || c.overlent()`,
-		new:  `c.draining || c.overlent()`,
+		old:  `c.noWorkReason() != "" || c.tooManyBlockedRuns()`,
+		new:  `c.draining || c.tooManyBlockedRuns()`,
 		test: coreTest("TestABacklogOfOutputsStopsNewWork"),
 		says: "the home explains it by",
 	},
@@ -135,14 +135,14 @@ var carryFaults = []fault{
 	{
 		name: "a middle without room keeps the outcomes of others for ever",
 		file: "steal/core/core.go",
-		old:  `d.sendUp(ev.Piece)`,
+		old:  `d.redirectOutcomeToHome(ev.Piece)`,
 		new:  `_ = d`,
 		test: coreTest("TestAMiddleWithoutRoomSendsItsThiefToTheHome"),
 		says: "committed: false",
 	},
 	{
 		name: "a task runs again while its long outcome comes from a peer that has lost its grantor",
-		file: "steal/core/home.go",
+		file: "steal/core/homeclaims.go",
 		old:  `c.moveHolds(j, d, q, q.Span)`,
 		new:  `_ = 0`,
 		test: coreTest("TestALongOutcomeOfAnOrphanIsAwaited"),
@@ -150,9 +150,9 @@ var carryFaults = []fault{
 	},
 	{
 		name: "a node without room for one task gets none of its job",
-		file: "steal/core/missing.go",
-		old:  `undescribed(why) || strings.HasPrefix(why, NoRoom)`,
-		new:  `undescribed(why)`,
+		file: "steal/core/startfailure.go",
+		old:  `isFetchFailure(why) || strings.HasPrefix(why, NoRoom)`,
+		new:  `isFetchFailure(why)`,
 		test: coreTest("TestNoRoomForATaskIsRoomForOthers"),
 		says: "after one task without room",
 	},

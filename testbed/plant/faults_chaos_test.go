@@ -5,14 +5,14 @@ var chaosFaults = []fault{
 	{
 		name: "a node that is lost keeps its tasks",
 		file: "steal/core/expire.go",
-		old:  "\t\tc.expire(d)\n",
-		new:  "\t\td.open = false\n",
+		old:  "\t\tc.expireHolder(d)\n",
+		new:  "\t\td.epochOpen = false\n",
 		test: chaosLeases("2"),
 		says: "a job hangs",
 	},
 	{
 		name: "a holder takes its lease for longer than it is",
-		file: "steal/core/words.go",
+		file: "steal/core/types.go",
 		old:  `HolderTTL = 7 * time.Second`,
 		new:  `HolderTTL = 70 * time.Second`,
 		test: chaosLeases("1"),

@@ -1,36 +1,36 @@
 package plant
 
-// sleepFaults are about commands that outlive their home (steal/core/sleep.go).
+// sleepFaults are about commands that outlive their home (steal/core/suspend.go).
 var sleepFaults = []fault{
 	{
 		name: "a lease that has ended goes on when the home has ended, too",
-		file: "steal/core/sleep.go",
-		old:  `l != nil && ev.Since < l.until`,
+		file: "steal/core/suspend.go",
+		old:  `l != nil && ev.Since < l.expiresAt`,
 		new:  `l != nil`,
 		test: coreTest("TestCommandsRunOnWhenTheirHomeHasEnded"),
 		says: "without an acknowledgement",
 	},
 	{
 		name: "the journal names peers that the home has given up",
-		file: "steal/core/granted.go",
-		old:  `d.holder()) && !c.namesLost(j)`,
+		file: "steal/core/grantmark.go",
+		old:  `d.holder()) && !c.journalListsLostHolder(j)`,
 		new:  `d.holder())`,
 		test: coreTest("TestARestartedHomeTakesNoOutdatedCommand"),
 		says: "the outdated command goes on",
 	},
 	{
 		name: "a restarted home takes what another peer has got since",
-		file: "steal/core/home.go",
-		old:  `forged || j.outdated(d)`,
+		file: "steal/core/homeclaims.go",
+		old:  `forged || j.isOutdatedHolder(d)`,
 		new:  `forged`,
 		test: coreTest("TestARestartedHomeTakesNoOutdatedCommand"),
 		says: "the outdated command goes on",
 	},
 	{
 		name: "commands that sleep keep their cores",
-		file: "steal/core/sleep.go",
-		old:  `u.lendAsleep(l, true)`,
-		new:  `u.lendAsleep(l, false)`,
+		file: "steal/core/suspend.go",
+		old:  `u.lendSuspendedCores(l, true)`,
+		new:  `u.lendSuspendedCores(l, false)`,
 		test: coreTest("TestCommandsSleepWhileTheirHomeIsAway"),
 		says: "cores are busy",
 	},

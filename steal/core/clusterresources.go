@@ -1,0 +1,73 @@
+package core
+
+import (
+	"fmt"
+
+	"github.com/filchsched/filch/exec/task"
+)
+
+// This file counts cluster-wide resources such as licences (cluster:licence in Config.Has). The node that has the
+// resource is the home node of all jobs that need it. It grants a task only while enough is left, and the task's lease
+// doubles as the lease on the licence. Every task that may still be running is counted, and a holder that is cut off
+// stops its command before the lease expires on the home node. Usage therefore never exceeds the supply, even during a
+// network partition.
+//
+// A restarted node does not know its predecessor's grants, so it grants nothing for one lease period. Callers must
+// ensure that such jobs are commands that stop when their lease expires (node/jobs.go).
+//
+// Letting other home nodes lease licences for their own jobs was rejected. A licence would depend on two nested leases,
+// of which the outer must outlast the inner, and idle licences would have to be recalled.
+
+// allowedByClusterResources returns how many more tasks with these terms the cluster-wide resources allow.
+func (c *home) allowedByClusterResources(t *Terms) uint64 {
+	n := uint64(1<<64 - 1)
+	for _, need := range t.Needs.Named {
+		if !task.IsClusterWide(need.Name) {
+			continue
+		}
+		if at := c.startTime + LeaseTTL; c.now < at {
+			c.serveOffersAt(at)
+			return 0
+		}
+		has, used := c.clusterResourceUse(need.Name)
+		n = min(n, uint64(max(0, has-used)/max(1, need.Amount)))
+	}
+	return n
+}
+
+// allowedByClusterLimits returns how many more tasks of a local job the cluster-wide resources and ceilings allow.
+func (c *home) allowedByClusterLimits(j *job) uint64 {
+	return min(c.allowedByClusterResources(&j.terms), c.allowedByCeilings(j))
+}
+
+// clusterResourceUse returns the supply of a cluster-wide resource, and how much of it tasks on any node may be using.
+func (c *home) clusterResourceUse(name string) (has, used task.Amount) {
+	for _, s := range c.cfg.Has {
+		if s.Name == name {
+			has = s.Amount
+		}
+	}
+	for _, j := range c.allJobs {
+		if n := j.concurrentTasks(); len(j.terms.Needs.Named) > 0 && n > 0 {
+			used += j.terms.Needs.Of(name) * task.Amount(n)
+		}
+	}
+	return has, used
+}
+
+// clusterResourceWaitReason describes the cluster-wide resource that a job is waiting for, or returns "" if there is
+// none.
+func (c *home) clusterResourceWaitReason(t *Terms) string {
+	if c.allowedByClusterResources(t) > 0 {
+		return ""
+	}
+	if c.now < c.startTime+LeaseTTL {
+		return fmt.Sprintf("this node has just started, and resources that it assigned earlier may stay in use for %v", LeaseTTL)
+	}
+	for _, need := range t.Needs.ClusterWide() {
+		if has, used := c.clusterResourceUse(need.Name); has-used < need.Amount {
+			return fmt.Sprintf("%s: %v of %v in use", need.Name, used, has)
+		}
+	}
+	return ""
+}

@@ -1,0 +1,207 @@
+package core
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/exec/task"
+)
+
+// mayStartSomewhere reports whether any node that a tried task does not avoid may be able to start it.
+func (c *Core) mayStartSomewhere(j *job, t *triedTask) bool {
+	if t.needsHome() {
+		return c.canRunLocally(&j.terms)
+	}
+	return c.mayStartExcluding(j, j.failures.excludedForTried(t))
+}
+
+// mayStartExcluding reports whether any node outside the list not, including this node, may be able to start a task of
+// the job.
+func (c *Core) mayStartExcluding(j *job, not []PeerID) bool {
+	t := &j.terms
+	if !slices.Contains(not, c.cfg.ID) && c.canRunLocally(t) {
+		return true
+	}
+	may, until := c.hasCapablePeer(j, not, (*downlink).lacksDir)
+	if may && until > 0 {
+		c.recheckPlacementAt(until)
+	}
+	return may
+}
+
+// canRunLocally reports whether this node could run a task with these terms if it had room.
+func (c *machine) canRunLocally(t *Terms) bool {
+	return c.cores > 0 && c.exclusionReason(t) == "" && hasFunction(c.functionHashes, t)
+}
+
+// hasCapablePeer reports whether a peer outside the list not may be able to run the job's tasks. A peer that has run
+// some of them counts for as long as it is a member. A peer with the needed devices in use counts until they are free.
+// Any other peer counts until otherNodeTimeout after the job's first failed start. until is the time at which to check
+// again, or 0.
+func (c *Core) hasCapablePeer(j *job, not []PeerID, lacksDir func(*downlink, JobID, *Terms) bool) (yes bool, until time.Duration) {
+	t := &j.terms
+	if t.Where.Local {
+		return false, 0
+	}
+	unknown, busy := false, false
+	may := func(p PeerID) bool {
+		d := c.downlinks[p]
+		switch {
+		case p == c.cfg.ID, slices.Contains(not, p):
+			return false
+		case t.Kind == task.KindFunc && (d == nil || len(d.lastOffer.Functions) == 0 || !hasFunction(d.lastOffer.Functions, t)):
+			return false
+		case t.Where.Dir != nil && d != nil && lacksDir(d, j.id, t):
+			return false
+		}
+		unknown = true
+		// A peer with a very recent offer counts as busy too, because its devices have only just become free.
+		busy = busy || d != nil && (d.hasDevicesInUse(t) || d.isWaitingForWork() && c.now-d.offers[0].receivedAt < triedRecheckInterval)
+		return j.failures.capableNodes[p]
+	}
+	for k := range c.cluster.members {
+		if m := &c.cluster.members[k]; j.mayRunAt(m, t) && may(m.Peer) {
+			return true, 0
+		}
+	}
+	for _, d := range c.activeDownlinks { // gossip may not have announced these peers yet
+		if (d.epochOpen && !d.disconnected && d.lastOffer.N > 0 && d.lastOffer.cannotRunReason(d.peer, t) == "" || d.hasDevicesInUse(t)) && may(d.peer) {
+			return true, 0
+		}
+	}
+	if at := j.failures.firstFailureAt + otherNodeTimeout; unknown && c.now < at {
+		return true, at
+	}
+	return busy, c.now + busyPeerRecheckInterval
+}
+
+// mayRunAt reports whether a member may run tasks of a job, which is nil if its home is another node. A member with
+// fewer cores than a task asks for is not sought out, but it runs such a task if it gets one. Once it has done so, it
+// counts like any other member that has the program.
+func (j *job) mayRunAt(m *Member, t *Terms) bool {
+	if j != nil && len(j.failures.byReason) > 0 && j.failures.capableNodes[m.Peer] {
+		anySize := *m
+		anySize.Cores = 0
+		return anySize.mayRun(t)
+	}
+	return m.mayRun(t)
+}
+
+// hasDevicesInUse reports whether a peer has the named resources that a task needs, and is unable to run the task only
+// because other tasks are using them.
+func (d *downlink) hasDevicesInUse(t *Terms) bool {
+	if !d.epochOpen || d.disconnected || d.lastOffer.N == 0 {
+		return false
+	}
+	_, short := d.lastOffer.capacityFor(t)
+	has := slices.ContainsFunc(d.lastOffer.Free, func(f task.Need) bool { return f.Name == short })
+	return has && d.lastOffer.cannotRunReason(d.peer, t) == reasonNotEnough(short)+" free"
+}
+
+// recheckStartFailures rechecks the jobs with failed starts, if such a check has been requested or is due.
+func (c *Core) recheckStartFailures() {
+	if !c.consumeRecheck(&c.placementRecheck) {
+		return
+	}
+	c.placementRecheck.dueAt = never // each job schedules its next check
+	for _, j := range c.allJobs {
+		if len(j.failures.byReason) > 0 && !j.done {
+			c.recheckJobStartFailures(j)
+		}
+	}
+}
+
+// recheckJobStartFailures fails the tried tasks for which no node is left, and recomputes the nodes that the rest of
+// the job avoids.
+func (c *Core) recheckJobStartFailures(j *job) {
+	m := &j.failures
+	if len(m.triedTasks) > maxTriedCheckedAtOnce && c.now < m.nextCheckAt {
+		c.recheckPlacementAt(m.nextCheckAt)
+	} else {
+		m.nextCheckAt = c.now + triedRecheckInterval
+		for _, i := range slices.Sorted(maps.Keys(m.triedTasks)) {
+			if t := m.triedTasks[i]; c.liveAttempts(j, i) == 0 && (m.usesStartExitCodes && t.lastReason == "" || !c.mayStartSomewhere(j, t)) {
+				c.failUnstartableTask(j, i, t)
+			}
+		}
+	}
+	if j.terms.Kind != task.KindFunc { // nodes announce their functions, so a call that cannot start is a transient failure
+		m.avoidedNodes = m.incapableNodes()
+	}
+	if m.allNodesFailed = len(m.avoidedNodes) > 0 && !c.mayStartExcluding(j, m.avoidedNodes); m.allNodesFailed {
+		m.avoidedNodes = nil
+	}
+	was := m.avoidsLocalNode
+	m.avoidsLocalNode = slices.Contains(m.avoidedNodes, c.cfg.ID) && !j.hasTriedTaskQueued()
+	if was != m.avoidsLocalNode && j.hasQueuedTasks() {
+		c.wakeJob(j)
+	}
+}
+
+// hasTriedTaskQueued reports whether a task that failed to start on another node is queued for this node. It is tried
+// even if other tasks of its job failed to start on this node.
+func (j *job) hasTriedTaskQueued() bool {
+	for i := range j.failures.triedTasks {
+		if at, _ := j.state.Get(i); at == taskQueued {
+			return true
+		}
+	}
+	return false
+}
+
+// failUnstartableTask counts the last failure of a task that no remaining node can start. The task is requeued if it
+// has retries left.
+func (c *Core) failUnstartableTask(j *job, i uint64, t *triedTask) {
+	delete(j.failures.triedTasks, i)
+	c.countFailure(j, t.lastFailure)
+	st, _ := j.state.Get(i)
+	if st == taskCommitted {
+		return
+	}
+	c.releaseRetainedOutput(t)
+	if st == taskWithheld {
+		return // the task is waiting for its retry delay
+	}
+	j.setState(Span{i, i + 1}, taskQueued)
+	c.wakeJob(j)
+}
+
+// setAsideForOtherNodes takes the tasks in s that must avoid this node out of the queue, which holds only tasks that
+// may start locally.
+func (j *job) setAsideForOtherNodes(s Span) {
+	for _, i := range j.failures.triedTasksIn(s) {
+		j.recheckPlacement() // the last suitable node may have been ruled out while the task was held
+		if t := j.failures.triedTasks[i]; !t.needsHome() && slices.Contains(j.failures.excludedForTried(t), j.cfg.ID) {
+			j.setState(Span{i, i + 1}, taskNeedsOtherNode)
+		}
+	}
+}
+
+// tasksForOtherNodes returns the tasks of a job that wait for another node and may be granted now. It returns at most
+// maxPartsPerGrant tasks, and continues with the following tasks at the next call.
+func (c *Core) tasksForOtherNodes(j *job) (all []uint64) {
+	m, n := &j.failures, min(j.needsOtherNode.Len(), c.allowedTasks(j), maxPartsPerGrant)
+	if n == 0 {
+		return nil
+	}
+	if n == j.needsOtherNode.Len() {
+		m.scanCursor = 0
+	} else if len(c.offeringPeers) > 0 {
+		c.serveOffersAt(c.now + triedRecheckInterval)
+	}
+	for {
+		for r := range j.needsOtherNode.stretchesFrom(m.scanCursor) {
+			for i := max(r.Lo, m.scanCursor); i < r.Hi; i++ {
+				if uint64(len(all)) == n {
+					m.scanCursor = i
+					return all
+				}
+				all = append(all, i)
+			}
+		}
+		if m.scanCursor = 0; uint64(len(all)) == n {
+			return all
+		}
+	}
+}

@@ -1,0 +1,126 @@
+package core
+
+import (
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/exec/fair"
+	"github.com/filchsched/filch/exec/task"
+)
+
+// An activeRun is a piece that has started on this machine and not yet ended.
+type activeRun struct {
+	cores           task.Amount
+	resources       []resourceUse // resources that it holds, other than cores
+	costPerSecond   float64       // cores that its tenant is charged for each second of run time
+	isFunction      bool
+	halted          bool
+	coresLent       bool // its cores count as free, for example while it is frozen
+	mode            startMode
+	fairTurn        fair.Turn     // the charge paid in advance; zero without a tenant, or while frozen or preempted
+	tenant          *tenant       // the tenant that is charged; nil if dispatch did not start the run
+	chargedTime     time.Duration // run time that was already charged in earlier turns
+	yieldPolicy     task.Yield
+	frozenAt        time.Duration // when it was frozen; 0 if it is not frozen
+	frozenFor       *tenant       // the tenant that uses its cores while it is frozen
+	frozenTime      time.Duration // total duration of its earlier freezes
+	memClass        memoryClass   // how firmly memory was promised to it
+	preempted       bool          // it is being stopped, and its task will be requeued
+	preemptReason   string        // why it was preempted
+	protectedTime   time.Duration // how long it may run before it can be stopped and requeued
+	gatedRun        *Run          // the Run to emit once its whole gang is ready; nil if the engine has it
+	isGangMember    bool
+	startedAt       time.Duration
+	expectedRunTime time.Duration // pessimistic estimate, made when it started
+	histograms      *KindTimes    // wait and run time histograms for its kind of task
+	splitAt         time.Duration // when to take the unstarted tasks out of this batch; 0 means never
+}
+
+// startRun allocates resources for a piece and passes it to the engine. A gang member first waits for the rest of its
+// gang. came is the time at which the piece arrived on this node.
+func (c *Core) startRun(e Run, came time.Duration) {
+	gated := c.allocateRun(e, came)
+	if gated {
+		c.reportGangMemberReady(e)
+		return
+	}
+	c.emit(e)
+}
+
+// addCoreUse adds to the number of cores that runs hold. cores is negative when r releases them.
+func (c *machine) addCoreUse(r *activeRun, cores task.Amount) {
+	c.resources[resCores].used += cores
+	c.oversub.coresByMode[r.mode] += cores
+}
+
+// endRun removes a run and releases its resources. stopped means that the run was interrupted, so its run time is not
+// recorded. endRun returns false if the run has already ended, because the engine may report an end twice.
+func (c *machine) endRun(p Piece, ran time.Duration, stopped bool) bool {
+	r := c.runs[p]
+	if r == nil {
+		return false
+	}
+	delete(c.runs, p)
+	c.recheckEntitlement() // other tenants may be entitled to more now
+	if !r.coresLent {
+		c.addCoreUse(r, -r.cores)
+	}
+	if r.isFunction {
+		c.functionCores -= r.cores
+	}
+	c.releaseResources(r)
+	c.clampBlockedCores()
+	if ran <= 0 {
+		ran = c.now - r.startedAt
+	}
+	if !stopped {
+		r.histograms.Runs.observe(ran/time.Duration(p.Len()), p.Len())
+	}
+	c.settleCharge(r, ran)
+	c.forgetFrozenRun(p, r)
+	if r.yieldPolicy > task.YieldBeside {
+		c.preemption.preemptibleRuns--
+	}
+	return true
+}
+
+// haltRun stops a run, unless it has already ended or been halted.
+func (c *machine) haltRun(p Piece) {
+	if r := c.runs[p]; r != nil && !r.halted {
+		r.halted = true
+		if r.gatedRun != nil {
+			c.abortGatedRun(p)
+			return
+		}
+		c.emit(Halt{p})
+	}
+}
+
+// handleFinished handles the end of a run. It passes the result to the local job, or to the uplink over which the piece
+// was granted.
+func (c *Core) handleFinished(ev Finished) {
+	r := c.runOf(ev.Piece)
+	if r != nil && ev.Ran > 0 {
+		ev.Ran = max(1, ev.Ran-r.totalFrozenTime(c.now))
+	}
+	if ev.Owner {
+		c.finishOwnerRun(ev)
+		return
+	}
+	if !c.endRun(ev.Piece, ev.Ran, ev.State == task.Cancelled) {
+		return
+	}
+	o := Outcome{Piece: ev.Piece, Values: ev.Values, Exceptions: ev.Exceptions, Ran: ev.Ran, Host: c.cfg.ID}
+	if ev.State == task.Failed {
+		for i := ev.Piece.Lo; i < ev.Piece.Hi; i++ {
+			if !slices.ContainsFunc(ev.Exceptions, func(x Exception) bool { return x.Index == i }) {
+				o.Exceptions = append(o.Exceptions, Exception{Index: i, State: task.Failed, Exit: ev.Exit, Smell: ev.Smell, Reason: ev.Reason})
+			}
+		}
+	}
+	if ev.Piece.Job.Home == c.cfg.ID {
+		c.finishLocalRun(ev, o, r)
+	} else {
+		c.finishHeldRun(ev, o, r)
+	}
+}

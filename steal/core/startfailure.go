@@ -1,0 +1,322 @@
+package core
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// This file is the home node's side of handling nodes that lack a job's program or directory. A task that failed to
+// start (Exception.Smell) has had no effects. The home node tries it once on each other node, and keeps the rest of the
+// job away from the node that failed. When no node is left, the last failure becomes the task's outcome.
+//
+// A node that has run other commands of the job evidently has the program. On such a node, an exit code of 126 or 127
+// without a reason is treated as the command's own result.
+//
+// Each grant lists the nodes that must not start its tasks (Part.Not). The holder's side is in handback.go, and the
+// search for another node in othernodes.go.
+
+// startFailures records the nodes on which tasks of a job failed to start, and the resulting restrictions.
+type startFailures struct {
+	capableNodes map[PeerID]bool // nodes that have run tasks of the job
+	// byReason groups the failures by the node's reason. An empty reason means that the command exited with 126 or 127,
+	// and nothing indicates that it was not found.
+	byReason       map[string][]nodeStartFailure
+	firstFailureAt time.Duration // when the first failure was recorded
+	triedTasks     map[uint64]*triedTask
+	nextCheckAt    time.Duration // limits the rate of rechecks if there are many tried tasks
+	scanCursor     uint64        // the task index at which tasksForOtherNodes continues
+
+	usesStartExitCodes bool     // the job's commands themselves exit with 126 or 127
+	forceStart         bool     // a capable node has handed tasks back as unstartable, so grants set Part.Anyway
+	avoidsLocalNode    bool     // tasks failed to start on this node, and may succeed on another
+	avoidedNodes       []PeerID // nodes to which untried tasks are not granted
+	allNodesFailed     bool     // no suitable node is left, so untried tasks may start on any node
+
+	originWaits map[uint64]string // reasons of the tasks that wait for the submitting machine (origin.go)
+
+	returnedHomeCount int           // tasks that had to return to the home node since one last succeeded on a peer
+	stayHomeUntil     time.Duration // no task is granted before then, because it would probably return too
+}
+
+// A nodeStartFailure records that a node failed to start tasks of a job.
+type nodeStartFailure struct {
+	node         PeerID
+	firstTask    uint64 // index of the first task that failed
+	hasMoreTasks bool   // another task failed too
+}
+
+// A triedTask is a task that failed to start on some node and has no outcome yet.
+type triedTask struct {
+	failedNodes []PeerID // the nodes on which it failed
+	lastReason  string   // the reason that the last node gave
+	repeatCount int      // repeated failures on these nodes, caused by middles that lack the list
+	lastFailure Commit   // committed if no other node can start the task
+
+	outcomeDiscarded bool // the owner has discarded an outcome of the task (rerun.go)
+}
+
+const (
+	// otherNodeTimeout limits how long tasks wait for busy nodes that may be able to run them, as long as none of these
+	// nodes has run a task of the job. A misspelt program name therefore fails soon.
+	otherNodeTimeout = 10 * time.Second
+	maxRepeatedTries = 3
+	// maxTriedCheckedAtOnce is the most tried tasks that are rechecked after every new failure. If a job has more, they
+	// are rechecked only every triedRecheckInterval.
+	maxTriedCheckedAtOnce   = 64
+	busyPeerRecheckInterval = time.Second // for tasks that wait for devices on other nodes
+	triedRecheckInterval    = 100 * time.Millisecond
+)
+
+// noneStarted reports whether all tasks of the outcome failed to start.
+func (o *Outcome) noneStarted() bool {
+	return uint64(len(o.Exceptions)) == o.Len() && !slices.ContainsFunc(o.Exceptions, func(x Exception) bool { return !x.Smell })
+}
+
+// recordSuccessfulStart records that the node which produced an outcome is able to run the job's tasks.
+func (j *job) recordSuccessfulStart(o *Outcome) {
+	m, at := &j.failures, j.hostOf(o)
+	if at != j.cfg.ID && !(j.terms.Carries && j.terms.Receipts) { // otherwise the outcome may still be discarded: see handleOwnerReceipt
+		m.endStayHome()
+	}
+	if m.capableNodes[at] {
+		return
+	}
+	if m.capableNodes == nil {
+		m.capableNodes = make(map[PeerID]bool)
+	}
+	m.capableNodes[at] = true
+	if len(m.byReason) > 0 {
+		j.recheckPlacement()
+	}
+}
+
+// Undescribed is the prefix of the failure reason if a task did not start because its description could not be fetched.
+// That says nothing about the node's programs, so only this task avoids the node afterwards.
+const Undescribed = "what the task is cannot be had"
+
+// NoRoom is the prefix of the failure reason if a task did not start because the node has no room for its files. The
+// node may still have room for the files of other tasks.
+const NoRoom = "no room for the files of the task"
+
+// AtHome is the prefix of the failure reason if a task must run on its home node's machine, because it needs something
+// that cannot be moved. The failed attempt has had no effects.
+const AtHome = "it needs what only its home has"
+
+// isFetchFailure reports whether a failure reason says that the task's description could not be fetched.
+func isFetchFailure(why string) bool { return strings.HasPrefix(why, Undescribed) }
+
+// isTaskSpecific reports whether a reason for a failed start concerns only that task, so that the job's other tasks
+// need not avoid the node.
+func isTaskSpecific(why string) bool {
+	return isFetchFailure(why) || strings.HasPrefix(why, NoRoom) || strings.HasPrefix(why, AtHome)
+}
+
+// failedForTaskReasons reports whether all tasks of the outcome failed to start for task-specific reasons.
+func (o *Outcome) failedForTaskReasons() bool {
+	return o.noneStarted() && !slices.ContainsFunc(o.Exceptions, func(x Exception) bool { return !isTaskSpecific(x.Reason) })
+}
+
+// hostOf returns the node that produced an outcome. An empty Host means this node.
+func (c *stepContext) hostOf(o *Outcome) PeerID {
+	return cmp.Or(o.Host, c.cfg.ID)
+}
+
+// retryOnOtherNode records that a task failed to start, and reports whether it will be tried on another node. If it
+// returns false, the caller counts the failure as usual.
+func (c *Core) retryOnOtherNode(j *job, o *Outcome, x *Exception) bool {
+	m, at := &j.failures, c.hostOf(o)
+	// The task needs the submitting machine. The home node runs it through that machine, or withholds it until that
+	// machine is reachable.
+	if j.terms.Origin && strings.HasPrefix(x.Reason, AtHome) {
+		if waits := j.withholdForOrigin(x); waits || at == c.cfg.ID {
+			return waits
+		}
+	}
+	if isFetchFailure(x.Reason) && (j.paused || c.now < j.fetchGraceUntil) {
+		return true
+	}
+	if x.Reason == "" && (m.usesStartExitCodes || m.capableNodes[at]) { // the command's own exit code: it would be the same on other nodes
+		m.usesStartExitCodes = true
+		delete(m.byReason, "")
+		if t := m.triedTasks[x.Index]; t != nil {
+			c.releaseRetainedOutput(t)
+			delete(m.triedTasks, x.Index)
+		}
+		c.recheckPlacement()
+		return false
+	}
+	j.recordStartFailure(at, x.Reason, x.Index)
+	t := m.triedTasks[x.Index]
+	if t == nil {
+		if m.triedTasks == nil {
+			m.triedTasks = make(map[uint64]*triedTask)
+		}
+		t = &triedTask{}
+		m.triedTasks[x.Index] = t
+	}
+	if slices.Contains(t.failedNodes, at) {
+		t.repeatCount++
+	} else {
+		t.failedNodes = append(t.failedNodes, at)
+	}
+	c.releaseRetainedOutput(t)
+	t.lastReason, t.lastFailure = x.Reason, o.failureCommit(j.id, x)
+	if t.needsHome() && at != c.cfg.ID && c.canRunLocally(&j.terms) {
+		c.serveOffersAt(j.extendStayHome(o.Ran))
+	}
+	if t.repeatCount > maxRepeatedTries || !c.mayStartSomewhere(j, t) {
+		delete(m.triedTasks, x.Index)
+		return false
+	}
+	c.emit(Retain{Piece: t.lastFailure.Piece})
+	return true
+}
+
+// releaseRetainedOutput tells the driver to discard the output of the task's last failed start.
+func (c *stepContext) releaseRetainedOutput(t *triedTask) {
+	if t.lastFailure.Piece.Len() > 0 {
+		c.emit(Retain{Piece: t.lastFailure.Piece, Over: true})
+	}
+}
+
+const (
+	maxFailureReasons = 4096 // distinct reasons per job; beyond the limit, each task is tried on each node
+	maxExcludedNodes  = 256  // excluded nodes that a grant lists
+)
+
+// recordStartFailure records that the node at failed to start task i, for the given reason.
+func (j *job) recordStartFailure(at PeerID, why string, i uint64) {
+	m := &j.failures
+	if len(m.byReason) == 0 {
+		m.firstFailureAt, m.byReason = j.now, make(map[string][]nodeStartFailure)
+	}
+	alike := m.byReason[why]
+	k := slices.IndexFunc(alike, func(l nodeStartFailure) bool { return l.node == at })
+	switch {
+	case k >= 0:
+		alike[k].hasMoreTasks = alike[k].hasMoreTasks || alike[k].firstTask != i
+	case len(alike) > 0 || len(m.byReason) < maxFailureReasons:
+		m.byReason[why] = append(alike, nodeStartFailure{node: at, firstTask: i})
+	}
+	j.recheckPlacement()
+}
+
+// incapableNodes returns the nodes that have failed to start a task of the job and have never run one. Failures for
+// task-specific reasons do not count.
+func (m *startFailures) incapableNodes() (nodes []PeerID) {
+	for why, alike := range m.byReason {
+		for _, l := range alike {
+			if !isTaskSpecific(why) && !m.capableNodes[l.node] && !slices.Contains(nodes, l.node) {
+				nodes = append(nodes, l.node)
+			}
+		}
+	}
+	slices.Sort(nodes)
+	return nodes
+}
+
+// excludedForTried returns the nodes that a tried task avoids: those on which it failed, and those on which other tasks
+// failed for the same reason. If there is no reason, more than one task must have failed on such a node, because a
+// single exit code may have been that command's own.
+func (m *startFailures) excludedForTried(t *triedTask) []PeerID {
+	nodes := slices.Clone(t.failedNodes)
+	for _, l := range m.byReason[t.lastReason] {
+		if (t.lastReason != "" || l.hasMoreTasks) && !isTaskSpecific(t.lastReason) && !slices.Contains(nodes, l.node) {
+			nodes = append(nodes, l.node)
+		}
+	}
+	return nodes
+}
+
+// excludedForTask returns the nodes that task i avoids. If anyway is set, all other nodes must try to start it, even if
+// they failed to start earlier tasks of the job.
+func (m *startFailures) excludedForTask(i uint64) (nodes []PeerID, anyway bool) {
+	if t := m.triedTasks[i]; t != nil {
+		nodes = m.excludedForTried(t)
+		return nodes[:min(len(nodes), maxExcludedNodes)], true
+	}
+	return m.avoidedNodes[:min(len(m.avoidedNodes), maxExcludedNodes)], m.allNodesFailed || m.usesStartExitCodes || m.forceStart
+}
+
+// needsHome reports whether the task can run only on its home node's machine.
+func (t *triedTask) needsHome() bool { return strings.HasPrefix(t.lastReason, AtHome) }
+
+// excludesPeer reports whether a tried task must not be granted to p.
+func (m *startFailures) excludesPeer(t *triedTask, p PeerID) bool {
+	return t.needsHome() || slices.Contains(m.excludedForTried(t), p)
+}
+
+// reopen marks a job as unfinished again. Its list of nodes to avoid was not kept up to date while it was done, and
+// could otherwise bar its new tasks from every node for ever.
+func (j *job) reopen() {
+	if j.done && len(j.failures.byReason) > 0 {
+		j.recheckPlacement()
+	}
+	j.done = false
+}
+
+// untriedPrefix returns the longest prefix of s that contains no tried task. If the first task of s is a tried task, it
+// returns that task alone.
+func (m *startFailures) untriedPrefix(s Span) Span {
+	if m.triedTasks[s.Lo] != nil {
+		return Span{s.Lo, s.Lo + 1}
+	}
+	if all := m.triedTasksIn(s); len(all) > 0 {
+		s.Hi = all[0]
+	}
+	return s
+}
+
+// forgetTried deletes the records of failed starts for the tasks of p, which now have an outcome.
+func (j *job) forgetTried(p Piece) {
+	for _, i := range j.failures.triedTasksIn(p.Span) {
+		j.releaseRetainedOutput(j.failures.triedTasks[i])
+		delete(j.failures.triedTasks, i)
+	}
+}
+
+// triedTasksIn returns the indices of the tried tasks in s, in ascending order.
+func (m *startFailures) triedTasksIn(s Span) (all []uint64) {
+	if s.Len() <= uint64(len(m.triedTasks)) {
+		for i := s.Lo; i < s.Hi; i++ {
+			if m.triedTasks[i] != nil {
+				all = append(all, i)
+			}
+		}
+		return all
+	}
+	for i := range m.triedTasks {
+		if s.Lo <= i && i < s.Hi {
+			all = append(all, i)
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
+// excludedNodes returns the nodes that a local or held task avoids because of failed starts. For most tasks the list is
+// empty.
+func (c *Core) excludedNodes(id JobID, i uint64) []PeerID {
+	if j := c.jobs[id]; j != nil {
+		if t := j.failures.triedTasks[i]; t != nil {
+			return j.failures.excludedForTried(t)
+		}
+		return nil
+	}
+	for _, u := range c.activeUplinks {
+		if h := u.findJob(id); h != nil {
+			if k := h.searchSlot(i); k < len(h.slots) && h.slots[k].Lo <= i {
+				return h.slots[k].excludedNodes
+			}
+		}
+	}
+	return nil
+}
+
+// taskExcludesPeer reports whether task i has failed to start and must not be granted to p.
+func (m *startFailures) taskExcludesPeer(i uint64, p PeerID) bool {
+	t := m.triedTasks[i]
+	return t != nil && m.excludesPeer(t, p)
+}

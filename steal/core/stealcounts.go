@@ -1,0 +1,155 @@
+package core
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/exec/task"
+)
+
+// A StealCount counts the steals and steal attempts of this node, To, at the peer From.
+type StealCount struct {
+	From, To PeerID
+	Level    uint8  // distance of From at the last attempt
+	Tasks    uint64 // tasks that were granted and accepted
+	Grants   uint64 // grants that brought these tasks
+	// Failed counts the attempts that brought no tasks, by reason.
+	Failed map[string]uint64
+}
+
+// stealCounts holds a StealCount for each peer. Peers beyond maxStealPeers share one entry with an empty name.
+type stealCounts struct{ byPeer map[PeerID]*StealCount }
+
+const (
+	maxStealPeers  = 1024
+	maxFailReasons = 32 // limited because reasons are arbitrary text from peers
+)
+
+func (s *stealCounts) ensurePeer(p PeerID, level uint8) *StealCount {
+	if s.byPeer == nil {
+		s.byPeer = make(map[PeerID]*StealCount)
+	}
+	if _, old := s.byPeer[p]; !old && len(s.byPeer) >= maxStealPeers {
+		p = ""
+	}
+	n := s.byPeer[p]
+	if n == nil {
+		n = &StealCount{From: p}
+		s.byPeer[p] = n
+	}
+	n.Level = level
+	return n
+}
+
+func (s *stealCounts) recordSuccess(p PeerID, level uint8, tasks uint64) {
+	n := s.ensurePeer(p, level)
+	n.Tasks += tasks
+	n.Grants++
+}
+
+func (s *stealCounts) recordFailure(p PeerID, level uint8, reason string) {
+	n := s.ensurePeer(p, level)
+	if n.Failed == nil {
+		n.Failed = make(map[string]uint64)
+	}
+	if _, old := n.Failed[reason]; !old && len(n.Failed) >= maxFailReasons {
+		reason = "other reasons"
+	}
+	n.Failed[reason]++
+}
+
+// Steals returns a copy of this node's steal counts, nearest peers first.
+func (c *peerMetrics) Steals() []StealCount {
+	var all []StealCount
+	for _, n := range c.steals.byPeer {
+		s := *n
+		s.To, s.Failed = c.cfg.ID, maps.Clone(n.Failed)
+		all = append(all, s)
+	}
+	slices.SortFunc(all, func(a, b StealCount) int {
+		return cmp.Or(cmp.Compare(a.Level, b.Level), cmp.Compare(a.From, b.From))
+	})
+	return all
+}
+
+// A GivenCount counts the tasks of one home node that the peer To has taken from this node and reported outcomes for.
+type GivenCount struct {
+	To, Home      PeerID // both are empty in the entry that sums up evicted counts
+	Job           JobID  // job of the last task
+	Level         uint8  // distance of To
+	Tasks, Failed uint64
+	Ran           time.Duration
+}
+
+// outcomeCounts holds a GivenCount for each pair of peer and home node. Beyond maxOutcomeCounts, the least recently
+// updated entries are merged into one.
+type outcomeCounts struct {
+	byKey       map[outcomeCountKey]*outcomeCount
+	updateCount uint64
+}
+
+type outcomeCountKey struct{ peer, home PeerID }
+
+type outcomeCount struct {
+	GivenCount
+	lastUpdate uint64 // value of outcomeCounts.updateCount at the last update
+}
+
+const maxOutcomeCounts = 1024
+
+func (g *outcomeCounts) record(level uint8, to PeerID, o *Outcome) {
+	if g.byKey == nil {
+		g.byKey = make(map[outcomeCountKey]*outcomeCount)
+	}
+	k := outcomeCountKey{to, o.Job.Home}
+	n := g.byKey[k]
+	if n == nil {
+		if len(g.byKey) >= maxOutcomeCounts {
+			g.mergeOldest()
+		}
+		n = &outcomeCount{GivenCount: GivenCount{To: to, Home: k.home}}
+		g.byKey[k] = n
+	}
+	g.updateCount++
+	n.lastUpdate, n.Level, n.Job = g.updateCount, level, o.Job
+	n.Tasks += o.Len()
+	n.Ran += o.Ran
+	for _, x := range o.Exceptions {
+		if x.State != task.Done {
+			n.Failed++
+		}
+	}
+}
+
+func (g *outcomeCounts) mergeOldest() {
+	var oldest *outcomeCount
+	for k, n := range g.byKey {
+		if k != (outcomeCountKey{}) && (oldest == nil || n.lastUpdate < oldest.lastUpdate) {
+			oldest = n
+		}
+	}
+	sum := g.byKey[outcomeCountKey{}]
+	if sum == nil {
+		sum = new(outcomeCount)
+		g.byKey[outcomeCountKey{}] = sum
+	}
+	sum.Tasks += oldest.Tasks
+	sum.Failed += oldest.Failed
+	sum.Ran += oldest.Ran
+	sum.Level = max(sum.Level, oldest.Level)
+	delete(g.byKey, outcomeCountKey{oldest.To, oldest.Home})
+}
+
+// Given returns a copy of the counts of tasks that peers have taken from this node, nearest peers first.
+func (c *peerMetrics) Given() []GivenCount {
+	var all []GivenCount
+	for _, n := range c.outcomes.byKey {
+		all = append(all, n.GivenCount)
+	}
+	slices.SortFunc(all, func(a, b GivenCount) int {
+		return cmp.Or(cmp.Compare(a.Level, b.Level), cmp.Compare(a.To, b.To), cmp.Compare(a.Home, b.Home))
+	})
+	return all
+}

@@ -1,0 +1,119 @@
+package core
+
+import (
+	"math"
+	"slices"
+	"time"
+)
+
+// This file lets the commands of durable jobs survive an outage of their home node (Terms.Sleep).
+//
+// When a lease expires, the holder cannot know whether the home node is dead or cut off. A home node that is cut off
+// grants the tasks to other nodes after LeaseTTL, so the holder's commands must not keep running. If the home node is
+// dead, no other node can grant the tasks, and it adopts the commands when it comes back. This leads to two rules.
+//
+// First, the holder probes the home node's machine (Probe). If no process of the home node is running, the lease is
+// extended as if a heartbeat had been acknowledged, because the next process waits for a full lease period before it
+// grants tasks that may be out. This applies only to a lease that has not expired. After expiry, the home node may have
+// granted the tasks to other nodes before it died.
+//
+// Second, an expired lease suspends the commands instead of killing them. They resume with the home node's next Ack,
+// which follows all of its drops (rule acklast), so if a task was granted elsewhere, its command is killed while still
+// suspended. Functions cannot be suspended and always keep running.
+//
+// A job with replicas does not set Terms.Sleep, because it may fail over to another home node that does not know the
+// holder. Its commands are killed when the lease expires, as are commands that came through a middle.
+//
+// Letting commands run until the home node is back was rejected, because a network partition would then cause two
+// copies to run.
+
+const (
+	// maxSuspendTime is how long a suspended command waits for its home node, keeping all its memory. It is long enough
+	// for a home node that is switched off overnight.
+	maxSuspendTime = 24 * time.Hour
+	// probeInterval is the interval between probes of a silent home node. Several probes fit into one lease.
+	probeInterval = 2 * time.Second
+	// suspendLane is the lane for commands that can be suspended. It expires no earlier than lane 0. No grantor uses
+	// this number.
+	suspendLane = math.MaxUint32
+)
+
+// suspendsOnExpiry reports whether the commands of a job held from u are suspended instead of killed when their lease
+// expires.
+func (u *uplink) suspendsOnExpiry(h *heldJob) bool {
+	return h.terms.Sleep && h.terms.needsFencing() && h.id.Home == u.peer
+}
+
+// laneNumberOf returns the number of the lane to which a granted part belongs.
+func (u *uplink) laneNumberOf(p *Part) uint32 {
+	if p.Lane == 0 && p.Terms.Sleep && p.Terms.needsFencing() && p.Job.Home == u.peer {
+		return suspendLane
+	}
+	return p.Lane
+}
+
+// probeHomeIfDue probes an unresponsive home node while the sleep lane is valid and has live tasks.
+func (u *uplink) probeHomeIfDue() {
+	l := u.lanes[suspendLane]
+	if l == nil || u.state == linkOpen || !l.isValidAt(u.now) || !u.hasLiveSlotsOnLane(l) {
+		return
+	}
+	if u.now >= u.probeAt {
+		u.probeAt = u.now + probeInterval
+		u.emit(Probe{u.peer})
+	}
+	u.wakeAt(u.probeAt)
+}
+
+// hasLiveSlotsOnLane reports whether any live slot depends on the lease l.
+func (u *uplink) hasLiveSlotsOnLane(l *leaseLane) bool {
+	return slices.ContainsFunc(u.jobList, func(h *heldJob) bool {
+		return slices.ContainsFunc(h.slots, func(q slot) bool { return q.lane == l && q.isLive() })
+	})
+}
+
+// handleHomeDown extends the sleep lane of a home node that a probe has found not to be running.
+func (c *Core) handleHomeDown(ev Down) {
+	if u := c.uplinks[ev.Peer]; u != nil {
+		if l := u.lanes[suspendLane]; l != nil && ev.Since < l.expiresAt {
+			u.extendLane(l, ev.Since+HolderTTL)
+		}
+	}
+}
+
+// endLane ends a lease immediately. The cores of commands that are suspended as a result count as free.
+func (u *uplink) endLane(l *leaseLane) {
+	if l.leashKey != 0 && u.now < l.expiresAt {
+		u.emit(Leash{l.leashKey, u.now})
+	}
+	l.expiresAt = 0
+	u.lendSuspendedCores(l, true)
+}
+
+// lendSuspendedCores makes the cores of the sleep lane's commands count as free if on is set, and as used otherwise. It
+// ignores other lanes.
+func (u *uplink) lendSuspendedCores(l *leaseLane, on bool) {
+	if l.leashKey == 0 || l != u.lanes[suspendLane] {
+		return
+	}
+	for _, h := range u.jobList {
+		for k := range h.slots {
+			if q := &h.slots[k]; q.lane == l && q.state == ClaimRunning {
+				if on || !u.core.isHalted(h.pieceOf(q)) { // a halted command does not resume
+					u.core.lendPieceCores(h.pieceOf(q), on)
+				}
+			}
+		}
+	}
+}
+
+// killSuspended kills the suspended commands held from u, because they have waited too long or this node is leaving.
+func (u *uplink) killSuspended() {
+	for _, h := range u.jobList {
+		for k := range h.slots {
+			if q := &h.slots[k]; q.state == ClaimRunning && u.suspendsOnExpiry(h) && !q.lane.isValidAt(u.now) {
+				u.core.haltRun(h.pieceOf(q))
+			}
+		}
+	}
+}
