@@ -182,3 +182,18 @@ func TestCommandsSeeTheirGPUs(t *testing.T) {
 		t.Errorf("a command that was granted no GPU and a licence and a half sees %q", out)
 	}
 }
+
+// TestAFailedStartReleasesItsIndex checks that the supervisor keeps no lock of a command that it could not start.
+func TestAFailedStartReleasesItsIndex(t *testing.T) {
+	r, name := newRunner(t, Config{}), robots(t)
+	script := filepath.Join(t.TempDir(), "script")
+	if err := os.WriteFile(script, []byte("#!/no/such/interpreter\n"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	res, _, _ := run(t, r, Command{Argv: []string{script}, Grants: []Grant{{Name: name, Amount: 1000, Of: []int{0}}}})
+	if res.State != task.Failed {
+		t.Fatalf("the command did not fail: %+v", res.Outcome)
+	}
+	taken := func() []int { return Taken(name, []int{0}) }
+	steady.Until(t, "the index is free", func() bool { return len(taken()) == 0 }, taken)
+}

@@ -180,7 +180,10 @@ func (s *supervisor) runSpawner() {
 			return
 		}
 		pid := s.startCommand(t, q, fds)
-		locks := fds[q.firstLockIndex():][:q.numLockFDs]
+		var locks []int // they stay open until the command has ended
+		if pid > 0 {
+			locks = fds[q.firstLockIndex():][:q.numLockFDs]
+		}
 		for i, fd := range fds {
 			if i != passedReport && !slices.Contains(locks, fd) {
 				unix.Close(fd)
