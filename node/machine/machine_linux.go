@@ -181,7 +181,7 @@ func (m *Machine) Names(dir string) (hashes []uint64, err error) {
 	defer f.Close()
 	names, err := f.Readdirnames(-1)
 	for _, name := range names {
-		if !isInternalName(name) {
+		if !IsInternalName(name) {
 			hashes = append(hashes, HashName(name))
 		}
 	}

@@ -108,8 +108,8 @@ func secretIndex(parts []string, dir bool) int {
 	return -1
 }
 
-// isInternalName reports whether a name belongs to one of filch's own files, which are hidden from members.
-func isInternalName(name string) bool { return name == ".filch" || strings.HasPrefix(name, ".filch-") }
+// IsInternalName reports whether a name belongs to one of filch's own files, which are hidden from members.
+func IsInternalName(name string) bool { return name == ".filch" || strings.HasPrefix(name, ".filch-") }
 
 // venvEntries are the top-level names in a Python virtual environment. They distinguish an environment named .env from
 // a secret.

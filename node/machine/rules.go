@@ -164,7 +164,7 @@ func (r *rules) namedAncestor(at string) string {
 func (r *rules) isExcluded(at string) bool {
 	if len(r.excluded) > 0 || strings.Contains(at, "/.filch") {
 		for up := range ancestors(at) {
-			if r.excluded[up] || isInternalName(path.Base(up)) {
+			if r.excluded[up] || IsInternalName(path.Base(up)) {
 				return true
 			}
 		}

@@ -99,15 +99,13 @@ func (s *Snapshot) List(dir string) (f tree.Folder, err error) {
 	f.Own, f.Partial = s.describe(dir, info), hashes != nil
 	found, err := d.ReadDir(-1)
 	for _, one := range found {
-		if info, err := one.Info(); err == nil && !isInternalName(one.Name()) { // an error means that a result just replaced it
+		if info, err := one.Info(); err == nil && !machine.IsInternalName(one.Name()) { // an error means that a result just replaced it
 			f.Entries = append(f.Entries, s.describe(path.Join(dir, one.Name()), info))
 		}
 	}
 	slices.SortFunc(f.Entries, func(a, b tree.Entry) int { return strings.Compare(a.Name, b.Name) })
 	return f, err
 }
-
-func isInternalName(name string) bool { return strings.HasPrefix(name, ".filch") }
 
 // nameHashes returns the hashes of the names in a directory that may not be listed. It returns nil for a listed
 // directory, and an empty slice for an unknown one. The result is shorter than one hash for a private directory with
