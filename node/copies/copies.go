@@ -177,6 +177,7 @@ func (c *Copies) deleteLog(job string) {
 	f := c.files[job]
 	delete(c.files, job)
 	delete(c.logs, job)
+	delete(c.lastTouched, job)
 	c.mu.Unlock()
 	if f != nil {
 		f.remove()

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/binary"
@@ -59,7 +60,7 @@ func (c *Core) handleOutcomeAtHome(d *downlink, o *Outcome) {
 			c.handleTaskFailure(j, d, o, &x, slices.ContainsFunc(live, func(s Span) bool { return s.Lo <= x.Index && x.Index < s.Hi }))
 		}
 	}
-	slices.SortFunc(failed, func(a, b Span) int { return int(a.Lo) - int(b.Lo) })
+	slices.SortFunc(failed, func(a, b Span) int { return cmp.Compare(a.Lo, b.Lo) })
 	j.recordUsage(o.Ran, o.Len())
 	for _, ok := range o.Span.subtract(failed) {
 		c.commitSuccess(j, o, ok)

@@ -1,6 +1,9 @@
 package core
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // handleClaimAtHome compares a holder's claim on tasks of a local job with the home node's records. It keeps or adopts
 // the pieces that are still wanted, and tells the holder to drop the rest.
@@ -60,7 +63,7 @@ func (c *Core) dropCommitted(j *job, d *downlink, p Piece) {
 // from an orphan, or from a holder that got the piece before the home node restarted.
 func (c *Core) handleUnrecordedClaim(j *job, d *downlink, q *Claim, s Span) {
 	moved := c.moveHolds(j, d, q, s)
-	slices.SortFunc(moved, func(a, b Span) int { return int(a.Lo) - int(b.Lo) })
+	slices.SortFunc(moved, func(a, b Span) int { return cmp.Compare(a.Lo, b.Lo) })
 	for _, rest := range s.subtract(moved) {
 		c.adoptClaim(j, d, q, rest)
 	}

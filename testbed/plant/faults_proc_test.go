@@ -248,7 +248,7 @@ var procFaults = []fault{
 		name: "a command is blamed for the signal that ended its node",
 		file: "exec/proc/stop.go",
 		old:  "	for !s.signalledSince(started) {",
-		new:  "	for {",
+		new:  "	for s != nil {",
 		test: check{folder: "exec/proc", run: "^TestShutdownIsNoFailure$"},
 		says: "TERM to all",
 	},
