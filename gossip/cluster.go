@@ -63,52 +63,52 @@ type Config struct {
 // Cluster is a node's membership. Make one with New, and Run it; every other method may
 // be called concurrently, before, during and after.
 type Cluster struct {
-	cfg        Config
-	id         peer.ID
-	log        *slog.Logger
-	started    time.Time       // zero of the machine's times
-	seal       *transport.Seal // of news
-	recordSeal *transport.Seal // of records in datagrams
-	lag        *lag.Meter
-	keys       atomic.Pointer[identity.Keys]
-	tags       *tags
-	serving    chan struct{} // has an element for each fetch that is answered: at most serveAtOnce
+	cfg         Config
+	id          peer.ID
+	log         *slog.Logger
+	startedAt   time.Time       // zero of the machine's times
+	newsSeal    *transport.Seal // of news
+	recordSeal  *transport.Seal // of records in datagrams
+	lag         *lag.Meter
+	keys        atomic.Pointer[identity.Keys]
+	tagVerifier *tagVerifier
+	serveSlots  chan struct{} // has an element for each fetch that is answered: at most maxServedFetches
 
-	running chan struct{} // closed when serf is there, or stopped will be closed
-	stopped chan struct{} // closed when Run has returned
-	once    sync.Once     // Run is called once
+	serfReady chan struct{} // closed when serf is there, or stopped will be closed
+	stopped   chan struct{} // closed when Run has returned
+	runOnce   sync.Once     // Run is called once
 
 	// Written by Run before running is closed.
-	serf  *serf.Serf
-	trans *transport.Transport
-	err   error           // why Serf did not start
-	ctx   context.Context // of the goroutines of Run
-	// propagate is how long Leave goes on answering probes.
-	propagate time.Duration
+	serf      *serf.Serf
+	transport *transport.Transport
+	startErr  error           // why Serf did not start
+	ctx       context.Context // of the goroutines of Run
+	// leaveDelay is how long Leave goes on answering probes.
+	leaveDelay time.Duration
 	// See rounds.go.
-	drawer     *transport.Drawer
-	roundEvery time.Duration
+	drawer        *transport.Drawer
+	roundInterval time.Duration
 
-	announce chan announcement // the newest tag that Serf does not have yet
-	wake     chan struct{}     // NextWake is earlier than it was
-	stirred  chan struct{}     // memberlist may have something to pass on
-	worried  chan struct{}     // a member may become suspect, or leave
-	broken   chan error        // why Run cannot go on
-	joining  chan struct{}     // has a value while Serf joins
-	quitting chan struct{}     // has a value while Serf leaves, or is shut down: it panics if both happen at once
-	work     sync.WaitGroup    // goroutines that Run waits for
+	pendingTag       chan announcement // the newest tag that Serf does not have yet
+	resetTimer       chan struct{}     // NextWake is earlier than it was
+	wakeRounds       chan struct{}     // memberlist may have something to pass on
+	wakeSuspectCheck chan struct{}     // a member may become suspect, or leave
+	fatalErr         chan error        // why Run cannot go on
+	joinLock         chan struct{}     // has a value while Serf joins
+	shutdownLock     chan struct{}     // has a value while Serf leaves, or is shut down: it panics if both happen at once
+	goroutines       sync.WaitGroup    // goroutines that Run waits for
 
-	mu       sync.Mutex
-	machine  *core.Machine
-	watchers map[*watcher]bool
-	vitals   vitals
-	trips    map[peer.ID]*trips // of present members that were measured
-	joined   bool               // this start has joined through some peer
-	over     bool               // no more goroutines may be started
-	next     time.Duration
-	counts   counts
-	raised   raises
-	unnamed  map[peer.ID]bool // members that have joined, and are logged once their names are known
+	mu                sync.Mutex
+	machine           *core.Machine
+	watchers          map[*watcher]bool
+	liveness          livenessTable
+	rttByPeer         map[peer.ID]*rttSamples // of present members that were measured
+	hasJoined         bool                    // this start has joined through some peer
+	isStopping        bool                    // no more goroutines may be started
+	nextTick          time.Duration
+	counts            counts
+	incarnationRaises raiseHistory
+	awaitingName      map[peer.ID]bool // members that have joined, and are logged once their names are known
 
 	lastSuspicion time.Time // when a suspicion of any member, this node included, passed last
 }
@@ -154,7 +154,7 @@ func New(cfg Config) (*Cluster, error) {
 	cfg.Record.ID = core.ID(id)
 	if len(cfg.Record.Certificate) == 0 {
 		now := time.Now()
-		cfg.Record.Certificate = cfg.Secret.Issue(id, now, now.Add(certificateLife)).Marshal()
+		cfg.Record.Certificate = cfg.Secret.Issue(id, now, now.Add(certificateLifetime)).Marshal()
 	}
 	machine, err := core.New(0, core.Config{
 		Record: cfg.Record, Incarnation: cfg.Incarnation, Connected: connectedPeers(cfg.Network),
@@ -164,31 +164,31 @@ func New(cfg Config) (*Cluster, error) {
 		return nil, fmt.Errorf("gossip: this node's description of itself (such as its labels and resources) is invalid: %w", err)
 	}
 	c := &Cluster{
-		cfg: cfg, id: id, log: cfg.Logger, started: time.Now(), seal: seal, recordSeal: recordSeal, lag: new(lag.Meter),
-		serving:  make(chan struct{}, serveAtOnce),
-		broken:   make(chan error, 1),
-		running:  make(chan struct{}),
-		stopped:  make(chan struct{}),
-		announce: make(chan announcement, 1),
-		wake:     make(chan struct{}, 1),
-		stirred:  make(chan struct{}, 1),
-		worried:  make(chan struct{}, 1),
-		joining:  make(chan struct{}, 1),
-		quitting: make(chan struct{}, 1),
-		machine:  machine,
-		watchers: make(map[*watcher]bool),
-		vitals:   newVitals(),
-		trips:    make(map[peer.ID]*trips),
-		unnamed:  make(map[peer.ID]bool),
-		next:     core.Never,
+		cfg: cfg, id: id, log: cfg.Logger, startedAt: time.Now(), newsSeal: seal, recordSeal: recordSeal, lag: new(lag.Meter),
+		serveSlots:       make(chan struct{}, maxServedFetches),
+		fatalErr:         make(chan error, 1),
+		serfReady:        make(chan struct{}),
+		stopped:          make(chan struct{}),
+		pendingTag:       make(chan announcement, 1),
+		resetTimer:       make(chan struct{}, 1),
+		wakeRounds:       make(chan struct{}, 1),
+		wakeSuspectCheck: make(chan struct{}, 1),
+		joinLock:         make(chan struct{}, 1),
+		shutdownLock:     make(chan struct{}, 1),
+		machine:          machine,
+		watchers:         make(map[*watcher]bool),
+		liveness:         newLivenessTable(),
+		rttByPeer:        make(map[peer.ID]*rttSamples),
+		awaitingName:     make(map[peer.ID]bool),
+		nextTick:         core.Never,
 
-		roundEvery: gossipInterval,
-		raised:     raises{lucky: int(cfg.Seed % luck)},
+		roundInterval:     gossipInterval,
+		incarnationRaises: raiseHistory{tieBreak: int(cfg.Seed % tieBreakRange)},
 	}
 	if n, ok := cfg.Network.(transport.Lagging); ok {
 		c.lag = n.Lag()
 	}
-	c.tags = newTags(cfg.Logger, id, func(id peer.ID) bool { return c.keys.Load().Ring.Expelled(id) })
+	c.tagVerifier = newTagVerifier(cfg.Logger, id, func(id peer.ID) bool { return c.keys.Load().Ring.Expelled(id) })
 	keys := identity.OnlyKeys(cfg.Keyring)
 	c.keys.Store(&keys)
 	for _, s := range cfg.Seeds {
@@ -197,12 +197,12 @@ func New(cfg Config) (*Cluster, error) {
 	return c, nil
 }
 
-// certificateLife is the validity of the certificate in a record. Only admission
+// certificateLifetime is the validity of the certificate in a record. Only admission
 // checks that, with another certificate, which the host renews.
-const certificateLife = 90 * 24 * time.Hour
+const certificateLifetime = 90 * 24 * time.Hour
 
 // now is the machine's time.
-func (c *Cluster) now() time.Duration { return time.Since(c.started) }
+func (c *Cluster) now() time.Duration { return time.Since(c.startedAt) }
 
 // ID returns this node's ID.
 func (c *Cluster) ID() peer.ID { return c.id }
@@ -212,104 +212,104 @@ func (c *Cluster) ID() peer.ID { return c.id }
 // node runs with this one's identity.
 func (c *Cluster) Run(ctx context.Context) error {
 	err := ErrStopped
-	c.once.Do(func() { err = c.run(ctx) })
+	c.runOnce.Do(func() { err = c.run(ctx) })
 	return err
 }
 
 func (c *Cluster) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer close(c.stopped)
-	defer c.work.Wait()
-	defer c.endBeginning()
+	defer c.goroutines.Wait()
+	defer c.stopSpawning()
 	defer cancel()
 	c.ctx = ctx
 	events, err := c.startSerf()
 	if err != nil {
-		c.err = fmt.Errorf("gossip: %w", err)
-		close(c.running)
-		return c.err
+		c.startErr = fmt.Errorf("gossip: %w", err)
+		close(c.serfReady)
+		return c.startErr
 	}
 	defer c.stopSerf(events)
-	c.trans.CountFrom(firstIncarnation(c.cfg.Incarnation))
-	c.cfg.Network.HandlePackets(newsPackets, c.newsArrived)
-	defer c.cfg.Network.HandlePackets(newsPackets, nil)
-	c.cfg.Network.HandlePackets(recordPackets, c.introduced)
-	defer c.cfg.Network.HandlePackets(recordPackets, nil)
+	c.transport.CountFrom(firstIncarnation(c.cfg.Incarnation))
+	c.cfg.Network.HandlePackets(newsPacketKind, c.handleNewsPacket)
+	defer c.cfg.Network.HandlePackets(newsPacketKind, nil)
+	c.cfg.Network.HandlePackets(recordPacketKind, c.handleRecordPacket)
+	defer c.cfg.Network.HandlePackets(recordPacketKind, nil)
 	c.cfg.Network.HandleStreams(recordProtocol, c.serveRecords)
 	defer c.cfg.Network.HandleStreams(recordProtocol, nil)
-	close(c.running)
-	if err := c.rekey(); err != nil { // the keys may have changed meanwhile
+	close(c.serfReady)
+	if err := c.applyKeys(); err != nil { // the keys may have changed meanwhile
 		return fmt.Errorf("gossip: %w", err)
 	}
 
 	c.step(core.Tick{})
-	c.begin(func() { c.announcer(ctx) })
-	c.begin(func() { c.passOn(ctx) })
-	c.begin(func() { c.measureLoop(ctx) })
-	c.begin(func() { c.askLoop(ctx) })
-	return c.loop(ctx, events)
+	c.spawn(func() { c.announceLoop(ctx) })
+	c.spawn(func() { c.gossipLoop(ctx) })
+	c.spawn(func() { c.coordinateLoop(ctx) })
+	c.spawn(func() { c.recheckLoop(ctx) })
+	return c.eventLoop(ctx, events)
 }
 
 // Each start of a node that counts its starts has a range of incarnationsPerStart of memberlist's incarnations. It uses one for
-// each change of its record and each suspicion that it refutes. Beyond mostStarts, which only a conflict with a copy of the node
-// reaches, each start has one. A node without a disk numbers its starts by the seconds of the clock, from clockStarts on,
+// each change of its record and each suspicion that it refutes. Beyond maxRangedStarts, which only a conflict with a copy of the node
+// reaches, each start has one. A node without a disk numbers its starts by the seconds of the clock, from minClockBasedStart on,
 // and uses less than one a second.
 const (
 	incarnationsPerStart = 1 << 12
-	mostStarts           = 1 << 18
-	clockStarts          = 1 << 30
-	mostIncarnation      = math.MaxUint32 - 1<<20 // far below the incarnations at which members refuse suspicions
+	maxRangedStarts      = 1 << 18
+	minClockBasedStart   = 1 << 30
+	maxIncarnation       = math.MaxUint32 - 1<<20 // far below the incarnations at which members refuse suspicions
 )
 
 // firstIncarnation returns the memberlist incarnation above which a start counts.
 func firstIncarnation(start uint64) uint32 {
 	switch {
-	case start < mostStarts:
+	case start < maxRangedStarts:
 		return uint32(start) * incarnationsPerStart
-	case start < clockStarts:
-		return uint32(mostStarts*incarnationsPerStart + start)
+	case start < minClockBasedStart:
+		return uint32(maxRangedStarts*incarnationsPerStart + start)
 	}
-	return uint32(min(start, mostIncarnation))
+	return uint32(min(start, maxIncarnation))
 }
 
-// loop gives the machine Serf's events, and the ticks that it asks for. It returns an error if
+// eventLoop gives the machine Serf's events, and the ticks that it asks for. It returns an error if
 // the node cannot go on.
-func (c *Cluster) loop(ctx context.Context, events <-chan serf.Event) error {
+func (c *Cluster) eventLoop(ctx context.Context, events <-chan serf.Event) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case err := <-c.broken:
+		case err := <-c.fatalErr:
 			return fmt.Errorf("gossip: %w", err)
 		case e := <-events:
 			if e.EventType() != serf.EventMemberJoin { // observe has decided whether a join is passed on
-				c.stir() // the end of a suspicion is passed on as well
+				c.wakeGossip() // the end of a suspicion is passed on as well
 			}
-			c.serfEvent(e)
-		case tag := <-c.tags.own.later:
+			c.handleSerfEvent(e)
+		case tag := <-c.tagVerifier.own.conflicts:
 			c.step(core.MemberSeen{ID: core.ID(c.id), State: core.Alive, Tag: tag})
-		case <-c.wake:
-			timer.Reset(c.untilNext())
+		case <-c.resetTimer:
+			timer.Reset(c.timeToNextTick())
 		case due := <-timer.C:
 			now := time.Now()
 			c.lag.TimerFired(now, due)
 			c.step(core.Lagging{Patience: c.lag.Patience(now)}) // like any event, it does what is due
-			timer.Reset(c.untilNext())
+			timer.Reset(c.timeToNextTick())
 		}
 	}
 }
 
-// untilNext returns the time until the machine's next tick.
-func (c *Cluster) untilNext() time.Duration {
+// timeToNextTick returns the time until the machine's next tick.
+func (c *Cluster) timeToNextTick() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.next = c.machine.NextWake()
-	if c.next == core.Never {
+	c.nextTick = c.machine.NextWake()
+	if c.nextTick == core.Never {
 		return time.Hour // any event sets it anew
 	}
-	return max(0, c.next-c.now())
+	return max(0, c.nextTick-c.now())
 }
 
 // step gives the machine an event and starts its effects.
@@ -318,67 +318,67 @@ func (c *Cluster) step(e core.Event) {
 	var name string
 	c.mu.Lock()
 	if _, leaves := e.(core.Leaving); leaves {
-		c.stir()
+		c.wakeGossip()
 	}
 	for _, effect := range c.machine.Step(c.now(), e) {
-		c.do(effect)
+		c.startEffect(effect)
 		switch effect := effect.(type) {
 		case core.Announce:
-			c.stir()
+			c.wakeGossip()
 		case core.Changed:
 			if effect.What&core.ChangedRecord != 0 {
 				owner, name = peer.ID(effect.ID), c.learnAddrs(effect.ID)
 			}
 		}
 	}
-	c.poke()
+	c.resetTimerIfEarlier()
 	c.mu.Unlock()
 	if owner != "" {
-		c.named(owner, name)
+		c.setMemberName(owner, name)
 	}
 }
 
-// poke makes the loop reset its timer if the machine's next tick is earlier than before. c.mu is
+// resetTimerIfEarlier makes the loop reset its timer if the machine's next tick is earlier than before. c.mu is
 // held.
-func (c *Cluster) poke() {
-	if c.machine.NextWake() < c.next {
+func (c *Cluster) resetTimerIfEarlier() {
+	if c.machine.NextWake() < c.nextTick {
 		select {
-		case c.wake <- struct{}{}:
+		case c.resetTimer <- struct{}{}:
 		default:
 		}
 	}
 }
 
-// begin runs f on a goroutine that Run waits for, unless Run is about to return.
-func (c *Cluster) begin(f func()) {
+// spawn runs f on a goroutine that Run waits for, unless Run is about to return.
+func (c *Cluster) spawn(f func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.beginLocked(f)
+	c.spawnLocked(f)
 }
 
-// beginLocked is begin with c.mu held.
-func (c *Cluster) beginLocked(f func()) {
-	if !c.over {
-		c.work.Go(f)
+// spawnLocked is begin with c.mu held.
+func (c *Cluster) spawnLocked(f func()) {
+	if !c.isStopping {
+		c.goroutines.Go(f)
 	}
 }
 
-// endBeginning makes begin refuse new goroutines.
-func (c *Cluster) endBeginning() {
+// stopSpawning makes begin refuse new goroutines.
+func (c *Cluster) stopSpawning() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.over = true
+	c.isStopping = true
 }
 
-// ready waits until Serf runs.
-func (c *Cluster) ready(ctx context.Context) error {
+// waitForSerf waits until Serf runs.
+func (c *Cluster) waitForSerf(ctx context.Context) error {
 	select {
-	case <-c.running:
+	case <-c.serfReady:
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	if c.err != nil {
-		return c.err
+	if c.startErr != nil {
+		return c.startErr
 	}
 	select {
 	case <-c.stopped:
@@ -409,9 +409,9 @@ func (c *Cluster) SetRecord(f func(*core.Record)) error {
 	}
 	c.cfg.Record = r
 	for _, effect := range c.machine.Step(c.now(), core.RecordChanged{Record: r.Clone()}) {
-		c.do(effect)
+		c.startEffect(effect)
 	}
-	c.poke()
+	c.resetTimerIfEarlier()
 	return nil
 }
 

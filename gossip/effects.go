@@ -14,15 +14,15 @@ import (
 	"github.com/filchsched/filch/gossip/transport"
 )
 
-// do starts an effect of the machine and does not wait. c.mu is held. Effects
+// startEffect starts an effect of the machine and does not wait. c.mu is held. Effects
 // before Serf runs (from SetRecord, say) are part of Serf's configuration, or come
 // again later.
-func (c *Cluster) do(e core.Effect) {
+func (c *Cluster) startEffect(e core.Effect) {
 	switch e := e.(type) {
 	case core.Changed:
-		c.changed(e)
+		c.notifyWatchers(e)
 	case core.Announce:
-		c.announceNewest(e.Tag)
+		c.queueAnnouncement(e.Tag)
 	}
 	if !c.isRunning() {
 		return
@@ -31,22 +31,22 @@ func (c *Cluster) do(e core.Effect) {
 	case core.SendNews:
 		c.sendNews(e)
 	case core.Introduce:
-		c.introduce(e)
+		c.sendIntroduction(e)
 	case core.FetchRecords:
-		c.beginLocked(func() { c.fetch(e) })
+		c.spawnLocked(func() { c.fetchRecords(e) })
 	case core.Sync:
-		c.beginLocked(func() { c.sync(peer.ID(e.With)) })
+		c.spawnLocked(func() { c.syncWith(peer.ID(e.With)) })
 	case core.Redial:
-		c.beginLocked(func() { c.redial(e.Seeds) })
+		c.spawnLocked(func() { c.redial(e.Seeds) })
 	case core.RaiseIncarnation:
-		c.beginLocked(func() { c.raiseIncarnation(e.Above) })
+		c.spawnLocked(func() { c.raiseIncarnation(e.Above) })
 	}
 }
 
 func (c *Cluster) isRunning() bool {
 	select {
-	case <-c.running:
-		return c.err == nil
+	case <-c.serfReady:
+		return c.startErr == nil
 	default:
 		return false
 	}
@@ -55,15 +55,15 @@ func (c *Cluster) isRunning() bool {
 // sendNews seals a datagram for its receiver alone and sends it.
 func (c *Cluster) sendNews(e core.SendNews) {
 	to := peer.ID(e.To)
-	sealed := c.seal.Seal(make([]byte, 0, len(e.Datagram)+transport.Overhead), to, e.Datagram)
-	if err := c.cfg.Network.SendPacket(to, newsPackets, sealed); err != nil {
+	sealed := c.newsSeal.Seal(make([]byte, 0, len(e.Datagram)+transport.Overhead), to, e.Datagram)
+	if err := c.cfg.Network.SendPacket(to, newsPacketKind, sealed); err != nil {
 		c.counts.newsUnsent++ // the next datagram may get through
 	}
 }
 
-// newsArrived processes a datagram, on the goroutine that reads the socket.
-func (c *Cluster) newsArrived(from Source, b []byte) {
-	plain, err := c.seal.Open(c.id, b)
+// handleNewsPacket processes a datagram, on the goroutine that reads the socket.
+func (c *Cluster) handleNewsPacket(from Source, b []byte) {
+	plain, err := c.newsSeal.Open(c.id, b)
 	if err != nil {
 		c.mu.Lock()
 		c.counts.newsRefused++
@@ -77,24 +77,24 @@ func (c *Cluster) newsArrived(from Source, b []byte) {
 // An announcement is a tag that Serf shall broadcast.
 type announcement struct{ tag core.Tag }
 
-// announceNewest queues the tag for the announcer, and replaces one that is still
+// queueAnnouncement queues the tag for the announcer, and replaces one that is still
 // queued. c.mu is held.
-func (c *Cluster) announceNewest(t core.Tag) {
+func (c *Cluster) queueAnnouncement(t core.Tag) {
 	select {
-	case <-c.announce:
+	case <-c.pendingTag:
 	default:
 	}
-	c.announce <- announcement{t}
+	c.pendingTag <- announcement{t}
 }
 
-// announcer passes the newest tag to Serf, one at a time: SetTags must not be called concurrently,
+// announceLoop passes the newest tag to Serf, one at a time: SetTags must not be called concurrently,
 // and waits until the tag has been sent or broadcastTimeout is over, which does no
 // harm.
-func (c *Cluster) announcer(ctx context.Context) {
+func (c *Cluster) announceLoop(ctx context.Context) {
 	for {
 		select {
-		case a := <-c.announce:
-			c.announceTag(ctx, c.sign(a.tag))
+		case a := <-c.pendingTag:
+			c.announceTag(ctx, c.signTag(a.tag))
 		case <-ctx.Done():
 			return
 		}
@@ -105,13 +105,13 @@ func (c *Cluster) announcer(ctx context.Context) {
 // locks its state. If it refutes a claim about this node at that moment, which is likely
 // just after a start, the update has the lower number, and memberlist drops it.
 func (c *Cluster) announceTag(ctx context.Context, tag core.Tag) {
-	c.tags.announcing(tag)
+	c.tagVerifier.setOwnTag(tag)
 	for ctx.Err() == nil {
 		if err := c.serf.SetTags(serfTags(tag)); err != nil {
 			c.log.Debug("cannot announce this node's record", "error", err)
 		}
 		// Only updates write this field, and they come from this goroutine.
-		if has, err := tagOf(c.serf.Memberlist().LocalNode().Meta); err == nil && has == tag || len(c.announce) > 0 {
+		if has, err := tagOf(c.serf.Memberlist().LocalNode().Meta); err == nil && has == tag || len(c.pendingTag) > 0 {
 			return
 		}
 		select {
@@ -121,15 +121,15 @@ func (c *Cluster) announceTag(ctx context.Context, tag core.Tag) {
 	}
 }
 
-// sync exchanges the whole state with a node that seems to have a different member list.
-func (c *Cluster) sync(with peer.ID) {
-	c.exchange(with)
+// syncWith exchanges the whole state with a node that seems to have a different member list.
+func (c *Cluster) syncWith(with peer.ID) {
+	c.exchangeState(with)
 	c.step(core.SyncEnded{With: core.ID(with)})
 }
 
-// exchange exchanges the whole state with a peer. It uses memberlist's Join, because Serf's
+// exchangeState exchanges the whole state with a peer. It uses memberlist's Join, because Serf's
 // would announce to every member that this node has joined.
-func (c *Cluster) exchange(with peer.ID) {
+func (c *Cluster) exchangeState(with peer.ID) {
 	if _, err := c.serf.Memberlist().Join([]string{transport.JoinAddress(with)}); err != nil {
 		c.log.Debug("cannot exchange state with a peer", "with", with.String(), "error", err)
 	}
@@ -153,7 +153,7 @@ func (c *Cluster) redial(seeds []core.Seed) {
 		if s.ID == "" {
 			continue // any node may answer at these addresses
 		}
-		p := peer.AddrInfo{ID: peer.ID(s.ID), Addrs: multiaddrs(s.Addrs)}
+		p := peer.AddrInfo{ID: peer.ID(s.ID), Addrs: parseMultiaddrs(s.Addrs)}
 		if n, ok := c.cfg.Network.(transport.Renumbering); ok && alone {
 			p.Addrs = slices.Concat(n.Renumbered(p.Addrs), p.Addrs)
 		}
@@ -166,11 +166,11 @@ func (c *Cluster) redial(seeds []core.Seed) {
 	dials.Wait()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.counts.redials = errors.Join(failed...)
+	c.counts.redialErr = errors.Join(failed...)
 }
 
-// multiaddrs parses addresses and leaves out invalid ones.
-func multiaddrs(texts []string) []multiaddr.Multiaddr {
+// parseMultiaddrs parses addresses and leaves out invalid ones.
+func parseMultiaddrs(texts []string) []multiaddr.Multiaddr {
 	var addrs []multiaddr.Multiaddr
 	for _, s := range texts {
 		if a, err := multiaddr.NewMultiaddr(s); err == nil {

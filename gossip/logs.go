@@ -19,8 +19,8 @@ import (
 // itself, once. So only unexpected lines keep their level, and each
 // kind of them appears once a minute.
 
-// expected are beginnings of lines that a healthy cluster on a real network logs.
-var expected = []string{
+// routineLogPrefixes are beginnings of lines that a healthy cluster on a real network logs.
+var routineLogPrefixes = []string{
 	"memberlist: Refuting",
 	"memberlist: Was able to connect to",
 	"memberlist: Failed fallback TCP ping",
@@ -43,42 +43,42 @@ var expected = []string{
 	"serf: Rejected coordinate",
 }
 
-// libraryInterval is how often a line of one kind is logged.
-const libraryInterval = time.Minute
+// libraryLogInterval is how often a line of one kind is logged.
+const libraryLogInterval = time.Minute
 
-// libraryKinds bounds the remembered kinds.
-const libraryKinds = 64
+// maxLibraryLogKinds bounds the remembered kinds.
+const maxLibraryLogKinds = 64
 
-// libraryWriter turns lines of the libraries' loggers into records of slog.
-type libraryWriter struct {
+// libraryLogWriter turns lines of the libraries' loggers into records of slog.
+type libraryLogWriter struct {
 	log *slog.Logger
 
-	mu   sync.Mutex
-	last map[string]time.Time // by kind: the beginning of the line
+	mu         sync.Mutex
+	lastLogged map[string]time.Time // by kind: the beginning of the line
 }
 
 func libraryLogger(l *slog.Logger) *log.Logger {
-	return log.New(&libraryWriter{log: l, last: make(map[string]time.Time)}, "", 0)
+	return log.New(&libraryLogWriter{log: l, lastLogged: make(map[string]time.Time)}, "", 0)
 }
 
 // Write takes one line.
-func (w *libraryWriter) Write(line []byte) (int, error) {
-	level, text := libraryLine(line)
+func (w *libraryLogWriter) Write(line []byte) (int, error) {
+	level, text := parseLibraryLine(line)
 	ctx := context.Background()
-	if w.log.Enabled(ctx, level) && (level < slog.LevelWarn || w.due(text)) {
+	if w.log.Enabled(ctx, level) && (level < slog.LevelWarn || w.shouldLog(text)) {
 		w.log.Log(ctx, level, text)
 	}
 	return len(line), nil
 }
 
-// libraryLine finds a line's level and text.
-func libraryLine(line []byte) (slog.Level, string) {
+// parseLibraryLine finds a line's level and text.
+func parseLibraryLine(line []byte) (slog.Level, string) {
 	mark, text, ok := bytes.Cut(bytes.TrimSpace(line), []byte("] "))
 	s := string(text)
 	if !ok || len(mark) == 0 || mark[0] != '[' {
 		return slog.LevelWarn, string(bytes.TrimSpace(line))
 	}
-	for _, e := range expected {
+	for _, e := range routineLogPrefixes {
 		if strings.HasPrefix(s, e) {
 			return slog.LevelDebug, s
 		}
@@ -93,109 +93,109 @@ func libraryLine(line []byte) (slog.Level, string) {
 	}
 }
 
-// due reports whether a line of this kind may be logged again. Its kind is its first few
+// shouldLog reports whether a line of this kind may be logged again. Its kind is its first few
 // words: names and addresses come later.
-func (w *libraryWriter) due(text string) bool {
+func (w *libraryLogWriter) shouldLog(text string) bool {
 	words := strings.SplitN(text, " ", 5)
 	kind := strings.Join(words[:min(4, len(words))], " ")
 	now := time.Now()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if last, ok := w.last[kind]; ok && now.Sub(last) < libraryInterval {
+	if last, ok := w.lastLogged[kind]; ok && now.Sub(last) < libraryLogInterval {
 		return false
 	}
-	if len(w.last) >= libraryKinds {
-		clear(w.last)
+	if len(w.lastLogged) >= maxLibraryLogKinds {
+		clear(w.lastLogged)
 	}
-	w.last[kind] = now
+	w.lastLogged[kind] = now
 	return true
 }
 
 // Names replaces member IDs in the log by announced names. A member without a known name appears as the end of its ID.
 // All methods may be called concurrently, also with a Cluster's locks held. The zero value is ready.
-type Names struct{ known sync.Map } // of string, by peer.ID as text
+type Names struct{ byID sync.Map } // of string, by peer.ID as text
 
 // Logger returns a logger that writes names in place of peer IDs, and shortens long texts.
 func (n *Names) Logger(l *slog.Logger) *slog.Logger {
-	return slog.New(&namer{Handler: l.Handler(), names: n})
+	return slog.New(&namingHandler{Handler: l.Handler(), names: n})
 }
 
 func (n *Names) set(id peer.ID, name string) {
 	if name != "" {
-		n.known.Store(id.String(), name)
+		n.byID.Store(id.String(), name)
 	}
 }
 
-func (n *Names) forget(id peer.ID) { n.known.Delete(id.String()) }
+func (n *Names) forget(id peer.ID) { n.byID.Delete(id.String()) }
 
 func (n *Names) has(id peer.ID) bool {
-	_, ok := n.known.Load(id.String())
+	_, ok := n.byID.Load(id.String())
 	return ok
 }
 
-// maxLogged bounds a text in the log, in bytes. libp2p's errors list each address that was tried, with the reason.
-const maxLogged = 400
+// maxLogTextLen bounds a text in the log, in bytes. libp2p's errors list each address that was tried, with the reason.
+const maxLogTextLen = 400
 
-// idInText is a peer ID that is not a part of an address.
-var idInText = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(^|[^/\w])(12D3KooW[1-9A-HJ-NP-Za-km-z]{44})\b`) })
+// peerIDPattern is a peer ID that is not a part of an address.
+var peerIDPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(^|[^/\w])(12D3KooW[1-9A-HJ-NP-Za-km-z]{44})\b`) })
 
-// plain returns a text as it appears in the log: on one line, with names in place of IDs, and shortened.
-func (n *Names) plain(text string) string {
-	text = idInText().ReplaceAllStringFunc(text, func(found string) string {
+// formatForLog returns a text as it appears in the log: on one line, with names in place of IDs, and shortened.
+func (n *Names) formatForLog(text string) string {
+	text = peerIDPattern().ReplaceAllStringFunc(text, func(found string) string {
 		at := strings.Index(found, "12D3KooW")
-		return found[:at] + n.call(found[at:])
+		return found[:at] + n.displayName(found[at:])
 	})
 	if strings.Contains(text, "\n") {
 		text = strings.Join(strings.FieldsFunc(text, func(r rune) bool { return r == '\n' }), "; ")
 	}
-	if len(text) > maxLogged {
-		text = fmt.Sprintf("%s… (%d bytes more)", strings.ToValidUTF8(text[:maxLogged], ""), len(text)-maxLogged)
+	if len(text) > maxLogTextLen {
+		text = fmt.Sprintf("%s… (%d bytes more)", strings.ToValidUTF8(text[:maxLogTextLen], ""), len(text)-maxLogTextLen)
 	}
 	return text
 }
 
-// call returns a member's name, or the end of its ID.
-func (n *Names) call(id string) string {
-	if name, ok := n.known.Load(id); ok {
+// displayName returns a member's name, or the end of its ID.
+func (n *Names) displayName(id string) string {
+	if name, ok := n.byID.Load(id); ok {
 		return name.(string)
 	}
 	return "…" + id[max(0, len(id)-8):]
 }
 
 // A namer is a slog.Handler that applies plain to each text.
-type namer struct {
+type namingHandler struct {
 	slog.Handler
 	names *Names
 }
 
 // Handle implements slog.Handler.
-func (h *namer) Handle(ctx context.Context, r slog.Record) error {
-	plain := slog.NewRecord(r.Time, r.Level, h.names.plain(r.Message), r.PC)
+func (h *namingHandler) Handle(ctx context.Context, r slog.Record) error {
+	plain := slog.NewRecord(r.Time, r.Level, h.names.formatForLog(r.Message), r.PC)
 	r.Attrs(func(a slog.Attr) bool {
-		plain.AddAttrs(h.attr(a))
+		plain.AddAttrs(h.formatAttr(a))
 		return true
 	})
 	return h.Handler.Handle(ctx, plain)
 }
 
-func (h *namer) attr(a slog.Attr) slog.Attr {
+func (h *namingHandler) formatAttr(a slog.Attr) slog.Attr {
 	switch v := a.Value.Any().(type) {
 	case peer.ID:
-		a.Value = slog.StringValue(h.names.call(v.String()))
+		a.Value = slog.StringValue(h.names.displayName(v.String()))
 	case string:
-		a.Value = slog.StringValue(h.names.plain(v))
+		a.Value = slog.StringValue(h.names.formatForLog(v))
 	case error:
-		a.Value = slog.StringValue(h.names.plain(v.Error()))
+		a.Value = slog.StringValue(h.names.formatForLog(v.Error()))
 	}
 	return a
 }
 
 // WithAttrs implements slog.Handler.
-func (h *namer) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return &namer{Handler: h.Handler.WithAttrs(attrs), names: h.names}
+func (h *namingHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return &namingHandler{Handler: h.Handler.WithAttrs(attrs), names: h.names}
 }
 
 // WithGroup implements slog.Handler.
-func (h *namer) WithGroup(name string) slog.Handler {
-	return &namer{Handler: h.Handler.WithGroup(name), names: h.names}
+func (h *namingHandler) WithGroup(name string) slog.Handler {
+	return &namingHandler{Handler: h.Handler.WithGroup(name), names: h.names}
 }

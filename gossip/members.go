@@ -45,7 +45,7 @@ func (c *Cluster) Members() []Member {
 	ring := c.keys.Load().Ring
 	for _, m := range known {
 		if !ring.Expelled(peer.ID(m.ID)) {
-			all = append(all, c.member(now, m))
+			all = append(all, c.exportMember(now, m))
 		}
 	}
 	slices.SortFunc(all, func(a, b Member) int {
@@ -70,11 +70,11 @@ func (c *Cluster) Member(id peer.ID) (Member, bool) {
 	if !ok || c.keys.Load().Ring.Expelled(id) {
 		return Member{}, false
 	}
-	return c.member(now, m), true
+	return c.exportMember(now, m), true
 }
 
-// member converts m for callers of this package. c.mu is held.
-func (c *Cluster) member(now time.Duration, m core.Member) Member {
+// exportMember converts m for callers of this package. c.mu is held.
+func (c *Cluster) exportMember(now time.Duration, m core.Member) Member {
 	out := Member{
 		ID: peer.ID(m.ID), State: m.State, Self: peer.ID(m.ID) == c.id,
 		Level: m.Level, Reason: m.Reason, RTT: m.RTT, Since: now - m.Since,
@@ -134,8 +134,8 @@ type watcher struct {
 	wake    chan struct{}
 }
 
-// changed queues a change for every watcher. c.mu is held.
-func (c *Cluster) changed(e core.Changed) {
+// notifyWatchers queues a change for every watcher. c.mu is held.
+func (c *Cluster) notifyWatchers(e core.Changed) {
 	for w := range c.watchers {
 		was, ok := w.pending[e.ID]
 		if !ok {
@@ -192,22 +192,22 @@ type Stats struct {
 type counts struct {
 	newsUnsent, newsRefused, recordsRefused uint64
 	suspicions, failures, rounds            uint64
-	redials                                 error
+	redialErr                               error
 }
 
 // Stats may be called concurrently.
 func (c *Cluster) Stats() Stats {
 	var s Stats
 	if c.isRunning() {
-		s.Transport = c.trans.Stats()
+		s.Transport = c.transport.Stats()
 	}
-	s.TagsRefused, s.TagsVerified = c.tags.counts()
+	s.TagsRefused, s.TagsVerified = c.tagVerifier.counts()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s.Core = c.machine.Stats()
 	s.NewsUnsent, s.NewsRefused, s.RecordsRefused = c.counts.newsUnsent, c.counts.newsRefused, c.counts.recordsRefused
 	s.Suspicions, s.Failures, s.Rounds = c.counts.suspicions, c.counts.failures, c.counts.rounds
-	s.Redials = c.counts.redials
+	s.Redials = c.counts.redialErr
 	s.Present, s.Digest = c.machine.Present(), c.machine.Digest()
 	return s
 }

@@ -27,10 +27,10 @@ type Stream = transport.Stream
 type Source = transport.Source
 
 const (
-	// newsPackets is the kind of the packets that carry news.
-	newsPackets byte = 2
-	// recordPackets is the kind of the packets in which members send their own records. Earlier releases drop them.
-	recordPackets byte = 3
+	// newsPacketKind is the kind of the packets that carry news.
+	newsPacketKind byte = 2
+	// recordPacketKind is the kind of the packets in which members send their own records. Earlier releases drop them.
+	recordPacketKind byte = 3
 	// recordProtocol is how records are fetched; see records.go.
 	recordProtocol protocol.ID = "/filch/record/1"
 )

@@ -306,7 +306,7 @@ func TestLibraryLines(t *testing.T) {
 		"[TRACE] serf: Rejected coordinate from x: y":                       slog.LevelDebug,
 		"[WARN] memberlist: handler queue full, dropping message (4) from=": slog.LevelDebug,
 	} {
-		if got, _ := libraryLine([]byte(line + "\n")); got != want {
+		if got, _ := parseLibraryLine([]byte(line + "\n")); got != want {
 			t.Errorf("%q has level %v, want %v", line, got, want)
 		}
 	}

@@ -25,27 +25,27 @@ import (
 const (
 	// recordTimeout bounds a fetch, at both ends.
 	recordTimeout = 10 * time.Second
-	// serveAtOnce is how many fetches a node serves at a time; with MaxFetch records of
+	// maxServedFetches is how many fetches a node serves at a time; with MaxFetch records of
 	// at most MaxRecordLen each it bounds their cost. A refused peer asks
 	// another member.
-	serveAtOnce = 16
+	maxServedFetches = 16
 )
 
-// introduce sends this node's announcement and record to a member. c.mu is held.
-func (c *Cluster) introduce(e core.Introduce) {
+// sendIntroduction sends this node's announcement and record to a member. c.mu is held.
+func (c *Cluster) sendIntroduction(e core.Introduce) {
 	to := peer.ID(e.To)
 	if e.Announce {
-		c.trans.Introduce(to, versions)
+		c.transport.Introduce(to, protocolVersions)
 	}
 	if e.Encoded == nil {
 		return
 	}
 	sealed := c.recordSeal.Seal(make([]byte, 0, len(e.Encoded)+transport.Overhead), to, e.Encoded)
-	_ = c.cfg.Network.SendPacket(to, recordPackets, sealed) // a member that misses the record fetches it
+	_ = c.cfg.Network.SendPacket(to, recordPacketKind, sealed) // a member that misses the record fetches it
 }
 
-// introduced processes a record that arrived in a datagram, on the goroutine that reads the socket.
-func (c *Cluster) introduced(from Source, b []byte) {
+// handleRecordPacket processes a record that arrived in a datagram, on the goroutine that reads the socket.
+func (c *Cluster) handleRecordPacket(from Source, b []byte) {
 	encoded, err := c.recordSeal.Open(c.id, b)
 	if err != nil {
 		c.cfg.Strange(from.ID)
@@ -72,11 +72,11 @@ func connectedPeers(n Network) func() []core.ID {
 	}
 }
 
-// fetch requests records from a peer and passes them to the machine.
-func (c *Cluster) fetch(e core.FetchRecords) {
-	from := c.reachable(peer.ID(e.From))
+// fetchRecords requests records from a peer and passes them to the machine.
+func (c *Cluster) fetchRecords(e core.FetchRecords) {
+	from := c.reachableServer(peer.ID(e.From))
 	err := c.fetchFrom(from, e)
-	if other, ok := c.present(from); ok && errors.Is(err, errNoWay) {
+	if other, ok := c.reachableMemberExcept(from); ok && errors.Is(err, errNoReachablePeer) {
 		// The member may have returned at another address, which is in the very record to fetch.
 		c.log.Debug("cannot fetch node records", "from", from.String(), "error", err)
 		from, err = other, c.fetchFrom(other, e)
@@ -87,27 +87,27 @@ func (c *Cluster) fetch(e core.FetchRecords) {
 	c.step(core.FetchEnded{From: e.From})
 }
 
-// reachable returns the peer to ask: the member that the machine chose, if it can be
+// reachableServer returns the peer to ask: the member that the machine chose, if it can be
 // reached. A member's addresses are in its record, so a newcomer without records
 // can reach only members that it has met, and any of them may have the wanted records.
-func (c *Cluster) reachable(chosen peer.ID) peer.ID {
+func (c *Cluster) reachableServer(chosen peer.ID) peer.ID {
 	if c.cfg.Network.Knows(chosen) {
 		return chosen
 	}
-	if other, ok := c.present(chosen); ok {
+	if other, ok := c.reachableMemberExcept(chosen); ok {
 		return other
 	}
 	return chosen
 }
 
-// errNoWay is returned when no peer could be reached.
-var errNoWay = errors.New("no peer could be reached")
+// errNoReachablePeer is returned when no peer could be reached.
+var errNoReachablePeer = errors.New("no peer could be reached")
 
-// present returns a reachable member other than this node and besides.
-func (c *Cluster) present(besides peer.ID) (peer.ID, bool) {
+// reachableMemberExcept returns a reachable member other than this node and besides.
+func (c *Cluster) reachableMemberExcept(besides peer.ID) (peer.ID, bool) {
 	c.mu.Lock()
 	var present []peer.ID
-	for _, v := range c.vitals {
+	for _, v := range c.liveness {
 		if v.id != c.id && v.id != besides {
 			present = append(present, v.id)
 		}
@@ -132,7 +132,7 @@ func (c *Cluster) fetchFrom(from peer.ID, e core.FetchRecords) error {
 	defer cancel()
 	s, err := c.cfg.Network.OpenStream(ctx, from, recordProtocol)
 	if err != nil {
-		return fmt.Errorf("%w: %w", errNoWay, err)
+		return fmt.Errorf("%w: %w", errNoReachablePeer, err)
 	}
 	defer s.Reset()
 	stop := context.AfterFunc(ctx, func() { s.Reset() })
@@ -206,8 +206,8 @@ func (c *Cluster) learnAddrs(owner core.ID) (name string) {
 	if m.Record == nil || c.keys.Load().Ring.Expelled(peer.ID(owner)) {
 		return ""
 	}
-	c.cfg.Network.Learn(peer.ID(owner), multiaddrs(m.Record.Addrs))
-	c.trans.Reachable(peer.ID(owner))
+	c.cfg.Network.Learn(peer.ID(owner), parseMultiaddrs(m.Record.Addrs))
+	c.transport.Reachable(peer.ID(owner))
 	return m.Record.Name
 }
 
@@ -225,14 +225,14 @@ func (c *Cluster) checkCertificate(id peer.ID, b []byte) error {
 // serveRecords answers a fetch, on a goroutine of the network.
 func (c *Cluster) serveRecords(s Stream) {
 	select {
-	case c.serving <- struct{}{}:
-		defer func() { <-c.serving }()
+	case c.serveSlots <- struct{}{}:
+		defer func() { <-c.serveSlots }()
 	default:
 		s.Reset()
 		return
 	}
 	s.SetDeadline(time.Now().Add(recordTimeout))
-	if err := c.serve(s); err != nil {
+	if err := c.answerFetch(s); err != nil {
 		c.log.Debug("cannot send node records", "to", s.Peer().String(), "error", err)
 		s.Reset()
 		return
@@ -240,7 +240,7 @@ func (c *Cluster) serveRecords(s Stream) {
 	s.Close()
 }
 
-func (c *Cluster) serve(s Stream) error {
+func (c *Cluster) answerFetch(s Stream) error {
 	var count [1]byte
 	if _, err := io.ReadFull(s, count[:]); err != nil {
 		return err

@@ -89,7 +89,7 @@ func TestFetchesAreBounded(t *testing.T) {
 		if got, err := ask(append([]byte{1}, make([]byte, core.HashLen)...)); err != nil || len(got) != 0 {
 			t.Errorf("an unknown hash: %d bytes, %v", len(got), err)
 		}
-		for range serveAtOnce {
+		for range maxServedFetches {
 			if _, err := stranger.OpenStream(context.Background(), w.id(0), recordProtocol); err != nil {
 				t.Fatal(err)
 			}
@@ -120,16 +120,16 @@ func TestAddressAndVersionsAreChecked(t *testing.T) {
 	owner := &simNode{identity: simIdentity(1, 1)}
 	id := owner.identity.ID()
 	meta := func(tag core.Tag) []byte {
-		b := append(append([]byte{}, metaHead...), 0, byte(len(tag.Encode())))
+		b := append(append([]byte{}, metaPrefix...), 0, byte(len(tag.Encode())))
 		return append(b, tag.Encode()...)
 	}
 	good := func() *memberlist.Node {
 		return &memberlist.Node{
 			Name: id.String(), Addr: transport.IP(id), Port: transport.Port, Meta: meta(owner.signedTag(1, 1, 1)),
-			PMin: 1, PMax: 5, PCur: protocolVersion, DMin: 2, DMax: 5, DCur: serfVersion,
+			PMin: 1, PMax: 5, PCur: memberlistVersion, DMin: 2, DMax: 5, DCur: serfVersion,
 		}
 	}
-	tags := newTags(slog.New(slog.DiscardHandler), simIdentity(1, 3).ID(), func(peer.ID) bool { return false })
+	tags := newTagVerifier(slog.New(slog.DiscardHandler), simIdentity(1, 3).ID(), func(peer.ID) bool { return false })
 	for name, spoil := range map[string]func(*memberlist.Node){
 		"another address":         func(n *memberlist.Node) { n.Addr = transport.IP(simIdentity(1, 2).ID()) },
 		"an address of IPv4":      func(n *memberlist.Node) { n.Addr = net.IPv4(10, 0, 0, 1) },
@@ -163,7 +163,7 @@ func TestAddressAndVersionsAreChecked(t *testing.T) {
 	if tags.NotifyAlive(older) == nil || tags.NotifyAlive(other) == nil {
 		t.Error("an older tag, or a second one for the same place, is accepted")
 	}
-	tags.forgotten(id.String())
+	tags.markForgotten(id.String())
 	if tags.NotifyAlive(older) == nil {
 		t.Error("a forgotten member comes back with an older tag")
 	}

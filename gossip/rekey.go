@@ -14,8 +14,8 @@ import (
 // Rekey makes the Cluster use other keys of its secrets from now on. Calls have to come one after the other.
 func (c *Cluster) Rekey(k identity.Keys) error {
 	c.keys.Store(&k)
-	c.dropExpelled()
-	if err := c.rekey(); err != nil {
+	c.notifyExpelled()
+	if err := c.applyKeys(); err != nil {
 		return fmt.Errorf("gossip: %w", err)
 	}
 	if !k.Sealing.Equal(k.Ring.Secret()) {
@@ -27,18 +27,18 @@ func (c *Cluster) Rekey(k identity.Keys) error {
 	}
 	now := time.Now()
 	return c.SetRecord(func(r *core.Record) {
-		r.Certificate = k.Ring.Secret().Issue(c.id, now, now.Add(certificateLife)).Marshal()
+		r.Certificate = k.Ring.Secret().Issue(c.id, now, now.Add(certificateLifetime)).Marshal()
 	})
 }
 
-// dropExpelled tells watchers that expelled members are gone.
-func (c *Cluster) dropExpelled() {
+// notifyExpelled tells watchers that expelled members are gone.
+func (c *Cluster) notifyExpelled() {
 	ring := c.keys.Load().Ring
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, m := range c.machine.Members() {
 		if ring.Expelled(peer.ID(m.ID)) {
-			c.changed(core.Changed{ID: m.ID, What: core.ChangedState})
+			c.notifyWatchers(core.Changed{ID: m.ID, What: core.ChangedState})
 		}
 	}
 }
@@ -49,16 +49,16 @@ func (c *Cluster) ownCertificate() []byte {
 	return c.cfg.Record.Certificate
 }
 
-// rekey gives the present keys to all that seals messages.
-func (c *Cluster) rekey() error {
+// applyKeys gives the present keys to all that seals messages.
+func (c *Cluster) applyKeys() error {
 	k := c.keys.Load()
 	var news, gossip [][]byte
 	for _, s := range k.Opening {
 		news, gossip = append(news, s.NewsKey()), append(gossip, s.GossipKey())
 	}
-	err := errors.Join(c.seal.Rekey(k.Sealing.NewsKey(), news...), c.recordSeal.Rekey(k.Sealing.NewsKey(), news...))
+	err := errors.Join(c.newsSeal.Rekey(k.Sealing.NewsKey(), news...), c.recordSeal.Rekey(k.Sealing.NewsKey(), news...))
 	if c.isRunning() {
-		err = errors.Join(err, c.trans.Rekey(k.Sealing.GossipKey(), gossip...))
+		err = errors.Join(err, c.transport.Rekey(k.Sealing.GossipKey(), gossip...))
 	}
 	return err
 }

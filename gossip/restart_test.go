@@ -113,12 +113,12 @@ func TestLeavingLastsWhileOthersAreThere(t *testing.T) {
 			w.await(time.Minute, "the others' newest records", (*simNode).agrees)
 			if together {
 				// One may answer probes for a while before the other has left, and that one as long after it.
-				if took := leave(t, w.nodes...); took >= 2*leavePropagate+gossipInterval {
+				if took := leave(t, w.nodes...); took >= 2*leavePropagationDelay+gossipInterval {
 					t.Errorf("two members took %v to leave together", took)
 				}
 				return
 			}
-			if took := leave(t, w.nodes[0]); took < leavePropagate {
+			if took := leave(t, w.nodes[0]); took < leavePropagationDelay {
 				t.Errorf("the first of two members left within %v", took)
 			}
 			if took := leave(t, w.nodes[1]); took > 0 {
@@ -169,7 +169,7 @@ func TestTwoNodesWithOneIdentity(t *testing.T) {
 			n.cluster.mu.Lock()
 			own, _ := n.cluster.machine.Own()
 			n.cluster.mu.Unlock()
-			n.cluster.compareTags(transport.Passing{Kind: transport.Left, Node: n.identity.ID().String(), Meta: string(metaOf(n.signedTag(own.Incarnation+1+seniority(age), 1, 9)))})
+			n.cluster.checkTagRollback(transport.Passing{Kind: transport.Left, Node: n.identity.ID().String(), Meta: string(metaOf(n.signedTag(own.Incarnation+1+seniority(age), 1, 9)))})
 			return ended()
 		}
 		time.Sleep(5 * time.Minute)
@@ -178,7 +178,7 @@ func TestTwoNodesWithOneIdentity(t *testing.T) {
 				t.Fatalf("after %d raises of a younger node %v", i+1, err)
 			}
 		}
-		time.Sleep(2 * raisesForget)
+		time.Sleep(2 * raiseCountTTL)
 		for range maxRaises {
 			if err := raise(24 * time.Hour); err != nil {
 				t.Fatalf("too early %v", err)
@@ -195,12 +195,12 @@ func TestTwoNodesWithOneIdentity(t *testing.T) {
 // both have the same age.
 func TestOneOfTwoNodesEnds(t *testing.T) {
 	for _, ages := range [][2]time.Duration{{time.Second, 2 * time.Second}, {time.Second, time.Minute}, {time.Minute, 2 * time.Minute}, {time.Hour, 24 * time.Hour}} {
-		for lucky := range luck * luck {
+		for lucky := range tieBreakRange * tieBreakRange {
 			young, old := seniority(ages[0]), seniority(ages[1])
 			raises, youngEnds, oldEnds := 0, false, false
 			for ; !youngEnds && !oldEnds && raises < 100; raises++ {
-				youngEnds = mustEnd(raises, young, old, lucky%luck)
-				oldEnds = !youngEnds && mustEnd(raises, old, young, lucky/luck)
+				youngEnds = duplicateMustExit(raises, young, old, lucky%tieBreakRange)
+				oldEnds = !youngEnds && duplicateMustExit(raises, old, young, lucky/tieBreakRange)
 			}
 			if raises == 100 || oldEnds && young != old {
 				t.Errorf("ages %v, luck %d: after %d raises the young one ends: %t, the old one: %t", ages, lucky, raises, youngEnds, oldEnds)
@@ -211,7 +211,7 @@ func TestOneOfTwoNodesEnds(t *testing.T) {
 
 // metaOf returns a tag in memberlist's form.
 func metaOf(tag core.Tag) []byte {
-	b := append(append([]byte{}, metaHead...), 0, byte(len(tag.Encode())))
+	b := append(append([]byte{}, metaPrefix...), 0, byte(len(tag.Encode())))
 	return append(b, tag.Encode()...)
 }
 

@@ -13,12 +13,12 @@ import (
 // rounds: they begin when a message about a member passes, when Serf reports a change, and when a packet contained
 // queued messages; they end with a round that had nothing to send.
 
-// roundPeers is how many members get a packet in each round.
-const roundPeers = 3
+// roundFanout is how many members get a packet in each round.
+const roundFanout = 3
 
-// stir starts rounds, and checks of suspects. It does not block and may be called with any lock held.
-func (c *Cluster) stir() {
-	for _, sleeper := range []chan struct{}{c.stirred, c.worried} {
+// wakeGossip starts rounds, and checks of suspects. It does not block and may be called with any lock held.
+func (c *Cluster) wakeGossip() {
+	for _, sleeper := range []chan struct{}{c.wakeRounds, c.wakeSuspectCheck} {
 		select {
 		case sleeper <- struct{}{}:
 		default:
@@ -26,18 +26,18 @@ func (c *Cluster) stir() {
 	}
 }
 
-// passOn makes memberlist send its queued messages, until ctx is done.
-func (c *Cluster) passOn(ctx context.Context) {
+// gossipLoop makes memberlist send its queued messages, until ctx is done.
+func (c *Cluster) gossipLoop(ctx context.Context) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for {
 		select {
-		case <-c.stirred:
+		case <-c.wakeRounds:
 		case <-ctx.Done():
 			return
 		}
 		// Messages that arrive together are sent together.
-		for wait := c.roundEvery / 2; ; wait = c.roundEvery + c.roundDelay() {
+		for wait := c.roundInterval / 2; ; wait = c.roundInterval + c.roundDelay() {
 			timer.Reset(wait)
 			select {
 			case due := <-timer.C:
@@ -45,7 +45,7 @@ func (c *Cluster) passOn(ctx context.Context) {
 			case <-ctx.Done():
 				return
 			}
-			if !c.round(ctx) {
+			if !c.gossipRound(ctx) {
 				break
 			}
 		}
@@ -60,17 +60,17 @@ const maxRoundDelay = time.Second
 func (c *Cluster) roundDelay() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.machine.Leaving() || time.Since(c.lastSuspicion) < suspicionTime(len(c.vitals)) {
+	if c.machine.Leaving() || time.Since(c.lastSuspicion) < suspicionTimeout(len(c.liveness)) {
 		return 0
 	}
 	return min(c.lag.Patience(time.Now()), maxRoundDelay)
 }
 
-// round sends queued messages to some members. It reports whether to go on: there were messages, or this node leaves, and
+// gossipRound sends queued messages to some members. It reports whether to go on: there were messages, or this node leaves, and
 // waits until that has been sent.
-func (c *Cluster) round(ctx context.Context) (more bool) {
+func (c *Cluster) gossipRound(ctx context.Context) (more bool) {
 	c.mu.Lock()
-	some, leaving := c.machine.Some(roundPeers, gossipToTheDead), c.machine.Leaving()
+	some, leaving := c.machine.Some(roundFanout, failedGossipTTL), c.machine.Leaving()
 	c.counts.rounds++
 	c.mu.Unlock()
 	if len(some) == 0 && leaving { // Serf waits until its messages were sent, also when the last receiver has left

@@ -47,7 +47,7 @@ func number(name string, value uint64) string {
 
 // aliveMessage is memberlist's announcement that a member is alive.
 func aliveMessage(of peer.ID, addr string, incarnation uint32, tag core.Tag) []byte {
-	meta := string(metaHead) + string([]byte{0, byte(len(tag.Encode()))}) + string(tag.Encode())
+	meta := string(metaPrefix) + string([]byte{0, byte(len(tag.Encode()))}) + string(tag.Encode())
 	return []byte("\x04\x86" + number("Incarnation", uint64(incarnation)) + text("Node", of.String()) + text("Addr", addr) +
 		number("Port", transport.Port) + text("Meta", meta) + text("Vsn", "\x01\x05\x02\x02\x05\x05"))
 }
@@ -137,7 +137,7 @@ func TestReplayedTagsAreRefused(t *testing.T) {
 		victim.cluster.mu.Lock()
 		unsigned, _ := victim.cluster.machine.Own()
 		victim.cluster.mu.Unlock()
-		old := victim.cluster.sign(unsigned)
+		old := victim.cluster.signTag(unsigned)
 		if err := victim.cluster.SetRecord(func(r *core.Record) { r.Cores = 64 }); err != nil {
 			t.Fatal(err)
 		}
@@ -296,17 +296,17 @@ func TestTagsAreVerifiedOnce(t *testing.T) {
 				t.Errorf("node %d verified %d signatures for 9 other members", n.i, got)
 			}
 		}
-		for i := range 3 * refusedKept {
+		for i := range 3 * maxCachedRefusals {
 			tag := core.Tag{Incarnation: 9, Sequence: uint64(i)}
 			id := w.id(3)
 			w.tell(aliveMessage(id, string(transport.IP(id)), beyond, tag))
 		}
 		time.Sleep(time.Second)
 		c := w.nodes[0].cluster
-		c.tags.mu.Lock()
-		defer c.tags.mu.Unlock()
-		if len(c.tags.refused) > refusedKept || len(c.tags.byName) != 9 {
-			t.Errorf("%d refusals and %d members remembered", len(c.tags.refused), len(c.tags.byName))
+		c.tagVerifier.mu.Lock()
+		defer c.tagVerifier.mu.Unlock()
+		if len(c.tagVerifier.refusalCache) > maxCachedRefusals || len(c.tagVerifier.byName) != 9 {
+			t.Errorf("%d refusals and %d members remembered", len(c.tagVerifier.refusalCache), len(c.tagVerifier.byName))
 		}
 	})
 }
@@ -314,7 +314,7 @@ func TestTagsAreVerifiedOnce(t *testing.T) {
 // TestMetaHasOneForm: only the output of Serf's encoder for our tags is decoded.
 func TestMetaHasOneForm(t *testing.T) {
 	tag := core.Tag{Incarnation: 1, Sequence: 2, Hash: core.Hash{3}}
-	good := string(metaHead) + fmt.Sprintf("\x00%c", len(tag.Encode())) + string(tag.Encode())
+	good := string(metaPrefix) + fmt.Sprintf("\x00%c", len(tag.Encode())) + string(tag.Encode())
 	if got, err := tagOf([]byte(good)); err != nil || got != tag {
 		t.Fatalf("%+v, %v", got, err)
 	}
@@ -327,7 +327,7 @@ func TestMetaHasOneForm(t *testing.T) {
 		"two entries":           "\xff\x82" + good[2:] + good[2:],
 		"a tail":                good + "x",
 		"cut off":               good[:len(good)-1],
-		"a length beyond":       string(metaHead) + "\xff\xff" + string(tag.Encode()),
+		"a length beyond":       string(metaPrefix) + "\xff\xff" + string(tag.Encode()),
 		"a map of 2³² in short": "\xff\xdf\xff\xff\xff\xff",
 	} {
 		if _, err := tagOf([]byte(meta)); err == nil {
@@ -338,13 +338,13 @@ func TestMetaHasOneForm(t *testing.T) {
 
 func FuzzTagOf(f *testing.F) {
 	tag := core.Tag{Incarnation: 1, Sequence: 2}
-	f.Add(append(append([]byte{}, metaHead...), append([]byte{0, byte(len(tag.Encode()))}, tag.Encode()...)...))
+	f.Add(append(append([]byte{}, metaPrefix...), append([]byte{0, byte(len(tag.Encode()))}, tag.Encode()...)...))
 	f.Fuzz(func(t *testing.T, meta []byte) {
 		got, err := tagOf(meta)
 		if err != nil {
 			return
 		}
-		again := append(append([]byte{}, metaHead...), 0, byte(len(got.Encode())))
+		again := append(append([]byte{}, metaPrefix...), 0, byte(len(got.Encode())))
 		if string(append(again, got.Encode()...)) != string(meta) {
 			t.Errorf("% x is taken for %+v", meta, got)
 		}

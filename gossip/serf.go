@@ -20,25 +20,25 @@ import (
 func (c *Cluster) startSerf() (<-chan serf.Event, error) {
 	t, err := transport.New(transport.Config{
 		Network: c.cfg.Network, Key: c.cfg.Secret.GossipKey(), Logger: c.log,
-		Observe: c.observe, Measured: c.measured, Probed: c.probed, Missing: c.missing, Strange: c.cfg.Strange, Lag: c.lag,
+		Observe: c.observeMessage, Measured: c.recordProbeRTT, Probed: c.handleProbe, Missing: c.handleUnsentProbe, Strange: c.cfg.Strange, Lag: c.lag,
 	})
 	if err != nil {
 		return nil, err
 	}
-	events := make(chan serf.Event, eventQueue)
+	events := make(chan serf.Event, eventQueueLen)
 	cfg := c.serfConfig(t, events)
 	c.mu.Lock()
 	tag, _ := c.machine.Own()
 	c.mu.Unlock()
-	tag = c.sign(tag)
-	c.tags.announcing(tag)
+	tag = c.signTag(tag)
+	c.tagVerifier.setOwnTag(tag)
 	cfg.Tags = serfTags(tag)
 	s, err := serf.Create(cfg)
 	if err != nil {
 		t.Shutdown()
 		return nil, err
 	}
-	c.serf, c.trans = s, t
+	c.serf, c.transport = s, t
 	return events, nil
 }
 
@@ -50,8 +50,8 @@ func (c *Cluster) stopSerf(events <-chan serf.Event) {
 		ctx, cancel := context.WithTimeout(context.Background(), probeInterval)
 		defer cancel()
 		c.drawer.EndProbes(ctx)
-		c.quitting <- struct{}{}
-		defer func() { <-c.quitting }()
+		c.shutdownLock <- struct{}{}
+		defer func() { <-c.shutdownLock }()
 		if err := c.serf.Shutdown(); err != nil {
 			c.log.Warn("cannot shut down Serf, which tracks the cluster's members; it may keep running until this process exits", "error", err)
 		}
@@ -71,14 +71,14 @@ func (c *Cluster) stopSerf(events <-chan serf.Event) {
 	}
 }
 
-// sign returns the tag with this node's signature.
-func (c *Cluster) sign(t core.Tag) core.Tag {
+// signTag returns the tag with this node's signature.
+func (c *Cluster) signTag(t core.Tag) core.Tag {
 	copy(t.Signature[:], c.cfg.Identity.Sign(t.Signed(core.ID(c.id))))
 	return t
 }
 
-// serfEvent passes Serf's events to the machine.
-func (c *Cluster) serfEvent(e serf.Event) {
+// handleSerfEvent passes Serf's events to the machine.
+func (c *Cluster) handleSerfEvent(e serf.Event) {
 	m, ok := e.(serf.MemberEvent)
 	if !ok {
 		return // user events and queries are not used
@@ -94,13 +94,13 @@ func (c *Cluster) serfEvent(e serf.Event) {
 			if err != nil {
 				continue
 			}
-			c.memberSeen(member.Name, id, tag, m.Type == serf.EventMemberJoin)
+			c.handleMemberSeen(member.Name, id, tag, m.Type == serf.EventMemberJoin)
 		case serf.EventMemberLeave:
-			c.memberGone(member.Name, id, core.Left)
+			c.handleMemberGone(member.Name, id, core.Left)
 		case serf.EventMemberFailed:
-			c.memberGone(member.Name, id, core.Failed)
+			c.handleMemberGone(member.Name, id, core.Failed)
 		case serf.EventMemberReap:
-			c.tags.forgotten(member.Name)
+			c.tagVerifier.markForgotten(member.Name)
 			c.cfg.Network.Forget(id)
 			c.cfg.Names.forget(id)
 			c.step(core.MemberForgotten{ID: core.ID(id)})
@@ -108,15 +108,15 @@ func (c *Cluster) serfEvent(e serf.Event) {
 	}
 }
 
-func (c *Cluster) memberSeen(name string, id peer.ID, tag core.Tag, joined bool) {
+func (c *Cluster) handleMemberSeen(name string, id peer.ID, tag core.Tag, joined bool) {
 	c.mu.Lock()
-	c.vitals.seen(name, id, tag)
+	c.liveness.markPresent(name, id, tag)
 	if before, known := c.machine.Member(core.ID(id)); known && before.State == core.Failed {
-		c.vitals.returned(name)
+		c.liveness.noteReturn(name)
 	}
 	named := c.cfg.Names.has(id)
 	if joined && !named {
-		c.unnamed[id] = true
+		c.awaitingName[id] = true
 	}
 	c.mu.Unlock()
 	if joined && id != c.id {
@@ -129,27 +129,27 @@ func (c *Cluster) memberSeen(name string, id peer.ID, tag core.Tag, joined bool)
 	}
 	c.step(core.MemberSeen{ID: core.ID(id), State: core.Alive, Tag: tag})
 	if joined {
-		c.guess(id)
+		c.reportConnectionRTT(id)
 	}
 }
 
-// named makes the log use a member's name from now on.
-func (c *Cluster) named(id peer.ID, name string) {
+// setMemberName makes the log use a member's name from now on.
+func (c *Cluster) setMemberName(id peer.ID, name string) {
 	c.cfg.Names.set(id, name)
 	c.mu.Lock()
-	joined := c.unnamed[id]
-	delete(c.unnamed, id)
+	joined := c.awaitingName[id]
+	delete(c.awaitingName, id)
 	c.mu.Unlock()
 	if joined && id != c.id {
 		c.log.Info("member joined", "member", id)
 	}
 }
 
-func (c *Cluster) memberGone(name string, id peer.ID, state core.State) {
+func (c *Cluster) handleMemberGone(name string, id peer.ID, state core.State) {
 	c.mu.Lock()
-	state = c.vitals.gone(name, state)
-	delete(c.trips, id)
-	delete(c.unnamed, id)
+	state = c.liveness.remove(name, state)
+	delete(c.rttByPeer, id)
+	delete(c.awaitingName, id)
 	if state == core.Failed {
 		c.counts.failures++
 	}
@@ -168,7 +168,7 @@ func (c *Cluster) memberGone(name string, id peer.ID, state core.State) {
 // else the error of each; *identity.WrongClusterError is among them where a peer
 // belongs to another cluster.
 func (c *Cluster) Join(ctx context.Context, peers []peer.AddrInfo) error {
-	if err := c.ready(ctx); err != nil {
+	if err := c.waitForSerf(ctx); err != nil {
 		return fmt.Errorf("gossip: joining: %w", err)
 	}
 	ctx, cancel := contextUntil(ctx, c.stopped)
@@ -178,7 +178,7 @@ func (c *Cluster) Join(ctx context.Context, peers []peer.AddrInfo) error {
 		if p.ID == c.id {
 			continue
 		}
-		err := c.joinOne(ctx, p)
+		err := c.connectAndJoin(ctx, p)
 		if err == nil {
 			return nil
 		}
@@ -193,7 +193,7 @@ func (c *Cluster) Join(ctx context.Context, peers []peer.AddrInfo) error {
 	return errors.Join(failures...)
 }
 
-func (c *Cluster) joinOne(ctx context.Context, p peer.AddrInfo) error {
+func (c *Cluster) connectAndJoin(ctx context.Context, p peer.AddrInfo) error {
 	c.cfg.Network.Learn(p.ID, p.Addrs)
 	if err := c.cfg.Network.Connect(ctx, p); err != nil {
 		return err
@@ -203,13 +203,13 @@ func (c *Cluster) joinOne(ctx context.Context, p peer.AddrInfo) error {
 	}
 	// Serf's Join would hold a lock meanwhile; this wait can be cancelled.
 	select {
-	case c.joining <- struct{}{}:
+	case c.joinLock <- struct{}{}:
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 	done := make(chan error, 1)
-	c.begin(func() {
-		defer func() { <-c.joining }()
+	c.spawn(func() {
+		defer func() { <-c.joinLock }()
 		done <- c.joinThrough(p.ID)
 	})
 	select {
@@ -226,7 +226,7 @@ func (c *Cluster) joinThrough(id peer.ID) (err error) {
 	through := []string{transport.JoinAddress(id)}
 	c.mu.Lock()
 	own, _ := c.machine.Own()
-	intent := own.Incarnation > 1 && !c.joined || c.machine.Leaving() // Serf refuses to join after Leave
+	intent := own.Incarnation > 1 && !c.hasJoined || c.machine.Leaving() // Serf refuses to join after Leave
 	c.mu.Unlock()
 	if intent {
 		_, err = c.serf.Join(through, true)
@@ -235,21 +235,21 @@ func (c *Cluster) joinThrough(id peer.ID) (err error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.joined = c.joined || err == nil
+	c.hasJoined = c.hasJoined || err == nil
 	return err
 }
 
 // Leave notifies the other members, so that they do not declare this node failed. Run goes
 // on; the Cluster can not join again.
 func (c *Cluster) Leave(ctx context.Context) error {
-	if err := c.ready(ctx); err != nil {
+	if err := c.waitForSerf(ctx); err != nil {
 		return fmt.Errorf("gossip: leaving: %w", err)
 	}
 	c.step(core.Leaving{})
 	done := make(chan error, 1)
-	c.begin(func() {
-		c.quitting <- struct{}{}
-		defer func() { <-c.quitting }()
+	c.spawn(func() {
+		c.shutdownLock <- struct{}{}
+		defer func() { <-c.shutdownLock }()
 		done <- c.serf.Leave()
 	})
 	var propagated <-chan time.Time
@@ -259,10 +259,10 @@ func (c *Cluster) Leave(ctx context.Context) error {
 			if err != nil {
 				return fmt.Errorf("gossip: leaving: %w", err)
 			}
-			if c.alone() {
+			if c.isLastMember() {
 				return nil
 			}
-			propagated = time.After(c.propagate)
+			propagated = time.After(c.leaveDelay)
 		case <-propagated:
 			return nil
 		case <-c.stopped:
@@ -273,8 +273,8 @@ func (c *Cluster) Leave(ctx context.Context) error {
 	}
 }
 
-// alone reports whether all other members have left. Failed ones may still run beyond a partition.
-func (c *Cluster) alone() bool {
+// isLastMember reports whether all other members have left. Failed ones may still run beyond a partition.
+func (c *Cluster) isLastMember() bool {
 	return !slices.ContainsFunc(c.serf.Members(), func(m serf.Member) bool {
 		return m.Name != c.id.String() && m.Status != serf.StatusLeft
 	})
@@ -293,10 +293,10 @@ const (
 	suspicionMult = 4
 	// gossipInterval is how often a node sends queued messages, while there are any.
 	gossipInterval = 200 * time.Millisecond
-	// gossipToTheDead is how long memberlist remembers a failure and still sends messages to the failed member, so that it refutes its failure
+	// failedGossipTTL is how long memberlist remembers a failure and still sends messages to the failed member, so that it refutes its failure
 	// when they reach it again. After that a member that missed the failure may bring the failed one back to all with an exchange of state;
 	// different digests start one earlier.
-	gossipToTheDead = 5 * time.Minute
+	failedGossipTTL = 5 * time.Minute
 
 	// ReconnectInterval is how often, over the whole cluster, each failed member is tried
 	// again; it bounds how long a healed partition goes unnoticed.
@@ -311,45 +311,45 @@ const (
 	// broadcastTimeout is how long an announcement, a leave included, may wait for its first
 	// transmission.
 	broadcastTimeout = 2 * time.Second
-	// leavePropagate is how long a node that leaves still answers probes of members that
+	// leavePropagationDelay is how long a node that leaves still answers probes of members that
 	// do not have the message yet.
-	leavePropagate = time.Second
+	leavePropagationDelay = time.Second
 	// minGossipInterval is the shortest gossipInterval, for a node with little time to leave.
 	minGossipInterval = 20 * time.Millisecond
 
-	// eventQueue is how many of Serf's events may wait for the machine.
-	eventQueue = 4096
+	// eventQueueLen is how many of Serf's events may wait for the machine.
+	eventQueueLen = 4096
 
 	// The protocol versions of this node: memberlist's and Serf's.
-	protocolVersion = memberlist.ProtocolVersion2Compatible
-	serfVersion     = 5
+	memberlistVersion = memberlist.ProtocolVersion2Compatible
+	serfVersion       = 5
 )
 
-// versions are the six protocol versions in this node's announcements.
-var versions = [6]byte{1, memberlist.ProtocolVersionMax, protocolVersion, serf.ProtocolVersionMin, serf.ProtocolVersionMax, serfVersion}
+// protocolVersions are the six protocol versions in this node's announcements.
+var protocolVersions = [6]byte{1, memberlist.ProtocolVersionMax, memberlistVersion, serf.ProtocolVersionMin, serf.ProtocolVersionMax, serfVersion}
 
 // serfConfig returns Serf's configuration.
 func (c *Cluster) serfConfig(t *transport.Transport, events chan<- serf.Event) *serf.Config {
 	log := libraryLogger(c.log)
 
 	m := memberlist.DefaultLANConfig()
-	c.drawer = transport.NewDrawer(t, c.stir)
+	c.drawer = transport.NewDrawer(t, c.wakeGossip)
 	m.Transport = c.drawer
 	m.RequireNodeNames = true
-	m.Alive = c.tags
+	m.Alive = c.tagVerifier
 	m.Logger = log
 	m.ProbeInterval, m.ProbeTimeout = probeInterval, transport.ProbeTimeout
 	m.SuspicionMult = suspicionMult
-	m.GossipInterval, m.GossipToTheDeadTime = 0, gossipToTheDead // see rounds.go
-	broadcast, propagate := broadcastTimeout, leavePropagate
-	if within := c.cfg.LeaveWithin; within > 0 && within < 2*broadcastTimeout+leavePropagate {
+	m.GossipInterval, m.GossipToTheDeadTime = 0, failedGossipTTL // see rounds.go
+	broadcast, propagate := broadcastTimeout, leavePropagationDelay
+	if within := c.cfg.LeaveWithin; within > 0 && within < 2*broadcastTimeout+leavePropagationDelay {
 		// Two messages follow each other, and each takes four rounds of gossip: Serf's
 		// leave, and memberlist's.
 		broadcast, propagate = within*2/5, within/5
-		c.roundEvery = max(minGossipInterval, min(gossipInterval, broadcast/8))
+		c.roundInterval = max(minGossipInterval, min(gossipInterval, broadcast/8))
 	}
 	if c.cfg.InMemory {
-		c.roundEvery, propagate = minGossipInterval, propagate/5
+		c.roundInterval, propagate = minGossipInterval, propagate/5
 	}
 	m.PushPullInterval = 0 // digests, instead
 	m.TCPTimeout = transport.ExchangeTimeout
@@ -366,7 +366,7 @@ func (c *Cluster) serfConfig(t *transport.Transport, events chan<- serf.Event) *
 	s.CoalescePeriod, s.UserCoalescePeriod = 0, 0
 	s.EventBuffer, s.QueryBuffer = 1, 1 // they ride on every exchange of state, and are empty
 	s.BroadcastTimeout = broadcast
-	s.LeavePropagateDelay, c.propagate = 0, propagate // Leave waits itself, where there are others
+	s.LeavePropagateDelay, c.leaveDelay = 0, propagate // Leave waits itself, where there are others
 	s.ReconnectInterval, s.ReconnectTimeout = ReconnectInterval, ReconnectTimeout
 	s.TombstoneTimeout, s.ReapInterval = TombstoneTimeout, reapInterval
 	return s

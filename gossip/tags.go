@@ -22,18 +22,18 @@ import (
 // before Serf decodes it.
 const tagName = "t"
 
-// metaHead is what comes before the tag's length: the mark, a map of one, its key, and the
+// metaPrefix is what comes before the tag's length: the mark, a map of one, its key, and the
 // type of a text of up to 64 KiB.
-var metaHead = []byte{0xff, 0x81, 0xa0 | byte(len(tagName)), tagName[0], 0xda}
+var metaPrefix = []byte{0xff, 0x81, 0xa0 | byte(len(tagName)), tagName[0], 0xda}
 
-// errMeta is returned for tags of another form.
-var errMeta = errors.New("the other node's membership message is malformed")
+// errMalformedMeta is returned for tags of another form.
+var errMalformedMeta = errors.New("the other node's membership message is malformed")
 
 // tagOf reads the tag out of memberlist's metadata of a member.
 func tagOf(meta []byte) (core.Tag, error) {
-	rest, ok := bytes.CutPrefix(meta, metaHead)
+	rest, ok := bytes.CutPrefix(meta, metaPrefix)
 	if !ok || len(rest) < 2 || int(rest[0])<<8|int(rest[1]) != len(rest)-2 {
-		return core.Tag{}, errMeta
+		return core.Tag{}, errMalformedMeta
 	}
 	return core.DecodeTag(rest[2:])
 }
@@ -44,43 +44,43 @@ func serfTags(t core.Tag) map[string]string {
 }
 
 // A verified entry is the last accepted announcement of a member.
-type verified struct {
-	id      peer.ID
-	meta    []byte
-	tag     core.Tag
-	forgone time.Time // when Serf forgot the member; zero while it has it
+type verifiedTag struct {
+	id          peer.ID
+	meta        []byte
+	tag         core.Tag
+	forgottenAt time.Time // when Serf forgot the member; zero while it has it
 }
 
 const (
-	// refusedKept is how many refused tags are remembered, so that a forgery that
+	// maxCachedRefusals is how many refused tags are remembered, so that a forgery that
 	// circulates is verified once.
-	refusedKept = 256
-	// refusedLogged is how often refusals are logged.
-	refusedLogged = time.Minute
+	maxCachedRefusals = 256
+	// refusalLogInterval is how often refusals are logged.
+	refusalLogInterval = time.Minute
 )
 
-// tags decides, for memberlist, which members may be alive and with which tags. It is called for
+// tagVerifier decides, for memberlist, which members may be alive and with which tags. It is called for
 // every mention of every member, under memberlist's lock.
-type tags struct {
-	log      *slog.Logger
-	expelled func(peer.ID) bool // safe for concurrent use
+type tagVerifier struct {
+	log        *slog.Logger
+	isExpelled func(peer.ID) bool // safe for concurrent use
 
-	mu       sync.Mutex
-	byName   map[string]*verified // at most transport.MaxMembers
-	refused  map[string]error     // by name and meta; at most refusedKept
-	count    uint64               // refusals
-	verifies uint64               // verified signatures
-	own      ownTag
-	logged   time.Time
+	mu           sync.Mutex
+	byName       map[string]*verifiedTag // at most transport.MaxMembers
+	refusalCache map[string]error        // by name and meta; at most maxCachedRefusals
+	refusalCount uint64                  // refusals
+	verifyCount  uint64                  // verified signatures
+	own          ownTag
+	lastLogged   time.Time
 }
 
-func newTags(log *slog.Logger, self peer.ID, expelled func(peer.ID) bool) *tags {
-	return &tags{log: log, expelled: expelled, own: newOwnTag(self), byName: make(map[string]*verified), refused: make(map[string]error)}
+func newTagVerifier(log *slog.Logger, self peer.ID, expelled func(peer.ID) bool) *tagVerifier {
+	return &tagVerifier{log: log, isExpelled: expelled, own: newOwnTag(self), byName: make(map[string]*verifiedTag), refusalCache: make(map[string]error)}
 }
 
 // NotifyAlive is called by memberlist before it accepts a member as alive. An error refuses it.
-func (t *tags) NotifyAlive(n *memberlist.Node) error {
-	if id, err := transport.PeerOf(n.Name); err == nil && t.expelled(id) {
+func (t *tagVerifier) NotifyAlive(n *memberlist.Node) error {
+	if id, err := transport.PeerOf(n.Name); err == nil && t.isExpelled(id) {
 		return identity.ErrExpelled // as long as others mention it
 	}
 	t.mu.Lock()
@@ -89,9 +89,9 @@ func (t *tags) NotifyAlive(n *memberlist.Node) error {
 	if err == nil {
 		return nil
 	}
-	t.count++
+	t.refusalCount++
 	// After a restart, other members pass on the tag of the previous start until they hear of the new one. That is harmless,
-	// so an older tag is logged only when the member presents it itself (see laterThan).
+	// so an older tag is logged only when the member presents it itself (see newerKnownTag).
 	if _, older := errors.AsType[*core.RollbackError](err); !older {
 		t.logRefusal(n.Name, err)
 	}
@@ -99,21 +99,21 @@ func (t *tags) NotifyAlive(n *memberlist.Node) error {
 }
 
 // logRefusal logs a refused announcement, unless one was logged recently. t.mu must be held.
-func (t *tags) logRefusal(name string, err error) {
-	if now := time.Now(); t.logged.IsZero() || now.Sub(t.logged) >= refusedLogged {
-		t.logged = now
-		t.log.Warn("refused a membership message about a node, so that node is not added to or updated in the member list", "member", name, "error", err, "refused", t.count)
+func (t *tagVerifier) logRefusal(name string, err error) {
+	if now := time.Now(); t.lastLogged.IsZero() || now.Sub(t.lastLogged) >= refusalLogInterval {
+		t.lastLogged = now
+		t.log.Warn("refused a membership message about a node, so that node is not added to or updated in the member list", "member", name, "error", err, "refused", t.refusalCount)
 	}
 }
 
-func (t *tags) check(n *memberlist.Node) error {
+func (t *tagVerifier) check(n *memberlist.Node) error {
 	v := t.byName[n.Name]
 	if v == nil {
 		id, err := transport.PeerOf(n.Name)
 		if err != nil {
 			return err
 		}
-		v = &verified{id: id}
+		v = &verifiedTag{id: id}
 	}
 	if err := checkAddress(v.id, n); err != nil {
 		return err
@@ -122,28 +122,28 @@ func (t *tags) check(n *memberlist.Node) error {
 		return t.checkOwn(n.Meta)
 	}
 	if v.meta != nil && bytes.Equal(v.meta, n.Meta) {
-		v.forgone = time.Time{}
+		v.forgottenAt = time.Time{}
 		return nil
 	}
 	key := n.Name + "\x00" + string(n.Meta)
-	if err := t.refused[key]; err != nil {
+	if err := t.refusalCache[key]; err != nil {
 		return err
 	}
 	tag, err := t.verify(v, n.Meta)
 	if err != nil {
-		if len(t.refused) >= refusedKept {
-			clear(t.refused)
+		if len(t.refusalCache) >= maxCachedRefusals {
+			clear(t.refusalCache)
 		}
-		t.refused[key] = err
+		t.refusalCache[key] = err
 		return err
 	}
 	if v.meta == nil {
-		if err := t.makeRoom(); err != nil {
+		if err := t.evictIfFull(); err != nil {
 			return err
 		}
 		t.byName[n.Name] = v
 	}
-	v.meta, v.tag, v.forgone = bytes.Clone(n.Meta), tag, time.Time{}
+	v.meta, v.tag, v.forgottenAt = bytes.Clone(n.Meta), tag, time.Time{}
 	return nil
 }
 
@@ -154,16 +154,16 @@ func checkAddress(id peer.ID, n *memberlist.Node) error {
 	if n.Port != transport.Port || !n.Addr.Equal(transport.IP(id)) {
 		return errors.New("the other node's membership message is invalid: its address is not the one that filch derives from the node's ID")
 	}
-	if n.PMin > protocolVersion || n.PMax < protocolVersion || n.PCur != protocolVersion ||
+	if n.PMin > memberlistVersion || n.PMax < memberlistVersion || n.PCur != memberlistVersion ||
 		n.DMin > serfVersion || n.DMax < serfVersion || n.DCur != serfVersion {
 		return fmt.Errorf("the other node uses incompatible protocol versions: it has memberlist %d and Serf %d, but this node has memberlist %d and Serf %d",
-			n.PCur, n.DCur, protocolVersion, serfVersion)
+			n.PCur, n.DCur, memberlistVersion, serfVersion)
 	}
 	return nil
 }
 
 // verify checks tags that differ from the last accepted ones.
-func (t *tags) verify(v *verified, meta []byte) (core.Tag, error) {
+func (t *tagVerifier) verify(v *verifiedTag, meta []byte) (core.Tag, error) {
 	tag, err := tagOf(meta)
 	if err != nil {
 		return tag, err
@@ -173,21 +173,21 @@ func (t *tags) verify(v *verified, meta []byte) (core.Tag, error) {
 			return tag, err
 		}
 	}
-	t.verifies++
+	t.verifyCount++
 	if !identity.VerifySignature(v.id, tag.Signed(core.ID(v.id)), tag.Signature[:]) {
 		return tag, errors.New("the other node's membership message has an invalid signature")
 	}
 	return tag, nil
 }
 
-// makeRoom drops the member that was forgotten longest ago, if there are too many.
-func (t *tags) makeRoom() error {
+// evictIfFull drops the member that was forgotten longest ago, if there are too many.
+func (t *tagVerifier) evictIfFull() error {
 	if len(t.byName) < transport.MaxMembers {
 		return nil
 	}
 	oldest := ""
 	for name, v := range t.byName {
-		if !v.forgone.IsZero() && (oldest == "" || v.forgone.Before(t.byName[oldest].forgone)) {
+		if !v.forgottenAt.IsZero() && (oldest == "" || v.forgottenAt.Before(t.byName[oldest].forgottenAt)) {
 			oldest = name
 		}
 	}
@@ -198,20 +198,20 @@ func (t *tags) makeRoom() error {
 	return nil
 }
 
-// forgotten records that Serf has forgotten a member. Its last announcement is kept while
+// markForgotten records that Serf has forgotten a member. Its last announcement is kept while
 // there is room, so that an older one is still refused.
-func (t *tags) forgotten(name string) {
+func (t *tagVerifier) markForgotten(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if v := t.byName[name]; v != nil {
-		v.forgone = time.Now()
+		v.forgottenAt = time.Now()
 	}
 }
 
-func (t *tags) counts() (refused, verified uint64) {
+func (t *tagVerifier) counts() (refused, verified uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.count, t.verifies
+	return t.refusalCount, t.verifyCount
 }
 
 // Claims of other members about this node are judged differently from claims about each
@@ -223,51 +223,51 @@ func (t *tags) counts() (refused, verified uint64) {
 
 // ownTag is the state of this node's own tags. Its fields are under tags.mu.
 type ownTag struct {
-	id    peer.ID
-	name  string
-	now   core.Tag      // as announced, or about to be
-	good  string        // the last other one with this node's valid signature
-	later chan core.Tag // one that is not before now; more are dropped while it is queued
+	id               peer.ID
+	name             string
+	current          core.Tag      // as announced, or about to be
+	lastVerifiedMeta string        // the last other one with this node's valid signature
+	conflicts        chan core.Tag // one that is not before now; more are dropped while it is queued
 }
 
 func newOwnTag(id peer.ID) ownTag {
-	return ownTag{id: id, name: id.String(), later: make(chan core.Tag, 1)}
+	return ownTag{id: id, name: id.String(), conflicts: make(chan core.Tag, 1)}
 }
 
-// announcing records the tag that this node announces from now on.
-func (t *tags) announcing(tag core.Tag) {
+// setOwnTag records the tag that this node announces from now on.
+func (t *tagVerifier) setOwnTag(tag core.Tag) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.own.now = tag
+	t.own.current = tag
 }
 
-// compareTags checks tags for which memberlist does not call the delegate, or too late: this node's
+// checkTagRollback checks tags for which memberlist does not call the delegate, or too late: this node's
 // own in the state of other members that have it as gone, and those that a member announces
 // as its own. If they are older than known ones, the member has lost its count of starts;
 // all would refuse it without its notice.
-func (c *Cluster) compareTags(p transport.Passing) {
+func (c *Cluster) checkTagRollback(p transport.Passing) {
 	switch {
 	case p.Meta == "":
 	case p.Node == c.id.String():
-		c.tags.mu.Lock()
-		_ = c.tags.checkOwn([]byte(p.Meta)) // a forged tag has no consequence
-		c.tags.mu.Unlock()
+		c.tagVerifier.mu.Lock()
+		_ = c.tagVerifier.checkOwn([]byte(p.Meta)) // a forged tag has no consequence
+		c.tagVerifier.mu.Unlock()
 	case p.Itself && p.Kind == transport.Alive && c.isRunning():
-		to, known, ok := c.tags.laterThan(p.Node, []byte(p.Meta))
+		to, known, ok := c.tagVerifier.newerKnownTag(p.Node, []byte(p.Meta))
 		if !ok {
 			return
 		}
-		c.begin(func() {
-			if err := c.trans.Remind(to, known, versions); err != nil {
+		c.spawn(func() {
+			if err := c.transport.Remind(to, known, protocolVersions); err != nil {
 				c.log.Debug("cannot send a node its earlier announcement", "member", p.Node, "error", err)
 			}
 		})
 	}
 }
 
-// laterThan checks the tags that a member presents as its own. If they must not follow the known tags, it logs the
+// newerKnownTag checks the tags that a member presents as its own. If they must not follow the known tags, it logs the
 // refusal and returns the known tags.
-func (t *tags) laterThan(name string, meta []byte) (id peer.ID, known []byte, ok bool) {
+func (t *tagVerifier) newerKnownTag(name string, meta []byte) (id peer.ID, known []byte, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	v := t.byName[name]
@@ -287,23 +287,23 @@ func (t *tags) laterThan(name string, meta []byte) (id peer.ID, known []byte, ok
 
 // checkOwn returns why these are not tags of this node; nil makes memberlist compare them
 // with its announcement.
-func (t *tags) checkOwn(meta []byte) error {
+func (t *tagVerifier) checkOwn(meta []byte) error {
 	tag, err := tagOf(meta)
 	if err != nil {
 		return err
 	}
 	o := &t.own
-	if tag == o.now || string(meta) == o.good && core.Follow(tag, o.now) == nil {
+	if tag == o.current || string(meta) == o.lastVerifiedMeta && core.Follow(tag, o.current) == nil {
 		return nil
 	}
-	t.verifies++
+	t.verifyCount++
 	if !identity.VerifySignature(o.id, tag.Signed(core.ID(o.id)), tag.Signature[:]) {
 		return errors.New("a peer sent a membership message that claims to come from this node, but has an invalid signature")
 	}
-	o.good = string(meta)
-	if core.Follow(tag, o.now) != nil {
+	o.lastVerifiedMeta = string(meta)
+	if core.Follow(tag, o.current) != nil {
 		select {
-		case o.later <- tag:
+		case o.conflicts <- tag:
 		default:
 		}
 	}
@@ -318,63 +318,63 @@ func (t *tags) checkOwn(meta []byte) error {
 // Each of them learns the other's age from its incarnations: a node raises its own above the one
 // that it saw by 1 and its [seniority]. Released nodes raise by 1, and so count as young.
 const (
-	maxRaises    = 3
-	raisesForget = 10 * time.Minute
-	// luck is the range of the random number of further raises after which a node ends where both have one age.
-	luck = 4
-	// seniorityFrom is the age at which seniority begins to grow, by seniorityStep with each doubling of the age.
-	seniorityFrom = 10 * time.Second
-	seniorityStep = 4
+	maxRaises     = 3
+	raiseCountTTL = 10 * time.Minute
+	// tieBreakRange is the range of the random number of further raises after which a node ends where both have one age.
+	tieBreakRange = 4
+	// minSeniorityAge is the age at which seniority begins to grow, by seniorityStep with each doubling of the age.
+	minSeniorityAge = 10 * time.Second
+	seniorityStep   = 4
 )
 
 // seniority returns a small number that grows with the age of a node: 86 after a year.
 func seniority(age time.Duration) uint64 {
-	return uint64(seniorityStep * math.Log2(max(1, age.Seconds()/seniorityFrom.Seconds())))
+	return uint64(seniorityStep * math.Log2(max(1, age.Seconds()/minSeniorityAge.Seconds())))
 }
 
 // ErrTwice is returned when another node runs with the identity of this one, and has been running for longer.
 var ErrTwice = errors.New("another node with the same identity is already running")
 
-// mustEnd reports whether this node is the one of two with its identity that ends, after it has raised its incarnation some
+// duplicateMustExit reports whether this node is the one of two with its identity that ends, after it has raised its incarnation some
 // times in a row. lucky is the node's random number below luck.
-func mustEnd(raises int, own, other uint64, lucky int) bool {
+func duplicateMustExit(raises int, own, other uint64, lucky int) bool {
 	if own == other {
 		return raises > maxRaises+lucky
 	}
 	return raises > maxRaises && own < other
 }
 
-// doubled counts a raise above what members remember, and returns the node's seniority and whether it must end. It is called by one
+// countRaise counts a raise above what members remember, and returns the node's seniority and whether it must end. It is called by one
 // goroutine at a time.
-func (c *Cluster) doubled(now time.Time, above uint64) (own uint64, ends bool) {
+func (c *Cluster) countRaise(now time.Time, above uint64) (own uint64, ends bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if now.Sub(c.raised.last) > raisesForget {
-		c.raised.count = 0
+	if now.Sub(c.incarnationRaises.lastRaiseAt) > raiseCountTTL {
+		c.incarnationRaises.count = 0
 	}
-	c.raised.last = now
-	c.raised.count++
-	own = seniority(now.Sub(c.started))
+	c.incarnationRaises.lastRaiseAt = now
+	c.incarnationRaises.count++
+	own = seniority(now.Sub(c.startedAt))
 	other := uint64(0)
 	if announced, _ := c.machine.Own(); above > announced.Incarnation {
 		other = above - announced.Incarnation - 1
 	}
-	return own, mustEnd(c.raised.count, own, other, c.raised.lucky)
+	return own, duplicateMustExit(c.incarnationRaises.count, own, other, c.incarnationRaises.tieBreak)
 }
 
-// raises counts the raises of this node's incarnation above those that others remember.
-type raises struct {
-	count int
-	lucky int // see mustEnd
-	last  time.Time
+// raiseHistory counts the raises of this node's incarnation above those that others remember.
+type raiseHistory struct {
+	count       int
+	tieBreak    int // see duplicateMustExit
+	lastRaiseAt time.Time
 }
 
 // raiseIncarnation makes this node announce itself above the incarnation that members remember.
 func (c *Cluster) raiseIncarnation(above uint64) {
-	own, ends := c.doubled(time.Now(), above)
+	own, ends := c.countRaise(time.Now(), above)
 	if ends {
 		select {
-		case c.broken <- ErrTwice:
+		case c.fatalErr <- ErrTwice:
 		default:
 		}
 		return

@@ -120,7 +120,7 @@ func (n *simNode) config() Config {
 // seed returns the address of node i.
 func (w *world) seed(i int) peer.AddrInfo {
 	id := w.id(i)
-	return peer.AddrInfo{ID: id, Addrs: multiaddrs([]string{"/ip6/" + transport.IP(id).String() + "/udp/1/quic-v1"})}
+	return peer.AddrInfo{ID: id, Addrs: parseMultiaddrs([]string{"/ip6/" + transport.IP(id).String() + "/udp/1/quic-v1"})}
 }
 
 // seeds are the contents of the node's address book: its first seed, and a

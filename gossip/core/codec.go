@@ -39,9 +39,9 @@ var ErrNews = errors.New("core: the packet is not a valid load report")
 type datagram struct {
 	digest  uint64
 	entries []Entry // the sender's own first
-	lines   []line
-	marks   []mark
-	gauges  gauges
+	uses    []useEntry
+	marks   []markEntry
+	gauges  gaugeSection
 }
 
 func (d datagram) encode() []byte {
@@ -54,13 +54,13 @@ func (d datagram) encode() []byte {
 		b = binary.BigEndian.AppendUint32(b, e.sequence)
 		b = append(b, byte(e.standing))
 		b = binary.BigEndian.AppendUint16(b, e.freeCores)
-		b = binary.BigEndian.AppendUint16(b, packQueued(e.queued))
+		b = binary.BigEndian.AppendUint16(b, packQueued(e.queuedWork))
 		b = binary.BigEndian.AppendUint16(b, packAge(e.age))
 	}
-	if len(d.lines)+len(d.marks) > 0 || d.gauges.have > 0 {
-		b = appendLines(b, d.lines)
+	if len(d.uses)+len(d.marks) > 0 || d.gauges.senderGaugeCount > 0 {
+		b = appendUses(b, d.uses)
 	}
-	if len(d.marks) > 0 || d.gauges.have > 0 {
+	if len(d.marks) > 0 || d.gauges.senderGaugeCount > 0 {
 		b = appendMarks(b, d.marks)
 	}
 	return appendGauges(b, d.gauges)
@@ -81,12 +81,12 @@ func decodeNews(b []byte) (datagram, error) {
 	d := datagram{digest: binary.BigEndian.Uint64(b[2:]), entries: make([]Entry, n)}
 	for i := range d.entries {
 		d.entries[i] = decodeEntry(b[newsHeaderLen+i*entryLen:])
-		if d.entries[i].standing&known == known {
+		if d.entries[i].standing&surplusOrStarved == surplusOrStarved {
 			return datagram{}, fmt.Errorf("%w: entry %d of the packet contradicts itself: it marks one node both as having spare tasks and as needing tasks", ErrNews, i)
 		}
 	}
 	var err error
-	if d.lines, b, err = decodeLines(b[newsHeaderLen+n*entryLen:]); err == nil {
+	if d.uses, b, err = decodeUses(b[newsHeaderLen+n*entryLen:]); err == nil {
 		d.marks, b, err = decodeMarks(b)
 	}
 	if err == nil {
@@ -97,12 +97,12 @@ func decodeNews(b []byte) (datagram, error) {
 
 func decodeEntry(b []byte) Entry {
 	return Entry{
-		member:      handle(binary.BigEndian.Uint64(b)),
+		member:      shortID(binary.BigEndian.Uint64(b)),
 		incarnation: binary.BigEndian.Uint16(b[8:]),
 		sequence:    binary.BigEndian.Uint32(b[10:]),
 		standing:    Standing(b[14]),
 		freeCores:   binary.BigEndian.Uint16(b[15:]),
-		queued:      unpackQueued(binary.BigEndian.Uint16(b[17:])),
+		queuedWork:  unpackQueued(binary.BigEndian.Uint16(b[17:])),
 		age:         time.Duration(binary.BigEndian.Uint16(b[19:])) * ageUnit,
 	}
 }
@@ -154,28 +154,28 @@ func (r *Record) Encode() ([]byte, error) {
 	}
 	b := []byte{recordVersion}
 	b = appendField(b, r.ID)
-	b = appendWhole(b, r.Incarnation)
-	b = appendWhole(b, r.Sequence)
+	b = appendUintField(b, r.Incarnation)
+	b = appendUintField(b, r.Sequence)
 	b = appendField(b, r.Name)
 	b = appendList(b, r.Addrs)
-	b = appendList(b, flatten(r.Labels))
+	b = appendList(b, flattenLabels(r.Labels))
 	b = appendField(b, r.Host.Machine[:])
 	b = appendField(b, r.Host.Boot[:])
 	b = appendField(b, r.Arch)
 	b = appendField(b, r.OS)
-	b = appendWhole(b, uint64(r.Cores))
-	b = appendWhole(b, uint64(r.Memory))
+	b = appendUintField(b, uint64(r.Cores))
+	b = appendUintField(b, uint64(r.Memory))
 	b = appendList(b, r.Kinds)
-	b = appendWhole(b, r.Functions)
+	b = appendUintField(b, r.Functions)
 	b = appendField(b, r.Version)
 	b = appendField(b, r.Certificate)
 	b = appendField(b, r.Coordinate)
-	b = appendWhole(b, uint64(r.Speed))
-	b = appendWhole(b, uint64(r.Stealing.Oldest)<<8|uint64(r.Stealing.Newest))
+	b = appendUintField(b, uint64(r.Speed))
+	b = appendUintField(b, uint64(r.Stealing.Oldest)<<8|uint64(r.Stealing.Newest))
 	if len(r.Has) > 0 {
 		b = appendList(b, r.Has)
 	}
-	if err := limit("the encoded record", len(b), MaxRecordLen); err != nil {
+	if err := checkLimit("the encoded record", len(b), MaxRecordLen); err != nil {
 		return nil, err
 	}
 	return b, nil
@@ -193,45 +193,45 @@ func DecodeRecord(b []byte) (Record, error) {
 }
 
 func decodeRecord(b []byte) (Record, error) {
-	if err := limit("the encoded record", len(b), MaxRecordLen); err != nil {
+	if err := checkLimit("the encoded record", len(b), MaxRecordLen); err != nil {
 		return Record{}, err
 	}
 	if len(b) == 0 || b[0] != recordVersion {
 		return Record{}, errors.New("the record has an unknown format version")
 	}
-	f := fields{rest: b[1:]}
+	f := fieldReader{rest: b[1:]}
 	r := Record{
 		ID:          ID(f.text("id", MaxIDLen)),
-		Incarnation: f.whole(),
-		Sequence:    f.whole(),
+		Incarnation: f.uintField(),
+		Sequence:    f.uintField(),
 		Name:        f.text("name", MaxNameLen),
 		Addrs:       f.list("addresses", MaxAddrs, MaxAddrLen),
 		Labels:      f.labels(),
-		Host:        HostID{Machine: f.hostPart(), Boot: f.hostPart()},
+		Host:        HostID{Machine: f.hostIDPart(), Boot: f.hostIDPart()},
 		Arch:        f.text("arch", MaxWordLen),
 		OS:          f.text("os", MaxWordLen),
-		Cores:       int(min(f.whole(), MaxCores+1)),
-		Memory:      int64(f.whole()),
+		Cores:       int(min(f.uintField(), MaxCores+1)),
+		Memory:      int64(f.uintField()),
 		Kinds:       f.list("kinds", MaxKinds, MaxWordLen),
-		Functions:   f.whole(),
+		Functions:   f.uintField(),
 		Version:     f.text("version", MaxWordLen),
 		Certificate: slices.Clone(f.bytes("certificate", MaxCertificateLen)),
 		Coordinate:  slices.Clone(f.bytes("coordinate", MaxCoordinateLen)),
 	}
-	if f.more() { // a field that the first records did not have
-		r.Speed = int(min(f.whole(), MaxSpeed+1))
+	if f.hasMore() { // a field that the first records did not have
+		r.Speed = int(min(f.uintField(), MaxSpeed+1))
 	}
-	if f.more() {
-		v := f.whole()
+	if f.hasMore() {
+		v := f.uintField()
 		if v > math.MaxUint16 {
 			return Record{}, errors.New("the other node sent an invalid value for the protocol versions that it supports")
 		}
 		r.Stealing = VersionRange{uint8(v >> 8), uint8(v)}
 	}
-	if f.more() {
+	if f.hasMore() {
 		r.Has = f.list("resources", MaxHas, MaxLabelValueLen)
 	}
-	for extra := 0; f.more(); extra++ {
+	for extra := 0; f.hasMore(); extra++ {
 		if extra == maxExtraFields {
 			return Record{}, &LimitError{"fields of a later version", extra + 1, maxExtraFields}
 		}
@@ -245,10 +245,10 @@ func decodeRecord(b []byte) (Record, error) {
 
 // labels reads keys and values in turn; keys rise, so that there is one encoding
 // and no key twice.
-func (f *fields) labels() map[string]string {
+func (f *fieldReader) labels() map[string]string {
 	flat := f.list("labels", 2*MaxLabels, max(MaxLabelKeyLen, MaxLabelValueLen))
 	if f.err == nil && len(flat)%2 != 0 {
-		f.err = errCut
+		f.err = errTruncated
 	}
 	if f.err != nil || len(flat) == 0 {
 		return nil
@@ -264,7 +264,7 @@ func (f *fields) labels() map[string]string {
 	return labels
 }
 
-func flatten(labels map[string]string) []string {
+func flattenLabels(labels map[string]string) []string {
 	var flat []string
 	for _, k := range slices.Sorted(maps.Keys(labels)) {
 		flat = append(flat, k, labels[k])
@@ -272,7 +272,7 @@ func flatten(labels map[string]string) []string {
 	return flat
 }
 
-func (f *fields) hostPart() (part [HostIDLen]byte) {
+func (f *fieldReader) hostIDPart() (part [HostIDLen]byte) {
 	b := f.next()
 	if f.err == nil && len(b) != HostIDLen {
 		f.err = fmt.Errorf("the machine ID is %d bytes long, but must be %d", len(b), HostIDLen)
@@ -281,26 +281,26 @@ func (f *fields) hostPart() (part [HostIDLen]byte) {
 	return part
 }
 
-var errCut = errors.New("core: the data is truncated")
+var errTruncated = errors.New("core: the data is truncated")
 
-// fields reads a sequence of length-prefixed fields. Every length is checked
+// fieldReader reads a sequence of length-prefixed fields. Every length is checked
 // against the remaining bytes before anything is read, and nothing is copied, so a frame
 // costs at most its own size.
-type fields struct {
+type fieldReader struct {
 	rest []byte
 	err  error
 }
 
-func (f *fields) more() bool { return f.err == nil && len(f.rest) > 0 }
+func (f *fieldReader) hasMore() bool { return f.err == nil && len(f.rest) > 0 }
 
 // next returns the next field, which aliases the frame.
-func (f *fields) next() []byte {
-	n := f.number()
+func (f *fieldReader) next() []byte {
+	n := f.uvarint()
 	if f.err != nil {
 		return nil
 	}
 	if n > uint64(len(f.rest)) {
-		f.err = errCut
+		f.err = errTruncated
 		return nil
 	}
 	b := f.rest[:n]
@@ -308,44 +308,44 @@ func (f *fields) next() []byte {
 	return b
 }
 
-// number reads a number. It refuses one with superfluous bytes, so
+// uvarint reads a number. It refuses one with superfluous bytes, so
 // that every value has one encoding.
-func (f *fields) number() uint64 {
+func (f *fieldReader) uvarint() uint64 {
 	if f.err != nil {
 		return 0
 	}
 	v, n := binary.Uvarint(f.rest)
 	if n <= 0 || n > 1 && f.rest[n-1] == 0 {
-		f.err = errCut
+		f.err = errTruncated
 		return 0
 	}
 	f.rest = f.rest[n:]
 	return v
 }
 
-// whole reads a field that is one number.
-func (f *fields) whole() uint64 {
+// uintField reads a field that is one number.
+func (f *fieldReader) uintField() uint64 {
 	b := f.next()
 	if f.err != nil {
 		return 0
 	}
-	inner := fields{rest: b}
-	v := inner.number()
+	inner := fieldReader{rest: b}
+	v := inner.uvarint()
 	if inner.err != nil || len(inner.rest) > 0 {
-		f.err = errCut
+		f.err = errTruncated
 	}
 	return v
 }
 
 // text reads a field of at most most bytes.
-func (f *fields) text(what string, most int) string {
+func (f *fieldReader) text(what string, most int) string {
 	return string(f.bytes(what, most))
 }
 
-func (f *fields) bytes(what string, most int) []byte {
+func (f *fieldReader) bytes(what string, most int) []byte {
 	b := f.next()
 	if f.err == nil {
-		f.err = limit(what, len(b), most)
+		f.err = checkLimit(what, len(b), most)
 	}
 	if f.err != nil {
 		return nil
@@ -354,11 +354,11 @@ func (f *fields) bytes(what string, most int) []byte {
 }
 
 // list reads a field that holds at most most fields of at most len bytes each.
-func (f *fields) list(what string, most, longest int) []string {
-	inner := fields{rest: f.next()}
+func (f *fieldReader) list(what string, most, longest int) []string {
+	inner := fieldReader{rest: f.next()}
 	var all []string
-	for f.err == nil && inner.more() {
-		f.err = limit(what, len(all)+1, most)
+	for f.err == nil && inner.hasMore() {
+		f.err = checkLimit(what, len(all)+1, most)
 		all = append(all, inner.text(what, longest))
 	}
 	if f.err == nil {
@@ -372,7 +372,7 @@ func appendField[T ~string | ~[]byte](b []byte, v T) []byte {
 	return append(b, v...)
 }
 
-func appendWhole(b []byte, v uint64) []byte {
+func appendUintField(b []byte, v uint64) []byte {
 	return appendField(b, binary.AppendUvarint(nil, v))
 }
 

@@ -33,7 +33,7 @@ func goldenTag() Tag {
 func goldenNews() datagram {
 	return datagram{digest: 0x0102030405060708, entries: []Entry{
 		{member: 0xa1a2a3a4a5a6a7a8, incarnation: 300, sequence: 70000, standing: Starved, freeCores: 3},
-		{member: 0xb1b2b3b4b5b6b7b8, incarnation: 1, sequence: 5, standing: Surplus, queued: 5 * time.Hour, age: 1230 * time.Millisecond},
+		{member: 0xb1b2b3b4b5b6b7b8, incarnation: 1, sequence: 5, standing: Surplus, queuedWork: 5 * time.Hour, age: 1230 * time.Millisecond},
 	}}
 }
 
@@ -87,11 +87,11 @@ func TestCodecsReadWhatTheyWrite(t *testing.T) {
 	}
 	back, err := decodeNews(goldenNews().encode())
 	want := goldenNews()
-	want.entries[1].queued = back.entries[1].queued // rounded
+	want.entries[1].queuedWork = back.entries[1].queuedWork // rounded
 	if err != nil || !reflect.DeepEqual(back, want) {
 		t.Errorf("news: %+v, %v", back, err)
 	}
-	if q := back.entries[1].queued; q > 5*time.Hour || q < 5*time.Hour*999/1000 {
+	if q := back.entries[1].queuedWork; q > 5*time.Hour || q < 5*time.Hour*999/1000 {
 		t.Errorf("news: five hours came back as %v", q)
 	}
 }
@@ -157,7 +157,7 @@ func TestDecodersRefuse(t *testing.T) {
 		t.Fatal("the name was not found")
 	}
 	both := goldenNews()
-	both.entries[0].standing = known
+	both.entries[0].standing = surplusOrStarved
 	for _, test := range []struct {
 		name   string
 		decode func([]byte) error
@@ -174,7 +174,7 @@ func TestDecodersRefuse(t *testing.T) {
 		{"tag: nothing", tag0, nil},
 		{"tag: another version", tag0, change(tag, 0, 0)},
 		{"tag: cut off", tag0, tag[:len(tag)-1]},
-		{"tag: more appended than there is room for", tag0, append(bytes.Clone(tag), make([]byte, maxAppended+1)...)},
+		{"tag: more appended than there is room for", tag0, append(bytes.Clone(tag), make([]byte, maxTagExtensionLen+1)...)},
 		{"tag: a number written too long", tag0, append([]byte{1, 0xac, 0x82, 0x00}, tag[3:]...)},
 		{"news: nothing", news0, nil},
 		{"news: another version", news0, change(news, 0, 2)},
@@ -190,8 +190,8 @@ func TestDecodersRefuse(t *testing.T) {
 	}
 	// A record may end before each field that the first release did not have.
 	golden := goldenRecord()
-	released := len(record) - len(appendWhole(nil, uint64(golden.Stealing.Oldest)<<8|uint64(golden.Stealing.Newest)))
-	first := released - len(appendWhole(nil, uint64(golden.Speed)))
+	released := len(record) - len(appendUintField(nil, uint64(golden.Stealing.Oldest)<<8|uint64(golden.Stealing.Newest)))
+	first := released - len(appendUintField(nil, uint64(golden.Speed)))
 	for cut := range len(record) {
 		if whole := cut == released || cut == first; (record0(record[:cut]) == nil) != whole {
 			t.Errorf("decoder: a record cut off at %d of %d: read or not, want read: %t", cut, len(record), whole)
@@ -226,7 +226,7 @@ func TestRecordsBeyondALimitAreNotAnnounced(t *testing.T) {
 }
 
 // noneAppended is how unknown speed and versions are written; records of earlier versions end before one of them.
-var noneAppended = appendWhole(appendWhole(nil, 0), 0)
+var noneAppended = appendUintField(appendUintField(nil, 0), 0)
 
 func FuzzDecodeRecord(f *testing.F) {
 	r := goldenRecord()
@@ -269,7 +269,7 @@ func FuzzDecodeTag(f *testing.F) {
 func FuzzDecodeNews(f *testing.F) {
 	f.Add(goldenNews().encode())
 	f.Add(append(goldenNews().encode(), "later"...))
-	f.Add(datagram{entries: make([]Entry, 1), gauges: gauges{2, []gaugeLine{{member: 1, data: []byte("gauge")}}}}.encode())
+	f.Add(datagram{entries: make([]Entry, 1), gauges: gaugeSection{2, []gaugeEntry{{member: 1, data: []byte("gauge")}}}}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		d, err := decodeNews(b)
 		if err != nil {

@@ -68,7 +68,7 @@ func TestGaugesReachAllMembers(t *testing.T) {
 	}
 	fresh := w.nodes[n/2]
 	for _, p := range fresh.m.roster.present {
-		p.gauge, p.readsGauges = heldGauge{}, false
+		p.gauge, p.supportsGauges = storedGauge{}, false
 	}
 	await("a new member", []*node{fresh}, 1, 95)
 	w.run(time.Duration(n) * 8 * time.Second)
@@ -104,7 +104,7 @@ func TestOnlyALaterGaugeCounts(t *testing.T) {
 		{other, 1, 5, "five", "five"}, {other, 1, 4, "four", "five"}, {other, 2, 6, "of another start", "five"},
 		{other, 1, 1 << 30, "forged", "forged"}, {owner, 1, 6, "six", "six"},
 	} {
-		m.heardGauges(c.from, gauges{1, []gaugeLine{{owner.handle, c.incarnation, c.sequence, time.Second, []byte(c.data)}}})
+		m.receiveGauges(c.from, gaugeSection{1, []gaugeEntry{{owner.shortID, c.incarnation, c.sequence, time.Second, []byte(c.data)}}})
 		if got := m.snapshot(owner).Gauge; string(got.Data) != c.want || got.At != m.now-time.Second {
 			t.Errorf("after %q: %q of %v", c.data, got.Data, got.At)
 		}
@@ -119,20 +119,20 @@ func TestOnlyALaterGaugeCounts(t *testing.T) {
 func TestEarlierReleasesGetNoGauges(t *testing.T) {
 	first := quiet(t, 3, 1)
 	second := gauged(t, 3)
-	for most, w := range map[int]*world{0: first, gaugesLen: second} {
+	for most, w := range map[int]*world{0: first, gaugeSectionOverhead: second} {
 		m := w.nodes[0].m
 		to := m.roster.present[0]
-		m.tell(to)
-		m.gaugeChanged(gaugeOf(0, 0))
-		m.tell(to)
-		if len(m.out) != 2 || len(m.out[1].(SendNews).Datagram)-len(m.out[0].(SendNews).Datagram) != most {
-			t.Errorf("with a gauge a datagram may grow by %d bytes: %v", most, m.out)
+		m.sendNews(to)
+		m.setOwnGauge(gaugeOf(0, 0))
+		m.sendNews(to)
+		if len(m.effects) != 2 || len(m.effects[1].(SendNews).Datagram)-len(m.effects[0].(SendNews).Datagram) != most {
+			t.Errorf("with a gauge a datagram may grow by %d bytes: %v", most, m.effects)
 		}
 	}
 }
 
 func TestGaugesInNews(t *testing.T) {
-	d := datagram{entries: make([]Entry, 1), gauges: gauges{7, []gaugeLine{{1, 2, 3, 4 * time.Second, bytes.Repeat([]byte{5}, MaxGaugeLen)}, {member: 6, data: []byte{7}}}}}
+	d := datagram{entries: make([]Entry, 1), gauges: gaugeSection{7, []gaugeEntry{{1, 2, 3, 4 * time.Second, bytes.Repeat([]byte{5}, MaxGaugeLen)}, {member: 6, data: []byte{7}}}}}
 	b := d.encode()
 	if back, err := decodeNews(append(b, "later"...)); err != nil || !reflect.DeepEqual(back, d) {
 		t.Errorf("%+v, %v", back, err)

@@ -44,17 +44,17 @@ func TestAnIntroducedRecordNeedsItsTag(t *testing.T) {
 	other := recordOf(1, 0)
 	other.Name = "another"
 	m.Step(0, Introduced{must(other.Encode())})
-	for i := range 2 * maxEarly {
+	for i := range 2 * maxEarlyRecords {
 		encoded, _ := member(2 + i)
 		m.Step(0, Introduced{encoded})
 	}
-	if p, _ := m.Member(idOf(1)); p.Record != nil || m.Present() != 2 || len(m.introductions.early) != maxEarly {
-		t.Errorf("record %v, %d members, %d records waiting; want none, 2 and %d", p.Record, m.Present(), len(m.introductions.early), maxEarly)
+	if p, _ := m.Member(idOf(1)); p.Record != nil || m.Present() != 2 || len(m.introductions.earlyRecords) != maxEarlyRecords {
+		t.Errorf("record %v, %d members, %d records waiting; want none, 2 and %d", p.Record, m.Present(), len(m.introductions.earlyRecords), maxEarlyRecords)
 	}
 }
 
 func TestANewcomerIntroducesItselfOnceToEachMember(t *testing.T) {
-	const members = 3 * introduceAtOnce
+	const members = 3 * introductionBatchSize
 	m := alone(t)
 	for i := 1; i <= members; i++ {
 		encoded, tag := member(i)
@@ -83,7 +83,7 @@ func TestANewcomerIntroducesItselfOnceToEachMember(t *testing.T) {
 
 func TestRecordsAreFetchedFromConnectedPeersFirst(t *testing.T) {
 	m := alone(t)
-	m.connected = func() []ID { return []ID{idOf(7), idOf(999)} } // the second one is not a member
+	m.connectedPeers = func() []ID { return []ID{idOf(7), idOf(999)} } // the second one is not a member
 	for i := 1; i <= 50; i++ {
 		_, tag := member(i)
 		m.Step(0, tag)

@@ -94,7 +94,7 @@ func LevelBetween(a, b *Record, rtt time.Duration, was Level) (Level, LevelReaso
 		if reason, same := sameHost(a, b); same {
 			return LevelHost, reason
 		}
-		nearest, farthest = byLabels(a.Labels, b.Labels)
+		nearest, farthest = levelRangeByLabels(a.Labels, b.Labels)
 	}
 	if nearest == farthest {
 		return nearest, ByLabels
@@ -102,7 +102,7 @@ func LevelBetween(a, b *Record, rtt time.Duration, was Level) (Level, LevelReaso
 	if rtt <= 0 {
 		return farthest, ByNothing
 	}
-	return min(max(byRTT(rtt, was), nearest), farthest), ByRTT
+	return min(max(levelByRTT(rtt, was), nearest), farthest), ByRTT
 }
 
 // sameHost compares boot IDs and machine IDs. A boot ID names one running kernel, and containers share it while
@@ -122,9 +122,9 @@ func sameHost(a, b *Record) (LevelReason, bool) {
 	}
 }
 
-// byLabels returns the range of levels that the labels leave open. A rack's name
+// levelRangeByLabels returns the range of levels that the labels leave open. A rack's name
 // means something only within its zone, if both zones are known.
-func byLabels(a, b map[string]string) (nearest, farthest Level) {
+func levelRangeByLabels(a, b map[string]string) (nearest, farthest Level) {
 	zoneA, zoneB := a[LabelZone], b[LabelZone]
 	rackA, rackB := a[LabelRack], b[LabelRack]
 	zones, racks := zoneA != "" && zoneB != "", rackA != "" && rackB != ""
@@ -143,20 +143,20 @@ func byLabels(a, b map[string]string) (nearest, farthest Level) {
 	return LevelRack, LevelRemote
 }
 
-func byRTT(rtt time.Duration, was Level) Level {
+func levelByRTT(rtt time.Duration, was Level) Level {
 	level := LevelRemote
 	switch {
-	case rtt <= threshold(RackRTT, was != 0 && was <= LevelRack, was > LevelRack):
+	case rtt <= rttThreshold(RackRTT, was != 0 && was <= LevelRack, was > LevelRack):
 		level = LevelRack
-	case rtt <= threshold(ZoneRTT, was != 0 && was <= LevelZone, was > LevelZone):
+	case rtt <= rttThreshold(ZoneRTT, was != 0 && was <= LevelZone, was > LevelZone):
 		level = LevelZone
 	}
 	return level
 }
 
-// threshold returns where a level ends: farther out for a member inside, farther in for
+// rttThreshold returns where a level ends: farther out for a member inside, farther in for
 // one outside.
-func threshold(at time.Duration, inside, outside bool) time.Duration {
+func rttThreshold(at time.Duration, inside, outside bool) time.Duration {
 	switch {
 	case inside:
 		return at * (100 + RTTSlackPercent) / 100

@@ -24,21 +24,21 @@ type Config struct {
 // driver holds a lock or gives it a goroutine. Times are monotonic durations since
 // a moment that the driver chooses.
 type Machine struct {
-	now       time.Duration
-	rand      *rand.Rand
-	connected func() []ID
-	patience  time.Duration // see Lagging
-	leaving   bool
-	out       []Effect // of the step that is under way
+	now            time.Duration
+	rand           *rand.Rand
+	connectedPeers func() []ID
+	lagDelay       time.Duration // see Lagging
+	isLeaving      bool
+	effects        []Effect // of the step that is under way
 
-	self          own
+	self          selfState
 	roster        roster
 	digest        digest
-	news          news
-	fetch         fetch
+	news          newsState
+	fetch         fetchState
 	introductions introductions
-	reconcile     reconcile
-	seeds         seeds
+	sync          syncState
+	seeds         seedState
 	stats         Stats
 }
 
@@ -48,15 +48,15 @@ func New(now time.Duration, c Config) (*Machine, error) {
 	if c.Rand == nil {
 		return nil, fmt.Errorf("core: the gossip state machine needs a seeded random source")
 	}
-	m := &Machine{now: now, rand: c.Rand, connected: c.Connected, roster: newRoster()}
-	if err := m.self.begin(c.Record, c.Incarnation, now); err != nil {
+	m := &Machine{now: now, rand: c.Rand, connectedPeers: c.Connected, roster: newRoster()}
+	if err := m.self.init(c.Record, c.Incarnation, now); err != nil {
 		return nil, err
 	}
-	m.digest.flip(m.self.id, m.self.tag)
-	m.news.begin(now)
-	m.fetch.begin()
-	m.introductions.due = Never
-	m.seeds.begin(now)
+	m.digest.toggle(m.self.id, m.self.tag)
+	m.news.init(now)
+	m.fetch.init()
+	m.introductions.sendAt = Never
+	m.seeds.init(now)
 	return m, nil
 }
 
@@ -66,65 +66,65 @@ func (m *Machine) Step(now time.Duration, e Event) []Effect {
 	m.now = max(now, m.now)
 	switch e := e.(type) {
 	case MemberSeen:
-		m.memberSeen(e)
+		m.handleMemberSeen(e)
 	case MemberGone:
-		m.memberGone(e)
+		m.handleMemberGone(e)
 	case MemberForgotten:
-		m.memberForgotten(e.ID)
+		m.handleMemberForgotten(e.ID)
 	case Measured:
-		m.measured(e.ID, e.RTT)
+		m.setRTT(e.ID, e.RTT)
 	case RecordArrived:
-		m.recordArrived(e)
+		m.handleRecordArrived(e)
 	case Introduced:
-		m.introduced(e.Encoded)
+		m.handleIntroduced(e.Encoded)
 	case FetchEnded:
-		m.fetchEnded(e.From)
+		m.finishFetch(e.From)
 	case NewsArrived:
-		m.newsArrived(e)
+		m.handleNewsArrived(e)
 	case LoadChanged:
-		m.loadChanged(e.Load)
+		m.handleLoadChanged(e.Load)
 	case GaugeChanged:
-		m.gaugeChanged(e.Data)
+		m.setOwnGauge(e.Data)
 	case RecordChanged:
-		m.recordChanged(e.Record)
+		m.handleRecordChanged(e.Record)
 	case IncarnationRaised:
-		m.incarnationRaised(e.Incarnation)
+		m.handleIncarnationRaised(e.Incarnation)
 	case Probed:
-		m.probed(e.By)
+		m.handleProbed(e.By)
 	case SyncEnded:
-		m.syncEnded(e.With)
+		m.handleSyncEnded(e.With)
 	case SeedLearned:
-		m.seedLearned(e.Seed)
+		m.addSeed(e.Seed)
 	case Lagging:
-		m.patience = min(max(e.Patience, 0), maxPatience)
+		m.lagDelay = min(max(e.Patience, 0), maxLagDelay)
 	case Leaving:
-		m.leaving = true
+		m.isLeaving = true
 	}
-	if !m.leaving {
+	if !m.isLeaving {
 		m.announceIfDue()
 		m.fetchIfDue()
 		m.introduceIfDue()
-		m.tellIfDue()
+		m.sendNewsIfDue()
 		m.redialIfDue()
 	}
-	out := m.out
-	m.out = nil
+	out := m.effects
+	m.effects = nil
 	return out
 }
 
 // NextWake returns the time at which the Machine needs a Tick, or Never. It
 // changes only in Step.
 func (m *Machine) NextWake() time.Duration {
-	if m.leaving {
+	if m.isLeaving {
 		return Never
 	}
-	return min(m.self.due, m.fetch.due, m.introductions.due, m.news.due, m.seeds.due)
+	return min(m.self.announceAt, m.fetch.fetchAt, m.introductions.sendAt, m.news.sendAt, m.seeds.redialAt)
 }
 
-// do adds an effect. A node that is leaving sends nothing more.
-func (m *Machine) do(e Effect) {
-	if _, inside := e.(Changed); inside || !m.leaving {
-		m.out = append(m.out, e)
+// emit adds an effect. A node that is leaving sends nothing more.
+func (m *Machine) emit(e Effect) {
+	if _, inside := e.(Changed); inside || !m.isLeaving {
+		m.effects = append(m.effects, e)
 	}
 }
 
@@ -138,10 +138,10 @@ func (m *Machine) jitter(d time.Duration, percent int) time.Duration {
 }
 
 // Leaving reports whether this node is about to leave.
-func (m *Machine) Leaving() bool { return m.leaving }
+func (m *Machine) Leaving() bool { return m.isLeaving }
 
 // Own returns this node's tag, without a signature, and its encoded record, as last announced.
-func (m *Machine) Own() (Tag, []byte) { return m.self.tag, m.self.encoded }
+func (m *Machine) Own() (Tag, []byte) { return m.self.tag, m.self.encodedRecord }
 
 // An Event is an input of the Machine. The types below are all of
 // them. The Machine owns the contents of an event afterwards.
@@ -219,8 +219,8 @@ type SeedLearned struct{ Seed Seed }
 // next such event, the Machine pauses that much longer between turns of news and between fetches, and puts gauges off.
 type Lagging struct{ Patience time.Duration }
 
-// maxPatience bounds the effect of Lagging, so that news still arrives well within MaxAge.
-const maxPatience = 2 * time.Second
+// maxLagDelay bounds the effect of Lagging, so that news still arrives well within MaxAge.
+const maxLagDelay = 2 * time.Second
 
 // Leaving: this node is about to leave; it sends nothing more.
 type Leaving struct{}

@@ -12,40 +12,40 @@ import (
 func invariants(t testing.TB, m *Machine) {
 	t.Helper()
 	var d digest
-	d.flip(m.self.id, m.self.tag)
+	d.toggle(m.self.id, m.self.tag)
 	present, near, gone, wanting, cached := 0, 0, 0, 0, 0
 	for id, p := range m.roster.byID {
-		if p.id != id || m.roster.byHandle[p.handle] != p {
+		if p.id != id || m.roster.byShortID[p.shortID] != p {
 			t.Errorf("invariant: %q is filed wrongly", id)
 		}
 		if p.state.Present() {
 			present++
-			d.flip(p.id, p.tag)
-			if !at(m.roster.present, p.inPresent, p) {
+			d.toggle(p.id, p.tag)
+			if !at(m.roster.present, p.presentIndex, p) {
 				t.Errorf("invariant: %q is not where it says", id)
 			}
-		} else if gone++; !slices.Contains(m.roster.gone, p) || p.want.wanted || p.belief.heard {
+		} else if gone++; !slices.Contains(m.roster.departed, p) || p.missingRecord.isMissing || p.load.hasEntry {
 			t.Errorf("invariant: gone %q is wanted, believed or not among the gone", id)
 		}
-		if p.inNear >= 0 {
+		if p.nearIndex >= 0 {
 			near++
-			if !at(m.roster.near, p.inNear, p) || p.level > LevelRack || !p.state.Present() {
+			if !at(m.roster.near, p.nearIndex, p) || p.level > LevelRack || !p.state.Present() {
 				t.Errorf("invariant: %q is not near", id)
 			}
 		}
-		if p.want.wanted {
+		if p.missingRecord.isMissing {
 			wanting++
-			if !at(m.fetch.wanting, p.want.index, p) || p.encoded != nil {
+			if !at(m.fetch.missing, p.missingRecord.index, p) || p.encodedRecord != nil {
 				t.Errorf("invariant: %q is wanted wrongly", id)
 			}
 		}
-		cached += len(p.encoded)
+		cached += len(p.encodedRecord)
 	}
-	if present != len(m.roster.present) || near != len(m.roster.near) || gone != len(m.roster.gone) || wanting != len(m.fetch.wanting) || len(m.roster.byHandle) != len(m.roster.byID) {
-		t.Errorf("invariant: lists and members differ: %d %d, %d %d, %d %d, %d %d", present, len(m.roster.present), near, len(m.roster.near), gone, len(m.roster.gone), wanting, len(m.fetch.wanting))
+	if present != len(m.roster.present) || near != len(m.roster.near) || gone != len(m.roster.departed) || wanting != len(m.fetch.missing) || len(m.roster.byShortID) != len(m.roster.byID) {
+		t.Errorf("invariant: lists and members differ: %d %d, %d %d, %d %d, %d %d", present, len(m.roster.present), near, len(m.roster.near), gone, len(m.roster.departed), wanting, len(m.fetch.missing))
 	}
-	if cached != m.fetch.cached {
-		t.Errorf("invariant: %d bytes are cached, counted %d", cached, m.fetch.cached)
+	if cached != m.fetch.cachedBytes {
+		t.Errorf("invariant: %d bytes are cached, counted %d", cached, m.fetch.cachedBytes)
 	}
 	if d != m.digest {
 		t.Errorf("invariant: the digest is not that of the members")
@@ -87,7 +87,7 @@ func play(t testing.TB, seed uint64, steps int) (all []Effect) {
 		case 9, 10:
 			d := datagram{digest: m.Digest() + uint64(r.IntN(2))}
 			for range 1 + r.IntN(5) {
-				d.entries = append(d.entries, Entry{member: handleOf(idOf(r.IntN(14))), incarnation: uint16(r.IntN(3)), sequence: r.Uint32(), standing: Standing(r.IntN(3)), age: time.Duration(r.Int64N(int64(40 * time.Second)))})
+				d.entries = append(d.entries, Entry{member: shortIDOf(idOf(r.IntN(14))), incarnation: uint16(r.IntN(3)), sequence: r.Uint32(), standing: Standing(r.IntN(3)), age: time.Duration(r.Int64N(int64(40 * time.Second)))})
 			}
 			e = NewsArrived{From: "", Datagram: d.encode()}
 		case 11:

@@ -12,82 +12,82 @@ import (
 // A mark that has ended is passed on, too, for as long as others may believe it.
 
 const (
-	marked = Cordoned | Working
-	// markAge is how long a mark counts after its owner sent it.
-	markAge = 5 * time.Minute
-	// tellMarks bounds the marks in a datagram. When there are more, they take turns.
-	tellMarks = 24
-	markLen   = 8 + 1 + 2
-	// markSlack is by how much the time of a mark may be wrong, because nodes round its age and do not count its way.
-	markSlack = 200 * time.Millisecond
+	markBits = Cordoned | Working
+	// markTTL is how long a mark counts after its owner sent it.
+	markTTL = 5 * time.Minute
+	// maxMarksPerDatagram bounds the marks in a datagram. When there are more, they take turns.
+	maxMarksPerDatagram = 24
+	markLen             = 8 + 1 + 2
+	// markTimeTolerance is by how much the time of a mark may be wrong, because nodes round its age and do not count its way.
+	markTimeTolerance = 200 * time.Millisecond
 )
 
 // A mark is one in a datagram.
-type mark struct {
-	member   handle
+type markEntry struct {
+	member   shortID
 	standing Standing
 	age      time.Duration
 }
 
-// A markedBelief is the latest of a member.
-type markedBelief struct {
-	heard    bool
-	standing Standing
-	issued   time.Duration // when the owner sent it
-	ended    time.Duration // when standing became zero
-	was      bool          // it was not zero before
+// A storedMark is the latest of a member.
+type storedMark struct {
+	isKnown    bool
+	standing   Standing
+	sentAt     time.Duration // when the owner sent it
+	clearedAt  time.Duration // when standing became zero
+	wasCleared bool          // it was not zero before
 }
 
-// live reports whether others should have it.
-func (b *markedBelief) live(now time.Duration) bool {
-	return b.heard && now-b.issued < markAge && (b.standing != 0 || b.was && now-b.ended < markAge)
+// shouldForward reports whether others should have it.
+func (b *storedMark) shouldForward(now time.Duration) bool {
+	return b.isKnown && now-b.sentAt < markTTL && (b.standing != 0 || b.wasCleared && now-b.clearedAt < markTTL)
 }
 
 // marks returns what is known of a member's marks.
 func (p *peer) marks(now time.Duration) Standing {
-	if b := &p.belief.mark; b.heard && now-b.issued < markAge {
+	if b := &p.load.mark; b.isKnown && now-b.sentAt < markTTL {
 		return b.standing
 	}
 	return 0
 }
 
-// heardMark takes a mark that is later than the stored one of its member by more than slack.
-func (m *Machine) heardMark(k mark, slack time.Duration) {
-	p := m.roster.byHandle[k.member]
-	if p == nil || !p.state.Present() || k.age >= markAge {
+// receiveMark takes a mark that is later than the stored one of its member by more than slack.
+func (m *Machine) receiveMark(k markEntry, slack time.Duration) {
+	p := m.roster.byShortID[k.member]
+	if p == nil || !p.state.Present() || k.age >= markTTL {
 		return
 	}
-	b, issued, before := &p.belief.mark, m.now-k.age, p.marks(m.now)
-	if b.heard && issued <= b.issued+slack {
+	b, issued, before := &p.load.mark, m.now-k.age, p.marks(m.now)
+	if b.isKnown && issued <= b.sentAt+slack {
 		return
 	}
-	b.heard, b.issued = true, issued
-	if b.standing = k.standing & marked; b.standing == before {
+	b.isKnown, b.sentAt = true, issued
+	if b.standing = k.standing & markBits; b.standing == before {
 		return
 	}
 	if b.standing == 0 {
-		b.was, b.ended = true, m.now
+		b.wasCleared, b.clearedAt = true, m.now
 	}
-	m.stir() // others learn it sooner
-	m.do(Changed{p.id, ChangedStanding})
+	m.speedUpNews() // others learn it sooner
+	m.emit(Changed{p.id, ChangedStanding})
 }
 
 // marksFor returns the marks of a datagram to a peer that has room for some bytes. Members of the first release refuse such datagrams.
-func (m *Machine) marksFor(to *peer, room int) (marks []mark) {
-	most := min(tellMarks, (room-2)/markLen)
+func (m *Machine) marksFor(to *peer, room int) (marks []markEntry) {
+	most := min(maxMarksPerDatagram, (room-2)/markLen)
 	if to.record == nil || to.record.Stealing == (VersionRange{}) || most <= 0 {
 		return nil
 	}
 	all := m.roster.present
 	for k, first := 0, m.rand.IntN(len(all)); k < len(all) && len(marks) < most; k++ {
-		if p := all[(first+k)%len(all)]; p != to && p.belief.mark.live(m.now) {
-			marks = append(marks, mark{p.handle, p.belief.mark.standing, m.now - p.belief.mark.issued})
+		if p := all[(first+k)%len(all)]; p != to && p.load.mark.shouldForward(m.now) {
+			marks = append(marks, markEntry{p.shortID, p.load.mark.standing, m.now - p.load.mark.sentAt})
 		}
 	}
 	return marks
 }
 
-func appendMarks(b []byte, marks []mark) []byte {
+func appendMarks(b []byte, marks []markEntry) []byte {
 	b = append(b, byte(len(marks)))
 	for _, k := range marks {
 		b = binary.BigEndian.AppendUint64(b, uint64(k.member))
@@ -98,7 +98,7 @@ func appendMarks(b []byte, marks []mark) []byte {
 }
 
 // decodeMarks reads what follows the uses of a datagram. Gauges may follow.
-func decodeMarks(b []byte) (marks []mark, rest []byte, err error) {
+func decodeMarks(b []byte) (marks []markEntry, rest []byte, err error) {
 	if len(b) == 0 {
 		return nil, nil, nil
 	}
@@ -107,7 +107,7 @@ func decodeMarks(b []byte) (marks []mark, rest []byte, err error) {
 		return nil, nil, fmt.Errorf("%w: the packet declares a list of %d items, but has only %d bytes left", ErrNews, n, len(b))
 	}
 	for ; n > 0; n-- {
-		marks = append(marks, mark{handle(binary.BigEndian.Uint64(b)), Standing(b[8]), time.Duration(binary.BigEndian.Uint16(b[9:])) * ageUnit})
+		marks = append(marks, markEntry{shortID(binary.BigEndian.Uint64(b)), Standing(b[8]), time.Duration(binary.BigEndian.Uint16(b[9:])) * ageUnit})
 		b = b[markLen:]
 	}
 	return marks, b, nil

@@ -22,7 +22,7 @@ func TestMarksReachAllMembers(t *testing.T) {
 			x.step(RecordChanged{r})
 		}
 		w.meet()
-		w.run(markAge)
+		w.run(markTTL)
 		for _, is := range []Standing{Working, Cordoned, 0} {
 			begun := w.now
 			for _, x := range w.nodes[:c.working] {
@@ -42,14 +42,14 @@ func TestMarksReachAllMembers(t *testing.T) {
 			if is == 0 {
 				most = c.n * c.n
 			}
-			for known()*100 < most*98 && w.now < begun+markAge {
+			for known()*100 < most*98 && w.now < begun+markTTL {
 				w.run(time.Second)
 			}
 			if known()*100 < most*98 {
-				t.Errorf("%d of %d: %d of %d know of mark %d after %v", c.working, c.n, known(), most, is, markAge)
+				t.Errorf("%d of %d: %d of %d know of mark %d after %v", c.working, c.n, known(), most, is, markTTL)
 			}
 			t.Logf("%d of %d: mark %d is known after %v", c.working, c.n, is, w.now-begun)
-			if w.run(2 * markAge); known()*100 < most*95 {
+			if w.run(2 * markTTL); known()*100 < most*95 {
 				t.Errorf("%d of %d: a mark %d that lasts is forgotten: %d of %d", c.working, c.n, is, known(), most)
 			}
 		}
@@ -58,14 +58,14 @@ func TestMarksReachAllMembers(t *testing.T) {
 
 // TestMarksInNews: they follow the uses, and fit beside the most entries and uses that are ever sent.
 func TestMarksInNews(t *testing.T) {
-	for _, uses := range []int{0, tellUses} {
-		d := datagram{entries: make([]Entry, 1+tellSurplus+tellSettled+tellStarved)}
+	for _, uses := range []int{0, maxUsesPerDatagram} {
+		d := datagram{entries: make([]Entry, 1+maxSurplusEntries+maxSurplusEndedEntries+maxStarvedEntries)}
 		for k := range uses {
-			d.lines = append(d.lines, line{member: handle(k)})
+			d.uses = append(d.uses, useEntry{member: shortID(k)})
 		}
-		most := min(tellMarks, (MaxDatagramLen-len(d.encode())-2)/markLen)
+		most := min(maxMarksPerDatagram, (MaxDatagramLen-len(d.encode())-2)/markLen)
 		for k := range most {
-			d.marks = append(d.marks, mark{handle(k), Working, time.Second})
+			d.marks = append(d.marks, markEntry{shortID(k), Working, time.Second})
 		}
 		b := d.encode()
 		if back, err := decodeNews(b); err != nil || most < 2 || !reflect.DeepEqual(back, d) {

@@ -19,13 +19,13 @@ const MaxIDLen = 64
 // size of an entry. Only handles of members are accepted, so a made-up one has no
 // effect. To get the handle of another member, an attacker needs a second preimage of
 // 64 bits; two of 10,000 honest members share one with a chance of 1 in 10^11.
-type handle uint64
+type shortID uint64
 
-// handleOf hashes with a label of its own, so that no other hash of a peer ID
+// shortIDOf hashes with a label of its own, so that no other hash of a peer ID
 // can be passed off as one.
-func handleOf(id ID) handle {
+func shortIDOf(id ID) shortID {
 	sum := sha256.Sum256([]byte("filch handle 1\x00" + string(id)))
-	return handle(binary.BigEndian.Uint64(sum[:8]))
+	return shortID(binary.BigEndian.Uint64(sum[:8]))
 }
 
 // A State is the failure detector's verdict on a member.
@@ -79,7 +79,7 @@ const (
 	Cordoned                      // starts nothing, so that it can be taken out
 	Working                       // is the home of jobs that have not ended
 
-	known = Surplus | Starved
+	surplusOrStarved = Surplus | Starved
 )
 
 // The least work worth announcing: it should outlast a steal, which takes a few
@@ -139,14 +139,14 @@ type News struct {
 func (m *Machine) snapshot(p *peer) Member {
 	s := Member{
 		ID: p.id, State: p.state, Tag: p.tag, Record: p.record,
-		Level: p.level, Reason: p.reason, RTT: p.rtt, Since: p.since, Marks: p.marks(m.now),
+		Level: p.level, Reason: p.levelReason, RTT: p.rtt, Since: p.stateSince, Marks: p.marks(m.now),
 	}
 	if p.hasGauge() {
 		s.Gauge = p.gauge.Gauge
 	}
-	if b := &p.belief; b.live(m.now) {
+	if b := &p.load; b.isFresh(m.now) {
 		s.Heard = true
-		s.News = News{b.standing, int(b.cores), b.queued, m.now - b.issued}
+		s.News = News{b.standing, int(b.freeCores), b.queuedWork, m.now - b.sentAt}
 	}
 	return s
 }
@@ -155,7 +155,7 @@ func (m *Machine) selfAsMember() Member {
 	record := m.self.record
 	return Member{
 		ID: m.self.id, State: Alive, Tag: m.self.tag, Record: &record, Level: LevelSelf, Reason: BySelf, Gauge: m.news.gauge.Gauge,
-		Marks: m.news.standing & marked, Heard: true, News: News{m.news.standing, m.news.load.FreeCores, m.news.load.Queued, 0},
+		Marks: m.news.standing & markBits, Heard: true, News: News{m.news.standing, m.news.load.FreeCores, m.news.load.Queued, 0},
 	}
 }
 
@@ -165,12 +165,12 @@ func (m *Machine) selfAsMember() Member {
 func (m *Machine) Candidates(standing Standing, within Level, most int) []Member {
 	var found []*peer
 	for _, p := range m.roster.present {
-		if p.level <= within && p.belief.standing&standing != 0 && p.belief.live(m.now) {
+		if p.level <= within && p.load.standing&standing != 0 && p.load.isFresh(m.now) {
 			found = append(found, p)
 		}
 	}
 	slices.SortFunc(found, func(a, b *peer) int {
-		return cmp.Or(cmp.Compare(a.level, b.level), cmp.Compare(b.belief.issued, a.belief.issued), cmp.Compare(a.id, b.id))
+		return cmp.Or(cmp.Compare(a.level, b.level), cmp.Compare(b.load.sentAt, a.load.sentAt), cmp.Compare(a.id, b.id))
 	})
 	members := make([]Member, 0, min(len(found), max(most, 0)))
 	for _, p := range found[:cap(members)] {

@@ -90,7 +90,7 @@ func TestMembersAreBounded(t *testing.T) {
 	for i := range MaxMembers / 2 {
 		m.Step(0, MemberGone{idOf(i + 1), Failed})
 	}
-	if n := len(m.roster.gone); n != MaxGone {
+	if n := len(m.roster.departed); n != MaxGone {
 		t.Errorf("bound: %d gone members are remembered, want %d", n, MaxGone)
 	}
 	invariants(t, m)
@@ -139,7 +139,7 @@ func TestAnnouncementsAreRare(t *testing.T) {
 	m.Step(5*time.Minute, named("b"))
 	m.Step(5*time.Minute+time.Second, named("c"))
 	m.Step(5*time.Minute+2*time.Second, named("b"))
-	if wake := m.self.due; wake != Never {
+	if wake := m.self.announceAt; wake != Never {
 		t.Errorf("announced: a change that was taken back is due at %v", wake)
 	}
 	broken := recordOf(0, 0)
@@ -202,7 +202,7 @@ func TestRecordsReachEveryMember(t *testing.T) {
 
 // TestANewMemberIsAskedItself in a small cluster, and not the peer that had the last record: it cannot have this one yet.
 func TestANewMemberIsAskedItself(t *testing.T) {
-	w := newWorld(t, ownerAsks-1, 5)
+	w := newWorld(t, expectedOriginFetchers-1, 5)
 	for _, y := range w.nodes[1:] {
 		tag, _ := y.m.Own()
 		w.nodes[0].step(MemberSeen{ID: y.m.self.id, State: Alive, Tag: tag})

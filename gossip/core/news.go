@@ -11,223 +11,223 @@ import (
 //
 // One datagram per second spreads news to 50 nodes in some eight seconds;
 // thieves need it in two. So a surplus that appears where less than
-// enoughSurplus is known is urgent: it goes to urgentFanout peers at once,
+// enoughSurplusPeers is known is urgent: it goes to urgentFanout peers at once,
 // and each node that receives it for the first time does the same (infect and die; Eugster
 // et al. 2004: four reach 98 %, the turns reach the rest). That costs as much as a
 // broadcast, so it is for the first surplus after a quiet time only, and a
 // bucket bounds it for good, whatever the load does or members forge.
 const (
-	NewsInterval  = time.Second
-	QuietInterval = 3 * time.Second
-	quietAfter    = 10 * time.Second // without a change, before turns slow down
-	newsJitter    = 20               // percent
+	NewsInterval      = time.Second
+	QuietInterval     = 3 * time.Second
+	quietDelay        = 10 * time.Second // without a change, before turns slow down
+	newsJitterPercent = 20               // percent
 
-	enoughSurplus = 2 // a thief needs two good candidates
-	urgentFanout  = 4
-	urgentAge     = 2 * time.Second // older news is not spread further
-	UrgentEvery   = 2 * time.Second // the bucket gains a datagram in this time
-	UrgentBurst   = 8
+	enoughSurplusPeers = 2 // a thief needs two good candidates
+	urgentFanout       = 4
+	maxUrgentAge       = 2 * time.Second // older news is not spread further
+	UrgentEvery        = 2 * time.Second // the bucket gains a datagram in this time
+	UrgentBurst        = 8
 )
 
 // What a datagram carries beside the sender's own entry: the freshest of each.
 const (
-	tellSurplus = 3
-	tellSettled = 2
-	tellStarved = 2
+	maxSurplusEntries      = 3
+	maxSurplusEndedEntries = 2
+	maxStarvedEntries      = 2
 )
 
-// nearPercent is how often the peer is picked from host and rack, if there is
+// nearPeerPercent is how often the peer is picked from host and rack, if there is
 // any. Half keeps racks fresh and still mixes the whole.
-const nearPercent = 50
+const nearPeerPercent = 50
 
-// news schedules this node's datagrams.
-type news struct {
-	load     Load
-	standing Standing
-	sequence uint32        // of the last own entry
-	due      time.Duration // of the next turn, or Never without peers
-	stirred  time.Duration // when something last changed
-	urgent   bucket
-	uses     []told    // this node's own
-	gauge    heldGauge // likewise
-	answers  bucket    // to members that lack gauges
+// newsState schedules this node's datagrams.
+type newsState struct {
+	load            Load
+	standing        Standing
+	sequence        uint32        // of the last own entry
+	sendAt          time.Duration // of the next turn, or Never without peers
+	lastChange      time.Duration // when something last changed
+	urgentLimit     tokenBucket
+	uses            []storedUse // this node's own
+	gauge           storedGauge // likewise
+	gaugeReplyLimit tokenBucket // to members that lack gauges
 }
 
-func (n *news) begin(now time.Duration) {
-	n.due, n.stirred = Never, now
-	n.urgent = bucket{tokens: UrgentBurst, at: now}
-	n.answers = bucket{tokens: answerBurst, at: now}
+func (n *newsState) init(now time.Duration) {
+	n.sendAt, n.lastChange = Never, now
+	n.urgentLimit = tokenBucket{tokens: UrgentBurst, refilledAt: now}
+	n.gaugeReplyLimit = tokenBucket{tokens: gaugeReplyBurst, refilledAt: now}
 }
 
-// stir records a change; turns come at their fast pace for a while.
-func (m *Machine) stir() {
-	m.news.stirred = m.now
-	m.planTurn(NewsInterval)
+// speedUpNews records a change; turns come at their fast pace for a while.
+func (m *Machine) speedUpNews() {
+	m.news.lastChange = m.now
+	m.scheduleNews(NewsInterval)
 }
 
-// planTurn sets the next turn, and brings forward one that was set at the slow pace.
-func (m *Machine) planTurn(interval time.Duration) {
+// scheduleNews sets the next turn, and brings forward one that was set at the slow pace.
+func (m *Machine) scheduleNews(interval time.Duration) {
 	if len(m.roster.present) == 0 {
-		m.news.due = Never
+		m.news.sendAt = Never
 		return
 	}
-	m.news.due = min(m.news.due, m.now+m.patience+m.jitter(interval, newsJitter))
+	m.news.sendAt = min(m.news.sendAt, m.now+m.lagDelay+m.jitter(interval, newsJitterPercent))
 }
 
-func (m *Machine) interval() time.Duration {
-	if m.now-m.news.stirred < quietAfter || m.knownSurplus(nil, 1) > 0 || m.news.standing&Surplus != 0 || m.busyUses() {
+func (m *Machine) currentNewsInterval() time.Duration {
+	if m.now-m.news.lastChange < quietDelay || m.countSurplusPeers(nil, 1) > 0 || m.news.standing&Surplus != 0 || m.hasActiveUses() {
 		return NewsInterval
 	}
 	return QuietInterval
 }
 
-func (m *Machine) tellIfDue() {
-	if m.now < m.news.due {
+func (m *Machine) sendNewsIfDue() {
+	if m.now < m.news.sendAt {
 		return
 	}
-	m.news.due = Never
+	m.news.sendAt = Never
 	if len(m.roster.present) > 0 {
-		m.tell(m.mostlyNearPeer())
-		m.noticeSilence()
+		m.sendNews(m.pickNewsPeer())
+		m.syncIfIsolated()
 	}
-	m.planTurn(m.interval())
+	m.scheduleNews(m.currentNewsInterval())
 }
 
-func (m *Machine) loadChanged(l Load) {
-	m.usesChanged(l.Uses)
+func (m *Machine) handleLoadChanged(l Load) {
+	m.setOwnUses(l.Uses)
 	was := m.news.standing
 	m.news.load, m.news.standing = l, l.Standing(was)
 	if was == m.news.standing {
 		return
 	}
-	m.stir()
-	m.do(Changed{m.self.id, ChangedStanding})
-	if m.news.standing&Surplus != 0 && m.knownSurplus(nil, enoughSurplus) < enoughSurplus {
-		m.spread(nil)
+	m.speedUpNews()
+	m.emit(Changed{m.self.id, ChangedStanding})
+	if m.news.standing&Surplus != 0 && m.countSurplusPeers(nil, enoughSurplusPeers) < enoughSurplusPeers {
+		m.sendUrgentNews(nil)
 	}
 }
 
-func (m *Machine) newsArrived(e NewsArrived) {
+func (m *Machine) handleNewsArrived(e NewsArrived) {
 	d, err := decodeNews(e.Datagram)
 	if err != nil {
 		m.stats.RefusedMalformed++
 		return
 	}
-	from := m.sender(e.From, d.entries[0])
+	from := m.checkSender(e.From, d.entries[0])
 	if from == nil {
 		return
 	}
 	m.stats.NewsReceived++
-	m.reconcile.heard = m.now
+	m.sync.lastNewsAt = m.now
 	for _, entry := range d.entries {
-		m.heard(entry, from)
+		m.receiveEntry(entry, from)
 	}
-	for _, l := range d.lines {
-		m.heardUse(l)
+	for _, l := range d.uses {
+		m.receiveUse(l)
 	}
 	for _, k := range d.marks {
-		m.heardMark(k, markSlack)
+		m.receiveMark(k, markTimeTolerance)
 	}
-	m.heardGauges(from, d.gauges)
+	m.receiveGauges(from, d.gauges)
 	m.compareDigest(from, d.digest)
 }
 
-// sender returns the sender of a datagram with the first entry own, or nil if it is
+// checkSender returns the sender of a datagram with the first entry own, or nil if it is
 // refused: the sender is no present member or not the one it claims to be, or the
 // datagram was seen before.
-func (m *Machine) sender(from ID, own Entry) *peer {
-	p := m.roster.byHandle[own.member]
+func (m *Machine) checkSender(from ID, own Entry) *peer {
+	p := m.roster.byShortID[own.member]
 	switch {
 	case p == nil || !p.state.Present():
 		m.stats.RefusedStranger++
 	case from != "" && from != p.id:
 		m.stats.RefusedForged++
-	case own.incarnation != uint16(p.tag.Incarnation), p.hasNews && !newer(own.sequence, p.lastNews):
+	case own.incarnation != uint16(p.tag.Incarnation), p.hasLastSequence && !isNewerSequence(own.sequence, p.lastSequence):
 		m.stats.RefusedReplay++
 	default:
-		p.hasNews, p.lastNews = true, own.sequence
+		p.hasLastSequence, p.lastSequence = true, own.sequence
 		return p
 	}
 	return nil
 }
 
-// heard processes one entry, and passes it on at once if it is urgent.
-func (m *Machine) heard(e Entry, from *peer) {
-	p := m.roster.byHandle[e.member]
-	had := p != nil && p.belief.surplus(m.now)
-	_, taken := m.believe(e)
-	if taken && !had && e.standing&Surplus != 0 && e.age <= urgentAge &&
-		m.knownSurplus(p, enoughSurplus) < enoughSurplus {
-		m.spread(from)
+// receiveEntry processes one entry, and passes it on at once if it is urgent.
+func (m *Machine) receiveEntry(e Entry, from *peer) {
+	p := m.roster.byShortID[e.member]
+	had := p != nil && p.load.hasSurplus(m.now)
+	_, taken := m.acceptEntry(e)
+	if taken && !had && e.standing&Surplus != 0 && e.age <= maxUrgentAge &&
+		m.countSurplusPeers(p, enoughSurplusPeers) < enoughSurplusPeers {
+		m.sendUrgentNews(from)
 	}
 }
 
-// spread sends news to some peers at once, as far as the bucket allows; not to the peer that it came from.
-func (m *Machine) spread(not *peer) {
+// sendUrgentNews sends news to some peers at once, as far as the bucket allows; not to the peer that it came from.
+func (m *Machine) sendUrgentNews(not *peer) {
 	told := [urgentFanout + 1]*peer{not}
 	for i := range urgentFanout {
-		to := m.randomPeerBut(told[:i+1])
-		if to == nil || !m.news.urgent.take(m.now, UrgentEvery, UrgentBurst) {
+		to := m.randomPeerExcept(told[:i+1])
+		if to == nil || !m.news.urgentLimit.take(m.now, UrgentEvery, UrgentBurst) {
 			return
 		}
 		told[i+1] = to
 		m.stats.NewsUrgent++
-		m.tell(to)
+		m.sendNews(to)
 	}
 }
 
-// randomPeerBut picks a random peer that is not among some, or nil if there is none or
+// randomPeerExcept picks a random peer that is not among some, or nil if there is none or
 // a few tries find none.
-func (m *Machine) randomPeerBut(some []*peer) *peer {
+func (m *Machine) randomPeerExcept(some []*peer) *peer {
 	if len(m.roster.present) == 0 {
 		return nil
 	}
 	for range 4 * len(some) {
-		if p := m.mostlyNearPeer(); !slices.Contains(some, p) {
+		if p := m.pickNewsPeer(); !slices.Contains(some, p) {
 			return p
 		}
 	}
 	return nil
 }
 
-// tell sends a datagram to a peer, and another one if gauges are due that do not fit.
-func (m *Machine) tell(to *peer) {
+// sendNews sends a datagram to a peer, and another one if gauges are due that do not fit.
+func (m *Machine) sendNews(to *peer) {
 	m.news.sequence++
-	d := datagram{digest: m.Digest(), entries: append([]Entry{m.ownEntry()}, m.worthTelling(to)...), lines: m.linesFor(to)}
+	d := datagram{digest: m.Digest(), entries: append([]Entry{m.ownEntry()}, m.entriesFor(to)...), uses: m.useEntriesFor(to)}
 	b := d.encode()
 	if d.marks = m.marksFor(to, MaxDatagramLen-len(b)); len(d.marks) > 0 {
 		b = d.encode()
 	}
 	left := m.addGauges(&d, len(b), to)
-	if d.gauges.have > 0 {
+	if d.gauges.senderGaugeCount > 0 {
 		b = d.encode()
 	}
-	m.send(to, b)
-	if len(left) > 0 && !m.sparesGauges() {
-		m.tellGauges(to, left)
+	m.sendDatagram(to, b)
+	if len(left) > 0 && !m.shouldDeferGauges() {
+		m.sendGauges(to, left)
 	}
 }
 
-func (m *Machine) send(to *peer, b []byte) {
+func (m *Machine) sendDatagram(to *peer, b []byte) {
 	m.stats.NewsSent++
 	m.stats.NewsSentBytes += uint64(len(b))
-	m.do(SendNews{To: to.id, Datagram: b})
+	m.emit(SendNews{To: to.id, Datagram: b})
 }
 
 func (m *Machine) ownEntry() Entry {
 	return Entry{
-		member:      m.self.handle,
+		member:      m.self.shortID,
 		incarnation: uint16(m.self.tag.Incarnation),
 		sequence:    m.news.sequence,
 		standing:    m.news.standing,
 		freeCores:   uint16(min(max(m.news.load.FreeCores, 0), MaxCores-1)),
-		queued:      m.news.load.Queued,
+		queuedWork:  m.news.load.Queued,
 	}
 }
 
-// mostlyNearPeer picks a present member, half of the time from nearby. There must be one.
-func (m *Machine) mostlyNearPeer() *peer {
-	if near := m.roster.near; len(near) > 0 && m.rand.IntN(100) < nearPercent {
+// pickNewsPeer picks a present member, half of the time from nearby. There must be one.
+func (m *Machine) pickNewsPeer() *peer {
+	if near := m.roster.near; len(near) > 0 && m.rand.IntN(100) < nearPeerPercent {
 		return near[m.rand.IntN(len(near))]
 	}
 	return m.randomPeer()
@@ -258,7 +258,7 @@ type NewsLoad struct {
 // of each kind, so the cost is constant from a handful of members on.
 func NewsCost(l NewsLoad) float64 {
 	others := max(l.Members-2, 0) // neither the sender, which has its own entry, nor the receiver
-	entries := 1 + min(tellSurplus, l.Surplus, others) + min(tellSettled, l.Settled, others) + min(tellStarved, l.Starved, others)
+	entries := 1 + min(maxSurplusEntries, l.Surplus, others) + min(maxSurplusEndedEntries, l.Settled, others) + min(maxStarvedEntries, l.Starved, others)
 	size := float64(SealLen + newsHeaderLen + entries*entryLen)
 	return 2 * size * (1/l.Interval.Seconds() + l.Urgent)
 }
@@ -272,20 +272,20 @@ func IdleCost(members int) float64 {
 func MostCost() float64 {
 	return NewsCost(NewsLoad{
 		Members: MaxMembers, Surplus: MaxMembers, Settled: MaxMembers, Starved: MaxMembers,
-		Interval: NewsInterval * (100 - newsJitter) / 100, Urgent: 1 / UrgentEvery.Seconds(),
+		Interval: NewsInterval * (100 - newsJitterPercent) / 100, Urgent: 1 / UrgentEvery.Seconds(),
 	})
 }
 
 // A bucket holds tokens up to a burst and gains one in a given time.
-type bucket struct {
-	tokens int
-	at     time.Duration // up to which tokens have been added
+type tokenBucket struct {
+	tokens     int
+	refilledAt time.Duration // up to which tokens have been added
 }
 
 // take takes a token if there is one.
-func (b *bucket) take(now, every time.Duration, burst int) bool {
-	gained := int((now - b.at) / every)
-	b.at += time.Duration(gained) * every
+func (b *tokenBucket) take(now, every time.Duration, burst int) bool {
+	gained := int((now - b.refilledAt) / every)
+	b.refilledAt += time.Duration(gained) * every
 	b.tokens = min(b.tokens+gained, burst)
 	if b.tokens <= 0 {
 		return false

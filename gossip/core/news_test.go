@@ -28,7 +28,7 @@ func from(i int, sequence uint32, more ...Entry) NewsArrived {
 }
 
 func about(i int, sequence uint32, s Standing) Entry {
-	return Entry{member: handleOf(idOf(i)), incarnation: 1, sequence: sequence, standing: s}
+	return Entry{member: shortIDOf(idOf(i)), incarnation: 1, sequence: sequence, standing: s}
 }
 
 func standing(m *Machine, i int) Standing {
@@ -52,7 +52,7 @@ func TestReplayedNewsIsRefused(t *testing.T) {
 	if got := m.Stats().EntriesKnown; got != 1 || standing(m, 2) != Surplus {
 		t.Errorf("replay: an older entry replaced a newer one")
 	}
-	at(time.Second, from(1, 12, Entry{member: handleOf(idOf(2)), incarnation: 0, sequence: 99, standing: Starved}))
+	at(time.Second, from(1, 12, Entry{member: shortIDOf(idOf(2)), incarnation: 0, sequence: 99, standing: Starved}))
 	if got := m.Stats().EntriesRefused; got != 1 || standing(m, 2) != Surplus {
 		t.Errorf("replay: an entry of an older incarnation was believed")
 	}
@@ -132,13 +132,13 @@ func TestForgedEntriesDoNotGrowAnything(t *testing.T) {
 		e := from(1, uint32(i+1))
 		d, _ := decodeNews(e.Datagram)
 		for range MaxEntries - 1 {
-			d.entries = append(d.entries, Entry{member: handle(r.Uint64()), incarnation: 1, sequence: r.Uint32(), standing: Surplus})
+			d.entries = append(d.entries, Entry{member: shortID(r.Uint64()), incarnation: 1, sequence: r.Uint32(), standing: Surplus})
 		}
 		d.entries[2] = about(2, uint32(i+1), Standing(i%2)) // surplus of a real one, on and off
 		e.Datagram = d.encode()
 		m.Step(time.Duration(i)*time.Millisecond, e)
 	}
-	if len(m.roster.byID) != members || len(m.roster.byHandle) != members {
+	if len(m.roster.byID) != members || len(m.roster.byShortID) != members {
 		t.Errorf("bound: forged entries made %d members of %d", len(m.roster.byID), members)
 	}
 	seconds := uint64(rounds / 1000)
@@ -184,7 +184,7 @@ func TestAgesAddUp(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			i := slices.IndexFunc(d.entries, func(e Entry) bool { return e.member == handleOf(idOf(2)) })
+			i := slices.IndexFunc(d.entries, func(e Entry) bool { return e.member == shortIDOf(idOf(2)) })
 			if s.To == idOf(2) && i >= 0 {
 				t.Errorf("age: told a member about itself")
 			}

@@ -243,7 +243,7 @@ func TestLonelyNodesKeepTrying(t *testing.T) {
 		t.Fatalf("seeds: the first try comes at %v", at)
 	}
 	for i := 1; i < len(at); i++ {
-		if gap := at[i] - at[i-1]; gap < redialFirst/2 || gap > redialMost*16/10 {
+		if gap := at[i] - at[i-1]; gap < firstRedialDelayAlone/2 || gap > maxRedialDelayAlone*16/10 {
 			t.Errorf("seeds: %v between two tries", gap)
 		}
 	}

@@ -86,7 +86,7 @@ func (e *LimitError) Error() string {
 	return fmt.Sprintf("core: %s: %d is more than %d", e.What, e.Got, e.Most)
 }
 
-func limit(what string, got, most int) error {
+func checkLimit(what string, got, most int) error {
 	if got > most {
 		return &LimitError{what, got, most}
 	}
@@ -97,31 +97,31 @@ func limit(what string, got, most int) error {
 // or an error that names the field.
 func (r *Record) Check() error {
 	bounds := []error{
-		limit("id", len(r.ID), MaxIDLen),
-		limit("name", len(r.Name), MaxNameLen),
-		limit("addresses", len(r.Addrs), MaxAddrs),
-		limit("labels", len(r.Labels), MaxLabels),
-		limit("kinds", len(r.Kinds), MaxKinds),
-		limit("resources", len(r.Has), MaxHas),
-		limit("arch", len(r.Arch), MaxWordLen),
-		limit("os", len(r.OS), MaxWordLen),
-		limit("version", len(r.Version), MaxWordLen),
-		limit("certificate", len(r.Certificate), MaxCertificateLen),
-		limit("coordinate", len(r.Coordinate), MaxCoordinateLen),
-		limit("cores", r.Cores, MaxCores),
-		limit("speed", r.Speed, MaxSpeed),
+		checkLimit("id", len(r.ID), MaxIDLen),
+		checkLimit("name", len(r.Name), MaxNameLen),
+		checkLimit("addresses", len(r.Addrs), MaxAddrs),
+		checkLimit("labels", len(r.Labels), MaxLabels),
+		checkLimit("kinds", len(r.Kinds), MaxKinds),
+		checkLimit("resources", len(r.Has), MaxHas),
+		checkLimit("arch", len(r.Arch), MaxWordLen),
+		checkLimit("os", len(r.OS), MaxWordLen),
+		checkLimit("version", len(r.Version), MaxWordLen),
+		checkLimit("certificate", len(r.Certificate), MaxCertificateLen),
+		checkLimit("coordinate", len(r.Coordinate), MaxCoordinateLen),
+		checkLimit("cores", r.Cores, MaxCores),
+		checkLimit("speed", r.Speed, MaxSpeed),
 	}
 	for _, a := range r.Addrs {
-		bounds = append(bounds, limit("an address", len(a), MaxAddrLen))
+		bounds = append(bounds, checkLimit("an address", len(a), MaxAddrLen))
 	}
 	for _, k := range r.Kinds {
-		bounds = append(bounds, limit("a kind", len(k), MaxWordLen))
+		bounds = append(bounds, checkLimit("a kind", len(k), MaxWordLen))
 	}
 	for _, h := range r.Has {
-		bounds = append(bounds, limit("a resource", len(h), MaxLabelValueLen))
+		bounds = append(bounds, checkLimit("a resource", len(h), MaxLabelValueLen))
 	}
 	for _, k := range slices.Sorted(maps.Keys(r.Labels)) {
-		bounds = append(bounds, limit("a label's key", len(k), MaxLabelKeyLen), limit("label "+k, len(r.Labels[k]), MaxLabelValueLen))
+		bounds = append(bounds, checkLimit("a label's key", len(k), MaxLabelKeyLen), checkLimit("label "+k, len(r.Labels[k]), MaxLabelValueLen))
 	}
 	for _, err := range bounds {
 		if err != nil {

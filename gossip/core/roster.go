@@ -18,89 +18,89 @@ const MaxGone = 2_000
 
 // A peer is the state of one other member.
 type peer struct {
-	id     ID
-	handle handle
-	state  State
-	since  time.Duration
-	tag    Tag
+	id         ID
+	shortID    shortID
+	state      State
+	stateSince time.Duration
+	tag        Tag
 
-	record       *Record // of tag, or of an earlier one while the new one is fetched
-	encoded      []byte  // of tag; nil until it has arrived, and again once the peer is gone
-	want         want
-	introduction pendingIntroduction
+	record        *Record // of tag, or of an earlier one while the new one is fetched
+	encodedRecord []byte  // of tag; nil until it has arrived, and again once the peer is gone
+	missingRecord missingRecord
+	introduction  pendingIntroduction
 
-	rtt    time.Duration
-	level  Level
-	reason LevelReason
+	rtt         time.Duration
+	level       Level
+	levelReason LevelReason
 
-	belief      belief
-	gauge       heldGauge
-	readsGauges bool   // it is of a release that has them
-	lastNews    uint32 // sequence of the last datagram that came from the peer itself
-	hasNews     bool
-	inPresent   int // index in roster.present, or -1
-	inNear      int // index in roster.near, or -1
+	load            peerLoad
+	gauge           storedGauge
+	supportsGauges  bool   // it is of a release that has them
+	lastSequence    uint32 // sequence of the last datagram that came from the peer itself
+	hasLastSequence bool
+	presentIndex    int // index in roster.present, or -1
+	nearIndex       int // index in roster.near, or -1
 }
 
 // roster is the members other than this node.
 type roster struct {
-	byID     map[ID]*peer
-	byHandle map[handle]*peer
-	present  []*peer // alive and suspect, in arbitrary order
-	near     []*peer // of those, the ones no further than the rack
-	gone     []*peer // left and failed, longest first
+	byID      map[ID]*peer
+	byShortID map[shortID]*peer
+	present   []*peer // alive and suspect, in arbitrary order
+	near      []*peer // of those, the ones no further than the rack
+	departed  []*peer // left and failed, longest first
 }
 
 func newRoster() roster {
-	return roster{byID: make(map[ID]*peer), byHandle: make(map[handle]*peer)}
+	return roster{byID: make(map[ID]*peer), byShortID: make(map[shortID]*peer)}
 }
 
-func (m *Machine) memberSeen(e MemberSeen) {
+func (m *Machine) handleMemberSeen(e MemberSeen) {
 	switch {
 	case !e.State.Present() || len(e.ID) == 0 || len(e.ID) > MaxIDLen:
 		return
 	case e.ID == m.self.id:
-		m.sawMyself(e.Tag)
+		m.checkOwnTag(e.Tag)
 		return
 	}
 	p := m.roster.byID[e.ID]
 	if p == nil {
-		if p = m.admit(e.ID); p == nil {
+		if p = m.addPeer(e.ID); p == nil {
 			return
 		}
 		p.tag = e.Tag
-	} else if !m.mayFollow(p, e.Tag) {
+	} else if !m.checkTagOrder(p, e.Tag) {
 		return
 	}
 	was := p.state
-	m.enter(p, e.State, e.Tag)
-	m.placeAgain(p)
+	m.markPresent(p, e.State, e.Tag)
+	m.updateLevel(p)
 	if was != p.state {
-		p.since = m.now
-		m.do(Changed{p.id, ChangedState})
+		p.stateSince = m.now
+		m.emit(Changed{p.id, ChangedState})
 	}
-	if p.want.wanted {
-		m.takeEarlyRecord(p)
+	if p.missingRecord.isMissing {
+		m.acceptEarlyRecord(p)
 	}
 }
 
-// admit makes room for a new member, or refuses it.
-func (m *Machine) admit(id ID) *peer {
+// addPeer makes room for a new member, or refuses it.
+func (m *Machine) addPeer(id ID) *peer {
 	r := &m.roster
-	h := handleOf(id)
-	if len(r.byID) >= MaxMembers && len(r.gone) > 0 {
-		m.forget(r.gone[0])
+	h := shortIDOf(id)
+	if len(r.byID) >= MaxMembers && len(r.departed) > 0 {
+		m.removePeer(r.departed[0])
 	}
-	if len(r.byID) >= MaxMembers || r.byHandle[h] != nil || h == m.self.handle {
+	if len(r.byID) >= MaxMembers || r.byShortID[h] != nil || h == m.self.shortID {
 		m.stats.MembersRefused++
 		return nil
 	}
-	p := &peer{id: id, handle: h, inPresent: -1, inNear: -1}
-	r.byID[id], r.byHandle[h] = p, p
+	p := &peer{id: id, shortID: h, presentIndex: -1, nearIndex: -1}
+	r.byID[id], r.byShortID[h] = p, p
 	return p
 }
 
-func (m *Machine) mayFollow(p *peer, offered Tag) bool {
+func (m *Machine) checkTagOrder(p *peer, offered Tag) bool {
 	switch Follow(p.tag, offered).(type) {
 	case nil:
 		return true
@@ -112,122 +112,122 @@ func (m *Machine) mayFollow(p *peer, offered Tag) bool {
 	return false
 }
 
-// enter makes p present with a tag.
-func (m *Machine) enter(p *peer, s State, t Tag) {
+// markPresent makes p present with a tag.
+func (m *Machine) markPresent(p *peer, s State, t Tag) {
 	back := !p.state.Present()
 	if back {
-		m.ungone(p)
-		m.reconcile.introduced(p.id)
-		m.roster.present = insert(m.roster.present, p, &p.inPresent)
+		m.removeFromDeparted(p)
+		m.sync.notePresent(p.id)
+		m.roster.present = appendIndexed(m.roster.present, p, &p.presentIndex)
 		if len(m.roster.present) == 1 {
-			m.reconcile.company(m.now)
+			m.sync.noteFirstMember(m.now)
 		}
 	} else if p.tag != t {
-		m.digest.flip(p.id, p.tag)
+		m.digest.toggle(p.id, p.tag)
 	}
-	renewed := p.tag.Hash != t.Hash || p.encoded == nil
+	renewed := p.tag.Hash != t.Hash || p.encodedRecord == nil
 	if p.tag.Incarnation != t.Incarnation {
-		p.belief, p.hasNews = belief{}, false
+		p.load, p.hasLastSequence = peerLoad{}, false
 	}
 	if back || p.tag != t {
-		m.digest.flip(p.id, t)
-		m.reconcile.viewChanged(m.now)
-		m.stir()
+		m.digest.toggle(p.id, t)
+		m.sync.noteMemberChange(m.now)
+		m.speedUpNews()
 	}
 	p.state, p.tag = s, t
 	if renewed {
-		m.keep(p, nil)
-		m.wantRecord(p)
+		m.cacheRecord(p, nil)
+		m.markRecordMissing(p)
 	}
 }
 
-func (m *Machine) memberGone(e MemberGone) {
+func (m *Machine) handleMemberGone(e MemberGone) {
 	p := m.roster.byID[e.ID]
 	if p == nil || e.State.Present() || e.State == p.state {
 		return
 	}
 	if p.state.Present() {
-		m.digest.flip(p.id, p.tag)
-		m.roster.present = remove(m.roster.present, p, func(q *peer) *int { return &q.inPresent })
-		m.roster.near = remove(m.roster.near, p, func(q *peer) *int { return &q.inNear })
-		m.roster.gone = append(m.roster.gone, p)
-		m.unwant(p)
-		p.belief = belief{}
-		m.keep(p, nil)
-		m.reconcile.viewChanged(m.now)
-		m.stir()
+		m.digest.toggle(p.id, p.tag)
+		m.roster.present = removeIndexed(m.roster.present, p, func(q *peer) *int { return &q.presentIndex })
+		m.roster.near = removeIndexed(m.roster.near, p, func(q *peer) *int { return &q.nearIndex })
+		m.roster.departed = append(m.roster.departed, p)
+		m.cancelFetchFor(p)
+		p.load = peerLoad{}
+		m.cacheRecord(p, nil)
+		m.sync.noteMemberChange(m.now)
+		m.speedUpNews()
 	}
-	p.state, p.since = e.State, m.now
+	p.state, p.stateSince = e.State, m.now
 	if e.State == Failed && p.record != nil {
-		m.seedLearned(Seed{ID: p.id, Addrs: p.record.Addrs})
+		m.addSeed(Seed{ID: p.id, Addrs: p.record.Addrs})
 	}
-	m.do(Changed{p.id, ChangedState})
-	if len(m.roster.gone) > MaxGone {
-		m.forget(m.roster.gone[0])
+	m.emit(Changed{p.id, ChangedState})
+	if len(m.roster.departed) > MaxGone {
+		m.removePeer(m.roster.departed[0])
 	}
 }
 
-func (m *Machine) memberForgotten(id ID) {
+func (m *Machine) handleMemberForgotten(id ID) {
 	p := m.roster.byID[id]
 	if p == nil {
 		return
 	}
 	if p.state.Present() {
-		m.memberGone(MemberGone{ID: id, State: Failed})
+		m.handleMemberGone(MemberGone{ID: id, State: Failed})
 	}
-	m.forget(p)
+	m.removePeer(p)
 }
 
-// forget removes a gone member.
-func (m *Machine) forget(p *peer) {
-	m.ungone(p)
+// removePeer removes a gone member.
+func (m *Machine) removePeer(p *peer) {
+	m.removeFromDeparted(p)
 	delete(m.roster.byID, p.id)
-	if m.roster.byHandle[p.handle] == p {
-		delete(m.roster.byHandle, p.handle)
+	if m.roster.byShortID[p.shortID] == p {
+		delete(m.roster.byShortID, p.shortID)
 	}
-	m.do(Changed{p.id, ChangedState})
+	m.emit(Changed{p.id, ChangedState})
 }
 
-func (m *Machine) ungone(p *peer) {
-	if i := slices.Index(m.roster.gone, p); i >= 0 {
-		m.roster.gone = slices.Delete(m.roster.gone, i, i+1)
+func (m *Machine) removeFromDeparted(p *peer) {
+	if i := slices.Index(m.roster.departed, p); i >= 0 {
+		m.roster.departed = slices.Delete(m.roster.departed, i, i+1)
 	}
 }
 
-func (m *Machine) measured(id ID, rtt time.Duration) {
+func (m *Machine) setRTT(id ID, rtt time.Duration) {
 	if p := m.roster.byID[id]; p != nil && rtt > 0 {
-		first, level, reason := p.rtt == 0, p.level, p.reason
+		first, level, reason := p.rtt == 0, p.level, p.levelReason
 		p.rtt = rtt
-		m.placeAgain(p)
-		if first && level == p.level && reason == p.reason {
-			m.do(Changed{p.id, ChangedLevel})
+		m.updateLevel(p)
+		if first && level == p.level && reason == p.levelReason {
+			m.emit(Changed{p.id, ChangedLevel})
 		}
 	}
 }
 
-// placeAgain recomputes p's level.
-func (m *Machine) placeAgain(p *peer) {
-	was, why := p.level, p.reason
-	p.level, p.reason = LevelBetween(&m.self.record, p.record, p.rtt, p.level)
+// updateLevel recomputes p's level.
+func (m *Machine) updateLevel(p *peer) {
+	was, why := p.level, p.levelReason
+	p.level, p.levelReason = LevelBetween(&m.self.record, p.record, p.rtt, p.level)
 	isNear := p.level <= LevelRack && p.state.Present()
 	switch {
-	case isNear && p.inNear < 0:
-		m.roster.near = insert(m.roster.near, p, &p.inNear)
-	case !isNear && p.inNear >= 0:
-		m.roster.near = remove(m.roster.near, p, func(q *peer) *int { return &q.inNear })
+	case isNear && p.nearIndex < 0:
+		m.roster.near = appendIndexed(m.roster.near, p, &p.nearIndex)
+	case !isNear && p.nearIndex >= 0:
+		m.roster.near = removeIndexed(m.roster.near, p, func(q *peer) *int { return &q.nearIndex })
 	}
-	if was != p.level || why != p.reason {
-		m.do(Changed{p.id, ChangedLevel})
+	if was != p.level || why != p.levelReason {
+		m.emit(Changed{p.id, ChangedLevel})
 	}
 }
 
-func insert(all []*peer, p *peer, at *int) []*peer {
+func appendIndexed(all []*peer, p *peer, at *int) []*peer {
 	*at = len(all)
 	return append(all, p)
 }
 
-// remove takes p out in constant time; the last element takes its place.
-func remove(all []*peer, p *peer, at func(*peer) *int) []*peer {
+// removeIndexed takes p out in constant time; the last element takes its place.
+func removeIndexed(all []*peer, p *peer, at func(*peer) *int) []*peer {
 	i := *at(p)
 	if i < 0 {
 		return all
@@ -242,12 +242,12 @@ func remove(all []*peer, p *peer, at func(*peer) *int) []*peer {
 
 // Some returns up to n random members: those present, and those that failed at most lost ago.
 func (m *Machine) Some(n int, lost time.Duration) (some []ID) {
-	present, gone := m.roster.present, m.roster.gone
+	present, gone := m.roster.present, m.roster.departed
 	all := len(present) + len(gone)
-	for at := range sample(m.rand, all, n) {
+	for at := range randomIndexes(m.rand, all, n) {
 		if at < len(present) {
 			some = append(some, present[at].id)
-		} else if p := gone[at-len(present)]; p.state == Failed && m.now-p.since <= lost {
+		} else if p := gone[at-len(present)]; p.state == Failed && m.now-p.stateSince <= lost {
 			some = append(some, p.id)
 		} else {
 			continue
@@ -259,8 +259,8 @@ func (m *Machine) Some(n int, lost time.Duration) (some []ID) {
 	return some
 }
 
-// sample yields distinct numbers below all in random order: each of them if all is small, else at least enough to find n.
-func sample(r *rand.Rand, all, n int) iter.Seq[int] {
+// randomIndexes yields distinct numbers below all in random order: each of them if all is small, else at least enough to find n.
+func randomIndexes(r *rand.Rand, all, n int) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		if all < 8*n {
 			for _, at := range r.Perm(all) {

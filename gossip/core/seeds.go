@@ -17,27 +17,27 @@ type Seed struct {
 // and then, because after a partition both halves have members. It begins with short intervals, because nodes that
 // restart together may find each other in separate groups.
 const (
-	MaxSeeds     = 256
-	redialAtOnce = 3
-	redialFirst  = time.Second
-	redialMost   = time.Minute
-	redialSoon   = 4 * time.Second  // after the first member has come
-	redialSome   = 90 * time.Second // the longest interval while there are present members
-	redialJitter = 50               // percent
+	MaxSeeds               = 256
+	redialBatchSize        = 3
+	firstRedialDelayAlone  = time.Second
+	maxRedialDelayAlone    = time.Minute
+	firstRedialDelayJoined = 4 * time.Second  // after the first member has come
+	maxRedialDelayJoined   = 90 * time.Second // the longest interval while there are present members
+	redialJitterPercent    = 50               // percent
 )
 
-type seeds struct {
-	all   []Seed
-	due   time.Duration
-	wait  time.Duration // before the next try
-	alone bool
+type seedState struct {
+	all      []Seed
+	redialAt time.Duration
+	backoff  time.Duration // before the next try
+	isAlone  bool
 }
 
-func (s *seeds) begin(now time.Duration) {
-	s.due, s.wait, s.alone = Never, redialFirst, true
+func (s *seedState) init(now time.Duration) {
+	s.redialAt, s.backoff, s.isAlone = Never, firstRedialDelayAlone, true
 }
 
-func (m *Machine) seedLearned(s Seed) {
+func (m *Machine) addSeed(s Seed) {
 	if len(s.Addrs) == 0 || len(s.ID) > MaxIDLen || s.ID == m.self.id {
 		return
 	}
@@ -53,43 +53,43 @@ func (m *Machine) seedLearned(s Seed) {
 	default:
 		all[m.rand.IntN(len(all))] = Seed{s.ID, slices.Clone(s.Addrs)}
 	}
-	m.planRedial()
+	m.scheduleRedial()
 }
 
-// planRedial sets the first try after the first member has come or the last has gone.
-func (m *Machine) planRedial() {
+// scheduleRedial sets the first try after the first member has come or the last has gone.
+func (m *Machine) scheduleRedial() {
 	s := &m.seeds
 	alone := len(m.roster.present) == 0
 	switch {
 	case len(s.all) == 0:
-		s.due = Never
-	case alone && (!s.alone || s.due == Never):
-		s.wait = redialFirst
-		s.due = m.now + m.jitter(s.wait, redialJitter)
-	case !alone && (s.alone || s.due == Never):
-		s.wait = redialSoon
-		s.due = m.now + m.jitter(s.wait, redialJitter)
+		s.redialAt = Never
+	case alone && (!s.isAlone || s.redialAt == Never):
+		s.backoff = firstRedialDelayAlone
+		s.redialAt = m.now + m.jitter(s.backoff, redialJitterPercent)
+	case !alone && (s.isAlone || s.redialAt == Never):
+		s.backoff = firstRedialDelayJoined
+		s.redialAt = m.now + m.jitter(s.backoff, redialJitterPercent)
 	}
-	s.alone = alone
+	s.isAlone = alone
 }
 
 func (m *Machine) redialIfDue() {
-	m.planRedial()
+	m.scheduleRedial()
 	s := &m.seeds
-	if m.now < s.due {
+	if m.now < s.redialAt {
 		return
 	}
 	most := 1
-	if s.alone {
-		most = redialAtOnce
-		s.wait = min(2*s.wait, redialMost)
+	if s.isAlone {
+		most = redialBatchSize
+		s.backoff = min(2*s.backoff, maxRedialDelayAlone)
 	} else {
-		s.wait = min(2*s.wait, redialSome)
+		s.backoff = min(2*s.backoff, maxRedialDelayJoined)
 	}
-	s.due = m.now + m.jitter(s.wait, redialJitter)
+	s.redialAt = m.now + m.jitter(s.backoff, redialJitterPercent)
 	if chosen := m.absentSeeds(most); len(chosen) > 0 {
 		m.stats.Redials++
-		m.do(Redial{Seeds: chosen})
+		m.emit(Redial{Seeds: chosen})
 	}
 }
 
@@ -100,7 +100,7 @@ func (m *Machine) absentSeeds(most int) (chosen []Seed) {
 	for _, i := range m.rand.Perm(len(m.seeds.all)) {
 		s := m.seeds.all[i]
 		p := m.roster.byID[s.ID]
-		if p != nil && (p.state.Present() || p.state == Left) || s.ID == "" && !m.seeds.alone {
+		if p != nil && (p.state.Present() || p.state == Left) || s.ID == "" && !m.seeds.isAlone {
 			continue
 		}
 		if chosen = append(chosen, Seed{s.ID, slices.Clone(s.Addrs)}); len(chosen) == most {

@@ -29,10 +29,10 @@ func (h Hash) String() string { return hex.EncodeToString(h[:]) }
 const SignatureLen = 64
 
 // MaxTagLen bounds an encoded tag, in bytes: version, two numbers, hash, signature, and what is appended.
-const MaxTagLen = 1 + 2*binary.MaxVarintLen64 + HashLen + SignatureLen + maxAppended
+const MaxTagLen = 1 + 2*binary.MaxVarintLen64 + HashLen + SignatureLen + maxTagExtensionLen
 
-// maxAppended bounds what a later version appends to a tag. memberlist has room for 512 bytes in all.
-const maxAppended = 256
+// maxTagExtensionLen bounds what a later version appends to a tag. memberlist has room for 512 bytes in all.
+const maxTagExtensionLen = 256
 
 // tagVersion begins every tag. It is no printable character, so that a tag that
 // was typed by hand is refused for its first byte.
@@ -91,8 +91,8 @@ func DecodeTag(b []byte) (Tag, error) {
 		return Tag{}, fmt.Errorf("%w: the message is truncated in its sequence number field", ErrTag)
 	}
 	rest := b[1+n+k:]
-	if n := len(rest) - HashLen - SignatureLen; n < 0 || n > maxAppended {
-		return Tag{}, fmt.Errorf("%w: the message has the wrong length: its signature section has %d bytes (expected %d, or up to %d more)", ErrTag, len(rest), HashLen+SignatureLen, maxAppended)
+	if n := len(rest) - HashLen - SignatureLen; n < 0 || n > maxTagExtensionLen {
+		return Tag{}, fmt.Errorf("%w: the message has the wrong length: its signature section has %d bytes (expected %d, or up to %d more)", ErrTag, len(rest), HashLen+SignatureLen, maxTagExtensionLen)
 	}
 	t.Incarnation, t.Sequence = incarnation, sequence
 	copy(t.Hash[:], rest)

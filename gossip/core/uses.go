@@ -15,11 +15,11 @@ import (
 const (
 	// MaxUses bounds the uses of one member.
 	MaxUses = 8
-	// useAge is how long a use counts after its owner sent it. It is longer than MaxAge, because a use that is forgotten too soon does more harm than one that is remembered for too long.
-	useAge = time.Minute
-	// tellUses bounds the lines in a datagram, and tellOwn the sender's own among them, which take turns.
-	tellUses = 8
-	tellOwn  = 4
+	// useTTL is how long a use counts after its owner sent it. It is longer than MaxAge, because a use that is forgotten too soon does more harm than one that is remembered for too long.
+	useTTL = time.Minute
+	// maxUsesPerDatagram bounds the lines in a datagram, and maxOwnUsesPerDatagram the sender's own among them, which take turns.
+	maxUsesPerDatagram    = 8
+	maxOwnUsesPerDatagram = 4
 
 	useLen = 8 + 2 + 4 + 2 + 4 + 8 + 8 + 2
 )
@@ -33,8 +33,8 @@ type Use struct {
 }
 
 // A line is a use in a datagram.
-type line struct {
-	member      handle
+type useEntry struct {
+	member      shortID
 	incarnation uint16 // as in an Entry
 	sequence    uint32
 	age         time.Duration
@@ -42,91 +42,91 @@ type line struct {
 }
 
 // A told use is the content of the latest line, or this node's own.
-type told struct {
+type storedUse struct {
 	Use
 	sequence uint32
-	issued   time.Duration // when its owner sent it; of this node's own that has ended: when it did
+	sentAt   time.Duration // when its owner sent it; of this node's own that has ended: when it did
 }
 
-// usesChanged takes this node's own uses.
-func (m *Machine) usesChanged(now [MaxUses]Use) {
+// setOwnUses takes this node's own uses.
+func (m *Machine) setOwnUses(now [MaxUses]Use) {
 	own, changed := m.news.uses, false
 	for k := range own {
 		if t := &own[k]; t.Held+t.Next > 0 && !slices.ContainsFunc(now[:], func(u Use) bool { return u.Of == t.Of }) {
-			t.Held, t.Next, t.issued, changed = 0, 0, m.now, true
+			t.Held, t.Next, t.sentAt, changed = 0, 0, m.now, true
 		}
 	}
 	for _, u := range now {
 		if u.Of == 0 {
 			continue
 		}
-		k := slices.IndexFunc(own, func(t told) bool { return t.Of == u.Of })
+		k := slices.IndexFunc(own, func(t storedUse) bool { return t.Of == u.Of })
 		if k < 0 {
-			k, own = len(own), append(own, told{})
+			k, own = len(own), append(own, storedUse{})
 		}
 		changed = changed || own[k].Held != u.Held || own[k].Next != u.Next
-		own[k].Use, own[k].issued = u, m.now
+		own[k].Use, own[k].sentAt = u, m.now
 	}
 	if m.news.uses = own; changed {
-		m.stir()
+		m.speedUpNews()
 	}
 }
 
-// linesFor returns what a datagram to a peer says of uses. Members of the first release refuse such datagrams.
-func (m *Machine) linesFor(to *peer) (lines []line) {
+// useEntriesFor returns what a datagram to a peer says of uses. Members of the first release refuse such datagrams.
+func (m *Machine) useEntriesFor(to *peer) (lines []useEntry) {
 	if to.record == nil || to.record.Stealing == (VersionRange{}) {
 		return nil
 	}
-	m.news.uses = slices.DeleteFunc(m.news.uses, func(t told) bool { return t.Held+t.Next == 0 && m.now-t.issued >= useAge })
+	m.news.uses = slices.DeleteFunc(m.news.uses, func(t storedUse) bool { return t.Held+t.Next == 0 && m.now-t.sentAt >= useTTL })
 	own := m.news.uses
-	for k := range min(tellOwn, len(own)) {
-		t := own[(int(m.news.sequence)*tellOwn+k)%len(own)]
-		lines = append(lines, line{m.self.handle, uint16(m.self.tag.Incarnation), m.news.sequence, 0, t.Use})
+	for k := range min(maxOwnUsesPerDatagram, len(own)) {
+		t := own[(int(m.news.sequence)*maxOwnUsesPerDatagram+k)%len(own)]
+		lines = append(lines, useEntry{m.self.shortID, uint16(m.self.tag.Incarnation), m.news.sequence, 0, t.Use})
 	}
 	n := len(lines)
 	for _, p := range m.roster.present {
-		for _, t := range p.belief.uses {
-			if p != to && m.now-t.issued < useAge {
-				lines = append(lines, line{p.handle, uint16(p.tag.Incarnation), t.sequence, m.now - t.issued, t.Use})
+		for _, t := range p.load.uses {
+			if p != to && m.now-t.sentAt < useTTL {
+				lines = append(lines, useEntry{p.shortID, uint16(p.tag.Incarnation), t.sequence, m.now - t.sentAt, t.Use})
 			}
 		}
 	}
-	slices.SortStableFunc(lines[n:], func(a, b line) int { return int(a.age - b.age) })
-	return lines[:min(len(lines), tellUses)]
+	slices.SortStableFunc(lines[n:], func(a, b useEntry) int { return int(a.age - b.age) })
+	return lines[:min(len(lines), maxUsesPerDatagram)]
 }
 
-// heardUse takes a line that is later than the stored one of its member.
-func (m *Machine) heardUse(l line) {
-	p := m.roster.byHandle[l.member]
-	if p == nil || !p.state.Present() || l.incarnation != uint16(p.tag.Incarnation) || l.age >= useAge {
+// receiveUse takes a line that is later than the stored one of its member.
+func (m *Machine) receiveUse(l useEntry) {
+	p := m.roster.byShortID[l.member]
+	if p == nil || !p.state.Present() || l.incarnation != uint16(p.tag.Incarnation) || l.age >= useTTL {
 		return
 	}
-	b := &p.belief
-	k := slices.IndexFunc(b.uses, func(t told) bool { return t.Of == l.Of })
+	b := &p.load
+	k := slices.IndexFunc(b.uses, func(t storedUse) bool { return t.Of == l.Of })
 	switch {
-	case k >= 0 && !newer(l.sequence, b.uses[k].sequence):
+	case k >= 0 && !isNewerSequence(l.sequence, b.uses[k].sequence):
 		return
 	case k < 0 && len(b.uses) >= MaxUses:
 		k = 0 // the oldest
 		for i := range b.uses {
-			if b.uses[i].issued < b.uses[k].issued {
+			if b.uses[i].sentAt < b.uses[k].sentAt {
 				k = i
 			}
 		}
 	case k < 0:
-		k, b.uses = len(b.uses), append(b.uses, told{})
+		k, b.uses = len(b.uses), append(b.uses, storedUse{})
 	}
 	was := b.uses[k].Use
-	b.uses[k] = told{l.Use, l.sequence, m.now - l.age}
+	b.uses[k] = storedUse{l.Use, l.sequence, m.now - l.age}
 	if was.Of != l.Of || was.Held != l.Held || was.Next != l.Next {
-		m.do(Changed{p.id, ChangedUses})
+		m.emit(Changed{p.id, ChangedUses})
 	}
 }
 
-// busyUses reports whether any member uses something: while that lasts, news of it has to stay fresh.
-func (m *Machine) busyUses() bool {
+// hasActiveUses reports whether any member uses something: while that lasts, news of it has to stay fresh.
+func (m *Machine) hasActiveUses() bool {
 	return len(m.news.uses) > 0 || slices.ContainsFunc(m.roster.present, func(p *peer) bool {
-		return slices.ContainsFunc(p.belief.uses, func(t told) bool { return m.now-t.issued < useAge })
+		return slices.ContainsFunc(p.load.uses, func(t storedUse) bool { return m.now-t.sentAt < useTTL })
 	})
 }
 
@@ -139,8 +139,8 @@ type MemberUse struct {
 // Uses returns what other members use, as far as this node knows.
 func (m *Machine) Uses(now time.Duration) (all []MemberUse) {
 	for _, p := range m.roster.present {
-		for _, t := range p.belief.uses {
-			if age := now - t.issued; age < useAge && t.Held+t.Next > 0 {
+		for _, t := range p.load.uses {
+			if age := now - t.sentAt; age < useTTL && t.Held+t.Next > 0 {
 				t.Idle += age
 				all = append(all, MemberUse{p.id, t.Use})
 			}
@@ -149,7 +149,7 @@ func (m *Machine) Uses(now time.Duration) (all []MemberUse) {
 	return all
 }
 
-func appendLines(b []byte, lines []line) []byte {
+func appendUses(b []byte, lines []useEntry) []byte {
 	b = append(b, byte(len(lines)))
 	for _, l := range lines {
 		b = binary.BigEndian.AppendUint64(b, uint64(l.member))
@@ -164,8 +164,8 @@ func appendLines(b []byte, lines []line) []byte {
 	return b
 }
 
-// decodeLines reads what follows the entries of a datagram. Earlier releases send nothing there, and marks may follow.
-func decodeLines(b []byte) (lines []line, rest []byte, err error) {
+// decodeUses reads what follows the entries of a datagram. Earlier releases send nothing there, and marks may follow.
+func decodeUses(b []byte) (lines []useEntry, rest []byte, err error) {
 	if len(b) == 0 {
 		return nil, nil, nil
 	}
@@ -174,8 +174,8 @@ func decodeLines(b []byte) (lines []line, rest []byte, err error) {
 		return nil, nil, fmt.Errorf("%w: the packet declares %d usage entries, but has only %d bytes left", ErrNews, n, len(b))
 	}
 	for ; n > 0; n-- {
-		lines = append(lines, line{
-			member: handle(binary.BigEndian.Uint64(b)), incarnation: binary.BigEndian.Uint16(b[8:]), sequence: binary.BigEndian.Uint32(b[10:]),
+		lines = append(lines, useEntry{
+			member: shortID(binary.BigEndian.Uint64(b)), incarnation: binary.BigEndian.Uint16(b[8:]), sequence: binary.BigEndian.Uint32(b[10:]),
 			age: time.Duration(binary.BigEndian.Uint16(b[14:])) * ageUnit,
 			Use: Use{Of: binary.BigEndian.Uint32(b[16:]), Held: binary.BigEndian.Uint64(b[20:]), Next: binary.BigEndian.Uint64(b[28:]), Idle: time.Duration(binary.BigEndian.Uint16(b[36:])) * ageUnit},
 		})

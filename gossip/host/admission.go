@@ -26,9 +26,9 @@ import (
 // "filc" and fits into 31 bits, as 32-bit machines need it.
 var certificateOID = asn1.ObjectIdentifier{2, 25, 0x66696c63}
 
-// olderOID marks the extension with certificates of older secrets of the cluster, each behind its length in a byte. It is missing where the
+// olderCertsOID marks the extension with certificates of older secrets of the cluster, each behind its length in a byte. It is missing where the
 // secret was never rotated.
-var olderOID = asn1.ObjectIdentifier{2, 25, 0x66696c63, 1}
+var olderCertsOID = asn1.ObjectIdentifier{2, 25, 0x66696c63, 1}
 
 // alpn is the protocol that both sides offer in the TLS handshake. A peer with
 // another protocol on our port fails here, before it sees a certificate.
@@ -58,50 +58,50 @@ func (e *RefusedError) Unwrap() error { return e.Cause }
 // TCP, take their tls.Config from here. So a peer gets no data, and no
 // stream of it is accepted, before its certificate has been checked.
 type admission struct {
-	self     identity.Identity
-	now      func() time.Time
-	lifetime time.Duration
-	refusals *refusals
+	self         identity.Identity
+	now          func() time.Time
+	certLifetime time.Duration
+	refusals     *refusalLog
 
-	mu    sync.Mutex // guards all below
-	ring  *identity.Keyring
-	ahead map[peer.ID]bool    // admitted peers whose present secret this node does not know; at most maxAhead
-	tls   *libp2ptls.Identity // holds the certificate below; replaced, never altered
-	from  time.Time           // beginning of the certificate's validity
-	renew time.Time           // when to issue the next one
+	mu                   sync.Mutex // guards all below
+	ring                 *identity.Keyring
+	peersWithOtherSecret map[peer.ID]bool    // admitted peers whose present secret this node does not know; at most maxPeersWithOtherSecret
+	tlsIdentity          *libp2ptls.Identity // holds the certificate below; replaced, never altered
+	validFrom            time.Time           // beginning of the certificate's validity
+	renewAt              time.Time           // when to issue the next one
 }
 
-func newAdmission(cfg Config, r *refusals) *admission {
+func newAdmission(cfg Config, r *refusalLog) *admission {
 	return &admission{
 		self: cfg.Identity, ring: cfg.Keyring,
-		now: cfg.Now, lifetime: cfg.CertLifetime, refusals: r,
+		now: cfg.Now, certLifetime: cfg.CertLifetime, refusals: r,
 	}
 }
 
-// presented returns the TLS identity for the next handshake. It renews the membership
+// currentIdentity returns the TLS identity for the next handshake. It renews the membership
 // certificate inside when two thirds of its life are over, or
 // when the clock was set back before its beginning. So no timer is needed, and
 // existing connections are not affected.
-func (a *admission) presented() (*libp2ptls.Identity, error) {
+func (a *admission) currentIdentity() (*libp2ptls.Identity, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	// Without the monotonic reading: the certificate's dates are compared with clocks, and clocks are set.
 	now := a.now().Round(0)
-	if a.tls != nil && now.Before(a.renew) && !now.Before(a.from) {
-		return a.tls, nil
+	if a.tlsIdentity != nil && now.Before(a.renewAt) && !now.Before(a.validFrom) {
+		return a.tlsIdentity, nil
 	}
-	certs := a.ring.Certificates(a.self.ID(), now.Add(-a.lifetime), now.Add(a.lifetime)) // the clocks of other members may be behind this one's
+	certs := a.ring.Certificates(a.self.ID(), now.Add(-a.certLifetime), now.Add(a.certLifetime)) // the clocks of other members may be behind this one's
 	id, err := libp2ptls.NewIdentity(a.self.Key(), libp2ptls.WithCertTemplate(certificateTemplate(certs[0], certs[1:]...)))
 	if err != nil {
 		return nil, fmt.Errorf("cannot create a TLS certificate: %w", err)
 	}
-	a.tls, a.from, a.renew = id, certs[0].From(), now.Add(a.lifetime*2/3)
+	a.tlsIdentity, a.validFrom, a.renewAt = id, certs[0].From(), now.Add(a.certLifetime*2/3)
 	return id, nil
 }
 
-// issueAround makes a membership certificate that is valid for the lifetime before and after now: the clocks of other members may be
+// issueCertificate makes a membership certificate that is valid for the lifetime before and after now: the clocks of other members may be
 // behind this one's.
-func issueAround(s identity.Secret, id peer.ID, now time.Time, lifetime time.Duration) identity.Certificate {
+func issueCertificate(s identity.Secret, id peer.ID, now time.Time, lifetime time.Duration) identity.Certificate {
 	return s.Issue(id, now.Add(-lifetime), now.Add(lifetime))
 }
 
@@ -120,7 +120,7 @@ func certificateTemplate(cert identity.Certificate, older ...identity.Certificat
 		all = appendField(all, c.Marshal())
 	}
 	if len(all) > 0 {
-		t.ExtraExtensions = append(t.ExtraExtensions, pkix.Extension{Id: olderOID, Value: all})
+		t.ExtraExtensions = append(t.ExtraExtensions, pkix.Extension{Id: olderCertsOID, Value: all})
 	}
 	return t
 }
@@ -130,7 +130,7 @@ func (a *admission) rekey(k *identity.Keyring) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if k.Cluster() != a.ring.Cluster() || len(k.Older()) != len(a.ring.Older()) {
-		a.tls = nil
+		a.tlsIdentity = nil
 	}
 	a.ring = k
 }
@@ -143,46 +143,46 @@ func (a *admission) keyring() *identity.Keyring {
 
 // A verdict is the result of one handshake's check of the peer. The handshake
 // writes it, and its starter reads it after the end.
-type verdict struct {
+type handshakeResult struct {
 	mu  sync.Mutex
 	key crypto.PubKey
 	err error
 }
 
-func (v *verdict) result() (crypto.PubKey, error) {
+func (v *handshakeResult) result() (crypto.PubKey, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.key, v.err
 }
 
 // A caller is a peer that dialled this node, during the handshake.
-type caller struct {
-	addr net.Addr
-	bad  func() // called when the peer has been refused and counted
+type inboundPeer struct {
+	addr      net.Addr
+	onRefused func() // called when the peer has been refused and counted
 }
 
-// config returns the configuration of one handshake. remote is the expected peer,
+// tlsConfig returns the configuration of one handshake. remote is the expected peer,
 // empty on the accepting side; from is the caller, nil on the dialling side.
 //
 // The accepting side ends the handshake when the peer is no member. The dialling
 // side goes on, so that the other side gets its certificate and can log
 // its ID; the caller of config checks the verdict afterwards, and closes.
-func (a *admission) config(remote peer.ID, from *caller) (*tls.Config, *verdict, error) {
-	id, err := a.presented()
+func (a *admission) tlsConfig(remote peer.ID, from *inboundPeer) (*tls.Config, *handshakeResult, error) {
+	id, err := a.currentIdentity()
 	if err != nil {
 		return nil, nil, err
 	}
 	conf, keys := id.ConfigForPeer(remote)
 	conf.NextProtos = []string{alpn}
 	checkKey := conf.VerifyPeerCertificate
-	v := &verdict{}
+	v := &handshakeResult{}
 	conf.VerifyPeerCertificate = func(raw [][]byte, chains [][]*x509.Certificate) error {
 		notKey := checkKey(raw, chains)
 		member := notKey
 		var key crypto.PubKey
 		if notKey == nil {
 			key = <-keys // there is one after checkKey without an error
-			member = a.judge(raw[0], key)
+			member = a.verifyPeer(raw[0], key)
 		}
 		v.mu.Lock()
 		v.key, v.err = key, member
@@ -191,23 +191,23 @@ func (a *admission) config(remote peer.ID, from *caller) (*tls.Config, *verdict,
 			return nil
 		}
 		if from == nil {
-			a.refusals.refuse(reasonOf(member), nil, member)
+			a.refusals.recordRefusal(reasonOf(member), nil, member)
 			return notKey
 		}
-		from.bad()
-		a.refusals.refuse(reasonOf(member), from.addr, member)
+		from.onRefused()
+		a.refusals.recordRefusal(reasonOf(member), from.addr, member)
 		return member
 	}
 	return conf, v, nil
 }
 
-// farewell is how long a side that has refused the other as no member waits until
+// refusalLinger is how long a side that has refused the other as no member waits until
 // the other has found the same, or has received the reason.
-const farewell = time.Second
+const refusalLinger = time.Second
 
-// judge checks the membership certificate inside a TLS certificate. The TLS key has been
+// verifyPeer checks the membership certificate inside a TLS certificate. The TLS key has been
 // verified as that of the peer with the public key.
-func (a *admission) judge(raw []byte, key crypto.PubKey) error {
+func (a *admission) verifyPeer(raw []byte, key crypto.PubKey) error {
 	id, err := peer.IDFromPublicKey(key)
 	if err != nil {
 		return err
@@ -216,7 +216,7 @@ func (a *admission) judge(raw []byte, key crypto.PubKey) error {
 	if err != nil {
 		return err
 	}
-	shown, err := membershipOf(cert)
+	shown, err := membershipCerts(cert)
 	if err != nil {
 		return err
 	}
@@ -224,19 +224,19 @@ func (a *admission) judge(raw []byte, key crypto.PubKey) error {
 	if err := ring.Admit(id, shown, a.now()); err != nil {
 		return err
 	}
-	a.noteAhead(id, shown[0].Cluster() != ring.Cluster())
+	a.noteOtherSecret(id, shown[0].Cluster() != ring.Cluster())
 	return nil
 }
 
-// membershipOf returns the membership certificates in a TLS certificate, that of the present secret first.
-func membershipOf(cert *x509.Certificate) (shown []identity.Certificate, err error) {
+// membershipCerts returns the membership certificates in a TLS certificate, that of the present secret first.
+func membershipCerts(cert *x509.Certificate) (shown []identity.Certificate, err error) {
 	var texts [][]byte
 	for _, ext := range cert.Extensions {
 		switch {
 		case ext.Id.Equal(certificateOID):
 			texts = append([][]byte{ext.Value}, texts...)
-		case ext.Id.Equal(olderOID):
-			for b := ext.Value; len(b) > 0 && len(texts) <= maxShown; {
+		case ext.Id.Equal(olderCertsOID):
+			for b := ext.Value; len(b) > 0 && len(texts) <= maxPeerCerts; {
 				n := min(1+int(b[0]), len(b))
 				texts = append(texts, b[1:n])
 				b = b[n:]
@@ -256,8 +256,8 @@ func membershipOf(cert *x509.Certificate) (shown []identity.Certificate, err err
 	return shown, nil
 }
 
-// maxShown bounds the certificates of one peer that are checked.
-const maxShown = 32
+// maxPeerCerts bounds the certificates of one peer that are checked.
+const maxPeerCerts = 32
 
 // A Reason is why a connection was refused. It is a label of a metric, so there
 // are few.
@@ -300,74 +300,74 @@ func reasonOf(err error) Reason {
 	return NotFilch
 }
 
-// logEvery is how often one reason is logged. A scanner, or a node with an old
+// refusalLogInterval is how often one reason is logged. A scanner, or a node with an old
 // secret that retries for ever, must not fill a disk.
-const logEvery = time.Minute
+const refusalLogInterval = time.Minute
 
-// refusals counts refused connections, and logs the first of each reason within
-// [logEvery] with the number of those that were not logged. Safe for concurrent use.
-type refusals struct {
+// refusalLog counts refused connections, and logs the first of each reason within
+// [refusalLogInterval] with the number of those that were not logged. Safe for concurrent use.
+type refusalLog struct {
 	log *slog.Logger
 	now func() time.Time
 
-	mu     sync.Mutex // guards all below
-	counts map[Reason]uint64
-	logged map[line]logged
+	mu         sync.Mutex // guards all below
+	counts     map[Reason]uint64
+	lastLogged map[refusalLogKey]refusalLogState
 }
 
 // A line is the state of one kind of log line.
-type line struct {
-	why   Reason
-	level slog.Level
+type refusalLogKey struct {
+	reason Reason
+	level  slog.Level
 }
 
-type logged struct {
-	at         time.Time
+type refusalLogState struct {
+	loggedAt   time.Time
 	suppressed uint64 // since the last one
 }
 
-func newRefusals(log *slog.Logger, now func() time.Time) *refusals {
-	return &refusals{log: log, now: now, counts: make(map[Reason]uint64), logged: make(map[line]logged)}
+func newRefusalLog(log *slog.Logger, now func() time.Time) *refusalLog {
+	return &refusalLog{log: log, now: now, counts: make(map[Reason]uint64), lastLogged: make(map[refusalLogKey]refusalLogState)}
 }
 
-// refuse counts a refusal, and logs it if from is not nil: where this node has dialled,
+// recordRefusal counts a refusal, and logs it if from is not nil: where this node has dialled,
 // its caller gets the error instead.
-func (r *refusals) refuse(why Reason, from net.Addr, err error) {
-	r.note(slog.LevelWarn, why, from, err)
+func (r *refusalLog) recordRefusal(why Reason, from net.Addr, err error) {
+	r.record(slog.LevelWarn, why, from, err)
 }
 
-// expect counts a connection that failed in a way that is normal in a healthy cluster, and
+// recordBenign counts a connection that failed in a way that is normal in a healthy cluster, and
 // logs it at Debug. Peers are dialled over QUIC and TCP at once, and the slower dial
 // is given up in any state. TCP is closed then, which makes it Abandoned;
 // QUIC falls silent, which makes it Silent.
-func (r *refusals) expect(why Reason, from net.Addr, err error) {
-	r.note(slog.LevelDebug, why, from, err)
+func (r *refusalLog) recordBenign(why Reason, from net.Addr, err error) {
+	r.record(slog.LevelDebug, why, from, err)
 }
 
-func (r *refusals) note(level slog.Level, why Reason, from net.Addr, err error) {
+func (r *refusalLog) record(level slog.Level, why Reason, from net.Addr, err error) {
 	r.mu.Lock()
 	r.counts[why]++
 	if from == nil {
 		r.mu.Unlock()
 		return
 	}
-	kind := line{why, level}
-	last, seen := r.logged[kind]
+	kind := refusalLogKey{why, level}
+	last, seen := r.lastLogged[kind]
 	now := r.now()
-	if seen && now.Sub(last.at) < logEvery && !now.Before(last.at) {
+	if seen && now.Sub(last.loggedAt) < refusalLogInterval && !now.Before(last.loggedAt) {
 		last.suppressed++
-		r.logged[kind] = last
+		r.lastLogged[kind] = last
 		r.mu.Unlock()
 		return
 	}
-	r.logged[kind] = logged{at: now}
+	r.lastLogged[kind] = refusalLogState{loggedAt: now}
 	r.mu.Unlock()
 	r.log.LogAttrs(context.Background(), level, "refused a connection",
 		slog.String("reason", string(why)), slog.String("from", from.String()),
 		slog.Any("error", err), slog.Uint64("suppressed", last.suppressed))
 }
 
-func (r *refusals) snapshot() map[Reason]uint64 {
+func (r *refusalLog) snapshot() map[Reason]uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	m := make(map[Reason]uint64, len(r.counts))

@@ -47,7 +47,7 @@ func present(t *testing.T, h *Host, template *x509.Certificate) {
 	}
 	h.admission.mu.Lock()
 	defer h.admission.mu.Unlock()
-	h.admission.tls, h.admission.from, h.admission.renew = id, time.Time{}, time.Now().Add(time.Hour)
+	h.admission.tlsIdentity, h.admission.validFrom, h.admission.renewAt = id, time.Time{}, time.Now().Add(time.Hour)
 }
 
 func TestWrongSecretIsToldToBothSides(t *testing.T) {
@@ -79,22 +79,22 @@ func TestRefusalsAreLoggedOncePerMinute(t *testing.T) {
 	log := newLogbook()
 	now := time.Now()
 	clock := func() time.Time { return now }
-	r := newRefusals(log.logger(), clock)
+	r := newRefusalLog(log.logger(), clock)
 	at := addrOfText("127.0.0.1:1")
 	for range 1000 {
-		r.refuse(WrongCluster, at, errors.New("x"))
-		r.refuse(Expired, at, errors.New("x"))
+		r.recordRefusal(WrongCluster, at, errors.New("x"))
+		r.recordRefusal(Expired, at, errors.New("x"))
 	}
 	if n := len(log.with("")); n != 2 {
 		t.Errorf("%d lines in one minute", n)
 	}
-	now = now.Add(logEvery)
-	r.refuse(WrongCluster, at, errors.New("x"))
+	now = now.Add(refusalLogInterval)
+	r.recordRefusal(WrongCluster, at, errors.New("x"))
 	if lines := log.with("suppressed=999"); len(lines) != 1 {
 		t.Errorf("logged:\n%s", strings.Join(log.with(""), ""))
 	}
 	now = now.Add(-24 * time.Hour) // the clock was corrected
-	r.refuse(WrongCluster, at, errors.New("x"))
+	r.recordRefusal(WrongCluster, at, errors.New("x"))
 	if n := len(log.with("")); n != 4 {
 		t.Errorf("%d lines after the clock was set back", n)
 	}
@@ -180,7 +180,7 @@ func TestExpiryNeverEndsALiveChannel(t *testing.T) {
 		serveEcho(b)
 		connect(t, a, only(transport, info(b)))
 		channel := a.swarm.ConnsToPeer(b.ID())[0]
-		first := a.admission.tls
+		first := a.admission.tlsIdentity
 
 		clock.set(clock.get().Add(60 * 24 * time.Hour))
 		says(t, a, b.ID(), "the certificates expired weeks ago")
@@ -188,7 +188,7 @@ func TestExpiryNeverEndsALiveChannel(t *testing.T) {
 			t.Errorf("connections: %v", conns)
 		}
 		connect(t, a, only(transport, info(c)))
-		if a.admission.tls == first {
+		if a.admission.tlsIdentity == first {
 			t.Error("the certificate was not renewed")
 		}
 		if channel.IsClosed() {
@@ -244,22 +244,22 @@ func TestAnotherMemberAtTheAddressIsRefused(t *testing.T) {
 // set, which a monotonic reading would not show; and one made on a clock ahead of the others' is valid for them.
 func TestRenewalFollowsTheClockThatOthersSee(t *testing.T) {
 	h := start(t)
-	if _, err := h.admission.presented(); err != nil {
+	if _, err := h.admission.currentIdentity(); err != nil {
 		t.Fatal(err)
 	}
-	if at := h.admission.renew; at != at.Round(0) {
+	if at := h.admission.renewAt; at != at.Round(0) {
 		t.Errorf("renewed at %v, by the time since the start of the process", at)
 	}
 	now := time.Now()
 	h.admission.now = func() time.Time { return now.Add(10 * 24 * time.Hour) }
-	h.admission.tls = nil
-	id, err := h.admission.presented()
+	h.admission.tlsIdentity = nil
+	id, err := h.admission.currentIdentity()
 	if err != nil {
 		t.Fatal(err)
 	}
 	conf, _ := id.ConfigForPeer("")
 	h.admission.now = time.Now
-	if err := h.admission.judge(conf.Certificates[0].Certificate[0], h.cfg.Identity.Key().GetPublic()); err != nil {
+	if err := h.admission.verifyPeer(conf.Certificates[0].Certificate[0], h.cfg.Identity.Key().GetPublic()); err != nil {
 		t.Errorf("a member with a clock ten days ahead is refused: %v", err)
 	}
 }
@@ -267,7 +267,7 @@ func TestRenewalFollowsTheClockThatOthersSee(t *testing.T) {
 // TestCertificateOnAForeignHostIsGoodForClocksThatAreBehind, as on filch's own host.
 func TestCertificateOnAForeignHostIsGoodForClocksThatAreBehind(t *testing.T) {
 	id, secret := identity.New(), identity.NewSecret()
-	a := newAdmitter(nil, id, secret, nil)
+	a := newStreamAdmitter(nil, id, secret, nil)
 	defer a.close()
 	c, err := identity.ParseCertificate(a.certificate())
 	if err != nil {
@@ -284,7 +284,7 @@ func TestCertificateOnAForeignHostIsGoodForClocksThatAreBehind(t *testing.T) {
 // recognise that they may try again.
 func TestCrowdedIsNotRefused(t *testing.T) {
 	hub := start(t)
-	transport := &quicTransport{sockets: hub.quic, admission: hub.admission, door: hub.doors.quic, neighbour: hub.neighbour}
+	transport := &quicTransport{sockets: hub.quicConns, admission: hub.admission, handshakes: hub.handshakeLimiters.quicConns, isMemberAddr: hub.isMemberAddr}
 	l, err := transport.Listen(ma.StringCast("/ip4/127.0.0.1/udp/0/quic-v1"))
 	if err != nil {
 		t.Fatal(err)
@@ -300,7 +300,7 @@ func TestCrowdedIsNotRefused(t *testing.T) {
 		}
 	}
 	if err != nil {
-		if !crowded(err) {
+		if !isAcceptQueueFull(err) {
 			t.Errorf("one of 20 was told %v", err)
 		}
 		return
@@ -309,7 +309,7 @@ func TestCrowdedIsNotRefused(t *testing.T) {
 	if err == nil {
 		_, err = s.Read(make([]byte, 1))
 	}
-	if !crowded(err) {
+	if !isAcceptQueueFull(err) {
 		t.Errorf("the last of 20 was told %v", err)
 	}
 }

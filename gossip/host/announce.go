@@ -14,14 +14,14 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 )
 
-// announced is the result of Addrs; refreshed by the host, replaced as a whole.
-type announced struct{ atomic.Pointer[[]ma.Multiaddr] }
+// announcedAddrs is the result of Addrs; refreshed by the host, replaced as a whole.
+type announcedAddrs struct{ atomic.Pointer[[]ma.Multiaddr] }
 
 // Addrs returns the addresses at which others reach this node: those of its interfaces,
 // where it listens on all of them, and those that peers have seen. It follows changes
-// within [maintainEvery]. Empty for a host that only dials.
+// within [maintenanceInterval]. Empty for a host that only dials.
 func (h *Host) Addrs() []ma.Multiaddr {
-	if p := h.announced.Load(); p != nil {
+	if p := h.announcedAddrs.Load(); p != nil {
 		return slices.Clone(*p)
 	}
 	return nil
@@ -29,21 +29,21 @@ func (h *Host) Addrs() []ma.Multiaddr {
 
 // refreshAddrs reads the interfaces again and reports whether anything changed.
 func (h *Host) refreshAddrs() bool {
-	h.looking.Lock()
-	defer h.looking.Unlock()
+	h.refreshMu.Lock()
+	defer h.refreshMu.Unlock()
 	own, err := ownAddrs()
 	if err != nil {
 		h.log.Debug("cannot list this machine's addresses", "error", err)
 	}
-	now := announce(h.listeningAt(own), h.observed.addrs(h.now()), own)
-	before := h.announced.Swap(&now)
+	now := selectAnnouncedAddrs(h.currentListenAddrs(own), h.observedAddrs.confirmed(h.now()), own)
+	before := h.announcedAddrs.Swap(&now)
 	return before == nil || !slices.EqualFunc(*before, now, ma.Multiaddr.Equal)
 }
 
-// listeningAt returns the addresses that the host listens at, with the machine's own ones in place of the
+// currentListenAddrs returns the addresses that the host listens at, with the machine's own ones in place of the
 // unspecified ones, and without those that the machine no longer has. h.looking is held. libp2p's own
 // answer may be a minute old.
-func (h *Host) listeningAt(own []ownAddr) []ma.Multiaddr {
+func (h *Host) currentListenAddrs(own []ownAddr) []ma.Multiaddr {
 	listening := h.swarm.ListenAddresses()
 	if len(listening) == 0 || len(own) == 0 {
 		return listening
@@ -61,13 +61,13 @@ func (h *Host) listeningAt(own []ownAddr) []ma.Multiaddr {
 		h.log.Debug("no address to announce", "error", err)
 		return nil
 	}
-	if h.had == nil {
-		h.had = make(map[netip.Addr]bool)
+	if h.pastListenIPs == nil {
+		h.pastListenIPs = make(map[netip.Addr]bool)
 	}
 	return slices.DeleteFunc(listening, func(a ma.Multiaddr) bool {
 		ip := ipOf(a)
-		h.had[ip] = h.had[ip] || is[ip]
-		return h.had[ip] && !is[ip]
+		h.pastListenIPs[ip] = h.pastListenIPs[ip] || is[ip]
+		return h.pastListenIPs[ip] && !is[ip]
 	})
 }
 
@@ -81,11 +81,11 @@ func ipOf(a ma.Multiaddr) netip.Addr {
 	return at.Unmap()
 }
 
-// announce chooses the addresses to announce from those that the host listens at and
+// selectAnnouncedAddrs chooses the addresses to announce from those that the host listens at and
 // those that peers have seen, the most useful first. Loopback is for a node without any other: for
 // others it leads to their own machine, and peers on this machine reach it at its other
 // addresses as well. IPv6 link-local addresses are not valid on other machines.
-func announce(listening, seen []ma.Multiaddr, own []ownAddr) []ma.Multiaddr {
+func selectAnnouncedAddrs(listening, seen []ma.Multiaddr, own []ownAddr) []ma.Multiaddr {
 	var addrs, loopback []ma.Multiaddr
 	for _, a := range append(slices.Clone(listening), seen...) {
 		switch {
@@ -99,16 +99,16 @@ func announce(listening, seen []ma.Multiaddr, own []ownAddr) []ma.Multiaddr {
 	if len(addrs) == 0 {
 		addrs = loopback
 	}
-	place := places(addrs, own)
+	place := addrRanks(addrs, own)
 	slices.SortStableFunc(addrs, func(a, b ma.Multiaddr) int {
 		return cmp.Or(cmp.Compare(place[ipOf(a)], place[ipOf(b)]), bytes.Compare(a.Bytes(), b.Bytes()))
 	})
 	addrs = slices.CompactFunc(addrs, ma.Multiaddr.Equal)
-	return addrs[:min(len(addrs), maxAddrs)]
+	return addrs[:min(len(addrs), maxAddrsPerPeer)]
 }
 
-// places ranks the IP addresses of addrs by their use. An address without an interface was seen by peers, and counts as a network of its own.
-func places(addrs []ma.Multiaddr, own []ownAddr) map[netip.Addr]int {
+// addrRanks ranks the IP addresses of addrs by their use. An address without an interface was seen by peers, and counts as a network of its own.
+func addrRanks(addrs []ma.Multiaddr, own []ownAddr) map[netip.Addr]int {
 	place := make(map[netip.Addr]int)
 	for _, a := range addrs {
 		ip := ipOf(a)
@@ -116,81 +116,83 @@ func places(addrs []ma.Multiaddr, own []ownAddr) map[netip.Addr]int {
 			own = append(slices.Clip(own), ownAddr{Prefix: netip.PrefixFrom(ip, ip.BitLen())})
 		}
 	}
-	for i, a := range byUse(own) {
+	for i, a := range sortByReachability(own) {
 		place[a.Addr()] = i
 	}
 	return place
 }
 
 const (
-	// minWitnesses peers have to see this node at one address before it is
+	// minObservers peers have to see this node at one address before it is
 	// announced: a single one may be wrong, or malicious.
-	minWitnesses = 2
-	// witnessLife is how long a peer's observation counts.
-	witnessLife = time.Hour
-	// maxObserved bounds the stored addresses, and maxWitnesses the witnesses of each.
-	maxObserved, maxWitnesses = 16, 16
+	minObservers = 2
+	// observationTTL is how long a peer's observation counts.
+	observationTTL = time.Hour
+	// maxObservedAddrs bounds the stored addresses, and maxObservers the witnesses of each.
+	maxObservedAddrs, maxObservers = 16, 16
 )
 
-// observed stores the addresses at which peers see this node: behind address translation, or in a
+// observedAddrs stores the addresses at which peers see this node: behind address translation, or in a
 // container with a published port, that is an address without an interface. Only
 // addresses with the port that the node listens on count: any other port was allocated
 // for one connection. Safe for concurrent use.
-type observed struct {
-	mu    sync.Mutex
-	ports map[string]bool // that this node listens on
-	seen  map[string]map[peer.ID]time.Time
+type observedAddrs struct {
+	mu          sync.Mutex
+	listenPorts map[string]bool // that this node listens on
+	observers   map[string]map[peer.ID]time.Time
 }
 
-func newObserved() *observed { return &observed{seen: make(map[string]map[peer.ID]time.Time)} }
+func newObservedAddrs() *observedAddrs {
+	return &observedAddrs{observers: make(map[string]map[peer.ID]time.Time)}
+}
 
-// listens sets the ports that count.
-func (o *observed) listens(addrs []ma.Multiaddr) {
+// setListenPorts sets the ports that count.
+func (o *observedAddrs) setListenPorts(addrs []ma.Multiaddr) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.ports = make(map[string]bool)
+	o.listenPorts = make(map[string]bool)
 	for _, a := range addrs {
 		if port, err := a.ValueForProtocol(ma.P_UDP); err == nil {
-			o.ports[port] = true
+			o.listenPorts[port] = true
 		}
 	}
 }
 
-// saw records that a peer sees this node at an address.
-func (o *observed) saw(by peer.ID, at ma.Multiaddr, now time.Time) {
+// record records that a peer sees this node at an address.
+func (o *observedAddrs) record(by peer.ID, at ma.Multiaddr, now time.Time) {
 	port, err := at.ValueForProtocol(ma.P_UDP)
 	if err != nil {
 		return // TCP connections come from a port of their own
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if !o.ports[port] {
+	if !o.listenPorts[port] {
 		return
 	}
 	key := string(at.Bytes())
-	witnesses := o.seen[key]
+	witnesses := o.observers[key]
 	if witnesses == nil {
-		if len(o.seen) >= maxObserved {
+		if len(o.observers) >= maxObservedAddrs {
 			o.expireLocked(now)
 		}
-		if len(o.seen) >= maxObserved {
+		if len(o.observers) >= maxObservedAddrs {
 			return
 		}
 		witnesses = make(map[peer.ID]time.Time)
-		o.seen[key] = witnesses
+		o.observers[key] = witnesses
 	}
-	if _, again := witnesses[by]; again || len(witnesses) < maxWitnesses {
+	if _, again := witnesses[by]; again || len(witnesses) < maxObservers {
 		witnesses[by] = now
 	}
 }
 
-// addrs returns the addresses that enough peers have seen.
-func (o *observed) addrs(now time.Time) (addrs []ma.Multiaddr) {
+// confirmed returns the addresses that enough peers have seen.
+func (o *observedAddrs) confirmed(now time.Time) (addrs []ma.Multiaddr) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.expireLocked(now)
-	for key, witnesses := range o.seen {
-		if len(witnesses) < minWitnesses {
+	for key, witnesses := range o.observers {
+		if len(witnesses) < minObservers {
 			continue
 		}
 		if a, err := ma.NewMultiaddrBytes([]byte(key)); err == nil {
@@ -200,15 +202,15 @@ func (o *observed) addrs(now time.Time) (addrs []ma.Multiaddr) {
 	return addrs
 }
 
-func (o *observed) expireLocked(now time.Time) {
-	for key, witnesses := range o.seen {
+func (o *observedAddrs) expireLocked(now time.Time) {
+	for key, witnesses := range o.observers {
 		for by, at := range witnesses {
-			if now.Sub(at) > witnessLife {
+			if now.Sub(at) > observationTTL {
 				delete(witnesses, by)
 			}
 		}
 		if len(witnesses) == 0 {
-			delete(o.seen, key)
+			delete(o.observers, key)
 		}
 	}
 }

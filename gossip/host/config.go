@@ -52,7 +52,7 @@ type Config struct {
 
 func (c Config) quicOnly() bool { return len(c.QUIC) > 0 }
 
-func (c Config) checked() (Config, error) {
+func (c Config) withDefaults() (Config, error) {
 	switch {
 	case c.Identity.Key() == nil:
 		return c, errors.New("host: Config.Identity is missing")
@@ -107,10 +107,10 @@ type Drops struct {
 func (h *Host) Stats() Stats {
 	c := &h.packets.counts
 	return Stats{
-		Admitted:       h.admitted.Load(),
+		Admitted:       h.admittedCount.Load(),
 		Refused:        h.refusals.snapshot(),
 		Connections:    len(h.swarm.Conns()),
-		Pending:        h.doors.tcp.pending() + h.doors.quic.pending(),
+		Pending:        h.handshakeLimiters.tcp.pending() + h.handshakeLimiters.quicConns.pending(),
 		SentDatagrams:  c.sentUDP.Load(),
 		SentOnStreams:  c.sentStream.Load(),
 		GotDatagrams:   c.gotUDP.Load(),
@@ -119,15 +119,15 @@ func (h *Host) Stats() Stats {
 		GotBytes:       c.gotBytes.Load(),
 		ProbesSent:     c.probesSent.Load(),
 		ProbesAnswered: c.probesAnswered.Load(),
-		Summoned:       c.summoned.Load(),
-		Called:         c.called.Load(),
+		Summoned:       c.dialBacksRequested.Load(),
+		Called:         c.dialBacksMade.Load(),
 		Dropped: Drops{
-			Limited:   c.limited.Load(),
+			Limited:   c.rateLimited.Load(),
 			Unknown:   c.unknownKind.Load(),
 			Oversized: c.oversized.Load(),
 			BadProbe:  c.badProbe.Load(),
 			QueueFull: c.queueFull.Load(),
-			NoPath:    c.noWay.Load(),
+			NoPath:    c.noPath.Load(),
 		},
 	}
 }

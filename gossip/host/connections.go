@@ -23,26 +23,26 @@ var errTooManyConns = errors.New("a peer has too many connections to this node, 
 
 type counter struct{ atomic.Uint64 }
 
-// connected is called by libp2p for each admitted connection.
-func (h *Host) connected(_ network.Network, c network.Conn) {
-	h.admitted.Add(1)
-	h.idle.opened(c, time.Now())
-	h.packets.learn(c.RemotePeer(), nil) // it can be summoned, even without an address
+// handleConnected is called by libp2p for each admitted connection.
+func (h *Host) handleConnected(_ network.Network, c network.Conn) {
+	h.admittedCount.Add(1)
+	h.conns.add(c, time.Now())
+	h.packets.addAddrs(c.RemotePeer(), nil) // it can be summoned, even without an address
 	if c.Stat().Direction != network.DirInbound {
 		return
 	}
 	// The oldest go: a peer that is killed and restarted again and again leaves
 	// dead connections behind, and its newest has to be accepted.
-	for _, old := range tooMany(h.swarm.ConnsToPeer(c.RemotePeer())) {
-		from, _ := manet.ToNetAddr(firstTwo(old.RemoteMultiaddr()))
-		h.refusals.refuse(TooMany, from, errTooManyConns)
+	for _, old := range excessConns(h.swarm.ConnsToPeer(c.RemotePeer())) {
+		from, _ := manet.ToNetAddr(ipAndPort(old.RemoteMultiaddr()))
+		h.refusals.recordRefusal(TooMany, from, errTooManyConns)
 		go old.Close() // libp2p holds a lock of c during this call
 	}
 }
 
-// tooMany returns the connections of one peer to close: the oldest that the peer opened. One that is being
+// excessConns returns the connections of one peer to close: the oldest that the peer opened. One that is being
 // closed counts until it is gone, and is returned again.
-func tooMany(all []network.Conn) []network.Conn {
+func excessConns(all []network.Conn) []network.Conn {
 	excess := len(all) - maxConnsPerPeer
 	if excess <= 0 {
 		return nil
@@ -63,34 +63,34 @@ func (h *Host) closeQUIC(id peer.ID) {
 	}
 }
 
-// disconnected is called by libp2p at the end of each connection.
-func (h *Host) disconnected(_ network.Network, c network.Conn) {
-	if at, ok := placeAt(c); ok && h.idle.wasGreeted(c) {
-		h.departed.left(c.RemotePeer(), at, time.Now())
+// handleDisconnected is called by libp2p at the end of each connection.
+func (h *Host) handleDisconnected(_ network.Network, c network.Conn) {
+	if at, ok := remoteIP(c); ok && h.conns.hasHello(c) {
+		h.departed.record(c.RemotePeer(), at, time.Now())
 	}
-	h.idle.ended(c)
+	h.conns.remove(c)
 }
 
-// with returns the connections with a peer that have been greeted, the best first. Others do not
+// usableConns returns the connections with a peer that have been greeted, the best first. Others do not
 // count: the peer dials several addresses at once, over QUIC and TCP, and closes the slower ones.
-func (h *Host) with(id peer.ID) []network.Conn {
+func (h *Host) usableConns(id peer.ID) []network.Conn {
 	all := h.swarm.ConnsToPeer(id)
 	slices.Reverse(all) // the newest first
-	all = slices.DeleteFunc(all, func(c network.Conn) bool { return c.IsClosed() || !h.idle.wasGreeted(c) })
+	all = slices.DeleteFunc(all, func(c network.Conn) bool { return c.IsClosed() || !h.conns.hasHello(c) })
 	// Prefer the one that has streams already, so that the other can become idle.
 	slices.SortStableFunc(all, func(x, y network.Conn) int { return cmp.Compare(y.Stat().NumStreams, x.Stat().NumStreams) })
 	return all
 }
 
-// neighbour reports whether a member is at an address: one that is known there, or
+// isMemberAddr reports whether a member is at an address: one that is known there, or
 // one that is connected from there.
-func (h *Host) neighbour(a net.Addr) bool {
+func (h *Host) isMemberAddr(a net.Addr) bool {
 	addr := addrOf(a)
-	if h.packets.memberHost(addr) {
+	if h.packets.isMemberIP(addr) {
 		return true
 	}
 	for _, c := range h.swarm.Conns() {
-		if at, err := manet.ToNetAddr(firstTwo(c.RemoteMultiaddr())); err == nil && addrOf(at) == addr {
+		if at, err := manet.ToNetAddr(ipAndPort(c.RemoteMultiaddr())); err == nil && addrOf(at) == addr {
 			return true
 		}
 	}
@@ -99,81 +99,81 @@ func (h *Host) neighbour(a net.Addr) bool {
 
 // Each connection costs some 10 bytes per second and 100 KB, so those without streams are closed.
 const (
-	// idleAfter is how long a connection without streams stays open, in case it is needed again.
-	idleAfter = time.Minute
-	// A host with more than spareBelow connections closes the surplus after surplusIdleAfter, the longest unused first.
+	// connIdleTimeout is how long a connection without streams stays open, in case it is needed again.
+	connIdleTimeout = time.Minute
+	// A host with more than targetConns connections closes the surplus after surplusIdleTimeout, the longest unused first.
 	// Stealing keeps streams on up to twelve connections of an idle node.
-	spareBelow       = 14
-	surplusIdleAfter = 5 * time.Second
+	targetConns        = 14
+	surplusIdleTimeout = 5 * time.Second
 )
 
-// idleConns records since when each connection has had no streams, and which were greeted. Safe for
+// connTracker records since when each connection has had no streams, and which were greeted. Safe for
 // concurrent use.
-type idleConns struct {
-	mu      sync.Mutex
-	since   map[network.Conn]time.Time
-	greeted map[network.Conn]time.Duration // round trip of the hello; 0 where the peer sent it
-	surplus chan struct{}                  // has a value when there may be more than spareBelow connections
+type connTracker struct {
+	mu         sync.Mutex
+	idleSince  map[network.Conn]time.Time
+	helloRTTs  map[network.Conn]time.Duration // round trip of the hello; 0 where the peer sent it
+	overTarget chan struct{}                  // has a value when there may be more than targetConns connections
 }
 
-func newIdleConns() *idleConns {
-	return &idleConns{since: make(map[network.Conn]time.Time), greeted: make(map[network.Conn]time.Duration), surplus: make(chan struct{}, 1)}
+func newConnTracker() *connTracker {
+	return &connTracker{idleSince: make(map[network.Conn]time.Time), helloRTTs: make(map[network.Conn]time.Duration), overTarget: make(chan struct{}, 1)}
 }
 
-func (i *idleConns) opened(c network.Conn, now time.Time) {
+func (i *connTracker) add(c network.Conn, now time.Time) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.since[c] = now; len(i.since) > spareBelow {
+	if i.idleSince[c] = now; len(i.idleSince) > targetConns {
 		select {
-		case i.surplus <- struct{}{}:
+		case i.overTarget <- struct{}{}:
 		default:
 		}
 	}
 }
 
-// used records that a stream has been opened on a connection.
-func (i *idleConns) used(c network.Conn, now time.Time) {
+// markUsed records that a stream has been opened on a connection.
+func (i *connTracker) markUsed(c network.Conn, now time.Time) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if _, open := i.since[c]; open {
-		i.since[c] = now
+	if _, open := i.idleSince[c]; open {
+		i.idleSince[c] = now
 	}
 }
 
-func (i *idleConns) count() int {
+func (i *connTracker) count() int {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	return len(i.since)
+	return len(i.idleSince)
 }
 
-func (i *idleConns) ended(c network.Conn) {
+func (i *connTracker) remove(c network.Conn) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	delete(i.since, c)
-	delete(i.greeted, c)
+	delete(i.idleSince, c)
+	delete(i.helloRTTs, c)
 }
 
-// greet records that a hello went through on a connection, and its round trip if this node sent it. libp2p returns a
+// recordHello records that a hello went through on a connection, and its round trip if this node sent it. libp2p returns a
 // connection before it calls opened; it calls ended after the connection is closed.
-func (i *idleConns) greet(c network.Conn, took time.Duration) {
+func (i *connTracker) recordHello(c network.Conn, took time.Duration) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if !c.IsClosed() {
-		i.greeted[c] = max(took, i.greeted[c])
+		i.helloRTTs[c] = max(took, i.helloRTTs[c])
 	}
 }
 
-func (i *idleConns) wasGreeted(c network.Conn) bool {
+func (i *connTracker) hasHello(c network.Conn) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	_, yes := i.greeted[c]
+	_, yes := i.helloRTTs[c]
 	return yes
 }
 
-func (i *idleConns) turnOf(c network.Conn) time.Duration {
+func (i *connTracker) helloRTT(c network.Conn) time.Duration {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	return i.greeted[c]
+	return i.helloRTTs[c]
 }
 
 // RTT returns the shortest round trip on a connection with the peer, 0 if it is unknown:
@@ -181,7 +181,7 @@ func (i *idleConns) turnOf(c network.Conn) time.Duration {
 // is that of the hello.
 func (h *Host) RTT(id peer.ID) (shortest time.Duration) {
 	for _, c := range h.swarm.ConnsToPeer(id) {
-		rtt := h.idle.turnOf(c)
+		rtt := h.conns.helloRTT(c)
 		var q *quic.Conn
 		if c.As(&q) {
 			rtt = q.ConnectionStats().MinRTT
@@ -195,20 +195,20 @@ func (h *Host) RTT(id peer.ID) (shortest time.Duration) {
 
 // expired returns the connections that have been idle for too long. A node that lags keeps them longer, by its
 // patience, because streams that time out are soon opened again.
-func (i *idleConns) expired(now time.Time, patience time.Duration) (idle []network.Conn) {
+func (i *connTracker) expired(now time.Time, patience time.Duration) (idle []network.Conn) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	for c, since := range i.since {
+	for c, since := range i.idleSince {
 		switch {
 		case c.Stat().NumStreams > 0:
-			i.since[c] = now
-		case now.Sub(since) >= surplusIdleAfter+patience:
+			i.idleSince[c] = now
+		case now.Sub(since) >= surplusIdleTimeout+patience:
 			idle = append(idle, c)
 		}
 	}
-	slices.SortFunc(idle, func(a, b network.Conn) int { return i.since[a].Compare(i.since[b]) })
+	slices.SortFunc(idle, func(a, b network.Conn) int { return i.idleSince[a].Compare(i.idleSince[b]) })
 	for k, c := range idle {
-		if len(i.since)-k <= spareBelow && now.Sub(i.since[c]) < idleAfter {
+		if len(i.idleSince)-k <= targetConns && now.Sub(i.idleSince[c]) < connIdleTimeout {
 			return idle[:k]
 		}
 	}

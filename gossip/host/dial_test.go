@@ -118,7 +118,7 @@ func TestDialThatIsGivenUpDoesNotCount(t *testing.T) {
 			t.Fatal("it does not arrive")
 		}
 	}
-	if len(b.with(a.ID())) > 0 {
+	if len(b.usableConns(a.ID())) > 0 {
 		t.Error("it counts before there was a hello")
 	}
 	second.Close()
@@ -130,16 +130,16 @@ func TestDialThatIsGivenUpDoesNotCount(t *testing.T) {
 func TestHelloMayComeBeforeTheConnectionIsTold(t *testing.T) {
 	a, b := start(t), start(t)
 	connect(t, a, info(b))
-	c, conns := a.with(b.ID())[0], newIdleConns()
-	conns.greet(c, time.Millisecond)
-	conns.opened(c, time.Now())
-	if !conns.wasGreeted(c) {
+	c, conns := a.usableConns(b.ID())[0], newConnTracker()
+	conns.recordHello(c, time.Millisecond)
+	conns.add(c, time.Now())
+	if !conns.hasHello(c) {
 		t.Error("the hello is forgotten")
 	}
 	c.Close()
-	conns.ended(c)
-	conns.greet(c, time.Millisecond)
-	if conns.wasGreeted(c) {
+	conns.remove(c)
+	conns.recordHello(c, time.Millisecond)
+	if conns.hasHello(c) {
 		t.Error("what is closed is remembered for ever")
 	}
 }
@@ -189,7 +189,7 @@ func TestADialOfManyAddressesFailsInOneLine(t *testing.T) {
 		add(fmt.Sprintf("/ip4/172.17.0.%d/udp/7447/quic-v1", i), fmt.Errorf("dialling: %w", context.DeadlineExceeded))
 		add(fmt.Sprintf("/ip4/172.17.0.%d/tcp/7447", i), &net.OpError{Op: "dial", Net: "tcp", Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)})
 	}
-	err := briefly(dial)
+	err := shortenDialError(dial)
 	want := "no answer at udp 172.17.0.0:7447, udp 172.17.0.1:7447 and 5 more; connection refused at tcp 172.17.0.0:7447, tcp 172.17.0.1:7447 and 5 more"
 	if err.Error() != want {
 		t.Errorf("%s\nwant %s", err, want)
@@ -197,7 +197,7 @@ func TestADialOfManyAddressesFailsInOneLine(t *testing.T) {
 	if !errors.Is(err, syscall.ECONNREFUSED) || !errors.As(err, new(*swarm.DialError)) {
 		t.Error("the causes are lost")
 	}
-	if other := errors.New("other"); briefly(other) != other {
+	if other := errors.New("other"); shortenDialError(other) != other {
 		t.Error("another error is not left as it is")
 	}
 }
@@ -233,9 +233,9 @@ var helloRecord = "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + strings.Repea
 func TestDialsGivenUpAreNoAlarm(t *testing.T) {
 	for _, c := range []struct{ name, said string }{
 		{"before the first byte", ""},
-		{"in the greeting", greeting[:7]},
-		{"after the greeting", greeting},
-		{"in the TLS handshake", greeting + helloRecord},
+		{"in the greeting", tcpPreamble[:7]},
+		{"after the greeting", tcpPreamble},
+		{"in the TLS handshake", tcpPreamble + helloRecord},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			log := newLogbook()
@@ -246,8 +246,8 @@ func TestDialsGivenUpAreNoAlarm(t *testing.T) {
 	}
 	for _, c := range []struct{ name, said string }{
 		{"one byte", "x"},
-		{"a wrong end of the greeting", greeting[:len(greeting)-1] + "x"},
-		{"no TLS behind the greeting", greeting + "GET / HTTP/1.1\r\n\r\n"},
+		{"a wrong end of the greeting", tcpPreamble[:len(tcpPreamble)-1] + "x"},
+		{"no TLS behind the greeting", tcpPreamble + "GET / HTTP/1.1\r\n\r\n"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			log := newLogbook()

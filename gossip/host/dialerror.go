@@ -18,53 +18,53 @@ import (
 
 // An unreached is libp2p's error for a dial of several addresses, in one short line: libp2p's own has a line for each
 // address, up to 16 of them, over QUIC and over TCP.
-type unreached struct{ *swarm.DialError }
+type shortDialError struct{ *swarm.DialError }
 
 // Limits of one line.
 const (
-	causesNamed = 3
-	addrsNamed  = 2
+	maxCausesShown = 3
+	maxAddrsShown  = 2
 )
 
-// briefly returns err with a short text, if it is from such a dial. errors.As finds the same in it.
-func briefly(err error) error {
+// shortenDialError returns err with a short text, if it is from such a dial. errors.As finds the same in it.
+func shortenDialError(err error) error {
 	if dial, ok := err.(*swarm.DialError); ok && len(dial.DialErrors) > 0 {
-		return unreached{dial}
+		return shortDialError{dial}
 	}
 	return err
 }
 
 // Unwrap returns the whole error.
-func (u unreached) Unwrap() error { return u.DialError }
+func (u shortDialError) Unwrap() error { return u.DialError }
 
 // Error names each cause once, with some of its addresses.
-func (u unreached) Error() string {
+func (u shortDialError) Error() string {
 	var causes []string
 	at := make(map[string][]string)
 	for _, e := range u.DialErrors {
-		cause := causeOf(e.Cause)
+		cause := describeDialFailure(e.Cause)
 		if at[cause] == nil {
 			causes = append(causes, cause)
 		}
-		at[cause] = append(at[cause], placeOf(e.Address))
+		at[cause] = append(at[cause], formatAddr(e.Address))
 	}
 	var parts []string
-	for _, cause := range causes[:min(len(causes), causesNamed)] {
+	for _, cause := range causes[:min(len(causes), maxCausesShown)] {
 		places := at[cause]
-		where := strings.Join(places[:min(len(places), addrsNamed)], ", ")
-		if more := len(places) - addrsNamed; more > 0 {
+		where := strings.Join(places[:min(len(places), maxAddrsShown)], ", ")
+		if more := len(places) - maxAddrsShown; more > 0 {
 			where += fmt.Sprintf(" and %d more", more)
 		}
 		parts = append(parts, cause+" at "+where)
 	}
-	if more := len(causes) - causesNamed; more > 0 {
+	if more := len(causes) - maxCausesShown; more > 0 {
 		parts = append(parts, fmt.Sprintf("%d other causes", more))
 	}
 	return strings.Join(parts, "; ")
 }
 
-// causeOf returns why one address was not reached, without the address.
-func causeOf(err error) string {
+// describeDialFailure returns why one address was not reached, without the address.
+func describeDialFailure(err error) string {
 	var timeout net.Error
 	var errno syscall.Errno
 	var idle *quic.IdleTimeoutError
@@ -82,9 +82,9 @@ func causeOf(err error) string {
 	return text
 }
 
-// placeOf formats an address as HOST:PORT.
-func placeOf(a ma.Multiaddr) string {
-	if at, err := manet.ToNetAddr(firstTwo(a)); err == nil {
+// formatAddr formats an address as HOST:PORT.
+func formatAddr(a ma.Multiaddr) string {
+	if at, err := manet.ToNetAddr(ipAndPort(a)); err == nil {
 		return at.Network() + " " + at.String()
 	}
 	return a.String()
@@ -100,7 +100,7 @@ func dialError(id peer.ID, err error) error {
 				return fmt.Errorf("cannot connect to %s at %s: %w", id, e.Address, e.Cause)
 			}
 			if errors.Is(dial.Cause, swarm.ErrNoGoodAddresses) && errors.Is(e.Cause, swarm.ErrGaterDisallowedConnection) {
-				return fmt.Errorf("cannot connect to %s at %s: %w", id, e.Address, errTaken)
+				return fmt.Errorf("cannot connect to %s at %s: %w", id, e.Address, errStaleAddr)
 			}
 		}
 	}

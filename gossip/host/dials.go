@@ -18,16 +18,16 @@ import (
 // A handshake costs each side as much CPU time as dozens of packets, and one that times out is wasted. This file keeps
 // a slow node from starting more handshakes than it can finish. Each duration grows by the node's patience (package lag).
 const (
-	// maxDials bounds the dials in flight. A dial counts for dialSlotTime at most, because one to a machine that is switched
+	// maxDials bounds the dials in flight. A dial counts for dialSlotTTL at most, because one to a machine that is switched
 	// off costs nothing and must not hold up the others.
-	maxDials     = 4
-	dialSlotTime = 100 * time.Millisecond
+	maxDials    = 4
+	dialSlotTTL = 100 * time.Millisecond
 
-	// A dial that fails after silentDial or longer has timed out. The next one to that peer waits for firstDialPause,
-	// and the pause doubles with each further timeout up to maxDialPause.
-	silentDial     = time.Second
-	firstDialPause = 250 * time.Millisecond
-	maxDialPause   = 2 * time.Second
+	// A dial that fails after dialTimeoutThreshold or longer has timed out. The next one to that peer waits for minDialBackoff,
+	// and the pause doubles with each further timeout up to maxDialBackoff.
+	dialTimeoutThreshold = time.Second
+	minDialBackoff       = 250 * time.Millisecond
+	maxDialBackoff       = 2 * time.Second
 
 	// QUIC gets a head start on TCP, because with libp2p's 30 ms a busy machine does both handshakes. The head start is
 	// longer if datagrams are known to reach the peer.
@@ -40,17 +40,17 @@ type dialLimiter struct {
 	lag   *lag.Meter
 	slots chan struct{} // has an element for each dial that counts as in flight
 
-	mu     sync.Mutex
-	pauses map[peer.ID]dialPause // of peers whose last dial timed out; at most maxPeers
+	mu       sync.Mutex
+	backoffs map[peer.ID]dialBackoff // of peers whose last dial timed out; at most maxPeers
 }
 
-type dialPause struct {
+type dialBackoff struct {
 	length time.Duration
 	until  time.Time
 }
 
 func newDialLimiter(m *lag.Meter) *dialLimiter {
-	return &dialLimiter{lag: m, slots: make(chan struct{}, maxDials), pauses: make(map[peer.ID]dialPause)}
+	return &dialLimiter{lag: m, slots: make(chan struct{}, maxDials), backoffs: make(map[peer.ID]dialBackoff)}
 }
 
 // acquire waits until fewer than maxDials are in flight. The caller calls release when its dial has ended.
@@ -61,17 +61,17 @@ func (d *dialLimiter) acquire(ctx context.Context) (release func(), err error) {
 		return nil, ctx.Err()
 	}
 	free := sync.OnceFunc(func() { <-d.slots })
-	timer := time.AfterFunc(dialSlotTime+d.lag.Patience(time.Now()), free)
+	timer := time.AfterFunc(dialSlotTTL+d.lag.Patience(time.Now()), free)
 	return func() {
 		timer.Stop()
 		free()
 	}, nil
 }
 
-// backOff waits for the end of the pause after the last dial to a peer.
-func (d *dialLimiter) backOff(ctx context.Context, id peer.ID) error {
+// waitForBackoff waits for the end of the pause after the last dial to a peer.
+func (d *dialLimiter) waitForBackoff(ctx context.Context, id peer.ID) error {
 	d.mu.Lock()
-	wait := time.Until(d.pauses[id].until)
+	wait := time.Until(d.backoffs[id].until)
 	d.mu.Unlock()
 	if wait <= 0 {
 		return nil
@@ -84,27 +84,27 @@ func (d *dialLimiter) backOff(ctx context.Context, id peer.ID) error {
 	}
 }
 
-// failed records a dial that began at the given time and has just failed.
-func (d *dialLimiter) failed(id peer.ID, begun time.Time) {
+// recordFailure records a dial that began at the given time and has just failed.
+func (d *dialLimiter) recordFailure(id peer.ID, begun time.Time) {
 	now := time.Now()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	last := d.pauses[id]
-	if now.Sub(begun) < silentDial || begun.Before(last.until) { // callers that dial at the same time share one failure
+	last := d.backoffs[id]
+	if now.Sub(begun) < dialTimeoutThreshold || begun.Before(last.until) { // callers that dial at the same time share one failure
 		return
 	}
-	if len(d.pauses) >= maxPeers {
-		clear(d.pauses)
+	if len(d.backoffs) >= maxPeers {
+		clear(d.backoffs)
 	}
-	length := min(max(2*last.length, firstDialPause), maxDialPause)
-	d.pauses[id] = dialPause{length, now.Add(length + min(d.lag.Patience(now), maxDialPause))}
+	length := min(max(2*last.length, minDialBackoff), maxDialBackoff)
+	d.backoffs[id] = dialBackoff{length, now.Add(length + min(d.lag.Patience(now), maxDialBackoff))}
 }
 
-// reset ends the pause of a peer that has given a sign of life, or has been forgotten.
-func (d *dialLimiter) reset(id peer.ID) {
+// resetBackoff ends the pause of a peer that has given a sign of life, or has been forgotten.
+func (d *dialLimiter) resetBackoff(id peer.ID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	delete(d.pauses, id)
+	delete(d.backoffs, id)
 }
 
 // rankAddrs returns the delay after which libp2p dials each address of a peer. libp2p does not wait once all earlier
@@ -127,7 +127,7 @@ func (h *Host) rankAddrs(addrs []ma.Multiaddr) []network.AddrDelay {
 }
 
 // quicHeadStart returns how long TCP waits for QUIC when the peer with these addresses is dialled.
-func (p *packets) quicHeadStart(addrs []ma.Multiaddr) time.Duration {
+func (p *packetMux) quicHeadStart(addrs []ma.Multiaddr) time.Duration {
 	var udp []netip.AddrPort
 	for _, a := range addrs {
 		if at, ok := udpAddr(a); ok {
@@ -139,7 +139,7 @@ func (p *packets) quicHeadStart(addrs []ma.Multiaddr) time.Duration {
 	for _, entry := range p.peers {
 		switch path := &entry.path; {
 		case len(path.addrs) == 0 || !slices.Contains(udp, path.addrs[0]):
-		case path.state == pathStream || entry.width.narrow:
+		case path.state == pathStream || entry.mtu.isSmall:
 			return 0
 		case path.state == pathDirect: // proven, or assumed because UDP works with other peers
 			return quicHeadStartIfUDP
@@ -148,7 +148,7 @@ func (p *packets) quicHeadStart(addrs []ma.Multiaddr) time.Duration {
 	return quicHeadStart
 }
 
-// patient returns a timeout, extended by this node's patience.
-func (h *Host) patient(timeout time.Duration) time.Duration {
+// extendForLag returns a timeout, extended by this node's patience.
+func (h *Host) extendForLag(timeout time.Duration) time.Duration {
 	return timeout + h.lag.Patience(time.Now())
 }

@@ -27,11 +27,11 @@ func TestDialsInFlightAreLimited(t *testing.T) {
 			defer time.Sleep(time.Minute)
 			return time.Since(begun)
 		}
-		if waited := fill(); waited != dialSlotTime {
-			t.Errorf("a healthy node waited %v, want %v", waited, dialSlotTime)
+		if waited := fill(); waited != dialSlotTTL {
+			t.Errorf("a healthy node waited %v, want %v", waited, dialSlotTTL)
 		}
 		meter.TimerFired(time.Now(), time.Now().Add(-time.Second))
-		if waited := fill(); waited != dialSlotTime+4*time.Second {
+		if waited := fill(); waited != dialSlotTTL+4*time.Second {
 			t.Errorf("a node that lags by a second waited %v, want four seconds more", waited)
 		}
 	})
@@ -43,20 +43,20 @@ func TestDialsThatTimeOutBackOff(t *testing.T) {
 		pauseAfter := func(took time.Duration) time.Duration {
 			begun := time.Now()
 			time.Sleep(took)
-			d.failed("a", begun)
-			d.failed("a", begun) // another caller that waited for the same dial
+			d.recordFailure("a", begun)
+			d.recordFailure("a", begun) // another caller that waited for the same dial
 			begun = time.Now()
-			if err := d.backOff(t.Context(), "a"); err != nil {
+			if err := d.waitForBackoff(t.Context(), "a"); err != nil {
 				t.Fatal(err)
 			}
 			return time.Since(begun)
 		}
 		pauses := []time.Duration{pauseAfter(time.Millisecond)} // refused
 		for range 5 {
-			pauses = append(pauses, pauseAfter(silentDial))
+			pauses = append(pauses, pauseAfter(dialTimeoutThreshold))
 		}
-		d.reset("a")
-		pauses = append(pauses, pauseAfter(silentDial))
+		d.resetBackoff("a")
+		pauses = append(pauses, pauseAfter(dialTimeoutThreshold))
 		if got, want := fmt.Sprint(pauses), "[0s 250ms 500ms 1s 2s 2s 250ms]"; got != want {
 			t.Errorf("the pauses were %s, want %s", got, want)
 		}
@@ -86,22 +86,22 @@ type connWithStreams struct {
 func (c *connWithStreams) Stat() network.ConnStats { return network.ConnStats{NumStreams: c.streams} }
 
 func TestSurplusConnectionsAreClosedSoon(t *testing.T) {
-	idle, start := newIdleConns(), time.Unix(1000, 0)
+	idle, start := newConnTracker(), time.Unix(1000, 0)
 	var conns []*connWithStreams
-	for i := range spareBelow + 3 {
+	for i := range targetConns + 3 {
 		conns = append(conns, new(connWithStreams))
-		idle.opened(conns[i], start.Add(time.Duration(i)))
+		idle.add(conns[i], start.Add(time.Duration(i)))
 	}
 	conns[0].streams = 1
-	idle.used(conns[1], start.Add(time.Second))
-	if got := idle.expired(start.Add(surplusIdleAfter/2), 0); len(got) != 0 {
+	idle.markUsed(conns[1], start.Add(time.Second))
+	if got := idle.expired(start.Add(surplusIdleTimeout/2), 0); len(got) != 0 {
 		t.Errorf("%d connections are closed before they had time to be used", len(got))
 	}
-	got := idle.expired(start.Add(2*surplusIdleAfter), 0)
+	got := idle.expired(start.Add(2*surplusIdleTimeout), 0)
 	if len(got) != 3 || got[0] != conns[2] || got[2] != conns[4] {
 		t.Errorf("%d connections are closed, want the three that have been unused longest", len(got))
 	}
-	if got := idle.expired(start.Add(2*idleAfter), 0); len(got) != len(conns)-1 {
+	if got := idle.expired(start.Add(2*connIdleTimeout), 0); len(got) != len(conns)-1 {
 		t.Errorf("in the end %d of %d connections are closed, want all but the one with a stream", len(got), len(conns))
 	}
 }

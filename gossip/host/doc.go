@@ -26,7 +26,7 @@
 // distinguish them from QUIC. A token bucket for each source drops floods before any other
 // processing (door.go). Datagrams are neither authenticated nor encrypted here, so their
 // senders seal them. Where UDP does not get
-// through, packets take a stream; packetpath.go decides that for each peer. Long packets always do: see maxDatagram.
+// through, packets take a stream; packetpath.go decides that for each peer. Long packets always do: see maxDatagramLen.
 //
 // # Connections
 //

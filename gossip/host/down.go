@@ -16,48 +16,48 @@ import (
 // in the machine's name cannot be told from the machine.)
 
 const (
-	// downPatience bounds the question.
-	downPatience = time.Second
-	// placeLife is how long the address of a peer is remembered after its last connection, or after the last question. A machine that
+	// downCheckTimeout bounds the question.
+	downCheckTimeout = time.Second
+	// departedAddrTTL is how long the address of a peer is remembered after its last connection, or after the last question. A machine that
 	// has been away for longer may have another address, and a stranger its own.
-	placeLife = 10 * time.Second
+	departedAddrTTL = 10 * time.Second
 )
 
-// departed remembers where peers were that have just gone. Safe for concurrent use.
-type departed struct {
-	mu sync.Mutex
-	at map[peer.ID]place
+// departedPeers remembers where peers were that have just gone. Safe for concurrent use.
+type departedPeers struct {
+	mu     sync.Mutex
+	byPeer map[peer.ID]departedAddr
 }
 
-type place struct {
-	addr  netip.Addr
-	until time.Time
+type departedAddr struct {
+	addr      netip.Addr
+	expiresAt time.Time
 }
 
-func (p *departed) left(id peer.ID, addr netip.Addr, now time.Time) {
+func (p *departedPeers) record(id peer.ID, addr netip.Addr, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.at == nil {
-		p.at = make(map[peer.ID]place)
+	if p.byPeer == nil {
+		p.byPeer = make(map[peer.ID]departedAddr)
 	}
-	for other, was := range p.at {
-		if now.After(was.until) {
-			delete(p.at, other)
+	for other, was := range p.byPeer {
+		if now.After(was.expiresAt) {
+			delete(p.byPeer, other)
 		}
 	}
-	p.at[id] = place{addr, now.Add(placeLife)}
+	p.byPeer[id] = departedAddr{addr, now.Add(departedAddrTTL)}
 }
 
-func (p *departed) of(id peer.ID, now time.Time) (addr netip.Addr, ok bool) {
+func (p *departedPeers) lastAddr(id peer.ID, now time.Time) (addr netip.Addr, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	was := p.at[id]
-	return was.addr, now.Before(was.until)
+	was := p.byPeer[id]
+	return was.addr, now.Before(was.expiresAt)
 }
 
-// placeAt returns the address of a connection's other end. Its port says nothing: a peer that has dialled over TCP has another one than it listens at.
-func placeAt(c network.Conn) (netip.Addr, bool) {
-	a, err := manet.ToNetAddr(firstTwo(c.RemoteMultiaddr()))
+// remoteIP returns the address of a connection's other end. Its port says nothing: a peer that has dialled over TCP has another one than it listens at.
+func remoteIP(c network.Conn) (netip.Addr, bool) {
+	a, err := manet.ToNetAddr(ipAndPort(c.RemoteMultiaddr()))
 	if err != nil {
 		return netip.Addr{}, false
 	}
@@ -65,9 +65,9 @@ func placeAt(c network.Conn) (netip.Addr, bool) {
 	return at.Addr().Unmap(), err == nil
 }
 
-// tcpAt returns where a peer has said that it listens on TCP, as far as it is at this address: also where it did before its last start.
-func (h *Host) tcpAt(id peer.ID, at netip.Addr) (all []string) {
-	for _, a := range h.peers.Addrs(id) {
+// tcpListenAddrsAt returns where a peer has said that it listens on TCP, as far as it is at this address: also where it did before its last start.
+func (h *Host) tcpListenAddrsAt(id peer.ID, at netip.Addr) (all []string) {
+	for _, a := range h.peerstore.Addrs(id) {
 		there, err := manet.ToNetAddr(a)
 		if err != nil || there.Network() != "tcp" {
 			continue
@@ -84,25 +84,25 @@ func (h *Host) tcpAt(id peer.ID, at netip.Addr) (all []string) {
 // address translation a router would answer). It takes a second at most.
 func (h *Host) Down(ctx context.Context, id peer.ID) bool {
 	now := time.Now()
-	at, ok := h.departed.of(id, now)
-	for _, c := range h.with(id) { // perhaps dead, without a sign so far
-		if at, ok = placeAt(c); ok {
+	at, ok := h.departed.lastAddr(id, now)
+	for _, c := range h.usableConns(id) { // perhaps dead, without a sign so far
+		if at, ok = remoteIP(c); ok {
 			break
 		}
 	}
 	if !ok {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, downPatience)
+	ctx, cancel := context.WithTimeout(ctx, downCheckTimeout)
 	defer cancel()
-	doors := h.tcpAt(id, at)
+	doors := h.tcpListenAddrsAt(id, at)
 	for _, door := range doors {
-		if !refuses(ctx, door) {
+		if !isPortClosed(ctx, door) {
 			return false
 		}
 	}
 	if len(doors) > 0 {
-		h.departed.left(id, at, now)
+		h.departed.record(id, at, now)
 	}
 	return len(doors) > 0
 }

@@ -40,7 +40,7 @@ func TestAProcessThatHasEndedIsToldFromOneThatIsSilent(t *testing.T) {
 			if again := a.Down(t.Context(), b.ID()); !known || !again {
 				t.Errorf("a peer that has ended is not known to have: %v, %v", known, again)
 			}
-			a.peers.ClearAddrs(b.ID())
+			a.peerstore.ClearAddrs(b.ID())
 			if a.Down(t.Context(), b.ID()) {
 				t.Error("an address that the peer has not named counts: a router may answer there")
 			}

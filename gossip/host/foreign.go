@@ -32,18 +32,18 @@ import (
 // Packets go over streams, one for each peer with packets, as where UDP is blocked. All methods may be
 // called concurrently.
 type Foreign struct {
-	host     libp2phost.Host
-	admit    *admitter
-	packets  *packets
-	streams  *packetStreams
-	readers  *packetReaders
-	served   servedStreams
-	watch    *network.NotifyBundle
-	closing  sync.Once
-	handlers sync.Mutex
-	names    []protocol.ID // with a handler; guarded by handlers
+	host        libp2phost.Host
+	admitter    *streamAdmitter
+	packets     *packetMux
+	streams     *packetStreams
+	readers     *packetReaders
+	served      servedStreams
+	notifiee    *network.NotifyBundle
+	closeOnce   sync.Once
+	protocolsMu sync.Mutex
+	protocols   []protocol.ID // with a handler; guarded by handlers
 
-	kept struct {
+	protected struct {
 		sync.Mutex
 		members map[peer.ID]struct{} // with connections that the host keeps; nil once closed
 	}
@@ -61,7 +61,7 @@ func ForeignIdentity(h libp2phost.Host) (identity.Identity, error) {
 	}
 	raw, err := key.Raw()
 	if err != nil || len(raw) < 32 {
-		return identity.Identity{}, fmt.Errorf("the libp2p host's key cannot be used: %w", cmpErr(err))
+		return identity.Identity{}, fmt.Errorf("the libp2p host's key cannot be used: %w", keyError(err))
 	}
 	id := identity.FromSeed([32]byte(raw[:32]))
 	if id.ID() != h.ID() {
@@ -70,7 +70,7 @@ func ForeignIdentity(h libp2phost.Host) (identity.Identity, error) {
 	return id, nil
 }
 
-func cmpErr(err error) error {
+func keyError(err error) error {
 	if err == nil {
 		return errors.New("the private key is shorter than 32 bytes")
 	}
@@ -86,77 +86,77 @@ func NewForeign(h libp2phost.Host, id identity.Identity, secret identity.Secret,
 		return nil, errors.New("the libp2p host already runs a filch node, and can run only one")
 	}
 	f := &Foreign{host: h}
-	f.admit = newAdmitter(h, id, secret, newRefusals(log, time.Now))
+	f.admitter = newStreamAdmitter(h, id, secret, newRefusalLog(log, time.Now))
 	unusedKey := make([]byte, 32) // datagrams, and so probes, are not for this host
 	rand.Read(unusedKey)          // never fails
-	f.packets = newPackets(id.ID(), unusedKey, true, nil)
-	f.readers = &packetReaders{packets: f.packets, open: make(map[peer.ID]int), buckets: make(map[peer.ID]*bucket)}
+	f.packets = newPacketMux(id.ID(), unusedKey, true, nil)
+	f.readers = &packetReaders{packets: f.packets, streamCounts: make(map[peer.ID]int), buckets: make(map[peer.ID]*tokenBucket)}
 	f.streams = newPacketStreams(func(ctx context.Context, to peer.ID) (network.Stream, error) {
 		return f.OpenStream(ctx, to, packetProtocol)
 	}, f.Knows, &f.packets.counts)
 	f.served.open = make(map[network.Stream]struct{})
-	f.kept.members = make(map[peer.ID]struct{})
-	f.watch = &network.NotifyBundle{DisconnectedF: func(n network.Network, c network.Conn) {
+	f.protected.members = make(map[peer.ID]struct{})
+	f.notifiee = &network.NotifyBundle{DisconnectedF: func(n network.Network, c network.Conn) {
 		if n.Connectedness(c.RemotePeer()) != network.Connected {
-			f.admit.forget(c.RemotePeer())
+			f.admitter.forget(c.RemotePeer())
 		}
 	}}
-	h.Network().Notify(f.watch)
-	h.SetStreamHandler(admitProtocol, f.admit.serve)
+	h.Network().Notify(f.notifiee)
+	h.SetStreamHandler(admitProtocol, f.admitter.serve)
 	f.Handle(packetProtocol, f.readers.serve)
 	return f, nil
 }
 
 // Close ends everything that runs on the host, and waits for it. The host stays as it is.
 func (f *Foreign) Close() error {
-	f.closing.Do(func() {
-		f.handlers.Lock()
-		for _, p := range f.names {
+	f.closeOnce.Do(func() {
+		f.protocolsMu.Lock()
+		for _, p := range f.protocols {
 			f.host.RemoveStreamHandler(p)
 		}
-		f.names = nil
-		f.handlers.Unlock()
+		f.protocols = nil
+		f.protocolsMu.Unlock()
 		f.host.RemoveStreamHandler(admitProtocol)
-		f.host.Network().StopNotify(f.watch)
-		f.admit.close()
-		f.served.reset()
+		f.host.Network().StopNotify(f.notifiee)
+		f.admitter.close()
+		f.served.resetAll()
 		f.streams.close()
 		f.served.wait()
-		f.releaseAll()
+		f.unprotectAll()
 	})
 	return nil
 }
 
-// keep is the tag under which the host's connection manager keeps connections with members: a connection that it closes to stay below its
+// protectTag is the tag under which the host's connection manager keeps connections with members: a connection that it closes to stay below its
 // limits would look like a failure.
-const keep = "filch"
+const protectTag = "filch"
 
 // Present makes the host keep its connections with a member.
 func (f *Foreign) Present(id peer.ID) {
-	f.kept.Lock()
-	defer f.kept.Unlock()
-	if f.kept.members != nil { // not closed
-		f.kept.members[id] = struct{}{}
-		f.host.ConnManager().Protect(id, keep)
+	f.protected.Lock()
+	defer f.protected.Unlock()
+	if f.protected.members != nil { // not closed
+		f.protected.members[id] = struct{}{}
+		f.host.ConnManager().Protect(id, protectTag)
 	}
 }
 
 // Gone makes the host treat its connections with a former member like any other.
 func (f *Foreign) Gone(id peer.ID) {
-	f.kept.Lock()
-	defer f.kept.Unlock()
-	delete(f.kept.members, id)
-	f.host.ConnManager().Unprotect(id, keep)
+	f.protected.Lock()
+	defer f.protected.Unlock()
+	delete(f.protected.members, id)
+	f.host.ConnManager().Unprotect(id, protectTag)
 }
 
-// releaseAll reverts all calls of Present, for good.
-func (f *Foreign) releaseAll() {
-	f.kept.Lock()
-	defer f.kept.Unlock()
-	for id := range f.kept.members {
-		f.host.ConnManager().Unprotect(id, keep)
+// unprotectAll reverts all calls of Present, for good.
+func (f *Foreign) unprotectAll() {
+	f.protected.Lock()
+	defer f.protected.Unlock()
+	for id := range f.protected.members {
+		f.host.ConnManager().Unprotect(id, protectTag)
 	}
-	f.kept.members = nil
+	f.protected.members = nil
 }
 
 // ID returns the host's peer ID.
@@ -170,8 +170,8 @@ func (f *Foreign) Connect(ctx context.Context, to peer.AddrInfo) error {
 	if err := f.host.Connect(ctx, to); err != nil {
 		return err
 	}
-	f.admit.forget(to.ID) // a new attempt is wanted
-	return f.admit.greet(ctx, to.ID)
+	f.admitter.forget(to.ID) // a new attempt is wanted
+	return f.admitter.ensureAdmitted(ctx, to.ID)
 }
 
 // Learn adds addresses of a peer.
@@ -181,7 +181,7 @@ func (f *Foreign) Learn(id peer.ID, addrs []ma.Multiaddr) {
 
 // Forget drops a peer's addresses, unless it is connected.
 func (f *Foreign) Forget(id peer.ID) {
-	f.streams.note(id, nil)
+	f.streams.recordResult(id, nil)
 	if f.host.Network().Connectedness(id) != network.Connected {
 		f.host.Peerstore().ClearAddrs(id)
 	}
@@ -194,7 +194,7 @@ func (f *Foreign) Knows(id peer.ID) bool {
 
 // Unreached reports whether the last attempts to connect to a peer have failed.
 func (f *Foreign) Unreached(id peer.ID) bool {
-	return f.host.Network().Connectedness(id) != network.Connected && f.streams.unreached(id)
+	return f.host.Network().Connectedness(id) != network.Connected && f.streams.lastAttemptFailed(id)
 }
 
 // SendPacket queues a packet for a peer's stream. It does not block.
@@ -207,11 +207,11 @@ func (f *Foreign) SendPacket(to peer.ID, kind byte, b []byte) error {
 }
 
 // HandlePackets registers g for packets of a kind; nil removes it.
-func (f *Foreign) HandlePackets(kind byte, g func(Source, []byte)) { f.packets.handle(kind, g) }
+func (f *Foreign) HandlePackets(kind byte, g func(Source, []byte)) { f.packets.setHandler(kind, g) }
 
 // OpenStream opens a stream to a member, after a connection and the admission if needed.
 func (f *Foreign) OpenStream(ctx context.Context, to peer.ID, p protocol.ID) (network.Stream, error) {
-	if err := f.admit.greet(ctx, to); err != nil {
+	if err := f.admitter.ensureAdmitted(ctx, to); err != nil {
 		return nil, err
 	}
 	return f.host.NewStream(ctx, to, p)
@@ -219,25 +219,25 @@ func (f *Foreign) OpenStream(ctx context.Context, to peer.ID, p protocol.ID) (ne
 
 // Handle registers g for the streams that members open for p, each on a goroutine of its own; nil removes it.
 func (f *Foreign) Handle(p protocol.ID, g func(network.Stream)) {
-	f.handlers.Lock()
-	defer f.handlers.Unlock()
-	f.names = slices.DeleteFunc(f.names, func(q protocol.ID) bool { return q == p })
+	f.protocolsMu.Lock()
+	defer f.protocolsMu.Unlock()
+	f.protocols = slices.DeleteFunc(f.protocols, func(q protocol.ID) bool { return q == p })
 	if g == nil {
 		f.host.RemoveStreamHandler(p)
 		return
 	}
-	f.names = append(f.names, p)
+	f.protocols = append(f.protocols, p)
 	f.host.SetStreamHandler(p, func(s network.Stream) {
-		if !f.admit.knows(s.Conn().RemotePeer()) {
+		if !f.admitter.isAdmitted(s.Conn().RemotePeer()) {
 			s.Reset()
-			f.admit.refusals.refuse(NoCertificate, nil, ErrNoCertificate)
+			f.admitter.refusals.recordRefusal(NoCertificate, nil, ErrNoCertificate)
 			return
 		}
-		if !f.served.begin(s) {
+		if !f.served.add(s) {
 			s.Reset()
 			return
 		}
-		defer f.served.end(s)
+		defer f.served.remove(s)
 		g(s)
 	})
 }
@@ -247,7 +247,7 @@ func (f *Foreign) RTT(id peer.ID) time.Duration { return f.host.Peerstore().Late
 
 // Stats returns counts. Only connections of members are included.
 func (f *Foreign) Stats() Stats {
-	s := Stats{Admitted: f.admit.admitted.Load(), Connections: f.admit.count(), Refused: f.admit.refusals.snapshot()}
+	s := Stats{Admitted: f.admitter.admittedCount.Load(), Connections: f.admitter.count(), Refused: f.admitter.refusals.snapshot()}
 	c := &f.packets.counts
 	s.SentOnStreams, s.GotOnStreams = c.sentStream.Load(), c.gotStream.Load()
 	s.SentBytes, s.GotBytes = c.sentBytes.Load(), c.gotBytes.Load()
@@ -256,38 +256,38 @@ func (f *Foreign) Stats() Stats {
 
 // servedStreams are the streams with running handlers.
 type servedStreams struct {
-	mu    sync.Mutex
-	open  map[network.Stream]struct{}
-	over  bool
-	going sync.WaitGroup
+	mu       sync.Mutex
+	open     map[network.Stream]struct{}
+	isClosed bool
+	handlers sync.WaitGroup
 }
 
-func (v *servedStreams) begin(s network.Stream) bool {
+func (v *servedStreams) add(s network.Stream) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.over {
+	if v.isClosed {
 		return false
 	}
 	v.open[s] = struct{}{}
-	v.going.Add(1)
+	v.handlers.Add(1)
 	return true
 }
 
-func (v *servedStreams) end(s network.Stream) {
+func (v *servedStreams) remove(s network.Stream) {
 	v.mu.Lock()
 	delete(v.open, s)
 	v.mu.Unlock()
-	v.going.Done()
+	v.handlers.Done()
 }
 
-// reset ends the streams, so that their handlers end.
-func (v *servedStreams) reset() {
+// resetAll ends the streams, so that their handlers end.
+func (v *servedStreams) resetAll() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.over = true
+	v.isClosed = true
 	for s := range v.open {
 		s.Reset()
 	}
 }
 
-func (v *servedStreams) wait() { v.going.Wait() }
+func (v *servedStreams) wait() { v.handlers.Wait() }

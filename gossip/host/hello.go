@@ -26,28 +26,28 @@ import (
 const helloProtocol protocol.ID = "/filch/hello/1"
 
 const (
-	helloTime = 5 * time.Second
-	maxHello  = 4 << 10 // bytes
+	helloTimeout = 5 * time.Second
+	maxHelloLen  = 4 << 10 // bytes
 )
 
 // A hello is the message of both sides.
 type hello struct {
-	seen  ma.Multiaddr   // the address at which the sender sees the receiver
-	addrs []ma.Multiaddr // the addresses that the sender listens at, at most maxAddrs
+	observedAddr ma.Multiaddr   // the address at which the sender sees the receiver
+	listenAddrs  []ma.Multiaddr // the addresses that the sender listens at, at most maxAddrsPerPeer
 }
 
-var errHello = errors.New("malformed hello")
+var errMalformedHello = errors.New("malformed hello")
 
 // marshal writes fields of one length byte each: seen, number of addresses, addresses.
 // Readers skip fields that a later version adds behind them.
 func (h hello) marshal() []byte {
-	addrs := make([][]byte, 0, maxAddrs)
-	for _, a := range h.addrs {
-		if b := a.Bytes(); len(addrs) < maxAddrs && len(b) < 256 {
+	addrs := make([][]byte, 0, maxAddrsPerPeer)
+	for _, a := range h.listenAddrs {
+		if b := a.Bytes(); len(addrs) < maxAddrsPerPeer && len(b) < 256 {
 			addrs = append(addrs, b)
 		}
 	}
-	b := appendField(nil, h.seen.Bytes())
+	b := appendField(nil, h.observedAddr.Bytes())
 	b = append(b, byte(len(addrs)))
 	for _, a := range addrs {
 		b = appendField(b, a)
@@ -73,49 +73,49 @@ func parseHello(b []byte) (hello, error) {
 	if len(seen) > 0 {
 		a, err := ma.NewMultiaddrBytes(seen)
 		if err != nil {
-			return hello{}, errHello
+			return hello{}, errMalformedHello
 		}
-		h.seen = a
+		h.observedAddr = a
 	}
-	if len(b) == 0 || b[0] > maxAddrs {
-		return hello{}, errHello
+	if len(b) == 0 || b[0] > maxAddrsPerPeer {
+		return hello{}, errMalformedHello
 	}
 	n := int(b[0])
 	b = b[1:]
 	for range n {
 		a, err := ma.NewMultiaddrBytes(field())
 		if err != nil {
-			return hello{}, errHello
+			return hello{}, errMalformedHello
 		}
-		h.addrs = append(h.addrs, a)
+		h.listenAddrs = append(h.listenAddrs, a)
 	}
 	return h, nil
 }
 
-// greet sends a hello on a connection that this node dialled and waits for the answer.
-func (h *Host) greet(ctx context.Context, c network.Conn) error {
-	ctx, cancel := context.WithTimeout(ctx, h.patient(helloTime))
+// sendHello sends a hello on a connection that this node dialled and waits for the answer.
+func (h *Host) sendHello(ctx context.Context, c network.Conn) error {
+	ctx, cancel := context.WithTimeout(ctx, h.extendForLag(helloTimeout))
 	defer cancel()
 	id := c.RemotePeer()
 	s, err := c.NewStream(ctx)
 	if err != nil {
-		return h.whyClosed(c, err)
+		return h.explainClose(c, err)
 	}
 	stop := context.AfterFunc(ctx, func() { s.Reset() })
 	defer stop()
-	lazy := lazily(s, helloProtocol)
+	lazy := newLazyStream(s, helloProtocol)
 	begun := time.Now()
-	if _, err := lazy.Write(h.hello(c)); err == nil {
+	if _, err := lazy.Write(h.marshalHello(c)); err == nil {
 		// Writes are lazy: a failure appears at the read, with the peer's reason.
 		_ = lazy.CloseWrite()
 	}
-	b, err := io.ReadAll(io.LimitReader(lazy, maxHello))
+	b, err := io.ReadAll(io.LimitReader(lazy, maxHelloLen))
 	if err != nil {
 		s.Reset()
 		if ctx.Err() != nil {
 			return fmt.Errorf("%s does not answer: %w", id, ctx.Err())
 		}
-		return h.whyClosed(c, err)
+		return h.explainClose(c, err)
 	}
 	lazy.Close()
 	took := time.Since(begun)
@@ -123,15 +123,15 @@ func (h *Host) greet(ctx context.Context, c network.Conn) error {
 	if err != nil {
 		return err
 	}
-	h.greeted(c, said, took)
+	h.applyHello(c, said, took)
 	return nil
 }
 
-// whyClosed returns whether the peer closed the connection because it refused
+// explainClose returns whether the peer closed the connection because it refused
 // this node's certificate.
-func (h *Host) whyClosed(c network.Conn, err error) error {
+func (h *Host) explainClose(c network.Conn, err error) error {
 	id := c.RemotePeer()
-	if refused := alertOf(id, err); refused != err {
+	if refused := wrapTLSAlert(id, err); refused != err {
 		return refused
 	}
 	var sc *secureConn
@@ -141,10 +141,10 @@ func (h *Host) whyClosed(c network.Conn, err error) error {
 	return fmt.Errorf("%s closed the connection: %w", id, err)
 }
 
-// answer answers a hello of a peer that dialled this node.
-func (h *Host) answer(s network.Stream) {
-	s.SetDeadline(time.Now().Add(h.patient(helloTime)))
-	b, err := io.ReadAll(io.LimitReader(s, maxHello))
+// serveHello answers a hello of a peer that dialled this node.
+func (h *Host) serveHello(s network.Stream) {
+	s.SetDeadline(time.Now().Add(h.extendForLag(helloTimeout)))
+	b, err := io.ReadAll(io.LimitReader(s, maxHelloLen))
 	if err != nil {
 		s.Reset()
 		return
@@ -154,36 +154,36 @@ func (h *Host) answer(s network.Stream) {
 		s.Reset()
 		return
 	}
-	h.greeted(s.Conn(), said, 0) // the peer uses the connection from the answer on
-	h.arrivals.tell(s.Conn().RemotePeer())
-	if _, err := s.Write(h.hello(s.Conn())); err != nil {
+	h.applyHello(s.Conn(), said, 0) // the peer uses the connection from the answer on
+	h.connWaiters.notify(s.Conn().RemotePeer())
+	if _, err := s.Write(h.marshalHello(s.Conn())); err != nil {
 		s.Reset()
 		return
 	}
 	s.Close()
 }
 
-func (h *Host) hello(c network.Conn) []byte {
-	return hello{seen: c.RemoteMultiaddr(), addrs: h.Addrs()}.marshal()
+func (h *Host) marshalHello(c network.Conn) []byte {
+	return hello{observedAddr: c.RemoteMultiaddr(), listenAddrs: h.Addrs()}.marshal()
 }
 
-// greeted processes the peer's hello. Its addresses are a member's claim about
+// applyHello processes the peer's hello. Its addresses are a member's claim about
 // itself; the node there has to prove that peer's key anyway.
-func (h *Host) greeted(c network.Conn, said hello, took time.Duration) {
+func (h *Host) applyHello(c network.Conn, said hello, took time.Duration) {
 	id := c.RemotePeer()
-	h.idle.greet(c, took)
-	h.dials.reset(id)
-	h.learn(id, said.addrs, c)
-	if len(said.addrs) > 0 && quicAddress.Matches(c.RemoteMultiaddr()) {
-		h.packets.learn(id, []ma.Multiaddr{c.RemoteMultiaddr()})
+	h.conns.recordHello(c, took)
+	h.dialLimiter.resetBackoff(id)
+	h.learnAddrs(id, said.listenAddrs, c)
+	if len(said.listenAddrs) > 0 && quicAddress.Matches(c.RemoteMultiaddr()) {
+		h.packets.addAddrs(id, []ma.Multiaddr{c.RemoteMultiaddr()})
 	}
-	h.packets.connectedOver(id, quicAddress.Matches(c.RemoteMultiaddr()))
+	h.packets.noteConnection(id, quicAddress.Matches(c.RemoteMultiaddr()))
 	if c.Stat().Direction == network.DirOutbound {
-		h.book.worked(id, c.RemoteMultiaddr(), h.now())
-	} else if len(said.addrs) > 0 {
-		h.book.met(id, said.addrs, h.now())
+		h.book.recordOutbound(id, c.RemoteMultiaddr(), h.now())
+	} else if len(said.listenAddrs) > 0 {
+		h.book.recordInbound(id, said.listenAddrs, h.now())
 	}
-	if said.seen != nil {
-		h.observed.saw(id, said.seen, h.now())
+	if said.observedAddr != nil {
+		h.observedAddrs.record(id, said.observedAddr, h.now())
 	}
 }

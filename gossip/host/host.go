@@ -31,47 +31,47 @@ import (
 // Host connects a node to the others. All methods may be called
 // concurrently. See the package comment.
 type Host struct {
-	cfg       Config
-	log       *slog.Logger
-	now       func() time.Time
-	admission *admission
-	refusals  *refusals
-	doors     struct{ tcp, quic *door }
-	sockets   *sockets
-	packets   *packets
-	readers   *packetReaders
-	book      *book
-	observed  *observed
-	announced announced
-	looking   sync.Mutex          // held while refreshAddrs reads the interfaces
-	had       map[netip.Addr]bool // addresses that this machine has or had, of those that the host listens at; guarded by looking
-	idle      *idleConns
-	departed  departed
-	taken     *taken
-	lag       *lag.Meter // that of packets
-	dials     *dialLimiter
-	admitted  counter
-	arrivals  arrivals
-	summonses chan peer.ID // peers that ask this node to dial them
+	cfg               Config
+	log               *slog.Logger
+	now               func() time.Time
+	admission         *admission
+	refusals          *refusalLog
+	handshakeLimiters struct{ tcp, quicConns *handshakeLimiter }
+	sockets           *udpSockets
+	packets           *packetMux
+	packetReaders     *packetReaders
+	book              *addressBook
+	observedAddrs     *observedAddrs
+	announcedAddrs    announcedAddrs
+	refreshMu         sync.Mutex          // held while refreshAddrs reads the interfaces
+	pastListenIPs     map[netip.Addr]bool // addresses that this machine has or had, of those that the host listens at; guarded by looking
+	conns             *connTracker
+	departed          departedPeers
+	staleAddrs        *staleAddrs
+	lag               *lag.Meter // that of packets
+	dialLimiter       *dialLimiter
+	admittedCount     counter
+	connWaiters       connWaiters
+	dialBackRequests  chan peer.ID // peers that ask this node to dial them
 
 	privatePort uint16 // of Private; 0: not listened on; set by New
 
-	swarm    *swarm.Swarm
-	blank    *blankhost.BlankHost
-	quic     *quicreuse.ConnManager
-	peers    peerstore.Peerstore
-	lan      *discovery
-	ctx      context.Context
-	stop     context.CancelFunc
-	wg       sync.WaitGroup
-	closing  sync.Once
-	closeErr error
+	swarm     *swarm.Swarm
+	blankHost *blankhost.BlankHost
+	quicConns *quicreuse.ConnManager
+	peerstore peerstore.Peerstore
+	discovery *mdnsDiscovery
+	ctx       context.Context
+	stop      context.CancelFunc
+	wg        sync.WaitGroup
+	closeOnce sync.Once
+	closeErr  error
 }
 
 // New starts a host. It listens when New returns. Otherwise New returns an error that
 // names the address that could not be opened, and the reason. The caller closes the host.
 func New(cfg Config) (*Host, error) {
-	cfg, err := cfg.checked()
+	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return nil, err
 	}
@@ -79,53 +79,53 @@ func New(cfg Config) (*Host, error) {
 	if err != nil {
 		return nil, err
 	}
-	routeLogs(cfg.Logger)
-	h := &Host{cfg: cfg, log: cfg.Logger, now: cfg.Now, observed: newObserved(), idle: newIdleConns(), taken: newTaken(), summonses: make(chan peer.ID, maxCalls)}
+	routeLibp2pLogs(cfg.Logger)
+	h := &Host{cfg: cfg, log: cfg.Logger, now: cfg.Now, observedAddrs: newObservedAddrs(), conns: newConnTracker(), staleAddrs: newStaleAddrs(), dialBackRequests: make(chan peer.ID, maxConcurrentDialBacks)}
 	h.ctx, h.stop = context.WithCancel(context.Background())
-	if h.book, err = openBook(cfg.BookFile); err != nil {
+	if h.book, err = openAddressBook(cfg.BookFile); err != nil {
 		h.log.Warn("the address book of known nodes is damaged", "error", err)
 	}
-	h.refusals = newRefusals(cfg.Logger, cfg.Now)
+	h.refusals = newRefusalLog(cfg.Logger, cfg.Now)
 	h.admission = newAdmission(cfg, h.refusals)
-	h.sockets = &sockets{}
-	h.packets = newPackets(cfg.Identity.ID(), cfg.Secret.NewsKey(), cfg.NoUDP, h.sockets)
+	h.sockets = &udpSockets{}
+	h.packets = newPacketMux(cfg.Identity.ID(), cfg.Secret.NewsKey(), cfg.NoUDP, h.sockets)
 	h.lag = &h.packets.lag
-	h.dials = newDialLimiter(h.lag)
-	h.packets.gone = func(id peer.ID) { go h.closeQUIC(id) }
-	h.packets.summoned = h.summoned
-	h.packets.connected = func(id peer.ID) bool { return len(h.with(id)) > 0 }
+	h.dialLimiter = newDialLimiter(h.lag)
+	h.packets.onUDPBlocked = func(id peer.ID) { go h.closeQUIC(id) }
+	h.packets.onDialBackRequest = h.queueDialBack
+	h.packets.isConnected = func(id peer.ID) bool { return len(h.usableConns(id)) > 0 }
 	h.packets.streams = newPacketStreams(
 		func(ctx context.Context, id peer.ID) (network.Stream, error) {
 			return h.OpenStream(ctx, id, packetProtocol)
-		}, h.reachable, &h.packets.counts)
-	h.readers = &packetReaders{packets: h.packets, open: make(map[peer.ID]int), buckets: make(map[peer.ID]*bucket)}
+		}, h.mayBeReachable, &h.packets.counts)
+	h.packetReaders = &packetReaders{packets: h.packets, streamCounts: make(map[peer.ID]int), buckets: make(map[peer.ID]*tokenBucket)}
 
-	if err := h.build(); err != nil {
+	if err := h.buildLibp2p(); err != nil {
 		h.Close()
 		return nil, fmt.Errorf("cannot start the libp2p host: %w", err)
 	}
-	if err := h.open(endpoints); err != nil {
+	if err := h.startListening(endpoints); err != nil {
 		h.Close()
 		return nil, err
 	}
-	h.wg.Go(h.maintain)
-	h.wg.Go(h.closeSurplus)
-	h.wg.Go(h.saveNews)
-	h.wg.Go(h.tickPaths)
-	h.wg.Go(h.callBack)
+	h.wg.Go(h.maintenanceLoop)
+	h.wg.Go(h.closeSurplusLoop)
+	h.wg.Go(h.saveBookLoop)
+	h.wg.Go(h.pathProbeLoop)
+	h.wg.Go(h.dialBackLoop)
 	return h, nil
 }
 
-// build assembles libp2p's parts. libp2p.New would do the same, and add WebRTC,
+// buildLibp2p assembles libp2p's parts. libp2p.New would do the same, and add WebRTC,
 // WebTransport, relays, NAT traversal, ping, identify and metrics: code in
 // the binary, memory, and endpoints.
-func (h *Host) build() error {
+func (h *Host) buildLibp2p() error {
 	id := h.cfg.Identity
 	store, err := pstoremem.NewPeerstore()
 	if err != nil {
 		return err
 	}
-	h.peers = store
+	h.peerstore = store
 	if err := store.AddPrivKey(id.ID(), id.Key()); err != nil {
 		return err
 	}
@@ -135,19 +135,19 @@ func (h *Host) build() error {
 	bus := eventbus.NewBus()
 	// Black hole detection would stop dialling all peers over UDP after some
 	// machines that are off; packetPath decides that for each peer.
-	h.swarm, err = swarm.NewSwarm(id.ID(), store, bus, swarm.WithConnectionGater(h.taken), swarm.WithDialRanker(h.rankAddrs),
+	h.swarm, err = swarm.NewSwarm(id.ID(), store, bus, swarm.WithConnectionGater(h.staleAddrs), swarm.WithDialRanker(h.rankAddrs),
 		swarm.WithUDPBlackHoleSuccessCounter(nil), swarm.WithIPv6BlackHoleSuccessCounter(nil))
 	if err != nil {
 		return err
 	}
-	h.doors.tcp, h.doors.quic = newDoor(h.packets.memberHost), newDoor(h.packets.memberHost)
+	h.handshakeLimiters.tcp, h.handshakeLimiters.quicConns = newHandshakeLimiter(h.packets.isMemberIP), newHandshakeLimiter(h.packets.isMemberIP)
 	if !h.cfg.NoUDP {
 		if err := h.addQUIC(); err != nil {
 			return err
 		}
 	}
 	if !h.cfg.quicOnly() {
-		t, err := newTCP(h.admission, h.doors.tcp, h.neighbour)
+		t, err := newTCP(h.admission, h.handshakeLimiters.tcp, h.isMemberAddr)
 		if err != nil {
 			return err
 		}
@@ -155,29 +155,29 @@ func (h *Host) build() error {
 			return err
 		}
 	}
-	if h.blank = blankhost.NewBlankHost(h.swarm, blankhost.WithEventBus(bus)); h.blank == nil {
+	if h.blankHost = blankhost.NewBlankHost(h.swarm, blankhost.WithEventBus(bus)); h.blankHost == nil {
 		return errors.New("the libp2p host did not start")
 	}
-	h.swarm.Notify(&network.NotifyBundle{ConnectedF: h.connected, DisconnectedF: h.disconnected})
-	h.Handle(helloProtocol, h.answer)
-	h.Handle(packetProtocol, h.readers.serve)
+	h.swarm.Notify(&network.NotifyBundle{ConnectedF: h.handleConnected, DisconnectedF: h.handleDisconnected})
+	h.Handle(helloProtocol, h.serveHello)
+	h.Handle(packetProtocol, h.packetReaders.serve)
 	return nil
 }
 
 func (h *Host) addQUIC() error {
-	t := &quicTransport{admission: h.admission, door: h.doors.quic, neighbour: h.neighbour}
+	t := &quicTransport{admission: h.admission, handshakes: h.handshakeLimiters.quicConns, isMemberAddr: h.isMemberAddr}
 	opts := append([]quicreuse.Option{
-		quicreuse.ConnContext(t.arrive), quicreuse.VerifySourceAddress(t.mustProveAddress), guard(h.packets),
+		quicreuse.ConnContext(t.beginHandshake), quicreuse.VerifySourceAddress(t.mustProveAddress), filterSocketsOption(h.packets),
 	}, h.cfg.QUIC...) // a simulated network's sockets replace guarded ones
-	h.packets.sieved = guarded && !h.cfg.quicOnly()
+	h.packets.limitedAtSocket = socketsAreFiltered && !h.cfg.quicOnly()
 	reset, token, err := quicKeys(h.cfg)
 	if err != nil {
 		return err
 	}
-	if h.quic, err = quicreuse.NewConnManager(reset, token, opts...); err != nil {
+	if h.quicConns, err = quicreuse.NewConnManager(reset, token, opts...); err != nil {
 		return err
 	}
-	t.sockets = h.quic
+	t.sockets = h.quicConns
 	return h.swarm.AddTransport(t)
 }
 
@@ -198,8 +198,8 @@ func quicKeys(cfg Config) (reset quic.StatelessResetKey, token quic.TokenGenerat
 	return reset, token, nil
 }
 
-// open listens, and opens the parts that need that.
-func (h *Host) open(endpoints []endpoint) error {
+// startListening listens, and opens the parts that need that.
+func (h *Host) startListening(endpoints []endpoint) error {
 	if err := h.listen(endpoints); err != nil {
 		return err
 	}
@@ -208,8 +208,8 @@ func (h *Host) open(endpoints []endpoint) error {
 	}
 	h.refreshAddrs()
 	if h.cfg.MDNS {
-		h.lan = newDiscovery(h)
-		h.lan.restart()
+		h.discovery = newDiscovery(h)
+		h.discovery.restart()
 	}
 	return nil
 }
@@ -217,7 +217,7 @@ func (h *Host) open(endpoints []endpoint) error {
 // shareSockets makes packets use the UDP ports that QUIC listens on, where they do not yet.
 func (h *Host) shareSockets() error {
 	listening := h.swarm.ListenAddresses()
-	h.observed.listens(listening)
+	h.observedAddrs.setListenPorts(listening)
 	for _, a := range listening {
 		if !quicAddress.Matches(a) {
 			continue
@@ -229,7 +229,7 @@ func (h *Host) shareSockets() error {
 		if h.sockets.has(at) {
 			continue
 		}
-		if err := h.sockets.share(h.quic, at, h.packets.received); err != nil {
+		if err := h.sockets.share(h.quicConns, at, h.packets.handleDatagram); err != nil {
 			return fmt.Errorf("cannot use the UDP address %s for both QUIC connections and cluster membership packets: %w", at, err)
 		}
 	}
@@ -238,25 +238,25 @@ func (h *Host) shareSockets() error {
 
 // Close closes all connections and waits until all goroutines of the host have ended.
 func (h *Host) Close() error {
-	h.closing.Do(func() {
+	h.closeOnce.Do(func() {
 		h.stop()
 		h.wg.Wait()
-		if h.lan != nil {
-			h.lan.close()
+		if h.discovery != nil {
+			h.discovery.close()
 		}
 		h.packets.streams.close()
 		h.sockets.close()
 		var errs []error
-		if h.blank != nil {
-			errs = append(errs, h.blank.Close())
+		if h.blankHost != nil {
+			errs = append(errs, h.blankHost.Close())
 		} else if h.swarm != nil {
 			errs = append(errs, h.swarm.Close())
 		}
-		if h.quic != nil {
-			errs = append(errs, h.quic.Close())
+		if h.quicConns != nil {
+			errs = append(errs, h.quicConns.Close())
 		}
-		if h.peers != nil {
-			errs = append(errs, h.peers.Close())
+		if h.peerstore != nil {
+			errs = append(errs, h.peerstore.Close())
 		}
 		errs = append(errs, h.book.save())
 		h.closeErr = errors.Join(errs...)
@@ -269,7 +269,7 @@ func (h *Host) ID() peer.ID { return h.cfg.Identity.ID() }
 
 // Libp2p returns the host as a libp2p host. Streams that are opened through it
 // wait for one round trip more than those of OpenStream.
-func (h *Host) Libp2p() libp2phost.Host { return h.blank }
+func (h *Host) Libp2p() libp2phost.Host { return h.blankHost }
 
 // Lag returns the meter by which the host extends its timeouts when this node is slow. Users of the host share it.
 func (h *Host) Lag() *lag.Meter { return h.lag }
@@ -287,10 +287,10 @@ func (h *Host) Connect(ctx context.Context, to peer.AddrInfo) error {
 		return ErrSelf
 	}
 	h.Learn(to.ID, to.Addrs)
-	if len(h.with(to.ID)) > 0 {
+	if len(h.usableConns(to.ID)) > 0 {
 		return nil
 	}
-	return h.reach(ctx, to.ID)
+	return h.dialOrRequestDialBack(ctx, to.ID)
 }
 
 // OpenStream opens a stream to a peer, connecting first if needed. It does not
@@ -301,11 +301,11 @@ func (h *Host) OpenStream(ctx context.Context, to peer.ID, p protocol.ID) (netwo
 		return nil, err
 	}
 	err := network.ErrNoConn
-	for _, c := range h.with(to) {
+	for _, c := range h.usableConns(to) {
 		var s network.Stream
 		if s, err = c.NewStream(ctx); err == nil {
-			h.idle.used(c, time.Now())
-			return lazily(s, p), nil
+			h.conns.markUsed(c, time.Now())
+			return newLazyStream(s, p), nil
 		}
 	}
 	return nil, fmt.Errorf("cannot open a %s stream to %s: %w", p, to, err)
@@ -315,11 +315,11 @@ func (h *Host) OpenStream(ctx context.Context, to peer.ID, p protocol.ID) (netwo
 // and f closes or resets the stream. nil removes it.
 func (h *Host) Handle(p protocol.ID, f func(network.Stream)) {
 	if f == nil {
-		h.blank.RemoveStreamHandler(p)
+		h.blankHost.RemoveStreamHandler(p)
 		return
 	}
-	h.blank.SetStreamHandler(p, func(s network.Stream) {
-		h.idle.used(s.Conn(), time.Now())
+	h.blankHost.SetStreamHandler(p, func(s network.Stream) {
+		h.conns.markUsed(s.Conn(), time.Now())
 		f(s)
 	})
 }
@@ -341,54 +341,54 @@ func (h *Host) HandlePackets(kind byte, f func(from Source, b []byte)) {
 	if kind == 0 || kind > MaxKind {
 		panic(fmt.Sprintf("host: kind %d of packets is not in 1..%d", kind, MaxKind))
 	}
-	h.packets.handle(kind, f)
+	h.packets.setHandler(kind, f)
 }
 
 // Heard reports that a datagram from the address was genuine and from the
 // peer: UDP works, and the peer is there. Packets to it go there from now on.
-func (h *Host) Heard(id peer.ID, from netip.AddrPort) { h.packets.heard(id, from) }
+func (h *Host) Heard(id peer.ID, from netip.AddrPort) { h.packets.noteVerifiedDatagram(id, from) }
 
 // Doubt reports that a peer did not answer a packet in time. The host checks whether UDP still reaches
 // the peer.
-func (h *Host) Doubt(id peer.ID) { h.packets.suspect(id) }
+func (h *Host) Doubt(id peer.ID) { h.packets.suspectBlocked(id) }
 
 // PacketsOver returns the present way of packets to a peer: "udp" or "stream".
-func (h *Host) PacketsOver(id peer.ID) string { return h.packets.over(id) }
+func (h *Host) PacketsOver(id peer.ID) string { return h.packets.pathName(id) }
 
 // Unreached reports whether a peer cannot be reached at present: neither by datagrams, nor by a connection
 // in either direction.
 func (h *Host) Unreached(id peer.ID) bool {
-	return h.packets.over(id) == "stream" && len(h.with(id)) == 0 && h.packets.streams.unreached(id)
+	return h.packets.pathName(id) == "stream" && len(h.usableConns(id)) == 0 && h.packets.streams.lastAttemptFailed(id)
 }
 
-// learnedLife is how long addresses are kept; gossip renews or forgets them.
-const learnedLife = 24 * time.Hour
+// learnedAddrTTL is how long addresses are kept; gossip renews or forgets them.
+const learnedAddrTTL = 24 * time.Hour
 
 // Learn adds addresses of a peer, at most 16 of them. A peer ID at
 // the end of an address is ignored.
-func (h *Host) Learn(id peer.ID, addrs []ma.Multiaddr) { h.learn(id, addrs, nil) }
+func (h *Host) Learn(id peer.ID, addrs []ma.Multiaddr) { h.learnAddrs(id, addrs, nil) }
 
-// learn is Learn for addresses that the peer has named on a connection; nil: on none. A node that was killed and has returned at another port leaves
+// learnAddrs is Learn for addresses that the peer has named on a connection; nil: on none. A node that was killed and has returned at another port leaves
 // connections behind that look alive for long. So they are tested when the peer has a new address.
-func (h *Host) learn(id peer.ID, addrs []ma.Multiaddr, on network.Conn) {
+func (h *Host) learnAddrs(id peer.ID, addrs []ma.Multiaddr, on network.Conn) {
 	if id == h.ID() || len(addrs) == 0 {
 		return
 	}
-	addrs = addrs[:min(len(addrs), maxAddrs)]
+	addrs = addrs[:min(len(addrs), maxAddrsPerPeer)]
 	plain := make([]ma.Multiaddr, 0, len(addrs))
 	for _, a := range addrs {
 		if t, _ := peer.SplitAddr(a); t != nil {
 			plain = append(plain, t)
 		}
 	}
-	fresh := h.packets.learn(id, plain)
-	if fresh && slices.ContainsFunc(h.with(id), func(c network.Conn) bool { return c != on }) {
-		h.summoned(id)
+	fresh := h.packets.addAddrs(id, plain)
+	if fresh && slices.ContainsFunc(h.usableConns(id), func(c network.Conn) bool { return c != on }) {
+		h.queueDialBack(id)
 	}
-	h.taken.named(id, plain)
-	h.dials.reset(id)
-	if h.packets.knows(id) { // which bounds the peers by maxPeers
-		h.peers.AddAddrs(id, plain, learnedLife)
+	h.staleAddrs.allowRedial(id, plain)
+	h.dialLimiter.resetBackoff(id)
+	if h.packets.hasPeer(id) { // which bounds the peers by maxPeers
+		h.peerstore.AddAddrs(id, plain, learnedAddrTTL)
 	}
 }
 
@@ -396,18 +396,18 @@ func (h *Host) learn(id peer.ID, addrs []ma.Multiaddr, on network.Conn) {
 // in the book. Connections stay.
 func (h *Host) Forget(id peer.ID) {
 	h.packets.forget(id)
-	h.packets.streams.note(id, nil)
-	h.peers.ClearAddrs(id)
-	h.taken.forget(id)
-	h.dials.reset(id)
+	h.packets.streams.recordResult(id, nil)
+	h.peerstore.ClearAddrs(id)
+	h.staleAddrs.forget(id)
+	h.dialLimiter.resetBackoff(id)
 	h.book.forget(id)
 }
 
 // Known returns the peers in the address book, from before a restart as
 // well, with the addresses that worked last; the peer met last comes first.
-func (h *Host) Known() []peer.AddrInfo { return h.book.known() }
+func (h *Host) Known() []peer.AddrInfo { return h.book.list() }
 
-// reachable reports whether a stream to the peer may be possible.
-func (h *Host) reachable(id peer.ID) bool {
-	return h.swarm.Connectedness(id) == network.Connected || len(h.peers.Addrs(id)) > 0
+// mayBeReachable reports whether a stream to the peer may be possible.
+func (h *Host) mayBeReachable(id peer.ID) bool {
+	return h.swarm.Connectedness(id) == network.Connected || len(h.peerstore.Addrs(id)) > 0
 }

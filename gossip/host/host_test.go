@@ -24,7 +24,7 @@ import (
 // hostPort returns HOST:PORT of an address.
 func hostPort(t testing.TB, a ma.Multiaddr) string {
 	t.Helper()
-	na, err := manet.ToNetAddr(firstTwo(a))
+	na, err := manet.ToNetAddr(ipAndPort(a))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -250,7 +250,7 @@ func TestClosingAStreamDoesNotWaitForTheDead(t *testing.T) {
 		here, there := net.Pipe()
 		defer there.Close()
 		go io.Copy(io.Discard, there)
-		s := lazily(pipeStream{pipe: here}, packetProtocol)
+		s := newLazyStream(pipeStream{pipe: here}, packetProtocol)
 		if _, err := s.Write([]byte("goodbye")); err != nil {
 			t.Fatal(err)
 		}
@@ -258,7 +258,7 @@ func TestClosingAStreamDoesNotWaitForTheDead(t *testing.T) {
 		go func() { s.Close(); close(closed) }()
 		select {
 		case <-closed:
-		case <-time.After(2 * closeWithin):
+		case <-time.After(2 * lazyCloseTimeout):
 			t.Error("it waits")
 			there.Close()
 			<-closed

@@ -20,8 +20,8 @@ import (
 type ownAddr struct {
 	netip.Prefix // the address, with the length of its network's prefix
 
-	inner     bool // only this machine's containers and virtual machines are behind the interface
-	temporary bool // an IPv6 privacy address, which is replaced after a day
+	isInternal  bool // only this machine's containers and virtual machines are behind the interface
+	isTemporary bool // an IPv6 privacy address, which is replaced after a day
 }
 
 // ownAddrs returns the addresses of the interfaces that are up.
@@ -45,7 +45,7 @@ func ownAddrs() ([]ownAddr, error) {
 			if p, err := netip.ParsePrefix(a.String()); err == nil {
 				ip := p.Addr().Unmap()
 				bits := p.Bits() - p.Addr().BitLen() + ip.BitLen()
-				all = append(all, ownAddr{netip.PrefixFrom(ip, bits), innerInterface(i.Name), temporary[ip]})
+				all = append(all, ownAddr{netip.PrefixFrom(ip, bits), isInternalInterface(i.Name), temporary[ip]})
 			}
 		}
 	}
@@ -72,10 +72,10 @@ func temporaryAddrs(text string) map[netip.Addr]bool {
 	return all
 }
 
-// innerInterfaces are the beginnings of names of interfaces with only this machine's
+// internalInterfacePrefixes are the beginnings of names of interfaces with only this machine's
 // own containers and virtual machines behind them. Their addresses are the same on every machine with
 // the same software, so other nodes that dial them reach the wrong machine.
-var innerInterfaces = []string{
+var internalInterfacePrefixes = []string{
 	"docker", "podman", "nerdctl", "cni", "flannel", "cali", "cilium", "weave", "kube-", "nodelocaldns",
 	"virbr", "lxcbr", "lxdbr", "incusbr", "vboxnet", "vmnet", "vEthernet (WSL", "vEthernet (Default",
 }
@@ -84,13 +84,13 @@ var innerInterfaces = []string{
 // br-lan and br-ex, are often the way to the local network.
 var dockerBridge = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^br-[0-9a-f]{12}$`) })
 
-func innerInterface(name string) bool {
-	return dockerBridge().MatchString(name) || slices.ContainsFunc(innerInterfaces, func(p string) bool { return strings.HasPrefix(name, p) })
+func isInternalInterface(name string) bool {
+	return dockerBridge().MatchString(name) || slices.ContainsFunc(internalInterfacePrefixes, func(p string) bool { return strings.HasPrefix(name, p) })
 }
 
-// carrierGrade is a range that some providers, and overlay networks like Tailscale, use for
+// carrierGradeNAT is a range that some providers, and overlay networks like Tailscale, use for
 // addresses that the Internet does not route (RFC 6598).
-var carrierGrade = netip.MustParsePrefix("100.64.0.0/10")
+var carrierGradeNAT = netip.MustParsePrefix("100.64.0.0/10")
 
 // privateAddrs chooses the addresses that the Internet does not route and other machines can
 // reach. IPv4 link-local ones, which a machine gives itself without DHCP, are used if
@@ -100,8 +100,8 @@ func privateAddrs(all []ownAddr) (ips []netip.Addr) {
 	for _, a := range all {
 		ip := a.Addr()
 		switch {
-		case a.inner:
-		case ip.IsPrivate() || carrierGrade.Contains(ip):
+		case a.isInternal:
+		case ip.IsPrivate() || carrierGradeNAT.Contains(ip):
 			ips = append(ips, ip)
 		case ip.Is4() && ip.IsLinkLocalUnicast():
 			linkLocal = append(linkLocal, ip)
@@ -110,19 +110,19 @@ func privateAddrs(all []ownAddr) (ips []netip.Addr) {
 	if len(ips) == 0 {
 		ips = linkLocal
 	}
-	return ips[:min(len(ips), maxPrivate)]
+	return ips[:min(len(ips), maxPrivateAddrs)]
 }
 
-// byUse sorts addresses: those that most probably lead other machines here come first. An announcement has room for a
+// sortByReachability sorts addresses: those that most probably lead other machines here come first. An announcement has room for a
 // few, so it contains the first address of each network before the second of any.
-func byUse(all []ownAddr) []ownAddr {
+func sortByReachability(all []ownAddr) []ownAddr {
 	all = slices.Clone(all)
 	slices.SortFunc(all, func(a, b ownAddr) int { return a.Addr().Compare(b.Addr()) })
 	nth := make(map[netip.Addr]int) // in its network, temporary ones behind the others
 	seen := make(map[netip.Prefix]int)
 	for _, temporary := range []bool{false, true} {
 		for _, a := range all {
-			if a.temporary == temporary {
+			if a.isTemporary == temporary {
 				nth[a.Addr()] = seen[a.Masked()]
 				seen[a.Masked()]++
 			}
@@ -130,7 +130,7 @@ func byUse(all []ownAddr) []ownAddr {
 	}
 	slices.SortStableFunc(all, func(a, b ownAddr) int {
 		return cmp.Or(
-			cmp.Compare(count(a.inner), count(b.inner)),
+			cmp.Compare(boolToInt(a.isInternal), boolToInt(b.isInternal)),
 			cmp.Compare(nth[a.Addr()], nth[b.Addr()]),
 			cmp.Compare(a.Addr().BitLen(), b.Addr().BitLen()), // most programs and people expect IPv4
 		)
@@ -138,15 +138,15 @@ func byUse(all []ownAddr) []ownAddr {
 	return all
 }
 
-func count(yes bool) int {
+func boolToInt(yes bool) int {
 	if yes {
 		return 1
 	}
 	return 0
 }
 
-// maxPrivate bounds the addresses that a node listens on by default.
-const maxPrivate = 32
+// maxPrivateAddrs bounds the addresses that a node listens on by default.
+const maxPrivateAddrs = 32
 
 // PrivateListen returns HOST:PORT for each address of this machine that the Internet does
 // not route; the loopback address if there are none. [Private] stands for the same addresses and for those that are added later.
@@ -155,10 +155,10 @@ func PrivateListen(port int) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	return listenOn(privateAddrs(all), port), nil
+	return formatListenAddrs(privateAddrs(all), port), nil
 }
 
-func listenOn(ips []netip.Addr, port int) (listen []string) {
+func formatListenAddrs(ips []netip.Addr, port int) (listen []string) {
 	if len(ips) == 0 {
 		ips = []netip.Addr{loopback4}
 	}
@@ -177,16 +177,16 @@ func Unreachable(port int) string {
 	if err != nil {
 		return ""
 	}
-	return unreachable(all, port)
+	return explainUnreachable(all, port)
 }
 
-func unreachable(all []ownAddr, port int) string {
+func explainUnreachable(all []ownAddr, port int) string {
 	if len(privateAddrs(all)) > 0 {
 		return ""
 	}
 	var public []string
-	for _, a := range byUse(all) {
-		if ip := a.Addr(); !a.inner && ip.IsGlobalUnicast() {
+	for _, a := range sortByReachability(all) {
+		if ip := a.Addr(); !a.isInternal && ip.IsGlobalUnicast() {
 			public = append(public, netip.AddrPortFrom(ip, uint16(port)).String())
 		}
 	}
@@ -204,13 +204,13 @@ func (h *Host) Renumbered(had []ma.Multiaddr) []ma.Multiaddr {
 	if err != nil {
 		return nil
 	}
-	return renumbered(had, own)
+	return guessRenumberedAddrs(had, own)
 }
 
-// maxRenumbered bounds the guesses for one peer: two protocols in two networks.
-const maxRenumbered = 4
+// maxRenumberedGuesses bounds the guesses for one peer: two protocols in two networks.
+const maxRenumberedGuesses = 4
 
-func renumbered(had []ma.Multiaddr, own []ownAddr) (guesses []ma.Multiaddr) {
+func guessRenumberedAddrs(had []ma.Multiaddr, own []ownAddr) (guesses []ma.Multiaddr) {
 	is := func(ip netip.Addr) bool {
 		return slices.ContainsFunc(own, func(o ownAddr) bool { return o.Addr() == ip })
 	}
@@ -219,13 +219,13 @@ func renumbered(had []ma.Multiaddr, own []ownAddr) (guesses []ma.Multiaddr) {
 		if !ip.IsGlobalUnicast() || ip.Is4() && !ip.IsPrivate() || slices.ContainsFunc(own, func(o ownAddr) bool { return o.Contains(ip) }) {
 			continue // the peer's network still exists, or its addresses are not allocated by one router
 		}
-		for _, o := range byUse(own) {
+		for _, o := range sortByReachability(own) {
 			small := o.Addr().Is4() && o.Bits() >= 16 && o.Bits() <= 30 || o.Addr().Is6() && o.Bits() == 64
-			if o.inner || !small || !o.Addr().IsGlobalUnicast() || o.Addr().Is4() != ip.Is4() || o.Addr().Is4() && !o.Addr().IsPrivate() {
+			if o.isInternal || !small || !o.Addr().IsGlobalUnicast() || o.Addr().Is4() != ip.Is4() || o.Addr().Is4() && !o.Addr().IsPrivate() {
 				continue
 			}
-			at := inNetwork(o.Prefix, ip)
-			if guess := withIP(a, at); guess != nil && !is(at) && len(guesses) < maxRenumbered && !slices.ContainsFunc(guesses, guess.Equal) {
+			at := moveToNetwork(o.Prefix, ip)
+			if guess := withIP(a, at); guess != nil && !is(at) && len(guesses) < maxRenumberedGuesses && !slices.ContainsFunc(guesses, guess.Equal) {
 				guesses = append(guesses, guess)
 			}
 		}
@@ -233,8 +233,8 @@ func renumbered(had []ma.Multiaddr, own []ownAddr) (guesses []ma.Multiaddr) {
 	return guesses
 }
 
-// inNetwork returns the address in a network with the last bits of ip.
-func inNetwork(network netip.Prefix, ip netip.Addr) netip.Addr {
+// moveToNetwork returns the address in a network with the last bits of ip.
+func moveToNetwork(network netip.Prefix, ip netip.Addr) netip.Addr {
 	front, back := network.Addr().AsSlice(), ip.AsSlice()
 	for i := range back {
 		keep := byte(0xff) << max(0, min(8, 8*(i+1)-network.Bits())) // bits of the network in this byte

@@ -20,8 +20,8 @@ const DefaultPort = 7447
 // it is the loopback address.
 const Private = "private"
 
-// maxListen bounds the addresses that a node listens on.
-const maxListen = 64
+// maxListenAddrs bounds the addresses that a node listens on.
+const maxListenAddrs = 64
 
 // endpoint is one HOST:PORT to listen on; port 0 stands for one number that all
 // such endpoints share.
@@ -45,7 +45,7 @@ func parseListen(listen []string) (all []endpoint, err error) {
 			return nil, fmt.Errorf("cannot listen on %q: the port must be a number from 0 to 65535", text)
 		}
 		private := host == Private
-		ips, err := lookup(host)
+		ips, err := resolveListenHost(host)
 		if err != nil {
 			return nil, fmt.Errorf("cannot listen on %q: %w", text, err)
 		}
@@ -53,14 +53,14 @@ func parseListen(listen []string) (all []endpoint, err error) {
 			all = append(all, endpoint{ip: ip, port: uint16(port), optional: i > 0 && !private, private: private})
 		}
 	}
-	if len(all) > maxListen {
-		return nil, fmt.Errorf("cannot listen on %d addresses: the limit is %d; use 0.0.0.0 for all IPv4 addresses", len(all), maxListen)
+	if len(all) > maxListenAddrs {
+		return nil, fmt.Errorf("cannot listen on %d addresses: the limit is %d; use 0.0.0.0 for all IPv4 addresses", len(all), maxListenAddrs)
 	}
 	return all, nil
 }
 
-// lookup returns the addresses of a host name.
-func lookup(host string) ([]netip.Addr, error) {
+// resolveListenHost returns the addresses of a host name.
+func resolveListenHost(host string) ([]netip.Addr, error) {
 	switch host {
 	case "", "*":
 		return []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()}, nil
@@ -103,16 +103,16 @@ func (e endpoint) multiaddrs(port uint16) (quic, tcp ma.Multiaddr) {
 		ma.StringCast(fmt.Sprintf("/%s/%s/tcp/%d", family, e.ip, port))
 }
 
-func (e endpoint) withPort(free uint16) uint16 {
+func (e endpoint) portOr(free uint16) uint16 {
 	if e.port != 0 {
 		return e.port
 	}
 	return free
 }
 
-// portTries is how many ports that are free on UDP are tried until one is
+// maxPortTries is how many ports that are free on UDP are tried until one is
 // free on TCP and at all other endpoints, too.
-const portTries = 32
+const maxPortTries = 32
 
 // listen opens all endpoints. If one cannot be opened it opens none, and the error names it.
 func (h *Host) listen(all []endpoint) error {
@@ -121,7 +121,7 @@ func (h *Host) listen(all []endpoint) error {
 		picks = picks || e.port == 0
 	}
 	var err error
-	for range portTries {
+	for range maxPortTries {
 		free := uint16(0)
 		if picks {
 			if free, err = freePort(all); err != nil {
@@ -129,7 +129,7 @@ func (h *Host) listen(all []endpoint) error {
 			}
 		}
 		if err = h.listenAt(all, free); err == nil || !picks || !errors.Is(err, syscall.EADDRINUSE) {
-			h.follow(all, free)
+			h.recordPrivatePort(all, free)
 			return err
 		}
 	}
@@ -155,7 +155,7 @@ func freePort(all []endpoint) (uint16, error) {
 func (h *Host) listenAt(all []endpoint, free uint16) error {
 	var opened []ma.Multiaddr
 	for _, e := range all {
-		port := e.withPort(free)
+		port := e.portOr(free)
 		quic, tcp := e.multiaddrs(port)
 		for i, a := range []ma.Multiaddr{quic, tcp} {
 			if i == 1 && h.cfg.quicOnly() || i == 0 && h.cfg.NoUDP {
@@ -176,18 +176,18 @@ func (h *Host) listenAt(all []endpoint, free uint16) error {
 	return nil
 }
 
-// follow records the port on which the host listens at private addresses; 0: it does not.
-func (h *Host) follow(all []endpoint, free uint16) {
+// recordPrivatePort records the port on which the host listens at private addresses; 0: it does not.
+func (h *Host) recordPrivatePort(all []endpoint, free uint16) {
 	for _, e := range all {
 		if e.private {
-			h.privatePort = e.withPort(free)
+			h.privatePort = e.portOr(free)
 		}
 	}
 }
 
-// listenOnNew listens on the private addresses that the machine has got since the last call, and reports whether there were
+// listenOnNewAddrs listens on the private addresses that the machine has got since the last call, and reports whether there were
 // any. It retries failures the next time.
-func (h *Host) listenOnNew() (more bool) {
+func (h *Host) listenOnNewAddrs() (more bool) {
 	if h.privatePort == 0 {
 		return false
 	}
@@ -197,7 +197,7 @@ func (h *Host) listenOnNew() (more bool) {
 	}
 	listening := h.swarm.ListenAddresses()
 	for _, ip := range privateAddrs(own) {
-		if len(listening) >= 2*maxListen || slices.ContainsFunc(listening, func(a ma.Multiaddr) bool { return ipOf(a) == ip }) {
+		if len(listening) >= 2*maxListenAddrs || slices.ContainsFunc(listening, func(a ma.Multiaddr) bool { return ipOf(a) == ip }) {
 			continue
 		}
 		if err := h.listenAt([]endpoint{{ip: ip, port: h.privatePort}}, 0); err != nil {

@@ -113,7 +113,7 @@ func TestAnnounce(t *testing.T) {
 		{"the same twice", []string{"/ip4/10.0.0.1/tcp/1"}, []string{"/ip4/10.0.0.1/tcp/1"}, []string{"/ip4/10.0.0.1/tcp/1"}},
 		{"nothing", nil, nil, nil},
 	} {
-		got := announce(multiaddrs(c.listening...), multiaddrs(c.seen...), nil)
+		got := selectAnnouncedAddrs(multiaddrs(c.listening...), multiaddrs(c.seen...), nil)
 		if !slices.EqualFunc(got, multiaddrs(c.want...), ma.Multiaddr.Equal) {
 			t.Errorf("%s: %v", c.name, got)
 		}
@@ -121,35 +121,35 @@ func TestAnnounce(t *testing.T) {
 }
 
 func TestObservedAddressNeedsTwoWitnessesAndOurPort(t *testing.T) {
-	o := newObserved()
-	o.listens(multiaddrs("/ip4/10.0.0.1/udp/7447/quic-v1"))
+	o := newObservedAddrs()
+	o.setListenPorts(multiaddrs("/ip4/10.0.0.1/udp/7447/quic-v1"))
 	now := time.Unix(1000, 0)
 	ids := make([]peer.ID, 40)
 	for i := range ids {
 		ids[i] = identity.FromSeed(seed(byte(i))).ID()
 	}
 	good := ma.StringCast("/ip4/9.9.9.9/udp/7447/quic-v1")
-	o.saw(ids[0], good, now)
-	o.saw(ids[0], good, now)
-	if got := o.addrs(now); len(got) != 0 {
+	o.record(ids[0], good, now)
+	o.record(ids[0], good, now)
+	if got := o.confirmed(now); len(got) != 0 {
 		t.Errorf("one witness was enough for %v", got)
 	}
-	o.saw(ids[1], good, now)
-	if got := o.addrs(now); len(got) != 1 || !got[0].Equal(good) {
+	o.record(ids[1], good, now)
+	if got := o.confirmed(now); len(got) != 1 || !got[0].Equal(good) {
 		t.Errorf("announced %v", got)
 	}
 	for i, id := range ids {
-		o.saw(id, ma.StringCast("/ip4/9.9.9.9/udp/50000/quic-v1"), now)
-		o.saw(id, ma.StringCast("/ip4/9.9.9.9/tcp/7447"), now)
+		o.record(id, ma.StringCast("/ip4/9.9.9.9/udp/50000/quic-v1"), now)
+		o.record(id, ma.StringCast("/ip4/9.9.9.9/tcp/7447"), now)
 		for j := range 5 {
 			b := []byte{9, 8, byte(i), byte(j)}
-			o.saw(id, ma.StringCast("/ip4/"+net.IP(b).String()+"/udp/7447/quic-v1"), now)
+			o.record(id, ma.StringCast("/ip4/"+net.IP(b).String()+"/udp/7447/quic-v1"), now)
 		}
 	}
-	if got := o.addrs(now); len(got) != 1 || len(o.seen) > maxObserved {
-		t.Errorf("announced %v, remembering %d", got, len(o.seen))
+	if got := o.confirmed(now); len(got) != 1 || len(o.observers) > maxObservedAddrs {
+		t.Errorf("announced %v, remembering %d", got, len(o.observers))
 	}
-	if got := o.addrs(now.Add(2 * witnessLife)); len(got) != 0 || len(o.seen) != 0 {
+	if got := o.confirmed(now.Add(2 * observationTTL)); len(got) != 0 || len(o.observers) != 0 {
 		t.Errorf("after the witnesses were gone: %v", got)
 	}
 }
@@ -181,10 +181,10 @@ func TestWhereANodeListens(t *testing.T) {
 		{"before the network is up", "127.0.0.1/8 ::1/128", "127.0.0.1:1", "the first private address that appears"},
 	} {
 		all := own(c.own)
-		if got := strings.Join(listenOn(privateAddrs(all), 1), " "); got != c.listen {
+		if got := strings.Join(formatListenAddrs(privateAddrs(all), 1), " "); got != c.listen {
 			t.Errorf("%s: listens on %s, want %s", c.name, got, c.listen)
 		}
-		if got := unreachable(all, 1); !strings.Contains(got, c.says) || (got == "") != (c.says == "") {
+		if got := explainUnreachable(all, 1); !strings.Contains(got, c.says) || (got == "") != (c.says == "") {
 			t.Errorf("%s: says %q, want %q", c.name, got, c.says)
 		}
 	}
@@ -213,14 +213,14 @@ func TestAnnouncementLeadsToTheMachine(t *testing.T) {
 			quic, tcp := endpoint{ip: a.Addr()}.multiaddrs(7447)
 			listening = append(listening, quic, tcp)
 		}
-		got := announce(listening, nil, all)
+		got := selectAnnouncedAddrs(listening, nil, all)
 		var ips []string
 		for _, a := range got {
 			if ip := ipOf(a).String(); !slices.Contains(ips, ip) {
 				ips = append(ips, ip)
 			}
 		}
-		if !strings.HasPrefix(strings.Join(ips, " ")+" ", c.first+" ") || len(got) > maxAddrs || len(got) != 2*len(ips) {
+		if !strings.HasPrefix(strings.Join(ips, " ")+" ", c.first+" ") || len(got) > maxAddrsPerPeer || len(got) != 2*len(ips) {
 			t.Errorf("%s: announces %v, want first %s", c.name, ips, c.first)
 		}
 	}
@@ -231,7 +231,7 @@ func TestInnerInterfaces(t *testing.T) {
 		"eth0": false, "enp3s0": false, "wlan0": false, "wg0": false, "tailscale0": false, "br-lan": false, "br-ex": false, "bridge0": false,
 		"docker0": true, "br-0123456789ab": true, "virbr0": true, "cni0": true, "vEthernet (WSL)": true, "vEthernet (External)": false,
 	} {
-		if innerInterface(name) != inner {
+		if isInternalInterface(name) != inner {
 			t.Errorf("%s: %v", name, !inner)
 		}
 	}
@@ -266,7 +266,7 @@ func TestRenumbered(t *testing.T) {
 		{"no network", "/ip4/10.1.0.2/tcp/1", "127.0.0.1/8", ""},
 	} {
 		var got []string
-		for _, a := range renumbered(multiaddrs(strings.Fields(c.had)...), own(c.own)) {
+		for _, a := range guessRenumberedAddrs(multiaddrs(strings.Fields(c.had)...), own(c.own)) {
 			got = append(got, a.String())
 		}
 		if strings.Join(got, " ") != c.want {

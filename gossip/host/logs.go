@@ -12,45 +12,45 @@ import (
 // libp2p logs through package-level loggers that take their handler once. They
 // get one that passes records on to the logger of the host that was made last.
 var (
-	libp2pLogs  atomic.Pointer[slog.Handler]
-	routeLibp2p = sync.OnceFunc(func() { gologshim.SetDefaultHandler(libp2pHandler{}) })
+	libp2pLogTarget      atomic.Pointer[slog.Handler]
+	installLibp2pHandler = sync.OnceFunc(func() { gologshim.SetDefaultHandler(libp2pHandler{}) })
 )
 
-func routeLogs(l *slog.Logger) {
+func routeLibp2pLogs(l *slog.Logger) {
 	h := l.Handler()
-	libp2pLogs.Store(&h)
-	routeLibp2p()
+	libp2pLogTarget.Store(&h)
+	installLibp2pHandler()
 }
 
 // libp2pHandler lowers the level of libp2p's messages by one: an
 // error for libp2p, such as a peer without its protocol, is a
 // warning or less for a node that goes on without it.
 type libp2pHandler struct {
-	with func(slog.Handler) slog.Handler // the effect of WithAttrs and WithGroup
+	decorate func(slog.Handler) slog.Handler // the effect of WithAttrs and WithGroup
 }
 
-const lessImportant = 4 // the distance of slog's levels
+const logLevelStep = 4 // the distance of slog's levels
 
 func (h libp2pHandler) target() slog.Handler {
-	p := libp2pLogs.Load()
+	p := libp2pLogTarget.Load()
 	if p == nil {
 		return slog.DiscardHandler
 	}
-	if h.with == nil {
+	if h.decorate == nil {
 		return *p
 	}
-	return h.with(*p)
+	return h.decorate(*p)
 }
 
 // Enabled uses the current logger.
 func (h libp2pHandler) Enabled(ctx context.Context, l slog.Level) bool {
-	p := libp2pLogs.Load()
-	return p != nil && (*p).Enabled(ctx, l-lessImportant)
+	p := libp2pLogTarget.Load()
+	return p != nil && (*p).Enabled(ctx, l-logLevelStep)
 }
 
 // Handle passes the record on.
 func (h libp2pHandler) Handle(ctx context.Context, r slog.Record) error {
-	r.Level -= lessImportant
+	r.Level -= logLevelStep
 	return h.target().Handle(ctx, r)
 }
 
@@ -65,8 +65,8 @@ func (h libp2pHandler) WithGroup(name string) slog.Handler {
 }
 
 func (h libp2pHandler) wrap(f func(slog.Handler) slog.Handler) slog.Handler {
-	before := h.with
-	return libp2pHandler{with: func(n slog.Handler) slog.Handler {
+	before := h.decorate
+	return libp2pHandler{decorate: func(n slog.Handler) slog.Handler {
 		if before != nil {
 			n = before(n)
 		}

@@ -6,56 +6,56 @@ import (
 	"github.com/filchsched/filch/exec/again"
 )
 
-// maintainEvery is the interval of the host's routine work. None of it is
+// maintenanceInterval is the interval of the host's routine work. None of it is
 // urgent, and an idle node should sleep.
-const maintainEvery = 15 * time.Second
+const maintenanceInterval = 15 * time.Second
 
-// maintain closes idle connections, follows changes of addresses, and saves the
+// maintenanceLoop closes idle connections, follows changes of addresses, and saves the
 // book, until the host is closed.
-func (h *Host) maintain() {
-	for range again.Every(h.ctx, maintainEvery) {
-		h.closeIdle()
-		if fresh := h.listenOnNew(); h.refreshAddrs() || fresh {
-			h.sockets.routesChanged()
-			if h.lan != nil {
-				h.lan.restart()
+func (h *Host) maintenanceLoop() {
+	for range again.Every(h.ctx, maintenanceInterval) {
+		h.closeIdleConns()
+		if fresh := h.listenOnNewAddrs(); h.refreshAddrs() || fresh {
+			h.sockets.clearSourceCache()
+			if h.discovery != nil {
+				h.discovery.restart()
 			}
 		}
 		h.saveBook()
-		h.logWays()
+		h.logPathChanges()
 	}
 }
 
-// closeIdle closes the connections that have been without streams for too long.
-func (h *Host) closeIdle() {
+// closeIdleConns closes the connections that have been without streams for too long.
+func (h *Host) closeIdleConns() {
 	now := time.Now()
-	for _, c := range h.idle.expired(now, h.lag.Patience(now)) {
+	for _, c := range h.conns.expired(now, h.lag.Patience(now)) {
 		c.Close()
 	}
 }
 
-// closeSurplus calls closeIdle more often while there are more than spareBelow connections, until the host is closed.
-func (h *Host) closeSurplus() {
+// closeSurplusLoop calls closeIdleConns more often while there are more than targetConns connections, until the host is closed.
+func (h *Host) closeSurplusLoop() {
 	for {
 		select {
-		case <-h.idle.surplus:
+		case <-h.conns.overTarget:
 		case <-h.ctx.Done():
 			return
 		}
-		for h.idle.count() > spareBelow {
+		for h.conns.count() > targetConns {
 			select {
-			case <-time.After(surplusIdleAfter / 2):
+			case <-time.After(surplusIdleTimeout / 2):
 			case <-h.ctx.Done():
 				return
 			}
-			h.closeIdle()
+			h.closeIdleConns()
 		}
 	}
 }
 
-// logWays logs lasting changes between UDP and streams.
-func (h *Host) logWays() {
-	for id, stream := range h.packets.newWays(time.Now(), h.swarm.Peers()) {
+// logPathChanges logs lasting changes between UDP and streams.
+func (h *Host) logPathChanges() {
+	for id, stream := range h.packets.pathChanges(time.Now(), h.swarm.Peers()) {
 		if stream {
 			h.log.Info("UDP packets do not reach a node, so they are sent over a stream of the TCP or QUIC connection to that node instead", "member", id)
 		} else {
@@ -64,23 +64,23 @@ func (h *Host) logWays() {
 	}
 }
 
-// saveAfter is the delay until news in the book are saved, and the least interval of saves: a node may be killed at any
+// bookSaveDelay is the delay until news in the book are saved, and the least interval of saves: a node may be killed at any
 // time, and then has to find the others by itself.
-const saveAfter = 500 * time.Millisecond
+const bookSaveDelay = 500 * time.Millisecond
 
-// saveNews saves the book after a new peer or address, until the host is closed. News that arrive
+// saveBookLoop saves the book after a new peer or address, until the host is closed. News that arrive
 // during the delay are saved together.
-func (h *Host) saveNews() {
-	timer := time.NewTimer(saveAfter)
+func (h *Host) saveBookLoop() {
+	timer := time.NewTimer(bookSaveDelay)
 	timer.Stop()
 	defer timer.Stop()
 	for {
 		select {
-		case <-h.book.news:
+		case <-h.book.saveSoon:
 		case <-h.ctx.Done():
 			return
 		}
-		timer.Reset(saveAfter)
+		timer.Reset(bookSaveDelay)
 		select {
 		case <-timer.C:
 		case <-h.ctx.Done():
@@ -96,14 +96,14 @@ func (h *Host) saveBook() {
 	}
 }
 
-// tickPaths sends repeated probes while some path is in doubt.
-func (h *Host) tickPaths() {
-	timer := time.NewTimer(probeEvery)
+// pathProbeLoop sends repeated probes while some path is in doubt.
+func (h *Host) pathProbeLoop() {
+	timer := time.NewTimer(probeInterval)
 	timer.Stop()
 	defer timer.Stop()
 	for {
 		select {
-		case <-h.packets.wake:
+		case <-h.packets.wakeProbeLoop:
 		case due := <-timer.C:
 			now := time.Now()
 			h.lag.TimerFired(now, due)
@@ -113,6 +113,6 @@ func (h *Host) tickPaths() {
 		case <-h.ctx.Done():
 			return
 		}
-		timer.Reset(probeEvery / 2)
+		timer.Reset(probeInterval / 2)
 	}
 }

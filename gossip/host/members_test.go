@@ -176,22 +176,22 @@ func TestBookToleratesGarbage(t *testing.T) {
 		"half":      {good[:len(good)/2], 0, true},
 		"partly":    {good, 1, true},
 		"nothing":   {`{"version":1}`, 0, false},
-		"too large": {strings.Repeat(" ", maxBookFile+1), 0, true},
+		"too large": {strings.Repeat(" ", maxBookFileSize+1), 0, true},
 	} {
 		file := filepath.Join(dir, name)
 		if err := os.WriteFile(file, []byte(c.text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		b, err := openBook(file)
-		if len(b.known()) != c.peers || (err != nil) != c.warns {
-			t.Errorf("%s: %v, %v", name, b.known(), err)
+		b, err := openAddressBook(file)
+		if len(b.list()) != c.peers || (err != nil) != c.warns {
+			t.Errorf("%s: %v, %v", name, b.list(), err)
 		}
-		b.worked(identity.FromSeed(seed(5)).ID(), ma.StringCast("/ip4/10.0.0.5/tcp/5"), time.Now())
+		b.recordOutbound(identity.FromSeed(seed(5)).ID(), ma.StringCast("/ip4/10.0.0.5/tcp/5"), time.Now())
 		if err := b.save(); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
-		if b, err := openBook(file); err != nil || len(b.known()) != c.peers+1 {
-			t.Errorf("%s: saved and opened: %v, %v", name, b.known(), err)
+		if b, err := openAddressBook(file); err != nil || len(b.list()) != c.peers+1 {
+			t.Errorf("%s: saved and opened: %v, %v", name, b.list(), err)
 		}
 	}
 	left, err := filepath.Glob(filepath.Join(dir, "*.new*"))
@@ -201,26 +201,26 @@ func TestBookToleratesGarbage(t *testing.T) {
 }
 
 func TestBookIsBounded(t *testing.T) {
-	b, err := openBook("")
+	b, err := openAddressBook("")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i := range 3 * maxBook {
+	for i := range 3 * maxBookPeers {
 		var s [32]byte
 		binary.BigEndian.PutUint32(s[:], uint32(i))
 		id := identity.FromSeed(s).ID()
 		for j := range 2 * maxBookAddrs {
 			a := ma.StringCast("/ip4/10.0.0.1/tcp/" + []string{"1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12", "13", "14", "15", "16"}[j])
-			b.worked(id, a, time.Unix(int64(i), 0))
+			b.recordOutbound(id, a, time.Unix(int64(i), 0))
 			if b.peers[id].addrs[0] != nil && !b.peers[id].addrs[0].Equal(a) {
 				t.Fatal("what worked last is not first")
 			}
 		}
-		if len(b.peers) > maxBook || len(b.peers[id].addrs) > maxBookAddrs {
+		if len(b.peers) > maxBookPeers || len(b.peers[id].addrs) > maxBookAddrs {
 			t.Fatalf("%d peers, %d addresses", len(b.peers), len(b.peers[id].addrs))
 		}
 	}
-	if k := b.known(); len(k) != maxBook || b.peers[k[0].ID].at.Unix() != 3*maxBook-1 {
+	if k := b.list(); len(k) != maxBookPeers || b.peers[k[0].ID].lastContact.Unix() != 3*maxBookPeers-1 {
 		t.Errorf("%d known", len(k))
 	}
 }
@@ -236,13 +236,13 @@ func TestAKilledNodeRemembersPeers(t *testing.T) {
 		file string
 		met  *Host
 	}{{"a", b}, {"b", a}} {
-		deadline := time.Now().Add(maintainEvery / 2)
+		deadline := time.Now().Add(maintenanceInterval / 2)
 		for {
-			left, err := openBook(filepath.Join(dir, c.file))
+			left, err := openAddressBook(filepath.Join(dir, c.file))
 			if err != nil {
 				t.Fatal(err)
 			}
-			if slices.ContainsFunc(left.known(), func(p peer.AddrInfo) bool { return p.ID == c.met.ID() && len(p.Addrs) > 0 }) {
+			if slices.ContainsFunc(left.list(), func(p peer.AddrInfo) bool { return p.ID == c.met.ID() && len(p.Addrs) > 0 }) {
 				break
 			}
 			if time.Now().After(deadline) {
@@ -259,13 +259,13 @@ func TestBookIsSavedSoonAndNotTooOften(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		file := filepath.Join(dir, "book")
-		b, err := openBook(file)
+		b, err := openAddressBook(file)
 		if err != nil {
 			t.Fatal(err)
 		}
 		h := &Host{book: b}
 		h.ctx, h.stop = context.WithCancel(context.Background())
-		h.wg.Go(h.saveNews)
+		h.wg.Go(h.saveBookLoop)
 		defer h.wg.Wait()
 		defer h.stop()
 		writes := 0
@@ -279,19 +279,19 @@ func TestBookIsSavedSoonAndNotTooOften(t *testing.T) {
 			return err == nil
 		}
 		id, at := identity.New().ID(), ma.StringCast("/ip4/10.0.0.1/udp/1/quic-v1")
-		b.worked(id, at, time.Now())
+		b.recordOutbound(id, at, time.Now())
 		time.Sleep(time.Second)
 		if !wrote() {
 			t.Error("not saved within a second")
 		}
-		b.worked(id, at, time.Now())
+		b.recordOutbound(id, at, time.Now())
 		time.Sleep(5 * time.Second)
 		if wrote() {
 			t.Error("saved because an acquaintance was met again")
 		}
 		writes = 0
 		for range 100 { // ten seconds
-			b.met(identity.New().ID(), []ma.Multiaddr{at}, time.Now())
+			b.recordInbound(identity.New().ID(), []ma.Multiaddr{at}, time.Now())
 			time.Sleep(100 * time.Millisecond)
 			wrote()
 		}
@@ -303,12 +303,12 @@ func TestBookIsSavedSoonAndNotTooOften(t *testing.T) {
 
 // TestTheBookHasTheLatestAddresses of a peer that was in many networks.
 func TestTheBookHasTheLatestAddresses(t *testing.T) {
-	b := &book{peers: make(map[peer.ID]*page), news: make(chan struct{}, 1)}
+	b := &addressBook{peers: make(map[peer.ID]*bookEntry), saveSoon: make(chan struct{}, 1)}
 	id := identity.New().ID()
 	at := func(n int) ma.Multiaddr { return ma.StringCast(fmt.Sprintf("/ip4/10.0.0.%d/tcp/7447", n)) }
-	b.worked(id, at(99), time.Now())
+	b.recordOutbound(id, at(99), time.Now())
 	for n := range 3 * maxBookAddrs {
-		b.met(id, []ma.Multiaddr{at(n), at(100 + n)}, time.Now())
+		b.recordInbound(id, []ma.Multiaddr{at(n), at(100 + n)}, time.Now())
 	}
 	got := b.peers[id].addrs
 	if last := 3*maxBookAddrs - 1; len(got) != maxBookAddrs || !got[0].Equal(at(99)) || !got[1].Equal(at(last)) || !got[2].Equal(at(100+last)) {
@@ -318,12 +318,12 @@ func TestTheBookHasTheLatestAddresses(t *testing.T) {
 
 // TestTimesInTheFutureAreCorrected: a book that was written while the clock was years ahead does not displace peers met now.
 func TestTimesInTheFutureAreCorrected(t *testing.T) {
-	b := &book{peers: make(map[peer.ID]*page)}
+	b := &addressBook{peers: make(map[peer.ID]*bookEntry)}
 	id := identity.New().ID()
 	if err := b.parse([]byte(`{"peers":[{"id":"` + id.String() + `","addrs":["/ip4/127.0.0.1/tcp/1"],"at":"2999-01-01T00:00:00Z"}]}`)); err != nil {
 		t.Fatal(err)
 	}
-	if at := b.peers[id].at; at.After(time.Now()) {
+	if at := b.peers[id].lastContact; at.After(time.Now()) {
 		t.Errorf("met at %v", at)
 	}
 }

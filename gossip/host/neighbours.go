@@ -15,9 +15,9 @@ import (
 // (RFC 6763, section 9) with the name that it has for mDNS anyway.
 
 const (
-	allServices = "_services._dns-sd._udp.local."
-	// answerDirectly is the bit of a question's class that asks for an answer to the sender alone (RFC 6762, section 5.4).
-	answerDirectly = 1 << 15
+	allServicesQuery = "_services._dns-sd._udp.local."
+	// unicastResponseBit is the bit of a question's class that asks for an answer to the sender alone (RFC 6762, section 5.4).
+	unicastResponseBit = 1 << 15
 	// maxNeighbours bounds the clusters that Neighbours returns.
 	maxNeighbours = 16
 )
@@ -31,7 +31,7 @@ func Neighbours(ctx context.Context) (machines []netip.Addr) {
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	question := dnsmessage.Message{Questions: []dnsmessage.Question{{Name: dnsmessage.MustNewName(allServices), Type: dnsmessage.TypePTR, Class: dnsmessage.ClassINET | answerDirectly}}}
+	question := dnsmessage.Message{Questions: []dnsmessage.Question{{Name: dnsmessage.MustNewName(allServicesQuery), Type: dnsmessage.TypePTR, Class: dnsmessage.ClassINET | unicastResponseBit}}}
 	packed, _ := question.Pack() // never fails
 	interfaces, _ := net.Interfaces()
 	for _, i := range interfaces {
@@ -46,7 +46,7 @@ func Neighbours(ctx context.Context) (machines []netip.Addr) {
 		if err != nil {
 			break
 		}
-		at, cluster := from.Addr().Unmap(), clusterIn(b[:n])
+		at, cluster := from.Addr().Unmap(), clusterServiceIn(b[:n])
 		here := slices.ContainsFunc(own, func(a net.Addr) bool { return strings.HasPrefix(a.String(), at.String()+"/") })
 		if cluster != "" && !here && !slices.Contains(clusters, cluster) && !slices.Contains(machines, at) {
 			clusters, machines = append(clusters, cluster), append(machines, at)
@@ -55,8 +55,8 @@ func Neighbours(ctx context.Context) (machines []netip.Addr) {
 	return machines
 }
 
-// clusterIn returns the service of a cluster that an answer names; "": none.
-func clusterIn(answer []byte) string {
+// clusterServiceIn returns the service of a cluster that an answer names; "": none.
+func clusterServiceIn(answer []byte) string {
 	var m dnsmessage.Message
 	if m.Unpack(answer) != nil {
 		return ""
@@ -64,7 +64,7 @@ func clusterIn(answer []byte) string {
 	for _, a := range m.Answers {
 		if ptr, ok := a.Body.(*dnsmessage.PTRResource); ok {
 			name := strings.TrimSuffix(ptr.PTR.String(), ".local.")
-			if id := strings.TrimPrefix(name, "_filch"); len(id) >= serviceID && serviceName(id) == name {
+			if id := strings.TrimPrefix(name, "_filch"); len(id) >= serviceIDLen && serviceName(id) == name {
 				return name
 			}
 		}

@@ -116,8 +116,8 @@ func TestPacketsMoveToAStreamWhereUDPIsBlocked(t *testing.T) {
 		// logged requires that the log names the way, if it lasts.
 		logged := func(now time.Time, stream bool) {
 			to := []peer.ID{b.ID()}
-			a.packets.newWays(now, to)
-			if got, ok := a.packets.newWays(now.Add(wayLasts), to)[b.ID()]; !ok || got != stream {
+			a.packets.pathChanges(now, to)
+			if got, ok := a.packets.pathChanges(now.Add(pathLogDelay), to)[b.ID()]; !ok || got != stream {
 				t.Errorf("over a stream: logged %t (%t), want %t", got, ok, stream)
 			}
 		}
@@ -141,7 +141,7 @@ func TestPacketsMoveToAStreamWhereUDPIsBlocked(t *testing.T) {
 
 		command(t, "iptables -F INPUT")
 		begun = time.Now()
-		ctx := within(t, 2*retryFirst)
+		ctx := within(t, 2*minUDPRetryDelay)
 		for a.PacketsOver(b.ID()) != "udp" {
 			sendUntil(t, a, b.ID(), 1, "whichever way", sink)
 			if ctx.Err() != nil {
@@ -149,7 +149,7 @@ func TestPacketsMoveToAStreamWhereUDPIsBlocked(t *testing.T) {
 			}
 		}
 		t.Logf("packets take UDP again %v after it was opened", time.Since(begun).Round(10*time.Millisecond))
-		logged(time.Now().Add(2*wayAgain), false)
+		logged(time.Now().Add(2*pathLogInterval), false)
 	})
 }
 
@@ -235,7 +235,7 @@ func TestListensWhereTheMachineIs(t *testing.T) {
 		}
 		for _, ip := range []string{"10.9.0.1", "10.9.0.2", "10.9.0.1"} {
 			command(t, "ip addr add "+ip+"/24 dev v0")
-			h.listenOnNew()
+			h.listenOnNewAddrs()
 			h.refreshAddrs()
 			if got := fmt.Sprint(h.Addrs()); strings.Count(got, "ip4") != 2 || !strings.Contains(got, "/ip4/"+ip+"/") || h.Unreachable() != "" {
 				t.Errorf("at %s: %s, %q", ip, got, h.Unreachable())

@@ -30,203 +30,203 @@ import (
 // came from the peer: an answer to a probe, or a packet that the
 // layer above has verified.
 type packetPath struct {
-	state   pathState
-	addrs   []netip.AddrPort // possible addresses of the peer, the one that worked first
-	unheard int              // datagrams sent since the last one from the peer
-	since   time.Time        // when the first of them was sent
-	probes  int              // unanswered, in a row
-	next    time.Time        // when the next probe is due; zero: none
-	retry   time.Duration    // how long to stay on the stream before UDP is tried again
+	state             pathState
+	addrs             []netip.AddrPort // possible addresses of the peer, the one that worked first
+	unansweredSends   int              // datagrams sent since the last one from the peer
+	firstUnansweredAt time.Time        // when the first of them was sent
+	unansweredProbes  int              // unanswered, in a row
+	nextProbeAt       time.Time        // when the next probe is due; zero: none
+	retryDelay        time.Duration    // how long to stay on the stream before UDP is tried again
 
-	everHeard bool // a datagram has come from the first of addrs at some time
+	everReceived bool // a datagram has come from the first of addrs at some time
 
-	suspected time.Time // when suspect or retryEarly last led to a probe
+	lastSuspicion time.Time // when suspect or retryEarly last led to a probe
 }
 
 type pathState uint8
 
 const (
-	pathGuess  pathState = iota // nothing was received yet
-	pathDirect                  // UDP works
-	pathDoubt                   // waiting for answers to probes
-	pathStream                  // UDP does not get through
+	pathUntested pathState = iota // nothing was received yet
+	pathDirect                    // UDP works
+	pathProbing                   // waiting for answers to probes
+	pathStream                    // UDP does not get through
 )
 
 const (
-	// After doubtAfter datagrams without one from the peer, the first of them
-	// doubtAge ago, a direct path is in doubt. Gossip is often not answered at
+	// After maxUnansweredSends datagrams without one from the peer, the first of them
+	// unansweredTimeout ago, a direct path is in doubt. Gossip is often not answered at
 	// all, so this is not rare; a probe costs as much as a packet.
-	doubtAfter = 3
-	doubtAge   = 2 * time.Second
-	// maxProbes unanswered ones, probeEvery apart, prove that UDP is blocked. This has to
+	maxUnansweredSends = 3
+	unansweredTimeout  = 2 * time.Second
+	// maxProbes unanswered ones, probeInterval apart, prove that UDP is blocked. This has to
 	// end well before gossip declares the peer failed, so it takes a second; packets to a peer
 	// farther away than that take a stream.
-	maxProbes  = 4
-	probeEvery = 250 * time.Millisecond
-	// suspectEvery is the least time between two suspicions that lead to probes.
-	suspectEvery = 2 * time.Second
-	// UDP is tried again after retryFirst, then twice as long, up to retryMost.
-	retryFirst = 10 * time.Second
-	retryMost  = 10 * time.Minute
-	// maxAddrs bounds the addresses kept of one peer.
-	maxAddrs = 16
+	maxProbes     = 4
+	probeInterval = 250 * time.Millisecond
+	// minSuspicionInterval is the least time between two suspicions that lead to probes.
+	minSuspicionInterval = 2 * time.Second
+	// UDP is tried again after minUDPRetryDelay, then twice as long, up to maxUDPRetryDelay.
+	minUDPRetryDelay = 10 * time.Second
+	maxUDPRetryDelay = 10 * time.Minute
+	// maxAddrsPerPeer bounds the addresses kept of one peer.
+	maxAddrsPerPeer = 16
 )
 
 // A route is the way of one packet. The zero route is a stream.
 type route struct {
-	to    netip.AddrPort // as a datagram to this address, if valid
-	probe bool           // send a probe now, too
+	to        netip.AddrPort // as a datagram to this address, if valid
+	sendProbe bool           // send a probe now, too
 }
 
-// send returns the way of a packet that is sent now.
-func (p *packetPath) send(now time.Time) route {
+// nextRoute returns the way of a packet that is sent now.
+func (p *packetPath) nextRoute(now time.Time) route {
 	if len(p.addrs) == 0 {
 		return route{}
 	}
 	probe := false
 	switch p.state {
-	case pathGuess:
-		probe = p.doubt(now)
+	case pathUntested:
+		probe = p.startProbing(now)
 	case pathDirect:
-		if p.unheard == 0 {
-			p.since = now
+		if p.unansweredSends == 0 {
+			p.firstUnansweredAt = now
 		}
-		p.unheard++
-		if p.unheard > doubtAfter && now.Sub(p.since) >= doubtAge {
-			probe = p.doubt(now)
+		p.unansweredSends++
+		if p.unansweredSends > maxUnansweredSends && now.Sub(p.firstUnansweredAt) >= unansweredTimeout {
+			probe = p.startProbing(now)
 		}
 	case pathStream:
 		// A retry is one round of probes; until it is answered the stream stays.
-		if p.next.IsZero() || !now.Before(p.next) {
-			p.retry = min(2*p.retry, retryMost)
-			p.next = now.Add(p.retry)
+		if p.nextProbeAt.IsZero() || !now.Before(p.nextProbeAt) {
+			p.retryDelay = min(2*p.retryDelay, maxUDPRetryDelay)
+			p.nextProbeAt = now.Add(p.retryDelay)
 			probe = true
 		}
-		return route{probe: probe}
+		return route{sendProbe: probe}
 	}
-	return route{to: p.addrs[0], probe: probe}
+	return route{to: p.addrs[0], sendProbe: probe}
 }
 
 // assumeDirect skips the first round of probes, unless that has to choose between several addresses.
 func (p *packetPath) assumeDirect() {
-	if p.state == pathGuess && len(p.addrs) == 1 {
+	if p.state == pathUntested && len(p.addrs) == 1 {
 		p.state = pathDirect
 	}
 }
 
-// doubt begins a round of probes; the first is due now.
-func (p *packetPath) doubt(now time.Time) bool {
-	p.state, p.probes, p.next = pathDoubt, 1, now.Add(probeEvery)
+// startProbing begins a round of probes; the first is due now.
+func (p *packetPath) startProbing(now time.Time) bool {
+	p.state, p.unansweredProbes, p.nextProbeAt = pathProbing, 1, now.Add(probeInterval)
 	return true
 }
 
 // tick reports whether a probe is due. It is called periodically. A node that lags waits longer for the answer to
 // each probe, by its patience.
 func (p *packetPath) tick(now time.Time, patience time.Duration) (probe bool) {
-	if p.state != pathDoubt || now.Before(p.next.Add(patience)) {
+	if p.state != pathProbing || now.Before(p.nextProbeAt.Add(patience)) {
 		return false
 	}
-	if p.probes < maxProbes {
-		p.probes++
-		p.next = now.Add(probeEvery)
+	if p.unansweredProbes < maxProbes {
+		p.unansweredProbes++
+		p.nextProbeAt = now.Add(probeInterval)
 		return true
 	}
-	p.state, p.retry = pathStream, retryFirst
-	p.next = now.Add(p.retry)
+	p.state, p.retryDelay = pathStream, minUDPRetryDelay
+	p.nextProbeAt = now.Add(p.retryDelay)
 	return false
 }
 
-// waiting reports whether a later tick has something to do.
-func (p *packetPath) waiting() bool { return p.state == pathDoubt }
+// isProbing reports whether a later tick has something to do.
+func (p *packetPath) isProbing() bool { return p.state == pathProbing }
 
-// suspect records a sign that UDP does not reach the peer: a connection to it was made
+// suspectBlocked records a sign that UDP does not reach the peer: a connection to it was made
 // over TCP although it has UDP addresses, the peer did not answer in time, or it sends its own
 // packets on a stream.
-func (p *packetPath) suspect(now time.Time) (probe bool) {
-	if len(p.addrs) == 0 || p.state == pathDoubt || p.state == pathStream || now.Sub(p.suspected) < suspectEvery {
+func (p *packetPath) suspectBlocked(now time.Time) (probe bool) {
+	if len(p.addrs) == 0 || p.state == pathProbing || p.state == pathStream || now.Sub(p.lastSuspicion) < minSuspicionInterval {
 		return false
 	}
-	p.suspected = now
-	return p.doubt(now)
+	p.lastSuspicion = now
+	return p.startProbing(now)
 }
 
 // retryEarly reports whether to try UDP again now, after a sign that it may reach the peer again.
 func (p *packetPath) retryEarly(now time.Time) (probe bool) {
-	if p.state != pathStream || now.Sub(p.suspected) < retryFirst {
+	if p.state != pathStream || now.Sub(p.lastSuspicion) < minUDPRetryDelay {
 		return false
 	}
-	p.suspected = now
+	p.lastSuspicion = now
 	return true
 }
 
-// candidate adds an address that the peer may have now. A round of probes checks it.
-func (p *packetPath) candidate(at netip.AddrPort, now time.Time) (probe bool) {
-	p.prefer(at)
+// addCandidate adds an address that the peer may have now. A round of probes checks it.
+func (p *packetPath) addCandidate(at netip.AddrPort, now time.Time) (probe bool) {
+	p.moveToFront(at)
 	if len(p.addrs) > 1 {
 		p.addrs[0], p.addrs[1] = p.addrs[1], p.addrs[0] // behind the one that worked
 	}
-	if p.state == pathDoubt {
+	if p.state == pathProbing {
 		return true // to this address, too
 	}
-	return p.doubt(now)
+	return p.startProbing(now)
 }
 
-// firstOfRound reports whether the probe that is sent now begins a round. All probes of a round have
+// isFirstProbe reports whether the probe that is sent now begins a round. All probes of a round have
 // one number, so that an answer to any of them counts, however late it is.
-func (p *packetPath) firstOfRound() bool { return p.state == pathStream || p.probes <= 1 }
+func (p *packetPath) isFirstProbe() bool { return p.state == pathStream || p.unansweredProbes <= 1 }
 
-// heard records a genuine datagram from an address.
-func (p *packetPath) heard(from netip.AddrPort) {
-	p.state, p.unheard, p.probes, p.next, p.retry = pathDirect, 0, 0, time.Time{}, 0
-	p.everHeard = true
-	p.prefer(from)
+// confirm records a genuine datagram from an address.
+func (p *packetPath) confirm(from netip.AddrPort) {
+	p.state, p.unansweredSends, p.unansweredProbes, p.nextProbeAt, p.retryDelay = pathDirect, 0, 0, time.Time{}, 0
+	p.everReceived = true
+	p.moveToFront(from)
 }
 
-// prefer puts an address first.
-func (p *packetPath) prefer(at netip.AddrPort) {
+// moveToFront puts an address first.
+func (p *packetPath) moveToFront(at netip.AddrPort) {
 	if i := slices.Index(p.addrs, at); i >= 0 {
 		p.addrs = slices.Delete(p.addrs, i, i+1)
 	}
 	p.addrs = slices.Insert(p.addrs, 0, at)
-	p.addrs = p.addrs[:min(len(p.addrs), maxAddrs)]
+	p.addrs = p.addrs[:min(len(p.addrs), maxAddrsPerPeer)]
 }
 
-// learn adds addresses behind the known ones. A new one is tried
+// addAddrs adds addresses behind the known ones. A new one is tried
 // at once when UDP did not work so far.
-func (p *packetPath) learn(addrs []netip.AddrPort) {
+func (p *packetPath) addAddrs(addrs []netip.AddrPort) {
 	fresh := false
 	for _, a := range addrs {
-		if len(p.addrs) < maxAddrs && !slices.Contains(p.addrs, a) {
+		if len(p.addrs) < maxAddrsPerPeer && !slices.Contains(p.addrs, a) {
 			p.addrs = append(p.addrs, a)
 			fresh = true
 		}
 	}
 	if fresh && p.state == pathStream {
-		p.next, p.retry = time.Time{}, retryFirst/2
+		p.nextProbeAt, p.retryDelay = time.Time{}, minUDPRetryDelay/2
 	}
 }
 
-// wayNews decides which changes of a path are logged: only lasting ones. Packets to a peer begin as datagrams.
-type wayNews struct {
-	stream bool      // the last logged way
-	since  time.Time // since when the way differs from that; zero: it does not
-	told   time.Time // time of the last log line
+// pathLogState decides which changes of a path are logged: only lasting ones. Packets to a peer begin as datagrams.
+type pathLogState struct {
+	loggedStream bool      // the last logged way
+	changedAt    time.Time // since when the way differs from that; zero: it does not
+	loggedAt     time.Time // time of the last log line
 }
 
 const (
-	wayLasts = time.Minute
-	wayAgain = 10 * time.Minute // the least time between two lines about one peer
+	pathLogDelay    = time.Minute
+	pathLogInterval = 10 * time.Minute // the least time between two lines about one peer
 )
 
-// changed reports whether to log the present way now. It is called periodically.
-func (w *wayNews) changed(now time.Time, stream bool) bool {
+// shouldLog reports whether to log the present way now. It is called periodically.
+func (w *pathLogState) shouldLog(now time.Time, stream bool) bool {
 	switch {
-	case stream == w.stream:
-		w.since = time.Time{}
-	case w.since.IsZero():
-		w.since = now
-	case now.Sub(w.since) >= wayLasts && (w.told.IsZero() || now.Sub(w.told) >= wayAgain):
-		*w = wayNews{stream: stream, told: now}
+	case stream == w.loggedStream:
+		w.changedAt = time.Time{}
+	case w.changedAt.IsZero():
+		w.changedAt = now
+	case now.Sub(w.changedAt) >= pathLogDelay && (w.loggedAt.IsZero() || now.Sub(w.loggedAt) >= pathLogInterval):
+		*w = pathLogState{loggedStream: stream, loggedAt: now}
 		return true
 	}
 	return false
@@ -243,28 +243,28 @@ func (w *wayNews) changed(now time.Time, stream bool) bool {
 // have the same address, each in a network of its own (docker's 172.17.0.1), and
 // only the addressed one answers. Summonses have the same form; see summon.go.
 type probe struct {
-	kind     byte // 0 is askType
-	nonce    uint64
-	from, to [8]byte
-	seen     netip.AddrPort // in an answer: the source address of the probe
+	kind         byte // 0 is probeRequestType
+	nonce        uint64
+	from, to     [8]byte
+	observedAddr netip.AddrPort // in an answer: the source address of the probe
 }
 
 const (
-	probeKind  byte = 0
-	probeBody       = 1 + 1 + 8 + 8 + 8 + 18
-	probeSeal       = 16
-	probeSize       = probeBody + probeSeal
-	askType         = 1
-	answerType      = 2
-	summonType      = 3 // to the peer that is asked to dial
-	passType        = 4 // to a member, which forwards it to that peer
+	probeKind         byte = 0
+	probeBodyLen           = 1 + 1 + 8 + 8 + 8 + 18
+	probeMACLen            = 16
+	probeSize              = probeBodyLen + probeMACLen
+	probeRequestType       = 1
+	probeReplyType         = 2
+	dialBackType           = 3 // to the peer that is asked to dial
+	relayDialBackType      = 4 // to a member, which forwards it to that peer
 )
 
 // probeLabel separates the key of probes from all others that are derived from
 // the news key.
 const probeLabel = "filch 1 path probe"
 
-var errProbe = errors.New("a packet that tests UDP connectivity is malformed, or does not come from a node of this cluster")
+var errBadProbe = errors.New("a packet that tests UDP connectivity is malformed, or does not come from a node of this cluster")
 
 // shortID returns a peer's name in probes.
 func shortID(id peer.ID) [8]byte {
@@ -280,39 +280,39 @@ func probeKey(newsKey []byte) []byte {
 
 func (p probe) marshal(key []byte) []byte {
 	b := make([]byte, 0, probeSize)
-	b = append(b, probeKind, max(p.kind, askType))
+	b = append(b, probeKind, max(p.kind, probeRequestType))
 	b = binary.BigEndian.AppendUint64(b, p.nonce)
 	b = append(b, p.from[:]...)
 	b = append(b, p.to[:]...)
-	addr := p.seen.Addr()
+	addr := p.observedAddr.Addr()
 	if !addr.IsValid() {
 		addr = netip.IPv6Unspecified()
 	}
 	ip := addr.As16()
 	b = append(b, ip[:]...)
-	b = binary.BigEndian.AppendUint16(b, p.seen.Port())
-	return append(b, seal(key, b)...)
+	b = binary.BigEndian.AppendUint16(b, p.observedAddr.Port())
+	return append(b, probeMAC(key, b)...)
 }
 
-func seal(key, b []byte) []byte {
+func probeMAC(key, b []byte) []byte {
 	m := hmac.New(sha256.New, key)
 	m.Write(b)
-	return m.Sum(nil)[:probeSeal]
+	return m.Sum(nil)[:probeMACLen]
 }
 
 // parseProbe checks the seal and reads a probe. Bytes behind the seal are not allowed.
 func parseProbe(key, b []byte) (probe, error) {
 	var p probe
-	if len(b) != probeSize || b[0] != probeKind || b[1] < askType || b[1] > passType {
-		return p, errProbe
+	if len(b) != probeSize || b[0] != probeKind || b[1] < probeRequestType || b[1] > relayDialBackType {
+		return p, errBadProbe
 	}
-	if !hmac.Equal(b[probeBody:], seal(key, b[:probeBody])) {
-		return p, errProbe
+	if !hmac.Equal(b[probeBodyLen:], probeMAC(key, b[:probeBodyLen])) {
+		return p, errBadProbe
 	}
 	p.kind = b[1]
 	p.nonce = binary.BigEndian.Uint64(b[2:])
 	copy(p.from[:], b[10:])
 	copy(p.to[:], b[18:])
-	p.seen = netip.AddrPortFrom(netip.AddrFrom16([16]byte(b[26:42])).Unmap(), binary.BigEndian.Uint16(b[42:]))
+	p.observedAddr = netip.AddrPortFrom(netip.AddrFrom16([16]byte(b[26:42])).Unmap(), binary.BigEndian.Uint16(b[42:]))
 	return p, nil
 }

@@ -142,16 +142,16 @@ func tell(t *testing.T, p *packetPath, line string) {
 		for _, w := range words[2:] {
 			addrs = append(addrs, named(w))
 		}
-		p.learn(addrs)
+		p.addAddrs(addrs)
 	case "heard":
-		p.heard(named(words[2]))
+		p.confirm(named(words[2]))
 	case "send":
-		r := p.send(now)
+		r := p.nextRoute(now)
 		got = "stream"
 		if r.to.IsValid() {
 			got = nameOf(r.to)
 		}
-		if r.probe {
+		if r.sendProbe {
 			got += " probe"
 		}
 	case "tick", "suspect", "maybe":
@@ -160,9 +160,9 @@ func tell(t *testing.T, p *packetPath, line string) {
 		case "tick":
 			probe = p.tick(now, 0)
 		case "suspect":
-			probe = p.suspect(now)
+			probe = p.suspectBlocked(now)
 		case "maybe":
-			probe = p.candidate(named(words[2]), now)
+			probe = p.addCandidate(named(words[2]), now)
 		}
 		if probe {
 			got = "probe"
@@ -184,14 +184,14 @@ func TestPacketPathIsBounded(t *testing.T) {
 	for i := range 1000 {
 		a := netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}), 1)
 		if i%2 == 0 {
-			p.learn([]netip.AddrPort{a, a})
+			p.addAddrs([]netip.AddrPort{a, a})
 		} else {
-			p.heard(a)
+			p.confirm(a)
 			if p.addrs[0] != a {
 				t.Fatal("what was heard is not first")
 			}
 		}
-		if len(p.addrs) > maxAddrs || len(slices.Compact(slices.Clone(p.addrs))) != len(p.addrs) {
+		if len(p.addrs) > maxAddrsPerPeer || len(slices.Compact(slices.Clone(p.addrs))) != len(p.addrs) {
 			t.Fatal(fmt.Sprint(p.addrs))
 		}
 	}
@@ -199,7 +199,7 @@ func TestPacketPathIsBounded(t *testing.T) {
 
 // TestTheLogNamesLastingWays: a way that changes back and forth is not logged, a lasting one is, once.
 func TestTheLogNamesLastingWays(t *testing.T) {
-	var w wayNews
+	var w pathLogState
 	var told []string
 	now := time.Now()
 	for i := range 4 * 120 { // every 15 s for two hours
@@ -208,7 +208,7 @@ func TestTheLogNamesLastingWays(t *testing.T) {
 		if i >= 240 {
 			stream = i < 400
 		}
-		if w.changed(now, stream) {
+		if w.shouldLog(now, stream) {
 			told = append(told, fmt.Sprint(i, stream))
 		}
 	}

@@ -11,35 +11,35 @@ import (
 )
 
 type packetPeer struct {
-	path  packetPath
-	nonce uint64 // of the last probe
-	width pathWidth
-	way   wayNews
+	path     packetPath
+	nonce    uint64 // of the last probe
+	mtu      pathMTU
+	logState pathLogState
 }
 
-// A pathWidth records whether long datagrams reach a peer. A connection that was made over TCP raises the question, because
+// A pathMTU records whether long datagrams reach a peer. A connection that was made over TCP raises the question, because
 // QUIC begins with long packets, but a busy machine causes that as well. So the answer to a padded probe settles it. Until
 // that answer arrives, long packets take the new connection. Earlier releases never answer padded probes.
-type pathWidth struct {
-	narrow bool      // the last padded probe is unanswered
-	nonce  uint64    // of that probe
-	retry  time.Time // when a long packet may cause the next one
+type pathMTU struct {
+	isSmall bool      // the last padded probe is unanswered
+	nonce   uint64    // of that probe
+	retryAt time.Time // when a long packet may cause the next one
 }
 
-// knows reports whether a peer has an entry.
-func (p *packets) knows(id peer.ID) bool {
+// hasPeer reports whether a peer has an entry.
+func (p *packetMux) hasPeer(id peer.ID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.peers[id] != nil
 }
 
-// carries reports whether a datagram of n bytes can reach the peer.
-func (p *packetPeer) carries(n int) bool {
-	return n <= narrowDatagram || n <= maxDatagram && !p.width.narrow
+// fitsDatagram reports whether a datagram of n bytes can reach the peer.
+func (p *packetPeer) fitsDatagram(n int) bool {
+	return n <= smallMTUDatagramLen || n <= maxDatagramLen && !p.mtu.isSmall
 }
 
-// learn adds addresses of a peer, and reports whether there is a new one among them.
-func (p *packets) learn(id peer.ID, addrs []ma.Multiaddr) (fresh bool) {
+// addAddrs adds addresses of a peer, and reports whether there is a new one among them.
+func (p *packetMux) addAddrs(id peer.ID, addrs []ma.Multiaddr) (fresh bool) {
 	if id == p.self {
 		return false
 	}
@@ -53,59 +53,59 @@ func (p *packets) learn(id peer.ID, addrs []ma.Multiaddr) (fresh bool) {
 	defer p.mu.Unlock()
 	if entry := p.peerLocked(id); entry != nil {
 		before := slices.Clone(entry.path.addrs)
-		entry.path.learn(at)
-		p.recountLocked(before, entry.path.addrs)
+		entry.path.addAddrs(at)
+		p.updateAddrCountsLocked(before, entry.path.addrs)
 		fresh = len(entry.path.addrs) > len(before)
 	}
 	return fresh
 }
 
 // forget drops a peer.
-func (p *packets) forget(id peer.ID) {
+func (p *packetMux) forget(id peer.ID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if entry := p.peers[id]; entry != nil {
-		p.recountLocked(entry.path.addrs, nil)
+		p.updateAddrCountsLocked(entry.path.addrs, nil)
 		delete(p.peers, id)
-		delete(p.byID, shortID(id))
+		delete(p.byShortID, shortID(id))
 	}
 }
 
 // peerLocked returns the entry of a peer, or nil when there are too many.
-func (p *packets) peerLocked(id peer.ID) *packetPeer {
+func (p *packetMux) peerLocked(id peer.ID) *packetPeer {
 	entry := p.peers[id]
 	if entry == nil && len(p.peers) < maxPeers {
 		entry = &packetPeer{}
 		p.peers[id] = entry
-		p.byID[shortID(id)] = id
+		p.byShortID[shortID(id)] = id
 	}
 	return entry
 }
 
-// recountLocked updates the sieve and the set of members' addresses.
-func (p *packets) recountLocked(before, after []netip.AddrPort) {
+// updateAddrCountsLocked updates the sieve and the set of members' addresses.
+func (p *packetMux) updateAddrCountsLocked(before, after []netip.AddrPort) {
 	for _, a := range after {
-		p.hosts[a.Addr()]++
-		if p.at[a]++; p.at[a] == 1 {
-			p.sieve.know(a)
+		p.ipRefs[a.Addr()]++
+		if p.addrRefs[a]++; p.addrRefs[a] == 1 {
+			p.limiter.addMember(a)
 		}
 	}
 	for _, a := range before {
-		if p.hosts[a.Addr()]--; p.hosts[a.Addr()] == 0 {
-			delete(p.hosts, a.Addr())
+		if p.ipRefs[a.Addr()]--; p.ipRefs[a.Addr()] == 0 {
+			delete(p.ipRefs, a.Addr())
 		}
-		if p.at[a]--; p.at[a] == 0 {
-			delete(p.at, a)
-			p.sieve.forget(a)
+		if p.addrRefs[a]--; p.addrRefs[a] == 0 {
+			delete(p.addrRefs, a)
+			p.limiter.removeMember(a)
 		}
 	}
 }
 
-// memberHost reports whether a member has an IP address.
-func (p *packets) memberHost(addr netip.Addr) bool {
+// isMemberIP reports whether a member has an IP address.
+func (p *packetMux) isMemberIP(addr netip.Addr) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.hosts[addr] > 0
+	return p.ipRefs[addr] > 0
 }
 
 // udpAddr returns the UDP address of a QUIC multiaddr.
@@ -115,7 +115,7 @@ func udpAddr(a ma.Multiaddr) (netip.AddrPort, bool) {
 			return netip.AddrPort{}, false
 		}
 	}
-	na, err := manet.ToNetAddr(firstTwo(a))
+	na, err := manet.ToNetAddr(ipAndPort(a))
 	if err != nil {
 		return netip.AddrPort{}, false
 	}
@@ -126,8 +126,8 @@ func udpAddr(a ma.Multiaddr) (netip.AddrPort, bool) {
 	return netip.AddrPortFrom(ap.Addr().Unmap(), ap.Port()), true
 }
 
-// firstTwo cuts an address down to /ip4/…/udp/….
-func firstTwo(a ma.Multiaddr) ma.Multiaddr {
+// ipAndPort cuts an address down to /ip4/…/udp/….
+func ipAndPort(a ma.Multiaddr) ma.Multiaddr {
 	if len(a) < 2 {
 		return a
 	}

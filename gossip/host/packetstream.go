@@ -21,38 +21,38 @@ import (
 const packetProtocol protocol.ID = "/filch/packet/1"
 
 const (
-	// packetQueue bounds the packets waiting for one peer; more are
+	// packetQueueLen bounds the packets waiting for one peer; more are
 	// dropped, as a network would.
-	packetQueue = 64
+	packetQueueLen = 64
 	// maxPacketStreams bounds the peers with a stream for packets at one time.
 	maxPacketStreams = 4096
-	// packetStreamIdle is how long a stream without packets stays open.
-	packetStreamIdle = 30 * time.Second
-	// packetStreamTime bounds opening the stream, and each write.
-	packetStreamTime = 5 * time.Second
-	// packetStreamPause is how long packets to a peer that cannot be reached
+	// packetStreamIdleTimeout is how long a stream without packets stays open.
+	packetStreamIdleTimeout = 30 * time.Second
+	// packetStreamTimeout bounds opening the stream, and each write.
+	packetStreamTimeout = 5 * time.Second
+	// packetStreamRetryDelay is how long packets to a peer that cannot be reached
 	// are dropped before the next attempt.
-	packetStreamPause = 5 * time.Second
+	packetStreamRetryDelay = 5 * time.Second
 )
 
 // packetStreams sends packets where datagrams do not get through: one goroutine
 // and one stream for each peer, only as long as there are packets.
 type packetStreams struct {
-	open      func(context.Context, peer.ID) (network.Stream, error)
-	reachable func(peer.ID) bool
-	counts    *packetCounts
-	ctx       context.Context
-	stop      context.CancelFunc
-	wg        sync.WaitGroup
+	openStream     func(context.Context, peer.ID) (network.Stream, error)
+	mayBeReachable func(peer.ID) bool
+	counts         *packetCounts
+	ctx            context.Context
+	stop           context.CancelFunc
+	wg             sync.WaitGroup
 
-	mu  sync.Mutex
-	out map[peer.ID]chan []byte // written by send, read by the peer's goroutine
+	mu     sync.Mutex
+	queues map[peer.ID]chan []byte // written by send, read by the peer's goroutine
 
-	lost map[peer.ID]struct{} // peers without a stream after the last attempt; guarded by mu
+	failedPeers map[peer.ID]struct{} // peers without a stream after the last attempt; guarded by mu
 }
 
 func newPacketStreams(open func(context.Context, peer.ID) (network.Stream, error), reachable func(peer.ID) bool, c *packetCounts) *packetStreams {
-	s := &packetStreams{open: open, reachable: reachable, counts: c, out: make(map[peer.ID]chan []byte), lost: make(map[peer.ID]struct{})}
+	s := &packetStreams{openStream: open, mayBeReachable: reachable, counts: c, queues: make(map[peer.ID]chan []byte), failedPeers: make(map[peer.ID]struct{})}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	return s
 }
@@ -61,19 +61,19 @@ func newPacketStreams(open func(context.Context, peer.ID) (network.Stream, error
 func (s *packetStreams) send(to peer.ID, frame []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	queue := s.out[to]
+	queue := s.queues[to]
 	if queue == nil {
-		if s.ctx.Err() != nil || !s.reachable(to) {
-			s.counts.noWay.Add(1)
+		if s.ctx.Err() != nil || !s.mayBeReachable(to) {
+			s.counts.noPath.Add(1)
 			return ErrNoPath
 		}
-		if len(s.out) >= maxPacketStreams {
+		if len(s.queues) >= maxPacketStreams {
 			s.counts.queueFull.Add(1)
 			return ErrQueueFull
 		}
-		queue = make(chan []byte, packetQueue)
-		s.out[to] = queue
-		s.wg.Go(func() { s.write(to, queue) })
+		queue = make(chan []byte, packetQueueLen)
+		s.queues[to] = queue
+		s.wg.Go(func() { s.writeLoop(to, queue) })
 	}
 	select {
 	case queue <- frame:
@@ -84,22 +84,22 @@ func (s *packetStreams) send(to peer.ID, frame []byte) error {
 	}
 }
 
-// write writes one peer's packets until there were none for a while.
-func (s *packetStreams) write(to peer.ID, queue chan []byte) {
+// writeLoop writes one peer's packets until there were none for a while.
+func (s *packetStreams) writeLoop(to peer.ID, queue chan []byte) {
 	var stream network.Stream
-	timer := time.NewTimer(packetStreamIdle)
+	timer := time.NewTimer(packetStreamIdleTimeout)
 	defer timer.Stop()
 	for {
 		select {
 		case frame := <-queue:
 			var err error
-			stream, err = s.frame(to, stream, frame)
-			s.note(to, err)
+			stream, err = s.writeFrame(to, stream, frame)
+			s.recordResult(to, err)
 			if err != nil {
-				s.counts.noWay.Add(1)
-				s.pause(queue)
+				s.counts.noPath.Add(1)
+				s.dropUntilRetry(queue)
 			}
-			timer.Reset(packetStreamIdle)
+			timer.Reset(packetStreamIdleTimeout)
 			continue
 		case <-timer.C:
 		case <-s.ctx.Done():
@@ -107,7 +107,7 @@ func (s *packetStreams) write(to peer.ID, queue chan []byte) {
 		s.mu.Lock()
 		idle := len(queue) == 0 || s.ctx.Err() != nil
 		if idle {
-			delete(s.out, to)
+			delete(s.queues, to)
 		}
 		s.mu.Unlock()
 		if idle {
@@ -116,41 +116,41 @@ func (s *packetStreams) write(to peer.ID, queue chan []byte) {
 			}
 			return
 		}
-		timer.Reset(packetStreamIdle)
+		timer.Reset(packetStreamIdleTimeout)
 	}
 }
 
-// note records whether the peer could be reached.
-func (s *packetStreams) note(to peer.ID, err error) {
+// recordResult records whether the peer could be reached.
+func (s *packetStreams) recordResult(to peer.ID, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err == nil {
-		delete(s.lost, to)
-	} else if len(s.lost) < maxPeers && s.ctx.Err() == nil {
-		s.lost[to] = struct{}{}
+		delete(s.failedPeers, to)
+	} else if len(s.failedPeers) < maxPeers && s.ctx.Err() == nil {
+		s.failedPeers[to] = struct{}{}
 	}
 }
 
-// unreached reports whether the last attempt to reach the peer failed.
-func (s *packetStreams) unreached(id peer.ID) bool {
+// lastAttemptFailed reports whether the last attempt to reach the peer failed.
+func (s *packetStreams) lastAttemptFailed(id peer.ID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	_, lost := s.lost[id]
+	_, lost := s.failedPeers[id]
 	return lost
 }
 
-// frame writes one packet, on the stream given or a new one.
-func (s *packetStreams) frame(to peer.ID, stream network.Stream, frame []byte) (network.Stream, error) {
+// writeFrame writes one packet, on the stream given or a new one.
+func (s *packetStreams) writeFrame(to peer.ID, stream network.Stream, frame []byte) (network.Stream, error) {
 	if stream == nil {
-		ctx, cancel := context.WithTimeout(s.ctx, packetStreamTime)
+		ctx, cancel := context.WithTimeout(s.ctx, packetStreamTimeout)
 		defer cancel()
 		var err error
-		if stream, err = s.open(ctx, to); err != nil {
+		if stream, err = s.openStream(ctx, to); err != nil {
 			return nil, err
 		}
 	}
 	b := append(binary.BigEndian.AppendUint16(nil, uint16(len(frame))), frame...)
-	stream.SetWriteDeadline(time.Now().Add(packetStreamTime))
+	stream.SetWriteDeadline(time.Now().Add(packetStreamTimeout))
 	if _, err := stream.Write(b); err != nil {
 		stream.Reset()
 		return nil, err
@@ -160,13 +160,13 @@ func (s *packetStreams) frame(to peer.ID, stream network.Stream, frame []byte) (
 	return stream, nil
 }
 
-// pause drops packets for a while, because the peer cannot be reached.
-func (s *packetStreams) pause(queue chan []byte) {
-	over := time.After(packetStreamPause)
+// dropUntilRetry drops packets for a while, because the peer cannot be reached.
+func (s *packetStreams) dropUntilRetry(queue chan []byte) {
+	over := time.After(packetStreamRetryDelay)
 	for {
 		select {
 		case <-queue:
-			s.counts.noWay.Add(1)
+			s.counts.noPath.Add(1)
 		case <-over:
 			return
 		case <-s.ctx.Done():
@@ -189,22 +189,22 @@ const maxPacketReaders = 4
 
 // packetReaders reads the packets that peers send over streams.
 type packetReaders struct {
-	packets *packets
-	mu      sync.Mutex
-	open    map[peer.ID]int
-	buckets map[peer.ID]*bucket // of peers with open streams
+	packets      *packetMux
+	mu           sync.Mutex
+	streamCounts map[peer.ID]int
+	buckets      map[peer.ID]*tokenBucket // of peers with open streams
 }
 
 // serve reads one stream until it ends.
 func (r *packetReaders) serve(s network.Stream) {
 	id := s.Conn().RemotePeer()
-	if !r.begin(id) {
+	if !r.acquire(id) {
 		s.Reset()
 		return
 	}
-	defer r.end(id)
+	defer r.release(id)
 	var at netip.AddrPort
-	if na, err := manet.ToNetAddr(firstTwo(s.Conn().RemoteMultiaddr())); err == nil {
+	if na, err := manet.ToNetAddr(ipAndPort(s.Conn().RemoteMultiaddr())); err == nil {
 		at, _ = netip.ParseAddrPort(na.String())
 	}
 	in := bufio.NewReader(s)
@@ -229,30 +229,30 @@ func (r *packetReaders) serve(s network.Stream) {
 		pass := r.buckets[id].take(time.Now(), streamRate, streamBurst)
 		r.mu.Unlock()
 		if !pass {
-			r.packets.counts.limited.Add(1)
+			r.packets.counts.rateLimited.Add(1)
 			continue
 		}
 		r.packets.deliver(b, Source{ID: id, Addr: at}, &r.packets.counts.gotStream)
 	}
 }
 
-func (r *packetReaders) begin(id peer.ID) bool {
+func (r *packetReaders) acquire(id peer.ID) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.open[id] >= maxPacketReaders {
+	if r.streamCounts[id] >= maxPacketReaders {
 		return false
 	}
-	if r.open[id]++; r.open[id] == 1 {
-		r.buckets[id] = &bucket{}
+	if r.streamCounts[id]++; r.streamCounts[id] == 1 {
+		r.buckets[id] = &tokenBucket{}
 	}
 	return true
 }
 
-func (r *packetReaders) end(id peer.ID) {
+func (r *packetReaders) release(id peer.ID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.open[id]--; r.open[id] == 0 {
-		delete(r.open, id)
+	if r.streamCounts[id]--; r.streamCounts[id] == 0 {
+		delete(r.streamCounts, id)
 		delete(r.buckets, id)
 	}
 }
@@ -266,7 +266,7 @@ type lazyStream struct {
 	rw io.ReadWriteCloser
 }
 
-func lazily(s network.Stream, p protocol.ID) *lazyStream {
+func newLazyStream(s network.Stream, p protocol.ID) *lazyStream {
 	s.SetProtocol(p)
 	return &lazyStream{Stream: s, rw: mstream.NewMSSelect(s, p)}
 }
@@ -277,13 +277,13 @@ func (s *lazyStream) Read(b []byte) (int, error) { return s.rw.Read(b) }
 // Write writes, the protocol's name first.
 func (s *lazyStream) Write(b []byte) (int, error) { return s.rw.Write(b) }
 
-// closeWithin bounds how long Close waits for the peer's answer to the protocol's name.
-const closeWithin = 2 * time.Second
+// lazyCloseTimeout bounds how long Close waits for the peer's answer to the protocol's name.
+const lazyCloseTimeout = 2 * time.Second
 
 // Close ends both directions; written bytes still arrive. A peer that has died does not answer, and must not keep
 // this node from ending.
 func (s *lazyStream) Close() error {
-	_ = s.Stream.SetReadDeadline(time.Now().Add(closeWithin)) // fails only on a stream that cannot be read any more
+	_ = s.Stream.SetReadDeadline(time.Now().Add(lazyCloseTimeout)) // fails only on a stream that cannot be read any more
 	return s.rw.Close()
 }
 

@@ -24,10 +24,10 @@ import (
 // the handshake's errors; here each handshake takes its certificate from the
 // admission, and the caller gets a refusal as its own error.
 type quicTransport struct {
-	sockets   *quicreuse.ConnManager
-	admission *admission
-	door      *door
-	neighbour func(net.Addr) bool // whether a member is at the address
+	sockets      *quicreuse.ConnManager
+	admission    *admission
+	handshakes   *handshakeLimiter
+	isMemberAddr func(net.Addr) bool // whether a member is at the address
 }
 
 var quicAddress = mafmt.And(mafmt.IP, mafmt.Base(ma.P_UDP), mafmt.Base(ma.P_QUIC_V1))
@@ -49,11 +49,11 @@ func (t *quicTransport) String() string { return "QUIC" }
 
 // Dial connects to the peer and checks its certificate.
 func (t *quicTransport) Dial(ctx context.Context, addr ma.Multiaddr, p peer.ID) (transport.CapableConn, error) {
-	conf, v, err := t.admission.config(p, nil)
+	conf, v, err := t.admission.tlsConfig(p, nil)
 	if err != nil {
 		return nil, err
 	}
-	q, err := t.sockets.DialQUIC(quicreuse.WithAssociation(ctx, t), addr, conf, allowWindow)
+	q, err := t.sockets.DialQUIC(quicreuse.WithAssociation(ctx, t), addr, conf, allowWindowIncrease)
 	key, refused := v.result()
 	switch {
 	case refused != nil:
@@ -61,24 +61,24 @@ func (t *quicTransport) Dial(ctx context.Context, addr ma.Multiaddr, p peer.ID) 
 			select {
 			case <-q.Context().Done(): // the other side has seen our certificate
 			case <-ctx.Done():
-			case <-time.After(farewell):
+			case <-time.After(refusalLinger):
 			}
 			q.CloseWithError(0, "")
 		}
 		return nil, refused
 	case err != nil:
-		return nil, alertOf(p, err)
+		return nil, wrapTLSAlert(p, err)
 	case key == nil:
 		q.CloseWithError(0, "")
 		return nil, errors.New("the peer presented no TLS certificate") // excluded by crypto/tls
 	}
-	return t.conn(q, p, key, addr)
+	return t.wrapConn(q, p, key, addr)
 }
 
-// allowWindow lets windows grow: only admitted peers have connections.
-func allowWindow(*quic.Conn, uint64) bool { return true }
+// allowWindowIncrease lets windows grow: only admitted peers have connections.
+func allowWindowIncrease(*quic.Conn, uint64) bool { return true }
 
-func (t *quicTransport) conn(q *quic.Conn, p peer.ID, key crypto.PubKey, remote ma.Multiaddr) (transport.CapableConn, error) {
+func (t *quicTransport) wrapConn(q *quic.Conn, p peer.ID, key crypto.PubKey, remote ma.Multiaddr) (transport.CapableConn, error) {
 	local, err := quicreuse.ToQuicMultiaddr(q.LocalAddr(), quic.Version1)
 	if err != nil {
 		q.CloseWithError(0, "")
@@ -92,50 +92,50 @@ func (t *quicTransport) Listen(addr ma.Multiaddr) (transport.Listener, error) {
 	conf := &tls.Config{
 		NextProtos: []string{alpn},
 		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-			k, ok := hello.Context().Value(knockKey{}).(*knock)
+			k, ok := hello.Context().Value(handshakeKey{}).(*pendingHandshake)
 			if !ok {
 				return nil, errors.New("internal error: a connection was set up without the check that its peer belongs to the cluster") // a bug
 			}
-			from := &caller{addr: hello.Conn.RemoteAddr(), bad: func() { k.judged.Store(true) }}
-			conf, _, err := t.admission.config("", from)
+			from := &inboundPeer{addr: hello.Conn.RemoteAddr(), onRefused: func() { k.refusalCounted.Store(true) }}
+			conf, _, err := t.admission.tlsConfig("", from)
 			return conf, err
 		},
 	}
-	l, err := t.sockets.ListenQUICAndAssociate(t, addr, conf, allowWindow)
+	l, err := t.sockets.ListenQUICAndAssociate(t, addr, conf, allowWindowIncrease)
 	if err != nil {
 		return nil, err
 	}
 	return &quicListener{Listener: l, transport: t}, nil
 }
 
-// knockKey is the key of the knock in a connection's context.
-type knockKey struct{}
+// handshakeKey is the key of the knock in a connection's context.
+type handshakeKey struct{}
 
-// arrive is called by quic-go with the first packet of a connection. The knock
+// beginHandshake is called by quic-go with the first packet of a connection. The knock
 // ends with the handshake, or with the connection.
-func (t *quicTransport) arrive(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
-	k := t.door.enter(addrOf(info.RemoteAddr), nil)
+func (t *quicTransport) beginHandshake(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
+	k := t.handshakes.acquire(addrOf(info.RemoteAddr), nil)
 	if k == nil {
 		err := errors.New("refused a connection, because there are too many unfinished handshakes")
-		t.admission.refusals.refuse(Crowded, info.RemoteAddr, err)
+		t.admission.refusals.recordRefusal(Crowded, info.RemoteAddr, err)
 		return ctx, err
 	}
 	context.AfterFunc(ctx, func() {
-		if t.door.leave(k) && !k.judged.Load() {
-			t.ended(info.RemoteAddr, context.Cause(ctx))
+		if t.handshakes.release(k) && !k.refusalCounted.Load() {
+			t.recordFailedHandshake(info.RemoteAddr, context.Cause(ctx))
 		}
 	})
-	return context.WithValue(ctx, knockKey{}, k), nil
+	return context.WithValue(ctx, handshakeKey{}, k), nil
 }
 
-// ended records why a handshake ended before there was a certificate.
-func (t *quicTransport) ended(from net.Addr, err error) {
+// recordFailedHandshake records why a handshake ended before there was a certificate.
+func (t *quicTransport) recordFailedHandshake(from net.Addr, err error) {
 	why := reasonOfQUIC(err)
-	if why == Abandoned || why == Silent && t.neighbour(from) {
-		t.admission.refusals.expect(why, from, err)
+	if why == Abandoned || why == Silent && t.isMemberAddr(from) {
+		t.admission.refusals.recordBenign(why, from, err)
 		return
 	}
-	t.admission.refusals.refuse(why, from, err)
+	t.admission.refusals.recordRefusal(why, from, err)
 }
 
 // reasonOfQUIC returns why a handshake ended before there was a certificate.
@@ -156,7 +156,7 @@ func reasonOfQUIC(err error) Reason {
 }
 
 // mustProveAddress is called by quic-go before arrive.
-func (t *quicTransport) mustProveAddress(a net.Addr) bool { return t.door.crowded(addrOf(a)) }
+func (t *quicTransport) mustProveAddress(a net.Addr) bool { return t.handshakes.isCrowded(addrOf(a)) }
 
 type quicListener struct {
 	quicreuse.Listener
@@ -170,10 +170,10 @@ func (l *quicListener) Accept() (transport.CapableConn, error) {
 		if err != nil {
 			return nil, err
 		}
-		if k, ok := q.Context().Value(knockKey{}).(*knock); ok {
-			l.transport.door.leave(k)
+		if k, ok := q.Context().Value(handshakeKey{}).(*pendingHandshake); ok {
+			l.transport.handshakes.release(k)
 		}
-		c, err := l.admitted(q)
+		c, err := l.wrapAccepted(q)
 		if err != nil {
 			q.CloseWithError(0, "")
 			continue
@@ -182,7 +182,7 @@ func (l *quicListener) Accept() (transport.CapableConn, error) {
 	}
 }
 
-func (l *quicListener) admitted(q *quic.Conn) (transport.CapableConn, error) {
+func (l *quicListener) wrapAccepted(q *quic.Conn) (transport.CapableConn, error) {
 	// The handshake has checked this certificate; here it only supplies the peer's key.
 	key, err := libp2ptls.PubKeyFromCertChain(q.ConnectionState().TLS.PeerCertificates)
 	if err != nil {
@@ -196,7 +196,7 @@ func (l *quicListener) admitted(q *quic.Conn) (transport.CapableConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return l.transport.conn(q, id, key, remote)
+	return l.transport.wrapConn(q, id, key, remote)
 }
 
 // Multiaddr returns the address of the listener.
@@ -321,44 +321,44 @@ func streamError(err error) error {
 	case err == nil:
 		return nil
 	case errors.As(err, &s):
-		return &network.StreamError{ErrorCode: network.StreamErrorCode(clamp(uint64(s.ErrorCode))), Remote: s.Remote, TransportError: s}
+		return &network.StreamError{ErrorCode: network.StreamErrorCode(clampToUint32(uint64(s.ErrorCode))), Remote: s.Remote, TransportError: s}
 	case errors.As(err, &c):
-		return &network.ConnError{ErrorCode: network.ConnErrorCode(clamp(uint64(c.ErrorCode))), Remote: c.Remote, TransportError: c}
+		return &network.ConnError{ErrorCode: network.ConnErrorCode(clampToUint32(uint64(c.ErrorCode))), Remote: c.Remote, TransportError: c}
 	}
 	return err
 }
 
 // Pauses before a crowded peer is dialled again; they double.
 const (
-	crowdedFirst = 10 * time.Millisecond
-	crowdedLast  = time.Second
+	minBusyRedialDelay = 10 * time.Millisecond
+	maxBusyRedialDelay = time.Second
 )
 
-// crowded reports whether a peer closed a connection only because too many came at once: libp2p keeps 16 that its
+// isAcceptQueueFull reports whether a peer closed a connection only because too many came at once: libp2p keeps 16 that its
 // listener has not accepted yet, and closes the others with code 1, after a successful handshake.
-func crowded(err error) bool {
+func isAcceptQueueFull(err error) bool {
 	var c *network.ConnError
 	var q *quic.ApplicationError // while dialling
 	return errors.As(err, &c) && c.Remote && c.ErrorCode == 1 || errors.As(err, &q) && q.Remote && q.ErrorCode == 1
 }
 
-func clamp(code uint64) uint32 { return uint32(min(code, math.MaxUint32)) }
+func clampToUint32(code uint64) uint32 { return uint32(min(code, math.MaxUint32)) }
 
-// alertOf makes a RefusedError of a TLS alert from the peer.
-func alertOf(p peer.ID, err error) error {
+// wrapTLSAlert makes a RefusedError of a TLS alert from the peer.
+func wrapTLSAlert(p peer.ID, err error) error {
 	var q *quic.TransportError
 	if errors.As(err, &q) && q.Remote && q.ErrorCode.IsCryptoError() {
 		return &RefusedError{Peer: p, Cause: err}
 	}
-	if isAlert(err) {
+	if isTLSAlert(err) {
 		return &RefusedError{Peer: p, Cause: err}
 	}
 	return err
 }
 
-// isAlert reports whether an error of a TLS connection is an alert from the other
+// isTLSAlert reports whether an error of a TLS connection is an alert from the other
 // side; crypto/tls has no type for that.
-func isAlert(err error) bool {
+func isTLSAlert(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "remote error"
 }

@@ -22,8 +22,8 @@ func (h *Host) Rekey(k identity.Keys) {
 		others = append(others, s.NewsKey())
 	}
 	h.packets.rekey(k.Sealing.NewsKey(), others...)
-	if h.lan != nil && (k.Ring.Cluster() != before.Cluster() || k.Ring.Root() != before.Root()) {
-		h.lan.restart()
+	if h.discovery != nil && (k.Ring.Cluster() != before.Cluster() || k.Ring.Root() != before.Root()) {
+		h.discovery.restart()
 	}
 	if k.Ring.Cluster() == before.Cluster() {
 		return
@@ -35,7 +35,7 @@ func (h *Host) Rekey(k identity.Keys) {
 			c.Close()
 		}
 	}
-	for _, id := range h.expelled(k.Ring) {
+	for _, id := range h.expelledPeers(k.Ring) {
 		h.book.forget(id)
 	}
 }
@@ -54,28 +54,28 @@ func (e *RotatedError) Error() string {
 // Unwrap returns the cause.
 func (e *RotatedError) Unwrap() error { return e.Cause }
 
-// maxAhead bounds the peers that are known to have a newer secret. When there are more, all are dropped.
-const maxAhead = 1024
+// maxPeersWithOtherSecret bounds the peers that are known to have a newer secret. When there are more, all are dropped.
+const maxPeersWithOtherSecret = 1024
 
-// noteAhead records whether an admitted peer has another present secret than this node.
-func (a *admission) noteAhead(id peer.ID, ahead bool) {
+// noteOtherSecret records whether an admitted peer has another present secret than this node.
+func (a *admission) noteOtherSecret(id peer.ID, ahead bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch {
 	case !ahead:
-		delete(a.ahead, id)
-	case a.ahead == nil, len(a.ahead) >= maxAhead:
-		a.ahead = map[peer.ID]bool{id: true}
+		delete(a.peersWithOtherSecret, id)
+	case a.peersWithOtherSecret == nil, len(a.peersWithOtherSecret) >= maxPeersWithOtherSecret:
+		a.peersWithOtherSecret = map[peer.ID]bool{id: true}
 	default:
-		a.ahead[id] = true
+		a.peersWithOtherSecret[id] = true
 	}
 }
 
-// explain returns the error of a dial, with the reason of a refusal where it is a rotation.
-func (a *admission) explain(id peer.ID, err error) error {
+// explainRefusal returns the error of a dial, with the reason of a refusal where it is a rotation.
+func (a *admission) explainRefusal(id peer.ID, err error) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if errors.As(err, new(*RefusedError)) && a.ahead[id] {
+	if errors.As(err, new(*RefusedError)) && a.peersWithOtherSecret[id] {
 		return &RotatedError{Peer: id, Cause: err}
 	}
 	return err
@@ -86,7 +86,7 @@ func (h *Host) Speaks(ctx context.Context, id peer.ID, p protocol.ID) (bool, err
 	if err := h.Connect(ctx, peer.AddrInfo{ID: id}); err != nil {
 		return false, err
 	}
-	s, err := h.blank.NewStream(ctx, id, p)
+	s, err := h.blankHost.NewStream(ctx, id, p)
 	if errors.As(err, new(multistream.ErrNotSupported[protocol.ID])) {
 		return false, nil
 	}
@@ -96,9 +96,9 @@ func (h *Host) Speaks(ctx context.Context, id peer.ID, p protocol.ID) (bool, err
 	return true, s.Reset()
 }
 
-// expelled returns the peers in the book that the keyring expels.
-func (h *Host) expelled(k *identity.Keyring) (all []peer.ID) {
-	for _, p := range h.book.known() {
+// expelledPeers returns the peers in the book that the keyring expels.
+func (h *Host) expelledPeers(k *identity.Keyring) (all []peer.ID) {
+	for _, p := range h.book.list() {
 		if k.Expelled(p.ID) {
 			all = append(all, p.ID)
 		}

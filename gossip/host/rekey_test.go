@@ -34,12 +34,12 @@ func TestARotationCutsConnections(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		kept := a.with(member.ID())
+		kept := a.usableConns(member.ID())
 		a.Rekey(identity.OnlyKeys(rotated(t, []peer.ID{a.ID(), member.ID()}, []peer.ID{expelled.ID()})))
 		if len(a.swarm.ConnsToPeer(expelled.ID())) > 0 {
 			t.Error("the connection with the expelled peer is open")
 		}
-		if now := a.with(member.ID()); len(now) == 0 || len(kept) == 0 || now[0] != kept[0] {
+		if now := a.usableConns(member.ID()); len(now) == 0 || len(kept) == 0 || now[0] != kept[0] {
 			t.Error("the connection with a member was cut")
 		}
 		late := start(t, func(c *Config) { c.Identity = member.cfg.Identity }) // it was off, and has the old secret

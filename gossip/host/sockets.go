@@ -11,22 +11,22 @@ import (
 	"github.com/libp2p/go-libp2p/p2p/transport/quicreuse"
 )
 
-// readDatagram bounds the part of a datagram that is read.
-const readDatagram = 2048
+// readBufferLen bounds the part of a datagram that is read.
+const readBufferLen = 2048
 
-// sockets are the UDP sockets that the node listens on, shared with QUIC.
-type sockets struct {
-	mu    sync.RWMutex
-	conns []net.PacketConn          // emptied by close
-	from  map[netip.Addr]netip.Addr // local address for each remote host; cleared when addresses change
-	wg    sync.WaitGroup
+// udpSockets are the UDP sockets that the node listens on, shared with QUIC.
+type udpSockets struct {
+	mu          sync.RWMutex
+	conns       []net.PacketConn          // emptied by close
+	sourceCache map[netip.Addr]netip.Addr // local address for each remote host; cleared when addresses change
+	wg          sync.WaitGroup
 }
 
 var errNoSocket = errors.New("this node has no UDP socket for the IP version (IPv4 or IPv6) of the peer's address")
 
 // share reads the datagrams of a QUIC socket that are not QUIC.
-func (s *sockets) share(cm *quicreuse.ConnManager, local *net.UDPAddr, got func([]byte, netip.AddrPort)) error {
-	if err := openSideDoor(cm, local); err != nil {
+func (s *udpSockets) share(cm *quicreuse.ConnManager, local *net.UDPAddr, got func([]byte, netip.AddrPort)) error {
+	if err := enableNonQUICReads(cm, local); err != nil {
 		return err
 	}
 	conn, err := cm.SharedNonQUICPacketConn("udp", local)
@@ -37,7 +37,7 @@ func (s *sockets) share(cm *quicreuse.ConnManager, local *net.UDPAddr, got func(
 	s.conns = append(s.conns, conn)
 	s.mu.Unlock()
 	s.wg.Go(func() {
-		buf := make([]byte, readDatagram)
+		buf := make([]byte, readBufferLen)
 		for {
 			n, from, err := conn.ReadFrom(buf)
 			if err != nil {
@@ -51,10 +51,10 @@ func (s *sockets) share(cm *quicreuse.ConnManager, local *net.UDPAddr, got func(
 	return nil
 }
 
-// openSideDoor makes QUIC keep other datagrams from now on: it drops them until they are read for
+// enableNonQUICReads makes QUIC keep other datagrams from now on: it drops them until they are read for
 // the first time, so the first ones would depend on when a goroutine starts.
 // It reads with a deadline that is over.
-func openSideDoor(cm *quicreuse.ConnManager, local *net.UDPAddr) error {
+func enableNonQUICReads(cm *quicreuse.ConnManager, local *net.UDPAddr) error {
 	conn, err := cm.SharedNonQUICPacketConn("udp", local)
 	if err != nil {
 		return err
@@ -65,22 +65,22 @@ func openSideDoor(cm *quicreuse.ConnManager, local *net.UDPAddr) error {
 }
 
 // has reports whether there is a socket at an address.
-func (s *sockets) has(at *net.UDPAddr) bool {
+func (s *udpSockets) has(at *net.UDPAddr) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return slices.ContainsFunc(s.conns, func(c net.PacketConn) bool { return c.LocalAddr().String() == at.String() })
 }
 
-// any reports whether there is a socket at all; a node that only dials has none.
-func (s *sockets) any() bool {
+// hasAny reports whether there is a socket at all; a node that only dials has none.
+func (s *udpSockets) hasAny() bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return len(s.conns) > 0
 }
 
 // write sends a datagram from the socket that reaches the address.
-func (s *sockets) write(b []byte, to netip.AddrPort) error {
-	conn := s.choose(to.Addr())
+func (s *udpSockets) write(b []byte, to netip.AddrPort) error {
+	conn := s.socketFor(to.Addr())
 	if conn == nil {
 		return errNoSocket
 	}
@@ -90,9 +90,9 @@ func (s *sockets) write(b []byte, to netip.AddrPort) error {
 	return err
 }
 
-// choose returns a socket: one that listens on all addresses of the family, or the
+// socketFor returns a socket: one that listens on all addresses of the family, or the
 // one on the address that the system would send from, or any of the family.
-func (s *sockets) choose(to netip.Addr) net.PacketConn {
+func (s *udpSockets) socketFor(to netip.Addr) net.PacketConn {
 	s.mu.RLock()
 	var fits []net.PacketConn
 	for _, c := range s.conns {
@@ -122,14 +122,14 @@ func (s *sockets) choose(to netip.Addr) net.PacketConn {
 	return fits[0]
 }
 
-// maxSources bounds the remembered choices.
-const maxSources = 4096
+// maxCachedSources bounds the remembered choices.
+const maxCachedSources = 4096
 
 // sourceFor reads the system's routing table by connecting a UDP socket, which
 // sends nothing, and caches the answer.
-func (s *sockets) sourceFor(to netip.Addr) netip.Addr {
+func (s *udpSockets) sourceFor(to netip.Addr) netip.Addr {
 	s.mu.RLock()
-	source, known := s.from[to]
+	source, known := s.sourceCache[to]
 	s.mu.RUnlock()
 	if known {
 		return source
@@ -139,23 +139,23 @@ func (s *sockets) sourceFor(to netip.Addr) netip.Addr {
 		c.Close()
 	}
 	s.mu.Lock()
-	if s.from == nil || len(s.from) >= maxSources {
-		s.from = make(map[netip.Addr]netip.Addr)
+	if s.sourceCache == nil || len(s.sourceCache) >= maxCachedSources {
+		s.sourceCache = make(map[netip.Addr]netip.Addr)
 	}
-	s.from[to] = source
+	s.sourceCache[to] = source
 	s.mu.Unlock()
 	return source
 }
 
-// routesChanged clears the cache of local addresses.
-func (s *sockets) routesChanged() {
+// clearSourceCache clears the cache of local addresses.
+func (s *udpSockets) clearSourceCache() {
 	s.mu.Lock()
-	s.from = nil
+	s.sourceCache = nil
 	s.mu.Unlock()
 }
 
 // close ends the reading and waits for it.
-func (s *sockets) close() {
+func (s *udpSockets) close() {
 	s.mu.Lock()
 	conns := s.conns
 	s.conns = nil

@@ -213,8 +213,8 @@ func TestTenThousandSilentConnections(t *testing.T) {
 			grown := float64(int64(heldMemory())-int64(before)) / (1 << 20)
 			t.Logf("at most %d pending; the slowest joiner took %v; %.1f MB more, the 10,000 clients and 5 joiners included", most, slowest.Round(time.Millisecond), grown)
 			// Twice: the address of a joiner has a limit as a member's, and another one as a stranger's.
-			if most > 2*maxKnocksPerAddress {
-				t.Errorf("%d connections were pending, more than %d", most, 2*maxKnocksPerAddress)
+			if most > 2*maxHandshakesPerAddr {
+				t.Errorf("%d connections were pending, more than %d", most, 2*maxHandshakesPerAddr)
 			}
 			if grown > 64 {
 				t.Errorf("%.1f MB more", grown)
@@ -306,7 +306,7 @@ func TestFloodOfQUICInitials(t *testing.T) {
 	attacker.Close()
 	t.Logf("%d handshakes begun, at most %d pending; the slowest of 20 joiners took %v, %d came over QUIC; %.1f MB more, attacker and joiners included",
 		flood, most, slowest.Round(time.Millisecond), quics, held)
-	if most > 2*maxKnocksPerAddress {
+	if most > 2*maxHandshakesPerAddr {
 		t.Errorf("%d handshakes were pending", most)
 	}
 }

@@ -36,12 +36,12 @@ const (
 )
 
 // newTCP returns libp2p's TCP transport with our admission and our door.
-func newTCP(a *admission, d *door, neighbour func(net.Addr) bool) (transport.Transport, error) {
+func newTCP(a *admission, d *handshakeLimiter, neighbour func(net.Addr) bool) (transport.Transport, error) {
 	mux := &muxer{*yamux.DefaultTransport} // a copy: the default is shared by the whole process
 	mux.MaxIncomingStreams = maxStreams
-	front := &tcpFront{door: d, refusals: a.refusals, neighbour: neighbour, pending: make(map[net.Conn]*tcpScope)}
+	front := &tcpUpgrader{handshakes: d, refusals: a.refusals, isMemberAddr: neighbour, pending: make(map[net.Conn]*tcpScope)}
 	u, err := upgrader.New(
-		[]sec.SecureTransport{&tlsTransport{admission: a, front: front}},
+		[]sec.SecureTransport{&tlsTransport{admission: a, upgrader: front}},
 		[]upgrader.StreamMuxer{{ID: yamux.ID, Muxer: mux}},
 		nil, nil, nil, upgrader.WithAcceptTimeout(acceptTimeout))
 	if err != nil {
@@ -52,43 +52,43 @@ func newTCP(a *admission, d *door, neighbour func(net.Addr) bool) (transport.Tra
 	return tcp.NewTCPTransport(front, nil, nil, tcp.DisableReuseport())
 }
 
-// tcpFront is libp2p's upgrader with the door in front of it.
-type tcpFront struct {
+// tcpUpgrader is libp2p's upgrader with the door in front of it.
+type tcpUpgrader struct {
 	transport.Upgrader
-	door      *door
-	refusals  *refusals
-	neighbour func(net.Addr) bool // whether a member is at the address
+	handshakes   *handshakeLimiter
+	refusals     *refusalLog
+	isMemberAddr func(net.Addr) bool // whether a member is at the address
 
 	mu      sync.Mutex
 	pending map[net.Conn]*tcpScope // accepted and not admitted; bounded by the door
 }
 
 // GateMaListener is called by libp2p for each listener.
-func (f *tcpFront) GateMaListener(l manet.Listener) transport.GatedMaListener {
-	return &tcpListener{Listener: l, front: f}
+func (f *tcpUpgrader) GateMaListener(l manet.Listener) transport.GatedMaListener {
+	return &tcpListener{Listener: l, upgrader: f}
 }
 
-// judged records that the peer at the other end was refused and counted.
-func (f *tcpFront) judged(conn net.Conn) {
+// markRefusalCounted records that the peer at the other end was refused and counted.
+func (f *tcpUpgrader) markRefusalCounted(conn net.Conn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if s := f.pending[conn]; s != nil {
-		s.judged = true
+		s.refusalCounted = true
 	}
 }
 
-// broken records that the data on the connection was not TLS, or invalid.
-func (f *tcpFront) broken(conn net.Conn) {
+// markInvalidData records that the data on the connection was not TLS, or invalid.
+func (f *tcpUpgrader) markInvalidData(conn net.Conn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if s := f.pending[conn]; s != nil {
-		s.broken = true
+		s.sentInvalidData = true
 	}
 }
 
 type tcpListener struct {
 	manet.Listener
-	front *tcpFront
+	upgrader *tcpUpgrader
 }
 
 // Accept returns the next connection that the door lets in.
@@ -102,14 +102,14 @@ func (l *tcpListener) Accept() (manet.Conn, network.ConnManagementScope, error) 
 		conn.Close()
 		return nil, nil, fmt.Errorf("accepted a %T instead of a TCP connection", conn) // a bug
 	}
-	f := l.front
-	heard := &firstBytes{tcpSocket: socket}
+	f := l.upgrader
+	heard := &preambleChecker{tcpSocket: socket}
 	conn = heard
-	s := &tcpScope{front: f, conn: conn, heard: heard, begun: time.Now()}
+	s := &tcpScope{upgrader: f, conn: conn, preamble: heard, acceptedAt: time.Now()}
 	f.mu.Lock()
 	f.pending[conn] = s
 	f.mu.Unlock()
-	s.knock = f.door.enter(addrOf(conn.RemoteAddr()), s.giveUp)
+	s.handshake = f.handshakes.acquire(addrOf(conn.RemoteAddr()), s.evict)
 	return conn, s, nil
 }
 
@@ -117,21 +117,21 @@ func (l *tcpListener) Accept() (manet.Conn, network.ConnManagementScope, error) 
 // treats it as a resource scope and reports both to it.
 type tcpScope struct {
 	network.NullScope
-	front *tcpFront
-	conn  net.Conn
-	heard *firstBytes
-	knock *knock
-	begun time.Time
+	upgrader   *tcpUpgrader
+	conn       net.Conn
+	preamble   *preambleChecker
+	handshake  *pendingHandshake
+	acceptedAt time.Time
 
 	// Guarded by front.mu.
-	judged bool // the handshake got as far as a certificate, and counted it if it was bad
-	pushed bool // closed for a newer connection
-	broken bool // the data was not TLS
+	refusalCounted  bool // the handshake got as far as a certificate, and counted it if it was bad
+	wasEvicted      bool // closed for a newer connection
+	sentInvalidData bool // the data was not TLS
 }
 
 // SetPeer is called after a successful TLS handshake.
 func (s *tcpScope) SetPeer(peer.ID) error {
-	s.end()
+	s.release()
 	return nil
 }
 
@@ -140,48 +140,48 @@ func (s *tcpScope) PeerScope() network.PeerScope { return nil }
 
 // Done is called when the connection is closed or its handshake has failed.
 func (s *tcpScope) Done() {
-	if !s.end() {
+	if !s.release() {
 		return
 	}
-	s.front.mu.Lock()
-	judged, pushed, broken := s.judged, s.pushed, s.broken
-	s.front.mu.Unlock()
+	s.upgrader.mu.Lock()
+	judged, pushed, broken := s.refusalCounted, s.wasEvicted, s.sentInvalidData
+	s.upgrader.mu.Unlock()
 	if judged {
 		return
 	}
-	refusals, from := s.front.refusals, s.conn.RemoteAddr()
+	refusals, from := s.upgrader.refusals, s.conn.RemoteAddr()
 	switch {
 	case pushed:
-		refusals.refuse(Crowded, from, errCrowded)
-	case broken || s.heard.odd.Load():
-		refusals.refuse(NotFilch, from, errors.New("the client is not a filch node: its first bytes do not match the protocol"))
-	case time.Since(s.begun) < acceptTimeout:
-		refusals.expect(Abandoned, from, errors.New("the connection closed during the handshake"))
-	case s.front.neighbour(from):
-		refusals.expect(Silent, from, errLate)
+		refusals.recordRefusal(Crowded, from, errTooManyHandshakes)
+	case broken || s.preamble.mismatch.Load():
+		refusals.recordRefusal(NotFilch, from, errors.New("the client is not a filch node: its first bytes do not match the protocol"))
+	case time.Since(s.acceptedAt) < acceptTimeout:
+		refusals.recordBenign(Abandoned, from, errors.New("the connection closed during the handshake"))
+	case s.upgrader.isMemberAddr(from):
+		refusals.recordBenign(Silent, from, errHandshakeTimeout)
 	default:
-		refusals.refuse(Silent, from, errLate)
+		refusals.recordRefusal(Silent, from, errHandshakeTimeout)
 	}
 }
 
 var (
-	errCrowded = errors.New("too many incoming connections have not started a handshake, so the oldest one was closed")
-	errLate    = errors.New("the handshake timed out")
+	errTooManyHandshakes = errors.New("too many incoming connections have not started a handshake, so the oldest one was closed")
+	errHandshakeTimeout  = errors.New("the handshake timed out")
 )
 
-func (s *tcpScope) end() bool {
-	s.front.mu.Lock()
-	delete(s.front.pending, s.conn)
-	s.front.mu.Unlock()
-	return s.front.door.leave(s.knock)
+func (s *tcpScope) release() bool {
+	s.upgrader.mu.Lock()
+	delete(s.upgrader.pending, s.conn)
+	s.upgrader.mu.Unlock()
+	return s.upgrader.handshakes.release(s.handshake)
 }
 
-func (s *tcpScope) giveUp() {
-	s.front.mu.Lock()
-	s.pushed = true
-	delete(s.front.pending, s.conn)
-	s.front.mu.Unlock()
-	s.front.refusals.refuse(Crowded, s.conn.RemoteAddr(), errCrowded)
+func (s *tcpScope) evict() {
+	s.upgrader.mu.Lock()
+	s.wasEvicted = true
+	delete(s.upgrader.pending, s.conn)
+	s.upgrader.mu.Unlock()
+	s.upgrader.refusals.recordRefusal(Crowded, s.conn.RemoteAddr(), errTooManyHandshakes)
 	s.conn.Close()
 }
 
@@ -195,18 +195,18 @@ func (m *muxer) NewConn(c net.Conn, server bool, scope network.PeerScope) (netwo
 		return nil, err
 	}
 	below, _ := c.(*secureConn)
-	return &muxedConn{MuxedConn: muxed, below: below}, nil
+	return &muxedConn{MuxedConn: muxed, tlsConn: below}, nil
 }
 
 type muxedConn struct {
 	network.MuxedConn
-	below *secureConn
+	tlsConn *secureConn
 }
 
 // As gives access to the TLS connection.
 func (c *muxedConn) As(target any) bool {
-	if t, ok := target.(**secureConn); ok && c.below != nil {
-		*t = c.below
+	if t, ok := target.(**secureConn); ok && c.tlsConn != nil {
+		*t = c.tlsConn
 		return true
 	}
 	return c.MuxedConn.As(target)
@@ -216,7 +216,7 @@ func (c *muxedConn) As(target any) bool {
 // certificates, but its Identity does the cryptography here as well.
 type tlsTransport struct {
 	admission *admission
-	front     *tcpFront
+	upgrader  *tcpUpgrader
 }
 
 // ID names the protocol.
@@ -224,21 +224,21 @@ func (t *tlsTransport) ID() protocol.ID { return securityID }
 
 // SecureInbound runs the handshake with a peer that dialled.
 func (t *tlsTransport) SecureInbound(ctx context.Context, insecure net.Conn, p peer.ID) (sec.SecureConn, error) {
-	conf, v, err := t.admission.config(p, &caller{addr: insecure.RemoteAddr(), bad: func() { t.front.judged(insecure) }})
+	conf, v, err := t.admission.tlsConfig(p, &inboundPeer{addr: insecure.RemoteAddr(), onRefused: func() { t.upgrader.markRefusalCounted(insecure) }})
 	if err != nil {
 		insecure.Close()
 		return nil, err
 	}
 	c, err := t.handshake(ctx, tls.Server(insecure, conf), v)
 	if err != nil {
-		if !cutOff(err) {
-			t.front.broken(insecure)
+		if !isConnectionLost(err) {
+			t.upgrader.markInvalidData(insecure)
 		}
 		if _, refused := v.result(); refused != nil && ctx.Err() == nil {
 			// For the peer the handshake is over, and it goes on writing. Closing with unread data resets the
 			// connection, and could overtake the alert with the reason.
-			insecure.SetReadDeadline(time.Now().Add(farewell))
-			io.CopyN(io.Discard, insecure, maxHello)
+			insecure.SetReadDeadline(time.Now().Add(refusalLinger))
+			io.CopyN(io.Discard, insecure, maxHelloLen)
 		}
 		insecure.Close()
 		return nil, err
@@ -248,7 +248,7 @@ func (t *tlsTransport) SecureInbound(ctx context.Context, insecure net.Conn, p p
 
 // SecureOutbound runs the handshake with a peer that was dialled.
 func (t *tlsTransport) SecureOutbound(ctx context.Context, insecure net.Conn, p peer.ID) (sec.SecureConn, error) {
-	conf, v, err := t.admission.config(p, nil)
+	conf, v, err := t.admission.tlsConfig(p, nil)
 	if err != nil {
 		insecure.Close()
 		return nil, err
@@ -258,7 +258,7 @@ func (t *tlsTransport) SecureOutbound(ctx context.Context, insecure net.Conn, p 
 	if err != nil {
 		if _, refused := v.result(); refused != nil && ctx.Err() == nil {
 			// Closing resets the connection, and could overtake our certificate.
-			conn.SetReadDeadline(time.Now().Add(farewell))
+			conn.SetReadDeadline(time.Now().Add(refusalLinger))
 			conn.Read(make([]byte, 1))
 		}
 		insecure.Close()
@@ -267,7 +267,7 @@ func (t *tlsTransport) SecureOutbound(ctx context.Context, insecure net.Conn, p 
 	return c, nil
 }
 
-func (t *tlsTransport) handshake(ctx context.Context, conn *tls.Conn, v *verdict) (*secureConn, error) {
+func (t *tlsTransport) handshake(ctx context.Context, conn *tls.Conn, v *handshakeResult) (*secureConn, error) {
 	err := conn.HandshakeContext(ctx)
 	key, refused := v.result()
 	switch {
@@ -297,7 +297,7 @@ type secureConn struct {
 // certificate: the multiplexer above would lose it.
 func (c *secureConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if err != nil && isAlert(err) {
+	if err != nil && isTLSAlert(err) {
 		c.alert.Store(&err)
 	}
 	return n, err
@@ -318,10 +318,10 @@ func (c *secureConn) ConnState() network.ConnectionState {
 	return network.ConnectionState{StreamMultiplexer: yamux.ID, Security: securityID, UsedEarlyMuxerNegotiation: true}
 }
 
-// greeting is the first data of every member over TCP: the negotiation protocol of libp2p, and the
+// tcpPreamble is the first data of every member over TCP: the negotiation protocol of libp2p, and the
 // name of our TLS. A peer with another beginning is a stranger. One that closes during it, or in the
 // handshake behind it, may be a member with a faster dial over QUIC.
-const greeting = "\x13/multistream/1.0.0\n\x0d" + string(securityID) + "\n"
+const tcpPreamble = "\x13/multistream/1.0.0\n\x0d" + string(securityID) + "\n"
 
 // tcpSocket is an accepted TCP connection, with what libp2p sets on it.
 type tcpSocket interface {
@@ -331,29 +331,29 @@ type tcpSocket interface {
 	SetKeepAlivePeriod(time.Duration) error
 }
 
-// firstBytes compares the received data with the greeting.
-type firstBytes struct {
+// preambleChecker compares the received data with the greeting.
+type preambleChecker struct {
 	tcpSocket
-	read int         // of the greeting; only the reader uses it
-	odd  atomic.Bool // it was not the greeting
+	checkedLen int         // of the greeting; only the reader uses it
+	mismatch   atomic.Bool // it was not the greeting
 }
 
 // Read reads from the connection.
-func (c *firstBytes) Read(b []byte) (int, error) {
+func (c *preambleChecker) Read(b []byte) (int, error) {
 	n, err := c.tcpSocket.Read(b)
-	if c.read < len(greeting) {
-		m := min(n, len(greeting)-c.read)
-		if string(b[:m]) != greeting[c.read:c.read+m] {
-			c.odd.Store(true)
+	if c.checkedLen < len(tcpPreamble) {
+		m := min(n, len(tcpPreamble)-c.checkedLen)
+		if string(b[:m]) != tcpPreamble[c.checkedLen:c.checkedLen+m] {
+			c.mismatch.Store(true)
 		}
-		c.read += m
+		c.checkedLen += m
 	}
 	return n, err
 }
 
-// cutOff reports whether a handshake failed because the connection ended, and not because of
+// isConnectionLost reports whether a handshake failed because the connection ended, and not because of
 // the received data.
-func cutOff(err error) bool {
+func isConnectionLost(err error) bool {
 	var late net.Error
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed) ||
 		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.As(err, &late) && late.Timeout()

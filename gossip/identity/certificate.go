@@ -28,10 +28,10 @@ const (
 	// certificateLabel keeps signatures of certificates distinct from signatures of
 	// other data with the same key.
 	certificateLabel = "filch 1 membership certificate:"
-	// maxPeerID bounds the peer ID inside; an Ed25519 peer ID has 38 bytes.
-	maxPeerID = 64
+	// maxPeerIDLen bounds the peer ID inside; an Ed25519 peer ID has 38 bytes.
+	maxPeerIDLen = 64
 	// MaxCertificate bounds a certificate's encoding, in bytes.
-	MaxCertificate = 1 + ed25519.PublicKeySize + 1 + maxPeerID + 8 + 8 + ed25519.SignatureSize
+	MaxCertificate = 1 + ed25519.PublicKeySize + 1 + maxPeerIDLen + 8 + 8 + ed25519.SignatureSize
 )
 
 // ErrForged is returned for a certificate that was not signed with the key of the cluster
@@ -86,13 +86,13 @@ func (e *NotForPeerError) Error() string {
 // Issue makes a certificate for id, valid from one time until another, rounded
 // down to seconds. It panics if id is empty or longer than a peer ID can be.
 func (s Secret) Issue(id peer.ID, from, until time.Time) Certificate {
-	if id == "" || len(id) > maxPeerID {
+	if id == "" || len(id) > maxPeerIDLen {
 		panic(fmt.Sprintf("identity: a certificate for a peer ID of %d bytes", len(id)))
 	}
 	key := s.signingKey()
 	c := Certificate{id: id, from: from.Unix(), until: until.Unix()}
 	copy(c.cluster.key[:], key.Public().(ed25519.PublicKey))
-	copy(c.signature[:], ed25519.Sign(key, c.message()))
+	copy(c.signature[:], ed25519.Sign(key, c.signedBytes()))
 	return c
 }
 
@@ -105,7 +105,7 @@ func (c Certificate) Verify(cluster Cluster, id peer.ID, now time.Time) error {
 		return &WrongClusterError{Theirs: c.cluster.ID(), Ours: cluster.ID()}
 	case c.id != id || id == "":
 		return &NotForPeerError{Issued: c.id, Presented: id}
-	case !ed25519.Verify(cluster.Key(), c.message(), c.signature[:]):
+	case !ed25519.Verify(cluster.Key(), c.signedBytes(), c.signature[:]):
 		return ErrForged
 	case now.Before(c.From().Add(-Slack)) || now.After(c.Until().Add(Slack)):
 		return &ExpiredError{From: c.From(), Until: c.Until(), Now: now}
@@ -140,8 +140,8 @@ func (c Certificate) body() []byte {
 	return binary.BigEndian.AppendUint64(b, uint64(c.until))
 }
 
-// message returns the signed bytes.
-func (c Certificate) message() []byte { return append([]byte(certificateLabel), c.body()...) }
+// signedBytes returns the signed bytes.
+func (c Certificate) signedBytes() []byte { return append([]byte(certificateLabel), c.body()...) }
 
 // ParseCertificate reads the output of Marshal and checks nothing but the form;
 // errors wrap [ErrMalformed]. It refuses trailing bytes, unlike our other
@@ -158,7 +158,7 @@ func ParseCertificate(b []byte) (Certificate, error) {
 	copy(c.cluster.key[:], b[1:])
 	n := int(b[fixed-1])
 	rest := b[fixed:]
-	if n == 0 || n > maxPeerID || len(rest) != n+8+8+ed25519.SignatureSize {
+	if n == 0 || n > maxPeerIDLen || len(rest) != n+8+8+ed25519.SignatureSize {
 		return Certificate{}, fmt.Errorf("%w: the certificate is truncated or damaged (total length %d bytes, peer ID length %d bytes)", ErrMalformed, len(b), n)
 	}
 	id, err := peer.IDFromBytes(rest[:n])

@@ -49,7 +49,7 @@ func TestKeysOfOneSecretDiffer(t *testing.T) {
 	s := known(1)
 	seen := map[string]string{}
 	for name, key := range map[string][]byte{
-		"secret": s[:], "gossip": s.GossipKey(), "news": s.NewsKey(), "signing": s.derive(signingLabel), "verify": s.Cluster().Key(),
+		"secret": s[:], "gossip": s.GossipKey(), "news": s.NewsKey(), "signing": s.deriveKey(signingLabel), "verify": s.Cluster().Key(),
 	} {
 		if len(key) != KeySize {
 			t.Errorf("%s key has %d bytes", name, len(key))
@@ -169,7 +169,7 @@ func TestSignatureOfOtherKeys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	sig, err := key.Sign(labelled([]byte("x")))
+	sig, err := key.Sign(withSignatureLabel([]byte("x")))
 	if err != nil {
 		t.Fatal(err)
 	}

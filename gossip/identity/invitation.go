@@ -27,7 +27,7 @@ type Invitation struct {
 const (
 	MaxInvitedPeers   = 16
 	MaxInvitedAddrs   = 16  // for each peer
-	maxInvitedAddress = 255 // bytes of a multiaddr
+	maxInvitedAddrLen = 255 // bytes of a multiaddr
 )
 
 // Encode returns the join string. Peers and addresses beyond the bounds are left
@@ -37,14 +37,14 @@ func (inv Invitation) Encode() string {
 	peers := inv.Peers[:min(len(inv.Peers), MaxInvitedPeers)]
 	b = append(b, byte(len(peers)))
 	for _, p := range peers {
-		b = appendShort(b, []byte(p.ID))
+		b = appendField(b, []byte(p.ID))
 		addrs := invitedAddrs(p)
 		b = append(b, byte(len(addrs)))
 		for _, a := range addrs {
-			b = appendShort(b, a)
+			b = appendField(b, a)
 		}
 	}
-	return joinText.encode(b)
+	return joinStringKind.encode(b)
 }
 
 // invitedAddrs returns the addresses of p for the join string, without the peer ID that
@@ -54,47 +54,47 @@ func invitedAddrs(p peer.AddrInfo) (addrs [][]byte) {
 		if transport, id := peer.SplitAddr(a); id != "" {
 			a = transport
 		}
-		if b := a.Bytes(); len(b) > 0 && len(b) <= maxInvitedAddress && len(addrs) < MaxInvitedAddrs {
+		if b := a.Bytes(); len(b) > 0 && len(b) <= maxInvitedAddrLen && len(addrs) < MaxInvitedAddrs {
 			addrs = append(addrs, b)
 		}
 	}
 	return addrs
 }
 
-func appendShort(b, field []byte) []byte { return append(append(b, byte(len(field))), field...) }
+func appendField(b, field []byte) []byte { return append(append(b, byte(len(field))), field...) }
 
 // ParseInvitation reads a join string. White space and case do not matter. The
 // error is one of [ErrTruncated], [ErrTyped], [ErrTextVersion] and [ErrTextKind],
 // wrapped, and contains nothing of the text. Fields that a later version adds at
 // the end are skipped.
 func ParseInvitation(text string) (Invitation, error) {
-	payload, err := joinText.decode(text)
+	payload, err := joinStringKind.decode(text)
 	if err != nil {
 		return Invitation{}, err
 	}
 	inv, err := parseInvitation(payload)
 	if err != nil {
-		return Invitation{}, fmt.Errorf("%s: %w", joinText.name, err)
+		return Invitation{}, fmt.Errorf("%s: %w", joinStringKind.name, err)
 	}
 	return inv, nil
 }
 
 func parseInvitation(b []byte) (Invitation, error) {
 	var inv Invitation
-	r := shortReader{b: b}
+	r := fieldReader{b: b}
 	copy(inv.Secret[:], r.take(KeySize))
 	if inv.Secret.IsZero() {
 		return Invitation{}, ErrTyped
 	}
 	peers := r.count(MaxInvitedPeers)
 	for range peers {
-		id, err := peer.IDFromBytes(r.take(r.count(maxPeerID)))
+		id, err := peer.IDFromBytes(r.take(r.count(maxPeerIDLen)))
 		if err != nil {
 			return Invitation{}, fmt.Errorf("%w (a peer ID is invalid: %v)", ErrTyped, err)
 		}
 		info := peer.AddrInfo{ID: id}
 		for range r.count(MaxInvitedAddrs) {
-			a, err := ma.NewMultiaddrBytes(r.take(r.count(maxInvitedAddress)))
+			a, err := ma.NewMultiaddrBytes(r.take(r.count(maxInvitedAddrLen)))
 			if err != nil {
 				return Invitation{}, fmt.Errorf("%w (address: %v)", ErrTyped, err)
 			}
@@ -102,22 +102,22 @@ func parseInvitation(b []byte) (Invitation, error) {
 		}
 		inv.Peers = append(inv.Peers, info)
 	}
-	if r.short {
+	if r.failed {
 		return Invitation{}, fmt.Errorf("%w (a field is missing)", ErrTyped)
 	}
 	return inv, nil
 }
 
-// shortReader reads fields with a length byte before them. After a field that is
+// fieldReader reads fields with a length byte before them. After a field that is
 // missing or too long, short is set and all further fields are empty.
-type shortReader struct {
-	b     []byte
-	short bool
+type fieldReader struct {
+	b      []byte
+	failed bool
 }
 
-func (r *shortReader) take(n int) []byte {
+func (r *fieldReader) take(n int) []byte {
 	if n > len(r.b) {
-		r.b, r.short = nil, true
+		r.b, r.failed = nil, true
 		return nil
 	}
 	field := r.b[:n]
@@ -125,13 +125,13 @@ func (r *shortReader) take(n int) []byte {
 	return field
 }
 
-func (r *shortReader) count(most int) int {
+func (r *fieldReader) count(most int) int {
 	b := r.take(1)
 	switch {
 	case b == nil:
 		return 0
 	case int(b[0]) > most:
-		r.b, r.short = nil, true
+		r.b, r.failed = nil, true
 		return 0
 	}
 	return int(b[0])
@@ -146,25 +146,25 @@ func (inv Invitation) String() string {
 // appended to a payload is skipped and needs no new version. The
 // digit 1 is not in base32's alphabet, so it ends the prefix.
 type textKind struct {
-	word string // the beginning of the text, before the version
-	name string // its name in errors
+	prefix string // the beginning of the text, before the version
+	name   string // its name in errors
 	// version is a digit: the newest that is read, and the one that is written.
 	version byte
 }
 
 var (
-	joinText     = textKind{"filch", "join string", '1'}
-	secretText   = textKind{"filchsecret", "cluster secret", '1'}
-	identityText = textKind{"filchidentity", "node identity", '1'}
-	operatorText = textKind{"filchoperator", "operator key", '1'}
+	joinStringKind = textKind{"filch", "join string", '1'}
+	secretKind     = textKind{"filchsecret", "cluster secret", '1'}
+	identityKind   = textKind{"filchidentity", "node identity", '1'}
+	operatorKind   = textKind{"filchoperator", "operator key", '1'}
 )
 
 const (
 	// checksumSize bytes of SHA-256 let one mistyped text in 4 billion pass.
 	checksumSize = 4
-	// maxText limits the text that is read, so that a wrong file given by mistake
+	// maxTextLen limits the text that is read, so that a wrong file given by mistake
 	// costs nothing. The largest join string has less than half of it.
-	maxText = 64 << 10
+	maxTextLen = 64 << 10
 )
 
 var base32Lower = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
@@ -186,12 +186,12 @@ func (k textKind) encode(payload []byte) string {
 	b := binary.BigEndian.AppendUint16(nil, uint16(len(payload)))
 	b = append(b, payload...)
 	b = append(b, k.checksum(b)...)
-	return k.word + string(k.version) + base32Lower.EncodeToString(b)
+	return k.prefix + string(k.version) + base32Lower.EncodeToString(b)
 }
 
 // decode returns the payload, or an error for the kind of mistake.
 func (k textKind) decode(text string) ([]byte, error) {
-	if len(text) > maxText {
+	if len(text) > maxTextLen {
 		return nil, fmt.Errorf("%s: %w: at %d bytes, the string is too long", k.name, ErrTextKind, len(text))
 	}
 	text = strings.ToLower(strings.Join(strings.Fields(text), "")) // a mail may have broken the line
@@ -199,7 +199,7 @@ func (k textKind) decode(text string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", k.name, err)
 	}
-	payload, err := k.open(body)
+	payload, err := k.decodeBody(body)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", k.name, err)
 	}
@@ -212,16 +212,16 @@ func (k textKind) cutPrefix(text string) (string, error) {
 		return "", errors.New("the string is empty")
 	}
 	word := text[:len(text)-len(strings.TrimLeft(text, "abcdefghijklmnopqrstuvwxyz"))]
-	if word != k.word {
-		if word != "" && strings.HasPrefix(k.word, text) {
+	if word != k.prefix {
+		if word != "" && strings.HasPrefix(k.prefix, text) {
 			return "", ErrTruncated
 		}
-		for _, other := range []textKind{joinText, secretText, identityText, operatorText} {
-			if word == other.word {
+		for _, other := range []textKind{joinStringKind, secretKind, identityKind, operatorKind} {
+			if word == other.prefix {
 				return "", fmt.Errorf("%w: this is a %s", ErrTextKind, other.name)
 			}
 		}
-		return "", fmt.Errorf("%w: the string should begin with %s%c", ErrTextKind, k.word, k.version)
+		return "", fmt.Errorf("%w: the string should begin with %s%c", ErrTextKind, k.prefix, k.version)
 	}
 	rest := text[len(word):]
 	switch {
@@ -233,7 +233,7 @@ func (k textKind) cutPrefix(text string) (string, error) {
 	return rest[1:], nil
 }
 
-func (k textKind) open(body string) ([]byte, error) {
+func (k textKind) decodeBody(body string) ([]byte, error) {
 	// The length of base32 is never 1, 3 or 6 modulo 8: the last character of such
 	// a text holds no whole byte. Leave it out to read the length before the check.
 	whole := body
@@ -263,7 +263,7 @@ func (k textKind) open(body string) ([]byte, error) {
 
 func (k textKind) checksum(b []byte) []byte {
 	h := sha256.New()
-	h.Write([]byte(k.word))
+	h.Write([]byte(k.prefix))
 	h.Write([]byte{k.version})
 	h.Write(b)
 	return h.Sum(nil)[:checksumSize]

@@ -92,7 +92,7 @@ func TestJoinStringIsBounded(t *testing.T) {
 		}
 	}
 	text := inv.Encode()
-	if len(text) > maxText/2 {
+	if len(text) > maxTextLen/2 {
 		t.Errorf("%d characters", len(text))
 	}
 	got, err := ParseInvitation(text)
@@ -107,16 +107,16 @@ func TestJoinStringIsBounded(t *testing.T) {
 // A later version may add fields behind the peers.
 func TestJoinStringTakesLaterFields(t *testing.T) {
 	inv := invitation(t)
-	payload, err := joinText.decode(inv.Encode())
+	payload, err := joinStringKind.decode(inv.Encode())
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := ParseInvitation(joinText.encode(append(payload, "expires tomorrow"...)))
+	got, err := ParseInvitation(joinStringKind.encode(append(payload, "expires tomorrow"...)))
 	if err != nil || len(got.Peers) != 2 {
 		t.Errorf("%v, %v", got, err)
 	}
 	for n := range len(payload) {
-		if _, err := ParseInvitation(joinText.encode(payload[:n])); err == nil {
+		if _, err := ParseInvitation(joinStringKind.encode(payload[:n])); err == nil {
 			t.Fatalf("a join string with only %d of %d bytes inside was taken", n, len(payload))
 		}
 	}
@@ -125,9 +125,9 @@ func TestJoinStringTakesLaterFields(t *testing.T) {
 // TestEachKindOfTextHasItsOwnVersion: the next format of one leaves the others readable, and is refused with what to do.
 func TestEachKindOfTextHasItsOwnVersion(t *testing.T) {
 	secret, id := known(3), FromSeed(known(1))
-	defer func(was textKind) { joinText = was }(joinText)
-	now := joinText
-	joinText.version++
+	defer func(was textKind) { joinStringKind = was }(joinStringKind)
+	now := joinStringKind
+	joinStringKind.version++
 	next := invitation(t).Encode()
 	if _, err := ParseInvitation(next); err != nil {
 		t.Errorf("the next filch does not read its own join string: %v", err)
@@ -138,7 +138,7 @@ func TestEachKindOfTextHasItsOwnVersion(t *testing.T) {
 	if got, err := ParseIdentity(id.Marshal()); err != nil || got.ID() != id.ID() {
 		t.Errorf("the identity: %v", err)
 	}
-	joinText = now
+	joinStringKind = now
 	if _, err := ParseInvitation(next); !errors.Is(err, ErrTextVersion) || !strings.Contains(err.Error(), "upgrade filch on this machine") {
 		t.Errorf("a join string of the next filch: %v", err)
 	}
@@ -152,9 +152,9 @@ func TestTextsOfTheFirstRelease(t *testing.T) {
 		golden string
 		parse  func(string) bool
 	}{
-		{secretText, goldenSecret, func(s string) bool { got, err := ParseSecret(s); return err == nil && got.Equal(secret) }},
-		{identityText, goldenIdentity, func(s string) bool { got, err := ParseIdentity([]byte(s)); return err == nil && got.ID() == id.ID() }},
-		{joinText, goldenJoin, func(s string) bool {
+		{secretKind, goldenSecret, func(s string) bool { got, err := ParseSecret(s); return err == nil && got.Equal(secret) }},
+		{identityKind, goldenIdentity, func(s string) bool { got, err := ParseIdentity([]byte(s)); return err == nil && got.ID() == id.ID() }},
+		{joinStringKind, goldenJoin, func(s string) bool {
 			got, err := ParseInvitation(s)
 			return err == nil && got.Secret.Equal(secret) && len(got.Peers) == 2
 		}},
@@ -194,7 +194,7 @@ func FuzzParseInvitation(f *testing.F) {
 
 // FuzzInvitationPayload reaches the code behind the checksum.
 func FuzzInvitationPayload(f *testing.F) {
-	payload, err := joinText.decode(invitation(f).Encode())
+	payload, err := joinStringKind.decode(invitation(f).Encode())
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -35,31 +35,31 @@ import (
 //
 // The model in keyring_test.go goes through these rules with partitions, absent members and an expelled node that tries all that it can.
 type Keyring struct {
-	heads   []head // sorted by ID
-	base    Secret // the cluster's secret of a keyring without heads
-	current held
-	older   []held // the newest first; for members that were off
+	heads        []headRotation // sorted by ID
+	baseSecret   Secret         // the cluster's secret of a keyring without heads
+	current      cachedSecret
+	olderSecrets []cachedSecret // the newest first; for members that were off
 }
 
 // A head is a rotation with its secret.
-type head struct {
+type headRotation struct {
 	Rotation
 	secret Secret
 }
 
 // A held secret has its public part beside it, which costs a key derivation.
-type held struct {
+type cachedSecret struct {
 	secret  Secret
 	cluster Cluster
 }
 
-func hold(s Secret) held { return held{s, s.Cluster()} }
+func newCachedSecret(s Secret) cachedSecret { return cachedSecret{s, s.Cluster()} }
 
-// maxOlder bounds the older secrets. A member that was off for more rotations needs a join string.
-const maxOlder = 16
+// maxOlderSecrets bounds the older secrets. A member that was off for more rotations needs a join string.
+const maxOlderSecrets = 16
 
-// mergedLabel derives a cluster's secret from those of several heads.
-const mergedLabel = "filch 1 merged rotations"
+// mergedSecretLabel derives a cluster's secret from those of several heads.
+const mergedSecretLabel = "filch 1 merged rotations"
 
 // Errors of rotations; use errors.Is.
 var (
@@ -74,7 +74,7 @@ var (
 )
 
 // NewKeyring returns the keyring of a node that knows one secret.
-func NewKeyring(s Secret) *Keyring { return &Keyring{base: s, current: hold(s)} }
+func NewKeyring(s Secret) *Keyring { return &Keyring{baseSecret: s, current: newCachedSecret(s)} }
 
 // Secret returns the cluster's present secret.
 func (k *Keyring) Secret() Secret { return k.current.secret }
@@ -84,7 +84,7 @@ func (k *Keyring) Cluster() Cluster { return k.current.cluster }
 
 // Older returns the secrets that the cluster had before, the newest first.
 func (k *Keyring) Older() (all []Secret) {
-	for _, o := range k.older {
+	for _, o := range k.olderSecrets {
 		all = append(all, o.secret)
 	}
 	return all
@@ -92,13 +92,13 @@ func (k *Keyring) Older() (all []Secret) {
 
 // Had reports whether the secret is the cluster's, or was.
 func (k *Keyring) Had(s Secret) bool {
-	return k.current.secret.Equal(s) || slices.ContainsFunc(k.older, func(o held) bool { return o.secret.Equal(s) })
+	return k.current.secret.Equal(s) || slices.ContainsFunc(k.olderSecrets, func(o cachedSecret) bool { return o.secret.Equal(s) })
 }
 
 // Equal reports whether both keyrings hold the same rotations and the same secret.
 func (k *Keyring) Equal(other *Keyring) bool {
 	return k.current.cluster == other.current.cluster &&
-		slices.EqualFunc(k.heads, other.heads, func(x, y head) bool { return x.id == y.id })
+		slices.EqualFunc(k.heads, other.heads, func(x, y headRotation) bool { return x.id == y.id })
 }
 
 // Operator returns the cluster's operator; ok is false if it has none yet.
@@ -127,18 +127,18 @@ func (k *Keyring) Root() Cluster {
 
 // Expelled reports whether a rotation that is in force expels the peer.
 func (k *Keyring) Expelled(id peer.ID) bool {
-	return slices.ContainsFunc(k.heads, func(h head) bool { return h.expels(id) })
+	return slices.ContainsFunc(k.heads, func(h headRotation) bool { return h.expels(id) })
 }
 
 // Listed reports whether the peer gets the present secret for an older one.
 func (k *Keyring) Listed(id peer.ID) bool {
-	return !k.Expelled(id) && slices.ContainsFunc(k.heads, func(h head) bool { return h.lists(id) })
+	return !k.Expelled(id) && slices.ContainsFunc(k.heads, func(h headRotation) bool { return h.hasMember(id) })
 }
 
-func (r Rotation) expels(id peer.ID) bool { return inSorted(r.expelled, id) }
-func (r Rotation) lists(id peer.ID) bool  { return inSorted(r.members, id) }
+func (r Rotation) expels(id peer.ID) bool    { return containsSorted(r.expelled, id) }
+func (r Rotation) hasMember(id peer.ID) bool { return containsSorted(r.members, id) }
 
-func inSorted(list []peer.ID, id peer.ID) bool {
+func containsSorted(list []peer.ID, id peer.ID) bool {
 	_, found := slices.BinarySearchFunc(list, id, func(x, y peer.ID) int { return bytes.Compare([]byte(x), []byte(y)) })
 	return found
 }
@@ -147,7 +147,7 @@ func inSorted(list []peer.ID, id peer.ID) bool {
 // that was off knows only one of them.
 func (k *Keyring) Certificates(id peer.ID, from, until time.Time) []Certificate {
 	all := []Certificate{k.current.secret.Issue(id, from, until)}
-	for _, o := range k.older {
+	for _, o := range k.olderSecrets {
 		all = append(all, o.secret.Issue(id, from, until))
 	}
 	return all
@@ -172,8 +172,8 @@ func (k *Keyring) Admit(id peer.ID, shown []Certificate, now time.Time) error {
 		if c.Verify(k.current.cluster, id, now) == nil {
 			return nil
 		}
-		for _, o := range k.older {
-			if (listed || k.safe(o.cluster)) && c.cluster == o.cluster && c.Verify(o.cluster, id, now) == nil {
+		for _, o := range k.olderSecrets {
+			if (listed || k.isUncompromisedHead(o.cluster)) && c.cluster == o.cluster && c.Verify(o.cluster, id, now) == nil {
 				return nil
 			}
 		}
@@ -181,11 +181,11 @@ func (k *Keyring) Admit(id peer.ID, shown []Certificate, now time.Time) error {
 	return err
 }
 
-// safe reports whether the secret is that of a head, and no expelled peer has it. A node that joined on one side of a partition after a
+// isUncompromisedHead reports whether the secret is that of a head, and no expelled peer has it. A node that joined on one side of a partition after a
 // rotation there has this secret, and no rotation lists it.
-func (k *Keyring) safe(c Cluster) bool {
-	at := slices.IndexFunc(k.heads, func(h head) bool { return h.cluster == c })
-	return at >= 0 && !slices.ContainsFunc(k.heads, func(other head) bool {
+func (k *Keyring) isUncompromisedHead(c Cluster) bool {
+	at := slices.IndexFunc(k.heads, func(h headRotation) bool { return h.cluster == c })
+	return at >= 0 && !slices.ContainsFunc(k.heads, func(other headRotation) bool {
 		return slices.ContainsFunc(other.expelled, func(id peer.ID) bool { return !k.heads[at].expels(id) })
 	})
 }
@@ -206,12 +206,12 @@ func RotateOver(o Operator, root Cluster, in []Rotation, to Secret, members, exp
 		if h.operator != o.Public() {
 			return Rotation{}, ErrOperator
 		}
-		r.over = append(append(r.over, h.over...), h.id)
+		r.replaced = append(append(r.replaced, h.replaced...), h.id)
 		r.members = append(r.members, h.members...)
 		r.expelled = append(r.expelled, h.expelled...)
 	}
 	r.members = slices.DeleteFunc(r.members, func(id peer.ID) bool { return slices.Contains(r.expelled, id) })
-	return o.rotate(r)
+	return o.signRotation(r)
 }
 
 // Adopt returns the keyring after a rotation that was made with the present one. The error is [ErrOperator], [ErrOtherCluster],
@@ -224,13 +224,13 @@ func (k *Keyring) Adopt(r Rotation, to Secret) (*Keyring, error) {
 		return nil, ErrOtherCluster
 	case r.cluster != to.Cluster():
 		return nil, fmt.Errorf("%w: the new cluster secret is not the one that the operator signed", ErrRotation)
-	case slices.ContainsFunc(k.heads, func(h head) bool { return !r.replaces(h.id) }):
+	case slices.ContainsFunc(k.heads, func(h headRotation) bool { return !r.replaces(h.id) }):
 		return nil, ErrStale
 	}
-	return k.with([]head{{r, to}}, nil), nil
+	return k.mergedWith([]headRotation{{r, to}}, nil), nil
 }
 
-func (r Rotation) replaces(id RotationID) bool { return slices.Contains(r.over, id) }
+func (r Rotation) replaces(id RotationID) bool { return slices.Contains(r.replaced, id) }
 
 // Merge returns the keyring that holds all that both do; k itself if the other has nothing new. The error is [ErrOperator] or
 // [ErrOtherCluster].
@@ -247,45 +247,45 @@ func (k *Keyring) Merge(theirs *Keyring) (*Keyring, error) {
 	if k.Root() != theirs.Root() && !theirs.Had(k.current.secret) {
 		return nil, ErrOtherCluster
 	}
-	return k.with(theirs.heads, append([]held{theirs.current}, theirs.older...)), nil
+	return k.mergedWith(theirs.heads, append([]cachedSecret{theirs.current}, theirs.olderSecrets...)), nil
 }
 
-// with adds heads and older secrets.
-func (k *Keyring) with(heads []head, older []held) *Keyring {
+// mergedWith adds heads and older secrets.
+func (k *Keyring) mergedWith(heads []headRotation, older []cachedSecret) *Keyring {
 	all := slices.Concat(k.heads, heads)
-	slices.SortFunc(all, func(x, y head) int { return bytes.Compare(x.id[:], y.id[:]) })
-	all = slices.CompactFunc(all, func(x, y head) bool { return x.id == y.id })
-	all = slices.DeleteFunc(slices.Clone(all), func(h head) bool {
-		return slices.ContainsFunc(all, func(other head) bool { return other.replaces(h.id) })
+	slices.SortFunc(all, func(x, y headRotation) int { return bytes.Compare(x.id[:], y.id[:]) })
+	all = slices.CompactFunc(all, func(x, y headRotation) bool { return x.id == y.id })
+	all = slices.DeleteFunc(slices.Clone(all), func(h headRotation) bool {
+		return slices.ContainsFunc(all, func(other headRotation) bool { return other.replaces(h.id) })
 	})
-	merged := &Keyring{heads: all, base: k.base, current: hold(secretOf(all, k.base))}
+	merged := &Keyring{heads: all, baseSecret: k.baseSecret, current: newCachedSecret(effectiveSecret(all, k.baseSecret))}
 	root := merged.Root()
-	for _, o := range slices.Concat([]held{k.current}, k.older, older) {
-		if o.cluster != merged.current.cluster && !slices.ContainsFunc(merged.older, func(p held) bool { return p.cluster == o.cluster }) {
-			merged.older = append(merged.older, o)
+	for _, o := range slices.Concat([]cachedSecret{k.current}, k.olderSecrets, older) {
+		if o.cluster != merged.current.cluster && !slices.ContainsFunc(merged.olderSecrets, func(p cachedSecret) bool { return p.cluster == o.cluster }) {
+			merged.olderSecrets = append(merged.olderSecrets, o)
 		}
 	}
-	if len(merged.older) > maxOlder { // the first one stays: it is that of the members that were off for longest
-		slices.SortStableFunc(merged.older[maxOlder-1:], func(x, y held) int {
-			return cmp.Compare(rank(x.cluster == root), rank(y.cluster == root))
+	if len(merged.olderSecrets) > maxOlderSecrets { // the first one stays: it is that of the members that were off for longest
+		slices.SortStableFunc(merged.olderSecrets[maxOlderSecrets-1:], func(x, y cachedSecret) int {
+			return cmp.Compare(trueFirst(x.cluster == root), trueFirst(y.cluster == root))
 		})
-		merged.older = merged.older[:maxOlder:maxOlder]
+		merged.olderSecrets = merged.olderSecrets[:maxOlderSecrets:maxOlderSecrets]
 	}
-	if merged.Equal(k) && len(merged.older) == len(k.older) {
+	if merged.Equal(k) && len(merged.olderSecrets) == len(k.olderSecrets) {
 		return k
 	}
 	return merged
 }
 
-func rank(first bool) int {
+func trueFirst(first bool) int {
 	if first {
 		return 0
 	}
 	return 1
 }
 
-// secretOf returns the cluster's secret.
-func secretOf(heads []head, base Secret) Secret {
+// effectiveSecret returns the cluster's secret.
+func effectiveSecret(heads []headRotation, base Secret) Secret {
 	switch len(heads) {
 	case 0:
 		return base
@@ -296,33 +296,33 @@ func secretOf(heads []head, base Secret) Secret {
 	for _, h := range heads {
 		all = append(all, h.secret[:]...)
 	}
-	key, err := hkdf.Key(sha256.New, all, nil, mergedLabel, KeySize)
+	key, err := hkdf.Key(sha256.New, all, nil, mergedSecretLabel, KeySize)
 	if err != nil {
 		panic(fmt.Sprintf("identity: hkdf of %d bytes: %v", KeySize, err)) // only for absurd lengths
 	}
 	return Secret(key)
 }
 
-// keyringText is a keyring in JSON, for a file that only its owner may read, and for members that are entitled to it. Unknown fields are ignored.
-type keyringText struct {
+// keyringJSON is a keyring in JSON, for a file that only its owner may read, and for members that are entitled to it. Unknown fields are ignored.
+type keyringJSON struct {
 	Version int        `json:"version"`
 	Base    []byte     `json:"base"`
-	Heads   []headText `json:"rotations"`
+	Heads   []headJSON `json:"rotations"`
 	Older   [][]byte   `json:"older"`
 }
 
-type headText struct {
+type headJSON struct {
 	Rotation []byte `json:"rotation"`
 	Secret   []byte `json:"secret"`
 }
 
 // Marshal returns the keyring with all its secrets.
 func (k *Keyring) Marshal() []byte {
-	t := keyringText{Version: 1, Base: k.base[:]}
+	t := keyringJSON{Version: 1, Base: k.baseSecret[:]}
 	for _, h := range k.heads {
-		t.Heads = append(t.Heads, headText{h.encoded, h.secret[:]})
+		t.Heads = append(t.Heads, headJSON{h.encoded, h.secret[:]})
 	}
-	for _, o := range k.older {
+	for _, o := range k.olderSecrets {
 		t.Older = append(t.Older, o.secret[:])
 	}
 	b, err := json.Marshal(t)
@@ -334,7 +334,7 @@ func (k *Keyring) Marshal() []byte {
 
 // ParseKeyring reads the output of Marshal. Each rotation has to be signed, to have its own secret, and to be the same operator's.
 func ParseKeyring(b []byte) (*Keyring, error) {
-	var t keyringText
+	var t keyringJSON
 	if err := json.Unmarshal(b, &t); err != nil {
 		return nil, fmt.Errorf("malformed keyring: %w", err)
 	}
@@ -342,7 +342,7 @@ func ParseKeyring(b []byte) (*Keyring, error) {
 		return nil, fmt.Errorf("the keyring has format %d, but this version of filch reads only format 1: %w", t.Version, ErrTextVersion)
 	}
 	k := &Keyring{}
-	if copy(k.base[:], t.Base) != KeySize {
+	if copy(k.baseSecret[:], t.Base) != KeySize {
 		return nil, errors.New("malformed keyring: the stored copy of the cluster's original secret is truncated")
 	}
 	for _, one := range t.Heads {
@@ -350,7 +350,7 @@ func ParseKeyring(b []byte) (*Keyring, error) {
 		if err != nil {
 			return nil, err
 		}
-		h := head{Rotation: r}
+		h := headRotation{Rotation: r}
 		if copy(h.secret[:], one.Secret) != KeySize || h.secret.Cluster() != r.cluster {
 			return nil, fmt.Errorf("%w: the stored cluster secret is not the one that the operator signed", ErrRotation)
 		}
@@ -359,15 +359,15 @@ func ParseKeyring(b []byte) (*Keyring, error) {
 		}
 		k.heads = append(k.heads, h)
 	}
-	k.current = hold(secretOf(k.heads, k.base))
-	var older []held
+	k.current = newCachedSecret(effectiveSecret(k.heads, k.baseSecret))
+	var older []cachedSecret
 	for _, o := range t.Older {
 		var s Secret
-		if copy(s[:], o) != KeySize || len(older) >= maxOlder {
+		if copy(s[:], o) != KeySize || len(older) >= maxOlderSecrets {
 			return nil, errors.New("malformed keyring: an older secret is truncated, or there are too many older secrets")
 		}
-		older = append(older, hold(s))
+		older = append(older, newCachedSecret(s))
 	}
-	k.older = older
-	return k.with(nil, nil), nil
+	k.olderSecrets = older
+	return k.mergedWith(nil, nil), nil
 }

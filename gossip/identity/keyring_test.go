@@ -275,7 +275,7 @@ func TestOnlyTheOperatorRotates(t *testing.T) {
 func TestKeyringsSurviveTheirText(t *testing.T) {
 	k := NewKeyring(known(1))
 	first := k
-	for turn := range byte(maxOlder + 4) {
+	for turn := range byte(maxOlderSecrets + 4) {
 		r, err := k.Rotate(operator, known(turn+2), []peer.ID{FromSeed(known(turn)).ID()}, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -297,7 +297,7 @@ func TestKeyringsSurviveTheirText(t *testing.T) {
 			t.Fatalf("after %d rotations a member that has only the first one changes the secret: %v", turn+1, err)
 		}
 	}
-	if len(k.Older()) != maxOlder || !k.Had(known(1)) {
+	if len(k.Older()) != maxOlderSecrets || !k.Had(known(1)) {
 		t.Errorf("%d older secrets, the first among them: %t", len(k.Older()), k.Had(known(1)))
 	}
 	joiner, err := NewKeyring(k.Secret()).Merge(k)

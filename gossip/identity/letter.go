@@ -25,12 +25,12 @@ type Letter struct {
 	Settled      bool         // the sender seals messages with the present secret, since all members open them
 }
 
-// letterLife is how long the certificates in a letter are valid: an exchange takes seconds, and clocks differ.
-const letterLife = time.Hour
+// letterCertLifetime is how long the certificates in a letter are valid: an exchange takes seconds, and clocks differ.
+const letterCertLifetime = time.Hour
 
 // Ask begins an exchange as the peer self.
 func (k *Keyring) Ask(self peer.ID, now time.Time) Letter {
-	l := Letter{Certificates: k.Certificates(self, now.Add(-letterLife), now.Add(letterLife))}
+	l := Letter{Certificates: k.Certificates(self, now.Add(-letterCertLifetime), now.Add(letterCertLifetime))}
 	for _, h := range k.heads {
 		l.Rotations = append(l.Rotations, h.id)
 	}
@@ -60,11 +60,11 @@ func (k *Keyring) Receive(from peer.ID, got Letter, now time.Time) (*Keyring, er
 // Differs reports whether the sender of the letter has other rotations than this keyring, or another secret.
 func (k *Keyring) Differs(got Letter) bool {
 	return len(got.Certificates) == 0 || got.Certificates[0].cluster != k.current.cluster ||
-		!slices.EqualFunc(k.heads, got.Rotations, func(h head, id RotationID) bool { return h.id == id })
+		!slices.EqualFunc(k.heads, got.Rotations, func(h headRotation, id RotationID) bool { return h.id == id })
 }
 
-// letterText is a letter in JSON. Unknown fields are ignored.
-type letterText struct {
+// letterJSON is a letter in JSON. Unknown fields are ignored.
+type letterJSON struct {
 	Certificates [][]byte        `json:"certificates"`
 	Rotations    [][]byte        `json:"rotations"`
 	Keyring      json.RawMessage `json:"keyring,omitempty"`
@@ -73,7 +73,7 @@ type letterText struct {
 
 // Marshal returns the letter for its receiver alone: it may contain the cluster's secret.
 func (l Letter) Marshal() []byte {
-	t := letterText{Settled: l.Settled}
+	t := letterJSON{Settled: l.Settled}
 	for _, c := range l.Certificates {
 		t.Certificates = append(t.Certificates, c.Marshal())
 	}
@@ -92,11 +92,11 @@ func (l Letter) Marshal() []byte {
 
 // ParseLetter reads the output of Marshal.
 func ParseLetter(b []byte) (l Letter, err error) {
-	var t letterText
+	var t letterJSON
 	if err := json.Unmarshal(b, &t); err != nil {
 		return l, fmt.Errorf("malformed secret rotation message: %w", err)
 	}
-	if len(t.Certificates) > 1+maxOlder || len(t.Rotations) > maxOver {
+	if len(t.Certificates) > 1+maxOlderSecrets || len(t.Rotations) > maxReplacedRotations {
 		return l, errors.New("malformed secret rotation message: too many certificates or rotations")
 	}
 	l.Settled = t.Settled

@@ -50,12 +50,12 @@ func FromSeed(seed [ed25519.SeedSize]byte) Identity {
 // [ErrTyped], [ErrTextVersion] and [ErrTextKind], wrapped, and contains nothing of
 // the text.
 func ParseIdentity(text []byte) (Identity, error) {
-	payload, err := identityText.decode(string(text))
+	payload, err := identityKind.decode(string(text))
 	if err != nil {
 		return Identity{}, err
 	}
 	if len(payload) < ed25519.SeedSize { // a later filch may append
-		return Identity{}, fmt.Errorf("%s: %w", identityText.name, ErrTyped)
+		return Identity{}, fmt.Errorf("%s: %w", identityKind.name, ErrTyped)
 	}
 	return FromSeed([ed25519.SeedSize]byte(payload[:ed25519.SeedSize])), nil
 }
@@ -66,7 +66,7 @@ func (i Identity) Marshal() []byte {
 	if i.key == nil {
 		panic(errors.New("identity: cannot marshal an empty Identity"))
 	}
-	return append([]byte(identityText.encode(i.seed[:])), '\n')
+	return append([]byte(identityKind.encode(i.seed[:])), '\n')
 }
 
 // ID returns the peer ID.
@@ -78,7 +78,7 @@ func (i Identity) Key() crypto.PrivKey { return i.key }
 // Sign signs msg; [VerifySignature] checks it. A caller that signs several kinds of
 // messages begins each with a label. It panics on the zero Identity.
 func (i Identity) Sign(msg []byte) []byte {
-	return ed25519.Sign(ed25519.NewKeyFromSeed(i.seed[:]), labelled(msg))
+	return ed25519.Sign(ed25519.NewKeyFromSeed(i.seed[:]), withSignatureLabel(msg))
 }
 
 // VerifySignature reports whether the node with the given peer ID signed msg.
@@ -87,11 +87,11 @@ func VerifySignature(id peer.ID, msg, sig []byte) bool {
 	if err != nil || key.Type() != pb.KeyType_Ed25519 {
 		return false
 	}
-	ok, err := key.Verify(labelled(msg), sig)
+	ok, err := key.Verify(withSignatureLabel(msg), sig)
 	return err == nil && ok
 }
 
-func labelled(msg []byte) []byte { return append([]byte(signatureLabel), msg...) }
+func withSignatureLabel(msg []byte) []byte { return append([]byte(signatureLabel), msg...) }
 
 // String returns the peer ID.
 func (i Identity) String() string { return i.id.String() }

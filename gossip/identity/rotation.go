@@ -32,23 +32,25 @@ func NewOperator() Operator {
 // ParseOperator reads the output of [Operator.Encode]. White space and case do not matter. The errors are those of
 // [ParseSecret].
 func ParseOperator(text string) (Operator, error) {
-	payload, err := operatorText.decode(text)
+	payload, err := operatorKind.decode(text)
 	if err != nil {
 		return Operator{}, err
 	}
 	if len(payload) < ed25519.SeedSize { // a later filch may append
-		return Operator{}, fmt.Errorf("%s: %w", operatorText.name, ErrTyped)
+		return Operator{}, fmt.Errorf("%s: %w", operatorKind.name, ErrTyped)
 	}
 	return Operator{seed: [ed25519.SeedSize]byte(payload[:ed25519.SeedSize])}, nil
 }
 
 // Encode returns the key as text, for a file that only its owner may read.
-func (o Operator) Encode() string { return operatorText.encode(o.seed[:]) }
+func (o Operator) Encode() string { return operatorKind.encode(o.seed[:]) }
 
 // Public returns the key that verifies this operator's rotations.
-func (o Operator) Public() OperatorKey { return OperatorKey(o.private().Public().(ed25519.PublicKey)) }
+func (o Operator) Public() OperatorKey {
+	return OperatorKey(o.privateKey().Public().(ed25519.PublicKey))
+}
 
-func (o Operator) private() ed25519.PrivateKey { return ed25519.NewKeyFromSeed(o.seed[:]) }
+func (o Operator) privateKey() ed25519.PrivateKey { return ed25519.NewKeyFromSeed(o.seed[:]) }
 
 const redactedOperator = "[operator key]"
 
@@ -77,7 +79,7 @@ type Rotation struct {
 	operator OperatorKey
 	root     Cluster      // of the cluster's first secret
 	cluster  Cluster      // of the new secret
-	over     []RotationID // the rotations that this one replaces, and those that they replaced
+	replaced []RotationID // the rotations that this one replaces, and those that they replaced
 	members  []peer.ID    // the peers that get the new secret for an older one
 	expelled []peer.ID    // the peers that never get it
 	encoded  []byte
@@ -87,59 +89,59 @@ const (
 	rotationVersion = 1
 	// rotationLabel keeps signatures of rotations distinct from signatures of other data.
 	rotationLabel = "filch 1 secret rotation:"
-	// maxOver, and maxListed for members and expelled peers, bound what a rotation lists.
-	maxOver, maxListed = 4096, 20_000
+	// maxReplacedRotations, and maxListedPeers for members and expelled peers, bound what a rotation lists.
+	maxReplacedRotations, maxListedPeers = 4096, 20_000
 	// MaxRotation bounds a rotation's encoding, in bytes.
-	MaxRotation = 1 + 3*ed25519.PublicKeySize + 3*4 + maxOver*len(RotationID{}) + 2*maxListed*(1+maxPeerID) + ed25519.SignatureSize
+	MaxRotation = 1 + 3*ed25519.PublicKeySize + 3*4 + maxReplacedRotations*len(RotationID{}) + 2*maxListedPeers*(1+maxPeerIDLen) + ed25519.SignatureSize
 )
 
 // ErrRotation is returned for bytes that are no rotation of this version, or that no operator has signed.
 var ErrRotation = errors.New("the secret rotation is malformed or forged")
 
 // ErrTooLong is returned for a rotation that would list more members or earlier rotations than one can.
-var ErrTooLong = fmt.Errorf("cannot rotate the cluster's secret: the limits are %d members, equally many expelled nodes, and %d earlier rotations", maxListed, maxOver)
+var ErrTooLong = fmt.Errorf("cannot rotate the cluster's secret: the limits are %d members, equally many expelled nodes, and %d earlier rotations", maxListedPeers, maxReplacedRotations)
 
-// rotate signs a rotation. The lists are sorted and without duplicates afterwards.
-func (o Operator) rotate(r Rotation) (Rotation, error) {
+// signRotation signs a rotation. The lists are sorted and without duplicates afterwards.
+func (o Operator) signRotation(r Rotation) (Rotation, error) {
 	r.operator = o.Public()
-	r.over = sorted(r.over, func(x, y RotationID) int { return bytes.Compare(x[:], y[:]) })
+	r.replaced = sortedUnique(r.replaced, func(x, y RotationID) int { return bytes.Compare(x[:], y[:]) })
 	r.members, r.expelled = sortedPeers(r.members), sortedPeers(r.expelled)
-	if len(r.over) > maxOver || len(r.members) > maxListed || len(r.expelled) > maxListed {
+	if len(r.replaced) > maxReplacedRotations || len(r.members) > maxListedPeers || len(r.expelled) > maxListedPeers {
 		return Rotation{}, ErrTooLong
 	}
 	b := append([]byte{rotationVersion}, r.operator[:]...)
 	b = append(append(b, r.root.key[:]...), r.cluster.key[:]...)
-	b = binary.BigEndian.AppendUint32(b, uint32(len(r.over)))
-	for _, id := range r.over {
+	b = binary.BigEndian.AppendUint32(b, uint32(len(r.replaced)))
+	for _, id := range r.replaced {
 		b = append(b, id[:]...)
 	}
 	for _, list := range [][]peer.ID{r.members, r.expelled} {
 		b = binary.BigEndian.AppendUint32(b, uint32(len(list)))
 		for _, id := range list {
-			if id == "" || len(id) > maxPeerID {
+			if id == "" || len(id) > maxPeerIDLen {
 				return Rotation{}, fmt.Errorf("%w: a peer ID has the invalid length of %d bytes", ErrRotation, len(id))
 			}
 			b = append(append(b, byte(len(id))), id...)
 		}
 	}
-	r.encoded = append(b, ed25519.Sign(o.private(), append([]byte(rotationLabel), b...))...)
-	r.id = idOf(r.encoded)
+	r.encoded = append(b, ed25519.Sign(o.privateKey(), append([]byte(rotationLabel), b...))...)
+	r.id = rotationIDOf(r.encoded)
 	return r, nil
 }
 
-func idOf(encoded []byte) RotationID {
+func rotationIDOf(encoded []byte) RotationID {
 	h := sha256.Sum256(encoded)
 	return RotationID(h[:len(RotationID{})])
 }
 
-func sorted[T comparable](list []T, compare func(x, y T) int) []T {
+func sortedUnique[T comparable](list []T, compare func(x, y T) int) []T {
 	list = slices.Clone(list)
 	slices.SortFunc(list, compare)
 	return slices.Compact(list)
 }
 
 func sortedPeers(list []peer.ID) []peer.ID {
-	return sorted(list, func(x, y peer.ID) int { return bytes.Compare([]byte(x), []byte(y)) })
+	return sortedUnique(list, func(x, y peer.ID) int { return bytes.Compare([]byte(x), []byte(y)) })
 }
 
 // ParseRotation reads the output of Marshal, and checks that the operator that it names has signed it. Errors wrap
@@ -150,23 +152,23 @@ func ParseRotation(b []byte) (Rotation, error) {
 	if body < 1 || len(b) > MaxRotation || b[0] != rotationVersion {
 		return Rotation{}, fmt.Errorf("%w: the message (%d bytes) has the wrong length or an unknown format version", ErrRotation, len(b))
 	}
-	in := rotationReader{shortReader{b: b[1:body]}}
+	in := rotationReader{fieldReader{b: b[1:body]}}
 	copy(r.operator[:], in.take(len(r.operator)))
 	copy(r.root.key[:], in.take(len(r.root.key)))
 	copy(r.cluster.key[:], in.take(len(r.cluster.key)))
-	for range in.count(maxOver) {
+	for range in.count(maxReplacedRotations) {
 		var id RotationID
 		copy(id[:], in.take(len(id)))
-		r.over = append(r.over, id)
+		r.replaced = append(r.replaced, id)
 	}
 	r.members, r.expelled = in.peers(), in.peers()
-	if in.short || len(in.b) > 0 {
+	if in.failed || len(in.b) > 0 {
 		return Rotation{}, fmt.Errorf("%w: the message is truncated, or has extra bytes at its end", ErrRotation)
 	}
 	if !ed25519.Verify(r.operator[:], append([]byte(rotationLabel), b[:body]...), b[body:]) {
 		return Rotation{}, fmt.Errorf("%w: the message's signature is wrong", ErrRotation)
 	}
-	r.id = idOf(b)
+	r.id = rotationIDOf(b)
 	return r, nil
 }
 
@@ -186,7 +188,7 @@ func (r Rotation) Expelled() []peer.ID { return slices.Clone(r.expelled) }
 func (r Rotation) Members() []peer.ID { return slices.Clone(r.members) }
 
 // A rotationReader has counts of four bytes.
-type rotationReader struct{ shortReader }
+type rotationReader struct{ fieldReader }
 
 func (r *rotationReader) count(most int) int {
 	b := r.take(4)
@@ -195,14 +197,14 @@ func (r *rotationReader) count(most int) int {
 	}
 	n := binary.BigEndian.Uint32(b)
 	if n > uint32(most) || int(n) > len(r.b) { // each entry has at least a byte
-		r.b, r.short = nil, true
+		r.b, r.failed = nil, true
 		return 0
 	}
 	return int(n)
 }
 
 func (r *rotationReader) peers() (list []peer.ID) {
-	for range r.count(maxListed) {
+	for range r.count(maxListedPeers) {
 		size := r.take(1)
 		if size == nil {
 			return nil

@@ -39,22 +39,22 @@ func NewSecret() Secret {
 // [ErrTextKind], wrapped, and contains nothing of the text.
 func ParseSecret(text string) (Secret, error) {
 	var s Secret
-	payload, err := secretText.decode(text)
+	payload, err := secretKind.decode(text)
 	if err != nil {
 		return s, err
 	}
 	if len(payload) < KeySize { // a later filch may append
-		return s, fmt.Errorf("%s: %w", secretText.name, ErrTyped)
+		return s, fmt.Errorf("%s: %w", secretKind.name, ErrTyped)
 	}
 	copy(s[:], payload)
 	if s.IsZero() {
-		return s, fmt.Errorf("%s: all zeros is not a valid secret", secretText.name)
+		return s, fmt.Errorf("%s: all zeros is not a valid secret", secretKind.name)
 	}
 	return s, nil
 }
 
 // Encode returns the secret as text, for a file that only its owner may read.
-func (s Secret) Encode() string { return secretText.encode(s[:]) }
+func (s Secret) Encode() string { return secretKind.encode(s[:]) }
 
 // IsZero reports whether this is the zero Secret.
 func (s Secret) IsZero() bool { return s.Equal(Secret{}) }
@@ -63,10 +63,10 @@ func (s Secret) IsZero() bool { return s.Equal(Secret{}) }
 func (s Secret) Equal(t Secret) bool { return subtle.ConstantTimeCompare(s[:], t[:]) == 1 }
 
 // GossipKey returns the 32-byte key for memberlist's packets and streams.
-func (s Secret) GossipKey() []byte { return s.derive(gossipLabel) }
+func (s Secret) GossipKey() []byte { return s.deriveKey(gossipLabel) }
 
 // NewsKey returns the 32-byte key for filch's own datagrams.
-func (s Secret) NewsKey() []byte { return s.derive(newsLabel) }
+func (s Secret) NewsKey() []byte { return s.deriveKey(newsLabel) }
 
 // Cluster returns the public part. It costs a key derivation; keep the result.
 func (s Secret) Cluster() Cluster {
@@ -76,10 +76,10 @@ func (s Secret) Cluster() Cluster {
 }
 
 func (s Secret) signingKey() ed25519.PrivateKey {
-	return ed25519.NewKeyFromSeed(s.derive(signingLabel))
+	return ed25519.NewKeyFromSeed(s.deriveKey(signingLabel))
 }
 
-func (s Secret) derive(label string) []byte {
+func (s Secret) deriveKey(label string) []byte {
 	key, err := hkdf.Key(sha256.New, s[:], nil, label, KeySize)
 	if err != nil {
 		panic(fmt.Sprintf("identity: hkdf of %d bytes: %v", KeySize, err)) // only for absurd lengths

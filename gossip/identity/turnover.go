@@ -14,9 +14,9 @@ type Keys struct {
 // OnlyKeys returns the keys of a keyring whose secret all members have.
 func OnlyKeys(k *Keyring) Keys { return Keys{Ring: k, Sealing: k.Secret()} }
 
-// spread is how long a new secret takes, at the most, to reach all members that are there: each one passes it on at once. A member that gets it later
+// secretSpreadDelay is how long a new secret takes, at the most, to reach all members that are there: each one passes it on at once. A member that gets it later
 // finds that out by the first message that it cannot open.
-const spread = 5 * time.Second
+const secretSpreadDelay = 5 * time.Second
 
 // A Turnover decides which secret seals a node's messages while a new one spreads. All members have to open what any of them
 // seals, so a node first opens messages of both, then seals with the new secret, and then forgets the old one:
@@ -27,14 +27,14 @@ const spread = 5 * time.Second
 //
 // It is a state machine without a clock; the zero Turnover is not usable. It is not safe for concurrent use.
 type Turnover struct {
-	ring    *Keyring
-	sealing Secret
-	at      time.Time // when the node got the present secret
+	ring          *Keyring
+	sealingSecret Secret
+	receivedAt    time.Time // when the node got the present secret
 }
 
 // NewTurnover returns the state of a node that starts now. It may have ended while a secret spread, so it opens messages of older ones at first.
 func NewTurnover(k *Keyring, now time.Time) Turnover {
-	return Turnover{ring: k, sealing: k.Secret(), at: now}
+	return Turnover{ring: k, sealingSecret: k.Secret(), receivedAt: now}
 }
 
 // Ring returns the present keyring.
@@ -43,34 +43,34 @@ func (t *Turnover) Ring() *Keyring { return t.ring }
 // Take replaces the keyring. settled means that the member that has sent it seals with its secret already.
 func (t *Turnover) Take(k *Keyring, settled bool, now time.Time) {
 	if k.Cluster() != t.ring.Cluster() {
-		t.at = now
+		t.receivedAt = now
 		if settled {
-			t.sealing = k.Secret()
+			t.sealingSecret = k.Secret()
 		}
 	}
 	t.ring = k
 }
 
 // Settled reports whether this node seals with the present secret.
-func (t *Turnover) Settled() bool { return t.sealing.Equal(t.ring.Secret()) }
+func (t *Turnover) Settled() bool { return t.sealingSecret.Equal(t.ring.Secret()) }
 
 // Keys returns what to use from now on, and the time until that changes; 0: it stays.
 func (t *Turnover) Keys(now time.Time) (k Keys, next time.Duration) {
-	gone := now.Sub(t.at)
+	gone := now.Sub(t.receivedAt)
 	if gone < 0 { // the clock was set back
-		t.at, gone = now, 0
+		t.receivedAt, gone = now, 0
 	}
-	if gone >= spread {
-		t.sealing = t.ring.Secret()
+	if gone >= secretSpreadDelay {
+		t.sealingSecret = t.ring.Secret()
 	}
-	k = Keys{Ring: t.ring, Sealing: t.sealing}
+	k = Keys{Ring: t.ring, Sealing: t.sealingSecret}
 	switch {
-	case gone >= 2*spread || len(t.ring.older) == 0:
+	case gone >= 2*secretSpreadDelay || len(t.ring.olderSecrets) == 0:
 		return k, 0
 	case t.Settled():
-		next = 2*spread - gone
+		next = 2*secretSpreadDelay - gone
 	default:
-		next = spread - gone
+		next = secretSpreadDelay - gone
 	}
 	k.Opening = append([]Secret{t.ring.Secret()}, t.ring.Older()...)
 	return k, next

@@ -18,10 +18,10 @@ func TestMembersOpenWhatOthersSeal(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const step = spread / 10
-	for late := time.Duration(0); late < spread; late += step {
+	const step = secretSpreadDelay / 10
+	for late := time.Duration(0); late < secretSpreadDelay; late += step {
 		a, b := NewTurnover(old, noon), NewTurnover(old, noon)
-		for now := time.Duration(0); now < 4*spread; now += step {
+		for now := time.Duration(0); now < 4*secretSpreadDelay; now += step {
 			if now == step {
 				a.Take(next, false, noon.Add(now))
 			}
@@ -34,7 +34,7 @@ func TestMembersOpenWhatOthersSeal(t *testing.T) {
 				t.Fatalf("%v after the one and %v after the other got the secret, they do not understand each other", now-step, now-step-late)
 			}
 		}
-		if k, more := a.Keys(noon.Add(4 * spread)); more != 0 || k.Sealing != known(2) || opens(k, known(1)) {
+		if k, more := a.Keys(noon.Add(4 * secretSpreadDelay)); more != 0 || k.Sealing != known(2) || opens(k, known(1)) {
 			t.Fatal("the old secret still opens messages")
 		}
 	}

@@ -7,13 +7,13 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// connectionLife is how long a connection stays open after its last stream was opened, as on a real host.
-const connectionLife = time.Minute
+// connectionIdleTimeout is how long a connection stays open after its last stream was opened, as on a real host.
+const connectionIdleTimeout = time.Minute
 
 // A connection is one node's view of its connection with a peer.
 type connection struct {
-	peer *Node // the process at the other end
-	used time.Time
+	peer     *Node // the process at the other end
+	lastUsed time.Time
 }
 
 // SetHandshakeCost sets the CPU time that each of two nodes spends when they connect. The default is zero. A node has one
@@ -30,7 +30,7 @@ func (n *Node) Connected() (ids []peer.ID) {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	for id, c := range n.connections {
-		if time.Since(c.used) < connectionLife {
+		if time.Since(c.lastUsed) < connectionIdleTimeout {
 			ids = append(ids, id)
 		}
 	}
@@ -38,23 +38,23 @@ func (n *Node) Connected() (ids []peer.ID) {
 	return ids
 }
 
-// handshake returns how long the node must wait before it can open a stream to d, beyond the round trip. If the two
+// handshakeDelay returns how long the node must wait before it can open a stream to d, beyond the round trip. If the two
 // are not connected, it charges both for a handshake.
-func (n *Node) handshake(d *Node) time.Duration {
+func (n *Node) handshakeDelay(d *Node) time.Duration {
 	n.mu.RLock()
 	c := n.connections[d.id]
 	n.mu.RUnlock()
-	if c.peer == d && time.Since(c.used) < connectionLife {
-		return d.backlog()
+	if c.peer == d && time.Since(c.lastUsed) < connectionIdleTimeout {
+		return d.cpuBacklog()
 	}
 	n.world.mu.RLock()
 	cost := n.world.handshakeCost
 	n.world.mu.RUnlock()
-	return max(n.spend(cost), d.spend(cost))
+	return max(n.queueHandshake(cost), d.queueHandshake(cost))
 }
 
-// spend queues a handshake on the node's processor, and returns the time until it is done.
-func (n *Node) spend(cost time.Duration) time.Duration {
+// queueHandshake queues a handshake on the node's processor, and returns the time until it is done.
+func (n *Node) queueHandshake(cost time.Duration) time.Duration {
 	n.handshakes.Add(1)
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -66,15 +66,15 @@ func (n *Node) spend(cost time.Duration) time.Duration {
 	return n.busyUntil.Sub(now)
 }
 
-// backlog returns the time until the node has done the handshakes that are queued.
-func (n *Node) backlog() time.Duration {
+// cpuBacklog returns the time until the node has done the handshakes that are queued.
+func (n *Node) cpuBacklog() time.Duration {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	return max(0, time.Until(n.busyUntil))
 }
 
-// connect records that the node uses a connection with d.
-func (n *Node) connect(d *Node) {
+// touchConnection records that the node uses a connection with d.
+func (n *Node) touchConnection(d *Node) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.connections[d.id] = connection{d, time.Now()}

@@ -26,11 +26,11 @@ type Node struct {
 	id    peer.ID
 	addr  netip.AddrPort
 
-	mu      sync.RWMutex
-	state   state
-	packets map[byte]func(transport.Source, []byte)
-	streams map[protocol.ID]func(transport.Stream)
-	open    map[*stream]bool
+	mu             sync.RWMutex
+	state          nodeState
+	packetHandlers map[byte]func(transport.Source, []byte)
+	streamHandlers map[protocol.ID]func(transport.Stream)
+	openStreams    map[*stream]bool
 
 	connections map[peer.ID]connection // guarded by mu
 	busyUntil   time.Time              // when the queued handshakes are done; guarded by mu
@@ -41,12 +41,12 @@ type Node struct {
 	streamBytesSent, streamBytesReceived atomic.Int64
 }
 
-type state byte
+type nodeState byte
 
 const (
-	running state = iota
-	crashed       // sends and answers nothing
-	closed        // resets the streams of others
+	running nodeState = iota
+	crashed           // sends and answers nothing
+	closed            // resets the streams of others
 )
 
 var (
@@ -59,12 +59,12 @@ func newNode(w *World, id peer.ID) *Node {
 	ip := transport.IP(id)
 	addr, _ := netip.AddrFromSlice(ip)
 	return &Node{
-		world:   w,
-		id:      id,
-		addr:    netip.AddrPortFrom(addr, binary.BigEndian.Uint16(ip[2:])|1024),
-		packets: make(map[byte]func(transport.Source, []byte)),
-		streams: make(map[protocol.ID]func(transport.Stream)),
-		open:    make(map[*stream]bool),
+		world:          w,
+		id:             id,
+		addr:           netip.AddrPortFrom(addr, binary.BigEndian.Uint16(ip[2:])|1024),
+		packetHandlers: make(map[byte]func(transport.Source, []byte)),
+		streamHandlers: make(map[protocol.ID]func(transport.Stream)),
+		openStreams:    make(map[*stream]bool),
 
 		connections: make(map[peer.ID]connection),
 	}
@@ -119,7 +119,7 @@ func (n *Node) Addrs() []multiaddr.Multiaddr {
 
 // Connect takes a round trip, or fails like OpenStream.
 func (n *Node) Connect(ctx context.Context, to peer.AddrInfo) error {
-	_, err := n.reach(ctx, to.ID)
+	_, err := n.dial(ctx, to.ID)
 	return err
 }
 
@@ -134,25 +134,25 @@ func (n *Node) Forget(peer.ID) {}
 
 // Crash removes the node without notice. Its own calls have no effect from then on, or
 // wait for their contexts and deadlines.
-func (n *Node) Crash() { n.end(crashed) }
+func (n *Node) Crash() { n.stop(crashed) }
 
 // Close ends the node like a process that ends: its streams are reset.
-func (n *Node) Close() { n.end(closed) }
+func (n *Node) Close() { n.stop(closed) }
 
-func (n *Node) end(how state) {
+func (n *Node) stop(how nodeState) {
 	n.mu.Lock()
 	if n.state == running {
 		n.state = how
 	}
-	held := n.open
-	n.open = make(map[*stream]bool)
+	held := n.openStreams
+	n.openStreams = make(map[*stream]bool)
 	n.mu.Unlock()
 	for s := range held {
 		s.fail(how == closed)
 	}
 }
 
-func (n *Node) is(s state) bool {
+func (n *Node) hasState(s nodeState) bool {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	return n.state == s
@@ -163,10 +163,10 @@ func (n *Node) HandlePackets(kind byte, f func(transport.Source, []byte)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if f == nil {
-		delete(n.packets, kind)
+		delete(n.packetHandlers, kind)
 		return
 	}
-	n.packets[kind] = f
+	n.packetHandlers[kind] = f
 }
 
 // HandleStreams registers f for streams of a protocol; nil removes it.
@@ -174,10 +174,10 @@ func (n *Node) HandleStreams(p protocol.ID, f func(transport.Stream)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if f == nil {
-		delete(n.streams, p)
+		delete(n.streamHandlers, p)
 		return
 	}
-	n.streams[p] = f
+	n.streamHandlers[p] = f
 }
 
 // SendPacket sends a packet.
@@ -187,23 +187,23 @@ func (n *Node) SendPacket(to peer.ID, kind byte, b []byte) error {
 	}
 	n.packetsSent.Add(1)
 	n.packetBytesSent.Add(int64(len(b)))
-	latency, open := n.world.open(n.id, to)
-	if !n.is(running) {
+	latency, open := n.world.pathState(n.id, to)
+	if !n.hasState(running) {
 		return nil
 	}
 	b = append([]byte(nil), b...)
-	n.world.tapped(n.id, to, kind, b)
-	if !open || n.world.lost() {
+	n.world.notifyTap(n.id, to, kind, b)
+	if !open || n.world.shouldDrop() {
 		return nil
 	}
-	if d := n.world.peer(to); d != nil {
-		latency += d.backlog()
+	if d := n.world.nodeByID(to); d != nil {
+		latency += d.cpuBacklog()
 	}
 	time.AfterFunc(latency, func() {
-		if _, open := n.world.open(n.id, to); !open {
+		if _, open := n.world.pathState(n.id, to); !open {
 			return
 		}
-		if d := n.world.peer(to); d != nil {
+		if d := n.world.nodeByID(to); d != nil {
 			d.deliver(transport.Source{Addr: n.addr}, kind, b)
 		}
 	})
@@ -218,7 +218,7 @@ func (n *Node) Inject(from transport.Source, kind byte, b []byte) {
 
 func (n *Node) deliver(from transport.Source, kind byte, b []byte) {
 	n.mu.RLock()
-	f := n.packets[kind]
+	f := n.packetHandlers[kind]
 	up := n.state == running
 	n.mu.RUnlock()
 	if !up {
@@ -231,26 +231,26 @@ func (n *Node) deliver(from transport.Source, kind byte, b []byte) {
 	}
 }
 
-// handshakeRetry is how long a handshake waits before it repeats a packet: the round trip is
+// handshakeRetryDelay is how long a handshake waits before it repeats a packet: the round trip is
 // not measured yet, so it is TCP's and QUIC's initial guess.
-const handshakeRetry = time.Second
+const handshakeRetryDelay = time.Second
 
-// reach takes a round trip to a peer. If the path is cut it waits until ctx is done.
-func (n *Node) reach(ctx context.Context, to peer.ID) (*Node, error) {
-	there, open := n.world.open(n.id, to)
-	back, openBack := n.world.open(to, n.id)
-	d := n.world.peer(to)
-	if !open || !openBack || !n.is(running) || d != nil && d.is(crashed) {
+// dial takes a round trip to a peer. If the path is cut it waits until ctx is done.
+func (n *Node) dial(ctx context.Context, to peer.ID) (*Node, error) {
+	there, open := n.world.pathState(n.id, to)
+	back, openBack := n.world.pathState(to, n.id)
+	d := n.world.nodeByID(to)
+	if !open || !openBack || !n.hasState(running) || d != nil && d.hasState(crashed) {
 		<-ctx.Done()
 		return nil, fmt.Errorf("%s: %w: %w", to, ErrUnreachable, context.Cause(ctx))
 	}
 	for range 2 { // the first packet in either direction
-		for n.world.lost() {
-			there += handshakeRetry
+		for n.world.shouldDrop() {
+			there += handshakeRetryDelay
 		}
 	}
-	if d != nil && d.is(running) {
-		there += n.handshake(d)
+	if d != nil && d.hasState(running) {
+		there += n.handshakeDelay(d)
 	}
 	trip := time.NewTimer(there + back)
 	defer trip.Stop()
@@ -259,29 +259,29 @@ func (n *Node) reach(ctx context.Context, to peer.ID) (*Node, error) {
 	case <-ctx.Done():
 		return nil, fmt.Errorf("%s: %w", to, context.Cause(ctx))
 	}
-	if d == nil || !d.is(running) {
+	if d == nil || !d.hasState(running) {
 		return nil, fmt.Errorf("%s: %w", to, ErrUnreachable)
 	}
-	n.connect(d)
-	d.connect(n)
+	n.touchConnection(d)
+	d.touchConnection(n)
 	return d, nil
 }
 
 // OpenStream takes a round trip.
 func (n *Node) OpenStream(ctx context.Context, to peer.ID, p protocol.ID) (transport.Stream, error) {
-	d, err := n.reach(ctx, to)
+	d, err := n.dial(ctx, to)
 	if err != nil {
 		return nil, err
 	}
 	d.mu.RLock()
-	f := d.streams[p]
+	f := d.streamHandlers[p]
 	d.mu.RUnlock()
 	if f == nil {
 		return nil, fmt.Errorf("node %s does not support the protocol %s", to, p)
 	}
 	n.streamsOpened.Add(1)
-	mine, theirs := pair(n, d)
-	if !n.hold(mine) || !d.hold(theirs) {
+	mine, theirs := newStreamPair(n, d)
+	if !n.trackStream(mine) || !d.trackStream(theirs) {
 		mine.Reset()
 		return nil, fmt.Errorf("%s: %w", to, ErrUnreachable)
 	}
@@ -289,18 +289,18 @@ func (n *Node) OpenStream(ctx context.Context, to peer.ID, p protocol.ID) (trans
 	return mine, nil
 }
 
-func (n *Node) hold(s *stream) bool {
+func (n *Node) trackStream(s *stream) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.state != running {
 		return false
 	}
-	n.open[s] = true
+	n.openStreams[s] = true
 	return true
 }
 
-func (n *Node) release(s *stream) {
+func (n *Node) untrackStream(s *stream) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	delete(n.open, s)
+	delete(n.openStreams, s)
 }

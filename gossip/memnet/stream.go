@@ -11,28 +11,28 @@ import (
 )
 
 const (
-	// retransmission is the delay of bytes that were lost on the first try.
-	retransmission = 200 * time.Millisecond
-	// window is how many bytes may be in transit in one direction before a writer waits.
-	window = 1 << 20
+	// retransmitDelay is the delay of bytes that were lost on the first try.
+	retransmitDelay = 200 * time.Millisecond
+	// maxBytesInFlight is how many bytes may be in transit in one direction before a writer waits.
+	maxBytesInFlight = 1 << 20
 )
 
 var errReset = errors.New("stream reset")
 
 // A stream is one end of a pair.
 type stream struct {
-	node, remote *Node
-	in, out      *half // in of one end is out of the other
-	read, write  deadline
+	node, remote                *Node
+	in, out                     *pipe // in of one end is out of the other
+	readDeadline, writeDeadline deadline
 }
 
-func pair(a, b *Node) (*stream, *stream) {
-	ab, ba := newHalf(), newHalf()
+func newStreamPair(a, b *Node) (*stream, *stream) {
+	ab, ba := newPipe(), newPipe()
 	return newStream(a, b, ba, ab), newStream(b, a, ab, ba)
 }
 
-func newStream(n, remote *Node, in, out *half) *stream {
-	return &stream{node: n, remote: remote, in: in, out: out, read: newDeadline(), write: newDeadline()}
+func newStream(n, remote *Node, in, out *pipe) *stream {
+	return &stream{node: n, remote: remote, in: in, out: out, readDeadline: newDeadline(), writeDeadline: newDeadline()}
 }
 
 // Peer returns the peer at the other end.
@@ -40,7 +40,7 @@ func (s *stream) Peer() peer.ID { return s.remote.id }
 
 // Read waits for bytes that have arrived.
 func (s *stream) Read(b []byte) (int, error) {
-	n, err := s.in.read(b, s.read.done())
+	n, err := s.in.read(b, s.readDeadline.done())
 	s.node.streamBytesReceived.Add(int64(n))
 	return n, err
 }
@@ -49,8 +49,8 @@ func (s *stream) Read(b []byte) (int, error) {
 func (s *stream) Write(b []byte) (int, error) {
 	sent := 0
 	for sent < len(b) {
-		part := b[sent:min(len(b), sent+window)]
-		if err := s.out.room(len(part), s.write.done()); err != nil {
+		part := b[sent:min(len(b), sent+maxBytesInFlight)]
+		if err := s.out.waitForRoom(len(part), s.writeDeadline.done()); err != nil {
 			return sent, err
 		}
 		s.node.streamBytesSent.Add(int64(len(part)))
@@ -62,15 +62,15 @@ func (s *stream) Write(b []byte) (int, error) {
 
 // send sends a piece, or the end. If the path is cut the stream is dead.
 func (s *stream) send(b []byte, end bool) {
-	latency, open := s.node.world.open(s.node.id, s.remote.id)
-	if !open || !s.node.is(running) {
-		s.out.lose()
+	latency, open := s.node.world.pathState(s.node.id, s.remote.id)
+	if !open || !s.node.hasState(running) {
+		s.out.cut()
 		return
 	}
-	for s.node.world.lost() {
-		latency += retransmission
+	for s.node.world.shouldDrop() {
+		latency += retransmitDelay
 	}
-	s.out.put(b, end, time.Now().Add(latency))
+	s.out.enqueue(b, end, time.Now().Add(latency))
 }
 
 // CloseWrite signals the end of the data to the other end.
@@ -81,14 +81,14 @@ func (s *stream) CloseWrite() error {
 
 // Close closes both directions; bytes in transit arrive.
 func (s *stream) Close() error {
-	s.node.release(s)
+	s.node.untrackStream(s)
 	s.in.fail(io.ErrClosedPipe)
 	return s.CloseWrite()
 }
 
 // Reset ends both directions at once.
 func (s *stream) Reset() error {
-	s.node.release(s)
+	s.node.untrackStream(s)
 	s.fail(true)
 	return nil
 }
@@ -96,92 +96,92 @@ func (s *stream) Reset() error {
 // fail ends the stream at this end, and at the other end if tell is true.
 func (s *stream) fail(tell bool) {
 	s.in.fail(errReset)
-	if _, open := s.node.world.open(s.node.id, s.remote.id); tell && open {
+	if _, open := s.node.world.pathState(s.node.id, s.remote.id); tell && open {
 		s.out.fail(errReset)
 	} else {
-		s.out.lose()
+		s.out.cut()
 	}
 }
 
 func (s *stream) SetDeadline(t time.Time) error {
-	s.read.set(t)
-	s.write.set(t)
+	s.readDeadline.set(t)
+	s.writeDeadline.set(t)
 	return nil
 }
 
 func (s *stream) SetReadDeadline(t time.Time) error {
-	s.read.set(t)
+	s.readDeadline.set(t)
 	return nil
 }
 
 func (s *stream) SetWriteDeadline(t time.Time) error {
-	s.write.set(t)
+	s.writeDeadline.set(t)
 	return nil
 }
 
 // A half is one direction of a stream.
-type half struct {
-	mu     sync.Mutex
-	pieces []piece
-	bytes  int
-	last   time.Time     // when the last piece arrives: order is kept
-	ended  bool          // a piece with end is or was among the pieces
-	lost   bool          // nothing arrives any more, without an error
-	err    error         // reads and writes fail
-	change chan struct{} // closed and replaced whenever any of this changes
+type pipe struct {
+	mu            sync.Mutex
+	segments      []segment
+	bytesInFlight int
+	lastArrival   time.Time     // when the last piece arrives: order is kept
+	writeClosed   bool          // a piece with end is or was among the pieces
+	isCut         bool          // nothing arrives any more, without an error
+	err           error         // reads and writes fail
+	changed       chan struct{} // closed and replaced whenever any of this changes
 }
 
-type piece struct {
-	b   []byte
-	end bool
-	at  time.Time
+type segment struct {
+	b         []byte
+	isEOF     bool
+	arrivesAt time.Time
 }
 
-func newHalf() *half { return &half{change: make(chan struct{})} }
+func newPipe() *pipe { return &pipe{changed: make(chan struct{})} }
 
-// changed wakes all waiting calls. The lock is held.
-func (h *half) changed() {
-	close(h.change)
-	h.change = make(chan struct{})
+// wakeWaiters wakes all waiting calls. The lock is held.
+func (h *pipe) wakeWaiters() {
+	close(h.changed)
+	h.changed = make(chan struct{})
 }
 
-func (h *half) put(b []byte, end bool, at time.Time) {
+func (h *pipe) enqueue(b []byte, end bool, at time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.lost || h.ended || h.err != nil {
+	if h.isCut || h.writeClosed || h.err != nil {
 		return
 	}
-	if at.Before(h.last) {
-		at = h.last
+	if at.Before(h.lastArrival) {
+		at = h.lastArrival
 	}
-	h.last, h.ended = at, end
-	h.pieces = append(h.pieces, piece{append([]byte(nil), b...), end, at})
-	h.bytes += len(b)
-	h.changed()
+	h.lastArrival, h.writeClosed = at, end
+	h.segments = append(h.segments, segment{append([]byte(nil), b...), end, at})
+	h.bytesInFlight += len(b)
+	h.wakeWaiters()
 }
 
-func (h *half) lose() {
+func (h *pipe) cut() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.lost = true
+	h.isCut = true
 }
 
-func (h *half) fail(err error) {
+func (h *pipe) fail(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.err == nil {
 		h.err = err
-		h.pieces, h.bytes = nil, 0
-		h.changed()
+		h.segments, h.bytesInFlight = nil, 0
+		h.wakeWaiters()
 	}
 }
 
-// room waits until n more bytes may be in transit.
-func (h *half) room(n int, deadline <-chan struct{}) error {
+// waitForRoom waits until n more bytes may be in transit.
+func (h *pipe) waitForRoom(n int, deadline <-chan struct{}) error {
 	for {
 		h.mu.Lock()
-		err, full, change := h.err, h.bytes > 0 && h.bytes+n > window && !h.lost, h.change
-		if h.ended && err == nil {
+		err, full, change := h.err, h.bytesInFlight > 0 && h.bytesInFlight+n > maxBytesInFlight && !h.isCut, h.changed
+		if h.writeClosed && err == nil {
 			err = io.ErrClosedPipe
 		}
 		h.mu.Unlock()
@@ -199,9 +199,9 @@ func (h *half) room(n int, deadline <-chan struct{}) error {
 	}
 }
 
-func (h *half) read(b []byte, deadline <-chan struct{}) (int, error) {
+func (h *pipe) read(b []byte, deadline <-chan struct{}) (int, error) {
 	for {
-		n, wait, change, err := h.take(b)
+		n, wait, change, err := h.tryRead(b)
 		if n > 0 || err != nil {
 			return n, err
 		}
@@ -226,69 +226,69 @@ func (h *half) read(b []byte, deadline <-chan struct{}) (int, error) {
 	}
 }
 
-// take returns the bytes that have arrived. If there are none it returns the time until the next piece, or 0
+// tryRead returns the bytes that have arrived. If there are none it returns the time until the next piece, or 0
 // if none is in transit, and the channel to wait for.
-func (h *half) take(b []byte) (n int, wait time.Duration, change <-chan struct{}, err error) {
+func (h *pipe) tryRead(b []byte) (n int, wait time.Duration, change <-chan struct{}, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.err != nil {
 		return 0, 0, nil, h.err
 	}
-	if len(h.pieces) == 0 {
-		return 0, 0, h.change, nil
+	if len(h.segments) == 0 {
+		return 0, 0, h.changed, nil
 	}
-	p := &h.pieces[0]
-	if wait = time.Until(p.at); wait > 0 {
-		return 0, wait, h.change, nil
+	p := &h.segments[0]
+	if wait = time.Until(p.arrivesAt); wait > 0 {
+		return 0, wait, h.changed, nil
 	}
-	if p.end {
+	if p.isEOF {
 		return 0, 0, nil, io.EOF
 	}
 	n = copy(b, p.b)
 	if p.b = p.b[n:]; len(p.b) == 0 {
-		h.pieces = h.pieces[1:]
+		h.segments = h.segments[1:]
 	}
-	h.bytes -= n
-	h.changed()
+	h.bytesInFlight -= n
+	h.wakeWaiters()
 	return n, 0, nil, nil
 }
 
 // A deadline is a channel that is closed once it has passed (as in net.Pipe).
 type deadline struct {
-	mu     *sync.Mutex
-	timer  *time.Timer
-	passed chan struct{}
+	mu      *sync.Mutex
+	timer   *time.Timer
+	expired chan struct{}
 }
 
 func newDeadline() deadline {
-	return deadline{mu: new(sync.Mutex), passed: make(chan struct{})}
+	return deadline{mu: new(sync.Mutex), expired: make(chan struct{})}
 }
 
 func (d *deadline) done() <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.passed
+	return d.expired
 }
 
 func (d *deadline) set(t time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.timer != nil && !d.timer.Stop() {
-		<-d.passed // the timer runs already; wait for it
+		<-d.expired // the timer runs already; wait for it
 	}
 	d.timer = nil
 	select {
-	case <-d.passed:
-		d.passed = make(chan struct{})
+	case <-d.expired:
+		d.expired = make(chan struct{})
 	default:
 	}
 	if t.IsZero() {
 		return
 	}
 	if wait := time.Until(t); wait > 0 {
-		passed := d.passed
+		passed := d.expired
 		d.timer = time.AfterFunc(wait, func() { close(passed) })
 		return
 	}
-	close(d.passed)
+	close(d.expired)
 }

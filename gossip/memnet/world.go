@@ -47,8 +47,8 @@ type World struct {
 
 	handshakeCost time.Duration
 
-	diceMu sync.Mutex // a leaf; mu may be held
-	dice   *rand.Rand
+	lossRandMu sync.Mutex // a leaf; mu may be held
+	lossRand   *rand.Rand
 }
 
 type path struct{ from, to peer.ID }
@@ -56,10 +56,10 @@ type path struct{ from, to peer.ID }
 // New makes a World without latency, loss or nodes. The seed determines which packets are lost.
 func New(seed uint64) *World {
 	return &World{
-		nodes:   make(map[peer.ID]*Node),
-		cuts:    make(map[path]bool),
-		latency: func(peer.ID, peer.ID) time.Duration { return 0 },
-		dice:    rand.New(rand.NewPCG(seed, 0x6d656d6e6574)),
+		nodes:    make(map[peer.ID]*Node),
+		cuts:     make(map[path]bool),
+		latency:  func(peer.ID, peer.ID) time.Duration { return 0 },
+		lossRand: rand.New(rand.NewPCG(seed, 0x6d656d6e6574)),
 	}
 }
 
@@ -85,8 +85,8 @@ func (w *World) Tap(f func(from, to peer.ID, kind byte, b []byte)) {
 	w.tap = f
 }
 
-// tapped passes a packet to the observer.
-func (w *World) tapped(from, to peer.ID, kind byte, b []byte) {
+// notifyTap passes a packet to the observer.
+func (w *World) notifyTap(from, to peer.ID, kind byte, b []byte) {
 	w.mu.RLock()
 	f := w.tap
 	w.mu.RUnlock()
@@ -131,29 +131,29 @@ func (w *World) Node(id peer.ID) *Node {
 	return n
 }
 
-// peer returns the node that has an ID at present, or nil.
-func (w *World) peer(id peer.ID) *Node {
+// nodeByID returns the node that has an ID at present, or nil.
+func (w *World) nodeByID(id peer.ID) *Node {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
 	return w.nodes[id]
 }
 
-// open reports whether the path is open, and its latency.
-func (w *World) open(from, to peer.ID) (time.Duration, bool) {
+// pathState reports whether the path is open, and its latency.
+func (w *World) pathState(from, to peer.ID) (time.Duration, bool) {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
 	return w.latency(from, to), !w.cuts[path{from, to}]
 }
 
-// lost decides at random whether a packet is lost.
-func (w *World) lost() bool {
+// shouldDrop decides at random whether a packet is lost.
+func (w *World) shouldDrop() bool {
 	w.mu.RLock()
 	loss := w.loss
 	w.mu.RUnlock()
 	if loss == 0 {
 		return false
 	}
-	w.diceMu.Lock()
-	defer w.diceMu.Unlock()
-	return w.dice.Float64() < loss
+	w.lossRandMu.Lock()
+	defer w.lossRandMu.Unlock()
+	return w.lossRand.Float64() < loss
 }

@@ -63,20 +63,20 @@ const (
 	Intent                           // a member is about to join or to leave; Node is empty
 )
 
-// seen is the content of a message that other parts of the transport need.
-type seen struct {
-	passing []Passing
-	sender  string   // name of the sender, in messages that contain it, as pings do
-	pings   []uint32 // sequence numbers of pings
-	asked   []uint32 // sequence numbers of pings that another is asked to send
-	askedOf []string // names of the members that another is asked to ping
-	acks    []uint32 // sequence numbers of answers
+// messageInfo is the content of a message that other parts of the transport need.
+type messageInfo struct {
+	stateMessages   []Passing
+	sender          string   // name of the sender, in messages that contain it, as pings do
+	pings           []uint32 // sequence numbers of pings
+	indirectPings   []uint32 // sequence numbers of pings that another is asked to send
+	indirectTargets []string // names of the members that another is asked to ping
+	acks            []uint32 // sequence numbers of answers
 }
 
-var errTrailing = errors.New("there are extra bytes after the end of a message")
+var errTrailingBytes = errors.New("there are extra bytes after the end of a message")
 
 // checkPacket checks a packet before memberlist decodes it.
-func checkPacket(b []byte, s *seen) error {
+func checkPacket(b []byte, s *messageInfo) error {
 	if len(b) > 5 && b[0] == typeCRC {
 		if crc32.ChecksumIEEE(b[5:]) != binary.BigEndian.Uint32(b[1:5]) {
 			return errors.New("wrong checksum")
@@ -91,7 +91,7 @@ func checkPacket(b []byte, s *seen) error {
 
 // checkCompound checks several messages in one packet: a count, their lengths, and the messages.
 // Compounds do not nest.
-func checkCompound(b []byte, s *seen) error {
+func checkCompound(b []byte, s *messageInfo) error {
 	if len(b) < 1 || len(b) < 1+2*int(b[0]) {
 		return errors.New("truncated compound message")
 	}
@@ -108,52 +108,52 @@ func checkCompound(b []byte, s *seen) error {
 		b = b[length:]
 	}
 	if len(b) != 0 {
-		return errTrailing
+		return errTrailingBytes
 	}
 	return nil
 }
 
 // checkMessage checks one message: a type and a structure, nothing after it.
-func checkMessage(b []byte, s *seen) error {
+func checkMessage(b []byte, s *messageInfo) error {
 	if len(b) == 0 {
 		return errors.New("an empty message")
 	}
-	c := cursor{b[1:]}
+	c := msgpackReader{b[1:]}
 	var err error
 	switch b[0] {
 	case typePing, typeIndirectPing:
-		err = c.fields(func(key string, t token) (bool, error) {
+		err = c.forEachField(func(key string, t msgpackToken) (bool, error) {
 			switch {
 			case key == "SourceNode":
 				s.sender = string(t.text)
 			case key == "SeqNo" && b[0] == typePing:
 				s.pings = append(s.pings, uint32(t.num))
 			case key == "SeqNo":
-				s.asked = append(s.asked, uint32(t.num))
+				s.indirectPings = append(s.indirectPings, uint32(t.num))
 			case key == "Node" && b[0] == typeIndirectPing:
-				s.askedOf = append(s.askedOf, string(t.text))
+				s.indirectTargets = append(s.indirectTargets, string(t.text))
 			}
 			return false, nil
 		})
 	case typeAck:
-		err = c.fields(func(key string, t token) (bool, error) {
+		err = c.forEachField(func(key string, t msgpackToken) (bool, error) {
 			if key == "SeqNo" {
 				s.acks = append(s.acks, uint32(t.num))
 			}
 			return false, nil
 		})
 	case typeNack, typeError:
-		err = c.fields(nothing)
+		err = c.forEachField(skipField)
 	case typeSuspect, typeAlive, typeDead:
-		err = checkLife(&c, b[0], s)
+		err = checkStateMessage(&c, b[0], s)
 	case typeUser:
 		err = checkSerf(&c)
-		s.passing = append(s.passing, Passing{Kind: Intent})
+		s.stateMessages = append(s.stateMessages, Passing{Kind: Intent})
 	default:
 		return fmt.Errorf("unexpected message type %d", b[0])
 	}
 	if err == nil && len(c.b) != 0 {
-		err = errTrailing
+		err = errTrailingBytes
 	}
 	if err != nil {
 		return fmt.Errorf("a gossip message of type %d is invalid: %w", b[0], err)
@@ -161,14 +161,14 @@ func checkMessage(b []byte, s *seen) error {
 	return nil
 }
 
-func nothing(string, token) (bool, error) { return false, nil }
+func skipField(string, msgpackToken) (bool, error) { return false, nil }
 
-func checkLife(c *cursor, typ byte, s *seen) error {
+func checkStateMessage(c *msgpackReader, typ byte, s *messageInfo) error {
 	p := Passing{Kind: [...]PassingKind{typeSuspect: Suspected, typeAlive: Alive, typeDead: Dead}[typ]}
-	err := c.fields(func(key string, t token) (bool, error) {
+	err := c.forEachField(func(key string, t msgpackToken) (bool, error) {
 		switch key {
 		case "Node", "From":
-			if t.text == nil || len(t.text) > maxName {
+			if t.text == nil || len(t.text) > maxNameLen {
 				return false, errMsgpack
 			}
 			if key == "Node" {
@@ -184,25 +184,25 @@ func checkLife(c *cursor, typ byte, s *seen) error {
 		}
 		return false, nil
 	})
-	if err == nil && p.Kind != Alive && p.Incarnation > maxAccused {
-		err = errAccused
+	if err == nil && p.Kind != Alive && p.Incarnation > maxSuspectIncarnation {
+		err = errSuspectIncarnation
 	}
-	s.passing = append(s.passing, p)
+	s.stateMessages = append(s.stateMessages, p)
 	return err
 }
 
-// maxAccused bounds the incarnation in suspicions and deaths. The accused member refutes with
+// maxSuspectIncarnation bounds the incarnation in suspicions and deaths. The accused member refutes with
 // one more; at the end of the 32 bits that would be zero, and it could not refute again.
 // (An announcement has to be accepted with any incarnation. So a member that repeats
 // another's with the highest incarnation can still block it.)
-const maxAccused = math.MaxUint32 - 1<<16
+const maxSuspectIncarnation = math.MaxUint32 - 1<<16
 
-var errAccused = errors.New("a peer sent an invalid report of a node failure: the report's incarnation number is too large")
+var errSuspectIncarnation = errors.New("a peer sent an invalid report of a node failure: the report's incarnation number is too large")
 
 // checkFrame checks the content of a stream.
-func checkFrame(b []byte, s *seen) error {
+func checkFrame(b []byte, s *messageInfo) error {
 	if len(b) > 0 && b[0] == typePushPull {
-		return checkPushPull(&cursor{b[1:]}, s)
+		return checkPushPull(&msgpackReader{b[1:]}, s)
 	}
 	if len(b) > 0 && b[0] != typePing && b[0] != typeAck && b[0] != typeError {
 		return fmt.Errorf("unexpected message type %d on a stream", b[0])
@@ -212,9 +212,9 @@ func checkFrame(b []byte, s *seen) error {
 
 // checkPushPull checks the exchange of the whole state: a header, and the numbers of members
 // and of Serf's bytes that it announces.
-func checkPushPull(c *cursor, s *seen) error {
+func checkPushPull(c *msgpackReader, s *messageInfo) error {
 	var members, user uint64
-	err := c.fields(func(key string, t token) (bool, error) {
+	err := c.forEachField(func(key string, t msgpackToken) (bool, error) {
 		switch key {
 		case "Nodes":
 			members = t.num
@@ -230,12 +230,12 @@ func checkPushPull(c *cursor, s *seen) error {
 		return fmt.Errorf("a peer's member list has %d nodes, and the limit is %d", members, MaxMembers)
 	}
 	for range members {
-		if err := checkState(c, s); err != nil {
+		if err := checkMemberEntry(c, s); err != nil {
 			return fmt.Errorf("an entry in a peer's member list is invalid: %w", err)
 		}
 	}
 	if uint64(len(c.b)) != user {
-		return errTrailing
+		return errTrailingBytes
 	}
 	if user == 0 {
 		return nil
@@ -246,14 +246,14 @@ func checkPushPull(c *cursor, s *seen) error {
 	return nil
 }
 
-// checkState checks one member in a state. memberlist treats "dead" there as a suspicion.
-func checkState(c *cursor, s *seen) error {
+// checkMemberEntry checks one member in a state. memberlist treats "dead" there as a suspicion.
+func checkMemberEntry(c *msgpackReader, s *messageInfo) error {
 	var p Passing
 	state := uint64(memberLeft)
-	err := c.fields(func(key string, t token) (bool, error) {
+	err := c.forEachField(func(key string, t msgpackToken) (bool, error) {
 		switch key {
 		case "Name":
-			if t.text == nil || len(t.text) > maxName {
+			if t.text == nil || len(t.text) > maxNameLen {
 				return false, errMsgpack
 			}
 			p.Node = string(t.text)
@@ -269,8 +269,8 @@ func checkState(c *cursor, s *seen) error {
 		}
 		return false, nil
 	})
-	if err == nil && state != memberAlive && p.Incarnation > maxAccused {
-		err = errAccused
+	if err == nil && state != memberAlive && p.Incarnation > maxSuspectIncarnation {
+		err = errSuspectIncarnation
 	}
 	switch state {
 	case memberAlive:
@@ -282,7 +282,7 @@ func checkState(c *cursor, s *seen) error {
 	default:
 		return err
 	}
-	s.passing = append(s.passing, p)
+	s.stateMessages = append(s.stateMessages, p)
 	return err
 }
 
@@ -294,55 +294,55 @@ const (
 	memberLeft    = 3
 )
 
-// refusalInterval is how often one reason is logged: any stranger can send garbage, and must
+// refusalLogInterval is how often one reason is logged: any stranger can send garbage, and must
 // not be able to fill a log.
-const refusalInterval = time.Minute
+const refusalLogInterval = time.Minute
 
-// refusals counts and logs refused packets and streams, by reason. Reasons are constants of this
+// refusalLog counts and logs refused packets and streams, by reason. Reasons are constants of this
 // package, so there are few. It may be used concurrently.
-type refusals struct {
+type refusalLog struct {
 	log *slog.Logger
 
-	mu     sync.Mutex
-	reason map[string]*refusal
+	mu       sync.Mutex
+	byReason map[string]*refusalStats
 }
 
-type refusal struct {
-	count  uint64
-	logged uint64    // count when it was last logged
-	at     time.Time // of the last log line
+type refusalStats struct {
+	count          uint64
+	countAtLastLog uint64    // count when it was last logged
+	loggedAt       time.Time // of the last log line
 }
 
-// refused counts a refusal, and logs it unless one for this reason was logged lately. err may be nil.
-func (r *refusals) refused(reason, from string, err error) {
+// record counts a refusal, and logs it unless one for this reason was logged lately. err may be nil.
+func (r *refusalLog) record(reason, from string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.reason == nil {
-		r.reason = make(map[string]*refusal)
+	if r.byReason == nil {
+		r.byReason = make(map[string]*refusalStats)
 	}
-	x := r.reason[reason]
+	x := r.byReason[reason]
 	if x == nil {
-		x = &refusal{}
-		r.reason[reason] = x
+		x = &refusalStats{}
+		r.byReason[reason] = x
 	}
 	x.count++
 	now := time.Now()
-	if !x.at.IsZero() && now.Sub(x.at) < refusalInterval {
+	if !x.loggedAt.IsZero() && now.Sub(x.loggedAt) < refusalLogInterval {
 		return
 	}
-	args := []any{"reason", reason, "from", from, "times", x.count - x.logged}
+	args := []any{"reason", reason, "from", from, "times", x.count - x.countAtLastLog}
 	if err != nil {
 		args = append(args, "error", err)
 	}
-	x.at, x.logged = now, x.count
+	x.loggedAt, x.countAtLastLog = now, x.count
 	r.log.Warn("refused a gossip message (a cluster membership update) and discarded it", args...)
 }
 
-func (r *refusals) counts() map[string]uint64 {
+func (r *refusalLog) counts() map[string]uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	c := make(map[string]uint64, len(r.reason))
-	for reason, x := range r.reason {
+	c := make(map[string]uint64, len(r.byReason))
+	for reason, x := range r.byReason {
 		c[reason] = x.count
 	}
 	return c

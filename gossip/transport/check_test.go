@@ -68,18 +68,18 @@ func TestWhatMemberlistSendsPasses(t *testing.T) {
 		"with CRC": withCRC(alive),
 		"a leave":  append([]byte{typeUser}, message(serfLeave, field("LTime", uint(1)), field("Node", "n"), field("Prune", []byte{0xc2}))...),
 	} {
-		if err := checkPacket(b, &seen{}); err != nil {
+		if err := checkPacket(b, &messageInfo{}); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	frame := state(3, nil, message(serfPushPull, field("Events", []byte{0x92, 0xc0, 0xc0}), field("LTime", uint(1))))
-	if err := checkFrame(frame, &seen{}); err != nil {
+	if err := checkFrame(frame, &messageInfo{}); err != nil {
 		t.Errorf("a state: %v", err)
 	}
 }
 
 func TestWhatPassesIsSeen(t *testing.T) {
-	var s seen
+	var s messageInfo
 	packet := compound(
 		message(typeSuspect, field("Incarnation", uint(3)), field("Node", "a"), field("From", "b")),
 		message(typeAlive, field("Incarnation", uint(4)), field("Node", "a")),
@@ -88,16 +88,16 @@ func TestWhatPassesIsSeen(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []Passing{{Kind: Suspected, Node: "a", From: "b", Incarnation: 3}, {Kind: Alive, Node: "a", Incarnation: 4}}
-	if len(s.passing) != 2 || s.passing[0] != want[0] || s.passing[1] != want[1] || s.sender != "b" {
-		t.Errorf("saw %+v from %q", s.passing, s.sender)
+	if len(s.stateMessages) != 2 || s.stateMessages[0] != want[0] || s.stateMessages[1] != want[1] || s.sender != "b" {
+		t.Errorf("saw %+v from %q", s.stateMessages, s.sender)
 	}
-	s = seen{}
+	s = messageInfo{}
 	dead := message(0, field("Name", "d"), field("State", uint(memberDead)), field("Incarnation", uint(9)))[1:]
 	if err := checkFrame(state(1, dead, nil), &s); err != nil {
 		t.Fatal(err)
 	}
-	if len(s.passing) != 1 || s.passing[0] != (Passing{Kind: Suspected, Node: "d", Incarnation: 9}) {
-		t.Errorf("saw %+v", s.passing)
+	if len(s.stateMessages) != 1 || s.stateMessages[0] != (Passing{Kind: Suspected, Node: "d", Incarnation: 9}) {
+		t.Errorf("saw %+v", s.stateMessages)
 	}
 }
 
@@ -130,7 +130,7 @@ func TestWhatNoMemberSendsIsRefused(t *testing.T) {
 		"a list in place of a map":     {typePing, 0x91, 0x01},
 		"many fields":                  message(typePing, field("a", []byte{0xde, 0, 0}))[:1],
 	} {
-		if checkPacket(b, &seen{}) == nil {
+		if checkPacket(b, &messageInfo{}) == nil {
 			t.Errorf("%s passes", name)
 		}
 	}
@@ -145,7 +145,7 @@ func TestWhatNoMemberSendsIsRefused(t *testing.T) {
 		"a user message":                  message(typeUser, field("UserMsgLen", uint(1<<30))),
 		"an alive":                        message(typeAlive, field("Node", "n")),
 	} {
-		if checkFrame(b, &seen{}) == nil {
+		if checkFrame(b, &messageInfo{}) == nil {
 			t.Errorf("on a stream, %s passes", name)
 		}
 	}
@@ -156,7 +156,7 @@ func TestWhatNoMemberSendsIsRefused(t *testing.T) {
 func TestTimesOfSerf(t *testing.T) {
 	at := func(time uint64) []byte { return binary.BigEndian.AppendUint64([]byte{0xcf}, time) }
 	intent := func(typ byte, time uint64) error {
-		return checkPacket(append([]byte{typeUser}, message(typ, field("LTime", at(time)), field("Node", "n"), field("Prune", []byte{0xc2}))...), &seen{})
+		return checkPacket(append([]byte{typeUser}, message(typ, field("LTime", at(time)), field("Node", "n"), field("Prune", []byte{0xc2}))...), &messageInfo{})
 	}
 	exchange := func(clock, status uint64, left bool) error {
 		gone := []byte{0x90}
@@ -164,7 +164,7 @@ func TestTimesOfSerf(t *testing.T) {
 			gone = []byte{0x91, 0xa1, 'n'}
 		}
 		status1 := append([]byte{0x81, 0xa1, 'n'}, at(status)...)
-		return checkFrame(state(0, nil, message(serfPushPull, field("LTime", at(clock)), field("LeftMembers", gone), field("StatusLTimes", status1))), &seen{})
+		return checkFrame(state(0, nil, message(serfPushPull, field("LTime", at(clock)), field("LeftMembers", gone), field("StatusLTimes", status1))), &messageInfo{})
 	}
 	for what, good := range map[string]error{
 		"a leave":                    intent(serfLeave, MaxIntent),
@@ -206,10 +206,10 @@ func TestMsgpackThatKillsDecodersIsRefused(t *testing.T) {
 		"nothing":                       {},
 		"an integer that is cut off":    {0xcf, 1, 2, 3},
 	} {
-		c := cursor{b}
+		c := msgpackReader{b}
 		_, err := c.next()
 		if err == nil {
-			c = cursor{b}
+			c = msgpackReader{b}
 			err = c.skip()
 		}
 		if err == nil {
@@ -225,11 +225,11 @@ func TestMsgpackNumbers(t *testing.T) {
 	}{
 		{[]byte{0x05}, 5}, {[]byte{0xcc, 200}, 200}, {[]byte{0xcd, 1, 0}, 256},
 		{[]byte{0xd1, 0, 0xb5}, 181}, // Go's int, as go-msgpack writes it
-		{[]byte{0xd0, 0xff}, negative}, {[]byte{0xff}, negative},
+		{[]byte{0xd0, 0xff}, negativeNumber}, {[]byte{0xff}, negativeNumber},
 		{append([]byte{0xd3}, binary.BigEndian.AppendUint64(nil, 1<<40)...), 1 << 40},
 		{[]byte{0xc3}, 1}, {[]byte{0xc2}, 0},
 	} {
-		c := cursor{tc.b}
+		c := msgpackReader{tc.b}
 		tok, err := c.next()
 		if err != nil || tok.num != tc.want || len(c.b) != 0 {
 			t.Errorf("% x: %d, %v, %d bytes left; want %d", tc.b, tok.num, err, len(c.b), tc.want)
@@ -242,12 +242,12 @@ func FuzzCheckPacket(f *testing.F) {
 	f.Add(message(typeAlive, field("Incarnation", uint(1)), field("Node", "n"), field("Meta", "m")))
 	f.Add(compound(message(typeSuspect, field("Node", "n")), message(typeNack, field("SeqNo", uint(1)))))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		var s seen
+		var s messageInfo
 		if checkPacket(b, &s) != nil {
 			return
 		}
-		if len(s.passing) > len(b) {
-			t.Errorf("%d messages in %d bytes", len(s.passing), len(b))
+		if len(s.stateMessages) > len(b) {
+			t.Errorf("%d messages in %d bytes", len(s.stateMessages), len(b))
 		}
 	})
 }
@@ -256,9 +256,9 @@ func FuzzCheckFrame(f *testing.F) {
 	f.Add(state(1, nil, message(serfPushPull, field("LTime", uint(1)))))
 	f.Add(message(typePing, field("SeqNo", uint(1))))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		var s seen
-		if checkFrame(b, &s) == nil && len(s.passing) > len(b) {
-			t.Errorf("%d messages in %d bytes", len(s.passing), len(b))
+		var s messageInfo
+		if checkFrame(b, &s) == nil && len(s.stateMessages) > len(b) {
+			t.Errorf("%d messages in %d bytes", len(s.stateMessages), len(b))
 		}
 	})
 }
@@ -314,8 +314,8 @@ func TestAddressFollowsFromThePeer(t *testing.T) {
 // that have spread already are taken out.
 func TestWhatIsDrawnIsWhatWasQueued(t *testing.T) {
 	var a announcements
-	for i := range repeatAllUpTo + 1 {
-		a.markSpread([]Passing{{Kind: Alive, Node: string(rune('a' + i)), Incarnation: 1}})
+	for i := range maxMembersRepeatAll + 1 {
+		a.suppress([]Passing{{Kind: Alive, Node: string(rune('a' + i)), Incarnation: 1}})
 	}
 	about := func(kind byte, node string, incarnation uint) []byte {
 		return message(kind, field("Node", node), field("Incarnation", incarnation))
@@ -330,7 +330,7 @@ func TestWhatIsDrawnIsWhatWasQueued(t *testing.T) {
 		{"only what has spread", compound(ack, spread), compound()},
 		{"several messages", compound(ack, refutation, spread, stranger, dead), compound(refutation, stranger, dead)},
 	} {
-		if got := joinCompound(a.withoutSpread(splitCompound(test.sent)[1:])); !bytes.Equal(got, test.want) {
+		if got := joinCompound(a.dropSuppressed(splitCompound(test.sent)[1:])); !bytes.Equal(got, test.want) {
 			t.Errorf("%s: % x, want % x", test.name, got, test.want)
 		}
 	}

@@ -11,14 +11,14 @@ import (
 // accepted. A clock ticks a few times for each member that comes or goes; no real clock gets there.
 const MaxIntent = 1 << 62
 
-// maxClock is the limit for everything else. A member refutes a false leave with a
+// maxLamportTime is the limit for everything else. A member refutes a false leave with a
 // later join, which needs some room; and no clock may overflow.
-const maxClock = MaxIntent + 1<<32
+const maxLamportTime = MaxIntent + 1<<32
 
-var errIntent = errors.New("a peer sent an invalid membership message: its logical clock (Lamport time) is too large")
+var errLamportTime = errors.New("a peer sent an invalid membership message: its logical clock (Lamport time) is too large")
 
 // checkSerf checks Serf's part of a packet.
-func checkSerf(c *cursor) error {
+func checkSerf(c *msgpackReader) error {
 	if len(c.b) == 0 {
 		return errors.New("empty Serf message")
 	}
@@ -26,60 +26,60 @@ func checkSerf(c *cursor) error {
 	if typ != serfLeave && typ != serfJoin {
 		return fmt.Errorf("unexpected Serf message type %d", typ)
 	}
-	latest := uint64(maxClock)
+	latest := uint64(maxLamportTime)
 	if typ == serfLeave {
 		latest = MaxIntent
 	}
 	c.b = c.b[1:]
-	return c.fields(func(key string, t token) (bool, error) {
+	return c.forEachField(func(key string, t msgpackToken) (bool, error) {
 		switch {
 		case key == "Prune" && t.num != 0:
 			return false, errors.New("a peer sent a Serf request to remove a node from the member list, which filch never sends")
 		case key == "LTime" && t.num > latest:
-			return false, errIntent
+			return false, errLamportTime
 		}
 		return false, nil
 	})
 }
 
 // checkSerfState checks Serf's part of a state.
-func checkSerfState(c *cursor) error {
+func checkSerfState(c *msgpackReader) error {
 	if c.b[0] != serfPushPull {
 		return fmt.Errorf("unexpected Serf message type %d", c.b[0])
 	}
 	c.b = c.b[1:]
 	var late, left map[string]bool // members with a time beyond MaxIntent; members that left
-	err := c.fields(func(key string, t token) (read bool, err error) {
+	err := c.forEachField(func(key string, t msgpackToken) (read bool, err error) {
 		switch key {
 		case "StatusLTimes":
-			late, err = lateOnes(c, t)
+			late, err = readExcessiveTimes(c, t)
 			return true, err
 		case "LeftMembers":
-			left, err = names(c, t)
+			left, err = readNames(c, t)
 			return true, err
 		case "LTime", "EventLTime", "QueryLTime":
-			if t.num > maxClock {
-				return false, errIntent
+			if t.num > maxLamportTime {
+				return false, errLamportTime
 			}
 		case "Events":
-			return true, noEvents(c, t)
+			return true, checkNoEvents(c, t)
 		}
 		return false, nil
 	})
 	for name := range late {
 		if left[name] && err == nil {
-			err = errIntent // Serf would treat it as a leave at that time
+			err = errLamportTime // Serf would treat it as a leave at that time
 		}
 	}
 	if err == nil && len(c.b) != 0 {
-		err = errTrailing
+		err = errTrailingBytes
 	}
 	return err
 }
 
-// lateOnes reads the map t of members' times, and returns those beyond MaxIntent: only
+// readExcessiveTimes reads the map t of members' times, and returns those beyond MaxIntent: only
 // forged ones.
-func lateOnes(c *cursor, t token) (map[string]bool, error) {
+func readExcessiveTimes(c *msgpackReader, t msgpackToken) (map[string]bool, error) {
 	if t.kind == pack.Nil {
 		return nil, nil
 	}
@@ -99,8 +99,8 @@ func lateOnes(c *cursor, t token) (map[string]bool, error) {
 		switch {
 		case name.text == nil || at.kind == pack.Map || at.kind == pack.Array:
 			return nil, errMsgpack
-		case at.num > maxClock:
-			return nil, errIntent
+		case at.num > maxLamportTime:
+			return nil, errLamportTime
 		case at.num > MaxIntent-1: // Serf adds one
 			late[string(name.text)] = true
 		}
@@ -108,8 +108,8 @@ func lateOnes(c *cursor, t token) (map[string]bool, error) {
 	return late, nil
 }
 
-// names reads the array t of names.
-func names(c *cursor, t token) (map[string]bool, error) {
+// readNames reads the array t of names.
+func readNames(c *msgpackReader, t msgpackToken) (map[string]bool, error) {
 	if t.kind == pack.Nil {
 		return nil, nil
 	}
@@ -122,7 +122,7 @@ func names(c *cursor, t token) (map[string]bool, error) {
 		if err != nil {
 			return nil, err
 		}
-		if name.text == nil || len(name.text) > maxName {
+		if name.text == nil || len(name.text) > maxNameLen {
 			return nil, errMsgpack
 		}
 		all[string(name.text)] = true
@@ -130,8 +130,8 @@ func names(c *cursor, t token) (map[string]bool, error) {
 	return all, nil
 }
 
-// noEvents requires an empty buffer of user events: no member sends any.
-func noEvents(c *cursor, t token) error {
+// checkNoEvents requires an empty buffer of user events: no member sends any.
+func checkNoEvents(c *msgpackReader, t msgpackToken) error {
 	if t.kind == pack.Map {
 		return errMsgpack
 	}

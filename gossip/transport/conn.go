@@ -20,22 +20,22 @@ import (
 // members takes about three quarters of it.
 const MaxFrame = 16 << 20
 
-// frameHead is the length before a frame, big endian.
-const frameHead = 4
+// frameHeaderLen is the length before a frame, big endian.
+const frameHeaderLen = 4
 
 // conn is a stream in the form that memberlist needs: a net.Conn on which each side writes one
 // message with one Write. It is used by one goroutine at a time.
 type conn struct {
 	Stream
-	t       *Transport
-	dialled bool
-	done    func() // releases the slot of an inbound stream; nil for others
-	closing sync.Once
+	t           *Transport
+	isOutbound  bool
+	releaseSlot func() // releases the slot of an inbound stream; nil for others
+	closeOnce   sync.Once
 
-	gave bool         // this side's state has been sent
-	got  bool         // the frame has been read, or reading has failed
-	in   bytes.Reader // the unread rest of it
-	err  error        // the final error of Read: io.EOF or a refusal
+	sentState bool         // this side's state has been sent
+	frameRead bool         // the frame has been read, or reading has failed
+	unread    bytes.Reader // the unread rest of it
+	readErr   error        // the final error of Read: io.EOF or a refusal
 }
 
 // Write seals b as one frame and sends it.
@@ -44,44 +44,44 @@ func (c *conn) Write(b []byte) (int, error) {
 	if size > MaxFrame {
 		return 0, fmt.Errorf("a gossip message is %d bytes long, and the limit is %d", size, MaxFrame)
 	}
-	frame := binary.BigEndian.AppendUint32(make([]byte, 0, frameHead+size), uint32(size))
-	frame = c.t.stream.Seal(frame, c.Peer(), b)
+	frame := binary.BigEndian.AppendUint32(make([]byte, 0, frameHeaderLen+size), uint32(size))
+	frame = c.t.streamSeal.Seal(frame, c.Peer(), b)
 	if _, err := c.Stream.Write(frame); err != nil {
 		return 0, err
 	}
-	if c.gave = len(b) > 0 && b[0] == typePushPull; c.gave && c.dialled {
-		c.t.announcements.sentList(c.t.net.ID().String(), b)
+	if c.sentState = len(b) > 0 && b[0] == typePushPull; c.sentState && c.isOutbound {
+		c.t.announcements.noteSentList(c.t.net.ID().String(), b)
 	}
 	return len(b), nil
 }
 
 // Read returns the peer's message, once all of it has arrived and been checked.
 func (c *conn) Read(b []byte) (int, error) {
-	if !c.got {
-		c.got = true
-		plain, err := c.frame()
-		c.in.Reset(plain)
-		if c.err = err; err == nil {
-			c.err = io.EOF
+	if !c.frameRead {
+		c.frameRead = true
+		plain, err := c.receiveFrame()
+		c.unread.Reset(plain)
+		if c.readErr = err; err == nil {
+			c.readErr = io.EOF
 		}
 	}
-	if n, _ := c.in.Read(b); n > 0 || len(b) == 0 {
+	if n, _ := c.unread.Read(b); n > 0 || len(b) == 0 {
 		return n, nil
 	}
-	return 0, c.err
+	return 0, c.readErr
 }
 
-// frame reads and opens the one frame. A refusal of an inbound stream is
+// receiveFrame reads and opens the one frame. A refusal of an inbound stream is
 // counted and logged here; memberlist gets only the end of the stream, because it would log the refusal again and
 // send the reason to the refused peer.
-func (c *conn) frame() ([]byte, error) {
+func (c *conn) receiveFrame() ([]byte, error) {
 	plain, reason, err := c.readFrame()
 	if reason == "" {
 		return plain, err
 	}
-	c.t.refusals.refused(reason, c.Peer().String(), err)
+	c.t.refusals.record(reason, c.Peer().String(), err)
 	c.Reset()
-	if !c.dialled {
+	if !c.isOutbound {
 		return nil, io.EOF
 	}
 	return nil, fmt.Errorf("%s: %w", reason, err)
@@ -90,7 +90,7 @@ func (c *conn) frame() ([]byte, error) {
 // readFrame returns a reason if the frame is to be refused, and only an error if the stream
 // failed.
 func (c *conn) readFrame() (plain []byte, reason string, err error) {
-	var head [frameHead]byte
+	var head [frameHeaderLen]byte
 	if _, err := io.ReadFull(c.Stream, head[:]); err != nil {
 		return nil, "", err
 	}
@@ -106,47 +106,47 @@ func (c *conn) readFrame() (plain []byte, reason string, err error) {
 		}
 		return nil, "", err
 	}
-	plain, err = c.t.stream.Open(c.t.net.ID(), sealed.Bytes())
+	plain, err = c.t.streamSeal.Open(c.t.net.ID(), sealed.Bytes())
 	if err != nil {
-		c.t.strange(c.Peer())
+		c.t.onDecryptFailure(c.Peer())
 		return nil, "frame without this cluster's key", err
 	}
-	var s seen
+	var s messageInfo
 	if err := checkFrame(plain, &s); err != nil {
 		return nil, "malformed frame", err
 	}
 	sender := c.Peer().String()
-	for i := range s.passing {
-		s.passing[i].Itself = s.passing[i].Node == sender
+	for i := range s.stateMessages {
+		s.stateMessages[i].Itself = s.stateMessages[i].Node == sender
 	}
 	if plain[0] == typePushPull {
-		c.t.announcements.receivedList(s.passing, c.dialled)
+		c.t.announcements.noteReceivedList(s.stateMessages, c.isOutbound)
 	}
-	c.t.pass(&s)
+	c.t.notifyObserver(&s)
 	return plain, "", nil
 }
 
-// mergedWithin is how long the end of an exchange of states waits for the peer.
-const mergedWithin = time.Second
+// mergeTimeout is how long the end of an exchange of states waits for the peer.
+const mergeTimeout = time.Second
 
 // Close closes the stream and releases its slot. It may be called more than once. An exchange of states that this node began ends when the peer
 // has closed its side. memberlist does that after it has taken over this node's state: so a node that has joined is in the list of that peer.
 func (c *conn) Close() error {
-	if c.dialled && c.gave && c.err == io.EOF && c.SetReadDeadline(time.Now().Add(mergedWithin)) == nil {
-		c.gave = false
+	if c.isOutbound && c.sentState && c.readErr == io.EOF && c.SetReadDeadline(time.Now().Add(mergeTimeout)) == nil {
+		c.sentState = false
 		_, _ = c.Stream.Read(make([]byte, 1)) // returns at the end of the stream, or late
 	}
 	err := c.Stream.Close()
-	c.closing.Do(func() {
-		if c.done != nil {
-			c.done()
+	c.closeOnce.Do(func() {
+		if c.releaseSlot != nil {
+			c.releaseSlot()
 		}
 	})
 	return err
 }
 
-func (c *conn) LocalAddr() net.Addr  { return addr(c.t.net.ID().String()) }
-func (c *conn) RemoteAddr() net.Addr { return addr(c.Peer().String()) }
+func (c *conn) LocalAddr() net.Addr  { return peerAddr(c.t.net.ID().String()) }
+func (c *conn) RemoteAddr() net.Addr { return peerAddr(c.Peer().String()) }
 
 // Overhead is the number of bytes that sealing adds to a message: a random nonce of 12 and
 // a tag of 16.
@@ -196,7 +196,7 @@ func (s *Seal) Rekey(key []byte, others ...[]byte) error {
 
 // Seal appends the sealed plain to dst. dst and plain must not overlap.
 func (s *Seal) Seal(dst []byte, to peer.ID, plain []byte) []byte {
-	return (*s.aeads.Load())[0].Seal(dst, nil, plain, s.about(to))
+	return (*s.aeads.Load())[0].Seal(dst, nil, plain, s.associatedData(to))
 }
 
 // Open returns the message that was sealed for the member to, in newly allocated memory, or ErrSeal.
@@ -205,15 +205,15 @@ func (s *Seal) Open(to peer.ID, sealed []byte) ([]byte, error) {
 		return nil, ErrSeal
 	}
 	for _, aead := range *s.aeads.Load() {
-		if plain, err := aead.Open(nil, nil, sealed, s.about(to)); err == nil {
+		if plain, err := aead.Open(nil, nil, sealed, s.associatedData(to)); err == nil {
 			return plain, nil
 		}
 	}
 	return nil, ErrSeal
 }
 
-// about returns the additional authenticated data. The purpose has no zero byte.
-func (s *Seal) about(to peer.ID) []byte {
+// associatedData returns the additional authenticated data. The purpose has no zero byte.
+func (s *Seal) associatedData(to peer.ID) []byte {
 	b := make([]byte, 0, 64)
 	b = append(b, s.purpose...)
 	b = append(b, 0)

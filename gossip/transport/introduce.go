@@ -17,15 +17,15 @@ import (
 // earlier release repeats its own announcement, which then spreads as usual. Suspicions, refutations and failures are
 // always repeated.
 
-// repeatAllUpTo is the number of members up to which a node repeats all announcements, because that costs little.
-const repeatAllUpTo = 16
+// maxMembersRepeatAll is the number of members up to which a node repeats all announcements, because that costs little.
+const maxMembersRepeatAll = 16
 
 // announcements holds this node's own announcement, and those that it does not repeat. It is safe for concurrent use.
 type announcements struct {
-	mu     sync.Mutex
-	own    Passing           // as it was in the last member list that this node sent; zero before that
-	merged bool              // this node has received a member list
-	spread map[string]uint32 // by name, the incarnation that is not repeated; at most MaxMembers
+	mu              sync.Mutex
+	own             Passing           // as it was in the last member list that this node sent; zero before that
+	hasReceivedList bool              // this node has received a member list
+	suppressed      map[string]uint32 // by name, the incarnation that is not repeated; at most MaxMembers
 }
 
 // Introduce sends a member this node's announcement. versions are the six that memberlist and Serf announce. It does
@@ -37,68 +37,68 @@ func (t *Transport) Introduce(to peer.ID, versions [6]byte) {
 	t.announcements.mu.Unlock()
 	if own.Kind == Alive {
 		b := aliveMessage(t.net.ID(), own.Incarnation, []byte(own.Meta), versions)
-		_ = t.net.SendPacket(to, PacketKind, t.packet.Seal(nil, to, b)) // a member that misses it learns by gossip or by a sync
+		_ = t.net.SendPacket(to, PacketKind, t.packetSeal.Seal(nil, to, b)) // a member that misses it learns by gossip or by a sync
 	}
 }
 
-// sentList takes this node's announcement from the member list that memberlist sends, which is the only place where
+// noteSentList takes this node's announcement from the member list that memberlist sends, which is the only place where
 // memberlist reveals its incarnation.
-func (a *announcements) sentList(self string, list []byte) {
-	var s seen
+func (a *announcements) noteSentList(self string, list []byte) {
+	var s messageInfo
 	if checkFrame(list, &s) != nil {
 		return
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for _, p := range s.passing {
+	for _, p := range s.stateMessages {
 		if p.Node == self {
 			a.own = p
 		}
 	}
 }
 
-// receivedList records a member list, which this node has either asked for or been offered.
-func (a *announcements) receivedList(list []Passing, asked bool) {
+// noteReceivedList records a member list, which this node has either asked for or been offered.
+func (a *announcements) noteReceivedList(list []Passing, asked bool) {
 	a.mu.Lock()
-	first, own := !a.merged, a.own
-	a.merged = true
+	first, own := !a.hasReceivedList, a.own
+	a.hasReceivedList = true
 	a.mu.Unlock()
 	switch {
 	case first && asked: // these members know each other, and this node is about to introduce itself to them
-		a.markSpread(append(slices.Clip(list), own))
+		a.suppress(append(slices.Clip(list), own))
 	case !asked: // the sender introduces itself to the members that are new to it
 		if i := slices.IndexFunc(list, func(p Passing) bool { return p.Itself }); i >= 0 {
-			a.markSpread(list[i : i+1])
+			a.suppress(list[i : i+1])
 		}
 	}
 }
 
-// markSpread records that the announcements among some messages need not be repeated.
-func (a *announcements) markSpread(messages []Passing) {
+// suppress records that the announcements among some messages need not be repeated.
+func (a *announcements) suppress(messages []Passing) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, p := range messages {
-		if a.spread == nil || len(a.spread) >= MaxMembers {
-			a.spread = make(map[string]uint32)
+		if a.suppressed == nil || len(a.suppressed) >= MaxMembers {
+			a.suppressed = make(map[string]uint32)
 		}
-		if p.Kind == Alive && p.Incarnation > a.spread[p.Node] {
-			a.spread[p.Node] = p.Incarnation
+		if p.Kind == Alive && p.Incarnation > a.suppressed[p.Node] {
+			a.suppressed[p.Node] = p.Incarnation
 		}
 	}
 }
 
-// isSpread reports whether a message is an announcement that is not repeated.
-func (a *announcements) isSpread(p Passing) bool {
+// isSuppressed reports whether a message is an announcement that is not repeated.
+func (a *announcements) isSuppressed(p Passing) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return p.Kind == Alive && len(a.spread) > repeatAllUpTo && a.spread[p.Node] == p.Incarnation
+	return p.Kind == Alive && len(a.suppressed) > maxMembersRepeatAll && a.suppressed[p.Node] == p.Incarnation
 }
 
-// withoutSpread returns the messages that are worth sending.
-func (a *announcements) withoutSpread(messages [][]byte) (kept [][]byte) {
+// dropSuppressed returns the messages that are worth sending.
+func (a *announcements) dropSuppressed(messages [][]byte) (kept [][]byte) {
 	for _, b := range messages {
-		var s seen
-		if b[0] != typeAlive || checkMessage(b, &s) != nil || !a.isSpread(s.passing[0]) {
+		var s messageInfo
+		if b[0] != typeAlive || checkMessage(b, &s) != nil || !a.isSuppressed(s.stateMessages[0]) {
 			kept = append(kept, b)
 		}
 	}

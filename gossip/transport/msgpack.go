@@ -14,38 +14,38 @@ var errMsgpack = errors.New("malformed msgpack")
 const maxDepth = 8
 
 // A token is a value. Of an array or a map it is only the head.
-type token struct {
+type msgpackToken struct {
 	kind  pack.Kind
 	count int    // arrays: elements; maps: pairs
 	num   uint64 // integers: the value, or negative; truth values: 1 for true
 	text  []byte // strings, and bytes in both of msgpack's spellings; nil for others. It shares the input's memory
 }
 
-// negative stands for every negative number: none is valid anywhere, and this is above
+// negativeNumber stands for every negative number: none is valid anywhere, and this is above
 // every limit.
-const negative = 1<<64 - 1
+const negativeNumber = 1<<64 - 1
 
 // A cursor reads msgpack and never reads beyond its bytes. It allocates
 // no memory, so a large declared length costs nothing.
-type cursor struct {
+type msgpackReader struct {
 	b []byte
 }
 
 // next reads one token. It refuses extension types.
-func (c *cursor) next() (t token, err error) {
+func (c *msgpackReader) next() (t msgpackToken, err error) {
 	h, body, rest, ok := pack.Next(c.b)
 	if !ok || h.Kind == pack.Ext {
 		return t, errMsgpack
 	}
 	c.b = rest
-	t = token{kind: h.Kind, count: h.Elements}
+	t = msgpackToken{kind: h.Kind, count: h.Elements}
 	switch h.Kind {
 	case pack.Bool:
 		t.num = uint64(body[0] & 1)
 	case pack.Int, pack.Uint:
 		n, below := pack.Number(h.Kind, body)
 		if t.num = n; below {
-			t.num = negative
+			t.num = negativeNumber
 		}
 	case pack.String, pack.Bytes:
 		t.text = body
@@ -56,7 +56,7 @@ func (c *cursor) next() (t token, err error) {
 }
 
 // skip passes over a value.
-func (c *cursor) skip() error {
+func (c *msgpackReader) skip() error {
 	rest, ok := pack.Skip(c.b, maxDepth)
 	if !ok {
 		return errMsgpack
@@ -65,10 +65,10 @@ func (c *cursor) skip() error {
 	return nil
 }
 
-// fields reads a map with short strings as keys and calls f with each key and the token
+// forEachField reads a map with short strings as keys and calls f with each key and the token
 // after it. f may read on from the cursor, to the end of the value; otherwise, if it
 // returns false, the rest of the value is skipped.
-func (c *cursor) fields(f func(key string, t token) (read bool, err error)) error {
+func (c *msgpackReader) forEachField(f func(key string, t msgpackToken) (read bool, err error)) error {
 	m, err := c.next()
 	if err != nil {
 		return err
@@ -81,7 +81,7 @@ func (c *cursor) fields(f func(key string, t token) (read bool, err error)) erro
 		if err != nil {
 			return err
 		}
-		if key.text == nil || len(key.text) > maxFieldName {
+		if key.text == nil || len(key.text) > maxFieldNameLen {
 			return errMsgpack
 		}
 		value := *c
@@ -105,6 +105,6 @@ func (c *cursor) fields(f func(key string, t token) (read bool, err error)) erro
 
 // Limits of memberlist's and Serf's structures, above their real sizes.
 const (
-	maxFields    = 16
-	maxFieldName = 32
+	maxFields       = 16
+	maxFieldNameLen = 32
 )

@@ -160,8 +160,8 @@ func hostPort(id peer.ID) string {
 // PeerOf returns the peer of a member's name. It accepts only the spelling of
 // peer.ID.String, so that a member cannot have two names.
 func PeerOf(name string) (peer.ID, error) {
-	if len(name) > maxName {
-		return "", fmt.Errorf("a member's name is %d bytes long, and the limit is %d", len(name), maxName)
+	if len(name) > maxNameLen {
+		return "", fmt.Errorf("a member's name is %d bytes long, and the limit is %d", len(name), maxNameLen)
 	}
 	id, err := peer.Decode(name)
 	if err != nil {
@@ -173,11 +173,11 @@ func PeerOf(name string) (peer.ID, error) {
 	return id, nil
 }
 
-// maxName is above the length of any peer ID as text.
-const maxName = 128
+// maxNameLen is above the length of any peer ID as text.
+const maxNameLen = 128
 
-// addr is a net.Addr of a peer, for memberlist's log lines.
-type addr string
+// peerAddr is a net.Addr of a peer, for memberlist's log lines.
+type peerAddr string
 
-func (addr) Network() string  { return "filch" }
-func (a addr) String() string { return string(a) }
+func (peerAddr) Network() string  { return "filch" }
+func (a peerAddr) String() string { return string(a) }

@@ -9,79 +9,79 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// probesKept is how many probes are remembered. A node sends a few per second, its own
+// probeHistoryLen is how many probes are remembered. A node sends a few per second, its own
 // and those for other members. An answer after so many more is too late to count.
-const probesKept = 256
+const probeHistoryLen = 256
 
-// probes maps the numbers of the last probes to their receivers, because an answer contains the number and not
+// probeHistory maps the numbers of the last probes to their receivers, because an answer contains the number and not
 // its sender. A recent number that is answered for the first time cannot be a replay.
-type probes struct {
+type probeHistory struct {
 	mu   sync.Mutex
-	ring [probesKept]probe
+	ring [probeHistoryLen]probe
 	next int
 }
 
 type probe struct {
-	seq      uint32
-	to       peer.ID // "" if the entry was never used
-	at       time.Time
-	open     bool          // no answer has arrived
-	relayed  bool          // other members were asked to probe, so an answer may have come through one of them
-	answered chan struct{} // closed by the first answer
+	seq        uint32
+	to         peer.ID // "" if the entry was never used
+	sentAt     time.Time
+	isPending  bool          // no answer has arrived
+	wasRelayed bool          // other members were asked to probe, so an answer may have come through one of them
+	answered   chan struct{} // closed by the first answer
 }
 
-func (p *probes) sent(now time.Time, to peer.ID, seqs []uint32) {
+func (p *probeHistory) add(now time.Time, to peer.ID, seqs []uint32) {
 	if len(seqs) == 0 {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, seq := range seqs {
-		p.ring[p.next] = probe{seq: seq, to: to, at: now, open: true, answered: make(chan struct{})}
-		p.next = (p.next + 1) % probesKept
+		p.ring[p.next] = probe{seq: seq, to: to, sentAt: now, isPending: true, answered: make(chan struct{})}
+		p.next = (p.next + 1) % probeHistoryLen
 	}
 }
 
-// latest returns the most recent probe for which match is true. match may change the probe, which is locked.
-func (p *probes) latest(match func(*probe) bool) (probe, bool) {
+// findLatest returns the most recent probe for which match is true. match may change the probe, which is locked.
+func (p *probeHistory) findLatest(match func(*probe) bool) (probe, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for back := 1; back <= probesKept; back++ {
-		if x := &p.ring[(p.next-back+probesKept)%probesKept]; x.to != "" && match(x) {
+	for back := 1; back <= probeHistoryLen; back++ {
+		if x := &p.ring[(p.next-back+probeHistoryLen)%probeHistoryLen]; x.to != "" && match(x) {
 			return *x, true
 		}
 	}
 	return probe{}, false
 }
 
-// recent returns the numbers of the probes that were sent since then, answered or not.
-func (p *probes) recent(since time.Time) (seqs []uint32) {
+// sentSince returns the numbers of the probes that were sent since then, answered or not.
+func (p *probeHistory) sentSince(since time.Time) (seqs []uint32) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, x := range p.ring {
-		if x.at.After(since) {
+		if x.sentAt.After(since) {
 			seqs = append(seqs, x.seq)
 		}
 	}
 	return seqs
 }
 
-// answered records the answer to a probe and returns the probe. It returns false if the probe is unknown or was answered before.
-func (p *probes) answered(seq uint32) (probe, bool) {
-	return p.latest(func(x *probe) bool {
-		if x.seq != seq || !x.open {
+// markAnswered records the answer to a probe and returns the probe. It returns false if the probe is unknown or was answered before.
+func (p *probeHistory) markAnswered(seq uint32) (probe, bool) {
+	return p.findLatest(func(x *probe) bool {
+		if x.seq != seq || !x.isPending {
 			return false
 		}
-		x.open = false
+		x.isPending = false
 		close(x.answered)
 		return true
 	})
 }
 
-// relayed records that other members have been asked to repeat a probe.
-func (p *probes) relayed(seq uint32) {
-	p.latest(func(x *probe) bool {
-		x.relayed = x.relayed || x.seq == seq
+// markRelayed records that other members have been asked to repeat a probe.
+func (p *probeHistory) markRelayed(seq uint32) {
+	p.findLatest(func(x *probe) bool {
+		x.wasRelayed = x.wasRelayed || x.seq == seq
 		return x.seq == seq
 	})
 }
@@ -114,12 +114,12 @@ func aliveMessage(id peer.ID, incarnation uint32, meta []byte, versions [6]byte)
 func (t *Transport) CountFrom(incarnation uint32) {
 	self := t.net.ID().String()
 	b := []byte{typeSuspect, 0x80 | 3}
-	b = binary.BigEndian.AppendUint32(append(appendKey(b, "Incarnation"), 0xce), min(incarnation, maxAccused))
+	b = binary.BigEndian.AppendUint32(append(appendKey(b, "Incarnation"), 0xce), min(incarnation, maxSuspectIncarnation))
 	b = appendRaw(appendKey(b, "Node"), []byte(self))
 	b = appendRaw(appendKey(b, "From"), []byte(self))
 	select {
-	case t.packets <- &memberlist.Packet{Buf: b, From: addr(self), Timestamp: time.Now()}:
-	case <-t.life.Done():
+	case t.packets <- &memberlist.Packet{Buf: b, From: peerAddr(self), Timestamp: time.Now()}:
+	case <-t.ctx.Done():
 	}
 }
 

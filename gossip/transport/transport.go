@@ -66,16 +66,16 @@ const (
 )
 
 const (
-	// packetQueue is how many packets may wait for memberlist. Its answers to probes
+	// packetQueueLen is how many packets may wait for memberlist. Its answers to probes
 	// are among them, so it holds some hundred milliseconds' worth at the rate that one core
 	// can process. More are dropped, as a socket's buffer would.
-	packetQueue = 1024
-	// streamsAtOnce and streamsPerPeer limit the inbound streams.
+	packetQueueLen = 1024
+	// maxInboundStreams and maxStreamsPerPeer limit the inbound streams.
 	// With MaxFrame they bound the memory that members can make a node use.
-	streamsAtOnce  = 16
-	streamsPerPeer = 2
-	// streamPatience is how long a stream waits for one of the streamsAtOnce.
-	streamPatience = 5 * time.Second
+	maxInboundStreams = 16
+	maxStreamsPerPeer = 2
+	// streamSlotTimeout is how long a stream waits for one of the maxInboundStreams.
+	streamSlotTimeout = 5 * time.Second
 )
 
 // Config is the configuration of a Transport.
@@ -107,32 +107,32 @@ type Config struct {
 
 // Transport is a memberlist.NodeAwareTransport over a Network.
 type Transport struct {
-	net     Network
-	packet  *Seal
-	stream  *Seal
-	observe func(Passing)
-	measure func(peer.ID, time.Duration)
-	probed  func(string)
-	missing func(string) bool
-	strange func(peer.ID)
-	lag     *lag.Meter
+	net              Network
+	packetSeal       *Seal
+	streamSeal       *Seal
+	onStateMessage   func(Passing)
+	onRTT            func(peer.ID, time.Duration)
+	onProbe          func(string)
+	isMissing        func(string) bool
+	onDecryptFailure func(peer.ID)
+	lag              *lag.Meter
 
-	packets chan *memberlist.Packet
-	streams chan net.Conn
-	slots   chan struct{}   // a value per inbound stream that is open
-	life    context.Context // until Shutdown
-	end     context.CancelFunc
-	close   sync.Once
+	packets      chan *memberlist.Packet
+	streams      chan net.Conn
+	streamSlots  chan struct{}   // a value per inbound stream that is open
+	ctx          context.Context // until Shutdown
+	cancel       context.CancelFunc
+	shutdownOnce sync.Once
 
-	mu      sync.Mutex
-	perPeer map[peer.ID]int // inbound streams that are open or waiting
+	mu            sync.Mutex
+	streamsByPeer map[peer.ID]int // inbound streams that are open or waiting
 
-	probes        probes
-	ending        atomic.Bool // no more probes
-	waiting       waiting
-	announcements announcements
-	refusals      refusals
-	dropped       atomic.Uint64
+	probes         probeHistory
+	probesStopped  atomic.Bool // no more probes
+	pendingPackets pendingPackets
+	announcements  announcements
+	refusals       refusalLog
+	droppedPackets atomic.Uint64
 }
 
 var _ memberlist.NodeAwareTransport = (*Transport)(nil)
@@ -149,48 +149,48 @@ func New(cfg Config) (*Transport, error) {
 		return nil, err
 	}
 	t := &Transport{
-		net:     cfg.Network,
-		packet:  packet,
-		stream:  stream,
-		observe: cfg.Observe,
-		measure: cfg.Measured,
-		probed:  cfg.Probed,
-		missing: cfg.Missing,
-		strange: cfg.Strange,
-		lag:     cmp.Or(cfg.Lag, new(lag.Meter)),
-		packets: make(chan *memberlist.Packet, packetQueue),
-		streams: make(chan net.Conn),
-		slots:   make(chan struct{}, streamsAtOnce),
-		perPeer: make(map[peer.ID]int),
+		net:              cfg.Network,
+		packetSeal:       packet,
+		streamSeal:       stream,
+		onStateMessage:   cfg.Observe,
+		onRTT:            cfg.Measured,
+		onProbe:          cfg.Probed,
+		isMissing:        cfg.Missing,
+		onDecryptFailure: cfg.Strange,
+		lag:              cmp.Or(cfg.Lag, new(lag.Meter)),
+		packets:          make(chan *memberlist.Packet, packetQueueLen),
+		streams:          make(chan net.Conn),
+		streamSlots:      make(chan struct{}, maxInboundStreams),
+		streamsByPeer:    make(map[peer.ID]int),
 	}
-	t.life, t.end = context.WithCancel(context.Background())
+	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.refusals.log = cfg.Logger
 	if t.refusals.log == nil {
 		t.refusals.log = slog.Default()
 	}
-	if t.observe == nil {
-		t.observe = func(Passing) {}
+	if t.onStateMessage == nil {
+		t.onStateMessage = func(Passing) {}
 	}
-	if t.measure == nil {
-		t.measure = func(peer.ID, time.Duration) {}
+	if t.onRTT == nil {
+		t.onRTT = func(peer.ID, time.Duration) {}
 	}
-	if t.probed == nil {
-		t.probed = func(string) {}
+	if t.onProbe == nil {
+		t.onProbe = func(string) {}
 	}
-	if t.missing == nil {
-		t.missing = func(string) bool { return false }
+	if t.isMissing == nil {
+		t.isMissing = func(string) bool { return false }
 	}
-	if t.strange == nil {
-		t.strange = func(peer.ID) {}
+	if t.onDecryptFailure == nil {
+		t.onDecryptFailure = func(peer.ID) {}
 	}
-	t.net.HandlePackets(PacketKind, t.receive)
-	t.net.HandleStreams(Protocol, t.accept)
+	t.net.HandlePackets(PacketKind, t.handlePacket)
+	t.net.HandleStreams(Protocol, t.handleStream)
 	return t, nil
 }
 
 // Rekey makes the Transport use another gossip key from now on, and open messages with the others, too.
 func (t *Transport) Rekey(key []byte, others ...[]byte) error {
-	return errors.Join(t.packet.Rekey(key, others...), t.stream.Rekey(key, others...))
+	return errors.Join(t.packetSeal.Rekey(key, others...), t.streamSeal.Rekey(key, others...))
 }
 
 // Stats counts what a Transport has refused or dropped since it was made.
@@ -201,7 +201,7 @@ type Stats struct {
 
 // Stats may be called concurrently.
 func (t *Transport) Stats() Stats {
-	return Stats{Refused: t.refusals.counts(), Dropped: t.dropped.Load()}
+	return Stats{Refused: t.refusals.counts(), Dropped: t.droppedPackets.Load()}
 }
 
 // FinalAdvertiseAddr returns this node's address for memberlist.
@@ -217,23 +217,23 @@ func (t *Transport) StreamCh() <-chan net.Conn { return t.streams }
 
 // Shutdown stops handling the Network's traffic, and ends dials: serf does not wait for them. memberlist closes the open streams.
 func (t *Transport) Shutdown() error {
-	t.close.Do(func() {
-		t.end()
+	t.shutdownOnce.Do(func() {
+		t.cancel()
 		t.net.HandlePackets(PacketKind, nil)
 		t.net.HandleStreams(Protocol, nil)
 	})
 	return nil
 }
 
-var errEnding = errors.New("this node is shutting down")
+var errShuttingDown = errors.New("this node is shutting down")
 
-var errNameless = errors.New("cannot reach a node by its address alone: its ID is also needed")
+var errNoPeerID = errors.New("cannot reach a node by its address alone: its ID is also needed")
 
 // WriteTo is for peers without a name, which do not exist here.
-func (t *Transport) WriteTo([]byte, string) (time.Time, error) { return time.Now(), errNameless }
+func (t *Transport) WriteTo([]byte, string) (time.Time, error) { return time.Now(), errNoPeerID }
 
 // DialTimeout is for peers without a name, which do not exist here.
-func (t *Transport) DialTimeout(string, time.Duration) (net.Conn, error) { return nil, errNameless }
+func (t *Transport) DialTimeout(string, time.Duration) (net.Conn, error) { return nil, errNoPeerID }
 
 // WriteToAddress seals a packet and sends it to the named peer.
 func (t *Transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
@@ -242,23 +242,23 @@ func (t *Transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 	if err != nil {
 		return now, err
 	}
-	var s seen
+	var s messageInfo
 	if err := checkPacket(b, &s); err != nil {
 		// Other members would refuse this packet: log it.
-		t.refusals.refused("own packet", to.String(), err)
+		t.refusals.record("own packet", to.String(), err)
 	}
-	t.pass(&s)
-	t.probes.sent(now, to, s.pings)
-	if len(s.asked) > 0 {
-		if p, ok := t.probes.latest(func(p *probe) bool { return p.seq == s.asked[0] }); ok && t.lagging(p.at) {
+	t.notifyObserver(&s)
+	t.probes.add(now, to, s.pings)
+	if len(s.indirectPings) > 0 {
+		if p, ok := t.probes.findLatest(func(p *probe) bool { return p.seq == s.indirectPings[0] }); ok && t.shouldAwaitLateAck(p.sentAt) {
 			return now, nil // see patience.go
 		}
 	}
-	t.unanswered(&s)
-	if len(s.pings) > 0 && t.ending.Load() {
-		return now, errEnding
+	t.noteIndirectPings(&s)
+	if len(s.pings) > 0 && t.probesStopped.Load() {
+		return now, errShuttingDown
 	}
-	sealed := t.packet.Seal(make([]byte, 0, len(b)+Overhead), to, b)
+	sealed := t.packetSeal.Seal(make([]byte, 0, len(b)+Overhead), to, b)
 	if len(sealed) > MaxPacket {
 		return now, fmt.Errorf("a packet is %d bytes long, and the limit is %d", len(sealed), MaxPacket)
 	}
@@ -267,12 +267,12 @@ func (t *Transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 		return now, err
 	}
 	if len(s.pings) == 0 {
-		t.waiting.add(to, sealed)
+		t.pendingPackets.add(to, sealed)
 		return now, nil
 	}
 	// A probe that cannot be sent should fail at once, since memberlist then skips the member. Only the error of a socket
 	// makes memberlist go on to others' probes and to a suspicion.
-	if t.missing(a.Name) {
+	if t.isMissing(a.Name) {
 		err = &net.OpError{Op: "write", Net: "udp", Err: err}
 	}
 	return now, err
@@ -285,65 +285,65 @@ func (t *Transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 		return nil, err
 	}
 	if timeout < ExchangeTimeout { // memberlist repeats a probe
-		if p, ok := t.probes.latest(func(p *probe) bool { return p.to == to }); ok && t.lagging(p.at) {
-			return &lateAnswer{t: t, to: to, deadline: time.Now().Add(timeout)}, nil
+		if p, ok := t.probes.findLatest(func(p *probe) bool { return p.to == to }); ok && t.shouldAwaitLateAck(p.sentAt) {
+			return &lateAckConn{t: t, to: to, deadline: time.Now().Add(timeout)}, nil
 		}
 	}
-	ctx, cancel := context.WithTimeout(t.life, timeout)
+	ctx, cancel := context.WithTimeout(t.ctx, timeout)
 	defer cancel()
 	s, err := t.net.OpenStream(ctx, to, Protocol)
 	if err != nil {
 		return nil, err
 	}
-	return &conn{Stream: s, t: t, dialled: true}, nil
+	return &conn{Stream: s, t: t, isOutbound: true}, nil
 }
 
-// receive processes a packet, on the goroutine that reads the socket.
-func (t *Transport) receive(from Source, b []byte) {
-	plain, err := t.packet.Open(t.net.ID(), b)
+// handlePacket processes a packet, on the goroutine that reads the socket.
+func (t *Transport) handlePacket(from Source, b []byte) {
+	plain, err := t.packetSeal.Open(t.net.ID(), b)
 	if err != nil {
-		t.refusals.refused("packet without this cluster's key", from.String(), err)
-		t.strange(from.ID)
+		t.refusals.record("packet without this cluster's key", from.String(), err)
+		t.onDecryptFailure(from.ID)
 		return
 	}
-	var s seen
+	var s messageInfo
 	if err := checkPacket(plain, &s); err != nil {
-		t.refusals.refused("malformed packet", from.String(), err)
+		t.refusals.record("malformed packet", from.String(), err)
 		return
 	}
-	plain = t.withoutHearsay(plain, &s)
+	plain = t.dropSuspicionsIfLagging(plain, &s)
 	if plain[0] == typeAlive { // memberlist itself never sends one alone and without a checksum
-		t.announcements.markSpread(s.passing)
+		t.announcements.suppress(s.stateMessages)
 	}
-	t.located(&s, from)
+	t.learnFromPacket(&s, from)
 	if d, ok := t.net.(Doubts); ok && from.ID != "" {
 		d.Doubt(from.ID) // its datagrams do not get through; ours to it may not, either
 	}
-	t.pass(&s) // before memberlist, so that observers get the message before its consequences
+	t.notifyObserver(&s) // before memberlist, so that observers get the message before its consequences
 	select {
-	case t.packets <- &memberlist.Packet{Buf: plain, From: addr(from.String()), Timestamp: time.Now()}:
+	case t.packets <- &memberlist.Packet{Buf: plain, From: peerAddr(from.String()), Timestamp: time.Now()}:
 	default:
-		t.dropped.Add(1)
+		t.droppedPackets.Add(1)
 	}
 }
 
-// located uses a genuine packet to learn the sender's address and round trip.
-func (t *Transport) located(s *seen, from Source) {
+// learnFromPacket uses a genuine packet to learn the sender's address and round trip.
+func (t *Transport) learnFromPacket(s *messageInfo, from Source) {
 	h, tells := t.net.(Heard)
 	for _, seq := range s.acks {
-		p, ok := t.probes.answered(seq)
+		p, ok := t.probes.markAnswered(seq)
 		if !ok {
 			continue
 		}
 		now := time.Now()
-		took := now.Sub(p.at)
+		took := now.Sub(p.sentAt)
 		if took > ProbeInterval {
 			t.lag.AnswerWasLate(now, took)
 		}
-		if p.relayed {
+		if p.wasRelayed {
 			continue
 		}
-		t.measure(p.to, took)
+		t.onRTT(p.to, took)
 		if tells {
 			h.Heard(p.to, from)
 		}
@@ -355,82 +355,82 @@ func (t *Transport) located(s *seen, from Source) {
 		h.Hinted(id, from)
 		t.Reachable(id)
 	}
-	t.probed(s.sender) // after the hint, because the observer may dial the sender
+	t.onProbe(s.sender) // after the hint, because the observer may dial the sender
 }
 
-// unanswered handles requests to other members to send a probe: its receiver did not answer this node in
+// noteIndirectPings handles requests to other members to send a probe: its receiver did not answer this node in
 // time. A later answer with the number of such a probe was forwarded by another member, and contains
 // neither the address nor the round trip.
-func (t *Transport) unanswered(s *seen) {
-	for _, seq := range s.asked {
-		t.probes.relayed(seq)
+func (t *Transport) noteIndirectPings(s *messageInfo) {
+	for _, seq := range s.indirectPings {
+		t.probes.markRelayed(seq)
 	}
 	d, ok := t.net.(Doubts)
 	if !ok {
 		return
 	}
-	for _, name := range s.askedOf {
+	for _, name := range s.indirectTargets {
 		if id, err := PeerOf(name); err == nil {
 			d.Doubt(id)
 		}
 	}
 }
 
-func (t *Transport) pass(s *seen) {
-	for _, p := range s.passing {
-		p.Spread = t.announcements.isSpread(p)
-		t.observe(p)
+func (t *Transport) notifyObserver(s *messageInfo) {
+	for _, p := range s.stateMessages {
+		p.Spread = t.announcements.isSuppressed(p)
+		t.onStateMessage(p)
 	}
 }
 
-// accept handles a stream, on a goroutine of its own.
-func (t *Transport) accept(s Stream) {
+// handleStream handles a stream, on a goroutine of its own.
+func (t *Transport) handleStream(s Stream) {
 	from := s.Peer()
-	if !t.enter(from) {
-		t.refusals.refused("too many streams of one peer", from.String(), nil)
+	if !t.reservePeerStream(from) {
+		t.refusals.record("too many streams of one peer", from.String(), nil)
 		s.Reset()
 		return
 	}
-	patience := time.NewTimer(streamPatience)
+	patience := time.NewTimer(streamSlotTimeout)
 	defer patience.Stop()
 	select {
-	case t.slots <- struct{}{}:
+	case t.streamSlots <- struct{}{}:
 	case <-patience.C:
-		t.refusals.refused("too many streams", from.String(), nil)
-		t.leave(from)
+		t.refusals.record("too many streams", from.String(), nil)
+		t.releasePeerStream(from)
 		s.Reset()
 		return
-	case <-t.life.Done():
-		t.leave(from)
+	case <-t.ctx.Done():
+		t.releasePeerStream(from)
 		s.Reset()
 		return
 	}
-	c := &conn{Stream: s, t: t, done: func() {
-		<-t.slots
-		t.leave(from)
+	c := &conn{Stream: s, t: t, releaseSlot: func() {
+		<-t.streamSlots
+		t.releasePeerStream(from)
 	}}
 	select {
 	case t.streams <- c:
-	case <-t.life.Done():
+	case <-t.ctx.Done():
 		c.Close()
 	}
 }
 
-func (t *Transport) enter(id peer.ID) bool {
+func (t *Transport) reservePeerStream(id peer.ID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.perPeer[id] >= streamsPerPeer {
+	if t.streamsByPeer[id] >= maxStreamsPerPeer {
 		return false
 	}
-	t.perPeer[id]++
+	t.streamsByPeer[id]++
 	return true
 }
 
-func (t *Transport) leave(id peer.ID) {
+func (t *Transport) releasePeerStream(id peer.ID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.perPeer[id]--; t.perPeer[id] == 0 {
-		delete(t.perPeer, id)
+	if t.streamsByPeer[id]--; t.streamsByPeer[id] == 0 {
+		delete(t.streamsByPeer, id)
 	}
 }
 

@@ -60,7 +60,7 @@ var sleepFaults = []fault{
 	},
 	{
 		name: "a firewall says that a peer has ended",
-		file: "gossip/host/refuses_linux.go",
+		file: "gossip/host/portclosed_linux.go",
 		old:  `bad == nil && info.Segs_in > 0`,
 		new:  `bad == nil`,
 		test: check{folder: "gossip/host", run: "^TestAFirewallIsNoMachine$"},

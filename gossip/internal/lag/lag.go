@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// harmless is the delay below which a node counts as healthy. It is a fifth of the shortest timeout that it could upset.
-	harmless = 100 * time.Millisecond
+	// minDelay is the delay below which a node counts as healthy. It is a fifth of the shortest timeout that it could upset.
+	minDelay = 100 * time.Millisecond
 	// maxDelay bounds one observation, because a machine that wakes from sleep finds its timers hours late.
 	maxDelay = 5 * time.Second
 	// maxAnswerDelay bounds what a late answer counts for, because only the peer that sent it may be slow.
@@ -27,9 +27,9 @@ const (
 
 // A Meter remembers the longest recent delay. The zero value is a healthy node. A Meter is safe for concurrent use.
 type Meter struct {
-	mu   sync.Mutex
-	peak time.Duration
-	at   time.Time // when peak was observed
+	mu        sync.Mutex
+	peakDelay time.Duration
+	peakAt    time.Time // when peak was observed
 }
 
 // TimerFired records that a timer which was set for the time due has fired at the time now.
@@ -48,23 +48,23 @@ func (m *Meter) Patience(now time.Time) time.Duration {
 }
 
 func (m *Meter) observe(now time.Time, delay time.Duration) {
-	if delay < harmless {
+	if delay < minDelay {
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if delay > m.delayLocked(now) {
-		m.peak, m.at = delay, now
+		m.peakDelay, m.peakAt = delay, now
 	}
 }
 
 // delayLocked returns what is left of the peak, or zero if that is harmless.
 func (m *Meter) delayLocked(now time.Time) time.Duration {
-	if m.peak == 0 {
+	if m.peakDelay == 0 {
 		return 0
 	}
-	delay := time.Duration(float64(m.peak) * math.Exp2(-max(now.Sub(m.at), 0).Seconds()/halfLife.Seconds()))
-	if delay < harmless {
+	delay := time.Duration(float64(m.peakDelay) * math.Exp2(-max(now.Sub(m.peakAt), 0).Seconds()/halfLife.Seconds()))
+	if delay < minDelay {
 		return 0
 	}
 	return delay

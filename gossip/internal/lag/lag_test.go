@@ -14,7 +14,7 @@ func TestPatienceFollowsDelaysAndFades(t *testing.T) {
 			t.Errorf("%s: patience %v, want %v", what, got, want)
 		}
 	}
-	m.TimerFired(start, start.Add(-harmless/2))
+	m.TimerFired(start, start.Add(-minDelay/2))
 	check("a harmless delay", 0, 0)
 	m.TimerFired(start, start.Add(-time.Second))
 	m.TimerFired(start, start.Add(-time.Second/2))

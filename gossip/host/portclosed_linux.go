@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// refuses reports whether the machine at an address answers that nothing listens there. connect fails in the same way after an ICMP message, which a firewall
+// isPortClosed reports whether the machine at an address answers that nothing listens there. connect fails in the same way after an ICMP message, which a firewall
 // sends; but then no segment of TCP has come.
-func refuses(ctx context.Context, at string) bool {
+func isPortClosed(ctx context.Context, at string) bool {
 	twin := -1 // of the socket, which a failed dial closes
 	d := net.Dialer{Control: func(_, _ string, c syscall.RawConn) error {
 		return c.Control(func(fd uintptr) {

@@ -28,84 +28,84 @@ import (
 const admitProtocol protocol.ID = "/filch/admit/1"
 
 const (
-	admitTime  = 5 * time.Second // for the whole exchange
-	maxAdmits  = 64              // served at once: strangers can open the stream, too
-	admittedOK = 1
+	admitTimeout        = 5 * time.Second // for the whole exchange
+	maxConcurrentAdmits = 64              // served at once: strangers can open the stream, too
+	admittedOK          = 1
 )
 
 // ErrNotAdmitted is returned when the peer refuses this node, although the peer's own certificate is valid.
 var ErrNotAdmitted = errors.New("the peer says that this node is not a member of this cluster")
 
 // An admitter records which connected peers have proved to be members.
-type admitter struct {
-	host     libp2phost.Host
-	self     identity.Identity
-	secret   identity.Secret
-	refusals *refusals
-	room     chan struct{} // a token for each stream being served
-	ctx      context.Context
-	stop     context.CancelFunc
-	going    sync.WaitGroup
+type streamAdmitter struct {
+	host       libp2phost.Host
+	self       identity.Identity
+	secret     identity.Secret
+	refusals   *refusalLog
+	serveSlots chan struct{} // a token for each stream being served
+	ctx        context.Context
+	stop       context.CancelFunc
+	running    sync.WaitGroup
 
-	mu       sync.Mutex
-	members  map[peer.ID]struct{}      // guarded by mu
-	greeting map[peer.ID]chan struct{} // closed at the end of that greeting; guarded by mu
-	over     bool                      // guarded by mu
-	admitted atomic.Uint64
+	mu            sync.Mutex
+	members       map[peer.ID]struct{}      // guarded by mu
+	pendingByPeer map[peer.ID]chan struct{} // closed at the end of that greeting; guarded by mu
+	isClosed      bool                      // guarded by mu
+	admittedCount atomic.Uint64
 }
 
-func newAdmitter(h libp2phost.Host, id identity.Identity, secret identity.Secret, r *refusals) *admitter {
-	a := &admitter{
-		host: h, self: id, secret: secret, refusals: r, room: make(chan struct{}, maxAdmits),
-		members: make(map[peer.ID]struct{}), greeting: make(map[peer.ID]chan struct{}),
+func newStreamAdmitter(h libp2phost.Host, id identity.Identity, secret identity.Secret, r *refusalLog) *streamAdmitter {
+	a := &streamAdmitter{
+		host: h, self: id, secret: secret, refusals: r, serveSlots: make(chan struct{}, maxConcurrentAdmits),
+		members: make(map[peer.ID]struct{}), pendingByPeer: make(map[peer.ID]chan struct{}),
 	}
 	a.ctx, a.stop = context.WithCancel(context.Background())
 	return a
 }
 
-func (a *admitter) close() {
+func (a *streamAdmitter) close() {
 	a.mu.Lock()
-	a.over = true
+	a.isClosed = true
 	a.mu.Unlock()
 	a.stop()
-	a.going.Wait()
+	a.running.Wait()
 }
 
-func (a *admitter) knows(id peer.ID) bool {
+func (a *streamAdmitter) isAdmitted(id peer.ID) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	_, ok := a.members[id]
 	return ok
 }
 
-func (a *admitter) count() int {
+func (a *streamAdmitter) count() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return len(a.members)
 }
 
-func (a *admitter) forget(id peer.ID) {
+func (a *streamAdmitter) forget(id peer.ID) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	delete(a.members, id)
 }
 
-func (a *admitter) admit(id peer.ID) {
+func (a *streamAdmitter) markAdmitted(id peer.ID) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if _, ok := a.members[id]; !ok {
 		a.members[id] = struct{}{}
-		a.admitted.Add(1)
+		a.admittedCount.Add(1)
 	}
 }
 
 // certificate returns a newly issued one, so that a clock that was set meanwhile makes no difference.
-func (a *admitter) certificate() []byte {
-	return issueAround(a.secret, a.self.ID(), time.Now(), DefaultCertLifetime).Marshal()
+func (a *streamAdmitter) certificate() []byte {
+	return issueCertificate(a.secret, a.self.ID(), time.Now(), DefaultCertLifetime).Marshal()
 }
 
-// judge returns why a peer with this certificate is not a member, or nil.
-func (a *admitter) judge(id peer.ID, shown []byte) error {
+// verifyPeer returns why a peer with this certificate is not a member, or nil.
+func (a *streamAdmitter) verifyPeer(id peer.ID, shown []byte) error {
 	c, err := identity.ParseCertificate(shown)
 	if err != nil {
 		return err
@@ -113,15 +113,15 @@ func (a *admitter) judge(id peer.ID, shown []byte) error {
 	return c.Verify(a.secret.Cluster(), id, time.Now())
 }
 
-// greet makes this node and a peer prove to each other that they are members, unless they have. A call during
+// ensureAdmitted makes this node and a peer prove to each other that they are members, unless they have. A call during
 // another one's greeting waits for its result.
-func (a *admitter) greet(ctx context.Context, id peer.ID) error {
+func (a *streamAdmitter) ensureAdmitted(ctx context.Context, id peer.ID) error {
 	for {
 		a.mu.Lock()
 		_, known := a.members[id]
-		other := a.greeting[id]
-		if known || a.over {
-			over := a.over
+		other := a.pendingByPeer[id]
+		if known || a.isClosed {
+			over := a.isClosed
 			a.mu.Unlock()
 			if over {
 				return errors.New("this filch node has stopped, and no longer uses the program's libp2p host")
@@ -130,15 +130,15 @@ func (a *admitter) greet(ctx context.Context, id peer.ID) error {
 		}
 		if other == nil {
 			mine := make(chan struct{})
-			a.greeting[id] = mine
-			a.going.Add(1)
+			a.pendingByPeer[id] = mine
+			a.running.Add(1)
 			a.mu.Unlock()
-			err := a.ask(ctx, id)
+			err := a.requestAdmission(ctx, id)
 			a.mu.Lock()
-			delete(a.greeting, id)
+			delete(a.pendingByPeer, id)
 			a.mu.Unlock()
 			close(mine)
-			a.going.Done()
+			a.running.Done()
 			return err
 		}
 		a.mu.Unlock()
@@ -150,9 +150,9 @@ func (a *admitter) greet(ctx context.Context, id peer.ID) error {
 	}
 }
 
-// ask is the dialling side.
-func (a *admitter) ask(ctx context.Context, id peer.ID) error {
-	ctx, cancel := context.WithTimeout(ctx, admitTime)
+// requestAdmission is the dialling side.
+func (a *streamAdmitter) requestAdmission(ctx context.Context, id peer.ID) error {
+	ctx, cancel := context.WithTimeout(ctx, admitTimeout)
 	defer cancel()
 	defer context.AfterFunc(a.ctx, cancel)()
 	s, err := a.host.NewStream(ctx, id, admitProtocol)
@@ -173,59 +173,59 @@ func (a *admitter) ask(ctx context.Context, id peer.ID) error {
 	}
 	s.Close()
 	if len(b) == 0 {
-		a.refusals.refuse(NoCertificate, nil, ErrNoCertificate)
+		a.refusals.recordRefusal(NoCertificate, nil, ErrNoCertificate)
 		return ErrNoCertificate
 	}
-	if err := a.judge(id, b[1:]); err != nil {
-		a.refusals.refuse(reasonOf(err), nil, err)
+	if err := a.verifyPeer(id, b[1:]); err != nil {
+		a.refusals.recordRefusal(reasonOf(err), nil, err)
 		return err
 	}
 	if b[0] != admittedOK {
 		return &RefusedError{Peer: id, Cause: ErrNotAdmitted}
 	}
-	a.admit(id)
+	a.markAdmitted(id)
 	return nil
 }
 
 // serve is the accepting side. The caller may be a stranger.
-func (a *admitter) serve(s network.Stream) {
+func (a *streamAdmitter) serve(s network.Stream) {
 	a.mu.Lock()
-	if a.over {
+	if a.isClosed {
 		a.mu.Unlock()
 		s.Reset()
 		return
 	}
-	a.going.Add(1)
+	a.running.Add(1)
 	a.mu.Unlock()
-	defer a.going.Done()
+	defer a.running.Done()
 	id := s.Conn().RemotePeer()
 	select {
-	case a.room <- struct{}{}:
-		defer func() { <-a.room }()
+	case a.serveSlots <- struct{}{}:
+		defer func() { <-a.serveSlots }()
 	default:
 		s.Reset()
-		a.refusals.refuse(Crowded, nil, nil)
+		a.refusals.recordRefusal(Crowded, nil, nil)
 		return
 	}
 	defer context.AfterFunc(a.ctx, func() { s.Reset() })()
-	s.SetDeadline(time.Now().Add(admitTime))
+	s.SetDeadline(time.Now().Add(admitTimeout))
 	shown, err := io.ReadAll(io.LimitReader(s, identity.MaxCertificate+1))
 	if err != nil {
 		s.Reset()
-		a.refusals.refuse(Silent, nil, err)
+		a.refusals.recordRefusal(Silent, nil, err)
 		return
 	}
 	if len(shown) > identity.MaxCertificate { // the stream may contain much more
 		s.Reset()
-		a.refusals.refuse(NotFilch, nil, identity.ErrMalformed)
+		a.refusals.recordRefusal(NotFilch, nil, identity.ErrMalformed)
 		return
 	}
 	answer := make([]byte, 1, 1+identity.MaxCertificate)
-	if err := a.judge(id, shown); err != nil {
+	if err := a.verifyPeer(id, shown); err != nil {
 		from, _ := manet.ToNetAddr(s.Conn().RemoteMultiaddr())
-		a.refusals.refuse(reasonOf(err), from, err)
+		a.refusals.recordRefusal(reasonOf(err), from, err)
 	} else {
-		a.admit(id)
+		a.markAdmitted(id)
 		answer[0] = admittedOK
 	}
 	if _, err := s.Write(append(answer, a.certificate()...)); err != nil {

@@ -10,44 +10,44 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 )
 
-// foundQueue bounds the finds that the caller has not received yet; more are dropped, and
+// foundQueueLen bounds the finds that the caller has not received yet; more are dropped, and
 // found again when their announcement expires, after an hour.
-const foundQueue = 64
+const foundQueueLen = 64
 
 // Found returns the channel of peers that were found on the local network. They claim
 // to be of this cluster; Connect proves it. A
 // peer comes once an hour, and whenever the node's own addresses change. The channel is nil without Config.MDNS, and is
 // not closed.
 func (h *Host) Found() <-chan peer.AddrInfo {
-	if h.lan == nil {
+	if h.discovery == nil {
 		return nil
 	}
-	return h.lan.found
+	return h.discovery.found
 }
 
-// discovery announces the node by mDNS and finds others.
-type discovery struct {
+// mdnsDiscovery announces the node by mDNS and finds others.
+type mdnsDiscovery struct {
 	host  *Host
 	found chan peer.AddrInfo
 
-	mu     sync.Mutex
-	closed bool
-	now    []mdns.Service // none while there is no address to announce
+	mu       sync.Mutex
+	closed   bool
+	services []mdns.Service // none while there is no address to announce
 }
 
-func newDiscovery(h *Host) *discovery {
-	return &discovery{host: h, found: make(chan peer.AddrInfo, foundQueue)}
+func newDiscovery(h *Host) *mdnsDiscovery {
+	return &mdnsDiscovery{host: h, found: make(chan peer.AddrInfo, foundQueueLen)}
 }
 
 // serviceName returns the mDNS service of the cluster's members. It distinguishes clusters without revealing
 // anything of the secret; RFC 6763 allows 15 characters.
-func serviceName(clusterID string) string { return "_filch" + clusterID[:serviceID] + "._udp" }
+func serviceName(clusterID string) string { return "_filch" + clusterID[:serviceIDLen] + "._udp" }
 
-// serviceID is how many characters of the ID that name has.
-const serviceID = 9
+// serviceIDLen is how many characters of the ID that name has.
+const serviceIDLen = 9
 
 // restart announces the node's present addresses.
-func (d *discovery) restart() {
+func (d *mdnsDiscovery) restart() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.closed {
@@ -64,24 +64,24 @@ func (d *discovery) restart() {
 		names = append(names, first)
 	}
 	for _, name := range names {
-		s := mdns.NewMdnsService(announcer{d.host.blank, d.host}, name, d)
+		s := mdns.NewMdnsService(mdnsHost{d.host.blankHost, d.host}, name, d)
 		if err := s.Start(); err != nil {
 			d.host.log.Info("cannot start node discovery on the local network", "error", err)
 			s.Close()
 			return
 		}
-		d.now = append(d.now, s)
+		d.services = append(d.services, s)
 	}
 }
 
-func (d *discovery) stopLocked() {
-	for _, s := range d.now {
+func (d *mdnsDiscovery) stopLocked() {
+	for _, s := range d.services {
 		s.Close()
 	}
-	d.now = nil
+	d.services = nil
 }
 
-func (d *discovery) close() {
+func (d *mdnsDiscovery) close() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.closed = true
@@ -89,26 +89,26 @@ func (d *discovery) close() {
 }
 
 // HandlePeerFound is called by libp2p for each find.
-func (d *discovery) HandlePeerFound(info peer.AddrInfo) {
+func (d *mdnsDiscovery) HandlePeerFound(info peer.AddrInfo) {
 	select {
 	case d.found <- info:
 	default:
 	}
 }
 
-// announcer is the host for mDNS: with the present result of Addrs.
-type announcer struct {
+// mdnsHost is the host for mDNS: with the present result of Addrs.
+type mdnsHost struct {
 	libp2phost.Host
 	h *Host
 }
 
 // Network returns the network with the addresses that mDNS announces.
-func (a announcer) Network() network.Network { return announcerNetwork{a.Host.Network(), a.h} }
+func (a mdnsHost) Network() network.Network { return mdnsNetwork{a.Host.Network(), a.h} }
 
-type announcerNetwork struct {
+type mdnsNetwork struct {
 	network.Network
 	h *Host
 }
 
 // InterfaceListenAddresses returns the announced addresses.
-func (a announcerNetwork) InterfaceListenAddresses() ([]ma.Multiaddr, error) { return a.h.Addrs(), nil }
+func (a mdnsNetwork) InterfaceListenAddresses() ([]ma.Multiaddr, error) { return a.h.Addrs(), nil }

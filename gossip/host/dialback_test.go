@@ -49,7 +49,7 @@ func TestPeerThatNobodyCanDialIsSummoned(t *testing.T) {
 func heard(h *Host, id peer.ID) bool {
 	h.packets.mu.Lock()
 	defer h.packets.mu.Unlock()
-	return h.packets.peers[id].path.everHeard
+	return h.packets.peers[id].path.everReceived
 }
 
 // TestPeerWithoutUDPIsSummonedOverAMember: it only dials, over TCP, and has a connection with another member.
@@ -60,8 +60,8 @@ func TestPeerWithoutUDPIsSummonedOverAMember(t *testing.T) {
 	connect(t, b, info(m))
 	connect(t, a, info(m))
 	a.Learn(b.ID(), nowhere)
-	a.packets.learn(m.ID(), m.Addrs())
-	m.packets.learn(a.ID(), a.Addrs())
+	a.packets.addAddrs(m.ID(), m.Addrs())
+	m.packets.addAddrs(a.ID(), a.Addrs())
 	summoned(t, a, b)
 }
 
@@ -69,32 +69,32 @@ func TestPeerWithoutUDPIsSummonedOverAMember(t *testing.T) {
 func TestSummonsIsAMembersAndForOneOfThem(t *testing.T) {
 	a, b := start(t), start(t)
 	a.Learn(b.ID(), b.Addrs())
-	key, me, other := a.packets.sealing(), shortID(a.ID()), shortID(b.ID())
+	key, me, other := a.packets.currentProbeKey(), shortID(a.ID()), shortID(b.ID())
 	from := netip.MustParseAddrPort("127.0.0.1:9")
 	for what, raw := range map[string][]byte{
-		"of an unknown peer":                  probe{kind: summonType, from: shortID("stranger"), to: me}.marshal(key),
-		"for another node":                    probe{kind: summonType, from: other, to: shortID("stranger")}.marshal(key),
-		"to be forwarded for an unknown peer": probe{kind: passType, from: shortID("stranger"), to: other}.marshal(key),
-		"with the seal of another cluster":    probe{kind: summonType, from: other, to: me}.marshal(probeKey([]byte("another"))),
+		"of an unknown peer":                  probe{kind: dialBackType, from: shortID("stranger"), to: me}.marshal(key),
+		"for another node":                    probe{kind: dialBackType, from: other, to: shortID("stranger")}.marshal(key),
+		"to be forwarded for an unknown peer": probe{kind: relayDialBackType, from: shortID("stranger"), to: other}.marshal(key),
+		"with the seal of another cluster":    probe{kind: dialBackType, from: other, to: me}.marshal(probeKey([]byte("another"))),
 	} {
 		before := a.Stats().Dropped.BadProbe
-		if a.packets.received(raw, from); a.Stats().Dropped.BadProbe == before {
+		if a.packets.handleDatagram(raw, from); a.Stats().Dropped.BadProbe == before {
 			t.Errorf("a summons %s is taken", what)
 		}
 	}
-	if len(a.summonses) > 0 {
+	if len(a.dialBackRequests) > 0 {
 		t.Error("this node dials a peer")
 	}
 }
 
-// TestPeerThatSummonsAgainIsNotCalledAgain within summonPause, however often it asks.
+// TestPeerThatSummonsAgainIsNotCalledAgain within minDialBackInterval, however often it asks.
 func TestPeerThatSummonsAgainIsNotCalledAgain(t *testing.T) {
 	a, b := start(t), start(t)
 	a.Learn(b.ID(), b.Addrs())
 	b.Learn(a.ID(), a.Addrs())
-	raw := probe{kind: summonType, from: shortID(b.ID()), to: shortID(a.ID())}.marshal(a.packets.sealing())
+	raw := probe{kind: dialBackType, from: shortID(b.ID()), to: shortID(a.ID())}.marshal(a.packets.currentProbeKey())
 	for range 20 {
-		a.packets.received(raw, netip.MustParseAddrPort("127.0.0.1:9"))
+		a.packets.handleDatagram(raw, netip.MustParseAddrPort("127.0.0.1:9"))
 	}
 	for ctx := within(t, patience); a.swarm.Connectedness(b.ID()) != network.Connected; time.Sleep(5 * time.Millisecond) {
 		if ctx.Err() != nil {
@@ -138,7 +138,7 @@ func TestAnotherNodeAtAPeersAddress(t *testing.T) {
 	again := start(t, place, func(c *Config) { c.Identity = old.cfg.Identity })
 	connect(t, again, info(a))
 	for _, at := range again.Addrs() {
-		if !a.taken.InterceptAddrDial(old.ID(), at) {
+		if !a.staleAddrs.InterceptAddrDial(old.ID(), at) {
 			t.Errorf("it has said that it is at %v, and would not be dialled there", at)
 		}
 	}
@@ -147,29 +147,29 @@ func TestAnotherNodeAtAPeersAddress(t *testing.T) {
 // TestTakenAddressIsDialledEverMoreSeldom, even when the wrong address is named again and again.
 func TestTakenAddressIsDialledEverMoreSeldom(t *testing.T) {
 	const id = peer.ID("old")
-	k, at, now := newTaken(), ma.StringCast("/ip4/10.0.0.1/tcp/7447"), time.Now()
+	k, at, now := newStaleAddrs(), ma.StringCast("/ip4/10.0.0.1/tcp/7447"), time.Now()
 	failed := &swarm.DialError{DialErrors: []swarm.TransportError{{Address: at, Cause: sec.ErrPeerIDMismatch{Expected: id, Actual: "other"}}}}
 	last := time.Duration(0)
 	for range 20 {
-		if others := k.found(id, failed, now); len(others) != 1 {
+		if others := k.recordMismatches(id, failed, now); len(others) != 1 {
 			t.Fatalf("another one answered at %v", others)
 		}
 		if k.InterceptAddrDial(id, at) {
 			t.Fatal("it is dialled on")
 		}
 		pause := k.peers[id][string(at.Bytes())].until.Sub(now)
-		if pause < min(2*last, takenMost) || pause > takenMost {
+		if pause < min(2*last, maxStaleAddrBackoff) || pause > maxStaleAddrBackoff {
 			t.Errorf("a pause of %v after one of %v", pause, last)
 		}
 		last = pause
-		if k.named(id, []ma.Multiaddr{at}); !k.InterceptAddrDial(id, at) {
+		if k.allowRedial(id, []ma.Multiaddr{at}); !k.InterceptAddrDial(id, at) {
 			t.Error("it was named, and is not dialled")
 		}
 	}
-	if last != takenMost {
+	if last != maxStaleAddrBackoff {
 		t.Errorf("the pauses end at %v", last)
 	}
-	if silent := (&swarm.DialError{DialErrors: []swarm.TransportError{{Address: at, Cause: network.ErrNoConn}}}); len(k.found("silent", silent, now)) > 0 || !k.InterceptAddrDial("silent", at) {
+	if silent := (&swarm.DialError{DialErrors: []swarm.TransportError{{Address: at, Cause: network.ErrNoConn}}}); len(k.recordMismatches("silent", silent, now)) > 0 || !k.InterceptAddrDial("silent", at) {
 		t.Error("a peer that does not answer is held off")
 	}
 }
@@ -177,12 +177,12 @@ func TestTakenAddressIsDialledEverMoreSeldom(t *testing.T) {
 // TestOneDialIsOneFind: libp2p dials once for all concurrent callers, and returns the error to each of them.
 func TestOneDialIsOneFind(t *testing.T) {
 	const id = peer.ID("old")
-	k, at, now := newTaken(), ma.StringCast("/ip4/10.0.0.1/tcp/7447"), time.Now()
+	k, at, now := newStaleAddrs(), ma.StringCast("/ip4/10.0.0.1/tcp/7447"), time.Now()
 	failed := &swarm.DialError{DialErrors: []swarm.TransportError{{Address: at, Cause: sec.ErrPeerIDMismatch{Expected: id, Actual: "other"}}}}
 	for range 10 {
-		k.found(id, failed, now)
+		k.recordMismatches(id, failed, now)
 	}
-	if pause := k.peers[id][string(at.Bytes())].until.Sub(now); pause != takenFirst {
+	if pause := k.peers[id][string(at.Bytes())].until.Sub(now); pause != minStaleAddrBackoff {
 		t.Errorf("after one dial it is held off for %v", pause)
 	}
 }

@@ -15,7 +15,7 @@ import (
 // probe on a stream. That helps if the path is broken. If the answer is merely late because CPU time is short, it adds
 // twelve packets and a handshake to the load, and ends in a suspicion all the same.
 //
-// So a node that lags (see package lag) does neither. memberlist gets a lateAnswer in place of the stream, and waits for
+// So a node that lags (see package lag) does neither. memberlist gets a lateAckConn in place of the stream, and waits for
 // it however long it takes. Because memberlist has one probe under way at a time, the node also probes less often.
 //
 // memberlist also shortens a suspicion to a sixth once two other members share it. A node that lags badly cannot expect
@@ -30,37 +30,37 @@ const (
 	ExchangeTimeout = 10 * time.Second
 )
 
-// hearsayPatience is the patience from which on a node ignores what others suspect.
-const hearsayPatience = time.Second
+// ignoreSuspicionsLag is the patience from which on a node ignores what others suspect.
+const ignoreSuspicionsLag = time.Second
 
 var errNoAnswer = errors.New("no answer to the probe, even after waiting longer")
 
-// lagging reports whether this node should wait for a late answer to a probe that was sent at the given time. It is
+// shouldAwaitLateAck reports whether this node should wait for a late answer to a probe that was sent at the given time. It is
 // called when memberlist's timer for ProbeTimeout has fired, so it also measures how late that timer is.
-func (t *Transport) lagging(sent time.Time) bool {
+func (t *Transport) shouldAwaitLateAck(sent time.Time) bool {
 	now := time.Now()
 	t.lag.TimerFired(now, sent.Add(ProbeTimeout))
 	return t.lag.Patience(now) > 0
 }
 
-// withoutHearsay returns a checked packet without the suspicions of other members, if this node lags badly. It also
+// dropSuspicionsIfLagging returns a checked packet without the suspicions of other members, if this node lags badly. It also
 // removes them from s, which describes the packet.
-func (t *Transport) withoutHearsay(packet []byte, s *seen) []byte {
-	if packet[0] != typeCompound || t.lag.Patience(time.Now()) < hearsayPatience {
+func (t *Transport) dropSuspicionsIfLagging(packet []byte, s *messageInfo) []byte {
+	if packet[0] != typeCompound || t.lag.Patience(time.Now()) < ignoreSuspicionsLag {
 		return packet
 	}
 	self := t.net.ID().String()
 	hearsay := func(p Passing) bool { return p.Kind == Suspected && p.Node != self }
-	s.passing = slices.DeleteFunc(s.passing, hearsay)
+	s.stateMessages = slices.DeleteFunc(s.stateMessages, hearsay)
 	return joinCompound(slices.DeleteFunc(splitCompound(packet), func(b []byte) bool {
-		var one seen
-		return b[0] == typeSuspect && checkMessage(b, &one) == nil && hearsay(one.passing[0])
+		var one messageInfo
+		return b[0] == typeSuspect && checkMessage(b, &one) == nil && hearsay(one.stateMessages[0])
 	}))
 }
 
-// A lateAnswer stands in for the stream on which memberlist repeats a probe. It sends nothing, and delivers the answer
+// A lateAckConn stands in for the stream on which memberlist repeats a probe. It sends nothing, and delivers the answer
 // to the original probe if that arrives within the node's patience. One goroutine uses it.
-type lateAnswer struct {
+type lateAckConn struct {
 	t        *Transport
 	to       peer.ID
 	deadline time.Time // of a healthy node
@@ -69,10 +69,10 @@ type lateAnswer struct {
 }
 
 // Write takes the repeated probe, and finds the original one by its sequence number.
-func (c *lateAnswer) Write(b []byte) (int, error) {
-	var s seen
+func (c *lateAckConn) Write(b []byte) (int, error) {
+	var s messageInfo
 	if checkMessage(b, &s) == nil && len(s.pings) == 1 {
-		if p, ok := c.t.probes.latest(func(p *probe) bool { return p.seq == s.pings[0] }); ok {
+		if p, ok := c.t.probes.findLatest(func(p *probe) bool { return p.seq == s.pings[0] }); ok {
 			c.probe = p
 			return len(b), nil
 		}
@@ -81,7 +81,7 @@ func (c *lateAnswer) Write(b []byte) (int, error) {
 }
 
 // Read waits for the answer, and returns it as memberlist's message.
-func (c *lateAnswer) Read(b []byte) (int, error) {
+func (c *lateAckConn) Read(b []byte) (int, error) {
 	if c.answer == nil {
 		if err := c.wait(); err != nil {
 			return 0, err
@@ -92,7 +92,7 @@ func (c *lateAnswer) Read(b []byte) (int, error) {
 }
 
 // wait returns nil once the probe has been answered. It waits on as long as the node's patience grows.
-func (c *lateAnswer) wait() error {
+func (c *lateAckConn) wait() error {
 	for {
 		now := time.Now()
 		due := c.deadline.Add(c.t.lag.Patience(now))
@@ -107,20 +107,20 @@ func (c *lateAnswer) wait() error {
 		select {
 		case <-c.probe.answered:
 			return nil
-		case <-c.t.life.Done():
-			return errEnding
+		case <-c.t.ctx.Done():
+			return errShuttingDown
 		case <-time.After(due.Sub(now)):
 			c.t.lag.TimerFired(time.Now(), due)
 		}
 	}
 }
 
-func (c *lateAnswer) Close() error                     { return nil }
-func (c *lateAnswer) LocalAddr() net.Addr              { return addr(c.t.net.ID().String()) }
-func (c *lateAnswer) RemoteAddr() net.Addr             { return addr(c.to.String()) }
-func (c *lateAnswer) SetDeadline(time.Time) error      { return nil }
-func (c *lateAnswer) SetReadDeadline(time.Time) error  { return nil }
-func (c *lateAnswer) SetWriteDeadline(time.Time) error { return nil }
+func (c *lateAckConn) Close() error                     { return nil }
+func (c *lateAckConn) LocalAddr() net.Addr              { return peerAddr(c.t.net.ID().String()) }
+func (c *lateAckConn) RemoteAddr() net.Addr             { return peerAddr(c.to.String()) }
+func (c *lateAckConn) SetDeadline(time.Time) error      { return nil }
+func (c *lateAckConn) SetReadDeadline(time.Time) error  { return nil }
+func (c *lateAckConn) SetWriteDeadline(time.Time) error { return nil }
 
 // ackMessage returns memberlist's answer to the probe with a sequence number.
 func ackMessage(seq uint32) []byte {

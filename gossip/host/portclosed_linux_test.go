@@ -25,10 +25,10 @@ func TestAFirewallIsNoMachine(t *testing.T) {
 				return
 			}
 		}
-		if !refuses(t.Context(), "127.0.0.1:7447") {
+		if !isPortClosed(t.Context(), "127.0.0.1:7447") {
 			t.Error("a machine where nothing listens is not told from a silent one")
 		}
-		if refuses(t.Context(), "127.0.0.1:7448") {
+		if isPortClosed(t.Context(), "127.0.0.1:7448") {
 			t.Error("a firewall counts as the machine")
 		}
 	}()

@@ -8,41 +8,41 @@ import (
 	"golang.org/x/net/ipv4"
 )
 
-// guarded says that guard puts the sieve in front of QUIC.
-const guarded = true
+// socketsAreFiltered says that guard puts the sieve in front of QUIC.
+const socketsAreFiltered = true
 
-// guard makes QUIC open sockets that process the host's own datagrams as they are read. Otherwise these would pass
+// filterSocketsOption makes QUIC open sockets that process the host's own datagrams as they are read. Otherwise these would pass
 // through a queue of 32 in quic-go, which overflows under a flood and whenever the process has had to wait for the CPU.
-func guard(p *packets) quicreuse.Option {
+func filterSocketsOption(p *packetMux) quicreuse.Option {
 	return quicreuse.OverrideListenUDP(func(network string, at *net.UDPAddr) (net.PacketConn, error) {
 		c, err := net.ListenUDP(network, at)
 		if err != nil {
 			return nil, err
 		}
-		return &guardedSocket{UDPConn: c, batch: ipv4.NewPacketConn(c), packets: p}, nil
+		return &filteredSocket{UDPConn: c, batch: ipv4.NewPacketConn(c), packets: p}, nil
 	})
 }
 
-// guardedSocket is a UDP socket that takes out the datagrams that are not QUIC's. quic-go
+// filteredSocket is a UDP socket that takes out the datagrams that are not QUIC's. quic-go
 // reads through ReadBatch where there is one, and keeps its other
 // optimisations.
-type guardedSocket struct {
+type filteredSocket struct {
 	*net.UDPConn
 	batch   *ipv4.PacketConn
-	packets *packets
+	packets *packetMux
 }
 
 // ReadBatch reads as quic-go would, and leaves the datagrams that it has taken with a length of
 // 0, which quic-go skips. They cannot be taken out: it keeps a buffer for each place.
-func (s *guardedSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
+func (s *filteredSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	n, err := s.batch.ReadBatch(ms, flags)
 	for i := range ms[:max(n, 0)] {
 		m := &ms[i]
 		if m.N == 0 || isQUIC(m.Buffers[0][0]) {
 			continue
 		}
-		if from, ok := m.Addr.(*net.UDPAddr); ok && s.packets.pass(from.AddrPort()) {
-			s.packets.received(slices.Clone(m.Buffers[0][:m.N]), from.AddrPort())
+		if from, ok := m.Addr.(*net.UDPAddr); ok && s.packets.allow(from.AddrPort()) {
+			s.packets.handleDatagram(slices.Clone(m.Buffers[0][:m.N]), from.AddrPort())
 		}
 		m.N = 0
 	}

@@ -13,7 +13,7 @@ import (
 
 func TestBucket(t *testing.T) {
 	now := time.Unix(1000, 0)
-	var b bucket
+	var b tokenBucket
 	count := func(n int) (passed int) {
 		for range n {
 			if b.take(now, 10, 20) {
@@ -44,10 +44,10 @@ func TestBucket(t *testing.T) {
 // Members' packets pass, whatever strangers send and from however many addresses, and
 // the sieve's memory is bounded.
 func TestSieveKeepsMembersApart(t *testing.T) {
-	s := newSieve()
+	s := newDatagramLimiter()
 	now := time.Unix(1000, 0)
 	member := netip.MustParseAddrPort("10.0.0.1:7447")
-	s.know(member)
+	s.addMember(member)
 	passed, lost := 0, 0
 	for i := range 1_000_000 {
 		now = now.Add(10 * time.Microsecond)
@@ -55,24 +55,24 @@ func TestSieveKeepsMembersApart(t *testing.T) {
 		if i%10 < 5 {
 			stranger = netip.MustParseAddrPort("11.1.1.1:1")
 		}
-		if s.pass(now, stranger) {
+		if s.allow(now, stranger) {
 			passed++
 		}
-		if i%1000 == 0 && !s.pass(now, member) {
+		if i%1000 == 0 && !s.allow(now, member) {
 			lost++
 		}
 	}
 	if lost > 0 {
 		t.Errorf("%d of 1000 packets of a member were dropped", lost)
 	}
-	if most := strangersBurst + 10*strangersRate; passed > most+1 {
+	if most := allStrangersBurst + 10*allStrangersRate; passed > most+1 {
 		t.Errorf("%d packets of strangers passed in 10 s, more than %d", passed, most)
 	}
-	if len(s.strangers) > maxStrangers {
+	if len(s.strangers) > maxStrangerBuckets {
 		t.Errorf("%d strangers", len(s.strangers))
 	}
-	now = now.Add(2 * strangerForget)
-	s.pass(now, netip.MustParseAddrPort("11.9.9.9:1"))
+	now = now.Add(2 * strangerBucketTTL)
+	s.allow(now, netip.MustParseAddrPort("11.9.9.9:1"))
 	if len(s.strangers) > 1 {
 		t.Errorf("%d strangers after they were gone", len(s.strangers))
 	}
@@ -81,13 +81,13 @@ func TestSieveKeepsMembersApart(t *testing.T) {
 // A stranger cannot get many buckets through the many addresses of an IPv6 network,
 // or through ports.
 func TestSieveCountsPrefixes(t *testing.T) {
-	s := newSieve()
+	s := newDatagramLimiter()
 	now := time.Unix(1000, 0)
 	passed := 0
 	for i := range 1000 {
 		ip := netip.MustParseAddr("2001:db8::").As16()
 		ip[14], ip[15] = byte(i>>8), byte(i)
-		if s.pass(now, netip.AddrPortFrom(netip.AddrFrom16(ip), uint16(i+1))) {
+		if s.allow(now, netip.AddrPortFrom(netip.AddrFrom16(ip), uint16(i+1))) {
 			passed++
 		}
 	}
@@ -98,41 +98,41 @@ func TestSieveCountsPrefixes(t *testing.T) {
 
 func TestDoor(t *testing.T) {
 	members := netip.MustParseAddr("10.0.0.1")
-	d := newDoor(func(a netip.Addr) bool { return a == members })
+	d := newHandshakeLimiter(func(a netip.Addr) bool { return a == members })
 	attacker := netip.MustParseAddr("11.0.0.1")
 	gone := make(map[int]bool)
-	knocks := make([]*knock, 0, 1000)
+	knocks := make([]*pendingHandshake, 0, 1000)
 	for i := range 1000 {
-		knocks = append(knocks, d.enter(attacker, func() { gone[i] = true }))
+		knocks = append(knocks, d.acquire(attacker, func() { gone[i] = true }))
 	}
-	if len(gone) != 1000-maxKnocksPerAddress || gone[999] || !gone[0] {
+	if len(gone) != 1000-maxHandshakesPerAddr || gone[999] || !gone[0] {
 		t.Errorf("%d were given up", len(gone))
 	}
-	if d.pending() != maxKnocksPerAddress {
+	if d.pending() != maxHandshakesPerAddr {
 		t.Errorf("%d pending", d.pending())
 	}
-	if d.leave(knocks[0]) || !d.leave(knocks[999]) || d.leave(knocks[999]) {
+	if d.release(knocks[0]) || !d.release(knocks[999]) || d.release(knocks[999]) {
 		t.Error("leave counts a knock twice")
 	}
 	for i := range 2000 { // from many addresses
 		a := netip.AddrFrom4([4]byte{12, 0, byte(i >> 8), byte(i)})
-		if d.enter(a, func() {}) == nil {
+		if d.acquire(a, func() {}) == nil {
 			t.Fatal("not let in although something can be given up")
 		}
 	}
-	if d.pending() != maxKnocks {
+	if d.pending() != maxHandshakes {
 		t.Errorf("%d pending", d.pending())
 	}
 	// A connection that cannot be closed is refused, and members have a room of their own.
-	if d.enter(netip.MustParseAddr("13.0.0.1"), nil) != nil {
+	if d.acquire(netip.MustParseAddr("13.0.0.1"), nil) != nil {
 		t.Error("let into a full room")
 	}
-	for range maxKnocksPerAddress {
-		if d.enter(members, nil) == nil {
+	for range maxHandshakesPerAddr {
+		if d.acquire(members, nil) == nil {
 			t.Fatal("a member was not let in")
 		}
 	}
-	if d.enter(members, nil) != nil {
+	if d.acquire(members, nil) != nil {
 		t.Error("the members' room has no bound")
 	}
 }
@@ -140,9 +140,9 @@ func TestDoor(t *testing.T) {
 func FuzzParseProbe(f *testing.F) {
 	key := probeKey(secret.NewsKey())
 	f.Add(probe{nonce: 1}.marshal(key))
-	f.Add(probe{kind: answerType, nonce: 1, seen: netip.MustParseAddrPort("10.0.0.1:1")}.marshal(key))
-	f.Add(probe{kind: answerType, seen: netip.MustParseAddrPort("[fd00::1]:1")}.marshal(key))
-	f.Add(probe{kind: passType, nonce: 2, from: shortID("a"), to: shortID("b")}.marshal(key))
+	f.Add(probe{kind: probeReplyType, nonce: 1, observedAddr: netip.MustParseAddrPort("10.0.0.1:1")}.marshal(key))
+	f.Add(probe{kind: probeReplyType, observedAddr: netip.MustParseAddrPort("[fd00::1]:1")}.marshal(key))
+	f.Add(probe{kind: relayDialBackType, nonce: 2, from: shortID("a"), to: shortID("b")}.marshal(key))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		p, err := parseProbe(key, b)
 		if err == nil && !bytes.Equal(p.marshal(key), b) {
@@ -158,13 +158,13 @@ func FuzzDatagram(f *testing.F) {
 	f.Add([]byte{1, 2, 3})
 	f.Add(probe{nonce: 1}.marshal(probeKey(secret.NewsKey())))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		p := newPackets(identity.FromSeed(seed(1)).ID(), secret.NewsKey(), false, &sockets{})
-		p.handle(7, func(from Source, got []byte) {
+		p := newPacketMux(identity.FromSeed(seed(1)).ID(), secret.NewsKey(), false, &udpSockets{})
+		p.setHandler(7, func(from Source, got []byte) {
 			if len(b) < 1 || b[0] != 7 || !bytes.Equal(got, b[1:]) || len(got) > MaxPacket || from.ID != "" {
 				t.Errorf("%x became %x from %v", b, got, from)
 			}
 		})
-		p.received(bytes.Clone(b), netip.MustParseAddrPort("10.0.0.9:9"))
+		p.handleDatagram(bytes.Clone(b), netip.MustParseAddrPort("10.0.0.9:9"))
 		if n := p.counts.probesAnswered.Load(); n != 0 {
 			t.Errorf("%d answers", n)
 		}
@@ -172,18 +172,18 @@ func FuzzDatagram(f *testing.F) {
 }
 
 func FuzzParseHello(f *testing.F) {
-	f.Add(hello{seen: ma.StringCast("/ip4/10.0.0.1/udp/1/quic-v1"), addrs: multiaddrs("/ip4/10.0.0.1/tcp/1", "/ip6/fd00::1/tcp/1")}.marshal())
+	f.Add(hello{observedAddr: ma.StringCast("/ip4/10.0.0.1/udp/1/quic-v1"), listenAddrs: multiaddrs("/ip4/10.0.0.1/tcp/1", "/ip6/fd00::1/tcp/1")}.marshal())
 	f.Add([]byte{0, 0})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		h, err := parseHello(b)
 		if err != nil {
 			return
 		}
-		if len(h.addrs) > maxAddrs {
-			t.Errorf("%d addresses", len(h.addrs))
+		if len(h.listenAddrs) > maxAddrsPerPeer {
+			t.Errorf("%d addresses", len(h.listenAddrs))
 		}
 		again, err := parseHello(h.marshal())
-		if err != nil || len(again.addrs) != len(h.addrs) {
+		if err != nil || len(again.listenAddrs) != len(h.listenAddrs) {
 			t.Errorf("%v became %v, %v", h, again, err)
 		}
 	})
@@ -192,12 +192,12 @@ func FuzzParseHello(f *testing.F) {
 func FuzzBook(f *testing.F) {
 	f.Add([]byte(`{"version":1,"peers":[{"id":"x","addrs":["/ip4/10.0.0.1/tcp/1"]}]}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		b, err := openBook("")
+		b, err := openAddressBook("")
 		if err != nil {
 			t.Fatal(err)
 		}
 		b.parse(text)
-		if len(b.peers) > maxBook {
+		if len(b.peers) > maxBookPeers {
 			t.Errorf("%d peers", len(b.peers))
 		}
 	})
@@ -207,17 +207,17 @@ func FuzzBook(f *testing.F) {
 // same private address may belong to different machines in different networks.
 func TestProbesAreAnsweredByTheOneMeant(t *testing.T) {
 	me, other := identity.FromSeed(seed(1)).ID(), identity.FromSeed(seed(2)).ID()
-	p := newPackets(me, secret.NewsKey(), false, &sockets{})
+	p := newPacketMux(me, secret.NewsKey(), false, &udpSockets{})
 	from := netip.MustParseAddrPort("10.0.0.9:9")
 	good := probeKey(secret.NewsKey())
-	p.received(probe{nonce: 1, from: shortID(other), to: shortID(other)}.marshal(good), from)
-	p.received(probe{nonce: 1, from: shortID(other), to: shortID(me)}.marshal(probeKey(identity.Secret(seed(7)).NewsKey())), from)
+	p.handleDatagram(probe{nonce: 1, from: shortID(other), to: shortID(other)}.marshal(good), from)
+	p.handleDatagram(probe{nonce: 1, from: shortID(other), to: shortID(me)}.marshal(probeKey(identity.Secret(seed(7)).NewsKey())), from)
 	if n := p.counts.badProbe.Load(); n != 2 {
 		t.Errorf("%d of 2 were recognised", n)
 	}
 	// An answer without a probe proves nothing.
-	p.learn(other, multiaddrs("/ip4/10.0.0.1/udp/1/quic-v1"))
-	p.received(probe{kind: answerType, nonce: 5, from: shortID(other), to: shortID(me)}.marshal(good), from)
+	p.addAddrs(other, multiaddrs("/ip4/10.0.0.1/udp/1/quic-v1"))
+	p.handleDatagram(probe{kind: probeReplyType, nonce: 5, from: shortID(other), to: shortID(me)}.marshal(good), from)
 	if a := p.peers[other].path.addrs[0]; a == from {
 		t.Error("an answer without a question was believed")
 	}

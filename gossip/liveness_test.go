@@ -69,15 +69,15 @@ func TestSuspicionShows(t *testing.T) {
 }
 
 func TestVitals(t *testing.T) {
-	v := newVitals()
+	v := newLivenessTable()
 	say := func(kind transport.PassingKind, incarnation uint32) core.State {
-		_, state := v.passed(transport.Passing{Kind: kind, Node: "a", From: "b", Incarnation: incarnation})
+		_, state := v.applyMessage(transport.Passing{Kind: kind, Node: "a", From: "b", Incarnation: incarnation})
 		return state
 	}
 	if say(transport.Suspected, 1) != 0 {
 		t.Error("an unknown member is suspected")
 	}
-	v.seen("a", "a", core.Tag{})
+	v.markPresent("a", "a", core.Tag{})
 	for i, step := range []struct {
 		kind        transport.PassingKind
 		incarnation uint32
@@ -100,15 +100,15 @@ func TestVitals(t *testing.T) {
 // TestGoodbyeIsNoFailure: a member has left, not failed, also where the end of its membership arrives before the
 // announcement.
 func TestGoodbyeIsNoFailure(t *testing.T) {
-	v := newVitals()
-	v.seen("a", "a", core.Tag{})
-	v.passed(transport.Passing{Kind: transport.Dead, Node: "a", From: "b", Incarnation: 1})
-	if got := v.gone("a", core.Failed); got != core.Failed {
+	v := newLivenessTable()
+	v.markPresent("a", "a", core.Tag{})
+	v.applyMessage(transport.Passing{Kind: transport.Dead, Node: "a", From: "b", Incarnation: 1})
+	if got := v.remove("a", core.Failed); got != core.Failed {
 		t.Errorf("a member that another declared dead is %v", got)
 	}
-	v.seen("a", "a", core.Tag{})
-	v.passed(transport.Passing{Kind: transport.Dead, Node: "a", From: "a", Incarnation: 1})
-	if got := v.gone("a", core.Failed); got != core.Left {
+	v.markPresent("a", "a", core.Tag{})
+	v.applyMessage(transport.Passing{Kind: transport.Dead, Node: "a", From: "a", Incarnation: 1})
+	if got := v.remove("a", core.Failed); got != core.Left {
 		t.Errorf("a member that left by itself is %v", got)
 	}
 }
@@ -246,10 +246,10 @@ func TestWhoOnlyDialsFailsWhenItIsGone(t *testing.T) {
 
 // TestSilence: only the failed probes since the member's last one count.
 func TestSilence(t *testing.T) {
-	v := newVitals()
+	v := newLivenessTable()
 	failed := func(probes int) (times int) {
 		for range probes {
-			if v.missing("a") {
+			if v.noteUnsentProbe("a") {
 				times++
 			}
 		}
@@ -258,28 +258,28 @@ func TestSilence(t *testing.T) {
 	if failed(1) != 0 {
 		t.Error("an unknown member has failed")
 	}
-	v.seen("a", "a", core.Tag{})
-	if failed(10*silentRounds) != 0 {
+	v.markPresent("a", "a", core.Tag{})
+	if failed(10*maxUnsentProbes) != 0 {
 		t.Error("a member that may be unable to reach this node has failed")
 	}
-	v.probed("a")
-	if failed(silentRounds-1) != 0 {
+	v.noteProbeFrom("a")
+	if failed(maxUnsentProbes-1) != 0 {
 		t.Error("it failed too early")
 	}
-	v.probed("a")
-	if failed(silentRounds-1) != 0 {
+	v.noteProbeFrom("a")
+	if failed(maxUnsentProbes-1) != 0 {
 		t.Error("it came, and failed all the same")
 	}
 	if failed(1) != 1 {
 		t.Error("it never fails")
 	}
-	if failed(10*silentRounds) != 0 {
+	if failed(10*maxUnsentProbes) != 0 {
 		t.Error("it fails again without having come")
 	}
-	v.gone("a", core.Failed)
-	v.seen("a", "a", core.Tag{})
-	v.returned("a")
-	if failed(2*silentRounds) != 1 {
+	v.remove("a", core.Failed)
+	v.markPresent("a", "a", core.Tag{})
+	v.noteReturn("a")
+	if failed(2*maxUnsentProbes) != 1 {
 		t.Error("a failed member that another has as present stays for ever")
 	}
 }

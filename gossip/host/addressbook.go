@@ -21,28 +21,28 @@ import (
 )
 
 const (
-	// maxBook bounds the remembered peers: a handful would be enough to
+	// maxBookPeers bounds the remembered peers: a handful would be enough to
 	// rejoin, more of them survive the loss of a rack.
-	maxBook = 256
+	maxBookPeers = 256
 	// maxBookAddrs bounds the addresses of each.
 	maxBookAddrs = 8
-	// maxBookFile bounds the part of a file that is read, in bytes.
-	maxBookFile = 1 << 20
+	// maxBookFileSize bounds the part of a file that is read, in bytes.
+	maxBookFileSize = 1 << 20
 )
 
-// book remembers peers with the addresses that worked last, and keeps them on
+// addressBook remembers peers with the addresses that worked last, and keeps them on
 // disk, so that a node that was away finds its cluster again. Safe for concurrent use.
-type book struct {
-	mu    sync.Mutex
-	file  string // "" for none
-	dirty bool
-	peers map[peer.ID]*page
-	news  chan struct{} // has a value when a new address is not on disk yet
+type addressBook struct {
+	mu       sync.Mutex
+	file     string // "" for none
+	dirty    bool
+	peers    map[peer.ID]*bookEntry
+	saveSoon chan struct{} // has a value when a new address is not on disk yet
 }
 
-type page struct {
-	addrs []ma.Multiaddr // the one that worked last first
-	at    time.Time
+type bookEntry struct {
+	addrs       []ma.Multiaddr // the one that worked last first
+	lastContact time.Time
 }
 
 // bookFile is the file's form. Unknown fields are ignored.
@@ -57,11 +57,11 @@ type bookPeer struct {
 	At    time.Time `json:"at"`
 }
 
-// openBook reads the file and skips damaged entries: a lost book costs
+// openAddressBook reads the file and skips damaged entries: a lost book costs
 // a search by mDNS or an invitation, and must not keep a node from starting. The
 // error is for the log; the book is usable with it.
-func openBook(file string) (*book, error) {
-	b := &book{file: file, peers: make(map[peer.ID]*page), news: make(chan struct{}, 1)}
+func openAddressBook(file string) (*addressBook, error) {
+	b := &addressBook{file: file, peers: make(map[peer.ID]*bookEntry), saveSoon: make(chan struct{}, 1)}
 	if file == "" {
 		return b, nil
 	}
@@ -69,7 +69,7 @@ func openBook(file string) (*book, error) {
 	if os.IsNotExist(err) {
 		return b, nil
 	}
-	if err == nil && info.Size() > maxBookFile {
+	if err == nil && info.Size() > maxBookFileSize {
 		err = fmt.Errorf("%s: the address book is too large (%d bytes); starting a new one", file, info.Size())
 	}
 	if err != nil {
@@ -82,7 +82,7 @@ func openBook(file string) (*book, error) {
 	return b, b.parse(text)
 }
 
-func (b *book) parse(text []byte) error {
+func (b *addressBook) parse(text []byte) error {
 	var f bookFile
 	if err := json.Unmarshal(text, &f); err != nil {
 		return fmt.Errorf("%s: invalid address book (%w); starting a new one", b.file, err)
@@ -90,13 +90,13 @@ func (b *book) parse(text []byte) error {
 	skipped, now := 0, time.Now()
 	for _, p := range f.Peers {
 		id, err := peer.Decode(p.ID)
-		if err != nil || len(b.peers) >= maxBook {
+		if err != nil || len(b.peers) >= maxBookPeers {
 			skipped++
 			continue
 		}
-		entry := &page{at: p.At}
-		if entry.at.After(now) { // the clock was wrong: every peer met from now on is newer
-			entry.at = now
+		entry := &bookEntry{lastContact: p.At}
+		if entry.lastContact.After(now) { // the clock was wrong: every peer met from now on is newer
+			entry.lastContact = now
 		}
 		for _, s := range p.Addrs {
 			if a, err := ma.NewMultiaddr(s); err == nil && len(entry.addrs) < maxBookAddrs {
@@ -115,24 +115,24 @@ func (b *book) parse(text []byte) error {
 	return nil
 }
 
-// worked records that the peer was reached at the address.
-func (b *book) worked(id peer.ID, at ma.Multiaddr, now time.Time) {
+// recordOutbound records that the peer was reached at the address.
+func (b *addressBook) recordOutbound(id peer.ID, at ma.Multiaddr, now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	p := b.pageLocked(id, now)
+	p := b.touchEntryLocked(id, now)
 	if len(p.addrs) == 0 || !p.addrs[0].Equal(at) {
-		b.tellLocked()
+		b.requestSaveLocked()
 	}
 	p.addrs = slices.DeleteFunc(p.addrs, at.Equal)
 	p.addrs = slices.Insert(p.addrs, 0, at)
 	p.addrs = p.addrs[:min(len(p.addrs), maxBookAddrs)]
 }
 
-// met records a peer that dialled this node, with the addresses that it announced.
-func (b *book) met(id peer.ID, addrs []ma.Multiaddr, now time.Time) {
+// recordInbound records a peer that dialled this node, with the addresses that it announced.
+func (b *addressBook) recordInbound(id peer.ID, addrs []ma.Multiaddr, now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	p := b.pageLocked(id, now)
+	p := b.touchEntryLocked(id, now)
 	all := slices.Clone(p.addrs[:min(1, len(p.addrs))]) // the one that worked last, and then these, before those that the peer had in other networks
 	for _, a := range slices.Concat(addrs, p.addrs) {
 		if len(all) < maxBookAddrs && !slices.ContainsFunc(all, a.Equal) {
@@ -140,44 +140,44 @@ func (b *book) met(id peer.ID, addrs []ma.Multiaddr, now time.Time) {
 		}
 	}
 	if slices.ContainsFunc(all, func(a ma.Multiaddr) bool { return !slices.ContainsFunc(p.addrs, a.Equal) }) {
-		b.tellLocked()
+		b.requestSaveLocked()
 	}
 	p.addrs = all
 }
 
-// tellLocked makes the book be saved soon. Another contact with a known peer is no reason to.
-func (b *book) tellLocked() {
+// requestSaveLocked makes the book be saved soon. Another contact with a known peer is no reason to.
+func (b *addressBook) requestSaveLocked() {
 	select {
-	case b.news <- struct{}{}:
+	case b.saveSoon <- struct{}{}:
 	default:
 	}
 }
 
-func (b *book) pageLocked(id peer.ID, now time.Time) *page {
+func (b *addressBook) touchEntryLocked(id peer.ID, now time.Time) *bookEntry {
 	p := b.peers[id]
 	if p == nil {
-		if len(b.peers) >= maxBook {
+		if len(b.peers) >= maxBookPeers {
 			b.dropOldestLocked()
 		}
-		p = &page{}
+		p = &bookEntry{}
 		b.peers[id] = p
 	}
-	p.at, b.dirty = now, true
+	p.lastContact, b.dirty = now, true
 	return p
 }
 
-func (b *book) dropOldestLocked() {
+func (b *addressBook) dropOldestLocked() {
 	var oldest peer.ID
 	for id, p := range b.peers {
-		if oldest == "" || p.at.Before(b.peers[oldest].at) {
+		if oldest == "" || p.lastContact.Before(b.peers[oldest].lastContact) {
 			oldest = id
 		}
 	}
 	delete(b.peers, oldest)
 }
 
-// moved drops an address at which another node has answered, and a peer without any other.
-func (b *book) moved(id peer.ID, from ma.Multiaddr) {
+// removeAddr drops an address at which another node has answered, and a peer without any other.
+func (b *addressBook) removeAddr(id peer.ID, from ma.Multiaddr) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := b.peers[id]
@@ -191,7 +191,7 @@ func (b *book) moved(id peer.ID, from ma.Multiaddr) {
 }
 
 // forget drops a peer.
-func (b *book) forget(id peer.ID) {
+func (b *addressBook) forget(id peer.ID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if _, known := b.peers[id]; known {
@@ -200,20 +200,20 @@ func (b *book) forget(id peer.ID) {
 	}
 }
 
-// known returns all peers, the one met last first. The result is the caller's.
-func (b *book) known() []peer.AddrInfo {
+// list returns all peers, the one met last first. The result is the caller's.
+func (b *addressBook) list() []peer.AddrInfo {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.knownLocked()
+	return b.listLocked()
 }
 
-func (b *book) knownLocked() []peer.AddrInfo {
+func (b *addressBook) listLocked() []peer.AddrInfo {
 	infos := make([]peer.AddrInfo, 0, len(b.peers))
 	for id, p := range b.peers {
 		infos = append(infos, peer.AddrInfo{ID: id, Addrs: slices.Clone(p.addrs)})
 	}
 	slices.SortFunc(infos, func(x, y peer.AddrInfo) int {
-		if c := b.peers[y.ID].at.Compare(b.peers[x.ID].at); c != 0 {
+		if c := b.peers[y.ID].lastContact.Compare(b.peers[x.ID].lastContact); c != 0 {
 			return c
 		}
 		return slices.Compare([]byte(x.ID), []byte(y.ID))
@@ -223,15 +223,15 @@ func (b *book) knownLocked() []peer.AddrInfo {
 
 // save writes the file if the book has changed: a new file replaces the old one,
 // so that a crash leaves one of them whole.
-func (b *book) save() error {
+func (b *addressBook) save() error {
 	b.mu.Lock()
 	if !b.dirty || b.file == "" {
 		b.mu.Unlock()
 		return nil
 	}
 	f := bookFile{Version: 1}
-	for _, info := range b.knownLocked() {
-		p := bookPeer{ID: info.ID.String(), At: b.peers[info.ID].at.UTC()}
+	for _, info := range b.listLocked() {
+		p := bookPeer{ID: info.ID.String(), At: b.peers[info.ID].lastContact.UTC()}
 		for _, a := range info.Addrs {
 			p.Addrs = append(p.Addrs, a.String())
 		}
@@ -257,30 +257,30 @@ func (b *book) save() error {
 // the address is dialled at growing intervals, until it is named again: by the peer itself in a hello, by its record, by a
 // join. A peer that does not answer at all may return at any moment, and is dialled without a pause.
 const (
-	takenFirst = 10 * time.Second
-	takenMost  = 10 * time.Minute
-	// maxTaken bounds the peers with such addresses. When there are more, all are dropped, and dialled once more.
-	maxTaken = 1024
+	minStaleAddrBackoff = 10 * time.Second
+	maxStaleAddrBackoff = 10 * time.Minute
+	// maxStaleAddrPeers bounds the peers with such addresses. When there are more, all are dropped, and dialled once more.
+	maxStaleAddrPeers = 1024
 )
 
-var errTaken = errors.New("a different node now answers at the peer's old address; filch will retry later, or when the peer announces a new address")
+var errStaleAddr = errors.New("a different node now answers at the peer's old address; filch will retry later, or when the peer announces a new address")
 
-// taken stores these addresses. It is libp2p's gater, which libp2p calls before it dials an address. Safe for concurrent use.
-type taken struct {
+// staleAddrs stores these addresses. It is libp2p's gater, which libp2p calls before it dials an address. Safe for concurrent use.
+type staleAddrs struct {
 	mu    sync.Mutex
-	peers map[peer.ID]map[string]hold // by address, as bytes
+	peers map[peer.ID]map[string]addrBackoff // by address, as bytes
 }
 
 // A hold is the time during which an address is not dialled.
-type hold struct {
+type addrBackoff struct {
 	until time.Time
-	pause time.Duration // the last one
+	delay time.Duration // the last one
 }
 
-func newTaken() *taken { return &taken{peers: make(map[peer.ID]map[string]hold)} }
+func newStaleAddrs() *staleAddrs { return &staleAddrs{peers: make(map[peer.ID]map[string]addrBackoff)} }
 
-// found processes the error of a dial, and returns the addresses at which another node answered.
-func (t *taken) found(id peer.ID, err error, now time.Time) (others []ma.Multiaddr) {
+// recordMismatches processes the error of a dial, and returns the addresses at which another node answered.
+func (t *staleAddrs) recordMismatches(id peer.ID, err error, now time.Time) (others []ma.Multiaddr) {
 	var dial *swarm.DialError
 	if !errors.As(err, &dial) {
 		return nil
@@ -293,56 +293,56 @@ func (t *taken) found(id peer.ID, err error, now time.Time) (others []ma.Multiad
 		}
 		others = append(others, e.Address)
 		if t.peers[id] == nil {
-			if len(t.peers) >= maxTaken {
+			if len(t.peers) >= maxStaleAddrPeers {
 				clear(t.peers)
 			}
-			t.peers[id] = make(map[string]hold)
+			t.peers[id] = make(map[string]addrBackoff)
 		}
 		key := string(e.Address.Bytes())
 		if now.Before(t.peers[id][key].until) {
 			continue // the same dial: libp2p returns its error to every waiting caller
 		}
-		pause := min(max(2*t.peers[id][key].pause, takenFirst), takenMost)
-		t.peers[id][key] = hold{now.Add(pause), pause}
+		pause := min(max(2*t.peers[id][key].delay, minStaleAddrBackoff), maxStaleAddrBackoff)
+		t.peers[id][key] = addrBackoff{now.Add(pause), pause}
 	}
 	return others
 }
 
-// named records that the peer is said to be at these addresses. If it is not, the next pause is longer than the last one.
-func (t *taken) named(id peer.ID, addrs []ma.Multiaddr) {
+// allowRedial records that the peer is said to be at these addresses. If it is not, the next pause is longer than the last one.
+func (t *staleAddrs) allowRedial(id peer.ID, addrs []ma.Multiaddr) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, a := range addrs {
 		if h, held := t.peers[id][string(a.Bytes())]; held {
-			t.peers[id][string(a.Bytes())] = hold{pause: h.pause}
+			t.peers[id][string(a.Bytes())] = addrBackoff{delay: h.delay}
 		}
 	}
 }
 
 // forget drops a peer's addresses.
-func (t *taken) forget(id peer.ID) {
+func (t *staleAddrs) forget(id peer.ID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.peers, id)
 }
 
 // InterceptAddrDial reports whether an address may be dialled.
-func (t *taken) InterceptAddrDial(id peer.ID, a ma.Multiaddr) bool {
+func (t *staleAddrs) InterceptAddrDial(id peer.ID, a ma.Multiaddr) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return !time.Now().Before(t.peers[id][string(a.Bytes())].until)
 }
 
 // InterceptPeerDial allows every peer.
-func (t *taken) InterceptPeerDial(peer.ID) bool { return true }
+func (t *staleAddrs) InterceptPeerDial(peer.ID) bool { return true }
 
 // InterceptAccept allows every connection: admission checks it.
-func (t *taken) InterceptAccept(network.ConnMultiaddrs) bool { return true }
+func (t *staleAddrs) InterceptAccept(network.ConnMultiaddrs) bool { return true }
 
 // InterceptSecured allows every connection.
-func (t *taken) InterceptSecured(network.Direction, peer.ID, network.ConnMultiaddrs) bool {
+func (t *staleAddrs) InterceptSecured(network.Direction, peer.ID, network.ConnMultiaddrs) bool {
 	return true
 }
 
 // InterceptUpgraded allows every connection.
-func (t *taken) InterceptUpgraded(network.Conn) (bool, control.DisconnectReason) { return true, 0 }
+func (t *staleAddrs) InterceptUpgraded(network.Conn) (bool, control.DisconnectReason) { return true, 0 }

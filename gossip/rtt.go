@@ -19,53 +19,53 @@ import (
 const (
 	// measureInterval is how often the network coordinates are read.
 	measureInterval = 10 * time.Second
-	// settled is the error (relative, 1 at first) below which a coordinate counts.
-	settled = 0.5
-	// tripsKept is how many of the last round trips to a member count. The shortest of
+	// maxCoordinateError is the error (relative, 1 at first) below which a coordinate counts.
+	maxCoordinateError = 0.5
+	// rttWindow is how many of the last round trips to a member count. The shortest of
 	// them is the result: longer ones are mostly due to a busy machine.
-	tripsKept = 4
+	rttWindow = 4
 )
 
-// trips are the last round trips to one member. They are under Cluster.mu.
-type trips struct {
-	last [tripsKept]time.Duration
-	next int
-	told time.Duration // the last value given to the machine
+// rttSamples are the last round trips to one member. They are under Cluster.mu.
+type rttSamples struct {
+	samples      [rttWindow]time.Duration
+	next         int
+	lastReported time.Duration // the last value given to the machine
 }
 
 // add stores a measured round trip, and returns the new result, if it differs from the last one by
 // more than an eighth.
-func (t *trips) add(rtt time.Duration) (time.Duration, bool) {
-	t.last[t.next] = rtt
-	t.next = (t.next + 1) % tripsKept
+func (t *rttSamples) add(rtt time.Duration) (time.Duration, bool) {
+	t.samples[t.next] = rtt
+	t.next = (t.next + 1) % rttWindow
 	shortest := rtt
-	for _, x := range t.last {
+	for _, x := range t.samples {
 		if x > 0 {
 			shortest = min(shortest, x)
 		}
 	}
-	return t.tell(shortest)
+	return t.reportIfChanged(shortest)
 }
 
-func (t *trips) tell(rtt time.Duration) (time.Duration, bool) {
-	if rtt <= 0 || (rtt-t.told).Abs() <= t.told/8 {
+func (t *rttSamples) reportIfChanged(rtt time.Duration) (time.Duration, bool) {
+	if rtt <= 0 || (rtt-t.lastReported).Abs() <= t.lastReported/8 {
 		return 0, false
 	}
-	t.told = rtt
+	t.lastReported = rtt
 	return rtt, true
 }
 
-// measured is called by the transport for each answered probe.
-func (c *Cluster) measured(id peer.ID, rtt time.Duration) {
+// recordProbeRTT is called by the transport for each answered probe.
+func (c *Cluster) recordProbeRTT(id peer.ID, rtt time.Duration) {
 	c.mu.Lock()
-	if c.vitals[id.String()] == nil {
+	if c.liveness[id.String()] == nil {
 		c.mu.Unlock()
 		return // no longer a member
 	}
-	t := c.trips[id]
+	t := c.rttByPeer[id]
 	if t == nil {
-		t = &trips{}
-		c.trips[id] = t
+		t = &rttSamples{}
+		c.rttByPeer[id] = t
 	}
 	// A clock that stands still, as in a simulation, measures zero.
 	told, news := t.add(max(rtt, time.Nanosecond))
@@ -75,35 +75,35 @@ func (c *Cluster) measured(id peer.ID, rtt time.Duration) {
 	}
 }
 
-// guess gives the machine the round trip of the connection with a newcomer.
-func (c *Cluster) guess(id peer.ID) {
+// reportConnectionRTT gives the machine the round trip of the connection with a newcomer.
+func (c *Cluster) reportConnectionRTT(id peer.ID) {
 	n, ok := c.cfg.Network.(transport.RoundTrips)
 	if !ok || id == c.id {
 		return
 	}
 	c.mu.Lock()
-	_, known := c.trips[id]
+	_, known := c.rttByPeer[id]
 	c.mu.Unlock()
 	if rtt := n.RTT(id); rtt > 0 && !known {
 		c.step(core.Measured{ID: core.ID(id), RTT: rtt})
 	}
 }
 
-// measureLoop gives the machine the network coordinates' distances of members that were
+// coordinateLoop gives the machine the network coordinates' distances of members that were
 // not measured.
-func (c *Cluster) measureLoop(ctx context.Context) {
-	concluded := make(map[peer.ID]*trips)
+func (c *Cluster) coordinateLoop(ctx context.Context) {
+	concluded := make(map[peer.ID]*rttSamples)
 	for range again.Every(ctx, measureInterval) {
-		c.conclude(concluded)
+		c.reportCoordinateRTTs(concluded)
 	}
 }
 
-// conclude reports the distances of coordinates that have changed by more than an eighth.
-func (c *Cluster) conclude(concluded map[peer.ID]*trips) {
+// reportCoordinateRTTs reports the distances of coordinates that have changed by more than an eighth.
+func (c *Cluster) reportCoordinateRTTs(concluded map[peer.ID]*rttSamples) {
 	c.mu.Lock()
 	unmeasured := make(map[peer.ID]string)
-	for name, v := range c.vitals {
-		if c.trips[v.id] == nil && v.id != c.id {
+	for name, v := range c.liveness {
+		if c.rttByPeer[v.id] == nil && v.id != c.id {
 			unmeasured[v.id] = name
 		}
 	}
@@ -117,18 +117,18 @@ func (c *Cluster) conclude(concluded map[peer.ID]*trips) {
 		return
 	}
 	own, err := c.serf.GetCoordinate()
-	if err != nil || own.Error > settled {
+	if err != nil || own.Error > maxCoordinateError {
 		return
 	}
 	for id, name := range unmeasured {
 		theirs, ok := c.serf.GetCachedCoordinate(name)
-		if !ok || theirs.Error > settled {
+		if !ok || theirs.Error > maxCoordinateError {
 			continue
 		}
 		if concluded[id] == nil {
-			concluded[id] = &trips{}
+			concluded[id] = &rttSamples{}
 		}
-		if rtt, news := concluded[id].tell(own.DistanceTo(theirs)); news {
+		if rtt, news := concluded[id].reportIfChanged(own.DistanceTo(theirs)); news {
 			c.step(core.Measured{ID: core.ID(id), RTT: rtt})
 		}
 	}

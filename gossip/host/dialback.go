@@ -1,0 +1,375 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+)
+
+// Summons. A peer behind address translation or a firewall cannot be dialled, but can dial.
+// So a node that cannot reach a peer summons it: it asks the peer to dial. A summons is a sealed packet in the form of a probe. It goes as a datagram
+// to the address of the peer's last datagrams, and to a few members, which forward it, because one of them may have a
+// connection that the peer has made. The new connection then serves both sides.
+//
+//	a ──dial──✗ b        a ──summons──▶ b, or a ──pass──▶ m ──summons──▶ b        b ──dial──▶ a
+//
+// A summons proves only that some member made it at some time. Its only effect is that its receiver checks whether
+// it has a connection with the named peer, and dials it if not, at most every minDialBackInterval.
+const (
+	// dialBackDelay is how long a dial may take before the peer is summoned: longer than one
+	// over most lines takes.
+	dialBackDelay = 250 * time.Millisecond
+	// dialBackTimeout is how long the summoner waits for the connection: four round trips of half a second.
+	dialBackTimeout = 2 * time.Second
+	// minDialBackInterval is the least time between two answers to summonses of one peer.
+	minDialBackInterval = time.Second
+	// maxDialBackRelays is how many members get a summons to forward. How probably each has a connection with a peer
+	// that cannot be dialled depends on the cluster; a caller that still needs the peer retries.
+	maxDialBackRelays = 4
+	// maxConcurrentDialBacks bounds the peers that are dialled at one time because of a summons.
+	maxConcurrentDialBacks = 32
+)
+
+// connWaiters wakes callers that wait for a connection from a peer. Safe for concurrent use.
+type connWaiters struct {
+	mu     sync.Mutex
+	byPeer map[peer.ID]map[chan struct{}]struct{}
+}
+
+// subscribe returns a channel that is closed when the peer has connected; done ends the waiting.
+func (a *connWaiters) subscribe(id peer.ID) (came chan struct{}, done func()) {
+	came = make(chan struct{})
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.byPeer == nil {
+		a.byPeer = make(map[peer.ID]map[chan struct{}]struct{})
+	}
+	if a.byPeer[id] == nil {
+		a.byPeer[id] = make(map[chan struct{}]struct{})
+	}
+	a.byPeer[id][came] = struct{}{}
+	return came, func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		if delete(a.byPeer[id], came); len(a.byPeer[id]) == 0 {
+			delete(a.byPeer, id)
+		}
+	}
+}
+
+func (a *connWaiters) notify(id peer.ID) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for came := range a.byPeer[id] {
+		close(came)
+	}
+	delete(a.byPeer, id)
+}
+
+// dialOrRequestDialBack dials a peer, and summons it if that takes long or fails.
+func (h *Host) dialOrRequestDialBack(ctx context.Context, id peer.ID) error {
+	came, forget := h.connWaiters.subscribe(id)
+	defer forget()
+	release, err := h.dialLimiter.acquire(ctx)
+	if err != nil {
+		return fmt.Errorf("connecting to %s: %w", id, err)
+	}
+	defer release()
+	if len(h.usableConns(id)) > 0 { // it has connected during the wait
+		return nil
+	}
+	timer := time.NewTimer(h.extendForLag(h.packets.dialBackDelayFor(id)))
+	defer timer.Stop()
+	ctx, cancel := context.WithCancel(ctx)
+	dialled := make(chan error, 1)
+	go func() { dialled <- h.dial(ctx, id) }()
+	over := false // of the dial
+	defer func() {
+		cancel()
+		if !over {
+			<-dialled
+		}
+	}()
+	var failed error
+	var summoned time.Time
+	for {
+		select {
+		case failed = <-dialled:
+			over = true
+			var refused *RefusedError
+			if failed == nil || ctx.Err() != nil || errors.As(failed, &refused) {
+				return failed
+			}
+		case <-came:
+			return nil
+		case <-timer.C:
+		case <-ctx.Done():
+			if !over {
+				over, failed = true, <-dialled
+			}
+			return failed
+		}
+		if summoned.IsZero() {
+			summoned = time.Now()
+			if !h.packets.requestDialBack(id, h.dialBackRelays(id)) {
+				summoned = summoned.Add(-dialBackTimeout) // no member can forward the summons
+			}
+		}
+		left := dialBackTimeout - time.Since(summoned)
+		if over && left <= 0 {
+			return failed
+		}
+		timer.Reset(max(left, dialBackDelay))
+	}
+}
+
+// errPeerAbandonedDial is returned when the peer closed a connection that it had made, without a hello.
+var errPeerAbandonedDial = errors.New("the peer connected to this node, but disconnected before the handshake was complete")
+
+// dial dials a peer and returns when both sides have admitted each other. It retries where the peer
+// is only crowded, or dialled this node at the same time and has given that up.
+func (h *Host) dial(ctx context.Context, id peer.ID) error {
+	if err := h.dialLimiter.waitForBackoff(ctx, id); err != nil {
+		return fmt.Errorf("connecting to %s, which did not answer the last dial: %w", id, err)
+	}
+	for wait := minBusyRedialDelay; ; wait *= 2 {
+		begun := time.Now()
+		err := h.dialOnce(ctx, id)
+		if err != nil && len(h.usableConns(id)) == 0 {
+			h.dialLimiter.recordFailure(id, begun)
+		}
+		if !isAcceptQueueFull(err) && !errors.Is(err, errPeerAbandonedDial) || wait > maxBusyRedialDelay {
+			return h.admission.explainRefusal(id, err)
+		}
+		select {
+		case <-time.After(wait/2 + rand.N(wait)): // nodes that were refused together do not return together
+		case <-ctx.Done():
+			return err
+		}
+	}
+}
+
+func (h *Host) dialOnce(ctx context.Context, id peer.ID) error {
+	h.swarm.Backoff().Clear(id) // the caller has a reason to try now
+	c, err := h.swarm.DialPeer(ctx, id)
+	if err != nil {
+		for _, a := range h.staleAddrs.recordMismatches(id, err, time.Now()) {
+			h.book.removeAddr(id, a)
+		}
+		return dialError(id, shortenDialError(err))
+	}
+	err = h.sendHello(ctx, c)
+	switch {
+	case err == nil:
+		return nil
+	case h.conns.hasHello(c) || ctx.Err() != nil && time.Since(c.Stat().Opened) < helloTimeout:
+		// The peer may use it: see helloProtocol. So may other callers here, which dialled at the same time and wait
+		// longer. A caller that finds it silent later closes it.
+	case c.Stat().Direction == network.DirInbound:
+		c.Close()
+		err = fmt.Errorf("%w: %w", errPeerAbandonedDial, err)
+	default:
+		c.Close()
+	}
+	return fmt.Errorf("cannot connect to %s: %w", id, err)
+}
+
+// dialBackRelays returns members that may have a connection with a peer: some that this node has one
+// with, then some that send datagrams.
+func (h *Host) dialBackRelays(id peer.ID) (some []peer.ID) {
+	some = slices.DeleteFunc(h.swarm.Peers(), func(p peer.ID) bool { return p == id })
+	rand.Shuffle(len(some), func(i, k int) { some[i], some[k] = some[k], some[i] })
+	if len(some) < maxDialBackRelays {
+		some = append(some, h.packets.directPeers(maxDialBackRelays-len(some), append(some, id))...)
+	}
+	return some[:min(len(some), maxDialBackRelays)]
+}
+
+// queueDialBack queues a peer that asks this node to dial it. It does not block.
+func (h *Host) queueDialBack(by peer.ID) {
+	select {
+	case h.dialBackRequests <- by:
+	default: // the peer will repeat the summons
+	}
+}
+
+// dialBackLoop dials the peers that summon this node, until the host is closed.
+func (h *Host) dialBackLoop() {
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	free := make(chan struct{}, maxConcurrentDialBacks)
+	last := make(map[peer.ID]time.Time)
+	for {
+		var by peer.ID
+		select {
+		case by = <-h.dialBackRequests:
+		case <-h.ctx.Done():
+			return
+		}
+		now := time.Now()
+		maps.DeleteFunc(last, func(_ peer.ID, at time.Time) bool { return now.Sub(at) >= minDialBackInterval })
+		if _, again := last[by]; again || len(last) >= maxConcurrentDialBacks {
+			continue
+		}
+		select {
+		case free <- struct{}{}:
+		default:
+			continue
+		}
+		last[by] = now
+		calls.Go(func() {
+			defer func() { <-free }()
+			ctx, cancel := context.WithTimeout(h.ctx, h.extendForLag(helloTimeout))
+			defer cancel()
+			if err := h.dialBack(ctx, by); err != nil {
+				h.log.Debug("cannot reach a peer that asked for a reverse connection", "peer", by, "error", err)
+			}
+		})
+	}
+}
+
+// dialBack makes sure that there is a connection with a peer. The peer has none, so one that this node still has may be
+// dead, and is tested.
+func (h *Host) dialBack(ctx context.Context, id peer.ID) error {
+	for _, c := range h.swarm.ConnsToPeer(id) {
+		short, cancel := context.WithTimeout(ctx, h.extendForLag(dialBackTimeout/2))
+		err := h.sendHello(short, c)
+		cancel()
+		if err == nil {
+			return nil
+		}
+		c.Close()
+	}
+	release, err := h.dialLimiter.acquire(ctx)
+	if err != nil {
+		return err
+	}
+	defer release()
+	h.dialLimiter.resetBackoff(id) // the peer runs
+	h.packets.counts.dialBacksMade.Add(1)
+	return h.dial(ctx, id)
+}
+
+// dialBackDelayFor returns how long a dial may take before the peer is summoned. In a large cluster, a peer that datagrams
+// reach is more likely busy than behind a firewall, and a summons would make it do a second handshake.
+func (p *packetMux) dialBackDelayFor(id peer.ID) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if entry := p.peers[id]; entry != nil && len(p.peers) > maxPeersProbeAll {
+		if p.assumeDirectLocked(entry, time.Now()); entry.path.state == pathDirect {
+			return quicHeadStartIfUDP
+		}
+	}
+	return dialBackDelay
+}
+
+// requestDialBack sends a summons to the address of a peer's datagrams and to some members. It reports whether
+// any could be sent.
+func (p *packetMux) requestDialBack(id peer.ID, over []peer.ID) (asked bool) {
+	q := probe{kind: dialBackType, nonce: newNonce(), from: p.selfShortID, to: shortID(id)}
+	asked = p.sendDialBackDatagram(id, q.marshal(p.currentProbeKey()))
+	q.kind = relayDialBackType
+	b := q.marshal(p.currentProbeKey())
+	for _, m := range over {
+		asked = p.sendControlPacket(m, b) == nil || asked
+	}
+	if asked {
+		p.counts.dialBacksRequested.Add(1)
+	}
+	return asked
+}
+
+// sendDialBackDatagram sends a summons as a datagram to the address of the peer's own ones.
+func (p *packetMux) sendDialBackDatagram(id peer.ID, b []byte) (sent bool) {
+	p.mu.Lock()
+	var at []netip.AddrPort
+	if entry := p.peers[id]; entry != nil && !p.noUDP && entry.path.everReceived {
+		at = slices.Clone(entry.path.addrs[:min(len(entry.path.addrs), maxDialBackAddrs)])
+	}
+	p.mu.Unlock()
+	for _, a := range at {
+		if p.sockets.write(b, a) == nil {
+			sent = true
+			p.counts.sentBytes.Add(uint64(len(b)))
+		}
+	}
+	return sent
+}
+
+// maxDialBackAddrs is how many addresses of a peer get a summons: that of its last
+// datagram, and the one before.
+const maxDialBackAddrs = 2
+
+// sendControlPacket sends a sealed probe the way that packets to the peer take.
+func (p *packetMux) sendControlPacket(to peer.ID, b []byte) error {
+	p.mu.Lock()
+	var r route
+	if entry := p.peers[to]; entry != nil && !p.noUDP && p.sockets.hasAny() {
+		r = entry.path.nextRoute(time.Now())
+		if r.sendProbe {
+			p.probeLocked(to, entry)
+		}
+	}
+	p.mu.Unlock()
+	if r.to.IsValid() && p.sockets.write(b, r.to) == nil {
+		p.counts.sentBytes.Add(uint64(len(b)))
+		return nil
+	}
+	return p.streams.send(to, b)
+}
+
+// handleDialBack processes a summons for this node, or one to forward.
+func (p *packetMux) handleDialBack(q probe) {
+	p.mu.Lock()
+	from, known := p.byShortID[q.from]
+	to := p.byShortID[q.to]
+	p.mu.Unlock()
+	switch {
+	case !known:
+		p.counts.badProbe.Add(1)
+	case q.kind == dialBackType && q.to == p.selfShortID:
+		p.onDialBackRequest(from)
+	case q.kind == relayDialBackType && to != "":
+		b := probe{kind: dialBackType, nonce: q.nonce, from: q.from, to: q.to}.marshal(p.currentProbeKey())
+		if p.isConnected(to) {
+			p.streams.send(to, b)
+		} else {
+			p.sendDialBackDatagram(to, b)
+		}
+	}
+}
+
+// handleDialBackFrame processes a summons from a stream; probes are not allowed there.
+func (p *packetMux) handleDialBackFrame(b []byte) {
+	q, err := p.parseProbe(b)
+	if err != nil || q.kind < dialBackType {
+		p.counts.badProbe.Add(1)
+		return
+	}
+	p.counts.gotBytes.Add(uint64(len(b)))
+	p.handleDialBack(q)
+}
+
+// directPeers returns some random peers that send datagrams, without those named.
+func (p *packetMux) directPeers(n int, without []peer.ID) (some []peer.ID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for id, entry := range p.peers {
+		if len(some) == n {
+			break
+		}
+		if entry.path.state == pathDirect && !slices.Contains(without, id) {
+			some = append(some, id)
+		}
+	}
+	return some
+}
