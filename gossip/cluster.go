@@ -20,103 +20,108 @@ import (
 	"github.com/filchsched/filch/gossip/transport"
 )
 
-// Config is the configuration of a Cluster. Network, Identity and Secret are required, and
-// Incarnation where a node may start twice with one identity.
+// Config is the configuration of a Cluster. Network, Identity and Secret are required. Incarnation is required if the
+// node may start more than once with the same identity.
 type Config struct {
-	// Network connects the node to its peers. Its ID is Identity's.
+	// Network connects the node to its peers. Its ID must be that of Identity.
 	Network  Network
 	Identity identity.Identity
 	Secret   identity.Secret
-	// Keyring has the Secret as its present one. nil: the cluster has no other. Rekey replaces it.
+	// Keyring holds the cluster's secrets, with Secret as the current one. If it is nil, Secret is the only one. Rekey
+	// replaces it.
 	Keyring *identity.Keyring
-	// Meet, unless nil, is called with each member that this node joins through, after the connection and before any gossip.
+	// Meet, if not nil, is called for each member through which this node joins, after connecting and before any
+	// gossip.
 	Meet func(context.Context, peer.ID)
-	// Strange, unless nil, is called for each message that does not open, with its sender; "" for a datagram, which any host
-	// can send. It must not block, and may be called concurrently.
+	// Strange, if not nil, is called with the sender of each message that cannot be decrypted. The sender is "" for a
+	// datagram, which any machine can send. Strange must not block, and may be called concurrently.
 	Strange func(peer.ID)
-	// Record is this node's announcement. ID, incarnation and sequence are filled in, and
-	// a certificate if there is none.
+	// Record describes this node to the other members. The ID, incarnation and sequence are filled in, and so is a
+	// certificate if there is none.
 	Record core.Record
-	// Incarnation is higher than that of any start before, and on disk.
+	// Incarnation numbers this start of the node. It must be higher than at any earlier start, and already saved to
+	// disk.
 	Incarnation uint64
-	// RaiseIncarnation is called when members have a higher incarnation of this node,
-	// which must have lost its disk. It stores one above the given durably and returns it.
-	// Without it the next number is used and not stored.
+	// RaiseIncarnation is called when other members know a higher incarnation of this node, which means that the node
+	// has lost its saved state. It must durably store an incarnation higher than above, and return it. If it is nil,
+	// the node picks a higher incarnation without storing it.
 	RaiseIncarnation func(above uint64) (uint64, error)
 	// Seeds are peers to dial when no member is left. Learn adds more.
 	Seeds []peer.AddrInfo
-	// LeaveWithin bounds how long Leave takes; 0 is 5 s. A node that exists only briefly
-	// passes messages on more often.
+	// LeaveWithin limits how long Leave takes. The default is 5 s. A shorter limit, for a short-lived node, also makes
+	// the node gossip more often.
 	LeaveWithin time.Duration
-	// InMemory says that packets cost nothing: messages are passed on more often, and Leave is short.
+	// InMemory says that the network is in memory, where packets cost nothing. The node then gossips more often, and
+	// Leave is quick.
 	InMemory bool
-	// Logger gets the important events of the cluster, and at Debug the messages of Serf and
-	// memberlist. nil is slog.Default.
+	// Logger gets the important events of the cluster, and the messages of Serf and memberlist at level Debug. The
+	// default is slog.Default.
 	Logger *slog.Logger
-	// Names replace member IDs in Logger's lines. Set it where the caller's other logs use the same names. nil: Logger alone does.
+	// Names collects the members' names, for a caller that has wrapped Logger and its other logs with Names.Logger. If
+	// it is nil, New creates a Names and wraps Logger itself.
 	Names *Names
-	// Seed makes the random choices of this package repeatable; memberlist has its
-	// own generator. 0 is a random one.
+	// Seed makes the random choices of this package repeatable, but not those of memberlist. If it is 0, a random seed
+	// is used.
 	Seed uint64
 }
 
-// Cluster is a node's membership. Make one with New, and Run it; every other method may
-// be called concurrently, before, during and after.
+// A Cluster is a node's membership in a cluster. Create one with New, and then call Run. All other methods may be
+// called concurrently, before, during and after Run.
 type Cluster struct {
 	cfg         Config
 	id          peer.ID
 	log         *slog.Logger
-	startedAt   time.Time       // zero of the machine's times
-	newsSeal    *transport.Seal // of news
-	recordSeal  *transport.Seal // of records in datagrams
+	startedAt   time.Time       // the zero point of the state machine's times
+	newsSeal    *transport.Seal // encrypts news datagrams
+	recordSeal  *transport.Seal // encrypts records that are sent as datagrams
 	lag         *lag.Meter
 	keys        atomic.Pointer[identity.Keys]
 	tagVerifier *tagVerifier
-	serveSlots  chan struct{} // has an element for each fetch that is answered: at most maxServedFetches
+	serveSlots  chan struct{} // a semaphore that limits served fetches to maxServedFetches
 
-	serfReady chan struct{} // closed when serf is there, or stopped will be closed
+	serfReady chan struct{} // closed when Serf has started, or has failed to start
 	stopped   chan struct{} // closed when Run has returned
-	runOnce   sync.Once     // Run is called once
+	runOnce   sync.Once     // ensures that Run runs only once
 
-	// Written by Run before running is closed.
+	// Run sets these fields before it closes serfReady.
 	serf      *serf.Serf
 	transport *transport.Transport
 	startErr  error           // why Serf did not start
-	ctx       context.Context // of the goroutines of Run
-	// leaveDelay is how long Leave goes on answering probes.
+	ctx       context.Context // the context of the goroutines that Run starts
+	// leaveDelay is how long Leave waits after announcing the departure, so that the node still answers probes.
 	leaveDelay time.Duration
-	// See rounds.go.
+	// These fields drive the rounds of gossip; see rounds.go.
 	drawer        *transport.Drawer
 	roundInterval time.Duration
 
-	pendingTag       chan announcement // the newest tag that Serf does not have yet
-	resetTimer       chan struct{}     // NextWake is earlier than it was
-	wakeRounds       chan struct{}     // memberlist may have something to pass on
-	wakeSuspectCheck chan struct{}     // a member may become suspect, or leave
-	fatalErr         chan error        // why Run cannot go on
-	joinLock         chan struct{}     // has a value while Serf joins
-	shutdownLock     chan struct{}     // has a value while Serf leaves, or is shut down: it panics if both happen at once
-	goroutines       sync.WaitGroup    // goroutines that Run waits for
+	pendingTag       chan announcement // holds the newest tag that has not been passed to Serf
+	resetTimer       chan struct{}     // tells eventLoop that the next tick is earlier than before
+	wakeRounds       chan struct{}     // tells gossipLoop that memberlist may have messages queued
+	wakeSuspectCheck chan struct{}     // tells recheckLoop that a member may be suspect or leaving
+	fatalErr         chan error        // receives an error that ends Run
+	joinLock         chan struct{}     // a cancellable mutex, held while Serf joins
+	shutdownLock     chan struct{}     // held during Serf's Leave and Shutdown, which panic if they overlap
+	goroutines       sync.WaitGroup    // the goroutines that Run waits for
 
 	mu                sync.Mutex
 	machine           *core.Machine
 	watchers          map[*watcher]bool
 	liveness          livenessTable
-	rttByPeer         map[peer.ID]*rttSamples // of present members that were measured
-	hasJoined         bool                    // this start has joined through some peer
+	rttByPeer         map[peer.ID]*rttSamples // for the present members that have been measured
+	hasJoined         bool                    // the node has joined through some peer since it started
 	isStopping        bool                    // no more goroutines may be started
 	nextTick          time.Duration
 	counts            counts
 	incarnationRaises raiseHistory
-	awaitingName      map[peer.ID]bool // members that have joined, and are logged once their names are known
+	awaitingName      map[peer.ID]bool // new members, logged as joined once their names are known
 
-	lastSuspicion time.Time // when a suspicion of any member, this node included, passed last
+	lastSuspicion time.Time // when a suspicion of any member, even this node, was last seen
 }
 
-// ErrStopped is returned by a Cluster that does not run yet, or no longer.
+// ErrStopped is returned by a Cluster that is not running.
 var ErrStopped = errors.New("this node is not running its cluster membership service")
 
-// New checks cfg and makes a Cluster. It has no effect before Run.
+// New checks cfg and returns a Cluster, which does nothing until Run is called.
 func New(cfg Config) (*Cluster, error) {
 	if cfg.Network == nil {
 		return nil, errors.New("gossip: Config.Network is nil; set it to the network that connects this node to its peers")
@@ -197,19 +202,19 @@ func New(cfg Config) (*Cluster, error) {
 	return c, nil
 }
 
-// certificateLifetime is the validity of the certificate in a record. Only admission
-// checks that, with another certificate, which the host renews.
+// certificateLifetime is how long the certificate in a record is valid. Its expiry is never enforced: connections are
+// admitted with a different certificate, which the host renews.
 const certificateLifetime = 90 * 24 * time.Hour
 
-// now is the machine's time.
+// now returns the current time on the state machine's clock.
 func (c *Cluster) now() time.Duration { return time.Since(c.startedAt) }
 
 // ID returns this node's ID.
 func (c *Cluster) ID() peer.ID { return c.id }
 
-// Run takes part in the cluster until ctx is done, and then returns nil. It does not notify
-// the members of its end; Leave does. It may be called once. It returns ErrTwice if another, older
-// node runs with this one's identity.
+// Run takes part in the cluster until ctx is done, and then returns nil. It does not tell the other members that the
+// node is going away; call Leave for that. Run may be called only once. It returns ErrTwice if an older node is running
+// with the same identity.
 func (c *Cluster) Run(ctx context.Context) error {
 	err := ErrStopped
 	c.runOnce.Do(func() { err = c.run(ctx) })
@@ -238,7 +243,7 @@ func (c *Cluster) run(ctx context.Context) error {
 	c.cfg.Network.HandleStreams(recordProtocol, c.serveRecords)
 	defer c.cfg.Network.HandleStreams(recordProtocol, nil)
 	close(c.serfReady)
-	if err := c.applyKeys(); err != nil { // the keys may have changed meanwhile
+	if err := c.applyKeys(); err != nil { // the keys may have changed while Serf was starting
 		return fmt.Errorf("gossip: %w", err)
 	}
 
@@ -250,18 +255,19 @@ func (c *Cluster) run(ctx context.Context) error {
 	return c.eventLoop(ctx, events)
 }
 
-// Each start of a node that counts its starts has a range of incarnationsPerStart of memberlist's incarnations. It uses one for
-// each change of its record and each suspicion that it refutes. Beyond maxRangedStarts, which only a conflict with a copy of the node
-// reaches, each start has one. A node without a disk numbers its starts by the seconds of the clock, from minClockBasedStart on,
-// and uses less than one a second.
+// These constants map the number of a node's start to a range of memberlist's incarnations. A node uses one memberlist
+// incarnation for each change of its record and for each suspicion that it refutes. Each start below maxRangedStarts
+// gets incarnationsPerStart of them. Above that, which only a conflict with a duplicate of the node reaches, each start
+// gets one. A node without a disk numbers its starts by the clock's seconds, from minClockBasedStart on, and uses less
+// than one incarnation a second.
 const (
 	incarnationsPerStart = 1 << 12
 	maxRangedStarts      = 1 << 18
 	minClockBasedStart   = 1 << 30
-	maxIncarnation       = math.MaxUint32 - 1<<20 // far below the incarnations at which members refuse suspicions
+	maxIncarnation       = math.MaxUint32 - 1<<20 // well below the level at which members refuse suspicions
 )
 
-// firstIncarnation returns the memberlist incarnation above which a start counts.
+// firstIncarnation returns the memberlist incarnation above which the given start of the node begins to count.
 func firstIncarnation(start uint64) uint32 {
 	switch {
 	case start < maxRangedStarts:
@@ -272,8 +278,8 @@ func firstIncarnation(start uint64) uint32 {
 	return uint32(min(start, maxIncarnation))
 }
 
-// eventLoop gives the machine Serf's events, and the ticks that it asks for. It returns an error if
-// the node cannot go on.
+// eventLoop feeds Serf's events and timer ticks to the state machine until ctx is done. It returns an error if the node
+// cannot continue.
 func (c *Cluster) eventLoop(ctx context.Context, events <-chan serf.Event) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -284,8 +290,8 @@ func (c *Cluster) eventLoop(ctx context.Context, events <-chan serf.Event) error
 		case err := <-c.fatalErr:
 			return fmt.Errorf("gossip: %w", err)
 		case e := <-events:
-			if e.EventType() != serf.EventMemberJoin { // observe has decided whether a join is passed on
-				c.wakeGossip() // the end of a suspicion is passed on as well
+			if e.EventType() != serf.EventMemberJoin { // for a join, observeMessage has decided whether to gossip
+				c.wakeGossip() // the outcome of a suspicion must be gossiped too
 			}
 			c.handleSerfEvent(e)
 		case tag := <-c.tagVerifier.own.conflicts:
@@ -295,26 +301,26 @@ func (c *Cluster) eventLoop(ctx context.Context, events <-chan serf.Event) error
 		case due := <-timer.C:
 			now := time.Now()
 			c.lag.TimerFired(now, due)
-			c.step(core.Lagging{Patience: c.lag.Patience(now)}) // like any event, it does what is due
+			c.step(core.Lagging{Patience: c.lag.Patience(now)}) // any event also serves as a Tick
 			timer.Reset(c.timeToNextTick())
 		}
 	}
 }
 
-// timeToNextTick returns the time until the machine's next tick.
+// timeToNextTick returns the time until the state machine's next tick, and records that tick in c.nextTick.
 func (c *Cluster) timeToNextTick() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.nextTick = c.machine.NextWake()
 	if c.nextTick == core.Never {
-		return time.Hour // any event sets it anew
+		return time.Hour // an event that needs an earlier tick resets the timer
 	}
 	return max(0, c.nextTick-c.now())
 }
 
-// step gives the machine an event and starts its effects.
+// step feeds an event to the state machine and starts the resulting effects.
 func (c *Cluster) step(e core.Event) {
-	var owner peer.ID // of the record that the machine has taken; an event brings one at most
+	var owner peer.ID // the subject of a new record; an event delivers at most one
 	var name string
 	c.mu.Lock()
 	if _, leaves := e.(core.Leaving); leaves {
@@ -338,7 +344,7 @@ func (c *Cluster) step(e core.Event) {
 	}
 }
 
-// resetTimerIfEarlier makes the loop reset its timer if the machine's next tick is earlier than before. c.mu is
+// resetTimerIfEarlier makes eventLoop reset its timer if the state machine's next tick has moved earlier. c.mu must be
 // held.
 func (c *Cluster) resetTimerIfEarlier() {
 	if c.machine.NextWake() < c.nextTick {
@@ -349,28 +355,29 @@ func (c *Cluster) resetTimerIfEarlier() {
 	}
 }
 
-// spawn runs f on a goroutine that Run waits for, unless Run is about to return.
+// spawn runs f on a goroutine that Run waits for. It does nothing if Run is about to return.
 func (c *Cluster) spawn(f func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.spawnLocked(f)
 }
 
-// spawnLocked is begin with c.mu held.
+// spawnLocked is like spawn, but c.mu must be held.
 func (c *Cluster) spawnLocked(f func()) {
 	if !c.isStopping {
 		c.goroutines.Go(f)
 	}
 }
 
-// stopSpawning makes begin refuse new goroutines.
+// stopSpawning makes all later calls of spawn do nothing.
 func (c *Cluster) stopSpawning() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.isStopping = true
 }
 
-// waitForSerf waits until Serf runs.
+// waitForSerf waits until Serf is running. It returns an error if Serf failed to start, Run has returned, or ctx is
+// done.
 func (c *Cluster) waitForSerf(ctx context.Context) error {
 	select {
 	case <-c.serfReady:
@@ -391,13 +398,12 @@ func (c *Cluster) waitForSerf(ctx context.Context) error {
 // SetLoad announces how busy this node is. It may be called at any rate.
 func (c *Cluster) SetLoad(l core.Load) { c.step(core.LoadChanged{Load: l}) }
 
-// SetGauge announces at most core.MaxGaugeLen bytes to every member, and keeps data. That costs each of them some hundred bytes, so the caller
-// limits how often it does. It may be called concurrently.
+// SetGauge publishes up to core.MaxGaugeLen bytes to every member, and takes ownership of data. Each call costs every
+// member several hundred bytes of traffic, so the caller must limit the rate. It may be called concurrently.
 func (c *Cluster) SetGauge(data []byte) { c.step(core.GaugeChanged{Data: data}) }
 
-// SetRecord changes this node's announcement; f gets a copy of the current
-// record. The change is announced to every member, so it should be rare; frequent changes are
-// announced together.
+// SetRecord changes this node's record by calling f on a copy of it. Every member is told of the change, so it should
+// be rare. Changes in quick succession are announced together.
 func (c *Cluster) SetRecord(f func(*core.Record)) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -415,7 +421,7 @@ func (c *Cluster) SetRecord(f func(*core.Record)) error {
 	return nil
 }
 
-// Learn adds a peer to the ones to dial when no member is left.
+// Learn adds a seed, which is a peer to dial when no member is left.
 func (c *Cluster) Learn(s peer.AddrInfo) {
 	seed := core.Seed{ID: core.ID(s.ID)}
 	for _, a := range s.Addrs {

@@ -14,9 +14,9 @@ import (
 	"github.com/filchsched/filch/gossip/transport"
 )
 
-// startEffect starts an effect of the machine and does not wait. c.mu is held. Effects
-// before Serf runs (from SetRecord, say) are part of Serf's configuration, or come
-// again later.
+// startEffect starts an effect of the state machine without waiting for it. c.mu must be held. Effects that need Serf
+// are dropped until it is running; their result is part of Serf's initial configuration, or the state machine repeats
+// them later.
 func (c *Cluster) startEffect(e core.Effect) {
 	switch e := e.(type) {
 	case core.Changed:
@@ -52,7 +52,7 @@ func (c *Cluster) isRunning() bool {
 	}
 }
 
-// sendNews seals a datagram for its receiver alone and sends it.
+// sendNews encrypts a news datagram for its receiver and sends it.
 func (c *Cluster) sendNews(e core.SendNews) {
 	to := peer.ID(e.To)
 	sealed := c.newsSeal.Seal(make([]byte, 0, len(e.Datagram)+transport.Overhead), to, e.Datagram)
@@ -61,7 +61,8 @@ func (c *Cluster) sendNews(e core.SendNews) {
 	}
 }
 
-// handleNewsPacket processes a datagram, on the goroutine that reads the socket.
+// handleNewsPacket decrypts a news datagram and feeds it to the state machine. It runs on the goroutine that reads the
+// socket.
 func (c *Cluster) handleNewsPacket(from Source, b []byte) {
 	plain, err := c.newsSeal.Open(c.id, b)
 	if err != nil {
@@ -74,11 +75,10 @@ func (c *Cluster) handleNewsPacket(from Source, b []byte) {
 	c.step(core.NewsArrived{From: core.ID(from.ID), Datagram: plain})
 }
 
-// An announcement is a tag that Serf shall broadcast.
+// An announcement is a tag that is waiting to be broadcast by Serf.
 type announcement struct{ tag core.Tag }
 
-// queueAnnouncement queues the tag for the announcer, and replaces one that is still
-// queued. c.mu is held.
+// queueAnnouncement queues a tag for announceLoop, replacing any tag that is still queued. c.mu must be held.
 func (c *Cluster) queueAnnouncement(t core.Tag) {
 	select {
 	case <-c.pendingTag:
@@ -87,9 +87,8 @@ func (c *Cluster) queueAnnouncement(t core.Tag) {
 	c.pendingTag <- announcement{t}
 }
 
-// announceLoop passes the newest tag to Serf, one at a time: SetTags must not be called concurrently,
-// and waits until the tag has been sent or broadcastTimeout is over, which does no
-// harm.
+// announceLoop passes queued tags to Serf, one at a time, because SetTags must not be called concurrently. SetTags
+// blocks until the tag has been sent or broadcastTimeout has passed, which does no harm on this goroutine.
 func (c *Cluster) announceLoop(ctx context.Context) {
 	for {
 		select {
@@ -101,16 +100,16 @@ func (c *Cluster) announceLoop(ctx context.Context) {
 	}
 }
 
-// announceTag makes Serf announce a tag, and repeats that until memberlist has it. memberlist numbers an update before it
-// locks its state. If it refutes a claim about this node at that moment, which is likely
-// just after a start, the update has the lower number, and memberlist drops it.
+// announceTag makes Serf announce a tag, and retries until memberlist has accepted it. memberlist numbers an update
+// before it locks its state. If it refutes a claim about this node at that moment, which is likely just after a start,
+// the update has the lower number and memberlist drops it.
 func (c *Cluster) announceTag(ctx context.Context, tag core.Tag) {
 	c.tagVerifier.setOwnTag(tag)
 	for ctx.Err() == nil {
 		if err := c.serf.SetTags(serfTags(tag)); err != nil {
 			c.log.Debug("cannot announce this node's record", "error", err)
 		}
-		// Only updates write this field, and they come from this goroutine.
+		// Reading Meta without a lock is safe, because only updates write it, and they come from this goroutine.
 		if has, err := tagOf(c.serf.Memberlist().LocalNode().Meta); err == nil && has == tag || len(c.pendingTag) > 0 {
 			return
 		}
@@ -121,37 +120,38 @@ func (c *Cluster) announceTag(ctx context.Context, tag core.Tag) {
 	}
 }
 
-// syncWith exchanges the whole state with a node that seems to have a different member list.
+// syncWith exchanges the whole state with a node that seems to have a different member list, and then reports
+// SyncEnded.
 func (c *Cluster) syncWith(with peer.ID) {
 	c.exchangeState(with)
 	c.step(core.SyncEnded{With: core.ID(with)})
 }
 
-// exchangeState exchanges the whole state with a peer. It uses memberlist's Join, because Serf's
-// would announce to every member that this node has joined.
+// exchangeState exchanges the whole membership state with a peer. It uses memberlist's Join, because Serf's Join would
+// announce to every member that this node has joined.
 func (c *Cluster) exchangeState(with peer.ID) {
 	if _, err := c.serf.Memberlist().Join([]string{transport.JoinAddress(with)}); err != nil {
 		c.log.Debug("cannot exchange state with a peer", "with", with.String(), "error", err)
 	}
 }
 
-// redialTimeout bounds one round of dialling seeds; the machine orders the next.
+// redialTimeout limits one round of dialling seeds. The state machine schedules the next round.
 const redialTimeout = 20 * time.Second
 
-// redial joins through all of the seeds, not just the first that answers: otherwise nodes that start
-// at the same time would form small groups, which take long to
-// merge. Without members it also tries the seeds' addresses after a renumbering of the whole network.
+// redial joins through all of the seeds, not just the first that answers. Otherwise nodes that start at the same time
+// would form small groups, which take long to merge. If this node is alone, it also tries the addresses that the seeds
+// would have if the whole network had been renumbered.
 func (c *Cluster) redial(seeds []core.Seed) {
 	ctx, cancel := context.WithTimeout(c.ctx, redialTimeout)
 	defer cancel()
 	c.mu.Lock()
-	alone := c.machine.Present() <= 1 // only this node
+	alone := c.machine.Present() <= 1 // the count includes this node
 	c.mu.Unlock()
 	var dials sync.WaitGroup
 	failed := make([]error, len(seeds))
 	for i, s := range seeds {
 		if s.ID == "" {
-			continue // any node may answer at these addresses
+			continue // without an ID, the node at these addresses cannot be authenticated
 		}
 		p := peer.AddrInfo{ID: peer.ID(s.ID), Addrs: parseMultiaddrs(s.Addrs)}
 		if n, ok := c.cfg.Network.(transport.Renumbering); ok && alone {
@@ -169,7 +169,7 @@ func (c *Cluster) redial(seeds []core.Seed) {
 	c.counts.redialErr = errors.Join(failed...)
 }
 
-// parseMultiaddrs parses addresses and leaves out invalid ones.
+// parseMultiaddrs parses addresses and skips invalid ones.
 func parseMultiaddrs(texts []string) []multiaddr.Multiaddr {
 	var addrs []multiaddr.Multiaddr
 	for _, s := range texts {

@@ -13,30 +13,30 @@ import (
 	"github.com/filchsched/filch/gossip/transport"
 )
 
-// memberlist does not report which members it suspects. But each suspicion goes
-// through the transport, in or out, and so does each refutation: an announcement with a
-// higher incarnation than the suspicion's.
+// memberlist does not report which members it suspects, so this file works that out from its messages. Every suspicion
+// passes through the transport, inbound or outbound. So does every refutation, which is an announcement with a higher
+// incarnation than the suspicion's.
 
-// A vital is the state of one present member, from the messages about it. Its fields are under
-// Cluster.mu.
+// A memberLiveness is the state of one present member, as inferred from memberlist's messages about it. Its fields are
+// guarded by Cluster.mu.
 type memberLiveness struct {
 	id                 peer.ID
 	tag                core.Tag
-	incarnation        uint32 // the highest of memberlist's incarnations in which it was alive
+	incarnation        uint32 // the highest memberlist incarnation in which the member was alive
 	isSuspect          bool
-	suspectIncarnation uint32    // the incarnation in which it was suspected
-	recheckAt          time.Time // when to ask the suspect itself
-	announcedLeave     bool      // it has announced its leave itself
-	expectsProbes      bool      // it has probed this node, and was not reported missing since
-	unsentProbes       int       // probes since then without a connection to it
+	suspectIncarnation uint32    // the incarnation in which the member was suspected
+	recheckAt          time.Time // when to exchange state with the suspect directly
+	announcedLeave     bool      // the member itself has announced that it is leaving
+	expectsProbes      bool      // it has probed this node, and has not been reported missing since
+	unsentProbes       int       // probes to it that could not be sent since its last probe
 }
 
-// livenessTable are the states of the present members, by name.
+// A livenessTable holds the state of each present member, keyed by its Serf name.
 type livenessTable map[string]*memberLiveness
 
 func newLivenessTable() livenessTable { return make(livenessTable) }
 
-// markPresent records that Serf has a member present.
+// markPresent records that Serf lists a member as present.
 func (v livenessTable) markPresent(name string, id peer.ID, tag core.Tag) {
 	x := v[name]
 	if x == nil {
@@ -46,9 +46,9 @@ func (v livenessTable) markPresent(name string, id peer.ID, tag core.Tag) {
 	x.tag, x.isSuspect, x.announcedLeave = tag, false, false
 }
 
-// remove drops a member that Serf has as gone, and returns its state. Serf takes a member that
-// is gone without an announcement for failed; but the announcement of a leave is another message than the
-// one that ends the membership, and may come later.
+// remove drops a member that Serf reports as departed, and returns whether it left or failed. Serf reports a member as
+// failed if it has not yet received the member's intent to leave. That intent is a separate message and may arrive
+// late, so remove corrects the state if the member itself announced its departure.
 func (v livenessTable) remove(name string, state core.State) core.State {
 	if x := v[name]; x != nil && x.announcedLeave {
 		state = core.Left
@@ -57,21 +57,22 @@ func (v livenessTable) remove(name string, state core.State) core.State {
 	return state
 }
 
-// suspicionTimeout is how long memberlist waits for a refutation of a suspicion that others
-// confirm; it waits six times as long if none does.
+// suspicionTimeout returns how long memberlist waits for the refutation of a suspicion that other members confirm. It
+// waits six times as long if none does.
 func suspicionTimeout(members int) time.Duration {
 	return time.Duration(suspicionMult * math.Max(1, math.Log10(math.Max(1, float64(members)))) * float64(probeInterval))
 }
 
-// suspectRecheckDelay returns when to ask a suspect itself. By then a member that is really gone has been
-// confirmed and declared failed. One that is still suspect has most likely refuted the suspicion, and
-// the refutation did not reach this node: memberlist sends it to some
-// random members, and does not answer the same suspicion twice.
+// suspectRecheckDelay returns how long to wait before exchanging state with a suspect directly. By then, a member that
+// is really gone has been declared failed. One that is still suspect has most likely refuted the suspicion without this
+// node hearing of it: memberlist sends a refutation to only a few random members, and does not answer the same
+// suspicion twice.
 func suspectRecheckDelay(members int) time.Duration {
 	return time.Duration((1.5 + rand.Float64()) * float64(suspicionTimeout(members)))
 }
 
-// applyMessage processes a message and returns the member's new state, if it has one.
+// applyMessage updates the table from one of memberlist's messages. If the member became suspect or alive again, it
+// returns the member and its new state. Otherwise it returns nil.
 func (v livenessTable) applyMessage(p transport.Passing) (*memberLiveness, core.State) {
 	x := v[p.Node]
 	if x == nil {
@@ -95,7 +96,7 @@ func (v livenessTable) applyMessage(p transport.Passing) (*memberLiveness, core.
 	return nil, 0
 }
 
-// observeMessage is called by the transport for each message about a member's state.
+// observeMessage is called by the transport for each sent or received message about a member's state.
 func (c *Cluster) observeMessage(p transport.Passing) {
 	if !p.Spread {
 		c.wakeGossip()
@@ -123,16 +124,16 @@ func (c *Cluster) observeMessage(p transport.Passing) {
 	c.step(core.MemberSeen{ID: core.ID(x.id), State: state, Tag: tag})
 }
 
-// recheckInterval is how often the loop searches for members to ask.
+// recheckInterval is how often recheckLoop looks for members with a state that needs confirming.
 const recheckInterval = time.Second
 
-// leavingCheckRounds is how often the loop checks members that are leaving, in rounds of
-// recheckInterval. A leave takes two or three seconds. A member that is still present after this has not
-// announced it, or has refuted it, and the refutation did not reach this node.
+// leavingCheckRounds is how often recheckLoop checks the members that are leaving, in rounds of recheckInterval. A
+// leave takes two or three seconds. A member that is still leaving after this time either never announced the leave, or
+// has refuted it without this node hearing of that.
 const leavingCheckRounds = 8
 
-// idleRoundsBeforePause is the number of rounds without a message about any member after which the rounds pause until the next
-// message. By then each member that was leaving has left, as leavingCheckRounds finds out.
+// idleRoundsBeforePause is the number of rounds without a message about any member after which recheckLoop sleeps until
+// the next message. It is long enough for two checks of the members that are leaving.
 const idleRoundsBeforePause = 2*leavingCheckRounds + 1
 
 // recheckLoop exchanges state with members that have been suspect, or leaving, for too long.
@@ -183,8 +184,8 @@ func (c *Cluster) anySuspect() bool {
 	return false
 }
 
-// recheckLeaving asks one of the members that Serf has as leaving now and had in the last check. It
-// returns those that are leaving now.
+// recheckLeaving exchanges state with one member that Serf lists as leaving both now and in before, the result of the
+// previous call. It returns the members that are leaving now.
 func (c *Cluster) recheckLeaving(before map[string]bool) (now map[string]bool) {
 	asked := false
 	for _, m := range c.serf.Members() {
@@ -203,7 +204,7 @@ func (c *Cluster) recheckLeaving(before map[string]bool) (now map[string]bool) {
 	return now
 }
 
-// nextSuspectToRecheck returns a suspect that is due to be asked, and sets its next time.
+// nextSuspectToRecheck returns a suspect whose recheck is due, and schedules its next recheck.
 func (c *Cluster) nextSuspectToRecheck() (peer.ID, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -217,16 +218,16 @@ func (c *Cluster) nextSuspectToRecheck() (peer.ID, bool) {
 	return "", false
 }
 
-// Only members that have a connection with it reach a member that cannot be dialled, and in a
-// large cluster these are few. So memberlist skips it when its turn to be probed comes. But the member
-// itself probes all others in turn. When its probes stop it is gone.
+// A member that cannot be dialled is reachable only from the nodes that have a connection with it, and in a large
+// cluster these are few. So memberlist skips such a member when it is due to be probed. But the member itself probes
+// all others in turn, so when its probes stop, it is gone.
 
-// maxUnsentProbes is after how many probes in a row without a connection to a member, and without a probe from it,
-// the member is missing. Each member probes every other once a round, in an order that is new each time: less
-// than two rounds pass between two probes of the member, more than eight between the first and the last of
-// these. So it may lose three in a row, or be a quarter as fast as this node. To declare a live member gone costs more
-// than to be late, as no task waits for this. The limit is in rounds, because they grow with the cluster and because none pass while this
-// node itself stands still.
+// maxUnsentProbes is how many probes in a row may fail to be sent to a member, without any probe arriving from it,
+// before the member counts as missing. Each member probes every other once per round, in a new random order each time.
+// So less than two rounds pass between two probes from the member, and more than eight between the first and the last
+// unsent probe. The member may therefore lose three probes in a row, or be a quarter as fast as this node. The limit is
+// generous because declaring a live member failed costs more than being late, as no task waits for this. It counts
+// rounds instead of time, because rounds grow with the cluster and do not pass while this node itself is stalled.
 const maxUnsentProbes = 10
 
 // noteProbeFrom records that a member has probed this node.
@@ -236,13 +237,13 @@ func (v livenessTable) noteProbeFrom(name string) {
 	}
 }
 
-// noteReturn records that a failed member is present again. Perhaps another member only missed its end, so it is
-// missing again unless it probes. If it lives it receives that claim, and refutes it.
+// noteReturn records that a failed member is present again. A peer may merely have missed the failure, so the member
+// counts as missing again unless it sends probes. If it is alive, it will receive that claim and refute it.
 func (v livenessTable) noteReturn(name string) { v[name].expectsProbes = true }
 
-// noteUnsentProbe records a probe without a connection to a member, and reports whether the member counts as
-// gone. A member that never probed may be unable to reach this node: of two that cannot be dialled, neither reaches the
-// other. For the same reason it is reported missing once, until it probes again.
+// noteUnsentProbe records that a probe could not be sent to a member, and reports whether the member now counts as
+// missing. A member that has never probed this node does not, because it may be unable to: two nodes that both cannot
+// be dialled never reach each other. For the same reason, a member is reported missing only once until it probes again.
 func (v livenessTable) noteUnsentProbe(name string) bool {
 	x := v[name]
 	if x == nil || !x.expectsProbes {
@@ -253,14 +254,15 @@ func (v livenessTable) noteUnsentProbe(name string) bool {
 	return !x.expectsProbes
 }
 
-// handleProbe is called by the transport for each probe that this node receives. The machine hears only of probes from nodes
-// that are not present members.
+// handleProbe is called by the transport for each probe that this node receives. It tells the state machine only of
+// probes from nodes that are not present members.
 func (c *Cluster) handleProbe(name string) {
 	c.mu.Lock()
 	c.liveness.noteProbeFrom(name)
 	present := c.liveness[name] != nil
 	c.mu.Unlock()
-	if present || !c.isRunning() { // A sync that is ordered before Serf runs would be dropped, and would delay the next one.
+	// A sync that is requested before Serf runs would be dropped, and would delay the next one.
+	if present || !c.isRunning() {
 		return
 	}
 	if id, err := transport.PeerOf(name); err == nil {
@@ -268,7 +270,8 @@ func (c *Cluster) handleProbe(name string) {
 	}
 }
 
-// handleUnsentProbe is called by the transport.
+// handleUnsentProbe is called by the transport when it cannot send a probe. It reports whether the probe counts as
+// failed.
 func (c *Cluster) handleUnsentProbe(name string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -14,12 +14,12 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// Serf and memberlist log lines like "[WARN] memberlist: …" for everyday
-// events: a lost packet, a refuted suspicion, a failed member. A Cluster logs the important ones
-// itself, once. So only unexpected lines keep their level, and each
-// kind of them appears once a minute.
+// Serf and memberlist log lines like "[WARN] memberlist: …" for everyday events, such as a lost packet, a refuted
+// suspicion or a failed member. A Cluster logs the important events itself, once. So routine lines are demoted to
+// Debug. Only unexpected lines keep their level, and each kind of them is logged once a minute at most.
 
-// routineLogPrefixes are beginnings of lines that a healthy cluster on a real network logs.
+// routineLogPrefixes lists the beginnings of the lines that Serf and memberlist log in a healthy cluster on a real
+// network.
 var routineLogPrefixes = []string{
 	"memberlist: Refuting",
 	"memberlist: Was able to connect to",
@@ -37,31 +37,31 @@ var routineLogPrefixes = []string{
 	"memberlist: Too many pending push/pull requests",
 	"serf: timeout while waiting for graceful leave",
 	"serf: timeout waiting for leave broadcast",
-	"serf: Intent queue depth", // a burst of joins; the queue is bounded
+	"serf: Intent queue depth", // caused by a burst of joins; the queue is bounded
 	"serf: Bad state when leave",
-	"serf: Shutdown without a Leave", // a crash, or an earlier call of Leave
+	"serf: Shutdown without a Leave", // the node stopped abruptly, or Leave had not finished
 	"serf: Rejected coordinate",
 }
 
-// libraryLogInterval is how often a line of one kind is logged.
+// libraryLogInterval is the minimum time between two warnings or errors of the same kind from Serf or memberlist.
 const libraryLogInterval = time.Minute
 
-// maxLibraryLogKinds bounds the remembered kinds.
+// maxLibraryLogKinds limits how many kinds of log lines a libraryLogWriter remembers.
 const maxLibraryLogKinds = 64
 
-// libraryLogWriter turns lines of the libraries' loggers into records of slog.
+// A libraryLogWriter turns the log lines of Serf and memberlist into slog records.
 type libraryLogWriter struct {
 	log *slog.Logger
 
 	mu         sync.Mutex
-	lastLogged map[string]time.Time // by kind: the beginning of the line
+	lastLogged map[string]time.Time // keyed by the first words of the line
 }
 
 func libraryLogger(l *slog.Logger) *log.Logger {
 	return log.New(&libraryLogWriter{log: l, lastLogged: make(map[string]time.Time)}, "", 0)
 }
 
-// Write takes one line.
+// Write logs one line from Serf or memberlist, unless it is rate-limited.
 func (w *libraryLogWriter) Write(line []byte) (int, error) {
 	level, text := parseLibraryLine(line)
 	ctx := context.Background()
@@ -71,7 +71,7 @@ func (w *libraryLogWriter) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// parseLibraryLine finds a line's level and text.
+// parseLibraryLine returns the slog level and the text of a log line from Serf or memberlist.
 func parseLibraryLine(line []byte) (slog.Level, string) {
 	mark, text, ok := bytes.Cut(bytes.TrimSpace(line), []byte("] "))
 	s := string(text)
@@ -88,13 +88,13 @@ func parseLibraryLine(line []byte) (slog.Level, string) {
 		return slog.LevelError, s
 	case "WARN":
 		return slog.LevelWarn, s
-	default: // TRACE, DEBUG, and INFO, which has a line for each join
+	default: // TRACE, DEBUG, and INFO, which Serf logs for every join
 		return slog.LevelDebug, s
 	}
 }
 
-// shouldLog reports whether a line of this kind may be logged again. Its kind is its first few
-// words: names and addresses come later.
+// shouldLog reports whether a line of this kind may be logged again. The kind is the line's first four words, because
+// names and addresses come later.
 func (w *libraryLogWriter) shouldLog(text string) bool {
 	words := strings.SplitN(text, " ", 5)
 	kind := strings.Join(words[:min(4, len(words))], " ")
@@ -111,9 +111,10 @@ func (w *libraryLogWriter) shouldLog(text string) bool {
 	return true
 }
 
-// Names replaces member IDs in the log by announced names. A member without a known name appears as the end of its ID.
-// All methods may be called concurrently, also with a Cluster's locks held. The zero value is ready.
-type Names struct{ byID sync.Map } // of string, by peer.ID as text
+// Names replaces member IDs in logs with the names that the members have announced. A member whose name is unknown
+// appears as the last characters of its ID. All methods may be called concurrently, even while a Cluster's locks are
+// held. The zero value is ready to use.
+type Names struct{ byID sync.Map } // maps the text form of a peer.ID to a name
 
 // Logger returns a logger that writes names in place of peer IDs, and shortens long texts.
 func (n *Names) Logger(l *slog.Logger) *slog.Logger {
@@ -133,13 +134,14 @@ func (n *Names) has(id peer.ID) bool {
 	return ok
 }
 
-// maxLogTextLen bounds a text in the log, in bytes. libp2p's errors list each address that was tried, with the reason.
+// maxLogTextLen limits the length of a logged string, in bytes. libp2p's errors can be very long, because they list
+// each address that was tried.
 const maxLogTextLen = 400
 
-// peerIDPattern is a peer ID that is not a part of an address.
+// peerIDPattern matches a peer ID that is not part of a multiaddr.
 var peerIDPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(^|[^/\w])(12D3KooW[1-9A-HJ-NP-Za-km-z]{44})\b`) })
 
-// formatForLog returns a text as it appears in the log: on one line, with names in place of IDs, and shortened.
+// formatForLog returns text as it should appear in the log: on one line, with names in place of IDs, and truncated.
 func (n *Names) formatForLog(text string) string {
 	text = peerIDPattern().ReplaceAllStringFunc(text, func(found string) string {
 		at := strings.Index(found, "12D3KooW")
@@ -154,7 +156,7 @@ func (n *Names) formatForLog(text string) string {
 	return text
 }
 
-// displayName returns a member's name, or the end of its ID.
+// displayName returns a member's name, or the last characters of its ID if the name is unknown.
 func (n *Names) displayName(id string) string {
 	if name, ok := n.byID.Load(id); ok {
 		return name.(string)
@@ -162,7 +164,7 @@ func (n *Names) displayName(id string) string {
 	return "…" + id[max(0, len(id)-8):]
 }
 
-// A namer is a slog.Handler that applies plain to each text.
+// A namingHandler is a slog.Handler that applies Names.formatForLog to the message and attributes of each record.
 type namingHandler struct {
 	slog.Handler
 	names *Names

@@ -15,27 +15,27 @@ import (
 // Member is a snapshot of a member as this node sees it.
 type Member struct {
 	ID     peer.ID
-	Name   string     // from its record; empty until that has been fetched
+	Name   string     // empty until the member's record has been fetched
 	State  core.State // alive, suspect, left, failed
-	Self   bool       // this node
-	Addrs  []string   // multiaddrs under which it can be dialled
+	Self   bool       // the member is this node
+	Addrs  []string   // multiaddrs at which the member can be dialled
 	Labels map[string]string
-	Level  core.Level       // how far away it is
-	Reason core.LevelReason // source of Level
-	RTT    time.Duration    // 0 for not measured
-	Since  time.Duration    // how long it has been in State
-	Record *core.Record     // nil until fetched; shared, not to be changed
-	News   core.News        // its load, if Heard
-	Heard  bool             // whether there is recent news of it
-	Marks  core.Standing    // whether it is cordoned, and has jobs
+	Level  core.Level       // how far away the member is
+	Reason core.LevelReason // the evidence for Level
+	RTT    time.Duration    // 0 if it has not been measured
+	Since  time.Duration    // how long the member has been in State
+	Record *core.Record     // nil until fetched; shared, so it must not be changed
+	News   core.News        // the member's load; valid only if Heard is set
+	Heard  bool             // there is recent load news of the member
+	Marks  core.Standing    // the Cordoned and Working bits
 
-	Gauge    []byte // what it passed to SetGauge last; nil: none has arrived. Shared, not to be changed
+	Gauge    []byte // the member's last SetGauge data, or nil; shared, so it must not be changed
 	GaugeAge time.Duration
 }
 
-// Members returns every member, this node included, nearest level first.
-// Failed members are in it for ReconnectTimeout, left ones for TombstoneTimeout, and expelled ones not at all. It may be
-// called concurrently.
+// Members returns all members, including this node, nearest first. Failed members stay in the list for
+// ReconnectTimeout, and members that have left for TombstoneTimeout. Expelled members are omitted. It may be called
+// concurrently.
 func (c *Cluster) Members() []Member {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -54,14 +54,15 @@ func (c *Cluster) Members() []Member {
 	return all
 }
 
-// Uses returns what other members use of amounts that all share, as far as their news say. It may be called concurrently.
+// Uses returns the other members' use of cluster-wide quotas, according to their latest news. It may be called
+// concurrently.
 func (c *Cluster) Uses() []core.MemberUse {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.machine.Uses(c.now())
 }
 
-// Member returns one member. ok is false for an unknown or expelled ID. It may be called concurrently.
+// Member returns the member with the given ID, or false if it is unknown or expelled. It may be called concurrently.
 func (c *Cluster) Member(id peer.ID) (Member, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -73,7 +74,7 @@ func (c *Cluster) Member(id peer.ID) (Member, bool) {
 	return c.exportMember(now, m), true
 }
 
-// exportMember converts m for callers of this package. c.mu is held.
+// exportMember converts a core.Member to this package's Member. c.mu must be held.
 func (c *Cluster) exportMember(now time.Duration, m core.Member) Member {
 	out := Member{
 		ID: peer.ID(m.ID), State: m.State, Self: peer.ID(m.ID) == c.id,
@@ -92,10 +93,9 @@ type Change struct {
 	What core.Change
 }
 
-// Watch returns a channel of changes from now on. Changes of one member that the receiver
-// has not yet received are merged, so a slow receiver misses steps, never the last one. The
-// channel is closed when ctx is done or the cluster has stopped. It may be called
-// concurrently.
+// Watch returns a channel that reports changes to members from now on. Undelivered changes of the same member are
+// merged, so a slow receiver may miss intermediate states but never the latest one. The channel is closed when ctx is
+// done or the Cluster has stopped. Watch may be called concurrently.
 func (c *Cluster) Watch(ctx context.Context) <-chan Change {
 	w := &watcher{pending: make(map[core.ID]core.Change), wake: make(chan struct{}, 1)}
 	out := make(chan Change)
@@ -127,14 +127,14 @@ func (c *Cluster) Watch(ctx context.Context) <-chan Change {
 	return out
 }
 
-// A watcher is a receiver of changes. Its fields are under Cluster.mu.
+// A watcher holds the undelivered changes for one call of Watch. Its fields are guarded by Cluster.mu.
 type watcher struct {
-	pending map[core.ID]core.Change // at most one per member
-	order   []core.ID               // of pending
+	pending map[core.ID]core.Change // one merged change per member
+	order   []core.ID               // the keys of pending, oldest first
 	wake    chan struct{}
 }
 
-// notifyWatchers queues a change for every watcher. c.mu is held.
+// notifyWatchers queues a change for every watcher. c.mu must be held.
 func (c *Cluster) notifyWatchers(e core.Changed) {
 	for w := range c.watchers {
 		was, ok := w.pending[e.ID]
@@ -167,35 +167,35 @@ func (c *Cluster) unwatch(w *watcher) {
 	delete(c.watchers, w)
 }
 
-// Stats counts what a Cluster did and refused since it was made.
+// Stats counts what a Cluster has done and refused since it was created.
 type Stats struct {
 	Core      core.Stats
 	Transport transport.Stats
 
-	TagsRefused    uint64 // refused announcements of members
-	TagsVerified   uint64 // verified signatures of tags
+	TagsRefused    uint64 // announcements of members that were refused
+	TagsVerified   uint64 // tag signatures that were checked
 	NewsUnsent     uint64 // datagrams that the network did not accept
-	NewsRefused    uint64 // datagrams that were not sealed with the cluster's key for this node
-	RecordsRefused uint64 // records without a certificate of this cluster for their owner
+	NewsRefused    uint64 // datagrams that were not encrypted for this node with the cluster's key
+	RecordsRefused uint64 // records without a valid membership certificate
 
-	Suspicions uint64 // members that became suspect, as seen from here
+	Suspicions uint64 // how often this node saw a member become suspect
 	Failures   uint64 // members that were declared failed
-	Rounds     uint64 // how often this node woke up to pass messages about members on
+	Rounds     uint64 // rounds of gossip that this node has run
 
 	Present int    // members that are alive or suspect, this node included
-	Digest  uint64 // of the membership: equal views have equal digests
+	Digest  uint64 // a hash of the member list, equal on nodes with equal lists
 
-	Redials error // why peers that the node remembers could not be joined through, when they were dialled last
+	Redials error // the errors of the last attempt to rejoin through seeds
 }
 
-// counts are the part of Stats that the driver counts, under Cluster.mu.
+// counts holds the part of Stats that this package counts itself. It is guarded by Cluster.mu.
 type counts struct {
 	newsUnsent, newsRefused, recordsRefused uint64
 	suspicions, failures, rounds            uint64
 	redialErr                               error
 }
 
-// Stats may be called concurrently.
+// Stats returns the current counts. It may be called concurrently.
 func (c *Cluster) Stats() Stats {
 	var s Stats
 	if c.isRunning() {

@@ -16,8 +16,8 @@ import (
 	"github.com/filchsched/filch/gossip/transport"
 )
 
-// Network connects a Cluster to its peers; see transport.Network. HostNetwork makes one of
-// the node's libp2p host; gossip/memnet has one in memory.
+// Network connects a Cluster to its peers; see transport.Network. HostNetwork implements it with the node's libp2p
+// host, and gossip/memnet implements it in memory.
 type Network = transport.Network
 
 // Stream is a stream of a Network.
@@ -27,11 +27,11 @@ type Stream = transport.Stream
 type Source = transport.Source
 
 const (
-	// newsPacketKind is the kind of the packets that carry news.
+	// newsPacketKind is the kind of the packets that carry load news.
 	newsPacketKind byte = 2
 	// recordPacketKind is the kind of the packets in which members send their own records. Earlier releases drop them.
 	recordPacketKind byte = 3
-	// recordProtocol is how records are fetched; see records.go.
+	// recordProtocol is the stream protocol for fetching records; see records.go.
 	recordProtocol protocol.ID = "/filch/record/1"
 )
 
@@ -63,7 +63,7 @@ var (
 	_ transport.Lagging     = (*HostNetwork)(nil)
 )
 
-// NewHostNetwork makes a Network of h.
+// NewHostNetwork returns a Network that uses h.
 func NewHostNetwork(h *host.Host) *HostNetwork { return &HostNetwork{h} }
 
 // ID returns the host's peer ID.
@@ -92,7 +92,7 @@ func (n *HostNetwork) Knows(id peer.ID) bool {
 // Connected returns the peers with which the host has a connection.
 func (n *HostNetwork) Connected() []peer.ID { return n.host.Libp2p().Network().Peers() }
 
-// Lag returns the host's measure of how far this node is behind.
+// Lag returns the host's meter of how overloaded this node is.
 func (n *HostNetwork) Lag() *lag.Meter { return n.host.Lag() }
 
 // SendPacket sends a packet as a datagram, or on a stream where UDP is blocked.
@@ -119,7 +119,7 @@ func (n *HostNetwork) HandleStreams(p protocol.ID, f func(Stream)) {
 	n.host.Handle(p, streamHandler(f))
 }
 
-// RTT returns the round trip of a connection with a peer, 0 without one.
+// RTT returns the round-trip time of a connection to the peer, or 0 if it is unknown.
 func (n *HostNetwork) RTT(id peer.ID) time.Duration { return n.host.RTT(id) }
 
 // Heard tells the host that a peer has just answered from an address.
@@ -133,8 +133,8 @@ func (n *HostNetwork) Renumbered(had []multiaddr.Multiaddr) []multiaddr.Multiadd
 // Doubt makes the host check whether datagrams still reach a peer.
 func (n *HostNetwork) Doubt(id peer.ID) { n.host.Doubt(id) }
 
-// Hinted gives the host an address for a peer without one: a newcomer that needs an answer to
-// its probe before its record has been fetched.
+// Hinted gives the host a packet's source address if it has no address for that peer. That lets this node answer a
+// newcomer's probe before it has fetched the newcomer's record.
 func (n *HostNetwork) Hinted(id peer.ID, from Source) {
 	if from.ID != "" || !from.Addr.IsValid() || len(n.host.Libp2p().Peerstore().Addrs(id)) > 0 {
 		return
@@ -144,7 +144,7 @@ func (n *HostNetwork) Hinted(id peer.ID, from Source) {
 	}
 }
 
-// quicAddr returns the QUIC address for a UDP address: the port is the same.
+// quicAddr returns the QUIC multiaddr with the same IP address and port as a UDP address.
 func quicAddr(at netip.AddrPort) (multiaddr.Multiaddr, error) {
 	version := "ip6"
 	if at.Addr().Unmap().Is4() {
@@ -153,7 +153,7 @@ func quicAddr(at netip.AddrPort) (multiaddr.Multiaddr, error) {
 	return multiaddr.NewMultiaddr(fmt.Sprintf("/%s/%s/udp/%d/quic-v1", version, at.Addr().Unmap().WithZone(""), at.Port()))
 }
 
-// hostStream is a libp2p stream.
+// hostStream adapts a libp2p stream to Stream.
 type hostStream struct{ network.Stream }
 
 // Peer returns the peer at the other end, authenticated by the connection's handshake.
@@ -175,8 +175,8 @@ func streamHandler(f func(Stream)) func(network.Stream) {
 	return func(s network.Stream) { f(hostStream{s}) }
 }
 
-// ForeignNetwork is the Network of a libp2p host that belongs to the program around the cluster. It adapts the
-// methods of Foreign that differ.
+// ForeignNetwork is the Network of a libp2p host that belongs to the program that embeds filch. It adapts those methods
+// of host.Foreign whose signatures differ from Network's.
 type ForeignNetwork struct{ *host.Foreign }
 
 var (
@@ -185,7 +185,7 @@ var (
 	_ transport.Company    = (*ForeignNetwork)(nil)
 )
 
-// NewForeignNetwork makes a Network of f, which its owner closes after the Cluster has stopped.
+// NewForeignNetwork returns a Network that uses f. The caller closes f after the Cluster has stopped.
 func NewForeignNetwork(f *host.Foreign) *ForeignNetwork { return &ForeignNetwork{f} }
 
 // HandlePackets registers f for packets of a kind.

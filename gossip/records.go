@@ -16,22 +16,21 @@ import (
 	"github.com/filchsched/filch/gossip/transport"
 )
 
-// A member sends its own record in a datagram, which holds only the sealed record.
+// A member sends its own record in a datagram that holds nothing but the encrypted record.
 //
-// Records are fetched on a stream of their own. The request is a byte with the number of hashes, and the
-// hashes. The answer is, in any order, the records that the peer has, each with its length
-// as two bytes, and the end of the stream. Every length is checked before memory is allocated.
+// Missing records are fetched on a separate stream. The request is one byte with the number of hashes, followed by the
+// hashes. The answer consists of those records that the peer has, in any order and each with a two-byte length, and
+// ends with the stream. Every length is checked before memory is allocated.
 
 const (
-	// recordTimeout bounds a fetch, at both ends.
+	// recordTimeout limits the duration of a fetch, on both the client and the server.
 	recordTimeout = 10 * time.Second
-	// maxServedFetches is how many fetches a node serves at a time; with MaxFetch records of
-	// at most MaxRecordLen each it bounds their cost. A refused peer asks
-	// another member.
+	// maxServedFetches is how many fetches a node serves at a time. Together with MaxFetch and MaxRecordLen, it bounds
+	// their cost. A peer that is refused asks another member.
 	maxServedFetches = 16
 )
 
-// sendIntroduction sends this node's announcement and record to a member. c.mu is held.
+// sendIntroduction sends this node's record to a member, and its tag too if e asks for that. c.mu must be held.
 func (c *Cluster) sendIntroduction(e core.Introduce) {
 	to := peer.ID(e.To)
 	if e.Announce {
@@ -72,7 +71,7 @@ func connectedPeers(n Network) func() []core.ID {
 	}
 }
 
-// fetchRecords requests records from a peer and passes them to the machine.
+// fetchRecords requests records from a peer and passes them to the state machine.
 func (c *Cluster) fetchRecords(e core.FetchRecords) {
 	from := c.reachableServer(peer.ID(e.From))
 	err := c.fetchFrom(from, e)
@@ -87,9 +86,9 @@ func (c *Cluster) fetchRecords(e core.FetchRecords) {
 	c.step(core.FetchEnded{From: e.From})
 }
 
-// reachableServer returns the peer to ask: the member that the machine chose, if it can be
-// reached. A member's addresses are in its record, so a newcomer without records
-// can reach only members that it has met, and any of them may have the wanted records.
+// reachableServer returns the peer to fetch records from: the member that the state machine chose if it is reachable,
+// and otherwise any reachable member. A member's addresses are in its record, so a newcomer without records can reach
+// only the members that it has been in contact with, and any of them may have the missing records.
 func (c *Cluster) reachableServer(chosen peer.ID) peer.ID {
 	if c.cfg.Network.Knows(chosen) {
 		return chosen
@@ -100,10 +99,10 @@ func (c *Cluster) reachableServer(chosen peer.ID) peer.ID {
 	return chosen
 }
 
-// errNoReachablePeer is returned when no peer could be reached.
+// errNoReachablePeer is returned when a fetch cannot open a stream to the peer.
 var errNoReachablePeer = errors.New("no peer could be reached")
 
-// reachableMemberExcept returns a reachable member other than this node and besides.
+// reachableMemberExcept returns a random reachable member that is neither this node nor besides.
 func (c *Cluster) reachableMemberExcept(besides peer.ID) (peer.ID, bool) {
 	c.mu.Lock()
 	var present []peer.ID
@@ -122,7 +121,7 @@ func (c *Cluster) reachableMemberExcept(besides peer.ID) (peer.ID, bool) {
 	return "", false
 }
 
-// fetchFrom requests records from a peer. They count for the peer that the machine chose.
+// fetchFrom requests records from the peer from. The state machine credits them to e.From, the peer that it chose.
 func (c *Cluster) fetchFrom(from peer.ID, e core.FetchRecords) error {
 	hashes := e.Hashes
 	if len(hashes) == 0 || len(hashes) > core.MaxFetch {
@@ -156,8 +155,8 @@ func (c *Cluster) fetchFrom(from peer.ID, e core.FetchRecords) error {
 		if err != nil {
 			return err
 		}
-		// One bad record must not prevent the others: most likely it is its owner's fault,
-		// not that of the member that serves it.
+		// One invalid record must not block the others. The fault most likely lies with the member that it describes,
+		// not with the peer that serves it.
 		if err := c.checkRecord(record); err != nil {
 			bad = errors.Join(bad, err)
 			continue
@@ -199,8 +198,8 @@ func (c *Cluster) checkRecord(encoded []byte) error {
 	return nil
 }
 
-// learnAddrs gives the network the addresses in the record that the machine has just taken for a member, and returns the
-// member's name. c.mu is held, so that no later effect is sent to the member before the network can reach it.
+// learnAddrs gives the network the addresses in a member's newly accepted record, and returns the member's name. c.mu
+// must be held, so that no later effect sends to the member before the network can reach it.
 func (c *Cluster) learnAddrs(owner core.ID) (name string) {
 	m, _ := c.machine.Member(owner)
 	if m.Record == nil || c.keys.Load().Ring.Expelled(peer.ID(owner)) {
@@ -211,9 +210,8 @@ func (c *Cluster) learnAddrs(owner core.ID) (name string) {
 	return m.Record.Name
 }
 
-// checkCertificate requires a certificate that admits that member. Its expiry is
-// checked at admission, not here: an expired certificate must not remove a
-// live member from the view.
+// checkCertificate returns an error unless b is a certificate that admits the member id. It ignores expiry, which is
+// checked only when a connection is made: an expired certificate must not remove a live member from the member list.
 func (c *Cluster) checkCertificate(id peer.ID, b []byte) error {
 	cert, err := identity.ParseCertificate(b)
 	if err != nil {
@@ -222,7 +220,7 @@ func (c *Cluster) checkCertificate(id peer.ID, b []byte) error {
 	return c.keys.Load().Ring.Admit(id, []identity.Certificate{cert}, cert.From())
 }
 
-// serveRecords answers a fetch, on a goroutine of the network.
+// serveRecords handles a peer's request for records. The network calls it on a separate goroutine.
 func (c *Cluster) serveRecords(s Stream) {
 	select {
 	case c.serveSlots <- struct{}{}:

@@ -11,7 +11,8 @@ import (
 	"github.com/filchsched/filch/gossip/identity"
 )
 
-// Rekey makes the Cluster use other keys of its secrets from now on. Calls have to come one after the other.
+// Rekey switches the Cluster to new keys during a rotation of the cluster's secret. It must not be called concurrently
+// with itself.
 func (c *Cluster) Rekey(k identity.Keys) error {
 	c.keys.Store(&k)
 	c.notifyExpelled()
@@ -31,7 +32,7 @@ func (c *Cluster) Rekey(k identity.Keys) error {
 	})
 }
 
-// notifyExpelled tells watchers that expelled members are gone.
+// notifyExpelled tells watchers that the state of each expelled member has changed.
 func (c *Cluster) notifyExpelled() {
 	ring := c.keys.Load().Ring
 	c.mu.Lock()
@@ -49,7 +50,7 @@ func (c *Cluster) ownCertificate() []byte {
 	return c.cfg.Record.Certificate
 }
 
-// applyKeys gives the present keys to all that seals messages.
+// applyKeys passes the current keys to everything that encrypts messages.
 func (c *Cluster) applyKeys() error {
 	k := c.keys.Load()
 	var news, gossip [][]byte

@@ -9,14 +9,15 @@ import (
 	"github.com/filchsched/filch/gossip/core"
 )
 
-// memberlist has messages to pass on for a second after a change, and none for hours. So this package starts its
-// rounds: they begin when a message about a member passes, when Serf reports a change, and when a packet contained
-// queued messages; they end with a round that had nothing to send.
+// memberlist has messages to gossip for about a second after a change, and then none for hours. So this package runs
+// the rounds of gossip in place of memberlist's timer. Rounds start when a message about a member is sent or received,
+// when Serf reports a change, and when an outgoing packet contained queued messages. They stop after a round that had
+// nothing to send.
 
-// roundFanout is how many members get a packet in each round.
+// roundFanout is how many members get a packet in each round of gossip.
 const roundFanout = 3
 
-// wakeGossip starts rounds, and checks of suspects. It does not block and may be called with any lock held.
+// wakeGossip wakes gossipLoop and recheckLoop. It does not block, and may be called with any lock held.
 func (c *Cluster) wakeGossip() {
 	for _, sleeper := range []chan struct{}{c.wakeRounds, c.wakeSuspectCheck} {
 		select {
@@ -26,7 +27,7 @@ func (c *Cluster) wakeGossip() {
 	}
 }
 
-// gossipLoop makes memberlist send its queued messages, until ctx is done.
+// gossipLoop runs rounds of gossip whenever memberlist has messages queued, until ctx is done.
 func (c *Cluster) gossipLoop(ctx context.Context) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
@@ -36,7 +37,7 @@ func (c *Cluster) gossipLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		// Messages that arrive together are sent together.
+		// The first round waits briefly, so that messages that arrive together are sent together.
 		for wait := c.roundInterval / 2; ; wait = c.roundInterval + c.roundDelay() {
 			timer.Reset(wait)
 			select {
@@ -66,14 +67,14 @@ func (c *Cluster) roundDelay() time.Duration {
 	return min(c.lag.Patience(time.Now()), maxRoundDelay)
 }
 
-// gossipRound sends queued messages to some members. It reports whether to go on: there were messages, or this node leaves, and
-// waits until that has been sent.
+// gossipRound sends queued messages to a few random members. It reports whether another round is needed, either because
+// there were messages or because this node is leaving and Serf is waiting for that to be sent.
 func (c *Cluster) gossipRound(ctx context.Context) (more bool) {
 	c.mu.Lock()
 	some, leaving := c.machine.Some(roundFanout, failedGossipTTL), c.machine.Leaving()
 	c.counts.rounds++
 	c.mu.Unlock()
-	if len(some) == 0 && leaving { // Serf waits until its messages were sent, also when the last receiver has left
+	if len(some) == 0 && leaving { // Serf waits until its messages have been sent, even if all other members have left.
 		some = []core.ID{core.ID(c.id)}
 	}
 	for _, id := range some {

@@ -11,29 +11,31 @@ import (
 	"github.com/filchsched/filch/gossip/transport"
 )
 
-// The distance of a member comes from the best of these sources: the answers to memberlist's
-// probes, of which each member gets one within as many seconds as there are members; until then, the connection by
-// which a newcomer joined; and Serf's network coordinates, for members that never answered
-// a probe of this node.
+// The round-trip time to a member comes from the best of three sources. The best is the answers to memberlist's probes,
+// which reach each member about once in N seconds. Until a probe is answered, the round-trip time of an existing
+// connection to a new member is used. Serf's network coordinates cover the members that have never answered a probe
+// from this node.
 
 const (
 	// measureInterval is how often the network coordinates are read.
 	measureInterval = 10 * time.Second
-	// maxCoordinateError is the error (relative, 1 at first) below which a coordinate counts.
+	// maxCoordinateError is the highest relative error at which a network coordinate is trusted. The error starts above
+	// it and falls as Serf takes measurements.
 	maxCoordinateError = 0.5
-	// rttWindow is how many of the last round trips to a member count. The shortest of
-	// them is the result: longer ones are mostly due to a busy machine.
+	// rttWindow is how many recent round-trip times are stored for each member. The shortest of them is used, because
+	// longer ones are mostly due to a busy machine.
 	rttWindow = 4
 )
 
-// rttSamples are the last round trips to one member. They are under Cluster.mu.
+// rttSamples is a ring buffer of the latest round-trip times to one member. Those in Cluster.rttByPeer are guarded by
+// Cluster.mu.
 type rttSamples struct {
 	samples      [rttWindow]time.Duration
 	next         int
-	lastReported time.Duration // the last value given to the machine
+	lastReported time.Duration // the last value given to the state machine
 }
 
-// add stores a measured round trip, and returns the new result, if it differs from the last one by
+// add stores a sample. It returns the shortest stored sample and true if that differs from the last reported value by
 // more than an eighth.
 func (t *rttSamples) add(rtt time.Duration) (time.Duration, bool) {
 	t.samples[t.next] = rtt
@@ -55,19 +57,19 @@ func (t *rttSamples) reportIfChanged(rtt time.Duration) (time.Duration, bool) {
 	return rtt, true
 }
 
-// recordProbeRTT is called by the transport for each answered probe.
+// recordProbeRTT is called by the transport with the round-trip time of each answered probe.
 func (c *Cluster) recordProbeRTT(id peer.ID, rtt time.Duration) {
 	c.mu.Lock()
 	if c.liveness[id.String()] == nil {
 		c.mu.Unlock()
-		return // no longer a member
+		return // the peer is no longer a member
 	}
 	t := c.rttByPeer[id]
 	if t == nil {
 		t = &rttSamples{}
 		c.rttByPeer[id] = t
 	}
-	// A clock that stands still, as in a simulation, measures zero.
+	// In a simulation, the clock may stand still and measure zero, which would mean "not measured".
 	told, news := t.add(max(rtt, time.Nanosecond))
 	c.mu.Unlock()
 	if news {
@@ -75,7 +77,8 @@ func (c *Cluster) recordProbeRTT(id peer.ID, rtt time.Duration) {
 	}
 }
 
-// reportConnectionRTT gives the machine the round trip of the connection with a newcomer.
+// reportConnectionRTT gives the state machine the round-trip time of the connection to a new member, as a first
+// estimate.
 func (c *Cluster) reportConnectionRTT(id peer.ID) {
 	n, ok := c.cfg.Network.(transport.RoundTrips)
 	if !ok || id == c.id {
@@ -89,8 +92,8 @@ func (c *Cluster) reportConnectionRTT(id peer.ID) {
 	}
 }
 
-// coordinateLoop gives the machine the network coordinates' distances of members that were
-// not measured.
+// coordinateLoop periodically estimates, from Serf's network coordinates, the round-trip time to members that have not
+// been measured.
 func (c *Cluster) coordinateLoop(ctx context.Context) {
 	concluded := make(map[peer.ID]*rttSamples)
 	for range again.Every(ctx, measureInterval) {
@@ -98,7 +101,8 @@ func (c *Cluster) coordinateLoop(ctx context.Context) {
 	}
 }
 
-// reportCoordinateRTTs reports the distances of coordinates that have changed by more than an eighth.
+// reportCoordinateRTTs gives the state machine the estimates that have changed by more than an eighth. The map
+// concluded holds the estimates from earlier calls.
 func (c *Cluster) reportCoordinateRTTs(concluded map[peer.ID]*rttSamples) {
 	c.mu.Lock()
 	unmeasured := make(map[peer.ID]string)

@@ -15,8 +15,8 @@ import (
 	"github.com/filchsched/filch/gossip/transport"
 )
 
-// startSerf starts Serf. From then on the events must be received, always: a full
-// channel stops memberlist.
+// startSerf starts Serf and returns its event channel. The caller must keep receiving from it, because a full channel
+// blocks memberlist.
 func (c *Cluster) startSerf() (<-chan serf.Event, error) {
 	t, err := transport.New(transport.Config{
 		Network: c.cfg.Network, Key: c.cfg.Secret.GossipKey(), Logger: c.log,
@@ -42,7 +42,7 @@ func (c *Cluster) startSerf() (<-chan serf.Event, error) {
 	return events, nil
 }
 
-// stopSerf ends Serf, and receives its events until the channel is closed.
+// stopSerf shuts Serf down, and discards its events in the meantime so that it does not block.
 func (c *Cluster) stopSerf(events <-chan serf.Event) {
 	down := make(chan struct{})
 	go func() {
@@ -77,7 +77,7 @@ func (c *Cluster) signTag(t core.Tag) core.Tag {
 	return t
 }
 
-// handleSerfEvent passes Serf's events to the machine.
+// handleSerfEvent passes one of Serf's member events to the state machine.
 func (c *Cluster) handleSerfEvent(e serf.Event) {
 	m, ok := e.(serf.MemberEvent)
 	if !ok {
@@ -86,7 +86,7 @@ func (c *Cluster) handleSerfEvent(e serf.Event) {
 	for _, member := range m.Members {
 		id, err := transport.PeerOf(member.Name)
 		if err != nil {
-			continue // tags refuse members without a peer ID as their name
+			continue // tagVerifier refuses names that are not peer IDs
 		}
 		switch m.Type {
 		case serf.EventMemberJoin, serf.EventMemberUpdate:
@@ -133,7 +133,8 @@ func (c *Cluster) handleMemberSeen(name string, id peer.ID, tag core.Tag, joined
 	}
 }
 
-// setMemberName makes the log use a member's name from now on.
+// setMemberName makes the log use a member's name from now on, and logs the member's join if that was waiting for the
+// name.
 func (c *Cluster) setMemberName(id peer.ID, name string) {
 	c.cfg.Names.set(id, name)
 	c.mu.Lock()
@@ -163,10 +164,9 @@ func (c *Cluster) handleMemberGone(name string, id peer.ID, state core.State) {
 	c.step(core.MemberGone{ID: core.ID(id), State: state})
 }
 
-// Join reaches the cluster through the first of the peers that answers, and tries them
-// all in that order. It returns nil once the state has been exchanged with one of them,
-// else the error of each; *identity.WrongClusterError is among them where a peer
-// belongs to another cluster.
+// Join joins the cluster through the first of the peers that answers, trying them in order. It returns nil once it has
+// exchanged state with one of them, and otherwise the errors of all attempts. These include an
+// *identity.WrongClusterError for each peer that belongs to another cluster.
 func (c *Cluster) Join(ctx context.Context, peers []peer.AddrInfo) error {
 	if err := c.waitForSerf(ctx); err != nil {
 		return fmt.Errorf("gossip: joining: %w", err)
@@ -201,7 +201,7 @@ func (c *Cluster) connectAndJoin(ctx context.Context, p peer.AddrInfo) error {
 	if c.cfg.Meet != nil {
 		c.cfg.Meet(ctx, p.ID)
 	}
-	// Serf's Join would hold a lock meanwhile; this wait can be cancelled.
+	// Serf's Join serialises joins with a lock of its own, but unlike that lock, this wait can be cancelled.
 	select {
 	case c.joinLock <- struct{}{}:
 	case <-ctx.Done():
@@ -220,8 +220,8 @@ func (c *Cluster) connectAndJoin(ctx context.Context, p peer.AddrInfo) error {
 	}
 }
 
-// joinThrough exchanges the member list with a peer. Serf's Join also broadcasts an intent to join, which only serves to
-// override an earlier intent to leave. So it is used just once, and not at a node's first start.
+// joinThrough exchanges the member list with a peer. Serf's Join also broadcasts an intent to join, which only serves
+// to override an earlier intent to leave. So it is used just once, and not at a node's first start.
 func (c *Cluster) joinThrough(id peer.ID) (err error) {
 	through := []string{transport.JoinAddress(id)}
 	c.mu.Lock()
@@ -239,8 +239,8 @@ func (c *Cluster) joinThrough(id peer.ID) (err error) {
 	return err
 }
 
-// Leave notifies the other members, so that they do not declare this node failed. Run goes
-// on; the Cluster can not join again.
+// Leave tells the other members that this node is leaving, so that they do not declare it failed. Run continues
+// afterwards, but the Cluster cannot join again.
 func (c *Cluster) Leave(ctx context.Context) error {
 	if err := c.waitForSerf(ctx); err != nil {
 		return fmt.Errorf("gossip: leaving: %w", err)
@@ -273,29 +273,29 @@ func (c *Cluster) Leave(ctx context.Context) error {
 	}
 }
 
-// isLastMember reports whether all other members have left. Failed ones may still run beyond a partition.
+// isLastMember reports whether all other members have left. Failed members do not count as having left, because they
+// may still be running on the other side of a partition.
 func (c *Cluster) isLastMember() bool {
 	return !slices.ContainsFunc(c.serf.Members(), func(m serf.Member) bool {
 		return m.Name != c.id.String() && m.Status != serf.StatusLeft
 	})
 }
 
-// Settings of Serf and memberlist that differ from the defaults. The defaults that matter:
-// a message is passed on 4·log10(N+1) times, three members at a time, five times a second,
-// so a change reaches every member in about a second; a member that misses probes is suspect
-// for 4·log10(N) probe intervals if others confirm it, six times as long if none does.
+// These are the settings of Serf and memberlist. Two of memberlist's defaults also matter. Each node forwards a message
+// 4·⌈log10(N+1)⌉ times, so with three packets every gossipInterval a change reaches every member in about a second. And
+// a suspicion that no other member confirms lasts six times as long as a confirmed one.
 const (
-	// probeInterval is how often each node probes one other. The cost of an idle node is
-	// mostly this, and the time to detect a crash is proportional to it.
+	// probeInterval is how often each node probes one other member. Probes are most of an idle node's traffic, and the
+	// time to detect a crash is proportional to this interval.
 	probeInterval = transport.ProbeInterval
-	// suspicionMult times log10(N) probe intervals is how long a suspicion lasts before it
-	// becomes a failure.
+	// suspicionMult sets how long a confirmed suspicion lasts before it becomes a failure: suspicionMult times log10(N)
+	// probe intervals. See suspicionTimeout.
 	suspicionMult = 4
 	// gossipInterval is how often a node sends queued messages, while there are any.
 	gossipInterval = 200 * time.Millisecond
-	// failedGossipTTL is how long memberlist remembers a failure and still sends messages to the failed member, so that it refutes its failure
-	// when they reach it again. After that a member that missed the failure may bring the failed one back to all with an exchange of state;
-	// different digests start one earlier.
+	// failedGossipTTL is how long memberlist remembers a failure and still gossips to the failed member, so that the
+	// member can refute its failure once messages reach it again. After that time, a node that missed the failure could
+	// bring the failed member back in an exchange of state. Differing digests start such an exchange earlier.
 	failedGossipTTL = 5 * time.Minute
 
 	// ReconnectInterval is how often, over the whole cluster, each failed member is tried
@@ -311,21 +311,23 @@ const (
 	// broadcastTimeout is how long an announcement, a leave included, may wait for its first
 	// transmission.
 	broadcastTimeout = 2 * time.Second
-	// leavePropagationDelay is how long a node that leaves still answers probes of members that
-	// do not have the message yet.
+	// leavePropagationDelay is how long a leaving node still answers probes from members that have not heard of its
+	// departure.
 	leavePropagationDelay = time.Second
-	// minGossipInterval is the shortest gossipInterval, for a node with little time to leave.
+	// minGossipInterval is the shortest time between rounds of gossip. It applies to a node that has little time to
+	// leave, and to in-memory networks.
 	minGossipInterval = 20 * time.Millisecond
 
-	// eventQueueLen is how many of Serf's events may wait for the machine.
+	// eventQueueLen is how many of Serf's events may wait for the state machine.
 	eventQueueLen = 4096
 
-	// The protocol versions of this node: memberlist's and Serf's.
+	// These are the versions of memberlist's and Serf's protocols that this node uses.
 	memberlistVersion = memberlist.ProtocolVersion2Compatible
 	serfVersion       = 5
 )
 
-// protocolVersions are the six protocol versions in this node's announcements.
+// protocolVersions holds the minimum, maximum and current protocol version of memberlist and then of Serf, as they
+// appear in this node's announcements.
 var protocolVersions = [6]byte{1, memberlist.ProtocolVersionMax, memberlistVersion, serf.ProtocolVersionMin, serf.ProtocolVersionMax, serfVersion}
 
 // serfConfig returns Serf's configuration.
@@ -340,21 +342,20 @@ func (c *Cluster) serfConfig(t *transport.Transport, events chan<- serf.Event) *
 	m.Logger = log
 	m.ProbeInterval, m.ProbeTimeout = probeInterval, transport.ProbeTimeout
 	m.SuspicionMult = suspicionMult
-	m.GossipInterval, m.GossipToTheDeadTime = 0, failedGossipTTL // see rounds.go
+	m.GossipInterval, m.GossipToTheDeadTime = 0, failedGossipTTL // this package runs the rounds; see rounds.go
 	broadcast, propagate := broadcastTimeout, leavePropagationDelay
 	if within := c.cfg.LeaveWithin; within > 0 && within < 2*broadcastTimeout+leavePropagationDelay {
-		// Two messages follow each other, and each takes four rounds of gossip: Serf's
-		// leave, and memberlist's.
+		// Leaving sends two messages in turn, Serf's and memberlist's, and each takes four rounds of gossip.
 		broadcast, propagate = within*2/5, within/5
 		c.roundInterval = max(minGossipInterval, min(gossipInterval, broadcast/8))
 	}
 	if c.cfg.InMemory {
 		c.roundInterval, propagate = minGossipInterval, propagate/5
 	}
-	m.PushPullInterval = 0 // digests, instead
+	m.PushPullInterval = 0 // digests trigger exchanges instead
 	m.TCPTimeout = transport.ExchangeTimeout
 	m.UDPBufferSize = transport.PacketBudget
-	m.EnableCompression = false // the transport refuses what is compressed
+	m.EnableCompression = false // the transport refuses compressed messages
 
 	s := serf.DefaultConfig()
 	s.NodeName = c.id.String()
@@ -364,9 +365,9 @@ func (c *Cluster) serfConfig(t *transport.Transport, events chan<- serf.Event) *
 	s.EventCh = events
 	s.EnableNameConflictResolution = false
 	s.CoalescePeriod, s.UserCoalescePeriod = 0, 0
-	s.EventBuffer, s.QueryBuffer = 1, 1 // they ride on every exchange of state, and are empty
+	s.EventBuffer, s.QueryBuffer = 1, 1 // these unused buffers are sent in every exchange of state
 	s.BroadcastTimeout = broadcast
-	s.LeavePropagateDelay, c.leaveDelay = 0, propagate // Leave waits itself, where there are others
+	s.LeavePropagateDelay, c.leaveDelay = 0, propagate // Leave waits itself, if other members remain
 	s.ReconnectInterval, s.ReconnectTimeout = ReconnectInterval, ReconnectTimeout
 	s.TombstoneTimeout, s.ReapInterval = TombstoneTimeout, reapInterval
 	return s

@@ -17,16 +17,16 @@ import (
 	"github.com/filchsched/filch/gossip/transport"
 )
 
-// Serf carries a member's tags as a byte 0xFF and a msgpack map. Ours has one entry, under
-// tagName, in the spelling of Serf's encoder. Any other form is refused, by a comparison byte for byte,
-// before Serf decodes it.
+// tagName is the key of the only Serf tag that filch sets. Serf encodes a member's tags as the byte 0xFF and a msgpack
+// map. Before Serf decodes them, they are compared byte for byte with the form that Serf's encoder gives this one
+// entry, and any other form is refused.
 const tagName = "t"
 
-// metaPrefix is what comes before the tag's length: the mark, a map of one, its key, and the
-// type of a text of up to 64 KiB.
+// metaPrefix is the part of a member's metadata that precedes the tag's length: Serf's marker byte, the header of a map
+// with one entry, the key, and the type byte of a string of up to 64 KiB.
 var metaPrefix = []byte{0xff, 0x81, 0xa0 | byte(len(tagName)), tagName[0], 0xda}
 
-// errMalformedMeta is returned for tags of another form.
+// errMalformedMeta is returned for member metadata that does not consist of metaPrefix, a length and a tag.
 var errMalformedMeta = errors.New("the other node's membership message is malformed")
 
 // tagOf reads the tag out of memberlist's metadata of a member.
@@ -43,33 +43,32 @@ func serfTags(t core.Tag) map[string]string {
 	return map[string]string{tagName: string(t.Encode())}
 }
 
-// A verified entry is the last accepted announcement of a member.
+// A verifiedTag is the last tag that was accepted from a member.
 type verifiedTag struct {
 	id          peer.ID
 	meta        []byte
 	tag         core.Tag
-	forgottenAt time.Time // when Serf forgot the member; zero while it has it
+	forgottenAt time.Time // when Serf forgot the member; zero while Serf lists it
 }
 
 const (
-	// maxCachedRefusals is how many refused tags are remembered, so that a forgery that
-	// circulates is verified once.
+	// maxCachedRefusals is how many refused tags are cached, so that a forgery that circulates is verified only once.
 	maxCachedRefusals = 256
-	// refusalLogInterval is how often refusals are logged.
+	// refusalLogInterval is the minimum time between two log lines about refused tags.
 	refusalLogInterval = time.Minute
 )
 
-// tagVerifier decides, for memberlist, which members may be alive and with which tags. It is called for
-// every mention of every member, under memberlist's lock.
+// A tagVerifier decides which announcements of members memberlist may accept. memberlist calls it, with its own lock
+// held, for every message that says that a member is alive.
 type tagVerifier struct {
 	log        *slog.Logger
-	isExpelled func(peer.ID) bool // safe for concurrent use
+	isExpelled func(peer.ID) bool // must be safe for concurrent use
 
 	mu           sync.Mutex
-	byName       map[string]*verifiedTag // at most transport.MaxMembers
-	refusalCache map[string]error        // by name and meta; at most maxCachedRefusals
-	refusalCount uint64                  // refusals
-	verifyCount  uint64                  // verified signatures
+	byName       map[string]*verifiedTag // at most transport.MaxMembers entries
+	refusalCache map[string]error        // keyed by name and metadata; at most maxCachedRefusals entries
+	refusalCount uint64                  // announcements refused so far
+	verifyCount  uint64                  // signatures checked so far
 	own          ownTag
 	lastLogged   time.Time
 }
@@ -81,7 +80,7 @@ func newTagVerifier(log *slog.Logger, self peer.ID, expelled func(peer.ID) bool)
 // NotifyAlive is called by memberlist before it accepts a member as alive. An error refuses it.
 func (t *tagVerifier) NotifyAlive(n *memberlist.Node) error {
 	if id, err := transport.PeerOf(n.Name); err == nil && t.isExpelled(id) {
-		return identity.ErrExpelled // as long as others mention it
+		return identity.ErrExpelled // not logged, because other members keep mentioning the node
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -90,8 +89,8 @@ func (t *tagVerifier) NotifyAlive(n *memberlist.Node) error {
 		return nil
 	}
 	t.refusalCount++
-	// After a restart, other members pass on the tag of the previous start until they hear of the new one. That is harmless,
-	// so an older tag is logged only when the member presents it itself (see newerKnownTag).
+	// After a restart, other members forward the tag of the previous start until they hear of the new one. That is
+	// harmless, so an older tag is logged only when the member presents it itself (see newerKnownTag).
 	if _, older := errors.AsType[*core.RollbackError](err); !older {
 		t.logRefusal(n.Name, err)
 	}
@@ -147,9 +146,8 @@ func (t *tagVerifier) check(n *memberlist.Node) error {
 	return nil
 }
 
-// checkAddress requires the address that follows from the name, and this node's versions of the
-// protocols: one member with other versions would make memberlist
-// refuse every exchange that mentions it.
+// checkAddress returns an error unless the member has the address derived from its ID, and the same protocol versions
+// as this node. One member with other versions would make memberlist refuse every exchange of state that mentions it.
 func checkAddress(id peer.ID, n *memberlist.Node) error {
 	if n.Port != transport.Port || !n.Addr.Equal(transport.IP(id)) {
 		return errors.New("the other node's membership message is invalid: its address is not the one that filch derives from the node's ID")
@@ -162,7 +160,7 @@ func checkAddress(id peer.ID, n *memberlist.Node) error {
 	return nil
 }
 
-// verify checks tags that differ from the last accepted ones.
+// verify decodes a tag that differs from the member's last accepted one, and checks its order and signature.
 func (t *tagVerifier) verify(v *verifiedTag, meta []byte) (core.Tag, error) {
 	tag, err := tagOf(meta)
 	if err != nil {
@@ -180,7 +178,8 @@ func (t *tagVerifier) verify(v *verifiedTag, meta []byte) (core.Tag, error) {
 	return tag, nil
 }
 
-// evictIfFull drops the member that was forgotten longest ago, if there are too many.
+// evictIfFull makes room for a new member by dropping the one that Serf forgot longest ago. It returns an error if the
+// table is full and Serf has forgotten none.
 func (t *tagVerifier) evictIfFull() error {
 	if len(t.byName) < transport.MaxMembers {
 		return nil
@@ -198,8 +197,8 @@ func (t *tagVerifier) evictIfFull() error {
 	return nil
 }
 
-// markForgotten records that Serf has forgotten a member. Its last announcement is kept while
-// there is room, so that an older one is still refused.
+// markForgotten records that Serf has forgotten a member. The member's last tag is retained while there is room, so
+// that an older one is still refused.
 func (t *tagVerifier) markForgotten(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -214,20 +213,18 @@ func (t *tagVerifier) counts() (refused, verified uint64) {
 	return t.refusalCount, t.verifyCount
 }
 
-// Claims of other members about this node are judged differently from claims about each
-// other. A node that restarts before the others have missed it is still
-// the previous one to all of them, with its old record. It finds that out when they mention it, and
-// memberlist then announces the new record above the old one. So this node's old tags have to be
-// accepted. A later one than its own is from a start that its disk does not remember, or
-// from another node with its identity.
+// Tags of this node itself are checked differently from those of other members. If a node restarts before its peers
+// notice, they still have its old tag. The node finds that out when they mention it, and memberlist then announces the
+// new tag with a higher incarnation. So this node's old tags must be accepted. A tag that is newer than its own comes
+// from a start that its disk does not remember, or from another node with the same identity.
 
-// ownTag is the state of this node's own tags. Its fields are under tags.mu.
+// ownTag holds the state for checking this node's own tags. Its fields are guarded by tagVerifier.mu.
 type ownTag struct {
 	id               peer.ID
 	name             string
-	current          core.Tag      // as announced, or about to be
-	lastVerifiedMeta string        // the last other one with this node's valid signature
-	conflicts        chan core.Tag // one that is not before now; more are dropped while it is queued
+	current          core.Tag      // the tag that is announced, or is about to be
+	lastVerifiedMeta string        // the last other tag that had this node's valid signature
+	conflicts        chan core.Tag // receives a valid tag that is newer than current or forks it
 }
 
 func newOwnTag(id peer.ID) ownTag {
@@ -241,16 +238,16 @@ func (t *tagVerifier) setOwnTag(tag core.Tag) {
 	t.own.current = tag
 }
 
-// checkTagRollback checks tags for which memberlist does not call the delegate, or too late: this node's
-// own in the state of other members that have it as gone, and those that a member announces
-// as its own. If they are older than known ones, the member has lost its count of starts;
-// all would refuse it without its notice.
+// checkTagRollback checks the tags for which memberlist calls NotifyAlive too late or not at all. These are this node's
+// own tag in the state of a peer that lists the node as departed, and the tag that a peer presents as its own. If a
+// node's current tag is older than one that the cluster knows, the node has lost its count of starts. It must find that
+// out, or all members would refuse it without its noticing.
 func (c *Cluster) checkTagRollback(p transport.Passing) {
 	switch {
 	case p.Meta == "":
 	case p.Node == c.id.String():
 		c.tagVerifier.mu.Lock()
-		_ = c.tagVerifier.checkOwn([]byte(p.Meta)) // a forged tag has no consequence
+		_ = c.tagVerifier.checkOwn([]byte(p.Meta)) // a forged tag is simply ignored
 		c.tagVerifier.mu.Unlock()
 	case p.Itself && p.Kind == transport.Alive && c.isRunning():
 		to, known, ok := c.tagVerifier.newerKnownTag(p.Node, []byte(p.Meta))
@@ -265,8 +262,8 @@ func (c *Cluster) checkTagRollback(p transport.Passing) {
 	}
 }
 
-// newerKnownTag checks the tags that a member presents as its own. If they must not follow the known tags, it logs the
-// refusal and returns the known tags.
+// newerKnownTag checks the tag that a member presents as its own. If that conflicts with the last accepted tag, it logs
+// the refusal and returns the accepted tag's metadata and true.
 func (t *tagVerifier) newerKnownTag(name string, meta []byte) (id peer.ID, known []byte, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -285,8 +282,8 @@ func (t *tagVerifier) newerKnownTag(name string, meta []byte) (id peer.ID, known
 	return v.id, bytes.Clone(v.meta), true
 }
 
-// checkOwn returns why these are not tags of this node; nil makes memberlist compare them
-// with its announcement.
+// checkOwn returns an error unless meta holds a tag that this node has signed. It reports a tag that conflicts with the
+// current one on own.conflicts. After a nil result, memberlist compares the tag with its own announcement.
 func (t *tagVerifier) checkOwn(meta []byte) error {
 	tag, err := tagOf(meta)
 	if err != nil {
@@ -310,19 +307,21 @@ func (t *tagVerifier) checkOwn(meta []byte) error {
 	return nil
 }
 
-// Members that remember a later start of this node are right once, when its disk was
-// restored from a backup; maybe twice, where they remember different ones. If it goes on,
-// another node runs with this one's identity, most likely from a copy of its data directory.
-// The one that has been running for less time ends. The other one stays, however often the copy returns.
+// Other members may remember a later start of this node once, if its disk was restored from a backup, or perhaps twice,
+// if they remember different starts. If it keeps happening, another node is running with the same identity, most likely
+// from a copy of the data directory. The node that has been running for less time then exits. The older one stays,
+// however often the duplicate returns.
 //
-// Each of them learns the other's age from its incarnations: a node raises its own above the one
-// that it saw by 1 and its [seniority]. Released nodes raise by 1, and so count as young.
+// Each of the two learns the other's age from its incarnations: a node raises its own above the one that it saw by 1
+// plus its [seniority]. Earlier releases raise it by 1, and so count as young.
 const (
 	maxRaises     = 3
 	raiseCountTTL = 10 * time.Minute
-	// tieBreakRange is the range of the random number of further raises after which a node ends where both have one age.
+	// tieBreakRange is the range of the random number of extra raises that a node allows before it exits, if both nodes
+	// have the same seniority.
 	tieBreakRange = 4
-	// minSeniorityAge is the age at which seniority begins to grow, by seniorityStep with each doubling of the age.
+	// minSeniorityAge is the age at which seniority begins to grow. It grows by seniorityStep each time the age
+	// doubles.
 	minSeniorityAge = 10 * time.Second
 	seniorityStep   = 4
 )
@@ -335,8 +334,9 @@ func seniority(age time.Duration) uint64 {
 // ErrTwice is returned when another node runs with the identity of this one, and has been running for longer.
 var ErrTwice = errors.New("another node with the same identity is already running")
 
-// duplicateMustExit reports whether this node is the one of two with its identity that ends, after it has raised its incarnation some
-// times in a row. lucky is the node's random number below luck.
+// duplicateMustExit reports whether this node is the one that must exit, of two nodes with the same identity. The node
+// has raised its incarnation raises times in a row, own and other are the two seniorities, and lucky is the node's
+// random number below tieBreakRange.
 func duplicateMustExit(raises int, own, other uint64, lucky int) bool {
 	if own == other {
 		return raises > maxRaises+lucky
@@ -344,8 +344,8 @@ func duplicateMustExit(raises int, own, other uint64, lucky int) bool {
 	return raises > maxRaises && own < other
 }
 
-// countRaise counts a raise above what members remember, and returns the node's seniority and whether it must end. It is called by one
-// goroutine at a time.
+// countRaise records that this node must raise its incarnation past above. It returns the node's seniority, and whether
+// the node must exit as a duplicate. It is called by one goroutine at a time.
 func (c *Cluster) countRaise(now time.Time, above uint64) (own uint64, ends bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -362,10 +362,11 @@ func (c *Cluster) countRaise(now time.Time, above uint64) (own uint64, ends bool
 	return own, duplicateMustExit(c.incarnationRaises.count, own, other, c.incarnationRaises.tieBreak)
 }
 
-// raiseHistory counts the raises of this node's incarnation above those that others remember.
+// raiseHistory counts how often this node has recently had to raise its incarnation above one that other members
+// remember.
 type raiseHistory struct {
 	count       int
-	tieBreak    int // see duplicateMustExit
+	tieBreak    int // a random number below tieBreakRange; see duplicateMustExit
 	lastRaiseAt time.Time
 }
 

@@ -6,23 +6,21 @@ import (
 	"time"
 )
 
-// AnnounceGap is the least time between two announcements of this node's record.
-// Each costs every member a tag by broadcast (≈ 2 KB) and a fetch; addresses that
-// flap must not become a load on the cluster.
+// AnnounceGap is the minimum time between two announcements of this node's record. Each announcement costs every member
+// a broadcast tag (about 2 KB) and a record fetch, so addresses that flap must not become a load on the cluster.
 const AnnounceGap = 5 * time.Second
 
-// selfState is this node's own place in the membership: its record as announced, and as
-// it should become.
+// selfState holds this node's own record as last announced, and any change that is waiting to be announced.
 type selfState struct {
 	id              ID
 	shortID         shortID
-	record          Record // as announced
-	encodedRecord   []byte // of record
-	tag             Tag    // of encoded
+	record          Record // the record as last announced
+	encodedRecord   []byte // the encoding of record
+	tag             Tag    // the tag that names encodedRecord
 	pendingRecord   *Record
-	lastAnnounced   time.Duration // of the last announcement
-	announceAt      time.Duration // of the next, or Never
-	lostIncarnation uint64        // incarnation that RaiseIncarnation named last
+	lastAnnounced   time.Duration // the time of the last announcement
+	announceAt      time.Duration // the time of the next announcement, or Never
+	lostIncarnation uint64        // the incarnation in the last RaiseIncarnation effect
 }
 
 func (o *selfState) init(r Record, incarnation uint64, now time.Duration) error {
@@ -41,8 +39,8 @@ func (o *selfState) setRecord(r Record, incarnation, sequence uint64) error {
 	return nil
 }
 
-// CheckOwn returns what is wrong with r as this node's next record. A driver calls it
-// before it sends RecordChanged, which ignores a record that is beyond a limit.
+// CheckOwn returns an error if r cannot be this node's next record. The driver calls it before it sends RecordChanged,
+// because that event silently ignores an invalid record.
 func (m *Machine) CheckOwn(r Record) error {
 	if r.ID != "" && r.ID != m.self.id {
 		return fmt.Errorf("core: the record that describes this node must have this node's ID, not another node's")
@@ -59,7 +57,7 @@ func (m *Machine) handleRecordChanged(r Record) {
 	r = r.Clone()
 	r.ID, r.Incarnation, r.Sequence = m.self.id, m.self.record.Incarnation, m.self.record.Sequence
 	if reflect.DeepEqual(r, m.self.record) {
-		m.self.pendingRecord, m.self.announceAt = nil, Never // changed and changed back
+		m.self.pendingRecord, m.self.announceAt = nil, Never // a pending change was reverted
 		return
 	}
 	m.self.pendingRecord = &r
@@ -75,7 +73,8 @@ func (m *Machine) announceIfDue() {
 	m.announce(r, at.Incarnation, at.Sequence+1)
 }
 
-// announce replaces this node's record. The record was checked before, so it encodes.
+// announce replaces this node's record and tells the other members. The record has been validated, so encoding it does
+// not fail.
 func (m *Machine) announce(r Record, incarnation, sequence uint64) {
 	before := m.self.tag
 	if err := m.self.setRecord(r, incarnation, sequence); err != nil {
@@ -93,8 +92,9 @@ func (m *Machine) announce(r Record, incarnation, sequence uint64) {
 	m.speedUpNews()
 }
 
-// checkOwnTag compares a tag of this node that members have with its own. Its
-// older tags circulate for a while after each announcement and are ignored.
+// checkOwnTag compares the tag that other members have for this node with the node's current tag, and asks the driver
+// for a higher incarnation if theirs is newer. Older tags circulate for a while after each announcement and are
+// ignored.
 func (m *Machine) checkOwnTag(t Tag) {
 	if Follow(t, m.self.tag) == nil || t.Incarnation <= m.self.lostIncarnation {
 		return

@@ -10,35 +10,36 @@ import (
 	"time"
 )
 
-// A datagram is a version byte, the number of entries, the sender's digest, and
-// entries of one size; the first is the sender's own. Fixed sizes make the cost of
-// news easy to compute, and only the total length needs a check before decoding.
+// A news datagram consists of a version byte, the number of entries, the sender's membership digest, and fixed-size
+// entries, of which the first describes the sender. Fixed sizes make the cost of news easy to compute, and only the
+// total length needs a check before decoding.
 //
-// A later version appends fields behind the last entry, and readers skip them. The first release refuses that, so such
-// a datagram goes only to members that announce versions of stealing (Record.Stealing).
+// Later versions append sections after the last entry, and readers skip sections that they do not know. The first filch
+// release rejects such datagrams, so they go only to members that announce versions of the stealing protocol
+// (Record.Stealing).
 const (
 	newsVersion   = 1
 	newsHeaderLen = 1 + 1 + 8
 	entryLen      = 8 + 2 + 4 + 1 + 2 + 2 + 2
 
-	// MaxEntries bounds the entries that are read; fewer are sent.
+	// MaxEntries is the most entries that a received datagram can hold. Nodes send fewer.
 	MaxEntries = (MaxDatagramLen - newsHeaderLen) / entryLen
 )
 
-// The units of figures in news. They are coarse, because thieves only look for candidates; a steal's own
-// messages carry exact load.
+// These are the units of the durations in news. They can be coarse, because thieves use news only to find candidates.
+// The messages of the stealing protocol carry the exact load.
 const (
 	ageUnit    = 10 * time.Millisecond
 	queuedUnit = time.Millisecond
 )
 
-// ErrNews is wrapped by every error of decoding a datagram.
+// ErrNews is wrapped by every error from decoding a news datagram.
 var ErrNews = errors.New("core: the packet is not a valid load report")
 
-// A datagram is one message of news.
+// A datagram is one decoded message of load news.
 type datagram struct {
 	digest  uint64
-	entries []Entry // the sender's own first
+	entries []Entry // the first entry describes the sender
 	uses    []useEntry
 	marks   []markEntry
 	gauges  gaugeSection
@@ -66,7 +67,7 @@ func (d datagram) encode() []byte {
 	return appendGauges(b, d.gauges)
 }
 
-// decodeNews reads a datagram, and refuses one that is shorter than its count says.
+// decodeNews decodes a news datagram. It rejects a datagram that is too short for its declared number of entries.
 func decodeNews(b []byte) (datagram, error) {
 	if len(b) < newsHeaderLen+entryLen || len(b) > MaxDatagramLen {
 		return datagram{}, fmt.Errorf("%w: the packet is too short or too long (%d bytes)", ErrNews, len(b))
@@ -111,8 +112,8 @@ func packAge(d time.Duration) uint16 {
 	return uint16(min(max(d, 0)/ageUnit, math.MaxUint16))
 }
 
-// packQueued writes a duration as a mantissa of 11 bits and an exponent of 5:
-// a millisecond to a month, to one part in a thousand, in two bytes.
+// packQueued encodes a duration in two bytes, as an 11-bit mantissa and a 5-bit exponent. That covers a millisecond to
+// a month with a precision of one part in a thousand.
 func packQueued(d time.Duration) uint16 {
 	v, exponent := uint64(max(d, 0)/queuedUnit), uint16(0)
 	for ; v > mantissaMask; v >>= 1 {
@@ -134,20 +135,18 @@ const (
 	maxExponent  = 31
 )
 
-// A record is a version byte and a sequence of length-prefixed fields in a fixed
-// order. A later version appends fields. Earlier versions skip them, and
-// can still check the hash, which is over the bytes. The version changes only when a
-// field changes its meaning.
+// recordVersion is the first byte of an encoded record, which is followed by length-prefixed fields in a fixed order.
+// Later releases append fields. Earlier releases skip those, and can still check the hash, because it covers the raw
+// bytes. The version changes only when a field changes its meaning.
 const recordVersion = 1
 
-// maxExtraFields bounds the fields that a later version appended.
+// maxExtraFields limits the unknown fields that a later release may append to a record.
 const maxExtraFields = 64
 
 // ErrRecord is wrapped by every error of DecodeRecord.
 var ErrRecord = errors.New("core: the data is not a valid node record")
 
-// Encode returns the encoding of r, which the record's hash is computed from, or the error of
-// Check.
+// Encode returns the encoding of r, from which the record's hash is computed. It fails if Check does.
 func (r *Record) Encode() ([]byte, error) {
 	if err := r.Check(); err != nil {
 		return nil, err
@@ -181,9 +180,9 @@ func (r *Record) Encode() ([]byte, error) {
 	return b, nil
 }
 
-// DecodeRecord reads a record. It refuses one that is too large, has too many elements, is cut off or
-// followed by anything but well-formed fields of a later version. It does not
-// check whether the record is its owner's; the tag shows that.
+// DecodeRecord decodes a record. It rejects one that is too large, has too many elements, is truncated, or is followed
+// by anything but well-formed fields of a later release. It does not check that the record is authentic; the hash in
+// the member's signed tag proves that.
 func DecodeRecord(b []byte) (Record, error) {
 	r, err := decodeRecord(b)
 	if err != nil {
@@ -218,7 +217,7 @@ func decodeRecord(b []byte) (Record, error) {
 		Certificate: slices.Clone(f.bytes("certificate", MaxCertificateLen)),
 		Coordinate:  slices.Clone(f.bytes("coordinate", MaxCoordinateLen)),
 	}
-	if f.hasMore() { // a field that the first records did not have
+	if f.hasMore() { // the first filch release did not write this field
 		r.Speed = int(min(f.uintField(), MaxSpeed+1))
 	}
 	if f.hasMore() {
@@ -243,8 +242,8 @@ func decodeRecord(b []byte) (Record, error) {
 	return r, r.Check()
 }
 
-// labels reads keys and values in turn; keys rise, so that there is one encoding
-// and no key twice.
+// labels reads alternating keys and values. The keys must be in strictly ascending order, so that each set of labels
+// has one encoding and no key appears twice.
 func (f *fieldReader) labels() map[string]string {
 	flat := f.list("labels", 2*MaxLabels, max(MaxLabelKeyLen, MaxLabelValueLen))
 	if f.err == nil && len(flat)%2 != 0 {
@@ -283,9 +282,8 @@ func (f *fieldReader) hostIDPart() (part [HostIDLen]byte) {
 
 var errTruncated = errors.New("core: the data is truncated")
 
-// fieldReader reads a sequence of length-prefixed fields. Every length is checked
-// against the remaining bytes before anything is read, and nothing is copied, so a frame
-// costs at most its own size.
+// A fieldReader reads a sequence of length-prefixed fields. It checks every length against the remaining bytes before
+// it reads, and copies nothing, so decoding a message costs at most the message's own size.
 type fieldReader struct {
 	rest []byte
 	err  error
@@ -293,7 +291,7 @@ type fieldReader struct {
 
 func (f *fieldReader) hasMore() bool { return f.err == nil && len(f.rest) > 0 }
 
-// next returns the next field, which aliases the frame.
+// next returns the next field. The result shares memory with the input.
 func (f *fieldReader) next() []byte {
 	n := f.uvarint()
 	if f.err != nil {
@@ -308,8 +306,7 @@ func (f *fieldReader) next() []byte {
 	return b
 }
 
-// uvarint reads a number. It refuses one with superfluous bytes, so
-// that every value has one encoding.
+// uvarint reads a variable-length integer. It rejects superfluous bytes, so that every value has one encoding.
 func (f *fieldReader) uvarint() uint64 {
 	if f.err != nil {
 		return 0
@@ -323,7 +320,7 @@ func (f *fieldReader) uvarint() uint64 {
 	return v
 }
 
-// uintField reads a field that is one number.
+// uintField reads a field that holds one variable-length integer.
 func (f *fieldReader) uintField() uint64 {
 	b := f.next()
 	if f.err != nil {
@@ -337,7 +334,7 @@ func (f *fieldReader) uintField() uint64 {
 	return v
 }
 
-// text reads a field of at most most bytes.
+// text reads a string field. The argument most limits its length in bytes, and what names it in errors.
 func (f *fieldReader) text(what string, most int) string {
 	return string(f.bytes(what, most))
 }
@@ -353,7 +350,7 @@ func (f *fieldReader) bytes(what string, most int) []byte {
 	return b
 }
 
-// list reads a field that holds at most most fields of at most len bytes each.
+// list reads a field that holds a list of strings. The argument most limits their number, and longest their length.
 func (f *fieldReader) list(what string, most, longest int) []string {
 	inner := fieldReader{rest: f.next()}
 	var all []string

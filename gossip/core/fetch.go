@@ -6,55 +6,57 @@ import (
 	"time"
 )
 
-// A node fetches the records that their owners have not sent to it (see introduce.go). A newcomer needs all of them at
-// once, and asking each owner would open a connection between every two nodes. So a node asks one peer at a time for as
-// many records as fit, and asks the peer that had most of a batch for the next one, too. It first asks peers with which
-// it has a connection anyway. Only if they fail, it dials a random member or the owner.
+// A node fetches the records that their members have not sent to it directly (see introduce.go). A newcomer needs all
+// records at once, and asking each member for its own would open a connection between every two nodes. So a node asks
+// one peer at a time for as many records as fit in a request, and stays with a peer that delivered at least half of the
+// last batch. It first asks peers to which it is already connected. Only if those fail does it dial a random member, or
+// the record's origin, which is the member that the record describes.
 const (
-	MaxFetch                = 128                    // hashes in one request: some 50 KB of answers
-	FetchDelay              = 100 * time.Millisecond // lets a batch form after the first want
-	FetchGap                = 50 * time.Millisecond  // between two fetches
-	FetchAgain              = 200 * time.Millisecond // before the rest is requested again, if a part came, ± half
-	FetchTimeout            = 5 * time.Second        // for an answer that never ends
-	FetchRetry              = time.Second            // the same if nothing came
-	maxFetchRetryDelay      = time.Minute            // the longest interval between retries
-	fetchTriesBeforeBackoff = 8                      // tries before the interval grows
+	MaxFetch                = 128                    // hashes per request, for about 50 KB of records
+	FetchDelay              = 100 * time.Millisecond // delays the first fetch, so that a batch can form
+	FetchGap                = 50 * time.Millisecond  // the minimum time between two fetches
+	FetchAgain              = 200 * time.Millisecond // the retry delay after a partial answer, ± 50 %
+	FetchTimeout            = 5 * time.Second        // ends a fetch that is never answered in full
+	FetchRetry              = time.Second            // the retry delay after an empty answer, ± 50 %
+	maxFetchRetryDelay      = time.Minute            // the upper limit of the retry backoff
+	fetchTriesBeforeBackoff = 8                      // failed fetches before the retry delay starts to double
 )
 
-// expectedOriginFetchers is how many members in all ask the owner of a new record
-// in the first round. Each round doubles it.
+// expectedOriginFetchers is how many members, on average, ask the origin of a new record for it on their first try. The
+// number doubles with each retry.
 const expectedOriginFetchers = 8
 
-// fetchTriesBeforeDial is how many fetches of a record must bring nothing before a node dials a peer for it.
+// fetchTriesBeforeDial is how many fetches of a record must fail before a node opens a new connection to get it.
 const fetchTriesBeforeDial = 2
 
-// MaxCached bounds the encoded records that are kept for other members, in bytes. Beyond it no record is
-// fetched until members leave; all 10,000 typical ones are 4 MB.
+// MaxCached limits the total size of the cached encoded records of other members, in bytes. At the limit, no more
+// records are fetched until members leave. 10,000 typical records take 4 MB.
 const MaxCached = 32 << 20
 
-// A want is the missing record of a present member.
+// A missingRecord tracks the attempts to fetch the record of one present member.
 type missingRecord struct {
 	isMissing     bool
-	failedFetches int           // that brought no wanted record
-	retryAt       time.Duration // earliest time of the next try
-	inFlight      bool          // part of the fetch in progress
-	index         int           // in fetch.wanting
+	failedFetches int           // fetches that returned no missing record at all
+	retryAt       time.Duration // the earliest time of the next fetch
+	inFlight      bool          // the fetch in progress asks for this record
+	index         int           // the peer's index in fetchState.missing
 }
 
 type fetchState struct {
 	missing         []*peer
-	fetchAt         time.Duration // when to look again, or Never
-	server          *peer         // the peer that has been asked, or nil
-	preferredServer *peer         // the peer that delivered most of the last batch
-	receivedCount   int           // wanted records that from has delivered
-	cachedBytes     int           // bytes of all encoded records
+	fetchAt         time.Duration // when the next fetch starts or the current one times out, or Never
+	server          *peer         // the peer that serves the fetch in progress, or nil
+	preferredServer *peer         // the peer that delivered at least half of the last batch, or nil
+	receivedCount   int           // missing records that server has delivered in this fetch
+	cachedBytes     int           // the total size of all cached encoded records
 }
 
 func (f *fetchState) init() { f.fetchAt = Never }
 
 func (m *Machine) markRecordMissing(p *peer) {
 	if p.missingRecord.isMissing {
-		p.missingRecord.failedFetches, p.missingRecord.retryAt, p.missingRecord.inFlight = 0, m.now, false // another record than before
+		// A newer record replaces the missing one.
+		p.missingRecord.failedFetches, p.missingRecord.retryAt, p.missingRecord.inFlight = 0, m.now, false
 	} else {
 		p.missingRecord = missingRecord{isMissing: true, retryAt: m.now, index: len(m.fetch.missing)}
 		m.fetch.missing = append(m.fetch.missing, p)
@@ -76,7 +78,7 @@ func (m *Machine) cancelFetchFor(p *peer) {
 	}
 }
 
-// remove drops p's want, in constant time.
+// remove takes p off the list of members with a missing record, in constant time.
 func (f *fetchState) remove(p *peer) {
 	all := f.missing
 	last := all[len(all)-1]
@@ -93,7 +95,7 @@ func (m *Machine) fetchIfDue() {
 		return
 	}
 	if m.fetch.server != nil {
-		m.finishFetch(m.fetch.server.id) // the time-out
+		m.finishFetch(m.fetch.server.id) // the fetch has timed out
 		return
 	}
 	m.fetch.fetchAt = Never
@@ -126,12 +128,14 @@ func (m *Machine) nextFetchBatch() (batch []*peer) {
 	return batch
 }
 
-// chooseFetchServer chooses the peer for a batch. The owner certainly has its record; others may have more of the
-// batch, unless it is small: those records are new, and only their owners have them. The want with the most failed tries decides.
+// chooseFetchServer chooses the peer to ask for a batch of records. A record's origin certainly has that record, but
+// another peer may have more of the batch. A small batch is the exception: its records are new, and only their origins
+// have them. The record with the most failed fetches determines the choice.
 func (m *Machine) chooseFetchServer(batch []*peer) *peer {
 	most := slices.MaxFunc(batch, func(a, b *peer) int { return cmp.Compare(a.missingRecord.failedFetches, b.missingRecord.failedFetches) })
 	tries := most.missingRecord.failedFetches
-	if tries < fetchTriesBeforeDial && len(m.roster.present) >= expectedOriginFetchers { // in a smaller cluster all are connected soon anyway
+	// Small clusters are soon fully connected.
+	if tries < fetchTriesBeforeDial && len(m.roster.present) >= expectedOriginFetchers {
 		if p := m.bestConnectedPeer(most); p != nil {
 			return p
 		}
@@ -146,8 +150,9 @@ func (m *Machine) chooseFetchServer(batch []*peer) *peer {
 	return m.randomPeer()
 }
 
-// bestConnectedPeer returns the best of the present members that can be asked without a handshake, or nil if there is none.
-// The best is the owner of a wanted record, then the peer that had most of the last batch, then any.
+// bestConnectedPeer returns a present member that can be asked without a handshake, or nil if there is none. It prefers
+// owner, the origin of a missing record, and then the peer that served the last batch well. Otherwise it picks at
+// random.
 func (m *Machine) bestConnectedPeer(owner *peer) *peer {
 	if m.connectedPeers == nil {
 		return nil
@@ -178,13 +183,13 @@ func (m *Machine) handleRecordArrived(e RecordArrived) {
 	if m.fetch.server != nil && m.fetch.server.id == e.From {
 		m.fetch.receivedCount++
 	}
-	if first { // the owner has not introduced itself, so it probably does not know this node
+	if first { // the member has not introduced itself, so it probably does not know this node
 		m.queueIntroduction(p, tagAndRecord)
 	}
 }
 
-// acceptRecord stores a record if it is missing and its owner's tag names it. It returns the owner, or nil if it has not
-// stored the record, and whether the record is the first one of the owner's incarnation.
+// acceptRecord stores a record if it is missing and matches its member's tag. It returns that member, or nil if it did
+// not store the record, and whether this is the first record of the member's current incarnation.
 func (m *Machine) acceptRecord(encoded []byte) (owner *peer, first bool) {
 	r, err := DecodeRecord(encoded)
 	p := m.roster.byID[r.ID]
@@ -207,7 +212,7 @@ func (m *Machine) finishFetch(from ID) {
 		return
 	}
 	asked := 0
-	luck := m.jitter(time.Second, 50) // one for all, so that records that were missed together fit into one request
+	luck := m.jitter(time.Second, 50) // shared, so that records that failed together are retried together
 	for _, p := range m.fetch.missing {
 		w := &p.missingRecord
 		if !w.inFlight {
@@ -237,7 +242,7 @@ func fetchRetryDelay(tries int) time.Duration {
 	return min(FetchRetry<<min(max(tries-fetchTriesBeforeBackoff, 0), 10), maxFetchRetryDelay)
 }
 
-// scheduleFetch sets the time of the next fetch: that of the first want, but not before gap.
+// scheduleFetch sets the next fetch to the earliest retry time of any missing record, but at least gap from now.
 func (m *Machine) scheduleFetch(gap time.Duration) {
 	m.fetch.fetchAt = Never
 	for _, p := range m.fetch.missing {
@@ -245,15 +250,14 @@ func (m *Machine) scheduleFetch(gap time.Duration) {
 	}
 }
 
-// cacheRecord caches p's encoded record, or drops it if nil.
+// cacheRecord caches p's encoded record. If encoded is nil, it drops the cached record.
 func (m *Machine) cacheRecord(p *peer, encoded []byte) {
 	m.fetch.cachedBytes += len(encoded) - len(p.encodedRecord)
 	p.encodedRecord = encoded
 }
 
-// Records returns the encoded records with these hashes that this node has: its
-// own and those of present members. The server of a peer's request bounds the hashes
-// by MaxFetch.
+// Records returns the encoded records that match the given hashes, among this node's own and those of present members.
+// A caller that serves a peer's request must limit the number of hashes to MaxFetch.
 func (m *Machine) Records(hashes []Hash) (encoded [][]byte) {
 	asked := make(map[Hash]bool, len(hashes))
 	for _, h := range hashes {

@@ -9,54 +9,56 @@ import (
 	"time"
 )
 
-// This file spreads a few bytes from each member to all: its gauge. The content is the caller's matter, and so is how often it changes. A gauge
-// holds until the next one, so nothing is sent while none changes.
+// This file spreads gauges. A gauge is a few bytes that one member publishes to all others. The caller decides what
+// they mean and how often they change. A gauge stays valid until it is replaced, so no gauges are sent while none
+// changes.
 //
-// A node passes a gauge that is new to it on to a few peers, those that it has passed on least often first. Each datagram also has the number of
-// gauges that its sender has. A receiver with more answers with some of them, so that a new member catches up.
+// A node forwards each new gauge to a few peers, beginning with the gauges that it has sent least often. Each datagram
+// also says how many gauges its sender has. A receiver that has more replies with some of them, so that a new member
+// catches up.
 
 const (
-	// MaxGaugeLen bounds a gauge, in bytes.
+	// MaxGaugeLen is the maximum size of a gauge, in bytes.
 	MaxGaugeLen = math.MaxUint8
 
 	gaugeHeaderLen       = 8 + 2 + 4 + 2 + 1
-	gaugeSectionOverhead = 1 + 1 + 2 + 1 // at most, without any gauge: the counts of uses and marks, have, and the count of gauges
+	gaugeSectionOverhead = 1 + 1 + 2 + 1 // the counts of uses, marks, known gauges and included gauges
 
-	gaugeReplyInterval = 2 * time.Second // the bucket of answers to members that lack gauges gains one in this time
+	gaugeReplyInterval = 2 * time.Second // the long-term minimum time between replies to members that lack gauges
 	gaugeReplyBurst    = 4
 )
 
-// A Gauge is what a member announced last. Data is shared and must not be changed.
+// A Gauge is the opaque data that a member last published. Data is shared and must not be changed.
 type Gauge struct {
-	Data []byte        // nil: none has arrived
-	At   time.Duration // when the member announced it, by this node's clock
+	Data []byte        // nil if no gauge has arrived
+	At   time.Duration // when the member published it, by this node's clock
 }
 
-// GaugeChanged replaces this node's gauge. One that is empty or longer than MaxGaugeLen is ignored.
+// GaugeChanged replaces this node's gauge. It is ignored if Data is empty or longer than MaxGaugeLen.
 type GaugeChanged struct{ Data []byte }
 
 func (GaugeChanged) event() {}
 
-// A storedGauge is the latest one of a member, or this node's own.
+// A storedGauge is the latest gauge of a member or of this node, with its version.
 type storedGauge struct {
 	Gauge
-	incarnation uint16 // as in an Entry
+	incarnation uint16 // the low 16 bits, as in an Entry
 	sequence    uint32
-	timesSent   int // how often this node has passed it on
+	timesSent   int // how often this node has sent the gauge to a peer
 }
 
-// A gaugeEntry is a gauge in a datagram.
+// A gaugeEntry is a gauge as it appears in a datagram.
 type gaugeEntry struct {
 	member      shortID
 	incarnation uint16
 	sequence    uint32
-	age         time.Duration // in whole seconds
+	age         time.Duration // sent in whole seconds
 	data        []byte
 }
 
-// gaugeSection is the part of a datagram that follows the marks.
+// gaugeSection is the part of a datagram that carries gauges. It follows the marks.
 type gaugeSection struct {
-	senderGaugeCount uint16 // of present members, at the sender; 0: the datagram has no such part
+	senderGaugeCount uint16 // how many gauges the sender has; 0 if the section is absent
 	entries          []gaugeEntry
 }
 
@@ -66,12 +68,13 @@ func (m *Machine) setOwnGauge(data []byte) {
 	}
 }
 
-// hasGauge reports whether there is a gauge of the member's present incarnation.
+// hasGauge reports whether this node has a gauge from the member's current incarnation.
 func (p *peer) hasGauge() bool {
 	return p.gauge.Data != nil && p.gauge.incarnation == uint16(p.tag.Incarnation)
 }
 
-// countGauges counts this node's gauge and those of present members; 0 while it has none of its own.
+// countGauges counts this node's gauge and those of present members. It returns 0 until this node has published a
+// gauge.
 func (m *Machine) countGauges() uint16 {
 	if m.news.gauge.Data == nil {
 		return 0
@@ -85,19 +88,20 @@ func (m *Machine) countGauges() uint16 {
 	return uint16(min(n, math.MaxUint16))
 }
 
-// A pendingGauge is one that may go into a datagram.
+// A pendingGauge is a gauge that is a candidate for the next datagram.
 type pendingGauge struct {
 	member shortID
 	*storedGauge
 }
 
-// gaugesFor returns what is due to a peer, the most urgent first: the gauges that are still passed on, or all.
+// gaugesFor returns the gauges to send to a peer. If all is set, it returns every gauge. Otherwise it returns those
+// that have not been forwarded often enough, the least often sent first.
 func (m *Machine) gaugesFor(to *peer, all bool) (due []pendingGauge) {
 	if m.news.gauge.Data == nil || !to.supportsGauges {
 		return nil
 	}
 	present := m.roster.present
-	// If each node passes a gauge on k times, it misses one node in e^k. This is about ln N + 2.
+	// If each node forwards a gauge k times, the gauge misses one node in e^k. Here k is about ln N + 2.
 	times := 2 + (bits.Len(uint(len(present)))*7+9)/10
 	if own := &m.news.gauge; all || own.timesSent < times {
 		if own.incarnation != uint16(m.self.tag.Incarnation) {
@@ -116,7 +120,7 @@ func (m *Machine) gaugesFor(to *peer, all bool) (due []pendingGauge) {
 	return due
 }
 
-// gaugesSize returns how many bytes gauges take in a datagram.
+// gaugesSize returns how many bytes the gauges take in a datagram.
 func gaugesSize(due []pendingGauge) (size int) {
 	for _, g := range due {
 		size += gaugeHeaderLen + len(g.Data)
@@ -124,7 +128,7 @@ func gaugesSize(due []pendingGauge) (size int) {
 	return size
 }
 
-// packGauges returns the lines of those gauges that fit into room bytes, and counts them as passed on.
+// packGauges returns entries for as many of the gauges as fit into room bytes, and counts those gauges as sent.
 func (m *Machine) packGauges(due []pendingGauge, room int) (lines []gaugeEntry) {
 	for _, g := range due {
 		if size := gaugeHeaderLen + len(g.Data); size <= room {
@@ -136,8 +140,9 @@ func (m *Machine) packGauges(due []pendingGauge, room int) (lines []gaugeEntry) 
 	return lines
 }
 
-// addGauges completes a datagram of size bytes to a peer. It returns the gauges that need a datagram of their own. Members of the first release
-// refuse both.
+// addGauges adds the gauge section to a datagram that has size bytes so far. If the pending gauges do not all fit, it
+// returns them for a separate datagram. It adds nothing for members that run the first filch release, which would
+// reject the datagram.
 func (m *Machine) addGauges(d *datagram, size int, to *peer) (left []pendingGauge) {
 	if to.record == nil || to.record.Stealing == (VersionRange{}) {
 		return nil
@@ -153,25 +158,26 @@ func (m *Machine) addGauges(d *datagram, size int, to *peer) (left []pendingGaug
 	return nil
 }
 
-// shouldDeferGauges reports whether gauges must do without datagrams of their own for now. That is so in a large cluster while
-// this node lags or members keep joining. They catch up afterwards.
+// shouldDeferGauges reports whether to skip the extra datagrams for gauges for now. That is the case in a large cluster
+// while this node lags or members keep joining. The gauges catch up afterwards.
 func (m *Machine) shouldDeferGauges() bool {
 	const large = 16
 	return len(m.roster.present) > large && (m.lagDelay > 0 || m.sync.isChanging(m.now))
 }
 
-// sendGauges sends a datagram with this node's entry and as many of some gauges as fit.
+// sendGauges sends a datagram with this node's load entry and as many of the given gauges as fit.
 func (m *Machine) sendGauges(to *peer, due []pendingGauge) {
 	m.news.sequence++
 	d := datagram{digest: m.Digest(), entries: []Entry{m.ownEntry()}}
 	d.gauges = gaugeSection{m.countGauges(), m.packGauges(due, MaxDatagramLen-newsHeaderLen-entryLen-gaugeSectionOverhead)}
 	if len(d.gauges.entries) < len(due) && due[len(due)-1].timesSent == 0 {
-		m.speedUpNews() // they arrive faster than they leave
+		m.speedUpNews() // new gauges arrive faster than this node forwards them
 	}
 	m.sendDatagram(to, d.encode())
 }
 
-// receiveGauges stores the gauges that are later than those of their members, and answers a sender that lacks some.
+// receiveGauges stores the received gauges that are newer than the stored ones. If the sender has fewer gauges than
+// this node, it replies with some.
 func (m *Machine) receiveGauges(from *peer, g gaugeSection) {
 	if g.senderGaugeCount == 0 {
 		return
@@ -184,9 +190,9 @@ func (m *Machine) receiveGauges(from *peer, g gaugeSection) {
 		}
 		switch {
 		case !p.hasGauge():
-			m.speedUpNews() // more may be lacking
+			m.speedUpNews() // this node may lack other gauges too
 		case isNewerSequence(l.sequence, p.gauge.sequence):
-		case p == from && l.sequence != p.gauge.sequence: // the stored number was forged
+		case p == from && l.sequence != p.gauge.sequence: // the stored sequence number was forged
 		default:
 			continue
 		}
@@ -212,7 +218,8 @@ func appendGauges(b []byte, g gaugeSection) []byte {
 	return b
 }
 
-// decodeGauges reads what follows the marks of a datagram. The lines alias b. Later releases may append more.
+// decodeGauges decodes the section that follows the marks of a datagram. The entries share memory with b. It ignores
+// any further bytes, which later releases may append.
 func decodeGauges(b []byte) (g gaugeSection, err error) {
 	if len(b) < 3 || binary.BigEndian.Uint16(b) == 0 {
 		return g, nil

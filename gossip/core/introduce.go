@@ -5,29 +5,33 @@ import (
 	"time"
 )
 
-// A member sends its own record to each other member, in one datagram and without a connection. Otherwise every member
-// would have to fetch the record of each newcomer, from peers that do not have it yet either.
+// In an introduction, a member sends its own record to another member, in one datagram and without a connection.
+// Otherwise every member would have to fetch the record of each newcomer, from peers that do not have it yet either.
 //
 // A node sends its record to all members when the record changes, and to a single member when it has had to fetch that
 // member's first record. So a newcomer fetches all records from the member that it joined through, and then introduces
-// itself to their owners. An introduction is not acknowledged or repeated: a member that misses it fetches the record.
+// itself to the members that they describe. An introduction is not acknowledged or repeated: a member that misses it
+// fetches the record.
 const (
-	// MaxIntroductionLen is the length of the longest record that fits into a datagram, in bytes. Longer ones are only fetched.
+	// MaxIntroductionLen is the length of the longest record that fits into a datagram, in bytes. Longer ones are only
+	// fetched.
 	MaxIntroductionLen = 1199 - SealLen
 
-	// A node sends introductionBatchSize introductions every introductionInterval, so 10,000 members have them after 16 seconds.
+	// A node sends introductionBatchSize introductions every introductionInterval, so it reaches 10,000 members in 16
+	// seconds.
 	introductionBatchSize = 64
 	introductionInterval  = 100 * time.Millisecond
 
-	// maxEarlyRecords bounds the records that wait for their tags. The oldest one makes room.
+	// maxEarlyRecords limits the records that have arrived before their tags. At the limit, the oldest is dropped.
 	maxEarlyRecords = 256
 )
 
-// introductions holds the introductions that this node has yet to send, and those that arrived too early.
+// introductions holds the introductions that this node has yet to send, and the received records whose tags have not
+// arrived yet.
 type introductions struct {
 	queue        []*peer       // members that are to get this node's record
-	sendAt       time.Duration // when the next ones are sent, or Never
-	earlyRecords []earlyRecord // records that no known tag names yet, the oldest first
+	sendAt       time.Duration // when the next batch is sent, or Never
+	earlyRecords []earlyRecord // records that match no known tag yet, oldest first
 }
 
 type earlyRecord struct {
@@ -35,7 +39,7 @@ type earlyRecord struct {
 	encoded []byte
 }
 
-// A pendingIntroduction says what a member in the queue is to get.
+// A pendingIntroduction says what this node has yet to send to a member: nothing, its record, or its tag and record.
 type pendingIntroduction uint8
 
 const (
@@ -51,7 +55,7 @@ func (m *Machine) queueIntroduction(p *peer, what pendingIntroduction) {
 		in.queue = append(in.queue, p)
 	}
 	p.introduction = max(p.introduction, what)
-	in.sendAt = min(in.sendAt, m.now+introductionInterval/10) // lets a batch form
+	in.sendAt = min(in.sendAt, m.now+introductionInterval/10) // a short delay lets a batch form
 }
 
 func (m *Machine) introduceIfDue() {
@@ -75,7 +79,8 @@ func (m *Machine) introduceIfDue() {
 	}
 }
 
-// handleIntroduced takes a record that its owner has sent, or keeps it until the tag that names it arrives.
+// handleIntroduced stores a record that a member sent about itself. If the matching tag has not arrived yet, it sets
+// the record aside until then.
 func (m *Machine) handleIntroduced(encoded []byte) {
 	r, err := DecodeRecord(encoded)
 	if err != nil || len(encoded) > MaxIntroductionLen {
@@ -85,7 +90,7 @@ func (m *Machine) handleIntroduced(encoded []byte) {
 	hash, in := HashOf(encoded), &m.introductions
 	switch p := m.roster.byID[r.ID]; {
 	case p != nil && p.state.Present() && p.tag.Hash == hash:
-		m.acceptRecord(encoded) // unless it has been fetched already
+		m.acceptRecord(encoded) // does nothing if the record has been fetched already
 	case in.earlyRecordIndex(hash) < 0:
 		if len(in.earlyRecords) == maxEarlyRecords {
 			in.earlyRecords = slices.Delete(in.earlyRecords, 0, 1)
@@ -94,7 +99,7 @@ func (m *Machine) handleIntroduced(encoded []byte) {
 	}
 }
 
-// acceptEarlyRecord gives a member the record that its tag names, if that has arrived before the tag.
+// acceptEarlyRecord stores the record that matches p's tag, if that record arrived before the tag.
 func (m *Machine) acceptEarlyRecord(p *peer) {
 	in := &m.introductions
 	if i := in.earlyRecordIndex(p.tag.Hash); i >= 0 {

@@ -2,19 +2,17 @@ package core
 
 import "time"
 
-// A Level is the distance of two members. The numbers are those of
-// topology.Level, which reads the machine and therefore cannot be imported by a
-// pure package; TestLevelsAreThoseOfTopology keeps them equal. A smaller Level is
-// nearer.
+// A Level is the distance between two members; a smaller Level is nearer. The values are those of topology.Level, which
+// a pure package cannot import because it inspects the machine. TestLevelsAreThoseOfTopology keeps them equal.
 type Level uint8
 
-// The levels at which members can be to each other, nearest first.
+// These are the possible levels between two members, nearest first.
 const (
 	LevelSelf   Level = 0 // the member itself
-	LevelHost   Level = 5 // on one machine
-	LevelRack   Level = 6 // machines in one rack
-	LevelZone   Level = 7 // machines in one zone
-	LevelRemote Level = 8 // nothing known to be shared
+	LevelHost   Level = 5 // on the same machine
+	LevelRack   Level = 6 // in the same rack
+	LevelZone   Level = 7 // in the same zone
+	LevelRemote Level = 8 // not known to share a machine, rack or zone
 )
 
 // String returns the level's lower-case name.
@@ -34,17 +32,17 @@ func (l Level) String() string {
 	return "unknown"
 }
 
-// A LevelReason is what a level was derived from.
+// A LevelReason says which evidence a level was derived from.
 type LevelReason uint8
 
-// The reasons for a level, the more certain first.
+// These are the reasons for a level, the most certain first.
 const (
-	BySelf    LevelReason = iota + 1 // it is this node
-	ByBoot                           // one boot ID: one running kernel
-	ByMachine                        // one machine ID, and a boot ID is missing
-	ByLabels                         // host, rack and zone labels
-	ByRTT                            // measured round trip
-	ByNothing                        // neither labels nor a measurement
+	BySelf    LevelReason = iota + 1 // the member is this node
+	ByBoot                           // equal boot IDs show that both run on the same kernel
+	ByMachine                        // the machine IDs are equal, and a boot ID is missing
+	ByLabels                         // the host, rack and zone labels decided
+	ByRTT                            // the measured round-trip time decided
+	ByNothing                        // the labels do not decide, and there is no measurement
 )
 
 // String returns the reason in a word or two, for display.
@@ -66,28 +64,26 @@ func (r LevelReason) String() string {
 	return "unknown"
 }
 
-// The labels that levels are derived from.
+// These are the keys of the labels that levels are derived from.
 const (
 	LabelHost = "host"
 	LabelRack = "rack"
 	LabelZone = "zone"
 )
 
-// Where labels are missing, the round trip decides. A switch costs 50 to 300 µs
-// between user processes, so RackRTT is above the round trip within a rack and below that
-// between two buildings; ZoneRTT is what clouds promise between zones of one region.
-// A level stays until the round trip is off the threshold by
-// more than RTTSlackPercent, so that a peer near a threshold does not flap.
+// Where labels are missing, the round-trip time decides the level. A round trip between user processes through one
+// switch takes 50 to 300 µs, so RackRTT is above the time within a rack and below the time between two buildings.
+// ZoneRTT is what cloud providers promise between the zones of one region. A level changes only when the round-trip
+// time passes the threshold by more than RTTSlackPercent, so that a peer near a threshold does not flap.
 const (
 	RackRTT         = 500 * time.Microsecond
 	ZoneRTT         = 3 * time.Millisecond
 	RTTSlackPercent = 25
 )
 
-// LevelBetween derives the distance of two members from their records, which
-// may be nil for unknown, and the round trip between them, 0 for unmeasured. was
-// is the previous level, 0 the first time; it matters only where
-// the round trip decides.
+// LevelBetween derives the distance between two members from their records and round-trip time. A record is nil if it
+// is unknown, and rtt is 0 if it has not been measured. The argument was is the previous level, or 0 the first time; it
+// provides hysteresis when the round-trip time decides.
 func LevelBetween(a, b *Record, rtt time.Duration, was Level) (Level, LevelReason) {
 	nearest, farthest := LevelRack, LevelRemote
 	if a != nil && b != nil {
@@ -105,10 +101,10 @@ func LevelBetween(a, b *Record, rtt time.Duration, was Level) (Level, LevelReaso
 	return min(max(levelByRTT(rtt, was), nearest), farthest), ByRTT
 }
 
-// sameHost compares boot IDs and machine IDs. A boot ID names one running kernel, and containers share it while
-// their machine IDs may differ. Cloned disks share a machine ID and never a boot
-// ID, so the machine ID counts only where a boot ID is missing. Different host labels
-// take precedence: they mark containers that stand for machines of their own.
+// sameHost reports whether two members run on the same machine, and on which evidence. A boot ID identifies a running
+// kernel, so containers share it even if their machine IDs differ. Cloned disks share a machine ID but never a boot ID,
+// so the machine ID counts only if a boot ID is missing. Host labels take precedence over both, because they let
+// containers stand for separate machines.
 func sameHost(a, b *Record) (LevelReason, bool) {
 	none := [HostIDLen]byte{}
 	hostA, hostB := a.Labels[LabelHost], b.Labels[LabelHost]
@@ -122,8 +118,8 @@ func sameHost(a, b *Record) (LevelReason, bool) {
 	}
 }
 
-// levelRangeByLabels returns the range of levels that the labels leave open. A rack's name
-// means something only within its zone, if both zones are known.
+// levelRangeByLabels returns the range of levels that are consistent with the labels. If both zones are known, rack
+// names are compared only within one zone.
 func levelRangeByLabels(a, b map[string]string) (nearest, farthest Level) {
 	zoneA, zoneB := a[LabelZone], b[LabelZone]
 	rackA, rackB := a[LabelRack], b[LabelRack]
@@ -154,8 +150,8 @@ func levelByRTT(rtt time.Duration, was Level) Level {
 	return level
 }
 
-// rttThreshold returns where a level ends: farther out for a member inside, farther in for
-// one outside.
+// rttThreshold returns the round-trip time at which a level ends, with hysteresis. The threshold is higher for a member
+// that is currently inside the level, and lower for one that is outside.
 func rttThreshold(at time.Duration, inside, outside bool) time.Duration {
 	switch {
 	case inside:

@@ -7,29 +7,28 @@ import (
 	"time"
 )
 
-// Never is the result of NextWake when only an event can make a difference.
+// Never is the result of NextWake when the Machine has no timer pending.
 const Never = time.Duration(math.MaxInt64)
 
 // A Config is the initial state of a Machine.
 type Config struct {
-	Record      Record // this node's own; its ID is this node's ID
-	Incarnation uint64 // of this start, on disk already
+	Record      Record // this node's own record, which also supplies the node's ID
+	Incarnation uint64 // the number of this start, which the driver has already saved
 	Rand        *rand.Rand
 	// Connected returns the peers that can be asked for records without a handshake. If it is nil, all can.
 	Connected func() []ID
 }
 
-// A Machine is one node's part of the membership: its announcements, its news, and what it
-// stores about the others. It is not safe for concurrent use; the
-// driver holds a lock or gives it a goroutine. Times are monotonic durations since
-// a moment that the driver chooses.
+// A Machine is the state machine for one node's membership. It holds the node's own announcements and load, and what
+// the node knows about other members. It is not safe for concurrent use, so the driver must hold a lock or confine it
+// to one goroutine. Times are monotonic durations since a moment that the driver chooses.
 type Machine struct {
 	now            time.Duration
 	rand           *rand.Rand
 	connectedPeers func() []ID
-	lagDelay       time.Duration // see Lagging
+	lagDelay       time.Duration // the extra wait of an overloaded node; see Lagging
 	isLeaving      bool
-	effects        []Effect // of the step that is under way
+	effects        []Effect // collected during the current Step
 
 	self          selfState
 	roster        roster
@@ -42,8 +41,7 @@ type Machine struct {
 	stats         Stats
 }
 
-// New returns the machine of a node without peers. It fails if the record is beyond a
-// limit.
+// New returns the state machine of a node that has no peers yet. It fails if the record exceeds a limit.
 func New(now time.Duration, c Config) (*Machine, error) {
 	if c.Rand == nil {
 		return nil, fmt.Errorf("core: the gossip state machine needs a seeded random source")
@@ -60,8 +58,8 @@ func New(now time.Duration, c Config) (*Machine, error) {
 	return m, nil
 }
 
-// Step processes an event at time now and returns the effects, in order. A now that lies
-// before an earlier one counts as that one. Call NextWake afterwards.
+// Step processes an event at time now and returns the effects, in order. If now is earlier than in a previous call, the
+// later time is used. Call NextWake afterwards.
 func (m *Machine) Step(now time.Duration, e Event) []Effect {
 	m.now = max(now, m.now)
 	switch e := e.(type) {
@@ -121,14 +119,14 @@ func (m *Machine) NextWake() time.Duration {
 	return min(m.self.announceAt, m.fetch.fetchAt, m.introductions.sendAt, m.news.sendAt, m.seeds.redialAt)
 }
 
-// emit adds an effect. A node that is leaving sends nothing more.
+// emit adds an effect to the result of the current Step. While the node is leaving, it drops all effects but Changed.
 func (m *Machine) emit(e Effect) {
 	if _, inside := e.(Changed); inside || !m.isLeaving {
 		m.effects = append(m.effects, e)
 	}
 }
 
-// jitter returns d, off by up to percent of it in either direction.
+// jitter returns d, randomly lengthened or shortened by up to the given percentage.
 func (m *Machine) jitter(d time.Duration, percent int) time.Duration {
 	spread := d * time.Duration(percent) / 100
 	if spread <= 0 {
@@ -143,89 +141,87 @@ func (m *Machine) Leaving() bool { return m.isLeaving }
 // Own returns this node's tag, without a signature, and its encoded record, as last announced.
 func (m *Machine) Own() (Tag, []byte) { return m.self.tag, m.self.encodedRecord }
 
-// An Event is an input of the Machine. The types below are all of
-// them. The Machine owns the contents of an event afterwards.
+// An Event is an input to the Machine. All event types are declared in this package. The Machine takes ownership of an
+// event's contents.
 type Event interface{ event() }
 
-// MemberSeen: the failure detector lists a member as present. The driver has verified
-// the tag's signature before. It is sent for every join, update and change
-// between Alive and Suspect; repeating it is harmless. A newer tag of this node
-// than its own shows that the node has lost its incarnation.
+// MemberSeen reports that the failure detector lists a member as present. The driver has already verified the tag's
+// signature. It sends this event for every join, update and change between Alive and Suspect, and repeating it is
+// harmless. If the event is about this node and has a newer tag than the node's own, the node has lost its incarnation.
 type MemberSeen struct {
 	ID    ID
 	State State // Alive or Suspect
 	Tag   Tag
 }
 
-// MemberGone: a member left or was declared dead.
+// MemberGone reports that a member has left or was declared failed.
 type MemberGone struct {
 	ID    ID
 	State State // Left or Failed
 }
 
-// MemberForgotten: Serf dropped a gone member; the Machine drops it, too.
+// MemberForgotten reports that Serf has dropped a departed member. The Machine drops it too.
 type MemberForgotten struct{ ID ID }
 
-// Measured: the round trip to a member was measured, or measured better.
+// Measured reports a new or better measurement of the round-trip time to a member.
 type Measured struct {
 	ID  ID
 	RTT time.Duration
 }
 
-// RecordArrived: a peer sent an encoded record. It may be any record, requested
-// or not; only one with the hash of a missing one is stored.
+// RecordArrived reports that a peer has sent an encoded record, whether requested or not. The record is stored only if
+// its hash is that of a missing record.
 type RecordArrived struct {
 	From    ID
 	Encoded []byte
 }
 
-// Introduced reports that a member has sent its record in a datagram. The record counts once a tag names it.
+// Introduced reports that a member has sent its record in a datagram. The record is accepted once a matching tag is
+// known.
 type Introduced struct{ Encoded []byte }
 
-// FetchEnded: the answers of From to FetchRecords have all arrived as RecordArrived
-// before this event, or the fetch failed.
+// FetchEnded reports that a FetchRecords has completed or failed. All its RecordArrived events precede this event.
 type FetchEnded struct{ From ID }
 
-// NewsArrived: a datagram was opened with the cluster's news key, and was sealed
-// for this node (see SendNews).
+// NewsArrived delivers a datagram that the driver has decrypted with the cluster's news key, and that was addressed to
+// this node (see SendNews).
 type NewsArrived struct {
 	From     ID // the authenticated sender, or empty if only an address is known
 	Datagram []byte
 }
 
-// LoadChanged: the engine's load has changed. It may be sent at any rate.
+// LoadChanged reports a change in this node's load. It may be sent at any rate.
 type LoadChanged struct{ Load Load }
 
-// RecordChanged: this node's own record shall change. ID, incarnation and sequence are
-// filled in. An announcement costs every member some bytes, so frequent changes
-// are announced together.
+// RecordChanged requests a change to this node's own record. The Machine fills in the ID, incarnation and sequence.
+// Every announcement costs each member some traffic, so changes in quick succession are announced together.
 type RecordChanged struct{ Record Record }
 
-// IncarnationRaised answers RaiseIncarnation: the number is on disk.
+// IncarnationRaised answers RaiseIncarnation once the new incarnation has been saved to disk.
 type IncarnationRaised struct{ Incarnation uint64 }
 
-// Probed reports that the failure detector of another node has probed this one, so that node lists this one as a member.
-// The driver may leave out the probes of present members.
+// Probed reports that the failure detector of another node has probed this one, so that node lists this one as a
+// member. The driver may leave out the probes of present members.
 type Probed struct{ By ID }
 
-// SyncEnded: the exchange that Sync started has ended or failed.
+// SyncEnded reports that the exchange started by Sync has completed or failed.
 type SyncEnded struct{ With ID }
 
-// SeedLearned: a peer to dial when no other is left: from a join
-// string, from disk, from mDNS.
+// SeedLearned adds a peer to dial when no other member is left. Seeds come from a join string, the address book or
+// mDNS.
 type SeedLearned struct{ Seed Seed }
 
 // Lagging reports how much longer than usual this node waits for answers, because it is short of CPU time. Until the
-// next such event, the Machine pauses that much longer between turns of news and between fetches, and puts gauges off.
+// next such event, the Machine waits that much longer between rounds of news and between fetches, and defers gauges.
 type Lagging struct{ Patience time.Duration }
 
-// maxLagDelay bounds the effect of Lagging, so that news still arrives well within MaxAge.
+// maxLagDelay limits the effect of Lagging, so that news still arrives well within MaxAge.
 const maxLagDelay = 2 * time.Second
 
-// Leaving: this node is about to leave; it sends nothing more.
+// Leaving reports that this node is about to leave the cluster. The Machine sends nothing after it.
 type Leaving struct{}
 
-// Tick: NextWake has come.
+// Tick reports that the time returned by NextWake has come.
 type Tick struct{}
 
 func (MemberSeen) event()        {}
@@ -246,72 +242,68 @@ func (Lagging) event()           {}
 func (Leaving) event()           {}
 func (Tick) event()              {}
 
-// An Effect is an instruction to the driver. The types below are all of
-// them. The driver owns the contents of an effect; the Machine does not touch them
-// again. Effects are carried out in order; none of them may block
-// the next event.
+// An Effect is an instruction to the driver. All effect types are declared in this package. The driver takes ownership
+// of an effect's contents. It carries effects out in order, and none of them may block the next event.
 type Effect interface{ effect() }
 
-// SendNews: seal Datagram with the cluster's news key, with the bytes of To as
-// associated data (so that it cannot be replayed to another member), and send it.
-// Losing it does no harm.
+// SendNews tells the driver to encrypt Datagram with the cluster's news key and send it to To. The driver uses To as
+// associated data, so that the datagram cannot be replayed to another member. Losing the datagram does no harm.
 type SendNews struct {
 	To       ID
 	Datagram []byte // at most MaxDatagramLen bytes
 }
 
-// FetchRecords: ask From for the records with these hashes on one stream. Each
-// answer is a RecordArrived; at the end, in any case, a FetchEnded. Only one
-// is in progress at a time; after FetchTimeout the Machine goes on without.
+// FetchRecords tells the driver to ask From, on one stream, for the records with these hashes. The driver reports each
+// record as RecordArrived, and always finishes with FetchEnded. Only one fetch is in progress at a time, and the
+// Machine stops waiting for it after FetchTimeout.
 type FetchRecords struct {
 	From   ID
 	Hashes []Hash // at most MaxFetch
 }
 
-// Introduce tells the driver to seal this node's record for a member and to send it in one datagram. The driver must not
-// change Encoded.
+// Introduce tells the driver to encrypt this node's record for a member and to send it in one datagram. The driver must
+// not change Encoded.
 type Introduce struct {
 	To       ID
 	Encoded  []byte // nil if the record is longer than MaxIntroductionLen
 	Announce bool   // the member may not know this node at all, so the driver sends it the tag, too
 }
 
-// Announce: sign Tag, and make it this node's Serf tag. Encoded is its record;
-// Records serves it already.
+// Announce tells the driver to sign Tag and make it this node's Serf tag. Encoded is the matching record, which Records
+// already serves.
 type Announce struct {
 	Tag     Tag // without a signature
 	Encoded []byte
 }
 
-// Sync tells the driver to exchange the whole member list with a node that seems to have a different one. That node need
-// not be a member yet. The driver answers with SyncEnded, whether the exchange succeeds or fails.
+// Sync tells the driver to exchange the whole member list with a node that seems to have a different one. That node
+// need not be a member yet. The driver answers with SyncEnded, whether the exchange succeeds or fails.
 type Sync struct{ With ID }
 
-// Redial: try to reach these seeds and join through them. Success shows as
-// MemberSeen; failure needs no answer.
+// Redial tells the driver to connect to these seeds and join through them. Success shows up as MemberSeen, and failure
+// needs no answer.
 type Redial struct{ Seeds []Seed }
 
-// RaiseIncarnation: members have seen this node with an incarnation that it does
-// not remember. Write a higher one than Above to disk, then answer
-// IncarnationRaised.
+// RaiseIncarnation reports that other members have seen this node with an incarnation that it does not remember. The
+// driver saves an incarnation higher than Above to disk, and then answers with IncarnationRaised.
 type RaiseIncarnation struct{ Above uint64 }
 
-// Changed: the result of Member for ID has changed in the parts listed in What.
+// Changed reports that the result of Member for ID has changed in the parts listed in What.
 type Changed struct {
 	ID   ID
 	What Change
 }
 
-// A Change is the set of a member's changed parts.
+// A Change is a bit set that says which parts of a member have changed.
 type Change uint8
 
-// The parts of a Change.
+// These are the bits of a Change.
 const (
-	ChangedState    Change = 1 << iota // alive, suspect, left, failed, or forgotten
-	ChangedRecord                      // a record arrived
-	ChangedLevel                       // level or its reason, or its round trip is known now
-	ChangedStanding                    // surplus or starved; not each figure
-	ChangedUses                        // what it uses of amounts that members share
+	ChangedState    Change = 1 << iota // it became alive, suspect, left or failed, or was forgotten
+	ChangedRecord                      // its record arrived
+	ChangedLevel                       // its level or reason changed, or its RTT was first measured
+	ChangedStanding                    // its Standing changed, not merely its load figures
+	ChangedUses                        // its use of a cluster-wide quota changed
 )
 
 func (SendNews) effect()         {}
@@ -323,34 +315,33 @@ func (Redial) effect()           {}
 func (RaiseIncarnation) effect() {}
 func (Changed) effect()          {}
 
-// Stats counts what a Machine did and refused, since it was made. The
-// driver turns them into metrics.
+// Stats counts what a Machine has done and refused since it was created. The driver turns the counts into metrics.
 type Stats struct {
-	NewsSent      uint64 // datagrams
-	NewsSentBytes uint64 // of datagrams, before they are sealed
-	NewsUrgent    uint64 // of the datagrams, those that did not wait for their turn
-	NewsReceived  uint64 // datagrams that were taken
+	NewsSent      uint64 // datagrams sent
+	NewsSentBytes uint64 // bytes of those datagrams, before encryption
+	NewsUrgent    uint64 // datagrams that were sent at once, outside the regular rounds
+	NewsReceived  uint64 // datagrams accepted
 
-	EntriesTaken   uint64 // newer than the stored ones
-	EntriesKnown   uint64 // not newer than the stored ones
-	EntriesUnknown uint64 // about IDs that are no members
-	EntriesExpired uint64 // older than MaxAge
-	EntriesRefused uint64 // of another incarnation than the member's tag
+	EntriesTaken   uint64 // entries that were newer than the stored ones
+	EntriesKnown   uint64 // entries that were not newer than the stored ones
+	EntriesUnknown uint64 // entries about nodes that are not present members
+	EntriesExpired uint64 // entries older than MaxAge
+	EntriesRefused uint64 // entries with another incarnation than the member's tag
 
-	RefusedMalformed uint64 // datagrams that do not decode
-	RefusedStranger  uint64 // datagrams from senders that are no members
-	RefusedForged    uint64 // datagrams in another member's name
-	RefusedReplay    uint64 // datagrams not newer than the sender's last, or of another incarnation
-	Refuted          uint64 // news about this node that it never sent
+	RefusedMalformed uint64 // datagrams that could not be decoded
+	RefusedStranger  uint64 // datagrams from senders that are not present members
+	RefusedForged    uint64 // datagrams sent in another member's name
+	RefusedReplay    uint64 // datagrams with an old sequence number or the wrong incarnation
+	Refuted          uint64 // entries about this node that it never sent
 
-	TagsRolledBack uint64 // MemberSeen with an older tag
-	TagsForked     uint64 // MemberSeen with a second tag for one position
-	MembersRefused uint64 // beyond MaxMembers
+	TagsRolledBack uint64 // MemberSeen events with an older tag than the stored one
+	TagsForked     uint64 // MemberSeen events with a second tag for the same position
+	MembersRefused uint64 // members refused because of MaxMembers or a short ID collision
 
 	RecordsTaken   uint64
-	RecordsRefused uint64 // malformed, unwanted, or not as their owner's tag requires
+	RecordsRefused uint64 // records that were malformed, not missing, or did not match the tag
 	Fetches        uint64
-	FetchesFailed  uint64 // without any wanted record
+	FetchesFailed  uint64 // fetches that returned no missing record
 
 	DigestsEqual    uint64
 	DigestsDiffered uint64

@@ -6,44 +6,47 @@ import (
 	"time"
 )
 
-// This file spreads which members are cordoned, and which are the home of jobs. Load news does not suffice: a member without surplus tells only one other at a time how it is,
-// so in a cluster of 30 half of them do not know it. Marks follow the uses in a datagram, as many as it has room for, and only while there are any.
+// This file spreads marks, which say whether a member is cordoned and whether it is the home node of jobs. Load entries
+// are not enough for that: a member without surplus tells its state to only one peer at a time, so in a cluster of 30
+// nodes half of them would not know it. Marks follow the uses in a datagram. A datagram has as many as fit, and none
+// while no member is marked.
 //
-// A mark that has ended is passed on, too, for as long as others may believe it.
+// A mark that has been cleared is forwarded too, for as long as other nodes may still have the old value.
 
 const (
 	markBits = Cordoned | Working
-	// markTTL is how long a mark counts after its owner sent it.
+	// markTTL is how long a mark stays valid after the member that it describes sent it.
 	markTTL = 5 * time.Minute
-	// maxMarksPerDatagram bounds the marks in a datagram. When there are more, they take turns.
+	// maxMarksPerDatagram limits the marks in one datagram. If there are more, each datagram has a random selection.
 	maxMarksPerDatagram = 24
 	markLen             = 8 + 1 + 2
-	// markTimeTolerance is by how much the time of a mark may be wrong, because nodes round its age and do not count its way.
+	// markTimeTolerance is how wrong the time of a forwarded mark may be, because nodes round its age and do not count
+	// its time in transit.
 	markTimeTolerance = 200 * time.Millisecond
 )
 
-// A mark is one in a datagram.
+// A markEntry is a member's mark as it appears in a datagram.
 type markEntry struct {
 	member   shortID
 	standing Standing
 	age      time.Duration
 }
 
-// A storedMark is the latest of a member.
+// A storedMark is the latest mark received for a member.
 type storedMark struct {
 	isKnown    bool
 	standing   Standing
-	sentAt     time.Duration // when the owner sent it
+	sentAt     time.Duration // when the member sent the mark, by this node's clock
 	clearedAt  time.Duration // when standing became zero
-	wasCleared bool          // it was not zero before
+	wasCleared bool          // clearedAt is valid
 }
 
-// shouldForward reports whether others should have it.
+// shouldForward reports whether the mark has not expired, and is either set or was cleared recently.
 func (b *storedMark) shouldForward(now time.Duration) bool {
 	return b.isKnown && now-b.sentAt < markTTL && (b.standing != 0 || b.wasCleared && now-b.clearedAt < markTTL)
 }
 
-// marks returns what is known of a member's marks.
+// marks returns the member's Cordoned and Working bits, or 0 if they are unknown or have expired.
 func (p *peer) marks(now time.Duration) Standing {
 	if b := &p.load.mark; b.isKnown && now-b.sentAt < markTTL {
 		return b.standing
@@ -51,7 +54,7 @@ func (p *peer) marks(now time.Duration) Standing {
 	return 0
 }
 
-// receiveMark takes a mark that is later than the stored one of its member by more than slack.
+// receiveMark stores a mark if it is newer than the member's stored mark by more than slack.
 func (m *Machine) receiveMark(k markEntry, slack time.Duration) {
 	p := m.roster.byShortID[k.member]
 	if p == nil || !p.state.Present() || k.age >= markTTL {
@@ -68,11 +71,12 @@ func (m *Machine) receiveMark(k markEntry, slack time.Duration) {
 	if b.standing == 0 {
 		b.wasCleared, b.clearedAt = true, m.now
 	}
-	m.speedUpNews() // others learn it sooner
+	m.speedUpNews() // so that other members learn of the change sooner
 	m.emit(Changed{p.id, ChangedStanding})
 }
 
-// marksFor returns the marks of a datagram to a peer that has room for some bytes. Members of the first release refuse such datagrams.
+// marksFor returns the marks to send to a peer in a datagram that has room bytes left. It returns none for members that
+// run the first filch release, which would reject the datagram.
 func (m *Machine) marksFor(to *peer, room int) (marks []markEntry) {
 	most := min(maxMarksPerDatagram, (room-2)/markLen)
 	if to.record == nil || to.record.Stealing == (VersionRange{}) || most <= 0 {
@@ -97,7 +101,7 @@ func appendMarks(b []byte, marks []markEntry) []byte {
 	return b
 }
 
-// decodeMarks reads what follows the uses of a datagram. Gauges may follow.
+// decodeMarks decodes the section that follows the uses of a datagram, and returns the remaining bytes.
 func decodeMarks(b []byte) (marks []markEntry, rest []byte, err error) {
 	if len(b) == 0 {
 		return nil, nil, nil

@@ -8,21 +8,21 @@ import (
 	"time"
 )
 
-// An ID names a member: its libp2p peer ID, as the bytes that peer.ID holds, and
-// its Serf name. This package compares IDs and never looks inside.
+// An ID identifies a member. It holds the raw bytes of the member's libp2p peer ID, whose text form is the member's
+// name in Serf. This package only compares and hashes IDs.
 type ID string
 
-// MaxIDLen bounds an ID, in bytes. An Ed25519 peer ID has 38.
+// MaxIDLen is the maximum length of an ID, in bytes. An Ed25519 peer ID has 38.
 const MaxIDLen = 64
 
-// A handle stands for a member in load news, where a whole ID would triple the
-// size of an entry. Only handles of members are accepted, so a made-up one has no
-// effect. To get the handle of another member, an attacker needs a second preimage of
-// 64 bits; two of 10,000 honest members share one with a chance of 1 in 10^11.
+// A shortID is a 64-bit hash that stands for a member in load news, where a whole ID would triple the size of an entry.
+// Only the short IDs of members are accepted, so an invented one has no effect. To get the short ID of another member,
+// an attacker needs a second preimage of 64 bits. Two of 10,000 honest members share one with a chance of about 3 in
+// 10^12.
 type shortID uint64
 
-// shortIDOf hashes with a label of its own, so that no other hash of a peer ID
-// can be passed off as one.
+// shortIDOf returns the short ID of a member. The hash has its own prefix, so that no other hash of a peer ID can be
+// passed off as a short ID.
 func shortIDOf(id ID) shortID {
 	sum := sha256.Sum256([]byte("filch handle 1\x00" + string(id)))
 	return shortID(binary.BigEndian.Uint64(sum[:8]))
@@ -31,13 +31,13 @@ func shortIDOf(id ID) shortID {
 // A State is the failure detector's verdict on a member.
 type State uint8
 
-// The states of a member. Alive and Suspect members are present: they count in
-// the digest, and get news and requests for work.
+// These are the states of a member. Alive and Suspect members are called present: they count in the digest, and get
+// news and requests for work.
 const (
-	Alive   State = iota + 1 // answers probes
-	Suspect                  // missed its probes and may still refute
-	Left                     // left the cluster by itself
-	Failed                   // declared dead
+	Alive   State = iota + 1 // it answers probes
+	Suspect                  // it has missed probes, but may still refute the suspicion
+	Left                     // it has left the cluster gracefully
+	Failed                   // it was declared dead
 )
 
 // String returns the state's lower-case name.
@@ -58,39 +58,39 @@ func (s State) String() string {
 // Present reports whether a member in this state counts as present.
 func (s State) Present() bool { return s == Alive || s == Suspect }
 
-// A Load is how busy a node is, by its engine.
+// A Load describes how busy a node is, as reported by its scheduler.
 type Load struct {
 	FreeCores int           // workers without a task
 	Waiting   int           // waiting tasks that a thief could take
 	Queued    time.Duration // estimated core time of the waiting tasks
-	Cordoned  bool          // it starts nothing
-	Working   bool          // jobs have it as their home
-	Uses      [MaxUses]Use  // of amounts that members share; see uses.go
+	Cordoned  bool          // the node starts no new tasks
+	Working   bool          // the node is the home node of unfinished jobs
+	Uses      [MaxUses]Use  // the node's use of cluster-wide quotas; see uses.go
 }
 
-// Standing is the part of a load that other members need: whether to take work from a node, or to give it some.
+// Standing summarises a node's load for other members: whether to take work from the node, or to give it some.
 type Standing uint8
 
-// The parts of a Standing. A node has at most one of the first two. The other bits are
-// kept and passed on, so that a later version can use them.
+// These are the bits of a Standing. A node has at most one of Surplus and Starved. Unknown bits are stored and
+// forwarded, so that a later release can use them.
 const (
-	Surplus  Standing = 1 << iota // has tasks waiting that it cannot start soon
-	Starved                       // has free cores and nothing waiting
-	Cordoned                      // starts nothing, so that it can be taken out
-	Working                       // is the home of jobs that have not ended
+	Surplus  Standing = 1 << iota // the node has waiting tasks that it cannot start soon
+	Starved                       // the node has free cores and no waiting tasks
+	Cordoned                      // the node starts no new tasks, so that it can be taken out of service
+	Working                       // the node is the home node of unfinished jobs
 
 	surplusOrStarved = Surplus | Starved
 )
 
-// The least work worth announcing: it should outlast a steal, which takes a few
-// round trips. Work below SurplusOff would be gone before a thief arrives; the gap between the two keeps a node
-// at the limit from announcing at every task.
+// A node announces a surplus when its waiting work reaches SurplusOn, and withdraws it below SurplusOff. The work
+// should outlast a steal, which takes a few round trips; less than SurplusOff would be gone before a thief arrives. The
+// gap between the two keeps a node near the limit from changing its announcement with every task.
 const (
-	SurplusOn  = 100 * time.Millisecond // of core time per announcement
+	SurplusOn  = 100 * time.Millisecond // in core time of waiting tasks
 	SurplusOff = 20 * time.Millisecond
 )
 
-// Standing returns what to announce, given the last announcement.
+// Standing returns the standing to announce for this load. The argument was is the standing announced last.
 func (l Load) Standing(was Standing) Standing {
 	enough, is := SurplusOn, Standing(0)
 	if was&Surplus != 0 {
@@ -120,20 +120,20 @@ type Member struct {
 	Record *Record // nil until it has been fetched
 	Level  Level
 	Reason LevelReason
-	RTT    time.Duration // 0 for unmeasured
-	Since  time.Duration // when State began
+	RTT    time.Duration // 0 if it has not been measured
+	Since  time.Duration // when the member entered State
 	News   News
-	Heard  bool     // whether News is from within MaxAge
-	Marks  Standing // whether it is cordoned, and has jobs, if that is known; see marks.go
-	Gauge  Gauge    // of its present incarnation; it stays when the member is gone
+	Heard  bool     // News is valid, and younger than MaxAge
+	Marks  Standing // the Cordoned and Working bits, as far as they are known; see marks.go
+	Gauge  Gauge    // from the member's current incarnation; retained after the member departs
 }
 
-// News is the newest announced load of a member.
+// News is the latest load that a member has announced.
 type News struct {
 	Standing  Standing
 	FreeCores int
-	Queued    time.Duration // core time
-	Age       time.Duration // since the member said so
+	Queued    time.Duration // the estimated core time of the waiting tasks
+	Age       time.Duration // the time since the member sent this news
 }
 
 func (m *Machine) snapshot(p *peer) Member {
@@ -159,9 +159,9 @@ func (m *Machine) selfAsMember() Member {
 	}
 }
 
-// Candidates returns members with this standing by their newest news, no further than
-// within, at most most of them: nearest first, and of one level the freshest
-// news first. The steal itself finds out whether a candidate still has the work, or the room.
+// Candidates returns members that last announced the given standing, and that are no further away than within. The
+// argument most limits their number. The nearest come first, and within a level those with the freshest news. Only the
+// steal itself finds out whether a candidate still has the work, or the free cores.
 func (m *Machine) Candidates(standing Standing, within Level, most int) []Member {
 	var found []*peer
 	for _, p := range m.roster.present {

@@ -5,52 +5,51 @@ import (
 	"time"
 )
 
-// When news is sent. A node sends news to one random peer at each turn. Turns come every
-// NewsInterval while anything changes, and slow down to QuietInterval after a while
-// without a change.
+// These constants set when news is sent. In each round, a node sends news to one random peer. Rounds come every
+// NewsInterval while anything changes, and every QuietInterval after a while without a change.
 //
-// One datagram per second spreads news to 50 nodes in some eight seconds;
-// thieves need it in two. So a surplus that appears where less than
-// enoughSurplusPeers is known is urgent: it goes to urgentFanout peers at once,
-// and each node that receives it for the first time does the same (infect and die; Eugster
-// et al. 2004: four reach 98 %, the turns reach the rest). That costs as much as a
-// broadcast, so it is for the first surplus after a quiet time only, and a
-// bucket bounds it for good, whatever the load does or members forge.
+// One datagram per second spreads news to 50 nodes in about eight seconds, but thieves need it in two. So a new surplus
+// is urgent if fewer than enoughSurplusPeers members are known to have one. Urgent news goes to urgentFanout peers at
+// once, and each node that receives it for the first time does the same. This is "infect and die" gossip (Eugster et
+// al. 2004): a fanout of four reaches 98 % of the nodes, and the regular rounds reach the rest. It costs as much as a
+// broadcast, so it is only for the first surplus after a quiet time. A token bucket bounds its rate, however the load
+// changes and whatever members forge.
 const (
 	NewsInterval      = time.Second
 	QuietInterval     = 3 * time.Second
-	quietDelay        = 10 * time.Second // without a change, before turns slow down
-	newsJitterPercent = 20               // percent
+	quietDelay        = 10 * time.Second // the time without a change after which rounds slow down
+	newsJitterPercent = 20
 
 	enoughSurplusPeers = 2 // a thief needs two good candidates
 	urgentFanout       = 4
-	maxUrgentAge       = 2 * time.Second // older news is not spread further
-	UrgentEvery        = 2 * time.Second // the bucket gains a datagram in this time
+	maxUrgentAge       = 2 * time.Second // older news is not forwarded as urgent
+	UrgentEvery        = 2 * time.Second // the token bucket gains one urgent datagram in this time
 	UrgentBurst        = 8
 )
 
-// What a datagram carries beside the sender's own entry: the freshest of each.
+// These constants limit the entries of each kind that a datagram carries besides the sender's own. The freshest entries
+// are chosen.
 const (
 	maxSurplusEntries      = 3
 	maxSurplusEndedEntries = 2
 	maxStarvedEntries      = 2
 )
 
-// nearPeerPercent is how often the peer is picked from host and rack, if there is
-// any. Half keeps racks fresh and still mixes the whole.
+// nearPeerPercent is how often news goes to a peer on the same machine or rack, if there is one. Half keeps the news
+// within a rack fresh, and still mixes news across the cluster.
 const nearPeerPercent = 50
 
-// newsState schedules this node's datagrams.
+// newsState holds the load that this node announces, and the schedule of its news datagrams.
 type newsState struct {
 	load            Load
 	standing        Standing
-	sequence        uint32        // of the last own entry
-	sendAt          time.Duration // of the next turn, or Never without peers
-	lastChange      time.Duration // when something last changed
+	sequence        uint32        // the sequence number of the last datagram sent
+	sendAt          time.Duration // the time of the next round, or Never if there are no peers
+	lastChange      time.Duration // when speedUpNews was last called
 	urgentLimit     tokenBucket
-	uses            []storedUse // this node's own
-	gauge           storedGauge // likewise
-	gaugeReplyLimit tokenBucket // to members that lack gauges
+	uses            []storedUse // this node's own uses
+	gauge           storedGauge // this node's own gauge
+	gaugeReplyLimit tokenBucket // limits replies to members that lack gauges
 }
 
 func (n *newsState) init(now time.Duration) {
@@ -59,13 +58,13 @@ func (n *newsState) init(now time.Duration) {
 	n.gaugeReplyLimit = tokenBucket{tokens: gaugeReplyBurst, refilledAt: now}
 }
 
-// speedUpNews records a change; turns come at their fast pace for a while.
+// speedUpNews records that something has changed, so that rounds of news come at the fast interval for a while.
 func (m *Machine) speedUpNews() {
 	m.news.lastChange = m.now
 	m.scheduleNews(NewsInterval)
 }
 
-// scheduleNews sets the next turn, and brings forward one that was set at the slow pace.
+// scheduleNews schedules the next round of news after about interval, unless an earlier round is already scheduled.
 func (m *Machine) scheduleNews(interval time.Duration) {
 	if len(m.roster.present) == 0 {
 		m.news.sendAt = Never
@@ -132,9 +131,8 @@ func (m *Machine) handleNewsArrived(e NewsArrived) {
 	m.compareDigest(from, d.digest)
 }
 
-// checkSender returns the sender of a datagram with the first entry own, or nil if it is
-// refused: the sender is no present member or not the one it claims to be, or the
-// datagram was seen before.
+// checkSender returns the sender of a datagram, given the datagram's first entry. It returns nil if the sender is not a
+// present member, if it differs from the authenticated sender from, or if the datagram is a replay.
 func (m *Machine) checkSender(from ID, own Entry) *peer {
 	p := m.roster.byShortID[own.member]
 	switch {
@@ -151,7 +149,7 @@ func (m *Machine) checkSender(from ID, own Entry) *peer {
 	return nil
 }
 
-// receiveEntry processes one entry, and passes it on at once if it is urgent.
+// receiveEntry processes one load entry, and forwards it at once if it is urgent.
 func (m *Machine) receiveEntry(e Entry, from *peer) {
 	p := m.roster.byShortID[e.member]
 	had := p != nil && p.load.hasSurplus(m.now)
@@ -162,7 +160,8 @@ func (m *Machine) receiveEntry(e Entry, from *peer) {
 	}
 }
 
-// sendUrgentNews sends news to some peers at once, as far as the bucket allows; not to the peer that it came from.
+// sendUrgentNews sends news to up to urgentFanout peers at once, as far as the token bucket allows. It skips the peer
+// not, from which the news came.
 func (m *Machine) sendUrgentNews(not *peer) {
 	told := [urgentFanout + 1]*peer{not}
 	for i := range urgentFanout {
@@ -176,8 +175,7 @@ func (m *Machine) sendUrgentNews(not *peer) {
 	}
 }
 
-// randomPeerExcept picks a random peer that is not among some, or nil if there is none or
-// a few tries find none.
+// randomPeerExcept picks a random present peer that is not in some. It returns nil if a few tries find none.
 func (m *Machine) randomPeerExcept(some []*peer) *peer {
 	if len(m.roster.present) == 0 {
 		return nil
@@ -190,7 +188,7 @@ func (m *Machine) randomPeerExcept(some []*peer) *peer {
 	return nil
 }
 
-// sendNews sends a datagram to a peer, and another one if gauges are due that do not fit.
+// sendNews sends a news datagram to a peer, and a second one if the pending gauges do not fit into the first.
 func (m *Machine) sendNews(to *peer) {
 	m.news.sequence++
 	d := datagram{digest: m.Digest(), entries: append([]Entry{m.ownEntry()}, m.entriesFor(to)...), uses: m.useEntriesFor(to)}
@@ -225,7 +223,8 @@ func (m *Machine) ownEntry() Entry {
 	}
 }
 
-// pickNewsPeer picks a present member, half of the time from nearby. There must be one.
+// pickNewsPeer picks a random present member, half of the time from the same machine or rack. At least one member must
+// be present.
 func (m *Machine) pickNewsPeer() *peer {
 	if near := m.roster.near; len(near) > 0 && m.rand.IntN(100) < nearPeerPercent {
 		return near[m.rand.IntN(len(near))]
@@ -237,38 +236,36 @@ func (m *Machine) randomPeer() *peer {
 	return m.roster.present[m.rand.IntN(len(m.roster.present))]
 }
 
-// SealLen is what sealing adds to a datagram, in bytes: a nonce of 12 and an
-// authentication tag of 16, as AES-GCM and ChaCha20-Poly1305 have them.
+// SealLen is the number of bytes that encryption adds to a datagram: a nonce of 12 bytes and an authentication tag of
+// 16, as in AES-GCM and ChaCha20-Poly1305.
 const SealLen = 28
 
-// A NewsLoad is a steady state of a cluster, for which NewsCost returns the cost of
-// news.
+// A NewsLoad describes a steady state of a cluster. It is the input of the cost model NewsCost.
 type NewsLoad struct {
-	Members  int           // present, the node itself included
-	Surplus  int           // members that have surplus
-	Settled  int           // members that had until a short while ago
+	Members  int           // present members, including the node itself
+	Surplus  int           // members that have surplus tasks
+	Settled  int           // members that had surplus until recently
 	Starved  int           // members that are starved
-	Interval time.Duration // between turns: NewsInterval or QuietInterval
-	Urgent   float64       // urgent datagrams per second and node, at most 1/UrgentEvery in the long run
+	Interval time.Duration // the time between rounds: NewsInterval or QuietInterval
+	Urgent   float64       // urgent datagrams per second and node; at most 1/UrgentEvery in the long run
 }
 
-// NewsCost is the model of the cost of news: bytes per second and node, sent and
-// received, sealed, without the headers of UDP and IP. It counts the datagrams of a node that
-// has all news. Members only bounds the entries
-// of each kind, so the cost is constant from a handful of members on.
+// NewsCost estimates the news traffic that one node sends and receives, in bytes per second. It includes encryption but
+// not the UDP and IP headers, and assumes that the node has news of all members. Members only limits the entries of
+// each kind, so the cost is constant beyond a handful of members.
 func NewsCost(l NewsLoad) float64 {
-	others := max(l.Members-2, 0) // neither the sender, which has its own entry, nor the receiver
+	others := max(l.Members-2, 0) // all but the sender, which has its own entry, and the receiver
 	entries := 1 + min(maxSurplusEntries, l.Surplus, others) + min(maxSurplusEndedEntries, l.Settled, others) + min(maxStarvedEntries, l.Starved, others)
 	size := float64(SealLen + newsHeaderLen + entries*entryLen)
 	return 2 * size * (1/l.Interval.Seconds() + l.Urgent)
 }
 
-// IdleCost is NewsCost of an idle cluster.
+// IdleCost returns the NewsCost of an idle cluster.
 func IdleCost(members int) float64 {
 	return NewsCost(NewsLoad{Members: members, Starved: members, Interval: QuietInterval})
 }
 
-// MostCost bounds NewsCost at any size and under any load.
+// MostCost returns an upper bound on NewsCost for any cluster size and load.
 func MostCost() float64 {
 	return NewsCost(NewsLoad{
 		Members: MaxMembers, Surplus: MaxMembers, Settled: MaxMembers, Starved: MaxMembers,
@@ -276,13 +273,13 @@ func MostCost() float64 {
 	})
 }
 
-// A bucket holds tokens up to a burst and gains one in a given time.
+// A tokenBucket limits the rate of an action. The caller passes the refill interval and the burst size to take.
 type tokenBucket struct {
 	tokens     int
-	refilledAt time.Duration // up to which tokens have been added
+	refilledAt time.Duration // the time up to which tokens have been added
 }
 
-// take takes a token if there is one.
+// take removes one token from the bucket and reports whether there was one.
 func (b *tokenBucket) take(now, every time.Duration, burst int) bool {
 	gained := int((now - b.refilledAt) / every)
 	b.refilledAt += time.Duration(gained) * every

@@ -2,28 +2,27 @@ package core
 
 import "time"
 
-// MaxAge is how long news counts after its owner sent it. News takes
-// log2 N + ln N rounds to reach every member, 15 s at 300 nodes and 23 s at 10,000
-// in the worst case of one datagram per round; older news is of a node that
-// has become silent.
+// MaxAge is how long load news stays valid after the member that it describes sent it. News takes log2 N + ln N rounds
+// to reach every member: 15 s at 300 nodes and 23 s at 10,000, in the worst case of one datagram per round. Older news
+// comes from a node that has fallen silent.
 const MaxAge = 30 * time.Second
 
-// surplusEndedTTL is how long "no longer surplus" is passed on to members that
-// still have the news of the surplus.
+// surplusEndedTTL is how long a node forwards the news that a member no longer has surplus tasks, to correct the
+// members that still list the surplus.
 const surplusEndedTTL = 10 * time.Second
 
-// A belief is the content of the newest news of a member.
+// A peerLoad holds the latest load news about one member.
 type peerLoad struct {
 	hasEntry       bool
 	sequence       uint32
 	standing       Standing
 	freeCores      uint16
 	queuedWork     time.Duration
-	sentAt         time.Duration // when the owner sent it, by this node's clock
-	surplusEndedAt time.Duration // when surplus ended
-	hadSurplus     bool          // settled is set
-	uses           []storedUse   // at most MaxUses; their age is their own
-	mark           storedMark    // likewise
+	sentAt         time.Duration // when the member sent the news, by this node's clock
+	surplusEndedAt time.Duration // when the member last stopped having surplus tasks
+	hadSurplus     bool          // surplusEndedAt is valid
+	uses           []storedUse   // at most MaxUses; each expires independently of the load
+	mark           storedMark    // also expires independently of the load
 }
 
 func (b *peerLoad) isFresh(now time.Duration) bool { return b.hasEntry && now-b.sentAt < MaxAge }
@@ -36,13 +35,13 @@ func (b *peerLoad) surplusJustEnded(now time.Duration) bool {
 	return b.hadSurplus && now-b.surplusEndedAt < surplusEndedTTL && b.standing&Surplus == 0 && b.isFresh(now)
 }
 
-// isNewerSequence compares sequence numbers of one incarnation as in RFC 1982, so that after a
-// forged number near the end the member's own news still count.
+// isNewerSequence reports whether a is later than b, for sequence numbers of one incarnation. It uses serial number
+// arithmetic (RFC 1982), so that a forged number near the maximum cannot block the member's real news.
 func isNewerSequence(a, b uint32) bool { return int32(a-b) > 0 }
 
-// acceptEntry stores an entry if it is newer than the stored one of its owner. It
-// stores nothing about IDs that are not present members. Any node with the news
-// key can send false entries; one lasts until its owner refutes it or MaxAge is over.
+// acceptEntry stores a load entry if it is newer than the one stored for that member. It ignores entries about nodes
+// that are not present members. Any node with the news key can send a false entry, which lasts until the affected
+// member refutes it or MaxAge has passed.
 func (m *Machine) acceptEntry(e Entry) (p *peer, taken bool) {
 	if e.member == m.self.shortID {
 		m.refuteOwnEntry(e)
@@ -66,9 +65,9 @@ func (m *Machine) acceptEntry(e Entry) (p *peer, taken bool) {
 	return p, false
 }
 
-// storeEntry replaces the stored news of p. Only surplus and marks that begin or end stir: news of
-// all starved members keeps arriving for hours in a
-// large cluster and must not keep it from becoming quiet.
+// storeEntry replaces the stored load of p. It speeds up this node's news only when a surplus or a mark begins or ends.
+// In a large cluster, news of starved members keeps arriving for hours, and must not keep the cluster from becoming
+// quiet.
 func (m *Machine) storeEntry(p *peer, e Entry) {
 	b := &p.load
 	had, has := b.hasSurplus(m.now), e.standing&Surplus != 0
@@ -85,14 +84,14 @@ func (m *Machine) storeEntry(p *peer, e Entry) {
 		m.emit(Changed{p.id, ChangedStanding})
 	}
 	slack := markTimeTolerance
-	if e.age == 0 { // from the member itself
+	if e.age == 0 { // the entry came directly from the member
 		slack = 0
 	}
 	m.receiveMark(markEntry{p.shortID, e.standing, e.age}, slack)
 }
 
-// refuteOwnEntry answers news about this node that it never sent, or sent before a
-// restart: its own count continues above the foreign one, as memberlist's incarnations do.
+// refuteOwnEntry handles an entry about this node that the node never sent, or sent before a restart. The node
+// continues its sequence numbers above that entry's, as memberlist does with incarnations.
 func (m *Machine) refuteOwnEntry(e Entry) {
 	if e.incarnation == uint16(m.self.tag.Incarnation) && isNewerSequence(e.sequence, m.news.sequence) {
 		m.stats.Refuted++
@@ -101,8 +100,8 @@ func (m *Machine) refuteOwnEntry(e Entry) {
 	}
 }
 
-// countSurplusPeers counts the members with surplus by their newest news, without not, and
-// stops at most.
+// countSurplusPeers counts the members that have surplus tasks according to their latest news. It skips the peer not,
+// and stops counting at most.
 func (m *Machine) countSurplusPeers(not *peer, most int) (n int) {
 	for _, p := range m.roster.present {
 		if p != not && p.load.hasSurplus(m.now) {
@@ -114,23 +113,21 @@ func (m *Machine) countSurplusPeers(not *peer, most int) (n int) {
 	return n
 }
 
-// An Entry is one line of load news: how busy one member is, and the age of that
-// figure.
+// An Entry is one item of load news. It says how busy one member is, and how old that information is.
 type Entry struct {
 	member      shortID
-	incarnation uint16 // the low bits; the whole is in the member's signed tag
-	sequence    uint32 // counts the news of an incarnation; compared as in RFC 1982
+	incarnation uint16 // the low 16 bits; the member's signed tag has the full number
+	sequence    uint32 // numbers the news of one incarnation; compared as in RFC 1982
 	standing    Standing
 	freeCores   uint16
-	queuedWork  time.Duration // in units of queuedUnit, rounded down
-	age         time.Duration // in units of ageUnit, rounded down
+	queuedWork  time.Duration // sent in units of queuedUnit, rounded down
+	age         time.Duration // sent in units of ageUnit, rounded down
 }
 
-// MaxDatagramLen bounds a datagram of news before it is sealed, in bytes.
+// MaxDatagramLen is the maximum size of a news datagram before encryption, in bytes.
 const MaxDatagramLen = 512
 
-// freshestPeers keeps the peers with the youngest beliefs, at most cap(list), youngest
-// first.
+// freshestPeers collects the peers with the most recent load news, newest first. It holds at most cap(list) peers.
 type freshestPeers struct{ list []*peer }
 
 func (f *freshestPeers) add(p *peer) {
@@ -148,8 +145,8 @@ func (f *freshestPeers) add(p *peer) {
 	f.list[i] = p
 }
 
-// entriesFor returns the entries that are useful to the receiver: members with surplus,
-// with surplus that has ended, and starved ones.
+// entriesFor returns the load entries to forward to a peer: the freshest ones of members that have surplus tasks,
+// members that had some until recently, and starved members.
 func (m *Machine) entriesFor(to *peer) []Entry {
 	var store [maxSurplusEntries + maxSurplusEndedEntries + maxStarvedEntries]*peer
 	surplus := freshestPeers{store[0:0:maxSurplusEntries]}

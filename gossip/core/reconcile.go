@@ -6,50 +6,50 @@ import (
 	"time"
 )
 
-// When views are reconciled. Digests travel with the news. They differ for some seconds
-// after every change, until Serf's gossip has spread it; a lasting difference is a
-// message that gossip lost. A sync is for the one node that every datagram
-// contradicts, not for the members that get a datagram from it now and then, so a single agreement
-// starts the wait anew. The cost of a sync grows with the members, and so does
-// the interval between two; while they do not help, it doubles.
+// These constants set when a node syncs, which means that it exchanges its whole member list with a peer. Every news
+// datagram carries a digest of its sender's member list. Digests differ for a few seconds after every change, until
+// Serf's gossip has spread it, so only a lasting difference shows that a gossip message was lost. The node that should
+// sync is the one that disagrees with every datagram, not the members that occasionally hear from it. So a single
+// matching digest restarts the wait. A sync costs more in a larger cluster, so the interval between syncs grows with
+// the number of members, and it doubles while syncs do not help.
 //
-// While members keep joining, digests never agree and a sync is soon out of date. So a node whose view keeps changing
-// postpones syncs, for up to maxSyncDeferral. In return it may sync once without the usual waits, as soon as its view has
-// been stable for SettleTime and still differs.
+// While members keep joining, digests never agree and a sync is soon out of date. So a node whose member list keeps
+// changing postpones syncs, for up to maxSyncDeferral. In return it may sync once without the usual waits, as soon as
+// its list has been stable for SettleTime and still differs.
 const (
-	DigestPatience      = 5 * time.Second // without any digest that agrees
-	SettleTime          = 3 * time.Second // without a change of this node's view
+	DigestPatience      = 5 * time.Second // how long digests must differ before a sync
+	SettleTime          = 3 * time.Second // the time without changes after which the member list is stable
 	maxSyncDeferral     = 45 * time.Second
-	minDigestMismatches = 2 // datagrams that disagree, at least
+	minDigestMismatches = 2 // the datagrams that must disagree before a sync
 
-	SyncGap          = 10 * time.Second      // between two syncs of one node, at least
-	SyncGapEach      = 50 * time.Millisecond // added for each member
-	SyncTimeout      = 30 * time.Second      // for one that never ends
-	maxSyncDoublings = 5                     // doublings
+	SyncGap          = 10 * time.Second      // the base interval between two syncs of one node
+	SyncGapEach      = 50 * time.Millisecond // added to SyncGap for each member
+	SyncTimeout      = 30 * time.Second      // how long to wait for a sync that never reports its end
+	maxSyncDoublings = 5                     // how often the interval between syncs may double
 
-	// Silence is how long a node with present members waits for a datagram before it asks
-	// one of them. On average it gets one every QuietInterval. Its own
-	// datagrams may be refused, or others send theirs to an old address.
+	// Silence is how long a node with present members waits for a news datagram before it syncs with one of them. On
+	// average it gets one every QuietInterval. Silence may mean that other members refuse this node's datagrams, or
+	// send theirs to an old address.
 	Silence = 20 * QuietInterval
 )
 
-// syncState is the history of digests since the last agreement.
+// syncState holds the history from which a node decides when to exchange member lists with a peer.
 type syncState struct {
-	mismatches       int           // datagrams that disagreed since the last that agreed
-	firstMismatchAt  time.Duration // of the first of them
-	notBefore        time.Duration // not before
-	doublings        int           // doublings of the gap, since the last agreement
-	nextSyncDelay    time.Duration // after the sync that is under way
-	lastNewsAt       time.Duration // of the last datagram, or when the first member came
-	firstMemberAt    time.Duration // when the first member came
-	digestHasMatched bool          // some digest has agreed since met
-	syncPeer         ID            // the sync that is under way, or empty
+	mismatches       int           // datagrams with a different digest since the last match or sync
+	firstMismatchAt  time.Duration // when the first of those datagrams arrived
+	notBefore        time.Duration // the earliest time of the next regular sync
+	doublings        int           // how often the interval has doubled since the last match
+	nextSyncDelay    time.Duration // the pause that follows the sync in progress
+	lastNewsAt       time.Duration // when the last datagram arrived, or else firstMemberAt
+	firstMemberAt    time.Duration // when this node last went from no present peers to one
+	digestHasMatched bool          // some digest has matched since firstMemberAt
+	syncPeer         ID            // the peer of the sync in progress, or empty
 
-	membersChanged bool          // the view has changed since the last agreement or sync
-	firstChange    time.Duration // the first of those changes
+	membersChanged bool          // the member list has changed since the last match or sync
+	firstChange    time.Duration // the time of the first of those changes
 	lastChange     time.Duration
 
-	unknownProber      ID            // a node that has probed this one and has not become a member since, or empty
+	unknownProber      ID            // a non-member that has probed this node, or empty
 	unknownProberSince time.Duration // the time of that probe
 }
 
@@ -72,7 +72,7 @@ func (m *Machine) compareDigest(from *peer, theirs uint64) {
 	}
 }
 
-// noteMemberChange records that a member has come, gone, or announced another tag.
+// noteMemberChange records that a member has joined, departed, or announced a new tag.
 func (r *syncState) noteMemberChange(now time.Duration) {
 	if !r.membersChanged {
 		r.membersChanged, r.firstChange = true, now
@@ -80,23 +80,24 @@ func (r *syncState) noteMemberChange(now time.Duration) {
 	r.lastChange = now
 }
 
-// maySync reports whether the pause after the last sync is over, and the view is not in the middle of changing.
+// maySync reports whether the pause after the last sync is over, and the member list is not in the middle of changing.
 func (r *syncState) maySync(now time.Duration) bool { return now >= r.notBefore && !r.isChanging(now) }
 
-// isChanging reports whether the view has changed a moment ago, and has not been doing so for too long.
+// isChanging reports whether the member list has changed within SettleTime. After maxSyncDeferral of continuous changes
+// it returns false, so that syncs are not postponed forever.
 func (r *syncState) isChanging(now time.Duration) bool {
 	return r.membersChanged && now-r.lastChange < SettleTime && now-r.firstChange < maxSyncDeferral
 }
 
-// noteFirstMember starts the waits of a node that had no present member.
+// noteFirstMember restarts the timers of syncIfIsolated when a node that was alone gets its first present member.
 func (r *syncState) noteFirstMember(now time.Duration) {
 	r.lastNewsAt, r.firstMemberAt, r.digestHasMatched = now, now, false
 }
 
-// syncIfIsolated starts a sync if no datagram arrives, or if no digest has agreed
-// yet. A node that has just started may have received one member in passing and no
-// other. Then it refuses the others as strangers, and they refuse its datagrams as
-// old, because they still have its previous incarnation.
+// syncIfIsolated starts a sync if no news has arrived for a long time, or if no digest has matched since the node
+// joined. A node that has just started may have learned of only one member, by chance. It then refuses the other
+// members' datagrams as coming from strangers, and they refuse its datagrams as old, because they still have its
+// previous incarnation.
 func (m *Machine) syncIfIsolated() {
 	r := &m.sync
 	silent, lost := m.now-r.lastNewsAt >= Silence, !r.digestHasMatched && m.now-r.firstMemberAt >= DigestPatience
@@ -105,12 +106,13 @@ func (m *Machine) syncIfIsolated() {
 	}
 }
 
-// handleProbed starts a sync with a node that lists this one as a member but is missing from this node's own list. Digests cannot
-// reveal that difference, because the news of strangers is refused. It arises when a node restarts without its address
-// book before its failure is detected: the others keep probing it, get answers, and see no reason to join it again.
+// handleProbed starts a sync with a node that lists this one as a member but is missing from this node's own list.
+// Digests cannot reveal that difference, because news from non-members is refused. It arises when a node restarts
+// without its address book before its failure is detected: the others keep probing it, get answers, and see no reason
+// to join it again.
 //
-// A new member often sends its first probe before gossip has announced it, so a node that has other members gives gossip
-// DigestPatience to do that. A node without members cannot expect any gossip and syncs at once.
+// A new member often sends its first probe before gossip has announced it, so a node that has other members gives
+// gossip DigestPatience to do that. A node without members cannot expect any gossip and syncs at once.
 func (m *Machine) handleProbed(by ID) {
 	if p := m.roster.byID[by]; by == m.self.id || p != nil && p.state.Present() {
 		return
@@ -144,7 +146,7 @@ func (m *Machine) syncWith(id ID) {
 	m.emit(Sync{With: id})
 }
 
-// handleSyncEnded allows the next sync after its gap, instead of after SyncTimeout.
+// handleSyncEnded lets the next sync start after the regular interval, without waiting for SyncTimeout.
 func (m *Machine) handleSyncEnded(with ID) {
 	r := &m.sync
 	if r.syncPeer == "" || r.syncPeer != with {
@@ -154,12 +156,12 @@ func (m *Machine) handleSyncEnded(with ID) {
 	r.notBefore = min(r.notBefore, m.now+r.nextSyncDelay)
 }
 
-// digest is a hash of the present members with their tags. It does not depend on the order
-// of events: each member's hash is mixed in by exclusive or, and out the same way.
-// A member can make digests differ at will, which Sync's limits bound.
+// digest is a hash of the present members and their tags. Each member's hash is added and removed by exclusive or, so
+// the result does not depend on the order of events. A malicious member can make digests differ at will, but the limits
+// on syncs bound the cost of that.
 type digest uint64
 
-// toggle mixes a member with a tag in, or out if it is in.
+// toggle adds a member and its tag to the digest, or removes them if they are already in it.
 func (d *digest) toggle(id ID, t Tag) {
 	b := append([]byte("filch digest 1\x00"), id...)
 	b = binary.BigEndian.AppendUint64(b, t.Incarnation)
@@ -169,6 +171,6 @@ func (d *digest) toggle(id ID, t Tag) {
 	*d ^= digest(binary.BigEndian.Uint64(sum[:8]))
 }
 
-// Digest returns a hash of the present members with their tags: equal views have equal digests,
-// and different ones differ, but for collisions of 2^-64.
+// Digest returns a hash of the present members and their tags. Equal member lists have equal digests, and different
+// lists collide with a probability of 2^-64.
 func (m *Machine) Digest() uint64 { return uint64(m.digest) }

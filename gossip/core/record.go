@@ -6,56 +6,55 @@ import (
 	"slices"
 )
 
-// A Record is a member's announcement about itself: its addresses, its machine and
-// the tasks that it can run. It changes rarely; load travels as news. A record handed to or
-// returned by this package must not be changed afterwards: Clone it.
+// A Record is a member's description of itself: its addresses, its machine and the tasks that it can run. It changes
+// rarely, because load travels separately as news. A record that was passed to or returned by this package must not be
+// changed; use Clone to get a copy.
 type Record struct {
-	ID          ID                // of the record's owner
-	Incarnation uint64            // of the owner's starts; set by the Machine
-	Sequence    uint64            // counts the records of an incarnation from 1; set by the Machine
-	Name        string            // for display
-	Addrs       []string          // multiaddrs that can be dialled
+	ID          ID                // the member that the record describes
+	Incarnation uint64            // counts the member's starts; set by the Machine
+	Sequence    uint64            // numbers the records of one incarnation from 1; set by the Machine
+	Name        string            // the node's name, for display
+	Addrs       []string          // multiaddrs at which the node can be dialled
 	Labels      map[string]string // "rack", "zone" and any others
-	Host        HostID            // which machine it runs on
-	Arch        string            // as GOARCH
-	OS          string            // as GOOS
-	Cores       int               // workers that it offers to tasks
-	Memory      int64             // bytes, 0 for unknown
-	Kinds       []string          // of tasks that it runs for others
-	Functions   uint64            // digest of the registered functions
-	Version     string            // of the program
-	Certificate []byte            // of membership; opaque here
-	Coordinate  []byte            // network coordinate when announced; opaque here, may be empty
-	Speed       int               // of one core, in thousandths of that of a reference core; 0 for unknown
-	Stealing    VersionRange      // of the stealing protocol; zero for a member of the first release
+	Host        HostID            // identifies the machine that the node runs on
+	Arch        string            // as in GOARCH
+	OS          string            // as in GOOS
+	Cores       int               // the number of workers that the node offers to tasks
+	Memory      int64             // in bytes; 0 if unknown
+	Kinds       []string          // the kinds of tasks that the node runs for its peers
+	Functions   uint64            // a digest of the registered Go functions
+	Version     string            // the version of the program
+	Certificate []byte            // the membership certificate; opaque to this package
+	Coordinate  []byte            // the network coordinate when announced; opaque, may be empty
+	Speed       int               // per core, in thousandths of a reference core's speed; 0 if unknown
+	Stealing    VersionRange      // supported versions of the stealing protocol; zero in the first release
 	Has         []string          // other resources for tasks, in the notation of exec/task
 }
 
-// A VersionRange is the oldest and the newest version of a protocol that a member speaks.
+// A VersionRange holds the oldest and the newest version of a protocol that a member supports.
 type VersionRange struct{ Oldest, Newest uint8 }
 
 // HostIDLen is the length of both parts of a HostID, in bytes.
 const HostIDLen = 16
 
-// A HostID identifies a machine. Two members with one HostID share it. Both parts are hashes, so
-// that a record does not publish what other software may use as a secret; zero
-// means unknown.
+// A HostID identifies a machine, so that members can tell whether they share one. Both parts are hashes, so that a
+// record does not publish an ID that other software may use as a secret. A zero part is unknown.
 type HostID struct {
-	Machine [HostIDLen]byte // of the machine ID: survives a reboot, and is the same on cloned disks
-	Boot    [HostIDLen]byte // of the boot ID: one running kernel, containers included
+	Machine [HostIDLen]byte // hash of the machine ID, which survives reboots and disk cloning
+	Boot    [HostIDLen]byte // hash of the boot ID, shared by all containers on a running kernel
 }
 
-// The limits of a record, for reading and writing: every member would refuse
-// a longer one.
+// These are the size limits of a record. They apply when encoding as well as when decoding, because every member would
+// refuse a larger record.
 const (
-	MaxRecordLen      = 8 << 10 // bytes; two hundred typical ones fit into a stream's first window
+	MaxRecordLen      = 8 << 10 // in bytes; 200 typical records fit into a stream's first window
 	MaxNameLen        = 128
 	MaxAddrs          = 32
 	MaxAddrLen        = 256
 	MaxLabels         = 32
 	MaxLabelKeyLen    = 64
 	MaxLabelValueLen  = 128
-	MaxWordLen        = 64 // arch, OS, version, a kind
+	MaxWordLen        = 64 // applies to Arch, OS, Version and each of Kinds
 	MaxKinds          = 16
 	MaxHas            = 16
 	MaxCertificateLen = 1 << 10
@@ -75,9 +74,9 @@ func (r Record) Clone() Record {
 	return r
 }
 
-// A LimitError names a part of a record, tag or datagram that is beyond its limit.
+// A LimitError reports that a part of a record, tag or datagram exceeds its limit.
 type LimitError struct {
-	What      string // "name", "address 3", "labels"
+	What      string // the part, such as "name" or "labels"
 	Got, Most int
 }
 
@@ -93,8 +92,7 @@ func checkLimit(what string, got, most int) error {
 	return nil
 }
 
-// Check returns what is wrong with r as a record to be announced: a *LimitError,
-// or an error that names the field.
+// Check returns an error if r is not valid for announcement. The error is a *LimitError, or names the invalid field.
 func (r *Record) Check() error {
 	bounds := []error{
 		checkLimit("id", len(r.ID), MaxIDLen),

@@ -7,16 +7,15 @@ import (
 	"time"
 )
 
-// MaxMembers bounds the stored members, gone ones included, so that
-// made-up identities by the thousand cost a node some megabytes
-// and not more. It is twice what filch is designed for.
+// MaxMembers limits the stored members, including departed ones, so that thousands of invented identities cost a node
+// only a few megabytes. It is twice the cluster size that filch is designed for.
 const MaxMembers = 20_000
 
-// MaxGone bounds the members that left or failed and are kept for their last tag;
-// the ones gone longest make room.
+// MaxGone limits the members that have left or failed and are retained for their last tag. At the limit, the member
+// that departed first is dropped.
 const MaxGone = 2_000
 
-// A peer is the state of one other member.
+// A peer holds all that this node knows about one other member.
 type peer struct {
 	id         ID
 	shortID    shortID
@@ -24,8 +23,8 @@ type peer struct {
 	stateSince time.Duration
 	tag        Tag
 
-	record        *Record // of tag, or of an earlier one while the new one is fetched
-	encodedRecord []byte  // of tag; nil until it has arrived, and again once the peer is gone
+	record        *Record // matches tag, or is an earlier record while the new one is fetched
+	encodedRecord []byte  // matches tag; nil until it has arrived, and after the peer departs
 	missingRecord missingRecord
 	introduction  pendingIntroduction
 
@@ -35,20 +34,20 @@ type peer struct {
 
 	load            peerLoad
 	gauge           storedGauge
-	supportsGauges  bool   // it is of a release that has them
-	lastSequence    uint32 // sequence of the last datagram that came from the peer itself
+	supportsGauges  bool   // the peer runs a release that understands gauges
+	lastSequence    uint32 // the sequence number of the last datagram from the peer itself
 	hasLastSequence bool
 	presentIndex    int // index in roster.present, or -1
 	nearIndex       int // index in roster.near, or -1
 }
 
-// roster is the members other than this node.
+// roster indexes all members other than this node.
 type roster struct {
 	byID      map[ID]*peer
 	byShortID map[shortID]*peer
-	present   []*peer // alive and suspect, in arbitrary order
-	near      []*peer // of those, the ones no further than the rack
-	departed  []*peer // left and failed, longest first
+	present   []*peer // alive and suspect members, in arbitrary order
+	near      []*peer // the present members on the same machine or rack
+	departed  []*peer // members that have left or failed, in order of departure
 }
 
 func newRoster() roster {
@@ -84,7 +83,8 @@ func (m *Machine) handleMemberSeen(e MemberSeen) {
 	}
 }
 
-// addPeer makes room for a new member, or refuses it.
+// addPeer creates the state of a new member, and evicts a departed member if necessary. It returns nil if there is no
+// room, or if the member's short ID is already in use.
 func (m *Machine) addPeer(id ID) *peer {
 	r := &m.roster
 	h := shortIDOf(id)
@@ -112,7 +112,7 @@ func (m *Machine) checkTagOrder(p *peer, offered Tag) bool {
 	return false
 }
 
-// markPresent makes p present with a tag.
+// markPresent gives p a present state and a tag, updates the digest, and schedules a fetch if the record is missing.
 func (m *Machine) markPresent(p *peer, s State, t Tag) {
 	back := !p.state.Present()
 	if back {
@@ -178,7 +178,7 @@ func (m *Machine) handleMemberForgotten(id ID) {
 	m.removePeer(p)
 }
 
-// removePeer removes a gone member.
+// removePeer drops all state of a departed member.
 func (m *Machine) removePeer(p *peer) {
 	m.removeFromDeparted(p)
 	delete(m.roster.byID, p.id)
@@ -205,7 +205,7 @@ func (m *Machine) setRTT(id ID, rtt time.Duration) {
 	}
 }
 
-// updateLevel recomputes p's level.
+// updateLevel recomputes p's level, and adds p to or removes it from the list of near peers.
 func (m *Machine) updateLevel(p *peer) {
 	was, why := p.level, p.levelReason
 	p.level, p.levelReason = LevelBetween(&m.self.record, p.record, p.rtt, p.level)
@@ -226,7 +226,8 @@ func appendIndexed(all []*peer, p *peer, at *int) []*peer {
 	return append(all, p)
 }
 
-// removeIndexed takes p out in constant time; the last element takes its place.
+// removeIndexed removes p from the list in constant time, by moving the last element into its place. The function at
+// returns the field in which a peer stores its index.
 func removeIndexed(all []*peer, p *peer, at func(*peer) *int) []*peer {
 	i := *at(p)
 	if i < 0 {
@@ -240,7 +241,8 @@ func removeIndexed(all []*peer, p *peer, at func(*peer) *int) []*peer {
 	return all[:len(all)-1]
 }
 
-// Some returns up to n random members: those present, and those that failed at most lost ago.
+// Some returns up to n random members, chosen from those that are present and those that failed within the duration
+// lost.
 func (m *Machine) Some(n int, lost time.Duration) (some []ID) {
 	present, gone := m.roster.present, m.roster.departed
 	all := len(present) + len(gone)
@@ -259,7 +261,8 @@ func (m *Machine) Some(n int, lost time.Duration) (some []ID) {
 	return some
 }
 
-// randomIndexes yields distinct numbers below all in random order: each of them if all is small, else at least enough to find n.
+// randomIndexes yields distinct numbers in [0, all) in random order. If all is small it yields every number. Otherwise
+// it makes 8n random draws, which is usually enough for the caller to find n suitable elements.
 func randomIndexes(r *rand.Rand, all, n int) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		if all < 8*n {
@@ -293,7 +296,7 @@ func (m *Machine) Member(id ID) (Member, bool) {
 	return m.snapshot(p), true
 }
 
-// Members returns all members, this node and gone ones included, in any order.
+// Members returns all members, including this node and departed members, in arbitrary order.
 func (m *Machine) Members() []Member {
 	all := make([]Member, 0, len(m.roster.byID)+1)
 	all = append(all, m.selfAsMember())

@@ -5,31 +5,30 @@ import (
 	"time"
 )
 
-// A Seed is a peer to join through.
+// A Seed is a peer through which this node can join the cluster.
 type Seed struct {
 	ID    ID // empty if only addresses are known
 	Addrs []string
 }
 
-// When to dial which seeds. A node without present members tries some seeds at a
-// time, for ever, at growing intervals, with jitter so that a rack that restarts at
-// once does not dial in step. A node with present members still tries an absent seed now
-// and then, because after a partition both halves have members. It begins with short intervals, because nodes that
-// restart together may find each other in separate groups.
+// These constants set when seeds are dialled. A node without present members dials a few seeds at a time, indefinitely
+// and with exponential backoff. Jitter keeps the nodes of a restarted rack from dialling in step. A node with present
+// members still dials an absent seed occasionally, because after a partition both halves have members. It begins with
+// short intervals, because nodes that restart together may at first form separate groups.
 const (
 	MaxSeeds               = 256
 	redialBatchSize        = 3
 	firstRedialDelayAlone  = time.Second
 	maxRedialDelayAlone    = time.Minute
-	firstRedialDelayJoined = 4 * time.Second  // after the first member has come
-	maxRedialDelayJoined   = 90 * time.Second // the longest interval while there are present members
-	redialJitterPercent    = 50               // percent
+	firstRedialDelayJoined = 4 * time.Second  // counted from the arrival of the first member
+	maxRedialDelayJoined   = 90 * time.Second // applies while there are present members
+	redialJitterPercent    = 50
 )
 
 type seedState struct {
 	all      []Seed
 	redialAt time.Duration
-	backoff  time.Duration // before the next try
+	backoff  time.Duration // the current interval between redials
 	isAlone  bool
 }
 
@@ -56,7 +55,8 @@ func (m *Machine) addSeed(s Seed) {
 	m.scheduleRedial()
 }
 
-// scheduleRedial sets the first try after the first member has come or the last has gone.
+// scheduleRedial resets the backoff and schedules the next redial when the node gets its first seed, gets its first
+// present member, or loses its last one.
 func (m *Machine) scheduleRedial() {
 	s := &m.seeds
 	alone := len(m.roster.present) == 0
@@ -93,9 +93,8 @@ func (m *Machine) redialIfDue() {
 	}
 }
 
-// absentSeeds picks random seeds that are not present. A member that has left on
-// purpose is not dialled. A seed without an ID may be any peer and is dialled only
-// without present members.
+// absentSeeds picks random seeds that are not present members, up to the given number. It skips members that have left
+// gracefully. A seed without an ID could be any peer, so it is picked only while this node is alone.
 func (m *Machine) absentSeeds(most int) (chosen []Seed) {
 	for _, i := range m.rand.Perm(len(m.seeds.all)) {
 		s := m.seeds.all[i]

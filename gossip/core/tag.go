@@ -9,11 +9,11 @@ import (
 	"fmt"
 )
 
-// HashLen is the length of a record's hash, in bytes. Two records with one hash are useful only to
-// their owner, which can announce any record anyway.
+// HashLen is the length of a record's hash, in bytes. Collision resistance is not needed: two records with the same
+// hash are useful only to the member that they describe, which can announce any record anyway.
 const HashLen = 16
 
-// A Hash names a record by its encoding: the first bytes of SHA-256.
+// A Hash identifies a record. It is the first HashLen bytes of the SHA-256 of the record's encoding.
 type Hash [HashLen]byte
 
 // HashOf returns the hash of an encoded record.
@@ -28,32 +28,35 @@ func (h Hash) String() string { return hex.EncodeToString(h[:]) }
 // SignatureLen is the length of an Ed25519 signature, in bytes.
 const SignatureLen = 64
 
-// MaxTagLen bounds an encoded tag, in bytes: version, two numbers, hash, signature, and what is appended.
+// MaxTagLen is the maximum length of an encoded tag, in bytes. A tag consists of the version, the incarnation and
+// sequence, the hash, the signature, and any appended extension.
 const MaxTagLen = 1 + 2*binary.MaxVarintLen64 + HashLen + SignatureLen + maxTagExtensionLen
 
-// maxTagExtensionLen bounds what a later version appends to a tag. memberlist has room for 512 bytes in all.
+// maxTagExtensionLen limits the bytes that a later release may append to a tag. memberlist has room for 512 bytes in
+// all.
 const maxTagExtensionLen = 256
 
-// tagVersion begins every tag. It is no printable character, so that a tag that
-// was typed by hand is refused for its first byte.
+// tagVersion is the first byte of every tag. It is not a printable character, so that a tag that was typed by hand is
+// refused at once.
 const tagVersion = 1
 
-// A Tag travels with a member's name through Serf. It names the member's
-// newest record and is signed by the member. The driver signs and verifies; this package defines
-// the signed bytes, and which of two tags is newer.
+// A Tag is a member's signed reference to its latest record, which Serf spreads with the member's name. The pair
+// (Incarnation, Sequence) is the tag's position. The driver signs and verifies tags; this package defines which bytes
+// are signed, and which of two tags is newer.
 type Tag struct {
 	Incarnation uint64
 	Sequence    uint64
-	Hash        Hash // of the encoded record
+	Hash        Hash // the hash of the encoded record
 	Signature   [SignatureLen]byte
-	// Appended is the part behind the signature, from a later version. Readers skip it, and it is signed like the rest. The first release
-	// refuses a tag with such a part, so none is written while members of that release may be there.
+	// Appended holds the bytes that a later release adds after the signature. Readers ignore them, but the signature
+	// covers them. The first filch release refuses tags with such bytes, so none may be written while members may run
+	// that release.
 	Appended string
 }
 
-// Signed returns the bytes that the signature of member id covers. Their own label keeps the signature
-// from being valid for anything else that a node signs. The address that memberlist
-// announces is derived from the ID, so it is covered too.
+// Signed returns the bytes that member id signs. They begin with a prefix of their own, so that the signature is not
+// valid for anything else that a node signs. The address that memberlist announces is derived from the ID, so the
+// signature covers it too.
 func (t Tag) Signed(id ID) []byte {
 	b := append([]byte("filch tag 1\x00"), byte(len(id)))
 	b = append(b, id...)
@@ -112,30 +115,28 @@ func (t Tag) Before(u Tag) bool {
 	return t.Sequence < u.Sequence
 }
 
-// A RollbackError is the refusal of a tag that is older than one already seen of
-// the same member: a replay, or a node with a data directory restored from a
-// backup.
+// A RollbackError reports a tag that is older than one already seen from the same member. It is a replay, or the node's
+// data directory was restored from a backup.
 type RollbackError struct{ Known, Offered Tag }
 
-// Error contains both positions.
+// Error returns a message with the positions of both tags.
 func (e *RollbackError) Error() string {
 	return fmt.Sprintf("it announced an older state than before, so its data directory may be a copy or a restored backup: start %d, record %d, after start %d, record %d",
 		e.Offered.Incarnation, e.Offered.Sequence, e.Known.Incarnation, e.Known.Sequence)
 }
 
-// A ForkError is the refusal of a second tag for one position: two nodes run with
-// one identity.
+// A ForkError reports two different tags for the same position, which means that two nodes run with one identity.
 type ForkError struct{ Known, Offered Tag }
 
-// Error contains the position and both hashes.
+// Error returns a message with the position and both hashes.
 func (e *ForkError) Error() string {
 	return fmt.Sprintf("it announced two conflicting records, so another node is running with its identity: start %d, record %d: %s and %s",
 		e.Known.Incarnation, e.Known.Sequence, e.Known.Hash, e.Offered.Hash)
 }
 
-// Follow returns nil if a member's tag may change from known to offered: the same tag,
-// or a newer one. Otherwise it returns a *RollbackError or a *ForkError. The
-// driver calls it in memberlist's Alive delegate, without a Machine.
+// Follow returns nil if a member's tag may change from known to offered, that is, if offered is the same or newer.
+// Otherwise it returns a *RollbackError or a *ForkError. The driver calls it from memberlist's Alive delegate, without
+// a Machine.
 func Follow(known, offered Tag) error {
 	switch {
 	case offered.Before(known):

@@ -7,48 +7,52 @@ import (
 	"time"
 )
 
-// This file spreads how much of some amounts that belong to all members each of them uses. What is counted is the caller's matter: the scheduler counts what tenants hold below
-// their ceilings. Lines about it follow the entries of a datagram, only while there are any. A node sends its own and the latest that it has of others, so they spread like entries.
+// This file spreads uses. A use says how much of a cluster-wide quota one member takes. The caller decides what is
+// counted; the scheduler counts what tenants take of their ceilings. Uses follow the load entries in a datagram, and
+// only while there are any. A node sends its own uses and the latest that it has from other members, so uses spread
+// like load entries.
 //
-// A use that has ended is announced as nothing for as long as others may believe the last one.
+// A use that has ended is announced as zero for as long as other nodes may still have the old value.
 
 const (
-	// MaxUses bounds the uses of one member.
+	// MaxUses is the most quotas for which one member can report a use.
 	MaxUses = 8
-	// useTTL is how long a use counts after its owner sent it. It is longer than MaxAge, because a use that is forgotten too soon does more harm than one that is remembered for too long.
+	// useTTL is how long a use stays valid after its member sent it. It is longer than MaxAge, because forgetting a use
+	// too soon does more harm than remembering it for too long.
 	useTTL = time.Minute
-	// maxUsesPerDatagram bounds the lines in a datagram, and maxOwnUsesPerDatagram the sender's own among them, which take turns.
+	// maxUsesPerDatagram limits the uses in one datagram, and maxOwnUsesPerDatagram the sender's own among them. If the
+	// sender has more, it rotates through them.
 	maxUsesPerDatagram    = 8
 	maxOwnUsesPerDatagram = 4
 
 	useLen = 8 + 2 + 4 + 2 + 4 + 8 + 8 + 2
 )
 
-// A Use is what one member uses of an amount that members share.
+// A Use says how much of a cluster-wide quota one member takes.
 type Use struct {
-	Of   uint32        // names the amount; 0: there is no use
-	Held uint64        // in the amount's unit
-	Next uint64        // what the member would take next; 0: it waits for nothing
-	Idle time.Duration // since it took something last, in units of ageUnit
+	Of   uint32        // identifies the quota; 0 marks an empty slot
+	Held uint64        // how much the member has taken, in the quota's unit
+	Next uint64        // how much the member would take next; 0 if it is not waiting
+	Idle time.Duration // the time since the member last took any; sent in units of ageUnit
 }
 
-// A line is a use in a datagram.
+// A useEntry is a Use as it appears in a datagram.
 type useEntry struct {
 	member      shortID
-	incarnation uint16 // as in an Entry
+	incarnation uint16 // the low 16 bits, as in an Entry
 	sequence    uint32
 	age         time.Duration
 	Use
 }
 
-// A told use is the content of the latest line, or this node's own.
+// A storedUse is the latest use received for a member, or one of this node's own.
 type storedUse struct {
 	Use
 	sequence uint32
-	sentAt   time.Duration // when its owner sent it; of this node's own that has ended: when it did
+	sentAt   time.Duration // when the member sent it; for an ended use of this node, when it ended
 }
 
-// setOwnUses takes this node's own uses.
+// setOwnUses replaces this node's own uses. A use that is no longer listed is set to zero.
 func (m *Machine) setOwnUses(now [MaxUses]Use) {
 	own, changed := m.news.uses, false
 	for k := range own {
@@ -72,7 +76,8 @@ func (m *Machine) setOwnUses(now [MaxUses]Use) {
 	}
 }
 
-// useEntriesFor returns what a datagram to a peer says of uses. Members of the first release refuse such datagrams.
+// useEntriesFor returns the uses to send to a peer: some of this node's own, and then the freshest of other members. It
+// returns none for members that run the first filch release, which would reject the datagram.
 func (m *Machine) useEntriesFor(to *peer) (lines []useEntry) {
 	if to.record == nil || to.record.Stealing == (VersionRange{}) {
 		return nil
@@ -95,7 +100,7 @@ func (m *Machine) useEntriesFor(to *peer) (lines []useEntry) {
 	return lines[:min(len(lines), maxUsesPerDatagram)]
 }
 
-// receiveUse takes a line that is later than the stored one of its member.
+// receiveUse stores a use if it is newer than the one stored for that member and quota.
 func (m *Machine) receiveUse(l useEntry) {
 	p := m.roster.byShortID[l.member]
 	if p == nil || !p.state.Present() || l.incarnation != uint16(p.tag.Incarnation) || l.age >= useTTL {
@@ -107,7 +112,7 @@ func (m *Machine) receiveUse(l useEntry) {
 	case k >= 0 && !isNewerSequence(l.sequence, b.uses[k].sequence):
 		return
 	case k < 0 && len(b.uses) >= MaxUses:
-		k = 0 // the oldest
+		k = 0 // replace the oldest use
 		for i := range b.uses {
 			if b.uses[i].sentAt < b.uses[k].sentAt {
 				k = i
@@ -123,20 +128,20 @@ func (m *Machine) receiveUse(l useEntry) {
 	}
 }
 
-// hasActiveUses reports whether any member uses something: while that lasts, news of it has to stay fresh.
+// hasActiveUses reports whether any member has an unexpired use. News stays at the fast interval while that is so.
 func (m *Machine) hasActiveUses() bool {
 	return len(m.news.uses) > 0 || slices.ContainsFunc(m.roster.present, func(p *peer) bool {
 		return slices.ContainsFunc(p.load.uses, func(t storedUse) bool { return m.now-t.sentAt < useTTL })
 	})
 }
 
-// A MemberUse is the Use of another member, with Idle counted up to now.
+// A MemberUse is the Use of another member, with Idle brought up to the current time.
 type MemberUse struct {
 	ID ID
 	Use
 }
 
-// Uses returns what other members use, as far as this node knows.
+// Uses returns the other members' current uses of cluster-wide quotas, as far as this node knows them.
 func (m *Machine) Uses(now time.Duration) (all []MemberUse) {
 	for _, p := range m.roster.present {
 		for _, t := range p.load.uses {
@@ -164,7 +169,8 @@ func appendUses(b []byte, lines []useEntry) []byte {
 	return b
 }
 
-// decodeUses reads what follows the entries of a datagram. Earlier releases send nothing there, and marks may follow.
+// decodeUses decodes the section that follows the load entries of a datagram, and returns the remaining bytes. Earlier
+// releases omit the section.
 func decodeUses(b []byte) (lines []useEntry, rest []byte, err error) {
 	if len(b) == 0 {
 		return nil, nil, nil

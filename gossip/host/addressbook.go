@@ -21,34 +21,34 @@ import (
 )
 
 const (
-	// maxBookPeers bounds the remembered peers: a handful would be enough to
-	// rejoin, more of them survive the loss of a rack.
+	// maxBookPeers limits the peers in the address book. A handful would be enough to rejoin, but more of them survive
+	// the loss of a rack.
 	maxBookPeers = 256
-	// maxBookAddrs bounds the addresses of each.
+	// maxBookAddrs limits the addresses stored for each peer.
 	maxBookAddrs = 8
-	// maxBookFileSize bounds the part of a file that is read, in bytes.
+	// maxBookFileSize is the size of the largest address book file that is read, in bytes.
 	maxBookFileSize = 1 << 20
 )
 
-// addressBook remembers peers with the addresses that worked last, and keeps them on
-// disk, so that a node that was away finds its cluster again. Safe for concurrent use.
+// An addressBook stores peers and their last working addresses on disk, so that a node finds its cluster again after a
+// restart. It is safe for concurrent use.
 type addressBook struct {
 	mu       sync.Mutex
-	file     string // "" for none
+	file     string // "" if the book is not saved
 	dirty    bool
 	peers    map[peer.ID]*bookEntry
-	saveSoon chan struct{} // has a value when a new address is not on disk yet
+	saveSoon chan struct{} // signals that a new address is not on disk yet
 }
 
 type bookEntry struct {
-	addrs       []ma.Multiaddr // the one that worked last first
+	addrs       []ma.Multiaddr // the address that worked most recently comes first
 	lastContact time.Time
 }
 
-// bookFile is the file's form. Unknown fields are ignored.
+// bookFile is the JSON form of an address book. Unknown fields are ignored.
 type bookFile struct {
 	Version int        `json:"version"`
-	Peers   []bookPeer `json:"peers"` // the latest first
+	Peers   []bookPeer `json:"peers"` // the most recently contacted first
 }
 
 type bookPeer struct {
@@ -57,9 +57,9 @@ type bookPeer struct {
 	At    time.Time `json:"at"`
 }
 
-// openAddressBook reads the file and skips damaged entries: a lost book costs
-// a search by mDNS or an invitation, and must not keep a node from starting. The
-// error is for the log; the book is usable with it.
+// openAddressBook reads the address book in file, and skips damaged entries. It always returns a usable book, and the
+// error is only for the log. Losing the book costs an mDNS search or a new join string, so it must not keep a node from
+// starting.
 func openAddressBook(file string) (*addressBook, error) {
 	b := &addressBook{file: file, peers: make(map[peer.ID]*bookEntry), saveSoon: make(chan struct{}, 1)}
 	if file == "" {
@@ -95,7 +95,7 @@ func (b *addressBook) parse(text []byte) error {
 			continue
 		}
 		entry := &bookEntry{lastContact: p.At}
-		if entry.lastContact.After(now) { // the clock was wrong: every peer met from now on is newer
+		if entry.lastContact.After(now) { // the clock was wrong; let future contacts count as newer
 			entry.lastContact = now
 		}
 		for _, s := range p.Addrs {
@@ -115,7 +115,7 @@ func (b *addressBook) parse(text []byte) error {
 	return nil
 }
 
-// recordOutbound records that the peer was reached at the address.
+// recordOutbound records that this node has reached a peer at the given address.
 func (b *addressBook) recordOutbound(id peer.ID, at ma.Multiaddr, now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -128,12 +128,14 @@ func (b *addressBook) recordOutbound(id peer.ID, at ma.Multiaddr, now time.Time)
 	p.addrs = p.addrs[:min(len(p.addrs), maxBookAddrs)]
 }
 
-// recordInbound records a peer that dialled this node, with the addresses that it announced.
+// recordInbound records a peer that has dialled this node, with the addresses that it announced.
 func (b *addressBook) recordInbound(id peer.ID, addrs []ma.Multiaddr, now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := b.touchEntryLocked(id, now)
-	all := slices.Clone(p.addrs[:min(1, len(p.addrs))]) // the one that worked last, and then these, before those that the peer had in other networks
+	// The last working address stays first. The announced addresses come next, before any that the peer had in other
+	// networks.
+	all := slices.Clone(p.addrs[:min(1, len(p.addrs))])
 	for _, a := range slices.Concat(addrs, p.addrs) {
 		if len(all) < maxBookAddrs && !slices.ContainsFunc(all, a.Equal) {
 			all = append(all, a)
@@ -145,7 +147,8 @@ func (b *addressBook) recordInbound(id peer.ID, addrs []ma.Multiaddr, now time.T
 	p.addrs = all
 }
 
-// requestSaveLocked makes the book be saved soon. Another contact with a known peer is no reason to.
+// requestSaveLocked asks saveBookLoop to save the book soon. It is called for new addresses, but not for each contact
+// with a known peer.
 func (b *addressBook) requestSaveLocked() {
 	select {
 	case b.saveSoon <- struct{}{}:
@@ -176,7 +179,8 @@ func (b *addressBook) dropOldestLocked() {
 	delete(b.peers, oldest)
 }
 
-// removeAddr drops an address at which another node has answered, and a peer without any other.
+// removeAddr drops a peer's address at which a different node has answered. It drops the peer too if that was its only
+// address.
 func (b *addressBook) removeAddr(id peer.ID, from ma.Multiaddr) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -200,7 +204,7 @@ func (b *addressBook) forget(id peer.ID) {
 	}
 }
 
-// list returns all peers, the one met last first. The result is the caller's.
+// list returns copies of all entries, the most recently contacted peer first.
 func (b *addressBook) list() []peer.AddrInfo {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -221,8 +225,8 @@ func (b *addressBook) listLocked() []peer.AddrInfo {
 	return infos
 }
 
-// save writes the file if the book has changed: a new file replaces the old one,
-// so that a crash leaves one of them whole.
+// save writes the file if the book has changed. It replaces the file atomically, so a crash leaves either the old or
+// the new version.
 func (b *addressBook) save() error {
 	b.mu.Lock()
 	if !b.dirty || b.file == "" {
@@ -252,34 +256,37 @@ func (b *addressBook) save() error {
 	return nil
 }
 
-// An address of a peer is taken when another node has answered there: the peer has moved, or was removed and another
-// one was made in its place. Members with work of the peer, or with an old list of members, dial it every other second. So
-// the address is dialled at growing intervals, until it is named again: by the peer itself in a hello, by its record, by a
-// join. A peer that does not answer at all may return at any moment, and is dialled without a pause.
+// A peer's address is stale if a different node has answered there, because the peer has moved or has been replaced.
+// Members that have tasks of that peer, or an old member list, would dial the address every other second. So a stale
+// address is dialled with exponential backoff, until a hello, a record or a join names it again. This does not apply to
+// a peer that does not answer at all, which may return at any moment.
 const (
 	minStaleAddrBackoff = 10 * time.Second
 	maxStaleAddrBackoff = 10 * time.Minute
-	// maxStaleAddrPeers bounds the peers with such addresses. When there are more, all are dropped, and dialled once more.
+	// maxStaleAddrPeers limits the peers with stale addresses. At the limit, all are forgotten, so each of their
+	// addresses is dialled once more.
 	maxStaleAddrPeers = 1024
 )
 
 var errStaleAddr = errors.New("a different node now answers at the peer's old address; filch will retry later, or when the peer announces a new address")
 
-// staleAddrs stores these addresses. It is libp2p's gater, which libp2p calls before it dials an address. Safe for concurrent use.
+// staleAddrs tracks the addresses at which a different node answered, and blocks dials to them during their backoff. It
+// implements libp2p's ConnectionGater, and is safe for concurrent use.
 type staleAddrs struct {
 	mu    sync.Mutex
-	peers map[peer.ID]map[string]addrBackoff // by address, as bytes
+	peers map[peer.ID]map[string]addrBackoff // the inner key is the address in binary form
 }
 
-// A hold is the time during which an address is not dialled.
+// An addrBackoff is the period during which a stale address is not dialled.
 type addrBackoff struct {
 	until time.Time
-	delay time.Duration // the last one
+	delay time.Duration // the length of the latest backoff
 }
 
 func newStaleAddrs() *staleAddrs { return &staleAddrs{peers: make(map[peer.ID]map[string]addrBackoff)} }
 
-// recordMismatches processes the error of a dial, and returns the addresses at which another node answered.
+// recordMismatches finds the addresses in a dial error at which a different node answered. It starts or extends their
+// backoff, and returns them.
 func (t *staleAddrs) recordMismatches(id peer.ID, err error, now time.Time) (others []ma.Multiaddr) {
 	var dial *swarm.DialError
 	if !errors.As(err, &dial) {
@@ -300,7 +307,7 @@ func (t *staleAddrs) recordMismatches(id peer.ID, err error, now time.Time) (oth
 		}
 		key := string(e.Address.Bytes())
 		if now.Before(t.peers[id][key].until) {
-			continue // the same dial: libp2p returns its error to every waiting caller
+			continue // already recorded: libp2p returns one dial's error to every waiting caller
 		}
 		pause := min(max(2*t.peers[id][key].delay, minStaleAddrBackoff), maxStaleAddrBackoff)
 		t.peers[id][key] = addrBackoff{now.Add(pause), pause}
@@ -308,7 +315,8 @@ func (t *staleAddrs) recordMismatches(id peer.ID, err error, now time.Time) (oth
 	return others
 }
 
-// allowRedial records that the peer is said to be at these addresses. If it is not, the next pause is longer than the last one.
+// allowRedial ends the backoff of addresses that have been reported for the peer again. If they are still stale, the
+// next backoff is longer than the last.
 func (t *staleAddrs) allowRedial(id peer.ID, addrs []ma.Multiaddr) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -319,7 +327,7 @@ func (t *staleAddrs) allowRedial(id peer.ID, addrs []ma.Multiaddr) {
 	}
 }
 
-// forget drops a peer's addresses.
+// forget drops the backoffs of all of a peer's addresses.
 func (t *staleAddrs) forget(id peer.ID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -336,7 +344,7 @@ func (t *staleAddrs) InterceptAddrDial(id peer.ID, a ma.Multiaddr) bool {
 // InterceptPeerDial allows every peer.
 func (t *staleAddrs) InterceptPeerDial(peer.ID) bool { return true }
 
-// InterceptAccept allows every connection: admission checks it.
+// InterceptAccept allows every connection, because the TLS handshake checks membership.
 func (t *staleAddrs) InterceptAccept(network.ConnMultiaddrs) bool { return true }
 
 // InterceptSecured allows every connection.

@@ -21,21 +21,20 @@ import (
 	"github.com/filchsched/filch/gossip/identity"
 )
 
-// certificateOID marks the extension of a TLS certificate that holds the
-// membership certificate. The arc 2.25 is free for any use; the number is
-// "filc" and fits into 31 bits, as 32-bit machines need it.
+// certificateOID identifies the extension of a TLS certificate that holds the membership certificate. The arc 2.25 is
+// free for any use. The last number spells "filc", and fits into the 31 bits that 32-bit machines can parse.
 var certificateOID = asn1.ObjectIdentifier{2, 25, 0x66696c63}
 
-// olderCertsOID marks the extension with certificates of older secrets of the cluster, each behind its length in a byte. It is missing where the
-// secret was never rotated.
+// olderCertsOID identifies the extension that holds membership certificates issued with the cluster's older secrets,
+// each preceded by a length byte. It is absent if the secret has never been rotated.
 var olderCertsOID = asn1.ObjectIdentifier{2, 25, 0x66696c63, 1}
 
 // alpn is the protocol that both sides offer in the TLS handshake. A peer with
 // another protocol on our port fails here, before it sees a certificate.
 const alpn = "filch/1"
 
-// ErrNoCertificate is returned for a peer that presented a valid libp2p identity without a
-// membership certificate: it is no node of any cluster.
+// ErrNoCertificate is returned for a peer that presented a valid libp2p identity but no membership certificate, and so
+// is not a filch node.
 var ErrNoCertificate = errors.New("the peer presented no membership certificate; it is not a filch node, or runs an incompatible version")
 
 // RefusedError reports that the peer refused this node, although the peer's own
@@ -45,7 +44,7 @@ type RefusedError struct {
 	Cause error // a TLS alert from the peer
 }
 
-// Error includes what to do: with the same secret on both sides, wrong clocks are the remaining cause.
+// Error advises checking the clocks, which are the remaining cause when both sides have the same secret.
 func (e *RefusedError) Error() string {
 	return fmt.Sprintf("%s refused this node's membership certificate (%v); check the clocks of both machines, and the peer's log", e.Peer, e.Cause)
 }
@@ -53,22 +52,21 @@ func (e *RefusedError) Error() string {
 // Unwrap returns the cause.
 func (e *RefusedError) Unwrap() error { return e.Cause }
 
-// admission presents this node's membership certificate in TLS handshakes and
-// checks those of others. Both sides of every connection, over QUIC and over
-// TCP, take their tls.Config from here. So a peer gets no data, and no
-// stream of it is accepted, before its certificate has been checked.
+// admission presents this node's membership certificate in TLS handshakes, and checks the certificates of peers. Both
+// sides of every connection, over QUIC and over TCP, get their tls.Config from it. So no data is sent to a peer, and
+// none of its streams is accepted, before its certificate has been checked.
 type admission struct {
 	self         identity.Identity
 	now          func() time.Time
 	certLifetime time.Duration
 	refusals     *refusalLog
 
-	mu                   sync.Mutex // guards all below
+	mu                   sync.Mutex // guards the fields below
 	ring                 *identity.Keyring
-	peersWithOtherSecret map[peer.ID]bool    // admitted peers whose present secret this node does not know; at most maxPeersWithOtherSecret
-	tlsIdentity          *libp2ptls.Identity // holds the certificate below; replaced, never altered
-	validFrom            time.Time           // beginning of the certificate's validity
-	renewAt              time.Time           // when to issue the next one
+	peersWithOtherSecret map[peer.ID]bool    // admitted peers with a different current secret
+	tlsIdentity          *libp2ptls.Identity // holds the current certificate; replaced, never modified
+	validFrom            time.Time           // when the current certificate became valid
+	renewAt              time.Time           // when to issue the next certificate
 }
 
 func newAdmission(cfg Config, r *refusalLog) *admission {
@@ -78,19 +76,19 @@ func newAdmission(cfg Config, r *refusalLog) *admission {
 	}
 }
 
-// currentIdentity returns the TLS identity for the next handshake. It renews the membership
-// certificate inside when two thirds of its life are over, or
-// when the clock was set back before its beginning. So no timer is needed, and
-// existing connections are not affected.
+// currentIdentity returns the TLS identity for the next handshake. It renews the membership certificate in it when two
+// thirds of its lifetime have passed, or when the clock has been set back to before its start. So renewal needs no
+// timer, and does not affect existing connections.
 func (a *admission) currentIdentity() (*libp2ptls.Identity, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	// Without the monotonic reading: the certificate's dates are compared with clocks, and clocks are set.
+	// Strip the monotonic reading, because peers compare the certificate's dates with wall clocks, which can be set.
 	now := a.now().Round(0)
 	if a.tlsIdentity != nil && now.Before(a.renewAt) && !now.Before(a.validFrom) {
 		return a.tlsIdentity, nil
 	}
-	certs := a.ring.Certificates(a.self.ID(), now.Add(-a.certLifetime), now.Add(a.certLifetime)) // the clocks of other members may be behind this one's
+	// Backdated, because peers' clocks may be behind.
+	certs := a.ring.Certificates(a.self.ID(), now.Add(-a.certLifetime), now.Add(a.certLifetime))
 	id, err := libp2ptls.NewIdentity(a.self.Key(), libp2ptls.WithCertTemplate(certificateTemplate(certs[0], certs[1:]...)))
 	if err != nil {
 		return nil, fmt.Errorf("cannot create a TLS certificate: %w", err)
@@ -99,14 +97,15 @@ func (a *admission) currentIdentity() (*libp2ptls.Identity, error) {
 	return id, nil
 }
 
-// issueCertificate makes a membership certificate that is valid for the lifetime before and after now: the clocks of other members may be
-// behind this one's.
+// issueCertificate issues a membership certificate that is valid for lifetime both before and after now, because the
+// clocks of other members may be behind.
 func issueCertificate(s identity.Secret, id peer.ID, now time.Time, lifetime time.Duration) identity.Certificate {
 	return s.Issue(id, now.Add(-lifetime), now.Add(lifetime))
 }
 
-// certificateTemplate returns a new one each time, because libp2p adds to it. Its
-// own dates include every clock: only the membership certificate expires.
+// certificateTemplate returns a template for a TLS certificate that embeds the membership certificates. It builds a new
+// one each time, because libp2p modifies it. The template's own dates are wide enough for any clock, so that only the
+// membership certificate expires.
 func certificateTemplate(cert identity.Certificate, older ...identity.Certificate) *x509.Certificate {
 	t := &x509.Certificate{
 		SerialNumber:    big.NewInt(1),
@@ -141,8 +140,8 @@ func (a *admission) keyring() *identity.Keyring {
 	return a.ring
 }
 
-// A verdict is the result of one handshake's check of the peer. The handshake
-// writes it, and its starter reads it after the end.
+// A handshakeResult holds the result of checking the peer in one TLS handshake. The handshake writes it, and the code
+// that started the handshake reads it afterwards.
 type handshakeResult struct {
 	mu  sync.Mutex
 	key crypto.PubKey
@@ -155,18 +154,17 @@ func (v *handshakeResult) result() (crypto.PubKey, error) {
 	return v.key, v.err
 }
 
-// A caller is a peer that dialled this node, during the handshake.
+// An inboundPeer is a peer that has dialled this node and is still in the handshake.
 type inboundPeer struct {
 	addr      net.Addr
-	onRefused func() // called when the peer has been refused and counted
+	onRefused func() // called when the peer is refused, so that it is not counted twice
 }
 
-// tlsConfig returns the configuration of one handshake. remote is the expected peer,
-// empty on the accepting side; from is the caller, nil on the dialling side.
+// tlsConfig returns the configuration for one handshake, and the place where its result will be stored. When dialling,
+// remote is the expected peer and from is nil. When accepting, remote is empty and from describes the peer.
 //
-// The accepting side ends the handshake when the peer is no member. The dialling
-// side goes on, so that the other side gets its certificate and can log
-// its ID; the caller of config checks the verdict afterwards, and closes.
+// The accepting side aborts the handshake if the peer is not a member. The dialling side completes it, so that the peer
+// gets this node's certificate and can log its ID. The caller must then check the result and close the connection.
 func (a *admission) tlsConfig(remote peer.ID, from *inboundPeer) (*tls.Config, *handshakeResult, error) {
 	id, err := a.currentIdentity()
 	if err != nil {
@@ -181,7 +179,7 @@ func (a *admission) tlsConfig(remote peer.ID, from *inboundPeer) (*tls.Config, *
 		member := notKey
 		var key crypto.PubKey
 		if notKey == nil {
-			key = <-keys // there is one after checkKey without an error
+			key = <-keys // checkKey has sent the key, since it succeeded
 			member = a.verifyPeer(raw[0], key)
 		}
 		v.mu.Lock()
@@ -201,12 +199,12 @@ func (a *admission) tlsConfig(remote peer.ID, from *inboundPeer) (*tls.Config, *
 	return conf, v, nil
 }
 
-// refusalLinger is how long a side that has refused the other as no member waits until
-// the other has found the same, or has received the reason.
+// refusalLinger is how long a node keeps a refused connection open, so that the peer can check this node's certificate
+// or receive the reason for the refusal.
 const refusalLinger = time.Second
 
-// verifyPeer checks the membership certificate inside a TLS certificate. The TLS key has been
-// verified as that of the peer with the public key.
+// verifyPeer checks the membership certificates inside a peer's TLS certificate. The caller has already verified that
+// the TLS certificate belongs to the peer with the given public key.
 func (a *admission) verifyPeer(raw []byte, key crypto.PubKey) error {
 	id, err := peer.IDFromPublicKey(key)
 	if err != nil {
@@ -228,7 +226,8 @@ func (a *admission) verifyPeer(raw []byte, key crypto.PubKey) error {
 	return nil
 }
 
-// membershipCerts returns the membership certificates in a TLS certificate, that of the present secret first.
+// membershipCerts returns the membership certificates in a TLS certificate. The one for the peer's current secret is
+// first.
 func membershipCerts(cert *x509.Certificate) (shown []identity.Certificate, err error) {
 	var texts [][]byte
 	for _, ext := range cert.Extensions {
@@ -256,26 +255,25 @@ func membershipCerts(cert *x509.Certificate) (shown []identity.Certificate, err 
 	return shown, nil
 }
 
-// maxPeerCerts bounds the certificates of one peer that are checked.
+// maxPeerCerts limits how many older membership certificates of one peer are checked.
 const maxPeerCerts = 32
 
-// A Reason is why a connection was refused. It is a label of a metric, so there
-// are few.
+// A Reason says why a connection was refused. Reasons are used as metric labels, so there are few of them.
 type Reason string
 
 // The reasons for refusals.
 const (
-	WrongCluster  Reason = "wrong-cluster"  // started with another secret
-	NoCertificate Reason = "no-certificate" // a libp2p node that is no filch node
-	Expired       Reason = "expired"        // the certificate, or one of the clocks
-	NotForPeer    Reason = "not-for-peer"   // another peer's certificate
-	Forged        Reason = "forged"         // signature wrong, or malformed
-	NotFilch      Reason = "not-filch"      // used another protocol
-	Abandoned     Reason = "abandoned"      // closed before the end of the handshake, without any invalid data
-	Silent        Reason = "silent"         // sent nothing, or not enough, in time
-	Crowded       Reason = "crowded"        // too many unadmitted connections at once
-	TooMany       Reason = "too-many"       // an admitted peer with too many connections
-	Expelled      Reason = "expelled"       // by the cluster's operator
+	WrongCluster  Reason = "wrong-cluster"  // the peer was started with another secret
+	NoCertificate Reason = "no-certificate" // the peer is a libp2p node, but not a filch node
+	Expired       Reason = "expired"        // the certificate has expired, or a clock is wrong
+	NotForPeer    Reason = "not-for-peer"   // the peer showed another peer's certificate
+	Forged        Reason = "forged"         // the certificate is malformed or has a wrong signature
+	NotFilch      Reason = "not-filch"      // the peer used another protocol
+	Abandoned     Reason = "abandoned"      // the peer closed during an otherwise valid handshake
+	Silent        Reason = "silent"         // the handshake timed out
+	Crowded       Reason = "crowded"        // too many handshakes were in progress
+	TooMany       Reason = "too-many"       // an admitted peer had too many connections
+	Expelled      Reason = "expelled"       // the cluster's operator has expelled the peer
 )
 
 // reasonOf returns the reason for an error of admission.
@@ -300,22 +298,22 @@ func reasonOf(err error) Reason {
 	return NotFilch
 }
 
-// refusalLogInterval is how often one reason is logged. A scanner, or a node with an old
-// secret that retries for ever, must not fill a disk.
+// refusalLogInterval is the minimum time between two log lines for the same reason. A port scanner, or a node with an
+// old secret that retries forever, must not fill the disk.
 const refusalLogInterval = time.Minute
 
-// refusalLog counts refused connections, and logs the first of each reason within
-// [refusalLogInterval] with the number of those that were not logged. Safe for concurrent use.
+// A refusalLog counts refused connections. For each reason, it logs one refusal per [refusalLogInterval], with the
+// number that it has suppressed. It is safe for concurrent use.
 type refusalLog struct {
 	log *slog.Logger
 	now func() time.Time
 
-	mu         sync.Mutex // guards all below
+	mu         sync.Mutex // guards the fields below
 	counts     map[Reason]uint64
 	lastLogged map[refusalLogKey]refusalLogState
 }
 
-// A line is the state of one kind of log line.
+// A refusalLogKey identifies a kind of log line that is rate-limited separately.
 type refusalLogKey struct {
 	reason Reason
 	level  slog.Level
@@ -323,23 +321,22 @@ type refusalLogKey struct {
 
 type refusalLogState struct {
 	loggedAt   time.Time
-	suppressed uint64 // since the last one
+	suppressed uint64 // refusals that were not logged since loggedAt
 }
 
 func newRefusalLog(log *slog.Logger, now func() time.Time) *refusalLog {
 	return &refusalLog{log: log, now: now, counts: make(map[Reason]uint64), lastLogged: make(map[refusalLogKey]refusalLogState)}
 }
 
-// recordRefusal counts a refusal, and logs it if from is not nil: where this node has dialled,
-// its caller gets the error instead.
+// recordRefusal counts a refusal, and logs a warning if from is not nil. Outbound connections pass nil, because the
+// code that dialled gets the error instead.
 func (r *refusalLog) recordRefusal(why Reason, from net.Addr, err error) {
 	r.record(slog.LevelWarn, why, from, err)
 }
 
-// recordBenign counts a connection that failed in a way that is normal in a healthy cluster, and
-// logs it at Debug. Peers are dialled over QUIC and TCP at once, and the slower dial
-// is given up in any state. TCP is closed then, which makes it Abandoned;
-// QUIC falls silent, which makes it Silent.
+// recordBenign counts a connection that failed in a way that is normal in a healthy cluster, and logs it at level
+// Debug. Peers dial over QUIC and TCP at once, and abandon the slower dial in whatever state it is. A TCP connection is
+// then closed, which counts as Abandoned, and a QUIC connection falls silent, which counts as Silent.
 func (r *refusalLog) recordBenign(why Reason, from net.Addr, err error) {
 	r.record(slog.LevelDebug, why, from, err)
 }

@@ -14,12 +14,12 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 )
 
-// announcedAddrs is the result of Addrs; refreshed by the host, replaced as a whole.
+// announcedAddrs holds the result of Addrs. refreshAddrs replaces the whole slice, and never modifies it.
 type announcedAddrs struct{ atomic.Pointer[[]ma.Multiaddr] }
 
-// Addrs returns the addresses at which others reach this node: those of its interfaces,
-// where it listens on all of them, and those that peers have seen. It follows changes
-// within [maintenanceInterval]. Empty for a host that only dials.
+// Addrs returns the addresses at which other nodes can reach this one: the interface addresses on which it listens, and
+// the addresses at which peers have observed it. The result follows changes within [maintenanceInterval]. It is empty
+// for a host that only dials.
 func (h *Host) Addrs() []ma.Multiaddr {
 	if p := h.announcedAddrs.Load(); p != nil {
 		return slices.Clone(*p)
@@ -40,9 +40,9 @@ func (h *Host) refreshAddrs() bool {
 	return before == nil || !slices.EqualFunc(*before, now, ma.Multiaddr.Equal)
 }
 
-// currentListenAddrs returns the addresses that the host listens at, with the machine's own ones in place of the
-// unspecified ones, and without those that the machine no longer has. h.looking is held. libp2p's own
-// answer may be a minute old.
+// currentListenAddrs returns the addresses on which the host listens. It expands wildcard addresses to the machine's
+// own, and omits addresses that the machine no longer has. libp2p could do the expansion, but its answer may be a
+// minute old. h.refreshMu must be held.
 func (h *Host) currentListenAddrs(own []ownAddr) []ma.Multiaddr {
 	listening := h.swarm.ListenAddresses()
 	if len(listening) == 0 || len(own) == 0 {
@@ -81,10 +81,10 @@ func ipOf(a ma.Multiaddr) netip.Addr {
 	return at.Unmap()
 }
 
-// selectAnnouncedAddrs chooses the addresses to announce from those that the host listens at and
-// those that peers have seen, the most useful first. Loopback is for a node without any other: for
-// others it leads to their own machine, and peers on this machine reach it at its other
-// addresses as well. IPv6 link-local addresses are not valid on other machines.
+// selectAnnouncedAddrs chooses the addresses to announce, the most useful first, from those on which the host listens
+// and those that peers have observed. Loopback addresses are announced only if there are no others: they lead a remote
+// peer to its own machine, and local peers can use the other addresses too. IPv6 link-local addresses are omitted,
+// because they are not valid on other machines.
 func selectAnnouncedAddrs(listening, seen []ma.Multiaddr, own []ownAddr) []ma.Multiaddr {
 	var addrs, loopback []ma.Multiaddr
 	for _, a := range append(slices.Clone(listening), seen...) {
@@ -107,7 +107,8 @@ func selectAnnouncedAddrs(listening, seen []ma.Multiaddr, own []ownAddr) []ma.Mu
 	return addrs[:min(len(addrs), maxAddrsPerPeer)]
 }
 
-// addrRanks ranks the IP addresses of addrs by their use. An address without an interface was seen by peers, and counts as a network of its own.
+// addrRanks maps each IP address in addrs to its position in the order of sortByReachability. An address that belongs
+// to no interface was observed by peers, and counts as a network of its own.
 func addrRanks(addrs []ma.Multiaddr, own []ownAddr) map[netip.Addr]int {
 	place := make(map[netip.Addr]int)
 	for _, a := range addrs {
@@ -123,22 +124,21 @@ func addrRanks(addrs []ma.Multiaddr, own []ownAddr) map[netip.Addr]int {
 }
 
 const (
-	// minObservers peers have to see this node at one address before it is
-	// announced: a single one may be wrong, or malicious.
+	// minObservers is how many peers must see this node at an address before the node announces it. A single peer may
+	// be wrong or malicious.
 	minObservers = 2
-	// observationTTL is how long a peer's observation counts.
+	// observationTTL is how long a peer's report of this node's address stays valid.
 	observationTTL = time.Hour
-	// maxObservedAddrs bounds the stored addresses, and maxObservers the witnesses of each.
+	// maxObservedAddrs limits the stored addresses, and maxObservers the peers recorded for each of them.
 	maxObservedAddrs, maxObservers = 16, 16
 )
 
-// observedAddrs stores the addresses at which peers see this node: behind address translation, or in a
-// container with a published port, that is an address without an interface. Only
-// addresses with the port that the node listens on count: any other port was allocated
-// for one connection. Safe for concurrent use.
+// observedAddrs stores the addresses at which peers see this node. Behind NAT, or in a container with a published port,
+// such an address belongs to none of the machine's interfaces. Only addresses with a port on which the node listens
+// count, because any other port was allocated for a single connection. It is safe for concurrent use.
 type observedAddrs struct {
 	mu          sync.Mutex
-	listenPorts map[string]bool // that this node listens on
+	listenPorts map[string]bool // the UDP ports on which this node listens
 	observers   map[string]map[peer.ID]time.Time
 }
 
@@ -146,7 +146,7 @@ func newObservedAddrs() *observedAddrs {
 	return &observedAddrs{observers: make(map[string]map[peer.ID]time.Time)}
 }
 
-// setListenPorts sets the ports that count.
+// setListenPorts records the UDP ports in addrs as those for which observations are accepted.
 func (o *observedAddrs) setListenPorts(addrs []ma.Multiaddr) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -158,11 +158,11 @@ func (o *observedAddrs) setListenPorts(addrs []ma.Multiaddr) {
 	}
 }
 
-// record records that a peer sees this node at an address.
+// record notes that the peer by sees this node at the address at.
 func (o *observedAddrs) record(by peer.ID, at ma.Multiaddr, now time.Time) {
 	port, err := at.ValueForProtocol(ma.P_UDP)
 	if err != nil {
-		return // TCP connections come from a port of their own
+		return // a TCP connection's source port is not the listening port
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -186,7 +186,7 @@ func (o *observedAddrs) record(by peer.ID, at ma.Multiaddr, now time.Time) {
 	}
 }
 
-// confirmed returns the addresses that enough peers have seen.
+// confirmed returns the addresses that at least minObservers peers have reported.
 func (o *observedAddrs) confirmed(now time.Time) (addrs []ma.Multiaddr) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

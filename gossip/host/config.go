@@ -15,38 +15,40 @@ import (
 // their own and renew them after two thirds of it.
 const DefaultCertLifetime = 30 * 24 * time.Hour
 
-// minCertLifetime limits the cost of a wrong configuration: a short lifetime would need a signature for
+// minCertLifetime is the shortest allowed Config.CertLifetime. A very short lifetime would need a new signature for
 // every handshake.
 const minCertLifetime = time.Minute
 
-// Config is the configuration of a Host. Identity and Secret are required. The zero value of the
-// rest is a Host that does not listen, and dials.
+// Config is the configuration of a Host. Identity and Secret are required. If the other fields are zero, the Host dials
+// peers but does not listen.
 type Config struct {
 	Identity identity.Identity
 	Secret   identity.Secret
-	// Keyring has the Secret as its present one. nil: the cluster has no other. Rekey replaces it.
+	// Keyring holds the cluster's secrets, with Secret as the current one. If it is nil, Secret is the only one. Rekey
+	// replaces it.
 	Keyring *identity.Keyring
 
-	// Listen is where to listen, each as HOST:PORT, on UDP and TCP. An empty host is
-	// every address of the machine, and [Private] those that the Internet does not route. Port 0 is one number that is free on both, the same for all
-	// endpoints that have 0. Empty: the host does not listen and only dials.
+	// Listen lists the addresses to listen on, as HOST:PORT, for both UDP and TCP. An empty HOST means every address of
+	// the machine, and [Private] means those that the Internet does not route. All entries with port 0 share one port
+	// that is free for both UDP and TCP. If Listen is empty, the host only dials.
 	Listen []string
 	// MDNS announces this node to members in the local network, by the cluster's
 	// public ID, and searches for others; see Found. It needs Listen.
 	MDNS bool
-	// BookFile remembers peers on disk; "" for none.
+	// BookFile is the path of the address book, which remembers peers across restarts. If it is empty, nothing is
+	// saved.
 	BookFile string
 	// NoUDP disables QUIC and datagrams.
 	NoUDP bool
 
-	Logger *slog.Logger     // nil: no logging
-	Now    func() time.Time // the wall clock, for certificates and logs; nil: time.Now
+	Logger *slog.Logger     // if nil, nothing is logged
+	Now    func() time.Time // the wall clock for certificates and logs; time.Now if nil
 
-	// CertLifetime is how long a certificate of this node is valid; 0: DefaultCertLifetime.
+	// CertLifetime is how long this node's certificates are valid. If it is 0, DefaultCertLifetime is used.
 	CertLifetime time.Duration
 
-	// QUIC options put the host on a simulated network, which has no TCP: only QUIC is used
-	// then, and Listen names the simulated address. For tests.
+	// QUIC holds options with which tests put the host on a simulated network. That network has no TCP, so the host
+	// then uses only QUIC, and Listen names the simulated address.
 	QUIC []quicreuse.Option
 }
 
@@ -76,34 +78,35 @@ func (c Config) withDefaults() (Config, error) {
 	return c, nil
 }
 
-// Stats are counts since the start, and the present state.
+// Stats holds a host's counters since it started, and its current numbers of connections.
 type Stats struct {
-	Admitted    uint64            // connections, both directions
-	Refused     map[Reason]uint64 // connections, both directions
-	Connections int               // now
-	Pending     int               // connections in the handshake, now
+	Admitted    uint64            // connections admitted, inbound and outbound
+	Refused     map[Reason]uint64 // connections refused, inbound and outbound
+	Connections int               // connections that are open now
+	Pending     int               // inbound connections that are in the handshake now
 
-	// Packets and their bytes with kind and framing, without IP, UDP and streams' headers.
+	// These fields count packets and their bytes. The bytes include the packet's kind and framing, but not the headers
+	// of IP, UDP or streams.
 	SentDatagrams, SentOnStreams uint64
 	GotDatagrams, GotOnStreams   uint64
 	SentBytes, GotBytes          uint64
 	ProbesSent, ProbesAnswered   uint64
-	Summoned, Called             uint64 // peers asked to dial this node, because they could not be dialled in time; peers dialled because they asked
+	Summoned, Called             uint64 // dial-backs that this node requested, and that it made for peers
 
 	Dropped Drops
 }
 
 // Drops counts packets that were dropped, by reason.
 type Drops struct {
-	Limited   uint64 // above the allowed rate of their source
-	Unknown   uint64 // of a kind without a handler
+	Limited   uint64 // received above the rate limit of their source
+	Unknown   uint64 // received with a kind that has no handler
 	Oversized uint64 // longer than MaxPacket, or empty
-	BadProbe  uint64 // probes that no member sent, or for another node, or late answers
-	QueueFull uint64 // to send, with a full queue
-	NoPath    uint64 // to send, without a path to the peer
+	BadProbe  uint64 // probes from non-members or for another node, and late answers
+	QueueFull uint64 // not sent because the send queue was full
+	NoPath    uint64 // not sent because there was no path to the peer
 }
 
-// Stats returns the counts; the maps are the caller's.
+// Stats returns the current counts. The caller may modify the returned map.
 func (h *Host) Stats() Stats {
 	c := &h.packets.counts
 	return Stats{

@@ -27,21 +27,21 @@ type counter struct{ atomic.Uint64 }
 func (h *Host) handleConnected(_ network.Network, c network.Conn) {
 	h.admittedCount.Add(1)
 	h.conns.add(c, time.Now())
-	h.packets.addAddrs(c.RemotePeer(), nil) // it can be summoned, even without an address
+	h.packets.addAddrs(c.RemotePeer(), nil) // register the peer, so that dial-back works even without an address
 	if c.Stat().Direction != network.DirInbound {
 		return
 	}
-	// The oldest go: a peer that is killed and restarted again and again leaves
-	// dead connections behind, and its newest has to be accepted.
+	// Close the oldest connections, not the new one. A peer that is repeatedly killed and restarted leaves dead
+	// connections behind, and its newest connection must be accepted.
 	for _, old := range excessConns(h.swarm.ConnsToPeer(c.RemotePeer())) {
 		from, _ := manet.ToNetAddr(ipAndPort(old.RemoteMultiaddr()))
 		h.refusals.recordRefusal(TooMany, from, errTooManyConns)
-		go old.Close() // libp2p holds a lock of c during this call
+		go old.Close() // libp2p holds a lock of c during this callback
 	}
 }
 
-// excessConns returns the connections of one peer to close: the oldest that the peer opened. One that is being
-// closed counts until it is gone, and is returned again.
+// excessConns returns the connections to close so that one peer has at most maxConnsPerPeer. It picks the oldest
+// inbound ones. A connection that is being closed counts until it is gone, so it may be returned again.
 func excessConns(all []network.Conn) []network.Conn {
 	excess := len(all) - maxConnsPerPeer
 	if excess <= 0 {
@@ -52,8 +52,8 @@ func excessConns(all []network.Conn) []network.Conn {
 	return inbound[:min(excess, len(inbound))]
 }
 
-// closeQUIC closes the connections over QUIC with a peer that UDP no longer reaches: new streams
-// on them would wait until they time out.
+// closeQUIC closes the QUIC connections to a peer that UDP no longer reaches, because new streams on them would block
+// until they time out.
 func (h *Host) closeQUIC(id peer.ID) {
 	for _, c := range h.swarm.ConnsToPeer(id) {
 		var q *quic.Conn
@@ -71,19 +71,18 @@ func (h *Host) handleDisconnected(_ network.Network, c network.Conn) {
 	h.conns.remove(c)
 }
 
-// usableConns returns the connections with a peer that have been greeted, the best first. Others do not
-// count: the peer dials several addresses at once, over QUIC and TCP, and closes the slower ones.
+// usableConns returns the open connections to a peer that have completed a hello, the best first. Other connections are
+// not usable, because a peer dials several addresses at once, over QUIC and TCP, and closes the slower connections.
 func (h *Host) usableConns(id peer.ID) []network.Conn {
 	all := h.swarm.ConnsToPeer(id)
 	slices.Reverse(all) // the newest first
 	all = slices.DeleteFunc(all, func(c network.Conn) bool { return c.IsClosed() || !h.conns.hasHello(c) })
-	// Prefer the one that has streams already, so that the other can become idle.
+	// Prefer the connection that already has streams, so that the others can become idle.
 	slices.SortStableFunc(all, func(x, y network.Conn) int { return cmp.Compare(y.Stat().NumStreams, x.Stat().NumStreams) })
 	return all
 }
 
-// isMemberAddr reports whether a member is at an address: one that is known there, or
-// one that is connected from there.
+// isMemberAddr reports whether a member is known to have the IP address of a, or is connected from it.
 func (h *Host) isMemberAddr(a net.Addr) bool {
 	addr := addrOf(a)
 	if h.packets.isMemberIP(addr) {
@@ -97,23 +96,23 @@ func (h *Host) isMemberAddr(a net.Addr) bool {
 	return false
 }
 
-// Each connection costs some 10 bytes per second and 100 KB, so those without streams are closed.
+// Each connection costs about 10 bytes per second and 100 KB of memory, so connections without streams are closed.
 const (
 	// connIdleTimeout is how long a connection without streams stays open, in case it is needed again.
 	connIdleTimeout = time.Minute
-	// A host with more than targetConns connections closes the surplus after surplusIdleTimeout, the longest unused first.
-	// Stealing keeps streams on up to twelve connections of an idle node.
+	// A host with more than targetConns connections closes the excess after surplusIdleTimeout, the longest unused
+	// first. Stealing keeps streams open on up to twelve connections of an idle node.
 	targetConns        = 14
 	surplusIdleTimeout = 5 * time.Second
 )
 
-// connTracker records since when each connection has had no streams, and which were greeted. Safe for
-// concurrent use.
+// A connTracker records how long each connection has been without streams, and which connections have completed a
+// hello. It is safe for concurrent use.
 type connTracker struct {
 	mu         sync.Mutex
 	idleSince  map[network.Conn]time.Time
-	helloRTTs  map[network.Conn]time.Duration // round trip of the hello; 0 where the peer sent it
-	overTarget chan struct{}                  // has a value when there may be more than targetConns connections
+	helloRTTs  map[network.Conn]time.Duration // one entry per completed hello; 0 if the peer sent it
+	overTarget chan struct{}                  // signals that there may be more than targetConns connections
 }
 
 func newConnTracker() *connTracker {
@@ -153,8 +152,9 @@ func (i *connTracker) remove(c network.Conn) {
 	delete(i.helloRTTs, c)
 }
 
-// recordHello records that a hello went through on a connection, and its round trip if this node sent it. libp2p returns a
-// connection before it calls opened; it calls ended after the connection is closed.
+// recordHello records that a hello has completed on a connection, with its round-trip time if this node sent it. It may
+// run before add, because libp2p returns a connection before it announces it. remove runs only after the connection is
+// closed, so a closed connection is not recorded.
 func (i *connTracker) recordHello(c network.Conn, took time.Duration) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -176,9 +176,8 @@ func (i *connTracker) helloRTT(c network.Conn) time.Duration {
 	return i.helloRTTs[c]
 }
 
-// RTT returns the shortest round trip on a connection with the peer, 0 if it is unknown:
-// without a connection, or where the peer dialled over TCP. QUIC measures it all the time; on TCP it
-// is that of the hello.
+// RTT returns the shortest round-trip time on any connection to the peer. QUIC measures it continuously, and on TCP it
+// is that of the hello. RTT returns 0 if there is no connection, or only one that the peer dialled over TCP.
 func (h *Host) RTT(id peer.ID) (shortest time.Duration) {
 	for _, c := range h.swarm.ConnsToPeer(id) {
 		rtt := h.conns.helloRTT(c)
@@ -193,8 +192,8 @@ func (h *Host) RTT(id peer.ID) (shortest time.Duration) {
 	return shortest
 }
 
-// expired returns the connections that have been idle for too long. A node that lags keeps them longer, by its
-// patience, because streams that time out are soon opened again.
+// expired returns the connections that have been idle for too long. An overloaded node adds patience to the short
+// timeout for excess connections, because streams that time out are soon opened again.
 func (i *connTracker) expired(now time.Time, patience time.Duration) (idle []network.Conn) {
 	i.mu.Lock()
 	defer i.mu.Unlock()

@@ -15,37 +15,38 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// Summons. A peer behind address translation or a firewall cannot be dialled, but can dial.
-// So a node that cannot reach a peer summons it: it asks the peer to dial. A summons is a sealed packet in the form of a probe. It goes as a datagram
-// to the address of the peer's last datagrams, and to a few members, which forward it, because one of them may have a
-// connection that the peer has made. The new connection then serves both sides.
+// A peer behind NAT or a firewall cannot be dialled, but it can dial. So a node that cannot reach a peer asks the peer
+// to dial back. The request is an authenticated packet in the format of a probe. It goes as a datagram to the address
+// from which the peer last sent one. It also goes to a few members that relay it, because one of them may have a
+// connection that the peer has made. The new connection then serves both directions.
 //
-//	a ──dial──✗ b        a ──summons──▶ b, or a ──pass──▶ m ──summons──▶ b        b ──dial──▶ a
+//	a ──dial──✗ b     a ──request──▶ b,  or  a ──relay──▶ m ──request──▶ b     b ──dial──▶ a
 //
-// A summons proves only that some member made it at some time. Its only effect is that its receiver checks whether
-// it has a connection with the named peer, and dials it if not, at most every minDialBackInterval.
+// A request proves only that some member created it at some time. Its only effect is that the receiver tests its
+// connection to the named peer, and dials the peer if there is none, at most once per minDialBackInterval.
 const (
-	// dialBackDelay is how long a dial may take before the peer is summoned: longer than one
-	// over most lines takes.
+	// dialBackDelay is how long a dial may take before the peer is asked to dial back. Dials over most links are
+	// faster.
 	dialBackDelay = 250 * time.Millisecond
-	// dialBackTimeout is how long the summoner waits for the connection: four round trips of half a second.
+	// dialBackTimeout is how long a node waits for a peer to dial back. It allows four round trips of half a second.
 	dialBackTimeout = 2 * time.Second
-	// minDialBackInterval is the least time between two answers to summonses of one peer.
+	// minDialBackInterval is the minimum time between two dial-backs to the same peer.
 	minDialBackInterval = time.Second
-	// maxDialBackRelays is how many members get a summons to forward. How probably each has a connection with a peer
-	// that cannot be dialled depends on the cluster; a caller that still needs the peer retries.
+	// maxDialBackRelays is how many members are asked to relay a dial-back request. Whether any of them is connected to
+	// the peer depends on the cluster, so a caller that still needs the peer retries.
 	maxDialBackRelays = 4
-	// maxConcurrentDialBacks bounds the peers that are dialled at one time because of a summons.
+	// maxConcurrentDialBacks limits the peers that this node dials back at one time.
 	maxConcurrentDialBacks = 32
 )
 
-// connWaiters wakes callers that wait for a connection from a peer. Safe for concurrent use.
+// connWaiters wakes the callers that wait for an inbound connection from a peer. It is safe for concurrent use.
 type connWaiters struct {
 	mu     sync.Mutex
 	byPeer map[peer.ID]map[chan struct{}]struct{}
 }
 
-// subscribe returns a channel that is closed when the peer has connected; done ends the waiting.
+// subscribe returns a channel that is closed when the peer has connected. The caller must call done when it stops
+// waiting.
 func (a *connWaiters) subscribe(id peer.ID) (came chan struct{}, done func()) {
 	came = make(chan struct{})
 	a.mu.Lock()
@@ -75,7 +76,8 @@ func (a *connWaiters) notify(id peer.ID) {
 	delete(a.byPeer, id)
 }
 
-// dialOrRequestDialBack dials a peer, and summons it if that takes long or fails.
+// dialOrRequestDialBack dials a peer, and asks it to dial back if the dial is slow or fails. It returns once there is a
+// connection in either direction, or both attempts have failed.
 func (h *Host) dialOrRequestDialBack(ctx context.Context, id peer.ID) error {
 	came, forget := h.connWaiters.subscribe(id)
 	defer forget()
@@ -84,7 +86,7 @@ func (h *Host) dialOrRequestDialBack(ctx context.Context, id peer.ID) error {
 		return fmt.Errorf("connecting to %s: %w", id, err)
 	}
 	defer release()
-	if len(h.usableConns(id)) > 0 { // it has connected during the wait
+	if len(h.usableConns(id)) > 0 { // the peer connected while this call waited for a slot
 		return nil
 	}
 	timer := time.NewTimer(h.extendForLag(h.packets.dialBackDelayFor(id)))
@@ -92,7 +94,7 @@ func (h *Host) dialOrRequestDialBack(ctx context.Context, id peer.ID) error {
 	ctx, cancel := context.WithCancel(ctx)
 	dialled := make(chan error, 1)
 	go func() { dialled <- h.dial(ctx, id) }()
-	over := false // of the dial
+	over := false // whether the dial has returned
 	defer func() {
 		cancel()
 		if !over {
@@ -121,7 +123,7 @@ func (h *Host) dialOrRequestDialBack(ctx context.Context, id peer.ID) error {
 		if summoned.IsZero() {
 			summoned = time.Now()
 			if !h.packets.requestDialBack(id, h.dialBackRelays(id)) {
-				summoned = summoned.Add(-dialBackTimeout) // no member can forward the summons
+				summoned = summoned.Add(-dialBackTimeout) // no request was sent, so do not wait
 			}
 		}
 		left := dialBackTimeout - time.Since(summoned)
@@ -132,11 +134,11 @@ func (h *Host) dialOrRequestDialBack(ctx context.Context, id peer.ID) error {
 	}
 }
 
-// errPeerAbandonedDial is returned when the peer closed a connection that it had made, without a hello.
+// errPeerAbandonedDial is returned when the peer closed a connection that it had dialled, before any hello.
 var errPeerAbandonedDial = errors.New("the peer connected to this node, but disconnected before the handshake was complete")
 
-// dial dials a peer and returns when both sides have admitted each other. It retries where the peer
-// is only crowded, or dialled this node at the same time and has given that up.
+// dial dials a peer and returns when both sides have admitted each other. It retries if the peer's accept queue was
+// full, or if the peer dialled this node at the same time and abandoned that connection.
 func (h *Host) dial(ctx context.Context, id peer.ID) error {
 	if err := h.dialLimiter.waitForBackoff(ctx, id); err != nil {
 		return fmt.Errorf("connecting to %s, which did not answer the last dial: %w", id, err)
@@ -151,7 +153,7 @@ func (h *Host) dial(ctx context.Context, id peer.ID) error {
 			return h.admission.explainRefusal(id, err)
 		}
 		select {
-		case <-time.After(wait/2 + rand.N(wait)): // nodes that were refused together do not return together
+		case <-time.After(wait/2 + rand.N(wait)): // jitter spreads out nodes that were refused together
 		case <-ctx.Done():
 			return err
 		}
@@ -159,7 +161,7 @@ func (h *Host) dial(ctx context.Context, id peer.ID) error {
 }
 
 func (h *Host) dialOnce(ctx context.Context, id peer.ID) error {
-	h.swarm.Backoff().Clear(id) // the caller has a reason to try now
+	h.swarm.Backoff().Clear(id) // override libp2p's own backoff
 	c, err := h.swarm.DialPeer(ctx, id)
 	if err != nil {
 		for _, a := range h.staleAddrs.recordMismatches(id, err, time.Now()) {
@@ -172,8 +174,8 @@ func (h *Host) dialOnce(ctx context.Context, id peer.ID) error {
 	case err == nil:
 		return nil
 	case h.conns.hasHello(c) || ctx.Err() != nil && time.Since(c.Stat().Opened) < helloTimeout:
-		// The peer may use it: see helloProtocol. So may other callers here, which dialled at the same time and wait
-		// longer. A caller that finds it silent later closes it.
+		// Leave the connection open, because the peer may be using it (see helloProtocol). So may other local callers
+		// that dialled at the same time and wait longer. A later caller closes it if it is still silent.
 	case c.Stat().Direction == network.DirInbound:
 		c.Close()
 		err = fmt.Errorf("%w: %w", errPeerAbandonedDial, err)
@@ -183,8 +185,8 @@ func (h *Host) dialOnce(ctx context.Context, id peer.ID) error {
 	return fmt.Errorf("cannot connect to %s: %w", id, err)
 }
 
-// dialBackRelays returns members that may have a connection with a peer: some that this node has one
-// with, then some that send datagrams.
+// dialBackRelays returns members that might be connected to the peer id, and could relay a dial-back request. It
+// prefers members that are connected to this node, and adds members that UDP reaches.
 func (h *Host) dialBackRelays(id peer.ID) (some []peer.ID) {
 	some = slices.DeleteFunc(h.swarm.Peers(), func(p peer.ID) bool { return p == id })
 	rand.Shuffle(len(some), func(i, k int) { some[i], some[k] = some[k], some[i] })
@@ -194,15 +196,15 @@ func (h *Host) dialBackRelays(id peer.ID) (some []peer.ID) {
 	return some[:min(len(some), maxDialBackRelays)]
 }
 
-// queueDialBack queues a peer that asks this node to dial it. It does not block.
+// queueDialBack queues a peer for dialBackLoop. It does not block.
 func (h *Host) queueDialBack(by peer.ID) {
 	select {
 	case h.dialBackRequests <- by:
-	default: // the peer will repeat the summons
+	default: // the peer will repeat its request
 	}
 }
 
-// dialBackLoop dials the peers that summon this node, until the host is closed.
+// dialBackLoop dials the peers that have asked this node to dial back, until the host is closed.
 func (h *Host) dialBackLoop() {
 	var calls sync.WaitGroup
 	defer calls.Wait()
@@ -237,8 +239,8 @@ func (h *Host) dialBackLoop() {
 	}
 }
 
-// dialBack makes sure that there is a connection with a peer. The peer has none, so one that this node still has may be
-// dead, and is tested.
+// dialBack makes sure that there is a working connection to a peer. The peer believes that there is none, so any
+// connection that this node still has may be dead, and is tested first.
 func (h *Host) dialBack(ctx context.Context, id peer.ID) error {
 	for _, c := range h.swarm.ConnsToPeer(id) {
 		short, cancel := context.WithTimeout(ctx, h.extendForLag(dialBackTimeout/2))
@@ -254,13 +256,13 @@ func (h *Host) dialBack(ctx context.Context, id peer.ID) error {
 		return err
 	}
 	defer release()
-	h.dialLimiter.resetBackoff(id) // the peer runs
+	h.dialLimiter.resetBackoff(id) // the request shows that the peer is running
 	h.packets.counts.dialBacksMade.Add(1)
 	return h.dial(ctx, id)
 }
 
-// dialBackDelayFor returns how long a dial may take before the peer is summoned. In a large cluster, a peer that datagrams
-// reach is more likely busy than behind a firewall, and a summons would make it do a second handshake.
+// dialBackDelayFor returns how long a dial may take before the peer is asked to dial back. In a large cluster, a peer
+// that datagrams reach is more likely busy than behind a firewall, and the request would cost it a second handshake.
 func (p *packetMux) dialBackDelayFor(id peer.ID) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -272,8 +274,8 @@ func (p *packetMux) dialBackDelayFor(id peer.ID) time.Duration {
 	return dialBackDelay
 }
 
-// requestDialBack sends a summons to the address of a peer's datagrams and to some members. It reports whether
-// any could be sent.
+// requestDialBack sends a dial-back request directly to a peer, and through the members in over. It reports whether any
+// request could be sent.
 func (p *packetMux) requestDialBack(id peer.ID, over []peer.ID) (asked bool) {
 	q := probe{kind: dialBackType, nonce: newNonce(), from: p.selfShortID, to: shortID(id)}
 	asked = p.sendDialBackDatagram(id, q.marshal(p.currentProbeKey()))
@@ -288,7 +290,7 @@ func (p *packetMux) requestDialBack(id peer.ID, over []peer.ID) (asked bool) {
 	return asked
 }
 
-// sendDialBackDatagram sends a summons as a datagram to the address of the peer's own ones.
+// sendDialBackDatagram sends the request b to the addresses from which the peer has most recently sent datagrams.
 func (p *packetMux) sendDialBackDatagram(id peer.ID, b []byte) (sent bool) {
 	p.mu.Lock()
 	var at []netip.AddrPort
@@ -305,11 +307,12 @@ func (p *packetMux) sendDialBackDatagram(id peer.ID, b []byte) (sent bool) {
 	return sent
 }
 
-// maxDialBackAddrs is how many addresses of a peer get a summons: that of its last
-// datagram, and the one before.
+// maxDialBackAddrs is how many addresses of a peer get a dial-back request: the source of its last datagram, and the
+// address before that.
 const maxDialBackAddrs = 2
 
-// sendControlPacket sends a sealed probe the way that packets to the peer take.
+// sendControlPacket sends an encoded message in the probe format to a peer, as a datagram or on a stream, as the peer's
+// packetPath decides.
 func (p *packetMux) sendControlPacket(to peer.ID, b []byte) error {
 	p.mu.Lock()
 	var r route
@@ -327,7 +330,7 @@ func (p *packetMux) sendControlPacket(to peer.ID, b []byte) error {
 	return p.streams.send(to, b)
 }
 
-// handleDialBack processes a summons for this node, or one to forward.
+// handleDialBack processes a dial-back request for this node, or relays one that is meant for another peer.
 func (p *packetMux) handleDialBack(q probe) {
 	p.mu.Lock()
 	from, known := p.byShortID[q.from]
@@ -348,7 +351,8 @@ func (p *packetMux) handleDialBack(q probe) {
 	}
 }
 
-// handleDialBackFrame processes a summons from a stream; probes are not allowed there.
+// handleDialBackFrame processes a dial-back request that arrived on a stream. Probes and their answers are refused
+// there.
 func (p *packetMux) handleDialBackFrame(b []byte) {
 	q, err := p.parseProbe(b)
 	if err != nil || q.kind < dialBackType {
@@ -359,7 +363,7 @@ func (p *packetMux) handleDialBackFrame(b []byte) {
 	p.handleDialBack(q)
 }
 
-// directPeers returns some random peers that send datagrams, without those named.
+// directPeers returns up to n arbitrary peers that UDP reaches, other than those in without.
 func (p *packetMux) directPeers(n int, without []peer.ID) (some []peer.ID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -16,17 +16,18 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// An unreached is libp2p's error for a dial of several addresses, in one short line: libp2p's own has a line for each
-// address, up to 16 of them, over QUIC and over TCP.
+// A shortDialError formats libp2p's error for a dial of several addresses as one short line. libp2p's own message has a
+// line for each of up to 16 addresses.
 type shortDialError struct{ *swarm.DialError }
 
-// Limits of one line.
+// These constants limit how many causes, and how many addresses per cause, a shortDialError names.
 const (
 	maxCausesShown = 3
 	maxAddrsShown  = 2
 )
 
-// shortenDialError returns err with a short text, if it is from such a dial. errors.As finds the same in it.
+// shortenDialError wraps a libp2p dial error in a shortDialError, and returns other errors unchanged. errors.As still
+// finds the original.
 func shortenDialError(err error) error {
 	if dial, ok := err.(*swarm.DialError); ok && len(dial.DialErrors) > 0 {
 		return shortDialError{dial}
@@ -34,7 +35,7 @@ func shortenDialError(err error) error {
 	return err
 }
 
-// Unwrap returns the whole error.
+// Unwrap returns libp2p's original error.
 func (u shortDialError) Unwrap() error { return u.DialError }
 
 // Error names each cause once, with some of its addresses.
@@ -63,7 +64,7 @@ func (u shortDialError) Error() string {
 	return strings.Join(parts, "; ")
 }
 
-// describeDialFailure returns why one address was not reached, without the address.
+// describeDialFailure returns a short description of why a dial failed, without the address.
 func describeDialFailure(err error) string {
 	var timeout net.Error
 	var errno syscall.Errno
@@ -82,7 +83,7 @@ func describeDialFailure(err error) string {
 	return text
 }
 
-// formatAddr formats an address as HOST:PORT.
+// formatAddr formats an address as its network and HOST:PORT, such as "udp 10.0.0.1:7447".
 func formatAddr(a ma.Multiaddr) string {
 	if at, err := manet.ToNetAddr(ipAndPort(a)); err == nil {
 		return at.Network() + " " + at.String()
@@ -90,8 +91,8 @@ func formatAddr(a ma.Multiaddr) string {
 	return a.String()
 }
 
-// dialError returns the most important cause: with several addresses, one peer's refusal
-// counts more than another address that did not answer.
+// dialError returns the error to report for a failed dial. If several addresses were tried, it prefers a refusal at one
+// address to a lack of answers at the others.
 func dialError(id peer.ID, err error) error {
 	var dial *swarm.DialError
 	if errors.As(err, &dial) {

@@ -16,15 +16,16 @@ import (
 )
 
 // A handshake costs each side as much CPU time as dozens of packets, and one that times out is wasted. This file keeps
-// a slow node from starting more handshakes than it can finish. Each duration grows by the node's patience (package lag).
+// a slow node from starting more handshakes than it can finish. An overloaded node extends these durations by
+// lag.Meter.Patience.
 const (
-	// maxDials bounds the dials in flight. A dial counts for dialSlotTTL at most, because one to a machine that is switched
-	// off costs nothing and must not hold up the others.
+	// maxDials bounds the dials in flight. A dial counts for dialSlotTTL at most, because one to a machine that is
+	// switched off costs nothing and must not hold up the others.
 	maxDials    = 4
 	dialSlotTTL = 100 * time.Millisecond
 
-	// A dial that fails after dialTimeoutThreshold or longer has timed out. The next one to that peer waits for minDialBackoff,
-	// and the pause doubles with each further timeout up to maxDialBackoff.
+	// A dial that fails after dialTimeoutThreshold or longer counts as timed out. The next dial to that peer waits for
+	// minDialBackoff, and the wait doubles with each further timeout, up to maxDialBackoff.
 	dialTimeoutThreshold = time.Second
 	minDialBackoff       = 250 * time.Millisecond
 	maxDialBackoff       = 2 * time.Second
@@ -38,10 +39,10 @@ const (
 // A dialLimiter decides when a dial may begin. It is safe for concurrent use.
 type dialLimiter struct {
 	lag   *lag.Meter
-	slots chan struct{} // has an element for each dial that counts as in flight
+	slots chan struct{} // a semaphore with one element for each dial in flight
 
 	mu       sync.Mutex
-	backoffs map[peer.ID]dialBackoff // of peers whose last dial timed out; at most maxPeers
+	backoffs map[peer.ID]dialBackoff // for peers after a dial timed out; at most maxPeers
 }
 
 type dialBackoff struct {
@@ -68,7 +69,7 @@ func (d *dialLimiter) acquire(ctx context.Context) (release func(), err error) {
 	}, nil
 }
 
-// waitForBackoff waits for the end of the pause after the last dial to a peer.
+// waitForBackoff blocks until the peer's backoff has ended, or ctx is done.
 func (d *dialLimiter) waitForBackoff(ctx context.Context, id peer.ID) error {
 	d.mu.Lock()
 	wait := time.Until(d.backoffs[id].until)
@@ -84,13 +85,15 @@ func (d *dialLimiter) waitForBackoff(ctx context.Context, id peer.ID) error {
 	}
 }
 
-// recordFailure records a dial that began at the given time and has just failed.
+// recordFailure records that a dial that started at begun has failed. If it timed out, the peer's backoff starts or
+// doubles.
 func (d *dialLimiter) recordFailure(id peer.ID, begun time.Time) {
 	now := time.Now()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	last := d.backoffs[id]
-	if now.Sub(begun) < dialTimeoutThreshold || begun.Before(last.until) { // callers that dial at the same time share one failure
+	// A quick failure is not a timeout, and callers that dialled at the same time share one failure.
+	if now.Sub(begun) < dialTimeoutThreshold || begun.Before(last.until) {
 		return
 	}
 	if len(d.backoffs) >= maxPeers {
@@ -100,7 +103,7 @@ func (d *dialLimiter) recordFailure(id peer.ID, begun time.Time) {
 	d.backoffs[id] = dialBackoff{length, now.Add(length + min(d.lag.Patience(now), maxDialBackoff))}
 }
 
-// resetBackoff ends the pause of a peer that has given a sign of life, or has been forgotten.
+// resetBackoff ends the backoff of a peer that has shown a sign of life, or has been forgotten.
 func (d *dialLimiter) resetBackoff(id peer.ID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -141,14 +144,14 @@ func (p *packetMux) quicHeadStart(addrs []ma.Multiaddr) time.Duration {
 		case len(path.addrs) == 0 || !slices.Contains(udp, path.addrs[0]):
 		case path.state == pathStream || entry.mtu.isSmall:
 			return 0
-		case path.state == pathDirect: // proven, or assumed because UDP works with other peers
+		case path.state == pathDirect: // confirmed, or assumed because UDP works with other peers
 			return quicHeadStartIfUDP
 		}
 	}
 	return quicHeadStart
 }
 
-// extendForLag returns a timeout, extended by this node's patience.
+// extendForLag returns timeout plus the extra time that this node needs while it is overloaded.
 func (h *Host) extendForLag(timeout time.Duration) time.Duration {
 	return timeout + h.lag.Patience(time.Now())
 }

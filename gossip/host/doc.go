@@ -1,71 +1,70 @@
-// Package host connects a node to its cluster: one libp2p host, one port, one
-// identity. It admits members of the cluster only, opens streams to
-// them, and carries small packets.
+// Package host connects a node to its cluster, with one libp2p host, one port and one identity. It admits only members
+// of the cluster, opens streams to them, and carries small packets.
 //
 // # Admission
 //
-// Both sides of every connection, over QUIC and over TCP, present a membership
-// certificate (package identity) inside their TLS certificate, and both check it
-// before the handshake is over (admission.go). A peer without a certificate reaches no stream, and no libp2p
-// protocol. With different secrets a refused peer
-// finds the reason by its own check; when this node
-// refuses it for another reason it gets a TLS alert, which Connect turns into a
-// [RefusedError]. Each refusal is counted by its [Reason], and the first of each
-// reason within a minute is logged (admission.go).
+// Both sides of every connection, over QUIC and over TCP, present a membership certificate (package identity) inside
+// their TLS certificate, and both check it before the handshake is over (admission.go). A peer without a certificate
+// reaches no stream and no libp2p protocol. If the secrets differ, the refused peer finds the reason by its own check.
+// If this node refuses it for another reason, the peer gets a TLS alert, which Connect turns into a [RefusedError].
+// Each refusal is counted by its [Reason], and each reason is logged at most once a minute.
 //
-// Strangers can reach the code before the certificate, so it is
-// limited: in connections, for each address, and in time (door.go). When the limit is reached, TCP
-// closes the connection that has been silent for longest; QUIC first makes diallers prove
-// their address, then refuses. Addresses of known members have limits of
-// their own. Admitted peers are limited by streams for each connection and
-// connections for each peer, not by address: a whole rack may sit behind one.
+// Any machine can reach the code that runs before the certificate check, so handshakes are limited in total number, per
+// address, and in duration (limits.go). At the limit, TCP closes the oldest pending connection of the busiest address.
+// QUIC first makes diallers prove their address, and then refuses them. The addresses of known members have separate
+// limits. Admitted peers are limited in streams per connection and connections per peer, but not by address, because a
+// whole rack may share one.
 //
 // # Packets
 //
-// Packets are datagrams on QUIC's UDP ports: the two upper bits of the first byte
-// distinguish them from QUIC. A token bucket for each source drops floods before any other
-// processing (door.go). Datagrams are neither authenticated nor encrypted here, so their
-// senders seal them. Where UDP does not get
-// through, packets take a stream; packetpath.go decides that for each peer. Long packets always do: see maxDatagramLen.
+// Packets are datagrams on QUIC's UDP ports, and the two upper bits of the first byte distinguish them from QUIC. A
+// token bucket for each source drops floods before any other processing (limits.go). This package neither authenticates
+// nor encrypts datagrams, so callers must do that. Where UDP does not get through, packets are sent on a stream;
+// packetpath.go decides that for each peer. Packets longer than maxDatagramLen always use a stream.
 //
 // # Connections
 //
-// A handshake costs far more than a packet, so the host limits the dials in flight, backs off after a timeout, and gives
-// QUIC a head start on TCP (dials.go). It closes connections without streams after a minute, or after a few seconds if it
-// has many (connections.go). When the node is short of CPU time, the timeouts that lead to a dial grow: see [Host.Lag].
+// A handshake costs far more than a packet, so the host limits the dials in flight, backs off after a timeout, and
+// gives QUIC a head start on TCP (dials.go). It closes connections without streams after a minute, or after a few
+// seconds if it has many (connections.go). When the node is short of CPU time, the timeouts that lead to a dial grow:
+// see [Host.Lag].
 //
 // # Peers that cannot be dialled
 //
-// A peer behind address translation or a firewall dials the others, and its connections serve both sides. Without
-// a connection, a node that needs one asks the peer to dial it (summon.go). Two nodes neither of which can be dialled do not reach each
-// other; work gets from one to the other by way of a third that holds it.
+// A peer behind NAT or a firewall dials the other nodes, and its connections serve both directions. A node that needs a
+// connection to such a peer asks it to dial back (dialback.go). Two nodes that both cannot be dialled never reach each
+// other, so tasks move between them through a third node that leases them onwards.
 //
-// Rejected: connections kept open in case a peer needs one (in a large cluster they cost more than gossip), relays (each
-// byte crosses a third node twice), hole punching (UDP only, and not through every router; a peer that can dial needs none).
+// Three alternatives were rejected. Keeping connections open in case a peer needs one costs more than gossip in a large
+// cluster. With relays, each byte crosses a third node twice. Hole punching works only for UDP and not through every
+// router, and a peer that can dial does not need it.
 //
 // # Parts of libp2p that are not used
 //
-// The host is put together from libp2p's parts (swarm, upgrader, yamux, quicreuse) rather
-// than by libp2p.New: that would add ping, identify, NAT services, relays and the
-// code of WebRTC. In place of identify there is a hello (hello.go). QUIC has a
-// transport of its own (quic.go), because libp2p's takes one certificate for
-// life and ours are renewed. libp2p's resource manager is not used: it limits
-// by address and knows nothing of admission.
+// The host is assembled from libp2p's parts (swarm, upgrader, yamux, quicreuse) instead of by libp2p.New, which would
+// add ping, identify, NAT services, relays and the code of WebRTC. A short hello replaces identify (hello.go). QUIC has
+// its own transport (quic.go), because libp2p's uses one certificate for its whole life, and filch renews its
+// certificates. libp2p's resource manager is not used, because it limits by address and knows nothing of admission.
 //
 // # Files
 //
-//	host.go         New, Close, Connect, streams, packets: the API
-//	admission.go    certificates in handshakes; refusals: counts and the log
-//	door.go         room for peers that are not admitted yet; limits against floods
-//	tcp.go quic.go  the two transports
-//	hello.go        the first exchange on a connection
-//	packets.go      packets;  packetpath.go  over UDP or a stream;  packetstream.go  streams
-//	packetpeers.go  the peers that packets go to, and their UDP addresses
-//	summon.go       dials, and asks a peer that cannot be dialled to dial this node
-//	dials.go        when a dial may begin, and over which transport first
-//	sockets.go      QUIC's UDP ports
-//	interfaces.go   this machine's addresses, and those of peers in a renumbered network
-//	listen.go       where to listen;  announce.go  which addresses to announce
-//	book.go         peers remembered, and addresses at which another node answers
-//	lan.go          mDNS;  connections.go  idle connections
+//	host.go          the API: New, Close, Connect, streams and packets
+//	admission.go     membership certificates in handshakes; counting and logging refusals
+//	limits.go        limits on pending handshakes and on datagram rates
+//	tcp.go, quic.go  the two transports
+//	hello.go         the first exchange on a connection
+//	packets.go       sending and receiving packets
+//	packetpath.go    the choice between UDP and a stream for each peer
+//	packetstream.go  packets on streams
+//	packetpeers.go   the UDP addresses of peers
+//	dialback.go      dialling, and asking a peer that cannot be dialled to dial this node
+//	dials.go         when a dial may begin, and which transport goes first
+//	connections.go   tracking connections and closing idle ones
+//	sockets.go       the UDP sockets that packets share with QUIC
+//	interfaces.go    this machine's addresses, and those of peers in a renumbered network
+//	listen.go        the addresses to listen on
+//	announce.go      the addresses to announce
+//	addressbook.go   peers saved on disk, and stale addresses
+//	mdns.go          finding members on the local network
+//	foreign.go       running on another program's libp2p host
 package host

@@ -11,19 +11,21 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 )
 
-// This file tells a peer whose process has ended from one that is cut off. The machine of the first is still there and refuses connections at the
-// port where the peer listened. Silence says nothing, nor does a firewall that reports by ICMP that it lets nothing through. (One that answers with resets
-// in the machine's name cannot be told from the machine.)
+// This file distinguishes a peer that has exited from a peer that is cut off. If the peer's process has ended, its
+// machine is still reachable and refuses connections to the peer's port. Silence proves nothing, and neither does an
+// ICMP rejection from a firewall. A firewall that sends TCP resets in the machine's name cannot be told from the
+// machine.
 
 const (
-	// downCheckTimeout bounds the question.
+	// downCheckTimeout limits how long Down waits for the peer's machine to answer.
 	downCheckTimeout = time.Second
-	// departedAddrTTL is how long the address of a peer is remembered after its last connection, or after the last question. A machine that
-	// has been away for longer may have another address, and a stranger its own.
+	// departedAddrTTL is how long a peer's address is remembered after its last connection closed, or after Down last
+	// found the port closed. After a longer absence, the peer may have a new address, and another machine may have its
+	// old one.
 	departedAddrTTL = 10 * time.Second
 )
 
-// departedPeers remembers where peers were that have just gone. Safe for concurrent use.
+// departedPeers remembers the IP addresses of peers that have just disconnected. It is safe for concurrent use.
 type departedPeers struct {
 	mu     sync.Mutex
 	byPeer map[peer.ID]departedAddr
@@ -55,7 +57,8 @@ func (p *departedPeers) lastAddr(id peer.ID, now time.Time) (addr netip.Addr, ok
 	return was.addr, now.Before(was.expiresAt)
 }
 
-// remoteIP returns the address of a connection's other end. Its port says nothing: a peer that has dialled over TCP has another one than it listens at.
+// remoteIP returns the IP address of a connection's other end. The port is of no use, because a peer that dials over
+// TCP does not use its listening port.
 func remoteIP(c network.Conn) (netip.Addr, bool) {
 	a, err := manet.ToNetAddr(ipAndPort(c.RemoteMultiaddr()))
 	if err != nil {
@@ -65,7 +68,8 @@ func remoteIP(c network.Conn) (netip.Addr, bool) {
 	return at.Addr().Unmap(), err == nil
 }
 
-// tcpListenAddrsAt returns where a peer has said that it listens on TCP, as far as it is at this address: also where it did before its last start.
+// tcpListenAddrsAt returns the TCP addresses that a peer has announced at the given IP address, including those from
+// before its last restart.
 func (h *Host) tcpListenAddrsAt(id peer.ID, at netip.Addr) (all []string) {
 	for _, a := range h.peerstore.Addrs(id) {
 		there, err := manet.ToNetAddr(a)
@@ -79,13 +83,14 @@ func (h *Host) tcpListenAddrsAt(id peer.ID, at netip.Addr) (all []string) {
 	return all
 }
 
-// Down reports whether a peer's process has ended: nothing listens any more at the address of its last connection, and its machine says so. It is false if the
-// process runs, or if that is not known: the machine is off or cut off, or the address is not one where the peer has said that it listens on TCP (behind
-// address translation a router would answer). It takes a second at most.
+// Down reports whether a peer's process has ended, because the machine at its last connection's address refuses
+// connections to the peer's ports. It returns false if the process is running or if that is unknown. It is unknown if
+// the machine is off or cut off, or if the peer has not announced a TCP port at that address, in which case a NAT
+// router might answer instead. Down takes a second at most.
 func (h *Host) Down(ctx context.Context, id peer.ID) bool {
 	now := time.Now()
 	at, ok := h.departed.lastAddr(id, now)
-	for _, c := range h.usableConns(id) { // perhaps dead, without a sign so far
+	for _, c := range h.usableConns(id) { // these may be dead without showing it yet
 		if at, ok = remoteIP(c); ok {
 			break
 		}

@@ -21,16 +21,16 @@ import (
 	"github.com/filchsched/filch/gossip/identity"
 )
 
-// A Foreign is a cluster's part of a libp2p host that belongs to the program around it. The program makes the host with
-// transports and limits of its choice, and goes on using it; only protocols with names that begin with "/filch/" are served
-// here, and only to members.
+// A Foreign connects a node to its cluster through a libp2p host that belongs to the program that embeds filch. The
+// program creates the host with transports and limits of its choice, and continues to use it. A Foreign serves only
+// protocols with names that begin with "/filch/", and only to members.
 //
-// libp2p authenticates the peer ID, but a handshake of such a host contains no membership certificate. So members show it on the
-// first stream (admitProtocol), both to each other, before any other stream is opened or served. This is weaker than on filch's
-// own host: a stranger may be connected, as the program's host allows, and can open streams, which are reset.
+// libp2p authenticates the peer ID, but the handshakes of such a host contain no membership certificate. So members
+// show each other their certificates on the first stream (admitProtocol), before any other stream is opened or served.
+// This is weaker than filch's own host: a non-member may connect if the program's host allows it, and can open streams,
+// which are then reset.
 //
-// Packets go over streams, one for each peer with packets, as where UDP is blocked. All methods may be
-// called concurrently.
+// Packets are sent on one stream per peer, as they are where UDP is blocked. All methods may be called concurrently.
 type Foreign struct {
 	host        libp2phost.Host
 	admitter    *streamAdmitter
@@ -41,11 +41,11 @@ type Foreign struct {
 	notifiee    *network.NotifyBundle
 	closeOnce   sync.Once
 	protocolsMu sync.Mutex
-	protocols   []protocol.ID // with a handler; guarded by handlers
+	protocols   []protocol.ID // the protocols that have a handler; guarded by protocolsMu
 
 	protected struct {
 		sync.Mutex
-		members map[peer.ID]struct{} // with connections that the host keeps; nil once closed
+		members map[peer.ID]struct{} // peers with protected connections; nil after Close
 	}
 }
 
@@ -77,7 +77,8 @@ func keyError(err error) error {
 	return err
 }
 
-// NewForeign begins to serve members of the secret's cluster on a host, which still belongs to the caller. Close ends that.
+// NewForeign starts to serve the members of the secret's cluster on h, until Close is called. The host still belongs to
+// the caller.
 func NewForeign(h libp2phost.Host, id identity.Identity, secret identity.Secret, log *slog.Logger) (*Foreign, error) {
 	if id.ID() != h.ID() {
 		return nil, fmt.Errorf("the filch node has the ID %s, but its libp2p host has the ID %s; both must use the same key", id.ID(), h.ID())
@@ -87,7 +88,7 @@ func NewForeign(h libp2phost.Host, id identity.Identity, secret identity.Secret,
 	}
 	f := &Foreign{host: h}
 	f.admitter = newStreamAdmitter(h, id, secret, newRefusalLog(log, time.Now))
-	unusedKey := make([]byte, 32) // datagrams, and so probes, are not for this host
+	unusedKey := make([]byte, 32) // this host sends no datagrams, and so no probes
 	rand.Read(unusedKey)          // never fails
 	f.packets = newPacketMux(id.ID(), unusedKey, true, nil)
 	f.readers = &packetReaders{packets: f.packets, streamCounts: make(map[peer.ID]int), buckets: make(map[peer.ID]*tokenBucket)}
@@ -107,7 +108,8 @@ func NewForeign(h libp2phost.Host, id identity.Identity, secret identity.Secret,
 	return f, nil
 }
 
-// Close ends everything that runs on the host, and waits for it. The host stays as it is.
+// Close removes filch's handlers from the host, resets their streams, and waits for its goroutines. The host itself
+// keeps running.
 func (f *Foreign) Close() error {
 	f.closeOnce.Do(func() {
 		f.protocolsMu.Lock()
@@ -127,15 +129,15 @@ func (f *Foreign) Close() error {
 	return nil
 }
 
-// protectTag is the tag under which the host's connection manager keeps connections with members: a connection that it closes to stay below its
-// limits would look like a failure.
+// protectTag is the tag under which connections to members are protected from the host's connection manager. If the
+// manager closed one to stay within its limits, that would look like a failure of the member.
 const protectTag = "filch"
 
-// Present makes the host keep its connections with a member.
+// Present protects the connections to a member from being closed by the host's connection manager.
 func (f *Foreign) Present(id peer.ID) {
 	f.protected.Lock()
 	defer f.protected.Unlock()
-	if f.protected.members != nil { // not closed
+	if f.protected.members != nil { // nil after Close
 		f.protected.members[id] = struct{}{}
 		f.host.ConnManager().Protect(id, protectTag)
 	}
@@ -149,7 +151,7 @@ func (f *Foreign) Gone(id peer.ID) {
 	f.host.ConnManager().Unprotect(id, protectTag)
 }
 
-// unprotectAll reverts all calls of Present, for good.
+// unprotectAll undoes all calls of Present, and makes later calls do nothing.
 func (f *Foreign) unprotectAll() {
 	f.protected.Lock()
 	defer f.protected.Unlock()
@@ -170,7 +172,7 @@ func (f *Foreign) Connect(ctx context.Context, to peer.AddrInfo) error {
 	if err := f.host.Connect(ctx, to); err != nil {
 		return err
 	}
-	f.admitter.forget(to.ID) // a new attempt is wanted
+	f.admitter.forget(to.ID) // exchange certificates again, even with an admitted peer
 	return f.admitter.ensureAdmitted(ctx, to.ID)
 }
 
@@ -209,7 +211,7 @@ func (f *Foreign) SendPacket(to peer.ID, kind byte, b []byte) error {
 // HandlePackets registers g for packets of a kind; nil removes it.
 func (f *Foreign) HandlePackets(kind byte, g func(Source, []byte)) { f.packets.setHandler(kind, g) }
 
-// OpenStream opens a stream to a member, after a connection and the admission if needed.
+// OpenStream opens a stream to a member. If necessary, it first connects and exchanges certificates.
 func (f *Foreign) OpenStream(ctx context.Context, to peer.ID, p protocol.ID) (network.Stream, error) {
 	if err := f.admitter.ensureAdmitted(ctx, to); err != nil {
 		return nil, err
@@ -242,7 +244,7 @@ func (f *Foreign) Handle(p protocol.ID, g func(network.Stream)) {
 	})
 }
 
-// RTT returns the round trip to a peer as libp2p has measured it; 0: unknown.
+// RTT returns the round-trip time to a peer as libp2p has measured it, or 0 if it is unknown.
 func (f *Foreign) RTT(id peer.ID) time.Duration { return f.host.Peerstore().LatencyEWMA(id) }
 
 // Stats returns counts. Only connections of members are included.
@@ -254,7 +256,7 @@ func (f *Foreign) Stats() Stats {
 	return s
 }
 
-// servedStreams are the streams with running handlers.
+// servedStreams tracks the streams that have a running handler, so that Close can reset them and wait.
 type servedStreams struct {
 	mu       sync.Mutex
 	open     map[network.Stream]struct{}
@@ -280,7 +282,7 @@ func (v *servedStreams) remove(s network.Stream) {
 	v.handlers.Done()
 }
 
-// resetAll ends the streams, so that their handlers end.
+// resetAll resets all tracked streams, so that their handlers return, and refuses new streams.
 func (v *servedStreams) resetAll() {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -18,38 +18,40 @@ import (
 	"github.com/filchsched/filch/gossip/identity"
 )
 
-// Admission to a host that belongs to another program (foreign.go): there the certificates travel on a
-// stream. libp2p has authenticated both peer IDs before, and a certificate is bound to one, so a copy of it is useless to others.
+// This file admits peers on a libp2p host that belongs to another program (foreign.go). Its handshakes carry no
+// membership certificates, so the peers exchange them on a stream. libp2p has already authenticated both peer IDs, and
+// each certificate is bound to one ID, so a copied certificate is useless to other peers.
 //
-//	caller → its certificate, end
-//	other  → a byte: 1 admitted, 0 not a member; its certificate, end
+//	dialler  → its certificate, then the end of the stream
+//	acceptor → one byte (1 if admitted, 0 if not), its certificate, then the end of the stream
 
-// admitProtocol is the name of that stream.
+// admitProtocol is the protocol of the stream on which peers exchange membership certificates.
 const admitProtocol protocol.ID = "/filch/admit/1"
 
 const (
-	admitTimeout        = 5 * time.Second // for the whole exchange
-	maxConcurrentAdmits = 64              // served at once: strangers can open the stream, too
+	admitTimeout        = 5 * time.Second // limits the whole exchange of certificates
+	maxConcurrentAdmits = 64              // limits the streams served, which non-members can open too
 	admittedOK          = 1
 )
 
 // ErrNotAdmitted is returned when the peer refuses this node, although the peer's own certificate is valid.
 var ErrNotAdmitted = errors.New("the peer says that this node is not a member of this cluster")
 
-// An admitter records which connected peers have proved to be members.
+// A streamAdmitter exchanges membership certificates over admitProtocol, and records which connected peers have proved
+// to be members.
 type streamAdmitter struct {
 	host       libp2phost.Host
 	self       identity.Identity
 	secret     identity.Secret
 	refusals   *refusalLog
-	serveSlots chan struct{} // a token for each stream being served
+	serveSlots chan struct{} // a semaphore with one element for each stream being served
 	ctx        context.Context
 	stop       context.CancelFunc
 	running    sync.WaitGroup
 
 	mu            sync.Mutex
 	members       map[peer.ID]struct{}      // guarded by mu
-	pendingByPeer map[peer.ID]chan struct{} // closed at the end of that greeting; guarded by mu
+	pendingByPeer map[peer.ID]chan struct{} // closed when the exchange with the peer ends; guarded by mu
 	isClosed      bool                      // guarded by mu
 	admittedCount atomic.Uint64
 }
@@ -99,12 +101,13 @@ func (a *streamAdmitter) markAdmitted(id peer.ID) {
 	}
 }
 
-// certificate returns a newly issued one, so that a clock that was set meanwhile makes no difference.
+// certificate issues and encodes a certificate for this node. It issues a new one each time, so that it does not matter
+// if the clock has been set in the meantime.
 func (a *streamAdmitter) certificate() []byte {
 	return issueCertificate(a.secret, a.self.ID(), time.Now(), DefaultCertLifetime).Marshal()
 }
 
-// verifyPeer returns why a peer with this certificate is not a member, or nil.
+// verifyPeer returns an error unless shown is a certificate that makes the peer a member.
 func (a *streamAdmitter) verifyPeer(id peer.ID, shown []byte) error {
 	c, err := identity.ParseCertificate(shown)
 	if err != nil {
@@ -113,8 +116,8 @@ func (a *streamAdmitter) verifyPeer(id peer.ID, shown []byte) error {
 	return c.Verify(a.secret.Cluster(), id, time.Now())
 }
 
-// ensureAdmitted makes this node and a peer prove to each other that they are members, unless they have. A call during
-// another one's greeting waits for its result.
+// ensureAdmitted makes this node and a peer prove their membership to each other, unless they have already done so. If
+// an exchange with that peer is in progress, it waits for that exchange first.
 func (a *streamAdmitter) ensureAdmitted(ctx context.Context, id peer.ID) error {
 	for {
 		a.mu.Lock()
@@ -150,7 +153,7 @@ func (a *streamAdmitter) ensureAdmitted(ctx context.Context, id peer.ID) error {
 	}
 }
 
-// requestAdmission is the dialling side.
+// requestAdmission runs the dialling side of admitProtocol.
 func (a *streamAdmitter) requestAdmission(ctx context.Context, id peer.ID) error {
 	ctx, cancel := context.WithTimeout(ctx, admitTimeout)
 	defer cancel()
@@ -187,7 +190,7 @@ func (a *streamAdmitter) requestAdmission(ctx context.Context, id peer.ID) error
 	return nil
 }
 
-// serve is the accepting side. The caller may be a stranger.
+// serve runs the accepting side of admitProtocol. The peer may not be a member.
 func (a *streamAdmitter) serve(s network.Stream) {
 	a.mu.Lock()
 	if a.isClosed {
@@ -215,7 +218,7 @@ func (a *streamAdmitter) serve(s network.Stream) {
 		a.refusals.recordRefusal(Silent, nil, err)
 		return
 	}
-	if len(shown) > identity.MaxCertificate { // the stream may contain much more
+	if len(shown) > identity.MaxCertificate { // reset, because the peer may be sending much more
 		s.Reset()
 		a.refusals.recordRefusal(NotFilch, nil, identity.ErrMalformed)
 		return

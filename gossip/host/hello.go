@@ -12,34 +12,35 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 )
 
-// helloProtocol is the first stream of a connection, opened by the side that
-// dialled. Each side sends the addresses that it listens at and the one at which it sees the other. It replaces
-// libp2p's identify, which sends more, to any peer, and again at every change.
+// helloProtocol is the protocol of a connection's first stream, which the dialling side opens. Each side sends the
+// addresses on which it listens, and the address at which it sees the other. It replaces libp2p's identify, which sends
+// more data, to any peer, and again at every change.
 //
-// Its answer also proves that the other side admitted this node: in TLS 1.3
-// the dialling side has finished before the other has seen its certificate.
+// The answer also proves that the other side has admitted this node. In TLS 1.3, the dialling side finishes its
+// handshake before the other side has seen its certificate.
 //
-// And it decides which connection counts. A node dials several addresses, and closes the slower connections,
-// over QUIC without notice; the other side may have accepted those, too, or even first. So a connection is
-// used from the first hello on, and the sender of a hello does not close it when its caller stops waiting: where two nodes dial
-// each other at once, each would close its own in favour of the other's, and none would be left.
+// Finally, the hello decides which connection is used. A node dials several addresses and closes the slower
+// connections, over QUIC without notice, and the other side may have accepted those too, or even first. So a connection
+// is used only after its first hello. The sender of a hello does not close the connection when its caller stops
+// waiting. Otherwise two nodes that dial each other at once would each close their own connection in favour of the
+// other's, and none would be left.
 const helloProtocol protocol.ID = "/filch/hello/1"
 
 const (
 	helloTimeout = 5 * time.Second
-	maxHelloLen  = 4 << 10 // bytes
+	maxHelloLen  = 4 << 10 // in bytes
 )
 
-// A hello is the message of both sides.
+// A hello is the message that each side sends on helloProtocol.
 type hello struct {
 	observedAddr ma.Multiaddr   // the address at which the sender sees the receiver
-	listenAddrs  []ma.Multiaddr // the addresses that the sender listens at, at most maxAddrsPerPeer
+	listenAddrs  []ma.Multiaddr // the sender's addresses, at most maxAddrsPerPeer
 }
 
 var errMalformedHello = errors.New("malformed hello")
 
-// marshal writes fields of one length byte each: seen, number of addresses, addresses.
-// Readers skip fields that a later version adds behind them.
+// marshal encodes the observed address, the number of listening addresses, and those addresses. Each address is
+// preceded by a length byte. Readers skip any fields that a later release appends.
 func (h hello) marshal() []byte {
 	addrs := make([][]byte, 0, maxAddrsPerPeer)
 	for _, a := range h.listenAddrs {
@@ -92,7 +93,7 @@ func parseHello(b []byte) (hello, error) {
 	return h, nil
 }
 
-// sendHello sends a hello on a connection that this node dialled and waits for the answer.
+// sendHello sends a hello on a connection and processes the peer's answer.
 func (h *Host) sendHello(ctx context.Context, c network.Conn) error {
 	ctx, cancel := context.WithTimeout(ctx, h.extendForLag(helloTimeout))
 	defer cancel()
@@ -127,8 +128,8 @@ func (h *Host) sendHello(ctx context.Context, c network.Conn) error {
 	return nil
 }
 
-// explainClose returns whether the peer closed the connection because it refused
-// this node's certificate.
+// explainClose returns the error for a connection that the peer closed during the hello. It is a RefusedError if the
+// peer refused this node's certificate.
 func (h *Host) explainClose(c network.Conn, err error) error {
 	id := c.RemotePeer()
 	if refused := wrapTLSAlert(id, err); refused != err {
@@ -141,7 +142,7 @@ func (h *Host) explainClose(c network.Conn, err error) error {
 	return fmt.Errorf("%s closed the connection: %w", id, err)
 }
 
-// serveHello answers a hello of a peer that dialled this node.
+// serveHello reads a peer's hello and answers it.
 func (h *Host) serveHello(s network.Stream) {
 	s.SetDeadline(time.Now().Add(h.extendForLag(helloTimeout)))
 	b, err := io.ReadAll(io.LimitReader(s, maxHelloLen))
@@ -154,7 +155,7 @@ func (h *Host) serveHello(s network.Stream) {
 		s.Reset()
 		return
 	}
-	h.applyHello(s.Conn(), said, 0) // the peer uses the connection from the answer on
+	h.applyHello(s.Conn(), said, 0) // before answering, because the peer then uses the connection
 	h.connWaiters.notify(s.Conn().RemotePeer())
 	if _, err := s.Write(h.marshalHello(s.Conn())); err != nil {
 		s.Reset()
@@ -167,8 +168,8 @@ func (h *Host) marshalHello(c network.Conn) []byte {
 	return hello{observedAddr: c.RemoteMultiaddr(), listenAddrs: h.Addrs()}.marshal()
 }
 
-// applyHello processes the peer's hello. Its addresses are a member's claim about
-// itself; the node there has to prove that peer's key anyway.
+// applyHello marks a connection as usable, and stores the addresses in the peer's hello. They need no verification,
+// because any node that is dialled there must prove that it has the peer's key.
 func (h *Host) applyHello(c network.Conn, said hello, took time.Duration) {
 	id := c.RemotePeer()
 	h.conns.recordHello(c, took)

@@ -44,17 +44,17 @@ type Host struct {
 	observedAddrs     *observedAddrs
 	announcedAddrs    announcedAddrs
 	refreshMu         sync.Mutex          // held while refreshAddrs reads the interfaces
-	pastListenIPs     map[netip.Addr]bool // addresses that this machine has or had, of those that the host listens at; guarded by looking
+	pastListenIPs     map[netip.Addr]bool // listening IPs that this machine has or once had; guarded by refreshMu
 	conns             *connTracker
 	departed          departedPeers
 	staleAddrs        *staleAddrs
-	lag               *lag.Meter // that of packets
+	lag               *lag.Meter // points to packets.lag
 	dialLimiter       *dialLimiter
 	admittedCount     counter
 	connWaiters       connWaiters
-	dialBackRequests  chan peer.ID // peers that ask this node to dial them
+	dialBackRequests  chan peer.ID // peers that have asked this node to dial them
 
-	privatePort uint16 // of Private; 0: not listened on; set by New
+	privatePort uint16 // the port used for Private, or 0 if unused; set by New
 
 	swarm     *swarm.Swarm
 	blankHost *blankhost.BlankHost
@@ -68,8 +68,8 @@ type Host struct {
 	closeErr  error
 }
 
-// New starts a host. It listens when New returns. Otherwise New returns an error that
-// names the address that could not be opened, and the reason. The caller closes the host.
+// New starts a host, which is listening when New returns. If an address cannot be opened, the error names it and the
+// reason. The caller must close the host.
 func New(cfg Config) (*Host, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -116,9 +116,8 @@ func New(cfg Config) (*Host, error) {
 	return h, nil
 }
 
-// buildLibp2p assembles libp2p's parts. libp2p.New would do the same, and add WebRTC,
-// WebTransport, relays, NAT traversal, ping, identify and metrics: code in
-// the binary, memory, and endpoints.
+// buildLibp2p assembles the host from libp2p's parts. libp2p.New would also add WebRTC, WebTransport, relays, NAT
+// traversal, ping, identify and metrics, which cost binary size and memory, and expose more endpoints.
 func (h *Host) buildLibp2p() error {
 	id := h.cfg.Identity
 	store, err := pstoremem.NewPeerstore()
@@ -133,8 +132,8 @@ func (h *Host) buildLibp2p() error {
 		return err
 	}
 	bus := eventbus.NewBus()
-	// Black hole detection would stop dialling all peers over UDP after some
-	// machines that are off; packetPath decides that for each peer.
+	// libp2p's black hole detection is disabled, because a few machines that are switched off would make it stop
+	// dialling all peers over UDP. packetPath decides about UDP for each peer instead.
 	h.swarm, err = swarm.NewSwarm(id.ID(), store, bus, swarm.WithConnectionGater(h.staleAddrs), swarm.WithDialRanker(h.rankAddrs),
 		swarm.WithUDPBlackHoleSuccessCounter(nil), swarm.WithIPv6BlackHoleSuccessCounter(nil))
 	if err != nil {
@@ -168,7 +167,7 @@ func (h *Host) addQUIC() error {
 	t := &quicTransport{admission: h.admission, handshakes: h.handshakeLimiters.quicConns, isMemberAddr: h.isMemberAddr}
 	opts := append([]quicreuse.Option{
 		quicreuse.ConnContext(t.beginHandshake), quicreuse.VerifySourceAddress(t.mustProveAddress), filterSocketsOption(h.packets),
-	}, h.cfg.QUIC...) // a simulated network's sockets replace guarded ones
+	}, h.cfg.QUIC...) // a simulated network's sockets replace the filtered ones
 	h.packets.limitedAtSocket = socketsAreFiltered && !h.cfg.quicOnly()
 	reset, token, err := quicKeys(h.cfg)
 	if err != nil {
@@ -181,8 +180,8 @@ func (h *Host) addQUIC() error {
 	return h.swarm.AddTransport(t)
 }
 
-// quicKeys derives the same keys at each start of a node, so that after a crash its peers
-// notice at once that their connections are gone.
+// quicKeys derives QUIC's stateless reset key and token key from the node's identity. They are the same at every start,
+// so after a crash the node can tell its peers at once that their connections are gone.
 func quicKeys(cfg Config) (reset quic.StatelessResetKey, token quic.TokenGeneratorKey, err error) {
 	raw, err := cfg.Identity.Key().Raw()
 	if err != nil {
@@ -198,7 +197,7 @@ func quicKeys(cfg Config) (reset quic.StatelessResetKey, token quic.TokenGenerat
 	return reset, token, nil
 }
 
-// startListening listens, and opens the parts that need that.
+// startListening listens on the endpoints, and then starts the parts that need listening addresses: datagrams and mDNS.
 func (h *Host) startListening(endpoints []endpoint) error {
 	if err := h.listen(endpoints); err != nil {
 		return err
@@ -214,7 +213,7 @@ func (h *Host) startListening(endpoints []endpoint) error {
 	return nil
 }
 
-// shareSockets makes packets use the UDP ports that QUIC listens on, where they do not yet.
+// shareSockets lets packets use each UDP socket on which QUIC listens. It skips sockets that are already shared.
 func (h *Host) shareSockets() error {
 	listening := h.swarm.ListenAddresses()
 	h.observedAddrs.setListenPorts(listening)
@@ -277,11 +276,10 @@ func (h *Host) Lag() *lag.Meter { return h.lag }
 // ErrSelf is returned for this node's own ID.
 var ErrSelf = errors.New("the peer ID is this node's own, and a node cannot connect to itself")
 
-// Connect connects to a peer, unless there is a connection already, and returns
-// when both sides have admitted each other. A peer that cannot be dialled is asked to dial this node, if any member
-// can forward the request. errors.As finds
-// [identity.WrongClusterError] when the secrets differ, identity.ExpiredError when
-// the peer's certificate has expired, [RefusedError] when the peer refused this node.
+// Connect connects to a peer, unless there is a connection already, and returns when both sides have admitted each
+// other. If the peer cannot be dialled, Connect asks it to dial back, directly or through other members. The error
+// wraps an [identity.WrongClusterError] if the secrets differ, an [identity.ExpiredError] if the peer's certificate has
+// expired, and a [RefusedError] if the peer refused this node.
 func (h *Host) Connect(ctx context.Context, to peer.AddrInfo) error {
 	if to.ID == h.ID() {
 		return ErrSelf
@@ -293,9 +291,8 @@ func (h *Host) Connect(ctx context.Context, to peer.AddrInfo) error {
 	return h.dialOrRequestDialBack(ctx, to.ID)
 }
 
-// OpenStream opens a stream to a peer, connecting first if needed. It does not
-// wait for the other side: a peer without the protocol causes an error of the
-// first read. The other side gets the stream with the first bytes written.
+// OpenStream opens a stream to a peer, connecting first if necessary. It does not wait for the peer, which gets the
+// stream with the first bytes written. If the peer does not support the protocol, the first read fails.
 func (h *Host) OpenStream(ctx context.Context, to peer.ID, p protocol.ID) (network.Stream, error) {
 	if err := h.Connect(ctx, peer.AddrInfo{ID: to}); err != nil {
 		return nil, err
@@ -324,19 +321,17 @@ func (h *Host) Handle(p protocol.ID, f func(network.Stream)) {
 	})
 }
 
-// SendPacket sends at most [MaxPacket] bytes to a peer, as a packet of a kind from
-// 1 to [MaxKind]: as a datagram on QUIC's UDP port, or on a stream where UDP does
-// not get through. It never blocks. An error means that the packet was
-// not sent; nil does not mean that it was. The caller may reuse the bytes afterwards.
-// Datagrams are neither encrypted nor signed here.
+// SendPacket sends at most [MaxPacket] bytes to a peer, with a kind from 1 to [MaxKind]. The packet goes as a datagram
+// from QUIC's UDP port, or on a stream where UDP does not get through. SendPacket never blocks. An error means that the
+// packet was not sent, but nil does not guarantee that it was. The caller may reuse b afterwards. The host neither
+// encrypts nor signs datagrams.
 func (h *Host) SendPacket(to peer.ID, kind byte, b []byte) error {
 	return h.packets.send(to, kind, b)
 }
 
-// HandlePackets registers f for the packets of a kind from 1 to [MaxKind]; nil removes it.
-// f is called from several goroutines, must not block and may keep b. Datagrams
-// beyond the allowed rate of their source are dropped before. It panics
-// for other kinds.
+// HandlePackets registers f for the packets of a kind, or removes the handler if f is nil. It panics unless the kind is
+// from 1 to [MaxKind]. f is called from several goroutines, must not block, and may retain b. It does not get datagrams
+// that exceed the rate limit of their source.
 func (h *Host) HandlePackets(kind byte, f func(from Source, b []byte)) {
 	if kind == 0 || kind > MaxKind {
 		panic(fmt.Sprintf("host: kind %d of packets is not in 1..%d", kind, MaxKind))
@@ -344,15 +339,15 @@ func (h *Host) HandlePackets(kind byte, f func(from Source, b []byte)) {
 	h.packets.setHandler(kind, f)
 }
 
-// Heard reports that a datagram from the address was genuine and from the
-// peer: UDP works, and the peer is there. Packets to it go there from now on.
+// Heard tells the host that the caller has authenticated a datagram from the peer at the given address. If the address
+// is known, packets to the peer go there from now on. If it is new, the host probes it first.
 func (h *Host) Heard(id peer.ID, from netip.AddrPort) { h.packets.noteVerifiedDatagram(id, from) }
 
 // Doubt reports that a peer did not answer a packet in time. The host checks whether UDP still reaches
 // the peer.
 func (h *Host) Doubt(id peer.ID) { h.packets.suspectBlocked(id) }
 
-// PacketsOver returns the present way of packets to a peer: "udp" or "stream".
+// PacketsOver returns how packets currently travel to a peer: "udp" or "stream".
 func (h *Host) PacketsOver(id peer.ID) string { return h.packets.pathName(id) }
 
 // Unreached reports whether a peer cannot be reached at present: neither by datagrams, nor by a connection
@@ -361,15 +356,16 @@ func (h *Host) Unreached(id peer.ID) bool {
 	return h.packets.pathName(id) == "stream" && len(h.usableConns(id)) == 0 && h.packets.streams.lastAttemptFailed(id)
 }
 
-// learnedAddrTTL is how long addresses are kept; gossip renews or forgets them.
+// learnedAddrTTL is how long a peer's addresses are stored. Gossip normally renews or forgets them earlier.
 const learnedAddrTTL = 24 * time.Hour
 
 // Learn adds addresses of a peer, at most 16 of them. A peer ID at
 // the end of an address is ignored.
 func (h *Host) Learn(id peer.ID, addrs []ma.Multiaddr) { h.learnAddrs(id, addrs, nil) }
 
-// learnAddrs is Learn for addresses that the peer has named on a connection; nil: on none. A node that was killed and has returned at another port leaves
-// connections behind that look alive for long. So they are tested when the peer has a new address.
+// learnAddrs implements Learn. The argument on is the connection on which the peer named the addresses, or nil. A node
+// that was killed and has returned on another port leaves connections behind that look alive for a long time. So if the
+// peer has a new address, its other connections are tested.
 func (h *Host) learnAddrs(id peer.ID, addrs []ma.Multiaddr, on network.Conn) {
 	if id == h.ID() || len(addrs) == 0 {
 		return
@@ -387,13 +383,12 @@ func (h *Host) learnAddrs(id peer.ID, addrs []ma.Multiaddr, on network.Conn) {
 	}
 	h.staleAddrs.allowRedial(id, plain)
 	h.dialLimiter.resetBackoff(id)
-	if h.packets.hasPeer(id) { // which bounds the peers by maxPeers
+	if h.packets.hasPeer(id) { // the packetMux tracks at most maxPeers peers
 		h.peerstore.AddAddrs(id, plain, learnedAddrTTL)
 	}
 }
 
-// Forget drops a peer's addresses, its path for packets, and its page
-// in the book. Connections stay.
+// Forget drops a peer's addresses, its packet path and its entry in the address book. It does not close connections.
 func (h *Host) Forget(id peer.ID) {
 	h.packets.forget(id)
 	h.packets.streams.recordResult(id, nil)
@@ -403,11 +398,11 @@ func (h *Host) Forget(id peer.ID) {
 	h.book.forget(id)
 }
 
-// Known returns the peers in the address book, from before a restart as
-// well, with the addresses that worked last; the peer met last comes first.
+// Known returns the peers in the address book, including those from before a restart, with their last working
+// addresses. The most recently contacted peer comes first.
 func (h *Host) Known() []peer.AddrInfo { return h.book.list() }
 
-// mayBeReachable reports whether a stream to the peer may be possible.
+// mayBeReachable reports whether there is a connection to the peer, or an address to dial.
 func (h *Host) mayBeReachable(id peer.ID) bool {
 	return h.swarm.Connectedness(id) == network.Connected || len(h.peerstore.Addrs(id)) > 0
 }

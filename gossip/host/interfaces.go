@@ -20,7 +20,7 @@ import (
 type ownAddr struct {
 	netip.Prefix // the address, with the length of its network's prefix
 
-	isInternal  bool // only this machine's containers and virtual machines are behind the interface
+	isInternal  bool // the interface leads only to this machine's containers and VMs
 	isTemporary bool // an IPv6 privacy address, which is replaced after a day
 }
 
@@ -35,11 +35,11 @@ func ownAddrs() ([]ownAddr, error) {
 	var all []ownAddr
 	for _, i := range interfaces {
 		if i.Flags&net.FlagUp == 0 || strings.HasPrefix(i.Name, "veth") {
-			continue // there are hundreds of veth, all without an address of their own
+			continue // there can be hundreds of veth interfaces, none with a useful address
 		}
 		of, err := i.Addrs()
 		if err != nil {
-			continue // the interface has just gone
+			continue // the interface has just been removed
 		}
 		for _, a := range of {
 			if p, err := netip.ParsePrefix(a.String()); err == nil {
@@ -52,10 +52,11 @@ func ownAddrs() ([]ownAddr, error) {
 	return all, nil
 }
 
-// temporaryAddrs returns the IPv6 addresses that will be replaced soon: privacy addresses, and deprecated ones. A
-// line of the text has address, index, length of the prefix, scope, flags and interface, all but the last in hexadecimal.
+// temporaryAddrs parses the contents of /proc/net/if_inet6 and returns the addresses that will soon be replaced:
+// privacy addresses and deprecated ones. Each line has the address, index, prefix length, scope and flags in
+// hexadecimal, and then the interface's name.
 func temporaryAddrs(text string) map[netip.Addr]bool {
-	const temporary, deprecated = 0x01, 0x20 // IFA_F_…
+	const temporary, deprecated = 0x01, 0x20 // IFA_F_TEMPORARY and IFA_F_DEPRECATED
 	all := make(map[netip.Addr]bool)
 	for line := range strings.Lines(text) {
 		f := strings.Fields(line)
@@ -72,9 +73,9 @@ func temporaryAddrs(text string) map[netip.Addr]bool {
 	return all
 }
 
-// internalInterfacePrefixes are the beginnings of names of interfaces with only this machine's
-// own containers and virtual machines behind them. Their addresses are the same on every machine with
-// the same software, so other nodes that dial them reach the wrong machine.
+// internalInterfacePrefixes lists the name prefixes of interfaces that lead only to this machine's own containers and
+// virtual machines. Their addresses are the same on every machine with the same software, so a peer that dials one
+// reaches the wrong machine.
 var internalInterfacePrefixes = []string{
 	"docker", "podman", "nerdctl", "cni", "flannel", "cali", "cilium", "weave", "kube-", "nodelocaldns",
 	"virbr", "lxcbr", "lxdbr", "incusbr", "vboxnet", "vmnet", "vEthernet (WSL", "vEthernet (Default",
@@ -92,9 +93,9 @@ func isInternalInterface(name string) bool {
 // addresses that the Internet does not route (RFC 6598).
 var carrierGradeNAT = netip.MustParsePrefix("100.64.0.0/10")
 
-// privateAddrs chooses the addresses that the Internet does not route and other machines can
-// reach. IPv4 link-local ones, which a machine gives itself without DHCP, are used if
-// there is no better one; IPv6 link-local ones are not valid on another machine.
+// privateAddrs returns the addresses that the Internet does not route but other machines can reach. IPv4 link-local
+// addresses, which a machine assigns itself without DHCP, are used only if there are no better ones. IPv6 link-local
+// addresses are never used, because they are not valid on another machine.
 func privateAddrs(all []ownAddr) (ips []netip.Addr) {
 	var linkLocal []netip.Addr
 	for _, a := range all {
@@ -113,12 +114,13 @@ func privateAddrs(all []ownAddr) (ips []netip.Addr) {
 	return ips[:min(len(ips), maxPrivateAddrs)]
 }
 
-// sortByReachability sorts addresses: those that most probably lead other machines here come first. An announcement has room for a
-// few, so it contains the first address of each network before the second of any.
+// sortByReachability returns the addresses sorted so that those most likely to be reachable from other machines come
+// first. An announcement has room for only a few, so the first address of every network precedes the second address of
+// any.
 func sortByReachability(all []ownAddr) []ownAddr {
 	all = slices.Clone(all)
 	slices.SortFunc(all, func(a, b ownAddr) int { return a.Addr().Compare(b.Addr()) })
-	nth := make(map[netip.Addr]int) // in its network, temporary ones behind the others
+	nth := make(map[netip.Addr]int) // each address's rank in its network, temporary ones last
 	seen := make(map[netip.Prefix]int)
 	for _, temporary := range []bool{false, true} {
 		for _, a := range all {
@@ -148,8 +150,8 @@ func boolToInt(yes bool) int {
 // maxPrivateAddrs bounds the addresses that a node listens on by default.
 const maxPrivateAddrs = 32
 
-// PrivateListen returns HOST:PORT for each address of this machine that the Internet does
-// not route; the loopback address if there are none. [Private] stands for the same addresses and for those that are added later.
+// PrivateListen returns HOST:PORT for each address of this machine that the Internet does not route, or for the
+// loopback address if there are none. Unlike [Private], the result does not cover addresses that are added later.
 func PrivateListen(port int) ([]string, error) {
 	all, err := ownAddrs()
 	if err != nil {
@@ -170,8 +172,8 @@ func formatListenAddrs(ips []netip.Addr, port int) (listen []string) {
 
 var loopback4 = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 
-// Unreachable returns why no other machine can reach a node of this machine that listens on
-// private addresses only, and what to do; "" if others can.
+// Unreachable explains why no other machine could reach a node that listens only on this machine's private addresses,
+// and what to do about it. It returns "" if other machines could reach the node.
 func Unreachable(port int) string {
 	all, err := ownAddrs()
 	if err != nil {
@@ -196,9 +198,10 @@ func explainUnreachable(all []ownAddr, port int) string {
 	return fmt.Sprintf("this machine has only public addresses, which a node does not use by default, so it listens only on 127.0.0.1 and no other machine can join it; to allow that, start it with --listen %s (peers without the cluster's secret are refused)", public[0])
 }
 
-// Renumbered returns the probable addresses of a peer that had these, if all machines of its network got new ones, as
-// after a change of the router or of the provider. Only the front of an address changes then; the part that distinguishes machines of one network stays.
-// The node there has to prove the peer's key, so a wrong guess costs a packet.
+// Renumbered guesses the new addresses of a peer from its old ones, assuming that the whole network has been
+// renumbered, for example after a change of router or provider. Only the network prefix changes then, and the host part
+// of each address stays. The node that answers must prove that it has the peer's key, so a wrong guess costs only a
+// packet.
 func (h *Host) Renumbered(had []ma.Multiaddr) []ma.Multiaddr {
 	own, err := ownAddrs()
 	if err != nil {
@@ -207,7 +210,7 @@ func (h *Host) Renumbered(had []ma.Multiaddr) []ma.Multiaddr {
 	return guessRenumberedAddrs(had, own)
 }
 
-// maxRenumberedGuesses bounds the guesses for one peer: two protocols in two networks.
+// maxRenumberedGuesses limits the guessed addresses for one peer. It allows for two transports in two networks.
 const maxRenumberedGuesses = 4
 
 func guessRenumberedAddrs(had []ma.Multiaddr, own []ownAddr) (guesses []ma.Multiaddr) {
@@ -233,18 +236,18 @@ func guessRenumberedAddrs(had []ma.Multiaddr, own []ownAddr) (guesses []ma.Multi
 	return guesses
 }
 
-// moveToNetwork returns the address in a network with the last bits of ip.
+// moveToNetwork returns the address that has the prefix of network and the host part of ip.
 func moveToNetwork(network netip.Prefix, ip netip.Addr) netip.Addr {
 	front, back := network.Addr().AsSlice(), ip.AsSlice()
 	for i := range back {
-		keep := byte(0xff) << max(0, min(8, 8*(i+1)-network.Bits())) // bits of the network in this byte
+		keep := byte(0xff) << max(0, min(8, 8*(i+1)-network.Bits())) // masks the prefix bits in this byte
 		back[i] = front[i]&keep | back[i]&^keep
 	}
 	at, _ := netip.AddrFromSlice(back)
 	return at
 }
 
-// withIP returns a multiaddr with another IP address at its beginning; nil if it has none.
+// withIP returns a with its leading IP address replaced by ip, or nil if a has nothing after the IP address.
 func withIP(a ma.Multiaddr, ip netip.Addr) ma.Multiaddr {
 	family := "ip6"
 	if ip.Is4() {

@@ -8,46 +8,44 @@ import (
 	"time"
 )
 
-// Limits of connections that have not shown a certificate yet. Those from members'
-// known addresses are counted apart from those of strangers, so that strangers
-// cannot exhaust the members' limit.
+// These constants limit the connections that have not shown a certificate yet. Connections from members' known
+// addresses are counted separately from those of strangers, so that strangers cannot exhaust the members' limit.
 const (
-	// maxHandshakesPerAddr has to admit a whole rack behind one address that
-	// starts at once. IPv6 addresses count by /64, the usual allocation of one site.
+	// maxHandshakesPerAddr must be high enough for a whole rack that starts at once behind one address. IPv6 addresses
+	// are grouped by /64, the usual allocation of one site.
 	maxHandshakesPerAddr = 128
-	// maxHandshakes bounds memory: a handshake in progress holds some 50 to 100 KB.
+	// maxHandshakes bounds memory use, because a handshake in progress takes 50 to 100 KB.
 	maxHandshakes = 512
-	// quicRetryThreshold is the number of QUIC handshakes in progress from which on the dialler
-	// has to prove its address (a Retry packet, one round trip more).
+	// quicRetryThreshold is the number of QUIC handshakes in progress at which new diallers must prove their address.
+	// That takes a Retry packet and one more round trip.
 	quicRetryThreshold = 32
 )
 
-// A door limits the connections of one transport that are not admitted yet. When the
-// limit is reached it closes the oldest of the address that has the most: an
-// honest handshake takes milliseconds, so one that has been silent for long is not
-// one. Safe for concurrent use.
+// A handshakeLimiter limits the inbound connections of one transport that have not been admitted yet. At the limit, it
+// closes the oldest connection of the address that has the most. An honest handshake takes milliseconds, so one that
+// has been pending for long is probably not honest. It is safe for concurrent use.
 type handshakeLimiter struct {
-	isMemberAddr func(netip.Addr) bool // whether a member has this address
+	isMemberAddr func(netip.Addr) bool // reports whether a member has this address
 
-	mu    sync.Mutex       // guards all below, and all knocks
-	pools [2]handshakePool // for strangers, for members' addresses
+	mu    sync.Mutex       // guards the pools and their pendingHandshakes
+	pools [2]handshakePool // index 0 is for strangers, index 1 for members' addresses
 }
 
-// A room holds knocks by address, each list in the order of arrival.
+// A handshakePool holds pending handshakes by remote address, each list in order of arrival.
 type handshakePool struct {
 	byAddr map[netip.Addr][]*pendingHandshake
 	total  int
 }
 
-// A knock is one connection before its admission.
+// A pendingHandshake is an inbound connection that has not been admitted yet.
 type pendingHandshake struct {
 	pool *handshakePool
 	addr netip.Addr
-	// abort closes the connection; nil where that is not possible. It is called
-	// without the lock.
+	// abort closes the connection. It is nil if the transport cannot do that, and is called without the lock.
 	abort     func()
 	isRemoved bool
-	// refusalCounted is set when the peer was refused for its certificate, and counted.
+	// refusalCounted is set once the peer has been refused for its certificate, so that the failure is not counted
+	// again.
 	refusalCounted atomic.Bool
 }
 
@@ -59,8 +57,8 @@ func newHandshakeLimiter(known func(netip.Addr) bool) *handshakeLimiter {
 	return d
 }
 
-// acquire lets a connection begin its handshake, or returns nil. With giveUp, it is
-// always let in, and an older one may be closed instead.
+// acquire registers a new handshake from addr. At the limit, it aborts an older handshake to make room. If giveUp is
+// nil, handshakes cannot be aborted, and it returns nil to refuse the new one.
 func (d *handshakeLimiter) acquire(addr netip.Addr, giveUp func()) *pendingHandshake {
 	r, addr := d.poolFor(addr)
 	d.mu.Lock()
@@ -87,7 +85,8 @@ func (d *handshakeLimiter) acquire(addr netip.Addr, giveUp func()) *pendingHands
 	return k
 }
 
-// poolFor returns the room of an address, and the address or prefix that it counts by there.
+// poolFor returns the pool for an address, and the key under which the pool counts it: the address itself, or its /64
+// prefix for IPv6.
 func (d *handshakeLimiter) poolFor(addr netip.Addr) (*handshakePool, netip.Addr) {
 	addr = addr.Unmap().WithZone("")
 	r := &d.pools[0]
@@ -101,8 +100,7 @@ func (d *handshakeLimiter) poolFor(addr netip.Addr) (*handshakePool, netip.Addr)
 	return r, addr
 }
 
-// isCrowded reports whether the room of an address is so full that diallers should
-// prove their address.
+// isCrowded reports whether the pool for an address is so full that QUIC diallers should prove their address.
 func (d *handshakeLimiter) isCrowded(addr netip.Addr) bool {
 	r, _ := d.poolFor(addr)
 	d.mu.Lock()
@@ -110,8 +108,7 @@ func (d *handshakeLimiter) isCrowded(addr netip.Addr) bool {
 	return r.total >= quicRetryThreshold
 }
 
-// release ends the time before admission, with any result. It reports
-// whether this is the first call for the knock.
+// release removes a handshake that has succeeded or failed. It returns false if the handshake had already been removed.
 func (d *handshakeLimiter) release(k *pendingHandshake) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -160,7 +157,7 @@ func (r *handshakePool) remove(k *pendingHandshake) bool {
 	return true
 }
 
-// addrOf returns the address of a UDP or TCP peer.
+// addrOf returns the IP address of a UDP or TCP peer.
 func addrOf(a net.Addr) netip.Addr {
 	switch a := a.(type) {
 	case *net.UDPAddr:
@@ -174,26 +171,25 @@ func addrOf(a net.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
-// Rates of incoming packets, in packets per second, and the size of a burst.
-// Members at 300 nodes send a node some 5 packets per second altogether, and
-// a few hundred at once when all restart.
+// These constants limit incoming packets. Rates are in packets per second, and bursts in packets. In a cluster of 300
+// nodes, a node receives about 5 packets per second in total, and a few hundred at once when all nodes restart.
 const (
-	memberRate, memberBurst     = 500, 1000  // of each address that a member is known at
-	strangerRate, strangerBurst = 20, 40     // of each other address (an IPv6 /64)
-	allStrangersRate            = 400        // of all other addresses together
-	allStrangersBurst           = 800        //
-	streamRate, streamBurst     = 2000, 4000 // of each peer over a stream
-	maxStrangerBuckets          = 4096       // addresses with a bucket each; beyond them only the sum counts
+	memberRate, memberBurst     = 500, 1000 // for each known address of a member
+	strangerRate, strangerBurst = 20, 40    // for each other IPv4 address or IPv6 /64
+	allStrangersRate            = 400       // for all other addresses together
+	allStrangersBurst           = 800
+	streamRate, streamBurst     = 2000, 4000 // for each peer's packets on streams
+	maxStrangerBuckets          = 4096       // further addresses are subject only to the shared limit
 	strangerBucketTTL           = time.Minute
 )
 
-// A bucket is a token bucket. The zero bucket is full at any time.
+// A tokenBucket limits a rate. The zero value is a full bucket.
 type tokenBucket struct {
 	updatedAt time.Time
-	spent     float64 // missing tokens at last
+	spent     float64 // how many tokens were missing at updatedAt
 }
 
-// take takes a token if there is one.
+// take removes one token from the bucket and reports whether there was one.
 func (b *tokenBucket) take(now time.Time, rate, burst float64) bool {
 	if gap := now.Sub(b.updatedAt).Seconds(); gap > 0 {
 		b.spent = max(0, b.spent-gap*rate)
@@ -208,12 +204,11 @@ func (b *tokenBucket) take(now time.Time, rate, burst float64) bool {
 	return true
 }
 
-// A sieve decides from the source address alone whether an incoming datagram is
-// processed: before any cryptography, and at a cost that does not depend
-// on the number of sources. Addresses of members have a bucket each, so that
-// strangers cannot exhaust their limit. It is not safe for concurrent use.
+// A datagramLimiter rate-limits incoming datagrams by source address. It runs before any cryptography, at a cost that
+// does not depend on the number of sources. Each address of a member has its own bucket, so that strangers cannot
+// exhaust the members' limits. It is not safe for concurrent use.
 type datagramLimiter struct {
-	members      map[netip.AddrPort]*tokenBucket // kept equal to the known addresses of members
+	members      map[netip.AddrPort]*tokenBucket // one bucket for each known address of a member
 	strangers    map[netip.Addr]*tokenBucket
 	allStrangers tokenBucket
 	lastSweep    time.Time
@@ -223,7 +218,7 @@ func newDatagramLimiter() *datagramLimiter {
 	return &datagramLimiter{members: make(map[netip.AddrPort]*tokenBucket), strangers: make(map[netip.Addr]*tokenBucket)}
 }
 
-// allow reports whether a datagram from the address is processed.
+// allow reports whether a datagram from the address is within the rate limits, and charges it to them.
 func (s *datagramLimiter) allow(now time.Time, from netip.AddrPort) bool {
 	if b := s.members[from]; b != nil {
 		return b.take(now, memberRate, memberBurst)
@@ -247,7 +242,7 @@ func (s *datagramLimiter) allow(now time.Time, from netip.AddrPort) bool {
 	return s.allStrangers.take(now, allStrangersRate, allStrangersBurst)
 }
 
-// sweep drops the strangers with a full bucket.
+// sweep drops the buckets of strangers that have sent nothing for strangerBucketTTL.
 func (s *datagramLimiter) sweep(now time.Time) {
 	s.lastSweep = now
 	for addr, b := range s.strangers {

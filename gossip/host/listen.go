@@ -15,22 +15,21 @@ import (
 // DefaultPort is the port of `filch up` by default.
 const DefaultPort = 7447
 
-// Private, as the host of a HOST:PORT to listen on, stands for the addresses of this machine that the Internet does not
-// route, including those that are added while the host runs: a machine may start before its network does, and move to another one. Without any
-// it is the loopback address.
+// Private is a special HOST in Config.Listen. It stands for the addresses of this machine that the Internet does not
+// route, or for the loopback address if there are none. It includes addresses that are added while the host runs,
+// because a machine may start before its network does, or move to another network.
 const Private = "private"
 
 // maxListenAddrs bounds the addresses that a node listens on.
 const maxListenAddrs = 64
 
-// endpoint is one HOST:PORT to listen on; port 0 stands for one number that all
-// such endpoints share.
+// An endpoint is one IP address and port to listen on. All endpoints with port 0 share one free port.
 type endpoint struct {
 	ip   netip.Addr
 	port uint16
-	// optional ones may fail: the IPv6 half of ":7447" on a machine without IPv6.
+	// optional means that failing to listen is not an error, as for the IPv6 half of ":7447" on a machine without IPv6.
 	optional bool
-	private  bool // one of those that Private stands for
+	private  bool // the endpoint comes from Private
 }
 
 // parseListen parses Config.Listen. An empty host stands for all addresses.
@@ -59,7 +58,7 @@ func parseListen(listen []string) (all []endpoint, err error) {
 	return all, nil
 }
 
-// resolveListenHost returns the addresses of a host name.
+// resolveListenHost returns the IP addresses for the HOST part of an entry in Config.Listen.
 func resolveListenHost(host string) ([]netip.Addr, error) {
 	switch host {
 	case "", "*":
@@ -110,8 +109,8 @@ func (e endpoint) portOr(free uint16) uint16 {
 	return free
 }
 
-// maxPortTries is how many ports that are free on UDP are tried until one is
-// free on TCP and at all other endpoints, too.
+// maxPortTries is how many free UDP ports are tried in search of one that is also free for TCP and on all other
+// endpoints.
 const maxPortTries = 32
 
 // listen opens all endpoints. If one cannot be opened it opens none, and the error names it.
@@ -176,7 +175,7 @@ func (h *Host) listenAt(all []endpoint, free uint16) error {
 	return nil
 }
 
-// recordPrivatePort records the port on which the host listens at private addresses; 0: it does not.
+// recordPrivatePort stores the port of the endpoints that come from Private, if there are any, for listenOnNewAddrs.
 func (h *Host) recordPrivatePort(all []endpoint, free uint16) {
 	for _, e := range all {
 		if e.private {
@@ -185,8 +184,8 @@ func (h *Host) recordPrivatePort(all []endpoint, free uint16) {
 	}
 }
 
-// listenOnNewAddrs listens on the private addresses that the machine has got since the last call, and reports whether there were
-// any. It retries failures the next time.
+// listenOnNewAddrs starts listening on the private addresses that the machine has gained, and reports whether there
+// were any. Addresses that fail are retried in the next call.
 func (h *Host) listenOnNewAddrs() (more bool) {
 	if h.privatePort == 0 {
 		return false
@@ -215,7 +214,8 @@ func (h *Host) listenOnNewAddrs() (more bool) {
 	return more
 }
 
-// Unreachable returns why no other machine can reach this host, and what to do; "" if others can, or if Listen was configured.
+// Unreachable explains why no other machine can reach this host, and what to do about it. It returns "" if other
+// machines can, or if Config.Listen does not use Private.
 func (h *Host) Unreachable() string {
 	if h.privatePort == 0 {
 		return ""

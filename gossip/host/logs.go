@@ -9,8 +9,8 @@ import (
 	"github.com/libp2p/go-libp2p/gologshim"
 )
 
-// libp2p logs through package-level loggers that take their handler once. They
-// get one that passes records on to the logger of the host that was made last.
+// libp2p logs through package-level loggers whose handler can be set only once. So they get a handler that forwards
+// each record to the logger of the most recently created host.
 var (
 	libp2pLogTarget      atomic.Pointer[slog.Handler]
 	installLibp2pHandler = sync.OnceFunc(func() { gologshim.SetDefaultHandler(libp2pHandler{}) })
@@ -22,14 +22,13 @@ func routeLibp2pLogs(l *slog.Logger) {
 	installLibp2pHandler()
 }
 
-// libp2pHandler lowers the level of libp2p's messages by one: an
-// error for libp2p, such as a peer without its protocol, is a
-// warning or less for a node that goes on without it.
+// libp2pHandler lowers libp2p's log records by one level. What libp2p calls an error, such as a peer that lacks a
+// protocol, is at most a warning for a node that carries on without that peer.
 type libp2pHandler struct {
-	decorate func(slog.Handler) slog.Handler // the effect of WithAttrs and WithGroup
+	decorate func(slog.Handler) slog.Handler // replays the calls of WithAttrs and WithGroup
 }
 
-const logLevelStep = 4 // the distance of slog's levels
+const logLevelStep = 4 // the difference between adjacent slog levels
 
 func (h libp2pHandler) target() slog.Handler {
 	p := libp2pLogTarget.Load()
@@ -42,13 +41,13 @@ func (h libp2pHandler) target() slog.Handler {
 	return h.decorate(*p)
 }
 
-// Enabled uses the current logger.
+// Enabled reports whether the current logger accepts the lowered level.
 func (h libp2pHandler) Enabled(ctx context.Context, l slog.Level) bool {
 	p := libp2pLogTarget.Load()
 	return p != nil && (*p).Enabled(ctx, l-logLevelStep)
 }
 
-// Handle passes the record on.
+// Handle lowers the record's level and forwards it to the current logger.
 func (h libp2pHandler) Handle(ctx context.Context, r slog.Record) error {
 	r.Level -= logLevelStep
 	return h.target().Handle(ctx, r)

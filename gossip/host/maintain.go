@@ -10,8 +10,8 @@ import (
 // urgent, and an idle node should sleep.
 const maintenanceInterval = 15 * time.Second
 
-// maintenanceLoop closes idle connections, follows changes of addresses, and saves the
-// book, until the host is closed.
+// maintenanceLoop periodically closes idle connections, follows changes of the machine's addresses, and saves the
+// address book, until the host is closed.
 func (h *Host) maintenanceLoop() {
 	for range again.Every(h.ctx, maintenanceInterval) {
 		h.closeIdleConns()
@@ -34,7 +34,8 @@ func (h *Host) closeIdleConns() {
 	}
 }
 
-// closeSurplusLoop calls closeIdleConns more often while there are more than targetConns connections, until the host is closed.
+// closeSurplusLoop calls closeIdleConns more often while there are more than targetConns connections, until the host is
+// closed.
 func (h *Host) closeSurplusLoop() {
 	for {
 		select {
@@ -53,7 +54,7 @@ func (h *Host) closeSurplusLoop() {
 	}
 }
 
-// logPathChanges logs lasting changes between UDP and streams.
+// logPathChanges logs lasting switches of a peer's packet path between UDP and a stream.
 func (h *Host) logPathChanges() {
 	for id, stream := range h.packets.pathChanges(time.Now(), h.swarm.Peers()) {
 		if stream {
@@ -64,12 +65,12 @@ func (h *Host) logPathChanges() {
 	}
 }
 
-// bookSaveDelay is the delay until news in the book are saved, and the least interval of saves: a node may be killed at any
-// time, and then has to find the others by itself.
+// bookSaveDelay is how soon a new address is saved to the address book, and the minimum time between such saves. It is
+// short because a node may be killed at any time, and must then find its peers again by itself.
 const bookSaveDelay = 500 * time.Millisecond
 
-// saveBookLoop saves the book after a new peer or address, until the host is closed. News that arrive
-// during the delay are saved together.
+// saveBookLoop saves the address book whenever it gains a peer or an address, until the host is closed. Changes within
+// bookSaveDelay are saved together.
 func (h *Host) saveBookLoop() {
 	timer := time.NewTimer(bookSaveDelay)
 	timer.Stop()
@@ -96,7 +97,7 @@ func (h *Host) saveBook() {
 	}
 }
 
-// pathProbeLoop sends repeated probes while some path is in doubt.
+// pathProbeLoop repeats UDP probes while any packet path is being probed, until the host is closed.
 func (h *Host) pathProbeLoop() {
 	timer := time.NewTimer(probeInterval)
 	timer.Stop()

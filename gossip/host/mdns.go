@@ -10,14 +10,13 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 )
 
-// foundQueueLen bounds the finds that the caller has not received yet; more are dropped, and
-// found again when their announcement expires, after an hour.
+// foundQueueLen limits the discovered peers that wait in the channel of Found. Further peers are dropped, and are
+// discovered again when their mDNS announcement expires after an hour.
 const foundQueueLen = 64
 
-// Found returns the channel of peers that were found on the local network. They claim
-// to be of this cluster; Connect proves it. A
-// peer comes once an hour, and whenever the node's own addresses change. The channel is nil without Config.MDNS, and is
-// not closed.
+// Found returns a channel of the peers that mDNS discovers on the local network. They only claim to belong to this
+// cluster; Connect verifies that. Each peer is reported once an hour, and whenever this node's own addresses change.
+// The channel is nil unless Config.MDNS is set, and is never closed.
 func (h *Host) Found() <-chan peer.AddrInfo {
 	if h.discovery == nil {
 		return nil
@@ -32,21 +31,21 @@ type mdnsDiscovery struct {
 
 	mu       sync.Mutex
 	closed   bool
-	services []mdns.Service // none while there is no address to announce
+	services []mdns.Service // empty while there is no address to announce
 }
 
 func newDiscovery(h *Host) *mdnsDiscovery {
 	return &mdnsDiscovery{host: h, found: make(chan peer.AddrInfo, foundQueueLen)}
 }
 
-// serviceName returns the mDNS service of the cluster's members. It distinguishes clusters without revealing
-// anything of the secret; RFC 6763 allows 15 characters.
+// serviceName returns the name of the mDNS service that the cluster's members announce. It distinguishes clusters
+// without revealing anything about the secret, within the 15 characters that RFC 6763 allows.
 func serviceName(clusterID string) string { return "_filch" + clusterID[:serviceIDLen] + "._udp" }
 
-// serviceIDLen is how many characters of the ID that name has.
+// serviceIDLen is how many characters of the cluster ID appear in the mDNS service name.
 const serviceIDLen = 9
 
-// restart announces the node's present addresses.
+// restart restarts the mDNS services, so that they announce the node's current addresses and cluster ID.
 func (d *mdnsDiscovery) restart() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -57,7 +56,8 @@ func (d *mdnsDiscovery) restart() {
 	if len(d.host.Addrs()) == 0 {
 		return
 	}
-	// Members that were off since a rotation search for the name of the first secret, new ones for that of the present one.
+	// Members that missed a rotation search for the service name of the first secret, and new members for that of the
+	// current secret.
 	ring := d.host.admission.keyring()
 	names := []string{serviceName(ring.Cluster().ID())}
 	if first := serviceName(ring.Root().ID()); first != names[0] {
@@ -88,7 +88,7 @@ func (d *mdnsDiscovery) close() {
 	d.stopLocked()
 }
 
-// HandlePeerFound is called by libp2p for each find.
+// HandlePeerFound is called by libp2p for each peer that mDNS discovers.
 func (d *mdnsDiscovery) HandlePeerFound(info peer.AddrInfo) {
 	select {
 	case d.found <- info:
@@ -96,7 +96,7 @@ func (d *mdnsDiscovery) HandlePeerFound(info peer.AddrInfo) {
 	}
 }
 
-// mdnsHost is the host for mDNS: with the present result of Addrs.
+// An mdnsHost wraps the libp2p host so that mDNS announces the current result of Host.Addrs.
 type mdnsHost struct {
 	libp2phost.Host
 	h *Host

@@ -11,19 +11,21 @@ import (
 	"golang.org/x/net/ipv4"
 )
 
-// This file finds other clusters on the local network, for a node that is alone. Their members announce nothing for that: each answers the question for all types of services
-// (RFC 6763, section 9) with the name that it has for mDNS anyway.
+// This file lets a node that is alone find other clusters on the local network. Their members need to announce nothing
+// extra: each answers the DNS-SD query for all service types (RFC 6763, section 9) with the service name that it
+// already uses for mDNS.
 
 const (
 	allServicesQuery = "_services._dns-sd._udp.local."
-	// unicastResponseBit is the bit of a question's class that asks for an answer to the sender alone (RFC 6762, section 5.4).
+	// unicastResponseBit is the bit in a DNS question's class that requests a unicast answer (RFC 6762, section 5.4).
 	unicastResponseBit = 1 << 15
 	// maxNeighbours bounds the clusters that Neighbours returns.
 	maxNeighbours = 16
 )
 
-// Neighbours asks the local networks once, over IPv4, and listens until ctx is done. It returns the address of one machine of each cluster that has answered, but for this
-// machine. Answers prove nothing. Without a network that can multicast there are none.
+// Neighbours sends one IPv4 multicast query to the local networks, and collects answers until ctx is done. It returns
+// the address of one machine for each cluster that answered, and ignores answers from this machine. The answers are not
+// authenticated. The result is empty if no network supports multicast.
 func Neighbours(ctx context.Context) (machines []netip.Addr) {
 	conn, err := net.ListenUDP("udp4", nil)
 	if err != nil {
@@ -36,7 +38,8 @@ func Neighbours(ctx context.Context) (machines []netip.Addr) {
 	interfaces, _ := net.Interfaces()
 	for _, i := range interfaces {
 		if i.Flags&(net.FlagUp|net.FlagMulticast) == net.FlagUp|net.FlagMulticast && ipv4.NewPacketConn(conn).SetMulticastInterface(&i) == nil {
-			_, _ = conn.WriteToUDPAddrPort(packed, netip.MustParseAddrPort("224.0.0.251:5353")) // another interface may work
+			// Another interface may work.
+			_, _ = conn.WriteToUDPAddrPort(packed, netip.MustParseAddrPort("224.0.0.251:5353"))
 		}
 	}
 	own, _ := net.InterfaceAddrs()
@@ -55,7 +58,7 @@ func Neighbours(ctx context.Context) (machines []netip.Addr) {
 	return machines
 }
 
-// clusterServiceIn returns the service of a cluster that an answer names; "": none.
+// clusterServiceIn returns the filch service name in an mDNS answer, or "" if there is none.
 func clusterServiceIn(answer []byte) string {
 	var m dnsmessage.Message
 	if m.Unpack(answer) != nil {

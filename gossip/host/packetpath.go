@@ -12,73 +12,71 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// A packetPath chooses the way of packets to one peer: datagrams to one of its addresses, or
-// frames on a stream where UDP does not get through. It decides by
-// the packets that were sent and received:
+// A packetPath decides how packets travel to one peer: as datagrams to one of its addresses, or on a stream where UDP
+// does not get through. It is a state machine that is driven by the packets sent and received:
 //
-//	guess ──heard──▶ direct ──nothing heard──▶ doubt ──probes unanswered──▶ stream
-//	  │                ▲  ▲                      │                             │
-//	  └─probes────▶ doubt  └───────heard─────────┴──────────heard──────────────┘
+//	untested ── first packet sent ────────────────▶ probing
+//	direct   ── no replies, or a sign of trouble ─▶ probing
+//	probing  ── maxProbes unanswered ─────────────▶ stream
+//	any      ── authenticated datagram received ──▶ direct
 //
-// In guess and doubt packets already (still) go as datagrams, so nothing waits.
-// A probe goes to all addresses of the peer at once, and its answer goes back to the sender's
-// address; the first answer shows which address works. On a stream UDP is tried
-// again from time to time, but only while there are packets to send: a path
-// without traffic costs nothing.
+// While a path is untested or probing, packets go as datagrams, so nothing waits. A probe goes to all addresses of the
+// peer at once, and is answered to its source address, so the first answer shows which address works. In the stream
+// state, UDP is retried from time to time, but only while there are packets to send, so a path without traffic costs
+// nothing.
 //
-// It is pure: time comes in as an argument. "Heard" means that a genuine datagram
-// came from the peer: an answer to a probe, or a packet that the
-// layer above has verified.
+// An authenticated datagram is an answer to a probe, or a packet that the layer above has verified. A packetPath has no
+// clock; callers pass the time.
 type packetPath struct {
 	state             pathState
-	addrs             []netip.AddrPort // possible addresses of the peer, the one that worked first
+	addrs             []netip.AddrPort // the peer's possible addresses, the last working one first
 	unansweredSends   int              // datagrams sent since the last one from the peer
-	firstUnansweredAt time.Time        // when the first of them was sent
-	unansweredProbes  int              // unanswered, in a row
-	nextProbeAt       time.Time        // when the next probe is due; zero: none
+	firstUnansweredAt time.Time        // when the first of those datagrams was sent
+	unansweredProbes  int              // consecutive probes without an answer
+	nextProbeAt       time.Time        // zero if no probe is scheduled
 	retryDelay        time.Duration    // how long to stay on the stream before UDP is tried again
 
-	everReceived bool // a datagram has come from the first of addrs at some time
+	everReceived bool // an authenticated datagram has arrived from the peer at some time
 
-	lastSuspicion time.Time // when suspect or retryEarly last led to a probe
+	lastSuspicion time.Time // when suspectBlocked or retryEarly last caused a probe
 }
 
 type pathState uint8
 
 const (
-	pathUntested pathState = iota // nothing was received yet
+	pathUntested pathState = iota // nothing has been sent or received yet
 	pathDirect                    // UDP works
 	pathProbing                   // waiting for answers to probes
 	pathStream                    // UDP does not get through
 )
 
 const (
-	// After maxUnansweredSends datagrams without one from the peer, the first of them
-	// unansweredTimeout ago, a direct path is in doubt. Gossip is often not answered at
-	// all, so this is not rare; a probe costs as much as a packet.
+	// A direct path is probed again after more than maxUnansweredSends datagrams without one from the peer, if the
+	// first was sent at least unansweredTimeout ago. Gossip is often not answered at all, so this is not rare, but a
+	// probe costs no more than a packet.
 	maxUnansweredSends = 3
 	unansweredTimeout  = 2 * time.Second
-	// maxProbes unanswered ones, probeInterval apart, prove that UDP is blocked. This has to
-	// end well before gossip declares the peer failed, so it takes a second; packets to a peer
-	// farther away than that take a stream.
+	// UDP counts as blocked after maxProbes unanswered probes, sent probeInterval apart. This must be decided well
+	// before gossip declares the peer failed, so it takes one second. Packets to a peer with a longer round-trip time
+	// use a stream.
 	maxProbes     = 4
 	probeInterval = 250 * time.Millisecond
-	// minSuspicionInterval is the least time between two suspicions that lead to probes.
+	// minSuspicionInterval is the minimum time between two rounds of probes that suspectBlocked starts.
 	minSuspicionInterval = 2 * time.Second
-	// UDP is tried again after minUDPRetryDelay, then twice as long, up to maxUDPRetryDelay.
+	// A blocked path retries UDP after minUDPRetryDelay. The delay doubles with each retry, up to maxUDPRetryDelay.
 	minUDPRetryDelay = 10 * time.Second
 	maxUDPRetryDelay = 10 * time.Minute
-	// maxAddrsPerPeer bounds the addresses kept of one peer.
+	// maxAddrsPerPeer limits the addresses that are stored for one peer, and that a node announces.
 	maxAddrsPerPeer = 16
 )
 
-// A route is the way of one packet. The zero route is a stream.
+// A route says how to send one packet. The zero route means on a stream.
 type route struct {
-	to        netip.AddrPort // as a datagram to this address, if valid
-	sendProbe bool           // send a probe now, too
+	to        netip.AddrPort // if valid, send the packet as a datagram to this address
+	sendProbe bool           // also send a probe now
 }
 
-// nextRoute returns the way of a packet that is sent now.
+// nextRoute returns the route for a packet that is sent now, and updates the path's state.
 func (p *packetPath) nextRoute(now time.Time) route {
 	if len(p.addrs) == 0 {
 		return route{}
@@ -96,7 +94,7 @@ func (p *packetPath) nextRoute(now time.Time) route {
 			probe = p.startProbing(now)
 		}
 	case pathStream:
-		// A retry is one round of probes; until it is answered the stream stays.
+		// Retry UDP with a single probe. Packets stay on the stream until it is answered.
 		if p.nextProbeAt.IsZero() || !now.Before(p.nextProbeAt) {
 			p.retryDelay = min(2*p.retryDelay, maxUDPRetryDelay)
 			p.nextProbeAt = now.Add(p.retryDelay)
@@ -114,14 +112,14 @@ func (p *packetPath) assumeDirect() {
 	}
 }
 
-// startProbing begins a round of probes; the first is due now.
+// startProbing begins a round of probes. It always returns true, to tell the caller to send the first probe now.
 func (p *packetPath) startProbing(now time.Time) bool {
 	p.state, p.unansweredProbes, p.nextProbeAt = pathProbing, 1, now.Add(probeInterval)
 	return true
 }
 
-// tick reports whether a probe is due. It is called periodically. A node that lags waits longer for the answer to
-// each probe, by its patience.
+// tick reports whether another probe is due, and switches the path to a stream once maxProbes are unanswered. It is
+// called periodically. An overloaded node waits longer for each answer, by the duration patience.
 func (p *packetPath) tick(now time.Time, patience time.Duration) (probe bool) {
 	if p.state != pathProbing || now.Before(p.nextProbeAt.Add(patience)) {
 		return false
@@ -136,12 +134,12 @@ func (p *packetPath) tick(now time.Time, patience time.Duration) (probe bool) {
 	return false
 }
 
-// isProbing reports whether a later tick has something to do.
+// isProbing reports whether a round of probes is in progress, so that tick must be called again.
 func (p *packetPath) isProbing() bool { return p.state == pathProbing }
 
-// suspectBlocked records a sign that UDP does not reach the peer: a connection to it was made
-// over TCP although it has UDP addresses, the peer did not answer in time, or it sends its own
-// packets on a stream.
+// suspectBlocked records a sign that UDP does not reach the peer, and reports whether to send a probe now. The signs
+// are a connection that was made over TCP although the peer has UDP addresses, an answer that did not come in time, and
+// packets that the peer sends on a stream.
 func (p *packetPath) suspectBlocked(now time.Time) (probe bool) {
 	if len(p.addrs) == 0 || p.state == pathProbing || p.state == pathStream || now.Sub(p.lastSuspicion) < minSuspicionInterval {
 		return false
@@ -159,30 +157,30 @@ func (p *packetPath) retryEarly(now time.Time) (probe bool) {
 	return true
 }
 
-// addCandidate adds an address that the peer may have now. A round of probes checks it.
+// addCandidate adds an unconfirmed address of the peer, and starts a round of probes to check it.
 func (p *packetPath) addCandidate(at netip.AddrPort, now time.Time) (probe bool) {
 	p.moveToFront(at)
 	if len(p.addrs) > 1 {
-		p.addrs[0], p.addrs[1] = p.addrs[1], p.addrs[0] // behind the one that worked
+		p.addrs[0], p.addrs[1] = p.addrs[1], p.addrs[0] // the last working address stays first
 	}
 	if p.state == pathProbing {
-		return true // to this address, too
+		return true // probe at once, to include the new address
 	}
 	return p.startProbing(now)
 }
 
-// isFirstProbe reports whether the probe that is sent now begins a round. All probes of a round have
-// one number, so that an answer to any of them counts, however late it is.
+// isFirstProbe reports whether the probe that is sent now begins a round. All probes of a round share one nonce, so
+// that an answer to any of them counts, however late it is.
 func (p *packetPath) isFirstProbe() bool { return p.state == pathStream || p.unansweredProbes <= 1 }
 
-// confirm records a genuine datagram from an address.
+// confirm records an authenticated datagram from the given address, which makes the path direct.
 func (p *packetPath) confirm(from netip.AddrPort) {
 	p.state, p.unansweredSends, p.unansweredProbes, p.nextProbeAt, p.retryDelay = pathDirect, 0, 0, time.Time{}, 0
 	p.everReceived = true
 	p.moveToFront(from)
 }
 
-// moveToFront puts an address first.
+// moveToFront makes at the peer's first address, and adds it if it is new.
 func (p *packetPath) moveToFront(at netip.AddrPort) {
 	if i := slices.Index(p.addrs, at); i >= 0 {
 		p.addrs = slices.Delete(p.addrs, i, i+1)
@@ -191,8 +189,8 @@ func (p *packetPath) moveToFront(at netip.AddrPort) {
 	p.addrs = p.addrs[:min(len(p.addrs), maxAddrsPerPeer)]
 }
 
-// addAddrs adds addresses behind the known ones. A new one is tried
-// at once when UDP did not work so far.
+// addAddrs appends addresses to the known ones. If one is new and the path uses a stream, UDP is retried with the next
+// packet.
 func (p *packetPath) addAddrs(addrs []netip.AddrPort) {
 	fresh := false
 	for _, a := range addrs {
@@ -206,19 +204,20 @@ func (p *packetPath) addAddrs(addrs []netip.AddrPort) {
 	}
 }
 
-// pathLogState decides which changes of a path are logged: only lasting ones. Packets to a peer begin as datagrams.
+// pathLogState decides when to log that a peer's packets have switched between UDP and a stream. Only lasting changes
+// are logged. Every path starts out as UDP.
 type pathLogState struct {
-	loggedStream bool      // the last logged way
-	changedAt    time.Time // since when the way differs from that; zero: it does not
-	loggedAt     time.Time // time of the last log line
+	loggedStream bool      // the last logged state was a stream
+	changedAt    time.Time // since when the path has differed from that state, or zero
+	loggedAt     time.Time // the time of the last log line
 }
 
 const (
 	pathLogDelay    = time.Minute
-	pathLogInterval = 10 * time.Minute // the least time between two lines about one peer
+	pathLogInterval = 10 * time.Minute // the minimum time between two log lines about one peer
 )
 
-// shouldLog reports whether to log the present way now. It is called periodically.
+// shouldLog reports whether to log the path's current state now. It is called periodically.
 func (w *pathLogState) shouldLog(now time.Time, stream bool) bool {
 	switch {
 	case stream == w.loggedStream:
@@ -232,18 +231,17 @@ func (w *pathLogState) shouldLog(now time.Time, stream bool) bool {
 	return false
 }
 
-// A probe checks whether datagrams reach a peer at one of its addresses; the
-// answer confirms it, and contains the address that the probe came from. Both are sealed with
-// a key that only members have, so that strangers get no answer at all, and the
-// answer is no longer than the probe.
+// A probe checks whether datagrams reach a peer at one of its addresses. The answer confirms that, and contains the
+// address that the probe came from. Both carry a MAC under a key that only members have, so strangers get no answer at
+// all, and an answer is never longer than its probe. The layout, with sizes in bytes, is:
 //
-//	kind 0 | 1 ask, 2 answer, 3 summons or 4 pass | nonce 8 | from 8 | to 8 | address 18 | seal 16
+//	packet kind 0 (1) | type (1) | nonce (8) | from (8) | to (8) | address (18) | MAC (16)
 //
-// from and to are the beginnings of hashes of the peer IDs: several machines may
-// have the same address, each in a network of its own (docker's 172.17.0.1), and
-// only the addressed one answers. Summonses have the same form; see summon.go.
+// The fields from and to are truncated hashes of the peer IDs. They ensure that only the intended peer answers,
+// although machines in separate networks may have the same address, such as Docker's 172.17.0.1. Dial-back requests use
+// the same format; see dialback.go.
 type probe struct {
-	kind         byte // 0 is probeRequestType
+	kind         byte // one of the …Type constants; 0 is sent as probeRequestType
 	nonce        uint64
 	from, to     [8]byte
 	observedAddr netip.AddrPort // in an answer: the source address of the probe
@@ -256,8 +254,8 @@ const (
 	probeSize              = probeBodyLen + probeMACLen
 	probeRequestType       = 1
 	probeReplyType         = 2
-	dialBackType           = 3 // to the peer that is asked to dial
-	relayDialBackType      = 4 // to a member, which forwards it to that peer
+	dialBackType           = 3 // asks the receiver to dial the sender
+	relayDialBackType      = 4 // asks a member to forward a dial-back request
 )
 
 // probeLabel separates the key of probes from all others that are derived from
@@ -266,7 +264,7 @@ const probeLabel = "filch 1 path probe"
 
 var errBadProbe = errors.New("a packet that tests UDP connectivity is malformed, or does not come from a node of this cluster")
 
-// shortID returns a peer's name in probes.
+// shortID returns the truncated hash that identifies a peer in probes.
 func shortID(id peer.ID) [8]byte {
 	h := sha256.Sum256([]byte(id))
 	return [8]byte(h[:8])
@@ -300,7 +298,7 @@ func probeMAC(key, b []byte) []byte {
 	return m.Sum(nil)[:probeMACLen]
 }
 
-// parseProbe checks the seal and reads a probe. Bytes behind the seal are not allowed.
+// parseProbe checks the MAC of a probe and decodes it. It refuses trailing bytes.
 func parseProbe(key, b []byte) (probe, error) {
 	var p probe
 	if len(b) != probeSize || b[0] != probeKind || b[1] < probeRequestType || b[1] > relayDialBackType {

@@ -12,28 +12,28 @@ import (
 
 type packetPeer struct {
 	path     packetPath
-	nonce    uint64 // of the last probe
+	nonce    uint64 // the nonce of the current round of probes
 	mtu      pathMTU
 	logState pathLogState
 }
 
-// A pathMTU records whether long datagrams reach a peer. A connection that was made over TCP raises the question, because
-// QUIC begins with long packets, but a busy machine causes that as well. So the answer to a padded probe settles it. Until
-// that answer arrives, long packets take the new connection. Earlier releases never answer padded probes.
+// A pathMTU records whether long datagrams reach a peer. A connection that was made over TCP suggests that they do not,
+// because QUIC begins with long packets, but a busy machine causes that as well. So the host sends a padded probe, and
+// sends long packets on a stream until that is answered. Earlier releases never answer padded probes.
 type pathMTU struct {
 	isSmall bool      // the last padded probe is unanswered
-	nonce   uint64    // of that probe
-	retryAt time.Time // when a long packet may cause the next one
+	nonce   uint64    // the nonce of that probe
+	retryAt time.Time // the earliest time at which a long packet triggers another probe
 }
 
-// hasPeer reports whether a peer has an entry.
+// hasPeer reports whether the packetMux has an entry for a peer.
 func (p *packetMux) hasPeer(id peer.ID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.peers[id] != nil
 }
 
-// fitsDatagram reports whether a datagram of n bytes can reach the peer.
+// fitsDatagram reports whether a datagram of n bytes is short enough for the path to the peer.
 func (p *packetPeer) fitsDatagram(n int) bool {
 	return n <= smallMTUDatagramLen || n <= maxDatagramLen && !p.mtu.isSmall
 }
@@ -71,7 +71,8 @@ func (p *packetMux) forget(id peer.ID) {
 	}
 }
 
-// peerLocked returns the entry of a peer, or nil when there are too many.
+// peerLocked returns the entry of a peer, and creates it if necessary. It returns nil if there are already maxPeers
+// entries. p.mu must be held.
 func (p *packetMux) peerLocked(id peer.ID) *packetPeer {
 	entry := p.peers[id]
 	if entry == nil && len(p.peers) < maxPeers {
@@ -82,7 +83,8 @@ func (p *packetMux) peerLocked(id peer.ID) *packetPeer {
 	return entry
 }
 
-// updateAddrCountsLocked updates the sieve and the set of members' addresses.
+// updateAddrCountsLocked updates the reference counts of members' addresses, and the datagram limiter, after a peer's
+// addresses have changed from before to after. p.mu must be held.
 func (p *packetMux) updateAddrCountsLocked(before, after []netip.AddrPort) {
 	for _, a := range after {
 		p.ipRefs[a.Addr()]++
@@ -101,7 +103,7 @@ func (p *packetMux) updateAddrCountsLocked(before, after []netip.AddrPort) {
 	}
 }
 
-// isMemberIP reports whether a member has an IP address.
+// isMemberIP reports whether any member is known to have the IP address.
 func (p *packetMux) isMemberIP(addr netip.Addr) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -126,7 +128,7 @@ func udpAddr(a ma.Multiaddr) (netip.AddrPort, bool) {
 	return netip.AddrPortFrom(ap.Addr().Unmap(), ap.Port()), true
 }
 
-// ipAndPort cuts an address down to /ip4/…/udp/….
+// ipAndPort returns the first two components of a multiaddr, such as /ip4/10.0.0.1/udp/7447.
 func ipAndPort(a ma.Multiaddr) ma.Multiaddr {
 	if len(a) < 2 {
 		return a

@@ -19,27 +19,28 @@ import (
 // MaxPacket is the largest packet, in bytes, without its kind.
 const MaxPacket = 1400
 
-// Limits of datagrams. A tunnel on the path drops longer ones than it can carry, without an error, and small probes do not
-// show it: WireGuard has 1420 bytes, IPv6 1280 at the least. So longer packets take a stream.
+// These constants limit the size of datagrams. A tunnel on the path silently drops datagrams that exceed its MTU, which
+// is 1420 bytes for WireGuard and at least 1280 for IPv6. Small probes do not reveal that, so longer packets are sent
+// on a stream.
 const (
-	// maxDatagramLen is the longest datagram that is sent, in bytes under UDP: the size that QUIC requires of every path.
+	// maxDatagramLen is the largest UDP payload that is sent, in bytes. QUIC requires every path to carry this size.
 	maxDatagramLen = 1200
-	// smallMTUDatagramLen is the longest one on a narrow path (see pathMTU). Every IPv4 path carries 576 bytes with their headers.
+	// smallMTUDatagramLen is the largest UDP payload on a path that may have a small MTU (see pathMTU). Every IPv4 path
+	// carries 576 bytes, including the headers.
 	smallMTUDatagramLen = 548
 )
 
-// MaxKind is the largest kind of a packet. Kinds begin at 1; 0 is the host's own.
-// The kind is the first byte on the wire, and in QUIC's packets one of the two
-// upper bits of it is set.
+// MaxKind is the highest packet kind. Callers use kinds from 1, and 0 is reserved for the host's probes. The kind is
+// the first byte on the wire, so it must leave the two upper bits clear to be distinguishable from QUIC.
 const MaxKind = 31
 
 // Source is the origin of a packet.
 type Source struct {
-	ID   peer.ID        // the sender, authenticated by the handshake of a stream; empty for a datagram
-	Addr netip.AddrPort // its address
+	ID   peer.ID        // the sender if the packet came on a stream; empty for a datagram
+	Addr netip.AddrPort // the sender's address
 }
 
-// Errors of SendPacket. All mean that the packet was not sent.
+// These errors are returned by SendPacket. All of them mean that the packet was not sent.
 var (
 	ErrPacketSize = fmt.Errorf("a packet must be at most %d bytes long, and its type number must be between 1 and %d", MaxPacket, MaxKind)
 	ErrNoPath     = errors.New("the peer has no known address and no open connection")
@@ -50,38 +51,38 @@ var (
 // largest that filch is designed for.
 const maxPeers = 20_000
 
-// packetMux sends and receives packets: datagrams on QUIC's own UDP ports, frames on
-// streams where UDP does not get through. Safe for concurrent use.
+// A packetMux sends and receives the host's packets, and dispatches them by kind. It uses datagrams on QUIC's UDP
+// ports, or streams where UDP does not get through. It is safe for concurrent use.
 type packetMux struct {
 	self            peer.ID
 	selfShortID     [8]byte
-	probeKeys       atomic.Pointer[[][]byte] // the first one seals probes, all open them
+	probeKeys       atomic.Pointer[[][]byte] // the first authenticates outgoing probes; all are accepted
 	noUDP           bool
-	limitedAtSocket bool // datagrams come through the sieve already
+	limitedAtSocket bool // the sockets have already applied the rate limits
 	sockets         *udpSockets
 	streams         *packetStreams
-	onUDPBlocked    func(id peer.ID) // called when UDP to the peer is given up; must not block
+	onUDPBlocked    func(id peer.ID) // called when a path switches to a stream; must not block
 
 	onDialBackRequest func(by peer.ID) // called when a peer asks this node to dial it; must not block
 	isConnected       func(id peer.ID) bool
 
 	handlers [MaxKind + 1]atomic.Pointer[func(Source, []byte)]
 
-	mu            sync.Mutex // guards all below
+	mu            sync.Mutex // guards the fields below
 	limiter       *datagramLimiter
 	peers         map[peer.ID]*packetPeer
 	byShortID     map[[8]byte]peer.ID
-	addrRefs      map[netip.AddrPort]int // how many peers have the address
-	ipRefs        map[netip.Addr]int     // how many known addresses with ports are on one host
-	wakeProbeLoop chan struct{}          // wakes pathProbeLoop when a path begins to wait
+	addrRefs      map[netip.AddrPort]int // how many peers have each address
+	ipRefs        map[netip.Addr]int     // how many of those addresses have each IP
+	wakeProbeLoop chan struct{}          // signals pathProbeLoop that a path is being probed
 
-	lastReceivedAt time.Time // time of the last datagram from any peer
+	lastReceivedAt time.Time // when a datagram from any peer last confirmed a path
 
 	counts packetCounts
 	lag    lag.Meter
 }
 
-// packetCounts are for Stats; all atomic.
+// packetCounts holds the packet counters that Stats reports.
 type packetCounts struct {
 	sentUDP, sentStream, gotUDP, gotStream        atomic.Uint64
 	sentBytes, gotBytes                           atomic.Uint64
@@ -101,7 +102,8 @@ func newPacketMux(self peer.ID, newsKey []byte, noUDP bool, s *udpSockets) *pack
 	return p
 }
 
-// rekey makes probes be sealed with another news key, and be opened with the others, too.
+// rekey derives the key of outgoing probes from newsKey. Incoming probes are also accepted with keys derived from the
+// others.
 func (p *packetMux) rekey(newsKey []byte, others ...[]byte) {
 	keys := [][]byte{probeKey(newsKey)}
 	for _, k := range others {
@@ -130,18 +132,20 @@ func (p *packetMux) setHandler(kind byte, f func(Source, []byte)) {
 	p.handlers[kind].Store(&f)
 }
 
-// maxPeersProbeAll is the number of peers up to which the first packet to each comes with a probe. In a larger cluster most
-// packets are first ones, so a node that UDP reaches probes a peer only when there is a reason for doubt.
+// maxPeersProbeAll is the number of peers up to which the first packet to each peer is accompanied by a probe. In a
+// larger cluster most packets are first packets, so a node with working UDP probes a peer only if it has a reason to
+// doubt the path.
 const maxPeersProbeAll = 16
 
-// assumeDirectLocked treats a path that has not been tried as direct, if the cluster is large and UDP has worked lately.
+// assumeDirectLocked treats a path that has not been tried as direct, if the cluster is large and UDP has worked
+// lately.
 func (p *packetMux) assumeDirectLocked(entry *packetPeer, now time.Time) {
 	if len(p.peers) > maxPeersProbeAll && now.Sub(p.lastReceivedAt) < minUDPRetryDelay {
 		entry.path.assumeDirect()
 	}
 }
 
-// send sends a packet the way that the peer's path chooses.
+// send sends a packet as a datagram or on a stream, as the peer's packetPath decides.
 func (p *packetMux) send(to peer.ID, kind byte, b []byte) error {
 	if kind == 0 || kind > MaxKind || len(b) > MaxPacket {
 		return ErrPacketSize
@@ -190,7 +194,8 @@ func (p *packetMux) probeLocked(id peer.ID, entry *packetPeer) {
 	}
 }
 
-// probeMTULocked sends a probe that is padded to the longest datagram. The path counts as narrow until it is answered.
+// probeMTULocked sends a probe that is padded to maxDatagramLen. The path's MTU counts as small until the probe is
+// answered.
 func (p *packetMux) probeMTULocked(id peer.ID, entry *packetPeer) {
 	entry.mtu = pathMTU{isSmall: true, nonce: newNonce(), retryAt: time.Now().Add(minUDPRetryDelay)}
 	b := make([]byte, maxDatagramLen)
@@ -209,7 +214,7 @@ func newNonce() uint64 {
 	return binary.BigEndian.Uint64(nonce[:])
 }
 
-// allow reports whether a datagram from the address is processed, and counts it if not.
+// allow reports whether a datagram from the address is within the rate limits, and counts it as dropped if not.
 func (p *packetMux) allow(from netip.AddrPort) bool {
 	p.mu.Lock()
 	pass := p.limiter.allow(time.Now(), netip.AddrPortFrom(from.Addr().Unmap(), from.Port()))
@@ -220,7 +225,7 @@ func (p *packetMux) allow(from netip.AddrPort) bool {
 	return pass
 }
 
-// handleDatagram processes a datagram, and owns its bytes.
+// handleDatagram processes a received datagram. It takes ownership of b.
 func (p *packetMux) handleDatagram(b []byte, from netip.AddrPort) {
 	from = netip.AddrPortFrom(from.Addr().Unmap(), from.Port())
 	switch {
@@ -254,7 +259,7 @@ func (p *packetMux) deliver(b []byte, from Source, count *atomic.Uint64) {
 	(*f)(from, b[1:])
 }
 
-// handleProbe answers a probe, or processes an answer.
+// handleProbe processes a datagram in the probe format: a request, an answer, or a dial-back request.
 func (p *packetMux) handleProbe(b []byte, from netip.AddrPort) {
 	size := len(b)
 	if size == maxDatagramLen {
@@ -292,7 +297,8 @@ func (p *packetMux) handleProbe(b []byte, from netip.AddrPort) {
 	}
 }
 
-// retryUDPAfterProbe tries UDP again if a peer that it did not reach has sent a probe. Most likely the peer was down and is back.
+// retryUDPAfterProbe retries UDP to a peer whose packets use a stream, after that peer has sent a probe. Most likely
+// the peer was down and has come back.
 func (p *packetMux) retryUDPAfterProbe(short [8]byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -302,9 +308,8 @@ func (p *packetMux) retryUDPAfterProbe(short [8]byte) {
 	}
 }
 
-// noteVerifiedDatagram records that a datagram from the address was genuine. Whether
-// the peer is at a new address is decided by a probe: the datagram may have been
-// forwarded by another member.
+// noteVerifiedDatagram records that the layer above has authenticated a datagram from the peer. A known source address
+// confirms the path. A new one is probed first, because another member may have forwarded the datagram.
 func (p *packetMux) noteVerifiedDatagram(id peer.ID, from netip.AddrPort) {
 	if !from.IsValid() || id == p.self || p.noUDP {
 		return
@@ -335,8 +340,8 @@ func (p *packetMux) confirmPathLocked(id peer.ID, entry *packetPeer, from netip.
 	p.updateAddrCountsLocked(before, entry.path.addrs)
 }
 
-// noteConnection records whether a new connection with the peer is over QUIC or TCP. If it is over TCP although the peer has UDP
-// addresses, UDP may not reach the peer.
+// noteConnection records whether a new connection to the peer uses QUIC or TCP. If it uses TCP although the peer has
+// UDP addresses, UDP may not reach the peer, so the path is probed.
 func (p *packetMux) noteConnection(id peer.ID, quic bool) {
 	p.mu.Lock()
 	switch entry := p.peers[id]; {
@@ -361,7 +366,7 @@ func (p *packetMux) suspectBlocked(id peer.ID) {
 	}
 }
 
-// tick sends the probes that are due and reports whether more will be.
+// tick sends the probes that are due, and reports whether any path is still being probed.
 func (p *packetMux) tick(now time.Time) (more bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -387,8 +392,8 @@ func (p *packetMux) tick(now time.Time) (more bool) {
 	return more
 }
 
-// pathChanges returns the connected peers to which packets have taken another way than the last logged one for a while, and
-// whether that is a stream. Each change is returned once.
+// pathChanges returns the connected peers with a lasting change of packet path that should be logged. The value is
+// true if the path now uses a stream. Each change is returned once.
 func (p *packetMux) pathChanges(now time.Time, connected []peer.ID) map[peer.ID]bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -401,11 +406,11 @@ func (p *packetMux) pathChanges(now time.Time, connected []peer.ID) map[peer.ID]
 	return changed
 }
 
-// maxPathsProbedAtOnce bounds how many peers are probed together.
+// maxPathsProbedAtOnce limits how many peers one call of probeAllLocked probes.
 const maxPathsProbedAtOnce = 64
 
-// probeAllLocked probes all peers when one does not answer and no datagram has come from any other either: UDP may be
-// blocked at this node, and its other paths should not discover that one by one.
+// probeAllLocked starts probing the other peers, after one peer has not answered and no datagram has come from any
+// other either. UDP may be blocked at this node, and the other paths should not have to discover that one by one.
 func (p *packetMux) probeAllLocked(now time.Time) (probed bool) {
 	left := maxPathsProbedAtOnce
 	for id, entry := range p.peers {
@@ -421,7 +426,7 @@ func (p *packetMux) probeAllLocked(now time.Time) (probed bool) {
 	return probed
 }
 
-// pathName returns the present way of packets to the peer.
+// pathName returns how packets currently travel to the peer: "udp" or "stream".
 func (p *packetMux) pathName(id peer.ID) (via string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -16,13 +16,13 @@ import (
 	mstream "github.com/multiformats/go-multistream"
 )
 
-// packetProtocol carries packets as frames, each a length of two bytes and the
-// packet with its kind.
+// packetProtocol is the stream protocol for packets. Each frame is a two-byte length, followed by the packet's kind and
+// payload.
 const packetProtocol protocol.ID = "/filch/packet/1"
 
 const (
-	// packetQueueLen bounds the packets waiting for one peer; more are
-	// dropped, as a network would.
+	// packetQueueLen limits the packets that wait to be written to one peer's stream. Further packets are dropped, as
+	// on a congested network.
 	packetQueueLen = 64
 	// maxPacketStreams bounds the peers with a stream for packets at one time.
 	maxPacketStreams = 4096
@@ -46,9 +46,9 @@ type packetStreams struct {
 	wg             sync.WaitGroup
 
 	mu     sync.Mutex
-	queues map[peer.ID]chan []byte // written by send, read by the peer's goroutine
+	queues map[peer.ID]chan []byte // filled by send, and drained by each peer's writeLoop
 
-	failedPeers map[peer.ID]struct{} // peers without a stream after the last attempt; guarded by mu
+	failedPeers map[peer.ID]struct{} // peers to which the last write failed; guarded by mu
 }
 
 func newPacketStreams(open func(context.Context, peer.ID) (network.Stream, error), reachable func(peer.ID) bool, c *packetCounts) *packetStreams {
@@ -57,7 +57,7 @@ func newPacketStreams(open func(context.Context, peer.ID) (network.Stream, error
 	return s
 }
 
-// send queues a frame, kind first.
+// send queues a frame, which is a packet's kind followed by its payload. It starts the peer's writeLoop if necessary.
 func (s *packetStreams) send(to peer.ID, frame []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -84,7 +84,7 @@ func (s *packetStreams) send(to peer.ID, frame []byte) error {
 	}
 }
 
-// writeLoop writes one peer's packets until there were none for a while.
+// writeLoop writes one peer's queued packets, and returns after packetStreamIdleTimeout without any.
 func (s *packetStreams) writeLoop(to peer.ID, queue chan []byte) {
 	var stream network.Stream
 	timer := time.NewTimer(packetStreamIdleTimeout)
@@ -139,7 +139,8 @@ func (s *packetStreams) lastAttemptFailed(id peer.ID) bool {
 	return lost
 }
 
-// writeFrame writes one packet, on the stream given or a new one.
+// writeFrame writes one packet to stream, or to a new stream if that is nil. It returns the stream to use for the next
+// packet.
 func (s *packetStreams) writeFrame(to peer.ID, stream network.Stream, frame []byte) (network.Stream, error) {
 	if stream == nil {
 		ctx, cancel := context.WithTimeout(s.ctx, packetStreamTimeout)
@@ -160,7 +161,7 @@ func (s *packetStreams) writeFrame(to peer.ID, stream network.Stream, frame []by
 	return stream, nil
 }
 
-// dropUntilRetry drops packets for a while, because the peer cannot be reached.
+// dropUntilRetry discards queued packets for packetStreamRetryDelay, after the peer could not be reached.
 func (s *packetStreams) dropUntilRetry(queue chan []byte) {
 	over := time.After(packetStreamRetryDelay)
 	for {
@@ -183,8 +184,8 @@ func (s *packetStreams) close() {
 	s.wg.Wait()
 }
 
-// maxPacketReaders bounds the streams for packets that one peer may have open to
-// this node: one, and a few that are about to end.
+// maxPacketReaders limits the packet streams that one peer may have open to this node. A peer needs one, but a few
+// older ones may still be closing.
 const maxPacketReaders = 4
 
 // packetReaders reads the packets that peers send over streams.
@@ -192,7 +193,7 @@ type packetReaders struct {
 	packets      *packetMux
 	mu           sync.Mutex
 	streamCounts map[peer.ID]int
-	buckets      map[peer.ID]*tokenBucket // of peers with open streams
+	buckets      map[peer.ID]*tokenBucket // rate limits for the peers that have open streams
 }
 
 // serve reads one stream until it ends.
@@ -271,19 +272,20 @@ func newLazyStream(s network.Stream, p protocol.ID) *lazyStream {
 	return &lazyStream{Stream: s, rw: mstream.NewMSSelect(s, p)}
 }
 
-// Read reads, the answer to the protocol's name first.
+// Read reads from the stream. The first call also checks that the peer has accepted the protocol.
 func (s *lazyStream) Read(b []byte) (int, error) { return s.rw.Read(b) }
 
-// Write writes, the protocol's name first.
+// Write writes to the stream. The first call also sends the protocol's name.
 func (s *lazyStream) Write(b []byte) (int, error) { return s.rw.Write(b) }
 
-// lazyCloseTimeout bounds how long Close waits for the peer's answer to the protocol's name.
+// lazyCloseTimeout limits how long Close waits for the peer to accept the protocol.
 const lazyCloseTimeout = 2 * time.Second
 
-// Close ends both directions; written bytes still arrive. A peer that has died does not answer, and must not keep
-// this node from ending.
+// Close closes both directions, and bytes already written still arrive. It sets a deadline first, because a dead peer
+// never accepts the protocol, and must not keep this node from shutting down.
 func (s *lazyStream) Close() error {
-	_ = s.Stream.SetReadDeadline(time.Now().Add(lazyCloseTimeout)) // fails only on a stream that cannot be read any more
+	// Fails only on a stream that cannot be read any more.
+	_ = s.Stream.SetReadDeadline(time.Now().Add(lazyCloseTimeout))
 	return s.rw.Close()
 }
 

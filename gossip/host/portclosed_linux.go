@@ -9,10 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// isPortClosed reports whether the machine at an address answers that nothing listens there. connect fails in the same way after an ICMP message, which a firewall
-// sends; but then no segment of TCP has come.
+// isPortClosed reports whether the machine at a TCP address answers that nothing listens there. A firewall's ICMP
+// message also makes connect fail with ECONNREFUSED, so isPortClosed additionally checks that a TCP segment has
+// arrived.
 func isPortClosed(ctx context.Context, at string) bool {
-	twin := -1 // of the socket, which a failed dial closes
+	twin := -1 // a duplicate of the socket's descriptor, which outlives a failed dial
 	d := net.Dialer{Control: func(_, _ string, c syscall.RawConn) error {
 		return c.Control(func(fd uintptr) {
 			if twin < 0 {

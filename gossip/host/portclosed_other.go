@@ -4,5 +4,5 @@ package host
 
 import "context"
 
-// isPortClosed is false: a machine cannot be told from a firewall here.
+// isPortClosed always returns false, because only on Linux can a machine's refusal be told from a firewall's.
 func isPortClosed(context.Context, string) bool { return false }

@@ -19,15 +19,14 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// quicTransport is a thin QUIC transport on libp2p's quicreuse, which owns the
-// sockets. libp2p's own keeps one TLS certificate for its whole life and hides
-// the handshake's errors; here each handshake takes its certificate from the
-// admission, and the caller gets a refusal as its own error.
+// quicTransport is a thin QUIC transport on top of libp2p's quicreuse, which owns the sockets. libp2p's own transport
+// uses one TLS certificate for its whole life, and hides handshake errors. This one gets the current certificate from
+// admission for each handshake, and returns the reason for a refusal to the caller.
 type quicTransport struct {
 	sockets      *quicreuse.ConnManager
 	admission    *admission
 	handshakes   *handshakeLimiter
-	isMemberAddr func(net.Addr) bool // whether a member is at the address
+	isMemberAddr func(net.Addr) bool // reports whether a member has the address
 }
 
 var quicAddress = mafmt.And(mafmt.IP, mafmt.Base(ma.P_UDP), mafmt.Base(ma.P_QUIC_V1))
@@ -59,7 +58,7 @@ func (t *quicTransport) Dial(ctx context.Context, addr ma.Multiaddr, p peer.ID) 
 	case refused != nil:
 		if err == nil {
 			select {
-			case <-q.Context().Done(): // the other side has seen our certificate
+			case <-q.Context().Done(): // the peer has checked this node's certificate and closed
 			case <-ctx.Done():
 			case <-time.After(refusalLinger):
 			}
@@ -70,12 +69,12 @@ func (t *quicTransport) Dial(ctx context.Context, addr ma.Multiaddr, p peer.ID) 
 		return nil, wrapTLSAlert(p, err)
 	case key == nil:
 		q.CloseWithError(0, "")
-		return nil, errors.New("the peer presented no TLS certificate") // excluded by crypto/tls
+		return nil, errors.New("the peer presented no TLS certificate") // crypto/tls rules this out
 	}
 	return t.wrapConn(q, p, key, addr)
 }
 
-// allowWindowIncrease lets windows grow: only admitted peers have connections.
+// allowWindowIncrease always lets QUIC's flow control window grow, because only admitted peers have connections.
 func allowWindowIncrease(*quic.Conn, uint64) bool { return true }
 
 func (t *quicTransport) wrapConn(q *quic.Conn, p peer.ID, key crypto.PubKey, remote ma.Multiaddr) (transport.CapableConn, error) {
@@ -94,7 +93,8 @@ func (t *quicTransport) Listen(addr ma.Multiaddr) (transport.Listener, error) {
 		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 			k, ok := hello.Context().Value(handshakeKey{}).(*pendingHandshake)
 			if !ok {
-				return nil, errors.New("internal error: a connection was set up without the check that its peer belongs to the cluster") // a bug
+				// This would be a bug.
+				return nil, errors.New("internal error: a connection was set up without the check that its peer belongs to the cluster")
 			}
 			from := &inboundPeer{addr: hello.Conn.RemoteAddr(), onRefused: func() { k.refusalCounted.Store(true) }}
 			conf, _, err := t.admission.tlsConfig("", from)
@@ -108,11 +108,11 @@ func (t *quicTransport) Listen(addr ma.Multiaddr) (transport.Listener, error) {
 	return &quicListener{Listener: l, transport: t}, nil
 }
 
-// handshakeKey is the key of the knock in a connection's context.
+// handshakeKey is the context key under which a connection's pendingHandshake is stored.
 type handshakeKey struct{}
 
-// beginHandshake is called by quic-go with the first packet of a connection. The knock
-// ends with the handshake, or with the connection.
+// beginHandshake is called by quic-go for the first packet of an inbound connection. It takes a slot in the handshake
+// limiter, which is released when the handshake succeeds or the connection ends.
 func (t *quicTransport) beginHandshake(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
 	k := t.handshakes.acquire(addrOf(info.RemoteAddr), nil)
 	if k == nil {
@@ -128,7 +128,7 @@ func (t *quicTransport) beginHandshake(ctx context.Context, info *quic.ClientInf
 	return context.WithValue(ctx, handshakeKey{}, k), nil
 }
 
-// recordFailedHandshake records why a handshake ended before there was a certificate.
+// recordFailedHandshake counts and logs an inbound handshake that ended before the peer showed a certificate.
 func (t *quicTransport) recordFailedHandshake(from net.Addr, err error) {
 	why := reasonOfQUIC(err)
 	if why == Abandoned || why == Silent && t.isMemberAddr(from) {
@@ -138,14 +138,14 @@ func (t *quicTransport) recordFailedHandshake(from net.Addr, err error) {
 	t.admission.refusals.recordRefusal(why, from, err)
 }
 
-// reasonOfQUIC returns why a handshake ended before there was a certificate.
+// reasonOfQUIC classifies the error of a QUIC handshake that ended before the peer showed a certificate.
 func reasonOfQUIC(err error) Reason {
 	var idle *quic.IdleTimeoutError
 	var late *quic.HandshakeTimeoutError
 	if errors.As(err, &idle) || errors.As(err, &late) {
 		return Silent
 	}
-	// A peer that closes during the handshake has to use a QUIC error, not the application's.
+	// A peer that closes during the handshake must send a transport error in place of an application error.
 	var app *quic.ApplicationError
 	var closed *quic.TransportError
 	if errors.As(err, &app) && app.Remote ||
@@ -155,7 +155,8 @@ func reasonOfQUIC(err error) Reason {
 	return NotFilch
 }
 
-// mustProveAddress is called by quic-go before arrive.
+// mustProveAddress reports whether a dialler must prove its address with a Retry packet. quic-go calls it before
+// beginHandshake.
 func (t *quicTransport) mustProveAddress(a net.Addr) bool { return t.handshakes.isCrowded(addrOf(a)) }
 
 type quicListener struct {
@@ -204,7 +205,7 @@ func (l *quicListener) Multiaddr() ma.Multiaddr {
 	return l.Multiaddrs()[0]
 }
 
-// quicConn is a connection of two members.
+// quicConn adapts a QUIC connection between two members to libp2p's interface.
 type quicConn struct {
 	network.NullScope
 	q             *quic.Conn
@@ -270,7 +271,7 @@ func (c *quicConn) RemoteMultiaddr() ma.Multiaddr { return c.remote }
 // Transport returns the transport that made the connection.
 func (c *quicConn) Transport() transport.Transport { return c.transport }
 
-// Scope allows everything: the peer is admitted.
+// Scope returns a resource scope without limits, because the peer has been admitted.
 func (c *quicConn) Scope() network.ConnScope { return &c.NullScope }
 
 // ConnState names the transport.
@@ -328,23 +329,23 @@ func streamError(err error) error {
 	return err
 }
 
-// Pauses before a crowded peer is dialled again; they double.
+// These constants bound the exponential backoff for redialling a peer that had a full accept queue.
 const (
 	minBusyRedialDelay = 10 * time.Millisecond
 	maxBusyRedialDelay = time.Second
 )
 
-// isAcceptQueueFull reports whether a peer closed a connection only because too many came at once: libp2p keeps 16 that its
-// listener has not accepted yet, and closes the others with code 1, after a successful handshake.
+// isAcceptQueueFull reports whether a peer closed a connection only because too many arrived at once. libp2p queues 16
+// connections that its listener has not accepted yet, and closes further ones with code 1 after a successful handshake.
 func isAcceptQueueFull(err error) bool {
 	var c *network.ConnError
-	var q *quic.ApplicationError // while dialling
+	var q *quic.ApplicationError // the form that the error has during a dial
 	return errors.As(err, &c) && c.Remote && c.ErrorCode == 1 || errors.As(err, &q) && q.Remote && q.ErrorCode == 1
 }
 
 func clampToUint32(code uint64) uint32 { return uint32(min(code, math.MaxUint32)) }
 
-// wrapTLSAlert makes a RefusedError of a TLS alert from the peer.
+// wrapTLSAlert returns a RefusedError if err is a TLS alert from the peer, and otherwise err itself.
 func wrapTLSAlert(p peer.ID, err error) error {
 	var q *quic.TransportError
 	if errors.As(err, &q) && q.Remote && q.ErrorCode.IsCryptoError() {

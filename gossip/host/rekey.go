@@ -12,8 +12,8 @@ import (
 	"github.com/filchsched/filch/gossip/identity"
 )
 
-// Rekey makes the host use other keys of its cluster's secrets from now on, and closes the connections with peers that the keyring does not admit. Calls have
-// to come one after the other.
+// Rekey switches the host to new keys during a rotation of the cluster's secret. If the current secret has changed, it
+// closes the connections to peers that the keyring does not list. It must not be called concurrently with itself.
 func (h *Host) Rekey(k identity.Keys) {
 	before := h.admission.keyring()
 	h.admission.rekey(k.Ring)
@@ -28,7 +28,7 @@ func (h *Host) Rekey(k identity.Keys) {
 	if k.Ring.Cluster() == before.Cluster() {
 		return
 	}
-	// A peer that no rotation lists may have a certificate of the new secret, and is admitted again with it.
+	// A peer that no rotation lists may still have the new secret, and is then admitted again when it reconnects.
 	for _, c := range h.swarm.Conns() {
 		if id := c.RemotePeer(); !k.Ring.Listed(id) {
 			h.log.Info("the cluster's secret was changed; disconnecting a peer that is not on the list of nodes that receive the new secret", "peer", id)
@@ -46,7 +46,7 @@ type RotatedError struct {
 	Cause error // a [RefusedError]
 }
 
-// Error includes what to do.
+// Error explains the refusal and advises getting a new join string.
 func (e *RotatedError) Error() string {
 	return fmt.Sprintf("%s refused this node: the cluster's secret was rotated without it; unless it was expelled, start it with a new join string", e.Peer)
 }
@@ -54,10 +54,11 @@ func (e *RotatedError) Error() string {
 // Unwrap returns the cause.
 func (e *RotatedError) Unwrap() error { return e.Cause }
 
-// maxPeersWithOtherSecret bounds the peers that are known to have a newer secret. When there are more, all are dropped.
+// maxPeersWithOtherSecret limits the peers that are remembered as having a different current secret. At the limit, all
+// are forgotten.
 const maxPeersWithOtherSecret = 1024
 
-// noteOtherSecret records whether an admitted peer has another present secret than this node.
+// noteOtherSecret records whether an admitted peer's current secret differs from this node's.
 func (a *admission) noteOtherSecret(id peer.ID, ahead bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -71,7 +72,8 @@ func (a *admission) noteOtherSecret(id peer.ID, ahead bool) {
 	}
 }
 
-// explainRefusal returns the error of a dial, with the reason of a refusal where it is a rotation.
+// explainRefusal returns a RotatedError if err is a refusal by a peer with a different current secret, and otherwise
+// err itself.
 func (a *admission) explainRefusal(id peer.ID, err error) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -81,7 +83,8 @@ func (a *admission) explainRefusal(id peer.ID, err error) error {
 	return err
 }
 
-// Speaks reports whether a peer handles streams of a protocol, connecting first if needed. An earlier release may not.
+// Speaks reports whether a peer supports a stream protocol, which a peer of an earlier release may not. It connects
+// first if necessary.
 func (h *Host) Speaks(ctx context.Context, id peer.ID, p protocol.ID) (bool, error) {
 	if err := h.Connect(ctx, peer.AddrInfo{ID: id}); err != nil {
 		return false, err

@@ -8,11 +8,12 @@ import (
 	"golang.org/x/net/ipv4"
 )
 
-// socketsAreFiltered says that guard puts the sieve in front of QUIC.
+// socketsAreFiltered is true because on Linux the sockets themselves apply the datagram rate limits.
 const socketsAreFiltered = true
 
-// filterSocketsOption makes QUIC open sockets that process the host's own datagrams as they are read. Otherwise these would pass
-// through a queue of 32 in quic-go, which overflows under a flood and whenever the process has had to wait for the CPU.
+// filterSocketsOption makes QUIC open sockets that handle the host's own datagrams as soon as they are read. Otherwise
+// these datagrams would pass through a queue of 32 in quic-go, which overflows under a flood and whenever the process
+// has had to wait for the CPU.
 func filterSocketsOption(p *packetMux) quicreuse.Option {
 	return quicreuse.OverrideListenUDP(func(network string, at *net.UDPAddr) (net.PacketConn, error) {
 		c, err := net.ListenUDP(network, at)
@@ -23,17 +24,16 @@ func filterSocketsOption(p *packetMux) quicreuse.Option {
 	})
 }
 
-// filteredSocket is a UDP socket that takes out the datagrams that are not QUIC's. quic-go
-// reads through ReadBatch where there is one, and keeps its other
-// optimisations.
+// A filteredSocket is a UDP socket that diverts non-QUIC datagrams to the host. quic-go reads through ReadBatch if a
+// socket has that method, and still applies its other optimisations.
 type filteredSocket struct {
 	*net.UDPConn
 	batch   *ipv4.PacketConn
 	packets *packetMux
 }
 
-// ReadBatch reads as quic-go would, and leaves the datagrams that it has taken with a length of
-// 0, which quic-go skips. They cannot be taken out: it keeps a buffer for each place.
+// ReadBatch reads datagrams for quic-go, and handles those that are not QUIC itself. It sets their length to 0, which
+// makes quic-go skip them. It cannot remove them from ms, because quic-go associates a buffer with each index.
 func (s *filteredSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	n, err := s.batch.ReadBatch(ms, flags)
 	for i := range ms[:max(n, 0)] {
@@ -49,6 +49,6 @@ func (s *filteredSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	return n, err
 }
 
-// isQUIC tells by the first byte of a datagram whether it is QUIC's: one of the
-// two upper bits is set.
+// isQUIC reports whether a datagram with this first byte belongs to QUIC, which sets at least one of the two upper
+// bits.
 func isQUIC(first byte) bool { return first&0xc0 != 0 }

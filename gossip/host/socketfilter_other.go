@@ -4,10 +4,10 @@ package host
 
 import "github.com/libp2p/go-libp2p/p2p/transport/quicreuse"
 
-// socketsAreFiltered says that the sieve works behind QUIC only, on datagrams that QUIC passes on.
+// socketsAreFiltered is false because on this system the rate limits apply only after QUIC has passed a datagram on.
 const socketsAreFiltered = false
 
-// filterSocketsOption does nothing here.
+// filterSocketsOption returns an option that does nothing. Sockets are filtered only on Linux.
 func filterSocketsOption(*packetMux) quicreuse.Option {
 	return func(*quicreuse.ConnManager) error { return nil }
 }

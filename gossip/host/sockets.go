@@ -11,20 +11,20 @@ import (
 	"github.com/libp2p/go-libp2p/p2p/transport/quicreuse"
 )
 
-// readBufferLen bounds the part of a datagram that is read.
+// readBufferLen is the size of the buffer for reading one datagram. Longer datagrams are truncated.
 const readBufferLen = 2048
 
-// udpSockets are the UDP sockets that the node listens on, shared with QUIC.
+// udpSockets holds the UDP sockets on which the node listens, which packets share with QUIC.
 type udpSockets struct {
 	mu          sync.RWMutex
 	conns       []net.PacketConn          // emptied by close
-	sourceCache map[netip.Addr]netip.Addr // local address for each remote host; cleared when addresses change
+	sourceCache map[netip.Addr]netip.Addr // the local address to send from, by remote IP
 	wg          sync.WaitGroup
 }
 
 var errNoSocket = errors.New("this node has no UDP socket for the IP version (IPv4 or IPv6) of the peer's address")
 
-// share reads the datagrams of a QUIC socket that are not QUIC.
+// share adds the QUIC socket at local, and starts a goroutine that passes its non-QUIC datagrams to got.
 func (s *udpSockets) share(cm *quicreuse.ConnManager, local *net.UDPAddr, got func([]byte, netip.AddrPort)) error {
 	if err := enableNonQUICReads(cm, local); err != nil {
 		return err
@@ -51,9 +51,8 @@ func (s *udpSockets) share(cm *quicreuse.ConnManager, local *net.UDPAddr, got fu
 	return nil
 }
 
-// enableNonQUICReads makes QUIC keep other datagrams from now on: it drops them until they are read for
-// the first time, so the first ones would depend on when a goroutine starts.
-// It reads with a deadline that is over.
+// enableNonQUICReads makes quic-go queue non-QUIC datagrams from now on, by reading once with an expired deadline.
+// quic-go drops them until the first read, so early datagrams would otherwise be lost until the reading goroutine runs.
 func enableNonQUICReads(cm *quicreuse.ConnManager, local *net.UDPAddr) error {
 	conn, err := cm.SharedNonQUICPacketConn("udp", local)
 	if err != nil {
@@ -71,7 +70,7 @@ func (s *udpSockets) has(at *net.UDPAddr) bool {
 	return slices.ContainsFunc(s.conns, func(c net.PacketConn) bool { return c.LocalAddr().String() == at.String() })
 }
 
-// hasAny reports whether there is a socket at all; a node that only dials has none.
+// hasAny reports whether there is at least one socket. A node that only dials has none.
 func (s *udpSockets) hasAny() bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -84,14 +83,14 @@ func (s *udpSockets) write(b []byte, to netip.AddrPort) error {
 	if conn == nil {
 		return errNoSocket
 	}
-	// 16 bytes, like QUIC's: a simulated network treats the forms as different addresses.
+	// Use the 16-byte form, as QUIC does, because a simulated network treats the 4-byte form as a different address.
 	ip := to.Addr().As16()
 	_, err := conn.WriteTo(b, &net.UDPAddr{IP: ip[:], Port: int(to.Port()), Zone: to.Addr().Zone()})
 	return err
 }
 
-// socketFor returns a socket: one that listens on all addresses of the family, or the
-// one on the address that the system would send from, or any of the family.
+// socketFor returns the socket from which to send to an address, or nil if there is none for its IP version. It prefers
+// a wildcard socket, and then the socket on the address that the system would send from.
 func (s *udpSockets) socketFor(to netip.Addr) net.PacketConn {
 	s.mu.RLock()
 	var fits []net.PacketConn
@@ -122,11 +121,11 @@ func (s *udpSockets) socketFor(to netip.Addr) net.PacketConn {
 	return fits[0]
 }
 
-// maxCachedSources bounds the remembered choices.
+// maxCachedSources limits the entries in sourceCache.
 const maxCachedSources = 4096
 
-// sourceFor reads the system's routing table by connecting a UDP socket, which
-// sends nothing, and caches the answer.
+// sourceFor returns the local address from which the system would send to an address, and caches it. It consults the
+// routing table by connecting a UDP socket, which sends nothing.
 func (s *udpSockets) sourceFor(to netip.Addr) netip.Addr {
 	s.mu.RLock()
 	source, known := s.sourceCache[to]
@@ -147,14 +146,14 @@ func (s *udpSockets) sourceFor(to netip.Addr) netip.Addr {
 	return source
 }
 
-// clearSourceCache clears the cache of local addresses.
+// clearSourceCache forgets the cached source addresses. It is called when the machine's addresses change.
 func (s *udpSockets) clearSourceCache() {
 	s.mu.Lock()
 	s.sourceCache = nil
 	s.mu.Unlock()
 }
 
-// close ends the reading and waits for it.
+// close closes the sockets and waits for the goroutines that read them.
 func (s *udpSockets) close() {
 	s.mu.Lock()
 	conns := s.conns

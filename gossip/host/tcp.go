@@ -24,8 +24,8 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 )
 
-// securityID is the protocol that both sides name when a TCP connection begins. It is not
-// libp2p's, so that other libp2p programs get no further than this.
+// securityID is the security protocol that both sides negotiate at the start of a TCP connection. It differs from
+// libp2p's, so that other libp2p programs get no further than this step.
 const securityID protocol.ID = "/filch/tls/1"
 
 const (
@@ -35,7 +35,7 @@ const (
 	maxStreams = 1024
 )
 
-// newTCP returns libp2p's TCP transport with our admission and our door.
+// newTCP returns libp2p's TCP transport, extended by membership checks and the handshake limiter.
 func newTCP(a *admission, d *handshakeLimiter, neighbour func(net.Addr) bool) (transport.Transport, error) {
 	mux := &muxer{*yamux.DefaultTransport} // a copy: the default is shared by the whole process
 	mux.MaxIncomingStreams = maxStreams
@@ -52,15 +52,15 @@ func newTCP(a *admission, d *handshakeLimiter, neighbour func(net.Addr) bool) (t
 	return tcp.NewTCPTransport(front, nil, nil, tcp.DisableReuseport())
 }
 
-// tcpUpgrader is libp2p's upgrader with the door in front of it.
+// tcpUpgrader wraps libp2p's upgrader so that accepted connections pass through the handshake limiter.
 type tcpUpgrader struct {
 	transport.Upgrader
 	handshakes   *handshakeLimiter
 	refusals     *refusalLog
-	isMemberAddr func(net.Addr) bool // whether a member is at the address
+	isMemberAddr func(net.Addr) bool // reports whether a member has the address
 
 	mu      sync.Mutex
-	pending map[net.Conn]*tcpScope // accepted and not admitted; bounded by the door
+	pending map[net.Conn]*tcpScope // accepted but not yet admitted; bounded by the limiter
 }
 
 // GateMaListener is called by libp2p for each listener.
@@ -68,7 +68,8 @@ func (f *tcpUpgrader) GateMaListener(l manet.Listener) transport.GatedMaListener
 	return &tcpListener{Listener: l, upgrader: f}
 }
 
-// markRefusalCounted records that the peer at the other end was refused and counted.
+// markRefusalCounted records that the peer on conn was refused for its certificate, so that the failure is not counted
+// again.
 func (f *tcpUpgrader) markRefusalCounted(conn net.Conn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -77,7 +78,7 @@ func (f *tcpUpgrader) markRefusalCounted(conn net.Conn) {
 	}
 }
 
-// markInvalidData records that the data on the connection was not TLS, or invalid.
+// markInvalidData records that the peer on conn sent data that was not valid TLS.
 func (f *tcpUpgrader) markInvalidData(conn net.Conn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -91,7 +92,7 @@ type tcpListener struct {
 	upgrader *tcpUpgrader
 }
 
-// Accept returns the next connection that the door lets in.
+// Accept returns the next connection, and registers it with the handshake limiter, which may close an older one.
 func (l *tcpListener) Accept() (manet.Conn, network.ConnManagementScope, error) {
 	conn, err := l.Listener.Accept()
 	if err != nil {
@@ -100,7 +101,7 @@ func (l *tcpListener) Accept() (manet.Conn, network.ConnManagementScope, error) 
 	socket, ok := conn.(tcpSocket)
 	if !ok {
 		conn.Close()
-		return nil, nil, fmt.Errorf("accepted a %T instead of a TCP connection", conn) // a bug
+		return nil, nil, fmt.Errorf("accepted a %T instead of a TCP connection", conn) // this would be a bug
 	}
 	f := l.upgrader
 	heard := &preambleChecker{tcpSocket: socket}
@@ -113,8 +114,8 @@ func (l *tcpListener) Accept() (manet.Conn, network.ConnManagementScope, error) 
 	return conn, s, nil
 }
 
-// tcpScope follows one accepted connection until it is admitted or gone; libp2p
-// treats it as a resource scope and reports both to it.
+// A tcpScope tracks one accepted connection until it is admitted or closed. libp2p treats it as a resource scope, and
+// so reports both events to it.
 type tcpScope struct {
 	network.NullScope
 	upgrader   *tcpUpgrader
@@ -123,10 +124,10 @@ type tcpScope struct {
 	handshake  *pendingHandshake
 	acceptedAt time.Time
 
-	// Guarded by front.mu.
-	refusalCounted  bool // the handshake got as far as a certificate, and counted it if it was bad
-	wasEvicted      bool // closed for a newer connection
-	sentInvalidData bool // the data was not TLS
+	// These fields are guarded by upgrader.mu.
+	refusalCounted  bool // the peer's certificate was refused, and that has been counted
+	wasEvicted      bool // the limiter closed the connection to make room for a newer one
+	sentInvalidData bool // the peer sent data that was not valid TLS
 }
 
 // SetPeer is called after a successful TLS handshake.
@@ -135,7 +136,7 @@ func (s *tcpScope) SetPeer(peer.ID) error {
 	return nil
 }
 
-// PeerScope returns a scope that allows everything.
+// PeerScope returns nil, so that no per-peer resource limits apply.
 func (s *tcpScope) PeerScope() network.PeerScope { return nil }
 
 // Done is called when the connection is closed or its handshake has failed.
@@ -185,10 +186,10 @@ func (s *tcpScope) evict() {
 	s.conn.Close()
 }
 
-// muxer is yamux with access to the connections below.
+// muxer wraps yamux so that its connections give access to the underlying TLS connection.
 type muxer struct{ yamux.Transport }
 
-// NewConn is called after the handshake.
+// NewConn starts yamux on a connection. libp2p calls it after the TLS handshake.
 func (m *muxer) NewConn(c net.Conn, server bool, scope network.PeerScope) (network.MuxedConn, error) {
 	muxed, err := m.Transport.NewConn(c, server, scope)
 	if err != nil {
@@ -212,8 +213,8 @@ func (c *muxedConn) As(target any) bool {
 	return c.MuxedConn.As(target)
 }
 
-// tlsTransport secures TCP connections. libp2p's own has no hook for
-// certificates, but its Identity does the cryptography here as well.
+// tlsTransport secures TCP connections with TLS and checks membership. libp2p's own TLS transport has no hook for
+// checking certificates, but its Identity type still does the cryptography.
 type tlsTransport struct {
 	admission *admission
 	upgrader  *tcpUpgrader
@@ -257,7 +258,7 @@ func (t *tlsTransport) SecureOutbound(ctx context.Context, insecure net.Conn, p 
 	c, err := t.handshake(ctx, conn, v)
 	if err != nil {
 		if _, refused := v.result(); refused != nil && ctx.Err() == nil {
-			// Closing resets the connection, and could overtake our certificate.
+			// Wait before closing, because the TCP reset could overtake this node's certificate.
 			conn.SetReadDeadline(time.Now().Add(refusalLinger))
 			conn.Read(make([]byte, 1))
 		}
@@ -276,7 +277,7 @@ func (t *tlsTransport) handshake(ctx context.Context, conn *tls.Conn, v *handsha
 	case err != nil:
 		return nil, err
 	case key == nil:
-		return nil, errors.New("the peer presented no TLS certificate") // tls.RequireAnyClientCert excludes it
+		return nil, errors.New("the peer presented no TLS certificate") // tls.RequireAnyClientCert rules this out
 	}
 	id, err := peer.IDFromPublicKey(key)
 	if err != nil {
@@ -285,16 +286,16 @@ func (t *tlsTransport) handshake(ctx context.Context, conn *tls.Conn, v *handsha
 	return &secureConn{Conn: conn, local: t.admission.self.ID(), remote: id, key: key}, nil
 }
 
-// secureConn is a TLS connection of two members.
+// secureConn is a TLS connection between two members.
 type secureConn struct {
 	*tls.Conn
 	local, remote peer.ID
 	key           crypto.PubKey
-	alert         atomic.Pointer[error] // the alert by which the other side ended the connection, once read
+	alert         atomic.Pointer[error] // the TLS alert with which the peer ended the connection
 }
 
-// Read stores the alert by which the other side refuses this node's
-// certificate: the multiplexer above would lose it.
+// Read reads from the connection, and stores any TLS alert from the peer. The alert says why the peer refused this
+// node's certificate, and the multiplexer would otherwise lose it.
 func (c *secureConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if err != nil && isTLSAlert(err) {
@@ -318,12 +319,12 @@ func (c *secureConn) ConnState() network.ConnectionState {
 	return network.ConnectionState{StreamMultiplexer: yamux.ID, Security: securityID, UsedEarlyMuxerNegotiation: true}
 }
 
-// tcpPreamble is the first data of every member over TCP: the negotiation protocol of libp2p, and the
-// name of our TLS. A peer with another beginning is a stranger. One that closes during it, or in the
-// handshake behind it, may be a member with a faster dial over QUIC.
+// tcpPreamble is the first data that every member sends over TCP: libp2p's negotiation header, followed by securityID.
+// A peer that begins differently is not a filch node. One that closes during the preamble or the following handshake
+// may be a member that connected faster over QUIC.
 const tcpPreamble = "\x13/multistream/1.0.0\n\x0d" + string(securityID) + "\n"
 
-// tcpSocket is an accepted TCP connection, with what libp2p sets on it.
+// tcpSocket is an accepted TCP connection, with the methods by which libp2p sets socket options.
 type tcpSocket interface {
 	manet.Conn
 	SetLinger(sec int) error
@@ -331,14 +332,14 @@ type tcpSocket interface {
 	SetKeepAlivePeriod(time.Duration) error
 }
 
-// preambleChecker compares the received data with the greeting.
+// A preambleChecker wraps a connection and compares the first received bytes with tcpPreamble.
 type preambleChecker struct {
 	tcpSocket
-	checkedLen int         // of the greeting; only the reader uses it
-	mismatch   atomic.Bool // it was not the greeting
+	checkedLen int         // the bytes of tcpPreamble compared so far; used only by Read
+	mismatch   atomic.Bool // the received bytes differed from tcpPreamble
 }
 
-// Read reads from the connection.
+// Read reads from the connection, and checks the bytes that belong to the preamble.
 func (c *preambleChecker) Read(b []byte) (int, error) {
 	n, err := c.tcpSocket.Read(b)
 	if c.checkedLen < len(tcpPreamble) {
@@ -351,8 +352,8 @@ func (c *preambleChecker) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// isConnectionLost reports whether a handshake failed because the connection ended, and not because of
-// the received data.
+// isConnectionLost reports whether a handshake failed because the connection ended or timed out, and not because of
+// invalid data.
 func isConnectionLost(err error) bool {
 	var late net.Error
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed) ||

@@ -10,14 +10,13 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// Slack is how long before and after its time a certificate still counts as valid,
-// because clocks are wrong.
+// Slack is how long before its start and after its expiry a certificate is still accepted, to allow for wrong clocks.
 const Slack = 24 * time.Hour
 
 // Certificate proves that a peer is a member of a cluster for a time. The zero
 // Certificate is not valid for any peer.
 type Certificate struct {
-	cluster     Cluster // with the signing key; only claimed until Verify
+	cluster     Cluster // the cluster that claims to have signed it; Verify checks that
 	id          peer.ID
 	from, until int64 // Unix seconds
 	signature   [ed25519.SignatureSize]byte
@@ -28,7 +27,7 @@ const (
 	// certificateLabel keeps signatures of certificates distinct from signatures of
 	// other data with the same key.
 	certificateLabel = "filch 1 membership certificate:"
-	// maxPeerIDLen bounds the peer ID inside; an Ed25519 peer ID has 38 bytes.
+	// maxPeerIDLen limits the length of an encoded peer ID, in bytes. An Ed25519 peer ID has 38.
 	maxPeerIDLen = 64
 	// MaxCertificate bounds a certificate's encoding, in bytes.
 	MaxCertificate = 1 + ed25519.PublicKeySize + 1 + maxPeerIDLen + 8 + 8 + ed25519.SignatureSize
@@ -38,7 +37,7 @@ const (
 // that it names.
 var ErrForged = errors.New("the membership certificate's signature is wrong")
 
-// ErrMalformed is returned for bytes that are no membership certificate of this version.
+// ErrMalformed is returned for bytes that are not a membership certificate of a supported version.
 var ErrMalformed = errors.New("malformed membership certificate")
 
 // WrongClusterError reports that a peer belongs to another cluster than this node:
@@ -47,7 +46,7 @@ type WrongClusterError struct {
 	Theirs, Ours string // cluster IDs; Theirs is empty if unknown
 }
 
-// Error includes what to do.
+// Error describes the mismatch and how to fix it.
 func (e *WrongClusterError) Error() string {
 	if e.Theirs == "" {
 		return fmt.Sprintf("not a member of this cluster (%s): the secrets differ; start both nodes with the same join string", e.Ours)
@@ -57,11 +56,11 @@ func (e *WrongClusterError) Error() string {
 
 // ExpiredError reports that a certificate is not valid now, by more than [Slack].
 type ExpiredError struct {
-	From, Until time.Time // from the certificate
-	Now         time.Time // by this machine's clock
+	From, Until time.Time // the certificate's period of validity
+	Now         time.Time // the time on this machine's clock
 }
 
-// Error includes what to do.
+// Error gives the period of validity and the local time, and advises checking the clocks.
 func (e *ExpiredError) Error() string {
 	format := func(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 	what := "has expired"
@@ -75,7 +74,7 @@ func (e *ExpiredError) Error() string {
 // NotForPeerError reports that a certificate was issued for another peer than the
 // one that presented it.
 type NotForPeerError struct {
-	Issued, Presented peer.ID // the peer that it was issued for; the one that presented it
+	Issued, Presented peer.ID // the peer named in the certificate, and the peer that showed it
 }
 
 // Error names both peers.
@@ -96,9 +95,8 @@ func (s Secret) Issue(id peer.ID, from, until time.Time) Certificate {
 	return c
 }
 
-// Verify checks that the certificate makes id a member of cluster c at the time
-// now. It returns nil, a [*WrongClusterError], a [*NotForPeerError], [ErrForged]
-// or an [*ExpiredError], in this order.
+// Verify checks that the certificate makes id a member of cluster at the time now. It returns nil, or the first of
+// these errors that applies: a [*WrongClusterError], a [*NotForPeerError], [ErrForged] or an [*ExpiredError].
 func (c Certificate) Verify(cluster Cluster, id peer.ID, now time.Time) error {
 	switch {
 	case c.cluster != cluster || cluster == Cluster{}:
@@ -130,7 +128,7 @@ func (c Certificate) Until() time.Time { return time.Unix(c.until, 0) }
 // [MaxCertificate] bytes. Nothing in it is secret.
 func (c Certificate) Marshal() []byte { return append(c.body(), c.signature[:]...) }
 
-// body is everything but the signature: version, cluster, peer, from, until.
+// body encodes everything but the signature: the version, cluster, peer ID and period of validity.
 func (c Certificate) body() []byte {
 	b := append(make([]byte, 0, MaxCertificate), certificateVersion)
 	b = append(b, c.cluster.key[:]...)
@@ -140,14 +138,13 @@ func (c Certificate) body() []byte {
 	return binary.BigEndian.AppendUint64(b, uint64(c.until))
 }
 
-// signedBytes returns the signed bytes.
+// signedBytes returns the bytes that the signature covers.
 func (c Certificate) signedBytes() []byte { return append([]byte(certificateLabel), c.body()...) }
 
-// ParseCertificate reads the output of Marshal and checks nothing but the form;
-// errors wrap [ErrMalformed]. It refuses trailing bytes, unlike our other
-// codecs, so that a restriction added by a later version is never ignored.
+// ParseCertificate decodes the output of Marshal. It checks only the format, and its errors wrap [ErrMalformed]. Unlike
+// filch's other decoders, it refuses trailing bytes, so that a restriction added by a later version is never ignored.
 func ParseCertificate(b []byte) (Certificate, error) {
-	const fixed = 1 + ed25519.PublicKeySize + 1 // up to the peer ID
+	const fixed = 1 + ed25519.PublicKeySize + 1 // the bytes before the peer ID
 	var c Certificate
 	switch {
 	case len(b) > MaxCertificate || len(b) < fixed:

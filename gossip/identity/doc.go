@@ -1,46 +1,42 @@
 // Package identity defines clusters, nodes, and the certificates that make nodes members.
 //
-// A cluster is a [Secret] of 32 bytes; every node with the secret is a member. All
-// shared keys are derived from the secret by HKDF, each with a label of
-// its own, so that no key reveals anything about another:
+// A cluster is defined by a [Secret] of 32 bytes, and every node with the secret is a member. All shared keys are
+// derived from the secret by HKDF, each with a label of its own, so that no key reveals anything about another:
 //
 //	secret ─┬─ gossip key     encrypts memberlist's messages
-//	        ├─ news key       seals filch's own datagrams
-//	        └─ signing key ── verify key ── cluster ID     the public part: [Cluster]
+//	        ├─ news key       encrypts filch's own datagrams
+//	        └─ signing key ── verify key ── cluster ID      the public part: [Cluster]
 //
-// A node is an [Identity], an Ed25519 key of its own; its peer ID is the public
-// key. A [Certificate] states "this peer ID is a member of this cluster from one
-// time until another" and is signed with the cluster's signing key. Every holder of
-// the secret can issue one, for itself and for others: there is no central
-// admission. Both sides of every connection present theirs inside the TLS
-// handshake (package gossip/host).
+// A node has an [Identity], which is its own Ed25519 key, and its peer ID encodes the public key. A [Certificate]
+// states that a peer ID is a member of a cluster for a period of time, and is signed with the cluster's signing key.
+// Every node with the secret can issue certificates, for itself and for others, so there is no central authority. Both
+// sides of every connection present their certificates inside the TLS handshake (package gossip/host).
 //
-// An [Invitation], in its text form the join string, carries the secret and
-// some members' addresses to a machine that is to join.
+// An [Invitation] carries the secret and some members' addresses to a machine that is to join. Its text form is the
+// join string.
 //
 // # Rotation
 //
-// An [Operator], a key that is kept off the nodes, signs each [Rotation] to a new secret. A node holds what it has of them in a [Keyring], whose
-// comment has the rules, and exchanges them with other members in a [Letter].
+// A [Rotation] replaces the cluster's secret. It is signed by an [Operator], a key that is not stored on the nodes. A
+// node stores the rotations and secrets that it knows in a [Keyring], whose comment explains the rules, and exchanges
+// them with other members in a [Letter].
 //
 // # Expiry
 //
-// Certificates are checked when a connection is made and at no other time.
-// Clocks are often wrong by minutes, and by decades on a machine without a
-// battery, so [Slack] is a day on both ends, and the error contains the time
-// of this machine. Because members issue their own certificates, expiry does
-// not exclude holders of the secret. It limits the life of a certificate
-// that leaked without the secret, or was issued for a node that must not have it.
+// A certificate's expiry is checked when a connection is made, and at no other time. Clocks are often wrong by minutes,
+// and by decades on a machine without a battery, so [Slack] allows a day at both ends, and the error shows this
+// machine's time. Because members issue their own certificates, expiry does not exclude a node that has the secret. It
+// limits the life of a certificate that leaked without the secret, or that was issued for a node that must not have the
+// secret.
 //
 // # Text
 //
-// Secret, identity and join string share one text form (invitation.go): a prefix with
-// the kind and its version, then base32 in lower case, with length
-// and checksum inside. It survives a double click, a line break and a change of
-// case, and each mistake has its own error: cut short, mistyped, or the wrong
-// kind of string. Base32 rather than base58, because a string that was cut short
-// still begins with its length, and so can be distinguished from a mistyped one.
+// Secrets, identities and join strings share one text format (invitation.go): a prefix with the kind and version,
+// followed by lower-case base32 that includes a length and a checksum. The text survives selection by double click, a
+// line break and a change of case. Each mistake has its own error: the text is truncated, mistyped, or of the wrong
+// kind. The format uses base32 instead of base58, because truncated base32 still begins with its length, and so can be
+// told from mistyped text.
 //
-// All types are plain values, safe for concurrent use. Secret ones redact
-// themselves when they are printed, logged or marshalled by accident.
+// All types but [Turnover] are safe for concurrent use. Types that hold secrets redact themselves when they are
+// printed, logged or marshalled by accident.
 package identity

@@ -13,21 +13,20 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 )
 
-// Invitation is the data that a machine needs to join a cluster: the secret, and members
-// with addresses to dial first (none where mDNS finds them). Every holder can
-// join, run what members may run, and invite others. Printing it shows a
-// placeholder for the secret.
+// An Invitation holds what a machine needs to join a cluster: the secret, and the addresses of members to dial first,
+// which may be omitted where mDNS finds them. Any machine with the invitation can join, run tasks like every other
+// member, and invite others. Printing it shows a placeholder for the secret.
 type Invitation struct {
 	Secret Secret
 	Peers  []peer.AddrInfo
 }
 
-// Limits of a join string. A few members with a few addresses each are enough for
-// the first contact, and keep it short enough to be pasted.
+// These are the limits of a join string. A few members with a few addresses each are enough for the first contact, and
+// keep the string short enough to paste.
 const (
 	MaxInvitedPeers   = 16
 	MaxInvitedAddrs   = 16  // for each peer
-	maxInvitedAddrLen = 255 // bytes of a multiaddr
+	maxInvitedAddrLen = 255 // the maximum size of an encoded multiaddr, in bytes
 )
 
 // Encode returns the join string. Peers and addresses beyond the bounds are left
@@ -108,8 +107,8 @@ func parseInvitation(b []byte) (Invitation, error) {
 	return inv, nil
 }
 
-// fieldReader reads fields with a length byte before them. After a field that is
-// missing or too long, short is set and all further fields are empty.
+// A fieldReader reads fields that are preceded by a length byte. After a field that is missing or too long, failed is
+// set and all further fields are empty.
 type fieldReader struct {
 	b      []byte
 	failed bool
@@ -137,18 +136,19 @@ func (r *fieldReader) count(most int) int {
 	return int(b[0])
 }
 
-// String shows the peers and a placeholder for the secret.
+// String shows the number of peers and a placeholder for the secret.
 func (inv Invitation) String() string {
 	return fmt.Sprintf("invitation{%s, %d peers}", redactedSecret, len(inv.Peers))
 }
 
-// A kind of text begins with a word and the version of its format: filch1, filchsecret1. Each kind has its own versions. Data
-// appended to a payload is skipped and needs no new version. The
-// digit 1 is not in base32's alphabet, so it ends the prefix.
+// A textKind is one use of the shared text format, such as a join string or a secret. Its text begins with a word and
+// the format's version, as in filch1 or filchsecret1. Each kind has its own versions. Readers skip data that is
+// appended to a payload, so that needs no new version. The digit 1 is not in the base32 alphabet, so it marks the end
+// of the prefix.
 type textKind struct {
 	prefix string // the beginning of the text, before the version
-	name   string // its name in errors
-	// version is a digit: the newest that is read, and the one that is written.
+	name   string // the name of the kind in error messages
+	// version is the digit of the format version that this release reads and writes.
 	version byte
 }
 
@@ -160,28 +160,27 @@ var (
 )
 
 const (
-	// checksumSize bytes of SHA-256 let one mistyped text in 4 billion pass.
+	// checksumSize is how many bytes of SHA-256 form the checksum. One mistyped text in 4 billion goes undetected.
 	checksumSize = 4
-	// maxTextLen limits the text that is read, so that a wrong file given by mistake
-	// costs nothing. The largest join string has less than half of it.
+	// maxTextLen limits the text that is decoded, so that passing a large file by mistake costs nothing.
 	maxTextLen = 64 << 10
 )
 
 var base32Lower = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
-// Errors of texts; use errors.Is.
+// These errors report a text that cannot be decoded. Test for them with errors.Is.
 var (
-	// ErrTruncated: the text was cut short, as by a copy of half a line.
+	// ErrTruncated means that the end of the text is missing, for example because only half a line was copied.
 	ErrTruncated = errors.New("the string is truncated; copy the whole string")
-	// ErrTyped: a character is wrong, or some are missing inside.
+	// ErrTyped means that a character is wrong, or that characters are missing in the middle.
 	ErrTyped = errors.New("the string contains a typo; copy and paste it instead of typing it")
-	// ErrTextVersion: the text is of a format that this filch does not know yet.
+	// ErrTextVersion means that the text has a newer format than this release can read.
 	ErrTextVersion = errors.New("the string was created by a newer version of filch; upgrade filch on this machine")
-	// ErrTextKind: the text is something else.
+	// ErrTextKind means that the text is not of the expected kind.
 	ErrTextKind = errors.New("the string has the wrong format")
 )
 
-// encode lays out length, payload and checksum behind the prefix.
+// encode returns the prefix and version, followed by the payload's length, the payload and a checksum in base32.
 func (k textKind) encode(payload []byte) string {
 	b := binary.BigEndian.AppendUint16(nil, uint16(len(payload)))
 	b = append(b, payload...)
@@ -189,7 +188,7 @@ func (k textKind) encode(payload []byte) string {
 	return k.prefix + string(k.version) + base32Lower.EncodeToString(b)
 }
 
-// decode returns the payload, or an error for the kind of mistake.
+// decode returns the payload of a text, or an error that says what is wrong with the text.
 func (k textKind) decode(text string) ([]byte, error) {
 	if len(text) > maxTextLen {
 		return nil, fmt.Errorf("%s: %w: at %d bytes, the string is too long", k.name, ErrTextKind, len(text))
@@ -206,7 +205,7 @@ func (k textKind) decode(text string) ([]byte, error) {
 	return payload, nil
 }
 
-// cutPrefix removes the prefix, or returns an error that names the kind of the text.
+// cutPrefix returns the text without its prefix and version. If the text is of another kind, the error names that kind.
 func (k textKind) cutPrefix(text string) (string, error) {
 	if text == "" {
 		return "", errors.New("the string is empty")
@@ -234,8 +233,8 @@ func (k textKind) cutPrefix(text string) (string, error) {
 }
 
 func (k textKind) decodeBody(body string) ([]byte, error) {
-	// The length of base32 is never 1, 3 or 6 modulo 8: the last character of such
-	// a text holds no whole byte. Leave it out to read the length before the check.
+	// The length of base32 is never 1, 3 or 6 modulo 8, because the last character would not complete a byte. Drop that
+	// character, so that the declared length can still be read to tell truncation from a typo.
 	whole := body
 	for len(whole)%8 == 1 || len(whole)%8 == 3 || len(whole)%8 == 6 {
 		whole = whole[:len(whole)-1]

@@ -14,40 +14,41 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// Keyring is what a node has of its cluster's secrets: the present one, older ones, and the rotations that led here. It is
-// immutable, so it may be used concurrently. Its methods decide and do nothing else.
+// A Keyring holds what a node knows of its cluster's secrets: the current secret, older ones, and the rotations that
+// led to the current one. It is immutable, so it is safe for concurrent use, and its methods have no side effects.
 //
 // # Rotations
 //
-// Rotations of both sides of a partition are equally valid, and nothing decides between them: a keyring holds the newest ones
-// that do not replace each other, the heads. With one head its secret is the cluster's. With several, the
-// cluster's secret is derived from all of theirs, so that a node that is expelled by one of them, and gets the others,
-// cannot derive it. So [Keyring.Merge] is a union: its order does not matter, and all members end with one secret.
+// Rotations made on the two sides of a partition are equally valid, and neither wins. A keyring holds all rotations
+// that no other has replaced, which are called heads. With one head, that head's secret is the cluster's. With several,
+// the cluster's secret is derived from all of their secrets, so a node that one head expels cannot derive it even if it
+// gets the others. [Keyring.Merge] is therefore a union: the order of merges does not matter, and all members end up
+// with the same secret.
 //
-// A member that was off has an older secret. It gets the present one for that, from any other member, if a head
-// lists it. That list is necessary: holders of the older secret, the expelled included, can issue
-// certificates for any number of new identities.
+// A member that was offline during a rotation has an older secret. Any other member gives it the current secret, but
+// only if a head lists it. That list is necessary because every node with the older secret, even an expelled one, can
+// issue certificates for any number of new identities.
 //
 // # Operator
 //
-// The operator of a cluster is the signer of the first rotation that a node sees, for good. Until then any member can become it:
-// all members of a cluster without an operator have the same rights.
+// The signer of the first rotation that a node sees becomes the cluster's operator permanently. Until then any member
+// can become the operator, because all members of a cluster without one have the same rights.
 //
-// The model in keyring_test.go goes through these rules with partitions, absent members and an expelled node that tries all that it can.
+// The model in keyring_test.go checks these rules with partitions, absent members and a hostile expelled node.
 type Keyring struct {
 	heads        []headRotation // sorted by ID
-	baseSecret   Secret         // the cluster's secret of a keyring without heads
+	baseSecret   Secret         // the cluster's secret while there are no heads
 	current      cachedSecret
-	olderSecrets []cachedSecret // the newest first; for members that were off
+	olderSecrets []cachedSecret // newest first; used to admit members that missed a rotation
 }
 
-// A head is a rotation with its secret.
+// A headRotation is a rotation that no other has replaced, together with its secret.
 type headRotation struct {
 	Rotation
 	secret Secret
 }
 
-// A held secret has its public part beside it, which costs a key derivation.
+// A cachedSecret is a secret together with its public part, which is expensive to derive.
 type cachedSecret struct {
 	secret  Secret
 	cluster Cluster
@@ -55,31 +56,32 @@ type cachedSecret struct {
 
 func newCachedSecret(s Secret) cachedSecret { return cachedSecret{s, s.Cluster()} }
 
-// maxOlderSecrets bounds the older secrets. A member that was off for more rotations needs a join string.
+// maxOlderSecrets limits the older secrets in a keyring. A member that has missed more rotations needs a new join
+// string.
 const maxOlderSecrets = 16
 
-// mergedSecretLabel derives a cluster's secret from those of several heads.
+// mergedSecretLabel is the HKDF label for deriving the cluster's secret from the secrets of several heads.
 const mergedSecretLabel = "filch 1 merged rotations"
 
-// Errors of rotations; use errors.Is.
+// These errors concern rotations. Test for them with errors.Is.
 var (
-	// ErrExpelled: the operator has expelled the peer.
+	// ErrExpelled means that the operator has expelled the peer.
 	ErrExpelled = errors.New("the peer was expelled from this cluster")
-	// ErrOperator: the cluster has another operator.
+	// ErrOperator means that the cluster has a different operator.
 	ErrOperator = errors.New("this is not the cluster's operator key")
-	// ErrStale: the rotation was made without one that the node has.
+	// ErrStale means that the rotation was made without knowledge of another rotation that the node has.
 	ErrStale = errors.New("someone else rotated the cluster's secret while this rotation was being prepared")
-	// ErrOtherCluster: the keyring has nothing in common with this one.
+	// ErrOtherCluster means that a keyring or rotation has no secret in common with this keyring.
 	ErrOtherCluster = errors.New("the secrets that this node received belong to another cluster")
 )
 
 // NewKeyring returns the keyring of a node that knows one secret.
 func NewKeyring(s Secret) *Keyring { return &Keyring{baseSecret: s, current: newCachedSecret(s)} }
 
-// Secret returns the cluster's present secret.
+// Secret returns the cluster's current secret.
 func (k *Keyring) Secret() Secret { return k.current.secret }
 
-// Cluster returns the public part of the present secret.
+// Cluster returns the public part of the current secret.
 func (k *Keyring) Cluster() Cluster { return k.current.cluster }
 
 // Older returns the secrets that the cluster had before, the newest first.
@@ -90,7 +92,7 @@ func (k *Keyring) Older() (all []Secret) {
 	return all
 }
 
-// Had reports whether the secret is the cluster's, or was.
+// Had reports whether s is the cluster's current secret or one of its older ones.
 func (k *Keyring) Had(s Secret) bool {
 	return k.current.secret.Equal(s) || slices.ContainsFunc(k.olderSecrets, func(o cachedSecret) bool { return o.secret.Equal(s) })
 }
@@ -109,7 +111,7 @@ func (k *Keyring) Operator() (o OperatorKey, ok bool) {
 	return k.heads[0].operator, true
 }
 
-// Rotations returns the public part: the rotations that are in force.
+// Rotations returns the rotations that are in force, without their secrets.
 func (k *Keyring) Rotations() (all []Rotation) {
 	for _, h := range k.heads {
 		all = append(all, h.Rotation)
@@ -130,7 +132,7 @@ func (k *Keyring) Expelled(id peer.ID) bool {
 	return slices.ContainsFunc(k.heads, func(h headRotation) bool { return h.expels(id) })
 }
 
-// Listed reports whether the peer gets the present secret for an older one.
+// Listed reports whether the peer is entitled to the current secret if it proves that it has an older one.
 func (k *Keyring) Listed(id peer.ID) bool {
 	return !k.Expelled(id) && slices.ContainsFunc(k.heads, func(h headRotation) bool { return h.hasMember(id) })
 }
@@ -143,8 +145,8 @@ func containsSorted(list []peer.ID, id peer.ID) bool {
 	return found
 }
 
-// Certificates issues a certificate for id with the present secret, and one with each older one, in this order: a member
-// that was off knows only one of them.
+// Certificates issues certificates for id, first with the current secret and then with each older one. A member that
+// missed a rotation can verify only one of the older ones.
 func (k *Keyring) Certificates(id peer.ID, from, until time.Time) []Certificate {
 	all := []Certificate{k.current.secret.Issue(id, from, until)}
 	for _, o := range k.olderSecrets {
@@ -153,9 +155,9 @@ func (k *Keyring) Certificates(id peer.ID, from, until time.Time) []Certificate 
 	return all
 }
 
-// Admit returns nil if the certificates make the peer a member at the time now: one of the present secret, one of an older secret
-// for a peer that is listed, or one of a head's secret that no expelled peer has. Otherwise it returns [ErrExpelled], or the error of [Certificate.Verify] for the first
-// certificate.
+// Admit returns nil if the certificates prove that the peer is a member at the time now. One of them must have been
+// issued with the current secret, with an older secret if the peer is listed, or with a head's secret that no expelled
+// peer has. Otherwise Admit returns [ErrExpelled], or the error of [Certificate.Verify] for the first certificate.
 func (k *Keyring) Admit(id peer.ID, shown []Certificate, now time.Time) error {
 	if k.Expelled(id) {
 		return ErrExpelled
@@ -181,8 +183,9 @@ func (k *Keyring) Admit(id peer.ID, shown []Certificate, now time.Time) error {
 	return err
 }
 
-// isUncompromisedHead reports whether the secret is that of a head, and no expelled peer has it. A node that joined on one side of a partition after a
-// rotation there has this secret, and no rotation lists it.
+// isUncompromisedHead reports whether c belongs to the secret of a head, and no expelled peer has that secret. A node
+// that joined on one side of a partition, after a rotation on that side, has such a secret although no rotation lists
+// it.
 func (k *Keyring) isUncompromisedHead(c Cluster) bool {
 	at := slices.IndexFunc(k.heads, func(h headRotation) bool { return h.cluster == c })
 	return at >= 0 && !slices.ContainsFunc(k.heads, func(other headRotation) bool {
@@ -190,8 +193,8 @@ func (k *Keyring) isUncompromisedHead(c Cluster) bool {
 	})
 }
 
-// Rotate makes the rotation to a new secret. members are the peers to list beside those that are listed already, without the
-// expelled ones. The error is [ErrOperator] or [ErrTooLong].
+// Rotate creates and signs a rotation to the secret to. The rotation lists members and the peers that are already
+// listed, except those that are expelled. The error is [ErrOperator] or [ErrTooLong].
 func (k *Keyring) Rotate(o Operator, to Secret, members, expel []peer.ID) (Rotation, error) {
 	if is, ok := k.Operator(); ok && is != o.Public() {
 		return Rotation{}, ErrOperator
@@ -199,7 +202,8 @@ func (k *Keyring) Rotate(o Operator, to Secret, members, expel []peer.ID) (Rotat
 	return RotateOver(o, k.Root(), k.Rotations(), to, members, expel)
 }
 
-// RotateOver is Rotate for a caller that has only the public part of a keyring.
+// RotateOver is like Rotate, for a caller that has only the public part of a keyring: its root and the rotations in
+// force.
 func RotateOver(o Operator, root Cluster, in []Rotation, to Secret, members, expel []peer.ID) (Rotation, error) {
 	r := Rotation{root: root, cluster: to.Cluster(), members: slices.Clone(members), expelled: slices.Clone(expel)}
 	for _, h := range in {
@@ -214,8 +218,8 @@ func RotateOver(o Operator, root Cluster, in []Rotation, to Secret, members, exp
 	return o.signRotation(r)
 }
 
-// Adopt returns the keyring after a rotation that was made with the present one. The error is [ErrOperator], [ErrOtherCluster],
-// [ErrRotation] for another rotation's secret, or [ErrStale].
+// Adopt returns the keyring that results from applying r, which must replace all of k's heads. The error is
+// [ErrOperator], [ErrOtherCluster], [ErrStale], or [ErrRotation] if to is not the secret that r names.
 func (k *Keyring) Adopt(r Rotation, to Secret) (*Keyring, error) {
 	switch o, ok := k.Operator(); {
 	case ok && r.operator != o:
@@ -232,7 +236,7 @@ func (k *Keyring) Adopt(r Rotation, to Secret) (*Keyring, error) {
 
 func (r Rotation) replaces(id RotationID) bool { return slices.Contains(r.replaced, id) }
 
-// Merge returns the keyring that holds all that both do; k itself if the other has nothing new. The error is [ErrOperator] or
+// Merge returns the union of both keyrings, or k itself if theirs has nothing new. The error is [ErrOperator] or
 // [ErrOtherCluster].
 func (k *Keyring) Merge(theirs *Keyring) (*Keyring, error) {
 	if len(theirs.heads) == 0 {
@@ -250,7 +254,7 @@ func (k *Keyring) Merge(theirs *Keyring) (*Keyring, error) {
 	return k.mergedWith(theirs.heads, append([]cachedSecret{theirs.current}, theirs.olderSecrets...)), nil
 }
 
-// mergedWith adds heads and older secrets.
+// mergedWith returns a keyring that also has the given heads and older secrets, or k itself if they add nothing.
 func (k *Keyring) mergedWith(heads []headRotation, older []cachedSecret) *Keyring {
 	all := slices.Concat(k.heads, heads)
 	slices.SortFunc(all, func(x, y headRotation) int { return bytes.Compare(x.id[:], y.id[:]) })
@@ -265,7 +269,7 @@ func (k *Keyring) mergedWith(heads []headRotation, older []cachedSecret) *Keyrin
 			merged.olderSecrets = append(merged.olderSecrets, o)
 		}
 	}
-	if len(merged.olderSecrets) > maxOlderSecrets { // the first one stays: it is that of the members that were off for longest
+	if len(merged.olderSecrets) > maxOlderSecrets { // retain the first secret, for the longest-absent members
 		slices.SortStableFunc(merged.olderSecrets[maxOlderSecrets-1:], func(x, y cachedSecret) int {
 			return cmp.Compare(trueFirst(x.cluster == root), trueFirst(y.cluster == root))
 		})
@@ -284,7 +288,8 @@ func trueFirst(first bool) int {
 	return 1
 }
 
-// effectiveSecret returns the cluster's secret.
+// effectiveSecret returns the cluster's secret: base if there are no heads, the secret of the only head, or a secret
+// derived from those of all heads.
 func effectiveSecret(heads []headRotation, base Secret) Secret {
 	switch len(heads) {
 	case 0:
@@ -303,7 +308,8 @@ func effectiveSecret(heads []headRotation, base Secret) Secret {
 	return Secret(key)
 }
 
-// keyringJSON is a keyring in JSON, for a file that only its owner may read, and for members that are entitled to it. Unknown fields are ignored.
+// keyringJSON is the JSON form of a keyring. It contains secrets, so it is written only to a private file and sent only
+// to entitled members. Unknown fields are ignored.
 type keyringJSON struct {
 	Version int        `json:"version"`
 	Base    []byte     `json:"base"`
@@ -316,7 +322,7 @@ type headJSON struct {
 	Secret   []byte `json:"secret"`
 }
 
-// Marshal returns the keyring with all its secrets.
+// Marshal encodes the keyring, including all its secrets.
 func (k *Keyring) Marshal() []byte {
 	t := keyringJSON{Version: 1, Base: k.baseSecret[:]}
 	for _, h := range k.heads {
@@ -327,12 +333,13 @@ func (k *Keyring) Marshal() []byte {
 	}
 	b, err := json.Marshal(t)
 	if err != nil {
-		panic(fmt.Sprintf("identity: %v", err)) // bytes and numbers always can be marshalled
+		panic(fmt.Sprintf("identity: %v", err)) // bytes and numbers can always be marshalled
 	}
 	return append(b, '\n')
 }
 
-// ParseKeyring reads the output of Marshal. Each rotation has to be signed, to have its own secret, and to be the same operator's.
+// ParseKeyring decodes the output of Marshal. Every rotation must have a valid signature from the same operator, and
+// must come with the secret that it names.
 func ParseKeyring(b []byte) (*Keyring, error) {
 	var t keyringJSON
 	if err := json.Unmarshal(b, &t); err != nil {

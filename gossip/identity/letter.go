@@ -10,25 +10,27 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// A Letter is one message of an exchange, in which two peers bring their keyrings to the same state:
+// A Letter is one message of the exchange in which two peers synchronise their keyrings:
 //
-//	a → b   Ask: a's certificates, and what it has; nothing secret
-//	b → a   Reply: b's, with its keyring if b admits a
-//	a → b   Reply: a's, which has merged b's keyring before, if a admits b
+//	a → b   Ask:   a's certificates and rotation IDs; nothing secret
+//	b → a   Reply: the same for b, and b's keyring if b admits a
+//	a → b   Reply: a's keyring, merged with b's, if a admits b
 //
-// The side that begins learns of an expulsion before it gives anything away. A node that gives an expelled peer its secret has not heard of that
-// rotation, and so does not have the new secret. The peers have authenticated each other's IDs.
+// The side that begins the exchange learns of an expulsion before it reveals any secret. A node that gives its secret
+// to an expelled peer has not heard of that rotation, and so does not have the new secret. The peers must have
+// authenticated each other's IDs beforehand.
 type Letter struct {
 	Certificates []Certificate
-	Rotations    []RotationID // of the sender's keyring
+	Rotations    []RotationID // the heads of the sender's keyring
 	Keyring      *Keyring     // nil if the receiver has it already, or must not have it
-	Settled      bool         // the sender seals messages with the present secret, since all members open them
+	Settled      bool         // the sender already encrypts with the current secret
 }
 
-// letterCertLifetime is how long the certificates in a letter are valid: an exchange takes seconds, and clocks differ.
+// letterCertLifetime is how long the certificates in a letter are valid before and after their issue. An exchange takes
+// seconds, but clocks differ.
 const letterCertLifetime = time.Hour
 
-// Ask begins an exchange as the peer self.
+// Ask returns the letter with which the peer self begins an exchange.
 func (k *Keyring) Ask(self peer.ID, now time.Time) Letter {
 	l := Letter{Certificates: k.Certificates(self, now.Add(-letterCertLifetime), now.Add(letterCertLifetime))}
 	for _, h := range k.heads {
@@ -37,7 +39,8 @@ func (k *Keyring) Ask(self peer.ID, now time.Time) Letter {
 	return l
 }
 
-// Reply answers the letter of a peer.
+// Reply returns the answer to a peer's letter. It includes the keyring only if the peer is admitted and its own keyring
+// differs.
 func (k *Keyring) Reply(self, from peer.ID, got Letter, now time.Time) Letter {
 	l := k.Ask(self, now)
 	if k.Differs(got) && k.Admit(from, got.Certificates, now) == nil {
@@ -46,7 +49,8 @@ func (k *Keyring) Reply(self, from peer.ID, got Letter, now time.Time) Letter {
 	return l
 }
 
-// Receive returns the keyring with what is in the letter of a peer. The errors are those of [Keyring.Admit] and [Keyring.Merge].
+// Receive returns k merged with the keyring in a peer's letter, if there is one. The errors are those of
+// [Keyring.Admit] and [Keyring.Merge].
 func (k *Keyring) Receive(from peer.ID, got Letter, now time.Time) (*Keyring, error) {
 	if got.Keyring == nil {
 		return k, nil
@@ -63,7 +67,7 @@ func (k *Keyring) Differs(got Letter) bool {
 		!slices.EqualFunc(k.heads, got.Rotations, func(h headRotation, id RotationID) bool { return h.id == id })
 }
 
-// letterJSON is a letter in JSON. Unknown fields are ignored.
+// letterJSON is the JSON form of a Letter. Unknown fields are ignored.
 type letterJSON struct {
 	Certificates [][]byte        `json:"certificates"`
 	Rotations    [][]byte        `json:"rotations"`
@@ -71,7 +75,7 @@ type letterJSON struct {
 	Settled      bool            `json:"settled,omitempty"`
 }
 
-// Marshal returns the letter for its receiver alone: it may contain the cluster's secret.
+// Marshal encodes the letter. The result may contain the cluster's secret, so only the receiver may see it.
 func (l Letter) Marshal() []byte {
 	t := letterJSON{Settled: l.Settled}
 	for _, c := range l.Certificates {
@@ -85,7 +89,7 @@ func (l Letter) Marshal() []byte {
 	}
 	b, err := json.Marshal(t)
 	if err != nil {
-		panic(fmt.Sprintf("identity: %v", err)) // bytes always can be marshalled
+		panic(fmt.Sprintf("identity: %v", err)) // bytes can always be marshalled
 	}
 	return b
 }

@@ -21,8 +21,8 @@ type Identity struct {
 	id   peer.ID
 }
 
-// signatureLabel keeps signatures of Sign distinct from libp2p's with the
-// same key in its handshakes.
+// signatureLabel keeps the signatures made by Sign distinct from those that libp2p makes with the same key in its
+// handshakes.
 const signatureLabel = "filch 1 signature:"
 
 // New makes the identity of a new node.
@@ -32,8 +32,7 @@ func New() Identity {
 	return FromSeed(seed)
 }
 
-// FromSeed makes the one identity that belongs to the seed. It is for tests and
-// simulations that want the same identities every time.
+// FromSeed derives an identity from a seed. Tests and simulations use it to get the same identities every time.
 func FromSeed(seed [ed25519.SeedSize]byte) Identity {
 	key, err := crypto.UnmarshalEd25519PrivateKey(ed25519.NewKeyFromSeed(seed[:]))
 	if err != nil {
@@ -54,7 +53,7 @@ func ParseIdentity(text []byte) (Identity, error) {
 	if err != nil {
 		return Identity{}, err
 	}
-	if len(payload) < ed25519.SeedSize { // a later filch may append
+	if len(payload) < ed25519.SeedSize { // later releases may append fields
 		return Identity{}, fmt.Errorf("%s: %w", identityKind.name, ErrTyped)
 	}
 	return FromSeed([ed25519.SeedSize]byte(payload[:ed25519.SeedSize])), nil

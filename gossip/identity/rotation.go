@@ -15,14 +15,14 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// Operator is the private key that signs rotations of a cluster's secret. It is kept off the nodes: a node that
-// has it could expel the others. Printing or logging it shows a placeholder.
+// An Operator is the private key that signs rotations of a cluster's secret. It must not be stored on the nodes,
+// because a node that has it could expel the others. Printing or logging it shows a placeholder.
 type Operator struct{ seed [ed25519.SeedSize]byte }
 
 // OperatorKey is the public part of an Operator. The zero OperatorKey signs nothing.
 type OperatorKey [ed25519.PublicKeySize]byte
 
-// NewOperator makes the key for a cluster that has none.
+// NewOperator generates an operator key, for a cluster that has none yet.
 func NewOperator() Operator {
 	var o Operator
 	rand.Read(o.seed[:]) // never fails: crypto/rand ends the process instead
@@ -36,7 +36,7 @@ func ParseOperator(text string) (Operator, error) {
 	if err != nil {
 		return Operator{}, err
 	}
-	if len(payload) < ed25519.SeedSize { // a later filch may append
+	if len(payload) < ed25519.SeedSize { // later releases may append fields
 		return Operator{}, fmt.Errorf("%s: %w", operatorKind.name, ErrTyped)
 	}
 	return Operator{seed: [ed25519.SeedSize]byte(payload[:ed25519.SeedSize])}, nil
@@ -69,19 +69,20 @@ func (o Operator) LogValue() slog.Value { return slog.StringValue(redactedOperat
 // MarshalText returns a placeholder. There is no UnmarshalText.
 func (o Operator) MarshalText() ([]byte, error) { return []byte(redactedOperator), nil }
 
-// A RotationID names a rotation: the beginning of the hash of its encoding.
+// A RotationID identifies a rotation. It is the first bytes of the SHA-256 of the rotation's encoding.
 type RotationID [16]byte
 
-// Rotation is an operator's signed statement that a cluster has a new secret. It contains only the public part of
-// that secret, so it may be shown to any peer. Fields are not altered after [Operator.Rotate] or [ParseRotation].
+// A Rotation is an operator's signed statement that a cluster has a new secret. It contains only the public part of
+// that secret, so it may be shown to any peer. It is immutable once [Keyring.Rotate] or [ParseRotation] has returned
+// it.
 type Rotation struct {
 	id       RotationID
 	operator OperatorKey
-	root     Cluster      // of the cluster's first secret
-	cluster  Cluster      // of the new secret
+	root     Cluster      // the public part of the cluster's first secret
+	cluster  Cluster      // the public part of the new secret
 	replaced []RotationID // the rotations that this one replaces, and those that they replaced
-	members  []peer.ID    // the peers that get the new secret for an older one
-	expelled []peer.ID    // the peers that never get it
+	members  []peer.ID    // the peers that may exchange an older secret for the new one
+	expelled []peer.ID    // the peers that never get the new secret
 	encoded  []byte
 }
 
@@ -89,19 +90,20 @@ const (
 	rotationVersion = 1
 	// rotationLabel keeps signatures of rotations distinct from signatures of other data.
 	rotationLabel = "filch 1 secret rotation:"
-	// maxReplacedRotations, and maxListedPeers for members and expelled peers, bound what a rotation lists.
+	// maxReplacedRotations limits the rotations that one rotation replaces. maxListedPeers limits its members, and
+	// separately its expelled peers.
 	maxReplacedRotations, maxListedPeers = 4096, 20_000
 	// MaxRotation bounds a rotation's encoding, in bytes.
 	MaxRotation = 1 + 3*ed25519.PublicKeySize + 3*4 + maxReplacedRotations*len(RotationID{}) + 2*maxListedPeers*(1+maxPeerIDLen) + ed25519.SignatureSize
 )
 
-// ErrRotation is returned for bytes that are no rotation of this version, or that no operator has signed.
+// ErrRotation is returned for bytes that are not a rotation of a supported version, or whose signature is invalid.
 var ErrRotation = errors.New("the secret rotation is malformed or forged")
 
-// ErrTooLong is returned for a rotation that would list more members or earlier rotations than one can.
+// ErrTooLong is returned for a rotation that would exceed the limits on listed peers or replaced rotations.
 var ErrTooLong = fmt.Errorf("cannot rotate the cluster's secret: the limits are %d members, equally many expelled nodes, and %d earlier rotations", maxListedPeers, maxReplacedRotations)
 
-// signRotation signs a rotation. The lists are sorted and without duplicates afterwards.
+// signRotation sorts the lists in r, removes duplicates, and returns r encoded and signed.
 func (o Operator) signRotation(r Rotation) (Rotation, error) {
 	r.operator = o.Public()
 	r.replaced = sortedUnique(r.replaced, func(x, y RotationID) int { return bytes.Compare(x[:], y[:]) })
@@ -184,10 +186,10 @@ func (r Rotation) Operator() OperatorKey { return r.operator }
 // Expelled returns the peers that never get the new secret, those of replaced rotations included.
 func (r Rotation) Expelled() []peer.ID { return slices.Clone(r.expelled) }
 
-// Members returns the peers that get the new secret for an older one.
+// Members returns the peers that may exchange an older secret for the new one.
 func (r Rotation) Members() []peer.ID { return slices.Clone(r.members) }
 
-// A rotationReader has counts of four bytes.
+// A rotationReader is a fieldReader that reads list counts of four bytes.
 type rotationReader struct{ fieldReader }
 
 func (r *rotationReader) count(most int) int {

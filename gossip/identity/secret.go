@@ -20,7 +20,7 @@ const KeySize = 32
 // takes a time that depends on them; use [Secret.Equal].
 type Secret [KeySize]byte
 
-// Labels of the derived keys. Changing one makes another cluster.
+// These are the HKDF labels of the derived keys. Nodes with different labels cannot form a cluster.
 const (
 	gossipLabel  = "filch 1 gossip encryption"
 	newsLabel    = "filch 1 news encryption"
@@ -43,7 +43,7 @@ func ParseSecret(text string) (Secret, error) {
 	if err != nil {
 		return s, err
 	}
-	if len(payload) < KeySize { // a later filch may append
+	if len(payload) < KeySize { // later releases may append fields
 		return s, fmt.Errorf("%s: %w", secretKind.name, ErrTyped)
 	}
 	copy(s[:], payload)
@@ -59,7 +59,7 @@ func (s Secret) Encode() string { return secretKind.encode(s[:]) }
 // IsZero reports whether this is the zero Secret.
 func (s Secret) IsZero() bool { return s.Equal(Secret{}) }
 
-// Equal compares in constant time.
+// Equal reports whether s and t are the same secret, in constant time.
 func (s Secret) Equal(t Secret) bool { return subtle.ConstantTimeCompare(s[:], t[:]) == 1 }
 
 // GossipKey returns the 32-byte key for memberlist's packets and streams.
@@ -68,7 +68,7 @@ func (s Secret) GossipKey() []byte { return s.deriveKey(gossipLabel) }
 // NewsKey returns the 32-byte key for filch's own datagrams.
 func (s Secret) NewsKey() []byte { return s.deriveKey(newsLabel) }
 
-// Cluster returns the public part. It costs a key derivation; keep the result.
+// Cluster returns the public part of the secret. It derives a key on each call, so callers should cache the result.
 func (s Secret) Cluster() Cluster {
 	var c Cluster
 	copy(c.key[:], s.signingKey().Public().(ed25519.PublicKey))
@@ -95,8 +95,7 @@ func (s Secret) String() string { return redactedSecret }
 // GoString shows a placeholder.
 func (s Secret) GoString() string { return redactedSecret }
 
-// Format shows a placeholder, whatever the verb: %x of an array would else
-// print its bytes.
+// Format shows a placeholder for every verb. Without it, %x would print the secret's bytes.
 func (s Secret) Format(f fmt.State, _ rune) { io.WriteString(f, redactedSecret) }
 
 // LogValue shows a placeholder.
@@ -114,7 +113,7 @@ type Cluster struct{ key [ed25519.PublicKeySize]byte }
 // far more than the clusters of one network need.
 const clusterIDBytes = 10
 
-// ClusterOf returns the cluster of a key that verifies certificates.
+// ClusterOf returns the Cluster that has the given public key.
 func ClusterOf(key []byte) (c Cluster, err error) {
 	if len(key) != len(c.key) {
 		return c, fmt.Errorf("a cluster's public key must be %d bytes long, not %d", len(c.key), len(key))

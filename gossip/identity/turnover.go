@@ -4,43 +4,46 @@ import (
 	"time"
 )
 
-// Keys is what a node uses of its keyring at one time. It is immutable.
+// Keys says which of a keyring's secrets a node uses at one moment. It is immutable.
 type Keys struct {
 	Ring    *Keyring
-	Sealing Secret   // seals messages between members
-	Opening []Secret // open them, beside Sealing
+	Sealing Secret   // encrypts messages to other members
+	Opening []Secret // further secrets with which received messages are decrypted
 }
 
-// OnlyKeys returns the keys of a keyring whose secret all members have.
+// OnlyKeys returns the Keys that use only the keyring's current secret, for when all members have that secret.
 func OnlyKeys(k *Keyring) Keys { return Keys{Ring: k, Sealing: k.Secret()} }
 
-// secretSpreadDelay is how long a new secret takes, at the most, to reach all members that are there: each one passes it on at once. A member that gets it later
-// finds that out by the first message that it cannot open.
+// secretSpreadDelay is the longest time that a new secret should take to reach all running members, each of which
+// forwards it at once. A member that is later than that finds out from the first message that it cannot decrypt.
 const secretSpreadDelay = 5 * time.Second
 
-// A Turnover decides which secret seals a node's messages while a new one spreads. All members have to open what any of them
-// seals, so a node first opens messages of both, then seals with the new secret, and then forgets the old one:
+// A Turnover decides which secret encrypts a node's messages while a new secret spreads. Every member must be able to
+// decrypt what any other sends. So a node goes through three phases, timed from when it gets the new secret:
 //
-//	node gets the secret      spread                     2 · spread
-//	seals with the old one    seals with the new one
-//	opens both                                           opens the new one
+//	time since then                 encrypts with    decrypts with
+//	up to secretSpreadDelay         the old secret   both
+//	up to 2 · secretSpreadDelay     the new secret   both
+//	afterwards                      the new secret   the new secret
 //
-// It is a state machine without a clock; the zero Turnover is not usable. It is not safe for concurrent use.
+// A Turnover has no clock; callers pass the time. The zero value is not usable, and it is not safe for concurrent use.
 type Turnover struct {
 	ring          *Keyring
 	sealingSecret Secret
-	receivedAt    time.Time // when the node got the present secret
+	receivedAt    time.Time // when the node got the current secret
 }
 
-// NewTurnover returns the state of a node that starts now. It may have ended while a secret spread, so it opens messages of older ones at first.
+// NewTurnover returns the state of a node that starts at the time now. The node may have stopped while a secret was
+// spreading, so at first it also decrypts with older secrets.
 func NewTurnover(k *Keyring, now time.Time) Turnover {
 	return Turnover{ring: k, sealingSecret: k.Secret(), receivedAt: now}
 }
 
-// Ring returns the present keyring.
+// Ring returns the current keyring.
 func (t *Turnover) Ring() *Keyring { return t.ring }
 
-// Take replaces the keyring. settled means that the member that has sent it seals with its secret already.
+// Take replaces the keyring. If settled is true, the member that sent it already encrypts with the new secret, and this
+// node does so at once too.
 func (t *Turnover) Take(k *Keyring, settled bool, now time.Time) {
 	if k.Cluster() != t.ring.Cluster() {
 		t.receivedAt = now
@@ -51,10 +54,10 @@ func (t *Turnover) Take(k *Keyring, settled bool, now time.Time) {
 	t.ring = k
 }
 
-// Settled reports whether this node seals with the present secret.
+// Settled reports whether this node encrypts with the current secret.
 func (t *Turnover) Settled() bool { return t.sealingSecret.Equal(t.ring.Secret()) }
 
-// Keys returns what to use from now on, and the time until that changes; 0: it stays.
+// Keys returns the keys to use from now on, and the time until they change. That time is 0 if they stay as they are.
 func (t *Turnover) Keys(now time.Time) (k Keys, next time.Duration) {
 	gone := now.Sub(t.receivedAt)
 	if gone < 0 { // the clock was set back

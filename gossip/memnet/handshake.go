@@ -10,15 +10,15 @@ import (
 // connectionIdleTimeout is how long a connection stays open after its last stream was opened, as on a real host.
 const connectionIdleTimeout = time.Minute
 
-// A connection is one node's view of its connection with a peer.
+// A connection is one node's end of a simulated connection to a peer.
 type connection struct {
-	peer     *Node // the process at the other end
+	peer     *Node // the instance at the other end, which a restart replaces
 	lastUsed time.Time
 }
 
-// SetHandshakeCost sets the CPU time that each of two nodes spends when they connect. The default is zero. A node has one
-// processor: it does one handshake at a time, and packets to it wait until it has done them all. The time is spent even
-// if the dialling side gives up.
+// SetHandshakeCost sets the CPU time that each of two nodes spends when they connect. The default is zero. A node has
+// one processor: it does one handshake at a time, and packets to it wait until it has done them all. The time is spent
+// even if the dialling side gives up.
 func (w *World) SetHandshakeCost(cost time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -38,8 +38,8 @@ func (n *Node) Connected() (ids []peer.ID) {
 	return ids
 }
 
-// handshakeDelay returns how long the node must wait before it can open a stream to d, beyond the round trip. If the two
-// are not connected, it charges both for a handshake.
+// handshakeDelay returns how long the node must wait, beyond the round trip, before it can open a stream to d. If the
+// two are not connected, it charges both for a handshake.
 func (n *Node) handshakeDelay(d *Node) time.Duration {
 	n.mu.RLock()
 	c := n.connections[d.id]
@@ -66,14 +66,14 @@ func (n *Node) queueHandshake(cost time.Duration) time.Duration {
 	return n.busyUntil.Sub(now)
 }
 
-// cpuBacklog returns the time until the node has done the handshakes that are queued.
+// cpuBacklog returns the time until the node's simulated processor has finished its queued handshakes.
 func (n *Node) cpuBacklog() time.Duration {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	return max(0, time.Until(n.busyUntil))
 }
 
-// touchConnection records that the node uses a connection with d.
+// touchConnection creates the node's connection to d, or resets its idle timeout.
 func (n *Node) touchConnection(d *Node) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -17,10 +17,10 @@ import (
 	"github.com/filchsched/filch/gossip/transport"
 )
 
-// ErrUnreachable is returned for a node that is not attached.
+// ErrUnreachable is returned for a peer that does not exist, has stopped, or is cut off.
 var ErrUnreachable = errors.New("unreachable")
 
-// Node is one node's end of a World: a transport.Network.
+// A Node is one node's attachment to a World. It implements transport.Network.
 type Node struct {
 	world *World
 	id    peer.ID
@@ -45,8 +45,8 @@ type nodeState byte
 
 const (
 	running nodeState = iota
-	crashed           // sends and answers nothing
-	closed            // resets the streams of others
+	crashed           // the node sends nothing and answers nothing
+	closed            // the node has reset its streams, and refuses new ones
 )
 
 var (
@@ -70,13 +70,12 @@ func newNode(w *World, id peer.ID) *Node {
 	}
 }
 
-// Traffic is the payload of a Node since it was made: what it sent, whether that
-// arrived or not, and what it received.
+// Traffic counts a Node's payload since it was created. Sent data is counted whether it arrived or not.
 type Traffic struct {
 	PacketsSent, PacketBytesSent         int64
 	PacketsReceived, PacketBytesReceived int64
-	StreamsOpened                        int64 // by this node
-	Handshakes                           int64 // begun, by either side
+	StreamsOpened                        int64 // streams that this node opened
+	Handshakes                           int64 // handshakes begun by either side
 	StreamBytesSent, StreamBytesReceived int64
 }
 
@@ -95,7 +94,7 @@ func (t Traffic) Minus(earlier Traffic) Traffic {
 	}
 }
 
-// Traffic may be called concurrently; its numbers are not of one instant.
+// Traffic returns the node's counts. It may be called concurrently, but the counts are not an atomic snapshot.
 func (n *Node) Traffic() Traffic {
 	return Traffic{
 		PacketsSent: n.packetsSent.Load(), PacketBytesSent: n.packetBytesSent.Load(),
@@ -108,7 +107,7 @@ func (n *Node) Traffic() Traffic {
 // ID returns the node's ID.
 func (n *Node) ID() peer.ID { return n.id }
 
-// Addrs returns one address for the form's sake. Peers are reached by their ID.
+// Addrs returns a placeholder address. Peers are reached by their IDs.
 func (n *Node) Addrs() []multiaddr.Multiaddr {
 	a, err := multiaddr.NewMultiaddr(fmt.Sprintf("/ip6/%s/udp/%d/quic-v1", n.addr.Addr(), n.addr.Port()))
 	if err != nil {
@@ -117,7 +116,8 @@ func (n *Node) Addrs() []multiaddr.Multiaddr {
 	return []multiaddr.Multiaddr{a}
 }
 
-// Connect takes a round trip, or fails like OpenStream.
+// Connect connects to a peer, which takes a round trip. It fails in the same way as OpenStream if the peer is
+// unreachable.
 func (n *Node) Connect(ctx context.Context, to peer.AddrInfo) error {
 	_, err := n.dial(ctx, to.ID)
 	return err
@@ -132,11 +132,11 @@ func (n *Node) Knows(peer.ID) bool { return true }
 // Forget does nothing.
 func (n *Node) Forget(peer.ID) {}
 
-// Crash removes the node without notice. Its own calls have no effect from then on, or
-// wait for their contexts and deadlines.
+// Crash stops the node without notifying its peers, like a loss of power. Later calls on the node have no effect, or
+// block until their contexts or deadlines end.
 func (n *Node) Crash() { n.stop(crashed) }
 
-// Close ends the node like a process that ends: its streams are reset.
+// Close stops the node like a process that exits, which resets its streams.
 func (n *Node) Close() { n.stop(closed) }
 
 func (n *Node) stop(how nodeState) {
@@ -180,7 +180,7 @@ func (n *Node) HandleStreams(p protocol.ID, f func(transport.Stream)) {
 	n.streamHandlers[p] = f
 }
 
-// SendPacket sends a packet.
+// SendPacket delivers a packet after the path's latency, unless it is lost or the path is cut.
 func (n *Node) SendPacket(to peer.ID, kind byte, b []byte) error {
 	if len(b) > transport.MaxPacket {
 		return fmt.Errorf("a packet is %d bytes long, and the limit is %d", len(b), transport.MaxPacket)
@@ -210,8 +210,7 @@ func (n *Node) SendPacket(to peer.ID, kind byte, b []byte) error {
 	return nil
 }
 
-// Inject delivers a packet as if it had come from that source: for tests
-// with strangers and recordings.
+// Inject delivers a packet as if it had come from the given source. Tests use it to simulate non-members and replays.
 func (n *Node) Inject(from transport.Source, kind byte, b []byte) {
 	n.deliver(from, kind, append([]byte(nil), b...))
 }
@@ -231,11 +230,12 @@ func (n *Node) deliver(from transport.Source, kind byte, b []byte) {
 	}
 }
 
-// handshakeRetryDelay is how long a handshake waits before it repeats a packet: the round trip is
-// not measured yet, so it is TCP's and QUIC's initial guess.
+// handshakeRetryDelay is how long a handshake waits before it resends a lost packet. The round-trip time is still
+// unknown then, so this is the initial timeout of TCP and QUIC.
 const handshakeRetryDelay = time.Second
 
-// dial takes a round trip to a peer. If the path is cut it waits until ctx is done.
+// dial simulates connecting to a peer, which takes a round trip, and returns that peer. If the path is cut or the peer
+// has crashed, it blocks until ctx is done.
 func (n *Node) dial(ctx context.Context, to peer.ID) (*Node, error) {
 	there, open := n.world.pathState(n.id, to)
 	back, openBack := n.world.pathState(to, n.id)
@@ -244,7 +244,7 @@ func (n *Node) dial(ctx context.Context, to peer.ID) (*Node, error) {
 		<-ctx.Done()
 		return nil, fmt.Errorf("%s: %w: %w", to, ErrUnreachable, context.Cause(ctx))
 	}
-	for range 2 { // the first packet in either direction
+	for range 2 { // the first packet in each direction may be lost
 		for n.world.shouldDrop() {
 			there += handshakeRetryDelay
 		}
@@ -267,7 +267,7 @@ func (n *Node) dial(ctx context.Context, to peer.ID) (*Node, error) {
 	return d, nil
 }
 
-// OpenStream takes a round trip.
+// OpenStream opens a stream to a peer, which takes a round trip.
 func (n *Node) OpenStream(ctx context.Context, to peer.ID, p protocol.ID) (transport.Stream, error) {
 	d, err := n.dial(ctx, to)
 	if err != nil {

@@ -11,18 +11,18 @@ import (
 )
 
 const (
-	// retransmitDelay is the delay of bytes that were lost on the first try.
+	// retransmitDelay is the extra delay of stream data each time it is lost.
 	retransmitDelay = 200 * time.Millisecond
-	// maxBytesInFlight is how many bytes may be in transit in one direction before a writer waits.
+	// maxBytesInFlight is how many unread bytes one direction of a stream holds before Write blocks.
 	maxBytesInFlight = 1 << 20
 )
 
 var errReset = errors.New("stream reset")
 
-// A stream is one end of a pair.
+// A stream is one end of a simulated stream between two nodes.
 type stream struct {
 	node, remote                *Node
-	in, out                     *pipe // in of one end is out of the other
+	in, out                     *pipe // one end's in is the other end's out
 	readDeadline, writeDeadline deadline
 }
 
@@ -60,7 +60,8 @@ func (s *stream) Write(b []byte) (int, error) {
 	return sent, nil
 }
 
-// send sends a piece, or the end. If the path is cut the stream is dead.
+// send sends a segment of data, or the end of the stream if end is set. If the path is cut, this direction of the
+// stream delivers nothing from then on.
 func (s *stream) send(b []byte, end bool) {
 	latency, open := s.node.world.pathState(s.node.id, s.remote.id)
 	if !open || !s.node.hasState(running) {
@@ -79,7 +80,7 @@ func (s *stream) CloseWrite() error {
 	return nil
 }
 
-// Close closes both directions; bytes in transit arrive.
+// Close closes both directions. Bytes that are already in transit still arrive.
 func (s *stream) Close() error {
 	s.node.untrackStream(s)
 	s.in.fail(io.ErrClosedPipe)
@@ -93,7 +94,7 @@ func (s *stream) Reset() error {
 	return nil
 }
 
-// fail ends the stream at this end, and at the other end if tell is true.
+// fail resets this end of the stream. If tell is true and the path is open, the other end gets the reset too.
 func (s *stream) fail(tell bool) {
 	s.in.fail(errReset)
 	if _, open := s.node.world.pathState(s.node.id, s.remote.id); tell && open {
@@ -119,16 +120,16 @@ func (s *stream) SetWriteDeadline(t time.Time) error {
 	return nil
 }
 
-// A half is one direction of a stream.
+// A pipe is one direction of a stream.
 type pipe struct {
 	mu            sync.Mutex
 	segments      []segment
 	bytesInFlight int
-	lastArrival   time.Time     // when the last piece arrives: order is kept
-	writeClosed   bool          // a piece with end is or was among the pieces
-	isCut         bool          // nothing arrives any more, without an error
-	err           error         // reads and writes fail
-	changed       chan struct{} // closed and replaced whenever any of this changes
+	lastArrival   time.Time     // when the last segment arrives; later ones never overtake it
+	writeClosed   bool          // the writer has sent the end of the stream
+	isCut         bool          // further data is dropped without an error
+	err           error         // if set, reads and writes fail with it
+	changed       chan struct{} // closed and replaced to wake blocked readers and writers
 }
 
 type segment struct {
@@ -139,7 +140,7 @@ type segment struct {
 
 func newPipe() *pipe { return &pipe{changed: make(chan struct{})} }
 
-// wakeWaiters wakes all waiting calls. The lock is held.
+// wakeWaiters wakes all blocked readers and writers. h.mu must be held.
 func (h *pipe) wakeWaiters() {
 	close(h.changed)
 	h.changed = make(chan struct{})
@@ -176,7 +177,7 @@ func (h *pipe) fail(err error) {
 	}
 }
 
-// waitForRoom waits until n more bytes may be in transit.
+// waitForRoom blocks until n more bytes fit within maxBytesInFlight, the pipe fails, or the deadline passes.
 func (h *pipe) waitForRoom(n int, deadline <-chan struct{}) error {
 	for {
 		h.mu.Lock()
@@ -226,8 +227,8 @@ func (h *pipe) read(b []byte, deadline <-chan struct{}) (int, error) {
 	}
 }
 
-// tryRead returns the bytes that have arrived. If there are none it returns the time until the next piece, or 0
-// if none is in transit, and the channel to wait for.
+// tryRead copies bytes that have arrived into b, without blocking. If there are none, it returns the time until the
+// next segment arrives, or 0 if none is in transit, and a channel that signals the next change.
 func (h *pipe) tryRead(b []byte) (n int, wait time.Duration, change <-chan struct{}, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -253,7 +254,7 @@ func (h *pipe) tryRead(b []byte) (n int, wait time.Duration, change <-chan struc
 	return n, 0, nil, nil
 }
 
-// A deadline is a channel that is closed once it has passed (as in net.Pipe).
+// A deadline provides a channel that is closed when a set time has passed, as in net.Pipe.
 type deadline struct {
 	mu      *sync.Mutex
 	timer   *time.Timer
@@ -274,7 +275,7 @@ func (d *deadline) set(t time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.timer != nil && !d.timer.Stop() {
-		<-d.expired // the timer runs already; wait for it
+		<-d.expired // the timer has already fired; wait for its function
 	}
 	d.timer = nil
 	select {

@@ -1,31 +1,28 @@
-// Package memnet is a network in memory: a transport.Network for each of many nodes in
-// one process, with latency, loss, cuts in one direction or both, crashes, and counts of
-// every byte of payload sent and received.
+// Package memnet simulates a network in memory. It provides a transport.Network for each of many nodes in one process,
+// with latency, packet loss, paths that are cut in one or both directions, and crashes. It counts every byte of payload
+// that is sent and received.
 //
-// It has no goroutines of its own and waits on nothing but timers, channels and contexts,
-// so it runs in a testing/synctest bubble, where hours pass in seconds. Outside of one it
-// runs in real time.
+// It has no long-lived goroutines and waits only on timers, channels and contexts, so it can run in a testing/synctest
+// bubble, where hours pass in seconds. Outside a bubble it runs in real time.
 //
 // # What it models
 //
-// A packet arrives after the latency of its path, or never: if it is lost, if the path is
-// cut when it is sent or when it arrives, or if the receiver has crashed or closed.
+// A packet arrives after the latency of its path. It never arrives if it is lost, if the path is cut when it is sent or
+// when it is due, or if the receiver has crashed or closed.
 //
-// A stream delivers in order, after the latency; lost bytes are late by a
-// retransmission time instead (200 ms, or 1 s when it is opened). Where a path is cut the bytes are lost, and the stream
-// is dead from then on, without an error: reads wait for their deadline. Opening a stream
-// takes a round trip; towards a crashed or cut off node it takes until the context is
-// done, towards a closed one it fails after a round trip. There is no bandwidth: bytes
-// are counted, not delayed.
+// A stream delivers its data in order, after the latency. Lost data is delayed by a retransmission instead: 200 ms, or
+// 1 s while the stream is being opened. Data that is sent over a cut path is lost, and the stream then stays dead
+// without an error, so reads block until their deadline. Opening a stream takes a round trip. If the peer has crashed
+// or is cut off, it blocks until the context is done, and if the peer has closed, it fails after a round trip.
+// Bandwidth is unlimited.
 //
-// The first stream between two nodes needs a handshake, which may cost both of them CPU time and so delay their packets:
-// see SetHandshakeCost.
+// The first stream between two nodes needs a handshake, which may cost both of them CPU time and so delay their
+// packets: see SetHandshakeCost.
 //
-// Crash is a loss of power: no peer is notified. Close is the end of a process on a
-// running machine: streams are reset.
+// Crash simulates a loss of power, of which no peer is notified. Close simulates the exit of a process on a running
+// machine, which resets its streams.
 //
-// Counts are payload as the caller passes it; the headers of UDP, QUIC or TLS
-// are not included.
+// The traffic counts include only the payload that callers pass, without the headers of UDP, QUIC or TLS.
 package memnet
 
 import (
@@ -47,7 +44,7 @@ type World struct {
 
 	handshakeCost time.Duration
 
-	lossRandMu sync.Mutex // a leaf; mu may be held
+	lossRandMu sync.Mutex // a leaf lock, which may be taken while mu is held
 	lossRand   *rand.Rand
 }
 
@@ -70,7 +67,7 @@ func (w *World) SetLatency(f func(from, to peer.ID) time.Duration) {
 	w.latency = f
 }
 
-// SetLoss sets the share of packets that get lost, 0 to 1.
+// SetLoss sets the fraction of packets that are lost, from 0 to 1.
 func (w *World) SetLoss(share float64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -85,7 +82,7 @@ func (w *World) Tap(f func(from, to peer.ID, kind byte, b []byte)) {
 	w.tap = f
 }
 
-// notifyTap passes a packet to the observer.
+// notifyTap passes a packet to the function registered with Tap, if there is one.
 func (w *World) notifyTap(from, to peer.ID, kind byte, b []byte) {
 	w.mu.RLock()
 	f := w.tap
@@ -114,15 +111,14 @@ func (w *World) Partition(a, b []peer.ID) {
 	}
 }
 
-// Heal removes all cuts. Streams that ran into one stay dead.
+// Heal removes all cuts. Streams that lost data to a cut stay dead.
 func (w *World) Heal() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	clear(w.cuts)
 }
 
-// Node makes a node with this identity and attaches it, in place of one that crashed or
-// was closed before.
+// Node attaches a new node with the given ID. It replaces any earlier node with that ID, which simulates a restart.
 func (w *World) Node(id peer.ID) *Node {
 	n := newNode(w, id)
 	w.mu.Lock()
@@ -131,14 +127,14 @@ func (w *World) Node(id peer.ID) *Node {
 	return n
 }
 
-// nodeByID returns the node that has an ID at present, or nil.
+// nodeByID returns the node that is currently attached with the given ID, or nil.
 func (w *World) nodeByID(id peer.ID) *Node {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
 	return w.nodes[id]
 }
 
-// pathState reports whether the path is open, and its latency.
+// pathState returns the latency from one node to another, and whether that path is open.
 func (w *World) pathState(from, to peer.ID) (time.Duration, bool) {
 	w.mu.RLock()
 	defer w.mu.RUnlock()

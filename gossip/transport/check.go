@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// memberlist's types of messages (its net.go), part of its protocol.
+// These are the message types of memberlist's protocol, as defined in its net.go.
 const (
 	typePing         = 0
 	typeIndirectPing = 1
@@ -27,50 +27,51 @@ const (
 	typeError        = 13
 )
 
-// Serf's types of messages (its messages.go) that a cluster of ours uses: intents to leave
-// and join, and the state in a push/pull. User events and queries are refused; Serf's own
-// queries would let any member install gossip keys.
+// These are the Serf message types that filch uses, as defined in Serf's messages.go: the intents to leave and to join,
+// and the state in a push/pull exchange. User events and queries are refused, because Serf's internal queries would let
+// any member install gossip keys.
 const (
 	serfLeave    = 0
 	serfJoin     = 1
 	serfPushPull = 2
 )
 
-// MaxMembers is how many members one exchange of the whole state may have, failed and
-// left ones included. The design is for 10,000.
+// MaxMembers is the most members that one exchange of state may list, including those that have failed or left. filch
+// is designed for 10,000.
 const MaxMembers = 32768
 
-// A Passing is a message about a member's state, sent or received.
+// A Passing describes a message about a member's state that passes through the transport, in either direction.
 type Passing struct {
 	Kind        PassingKind
-	Node        string // name of the member that it is about
-	From        string // name of the sender of a suspicion or a death; else empty
-	Incarnation uint32 // memberlist's, of Node
-	Meta        string // Node's tags as memberlist has them; of members in a state only
-	Itself      bool   // Node has sent it itself, on its own stream
-	Spread      bool   // it is an announcement that this node does not repeat
+	Node        string // the name of the member that the message is about
+	From        string // the member that reports a suspicion or death; otherwise empty
+	Incarnation uint32 // Node's incarnation in memberlist
+	Meta        string // Node's encoded tags; set only in an exchange of state
+	Itself      bool   // Node itself sent the message, on an authenticated stream
+	Spread      bool   // the message is an announcement that this node does not repeat
 }
 
-// PassingKind is the claim of a Passing.
+// PassingKind says what a Passing claims about the member.
 type PassingKind byte
 
 // The kinds of Passing.
 const (
-	Suspected PassingKind = iota + 1 // From got no answer from it
-	Alive                            // it announces itself
-	Dead                             // From declared it gone; it left, if From is Node
-	Left                             // another member's state has it as one that left
+	Suspected PassingKind = iota + 1 // From got no answer from Node
+	Alive                            // Node announces that it is alive
+	Dead                             // From declared Node dead; if From is Node, it has left
+	Left                             // a peer's member list says that Node has left
 	Intent                           // a member is about to join or to leave; Node is empty
 )
 
-// messageInfo is the content of a message that other parts of the transport need.
+// messageInfo collects the contents of a packet or frame that the rest of the transport needs. The check functions fill
+// it in.
 type messageInfo struct {
 	stateMessages   []Passing
-	sender          string   // name of the sender, in messages that contain it, as pings do
+	sender          string   // the sender's name, if the message has one, as pings do
 	pings           []uint32 // sequence numbers of pings
-	indirectPings   []uint32 // sequence numbers of pings that another is asked to send
-	indirectTargets []string // names of the members that another is asked to ping
-	acks            []uint32 // sequence numbers of answers
+	indirectPings   []uint32 // sequence numbers of requests to ping a third member
+	indirectTargets []string // the names of those third members
+	acks            []uint32 // sequence numbers of answers to pings
 }
 
 var errTrailingBytes = errors.New("there are extra bytes after the end of a message")
@@ -89,8 +90,8 @@ func checkPacket(b []byte, s *messageInfo) error {
 	return checkMessage(b, s)
 }
 
-// checkCompound checks several messages in one packet: a count, their lengths, and the messages.
-// Compounds do not nest.
+// checkCompound checks a packet that bundles several messages. It consists of a count, the lengths, and the messages.
+// Compound messages must not be nested.
 func checkCompound(b []byte, s *messageInfo) error {
 	if len(b) < 1 || len(b) < 1+2*int(b[0]) {
 		return errors.New("truncated compound message")
@@ -113,7 +114,7 @@ func checkCompound(b []byte, s *messageInfo) error {
 	return nil
 }
 
-// checkMessage checks one message: a type and a structure, nothing after it.
+// checkMessage checks one message, which must be a type byte and a msgpack map with nothing after it.
 func checkMessage(b []byte, s *messageInfo) error {
 	if len(b) == 0 {
 		return errors.New("an empty message")
@@ -191,15 +192,15 @@ func checkStateMessage(c *msgpackReader, typ byte, s *messageInfo) error {
 	return err
 }
 
-// maxSuspectIncarnation bounds the incarnation in suspicions and deaths. The accused member refutes with
-// one more; at the end of the 32 bits that would be zero, and it could not refute again.
-// (An announcement has to be accepted with any incarnation. So a member that repeats
-// another's with the highest incarnation can still block it.)
+// maxSuspectIncarnation limits the incarnation in reports that a member is suspect or dead. The member refutes such a
+// report with the next higher incarnation. At the end of the 32-bit range that would wrap to zero, and the refutation
+// would be ignored. Announcements must be accepted with any incarnation, though, so a member can still block another by
+// repeating its announcement with the highest incarnation.
 const maxSuspectIncarnation = math.MaxUint32 - 1<<16
 
 var errSuspectIncarnation = errors.New("a peer sent an invalid report of a node failure: the report's incarnation number is too large")
 
-// checkFrame checks the content of a stream.
+// checkFrame checks the decrypted message of a stream before memberlist decodes it.
 func checkFrame(b []byte, s *messageInfo) error {
 	if len(b) > 0 && b[0] == typePushPull {
 		return checkPushPull(&msgpackReader{b[1:]}, s)
@@ -210,8 +211,8 @@ func checkFrame(b []byte, s *messageInfo) error {
 	return checkMessage(b, s)
 }
 
-// checkPushPull checks the exchange of the whole state: a header, and the numbers of members
-// and of Serf's bytes that it announces.
+// checkPushPull checks an exchange of the whole state. Its header declares the number of member entries that follow,
+// and the length of Serf's section after them.
 func checkPushPull(c *msgpackReader, s *messageInfo) error {
 	var members, user uint64
 	err := c.forEachField(func(key string, t msgpackToken) (bool, error) {
@@ -246,7 +247,8 @@ func checkPushPull(c *msgpackReader, s *messageInfo) error {
 	return nil
 }
 
-// checkMemberEntry checks one member in a state. memberlist treats "dead" there as a suspicion.
+// checkMemberEntry checks one member's entry in an exchange of state. memberlist treats "dead" in such an entry as a
+// suspicion.
 func checkMemberEntry(c *msgpackReader, s *messageInfo) error {
 	var p Passing
 	state := uint64(memberLeft)
@@ -286,7 +288,7 @@ func checkMemberEntry(c *msgpackReader, s *messageInfo) error {
 	return err
 }
 
-// memberlist's states of a member (its state.go).
+// These are memberlist's member states, as defined in its state.go.
 const (
 	memberAlive   = 0
 	memberSuspect = 1
@@ -294,12 +296,12 @@ const (
 	memberLeft    = 3
 )
 
-// refusalLogInterval is how often one reason is logged: any stranger can send garbage, and must
-// not be able to fill a log.
+// refusalLogInterval is the minimum time between two log lines for the same reason. Any machine can send garbage, and
+// must not be able to fill the log.
 const refusalLogInterval = time.Minute
 
-// refusalLog counts and logs refused packets and streams, by reason. Reasons are constants of this
-// package, so there are few. It may be used concurrently.
+// A refusalLog counts and logs refused packets and streams, by reason. The reasons are constants of this package, so
+// there are few. It is safe for concurrent use.
 type refusalLog struct {
 	log *slog.Logger
 
@@ -309,11 +311,11 @@ type refusalLog struct {
 
 type refusalStats struct {
 	count          uint64
-	countAtLastLog uint64    // count when it was last logged
-	loggedAt       time.Time // of the last log line
+	countAtLastLog uint64    // the value of count at the last log line
+	loggedAt       time.Time // the time of the last log line
 }
 
-// record counts a refusal, and logs it unless one for this reason was logged lately. err may be nil.
+// record counts a refusal, and logs it unless the same reason was logged recently. err may be nil.
 func (r *refusalLog) record(reason, from string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

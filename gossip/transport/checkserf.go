@@ -7,12 +7,12 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 )
 
-// MaxIntent is the latest time of Serf's logical clock at which a leave is
-// accepted. A clock ticks a few times for each member that comes or goes; no real clock gets there.
+// MaxIntent is the highest Lamport time at which Serf's intent to leave is accepted. The clock ticks a few times for
+// each member that joins or leaves, so no real clock reaches this value.
 const MaxIntent = 1 << 62
 
-// maxLamportTime is the limit for everything else. A member refutes a false leave with a
-// later join, which needs some room; and no clock may overflow.
+// maxLamportTime limits the Lamport time in all other Serf messages. It is above MaxIntent, because a member refutes a
+// false leave with a later join, and low enough that no clock overflows.
 const maxLamportTime = MaxIntent + 1<<32
 
 var errLamportTime = errors.New("a peer sent an invalid membership message: its logical clock (Lamport time) is too large")
@@ -42,13 +42,13 @@ func checkSerf(c *msgpackReader) error {
 	})
 }
 
-// checkSerfState checks Serf's part of a state.
+// checkSerfState checks Serf's section of an exchange of state.
 func checkSerfState(c *msgpackReader) error {
 	if c.b[0] != serfPushPull {
 		return fmt.Errorf("unexpected Serf message type %d", c.b[0])
 	}
 	c.b = c.b[1:]
-	var late, left map[string]bool // members with a time beyond MaxIntent; members that left
+	var late, left map[string]bool // members with a time at or above MaxIntent; members that have left
 	err := c.forEachField(func(key string, t msgpackToken) (read bool, err error) {
 		switch key {
 		case "StatusLTimes":
@@ -77,8 +77,8 @@ func checkSerfState(c *msgpackReader) error {
 	return err
 }
 
-// readExcessiveTimes reads the map t of members' times, and returns those beyond MaxIntent: only
-// forged ones.
+// readExcessiveTimes reads a map from member names to Lamport times, given its header t. It returns the members whose
+// time is at or above MaxIntent, which only a forgery can cause.
 func readExcessiveTimes(c *msgpackReader, t msgpackToken) (map[string]bool, error) {
 	if t.kind == pack.Nil {
 		return nil, nil
@@ -101,14 +101,14 @@ func readExcessiveTimes(c *msgpackReader, t msgpackToken) (map[string]bool, erro
 			return nil, errMsgpack
 		case at.num > maxLamportTime:
 			return nil, errLamportTime
-		case at.num > MaxIntent-1: // Serf adds one
+		case at.num > MaxIntent-1: // Serf adds one to the time
 			late[string(name.text)] = true
 		}
 	}
 	return late, nil
 }
 
-// readNames reads the array t of names.
+// readNames reads an array of member names, given its header t.
 func readNames(c *msgpackReader, t msgpackToken) (map[string]bool, error) {
 	if t.kind == pack.Nil {
 		return nil, nil
@@ -130,7 +130,7 @@ func readNames(c *msgpackReader, t msgpackToken) (map[string]bool, error) {
 	return all, nil
 }
 
-// checkNoEvents requires an empty buffer of user events: no member sends any.
+// checkNoEvents returns an error unless Serf's buffer of user events is empty. filch never sends any.
 func checkNoEvents(c *msgpackReader, t msgpackToken) error {
 	if t.kind == pack.Map {
 		return errMsgpack

@@ -16,29 +16,29 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// MaxFrame is the largest sealed frame on a stream, in bytes: the state of MaxMembers
-// members takes about three quarters of it.
+// MaxFrame is the maximum size of an encrypted frame on a stream, in bytes. The state of MaxMembers members takes about
+// three quarters of it.
 const MaxFrame = 16 << 20
 
-// frameHeaderLen is the length before a frame, big endian.
+// frameHeaderLen is the size of the big-endian length that precedes each frame.
 const frameHeaderLen = 4
 
-// conn is a stream in the form that memberlist needs: a net.Conn on which each side writes one
-// message with one Write. It is used by one goroutine at a time.
+// conn adapts a Stream to the net.Conn that memberlist needs. Each side sends one message, with one call of Write. A
+// conn is used by one goroutine at a time.
 type conn struct {
 	Stream
 	t           *Transport
 	isOutbound  bool
-	releaseSlot func() // releases the slot of an inbound stream; nil for others
+	releaseSlot func() // frees the slot of an inbound stream; nil for outbound streams
 	closeOnce   sync.Once
 
-	sentState bool         // this side's state has been sent
-	frameRead bool         // the frame has been read, or reading has failed
-	unread    bytes.Reader // the unread rest of it
-	readErr   error        // the final error of Read: io.EOF or a refusal
+	sentState bool         // this side has sent its member list
+	frameRead bool         // the peer's frame has been read, or reading it has failed
+	unread    bytes.Reader // the part of the frame that Read has not returned yet
+	readErr   error        // what Read returns after the frame: io.EOF or the failure
 }
 
-// Write seals b as one frame and sends it.
+// Write encrypts b and sends it as one frame.
 func (c *conn) Write(b []byte) (int, error) {
 	size := len(b) + Overhead
 	if size > MaxFrame {
@@ -71,9 +71,8 @@ func (c *conn) Read(b []byte) (int, error) {
 	return 0, c.readErr
 }
 
-// receiveFrame reads and opens the one frame. A refusal of an inbound stream is
-// counted and logged here; memberlist gets only the end of the stream, because it would log the refusal again and
-// send the reason to the refused peer.
+// receiveFrame reads and decrypts the peer's frame, and counts and logs it if it is refused. For a refused inbound
+// stream, memberlist gets only io.EOF, because it would log the refusal again and send the reason to the peer.
 func (c *conn) receiveFrame() ([]byte, error) {
 	plain, reason, err := c.readFrame()
 	if reason == "" {
@@ -87,8 +86,8 @@ func (c *conn) receiveFrame() ([]byte, error) {
 	return nil, fmt.Errorf("%s: %w", reason, err)
 }
 
-// readFrame returns a reason if the frame is to be refused, and only an error if the stream
-// failed.
+// readFrame reads, decrypts and checks a frame. If the frame must be refused, it returns a reason with the error. If
+// the stream itself failed, the reason is empty.
 func (c *conn) readFrame() (plain []byte, reason string, err error) {
 	var head [frameHeaderLen]byte
 	if _, err := io.ReadFull(c.Stream, head[:]); err != nil {
@@ -98,7 +97,7 @@ func (c *conn) readFrame() (plain []byte, reason string, err error) {
 	if size > MaxFrame {
 		return nil, "oversized frame", fmt.Errorf("the peer announced a message of %d bytes, and the limit is %d", size, MaxFrame)
 	}
-	// The buffer grows with the received bytes: a large announced length costs nothing by itself.
+	// The buffer grows as bytes arrive, so a large declared length alone costs no memory.
 	var sealed bytes.Buffer
 	if _, err := io.CopyN(&sealed, c.Stream, int64(size)); err != nil {
 		if errors.Is(err, io.EOF) {
@@ -126,15 +125,16 @@ func (c *conn) readFrame() (plain []byte, reason string, err error) {
 	return plain, "", nil
 }
 
-// mergeTimeout is how long the end of an exchange of states waits for the peer.
+// mergeTimeout is how long Close waits for the peer to merge this node's state.
 const mergeTimeout = time.Second
 
-// Close closes the stream and releases its slot. It may be called more than once. An exchange of states that this node began ends when the peer
-// has closed its side. memberlist does that after it has taken over this node's state: so a node that has joined is in the list of that peer.
+// Close closes the stream and frees its slot. It may be called more than once. If this node began an exchange of state,
+// Close first waits for the peer to close its side. memberlist does that after merging this node's state, so a node
+// that has joined is already in that peer's member list.
 func (c *conn) Close() error {
 	if c.isOutbound && c.sentState && c.readErr == io.EOF && c.SetReadDeadline(time.Now().Add(mergeTimeout)) == nil {
 		c.sentState = false
-		_, _ = c.Stream.Read(make([]byte, 1)) // returns at the end of the stream, or late
+		_, _ = c.Stream.Read(make([]byte, 1)) // returns at the end of the stream or at the deadline
 	}
 	err := c.Stream.Close()
 	c.closeOnce.Do(func() {
@@ -148,35 +148,34 @@ func (c *conn) Close() error {
 func (c *conn) LocalAddr() net.Addr  { return peerAddr(c.t.net.ID().String()) }
 func (c *conn) RemoteAddr() net.Addr { return peerAddr(c.Peer().String()) }
 
-// Overhead is the number of bytes that sealing adds to a message: a random nonce of 12 and
-// a tag of 16.
+// Overhead is the number of bytes that encryption adds to a message: a random nonce of 12 bytes and an authentication
+// tag of 16.
 const Overhead = 28
 
-// ErrSeal is returned for a message that was not sealed with this key, or not for this purpose, or
-// not for this member.
+// ErrSeal is returned for a message that is damaged, or was encrypted with another key, for another purpose or for
+// another member.
 var ErrSeal = errors.New("cannot decrypt the message: it is damaged, is meant for another node, or was encrypted with a different key")
 
-// Seal encrypts and authenticates messages between members with one key at a time. Each
-// message is bound to its purpose and to its receiver. It may be used concurrently.
+// A Seal encrypts and authenticates messages between members, with one key at a time. Each message is bound to its
+// purpose and to its receiver. A Seal is safe for concurrent use.
 //
-// It is AES-GCM with random nonces. Under one key 2³² messages are safe by NIST's
-// estimate (a collision of probability 2⁻³²); a cluster of a hundred busy members takes
-// some months to send that many. A collision would reveal two datagrams of gossip
-// and the means to forge some, to an attacker that recorded all of them. So important
-// contents are signed, too, and streams run over TLS.
+// It uses AES-GCM with random nonces. By NIST's estimate, one key is safe for 2³² messages, with a collision
+// probability of 2⁻³². A cluster of a hundred busy members takes some months to send that many. To an attacker that had
+// recorded all traffic, a collision would reveal two gossip datagrams and the means to forge others. So important
+// contents are also signed, and streams run over TLS.
 type Seal struct {
-	aeads   atomic.Pointer[[]cipher.AEAD] // the first one seals, all open
+	aeads   atomic.Pointer[[]cipher.AEAD] // the first encrypts; all are tried for decryption
 	purpose string
 }
 
-// NewSeal makes a Seal of a key of 16 or 32 bytes. Seals of different purposes do not
-// open each other's messages.
+// NewSeal returns a Seal for a key of 16 or 32 bytes. Seals with different purposes cannot decrypt each other's
+// messages.
 func NewSeal(key []byte, purpose string) (*Seal, error) {
 	s := &Seal{purpose: purpose}
 	return s, s.Rekey(key)
 }
 
-// Rekey makes the Seal use another key from now on. Messages that were sealed with one of the others are opened, too.
+// Rekey makes the Seal encrypt with key from now on. It decrypts with key and with the others.
 func (s *Seal) Rekey(key []byte, others ...[]byte) error {
 	var aeads []cipher.AEAD
 	for _, k := range append([][]byte{key}, others...) {
@@ -194,12 +193,13 @@ func (s *Seal) Rekey(key []byte, others ...[]byte) error {
 	return nil
 }
 
-// Seal appends the sealed plain to dst. dst and plain must not overlap.
+// Seal encrypts plain for the member to, and appends the result to dst. dst and plain must not overlap.
 func (s *Seal) Seal(dst []byte, to peer.ID, plain []byte) []byte {
 	return (*s.aeads.Load())[0].Seal(dst, nil, plain, s.associatedData(to))
 }
 
-// Open returns the message that was sealed for the member to, in newly allocated memory, or ErrSeal.
+// Open decrypts a message that was encrypted for the member to. It returns the message in newly allocated memory, or
+// ErrSeal.
 func (s *Seal) Open(to peer.ID, sealed []byte) ([]byte, error) {
 	if len(sealed) < Overhead {
 		return nil, ErrSeal
@@ -212,7 +212,8 @@ func (s *Seal) Open(to peer.ID, sealed []byte) ([]byte, error) {
 	return nil, ErrSeal
 }
 
-// associatedData returns the additional authenticated data. The purpose has no zero byte.
+// associatedData returns the data that binds a message to its purpose and receiver. A zero byte separates the two, so
+// the purpose must not contain one.
 func (s *Seal) associatedData(to peer.ID) []byte {
 	b := make([]byte, 0, 64)
 	b = append(b, s.purpose...)

@@ -11,11 +11,12 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// memberlist sends queued messages at a fixed interval and wakes up for that five times a second, also without any
-// message; nor does it report whether there are any. But it adds queued messages to each answer to a probe. So a Drawer makes
-// memberlist answer a probe that no member sent, removes the answer, and sends the rest as memberlist would have.
+// memberlist sends its queued messages on a timer that fires five times a second even if the queue is empty, and it
+// does not report whether the queue is empty. But it attaches queued messages to each answer to a probe. So a Drawer
+// draws messages out of the queue: it injects a fake probe, strips the answer from the resulting packet, and sends the
+// rest as memberlist would have.
 
-// drawPort is the port in the address of such an answer. Members have Port.
+// drawPort is the source port of a Drawer's fake probes, by which it recognises their answers. Real members have Port.
 const drawPort = Port + 1
 
 var drawSuffix = ":" + strconv.Itoa(drawPort)
@@ -23,21 +24,22 @@ var drawSuffix = ":" + strconv.Itoa(drawPort)
 // A Drawer is a Transport with which the caller decides when memberlist sends queued messages.
 type Drawer struct {
 	*Transport
-	onQueued func()          // one of this node's messages contained queued ones
-	results  chan drawResult // what the answer to the last draw contained
+	onQueued func()          // called when an outgoing packet contained queued messages
+	results  chan drawResult // passes the result of a draw from WriteToAddress to drawOnce
 	mu       sync.Mutex      // held by Draw
 }
 
-// drawResult is the result of one draw.
+// A drawResult says what one draw took from memberlist's queue.
 type drawResult uint8
 
 const (
-	drewNothing        drawResult = iota // the queue is empty
-	drewOnlySuppressed                   // only announcements that are not repeated (see introduce.go)
+	drewNothing        drawResult = iota // the queue was empty
+	drewOnlySuppressed                   // only announcements that are not repeated; see introduce.go
 	drewMessages                         // messages that were sent
 )
 
-// NewDrawer returns t for memberlist. queued is called when there may be more queued messages; it must not block.
+// NewDrawer wraps t for use by memberlist. The function queued is called when memberlist may have more messages queued,
+// and must not block.
 func NewDrawer(t *Transport, queued func()) *Drawer {
 	return &Drawer{Transport: t, onQueued: queued, results: make(chan drawResult, 1)}
 }
@@ -74,11 +76,12 @@ func (d *Drawer) drawOnce(ctx context.Context, to peer.ID) drawResult {
 	}
 }
 
-// maxProbeDuration is how long a probe without an answer may take, with which memberlist is patient when this node is slow.
+// maxProbeDuration is how long an unanswered probe may stay in progress, given that memberlist waits longer when this
+// node is slow.
 const maxProbeDuration = 10 * time.Second
 
-// EndProbes makes new probes fail and answers those under way: a goroutine of memberlist waits for each, also after Shutdown. It
-// returns when memberlist has the answers.
+// EndProbes makes new probes fail, and fakes answers to those in progress, because a goroutine of memberlist waits for
+// each even after Shutdown. It returns when memberlist has processed the answers.
 func (d *Drawer) EndProbes(ctx context.Context) {
 	d.probesStopped.Store(true)
 	for _, seq := range d.probes.sentSince(time.Now().Add(-maxProbeDuration)) {
@@ -88,13 +91,13 @@ func (d *Drawer) EndProbes(ctx context.Context) {
 			return
 		}
 	}
-	for range 2 { // a Draw that was interrupted may have left its result
+	for range 2 { // an interrupted Draw may have left a stale result
 		d.Draw(ctx, d.net.ID())
 	}
 }
 
-// WriteToAddress sends a packet of memberlist's, without the announcements that are not repeated. From the answer to a
-// Draw it also removes the answer itself.
+// WriteToAddress sends one of memberlist's packets, without the announcements that this node does not repeat. If the
+// packet answers a Draw's fake probe, the answer itself is removed too.
 func (d *Drawer) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	messages := splitCompound(b)
 	queued := d.announcements.dropSuppressed(messages[1:])

@@ -15,36 +15,40 @@ import (
 // probe on a stream. That helps if the path is broken. If the answer is merely late because CPU time is short, it adds
 // twelve packets and a handshake to the load, and ends in a suspicion all the same.
 //
-// So a node that lags (see package lag) does neither. memberlist gets a lateAckConn in place of the stream, and waits for
-// it however long it takes. Because memberlist has one probe under way at a time, the node also probes less often.
+// So a node that lags (see package lag) does neither. memberlist gets a lateAckConn in place of the stream, and waits
+// for it however long it takes. Because memberlist has one probe in progress at a time, the node also probes less
+// often.
 //
-// memberlist also shortens a suspicion to a sixth once two other members share it. A node that lags badly cannot expect
-// to see the refutation in that time, so it ignores the suspicions of others.
+// memberlist also shortens a suspicion to a sixth once two other members confirm it. A node that lags badly cannot
+// expect to see the refutation in that time, so it ignores the suspicions of other members.
 
 const (
-	// ProbeInterval is the time between two probes of a healthy node, and how long it waits for an answer before it suspects the peer.
+	// ProbeInterval is the time between two probes of a healthy node, and how long it waits for an answer before it
+	// suspects the peer.
 	ProbeInterval = time.Second
 	// ProbeTimeout is how long an answer may take before other members are asked to probe, too.
 	ProbeTimeout = 500 * time.Millisecond
-	// ExchangeTimeout bounds one exchange of the whole state. memberlist dials with a shorter timeout only to repeat a probe.
+	// ExchangeTimeout bounds one exchange of the whole state. memberlist dials with a shorter timeout only to repeat a
+	// probe.
 	ExchangeTimeout = 10 * time.Second
 )
 
-// ignoreSuspicionsLag is the patience from which on a node ignores what others suspect.
+// ignoreSuspicionsLag is the value of lag.Meter.Patience at which a node starts to ignore other members' suspicions.
 const ignoreSuspicionsLag = time.Second
 
 var errNoAnswer = errors.New("no answer to the probe, even after waiting longer")
 
-// shouldAwaitLateAck reports whether this node should wait for a late answer to a probe that was sent at the given time. It is
-// called when memberlist's timer for ProbeTimeout has fired, so it also measures how late that timer is.
+// shouldAwaitLateAck reports whether this node should wait for a late answer to a probe that was sent at the given
+// time. It is called when memberlist's timer for ProbeTimeout has fired, so it also measures how late that timer is.
 func (t *Transport) shouldAwaitLateAck(sent time.Time) bool {
 	now := time.Now()
 	t.lag.TimerFired(now, sent.Add(ProbeTimeout))
 	return t.lag.Patience(now) > 0
 }
 
-// dropSuspicionsIfLagging returns a checked packet without the suspicions of other members, if this node lags badly. It also
-// removes them from s, which describes the packet.
+// dropSuspicionsIfLagging removes the suspicions of other members from a checked packet if this node lags badly, and
+// returns the packet. It also removes them from s, which describes the packet. Suspicions of this node stay, so that it
+// can refute them.
 func (t *Transport) dropSuspicionsIfLagging(packet []byte, s *messageInfo) []byte {
 	if packet[0] != typeCompound || t.lag.Patience(time.Now()) < ignoreSuspicionsLag {
 		return packet
@@ -59,12 +63,12 @@ func (t *Transport) dropSuspicionsIfLagging(packet []byte, s *messageInfo) []byt
 }
 
 // A lateAckConn stands in for the stream on which memberlist repeats a probe. It sends nothing, and delivers the answer
-// to the original probe if that arrives within the node's patience. One goroutine uses it.
+// to the original probe if that arrives before the deadline, extended for this node's lag. One goroutine uses it.
 type lateAckConn struct {
 	t        *Transport
 	to       peer.ID
-	deadline time.Time // of a healthy node
-	probe    probe     // set by Write
+	deadline time.Time // the deadline before it is extended for lag
+	probe    probe     // the original probe; set by Write
 	answer   *bytes.Reader
 }
 
@@ -91,7 +95,8 @@ func (c *lateAckConn) Read(b []byte) (int, error) {
 	return c.answer.Read(b)
 }
 
-// wait returns nil once the probe has been answered. It waits on as long as the node's patience grows.
+// wait returns nil once the probe has been answered, or an error at the deadline. The deadline keeps moving while the
+// node's lag grows.
 func (c *lateAckConn) wait() error {
 	for {
 		now := time.Now()

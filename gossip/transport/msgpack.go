@@ -6,27 +6,26 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 )
 
-// errMsgpack is returned for bytes that are not the expected msgpack. There is one for all
-// cases, so that an attacker learns nothing from it.
+// errMsgpack is returned for all malformed or unexpected msgpack. It has no details, so that an attacker learns nothing
+// from it.
 var errMsgpack = errors.New("malformed msgpack")
 
-// maxDepth is how deep msgpack may nest. memberlist's and Serf's messages need four.
+// maxDepth limits the nesting of msgpack values. The messages of memberlist and Serf need four levels.
 const maxDepth = 8
 
-// A token is a value. Of an array or a map it is only the head.
+// A msgpackToken is one scalar value, or the header of an array or map.
 type msgpackToken struct {
 	kind  pack.Kind
-	count int    // arrays: elements; maps: pairs
-	num   uint64 // integers: the value, or negative; truth values: 1 for true
-	text  []byte // strings, and bytes in both of msgpack's spellings; nil for others. It shares the input's memory
+	count int    // the number of elements of an array, or of pairs in a map
+	num   uint64 // an integer's value or negativeNumber; 1 for true and 0 for false
+	text  []byte // a string's or byte array's contents, sharing the input's memory; else nil
 }
 
-// negativeNumber stands for every negative number: none is valid anywhere, and this is above
-// every limit.
+// negativeNumber stands for any negative integer. No field may be negative, and this value exceeds every limit.
 const negativeNumber = 1<<64 - 1
 
-// A cursor reads msgpack and never reads beyond its bytes. It allocates
-// no memory, so a large declared length costs nothing.
+// A msgpackReader reads msgpack values and never reads beyond its input. It allocates no memory, so a large declared
+// length costs nothing.
 type msgpackReader struct {
 	b []byte
 }
@@ -55,7 +54,7 @@ func (c *msgpackReader) next() (t msgpackToken, err error) {
 	return t, nil
 }
 
-// skip passes over a value.
+// skip skips one value, including any nested values.
 func (c *msgpackReader) skip() error {
 	rest, ok := pack.Skip(c.b, maxDepth)
 	if !ok {
@@ -65,9 +64,8 @@ func (c *msgpackReader) skip() error {
 	return nil
 }
 
-// forEachField reads a map with short strings as keys and calls f with each key and the token
-// after it. f may read on from the cursor, to the end of the value; otherwise, if it
-// returns false, the rest of the value is skipped.
+// forEachField reads a map with short string keys, and calls f with each key and the first token of its value. If f
+// reads the rest of the value from c, it must return true. If it returns false, the value is skipped.
 func (c *msgpackReader) forEachField(f func(key string, t msgpackToken) (read bool, err error)) error {
 	m, err := c.next()
 	if err != nil {
@@ -103,7 +101,7 @@ func (c *msgpackReader) forEachField(f func(key string, t msgpackToken) (read bo
 	return nil
 }
 
-// Limits of memberlist's and Serf's structures, above their real sizes.
+// These limits on the maps in memberlist's and Serf's messages are well above their real sizes.
 const (
 	maxFields       = 16
 	maxFieldNameLen = 32

@@ -22,65 +22,62 @@ import (
 const (
 	// MaxPacket is the largest packet, in bytes, that a Network has to carry in one piece.
 	MaxPacket = 1400
-	// EveryPath is the largest packet that gets through wherever QUIC does: 1200 bytes under UDP, with the kind of the
-	// packet. A larger one vanishes where a tunnel in the middle has less room, each time it is sent.
+	// EveryPath is the size of the largest packet that gets through wherever QUIC does: a UDP payload of 1200 bytes,
+	// less one byte for the packet's kind. A tunnel with a smaller MTU silently drops every larger packet.
 	EveryPath = 1200 - 1
 )
 
-// Network connects the nodes of a cluster: peers named by their IDs, packets that may be
-// lost, reliable streams, and the admission of peers. All methods may be called
-// concurrently.
+// A Network connects the nodes of a cluster. It addresses peers by their IDs, admits only members, and offers
+// unreliable packets and reliable streams. All methods may be called concurrently.
 //
-// The product's Network is the libp2p host of a node; gossip/memnet is one in memory.
+// In production, the Network is the node's libp2p host. Package gossip/memnet provides one in memory.
 type Network interface {
 	// ID returns this node's ID.
 	ID() peer.ID
 	// Addrs returns the addresses at which others reach this node.
 	Addrs() []multiaddr.Multiaddr
-	// Connect reaches a peer; both sides prove that they are members of the same
-	// cluster.
+	// Connect connects to a peer. Both sides prove that they are members of the same cluster.
 	Connect(ctx context.Context, to peer.AddrInfo) error
-	// Learn adds addresses of a peer; Forget drops a peer.
+	// Learn adds addresses of a peer, and Forget drops them.
 	Learn(id peer.ID, addrs []multiaddr.Multiaddr)
 	Forget(id peer.ID)
 	// Knows reports whether there is a connection with a peer or an address to try.
 	Knows(id peer.ID) bool
-	// SendPacket sends at most MaxPacket bytes and never blocks. An error means that the
-	// packet was not sent; nil does not mean that it was. The caller may reuse the bytes
-	// afterwards.
+	// SendPacket sends at most MaxPacket bytes and never blocks. An error means that the packet was not sent, but nil
+	// does not guarantee that it was. The caller may reuse b afterwards.
 	SendPacket(to peer.ID, kind byte, b []byte) error
 	// HandlePackets registers f for the packets of a kind; nil removes it. f must not
 	// block and may keep b.
 	HandlePackets(kind byte, f func(from Source, b []byte))
 	// OpenStream opens a stream to a peer, connecting first if need be.
 	OpenStream(ctx context.Context, to peer.ID, p protocol.ID) (Stream, error)
-	// HandleStreams registers f for the streams that admitted peers open for p. Each call of f has a goroutine of its own,
-	// and f closes the stream. nil removes it.
+	// HandleStreams registers f for the streams that admitted peers open for p. Each call of f has a goroutine of its
+	// own, and f closes the stream. nil removes it.
 	HandleStreams(p protocol.ID, f func(Stream))
 }
 
-// Heard is an optional interface of a Network that learns peers' addresses from packets
-// sealed with the cluster's key.
+// Heard is an optional interface of a Network that learns peers' addresses from packets that were encrypted with the
+// cluster's key.
 type Heard interface {
-	// Heard reports that a peer has just answered a probe of this node from that address: it is
-	// its present one.
+	// Heard reports that a peer has just answered one of this node's probes from the given address, which proves that
+	// the address is current.
 	Heard(id peer.ID, from Source)
-	// Hinted reports that a packet in a peer's name came from that address. It may be a replay, so
-	// the address counts only where no better one is known.
+	// Hinted reports that a packet in a peer's name came from the given address. The packet may be a replay, so the
+	// Network should use the address only if it knows no better one.
 	Hinted(id peer.ID, from Source)
 }
 
-// Doubts is an optional interface of a Network with several paths for packets.
+// Doubts is an optional interface of a Network that can send packets over more than one path, such as UDP or a stream.
 type Doubts interface {
-	// Doubt reports that the present path of packets to the peer may be broken:
-	// it did not answer one in time. It must not block, and may be called concurrently.
+	// Doubt reports that the current packet path to the peer may be broken, for example because the peer did not answer
+	// in time. It must not block, and may be called concurrently.
 	Doubt(id peer.ID)
 }
 
 // RoundTrips is an optional interface of a Network that measures the round trips of its
 // connections.
 type RoundTrips interface {
-	// RTT returns the round trip to a peer, 0 if unknown.
+	// RTT returns the round-trip time to a peer, or 0 if it is unknown.
 	RTT(id peer.ID) time.Duration
 }
 
@@ -96,18 +93,19 @@ type Lagging interface {
 	Lag() *lag.Meter
 }
 
-// Company is an optional interface of a Network on which another program part closes connections.
+// Company is an optional interface of a Network whose connections another part of the program may close. Knowing the
+// members lets the Network protect their connections.
 type Company interface {
-	// Present reports that a peer is a member now; Gone reports that it has left or failed. They must not block, and may be called
-	// concurrently.
+	// Present reports that a peer is a member now; Gone reports that it has left or failed. They must not block, and
+	// may be called concurrently.
 	Present(id peer.ID)
 	Gone(id peer.ID)
 }
 
 // Renumbering is an optional interface of a Network that knows the networks of this machine.
 type Renumbering interface {
-	// Renumbered returns the probable addresses of a peer that had these, if its network got new addresses together with
-	// this machine's.
+	// Renumbered guesses the new addresses of a peer from its old ones, assuming that its network was renumbered
+	// together with this machine's.
 	Renumbered(had []multiaddr.Multiaddr) []multiaddr.Multiaddr
 }
 
@@ -131,12 +129,12 @@ type Stream interface {
 	Peer() peer.ID
 }
 
-// Port is the port of every address that memberlist gets. It has no meaning, but memberlist
-// requires one that is not zero.
+// Port is the port in every address that memberlist sees. It has no meaning, but memberlist requires a port that is not
+// zero.
 const Port = 1
 
-// IP returns the address of a peer for memberlist: a unique local one (RFC 4193),
-// from the hash of the peer ID. No packet is ever sent to it.
+// IP returns the placeholder IP address under which memberlist knows a peer. It is a unique local address (RFC 4193)
+// derived from the hash of the peer ID. No packet is ever sent to it.
 func IP(id peer.ID) net.IP {
 	h := sha256.Sum256([]byte(id))
 	ip := net.IP(h[:16:16])
@@ -149,16 +147,15 @@ func Address(id peer.ID) memberlist.Address {
 	return memberlist.Address{Name: id.String(), Addr: hostPort(id)}
 }
 
-// JoinAddress returns the form in which memberlist and Serf need a peer to join
-// through.
+// JoinAddress returns the string that the Join methods of memberlist and Serf need for a peer.
 func JoinAddress(id peer.ID) string { return id.String() + "/" + hostPort(id) }
 
 func hostPort(id peer.ID) string {
 	return net.JoinHostPort(IP(id).String(), strconv.Itoa(Port))
 }
 
-// PeerOf returns the peer of a member's name. It accepts only the spelling of
-// peer.ID.String, so that a member cannot have two names.
+// PeerOf parses a member's name as a peer ID. It accepts only the form that peer.ID.String returns, so that a member
+// cannot have two names.
 func PeerOf(name string) (peer.ID, error) {
 	if len(name) > maxNameLen {
 		return "", fmt.Errorf("a member's name is %d bytes long, and the limit is %d", len(name), maxNameLen)
@@ -173,10 +170,10 @@ func PeerOf(name string) (peer.ID, error) {
 	return id, nil
 }
 
-// maxNameLen is above the length of any peer ID as text.
+// maxNameLen limits the length of a member's name. It is longer than any peer ID in text form.
 const maxNameLen = 128
 
-// peerAddr is a net.Addr of a peer, for memberlist's log lines.
+// peerAddr is a net.Addr that names a peer in memberlist's log lines.
 type peerAddr string
 
 func (peerAddr) Network() string  { return "filch" }

@@ -7,16 +7,16 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// A member's name arrives before its record, which contains its addresses and takes
-// a moment to fetch. memberlist sends each message to a few members only, and does not notice
-// that a newcomer could not be reached. So packets to it wait for its record.
+// A node learns a new member's name before its record, which contains the addresses and takes a moment to fetch.
+// memberlist sends each message to only a few members, and does not notice that a newcomer could not be reached. So
+// packets to a newcomer are buffered until its record arrives.
 const (
 	pendingPacketTTL  = 3 * time.Second // older messages are useless
 	maxPendingPeers   = 256
-	maxPendingPerPeer = 8 // per peer
+	maxPendingPerPeer = 8
 )
 
-// pendingPackets keeps sealed packets to peers that cannot be reached yet.
+// pendingPackets buffers encrypted packets for peers that have no known address yet.
 type pendingPackets struct {
 	mu    sync.Mutex
 	peers map[peer.ID]*pendingQueue
@@ -27,7 +27,7 @@ type pendingQueue struct {
 	packets   [][]byte
 }
 
-// add keeps a packet, if there is room.
+// add buffers a packet for a peer, or drops it if the buffer is full.
 func (w *pendingPackets) add(to peer.ID, sealed []byte) {
 	now := time.Now()
 	w.mu.Lock()
@@ -55,7 +55,7 @@ func (w *pendingPackets) add(to peer.ID, sealed []byte) {
 	}
 }
 
-// take returns the waiting packets of a peer, if they are not too old.
+// take removes and returns the buffered packets of a peer. It returns nil if they have expired.
 func (w *pendingPackets) take(to peer.ID) [][]byte {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -67,8 +67,8 @@ func (w *pendingPackets) take(to peer.ID) [][]byte {
 	return room.packets
 }
 
-// Reachable reports that the Network can reach a peer from now on. It may be called
-// concurrently.
+// Reachable tells the Transport that the Network can now reach a peer, and sends the packets that were buffered for it.
+// It may be called concurrently.
 func (t *Transport) Reachable(id peer.ID) {
 	for _, p := range t.pendingPackets.take(id) {
 		if t.net.SendPacket(id, PacketKind, p) != nil {

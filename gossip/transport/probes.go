@@ -9,12 +9,12 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// probeHistoryLen is how many probes are remembered. A node sends a few per second, its own
-// and those for other members. An answer after so many more is too late to count.
+// probeHistoryLen is how many sent probes are remembered. A node sends a few per second, for itself and on behalf of
+// other members. An answer that arrives after this many further probes is too late to count.
 const probeHistoryLen = 256
 
-// probeHistory maps the numbers of the last probes to their receivers, because an answer contains the number and not
-// its sender. A recent number that is answered for the first time cannot be a replay.
+// probeHistory maps the sequence numbers of recent probes to their targets, because an answer contains only the number
+// and not its sender. The first answer to a recent number cannot be a replay.
 type probeHistory struct {
 	mu   sync.Mutex
 	ring [probeHistoryLen]probe
@@ -26,7 +26,7 @@ type probe struct {
 	to         peer.ID // "" if the entry was never used
 	sentAt     time.Time
 	isPending  bool          // no answer has arrived
-	wasRelayed bool          // other members were asked to probe, so an answer may have come through one of them
+	wasRelayed bool          // other members were asked to probe too, and may have relayed the answer
 	answered   chan struct{} // closed by the first answer
 }
 
@@ -42,7 +42,8 @@ func (p *probeHistory) add(now time.Time, to peer.ID, seqs []uint32) {
 	}
 }
 
-// findLatest returns the most recent probe for which match is true. match may change the probe, which is locked.
+// findLatest returns the most recent probe for which match returns true. It calls match with the lock held, so match
+// may change the probe.
 func (p *probeHistory) findLatest(match func(*probe) bool) (probe, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -54,7 +55,7 @@ func (p *probeHistory) findLatest(match func(*probe) bool) (probe, bool) {
 	return probe{}, false
 }
 
-// sentSince returns the numbers of the probes that were sent since then, answered or not.
+// sentSince returns the sequence numbers of the probes that were sent after since, whether answered or not.
 func (p *probeHistory) sentSince(since time.Time) (seqs []uint32) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -66,7 +67,8 @@ func (p *probeHistory) sentSince(since time.Time) (seqs []uint32) {
 	return seqs
 }
 
-// markAnswered records the answer to a probe and returns the probe. It returns false if the probe is unknown or was answered before.
+// markAnswered records the answer to a probe and returns the probe. It returns false if the probe is unknown or was
+// answered before.
 func (p *probeHistory) markAnswered(seq uint32) (probe, bool) {
 	return p.findLatest(func(x *probe) bool {
 		if x.seq != seq || !x.isPending {
@@ -86,11 +88,11 @@ func (p *probeHistory) markRelayed(seq uint32) {
 	})
 }
 
-// Remind sends a member its own later tags, if it announces older ones.
-// memberlist does not: it forgets the tags of members that have been gone for a while.
-// The packet is an announcement of that member with the lowest possible incarnation, so
-// that it changes nothing at memberlist, which passes it to the member's delegate all the same.
-// versions are the six that memberlist and Serf announce. It may be called concurrently.
+// Remind sends a member the newer tag that this node knows for it, when the member announces an older one. memberlist
+// would not do that, because it forgets the tags of members that have been gone for a while. The packet is an
+// announcement of that member with the lowest possible incarnation. It changes nothing in the member's memberlist,
+// which still passes it to the Alive delegate. The argument versions holds the protocol versions of memberlist and
+// Serf. Remind may be called concurrently.
 func (t *Transport) Remind(to peer.ID, meta []byte, versions [6]byte) error {
 	_, err := t.WriteToAddress(aliveMessage(to, 0, meta, versions), memberlist.Address{Name: to.String()})
 	return err
@@ -107,10 +109,10 @@ func aliveMessage(id peer.ID, incarnation uint32, meta []byte, versions [6]byte)
 	return appendRaw(appendKey(b, "Vsn"), versions[:])
 }
 
-// CountFrom makes memberlist number its announcements of this node from above an incarnation. memberlist
-// begins at 1 in each process, and members ignore an announcement that is not above the last one they saw: a
-// node that left and starts again would stay gone at each member that does not refute it. memberlist raises the number
-// only to refute a claim, so it gets a suspicion of this node.
+// CountFrom makes memberlist continue this node's incarnations above the given one. memberlist starts at 1 in each
+// process, and members ignore an announcement that is not above the last one that they saw. A node that left and
+// started again would therefore stay departed at every member that does not prompt it to refute. memberlist raises its
+// incarnation only to refute a claim, so CountFrom injects a suspicion of this node.
 func (t *Transport) CountFrom(incarnation uint32) {
 	self := t.net.ID().String()
 	b := []byte{typeSuspect, 0x80 | 3}
@@ -127,7 +129,7 @@ func appendKey(b []byte, key string) []byte {
 	return append(append(b, 0xa0|byte(len(key))), key...)
 }
 
-// appendRaw writes bytes in the old form of msgpack, which memberlist uses.
+// appendRaw appends value in the "raw 16" format of the old msgpack specification, which memberlist uses.
 func appendRaw(b, value []byte) []byte {
 	return append(binary.BigEndian.AppendUint16(append(b, 0xda), uint16(len(value))), value...)
 }

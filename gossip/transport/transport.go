@@ -1,39 +1,35 @@
-// Package transport carries memberlist over the one host of a node.
+// Package transport carries memberlist's traffic over a node's Network, which is normally its libp2p host.
 //
-// memberlist needs packets that may be lost, and streams. It
-// names members by strings and addresses them by IP and port. Here a member's name is
-// its peer ID, which is the hash of its public key, and the IP is computed from the same peer
-// ID (see Address). So no message can give a member another address: an address
-// that does not follow from the name is refused before memberlist gets it. The
-// Network below has the real addresses.
+// memberlist needs unreliable packets and reliable streams. It names members by strings and addresses them by IP and
+// port. In filch, a member's name is its peer ID, which encodes its public key, and its IP is a placeholder computed
+// from that ID (see Address). So no message can redirect a member to another address: an address that does not match
+// the name is refused before memberlist accepts it. Only the Network knows the real addresses.
 //
-// # Sealing and checks
+// # Encryption and checks
 //
-// memberlist can encrypt by itself, but decodes the contents without any check,
-// decompresses 1,400 bytes to 40 MB, and accepts any depth of nesting.
-// So encryption is done here, and decrypted messages are checked before memberlist gets
-// them: type, every declared length, depth, count and trailing bytes. Compressed messages
-// are refused, and none are sent.
+// memberlist can encrypt its own traffic, but it decodes the contents without any check, decompresses 1,400 bytes to 40
+// MB, and accepts any depth of nesting. So this package does the encryption, and checks each decrypted message before
+// memberlist gets it: its type, every declared length and count, the depth, and trailing bytes. Compressed messages are
+// refused, and none are sent.
 //
-// A packet is a nonce, the ciphertext, and a tag, under a key derived from the
-// cluster's secret. The receiver is authenticated along with it, so a recorded packet
-// can be replayed at that one member only. There memberlist's
-// incarnation numbers limit the effect of a replay: none on a member that runs, and one that does not
-// may reappear for a few seconds.
+// A packet consists of a nonce, the ciphertext and an authentication tag, under a key derived from the cluster's
+// secret. The receiver's ID is authenticated with it, so a recorded packet can be replayed only to that member.
+// memberlist's incarnation numbers limit the effect of such a replay. It does not affect a running member, and can make
+// a stopped one reappear for a few seconds.
 //
-// A stream carries one frame in each direction, which is how memberlist uses them:
-// a length, then the same sealing. A frame is read whole, after a check of its length, and
-// memory grows only with the received bytes.
+// memberlist sends one message in each direction of a stream. Each is a frame that consists of a length and the
+// message, encrypted like a packet. A frame is read whole after a check of its length, and memory grows only as bytes
+// arrive.
 //
 // # Suspicions
 //
-// memberlist does not report which members it suspects. The check reads the kind and subject
-// of each message anyway, so Config.Observe gets each suspicion.
+// memberlist does not report which members it suspects. The check reads the kind and subject of each message anyway, so
+// it passes each suspicion to Config.Observe.
 //
 // # Load
 //
 // The transport also changes what memberlist sends, in two ways. It does not repeat the announcements of newcomers that
-// have introduced themselves (introduce.go), and it makes a slow node wait for late answers (patience.go).
+// have introduced themselves (introduce.go), and it makes a slow node wait for late answers (lag.go).
 package transport
 
 import (
@@ -54,27 +50,27 @@ import (
 	"github.com/filchsched/filch/gossip/internal/lag"
 )
 
-// The protocol and kind of memberlist's traffic on a Network, and its limits.
+// These constants identify memberlist's traffic on a Network, and limit its packet size.
 const (
 	// Protocol is the protocol of memberlist's streams.
 	Protocol protocol.ID = "/filch/members/1"
 	// PacketKind is the kind of memberlist's packets.
 	PacketKind byte = 1
-	// PacketBudget is the largest packet that memberlist may make (its UDPBufferSize). It
-	// does not include the checksum that memberlist adds to some.
+	// PacketBudget is the largest packet that memberlist may build (its UDPBufferSize). It leaves room for encryption,
+	// and for the checksum that memberlist adds to some packets.
 	PacketBudget = EveryPath - Overhead - 5
 )
 
 const (
-	// packetQueueLen is how many packets may wait for memberlist. Its answers to probes
-	// are among them, so it holds some hundred milliseconds' worth at the rate that one core
-	// can process. More are dropped, as a socket's buffer would.
+	// packetQueueLen is how many received packets may wait for memberlist. Answers to probes wait in the same queue, so
+	// it holds only what one core can process in a few hundred milliseconds. Further packets are dropped, as by a full
+	// socket buffer.
 	packetQueueLen = 1024
-	// maxInboundStreams and maxStreamsPerPeer limit the inbound streams.
-	// With MaxFrame they bound the memory that members can make a node use.
+	// maxInboundStreams and maxStreamsPerPeer limit the open inbound streams. Together with MaxFrame, they bound the
+	// memory that other members can make a node use.
 	maxInboundStreams = 16
 	maxStreamsPerPeer = 2
-	// streamSlotTimeout is how long a stream waits for one of the maxInboundStreams.
+	// streamSlotTimeout is how long an inbound stream waits for a free slot when maxInboundStreams are open.
 	streamSlotTimeout = 5 * time.Second
 )
 
@@ -92,16 +88,16 @@ type Config struct {
 	// Probed, unless nil, is called with the name of each node that probes this one. It must
 	// not block, and may be called concurrently.
 	Probed func(name string)
-	// Missing, unless nil, is called with the name of a member that cannot be reached for a
-	// probe. It returns whether the probe counts as failed; else memberlist skips it. It must
-	// not block, and may be called concurrently.
+	// Missing, unless nil, is called with the name of a member to which a probe cannot be sent. If it returns true, the
+	// probe counts as failed. Otherwise memberlist skips the member. It must not block, and may be called concurrently.
 	Missing func(name string) bool
-	// Strange, unless nil, is called for each message that does not open, with its sender; "" for a datagram, which
-	// any host can send. It must not block, and may be called concurrently.
+	// Strange, unless nil, is called with the sender of each message that cannot be decrypted. The sender is "" for a
+	// datagram, which any machine can send. It must not block, and may be called concurrently.
 	Strange func(peer.ID)
-	// Lag measures how far this node is behind. The Transport both feeds and consults it. If it is nil, the Transport has its own.
+	// Lag measures how overloaded this node is. The Transport both feeds and consults it. If it is nil, the Transport
+	// uses a meter of its own.
 	Lag *lag.Meter
-	// Logger gets refusals, at a limited rate. nil is slog.Default.
+	// Logger gets refused messages, at a limited rate. The default is slog.Default.
 	Logger *slog.Logger
 }
 
@@ -119,16 +115,16 @@ type Transport struct {
 
 	packets      chan *memberlist.Packet
 	streams      chan net.Conn
-	streamSlots  chan struct{}   // a value per inbound stream that is open
-	ctx          context.Context // until Shutdown
+	streamSlots  chan struct{}   // a semaphore with one element for each open inbound stream
+	ctx          context.Context // cancelled by Shutdown
 	cancel       context.CancelFunc
 	shutdownOnce sync.Once
 
 	mu            sync.Mutex
-	streamsByPeer map[peer.ID]int // inbound streams that are open or waiting
+	streamsByPeer map[peer.ID]int // counts the inbound streams that are open or waiting for a slot
 
 	probes         probeHistory
-	probesStopped  atomic.Bool // no more probes
+	probesStopped  atomic.Bool // set by EndProbes; new probes then fail
 	pendingPackets pendingPackets
 	announcements  announcements
 	refusals       refusalLog
@@ -137,8 +133,7 @@ type Transport struct {
 
 var _ memberlist.NodeAwareTransport = (*Transport)(nil)
 
-// New makes a Transport. It handles the Network's packets and streams of its kinds
-// until Shutdown.
+// New returns a Transport, which handles the Network's packets of PacketKind and streams of Protocol until Shutdown.
 func New(cfg Config) (*Transport, error) {
 	packet, err := NewSeal(cfg.Key, "filch members packet")
 	if err != nil {
@@ -188,18 +183,18 @@ func New(cfg Config) (*Transport, error) {
 	return t, nil
 }
 
-// Rekey makes the Transport use another gossip key from now on, and open messages with the others, too.
+// Rekey makes the Transport encrypt with a new gossip key. It decrypts with that key and with the others.
 func (t *Transport) Rekey(key []byte, others ...[]byte) error {
 	return errors.Join(t.packetSeal.Rekey(key, others...), t.streamSeal.Rekey(key, others...))
 }
 
 // Stats counts what a Transport has refused or dropped since it was made.
 type Stats struct {
-	Refused map[string]uint64 // packets and streams, by reason
-	Dropped uint64            // packets that found the queue full
+	Refused map[string]uint64 // refused packets and streams, by reason
+	Dropped uint64            // received packets that were dropped because the queue was full
 }
 
-// Stats may be called concurrently.
+// Stats returns the current counts. It may be called concurrently.
 func (t *Transport) Stats() Stats {
 	return Stats{Refused: t.refusals.counts(), Dropped: t.droppedPackets.Load()}
 }
@@ -215,7 +210,8 @@ func (t *Transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
 // StreamCh returns the channel of streams for memberlist.
 func (t *Transport) StreamCh() <-chan net.Conn { return t.streams }
 
-// Shutdown stops handling the Network's traffic, and ends dials: serf does not wait for them. memberlist closes the open streams.
+// Shutdown stops handling the Network's traffic and cancels dials in progress, for which Serf does not wait. memberlist
+// closes the open streams.
 func (t *Transport) Shutdown() error {
 	t.shutdownOnce.Do(func() {
 		t.cancel()
@@ -229,13 +225,13 @@ var errShuttingDown = errors.New("this node is shutting down")
 
 var errNoPeerID = errors.New("cannot reach a node by its address alone: its ID is also needed")
 
-// WriteTo is for peers without a name, which do not exist here.
+// WriteTo always fails, because peers can only be addressed by name. memberlist uses WriteToAddress instead.
 func (t *Transport) WriteTo([]byte, string) (time.Time, error) { return time.Now(), errNoPeerID }
 
-// DialTimeout is for peers without a name, which do not exist here.
+// DialTimeout always fails, because peers can only be addressed by name. memberlist uses DialAddressTimeout instead.
 func (t *Transport) DialTimeout(string, time.Duration) (net.Conn, error) { return nil, errNoPeerID }
 
-// WriteToAddress seals a packet and sends it to the named peer.
+// WriteToAddress encrypts a packet and sends it to the named peer.
 func (t *Transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	now := time.Now()
 	to, err := PeerOf(a.Name)
@@ -244,14 +240,14 @@ func (t *Transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 	}
 	var s messageInfo
 	if err := checkPacket(b, &s); err != nil {
-		// Other members would refuse this packet: log it.
+		// Other members would refuse this packet, so log it here.
 		t.refusals.record("own packet", to.String(), err)
 	}
 	t.notifyObserver(&s)
 	t.probes.add(now, to, s.pings)
 	if len(s.indirectPings) > 0 {
 		if p, ok := t.probes.findLatest(func(p *probe) bool { return p.seq == s.indirectPings[0] }); ok && t.shouldAwaitLateAck(p.sentAt) {
-			return now, nil // see patience.go
+			return now, nil // a lagging node sends no indirect probes; see lag.go
 		}
 	}
 	t.noteIndirectPings(&s)
@@ -270,8 +266,8 @@ func (t *Transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 		t.pendingPackets.add(to, sealed)
 		return now, nil
 	}
-	// A probe that cannot be sent should fail at once, since memberlist then skips the member. Only the error of a socket
-	// makes memberlist go on to others' probes and to a suspicion.
+	// A probe that cannot be sent fails at once, and memberlist then skips the member. Only a socket error makes
+	// memberlist go on to indirect probes and a suspicion, so the error for a missing member is dressed up as one.
 	if t.isMissing(a.Name) {
 		err = &net.OpError{Op: "write", Net: "udp", Err: err}
 	}
@@ -284,7 +280,7 @@ func (t *Transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 	if err != nil {
 		return nil, err
 	}
-	if timeout < ExchangeTimeout { // memberlist repeats a probe
+	if timeout < ExchangeTimeout { // memberlist is repeating a probe on a stream
 		if p, ok := t.probes.findLatest(func(p *probe) bool { return p.to == to }); ok && t.shouldAwaitLateAck(p.sentAt) {
 			return &lateAckConn{t: t, to: to, deadline: time.Now().Add(timeout)}, nil
 		}
@@ -298,7 +294,8 @@ func (t *Transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 	return &conn{Stream: s, t: t, isOutbound: true}, nil
 }
 
-// handlePacket processes a packet, on the goroutine that reads the socket.
+// handlePacket decrypts and checks a received packet, and queues it for memberlist. It runs on the goroutine that reads
+// the socket.
 func (t *Transport) handlePacket(from Source, b []byte) {
 	plain, err := t.packetSeal.Open(t.net.ID(), b)
 	if err != nil {
@@ -312,14 +309,14 @@ func (t *Transport) handlePacket(from Source, b []byte) {
 		return
 	}
 	plain = t.dropSuspicionsIfLagging(plain, &s)
-	if plain[0] == typeAlive { // memberlist itself never sends one alone and without a checksum
+	if plain[0] == typeAlive { // an introduction: memberlist never sends a bare announcement
 		t.announcements.suppress(s.stateMessages)
 	}
 	t.learnFromPacket(&s, from)
 	if d, ok := t.net.(Doubts); ok && from.ID != "" {
-		d.Doubt(from.ID) // its datagrams do not get through; ours to it may not, either
+		d.Doubt(from.ID) // the peer had to use a stream, so UDP may fail in this direction too
 	}
-	t.notifyObserver(&s) // before memberlist, so that observers get the message before its consequences
+	t.notifyObserver(&s) // first, so that the observer sees the message before its consequences
 	select {
 	case t.packets <- &memberlist.Packet{Buf: plain, From: peerAddr(from.String()), Timestamp: time.Now()}:
 	default:
@@ -327,7 +324,8 @@ func (t *Transport) handlePacket(from Source, b []byte) {
 	}
 }
 
-// learnFromPacket uses a genuine packet to learn the sender's address and round trip.
+// learnFromPacket uses an authenticated packet to learn the sender's address and round-trip time, and reports any probe
+// in it.
 func (t *Transport) learnFromPacket(s *messageInfo, from Source) {
 	h, tells := t.net.(Heard)
 	for _, seq := range s.acks {
@@ -355,12 +353,12 @@ func (t *Transport) learnFromPacket(s *messageInfo, from Source) {
 		h.Hinted(id, from)
 		t.Reachable(id)
 	}
-	t.onProbe(s.sender) // after the hint, because the observer may dial the sender
+	t.onProbe(s.sender) // after the hint, because the callback may dial the sender
 }
 
-// noteIndirectPings handles requests to other members to send a probe: its receiver did not answer this node in
-// time. A later answer with the number of such a probe was forwarded by another member, and contains
-// neither the address nor the round trip.
+// noteIndirectPings handles this node's requests that other members probe a peer, which mean that the peer did not
+// answer in time. It tells the Network to doubt the path. It also marks the probes as relayed, because a later answer
+// may have come through another member, and then shows neither the peer's address nor its round-trip time.
 func (t *Transport) noteIndirectPings(s *messageInfo) {
 	for _, seq := range s.indirectPings {
 		t.probes.markRelayed(seq)
@@ -383,7 +381,8 @@ func (t *Transport) notifyObserver(s *messageInfo) {
 	}
 }
 
-// handleStream handles a stream, on a goroutine of its own.
+// handleStream passes an inbound stream to memberlist, if the limits on streams allow it. The Network calls it on a
+// separate goroutine.
 func (t *Transport) handleStream(s Stream) {
 	from := s.Peer()
 	if !t.reservePeerStream(from) {

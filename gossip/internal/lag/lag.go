@@ -1,4 +1,5 @@
-// Package lag estimates how far a node is behind, so that it does not mistake its own slowness for a failure of its peers.
+// Package lag estimates how overloaded a node is, so that it does not mistake its own slowness for a failure of its
+// peers.
 //
 // Two things show that a node or its surroundings are short of CPU time: timers fire late, and answers arrive after
 // their timeouts. A peer that has been killed causes neither, so it is detected as quickly as without this package.
@@ -13,13 +14,15 @@ import (
 )
 
 const (
-	// minDelay is the delay below which a node counts as healthy. It is a fifth of the shortest timeout that it could upset.
+	// minDelay is the delay below which a node counts as healthy. It is a fifth of transport.ProbeTimeout.
 	minDelay = 100 * time.Millisecond
 	// maxDelay bounds one observation, because a machine that wakes from sleep finds its timers hours late.
 	maxDelay = 5 * time.Second
-	// maxAnswerDelay bounds what a late answer counts for, because only the peer that sent it may be slow.
+	// maxAnswerDelay limits the delay that one late answer can record, because the slow node may be the peer and not
+	// this one.
 	maxAnswerDelay = time.Second
-	// halfLife is how quickly an observation fades. Gossip has a timer at least every three seconds, so lasting overload renews it.
+	// halfLife is how quickly an observation fades. Gossip has a timer at least every three seconds, so lasting
+	// overload renews it.
 	halfLife = 4 * time.Second
 	// delaysPerExchange is how often a request and its answer wait for the CPU: twice on each node.
 	delaysPerExchange = 4
@@ -29,7 +32,7 @@ const (
 type Meter struct {
 	mu        sync.Mutex
 	peakDelay time.Duration
-	peakAt    time.Time // when peak was observed
+	peakAt    time.Time // when peakDelay was observed
 }
 
 // TimerFired records that a timer which was set for the time due has fired at the time now.
@@ -58,7 +61,7 @@ func (m *Meter) observe(now time.Time, delay time.Duration) {
 	}
 }
 
-// delayLocked returns what is left of the peak, or zero if that is harmless.
+// delayLocked returns the peak delay after exponential decay, or zero once that is below minDelay. m.mu must be held.
 func (m *Meter) delayLocked(now time.Time) time.Duration {
 	if m.peakDelay == 0 {
 		return 0
