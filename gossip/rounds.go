@@ -9,16 +9,17 @@ import (
 	"github.com/filchsched/filch/gossip/core"
 )
 
-// memberlist has messages to pass on for a second after a change, and none for hours. So this package starts its
-// rounds: they begin when a message about a member passes, when Serf reports a change, and when a packet contained
-// queued messages; they end with a round that had nothing to send.
+// memberlist has messages to gossip for about a second after a change, and then none for hours. So this package runs
+// the rounds of gossip in place of memberlist's timer. Rounds start when a message about a member is sent or received,
+// when Serf reports a change, and when an outgoing packet contained queued messages. They stop after a round that had
+// nothing to send.
 
-// roundPeers is how many members get a packet in each round.
-const roundPeers = 3
+// roundFanout is how many members get a packet in each round of gossip.
+const roundFanout = 3
 
-// stir starts rounds, and checks of suspects. It does not block and may be called with any lock held.
-func (c *Cluster) stir() {
-	for _, sleeper := range []chan struct{}{c.stirred, c.worried} {
+// wakeGossip wakes gossipLoop and recheckLoop. It does not block, and may be called with any lock held.
+func (c *Cluster) wakeGossip() {
+	for _, sleeper := range []chan struct{}{c.wakeRounds, c.wakeSuspectCheck} {
 		select {
 		case sleeper <- struct{}{}:
 		default:
@@ -26,18 +27,18 @@ func (c *Cluster) stir() {
 	}
 }
 
-// passOn makes memberlist send its queued messages, until ctx is done.
-func (c *Cluster) passOn(ctx context.Context) {
+// gossipLoop runs rounds of gossip whenever memberlist has messages queued, until ctx is done.
+func (c *Cluster) gossipLoop(ctx context.Context) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for {
 		select {
-		case <-c.stirred:
+		case <-c.wakeRounds:
 		case <-ctx.Done():
 			return
 		}
-		// Messages that arrive together are sent together.
-		for wait := c.roundEvery / 2; ; wait = c.roundEvery + c.roundDelay() {
+		// The first round waits briefly, so that messages that arrive together are sent together.
+		for wait := c.roundInterval / 2; ; wait = c.roundInterval + c.roundDelay() {
 			timer.Reset(wait)
 			select {
 			case due := <-timer.C:
@@ -45,7 +46,7 @@ func (c *Cluster) passOn(ctx context.Context) {
 			case <-ctx.Done():
 				return
 			}
-			if !c.round(ctx) {
+			if !c.gossipRound(ctx) {
 				break
 			}
 		}
@@ -60,20 +61,20 @@ const maxRoundDelay = time.Second
 func (c *Cluster) roundDelay() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.machine.Leaving() || time.Since(c.lastSuspicion) < suspicionTime(len(c.vitals)) {
+	if c.machine.Leaving() || time.Since(c.lastSuspicion) < suspicionTimeout(len(c.liveness)) {
 		return 0
 	}
 	return min(c.lag.Patience(time.Now()), maxRoundDelay)
 }
 
-// round sends queued messages to some members. It reports whether to go on: there were messages, or this node leaves, and
-// waits until that has been sent.
-func (c *Cluster) round(ctx context.Context) (more bool) {
+// gossipRound sends queued messages to a few random members. It reports whether another round is needed, either because
+// there were messages or because this node is leaving and Serf is waiting for that to be sent.
+func (c *Cluster) gossipRound(ctx context.Context) (more bool) {
 	c.mu.Lock()
-	some, leaving := c.machine.Some(roundPeers, gossipToTheDead), c.machine.Leaving()
+	some, leaving := c.machine.Some(roundFanout, failedGossipTTL), c.machine.Leaving()
 	c.counts.rounds++
 	c.mu.Unlock()
-	if len(some) == 0 && leaving { // Serf waits until its messages were sent, also when the last receiver has left
+	if len(some) == 0 && leaving { // Serf waits until its messages have been sent, even if all other members have left.
 		some = []core.ID{core.ID(c.id)}
 	}
 	for _, id := range some {

@@ -17,23 +17,23 @@ import (
 	"github.com/filchsched/filch/gossip/transport"
 )
 
-// Serf carries a member's tags as a byte 0xFF and a msgpack map. Ours has one entry, under
-// tagName, in the spelling of Serf's encoder. Any other form is refused, by a comparison byte for byte,
-// before Serf decodes it.
+// tagName is the key of the only Serf tag that filch sets. Serf encodes a member's tags as the byte 0xFF and a msgpack
+// map. Before Serf decodes them, they are compared byte for byte with the form that Serf's encoder gives this one
+// entry, and any other form is refused.
 const tagName = "t"
 
-// metaHead is what comes before the tag's length: the mark, a map of one, its key, and the
-// type of a text of up to 64 KiB.
-var metaHead = []byte{0xff, 0x81, 0xa0 | byte(len(tagName)), tagName[0], 0xda}
+// metaPrefix is the part of a member's metadata that precedes the tag's length: Serf's marker byte, the header of a map
+// with one entry, the key, and the type byte of a string of up to 64 KiB.
+var metaPrefix = []byte{0xff, 0x81, 0xa0 | byte(len(tagName)), tagName[0], 0xda}
 
-// errMeta is returned for tags of another form.
-var errMeta = errors.New("the other node's membership message is malformed")
+// errMalformedMeta is returned for member metadata that does not consist of metaPrefix, a length and a tag.
+var errMalformedMeta = errors.New("the other node's membership message is malformed")
 
 // tagOf reads the tag out of memberlist's metadata of a member.
 func tagOf(meta []byte) (core.Tag, error) {
-	rest, ok := bytes.CutPrefix(meta, metaHead)
+	rest, ok := bytes.CutPrefix(meta, metaPrefix)
 	if !ok || len(rest) < 2 || int(rest[0])<<8|int(rest[1]) != len(rest)-2 {
-		return core.Tag{}, errMeta
+		return core.Tag{}, errMalformedMeta
 	}
 	return core.DecodeTag(rest[2:])
 }
@@ -43,45 +43,44 @@ func serfTags(t core.Tag) map[string]string {
 	return map[string]string{tagName: string(t.Encode())}
 }
 
-// A verified entry is the last accepted announcement of a member.
-type verified struct {
-	id      peer.ID
-	meta    []byte
-	tag     core.Tag
-	forgone time.Time // when Serf forgot the member; zero while it has it
+// A verifiedTag is the last tag that was accepted from a member.
+type verifiedTag struct {
+	id          peer.ID
+	meta        []byte
+	tag         core.Tag
+	forgottenAt time.Time // when Serf forgot the member; zero while Serf lists it
 }
 
 const (
-	// refusedKept is how many refused tags are remembered, so that a forgery that
-	// circulates is verified once.
-	refusedKept = 256
-	// refusedLogged is how often refusals are logged.
-	refusedLogged = time.Minute
+	// maxCachedRefusals is how many refused tags are cached, so that a forgery that circulates is verified only once.
+	maxCachedRefusals = 256
+	// refusalLogInterval is the minimum time between two log lines about refused tags.
+	refusalLogInterval = time.Minute
 )
 
-// tags decides, for memberlist, which members may be alive and with which tags. It is called for
-// every mention of every member, under memberlist's lock.
-type tags struct {
-	log      *slog.Logger
-	expelled func(peer.ID) bool // safe for concurrent use
+// A tagVerifier decides which announcements of members memberlist may accept. memberlist calls it, with its own lock
+// held, for every message that says that a member is alive.
+type tagVerifier struct {
+	log        *slog.Logger
+	isExpelled func(peer.ID) bool // must be safe for concurrent use
 
-	mu       sync.Mutex
-	byName   map[string]*verified // at most transport.MaxMembers
-	refused  map[string]error     // by name and meta; at most refusedKept
-	count    uint64               // refusals
-	verifies uint64               // verified signatures
-	own      ownTag
-	logged   time.Time
+	mu           sync.Mutex
+	byName       map[string]*verifiedTag // at most transport.MaxMembers entries
+	refusalCache map[string]error        // keyed by name and metadata; at most maxCachedRefusals entries
+	refusalCount uint64                  // announcements refused so far
+	verifyCount  uint64                  // signatures checked so far
+	own          ownTag
+	lastLogged   time.Time
 }
 
-func newTags(log *slog.Logger, self peer.ID, expelled func(peer.ID) bool) *tags {
-	return &tags{log: log, expelled: expelled, own: newOwnTag(self), byName: make(map[string]*verified), refused: make(map[string]error)}
+func newTagVerifier(log *slog.Logger, self peer.ID, expelled func(peer.ID) bool) *tagVerifier {
+	return &tagVerifier{log: log, isExpelled: expelled, own: newOwnTag(self), byName: make(map[string]*verifiedTag), refusalCache: make(map[string]error)}
 }
 
 // NotifyAlive is called by memberlist before it accepts a member as alive. An error refuses it.
-func (t *tags) NotifyAlive(n *memberlist.Node) error {
-	if id, err := transport.PeerOf(n.Name); err == nil && t.expelled(id) {
-		return identity.ErrExpelled // as long as others mention it
+func (t *tagVerifier) NotifyAlive(n *memberlist.Node) error {
+	if id, err := transport.PeerOf(n.Name); err == nil && t.isExpelled(id) {
+		return identity.ErrExpelled // not logged, because other members keep mentioning the node
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -89,9 +88,9 @@ func (t *tags) NotifyAlive(n *memberlist.Node) error {
 	if err == nil {
 		return nil
 	}
-	t.count++
-	// After a restart, other members pass on the tag of the previous start until they hear of the new one. That is harmless,
-	// so an older tag is logged only when the member presents it itself (see laterThan).
+	t.refusalCount++
+	// After a restart, other members forward the tag of the previous start until they hear of the new one. That is
+	// harmless, so an older tag is logged only when the member presents it itself (see newerKnownTag).
 	if _, older := errors.AsType[*core.RollbackError](err); !older {
 		t.logRefusal(n.Name, err)
 	}
@@ -99,21 +98,21 @@ func (t *tags) NotifyAlive(n *memberlist.Node) error {
 }
 
 // logRefusal logs a refused announcement, unless one was logged recently. t.mu must be held.
-func (t *tags) logRefusal(name string, err error) {
-	if now := time.Now(); t.logged.IsZero() || now.Sub(t.logged) >= refusedLogged {
-		t.logged = now
-		t.log.Warn("refused a membership message about a node, so that node is not added to or updated in the member list", "member", name, "error", err, "refused", t.count)
+func (t *tagVerifier) logRefusal(name string, err error) {
+	if now := time.Now(); t.lastLogged.IsZero() || now.Sub(t.lastLogged) >= refusalLogInterval {
+		t.lastLogged = now
+		t.log.Warn("refused a membership message about a node, so that node is not added to or updated in the member list", "member", name, "error", err, "refused", t.refusalCount)
 	}
 }
 
-func (t *tags) check(n *memberlist.Node) error {
+func (t *tagVerifier) check(n *memberlist.Node) error {
 	v := t.byName[n.Name]
 	if v == nil {
 		id, err := transport.PeerOf(n.Name)
 		if err != nil {
 			return err
 		}
-		v = &verified{id: id}
+		v = &verifiedTag{id: id}
 	}
 	if err := checkAddress(v.id, n); err != nil {
 		return err
@@ -122,48 +121,47 @@ func (t *tags) check(n *memberlist.Node) error {
 		return t.checkOwn(n.Meta)
 	}
 	if v.meta != nil && bytes.Equal(v.meta, n.Meta) {
-		v.forgone = time.Time{}
+		v.forgottenAt = time.Time{}
 		return nil
 	}
 	key := n.Name + "\x00" + string(n.Meta)
-	if err := t.refused[key]; err != nil {
+	if err := t.refusalCache[key]; err != nil {
 		return err
 	}
 	tag, err := t.verify(v, n.Meta)
 	if err != nil {
-		if len(t.refused) >= refusedKept {
-			clear(t.refused)
+		if len(t.refusalCache) >= maxCachedRefusals {
+			clear(t.refusalCache)
 		}
-		t.refused[key] = err
+		t.refusalCache[key] = err
 		return err
 	}
 	if v.meta == nil {
-		if err := t.makeRoom(); err != nil {
+		if err := t.evictIfFull(); err != nil {
 			return err
 		}
 		t.byName[n.Name] = v
 	}
-	v.meta, v.tag, v.forgone = bytes.Clone(n.Meta), tag, time.Time{}
+	v.meta, v.tag, v.forgottenAt = bytes.Clone(n.Meta), tag, time.Time{}
 	return nil
 }
 
-// checkAddress requires the address that follows from the name, and this node's versions of the
-// protocols: one member with other versions would make memberlist
-// refuse every exchange that mentions it.
+// checkAddress returns an error unless the member has the address derived from its ID, and the same protocol versions
+// as this node. One member with other versions would make memberlist refuse every exchange of state that mentions it.
 func checkAddress(id peer.ID, n *memberlist.Node) error {
 	if n.Port != transport.Port || !n.Addr.Equal(transport.IP(id)) {
 		return errors.New("the other node's membership message is invalid: its address is not the one that filch derives from the node's ID")
 	}
-	if n.PMin > protocolVersion || n.PMax < protocolVersion || n.PCur != protocolVersion ||
+	if n.PMin > memberlistVersion || n.PMax < memberlistVersion || n.PCur != memberlistVersion ||
 		n.DMin > serfVersion || n.DMax < serfVersion || n.DCur != serfVersion {
 		return fmt.Errorf("the other node uses incompatible protocol versions: it has memberlist %d and Serf %d, but this node has memberlist %d and Serf %d",
-			n.PCur, n.DCur, protocolVersion, serfVersion)
+			n.PCur, n.DCur, memberlistVersion, serfVersion)
 	}
 	return nil
 }
 
-// verify checks tags that differ from the last accepted ones.
-func (t *tags) verify(v *verified, meta []byte) (core.Tag, error) {
+// verify decodes a tag that differs from the member's last accepted one, and checks its order and signature.
+func (t *tagVerifier) verify(v *verifiedTag, meta []byte) (core.Tag, error) {
 	tag, err := tagOf(meta)
 	if err != nil {
 		return tag, err
@@ -173,21 +171,22 @@ func (t *tags) verify(v *verified, meta []byte) (core.Tag, error) {
 			return tag, err
 		}
 	}
-	t.verifies++
+	t.verifyCount++
 	if !identity.VerifySignature(v.id, tag.Signed(core.ID(v.id)), tag.Signature[:]) {
 		return tag, errors.New("the other node's membership message has an invalid signature")
 	}
 	return tag, nil
 }
 
-// makeRoom drops the member that was forgotten longest ago, if there are too many.
-func (t *tags) makeRoom() error {
+// evictIfFull makes room for a new member by dropping the one that Serf forgot longest ago. It returns an error if the
+// table is full and Serf has forgotten none.
+func (t *tagVerifier) evictIfFull() error {
 	if len(t.byName) < transport.MaxMembers {
 		return nil
 	}
 	oldest := ""
 	for name, v := range t.byName {
-		if !v.forgone.IsZero() && (oldest == "" || v.forgone.Before(t.byName[oldest].forgone)) {
+		if !v.forgottenAt.IsZero() && (oldest == "" || v.forgottenAt.Before(t.byName[oldest].forgottenAt)) {
 			oldest = name
 		}
 	}
@@ -198,76 +197,74 @@ func (t *tags) makeRoom() error {
 	return nil
 }
 
-// forgotten records that Serf has forgotten a member. Its last announcement is kept while
-// there is room, so that an older one is still refused.
-func (t *tags) forgotten(name string) {
+// markForgotten records that Serf has forgotten a member. The member's last tag is retained while there is room, so
+// that an older one is still refused.
+func (t *tagVerifier) markForgotten(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if v := t.byName[name]; v != nil {
-		v.forgone = time.Now()
+		v.forgottenAt = time.Now()
 	}
 }
 
-func (t *tags) counts() (refused, verified uint64) {
+func (t *tagVerifier) counts() (refused, verified uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.count, t.verifies
+	return t.refusalCount, t.verifyCount
 }
 
-// Claims of other members about this node are judged differently from claims about each
-// other. A node that restarts before the others have missed it is still
-// the previous one to all of them, with its old record. It finds that out when they mention it, and
-// memberlist then announces the new record above the old one. So this node's old tags have to be
-// accepted. A later one than its own is from a start that its disk does not remember, or
-// from another node with its identity.
+// Tags of this node itself are checked differently from those of other members. If a node restarts before its peers
+// notice, they still have its old tag. The node finds that out when they mention it, and memberlist then announces the
+// new tag with a higher incarnation. So this node's old tags must be accepted. A tag that is newer than its own comes
+// from a start that its disk does not remember, or from another node with the same identity.
 
-// ownTag is the state of this node's own tags. Its fields are under tags.mu.
+// ownTag holds the state for checking this node's own tags. Its fields are guarded by tagVerifier.mu.
 type ownTag struct {
-	id    peer.ID
-	name  string
-	now   core.Tag      // as announced, or about to be
-	good  string        // the last other one with this node's valid signature
-	later chan core.Tag // one that is not before now; more are dropped while it is queued
+	id               peer.ID
+	name             string
+	current          core.Tag      // the tag that is announced, or is about to be
+	lastVerifiedMeta string        // the last other tag that had this node's valid signature
+	conflicts        chan core.Tag // receives a valid tag that is newer than current or forks it
 }
 
 func newOwnTag(id peer.ID) ownTag {
-	return ownTag{id: id, name: id.String(), later: make(chan core.Tag, 1)}
+	return ownTag{id: id, name: id.String(), conflicts: make(chan core.Tag, 1)}
 }
 
-// announcing records the tag that this node announces from now on.
-func (t *tags) announcing(tag core.Tag) {
+// setOwnTag records the tag that this node announces from now on.
+func (t *tagVerifier) setOwnTag(tag core.Tag) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.own.now = tag
+	t.own.current = tag
 }
 
-// compareTags checks tags for which memberlist does not call the delegate, or too late: this node's
-// own in the state of other members that have it as gone, and those that a member announces
-// as its own. If they are older than known ones, the member has lost its count of starts;
-// all would refuse it without its notice.
-func (c *Cluster) compareTags(p transport.Passing) {
+// checkTagRollback checks the tags for which memberlist calls NotifyAlive too late or not at all. These are this node's
+// own tag in the state of a peer that lists the node as departed, and the tag that a peer presents as its own. If a
+// node's current tag is older than one that the cluster knows, the node has lost its count of starts. It must find that
+// out, or all members would refuse it without its noticing.
+func (c *Cluster) checkTagRollback(p transport.Passing) {
 	switch {
 	case p.Meta == "":
 	case p.Node == c.id.String():
-		c.tags.mu.Lock()
-		_ = c.tags.checkOwn([]byte(p.Meta)) // a forged tag has no consequence
-		c.tags.mu.Unlock()
+		c.tagVerifier.mu.Lock()
+		_ = c.tagVerifier.checkOwn([]byte(p.Meta)) // a forged tag is simply ignored
+		c.tagVerifier.mu.Unlock()
 	case p.Itself && p.Kind == transport.Alive && c.isRunning():
-		to, known, ok := c.tags.laterThan(p.Node, []byte(p.Meta))
+		to, known, ok := c.tagVerifier.newerKnownTag(p.Node, []byte(p.Meta))
 		if !ok {
 			return
 		}
-		c.begin(func() {
-			if err := c.trans.Remind(to, known, versions); err != nil {
+		c.spawn(func() {
+			if err := c.transport.Remind(to, known, protocolVersions); err != nil {
 				c.log.Debug("cannot send a node its earlier announcement", "member", p.Node, "error", err)
 			}
 		})
 	}
 }
 
-// laterThan checks the tags that a member presents as its own. If they must not follow the known tags, it logs the
-// refusal and returns the known tags.
-func (t *tags) laterThan(name string, meta []byte) (id peer.ID, known []byte, ok bool) {
+// newerKnownTag checks the tag that a member presents as its own. If that conflicts with the last accepted tag, it logs
+// the refusal and returns the accepted tag's metadata and true.
+func (t *tagVerifier) newerKnownTag(name string, meta []byte) (id peer.ID, known []byte, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	v := t.byName[name]
@@ -285,96 +282,100 @@ func (t *tags) laterThan(name string, meta []byte) (id peer.ID, known []byte, ok
 	return v.id, bytes.Clone(v.meta), true
 }
 
-// checkOwn returns why these are not tags of this node; nil makes memberlist compare them
-// with its announcement.
-func (t *tags) checkOwn(meta []byte) error {
+// checkOwn returns an error unless meta holds a tag that this node has signed. It reports a tag that conflicts with the
+// current one on own.conflicts. After a nil result, memberlist compares the tag with its own announcement.
+func (t *tagVerifier) checkOwn(meta []byte) error {
 	tag, err := tagOf(meta)
 	if err != nil {
 		return err
 	}
 	o := &t.own
-	if tag == o.now || string(meta) == o.good && core.Follow(tag, o.now) == nil {
+	if tag == o.current || string(meta) == o.lastVerifiedMeta && core.Follow(tag, o.current) == nil {
 		return nil
 	}
-	t.verifies++
+	t.verifyCount++
 	if !identity.VerifySignature(o.id, tag.Signed(core.ID(o.id)), tag.Signature[:]) {
 		return errors.New("a peer sent a membership message that claims to come from this node, but has an invalid signature")
 	}
-	o.good = string(meta)
-	if core.Follow(tag, o.now) != nil {
+	o.lastVerifiedMeta = string(meta)
+	if core.Follow(tag, o.current) != nil {
 		select {
-		case o.later <- tag:
+		case o.conflicts <- tag:
 		default:
 		}
 	}
 	return nil
 }
 
-// Members that remember a later start of this node are right once, when its disk was
-// restored from a backup; maybe twice, where they remember different ones. If it goes on,
-// another node runs with this one's identity, most likely from a copy of its data directory.
-// The one that has been running for less time ends. The other one stays, however often the copy returns.
+// Other members may remember a later start of this node once, if its disk was restored from a backup, or perhaps twice,
+// if they remember different starts. If it keeps happening, another node is running with the same identity, most likely
+// from a copy of the data directory. The node that has been running for less time then exits. The older one stays,
+// however often the duplicate returns.
 //
-// Each of them learns the other's age from its incarnations: a node raises its own above the one
-// that it saw by 1 and its [seniority]. Released nodes raise by 1, and so count as young.
+// Each of the two learns the other's age from its incarnations: a node raises its own above the one that it saw by 1
+// plus its [seniority]. Earlier releases raise it by 1, and so count as young.
 const (
-	maxRaises    = 3
-	raisesForget = 10 * time.Minute
-	// luck is the range of the random number of further raises after which a node ends where both have one age.
-	luck = 4
-	// seniorityFrom is the age at which seniority begins to grow, by seniorityStep with each doubling of the age.
-	seniorityFrom = 10 * time.Second
-	seniorityStep = 4
+	maxRaises     = 3
+	raiseCountTTL = 10 * time.Minute
+	// tieBreakRange is the range of the random number of extra raises that a node allows before it exits, if both nodes
+	// have the same seniority.
+	tieBreakRange = 4
+	// minSeniorityAge is the age at which seniority begins to grow. It grows by seniorityStep each time the age
+	// doubles.
+	minSeniorityAge = 10 * time.Second
+	seniorityStep   = 4
 )
 
 // seniority returns a small number that grows with the age of a node: 86 after a year.
 func seniority(age time.Duration) uint64 {
-	return uint64(seniorityStep * math.Log2(max(1, age.Seconds()/seniorityFrom.Seconds())))
+	return uint64(seniorityStep * math.Log2(max(1, age.Seconds()/minSeniorityAge.Seconds())))
 }
 
 // ErrTwice is returned when another node runs with the identity of this one, and has been running for longer.
 var ErrTwice = errors.New("another node with the same identity is already running")
 
-// mustEnd reports whether this node is the one of two with its identity that ends, after it has raised its incarnation some
-// times in a row. lucky is the node's random number below luck.
-func mustEnd(raises int, own, other uint64, lucky int) bool {
+// duplicateMustExit reports whether this node is the one that must exit, of two nodes with the same identity. The node
+// has raised its incarnation raises times in a row, own and other are the two seniorities, and lucky is the node's
+// random number below tieBreakRange.
+func duplicateMustExit(raises int, own, other uint64, lucky int) bool {
 	if own == other {
 		return raises > maxRaises+lucky
 	}
 	return raises > maxRaises && own < other
 }
 
-// doubled counts a raise above what members remember, and returns the node's seniority and whether it must end. It is called by one
-// goroutine at a time.
-func (c *Cluster) doubled(now time.Time, above uint64) (own uint64, ends bool) {
+// countRaise records that this node must raise its incarnation past above. It returns the node's seniority, and whether
+// the node must exit as a duplicate. It is called by one goroutine at a time.
+func (c *Cluster) countRaise(now time.Time, above uint64) (own uint64, ends bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if now.Sub(c.raised.last) > raisesForget {
-		c.raised.count = 0
+	if now.Sub(c.incarnationRaises.lastRaiseAt) > raiseCountTTL {
+		c.incarnationRaises.count = 0
 	}
-	c.raised.last = now
-	c.raised.count++
-	own = seniority(now.Sub(c.started))
+	c.incarnationRaises.lastRaiseAt = now
+	c.incarnationRaises.count++
+	own = seniority(now.Sub(c.startedAt))
 	other := uint64(0)
 	if announced, _ := c.machine.Own(); above > announced.Incarnation {
 		other = above - announced.Incarnation - 1
 	}
-	return own, mustEnd(c.raised.count, own, other, c.raised.lucky)
+	return own, duplicateMustExit(c.incarnationRaises.count, own, other, c.incarnationRaises.tieBreak)
 }
 
-// raises counts the raises of this node's incarnation above those that others remember.
-type raises struct {
-	count int
-	lucky int // see mustEnd
-	last  time.Time
+// raiseHistory counts how often this node has recently had to raise its incarnation above one that other members
+// remember.
+type raiseHistory struct {
+	count       int
+	tieBreak    int // a random number below tieBreakRange; see duplicateMustExit
+	lastRaiseAt time.Time
 }
 
 // raiseIncarnation makes this node announce itself above the incarnation that members remember.
 func (c *Cluster) raiseIncarnation(above uint64) {
-	own, ends := c.doubled(time.Now(), above)
+	own, ends := c.countRaise(time.Now(), above)
 	if ends {
 		select {
-		case c.broken <- ErrTwice:
+		case c.fatalErr <- ErrTwice:
 		default:
 		}
 		return

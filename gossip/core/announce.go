@@ -6,43 +6,41 @@ import (
 	"time"
 )
 
-// AnnounceGap is the least time between two announcements of this node's record.
-// Each costs every member a tag by broadcast (≈ 2 KB) and a fetch; addresses that
-// flap must not become a load on the cluster.
+// AnnounceGap is the minimum time between two announcements of this node's record. Each announcement costs every member
+// a broadcast tag (about 2 KB) and a record fetch, so addresses that flap must not become a load on the cluster.
 const AnnounceGap = 5 * time.Second
 
-// own is this node's own place in the membership: its record as announced, and as
-// it should become.
-type own struct {
-	id      ID
-	handle  handle
-	record  Record // as announced
-	encoded []byte // of record
-	tag     Tag    // of encoded
-	wanted  *Record
-	last    time.Duration // of the last announcement
-	due     time.Duration // of the next, or Never
-	lost    uint64        // incarnation that RaiseIncarnation named last
+// selfState holds this node's own record as last announced, and any change that is waiting to be announced.
+type selfState struct {
+	id              ID
+	shortID         shortID
+	record          Record // the record as last announced
+	encodedRecord   []byte // the encoding of record
+	tag             Tag    // the tag that names encodedRecord
+	pendingRecord   *Record
+	lastAnnounced   time.Duration // the time of the last announcement
+	announceAt      time.Duration // the time of the next announcement, or Never
+	lostIncarnation uint64        // the incarnation in the last RaiseIncarnation effect
 }
 
-func (o *own) begin(r Record, incarnation uint64, now time.Duration) error {
-	o.id, o.handle, o.due, o.last = r.ID, handleOf(r.ID), Never, now-AnnounceGap
-	return o.announce(r.Clone(), incarnation, 1)
+func (o *selfState) init(r Record, incarnation uint64, now time.Duration) error {
+	o.id, o.shortID, o.announceAt, o.lastAnnounced = r.ID, shortIDOf(r.ID), Never, now-AnnounceGap
+	return o.setRecord(r.Clone(), incarnation, 1)
 }
 
-func (o *own) announce(r Record, incarnation, sequence uint64) error {
+func (o *selfState) setRecord(r Record, incarnation, sequence uint64) error {
 	r.ID, r.Incarnation, r.Sequence = o.id, incarnation, sequence
 	encoded, err := r.Encode()
 	if err != nil {
 		return err
 	}
-	o.record, o.encoded = r, encoded
+	o.record, o.encodedRecord = r, encoded
 	o.tag = Tag{Incarnation: incarnation, Sequence: sequence, Hash: HashOf(encoded)}
 	return nil
 }
 
-// CheckOwn returns what is wrong with r as this node's next record. A driver calls it
-// before it sends RecordChanged, which ignores a record that is beyond a limit.
+// CheckOwn returns an error if r cannot be this node's next record. The driver calls it before it sends RecordChanged,
+// because that event silently ignores an invalid record.
 func (m *Machine) CheckOwn(r Record) error {
 	if r.ID != "" && r.ID != m.self.id {
 		return fmt.Errorf("core: the record that describes this node must have this node's ID, not another node's")
@@ -52,66 +50,68 @@ func (m *Machine) CheckOwn(r Record) error {
 	return err
 }
 
-func (m *Machine) recordChanged(r Record) {
+func (m *Machine) handleRecordChanged(r Record) {
 	if m.CheckOwn(r) != nil {
 		return
 	}
 	r = r.Clone()
 	r.ID, r.Incarnation, r.Sequence = m.self.id, m.self.record.Incarnation, m.self.record.Sequence
 	if reflect.DeepEqual(r, m.self.record) {
-		m.self.wanted, m.self.due = nil, Never // changed and changed back
+		m.self.pendingRecord, m.self.announceAt = nil, Never // a pending change was reverted
 		return
 	}
-	m.self.wanted = &r
-	m.self.due = m.self.last + AnnounceGap
+	m.self.pendingRecord = &r
+	m.self.announceAt = m.self.lastAnnounced + AnnounceGap
 }
 
 func (m *Machine) announceIfDue() {
-	if m.now < m.self.due {
+	if m.now < m.self.announceAt {
 		return
 	}
-	r, at := *m.self.wanted, m.self.tag
-	m.self.wanted, m.self.due = nil, Never
+	r, at := *m.self.pendingRecord, m.self.tag
+	m.self.pendingRecord, m.self.announceAt = nil, Never
 	m.announce(r, at.Incarnation, at.Sequence+1)
 }
 
-// announce replaces this node's record. The record was checked before, so it encodes.
+// announce replaces this node's record and tells the other members. The record has been validated, so encoding it does
+// not fail.
 func (m *Machine) announce(r Record, incarnation, sequence uint64) {
 	before := m.self.tag
-	if err := m.self.announce(r, incarnation, sequence); err != nil {
+	if err := m.self.setRecord(r, incarnation, sequence); err != nil {
 		return
 	}
-	m.self.last = m.now
-	m.digest.flip(m.self.id, before)
-	m.digest.flip(m.self.id, m.self.tag)
+	m.self.lastAnnounced = m.now
+	m.digest.toggle(m.self.id, before)
+	m.digest.toggle(m.self.id, m.self.tag)
 	m.stats.Announcements++
-	m.do(Announce{Tag: m.self.tag, Encoded: m.self.encoded})
+	m.emit(Announce{Tag: m.self.tag, Encoded: m.self.encodedRecord})
 	for _, p := range m.roster.present {
-		m.placeAgain(p)
-		m.introduceTo(p, recordOnly)
+		m.updateLevel(p)
+		m.queueIntroduction(p, recordOnly)
 	}
-	m.stir()
+	m.speedUpNews()
 }
 
-// sawMyself compares a tag of this node that members have with its own. Its
-// older tags circulate for a while after each announcement and are ignored.
-func (m *Machine) sawMyself(t Tag) {
-	if Follow(t, m.self.tag) == nil || t.Incarnation <= m.self.lost {
+// checkOwnTag compares the tag that other members have for this node with the node's current tag, and asks the driver
+// for a higher incarnation if theirs is newer. Older tags circulate for a while after each announcement and are
+// ignored.
+func (m *Machine) checkOwnTag(t Tag) {
+	if Follow(t, m.self.tag) == nil || t.Incarnation <= m.self.lostIncarnation {
 		return
 	}
-	m.self.lost = t.Incarnation
-	m.do(RaiseIncarnation{Above: t.Incarnation})
+	m.self.lostIncarnation = t.Incarnation
+	m.emit(RaiseIncarnation{Above: t.Incarnation})
 }
 
-func (m *Machine) incarnationRaised(incarnation uint64) {
+func (m *Machine) handleIncarnationRaised(incarnation uint64) {
 	if incarnation <= m.self.tag.Incarnation {
 		return
 	}
 	r := m.self.record
-	if m.self.wanted != nil {
-		r = *m.self.wanted
+	if m.self.pendingRecord != nil {
+		r = *m.self.pendingRecord
 	}
-	m.self.wanted, m.self.due = nil, Never
+	m.self.pendingRecord, m.self.announceAt = nil, Never
 	m.news.sequence = 0
 	m.announce(r, incarnation, 1)
 }

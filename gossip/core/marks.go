@@ -6,88 +6,92 @@ import (
 	"time"
 )
 
-// This file spreads which members are cordoned, and which are the home of jobs. Load news does not suffice: a member without surplus tells only one other at a time how it is,
-// so in a cluster of 30 half of them do not know it. Marks follow the uses in a datagram, as many as it has room for, and only while there are any.
+// This file spreads marks, which say whether a member is cordoned and whether it is the home node of jobs. Load entries
+// are not enough for that: a member without surplus tells its state to only one peer at a time, so in a cluster of 30
+// nodes half of them would not know it. Marks follow the uses in a datagram. A datagram has as many as fit, and none
+// while no member is marked.
 //
-// A mark that has ended is passed on, too, for as long as others may believe it.
+// A mark that has been cleared is forwarded too, for as long as other nodes may still have the old value.
 
 const (
-	marked = Cordoned | Working
-	// markAge is how long a mark counts after its owner sent it.
-	markAge = 5 * time.Minute
-	// tellMarks bounds the marks in a datagram. When there are more, they take turns.
-	tellMarks = 24
-	markLen   = 8 + 1 + 2
-	// markSlack is by how much the time of a mark may be wrong, because nodes round its age and do not count its way.
-	markSlack = 200 * time.Millisecond
+	markBits = Cordoned | Working
+	// markTTL is how long a mark stays valid after the member that it describes sent it.
+	markTTL = 5 * time.Minute
+	// maxMarksPerDatagram limits the marks in one datagram. If there are more, each datagram has a random selection.
+	maxMarksPerDatagram = 24
+	markLen             = 8 + 1 + 2
+	// markTimeTolerance is how wrong the time of a forwarded mark may be, because nodes round its age and do not count
+	// its time in transit.
+	markTimeTolerance = 200 * time.Millisecond
 )
 
-// A mark is one in a datagram.
-type mark struct {
-	member   handle
+// A markEntry is a member's mark as it appears in a datagram.
+type markEntry struct {
+	member   shortID
 	standing Standing
 	age      time.Duration
 }
 
-// A markedBelief is the latest of a member.
-type markedBelief struct {
-	heard    bool
-	standing Standing
-	issued   time.Duration // when the owner sent it
-	ended    time.Duration // when standing became zero
-	was      bool          // it was not zero before
+// A storedMark is the latest mark received for a member.
+type storedMark struct {
+	isKnown    bool
+	standing   Standing
+	sentAt     time.Duration // when the member sent the mark, by this node's clock
+	clearedAt  time.Duration // when standing became zero
+	wasCleared bool          // clearedAt is valid
 }
 
-// live reports whether others should have it.
-func (b *markedBelief) live(now time.Duration) bool {
-	return b.heard && now-b.issued < markAge && (b.standing != 0 || b.was && now-b.ended < markAge)
+// shouldForward reports whether the mark has not expired, and is either set or was cleared recently.
+func (b *storedMark) shouldForward(now time.Duration) bool {
+	return b.isKnown && now-b.sentAt < markTTL && (b.standing != 0 || b.wasCleared && now-b.clearedAt < markTTL)
 }
 
-// marks returns what is known of a member's marks.
+// marks returns the member's Cordoned and Working bits, or 0 if they are unknown or have expired.
 func (p *peer) marks(now time.Duration) Standing {
-	if b := &p.belief.mark; b.heard && now-b.issued < markAge {
+	if b := &p.load.mark; b.isKnown && now-b.sentAt < markTTL {
 		return b.standing
 	}
 	return 0
 }
 
-// heardMark takes a mark that is later than the stored one of its member by more than slack.
-func (m *Machine) heardMark(k mark, slack time.Duration) {
-	p := m.roster.byHandle[k.member]
-	if p == nil || !p.state.Present() || k.age >= markAge {
+// receiveMark stores a mark if it is newer than the member's stored mark by more than slack.
+func (m *Machine) receiveMark(k markEntry, slack time.Duration) {
+	p := m.roster.byShortID[k.member]
+	if p == nil || !p.state.Present() || k.age >= markTTL {
 		return
 	}
-	b, issued, before := &p.belief.mark, m.now-k.age, p.marks(m.now)
-	if b.heard && issued <= b.issued+slack {
+	b, issued, before := &p.load.mark, m.now-k.age, p.marks(m.now)
+	if b.isKnown && issued <= b.sentAt+slack {
 		return
 	}
-	b.heard, b.issued = true, issued
-	if b.standing = k.standing & marked; b.standing == before {
+	b.isKnown, b.sentAt = true, issued
+	if b.standing = k.standing & markBits; b.standing == before {
 		return
 	}
 	if b.standing == 0 {
-		b.was, b.ended = true, m.now
+		b.wasCleared, b.clearedAt = true, m.now
 	}
-	m.stir() // others learn it sooner
-	m.do(Changed{p.id, ChangedStanding})
+	m.speedUpNews() // so that other members learn of the change sooner
+	m.emit(Changed{p.id, ChangedStanding})
 }
 
-// marksFor returns the marks of a datagram to a peer that has room for some bytes. Members of the first release refuse such datagrams.
-func (m *Machine) marksFor(to *peer, room int) (marks []mark) {
-	most := min(tellMarks, (room-2)/markLen)
+// marksFor returns the marks to send to a peer in a datagram that has room bytes left. It returns none for members that
+// run the first filch release, which would reject the datagram.
+func (m *Machine) marksFor(to *peer, room int) (marks []markEntry) {
+	most := min(maxMarksPerDatagram, (room-2)/markLen)
 	if to.record == nil || to.record.Stealing == (VersionRange{}) || most <= 0 {
 		return nil
 	}
 	all := m.roster.present
 	for k, first := 0, m.rand.IntN(len(all)); k < len(all) && len(marks) < most; k++ {
-		if p := all[(first+k)%len(all)]; p != to && p.belief.mark.live(m.now) {
-			marks = append(marks, mark{p.handle, p.belief.mark.standing, m.now - p.belief.mark.issued})
+		if p := all[(first+k)%len(all)]; p != to && p.load.mark.shouldForward(m.now) {
+			marks = append(marks, markEntry{p.shortID, p.load.mark.standing, m.now - p.load.mark.sentAt})
 		}
 	}
 	return marks
 }
 
-func appendMarks(b []byte, marks []mark) []byte {
+func appendMarks(b []byte, marks []markEntry) []byte {
 	b = append(b, byte(len(marks)))
 	for _, k := range marks {
 		b = binary.BigEndian.AppendUint64(b, uint64(k.member))
@@ -97,8 +101,8 @@ func appendMarks(b []byte, marks []mark) []byte {
 	return b
 }
 
-// decodeMarks reads what follows the uses of a datagram. Gauges may follow.
-func decodeMarks(b []byte) (marks []mark, rest []byte, err error) {
+// decodeMarks decodes the section that follows the uses of a datagram, and returns the remaining bytes.
+func decodeMarks(b []byte) (marks []markEntry, rest []byte, err error) {
 	if len(b) == 0 {
 		return nil, nil, nil
 	}
@@ -107,7 +111,7 @@ func decodeMarks(b []byte) (marks []mark, rest []byte, err error) {
 		return nil, nil, fmt.Errorf("%w: the packet declares a list of %d items, but has only %d bytes left", ErrNews, n, len(b))
 	}
 	for ; n > 0; n-- {
-		marks = append(marks, mark{handle(binary.BigEndian.Uint64(b)), Standing(b[8]), time.Duration(binary.BigEndian.Uint16(b[9:])) * ageUnit})
+		marks = append(marks, markEntry{shortID(binary.BigEndian.Uint64(b)), Standing(b[8]), time.Duration(binary.BigEndian.Uint16(b[9:])) * ageUnit})
 		b = b[markLen:]
 	}
 	return marks, b, nil

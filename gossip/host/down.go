@@ -11,53 +11,56 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 )
 
-// This file tells a peer whose process has ended from one that is cut off. The machine of the first is still there and refuses connections at the
-// port where the peer listened. Silence says nothing, nor does a firewall that reports by ICMP that it lets nothing through. (One that answers with resets
-// in the machine's name cannot be told from the machine.)
+// This file distinguishes a peer that has exited from a peer that is cut off. If the peer's process has ended, its
+// machine is still reachable and refuses connections to the peer's port. Silence proves nothing, and neither does an
+// ICMP rejection from a firewall. A firewall that sends TCP resets in the machine's name cannot be told from the
+// machine.
 
 const (
-	// downPatience bounds the question.
-	downPatience = time.Second
-	// placeLife is how long the address of a peer is remembered after its last connection, or after the last question. A machine that
-	// has been away for longer may have another address, and a stranger its own.
-	placeLife = 10 * time.Second
+	// downCheckTimeout limits how long Down waits for the peer's machine to answer.
+	downCheckTimeout = time.Second
+	// departedAddrTTL is how long a peer's address is remembered after its last connection closed, or after Down last
+	// found the port closed. After a longer absence, the peer may have a new address, and another machine may have its
+	// old one.
+	departedAddrTTL = 10 * time.Second
 )
 
-// departed remembers where peers were that have just gone. Safe for concurrent use.
-type departed struct {
-	mu sync.Mutex
-	at map[peer.ID]place
+// departedPeers remembers the IP addresses of peers that have just disconnected. It is safe for concurrent use.
+type departedPeers struct {
+	mu     sync.Mutex
+	byPeer map[peer.ID]departedAddr
 }
 
-type place struct {
-	addr  netip.Addr
-	until time.Time
+type departedAddr struct {
+	addr      netip.Addr
+	expiresAt time.Time
 }
 
-func (p *departed) left(id peer.ID, addr netip.Addr, now time.Time) {
+func (p *departedPeers) record(id peer.ID, addr netip.Addr, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.at == nil {
-		p.at = make(map[peer.ID]place)
+	if p.byPeer == nil {
+		p.byPeer = make(map[peer.ID]departedAddr)
 	}
-	for other, was := range p.at {
-		if now.After(was.until) {
-			delete(p.at, other)
+	for other, was := range p.byPeer {
+		if now.After(was.expiresAt) {
+			delete(p.byPeer, other)
 		}
 	}
-	p.at[id] = place{addr, now.Add(placeLife)}
+	p.byPeer[id] = departedAddr{addr, now.Add(departedAddrTTL)}
 }
 
-func (p *departed) of(id peer.ID, now time.Time) (addr netip.Addr, ok bool) {
+func (p *departedPeers) lastAddr(id peer.ID, now time.Time) (addr netip.Addr, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	was := p.at[id]
-	return was.addr, now.Before(was.until)
+	was := p.byPeer[id]
+	return was.addr, now.Before(was.expiresAt)
 }
 
-// placeAt returns the address of a connection's other end. Its port says nothing: a peer that has dialled over TCP has another one than it listens at.
-func placeAt(c network.Conn) (netip.Addr, bool) {
-	a, err := manet.ToNetAddr(firstTwo(c.RemoteMultiaddr()))
+// remoteIP returns the IP address of a connection's other end. The port is of no use, because a peer that dials over
+// TCP does not use its listening port.
+func remoteIP(c network.Conn) (netip.Addr, bool) {
+	a, err := manet.ToNetAddr(ipAndPort(c.RemoteMultiaddr()))
 	if err != nil {
 		return netip.Addr{}, false
 	}
@@ -65,9 +68,10 @@ func placeAt(c network.Conn) (netip.Addr, bool) {
 	return at.Addr().Unmap(), err == nil
 }
 
-// tcpAt returns where a peer has said that it listens on TCP, as far as it is at this address: also where it did before its last start.
-func (h *Host) tcpAt(id peer.ID, at netip.Addr) (all []string) {
-	for _, a := range h.peers.Addrs(id) {
+// tcpListenAddrsAt returns the TCP addresses that a peer has announced at the given IP address, including those from
+// before its last restart.
+func (h *Host) tcpListenAddrsAt(id peer.ID, at netip.Addr) (all []string) {
+	for _, a := range h.peerstore.Addrs(id) {
 		there, err := manet.ToNetAddr(a)
 		if err != nil || there.Network() != "tcp" {
 			continue
@@ -79,30 +83,31 @@ func (h *Host) tcpAt(id peer.ID, at netip.Addr) (all []string) {
 	return all
 }
 
-// Down reports whether a peer's process has ended: nothing listens any more at the address of its last connection, and its machine says so. It is false if the
-// process runs, or if that is not known: the machine is off or cut off, or the address is not one where the peer has said that it listens on TCP (behind
-// address translation a router would answer). It takes a second at most.
+// Down reports whether a peer's process has ended, because the machine at its last connection's address refuses
+// connections to the peer's ports. It returns false if the process is running or if that is unknown. It is unknown if
+// the machine is off or cut off, or if the peer has not announced a TCP port at that address, in which case a NAT
+// router might answer instead. Down takes a second at most.
 func (h *Host) Down(ctx context.Context, id peer.ID) bool {
 	now := time.Now()
-	at, ok := h.departed.of(id, now)
-	for _, c := range h.with(id) { // perhaps dead, without a sign so far
-		if at, ok = placeAt(c); ok {
+	at, ok := h.departed.lastAddr(id, now)
+	for _, c := range h.usableConns(id) { // these may be dead without showing it yet
+		if at, ok = remoteIP(c); ok {
 			break
 		}
 	}
 	if !ok {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, downPatience)
+	ctx, cancel := context.WithTimeout(ctx, downCheckTimeout)
 	defer cancel()
-	doors := h.tcpAt(id, at)
+	doors := h.tcpListenAddrsAt(id, at)
 	for _, door := range doors {
-		if !refuses(ctx, door) {
+		if !isPortClosed(ctx, door) {
 			return false
 		}
 	}
 	if len(doors) > 0 {
-		h.departed.left(id, at, now)
+		h.departed.record(id, at, now)
 	}
 	return len(doors) > 0
 }

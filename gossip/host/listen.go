@@ -15,22 +15,21 @@ import (
 // DefaultPort is the port of `filch up` by default.
 const DefaultPort = 7447
 
-// Private, as the host of a HOST:PORT to listen on, stands for the addresses of this machine that the Internet does not
-// route, including those that are added while the host runs: a machine may start before its network does, and move to another one. Without any
-// it is the loopback address.
+// Private is a special HOST in Config.Listen. It stands for the addresses of this machine that the Internet does not
+// route, or for the loopback address if there are none. It includes addresses that are added while the host runs,
+// because a machine may start before its network does, or move to another network.
 const Private = "private"
 
-// maxListen bounds the addresses that a node listens on.
-const maxListen = 64
+// maxListenAddrs bounds the addresses that a node listens on.
+const maxListenAddrs = 64
 
-// endpoint is one HOST:PORT to listen on; port 0 stands for one number that all
-// such endpoints share.
+// An endpoint is one IP address and port to listen on. All endpoints with port 0 share one free port.
 type endpoint struct {
 	ip   netip.Addr
 	port uint16
-	// optional ones may fail: the IPv6 half of ":7447" on a machine without IPv6.
+	// optional means that failing to listen is not an error, as for the IPv6 half of ":7447" on a machine without IPv6.
 	optional bool
-	private  bool // one of those that Private stands for
+	private  bool // the endpoint comes from Private
 }
 
 // parseListen parses Config.Listen. An empty host stands for all addresses.
@@ -45,7 +44,7 @@ func parseListen(listen []string) (all []endpoint, err error) {
 			return nil, fmt.Errorf("cannot listen on %q: the port must be a number from 0 to 65535", text)
 		}
 		private := host == Private
-		ips, err := lookup(host)
+		ips, err := resolveListenHost(host)
 		if err != nil {
 			return nil, fmt.Errorf("cannot listen on %q: %w", text, err)
 		}
@@ -53,14 +52,14 @@ func parseListen(listen []string) (all []endpoint, err error) {
 			all = append(all, endpoint{ip: ip, port: uint16(port), optional: i > 0 && !private, private: private})
 		}
 	}
-	if len(all) > maxListen {
-		return nil, fmt.Errorf("cannot listen on %d addresses: the limit is %d; use 0.0.0.0 for all IPv4 addresses", len(all), maxListen)
+	if len(all) > maxListenAddrs {
+		return nil, fmt.Errorf("cannot listen on %d addresses: the limit is %d; use 0.0.0.0 for all IPv4 addresses", len(all), maxListenAddrs)
 	}
 	return all, nil
 }
 
-// lookup returns the addresses of a host name.
-func lookup(host string) ([]netip.Addr, error) {
+// resolveListenHost returns the IP addresses for the HOST part of an entry in Config.Listen.
+func resolveListenHost(host string) ([]netip.Addr, error) {
 	switch host {
 	case "", "*":
 		return []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()}, nil
@@ -103,16 +102,16 @@ func (e endpoint) multiaddrs(port uint16) (quic, tcp ma.Multiaddr) {
 		ma.StringCast(fmt.Sprintf("/%s/%s/tcp/%d", family, e.ip, port))
 }
 
-func (e endpoint) withPort(free uint16) uint16 {
+func (e endpoint) portOr(free uint16) uint16 {
 	if e.port != 0 {
 		return e.port
 	}
 	return free
 }
 
-// portTries is how many ports that are free on UDP are tried until one is
-// free on TCP and at all other endpoints, too.
-const portTries = 32
+// maxPortTries is how many free UDP ports are tried in search of one that is also free for TCP and on all other
+// endpoints.
+const maxPortTries = 32
 
 // listen opens all endpoints. If one cannot be opened it opens none, and the error names it.
 func (h *Host) listen(all []endpoint) error {
@@ -121,7 +120,7 @@ func (h *Host) listen(all []endpoint) error {
 		picks = picks || e.port == 0
 	}
 	var err error
-	for range portTries {
+	for range maxPortTries {
 		free := uint16(0)
 		if picks {
 			if free, err = freePort(all); err != nil {
@@ -129,7 +128,7 @@ func (h *Host) listen(all []endpoint) error {
 			}
 		}
 		if err = h.listenAt(all, free); err == nil || !picks || !errors.Is(err, syscall.EADDRINUSE) {
-			h.follow(all, free)
+			h.recordPrivatePort(all, free)
 			return err
 		}
 	}
@@ -155,7 +154,7 @@ func freePort(all []endpoint) (uint16, error) {
 func (h *Host) listenAt(all []endpoint, free uint16) error {
 	var opened []ma.Multiaddr
 	for _, e := range all {
-		port := e.withPort(free)
+		port := e.portOr(free)
 		quic, tcp := e.multiaddrs(port)
 		for i, a := range []ma.Multiaddr{quic, tcp} {
 			if i == 1 && h.cfg.quicOnly() || i == 0 && h.cfg.NoUDP {
@@ -176,18 +175,18 @@ func (h *Host) listenAt(all []endpoint, free uint16) error {
 	return nil
 }
 
-// follow records the port on which the host listens at private addresses; 0: it does not.
-func (h *Host) follow(all []endpoint, free uint16) {
+// recordPrivatePort stores the port of the endpoints that come from Private, if there are any, for listenOnNewAddrs.
+func (h *Host) recordPrivatePort(all []endpoint, free uint16) {
 	for _, e := range all {
 		if e.private {
-			h.privatePort = e.withPort(free)
+			h.privatePort = e.portOr(free)
 		}
 	}
 }
 
-// listenOnNew listens on the private addresses that the machine has got since the last call, and reports whether there were
-// any. It retries failures the next time.
-func (h *Host) listenOnNew() (more bool) {
+// listenOnNewAddrs starts listening on the private addresses that the machine has gained, and reports whether there
+// were any. Addresses that fail are retried in the next call.
+func (h *Host) listenOnNewAddrs() (more bool) {
 	if h.privatePort == 0 {
 		return false
 	}
@@ -197,7 +196,7 @@ func (h *Host) listenOnNew() (more bool) {
 	}
 	listening := h.swarm.ListenAddresses()
 	for _, ip := range privateAddrs(own) {
-		if len(listening) >= 2*maxListen || slices.ContainsFunc(listening, func(a ma.Multiaddr) bool { return ipOf(a) == ip }) {
+		if len(listening) >= 2*maxListenAddrs || slices.ContainsFunc(listening, func(a ma.Multiaddr) bool { return ipOf(a) == ip }) {
 			continue
 		}
 		if err := h.listenAt([]endpoint{{ip: ip, port: h.privatePort}}, 0); err != nil {
@@ -215,7 +214,8 @@ func (h *Host) listenOnNew() (more bool) {
 	return more
 }
 
-// Unreachable returns why no other machine can reach this host, and what to do; "" if others can, or if Listen was configured.
+// Unreachable explains why no other machine can reach this host, and what to do about it. It returns "" if other
+// machines can, or if Config.Listen does not use Private.
 func (h *Host) Unreachable() string {
 	if h.privatePort == 0 {
 		return ""

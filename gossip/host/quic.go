@@ -19,15 +19,14 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// quicTransport is a thin QUIC transport on libp2p's quicreuse, which owns the
-// sockets. libp2p's own keeps one TLS certificate for its whole life and hides
-// the handshake's errors; here each handshake takes its certificate from the
-// admission, and the caller gets a refusal as its own error.
+// quicTransport is a thin QUIC transport on top of libp2p's quicreuse, which owns the sockets. libp2p's own transport
+// uses one TLS certificate for its whole life, and hides handshake errors. This one gets the current certificate from
+// admission for each handshake, and returns the reason for a refusal to the caller.
 type quicTransport struct {
-	sockets   *quicreuse.ConnManager
-	admission *admission
-	door      *door
-	neighbour func(net.Addr) bool // whether a member is at the address
+	sockets      *quicreuse.ConnManager
+	admission    *admission
+	handshakes   *handshakeLimiter
+	isMemberAddr func(net.Addr) bool // reports whether a member has the address
 }
 
 var quicAddress = mafmt.And(mafmt.IP, mafmt.Base(ma.P_UDP), mafmt.Base(ma.P_QUIC_V1))
@@ -49,36 +48,36 @@ func (t *quicTransport) String() string { return "QUIC" }
 
 // Dial connects to the peer and checks its certificate.
 func (t *quicTransport) Dial(ctx context.Context, addr ma.Multiaddr, p peer.ID) (transport.CapableConn, error) {
-	conf, v, err := t.admission.config(p, nil)
+	conf, v, err := t.admission.tlsConfig(p, nil)
 	if err != nil {
 		return nil, err
 	}
-	q, err := t.sockets.DialQUIC(quicreuse.WithAssociation(ctx, t), addr, conf, allowWindow)
+	q, err := t.sockets.DialQUIC(quicreuse.WithAssociation(ctx, t), addr, conf, allowWindowIncrease)
 	key, refused := v.result()
 	switch {
 	case refused != nil:
 		if err == nil {
 			select {
-			case <-q.Context().Done(): // the other side has seen our certificate
+			case <-q.Context().Done(): // the peer has checked this node's certificate and closed
 			case <-ctx.Done():
-			case <-time.After(farewell):
+			case <-time.After(refusalLinger):
 			}
 			q.CloseWithError(0, "")
 		}
 		return nil, refused
 	case err != nil:
-		return nil, alertOf(p, err)
+		return nil, wrapTLSAlert(p, err)
 	case key == nil:
 		q.CloseWithError(0, "")
-		return nil, errors.New("the peer presented no TLS certificate") // excluded by crypto/tls
+		return nil, errors.New("the peer presented no TLS certificate") // crypto/tls rules this out
 	}
-	return t.conn(q, p, key, addr)
+	return t.wrapConn(q, p, key, addr)
 }
 
-// allowWindow lets windows grow: only admitted peers have connections.
-func allowWindow(*quic.Conn, uint64) bool { return true }
+// allowWindowIncrease always lets QUIC's flow control window grow, because only admitted peers have connections.
+func allowWindowIncrease(*quic.Conn, uint64) bool { return true }
 
-func (t *quicTransport) conn(q *quic.Conn, p peer.ID, key crypto.PubKey, remote ma.Multiaddr) (transport.CapableConn, error) {
+func (t *quicTransport) wrapConn(q *quic.Conn, p peer.ID, key crypto.PubKey, remote ma.Multiaddr) (transport.CapableConn, error) {
 	local, err := quicreuse.ToQuicMultiaddr(q.LocalAddr(), quic.Version1)
 	if err != nil {
 		q.CloseWithError(0, "")
@@ -92,60 +91,61 @@ func (t *quicTransport) Listen(addr ma.Multiaddr) (transport.Listener, error) {
 	conf := &tls.Config{
 		NextProtos: []string{alpn},
 		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-			k, ok := hello.Context().Value(knockKey{}).(*knock)
+			k, ok := hello.Context().Value(handshakeKey{}).(*pendingHandshake)
 			if !ok {
-				return nil, errors.New("internal error: a connection was set up without the check that its peer belongs to the cluster") // a bug
+				// This would be a bug.
+				return nil, errors.New("internal error: a connection was set up without the check that its peer belongs to the cluster")
 			}
-			from := &caller{addr: hello.Conn.RemoteAddr(), bad: func() { k.judged.Store(true) }}
-			conf, _, err := t.admission.config("", from)
+			from := &inboundPeer{addr: hello.Conn.RemoteAddr(), onRefused: func() { k.refusalCounted.Store(true) }}
+			conf, _, err := t.admission.tlsConfig("", from)
 			return conf, err
 		},
 	}
-	l, err := t.sockets.ListenQUICAndAssociate(t, addr, conf, allowWindow)
+	l, err := t.sockets.ListenQUICAndAssociate(t, addr, conf, allowWindowIncrease)
 	if err != nil {
 		return nil, err
 	}
 	return &quicListener{Listener: l, transport: t}, nil
 }
 
-// knockKey is the key of the knock in a connection's context.
-type knockKey struct{}
+// handshakeKey is the context key under which a connection's pendingHandshake is stored.
+type handshakeKey struct{}
 
-// arrive is called by quic-go with the first packet of a connection. The knock
-// ends with the handshake, or with the connection.
-func (t *quicTransport) arrive(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
-	k := t.door.enter(addrOf(info.RemoteAddr), nil)
+// beginHandshake is called by quic-go for the first packet of an inbound connection. It takes a slot in the handshake
+// limiter, which is released when the handshake succeeds or the connection ends.
+func (t *quicTransport) beginHandshake(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
+	k := t.handshakes.acquire(addrOf(info.RemoteAddr), nil)
 	if k == nil {
 		err := errors.New("refused a connection, because there are too many unfinished handshakes")
-		t.admission.refusals.refuse(Crowded, info.RemoteAddr, err)
+		t.admission.refusals.recordRefusal(Crowded, info.RemoteAddr, err)
 		return ctx, err
 	}
 	context.AfterFunc(ctx, func() {
-		if t.door.leave(k) && !k.judged.Load() {
-			t.ended(info.RemoteAddr, context.Cause(ctx))
+		if t.handshakes.release(k) && !k.refusalCounted.Load() {
+			t.recordFailedHandshake(info.RemoteAddr, context.Cause(ctx))
 		}
 	})
-	return context.WithValue(ctx, knockKey{}, k), nil
+	return context.WithValue(ctx, handshakeKey{}, k), nil
 }
 
-// ended records why a handshake ended before there was a certificate.
-func (t *quicTransport) ended(from net.Addr, err error) {
+// recordFailedHandshake counts and logs an inbound handshake that ended before the peer showed a certificate.
+func (t *quicTransport) recordFailedHandshake(from net.Addr, err error) {
 	why := reasonOfQUIC(err)
-	if why == Abandoned || why == Silent && t.neighbour(from) {
-		t.admission.refusals.expect(why, from, err)
+	if why == Abandoned || why == Silent && t.isMemberAddr(from) {
+		t.admission.refusals.recordBenign(why, from, err)
 		return
 	}
-	t.admission.refusals.refuse(why, from, err)
+	t.admission.refusals.recordRefusal(why, from, err)
 }
 
-// reasonOfQUIC returns why a handshake ended before there was a certificate.
+// reasonOfQUIC classifies the error of a QUIC handshake that ended before the peer showed a certificate.
 func reasonOfQUIC(err error) Reason {
 	var idle *quic.IdleTimeoutError
 	var late *quic.HandshakeTimeoutError
 	if errors.As(err, &idle) || errors.As(err, &late) {
 		return Silent
 	}
-	// A peer that closes during the handshake has to use a QUIC error, not the application's.
+	// A peer that closes during the handshake must send a transport error in place of an application error.
 	var app *quic.ApplicationError
 	var closed *quic.TransportError
 	if errors.As(err, &app) && app.Remote ||
@@ -155,8 +155,9 @@ func reasonOfQUIC(err error) Reason {
 	return NotFilch
 }
 
-// mustProveAddress is called by quic-go before arrive.
-func (t *quicTransport) mustProveAddress(a net.Addr) bool { return t.door.crowded(addrOf(a)) }
+// mustProveAddress reports whether a dialler must prove its address with a Retry packet. quic-go calls it before
+// beginHandshake.
+func (t *quicTransport) mustProveAddress(a net.Addr) bool { return t.handshakes.isCrowded(addrOf(a)) }
 
 type quicListener struct {
 	quicreuse.Listener
@@ -170,10 +171,10 @@ func (l *quicListener) Accept() (transport.CapableConn, error) {
 		if err != nil {
 			return nil, err
 		}
-		if k, ok := q.Context().Value(knockKey{}).(*knock); ok {
-			l.transport.door.leave(k)
+		if k, ok := q.Context().Value(handshakeKey{}).(*pendingHandshake); ok {
+			l.transport.handshakes.release(k)
 		}
-		c, err := l.admitted(q)
+		c, err := l.wrapAccepted(q)
 		if err != nil {
 			q.CloseWithError(0, "")
 			continue
@@ -182,7 +183,7 @@ func (l *quicListener) Accept() (transport.CapableConn, error) {
 	}
 }
 
-func (l *quicListener) admitted(q *quic.Conn) (transport.CapableConn, error) {
+func (l *quicListener) wrapAccepted(q *quic.Conn) (transport.CapableConn, error) {
 	// The handshake has checked this certificate; here it only supplies the peer's key.
 	key, err := libp2ptls.PubKeyFromCertChain(q.ConnectionState().TLS.PeerCertificates)
 	if err != nil {
@@ -196,7 +197,7 @@ func (l *quicListener) admitted(q *quic.Conn) (transport.CapableConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return l.transport.conn(q, id, key, remote)
+	return l.transport.wrapConn(q, id, key, remote)
 }
 
 // Multiaddr returns the address of the listener.
@@ -204,7 +205,7 @@ func (l *quicListener) Multiaddr() ma.Multiaddr {
 	return l.Multiaddrs()[0]
 }
 
-// quicConn is a connection of two members.
+// quicConn adapts a QUIC connection between two members to libp2p's interface.
 type quicConn struct {
 	network.NullScope
 	q             *quic.Conn
@@ -270,7 +271,7 @@ func (c *quicConn) RemoteMultiaddr() ma.Multiaddr { return c.remote }
 // Transport returns the transport that made the connection.
 func (c *quicConn) Transport() transport.Transport { return c.transport }
 
-// Scope allows everything: the peer is admitted.
+// Scope returns a resource scope without limits, because the peer has been admitted.
 func (c *quicConn) Scope() network.ConnScope { return &c.NullScope }
 
 // ConnState names the transport.
@@ -321,44 +322,44 @@ func streamError(err error) error {
 	case err == nil:
 		return nil
 	case errors.As(err, &s):
-		return &network.StreamError{ErrorCode: network.StreamErrorCode(clamp(uint64(s.ErrorCode))), Remote: s.Remote, TransportError: s}
+		return &network.StreamError{ErrorCode: network.StreamErrorCode(clampToUint32(uint64(s.ErrorCode))), Remote: s.Remote, TransportError: s}
 	case errors.As(err, &c):
-		return &network.ConnError{ErrorCode: network.ConnErrorCode(clamp(uint64(c.ErrorCode))), Remote: c.Remote, TransportError: c}
+		return &network.ConnError{ErrorCode: network.ConnErrorCode(clampToUint32(uint64(c.ErrorCode))), Remote: c.Remote, TransportError: c}
 	}
 	return err
 }
 
-// Pauses before a crowded peer is dialled again; they double.
+// These constants bound the exponential backoff for redialling a peer that had a full accept queue.
 const (
-	crowdedFirst = 10 * time.Millisecond
-	crowdedLast  = time.Second
+	minBusyRedialDelay = 10 * time.Millisecond
+	maxBusyRedialDelay = time.Second
 )
 
-// crowded reports whether a peer closed a connection only because too many came at once: libp2p keeps 16 that its
-// listener has not accepted yet, and closes the others with code 1, after a successful handshake.
-func crowded(err error) bool {
+// isAcceptQueueFull reports whether a peer closed a connection only because too many arrived at once. libp2p queues 16
+// connections that its listener has not accepted yet, and closes further ones with code 1 after a successful handshake.
+func isAcceptQueueFull(err error) bool {
 	var c *network.ConnError
-	var q *quic.ApplicationError // while dialling
+	var q *quic.ApplicationError // the form that the error has during a dial
 	return errors.As(err, &c) && c.Remote && c.ErrorCode == 1 || errors.As(err, &q) && q.Remote && q.ErrorCode == 1
 }
 
-func clamp(code uint64) uint32 { return uint32(min(code, math.MaxUint32)) }
+func clampToUint32(code uint64) uint32 { return uint32(min(code, math.MaxUint32)) }
 
-// alertOf makes a RefusedError of a TLS alert from the peer.
-func alertOf(p peer.ID, err error) error {
+// wrapTLSAlert returns a RefusedError if err is a TLS alert from the peer, and otherwise err itself.
+func wrapTLSAlert(p peer.ID, err error) error {
 	var q *quic.TransportError
 	if errors.As(err, &q) && q.Remote && q.ErrorCode.IsCryptoError() {
 		return &RefusedError{Peer: p, Cause: err}
 	}
-	if isAlert(err) {
+	if isTLSAlert(err) {
 		return &RefusedError{Peer: p, Cause: err}
 	}
 	return err
 }
 
-// isAlert reports whether an error of a TLS connection is an alert from the other
+// isTLSAlert reports whether an error of a TLS connection is an alert from the other
 // side; crypto/tls has no type for that.
-func isAlert(err error) bool {
+func isTLSAlert(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "remote error"
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/filchsched/filch/gossip/identity"
 )
 
-// Rekey makes the host use other keys of its cluster's secrets from now on, and closes the connections with peers that the keyring does not admit. Calls have
-// to come one after the other.
+// Rekey switches the host to new keys during a rotation of the cluster's secret. If the current secret has changed, it
+// closes the connections to peers that the keyring does not list. It must not be called concurrently with itself.
 func (h *Host) Rekey(k identity.Keys) {
 	before := h.admission.keyring()
 	h.admission.rekey(k.Ring)
@@ -22,20 +22,20 @@ func (h *Host) Rekey(k identity.Keys) {
 		others = append(others, s.NewsKey())
 	}
 	h.packets.rekey(k.Sealing.NewsKey(), others...)
-	if h.lan != nil && (k.Ring.Cluster() != before.Cluster() || k.Ring.Root() != before.Root()) {
-		h.lan.restart()
+	if h.discovery != nil && (k.Ring.Cluster() != before.Cluster() || k.Ring.Root() != before.Root()) {
+		h.discovery.restart()
 	}
 	if k.Ring.Cluster() == before.Cluster() {
 		return
 	}
-	// A peer that no rotation lists may have a certificate of the new secret, and is admitted again with it.
+	// A peer that no rotation lists may still have the new secret, and is then admitted again when it reconnects.
 	for _, c := range h.swarm.Conns() {
 		if id := c.RemotePeer(); !k.Ring.Listed(id) {
 			h.log.Info("the cluster's secret was changed; disconnecting a peer that is not on the list of nodes that receive the new secret", "peer", id)
 			c.Close()
 		}
 	}
-	for _, id := range h.expelled(k.Ring) {
+	for _, id := range h.expelledPeers(k.Ring) {
 		h.book.forget(id)
 	}
 }
@@ -46,7 +46,7 @@ type RotatedError struct {
 	Cause error // a [RefusedError]
 }
 
-// Error includes what to do.
+// Error explains the refusal and advises getting a new join string.
 func (e *RotatedError) Error() string {
 	return fmt.Sprintf("%s refused this node: the cluster's secret was rotated without it; unless it was expelled, start it with a new join string", e.Peer)
 }
@@ -54,39 +54,42 @@ func (e *RotatedError) Error() string {
 // Unwrap returns the cause.
 func (e *RotatedError) Unwrap() error { return e.Cause }
 
-// maxAhead bounds the peers that are known to have a newer secret. When there are more, all are dropped.
-const maxAhead = 1024
+// maxPeersWithOtherSecret limits the peers that are remembered as having a different current secret. At the limit, all
+// are forgotten.
+const maxPeersWithOtherSecret = 1024
 
-// noteAhead records whether an admitted peer has another present secret than this node.
-func (a *admission) noteAhead(id peer.ID, ahead bool) {
+// noteOtherSecret records whether an admitted peer's current secret differs from this node's.
+func (a *admission) noteOtherSecret(id peer.ID, ahead bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch {
 	case !ahead:
-		delete(a.ahead, id)
-	case a.ahead == nil, len(a.ahead) >= maxAhead:
-		a.ahead = map[peer.ID]bool{id: true}
+		delete(a.peersWithOtherSecret, id)
+	case a.peersWithOtherSecret == nil, len(a.peersWithOtherSecret) >= maxPeersWithOtherSecret:
+		a.peersWithOtherSecret = map[peer.ID]bool{id: true}
 	default:
-		a.ahead[id] = true
+		a.peersWithOtherSecret[id] = true
 	}
 }
 
-// explain returns the error of a dial, with the reason of a refusal where it is a rotation.
-func (a *admission) explain(id peer.ID, err error) error {
+// explainRefusal returns a RotatedError if err is a refusal by a peer with a different current secret, and otherwise
+// err itself.
+func (a *admission) explainRefusal(id peer.ID, err error) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if errors.As(err, new(*RefusedError)) && a.ahead[id] {
+	if errors.As(err, new(*RefusedError)) && a.peersWithOtherSecret[id] {
 		return &RotatedError{Peer: id, Cause: err}
 	}
 	return err
 }
 
-// Speaks reports whether a peer handles streams of a protocol, connecting first if needed. An earlier release may not.
+// Speaks reports whether a peer supports a stream protocol, which a peer of an earlier release may not. It connects
+// first if necessary.
 func (h *Host) Speaks(ctx context.Context, id peer.ID, p protocol.ID) (bool, error) {
 	if err := h.Connect(ctx, peer.AddrInfo{ID: id}); err != nil {
 		return false, err
 	}
-	s, err := h.blank.NewStream(ctx, id, p)
+	s, err := h.blankHost.NewStream(ctx, id, p)
 	if errors.As(err, new(multistream.ErrNotSupported[protocol.ID])) {
 		return false, nil
 	}
@@ -96,9 +99,9 @@ func (h *Host) Speaks(ctx context.Context, id peer.ID, p protocol.ID) (bool, err
 	return true, s.Reset()
 }
 
-// expelled returns the peers in the book that the keyring expels.
-func (h *Host) expelled(k *identity.Keyring) (all []peer.ID) {
-	for _, p := range h.book.known() {
+// expelledPeers returns the peers in the book that the keyring expels.
+func (h *Host) expelledPeers(k *identity.Keyring) (all []peer.ID) {
+	for _, p := range h.book.list() {
 		if k.Expelled(p.ID) {
 			all = append(all, p.ID)
 		}

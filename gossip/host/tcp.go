@@ -24,8 +24,8 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 )
 
-// securityID is the protocol that both sides name when a TCP connection begins. It is not
-// libp2p's, so that other libp2p programs get no further than this.
+// securityID is the security protocol that both sides negotiate at the start of a TCP connection. It differs from
+// libp2p's, so that other libp2p programs get no further than this step.
 const securityID protocol.ID = "/filch/tls/1"
 
 const (
@@ -35,13 +35,13 @@ const (
 	maxStreams = 1024
 )
 
-// newTCP returns libp2p's TCP transport with our admission and our door.
-func newTCP(a *admission, d *door, neighbour func(net.Addr) bool) (transport.Transport, error) {
+// newTCP returns libp2p's TCP transport, extended by membership checks and the handshake limiter.
+func newTCP(a *admission, d *handshakeLimiter, neighbour func(net.Addr) bool) (transport.Transport, error) {
 	mux := &muxer{*yamux.DefaultTransport} // a copy: the default is shared by the whole process
 	mux.MaxIncomingStreams = maxStreams
-	front := &tcpFront{door: d, refusals: a.refusals, neighbour: neighbour, pending: make(map[net.Conn]*tcpScope)}
+	front := &tcpUpgrader{handshakes: d, refusals: a.refusals, isMemberAddr: neighbour, pending: make(map[net.Conn]*tcpScope)}
 	u, err := upgrader.New(
-		[]sec.SecureTransport{&tlsTransport{admission: a, front: front}},
+		[]sec.SecureTransport{&tlsTransport{admission: a, upgrader: front}},
 		[]upgrader.StreamMuxer{{ID: yamux.ID, Muxer: mux}},
 		nil, nil, nil, upgrader.WithAcceptTimeout(acceptTimeout))
 	if err != nil {
@@ -52,46 +52,47 @@ func newTCP(a *admission, d *door, neighbour func(net.Addr) bool) (transport.Tra
 	return tcp.NewTCPTransport(front, nil, nil, tcp.DisableReuseport())
 }
 
-// tcpFront is libp2p's upgrader with the door in front of it.
-type tcpFront struct {
+// tcpUpgrader wraps libp2p's upgrader so that accepted connections pass through the handshake limiter.
+type tcpUpgrader struct {
 	transport.Upgrader
-	door      *door
-	refusals  *refusals
-	neighbour func(net.Addr) bool // whether a member is at the address
+	handshakes   *handshakeLimiter
+	refusals     *refusalLog
+	isMemberAddr func(net.Addr) bool // reports whether a member has the address
 
 	mu      sync.Mutex
-	pending map[net.Conn]*tcpScope // accepted and not admitted; bounded by the door
+	pending map[net.Conn]*tcpScope // accepted but not yet admitted; bounded by the limiter
 }
 
 // GateMaListener is called by libp2p for each listener.
-func (f *tcpFront) GateMaListener(l manet.Listener) transport.GatedMaListener {
-	return &tcpListener{Listener: l, front: f}
+func (f *tcpUpgrader) GateMaListener(l manet.Listener) transport.GatedMaListener {
+	return &tcpListener{Listener: l, upgrader: f}
 }
 
-// judged records that the peer at the other end was refused and counted.
-func (f *tcpFront) judged(conn net.Conn) {
+// markRefusalCounted records that the peer on conn was refused for its certificate, so that the failure is not counted
+// again.
+func (f *tcpUpgrader) markRefusalCounted(conn net.Conn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if s := f.pending[conn]; s != nil {
-		s.judged = true
+		s.refusalCounted = true
 	}
 }
 
-// broken records that the data on the connection was not TLS, or invalid.
-func (f *tcpFront) broken(conn net.Conn) {
+// markInvalidData records that the peer on conn sent data that was not valid TLS.
+func (f *tcpUpgrader) markInvalidData(conn net.Conn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if s := f.pending[conn]; s != nil {
-		s.broken = true
+		s.sentInvalidData = true
 	}
 }
 
 type tcpListener struct {
 	manet.Listener
-	front *tcpFront
+	upgrader *tcpUpgrader
 }
 
-// Accept returns the next connection that the door lets in.
+// Accept returns the next connection, and registers it with the handshake limiter, which may close an older one.
 func (l *tcpListener) Accept() (manet.Conn, network.ConnManagementScope, error) {
 	conn, err := l.Listener.Accept()
 	if err != nil {
@@ -100,123 +101,123 @@ func (l *tcpListener) Accept() (manet.Conn, network.ConnManagementScope, error) 
 	socket, ok := conn.(tcpSocket)
 	if !ok {
 		conn.Close()
-		return nil, nil, fmt.Errorf("accepted a %T instead of a TCP connection", conn) // a bug
+		return nil, nil, fmt.Errorf("accepted a %T instead of a TCP connection", conn) // this would be a bug
 	}
-	f := l.front
-	heard := &firstBytes{tcpSocket: socket}
+	f := l.upgrader
+	heard := &preambleChecker{tcpSocket: socket}
 	conn = heard
-	s := &tcpScope{front: f, conn: conn, heard: heard, begun: time.Now()}
+	s := &tcpScope{upgrader: f, conn: conn, preamble: heard, acceptedAt: time.Now()}
 	f.mu.Lock()
 	f.pending[conn] = s
 	f.mu.Unlock()
-	s.knock = f.door.enter(addrOf(conn.RemoteAddr()), s.giveUp)
+	s.handshake = f.handshakes.acquire(addrOf(conn.RemoteAddr()), s.evict)
 	return conn, s, nil
 }
 
-// tcpScope follows one accepted connection until it is admitted or gone; libp2p
-// treats it as a resource scope and reports both to it.
+// A tcpScope tracks one accepted connection until it is admitted or closed. libp2p treats it as a resource scope, and
+// so reports both events to it.
 type tcpScope struct {
 	network.NullScope
-	front *tcpFront
-	conn  net.Conn
-	heard *firstBytes
-	knock *knock
-	begun time.Time
+	upgrader   *tcpUpgrader
+	conn       net.Conn
+	preamble   *preambleChecker
+	handshake  *pendingHandshake
+	acceptedAt time.Time
 
-	// Guarded by front.mu.
-	judged bool // the handshake got as far as a certificate, and counted it if it was bad
-	pushed bool // closed for a newer connection
-	broken bool // the data was not TLS
+	// These fields are guarded by upgrader.mu.
+	refusalCounted  bool // the peer's certificate was refused, and that has been counted
+	wasEvicted      bool // the limiter closed the connection to make room for a newer one
+	sentInvalidData bool // the peer sent data that was not valid TLS
 }
 
 // SetPeer is called after a successful TLS handshake.
 func (s *tcpScope) SetPeer(peer.ID) error {
-	s.end()
+	s.release()
 	return nil
 }
 
-// PeerScope returns a scope that allows everything.
+// PeerScope returns nil, so that no per-peer resource limits apply.
 func (s *tcpScope) PeerScope() network.PeerScope { return nil }
 
 // Done is called when the connection is closed or its handshake has failed.
 func (s *tcpScope) Done() {
-	if !s.end() {
+	if !s.release() {
 		return
 	}
-	s.front.mu.Lock()
-	judged, pushed, broken := s.judged, s.pushed, s.broken
-	s.front.mu.Unlock()
+	s.upgrader.mu.Lock()
+	judged, pushed, broken := s.refusalCounted, s.wasEvicted, s.sentInvalidData
+	s.upgrader.mu.Unlock()
 	if judged {
 		return
 	}
-	refusals, from := s.front.refusals, s.conn.RemoteAddr()
+	refusals, from := s.upgrader.refusals, s.conn.RemoteAddr()
 	switch {
 	case pushed:
-		refusals.refuse(Crowded, from, errCrowded)
-	case broken || s.heard.odd.Load():
-		refusals.refuse(NotFilch, from, errors.New("the client is not a filch node: its first bytes do not match the protocol"))
-	case time.Since(s.begun) < acceptTimeout:
-		refusals.expect(Abandoned, from, errors.New("the connection closed during the handshake"))
-	case s.front.neighbour(from):
-		refusals.expect(Silent, from, errLate)
+		refusals.recordRefusal(Crowded, from, errTooManyHandshakes)
+	case broken || s.preamble.mismatch.Load():
+		refusals.recordRefusal(NotFilch, from, errors.New("the client is not a filch node: its first bytes do not match the protocol"))
+	case time.Since(s.acceptedAt) < acceptTimeout:
+		refusals.recordBenign(Abandoned, from, errors.New("the connection closed during the handshake"))
+	case s.upgrader.isMemberAddr(from):
+		refusals.recordBenign(Silent, from, errHandshakeTimeout)
 	default:
-		refusals.refuse(Silent, from, errLate)
+		refusals.recordRefusal(Silent, from, errHandshakeTimeout)
 	}
 }
 
 var (
-	errCrowded = errors.New("too many incoming connections have not started a handshake, so the oldest one was closed")
-	errLate    = errors.New("the handshake timed out")
+	errTooManyHandshakes = errors.New("too many incoming connections have not started a handshake, so the oldest one was closed")
+	errHandshakeTimeout  = errors.New("the handshake timed out")
 )
 
-func (s *tcpScope) end() bool {
-	s.front.mu.Lock()
-	delete(s.front.pending, s.conn)
-	s.front.mu.Unlock()
-	return s.front.door.leave(s.knock)
+func (s *tcpScope) release() bool {
+	s.upgrader.mu.Lock()
+	delete(s.upgrader.pending, s.conn)
+	s.upgrader.mu.Unlock()
+	return s.upgrader.handshakes.release(s.handshake)
 }
 
-func (s *tcpScope) giveUp() {
-	s.front.mu.Lock()
-	s.pushed = true
-	delete(s.front.pending, s.conn)
-	s.front.mu.Unlock()
-	s.front.refusals.refuse(Crowded, s.conn.RemoteAddr(), errCrowded)
+func (s *tcpScope) evict() {
+	s.upgrader.mu.Lock()
+	s.wasEvicted = true
+	delete(s.upgrader.pending, s.conn)
+	s.upgrader.mu.Unlock()
+	s.upgrader.refusals.recordRefusal(Crowded, s.conn.RemoteAddr(), errTooManyHandshakes)
 	s.conn.Close()
 }
 
-// muxer is yamux with access to the connections below.
+// muxer wraps yamux so that its connections give access to the underlying TLS connection.
 type muxer struct{ yamux.Transport }
 
-// NewConn is called after the handshake.
+// NewConn starts yamux on a connection. libp2p calls it after the TLS handshake.
 func (m *muxer) NewConn(c net.Conn, server bool, scope network.PeerScope) (network.MuxedConn, error) {
 	muxed, err := m.Transport.NewConn(c, server, scope)
 	if err != nil {
 		return nil, err
 	}
 	below, _ := c.(*secureConn)
-	return &muxedConn{MuxedConn: muxed, below: below}, nil
+	return &muxedConn{MuxedConn: muxed, tlsConn: below}, nil
 }
 
 type muxedConn struct {
 	network.MuxedConn
-	below *secureConn
+	tlsConn *secureConn
 }
 
 // As gives access to the TLS connection.
 func (c *muxedConn) As(target any) bool {
-	if t, ok := target.(**secureConn); ok && c.below != nil {
-		*t = c.below
+	if t, ok := target.(**secureConn); ok && c.tlsConn != nil {
+		*t = c.tlsConn
 		return true
 	}
 	return c.MuxedConn.As(target)
 }
 
-// tlsTransport secures TCP connections. libp2p's own has no hook for
-// certificates, but its Identity does the cryptography here as well.
+// tlsTransport secures TCP connections with TLS and checks membership. libp2p's own TLS transport has no hook for
+// checking certificates, but its Identity type still does the cryptography.
 type tlsTransport struct {
 	admission *admission
-	front     *tcpFront
+	upgrader  *tcpUpgrader
 }
 
 // ID names the protocol.
@@ -224,21 +225,21 @@ func (t *tlsTransport) ID() protocol.ID { return securityID }
 
 // SecureInbound runs the handshake with a peer that dialled.
 func (t *tlsTransport) SecureInbound(ctx context.Context, insecure net.Conn, p peer.ID) (sec.SecureConn, error) {
-	conf, v, err := t.admission.config(p, &caller{addr: insecure.RemoteAddr(), bad: func() { t.front.judged(insecure) }})
+	conf, v, err := t.admission.tlsConfig(p, &inboundPeer{addr: insecure.RemoteAddr(), onRefused: func() { t.upgrader.markRefusalCounted(insecure) }})
 	if err != nil {
 		insecure.Close()
 		return nil, err
 	}
 	c, err := t.handshake(ctx, tls.Server(insecure, conf), v)
 	if err != nil {
-		if !cutOff(err) {
-			t.front.broken(insecure)
+		if !isConnectionLost(err) {
+			t.upgrader.markInvalidData(insecure)
 		}
 		if _, refused := v.result(); refused != nil && ctx.Err() == nil {
 			// For the peer the handshake is over, and it goes on writing. Closing with unread data resets the
 			// connection, and could overtake the alert with the reason.
-			insecure.SetReadDeadline(time.Now().Add(farewell))
-			io.CopyN(io.Discard, insecure, maxHello)
+			insecure.SetReadDeadline(time.Now().Add(refusalLinger))
+			io.CopyN(io.Discard, insecure, maxHelloLen)
 		}
 		insecure.Close()
 		return nil, err
@@ -248,7 +249,7 @@ func (t *tlsTransport) SecureInbound(ctx context.Context, insecure net.Conn, p p
 
 // SecureOutbound runs the handshake with a peer that was dialled.
 func (t *tlsTransport) SecureOutbound(ctx context.Context, insecure net.Conn, p peer.ID) (sec.SecureConn, error) {
-	conf, v, err := t.admission.config(p, nil)
+	conf, v, err := t.admission.tlsConfig(p, nil)
 	if err != nil {
 		insecure.Close()
 		return nil, err
@@ -257,8 +258,8 @@ func (t *tlsTransport) SecureOutbound(ctx context.Context, insecure net.Conn, p 
 	c, err := t.handshake(ctx, conn, v)
 	if err != nil {
 		if _, refused := v.result(); refused != nil && ctx.Err() == nil {
-			// Closing resets the connection, and could overtake our certificate.
-			conn.SetReadDeadline(time.Now().Add(farewell))
+			// Wait before closing, because the TCP reset could overtake this node's certificate.
+			conn.SetReadDeadline(time.Now().Add(refusalLinger))
 			conn.Read(make([]byte, 1))
 		}
 		insecure.Close()
@@ -267,7 +268,7 @@ func (t *tlsTransport) SecureOutbound(ctx context.Context, insecure net.Conn, p 
 	return c, nil
 }
 
-func (t *tlsTransport) handshake(ctx context.Context, conn *tls.Conn, v *verdict) (*secureConn, error) {
+func (t *tlsTransport) handshake(ctx context.Context, conn *tls.Conn, v *handshakeResult) (*secureConn, error) {
 	err := conn.HandshakeContext(ctx)
 	key, refused := v.result()
 	switch {
@@ -276,7 +277,7 @@ func (t *tlsTransport) handshake(ctx context.Context, conn *tls.Conn, v *verdict
 	case err != nil:
 		return nil, err
 	case key == nil:
-		return nil, errors.New("the peer presented no TLS certificate") // tls.RequireAnyClientCert excludes it
+		return nil, errors.New("the peer presented no TLS certificate") // tls.RequireAnyClientCert rules this out
 	}
 	id, err := peer.IDFromPublicKey(key)
 	if err != nil {
@@ -285,19 +286,19 @@ func (t *tlsTransport) handshake(ctx context.Context, conn *tls.Conn, v *verdict
 	return &secureConn{Conn: conn, local: t.admission.self.ID(), remote: id, key: key}, nil
 }
 
-// secureConn is a TLS connection of two members.
+// secureConn is a TLS connection between two members.
 type secureConn struct {
 	*tls.Conn
 	local, remote peer.ID
 	key           crypto.PubKey
-	alert         atomic.Pointer[error] // the alert by which the other side ended the connection, once read
+	alert         atomic.Pointer[error] // the TLS alert with which the peer ended the connection
 }
 
-// Read stores the alert by which the other side refuses this node's
-// certificate: the multiplexer above would lose it.
+// Read reads from the connection, and stores any TLS alert from the peer. The alert says why the peer refused this
+// node's certificate, and the multiplexer would otherwise lose it.
 func (c *secureConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if err != nil && isAlert(err) {
+	if err != nil && isTLSAlert(err) {
 		c.alert.Store(&err)
 	}
 	return n, err
@@ -318,12 +319,12 @@ func (c *secureConn) ConnState() network.ConnectionState {
 	return network.ConnectionState{StreamMultiplexer: yamux.ID, Security: securityID, UsedEarlyMuxerNegotiation: true}
 }
 
-// greeting is the first data of every member over TCP: the negotiation protocol of libp2p, and the
-// name of our TLS. A peer with another beginning is a stranger. One that closes during it, or in the
-// handshake behind it, may be a member with a faster dial over QUIC.
-const greeting = "\x13/multistream/1.0.0\n\x0d" + string(securityID) + "\n"
+// tcpPreamble is the first data that every member sends over TCP: libp2p's negotiation header, followed by securityID.
+// A peer that begins differently is not a filch node. One that closes during the preamble or the following handshake
+// may be a member that connected faster over QUIC.
+const tcpPreamble = "\x13/multistream/1.0.0\n\x0d" + string(securityID) + "\n"
 
-// tcpSocket is an accepted TCP connection, with what libp2p sets on it.
+// tcpSocket is an accepted TCP connection, with the methods by which libp2p sets socket options.
 type tcpSocket interface {
 	manet.Conn
 	SetLinger(sec int) error
@@ -331,29 +332,29 @@ type tcpSocket interface {
 	SetKeepAlivePeriod(time.Duration) error
 }
 
-// firstBytes compares the received data with the greeting.
-type firstBytes struct {
+// A preambleChecker wraps a connection and compares the first received bytes with tcpPreamble.
+type preambleChecker struct {
 	tcpSocket
-	read int         // of the greeting; only the reader uses it
-	odd  atomic.Bool // it was not the greeting
+	checkedLen int         // the bytes of tcpPreamble compared so far; used only by Read
+	mismatch   atomic.Bool // the received bytes differed from tcpPreamble
 }
 
-// Read reads from the connection.
-func (c *firstBytes) Read(b []byte) (int, error) {
+// Read reads from the connection, and checks the bytes that belong to the preamble.
+func (c *preambleChecker) Read(b []byte) (int, error) {
 	n, err := c.tcpSocket.Read(b)
-	if c.read < len(greeting) {
-		m := min(n, len(greeting)-c.read)
-		if string(b[:m]) != greeting[c.read:c.read+m] {
-			c.odd.Store(true)
+	if c.checkedLen < len(tcpPreamble) {
+		m := min(n, len(tcpPreamble)-c.checkedLen)
+		if string(b[:m]) != tcpPreamble[c.checkedLen:c.checkedLen+m] {
+			c.mismatch.Store(true)
 		}
-		c.read += m
+		c.checkedLen += m
 	}
 	return n, err
 }
 
-// cutOff reports whether a handshake failed because the connection ended, and not because of
-// the received data.
-func cutOff(err error) bool {
+// isConnectionLost reports whether a handshake failed because the connection ended or timed out, and not because of
+// invalid data.
+func isConnectionLost(err error) bool {
 	var late net.Error
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed) ||
 		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.As(err, &late) && late.Timeout()

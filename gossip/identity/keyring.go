@@ -14,91 +14,93 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// Keyring is what a node has of its cluster's secrets: the present one, older ones, and the rotations that led here. It is
-// immutable, so it may be used concurrently. Its methods decide and do nothing else.
+// A Keyring holds what a node knows of its cluster's secrets: the current secret, older ones, and the rotations that
+// led to the current one. It is immutable, so it is safe for concurrent use, and its methods have no side effects.
 //
 // # Rotations
 //
-// Rotations of both sides of a partition are equally valid, and nothing decides between them: a keyring holds the newest ones
-// that do not replace each other, the heads. With one head its secret is the cluster's. With several, the
-// cluster's secret is derived from all of theirs, so that a node that is expelled by one of them, and gets the others,
-// cannot derive it. So [Keyring.Merge] is a union: its order does not matter, and all members end with one secret.
+// Rotations made on the two sides of a partition are equally valid, and neither wins. A keyring holds all rotations
+// that no other has replaced, which are called heads. With one head, that head's secret is the cluster's. With several,
+// the cluster's secret is derived from all of their secrets, so a node that one head expels cannot derive it even if it
+// gets the others. [Keyring.Merge] is therefore a union: the order of merges does not matter, and all members end up
+// with the same secret.
 //
-// A member that was off has an older secret. It gets the present one for that, from any other member, if a head
-// lists it. That list is necessary: holders of the older secret, the expelled included, can issue
-// certificates for any number of new identities.
+// A member that was offline during a rotation has an older secret. Any other member gives it the current secret, but
+// only if a head lists it. That list is necessary because every node with the older secret, even an expelled one, can
+// issue certificates for any number of new identities.
 //
 // # Operator
 //
-// The operator of a cluster is the signer of the first rotation that a node sees, for good. Until then any member can become it:
-// all members of a cluster without an operator have the same rights.
+// The signer of the first rotation that a node sees becomes the cluster's operator permanently. Until then any member
+// can become the operator, because all members of a cluster without one have the same rights.
 //
-// The model in keyring_test.go goes through these rules with partitions, absent members and an expelled node that tries all that it can.
+// The model in keyring_test.go checks these rules with partitions, absent members and a hostile expelled node.
 type Keyring struct {
-	heads   []head // sorted by ID
-	base    Secret // the cluster's secret of a keyring without heads
-	current held
-	older   []held // the newest first; for members that were off
+	heads        []headRotation // sorted by ID
+	baseSecret   Secret         // the cluster's secret while there are no heads
+	current      cachedSecret
+	olderSecrets []cachedSecret // newest first; used to admit members that missed a rotation
 }
 
-// A head is a rotation with its secret.
-type head struct {
+// A headRotation is a rotation that no other has replaced, together with its secret.
+type headRotation struct {
 	Rotation
 	secret Secret
 }
 
-// A held secret has its public part beside it, which costs a key derivation.
-type held struct {
+// A cachedSecret is a secret together with its public part, which is expensive to derive.
+type cachedSecret struct {
 	secret  Secret
 	cluster Cluster
 }
 
-func hold(s Secret) held { return held{s, s.Cluster()} }
+func newCachedSecret(s Secret) cachedSecret { return cachedSecret{s, s.Cluster()} }
 
-// maxOlder bounds the older secrets. A member that was off for more rotations needs a join string.
-const maxOlder = 16
+// maxOlderSecrets limits the older secrets in a keyring. A member that has missed more rotations needs a new join
+// string.
+const maxOlderSecrets = 16
 
-// mergedLabel derives a cluster's secret from those of several heads.
-const mergedLabel = "filch 1 merged rotations"
+// mergedSecretLabel is the HKDF label for deriving the cluster's secret from the secrets of several heads.
+const mergedSecretLabel = "filch 1 merged rotations"
 
-// Errors of rotations; use errors.Is.
+// These errors concern rotations. Test for them with errors.Is.
 var (
-	// ErrExpelled: the operator has expelled the peer.
+	// ErrExpelled means that the operator has expelled the peer.
 	ErrExpelled = errors.New("the peer was expelled from this cluster")
-	// ErrOperator: the cluster has another operator.
+	// ErrOperator means that the cluster has a different operator.
 	ErrOperator = errors.New("this is not the cluster's operator key")
-	// ErrStale: the rotation was made without one that the node has.
+	// ErrStale means that the rotation was made without knowledge of another rotation that the node has.
 	ErrStale = errors.New("someone else rotated the cluster's secret while this rotation was being prepared")
-	// ErrOtherCluster: the keyring has nothing in common with this one.
+	// ErrOtherCluster means that a keyring or rotation has no secret in common with this keyring.
 	ErrOtherCluster = errors.New("the secrets that this node received belong to another cluster")
 )
 
 // NewKeyring returns the keyring of a node that knows one secret.
-func NewKeyring(s Secret) *Keyring { return &Keyring{base: s, current: hold(s)} }
+func NewKeyring(s Secret) *Keyring { return &Keyring{baseSecret: s, current: newCachedSecret(s)} }
 
-// Secret returns the cluster's present secret.
+// Secret returns the cluster's current secret.
 func (k *Keyring) Secret() Secret { return k.current.secret }
 
-// Cluster returns the public part of the present secret.
+// Cluster returns the public part of the current secret.
 func (k *Keyring) Cluster() Cluster { return k.current.cluster }
 
 // Older returns the secrets that the cluster had before, the newest first.
 func (k *Keyring) Older() (all []Secret) {
-	for _, o := range k.older {
+	for _, o := range k.olderSecrets {
 		all = append(all, o.secret)
 	}
 	return all
 }
 
-// Had reports whether the secret is the cluster's, or was.
+// Had reports whether s is the cluster's current secret or one of its older ones.
 func (k *Keyring) Had(s Secret) bool {
-	return k.current.secret.Equal(s) || slices.ContainsFunc(k.older, func(o held) bool { return o.secret.Equal(s) })
+	return k.current.secret.Equal(s) || slices.ContainsFunc(k.olderSecrets, func(o cachedSecret) bool { return o.secret.Equal(s) })
 }
 
 // Equal reports whether both keyrings hold the same rotations and the same secret.
 func (k *Keyring) Equal(other *Keyring) bool {
 	return k.current.cluster == other.current.cluster &&
-		slices.EqualFunc(k.heads, other.heads, func(x, y head) bool { return x.id == y.id })
+		slices.EqualFunc(k.heads, other.heads, func(x, y headRotation) bool { return x.id == y.id })
 }
 
 // Operator returns the cluster's operator; ok is false if it has none yet.
@@ -109,7 +111,7 @@ func (k *Keyring) Operator() (o OperatorKey, ok bool) {
 	return k.heads[0].operator, true
 }
 
-// Rotations returns the public part: the rotations that are in force.
+// Rotations returns the rotations that are in force, without their secrets.
 func (k *Keyring) Rotations() (all []Rotation) {
 	for _, h := range k.heads {
 		all = append(all, h.Rotation)
@@ -127,35 +129,35 @@ func (k *Keyring) Root() Cluster {
 
 // Expelled reports whether a rotation that is in force expels the peer.
 func (k *Keyring) Expelled(id peer.ID) bool {
-	return slices.ContainsFunc(k.heads, func(h head) bool { return h.expels(id) })
+	return slices.ContainsFunc(k.heads, func(h headRotation) bool { return h.expels(id) })
 }
 
-// Listed reports whether the peer gets the present secret for an older one.
+// Listed reports whether the peer is entitled to the current secret if it proves that it has an older one.
 func (k *Keyring) Listed(id peer.ID) bool {
-	return !k.Expelled(id) && slices.ContainsFunc(k.heads, func(h head) bool { return h.lists(id) })
+	return !k.Expelled(id) && slices.ContainsFunc(k.heads, func(h headRotation) bool { return h.hasMember(id) })
 }
 
-func (r Rotation) expels(id peer.ID) bool { return inSorted(r.expelled, id) }
-func (r Rotation) lists(id peer.ID) bool  { return inSorted(r.members, id) }
+func (r Rotation) expels(id peer.ID) bool    { return containsSorted(r.expelled, id) }
+func (r Rotation) hasMember(id peer.ID) bool { return containsSorted(r.members, id) }
 
-func inSorted(list []peer.ID, id peer.ID) bool {
+func containsSorted(list []peer.ID, id peer.ID) bool {
 	_, found := slices.BinarySearchFunc(list, id, func(x, y peer.ID) int { return bytes.Compare([]byte(x), []byte(y)) })
 	return found
 }
 
-// Certificates issues a certificate for id with the present secret, and one with each older one, in this order: a member
-// that was off knows only one of them.
+// Certificates issues certificates for id, first with the current secret and then with each older one. A member that
+// missed a rotation can verify only one of the older ones.
 func (k *Keyring) Certificates(id peer.ID, from, until time.Time) []Certificate {
 	all := []Certificate{k.current.secret.Issue(id, from, until)}
-	for _, o := range k.older {
+	for _, o := range k.olderSecrets {
 		all = append(all, o.secret.Issue(id, from, until))
 	}
 	return all
 }
 
-// Admit returns nil if the certificates make the peer a member at the time now: one of the present secret, one of an older secret
-// for a peer that is listed, or one of a head's secret that no expelled peer has. Otherwise it returns [ErrExpelled], or the error of [Certificate.Verify] for the first
-// certificate.
+// Admit returns nil if the certificates prove that the peer is a member at the time now. One of them must have been
+// issued with the current secret, with an older secret if the peer is listed, or with a head's secret that no expelled
+// peer has. Otherwise Admit returns [ErrExpelled], or the error of [Certificate.Verify] for the first certificate.
 func (k *Keyring) Admit(id peer.ID, shown []Certificate, now time.Time) error {
 	if k.Expelled(id) {
 		return ErrExpelled
@@ -172,8 +174,8 @@ func (k *Keyring) Admit(id peer.ID, shown []Certificate, now time.Time) error {
 		if c.Verify(k.current.cluster, id, now) == nil {
 			return nil
 		}
-		for _, o := range k.older {
-			if (listed || k.safe(o.cluster)) && c.cluster == o.cluster && c.Verify(o.cluster, id, now) == nil {
+		for _, o := range k.olderSecrets {
+			if (listed || k.isUncompromisedHead(o.cluster)) && c.cluster == o.cluster && c.Verify(o.cluster, id, now) == nil {
 				return nil
 			}
 		}
@@ -181,17 +183,18 @@ func (k *Keyring) Admit(id peer.ID, shown []Certificate, now time.Time) error {
 	return err
 }
 
-// safe reports whether the secret is that of a head, and no expelled peer has it. A node that joined on one side of a partition after a
-// rotation there has this secret, and no rotation lists it.
-func (k *Keyring) safe(c Cluster) bool {
-	at := slices.IndexFunc(k.heads, func(h head) bool { return h.cluster == c })
-	return at >= 0 && !slices.ContainsFunc(k.heads, func(other head) bool {
+// isUncompromisedHead reports whether c belongs to the secret of a head, and no expelled peer has that secret. A node
+// that joined on one side of a partition, after a rotation on that side, has such a secret although no rotation lists
+// it.
+func (k *Keyring) isUncompromisedHead(c Cluster) bool {
+	at := slices.IndexFunc(k.heads, func(h headRotation) bool { return h.cluster == c })
+	return at >= 0 && !slices.ContainsFunc(k.heads, func(other headRotation) bool {
 		return slices.ContainsFunc(other.expelled, func(id peer.ID) bool { return !k.heads[at].expels(id) })
 	})
 }
 
-// Rotate makes the rotation to a new secret. members are the peers to list beside those that are listed already, without the
-// expelled ones. The error is [ErrOperator] or [ErrTooLong].
+// Rotate creates and signs a rotation to the secret to. The rotation lists members and the peers that are already
+// listed, except those that are expelled. The error is [ErrOperator] or [ErrTooLong].
 func (k *Keyring) Rotate(o Operator, to Secret, members, expel []peer.ID) (Rotation, error) {
 	if is, ok := k.Operator(); ok && is != o.Public() {
 		return Rotation{}, ErrOperator
@@ -199,23 +202,24 @@ func (k *Keyring) Rotate(o Operator, to Secret, members, expel []peer.ID) (Rotat
 	return RotateOver(o, k.Root(), k.Rotations(), to, members, expel)
 }
 
-// RotateOver is Rotate for a caller that has only the public part of a keyring.
+// RotateOver is like Rotate, for a caller that has only the public part of a keyring: its root and the rotations in
+// force.
 func RotateOver(o Operator, root Cluster, in []Rotation, to Secret, members, expel []peer.ID) (Rotation, error) {
 	r := Rotation{root: root, cluster: to.Cluster(), members: slices.Clone(members), expelled: slices.Clone(expel)}
 	for _, h := range in {
 		if h.operator != o.Public() {
 			return Rotation{}, ErrOperator
 		}
-		r.over = append(append(r.over, h.over...), h.id)
+		r.replaced = append(append(r.replaced, h.replaced...), h.id)
 		r.members = append(r.members, h.members...)
 		r.expelled = append(r.expelled, h.expelled...)
 	}
 	r.members = slices.DeleteFunc(r.members, func(id peer.ID) bool { return slices.Contains(r.expelled, id) })
-	return o.rotate(r)
+	return o.signRotation(r)
 }
 
-// Adopt returns the keyring after a rotation that was made with the present one. The error is [ErrOperator], [ErrOtherCluster],
-// [ErrRotation] for another rotation's secret, or [ErrStale].
+// Adopt returns the keyring that results from applying r, which must replace all of k's heads. The error is
+// [ErrOperator], [ErrOtherCluster], [ErrStale], or [ErrRotation] if to is not the secret that r names.
 func (k *Keyring) Adopt(r Rotation, to Secret) (*Keyring, error) {
 	switch o, ok := k.Operator(); {
 	case ok && r.operator != o:
@@ -224,15 +228,15 @@ func (k *Keyring) Adopt(r Rotation, to Secret) (*Keyring, error) {
 		return nil, ErrOtherCluster
 	case r.cluster != to.Cluster():
 		return nil, fmt.Errorf("%w: the new cluster secret is not the one that the operator signed", ErrRotation)
-	case slices.ContainsFunc(k.heads, func(h head) bool { return !r.replaces(h.id) }):
+	case slices.ContainsFunc(k.heads, func(h headRotation) bool { return !r.replaces(h.id) }):
 		return nil, ErrStale
 	}
-	return k.with([]head{{r, to}}, nil), nil
+	return k.mergedWith([]headRotation{{r, to}}, nil), nil
 }
 
-func (r Rotation) replaces(id RotationID) bool { return slices.Contains(r.over, id) }
+func (r Rotation) replaces(id RotationID) bool { return slices.Contains(r.replaced, id) }
 
-// Merge returns the keyring that holds all that both do; k itself if the other has nothing new. The error is [ErrOperator] or
+// Merge returns the union of both keyrings, or k itself if theirs has nothing new. The error is [ErrOperator] or
 // [ErrOtherCluster].
 func (k *Keyring) Merge(theirs *Keyring) (*Keyring, error) {
 	if len(theirs.heads) == 0 {
@@ -247,45 +251,46 @@ func (k *Keyring) Merge(theirs *Keyring) (*Keyring, error) {
 	if k.Root() != theirs.Root() && !theirs.Had(k.current.secret) {
 		return nil, ErrOtherCluster
 	}
-	return k.with(theirs.heads, append([]held{theirs.current}, theirs.older...)), nil
+	return k.mergedWith(theirs.heads, append([]cachedSecret{theirs.current}, theirs.olderSecrets...)), nil
 }
 
-// with adds heads and older secrets.
-func (k *Keyring) with(heads []head, older []held) *Keyring {
+// mergedWith returns a keyring that also has the given heads and older secrets, or k itself if they add nothing.
+func (k *Keyring) mergedWith(heads []headRotation, older []cachedSecret) *Keyring {
 	all := slices.Concat(k.heads, heads)
-	slices.SortFunc(all, func(x, y head) int { return bytes.Compare(x.id[:], y.id[:]) })
-	all = slices.CompactFunc(all, func(x, y head) bool { return x.id == y.id })
-	all = slices.DeleteFunc(slices.Clone(all), func(h head) bool {
-		return slices.ContainsFunc(all, func(other head) bool { return other.replaces(h.id) })
+	slices.SortFunc(all, func(x, y headRotation) int { return bytes.Compare(x.id[:], y.id[:]) })
+	all = slices.CompactFunc(all, func(x, y headRotation) bool { return x.id == y.id })
+	all = slices.DeleteFunc(slices.Clone(all), func(h headRotation) bool {
+		return slices.ContainsFunc(all, func(other headRotation) bool { return other.replaces(h.id) })
 	})
-	merged := &Keyring{heads: all, base: k.base, current: hold(secretOf(all, k.base))}
+	merged := &Keyring{heads: all, baseSecret: k.baseSecret, current: newCachedSecret(effectiveSecret(all, k.baseSecret))}
 	root := merged.Root()
-	for _, o := range slices.Concat([]held{k.current}, k.older, older) {
-		if o.cluster != merged.current.cluster && !slices.ContainsFunc(merged.older, func(p held) bool { return p.cluster == o.cluster }) {
-			merged.older = append(merged.older, o)
+	for _, o := range slices.Concat([]cachedSecret{k.current}, k.olderSecrets, older) {
+		if o.cluster != merged.current.cluster && !slices.ContainsFunc(merged.olderSecrets, func(p cachedSecret) bool { return p.cluster == o.cluster }) {
+			merged.olderSecrets = append(merged.olderSecrets, o)
 		}
 	}
-	if len(merged.older) > maxOlder { // the first one stays: it is that of the members that were off for longest
-		slices.SortStableFunc(merged.older[maxOlder-1:], func(x, y held) int {
-			return cmp.Compare(rank(x.cluster == root), rank(y.cluster == root))
+	if len(merged.olderSecrets) > maxOlderSecrets { // retain the first secret, for the longest-absent members
+		slices.SortStableFunc(merged.olderSecrets[maxOlderSecrets-1:], func(x, y cachedSecret) int {
+			return cmp.Compare(trueFirst(x.cluster == root), trueFirst(y.cluster == root))
 		})
-		merged.older = merged.older[:maxOlder:maxOlder]
+		merged.olderSecrets = merged.olderSecrets[:maxOlderSecrets:maxOlderSecrets]
 	}
-	if merged.Equal(k) && len(merged.older) == len(k.older) {
+	if merged.Equal(k) && len(merged.olderSecrets) == len(k.olderSecrets) {
 		return k
 	}
 	return merged
 }
 
-func rank(first bool) int {
+func trueFirst(first bool) int {
 	if first {
 		return 0
 	}
 	return 1
 }
 
-// secretOf returns the cluster's secret.
-func secretOf(heads []head, base Secret) Secret {
+// effectiveSecret returns the cluster's secret: base if there are no heads, the secret of the only head, or a secret
+// derived from those of all heads.
+func effectiveSecret(heads []headRotation, base Secret) Secret {
 	switch len(heads) {
 	case 0:
 		return base
@@ -296,45 +301,47 @@ func secretOf(heads []head, base Secret) Secret {
 	for _, h := range heads {
 		all = append(all, h.secret[:]...)
 	}
-	key, err := hkdf.Key(sha256.New, all, nil, mergedLabel, KeySize)
+	key, err := hkdf.Key(sha256.New, all, nil, mergedSecretLabel, KeySize)
 	if err != nil {
 		panic(fmt.Sprintf("identity: hkdf of %d bytes: %v", KeySize, err)) // only for absurd lengths
 	}
 	return Secret(key)
 }
 
-// keyringText is a keyring in JSON, for a file that only its owner may read, and for members that are entitled to it. Unknown fields are ignored.
-type keyringText struct {
+// keyringJSON is the JSON form of a keyring. It contains secrets, so it is written only to a private file and sent only
+// to entitled members. Unknown fields are ignored.
+type keyringJSON struct {
 	Version int        `json:"version"`
 	Base    []byte     `json:"base"`
-	Heads   []headText `json:"rotations"`
+	Heads   []headJSON `json:"rotations"`
 	Older   [][]byte   `json:"older"`
 }
 
-type headText struct {
+type headJSON struct {
 	Rotation []byte `json:"rotation"`
 	Secret   []byte `json:"secret"`
 }
 
-// Marshal returns the keyring with all its secrets.
+// Marshal encodes the keyring, including all its secrets.
 func (k *Keyring) Marshal() []byte {
-	t := keyringText{Version: 1, Base: k.base[:]}
+	t := keyringJSON{Version: 1, Base: k.baseSecret[:]}
 	for _, h := range k.heads {
-		t.Heads = append(t.Heads, headText{h.encoded, h.secret[:]})
+		t.Heads = append(t.Heads, headJSON{h.encoded, h.secret[:]})
 	}
-	for _, o := range k.older {
+	for _, o := range k.olderSecrets {
 		t.Older = append(t.Older, o.secret[:])
 	}
 	b, err := json.Marshal(t)
 	if err != nil {
-		panic(fmt.Sprintf("identity: %v", err)) // bytes and numbers always can be marshalled
+		panic(fmt.Sprintf("identity: %v", err)) // bytes and numbers can always be marshalled
 	}
 	return append(b, '\n')
 }
 
-// ParseKeyring reads the output of Marshal. Each rotation has to be signed, to have its own secret, and to be the same operator's.
+// ParseKeyring decodes the output of Marshal. Every rotation must have a valid signature from the same operator, and
+// must come with the secret that it names.
 func ParseKeyring(b []byte) (*Keyring, error) {
-	var t keyringText
+	var t keyringJSON
 	if err := json.Unmarshal(b, &t); err != nil {
 		return nil, fmt.Errorf("malformed keyring: %w", err)
 	}
@@ -342,7 +349,7 @@ func ParseKeyring(b []byte) (*Keyring, error) {
 		return nil, fmt.Errorf("the keyring has format %d, but this version of filch reads only format 1: %w", t.Version, ErrTextVersion)
 	}
 	k := &Keyring{}
-	if copy(k.base[:], t.Base) != KeySize {
+	if copy(k.baseSecret[:], t.Base) != KeySize {
 		return nil, errors.New("malformed keyring: the stored copy of the cluster's original secret is truncated")
 	}
 	for _, one := range t.Heads {
@@ -350,7 +357,7 @@ func ParseKeyring(b []byte) (*Keyring, error) {
 		if err != nil {
 			return nil, err
 		}
-		h := head{Rotation: r}
+		h := headRotation{Rotation: r}
 		if copy(h.secret[:], one.Secret) != KeySize || h.secret.Cluster() != r.cluster {
 			return nil, fmt.Errorf("%w: the stored cluster secret is not the one that the operator signed", ErrRotation)
 		}
@@ -359,15 +366,15 @@ func ParseKeyring(b []byte) (*Keyring, error) {
 		}
 		k.heads = append(k.heads, h)
 	}
-	k.current = hold(secretOf(k.heads, k.base))
-	var older []held
+	k.current = newCachedSecret(effectiveSecret(k.heads, k.baseSecret))
+	var older []cachedSecret
 	for _, o := range t.Older {
 		var s Secret
-		if copy(s[:], o) != KeySize || len(older) >= maxOlder {
+		if copy(s[:], o) != KeySize || len(older) >= maxOlderSecrets {
 			return nil, errors.New("malformed keyring: an older secret is truncated, or there are too many older secrets")
 		}
-		older = append(older, hold(s))
+		older = append(older, newCachedSecret(s))
 	}
-	k.older = older
-	return k.with(nil, nil), nil
+	k.olderSecrets = older
+	return k.mergedWith(nil, nil), nil
 }

@@ -21,8 +21,8 @@ type Identity struct {
 	id   peer.ID
 }
 
-// signatureLabel keeps signatures of Sign distinct from libp2p's with the
-// same key in its handshakes.
+// signatureLabel keeps the signatures made by Sign distinct from those that libp2p makes with the same key in its
+// handshakes.
 const signatureLabel = "filch 1 signature:"
 
 // New makes the identity of a new node.
@@ -32,8 +32,7 @@ func New() Identity {
 	return FromSeed(seed)
 }
 
-// FromSeed makes the one identity that belongs to the seed. It is for tests and
-// simulations that want the same identities every time.
+// FromSeed derives an identity from a seed. Tests and simulations use it to get the same identities every time.
 func FromSeed(seed [ed25519.SeedSize]byte) Identity {
 	key, err := crypto.UnmarshalEd25519PrivateKey(ed25519.NewKeyFromSeed(seed[:]))
 	if err != nil {
@@ -50,12 +49,12 @@ func FromSeed(seed [ed25519.SeedSize]byte) Identity {
 // [ErrTyped], [ErrTextVersion] and [ErrTextKind], wrapped, and contains nothing of
 // the text.
 func ParseIdentity(text []byte) (Identity, error) {
-	payload, err := identityText.decode(string(text))
+	payload, err := identityKind.decode(string(text))
 	if err != nil {
 		return Identity{}, err
 	}
-	if len(payload) < ed25519.SeedSize { // a later filch may append
-		return Identity{}, fmt.Errorf("%s: %w", identityText.name, ErrTyped)
+	if len(payload) < ed25519.SeedSize { // later releases may append fields
+		return Identity{}, fmt.Errorf("%s: %w", identityKind.name, ErrTyped)
 	}
 	return FromSeed([ed25519.SeedSize]byte(payload[:ed25519.SeedSize])), nil
 }
@@ -66,7 +65,7 @@ func (i Identity) Marshal() []byte {
 	if i.key == nil {
 		panic(errors.New("identity: cannot marshal an empty Identity"))
 	}
-	return append([]byte(identityText.encode(i.seed[:])), '\n')
+	return append([]byte(identityKind.encode(i.seed[:])), '\n')
 }
 
 // ID returns the peer ID.
@@ -78,7 +77,7 @@ func (i Identity) Key() crypto.PrivKey { return i.key }
 // Sign signs msg; [VerifySignature] checks it. A caller that signs several kinds of
 // messages begins each with a label. It panics on the zero Identity.
 func (i Identity) Sign(msg []byte) []byte {
-	return ed25519.Sign(ed25519.NewKeyFromSeed(i.seed[:]), labelled(msg))
+	return ed25519.Sign(ed25519.NewKeyFromSeed(i.seed[:]), withSignatureLabel(msg))
 }
 
 // VerifySignature reports whether the node with the given peer ID signed msg.
@@ -87,11 +86,11 @@ func VerifySignature(id peer.ID, msg, sig []byte) bool {
 	if err != nil || key.Type() != pb.KeyType_Ed25519 {
 		return false
 	}
-	ok, err := key.Verify(labelled(msg), sig)
+	ok, err := key.Verify(withSignatureLabel(msg), sig)
 	return err == nil && ok
 }
 
-func labelled(msg []byte) []byte { return append([]byte(signatureLabel), msg...) }
+func withSignatureLabel(msg []byte) []byte { return append([]byte(signatureLabel), msg...) }
 
 // String returns the peer ID.
 func (i Identity) String() string { return i.id.String() }

@@ -20,7 +20,7 @@ const KeySize = 32
 // takes a time that depends on them; use [Secret.Equal].
 type Secret [KeySize]byte
 
-// Labels of the derived keys. Changing one makes another cluster.
+// These are the HKDF labels of the derived keys. Nodes with different labels cannot form a cluster.
 const (
 	gossipLabel  = "filch 1 gossip encryption"
 	newsLabel    = "filch 1 news encryption"
@@ -39,36 +39,36 @@ func NewSecret() Secret {
 // [ErrTextKind], wrapped, and contains nothing of the text.
 func ParseSecret(text string) (Secret, error) {
 	var s Secret
-	payload, err := secretText.decode(text)
+	payload, err := secretKind.decode(text)
 	if err != nil {
 		return s, err
 	}
-	if len(payload) < KeySize { // a later filch may append
-		return s, fmt.Errorf("%s: %w", secretText.name, ErrTyped)
+	if len(payload) < KeySize { // later releases may append fields
+		return s, fmt.Errorf("%s: %w", secretKind.name, ErrTyped)
 	}
 	copy(s[:], payload)
 	if s.IsZero() {
-		return s, fmt.Errorf("%s: all zeros is not a valid secret", secretText.name)
+		return s, fmt.Errorf("%s: all zeros is not a valid secret", secretKind.name)
 	}
 	return s, nil
 }
 
 // Encode returns the secret as text, for a file that only its owner may read.
-func (s Secret) Encode() string { return secretText.encode(s[:]) }
+func (s Secret) Encode() string { return secretKind.encode(s[:]) }
 
 // IsZero reports whether this is the zero Secret.
 func (s Secret) IsZero() bool { return s.Equal(Secret{}) }
 
-// Equal compares in constant time.
+// Equal reports whether s and t are the same secret, in constant time.
 func (s Secret) Equal(t Secret) bool { return subtle.ConstantTimeCompare(s[:], t[:]) == 1 }
 
 // GossipKey returns the 32-byte key for memberlist's packets and streams.
-func (s Secret) GossipKey() []byte { return s.derive(gossipLabel) }
+func (s Secret) GossipKey() []byte { return s.deriveKey(gossipLabel) }
 
 // NewsKey returns the 32-byte key for filch's own datagrams.
-func (s Secret) NewsKey() []byte { return s.derive(newsLabel) }
+func (s Secret) NewsKey() []byte { return s.deriveKey(newsLabel) }
 
-// Cluster returns the public part. It costs a key derivation; keep the result.
+// Cluster returns the public part of the secret. It derives a key on each call, so callers should cache the result.
 func (s Secret) Cluster() Cluster {
 	var c Cluster
 	copy(c.key[:], s.signingKey().Public().(ed25519.PublicKey))
@@ -76,10 +76,10 @@ func (s Secret) Cluster() Cluster {
 }
 
 func (s Secret) signingKey() ed25519.PrivateKey {
-	return ed25519.NewKeyFromSeed(s.derive(signingLabel))
+	return ed25519.NewKeyFromSeed(s.deriveKey(signingLabel))
 }
 
-func (s Secret) derive(label string) []byte {
+func (s Secret) deriveKey(label string) []byte {
 	key, err := hkdf.Key(sha256.New, s[:], nil, label, KeySize)
 	if err != nil {
 		panic(fmt.Sprintf("identity: hkdf of %d bytes: %v", KeySize, err)) // only for absurd lengths
@@ -95,8 +95,7 @@ func (s Secret) String() string { return redactedSecret }
 // GoString shows a placeholder.
 func (s Secret) GoString() string { return redactedSecret }
 
-// Format shows a placeholder, whatever the verb: %x of an array would else
-// print its bytes.
+// Format shows a placeholder for every verb. Without it, %x would print the secret's bytes.
 func (s Secret) Format(f fmt.State, _ rune) { io.WriteString(f, redactedSecret) }
 
 // LogValue shows a placeholder.
@@ -114,7 +113,7 @@ type Cluster struct{ key [ed25519.PublicKeySize]byte }
 // far more than the clusters of one network need.
 const clusterIDBytes = 10
 
-// ClusterOf returns the cluster of a key that verifies certificates.
+// ClusterOf returns the Cluster that has the given public key.
 func ClusterOf(key []byte) (c Cluster, err error) {
 	if len(key) != len(c.key) {
 		return c, fmt.Errorf("a cluster's public key must be %d bytes long, not %d", len(c.key), len(key))

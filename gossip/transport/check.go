@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// memberlist's types of messages (its net.go), part of its protocol.
+// These are the message types of memberlist's protocol, as defined in its net.go.
 const (
 	typePing         = 0
 	typeIndirectPing = 1
@@ -27,56 +27,57 @@ const (
 	typeError        = 13
 )
 
-// Serf's types of messages (its messages.go) that a cluster of ours uses: intents to leave
-// and join, and the state in a push/pull. User events and queries are refused; Serf's own
-// queries would let any member install gossip keys.
+// These are the Serf message types that filch uses, as defined in Serf's messages.go: the intents to leave and to join,
+// and the state in a push/pull exchange. User events and queries are refused, because Serf's internal queries would let
+// any member install gossip keys.
 const (
 	serfLeave    = 0
 	serfJoin     = 1
 	serfPushPull = 2
 )
 
-// MaxMembers is how many members one exchange of the whole state may have, failed and
-// left ones included. The design is for 10,000.
+// MaxMembers is the most members that one exchange of state may list, including those that have failed or left. filch
+// is designed for 10,000.
 const MaxMembers = 32768
 
-// A Passing is a message about a member's state, sent or received.
+// A Passing describes a message about a member's state that passes through the transport, in either direction.
 type Passing struct {
 	Kind        PassingKind
-	Node        string // name of the member that it is about
-	From        string // name of the sender of a suspicion or a death; else empty
-	Incarnation uint32 // memberlist's, of Node
-	Meta        string // Node's tags as memberlist has them; of members in a state only
-	Itself      bool   // Node has sent it itself, on its own stream
-	Spread      bool   // it is an announcement that this node does not repeat
+	Node        string // the name of the member that the message is about
+	From        string // the member that reports a suspicion or death; otherwise empty
+	Incarnation uint32 // Node's incarnation in memberlist
+	Meta        string // Node's encoded tags; set only in an exchange of state
+	Itself      bool   // Node itself sent the message, on an authenticated stream
+	Spread      bool   // the message is an announcement that this node does not repeat
 }
 
-// PassingKind is the claim of a Passing.
+// PassingKind says what a Passing claims about the member.
 type PassingKind byte
 
 // The kinds of Passing.
 const (
-	Suspected PassingKind = iota + 1 // From got no answer from it
-	Alive                            // it announces itself
-	Dead                             // From declared it gone; it left, if From is Node
-	Left                             // another member's state has it as one that left
+	Suspected PassingKind = iota + 1 // From got no answer from Node
+	Alive                            // Node announces that it is alive
+	Dead                             // From declared Node dead; if From is Node, it has left
+	Left                             // a peer's member list says that Node has left
 	Intent                           // a member is about to join or to leave; Node is empty
 )
 
-// seen is the content of a message that other parts of the transport need.
-type seen struct {
-	passing []Passing
-	sender  string   // name of the sender, in messages that contain it, as pings do
-	pings   []uint32 // sequence numbers of pings
-	asked   []uint32 // sequence numbers of pings that another is asked to send
-	askedOf []string // names of the members that another is asked to ping
-	acks    []uint32 // sequence numbers of answers
+// messageInfo collects the contents of a packet or frame that the rest of the transport needs. The check functions fill
+// it in.
+type messageInfo struct {
+	stateMessages   []Passing
+	sender          string   // the sender's name, if the message has one, as pings do
+	pings           []uint32 // sequence numbers of pings
+	indirectPings   []uint32 // sequence numbers of requests to ping a third member
+	indirectTargets []string // the names of those third members
+	acks            []uint32 // sequence numbers of answers to pings
 }
 
-var errTrailing = errors.New("there are extra bytes after the end of a message")
+var errTrailingBytes = errors.New("there are extra bytes after the end of a message")
 
 // checkPacket checks a packet before memberlist decodes it.
-func checkPacket(b []byte, s *seen) error {
+func checkPacket(b []byte, s *messageInfo) error {
 	if len(b) > 5 && b[0] == typeCRC {
 		if crc32.ChecksumIEEE(b[5:]) != binary.BigEndian.Uint32(b[1:5]) {
 			return errors.New("wrong checksum")
@@ -89,9 +90,9 @@ func checkPacket(b []byte, s *seen) error {
 	return checkMessage(b, s)
 }
 
-// checkCompound checks several messages in one packet: a count, their lengths, and the messages.
-// Compounds do not nest.
-func checkCompound(b []byte, s *seen) error {
+// checkCompound checks a packet that bundles several messages. It consists of a count, the lengths, and the messages.
+// Compound messages must not be nested.
+func checkCompound(b []byte, s *messageInfo) error {
 	if len(b) < 1 || len(b) < 1+2*int(b[0]) {
 		return errors.New("truncated compound message")
 	}
@@ -108,52 +109,52 @@ func checkCompound(b []byte, s *seen) error {
 		b = b[length:]
 	}
 	if len(b) != 0 {
-		return errTrailing
+		return errTrailingBytes
 	}
 	return nil
 }
 
-// checkMessage checks one message: a type and a structure, nothing after it.
-func checkMessage(b []byte, s *seen) error {
+// checkMessage checks one message, which must be a type byte and a msgpack map with nothing after it.
+func checkMessage(b []byte, s *messageInfo) error {
 	if len(b) == 0 {
 		return errors.New("an empty message")
 	}
-	c := cursor{b[1:]}
+	c := msgpackReader{b[1:]}
 	var err error
 	switch b[0] {
 	case typePing, typeIndirectPing:
-		err = c.fields(func(key string, t token) (bool, error) {
+		err = c.forEachField(func(key string, t msgpackToken) (bool, error) {
 			switch {
 			case key == "SourceNode":
 				s.sender = string(t.text)
 			case key == "SeqNo" && b[0] == typePing:
 				s.pings = append(s.pings, uint32(t.num))
 			case key == "SeqNo":
-				s.asked = append(s.asked, uint32(t.num))
+				s.indirectPings = append(s.indirectPings, uint32(t.num))
 			case key == "Node" && b[0] == typeIndirectPing:
-				s.askedOf = append(s.askedOf, string(t.text))
+				s.indirectTargets = append(s.indirectTargets, string(t.text))
 			}
 			return false, nil
 		})
 	case typeAck:
-		err = c.fields(func(key string, t token) (bool, error) {
+		err = c.forEachField(func(key string, t msgpackToken) (bool, error) {
 			if key == "SeqNo" {
 				s.acks = append(s.acks, uint32(t.num))
 			}
 			return false, nil
 		})
 	case typeNack, typeError:
-		err = c.fields(nothing)
+		err = c.forEachField(skipField)
 	case typeSuspect, typeAlive, typeDead:
-		err = checkLife(&c, b[0], s)
+		err = checkStateMessage(&c, b[0], s)
 	case typeUser:
 		err = checkSerf(&c)
-		s.passing = append(s.passing, Passing{Kind: Intent})
+		s.stateMessages = append(s.stateMessages, Passing{Kind: Intent})
 	default:
 		return fmt.Errorf("unexpected message type %d", b[0])
 	}
 	if err == nil && len(c.b) != 0 {
-		err = errTrailing
+		err = errTrailingBytes
 	}
 	if err != nil {
 		return fmt.Errorf("a gossip message of type %d is invalid: %w", b[0], err)
@@ -161,14 +162,14 @@ func checkMessage(b []byte, s *seen) error {
 	return nil
 }
 
-func nothing(string, token) (bool, error) { return false, nil }
+func skipField(string, msgpackToken) (bool, error) { return false, nil }
 
-func checkLife(c *cursor, typ byte, s *seen) error {
+func checkStateMessage(c *msgpackReader, typ byte, s *messageInfo) error {
 	p := Passing{Kind: [...]PassingKind{typeSuspect: Suspected, typeAlive: Alive, typeDead: Dead}[typ]}
-	err := c.fields(func(key string, t token) (bool, error) {
+	err := c.forEachField(func(key string, t msgpackToken) (bool, error) {
 		switch key {
 		case "Node", "From":
-			if t.text == nil || len(t.text) > maxName {
+			if t.text == nil || len(t.text) > maxNameLen {
 				return false, errMsgpack
 			}
 			if key == "Node" {
@@ -184,25 +185,25 @@ func checkLife(c *cursor, typ byte, s *seen) error {
 		}
 		return false, nil
 	})
-	if err == nil && p.Kind != Alive && p.Incarnation > maxAccused {
-		err = errAccused
+	if err == nil && p.Kind != Alive && p.Incarnation > maxSuspectIncarnation {
+		err = errSuspectIncarnation
 	}
-	s.passing = append(s.passing, p)
+	s.stateMessages = append(s.stateMessages, p)
 	return err
 }
 
-// maxAccused bounds the incarnation in suspicions and deaths. The accused member refutes with
-// one more; at the end of the 32 bits that would be zero, and it could not refute again.
-// (An announcement has to be accepted with any incarnation. So a member that repeats
-// another's with the highest incarnation can still block it.)
-const maxAccused = math.MaxUint32 - 1<<16
+// maxSuspectIncarnation limits the incarnation in reports that a member is suspect or dead. The member refutes such a
+// report with the next higher incarnation. At the end of the 32-bit range that would wrap to zero, and the refutation
+// would be ignored. Announcements must be accepted with any incarnation, though, so a member can still block another by
+// repeating its announcement with the highest incarnation.
+const maxSuspectIncarnation = math.MaxUint32 - 1<<16
 
-var errAccused = errors.New("a peer sent an invalid report of a node failure: the report's incarnation number is too large")
+var errSuspectIncarnation = errors.New("a peer sent an invalid report of a node failure: the report's incarnation number is too large")
 
-// checkFrame checks the content of a stream.
-func checkFrame(b []byte, s *seen) error {
+// checkFrame checks the decrypted message of a stream before memberlist decodes it.
+func checkFrame(b []byte, s *messageInfo) error {
 	if len(b) > 0 && b[0] == typePushPull {
-		return checkPushPull(&cursor{b[1:]}, s)
+		return checkPushPull(&msgpackReader{b[1:]}, s)
 	}
 	if len(b) > 0 && b[0] != typePing && b[0] != typeAck && b[0] != typeError {
 		return fmt.Errorf("unexpected message type %d on a stream", b[0])
@@ -210,11 +211,11 @@ func checkFrame(b []byte, s *seen) error {
 	return checkMessage(b, s)
 }
 
-// checkPushPull checks the exchange of the whole state: a header, and the numbers of members
-// and of Serf's bytes that it announces.
-func checkPushPull(c *cursor, s *seen) error {
+// checkPushPull checks an exchange of the whole state. Its header declares the number of member entries that follow,
+// and the length of Serf's section after them.
+func checkPushPull(c *msgpackReader, s *messageInfo) error {
 	var members, user uint64
-	err := c.fields(func(key string, t token) (bool, error) {
+	err := c.forEachField(func(key string, t msgpackToken) (bool, error) {
 		switch key {
 		case "Nodes":
 			members = t.num
@@ -230,12 +231,12 @@ func checkPushPull(c *cursor, s *seen) error {
 		return fmt.Errorf("a peer's member list has %d nodes, and the limit is %d", members, MaxMembers)
 	}
 	for range members {
-		if err := checkState(c, s); err != nil {
+		if err := checkMemberEntry(c, s); err != nil {
 			return fmt.Errorf("an entry in a peer's member list is invalid: %w", err)
 		}
 	}
 	if uint64(len(c.b)) != user {
-		return errTrailing
+		return errTrailingBytes
 	}
 	if user == 0 {
 		return nil
@@ -246,14 +247,15 @@ func checkPushPull(c *cursor, s *seen) error {
 	return nil
 }
 
-// checkState checks one member in a state. memberlist treats "dead" there as a suspicion.
-func checkState(c *cursor, s *seen) error {
+// checkMemberEntry checks one member's entry in an exchange of state. memberlist treats "dead" in such an entry as a
+// suspicion.
+func checkMemberEntry(c *msgpackReader, s *messageInfo) error {
 	var p Passing
 	state := uint64(memberLeft)
-	err := c.fields(func(key string, t token) (bool, error) {
+	err := c.forEachField(func(key string, t msgpackToken) (bool, error) {
 		switch key {
 		case "Name":
-			if t.text == nil || len(t.text) > maxName {
+			if t.text == nil || len(t.text) > maxNameLen {
 				return false, errMsgpack
 			}
 			p.Node = string(t.text)
@@ -269,8 +271,8 @@ func checkState(c *cursor, s *seen) error {
 		}
 		return false, nil
 	})
-	if err == nil && state != memberAlive && p.Incarnation > maxAccused {
-		err = errAccused
+	if err == nil && state != memberAlive && p.Incarnation > maxSuspectIncarnation {
+		err = errSuspectIncarnation
 	}
 	switch state {
 	case memberAlive:
@@ -282,11 +284,11 @@ func checkState(c *cursor, s *seen) error {
 	default:
 		return err
 	}
-	s.passing = append(s.passing, p)
+	s.stateMessages = append(s.stateMessages, p)
 	return err
 }
 
-// memberlist's states of a member (its state.go).
+// These are memberlist's member states, as defined in its state.go.
 const (
 	memberAlive   = 0
 	memberSuspect = 1
@@ -294,55 +296,55 @@ const (
 	memberLeft    = 3
 )
 
-// refusalInterval is how often one reason is logged: any stranger can send garbage, and must
-// not be able to fill a log.
-const refusalInterval = time.Minute
+// refusalLogInterval is the minimum time between two log lines for the same reason. Any machine can send garbage, and
+// must not be able to fill the log.
+const refusalLogInterval = time.Minute
 
-// refusals counts and logs refused packets and streams, by reason. Reasons are constants of this
-// package, so there are few. It may be used concurrently.
-type refusals struct {
+// A refusalLog counts and logs refused packets and streams, by reason. The reasons are constants of this package, so
+// there are few. It is safe for concurrent use.
+type refusalLog struct {
 	log *slog.Logger
 
-	mu     sync.Mutex
-	reason map[string]*refusal
+	mu       sync.Mutex
+	byReason map[string]*refusalStats
 }
 
-type refusal struct {
-	count  uint64
-	logged uint64    // count when it was last logged
-	at     time.Time // of the last log line
+type refusalStats struct {
+	count          uint64
+	countAtLastLog uint64    // the value of count at the last log line
+	loggedAt       time.Time // the time of the last log line
 }
 
-// refused counts a refusal, and logs it unless one for this reason was logged lately. err may be nil.
-func (r *refusals) refused(reason, from string, err error) {
+// record counts a refusal, and logs it unless the same reason was logged recently. err may be nil.
+func (r *refusalLog) record(reason, from string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.reason == nil {
-		r.reason = make(map[string]*refusal)
+	if r.byReason == nil {
+		r.byReason = make(map[string]*refusalStats)
 	}
-	x := r.reason[reason]
+	x := r.byReason[reason]
 	if x == nil {
-		x = &refusal{}
-		r.reason[reason] = x
+		x = &refusalStats{}
+		r.byReason[reason] = x
 	}
 	x.count++
 	now := time.Now()
-	if !x.at.IsZero() && now.Sub(x.at) < refusalInterval {
+	if !x.loggedAt.IsZero() && now.Sub(x.loggedAt) < refusalLogInterval {
 		return
 	}
-	args := []any{"reason", reason, "from", from, "times", x.count - x.logged}
+	args := []any{"reason", reason, "from", from, "times", x.count - x.countAtLastLog}
 	if err != nil {
 		args = append(args, "error", err)
 	}
-	x.at, x.logged = now, x.count
+	x.loggedAt, x.countAtLastLog = now, x.count
 	r.log.Warn("refused a gossip message (a cluster membership update) and discarded it", args...)
 }
 
-func (r *refusals) counts() map[string]uint64 {
+func (r *refusalLog) counts() map[string]uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	c := make(map[string]uint64, len(r.reason))
-	for reason, x := range r.reason {
+	c := make(map[string]uint64, len(r.byReason))
+	for reason, x := range r.byReason {
 		c[reason] = x.count
 	}
 	return c

@@ -11,11 +11,12 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// memberlist sends queued messages at a fixed interval and wakes up for that five times a second, also without any
-// message; nor does it report whether there are any. But it adds queued messages to each answer to a probe. So a Drawer makes
-// memberlist answer a probe that no member sent, removes the answer, and sends the rest as memberlist would have.
+// memberlist sends its queued messages on a timer that fires five times a second even if the queue is empty, and it
+// does not report whether the queue is empty. But it attaches queued messages to each answer to a probe. So a Drawer
+// draws messages out of the queue: it injects a fake probe, strips the answer from the resulting packet, and sends the
+// rest as memberlist would have.
 
-// drawPort is the port in the address of such an answer. Members have Port.
+// drawPort is the source port of a Drawer's fake probes, by which it recognises their answers. Real members have Port.
 const drawPort = Port + 1
 
 var drawSuffix = ":" + strconv.Itoa(drawPort)
@@ -23,23 +24,24 @@ var drawSuffix = ":" + strconv.Itoa(drawPort)
 // A Drawer is a Transport with which the caller decides when memberlist sends queued messages.
 type Drawer struct {
 	*Transport
-	queued func()     // one of this node's messages contained queued ones
-	drawn  chan drawn // what the answer to the last draw contained
-	mu     sync.Mutex // held by Draw
+	onQueued func()          // called when an outgoing packet contained queued messages
+	results  chan drawResult // passes the result of a draw from WriteToAddress to drawOnce
+	mu       sync.Mutex      // held by Draw
 }
 
-// drawn is the result of one draw.
-type drawn uint8
+// A drawResult says what one draw took from memberlist's queue.
+type drawResult uint8
 
 const (
-	drewNothing drawn = iota // the queue is empty
-	drewSpread               // only announcements that are not repeated (see introduce.go)
-	drewNews                 // messages that were sent
+	drewNothing        drawResult = iota // the queue was empty
+	drewOnlySuppressed                   // only announcements that are not repeated; see introduce.go
+	drewMessages                         // messages that were sent
 )
 
-// NewDrawer returns t for memberlist. queued is called when there may be more queued messages; it must not block.
+// NewDrawer wraps t for use by memberlist. The function queued is called when memberlist may have more messages queued,
+// and must not block.
 func NewDrawer(t *Transport, queued func()) *Drawer {
-	return &Drawer{Transport: t, queued: queued, drawn: make(chan drawn, 1)}
+	return &Drawer{Transport: t, onQueued: queued, results: make(chan drawResult, 1)}
 }
 
 // Draw sends a member one packet of memberlist's queued messages, and reports whether there were any. A
@@ -48,72 +50,73 @@ func (d *Drawer) Draw(ctx context.Context, to peer.ID) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for {
-		if result := d.drawOnce(ctx, to); result != drewSpread {
-			return result == drewNews
+		if result := d.drawOnce(ctx, to); result != drewOnlySuppressed {
+			return result == drewMessages
 		}
 	}
 }
 
 // drawOnce makes memberlist take one packet's worth of messages from its queue. d.mu is held.
-func (d *Drawer) drawOnce(ctx context.Context, to peer.ID) drawn {
+func (d *Drawer) drawOnce(ctx context.Context, to peer.ID) drawResult {
 	b := append(appendKey([]byte{typePing, 0x80 | 4}, "SeqNo"), 0)
 	b = appendRaw(appendKey(b, "SourceAddr"), IP(to))
 	b = append(appendKey(b, "SourcePort"), drawPort)
 	b = appendRaw(appendKey(b, "SourceNode"), []byte(to.String()))
 	b = appendRaw(appendKey(b, "Node"), []byte(d.net.ID().String()))
 	select {
-	case d.packets <- &memberlist.Packet{Buf: b, From: addr("this node"), Timestamp: time.Now()}:
+	case d.packets <- &memberlist.Packet{Buf: b, From: peerAddr("this node"), Timestamp: time.Now()}:
 	case <-ctx.Done():
 		return drewNothing
 	}
 	select {
-	case result := <-d.drawn:
+	case result := <-d.results:
 		return result
 	case <-ctx.Done():
 		return drewNothing
 	}
 }
 
-// longestProbe is how long a probe without an answer may take, with which memberlist is patient when this node is slow.
-const longestProbe = 10 * time.Second
+// maxProbeDuration is how long an unanswered probe may stay in progress, given that memberlist waits longer when this
+// node is slow.
+const maxProbeDuration = 10 * time.Second
 
-// EndProbes makes new probes fail and answers those under way: a goroutine of memberlist waits for each, also after Shutdown. It
-// returns when memberlist has the answers.
+// EndProbes makes new probes fail, and fakes answers to those in progress, because a goroutine of memberlist waits for
+// each even after Shutdown. It returns when memberlist has processed the answers.
 func (d *Drawer) EndProbes(ctx context.Context) {
-	d.ending.Store(true)
-	for _, seq := range d.probes.recent(time.Now().Add(-longestProbe)) {
+	d.probesStopped.Store(true)
+	for _, seq := range d.probes.sentSince(time.Now().Add(-maxProbeDuration)) {
 		select {
-		case d.packets <- &memberlist.Packet{Buf: ackMessage(seq), From: addr("this node"), Timestamp: time.Now()}:
+		case d.packets <- &memberlist.Packet{Buf: ackMessage(seq), From: peerAddr("this node"), Timestamp: time.Now()}:
 		case <-ctx.Done():
 			return
 		}
 	}
-	for range 2 { // a Draw that was interrupted may have left its result
+	for range 2 { // an interrupted Draw may have left a stale result
 		d.Draw(ctx, d.net.ID())
 	}
 }
 
-// WriteToAddress sends a packet of memberlist's, without the announcements that are not repeated. From the answer to a
-// Draw it also removes the answer itself.
+// WriteToAddress sends one of memberlist's packets, without the announcements that this node does not repeat. If the
+// packet answers a Draw's fake probe, the answer itself is removed too.
 func (d *Drawer) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	messages := splitCompound(b)
-	queued := d.announcements.withoutSpread(messages[1:])
+	queued := d.announcements.dropSuppressed(messages[1:])
 	if !strings.HasSuffix(a.Addr, drawSuffix) {
 		if len(queued) == 0 {
 			return d.Transport.WriteToAddress(messages[0], a)
 		}
-		d.queued()
+		d.onQueued()
 		return d.Transport.WriteToAddress(joinCompound(append(messages[:1], queued...)), a)
 	}
 	switch {
 	case len(messages) == 1:
-		d.drawn <- drewNothing
+		d.results <- drewNothing
 		return time.Now(), nil
 	case len(queued) == 0:
-		d.drawn <- drewSpread
+		d.results <- drewOnlySuppressed
 		return time.Now(), nil
 	}
-	d.drawn <- drewNews
+	d.results <- drewMessages
 	to, err := PeerOf(a.Name)
 	if err != nil || to == d.net.ID() {
 		return time.Now(), err

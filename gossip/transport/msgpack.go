@@ -6,46 +6,45 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 )
 
-// errMsgpack is returned for bytes that are not the expected msgpack. There is one for all
-// cases, so that an attacker learns nothing from it.
+// errMsgpack is returned for all malformed or unexpected msgpack. It has no details, so that an attacker learns nothing
+// from it.
 var errMsgpack = errors.New("malformed msgpack")
 
-// maxDepth is how deep msgpack may nest. memberlist's and Serf's messages need four.
+// maxDepth limits the nesting of msgpack values. The messages of memberlist and Serf need four levels.
 const maxDepth = 8
 
-// A token is a value. Of an array or a map it is only the head.
-type token struct {
+// A msgpackToken is one scalar value, or the header of an array or map.
+type msgpackToken struct {
 	kind  pack.Kind
-	count int    // arrays: elements; maps: pairs
-	num   uint64 // integers: the value, or negative; truth values: 1 for true
-	text  []byte // strings, and bytes in both of msgpack's spellings; nil for others. It shares the input's memory
+	count int    // the number of elements of an array, or of pairs in a map
+	num   uint64 // an integer's value or negativeNumber; 1 for true and 0 for false
+	text  []byte // a string's or byte array's contents, sharing the input's memory; else nil
 }
 
-// negative stands for every negative number: none is valid anywhere, and this is above
-// every limit.
-const negative = 1<<64 - 1
+// negativeNumber stands for any negative integer. No field may be negative, and this value exceeds every limit.
+const negativeNumber = 1<<64 - 1
 
-// A cursor reads msgpack and never reads beyond its bytes. It allocates
-// no memory, so a large declared length costs nothing.
-type cursor struct {
+// A msgpackReader reads msgpack values and never reads beyond its input. It allocates no memory, so a large declared
+// length costs nothing.
+type msgpackReader struct {
 	b []byte
 }
 
 // next reads one token. It refuses extension types.
-func (c *cursor) next() (t token, err error) {
+func (c *msgpackReader) next() (t msgpackToken, err error) {
 	h, body, rest, ok := pack.Next(c.b)
 	if !ok || h.Kind == pack.Ext {
 		return t, errMsgpack
 	}
 	c.b = rest
-	t = token{kind: h.Kind, count: h.Elements}
+	t = msgpackToken{kind: h.Kind, count: h.Elements}
 	switch h.Kind {
 	case pack.Bool:
 		t.num = uint64(body[0] & 1)
 	case pack.Int, pack.Uint:
 		n, below := pack.Number(h.Kind, body)
 		if t.num = n; below {
-			t.num = negative
+			t.num = negativeNumber
 		}
 	case pack.String, pack.Bytes:
 		t.text = body
@@ -55,8 +54,8 @@ func (c *cursor) next() (t token, err error) {
 	return t, nil
 }
 
-// skip passes over a value.
-func (c *cursor) skip() error {
+// skip skips one value, including any nested values.
+func (c *msgpackReader) skip() error {
 	rest, ok := pack.Skip(c.b, maxDepth)
 	if !ok {
 		return errMsgpack
@@ -65,10 +64,9 @@ func (c *cursor) skip() error {
 	return nil
 }
 
-// fields reads a map with short strings as keys and calls f with each key and the token
-// after it. f may read on from the cursor, to the end of the value; otherwise, if it
-// returns false, the rest of the value is skipped.
-func (c *cursor) fields(f func(key string, t token) (read bool, err error)) error {
+// forEachField reads a map with short string keys, and calls f with each key and the first token of its value. If f
+// reads the rest of the value from c, it must return true. If it returns false, the value is skipped.
+func (c *msgpackReader) forEachField(f func(key string, t msgpackToken) (read bool, err error)) error {
 	m, err := c.next()
 	if err != nil {
 		return err
@@ -81,7 +79,7 @@ func (c *cursor) fields(f func(key string, t token) (read bool, err error)) erro
 		if err != nil {
 			return err
 		}
-		if key.text == nil || len(key.text) > maxFieldName {
+		if key.text == nil || len(key.text) > maxFieldNameLen {
 			return errMsgpack
 		}
 		value := *c
@@ -103,8 +101,8 @@ func (c *cursor) fields(f func(key string, t token) (read bool, err error)) erro
 	return nil
 }
 
-// Limits of memberlist's and Serf's structures, above their real sizes.
+// These limits on the maps in memberlist's and Serf's messages are well above their real sizes.
 const (
-	maxFields    = 16
-	maxFieldName = 32
+	maxFields       = 16
+	maxFieldNameLen = 32
 )

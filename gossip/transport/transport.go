@@ -1,39 +1,35 @@
-// Package transport carries memberlist over the one host of a node.
+// Package transport carries memberlist's traffic over a node's Network, which is normally its libp2p host.
 //
-// memberlist needs packets that may be lost, and streams. It
-// names members by strings and addresses them by IP and port. Here a member's name is
-// its peer ID, which is the hash of its public key, and the IP is computed from the same peer
-// ID (see Address). So no message can give a member another address: an address
-// that does not follow from the name is refused before memberlist gets it. The
-// Network below has the real addresses.
+// memberlist needs unreliable packets and reliable streams. It names members by strings and addresses them by IP and
+// port. In filch, a member's name is its peer ID, which encodes its public key, and its IP is a placeholder computed
+// from that ID (see Address). So no message can redirect a member to another address: an address that does not match
+// the name is refused before memberlist accepts it. Only the Network knows the real addresses.
 //
-// # Sealing and checks
+// # Encryption and checks
 //
-// memberlist can encrypt by itself, but decodes the contents without any check,
-// decompresses 1,400 bytes to 40 MB, and accepts any depth of nesting.
-// So encryption is done here, and decrypted messages are checked before memberlist gets
-// them: type, every declared length, depth, count and trailing bytes. Compressed messages
-// are refused, and none are sent.
+// memberlist can encrypt its own traffic, but it decodes the contents without any check, decompresses 1,400 bytes to 40
+// MB, and accepts any depth of nesting. So this package does the encryption, and checks each decrypted message before
+// memberlist gets it: its type, every declared length and count, the depth, and trailing bytes. Compressed messages are
+// refused, and none are sent.
 //
-// A packet is a nonce, the ciphertext, and a tag, under a key derived from the
-// cluster's secret. The receiver is authenticated along with it, so a recorded packet
-// can be replayed at that one member only. There memberlist's
-// incarnation numbers limit the effect of a replay: none on a member that runs, and one that does not
-// may reappear for a few seconds.
+// A packet consists of a nonce, the ciphertext and an authentication tag, under a key derived from the cluster's
+// secret. The receiver's ID is authenticated with it, so a recorded packet can be replayed only to that member.
+// memberlist's incarnation numbers limit the effect of such a replay. It does not affect a running member, and can make
+// a stopped one reappear for a few seconds.
 //
-// A stream carries one frame in each direction, which is how memberlist uses them:
-// a length, then the same sealing. A frame is read whole, after a check of its length, and
-// memory grows only with the received bytes.
+// memberlist sends one message in each direction of a stream. Each is a frame that consists of a length and the
+// message, encrypted like a packet. A frame is read whole after a check of its length, and memory grows only as bytes
+// arrive.
 //
 // # Suspicions
 //
-// memberlist does not report which members it suspects. The check reads the kind and subject
-// of each message anyway, so Config.Observe gets each suspicion.
+// memberlist does not report which members it suspects. The check reads the kind and subject of each message anyway, so
+// it passes each suspicion to Config.Observe.
 //
 // # Load
 //
 // The transport also changes what memberlist sends, in two ways. It does not repeat the announcements of newcomers that
-// have introduced themselves (introduce.go), and it makes a slow node wait for late answers (patience.go).
+// have introduced themselves (introduce.go), and it makes a slow node wait for late answers (lag.go).
 package transport
 
 import (
@@ -54,28 +50,28 @@ import (
 	"github.com/filchsched/filch/gossip/internal/lag"
 )
 
-// The protocol and kind of memberlist's traffic on a Network, and its limits.
+// These constants identify memberlist's traffic on a Network, and limit its packet size.
 const (
 	// Protocol is the protocol of memberlist's streams.
 	Protocol protocol.ID = "/filch/members/1"
 	// PacketKind is the kind of memberlist's packets.
 	PacketKind byte = 1
-	// PacketBudget is the largest packet that memberlist may make (its UDPBufferSize). It
-	// does not include the checksum that memberlist adds to some.
+	// PacketBudget is the largest packet that memberlist may build (its UDPBufferSize). It leaves room for encryption,
+	// and for the checksum that memberlist adds to some packets.
 	PacketBudget = EveryPath - Overhead - 5
 )
 
 const (
-	// packetQueue is how many packets may wait for memberlist. Its answers to probes
-	// are among them, so it holds some hundred milliseconds' worth at the rate that one core
-	// can process. More are dropped, as a socket's buffer would.
-	packetQueue = 1024
-	// streamsAtOnce and streamsPerPeer limit the inbound streams.
-	// With MaxFrame they bound the memory that members can make a node use.
-	streamsAtOnce  = 16
-	streamsPerPeer = 2
-	// streamPatience is how long a stream waits for one of the streamsAtOnce.
-	streamPatience = 5 * time.Second
+	// packetQueueLen is how many received packets may wait for memberlist. Answers to probes wait in the same queue, so
+	// it holds only what one core can process in a few hundred milliseconds. Further packets are dropped, as by a full
+	// socket buffer.
+	packetQueueLen = 1024
+	// maxInboundStreams and maxStreamsPerPeer limit the open inbound streams. Together with MaxFrame, they bound the
+	// memory that other members can make a node use.
+	maxInboundStreams = 16
+	maxStreamsPerPeer = 2
+	// streamSlotTimeout is how long an inbound stream waits for a free slot when maxInboundStreams are open.
+	streamSlotTimeout = 5 * time.Second
 )
 
 // Config is the configuration of a Transport.
@@ -92,53 +88,52 @@ type Config struct {
 	// Probed, unless nil, is called with the name of each node that probes this one. It must
 	// not block, and may be called concurrently.
 	Probed func(name string)
-	// Missing, unless nil, is called with the name of a member that cannot be reached for a
-	// probe. It returns whether the probe counts as failed; else memberlist skips it. It must
-	// not block, and may be called concurrently.
+	// Missing, unless nil, is called with the name of a member to which a probe cannot be sent. If it returns true, the
+	// probe counts as failed. Otherwise memberlist skips the member. It must not block, and may be called concurrently.
 	Missing func(name string) bool
-	// Strange, unless nil, is called for each message that does not open, with its sender; "" for a datagram, which
-	// any host can send. It must not block, and may be called concurrently.
+	// Strange, unless nil, is called with the sender of each message that cannot be decrypted. The sender is "" for a
+	// datagram, which any machine can send. It must not block, and may be called concurrently.
 	Strange func(peer.ID)
-	// Lag measures how far this node is behind. The Transport both feeds and consults it. If it is nil, the Transport has its own.
+	// Lag measures how overloaded this node is. The Transport both feeds and consults it. If it is nil, the Transport
+	// uses a meter of its own.
 	Lag *lag.Meter
-	// Logger gets refusals, at a limited rate. nil is slog.Default.
+	// Logger gets refused messages, at a limited rate. The default is slog.Default.
 	Logger *slog.Logger
 }
 
 // Transport is a memberlist.NodeAwareTransport over a Network.
 type Transport struct {
-	net     Network
-	packet  *Seal
-	stream  *Seal
-	observe func(Passing)
-	measure func(peer.ID, time.Duration)
-	probed  func(string)
-	missing func(string) bool
-	strange func(peer.ID)
-	lag     *lag.Meter
+	net              Network
+	packetSeal       *Seal
+	streamSeal       *Seal
+	onStateMessage   func(Passing)
+	onRTT            func(peer.ID, time.Duration)
+	onProbe          func(string)
+	isMissing        func(string) bool
+	onDecryptFailure func(peer.ID)
+	lag              *lag.Meter
 
-	packets chan *memberlist.Packet
-	streams chan net.Conn
-	slots   chan struct{}   // a value per inbound stream that is open
-	life    context.Context // until Shutdown
-	end     context.CancelFunc
-	close   sync.Once
+	packets      chan *memberlist.Packet
+	streams      chan net.Conn
+	streamSlots  chan struct{}   // a semaphore with one element for each open inbound stream
+	ctx          context.Context // cancelled by Shutdown
+	cancel       context.CancelFunc
+	shutdownOnce sync.Once
 
-	mu      sync.Mutex
-	perPeer map[peer.ID]int // inbound streams that are open or waiting
+	mu            sync.Mutex
+	streamsByPeer map[peer.ID]int // counts the inbound streams that are open or waiting for a slot
 
-	probes        probes
-	ending        atomic.Bool // no more probes
-	waiting       waiting
-	announcements announcements
-	refusals      refusals
-	dropped       atomic.Uint64
+	probes         probeHistory
+	probesStopped  atomic.Bool // set by EndProbes; new probes then fail
+	pendingPackets pendingPackets
+	announcements  announcements
+	refusals       refusalLog
+	droppedPackets atomic.Uint64
 }
 
 var _ memberlist.NodeAwareTransport = (*Transport)(nil)
 
-// New makes a Transport. It handles the Network's packets and streams of its kinds
-// until Shutdown.
+// New returns a Transport, which handles the Network's packets of PacketKind and streams of Protocol until Shutdown.
 func New(cfg Config) (*Transport, error) {
 	packet, err := NewSeal(cfg.Key, "filch members packet")
 	if err != nil {
@@ -149,59 +144,59 @@ func New(cfg Config) (*Transport, error) {
 		return nil, err
 	}
 	t := &Transport{
-		net:     cfg.Network,
-		packet:  packet,
-		stream:  stream,
-		observe: cfg.Observe,
-		measure: cfg.Measured,
-		probed:  cfg.Probed,
-		missing: cfg.Missing,
-		strange: cfg.Strange,
-		lag:     cmp.Or(cfg.Lag, new(lag.Meter)),
-		packets: make(chan *memberlist.Packet, packetQueue),
-		streams: make(chan net.Conn),
-		slots:   make(chan struct{}, streamsAtOnce),
-		perPeer: make(map[peer.ID]int),
+		net:              cfg.Network,
+		packetSeal:       packet,
+		streamSeal:       stream,
+		onStateMessage:   cfg.Observe,
+		onRTT:            cfg.Measured,
+		onProbe:          cfg.Probed,
+		isMissing:        cfg.Missing,
+		onDecryptFailure: cfg.Strange,
+		lag:              cmp.Or(cfg.Lag, new(lag.Meter)),
+		packets:          make(chan *memberlist.Packet, packetQueueLen),
+		streams:          make(chan net.Conn),
+		streamSlots:      make(chan struct{}, maxInboundStreams),
+		streamsByPeer:    make(map[peer.ID]int),
 	}
-	t.life, t.end = context.WithCancel(context.Background())
+	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.refusals.log = cfg.Logger
 	if t.refusals.log == nil {
 		t.refusals.log = slog.Default()
 	}
-	if t.observe == nil {
-		t.observe = func(Passing) {}
+	if t.onStateMessage == nil {
+		t.onStateMessage = func(Passing) {}
 	}
-	if t.measure == nil {
-		t.measure = func(peer.ID, time.Duration) {}
+	if t.onRTT == nil {
+		t.onRTT = func(peer.ID, time.Duration) {}
 	}
-	if t.probed == nil {
-		t.probed = func(string) {}
+	if t.onProbe == nil {
+		t.onProbe = func(string) {}
 	}
-	if t.missing == nil {
-		t.missing = func(string) bool { return false }
+	if t.isMissing == nil {
+		t.isMissing = func(string) bool { return false }
 	}
-	if t.strange == nil {
-		t.strange = func(peer.ID) {}
+	if t.onDecryptFailure == nil {
+		t.onDecryptFailure = func(peer.ID) {}
 	}
-	t.net.HandlePackets(PacketKind, t.receive)
-	t.net.HandleStreams(Protocol, t.accept)
+	t.net.HandlePackets(PacketKind, t.handlePacket)
+	t.net.HandleStreams(Protocol, t.handleStream)
 	return t, nil
 }
 
-// Rekey makes the Transport use another gossip key from now on, and open messages with the others, too.
+// Rekey makes the Transport encrypt with a new gossip key. It decrypts with that key and with the others.
 func (t *Transport) Rekey(key []byte, others ...[]byte) error {
-	return errors.Join(t.packet.Rekey(key, others...), t.stream.Rekey(key, others...))
+	return errors.Join(t.packetSeal.Rekey(key, others...), t.streamSeal.Rekey(key, others...))
 }
 
 // Stats counts what a Transport has refused or dropped since it was made.
 type Stats struct {
-	Refused map[string]uint64 // packets and streams, by reason
-	Dropped uint64            // packets that found the queue full
+	Refused map[string]uint64 // refused packets and streams, by reason
+	Dropped uint64            // received packets that were dropped because the queue was full
 }
 
-// Stats may be called concurrently.
+// Stats returns the current counts. It may be called concurrently.
 func (t *Transport) Stats() Stats {
-	return Stats{Refused: t.refusals.counts(), Dropped: t.dropped.Load()}
+	return Stats{Refused: t.refusals.counts(), Dropped: t.droppedPackets.Load()}
 }
 
 // FinalAdvertiseAddr returns this node's address for memberlist.
@@ -215,50 +210,51 @@ func (t *Transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
 // StreamCh returns the channel of streams for memberlist.
 func (t *Transport) StreamCh() <-chan net.Conn { return t.streams }
 
-// Shutdown stops handling the Network's traffic, and ends dials: serf does not wait for them. memberlist closes the open streams.
+// Shutdown stops handling the Network's traffic and cancels dials in progress, for which Serf does not wait. memberlist
+// closes the open streams.
 func (t *Transport) Shutdown() error {
-	t.close.Do(func() {
-		t.end()
+	t.shutdownOnce.Do(func() {
+		t.cancel()
 		t.net.HandlePackets(PacketKind, nil)
 		t.net.HandleStreams(Protocol, nil)
 	})
 	return nil
 }
 
-var errEnding = errors.New("this node is shutting down")
+var errShuttingDown = errors.New("this node is shutting down")
 
-var errNameless = errors.New("cannot reach a node by its address alone: its ID is also needed")
+var errNoPeerID = errors.New("cannot reach a node by its address alone: its ID is also needed")
 
-// WriteTo is for peers without a name, which do not exist here.
-func (t *Transport) WriteTo([]byte, string) (time.Time, error) { return time.Now(), errNameless }
+// WriteTo always fails, because peers can only be addressed by name. memberlist uses WriteToAddress instead.
+func (t *Transport) WriteTo([]byte, string) (time.Time, error) { return time.Now(), errNoPeerID }
 
-// DialTimeout is for peers without a name, which do not exist here.
-func (t *Transport) DialTimeout(string, time.Duration) (net.Conn, error) { return nil, errNameless }
+// DialTimeout always fails, because peers can only be addressed by name. memberlist uses DialAddressTimeout instead.
+func (t *Transport) DialTimeout(string, time.Duration) (net.Conn, error) { return nil, errNoPeerID }
 
-// WriteToAddress seals a packet and sends it to the named peer.
+// WriteToAddress encrypts a packet and sends it to the named peer.
 func (t *Transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	now := time.Now()
 	to, err := PeerOf(a.Name)
 	if err != nil {
 		return now, err
 	}
-	var s seen
+	var s messageInfo
 	if err := checkPacket(b, &s); err != nil {
-		// Other members would refuse this packet: log it.
-		t.refusals.refused("own packet", to.String(), err)
+		// Other members would refuse this packet, so log it here.
+		t.refusals.record("own packet", to.String(), err)
 	}
-	t.pass(&s)
-	t.probes.sent(now, to, s.pings)
-	if len(s.asked) > 0 {
-		if p, ok := t.probes.latest(func(p *probe) bool { return p.seq == s.asked[0] }); ok && t.lagging(p.at) {
-			return now, nil // see patience.go
+	t.notifyObserver(&s)
+	t.probes.add(now, to, s.pings)
+	if len(s.indirectPings) > 0 {
+		if p, ok := t.probes.findLatest(func(p *probe) bool { return p.seq == s.indirectPings[0] }); ok && t.shouldAwaitLateAck(p.sentAt) {
+			return now, nil // a lagging node sends no indirect probes; see lag.go
 		}
 	}
-	t.unanswered(&s)
-	if len(s.pings) > 0 && t.ending.Load() {
-		return now, errEnding
+	t.noteIndirectPings(&s)
+	if len(s.pings) > 0 && t.probesStopped.Load() {
+		return now, errShuttingDown
 	}
-	sealed := t.packet.Seal(make([]byte, 0, len(b)+Overhead), to, b)
+	sealed := t.packetSeal.Seal(make([]byte, 0, len(b)+Overhead), to, b)
 	if len(sealed) > MaxPacket {
 		return now, fmt.Errorf("a packet is %d bytes long, and the limit is %d", len(sealed), MaxPacket)
 	}
@@ -267,12 +263,12 @@ func (t *Transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 		return now, err
 	}
 	if len(s.pings) == 0 {
-		t.waiting.add(to, sealed)
+		t.pendingPackets.add(to, sealed)
 		return now, nil
 	}
-	// A probe that cannot be sent should fail at once, since memberlist then skips the member. Only the error of a socket
-	// makes memberlist go on to others' probes and to a suspicion.
-	if t.missing(a.Name) {
+	// A probe that cannot be sent fails at once, and memberlist then skips the member. Only a socket error makes
+	// memberlist go on to indirect probes and a suspicion, so the error for a missing member is dressed up as one.
+	if t.isMissing(a.Name) {
 		err = &net.OpError{Op: "write", Net: "udp", Err: err}
 	}
 	return now, err
@@ -284,66 +280,68 @@ func (t *Transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 	if err != nil {
 		return nil, err
 	}
-	if timeout < ExchangeTimeout { // memberlist repeats a probe
-		if p, ok := t.probes.latest(func(p *probe) bool { return p.to == to }); ok && t.lagging(p.at) {
-			return &lateAnswer{t: t, to: to, deadline: time.Now().Add(timeout)}, nil
+	if timeout < ExchangeTimeout { // memberlist is repeating a probe on a stream
+		if p, ok := t.probes.findLatest(func(p *probe) bool { return p.to == to }); ok && t.shouldAwaitLateAck(p.sentAt) {
+			return &lateAckConn{t: t, to: to, deadline: time.Now().Add(timeout)}, nil
 		}
 	}
-	ctx, cancel := context.WithTimeout(t.life, timeout)
+	ctx, cancel := context.WithTimeout(t.ctx, timeout)
 	defer cancel()
 	s, err := t.net.OpenStream(ctx, to, Protocol)
 	if err != nil {
 		return nil, err
 	}
-	return &conn{Stream: s, t: t, dialled: true}, nil
+	return &conn{Stream: s, t: t, isOutbound: true}, nil
 }
 
-// receive processes a packet, on the goroutine that reads the socket.
-func (t *Transport) receive(from Source, b []byte) {
-	plain, err := t.packet.Open(t.net.ID(), b)
+// handlePacket decrypts and checks a received packet, and queues it for memberlist. It runs on the goroutine that reads
+// the socket.
+func (t *Transport) handlePacket(from Source, b []byte) {
+	plain, err := t.packetSeal.Open(t.net.ID(), b)
 	if err != nil {
-		t.refusals.refused("packet without this cluster's key", from.String(), err)
-		t.strange(from.ID)
+		t.refusals.record("packet without this cluster's key", from.String(), err)
+		t.onDecryptFailure(from.ID)
 		return
 	}
-	var s seen
+	var s messageInfo
 	if err := checkPacket(plain, &s); err != nil {
-		t.refusals.refused("malformed packet", from.String(), err)
+		t.refusals.record("malformed packet", from.String(), err)
 		return
 	}
-	plain = t.withoutHearsay(plain, &s)
-	if plain[0] == typeAlive { // memberlist itself never sends one alone and without a checksum
-		t.announcements.markSpread(s.passing)
+	plain = t.dropSuspicionsIfLagging(plain, &s)
+	if plain[0] == typeAlive { // an introduction: memberlist never sends a bare announcement
+		t.announcements.suppress(s.stateMessages)
 	}
-	t.located(&s, from)
+	t.learnFromPacket(&s, from)
 	if d, ok := t.net.(Doubts); ok && from.ID != "" {
-		d.Doubt(from.ID) // its datagrams do not get through; ours to it may not, either
+		d.Doubt(from.ID) // the peer had to use a stream, so UDP may fail in this direction too
 	}
-	t.pass(&s) // before memberlist, so that observers get the message before its consequences
+	t.notifyObserver(&s) // first, so that the observer sees the message before its consequences
 	select {
-	case t.packets <- &memberlist.Packet{Buf: plain, From: addr(from.String()), Timestamp: time.Now()}:
+	case t.packets <- &memberlist.Packet{Buf: plain, From: peerAddr(from.String()), Timestamp: time.Now()}:
 	default:
-		t.dropped.Add(1)
+		t.droppedPackets.Add(1)
 	}
 }
 
-// located uses a genuine packet to learn the sender's address and round trip.
-func (t *Transport) located(s *seen, from Source) {
+// learnFromPacket uses an authenticated packet to learn the sender's address and round-trip time, and reports any probe
+// in it.
+func (t *Transport) learnFromPacket(s *messageInfo, from Source) {
 	h, tells := t.net.(Heard)
 	for _, seq := range s.acks {
-		p, ok := t.probes.answered(seq)
+		p, ok := t.probes.markAnswered(seq)
 		if !ok {
 			continue
 		}
 		now := time.Now()
-		took := now.Sub(p.at)
+		took := now.Sub(p.sentAt)
 		if took > ProbeInterval {
 			t.lag.AnswerWasLate(now, took)
 		}
-		if p.relayed {
+		if p.wasRelayed {
 			continue
 		}
-		t.measure(p.to, took)
+		t.onRTT(p.to, took)
 		if tells {
 			h.Heard(p.to, from)
 		}
@@ -355,82 +353,83 @@ func (t *Transport) located(s *seen, from Source) {
 		h.Hinted(id, from)
 		t.Reachable(id)
 	}
-	t.probed(s.sender) // after the hint, because the observer may dial the sender
+	t.onProbe(s.sender) // after the hint, because the callback may dial the sender
 }
 
-// unanswered handles requests to other members to send a probe: its receiver did not answer this node in
-// time. A later answer with the number of such a probe was forwarded by another member, and contains
-// neither the address nor the round trip.
-func (t *Transport) unanswered(s *seen) {
-	for _, seq := range s.asked {
-		t.probes.relayed(seq)
+// noteIndirectPings handles this node's requests that other members probe a peer, which mean that the peer did not
+// answer in time. It tells the Network to doubt the path. It also marks the probes as relayed, because a later answer
+// may have come through another member, and then shows neither the peer's address nor its round-trip time.
+func (t *Transport) noteIndirectPings(s *messageInfo) {
+	for _, seq := range s.indirectPings {
+		t.probes.markRelayed(seq)
 	}
 	d, ok := t.net.(Doubts)
 	if !ok {
 		return
 	}
-	for _, name := range s.askedOf {
+	for _, name := range s.indirectTargets {
 		if id, err := PeerOf(name); err == nil {
 			d.Doubt(id)
 		}
 	}
 }
 
-func (t *Transport) pass(s *seen) {
-	for _, p := range s.passing {
-		p.Spread = t.announcements.isSpread(p)
-		t.observe(p)
+func (t *Transport) notifyObserver(s *messageInfo) {
+	for _, p := range s.stateMessages {
+		p.Spread = t.announcements.isSuppressed(p)
+		t.onStateMessage(p)
 	}
 }
 
-// accept handles a stream, on a goroutine of its own.
-func (t *Transport) accept(s Stream) {
+// handleStream passes an inbound stream to memberlist, if the limits on streams allow it. The Network calls it on a
+// separate goroutine.
+func (t *Transport) handleStream(s Stream) {
 	from := s.Peer()
-	if !t.enter(from) {
-		t.refusals.refused("too many streams of one peer", from.String(), nil)
+	if !t.reservePeerStream(from) {
+		t.refusals.record("too many streams of one peer", from.String(), nil)
 		s.Reset()
 		return
 	}
-	patience := time.NewTimer(streamPatience)
+	patience := time.NewTimer(streamSlotTimeout)
 	defer patience.Stop()
 	select {
-	case t.slots <- struct{}{}:
+	case t.streamSlots <- struct{}{}:
 	case <-patience.C:
-		t.refusals.refused("too many streams", from.String(), nil)
-		t.leave(from)
+		t.refusals.record("too many streams", from.String(), nil)
+		t.releasePeerStream(from)
 		s.Reset()
 		return
-	case <-t.life.Done():
-		t.leave(from)
+	case <-t.ctx.Done():
+		t.releasePeerStream(from)
 		s.Reset()
 		return
 	}
-	c := &conn{Stream: s, t: t, done: func() {
-		<-t.slots
-		t.leave(from)
+	c := &conn{Stream: s, t: t, releaseSlot: func() {
+		<-t.streamSlots
+		t.releasePeerStream(from)
 	}}
 	select {
 	case t.streams <- c:
-	case <-t.life.Done():
+	case <-t.ctx.Done():
 		c.Close()
 	}
 }
 
-func (t *Transport) enter(id peer.ID) bool {
+func (t *Transport) reservePeerStream(id peer.ID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.perPeer[id] >= streamsPerPeer {
+	if t.streamsByPeer[id] >= maxStreamsPerPeer {
 		return false
 	}
-	t.perPeer[id]++
+	t.streamsByPeer[id]++
 	return true
 }
 
-func (t *Transport) leave(id peer.ID) {
+func (t *Transport) releasePeerStream(id peer.ID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.perPeer[id]--; t.perPeer[id] == 0 {
-		delete(t.perPeer, id)
+	if t.streamsByPeer[id]--; t.streamsByPeer[id] == 0 {
+		delete(t.streamsByPeer, id)
 	}
 }
 

@@ -1,4 +1,5 @@
-// Package lag estimates how far a node is behind, so that it does not mistake its own slowness for a failure of its peers.
+// Package lag estimates how overloaded a node is, so that it does not mistake its own slowness for a failure of its
+// peers.
 //
 // Two things show that a node or its surroundings are short of CPU time: timers fire late, and answers arrive after
 // their timeouts. A peer that has been killed causes neither, so it is detected as quickly as without this package.
@@ -13,13 +14,15 @@ import (
 )
 
 const (
-	// harmless is the delay below which a node counts as healthy. It is a fifth of the shortest timeout that it could upset.
-	harmless = 100 * time.Millisecond
+	// minDelay is the delay below which a node counts as healthy. It is a fifth of transport.ProbeTimeout.
+	minDelay = 100 * time.Millisecond
 	// maxDelay bounds one observation, because a machine that wakes from sleep finds its timers hours late.
 	maxDelay = 5 * time.Second
-	// maxAnswerDelay bounds what a late answer counts for, because only the peer that sent it may be slow.
+	// maxAnswerDelay limits the delay that one late answer can record, because the slow node may be the peer and not
+	// this one.
 	maxAnswerDelay = time.Second
-	// halfLife is how quickly an observation fades. Gossip has a timer at least every three seconds, so lasting overload renews it.
+	// halfLife is how quickly an observation fades. Gossip has a timer at least every three seconds, so lasting
+	// overload renews it.
 	halfLife = 4 * time.Second
 	// delaysPerExchange is how often a request and its answer wait for the CPU: twice on each node.
 	delaysPerExchange = 4
@@ -27,9 +30,9 @@ const (
 
 // A Meter remembers the longest recent delay. The zero value is a healthy node. A Meter is safe for concurrent use.
 type Meter struct {
-	mu   sync.Mutex
-	peak time.Duration
-	at   time.Time // when peak was observed
+	mu        sync.Mutex
+	peakDelay time.Duration
+	peakAt    time.Time // when peakDelay was observed
 }
 
 // TimerFired records that a timer which was set for the time due has fired at the time now.
@@ -48,23 +51,23 @@ func (m *Meter) Patience(now time.Time) time.Duration {
 }
 
 func (m *Meter) observe(now time.Time, delay time.Duration) {
-	if delay < harmless {
+	if delay < minDelay {
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if delay > m.delayLocked(now) {
-		m.peak, m.at = delay, now
+		m.peakDelay, m.peakAt = delay, now
 	}
 }
 
-// delayLocked returns what is left of the peak, or zero if that is harmless.
+// delayLocked returns the peak delay after exponential decay, or zero once that is below minDelay. m.mu must be held.
 func (m *Meter) delayLocked(now time.Time) time.Duration {
-	if m.peak == 0 {
+	if m.peakDelay == 0 {
 		return 0
 	}
-	delay := time.Duration(float64(m.peak) * math.Exp2(-max(now.Sub(m.at), 0).Seconds()/halfLife.Seconds()))
-	if delay < harmless {
+	delay := time.Duration(float64(m.peakDelay) * math.Exp2(-max(now.Sub(m.peakAt), 0).Seconds()/halfLife.Seconds()))
+	if delay < minDelay {
 		return 0
 	}
 	return delay

@@ -1,0 +1,263 @@
+package host
+
+import (
+	"net"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// These constants limit the connections that have not shown a certificate yet. Connections from members' known
+// addresses are counted separately from those of strangers, so that strangers cannot exhaust the members' limit.
+const (
+	// maxHandshakesPerAddr must be high enough for a whole rack that starts at once behind one address. IPv6 addresses
+	// are grouped by /64, the usual allocation of one site.
+	maxHandshakesPerAddr = 128
+	// maxHandshakes bounds memory use, because a handshake in progress takes 50 to 100 KB.
+	maxHandshakes = 512
+	// quicRetryThreshold is the number of QUIC handshakes in progress at which new diallers must prove their address.
+	// That takes a Retry packet and one more round trip.
+	quicRetryThreshold = 32
+)
+
+// A handshakeLimiter limits the inbound connections of one transport that have not been admitted yet. At the limit, it
+// closes the oldest connection of the address that has the most. An honest handshake takes milliseconds, so one that
+// has been pending for long is probably not honest. It is safe for concurrent use.
+type handshakeLimiter struct {
+	isMemberAddr func(netip.Addr) bool // reports whether a member has this address
+
+	mu    sync.Mutex       // guards the pools and their pendingHandshakes
+	pools [2]handshakePool // index 0 is for strangers, index 1 for members' addresses
+}
+
+// A handshakePool holds pending handshakes by remote address, each list in order of arrival.
+type handshakePool struct {
+	byAddr map[netip.Addr][]*pendingHandshake
+	total  int
+}
+
+// A pendingHandshake is an inbound connection that has not been admitted yet.
+type pendingHandshake struct {
+	pool *handshakePool
+	addr netip.Addr
+	// abort closes the connection. It is nil if the transport cannot do that, and is called without the lock.
+	abort     func()
+	isRemoved bool
+	// refusalCounted is set once the peer has been refused for its certificate, so that the failure is not counted
+	// again.
+	refusalCounted atomic.Bool
+}
+
+func newHandshakeLimiter(known func(netip.Addr) bool) *handshakeLimiter {
+	d := &handshakeLimiter{isMemberAddr: known}
+	for i := range d.pools {
+		d.pools[i].byAddr = make(map[netip.Addr][]*pendingHandshake)
+	}
+	return d
+}
+
+// acquire registers a new handshake from addr. At the limit, it aborts an older handshake to make room. If giveUp is
+// nil, handshakes cannot be aborted, and it returns nil to refuse the new one.
+func (d *handshakeLimiter) acquire(addr netip.Addr, giveUp func()) *pendingHandshake {
+	r, addr := d.poolFor(addr)
+	d.mu.Lock()
+	var victim *pendingHandshake
+	if len(r.byAddr[addr]) >= maxHandshakesPerAddr {
+		victim = r.oldest(addr)
+	} else if r.total >= maxHandshakes {
+		victim = r.oldest(r.busiestAddr())
+	}
+	if victim != nil {
+		if giveUp == nil || victim.abort == nil {
+			d.mu.Unlock()
+			return nil
+		}
+		r.remove(victim)
+	}
+	k := &pendingHandshake{pool: r, addr: addr, abort: giveUp}
+	r.byAddr[addr] = append(r.byAddr[addr], k)
+	r.total++
+	d.mu.Unlock()
+	if victim != nil {
+		victim.abort()
+	}
+	return k
+}
+
+// poolFor returns the pool for an address, and the key under which the pool counts it: the address itself, or its /64
+// prefix for IPv6.
+func (d *handshakeLimiter) poolFor(addr netip.Addr) (*handshakePool, netip.Addr) {
+	addr = addr.Unmap().WithZone("")
+	r := &d.pools[0]
+	if d.isMemberAddr(addr) {
+		r = &d.pools[1]
+	}
+	if addr.Is6() {
+		p, _ := addr.Prefix(64)
+		addr = p.Addr()
+	}
+	return r, addr
+}
+
+// isCrowded reports whether the pool for an address is so full that QUIC diallers should prove their address.
+func (d *handshakeLimiter) isCrowded(addr netip.Addr) bool {
+	r, _ := d.poolFor(addr)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return r.total >= quicRetryThreshold
+}
+
+// release removes a handshake that has succeeded or failed. It returns false if the handshake had already been removed.
+func (d *handshakeLimiter) release(k *pendingHandshake) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return k.pool.remove(k)
+}
+
+// pending returns how many connections are not admitted yet.
+func (d *handshakeLimiter) pending() int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.pools[0].total + d.pools[1].total
+}
+
+func (r *handshakePool) oldest(addr netip.Addr) *pendingHandshake {
+	return r.byAddr[addr][0]
+}
+
+func (r *handshakePool) busiestAddr() (addr netip.Addr) {
+	most := 0
+	for a, list := range r.byAddr {
+		if len(list) > most {
+			addr, most = a, len(list)
+		}
+	}
+	return addr
+}
+
+func (r *handshakePool) remove(k *pendingHandshake) bool {
+	if k.isRemoved {
+		return false
+	}
+	k.isRemoved = true
+	r.total--
+	list := r.byAddr[k.addr]
+	for i, other := range list {
+		if other == k {
+			list = append(list[:i], list[i+1:]...)
+			break
+		}
+	}
+	if len(list) == 0 {
+		delete(r.byAddr, k.addr)
+	} else {
+		r.byAddr[k.addr] = list
+	}
+	return true
+}
+
+// addrOf returns the IP address of a UDP or TCP peer.
+func addrOf(a net.Addr) netip.Addr {
+	switch a := a.(type) {
+	case *net.UDPAddr:
+		return a.AddrPort().Addr().Unmap()
+	case *net.TCPAddr:
+		return a.AddrPort().Addr().Unmap()
+	}
+	if ap, err := netip.ParseAddrPort(a.String()); err == nil {
+		return ap.Addr().Unmap()
+	}
+	return netip.Addr{}
+}
+
+// These constants limit incoming packets. Rates are in packets per second, and bursts in packets. In a cluster of 300
+// nodes, a node receives about 5 packets per second in total, and a few hundred at once when all nodes restart.
+const (
+	memberRate, memberBurst     = 500, 1000 // for each known address of a member
+	strangerRate, strangerBurst = 20, 40    // for each other IPv4 address or IPv6 /64
+	allStrangersRate            = 400       // for all other addresses together
+	allStrangersBurst           = 800
+	streamRate, streamBurst     = 2000, 4000 // for each peer's packets on streams
+	maxStrangerBuckets          = 4096       // further addresses are subject only to the shared limit
+	strangerBucketTTL           = time.Minute
+)
+
+// A tokenBucket limits a rate. The zero value is a full bucket.
+type tokenBucket struct {
+	updatedAt time.Time
+	spent     float64 // how many tokens were missing at updatedAt
+}
+
+// take removes one token from the bucket and reports whether there was one.
+func (b *tokenBucket) take(now time.Time, rate, burst float64) bool {
+	if gap := now.Sub(b.updatedAt).Seconds(); gap > 0 {
+		b.spent = max(0, b.spent-gap*rate)
+		b.updatedAt = now
+	} else if gap < 0 {
+		b.updatedAt = now // the clock was set back
+	}
+	if b.spent+1 > burst {
+		return false
+	}
+	b.spent++
+	return true
+}
+
+// A datagramLimiter rate-limits incoming datagrams by source address. It runs before any cryptography, at a cost that
+// does not depend on the number of sources. Each address of a member has its own bucket, so that strangers cannot
+// exhaust the members' limits. It is not safe for concurrent use.
+type datagramLimiter struct {
+	members      map[netip.AddrPort]*tokenBucket // one bucket for each known address of a member
+	strangers    map[netip.Addr]*tokenBucket
+	allStrangers tokenBucket
+	lastSweep    time.Time
+}
+
+func newDatagramLimiter() *datagramLimiter {
+	return &datagramLimiter{members: make(map[netip.AddrPort]*tokenBucket), strangers: make(map[netip.Addr]*tokenBucket)}
+}
+
+// allow reports whether a datagram from the address is within the rate limits, and charges it to them.
+func (s *datagramLimiter) allow(now time.Time, from netip.AddrPort) bool {
+	if b := s.members[from]; b != nil {
+		return b.take(now, memberRate, memberBurst)
+	}
+	if now.Sub(s.lastSweep) > strangerBucketTTL || now.Before(s.lastSweep) {
+		s.sweep(now)
+	}
+	addr := from.Addr().WithZone("")
+	if addr.Is6() {
+		p, _ := addr.Prefix(64)
+		addr = p.Addr()
+	}
+	b := s.strangers[addr]
+	if b == nil && len(s.strangers) < maxStrangerBuckets {
+		b = &tokenBucket{}
+		s.strangers[addr] = b
+	}
+	if b != nil && !b.take(now, strangerRate, strangerBurst) {
+		return false
+	}
+	return s.allStrangers.take(now, allStrangersRate, allStrangersBurst)
+}
+
+// sweep drops the buckets of strangers that have sent nothing for strangerBucketTTL.
+func (s *datagramLimiter) sweep(now time.Time) {
+	s.lastSweep = now
+	for addr, b := range s.strangers {
+		if now.Sub(b.updatedAt) > strangerBucketTTL || now.Before(b.updatedAt) {
+			delete(s.strangers, addr)
+		}
+	}
+}
+
+// addMember gives the address of a member a bucket of its own.
+func (s *datagramLimiter) addMember(at netip.AddrPort) {
+	if s.members[at] == nil {
+		s.members[at] = &tokenBucket{}
+	}
+}
+
+// removeMember treats the address as a stranger's from now on.
+func (s *datagramLimiter) removeMember(at netip.AddrPort) { delete(s.members, at) }
