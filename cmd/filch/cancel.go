@@ -9,6 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/node/control"
 )
@@ -19,8 +21,8 @@ const cancelPatience = 15 * time.Second
 // newCancelCmd is `filch cancel`.
 func newCancelCmd() *cobra.Command {
 	var (
-		local   localNode
-		output  outputFormat
+		local   cli.LocalNode
+		output  cli.OutputFormat
 		timeout string
 		states  stateList
 	)
@@ -39,10 +41,10 @@ filch reports the progress of each job with these words:
   unconfirmed: NODE  NODE did not answer within --timeout. It may still be
                      running tasks of the job, if they are Go functions or if
                      the job was submitted with --keep.`,
-		Args:              arguments(1, math.MaxInt, "a job"),
-		ValidArgsFunction: local.completeJobs(0),
+		Args:              cli.Arguments(1, math.MaxInt, "a job"),
+		ValidArgsFunction: local.CompleteJobs(0),
 		RunE: func(c *cobra.Command, args []string) error {
-			ctx := contextOf(c)
+			ctx := cli.ContextOf(c)
 			patience := cancelPatience
 			if timeout != "" {
 				var err error
@@ -50,7 +52,7 @@ filch reports the progress of each job with these words:
 					return fmt.Errorf("--timeout: %w", err)
 				}
 			}
-			client, err := local.find(ctx)
+			client, err := local.Find(ctx)
 			if err != nil {
 				return err
 			}
@@ -93,12 +95,12 @@ filch reports the progress of each job with these words:
 			return nil
 		},
 	}
-	local.register(c)
-	output.register(c)
+	local.Register(c)
+	output.Register(c)
 	states.register(c, "cancel only jobs in these comma-separated `STATES`, such as paused")
 	c.Flags().StringVar(&timeout, "timeout", "",
 		"wait at most `TIME` for the nodes to confirm that the tasks have stopped (default 15s, maximum 25s)")
-	completeWords(c, map[string][]string{"timeout": nil})
+	cli.CompleteWords(c, map[string][]string{"timeout": nil})
 	return c
 }
 
@@ -114,9 +116,9 @@ func cancelTogether(ctx context.Context, client *control.Client, links []*jobLin
 	return client.CancelJobs(ctx, ids, patience)
 }
 
-func writeCancelled(w io.Writer, id string, a control.Cancelled, format outputFormat, several bool) (err error) {
-	if format == outputJSON {
-		return writeJSON(w, struct {
+func writeCancelled(w io.Writer, id string, a control.Cancelled, format cli.OutputFormat, several bool) (err error) {
+	if format == cli.OutputJSON {
+		return render.WriteJSON(w, struct {
 			Job string `json:"job"`
 			control.Cancelled
 		}{id, a})
@@ -128,7 +130,7 @@ func writeCancelled(w io.Writer, id string, a control.Cancelled, format outputFo
 	switch {
 	case len(a.Unconfirmed) > 0:
 		for _, n := range a.Unconfirmed {
-			if _, err = fmt.Fprintf(w, "%sunconfirmed: %s\n", name, plain(n)); err != nil {
+			if _, err = fmt.Fprintf(w, "%sunconfirmed: %s\n", name, render.Sanitize(n)); err != nil {
 				return err
 			}
 		}

@@ -6,6 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -36,20 +38,20 @@ machine's node.`,
 }
 
 func cordonCmd(c *cobra.Command, on bool, says string) *cobra.Command {
-	var local localNode
-	c.Args, c.ValidArgsFunction = arguments(0, 1, "one node"), local.completeNodes(1)
+	var local cli.LocalNode
+	c.Args, c.ValidArgsFunction = cli.Arguments(0, 1, "one node"), local.CompleteNodes(1)
 	c.RunE = func(c *cobra.Command, args []string) error {
-		client, err := local.find(contextOf(c))
+		client, err := local.Find(cli.ContextOf(c))
 		if err != nil {
 			return err
 		}
-		is, err := client.Cordon(contextOf(c), strings.Join(args, ""), control.Cordoning{On: &on}, 0)
+		is, err := client.Cordon(cli.ContextOf(c), strings.Join(args, ""), control.Cordoning{On: &on}, 0)
 		if err != nil {
 			return err
 		}
-		_, err = fmt.Fprintf(c.OutOrStdout(), says+"\n", plain(is.Node))
+		_, err = fmt.Fprintf(c.OutOrStdout(), says+"\n", render.Sanitize(is.Node))
 		return err
 	}
-	local.register(c)
+	local.Register(c)
 	return c
 }

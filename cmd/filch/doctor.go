@@ -9,6 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/doctor"
@@ -17,8 +19,8 @@ import (
 // newDoctorCmd is `filch doctor`.
 func newDoctorCmd() *cobra.Command {
 	var (
-		local  localNode
-		output outputFormat
+		local  cli.LocalNode
+		output cli.OutputFormat
 		listen []string
 	)
 	cmd := &cobra.Command{
@@ -29,9 +31,9 @@ cover ports, UDP, the clock, cgroups, multicast for mDNS, quotas and permissions
 work whether or not a node is running.
 
 The exit code is 1 if a check finds a problem. Warnings only suggest improvements.`,
-		Args: noArguments,
+		Args: cli.NoArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			p := doctor.Patient{DataDir: local.dataDir, Listen: listen}
+			p := doctor.Patient{DataDir: local.DataDir, Listen: listen}
 			if p.DataDir == "" {
 				p.DataDir = os.Getenv("FILCH_DATA_DIR")
 			}
@@ -41,16 +43,16 @@ The exit code is 1 if a check finds a problem. Warnings only suggest improvement
 					return err
 				}
 			}
-			ctx := contextOf(cmd)
+			ctx := cli.ContextOf(cmd)
 			p.Socket = filepath.Join(p.DataDir, control.SocketName)
-			if p.Client, err = local.find(ctx); err == nil {
+			if p.Client, err = local.Find(ctx); err == nil {
 				p.Socket = p.Client.Socket()
-				if n, err := p.Client.Node(ctx); err == nil && local.dataDir == "" && n.DataDir != "" {
+				if n, err := p.Client.Node(ctx); err == nil && local.DataDir == "" && n.DataDir != "" {
 					p.DataDir = n.DataDir
 				}
 			} else {
 				p.Absent = err
-				if path := local.path(); path != "" {
+				if path := local.SocketPath(); path != "" {
 					p.Socket = path
 				}
 			}
@@ -60,17 +62,17 @@ The exit code is 1 if a check finds a problem. Warnings only suggest improvement
 				}
 			}
 			findings := doctor.Examine(ctx, p)
-			if err := output.write(cmd.OutOrStdout(), findings, func() string { return findingsText(findings) }); err != nil {
+			if err := output.Write(cmd.OutOrStdout(), findings, func() string { return findingsText(findings) }); err != nil {
 				return err
 			}
 			if !doctor.Healthy(findings) {
-				return exitCode(1)
+				return cli.ExitCode(1)
 			}
 			return nil
 		},
 	}
-	local.register(cmd)
-	output.register(cmd)
+	local.Register(cmd)
+	output.Register(cmd)
 	cmd.Flags().StringArrayVar(&listen, "listen", nil,
 		"if no node is running, check whether a node could listen on `HOST:PORT`; may be repeated")
 	return cmd
@@ -81,7 +83,7 @@ func findingsText(findings []doctor.Finding) string {
 	var b strings.Builder
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	for _, f := range findings {
-		fmt.Fprintf(t, "%s\t%s\t%s\n", f.Status, f.Check, plain(f.Found))
+		fmt.Fprintf(t, "%s\t%s\t%s\n", f.Status, f.Check, render.Sanitize(f.Found))
 		if f.Do != "" {
 			fmt.Fprintf(t, "\t\t→ %s\n", f.Do)
 		}

@@ -7,21 +7,21 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/node/control"
-	"github.com/filchsched/filch/node/fit"
 )
 
 // newDrainCmd is `filch drain`.
 func newDrainCmd() *cobra.Command {
 	var (
-		local  localNode
+		local  cli.LocalNode
 		force  bool
 		dry    bool
 		within string
@@ -42,16 +42,16 @@ restart the node immediately, and 1 otherwise.
 Jobs that are stored on the node resume after its restart. To restart a whole cluster, drain, restart and uncordon
 one node at a time.`,
 		Example: "  filch drain web2 && ssh web2 systemctl restart filch && filch uncordon web2",
-		Args:    arguments(0, 1, "one node"), ValidArgsFunction: local.completeNodes(1),
+		Args:    cli.Arguments(0, 1, "one node"), ValidArgsFunction: local.CompleteNodes(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			ctx, patience := contextOf(c), time.Duration(math.MaxInt64)
+			ctx, patience := cli.ContextOf(c), time.Duration(math.MaxInt64)
 			if within != "" {
 				var err error
 				if patience, err = parallel.ParseDuration(within); err != nil {
 					return fmt.Errorf("--timeout: %w", err)
 				}
 			}
-			client, err := local.find(ctx)
+			client, err := local.Find(ctx)
 			if err != nil {
 				return err
 			}
@@ -61,7 +61,7 @@ one node at a time.`,
 			return drain(ctx, c, client, strings.Join(args, ""), force, patience)
 		},
 	}
-	local.register(c)
+	local.Register(c)
 	c.Flags().BoolVar(&force, "force", false,
 		"stop the node's running commands and restart them on other nodes, instead of waiting for them")
 	c.Flags().BoolVar(&dry, "dry-run", false,
@@ -85,16 +85,16 @@ func drain(ctx context.Context, c *cobra.Command, client *control.Client, node s
 			return err
 		}
 		if !is.Cordoned {
-			return fmt.Errorf("drain: someone uncordoned %s during the drain: check with them, then drain it again", plain(is.Node))
+			return fmt.Errorf("drain: someone uncordoned %s during the drain: check with them, then drain it again", render.Sanitize(is.Node))
 		}
 		if is.Empty {
-			_, err = fmt.Fprintf(c.OutOrStdout(), "%s is empty: you can restart or remove it, or let it start tasks again with \"filch uncordon\"\n", plain(is.Node))
+			_, err = fmt.Fprintf(c.OutOrStdout(), "%s is empty: you can restart or remove it, or let it start tasks again with \"filch uncordon\"\n", render.Sanitize(is.Node))
 			return err
 		}
 		what = control.Cordoning{}
 		members, _ := client.Members(ctx) // without them jobs have the IDs of their homes
 		if now := held(is, members); now != said {
-			fmt.Fprintf(c.ErrOrStderr(), "filch: drain: %s: waiting for %s\n", plain(is.Node), now)
+			fmt.Fprintf(c.ErrOrStderr(), "filch: drain: %s: waiting for %s\n", render.Sanitize(is.Node), now)
 			said = now
 		}
 		if time.Since(began) >= patience {
@@ -110,7 +110,7 @@ const maxNamed = 5
 func held(is control.Cordon, members []control.Member) string {
 	names := runningThere(is, members)
 	if len(names) == 0 {
-		return fmt.Sprintf("the results of %s to reach their home nodes", tasks(is.Tasks))
+		return fmt.Sprintf("the results of %s to reach their home nodes", render.TaskCount(is.Tasks))
 	}
 	if more := len(names) - maxNamed; more > 0 {
 		names = append(names[:maxNamed], fmt.Sprintf("%d more jobs", more))
@@ -129,7 +129,7 @@ func runningThere(is control.Cordon, members []control.Member) (names []string) 
 			continue // it was named
 		}
 		ran := time.Duration(b.RanSeconds * float64(time.Second)).Round(time.Second)
-		names = append(names, fmt.Sprintf("%s of job %s (%s), running for %v", tasks(running[b.Job]), jobAmong(members, b.Job), plain(b.Runs), ran))
+		names = append(names, fmt.Sprintf("%s of job %s (%s), running for %v", render.TaskCount(running[b.Job]), render.JobRef(members, b.Job), render.Sanitize(b.Runs), ran))
 		delete(running, b.Job)
 	}
 	return names
@@ -149,7 +149,7 @@ func wouldDrain(ctx context.Context, out io.Writer, client *control.Client, node
 	if err != nil {
 		return err
 	}
-	name, lines := plain(is.Node), []string(nil)
+	name, lines := render.Sanitize(is.Node), []string(nil)
 	for _, what := range runningThere(is, members) {
 		lines = append(lines, "waits for      "+what+"; --force restarts them on other nodes")
 	}
@@ -161,7 +161,7 @@ func wouldDrain(ctx context.Context, out io.Writer, client *control.Client, node
 		if j.Ended != nil || j.State == control.JobMoved || left <= 0 {
 			continue
 		}
-		what := fmt.Sprintf("job %s (%s), with %s left", jobAmong(members, j.ID), plain(cmp.Or(j.Name, j.Runs)), tasks(left))
+		what := fmt.Sprintf("job %s (%s), with %s left", render.JobRef(members, j.ID), render.Sanitize(cmp.Or(j.Name, j.Runs)), render.TaskCount(left))
 		if j.Durable {
 			lines = append(lines, "delays         "+what+": it resumes when "+name+" is back, or on another node after \"filch take\"")
 		} else {
@@ -175,7 +175,7 @@ func wouldDrain(ctx context.Context, out io.Writer, client *control.Client, node
 	for _, there := range work.Nodes {
 		for _, r := range there.Runs {
 			if there.Node == is.Node && (there.NodeID == is.NodeID || there.NodeID == "" || is.NodeID == "") { // earlier releases give only the name, which two nodes may have
-				lines = append(lines, fmt.Sprintf("may stop       the run %s (%s): it stops if the machine is switched off, and otherwise continues without the node", plain(cmp.Or(r.Name, r.ID)), plain(r.Runs)))
+				lines = append(lines, fmt.Sprintf("may stop       the run %s (%s): it stops if the machine is switched off, and otherwise continues without the node", render.Sanitize(cmp.Or(r.Name, r.ID)), render.Sanitize(r.Runs)))
 			}
 		}
 	}
@@ -186,22 +186,5 @@ func wouldDrain(ctx context.Context, out io.Writer, client *control.Client, node
 	if _, err = fmt.Fprintf(out, "%s is not empty. Draining and restarting it would have these effects:\n  %s\n", name, strings.Join(lines, "\n  ")); err != nil {
 		return err
 	}
-	return exitCode(1)
-}
-
-// jobAmong is how the asked node takes the name of a job: START.NUMBER of its own, and NODE/START.NUMBER of another one.
-func jobAmong(members []control.Member, id string) string {
-	home, job, _ := strings.Cut(id, "/")
-	k := slices.IndexFunc(members, func(m control.Member) bool { return m.ID == home })
-	if k < 0 {
-		return id
-	}
-	if members[k].Self {
-		return job
-	}
-	name := members[k].Name
-	if ids, err := fit.Named([]string{name}, members); name != "" && err == nil && len(ids) == 1 && string(ids[0]) == home {
-		return plain(name) + "/" + job
-	}
-	return id
+	return cli.ExitCode(1)
 }

@@ -253,3 +253,20 @@ func TestFullDiskUnderATable(t *testing.T) {
 		t.Errorf("exit code %d, %q", code, errs)
 	}
 }
+
+// TestArgumentsThatAreMissingOrTooMany are told in the verb's own words, before any node is asked.
+func TestArgumentsThatAreMissingOrTooMany(t *testing.T) {
+	t.Parallel()
+	for line, want := range map[string]string{
+		"explain":     "filch: explain: missing argument: give one task, as JOB/INDEX or RUN/NUMBER (see filch explain --help)",
+		"explain ":    "filch: explain: missing argument: give one task",
+		"explain a b": `filch: explain: unexpected argument "b": give only one task`,
+		"wait":        "filch: wait: missing argument: give a job",
+		"cancel ":     "filch: cancel: missing argument: give a job",
+		"steals now":  `filch: steals: unexpected argument "now": this command takes only flags`,
+	} {
+		if _, errs, code := finish(t, filch(t, strings.Split(line, " ")...)); code != 255 || !strings.HasPrefix(errs, want) {
+			t.Errorf("%q: exit %d: %s", line, code, errs)
+		}
+	}
+}

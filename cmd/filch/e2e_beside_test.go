@@ -14,6 +14,8 @@ import (
 	"testing"
 
 	"github.com/spf13/pflag"
+
+	"github.com/filchsched/filch/cmd/filch/internal/run"
 )
 
 // A besideRow is a command line of "filch run" that has the same output, exit code and files wherever its commands run: in a
@@ -174,15 +176,16 @@ var besideFiles = map[string]string{"table": "x,\"y\"\r\n1,\"a, b.c\"\r\n2,d", "
 func TestEachFlagOfRunIsInTheTable(t *testing.T) {
 	t.Parallel()
 	seen := map[string]bool{"detach": true, "home": true, "gang": true, "at": true} // a detached run is none here: TestADetachedRun
-	for _, name := range transferFlags {                                            // for peers: TestNamedFilesTravel
+	// These are for peers: TestNamedFilesTravel.
+	for _, name := range []string{"transferfile", "transfer", "return", "basefile", "trc", "cleanup"} {
 		seen[name] = true
 	}
 	for _, row := range besideRows {
-		c := newRunCmd()
+		c := run.NewRunCmd()
 		_ = c.ParseFlags(wordsOfLine(row.over + " " + row.line)) // an error is a refusal, which the row is for
 		c.Flags().Visit(func(f *pflag.Flag) { seen[f.Name] = true })
 	}
-	newRunCmd().Flags().VisitAll(func(f *pflag.Flag) {
+	run.NewRunCmd().Flags().VisitAll(func(f *pflag.Flag) {
 		if !seen[f.Name] {
 			t.Errorf("no row of besideRows has --%s", f.Name)
 		}

@@ -37,15 +37,4 @@ func TestADetachedRun(t *testing.T) {
 	if out, _, _ := node.jobVerb(t, "attach", "-k", strings.TrimSpace(out)); out != "a\xff\né\n" {
 		t.Errorf("inputs have become %q", out)
 	}
-	flags := newRunCmd().Flags()
-	for _, f := range neverDetached {
-		given, value := "--"+f.flag, map[string]string{"output": "=json", "halt": "=never", "delay": "=1", "jobs": "=2", "max-procs": "=2", "max-level": "=rack", "crash-limit": "=1"}[f.flag]
-		if value == "" && flags.Lookup(f.flag).Value.Type() != "bool" {
-			value = "=x"
-		}
-		more := map[string]string{"resume": "--joblog=x"}[f.flag]
-		if _, errs, code := run("", strings.Fields("--detach "+more+" "+given+value+" echo ::: a")...); code != 255 || !strings.Contains(errs, " cannot be used with --detach: ") {
-			t.Errorf("%s: exit %d: %s", given, code, errs)
-		}
-	}
 }

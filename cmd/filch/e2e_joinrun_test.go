@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/gossip/identity"
 	"github.com/filchsched/filch/node/control"
 )
@@ -160,7 +161,7 @@ func TestARunThatCannotJoinSaysWhyAndRunsNothing(t *testing.T) {
 		run := joiningRun(t, "--join", nodes[0].join, "-k", "echo", ":::", "1", "2")
 		run.Env = append(run.Env, "FILCH_SOCKET="+nodes[0].socket)
 		out, errs, code := finish(t, run)
-		if code != 0 || out != "1\n2\n" || !strings.Contains(errs, seenByAll) || !strings.Contains(errs, "this machine's node, n0, is already a member of that cluster") {
+		if code != 0 || out != "1\n2\n" || !strings.Contains(errs, cli.JoinStringWarning) || !strings.Contains(errs, "this machine's node, n0, is already a member of that cluster") {
 			t.Errorf("exit %d: %s%s", code, out, errs)
 		}
 		if m := nodes[0].members(t); len(m) != 1 {

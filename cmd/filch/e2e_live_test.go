@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/testbed/steady"
 )
@@ -94,12 +95,12 @@ func TestAnOutputThatBeginsAnewSaysSo(t *testing.T) {
 	want := "try 1\nhalf"
 	steady.Until(t, "the first attempt", func() bool { return out.String() == want })
 	create(t, dir, "go.1")
-	want += "\n" + beganAgain + "try 2\nhalf"
+	want += "\n" + render.RestartNotice + "try 2\nhalf"
 	steady.Until(t, "the second one", func() bool { return out.String() == want })
 	node.killed()
 	steady.Until(t, "the user knows", func() bool { return strings.Contains(said.String(), awayNotice) })
 	startUp(t, node.dir, "", "--solo", "--workers", "1")
-	want += "\n" + beganAgain + "try 2\nhalf"
+	want += "\n" + render.RestartNotice + "try 2\nhalf"
 	steady.Until(t, "after the restart", func() bool { return out.String() == want })
 	create(t, dir, "go.2")
 	if code := ended(); code != 0 || out.String() != want {

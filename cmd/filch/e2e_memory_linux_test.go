@@ -36,9 +36,6 @@ func TestMemoryIsRequestedByMeasurement(t *testing.T) {
 	if b, _ := os.ReadFile(starts); strings.Count(string(b), "\n") != 3 { // with limits of 24, 48 and 96 MiB
 		t.Errorf("it was started %d times, want 3", strings.Count(string(b), "\n"))
 	}
-	if text := usedOf(53_000_000, 210_583_552); text != "51M/201M" {
-		t.Errorf("used and requested are shown as %s", text)
-	}
 	if n := peaks.At(file).Request("sh"); n < 70<<20 {
 		t.Errorf("the next command requests %d bytes", n)
 	}

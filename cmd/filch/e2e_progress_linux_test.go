@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
@@ -59,10 +60,10 @@ func everything(far *os.File) (text func() string) {
 func shownLines(text string) []string {
 	var lines []string
 	for _, l := range strings.Split(strings.ReplaceAll(text, "\r\n", "\n"), "\n") {
-		lines = append(lines, l[strings.LastIndex(l, clearLine)+1:])
+		lines = append(lines, l[strings.LastIndex(l, render.ClearLine)+1:])
 	}
 	for i, l := range lines {
-		lines[i] = strings.TrimPrefix(l, clearLine[1:])
+		lines[i] = strings.TrimPrefix(l, render.ClearLine[1:])
 	}
 	return lines
 }

@@ -44,7 +44,7 @@ func TestNoCommandRunsTwiceWhenItsNodeRestarts(t *testing.T) {
 			}
 			after := 0
 			for _, e := range joblogOf(t, filepath.Join(dir, "log"))[12:] {
-				if e.Host != hereHost {
+				if e.Host != ":" { // the job log's name for this machine
 					after++
 				}
 			}

@@ -467,3 +467,45 @@ func TestHaltNowPrintsWhatKeepOrderHeldBack(t *testing.T) {
 		t.Errorf("got %q, %q, exit code %d", out, errs, code)
 	}
 }
+
+// What only bash understands runs in bash when bash calls, however many processes lie between.
+func TestABashScriptGetsBash(t *testing.T) {
+	t.Parallel()
+	bash, err := exec.LookPath("bash")
+	if err != nil {
+		t.Skip("bash is not installed")
+	}
+	dir := t.TempDir()
+	for name, text := range map[string]string{"big": "x", "bare": "[[ $1 -ge 30 ]] && echo bare\n"} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+	script := `f() { echo "f $1"; }; export -f f
+	env timeout 60 "$0" run 'gzip -k {} &> {}.log' ::: big && test -s big.gz &&
+	"$0" run -k 'if [[ {} -ge 30 ]]; then echo large; else echo small; fi' ::: 4 100 &&
+	"$0" run echo ::: 'C:\new\table' &&
+	"$0" run f ::: 'a  b' &&
+	"$0" run ./bare ::: 30 &&
+	echo '[[ a = a ]] && echo line' | "$0" run &&
+	"$0" run --dry-run echo ::: 'a b'; exit $?`
+	cmd := filch(t)
+	cmd.Args = []string{"bash", "-c", script, cmd.Path}
+	cmd.Path, cmd.Dir = bash, dir
+	cmd.Env = append(cmd.Env, "PARALLEL_SHELL=")
+	// The variable that makes the test binary be filch is passed on by each start.
+	want := "small\nlarge\nC:\\new\\table\nf a  b\nbare\nline\necho 'a b'\n"
+	if out, errs, code := finish(t, cmd); out != want || errs != "" || code != 0 {
+		t.Errorf("got %q, %q, %d, want %q", out, errs, code, want)
+	}
+}
+
+// A single word that is no program is a line for the shell, for exec, too.
+func TestExecOfALine(t *testing.T) {
+	t.Parallel()
+	for args, want := range map[string]int{"exit 7": 7, "no-such-program": 127, "test a = a && exit 3": 3, "true": 0, "": 127, " ": 127} {
+		if _, errs, code := finish(t, filch(t, "exec", args)); code != want {
+			t.Errorf("%s: exit code %d, want %d: %s", args, code, want, errs)
+		}
+	}
+}

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -195,7 +196,7 @@ func TestUpMakesRoom(t *testing.T) {
 func TestCompletionOfUp(t *testing.T) {
 	t.Parallel()
 	for words, want := range map[string]string{
-		"up --accept ": "exec\tcommands", "up --log ": "warn\n", "up --label ": "rack=\n", "up --listen ": fmt.Sprintf("0.0.0.0:%s\t", defaultPort),
+		"up --accept ": "exec\tcommands", "up --log ": "warn\n", "up --label ": "rack=\n", "up --listen ": fmt.Sprintf("0.0.0.0:%s\t", cli.DefaultPort),
 		"up --data-dir ": ":16\n", "up --config ": "toml\n:8\n", "up --join-f": "--join-file", "nodes --data-dir ": ":16\n",
 	} {
 		out, errs, code := finish(t, filch(t, append([]string{"__complete"}, strings.Split(words, " ")...)...))

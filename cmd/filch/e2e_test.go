@@ -511,7 +511,9 @@ func TestExportedFunction(t *testing.T) {
 	}
 	cmd := filch(t, "run", "[[ a = a ]] 2>&- && echo", ":::", "a")
 	cmd.Env = append(cmd.Env, "BASH_FUNC_f%%=() { :; }", "PARALLEL_SHELL=/bin/sh")
-	if _, dash := exec.LookPath("dash"); dash == nil && sameFile("/bin/sh", findProgram("dash")) {
+	dash, _ := exec.LookPath("dash")
+	dashFile, _ := os.Stat(dash)
+	if shFile, _ := os.Stat("/bin/sh"); os.SameFile(shFile, dashFile) {
 		if out, errs, code := finish(t, cmd); out != "" || code != 1 {
 			t.Errorf("a function chose the shell: %q, %q, %d", out, errs, code)
 		}

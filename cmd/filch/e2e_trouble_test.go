@@ -70,17 +70,7 @@ func TestAnotherNodeAnswersWhatFailedAndWhatRan(t *testing.T) {
 		}
 	}
 
-	u := &topUser{t, topModel{ctx: t.Context(), client: control.NewClient(other.socket), width: 100, height: 30}}
-	for _, feed := range topFeeds(u.m.client) {
-		u.gets(feed(t.Context()))
-	}
-	all += u.screen()
-	u.presses("/ e x i t enter down enter")
-	u.sees("expr: 3 tasks, 2 done, 1 failed; shown: failed", "\n> 1.2/1  failed  3 ")
-	u.presses("enter")
-	u.sees("task 1: failed on home, exit 3", "standard error", "\nno table 42\n")
-	u.presses("esc f f f")
-	u.sees("shown: done", "\n> 1.2/0  done ", "\n  1.2/2  done ")
+	all += other.answer(t, "top", `\btrain\b`)[0]
 	if all += trace + metrics.String(); strings.Contains(all, "hush") {
 		t.Errorf("private work is shown:\n%s", all)
 	}

@@ -7,14 +7,16 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/node/control"
 )
 
 // newExplainCmd is `filch explain`.
 func newExplainCmd() *cobra.Command {
 	var (
-		local  localNode
-		output outputFormat
+		local  cli.LocalNode
+		output cli.OutputFormat
 	)
 	c := &cobra.Command{
 		Use:   "explain task",
@@ -39,11 +41,11 @@ If several jobs or runs have the same name, filch uses the newest.`,
 		Example: `  filch explain 3.7/0
   filch explain web1/3.7/12
   filch run --name sums -- 'md5sum {}' ::: *.iso & filch explain sums/3`,
-		Args:              arguments(1, 1, "one task, as JOB/INDEX or RUN/NUMBER"),
+		Args:              cli.Arguments(1, 1, "one task, as JOB/INDEX or RUN/NUMBER"),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(c *cobra.Command, args []string) error {
-			ctx := contextOf(c)
-			client, err := local.find(ctx)
+			ctx := cli.ContextOf(c)
+			client, err := local.Find(ctx)
 			if err != nil {
 				return err
 			}
@@ -52,7 +54,7 @@ If several jobs or runs have the same name, filch uses the newest.`,
 				job, unclear := pickOne(ctx, client, args[0])
 				refusal := new(control.Error) // of a node that shows others no jobs
 				switch s := parseSelector(args[0]); {
-				case unclear != nil && (isAway(unclear) || errors.As(unclear, &refusal) && refusal.Reason == control.ReasonForbidden || s.slash && s.job() == ""):
+				case unclear != nil && (cli.IsNodeAway(unclear) || errors.As(unclear, &refusal) && refusal.Reason == control.ReasonForbidden || s.slash && s.job() == ""):
 					return unclear
 				case unclear == nil && !job.slash:
 					e, err = explainOnly(ctx, client, job)
@@ -63,14 +65,14 @@ If several jobs or runs have the same name, filch uses the newest.`,
 			if err != nil {
 				return err
 			}
-			return output.write(c.OutOrStdout(), e, func() string {
+			return output.Write(c.OutOrStdout(), e, func() string {
 				members, _ := client.Members(ctx) // without them jobs keep their whole IDs
-				return explanationText(e, members)
+				return render.ExplanationText(e, members)
 			})
 		},
 	}
-	local.register(c)
-	output.register(c)
+	local.Register(c)
+	output.Register(c)
 	return c
 }
 
@@ -89,8 +91,8 @@ func explainOnly(ctx context.Context, client *control.Client, job picked) (e con
 // newStealsCmd is `filch steals`.
 func newStealsCmd() *cobra.Command {
 	var (
-		local  localNode
-		output outputFormat
+		local  cli.LocalNode
+		output cli.OutputFormat
 	)
 	c := &cobra.Command{
 		Use:   "steals",
@@ -103,10 +105,10 @@ node. The nearest nodes are listed first.
   HOME   the node where the tasks were submitted
   JOB    the name of the "filch run" that the tasks belong to
   RUNS   the command of that run`,
-		Args: noArguments,
+		Args: cli.NoArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
-			ctx := contextOf(c)
-			client, err := local.find(ctx)
+			ctx := cli.ContextOf(c)
+			client, err := local.Find(ctx)
 			if err != nil {
 				return err
 			}
@@ -114,10 +116,10 @@ node. The nearest nodes are listed first.
 			if err != nil {
 				return err
 			}
-			return output.write(c.OutOrStdout(), s, func() string { return standardPaper(false).stealTable(s) })
+			return output.Write(c.OutOrStdout(), s, func() string { return render.StdoutPage(false).StealTable(s) })
 		},
 	}
-	local.register(c)
-	output.register(c)
+	local.Register(c)
+	output.Register(c)
 	return c
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/node/control"
 )
@@ -126,14 +127,14 @@ func (o *outputs) ended(all []control.Output) (failed int64, err error) {
 }
 
 func (o *outputs) printed(t *control.Output) parallel.Output {
-	return printed(t, o.tasks.Rank(t.Index)+1)
+	return render.TaskOutput(t, o.tasks.Rank(t.Index)+1)
 }
 
 func (o *outputs) runningOf(t *control.Output) *runningOutput {
 	r := o.running[t.Index]
 	if r == nil {
 		r = new(runningOutput)
-		r.streams[0].to, r.streams[1].to, r.finish = o.to.Live(0, printed(t, 0).Tag)
+		r.streams[0].to, r.streams[1].to, r.finish = o.to.Live(0, render.TaskOutput(t, 0).Tag)
 		o.running[t.Index] = r
 	}
 	return r
@@ -149,15 +150,12 @@ type runningOutput struct {
 	finish func() error // prints a last line without an end; nil: the output is printed as a whole
 }
 
-// beganAgain stands in an output between those of two attempts.
-const beganAgain = "[filch: the command was restarted; its output starts again below]\n"
-
 // add prints what follows. What filch says in between has a line of its own.
 func (r *runningOutput) add(t *control.Output) error {
 	for i, text := range []string{string(t.Stdout), string(t.Stderr)} {
 		s := &r.streams[i]
 		if t.Again && s.begun {
-			text = beganAgain + text
+			text = render.RestartNotice + text
 		}
 		if text == "" {
 			continue

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/filchsched/filch/cmd/filch/internal/hosts"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/exec/again"
 	"github.com/filchsched/filch/gossip/host"
 	"github.com/filchsched/filch/node"
@@ -40,7 +42,7 @@ func nearby(ctx context.Context) string {
 	var machines []netip.Addr
 	var asking sync.WaitGroup
 	asking.Go(func() { machines = host.Neighbours(ctx) })
-	found, _ := admitting(ctx, 0) // without a local network there are none
+	found, _ := hosts.FindAdmitting(ctx, 0) // without a local network there are none
 	cancel()
 	asking.Wait()
 	return sayNearby(slices.Sorted(maps.Keys(found)), machines)
@@ -54,11 +56,11 @@ func sayNearby(admit []string, machines []netip.Addr) string {
 	}
 	switch {
 	case len(admit) > 0:
-		return fmt.Sprintf("%s is admitting new machines: to join its cluster, use \"filch up --ask\"", plain(admit[0]))
+		return fmt.Sprintf("%s is admitting new machines: to join its cluster, use \"filch up --ask\"", render.Sanitize(admit[0]))
 	case len(all) == 1:
 		return "another cluster is on this network, at " + all[0]
 	case len(all) > 1:
-		return "other clusters are on this network, at " + someOf(all)
+		return "other clusters are on this network, at " + render.NameList(all)
 	}
 	return ""
 }
@@ -77,18 +79,18 @@ func greeting(members []control.Member, nearby string) string {
 		switch {
 		case m.Self:
 		case m.State == control.StateAlive:
-			others = append(others, plain(cmp.Or(m.Name, m.ID)))
+			others = append(others, render.Sanitize(cmp.Or(m.Name, m.ID)))
 			twice = twice || m.Name == self.Name
 		}
 	}
-	text := fmt.Sprintf("node %s is running, and is the only node in its cluster", plain(self.Name))
+	text := fmt.Sprintf("node %s is running, and is the only node in its cluster", render.Sanitize(self.Name))
 	if len(others) == 0 && nearby != "" {
 		text += "; " + nearby
 	}
 	if len(others) > 0 {
-		text = fmt.Sprintf("node %s is running in a cluster with %s", plain(self.Name), someOf(others))
+		text = fmt.Sprintf("node %s is running in a cluster with %s", render.Sanitize(self.Name), render.NameList(others))
 	}
-	if onlyWebAssembly(self.Kinds) {
+	if render.OnlyWebAssembly(self.Kinds) {
 		text += "; it accepts only WebAssembly programs from other nodes"
 	} else if !slices.Contains(self.Kinds, "exec") {
 		text += "; it does not run commands for other nodes unless you start it with --accept exec"

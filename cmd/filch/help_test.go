@@ -11,6 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
 )
 
 // TestHelpListsEachFlagOnce, and each verb, below the heading that was chosen for it.
@@ -125,7 +127,7 @@ func TestVersionFlag(t *testing.T) {
 func TestManualPages(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "man")
 	var errs strings.Builder
-	if code := report(executeArgs(newRootCmd(), "help", "--man", dir), &errs); code != 0 {
+	if code := cli.Report(executeArgs(newRootCmd(), "help", "--man", dir), &errs); code != 0 {
 		t.Fatalf("exit code %d: %s", code, errs.String())
 	}
 	pages := 0

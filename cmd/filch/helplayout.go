@@ -7,6 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 )
 
 // These sizes are in columns.
@@ -20,7 +22,7 @@ const (
 
 // helpWidth returns the width to which the help is wrapped.
 func helpWidth() int {
-	if width := standardPaper(false).width; width > 0 {
+	if width := render.StdoutPage(false).Width; width > 0 {
 		return min(width, maxHelpWidth)
 	}
 	return defaultHelpWidth

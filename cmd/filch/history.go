@@ -10,14 +10,16 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/node/control"
 )
 
 // newHistoryCmd is `filch history`.
 func newHistoryCmd() *cobra.Command {
 	var (
-		local  localNode
-		output outputFormat
+		local  cli.LocalNode
+		output cli.OutputFormat
 		when   period
 		owner  ownerFilter
 		job    string
@@ -40,11 +42,11 @@ see the same data as a timeline, use "filch trace --node".`,
 		Example: `  filch history web3 --at 1h
   filch history --job sky-stack
   filch history --since 03:00 --until 04:00 --tenant lab`,
-		Args:              arguments(0, math.MaxInt, "node names"),
-		ValidArgsFunction: local.completeNodes(0),
+		Args:              cli.Arguments(0, math.MaxInt, "node names"),
+		ValidArgsFunction: local.CompleteNodes(0),
 		RunE: func(c *cobra.Command, nodes []string) error {
-			ctx := contextOf(c)
-			client, err := local.find(ctx)
+			ctx := cli.ContextOf(c)
+			client, err := local.Find(ctx)
 			if err != nil {
 				return err
 			}
@@ -54,28 +56,28 @@ see the same data as a timeline, use "filch trace --node".`,
 			}
 			for i := range all.Nodes {
 				h := &all.Nodes[i]
-				h.Spans = slices.DeleteFunc(h.Spans, func(s control.Span) bool { j := jobOfSpan(h, &s); return !owner.has(j.User, j.Tenant) })
+				h.Spans = slices.DeleteFunc(h.Spans, func(s control.Span) bool { j := render.JobOfSpan(h, &s); return !owner.has(j.User, j.Tenant) })
 			}
 			members, err := client.Members(ctx)
 			if err != nil {
 				return err
 			}
-			return output.write(c.OutOrStdout(), all, func() string {
-				text := standardPaper(false).historyTable(all, members, time.Now())
+			return output.Write(c.OutOrStdout(), all, func() string {
+				text := render.StdoutPage(false).HistoryTable(all, members, time.Now())
 				if job != "" && !slices.ContainsFunc(all.Nodes, func(h control.History) bool { return len(h.Spans) > 0 }) {
-					text += fmt.Sprintf("no task of job %s ran in this period: omit --job to see the names of all jobs\n", plain(job))
+					text += fmt.Sprintf("no task of job %s ran in this period: omit --job to see the names of all jobs\n", render.Sanitize(job))
 				}
 				return text + historyGaps(all, &when)
 			})
 		},
 	}
-	local.register(c)
-	output.register(c)
+	local.Register(c)
+	output.Register(c)
 	when.register(c)
 	owner.register(c)
-	c.Flags().Var((*givenText)(&job), "job",
+	c.Flags().Var((*cli.NonEmptyString)(&job), "job",
 		"list only the tasks of `JOB`; a name selects all jobs and runs with that name")
-	completeFlag(c, "job", local.completeJobs(0))
+	cli.CompleteFlag(c, "job", local.CompleteJobs(0))
 	return c
 }
 
@@ -89,9 +91,9 @@ func readHistory(ctx context.Context, client *control.Client, nodes []string, jo
 		return all, err
 	}
 	if all, err = client.History(ctx, q); err == nil && len(all.Nodes) == 0 && len(all.Silent) > 0 {
-		err = fmt.Errorf("%s: %s", nodeCell(all.Silent[0].Node).text, plain(all.Silent[0].Why))
+		err = fmt.Errorf("%s: %s", render.NodeCell(all.Silent[0].Node).Text, render.Sanitize(all.Silent[0].Why))
 	}
-	return all, needsUpgrade(err, "keep a history")
+	return all, cli.ExplainOldNode(err, "keep a history")
 }
 
 // jobInHistory returns the whole ID of the job that a word names, or the word if it is a name. NODE/START.NUMBER needs no answer of the job's home.
@@ -113,76 +115,11 @@ func jobInHistory(ctx context.Context, client *control.Client, word string) (str
 	}
 	members, err := client.Members(ctx)
 	for _, m := range members {
-		if id := m.ID + "/" + s.jobs; m.Self && s.node == "" || m.Name == s.node && jobInCluster(members, id) == word {
+		if id := m.ID + "/" + s.jobs; m.Self && s.node == "" || m.Name == s.node && render.QualifiedJobRef(members, id) == word {
 			return id, nil
 		}
 	}
 	return word, err
-}
-
-// jobOfSpan returns the job of a span.
-func jobOfSpan(h *control.History, s *control.Span) control.ActiveJob {
-	if s.Job < 0 || s.Job >= len(h.Jobs) {
-		return control.ActiveJob{Name: control.Others}
-	}
-	return h.Jobs[s.Job]
-}
-
-// A stint is all that one node ran of one job.
-type stint struct {
-	control.ActiveJob
-	from, to    time.Time
-	tasks       map[string]int // by state
-	coreSeconds float64
-}
-
-// stintsOf sums up the spans of a node by job, in the order of their first starts.
-func stintsOf(h *control.History) (all []*stint) {
-	byJob := make(map[int]*stint)
-	for _, s := range h.Spans {
-		sum := byJob[s.Job]
-		if sum == nil {
-			sum = &stint{ActiveJob: jobOfSpan(h, &s), from: s.Start, tasks: make(map[string]int)}
-			byJob[s.Job], all = sum, append(all, sum)
-		}
-		if end := s.Start.Add(time.Duration(s.Seconds * float64(time.Second))); end.After(sum.to) {
-			sum.to = end
-		}
-		sum.tasks[s.State] += int(s.Tasks)
-		sum.coreSeconds += s.CoreSeconds
-	}
-	return all
-}
-
-var historyColumns = []column{
-	{head: "NODE", yield: itsMiddle}, {head: "JOB", yield: itsMiddle, spare: 1}, nameColumn, {head: "FROM"}, {head: "TO"}, {head: "TASKS"}, {head: "FAILED"}, {head: "LOST", ifAny: true},
-	{head: "CORE-TIME", spare: 5}, userColumn, tenantColumn, runsColumn,
-}
-
-func (p paper) historyTable(all control.Histories, members []control.Member, now time.Time) string {
-	var rows [][]cell
-	for i := range all.Nodes {
-		h := &all.Nodes[i]
-		for _, s := range stintsOf(h) {
-			to, sum := clockOf(s.to, now), 0
-			if s.tasks[control.TaskRunning] > 0 {
-				to = "now"
-			}
-			for _, n := range s.tasks {
-				sum += n
-			}
-			job := jobInCluster(members, s.ID)
-			if home, number, _ := strings.Cut(job, "/"); number != "" {
-				job = shortNode(home) + "/" + number
-			}
-			rows = append(rows, []cell{
-				nodeCell(h.Node), textCell(job), textCell(control.NameOrProgram(s.Name, s.Runs)), {text: clockOf(s.from, now)}, {text: to},
-				countCell(sum), failedCell(s.tasks[control.TaskFailed]), {text: number(s.tasks[control.SpanLost])}, {text: roughly(s.coreSeconds)},
-				textCell(s.User), textCell(s.Tenant), textCell(clipped(s.Runs)),
-			})
-		}
-	}
-	return p.table(historyColumns, rows)
 }
 
 // historyGaps says what a history lacks of the period that was asked for.
@@ -191,14 +128,14 @@ func historyGaps(all control.Histories, when *period) (text string) {
 	var short []string
 	for _, h := range all.Nodes {
 		if !from.IsZero() && h.Since.After(from) {
-			short = append(short, nodeCell(h.Node).text+" since "+clockOf(h.Since, time.Now()))
+			short = append(short, render.NodeCell(h.Node).Text+" since "+render.ClockTime(h.Since, time.Now()))
 		}
 		if h.More > 0 {
-			text += fmt.Sprintf("%s ran earlier tasks that are not shown: choose a shorter period with --at or --until\n", nodeCell(h.Node).text)
+			text += fmt.Sprintf("%s ran earlier tasks that are not shown: choose a shorter period with --at or --until\n", render.NodeCell(h.Node).Text)
 		}
 	}
 	if len(short) > 0 {
-		text += "the history of these nodes covers only part of the period: " + someOf(short) + "\n"
+		text += "the history of these nodes covers only part of the period: " + render.NameList(short) + "\n"
 	}
-	return text + silentText(all.Silent, "cannot show this node's history")
+	return text + render.SilentNodesText(all.Silent, "cannot show this node's history")
 }

@@ -1,8 +1,8 @@
 package main
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -41,7 +43,7 @@ up --remember".`
 // newJobsCmd is `filch jobs`.
 func newJobsCmd() *cobra.Command {
 	var (
-		local localNode
+		local cli.LocalNode
 		l     jobListing
 		whole bool
 	)
@@ -55,22 +57,22 @@ func newJobsCmd() *cobra.Command {
   filch jobs --all --state failed --since 24h
   filch jobs --all --tenant lab
   filch jobs -o json | jq -r '.[] | select(.state == "failed") | .id'`,
-		Args:              arguments(0, math.MaxInt, "a job"),
-		ValidArgsFunction: local.completeJobs(0),
+		Args:              cli.Arguments(0, math.MaxInt, "a job"),
+		ValidArgsFunction: local.CompleteJobs(0),
 		RunE: func(c *cobra.Command, args []string) error {
-			client, err := local.find(contextOf(c))
+			client, err := local.Find(cli.ContextOf(c))
 			if err != nil {
 				return err
 			}
 			if err := l.check(args, c.Flags().Changed("task")); err != nil {
 				return err
 			}
-			l.paper = standardPaper(whole)
+			l.paper = render.StdoutPage(whole)
 			return l.run(c, client, args)
 		},
 	}
-	local.register(c)
-	l.format.register(c)
+	local.Register(c)
+	l.format.Register(c)
 	l.owner.register(c)
 	c.Flags().IntVar(&l.task, "task", 0, "print the output of the job's task number `INDEX`, counted from 0")
 	c.Flags().StringVar(&l.home, "home", "", "list the jobs that are stored on `NODE`, given by name or ID")
@@ -85,15 +87,15 @@ func newJobsCmd() *cobra.Command {
 			"failures instead")
 	c.Flags().BoolVar(&l.runs, "runs", false,
 		"list recent invocations of \"filch run\" on this machine instead of jobs")
-	c.Flags().BoolVar(&whole, "wide", false, wideHelp)
-	completeWords(c, map[string][]string{"since": nil})
+	c.Flags().BoolVar(&whole, "wide", false, render.WideHelp)
+	cli.CompleteWords(c, map[string][]string{"since": nil})
 	return c
 }
 
 // A jobListing is the flags of "filch jobs". The zero value lists all jobs of the asked node, as for a pipe.
 type jobListing struct {
-	format outputFormat
-	paper  paper
+	format cli.OutputFormat
+	paper  render.Page
 	states stateList
 	since  pastTime
 	owner  ownerFilter
@@ -123,7 +125,7 @@ func (l *jobListing) check(args []string, oneTask bool) error {
 }
 
 func (l *jobListing) run(c *cobra.Command, client *control.Client, args []string) error {
-	ctx, w := contextOf(c), c.OutOrStdout()
+	ctx, w := cli.ContextOf(c), c.OutOrStdout()
 	switch {
 	case l.all:
 		return l.cluster(ctx, client, w, c.ErrOrStderr())
@@ -133,7 +135,7 @@ func (l *jobListing) run(c *cobra.Command, client *control.Client, args []string
 			return err
 		}
 		runs = slices.DeleteFunc(runs, l.omitsRun)
-		return l.format.write(w, runs, func() string { return l.paper.runTable(runs) })
+		return l.format.Write(w, runs, func() string { return l.paper.RunTable(runs) })
 	case len(args) == 0:
 		return l.jobs(ctx, client, w)
 	}
@@ -162,7 +164,7 @@ func (l *jobListing) omits(j control.Job) bool {
 	return !l.states.has(j.State) || !l.owner.has(j.User, j.Tenant) || j.Ended != nil && j.Ended.Before(l.since.Time)
 }
 
-func (l *jobListing) omitsRun(r control.Run) bool { return l.omits(runAsJob(&r)) }
+func (l *jobListing) omitsRun(r control.Run) bool { return l.omits(render.RunAsJob(&r)) }
 
 // jobs lists those of one node.
 func (l *jobListing) jobs(ctx context.Context, c *control.Client, w io.Writer) error {
@@ -171,10 +173,10 @@ func (l *jobListing) jobs(ctx context.Context, c *control.Client, w io.Writer) e
 		return err
 	}
 	jobs = slices.DeleteFunc(jobs, l.omits)
-	if l.format == outputJSON {
-		return writeJSON(w, jobs)
+	if l.format == cli.OutputJSON {
+		return render.WriteJSON(w, jobs)
 	}
-	if _, err = io.WriteString(w, l.paper.jobTable(jobs)+pausedJobs(jobs, l.home)); err != nil || l.home != "" {
+	if _, err = io.WriteString(w, l.paper.JobTable(jobs)+pausedJobs(jobs, l.home)); err != nil || l.home != "" {
 		return err
 	}
 	left, err := leftJobs(ctx, c)
@@ -215,24 +217,21 @@ func pausedJobs(jobs []control.Job, node string) (text string) {
 	for _, j := range jobs {
 		if j.Begins != nil {
 			text += fmt.Sprintf("%s starts at %s, and its node reserves resources for that time; to start it now: filch jobs %s --continue\n",
-				shortJob(j.ID), j.Begins.Local().Format("2006-01-02 15:04:05"), at.beside(shortJob(j.ID)))
+				render.ShortJob(j.ID), j.Begins.Local().Format("2006-01-02 15:04:05"), at.beside(render.ShortJob(j.ID)))
 		} else if j.Resumes {
-			text += fmt.Sprintf("%s is not starting tasks: %s; it resumes when there is enough space\n", shortJob(j.ID), plain(j.Paused))
+			text += fmt.Sprintf("%s is not starting tasks: %s; it resumes when there is enough space\n", render.ShortJob(j.ID), render.Sanitize(j.Paused))
 		} else if j.Paused != "" {
-			text += fmt.Sprintf("%s is paused: %s; to resume it: filch jobs %s --continue\n", shortJob(j.ID),
-				plain(j.Paused), at.beside(shortJob(j.ID)))
+			text += fmt.Sprintf("%s is paused: %s; to resume it: filch jobs %s --continue\n", render.ShortJob(j.ID),
+				render.Sanitize(j.Paused), at.beside(render.ShortJob(j.ID)))
 		} else if j.Waits != "" {
-			text += fmt.Sprintf("%s is waiting: %s\n", shortJob(j.ID), plain(j.Waits))
+			text += fmt.Sprintf("%s is waiting: %s\n", render.ShortJob(j.ID), render.Sanitize(j.Waits))
 		}
 		if j.Results > 0 {
-			text += fmt.Sprintf("%s: the results of %d tasks are stored on this node until %s fetches them\n", shortJob(j.ID), j.Results, plain(j.Sender))
+			text += fmt.Sprintf("%s: the results of %d tasks are stored on this node until %s fetches them\n", render.ShortJob(j.ID), j.Results, render.Sanitize(j.Sender))
 		}
 	}
 	return text
 }
-
-// tasksPerPage is how many tasks are asked for at a time.
-const tasksPerPage = 1000
 
 // tasks lists tasks of jobs: an object for one job in JSON, else a list.
 func (l *jobListing) tasks(ctx context.Context, c *control.Client, jobs []picked, w io.Writer) error {
@@ -243,25 +242,25 @@ func (l *jobListing) tasks(ctx context.Context, c *control.Client, jobs []picked
 		if err != nil {
 			return err
 		}
-		if all = append(all, d); l.format != outputJSON {
-			word := jobAmong(members, d.ID)
+		if all = append(all, d); l.format != cli.OutputJSON {
+			word := render.JobRef(members, d.ID)
 			home := parseSelector(word).node
 			if word == d.ID { // which would fill each row
-				word = shortJob(d.ID)
+				word = render.ShortJob(d.ID)
 			}
-			text := l.paper.taskTable(&d, word) + pausedJobs([]control.Job{d.Job}, home)
+			text := l.paper.TaskTable(&d, word) + pausedJobs([]control.Job{d.Job}, home)
 			if _, err := io.WriteString(w, text); err != nil {
 				return err
 			}
 		}
 	}
 	switch {
-	case l.format != outputJSON:
+	case l.format != cli.OutputJSON:
 		return nil
 	case len(all) == 1:
-		return writeJSON(w, all[0])
+		return render.WriteJSON(w, all[0])
 	}
-	return writeJSON(w, all)
+	return render.WriteJSON(w, all)
 }
 
 // readTasks asks for the tasks of a job that are picked and in one of some states.
@@ -275,7 +274,7 @@ func readTasks(ctx context.Context, c *control.Client, job picked, states stateL
 		from, last = wanted[0].First, wanted[len(wanted)-1].Last
 	}
 	for ; ; from = all.Next {
-		page, err := c.Job(ctx, job.id, from, min(tasksPerPage, max(1, last-from+1)))
+		page, err := c.Job(ctx, job.id, from, min(cli.TasksPerPage, max(1, last-from+1)))
 		if err != nil {
 			return all, err
 		}
@@ -287,22 +286,38 @@ func readTasks(ctx context.Context, c *control.Client, job picked, states stateL
 }
 
 // printTask prints a task's output.
-func printTask(c *cobra.Command, client *control.Client, job picked, task int, format outputFormat) error {
-	if format != outputJSON {
+func printTask(c *cobra.Command, client *control.Client, job picked, task int, format cli.OutputFormat) error {
+	if format != cli.OutputJSON {
 		job.tasks, job.slash = fmt.Sprint(task), true
 		_, err := new(outputsShown).print(c, client, "jobs", job, false)
 		return err
 	}
-	o, err := client.Output(contextOf(c), job.id, task)
+	o, err := client.Output(cli.ContextOf(c), job.id, task)
 	if err != nil {
 		return err
 	}
-	return writeJSON(c.OutOrStdout(), o)
+	return render.WriteJSON(c.OutOrStdout(), o)
 }
 
-// writeJSON prints v for programs.
-func writeJSON(w io.Writer, v any) error {
-	enc := json.NewEncoder(w)
-	enc.SetIndent("", "  ")
-	return enc.Encode(v)
+// leftJobs lists the jobs that this machine has left with other nodes, and whose results are not here yet.
+func leftJobs(ctx context.Context, c *control.Client) (text string, err error) {
+	left, err := c.Left(ctx)
+	if err != nil || len(left) == 0 {
+		return "", err
+	}
+	members, err := c.Members(ctx)
+	for _, j := range left {
+		text += fmt.Sprintf("%s, submitted with its files: %s", render.JobRef(members, j.ID), render.Sanitize(j.State))
+		if j.Tasks > 0 { // else its home has not answered since this node has started
+			text += ", " + render.JobProgress(j)
+		}
+		if j.Results > 0 {
+			text += fmt.Sprintf("; the results of %d tasks are ready to fetch", j.Results)
+		}
+		if why := cmp.Or(j.Waits, j.Paused); why != "" {
+			text += ": " + render.Sanitize(why)
+		}
+		text += "\n"
+	}
+	return text, err
 }

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -47,10 +49,10 @@ func (l *jobListing) cluster(ctx context.Context, c *control.Client, w, notices 
 			n := &work.Nodes[i]
 			n.Jobs, n.Runs = slices.DeleteFunc(n.Jobs, l.omits), slices.DeleteFunc(n.Runs, l.omitsRun)
 		}
-		all.AllWork, text = &work, l.paper.workTable(work)+unlisted(members, work)
+		all.AllWork, text = &work, l.paper.WorkTable(work)+unlisted(members, work)
 	}
 	if slices.Contains(l.states, control.JobFailed) || len(l.states) == 0 && !l.since.IsZero() {
-		failures, err := readFailures(ctx, c, l.since.Time)
+		failures, err := cli.ReadFailures(ctx, c, l.since.Time)
 		if err != nil {
 			return err
 		}
@@ -61,12 +63,12 @@ func (l *jobListing) cluster(ctx context.Context, c *control.Client, w, notices 
 		if all.Failures = &failures; text != "" {
 			text += "\n"
 		}
-		if l.format != outputJSON {
-			explained := explainFailures(ctx, c, failures, nil)
-			text += l.paper.failuresText(&explained, members, time.Now())
+		if l.format != cli.OutputJSON {
+			explained := cli.ExplainFailures(ctx, c, failures, nil)
+			text += l.paper.FailuresText(&explained, members, time.Now())
 		}
 	}
-	return l.format.write(w, all, func() string { return text })
+	return l.format.Write(w, all, func() string { return text })
 }
 
 // unlisted names the nodes that are gone without a word: what they had under way may go on.
@@ -75,11 +77,11 @@ func unlisted(members []control.Member, in control.AllWork) string {
 	for _, m := range members {
 		silent := m.State == control.StateSuspect || m.State == control.StateFailed
 		if silent && !slices.ContainsFunc(in.Nodes, func(w control.Work) bool { return w.Node == m.Name }) {
-			gone = append(gone, plain(cmp.Or(m.Name, m.ID)))
+			gone = append(gone, render.Sanitize(cmp.Or(m.Name, m.ID)))
 		}
 	}
 	if len(gone) == 0 {
 		return ""
 	}
-	return "the jobs of these nodes are not listed, because the nodes do not respond: " + someOf(gone) + "\n"
+	return "the jobs of these nodes are not listed, because the nodes do not respond: " + render.NameList(gone) + "\n"
 }

@@ -7,6 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/node/control"
 )
@@ -14,7 +16,7 @@ import (
 // newLeaveCmd is `filch leave`.
 func newLeaveCmd() *cobra.Command {
 	var (
-		local  localNode
+		local  cli.LocalNode
 		within string
 	)
 	cmd := &cobra.Command{
@@ -26,9 +28,9 @@ that are still running after three quarters of --drain-timeout are stopped. Othe
 
 The data directory is kept, so a later "filch up" starts the same node in the same cluster and resumes its jobs. If
 the node has jobs that are not saved on disk, those jobs are lost, and filch lists them on standard error.`,
-		Args: noArguments,
+		Args: cli.NoArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			ctx := contextOf(cmd)
+			ctx := cli.ContextOf(cmd)
 			patience := time.Duration(0)
 			if within != "" {
 				var err error
@@ -36,7 +38,7 @@ the node has jobs that are not saved on disk, those jobs are lost, and filch lis
 					return fmt.Errorf("--drain-timeout: %w", err)
 				}
 			}
-			c, err := local.find(ctx)
+			c, err := local.Find(ctx)
 			if err != nil {
 				return err
 			}
@@ -53,10 +55,10 @@ the node has jobs that are not saved on disk, those jobs are lost, and filch lis
 			return err
 		},
 	}
-	local.register(cmd)
+	local.Register(cmd)
 	cmd.Flags().StringVar(&within, "drain-timeout", "",
 		"allow `TIME` for the shutdown, such as 60s (default: the node's own drain-timeout setting)")
-	completeWords(cmd, map[string][]string{"drain-timeout": nil})
+	cli.CompleteWords(cmd, map[string][]string{"drain-timeout": nil})
 	return cmd
 }
 
@@ -73,14 +75,14 @@ func printUnfinished(w io.Writer, jobs []control.Job) {
 		}
 		name := ""
 		if j.Name != "" {
-			name = " (" + plain(j.Name) + ")"
+			name = " (" + render.Sanitize(j.Name) + ")"
 		}
 		becomes := "will resume when the node starts again"
 		if !j.Durable {
 			becomes, lost = "is lost, because the node stored it only in memory", true
 		}
 		fmt.Fprintf(w, "filch: leave: job %s%s %s: %d of %s had not finished\n",
-			shortJob(j.ID), name, becomes, j.Tasks-j.Done-j.Failed-j.Cancelled, tasks(j.Tasks))
+			render.ShortJob(j.ID), name, becomes, j.Tasks-j.Done-j.Failed-j.Cancelled, render.TaskCount(j.Tasks))
 	}
 	if lost {
 		fmt.Fprintln(w, `filch: leave: submit the lost jobs again on another node; next time, run "filch wait JOB" before "filch leave"`)

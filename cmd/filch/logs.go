@@ -9,10 +9,10 @@ import (
 	"math"
 	"os"
 	"regexp"
-	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/node/control"
 )
@@ -20,7 +20,7 @@ import (
 // newLogsCmd is `filch logs`.
 func newLogsCmd() *cobra.Command {
 	var (
-		local  localNode
+		local  cli.LocalNode
 		shown  outputsShown
 		follow bool
 	)
@@ -43,15 +43,15 @@ The exit code is 0 if the output was printed, even if tasks failed, and 255 othe
   filch logs -f 3.7
   filch logs -k --tag 3.7/10-20
   filch logs --state failed last`,
-		Args:              arguments(1, math.MaxInt, "a job"),
-		ValidArgsFunction: local.completeJobs(0),
+		Args:              cli.Arguments(1, math.MaxInt, "a job"),
+		ValidArgsFunction: local.CompleteJobs(0),
 		RunE: func(c *cobra.Command, args []string) error {
 			shown.lines = true
-			client, err := local.find(contextOf(c))
+			client, err := local.Find(cli.ContextOf(c))
 			if err != nil {
 				return err
 			}
-			jobs, err := pickJobs(contextOf(c), client, args, nil)
+			jobs, err := pickJobs(cli.ContextOf(c), client, args, nil)
 			for _, j := range jobs {
 				if err == nil {
 					_, err = shown.print(c, client, "logs", j, follow)
@@ -66,7 +66,7 @@ The exit code is 0 if the output was printed, even if tasks failed, and 255 othe
 	c.Flags().BoolVarP(&follow, "follow", "f", false,
 		"keep printing new output until all selected tasks have finished, even if the node restarts")
 	shown.register(c)
-	local.register(c)
+	local.Register(c)
 	return c
 }
 
@@ -75,7 +75,7 @@ var runWord = regexp.MustCompile(`^((?:[^/]+/)?run-[0-9a-f]{8,32})(/[0-9]+)?$`)
 
 // explainIfRun replaces the error of a verb that prints outputs, if one of its words names a run and no job.
 func explainIfRun(verb string, words []string, err error) error {
-	if err == nil || errors.As(err, new(exitCode)) {
+	if err == nil || errors.As(err, new(cli.ExitCode)) {
 		return err
 	}
 	for _, word := range words {
@@ -89,7 +89,7 @@ func explainIfRun(verb string, words []string, err error) error {
 // newAttachCmd is `filch attach`.
 func newAttachCmd() *cobra.Command {
 	var (
-		local localNode
+		local cli.LocalNode
 		shown outputsShown
 	)
 	c := &cobra.Command{
@@ -106,8 +106,8 @@ The exit code is the number of failed or cancelled tasks, 101 if there are more 
 fails.`,
 		Example: `  job=$(filch run --detach gzip -9k {} ::: *.log)
   filch attach $job`,
-		Args:              arguments(1, 1, "one job"),
-		ValidArgsFunction: local.completeJobs(1),
+		Args:              cli.Arguments(1, 1, "one job"),
+		ValidArgsFunction: local.CompleteJobs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			switch {
 			case shown.lines && shown.pieces:
@@ -115,11 +115,11 @@ fails.`,
 			case shown.keepOrder && (shown.lines || shown.pieces):
 				return errors.New("--line-buffer and --ungroup print output immediately, so they cannot be used with --keep-order")
 			}
-			client, err := local.find(contextOf(c))
+			client, err := local.Find(cli.ContextOf(c))
 			if err != nil {
 				return err
 			}
-			job, err := pickOne(contextOf(c), client, args[0])
+			job, err := pickOne(cli.ContextOf(c), client, args[0])
 			if err != nil {
 				return explainIfRun("attach", args, err)
 			}
@@ -128,7 +128,7 @@ fails.`,
 			}
 			failed, err := shown.print(c, client, "attach", job, true)
 			if err == nil && failed > 0 {
-				err = exitCode(parallel.ExitCode(failed))
+				err = cli.ExitCode(parallel.ExitCode(failed))
 			}
 			return explainIfRun("attach", args, err)
 		},
@@ -137,7 +137,7 @@ fails.`,
 	c.Flags().BoolVarP(&shown.pieces, "ungroup", "u", false,
 		"print output as soon as it arrives; the output of several commands can be mixed within a line")
 	shown.register(c)
-	local.register(c)
+	local.Register(c)
 	return c
 }
 
@@ -170,7 +170,7 @@ func (o *outputsShown) print(c *cobra.Command, client *control.Client, verb stri
 	if err != nil {
 		return 0, err
 	}
-	ctx := contextOf(c)
+	ctx := cli.ContextOf(c)
 	link, err := linkJob(ctx, client, verb, job, c.ErrOrStderr())
 	if err != nil {
 		return 0, err
@@ -178,53 +178,27 @@ func (o *outputsShown) print(c *cobra.Command, client *control.Client, verb stri
 	if last := link.job.Tasks - 1; len(tasks) > 0 && tasks[len(tasks)-1].Last > last {
 		return 0, fmt.Errorf("%s: job %s has only tasks 0 to %d, but you asked for %s", verb, job.name, last, job.tasks)
 	}
-	s := newStopper(ctx)
-	s.onSignals(filchRun, false, io.Discard)
-	defer s.finish(nil)
+	s := cli.NewStopper(ctx)
+	s.HandleSignals(false, false, io.Discard)
+	defer s.Finish(nil)
 	one := tasks.Rank(link.job.Tasks) == 1
 	arrange := parallel.Arrange{KeepOrder: o.keepOrder && !one, Tag: o.tag, Pieces: o.pieces || one && verb != "attach"}
-	out := parallel.NewSequencer(s.untilAbandoned(c.OutOrStdout(), os.Stdout), s.untilAbandoned(c.ErrOrStderr(), os.Stderr), arrange)
+	out := parallel.NewSequencer(s.UntilAbandoned(c.OutOrStdout(), os.Stdout), s.UntilAbandoned(c.ErrOrStderr(), os.Stderr), arrange)
 	defer out.Close()
 	shown := outputs{link: link, tasks: tasks, to: out, states: o.states, running: make(map[int]*runningOutput)}
 	if follow {
-		failed, err = shown.follow(s.feed, (o.lines || o.pieces) && !arrange.KeepOrder && len(o.states) == 0)
+		failed, err = shown.follow(s.Feeding, (o.lines || o.pieces) && !arrange.KeepOrder && len(o.states) == 0)
 	} else {
-		failed, err = shown.soFar(s.feed)
+		failed, err = shown.soFar(s.Feeding)
 	}
 	if broken := out.Drain(); !errors.Is(err, broken) {
 		err = errors.Join(err, broken)
 	}
-	err = s.outcome(err)
-	if errors.As(context.Cause(s.feed), new(signalled)) && verb == "attach" {
+	err = s.Outcome(err)
+	if errors.As(context.Cause(s.Feeding), new(cli.SignalError)) && verb == "attach" {
 		fmt.Fprintf(c.ErrOrStderr(), "filch: the job is still running: follow it again with \"filch attach %s\", or stop it with \"filch cancel %[1]s\"\n", job.name)
 	}
 	return failed, err
 }
 
 var errNoTasks = errors.New("give task numbers after the slash, or omit the slash")
-
-// printed is what a task has printed, as the output of the row with number seq.
-func printed(t *control.Output, seq int) parallel.Output {
-	o := parallel.Output{Seq: uint64(seq), Tag: fmt.Sprint(t.Index), Stdout: kept(t.Stdout), Stderr: kept(t.Stderr)}
-	if t.Reason != "" {
-		o.Note = "filch: " + strings.TrimPrefix(t.Reason, "filch: ")
-	} else if t.Dropped && t.StdoutMissing+t.StderrMissing == 0 { // else the streams contain a line about it
-		o.Note = fmt.Sprintf("filch: the output of task %d is no longer stored: it had %d bytes on standard output and %d on standard error", t.Index, t.StdoutBytes, t.StderrBytes)
-	}
-	return o
-}
-
-// kept is an output in memory.
-type kept []byte
-
-// Len implements parallel.Stream.
-func (k kept) Len() int64 { return int64(len(k)) }
-
-// WriteTo implements parallel.Stream.
-func (k kept) WriteTo(w io.Writer) (int64, error) {
-	n, err := w.Write(k)
-	return int64(n), err
-}
-
-// Close implements parallel.Stream.
-func (kept) Close() error { return nil }

@@ -1,6 +1,8 @@
 // Command filch runs many commands at once, on one machine or on several.
-// Each verb has a file of its own: flags in, text out. What it does lives in
-// the packages that it imports.
+//
+// This package assembles the command line (root.go) and holds the verbs that only start a node or query one, each in a
+// file of its own. Larger features are in the packages under internal: run has "filch run", "exec" and "submit", hosts
+// adds and removes machines, and top is the live view. They share the packages cli and render.
 package main
 
 import (

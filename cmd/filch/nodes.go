@@ -9,25 +9,25 @@ import (
 	"os"
 	"os/signal"
 	"strings"
-	"sync"
 	"syscall"
-	"time"
 
 	tea "charm.land/bubbletea/v2"
-	"github.com/charmbracelet/colorprofile"
 	"github.com/spf13/cobra"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/internal/top"
 	"github.com/filchsched/filch/node/control"
 )
 
 // newNodesCmd is `filch nodes`.
 func newNodesCmd() *cobra.Command {
 	var (
-		local  localNode
-		output outputFormat
+		local  cli.LocalNode
+		output cli.OutputFormat
 		watch  bool
 		whole  bool
-		order  nodeOrder
+		order  render.NodeOrder
 	)
 	cmd := &cobra.Command{
 		Use:   "nodes",
@@ -56,10 +56,10 @@ line for each change instead. With --watch --output json, it prints one control 
   filch nodes --sort speed
   filch nodes --watch --sort memory
   filch nodes -o json | jq -r '.[] | select(.state == "alive") | .name'`,
-		Args: noArguments,
+		Args: cli.NoArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			ctx := contextOf(cmd)
-			c, err := local.find(ctx)
+			ctx := cli.ContextOf(cmd)
+			c, err := local.Find(ctx)
 			if err != nil {
 				return err
 			}
@@ -70,9 +70,9 @@ line for each change instead. With --watch --output json, it prints one control 
 			if err != nil {
 				return err
 			}
-			order.sort(members)
-			return output.write(cmd.OutOrStdout(), members, func() string {
-				text := standardPaper(whole).nodeTable(members)
+			order.Sort(members)
+			return output.Write(cmd.OutOrStdout(), members, func() string {
+				text := render.StdoutPage(whole).NodeTable(members)
 				if len(members) > 0 && !strings.Contains(text, members[0].ID) {
 					text += "use \"filch nodes --wide\" for more columns, including addresses and IDs\n"
 				}
@@ -80,34 +80,34 @@ line for each change instead. With --watch --output json, it prints one control 
 			})
 		},
 	}
-	local.register(cmd)
-	output.register(cmd)
+	local.Register(cmd)
+	output.Register(cmd)
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and update the list when nodes change")
 	cmd.Flags().Var(&order, "sort",
 		"sort by `COLUMN`, such as speed, cpu, memory, disk or gpus, with the slowest, fullest or largest node "+
 			"first")
-	cmd.Flags().BoolVar(&whole, "wide", false, wideHelp)
-	completeWords(cmd, map[string][]string{"sort": nodeOrders()})
+	cmd.Flags().BoolVar(&whole, "wide", false, render.WideHelp)
+	cli.CompleteWords(cmd, map[string][]string{"sort": render.NodeOrders()})
 	return cmd
 }
 
 // writeNodes prints the members for people or for programs.
-func writeNodes(w io.Writer, members []control.Member, format outputFormat) error {
-	return format.write(w, members, func() string { return standardPaper(false).nodeTable(members) })
+func writeNodes(w io.Writer, members []control.Member, format cli.OutputFormat) error {
+	return format.Write(w, members, func() string { return render.StdoutPage(false).NodeTable(members) })
 }
 
 // watchNodes shows what changes until it is interrupted or the node ends.
-func watchNodes(ctx context.Context, c *control.Client, format outputFormat, order nodeOrder, w io.Writer) error {
-	if format != outputJSON && isTerminal(os.Stdout) && isTerminal(os.Stdin) {
-		width, _ := terminalSize(os.Stdout)
-		return onScreen(ctx, nodesModel{width: width}, os.Stdout, func(ctx context.Context) tea.Msg {
-			ctx, cancel := context.WithTimeout(ctx, oldMembers)
+func watchNodes(ctx context.Context, c *control.Client, format cli.OutputFormat, order render.NodeOrder, w io.Writer) error {
+	if format != cli.OutputJSON && render.IsTerminal(os.Stdout) && render.IsTerminal(os.Stdin) {
+		width, _ := render.TerminalSize(os.Stdout)
+		return top.RunScreen(ctx, nodesModel{width: width}, os.Stdout, func(ctx context.Context) tea.Msg {
+			ctx, cancel := context.WithTimeout(ctx, top.StaleMembersAge)
 			defer cancel()
 			members, err := c.Members(ctx)
 			if err != nil {
 				return err
 			}
-			order.sort(members)
+			order.Sort(members)
 			return members
 		})
 	}
@@ -131,50 +131,11 @@ func watchNodes(ctx context.Context, c *control.Client, format outputFormat, ord
 
 // writeEvent prints one event: all of it for programs, a line for people if there is
 // something to tell.
-func writeEvent(w io.Writer, e control.Event, format outputFormat) error {
-	if format == outputJSON {
+func writeEvent(w io.Writer, e control.Event, format cli.OutputFormat) error {
+	if format == cli.OutputJSON {
 		return json.NewEncoder(w).Encode(e)
 	}
-	_, err := io.WriteString(w, eventLine(e))
-	return err
-}
-
-// refreshPeriod is how often a screen is drawn anew.
-const refreshPeriod = 2 * time.Second
-
-// A screenFeed asks the node, and returns the answer or the error as a message for a model.
-type screenFeed func(context.Context) tea.Msg
-
-// onScreen shows a model until it quits. The model gets what each feed returns, again and again; a slow feed does not delay the others.
-func onScreen(ctx context.Context, m tea.Model, terminal *os.File, feeds ...screenFeed) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	options := []tea.ProgramOption{tea.WithContext(ctx), tea.WithOutput(terminal)}
-	if !wantsColour() {
-		options = append(options, tea.WithColorProfile(colorprofile.Ascii))
-	}
-	p := tea.NewProgram(m, options...)
-	var feeding sync.WaitGroup
-	for _, feed := range feeds {
-		feeding.Go(func() {
-			for again := time.NewTicker(refreshPeriod); ctx.Err() == nil; {
-				p.Send(feed(ctx))
-				select {
-				case <-ctx.Done():
-				case <-again.C:
-				}
-			}
-		})
-	}
-	hungUp, stop := signal.NotifyContext(ctx, syscall.SIGHUP) // which would leave the terminal as it is now
-	defer stop()
-	context.AfterFunc(hungUp, p.Quit)
-	_, err := p.Run()
-	cancel()
-	feeding.Wait()
-	if errors.Is(err, tea.ErrInterrupted) {
-		return nil
-	}
+	_, err := io.WriteString(w, render.EventLine(e))
 	return err
 }
 
@@ -217,7 +178,7 @@ func (m nodesModel) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 }
 
 func (m nodesModel) lines() []string {
-	return strings.Split(strings.TrimSuffix(paper{m.width, true}.nodeTable(m.members), "\n"), "\n")
+	return strings.Split(strings.TrimSuffix(render.Page{Width: m.width, Colour: true}.NodeTable(m.members), "\n"), "\n")
 }
 
 // View draws the table, cut to the screen.
@@ -233,7 +194,7 @@ func (m nodesModel) View() tea.View {
 	}
 	lines = append(append([]string{lines[0]}, rows...), last)
 	for i, line := range lines {
-		lines[i] = cut(line, m.width)
+		lines[i] = render.CutLine(line, m.width)
 	}
 	v := tea.NewView(strings.Join(lines, "\n"))
 	v.AltScreen = true

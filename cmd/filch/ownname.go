@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/machines"
 	"github.com/filchsched/filch/exec/again"
 	"github.com/filchsched/filch/node"
@@ -42,7 +43,7 @@ func startNamed(ctx context.Context, config node.Config, errs io.Writer) (*node.
 	if err := n.Drain(ctx); err != nil {
 		return nil, err
 	}
-	fmt.Fprintf(errs, "filch: another node is already named %s, so this node is named %s (choose a name with --name)\n", plain(own), plain(name))
+	fmt.Fprintf(errs, "filch: another node is already named %s, so this node is named %s (choose a name with --name)\n", render.Sanitize(own), render.Sanitize(name))
 	config.Name = name
 	return node.Start(ctx, config)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
@@ -72,7 +73,7 @@ func (p *period) register(c *cobra.Command) {
 		"include only the period before `TIME`, such as 1h (ago), 03:15 or \"2026-12-24 03:15\"")
 	c.MarkFlagsMutuallyExclusive("at", "since")
 	c.MarkFlagsMutuallyExclusive("at", "until")
-	completeWords(c, map[string][]string{"at": nil, "since": nil, "until": nil})
+	cli.CompleteWords(c, map[string][]string{"at": nil, "since": nil, "until": nil})
 }
 
 // bounds returns the first and the last moment; zero: no bound.
@@ -84,12 +85,4 @@ func (p *period) bounds() (from, to time.Time, err error) {
 		return from, to, fmt.Errorf("--until %v is before --since %v: swap them", &p.until, &p.since)
 	}
 	return p.since.Time, p.until.Time, nil
-}
-
-// clockOf renders a moment of the last days in the local zone, with its date unless that is today.
-func clockOf(t, now time.Time) string {
-	if t = t.Local(); t.Format(time.DateOnly) == now.Local().Format(time.DateOnly) {
-		return t.Format(time.TimeOnly)
-	}
-	return t.Format("01-02T15:04:05")
 }

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"net"
 	"net/http"
 	"time"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -66,9 +66,9 @@ func (l *jobLink) ask(ctx context.Context, question func(context.Context) error)
 	for restarted := false; ; restarted = true {
 		err := question(ctx)
 		switch {
-		case restarted && errors.As(err, new(*control.Error)) && !isAway(err):
+		case restarted && errors.As(err, new(*control.Error)) && !cli.IsNodeAway(err):
 			return fmt.Errorf("the node was restarted and no longer has the job: %w", err)
-		case !isAway(err) || ctx.Err() != nil:
+		case !cli.IsNodeAway(err) || ctx.Err() != nil:
 			return err
 		case !l.job.Durable:
 			return fmt.Errorf("the job was lost when its node stopped, because it was stored only in memory: %w", err)
@@ -97,18 +97,10 @@ func (l *jobLink) awaitNode(ctx context.Context) error {
 		case <-time.After(lookForRestart):
 		}
 		const beyond = math.MaxInt32 // no task ends after so many
-		if _, err := l.node.Outputs(waiting, l.job.ID, nil, beyond, "", 0); !isAway(err) {
+		if _, err := l.node.Outputs(waiting, l.job.ID, nil, beyond, "", 0); !cli.IsNodeAway(err) {
 			return nil
 		} else if waiting.Err() == nil {
 			last = err
 		}
 	}
-}
-
-// isAway reports whether an error says that the node does not answer, or that it is about to end or has just started.
-func isAway(err error) bool {
-	if refusal := new(control.Error); errors.As(err, &refusal) {
-		return refusal.Reason == control.ReasonLeaving || refusal.Reason == control.ReasonUnreachable || refusal.Status == http.StatusServiceUnavailable
-	}
-	return errors.As(err, new(*control.NotRunningError)) || errors.As(err, new(net.Error)) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }

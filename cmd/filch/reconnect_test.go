@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -66,7 +67,7 @@ func TestAnAnswerThatDoesNotComeIsExplained(t *testing.T) {
 		conn.Close()
 	})
 	_, err := node.Members(t.Context())
-	if err == nil || !isAway(err) || !strings.HasSuffix(err.Error(), `control.sock shut down before it answered: run "filch doctor" to see whether it has restarted`) {
+	if err == nil || !cli.IsNodeAway(err) || !strings.HasSuffix(err.Error(), `control.sock shut down before it answered: run "filch doctor" to see whether it has restarted`) {
 		t.Errorf("it ended: %v", err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 0)

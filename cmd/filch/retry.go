@@ -8,14 +8,16 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/node/control"
 )
 
 // newRetryCmd is `filch retry`.
 func newRetryCmd() *cobra.Command {
 	var (
-		local  localNode
-		output outputFormat
+		local  cli.LocalNode
+		output cli.OutputFormat
 		states stateList
 	)
 	c := &cobra.Command{
@@ -28,11 +30,11 @@ again. The old job keeps its outcomes and output.
 ` + selectorHelp + ` A range or "all" skips jobs that have no tasks to retry.`,
 		Example: `  filch retry last
   filch wait $(filch retry 3.7/10-20 --state failed)`,
-		Args:              arguments(1, math.MaxInt, "a job"),
-		ValidArgsFunction: local.completeJobs(0),
+		Args:              cli.Arguments(1, math.MaxInt, "a job"),
+		ValidArgsFunction: local.CompleteJobs(0),
 		RunE: func(c *cobra.Command, args []string) error {
-			ctx := contextOf(c)
-			client, err := local.find(ctx)
+			ctx := cli.ContextOf(c)
+			client, err := local.Find(ctx)
 			if err != nil {
 				return err
 			}
@@ -53,8 +55,8 @@ again. The old job keeps its outcomes and output.
 					continue
 				}
 				retried = retried || err == nil
-				if err == nil && output == outputJSON {
-					err = writeJSON(c.OutOrStdout(), j)
+				if err == nil && output == cli.OutputJSON {
+					err = render.WriteJSON(c.OutOrStdout(), j)
 				} else if err == nil {
 					_, err = fmt.Fprintln(c.OutOrStdout(), j.ID)
 				}
@@ -68,8 +70,8 @@ again. The old job keeps its outcomes and output.
 			return nothing
 		},
 	}
-	local.register(c)
-	output.register(c)
+	local.Register(c)
+	output.Register(c)
 	states.register(c, "retry the tasks in these comma-separated `STATES` (default: failed,cancelled)")
 	return c
 }

@@ -1,32 +1,32 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"os"
-	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/filchsched/filch/cmd/filch/attendant"
-	"github.com/filchsched/filch/cmd/filch/parallel"
-	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/hosts"
+	"github.com/filchsched/filch/cmd/filch/internal/run"
+	"github.com/filchsched/filch/cmd/filch/internal/top"
 )
 
 // execute runs one command line and returns the exit code.
 func runCommandLine(args []string, stdin *os.File, stdout, stderr *os.File) (code int) {
 	if len(args) == 1 && args[0] == attendant.Name {
-		return attend(stdin)
+		return run.ServeAttendant(stdin)
 	}
 	out := &checked{w: stdout}
-	if asksParset(os.Args[0], args) {
+	if run.IsParset(os.Args[0], args) {
 		out.w = stderr
 		defer func() { fmt.Fprintf(stdout, "return %d\n", code) }()
 	}
 	root, args, err := commandLine(os.Args[0], args)
 	if err != nil {
-		return report(err, stderr)
+		return cli.Report(err, stderr)
 	}
 	root.SetArgs(args)
 	root.SetIn(stdin)
@@ -36,12 +36,15 @@ func runCommandLine(args []string, stdin *os.File, stdout, stderr *os.File) (cod
 	if err == nil {
 		err = out.err
 	}
-	return report(err, stderr)
+	return cli.Report(err, stderr)
 }
 
 // commandLine returns the command line of the binary as it is called.
 func commandLine(program string, args []string) (*cobra.Command, []string, error) {
-	if c, args, ok, err := asGNU(program, args); ok {
+	if c, args, ok, err := run.GNUCommandLine(program, args); ok {
+		if c != nil {
+			c.SetHelpFunc(printHelp)
+		}
 		return c, args, err
 	}
 	if len(args) > 0 && args[0] == "--version" {
@@ -62,29 +65,6 @@ func (c *checked) Write(p []byte) (int, error) {
 		c.err = fmt.Errorf("cannot write to standard output: %w", err)
 	}
 	return n, err
-}
-
-// An exitCode is an error that carries only the code to exit with: what there was
-// to say has been said.
-type exitCode int
-
-func (c exitCode) Error() string { return fmt.Sprintf("exit code %d", int(c)) }
-
-// report tells an error on stderr and returns the exit code for it.
-func report(err error, stderr io.Writer) int {
-	var code exitCode
-	switch {
-	case err == nil:
-		return 0
-	case errors.As(err, &code):
-		return int(code)
-	}
-	text := strings.Replace(err.Error(), ": filch: ", ": ", 1) // package proc's errors are whole lines
-	fmt.Fprintf(stderr, "filch: %s\n", strings.TrimPrefix(text, "filch: "))
-	if errors.As(err, new(failedBefore)) {
-		return proc.ExitFilchFailed
-	}
-	return parallel.ExitError
 }
 
 const rootLong = `filch runs many commands in parallel, on this machine or across a cluster.
@@ -110,24 +90,24 @@ func newRootCmd(args ...string) *cobra.Command {
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
-	root.SetFlagErrorFunc(explainFlagError)
+	root.SetFlagErrorFunc(cli.ExplainFlagError)
 	root.SetHelpFunc(printHelp)
 	root.SetHelpCommand(newHelpCmd())
 	if len(args) > 0 {
 		switch args[0] {
 		case "run":
-			root.AddCommand(newRunCmd())
+			root.AddCommand(run.NewRunCmd())
 			return root
 		case "exec":
-			root.AddCommand(newExecCmd())
+			root.AddCommand(run.NewExecCmd())
 			return root
 		}
 	}
 	// This flag exists for the help and for completion. commandLine turns it into the verb version.
 	root.Flags().Bool("version", false, "print filch's version")
-	root.AddCommand(newRunCmd(), newExecCmd(), newTopologyCmd(), newVersionCmd())
-	root.AddCommand(newSubmitCmd(), newJobsCmd(), newLogsCmd(), newAttachCmd(), newWaitCmd(), newCancelCmd(), newRetryCmd(), newTakeCmd(), newFetchCmd(), newTopCmd(), newWebCmd(), newExplainCmd(), newStealsCmd(), newDecideCmd(), newTraceCmd(), newHistoryCmd(), newUsageCmd())
-	root.AddCommand(newUpCmd(), newAddCmd(), newAdmitCmd(), newUpgradeCmd(), newRemoveCmd(), newNodesCmd(), newLeaveCmd(), newCordonCmd(), newDrainCmd(), newUncordonCmd(), newJoinStringCmd(), newDoctorCmd(), newSecretCmd(), newExpelCmd())
+	root.AddCommand(run.NewRunCmd(), run.NewExecCmd(), newTopologyCmd(), newVersionCmd())
+	root.AddCommand(run.NewSubmitCmd(), newJobsCmd(), newLogsCmd(), newAttachCmd(), newWaitCmd(), newCancelCmd(), newRetryCmd(), newTakeCmd(), run.NewFetchCmd(), top.NewTopCmd(), newWebCmd(), newExplainCmd(), newStealsCmd(), run.NewDecideCmd(), newTraceCmd(), newHistoryCmd(), newUsageCmd())
+	root.AddCommand(newUpCmd(), hosts.NewAddCmd(), hosts.NewAdmitCmd(), hosts.NewUpgradeCmd(), hosts.NewRemoveCmd(), newNodesCmd(), newLeaveCmd(), newCordonCmd(), newDrainCmd(), newUncordonCmd(), newJoinStringCmd(), newDoctorCmd(), hosts.NewSecretCmd(), hosts.NewExpelCmd())
 	root.AddCommand(newTestbedCmd())
 	return root
 }

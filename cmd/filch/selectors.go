@@ -11,6 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -96,15 +98,15 @@ func (s *selector) among(all []control.Job) (found []control.Job, err error) {
 	}
 	names := make(map[uint64]string)
 	for _, j := range all {
-		of, number, _ := strings.Cut(shortJob(j.ID), ".")
+		of, number, _ := strings.Cut(render.ShortJob(j.ID), ".")
 		n, err := strconv.ParseUint(number, 10, 32)
 		if err != nil || start != "" && of != start || n < first || n > last {
 			continue
 		}
 		if names[n] != "" {
-			return nil, fmt.Errorf("%s: both %s and %s have the number %d: give the full job ID", s.word, names[n], shortJob(j.ID), n)
+			return nil, fmt.Errorf("%s: both %s and %s have the number %d: give the full job ID", s.word, names[n], render.ShortJob(j.ID), n)
 		}
-		names[n] = shortJob(j.ID)
+		names[n] = render.ShortJob(j.ID)
 		found = append(found, j)
 	}
 	return found, nil
@@ -148,7 +150,7 @@ func pickJobs(ctx context.Context, client *control.Client, words []string, state
 		}
 		for _, j := range some {
 			if states.has(j.State) {
-				one := picked{id: j.ID, name: s.beside(shortJob(j.ID)), tasks: s.tasks, slash: s.slash, found: len(some) > 1}
+				one := picked{id: j.ID, name: s.beside(render.ShortJob(j.ID)), tasks: s.tasks, slash: s.slash, found: len(some) > 1}
 				if one.found {
 					one.listed = &j
 				}
@@ -243,7 +245,7 @@ var (
 
 func (l *stateList) register(c *cobra.Command, usage string) {
 	c.Flags().Var(l, "state", usage)
-	completeWords(c, map[string][]string{"state": append(slices.Clone(taskStates), control.JobPaused, control.JobStuck)})
+	cli.CompleteWords(c, map[string][]string{"state": append(slices.Clone(taskStates), control.JobPaused, control.JobStuck)})
 }
 
 // String, Set and Type make it a flag's value.

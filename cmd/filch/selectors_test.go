@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/node/control"
 )
 
@@ -35,7 +36,7 @@ func TestSelectorsNameJobs(t *testing.T) {
 		found, err := s.among(all)
 		var names []string
 		for _, j := range found {
-			names = append(names, shortJob(j.ID))
+			names = append(names, render.ShortJob(j.ID))
 		}
 		if err != nil {
 			names = []string{err.Error()}

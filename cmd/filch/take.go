@@ -6,13 +6,16 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 )
 
 // newTakeCmd is `filch take`.
 func newTakeCmd() *cobra.Command {
 	var (
-		local  localNode
-		output outputFormat
+		local  cli.LocalNode
+		output cli.OutputFormat
 		force  bool
 	)
 	c := &cobra.Command{
@@ -35,11 +38,11 @@ that some tasks had already finished.`,
 		Example: `  filch take 12D3KooWT1ofkmjC6fmA3EappCne6rQBECYE1XcRCUfa64ZzUjAz/1.1
   filch wait $(filch take server/1.1)
   filch take server/sums`,
-		Args:              arguments(1, 1, "which job"),
+		Args:              cli.Arguments(1, 1, "which job"),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(c *cobra.Command, args []string) error {
-			ctx := contextOf(c)
-			client, err := local.find(ctx)
+			ctx := cli.ContextOf(c)
+			client, err := local.Find(ctx)
 			if err != nil {
 				return err
 			}
@@ -47,14 +50,14 @@ that some tasks had already finished.`,
 			if err != nil {
 				return err
 			}
-			if output == outputJSON {
-				return writeJSON(c.OutOrStdout(), t)
+			if output == cli.OutputJSON {
+				return render.WriteJSON(c.OutOrStdout(), t)
 			}
 			switch {
 			case t.WaitSeconds == 0:
 				fmt.Fprintln(c.ErrOrStderr(), "filch: take: another node has already taken over the job")
 			case force && len(t.Silent) > 0:
-				fmt.Fprintf(c.ErrOrStderr(), "filch: take: %s did not respond and may still be running commands of this job\n", plain(strings.Join(t.Silent, ", ")))
+				fmt.Fprintf(c.ErrOrStderr(), "filch: take: %s did not respond and may still be running commands of this job\n", render.Sanitize(strings.Join(t.Silent, ", ")))
 			}
 			if t.WaitSeconds > 0 {
 				fmt.Fprintf(c.ErrOrStderr(), "filch: take: the job's tasks will start in %v\n", time.Duration(t.WaitSeconds*float64(time.Second)))
@@ -63,8 +66,8 @@ that some tasks had already finished.`,
 			return err
 		},
 	}
-	local.register(c)
-	output.register(c)
+	local.Register(c)
+	output.Register(c)
 	c.Flags().BoolVar(&force, "force", false,
 		"take the job over even if its home node is still alive, or if filch cannot reach a majority of the nodes "+
 			"that store a copy of the job; commands may then run twice")

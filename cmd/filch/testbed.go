@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/filchsched/filch/cmd/filch/compose"
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
@@ -122,7 +123,7 @@ func (t *testbed) complete(arch string, said io.Writer) (err error) {
 
 // untilEnd is a context that ends with the first signal to end.
 func untilEnd(c *cobra.Command) (context.Context, context.CancelFunc) {
-	return signal.NotifyContext(contextOf(c), syscall.SIGINT, syscall.SIGTERM)
+	return signal.NotifyContext(cli.ContextOf(c), syscall.SIGINT, syscall.SIGTERM)
 }
 
 // newTestbedUpCmd is `filch testbed up`.
@@ -131,7 +132,7 @@ func newTestbedUpCmd() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "up",
 		Short: "Create and start a testbed, and wait until its nodes are connected",
-		Args:  noArguments,
+		Args:  cli.NoArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
 			ctx, stop := untilEnd(c)
 			defer stop()
@@ -184,7 +185,7 @@ func (t *testbed) found(ctx context.Context, engine *compose.Engine, out io.Writ
 	if err != nil {
 		return err
 	}
-	if err := writeNodes(out, members, outputText); err != nil {
+	if err := writeNodes(out, members, cli.OutputText); err != nil {
 		return err
 	}
 	try := `run 'sleep 0.2; echo {} at $(hostname)' ::: 1 2 3 4 5 6 7 8 9`
@@ -212,7 +213,7 @@ func newTestbedStatusCmd() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "status",
 		Short: "Show a testbed's containers and nodes",
-		Args:  noArguments,
+		Args:  cli.NoArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
 			ctx, stop := untilEnd(c)
 			defer stop()
@@ -240,7 +241,7 @@ func (t *testbed) status(ctx context.Context, out io.Writer) error {
 		members, err := engine.Members(ctx, container)
 		if err == nil {
 			fmt.Fprintf(out, "\nthe cluster as seen from %s:\n", container)
-			return writeNodes(out, members, outputText)
+			return writeNodes(out, members, cli.OutputText)
 		}
 		last = err
 	}
@@ -263,7 +264,7 @@ func newTestbedDownCmd() *cobra.Command {
 		Short: "Stop a testbed and remove its containers, networks and image",
 		Long: `Shut down a testbed's nodes, and remove its containers, networks and image. The testbed's directory
 is kept, including the shared subdirectory "files".`,
-		Args: noArguments,
+		Args: cli.NoArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
 			ctx, stop := untilEnd(c)
 			defer stop()
@@ -292,7 +293,7 @@ This does not need a Docker engine.
 
 To start the testbed yourself, run "docker compose build" and "docker compose up -d" in that directory. Add
 "--profile metrics" to include Prometheus and Grafana.`,
-		Args: noArguments,
+		Args: cli.NoArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if err := t.complete("", c.ErrOrStderr()); err != nil {
 				return err

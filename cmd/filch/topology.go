@@ -4,15 +4,18 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/filchsched/filch/topology"
 	"github.com/spf13/cobra"
+
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/topology"
 )
 
 // newTopologyCmd is `filch topology`.
 func newTopologyCmd() *cobra.Command {
 	var (
 		root   string
-		output outputFormat
+		output cli.OutputFormat
 	)
 	cmd := &cobra.Command{
 		Use:   "topology",
@@ -25,7 +28,7 @@ DIR, or an archive named DIR.tar, DIR.tar.gz or DIR.tar.bz2.`,
 		Example: `  filch topology
   filch topology --root dumps/server
   filch topology -o json | jq '.cpus[] | select(.thread == 0).cpu'`,
-		Args: noArguments,
+		Args: cli.NoArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			t, err := readTopology(root)
 			if t == nil {
@@ -39,7 +42,7 @@ DIR, or an archive named DIR.tar, DIR.tar.gz or DIR.tar.bz2.`,
 	}
 	cmd.Flags().StringVar(&root, "root", "",
 		"describe the machine whose /sys and /proc were copied to `DIR`, instead of this machine")
-	output.register(cmd)
+	output.Register(cmd)
 	return cmd
 }
 
@@ -53,9 +56,9 @@ func readTopology(root string) (*topology.Topology, error) {
 }
 
 // writeTopology prints t for people or for programs.
-func writeTopology(w io.Writer, t *topology.Topology, format outputFormat) error {
-	if format != outputJSON {
+func writeTopology(w io.Writer, t *topology.Topology, format cli.OutputFormat) error {
+	if format != cli.OutputJSON {
 		return t.Draw(w, 0)
 	}
-	return writeJSON(w, t)
+	return render.WriteJSON(w, t)
 }

@@ -15,13 +15,15 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/node/control"
 )
 
 // newTraceCmd is `filch trace`.
 func newTraceCmd() *cobra.Command {
 	var (
-		local  localNode
+		local  cli.LocalNode
 		newest int
 		nodes  []string
 		when   period
@@ -43,8 +45,8 @@ consecutive short tasks into one bar, and begins when the first task started.`,
 		Example: `  filch trace 3.7 > trace.json
   filch trace --newest 0 3.7 | gzip > trace.json.gz
   filch trace --node web3 --at 1h > trace.json`,
-		Args:              arguments(0, 1, "one job"),
-		ValidArgsFunction: local.completeJobs(1),
+		Args:              cli.Arguments(0, 1, "one job"),
+		ValidArgsFunction: local.CompleteJobs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			ofNodes := len(nodes) > 0 || when != period{}
 			switch {
@@ -55,7 +57,7 @@ consecutive short tasks into one bar, and begins when the first task started.`,
 			case !ofNodes && len(args) == 0:
 				return errors.New("trace: give a job, --node or a period (see filch trace --help)")
 			}
-			client, err := local.find(contextOf(c))
+			client, err := local.Find(cli.ContextOf(c))
 			if err != nil {
 				return err
 			}
@@ -65,21 +67,21 @@ consecutive short tasks into one bar, and begins when the first task started.`,
 			return traceJob(c, client, args[0], newest)
 		},
 	}
-	local.register(c)
+	local.Register(c)
 	when.register(c)
 	c.Flags().IntVar(&newest, "newest", 100_000, "include only the `N` tasks that finished last; 0 includes all tasks")
 	c.Flags().StringArrayVar(&nodes, "node", nil,
 		"include the tasks that ran on `NODE`, given by name or ID; may be repeated")
-	completeFlag(c, "node", local.completeNodes(0))
+	cli.CompleteFlag(c, "node", local.CompleteNodes(0))
 	return c
 }
 
 func traceJob(c *cobra.Command, client *control.Client, word string, newest int) error {
-	one, err := pickOne(contextOf(c), client, word)
+	one, err := pickOne(cli.ContextOf(c), client, word)
 	if err != nil {
 		return err
 	}
-	job, spans, err := readSpans(contextOf(c), client, one.id, newest)
+	job, spans, err := readSpans(cli.ContextOf(c), client, one.id, newest)
 	if err != nil {
 		return err
 	}
@@ -90,7 +92,7 @@ func traceJob(c *cobra.Command, client *control.Client, word string, newest int)
 }
 
 func traceNodes(c *cobra.Command, client *control.Client, nodes []string, job string, when *period) error {
-	all, err := readHistory(contextOf(c), client, nodes, job, when)
+	all, err := readHistory(cli.ContextOf(c), client, nodes, job, when)
 	if err != nil {
 		return err
 	}
@@ -114,7 +116,7 @@ func spansOfNodes(all control.Histories) (zero time.Time, spans []span) {
 	}
 	for _, h := range all.Nodes {
 		for _, ran := range h.Spans {
-			j := jobOfSpan(&h, &ran)
+			j := render.JobOfSpan(&h, &ran)
 			s := span{start: ran.Start.Sub(zero), task: control.Task{Index: int(ran.Task), Runs: control.NameOrProgram(j.Name, j.Runs), State: ran.State, Host: h.Node}}
 			s.end = s.start + time.Duration(ran.Seconds*float64(time.Second))
 			s.args = map[string]any{"job": j.ID, "tasks": ran.Tasks, "core_seconds": ran.CoreSeconds, "user": j.User, "tenant": j.Tenant}
@@ -140,7 +142,7 @@ func readSpans(ctx context.Context, client *control.Client, id string, newest in
 	var spans []span
 	lastEnded := func(a, b span) int { return cmp.Compare(b.end, a.end) }
 	for from := 0; ; {
-		page, err := client.Job(ctx, id, from, tasksPerPage)
+		page, err := client.Job(ctx, id, from, cli.TasksPerPage)
 		if err != nil {
 			return page.Job, nil, err
 		}
@@ -255,7 +257,7 @@ func writeTrace(w io.Writer, of map[string]any, spans []span) error {
 
 func (s span) event(node int) traceEvent {
 	took := microseconds(s.end - s.start)
-	e := traceEvent{Name: clipped(s.task.Runs), Kind: "X", Start: microseconds(s.start), Took: &took, Node: node, Lane: s.lane + 1}
+	e := traceEvent{Name: render.Clip(s.task.Runs), Kind: "X", Start: microseconds(s.start), Took: &took, Node: node, Lane: s.lane + 1}
 	e.Args = map[string]any{"task": s.task.Index, "state": s.task.State}
 	maps.Copy(e.Args, s.args)
 	if s.task.Exit != nil {

@@ -9,14 +9,16 @@ import (
 	"log/slog"
 	"maps"
 	"os"
-	"os/signal"
+	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/spf13/cobra"
 
-	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/hosts"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/exec/wasm"
 	"github.com/filchsched/filch/node"
 )
@@ -52,14 +54,14 @@ SIGTERM or Ctrl-C shuts the node down gracefully. A second signal stops it immed
   filch up --listen 10.0.0.5:7447 --label rack=r1 --label zone=z1
   filch up --solo --data-dir /tmp/try`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if o.ask == anyMember && len(args) == 1 { // --ask HOST
+			if o.ask == cli.AnyMember && len(args) == 1 { // --ask HOST
 				o.ask = args[0]
 				return nil
 			}
-			return noArguments(cmd, args)
+			return cli.NoArguments(cmd, args)
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return up(contextOf(cmd), &o, cmd)
+			return up(cli.ContextOf(cmd), &o, cmd)
 		},
 	}
 	o.register(cmd)
@@ -82,29 +84,29 @@ func up(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 			return err
 		}
 		host, _ := os.Hostname()
-		join, err := askToJoin(ctx, o.ask, cmp.Or(config.Name, host, "a new machine"), cmd.InOrStdin(), errs)
+		join, err := hosts.AskToJoin(ctx, o.ask, cmp.Or(config.Name, host, "a new machine"), cmd.InOrStdin(), errs)
 		if err := errors.Join(err, end(err == nil)); err != nil {
 			return err
 		}
 		config.Join = append(config.Join, join)
 	}
 	config.Logger = slog.New(slog.NewTextHandler(errs, &slog.HandlerOptions{Level: o.level.level}))
-	ctx, stop := untilSignal(ctx)
+	ctx, stop := cli.UntilSignal(ctx)
 	defer stop()
 	service := newService(os.Getenv)
 	config.ShareCores = true // all are for tasks: makeRoom sees to the network
-	if config.Labels[labelBattery] == "" && hasBattery(powerSupplies) {
-		config.Labels = withLabel(config.Labels, labelBattery, "yes")
+	if config.Labels[cli.LabelBattery] == "" && hasBattery(powerSupplies) {
+		config.Labels = withLabel(config.Labels, cli.LabelBattery, "yes")
 	}
 	n, err := startNamed(ctx, config, errs)
 	if err != nil {
-		return explainStart(err)
+		return cli.ExplainStartError(err)
 	}
 	if slow := wasm.Slow(); slow != "" {
 		config.Logger.Info(slow)
 	}
-	makeRoom(cmp.Or(config.Workers, usableCPUs()), os.Getenv)
-	if isTerminal(os.Stdout) && !service.managed() {
+	makeRoom(cmp.Or(config.Workers, cli.UsableCPUs()), os.Getenv)
+	if render.IsTerminal(os.Stdout) && !service.managed() {
 		members, others := neighbours(ctx, n), ""
 		if len(members) == 1 && config.MDNS && n.Joined() {
 			others = nearby(ctx)
@@ -136,7 +138,7 @@ func explainEnd(err error, errs io.Writer) error {
 		return err
 	}
 	fmt.Fprintf(errs, "filch: %v\n", err)
-	return exitCode(exitCopied)
+	return cli.ExitCode(exitCopied)
 }
 
 // makeRoom lets Go run one thread more than there are workers: beside busy ones the network
@@ -145,45 +147,6 @@ func makeRoom(workers int, getenv func(string) string) {
 	if getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(workers + 1)
 	}
-}
-
-// explainStart adds what to do to errors that have a cause outside of filch.
-func explainStart(err error) error {
-	switch {
-	case errors.Is(err, syscall.EADDRINUSE):
-		return fmt.Errorf("%w: choose another port with --listen, or port 0 for any free port", err)
-	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return fmt.Errorf("%w: this machine does not have that address", err)
-	}
-	return err
-}
-
-// untilSignal returns a context that ends with the first signal to end. A second one ends
-// the process, as the shell would say: 128 and the signal's number.
-func untilSignal(parent context.Context) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancel(parent)
-	signals := make(chan os.Signal, 2)
-	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
-	go func() {
-		for range 2 {
-			s, ok := <-signals
-			if !ok {
-				return
-			}
-			if ctx.Err() != nil {
-				os.Exit(exitOfSignal(s))
-			}
-			cancel()
-		}
-	}()
-	return ctx, func() { signal.Stop(signals); close(signals); cancel() }
-}
-
-func exitOfSignal(s os.Signal) int {
-	if n, ok := s.(syscall.Signal); ok {
-		return 128 + int(n)
-	}
-	return proc.ExitFilchFailed
 }
 
 // printNode prints the node's name, its addresses, and how to join it. Under a service
@@ -221,4 +184,17 @@ func printNode(ctx context.Context, w io.Writer, n *node.Node, managed bool) err
 	}
 	_, err = io.WriteString(w, b.String())
 	return err
+}
+
+// powerSupplies is where Linux lists them: Documentation/ABI/testing/sysfs-class-power.
+const powerSupplies = "/sys/class/power_supply"
+
+// hasBattery reports whether a machine runs on a battery at times, by the power supplies in dir. Those of its mouse and the like do not count.
+func hasBattery(dir string) bool {
+	all, _ := filepath.Glob(filepath.Join(dir, "*", "type"))
+	return slices.ContainsFunc(all, func(path string) bool {
+		kind, _ := os.ReadFile(path)
+		scope, _ := os.ReadFile(filepath.Join(filepath.Dir(path), "scope"))
+		return strings.TrimSpace(string(kind)) == "Battery" && strings.TrimSpace(string(scope)) != "Device"
+	})
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/gossip/identity"
 	"github.com/filchsched/filch/node"
 )
@@ -18,7 +20,7 @@ import (
 func TestACopiedNodeIsNotRestarted(t *testing.T) {
 	t.Parallel()
 	var errs strings.Builder
-	code := report(explainEnd(fmt.Errorf("cluster: %w", node.ErrCopied), &errs), &errs)
+	code := cli.Report(explainEnd(fmt.Errorf("cluster: %w", node.ErrCopied), &errs), &errs)
 	if code != 78 || strings.Count(errs.String(), "\n") != 1 || !strings.HasPrefix(errs.String(), "filch: cluster: another node with the same identity") {
 		t.Errorf("exit code %d, and %q", code, errs.String())
 	}
@@ -70,6 +72,30 @@ func TestJoinStringsOfEverySource(t *testing.T) {
 		}
 		if !slices.Equal(config.Listen, []string{"private:7447"}) && !slices.Equal(config.Listen, []string{"private:0"}) {
 			t.Errorf("%s: listens on %v", c.name, config.Listen)
+		}
+	}
+}
+
+// TestABatteryIsThatOfTheMachine, not of its mouse.
+func TestABatteryIsThatOfTheMachine(t *testing.T) {
+	for _, row := range []struct {
+		files map[string]string
+		want  bool
+	}{
+		{map[string]string{"AC/type": "Mains\n"}, false},
+		{map[string]string{"AC/type": "Mains\n", "BAT0/type": "Battery\n"}, true},
+		{map[string]string{"mouse/type": "Battery\n", "mouse/scope": "Device\n"}, false},
+		{map[string]string{"BAT1/type": "Battery\n", "BAT1/scope": "System\n"}, true},
+	} {
+		dir := t.TempDir()
+		for name, text := range row.files {
+			path := filepath.Join(dir, name)
+			if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := hasBattery(dir); got != row.want {
+			t.Errorf("%v: %v", row.files, got)
 		}
 	}
 }

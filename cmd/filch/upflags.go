@@ -5,18 +5,16 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/doctor"
-	"github.com/filchsched/filch/node/usertext"
 )
 
 // upOptions are the flags of up. What they say is kept as text and read together with
@@ -28,9 +26,6 @@ type upOptions struct {
 	flags      *pflag.FlagSet
 }
 
-// defaultPort is node.DefaultPort in the help.
-var defaultPort = strconv.Itoa(node.DefaultPort)
-
 // upFlags are those flags of up that are settings of a node, with what the help says.
 var upFlags = [...]struct{ name, help string }{
 	{"join",
@@ -38,7 +33,7 @@ var upFlags = [...]struct{ name, help string }{
 			"users can see it in the process list, so prefer --join-file; may be repeated"},
 	{"join-file", "join a cluster using the join strings in `FILE`, one per line, or in standard input if FILE is -"},
 	{"listen", "listen for other nodes on `HOST:PORT`, with both UDP and TCP; port 0 picks a free port; " +
-		"may be repeated (default: port " + defaultPort + " on this machine's private addresses)"},
+		"may be repeated (default: port " + cli.DefaultPort + " on this machine's private addresses)"},
 	{"label",
 		"give this node the label `KEY=VALUE`, such as rack=r1; nodes with the same rack or zone label count as " +
 			"close to each other; a leading !, as in '!gpu=yes', reserves the node for jobs with --require gpu=yes; " +
@@ -97,7 +92,7 @@ func (o *upOptions) register(c *cobra.Command) {
 	f.StringVar(&o.ask, "ask", "",
 		"ask to join the cluster of a machine that is running \"filch admit\"; give its address as `HOST[:PORT]`, or "+
 			"omit the address to search the local network")
-	f.Lookup("ask").NoOptDefVal = anyMember
+	f.Lookup("ask").NoOptDefVal = cli.AnyMember
 	f.StringVar(&o.configFile, "config", "",
 		"read settings from the TOML file `FILE` (default: ~/.config/filch/filch.toml if it exists, otherwise "+
 			"/etc/filch/filch.toml)")
@@ -114,7 +109,7 @@ func repeats(name string) bool {
 }
 
 func completeUpFlags(c *cobra.Command) {
-	completeWords(c, map[string][]string{
+	cli.CompleteWords(c, map[string][]string{
 		"accept": {"exec\tcommands", "wasm\tonly WebAssembly programs"}, "log": {"debug", "info", "warn", "error"},
 		"label":  {"rack=", "zone=", "host=\ttreat this container as a separate machine"},
 		"listen": {"127.0.0.1:0\tthis machine only", fmt.Sprintf("0.0.0.0:%d\tall addresses, public ones too", node.DefaultPort)},
@@ -146,16 +141,16 @@ func (o *upOptions) said() (s node.Settings) {
 // they say nothing. The notices are for the user.
 func (o *upOptions) config(lookup func(string) (string, bool), stdin io.Reader) (c node.Config, notices []string, err error) {
 	getenv := func(name string) string { v, _ := lookup(name); return v }
-	file, err := o.file(getenv)
+	file, err := cli.ReadConfigFile(o.configFile, getenv)
 	if err != nil {
 		return c, nil, err
 	}
 	flags, environment := o.said(), node.EnvironmentSettings(lookup)
 	if join, _, ok := flags.Said("join"); ok && (len(join) != 1 || join[0] != "-") {
-		notices = append(notices, seenByAll)
+		notices = append(notices, cli.JoinStringWarning)
 	}
 	for _, source := range []*node.Settings{&file, &environment, &flags} {
-		if err := readJoinFile(source, stdin); err != nil {
+		if err := cli.ReadJoinFile(source, stdin); err != nil {
 			return c, nil, err
 		}
 	}
@@ -192,7 +187,7 @@ func (o *upOptions) usual(c node.Config, s node.Settings, getenv func(string) st
 	if err != nil {
 		return c, nil, err
 	}
-	c.Listen = []string{"private:" + defaultPort}
+	c.Listen = []string{"private:" + cli.DefaultPort}
 	if why := doctor.Unreachable(node.DefaultPort); why != "" {
 		notices = append(notices, why)
 	}
@@ -204,96 +199,6 @@ func (o *upOptions) usual(c node.Config, s node.Settings, getenv func(string) st
 		}
 	}
 	return c, notices, nil
-}
-
-// file reads the configuration file that was named, or the usual one if there is one.
-func (o *upOptions) file(getenv func(string) string) (node.Settings, error) {
-	path, where := o.configFile, "--config"
-	if path == "" {
-		path, where = getenv("FILCH_CONFIG"), "FILCH_CONFIG"
-	}
-	if path != "" {
-		s, err := node.FileSettings(path)
-		if err != nil {
-			return s, fmt.Errorf("%s: %w", where, err)
-		}
-		return s, nil
-	}
-	for _, path := range usualConfigs(getenv) {
-		s, err := node.FileSettings(path)
-		if !errors.Is(err, os.ErrNotExist) {
-			return s, err
-		}
-	}
-	return node.Settings{}, nil
-}
-
-// usualConfigs returns the paths where a configuration file is looked for without --config.
-func usualConfigs(getenv func(string) string) (paths []string) {
-	if dir := getenv("XDG_CONFIG_HOME"); filepath.IsAbs(dir) {
-		paths = append(paths, filepath.Join(dir, "filch", "filch.toml"))
-	} else if home := getenv("HOME"); filepath.IsAbs(home) {
-		paths = append(paths, filepath.Join(home, ".config", "filch", "filch.toml"))
-	}
-	return append(paths, "/etc/filch/filch.toml")
-}
-
-// maxJoinFile bounds what is read of join strings, in bytes.
-const maxJoinFile = 1 << 20
-
-// readJoinFile adds to what a source says under join what its join-file contains, and
-// replaces a "-" by what standard input does.
-func readJoinFile(s *node.Settings, stdin io.Reader) error {
-	join, where, _ := s.Said("join")
-	var texts []string
-	for _, j := range join {
-		if j != "-" {
-			if found := usertext.JoinStrings(j); len(found) > 0 { // a variable may have kept its quotes
-				texts = append(texts, found...)
-			} else {
-				texts = append(texts, j)
-			}
-			continue
-		}
-		more, err := joinStrings(stdin, where+": standard input")
-		if err != nil {
-			return err
-		}
-		texts = append(texts, more...)
-	}
-	if path, said, ok := s.Said("join-file"); ok && len(path) == 1 {
-		from, name := stdin, "standard input"
-		if path[0] != "-" {
-			f, err := os.Open(path[0])
-			if err != nil {
-				return fmt.Errorf("%s: %w", said, err)
-			}
-			defer f.Close()
-			from, name = f, path[0]
-		}
-		more, err := joinStrings(from, said+": "+name)
-		if err != nil {
-			return err
-		}
-		texts, where = append(texts, more...), said
-	}
-	if len(texts) > 0 {
-		s.Say("join", where, texts...)
-	}
-	return nil
-}
-
-// joinStrings reads the join strings of a file; see usertext.JoinStrings.
-func joinStrings(r io.Reader, name string) ([]string, error) {
-	text, err := usertext.ReadFrom(r, name, maxJoinFile)
-	if err != nil {
-		return nil, err
-	}
-	all := usertext.JoinStrings(string(text))
-	if len(all) == 0 {
-		return nil, fmt.Errorf("%s does not contain a join string", name)
-	}
-	return all, nil
 }
 
 // A logLevel is the value of --log.

@@ -10,6 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/history"
 )
@@ -17,10 +19,10 @@ import (
 // newUsageCmd is `filch usage`.
 func newUsageCmd() *cobra.Command {
 	var (
-		local  localNode
-		output outputFormat
+		local  cli.LocalNode
+		output cli.OutputFormat
 		owner  ownerFilter
-		month  givenText
+		month  cli.NonEmptyString
 		by     []string
 	)
 	c := &cobra.Command{
@@ -36,7 +38,7 @@ prints the node's name.`,
 		Example: `  filch usage
   filch usage --month 2026-11 --by tenant,user
   filch usage --by user -o json`,
-		Args: noArguments,
+		Args: cli.NoArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if len(by) == 0 || slices.ContainsFunc(by, func(word string) bool { return word != "tenant" && word != "user" }) {
 				return errors.New("--by: give tenant, user, or tenant,user")
@@ -45,26 +47,26 @@ prints the node's name.`,
 			if err != nil {
 				return err
 			}
-			client, err := local.find(contextOf(c))
+			client, err := local.Find(cli.ContextOf(c))
 			if err != nil {
 				return err
 			}
-			all, err := client.Usage(contextOf(c), from, to)
+			all, err := client.Usage(cli.ContextOf(c), from, to)
 			if err != nil {
-				return needsUpgrade(err, "record usage by tenant")
+				return cli.ExplainOldNode(err, "record usage by tenant")
 			}
 			all.Rows = summed(slices.DeleteFunc(all.Rows, func(u control.Used) bool { return !owner.has(u.User, u.Tenant) }), by)
-			return output.write(c.OutOrStdout(), all, func() string { return standardPaper(false).usageTable(all, by) })
+			return output.Write(c.OutOrStdout(), all, func() string { return render.StdoutPage(false).UsageTable(all, by) })
 		},
 	}
-	local.register(c)
-	output.register(c)
+	local.Register(c)
+	output.Register(c)
 	owner.register(c)
 	c.Flags().Var(&month, "month",
 		"report on `MONTH`, such as 2026-11, instead of the last 30 days; nodes keep their totals for 62 days")
 	c.Flags().StringSliceVar(&by, "by", []string{"tenant"},
 		"group the rows by these `FIELDS`: tenant, user, or tenant,user")
-	completeWords(c, map[string][]string{"month": nil, "by": {"tenant", "user", "tenant,user"}})
+	cli.CompleteWords(c, map[string][]string{"month": nil, "by": {"tenant", "user", "tenant,user"}})
 	return c
 }
 
@@ -110,48 +112,14 @@ func summed(rows []control.Used, by []string) []control.Used {
 	return sums
 }
 
-func (p paper) usageTable(all control.Usage, by []string) string {
-	var cores, gpus float64
-	for _, u := range all.Rows {
-		cores, gpus = cores+u.CoreHours, gpus+u.GPUHours
-	}
-	var rows [][]cell
-	for _, u := range all.Rows {
-		rows = append(rows, []cell{
-			textCell(u.Tenant), textCell(u.User), {text: hours(u.CoreHours)}, percentCell(u.CoreHours/cmp.Or(cores, 1), 0, ""), {text: hours(u.GPUHours)},
-			countCell(int(u.Tasks)), failedCell(int(u.Failed)),
-		})
-	}
-	columns := []column{{head: "TENANT", yield: itsMiddle}, {head: "USER", yield: itsMiddle}, {head: "CORE-HOURS"}, {head: "SHARE"}, {head: "GPU-HOURS"}, {head: "TASKS"}, {head: "FAILED"}}
-	if without := slices.IndexFunc([]string{"tenant", "user"}, func(word string) bool { return !slices.Contains(by, word) }); without >= 0 {
-		columns = slices.Delete(columns, without, without+1)
-		for i := range rows {
-			rows[i] = slices.Delete(rows[i], without, without+1)
-		}
-	}
-	total := fmt.Sprintf("%s to %s, %d of %d nodes: %s core-hours, %s GPU-hours\n", plain(all.From), plain(all.To), all.Nodes, all.Nodes+len(all.Silent), hours(cores), hours(gpus))
-	return p.table(columns, rows) + total + silentText(all.Silent, "this node's usage is not included")
-}
-
-// hours renders a sum so that only nothing is 0.
-func hours(h float64) string {
-	switch {
-	case h == 0:
-		return "0"
-	case h < 0.01:
-		return "<0.01"
-	}
-	return fmt.Sprintf("%.2f", h)
-}
-
 // An ownerFilter is the flags --user and --tenant. The zero value lets all pass.
-type ownerFilter struct{ user, tenant givenText }
+type ownerFilter struct{ user, tenant cli.NonEmptyString }
 
 func (f *ownerFilter) register(c *cobra.Command) {
 	c.Flags().Var(&f.user, "user", "include only the work that the user `NAME` submitted")
 	c.Flags().Var(&f.tenant, "tenant",
 		"include only the work of the tenant `NAME` and its subtenants, such as lab and lab/vision")
-	completeWords(c, map[string][]string{"user": nil, "tenant": nil})
+	cli.CompleteWords(c, map[string][]string{"user": nil, "tenant": nil})
 }
 
 // has reports whether work of a user and a tenant passes. lab/vision is below lab.

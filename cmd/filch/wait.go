@@ -10,6 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/node/control"
 )
@@ -17,7 +19,7 @@ import (
 // newWaitCmd is `filch wait`.
 func newWaitCmd() *cobra.Command {
 	var (
-		local   localNode
+		local   cli.LocalNode
 		timeout string
 		states  stateList
 	)
@@ -31,10 +33,10 @@ func newWaitCmd() *cobra.Command {
 The exit code is 0 if all tasks succeeded, 1 if a task failed or was cancelled, and 124 if the --timeout expired.`,
 		Example: `  filch wait $(filch submit -- make -C /src/app)
   filch wait --timeout 1h 3.7 3.8`,
-		Args:              arguments(1, math.MaxInt, "a job"),
-		ValidArgsFunction: local.completeJobs(0),
+		Args:              cli.Arguments(1, math.MaxInt, "a job"),
+		ValidArgsFunction: local.CompleteJobs(0),
 		RunE: func(c *cobra.Command, args []string) error {
-			ctx := contextOf(c)
+			ctx := cli.ContextOf(c)
 			timed := ctx
 			var patience time.Duration
 			if timeout != "" {
@@ -46,7 +48,7 @@ The exit code is 0 if all tasks succeeded, 1 if a task failed or was cancelled, 
 				timed, cancel = context.WithTimeout(ctx, patience)
 				defer cancel()
 			}
-			client, err := local.find(ctx)
+			client, err := local.Find(ctx)
 			if err != nil {
 				return err
 			}
@@ -68,27 +70,27 @@ The exit code is 0 if all tasks succeeded, 1 if a task failed or was cancelled, 
 				}
 				j, late, err := link.wait(ctx, timed)
 				if err == nil && late {
-					fmt.Fprintf(c.ErrOrStderr(), "filch: wait: %s: timed out after %v: %s\n", one.name, patience, progressOf(j))
-					return exitCode(exitTimedOut)
+					fmt.Fprintf(c.ErrOrStderr(), "filch: wait: %s: timed out after %v: %s\n", one.name, patience, render.JobProgress(j))
+					return cli.ExitCode(cli.ExitTimedOut)
 				}
 				if err != nil {
 					return err
 				}
 				if j.State != control.JobDone || j.Waits != "" {
 					bad = true
-					fmt.Fprintf(c.ErrOrStderr(), "filch: wait: %s %s: %s\n", one.name, j.State, cmp.Or(j.Waits, progressOf(j)))
+					fmt.Fprintf(c.ErrOrStderr(), "filch: wait: %s %s: %s\n", one.name, j.State, cmp.Or(j.Waits, render.JobProgress(j)))
 				}
 			}
 			if bad {
-				return exitCode(1)
+				return cli.ExitCode(1)
 			}
 			return nil
 		},
 	}
-	local.register(c)
+	local.Register(c)
 	states.register(c, "wait only for jobs that are currently in these comma-separated `STATES`, such as running")
 	c.Flags().StringVar(&timeout, "timeout", "", "give up waiting after `TIME`, such as 10 (seconds), 1m30s or 2h")
-	completeWords(c, map[string][]string{"timeout": nil})
+	cli.CompleteWords(c, map[string][]string{"timeout": nil})
 	return c
 }
 
@@ -102,7 +104,7 @@ func (l *jobLink) wait(ctx, timed context.Context) (j control.Job, late bool, er
 	defer hopeless(nil)
 	defer l.watchIdle(waiting, hopeless)()
 	err = l.ask(waiting, func(ctx context.Context) (err error) { j, err = l.node.Wait(ctx, l.job.ID); return err })
-	if why := context.Cause(waiting); err != nil && errors.As(why, new(*hopelessError)) {
+	if why := context.Cause(waiting); err != nil && errors.As(why, new(*cli.NoEligibleNodeError)) {
 		return j, false, why
 	}
 	if err == nil || ctx.Err() != nil || !errors.Is(timed.Err(), context.DeadlineExceeded) {
@@ -111,7 +113,7 @@ func (l *jobLink) wait(ctx, timed context.Context) (j control.Job, late bool, er
 	ctx, cancel := context.WithTimeout(ctx, lastLook)
 	defer cancel()
 	d, err := l.node.Job(ctx, l.job.ID, 0, 0)
-	if isAway(err) {
+	if cli.IsNodeAway(err) {
 		return l.job, true, nil
 	}
 	return d.Job, d.Ended == nil, err
@@ -119,18 +121,14 @@ func (l *jobLink) wait(ctx, timed context.Context) (j control.Job, late bool, er
 
 // watchIdle gives the user a notice of what keeps idle nodes from the job's tasks, until the caller calls end. It calls hopeless if no node can run them.
 func (l *jobLink) watchIdle(ctx context.Context, hopeless context.CancelCauseFunc) (end func()) {
-	return beside(ctx, func(ctx context.Context) {
+	return cli.InBackground(ctx, func(ctx context.Context) {
 		last := func() (string, bool) {
 			d, err := l.node.Job(ctx, l.job.ID, 0, 0)
 			return fmt.Sprintf("%s/%d", d.ID, d.Tasks-1), err == nil && d.Ended == nil
 		}
-		w := idleWatch{node: l.node, task: last, say: func(text string) { l.say("%s", text) }}
-		if err := w.watch(ctx); err != nil {
+		w := cli.IdleWatch{Node: l.node, Task: last, Say: func(text string) { l.say("%s", text) }}
+		if err := w.Watch(ctx); err != nil {
 			hopeless(fmt.Errorf("%s: %s: %w", l.verb, l.name, err))
 		}
 	})
-}
-
-func progressOf(j control.Job) string {
-	return fmt.Sprintf("of %d tasks, %d succeeded, %d failed and %d were cancelled", j.Tasks, j.Done, j.Failed, j.Cancelled)
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/page"
 	"github.com/filchsched/filch/node/control"
 )
@@ -22,7 +23,7 @@ import (
 // newWebCmd is `filch web`.
 func newWebCmd() *cobra.Command {
 	var (
-		local  localNode
+		local  cli.LocalNode
 		listen string
 	)
 	c := &cobra.Command{
@@ -39,11 +40,11 @@ read-only. It uses plain HTTP, so put a TLS proxy in front of it.`,
 
   # View the dashboard of the machine web1 in your own browser:
   ssh -L 7415:127.0.0.1:7415 web1 filch web --listen 127.0.0.1:7415`,
-		Args: noArguments,
+		Args: cli.NoArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
-			ctx, stop := signal.NotifyContext(contextOf(c), syscall.SIGINT, syscall.SIGTERM)
+			ctx, stop := signal.NotifyContext(cli.ContextOf(c), syscall.SIGINT, syscall.SIGTERM)
 			defer stop()
-			client, err := local.find(ctx)
+			client, err := local.Find(ctx)
 			if err != nil {
 				return err
 			}
@@ -59,7 +60,7 @@ read-only. It uses plain HTTP, so put a TLS proxy in front of it.`,
 			return servePage(ctx, l, token, client.Way())
 		},
 	}
-	local.register(c)
+	local.Register(c)
 	c.Flags().StringVar(&listen, "listen", "127.0.0.1:0",
 		"serve the dashboard on `HOST:PORT`; port 0 picks a free port")
 	return c

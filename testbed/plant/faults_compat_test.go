@@ -27,7 +27,7 @@ var compatFaults = []fault{
 	},
 	{
 		name: "the list of added machines is renamed",
-		file: "cmd/filch/addedhosts.go",
+		file: "cmd/filch/internal/hosts/addedhosts.go",
 		old:  `"filch", "machines")`,
 		new:  `"filch", "hosts")`,
 		test: compatCheck("TestAddedHostsSurviveAnUpgrade"),

@@ -5,7 +5,7 @@ var followFaults = []fault{
 	{
 		name: "a wait ends with the node",
 		file: "cmd/filch/reconnect.go",
-		old:  `case !isAway(err) || ctx.Err() != nil:`,
+		old:  `case !cli.IsNodeAway(err) || ctx.Err() != nil:`,
 		new:  `case true:`,
 		test: runTest("TestWaitGoesOnAfterARestartOfTheNode"),
 		says: "the wait ended with the node",
@@ -68,7 +68,7 @@ var followFaults = []fault{
 	},
 	{
 		name: "a detached run drops a flag silently",
-		file: "cmd/filch/submit.go",
+		file: "cmd/filch/internal/run/submit.go",
 		old:  `if o.given(f.flag) {`,
 		new:  `if o.given(f.flag) && f.flag != "halt" {`,
 		test: runTest("TestADetachedRun"),

@@ -173,7 +173,7 @@ var nodeFaults = []fault{
 	},
 	{
 		name: "a second signal waits as the first one does",
-		file: "cmd/filch/up.go",
+		file: "cmd/filch/internal/cli/exit.go",
 		old:  `os.Exit(exitOfSignal(s))`,
 		new:  `_ = exitOfSignal(s)`,
 		test: upSignals,

@@ -140,10 +140,10 @@ var ownerFaults = []fault{
 	},
 	{
 		name: "an interrupted run beside a node ends its commands",
-		file: "cmd/filch/yield.go",
+		file: "cmd/filch/internal/run/yield.go",
 		old:  `u.stop != nil && !p.ended:`,
 		new:  `u.stop != nil:`,
-		test: check{folder: "cmd/filch", run: "^TestAnInterruptEndsNoCommand$"},
+		test: check{folder: "cmd/filch/internal/run", run: "^TestAnInterruptEndsNoCommand$"},
 		says: "0 commands came to their end",
 	},
 	{

@@ -2,6 +2,10 @@ package plant
 
 func runTest(name string) check { return check{folder: "cmd/filch", run: "^" + name + "$"} }
 
+func engineTest(name string) check {
+	return check{folder: "cmd/filch/internal/run", run: "^" + name + "$"}
+}
+
 func languageTest(name string) check {
 	return check{folder: "cmd/filch/parallel", run: "^" + name + "$"}
 }
@@ -26,7 +30,7 @@ var runFaults = []fault{
 	},
 	{
 		name: "commands with shell syntax get sh, whatever shell calls",
-		file: "cmd/filch/shell.go",
+		file: "cmd/filch/internal/run/shell.go",
 		old:  `		if path := c.shell(words[0], login); path != "" {`,
 		new:  `		if path := c.shell("sh", login); path != "" {`,
 		test: runTest("TestABashScriptGetsBash"),
@@ -34,10 +38,10 @@ var runFaults = []fault{
 	},
 	{
 		name: "--halt starts what its home had a core for already",
-		file: "cmd/filch/client.go",
-		old:  `if _, halted := c.halted(); halted || !c.pace.wait(c.feed) || !c.throttle.wait(c.feed) {`,
+		file: "cmd/filch/internal/run/client.go",
+		old:  `if _, halted := c.halted(); halted || !c.pace.wait(c.Feeding) || !c.throttle.wait(c.Feeding) {`,
 		new:  `if !c.pace.wait(context.Background()) {`,
-		test: runTest("TestHaltStartsNothingMore"),
+		test: engineTest("TestHaltStartsNothingMore"),
 		says: "commands, want 2",
 	},
 	{
@@ -50,7 +54,7 @@ var runFaults = []fault{
 	},
 	{
 		name: "-q is ignored",
-		file: "cmd/filch/feed.go",
+		file: "cmd/filch/internal/run/inputs.go",
 		old:  `Quote: o.quote, Literal: w.literal,`,
 		new:  `Literal: w.literal,`,
 		test: runTest("TestRunFlags/quote"),
@@ -58,7 +62,7 @@ var runFaults = []fault{
 	},
 	{
 		name: "--retries tries once more",
-		file: "cmd/filch/client.go",
+		file: "cmd/filch/internal/run/client.go",
 		old:  `f.attempts != c.plan.retries`,
 		new:  `f.attempts != c.plan.retries+1`,
 		test: runTest("TestRecords"),
@@ -74,43 +78,43 @@ var runFaults = []fault{
 	},
 	{
 		name: "commands start although no output is read",
-		file: "cmd/filch/client.go",
+		file: "cmd/filch/internal/run/client.go",
 		old: `		f := c.execute(u)
 `,
 		new:  "\t\tgo c.execute(u)\n\t\tf := core.Finished{State: task.Done}\n",
-		test: runTest("TestNothingStartsWhileOutputIsNotRead"),
+		test: engineTest("TestNothingStartsWhileOutputIsNotRead"),
 		says: "started 3 commands",
 	},
 	{
 		name: "--delay holds the core that it waits for",
-		file: "cmd/filch/client.go",
+		file: "cmd/filch/internal/run/client.go",
 		old:  `	if u.post != nil {`,
 		new:  "	if u.post = c.at; true {",
-		test: runTest("TestDelayHoldsNoCore"),
+		test: engineTest("TestDelayHoldsNoCore"),
 		says: "for the core of a run that waits for its delay",
 	},
 	{
 		name: "a halted run waits for ever for a copy of its last row",
-		file: "cmd/filch/client.go",
+		file: "cmd/filch/internal/run/client.go",
 		old:  `		close(c.ending) // a`,
 		new:  `		// a`,
-		test: runTest("TestAHaltedRunEndsWithTheLastOutcome"),
+		test: engineTest("TestAHaltedRunEndsWithTheLastOutcome"),
 		says: "deadlock: ",
 	},
 	{
 		name: "a run with a long program name passes its node by",
-		file: "cmd/filch/spread.go",
+		file: "cmd/filch/internal/run/spread.go",
 		old:  `return task.Clip(filepath.Base(name), maxProgram)`,
 		new:  `return filepath.Base(name)`,
-		test: runTest("TestALongProgramNameReachesTheNode"),
+		test: engineTest("TestALongProgramNameReachesTheNode"),
 		says: "a program of 10000 bytes",
 	},
 	{
 		name: "a run whose node ends starts its commands again",
-		file: "cmd/filch/post.go",
+		file: "cmd/filch/internal/run/homesession.go",
 		old:  `	case u.runs: // since`,
 		new:  `	case false: // since`,
-		test: runTest("TestARunGoesOnWithoutItsNode"),
+		test: engineTest("TestARunGoesOnWithoutItsNode"),
 		says: "ran 2 times",
 	},
 	{
@@ -147,9 +151,9 @@ var runFaults = []fault{
 	},
 	{
 		name: "--halt soon ends what runs",
-		file: "cmd/filch/execute.go",
-		old:  `x.finish(exitCode(code))`,
-		new:  `x.stop(exitCode(code))`,
+		file: "cmd/filch/internal/run/execution.go",
+		old:  `x.Finish(cli.ExitCode(code))`,
+		new:  `x.Stop(cli.ExitCode(code))`,
 		test: runTest("TestHaltSoonWaitsForWhatRuns"),
 		says: `--halt soon: got ""`,
 	},
@@ -179,7 +183,7 @@ var runFaults = []fault{
 	},
 	{
 		name: "--joblog keeps what an earlier run logged",
-		file: "cmd/filch/joblog.go",
+		file: "cmd/filch/internal/run/joblog.go",
 		old:  `return f.Truncate(0)`,
 		new:  `return nil`,
 		test: runTest("TestJoblogIsReplacedOrAddedTo"),
@@ -187,7 +191,7 @@ var runFaults = []fault{
 	},
 	{
 		name: "+FILE of --joblog adds nothing",
-		file: "cmd/filch/joblog.go",
+		file: "cmd/filch/internal/run/joblog.go",
 		old:  "checkJoblog(f, add || resume || p.retryFailed)",
 		new:  "checkJoblog(f, add && resume || resume)",
 		test: runTest("TestJoblogIsReplacedOrAddedTo"),
@@ -195,7 +199,7 @@ var runFaults = []fault{
 	},
 	{
 		name: "--joblog goes on after a torn line",
-		file: "cmd/filch/joblog.go",
+		file: "cmd/filch/internal/run/joblog.go",
 		old:  `if err := l.file.Truncate(end.Whole); err != nil {`,
 		new:  `if end.Whole, err = l.file.Seek(0, io.SeekEnd); err != nil {`,
 		test: runTest("TestResume"),
@@ -227,7 +231,7 @@ var runFaults = []fault{
 	},
 	{
 		name: "--results takes standard output for standard error",
-		file: "cmd/filch/results.go",
+		file: "cmd/filch/internal/run/results.go",
 		old:  `err = saveStream(errs, stderr)`,
 		new:  `err = saveStream(errs, stdout)`,
 		test: runTest("TestResults"),
@@ -235,7 +239,7 @@ var runFaults = []fault{
 	},
 	{
 		name: "--results says nothing of a full disk",
-		file: "cmd/filch/results.go",
+		file: "cmd/filch/internal/run/results.go",
 		old:  `err = fmt.Errorf("cannot save the output of task %d: %w", row.Seq, err)`,
 		new:  `err = nil`,
 		test: runTest("TestRunFlags/results_to_a_full_disk"),
@@ -251,15 +255,15 @@ var runFaults = []fault{
 	},
 	{
 		name: "--bar draws into files",
-		file: "cmd/filch/status.go",
-		old:  `case isTerminal(stderr):`,
+		file: "cmd/filch/internal/run/progress.go",
+		old:  `case render.IsTerminal(stderr):`,
 		new:  `case true:`,
 		test: runTest("TestProgressOnlyOnATerminal"),
 		says: "is shown where nobody should see it",
 	},
 	{
 		name: "--bar stays on the line where output comes",
-		file: "cmd/filch/status.go",
+		file: "cmd/filch/internal/run/progress.go",
 		old:  `if b.s.shown {`,
 		new:  `if false {`,
 		test: runTest("TestProgressBesideOutput"),
@@ -275,7 +279,7 @@ var runFaults = []fault{
 	},
 	{
 		name: "--quiet is not quiet about halting",
-		file: "cmd/filch/execute.go",
+		file: "cmd/filch/internal/run/execution.go",
 		old:  `if x.plan.quiet {`,
 		new:  `if false {`,
 		test: runTest("TestRunFlags/halt_percent"),
@@ -283,7 +287,7 @@ var runFaults = []fault{
 	},
 	{
 		name: "--delay holds nothing up",
-		file: "cmd/filch/execute.go",
+		file: "cmd/filch/internal/run/execution.go",
 		old:  `x.pace.every = x.plan.delay`,
 		new:  ``,
 		test: runTest("TestDelayKeepsStartsApart"),
@@ -291,7 +295,7 @@ var runFaults = []fault{
 	},
 	{
 		name: "--nice is for the job alone",
-		file: "cmd/filch/execute.go",
+		file: "cmd/filch/internal/run/execution.go",
 		old:  `if x.plan.given("nice") {`,
 		new:  `if false {`,
 		test: runTest("TestRunFlags/nice"),
@@ -299,7 +303,7 @@ var runFaults = []fault{
 	},
 	{
 		name: "--mem is not looked at",
-		file: "cmd/filch/execute.go",
+		file: "cmd/filch/internal/run/execution.go",
 		old:  `r.Memory = usableMemory()`,
 		new:  `r.Memory = 1 << 62`,
 		test: runTest("TestRunFlags/memory"),
@@ -315,16 +319,16 @@ var runFaults = []fault{
 	},
 	{
 		name: "the first interrupt ends what runs",
-		file: "cmd/filch/stop.go",
-		old:  `s.finish(cause)`,
-		new:  `s.stop(cause)`,
+		file: "cmd/filch/internal/cli/stopper.go",
+		old:  `s.Finish(cause)`,
+		new:  `s.Stop(cause)`,
 		test: runTest("TestInterruptOnce"),
 		says: "exit code 130",
 	},
 	{
 		name: "whoever reads no more is an error of ours",
-		file: "cmd/filch/stop.go",
-		old:  `return exitCode(128 + int(syscall.SIGPIPE))`,
+		file: "cmd/filch/internal/cli/stopper.go",
+		old:  `return ExitCode(128 + int(syscall.SIGPIPE))`,
 		new:  `return cause`,
 		test: runTest("TestReaderGoesAway"),
 		says: "exit code 255",

@@ -1,0 +1,70 @@
+package cli
+
+import (
+	"context"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/node/control"
+)
+
+// completionPatience limits how long a completion waits for the node.
+const completionPatience = time.Second
+
+// complete completes the first arguments with what the local node answers, at most so many; 0 is any number. Without an
+// answer there is nothing to offer.
+func (l *LocalNode) complete(most int, ask func(context.Context, *control.Client) []string) cobra.CompletionFunc {
+	return func(c *cobra.Command, args []string, _ string) (words []string, _ cobra.ShellCompDirective) {
+		ctx, cancel := context.WithTimeout(ContextOf(c), completionPatience)
+		defer cancel()
+		if most == 0 || len(args) < most {
+			if client, err := l.Find(ctx); err == nil {
+				words = ask(ctx, client)
+			}
+		}
+		return words, cobra.ShellCompDirectiveNoFileComp
+	}
+}
+
+// CompleteJobs returns a function that completes up to most arguments with the IDs of the node's jobs. If most is 0,
+// there is no limit.
+func (l *LocalNode) CompleteJobs(most int) cobra.CompletionFunc {
+	return l.complete(most, func(ctx context.Context, client *control.Client) (words []string) {
+		jobs, _ := client.Jobs(ctx)
+		for _, j := range jobs {
+			words = append(words, render.ShortJob(j.ID)+"\t"+render.Sanitize(j.Name)+" "+j.State)
+		}
+		return words
+	})
+}
+
+// CompleteNodes returns a function that completes up to most arguments with the names of nodes. If most is 0, there is
+// no limit.
+func (l *LocalNode) CompleteNodes(most int) cobra.CompletionFunc {
+	return l.complete(most, func(ctx context.Context, client *control.Client) (words []string) {
+		members, _ := client.Members(ctx)
+		for _, m := range members {
+			words = append(words, render.Sanitize(m.Name)+"\t"+m.State)
+		}
+		return words
+	})
+}
+
+// CompleteWords registers a fixed list of completions for each of the named flags that c has.
+func CompleteWords(c *cobra.Command, flags map[string][]string) {
+	for name, words := range flags {
+		CompleteFlag(c, name, cobra.FixedCompletions(words, cobra.ShellCompDirectiveNoFileComp))
+	}
+}
+
+// CompleteFlag registers the completion function of a flag, if c has that flag.
+func CompleteFlag(c *cobra.Command, name string, propose cobra.CompletionFunc) {
+	if c.Flags().Lookup(name) == nil {
+		return
+	}
+	if err := c.RegisterFlagCompletionFunc(name, propose); err != nil {
+		panic(err) // a bug: it is registered twice
+	}
+}

@@ -1,0 +1,7 @@
+// Package cli holds what several commands of filch have in common: the flags that select a node and an output format,
+// shell completion, messages about invalid flags, exit codes, the handling of signals, and a few queries to the local node.
+//
+// Code that only one package needs belongs in that package.
+//
+// This package is internal to the filch command and is not stable API.
+package cli

@@ -1,0 +1,106 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// nearest returns the name that word most likely was meant to be, or "" if none
+// is near: one that it begins, else one at a distance of at most a third of
+// its letters. Of equals the first wins.
+func nearest(word string, names []string) string {
+	best, at := "", len(word)/3+1
+	for _, name := range names {
+		d := distance(word, name)
+		if strings.HasPrefix(name, word) {
+			d = 0
+		}
+		if d < at {
+			best, at = name, d
+		}
+	}
+	return best
+}
+
+// distance is the Levenshtein distance in bytes.
+func distance(a, b string) int {
+	row := make([]int, len(b)+1)
+	for j := range row {
+		row[j] = j
+	}
+	for i := range len(a) {
+		diagonal := row[0]
+		row[0] = i + 1
+		for j := range len(b) {
+			d := diagonal
+			if a[i] != b[j] {
+				d = 1 + min(diagonal, row[j], row[j+1])
+			}
+			diagonal, row[j+1] = row[j+1], d
+		}
+	}
+	return row[len(b)]
+}
+
+// ExplainFlagError turns an error of the flag parser into a message that names the flag and suggests a remedy.
+func ExplainFlagError(c *cobra.Command, err error) error {
+	var unknown *pflag.NotExistError
+	var invalid *pflag.InvalidValueError
+	help := fmt.Sprintf("(see %s --help)", c.CommandPath())
+	switch {
+	case errors.As(err, &invalid):
+		return fmt.Errorf("--%s: %w %s", invalid.GetFlag().Name, ExplainFlagValue(invalid.GetValue(), invalid.Unwrap()), help)
+	case !errors.As(err, &unknown):
+		return fmt.Errorf("%w %s", err, help)
+	}
+	if name := unknown.GetSpecifiedName(); len(name) > 1 {
+		if near := nearest(name, knownFlags(c.Flags())); near != "" {
+			return fmt.Errorf("unknown flag --%s: did you mean --%s?", name, near)
+		}
+	}
+	return fmt.Errorf("unknown flag %s %s", FlagAsTyped(unknown), help)
+}
+
+// ExplainFlagValue returns an error that names the invalid value of a flag. It replaces the errors of package strconv,
+// which name Go functions.
+func ExplainFlagValue(value string, cause error) error {
+	var number *strconv.NumError
+	switch {
+	case !errors.As(cause, &number):
+		if strings.HasPrefix(cause.Error(), strconv.Quote(value)) {
+			return cause
+		}
+		return fmt.Errorf("%q: %w", value, cause)
+	case errors.Is(number, strconv.ErrRange):
+		return fmt.Errorf("%q is out of range", value)
+	case number.Func == "ParseBool":
+		return fmt.Errorf("%q is neither true nor false", value)
+	case number.Func == "ParseFloat":
+		return fmt.Errorf("%q is not a number", value)
+	}
+	return fmt.Errorf("%q is not a whole number", value)
+}
+
+// FlagAsTyped returns an unknown flag as the user typed it, with one or two dashes.
+func FlagAsTyped(e *pflag.NotExistError) string {
+	if e.GetSpecifiedShortnames() != "" {
+		return "-" + e.GetSpecifiedName()
+	}
+	return "--" + e.GetSpecifiedName()
+}
+
+// knownFlags lists the flags that one may have meant.
+func knownFlags(f *pflag.FlagSet) []string {
+	var names []string
+	f.VisitAll(func(f *pflag.Flag) {
+		if !f.Hidden {
+			names = append(names, f.Name)
+		}
+	})
+	return names
+}

@@ -1,0 +1,146 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/spf13/cobra"
+
+	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/node/control"
+)
+
+// Arguments returns a check that a command has between least and most arguments and that none is empty. what describes
+// the arguments in error messages.
+func Arguments(least, most int, what string) cobra.PositionalArgs {
+	return func(c *cobra.Command, args []string) error {
+		help := "(see " + c.CommandPath() + " --help)"
+		switch {
+		case len(args) > most && most == 0:
+			return fmt.Errorf("%s: unexpected argument %q: this command takes only flags %s", c.Name(), args[0], help)
+		case len(args) > most:
+			return fmt.Errorf("%s: unexpected argument %q: give only %s %s", c.Name(), args[most], what, help)
+		case len(args) < least || slices.Contains(args, ""):
+			return fmt.Errorf("%s: missing argument: give %s %s", c.Name(), what, help)
+		}
+		return nil
+	}
+}
+
+// NoArguments checks that a command that takes only flags has no arguments.
+func NoArguments(c *cobra.Command, args []string) error { return Arguments(0, 0, "")(c, args) }
+
+// An OutputFormat is the value of the flag --output, which selects text for people or JSON for programs.
+type OutputFormat string
+
+// The values of --output.
+const (
+	OutputText OutputFormat = "text"
+	OutputJSON OutputFormat = "json"
+)
+
+// Register adds --output to c, with text as the default.
+func (f *OutputFormat) Register(c *cobra.Command) {
+	*f = OutputText
+	c.Flags().VarP(f, "output", "o", "print the result in this `FORMAT`: text or json")
+}
+
+// String, Set and Type make it a flag's value.
+func (f *OutputFormat) String() string { return string(*f) }
+
+// Set accepts the formats there are.
+func (f *OutputFormat) Set(s string) error {
+	switch v := OutputFormat(s); v {
+	case OutputText, OutputJSON:
+		*f = v
+		return nil
+	}
+	return errors.New("the format must be text or json")
+}
+
+// Type is shown in the help.
+func (f *OutputFormat) Type() string { return "format" }
+
+// Write prints v as JSON, or prints the result of text, depending on the format.
+func (f OutputFormat) Write(w io.Writer, v any, text func() string) error {
+	if f == OutputJSON {
+		return render.WriteJSON(w, v)
+	}
+	_, err := io.WriteString(w, text())
+	return err
+}
+
+// A LocalNode holds the flags --socket and --data-dir, which select the running node that a command talks to.
+type LocalNode struct{ Socket, DataDir string }
+
+// Register adds the flags to c.
+func (l *LocalNode) Register(c *cobra.Command) {
+	c.Flags().StringVar(&l.Socket, "socket", "",
+		"connect to the local node through the control socket at `PATH` (default: $FILCH_SOCKET, or found "+
+			"automatically)")
+	if err := c.MarkFlagFilename("socket", "sock"); err != nil {
+		panic(err) // a bug: there is no such flag
+	}
+	c.Flags().StringVar(&l.DataDir, "data-dir", "", "connect to the local node that uses the data directory `DIR`")
+	if err := c.MarkFlagDirname("data-dir"); err != nil {
+		panic(err)
+	}
+	c.MarkFlagsMutuallyExclusive("socket", "data-dir")
+}
+
+// Find returns a client of the node. If standard error is a terminal, the client prints a notice there when the node
+// is slow to answer.
+func (l *LocalNode) Find(ctx context.Context) (*control.Client, error) {
+	c, err := control.Find(ctx, l.SocketPath(), os.Getenv)
+	if err == nil && render.IsTerminal(os.Stderr) {
+		var once sync.Once
+		c.Slow = func(member string) {
+			once.Do(func() {
+				fmt.Fprintf(os.Stderr, "filch: waiting for %s to respond\n", cmp.Or(render.Sanitize(member), "the node"))
+			})
+		}
+	}
+	return c, err
+}
+
+// SocketPath returns the path of the socket that the flags select, or "" if neither flag is set.
+func (l *LocalNode) SocketPath() string {
+	if l.Socket == "" && l.DataDir != "" {
+		return filepath.Join(l.DataDir, control.SocketName)
+	}
+	return l.Socket
+}
+
+// ContextOf returns the command's context, or the background context if it has none.
+func ContextOf(c *cobra.Command) context.Context {
+	if ctx := c.Context(); ctx != nil {
+		return ctx
+	}
+	return context.Background()
+}
+
+// A NonEmptyString is the value of a flag that must not be empty. An empty value usually comes from an unset variable
+// in a script, and ignoring it would run the commands differently than the user expects.
+type NonEmptyString string
+
+// String implements pflag.Value.
+func (t *NonEmptyString) String() string { return string(*t) }
+
+// Set implements pflag.Value.
+func (t *NonEmptyString) Set(s string) error {
+	if s == "" {
+		return errors.New("the value is empty: give a value, or omit the flag")
+	}
+	*t = NonEmptyString(s)
+	return nil
+}
+
+// Type implements pflag.Value.
+func (*NonEmptyString) Type() string { return "string" }

@@ -1,0 +1,80 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/node/control"
+)
+
+// ReadFailures returns the cluster's failures since the given time. The zero time stands for the last day.
+func ReadFailures(ctx context.Context, c *control.Client, since time.Time) (control.Failures, error) {
+	all, err := c.Failures(ctx, since)
+	return all, ExplainOldNode(err, "record failures")
+}
+
+// ExplainOldNode turns the refusal of a node that lacks an API route into advice to upgrade. lacks says what the node
+// cannot do. Other errors are returned unchanged.
+func ExplainOldNode(err error, lacks string) error {
+	if refusal := new(control.Error); errors.As(err, &refusal) && refusal.Reason == control.ReasonNotFound && strings.Contains(refusal.Message, "/"+control.Version+"/") {
+		return fmt.Errorf("the node runs an earlier release of filch, which does not %s: upgrade it, or run this command on another machine", lacks)
+	}
+	return err
+}
+
+// Limits of ExplainFailures: each output has up to 128 KiB, and a frozen home holds no list up.
+const (
+	mostExplained   = 20
+	explainPatience = time.Second
+)
+
+// ExplainFailures asks the home nodes of the latest failures for the last line that each failed task printed. It skips
+// the tasks whose IDs are in known.
+func ExplainFailures(ctx context.Context, c *control.Client, all control.Failures, known map[string]string) render.ExplainedFailures {
+	ctx, cancel := context.WithTimeout(ctx, explainPatience)
+	defer cancel()
+	jobs := slices.DeleteFunc(slices.Clone(all.Jobs), func(f control.FailedJob) bool { return !f.Outputs || len(f.First) == 0 })
+	jobs = jobs[:min(len(jobs), mostExplained)]
+	words, answered := make([]string, len(jobs)), make([]bool, len(jobs))
+	control.AtOnce(len(jobs), mostExplained, func(i int) {
+		first := &jobs[i].First[0]
+		if words[i], answered[i] = known[first.ID]; !answered[i] {
+			o, err := c.Output(ctx, jobs[i].ID, first.Index)
+			words[i], answered[i] = cmp.Or(lastPrinted(o.Stderr), lastPrinted(o.Stdout)), err == nil || !IsNodeAway(err)
+		}
+	})
+	e := render.ExplainedFailures{Failures: all, LastWords: make(map[string]string)}
+	for i, f := range jobs {
+		if answered[i] {
+			e.LastWords[f.First[0].ID] = words[i]
+		}
+	}
+	return e
+}
+
+// lastPrinted returns the last line of an output that is not blank.
+func lastPrinted(output []byte) string {
+	text := strings.TrimSpace(string(output))
+	const whole = 0
+	return strings.TrimSpace(strings.Join(render.WrapOutput(text[strings.LastIndexByte(text, '\n')+1:], whole), ""))
+}
+
+// TasksPerPage is the number of tasks to request from a node at a time.
+const TasksPerPage = 1000
+
+// IsNodeAway reports whether err means that the node does not answer, is shutting down, or has only just started.
+func IsNodeAway(err error) bool {
+	if refusal := new(control.Error); errors.As(err, &refusal) {
+		return refusal.Reason == control.ReasonLeaving || refusal.Reason == control.ReasonUnreachable || refusal.Status == http.StatusServiceUnavailable
+	}
+	return errors.As(err, new(*control.NotRunningError)) || errors.As(err, new(net.Error)) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+}

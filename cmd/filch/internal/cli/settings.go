@@ -1,0 +1,140 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strconv"
+	"syscall"
+
+	"github.com/filchsched/filch/node"
+	"github.com/filchsched/filch/node/usertext"
+	"github.com/filchsched/filch/topology"
+)
+
+// AnyMember is the value of --ask if the user names no machine. It stands for any member on the local network.
+const AnyMember = "found"
+
+// LabelBattery is the label of a node whose machine has a battery, and may therefore go to sleep.
+const LabelBattery = "battery"
+
+// JoinStringWarning is the warning about a join string on the command line.
+const JoinStringWarning = "--join: every user of this machine can see the join string, which contains the cluster's secret, in the process list; use --join-file or FILCH_JOIN instead"
+
+// UsableCPUs returns how many CPUs this process may keep busy, according to its affinity mask and the quota of its
+// cgroup. Unlike the Go runtime's figure, the result can be 1.
+func UsableCPUs() int {
+	if n := topology.WorkersNow(); n > 0 {
+		return n
+	}
+	return runtime.GOMAXPROCS(0)
+}
+
+// ExplainStartError adds a remedy to the error of a node that cannot listen on its address. Other errors are returned
+// unchanged.
+func ExplainStartError(err error) error {
+	switch {
+	case errors.Is(err, syscall.EADDRINUSE):
+		return fmt.Errorf("%w: choose another port with --listen, or port 0 for any free port", err)
+	case errors.Is(err, syscall.EADDRNOTAVAIL):
+		return fmt.Errorf("%w: this machine does not have that address", err)
+	}
+	return err
+}
+
+// DefaultPort is node.DefaultPort as text, for help messages.
+var DefaultPort = strconv.Itoa(node.DefaultPort)
+
+// ReadConfigFile returns the settings in the named file. If the name is empty, it reads $FILCH_CONFIG or else the first of the
+// usual files that exists.
+func ReadConfigFile(named string, getenv func(string) string) (node.Settings, error) {
+	path, where := named, "--config"
+	if path == "" {
+		path, where = getenv("FILCH_CONFIG"), "FILCH_CONFIG"
+	}
+	if path != "" {
+		s, err := node.FileSettings(path)
+		if err != nil {
+			return s, fmt.Errorf("%s: %w", where, err)
+		}
+		return s, nil
+	}
+	for _, path := range usualConfigs(getenv) {
+		s, err := node.FileSettings(path)
+		if !errors.Is(err, os.ErrNotExist) {
+			return s, err
+		}
+	}
+	return node.Settings{}, nil
+}
+
+// usualConfigs returns the paths where a configuration file is looked for without --config.
+func usualConfigs(getenv func(string) string) (paths []string) {
+	if dir := getenv("XDG_CONFIG_HOME"); filepath.IsAbs(dir) {
+		paths = append(paths, filepath.Join(dir, "filch", "filch.toml"))
+	} else if home := getenv("HOME"); filepath.IsAbs(home) {
+		paths = append(paths, filepath.Join(home, ".config", "filch", "filch.toml"))
+	}
+	return append(paths, "/etc/filch/filch.toml")
+}
+
+// maxJoinFile bounds what is read of join strings, in bytes.
+const maxJoinFile = 1 << 20
+
+// ReadJoinFile adds the join strings in the file of the setting join-file to the setting join, and replaces the value
+// "-" by the join strings on stdin.
+func ReadJoinFile(s *node.Settings, stdin io.Reader) error {
+	join, where, _ := s.Said("join")
+	var texts []string
+	for _, j := range join {
+		if j != "-" {
+			if found := usertext.JoinStrings(j); len(found) > 0 { // a variable may have kept its quotes
+				texts = append(texts, found...)
+			} else {
+				texts = append(texts, j)
+			}
+			continue
+		}
+		more, err := joinStrings(stdin, where+": standard input")
+		if err != nil {
+			return err
+		}
+		texts = append(texts, more...)
+	}
+	if path, said, ok := s.Said("join-file"); ok && len(path) == 1 {
+		from, name := stdin, "standard input"
+		if path[0] != "-" {
+			f, err := os.Open(path[0])
+			if err != nil {
+				return fmt.Errorf("%s: %w", said, err)
+			}
+			defer f.Close()
+			from, name = f, path[0]
+		}
+		more, err := joinStrings(from, said+": "+name)
+		if err != nil {
+			return err
+		}
+		texts, where = append(texts, more...), said
+	}
+	if len(texts) > 0 {
+		s.Say("join", where, texts...)
+	}
+	return nil
+}
+
+// joinStrings reads the join strings of a file; see usertext.JoinStrings.
+func joinStrings(r io.Reader, name string) ([]string, error) {
+	text, err := usertext.ReadFrom(r, name, maxJoinFile)
+	if err != nil {
+		return nil, err
+	}
+	all := usertext.JoinStrings(string(text))
+	if len(all) == 0 {
+		return nil, fmt.Errorf("%s does not contain a join string", name)
+	}
+	return all, nil
+}

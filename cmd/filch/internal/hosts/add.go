@@ -1,0 +1,305 @@
+package hosts
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/machines"
+	"github.com/filchsched/filch/gossip/identity"
+	"github.com/filchsched/filch/node/control"
+)
+
+// NewAddCmd returns the command "filch add".
+func NewAddCmd() *cobra.Command {
+	var (
+		local cli.LocalNode
+		print bool
+	)
+	c := &cobra.Command{
+		Use:   "add [flags] host…",
+		Short: "Add machines to the cluster over ssh",
+		Long: `Install and start a node on each HOST over ssh, and add it to this machine's cluster. filch uses
+your own ssh, so your host aliases and keys work as usual. Every member of the cluster can then run commands on
+these machines.
+
+If you are root on a machine or have passwordless sudo, the node is installed as the systemd service "filch",
+which runs as a user of that name. Otherwise it runs as your user. The node starts again after a reboot,
+unless the machine has no systemd or your user may not run "loginctl enable-linger".
+
+If this machine has no node yet, filch starts one that does not accept commands from other nodes.
+
+You can safely repeat "filch add"; it repairs a broken installation. Use "filch upgrade" to install a new release
+on the machines, and "filch remove" to uninstall a node.
+
+With --print, filch prints an installation script for tools such as Ansible or cloud-init. The script contains no
+secrets.`,
+		Example: "  filch add pi@kitchen pc2 lab3\n  filch add --print > add.sh",
+		Args: func(c *cobra.Command, args []string) error {
+			if print {
+				return cli.NoArguments(c, args)
+			}
+			return cli.Arguments(1, 1<<10, "the machines' ssh destinations")(c, args)
+		},
+		RunE: func(c *cobra.Command, args []string) error {
+			if print {
+				_, err := io.WriteString(c.OutOrStdout(), machines.Script())
+				return err
+			}
+			return addAll(cli.ContextOf(c), &local, args, c.OutOrStdout(), c.ErrOrStderr())
+		},
+	}
+	local.Register(c)
+	c.Flags().BoolVar(&print, "print", false,
+		"print an installation script to run on the other machine, instead of connecting to it")
+	return c
+}
+
+// An adder makes machines members of the cluster of one node.
+type adder struct {
+	node *control.Client
+	join string
+	id   string // of the cluster
+
+	mu    sync.Mutex
+	names []string // that nodes of this command get
+}
+
+// name returns what a new node is to be called where another member has the name of its machine; "" where none has.
+func (a *adder) name(h *sshHost, members []control.Member) string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	taken := slices.Clone(a.names)
+	for _, m := range members {
+		if m.State != control.StateLeft {
+			taken = append(taken, m.Name)
+		}
+	}
+	name := h.facts.Name(taken)
+	a.names = append(a.names, name)
+	if name == h.facts["host"] {
+		return ""
+	}
+	return name
+}
+
+// addAll logs in to one machine after another, since ssh may ask questions, and then works on all at once.
+func addAll(ctx context.Context, local *cli.LocalNode, targets []string, out, errs io.Writer) error {
+	node, err := findOrStartNode(ctx, local, errs)
+	if err != nil {
+		return err
+	}
+	join, err := node.JoinString(ctx)
+	if err != nil {
+		return err
+	}
+	a := &adder{node: node, join: join.JoinString, id: join.Cluster}
+	slices.Sort(targets)
+	targets = slices.Compact(targets)
+	r := newHostReport(out, errs, targets)
+	var working sync.WaitGroup
+	for _, h := range logInAll(ctx, targets, r) {
+		working.Go(func() {
+			defer h.close()
+			text, err := a.add(ctx, h, r)
+			if n, ok := h.facts.Node(); ok && h.facts["added"] != "" && !errors.As(err, new(machines.Refusal)) { // also behind a closed port
+				err = cmp.Or(err, rememberHost(h.target, n.ID))
+			}
+			r.ended(h.name, text, err)
+		})
+	}
+	working.Wait()
+	return r.close()
+}
+
+// logInAll returns the machines that answer, each once, whatever names it was given.
+func logInAll(ctx context.Context, targets []string, r *hostReport) (all []*sshHost) {
+	for _, target := range targets {
+		h, err := logIn(ctx, target)
+		if err != nil {
+			r.ended(h.name, "", err)
+			continue
+		}
+		same := func(other *sshHost) bool { return h.facts["place"] != "" && other.facts["place"] == h.facts["place"] }
+		if i := slices.IndexFunc(all, same); i >= 0 {
+			h.close()
+			r.ended(h.name, "is the same machine as "+render.Sanitize(all[i].target), nil)
+			continue
+		}
+		all = append(all, h)
+	}
+	return all
+}
+
+// add makes one machine a member, and says what it is now.
+func (a *adder) add(ctx context.Context, h *sshHost, r *hostReport) (string, error) {
+	members, err := a.node.Members(ctx)
+	if err != nil {
+		return "", err
+	}
+	do, err := a.decide(ctx, h, members)
+	if err != nil {
+		return "", err
+	}
+	if do.Copy {
+		if err := sendBinary(h, r); err != nil {
+			return "", err
+		}
+	}
+	how, joined := "", "is already a member"
+	if !do.Member {
+		r.doing(h.name, "starting")
+		name := ""
+		if h.facts["added"] == "" {
+			name = a.name(h, members)
+		}
+		answer, err := h.order(strings.TrimSpace("start "+name), strings.NewReader(a.join+"\n"))
+		if err != nil {
+			return "", err
+		}
+		how, joined = answer["how"], "joined"
+		h.facts["node"], h.facts["added"] = answer["node"], how
+	}
+	n, ok := h.facts.Node()
+	if !ok {
+		return "", errors.New("the node on that machine does not respond: run \"filch add\" again")
+	}
+	r.doing(h.name, "joining")
+	if !a.meets(ctx, n, joinPatience) {
+		return "", cmp.Or(ctx.Err(), a.unreached(ctx, n))
+	}
+	if n.Name != h.name {
+		joined += " as " + render.Sanitize(n.Name) // what "filch nodes" shows, and --on takes
+	}
+	return joined + describe(n, how), nil
+}
+
+// decide returns what a machine needs. A node of this cluster that the one here has not seen yet, as after a reboot here, is not restarted
+// if the two can meet; one that "filch add" has not started never is.
+func (a *adder) decide(ctx context.Context, h *sshHost, members []control.Member) (machines.Addition, error) {
+	do, err := h.facts.Addition(ownRelease(), func(id string) bool {
+		return slices.ContainsFunc(members, func(m control.Member) bool { return m.ID == id && m.State == control.StateAlive })
+	})
+	if err != nil || !do.Ask {
+		return do, err
+	}
+	if err := a.ask(h); err != nil {
+		return do, err
+	}
+	if n, _ := h.facts.Node(); h.facts["added"] != "" && !a.meets(ctx, n, meetPatience) {
+		return do, nil // it starts again, with the addresses in the join string
+	}
+	return h.facts.Addition(ownRelease(), func(string) bool { return true })
+}
+
+// ask returns an error if the node of a machine belongs to another cluster.
+func (a *adder) ask(h *sshHost) error {
+	answer, err := h.order("cluster")
+	if err != nil {
+		return err
+	}
+	inv, err := identity.ParseInvitation(answer["join"])
+	if err != nil || inv.Secret.Cluster().ID() != a.id {
+		return h.facts.OtherCluster()
+	}
+	return nil
+}
+
+// describe says what a machine brings.
+func describe(n machines.Node, how string) string {
+	text := ", " + someCores(n.Cores)
+	if n.Arch != "" && n.Arch != runtime.GOARCH {
+		text += ", " + render.Sanitize(n.Arch)
+	}
+	if how == "detached" {
+		text += "; it has no systemd service, so run \"filch add\" again after it reboots"
+	}
+	return text
+}
+
+func someCores(n int) string {
+	if n == 1 {
+		return "1 core"
+	}
+	return fmt.Sprintf("%d cores", n)
+}
+
+// sendBinary copies filch for the machine's processor there.
+func sendBinary(h *sshHost, r *hostReport) error {
+	arch, err := h.facts.Arch()
+	if err != nil {
+		return err
+	}
+	b, err := binaryFor(arch)
+	if err != nil {
+		return err
+	}
+	if err := h.facts.Room(b.size); err != nil {
+		return err
+	}
+	f, err := os.Open(b.path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	_, err = h.order(fmt.Sprint("copy ", b.size), r.copying(h.name, f, b.size))
+	return err
+}
+
+// How long the node here may take to see another one.
+const (
+	joinPatience = 20 * time.Second // a node that has just started
+	meetPatience = 10 * time.Second // a node that was running, before it is restarted
+)
+
+// meets reports whether the node here sees another one within some time.
+func (a *adder) meets(ctx context.Context, n machines.Node, patience time.Duration) bool {
+	var meeting sync.WaitGroup
+	defer meeting.Wait()
+	within, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	meeting.Go(func() { _ = a.node.Meet(within, n.ID, n.Addrs) }) // one of the two reaches the other; a node of an earlier release does not try
+	for e, err := range a.node.Watch(within) {
+		if err != nil {
+			break
+		}
+		if e.Node != nil && e.Node.ID == n.ID && e.Node.State == control.StateAlive {
+			return true
+		}
+	}
+	return false
+}
+
+// unreached says which port is closed between this machine and a node that runs and does not join.
+func (a *adder) unreached(ctx context.Context, n machines.Node) error {
+	at := control.HostPorts(n.Addrs)
+	if len(at) == 0 {
+		return errors.New("that machine has only public addresses, and a node does not listen on those by default: add listen = [\"ADDRESS:" + cli.DefaultPort + "\"] to its filch.toml, then run \"filch add\" again")
+	}
+	dialer := net.Dialer{Timeout: 2 * time.Second}
+	for _, addr := range at {
+		if c, err := dialer.DialContext(ctx, "tcp", addr); err == nil {
+			c.Close()
+			here := "its node's port"
+			if own, err := a.node.Node(ctx); err == nil && len(own.Listen) > 0 {
+				here = strings.Join(own.Listen, " or ")
+			}
+			return fmt.Errorf("that machine cannot reach this machine at %s: open that port in this machine's firewall, for UDP and TCP", here)
+		}
+	}
+	_, port, _ := net.SplitHostPort(at[0])
+	return fmt.Errorf("that machine cannot be reached on port %s: open that port in its firewall, for UDP and TCP", cmp.Or(port, cli.DefaultPort))
+}

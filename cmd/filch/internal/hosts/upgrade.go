@@ -1,0 +1,158 @@
+package hosts
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/machines"
+)
+
+// An upgrade is what "filch upgrade" was asked for.
+type upgrade struct{ force, back bool }
+
+// NewUpgradeCmd returns the command "filch upgrade".
+func NewUpgradeCmd() *cobra.Command {
+	var u upgrade
+	c := &cobra.Command{
+		Use:   "upgrade [flags] [host…]",
+		Short: "Install this release on the machines that you added",
+		Long: `Install this release of filch on machines that you added with "filch add". Without HOST, filch
+upgrades all machines that you added from this machine.
+
+filch upgrades one machine at a time, so the rest of the cluster keeps working. It waits for the node's running
+tasks to finish, and then restarts the node with the new binary. If the new release does not start, filch restores
+the previous release.
+
+The upgrade stops at the first machine that fails.`,
+		Example: "  filch upgrade\n  filch upgrade pc2 --back",
+		Args:    cli.Arguments(0, 1<<10, "the machines' ssh destinations"),
+		RunE: func(c *cobra.Command, args []string) error {
+			return u.all(cli.ContextOf(c), args, c.OutOrStdout(), c.ErrOrStderr())
+		},
+	}
+	c.Flags().BoolVar(&u.force, "force", false, "install this release even on machines that have a newer release")
+	c.Flags().BoolVar(&u.back, "back", false, "roll back to the release that was installed before the last upgrade")
+	return c
+}
+
+func (u *upgrade) all(ctx context.Context, targets []string, out, errs io.Writer) error {
+	added, err := listAddedHosts()
+	if err != nil {
+		return err
+	}
+	for i, target := range targets {
+		targets[i] = addedAs(added, target).target
+	}
+	if len(targets) == 0 {
+		for _, h := range added {
+			targets = append(targets, h.target)
+		}
+	}
+	if len(targets) == 0 {
+		return errors.New("upgrade: no machines were added from this machine: give the ssh destinations of the machines to upgrade")
+	}
+	r := newHostReport(out, errs, targets)
+	hosts := logInAll(ctx, targets, r)
+	defer func() {
+		for _, h := range hosts {
+			h.close()
+		}
+	}()
+	failed := ""
+	for _, h := range hosts {
+		if failed != "" {
+			r.ended(h.name, fmt.Sprintf("was skipped, because %s failed", failed), nil)
+			continue
+		}
+		text, err := u.one(ctx, h, r)
+		r.ended(h.name, text, err)
+		if refused := machines.Refusal(""); err != nil && !errors.As(err, &refused) {
+			failed = h.name
+		}
+	}
+	err = r.close()
+	if !u.back {
+		mentionOwnNode(ctx, errs)
+	}
+	return err
+}
+
+// mentionOwnNode prints a line if the node of this machine, which no upgrade restarts, has another release than this program.
+func mentionOwnNode(ctx context.Context, errs io.Writer) {
+	client, err := new(cli.LocalNode).Find(ctx)
+	if err != nil {
+		return
+	}
+	if n, err := client.Node(ctx); err == nil && !strings.HasPrefix(ownRelease().Version, n.Version) { // a node cuts a long version
+		fmt.Fprintf(errs, "filch: this machine's node is still running release %s: restart it, for example with \"filch leave\" and \"filch up\"\n", render.Sanitize(n.Version))
+	}
+}
+
+// one upgrades a machine, and says what it has now.
+func (u *upgrade) one(ctx context.Context, h *sshHost, r *hostReport) (string, error) {
+	arch, err := h.facts.Arch()
+	if err != nil {
+		return "", err
+	}
+	own := staticBinary{}
+	if !u.back {
+		if own, err = binaryFor(arch); err != nil {
+			return "", err
+		}
+	}
+	do, err := h.facts.Upgrade(ownRelease(), own.sum, u.force || u.back)
+	switch {
+	case err != nil:
+		return "", err
+	case do.Current:
+		return "already has this release", nil
+	case u.back:
+		_, err = h.order("back")
+	default:
+		err = sendBinary(h, r)
+	}
+	if err != nil {
+		return "", err
+	}
+	if err := drainHost(ctx, h, r); err != nil {
+		return "", err
+	}
+	r.doing(h.name, "restarting")
+	if _, err := h.order("swap"); err != nil {
+		return "", err
+	}
+	if u.back {
+		return "rolled back to the previous release", nil
+	}
+	return "upgraded", nil
+}
+
+// drainSeconds is how often a drain says what it waits for.
+const drainSeconds = 5
+
+// drainHost returns when nothing runs on a machine any more. It starts work again when the login ends.
+func drainHost(ctx context.Context, h *sshHost, r *hostReport) error {
+	r.doing(h.name, "draining")
+	for {
+		answer, err := h.order(fmt.Sprint("drain ", drainSeconds))
+		if err != nil {
+			return err
+		}
+		what, waits := answer["waits"]
+		if !waits {
+			return nil
+		}
+		r.waiting(h.name, "is waiting for "+cmp.Or(render.Sanitize(what), "its running tasks"))
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+	}
+}

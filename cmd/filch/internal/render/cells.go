@@ -1,0 +1,173 @@
+package render
+
+import (
+	"fmt"
+	"math"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/filchsched/filch/node/control"
+)
+
+// This file renders single values for tables. A colour only repeats what the text says, so that a table without colours lacks nothing.
+
+// A tint is the parameter of a terminal's "select graphic rendition". The eight basic colours follow the terminal's theme.
+type tint string
+
+// The tints that tables use.
+const (
+	Bold     tint = "1"
+	Faint    tint = "2"
+	Inverted tint = "7"
+	Red      tint = "31"
+	Green    tint = "32"
+	Yellow   tint = "33"
+	Cyan     tint = "36"
+)
+
+// Apply returns text wrapped in the escape sequences that show it with the tint.
+func (t tint) Apply(text string) string {
+	if t == "" || text == "" {
+		return text
+	}
+	return "\x1b[" + string(t) + "m" + text + "\x1b[m"
+}
+
+// WantsColour reports whether the environment allows colours on a terminal. See https://no-color.org.
+func WantsColour() bool { return os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" }
+
+// stateTints are for the states of jobs, tasks and nodes.
+var stateTints = map[string]tint{
+	control.JobFailed: Red, control.JobLost: Red, control.JobStuck: Red, control.JobCutOff: Red,
+	control.JobPaused: Yellow, control.JobCancelled: Yellow, control.StateSuspect: Yellow,
+	control.JobRunning: Cyan, control.JobDone: Green,
+}
+
+// StateCell returns the coloured cell for the state of a job, task or node.
+func StateCell(state string) Cell {
+	return Cell{Text: stateTints[state].Apply(DashIfBlank(Sanitize(state)))}
+}
+
+// CountCell returns the cell for a count.
+func CountCell(n int) Cell { return Cell{fmt.Sprint(n), float64(n)} }
+
+// FailedCell returns the cell for a number of failures, which is red unless the number is 0.
+func FailedCell(n int) Cell {
+	c := CountCell(n)
+	if n > 0 {
+		c.Text = Red.Apply(c.Text)
+	}
+	return c
+}
+
+// NodeCell returns the cell for a node's name, shortened by ShortNode.
+func NodeCell(name string) Cell { return TextCell(ShortNode(name)) }
+
+// ShortNode returns a node's name unchanged. If the cluster has forgotten the name and the API gives the node's ID
+// instead, ShortNode returns the end of the ID, which --on also accepts.
+func ShortNode(name string) string {
+	const idLength, idStart, kept = 52, "12D3KooW", 8
+	if len(name) == idLength && strings.HasPrefix(name, idStart) {
+		return name[idLength-kept:]
+	}
+	return name
+}
+
+// BytesCell returns the cell for an amount of memory or disk space. 0 means that the amount is unknown.
+func BytesCell(n int64) Cell {
+	if n <= 0 {
+		return NoValue
+	}
+	return Cell{inUnits(n), float64(n)}
+}
+
+// inUnits renders bytes with two or three digits, in powers of 1024: 310M, 7.5G.
+func inUnits(n int64) string {
+	v, units := float64(n)/1024, "KMGTPE"
+	for ; v >= 999.5; v /= 1024 {
+		units = units[1:]
+	}
+	if v < 9.95 {
+		return fmt.Sprintf("%.1f%c", v, units[0])
+	}
+	return fmt.Sprintf("%.0f%c", v, units[0])
+}
+
+// RoughDuration formats a duration in its two largest units, as in 45s, 5m21s, 1h49m or 7d8h.
+func RoughDuration(seconds float64) string {
+	const minute, hour, day = 60, 3600, 86400
+	s := int64(math.Round(min(max(seconds, 0), 999*day)))
+	two := func(large int64, a string, small int64, b string) string {
+		if s%large < small {
+			return fmt.Sprintf("%d%s", s/large, a)
+		}
+		return fmt.Sprintf("%d%s%d%s", s/large, a, s%large/small, b)
+	}
+	switch {
+	case s < minute:
+		return fmt.Sprintf("%ds", s)
+	case s < hour:
+		return two(minute, "m", 1, "s")
+	case s < day:
+		return two(hour, "h", minute, "m")
+	}
+	return two(day, "d", hour, "h")
+}
+
+// roundly renders an estimate in one unit, with at most two digits: 45s, 12m, 1.8h, 7d.
+func roundly(seconds float64) string {
+	switch minutes, hours := seconds/60, seconds/3600; {
+	case seconds < 90:
+		return fmt.Sprintf("%.0fs", max(seconds, 0))
+	case minutes < 90:
+		return fmt.Sprintf("%.0fm", minutes)
+	case hours < 9.95:
+		return fmt.Sprintf("%.1fh", hours)
+	case hours < 72:
+		return fmt.Sprintf("%.0fh", hours)
+	default:
+		return fmt.Sprintf("%.0fd", min(hours/24, 999))
+	}
+}
+
+// AgeCell returns the cell for the time that has passed since then. The newest sorts first.
+func AgeCell(then, now time.Time) Cell {
+	seconds := now.Sub(then).Seconds()
+	return Cell{RoughDuration(seconds), -seconds}
+}
+
+// Gauge draws a bar for a share between 0 and 1. The bar is full only at 1, and empty only at 0.
+func Gauge(share float64, width int, t tint) string {
+	filled := int(min(max(share, 0), 1) * float64(width))
+	if share > 0 && width > 1 {
+		filled = max(filled, 1)
+	}
+	return t.Apply(strings.Repeat("█", filled)) + Faint.Apply(strings.Repeat("░", width-filled))
+}
+
+// Shares of a machine's memory or disk in use from which a figure is yellow, and red.
+const (
+	filling    = 0.8
+	nearlyFull = 0.95
+)
+
+// FullnessTint returns green, yellow or red for the share of memory or disk space that is in use.
+func FullnessTint(share float64) tint {
+	switch {
+	case share >= nearlyFull:
+		return Red
+	case share >= filling:
+		return Yellow
+	}
+	return Green
+}
+
+// PercentCell returns the cell for a share between 0 and 1. Unless width is 0, a gauge of that width precedes the
+// percentage.
+func PercentCell(share float64, width int, t tint) Cell {
+	if width == 0 {
+		return Cell{fmt.Sprintf("%.0f%%", 100*share), share}
+	}
+	return Cell{fmt.Sprintf("%s %3.0f%%", Gauge(share, width, t), 100*share), share}
+}

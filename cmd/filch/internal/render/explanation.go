@@ -1,0 +1,100 @@
+package render
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/filchsched/filch/node/control"
+)
+
+// shortRun is how much of a run's ID is shown: one in four billion is the same by chance.
+const shortRun = len("run-") + 8
+
+var stealColumns = []Column{
+	{Head: "LEVEL"}, {Head: "THIEF", Shorten: CutMiddle}, {Head: "VICTIM", Shorten: CutMiddle}, {Head: "HOME", Shorten: CutMiddle}, {Head: "JOB", Shorten: CutMiddle}, runsColumn,
+	{Head: "TASKS"}, {Head: "FAILED"}, {Head: "TIME"},
+}
+
+// StealTable draws a line for each thief and victim, and sums by level. JOB and RUNS are those of a "filch run".
+func (p Page) StealTable(s control.Steals) string {
+	var rows [][]Cell
+	byLevel := map[string]uint64{}
+	var order []string
+	for _, x := range s.Steals {
+		rows = append(rows, []Cell{
+			TextCell(x.Level), NodeCell(x.Thief), NodeCell(x.Victim), NodeCell(homeName(x)), TextCell(x.Job), TextCell(Clip(x.Runs)),
+			CountCell(int(x.Tasks)), FailedCell(int(x.Failed)), {Text: duration(x.Seconds)},
+		})
+		if _, there := byLevel[x.Level]; !there {
+			order = append(order, x.Level)
+		}
+		byLevel[x.Level] += x.Tasks
+	}
+	var sums []string
+	for _, l := range order {
+		sums = append(sums, fmt.Sprintf("%s %d", l, byLevel[l]))
+	}
+	if len(sums) == 0 {
+		sums = []string{"no tasks were stolen"}
+	}
+	return p.Table(stealColumns, rows) + strings.Join(sums, ", ") + "\n"
+}
+
+// homeName names the home of the tasks; for a run at a node that is unknown here, it is the beginning of the run's ID.
+func homeName(x control.Steal) string {
+	if x.Home == x.HomeID && strings.HasPrefix(x.Home, "run-") {
+		return Sanitize(x.Home[:min(len(x.Home), shortRun)])
+	}
+	return Sanitize(x.Home)
+}
+
+var wholeJobID = regexp.MustCompile(`\b\w{46,}/\d+\.\d+`)
+
+// ExplanationText renders what happened to a task. Jobs have their short names where members make these unambiguous.
+func ExplanationText(e control.Explanation, members []control.Member) string {
+	short := func(text string) string {
+		return wholeJobID.ReplaceAllStringFunc(text, func(id string) string { return QualifiedJobRef(members, id) })
+	}
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s\n", short(e.Task))
+	if e.Job != nil {
+		fmt.Fprintf(&b, "job    %s: %s, %s\n", Sanitize(JobName(e.Job)), e.Job.State, TaskCount(e.Job.Tasks))
+	}
+	if r := e.Run; r != nil {
+		state := "running"
+		if r.Ended != nil {
+			state = "ended " + since(*r.Ended) + " ago"
+		}
+		fmt.Fprintf(&b, "run    %s: %s; its tasks are counted from 1\n", DashIfBlank(Sanitize(r.Name)), state)
+	}
+	fmt.Fprintf(&b, "runs   %s (%s)\nhome   %s\n", Sanitize(e.Runs), e.Kind, Sanitize(e.Home))
+	if e.Share != nil {
+		fmt.Fprintf(&b, "share  the job holds %v\n", e.Share)
+	}
+	fmt.Fprintf(&b, "state  %s", e.State)
+	if t := e.Running; t != nil && t.RanSeconds > 0 {
+		fmt.Fprintf(&b, " on %s for %s", NodeCell(t.Host).Text, duration(t.RanSeconds))
+	}
+	b.WriteByte('\n')
+	if t := e.Ended; t != nil && t.Host != "" {
+		fmt.Fprintf(&b, "ended  on %s, exit %d, after %s\n", NodeCell(t.Host).Text, *t.Exit, duration(t.RanSeconds))
+	}
+	if t := e.Ended; t != nil && t.Tries > 1 {
+		fmt.Fprintf(&b, "tries  %d\n", t.Tries)
+	}
+	if e.Ended != nil && e.Ended.Reason != "" {
+		fmt.Fprintf(&b, "why    %s\n", Sanitize(firstLine(e.Ended.Reason)))
+	}
+	for _, line := range e.Story {
+		fmt.Fprintf(&b, "  %s\n", Sanitize(short(line)))
+	}
+	for _, u := range e.Unable {
+		fmt.Fprintf(&b, "idle   %s\n", Sanitize(short(u.String())))
+	}
+	for _, p := range e.Peers {
+		m := control.Member{Level: p.Level, LevelReason: p.LevelReason, RTTSeconds: p.RTTSeconds, FreeCores: p.FreeCores, AgeSeconds: p.AgeSeconds}
+		fmt.Fprintf(&b, "node   %s: %s, %s, rtt %s, %s cores free as of %s ago\n", Sanitize(p.Name), p.State, levelOf(m), rttOf(m), freeOf(m), ageOf(m))
+	}
+	return b.String()
+}

@@ -1,0 +1,120 @@
+package render
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/filchsched/filch/node/control"
+)
+
+// JobOfSpan returns the job to which a span of a node's history belongs.
+func JobOfSpan(h *control.History, s *control.Span) control.ActiveJob {
+	if s.Job < 0 || s.Job >= len(h.Jobs) {
+		return control.ActiveJob{Name: control.Others}
+	}
+	return h.Jobs[s.Job]
+}
+
+// A stint is all that one node ran of one job.
+type stint struct {
+	control.ActiveJob
+	from, to    time.Time
+	tasks       map[string]int // by state
+	coreSeconds float64
+}
+
+// stintsOf sums up the spans of a node by job, in the order of their first starts.
+func stintsOf(h *control.History) (all []*stint) {
+	byJob := make(map[int]*stint)
+	for _, s := range h.Spans {
+		sum := byJob[s.Job]
+		if sum == nil {
+			sum = &stint{ActiveJob: JobOfSpan(h, &s), from: s.Start, tasks: make(map[string]int)}
+			byJob[s.Job], all = sum, append(all, sum)
+		}
+		if end := s.Start.Add(time.Duration(s.Seconds * float64(time.Second))); end.After(sum.to) {
+			sum.to = end
+		}
+		sum.tasks[s.State] += int(s.Tasks)
+		sum.coreSeconds += s.CoreSeconds
+	}
+	return all
+}
+
+var historyColumns = []Column{
+	{Head: "NODE", Shorten: CutMiddle}, {Head: "JOB", Shorten: CutMiddle, DropOrder: 1}, nameColumn, {Head: "FROM"}, {Head: "TO"}, {Head: "TASKS"}, {Head: "FAILED"}, {Head: "LOST", OmitIfEmpty: true},
+	{Head: "CORE-TIME", DropOrder: 5}, userColumn, tenantColumn, runsColumn,
+}
+
+// HistoryTable draws the table of "filch history".
+func (p Page) HistoryTable(all control.Histories, members []control.Member, now time.Time) string {
+	var rows [][]Cell
+	for i := range all.Nodes {
+		h := &all.Nodes[i]
+		for _, s := range stintsOf(h) {
+			to, sum := ClockTime(s.to, now), 0
+			if s.tasks[control.TaskRunning] > 0 {
+				to = "now"
+			}
+			for _, n := range s.tasks {
+				sum += n
+			}
+			job := QualifiedJobRef(members, s.ID)
+			if home, number, _ := strings.Cut(job, "/"); number != "" {
+				job = ShortNode(home) + "/" + number
+			}
+			rows = append(rows, []Cell{
+				NodeCell(h.Node), TextCell(job), TextCell(control.NameOrProgram(s.Name, s.Runs)), {Text: ClockTime(s.from, now)}, {Text: to},
+				CountCell(sum), FailedCell(s.tasks[control.TaskFailed]), {Text: number(s.tasks[control.SpanLost])}, {Text: RoughDuration(s.coreSeconds)},
+				TextCell(s.User), TextCell(s.Tenant), TextCell(Clip(s.Runs)),
+			})
+		}
+	}
+	return p.Table(historyColumns, rows)
+}
+
+// ClockTime formats a recent time in the local time zone, with its date unless the date is today.
+func ClockTime(t, now time.Time) string {
+	if t = t.Local(); t.Format(time.DateOnly) == now.Local().Format(time.DateOnly) {
+		return t.Format(time.TimeOnly)
+	}
+	return t.Format("01-02T15:04:05")
+}
+
+// UsageTable draws the table of "filch usage". by names the columns by which the rows are grouped.
+func (p Page) UsageTable(all control.Usage, by []string) string {
+	var cores, gpus float64
+	for _, u := range all.Rows {
+		cores, gpus = cores+u.CoreHours, gpus+u.GPUHours
+	}
+	var rows [][]Cell
+	for _, u := range all.Rows {
+		rows = append(rows, []Cell{
+			TextCell(u.Tenant), TextCell(u.User), {Text: hours(u.CoreHours)}, PercentCell(u.CoreHours/cmp.Or(cores, 1), 0, ""), {Text: hours(u.GPUHours)},
+			CountCell(int(u.Tasks)), FailedCell(int(u.Failed)),
+		})
+	}
+	columns := []Column{{Head: "TENANT", Shorten: CutMiddle}, {Head: "USER", Shorten: CutMiddle}, {Head: "CORE-HOURS"}, {Head: "SHARE"}, {Head: "GPU-HOURS"}, {Head: "TASKS"}, {Head: "FAILED"}}
+	if without := slices.IndexFunc([]string{"tenant", "user"}, func(word string) bool { return !slices.Contains(by, word) }); without >= 0 {
+		columns = slices.Delete(columns, without, without+1)
+		for i := range rows {
+			rows[i] = slices.Delete(rows[i], without, without+1)
+		}
+	}
+	total := fmt.Sprintf("%s to %s, %d of %d nodes: %s core-hours, %s GPU-hours\n", Sanitize(all.From), Sanitize(all.To), all.Nodes, all.Nodes+len(all.Silent), hours(cores), hours(gpus))
+	return p.Table(columns, rows) + total + SilentNodesText(all.Silent, "this node's usage is not included")
+}
+
+// hours renders a sum so that only nothing is 0.
+func hours(h float64) string {
+	switch {
+	case h == 0:
+		return "0"
+	case h < 0.01:
+		return "<0.01"
+	}
+	return fmt.Sprintf("%.2f", h)
+}

@@ -1,0 +1,210 @@
+package render
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/fit"
+)
+
+// This file draws the tables of jobs, runs and tasks.
+
+// JobName returns the name under which tables list a job.
+func JobName(j *control.Job) string {
+	return cmp.Or(control.NameOrProgram(j.Name, j.Runs), ShortJob(j.ID))
+}
+
+// OpenTasks returns the number of a job's tasks that have no outcome yet.
+func OpenTasks(j *control.Job) int { return j.Tasks - j.Done - j.Failed - j.Cancelled }
+
+// TimeLeftCell returns the cell for a job's estimated remaining time, or for the reason why it is not progressing.
+func TimeLeftCell(j *control.Job) Cell {
+	switch {
+	case j.Ended != nil:
+	case j.State != control.JobRunning:
+		return Cell{StateCell(j.State).Text, math.Inf(1)}
+	case j.Waits != "":
+		return Cell{Yellow.Apply("waits"), math.Inf(1)}
+	case j.LeftRange != nil:
+		least, most := roundly(j.LeftRange[0]), roundly(j.LeftRange[1])
+		if least == most {
+			return Cell{"~" + most, j.LeftRange[1]}
+		}
+		return Cell{least + "-" + most, j.LeftRange[1]}
+	}
+	return NoValue
+}
+
+// Columns that several tables have.
+var (
+	nameColumn   = Column{Head: "NAME", Shorten: CutMiddle}
+	userColumn   = Column{Head: "USER", Shorten: CutMiddle, DropOrder: 4, OmitIfEmpty: true}
+	tenantColumn = Column{Head: "TENANT", Shorten: CutMiddle, DropOrder: 4, OmitIfEmpty: true}
+	runsColumn   = Column{Head: "RUNS", Shorten: CutEnd, DropOrder: 9}
+)
+
+// JobTable draws the jobs of one home node, with their short IDs.
+func (p Page) JobTable(jobs []control.Job) string {
+	var rows [][]Cell
+	for _, j := range jobs {
+		runs := j.Runs
+		if j.Next != "" {
+			runs += ", continued as " + j.Next
+		}
+		rows = append(rows, []Cell{
+			TextCell(ShortJob(j.ID)), TextCell(JobName(&j)), StateCell(j.State), CountCell(j.Tasks), CountCell(j.Done), FailedCell(j.Failed), CountCell(j.Cancelled),
+			AgeCell(j.Submitted, time.Now()), {Text: took(j.Submitted, j.Ended)}, TimeLeftCell(&j), TextCell(j.User), TextCell(j.Tenant), TextCell(runs),
+		})
+	}
+	return p.Table([]Column{
+		{Head: "JOB"}, nameColumn, {Head: "STATE"}, {Head: "TASKS"}, {Head: "DONE"}, {Head: "FAILED"}, {Head: "CANCELLED", DropOrder: 6}, {Head: "AGE", DropOrder: 1}, {Head: "TIME", DropOrder: 5},
+		{Head: "LEFT", DropOrder: 2, OmitIfEmpty: true}, userColumn, tenantColumn, runsColumn,
+	}, rows)
+}
+
+// TaskTable draws the tasks of a job, under a line about the job. job is the word that names the job at the asked node.
+func (p Page) TaskTable(d *control.JobDetail, job string) string {
+	rows := make([][]Cell, len(d.Page))
+	for i := range d.Page {
+		rows[i] = TaskCells(d, &d.Page[i], job)
+	}
+	id, name := d.ID, Sanitize(JobName(&d.Job))
+	counts := fmt.Sprintf("%s: %s, %d done, %d failed, %d cancelled", d.State, TaskCount(d.Tasks), d.Done, d.Failed, d.Cancelled)
+	if p.Width > 0 {
+		id, name = job, ShortenMiddle(name, max(PreferredNameWidth, p.Width-len(job+counts)-2*columnGap))
+	}
+	return fmt.Sprintf("%s  %s  %s\n", id, name, counts) + p.Table(TaskColumns(d), rows)
+}
+
+// TaskColumns returns the columns for the cells of TaskCells.
+func TaskColumns(d *control.JobDetail) []Column {
+	all := []Column{{Head: "TASK"}, {Head: "STATE"}, {Head: "EXIT"}, {Head: "HOST", Shorten: CutMiddle}, {Head: "TIME"}}
+	if d.MemoryBytes > 0 {
+		all = append(all, Column{Head: "MEMORY", DropOrder: 1})
+	}
+	return append(all, Column{Head: "COMMAND", Shorten: CutEnd}, Column{Head: "REASON", Shorten: CutEnd, OmitIfEmpty: true})
+}
+
+// TaskCells returns the row of one task. job is the word by which users name the task's job.
+func TaskCells(d *control.JobDetail, t *control.Task, job string) []Cell {
+	ran, state, reason := NoValue, t.State, firstLine(t.Reason)
+	if t.Ended != nil && t.Host != "" || t.State == control.TaskRunning && t.RanSeconds > 0 {
+		ran = Cell{duration(t.RanSeconds), t.RanSeconds}
+	}
+	if t.FrozenFor != "" {
+		state, reason = "frozen", t.FrozenFor+" is using its core"
+	}
+	if t.Tries > 1 {
+		reason = strings.TrimSuffix(fmt.Sprintf("%d tries; %s", t.Tries, reason), "; ")
+	}
+	row := []Cell{{fmt.Sprintf("%s/%d", Sanitize(job), t.Index), -float64(t.Index)}, StateCell(state), exitCell(t), NodeCell(t.Host), ran}
+	if d.MemoryBytes > 0 {
+		row = append(row, Cell{usedOf(t.PeakBytes, d.MemoryBytes), float64(t.PeakBytes)})
+	}
+	return append(row, TextCell(Clip(t.Runs)), Cell{Text: Sanitize(Clip(reason))})
+}
+
+func exitCell(t *control.Task) Cell {
+	if t.Exit == nil || t.State == control.TaskCancelled {
+		return NoValue
+	}
+	return CountCell(*t.Exit)
+}
+
+// RunTable draws a row for each run.
+func (p Page) RunTable(runs []control.Run) string {
+	var rows [][]Cell
+	for _, r := range runs {
+		state := control.JobRunning
+		if r.Ended != nil {
+			state = "ended"
+		}
+		rows = append(rows, []Cell{
+			TextCell(r.ID[:min(len(r.ID), shortRun)]), TextCell(r.Name), StateCell(state), AgeCell(r.Started, time.Now()), {Text: took(r.Started, r.Ended)},
+			TextCell(r.User), TextCell(r.Tenant), TextCell(Clip(r.Runs)),
+		})
+	}
+	return p.Table([]Column{{Head: "RUN"}, nameColumn, {Head: "STATE"}, {Head: "AGE"}, {Head: "TIME"}, userColumn, tenantColumn, {Head: "RUNS", Shorten: CutEnd}}, rows)
+}
+
+// An OpenJob is a job or a run that is under way.
+type OpenJob struct {
+	control.Job
+	Home     string
+	Run      string // its ID; "": it is a job
+	HomeLost bool   // the counts are the last ones that the home has announced
+}
+
+// RunAsJob converts a run to a job, keeping the fields that both have.
+func RunAsJob(r *control.Run) control.Job {
+	return control.Job{
+		ID: r.Job, Name: r.Name, Runs: r.Runs, State: control.JobRunning, Tasks: r.Tasks, Done: r.Done, Failed: r.Failed, Cancelled: r.Cancelled, Running: r.Running,
+		LeftRange: r.LeftRange, Submitted: r.Started, Ended: r.Ended, User: r.User, Tenant: r.Tenant, Share: r.Share,
+	}
+}
+
+// OpenJobs lists the unfinished jobs and runs of all nodes.
+func OpenJobs(work control.AllWork) (all []OpenJob) {
+	for _, n := range work.Nodes {
+		for _, j := range n.Jobs {
+			all = append(all, OpenJob{Job: j, Home: n.Node})
+		}
+		for _, r := range n.Runs {
+			all = append(all, OpenJob{Job: RunAsJob(&r), Home: n.Node, Run: r.ID})
+		}
+	}
+	return all
+}
+
+// WorkTable draws a row for each job and run in the cluster, followed by notes on missing data.
+func (p Page) WorkTable(all control.AllWork) string {
+	var rows [][]Cell
+	for _, j := range OpenJobs(all) {
+		rows = append(rows, []Cell{
+			NodeCell(j.Home), TextCell(cmp.Or(j.Run[:min(len(j.Run), shortRun)], ShortJob(j.ID))), TextCell(JobName(&j.Job)), StateCell(j.State), CountCell(j.Tasks),
+			CountCell(OpenTasks(&j.Job)), FailedCell(j.Failed), AgeCell(j.Submitted, time.Now()), TimeLeftCell(&j.Job), TextCell(j.User), TextCell(j.Tenant), TextCell(Clip(j.Runs)),
+		})
+	}
+	text := p.Table([]Column{
+		{Head: "NODE", Shorten: CutMiddle}, {Head: "JOB"}, nameColumn, {Head: "STATE"}, {Head: "TASKS"}, {Head: "OPEN"}, {Head: "FAILED"}, {Head: "AGE", DropOrder: 5},
+		{Head: "LEFT", DropOrder: 1, OmitIfEmpty: true}, userColumn, tenantColumn, runsColumn,
+	}, rows)
+	for _, n := range all.Nodes {
+		if n.More > 0 {
+			text += fmt.Sprintf("%s has %d more jobs that are not listed\n", Sanitize(n.Node), n.More)
+		}
+	}
+	text += SilentNodesText(all.Silent, "cannot list this node's jobs")
+	if all.Unasked > 0 {
+		text += fmt.Sprintf("%d more nodes have jobs but were not queried\n", all.Unasked)
+	}
+	return text
+}
+
+// JobRef returns the word by which users name a job at the node that listed members: START.NUMBER for that node's own
+// jobs, and NODE/START.NUMBER for others.
+func JobRef(members []control.Member, id string) string {
+	home, job, _ := strings.Cut(id, "/")
+	k := slices.IndexFunc(members, func(m control.Member) bool { return m.ID == home })
+	if k < 0 {
+		return id
+	}
+	if members[k].Self {
+		return job
+	}
+	name := members[k].Name
+	if ids, err := fit.Named([]string{name}, members); name != "" && err == nil && len(ids) == 1 && string(ids[0]) == home {
+		return Sanitize(name) + "/" + job
+	}
+	return id
+}
+
+// JobProgress describes in words how many tasks of a job have succeeded, failed or been cancelled.
+func JobProgress(j control.Job) string {
+	return fmt.Sprintf("of %d tasks, %d succeeded, %d failed and %d were cancelled", j.Tasks, j.Done, j.Failed, j.Cancelled)
+}

@@ -1,0 +1,207 @@
+package render
+
+import (
+	"cmp"
+	"math"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/charmbracelet/x/ansi"
+)
+
+// This file fits tables to a terminal. Numbers stay whole: spare columns go first, then names lose their middles and texts their ends.
+
+// A Column describes one column of a table.
+type Column struct {
+	Head        string
+	Shorten     yieldKind
+	DropOrder   int  // above 0: a narrow terminal leaves the column out, the highest first
+	OmitIfEmpty bool // a terminal leaves the column out if all its cells are "-" or empty
+}
+
+// A yieldKind is what a cell loses in a narrow column.
+type yieldKind int
+
+// The ways in which a cell can be shortened.
+const (
+	nothing   yieldKind = iota // numbers and states
+	CutMiddle                  // names, which often differ at their ends
+	CutEnd                     // commands and reasons
+)
+
+// A Cell is the text of a table cell, which may contain colours, and its rank. Sorting puts the highest rank first,
+// and orders equal ranks alphabetically.
+type Cell struct {
+	Text string
+	Rank float64
+}
+
+// NoValue is the cell of a number that is not known. It sorts last.
+var NoValue = Cell{"-", math.Inf(-1)}
+
+// TextCell returns the cell for untrusted text, such as a name that a user or another node has chosen.
+func TextCell(s string) Cell { return Cell{Text: DashIfBlank(Sanitize(s))} }
+
+// Compare orders cells by descending rank, and then alphabetically.
+func (a Cell) Compare(b Cell) int {
+	if a.Rank != b.Rank {
+		return cmp.Compare(b.Rank, a.Rank)
+	}
+	return cmp.Compare(ansi.Strip(a.Text), ansi.Strip(b.Text))
+}
+
+// Widths in the terminal's columns.
+const (
+	columnGap          = 2
+	PreferredNameWidth = 14 // spare columns go before a name becomes shorter
+	MinNameWidth       = 4  // a table that needs shorter names loses the ends of its lines
+)
+
+// ShortenMiddle returns s with the middle left out if it is wider than width.
+func ShortenMiddle(s string, width int) string {
+	is := ansi.StringWidth(s)
+	if is <= width || width < 1 {
+		return s
+	}
+	if strings.HasSuffix(s, "…") { // a node has cut its end off already
+		return ansi.Truncate(s, width, "…")
+	}
+	end := ansi.TruncateLeft(s, is-(width-1)/3, "") // a wide character at the border stays whole
+	return ansi.Truncate(s, width-1-ansi.StringWidth(end), "") + "…" + end
+}
+
+// ColumnWidths returns the width of each column on a terminal of the given width. Columns that are left out have width
+// 0. If width is 0, there is no terminal and no cell is shortened.
+func ColumnWidths(columns []Column, rows [][]Cell, width int) []int {
+	widths := make([]int, len(columns))
+	for i, c := range columns {
+		if c.OmitIfEmpty && width > 0 && !slices.ContainsFunc(rows, func(r []Cell) bool { return DashIfBlank(r[i].Text) != "-" }) {
+			continue
+		}
+		widths[i] = ansi.StringWidth(c.Head)
+		for _, r := range rows {
+			widths[i] = max(widths[i], ansi.StringWidth(r[i].Text))
+		}
+	}
+	if width <= 0 {
+		return widths
+	}
+	limited := func(i, most int) int {
+		if columns[i].Shorten == nothing {
+			return widths[i]
+		}
+		return min(widths[i], max(most, ansi.StringWidth(columns[i].Head)))
+	}
+	fits := func(most int) bool {
+		sum := -columnGap
+		for i := range widths {
+			if widths[i] > 0 {
+				sum += limited(i, most) + columnGap
+			}
+		}
+		return sum <= width
+	}
+	for !fits(PreferredNameWidth) {
+		next := -1
+		for i, c := range columns {
+			if widths[i] > 0 && c.DropOrder > 0 && (next < 0 || c.DropOrder >= columns[next].DropOrder) {
+				next = i
+			}
+		}
+		if next < 0 {
+			break
+		}
+		widths[next] = 0
+	}
+	most := MinNameWidth
+	for most < width && fits(most+1) {
+		most++
+	}
+	for i := range widths {
+		widths[i] = limited(i, most)
+	}
+	return widths
+}
+
+// HeadCells returns the heads of columns as a row.
+func HeadCells(columns []Column) []Cell {
+	heads := make([]Cell, len(columns))
+	for i, c := range columns {
+		heads[i].Text = c.Head
+	}
+	return heads
+}
+
+// RowLine draws one row in columns of the given widths.
+func RowLine(columns []Column, widths []int, row []Cell) string {
+	var b strings.Builder
+	for i, w := range widths {
+		if w == 0 {
+			continue
+		}
+		text := row[i].Text
+		if columns[i].Shorten == CutMiddle {
+			text = ShortenMiddle(text, w)
+		} else if columns[i].Shorten == CutEnd {
+			text = ansi.Truncate(text, w, "…")
+		}
+		b.WriteString(text + strings.Repeat(" ", w-ansi.StringWidth(text)+columnGap))
+	}
+	return strings.TrimRight(b.String(), " ")
+}
+
+// A Page describes the terminal on which a command prints its tables. The zero Page stands for a pipe or a file.
+type Page struct {
+	Width  int // of the terminal; 0: all columns are printed whole
+	Colour bool
+}
+
+// WideHelp is the help text of the flag --wide.
+const WideHelp = "print all columns and full names, even if the terminal is too narrow"
+
+// StdoutPage returns the Page of standard output. If whole is set, even a narrow terminal gets all columns.
+func StdoutPage(whole bool) (p Page) {
+	if !IsTerminal(os.Stdout) {
+		return p
+	}
+	if p.Colour = WantsColour(); !whole {
+		p.Width, _ = TerminalSize(os.Stdout)
+	}
+	return p
+}
+
+// Table draws rows under the heads of their columns.
+func (p Page) Table(columns []Column, rows [][]Cell) string {
+	widths := ColumnWidths(columns, rows, p.Width)
+	var b strings.Builder
+	for _, row := range append([][]Cell{HeadCells(columns)}, rows...) {
+		b.WriteString(CutLine(RowLine(columns, widths, row), p.Width) + "\n")
+	}
+	if !p.Colour {
+		return ansi.Strip(b.String())
+	}
+	return b.String()
+}
+
+// CutLine truncates a line to the given width. A width of 0 means no limit.
+func CutLine(line string, width int) string {
+	if width <= 0 {
+		return line
+	}
+	return ansi.Truncate(line, width, "")
+}
+
+// IsTerminal reports whether f looks like a terminal: a character device that is not the
+// null device.
+func IsTerminal(f *os.File) bool {
+	info, err := f.Stat()
+	if err != nil || info.Mode()&os.ModeCharDevice == 0 {
+		return false
+	}
+	null, err := os.Stat(os.DevNull)
+	return err != nil || !os.SameFile(info, null)
+}
+
+// ClearLine is the escape sequence that moves the cursor to the start of the line and erases the line.
+const ClearLine = "\r\x1b[K"

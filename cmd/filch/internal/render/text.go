@@ -1,0 +1,108 @@
+package render
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+)
+
+// DashIfBlank returns "-" if s is blank, and s otherwise.
+func DashIfBlank(s string) string {
+	if strings.TrimSpace(s) == "" {
+		return "-"
+	}
+	return s
+}
+
+// Sanitize makes untrusted text safe to print. The result cannot control a terminal, reverse the direction of a line,
+// or imitate another name with invisible characters.
+func Sanitize(s string) string {
+	return strings.Map(func(r rune) rune {
+		if !unicode.IsPrint(r) {
+			return '?'
+		}
+		return r
+	}, s)
+}
+
+func number(n int) string {
+	if n == 0 {
+		return "-"
+	}
+	return fmt.Sprint(n)
+}
+
+// usedOf is how much memory a command has used, and how much was kept for it: 310M/512M.
+func usedOf(peak, kept int64) string {
+	if peak <= 0 {
+		return "-/" + mebibytes(kept)
+	}
+	return mebibytes(peak) + "/" + mebibytes(kept)
+}
+
+// mebibytes renders an amount of memory, rounded up.
+func mebibytes(n int64) string { return fmt.Sprintf("%dM", (n+(1<<20)-1)>>20) }
+
+// TaskCount formats a number of tasks, as in "1 task" or "2 tasks".
+func TaskCount(n int) string {
+	if n == 1 {
+		return "1 task"
+	}
+	return fmt.Sprintf("%d tasks", n)
+}
+
+// ShortJob returns the short form of a job's ID, which is valid on the job's home node.
+func ShortJob(id string) string { return id[strings.LastIndexByte(id, '/')+1:] }
+
+// Clip shortens a long text so that it does not break a table.
+func Clip(s string) string {
+	const most = 60
+	if r := []rune(s); len(r) > most {
+		return string(r[:most]) + "…"
+	}
+	return s
+}
+
+func firstLine(s string) string {
+	line, _, _ := strings.Cut(s, "\n")
+	return line
+}
+
+func since(t time.Time) string { return time.Since(t).Round(time.Second).String() }
+
+func took(from time.Time, to *time.Time) string {
+	if to == nil {
+		return "-"
+	}
+	return duration(to.Sub(from).Seconds())
+}
+
+func duration(seconds float64) string {
+	d := time.Duration(seconds * float64(time.Second))
+	if d < time.Second {
+		return d.Round(time.Millisecond).String()
+	}
+	return d.Round(10 * time.Millisecond).String()
+}
+
+// WriteJSON writes v to w as JSON.
+func WriteJSON(w io.Writer, v any) error {
+	enc := json.NewEncoder(w)
+	enc.SetIndent("", "  ")
+	return enc.Encode(v)
+}
+
+// maxNodesNamed is how many nodes one line names.
+const maxNodesNamed = 20
+
+// NameList joins names for one line of text. If there are many, it lists the first few and counts the rest.
+func NameList(names []string) string {
+	if more := len(names) - maxNodesNamed; more > 0 {
+		names = append(slices.Clone(names[:maxNodesNamed]), fmt.Sprintf("%d more", more))
+	}
+	return strings.Join(names, ", ")
+}

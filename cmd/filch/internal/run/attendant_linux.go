@@ -1,0 +1,143 @@
+package run
+
+import (
+	"context"
+	"errors"
+	"net"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"github.com/filchsched/filch/cmd/filch/attendant"
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/exec/proc"
+)
+
+// ServeAttendant runs the commands of "filch exec --carry" for the processes that connect to socket, and returns an
+// exit code when it has been idle for a while. See package attendant.
+func ServeAttendant(socket *os.File) int {
+	l, err := net.FileListener(socket)
+	if err != nil {
+		return proc.ExitFilchFailed
+	}
+	defer l.Close()
+	clients, ok := l.(*net.UnixListener)
+	if !ok {
+		return proc.ExitFilchFailed
+	}
+	runner, err := proc.New(proc.Config{})
+	if err != nil {
+		return proc.ExitFilchFailed
+	}
+	defer runner.Close()
+	runner.WarmUp()
+	var serving sync.WaitGroup
+	defer serving.Wait()
+	var served atomic.Int64 // clients that are there
+	for {
+		_ = clients.SetDeadline(time.Now().Add(attendant.PatienceSeconds * time.Second))
+		conn, err := clients.AcceptUnix()
+		if errors.Is(err, os.ErrDeadlineExceeded) && served.Load() > 0 {
+			continue
+		}
+		if err != nil {
+			return 0
+		}
+		served.Add(1)
+		serving.Go(func() {
+			defer served.Add(-1)
+			defer conn.Close()
+			serveClient(conn, runner)
+		})
+	}
+}
+
+// serveClient runs one command. It does not answer what a process has to run itself.
+func serveClient(conn *net.UnixConn, runner *proc.Runner) {
+	client, ok := clientOf(conn)
+	if !ok {
+		return
+	}
+	text, rights := make([]byte, attendant.MaxArguments), make([]byte, unix.CmsgSpace(3*4))
+	n, rn, _, _, err := conn.ReadMsgUnix(text, rights)
+	if err != nil {
+		return
+	}
+	std, err := streamsOf(rights[:rn])
+	if err != nil {
+		return
+	}
+	defer std.close()
+	args := strings.Split(strings.TrimSuffix(string(text[:n]), "\x00"), "\x00")
+	var o execOptions
+	var c cobra.Command
+	o.flags(&c)
+	if c.ParseFlags(args) != nil || !o.carries() || c.Flags().NArg() == 0 || c.Flags().Changed("nice") || c.Flags().Changed("help") {
+		return // what there is to say is said there
+	}
+	if _, err := conn.Write([]byte{attendant.Accepts}); err != nil {
+		return
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	go func() { // until the client ends, or shuts down its side after a signal
+		_, _ = conn.Read(make([]byte, 1))
+		cancel()
+	}()
+	o.caller = client
+	err = o.away(ctx, c.Flags().Args(), std, runner)
+	if ctx.Err() != nil {
+		return // the client was killed or interrupted
+	}
+	code := cli.Report(err, std.err)
+	std.close() // a reader sees the end of the output no later than that of the client
+	_, _ = conn.Write([]byte{byte(code)})
+}
+
+// clientOf returns the process at the other end; false: it is not this user's.
+func clientOf(conn *net.UnixConn) (pid int, own bool) {
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return 0, false
+	}
+	err = raw.Control(func(fd uintptr) {
+		peer, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
+		if own = err == nil && int(peer.Uid) == os.Geteuid(); own {
+			pid = int(peer.Pid)
+		}
+	})
+	return pid, err == nil && own
+}
+
+// streamsOf returns the standard streams that came with a message.
+func streamsOf(rights []byte) (s streams, err error) {
+	messages, err := unix.ParseSocketControlMessage(rights)
+	if err != nil {
+		return s, err
+	}
+	var fds []int
+	for i := range messages {
+		if fds, err = unix.ParseUnixRights(&messages[i]); err != nil {
+			return s, err
+		}
+	}
+	if len(fds) != 3 {
+		for _, fd := range fds {
+			unix.Close(fd)
+		}
+		return s, unix.EBADMSG
+	}
+	file := func(fd int) *os.File { unix.CloseOnExec(fd); return os.NewFile(uintptr(fd), "stream") }
+	return streams{file(fds[0]), file(fds[1]), file(fds[2])}, nil
+}
+
+func (s streams) close() {
+	s.in.Close()
+	s.out.Close()
+	s.err.Close()
+}

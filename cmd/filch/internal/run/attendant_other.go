@@ -1,0 +1,12 @@
+//go:build !linux
+
+package run
+
+import (
+	"os"
+
+	"github.com/filchsched/filch/exec/proc"
+)
+
+// ServeAttendant fails, because only Linux has attendants.
+func ServeAttendant(*os.File) int { return proc.ExitFilchFailed }

@@ -1,0 +1,161 @@
+package run
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+	"strconv"
+	"unicode/utf8"
+
+	"github.com/spf13/pflag"
+
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/node"
+	"github.com/filchsched/filch/node/carry"
+)
+
+// carryOptions are the flags that say which files travel with commands: --carry, --send and --fetch, and those of GNU parallel. What these name is a path, perhaps with
+// replacement strings, and nothing else travels with them.
+type carryOptions struct {
+	carry       bool
+	send, fetch []string
+	show        []string
+	caller      int // the process that has asked for the command; 0: this one
+
+	flags *pflag.FlagSet // that they were read from; nil in tests
+
+	transfer                          bool
+	transferred, returned, based, trc []string
+}
+
+func (o *carryOptions) register(f *pflag.FlagSet) {
+	o.flags = f
+	f.BoolVar(&o.carry, "carry", false,
+		"let other nodes run commands with your files, and copy the changes back. Those nodes receive your "+
+			"environment. They can read and write your project directory and any path on the command line. They can "+
+			"also write to /tmp, and read /usr, /etc and the programs under $HOME")
+	f.StringArrayVar(&o.send, "send", nil,
+		"send only the files that match `PATTERN`, which may lie outside the current directory, and exclude files "+
+			"with !PATTERN; commands then use the programs installed on the other node instead of yours; implies "+
+			"--carry; may be repeated")
+	f.StringArrayVar(&o.fetch, "fetch", nil,
+		"copy back only the files that match `PATTERN`; commands then use the programs installed on the other "+
+			"node instead of yours; implies --carry; may be repeated")
+	f.StringArrayVar(&o.show, "show", nil,
+		"give other nodes both read and write access to `PATH` on this machine; \"all\" grants access to everything, "+
+			"including secrets; implies --carry; may be repeated")
+}
+
+// transferFlags are those with which GNU parallel is told which files a command on another machine needs and makes.
+var transferFlags = []string{"transferfile", "transfer", "return", "basefile", "trc", "cleanup"}
+
+func (o *carryOptions) registerTransfer(f *pflag.FlagSet) {
+	for name, to := range map[string]*[]string{
+		"transferfile": &o.transferred, "return": &o.returned, "basefile": &o.based, "trc": &o.trc,
+	} {
+		f.StringArrayVar(to, name, nil, "")
+	}
+	f.BoolVar(&o.transfer, "transfer", false, "")
+	f.Bool("cleanup", false, "") // always
+	for _, name := range transferFlags {
+		f.Lookup(name).Hidden = true
+	}
+}
+
+// carries reports whether files travel: each of the flags asks for that.
+func (o *carryOptions) carries() bool {
+	return o.carry || o.transfer || len(o.send)+len(o.fetch)+len(o.show)+len(o.transferred)+len(o.returned)+len(o.based)+len(o.trc) > 0
+}
+
+// byDefault has files travel if the settings say so and the flags nothing. It is false, with a notice, for a directory that cannot be carried.
+func (o *carryOptions) byDefault(dir string, notices io.Writer) bool {
+	if o.carries() || o.flags != nil && o.flags.Changed("carry") {
+		return o.carries()
+	}
+	settings, err := cli.ReadConfigFile("", os.Getenv)
+	settings = node.EnvironmentSettings(os.LookupEnv).Over(settings)
+	said, where, _ := settings.Said("carry")
+	if len(said) == 1 && err == nil {
+		o.carry, err = strconv.ParseBool(said[0])
+		if err != nil {
+			err = fmt.Errorf("%s: %q is not true or false", where, said[0])
+		}
+	}
+	if err == nil && o.carry {
+		var folder *carry.Folder
+		if folder, err = carry.Open(dir, carry.Choice{}); err == nil {
+			folder.Close()
+			return true
+		}
+	}
+	if o.carry = false; err != nil && !errors.Is(err, fs.ErrPermission) { // the file may be for the node alone
+		fmt.Fprintf(notices, "filch: continuing without --carry: %v\n", err)
+	}
+	return false
+}
+
+// A travel is what the flags name: patterns for all commands, and names that each command has for itself.
+type travel struct {
+	choice      carry.Choice
+	send, fetch []*parallel.Template
+}
+
+// travel reads the flags. literal: there are no replacement strings.
+func (o *carryOptions) travel(literal bool) *travel {
+	t := new(travel)
+	add := func(to *[]string, each *[]*parallel.Template, names []string, pattern func(string) string) {
+		for _, name := range names {
+			if one, found := parallel.ParseName(name); found && !literal {
+				*each = append(*each, one)
+				t.choice.More = true
+			} else {
+				*to = append(*to, pattern(name))
+			}
+		}
+	}
+	sent, back := slices.Concat(o.transferred, o.based), slices.Concat(o.returned, o.trc)
+	if o.transfer || len(o.trc) > 0 && len(o.transferred) == 0 {
+		sent = append(sent, "{}")
+	}
+	if len(sent)+len(back) > 0 {
+		t.choice.Send, t.choice.Fetch = []string{carry.Nothing}, []string{carry.Nothing}
+	}
+	same := func(pattern string) string { return pattern }
+	add(&t.choice.Send, &t.send, sent, carry.Path)
+	add(&t.choice.Fetch, &t.fetch, back, carry.Path)
+	add(&t.choice.Send, &t.send, o.send, same)
+	add(&t.choice.Fetch, &t.fetch, o.fetch, same)
+	return t
+}
+
+// isChosen reports whether the flags name files.
+func (t *travel) isChosen() bool {
+	return t.choice.More || len(t.choice.Send)+len(t.choice.Fetch) > 0
+}
+
+// of returns the names for the command of a row.
+func (t *travel) of(row parallel.Row) (send, fetch []string) {
+	for _, one := range t.send {
+		send = append(send, carry.Path(one.Line(row)))
+	}
+	for _, one := range t.fetch {
+		fetch = append(fetch, carry.Path(one.Line(row)))
+	}
+	return send, fetch
+}
+
+// name adds the names of a row to the choice for a job that is submitted.
+func (t *travel) name(row parallel.Row, c *carry.Choice) error {
+	send, fetch := t.of(row)
+	for _, name := range slices.Concat(send, fetch) {
+		if !utf8.ValidString(name) {
+			return fmt.Errorf("the file name %q is not valid UTF-8, so it cannot be stored in a job: select the file with a wildcard such as * instead of {}", name)
+		}
+	}
+	c.Send, c.Fetch = append(c.Send, send...), append(c.Fetch, fetch...)
+	return nil
+}

@@ -1,0 +1,418 @@
+package run
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/session"
+	"github.com/filchsched/filch/steal"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// executionOf returns an execution with a row for each value. run executes their commands.
+func executionOf(t *testing.T, jobs int, values []string, run func(row string) proc.Result) *execution {
+	t.Helper()
+	template, err := parallel.ParseTemplate([]string{"x"}, parallel.Style{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	rows, err := parallel.OpenRows([]parallel.Source{{Values: values}}, parallel.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { rows.Close() })
+	plan, err := runOptions{inputOptions: inputOptions{maxArgs: 1},
+		spreadOptions: spreadOptions{jobOptions: jobOptions{retries: 1}}}.plan()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &execution{
+		plan: plan, shell: newShell([]string{"sh"}, func(string) string { return "" }), intake: &intake{template: template, rows: rows},
+		jobs: jobs, jobsOf: func(int) int { return jobs }, Stopper: cli.NewStopper(t.Context()),
+		run: func(_ context.Context, c proc.Command) proc.Result { return run(c.Argv[1]) },
+	}
+}
+
+// A gate is a writer that blocks until it is opened.
+type gate chan struct{}
+
+func (g gate) Write(p []byte) (int, error) { <-g; return len(p), nil }
+
+// TestNothingStartsWhileOutputIsNotRead: a command has its core until its output is written, so that a reader that stops, as a pager does,
+// holds the run up.
+func TestNothingStartsWhileOutputIsNotRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var started atomic.Int64
+		read := make(chan struct{}) // closed when the output is read
+		x := executionOf(t, 1, []string{"a", "b", "c"}, func(string) proc.Result {
+			if started.Add(1) > 1 {
+				<-read
+			}
+			return proc.Result{Outcome: task.Outcome{State: task.Failed, Err: io.ErrUnexpectedEOF}}
+		})
+		errs, ended := make(gate), make(chan error)
+		go func() { ended <- x.execute(io.Discard, errs) }()
+		synctest.Wait()
+		if n := started.Load(); n != 1 {
+			t.Errorf("started %d commands while the output of the first is not written", n)
+		}
+		close(read)
+		close(errs)
+		if err := <-ended; err != cli.ExitCode(3) || started.Load() != 3 {
+			t.Errorf("%v after %d commands", err, started.Load())
+		}
+	})
+}
+
+// A mortalNode is home of runs until it is killed.
+type mortalNode struct {
+	t    *testing.T
+	ctx  context.Context
+	kill context.CancelFunc
+
+	mayClose chan struct{} // if not nil, the node's connections stay open until this channel is closed
+}
+
+// Session implements localHome.
+func (n *mortalNode) Session(context.Context) (net.Conn, error) {
+	if n.ctx.Err() != nil {
+		return nil, errors.New("it is dead")
+	}
+	table := home.New(nil)
+	d := steal.NewLocal(core.Config{ID: "node", Incarnation: 1, Cores: 1}, home.Owners{Table: table}, table)
+	table.Begin(d)
+	n.t.Cleanup(d.Close)
+	here, there := net.Pipe()
+	go (&session.Desk{Table: table}).Serve(n.ctx, slowToClose{there, n.mayClose})
+	return here, nil
+}
+
+// slowToClose is a connection whose Close is delayed, as it is when the node's goroutine is preempted. The run therefore
+// receives everything that the node sends while it cancels the run's job.
+type slowToClose struct {
+	net.Conn
+	mayClose <-chan struct{}
+}
+
+func (c slowToClose) Close() error {
+	if c.mayClose != nil {
+		<-c.mayClose
+	}
+	return c.Conn.Close()
+}
+
+// TestARunGoesOnWithoutItsNode: whenever the node ends, each row runs once, and no more at a time than before.
+func TestARunGoesOnWithoutItsNode(t *testing.T) {
+	const jobs = 3
+	values := strings.Split("abcdefghijklmnopqrstuvwxyz", "")
+	for last := range values { // the node ends while the command of this row runs
+		synctest.Test(t, func(t *testing.T) {
+			node := &mortalNode{t: t}
+			node.ctx, node.kill = context.WithCancel(t.Context())
+			times, now := make([]atomic.Int64, len(values)), atomic.Int64{}
+			x := executionOf(t, jobs, values, func(row string) proc.Result {
+				if n := now.Add(1); n > jobs {
+					t.Errorf("%d commands run at a time", n)
+				}
+				defer now.Add(-1)
+				if times[row[0]-'a'].Add(1) == 1 && row == values[last] {
+					node.kill()
+					synctest.Wait()
+				}
+				return proc.Result{Outcome: task.Outcome{State: task.Done}}
+			})
+			x.node = node
+			if err := x.execute(io.Discard, io.Discard); err != nil {
+				t.Error(err)
+			}
+			for i := range times {
+				if n := times[i].Load(); n != 1 {
+					t.Errorf("the node ended during row %s: row %s ran %d times", values[last], values[i], n)
+				}
+			}
+		})
+	}
+}
+
+// TestHaltStartsNothingMore: --halt starts no command after the one that decided, alone and beside a node.
+func TestHaltStartsNothingMore(t *testing.T) {
+	for _, c := range []struct {
+		halt    string
+		exits   []int // of the commands, one after the other
+		started int64
+	}{
+		{"soon,done=2", []int{0, 0, 0, 0}, 2},
+		{"soon,fail=1", []int{0, 0, 1, 0}, 3},
+		{"now,success=1", []int{1, 0, 0}, 2},
+		{"now,fail=50%", []int{0, 1, 1, 0}, 3},
+		{"never", []int{1, 1, 1}, 3},
+	} {
+		rule, err := parallel.ParseHalt(c.halt)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, beside := range []bool{false, true} {
+			var started atomic.Int64
+			x := executionOf(t, 1, strings.Split("abcdef", "")[:len(c.exits)], func(string) proc.Result {
+				if exit := c.exits[started.Add(1)-1]; exit != 0 {
+					return proc.Result{Outcome: task.Outcome{State: task.Failed, Exit: exit, Err: errors.New("exit")}}
+				}
+				return proc.Result{Outcome: task.Outcome{State: task.Done}}
+			})
+			x.plan.halt = rule
+			if beside {
+				node := &mortalNode{t: t}
+				node.ctx, node.kill = context.WithCancel(t.Context())
+				x.node = node
+			}
+			_ = x.execute(io.Discard, io.Discard)
+			if n := started.Load(); n != c.started {
+				t.Errorf("--halt %s, beside a node %v: started %d commands, want %d", c.halt, beside, n, c.started)
+			}
+		}
+	}
+}
+
+// TestAHaltedRunEndsWithTheLastOutcome, also if that comes from a peer while a second copy of its row is about to start here.
+func TestAHaltedRunEndsWithTheLastOutcome(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		x := executionOf(t, 1, []string{"a"}, func(string) proc.Result {
+			t.Error("a command starts after the halt")
+			return proc.Result{Outcome: task.Outcome{State: task.Done}}
+		})
+		rule, err := parallel.ParseHalt("soon,fail=1")
+		if err != nil {
+			t.Fatal(err)
+		}
+		x.halter = parallel.NewHalter(rule)
+		row, err := x.rows.Next()
+		if err != nil || !x.halts(1) {
+			t.Fatal("no halt", err)
+		}
+		c := newClient(x)
+		u := &underway{Row: row, runs: true, drop: func() {}}
+		c.open[0] = u
+		c.running.Add(1)
+		go c.work(u)
+		go func() {
+			synctest.Wait()
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.forget(u)
+		}()
+		if err := c.run(); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// TestARowIsDescribedOnlyToPeersThatMayStartIt: not while its command runs that an earlier home has started. What a user is shown leaves for no peer.
+func TestARowIsDescribedOnlyToPeersThatMayStartIt(t *testing.T) {
+	x := executionOf(t, 1, []string{"a"}, nil)
+	x.times = new(timekeeper)
+	x.spread = &spread{execution: x}
+	row, err := x.rows.Next()
+	if err != nil {
+		t.Fatal(err)
+	}
+	const peer = 1 // bytes that it asks for
+	for _, c := range []struct {
+		name       string
+		most       int
+		runs       bool
+		end        func(steal.End)
+		told, away bool
+	}{
+		{"waits", peer, false, nil, true, true},
+		{"waits, for a user", 0, false, nil, true, false},
+		{"runs since an earlier home", peer, true, nil, false, false},
+		{"runs since an earlier home, for a user", 0, true, nil, true, false},
+		{"runs, and its home wants another attempt", peer, true, func(steal.End) {}, true, true},
+	} {
+		p := &post{client: &client{execution: x, open: make(map[uint64]*underway)}}
+		u := &underway{Row: row, post: p, runs: c.runs, end: c.end, used: new(proc.Used)}
+		p.open[0] = u
+		bodies, err := p.Bodies(core.Span{Lo: 0, Hi: 1}, c.most)
+		if told := err == nil && len(bodies) == 1; told != c.told || u.away != c.away {
+			t.Errorf("%s: described %v (%v), may be away %v", c.name, told, err, u.away)
+		}
+	}
+}
+
+// TestAnInterruptEndsNoCommand of a run beside a node, whether the node is there or not: what runs comes to its end.
+func TestAnInterruptEndsNoCommand(t *testing.T) {
+	for _, killed := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			node := &mortalNode{t: t}
+			node.ctx, node.kill = context.WithCancel(t.Context())
+			if killed {
+				node.mayClose = make(chan struct{})
+			}
+			x := executionOf(t, 1, []string{"a", "b"}, nil)
+			ended := 0
+			x.run = func(ctx context.Context, _ proc.Command) proc.Result {
+				if killed {
+					node.kill()
+					synctest.Wait()
+					close(node.mayClose)
+					synctest.Wait()
+				}
+				x.Finish(cli.SignalError{})
+				select {
+				case <-ctx.Done():
+					return proc.Result{Outcome: task.Outcome{State: task.Cancelled}}
+				case <-time.After(time.Minute):
+					ended++
+					return proc.Result{Outcome: task.Outcome{State: task.Done}}
+				}
+			}
+			x.node, x.times = node, new(timekeeper)
+			x.spread = &spread{execution: x, here: true, cluster: &localCluster{}, terms: core.Terms{Kind: task.KindProc}}
+			x.spread.outcomes.init()
+			_ = x.execute(io.Discard, io.Discard)
+			if ended != 1 {
+				t.Errorf("the node is killed %v: %d commands came to their end after an interrupt, want the one that ran", killed, ended)
+			}
+		})
+	}
+}
+
+// A forgetfulNode cancels the jobs of its runs when it forgets, as one does that was stopped for long, and takes new ones.
+type forgetfulNode struct {
+	mortalNode
+	table  *home.Table  // of the newest job
+	starts atomic.Int64 // that it has decided
+}
+
+// Session implements localHome.
+func (n *forgetfulNode) Session(context.Context) (net.Conn, error) {
+	n.ctx, n.kill = context.WithCancel(n.t.Context())
+	n.table = home.New(nil)
+	d := steal.NewLocal(core.Config{ID: "node", Incarnation: 1, Cores: 1}, countsStarts{home.Owners{Table: n.table}, &n.starts}, n.table)
+	n.table.Begin(d)
+	n.t.Cleanup(d.Close)
+	here, there := net.Pipe()
+	go (&session.Desk{Table: n.table}).Serve(n.ctx, there)
+	return here, nil
+}
+
+type countsStarts struct {
+	steal.Executor
+	n *atomic.Int64
+}
+
+func (x countsStarts) Start(r steal.Run, end func(steal.End)) {
+	x.n.Add(1)
+	x.Executor.Start(r, end)
+}
+
+// TestARunReturnsToANodeThatHasLostItsJob at once. Only a row that a peer may have waits until the peer's lease is over.
+func TestARunReturnsToANodeThatHasLostItsJob(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := &forgetfulNode{mortalNode: mortalNode{t: t}}
+		values := []string{"a", "b", "c", "d", "e"}
+		begun := make([]time.Duration, len(values))
+		start := time.Now()
+		x := executionOf(t, 1, values, func(row string) proc.Result {
+			if begun[row[0]-'a'] != 0 {
+				t.Errorf("row %s runs twice", row)
+			}
+			time.Sleep(time.Second)
+			begun[row[0]-'a'] = time.Since(start)
+			if row == "a" {
+				if _, err := node.table.Bodies(core.JobID{Home: "node", Seq: 1<<32 | 1}, core.Span{Lo: 1, Hi: 2}, 1); err != nil { // as for a peer
+					t.Error(err)
+				}
+				node.kill()
+				synctest.Wait()
+			}
+			return proc.Result{Outcome: task.Outcome{State: task.Done}}
+		})
+		x.node, x.times = node, new(timekeeper)
+		x.spread = &spread{execution: x, here: true, cluster: &localCluster{}, terms: core.Terms{Kind: task.KindProc}}
+		x.spread.outcomes.init()
+		if err := x.execute(io.Discard, io.Discard); err != nil {
+			t.Error(err)
+		}
+		if n := node.starts.Load(); n < 4 {
+			t.Errorf("the node has decided %d starts, and one at most was due without it", n)
+		}
+		if begun[1] < core.LeaseTTL {
+			t.Errorf("the row that a peer may have ended here after %v", begun[1])
+		}
+	})
+}
+
+// A sharedNode is home of several runs.
+type sharedNode struct {
+	t     *testing.T
+	table *home.Table
+}
+
+func newSharedNode(t *testing.T, cores int) *sharedNode {
+	n := &sharedNode{t: t, table: home.New(nil)}
+	d := steal.NewLocal(core.Config{ID: "node", Incarnation: 1, Cores: cores}, home.Owners{Table: n.table}, n.table)
+	n.table.Begin(d)
+	t.Cleanup(d.Close)
+	return n
+}
+
+// Session implements localHome.
+func (n *sharedNode) Session(context.Context) (net.Conn, error) {
+	here, there := net.Pipe()
+	go (&session.Desk{Table: n.table}).Serve(n.t.Context(), there)
+	return here, nil
+}
+
+// TestDelayHoldsNoCore: between two starts other runs have the core, and the starts are as far apart as --delay says.
+func TestDelayHoldsNoCore(t *testing.T) {
+	for _, beside := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			const delay = 4 * time.Second
+			var starts []time.Time
+			slow := executionOf(t, 1, []string{"a", "b", "c", "d"}, func(string) proc.Result {
+				starts = append(starts, time.Now())
+				time.Sleep(delay / 8)
+				return proc.Result{Outcome: task.Outcome{State: task.Done}}
+			})
+			slow.plan.delay = delay
+			quick := executionOf(t, 1, []string{"a", "b", "c"}, func(string) proc.Result {
+				return proc.Result{Outcome: task.Outcome{State: task.Done}}
+			})
+			if beside {
+				node := newSharedNode(t, 1)
+				slow.node, quick.node = node, node
+			}
+			ended := make(chan error)
+			go func() { ended <- slow.execute(io.Discard, io.Discard) }()
+			time.Sleep(delay / 4) // virtual
+			begun := time.Now()
+			if err := quick.execute(io.Discard, io.Discard); err != nil {
+				t.Error(err)
+			}
+			if took := time.Since(begun); took > 0 {
+				t.Errorf("another run waited %v for the core of a run that waits for its delay", took)
+			}
+			if err := <-ended; err != nil || len(starts) != 4 {
+				t.Errorf("%v after %d commands", err, len(starts))
+			}
+			for i := 1; i < len(starts); i++ {
+				if apart := starts[i].Sub(starts[i-1]); apart != delay {
+					t.Errorf("starts %d and %d are %v apart, want %v", i, i+1, apart, delay)
+				}
+			}
+		})
+	}
+}

@@ -1,0 +1,184 @@
+package run
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/fit"
+)
+
+// exitNotPlaceable is what decide exits with when no node may run the command.
+const exitNotPlaceable = 1
+
+const decideLong = `Estimate which node would finish a command soonest, and explain why. filch bases the estimate
+on earlier tasks, and does not run the command.
+
+The table has one row per node. Where a cell shows two times, the first is the median estimate and the second is the
+90th percentile.
+
+  TOTAL     the time from now until the result arrives
+  QUEUE     the wait for a free core
+  TRANSFER  the time to send the input to the node
+  COLD      the extra start-up time when the node first runs the command
+  RUN       the run time of the command
+  RETURN    the time to send the result back
+  SAMPLES   the number of earlier runs behind the estimate; old runs count less
+  NEWS      how long ago the node last reported its load
+
+The exit code is 0 if a node can run the command, 1 if no node can, and 255 after an error.`
+
+// decideOptions are the flags of decide.
+type decideOptions struct {
+	jobOptions
+	output cli.OutputFormat
+
+	function, in, out, deadline, takes string
+	zones                              []string
+	energy                             float64
+}
+
+// NewDecideCmd returns the command "filch decide".
+func NewDecideCmd() *cobra.Command {
+	var o decideOptions
+	c := &cobra.Command{
+		Use:   "decide [flags] [--] command [argument…]",
+		Short: "Estimate which node would finish a command soonest",
+		Long:  decideLong,
+		Example: `  filch decide -- convert photo.jpg photo.png
+  filch decide --in 20M --deadline 2s --zone eu -- ./filter
+  filch decide -o json --function resize@v3 --in 300k | jq -r .node`,
+		ValidArgsFunction: completeCommand,
+		RunE: func(c *cobra.Command, args []string) error {
+			return o.decide(cli.ContextOf(c), c, args)
+		},
+	}
+	o.register(c)
+	return c
+}
+
+func (o *decideOptions) register(c *cobra.Command) {
+	f := c.Flags()
+	f.SetInterspersed(false)
+	f.SortFlags = false
+	f.StringVar(&o.function, "function", "",
+		"estimate a call of the registered Go function `NAME` instead of a command")
+	f.StringVar(&o.in, "in", "", "assume that the command needs `SIZE` of input data, such as 20M")
+	f.StringVar(&o.out, "out", "",
+		"assume that the command returns `SIZE` of output data (default: estimated from earlier runs)")
+	f.StringVar(&o.deadline, "deadline", "",
+		"rule out nodes that are unlikely to deliver the result within `TIME`, such as 2s or 1m30s")
+	f.StringVar(&o.takes, "takes", "",
+		"assume that the command runs for `TIME` on a node of typical speed; if filch has measured earlier runs "+
+			"of the command, it uses those times instead")
+	f.StringArrayVar(&o.zones, "zone", nil, "consider only nodes in the zone `NAME`; may be repeated")
+	f.Float64Var(&o.energy, "energy", 0,
+		"save battery by preferring other nodes: accept up to `N` seconds of extra waiting for each second of CPU "+
+			"time that this machine saves")
+	o.registerBounds(f)
+	f.BoolVar(&o.Local, "local", false, "consider only this machine's node")
+	o.node.Register(c)
+	o.output.Register(c)
+	cli.CompleteWords(c, map[string][]string{"function": nil, "in": nil, "out": nil, "deadline": nil, "takes": nil,
+		"zone": nil, "energy": nil})
+	o.complete(c)
+	c.SetFlagErrorFunc(cli.ExplainFlagError)
+}
+
+// decide asks the local node and prints what it says.
+func (o *decideOptions) decide(ctx context.Context, c *cobra.Command, args []string) error {
+	q, err := o.question(args)
+	if err != nil {
+		return err
+	}
+	client, err := o.node.Find(ctx)
+	if err != nil {
+		return err
+	}
+	if err := o.checkCounted(ctx, client, &q); err != nil {
+		return err
+	}
+	d, err := client.Decide(ctx, q)
+	if err != nil {
+		return err
+	}
+	if err = o.output.Write(c.OutOrStdout(), d, d.Text); err == nil && !d.Placeable {
+		err = cli.ExitCode(exitNotPlaceable)
+	}
+	return err
+}
+
+// checkCounted returns why the local node cannot decide about what is asked: another one counts what it needs of the
+// whole cluster.
+func (o *decideOptions) checkCounted(ctx context.Context, client *control.Client, q *control.Deciding) error {
+	t, err := fit.Terms(&q.Demands)
+	if err != nil || len(t.Needs.ClusterWide()) == 0 {
+		return err
+	}
+	members, err := client.Members(ctx)
+	if err != nil {
+		return err
+	}
+	switch m, need, err := fit.Counter(&t.Needs, members); {
+	case o.function != "":
+		return fmt.Errorf("--need %s: only commands can use a cluster-wide resource, not Go functions: omit --need or --function", need)
+	case err != nil || m.Self:
+		return err
+	default:
+		return fmt.Errorf("--need %s: node %s manages this cluster-wide resource, so only that node can make the estimate: run \"filch decide\" on that node's machine", need,
+			cmp.Or(m.Name, m.ID))
+	}
+}
+
+// question is what the command line asks.
+func (o *decideOptions) question(args []string) (q control.Deciding, err error) {
+	q = control.Deciding{Function: o.function, Zones: o.zones, Energy: o.energy}
+	switch {
+	case o.function == "" && len(args) == 0:
+		return q, errors.New("decide: give a command or --function (see filch decide --help)")
+	case o.function != "" && len(args) > 0:
+		return q, errors.New("decide: give either a command or --function, not both")
+	}
+	if q.Demands, _, err = o.asked(); err != nil {
+		return q, err
+	}
+	if len(args) > 0 {
+		q.Command = &control.Command{Argv: args}
+	}
+	for flag, size := range map[string]struct {
+		text string
+		to   func(int64)
+	}{
+		"in": {o.in, func(n int64) { q.InBytes = n }}, "out": {o.out, func(n int64) { q.OutBytes = &n }},
+	} {
+		if size.text == "" {
+			continue
+		}
+		n, err := task.ParseBytes(size.text)
+		if err != nil {
+			return q, fmt.Errorf("--%s: %w", flag, err)
+		}
+		size.to(n)
+	}
+	for flag, t := range map[string]struct {
+		text string
+		to   *float64
+	}{"deadline": {o.deadline, &q.DeadlineSeconds}, "takes": {o.takes, &q.TakesSeconds}} {
+		if t.text == "" {
+			continue
+		}
+		d, err := parallel.ParseDuration(t.text)
+		if err != nil {
+			return q, fmt.Errorf("--%s: %w", flag, err)
+		}
+		*t.to = d.Seconds()
+	}
+	return q, nil
+}

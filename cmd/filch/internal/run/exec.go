@@ -1,0 +1,179 @@
+package run
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/cmd/filch/single"
+	"github.com/filchsched/filch/exec/input"
+	"github.com/filchsched/filch/exec/proc"
+)
+
+const execLong = `Run one command, on this machine or, with --carry, on any node. filch passes standard input,
+output, signals and the exit code through, so you can put "filch exec" in front of a command in a script or
+Makefile.
+
+  filch exec make test
+  filch exec --timeout 10m ./simulate < input > output
+  filch exec 'cd build && make'
+  make -j12 CC='filch exec --carry gcc'    # compile across the cluster
+
+Put filch's flags before the command. If you give the command as one argument that does not name a program, such as
+'make && make test', your shell runs it. When the command exits, filch terminates any processes that it left in the
+background.
+
+filch exits with the command's exit code, or with one of these codes:
+
+  124    The --timeout expired.
+  125    filch itself failed, for example because of an invalid flag.
+  126    The command is not executable.
+  127    The command was not found.
+  128+N  Signal N killed the command.`
+
+// execOptions are the flags of exec.
+type execOptions struct {
+	timeout string
+	workdir string
+	nice    int
+	carryOptions
+	on []string
+}
+
+// NewExecCmd returns the command "filch exec".
+func NewExecCmd() *cobra.Command {
+	var o execOptions
+	c := &cobra.Command{
+		Use:               "exec [flags] [--] command [argument…]",
+		Short:             "Run one command, on this machine or on another node",
+		Long:              execLong,
+		ValidArgsFunction: completeCommand,
+		RunE: func(c *cobra.Command, args []string) error {
+			if len(o.on) > 0 && !o.carries() {
+				return cli.SetupError{Err: errors.New("--on requires --carry, so that the other node can get the command's files")}
+			}
+			if o.carries() && len(args) > 0 {
+				return o.away(c.Context(), args, streams{os.Stdin, os.Stdout, os.Stderr}, nil)
+			}
+			code, err := o.exec(args, c.Flags().Changed("nice"))
+			single.Report(err)
+			return cli.ExitCode(code)
+		},
+	}
+	o.flags(c)
+	c.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
+		return cli.SetupError{Err: cli.ExplainFlagError(c, err)}
+	})
+	return c
+}
+
+func (o *execOptions) flags(c *cobra.Command) {
+	f := c.Flags()
+	f.SetInterspersed(false)
+	f.SortFlags = false
+	f.StringVar(&o.timeout, "timeout", "",
+		"terminate the command if it runs longer than `TIME`, such as 10 (seconds), 1m30s or 2h")
+	f.StringVar(&o.workdir, "workdir", "", "run the command in the directory `DIR`")
+	f.IntVar(&o.nice, "nice", 0, "run the command with the nice value `N`, from -20 (highest priority) to 19 (lowest)")
+	o.register(f)
+	f.StringArrayVar(&o.on, "on", nil,
+		"with --carry, run the command on `NODE`; repeat the flag to allow several nodes")
+}
+
+// exec runs the command and returns the exit code. The error is what there is to say.
+func (o *execOptions) exec(args []string, niced bool) (int, error) {
+	if len(args) == 0 {
+		return proc.ExitFilchFailed, errors.New("exec: give a command (see filch exec --help)")
+	}
+	c := single.Command(args)
+	if err := o.apply(&c, niced); err != nil {
+		return proc.ExitFilchFailed, err
+	}
+	if (&shell{dir: o.workdir}).isLine(args) {
+		sh, err := chooseShell(o.workdir)
+		if err != nil {
+			return proc.ExitFilchFailed, fmt.Errorf("exec: %w", err)
+		}
+		line := sh.command(nil, args[0])
+		c.Argv, c.Shell = line.Argv, line.Shell
+	}
+	return single.Run(c)
+}
+
+// apply gives c what the flags say.
+func (o *execOptions) apply(c *proc.Command, niced bool) (err error) {
+	if o.workdir != "" {
+		if c.Dir, err = workingDir(o.workdir); err != nil {
+			return fmt.Errorf("--workdir: %w", err)
+		}
+	}
+	if niced {
+		if err := checkNice(o.nice); err != nil {
+			return err
+		}
+		if err := setNice(o.nice); err != nil {
+			return fmt.Errorf("--nice: %w", err)
+		}
+	}
+	if o.timeout == "" {
+		return nil
+	}
+	t, err := parallel.ParseTimeout(o.timeout)
+	if err == nil && t.Percent != 0 {
+		err = fmt.Errorf("%q: a timeout cannot be a percentage of the median run time when there is only one command: give a duration, such as 30s", o.timeout)
+	}
+	if err != nil {
+		return fmt.Errorf("--timeout: %w", err)
+	}
+	c.Timeout = t.Fixed
+	return nil
+}
+
+// checkNice refuses what the kernel would take for the nearest nice value that there is.
+func checkNice(n int) error {
+	if n < -20 || n > 19 {
+		return fmt.Errorf("--nice: %d is not between -20 and 19", n)
+	}
+	return nil
+}
+
+// away runs the command as a run of one, which may be on another node. runner is that of an attendant, or nil: an attendant is in the background, where no process
+// can read from a terminal.
+func (o *execOptions) away(ctx context.Context, args []string, std streams, runner *proc.Runner) error {
+	r := runOptions{runner: runner}
+	if s := input.New(std.in); runner == nil || !s.IsTerminal() {
+		r.stdin = s
+		defer s.Close()
+	}
+	c := &cobra.Command{}
+	r.register(c)
+	flags := []string{"--carry", "--halt", "now,fail=1", "--max-args", "0", "--job", "exec"}
+	if o.timeout != "" {
+		flags = append(flags, "--timeout", o.timeout)
+	}
+	if o.workdir != "" {
+		flags = append(flags, "--workdir", o.workdir)
+	}
+	if o.nice != 0 {
+		flags = append(flags, "--nice", strconv.Itoa(o.nice))
+	}
+	for _, node := range o.on {
+		flags = append(flags, "--on", node)
+	}
+	if err := c.ParseFlags(flags); err != nil {
+		return cli.SetupError{Err: err}
+	}
+	r.send, r.fetch, r.show, r.caller = o.send, o.fetch, o.show, o.caller
+	r.literal, r.quote = true, !(&shell{dir: o.workdir}).isLine(args)
+	plan, err := r.plan()
+	if err != nil {
+		return cli.SetupError{Err: err}
+	}
+	return r.start(ctx, plan, args, []parallel.Source{{Values: []string{""}}}, std)
+}

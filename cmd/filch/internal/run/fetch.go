@@ -1,0 +1,182 @@
+package run
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/node/control"
+)
+
+// This file has jobs that are left with another node together with their files.
+
+// NewFetchCmd returns the command "filch fetch".
+func NewFetchCmd() *cobra.Command {
+	var (
+		local  cli.LocalNode
+		output cli.OutputFormat
+	)
+	c := &cobra.Command{
+		Use:   "fetch [job…]",
+		Short: "Copy back the results of jobs stored on other nodes",
+		Long: `Copy back the result files of jobs that you submitted from this machine with --carry and --home,
+and report which files have arrived. Without JOB, filch fetches the results of all such jobs.
+
+Results are also copied back automatically whenever this machine's node and the job's home node are both running.
+Use this command to get them immediately.
+
+If you have changed a file in the meantime, filch keeps your version and saves the job's version under another
+name.`,
+		Example: `  filch fetch
+  filch fetch server/1.7`,
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(c *cobra.Command, args []string) error {
+			ctx := cli.ContextOf(c)
+			client, err := local.Find(ctx)
+			if err != nil {
+				return err
+			}
+			if len(args) == 0 {
+				left, err := client.Left(ctx)
+				if err != nil {
+					return err
+				}
+				for _, j := range left {
+					args = append(args, j.ID)
+				}
+			}
+			all := []control.Fetched{}
+			var failed error
+			for _, job := range args {
+				f, err := client.Fetch(ctx, job)
+				if err != nil {
+					failed = errors.Join(failed, fmt.Errorf("fetch: %w", err))
+					continue
+				}
+				if slices.ContainsFunc(all, func(o control.Fetched) bool { return o.Job == f.Job }) {
+					continue // the groups of a job file come together
+				}
+				if f.Deleted > 0 {
+					failed = errors.Join(failed, fmt.Errorf("fetch: job %s was cancelled, so the results of %d tasks were deleted from %s", job, f.Deleted, render.Sanitize(f.Home)))
+				}
+				if f.Lost {
+					failed = errors.Join(failed, fmt.Errorf("fetch: node %s no longer has job %s, so results may be missing: submit the job again", render.Sanitize(f.Home), job))
+				}
+				if all = append(all, f); output != cli.OutputJSON {
+					showFetched(c.OutOrStdout(), c.ErrOrStderr(), &f)
+				}
+			}
+			if output == cli.OutputJSON {
+				failed = errors.Join(render.WriteJSON(c.OutOrStdout(), all), failed)
+			}
+			return failed
+		},
+	}
+	local.Register(c)
+	output.Register(c)
+	return c
+}
+
+// showFetched says what has come, and what is left to do.
+func showFetched(out, notices io.Writer, f *control.Fetched) {
+	fmt.Fprintf(out, "%s: %d new files, %d changed\n", render.Sanitize(f.Dir), f.New, f.Changed-f.New)
+	for _, path := range f.Conflicts {
+		fmt.Fprintf(notices, "filch: fetch: %s was changed both on this machine and by the job: the job's version is saved as %[1]s.filch-…\n", render.Sanitize(path))
+	}
+	for _, path := range f.Refused {
+		fmt.Fprintf(notices, "filch: fetch: %s was not updated, because commands on other machines are not allowed to change it\n", render.Sanitize(path))
+	}
+	if f.RanHere > 0 {
+		fmt.Fprintf(notices, "filch: fetch: %d commands could run only on this machine, so they used its current files instead of the copies sent with the job; any edits since you submitted the job may have affected their results\n", f.RanHere)
+	}
+	if f.Failed > 0 {
+		fmt.Fprintf(notices, "filch: fetch: %d tasks failed: run \"filch jobs %s\" to see why\n", f.Failed, f.Job)
+	}
+	if !f.Over {
+		fmt.Fprintf(notices, "filch: fetch: the job is still in progress on %s\n", render.Sanitize(strings.TrimSuffix(f.Home+": "+f.Waits, ": ")))
+	}
+}
+
+// isLeftHere reports whether --home names this machine's own node.
+func (o *submitOptions) isLeftHere(members []control.Member) bool {
+	return o.home != "" && slices.ContainsFunc(members, func(m control.Member) bool { return m.Self && (m.Name == o.home || m.ID == o.home) })
+}
+
+// send leaves jobs with another node together with their files, and says how far these are.
+func send(ctx context.Context, client *control.Client, home string, all []control.Submission, notices io.Writer) ([]control.Job, error) {
+	s := all[0]
+	if len(all) > 1 {
+		s = control.Submission{Together: all}
+	}
+	shows, began, last := render.IsTerminal(os.Stderr), time.Now(), ""
+	j, err := client.Send(ctx, home, s, func(p control.Sent) {
+		if last == "" && len(p.Keepers) > 0 {
+			fmt.Fprintf(notices, "filch: the job's files take %s of disk space on %s and on each node with a replica (%s); results are replicated too\n", megabytes(p.Size), home, render.Sanitize(strings.Join(p.Keepers, ", ")))
+		}
+		text := fmt.Sprintf("filch: sending %s to %s", megabytes(p.Size), home)
+		if shows {
+			text += sendingLeft(&p, time.Since(began))
+		}
+		if shows && text != last {
+			fmt.Fprintf(notices, "\r\x1b[K%s", text)
+		} else if last == "" {
+			fmt.Fprintln(notices, text)
+		}
+		last = text
+	})
+	if shows && last != "" && err == nil {
+		before, _, _ := strings.Cut(strings.TrimPrefix(last, "filch: "), ": ")
+		fmt.Fprintf(notices, "\r\x1b[Kfilch: %s … done", before)
+	}
+	if shows && last != "" {
+		fmt.Fprintln(notices)
+	}
+	if len(all) > 1 {
+		return j.Together, err
+	}
+	return []control.Job{j.Job}, err
+}
+
+// sendingLeft says how far files are that have been on their way for a time, and how long the rest takes.
+func sendingLeft(p *control.Sent, took time.Duration) string {
+	done, all := p.Done+p.Copied, p.Size*int64(1+len(p.Keepers))
+	if done <= 0 || done >= all {
+		return ""
+	}
+	left := time.Duration(float64(took) * float64(all-done) / float64(done)).Round(time.Second)
+	if p.Copied > 0 {
+		return fmt.Sprintf(": %s sent to replicas, %v left", megabytes(p.Copied), left)
+	}
+	return fmt.Sprintf(": %s, %v left", megabytes(p.Done), left)
+}
+
+// firstPatience is how long submit waits for the end of a first command that was left with its files.
+const firstPatience = 15 * time.Second
+
+// sayClose says when this machine may be closed: when a command has ended, others of the job will hardly need files that are not there yet.
+func sayClose(ctx context.Context, client *control.Client, home string, j control.Job, notices io.Writer) {
+	for late := time.Now().Add(firstPatience); render.IsTerminal(os.Stderr) && ctx.Err() == nil && time.Now().Before(late); time.Sleep(firstPatience / 50) {
+		d, err := client.Job(ctx, j.ID, 0, 0)
+		if err == nil && d.Done > 0 {
+			fmt.Fprintf(notices, "filch: you can now disconnect this machine: %s keeps the results until you return\n", home)
+			return
+		}
+	}
+	fmt.Fprintf(notices, "filch: keep this machine connected until the first command has finished, because %s may need more files from it. That node keeps the results until you return\n", home)
+}
+
+func megabytes(n int64) string {
+	if n < 1e6 {
+		return fmt.Sprintf("%d kB", (n+999)/1000)
+	}
+	return fmt.Sprintf("%d MB", n/1e6)
+}

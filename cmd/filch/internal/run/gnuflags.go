@@ -1,0 +1,381 @@
+package run
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+)
+
+// gnuFlags are the flags of GNU parallel 20221122: the name in filch, what follows it (- nothing, = a value, ? perhaps a value, 9 perhaps a
+// number), and its other names there. A letter is a short flag.
+const gnuFlags = `
+	arg-file = a argfile
+	arg-file-sep = argfilesep
+	arg-sep = argsep
+	bar -
+	basefile = bf
+	basenameextensionreplace = bner
+	basenamereplace = bnr
+	bg -
+	bin =
+	block = block-size blocksize
+	block-timeout = blocktimeout bt
+	cat -
+	citation - bug
+	cleanup -
+	color - colour
+	color-failed - color-fail colorfail colorfailed colour-fail colour-failed colourfail colourfailed cf
+	colsep = C col-sep
+	compress -
+	compress-program = compressprogram use-compress-program usecompressprogram
+	controlmaster - M
+	csv -
+	ctag - 
+	ctag-string = ctagstring
+	ctrl-c - ctrlc
+	debug = D
+	decompress-program = decompressprogram use-decompress-program usedecompressprogram
+	delay =
+	delimiter = d
+	dirnamereplace = dnr
+	dry-run - dryrun dr
+	embed -
+	env =
+	eof = E
+	eof-optional ? e
+	eta -
+	exit - x
+	extensionreplace = er
+	fg -
+	fifo -
+	files - output-as-files outputasfiles
+	fill - X
+	fill-words - m
+	filter =
+	filter-hosts - filterhosts
+	gnu -
+	group - g
+	group-by = groupby
+	halt = halt-on-error haltonerror
+	header =
+	help - h
+	hostgroups - hostgroup hgrp hostgrp
+	interactive - p
+	joblog = jl
+	jobs = j
+	max-procs = P maxprocs
+	keep-order - k keeporder
+	latest-line - ll latestline
+	limit =
+	line-buffer - linebuffer linebuffered line-buffered lb
+	link - xapply
+	link-input-source = linkinputsource xapplyinputsource
+	load =
+	max-args = n maxargs
+	max-chars = s maxchars
+	max-line-length-allowed - maxlinelengthallowed
+	max-lines = L
+	max-lines-optional 9 l maxlines
+	max-replace-args = N maxreplaceargs
+	memfree =
+	memsuspend =
+	minversion =
+	nice =
+	no-ctrl-c - no-ctrlc noctrlc
+	no-keep-order - no-k nok nokeeporder
+	no-run-if-empty - r norunifempty
+	nonall -
+	noswap -
+	null - 0
+	number-of-cores - number-of-cpus numberofcores numberofcpus
+	number-of-sockets - numberofsockets
+	number-of-threads - numberofthreads
+	onall -
+	open-tty - o
+	parens =
+	parset = _parset
+	pipe - spreadstdin
+	pipe-part - pipepart
+	plain -
+	plus -
+	process-slot-var = processslotvar
+	profile = J
+	progress -
+	quote - q
+	recend =
+	record-env - recordenv
+	recstart =
+	regexp - regex
+	replace = I
+	replace-optional ? i U
+	remove-rec-sep - removerecsep rrs
+	results = result res
+	resume -
+	resume-failed - resumefailed
+	retries =
+	retry-failed - retryfailed
+	return =
+	round-robin - roundrobin round
+	rpl =
+	rsync-opts = rsyncopts
+	semaphore -
+	semaphore-name = semaphorename id
+	semaphore-timeout = semaphoretimeout st
+	seqreplace =
+	session -
+	shard =
+	shebang - hashbang
+	shebang-wrap -
+	shell-completion = shellcompletion
+	shell-quote - shellquote shell_quote
+	show-command - v
+	show-limits - showlimits
+	shuf -
+	silent -
+	skip-first-line - skipfirstline
+	slotreplace =
+	sql =
+	sql-and-worker = sqlandworker
+	sql-master = sqlmaster
+	sql-worker = sqlworker
+	ssh =
+	ssh-delay = sshdelay
+	sshlogin = S
+	sshloginfile = slf
+	tag -
+	tagstring = tag-string
+	tee -
+	template = tmpl
+	term-seq = termseq
+	timeout =
+	tmpdir = tempdir
+	tmux -
+	tmux-pane - tmuxpane
+	total-jobs = totaljobs total
+	transfer -
+	transferfile = transfer-file transfer-files transferfiles tf
+	trc =
+	trim =
+	tty -
+	ungroup - u
+	use-cores-instead-of-threads - usecoresinsteadofthreads
+	use-sockets-instead-of-threads - usesocketsinsteadofthreads use-cpus-instead-of-cores usecpusinsteadofcores
+	verbose - t
+	version - V
+	wait -
+	will-cite - willcite nn nonotice no-notice
+	workdir = wd work-dir
+	xargs -`
+
+// A gnuFlag is a flag of GNU parallel.
+type gnuFlag struct {
+	name  string // in filch
+	value byte   // - = ? or 9
+}
+
+// gnuNames returns the flags by each of their names there, without the letters if long.
+func gnuNames(long bool) map[string]gnuFlag {
+	all := make(map[string]gnuFlag)
+	for line := range strings.Lines(gnuFlags) {
+		f := strings.Fields(line)
+		if len(f) < 2 {
+			continue
+		}
+		flag := gnuFlag{f[0], f[1][0]}
+		for _, name := range append(f[2:], f[0]) {
+			if !long || len(name) > 1 {
+				all[name] = flag
+			}
+		}
+	}
+	return all
+}
+
+// flagAliases are GNU parallel's other names of flags.
+var flagAliases = sync.OnceValue(func() map[string]string {
+	aliases := make(map[string]string)
+	for name, f := range gnuNames(true) {
+		if name != f.name {
+			aliases[name] = f.name
+		}
+	}
+	return aliases
+})
+
+// optional flags are those that may have a value, with the flag that they stand for and the value without one.
+var optional = map[string]struct{ name, value string }{
+	"eof-optional": {"eof", ""}, "max-lines-optional": {"max-lines-optional", "1"}, "replace-optional": {"replace", "{}"},
+}
+
+// gnuArgs rewrites a command line of GNU parallel into one of "filch run": bundled and abbreviated flags in full, with their values in the same word. What
+// begins with the first word of the command is returned as words. Other flags of run may stand between; of these values returns whether a value follows.
+func gnuArgs(args []string, values func(name string) (known, value bool)) (out, words []string, err error) {
+	names := gnuNames(false)
+	names["eof"], names["max-lines"], names["replace"] = names["e"], names["l"], names["i"] // their values may be left out, unlike those of -E, -L and -I
+	for len(args) > 0 {
+		arg := args[0]
+		if arg == "-" || !strings.HasPrefix(arg, "-") {
+			break
+		}
+		if args = args[1:]; arg == "--" {
+			break
+		}
+		if !strings.HasPrefix(arg, "--") {
+			more, rest, err := gnuLetters(names, arg[1:], args)
+			if err != nil {
+				return nil, nil, err
+			}
+			out, args = append(out, more...), rest
+			continue
+		}
+		given, value, hasValue := strings.Cut(arg[2:], "=")
+		flag, err := gnuLong(names, given)
+		if err != nil {
+			if known, wants := values(given); known {
+				if out = append(out, arg); wants && !hasValue && len(args) > 0 {
+					out, args = append(out, args[0]), args[1:]
+				}
+				continue
+			}
+			return nil, nil, err
+		}
+		if flag.value == '=' && !hasValue {
+			if len(args) == 0 {
+				return nil, nil, fmt.Errorf("--%s: give a value", given)
+			}
+			value, args = args[0], args[1:]
+		}
+		if !hasValue && flag.takes(args) {
+			value, hasValue, args = args[0], true, args[1:]
+		}
+		out = append(out, flag.with(value, hasValue))
+	}
+	if slices.ContainsFunc(out, func(f string) bool { return strings.HasPrefix(f, "--max-lines-optional") }) {
+		out = append(out, "--xargs") // it does not repeat words with {}, as -L does
+	}
+	return out, args, nil
+}
+
+// aNumber is what may follow -l.
+var aNumber = regexp.MustCompile(`^[-+]?[0-9]+(\.[0-9]*)?`)
+
+// takes reports whether the next word is the value of a flag that may have one.
+func (f gnuFlag) takes(args []string) bool {
+	switch {
+	case len(args) == 0:
+		return false
+	case f.value == '9':
+		return aNumber.FindString(args[0]) == args[0] && args[0] != ""
+	}
+	return f.value == '?' && (args[0] == "-" || !strings.HasPrefix(args[0], "-"))
+}
+
+// with is the flag in full.
+func (f gnuFlag) with(value string, given bool) string {
+	switch {
+	case f.value == '-':
+		return "--" + f.name
+	case f.value == '?', f.value == '9':
+		o := optional[f.name]
+		if !given {
+			value = o.value
+		}
+		return "--" + o.name + "=" + value
+	}
+	if f.name == "max-args" || f.name == "max-replace-args" || f.name == "total-jobs" {
+		if n, err := parseCount(value); err == nil {
+			value = strconv.Itoa(n)
+		}
+	}
+	if f.name == "memfree" || f.name == "memsuspend" { // k is 1000, too
+		if n, err := parseCount(value); err == nil {
+			value = strconv.Itoa(max(n, 1))
+		}
+	}
+	return "--" + f.name + "=" + value
+}
+
+// gnuLong finds a flag by its name or the beginning of it.
+func gnuLong(names map[string]gnuFlag, given string) (gnuFlag, error) {
+	if f, ok := names[given]; ok {
+		return f, nil
+	}
+	var found []string
+	var flag gnuFlag
+	for name, f := range names {
+		if strings.HasPrefix(name, given) && len(name) > 1 && f != flag {
+			flag = f
+			found = append(found, "--"+name)
+		}
+	}
+	slices.Sort(found)
+	switch len(found) {
+	case 0:
+		return flag, fmt.Errorf("unknown flag --%s (see parallel --help)", given)
+	case 1:
+		return flag, nil
+	}
+	return flag, fmt.Errorf("--%s is ambiguous: it could mean %s", given, strings.Join(found, " or "))
+}
+
+// gnuLetters takes bundled letters apart, of which the last may have a value: the rest of the word, or the next one.
+func gnuLetters(names map[string]gnuFlag, letters string, args []string) (out, rest []string, err error) {
+	for letters != "" {
+		f, ok := names[letters[:1]]
+		if !ok {
+			return nil, nil, fmt.Errorf("unknown flag -%s (see parallel --help)", letters[:1])
+		}
+		letters = letters[1:]
+		switch {
+		case f.value == '-':
+			out = append(out, f.with("", false))
+			continue
+		case f.value == '=' && letters == "" && len(args) == 0:
+			return nil, nil, fmt.Errorf("--%s: give a value", f.name)
+		case f.value == '9' && letters != "": // -l2k is -l2 -k
+			n := aNumber.FindString(letters)
+			out, letters = append(out, f.with(n, n != "")), letters[len(n):]
+			continue
+		case letters == "" && (f.value == '=' || f.takes(args)):
+			letters, args = args[0], args[1:]
+		}
+		return append(out, f.with(letters, letters != "")), args, nil
+	}
+	return out, args, nil
+}
+
+// substitutes are what to do instead of flags of GNU parallel that filch does not have.
+var substitutes = map[string]string{
+	"sshlogin": "filch does not log in to run commands: join that machine to the cluster once (\"filch add HOST\" or \"filch up --join\"), then omit this flag",
+	"sql":      "filch stores jobs on a node instead of in a database: use \"filch run --detach\", \"filch jobs\" and \"filch attach\"",
+	"tmux":     "use --tag --line-buffer to watch the output of all commands while they run",
+	"embed":    "filch is a single executable: copy it next to your script instead",
+	"shebang":  "begin the script with #!/bin/sh and call filch run in it",
+	"nonall":   "to run a command on every node, run it once with --on NODE for each node that \"filch nodes\" lists",
+	"parset":   "only the shell function parset uses this flag (see docs/parallel.md); to read the outputs into an array, use: mapfile -t array < <(filch run -k …)",
+	"ignored":  "this flag is obsolete: omit it",
+	"version":  "use \"filch version\"",
+}
+
+// substituteOf names the entry of substitutes for the flags that have one.
+var substituteOf = map[string]string{
+	"sshloginfile": "sshlogin", "hostgroups": "sshlogin",
+	"sql-master": "sql", "sql-worker": "sql", "sql-and-worker": "sql", "tmux-pane": "tmux", "shebang-wrap": "shebang", "onall": "nonall",
+	"session": "ignored", "record-env": "ignored",
+}
+
+// insteadOf returns what to do instead of a flag of GNU parallel; "" if there is no such flag.
+func insteadOf(name string) string {
+	f, ok := gnuNames(false)[name]
+	if !ok {
+		return ""
+	}
+	if _, ok := optional[f.name]; ok {
+		return "use --" + strings.TrimSuffix(f.name, "-optional")
+	}
+	return cmp.Or(substitutes[f.name], substitutes[substituteOf[f.name]], "filch does not support this flag; see docs/parallel.md")
+}

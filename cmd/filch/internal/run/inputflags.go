@@ -1,0 +1,340 @@
+package run
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/filchsched/filch/cmd/filch/parallel"
+)
+
+// inputOptions are the flags of run that say what inputs are, how many of them a command gets, and which replacement strings stand for them.
+type inputOptions struct {
+	argFiles  []string
+	null      bool
+	skipBlank bool
+	maxArgs   int
+	quote     bool
+
+	delimiter  string
+	endOfFile  string
+	colsep     string
+	csv        bool
+	header     string
+	trim       string
+	skipFirst  bool
+	raw        bool
+	link       bool
+	linkEach   []int
+	shuffle    bool
+	totalJobs  uint64 // how many commands there will be; 0: they are counted
+	argSep     string
+	argFileSep string
+
+	replaceArgs int    // -N
+	maxLines    string // -L
+	fill        bool   // -X
+	fillOne     bool   // -m
+	xargs       bool
+	maxChars    string
+	exit        bool
+
+	renamed map[string]*string // replacement strings by the plain ones
+	defined []string
+	plus    bool
+	parens  string
+	filter  []string
+
+	fileNames  []string       // of the sources, "" for values: replacement strings with --header 0
+	inputFlags *pflag.FlagSet // that they were read from; nil in tests
+}
+
+// renamedFlags are the flags that give replacement strings another text.
+var renamedFlags = []struct{ name, short, text string }{
+	{"replace", "I", "{}"}, {"extensionreplace", "", "{.}"}, {"basenamereplace", "", "{/}"}, {"dirnamereplace", "", "{//}"},
+	{"basenameextensionreplace", "", "{/.}"}, {"seqreplace", "", "{#}"}, {"slotreplace", "", "{%}"},
+}
+
+func (o *inputOptions) register(f *pflag.FlagSet) {
+	o.inputFlags = f
+	f.StringArrayVarP(&o.argFiles, "arg-file", "a", nil,
+		"read inputs from `FILE`, one per line, or from standard input if FILE is -; may be repeated")
+	f.BoolVarP(&o.null, "null", "0", false, "separate inputs with NUL bytes instead of newlines, as find -print0 does")
+	f.StringVarP(&o.delimiter, "delimiter", "d", "",
+		"separate inputs with `TEXT` instead of newlines; escapes such as \\t and \\0 are understood")
+	f.StringVarP(&o.endOfFile, "eof", "E", "", "stop reading inputs at the first line that equals `TEXT`")
+	f.BoolVarP(&o.skipBlank, "no-run-if-empty", "r", false, "skip inputs that are empty or contain only white space")
+	f.StringVarP(&o.colsep, "colsep", "C", "",
+		"split each input at the regular expression `REGEXP` into the columns {1}, {2} and so on")
+	f.BoolVar(&o.csv, "csv", false,
+		"parse inputs as CSV into the columns {1}, {2} and so on; --colsep sets a separator other than the comma")
+	f.StringVar(&o.header, "header", "",
+		"write \"--header `:`\" to treat the first line of each input source as column names, so that the command "+
+			"can refer to a column as {name}")
+	f.BoolVar(&o.skipFirst, "skip-first-line", false, "")
+	f.StringVar(&o.trim, "trim", "",
+		"remove white space from one `SIDE` of each input: l (left), r (right), lr (both) or n (neither)")
+	f.BoolVar(&o.raw, "raw", false,
+		"leave the inputs exactly as they are, without decoding UTF-16 or removing carriage returns, byte-order "+
+			"marks and quotes around columns")
+	f.BoolVar(&o.link, "link", false,
+		"pair the input sources line by line instead of running every combination; shorter sources are repeated")
+	f.IntSliceVar(&o.linkEach, "link-input-source", nil, "")
+	f.BoolVar(&o.shuffle, "shuf", false, "run the commands in random order")
+	f.Uint64Var(&o.totalJobs, "total-jobs", 0, "")
+	f.IntVarP(&o.maxArgs, "max-args", "n", 1,
+		"pass up to `N` inputs to each command; with 0, the command runs once per input but does not receive the "+
+			"input as an argument")
+	f.IntVarP(&o.replaceArgs, "max-replace-args", "N", 0,
+		"pass up to `N` inputs to each command, and repeat any text attached to {} for each input; with the "+
+			"inputs 1 and 2, a{} becomes a1 a2")
+	f.StringVarP(&o.maxLines, "max-lines", "L", "",
+		"pass up to `N` input lines to each command; a line that ends in a space continues on the next line")
+	f.Var(f.Lookup("max-lines").Value, "max-lines-optional", "")
+	f.BoolVarP(&o.fill, "fill", "X", false,
+		"like --xargs, but divide the last inputs evenly among the parallel commands, and repeat any text "+
+			"attached to {} for each input, as -N does")
+	f.BoolVarP(&o.fillOne, "fill-words", "m", false,
+		"like --xargs, but divide the last inputs evenly among the parallel commands; with the inputs 1 and 2, "+
+			"a{} becomes a1 2, whereas -X gives a1 a2")
+	f.BoolVar(&o.xargs, "xargs", false, "pass as many inputs to each command as fit on its command line")
+	f.StringVarP(&o.maxChars, "max-chars", "s", "", "limit a command line with several inputs to `N` characters")
+	f.BoolVarP(&o.exit, "exit", "x", false, "")
+	f.BoolVarP(&o.quote, "quote", "q", false,
+		"quote each word of the command, so that the shell does not split or interpret it")
+	o.renamed = make(map[string]*string)
+	for _, r := range renamedFlags {
+		o.renamed[r.text] = f.StringP(r.name, r.short, "",
+			"use `TEXT` instead of "+r.text+" as the replacement string in the command")
+	}
+	f.StringArrayVar(&o.defined, "rpl", nil,
+		"define your own replacement string, given as `'TAG EXPRESSION'`; filch replaces TAG with the result of "+
+			"applying the Perl expression to the input; may be repeated")
+	f.BoolVar(&o.plus, "plus", false,
+		"enable GNU parallel's extra replacement strings, such as {..}, {+/}, {##}, {%.gz} and {/from/to}")
+	f.StringVar(&o.parens, "parens", "", "enclose Perl expressions in the two halves of `TEXT` instead of {= and =}")
+	f.StringArrayVar(&o.filter, "filter", nil,
+		"run only the commands for which the Perl `EXPRESSION` is true, such as '{1} < {2}'")
+	f.StringVar(&o.argSep, "arg-sep", "", "use `TEXT` instead of ::: to introduce input values")
+	f.StringVar(&o.argFileSep, "arg-file-sep", "", "use `TEXT` instead of :::: to introduce input files")
+	for _, name := range []string{"link-input-source", "total-jobs", "max-lines-optional", "skip-first-line", "exit", "extensionreplace", "basenamereplace", "dirnamereplace", "basenameextensionreplace", "seqreplace", "slotreplace", "arg-file-sep", "parens"} {
+		f.Lookup(name).Hidden = true
+	}
+}
+
+// rare lists the flags that "filch submit" has, and does not list.
+func (o *inputOptions) rare() (names []string) {
+	f := pflag.NewFlagSet("", pflag.ContinueOnError)
+	new(inputOptions).register(f)
+	f.VisitAll(func(f *pflag.Flag) {
+		if !slices.Contains([]string{"arg-file", "null", "max-args", "quote", "colsep", "header"}, f.Name) {
+			names = append(names, f.Name)
+		}
+	})
+	return names
+}
+
+func (o *inputOptions) given(name string) bool {
+	return o.inputFlags != nil && o.inputFlags.Changed(name)
+}
+
+// check refuses what cannot be meant.
+func (o *inputOptions) check() error {
+	switch {
+	case o.maxArgs < 0:
+		return fmt.Errorf("--max-args: %d must not be negative", o.maxArgs)
+	case o.replaceArgs < 0:
+		return fmt.Errorf("--max-replace-args: %d must not be negative", o.replaceArgs)
+	case o.given("header") && !o.given("pipe") && !o.given("pipe-part") && o.header != ":" && o.header != "0" && o.header != ".*\\n":
+		if n, err := strconv.Atoi(o.header); err != nil || n < 0 {
+			return fmt.Errorf("--header: invalid value %q: use \"--header :\" to take the column names from the first line", o.header)
+		}
+	case o.null && o.delimiter != "":
+		return errors.New("--null and --delimiter cannot be used together")
+	}
+	_, err := o.packing(1)
+	if err == nil {
+		_, err = o.reading(nil, filchRun)
+	}
+	return err
+}
+
+// split splits args into command and sources. The files of --arg-file come first.
+func (o *inputOptions) split(args []string) (command []string, sources []parallel.Source) {
+	for _, f := range o.argFiles {
+		sources = append(sources, parallel.Source{File: f})
+	}
+	command, given := parallel.Separators{Values: o.argSep, Files: o.argFileSep}.Split(args)
+	return command, append(sources, given...)
+}
+
+// linkByPlace links sources as GNU parallel does: --link-input-source counts from the first source on, and the plus signs of :::+ and ::::+ follow behind these
+// flags. So after an --arg-file they belong to an earlier source than the one that they stand at.
+func (o *inputOptions) linkByPlace(sources []parallel.Source) {
+	var links []bool
+	for _, n := range o.linkEach {
+		links = append(links, n != 0)
+	}
+	for _, s := range sources[len(o.argFiles):] {
+		links = append(links, s.Linked)
+	}
+	for i := range sources {
+		sources[i].Linked = i < len(links) && links[i]
+	}
+}
+
+// reading is how sources are read.
+func (o *inputOptions) reading(stdin io.Reader, d *dialect) (parallel.Options, error) {
+	r := parallel.Options{Stdin: stdin, SkipBlank: o.skipBlank, Link: o.link, SkipFirst: o.skipFirst, Tidy: d.tidyInput && !o.raw, Delimiter: unescape(o.delimiter)}
+	if o.null {
+		r.Delimiter = "\x00"
+	}
+	trim, err := parallel.ParseTrim(o.trim)
+	if err != nil {
+		return r, fmt.Errorf("--trim: %w", err)
+	}
+	r.SplitValues = d.splitsValues
+	r.Columns = parallel.Columns{
+		Separator: o.colsep, Trim: trim, End: o.endOfFile, Continued: o.maxLines != "", Header: o.given("header") && o.header != "0",
+	}
+	switch {
+	case o.csv:
+		r.Quotes = parallel.QuotesAcross
+		if r.Separator == "" {
+			r.Separator = ","
+		}
+	case r.Separator != "" && r.Tidy:
+		r.Quotes = parallel.QuotesWithin
+	case r.Header && r.Separator == "":
+		r.Separator = "\t"
+	}
+	if (o.colsep != "" || o.csv) && !o.given("trim") { // --header alone changes no values
+		r.Trim = parallel.TrimLeft | parallel.TrimRight
+	}
+	return r, nil
+}
+
+// unescape reads \t, \n, \0 and numbers in octal, as in printf.
+func unescape(s string) string {
+	var b strings.Builder
+	for i := 0; i < len(s); i++ {
+		if s[i] != '\\' || i+1 == len(s) {
+			b.WriteByte(s[i])
+			continue
+		}
+		i++
+		if n := strings.IndexByte(`ntrfv0`, s[i]); n >= 0 && n < len(`ntrfv`) {
+			b.WriteByte("\n\t\r\f\v"[n])
+			continue
+		}
+		end := i
+		for end < len(s) && end < i+3 && s[end] >= '0' && s[end] <= '7' {
+			end++
+		}
+		if n, err := strconv.ParseUint(s[i:end], 8, 8); err == nil {
+			b.WriteByte(byte(n))
+			i = end - 1
+			continue
+		}
+		b.WriteByte('\\')
+		b.WriteByte(s[i])
+	}
+	return b.String()
+}
+
+// fills reports whether a command gets as many inputs as fit, whatever their number.
+func (o *inputOptions) fills() bool {
+	return (o.fill || o.fillOne || o.xargs) && !o.given("max-args") && !o.given("max-replace-args") && o.maxLines == ""
+}
+
+// packing is how many inputs a command gets. jobs are as many as run at a time.
+func (o *inputOptions) packing(jobs int) (parallel.Packing, error) {
+	const all = 1 << 30
+	p := parallel.Packing{Most: o.maxArgs, None: o.maxArgs == 0, Share: 1}
+	fills := o.fill || o.fillOne || o.xargs
+	counted := o.given("max-args")
+	if o.given("max-replace-args") {
+		p.Most, p.None, counted = o.replaceArgs, o.replaceArgs == 0, true
+	}
+	if o.maxLines != "" && (!counted || p.None && !o.given("max-replace-args")) { // -N and -n go first
+		n, err := parseCount(o.maxLines)
+		if err != nil {
+			return p, fmt.Errorf("--max-lines: %w", err)
+		}
+		p.Most, p.None, counted = n, n == 0, true
+	}
+	if fills && (!counted || p.None) {
+		p.Most = all
+		p.None = counted
+	}
+	if (o.fill || o.fillOne) && !o.xargs {
+		p.Share = jobs
+	}
+	if o.maxChars != "" {
+		n, err := parseCount(o.maxChars)
+		if err == nil && n == 0 {
+			err = errors.New("the limit must be at least 1")
+		}
+		if err != nil {
+			return p, fmt.Errorf("--max-chars: %w", err)
+		}
+		p.Chars, p.Strict = n, true
+	}
+	return p, nil
+}
+
+// parseCount reads a number, which may have a unit (k is 1000, K is 1024), or several with + - * and / between them.
+func parseCount(s string) (int, error) {
+	sum, product, rest, operator := 0.0, 1.0, s, byte('*')
+	for {
+		n := len(rest) - len(strings.TrimLeft(rest, ".0123456789"))
+		value, err := strconv.ParseFloat(rest[:n], 64)
+		if rest = rest[n:]; rest != "" {
+			if i := strings.IndexByte("kmgtp", rest[0]); i >= 0 {
+				value, rest = value*math.Pow(1000, float64(i+1)), rest[1:]
+			} else if i := strings.IndexByte("KMGTP", rest[0]); i >= 0 {
+				value, rest = value*math.Pow(1024, float64(i+1)), rest[1:]
+			}
+		}
+		switch operator {
+		case '*':
+			product *= value
+		case '/':
+			product /= value
+		default:
+			sum += product
+			if product = value; operator == '-' {
+				product = -value
+			}
+		}
+		if total := sum + product; err == nil && rest == "" && total >= 0 && total < 1<<62 {
+			return int(total), nil
+		}
+		if err != nil || rest == "" || strings.IndexByte("+-*/", rest[0]) < 0 {
+			return 0, fmt.Errorf("%q is not a number: give digits with an optional suffix k, m or g", s)
+		}
+		operator, rest = rest[0], rest[1:]
+	}
+}
+
+// repeats reports whether a word with {} is repeated for each input.
+func (o *inputOptions) repeats() bool {
+	return o.given("max-replace-args") || (o.fill || o.maxLines != "") && !o.fillOne && !o.xargs
+}
+
+// language returns the replacement strings. names are those of the columns.
+func (o *inputOptions) language(names []string, d *dialect) (*parallel.Language, error) {
+	r := parallel.Replacements{Renamed: make(map[string]string), Defined: o.defined, Plus: o.plus, Parens: o.parens, Names: names, Wraps: d.wraps, Strict: !d.lenient && o.header != "0"}
+	for _, f := range renamedFlags {
+		if o.given(f.name) {
+			r.Renamed[f.text] = *o.renamed[f.text]
+		}
+	}
+	return parallel.NewLanguage(r)
+}

@@ -1,0 +1,208 @@
+package run
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/node/peaks"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// jobOptions are the flags that say what commands ask for, and where they work. run, submit, decide and job files have
+// the same ones.
+type jobOptions struct {
+	control.Demands // but for what cores, mem and retries say
+	carryOptions
+	node cli.LocalNode
+
+	cores, mem             string // short forms of --need
+	retries, gang          int
+	home, timeout, workdir string
+	at                     string
+	env                    []string
+	anywhere, private      bool
+}
+
+// registerBounds adds the flags that say which nodes could run a command.
+func (o *jobOptions) registerBounds(f *pflag.FlagSet) {
+	o.cores = "1"
+	f.Var((*cli.NonEmptyString)(&o.cores), "cores",
+		"reserve `N` cores for each command; with a fraction such as 0.25, several commands share a core")
+	f.Var((*cli.NonEmptyString)(&o.mem), "mem",
+		"reserve `SIZE` of memory for each command, such as 2G, and kill a command that uses more; 500M:2G "+
+			"reserves 500M and allows 2G; auto estimates the size from earlier runs")
+	f.StringArrayVar(&o.Needs, "need", nil,
+		"reserve N units of a resource for each command, given as `NAME=N`, such as gpu=1; may be repeated")
+	f.StringArrayVar(&o.Require, "require", nil, "use only nodes that have the label `KEY=VALUE`; may be repeated")
+	f.StringArrayVar(&o.On, "on", nil, "use only `NODE`, given by name or ID; repeat the flag to allow several nodes")
+	f.StringArrayVar(&o.Avoid, "avoid", nil,
+		"do not use `NODE`, given by name or ID; KEY=VALUE excludes all nodes with that label; may be repeated")
+}
+
+// register adds all flags. detached begins the help of those for commands that are left with a node.
+func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
+	f.Var((*cli.NonEmptyString)(&o.home), "home",
+		detached+"store the job on `NODE`, given by name or ID, so that the job can continue while this machine is "+
+			"off")
+	f.StringVar(&o.workdir, "workdir", "", "run the commands in the directory `DIR`")
+	f.IntVar(&o.Nice, "nice", 0,
+		"run the commands with the nice value `N`, from -20 (highest priority) to 19 (lowest); a lower value also "+
+			"gives the job a larger share of the cores than other jobs of the same node")
+	o.registerBounds(f)
+	f.Var((*cli.NonEmptyString)(&o.As), "as",
+		"run the commands on behalf of `TENANT`, a person, group or project such as lab/vision, so that they "+
+			"count towards that tenant's fair share (see \"filch up --share\")")
+	o.Yield = task.YieldBeside.String()
+	f.Var((*cli.NonEmptyString)(&o.Yield), "yield",
+		"choose what happens to a running command when another job preempts it: the `ACTION` \"beside\" keeps it "+
+			"running on a shared core, \"freeze\" suspends it, and \"requeue\" also lets filch kill it and restart it "+
+			"later")
+	f.StringArrayVar(&o.Prefer, "prefer", nil,
+		"prefer nodes that have the label `KEY=VALUE`, and use other nodes if the preferred nodes are busy; may "+
+			"be repeated")
+	f.Var((*cli.NonEmptyString)(&o.Spread), "spread",
+		"group the nodes by their label `KEY`, such as rack, and distribute the commands evenly over these "+
+			"groups, as far as free cores allow")
+	f.Var((*cli.NonEmptyString)(&o.Rate), "rate",
+		"limit how often commands start in the whole cluster, to a `RATE` such as 5/s, 100/m or 10/h")
+	f.IntVar(&o.gang, "gang", 0,
+		detached+"start the commands in groups of `N` that begin together or not at all; each command learns "+
+			"about its group from the environment variables FILCH_GANG_RANK, FILCH_GANG_SIZE and FILCH_GANG_HOSTS")
+	f.Var((*cli.NonEmptyString)(&o.at), "at",
+		detached+"delay the start of the job until `TIME`, such as 18:30, \"2026-12-24 18:30\" or +2h30m")
+	f.BoolVar(&o.anywhere, "anywhere", false,
+		"run each command on any node, in an empty temporary directory, without your files and with only the "+
+			"variables that you pass with --env")
+	o.carryOptions.register(f)
+	f.IntVar(&o.MaxRunning, "max-running", 0, "run at most `N` commands at a time in the whole cluster")
+	f.BoolVar(&o.Idempotent, "idempotent", false,
+		"declare that a command is safe to run twice at the same time, so that filch can restart it on another "+
+			"node without waiting until the first copy is known to have stopped")
+	f.BoolVar(&o.private, "private", false,
+		"hide the job's commands and output from other users and from listings on other nodes, leaving only its "+
+			"name and task counts visible; nodes that run a command still see it")
+}
+
+// complete registers what a shell proposes for the flags that c has of these.
+func (o *jobOptions) complete(c *cobra.Command) {
+	cli.CompleteWords(c, map[string][]string{
+		"cores": nil, "mem": {autoMemory, "500M", "1G", "2G", "4G"}, "need": {"gpu=1"}, "require": nil, "as": nil,
+		"yield": {"beside", "freeze", "requeue"}, "prefer": nil, "spread": {"rack", "zone"}, "rate": nil, "gang": nil,
+		"at": nil, "max-running": nil, "nice": nil, "retries": nil, "env": nil,
+	})
+	for _, name := range []string{"on", "avoid", "home"} {
+		cli.CompleteFlag(c, name, o.node.CompleteNodes(0))
+	}
+}
+
+// asked returns what the flags ask for, and the same as terms, in which no node is named yet.
+func (o *jobOptions) asked() (d control.Demands, t core.Terms, err error) {
+	d, d.Needs = o.Demands, nil
+	if o.cores != "" {
+		d.Needs = append(d.Needs, task.Cores+"="+o.cores)
+	}
+	if o.mem != "" && o.mem != autoMemory {
+		d.Needs = append(d.Needs, task.Memory+"="+o.mem)
+	}
+	d.Needs = append(d.Needs, o.Needs...)
+	if t, err = fit.Terms(&d); err != nil {
+		return d, t, fmt.Errorf("--%w", err)
+	}
+	if d.Need(&t.Needs); t.Yield == task.YieldBeside {
+		d.Yield = "" // as earlier releases know it
+	}
+	return d, t, nil
+}
+
+// autoMemory is the value of --mem for what commands of the same program have used before.
+const autoMemory = "auto"
+
+// measured returns the measurements of this user's node and runs; nil without --mem auto.
+func (o *jobOptions) measured() *peaks.Peaks {
+	dir := cmp.Or(o.node.DataDir, os.Getenv("FILCH_DATA_DIR"))
+	if dir == "" {
+		dir, _ = control.DefaultDataDir(os.Getenv)
+	}
+	if o.mem != autoMemory || dir == "" {
+		return nil
+	}
+	return peaks.At(filepath.Join(dir, peaks.FileName))
+}
+
+// declared returns the variables that --env names, those without a value with ours, and the names of which there is
+// none.
+func (o *jobOptions) declared() (env, missing []string) {
+	for _, kv := range o.env {
+		if value, ok := os.LookupEnv(kv); strings.Contains(kv, "=") {
+			env = append(env, kv)
+		} else if ok {
+			env = append(env, kv+"="+value)
+		} else {
+			missing = append(missing, kv)
+		}
+	}
+	return env, missing
+}
+
+// starts adds to a submission when its commands start.
+func (o *jobOptions) starts(s *control.Submission, now time.Time) error {
+	if s.Gang = o.gang; o.gang < 0 {
+		return fmt.Errorf("--gang: %d must not be negative", o.gang)
+	}
+	if o.at != "" {
+		at, err := parseAt(o.at, now)
+		if err != nil {
+			return fmt.Errorf("--at: %w", err)
+		}
+		s.At = &at
+	}
+	return nil
+}
+
+// parseAt reads a moment: a time of day, which is the next one after now, a date with a time, or a duration from now.
+// Times are those of now's location.
+func parseAt(text string, now time.Time) (at time.Time, err error) {
+	if after, ok := strings.CutPrefix(text, "+"); ok {
+		d, err := parallel.ParseDuration(after)
+		if err != nil {
+			return at, err
+		}
+		at = now.Add(d).Round(0)
+	} else if clock, err := time.Parse("15:04", text); err == nil {
+		year, month, day := now.Date()
+		at = time.Date(year, month, day, clock.Hour(), clock.Minute(), 0, 0, now.Location())
+		if at.Before(now) {
+			at = time.Date(year, month, day+1, clock.Hour(), clock.Minute(), 0, 0, now.Location())
+		}
+	} else {
+		for _, layout := range []string{"2006-01-02 15:04", "2006-01-02 15:04:05", "2006-01-02T15:04", time.RFC3339} {
+			if t, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
+				at = t
+			}
+		}
+	}
+	switch {
+	case at.IsZero():
+		return at, fmt.Errorf("%.64q is not a valid time: use a form such as 18:30, \"2026-12-24 18:30\" or +2h30m", text)
+	case at.Before(now):
+		return at, fmt.Errorf("%s is in the past", at.Format("2006-01-02 15:04:05"))
+	case at.Sub(now) > farthestStart:
+		return at, fmt.Errorf("%s is more than ten years ahead", at.Format("2006-01-02 15:04:05"))
+	}
+	return at, nil
+}
+
+// farthestStart bounds --at: a later time is a mistake.
+const farthestStart = 10 * 365 * 24 * time.Hour

@@ -1,0 +1,280 @@
+package run
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/filchsched/filch/cmd/filch/parallel"
+)
+
+// pipeOptions are the flags of run that divide a stream among commands, which read it on their standard input.
+type pipeOptions struct {
+	pipe      bool
+	block     string
+	patience  string
+	recStart  string
+	recEnd    string
+	regexp    bool
+	removeSep bool
+
+	part       bool
+	roundRobin bool
+	cat, fifo  bool
+	tee        bool
+	keyOptions
+}
+
+func (o *pipeOptions) register(f *pflag.FlagSet) {
+	f.BoolVar(&o.pipe, "pipe", false,
+		"split standard input into blocks of whole lines, and feed each block to the standard input of one command")
+	f.StringVar(&o.block, "block", "1M",
+		"with --pipe, make blocks of up to `SIZE`, such as 10M or 500k; to count lines or records instead, use -N")
+	f.StringVar(&o.patience, "block-timeout", "",
+		"with --pipe, pass on an incomplete block after waiting `TIME` for more input")
+	f.StringVar(&o.recStart, "recstart", "", "with --pipe, split the input only where a record begins with `TEXT`")
+	f.StringVar(&o.recEnd, "recend", "\n",
+		"with --pipe, split the input only where a record ends with `TEXT`; '' allows a split anywhere (default: a "+
+			"newline)")
+	f.BoolVar(&o.regexp, "regexp", false, "treat the values of --recstart and --recend as regular expressions")
+	f.BoolVar(&o.removeSep, "remove-rec-sep", false,
+		"remove the record separators given by --recstart and --recend from each block")
+	f.Lookup("recend").DefValue = ""
+	f.BoolVar(&o.part, "pipe-part", false,
+		"like --pipe, but split the files given with -a or ::::; this is faster, because the data does not pass "+
+			"through filch")
+	f.BoolVar(&o.roundRobin, "round-robin", false,
+		"like --pipe, but start only as many commands as --jobs allows, and distribute all blocks among them")
+	f.BoolVar(&o.cat, "cat", false,
+		"like --pipe, but write each block to a temporary file and replace {} with the file's name")
+	f.BoolVar(&o.fifo, "fifo", false,
+		"like --pipe, but write each block to a named pipe and replace {} with the pipe's name")
+	o.keyOptions.register(f)
+	f.BoolVar(&o.tee, "tee", false,
+		"send a copy of all standard input to every command, as in: filch run --pipe --tee 'wc {}' ::: -l -c")
+}
+
+// pipes reports whether commands read blocks, and the flag that says so.
+func (o *pipeOptions) pipes() (flag string, ok bool) {
+	if o.part {
+		return "--pipe-part", true
+	}
+	return "--pipe", o.pipe || o.roundRobin || o.cat || o.fifo || o.tee
+}
+
+// checkPipe refuses what cannot be had with --pipe.
+func (o *runOptions) checkPipe() error {
+	flag, ok := o.pipes()
+	switch {
+	case !ok:
+		for _, name := range []string{"block", "block-timeout", "recstart", "recend", "regexp", "remove-rec-sep", "group-by", "bin", "shard"} {
+			if o.given(name) && !o.speaks().quiet {
+				return fmt.Errorf("--%s requires --pipe, because it controls how standard input is split", name)
+			}
+		}
+		return nil
+	case o.shuffle:
+		return fmt.Errorf("%s cannot be used with --shuf, because it does not read all input in advance", flag)
+	case o.part && o.groupBy == "" && (o.given("max-replace-args") || o.given("max-args") || o.maxLines != ""):
+		return errors.New("--pipe-part does not count records, so it cannot be used with -N, -n or -L: omit them, or use --pipe")
+	case o.roundRobin && o.retries != 1:
+		return errors.New("--round-robin cannot give a command its input a second time, so a failed command cannot be retried: omit --retries")
+	case o.cat && o.fifo, o.tee && o.roundRobin:
+		return fmt.Errorf("%s: --cat cannot be used with --fifo, and --tee cannot be used with --round-robin", flag)
+	case o.detached:
+		return fmt.Errorf("%s cannot be used with --detach, because a background job cannot read your standard input", flag)
+	}
+	_, err := o.blocks(1, io.Discard)
+	return err
+}
+
+// blocks reads the flags.
+func (o *runOptions) blocks(jobs int, notices io.Writer) (b parallel.Blocks, err error) {
+	b = parallel.Blocks{
+		Marks: parallel.Marks{Start: o.recStart, End: o.recEnd, Regexp: o.regexp}, Remove: o.removeSep, Header: parallel.ParseHeader(o.header), Jobs: jobs,
+		Warn: func(what string) { fmt.Fprintf(notices, "%s: %s\n", o.speaks().program, what) },
+	}
+	if o.given("recstart") && !o.given("recend") {
+		b.End = ""
+	}
+	if !b.Regexp {
+		b.Start, b.End = unescape(b.Start), unescape(b.End)
+	}
+	b.Text = o.speaks().tidyInput && !o.raw && !o.given("recend")
+	if b.Size, err = parseCount(strings.TrimPrefix(o.block, "-")); err == nil && b.Size == 0 {
+		err = errors.New("the block size must be at least 1 byte")
+	}
+	if err != nil {
+		return b, fmt.Errorf("--block: %w", err)
+	}
+	if o.patience != "" {
+		if b.Patience, err = parallel.ParseDuration(o.patience); err != nil {
+			return b, fmt.Errorf("--block-timeout: %w", err)
+		}
+	}
+	if o.maxLines != "" {
+		if b.Lines, err = parseCount(o.maxLines); err != nil {
+			return b, fmt.Errorf("--max-lines: %w", err)
+		}
+	}
+	switch {
+	case o.given("max-replace-args"):
+		b.Records = o.replaceArgs
+	case o.given("max-args"):
+		b.Records = o.maxArgs
+	}
+	return b, nil
+}
+
+// openPipe opens standard input or files as blocks, and makes a template of the command.
+func (o *runOptions) openPipe(command []string, sources []parallel.Source, w way) (*intake, error) {
+	if len(command) == 0 {
+		return nil, errors.New("--pipe: give the command that reads the blocks, such as cat")
+	}
+	blocks, err := o.blocks(w.jobs, w.notices)
+	if err != nil {
+		return nil, err
+	}
+	in := &intake{}
+	if in.language, err = o.language(nil, w.dialect); err != nil {
+		return nil, err
+	}
+	in.template, err = parallel.ParseTemplate(command, parallel.Style{
+		Quote: o.quote, Literal: w.literal, Syntax: w.syntax, Language: in.language, Repeat: o.repeats(), Jobs: w.jobs, NoInput: !o.cat && !o.fifo,
+	})
+	if err == nil && in.template.UsesTotal() {
+		err = errors.New("--pipe: {##} cannot be used, because the number of blocks is not known in advance")
+	}
+	if err != nil {
+		return nil, err
+	}
+	if in.rows, err = o.openBlocks(blocks, sources, w); err != nil {
+		return nil, err
+	}
+	switch {
+	case o.fifo:
+		in.rows, err = parallel.Name(in.rows, mkfifo)
+	case o.cat:
+		in.rows, err = parallel.Name(in.rows, nil)
+	case w.dialect.voidInput && !o.part:
+		in.rows = voided{in.rows}
+	}
+	return in, err
+}
+
+// partsPerJob is how many parts --pipe-part makes for each command that runs at a time, unless --block says so.
+const partsPerJob = 10
+
+// openBlocks opens what is divided, and the values after :::.
+func (o *runOptions) openBlocks(b parallel.Blocks, sources []parallel.Source, w way) (parallel.Feed, error) {
+	var files []string
+	var given []parallel.Source
+	for _, s := range sources {
+		if s.Values == nil {
+			files = append(files, s.File)
+		} else if len(s.Values) > 0 {
+			given = append(given, s)
+		}
+	}
+	if o.part {
+		if len(files) == 0 {
+			return nil, errors.New("--pipe-part: name the files with :::: or -a")
+		}
+		if how, _ := o.divides(); o.tee || how != "" {
+			stream, err := parallel.Concatenate(files)
+			if err != nil {
+				return nil, err
+			}
+			w.stdin = stream
+			return o.openStream(b, given, w)
+		}
+		divides := 0
+		switch {
+		case o.roundRobin: // there is no way through filch on which commands could take turns
+			divides = w.jobs
+		case !o.given("block"):
+			divides = partsPerJob * w.jobs
+		case strings.HasPrefix(o.block, "-"):
+			divides = b.Size * w.jobs
+		}
+		return parallel.OpenParts(files, b, divides)
+	}
+	return o.openStream(b, given, w)
+}
+
+// openStream is openBlocks for standard input.
+func (o *runOptions) openStream(b parallel.Blocks, given []parallel.Source, w way) (parallel.Feed, error) {
+	var values parallel.Feed
+	if len(given) > 0 {
+		in, err := o.open([]string{"{}"}, given, w)
+		if err != nil {
+			return nil, err
+		}
+		values = in.rows
+	}
+	if o.tee {
+		if values == nil {
+			return nil, errors.New("--tee requires inputs after :::, one for each command that receives the data")
+		}
+		return parallel.Tee(w.stdin, values)
+	}
+	if o.skipBlank && o.speaks().lenient {
+		w.stdin = parallel.WithoutBlank(w.stdin)
+	}
+	how, _ := o.divides()
+	if how == "bin" || how == "shard" {
+		return o.openBins(w.stdin, w.jobs)
+	}
+	openPipe := parallel.OpenPipe
+	if how == "group" {
+		openPipe = func(r io.Reader, b parallel.Blocks) (*parallel.Pipe, error) { return o.openGroups(b, r) }
+	}
+	rows, err := openPipe(w.stdin, b)
+	switch {
+	case err != nil && values != nil:
+		return nil, errors.Join(err, values.Close())
+	case err != nil:
+		return nil, err
+	case o.roundRobin:
+		return parallel.RoundRobin(rows, w.jobs, o.keepOrder), nil
+	case values != nil:
+		return &valued{Feed: rows, values: values}, nil
+	}
+	return rows, nil
+}
+
+// A valued feed has the blocks of a stream, and the values after ::: for as many of them as there are.
+type valued struct {
+	parallel.Feed
+	values parallel.Feed
+}
+
+func (v *valued) Next() (parallel.Row, error) {
+	row, err := v.Feed.Next()
+	if err != nil {
+		return row, err
+	}
+	given, err := v.values.Next()
+	if err != nil && err != io.EOF {
+		row.Free()
+		return row, err
+	}
+	row.Columns, row.Sources = given.Columns, given.Sources
+	return row, nil
+}
+
+// A voided feed has an empty input for each block that has none.
+type voided struct{ parallel.Feed }
+
+func (v voided) Next() (parallel.Row, error) {
+	row, err := v.Feed.Next()
+	if row.Columns == nil {
+		row.Columns, row.Void = []string{""}, true
+	}
+	return row, err
+}
+
+func (v *valued) Close() error { return errors.Join(v.Feed.Close(), v.values.Close()) }

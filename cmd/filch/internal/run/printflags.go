@@ -1,0 +1,96 @@
+package run
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/spf13/pflag"
+
+	"github.com/filchsched/filch/cmd/filch/parallel"
+)
+
+// printOptions are the flags of run that say what is printed beside the output of commands, and where output waits.
+type printOptions struct {
+	tagString   string
+	showCommand int
+	verbose     bool
+	progress    bool
+	latestLine  bool
+	files       bool
+	color       bool
+	colorFailed bool
+	tmpdir      string
+	templates   []string
+
+	colorTag       bool
+	colorTagString string
+}
+
+func (o *printOptions) register(f *pflag.FlagSet) {
+	f.StringVar(&o.tagString, "tagstring", "",
+		"prefix each line of output with `TEXT` and a tab; TEXT may contain replacement strings such as {}")
+	f.CountVarP(&o.showCommand, "show-command", "v", "print each command before its output")
+	f.BoolVarP(&o.verbose, "verbose", "t", false, "print each command to standard error when it starts")
+	f.BoolVar(&o.progress, "progress", false,
+		"show how many commands are running and how many have finished, if standard error is a terminal")
+	f.BoolVar(&o.latestLine, "latest-line", false,
+		"show only the latest line of each command's output, updated in place; without a terminal, act like "+
+			"--line-buffer")
+	f.BoolVar(&o.files, "files", false, "save each command's output in a temporary file, and print the file's name")
+	f.BoolVar(&o.color, "color", false, "print each command's output in a different colour")
+	f.BoolVar(&o.colorTag, "ctag", false, "")
+	f.StringVar(&o.colorTagString, "ctag-string", "", "")
+	f.Lookup("ctag").Hidden, f.Lookup("ctag-string").Hidden = true, true
+	f.BoolVar(&o.colorFailed, "color-failed", false, "highlight the output of failed commands in colour")
+	f.StringArrayVar(&o.templates, "template", nil,
+		"for each command, copy a template file and expand replacement strings such as {} in the copy; "+
+			"`FILE=COPY` names the template and the copy, as in t.conf={.}.conf; may be repeated")
+	f.StringVar(&o.tmpdir, "tmpdir", "", "store buffered output in the directory `DIR` instead of $TMPDIR")
+}
+
+// apply has this process and its commands use --tmpdir.
+func (o *printOptions) apply() error {
+	if o.tmpdir == "" {
+		return nil
+	}
+	if info, err := os.Stat(o.tmpdir); err != nil || !info.IsDir() {
+		return fmt.Errorf("--tmpdir: %s is not a directory", o.tmpdir)
+	}
+	return os.Setenv("TMPDIR", o.tmpdir)
+}
+
+// colors are those of terminals with 256 that are readable below white letters.
+var colors = []int{134, 21, 28, 130, 24, 90, 64, 160, 61, 100, 30, 125}
+
+// colorOf is what switches to the colour of a command; "" is none.
+func (o *printOptions) colorOf(seq uint64, failed bool) string {
+	color := 0
+	switch {
+	case failed && o.colorFailed:
+		color = 196
+	case o.color:
+		color = colors[(seq-1)%uint64(len(colors))]
+	default:
+		return ""
+	}
+	return fmt.Sprintf("\x1b[48;5;%03d;38;5;231m\x1b[K", color)
+}
+
+// toFile writes the output of a task to a file, and returns its name.
+func toFile(s parallel.Stream) (string, error) {
+	f, err := os.CreateTemp("", "par*.par")
+	if err != nil {
+		return "", fmt.Errorf("--files: %w", err)
+	}
+	w := bufio.NewWriter(f)
+	_, err = s.WriteTo(w)
+	if err == nil {
+		err = w.Flush()
+	}
+	if err = errors.Join(err, f.Close()); err != nil {
+		return "", fmt.Errorf("--files: %w", err)
+	}
+	return f.Name(), nil
+}

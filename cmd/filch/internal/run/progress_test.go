@@ -1,0 +1,43 @@
+package run
+
+import (
+	"os"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/filchsched/filch/cmd/filch/parallel"
+)
+
+// TestARunEstimatesARangeOrNothing: even tasks give a range that has the truth, and a task that stalls the run ends the estimate.
+func TestARunEstimatesARangeOrNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		null, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer null.Close()
+		s := newStatus(null, func(parallel.Progress) string { return "" }, false)
+		defer s.close()
+		drawn := func() (p parallel.Progress) {
+			s.update(func(*parallel.Progress) {}, true)
+			s.update(func(now *parallel.Progress) { p = *now }, false)
+			return p
+		}
+		s.total(100)
+		for range 40 {
+			s.started()
+			time.Sleep(time.Second)
+			s.took(time.Second)
+			s.ended(false, true)
+		}
+		if p := drawn(); p.Least > time.Minute || p.Most < time.Minute || p.Most > 2*time.Minute {
+			t.Errorf("a minute is left, not %v to %v", p.Least, p.Most)
+		}
+		s.started()
+		time.Sleep(time.Minute)
+		if p := drawn(); p.Most != 0 {
+			t.Errorf("%v to %v, although the pace has changed", p.Least, p.Most)
+		}
+	})
+}

@@ -1,0 +1,35 @@
+package run
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/filchsched/filch/node/carry"
+	"github.com/filchsched/filch/node/machine"
+)
+
+func TestEveryReturnedCommandIsInANotice(t *testing.T) {
+	var r returns
+	for _, path := range []string{"/my data/a", "/my data/b", "/keys/id"} {
+		r.add(carry.Return{Needs: []machine.Need{{Path: path}}})
+	}
+	for _, reason := range []string{"/p/a: it has hard links", "/p/d: it is a directory", "/p/b: it has hard links"} {
+		r.add(carry.Return{Reason: reason})
+	}
+	got := r.notices(func(needs []machine.Need) []string {
+		if slices.ContainsFunc(needs, func(n machine.Need) bool { return strings.HasPrefix(n.Path, "/my data/") }) {
+			return []string{"/my data"}
+		}
+		return nil
+	})
+	want := []string{
+		"3 commands ran on this machine because they need /keys/id or other files that are not sent to other nodes: add --show '/my data' to let other nodes run them; " +
+			"commands that need private files such as /keys/id will still run here",
+		"2 commands ran on this machine, for reasons such as this one: /p/a: it has hard links",
+		"one command ran on this machine: /p/d: it is a directory",
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+	}
+}

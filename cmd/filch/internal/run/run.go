@@ -1,0 +1,191 @@
+package run
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/parallel"
+)
+
+const runLong = `Run a command once for each input, as many at a time as you have CPUs. If a node is running on
+this machine, filch can also use the rest of the cluster.
+
+  filch run gzip -9k {} ::: *.log
+  find . -name '*.png' -print0 | filch run -0 convert {} {.}.jpg
+  filch run 'wc -l < {}' :::: list-of-files
+  filch run echo {1}-{2} ::: a b ::: 1 2 3
+  filch run < commands.txt
+
+Put filch's flags before the command. The inputs are the values after :::, the lines of the files after ::::, or
+otherwise the lines of standard input. With several input sources, filch runs every combination; use :::+ or ::::+
+to pair a source with the previous source instead. If you give no command, each input is run as a command line.
+
+filch replaces these strings in the command, and appends {} if the command contains none of them:
+
+  {}        the input
+  {.}       the input without its extension
+  {/}       the input's file name
+  {//}      the input's directory
+  {/.}      the input's file name without its extension
+  {1} {-1}  the input from the first or last source; {2.} and {1/} also work
+  {#}       the task number, counted from 1
+  {%}       the slot number, from 1 to the value of --jobs
+
+Do not put quotes around {}, because filch already quotes each input. A command that contains shell syntax runs in
+the shell named in $PARALLEL_SHELL, or otherwise in the shell from which you called filch. Each command's output
+is printed in one piece when the command finishes.
+
+These flags help when commands can fail:
+
+  --dry-run                 print the commands without running them
+  --halt now,fail=1         stop at the first failure
+  --retries 3 --timeout 1m  try up to three times, for a minute each time
+  --joblog log --resume     keep a log, and skip the tasks that it lists
+
+With --detach, filch submits the commands to this machine's node (see "filch up") and prints a job ID. The job
+continues when you close the terminal, and resumes after the node restarts. Follow it with "filch attach", "filch
+logs" or "filch wait", and stop it with "filch cancel".
+
+After the first Ctrl-C, filch starts no more commands and waits for the running commands. A second Ctrl-C
+terminates them.
+
+The exit code is the number of failed commands, or one of these codes:
+
+  101    More than 100 commands failed.
+  128+N  Signal N stopped the run; 141 means that the output pipe was closed.
+  255    filch itself failed.
+
+If the --halt condition counts just one command, as now,fail=1 does, filch exits with the exit code of the command
+that triggered the halt.`
+
+// NewRunCmd returns the command "filch run".
+func NewRunCmd() *cobra.Command { return newRunCmdOf(filchRun) }
+
+// newRunCmdOf is the same in a dialect.
+func newRunCmdOf(d *dialect) *cobra.Command {
+	o := runOptions{dialect: d}
+	c := &cobra.Command{
+		Use:               "run [flags] [--] command [argument…] [::: value…] [:::: file…]",
+		Short:             "Run a command once for each input, in parallel",
+		Long:              runLong,
+		ValidArgsFunction: completeCommand,
+		RunE: func(c *cobra.Command, args []string) error {
+			return run(c.Context(), o, args, streams{os.Stdin, os.Stdout, os.Stderr})
+		},
+	}
+	o.register(c)
+	completeRunFlags(c)
+	o.complete(c)
+	return c
+}
+
+// streams are the standard streams of a run.
+type streams struct{ in, out, err *os.File }
+
+// run is the life of a run: read the command line, open the inputs, and feed their
+// rows to commands or, with --dry-run, to the printer.
+func run(ctx context.Context, o runOptions, args []string, std streams) error {
+	answers := std.out
+	if o.parset != "" {
+		answers = std.err
+	}
+	if informed, err := o.inform(answers); informed {
+		return err
+	}
+	o.implied()
+	before := ""
+	if o.speaks().lenient {
+		var err error
+		if before, err = definitions(); err != nil {
+			return err
+		}
+		o.Local = o.Local || before != ""
+	}
+	plan, err := o.plan()
+	if err != nil {
+		return err
+	}
+	plan.before = before
+	if o.detached && !o.dryRun {
+		return o.detach(ctx, args, std)
+	}
+	command, sources := o.split(args)
+	if o.speaks().lenient || o.linkEach != nil {
+		o.linkByPlace(sources)
+	}
+	if o.asksSemaphore() {
+		return o.semaphored(ctx, plan, command, sources, std)
+	}
+	if o.nonall {
+		sources, o.maxArgs = []parallel.Source{{Values: []string{""}}}, 0
+	}
+	return o.start(ctx, plan, command, sources, std)
+}
+
+// start is the rest of run, for a command and its inputs.
+func (o *runOptions) start(ctx context.Context, plan *runPlan, command []string, sources []parallel.Source, std streams) error {
+	jobs, err := o.concurrency(cli.UsableCPUs(), std.err)
+	if err != nil {
+		return err
+	}
+	sh, err := plan.chooseShell()
+	if err != nil {
+		return err
+	}
+	if !o.quiet && !o.literal && !o.speaks().quiet {
+		hintIfTerminal(sources, std)
+		if !o.quote {
+			hintAtSplit(std.err, command)
+		}
+	}
+	in, err := o.read(command, sources, std.in, std.err, sh.syntax, jobs)
+	if err != nil {
+		return err
+	}
+	s := cli.NewStopper(ctx)
+	switch {
+	case o.asksSemaphore() && !o.openTTY:
+		in.rows = &withInput{in.rows, ownInput{open: func() (*os.File, error) { return duplicate(std.in) }}}
+	case o.stdin != nil:
+		in.rows = &withInput{in.rows, ownInput{open: func() (*os.File, error) { return o.stdin.Open(s.Stop) }}}
+	}
+	defer in.rows.Close()
+	if o.resume && in.template.UsesSlot() && !o.speaks().resumeByNumber {
+		return errors.New("--resume cannot be used with {%}: the slot number changes between runs, so filch cannot recognise finished commands")
+	}
+	notices := io.Writer(std.err)
+	if o.quiet {
+		notices = io.Discard
+	}
+	if o.runner == nil {
+		s.HandleSignals(o.speaks().interrupts, o.literal, notices)
+	}
+	if o.dryRun || o.shellQuote > 0 {
+		err = dryRun(s.Feeding, in, *o, plan.parset, jobs, s.UntilAbandoned(std.out, std.out))
+	} else {
+		jobsOf := func(cpus int) int {
+			if n, err := o.concurrency(cpus, io.Discard); err == nil {
+				return n
+			}
+			return jobs // the file of --jobs is being written
+		}
+		err = execute(&execution{
+			plan: plan, given: command, shell: sh, intake: in, jobs: jobs, jobsOf: jobsOf, Stopper: s,
+		}, std)
+	}
+	return s.Outcome(err)
+}
+
+// hintIfTerminal tells a user that has forgotten the inputs what is being waited for.
+func hintIfTerminal(sources []parallel.Source, std streams) {
+	if len(sources) > 0 || !render.IsTerminal(std.in) {
+		return
+	}
+	io.WriteString(std.err, "filch: reading inputs from the terminal, one per line; end with Ctrl-D (or give inputs after :::)\n")
+}

@@ -1,0 +1,268 @@
+package run
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/exec/input"
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/task"
+)
+
+// runOptions are the flags of run.
+type runOptions struct {
+	runner *proc.Runner  // of a process that has several runs, and sees to signals itself; nil: the run has its own
+	stdin  *input.Source // what its one command reads, wherever it runs; nil: nothing
+
+	dialect *dialect // nil: filchRun
+	inputOptions
+	pipeOptions
+	jobs      string
+	keepOrder bool
+	tag       bool
+	dryRun    bool
+	detached  bool
+	printOptions
+
+	lineBuffer bool
+	ungroup    bool
+	output     cli.OutputFormat
+	results    string
+	parset     string // as the shell's function gives it
+	joblog     string
+	resume     bool
+
+	resumeFailed, retryFailed bool
+
+	bar   bool
+	eta   bool
+	quiet bool
+
+	termSeq string
+	halt    string
+	delay   string
+	jobName string
+	throttleOptions
+	terminalOptions
+	slotVariable string
+	hostOptions
+	semaphoreOptions
+
+	spreadOptions
+
+	flags *pflag.FlagSet // that they were read from; nil in tests
+}
+
+// given reports whether a flag was on the command line.
+func (o *runOptions) given(name string) bool { return o.flags != nil && o.flags.Changed(name) }
+
+// register adds the flags to c, under parallel's names.
+func (o *runOptions) register(c *cobra.Command) {
+	f := c.Flags()
+	f.SetInterspersed(false)
+	f.SortFlags = false
+	f.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+		if canonical, ok := flagAliases()[name]; ok {
+			name = canonical
+		}
+		if name == "name" { // as "filch submit" calls it
+			name = "job"
+		}
+		return pflag.NormalizedName(name)
+	})
+	o.flags = f
+	o.inputOptions.register(f)
+	o.pipeOptions.register(f)
+	o.registerRunning(f)
+	o.registerOutput(c, f)
+	o.printOptions.register(f)
+	o.spreadOptions.register(c)
+	o.semaphoreOptions.register(f)
+
+	// -P is -j under another letter.
+	f.VarP(f.Lookup("jobs").Value, "max-procs", "P", "")
+	f.Lookup("max-procs").Hidden = true
+	for _, name := range impliedFlags {
+		f.BoolP(name, impliedShort[name], true, "")
+		f.Lookup(name).Hidden = true
+	}
+	o.hostOptions.register(f)
+	c.SetFlagErrorFunc(explainRunFlagError)
+}
+
+func (o *runOptions) registerRunning(f *pflag.FlagSet) {
+	f.StringVarP(&o.jobs, "jobs", "j", "100%",
+		"run `N` commands at a time on this machine; N% is a percentage of the CPUs, +N and -N are relative to "+
+			"the number of CPUs, 0 is as many as possible, and if N is the name of a file, filch reads the number "+
+			"from that file")
+	f.BoolVar(&o.dryRun, "dry-run", false, "print the commands without running them")
+	f.BoolVar(&o.detached, "detach", false,
+		"submit the commands to this machine's node as a background job, print the job's ID and return")
+	f.StringVar(&o.timeout, "timeout", "",
+		"terminate a command that runs longer than `TIME`, such as 10 (seconds) or 1m30s; 200% means twice the "+
+			"median run time so far")
+	f.StringVar(&o.termSeq, "term-seq", "",
+		"terminate commands with this `SEQUENCE` of signals and delays in milliseconds, such as INT,5000,TERM,200, "+
+			"and then with SIGKILL")
+	f.IntVar(&o.retries, "retries", 1, "try each command up to `N` times in total until it succeeds; 0 means no limit")
+	f.StringVar(&o.halt, "halt", "",
+		"stop the run early when a `CONDITION` is met: now,fail=1 terminates all commands at the first failure, "+
+			"and soon,fail=10% lets running commands finish once a tenth have failed; write success or done instead "+
+			"of fail to count successful or finished commands (default: never)")
+	f.StringVar(&o.delay, "delay", "", "wait `TIME` between the starts of commands, such as 0.5 (seconds) or 1m")
+	o.throttleOptions.register(f)
+	o.terminalOptions.register(f)
+	f.StringVar(&o.slotVariable, "process-slot-var", "",
+		"set the environment variable `NAME` to the command's slot number, counted from 0")
+	f.StringVar(&o.jobName, "job", "run",
+		"give the run a `NAME` for listings and \"filch explain\"; --name is a synonym")
+}
+
+func (o *runOptions) registerOutput(c *cobra.Command, f *pflag.FlagSet) {
+	f.BoolVarP(&o.keepOrder, "keep-order", "k", false, "print the output in the order of the inputs")
+	f.BoolVar(&o.tag, "tag", false, "prefix each line of output with the command's inputs and a tab")
+	f.BoolVar(&o.lineBuffer, "line-buffer", false, "print each line of output as soon as it is complete")
+	f.BoolVarP(&o.ungroup, "ungroup", "u", false,
+		"let commands write their output directly, so that the output of several commands can be mixed")
+	o.output.Register(c)
+	f.Lookup("output").Usage =
+		"print the output in this `FORMAT`: text, or json for one record per task with its exit code and output"
+	f.StringVar(&o.results, "results", "",
+		"save each command's output in files under the directory `DIR` instead of printing it; if DIR ends in "+
+			".csv, .tsv or .json, write all results to a single file in that format")
+	if o.speaks().lenient {
+		f.StringVar(&o.parset, "parset", "", "")
+		f.Lookup("parset").Hidden = true
+	}
+	f.StringVar(&o.joblog, "joblog", "",
+		"write a line for each finished task to `FILE`; +FILE appends to an existing log")
+	f.BoolVar(&o.resume, "resume", false,
+		"skip the tasks that the --joblog file already lists with the same number and command")
+	f.BoolVar(&o.resumeFailed, "resume-failed", false,
+		"skip the tasks that the --joblog file lists as successful, and run all others, including those that "+
+			"failed")
+	f.BoolVar(&o.retryFailed, "retry-failed", false,
+		"rerun only the commands that the --joblog file lists as failed; you need not give a command or inputs")
+	f.BoolVar(&o.bar, "bar", false, "show a progress bar, if standard error is a terminal")
+	f.BoolVar(&o.eta, "eta", false, "show progress and the estimated remaining time, if standard error is a terminal")
+	f.BoolVar(&o.quiet, "quiet", false, "suppress filch's progress display and notices, but not its errors")
+}
+
+// impliedFlags ask for what is always so. They are accepted and have no effect.
+var (
+	impliedFlags = []string{"group", "gnu", "will-cite", "silent"}
+	impliedShort = map[string]string{"group": "g"}
+)
+
+// concurrency is how many commands may run at once on a machine with cpus usable CPUs.
+func (o *runOptions) concurrency(cpus int, stderr io.Writer) (int, error) {
+	if o.byCores || o.bySocket {
+		cpus = min(cpus, countUnits(o.bySocket))
+	}
+	n, err := parallel.ParseJobs(jobsIn(o.jobs), cpus)
+	if err != nil {
+		return 0, fmt.Errorf("--jobs: %w", err)
+	}
+	if _, t, err := o.asked(); err == nil && t.Needs.CoresOrOne() < task.One && !o.given("jobs") &&
+		!o.given("max-procs") {
+		n = int(task.Count(n) / t.Needs.Cores)
+	}
+	most, limit := mostJobs()
+	switch {
+	case n == 0:
+		n = most
+	case n > most && o.literal: // one command
+		n = most
+	case n > most:
+		fmt.Fprintf(stderr, "filch: running at most %d commands at a time instead of %d (--jobs): %s\n", most, n, limit)
+		n = most
+	}
+	if o.MaxRunning > 0 { // also without a node, which would count those of all machines
+		n = min(n, o.MaxRunning)
+	}
+	return n, nil
+}
+
+// implied sets what other flags mean by the way.
+func (o *runOptions) implied() {
+	o.keepOrder = o.keepOrder && !o.noOrder
+	if o.tty && !o.given("jobs") && !o.given("max-procs") {
+		o.jobs = "1"
+	}
+	if o.tty && !o.keepOrder && !o.lineBuffer && !o.tag && o.output != cli.OutputJSON && o.results == "" && !o.files {
+		o.ungroup = true
+	}
+	o.lineBuffer = o.lineBuffer || o.latestLine && !o.ungroup
+	o.color = o.color || o.colorTag || o.given("ctag-string")
+	o.tag = o.tag || o.colorTag
+	if !o.speaks().lenient {
+		return
+	}
+	if o.maxArgs < 0 {
+		o.maxArgs = 1
+	}
+	if o.replaceArgs < 0 {
+		o.replaceArgs = 1
+	}
+	if strings.HasPrefix(o.maxLines, "-") {
+		o.maxLines = "1"
+	}
+	if o.parset != "" {
+		o.lineBuffer, o.ungroup = false, false
+	}
+	if o.results != "" && (o.lineBuffer || o.ungroup) { // saved output is in one piece in any case
+		o.files = o.files || o.lineBuffer
+		o.lineBuffer, o.ungroup = false, false
+	}
+}
+
+// jobsIn returns what a file says, if --jobs names one, which may change while the run goes on; else s.
+func jobsIn(s string) string {
+	if _, err := parallel.ParseJobs(s, 1); err == nil {
+		return s
+	}
+	f, err := os.Open(s)
+	if err != nil {
+		return s
+	}
+	defer f.Close()
+	text, _ := io.ReadAll(io.LimitReader(f, 64)) // what is no number is an error of its own
+	return strings.TrimSpace(string(text))
+}
+
+// explainRunFlagError turns what pflag says of a flag of run into something to act on.
+func explainRunFlagError(c *cobra.Command, err error) error {
+	var unknown *pflag.NotExistError
+	if errors.As(err, &unknown) {
+		if instead := insteadOf(unknown.GetSpecifiedName()); instead != "" {
+			return fmt.Errorf("%s is a GNU parallel flag: %s", cli.FlagAsTyped(unknown), instead)
+		}
+	}
+	return cli.ExplainFlagError(c, err)
+}
+
+// completeRunFlags completes the values of run's flags.
+func completeRunFlags(c *cobra.Command) {
+	cli.CompleteWords(c, map[string][]string{
+		"halt":    {"never", "now,fail=1", "soon,fail=1", "now,success=1", "soon,fail=10%", "now,done=1"},
+		"output":  {"text", "json"},
+		"jobs":    {"100%\tone command per CPU", "50%\thalf of the CPUs", "0\tas many as possible", "1\tone at a time", "+1\tone more than CPUs", "-1\tone fewer than CPUs"},
+		"timeout": {"10", "1m", "200%\ttwice the median run time"}, "delay": nil, "max-args": nil, "job": nil, "join": nil,
+	})
+	for _, flag := range []string{"workdir", "results"} {
+		if err := c.MarkFlagDirname(flag); err != nil {
+			panic(err)
+		}
+	}
+	if err := c.MarkFlagFilename("join-file"); err != nil {
+		panic(err)
+	}
+}

@@ -1,0 +1,368 @@
+package run
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/filchsched/filch/cmd/filch/firstinit"
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/exec/again"
+	"github.com/filchsched/filch/node/control"
+)
+
+// semaphoreOptions are the flags of run that have one command wait for its turn among others of the same name.
+//
+// A semaphore is a directory with a file for each slot that is taken. The filch that runs the command keeps this file open and locked, so a slot is free as soon as
+// that process has ended, whatever ended it. A command in the background has a filch of its own, which inherits the open file.
+type semaphoreOptions struct {
+	semaphore  bool
+	semName    string
+	semTimeout string
+	foreground bool
+	background bool
+	waitForAll bool
+
+	heldShell []string // of a command in the background: the shell that its caller has chosen
+}
+
+func (o *semaphoreOptions) register(f *pflag.FlagSet) {
+	f.BoolVar(&o.semaphore, "semaphore", false,
+		"wait for a free slot in a counting semaphore, start one command in the background and return, like GNU "+
+			"sem; --jobs sets the number of slots (default 1)")
+	f.StringVar(&o.semName, "semaphore-name", "",
+		"use the semaphore called `NAME`; implies --semaphore (default: one semaphore per login session)")
+	f.StringVar(&o.semTimeout, "semaphore-timeout", "",
+		"wait at most `TIME` for the semaphore and then run the command anyway; if TIME is negative, such as -10, "+
+			"wait that long and then exit without running the command; implies --semaphore")
+	f.BoolVar(&o.foreground, "fg", false,
+		"with --semaphore, wait for the command to finish and exit with its exit code")
+	f.BoolVar(&o.background, "bg", false, "")
+	f.BoolVar(&o.waitForAll, "wait", false,
+		"with --semaphore, start no command, but wait until all commands that hold the semaphore have finished")
+	f.Lookup("bg").Hidden = true
+}
+
+// asksSemaphore reports whether the command line is one of a semaphore.
+func (o *runOptions) asksSemaphore() bool {
+	return o.semaphore || o.foreground || o.background || o.given("semaphore-name") || o.given("semaphore-timeout") || o.waitForAll && !o.speaks().lenient
+}
+
+// heldFile is the open file of the slot in a process that has firstinit.HeldSlot in its environment.
+const heldFile = 3
+
+// semaphored runs the command when there is a slot for it.
+func (o *runOptions) semaphored(ctx context.Context, plan *runPlan, command []string, sources []parallel.Source, std streams) error {
+	if !o.speaks().lenient && len(sources) > 0 {
+		return errors.New("--semaphore runs a single command and takes no inputs: remove the ::: arguments, or run all commands with one \"filch run -j N\"")
+	}
+	s, err := o.openSemaphore()
+	if err != nil {
+		return fmt.Errorf("--semaphore: %w", err)
+	}
+	if shell, ok := os.LookupEnv(firstinit.HeldSlot); ok {
+		os.Unsetenv(firstinit.HeldSlot)
+		held := &slot{s, inherit(heldFile)}
+		defer held.free()
+		plan.heldShell = strings.Split(shell, "\n")
+		return plan.runInSlot(ctx, command, std)
+	}
+	if o.waitForAll {
+		return s.waitForAll(ctx)
+	}
+	if len(command) == 0 {
+		if o.speaks().lenient {
+			return nil
+		}
+		return errors.New("--semaphore requires a command")
+	}
+	if o.dryRun || o.shellQuote > 0 {
+		return plan.runInSlot(ctx, command, std)
+	}
+	held, err := o.takeSlot(ctx, s, std)
+	if err != nil {
+		return err
+	}
+	defer held.free()
+	if o.foreground {
+		return plan.runInSlot(ctx, command, std)
+	}
+	return held.leave(plan, std)
+}
+
+// openSemaphore returns the semaphore of the flags.
+func (o *runOptions) openSemaphore() (*semaphore, error) {
+	home := parallelHome()
+	if !filepath.IsAbs(home) {
+		return nil, fmt.Errorf("cannot store semaphores in %s, which is not an absolute path: set HOME or PARALLEL_HOME", home)
+	}
+	name := "id-" + url.PathEscape(o.semName)
+	if !o.given("semaphore-name") {
+		name = "session-" + strconv.Itoa(loginSession())
+	}
+	if len(name) > maxSemaphoreName {
+		return nil, fmt.Errorf("the semaphore name is too long (%d characters)", len(o.semName))
+	}
+	return &semaphore{dir: filepath.Join(home, "semaphores", "filch-"+name)}, nil
+}
+
+// maxSemaphoreName keeps the name of a directory below 255 bytes.
+const maxSemaphoreName = 240
+
+// takeSlot waits for a slot, as long as --semaphore-timeout says.
+func (o *runOptions) takeSlot(ctx context.Context, s *semaphore, std streams) (*slot, error) {
+	jobs := 1
+	if o.given("jobs") || o.given("max-procs") {
+		var err error
+		if jobs, err = o.concurrency(cli.UsableCPUs(), std.err); err != nil {
+			return nil, err
+		}
+	}
+	text, gives := strings.CutPrefix(o.semTimeout, "-")
+	patience := time.Duration(0)
+	if text != "" {
+		var err error
+		if patience, err = parallel.ParseDuration(text); err != nil {
+			return nil, fmt.Errorf("--semaphore-timeout: %w", err)
+		}
+	}
+	waiting := ctx
+	if patience > 0 {
+		var cancel context.CancelFunc
+		waiting, cancel = context.WithTimeout(ctx, patience)
+		defer cancel()
+	}
+	held, err := s.take(waiting, jobs)
+	switch {
+	case !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil:
+		return held, err
+	case gives:
+		fmt.Fprintf(std.err, "%s: no semaphore slot became free within %v: not running the command\n", o.speaks().program, patience)
+		return nil, cli.ExitCode(1)
+	}
+	fmt.Fprintf(std.err, "%s: no semaphore slot became free within %v: running the command anyway\n", o.speaks().program, patience)
+	return s.take(ctx, anySlot)
+}
+
+// runInSlot runs the command here, and returns its exit code.
+func (p *runPlan) runInSlot(ctx context.Context, command []string, std streams) error {
+	p.Local, p.maxArgs, p.jobs = true, 0, "1"
+	p.pipe = false // the command has our standard input in any case
+	p.openTTY = p.openTTY || render.IsTerminal(std.in)
+	if !p.given("halt") {
+		p.halt = parallel.HaltRule{Now: true, Why: parallel.OnFail, Count: 1}
+	}
+	if p.speaks().lenient && !p.quote && !strings.Contains(strings.Join(command, " "), "{") {
+		command = append(command, "") // as -v and --joblog of GNU parallel show it
+	}
+	return p.start(ctx, p, command, []parallel.Source{{Values: []string{""}}}, std)
+}
+
+// chooseShell returns the shell of the commands.
+func (p *runPlan) chooseShell() (*shell, error) {
+	if p.heldShell == nil {
+		return chooseShell(p.dir)
+	}
+	sh := newShell(p.heldShell, os.Getenv)
+	sh.dir = p.dir
+	return sh, nil
+}
+
+// A semaphore is a directory that has a locked file for each slot that is taken.
+type semaphore struct{ dir string }
+
+// A slot is the right to run a command. Its file is locked as long as the process that runs the command has it open.
+type slot struct {
+	of   *semaphore
+	file *os.File
+}
+
+// anySlot takes a slot however many are taken.
+const anySlot = 1 << 30
+
+// Between two looks at a semaphore without a free slot.
+const (
+	firstLook = 5 * time.Millisecond
+	laterLook = 50 * time.Millisecond
+)
+
+// take waits until fewer than most slots are taken, and takes one.
+func (s *semaphore) take(ctx context.Context, most int) (held *slot, err error) {
+	err = again.Until(ctx, firstLook, laterLook, func() (bool, error) {
+		err := s.alone(ctx, func(taken int, free string) (err error) {
+			if taken >= most {
+				return nil
+			}
+			f, err := os.OpenFile(free, os.O_RDWR|os.O_CREATE, 0o600)
+			if err == nil {
+				err = control.TryLock(f)
+			}
+			held = &slot{s, f}
+			return err
+		})
+		return held != nil, err
+	})
+	return held, err
+}
+
+// waitForAll waits until no slot is taken.
+func (s *semaphore) waitForAll(ctx context.Context) error {
+	return again.Until(ctx, firstLook, laterLook, func() (done bool, err error) {
+		err = s.alone(ctx, func(taken int, _ string) error {
+			done = taken == 0
+			return nil
+		})
+		return done, err
+	})
+}
+
+// alone calls f while no other process looks at the semaphore, with the number of slots that are taken and the name of one that is not. It removes the files that no process
+// holds, and the directory if none is left.
+func (s *semaphore) alone(ctx context.Context, f func(taken int, free string) error) error {
+	gate, err := s.enter(ctx)
+	if err != nil {
+		return err
+	}
+	defer gate.Close()
+	defer control.Unlock(gate)
+	files, err := os.ReadDir(s.dir)
+	if err != nil {
+		return err
+	}
+	taken := make(map[string]bool)
+	for _, file := range files {
+		if path := filepath.Join(s.dir, file.Name()); file.Name() != gateName && !s.sweep(path) {
+			taken[path] = true
+		}
+	}
+	free := ""
+	for n := 1; free == "" || taken[free]; n++ {
+		free = filepath.Join(s.dir, strconv.Itoa(n))
+	}
+	if err := f(len(taken), free); err != nil {
+		return err
+	}
+	if files, err := os.ReadDir(s.dir); err == nil && len(files) == 1 {
+		os.Remove(gate.Name())
+		os.Remove(s.dir)
+	}
+	return nil
+}
+
+// gateName is the file in a semaphore's directory that is locked while a process looks at the others.
+const gateName = "gate"
+
+// enter locks the gate. The directory may vanish until that is done.
+func (s *semaphore) enter(ctx context.Context) (gate *os.File, err error) {
+	err = again.Until(ctx, firstLook, laterLook, func() (bool, error) {
+		if err := os.MkdirAll(s.dir, 0o700); err != nil {
+			return false, err
+		}
+		f, err := os.OpenFile(filepath.Join(s.dir, gateName), os.O_RDWR|os.O_CREATE, 0o600)
+		if errors.Is(err, os.ErrNotExist) {
+			return false, nil
+		}
+		if err != nil {
+			return false, err
+		}
+		if err = control.TryLock(f); err == nil {
+			own, _ := f.Stat()
+			if there, e := os.Stat(f.Name()); e == nil && os.SameFile(own, there) {
+				gate = f
+				return true, nil
+			}
+		}
+		f.Close()
+		if errors.Is(err, control.ErrLocked) {
+			err = nil
+		}
+		return false, err
+	})
+	return gate, err
+}
+
+// sweep removes the file of a slot unless a process holds it. The caller has the gate.
+func (s *semaphore) sweep(path string) (free bool) {
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	if err != nil {
+		return errors.Is(err, os.ErrNotExist)
+	}
+	defer f.Close()
+	if control.TryLock(f) != nil {
+		return false
+	}
+	return os.Remove(path) == nil
+}
+
+// free gives the slot back.
+func (h *slot) free() {
+	_ = control.Unlock(h.file) // a process that is being forked has the file open, too
+	h.file.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	_ = h.of.alone(ctx, func(int, string) error { return nil }) // removes what is not needed; the next command does, if this fails
+}
+
+// leave starts this command line again in the background, with the slot, which it keeps.
+func (h *slot) leave(plan *runPlan, std streams) error {
+	sh, err := chooseShell(plan.dir)
+	if err != nil {
+		return err
+	}
+	program, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	shell := sh.argv
+	if shell == nil {
+		shell = []string{"sh"}
+	}
+	c := exec.Command(program, os.Args[1:]...)
+	c.Args[0] = os.Args[0]
+	c.Env = append(os.Environ(), firstinit.HeldSlot+"="+strings.Join(shell, "\n"))
+	if plan.before != "" {
+		c.Env = append(c.Env, definitionsName+"="+plan.before)
+	}
+	c.Stdout, c.Stderr = std.out, std.err
+	if !render.IsTerminal(std.in) { // from which a command in the background cannot read
+		c.Stdin = std.in
+	}
+	c.ExtraFiles = []*os.File{h.file}
+	if err := c.Start(); err != nil {
+		return fmt.Errorf("--semaphore: cannot start the command in the background: %w; use --fg to run it in the foreground", err)
+	}
+	h.file.Close() // the lock is the other process's now
+	return nil
+}
+
+// A withInput feed has the command read our standard input.
+type withInput struct {
+	parallel.Feed
+	in ownInput
+}
+
+func (f *withInput) Next() (parallel.Row, error) {
+	row, err := f.Feed.Next()
+	row.Stdin = f.in
+	return row, err
+}
+
+// ownInput is our standard input as that of a command.
+type ownInput struct{ open func() (*os.File, error) }
+
+func (i ownInput) Open() (*os.File, error) { return i.open() }
+
+func (i ownInput) Close() error { return nil }
+
+func (i ownInput) Len() int64 { return 0 }

@@ -1,0 +1,293 @@
+package run
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"iter"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/exec/proc"
+)
+
+// A shell runs the commands that take one, as "SHELL -c LINE". It is safe for concurrent use.
+type shell struct {
+	argv   []string // its program, and what comes before -c; nil is sh, as package proc finds it
+	name   string   // by which another machine finds the program
+	syntax parallel.Syntax
+	omit   omission
+	dir    string // where commands run; "" is here
+
+	mu    sync.Mutex      // guards known
+	known map[string]bool // by the first word of a plain line: whether the shell only starts a program
+}
+
+// An omission says whether a plain line, which is a program and its arguments, may be executed without its shell.
+type omission uint8
+
+const (
+	omitAlways omission = iota // the shell does nothing else
+	omitAsked                  // it reads startup files, which may define anything: ask it (startsProgram)
+	omitNever                  // what the shell does is not known
+)
+
+// chooseShell chooses as GNU parallel does, so that a command means what it means where it was typed: the shell in
+// $PARALLEL_SHELL, else the nearest one among the processes above this one, else $SHELL, else sh.
+// Commands run in dir; "" is here.
+func chooseShell(dir string) (*shell, error) {
+	s, err := chooseShellFrom(os.Getenv, callers())
+	if s != nil {
+		s.dir = dir
+	}
+	return s, err
+}
+
+func chooseShellFrom(getenv func(string) string, callers iter.Seq[caller]) (*shell, error) {
+	if own := getenv("PARALLEL_SHELL"); own != "" {
+		path := findProgram(own)
+		if path == "" {
+			return nil, fmt.Errorf("PARALLEL_SHELL=%s: there is no such program: name a shell that is installed, or unset the variable", own)
+		}
+		return newShell([]string{path}, getenv), nil
+	}
+	for c := range callers {
+		words, login := parallel.ShellOf(c.args)
+		if words == nil {
+			continue
+		}
+		if path := c.shell(words[0], login); path != "" {
+			return newShell(append([]string{path}, words[1:]...), getenv), nil
+		}
+		break
+	}
+	// The shell of an account without logins is a program that refuses them.
+	if path := findProgram(getenv("SHELL")); path != "" && !strings.HasSuffix(path, "/nologin") && !strings.HasSuffix(path, "/false") {
+		return newShell([]string{path}, getenv), nil
+	}
+	return newShell([]string{"sh"}, getenv), nil
+}
+
+// findProgram returns the path of a program; "" if there is none.
+func findProgram(name string) string {
+	path, err := exec.LookPath(name)
+	if err != nil && path == "" {
+		return ""
+	}
+	return path
+}
+
+// newShell takes the program of a shell and what comes before -c.
+func newShell(argv []string, getenv func(string) string) *shell {
+	path, name := argv[0], filepath.Base(argv[0])
+	s := &shell{argv: argv, name: path, syntax: parallel.SyntaxOf(name), omit: omitNever, known: make(map[string]bool)}
+	if sameFile(findProgram(name), path) {
+		s.name = name
+	}
+	switch name {
+	case "sh":
+		s.omit = omitAlways
+		if s.name == name {
+			s.argv = nil
+		}
+	case "ash", "busybox", "dash", "ksh", "ksh93", "lksh", "mksh", "pdksh", "posh", "static-sh", "yash":
+		s.omit = omitAlways
+	case "bash":
+		s.omit = omitAlways
+		if getenv("BASH_ENV") != "" {
+			s.omit = omitAsked
+		}
+	case "zsh", "fish", "csh", "bsd-csh", "tcsh":
+		s.omit = omitAsked
+	}
+	return s
+}
+
+func sameFile(a, b string) bool {
+	x, err := os.Stat(a)
+	y, err2 := os.Stat(b)
+	return err == nil && err2 == nil && os.SameFile(x, y)
+}
+
+// command is what does here what the shell does with line. words are those that the shell would find in the line; nil
+// if only the shell can tell.
+func (s *shell) command(words []string, line string) proc.Command {
+	switch {
+	case s.argv == nil:
+		return proc.Words(words, line)
+	case s.omits(words, line):
+		return proc.Command{Argv: words}
+	}
+	return proc.Command{Argv: s.script(s.argv[0], line)}
+}
+
+// travelling is the same for another machine, which finds the shell by its name, or has to say that it has none: words
+// to execute, and a line for sh, which each machine has. With both, the line is what the words are made of, and sh gets
+// it where it has other ideas of them.
+func (s *shell) travelling(words []string, line string) (argv []string, script string) {
+	switch {
+	case s.argv == nil:
+		c := proc.Words(words, line)
+		return c.Argv, cmp.Or(c.Shell, line)
+	case s.omits(words, line):
+		return words, ""
+	}
+	return s.script(s.name, line), ""
+}
+
+// travellingWith is travelling for a command that has to find variables, which have no meaning to shells.
+func (s *shell) travellingWith(variables, words []string, line string) (argv []string, script string) {
+	switch {
+	case len(variables) == 0:
+		return s.travelling(words, line)
+	case s.syntax == parallel.Bourne:
+		return s.travelling(nil, "export "+strings.Join(variables, " ")+"; "+line)
+	}
+	argv, _ = s.travelling(nil, line) // there is no script: this is not sh
+	return append(append([]string{"env"}, variables...), argv...), ""
+}
+
+// isMissing reports whether another machine gives this as the reason for not running what travelled there: it has no such shell.
+func (s *shell) isMissing(reason string) bool {
+	return s.argv != nil && strings.HasPrefix(strings.TrimPrefix(reason, "filch: "), strconv.Quote(s.name)+": ")
+}
+
+// after returns a line that runs definitions before line. In zsh an alias has no meaning in the line that defines it.
+func (s *shell) after(definitions, line string) string {
+	if strings.Contains(s.name, "zsh") {
+		line = string(s.syntax.AppendQuoted([]byte("eval "), line))
+	}
+	return definitions + "\n" + line
+}
+
+// script are the words that have the shell run line. A blank keeps a line that begins with "-"
+// or "+" from being taken for options.
+func (s *shell) script(program, line string) []string {
+	if strings.HasPrefix(line, "-") || strings.HasPrefix(line, "+") {
+		line = " " + line
+	}
+	return append(append([]string{program}, s.argv[1:]...), "-c", line)
+}
+
+// maxKnown bounds what is remembered of first words. Only lines that are commands themselves have many.
+const maxKnown = 4096
+
+// omits reports whether the shell does nothing with line but start the program words[0] with these words.
+func (s *shell) omits(words []string, line string) bool {
+	if s.omit == omitNever || proc.Words(words, line).Argv == nil {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	omits, ok := s.known[words[0]]
+	if !ok {
+		omits = !proc.NeedsShell(words[0], s.dir) && (s.omit == omitAlways || s.startsProgram(words[0]))
+		if len(s.known) < maxKnown {
+			s.known[words[0]] = omits
+		}
+	}
+	return omits
+}
+
+// wordsOf are the words that the shell finds in the line of a row; nil if only the shell can tell.
+func wordsOf(t *parallel.Template, row parallel.Row, line string) []string {
+	if !t.Verbatim() {
+		return t.Words(row)
+	}
+	c, _ := proc.Parse(line) // a NUL in there is found when the command is started
+	return c.Argv
+}
+
+// isLine reports whether a command without inputs is a line for the shell, not a program and its arguments: a single word
+// with a meaning to shells, and there is no program of that name.
+func (s *shell) isLine(command []string) bool {
+	if len(command) != 1 || strings.TrimSpace(command[0]) == "" {
+		return false
+	}
+	name := command[0]
+	if c, err := proc.Parse(name); err != nil || len(c.Argv) == 1 && c.Argv[0] == name {
+		return false
+	}
+	if strings.Contains(name, "/") && !filepath.IsAbs(name) {
+		name = filepath.Join(s.dir, name)
+		if !strings.Contains(name, "/") {
+			name = "./" + name
+		}
+	}
+	return findProgram(name) == ""
+}
+
+// hintAtSplit prints that the words of a command do not stay what they are, if that is likely to surprise.
+func hintAtSplit(out io.Writer, command []string) {
+	if w := parallel.SplitAgain(command); w != "" {
+		fmt.Fprintf(out, "filch: the shell will split %q into separate words, as with GNU parallel: put -q before the command to keep each argument whole\n", abbreviated(w))
+	}
+}
+
+const (
+	// maxAsked is how many different words a shell is asked about. Commands with further ones run in the shell.
+	maxAsked = 8
+	// askWithin is how long an answer may take. Startup files that take longer than that hold up every command.
+	askWithin = 10 * time.Second
+)
+
+// startsProgram asks the shell whether a line that begins with word starts the program of that name, in the
+// environment that is ours. The startup files of the shell may define a function or an alias of that name, or change variables. One
+// question costs as much as running one command in the shell. The caller has s.mu.
+func (s *shell) startsProgram(word string) bool {
+	if len(s.known) >= maxAsked {
+		return false
+	}
+	question := "type -t -- "
+	switch {
+	case s.syntax == parallel.Csh:
+		question = "which "
+	case s.name == "zsh" || strings.HasSuffix(s.name, "/zsh"):
+		question = "whence -w -- "
+	}
+	line := question + string(s.syntax.AppendQuoted(nil, word)) + "; /usr/bin/env"
+	ctx, cancel := context.WithTimeout(context.Background(), askWithin)
+	defer cancel()
+	out, err := exec.CommandContext(ctx, s.argv[0], s.script(s.argv[0], line)[1:]...).Output()
+	if err != nil {
+		return false
+	}
+	answer, environ, _ := strings.Cut(string(out), "\n")
+	return isProgram(answer, word) && sameEnvironment(strings.Split(strings.TrimSuffix(environ, "\n"), "\n"), os.Environ())
+}
+
+// isProgram reads the answer of bash and fish, of zsh, or of csh. A built-in command that does what the program does is one.
+func isProgram(answer, word string) bool {
+	switch strings.TrimPrefix(answer, word+": ") {
+	case "file", "command", "hashed":
+		return true
+	case "builtin", "shell built-in command.":
+		return word == "echo" || word == "true" || word == "false"
+	}
+	return strings.HasPrefix(answer, "/")
+}
+
+// shellsOwn are variables that shells set by themselves.
+var shellsOwn = strings.Fields("_ SHLVL PWD OLDPWD LOGNAME USER HOST GROUP HOSTTYPE MACHTYPE OSTYPE VENDOR NLSPATH")
+
+// sameEnvironment compares what env prints with our environment, apart from what shells set by themselves.
+func sameEnvironment(printed, own []string) bool {
+	ours := strings.Split(strings.Join(own, "\n"), "\n")
+	lines := func(all []string) []string {
+		all = slices.DeleteFunc(slices.Clone(all), func(kv string) bool {
+			name, _, _ := strings.Cut(kv, "=")
+			return slices.Contains(shellsOwn, name)
+		})
+		slices.Sort(all)
+		return all
+	}
+	return slices.Equal(lines(printed), lines(ours))
+}

@@ -1,0 +1,249 @@
+//go:build unix
+
+package run
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/filchsched/filch/cmd/filch/parallel"
+)
+
+// The shell is that of $PARALLEL_SHELL, else the nearest above filch, else that of $SHELL, else sh.
+func TestTheShellIsTheOneThatParallelTakes(t *testing.T) {
+	bin := t.TempDir()
+	for _, name := range []string{"sh", "bash", "zsh", "fish", "busybox", "nologin"} {
+		if err := os.WriteFile(filepath.Join(bin, name), []byte(name), 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Setenv("PATH", bin)
+	at := func(name string) string { return filepath.Join(bin, name) }
+	for _, c := range []struct {
+		about   string
+		environ map[string]string
+		callers []caller
+		want    []string // nil: sh
+	}{
+		{"a script", nil, []caller{{args: []string{"/bin/bash", "./script"}}, {args: []string{"-zsh"}}}, []string{at("bash")}},
+		{"what lies between", nil, []caller{{args: []string{"xargs"}}, {args: []string{"timeout", "9"}}, {args: []string{"sudo"}}, {args: []string{"make"}}, {args: []string{"/usr/bin/fish"}}}, []string{at("fish")}},
+		{"names that only look alike", nil, []caller{{args: []string{"sshd: a@pts/1"}}, {args: []string{"crash"}}, {args: []string{"x.sh"}}, {args: []string{"-bash"}}}, []string{at("bash")}},
+		{"a login", nil, []caller{{args: []string{"-sh"}, program: at("zsh")}}, []string{at("zsh")}},
+		{"busybox", nil, []caller{{args: []string{"busybox", "sh"}}}, []string{at("busybox"), "sh"}},
+		{"PARALLEL_SHELL", map[string]string{"PARALLEL_SHELL": "zsh", "SHELL": "bash"}, []caller{{args: []string{"bash"}}}, []string{at("zsh")}},
+		{"cron", map[string]string{"SHELL": at("bash")}, []caller{{args: []string{"/usr/sbin/CRON"}}}, []string{at("bash")}},
+		{"no SHELL", nil, []caller{{args: []string{"/usr/sbin/CRON"}}}, nil},
+		{"an account without a login", map[string]string{"SHELL": at("nologin")}, nil, nil},
+		{"a shell that is gone", map[string]string{"SHELL": "fish"}, []caller{{args: []string{"ksh"}}}, []string{at("fish")}},
+		{"sh", nil, []caller{{args: []string{"/bin/sh"}}, {args: []string{"bash"}}}, nil},
+		{"an exported function", map[string]string{"BASH_FUNC_f%%": "() { :; }"}, []caller{{args: []string{"sh"}}}, nil},
+	} {
+		got, err := chooseShellFrom(func(name string) string { return c.environ[name] }, slices.Values(c.callers))
+		if err != nil || !reflect.DeepEqual(got.argv, c.want) {
+			t.Errorf("%s: got %q, %v, want %q", c.about, got.argv, err, c.want)
+		}
+	}
+	missing := func(string) string { return "no-such-shell" }
+	if _, err := chooseShellFrom(missing, slices.Values([]caller(nil))); err == nil || !strings.Contains(err.Error(), "PARALLEL_SHELL=no-such-shell: ") {
+		t.Errorf("a shell that is not there: %v", err)
+	}
+}
+
+// The processes above the test are found, with either means.
+func TestCallers(t *testing.T) {
+	own, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for about, all := range map[string]func(func(caller) bool){"ps": callersByPS(os.Getpid()), "system": callers()} {
+		n := 0
+		for c := range all {
+			if n++; about == "ps" && n == 1 && !strings.Contains(c.args[0], filepath.Base(own)) {
+				t.Errorf("%s: the first is %q, want %s", about, c.args, own)
+			}
+		}
+		if _, err := exec.LookPath("ps"); n == 0 && (about != "ps" || err == nil) {
+			t.Errorf("%s: found none", about)
+		}
+	}
+}
+
+// callingShells are those of this machine that a run can be called from.
+func callingShells(t *testing.T) (paths []string) {
+	for _, name := range []string{"bash", "dash", "zsh", "ksh", "mksh", "yash", "fish", "tcsh", "busybox"} {
+		if path, err := exec.LookPath(name); err == nil {
+			paths = append(paths, path)
+		}
+	}
+	return paths
+}
+
+// A line means to a run what it means to the shell that calls it, whatever the inputs are.
+func TestARunMeansWhatItsShellMeans(t *testing.T) {
+	t.Setenv("LC_ALL", "C.UTF-8")
+	inputs := []string{`C:\new\table`, "a b", "$HOME", "it's", `tail\`, `\\x`, "*", "x;y|z", "é", "a!b", "=x", "-n"}
+	for _, path := range callingShells(t) {
+		t.Run(filepath.Base(path), func(t *testing.T) {
+			sh := newShell([]string{path}, os.Getenv)
+			if sh.name == "busybox" {
+				sh = newShell([]string{path, "sh"}, os.Getenv)
+			}
+			for _, c := range []struct {
+				template string
+				printed  bool // as it is
+			}{{"echo", false}, {"/usr/bin/printf '%s\\n' {} | cat", true}} {
+				args := []string{"run", "-k", "-j2", c.template, ":::"}
+				want := strings.Join(inputs, "\n") + "\n"
+				if !c.printed {
+					want = ""
+					for _, in := range inputs {
+						line := "echo " + string(sh.syntax.AppendQuoted(nil, in))
+						out, err := exec.Command(path, sh.script(path, line)[1:]...).Output()
+						if err != nil {
+							t.Fatal(err)
+						}
+						want += string(out)
+					}
+				}
+				cmd := filch(t, append(args, inputs...)...)
+				cmd.Env = append(cmd.Env, "PARALLEL_SHELL="+path)
+				if sh.name == "busybox" {
+					cmd.Env = append(cmd.Env, "PARALLEL_SHELL=")
+					cmd.Args = append([]string{"busybox", "sh", "-c", `"$@"; exit $?`, "sh", cmd.Path}, cmd.Args[1:]...)
+					cmd.Path = path
+				}
+				if out, errs, code := finish(t, cmd); out != want || code != 0 {
+					t.Errorf("%s: got %q, %q, %d, want %q", c.template, out, errs, code, want)
+				}
+			}
+		})
+	}
+}
+
+// A shell that reads startup files is left out only where it would start the program, in the same environment.
+func TestAShellWithStartupFilesIsAsked(t *testing.T) {
+	for _, c := range []struct {
+		shell, file, text string
+		omits, runs       string // words that it only starts a program for, and others
+	}{
+		{"bash", "env", "f() { :; }", "gzip echo", "f"},
+		{"bash", "env", "export NEW=1", "", "gzip"},
+		{"zsh", ".zshenv", "alias cat='cat -n'; f() { :; }", "gzip true", "cat f compadd"},
+		{"fish", "fish/config.fish", "alias cat 'cat -n'", "gzip", "cat string ls"},
+		{"tcsh", ".tcshrc", "alias cat 'cat -n'", "gzip", "cat setenv"},
+	} {
+		path, err := exec.LookPath(c.shell)
+		if err != nil {
+			continue
+		}
+		t.Run(c.shell+" "+c.text, func(t *testing.T) {
+			home := t.TempDir()
+			t.Setenv("HOME", home)
+			t.Setenv("XDG_CONFIG_HOME", home)
+			t.Setenv("BASH_ENV", filepath.Join(home, "env"))
+			os.MkdirAll(filepath.Join(home, "fish"), 0o700)
+			if err := os.WriteFile(filepath.Join(home, c.file), []byte(c.text+"\n"), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			sh := newShell([]string{path}, os.Getenv)
+			for want, words := range map[bool]string{true: c.omits, false: c.runs} {
+				for _, w := range strings.Fields(words) {
+					if got := sh.command([]string{w, "a"}, w+" a").Argv[0] == w; got != want {
+						t.Errorf("%s: executed without the shell: %t, want %t", w, got, want)
+					}
+				}
+			}
+		})
+	}
+}
+
+// To another machine goes the name of the shell, as a program with arguments, which each release understands.
+func TestTheShellTravelsByItsName(t *testing.T) {
+	bash, err := exec.LookPath("bash")
+	if err != nil {
+		t.Skip("bash is not installed")
+	}
+	for _, c := range []struct {
+		shell       string
+		words       []string
+		line        string
+		argv        []string
+		script, why string
+	}{
+		{"sh", nil, "a | b", nil, "a | b", "each machine has sh"},
+		{"sh", []string{"gzip", "a b"}, "gzip 'a b'", []string{"gzip", "a b"}, "gzip 'a b'", "what needs no shell has its line as well"},
+		{bash, nil, "-a &> b", []string{"bash", "-c", " -a &> b"}, "", "the other machine must not take sh"},
+		{bash, []string{"gzip", "a b"}, "gzip 'a b'", []string{"gzip", "a b"}, "", "nor for a program"},
+	} {
+		argv, script := newShell([]string{c.shell}, os.Getenv).travelling(c.words, c.line)
+		if !reflect.DeepEqual(argv, c.argv) || script != c.script {
+			t.Errorf("%s: got %q and %q, want %q and %q: %s", c.shell, argv, script, c.argv, c.script, c.why)
+		}
+	}
+}
+
+// What tells a command of a peer about its row reaches it in each shell.
+func TestVariablesTravel(t *testing.T) {
+	for _, name := range []string{"sh", "bash", "tcsh", "fish"} {
+		path, err := exec.LookPath(name)
+		if err != nil {
+			continue
+		}
+		argv, script := newShell([]string{path}, os.Getenv).travellingWith([]string{"PARALLEL_SEQ=7"}, []string{"printenv", "PARALLEL_SEQ"}, "printenv PARALLEL_SEQ")
+		if script != "" {
+			argv = []string{"sh", "-c", script}
+		}
+		if out, err := exec.Command(argv[0], argv[1:]...).Output(); string(out) != "7\n" {
+			t.Errorf("%s: %q prints %q, %v", name, argv, out, err)
+		}
+	}
+}
+
+// A machine without the shell refuses the command, and the error says what is missing, and where.
+func TestAMachineWithoutTheShellIsTold(t *testing.T) {
+	sh := newShell([]string{"/opt/x/zsh"}, os.Getenv)
+	for reason, want := range map[string]bool{`"/opt/x/zsh": no such file: check the path`: true, `"gzip": command not found`: false, "": false} {
+		if got := sh.isMissing(reason); got != want {
+			t.Errorf("%q: got %t", reason, got)
+		}
+	}
+	if newShell([]string{"sh"}, os.Getenv).isMissing(`"sh": command not found`) {
+		t.Error("each machine has sh")
+	}
+}
+
+func TestSyntaxOfShells(t *testing.T) {
+	for shell, want := range map[string]parallel.Syntax{"/bin/sh": parallel.Bourne, "bash": parallel.Bourne, "/usr/bin/fish": parallel.Fish, "tcsh": parallel.Csh, "bsd-csh": parallel.Csh, "/x/rc": parallel.Rc} {
+		if got := parallel.SyntaxOf(shell); got != want {
+			t.Errorf("%s: got %d, want %d", shell, got, want)
+		}
+	}
+}
+
+// filch returns a command that runs the test binary as filch. The first argument must be "run".
+func filch(t *testing.T, args ...string) *exec.Cmd {
+	t.Helper()
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := exec.CommandContext(t.Context(), self, args...)
+	c.Env = append(os.Environ(), asFilchRun+"=1")
+	return c
+}
+
+// finish runs c and returns its output and its exit code.
+func finish(t *testing.T, c *exec.Cmd) (stdout, stderr string, code int) {
+	t.Helper()
+	var out, errs strings.Builder
+	c.Stdout, c.Stderr = &out, &errs
+	if err := c.Run(); c.ProcessState == nil {
+		t.Fatal(err)
+	}
+	return out.String(), errs.String(), c.ProcessState.ExitCode()
+}

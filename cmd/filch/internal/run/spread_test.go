@@ -1,0 +1,62 @@
+package run
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/steal/wire"
+)
+
+// TestHowFarCommandsMayGo is said in labels of the node of this machine.
+func TestHowFarCommandsMayGo(t *testing.T) {
+	labels := map[string]string{"rack": "r1", "zone": "z1"}
+	for _, c := range []struct {
+		level  string
+		labels map[string]string
+		want   core.Where
+		err    string
+	}{
+		{level: levelRemote, labels: labels},
+		{level: levelHost, labels: labels, want: core.Where{Local: true}},
+		{level: levelRack, labels: labels, want: core.Where{Require: []string{"rack=r1", "zone=z1"}}},
+		{level: levelZone, labels: labels, want: core.Where{Require: []string{"zone=z1"}}},
+		{level: levelRack, err: `has no label "rack": restart it with filch up --label rack=…`},
+	} {
+		o := spreadOptions{maxLevel: c.level}
+		got, err := o.among(control.Node{Labels: c.labels}, nil)
+		if c.err == "" && (err != nil || !slices.Equal(got.Where.Require, c.want.Require) ||
+			got.Where.Local != c.want.Local) ||
+			c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) {
+			t.Errorf("%s: %+v, %v; want %+v, %q", c.level, got.Where, err, c.want, c.err)
+		}
+	}
+}
+
+// TestNodesWithAnAvoidedLabelAreNamed, too: the home of the run may be of an earlier release, which knows no such
+// labels.
+func TestNodesWithAnAvoidedLabelAreNamed(t *testing.T) {
+	var o spreadOptions
+	o.Avoid = []string{"battery=yes"}
+	battery := map[string]string{"battery": "yes"}
+	members := []control.Member{{ID: "id-a", Labels: battery}, {ID: "id-b"}, {ID: "id-c", Labels: battery}}
+	got, err := o.among(control.Node{}, members)
+	if want := []core.PeerID{"battery=yes", "id-a", "id-c"}; err != nil || !slices.Equal(got.Where.Avoid, want) {
+		t.Errorf("avoided are %q, %v; want %q", got.Where.Avoid, err, want)
+	}
+}
+
+// TestALongProgramNameReachesTheNode: what estimates are kept by fits into the terms of a job, however long the user's command is.
+func TestALongProgramNameReachesTheNode(t *testing.T) {
+	for _, name := range []string{strings.Repeat("a", 10_000), strings.Repeat("é", 10_000) + " b"} {
+		x := &execution{intake: &intake{template: new(parallel.Template)}, plan: new(runPlan), given: []string{name}}
+		terms := (&client{execution: x}).terms()
+		if _, err := wire.AppendTerms(nil, &terms); err != nil || !utf8.ValidString(terms.Name) {
+			t.Errorf("a program of %d bytes: %q, %v", len(name), terms.Name, err)
+		}
+	}
+}

@@ -1,0 +1,175 @@
+package run
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// spreadOptions are the flags of run that say how far commands may go, and what happens if a line breaks.
+type spreadOptions struct {
+	jobOptions
+	literal    bool // the command has no replacement strings: filch exec
+	maxLevel   string
+	cutOff     string
+	crashLimit int
+	join       []string
+	joinFile   string
+}
+
+// Values of --max-level and --cut-off.
+const (
+	levelHost, levelRack, levelZone, levelRemote = "host", "rack", "zone", "remote"
+	cutOffStop, cutOffKeep                       = "stop", "keep"
+)
+
+func (o *spreadOptions) register(c *cobra.Command) {
+	f := c.Flags()
+	o.jobOptions.register(f, "with --detach, ")
+	o.cores = "" // without the flag a command does not say how many it uses
+	o.registerTransfer(f)
+	f.BoolVar(&o.Local, "local", false, "run all commands on this machine, without contacting any node")
+	f.StringArrayVar(&o.env, "env", nil,
+		"set the environment variable `NAME=VALUE` for the commands; NAME alone copies the value from your "+
+			"environment, which commands do not inherit under --anywhere; may be repeated")
+	f.StringVar(&o.maxLevel, "max-level", levelRemote,
+		"limit how far from this machine commands may run; `LEVEL` is host (only this machine's own node), rack "+
+			"(the same rack), zone (the same zone) or remote (any node)")
+	f.StringVar(&o.cutOff, "cut-off", cutOffStop,
+		"choose what a node does with your commands if it loses contact with this machine: the `ACTION` \"stop\" "+
+			"terminates them, and \"keep\" lets them finish, at the risk that they run twice")
+	f.IntVar(&o.crashLimit, "crash-limit", 0,
+		"stop restarting a command, and count it as failed, once `N` nodes have crashed or disconnected while "+
+			"running it (default 5)")
+	f.StringArrayVar(&o.join, "join", nil,
+		"join a cluster for this run only, using the join `STRING`; other users can see it in the process list, so "+
+			"prefer --join-file or $FILCH_JOIN; may be repeated")
+	f.StringVar(&o.joinFile, "join-file", "",
+		"if this machine has no node, join a cluster for this run only, using the join strings in `FILE`, one per "+
+			"line")
+	o.node.Register(c)
+}
+
+// check refuses what cannot be meant.
+func (o *spreadOptions) check(given func(string) bool) error {
+	switch {
+	case o.MaxRunning < 0 || o.MaxRunning == 0 && given("max-running"):
+		return fmt.Errorf("--max-running: %d: the number of tasks that may run at a time must be at least 1", o.MaxRunning)
+	case o.crashLimit < 0 || o.crashLimit > math.MaxUint8 || o.crashLimit == 0 && given("crash-limit"):
+		return fmt.Errorf("--crash-limit: %d is not between 1 and %d", o.crashLimit, math.MaxUint8)
+	case !slices.Contains([]string{"", levelHost, levelRack, levelZone, levelRemote}, o.maxLevel):
+		return fmt.Errorf("--max-level: %q is not a level: give host, rack, zone or remote", o.maxLevel)
+	case !slices.Contains([]string{"", cutOffStop, cutOffKeep}, o.cutOff):
+		return fmt.Errorf("--cut-off: %q is neither stop nor keep", o.cutOff)
+	case o.carries() && o.anywhere:
+		return errors.New("--carry and --anywhere cannot be used together: --carry sends this directory's files to other nodes, and --anywhere sends none")
+	case o.joins() && (given("socket") || given("data-dir")):
+		return errors.New("--join cannot be used with --socket or --data-dir: those flags select a running node, and --join starts a temporary one")
+	case o.Local && (o.spreads(given) || o.joins() || o.anywhere || o.carries() || given("socket") ||
+		given("data-dir")):
+		return errors.New("--local keeps commands on this machine, so it cannot be used with flags that select a node or send commands to other nodes")
+	}
+	for _, kv := range o.env {
+		if name, _, _ := strings.Cut(kv, "="); name == "" || strings.IndexByte(kv, 0) >= 0 {
+			return fmt.Errorf("--env: %q is neither NAME nor NAME=VALUE", kv)
+		}
+	}
+	return nil
+}
+
+// apply sets the variables of --env for commands that have this process's environment.
+func (o *spreadOptions) apply() error {
+	for _, kv := range o.env {
+		if name, value, ok := strings.Cut(kv, "="); ok && !o.anywhere && !o.carries() {
+			if err := os.Setenv(name, value); err != nil {
+				return fmt.Errorf("--env: %w", err)
+			}
+		}
+	}
+	return nil
+}
+
+// spreads tells whether flags make sense only with a node.
+func (o *spreadOptions) spreads(given func(string) bool) bool {
+	return len(o.Require)+len(o.On)+len(o.Avoid) > 0 || given("max-level") && o.maxLevel != levelHost
+}
+
+// among returns what the flags ask for as terms, with the nodes that they name, as a node sees its cluster.
+func (o *spreadOptions) among(node control.Node, members []control.Member) (t core.Terms, err error) {
+	d, _, err := o.asked()
+	if err != nil {
+		return t, err
+	}
+	switch o.maxLevel {
+	// others of this machine have the same cores; and so it needs no node, and goes on when ours is gone
+	case levelHost:
+		d.Local = true
+	case levelRack, levelZone:
+		value, ok := node.Labels[o.maxLevel]
+		if !ok {
+			return t, fmt.Errorf("--max-level %s: this machine's node has no label %q: restart it with filch up "+
+				"--label %[1]s=…", o.maxLevel, o.maxLevel)
+		}
+		d.Require = append(slices.Clone(d.Require), o.maxLevel+"="+value)
+		if zone, ok := node.Labels[levelZone]; ok && o.maxLevel == levelRack { // racks are counted anew in each zone
+			d.Require = append(d.Require, levelZone+"="+zone)
+		}
+	}
+	if t, err = fit.TermsAmong(&d, members); err != nil {
+		return t, fmt.Errorf("--%w", err)
+	}
+	for _, m := range members { // a node of an earlier release avoids no labels, but the nodes that have them
+		has := func(l core.PeerID) bool { return slices.Contains(fit.Labels(m.Labels, m.OS, m.Arch), string(l)) }
+		if len(t.Where.Avoid) < fit.MaxNamed && slices.ContainsFunc(t.Where.Avoid, has) {
+			t.Where.Avoid = append(t.Where.Avoid, core.PeerID(m.ID))
+		}
+	}
+	return t, nil
+}
+
+// homebound says what of the command line needs this machine, as the flag that says so; "" is
+// nothing.
+func (p *runPlan) homebound(t *parallel.Template) string {
+	flag, pipes := p.pipes()
+	switch {
+	case pipes:
+		return flag
+	case p.lineBuffer:
+		return "--line-buffer"
+	case p.tty || p.openTTY:
+		return "--tty"
+	case p.interactive:
+		return "--interactive"
+	case len(p.templates) > 0:
+		return "--template"
+	case p.ungroup:
+		return "--ungroup"
+	case p.delay > 0:
+		return "--delay"
+	case p.ending != nil:
+		return "--term-seq"
+	case t.UsesSlot():
+		return "{%}"
+	case p.slotVariable != "":
+		return "--process-slot-var"
+	case p.workdir != "" && p.dir == "":
+		return "--workdir with replacement strings"
+	case p.throttleOptions.flag() != "":
+		return p.throttleOptions.flag()
+	case p.retries == 0:
+		return "--retries 0"
+	case p.retries > math.MaxUint8:
+		return fmt.Sprintf("--retries above %d", math.MaxUint8)
+	}
+	return ""
+}

@@ -1,0 +1,412 @@
+package run
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/node"
+	"github.com/filchsched/filch/node/carry"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/steal"
+)
+
+const submitLong = `Submit commands to this machine's node as a background job, print the job's ID and return
+immediately. The node runs the commands, shares them with idle nodes, and records how each command ended. Pass the
+ID to "filch logs", "filch wait", "filch jobs" or "filch cancel".
+
+With :::, :::: or --arg-file, the job has one task for each input, as in "filch run". Otherwise it has a single
+task. If you give that task's command as one argument that does not name a program, such as 'make && make test',
+your shell runs it. Tasks are named JOB/INDEX, counted from 0.
+
+The commands run in your current directory with your current environment. Another node runs them only if it was
+started with "filch up --accept exec" and shares that directory, for example over NFS. Without a shared directory,
+use --carry to send your files and copy the changes back, or use --anywhere if the commands need no files.
+
+The node that stores the job is called its home node. Once the ID is printed, the job is on disk and survives a
+restart of that node. To let the job continue while this machine is off, choose another home node with --home. To
+let it survive the permanent loss of its home node, use --copies 2 and see "filch help take".
+
+With --file, filch reads groups of tasks and their dependencies from a job file, and submits each group as a
+separate job. Other flags on the command line apply to all groups.`
+
+// submitOptions are the flags of submit.
+type submitOptions struct {
+	jobOptions
+	inputOptions
+	file   string // a job file
+	copies int
+	keep   bool
+
+	// For "filch run --detach": there is a command for each input, and standard input has the inputs unless something else does.
+	each bool
+
+	flags  *pflag.FlagSet // that they were read from; nil for "filch run --detach"
+	choice carry.Choice   // of the files that go along; commands adds what each names
+}
+
+// NewSubmitCmd returns the command "filch submit".
+func NewSubmitCmd() *cobra.Command {
+	var o submitOptions
+	c := &cobra.Command{
+		Use:   "submit [flags] [--] command [argument…] [::: value…] [:::: file…]",
+		Short: "Submit commands as a background job",
+		Long:  submitLong,
+		Example: `  job=$(filch submit --name thumbs -- convert {} {.}.jpg ::: *.png)
+  filch wait $job && filch jobs $job
+  filch wait $(filch submit --file sky.toml)
+  filch submit --anywhere --env SEED=1 --require gpu=a100 -- ./simulate`,
+		ValidArgsFunction: completeCommand,
+		RunE: func(c *cobra.Command, args []string) error {
+			return o.submit(cli.ContextOf(c), args, c.InOrStdin(), c.OutOrStdout(), c.ErrOrStderr())
+		},
+	}
+	o.register(c)
+	return c
+}
+
+func (o *submitOptions) register(c *cobra.Command) {
+	f := c.Flags()
+	f.SetInterspersed(false)
+	f.SortFlags = false
+	f.StringVar(&o.Title, "name", "", "give the job a `NAME`, which you can use in place of its ID")
+	f.StringVar(&o.file, "file", "",
+		"submit the groups of tasks in the TOML job file `FILE`, or in standard input if FILE is -")
+	f.IntVar(&o.copies, "copies", 0,
+		"keep replicas of the job on `N` other nodes, so that \"filch take\" can recover it; with 2, the job "+
+			"survives the loss of any one node")
+	f.IntVar(&o.retries, "retries", 1, "try each command up to `N` times in total until it succeeds, from 1 to 256")
+	f.StringVar(&o.timeout, "timeout", "",
+		"terminate a command that runs longer than `TIME`, such as 10 (seconds), 1m30s or 2h")
+	o.jobOptions.register(f, "")
+	f.StringArrayVar(&o.env, "env", nil,
+		"with --anywhere, set the environment variable `NAME=VALUE` for the commands; NAME alone copies the value "+
+			"from your environment; may be repeated")
+	f.BoolVar(&o.Local, "local", false, "run all commands on this machine's node")
+	f.BoolVar(&o.keep, "keep", false,
+		"let running commands finish even if their node loses contact with the node that stores the job; such "+
+			"commands may run twice")
+	o.inputOptions.register(f)
+	for _, name := range o.rare() {
+		f.Lookup(name).Hidden = true
+	}
+	o.flags = f
+	o.node.Register(c)
+	if err := c.MarkFlagFilename("file", "toml"); err != nil {
+		panic(err) // a bug: there is no such flag
+	}
+	if err := c.MarkFlagDirname("workdir"); err != nil {
+		panic(err) // a bug: there is no such flag
+	}
+	c.MarkFlagsMutuallyExclusive("anywhere", "workdir")
+	cli.CompleteWords(c, map[string][]string{"name": nil, "max-args": nil, "timeout": nil, "copies": nil})
+	o.complete(c)
+	c.SetFlagErrorFunc(cli.ExplainFlagError)
+}
+
+// submit reads the command line, leaves the job with the node and prints its ID.
+func (o *submitOptions) submit(ctx context.Context, args []string, stdin io.Reader, out, notices io.Writer) error {
+	if o.file != "" {
+		return o.submitFile(ctx, args, stdin, out, notices)
+	}
+	s, err := o.submission()
+	if err != nil {
+		return err
+	}
+	words, sources := o.split(args)
+	if err := o.setCommands(&s, words, sources, stdin, notices); err != nil {
+		return err
+	}
+	if err := o.travels(ctx, &s, notices); err != nil {
+		return err
+	}
+	return o.leave(ctx, []control.Submission{s}, out, notices)
+}
+
+// travels completes a submission with what decides where its commands can run.
+func (o *submitOptions) travels(ctx context.Context, s *control.Submission, notices io.Writer) error {
+	if err := o.findCounter(ctx, s); err != nil {
+		return err
+	}
+	if s.Dir != "" && o.home == "" && o.copies == 0 && !o.Local {
+		s.Carry = o.byDefault(s.Dir, notices)
+	}
+	s.Send, s.Fetch = o.choice.Send, o.choice.Fetch
+	return nil
+}
+
+// findCounter has a job that needs resources of the whole cluster, such as cluster:licence, be left with the node that
+// counts them.
+func (o *submitOptions) findCounter(ctx context.Context, s *control.Submission) error {
+	t, err := fit.Terms(&s.Demands)
+	if err != nil || len(t.Needs.ClusterWide()) == 0 || o.home != "" {
+		return err
+	}
+	client, err := o.node.Find(ctx)
+	if err != nil {
+		return err
+	}
+	members, err := client.Members(ctx)
+	if err != nil {
+		return err
+	}
+	m, need, err := fit.Counter(&t.Needs, members)
+	switch {
+	case err != nil || m.Self:
+		return err
+	case o.carries():
+		return fmt.Errorf("--need %s: node %s manages this cluster-wide resource and must be the job's home node: to use --carry, "+
+			"submit the job on that node's machine", need, cmp.Or(m.Name, m.ID))
+	}
+	o.home = cmp.Or(m.ID, m.Name)
+	return nil
+}
+
+// leave leaves jobs with the node, all or none, and prints their IDs.
+func (o *submitOptions) leave(ctx context.Context, all []control.Submission, out, notices io.Writer) error {
+	client, err := o.node.Find(ctx)
+	if err != nil {
+		return err
+	}
+	var members []control.Member
+	said := ""
+	for i := range all {
+		s := &all[i]
+		if i == 0 || len(awaited(s, members)) > 0 { // a job file may have thousands of groups
+			awaitBack(ctx, client, func(m []control.Member) []string { members = m; return awaited(s, m) }, func(format string, args ...any) {
+				fmt.Fprintf(notices, "filch: "+format+"\n", args...)
+			})
+		}
+		if lacked := fit.Unpreferred(s.Prefer, members); lacked != said {
+			said = lacked
+			fmt.Fprintf(notices, "filch: %s\n", lacked)
+		}
+		if o.isLeftHere(members) {
+			o.home = ""
+		}
+		if o.home != "" && !s.Anywhere && !s.Carry {
+			proof, err := steal.NewProof(s.Dir)
+			if err != nil {
+				return fmt.Errorf("--home: cannot check whether that node shares the job's directory: %w (use --anywhere if the job does not need the directory)", err)
+			}
+			defer proof.Remove()
+			s.Proof = &control.DirProof{File: proof.File, Content: proof.Nonce[:]}
+		}
+	}
+	if o.home == "" && render.IsTerminal(os.Stderr) {
+		fmt.Fprint(notices, suggestHome(members, func(m *control.Member) (string, bool) { return hasRoom(ctx, client, m, &all[0]) }))
+	}
+	var jobs []control.Job
+	if o.home != "" && all[0].Carry {
+		jobs, err = send(ctx, client, o.home, all, notices)
+	} else if len(all) > 1 {
+		jobs, err = client.SubmitTogether(ctx, o.home, all)
+	} else {
+		var j control.Job
+		j, err = client.SubmitAt(ctx, o.home, all[0])
+		jobs = append(jobs, j)
+	}
+	if err != nil {
+		return err
+	}
+	for _, j := range jobs {
+		id := j.ID // scripts keep it, and names may change
+		if render.IsTerminal(os.Stdout) {
+			id = render.JobRef(members, id)
+		}
+		if _, err := fmt.Fprintln(out, id); err != nil {
+			return err
+		}
+	}
+	if o.home != "" && all[0].Carry {
+		sayClose(ctx, client, o.home, jobs[0], notices)
+	}
+	return nil
+}
+
+// submission is what the flags say of all commands.
+func (o *submitOptions) submission() (s control.Submission, err error) {
+	switch {
+	case o.retries < 1 || o.retries > 256:
+		return s, fmt.Errorf("--retries: %d is not between 1 and 256", o.retries)
+	case o.copies < 0:
+		return s, fmt.Errorf("--copies: %d must not be negative", o.copies)
+	case o.carries() && o.anywhere:
+		return s, errors.New("--carry and --anywhere cannot be used together: --carry sends this directory's files to other nodes, and --anywhere sends none")
+	case o.carries() && o.copies > 0 && o.home == "":
+		return s, errors.New("--carry with --copies requires --home: choose another node to store the job's files")
+	case len(o.env) > 0 && !o.anywhere:
+		return s, errors.New("--env requires --anywhere: without --anywhere, commands already get your whole environment")
+	}
+	s = control.Submission{Anywhere: o.anywhere, Keep: o.keep, Copies: o.copies, Carry: o.carries(), Show: o.show, Private: o.private,
+		AutoMemory: o.mem == autoMemory}
+	if s.Demands, _, err = o.asked(); err != nil {
+		return s, err
+	}
+	s.Retries = o.retries - 1
+	if err := o.starts(&s, time.Now()); err != nil {
+		return s, err
+	}
+	if o.timeout != "" {
+		t, err := parallel.ParseDuration(o.timeout)
+		if err != nil {
+			return s, fmt.Errorf("--timeout: %w", err)
+		}
+		s.TimeoutSeconds = t.Seconds()
+	}
+	if o.anywhere {
+		var missing []string
+		if s.Env, missing = o.declared(); len(missing) > 0 {
+			err = fmt.Errorf("--env: the variable %s is not set; give it a value: %[1]s=VALUE", missing[0])
+		}
+		return s, err
+	}
+	s.Env, s.Umask = os.Environ(), umask()
+	dir := o.workdir
+	if dir != "" {
+		if dir, err = workingDir(dir); err != nil {
+			return s, fmt.Errorf("--workdir: %w", err)
+		}
+	}
+	s.Dir, err = filepath.Abs(dir)
+	return s, err
+}
+
+// setCommands sets the tasks of a job: the command as it stands, or one command for each input. Hints go to said.
+func (o *submitOptions) setCommands(s *control.Submission, words []string, sources []parallel.Source, stdin io.Reader, said io.Writer) error {
+	one := len(sources) == 0 && !o.each
+	files := o.travel(one)
+	o.choice = files.choice
+	if one && len(words) == 0 {
+		return errors.New("submit: give a command (see filch submit --help)")
+	}
+	if one && (o.quote || !(&shell{dir: o.workdir}).isLine(words)) {
+		s.Commands = []control.Command{{Argv: words}} // without any shell
+		return nil
+	}
+	sh, err := chooseShell(o.workdir)
+	switch {
+	case err != nil:
+		return fmt.Errorf("submit: %w", err)
+	case one:
+		s.Commands = []control.Command{sh.submitted(nil, words[0])}
+		return nil
+	case o.maxArgs < 1 && !o.each:
+		return fmt.Errorf("--max-args: %d must be at least 1", o.maxArgs)
+	}
+	if !o.quote {
+		hintAtSplit(said, words)
+	}
+	in, err := o.open(words, sources, way{stdin: stdin, dialect: filchRun, syntax: sh.syntax, jobs: 1})
+	if err != nil {
+		return err
+	}
+	if in.template.UsesSlot() {
+		return errors.Join(errors.New("{%} (the slot number) cannot be used in a submitted job, because only a foreground \"filch run\" has job slots: remove it from the command"), in.rows.Close())
+	}
+	if err := in.complete(&o.inputOptions); err != nil {
+		return err
+	}
+	defer in.rows.Close()
+	var all control.CommandList
+	t, values := in.template, make([]string, 0, control.MaxValues)
+	for {
+		row, err := in.rows.Next()
+		switch {
+		case err == io.EOF && all.Len() == 0:
+			return errors.New("there are no inputs, so there is nothing to run")
+		case err == io.EOF:
+			return all.Fill(s)
+		case err != nil:
+			return err
+		case all.Len() == node.MaxTasks:
+			return fmt.Errorf("there are more than %d inputs: submit them as several jobs", node.MaxTasks)
+		}
+		if err := files.name(row, &o.choice); err != nil {
+			return err
+		}
+		line := t.Line(row)
+		all.Add(sh.submitted(wordsOf(t, row, line), line), t.AppendValues(values, row))
+	}
+}
+
+// submitted is what does what the shell does with line, wherever it runs. The line that goes along is for people, and for
+// nodes that have other ideas of the words; so it is one for sh.
+func (s *shell) submitted(words []string, line string) control.Command {
+	argv, script := s.travelling(words, line)
+	if script == "" {
+		var quoted []byte
+		for i, w := range argv {
+			if i > 0 {
+				quoted = append(quoted, ' ')
+			}
+			quoted = parallel.AppendQuoted(quoted, w)
+		}
+		script = string(quoted)
+	}
+	return control.Command{Argv: argv, Line: script}
+}
+
+// Where a submitted job shows what a run prints or writes down.
+const (
+	inAttach = "pass it to \"filch attach JOB\" instead"
+	inJobs   = "\"filch jobs JOB\" lists how each command ended"
+)
+
+// neverDetached are the flags of run that a submitted job has no use for, with what to do instead.
+var neverDetached = []struct{ flag, instead string }{
+	{"keep-order", inAttach},
+	{"tag", inAttach},
+	{"line-buffer", inAttach},
+	{"ungroup", inAttach},
+	{"output", inJobs + ", also with -o json"},
+	{"results", "\"filch logs JOB/N\" prints the output of a command"},
+	{"joblog", inJobs},
+	{"resume", "the node already records which tasks have finished"},
+	{"bar", "\"filch jobs\" shows the job's progress"},
+	{"eta", "\"filch jobs\" shows the job's progress"},
+	{"halt", "use \"filch cancel JOB\" to stop the job"},
+	{"delay", "use --rate to limit how often commands start"},
+	{"jobs", "use --max-running to limit how many commands run at a time"},
+	{"max-procs", "use --max-running to limit how many commands run at a time"},
+	{"max-level", "use --local, --on, or --require with a label such as rack=r1"},
+	{"crash-limit", "a submitted command fails after 5 nodes have been lost while running it"},
+	{"join", "start a node on this machine with \"filch up\""},
+	{"join-file", "start a node on this machine with \"filch up\""},
+}
+
+// detach leaves the commands of a run with this machine's node, as "filch submit" does, and prints the job's ID.
+func (o *runOptions) detach(ctx context.Context, args []string, std streams) error {
+	for _, f := range neverDetached {
+		if o.given(f.flag) {
+			return fmt.Errorf("--%s cannot be used with --detach: %s", f.flag, f.instead)
+		}
+	}
+	s := submitOptions{jobOptions: o.jobOptions, inputOptions: o.inputOptions, each: true, keep: o.cutOff == cutOffKeep}
+	if s.cores == "" {
+		s.cores = "1"
+	}
+	if o.given("job") {
+		s.Title = o.jobName
+	}
+	notices := io.Writer(std.err)
+	if o.quiet {
+		notices = io.Discard
+	} else {
+		_, sources := o.split(args)
+		hintIfTerminal(sources, std)
+	}
+	return s.submit(ctx, args, std.in, std.out, notices)
+}

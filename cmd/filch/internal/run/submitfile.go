@@ -1,0 +1,210 @@
+package run
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/jobfile"
+	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/node"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/usertext"
+)
+
+// maxJobFile bounds a job file in bytes.
+const maxJobFile = 16 << 20
+
+// submitFile submits each group of a job file as a job.
+func (o *submitOptions) submitFile(ctx context.Context, args []string, stdin io.Reader, out, notices io.Writer) error {
+	if len(args) > 0 {
+		return fmt.Errorf("--file %s already contains the commands: remove the argument %q", o.file, args[0])
+	}
+	f, err := readJobFile(o.file, stdin)
+	if err != nil {
+		return err
+	}
+	if len(f.Groups) > node.MaxJobs {
+		return fmt.Errorf("--file %s: there are %d groups, but each group is a job and a node takes at most %d unfinished jobs: "+
+			"combine groups with each, array or lines-of", o.file, len(f.Groups), node.MaxJobs)
+	}
+	var all []control.Submission
+	for i := range f.Groups {
+		of, err := o.ofGroup(f, i)
+		if err != nil {
+			return err
+		}
+		s, err := of.group(ctx, &f.Groups[i], stdin, notices)
+		if err != nil {
+			return fmt.Errorf("%s: %w", f.Where(i, ""), err)
+		}
+		if o.home == "" && i == 0 {
+			o.home = of.home
+		} else if of.home != o.home {
+			return fmt.Errorf("%s: this group needs a different home node (%s) than the groups before it: submit it separately", f.Where(i, ""), of.home)
+		}
+		for _, k := range s.Along {
+			if a, b := tasksOf(&s), tasksOf(&all[k]); a != b {
+				return fmt.Errorf("%s: along: this group has %d tasks and %s has %d: the key \"along\" pairs tasks by number, so both groups need the same number of tasks", f.Where(i, "along"), a, f.Groups[k].ID, b)
+			}
+		}
+		s.Title = strings.Trim(of.Title+"/"+f.Groups[i].ID, "/")
+		all = append(all, s)
+	}
+	return o.leave(ctx, all, out, notices)
+}
+
+// tasksOf returns how many tasks a submission has.
+func tasksOf(s *control.Submission) uint64 {
+	if s.Array != nil {
+		return s.Array.Last - s.Array.First + 1
+	}
+	if s.Values != nil {
+		if table, err := s.Table(); err == nil { // otherwise the node refuses the job
+			return uint64(table.Len())
+		}
+	}
+	return uint64(len(s.Commands))
+}
+
+func readJobFile(name string, stdin io.Reader) (*jobfile.File, error) {
+	from := stdin
+	if name == "-" {
+		name = "standard input"
+	} else {
+		file, err := os.Open(name)
+		if err != nil {
+			return nil, fmt.Errorf("--file: %w", err)
+		}
+		defer file.Close()
+		from = file
+	}
+	text, err := io.ReadAll(io.LimitReader(from, maxJobFile+1))
+	if err == nil && len(text) > maxJobFile {
+		err = fmt.Errorf("the file is larger than %d MiB: put long lists of inputs in a separate file, and refer to it with lines-of", maxJobFile>>20)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("--file %s: %w", name, err)
+	}
+	return jobfile.Parse(name, usertext.Decode(text))
+}
+
+// ofGroup returns the flags of a group: those of the file, its own, and over them those of the command line.
+func (o *submitOptions) ofGroup(f *jobfile.File, i int) (*submitOptions, error) {
+	of, c := new(submitOptions), &cobra.Command{Use: "submit"}
+	of.register(c)
+	input := pflag.NewFlagSet("", pflag.ContinueOnError)
+	new(inputOptions).register(input)
+	set := func(group int, flags []jobfile.Flag) error {
+		for _, one := range flags {
+			where := f.Where(group, one.Name)
+			known := c.Flags().Lookup(one.Name) != nil && input.Lookup(one.Name) == nil && !slices.Contains([]string{"file", "name", "socket", "data-dir", "copies"}, one.Name)
+			if group >= 0 && one.Name == "home" {
+				return fmt.Errorf("%s: home: all groups share one home node: put this key above the first [[task]]", where)
+			}
+			if !known {
+				return fmt.Errorf("%s: %s: unknown key: the keys of a group are id, run, each, array, lines-of, after, along, and the flags of \"filch submit\"", where, one.Name)
+			}
+			for _, v := range one.Values {
+				var invalid *pflag.InvalidValueError
+				err := c.Flags().Set(one.Name, v)
+				if errors.As(err, &invalid) {
+					err = cli.ExplainFlagValue(v, invalid.Unwrap())
+				}
+				if err != nil {
+					return fmt.Errorf("%s: %s: %w", where, one.Name, err)
+				}
+			}
+		}
+		return nil
+	}
+	if err := set(-1, f.Flags); err != nil {
+		return nil, err
+	}
+	if err := set(i, f.Groups[i].Flags); err != nil {
+		return nil, err
+	}
+	var err error
+	o.flags.Visit(func(flag *pflag.Flag) {
+		values := []string{flag.Value.String()}
+		if list, ok := flag.Value.(pflag.SliceValue); ok {
+			values = list.GetSlice()
+		}
+		for _, v := range values {
+			if flag.Name != "file" && err == nil {
+				err = c.Flags().Set(flag.Name, v)
+			}
+		}
+	})
+	if err == nil {
+		err = c.ValidateFlagGroups()
+	}
+	if of.Title == "" {
+		of.Title = f.Name
+	}
+	return of, err
+}
+
+// group is what is submitted of a group.
+func (o *submitOptions) group(ctx context.Context, g *jobfile.Group, stdin io.Reader, notices io.Writer) (s control.Submission, err error) {
+	if s, err = o.submission(); err != nil {
+		return s, err
+	}
+	o.quote = g.Words
+	switch {
+	case g.Array != nil:
+		err = o.setArray(&s, g.Run, *g.Array, notices)
+	case g.LinesOf != "":
+		err = o.setCommands(&s, g.Run, []parallel.Source{{File: g.LinesOf}}, stdin, notices)
+	case g.Each != nil:
+		err = o.setCommands(&s, g.Run, []parallel.Source{{Values: g.Each}}, nil, notices)
+	default:
+		err = o.setCommands(&s, g.Run, nil, nil, notices)
+	}
+	if err != nil {
+		return s, err
+	}
+	s.After, s.Along = g.After, g.Along
+	return s, o.travels(ctx, &s, notices)
+}
+
+// setArray sets one command and the range of numbers for it. If more than the number differs between the tasks, as with
+// {#}, it sets a command for each number.
+func (o *submitOptions) setArray(s *control.Submission, words []string, r jobfile.Range, notices io.Writer) error {
+	numbers := []string{"7310482659", "8642097531"} // that no command has by chance
+	files := o.travel(false)
+	if !strings.Contains(strings.Join(words, " "), numbers[0]) && len(files.send)+len(files.fetch) == 0 {
+		if err := o.setCommands(s, words, []parallel.Source{{Values: numbers}}, nil, notices); err != nil {
+			return err
+		}
+		two := s.Commands
+		for i := range two {
+			two[i].Line = strings.ReplaceAll(two[i].Line, numbers[i], "\x00")
+			for k, word := range two[i].Argv {
+				two[i].Argv[k] = strings.ReplaceAll(word, numbers[i], "\x00")
+			}
+		}
+		if reflect.DeepEqual(two[0], two[1]) && strings.Contains(strings.Join(two[0].Argv, "")+two[0].Line, "\x00") {
+			s.Commands, s.Array = two[:1], &control.Array{First: r.First, Last: r.Last}
+			return nil
+		}
+	}
+	var all []string
+	for n := r.First; n <= r.Last && n-r.First <= maxExpanded; n++ {
+		all = append(all, strconv.FormatUint(n, 10))
+	}
+	return o.setCommands(s, words, []parallel.Source{{Values: all}}, nil, notices)
+}
+
+// maxExpanded is more than a job may have.
+const maxExpanded = 1 << 20

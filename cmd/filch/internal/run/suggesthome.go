@@ -1,0 +1,79 @@
+package run
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io/fs"
+	"math"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/node"
+	"github.com/filchsched/filch/node/control"
+)
+
+// suggestHome names the nearest node that stays on, where this one may not, and that has room for the job; "": there is none, or no need. room is asked about one after the other, and
+// may add a remark.
+func suggestHome(members []control.Member, room func(*control.Member) (remark string, ok bool)) string {
+	var stay []*control.Member
+	sleeps := false
+	for k := range members {
+		switch m := &members[k]; {
+		case m.Self:
+			sleeps = m.Labels[cli.LabelBattery] != ""
+		case m.State == control.StateAlive && m.Labels[cli.LabelBattery] == "" && slices.Contains(m.Kinds, node.KindExec):
+			stay = append(stay, m)
+		}
+	}
+	if !sleeps {
+		return ""
+	}
+	away := func(m *control.Member) float64 {
+		if m.RTTSeconds == nil {
+			return math.MaxFloat64
+		}
+		return *m.RTTSeconds
+	}
+	slices.SortStableFunc(stay, func(a, b *control.Member) int { return cmp.Compare(away(a), away(b)) })
+	for _, m := range stay[:min(len(stay), maxSuggested)] {
+		if remark, ok := room(m); ok {
+			return fmt.Sprintf("filch: this machine has a battery, and the job will pause while it sleeps: use --home %s to store the job on a node that stays on%s\n", cmp.Or(m.Name, m.ID), remark)
+		}
+	}
+	return ""
+}
+
+const (
+	// maxSuggested is how many nodes are asked whether they have room, and roomPatience how long each may take.
+	maxSuggested = 4
+	roomPatience = time.Second
+)
+
+// hasRoom reports whether a node has room for the files of a job.
+func hasRoom(ctx context.Context, client *control.Client, m *control.Member, s *control.Submission) (remark string, ok bool) {
+	if !s.Carry {
+		return "", true
+	}
+	ctx, cancel := context.WithTimeout(ctx, roomPatience)
+	defer cancel()
+	room, err := client.Room(ctx, m.ID)
+	if err != nil || room == 0 {
+		return "", false
+	}
+	size := int64(0)
+	_ = filepath.WalkDir(s.Dir, func(_ string, d fs.DirEntry, err error) error {
+		if ctx.Err() != nil || size > room {
+			return filepath.SkipAll
+		}
+		if err == nil && d.Type().IsRegular() {
+			if info, err := d.Info(); err == nil {
+				size += info.Size()
+			}
+		}
+		return nil
+	})
+	return fmt.Sprintf(", along with its files (they take %s, and that node has room for %s)", megabytes(size), megabytes(room)), size <= room && ctx.Err() == nil
+}

@@ -1,0 +1,36 @@
+package run
+
+import "testing"
+
+// TestSuspender: while memory is short the youngest commands are stopped, one always runs, and all go on when there is enough.
+func TestSuspender(t *testing.T) {
+	s := &suspender{size: 100}
+	ends := make([]func(), 4)
+	for i := range ends {
+		_, ends[i] = s.begin()
+	}
+	for _, step := range []struct {
+		free int64
+		want int
+	}{{1000, 4}, {150, 3}, {150, 2}, {50, 1}, {50, 1}, {1000, 2}, {1000, 3}} {
+		if s.look(step.free); s.awake != step.want {
+			t.Fatalf("with %d bytes free %d commands run, want %d", step.free, s.awake, step.want)
+		}
+	}
+	s.look(50)
+	ends[0]() // the only one that runs
+	if s.awake != 1 || len(s.leashes) != 3 {
+		t.Errorf("after the end of the oldest %d of %d commands run, want 1 of 3", s.awake, len(s.leashes))
+	}
+	if _, end := s.begin(); s.awake != 1 {
+		t.Error("a command starts beside stopped ones")
+	} else {
+		end()
+	}
+	for _, end := range ends[1:] {
+		end()
+	}
+	if s.awake != 0 || len(s.leashes) != 0 {
+		t.Errorf("at the end there are %d, and %d run", len(s.leashes), s.awake)
+	}
+}

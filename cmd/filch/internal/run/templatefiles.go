@@ -1,0 +1,56 @@
+package run
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/filchsched/filch/cmd/filch/parallel"
+)
+
+// A templateFile is a file with replacement strings, of which each command gets a copy with its own values, as --template asks.
+type templateFile struct {
+	name *parallel.Template // of the copy
+	text *parallel.Template
+}
+
+// readTemplates reads the files of --template.
+func (in *intake) readTemplates(flags []string) error {
+	for _, f := range flags {
+		from, to, ok := strings.Cut(f, "=")
+		if !ok || from == "" || to == "" {
+			return fmt.Errorf("--template: %q: give FILE=COPY, where the name COPY may contain replacement strings", f)
+		}
+		text, err := os.ReadFile(from)
+		if err != nil {
+			return fmt.Errorf("--template: %w", err)
+		}
+		var t templateFile
+		var failed error
+		t.text, err = in.language.ParseText(string(text))
+		t.name, _, failed = in.language.ParseName(to)
+		if err = errors.Join(err, failed); err != nil {
+			return fmt.Errorf("--template: %w", err)
+		}
+		in.copies = append(in.copies, t)
+	}
+	return nil
+}
+
+// writeCopies writes the copies for a row.
+func (in *intake) writeCopies(row parallel.Row) error {
+	for _, t := range in.copies {
+		if err := os.WriteFile(t.name.Line(row), []byte(t.text.Line(row)), 0o666); err != nil {
+			return fmt.Errorf("--template: %w", err)
+		}
+	}
+	return nil
+}
+
+// removeCopies removes them when the command of the row has ended, which may have done so itself.
+func (in *intake) removeCopies(row parallel.Row) {
+	for _, t := range in.copies {
+		os.Remove(t.name.Line(row))
+	}
+}

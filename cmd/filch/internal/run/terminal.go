@@ -1,0 +1,73 @@
+package run
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"sync"
+
+	"github.com/spf13/pflag"
+
+	"github.com/filchsched/filch/exec/proc"
+)
+
+// terminalOptions are the flags of run that give commands the terminal, or ask there whether a command is to run.
+type terminalOptions struct {
+	tty         bool
+	openTTY     bool
+	interactive bool
+}
+
+func (o *terminalOptions) register(f *pflag.FlagSet) {
+	f.BoolVar(&o.tty, "tty", false,
+		"give each command the terminal, as an editor needs; commands run one at a time and write their output "+
+			"directly")
+	f.BoolVar(&o.openTTY, "open-tty", false,
+		"let commands read from the terminal, without changing how many run or how their output is printed")
+	f.BoolVarP(&o.interactive, "interactive", "p", false,
+		"ask on the terminal before each command, and run the command only if the answer begins with y")
+	f.Lookup("open-tty").Hidden = true
+}
+
+// terminalPath is the terminal of this process, wherever its standard streams go.
+const terminalPath = "/dev/tty"
+
+// giveTerminal has a command read from the terminal, if there is one, as --tty asks. The caller closes what it returns.
+func (o *terminalOptions) giveTerminal(c *proc.Command) io.Closer {
+	if !o.tty && !o.openTTY || c.Stdin != nil {
+		return io.NopCloser(nil)
+	}
+	f, err := os.OpenFile(terminalPath, os.O_RDWR, 0)
+	if err != nil {
+		return io.NopCloser(nil)
+	}
+	c.Stdin, c.Foreground = f, true
+	return f
+}
+
+// An asker asks at the terminal whether a command is to run. It is safe for concurrent use.
+type asker struct {
+	mu       sync.Mutex // held during a question
+	terminal *bufio.Reader
+}
+
+// ask returns the answer for a command line.
+func (a *asker) ask(line string, out io.Writer) (yes bool, err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.terminal == nil {
+		f, err := os.Open(terminalPath)
+		if err != nil {
+			return false, fmt.Errorf("--interactive requires a terminal: %w", err)
+		}
+		a.terminal = bufio.NewReader(f) // it is open until the process ends, since a read cannot be interrupted
+	}
+	fmt.Fprintf(out, "%s ?...", line)
+	answer, err := a.terminal.ReadString('\n')
+	if err != nil && answer == "" {
+		return false, fmt.Errorf("--interactive: cannot read an answer from the terminal: %w", err)
+	}
+	return strings.HasPrefix(strings.ToLower(answer), "y"), nil
+}

@@ -1,0 +1,290 @@
+package run
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/exec/task"
+)
+
+// throttleOptions are the flags of run that hold commands back while this machine is busy with other things.
+type throttleOptions struct {
+	load    string
+	memFree string
+	noSwap  bool
+
+	limit      string
+	memSuspend string
+}
+
+func (o *throttleOptions) register(f *pflag.FlagSet) {
+	f.StringVar(&o.load, "load", "",
+		"start commands only while this machine's load (the number of running processes) is below `N`; N% is a "+
+			"percentage of the number of CPUs")
+	f.StringVar(&o.memFree, "memfree", "",
+		"start commands only while this machine has at least `SIZE` of free memory, such as 2G")
+	f.BoolVar(&o.noSwap, "noswap", false, "do not start commands while this machine is swapping")
+	f.StringVar(&o.limit, "limit", "",
+		"start commands only while the shell command `COMMAND` succeeds; instead of a shell command, you can give "+
+			"one of the built-in checks 'load N', 'mem SIZE' and 'io PERCENT'")
+	f.StringVar(&o.memSuspend, "memsuspend", "",
+		"suspend commands, newest first, when this machine's free memory falls below twice `SIZE`; with 1G, for "+
+			"example, suspending begins below 2G")
+}
+
+// flag is the first one that was given; "" if none was.
+func (o *throttleOptions) flag() string {
+	switch {
+	case o.load != "":
+		return "--load"
+	case o.memFree != "":
+		return "--memfree"
+	case o.noSwap:
+		return "--noswap"
+	case o.limit != "":
+		return "--limit"
+	case o.memSuspend != "":
+		return "--memsuspend"
+	}
+	return ""
+}
+
+// A throttle holds commands back. A nil one holds none. It is safe for concurrent use.
+type throttle struct {
+	mostRunning int   // processes; 0: any number
+	leastFree   int64 // bytes
+	noSwap      bool
+	mostIO      int    // percent of the time in which a disk is busy; 0: any
+	limit       string // a command line for sh that fails while no command may start; "": none
+	notice      func(format string, args ...any)
+
+	mu   sync.Mutex // held while the caller waits: one command starts at a time
+	told bool
+}
+
+// throttle reads the flags; nil if there are none.
+func (o *throttleOptions) throttle(cpus int, notice func(string, ...any)) (*throttle, error) {
+	if o.flag() == "" {
+		return nil, nil
+	}
+	t := &throttle{noSwap: o.noSwap, notice: notice}
+	var err error
+	if o.load != "" {
+		if t.mostRunning, err = parallel.ParseJobs(o.load, cpus); err != nil {
+			return nil, fmt.Errorf("--load: %w", err)
+		}
+		t.mostRunning = max(1, t.mostRunning)
+	}
+	if o.memFree != "" {
+		if t.leastFree, err = task.ParseBytes(o.memFree); err != nil {
+			return nil, fmt.Errorf("--memfree: %w", err)
+		}
+	}
+	if err := t.readLimit(o.limit, cpus); err != nil {
+		return nil, err
+	}
+	if o.memSuspend != "" {
+		size, err := task.ParseBytes(o.memSuspend)
+		if err != nil {
+			return nil, fmt.Errorf("--memsuspend: %w", err)
+		}
+		t.leastFree = max(t.leastFree, 2*size)
+	}
+	if _, err := t.busy(); err != nil {
+		return nil, fmt.Errorf("%s: %w", o.flag(), err)
+	}
+	return t, nil
+}
+
+// readLimit reads --limit, which has names for what other flags do.
+func (t *throttle) readLimit(limit string, cpus int) (err error) {
+	name, value, _ := strings.Cut(strings.TrimSpace(limit), " ")
+	switch name {
+	case "load":
+		t.mostRunning, err = parallel.ParseJobs(value, cpus)
+	case "mem":
+		t.leastFree, err = task.ParseBytes(value)
+	case "io":
+		t.mostIO, err = strconv.Atoi(strings.TrimSuffix(value, "%"))
+	default:
+		t.limit = limit
+	}
+	if err != nil {
+		return fmt.Errorf("--limit %s: %w", name, err)
+	}
+	return nil
+}
+
+// suspender reads --memsuspend; nil if there is none.
+func (o *throttleOptions) suspender() *suspender {
+	if size, err := task.ParseBytes(o.memSuspend); err == nil && o.memSuspend != "" { // throttle tells of an error
+		return &suspender{size: size}
+	}
+	return nil
+}
+
+// throttlePeriod is how often a busy machine is looked at.
+const throttlePeriod = time.Second
+
+// wait returns when a command may start; false if ctx ends first.
+func (t *throttle) wait(ctx context.Context) bool {
+	if t == nil {
+		return ctx.Err() == nil
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for {
+		why, err := t.busy()
+		if err != nil || why == "" {
+			return ctx.Err() == nil
+		}
+		if !t.told {
+			t.told = true
+			t.notice("delaying the next command: %s", why)
+		}
+		select {
+		case <-time.After(throttlePeriod):
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// busy returns why no command may start now; "" if one may.
+func (t *throttle) busy() (why string, err error) {
+	if t.mostRunning > 0 {
+		running, err := runningProcesses()
+		if err != nil || running >= t.mostRunning {
+			return fmt.Sprintf("%d processes are running, and --load allows %d", running, t.mostRunning), err
+		}
+	}
+	if t.leastFree > 0 {
+		free, err := freeMemory()
+		if err != nil || free < t.leastFree {
+			return fmt.Sprintf("%d MiB of memory are free, but %d MiB are required (--memfree, --memsuspend, --limit)", free>>20, t.leastFree>>20), err
+		}
+	}
+	if t.noSwap {
+		swaps, err := isSwapping()
+		if err != nil || swaps {
+			return "this machine is swapping (--noswap)", err
+		}
+	}
+	if t.mostIO > 0 {
+		busy, err := diskShare()
+		if err != nil || busy > t.mostIO {
+			return fmt.Sprintf("a disk is busy for %d%% of the time, and --limit allows %d%%", busy, t.mostIO), err
+		}
+	}
+	if t.limit != "" && exec.Command("sh", "-c", t.limit).Run() != nil {
+		return "the --limit command exited with a non-zero status", nil
+	}
+	return "", nil
+}
+
+var errNoProc = errors.New("checking this machine's load, memory or I/O requires /proc, which this system does not have")
+
+// runningProcesses is how many run now, apart from this one.
+func runningProcesses() (int, error) {
+	text, err := os.ReadFile("/proc/loadavg")
+	if err != nil {
+		return 0, errNoProc
+	}
+	f := strings.Fields(string(text))
+	if len(f) < 4 {
+		return 0, errNoProc
+	}
+	running, _, _ := strings.Cut(f[3], "/")
+	n, err := strconv.Atoi(running)
+	return max(0, n-1), err
+}
+
+// procValue reads a number from a line of a file in /proc.
+func procValue(file, name string) (int64, error) {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return 0, errNoProc
+	}
+	for lines := bufio.NewScanner(bytes.NewReader(text)); lines.Scan(); {
+		if f := strings.Fields(lines.Text()); len(f) > 1 && f[0] == name {
+			return strconv.ParseInt(f[1], 10, 64)
+		}
+	}
+	return 0, errNoProc
+}
+
+// freeMemory is how many bytes commands may take without others having to give any.
+func freeMemory() (int64, error) {
+	free, err := procValue("/proc/meminfo", "MemAvailable:")
+	return free * 1024, err
+}
+
+// diskShare is the percentage of a moment in which the busiest disk had something to do.
+func diskShare() (int, error) {
+	before, err := diskTimes()
+	if err != nil {
+		return 0, err
+	}
+	begun := time.Now()
+	time.Sleep(swapSample)
+	after, err := diskTimes()
+	var most time.Duration
+	for disk, busy := range after {
+		most = max(most, busy-before[disk])
+	}
+	return int(100 * most / time.Since(begun)), err
+}
+
+// diskTimes is for how long each disk has been busy since the start of this machine.
+func diskTimes() (map[string]time.Duration, error) {
+	text, err := os.ReadFile("/proc/diskstats")
+	if err != nil {
+		return nil, errNoProc
+	}
+	const name, busy = 2, 12 // fields of a line
+	times := make(map[string]time.Duration)
+	for line := range strings.Lines(string(text)) {
+		if f := strings.Fields(line); len(f) > busy {
+			ms, _ := strconv.ParseInt(f[busy], 10, 64)
+			times[f[name]] = time.Duration(ms) * time.Millisecond
+		}
+	}
+	return times, nil
+}
+
+// isSwapping reports whether pages go both to disk and back within a moment.
+func isSwapping() (bool, error) {
+	var before [2]int64
+	for round := range 2 {
+		for i, name := range []string{"pswpin", "pswpout"} {
+			n, err := procValue("/proc/vmstat", name)
+			if err != nil {
+				return false, err
+			}
+			if round == 0 {
+				before[i] = n
+			} else if n == before[i] {
+				return false, nil
+			}
+		}
+		if round == 0 {
+			time.Sleep(swapSample)
+		}
+	}
+	return true, nil
+}
+
+// swapSample is how long the movement of pages is counted.
+const swapSample = 100 * time.Millisecond

@@ -1,0 +1,9 @@
+package top
+
+import (
+	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
+)
+
+func TestMain(m *testing.M) { steady.WaitingTests(m).Run() }

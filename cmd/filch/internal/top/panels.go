@@ -1,0 +1,298 @@
+package top
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/node/control"
+)
+
+// This file makes the tables of "filch top" from a view.
+
+// panelsOf returns the tables of a place, for a screen of that width; 0: there is no screen.
+func (v *topView) panelsOf(p *topPlace, width int) []panel {
+	switch p.kind {
+	case placeTasks:
+		return []panel{p.taskPanel()}
+	case placeCommands:
+		return []panel{v.commandPanel(p)}
+	case placeOutput:
+		return nil
+	}
+	meter := min(max(cmp.Or(width, 150)/15, 5), 12)
+	return []panel{v.troublePanel(), v.jobPanel(meter), v.nodePanel(meter), v.commandPanel(p)}
+}
+
+// tasksOfJob is the place with a job's tasks in a state.
+func tasksOfJob(j *control.Job, state string) *topPlace {
+	return &topPlace{topQuery: topQuery{kind: placeTasks, job: j.ID, state: state}, title: render.JobName(j)}
+}
+
+var troubleColumns = []render.Column{{Head: "TROUBLE", Shorten: render.CutMiddle}, {Head: "AGO"}, {Head: "WHAT"}, {Head: "WHY", Shorten: render.CutEnd}}
+
+// troublePanel lists nodes that need care, and then the failures of the last day, the latest first.
+func (v *topView) troublePanel() panel {
+	p := panel{columns: troubleColumns}
+	ofNode := func(id, name string, at *time.Time, what, why string) {
+		ago := render.NoValue
+		if at != nil {
+			ago = render.AgeCell(*at, v.now)
+		}
+		p.rows = append(p.rows, topRow{id: fmt.Sprint("trouble ", id, what, at), cells: []render.Cell{render.NodeCell(name), ago, {Text: what}, render.TextCell(why)}})
+	}
+	failures := &v.failures.is
+	for _, l := range failures.Lost {
+		if l.Back == nil {
+			ofNode(l.NodeID, l.Node, &l.At, render.Red.Apply("node lost"), render.JobsOfLostNode(&l))
+		}
+	}
+	for _, m := range v.members.is {
+		name, g := cmp.Or(m.Name, m.ID), m.Gauges
+		switch {
+		case m.State == control.StateFailed && !slices.ContainsFunc(failures.Lost, func(l control.LostNode) bool { return l.NodeID == m.ID && l.Back == nil }):
+			ofNode(m.ID, name, m.Gone, render.Red.Apply("node lost"), "")
+		case m.State == control.StateSuspect:
+			ofNode(m.ID, name, nil, render.Red.Apply("no answer"), "the node may be down")
+		case m.State == control.StateAlive && g != nil:
+			if g.DiskFilling {
+				ofNode(m.ID, name, nil, render.Red.Apply("disk filling"), render.DiskOutlook(g))
+			}
+			if g.Slow && g.Speed != nil {
+				ofNode(m.ID, name, nil, render.Yellow.Apply("slow"), fmt.Sprintf("tasks take %.1f times as long as elsewhere", 1 / *g.Speed))
+			}
+		}
+	}
+	named := make(map[string]bool)
+	for _, s := range slices.Concat(v.work.is.Silent, failures.Silent) {
+		if !named[s.Node] {
+			named[s.Node] = true
+			ofNode(s.Node, s.Node, nil, render.Yellow.Apply("jobs unknown"), s.Why)
+		}
+	}
+	if n := max(v.work.is.Unasked, failures.Unasked); n > 0 {
+		ofNode("", fmt.Sprint(n, " nodes"), nil, render.Yellow.Apply("jobs unknown"), "too many nodes have jobs to query them all")
+	}
+	if err := v.failures.err; err != nil && v.members.err == nil {
+		ofNode("", "failures", nil, render.Yellow.Apply("unknown"), err.Error())
+	}
+	for i := range failures.Jobs {
+		p.rows = append(p.rows, v.failureRow(&failures.Jobs[i]))
+	}
+	for _, l := range failures.Lost {
+		if l.Back != nil {
+			ofNode(l.NodeID, l.Node, &l.At, render.Yellow.Apply("was lost"), "back after "+render.RoughDuration(l.Back.Sub(l.At).Seconds()))
+		}
+	}
+	return p
+}
+
+func (v *topView) failureRow(f *control.FailedJob) topRow {
+	why := v.failures.is.Reason(f)
+	if len(f.First) > 0 && f.First[0].Exit != nil {
+		why = strings.TrimSuffix(fmt.Sprintf("exit %d on %s: %s", *f.First[0].Exit, cmp.Or(render.ShortNode(f.First[0].Host), "no node"), why), ": ")
+	}
+	if render.OutlivedItsNode(f) {
+		why = "the run continued without its node, later tasks not counted; " + why
+	}
+	what := render.Cell{Text: render.Red.Apply(fmt.Sprintf("%d/%d failed", f.Failed, f.Tasks)), Rank: float64(f.Failed)}
+	r := topRow{id: "failure " + f.ID, cells: []render.Cell{render.TextCell(render.JobName(&f.Job)), render.AgeCell(f.Last, v.now), what, render.TextCell(why)}}
+	if f.Outputs {
+		r.opens, r.job, r.home = tasksOfJob(&f.Job, control.TaskFailed), &f.Job, f.Home
+	}
+	return r
+}
+
+// jobs returns the jobs and runs that are under way, and those that lost homes had.
+func (v *topView) jobs() []render.OpenJob {
+	all := render.OpenJobs(v.work.is)
+	for _, l := range v.failures.is.Lost {
+		for _, j := range l.Jobs {
+			if j.State == control.JobRunning && !slices.ContainsFunc(all, func(o render.OpenJob) bool { return o.ID == j.ID }) {
+				all = append(all, render.OpenJob{Job: j, Home: l.Node, HomeLost: true})
+			}
+		}
+	}
+	return all
+}
+
+var topJobColumns = []render.Column{
+	{Head: "JOB", Shorten: render.CutMiddle}, {Head: "HOME", Shorten: render.CutMiddle, DropOrder: 3}, {Head: "USER", Shorten: render.CutMiddle, DropOrder: 6, OmitIfEmpty: true},
+	{Head: "TENANT", Shorten: render.CutMiddle, DropOrder: 5, OmitIfEmpty: true}, {Head: "ENDED"}, {Head: "RUN", DropOrder: 1}, {Head: "FAILED"}, {Head: "PROGRESS", DropOrder: 2}, {Head: "LEFT"},
+	{Head: "WHY", Shorten: render.CutEnd, DropOrder: 4, OmitIfEmpty: true}, {Head: "CORES/FAIR", DropOrder: 3, OmitIfEmpty: true},
+}
+
+func (v *topView) jobPanel(meter int) panel {
+	p := panel{columns: topJobColumns}
+	for _, j := range v.jobs() {
+		ended := j.Tasks - render.OpenTasks(&j.Job)
+		share := float64(ended) / float64(max(1, j.Tasks))
+		r := topRow{id: "job " + cmp.Or(j.ID, j.Run), cells: []render.Cell{
+			render.TextCell(render.JobName(&j.Job)), render.NodeCell(j.Home), render.TextCell(j.User), render.TextCell(j.Tenant), {Text: fmt.Sprintf("%d/%d", ended, j.Tasks), Rank: float64(ended)},
+			render.CountCell(j.Running), render.FailedCell(j.Failed), {Text: render.Gauge(share, 2*meter, render.Green), Rank: share}, render.TimeLeftCell(&j.Job),
+			render.TextCell(cmp.Or(j.Paused, j.Waits, j.Share.Waits())), shareCell(j.Share),
+		}}
+		switch {
+		case j.HomeLost:
+			r.cells[5], r.cells[8], r.cells[10] = render.NoValue, render.Cell{Text: render.Red.Apply("home lost"), Rank: math.Inf(1)}, render.NoValue
+		case j.Run != "":
+			r.opens = &topPlace{topQuery: topQuery{kind: placeCommands}, title: render.JobName(&j.Job), run: cmp.Or(j.ID, j.Run)}
+		default:
+			r.opens, r.job, r.home = tasksOfJob(&j.Job, ""), &j.Job, j.Home
+		}
+		p.rows = append(p.rows, r)
+	}
+	return p
+}
+
+var topNodeColumns = []render.Column{
+	{Head: "NODE", Shorten: render.CutMiddle}, {Head: "CORES", DropOrder: 2}, {Head: "CPU"}, {Head: "MEMORY"}, {Head: "DISK", DropOrder: 1}, {Head: "SPEED", DropOrder: 3, OmitIfEmpty: true},
+	{Head: "QUEUED", DropOrder: 6}, {Head: "GPUS", Shorten: render.CutEnd, DropOrder: 4, OmitIfEmpty: true}, {Head: "NOW", Shorten: render.CutEnd, DropOrder: 5},
+}
+
+func (v *topView) nodePanel(meter int) panel {
+	p := panel{columns: topNodeColumns}
+	for i := range v.members.is {
+		m := &v.members.is[i]
+		name, g := cmp.Or(m.Name, m.ID), render.CurrentGauges(m)
+		if u := v.activity.is[m.ID].Use; u != nil && u.CPUPercent != nil && m.State == control.StateAlive { // newer than what the node has announced
+			percent := int(*u.CPUPercent)
+			g.CPUPercent, g.MemoryBytes, g.MemoryFreeBytes = &percent, u.MemoryBytes, u.MemoryFreeBytes
+		}
+		memory := render.NoValue
+		if share, known := render.MemoryShare(&g); known {
+			memory = render.PercentCell(share, meter, render.FullnessTint(share))
+		}
+		p.rows = append(p.rows, topRow{id: "node " + m.ID, node: m, opens: &topPlace{topQuery: topQuery{kind: placeCommands}, title: name, node: m.ID}, cells: []render.Cell{
+			render.NodeCell(name), v.coresOfNode(m, 3*meter), render.CPUCell(&g, meter), memory, render.DiskCell(&g), render.SpeedCell(&g), render.LoadCell(m), render.HoldersCell(&g), render.TextCell(v.runsNow(m)),
+		}})
+	}
+	return p
+}
+
+// coreLetters are for tasks, by how far away their home is.
+var coreLetters = map[string]byte{"self": 'o', "host": 'r', "rack": 'r', "zone": 'z'}
+
+// coresOfNode draws a letter for each core. The letters of a node with more than most cores are counted.
+func (v *topView) coresOfNode(m *control.Member, most int) render.Cell {
+	if m.State == control.StateFailed {
+		return render.Cell{Text: render.Red.Apply("lost"), Rank: -1}
+	}
+	letters := make([]byte, 0, min(m.Cores, most))
+	add := func(letter byte, n int) {
+		letters = append(letters, bytes.Repeat([]byte{letter}, max(0, min(n, m.Cores-len(letters))))...)
+	}
+	silent := m.State != control.StateAlive || m.FreeCores == nil || m.Load == nil
+	if a, told := v.activity.is[m.ID]; told && !silent && a.More == 0 {
+		for _, r := range a.Running {
+			letter := cmp.Or(coreLetters[jobOfTask(&a, &r).Level], 'f')
+			for _, cores := range r.Cores {
+				if r.FrozenFor == "" { // else another task has them
+					add(letter, cores[1])
+				}
+			}
+		}
+		slices.Sort(letters)
+	} else if !silent {
+		add('*', busyCores(m))
+	}
+	busy, colour := float64(len(letters)), render.Cyan
+	switch {
+	case silent:
+		add('?', m.Cores)
+		colour = render.Yellow
+	case m.Cordoned:
+		add('-', m.Cores)
+		colour = render.Yellow
+	}
+	add('.', m.Cores)
+	if m.Cores <= most {
+		return render.Cell{Text: colour.Apply(render.DashIfBlank(string(letters))), Rank: busy}
+	}
+	var parts []string
+	for len(letters) > 0 {
+		n := bytes.LastIndexByte(letters, letters[0]) + 1
+		parts, letters = append(parts, fmt.Sprintf("%d%c", n, letters[0])), letters[n:]
+	}
+	return render.Cell{Text: colour.Apply(strings.Join(parts, " ")), Rank: busy}
+}
+
+// jobOfTask returns the job of a task that runs; the zero job if the node has not named it.
+func jobOfTask(a *control.Activity, t *control.ActiveTask) control.ActiveJob {
+	if t.Job < 0 || t.Job >= len(a.Jobs) {
+		return control.ActiveJob{}
+	}
+	return a.Jobs[t.Job]
+}
+
+// runsNow names the jobs that a node works at, with how many tasks of each run.
+func (v *topView) runsNow(m *control.Member) string {
+	a := v.activity.is[m.ID]
+	var order []string
+	counts := make(map[string]int) // by the name, and whether the tasks are frozen
+	for _, r := range a.Running {
+		j := jobOfTask(&a, &r)
+		name := render.ShortenMiddle(control.NameOrProgram(j.Name, j.Runs), 2*render.PreferredNameWidth)
+		if r.FrozenFor != "" {
+			name = "frozen " + name
+		}
+		if counts[name]++; counts[name] == 1 {
+			order = append(order, name)
+		}
+	}
+	slices.Sort(order)
+	for i, name := range order {
+		order[i] = fmt.Sprint(name, " ", counts[name])
+	}
+	return strings.Join(order, ", ")
+}
+
+var commandColumns = []render.Column{
+	{Head: "COMMAND", Shorten: render.CutEnd}, {Head: "MEMORY"}, {Head: "NODE", Shorten: render.CutMiddle}, {Head: "JOB", Shorten: render.CutMiddle, DropOrder: 1}, {Head: "TASK", DropOrder: 4},
+	{Head: "USER", Shorten: render.CutMiddle, DropOrder: 6, OmitIfEmpty: true}, {Head: "TENANT", Shorten: render.CutMiddle, DropOrder: 5, OmitIfEmpty: true}, {Head: "TIME", DropOrder: 3},
+	{Head: "GPUS", Shorten: render.CutEnd, DropOrder: 2, OmitIfEmpty: true},
+}
+
+// commandPanel lists what runs now, at the place's node or of its run if it has one, the most memory first.
+func (v *topView) commandPanel(at *topPlace) panel {
+	p := panel{columns: commandColumns, most: 2}
+	for _, m := range v.members.is {
+		a := v.activity.is[m.ID]
+		for k, t := range a.Running {
+			j := jobOfTask(&a, &t)
+			if at.node != "" && at.node != m.ID || at.run != "" && at.run != j.ID {
+				continue
+			}
+			name := control.NameOrProgram(j.Name, j.Runs)
+			r := topRow{id: fmt.Sprint("command ", m.ID, " ", j.ID, "/", t.Task), cells: []render.Cell{
+				render.TextCell(t.Runs), render.BytesCell(t.MemoryBytes), render.NodeCell(a.Node), render.TextCell(name), {Text: fmt.Sprint(t.Task), Rank: -float64(t.Task)}, render.TextCell(j.User), render.TextCell(j.Tenant),
+				{Text: render.RoughDuration(t.RanSeconds), Rank: t.RanSeconds}, render.TextCell(strings.Join(t.Devices, " ")),
+			}}
+			if t.Runs == control.Private {
+				r.id, r.cells[4] = fmt.Sprint(r.id, " ", k), render.NoValue
+			} else if slices.ContainsFunc(v.work.is.Nodes, func(w control.Work) bool {
+				return slices.ContainsFunc(w.Runs, func(r control.Run) bool { return r.Job == j.ID })
+			}) {
+				r.cells[4].Text = fmt.Sprint(t.Task + 1) // as a run counts; its output goes to its terminal
+			} else if j.ID != "" {
+				r.opens = &topPlace{topQuery: topQuery{kind: placeOutput, job: j.ID, from: int(t.Task)}, title: name}
+			}
+			p.rows = append(p.rows, r)
+		}
+	}
+	p.arrange("", sorting{by: "MEMORY"})
+	return p
+}
+
+// shareCell shows the cores that a job holds beside its fair share, such as "7.6/8". It sorts by their ratio.
+func shareCell(s *control.Share) render.Cell {
+	if s == nil {
+		return render.NoValue
+	}
+	return render.Cell{Text: control.FormatCores(s.Cores) + "/" + control.FormatCores(s.FairCores), Rank: s.Cores / max(s.FairCores, 0.01)}
+}

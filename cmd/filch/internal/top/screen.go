@@ -1,0 +1,56 @@
+package top
+
+import (
+	"context"
+	"errors"
+	"os"
+	"os/signal"
+	"sync"
+	"syscall"
+	"time"
+
+	tea "charm.land/bubbletea/v2"
+	"github.com/charmbracelet/colorprofile"
+
+	"github.com/filchsched/filch/cmd/filch/internal/render"
+)
+
+// refreshPeriod is how often a screen is drawn anew.
+const refreshPeriod = 2 * time.Second
+
+// A screenFeed asks the node, and returns the answer or the error as a message for a model.
+type screenFeed func(context.Context) tea.Msg
+
+// RunScreen shows a model on the terminal until the model quits. It calls each feed repeatedly and sends the results
+// to the model. A slow feed does not delay the others.
+func RunScreen(ctx context.Context, m tea.Model, terminal *os.File, feeds ...screenFeed) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	options := []tea.ProgramOption{tea.WithContext(ctx), tea.WithOutput(terminal)}
+	if !render.WantsColour() {
+		options = append(options, tea.WithColorProfile(colorprofile.Ascii))
+	}
+	p := tea.NewProgram(m, options...)
+	var feeding sync.WaitGroup
+	for _, feed := range feeds {
+		feeding.Go(func() {
+			for again := time.NewTicker(refreshPeriod); ctx.Err() == nil; {
+				p.Send(feed(ctx))
+				select {
+				case <-ctx.Done():
+				case <-again.C:
+				}
+			}
+		})
+	}
+	hungUp, stop := signal.NotifyContext(ctx, syscall.SIGHUP) // which would leave the terminal as it is now
+	defer stop()
+	context.AfterFunc(hungUp, p.Quit)
+	_, err := p.Run()
+	cancel()
+	feeding.Wait()
+	if errors.Is(err, tea.ErrInterrupted) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,282 @@
+package top
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	tea "charm.land/bubbletea/v2"
+	"github.com/charmbracelet/x/ansi"
+	"github.com/spf13/cobra"
+
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/node/control"
+)
+
+// NewTopCmd returns the command "filch top".
+func NewTopCmd() *cobra.Command {
+	var local cli.LocalNode
+	c := &cobra.Command{
+		Use:   "top",
+		Short: "Watch the cluster's jobs and nodes in the terminal",
+		Long: `Show the last day's problems, the cluster's jobs and nodes, and the commands that use the most
+memory. The screen refreshes every two seconds. If standard output is not a terminal, filch prints the screen
+once. Set NO_COLOR to turn off colours.
+
+  arrows  select a row
+  Tab     move to the next table
+  Enter   open a job's tasks, or a task's output
+  Esc     go back
+  s       sort the table by its next column
+  r       reverse the sort order
+  /       search for rows that contain a text
+  f       in a list of tasks, filter by state; press again for the next state
+  n       in a list of tasks, show the next 1000 tasks
+  x       cancel the selected job
+  R       retry the failed tasks of the selected job
+  c       cordon or uncordon the selected node
+  d       drain the selected node
+  q       quit
+
+The keys x, R, c and d ask for confirmation and show the equivalent filch command.
+
+The CORES/FAIR column shows how many cores a job is using in the whole cluster, and how many are its fair share. If
+the job's tasks are waiting for cores, the WHY column names the job's main competitor for cores: either one job, or
+the jobs of another node.
+
+LEFT is a job's estimated remaining time, or "-" if its tasks finish too irregularly for an estimate. CPU and MEMORY
+show the use of the whole machine, DISK shows the free space, and SPEED shows how fast the node runs tasks compared
+with the other nodes.
+
+In the CORES column, each character stands for one core:
+
+  o  running a task that was submitted on this same node
+  r  running a task from the same machine or rack
+  z  running a task from the same zone
+  f  running a task from farther away
+  *  busy
+  .  idle
+  -  cordoned
+  ?  unknown, because the node is not answering`,
+		Args: cli.NoArguments,
+		RunE: func(c *cobra.Command, _ []string) error {
+			ctx := cli.ContextOf(c)
+			client, err := local.Find(ctx)
+			if err != nil {
+				return err
+			}
+			if !render.IsTerminal(os.Stdout) || !render.IsTerminal(os.Stdin) {
+				return printTop(ctx, client, render.StdoutPage(false), c.OutOrStdout())
+			}
+			client.Slow = nil // the screen shows the age of its figures
+			now := time.Now()
+			return RunScreen(ctx, topModel{ctx: ctx, client: client, view: topView{began: now, now: now}}, os.Stdout, topFeeds(client)...)
+		},
+	}
+	local.Register(c)
+	return c
+}
+
+// topView is what is known of the cluster. Each part is read by itself, so that a frozen member holds up only what that member has to answer.
+type topView struct {
+	members  reading[[]control.Member] // by name, without those that left
+	work     reading[control.AllWork]
+	activity reading[map[string]control.Activity] // by node ID, of at most mostActive nodes
+	failures reading[render.ExplainedFailures]
+
+	began, now time.Time
+}
+
+// A reading is the last answer to a request that is repeated.
+type reading[T any] struct {
+	is  T
+	at  time.Time // zero: there was none
+	err error     // of a later request
+}
+
+// topNews stores an answer in a view.
+type topNews func(*topView)
+
+// feedOf returns a feed that sends the result of read to one part of a view.
+func feedOf[T any](part func(*topView) *reading[T], read func(context.Context) (T, error)) screenFeed {
+	return func(ctx context.Context) tea.Msg {
+		is, err := read(ctx)
+		at := time.Now()
+		return topNews(func(v *topView) {
+			r := part(v)
+			if r.err = err; err == nil {
+				r.is, r.at = is, at
+			}
+			v.now = at
+		})
+	}
+}
+
+// topFeeds returns a feed for each part of a view. None of them may be called concurrently with itself.
+func topFeeds(c *control.Client) []screenFeed {
+	var last render.ExplainedFailures
+	return []screenFeed{
+		feedOf(func(v *topView) *reading[[]control.Member] { return &v.members }, func(ctx context.Context) ([]control.Member, error) {
+			all, err := c.Members(ctx)
+			return slices.DeleteFunc(all, func(m control.Member) bool { return m.State == control.StateLeft }), err
+		}),
+		feedOf(func(v *topView) *reading[control.AllWork] { return &v.work }, c.AllWork),
+		feedOf(func(v *topView) *reading[map[string]control.Activity] { return &v.activity }, func(ctx context.Context) (map[string]control.Activity, error) {
+			return readActivities(ctx, c)
+		}),
+		feedOf(func(v *topView) *reading[render.ExplainedFailures] { return &v.failures }, func(ctx context.Context) (render.ExplainedFailures, error) {
+			all, err := cli.ReadFailures(ctx, c, time.Time{})
+			if err == nil {
+				last = cli.ExplainFailures(ctx, c, all, last.LastWords)
+			}
+			return last, err
+		}),
+	}
+}
+
+// mostActive is how many nodes are asked what they run.
+const mostActive = 32
+
+// readActivities asks the nodes that use most memory what they run. Nodes without a busy core come last.
+func readActivities(ctx context.Context, c *control.Client) (map[string]control.Activity, error) {
+	members, err := c.Members(ctx)
+	if err != nil {
+		return nil, err
+	}
+	members = slices.DeleteFunc(members, func(m control.Member) bool { return m.State != control.StateAlive })
+	used := func(m *control.Member) int64 {
+		switch {
+		case busyCores(m) == 0:
+			return -1
+		case m.Gauges == nil:
+			return 0
+		}
+		return m.Gauges.MemoryBytes
+	}
+	slices.SortStableFunc(members, func(a, b control.Member) int { return cmp.Compare(used(&b), used(&a)) })
+	var ids []string
+	for _, m := range members[:min(len(members), mostActive)] {
+		ids = append(ids, m.ID)
+	}
+	all, err := c.Activities(ctx, ids...)
+	byID := make(map[string]control.Activity)
+	for _, a := range all.Nodes {
+		byID[a.NodeID] = a
+	}
+	return byID, err
+}
+
+func busyCores(m *control.Member) int {
+	if m.FreeCores == nil || m.Cordoned || m.State != control.StateAlive {
+		return 0
+	}
+	return m.Cores - min(*m.FreeCores, m.Cores)
+}
+
+// mostPrinted is how many commands are listed where there is no screen.
+const mostPrinted = 10
+
+// printTop prints the cluster once.
+func printTop(ctx context.Context, c *control.Client, p render.Page, w io.Writer) error {
+	feeds := topFeeds(c)
+	news := make([]tea.Msg, len(feeds))
+	var all sync.WaitGroup
+	for i, feed := range feeds {
+		all.Go(func() { news[i] = feed(ctx) })
+	}
+	all.Wait()
+	var v topView
+	for _, one := range news {
+		one.(topNews)(&v)
+	}
+	if err := cmp.Or(v.members.err, v.work.err); err != nil {
+		return err
+	}
+	text := v.counts() + "\n"
+	if !p.Colour {
+		text = ansi.Strip(text)
+	}
+	for _, one := range v.panelsOf(&topPlace{}, p.Width) {
+		var rows [][]render.Cell
+		for _, r := range one.rows {
+			if one.name() != commandColumns[0].Head || len(rows) < mostPrinted {
+				rows = append(rows, r.cells)
+			}
+		}
+		if len(rows) > 0 {
+			text += p.Table(one.columns, rows) + "\n"
+		}
+	}
+	_, err := io.WriteString(w, strings.TrimSuffix(text, "\n"))
+	return err
+}
+
+// Ages from which the screen says how old its figures are. The asked node answers for the members at once; for jobs it may wait five seconds for another member.
+const (
+	StaleMembersAge = 4 * time.Second
+	oldWork         = 10 * time.Second
+)
+
+// headline returns the first line, and one more if the figures are old.
+func (v *topView) headline() []string {
+	alarm := func(text string, err error) string {
+		if err != nil {
+			text += ": " + render.Sanitize(err.Error())
+		}
+		return (render.Red + ";" + render.Inverted).Apply(text)
+	}
+	age := func(at time.Time) string { return render.RoughDuration(v.now.Sub(cmp.Or(at, v.began)).Seconds()) }
+	switch members, work := &v.members, &v.work; {
+	case members.at.IsZero() && (members.err != nil || v.now.Sub(v.began) >= StaleMembersAge):
+		return []string{alarm("NO ANSWER for "+age(members.at), members.err)}
+	case members.at.IsZero():
+		return []string{"loading …"}
+	case members.err != nil || v.now.Sub(members.at) >= StaleMembersAge:
+		return []string{render.Faint.Apply(ansi.Strip(v.counts())), alarm("NO ANSWER from the node; this data is "+age(members.at)+" old", members.err)}
+	case work.err != nil || v.now.Sub(cmp.Or(work.at, v.began)) >= oldWork:
+		return []string{v.counts(), alarm("NO ANSWER about jobs for "+age(work.at), work.err)}
+	}
+	return []string{v.counts()}
+}
+
+// counts sums up nodes, cores and tasks. The cores of lost nodes are among all cores.
+func (v *topView) counts() string {
+	var alive, cores, busy, open, failed int
+	for i := range v.members.is {
+		m := &v.members.is[i]
+		if cores, busy = cores+m.Cores, busy+busyCores(m); m.State == control.StateAlive {
+			alive++
+		}
+	}
+	failedOf := make(map[string]int) // by job
+	for _, f := range v.failures.is.Jobs {
+		failedOf[f.ID] = f.Failed
+	}
+	for _, l := range v.failures.is.Lost {
+		for _, j := range l.Jobs {
+			failedOf[j.ID] = max(failedOf[j.ID], j.Failed)
+		}
+	}
+	for _, j := range v.jobs() {
+		open, failedOf[j.ID] = open+render.OpenTasks(&j.Job), max(failedOf[j.ID], j.Failed)
+	}
+	for _, n := range failedOf {
+		failed += n
+	}
+	nodes := render.Green
+	if alive < len(v.members.is) {
+		nodes = render.Red
+	}
+	text := fmt.Sprintf("%s, %d of %d cores busy, ", nodes.Apply(fmt.Sprintf("%d of %d nodes up", alive, len(v.members.is))), busy, cores)
+	if v.work.at.IsZero() {
+		return text + "loading jobs …"
+	}
+	return text + fmt.Sprintf("%s unfinished, %s failed in 24h", render.TaskCount(open), render.FailedCell(failed).Text)
+}
